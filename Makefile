@@ -79,8 +79,8 @@ fuzz: ## every fuzz target for FUZZTIME
 bench: build ## the table of README, measured here; with BASE=commit: what is slower than there. ROWS=regexp picks rows
 	$(GO) run ./bench -dfs bin/dfs $(if $(BASE),-base $(BASE),-json out/bench.json) $(if $(ROWS),-rows '$(ROWS)')
 
-stalls: build ## how long a frozen or killed chunkserver holds up writers and readers, by its place in the chain: TRIALS of each
-	$(GO) run ./bench -dfs bin/dfs -stalls $(TRIALS)
+stalls: build ## how long a frozen or killed server holds programs up, TRIALS times each; ROWS=chunkserver or master picks one table
+	$(GO) run ./bench -dfs bin/dfs -stalls $(TRIALS) $(if $(ROWS),-rows '$(ROWS)')
 
 planted: ## whether the tests find bugs that are planted for them
 	internal/planted/try

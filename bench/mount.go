@@ -61,19 +61,28 @@ func mountRows() []row {
 // onMount returns the measurement of w on the mount, which the first row to need it makes.
 func onMount(w work) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
-		if e.mount == "" {
-			dir := filepath.Join(e.dir, "mnt")
-			if err := os.MkdirAll(dir, 0o755); err != nil {
-				return 0, err
-			}
-			cmd := exec.CommandContext(ctx, e.bin, "mount", "-d", strings.Join(e.cluster.Masters(), ","), dir)
-			if out, err := cmd.CombinedOutput(); err != nil {
-				return 0, fmt.Errorf("dfs mount: %w: %s", err, bytes.TrimSpace(out))
-			}
-			e.mount = dir
+		if err := e.ensureMount(ctx); err != nil {
+			return 0, err
 		}
 		return in(ctx, e, e.mount, w)
 	}
+}
+
+// ensureMount mounts the cluster, unless it is mounted.
+func (e *env) ensureMount(ctx context.Context) error {
+	if e.mount != "" {
+		return nil
+	}
+	dir := filepath.Join(e.dir, "mnt")
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, e.bin, "mount", "-d", strings.Join(e.cluster.Masters(), ","), dir)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("dfs mount: %w: %s", err, bytes.TrimSpace(out))
+	}
+	e.mount = dir
+	return nil
 }
 
 // onDisk returns the measurement of w on the local disk.

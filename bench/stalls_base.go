@@ -8,4 +8,6 @@ import (
 )
 
 // stalls is for this build alone: a base may lack what measures them (compare.go).
-func stalls(context.Context, *env, int) error { return errors.New("stalls are not measured for -base") }
+func stalls(context.Context, *env, string, int) error {
+	return errors.New("stalls are not measured for -base")
+}

@@ -54,6 +54,11 @@ func StartProcesses(ctx context.Context, bin, dir string, n int, options ...stri
 	return p, nil
 }
 
+// AddMasters has two more masters join the first, and returns when they have their votes.
+func (p *Processes) AddMasters(ctx context.Context) error {
+	return p.local(ctx, "up", "--masters", "3")
+}
+
 // local runs one `dfs local` command and reads the state of the cluster anew.
 func (p *Processes) local(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, p.bin, append(append([]string{"local"}, args...), "--dir", p.dir)...)

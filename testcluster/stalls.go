@@ -20,7 +20,7 @@ import (
 
 // How long programs are held up when a chunkserver stops: MeasureStalls does that to real processes again and again.
 
-// Blow is what happens to a chunkserver.
+// Blow is what happens to a server.
 type Blow string
 
 // The blows.
@@ -186,22 +186,27 @@ func (s *stallTrial) prepare(ctx context.Context, c *client.Client) (old string,
 	return old, victim, pause(ctx, time.Second) // until every replica knows that it is committed
 }
 
-// write writes piece after piece.
+// write writes to the file of the trial.
 func (s *stallTrial) write(ctx context.Context, c *client.Client, p *pace) error {
 	f, err := c.OpenFile(context.WithoutCancel(ctx), s.path, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
+	return errors.Join(writePieces(ctx, f, p), f.Close())
+}
+
+// writePieces writes piece after piece until ctx ends.
+func writePieces(ctx context.Context, f io.WriterAt, p *pace) error {
 	piece := make([]byte, stallPiece)
 	for n := int64(0); ctx.Err() == nil; n++ {
 		done := p.begin()
 		if _, err := f.WriteAt(piece, n*stallPiece%stallFile); err != nil {
-			return errors.Join(err, f.Close())
+			return err
 		}
 		done()
 		_ = pause(ctx, time.Millisecond) // its end shows above
 	}
-	return f.Close()
+	return nil
 }
 
 // read reads piece after piece of a file, opened anew each time it has been read, by a client that keeps nothing.

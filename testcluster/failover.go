@@ -1,0 +1,203 @@
+package testcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+	"text/tabwriter"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/dfserr"
+)
+
+// How long programs on a mount are held up when another master has to lead: MeasureFailovers has
+// that happen to real processes again and again.
+
+// HandedOver is the blow by which an administrator has another master lead.
+const HandedOver Blow = "handed over"
+
+// Failovers is what programs on a mount noticed of one kind of blow to the leading master.
+type Failovers struct {
+	Blow Blow
+	// Changes has for each trial how long after the blow the first change of names was committed.
+	Changes []time.Duration
+	// Writes has the slowest write of a program that writes 4 KiB after 4 KiB to an open file.
+	Writes []time.Duration
+	// Disturbed counts the trials that are not in these, because the machine itself was late.
+	Disturbed int
+}
+
+const (
+	// mostLate is by how much a thread that only looks at the clock may be late in a trial.
+	mostLate = 20 * time.Millisecond
+	// failoverRest is for how long all masters have been up to date when a trial begins.
+	failoverRest = 500 * time.Millisecond
+)
+
+// MeasureFailovers kills, freezes and relieves the leading one of three masters, so many times
+// each, while programs work in dir, which is on a mount of the cluster.
+func MeasureFailovers(ctx context.Context, p *Processes, dir string, trials int) ([]Failovers, error) {
+	if n := len(p.Masters()); n != 3 {
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "measuring failovers takes 3 masters, not %d", n)
+	}
+	c, err := p.Client(ctx, "failovers")
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	rows := []Failovers{{Blow: Killed}, {Blow: Frozen}, {Blow: HandedOver}}
+	for trial := range trials {
+		for i := range rows {
+			f := &failover{p: p, c: c, row: &rows[i], dir: filepath.Join(dir, fmt.Sprintf("failover-%d-%d", trial, i))}
+			if err := f.run(ctx); err != nil {
+				return rows, fmt.Errorf("trial %d, leader %s: %w", trial, rows[i].Blow, err)
+			}
+		}
+	}
+	return rows, nil
+}
+
+// failover is one blow.
+type failover struct {
+	p   *Processes
+	c   *client.Client
+	row *Failovers
+	dir string
+}
+
+func (f *failover) run(ctx context.Context) error {
+	victim, err := f.leader(ctx)
+	if err != nil {
+		return err
+	}
+	name := filepath.Join(f.dir, "written")
+	if err := errors.Join(os.Mkdir(f.dir, 0o755), os.WriteFile(name, make([]byte, stallFile), 0o644), f.change("first")); err != nil {
+		return err
+	}
+	file, err := os.OpenFile(name, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	var wg sync.WaitGroup
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	written, clock := newPace(), newPace()
+	var writeErr error
+	wg.Go(func() { writeErr = writePieces(running, file, written) })
+	wg.Go(func() { watchClock(running, clock) })
+	changed, err := f.strike(ctx, victim, written)
+	stop()
+	err = errors.Join(err, f.undo(ctx, victim))
+	wg.Wait()
+	if err := errors.Join(err, writeErr, file.Close(), os.RemoveAll(f.dir)); err != nil {
+		return err
+	}
+	if clock.slowest > time.Millisecond+mostLate {
+		f.row.Disturbed++
+		return nil
+	}
+	f.row.Changes, f.row.Writes = append(f.row.Changes, changed), append(f.row.Writes, written.slowest)
+	return nil
+}
+
+// leader returns the master that leads, once both others have a vote and are up to date.
+func (f *failover) leader(ctx context.Context) (Node, error) {
+	for {
+		all, err := f.c.ListMasters(ctx)
+		if err = errors.Join(err, pause(ctx, failoverRest)); err != nil {
+			return Node{}, err
+		}
+		if slices.ContainsFunc(all, func(m client.MasterInfo) bool { return !m.Votes || m.Behind > 0 || m.Silent < 0 || m.Silent > failoverRest }) {
+			continue
+		}
+		for _, n := range f.p.Nodes("master") {
+			if slices.ContainsFunc(all, func(m client.MasterInfo) bool { return m.Leads && m.Addr == n.Address }) {
+				return n, nil
+			}
+		}
+		return Node{}, fmt.Errorf("none of the cluster's processes leads: %+v", all)
+	}
+}
+
+// change makes a name, and waits until it is committed: a mount may return before that.
+func (f *failover) change(name string) error {
+	dir, err := os.Open(f.dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.Mkdir(filepath.Join(f.dir, name), 0o755), dir.Sync(), dir.Close())
+}
+
+// strike deals the blow, and returns how long after it a name had been changed, once writes are
+// quick again.
+func (f *failover) strike(ctx context.Context, victim Node, written *pace) (changed time.Duration, err error) {
+	if err := pause(ctx, 200*time.Millisecond+rand.N(600*time.Millisecond)); err != nil { // heartbeats come every half second
+		return 0, err
+	}
+	blownAt := time.Now()
+	switch f.row.Blow {
+	case Killed:
+		err = syscall.Kill(victim.PID, syscall.SIGKILL)
+	case Frozen:
+		err = syscall.Kill(victim.PID, syscall.SIGSTOP)
+	default:
+		var refusal string
+		if refusal, err = f.c.HandOver(ctx, ""); refusal != "" {
+			err = errors.New(refusal)
+		}
+	}
+	if err == nil {
+		err = f.change("second")
+	}
+	changed = time.Since(blownAt)
+	// A chunkserver that has not found the new leader stops when its lease ends, two seconds later.
+	for err == nil && written.calmFor(blownAt.Add(time.Second)) < stallCalm {
+		err = pause(ctx, 20*time.Millisecond)
+	}
+	return changed, err
+}
+
+// undo brings the victim back.
+func (f *failover) undo(ctx context.Context, victim Node) error {
+	switch f.row.Blow {
+	case Killed:
+		return f.p.local(ctx, "start", victim.Name)
+	case Frozen:
+		return syscall.Kill(victim.PID, syscall.SIGCONT)
+	}
+	return nil
+}
+
+// watchClock sleeps for a millisecond again and again.
+func watchClock(ctx context.Context, p *pace) {
+	for ctx.Err() == nil {
+		done := p.begin()
+		_ = pause(ctx, time.Millisecond) // its end shows above
+		done()
+	}
+}
+
+// PrintFailovers writes a table of the distributions.
+func PrintFailovers(w io.Writer, rows []Failovers) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "leading master\ttrials\tdisturbed\tnext change: median\tworst but one\tworst\tslowest write: median\tworst but one\tworst")
+	for _, r := range rows {
+		fmt.Fprintf(t, "%s\t%d\t%d", r.Blow, len(r.Changes), r.Disturbed)
+		for _, list := range [][]time.Duration{r.Changes, r.Writes} {
+			butOne := slices.Sorted(slices.Values(list))[:max(0, len(list)-1)]
+			for _, d := range []time.Duration{Quantile(list, 0.5), Quantile(butOne, 1), Quantile(list, 1)} {
+				fmt.Fprintf(t, "\t%v", d.Round(time.Millisecond))
+			}
+		}
+		fmt.Fprintln(t)
+	}
+	return t.Flush()
+}
