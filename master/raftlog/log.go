@@ -32,8 +32,12 @@ type segmentLog struct {
 	// trailing returns how many of the newest entries stay for followers, up to trailingBytes. nil means none.
 	trailing func() uint64
 
-	// appended is how many bytes were appended since the log was opened. It can be read while an append holds mu, which on an ailing disk takes long.
+	// appended is how many bytes were appended since the log was opened.
 	appended atomic.Int64
+
+	// writing has a token while the log is changed, and comes before mu. An append lets go of mu while
+	// the disk works, so that entries can be read for a follower that catches up.
+	writing chan struct{}
 
 	mu       sync.RWMutex
 	segments []*segment // ascending; the last is written to. Guarded by mu.
@@ -92,7 +96,7 @@ func parseSegmentName(name string) (uint64, bool) {
 
 // openLog opens and verifies the segments in dir/log.
 func openLog(fsys vfs.FS, dir string, segmentBytes int64, l *latch, logger hclog.Logger) (_ *segmentLog, err error) {
-	s := &segmentLog{fs: fsys, dir: path.Join(dir, "log"), segmentBytes: segmentBytes, latch: l, logger: logger}
+	s := &segmentLog{fs: fsys, dir: path.Join(dir, "log"), segmentBytes: segmentBytes, latch: l, logger: logger, writing: make(chan struct{}, 1)}
 	if err := mkdirDurable(fsys, s.dir); err != nil {
 		return nil, err
 	}
@@ -172,6 +176,16 @@ func (s *segmentLog) remove(first uint64) error {
 		return dfserr.Errorf(dfserr.ErrDiskFailed, "raft log: %v", err)
 	}
 	return nil
+}
+
+// lock makes the caller the one that changes the log.
+func (s *segmentLog) lock() (unlock func()) {
+	s.writing <- struct{}{}
+	s.mu.Lock()
+	return func() {
+		s.mu.Unlock()
+		<-s.writing
+	}
 }
 
 // IsMonotonic tells Raft that indexes have no gaps.
@@ -269,8 +283,7 @@ func (s *segmentLog) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	defer s.lock()()
 	if err := s.latch.err(); err != nil {
 		return err
 	}
@@ -320,10 +333,12 @@ func (s *segmentLog) appendLocked(logs []*raft.Log) (int, error) {
 	if s.buf = b; cap(b) > maxAppendBytes {
 		s.buf = nil
 	}
-	if _, err := seg.file.WriteAt(b, seg.end); err != nil {
-		return 0, err
+	s.mu.Unlock() // readers see nothing of this yet, and other writers wait for their turn
+	if _, err = seg.file.WriteAt(b, seg.end); err == nil {
+		err = seg.file.Sync()
 	}
-	if err := seg.file.Sync(); err != nil {
+	s.mu.Lock()
+	if err != nil {
 		return 0, err
 	}
 	s.appended.Add(off - seg.end)
@@ -370,8 +385,7 @@ func (s *segmentLog) tailLocked(next uint64) (*segment, error) {
 // DeleteRange drops entries lo to hi, which must be a prefix or a suffix of the log. A prefix goes by whole files and not beyond the newest checkpoint, so some of it may stay; Raft
 // does not mind. A suffix, and the whole log, are gone durably on return.
 func (s *segmentLog) DeleteRange(lo, hi uint64) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	defer s.lock()()
 	if s.latch.err() != nil {
 		return nil
 	}
@@ -478,8 +492,7 @@ func (s *segmentLog) tail() (last uint64, chain uint32) {
 
 // close closes the files.
 func (s *segmentLog) close() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	defer s.lock()()
 	var errs []error
 	for _, seg := range s.segments {
 		errs = append(errs, seg.file.Close())
