@@ -53,10 +53,7 @@ func (p *pauses) reset() { *p = *newPauses() }
 type turn struct {
 	addrs []string
 	at    int
-	left  chan struct{} // closed when another master was found to lead, while that at at did not answer
 }
-
-func newTurn(addrs []string, at int) *turn { return &turn{addrs, at, make(chan struct{})} }
 
 // learn takes a leader's word of where all masters are, if a reply has it. Those that the client was told
 // at first stay behind them.
@@ -69,10 +66,8 @@ func (m *Conn) learn(reply any) {
 	if len(addrs) == 0 || slices.Equal(addrs, now.addrs[:min(len(addrs), len(now.addrs))]) {
 		return
 	}
-	next := newTurn(rpc.Addresses(addrs, m.cfg.Addrs), 0)
-	if at := slices.Index(next.addrs, now.addrs[now.at]); at >= 0 {
-		next.at, next.left = at, now.left
-	}
+	next := &turn{addrs: rpc.Addresses(addrs, m.cfg.Addrs)}
+	next.at = max(0, slices.Index(next.addrs, now.addrs[now.at]))
 	m.turn.CompareAndSwap(now, next)
 	if err := m.cfg.Member.Learn(addrs); err != nil {
 		m.cfg.Logger.Debug("where the masters are is not kept", "error", err)
@@ -83,7 +78,7 @@ func (m *Conn) learn(reply any) {
 func (m *Conn) hear(cluster uint64, addrs []string) {
 	m.cluster.CompareAndSwap(0, cluster)
 	now := m.turn.Load()
-	next := &turn{rpc.Addresses(now.addrs, addrs), now.at, now.left}
+	next := &turn{rpc.Addresses(now.addrs, addrs), now.at}
 	if len(next.addrs) > len(now.addrs) {
 		m.turn.CompareAndSwap(now, next)
 	}
@@ -217,7 +212,7 @@ func (m *Conn) own() dfs.ServerID {
 // blame moves on to the next master unless somebody has already.
 func (m *Conn) blame(t *turn) {
 	if len(t.addrs) > 1 {
-		m.turn.CompareAndSwap(t, newTurn(t.addrs, (t.at+1)%len(t.addrs)))
+		m.turn.CompareAndSwap(t, &turn{t.addrs, (t.at + 1) % len(t.addrs)})
 	}
 }
 
@@ -238,17 +233,26 @@ func (m *Conn) whenSilent(ctx context.Context, t *turn, giveUp context.CancelFun
 		tick := time.NewTicker(lookEvery)
 		defer tick.Stop()
 		for waiting() {
+			next := m.found.Load()
 			m.look(ctx, t)
 			select {
-			case <-t.left:
-				giveUp()
-				return
+			case <-next.done:
+				if next.leads != t.addrs[t.at] {
+					giveUp()
+					return
+				}
 			case <-ctx.Done():
 				return
 			case <-tick.C:
 			}
 		}
 	})
+}
+
+// finding is the next master that look finds to lead.
+type finding struct {
+	done  chan struct{} // closed when leads is set
+	leads string
 }
 
 // look asks the other masters whether they lead, unless somebody does already, and turns to one that
@@ -259,11 +263,17 @@ func (m *Conn) look(ctx context.Context, t *turn) {
 	}
 	defer m.looking.Store(false)
 	others := slices.Delete(slices.Clone(t.addrs), t.at, t.at+1)
-	at := slices.Index(t.addrs, m.cfg.Pool.FindServing(ctx, others, m.own()))
-	if at >= 0 && m.turn.CompareAndSwap(t, newTurn(t.addrs, at)) {
-		m.cfg.Logger.Debug("a master does not answer, and another one leads", "silent", t.addrs[t.at], "leads", t.addrs[at])
-		close(t.left)
+	leads := m.cfg.Pool.FindServing(ctx, others, m.own())
+	if leads == "" {
+		return
 	}
+	m.cfg.Logger.Debug("a master does not answer, and another one leads", "silent", t.addrs[t.at], "leads", leads)
+	if now := m.turn.Load(); slices.Contains(now.addrs, leads) {
+		m.turn.CompareAndSwap(now, &turn{now.addrs, slices.Index(now.addrs, leads)})
+	}
+	found := m.found.Swap(&finding{done: make(chan struct{})})
+	found.leads = leads
+	close(found.done)
 }
 
 // line is a connection on which requests show their permits, and whose replies are noted.

@@ -127,12 +127,13 @@ type Conn struct {
 
 	// Of calls (calls.go).
 	login   login
-	turn    atomic.Pointer[turn]  // which master to try first
-	cluster atomic.Uint64         // of the first master that has said so
-	looking atomic.Bool           // for another one that leads
-	seen    atomic.Uint64         // the highest Raft index in any reply: what later reads must reflect
-	failed  atomic.Pointer[error] // why the latest attempt of a call got no answer; nil: it got one
-	near    atomic.Pointer[near]  // nil before the first session
+	turn    atomic.Pointer[turn]    // which master to try first
+	cluster atomic.Uint64           // of the first master that has said so
+	looking atomic.Bool             // for another one that leads
+	found   atomic.Pointer[finding] // what that will come to
+	seen    atomic.Uint64           // the highest Raft index in any reply: what later reads must reflect
+	failed  atomic.Pointer[error]   // why the latest attempt of a call got no answer; nil: it got one
+	near    atomic.Pointer[near]    // nil before the first session
 
 	// Of sessions and streams (session.go, stream.go).
 	opening chan struct{}                    // held while a session is being opened
@@ -152,7 +153,8 @@ func New(cfg Config) *Conn {
 	m := &Conn{cfg: cfg, opening: make(chan struct{}, 1), busy: make(chan struct{}, 1), Clock: newClock()}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.login.m = m
-	m.turn.Store(newTurn(cfg.Addrs, 0))
+	m.turn.Store(&turn{addrs: cfg.Addrs})
+	m.found.Store(&finding{done: make(chan struct{})})
 	m.Handles, m.Accesses, m.Permits = newHandles(m), newAccesses(m), newPermits(m)
 	return m
 }
