@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"dfs/internal/dfs"
@@ -18,9 +19,12 @@ import (
 	"dfs/master/raftlog"
 )
 
-// Salvage writes a backup of what is whole in the data directory of a master that does not start any more: of the materialised state or, where that is damaged too, of the last checkpoint; then
-// older says why. The log is not looked at: changes that only it has are missing. The directory keeps what it holds. Errors name it and what to do.
-func Salvage(ctx context.Context, dir, software string, w io.Writer) (older, err error) {
+// Salvage writes a backup of what is whole in the data directory of a master that does not start any more:
+// the materialised state or, where that is damaged, the last checkpoint, and then all entries of the log,
+// committed or not. These are applied to a copy, which lies in scratch meanwhile. lacks says why the
+// backup may be older than the master's last moment. The directory keeps what it holds. Errors name it
+// and what to do.
+func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (lacks, err error) {
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "master data directory %s", dir)
 	}
@@ -37,18 +41,55 @@ func Salvage(ctx context.Context, dir, software string, w io.Writer) (older, err
 		return nil, fmt.Errorf("master data directory %s: %w", dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	h := backup.Header{Time: time.Now(), Software: software}
-	if older = salvageState(ctx, filepath.Join(dir, stateDir), h, w); older == nil || ctx.Err() != nil {
-		return nil, older
+	db, done, lacks, err := salvageState(ctx, disk, scratch)
+	if err != nil {
+		return nil, fmt.Errorf("master data directory %s: %w", dir, err)
 	}
-	if err := salvageCheckpoint(ctx, disk, h, w); err != nil {
-		return nil, fmt.Errorf("master data directory %s: nothing in it can be used, restore the latest backup: %w", dir, errors.Join(older, err))
+	defer func() { err = errors.Join(err, done()) }()
+	h := backup.Header{Time: time.Now(), Software: software, Index: db.Applied()}
+	if h.Cluster, err = clusterOf(db); err != nil {
+		return nil, fmt.Errorf("master data directory %s: nothing in it can be used, restore the latest backup: %w", dir, errors.Join(err, lacks))
 	}
-	return older, nil
+	return lacks, backup.Write(w, h, func(w io.Writer) error { return db.WriteSnapshot(ctx, h.Index, w) })
 }
 
-// salvageState writes a backup of the materialised state, after it has proved to be whole. Nothing is written with an error, but one of w.
-func salvageState(ctx context.Context, dir string, h backup.Header, w io.Writer) error {
+// salvageState returns the latest state that a directory leads to, which may be empty; done ends its use.
+func salvageState(ctx context.Context, disk *vfs.Disk, scratch string) (db *kv.DB, done func() error, lacks, err error) {
+	tmp, err := os.MkdirTemp(scratch, "salvage-")
+	if err != nil {
+		return nil, nil, nil, fmt.Errorf("a copy of the state: %w", err)
+	}
+	if db, err = kv.Open(tmp, kv.Options{}); err != nil {
+		return nil, nil, nil, errors.Join(err, os.RemoveAll(tmp))
+	}
+	done = func() error { return errors.Join(db.Close(), os.RemoveAll(tmp)) }
+	f := fsm.New(db, fsm.Config{})
+	stateErr := copyState(ctx, filepath.Join(disk.Dir(), stateDir), f)
+	if stateErr != nil {
+		stateErr = fmt.Errorf("the state cannot be used: %w", stateErr)
+		_, in, err := raftlog.Checkpoint(ctx, disk, logDir)
+		if err == nil {
+			err = f.Restore(in)
+		}
+		if err != nil {
+			stateErr = errors.Join(stateErr, err)
+		}
+	}
+	from := db.Applied()
+	logErr := raftlog.Replay(ctx, disk, logDir, from, f)
+	if err := errors.Join(ctx.Err(), f.Err()); err != nil {
+		return nil, nil, nil, errors.Join(err, done())
+	}
+	if logErr != nil {
+		lacks = errors.Join(stateErr, fmt.Errorf("what follows index %d in the log cannot be used: %w", db.Applied(), logErr))
+	} else if db.Applied() == from { // nothing shows that the log ends here
+		lacks = stateErr
+	}
+	return db, done, lacks, nil
+}
+
+// copyState gives a state machine the materialised state in a directory, if that proves to be whole.
+func copyState(ctx context.Context, dir string, to *fsm.FSM) error {
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) == 0 { // opening it would make a new one
 		return dfserr.Errorf(dfserr.ErrNotExist, "the state in %s", dir)
 	}
@@ -56,13 +97,12 @@ func salvageState(ctx context.Context, dir string, h backup.Header, w io.Writer)
 	if err != nil {
 		return err
 	}
-	err = db.VerifyHash(ctx)
-	if err == nil {
-		h.Index = db.Applied()
-		h.Cluster, err = clusterOf(db)
-	}
-	if err == nil {
-		err = backup.Write(w, h, func(w io.Writer) error { return db.WriteSnapshot(ctx, h.Index, w) })
+	if err = db.VerifyHash(ctx); err == nil {
+		r, w := io.Pipe()
+		var wg sync.WaitGroup
+		wg.Go(func() { w.CloseWithError(db.WriteSnapshot(ctx, db.Applied(), w)) })
+		err = to.Restore(r)
+		wg.Wait()
 	}
 	return errors.Join(err, db.Close())
 }
@@ -79,25 +119,4 @@ func clusterOf(db *kv.DB) (dfs.ClusterID, error) {
 		err = dfserr.Errorf(dfserr.ErrCorrupt, "the state at index %d has no cluster", v.Index())
 	}
 	return id, err
-}
-
-// salvageCheckpoint writes a backup of the last checkpoint.
-func salvageCheckpoint(ctx context.Context, disk vfs.FS, h backup.Header, w io.Writer) error {
-	_, in, err := raftlog.Checkpoint(ctx, disk, logDir)
-	if err != nil {
-		return err
-	}
-	info, err := kv.ReadSnapshot(ctx, in, func(kv.SnapshotInfo, []byte, []byte) error { return nil })
-	if err = errors.Join(err, in.Close()); err != nil {
-		return err
-	}
-	if _, in, err = raftlog.Checkpoint(ctx, disk, logDir); err != nil {
-		return err
-	}
-	h.Cluster, h.Index = info.Cluster, info.Index
-	err = backup.Write(w, h, func(w io.Writer) error {
-		_, err := io.Copy(w, in)
-		return err
-	})
-	return errors.Join(err, in.Close())
 }

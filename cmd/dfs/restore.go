@@ -67,7 +67,7 @@ func salvageCommand(env *environ) *cobra.Command {
 		Use: "salvage FILE", Short: "Make a backup out of the directory of a master that does not start any more",
 		Long: `Make a backup out of the directory of a master that does not start any more. Options, variables and configuration file are those of 'dfs master'.
 
-Usually all that is lost is what was changed in the last moments. Then move the directory away, keep it, and 'dfs admin restore' the backup. A backup that a working master has made
+It has all that the state and the log lead to; a copy of the state lies beside FILE meanwhile. Then move the directory away, keep it, and 'dfs admin restore' the backup. A backup that a working master has made
 is better if it is newer.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -79,16 +79,16 @@ is better if it is newer.`,
 			if err != nil {
 				return err
 			}
-			var older error
+			var lacks error
 			h, err := backup.Put(disk, filepath.Base(name), replace, func(w io.Writer) (err error) {
-				older, err = master.Salvage(cmd.Context(), settings.Dir, version, w)
+				lacks, err = master.Salvage(cmd.Context(), settings.Dir, filepath.Dir(name), version, w)
 				return err
 			})
 			if err = errors.Join(err, disk.Close()); err != nil {
 				return err
 			}
-			if older != nil {
-				prose(env.err, "dfs: the state is damaged, this is the last checkpoint, which may be much older: %v\n", older)
+			if lacks != nil {
+				prose(env.err, "dfs: the backup may be older than the master's last moment: %v\n", lacks)
 			}
 			prose(env.out, "%s: cluster %s as of index %d\n", name, h.Cluster, h.Index)
 			return nil
