@@ -46,8 +46,18 @@ func (c *Client) ListMasters(ctx context.Context) (all []MasterInfo, err error) 
 // RemoveMaster ends the membership of a master for good; it is named by name, id or address. Refusal says
 // why it stays, and what to do. Only administrators may.
 func (c *Client) RemoveMaster(ctx context.Context, name string) (refusal string, err error) {
+	return c.removeMaster(ctx, &dfsv1.RemoveMasterRequest{Master: name})
+}
+
+// ReplaceMaster is RemoveMaster for one of three whose vote goes to a fourth. It is refused until that
+// one has joined, and is up to date.
+func (c *Client) ReplaceMaster(ctx context.Context, name string) (refusal string, err error) {
+	return c.removeMaster(ctx, &dfsv1.RemoveMasterRequest{Master: name, Replace: true})
+}
+
+func (c *Client) removeMaster(ctx context.Context, req *dfsv1.RemoveMasterRequest) (refusal string, err error) {
 	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		r, err := m.RemoveMaster(ctx, &dfsv1.RemoveMasterRequest{Master: name})
+		r, err := m.RemoveMaster(ctx, req)
 		refusal = r.GetRefusal()
 		return err
 	})

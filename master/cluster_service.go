@@ -58,7 +58,3 @@ func (s clusterService) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseR
 	}
 	return reply, s.leads(l) // another reign would not know of the lease
 }
-
-func (s clusterService) Announce(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.AnnounceReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).admit)
-}

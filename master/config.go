@@ -71,6 +71,8 @@ type Config struct {
 	// CacheBytes bounds the metadata caches together. [128 MiB]
 	CacheBytes int64
 
+	// Clock replaces the machine's date and time, in tests.
+	Clock func() time.Time
 	// Faults, in tests, decides the fate of calls to chunkservers.
 	Faults rpc.FaultFunc
 	// Software is the version shown to others.
@@ -135,6 +137,9 @@ func (c Config) withDefaults() Config {
 	c.ServingLease = cmp.Or(c.ServingLease, dfs.ServingLease)
 	c.HeartbeatInterval = cmp.Or(c.HeartbeatInterval, c.ServingLease/4)
 	c.CacheBytes = cmp.Or(c.CacheBytes, 128*dfs.MiB)
+	if c.Clock == nil {
+		c.Clock = time.Now
+	}
 	if c.Network == nil {
 		c.Network = rpc.TCP()
 	}

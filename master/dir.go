@@ -262,9 +262,10 @@ func (d *dataDir) markFormatted() error {
 	return nil
 }
 
-// copyAnew has the next start remove what is here, and copy it from other masters.
+// copyAnew has the next start remove what is here, and copy it from other masters. It has another id
+// then: the first entries that it gets may name the old one as the only voter.
 func (d *dataDir) copyAnew() error {
-	next := identity{Format: joiningFormat, Cluster: d.ident.Cluster, Node: d.ident.Node, Anew: true}
+	next := identity{Format: joiningFormat, Cluster: d.ident.Cluster, Node: randomID(), Anew: true}
 	return writeFileDurably(d.path, identityFile, next.encode())
 }
 

@@ -1,14 +1,17 @@
 package master
 
 import (
+	"errors"
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/master/cluster"
 )
 
 // Figures say how the cluster is, for who watches it.
 type Figures struct {
+	Leads                             bool // if not, only Applied is known here
 	Applied                           dfs.Index
 	Inodes, Chunks                    int64
 	Bytes                             int64 // of all files
@@ -20,9 +23,13 @@ type Figures struct {
 	Backup                            time.Time // of the newest that is known; zero: none
 }
 
-// Figures returns what is known now. ErrNotLeader, ErrUnavailable: nothing is.
+// Figures returns what is known now. ErrNotLeader: no master leads, as far as this one knows.
+// ErrUnavailable: it has failed.
 func (m *Master) Figures() (Figures, error) {
 	l, err := m.lead()
+	if errors.Is(err, dfserr.ErrNotLeader) && m.leaderKnown() {
+		return Figures{Applied: m.node.Applied()}, nil
+	}
 	if err != nil {
 		return Figures{}, err
 	}
@@ -37,9 +44,18 @@ func (m *Master) Figures() (Figures, error) {
 	}
 	space, standing := l.replicas.Totals(), l.replicas.Standing()
 	f := Figures{
-		Applied: v.Index(), Inodes: stats.Inodes, Chunks: stats.Chunks, Bytes: stats.Bytes, Capacity: space.Capacity, Free: space.Free,
+		Leads: true, Applied: v.Index(), Inodes: stats.Inodes, Chunks: stats.Chunks, Bytes: stats.Bytes, Capacity: space.Capacity, Free: space.Free,
 		UnderReplicated: standing.Under, Missing: standing.Missing, Corrupt: standing.Corrupt, Repairs: standing.Running,
 		SafeMode: l.replicas.SafeMode().On, Backup: m.dir.newestBackup(),
+	}
+	masters, err := v.Masters()
+	if err != nil {
+		return Figures{}, err
+	}
+	for _, r := range masters { // another one may have made the latest
+		if at := time.Unix(0, r.GetBackupNs()); r.GetBackupNs() != 0 && at.After(f.Backup) {
+			f.Backup = at
+		}
 	}
 	for _, s := range l.replicas.Servers() {
 		switch s.State {

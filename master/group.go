@@ -21,7 +21,7 @@ import (
 
 // The group of masters: one, or three of which any one may fail. Each announces itself to the leader,
 // which takes it in as one that copies everything, and gives the second and the third their votes
-// together: of two, both would be needed.
+// together: of two, both would be needed. A fourth is a spare, until it gets the vote of one that goes.
 
 const (
 	// groupEvery is how often the leader looks at the others.
@@ -31,10 +31,10 @@ const (
 	upToDateWithin = time.Second
 	upToDateLag    = 250
 	upToDateFor    = 2 * time.Second
-	// progressEvery is how often it is noted what each has on its disk.
-	progressEvery = 20 * time.Second
+	// progressEvery is how often it is noted what each has on its disk, while there are changes.
+	progressEvery = time.Second
 	// mostMasters is how many there may be.
-	mostMasters = 3
+	mostMasters = 4
 )
 
 // masterID writes a master's id as the log and people know it.
@@ -53,7 +53,7 @@ func (m *Master) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 	return &dfsv1.MasterRecord{
 		Name: name, Addr: atHost(m.Addr(), known.GetAddr()), RaftAddr: atHost(m.node.Addr(), known.GetRaftAddr()), Level: fsm.Level, Software: m.cfg.Software,
 		Noted: known.GetNoted(), Full: m.space.Check() != nil, BackupNs: m.dir.backups.report().GetMadeAtNs(),
-		Summed: uint64(summed), Sum: sum.Bytes(), Differs: m.differing(),
+		Summed: uint64(summed), Sum: sum.Bytes(), Differs: m.differing(), Only: m.oneMaster.some(),
 	}
 }
 
@@ -139,6 +139,12 @@ func addrs(records map[uint64]*dfsv1.MasterRecord, leads uint64) (all []string) 
 	return all
 }
 
+// leaderKnown reports whether this master hears one that leads.
+func (m *Master) leaderKnown() bool {
+	_, id := m.node.Leader()
+	return id != "" && id != m.node.ID()
+}
+
 // recordOf returns what is known of another master, nil when that is nothing.
 func (m *Master) recordOf(id string) *dfsv1.MasterRecord {
 	n, err := strconv.ParseUint(id, 16, 64)
@@ -151,9 +157,6 @@ func (m *Master) recordOf(id string) *dfsv1.MasterRecord {
 	}
 	return all[n]
 }
-
-// raftAddr returns where another master listens for this one.
-func (m *Master) raftAddr(id string) string { return m.recordOf(id).GetRaftAddr() }
 
 // had returns up to where another master is known to have had the log.
 func (m *Master) had(id string) dfs.Index { return dfs.Index(m.recordOf(id).GetNoted()) }
@@ -216,16 +219,16 @@ func (l *leader) noteMasters() (map[string]*dfsv1.MasterRecord, error) {
 // upToDate keeps since when masters have been up to date.
 type upToDate map[string]time.Time
 
+// keepsUp reports whether a member is heard, and lacks little of what the leader has.
+func (l *leader) keepsUp(m raftlog.Member) bool {
+	return time.Since(m.Heard) < upToDateWithin && m.Last+upToDateLag >= l.node.Last()
+}
+
 // look returns those without a vote that could get one.
-func (u upToDate) look(all []raftlog.Member, self string) (ready []string) {
-	now, last := time.Now(), dfs.Index(0)
+func (u upToDate) look(all []raftlog.Member, keepsUp func(raftlog.Member) bool) (ready []string) {
+	now := time.Now()
 	for _, m := range all {
-		if m.ID == self {
-			last = m.Last
-		}
-	}
-	for _, m := range all {
-		if m.Voter || now.Sub(m.Heard) > upToDateWithin || m.Last+upToDateLag < last {
+		if m.Voter || !keepsUp(m) {
 			delete(u, m.ID)
 			continue
 		}
@@ -238,36 +241,57 @@ func (u upToDate) look(all []raftlog.Member, self string) (ready []string) {
 	return ready
 }
 
-// groupLoop gives votes, so that their number is odd.
+// lockGroup makes the caller the one that changes the masters' records and votes.
+func (l *leader) lockGroup(ctx context.Context) (unlock func(), err error) {
+	select {
+	case l.group <- struct{}{}:
+		return func() { <-l.group }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// groupLoop gives votes, so that their number is odd, and notes how far each master has come.
 func (l *leader) groupLoop(ctx context.Context) {
 	tick := time.NewTicker(groupEvery)
 	defer tick.Stop()
-	seen, noted := upToDate{}, time.Now()
+	seen, noted := upToDate{}, progress{at: time.Now()}
 	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
+		unlock, err := l.lockGroup(ctx)
+		if err != nil {
+			return
+		}
 		if err := l.settleVotes(ctx, seen); err != nil && ctx.Err() == nil {
 			l.log.Warn("the votes of the masters are not settled", "error", err)
 		}
-		if time.Since(noted) < progressEvery {
-			continue
-		}
-		if err := l.noteProgress(ctx); err != nil && ctx.Err() == nil {
+		if err := l.noteProgress(ctx, &noted); err != nil && ctx.Err() == nil {
 			l.log.Debug("how far the masters have come is not noted", "error", err)
 		}
-		noted = time.Now()
+		unlock()
 	}
+}
+
+// progress is what noteProgress remembers.
+type progress struct {
+	at      time.Time // when it has looked last
+	own     dfs.Index // its latest entry
+	changed dfs.Index // up to here the log had other entries than those, which need no note themselves
 }
 
 // noteProgress has the state know what each master has on its disk, so that one is recognised that comes
 // back with less.
-func (l *leader) noteProgress(ctx context.Context) error {
-	all, committed := l.node.Members(), l.node.Committed()
-	if len(all) == 1 {
+func (l *leader) noteProgress(ctx context.Context, p *progress) error {
+	if !l.shared.Load() && l.crowd.Load() == nil || time.Since(p.at) < progressEvery {
 		return nil
+	}
+	all, committed := l.node.Members(), l.node.Committed()
+	if p.at = time.Now(); committed > p.own {
+		p.changed = committed
 	}
 	v, err := l.view()
 	if err != nil {
@@ -280,20 +304,52 @@ func (l *leader) noteProgress(ctx context.Context) error {
 	}
 	for _, m := range all {
 		id, err := strconv.ParseUint(m.ID, 16, 64)
-		has, known := uint64(min(m.Last, committed)), records[id]
-		if err != nil || known == nil || known.GetRemoved() || has <= known.GetNoted() {
+		known := records[id]
+		if err != nil || known == nil || known.GetRemoved() {
 			continue
 		}
 		record := proto.CloneOf(known)
 		if id == l.id {
 			record = l.record(known)
 		}
-		record.Noted = has
-		if _, err := l.propose(ctx, masterCommand(id, record)); err != nil {
+		if known.GetNoted() < uint64(p.changed) {
+			record.Noted = max(known.GetNoted(), uint64(min(m.Last, committed)))
+		}
+		if proto.Equal(record, known) {
+			continue
+		}
+		res, err := l.propose(ctx, masterCommand(id, record))
+		if err != nil {
 			return err
+		}
+		if committed++; dfs.Index(res.GetIndex()) == committed { // nothing has come in between
+			p.own = committed
 		}
 	}
 	return nil
+}
+
+// dismiss ends a membership for good. The group is locked.
+func (l *leader) dismiss(ctx context.Context, member string) error {
+	id, err := strconv.ParseUint(member, 16, 64)
+	if err == nil {
+		err = l.node.Remove(ctx, member)
+	}
+	if err == nil { // or else by the next leader, see ensureRecord
+		_, err = l.propose(ctx, masterCommand(id, nil))
+	}
+	return err
+}
+
+// displaced returns a master that is silent, and at whose address a newcomer is ready; "": none.
+func displaced(records map[string]*dfsv1.MasterRecord, all []raftlog.Member, ready []string) string {
+	for _, m := range all {
+		same := func(id string) bool { return id != m.ID && records[id].GetAddr() == records[m.ID].GetAddr() }
+		if time.Since(m.Heard) > upToDateFor && slices.ContainsFunc(ready, same) {
+			return m.ID
+		}
+	}
+	return ""
 }
 
 func (l *leader) settleVotes(ctx context.Context, seen upToDate) error {
@@ -317,7 +373,11 @@ func (l *leader) settleVotes(ctx context.Context, seen upToDate) error {
 	if err != nil {
 		return err
 	}
-	ready := slices.DeleteFunc(seen.look(all, l.node.ID()), func(id string) bool { return id == odd })
+	ready := slices.DeleteFunc(seen.look(all, l.keepsUp), func(id string) bool { return id == odd })
+	if old := displaced(records, all, ready); old != "" {
+		l.log.Info("a master has joined at the address of a silent one, and takes its place", "silent", old, "addr", records[old].GetAddr())
+		return l.dismiss(ctx, old)
+	}
 	var voters []string // other ones
 	for _, m := range all {
 		if m.Voter && m.ID != l.node.ID() {
@@ -325,7 +385,7 @@ func (l *leader) settleVotes(ctx context.Context, seen upToDate) error {
 		}
 	}
 	switch {
-	case len(voters)%2 == 0 && len(ready) >= 2 && len(voters) < mostMasters-1:
+	case len(voters) == 0 && len(ready) >= 2:
 		if err := l.endIntents(ctx); err != nil {
 			return err
 		}

@@ -41,6 +41,7 @@ type leader struct {
 	oneMaster *oneMaster
 	made      func(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) // told of intents that were made
 	record    func(known *dfsv1.MasterRecord) *dfsv1.MasterRecord                 // of this master
+	raftAddr  func(id string) string                                              // where another one is called
 
 	replicas  *replicas.Replicas
 	sessions  *sessionTable
@@ -58,6 +59,7 @@ type leader struct {
 	masters atomic.Pointer[[]string] // where they are; nil: there is one
 	crowd   atomic.Pointer[crowd]    // nil: there is one master, or nobody has looked yet
 	shared  atomic.Bool              // others could lead as well: no intents are taken
+	group   chan struct{}            // has a token while masters' records and votes are changed, also across proposals
 	setting sync.Mutex               // held while settings of the cluster are changed, also across proposals
 
 	gate       *gate                              // nil: connections are plain
@@ -72,8 +74,8 @@ type leader struct {
 // newLeader reads what the reign begins with.
 func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l := &leader{
-		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.ident.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm, node: m.node, space: m.space, intents: m.intents, backups: &m.dir.backups, oneMaster: &m.oneMaster, made: m.noteMade, record: m.record, gate: m.gate,
-		reclaim: make(chan struct{}, 1), ctx: ctx, recalled: filepath.Join(m.cfg.Dir, recalledFile),
+		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.ident.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm, node: m.node, space: m.space, intents: m.intents, backups: &m.dir.backups, oneMaster: &m.oneMaster, made: m.noteMade, record: m.record, raftAddr: m.raftAddr, gate: m.gate,
+		reclaim: make(chan struct{}, 1), group: make(chan struct{}, 1), ctx: ctx, recalled: filepath.Join(m.cfg.Dir, recalledFile),
 	}
 	l.shared.Store(len(m.node.Members()) > 1)
 	l.sessions = newSessionTable(m.cfg.SessionTTL, l.handlesGone)
@@ -102,7 +104,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.clock = clock{host: time.Now, last: latest}
+	l.clock = clock{host: m.cfg.Clock, last: latest}
 	l.former = l.formerRecalled(l.beganAt)
 	values, err := l.settingsIn(v)
 	if err != nil {

@@ -2,7 +2,6 @@ package master
 
 import (
 	"context"
-	"time"
 
 	"dfs/internal/dfserr"
 	"dfs/internal/planted"
@@ -59,7 +58,7 @@ func (m *Master) proposeFirst(ctx context.Context, cmd *dfsv1.Command) error {
 	if err != nil {
 		return err
 	}
-	now := clock{host: time.Now, last: latest}
+	now := clock{host: m.cfg.Clock, last: latest}
 	cmd.TimeNs = now.now().UnixNano()
 	b, err := fsm.Encode(cmd)
 	if err != nil {

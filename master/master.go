@@ -76,6 +76,7 @@ type Master struct {
 	strangers strangersNoted
 	turns     *turns
 	oneMaster oneMaster
+	moves     moves
 
 	ctx    context.Context // ends with Close; the process's own, not a caller's
 	cancel context.CancelFunc
@@ -192,7 +193,11 @@ func (m *Master) start(ctx context.Context) error {
 	m.wg.Go(func() {
 		select {
 		case <-m.node.Failed():
-			m.fail(m.node.Err())
+			if err := m.node.Err(); errors.Is(err, dfserr.ErrServerConflict) {
+				m.superseded(err)
+			} else {
+				m.fail(err)
+			}
 		case <-m.ctx.Done():
 		}
 	})
@@ -357,9 +362,13 @@ func (m *Master) reign(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
+	m.moves.welcome.Store(true)
+	m.moves.noteLeader(true)
+	m.oneMaster.give(false)
 	l, err := m.begin(ctx)
 	if err != nil {
-		if ctx.Err() == nil && !errors.Is(err, dfserr.ErrNotLeader) {
+		// A proposal fails with the lead, before ctx ends.
+		if ctx.Err() == nil && !errors.Is(err, dfserr.ErrNotLeader) && m.node.IsLeader() {
 			m.fail(err)
 		}
 		return

@@ -40,7 +40,7 @@ func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 		if r.GetRemoved() {
 			continue
 		}
-		one := &dfsv1.ListMastersReply_Master{Id: id, Name: r.GetName(), Addr: r.GetAddr(), Software: r.GetSoftware(), Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[masterID(id)]}
+		one := &dfsv1.ListMastersReply_Master{Id: id, Name: r.GetName(), Addr: r.GetAddr(), Software: r.GetSoftware(), Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[masterID(id)], Only: r.GetOnly()}
 		for _, m := range all {
 			if m.ID != masterID(id) {
 				continue
@@ -92,6 +92,11 @@ func isCalled(m *dfsv1.ListMastersReply_Master, name string) bool {
 }
 
 func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest) (*dfsv1.RemoveMasterReply, error) {
+	unlock, err := l.lockGroup(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
 	m, refusal, err := l.findMaster(ctx, r.GetMaster())
 	if err != nil || refusal != "" {
 		return &dfsv1.RemoveMasterReply{Refusal: refusal}, err
@@ -99,24 +104,32 @@ func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 	if m.GetLeads() {
 		return &dfsv1.RemoveMasterReply{Refusal: "it leads. Hand the lead over first: 'dfs admin masters lead OTHER'"}, nil
 	}
-	answer := 0 // voters that would be left and answer
-	left := 0
+	id, spare := masterID(m.GetId()), ""
+	left, answer := 0, 0 // voters that would be left, and those of them that answer
 	for _, other := range l.node.Members() {
-		if other.Voter && other.ID != masterID(m.GetId()) {
+		switch {
+		case other.ID == id:
+		case other.Voter:
 			left++
 			if time.Since(other.Heard) < upToDateWithin {
 				answer++
 			}
+		case l.keepsUp(other):
+			spare = other.ID
 		}
 	}
-	if answer <= left/2 {
+	switch {
+	case answer <= left/2:
 		return &dfsv1.RemoveMasterReply{Refusal: "the others would have no majority that answers"}, nil
+	case r.GetReplace() && spare == "":
+		return &dfsv1.RemoveMasterReply{Refusal: "no master without a vote is up to date, which could take its place. " +
+			"Have one join ('dfs admin token master'), and wait until 'dfs admin masters' shows it so"}, nil
 	}
-	id := masterID(m.GetId())
-	if err := l.node.Remove(ctx, id); err != nil {
-		return nil, err
+	ctx, release := l.lasting(ctx)
+	defer release()
+	if err = l.dismiss(ctx, id); err == nil && left == 2 && spare != "" {
+		err = l.node.GiveVote(ctx, spare)
 	}
-	_, err = l.propose(ctx, masterCommand(m.GetId(), nil))
 	return &dfsv1.RemoveMasterReply{}, err
 }
 
@@ -139,5 +152,7 @@ func (l *leader) handOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1
 		id = masterID(m.GetId())
 	}
 	l.oneMaster.give(true)
-	return &dfsv1.HandOverReply{}, l.node.HandOver(ctx, id)
+	err := l.node.HandOver(ctx, id)
+	l.oneMaster.give(err == nil || !l.node.IsLeader())
+	return &dfsv1.HandOverReply{}, err
 }

@@ -55,7 +55,18 @@ func (o *oneMaster) callers() []string {
 	return slices.Sorted(maps.Keys(o.heard))
 }
 
-// give notes that an administrator wants another master to lead, until this process ends.
+// some returns as many callers as fit into a master's record.
+func (o *oneMaster) some() []string {
+	all, size := o.callers(), 0
+	for i, who := range all {
+		if size += len(who); size > 300 {
+			return all[:i]
+		}
+	}
+	return all
+}
+
+// give notes that an administrator wants another master to lead, until this one leads again.
 func (o *oneMaster) give(given bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -119,10 +119,11 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 			if !answer {
 				continue
 			}
-			// The answer lengthens the trust in what is cached, so it must come from a leader: another one's reign begins after this.
-			if _, err := l.node.ReadBarrier(stream.Context()); err != nil {
-				return err
-			}
+		}
+		// The answer lengthens the session, and the trust in what is cached, so it must come from a
+		// leader: another one's reign begins after this.
+		if _, err := l.node.ReadBarrier(stream.Context()); err != nil {
+			return err
 		}
 		if first {
 			out.run()

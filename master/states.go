@@ -14,7 +14,7 @@ import (
 
 // All masters apply the same log, and must come to the same state. Each tells the others what hash its
 // state had at some index, and whose was another one. When two agree that the third differs, that one
-// loses its vote, removes what it has, and copies theirs. Where only two can be compared nobody knows
+// loses its vote, removes what it has, and joins anew. Where only two can be compared nobody knows
 // which is right, and a person is told.
 
 // differing returns the masters that are known to have had another state than this one.
@@ -61,7 +61,7 @@ func oddOne(records map[string]*dfsv1.MasterRecord) string {
 				against++
 			}
 		}
-		if against == 2 {
+		if against >= 2 {
 			return id
 		}
 	}

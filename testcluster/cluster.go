@@ -1,6 +1,6 @@
 // Package testcluster runs whole dfs clusters for tests: this project's, and those of programs that use the SDK.
 //
-// Start gives a Cluster inside the test's process: one master and several chunkservers, either on an in-memory
+// Start gives a Cluster inside the test's process: one or three masters and several chunkservers, either on an in-memory
 // network with in-memory disks (the default, fit for testing/synctest) or on loopback TCP with real directories.
 // StartProcesses gives the same as real processes. Both can kill, pause and restart nodes; Nodes is what they
 // have in common, so that one scenario runs on either.
@@ -108,6 +108,9 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "testcluster: Config.Dir is empty; give a directory such as t.TempDir()")
 	}
 	c := &Cluster{cfg: cfg, mu: make(lock, 1), masters: make([]masterNode, max(1, cfg.MasterCount)), servers: make([]*chunkserver.Server, cfg.Chunkservers)}
+	for i := range c.masters[1:] {
+		c.masters[1+i].empty = true
+	}
 	if !cfg.Real {
 		c.Net = rpc.NewMem()
 	}
@@ -186,10 +189,24 @@ func (c *Cluster) Chunkservers() int { return c.cfg.Chunkservers }
 
 // StartChunkserver implements Nodes; it returns when the chunkserver has registered.
 func (c *Cluster) StartChunkserver(ctx context.Context, i int) error {
+	s, err := c.launchChunkserver(ctx, i)
+	if err != nil {
+		return err
+	}
+	select { // without the lock: masters may have to be started first
+	case <-s.Ready():
+		return nil
+	case <-ctx.Done():
+		return dfserr.Errorf(ctx.Err(), "chunkserver %d has not registered with %v", i, c.Masters())
+	}
+}
+
+// launchChunkserver returns chunkserver i, which it starts unless that runs.
+func (c *Cluster) launchChunkserver(ctx context.Context, i int) (*chunkserver.Server, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.servers[i] != nil {
-		return nil
+		return c.servers[i], nil
 	}
 	host := ChunkserverHost(i)
 	cfg := chunkserver.Config{
@@ -206,7 +223,7 @@ func (c *Cluster) StartChunkserver(ctx context.Context, i int) error {
 	if c.cfg.Certificates {
 		var err error
 		if cfg.Identity, err = c.identity(i); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	if c.cfg.Chunkserver != nil {
@@ -214,19 +231,14 @@ func (c *Cluster) StartChunkserver(ctx context.Context, i int) error {
 	}
 	s, err := chunkserver.New(cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := s.Start(ctx); err != nil {
 		s.Close()
-		return err
+		return nil, err
 	}
 	c.servers[i] = s
-	select {
-	case <-s.Ready():
-		return nil
-	case <-ctx.Done():
-		return dfserr.Errorf(ctx.Err(), "chunkserver %d has not registered with %v", i, cfg.Masters)
-	}
+	return s, nil
 }
 
 // KillChunkserver implements Nodes. Its disk keeps what the process had written, synced or not.

@@ -115,7 +115,9 @@ func (f *failover) leader(ctx context.Context) (Node, error) {
 		if err = errors.Join(err, pause(ctx, failoverRest)); err != nil {
 			return Node{}, err
 		}
-		if slices.ContainsFunc(all, func(m client.MasterInfo) bool { return !m.Votes || m.Behind > 0 || m.Silent < 0 || m.Silent > failoverRest }) {
+		if slices.ContainsFunc(all, func(m client.MasterInfo) bool {
+			return !m.Votes || m.Behind > 0 || m.Silent < 0 || m.Silent > failoverRest
+		}) {
 			continue
 		}
 		for _, n := range f.p.Nodes("master") {

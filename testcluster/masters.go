@@ -3,7 +3,9 @@ package testcluster
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"dfs/internal/dfserr"
@@ -14,10 +16,35 @@ import (
 type masterNode struct {
 	running *master.Master // nil while down
 	addr    string         // "" before its first start
+	joins   bool           // it has not founded the cluster
+	empty   bool           // its directory has yet to be laid out for that
 }
 
 // masterHost returns master i's host on the in-memory network.
 func masterHost(i int) string { return fmt.Sprintf("127.0.0.%d", 1+i) }
+
+// masterDir returns master i's data directory.
+func (c *Cluster) masterDir(i int) string {
+	if i == 0 {
+		return filepath.Join(c.cfg.Dir, "master")
+	}
+	return filepath.Join(c.cfg.Dir, fmt.Sprint("master-", i))
+}
+
+// emptyMaster gives master i, which is down, a new disk: it joins as another one when it starts.
+func (c *Cluster) emptyMaster(i int) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.masters[i].empty = true
+	return os.RemoveAll(c.masterDir(i))
+}
+
+// runningMaster returns master i, nil while it is down.
+func (c *Cluster) runningMaster(i int) *master.Master {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.masters[i].running
+}
 
 // Masters implements Nodes.
 func (c *Cluster) Masters() []string {
@@ -86,7 +113,7 @@ func (c *Cluster) startMaster(ctx context.Context, i int) error {
 		return nil
 	}
 	cfg := master.Config{
-		Dir:     filepath.Join(c.cfg.Dir, "master"),
+		Dir:     c.masterDir(i),
 		Listen:  node.addr,
 		Network: c.network(masterHost(i)),
 		Logger:  c.cfg.Logger.Named("master"),
@@ -96,13 +123,16 @@ func (c *Cluster) startMaster(ctx context.Context, i int) error {
 		cfg.Listen = c.listenAddr(masterHost(i), 7400)
 	}
 	if i > 0 {
-		cfg.Dir, cfg.Masters = fmt.Sprintf("%s-%d", cfg.Dir, i), []string{c.masters[0].addr}
 		cfg.Logger = c.cfg.Logger.Named(fmt.Sprintf("master-%d", i))
-		if node.addr == "" {
-			if err := master.Join(cfg.Dir, c.cluster, 0); err != nil {
-				return err
-			}
+	}
+	if node.empty {
+		if err := master.Join(cfg.Dir, c.cluster, 0); err != nil {
+			return err
 		}
+		node.joins, node.empty = true, false
+	}
+	if node.joins {
+		cfg.Masters = slices.DeleteFunc(c.mastersLocked(), func(addr string) bool { return addr == node.addr })
 	}
 	if c.cfg.Certificates {
 		cfg.KeyDir = c.keyDir()

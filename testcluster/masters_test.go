@@ -2,6 +2,7 @@ package testcluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -114,6 +115,12 @@ func TestTwoMastersComeBack(t *testing.T) {
 // first one, right after the program has ended without a word. What was closed is there, also when that
 // was before the others could go on alone.
 func TestClusterGrows(t *testing.T) {
+	growing := func(i int64) []byte {
+		if i%50 == 49 {
+			return pattern(dfs.MiB, uint64(i))
+		}
+		return pattern(int(1+i*777%9000), uint64(i))
+	}
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			cfg := Config{Chunkservers: 3, MasterCount: 3, alone: true, Client: func(c *client.Config) { c.CacheNames = true }}
@@ -140,7 +147,7 @@ func TestClusterGrows(t *testing.T) {
 						if err != nil {
 							return
 						}
-						if _, err := f.WriteBehindAt(pattern(1+i*777%9000, uint64(i)), 0); err != nil {
+						if _, err := f.WriteBehindAt(growing(int64(i)), 0); err != nil {
 							return
 						}
 						if f.Leave(ctx, time.Now) != nil {
@@ -171,7 +178,7 @@ func TestClusterGrows(t *testing.T) {
 				}
 				reader := cl.dial(ctx, t)
 				for i := range n {
-					wantContent(ctx, t, reader, fmt.Sprint("/home/", i), pattern(int(1+i*777%9000), uint64(i)))
+					wantContent(ctx, t, reader, fmt.Sprint("/home/", i), growing(i))
 				}
 				t.Logf("%d files", n)
 			})
@@ -274,7 +281,7 @@ func TestRestoredFromThree(t *testing.T) {
 		if all, err := c.ListMasters(ctx); err != nil || len(all) != 1 {
 			t.Errorf("masters: %+v, %v", all, err)
 		}
-		cl.masters[1].addr, cl.masters[2].addr = "", ""
+		check(t, errors.Join(cl.emptyMaster(1), cl.emptyMaster(2)))
 		check(t, cl.startMasters(ctx))
 		cl.killMaster(0)
 		check(t, c.Mkdir(ctx, "/d", 0o755))
@@ -331,7 +338,7 @@ func TestOldImageOfAMaster(t *testing.T) {
 		c := cl.dial(ctx, t)
 		mustWriteFile(ctx, t, c, "/before", now)
 		one := (cl.leader() + 1) % 3
-		dir := filepath.Join(cl.cfg.Dir, strings.TrimSuffix(fmt.Sprint("master-", one), "-0"))
+		dir := cl.masterDir(one)
 		image := filepath.Join(t.TempDir(), "image")
 		cl.killMaster(one)
 		check(t, os.CopyFS(image, os.DirFS(dir)))

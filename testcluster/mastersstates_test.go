@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -24,7 +23,7 @@ func TestStateDiffers(t *testing.T) {
 		mustWriteFile(ctx, t, c, "/f", now)
 		odd := (cl.leader() + 1) % 3
 		cl.killMaster(odd)
-		misapply(t, filepath.Join(cl.cfg.Dir, strings.TrimSuffix(fmt.Sprint("master-", odd), "-0"), "state"))
+		misapply(t, filepath.Join(cl.masterDir(odd), "state"))
 		check(t, c.Mkdir(ctx, "/made", 0o755))
 		check(t, cl.startMaster(ctx, odd))
 		for cl.leader() != odd {

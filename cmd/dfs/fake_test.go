@@ -604,6 +604,13 @@ func (f *fakeFS) RemoveMaster(_ context.Context, name string) (string, error) {
 	return "", nil
 }
 
+func (f *fakeFS) ReplaceMaster(ctx context.Context, name string) (string, error) {
+	if len(f.masters) < 4 {
+		return "no master without a vote is up to date", nil
+	}
+	return f.RemoveMaster(ctx, name)
+}
+
 func (f *fakeFS) SetSettings(_ context.Context, values map[string]string) (string, error) {
 	for name, value := range values {
 		at := slices.IndexFunc(f.settings, func(s client.Setting) bool { return s.Name == name })

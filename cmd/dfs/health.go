@@ -120,7 +120,7 @@ func (h *health) masters(all []client.MasterInfo) {
 		case m.Leads:
 		case m.Silent < 0 || m.Silent > masterSilent:
 			away = append(away, m.Name+" "+m.Addr)
-		case m.Behind > masterBehind || !m.Votes && len(all) > 2:
+		case m.Behind > masterBehind || !m.Votes && len(all) == 3:
 			behind = append(behind, m.Name+" "+m.Addr)
 		}
 	}
@@ -140,6 +140,9 @@ func (h *health) masters(all []client.MasterInfo) {
 		if text := onlyKnown(m); text != "" && len(all) > 1 {
 			h.add(healthWarning, "%s", text)
 		}
+	}
+	if len(all) > 3 {
+		h.add(healthWarning, "there is a fourth master, which has no vote: give it that of another one ('dfs admin masters replace')")
 	}
 	if len(all) == 2 {
 		h.add(healthWarning, "there are two masters, of which one is needed: join a third ('dfs admin token master'), or remove one ('dfs admin masters remove')")

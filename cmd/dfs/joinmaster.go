@@ -21,7 +21,7 @@ import (
 // asMaster makes this machine a master and, unless it is one or shall not be one, a chunkserver.
 func (j *joining) asMaster(ctx context.Context, masters []string, token auth.Token, asJSON bool) error {
 	if j.replace != "" {
-		return &usageError{text: "--replace is for chunkservers. To replace a master, 'dfs admin masters remove' the old one, and join the new one"}
+		return &usageError{text: "--replace is for chunkservers. To replace a master, join without it, and then type 'dfs admin masters replace OLD'"}
 	}
 	ca, command, err := j.master(ctx, masters, token)
 	if err != nil {
@@ -41,7 +41,7 @@ func (j *joining) asMaster(ctx context.Context, masters []string, token auth.Tok
 	if asJSON {
 		return json.NewEncoder(j.env.out).Encode(map[string]any{"master": j.masterID, "commands": commands})
 	}
-	prose(j.env.out, "Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells.\n", j.masterID, strings.Join(commands, "\n  "))
+	prose(j.env.out, "Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells. It also names chunkservers and mounts of an earlier build, which know the first master only: upgrade and restart those.\n", j.masterID, strings.Join(commands, "\n  "))
 	return nil
 }
 

@@ -12,51 +12,46 @@ import (
 
 func mastersVerb() *verb {
 	return &verb{
-		name: "masters", under: "admin", usage: "[lead [<master>] | remove <master>]", short: "List the masters, hand the lead over, or remove one",
+		name: "masters", under: "admin", usage: "[lead [<master>] | remove <master> | replace <master>]", short: "List the masters, hand the lead over, remove or replace one",
 		long: `A cluster has one master, or three of which any one may fail. A master is named by the name or address of its machine, or by its id.
 lead hands the lead to another master, any without a name: before its machine is stopped, say. Calls wait for a moment.
-remove ends a membership for good: the machine can join anew, with an empty directory. It is refused while the others have no majority that answers.`,
+remove ends a membership for good: the machine can join anew, with an empty directory. It is refused while the others have no majority that answers.
+replace removes one of three, and gives its vote to a fourth. It is refused until that one has joined, and is up to date.`,
 		max: 2, printsJSON: true, run: runMasters,
 	}
 }
 
 func runMasters(ctx context.Context, sh *shell, args []string) error {
-	refused := ""
-	var err error
+	var do func(ctx context.Context, name string) (refusal string, err error)
 	switch {
 	case len(args) == 0:
-		all, err := sh.fs.ListMasters(ctx)
-		if err != nil {
-			return err
-		}
-		sh.printMasters(all)
-		return nil
 	case args[0] == "lead":
-		name := ""
-		if len(args) == 2 {
-			name = args[1]
-		}
-		all, lerr := sh.fs.ListMasters(ctx)
-		if lerr != nil {
-			return lerr
-		}
-		if refused, err = sh.fs.HandOver(ctx, name); refused == "" && err == nil {
-			sh.printOnly(all)
-		}
-	case args[0] == "remove" && len(args) == 2:
-		refused, err = sh.fs.RemoveMaster(ctx, args[1])
+		do, args = sh.fs.HandOver, append(args, "")
+	case args[0] != "remove" && args[0] != "replace":
+		return usagef("%s: want lead, remove or replace", args[0])
+	case len(args) == 1:
+		return usagef("%s: which master?", args[0])
 	case args[0] == "remove":
-		return usagef("remove: which master?")
+		do = sh.fs.RemoveMaster
 	default:
-		return usagef("%s: want lead or remove", args[0])
+		do = sh.fs.ReplaceMaster
 	}
+	before, err := sh.fs.ListMasters(ctx)
 	if err != nil {
 		return err
 	}
+	if do == nil {
+		sh.printMasters(before)
+		return nil
+	}
+	refused, err := do(ctx, args[1])
 	if refused != "" {
 		return &refusal{text: refused}
 	}
-	return nil
+	if err == nil {
+		sh.printOnly(before)
+	}
+	return err
 }
 
 func (sh *shell) printMasters(all []client.MasterInfo) {

@@ -49,6 +49,10 @@ func (m masterServer) figures(put func(name, help string, value float64, labels 
 		return err
 	}
 	put("applied_index", "Number of the newest change", float64(f.Applied))
+	put("leads", "1 on the master that leads, which alone has the figures of the cluster", oneIf(f.Leads))
+	if !f.Leads {
+		return nil
+	}
 	put("inodes", "Files, directories and links", float64(f.Inodes))
 	put("chunks", "Chunks of files", float64(f.Chunks))
 	put("data_bytes", "Sum of the lengths of all files", float64(f.Bytes))

@@ -125,6 +125,7 @@ type inspector interface {
 	Settings(ctx context.Context) ([]client.Setting, error)
 	ListMasters(ctx context.Context) ([]client.MasterInfo, error)
 	RemoveMaster(ctx context.Context, name string) (refusal string, err error)
+	ReplaceMaster(ctx context.Context, name string) (refusal string, err error)
 	HandOver(ctx context.Context, name string) (refusal string, err error)
 	// SetSettings changes settings of the cluster; refusal says what is wrong. An empty value means the default.
 	SetSettings(ctx context.Context, values map[string]string) (refusal string, err error)

@@ -238,6 +238,10 @@ func (s *sdk) RemoveMaster(ctx context.Context, name string) (refusal string, er
 	return s.c.RemoveMaster(ctx, name)
 }
 
+func (s *sdk) ReplaceMaster(ctx context.Context, name string) (refusal string, err error) {
+	return s.c.ReplaceMaster(ctx, name)
+}
+
 func (s *sdk) HandOver(ctx context.Context, name string) (refusal string, err error) {
 	return s.c.HandOver(ctx, name)
 }

@@ -18,6 +18,9 @@ type greeting struct {
 	// had is the newest entry that the one who is called is known to have had. With less it comes from an
 	// old copy of its disk, and must not vote until it has that again: others have counted on it.
 	had uint64
+	// has is the caller's newest entry. With less than it is known to have had it is not listened to: its
+	// old copy may take it for the only voter.
+	has uint64
 }
 
 const (
@@ -27,13 +30,13 @@ const (
 	maxGreeting      = 1024
 )
 
-// write sends magic, length u32, the three texts, each after its length, and a number.
+// write sends magic, length u32, the three texts, each after its length, and the two numbers.
 func (g greeting) write(c net.Conn, patience time.Duration) error {
 	var body []byte
 	for _, text := range []string{g.cluster, g.from, g.to} {
 		body = appendBytes(body, []byte(text))
 	}
-	body = binary.BigEndian.AppendUint64(body, g.had)
+	body = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(body, g.had), g.has)
 	if err := c.SetWriteDeadline(time.Now().Add(patience)); err != nil {
 		return err
 	}
@@ -66,10 +69,10 @@ func readGreeting(c net.Conn) (g greeting, err error) {
 		}
 		*text = string(part)
 	}
-	if len(body) != 8 {
-		return g, dfserr.Errorf(dfserr.ErrFormat, "%d bytes where a number should be", len(body))
+	if len(body) != 16 {
+		return g, dfserr.Errorf(dfserr.ErrFormat, "%d bytes where two numbers should be", len(body))
 	}
-	g.had = binary.BigEndian.Uint64(body)
+	g.had, g.has = binary.BigEndian.Uint64(body), binary.BigEndian.Uint64(body[8:])
 	return g, c.SetReadDeadline(time.Time{})
 }
 
@@ -84,6 +87,12 @@ func (s *layer) check(c net.Conn) error {
 	case g.to != s.cfg.ID && !planted.Bug("an emptied master votes for the one it was"):
 		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s looks for master %s, which has been here before", g.from, g.to)
 	}
+	if last, alone := s.alone(); alone && last < g.had { // it would lead without them
+		return s.latch.fail(dfserr.Errorf(dfserr.ErrServerConflict, "master %s knows it with entries up to %d, and it has %d, from before there were others", g.from, g.had, last))
+	}
 	s.had.Store(max(s.had.Load(), g.had))
+	if had := uint64(s.cfg.Had(g.from)); g.has < had {
+		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s has had entries up to %d, and calls with %d: its disk is an old copy", g.from, had, g.has)
+	}
 	return nil
 }

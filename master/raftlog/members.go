@@ -26,7 +26,7 @@ func (n *Node) Members() []Member {
 	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
 		m := Member{ID: string(s.ID), Voter: s.Suffrage == raft.Voter}
 		if m.ID == n.cfg.ID {
-			m.Last, m.Heard = dfs.Index(n.raft.LastIndex()), time.Now()
+			m.Last, m.Heard = n.Last(), time.Now()
 		} else if h := n.trans.lastHeard(s.ID); h.term == n.raft.CurrentTerm() {
 			m.Last, m.Heard = h.last, h.at
 		}

@@ -3,13 +3,16 @@ package raftlog
 import (
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
@@ -139,4 +142,48 @@ func TestNoPipeline(t *testing.T) {
 	if _, err := n.trans.AppendEntriesPipeline(raft.ServerID(other), raft.ServerAddress(other)); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
 		t.Errorf("there is a pipeline, %v", err)
 	}
+}
+
+// TestCopyStandsStill: a leader vanishes without a word while it sends its state to a voter, which Raft
+// takes on the goroutine that votes.
+func TestCopyStandsStill(t *testing.T) {
+	g := newGroup(t, nil)
+	defer g.close()
+	id, n := g.leader("")
+	late := g.follower(id)
+	g.reaches(late, propose(t, n, "before"))
+	stream, sent := io.Pipe()
+	defer sent.Close()
+	req := &raft.InstallSnapshotRequest{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: []byte(id)}, SnapshotVersion: raft.SnapshotVersionMax,
+		Term: n.Term(), LastLogIndex: 1000, LastLogTerm: n.Term(), Configuration: raft.EncodeConfiguration(n.raft.GetConfiguration().Configuration()), Size: 1 << 30,
+	}
+	go func() {
+		_ = n.trans.InstallSnapshot(raft.ServerID(late), raft.ServerAddress(late), req, new(raft.InstallSnapshotResponse), stream)
+	}()
+	_, err := sent.Write(make([]byte, 1<<20))
+	must(t, err)
+	n.Abandon()
+	_, next := g.leader(id)
+	propose(t, next, "after")
+}
+
+// TestReadBesideAnAppend: a follower that catches up does not wait for the leader's disk to sync.
+func TestReadBesideAnAppend(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		disk := &slowDisk{FS: vfs.NewMem()}
+		log, err := openLog(disk, ".", 1<<20, newLatch(testLogger()), testLogger())
+		must(t, err)
+		must(t, log.StoreLog(&raft.Log{Index: 1, Data: []byte("old")}))
+		answer, stored := disk.hang(), make(chan error)
+		go func() { stored <- log.StoreLog(&raft.Log{Index: 2}) }()
+		synctest.Wait()
+		var l raft.Log
+		must(t, log.GetLog(1, &l))
+		if err := log.GetLog(2, new(raft.Log)); string(l.Data) != "old" || !errors.Is(err, raft.ErrLogNotFound) {
+			t.Errorf("the old entry is %q, the one that is not synced: %v", l.Data, err)
+		}
+		answer()
+		must(t, errors.Join(<-stored, log.close()))
+	})
 }

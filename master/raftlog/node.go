@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -84,7 +85,8 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if n.layer, err = listen(ctx, cfg, n.latch); err != nil {
 		return nil, err
 	}
-	n.trans = &others{logger: cfg.Logger, closed: n.ctx.Done(), votes: n.mayVote, rpcs: make(chan raft.RPC), heard: make(map[raft.ServerID]heard)}
+	n.layer.alone = n.alone
+	n.trans = &others{logger: cfg.Logger, closed: n.ctx.Done(), votes: n.mayVote, hangUp: n.layer.hangUp, rpcs: make(chan raft.RPC), heard: make(map[raft.ServerID]heard)}
 	n.log.watch = n.trans.watchAppend
 	n.trans.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  n.layer,
@@ -130,10 +132,19 @@ func (n *Node) mayVote() error {
 	return nil
 }
 
+// alone reports whether this node is the only voter, and how far its log goes.
+func (n *Node) alone() (last uint64, is bool) {
+	r := n.trans.raft.Load()
+	if r == nil {
+		return 0, false
+	}
+	voters := slices.DeleteFunc(slices.Clone(r.GetConfiguration().Configuration().Servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
+	return r.LastIndex(), len(voters) == 1 && voters[0].ID == raft.ServerID(n.cfg.ID)
+}
+
 // standAlone has a lone voter stand for election at once: it has nobody to wait for.
 func (n *Node) standAlone() error {
-	id := raft.ServerID(n.cfg.ID)
-	if s := n.raft.GetConfiguration().Configuration().Servers; len(s) != 1 || s[0].ID != id || s[0].Suffrage != raft.Voter {
+	if _, alone := n.alone(); !alone {
 		return nil
 	}
 	answer := make(chan raft.RPCResponse, 1)
@@ -200,6 +211,9 @@ func (n *Node) Addr() string { return n.layer.Listener.Addr().String() }
 
 // Applied returns the index of the newest entry applied here.
 func (n *Node) Applied() dfs.Index { return n.fsm.applied.get() }
+
+// Last returns the index of the newest entry in this node's log.
+func (n *Node) Last() dfs.Index { return dfs.Index(n.raft.LastIndex()) }
 
 // Committed returns the index of the newest entry that a majority has, as far as this node knows.
 func (n *Node) Committed() dfs.Index { return dfs.Index(n.raft.CommitIndex()) }

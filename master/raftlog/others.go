@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"io"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,7 @@ type others struct {
 	raft   atomic.Pointer[raft.Raft] // nil until it has started
 	closed <-chan struct{}
 	votes  func() error // why this node must not vote now
+	hangUp func()       // ends the connections of others
 	rpcs   chan raft.RPC
 
 	mu    sync.Mutex
@@ -86,6 +88,8 @@ func (o *others) pass() {
 					r.Respond(nil, err)
 					continue
 				}
+			case *raft.InstallSnapshotRequest:
+				r.Reader = impatient{r.Reader, o.hangUp}
 			}
 			select {
 			case o.rpcs <- r:
@@ -96,6 +100,21 @@ func (o *others) pass() {
 			return
 		}
 	}
+}
+
+// copyPatience is for how long a copy of the state may stand still. Raft takes it on the goroutine that
+// votes, and would wait for a leader that has vanished until TCP gives up.
+const copyPatience = 3 * time.Second
+
+// impatient is the stream of a snapshot.
+type impatient struct {
+	io.Reader
+	giveUp func()
+}
+
+func (r impatient) Read(p []byte) (int, error) {
+	defer time.AfterFunc(copyPatience, r.giveUp).Stop()
+	return r.Reader.Read(p)
 }
 
 // leads reports whether this node leads another one in a term.

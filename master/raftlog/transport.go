@@ -19,8 +19,9 @@ type layer struct {
 	net.Listener
 	cfg   Config
 	latch *latch
-	had   atomic.Uint64   // greeting.had, the highest so far
-	ctx   context.Context // of dials; ended by Close
+	had   atomic.Uint64                 // greeting.had, the highest so far
+	alone func() (last uint64, is bool) // this node is the only voter; its newest entry
+	ctx   context.Context               // of dials; ended by Close
 	stop  context.CancelFunc
 
 	mu     sync.Mutex
@@ -92,11 +93,23 @@ func (s *layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, er
 	if err != nil {
 		return nil, err
 	}
-	g := greeting{cluster: s.cfg.Cluster, from: s.cfg.ID, to: string(id), had: uint64(s.cfg.Had(string(id)))}
+	last, _ := s.alone()
+	g := greeting{has: last, cluster: s.cfg.Cluster, from: s.cfg.ID, to: string(id), had: uint64(s.cfg.Had(string(id)))}
 	if err := g.write(c, timeout); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return s.track(c, false)
+}
+
+// hangUp ends the connections that others have made.
+func (s *layer) hangUp() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns {
+		if c.accepted {
+			_ = c.Conn.Close() // whoever uses it sees that
+		}
+	}
 }
 
 // Close stops listening and dialling, ends all connections, and waits until Raft has let go of those that it served.

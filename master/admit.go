@@ -1,0 +1,114 @@
+package master
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// What masters do with the announcement of another one.
+
+func (s clusterService) Announce(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.AnnounceReply, error) {
+	switch {
+	case r.GetRecord() == nil || r.GetMaster() == 0:
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a master announces itself without an id, or a record")
+	case dfs.ClusterID(r.GetClusterId()) != s.ClusterID():
+		return nil, dfserr.Errorf(dfserr.ErrWrongCluster, "a master of cluster %s wants to join cluster %s", dfs.ClusterID(r.GetClusterId()), s.ClusterID())
+	}
+	r.Record.Addr, r.Record.RaftAddr = atHost(r.GetRecord().GetAddr(), caller(ctx)), atHost(r.GetRecord().GetRaftAddr(), caller(ctx))
+	reply, err := forwardAtOnce(ctx, s.Master, r, (*leader).admit)
+	if errors.Is(err, dfserr.ErrNotLeader) {
+		err = s.hearOf(masterID(r.GetMaster()), r.GetRecord().GetRaftAddr())
+	}
+	return reply, err
+}
+
+// admit takes a master in that has announced itself, or notes what has changed about it.
+func (l *leader) admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.AnnounceReply, error) {
+	unlock, err := l.lockGroup(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	v, err := l.read(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	all, err := v.Masters()
+	level, levelErr := v.Level()
+	v.Close()
+	if err != nil || levelErr != nil {
+		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "read the masters' records: %v %v", err, levelErr)
+	}
+	known, others := all[r.GetMaster()], 0
+	if err := l.learnAddress(ctx, all[l.id], r.GetDialled()); err != nil {
+		return nil, err
+	}
+	for id, other := range all {
+		if id != r.GetMaster() && !other.GetRemoved() {
+			others++
+		}
+	}
+	for _, m := range l.node.Members() {
+		if m.ID == masterID(r.GetMaster()) && known != nil && l.raftAddr(m.ID) != r.GetRecord().GetRaftAddr() && time.Since(m.Heard) < upToDateWithin {
+			return nil, dfserr.Errorf(dfserr.ErrServerConflict, "master %s runs at %s (was its directory copied? To have this machine join, empty it)", m.ID, known.GetAddr())
+		}
+	}
+	switch {
+	case r.GetRecord().GetLevel() < level:
+		return nil, dfserr.Errorf(dfserr.ErrFormat, "the metadata are of level %d, and the software of master %s knows levels up to %d: use a newer dfs", level, r.GetRecord().GetName(), r.GetRecord().GetLevel())
+	case known.GetRemoved():
+		return nil, dfserr.Errorf(dfserr.ErrServerConflict, "master %s was removed from this cluster: join it anew with an empty directory", masterID(r.GetMaster()))
+	case known == nil && others >= mostMasters:
+		return nil, dfserr.Errorf(dfserr.ErrServerConflict, "there are %d masters already: remove one first ('dfs admin masters')", others)
+	}
+	r.Record.Noted = known.GetNoted()
+	if !proto.Equal(known, r.GetRecord()) {
+		if _, err := l.propose(ctx, masterCommand(r.GetMaster(), r.GetRecord())); err != nil {
+			return nil, err
+		}
+	}
+	if known.GetRaftAddr() != r.GetRecord().GetRaftAddr() || known.GetSoftware() != r.GetRecord().GetSoftware() {
+		l.log.Info("a master has come", "master", masterID(r.GetMaster()), "name", r.GetRecord().GetName(), "addr", r.GetRecord().GetAddr(), "new", known == nil)
+	}
+	if err := l.node.Add(ctx, masterID(r.GetMaster())); err != nil || !r.GetWantsLead() {
+		return &dfsv1.AnnounceReply{}, err
+	}
+	return &dfsv1.AnnounceReply{}, l.giveBack(ctx, masterID(r.GetMaster()))
+}
+
+// giveBack hands the lead to a master that wants it, when it is up to date.
+func (l *leader) giveBack(ctx context.Context, id string) error {
+	for _, m := range l.node.Members() {
+		if m.ID == id && m.Voter && l.keepsUp(m) {
+			l.log.Info("the lead goes to the master that programs of earlier builds know", "master", id)
+			return l.node.HandOver(ctx, id)
+		}
+	}
+	return nil
+}
+
+// caller is the address from which a call comes, for atHost.
+func caller(ctx context.Context) string {
+	return net.JoinHostPort(cmp.Or(rpc.CallerHost(ctx), "127.0.0.1"), "0")
+}
+
+// learnAddress notes where this master was called, if nobody has said yet where it is.
+func (l *leader) learnAddress(ctx context.Context, own *dfsv1.MasterRecord, dialled string) error {
+	now := proto.CloneOf(own)
+	now.Addr, now.RaftAddr = atHost(own.GetAddr(), dialled), atHost(own.GetRaftAddr(), dialled)
+	if proto.Equal(own, now) {
+		return nil
+	}
+	_, err := l.propose(ctx, masterCommand(l.id, now))
+	return err
+}

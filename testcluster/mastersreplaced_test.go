@@ -1,0 +1,262 @@
+package testcluster
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
+	"dfs/master"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Masters that are replaced, moved, copied and salvaged.
+
+// wantEnd waits until a master has ended by itself, for a reason.
+func wantEnd(t *testing.T, m *master.Master, words string) {
+	t.Helper()
+	select {
+	case <-m.Failed():
+		if !strings.Contains(m.Err().Error(), words) {
+			t.Errorf("it ends with %q, want %q", m.Err(), words)
+		}
+	case <-time.After(time.Minute):
+		t.Errorf("it goes on, and should say %q", words)
+	}
+}
+
+// wantVoters checks the addresses of all masters, each of which must have a vote.
+func wantVoters(ctx context.Context, t *testing.T, c *client.Client, want ...string) {
+	t.Helper()
+	all, err := c.ListMasters(ctx)
+	check(t, err)
+	if len(all) != len(want) || slices.ContainsFunc(all, func(m client.MasterInfo) bool { return !m.Votes || !slices.Contains(want, m.Addr) }) {
+		t.Errorf("masters are %+v, want voters at %v", all, want)
+	}
+}
+
+// startBeside starts a master on a machine that the cluster does not have.
+func startBeside(ctx context.Context, t *testing.T, cl *Cluster, host int, dir string) *master.Master {
+	t.Helper()
+	m, err := master.New(master.Config{
+		Dir: dir, Listen: masterHost(host) + ":7400", Masters: cl.Masters(), Network: cl.network(masterHost(host)), Logger: cl.cfg.Logger.Named("beside"), Ballast: -1,
+	})
+	check(t, err)
+	check(t, m.Start(ctx))
+	t.Cleanup(m.Kill)
+	return m
+}
+
+// TestMasterReplaced: a fourth master copies first, and then gets the vote of one that has died. One
+// that joins at the address of a dead one takes its place by itself.
+func TestMasterReplaced(t *testing.T) {
+	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		mustWriteFile(ctx, t, c, "/f", now)
+		cl.killMaster(0)
+		check(t, cl.emptyMaster(0))
+		check(t, cl.startMaster(ctx, 0))
+		time.Sleep(10 * time.Second)
+		addrs := cl.Masters()
+		wantVoters(ctx, t, c, addrs...)
+
+		cl.killMaster(1)
+		if refusal, err := c.ReplaceMaster(ctx, addrs[1]); err != nil || !strings.Contains(refusal, "token master") {
+			t.Errorf("replaced by nobody: %q, %v", refusal, err)
+		}
+		var more []*master.Master
+		for host := 3; host < 5; host++ {
+			dir := t.TempDir()
+			check(t, master.Join(dir, cl.cluster, 0))
+			more = append(more, startBeside(ctx, t, cl, host, dir))
+			time.Sleep(5 * time.Second)
+		}
+		wantEnd(t, more[1], "4 masters already")
+		if refusal, err := c.ReplaceMaster(ctx, addrs[1]); err != nil || refusal != "" {
+			t.Fatal(refusal, err)
+		}
+		wantVoters(ctx, t, c, addrs[0], addrs[2], more[0].Addr())
+		cl.killMaster(2)
+		check(t, c.Mkdir(ctx, "/d", 0o755))
+		wantContent(ctx, t, c, "/f", now)
+	})
+}
+
+// TestGroupShrinks: masters that are removed while they run end, and the last one works alone.
+func TestGroupShrinks(t *testing.T) {
+	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		mustWriteFile(ctx, t, c, "/f", now)
+		time.Sleep(5 * time.Second)
+		stays := cl.leader()
+		for _, i := range []int{(stays + 1) % 3, (stays + 2) % 3} {
+			if refusal, err := c.RemoveMaster(ctx, cl.Masters()[i]); err != nil || refusal != "" {
+				t.Fatal(refusal, err)
+			}
+			wantEnd(t, cl.runningMaster(i), "was removed")
+			cl.killMaster(i)
+		}
+		cl.killMaster(stays)
+		check(t, cl.startMaster(ctx, stays))
+		wantVoters(ctx, t, c, cl.Masters()[stays])
+		wantContent(ctx, t, c, "/f", now)
+	})
+}
+
+// TestMovedWhileNobodyLeads: a master comes back at another address when a second one has died, so that
+// no leader is there to note where it is.
+func TestMovedWhileNobodyLeads(t *testing.T) {
+	moved := false
+	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {
+		if moved {
+			c.RaftListen = masterHost(1) + ":7501"
+		}
+	}}
+	threeMasters(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		cl.killMaster(1)
+		mustWriteFile(ctx, t, c, "/f", now)
+		cl.killMaster(2)
+		moved = true
+		check(t, cl.startMaster(ctx, 1))
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		check(t, c.Mkdir(ctx, "/d", 0o755))
+		wantContent(ctx, t, c, "/f", now)
+	})
+}
+
+// TestCopiedMaster: the directory of a master is copied to another machine while all are off, and all
+// four start together. The copy gets no vote, and ends.
+func TestCopiedMaster(t *testing.T) {
+	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		mustWriteFile(ctx, t, c, "/f", now)
+		time.Sleep(5 * time.Second)
+		for i := range 3 {
+			cl.killMaster(i)
+		}
+		dir := filepath.Join(t.TempDir(), "copy")
+		check(t, os.CopyFS(dir, os.DirFS(cl.masterDir(1))))
+		copied := startBeside(ctx, t, cl, 3, dir)
+		time.Sleep(400 * time.Millisecond) // it stands first
+		for i := range 3 {
+			check(t, cl.startMaster(ctx, i))
+		}
+		for copied.Err() == nil && ctx.Err() == nil {
+			if time.Sleep(10 * time.Millisecond); copied.Leads() {
+				t.Fatal("the copy leads")
+			}
+		}
+		wantEnd(t, copied, "copied")
+		wantVoters(ctx, t, c, cl.Masters()...)
+	})
+}
+
+// TestImageFromBeforeTheOthers: the first master is put back from an image of when it was the only voter,
+// and would lead alone. Nobody follows it, and it ends as soon as another one calls, for good.
+func TestImageFromBeforeTheOthers(t *testing.T) {
+	for _, masters := range []int{1, 2} {
+		t.Run(fmt.Sprint(masters, " in the image"), func(t *testing.T) { imageFromBefore(t, masters) })
+	}
+}
+
+func imageFromBefore(t *testing.T, masters int) {
+	threeMasters(t, Config{Chunkservers: 3, alone: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		check(t, cl.startMaster(ctx, masters-1))
+		time.Sleep(3 * time.Second)
+		image := filepath.Join(t.TempDir(), "image")
+		cl.killMaster(0)
+		check(t, os.CopyFS(image, os.DirFS(cl.masterDir(0))))
+		cl.cfg.alone = false
+		check(t, cl.startMasters(ctx))
+		for i := range 20 {
+			check(t, c.Mkdir(ctx, fmt.Sprint("/d", i), 0o755))
+		}
+		time.Sleep(time.Minute)
+		cl.killMaster(0)
+		for i := range cl.Chunkservers() { // these would tell it, too
+			cl.Net.Cut(masterHost(0), ChunkserverHost(i))
+		}
+		time.Sleep(5 * time.Second)
+		check(t, errors.Join(os.RemoveAll(cl.masterDir(0)), os.CopyFS(cl.masterDir(0), os.DirFS(image))))
+		if err := cl.startMaster(ctx, 0); err == nil {
+			wantEnd(t, cl.runningMaster(0), "old copy")
+			cl.killMaster(0)
+		}
+		if err := cl.startMaster(ctx, 0); err == nil || !strings.Contains(err.Error(), "old copy") {
+			t.Errorf("its next start: %v", err)
+		}
+		wantErr(t, "the last name", c.Mkdir(ctx, "/d19", 0o755), fs.ErrExist)
+		check(t, errors.Join(cl.runningMaster(1).Err(), cl.runningMaster(2).Err()))
+	})
+}
+
+// TestSalvageOfAFollower: what a follower has only in its log is in the backup that is made of it.
+func TestSalvageOfAFollower(t *testing.T) {
+	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		mustWriteFile(ctx, t, c, "/f", now)
+		leads := cl.leader()
+		last := (leads + 1) % 3
+		cl.killMaster((leads + 2) % 3)
+		check(t, c.WriteFile(ctx, "/small", []byte("small"), 0o644))
+		check(t, c.Mkdir(ctx, "/last", 0o755))
+		cl.killMaster(leads) // before it has told the follower that this is committed
+		cl.killMaster(last)
+		for _, lose := range []string{"nothing", "state"} {
+			check(t, os.RemoveAll(filepath.Join(cl.masterDir(last), lose)))
+			var text bytes.Buffer
+			if lacks, err := master.Salvage(ctx, cl.masterDir(last), t.TempDir(), "test", &text); lacks != nil || err != nil {
+				t.Fatalf("without its %s: %v, %v", lose, lacks, err)
+			}
+			if !bytes.Contains(text.Bytes(), []byte("last")) {
+				t.Errorf("without its %s: the last name is not in the backup", lose)
+			}
+			check(t, os.WriteFile(filepath.Join(cl.cfg.Dir, "backup"), text.Bytes(), 0o600))
+		}
+		check(t, os.RemoveAll(cl.masterDir(0)))
+		_, err := master.Restore(ctx, master.RestoreConfig{Dir: cl.masterDir(0), File: filepath.Join(cl.cfg.Dir, "backup")})
+		check(t, err)
+		check(t, cl.startMaster(ctx, 0))
+		wantContent(ctx, t, c, "/f", now)
+		wantErr(t, "the last name", c.Mkdir(ctx, "/last", 0o755), fs.ErrExist)
+	})
+}
+
+// TestOutcomeOfADeposedLeader: a leader that is deposed while a change is on its way does not say that it
+// does not lead. Callers take that for a change that was not made, and may make it in another session.
+func TestOutcomeOfADeposedLeader(t *testing.T) {
+	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		leads := cl.leader()
+		pool := rpc.NewPool(cl.network(ClientHost(0)), rpc.PoolOptions{})
+		defer pool.Close()
+		conn, err := pool.Get(cl.Masters()[leads])
+		check(t, err)
+		m := dfsv1.NewMasterClient(conn)
+		session, err := m.OpenSession(ctx, &dfsv1.OpenSessionRequest{})
+		check(t, err)
+		for _, i := range []int{(leads + 1) % 3, (leads + 2) % 3} {
+			cl.Net.CutOneWay(masterHost(i), masterHost(leads))
+		}
+		_, err = m.Create(ctx, &dfsv1.CreateRequest{
+			Header: &dfsv1.MutationHeader{Session: session.GetSession(), Seq: 1, Caller: &dfsv1.Caller{}},
+			Parent: &dfsv1.Ref{Inode: uint64(dfs.RootInode)}, Name: []byte("d"), Mode: 0o040755,
+		})
+		wantErr(t, "a change whose outcome is not known", err, dfserr.ErrUnavailable)
+		_, err = cl.dial(ctx, t).Stat(ctx, "/d")
+		check(t, err)
+	})
+}
