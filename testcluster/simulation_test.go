@@ -26,7 +26,7 @@ import (
 
 // The simulation runs a whole cluster in one process on virtual time: four clients write, append, truncate, read and
 // rename, and two more read and overwrite the same few bytes all the time, while chunkservers are killed, paused and isolated, links are cut and delayed, calls are lost and
-// doubled, and the master restarts. Every read is checked: against a model for files that one client owns, as a linearizable register for
+// doubled, and the master restarts. With odd seeds there are three masters, which have faults of their own (simMasters). Every read is checked: against a model for files that one client owns, as a linearizable register for
 // cells that all share (History), in one file of which all also cut off and lengthen, and as an exactly-once set for appended records. Mounts come and go, and programs on them are killed while they write. Where a file is appended to
 // while others make it longer (extension), each append must go behind everything that was there when it began.
 //
@@ -100,6 +100,7 @@ type sim struct {
 	behind   behind
 	home     home
 	programs programs
+	masters  *simMasters // nil: there is one
 
 	getAttrs atomic.Int64 // calls of the masters that tell attributes
 
@@ -129,10 +130,14 @@ func simulate(t *testing.T, seed uint64) {
 		}
 	}
 	cfg := Config{
-		MasterCount:  1 + 2*int(seed%2),
 		Certificates: seed%4 == 3, // and on behalf of some users only
 		Faults:       s.fate,
-		Master:       func(c *master.Config) { c.DeadAfter = 10 * time.Second; c.GarbageGrace = 5 * time.Second },
+		Master: func(c *master.Config) {
+			c.DeadAfter, c.GarbageGrace = 10*time.Second, 5*time.Second
+			if s.masters != nil {
+				s.masters.configure(c)
+			}
+		},
 		Chunkserver: func(_ int, c *chunkserver.Config) {
 			c.Reserve, c.SpreadBelow, c.StreamWindow = dfs.MiB, 3*cellBytes, 2*dfs.MiB
 			c.PackAfter, c.PackLeast = time.Second, 1
@@ -144,6 +149,9 @@ func simulate(t *testing.T, seed uint64) {
 			c.OpTimeout, c.DialTimeout = 10*time.Minute, 10*time.Minute // a client may be paused while it dials
 			c.CacheNames = strings.HasPrefix(c.Name, "cacher")
 		},
+	}
+	if seed%2 == 1 {
+		cfg.MasterCount, cfg.Chunkservers, s.masters = 3, 5, newSimMasters(s)
 	}
 	if cfg.Certificates {
 		s.who = client.Caller{UID: 1000, GID: 1000}
@@ -214,8 +222,12 @@ func (s *sim) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	time.Sleep(7 * time.Second) // from now on "/behind" may be written behind
 	s.calm.Store(false)
-	stop, faultsDone := make(chan struct{}), make(chan struct{})
-	go func() { defer close(faultsDone); s.faults(ctx, stop) }()
+	stop := make(chan struct{})
+	var faults sync.WaitGroup
+	faults.Go(func() { s.faults(ctx, stop) })
+	if s.masters != nil {
+		faults.Go(func() { s.masters.faults(ctx, stop) })
+	}
 	for i := range simClients {
 		wg.Go(func() { s.work(ctx, i) })
 	}
@@ -239,7 +251,7 @@ func (s *sim) run(ctx context.Context) {
 	wg.Wait()
 	close(stop)
 	hammers.Wait()
-	<-faultsDone
+	faults.Wait()
 	s.calm.Store(true)
 	if s.t.Failed() {
 		return
@@ -299,7 +311,11 @@ func (s *sim) faults(ctx context.Context, stop <-chan struct{}) {
 			return true
 		}
 	}
-	hosts := append([]string{MasterHost}, s.servers()...)
+	hosts := s.servers()
+	for i := range s.cl.Masters() {
+		hosts = append(hosts, masterHost(i))
+	}
+	servers := len(hosts)
 	for i := range simClients + simHammers + simCachers + simBehind + 1 {
 		hosts = append(hosts, ClientHost(i))
 	}
@@ -337,10 +353,10 @@ func (s *sim) faults(ctx context.Context, stop <-chan struct{}) {
 			wait(ms(100, 4000))
 			s.cl.Net.SetDelay(a, b, 0)
 		case kind < 12: // clients still reach it, and perhaps the master
-			others := hosts[1 : 1+s.cl.Chunkservers()]
+			others := hosts[:s.cl.Chunkservers()]
 			if kind < 11 {
 				s.count("isolate chunkserver")
-				others = hosts[:1+s.cl.Chunkservers()]
+				others = hosts[:servers]
 			} else {
 				s.count("isolate chunkserver from chunkservers")
 			}
@@ -361,45 +377,12 @@ func (s *sim) faults(ctx context.Context, stop <-chan struct{}) {
 			s.cl.Net.Pause(host)
 			wait(ms(100, 6000))
 			s.cl.Net.Resume(host)
-		default:
-			s.masterFault(ctx, rng, wait, ms)
+		case s.masters == nil: // three have faults of their own
+			s.count("restart master")
+			s.must(s.cl.KillMaster(ctx))
+			wait(ms(10, 2000))
+			s.must(s.cl.StartMaster(ctx))
 		}
-	}
-}
-
-// masterFault has one master fail: mostly the one that leads, where there are several.
-func (s *sim) masterFault(ctx context.Context, rng *rand.Rand, wait func(time.Duration) bool, ms func(from, to int) time.Duration) {
-	i, n := max(0, s.cl.leader()), len(s.cl.Masters())
-	if rng.IntN(4) == 0 {
-		i = rng.IntN(n)
-	}
-	switch kind := rng.IntN(4); {
-	case kind == 0 && n > 1:
-		s.count("pause master")
-		s.cl.Net.Pause(masterHost(i))
-		wait(ms(100, 8000))
-		s.cl.Net.Resume(masterHost(i))
-	case kind == 1 && n > 1:
-		s.count("isolate master from masters")
-		one := rng.IntN(2) == 0
-		for j := range n {
-			if j != i && one {
-				s.cl.Net.CutOneWay(masterHost(i), masterHost(j))
-			} else if j != i {
-				s.cl.Net.Cut(masterHost(i), masterHost(j))
-			}
-		}
-		wait(ms(100, 8000))
-		for j := range n {
-			if j != i {
-				s.cl.Net.Heal(masterHost(i), masterHost(j))
-			}
-		}
-	default:
-		s.count("restart master")
-		s.cl.killMaster(i)
-		wait(ms(10, 2000))
-		s.must(s.cl.startMaster(ctx, i))
 	}
 }
 
@@ -715,6 +698,9 @@ func (s *sim) check(ctx context.Context, c *client.Client) {
 	s.must(err)
 	s.checkRecords("/appended", whole, true)
 	s.waitHealed(ctx, c)
+	if s.masters != nil {
+		s.masters.check(ctx)
+	}
 }
 
 // checkRecords wants every acknowledged record once, whole and contiguous, and each client's in order.

@@ -1,0 +1,415 @@
+package testcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
+	"dfs/master"
+)
+
+// simMasters is what happens to three masters in the simulation, beside all other faults: each of
+// masterFaults, in random order, and what an administrator does about it.
+//
+// The fault model: processes end, pause and lose power anywhere, all three at once too. What takes
+// acknowledged entries off a disk happens to one master, while the two others are whole, and that one
+// stays away until they have gone on without it.
+type simMasters struct {
+	s        *sim
+	rng      *rand.Rand
+	machines [3]*masterMachine
+	admin    *client.Client
+	stop     <-chan struct{}
+}
+
+// masterMachine is what outlives a master's process.
+type masterMachine struct {
+	disk      *vfs.Crashable // has the Raft log
+	faults    *vfs.Inject    // of the disk, since the last start
+	syncTakes atomic.Int64   // nanoseconds
+	free      atomic.Int64   // bytes
+	ahead     atomic.Int64   // nanoseconds by which its date is wrong
+	heartbeat time.Duration  // 0: its clock runs as fast as the others
+}
+
+const roomy = 1 << 40
+
+func newSimMasters(s *sim) *simMasters {
+	m := &simMasters{s: s, rng: s.rng(3000)}
+	for i := range m.machines {
+		m.machines[i] = &masterMachine{disk: vfs.NewCrashable()}
+		m.machines[i].free.Store(roomy)
+	}
+	return m
+}
+
+// configure puts a master that is about to start on its machine.
+func (m *simMasters) configure(c *master.Config) {
+	for i, on := range m.machines {
+		if c.Listen != masterHost(i)+":7400" {
+			continue
+		}
+		on.disk = on.disk.Kill()
+		on.faults = vfs.NewInject(on.disk)
+		c.LogFS, c.Heartbeat, c.Ballast = slowSyncs{on.faults, &on.syncTakes}, on.heartbeat, -1
+		c.DiskUsage = func() (int64, int64, error) { return roomy, on.free.Load(), nil }
+		c.Clock = func() time.Time { return time.Now().Add(time.Duration(on.ahead.Load())) }
+	}
+}
+
+// slowSyncs is a disk whose files take some nanoseconds to be synced.
+type slowSyncs struct {
+	vfs.FS
+	takes *atomic.Int64
+}
+
+type slowSyncFile struct {
+	vfs.File
+	takes *atomic.Int64
+}
+
+func (d slowSyncs) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
+	f, err := d.FS.OpenFile(name, flag, perm)
+	if err != nil || path.Ext(name) != ".log" { // others are synced under mutexes, for which virtual time stands still
+		return f, err
+	}
+	return slowSyncFile{f, d.takes}, nil
+}
+
+func (f slowSyncFile) Sync() error {
+	time.Sleep(time.Duration(f.takes.Load()))
+	return f.File.Sync()
+}
+
+// masterFault is something that happens to master i, and is over when it returns.
+type masterFault struct {
+	name string
+	do   func(m *simMasters, ctx context.Context, i int)
+}
+
+func masterFaults() []masterFault {
+	return []masterFault{
+		{"kill", (*simMasters).kill},
+		{"power cut", (*simMasters).powerCut},
+		{"power cut for all", (*simMasters).powerCutForAll},
+		{"pause", (*simMasters).pause},
+		{"isolate", (*simMasters).isolate},
+		{"late answers", (*simMasters).lateAnswers},
+		{"wrong date", (*simMasters).wrongDate},
+		{"slow clock", (*simMasters).slowClock},
+		{"full disk", (*simMasters).fullDisk},
+		{"slow disk", (*simMasters).slowDisk},
+		{"failing disk", (*simMasters).failingDisk},
+		{"lying disk", (*simMasters).lyingDisk},
+		{"hand over", (*simMasters).handOver},
+		{"leave and join", (*simMasters).leaveAndJoin},
+		{"replace", (*simMasters).replace},
+	}
+}
+
+// faults has one thing after the other happen until stop, mostly to the master that leads.
+func (m *simMasters) faults(ctx context.Context, stop <-chan struct{}) {
+	s := m.s
+	defer s.recoverFailed()
+	m.stop = stop
+	m.dial(ctx)
+	defer m.admin.Close()
+	all := masterFaults()
+	for m.wait(500, 12000) {
+		i, f := s.cl.leader(), all[m.rng.IntN(len(all))]
+		if i < 0 || m.rng.IntN(4) == 0 {
+			i = m.rng.IntN(len(m.machines))
+		}
+		s.count("master: " + f.name)
+		s.trace.note("that is master %d", i)
+		f.do(m, ctx, i)
+	}
+}
+
+// dial makes the administrator's client.
+func (m *simMasters) dial(ctx context.Context) {
+	cl := m.s.cl
+	cfg := client.Config{Masters: cl.Masters(), Network: cl.network(ClientHost(99)), OpTimeout: 10 * time.Minute, DialTimeout: 10 * time.Minute}
+	if cl.cfg.Certificates {
+		cfg.LoginDir, cfg.Caller = cl.loginDir(auth.Admin, "admin"), &client.Caller{}
+	}
+	var err error
+	m.admin, err = client.Dial(ctx, cfg)
+	m.s.must(err)
+}
+
+// ms draws a time.
+func (m *simMasters) ms(from, to int) time.Duration {
+	return time.Duration(from+m.rng.IntN(to-from)) * time.Millisecond
+}
+
+// wait waits for some milliseconds, and reports whether the run goes on.
+func (m *simMasters) wait(from, to int) bool {
+	select {
+	case <-m.stop:
+		return false
+	case <-time.After(m.ms(from, to)):
+		return true
+	}
+}
+
+// others calls f with the host of master i and that of each other one.
+func (m *simMasters) others(i int, f func(own, other string)) {
+	for j := range m.machines {
+		if j != i {
+			f(masterHost(i), masterHost(j))
+		}
+	}
+}
+
+func (m *simMasters) kill(ctx context.Context, i int) {
+	m.s.cl.killMaster(i)
+	m.wait(10, 2000)
+	m.s.must(m.s.cl.startMaster(ctx, i))
+}
+
+// switchOff takes what a master has not synced. Badger's files are real: they are there as the process
+// has left them, or as of its last sync, which in so short a run was that of an empty state.
+func (m *simMasters) switchOff(i int) {
+	m.s.cl.killMaster(i)
+	m.machines[i].disk = m.machines[i].disk.Crash(m.rng)
+	if m.rng.IntN(2) == 0 {
+		m.s.must(os.RemoveAll(filepath.Join(m.s.cl.masterDir(i), "state")))
+	}
+}
+
+func (m *simMasters) powerCut(ctx context.Context, i int) {
+	m.switchOff(i)
+	m.kill(ctx, i)
+}
+
+func (m *simMasters) powerCutForAll(ctx context.Context, _ int) {
+	for i := range m.machines {
+		m.switchOff(i)
+	}
+	for _, i := range m.rng.Perm(len(m.machines)) {
+		m.kill(ctx, i)
+	}
+}
+
+func (m *simMasters) pause(_ context.Context, i int) {
+	m.s.cl.Net.Pause(masterHost(i))
+	m.wait(100, 8000)
+	m.s.cl.Net.Resume(masterHost(i))
+}
+
+// isolate has a master not hear the others, or these not hear it, or both. Everybody else reaches it.
+func (m *simMasters) isolate(_ context.Context, i int) {
+	net := m.s.cl.Net
+	cuts := []func(own, other string){net.Cut, net.CutOneWay, func(own, other string) { net.CutOneWay(other, own) }}
+	m.others(i, cuts[m.rng.IntN(len(cuts))])
+	m.wait(100, 8000)
+	m.others(i, net.Heal)
+}
+
+// lateAnswers holds back what the others say to a master, which then does not reach them any more.
+func (m *simMasters) lateAnswers(_ context.Context, i int) {
+	net, late := m.s.cl.Net, m.ms(50, 2000)
+	m.others(i, func(own, other string) { net.SetDelay(other, own, late) })
+	m.wait(100, 2000)
+	m.others(i, net.CutOneWay)
+	m.wait(100, 4000)
+	m.others(i, net.Heal)
+	m.others(i, func(own, other string) { net.SetDelay(other, own, 0) })
+}
+
+// wrongDate sets a master's clock wrong by up to three seconds, and leaves it so.
+func (m *simMasters) wrongDate(_ context.Context, i int) {
+	m.machines[i].ahead.Store(int64(m.ms(-3000, 3000)))
+}
+
+// slowClock has a master lead to which time passes ten times as slowly, and cuts it off: it takes itself
+// for the leader long after another one is.
+func (m *simMasters) slowClock(ctx context.Context, i int) {
+	m.machines[i].heartbeat = 3 * time.Second
+	m.kill(ctx, i)
+	m.wait(1000, 2000)
+	m.lead(ctx, i)
+	m.wait(1000, 4000)
+	m.isolate(ctx, i)
+	m.machines[i].heartbeat = 0
+	m.kill(ctx, i)
+}
+
+// restartFailed starts a master again if it has ended, which it may have for one reason.
+func (m *simMasters) restartFailed(ctx context.Context, i int, why error) {
+	if err := m.s.cl.runningMaster(i).Err(); errors.Is(err, why) {
+		m.kill(ctx, i)
+	} else {
+		m.s.must(err)
+	}
+}
+
+// fullDisk fills a disk nearly, and then perhaps quite, once its master has had time to give way.
+func (m *simMasters) fullDisk(ctx context.Context, i int) {
+	m.awaitWhole(ctx)
+	m.machines[i].free.Store(100 * dfs.MiB)
+	if m.wait(2000, 5000) && m.s.cl.leader() != i {
+		m.machines[i].free.Store(0)
+		m.wait(100, 3000)
+	}
+	m.machines[i].free.Store(roomy)
+	time.Sleep(2 * time.Second) // until it has seen that
+	m.restartFailed(ctx, i, dfserr.ErrNoSpace)
+}
+
+func (m *simMasters) slowDisk(ctx context.Context, i int) {
+	takes := []time.Duration{20 * time.Millisecond, 400 * time.Millisecond, 3 * time.Second}[m.rng.IntN(3)]
+	m.machines[i].syncTakes.Store(int64(takes))
+	m.wait(1000, 8000)
+	m.machines[i].syncTakes.Store(0)
+	time.Sleep(takes + time.Millisecond)
+	m.restartFailed(ctx, i, dfserr.ErrDiskFailed)
+}
+
+// failingDisk has one of the next writes and syncs fail, perhaps after it was carried out.
+func (m *simMasters) failingDisk(ctx context.Context, i int) {
+	fault := []vfs.Fault{{}, {Short: true}, {Apply: true}}[m.rng.IntN(3)]
+	m.machines[i].faults.FailNthOf(m.rng.IntN(10), func(op vfs.Op) bool { return op.Kind.Mutates() }, fault)
+	m.wait(500, 4000)
+	m.powerCut(ctx, i)
+}
+
+// lyingDisk has a disk say that it has synced entries, which a loss of power then takes. A master that
+// finds out refuses to start, and is replaced.
+func (m *simMasters) lyingDisk(ctx context.Context, i int) {
+	m.awaitWhole(ctx)
+	m.machines[i].faults.SetFaults(func(op vfs.Op) *vfs.Fault {
+		if op.Kind == vfs.OpSync && path.Ext(op.Name) == ".log" {
+			return &vfs.Fault{Lie: true}
+		}
+		return nil
+	})
+	m.wait(100, 3000)
+	m.switchOff(i)
+	m.s.must(m.admin.Chmod(ctx, "/", 0o777)) // the others have gone on
+	if err := m.s.cl.startMaster(ctx, i); errors.Is(err, dfserr.ErrCorrupt) {
+		m.renew(ctx, i)
+	} else {
+		m.s.must(err)
+	}
+}
+
+// lead tries once to have a master lead: other faults may be in the way.
+func (m *simMasters) lead(ctx context.Context, i int) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	refusal, err := m.admin.HandOver(ctx, m.s.cl.Masters()[i])
+	m.s.trace.note("master %d is to lead: %q, failed: %v", i, refusal, err != nil)
+}
+
+func (m *simMasters) handOver(ctx context.Context, i int) { m.lead(ctx, (i+1)%len(m.machines)) }
+
+// leaveAndJoin removes a master that runs, so that one vote is left, and has a new one join later.
+func (m *simMasters) leaveAndJoin(ctx context.Context, i int) {
+	m.awaitWhole(ctx)
+	m.remove(ctx, i)
+	m.wait(100, 8000)
+	m.s.cl.killMaster(i)
+	m.join(ctx, i)
+}
+
+// replace has a machine die for good.
+func (m *simMasters) replace(ctx context.Context, i int) {
+	m.awaitWhole(ctx)
+	m.s.cl.killMaster(i)
+	m.wait(100, 4000)
+	m.renew(ctx, i)
+}
+
+// renew puts a new master in the place of one that is down, which an administrator may remove first.
+func (m *simMasters) renew(ctx context.Context, i int) {
+	if m.rng.IntN(2) == 0 {
+		m.remove(ctx, i)
+	}
+	m.join(ctx, i)
+}
+
+// remove asks until a master is no member any more.
+func (m *simMasters) remove(ctx context.Context, i int) {
+	addr := m.s.cl.Masters()[i]
+	m.await(ctx, "without "+addr, func(all []client.MasterInfo) bool {
+		at := slices.IndexFunc(all, func(one client.MasterInfo) bool { return one.Addr == addr })
+		switch {
+		case at < 0:
+			return true
+		case all[at].Leads:
+			m.handOver(ctx, i)
+		default:
+			_, err := m.admin.RemoveMaster(ctx, all[at].ID) // a refusal shows in the list
+			m.s.must(err)
+		}
+		return false
+	})
+}
+
+// join starts a master with an empty disk, perhaps twice, and waits for its vote.
+func (m *simMasters) join(ctx context.Context, i int) {
+	m.machines[i].disk = vfs.NewCrashable()
+	m.s.must(m.s.cl.emptyMaster(i))
+	m.s.must(m.s.cl.startMaster(ctx, i))
+	if m.rng.IntN(2) == 0 {
+		time.Sleep(m.ms(0, 3000))
+		m.powerCut(ctx, m.rng.IntN(len(m.machines)))
+	}
+	m.awaitWhole(ctx)
+}
+
+// awaitWhole waits until three masters have a vote, and are heard.
+func (m *simMasters) awaitWhole(ctx context.Context) {
+	m.await(ctx, "three that vote and are heard", func(all []client.MasterInfo) bool {
+		return len(all) == len(m.machines) && !slices.ContainsFunc(all, func(one client.MasterInfo) bool {
+			return !one.Votes || one.Full || one.Silent < 0 || one.Silent > time.Second || one.Behind > 10
+		})
+	})
+}
+
+// await asks for the list of masters until it is as wanted.
+func (m *simMasters) await(ctx context.Context, what string, is func([]client.MasterInfo) bool) {
+	for deadline := time.Now().Add(5 * time.Minute); ; time.Sleep(500 * time.Millisecond) {
+		all, err := m.admin.ListMasters(ctx)
+		m.s.must(err)
+		if is(all) {
+			return
+		}
+		if time.Now().After(deadline) {
+			m.s.must(fmt.Errorf("after 5 minutes the masters are not %s: %+v", what, all))
+		}
+	}
+}
+
+// check demands, when all has healed, that each master works, has the state of the others, and can lead.
+func (m *simMasters) check(ctx context.Context) {
+	m.dial(ctx)
+	defer m.admin.Close()
+	m.awaitWhole(ctx)
+	for i, addr := range m.s.cl.Masters() {
+		m.s.must(m.s.cl.runningMaster(i).Err())
+		m.await(ctx, "led by "+addr, func(all []client.MasterInfo) bool {
+			if at := slices.IndexFunc(all, func(one client.MasterInfo) bool { return one.Differs }); at >= 0 {
+				m.s.must(fmt.Errorf("the state of master %s differs", all[at].Addr))
+			}
+			m.lead(ctx, i)
+			return m.s.cl.leader() == i
+		})
+		m.s.must(m.admin.Mkdir(ctx, fmt.Sprint("/led-by-", i), 0o755))
+	}
+}
