@@ -86,7 +86,7 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	n.layer.alone = n.alone
-	n.trans = &others{logger: cfg.Logger, closed: n.ctx.Done(), votes: n.mayVote, hangUp: n.layer.hangUp, rpcs: make(chan raft.RPC), heard: make(map[raft.ServerID]heard)}
+	n.trans = &others{logger: cfg.Logger, closed: n.ctx.Done(), votes: n.mayVote, hangUp: n.layer.hangUp, rpcs: make(chan raft.RPC), news: make(chan struct{}, 1), heard: make(map[raft.ServerID]heard)}
 	n.log.watch = n.trans.watchAppend
 	n.trans.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  n.layer,

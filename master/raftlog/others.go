@@ -25,6 +25,7 @@ type others struct {
 	votes  func() error // why this node must not vote now
 	hangUp func()       // ends the connections of others
 	rpcs   chan raft.RPC
+	news   chan struct{} // one token: somebody has answered
 
 	mu    sync.Mutex
 	sent  uint64                  // messages so far. Guarded by mu.
@@ -151,6 +152,10 @@ func (o *others) answered(id raft.ServerID, h heard, term uint64) {
 	if term == h.term && (h.term > o.heard[id].term || h.message > o.heard[id].message) {
 		o.heard[id] = h
 	}
+	select {
+	case o.news <- struct{}{}:
+	default:
+	}
 }
 
 func (o *others) lastHeard(id raft.ServerID) heard {
@@ -176,6 +181,24 @@ func (o *others) confirm(question, term uint64, self raft.ServerID) bool {
 		}
 	}
 	return yes > voters/2
+}
+
+// confirmPatience is for how long answers are waited for before Raft is asked whether this node still
+// leads.
+const confirmPatience = 10 * time.Millisecond
+
+// awaitConfirm is confirm for answers that may be on their way. It is called once at a time.
+func (o *others) awaitConfirm(question, term uint64, self raft.ServerID) bool {
+	late := time.NewTimer(confirmPatience)
+	defer late.Stop()
+	for !o.confirm(question, term, self) {
+		select {
+		case <-o.news:
+		case <-late.C:
+			return false
+		}
+	}
+	return true
 }
 
 // appendPatience is how long an append may take at a leader whom others can replace.

@@ -134,8 +134,8 @@ func (n *Node) barrierLoop() {
 
 // verify asks a majority whether this node leads. The commit index is read before: what was committed
 // by the time the round began is at or below it. Raft sends the messages, and is content with answers
-// to earlier ones, which may have waited while another master was elected; so it is asked until there
-// are others.
+// to earlier ones, which may have waited while another master was elected, and with those of masters
+// without a vote; so it is asked until there are others.
 func (n *Node) verify() (dfs.Index, error) {
 	lead := n.leading.Load()
 	if lead == nil {
@@ -156,7 +156,7 @@ func (n *Node) verify() (dfs.Index, error) {
 		if err != nil {
 			return 0, n.translate(err)
 		}
-		if n.trans.confirm(question, lead.term, raft.ServerID(n.cfg.ID)) {
+		if n.trans.awaitConfirm(question, lead.term, raft.ServerID(n.cfg.ID)) {
 			return lead.covers(index), nil
 		}
 	}
