@@ -5,6 +5,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"slices"
+	"sync"
+	"time"
 
 	"dfs/internal/auth"
 	"dfs/internal/rpc"
@@ -31,7 +34,9 @@ func (s sealed) Listen(ctx context.Context, addr string) (net.Listener, error) {
 	}
 	c := s.gate.holder.Server()
 	c.VerifyConnection = func(state tls.ConnectionState) error { return s.gate.guard.Master(&state) }
-	return tls.NewListener(ln, c), nil
+	l := &mastersOnly{Listener: ln, config: c, turnedAway: s.gate.turnedAway, next: make(chan accepted), closed: make(chan struct{})}
+	l.wg.Go(l.run)
+	return l, nil
 }
 
 func (s sealed) Dial(ctx context.Context, addr string) (net.Conn, error) {
@@ -44,4 +49,143 @@ func (s sealed) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, errors.Join(err, plain.Close())
 	}
 	return conn, nil
+}
+
+// maxHandshakes bounds the connections to the port for masters that have not shown whose they are.
+const maxHandshakes = 64
+
+// mastersOnly is a listener whose connections have shown a master's certificate. Raft gets no
+// others: it takes much memory for each, and logs each that fails.
+type mastersOnly struct {
+	net.Listener
+	config     *tls.Config
+	turnedAway func(host string)
+	next       chan accepted
+	closed     chan struct{} // closed with mu held
+	wg         sync.WaitGroup
+
+	mu      sync.Mutex
+	shaking []*handshake // guarded by mu; oldest first, at most maxHandshakes
+}
+
+// accepted is what Accept returns.
+type accepted struct {
+	conn net.Conn
+	err  error
+}
+
+// handshake is a connection that has not shown whose it is.
+type handshake struct {
+	plain net.Conn
+	host  string
+}
+
+// run begins a handshake on each connection, until Close.
+func (l *mastersOnly) run() {
+	for {
+		plain, err := l.Listener.Accept()
+		if err != nil {
+			if !l.hand(accepted{err: err}) { // Raft waits a while before it takes the next one
+				return
+			}
+			continue
+		}
+		h := &handshake{plain: plain}
+		h.host, _, _ = net.SplitHostPort(plain.RemoteAddr().String())
+		if !l.begin(h) {
+			_ = plain.Close()
+			return
+		}
+		l.wg.Go(func() { l.shake(h) })
+	}
+}
+
+// begin makes room for a handshake; false: the listener is closed. Were new ones to wait for room,
+// strangers who say nothing would keep masters out. So the host that has most loses its oldest.
+func (l *mastersOnly) begin(h *handshake) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.isClosed() {
+		return false
+	}
+	if len(l.shaking) == maxHandshakes {
+		of, most := map[string]int{}, 0
+		for _, o := range l.shaking {
+			of[o.host]++
+			most = max(most, of[o.host])
+		}
+		i := slices.IndexFunc(l.shaking, func(o *handshake) bool { return of[o.host] == most })
+		_ = l.shaking[i].plain.Close() // shake sees that
+		l.shaking = slices.Delete(l.shaking, i, i+1)
+	}
+	l.shaking = append(l.shaking, h)
+	return true
+}
+
+// end gives back the room of a handshake; false: it has lost it before.
+func (l *mastersOnly) end(h *handshake) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := slices.Index(l.shaking, h)
+	if i >= 0 {
+		l.shaking = slices.Delete(l.shaking, i, i+1)
+	}
+	return i >= 0
+}
+
+// shake hands on the connection of a master, and ends any other.
+func (l *mastersOnly) shake(h *handshake) {
+	conn := tls.Server(h.plain, l.config)
+	err := errors.Join(conn.SetDeadline(time.Now().Add(rpc.HandshakeTime)), conn.Handshake(), conn.SetDeadline(time.Time{}))
+	if l.end(h) && err == nil && l.hand(accepted{conn: conn}) {
+		return
+	}
+	if !l.isClosed() {
+		l.turnedAway(h.host)
+	}
+	_ = h.plain.Close()
+}
+
+// hand waits until Accept has taken a; false: the listener is closed.
+func (l *mastersOnly) hand(a accepted) bool {
+	select {
+	case l.next <- a:
+		return true
+	case <-l.closed:
+		return false
+	}
+}
+
+func (l *mastersOnly) isClosed() bool {
+	select {
+	case <-l.closed:
+		return true
+	default:
+		return false
+	}
+}
+
+// Accept returns the next connection of a master.
+func (l *mastersOnly) Accept() (net.Conn, error) {
+	select {
+	case a := <-l.next:
+		return a.conn, a.err
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close ends the connections that Accept has not returned, and waits for their goroutines.
+func (l *mastersOnly) Close() error {
+	l.mu.Lock()
+	if !l.isClosed() {
+		close(l.closed)
+	}
+	for _, h := range l.shaking {
+		_ = h.plain.Close() // shake sees that
+	}
+	l.mu.Unlock()
+	err := l.Listener.Close()
+	l.wg.Wait()
+	return err
 }

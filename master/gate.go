@@ -32,6 +32,8 @@ type gate struct {
 	holder  *auth.Holder // the master's own
 	guard   *auth.Guard
 	permits *auth.Permits
+	// turnedAway is told the host of each connection that the port for masters has refused.
+	turnedAway func(host string)
 }
 
 // dial and serve add to options what encryption takes; a nil gate adds nothing.
@@ -125,7 +127,7 @@ func (m *Master) openGateOf(ca *auth.CA) error {
 	if err != nil {
 		return err
 	}
-	m.gate = &gate{ca: ca, holder: holder, guard: auth.NewGuard(holder, m.cfg.Insecure), permits: permits}
+	m.gate = &gate{ca: ca, holder: holder, guard: auth.NewGuard(holder, m.cfg.Insecure), permits: permits, turnedAway: m.noteTurnedAway}
 	return nil
 }
 

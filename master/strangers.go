@@ -5,11 +5,21 @@ import (
 	"sync"
 	"time"
 
+	"dfs/internal/dfserr"
 	"dfs/master/audit"
 )
 
 // strangersEvery is how often the audit log has a line about strangers, at most.
 const strangersEvery = time.Minute
+
+// noteTurnedAway counts a connection to the port for masters as a call that was refused.
+func (m *Master) noteTurnedAway(host string) {
+	if m.audit != nil {
+		e := audit.Event{At: time.Now(), Addr: host}
+		ended(&e, dfserr.ErrNoAccess)
+		m.strangers.note(m.audit, e)
+	}
+}
 
 // strangersNoted counts the calls that were refused to those who have shown no certificate that
 // counts. Anybody can make any number of them, so they share a line: the first has one at once, and

@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -17,7 +20,7 @@ import (
 )
 
 // TestStrangersWriteNothing: who has no token and no certificate has the master write nothing but
-// one line of its audit log, whatever is called, and how often.
+// one line of its audit log, whatever is called, and how often, also at the port for masters.
 func TestStrangersWriteNothing(t *testing.T) {
 	var log bytes.Buffer // the logger locks it
 	file := filepath.Join(t.TempDir(), "audit.log")
@@ -76,6 +79,36 @@ func TestStrangersWriteNothing(t *testing.T) {
 				t.Errorf("%s: the answer is an error of %d bytes", name, len(err.Error()))
 			}
 		}
+	}
+	counted := func() int {
+		m.strangers.mu.Lock()
+		defer m.strangers.mu.Unlock()
+		return m.strangers.calls
+	}
+	before := counted()
+	client, err := m.gate.ca.Admit(auth.Identity{Cluster: m.ClusterID(), Role: auth.Client, ID: "ws1", Admission: 1}, time.Now(), time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	knocks := []func(net.Conn) error{
+		func(c net.Conn) error { return c.(*net.TCPConn).CloseWrite() },
+		func(c net.Conn) error { return second(io.WriteString(c, "GET / HTTP/1.0\r\n\r\n")) },
+		func(c net.Conn) error { return tls.Client(c, stranger).Handshake() },
+		func(c net.Conn) error { return tls.Client(c, client.Client(auth.MasterName)).Handshake() },
+	}
+	for _, knock := range knocks {
+		conn, err := net.Dial("tcp", m.node.Addr())
+		if err == nil {
+			err = knock(conn)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, _ = io.Copy(io.Discard, conn) // until the master hangs up
+		conn.Close()
+	}
+	if n := counted() - before; n != len(knocks) {
+		t.Errorf("%d of %d connections to the port for masters are counted", n, len(knocks))
 	}
 	if now := m.db.Applied(); now != index {
 		t.Errorf("calls without a token have added %d entries to the log", now-index)

@@ -66,11 +66,12 @@ const (
 	DataPingTimeout = 30 * time.Second
 	// DefaultCallTimeout bounds a unary call whose context has no deadline.
 	DefaultCallTimeout = 30 * time.Second
+	// HandshakeTime is how long a server waits for a new connection to show whose it is.
+	HandshakeTime = 10 * time.Second
 
 	reconnectBase   = 50 * time.Millisecond
 	reconnectMax    = time.Second
 	dialTimeout     = 3 * time.Second
-	handshakeTime   = 10 * time.Second
 	keepaliveTime   = 10 * time.Second
 	keepaliveTimout = 5 * time.Second
 	unackedTimeout  = 5 * time.Second // of the other machine's kernel, which answers for itself

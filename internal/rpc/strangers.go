@@ -100,7 +100,7 @@ type door struct {
 
 // let hands over a connection; false: nobody takes it any more.
 func (d *door) let(conn net.Conn, who greeted) bool {
-	c := &letIn{conn, who, time.AfterFunc(handshakeTime, func() { _ = conn.Close() })}
+	c := &letIn{conn, who, time.AfterFunc(HandshakeTime, func() { _ = conn.Close() })}
 	select {
 	case d.conns <- c:
 		return true
