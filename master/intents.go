@@ -200,12 +200,12 @@ func (l *leader) makeIntent(ctx context.Context, in intents.Intent) error {
 		return err
 	}
 	l.made(l.sessions.memberOf(in.Session), r, res)
-	for _, refused := range res.GetRefused() {
-		kind, inode, name := nameOf(r.GetChanges()[refused.GetAt()])
-		l.log.Warn("a change of names came to nothing that a client had made and not told", "session", uint64(in.Session), "change", kind, "inode", inode, "name", name, "error", refused.GetErrorText())
-	}
-	if err != nil {
-		l.log.Warn("changes of names came to nothing that a client had made and not told", "session", uint64(in.Session), "changes", len(r.GetChanges()), "error", err)
+	const lost = "changes of names came to nothing that a client had made and not told"
+	if refused := res.GetRefused(); err != nil {
+		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(r.GetChanges()), "error", err)
+	} else if len(refused) > 0 { // the audit log has each one
+		kind, inode, name := nameOf(r.GetChanges()[refused[0].GetAt()])
+		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(refused), "first", kind, "inode", inode, "name", name, "error", refused[0].GetErrorText())
 	}
 	return nil
 }

@@ -120,6 +120,7 @@ func TestReadersSync(t *testing.T) {
 type single struct {
 	ctx     context.Context
 	t       *testing.T
+	pool    *rpc.Pool
 	master  dfsv1.MasterClient
 	session uint64
 }
@@ -134,7 +135,7 @@ func newSingle(ctx context.Context, t *testing.T, cl *Cluster, name string) (m *
 	pool := rpc.NewPool(cl.network(ClientHost(9)), member.Dial())
 	cc, err := pool.Get(cl.Masters()[0])
 	m.must(err)
-	m.master = dfsv1.NewMasterClient(cc)
+	m.pool, m.master = pool, dfsv1.NewMasterClient(cc)
 	opened, err := m.master.OpenSession(ctx, &dfsv1.OpenSessionRequest{Client: name})
 	m.must(err)
 	m.session = opened.GetSession()
@@ -266,14 +267,16 @@ func (l *logged) Write(p []byte) (int, error) {
 	return l.text.Write(p)
 }
 
-func (l *logged) has(text string) bool {
+func (l *logged) has(text string) bool { return l.count(text) > 0 }
+
+func (l *logged) count(text string) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return bytes.Contains(l.text.Bytes(), []byte(text))
+	return bytes.Count(l.text.Bytes(), []byte(text))
 }
 
 // TestBytesStayOutOfLogs: when a small file comes to nothing that a mount has closed and not told
-// of, the master's log says so, without what was in it.
+// of, the master's log says so, without what was in it, and in one line for all of a batch.
 func TestBytesStayOutOfLogs(t *testing.T) {
 	var log logged
 	listen := func(c *master.Config) { c.Logger = hclog.New(&hclog.LoggerOptions{Output: &log, Level: hclog.Trace}) }
@@ -290,16 +293,17 @@ func TestBytesStayOutOfLogs(t *testing.T) {
 		dir, rights := made.GetAttr().GetInode(), []*dfsv1.BehindRight{{Inode: made.GetAttr().GetInode(), Number: made.GetNames()}}
 		numbers, err := ws1.master.ChangeNames(ctx, &dfsv1.ChangeNamesRequest{Header: header(), Rights: rights, Reserve: true})
 		ws1.must(err)
-		_, err = ws1.master.ChangeNames(ctx, &dfsv1.ChangeNamesRequest{
-			Header: &dfsv1.MutationHeader{Session: ws1.session}, Intents: true, Rights: rights,
-			Changes: []*dfsv1.NameChange{{Number: 1, Caller: &dfsv1.Caller{Uid: ann.UID}, Home: dir, Change: &dfsv1.NameChange_Write{
-				Write: &dfsv1.WriteInlineRequest{Inode: numbers.GetReserved(), Data: []byte("the patient has")}, // into a file that is not there
-			}}},
-		})
+		var changes []*dfsv1.NameChange
+		for i := range uint64(3) {
+			changes = append(changes, &dfsv1.NameChange{Number: i + 1, Caller: &dfsv1.Caller{Uid: ann.UID}, Home: dir, Change: &dfsv1.NameChange_Write{
+				Write: &dfsv1.WriteInlineRequest{Inode: numbers.GetReserved() + i, Data: []byte("the patient has")}, // into a file that is not there
+			}})
+		}
+		_, err = ws1.master.ChangeNames(ctx, &dfsv1.ChangeNamesRequest{Header: &dfsv1.MutationHeader{Session: ws1.session}, Intents: true, Rights: rights, Changes: changes})
 		ws1.must(err)
 		time.Sleep(5 * time.Second)
-		if !log.has("came to nothing") || !log.has("change=write") {
-			t.Error("the log does not tell of it")
+		if n := log.count("came to nothing"); n != 1 || !log.has("changes=3") || !log.has("first=write") {
+			t.Errorf("the log tells of it in %d lines, or not how many and which", n)
 		}
 		if log.has("the patient has") {
 			t.Error("the master's log has what was in the file")
