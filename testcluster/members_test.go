@@ -283,6 +283,63 @@ func TestNumbersOpenNothing(t *testing.T) {
 	}
 }
 
+// TestNumbersOpenNothingElse tries the calls that TestNumbersOpenNothing leaves out, on what is
+// open to everybody below a closed directory.
+func TestNumbersOpenNothingElse(t *testing.T) {
+	g := newGuarded(t)
+	g.must(g.root.Mkdir(t.Context(), "/closed", 0o700))
+	g.must(g.root.Chmod(t.Context(), "/closed", 0o700))
+	g.must(g.root.Mkdir(t.Context(), "/closed/open", 0o777))
+	g.must(g.root.Chmod(t.Context(), "/closed/open", 0o777))
+	g.must(g.root.WriteFile(t.Context(), "/closed/open/f", []byte("everybody could read it"), 0o666))
+	inode := func(path string) uint64 {
+		info, err := g.root.Stat(t.Context(), path)
+		g.must(err)
+		return uint64(info.Sys().(*client.Attr).Inode)
+	}
+	dir, file := inode("/closed/open"), inode("/closed/open/f")
+	_, m, session := g.raw("spy")
+	seq := uint64(0)
+	header := func() *dfsv1.MutationHeader {
+		seq++
+		return &dfsv1.MutationHeader{Session: session, Seq: seq, Caller: &dfsv1.Caller{Uid: 1000}}
+	}
+	at := func(inode uint64) *dfsv1.Ref { return &dfsv1.Ref{Inode: inode, Permit: 12345} }
+	who, name, lock := &dfsv1.Caller{Uid: 1000}, []byte("user.x"), &dfsv1.LockSpec{Owner: 1, Exclusive: true}
+	mode := uint32(0o777)
+	for call, err := range map[string]error{
+		"GetXattr":    second(m.GetXattr(t.Context(), &dfsv1.GetXattrRequest{Caller: who, Ref: at(file), Name: name})),
+		"ListXattr":   second(m.ListXattr(t.Context(), &dfsv1.ListXattrRequest{Caller: who, Ref: at(file)})),
+		"SetXattr":    second(m.SetXattr(t.Context(), &dfsv1.SetXattrRequest{Header: header(), Ref: at(file), Name: name})),
+		"RemoveXattr": second(m.RemoveXattr(t.Context(), &dfsv1.RemoveXattrRequest{Header: header(), Ref: at(file), Name: name})),
+		"SetAttr":     second(m.SetAttr(t.Context(), &dfsv1.SetAttrRequest{Header: header(), Ref: at(file), Mode: &mode})),
+		"Create":      second(m.Create(t.Context(), &dfsv1.CreateRequest{Header: header(), Parent: at(dir), Name: []byte("new"), Mode: 0o100666})),
+		"Remove":      second(m.Remove(t.Context(), &dfsv1.RemoveRequest{Header: header(), Parent: at(dir), Name: []byte("f")})),
+		"Rename":      second(m.Rename(t.Context(), &dfsv1.RenameRequest{Header: header(), OldParent: at(dir), OldName: []byte("f"), NewParent: &dfsv1.Ref{}, NewName: []byte("f")})),
+		"a rename with a length": second(m.CommitLength(t.Context(), &dfsv1.CommitLengthRequest{
+			Header: header(), Inode: file, Rename: &dfsv1.RenameRequest{OldParent: at(dir), OldName: []byte("f"), NewParent: &dfsv1.Ref{}, NewName: []byte("f")},
+		})),
+		"AwaitLock": second(m.AwaitLock(t.Context(), &dfsv1.AwaitLockRequest{Session: session, Inode: file, Lock: lock, Wait: 1})),
+		"GetLock":   second(m.GetLock(t.Context(), &dfsv1.GetLockRequest{Session: session, Inode: file, Lock: lock})),
+		"Fsck": func() error {
+			stream, err := m.Fsck(t.Context(), &dfsv1.FsckRequest{Caller: who, Ref: at(dir)})
+			if err == nil {
+				_, err = stream.Recv()
+			}
+			return err
+		}(),
+	} {
+		if !errors.Is(err, dfserr.ErrStaleInode) {
+			t.Errorf("%s by number: %v", call, err)
+		}
+	}
+	if got, err := g.root.ReadFile(t.Context(), "/closed/open/f"); err != nil || string(got) != "everybody could read it" {
+		t.Errorf("afterwards: %q, %v", got, err)
+	}
+}
+
+func second[R any](_ R, err error) error { return err }
+
 // writeTo sends one mutation without a permit, and returns what the chunkserver says.
 func writeTo(t *testing.T, c dfsv1.ChunkClient, chunk, version uint64) error {
 	t.Helper()
@@ -374,35 +431,91 @@ func TestStolenChunkserver(t *testing.T) {
 	}
 }
 
+// TestStolenChunkserverElse: a chunkserver reports for no other, and forwards no write to a chunk
+// of which it has no replica.
+func TestStolenChunkserverElse(t *testing.T) {
+	g := newGuarded(t)
+	big := bytes.Repeat([]byte("root's "), 20_000)
+	g.must(g.root.WriteFile(t.Context(), "/f", big, 0o600))
+	g.must(g.root.SetReplication(t.Context(), "/f", 2))
+	var chunk client.ChunkInfo
+	eventually(t, time.Minute, "two replicas", func() bool {
+		chunks, err := g.root.Chunks(t.Context(), "/f")
+		g.must(err)
+		chunk = chunks[0]
+		return len(chunk.Replicas) == 2
+	})
+	own := client.ServerID(6) // the sum of all
+	for _, r := range chunk.Replicas {
+		own -= r.Server
+	}
+	member, err := g.admit(auth.Chunkserver, own.String(), auth.Users{})
+	g.must(err)
+	pool := rpc.NewPool(nil, member.Dial())
+	t.Cleanup(pool.Close)
+	cc, err := pool.Get(g.Masters()[0])
+	g.must(err)
+	m, other := dfsv1.NewClusterClient(cc), chunk.Replicas[0].Server
+	if _, err := m.ReplicaCopied(t.Context(), &dfsv1.ReplicaCopiedRequest{Server: uint64(other), Chunk: uint64(chunk.Chunk), Version: uint64(chunk.Version), Error: "x"}); !errors.Is(err, dfserr.ErrNoAccess) {
+		t.Errorf("ReplicaCopied for another: %v", err)
+	}
+	report, err := m.ReportChunks(t.Context())
+	g.must(err)
+	_ = report.Send(&dfsv1.ChunkReport{Server: uint64(other)}) // CloseAndRecv says why
+	if _, err := report.CloseAndRecv(); !errors.Is(err, dfserr.ErrNoAccess) {
+		t.Errorf("ReportChunks for another: %v", err)
+	}
+	for _, r := range chunk.Replicas {
+		cc, err := pool.GetServer(r.Addr, r.Server)
+		g.must(err)
+		stream, err := dfsv1.NewChunkClient(cc).Forward(t.Context())
+		g.must(err)
+		data := []byte("not root's")
+		g.must(stream.Send(&dfsv1.ForwardFrame{Header: &dfsv1.ForwardHeader{
+			Chunk: uint64(chunk.Chunk), Version: uint64(chunk.Version), Seq: 1000, Kind: dfsv1.MutationKind_WRITE, Length: int64(len(data)), Writer: 1, Request: 1, Crcs: []uint32{dfs.CRC(data)}, Activation: 1,
+		}, Data: data}))
+		ack, err := stream.Recv()
+		if err == nil {
+			err = dfserr.FromReason(ack.GetErrorReason(), ack.GetErrorText())
+		}
+		if err == nil {
+			t.Errorf("Forward is taken by %s", r.Addr)
+		}
+		t.Logf("Forward: %v", err)
+	}
+	if got, err := g.root.ReadFile(t.Context(), "/f"); err != nil || !bytes.Equal(got, big) {
+		t.Errorf("afterwards the file has %d bytes, %v", len(got), err)
+	}
+}
+
 // TestExpelledAtOnce: an expelled client reads nothing from chunkservers any more, soon after 'dfs
 // admin expel' has returned: they hear of it with their next heartbeats.
 func TestExpelledAtOnce(t *testing.T) {
-	g := newGuarded(t)
-	admin, err := g.Login(auth.Admin, "boss", auth.Users{})
-	g.must(err)
-	boss, err := client.Dial(t.Context(), client.Config{Masters: g.Masters(), LoginDir: admin, Caller: &client.Caller{}})
-	g.must(err)
-	t.Cleanup(func() { boss.Close() })
-	g.must(g.root.WriteFile(t.Context(), "/f", make([]byte, 100_000), 0o644))
-	pool, m, _ := g.raw("ws1")
-	opened, err := m.Open(t.Context(), &dfsv1.OpenRequest{Caller: &dfsv1.Caller{Uid: ann.UID}, Ref: &dfsv1.Ref{Path: []byte("f")}, Read: true})
-	g.must(err)
-	k := opened.GetChunks()[0]
-	r := k.GetReplicas()[0]
-	read := func() error {
-		server, err := pool.GetServer(r.GetAddr(), client.ServerID(r.GetServer()))
-		if err != nil {
+	inMemory(t, Config{Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		boss := asRoot(ctx, t, cl)
+		defer boss.Close()
+		ws1, leave := newSingle(ctx, t, cl, "ws1")
+		defer leave()
+		ws1.must(boss.WriteFile(ctx, "/f", make([]byte, 100_000), 0o644))
+		opened, err := ws1.master.Open(ctx, &dfsv1.OpenRequest{Caller: &dfsv1.Caller{Uid: ann.UID}, Ref: &dfsv1.Ref{Path: []byte("f")}, Read: true})
+		ws1.must(err)
+		k := opened.GetChunks()[0]
+		r := k.GetReplicas()[0]
+		read := func() error {
+			server, err := ws1.pool.GetServer(r.GetAddr(), client.ServerID(r.GetServer()))
+			if err != nil {
+				return err
+			}
+			stream, err := dfsv1.NewChunkClient(server).Read(ctx, &dfsv1.ReadRequest{Chunk: k.GetChunk(), Version: k.GetVersion(), Length: 100, Permit: r.GetPermit()})
+			if err == nil {
+				_, err = stream.Recv()
+			}
 			return err
 		}
-		stream, err := dfsv1.NewChunkClient(server).Read(t.Context(), &dfsv1.ReadRequest{Chunk: k.GetChunk(), Version: k.GetVersion(), Length: 100, Permit: r.GetPermit()})
-		if err == nil {
-			_, err = stream.Recv()
-		}
-		return err
-	}
-	g.must(read())
-	g.must(boss.Expel(t.Context(), "client", "ws1"))
-	eventually(t, 30*time.Second, "the client reads no more from a chunkserver", func() bool { return errors.Is(read(), dfserr.ErrNoAccess) })
+		ws1.must(read())
+		ws1.must(boss.Expel(ctx, "client", "ws1"))
+		eventually(t, 5*time.Second, "the client reads no more from a chunkserver", func() bool { return errors.Is(read(), dfserr.ErrNoAccess) })
+	})
 }
 
 // TestRangeMeansItsUsers: a machine that may ask for users 1000-1999 gets at nothing that none of
