@@ -19,7 +19,8 @@ import (
 //
 // Memory: one entry per session and one per inode open in it.
 type sessionTable struct {
-	ttl time.Duration
+	ttl        time.Duration
+	memberOpen int // maxMemberOpen, but in tests
 
 	mu       sync.Mutex
 	sessions map[dfs.SessionID]*session            // guarded by mu
@@ -33,7 +34,7 @@ type sessionTable struct {
 	creates  map[uint64]struct{}                   // guarded by mu; tickets of creates that will open what they make
 	ticket   uint64                                // guarded by mu; last ticket given out
 	orphans  map[dfs.InodeID]uint64                // guarded by mu; first seen when this ticket was the last given out
-	members  map[string]int                        // guarded by mu; sessions of each member
+	members  map[string]*holdings                  // guarded by mu; of each member that has a session
 	lookedAt time.Time                             // guarded by mu; of the last call of expired
 	left     func(writersGone, gone []dfs.InodeID) // called without mu: inodes whose last writer or last handle has gone
 }
@@ -41,7 +42,8 @@ type sessionTable struct {
 // session is one client's presence.
 type session struct {
 	id       dfs.SessionID
-	member   string // whose it is; empty: anybody's
+	member   string    // whose it is; empty: anybody's
+	all      *holdings // the member's
 	deadline time.Time
 	ending   bool // its end has been proposed
 	opens    map[dfs.InodeID]*handles
@@ -49,8 +51,14 @@ type session struct {
 	named    namedHandles
 }
 
-// maxSessions bounds the sessions that a member may have at a time.
-const maxSessions = 10_000
+// holdings counts a member's sessions, and the handles in all of them.
+type holdings struct{ sessions, handles int }
+
+// What a member may have at a time.
+const (
+	maxSessions   = 10_000
+	maxMemberOpen = 4 * dfs.MaxOpen
+)
 
 // handles counts open handles on an inode.
 type handles struct {
@@ -68,18 +76,19 @@ const staleOpenAfter = time.Minute
 
 func newSessionTable(ttl time.Duration, left func(writersGone, gone []dfs.InodeID)) *sessionTable {
 	return &sessionTable{
-		ttl:      ttl,
-		sessions: map[dfs.SessionID]*session{},
-		inodes:   map[dfs.InodeID]*handles{},
-		reaping:  map[dfs.InodeID]struct{}{},
-		closing:  map[dfs.InodeID]chan struct{}{},
-		using:    map[dfs.InodeID]int{},
-		sole:     map[dfs.InodeID]*soleClaim{},
-		silent:   map[dfs.SessionID]struct{}{},
-		creates:  map[uint64]struct{}{},
-		members:  map[string]int{},
-		orphans:  map[dfs.InodeID]uint64{},
-		left:     left,
+		ttl:        ttl,
+		memberOpen: maxMemberOpen,
+		sessions:   map[dfs.SessionID]*session{},
+		inodes:     map[dfs.InodeID]*handles{},
+		reaping:    map[dfs.InodeID]struct{}{},
+		closing:    map[dfs.InodeID]chan struct{}{},
+		using:      map[dfs.InodeID]int{},
+		sole:       map[dfs.InodeID]*soleClaim{},
+		silent:     map[dfs.SessionID]struct{}{},
+		creates:    map[uint64]struct{}{},
+		members:    map[string]*holdings{},
+		orphans:    map[dfs.InodeID]uint64{},
+		left:       left,
 	}
 }
 
@@ -89,8 +98,7 @@ func (t *sessionTable) load(members map[dfs.SessionID]string) {
 	defer t.mu.Unlock()
 	now := time.Now()
 	for id, member := range members {
-		t.sessions[id] = &session{id: id, member: member, deadline: now.Add(t.ttl), opens: map[dfs.InodeID]*handles{}}
-		t.members[member]++
+		t.beginLocked(id, member).deadline = now.Add(t.ttl)
 		t.silent[id] = struct{}{}
 	}
 }
@@ -101,11 +109,19 @@ func (t *sessionTable) add(id dfs.SessionID, member string) {
 	defer t.mu.Unlock()
 	s := t.sessions[id]
 	if s == nil {
-		s = &session{id: id, member: member, opens: map[dfs.InodeID]*handles{}}
-		t.sessions[id] = s
-		t.members[member]++
+		s = t.beginLocked(id, member)
 	}
 	s.deadline = time.Now().Add(t.ttl)
+}
+
+func (t *sessionTable) beginLocked(id dfs.SessionID, member string) *session {
+	if t.members[member] == nil {
+		t.members[member] = &holdings{}
+	}
+	s := &session{id: id, member: member, all: t.members[member], opens: map[dfs.InodeID]*handles{}}
+	s.all.sessions++
+	t.sessions[id] = s
+	return s
 }
 
 // mayBegin returns ErrTooManyOpen when a member has as many sessions as it may. Where nobody is
@@ -113,19 +129,23 @@ func (t *sessionTable) add(id dfs.SessionID, member string) {
 func (t *sessionTable) mayBegin(member string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := t.members[member]; member != "" && n >= maxSessions {
-		return dfserr.Errorf(dfserr.ErrTooManyOpen, "%s has %d sessions", member, n)
+	if all := t.members[member]; member != "" && all != nil && all.sessions >= maxSessions {
+		return dfserr.Errorf(dfserr.ErrTooManyOpen, "%s has %d sessions", member, all.sessions)
 	}
 	return nil
 }
 
-// mayOpen returns ErrTooManyOpen when a session has as many handles as it may. Those that it has
-// opened without asking are counted all the same, and are not refused.
+// mayOpen returns ErrTooManyOpen when a session, or its member, has as many handles as it may.
+// Those that it has opened without asking are counted all the same, and are not refused.
 func (t *sessionTable) mayOpen(id dfs.SessionID) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s := t.sessions[id]; s != nil && s.count >= dfs.MaxOpen {
+	switch s := t.sessions[id]; {
+	case s == nil:
+	case s.count >= dfs.MaxOpen:
 		return dfserr.Errorf(dfserr.ErrTooManyOpen, "session %d has %d open files", id, s.count)
+	case s.member != "" && s.all.handles >= t.memberOpen:
+		return dfserr.Errorf(dfserr.ErrTooManyOpen, "%s has %d open files", s.member, s.all.handles)
 	}
 	return nil
 }
@@ -248,6 +268,7 @@ func (t *sessionTable) countLocked(s *session, ino dfs.InodeID, write bool, now 
 	}
 	h.at = now
 	s.count++
+	s.all.handles++
 	if write {
 		t.toldLocked(ino, s.id)
 		h.writers++
@@ -293,6 +314,7 @@ func (t *sessionTable) uncountLocked(s *session, ino dfs.InodeID, write bool) (w
 	h, total := s.opens[ino], t.inodes[ino]
 	h.at = time.Now()
 	s.count--
+	s.all.handles--
 	// Handles announced after a restart count as writers, so a reader's close may find only those.
 	asWriter := write && h.writers > 0 || h.readers == 0
 	if asWriter {
@@ -327,6 +349,7 @@ func (t *sessionTable) dropLocked(s *session, ino dfs.InodeID) (writersGone, gon
 	h, total := s.opens[ino], t.inodes[ino]
 	delete(s.opens, ino)
 	s.count -= h.readers + h.writers
+	s.all.handles -= h.readers + h.writers
 	total.readers -= h.readers
 	total.writers -= h.writers
 	if total.zero() {
@@ -356,7 +379,7 @@ func (t *sessionTable) end(id dfs.SessionID) {
 	t.spoilAllLocked(id)
 	delete(t.sessions, id)
 	delete(t.silent, id)
-	if t.members[s.member]--; t.members[s.member] == 0 {
+	if s.all.sessions--; s.all.sessions == 0 {
 		delete(t.members, s.member)
 	}
 	t.mu.Unlock()

@@ -414,6 +414,33 @@ func TestSessionsOfAMember(t *testing.T) {
 	}
 }
 
+// TestHandlesOfAMember: a member gets no more handles by spreading them over sessions.
+func TestHandlesOfAMember(t *testing.T) {
+	s := newSessionTable(time.Minute, func(_, _ []dfs.InodeID) {})
+	s.memberOpen = 4
+	s.load(map[dfs.SessionID]string{1: "ws1"})
+	for id, member := range map[dfs.SessionID]string{2: "ws1", 3: "ws1", 4: "ws2", 5: "", 6: ""} {
+		s.add(id, member)
+	}
+	open := func(ids ...dfs.SessionID) {
+		t.Helper()
+		for _, id := range ids {
+			if err := errors.Join(s.mayOpen(id), s.open(id, 7, false)); err != nil {
+				t.Fatalf("session %d: %v", id, err)
+			}
+		}
+		if err := s.mayOpen(3); !errors.Is(err, dfserr.ErrTooManyOpen) {
+			t.Errorf("one more after %v: %v", ids, err)
+		}
+	}
+	open(1, 1, 2, 2)
+	open(4, 5, 5, 5, 6, 6, 6) // another member, and sessions that are nobody's
+	s.close(1, 7, false)
+	open(3)
+	s.end(2)
+	open(3, 3)
+}
+
 // TestRefusedBeforeTheLog: what is too large is refused before it goes into the log, where each
 // entry waits for the disk and stays until the next checkpoint.
 func TestRefusedBeforeTheLog(t *testing.T) {
