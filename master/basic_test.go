@@ -426,6 +426,8 @@ func TestDataDirectoryRefusals(t *testing.T) {
 			})
 			if err == nil || !strings.HasPrefix(err.Error(), "the disk with the master's data is not mounted") {
 				t.Errorf("where a cluster was: %v", err)
+			} else if !strings.Contains(err.Error(), "'dfs admin masters remove'") {
+				t.Errorf("one of three masters is told to restore a backup: %v", err)
 			}
 			if entries, err := os.ReadDir(dir); len(entries) > 0 {
 				t.Errorf("something was made where a disk is to be mounted: %v %v", entries, err)

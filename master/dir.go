@@ -184,7 +184,7 @@ func checkExisting(path string) error {
 		return err
 	}
 	return fmt.Errorf("the disk with the master's data is not mounted, as it seems: there is nothing in %s, where this cluster's master has had them. Mount it, and start again. "+
-		"Only if that disk is lost: 'dfs admin restore' puts the latest backup there", path)
+		"Only if that disk is lost: where other masters work, 'dfs admin masters remove' this one, and have it join anew; else 'dfs admin restore' puts the latest backup there", path)
 }
 
 // checkEmpty refuses, before anything is made in it, a directory without an identity file that holds something.
