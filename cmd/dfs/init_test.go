@@ -5,9 +5,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"dfs/chunkserver/store"
 	"dfs/internal/vfs"
@@ -87,5 +91,34 @@ func TestStrictUmask(t *testing.T) {
 		if info.Mode().Perm()&0o001 == 0 {
 			t.Errorf("%s has mode %v: user dfs-master cannot pass it", filepath.Base(path), info.Mode())
 		}
+	}
+}
+
+// TestRelativeSite: the configuration names directories in full. Else a master that is started in
+// another directory says that its disk is not mounted, and a chunkserver finds no certificate.
+func TestRelativeSite(t *testing.T) {
+	var s site
+	c := &cobra.Command{Run: func(*cobra.Command, []string) {}}
+	s.addFlags(c)
+	c.SetArgs([]string{"--config-dir", "etc", "--data-dir", "var"})
+	if err := c.Execute(); err != nil || !filepath.IsAbs(s.config) || !filepath.IsAbs(s.data) {
+		t.Errorf("%+v, %v", s, err)
+	}
+}
+
+// TestSiteOfRoot: an ordinary user who types 'dfs init' or 'dfs join' is told what to do instead.
+func TestSiteOfRoot(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Chmod(dir, 0o555); err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread()            // for good: the thread ends with the goroutine
+		_, _ = unix.SetfsuidRetUid(65534) // who is not root is refused as it is
+		done <- (&site{config: filepath.Join(dir, "etc"), data: filepath.Join(dir, "var")}).prepare()
+	}()
+	if err := <-done; err == nil || !strings.Contains(err.Error(), "--data-dir") || strings.Contains(err.Error(), "\n") {
+		t.Errorf("it says: %v", err)
 	}
 }

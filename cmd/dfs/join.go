@@ -96,9 +96,6 @@ func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.
 	if err := j.prepare(); err != nil {
 		return "", err
 	}
-	if err := tryDir(j.config); err != nil { // before the token is used
-		return "", fmt.Errorf("configuration: %w", err)
-	}
 	member, rack, err := j.member(ctx, masters, token, data, known)
 	if err != nil {
 		return "", err

@@ -58,8 +58,10 @@ func (j *joining) master(ctx context.Context, masters []string, token auth.Token
 			return nil, "", errors.Join(fmt.Errorf("%s has data of cluster %s: to have this machine join as a master, empty that directory", data, cluster), err)
 		}
 	}
-	err = errors.Join(j.prepare(), tryDir(j.config), tryDir(tls)) // before the token is used
-	if err != nil {
+	if err := j.prepare(); err != nil {
+		return nil, "", err
+	}
+	if err := tryDir(tls); err != nil { // before the token is used
 		return nil, "", fmt.Errorf("configuration: %w", err)
 	}
 	key, err := join.KeptKey(kept)

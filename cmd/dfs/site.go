@@ -32,14 +32,31 @@ const (
 func (s *site) addFlags(c *cobra.Command) {
 	c.Flags().StringVar(&s.config, "config-dir", defaultConfigDir, "where the configuration files go")
 	c.Flags().StringVar(&s.data, "data-dir", "/var/lib/dfs", "where data and certificates go")
+	c.PreRunE = func(*cobra.Command, []string) (err error) { // daemons are started in any directory
+		if s.config, err = filepath.Abs(s.config); err == nil {
+			s.data, err = filepath.Abs(s.data)
+		}
+		return err
+	}
 }
 
 func (s *site) file(section string) string   { return filepath.Join(s.config, section+".toml") }
 func (s *site) tlsDir(section string) string { return filepath.Join(s.data, "tls", section) }
 
-// prepare makes what the users of all daemons go through.
+// prepare makes what the users of all daemons go through, and sees that the configuration can be
+// written: before a cluster is founded, or a token is used.
 func (s *site) prepare() error {
-	return errors.Join(join.MakePublicDir(s.config), join.MakePublicDir(filepath.Join(s.data, "tls")))
+	err := join.MakePublicDir(s.config)
+	if err == nil {
+		err = tryDir(s.config)
+	}
+	if err == nil {
+		err = join.MakePublicDir(filepath.Join(s.data, "tls"))
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("%w: type this as root, or name directories of your own with --config-dir and --data-dir", err)
+	}
+	return err
 }
 
 // command returns what starts a daemon: its unit, where the package has put one.
