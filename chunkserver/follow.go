@@ -7,6 +7,7 @@ import (
 	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/planted"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -169,7 +170,8 @@ func (c *chunk) noteCommitted(rep *store.Replica, seq dfs.Seq) {
 // checkLinkLocked refuses frames of another version or activation, and all while the log is not in step.
 func (c *chunk) checkLinkLocked(l *dfsv1.ForwardHeader) error {
 	switch {
-	case c.role == roleSecondary && c.ready && c.promised == dfs.Version(l.GetVersion()) && c.activation == l.GetActivation():
+	case c.role == roleSecondary && c.ready && c.promised == dfs.Version(l.GetVersion()) && c.activation == l.GetActivation(),
+		c.role == roleSecondary && c.ready && planted.Bug("a secondary takes any version"):
 		return nil
 	case c.promised > dfs.Version(l.GetVersion()):
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "forward to chunk %s version %d, which has version %d", c.id, l.GetVersion(), c.promised)

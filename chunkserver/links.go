@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/planted"
 )
 
 // A mutation goes from the primary to the other replicas in one of two ways (docs/adr/0017-spread.md): along the chain, where each server passes it on, or
@@ -63,6 +64,9 @@ func (c *chunk) settledLocked() bool {
 // reachLocked returns the highest mutation that is in the log here and in those of everyone after this server.
 func (c *chunk) reachLocked() dfs.Seq {
 	to := c.localSeq
+	if planted.Bug("a primary acknowledges alone") {
+		return to
+	}
 	for _, l := range c.usedLocked() {
 		to = min(to, l.acked)
 	}

@@ -9,6 +9,7 @@ import (
 	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/planted"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -48,7 +49,7 @@ func (c *chunk) orderLocked(w *work) {
 	}
 	c.mu.Unlock()
 
-	if dfs.Version(h.GetVersion()) < cfg.version {
+	if dfs.Version(h.GetVersion()) < cfg.version && !planted.Bug("a primary takes writes of old versions") {
 		w.refuse(0, dfserr.Errorf(dfserr.ErrStaleVersion, "write to chunk %s version %d, which has version %d", c.id, h.GetVersion(), cfg.version))
 		return
 	}
@@ -405,6 +406,9 @@ func shape(m *store.Mutation, w *work, chunkSize, end int64) error {
 		}
 		if len(m.CRCs) != dfs.BlockPieces(m.Off, m.Len) {
 			return bad("%d checksums for %d pieces", len(m.CRCs), dfs.BlockPieces(m.Off, m.Len))
+		}
+		if planted.Bug("checksums are computed by the chunkserver") {
+			m.CRCs = dfs.BlockCRCsV(m.Off, m.Data)
 		}
 		if !slices.Equal(m.CRCs, dfs.BlockCRCsV(m.Off, m.Data)) {
 			return dfserr.Errorf(dfserr.ErrCorrupt, "%d bytes at %d do not have the checksums sent with them", m.Len, m.Off)

@@ -128,7 +128,7 @@ func (m *simMasters) faults(ctx context.Context, stop <-chan struct{}) {
 	m.dial(ctx)
 	defer m.admin.Close()
 	all := masterFaults()
-	for m.wait(500, 12000) {
+	for m.wait(300, 6000) {
 		i, f := s.cl.leader(), all[m.rng.IntN(len(all))]
 		if i < 0 || m.rng.IntN(4) == 0 {
 			i = m.rng.IntN(len(m.machines))
@@ -390,6 +390,11 @@ func (m *simMasters) await(ctx context.Context, what string, is func([]client.Ma
 		if is(all) {
 			return
 		}
+		for i := range m.machines {
+			if one := m.s.cl.runningMaster(i); one != nil && !errors.Is(one.Err(), dfserr.ErrServerConflict) { // as one that was removed has
+				m.s.must(one.Err())
+			}
+		}
 		if time.Now().After(deadline) {
 			m.s.must(fmt.Errorf("after 5 minutes the masters are not %s: %+v", what, all))
 		}
@@ -402,7 +407,6 @@ func (m *simMasters) check(ctx context.Context) {
 	defer m.admin.Close()
 	m.awaitWhole(ctx)
 	for i, addr := range m.s.cl.Masters() {
-		m.s.must(m.s.cl.runningMaster(i).Err())
 		m.await(ctx, "led by "+addr, func(all []client.MasterInfo) bool {
 			if at := slices.IndexFunc(all, func(one client.MasterInfo) bool { return one.Differs }); at >= 0 {
 				m.s.must(fmt.Errorf("the state of master %s differs", all[at].Addr))

@@ -253,10 +253,9 @@ func (s *sim) run(ctx context.Context) {
 	hammers.Wait()
 	faults.Wait()
 	s.calm.Store(true)
-	if s.t.Failed() {
-		return
+	if !s.t.Failed() {
+		s.check(ctx, c)
 	}
-	s.check(ctx, c)
 	s.must(c.Close())
 	s.mu.Lock()
 	defer s.mu.Unlock()

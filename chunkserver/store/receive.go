@@ -6,6 +6,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/planted"
 )
 
 // Receiver is the receiving side of a copy. A whole copy is written under a temporary name and becomes the
@@ -154,7 +155,7 @@ func (rc *Receiver) begin() error {
 
 // record verifies one record of the stream and stores it.
 func (rc *Receiver) record(rec *record, payload []byte) error {
-	if at, ok := rec.verify(payload); !ok {
+	if at, ok := rec.verify(payload); !ok && !planted.Bug("a copy is not verified") {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: data of the block at %d fails its checksum in the copy", rc.id, at)
 	}
 	switch {

@@ -10,6 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/planted"
 	"dfs/internal/vfs"
 )
 
@@ -437,7 +438,7 @@ func (st *openLog) writeFooterLocked() error {
 
 // syncDirLocked makes the directory entry durable if it may not be; appendMu is held.
 func (st *openLog) syncDirLocked() error {
-	if !st.dirDirty {
+	if !st.dirDirty || planted.Bug("the directory of a replica is not synced") {
 		return nil
 	}
 	if err := st.r.disk.syncChunkDir(st.r.id); err != nil {

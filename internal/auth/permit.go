@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/planted"
 )
 
 // Numbers of inodes and chunks can be guessed, so a number opens nothing by itself to a member that is limited to some users (Visitor.Limited). Whatever a master tells it of comes with a
@@ -97,6 +98,9 @@ func (k ChunkKey) ChunkPermit(member string, chunk dfs.ChunkID, write bool) []by
 	kind := byte(k.Period) << 1
 	if write {
 		kind |= 1
+	}
+	if planted.Bug("a permit is for any chunk") {
+		chunk = 0
 	}
 	h.Write(binary.BigEndian.AppendUint64([]byte{kind}, uint64(chunk)))
 	h.Write([]byte(member))

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"dfs/internal/planted"
 )
 
 // Instant is a moment by a Clock, and means nothing to others. The zero Instant is before all that a Clock tells.
@@ -44,6 +46,9 @@ func New(suspended func() time.Duration) *Clock {
 // Now returns the present moment.
 func (c *Clock) Now() Instant {
 	now := time.Now()
+	if planted.Bug("leases stand still with the machine") {
+		return Instant{now}
+	}
 	return Instant{now.Add(c.suspended(now))}
 }
 

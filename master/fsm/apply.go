@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -108,7 +109,7 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 			return nil, err
 		}
 		switch {
-		case seq == 0:
+		case seq == 0, planted.Bug("replies are not remembered"):
 		case before.GetSeq() > seq:
 			return t.refusal(dfserr.Errorf(dfserr.ErrDuplicate, "request %d of session %d after %d", seq, session, before.GetSeq())), nil
 		case before.GetSeq() == seq:

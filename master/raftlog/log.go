@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/planted"
 	"dfs/internal/vfs"
 )
 
@@ -338,7 +339,7 @@ func (s *segmentLog) appendLocked(logs []*raft.Log) (int, error) {
 		err = seg.file.Sync()
 	}
 	s.mu.Lock()
-	if err != nil {
+	if err != nil && !planted.Bug("errors of the log's disk are ignored") {
 		return 0, err
 	}
 	s.appended.Add(off - seg.end)
