@@ -386,6 +386,13 @@ func (s *State) WantReport(id dfs.ServerID) {
 	}
 }
 
+// VoidReport makes the server one that has not reported, and owes a report.
+func (s *State) VoidReport(id dfs.ServerID) {
+	if sv := s.servers[id]; sv != nil {
+		sv.reportDue, sv.reported = true, false
+	}
+}
+
 // ReportFailed notes that a report which was asked for did not come in whole: it is owed again at once.
 func (s *State) ReportFailed(id dfs.ServerID) {
 	if sv := s.servers[id]; sv != nil {

@@ -52,7 +52,9 @@ func (rs *Replicas) tellUnsynced(id dfs.ChunkID, server dfs.ServerID) {
 // vouched reports whether nothing on a server's disks is in doubt that was there when they came
 // back, and whether its replicas may still lack what it lost with the power.
 func (rs *Replicas) vouched(id dfs.ServerID, s *seat) (sound, mayBeShort bool) {
-	noneOld, noneShort := rs.repairs.sound(id)
+	rs.repairs.mu.Lock()
+	defer rs.repairs.mu.Unlock()
+	noneOld, noneShort := rs.repairs.soundLocked(id)
 	f := rs.fleet
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -289,6 +289,13 @@ func (f *fleet) reported(id dfs.ServerID, incarnation uint64) {
 	f.state.Reported(id, incarnation)
 }
 
+// voidReport takes back reported.
+func (f *fleet) voidReport(id dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.state.VoidReport(id)
+}
+
 // wantReport has a server asked for a report again.
 func (f *fleet) wantReport(id dfs.ServerID) {
 	f.mu.Lock()

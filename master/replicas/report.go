@@ -56,8 +56,7 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 		rs.cfg.Log.Warn("chunk report failed", "server", id.String(), "chunks", j.seen, "error", err)
 		return err
 	}
-	rs.repairs.reported(id, j.found)
-	rs.fleet.reported(id, first.GetIncarnation())
+	rs.repairs.reported(process{id, first.GetIncarnation()}, j.found)
 	rs.cfg.Log.Info("chunk report taken", "server", id.String(), "chunks", j.seen, "strays", j.strays, "doubtful", len(j.found), "newer", j.newer)
 	rs.repairs.wake()
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})

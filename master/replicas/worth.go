@@ -82,10 +82,13 @@ func (r *repairs) noteLocked(id dfs.ChunkID, server dfs.ServerID, add, remove do
 	return true
 }
 
-// reported replaces what earlier reports of a server have said of its replicas.
-func (r *repairs) reported(server dfs.ServerID, found map[dfs.ChunkID]doubt) {
+// reported replaces what earlier reports of a server have said of its replicas. Its doubts, and
+// whether it has reported, change together under mu; whoever trusts a replica reads both under mu.
+func (r *repairs) reported(by process, found map[dfs.ChunkID]doubt) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	server := by.server
+	r.rs.fleet.reported(server, by.incarnation)
 	if d := r.doubts[server]; d != nil {
 		for id, before := range d.about {
 			r.noteLocked(id, server, 0, before&(stuck|old|lost)&^found[id])
@@ -96,11 +99,9 @@ func (r *repairs) reported(server dfs.ServerID, found map[dfs.ChunkID]doubt) {
 	}
 }
 
-// sound reports whether no replica on a server may be of another day, and whether none may be
+// soundLocked reports whether no replica on a server may be of another day, and whether none may be
 // short.
-func (r *repairs) sound(server dfs.ServerID) (noneOld, noneShort bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (r *repairs) soundLocked(server dfs.ServerID) (noneOld, noneShort bool) {
 	d := r.doubts[server]
 	return d == nil || d.old == 0, d == nil || d.short == 0
 }
@@ -108,7 +109,14 @@ func (r *repairs) sound(server dfs.ServerID) (noneOld, noneShort bool) {
 // worth returns the worst that is known against a server's replica, 0 for one that is whole. One
 // that has joined, and was not brought into step yet, is as good as an old one.
 func (rs *Replicas) worth(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) doubt {
-	d := rs.repairs.doubt(id, server)
+	rs.repairs.mu.Lock()
+	defer rs.repairs.mu.Unlock()
+	return rs.worthLocked(id, server, r)
+}
+
+// worthLocked is worth with repairs.mu held.
+func (rs *Replicas) worthLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) doubt {
+	d := rs.repairs.doubtLocked(id, server)
 	if !seasoned(server, r) {
 		d |= old
 	}
@@ -131,11 +139,13 @@ const shortPatience = 15 * time.Minute
 // best of them is worth at least as much as the best that may come back. Nothing takes the place of
 // what may be newer: then it is for an administrator to decide (Revert).
 func (rs *Replicas) maySucceed(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
+	rs.repairs.mu.Lock()
+	defer rs.repairs.mu.Unlock()
 	worth := make([]doubt, len(r.Replicas))
 	counts := make([]bool, len(r.Replicas)) // among those who are left
 	best, shorts := lost, 0
 	for i, s := range r.Replicas {
-		worth[i] = rs.worth(id, s, r)
+		worth[i] = rs.worthLocked(id, s, r)
 		shorts += btoi(worth[i] == short)
 		server, _ := rs.fleet.lookup(s)
 		if counts[i] = slices.Contains(left, s) && server.Reported && aliveNow(server, time.Now()); counts[i] {
