@@ -73,6 +73,12 @@ func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Re
 	rs.fleet.committed(id, dropped)
 	rs.resolveSoon(id, dropped)
 	rs.fleet.revokeLease(id)
+	for _, s := range dropped {
+		// A stuck one cannot be deleted, and would keep its server's other disks in doubt for ever.
+		if rs.repairs.doubt(id, s)&stuck != 0 {
+			rs.repairs.note(id, s, 0, short|old)
+		}
+	}
 	now, err := rs.chunkRecord(id)
 	if err != nil {
 		return r, err

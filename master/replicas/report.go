@@ -195,13 +195,17 @@ func (j *reportJoin) judge(id dfs.ChunkID, r *chunks.Record, held bool) doubt {
 		return found
 	}
 	alone := len(r.Replicas) == 1
+	if held {
+		var d doubt
+		if in(j.stuck) {
+			d |= stuck
+		}
+		if in(j.old) && !alone {
+			d |= old
+		}
+		return d
+	}
 	switch fresh, unsynced := j.rs.fleet.used(id); {
-	case held && in(j.stuck):
-		return stuck
-	case held && (alone || !in(j.old)):
-		return 0
-	case held:
-		return old
 	case fresh:
 		return 0
 	case r.Born || unsynced && !j.complete:
