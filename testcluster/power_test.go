@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -48,6 +49,70 @@ func TestOneLosesPower(t *testing.T) {
 				}
 				cl.starts(ctx, t, victim)
 				time.Sleep(test.later)
+				keeps(ctx, t, cl, victim, "/f", now)
+			})
+		})
+	}
+}
+
+// TestPowerLossThatNobodyTellsOf: a machine loses power moments after a file was closed, and the
+// master that knew of the unsynced data is gone. The others, which have the data, cannot tell the
+// next one, or only by a lease.
+func TestPowerLossThatNobodyTellsOf(t *testing.T) {
+	for name, test := range map[string]struct {
+		servers, replica int
+		// meanwhile is what happens once the master and the victim are off.
+		meanwhile func(master, victim, killOthers, startOthers func())
+	}{
+		"the others are away": {3, 0, func(master, victim, killOthers, _ func()) {
+			killOthers()
+			master()
+			victim()
+		}},
+		"the others are away, and it is restarted": {3, 0, func(master, victim, killOthers, _ func()) {
+			killOthers()
+			master()
+			victim()
+			time.Sleep(2 * time.Minute)
+			victim()
+		}},
+		"the others were restarted": {3, 0, func(master, victim, killOthers, startOthers func()) {
+			killOthers()
+			master()
+			victim()
+			startOthers()
+			time.Sleep(time.Minute)
+		}},
+		"the primary alone knows": {2, 1, func(master, victim, _, _ func()) {
+			master()
+			victim()
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			disks, on := disksOf(test.servers, vfs.NewCrashable)
+			forWeeks(t, Config{Chunkservers: test.servers, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+				c := cl.dial(ctx, t)
+				f, err := c.CreateFile(ctx, "/f", os.O_RDWR, 0o644, client.CreateOptions{Replication: test.servers})
+				check(t, err)
+				check(t, f.Close())
+				write(ctx, t, c, "/f", before, true)
+				time.Sleep(time.Minute)
+				write(ctx, t, c, "/f", now, false)
+				victim := member(ctx, t, cl, "/f", test.replica)
+				others := slices.Delete([]int{0, 1, 2}[:test.servers], victim, victim+1)
+				check(t, cl.KillMaster(ctx))
+				cl.kills(ctx, t, victim)
+				disks[victim] = disks[victim].CrashKeepNothing()
+				if test.replica > 0 { // the primary comes to the master after the victim
+					cl.Net.Cut(ChunkserverHost(others[0]), MasterHost)
+				}
+				test.meanwhile(
+					func() { check(t, cl.StartMaster(ctx)) },
+					func() { cl.kills(ctx, t, victim); cl.starts(ctx, t, victim) },
+					func() { cl.kills(ctx, t, others...) },
+					func() { cl.starts(ctx, t, others...) })
+				cl.Net.Heal(ChunkserverHost(others[0]), MasterHost)
+				time.Sleep(2 * time.Second)
 				keeps(ctx, t, cl, victim, "/f", now)
 			})
 		})

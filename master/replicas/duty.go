@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"dfs/internal/dfs"
-	"dfs/master/cluster"
 )
 
 // The duty to have a chunk synced goes with its primary, and with the power that the primary loses.
@@ -60,12 +59,11 @@ func (rs *Replicas) vouched(id dfs.ServerID, s *seat) (sound, mayBeShort bool) {
 	defer f.mu.Unlock()
 	now := time.Now()
 	server, _ := f.state.Lookup(id, now)
-	// Those who have not told may know of something; what only the dead know is not waited for.
-	silent := f.state.SafeMode(now).On
-	for other := range f.former.silent {
-		silent = silent || f.state.Liveness(other, now) != cluster.Dead
+	if s.rebooted && noneShort && f.former.doubted[id] == marked && !f.awaitsWordLocked(now) {
+		s.rebooted = false
+		delete(f.former.doubted, id)
 	}
-	return server.Reported && noneOld, s.rebooted && (silent || !noneShort)
+	return server.Reported && noneOld, s.rebooted
 }
 
 // dutyLoop has those chunks brought into step that have unsynced data and no primary, or a replica
@@ -100,7 +98,8 @@ func (rs *Replicas) dutyLoop(ctx context.Context) {
 	}
 }
 
-// shorts returns the chunks with a replica that may be short.
+// shorts returns the chunks that are known to have unsynced data, and have a replica that may be
+// short. The untold ones may be all of a server's, and are left to settleChunks.
 func (r *repairs) shorts() (ids []dfs.ChunkID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -108,8 +107,8 @@ func (r *repairs) shorts() (ids []dfs.ChunkID) {
 		if d.short == 0 {
 			continue
 		}
-		for id, is := range d.about {
-			if is&short != 0 {
+		for _, id := range r.rs.fleet.unsyncedChunks() {
+			if d.about[id]&short != 0 {
 				ids = append(ids, id)
 			}
 		}

@@ -54,8 +54,9 @@ type seat struct {
 	keepsDeleted bool
 	host         string    // from where it calls; "": this machine
 	rebooted     bool      // its machine lost power, and something may still be missing there
+	hadMaster    bool      // the process has been with a master before
 	noted        dfs.Index // what it had noted before it registered, as far as was known
-	missed       bool      // a disk of it had noted less, or is new
+	missed       bool      // a disk of it had noted less, or is new, or its machine had lost power
 
 	reportAfter time.Time     // no report is asked for before
 	heardAt     time.Time     // when the last heartbeat came
@@ -74,7 +75,7 @@ func newFleet(cfg Config, now time.Time) *fleet {
 		recent:   map[dfs.ServerID]int64{},
 		growth:   map[dfs.ServerID]*growth{},
 		unsynced: unsynced{files: map[dfs.InodeID]map[dfs.ChunkID]struct{}{}, chunks: map[dfs.ChunkID]unsyncedChunk{}},
-		former:   former{silent: map[dfs.ServerID]struct{}{}, open: true},
+		former:   former{silent: map[dfs.ServerID]struct{}{}, open: true, came: map[dfs.ServerID]arrival{}, doubted: map[dfs.ServerID]marking{}},
 		fresh:    map[dfs.ChunkID]struct{}{},
 		seats:    map[dfs.ServerID]*seat{},
 		out:      map[dfs.ServerID]map[dfs.ChunkID]excluded{},
@@ -122,6 +123,7 @@ func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *seat) error {
 	s.heardAt = time.Now()
 	s.beforeAt = s.heardAt
 	f.seats[h.Server] = s
+	f.arrivedLocked(h.Server, s)
 	f.announceLocked()
 	if len(f.seats) <= kickAllBelow {
 		for id := range f.seats {
@@ -289,11 +291,14 @@ func (f *fleet) reported(id dfs.ServerID, incarnation uint64) {
 	f.state.Reported(id, incarnation)
 }
 
-// voidReport takes back reported.
+// voidReport takes back reported, and endMarking: the doubts about a server are forgotten.
 func (f *fleet) voidReport(id dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.VoidReport(id)
+	if _, ok := f.former.doubted[id]; ok {
+		f.former.doubted[id] = unmarked
+	}
 }
 
 // wantReport has a server asked for a report again.

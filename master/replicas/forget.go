@@ -91,6 +91,8 @@ func (f *fleet) endForget(id dfs.ServerID, forgotten bool) {
 	}
 	f.state.Forget(id)
 	delete(f.former.silent, id)
+	delete(f.former.came, id)
+	delete(f.former.doubted, id)
 	delete(f.recent, id)
 	f.announceLocked()
 }

@@ -14,6 +14,20 @@ import (
 type former struct {
 	silent map[dfs.ServerID]struct{} // servers of before that have not told yet
 	open   bool                      // there may be such chunks that are not among fleet.unsynced
+
+	came    map[dfs.ServerID]arrival
+	doubted map[dfs.ServerID]marking // the powerless, until nothing is short on them any more
+}
+
+// awaitsWordLocked reports whether some server may still tell of unsynced data. What only the dead
+// know is not waited for.
+func (f *fleet) awaitsWordLocked(now time.Time) bool {
+	for id := range f.former.silent {
+		if f.state.Liveness(id, now) != cluster.Dead {
+			return true
+		}
+	}
+	return f.state.SafeMode(now).On
 }
 
 // toldUnsynced notes that all chunks are known of which a server is primary and that have such data. It reports whether that is new.

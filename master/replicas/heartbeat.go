@@ -63,7 +63,8 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		rs.lostPower(hello.Server)
 	}
 	st := &seat{keepsDeleted: first.GetKeepsDeleted(), host: rpc.CallerHost(ctx), rebooted: !first.GetSameRun(), noted: dfs.Index(known.GetNoted())}
-	st.missed = first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
+	st.hadMaster = len(first.GetMembers()) > 0 // a process knows the others from a master only
+	st.missed = st.rebooted || first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
 	if err := rs.fleet.register(hello, beatOf(first), st); err != nil {
 		return err
 	}
@@ -334,7 +335,7 @@ func (rs *Replicas) takeBeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error
 		if err != nil || r.Replicas[0] != id {
 			continue
 		}
-		rs.fleet.noteUnsynced(c, r.Inode, id) // whether or not there can be a lease
+		rs.tellUnsynced(c, id) // whether or not there can be a lease
 		if _, _, err := rs.fleet.grantLease(c, r.Inode, r.Version, id); err != nil {
 			rs.cfg.Log.Debug("a lease that a heartbeat tells of is not granted", "chunk", c.String(), "server", id.String(), "error", err)
 		}

@@ -325,7 +325,7 @@ func (f *fleet) complete(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.seats[id]
-	return s != nil && !s.missed && !s.rebooted
+	return s != nil && !s.missed
 }
 
 // reportFailed lets a report be asked for again, after a pause.

@@ -120,6 +120,9 @@ func (rs *Replicas) worthLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks.R
 	if !seasoned(server, r) {
 		d |= old
 	}
+	if rs.fleet.untold(server, r) {
+		d |= short
+	}
 	return d.worst()
 }
 

@@ -1,0 +1,110 @@
+package replicas
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/master/chunks"
+	"dfs/master/fsm"
+)
+
+// A machine may have lost power before the reign. Which chunks had unsynced data then, only those
+// chunkservers can tell that have been running since. Where a chunk has no such witness, the
+// replica on that machine may be short. While witnesses may still come, worth finds that out each
+// time; then it is noted as a doubt, which ends when the replicas were compared.
+
+// arrival is how a server of before came to this reign.
+type arrival uint8
+
+const (
+	restarted arrival = iota // as a new process, or not at all: it tells nothing
+	running                  // as a process that had a master before: a witness, once it has told
+	powerless                // after a loss of power that no master has seen made up for
+)
+
+// marking is how far the doubts about a powerless server have been noted.
+type marking uint8
+
+const (
+	marked marking = iota
+	unmarked
+	beingMarked
+)
+
+// arrivedLocked notes how a server has registered.
+func (f *fleet) arrivedLocked(id dfs.ServerID, s *seat) {
+	if _, silent := f.former.silent[id]; !silent {
+		return
+	}
+	switch {
+	case s.rebooted:
+		f.former.came[id], f.former.doubted[id] = powerless, unmarked
+	case s.hadMaster:
+		f.former.came[id] = running
+	default:
+		f.former.came[id] = restarted
+	}
+}
+
+// untold reports whether a server's replica may be short although no doubt says so yet. Where
+// another of the chunk's machines has lost power, too, only synced data is promised.
+func (f *fleet) untold(server dfs.ServerID, r *chunks.Record) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.former.doubted[server] == marked || len(r.Replicas) == 1 {
+		return false
+	}
+	return !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
+		_, silent := f.former.silent[s]
+		came := f.former.came[s]
+		return s != server && (came == powerless || came == running && !silent && seasoned(s, r))
+	})
+}
+
+// markUntold notes a doubt about each replica that is untold, once no more witnesses are expected.
+func (rs *Replicas) markUntold(ctx context.Context) error {
+	servers := rs.fleet.beginMarking()
+	if len(servers) == 0 {
+		return nil
+	}
+	err := rs.walk(ctx, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
+		for _, s := range r.Replicas {
+			if slices.Contains(servers, s) && rs.fleet.untold(s, r) {
+				rs.repairs.note(id, s, short, 0)
+			}
+		}
+	}, func() {})
+	if err == nil {
+		rs.fleet.endMarking(servers)
+	}
+	return err
+}
+
+// beginMarking returns the servers that markUntold is to see to now.
+func (f *fleet) beginMarking() (servers []dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.awaitsWordLocked(time.Now()) {
+		return nil
+	}
+	for id, m := range f.former.doubted {
+		if m != marked && f.seats[id] != nil {
+			f.former.doubted[id] = beingMarked
+			servers = append(servers, id)
+		}
+	}
+	return servers
+}
+
+// endMarking notes that the doubts about servers are complete, unless they were forgotten meanwhile.
+func (f *fleet) endMarking(servers []dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, id := range servers {
+		if f.former.doubted[id] == beingMarked {
+			f.former.doubted[id] = marked
+		}
+	}
+}
