@@ -223,6 +223,33 @@ func differ(a, b []byte) int {
 	return min(len(a), len(b))
 }
 
+// TestRestoreWithAnOldDisk: a master is restored without two chunkservers, and the third was set
+// back to an image. Its bytes do not pass for the file's, and the two count when they come after all.
+func TestRestoreWithAnOldDisk(t *testing.T) {
+	disks, on := disksOf(3, vfs.NewMem)
+	forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		victim, image := imageOfBefore(ctx, t, cl, disks)
+		k, err := cl.dial(ctx, t).Chunks(ctx, "/f")
+		check(t, err)
+		cfg := master.RestoreConfig{
+			Dir: filepath.Join(cl.cfg.Dir, "master"), File: filepath.Join(cl.cfg.Dir, "backup"),
+			Without: []dfs.ServerID{k[0].Replicas[1].Server, k[0].Replicas[2].Server},
+		}
+		takeBackup(ctx, t, cl, cfg.File)
+		check(t, errors.Join(cl.KillMaster(ctx), os.RemoveAll(cfg.Dir)))
+		cl.kills(ctx, t, 0, 1, 2)
+		disks[victim] = image
+		_, err = master.Restore(ctx, cfg)
+		check(t, err)
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_ = cl.StartChunkserver(short, victim) // it runs, and has no master yet
+		check(t, cl.StartMaster(ctx))
+		time.Sleep(2 * time.Minute)
+		keeps(ctx, t, cl, victim, "/f", now)
+	})
+}
+
 // TestRestoreTwice restores the same backup again after the cluster has gone on, with a clock that is behind both times (it is 2000 in a bubble): what was written in between is found, and stays as it
 // is when new files are made.
 func TestRestoreTwice(t *testing.T) {

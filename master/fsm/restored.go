@@ -25,12 +25,14 @@ type Found struct {
 	Length   int64          // of the chunk, in bytes
 	Written  bool           // it has ever been written to
 	Cut      dfs.Version    // at which it was last truncated on the master's order; 0: never
+	Old      bool           // the longest log is only on disks that have missed something
 }
 
 // Server is a chunkserver that has registered since the backup was made.
 type Server struct {
 	ID         dfs.ServerID
 	Addr, Rack string
+	Noted      dfs.Index // on all its disks, as far as the backup knows
 }
 
 // Restoration makes of a backup the state that a cluster goes on from.
@@ -103,7 +105,7 @@ func BackupCounters(backup Pairs) (nextInode dfs.InodeID, nextChunk dfs.ChunkID,
 			return checkLevel(v.GetLevel())
 		case *dfsv1.ServerRecord:
 			id, err := idAt(key, len(keyServers))
-			servers = append(servers, Server{dfs.ServerID(id), v.GetAddr(), v.GetRack()})
+			servers = append(servers, Server{dfs.ServerID(id), v.GetAddr(), v.GetRack(), dfs.Index(v.GetNoted())})
 			return err
 		}
 		return err
@@ -272,6 +274,15 @@ func (r *Restoration) confirm(rec *chunks.Record, f Found) {
 		others := slices.DeleteFunc(slices.Clone(f.Replicas), func(id dfs.ServerID) bool { return id == primary })
 		f.Replicas = append([]dfs.ServerID{primary}, others...)
 	}
+	// What is old takes nobody's place: the chunk waits for the others, or for an administrator.
+	for _, id := range rec.Replicas {
+		if f.Old && !slices.Contains(f.Replicas, id) && len(f.Replicas) < dfs.MaxReplication {
+			f.Replicas = append(slices.Clip(f.Replicas), id)
+			if slices.Contains(rec.Joining, id) {
+				f.Joining = append(slices.Clip(f.Joining), id)
+			}
+		}
+	}
 	rec.Version, rec.Replicas, rec.Joining, rec.Unsettled = dfs.Version(r.Index), f.Replicas, f.Joining, len(f.Joining) > 0 || rec.CutVersion != 0
 	if f.Written {
 		rec.Born, rec.Seed = true, nil
@@ -415,7 +426,7 @@ func Newest(states []*dfsv1.ReplicaState) Found {
 	states = slices.Clone(states)
 	slices.SortStableFunc(states, compare)
 	best := states[0]
-	f := Found{Length: best.GetLength(), Written: best.GetSeq() > 0}
+	f := Found{Length: best.GetLength(), Written: best.GetSeq() > 0, Old: true}
 	latest := uint64(0)
 	for _, s := range states {
 		latest = max(latest, s.GetVersion())
@@ -423,6 +434,7 @@ func Newest(states []*dfsv1.ReplicaState) Found {
 	for _, s := range states {
 		f.Cut = max(f.Cut, dfs.Version(s.GetCutVersion()))
 		same := last(s) == last(best)
+		f.Old = f.Old && (!same || s.GetOld())
 		if !same && s.GetVersion() != latest || len(f.Replicas) == dfs.MaxReplication {
 			continue // it was left behind; the repair decides about it
 		}

@@ -50,7 +50,8 @@ type Stock struct {
 	cfg       Config
 	nextInode dfs.InodeID
 	nextChunk dfs.ChunkID
-	inBackup  map[dfs.ServerID]bool // that the backup has a record of, also of those who are not waited for
+	inBackup  map[dfs.ServerID]bool      // that the backup has a record of, also of those who are not waited for
+	noted     map[dfs.ServerID]dfs.Index // on their disks: by that they know which have missed something
 
 	mu      sync.Mutex
 	servers map[dfs.ServerID]*server // guarded by mu: all that are waited for, or have come
@@ -69,14 +70,14 @@ type server struct {
 
 // New reads from the backup who is to be waited for. Errors wrap ErrFormat for a backup of a newer software, ErrCorrupt for a damaged one.
 func New(cfg Config) (*Stock, error) {
-	s := &Stock{cfg: cfg, inBackup: map[dfs.ServerID]bool{}, servers: map[dfs.ServerID]*server{}, changed: make(chan struct{})}
+	s := &Stock{cfg: cfg, inBackup: map[dfs.ServerID]bool{}, noted: map[dfs.ServerID]dfs.Index{}, servers: map[dfs.ServerID]*server{}, changed: make(chan struct{})}
 	nextInode, nextChunk, servers, err := fsm.BackupCounters(cfg.Backup)
 	if err != nil {
 		return nil, err
 	}
 	s.nextInode, s.nextChunk = nextInode, nextChunk
 	for _, known := range servers {
-		s.inBackup[known.ID] = true
+		s.inBackup[known.ID], s.noted[known.ID] = true, known.Noted
 		if known.Addr != "" && !slices.Contains(cfg.Without, known.ID) { // without an address it was forgotten
 			s.servers[known.ID] = &server{Server: known}
 		}
@@ -103,6 +104,7 @@ func (s *Stock) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest
 	if err != nil {
 		return err
 	}
+	noted := s.noted[dfs.ServerID(req.GetServer())]
 	defer func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -114,6 +116,8 @@ func (s *Stock) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest
 		reported := sv.reported
 		s.mu.Unlock()
 		reply := &dfsv1.HeartbeatReply{ClusterId: uint64(s.cfg.Cluster), Number: req.GetNumber(), ReportChunks: !reported, IntervalMs: interval.Milliseconds(), Admissions: s.cfg.Admissions}
+		// Only a master can find out that nothing is missing after a loss of power.
+		reply.Noted, reply.Short = uint64(noted), true
 		if err := stream.Send(reply); err != nil {
 			return err
 		}

@@ -206,6 +206,7 @@ type row struct {
 	cut     dfs.Version
 	set     uint32
 	written bool
+	old     bool
 }
 
 func (t *table) add(id dfs.ChunkID, f fsm.Found) {
@@ -216,7 +217,7 @@ func (t *table) add(id dfs.ChunkID, f fsm.Found) {
 		t.sets[key] = set
 		t.list = append(t.list, fsm.Found{Replicas: f.Replicas, Joining: f.Joining})
 	}
-	t.ids, t.rows = append(t.ids, id), append(t.rows, row{f.Length, f.Cut, set, f.Written})
+	t.ids, t.rows = append(t.ids, id), append(t.rows, row{f.Length, f.Cut, set, f.Written, f.Old})
 }
 
 func (t *table) find(id dfs.ChunkID) (fsm.Found, bool) {
@@ -225,6 +226,7 @@ func (t *table) find(id dfs.ChunkID) (fsm.Found, bool) {
 		return fsm.Found{}, false
 	}
 	f := t.list[t.rows[i].set]
-	f.Length, f.Cut, f.Written = t.rows[i].length, t.rows[i].cut, t.rows[i].written
+	r := t.rows[i]
+	f.Length, f.Cut, f.Written, f.Old = r.length, r.cut, r.written, r.old
 	return f, true
 }
