@@ -38,10 +38,10 @@ func (f *fleet) arrivedLocked(id dfs.ServerID, s *seat) {
 	if _, silent := f.former.silent[id]; !silent {
 		return
 	}
-	switch {
+	switch before, again := f.former.came[id]; {
 	case s.rebooted:
 		f.former.came[id], f.former.doubted[id] = powerless, unmarked
-	case s.hadMaster:
+	case s.hadMaster && (!again || before == running): // else that master was this one
 		f.former.came[id] = running
 	default:
 		f.former.came[id] = restarted
