@@ -8,6 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/planted"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -17,6 +18,9 @@ import (
 // fenceLocked sees to it that nothing takes effect any more that a session has sent to files that
 // it has locks on, unless it asks the master again.
 func (l *leader) fenceLocked(ctx context.Context, session dfs.SessionID) error {
+	if planted.Bug("a lock passes on unfenced") {
+		return nil
+	}
 	v, err := l.view()
 	if err != nil {
 		return err

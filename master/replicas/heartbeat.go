@@ -59,10 +59,11 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		rs.repairs.serverLost(hello.Server)
 		rs.cfg.Pool.Forget(hello.Addr)
 	}
-	if !first.GetSameRun() {
+	rebooted := !first.GetSameRun() && !planted.Bug("a loss of power is taken for a restart")
+	if rebooted {
 		rs.lostPower(hello.Server)
 	}
-	st := &seat{keepsDeleted: first.GetKeepsDeleted(), host: rpc.CallerHost(ctx), rebooted: !first.GetSameRun(), noted: dfs.Index(known.GetNoted())}
+	st := &seat{keepsDeleted: first.GetKeepsDeleted(), host: rpc.CallerHost(ctx), rebooted: rebooted, noted: dfs.Index(known.GetNoted())}
 	st.hadMaster = len(first.GetMembers()) > 0 // a process knows the others from a master only
 	st.missed = st.rebooted || first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
 	if err := rs.fleet.register(hello, beatOf(first), st); err != nil {

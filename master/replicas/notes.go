@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/planted"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -29,7 +30,7 @@ type notes struct {
 }
 
 func (n *notes) take(server dfs.ServerID, index dfs.Index) {
-	if index == 0 {
+	if index == 0 || planted.Bug("what disks have noted is not committed") {
 		return
 	}
 	n.mu.Lock()

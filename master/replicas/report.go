@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/repair"
@@ -197,7 +198,7 @@ func (j *reportJoin) judge(id dfs.ChunkID, r *chunks.Record, held bool) doubt {
 	alone := len(r.Replicas) == 1
 	if held {
 		var d doubt
-		if in(j.stuck) {
+		if in(j.stuck) && !planted.Bug("a condemned disk counts") {
 			d |= stuck
 		}
 		if in(j.old) && !alone {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 )
@@ -116,6 +117,9 @@ func (rs *Replicas) worth(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record)
 
 // worthLocked is worth with repairs.mu held.
 func (rs *Replicas) worthLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) doubt {
+	if planted.Bug("a replica counts because it is listed") {
+		return 0
+	}
 	d := rs.repairs.doubtLocked(id, server)
 	if !seasoned(server, r) {
 		d |= old
