@@ -19,6 +19,7 @@ func lifeEvents() []lifeEvent {
 	return []lifeEvent{
 		{"all is well", 8, (*life).allIsWell},
 		{"a machine is off", 6, (*life).away},
+		{"a machine is cut off", 4, (*life).cutOff},
 		{"power fails", 3, (*life).powerFails},
 		{"power fails, all is synced", 1, (*life).powerSynced},
 
@@ -73,4 +74,26 @@ func (l *life) away(ctx context.Context) {
 	l.say("machine %d for %v", i, long)
 	l.switchOff(ctx, i, false)
 	l.machines[i].back = time.Now().Add(long)
+}
+
+// cutOff has a machine go unheard for a while. Its process lives on.
+func (l *life) cutOff(context.Context) { l.cut(l.rng.IntN(lifeMachines)) }
+
+// cut keeps a machine from the master, or from everybody, for seconds or until it counts as dead.
+func (l *life) cut(i int) {
+	if l.machines[i].off || l.count(true) > 1 {
+		return
+	}
+	long := []time.Duration{2 * time.Second, 20 * time.Second, 70 * time.Second, 5 * time.Minute}[l.rng.IntN(4)]
+	host := ChunkserverHost(i)
+	if l.rng.IntN(2) == 0 {
+		l.say("machine %d does not reach the master for %v", i, long)
+		l.cl.Net.Cut(host, MasterHost)
+		defer l.cl.Net.Heal(host, MasterHost)
+	} else {
+		l.say("machine %d is paused for %v", i, long)
+		l.cl.Net.Pause(host)
+		defer l.cl.Net.Resume(host)
+	}
+	time.Sleep(long)
 }

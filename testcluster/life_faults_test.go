@@ -34,6 +34,10 @@ func (l *life) change(ctx context.Context, i int, how func()) {
 	l.bytesGone(i)
 	time.Sleep([]time.Duration{0, 30 * time.Second, 5 * time.Minute}[l.rng.IntN(3)])
 	l.switchOn(ctx, i)
+	if l.rng.IntN(3) == 0 { // while its disks are being compared
+		time.Sleep(100 * time.Millisecond)
+		l.cut(i)
+	}
 }
 
 // diskReplaced is what operations.md says of a disk that dies.

@@ -43,7 +43,7 @@ import (
 //   - What takes good bytes away for good (an empty disk, an old one, a flipped bit) happens after a
 //     clean report only, and to one machine until the next one. After damage that nobody notices,
 //     time has to pass before a report counts: two rounds of the scrubber.
-//   - Two machines at most are off at a time, of five, but for moments.
+//   - Two machines at most are off or cut off at a time, of five, but for moments.
 //   - No disk is slow: the store holds a log's mutex while the disk works, and virtual time stands
 //     still while another waits for that (TestLazyDisk has slow ones).
 //
