@@ -224,7 +224,7 @@ func differ(a, b []byte) int {
 }
 
 // TestRestoreWithAnOldDisk: a master is restored without two chunkservers, and the third was set
-// back to an image. Its bytes do not pass for the file's, and the two count when they come after all.
+// back to an image. Its bytes do not pass for the file's, and the two count if they come back.
 func TestRestoreWithAnOldDisk(t *testing.T) {
 	disks, on := disksOf(3, vfs.NewMem)
 	forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {

@@ -98,7 +98,7 @@ func (f *fleet) beginMarking() (servers []dfs.ServerID) {
 	return servers
 }
 
-// endMarking notes that the doubts about servers are complete, unless they were forgotten meanwhile.
+// endMarking notes that the doubts about servers are complete, unless they were forgotten since.
 func (f *fleet) endMarking(servers []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
