@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/planted"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/repair"
@@ -56,8 +57,7 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 		rs.cfg.Log.Warn("chunk report failed", "server", id.String(), "chunks", j.seen, "error", err)
 		return err
 	}
-	rs.repairs.reported(id, j.found)
-	rs.fleet.reported(id, first.GetIncarnation())
+	rs.repairs.reported(process{id, first.GetIncarnation()}, j.found)
 	rs.cfg.Log.Info("chunk report taken", "server", id.String(), "chunks", j.seen, "strays", j.strays, "doubtful", len(j.found), "newer", j.newer)
 	rs.repairs.wake()
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
@@ -196,13 +196,17 @@ func (j *reportJoin) judge(id dfs.ChunkID, r *chunks.Record, held bool) doubt {
 		return found
 	}
 	alone := len(r.Replicas) == 1
+	if held {
+		var d doubt
+		if in(j.stuck) && !planted.Bug("a condemned disk counts") {
+			d |= stuck
+		}
+		if in(j.old) && !alone {
+			d |= old
+		}
+		return d
+	}
 	switch fresh, unsynced := j.rs.fleet.used(id); {
-	case held && in(j.stuck):
-		return stuck
-	case held && (alone || !in(j.old)):
-		return 0
-	case held:
-		return old
 	case fresh:
 		return 0
 	case r.Born || unsynced && !j.complete:
@@ -322,7 +326,7 @@ func (f *fleet) complete(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.seats[id]
-	return s != nil && !s.missed && !s.rebooted
+	return s != nil && !s.missed
 }
 
 // reportFailed lets a report be asked for again, after a pause.
