@@ -3,6 +3,7 @@ package master
 import (
 	"context"
 	"errors"
+	"maps"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -30,6 +31,9 @@ func (m *Master) announceLoop() {
 	defer tick.Stop()
 	var refused time.Time
 	for told := false; ; {
+		if err := m.keepAddresses(); err != nil {
+			m.log.Debug("where the masters are is not kept", "error", err)
+		}
 		err := m.announce(m.ctx, &told)
 		switch {
 		case m.ctx.Err() != nil:
@@ -81,9 +85,10 @@ func (m *Master) announce(ctx context.Context, told *bool) error {
 			return nil
 		}
 	}
-	delete(all, m.dir.ident.Node)
+	others := maps.Clone(m.addresses())
+	delete(others, m.dir.ident.Node)
 	err = dfserr.Errorf(dfserr.ErrUnavailable, "no other master is known")
-	for _, addr := range rpc.Addresses(m.cfg.Masters, addrs(all, 0)) {
+	for _, addr := range rpc.Addresses(m.cfg.Masters, addrs(others, 0)) {
 		if err = m.announceTo(ctx, addr); err == nil {
 			*told = true
 			return nil

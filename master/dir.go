@@ -30,6 +30,7 @@ import (
 //	lock       held while a process uses the directory
 //	log/       the Raft log and its snapshots
 //	state/     the materialised state, rebuilt from log/ when it is lost
+//	masters    where the masters are, if there are several
 //	restoring  the backup that the cluster is to go on from, until it does
 //	replaced   why nothing may start here any more
 const (
@@ -37,6 +38,7 @@ const (
 	lockFile     = "lock"
 	logDir       = "log"
 	stateDir     = "state"
+	mastersFile  = "masters"
 	backupFile   = "restoring"
 	replacedFile = "replaced"
 )

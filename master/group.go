@@ -78,15 +78,11 @@ func (m *Master) raftListen(ctx context.Context) (string, error) {
 	if m.cfg.RaftListen != "" || err != nil {
 		return m.cfg.RaftListen, err
 	}
-	all, err := m.masters()
-	if err != nil {
-		return "", err
-	}
 	ports := []string{"0"}
 	if m.cfg.KeyDir != "" {
 		ports = []string{raftPort, "0"}
 	}
-	if _, last, err := net.SplitHostPort(all[m.dir.ident.Node].GetRaftAddr()); err == nil {
+	if _, last, err := net.SplitHostPort(m.addresses()[m.dir.ident.Node].GetRaftAddr()); err == nil {
 		ports = append([]string{last}, ports...)
 	}
 	for _, port := range ports {
@@ -116,11 +112,7 @@ func (m *Master) masters() (map[uint64]*dfsv1.MasterRecord, error) {
 
 // notLeading is what callers are told while another master leads, or may.
 func (m *Master) notLeading() error {
-	all, err := m.masters()
-	if err != nil {
-		all = nil // it is enough to say that this one does not lead
-	}
-	return dfserr.NotLeader(uint64(m.ClusterID()), addrs(all, 0), "master %s", masterID(m.dir.ident.Node))
+	return dfserr.NotLeader(uint64(m.ClusterID()), addrs(m.addresses(), 0), "master %s", masterID(m.dir.ident.Node))
 }
 
 // addrs returns where masters are that others can reach; the leading one first, if it is given.
@@ -145,21 +137,11 @@ func (m *Master) leaderKnown() bool {
 	return id != "" && id != m.node.ID()
 }
 
-// recordOf returns what is known of another master, nil when that is nothing.
-func (m *Master) recordOf(id string) *dfsv1.MasterRecord {
-	n, err := strconv.ParseUint(id, 16, 64)
-	if err != nil {
-		return nil
-	}
-	all, err := m.masters()
-	if err != nil {
-		return nil
-	}
-	return all[n]
-}
-
 // had returns up to where another master is known to have had the log.
-func (m *Master) had(id string) dfs.Index { return dfs.Index(m.recordOf(id).GetNoted()) }
+func (m *Master) had(id string) dfs.Index {
+	all, _ := m.masters() // the store's failure is noticed where it matters
+	return dfs.Index(byName(all)[id].GetNoted())
+}
 
 // ensureRecord has the state know this master, which leads.
 func (m *Master) ensureRecord(ctx context.Context) error {

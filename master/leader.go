@@ -1,9 +1,11 @@
 package master
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -98,6 +100,9 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		return nil, err
 	}
 	l.sessions.load(members)
+	if known := m.addresses()[l.id].GetAddr(); !strings.HasPrefix(known, ":") { // it may listen on all addresses
+		l.addr = cmp.Or(known, l.addr)
+	}
 	l.intents.Retain(l.sessions.alive)
 	l.beganAt = v.Index()
 	latest, err := v.Clock()

@@ -77,6 +77,7 @@ type Master struct {
 	turns     *turns
 	oneMaster oneMaster
 	moves     moves
+	book      atomic.Pointer[addressBook]
 
 	ctx    context.Context // ends with Close; the process's own, not a caller's
 	cancel context.CancelFunc
@@ -129,6 +130,7 @@ func (m *Master) start(ctx context.Context) error {
 		return err
 	}
 	m.log.Info("data directory", "dir", m.cfg.Dir, "cluster", m.dir.ident.Cluster.String(), "new", m.dir.fresh)
+	m.book.Store(readAddressBook(m.cfg.Dir))
 	if err := m.openGate(); err != nil {
 		return err
 	}

@@ -70,12 +70,12 @@ func (m *Master) raftAddr(id string) string {
 	if !m.moves.welcome.Load() {
 		return ""
 	}
-	return m.moves.at(id, m.recordOf(id).GetRaftAddr())
+	return m.moves.at(id, byName(m.addresses())[id].GetRaftAddr())
 }
 
 // hearOf answers an announcement while this master does not lead: ErrNotLeader welcomes the caller.
 func (m *Master) hearOf(id, addr string) error {
-	recorded := m.recordOf(id).GetRaftAddr()
+	recorded := byName(m.addresses())[id].GetRaftAddr()
 	if recorded == "" || m.moves.at(id, recorded) == addr {
 		return m.notLeading()
 	}

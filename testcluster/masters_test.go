@@ -111,6 +111,21 @@ func TestTwoMastersComeBack(t *testing.T) {
 	})
 }
 
+// TestAllStatesLost: no master has its state any more, as when all lose power before any has synced it.
+// They find one another, which it takes to apply their logs.
+func TestAllStatesLost(t *testing.T) {
+	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		mustWriteFile(ctx, t, c, "/f", now)
+		for i := range 3 {
+			cl.killMaster(i)
+			check(t, os.RemoveAll(filepath.Join(cl.masterDir(i), "state")))
+		}
+		check(t, cl.startMasters(ctx))
+		wantContent(ctx, t, c, "/f", now)
+	})
+}
+
 // TestClusterGrows has one master become three under a program that makes files, and then loses the
 // first one, right after the program has ended without a word. What was closed is there, also when that
 // was before the others could go on alone.

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// watchRests is how long Watch rests for each moment that it works: it takes 2 % of a processor.
-	watchRests = 50
+	// watchRests is how long Watch rests for each moment that it works: it takes 0.5 % of a processor.
+	watchRests = 200
 	// watchBytes is how much it reads in a second at most.
 	watchBytes = 8 << 20
 	// watchPause is how long it rests between two rounds.
