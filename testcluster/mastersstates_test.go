@@ -21,8 +21,12 @@ func TestStateDiffers(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		mustWriteFile(ctx, t, c, "/f", now)
-		odd := (cl.leader() + 1) % 3
+		leads := cl.leader()
+		odd, third := (leads+1)%3, masterHost((leads+2)%3)
+		cl.Net.Pause(third) // so that the odd one has the next entry, and does not know yet that it is committed
+		check(t, c.Mkdir(ctx, "/lost", 0o755))
 		cl.killMaster(odd)
+		cl.Net.Resume(third)
 		misapply(t, filepath.Join(cl.masterDir(odd), "state"))
 		check(t, c.Mkdir(ctx, "/made", 0o755))
 		check(t, cl.startMaster(ctx, odd))
@@ -43,11 +47,14 @@ func TestStateDiffers(t *testing.T) {
 		for cl.voters() < 3 {
 			time.Sleep(time.Second)
 		}
+		wantVoters(ctx, t, c, cl.Masters()...)
 		_, err := c.HandOver(ctx, cl.Masters()[odd])
 		check(t, err)
 		time.Sleep(time.Minute) // until each has said so
-		if _, err := c.Stat(ctx, "/made"); err != nil {
-			t.Error(err)
+		for _, name := range []string{"/lost", "/made"} {
+			if _, err := c.Stat(ctx, name); err != nil {
+				t.Error(err)
+			}
 		}
 		all, err := c.ListMasters(ctx)
 		check(t, err)

@@ -25,6 +25,8 @@ func TestMasters(t *testing.T) {
 		{"masters lead node2", "", 0},
 		{"masters remove node4", "", 1},
 		{"masters remove", "", 255},
+		{"masters replace node3", "", 1},
+		{"masters replace", "", 255},
 		{"masters hide node1", "", 255},
 		{"masters remove node3", "", 0},
 		{"masters", "node1  10.0.0.1:7400  1  follows\nnode2  10.0.0.2:7400  2  leads\n", 0},

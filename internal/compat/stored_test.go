@@ -85,11 +85,11 @@ type opened struct {
 }
 
 // start brings the cluster up. Sessions of clients that are gone end after ttl.
-func (o *opened) start(ttl time.Duration) {
+func (o *opened) start(ttl time.Duration, masters int) {
 	o.t.Helper()
 	var err error
 	o.cl, err = testcluster.Start(o.ctx, testcluster.Config{
-		Chunkservers: 3, Dir: o.dir, Real: true,
+		Chunkservers: 3, MasterCount: masters, Dir: o.dir, Real: true,
 		Master:      func(c *master.Config) { c.SessionTTL = ttl },
 		Chunkserver: func(_ int, c *chunkserver.Config) { c.Reserve = -1 },
 		Client:      func(c *client.Config) { c.Caller = &client.Caller{} }, // root reads what has no permissions
@@ -126,7 +126,7 @@ func (o *opened) mustHave(when string, want facts, without ...string) {
 	}
 }
 
-// TestStored opens the clusters of earlier releases, whose processes were killed amid their work: everything is there as it was, can be changed, and stays.
+// TestStored opens the clusters of earlier releases, whose processes were killed amid their work: everything is there as it was, can be changed, and stays, also with two more masters.
 func TestStored(t *testing.T) {
 	t.Parallel() // they wait for disks most of the time
 	for _, r := range releases(t) {
@@ -140,7 +140,7 @@ func TestStored(t *testing.T) {
 				o.must(os.Rename(filepath.Join(o.dir, fmt.Sprintf("chunkserver%d", i+1)), filepath.Join(o.dir, fmt.Sprintf("chunkserver-%d", i))))
 			}
 
-			o.start(time.Hour)
+			o.start(time.Hour, 1)
 			o.mustHave("at first", r.tree, runningDir)
 			o.checkRunning()
 			o.checkLocks()
@@ -149,10 +149,15 @@ func TestStored(t *testing.T) {
 			o.must(err)
 			o.stop()
 
-			o.start(time.Second)
-			defer o.stop()
+			o.start(time.Second, 1)
 			o.mustHave("changed, and started again,", changed)
 			o.checkEnded(changed)
+			o.stop()
+
+			o.start(time.Hour, 3)
+			defer o.stop()
+			o.must(o.cl.KillMaster(ctx))
+			o.mustHave("with two more masters, and without the first,", changed)
 		})
 	}
 }
