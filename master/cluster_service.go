@@ -54,7 +54,7 @@ func (s clusterService) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseR
 		return nil, err
 	}
 	if _, err := l.node.ReadBarrier(ctx); err != nil {
-		return nil, err
+		return nil, l.unlessFailed(err)
 	}
 	return reply, s.leads(l) // another reign would not know of the lease
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -74,7 +75,7 @@ func (l *leader) keepAliveAsking(stream grpc.BidiStreamingServer[dfsv1.KeepAlive
 }
 
 func (s *askingStream) Recv() (*dfsv1.KeepAliveRequest, error) {
-	r, err := s.BidiStreamingServer.Recv()
+	r, err := s.next()
 	if err != nil {
 		return nil, err
 	}
@@ -92,6 +93,27 @@ func (s *askingStream) Recv() (*dfsv1.KeepAliveRequest, error) {
 	s.begun = true
 	s.l.locks.asks.answered(id, r.GetSettledLocks())
 	return r, nil
+}
+
+// next waits for a message, but not beyond the reign if another master may have the next one: that waits
+// for the client.
+func (s *askingStream) next() (*dfsv1.KeepAliveRequest, error) {
+	if !s.l.shared.Load() {
+		return s.BidiStreamingServer.Recv()
+	}
+	var r *dfsv1.KeepAliveRequest
+	done := make(chan error, 1)
+	go func() { // ends with the call at the latest
+		var err error
+		r, err = s.BidiStreamingServer.Recv()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return r, err
+	case <-s.l.ctx.Done():
+		return nil, dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", s.l.addr)
+	}
 }
 
 func (s *askingStream) Send(r *dfsv1.KeepAliveReply) error {

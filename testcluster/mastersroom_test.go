@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/vfs"
 	"dfs/master"
 )
 
@@ -86,5 +87,24 @@ func TestMastersDisksFill(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		cl.killMaster(cl.leader())
 		grow(10)
+	})
+}
+
+// TestLeadersDiskFails: a program whose call meets the failure of the leader's disk does not hear of
+// it, also when that call opens its session.
+func TestLeadersDiskFails(t *testing.T) {
+	disks := map[string]*vfs.Inject{}
+	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {
+		disks[c.Listen] = vfs.NewInject(vfs.NewMem())
+		c.LogFS = disks[c.Listen]
+	}}
+	threeMasters(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		time.Sleep(time.Minute) // until nothing else is written
+		disk := disks[cl.Masters()[cl.leader()]]
+		disk.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpSync }, vfs.Fault{})
+		check(t, cl.dial(ctx, t).Mkdir(ctx, "/d", 0o755))
+		if disk.Fired() == 0 {
+			t.Error("the disk has not failed")
+		}
 	})
 }
