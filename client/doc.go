@@ -64,9 +64,9 @@
 //	              chunkio.Writer.mu
 //	                behindTable.mu
 //	                  masters.Permits.mu
-//	                    metacache.Tree.mu     also under contents.mu, neighbours.mu and walks.mu
+//	                    metacache.Tree.mu     also under those of package ahead
 //	                      masters.Handles.mu
-//	          contents.mu                     also under neighbours.mu
+//	          ahead.Contents.mu               also under ahead.Neighbours.mu
 //
 // All others are leaves: nothing is locked under them.
 package client

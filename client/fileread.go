@@ -29,7 +29,7 @@ func (f *File) ReadAt(p []byte, off int64) (int, error) {
 		return 0, pathErr("read", f.name, dfserr.Errorf(dfserr.ErrInvalid, "offset %d is negative", off))
 	}
 	if off == 0 && f.c.tree != nil && !f.asWriter {
-		f.c.neighbours.begun(f.ctx, f.inode)
+		f.c.neighbours.Begun(f.ctx, f.inode)
 	}
 	n, err := f.readAt(f.ctx, p, off)
 	if err != nil && err != io.EOF {
@@ -74,7 +74,7 @@ func (f *file) readAt(ctx context.Context, p []byte, off int64) (int, error) {
 	if off >= dfs.MaxFileLength {
 		return 0, io.EOF
 	}
-	if n, err, ok := f.c.contents.read(f.inode, p, off); ok {
+	if n, err, ok := f.c.contents.Read(f.inode, p, off); ok {
 		return n, err
 	}
 	if err := f.c.behind.land(ctx, f.inode); err != nil {

@@ -100,7 +100,7 @@ func (f *file) writeAt(ctx context.Context, p []byte, off int64) (int, error) {
 	}
 	f.outdated()
 	defer f.outdated()
-	f.c.contents.writing(f, off)
+	f.c.contents.Writing(f.inode, f, off)
 	n, err := len(p), error(nil)
 	if done, ierr := f.writeInlineAt(u.ctx, p, off); ierr != nil {
 		n, err = 0, ierr
@@ -113,10 +113,10 @@ func (f *file) writeAt(ctx context.Context, p []byte, off int64) (int, error) {
 // wrote notes how a write ended, of which n bytes are known to be written.
 func (f *file) wrote(ctx context.Context, p []byte, off int64, n int, err error) (int, error) {
 	if err != nil {
-		f.c.contents.drop(f.inode)
+		f.c.contents.Drop(f.inode)
 		return n, f.failed(ctx, err)
 	}
-	f.c.contents.wrote(f, off, p)
+	f.c.contents.Wrote(f.inode, f, off, p)
 	return n, nil
 }
 

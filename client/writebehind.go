@@ -239,7 +239,7 @@ func (t *behindTable) failed(in *openInode, err error) {
 }
 
 func (t *behindTable) forget(in *openInode) {
-	t.c.contents.drop(in.inode)
+	t.c.contents.Drop(in.inode)
 	if t.c.tree != nil {
 		t.c.tree.Drop(in.inode) // whoever keeps pages goes by the lease, which is another from now on
 	}
@@ -580,7 +580,7 @@ func (f *file) writeBehind(ctx context.Context, p []byte, off int64) (int, error
 	}
 	f.outdated()
 	defer f.outdated()
-	f.c.contents.writing(f, off)
+	f.c.contents.Writing(f.inode, f, off)
 	if inline && f.writeWhole(u.ctx, p, off) {
 		return f.wrote(ctx, p, off, len(p), u.end(nil))
 	}

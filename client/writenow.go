@@ -38,7 +38,7 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	f.wantsBehind.Store(true)
 	f.outdated()
 	defer f.outdated()
-	f.c.contents.writing(f.file, off)
+	f.c.contents.Writing(f.inode, f.file, off)
 	if inline {
 		if _, ok := f.c.names.writeInline(never, f.file, off, false, p); !ok {
 			return false, nil
@@ -49,10 +49,10 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 		case err != nil || fl == nil:
 			return false, nil
 		case fl.awaited:
-			f.c.contents.drop(f.inode)
+			f.c.contents.Drop(f.inode)
 			return true, func(ctx context.Context) error { return pathErr("write", f.name, f.failed(ctx, fl.outcome(ctx))) }
 		}
 	}
-	f.c.contents.wrote(f.file, off, p)
+	f.c.contents.Wrote(f.inode, f.file, off, p)
 	return true, nil
 }

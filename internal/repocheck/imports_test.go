@@ -59,6 +59,7 @@ func mayImport() map[string][]string {
 		"chunkserver":       {"chunkserver/…", "proto/…", "internal/…"},
 
 		"client/chunkio":   {"proto/…", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
+		"client/ahead":     {"internal/dfs"},
 		"client/metacache": {"internal/dfs", "internal/boottime"},
 		"client/masters":   {"proto/…", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/rpc"},
 		"client":           {"client/…", "proto/…", "internal/…"},

@@ -1,8 +1,7 @@
-package client
+package ahead
 
 import (
 	"context"
-	"io"
 	"sync"
 
 	"dfs/internal/dfs"
@@ -19,10 +18,11 @@ const (
 	triedMax = 1024
 )
 
-// neighbours reads small files ahead for programs that read one after the other, as cat, grep -r, cp -r and compilers do: the first bytes of each take a call to a server. Files that were made one after the other, and so
-// have numbers close to one another, are mostly read so. What was read ahead is in contents. Only a client that caches does so. Safe for concurrent use.
-type neighbours struct {
-	c *Client
+// Neighbours reads small files ahead for programs that read one after the other, as cat, grep -r, cp -r and compilers do: the first bytes of each take a call to a server. Files that were made one after the other, and so
+// have numbers close to one another, are mostly read so. What was read ahead is in Contents.
+type Neighbours struct {
+	files    Files
+	contents *Contents
 
 	mu     sync.Mutex
 	last   dfs.InodeID                   // guarded by mu: of the file that was begun last
@@ -31,12 +31,23 @@ type neighbours struct {
 	tried  map[dfs.InodeID]struct{}      // guarded by mu: read ahead, or about to be, in this run
 }
 
-func newNeighbours(c *Client) *neighbours {
-	return &neighbours{c: c, coming: map[dfs.InodeID]chan struct{}{}, tried: map[dfs.InodeID]struct{}{}}
+// Files is what Neighbours needs of a client.
+type Files interface {
+	// Size returns the length of a regular file whose attributes are cached, else 0.
+	Size(inode dfs.InodeID) int64
+	// Read returns all bytes of a file, if they are no more than size, and can be read without a master.
+	Read(inode dfs.InodeID, size int64) (data []byte, ok bool)
+	// Go runs a function in a goroutine of the client's.
+	Go(func())
 }
 
-// begun is called before somebody reads the first bytes of a file. It returns when those are not on their way any more.
-func (n *neighbours) begun(ctx context.Context, inode dfs.InodeID) {
+// NewNeighbours returns one that reads into contents.
+func NewNeighbours(files Files, contents *Contents) *Neighbours {
+	return &Neighbours{files: files, contents: contents, coming: map[dfs.InodeID]chan struct{}{}, tried: map[dfs.InodeID]struct{}{}}
+}
+
+// Begun is called before somebody reads the first bytes of a file. It returns when those are not on their way any more.
+func (n *Neighbours) Begun(ctx context.Context, inode dfs.InodeID) {
 	n.mu.Lock()
 	if inode != n.last {
 		if inode-n.last+nearBy <= 2*nearBy { // the difference may be negative
@@ -60,22 +71,22 @@ func (n *neighbours) begun(ctx context.Context, inode dfs.InodeID) {
 }
 
 // nextLocked begins to read the file next to the last one that is not known yet; false: there is none.
-func (n *neighbours) nextLocked() bool {
+func (n *Neighbours) nextLocked() bool {
 	if n.run < 2 {
 		return false
 	}
 	for d := range dfs.InodeID(1 << min(n.run, nearBits)) {
 		for _, inode := range []dfs.InodeID{n.last + d + 1, n.last - d - 1} {
-			if _, tried := n.tried[inode]; tried || n.coming[inode] != nil || n.c.contents.has(inode) {
+			if _, tried := n.tried[inode]; tried || n.coming[inode] != nil || n.contents.has(inode) {
 				continue
 			}
-			if a, ok := n.c.tree.Attr(inode); ok && a.Mode.IsRegular() && a.Size > 0 && a.Size <= nearMax {
+			if size := n.files.Size(inode); size > 0 && size <= nearMax {
 				if len(n.tried) >= triedMax {
 					clear(n.tried)
 				}
 				n.tried[inode] = struct{}{}
 				n.coming[inode] = make(chan struct{})
-				n.c.wg.Go(func() { n.read(inode, a.Size) })
+				n.files.Go(func() { n.read(inode, size) })
 				return true
 			}
 		}
@@ -84,14 +95,10 @@ func (n *neighbours) nextLocked() bool {
 }
 
 // read reads a whole file.
-func (n *neighbours) read(inode dfs.InodeID, size int64) {
-	if edition := n.c.tree.Edition(inode); edition != 0 {
-		if f, _ := n.c.Inodes().openLeased(Caller{}, inode, true); f != nil {
-			p := make([]byte, size+1)
-			if got, err := f.readAt(n.c.ctx, p, 0); err == io.EOF {
-				n.c.contents.put(inode, edition, p[:got])
-			}
-			_ = f.Close() // it was only read
+func (n *Neighbours) read(inode dfs.InodeID, size int64) {
+	if edition := n.contents.leases.Edition(inode); edition != 0 {
+		if data, ok := n.files.Read(inode, size); ok {
+			n.contents.put(inode, edition, data)
 		}
 	}
 	n.mu.Lock()
