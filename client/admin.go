@@ -218,10 +218,10 @@ type ClusterReport struct {
 
 // BackupReport says how the master's backups stand.
 type BackupReport struct {
-	Made    time.Time // when the latest that the master knows of was made; zero: there is none
-	Dir     string    // where one is made every hour; empty: nowhere
-	Failure string    // why the last attempt at that failed; empty: it has not
-	Beside  bool      // Dir is on the master's own disk, nobody has taken a backup elsewhere for a day, and other machines rely on that master
+	Made    time.Time `json:"made,omitzero"`             // when the latest that the master knows of was made; zero: there is none
+	Dir     string    `json:"dir"`                       // where one is made every hour; empty: nowhere
+	Failure string    `json:"failure,omitempty"`         // why the last attempt at that failed; empty: it has not
+	Beside  bool      `json:"on_masters_disk,omitempty"` // Dir is on the master's own disk, nobody has taken a backup elsewhere for a day, and other machines rely on that master
 }
 
 // ClusterReport asks for the state of the cluster.
@@ -373,8 +373,9 @@ func (c *Client) Revert(ctx context.Context, path string, plan bool) (all []Reve
 
 // RebalanceReport says how the last rebalancing stands.
 type RebalanceReport struct {
-	Running     bool
-	Moved, Left int64 // replicas
+	Running bool  `json:"running"`
+	Moved   int64 `json:"moved"` // replicas
+	Left    int64 `json:"left"`
 }
 
 // Finding is one problem that Fsck found.
@@ -422,12 +423,23 @@ func remnantOf(r *dfsv1.Remnant) Remnant {
 
 // FsckTotals is what Fsck counted.
 type FsckTotals struct {
-	Bytes, Directories, Files, Symlinks, Chunks    int64
-	MissingChunks, MissingFiles, MissingBytes      int64
-	UnderReplicated, OverReplicated, CorruptChunks int64
-	Replicas, MissingReplicas, MinimallyReplicated int64
-	DefaultReplication                             int
-	LiveServers, Racks                             int64
+	Bytes               int64 `json:"bytes"`
+	Directories         int64 `json:"directories"`
+	Files               int64 `json:"files"`
+	Symlinks            int64 `json:"symlinks"`
+	Chunks              int64 `json:"chunks"`
+	MissingChunks       int64 `json:"missing_chunks"`
+	MissingFiles        int64 `json:"missing_files"`
+	MissingBytes        int64 `json:"missing_bytes"`
+	UnderReplicated     int64 `json:"under_replicated"`
+	OverReplicated      int64 `json:"over_replicated"`
+	CorruptChunks       int64 `json:"corrupt_chunks"`
+	MissingReplicas     int64 `json:"missing_replicas"`
+	Replicas            int64 `json:"replicas"`
+	DefaultReplication  int   `json:"default_replication"`
+	LiveServers         int64 `json:"live_servers"`
+	Racks               int64 `json:"racks"`
+	MinimallyReplicated int64 `json:"minimally_replicated"`
 }
 
 // Fsck walks the tree at path and calls each for every problem, then returns the totals. An error of each ends it. It

@@ -10,7 +10,7 @@ import (
 // Backend is what the mount asks of a cluster. Errors wrap the sentinels of internal/dfserr. All methods
 // are safe for concurrent use. Names are bytes without '/' and NUL.
 type Backend interface {
-	Lookup(ctx context.Context, who Caller, parent dfs.InodeID, name []byte) (Attr, error)
+	Lookup(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte) (Attr, error)
 	GetAttr(ctx context.Context, inode dfs.InodeID) (Attr, error)
 	// LookupKnown is Lookup for what is in memory and may be told to a user whatever his groups: it never waits, and ok is false of all else.
 	LookupKnown(uid uint32, parent dfs.InodeID, name []byte) (a Attr, absent, ok bool)
@@ -25,51 +25,42 @@ type Backend interface {
 	Lease(inode dfs.InodeID) uint64
 	// Current reports whether attributes are, at this moment, those that a lease stands for. It never waits.
 	Current(a *Attr, lease uint64) bool
-	// HeldBy says who keeps copies of attributes that were current.
-	HeldBy(h Holder)
-	SetAttr(ctx context.Context, who Caller, inode dfs.InodeID, change Change) (Attr, error)
+	// HeldBy says who keeps copies of attributes that were current, and is told before anybody can know that they are not any more.
+	HeldBy(h client.Holder)
+	SetAttr(ctx context.Context, who client.Caller, inode dfs.InodeID, change client.AttrChange) (Attr, error)
 	// DropPrivileges takes setuid and setgid off a file that is about to be written by somebody who may not keep them.
-	DropPrivileges(ctx context.Context, who Caller, inode dfs.InodeID) error
+	DropPrivileges(ctx context.Context, who client.Caller, inode dfs.InodeID) error
 	// Truncate sets a file's length. byHandle says that the caller holds it open for writing, so that its
 	// permission was checked at open.
-	Truncate(ctx context.Context, who Caller, inode dfs.InodeID, length int64, byHandle bool) (Attr, error)
+	Truncate(ctx context.Context, who client.Caller, inode dfs.InodeID, length int64, byHandle bool) (Attr, error)
 	// Grow makes a file that the caller holds open for writing at least so long. It never cuts off what others have written.
-	Grow(ctx context.Context, who Caller, inode dfs.InodeID, length int64) (Attr, error)
+	Grow(ctx context.Context, who client.Caller, inode dfs.InodeID, length int64) (Attr, error)
 	// Make creates anything but an open file; it fails if the name exists.
-	Make(ctx context.Context, who Caller, parent dfs.InodeID, name []byte, node NewNode) (Attr, error)
+	Make(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte, node client.NewNode) (Attr, error)
 	// Create makes and opens a regular file, or opens the existing one unless exclusive.
-	Create(ctx context.Context, who Caller, parent dfs.InodeID, name []byte, mode uint32, exclusive, truncate bool) (File, Attr, error)
-	Open(ctx context.Context, who Caller, inode dfs.InodeID, read, write bool) (File, Attr, error)
+	Create(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte, mode uint32, exclusive, truncate bool) (File, Attr, error)
+	Open(ctx context.Context, who client.Caller, inode dfs.InodeID, read, write bool) (File, Attr, error)
 	// Remove takes away one name: of a directory if dir, else of anything else.
-	Remove(ctx context.Context, who Caller, parent dfs.InodeID, name []byte, dir bool) error
-	Rename(ctx context.Context, who Caller, oldParent dfs.InodeID, oldName []byte, newParent dfs.InodeID, newName []byte) error
-	Link(ctx context.Context, who Caller, inode, parent dfs.InodeID, name []byte) (Attr, error)
+	Remove(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte, dir bool) error
+	Rename(ctx context.Context, who client.Caller, oldParent dfs.InodeID, oldName []byte, newParent dfs.InodeID, newName []byte) error
+	Link(ctx context.Context, who client.Caller, inode, parent dfs.InodeID, name []byte) (Attr, error)
 	// ReadDir returns at most limit entries whose names follow after in byte order.
-	ReadDir(ctx context.Context, who Caller, dir dfs.InodeID, after []byte, limit int) (DirPage, error)
+	ReadDir(ctx context.Context, who client.Caller, dir dfs.InodeID, after []byte, limit int) (DirPage, error)
 	// SyncDir returns when the names in a directory are durable.
 	SyncDir(ctx context.Context, dir dfs.InodeID) error
 	// NoXattr reports whether an inode is known to have no extended attribute of a name that everybody may ask for. It never waits.
 	NoXattr(inode dfs.InodeID, name string) bool
-	GetXattr(ctx context.Context, who Caller, inode dfs.InodeID, name string) ([]byte, error)
-	ListXattr(ctx context.Context, who Caller, inode dfs.InodeID) ([]string, error)
+	GetXattr(ctx context.Context, who client.Caller, inode dfs.InodeID, name string) ([]byte, error)
+	ListXattr(ctx context.Context, who client.Caller, inode dfs.InodeID) ([]string, error)
 	// SetXattr honours XATTR_CREATE and XATTR_REPLACE through create and replace.
-	SetXattr(ctx context.Context, who Caller, inode dfs.InodeID, name string, value []byte, create, replace bool) error
-	RemoveXattr(ctx context.Context, who Caller, inode dfs.InodeID, name string) error
+	SetXattr(ctx context.Context, who client.Caller, inode dfs.InodeID, name string, value []byte, create, replace bool) error
+	RemoveXattr(ctx context.Context, who client.Caller, inode dfs.InodeID, name string) error
 	StatFS(ctx context.Context) (Totals, error)
 	// Away reports whether no master has answered for some seconds, though one was asked. It never
 	// waits.
 	Away() bool
 	// Refers tells that the kernel refers to an inode from now on, and may ask about it at any time; or that it does no more.
 	Refers(inode dfs.InodeID, refers bool)
-}
-
-// Holder keeps copies of attributes that were current when they were made. It is told before anybody can know that they are not any more: before others' changes are
-// acknowledged, and before the methods of the backend return that have made changes themselves.
-type Holder interface {
-	// Forget returns once no copy of the inodes' attributes is in use that was made before the call.
-	Forget(inodes ...dfs.InodeID)
-	// ForgetAll does so for all inodes.
-	ForgetAll()
 }
 
 // File is an open file of the backend.
@@ -117,13 +108,6 @@ type Lock struct {
 	First, Last int64
 }
 
-// Caller is on whose behalf the kernel asks.
-type Caller struct {
-	UID, GID     uint32
-	Groups       []uint32
-	Capabilities *client.Capabilities // nil: none, or nobody has looked yet
-}
-
 // Attr is what stat(2) reports. Times are nanoseconds since the epoch; Mode is st_mode with type bits.
 type Attr struct {
 	Inode                     dfs.InodeID
@@ -140,19 +124,6 @@ type Attr struct {
 func (a *Attr) same(b *Attr) bool {
 	return a.Inode == b.Inode && a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID && a.Nlink == b.Nlink && a.Rdev == b.Rdev && a.Length == b.Length &&
 		a.Allocated == b.Allocated && a.AtimeNS == b.AtimeNS && a.MtimeNS == b.MtimeNS && a.CtimeNS == b.CtimeNS
-}
-
-// Change is a partial update of attributes; nil fields stay.
-type Change struct {
-	Mode, UID, GID     *uint32 // Mode: permission bits, setuid, setgid, sticky
-	AtimeNS, MtimeNS   *int64
-	AtimeNow, MtimeNow bool
-}
-
-// NewNode says what Make creates. Mode has type and permission bits, umask already applied.
-type NewNode struct {
-	Mode, Rdev uint32
-	Target     []byte // of a symbolic link
 }
 
 // DirPage is a part of a directory.

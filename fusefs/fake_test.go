@@ -7,6 +7,7 @@ import (
 	"sync"
 	"syscall"
 
+	"dfs/client"
 	"dfs/fusefs"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
@@ -60,7 +61,7 @@ func fakeFile(name []byte) fusefs.Attr {
 	return fusefs.Attr{Inode: fakeInode(name), Mode: syscall.S_IFREG | 0o644, Nlink: 1}
 }
 
-func (f *fake) Lookup(_ context.Context, _ fusefs.Caller, _ dfs.InodeID, name []byte) (fusefs.Attr, error) {
+func (f *fake) Lookup(_ context.Context, _ client.Caller, _ dfs.InodeID, name []byte) (fusefs.Attr, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if string(name) == ".." {
@@ -83,7 +84,7 @@ func (f *fake) Lease(dfs.InodeID) uint64          { return 0 }
 func (f *fake) Accessed(dfs.InodeID) bool         { return false }
 func (f *fake) Away() bool                        { return false }
 func (f *fake) Current(*fusefs.Attr, uint64) bool { return false }
-func (f *fake) HeldBy(fusefs.Holder)              {}
+func (f *fake) HeldBy(client.Holder)              {}
 func (f *fake) Refers(dfs.InodeID, bool)          {}
 
 func (f *fake) LookupKnown(uint32, dfs.InodeID, []byte) (fusefs.Attr, bool, bool) {
@@ -98,7 +99,7 @@ func (f *fake) GetAttrShared(ctx context.Context, inode dfs.InodeID) (fusefs.Att
 	return a, false, err
 }
 
-func (f *fake) Make(_ context.Context, _ fusefs.Caller, _ dfs.InodeID, name []byte, _ fusefs.NewNode) (fusefs.Attr, error) {
+func (f *fake) Make(_ context.Context, _ client.Caller, _ dfs.InodeID, name []byte, _ client.NewNode) (fusefs.Attr, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.hasLocked(string(name)) {
@@ -108,7 +109,7 @@ func (f *fake) Make(_ context.Context, _ fusefs.Caller, _ dfs.InodeID, name []by
 	return fakeFile(name), nil
 }
 
-func (f *fake) Remove(_ context.Context, _ fusefs.Caller, _ dfs.InodeID, name []byte, _ bool) error {
+func (f *fake) Remove(_ context.Context, _ client.Caller, _ dfs.InodeID, name []byte, _ bool) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.hasLocked(string(name)) {
@@ -120,7 +121,7 @@ func (f *fake) Remove(_ context.Context, _ fusefs.Caller, _ dfs.InodeID, name []
 }
 
 // ReadDir merges the numbered names with those added.
-func (f *fake) ReadDir(_ context.Context, _ fusefs.Caller, _ dfs.InodeID, after []byte, limit int) (fusefs.DirPage, error) {
+func (f *fake) ReadDir(_ context.Context, _ client.Caller, _ dfs.InodeID, after []byte, limit int) (fusefs.DirPage, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	next := func(after string) string {
@@ -168,50 +169,50 @@ func (f *fake) StatFS(context.Context) (fusefs.Totals, error) {
 
 // The rest is not there.
 
-func (f *fake) SetAttr(ctx context.Context, _ fusefs.Caller, inode dfs.InodeID, _ fusefs.Change) (fusefs.Attr, error) {
+func (f *fake) SetAttr(ctx context.Context, _ client.Caller, inode dfs.InodeID, _ client.AttrChange) (fusefs.Attr, error) {
 	return f.GetAttr(ctx, inode)
 }
 
 func (f *fake) SyncDir(context.Context, dfs.InodeID) error { return nil }
 
-func (f *fake) DropPrivileges(context.Context, fusefs.Caller, dfs.InodeID) error { return nil }
+func (f *fake) DropPrivileges(context.Context, client.Caller, dfs.InodeID) error { return nil }
 
-func (f *fake) Truncate(ctx context.Context, _ fusefs.Caller, inode dfs.InodeID, _ int64, _ bool) (fusefs.Attr, error) {
+func (f *fake) Truncate(ctx context.Context, _ client.Caller, inode dfs.InodeID, _ int64, _ bool) (fusefs.Attr, error) {
 	return f.GetAttr(ctx, inode)
 }
 
-func (f *fake) Grow(ctx context.Context, _ fusefs.Caller, inode dfs.InodeID, _ int64) (fusefs.Attr, error) {
+func (f *fake) Grow(ctx context.Context, _ client.Caller, inode dfs.InodeID, _ int64) (fusefs.Attr, error) {
 	return f.GetAttr(ctx, inode)
 }
 
-func (f *fake) Create(context.Context, fusefs.Caller, dfs.InodeID, []byte, uint32, bool, bool) (fusefs.File, fusefs.Attr, error) {
+func (f *fake) Create(context.Context, client.Caller, dfs.InodeID, []byte, uint32, bool, bool) (fusefs.File, fusefs.Attr, error) {
 	return nil, fusefs.Attr{}, dfserr.ErrUnsupported
 }
 
-func (f *fake) Open(context.Context, fusefs.Caller, dfs.InodeID, bool, bool) (fusefs.File, fusefs.Attr, error) {
+func (f *fake) Open(context.Context, client.Caller, dfs.InodeID, bool, bool) (fusefs.File, fusefs.Attr, error) {
 	return nil, fusefs.Attr{}, dfserr.ErrUnsupported
 }
 
-func (f *fake) Rename(context.Context, fusefs.Caller, dfs.InodeID, []byte, dfs.InodeID, []byte) error {
+func (f *fake) Rename(context.Context, client.Caller, dfs.InodeID, []byte, dfs.InodeID, []byte) error {
 	return dfserr.ErrUnsupported
 }
 
-func (f *fake) Link(context.Context, fusefs.Caller, dfs.InodeID, dfs.InodeID, []byte) (fusefs.Attr, error) {
+func (f *fake) Link(context.Context, client.Caller, dfs.InodeID, dfs.InodeID, []byte) (fusefs.Attr, error) {
 	return fusefs.Attr{}, dfserr.ErrUnsupported
 }
 
-func (f *fake) GetXattr(context.Context, fusefs.Caller, dfs.InodeID, string) ([]byte, error) {
+func (f *fake) GetXattr(context.Context, client.Caller, dfs.InodeID, string) ([]byte, error) {
 	return nil, dfserr.ErrNoAttr
 }
 
-func (f *fake) ListXattr(context.Context, fusefs.Caller, dfs.InodeID) ([]string, error) {
+func (f *fake) ListXattr(context.Context, client.Caller, dfs.InodeID) ([]string, error) {
 	return nil, nil
 }
 
-func (f *fake) SetXattr(context.Context, fusefs.Caller, dfs.InodeID, string, []byte, bool, bool) error {
+func (f *fake) SetXattr(context.Context, client.Caller, dfs.InodeID, string, []byte, bool, bool) error {
 	return dfserr.ErrUnsupported
 }
 
-func (f *fake) RemoveXattr(context.Context, fusefs.Caller, dfs.InodeID, string) error {
+func (f *fake) RemoveXattr(context.Context, client.Caller, dfs.InodeID, string) error {
 	return dfserr.ErrUnsupported
 }

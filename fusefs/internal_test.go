@@ -17,6 +17,7 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -271,7 +272,7 @@ func (l *listBackend) change(fn func()) {
 	fn()
 }
 
-func (l *listBackend) ReadDir(_ context.Context, _ Caller, _ dfs.InodeID, after []byte, limit int) (DirPage, error) {
+func (l *listBackend) ReadDir(_ context.Context, _ client.Caller, _ dfs.InodeID, after []byte, limit int) (DirPage, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.fail != nil {
@@ -296,7 +297,7 @@ func TestDirCursor(t *testing.T) {
 	}
 	list := func(d *dirHandle, off int64, size int) (names []string, last int64) {
 		for {
-			data, err := d.read(t.Context(), b, Caller{}, off, size)
+			data, err := d.read(t.Context(), b, client.Caller{}, off, size)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -332,7 +333,7 @@ func TestDirCursor(t *testing.T) {
 	}
 	// Names that come and go before the cursor move nothing behind it.
 	d = fresh()
-	data, err := d.read(t.Context(), b, Caller{}, 0, 32*1500)
+	data, err := d.read(t.Context(), b, client.Caller{}, 0, 32*1500)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -346,7 +347,7 @@ func TestDirCursor(t *testing.T) {
 		t.Fatalf("%d names behind the cursor, want %d", len(rest), len(want)-seen)
 	}
 	b.change(func() { b.fail = dfserr.ErrUnavailable })
-	if _, err := fresh().read(t.Context(), b, Caller{}, 2, 4096); err == nil {
+	if _, err := fresh().read(t.Context(), b, client.Caller{}, 2, 4096); err == nil {
 		t.Fatal("an error was swallowed")
 	}
 }

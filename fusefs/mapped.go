@@ -13,6 +13,7 @@ import (
 	"bazil.org/fuse"
 	"golang.org/x/sys/unix"
 
+	"dfs/client"
 	"dfs/internal/dfserr"
 )
 
@@ -101,7 +102,7 @@ func (s *Server) give(ctx context.Context, h *fuse.Header, a Attr) (Attr, error)
 	if !s.mapped {
 		return a, nil
 	}
-	change := Change{UID: &h.Uid, GID: &h.Gid}
+	change := client.AttrChange{UID: &h.Uid, GID: &h.Gid}
 	dir, err := s.backend.GetAttr(ctx, s.inodeOf(h.Node))
 	if err != nil {
 		return a, err
@@ -109,5 +110,5 @@ func (s *Server) give(ctx context.Context, h *fuse.Header, a Attr) (Attr, error)
 	if dir.Mode&syscall.S_ISGID != 0 {
 		change.GID = nil // it has that of the directory
 	}
-	return s.backend.SetAttr(ctx, Caller{}, a.Inode, change)
+	return s.backend.SetAttr(ctx, client.Caller{}, a.Inode, change)
 }

@@ -99,7 +99,7 @@ func TestSyncThroughAReader(t *testing.T) {
 				mount := fusefs.SDK(b)
 				var files [2]fusefs.File
 				for i := range files {
-					files[i], _, err = mount.Open(ctx, fusefs.Caller{}, info.Attr.Inode, true, i == 1)
+					files[i], _, err = mount.Open(ctx, client.Caller{}, info.Attr.Inode, true, i == 1)
 					check(t, err)
 					_, _, err = mount.GetAttrShared(ctx, info.Attr.Inode)
 					check(t, err)
@@ -132,7 +132,7 @@ func TestSyncAfterAClose(t *testing.T) {
 				a, b := two(ctx, t, cl)
 				defer a.Close()
 				defer b.Close()
-				mount, who := fusefs.SDK(a), fusefs.Caller{}
+				mount, who := fusefs.SDK(a), client.Caller{}
 				time.Sleep(time.Second) // its cache is trusted by then
 				f, attr, err := mount.Create(ctx, who, dfs.RootInode, []byte("f"), 0o644, true, false)
 				check(t, err)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/client"
 	"dfs/fusefs"
 	"dfs/internal/dfs"
 )
@@ -77,7 +78,7 @@ func (o *oneFile) step() {
 	if len(o.files) == 0 || o.rng.IntN(10) == 0 {
 		m, writes := o.mount(), o.rng.IntN(4) > 0
 		o.note("open on mount %d, for writing %v", m, writes)
-		f, _, err := o.mounts[m].Open(o.ctx, fusefs.Caller{}, o.file, true, writes)
+		f, _, err := o.mounts[m].Open(o.ctx, client.Caller{}, o.file, true, writes)
 		o.must(err)
 		o.files = append(o.files, openOn{f, m, writes})
 	}
@@ -107,7 +108,7 @@ func (o *oneFile) step() {
 		o.length += int64(n)
 	case k < 2:
 		o.note("allocate up to %d through %d", at, i)
-		_, err := o.mounts[f.mount].Grow(o.ctx, fusefs.Caller{}, o.file, at)
+		_, err := o.mounts[f.mount].Grow(o.ctx, client.Caller{}, o.file, at)
 		o.must(err)
 		o.length = max(o.length, at)
 	case k < 10:
@@ -129,7 +130,7 @@ func (o *oneFile) step() {
 		}
 		m := o.mount()
 		o.note("truncate to %d on mount %d", at, m)
-		_, err := o.mounts[m].Truncate(o.ctx, fusefs.Caller{}, o.file, at, true)
+		_, err := o.mounts[m].Truncate(o.ctx, client.Caller{}, o.file, at, true)
 		o.must(err)
 		o.truncated(at)
 	case k < 16:

@@ -61,7 +61,7 @@ func (p *programs) round(ctx context.Context, s *sim, rng *rand.Rand, round int,
 	mount := fusefs.SDK(c)
 	time.Sleep(time.Second) // its cache is trusted, mostly
 	path := fmt.Sprintf("programs%d", round)
-	dir, err := mount.Make(ctx, fusefs.Caller{}, dfs.RootInode, []byte(path), fusefs.NewNode{Mode: 0o040755})
+	dir, err := mount.Make(ctx, client.Caller{}, dfs.RootInode, []byte(path), client.NewNode{Mode: 0o040755})
 	s.must(err)
 	time.Sleep(time.Second) // the right to change names in the new directory is there, mostly
 	files := make([]written, simPrograms+simUploads)
@@ -99,7 +99,7 @@ func (p *programs) round(ctx context.Context, s *sim, rng *rand.Rand, round int,
 
 // killedWriter makes a file and writes it in pieces until it is killed. As the kernel does for a process that has gone, its file is flushed and closed all the same.
 func (p *programs) killedWriter(ctx context.Context, mount fusefs.Backend, dir dfs.InodeID, rng *rand.Rand, w *written) error {
-	f, _, err := mount.Create(ctx, fusefs.Caller{}, dir, w.name, 0o644, true, false)
+	f, _, err := mount.Create(ctx, client.Caller{}, dir, w.name, 0o644, true, false)
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (p *programs) killedWriter(ctx context.Context, mount fusefs.Backend, dir d
 
 // upload stores a larger file, as cp does.
 func (p *programs) upload(ctx context.Context, mount fusefs.Backend, dir dfs.InodeID, w *written) error {
-	f, _, err := mount.Create(ctx, fusefs.Caller{}, dir, w.name, 0o644, true, false)
+	f, _, err := mount.Create(ctx, client.Caller{}, dir, w.name, 0o644, true, false)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"dfs/client"
 )
 
 func adminVerbs() []*verb {
@@ -171,7 +173,7 @@ const (
 )
 
 // reportBackup says how old the master's newest backup is, and warns when that is nothing to rely on.
-func (sh *shell) reportBackup(b *backupReport) {
+func (sh *shell) reportBackup(b *client.BackupReport) {
 	if b == nil {
 		return
 	}
@@ -181,13 +183,13 @@ func (sh *shell) reportBackup(b *backupReport) {
 		minutes := int64(max(0, sh.env.now().Sub(b.Made)) / time.Minute)
 		sh.printf("Newest backup of the master: %s (%d h %d min ago)\n", b.Made.In(sh.env.zone).Format(time.DateTime), minutes/60, minutes%60)
 	}
-	if text := b.warning(sh.env.now()); text != "" {
+	if text := backupWarning(b, sh.env.now()); text != "" {
 		sh.printf("WARNING: %s\n", text)
 	}
 }
 
-// warning says why the backups are nothing to rely on; empty: they are.
-func (b *backupReport) warning(now time.Time) string {
+// backupWarning says why the backups are nothing to rely on; empty: they are.
+func backupWarning(b *client.BackupReport, now time.Time) string {
 	if b == nil {
 		return ""
 	}
@@ -274,7 +276,7 @@ func reportJSON(r clusterReport) map[string]any {
 	return map[string]any{
 		"apart": apart, "backup": r.Backup, "cluster_id": r.ClusterID, "leader": r.Leader, "safe_mode": r.SafeMode,
 		"capacity_bytes": r.Totals.Capacity, "used_bytes": r.Totals.Used, "free_bytes": r.Totals.Free,
-		"inodes": r.Totals.Inodes, "chunks": r.Totals.Chunks, "data_bytes": r.Totals.Data,
+		"inodes": r.Totals.Inodes, "chunks": r.Totals.Chunks, "data_bytes": r.Totals.DataBytes,
 		"under_replicated": r.UnderReplicated, "missing": r.Missing, "waiting": r.Waiting, "corrupt": r.Corrupt,
 		"pending_deletion": r.PendingDeletion, "repairs_running": r.RepairsRunning, "scanned": r.Scanned, "servers": servers, "rebalance": r.Rebalance,
 	}
@@ -508,7 +510,7 @@ func (sh *shell) fsckFindings(found []finding) {
 }
 
 // fsckTotals prints the block of totals.
-func (sh *shell) fsckTotals(ctx context.Context, t fsckTotals) error {
+func (sh *shell) fsckTotals(ctx context.Context, t client.FsckTotals) error {
 	report, err := sh.fs.Report(ctx)
 	if err != nil {
 		return err

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/client"
 )
 
 func TestReportTellsOfBackups(t *testing.T) {
@@ -11,16 +13,16 @@ func TestReportTellsOfBackups(t *testing.T) {
 	now := r.now
 	for _, c := range []struct {
 		name   string
-		backup *backupReport
+		backup *client.BackupReport
 		want   []string // lines begin so
 	}{
 		{"of an older master", nil, nil},
-		{"none", &backupReport{}, []string{"Newest backup of the master: none", "WARNING: the names of all files are on one disk"}},
-		{"none yet", &backupReport{Dir: "/b"}, []string{"Newest backup of the master: none"}},
-		{"by hand", &backupReport{Made: now.Add(-125 * time.Minute)}, []string{"Newest backup of the master: "}},
-		{"by hand, long ago", &backupReport{Made: now.Add(-30 * time.Hour)}, []string{"Newest backup of the master: ", "WARNING: the names"}},
-		{"old", &backupReport{Made: now.Add(-125 * time.Minute), Dir: "/b"}, []string{"Newest backup of the master: ", "WARNING: the newest backup is old"}},
-		{"failing", &backupReport{Made: now.Add(-65 * time.Minute), Dir: "/b", Failure: "no room"}, []string{"Newest backup of the master: ", "WARNING: the last backup to /b failed: no room"}},
+		{"none", &client.BackupReport{}, []string{"Newest backup of the master: none", "WARNING: the names of all files are on one disk"}},
+		{"none yet", &client.BackupReport{Dir: "/b"}, []string{"Newest backup of the master: none"}},
+		{"by hand", &client.BackupReport{Made: now.Add(-125 * time.Minute)}, []string{"Newest backup of the master: "}},
+		{"by hand, long ago", &client.BackupReport{Made: now.Add(-30 * time.Hour)}, []string{"Newest backup of the master: ", "WARNING: the names"}},
+		{"old", &client.BackupReport{Made: now.Add(-125 * time.Minute), Dir: "/b"}, []string{"Newest backup of the master: ", "WARNING: the newest backup is old"}},
+		{"failing", &client.BackupReport{Made: now.Add(-65 * time.Minute), Dir: "/b", Failure: "no room"}, []string{"Newest backup of the master: ", "WARNING: the last backup to /b failed: no room"}},
 	} {
 		r.fs.report.Backup = c.backup
 		out := r.ok("admin", "report")

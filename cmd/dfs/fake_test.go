@@ -33,9 +33,9 @@ type fakeFS struct {
 	gid     uint32
 	hook    func(op, path string) error
 	report  clusterReport
-	fsck    fsckTotals
+	fsck    client.FsckTotals
 	found   []finding
-	totals  fsTotals
+	totals  client.FSStats
 	renamed []string
 
 	settings []client.Setting
@@ -536,7 +536,7 @@ func (f *fakeFS) WriteSmall(ctx context.Context, path string, data []byte, perm 
 	})
 }
 
-func (f *fakeFS) StatFS(context.Context) (fsTotals, error) { return f.totals, nil }
+func (f *fakeFS) StatFS(context.Context) (client.FSStats, error) { return f.totals, nil }
 
 func (f *fakeFS) Chunks(ctx context.Context, path string) ([]chunkInfo, error) {
 	var chunks []chunkInfo
@@ -657,7 +657,7 @@ func (f *fakeFS) Rebalance(_ context.Context, action client.MoveAction) (client.
 	case len(f.report.Servers) < 4:
 		return client.MovePlan{Fullest: 41, Emptiest: 40}, 41, 40, nil
 	case action == client.MoveBegin:
-		f.report.Rebalance = &rebalanceReport{Running: true, Left: 9}
+		f.report.Rebalance = &client.RebalanceReport{Running: true, Left: 9}
 	}
 	return client.MovePlan{Replicas: 9, Bytes: 5 << 20, Targets: 1, Fullest: 42, Emptiest: 39}, 64, 2, nil
 }
@@ -679,10 +679,10 @@ func (f *fakeFS) Revert(_ context.Context, path string, plan bool) (all []revert
 	return all, nil
 }
 
-func (f *fakeFS) Fsck(_ context.Context, _ string, each func(finding) error) (fsckTotals, error) {
+func (f *fakeFS) Fsck(_ context.Context, _ string, each func(finding) error) (client.FsckTotals, error) {
 	for _, x := range f.found {
 		if err := each(x); err != nil {
-			return fsckTotals{}, err
+			return client.FsckTotals{}, err
 		}
 	}
 	return f.fsck, nil

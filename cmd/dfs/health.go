@@ -97,7 +97,7 @@ func judge(r clusterReport, now time.Time) health {
 	if r.Corrupt > 0 {
 		h.add(healthWarning, "%s with corrupt replicas", count(r.Corrupt, "chunk"))
 	}
-	if text := r.Backup.warning(now); text != "" {
+	if text := backupWarning(r.Backup, now); text != "" {
 		h.add(healthWarning, "%s", text)
 	}
 	if text := r.anyGroup(); text != "" {

@@ -7,13 +7,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/client"
 )
 
 // healthy returns the report of a cluster in which all is well.
 func healthy(now time.Time, servers int) clusterReport {
 	r := clusterReport{
-		Scanned: true, Counted: true, MinReplicas: 2, Totals: fsTotals{Capacity: 1000, Used: 410, Free: 590},
-		Backup: &backupReport{Made: now.Add(-time.Hour), Dir: "/b"},
+		Scanned: true, Counted: true, MinReplicas: 2, Totals: client.FSStats{Capacity: 1000, Used: 410, Free: 590},
+		Backup: &client.BackupReport{Made: now.Add(-time.Hour), Dir: "/b"},
 	}
 	for i := range servers {
 		r.Servers = append(r.Servers, serverReport{ID: fmt.Sprintf("%016x", i+1), Addr: fmt.Sprintf("s%d", i+1), State: "live"})
@@ -36,7 +38,7 @@ func TestHealth(t *testing.T) {
 		{"data is lost", func(r *clusterReport) { r.Missing = 1 }, 2, "CRITICAL: 1 chunk cannot be read ('dfs admin fsck /' names the files); 4 of 4 chunkservers, 0 chunks short, 41 % full | chunkservers=4 short=0 missing=1"},
 		{"too few for three replicas", func(r *clusterReport) { r.Servers = r.Servers[:2] }, 1, "WARNING: new files get 2 replicas, not 3"},
 		{"too few to write", func(r *clusterReport) { r.Servers = r.Servers[:1] }, 2, "CRITICAL: new data is refused: 1 chunkserver can take it, and it takes 2"},
-		{"none", func(r *clusterReport) { r.Servers, r.Totals = nil, fsTotals{} }, 2, "CRITICAL: new data is refused: 0 chunkservers"},
+		{"none", func(r *clusterReport) { r.Servers, r.Totals = nil, client.FSStats{} }, 2, "CRITICAL: new data is refused: 0 chunkservers"},
 		{"one is full", func(r *clusterReport) { r.Servers[2].ReadOnly = true }, 1, "WARNING: 1 chunkserver full (s3)"},
 		{"all are full", func(r *clusterReport) {
 			for i := range r.Servers {
@@ -56,7 +58,7 @@ func TestHealth(t *testing.T) {
 		{"safe mode", func(r *clusterReport) { r.SafeMode, r.Counted = true, false }, 1, "WARNING: safe mode"},
 		{"nothing is counted yet", func(r *clusterReport) { r.Counted, r.Scanned = false, false }, 1, "WARNING: the master has started and"},
 		{"the master's disk is full", func(r *clusterReport) { r.Refuses = "disk of /a|b has 3 MiB free" }, 2, "CRITICAL: the master takes no changes: disk of /a/b has 3 MiB free; 4 of"},
-		{"no backup", func(r *clusterReport) { r.Backup = &backupReport{} }, 1, "WARNING: the names of all files are on one disk"},
+		{"no backup", func(r *clusterReport) { r.Backup = &client.BackupReport{} }, 1, "WARNING: the names of all files are on one disk"},
 		{"an old backup", func(r *clusterReport) { r.Backup.Made = r.Backup.Made.Add(-2 * time.Hour) }, 1, "WARNING: the newest backup is old"},
 		{"the first backup is being made", func(r *clusterReport) { r.Backup.Made = time.Time{} }, 0, "OK"},
 		{"backups on the master's disk", func(r *clusterReport) { r.Backup.Beside = true }, 1, "WARNING: the backups are on the master's own disk, and go with it: mount another one at /b"},

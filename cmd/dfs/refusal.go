@@ -260,7 +260,7 @@ func (r refusals) Chunks(ctx context.Context, path string) ([]chunkInfo, error) 
 	return chunks, r.explain(ctx, err, toRead, path)
 }
 
-func (r refusals) Fsck(ctx context.Context, path string, each func(finding) error) (fsckTotals, error) {
+func (r refusals) Fsck(ctx context.Context, path string, each func(finding) error) (client.FsckTotals, error) {
 	t, err := r.remote.Fsck(ctx, path, each)
 	return t, r.explain(ctx, err, toList, path)
 }

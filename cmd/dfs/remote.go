@@ -111,7 +111,7 @@ type syncer interface{ Sync() error }
 
 // inspector is what administration looks at.
 type inspector interface {
-	StatFS(ctx context.Context) (fsTotals, error)
+	StatFS(ctx context.Context) (client.FSStats, error)
 	Chunks(ctx context.Context, path string) ([]chunkInfo, error)
 	Report(ctx context.Context) (clusterReport, error)
 	// ForgetServer returns why the master does not forget a chunkserver; empty: it has, or, if plan, would.
@@ -137,7 +137,7 @@ type inspector interface {
 	// order are left out.
 	Revert(ctx context.Context, path string, plan bool) ([]reverted, error)
 	// Fsck calls each for every problem under path and returns the totals.
-	Fsck(ctx context.Context, path string, each func(finding) error) (fsckTotals, error)
+	Fsck(ctx context.Context, path string, each func(finding) error) (client.FsckTotals, error)
 }
 
 // fileInfo is what the shell prints about one inode. Name is the last name of the path asked for.
@@ -179,30 +179,24 @@ type replicaInfo struct {
 	State   string `json:"state"`
 }
 
-// fsTotals is the cluster's space, in bytes over all live chunkservers.
-type fsTotals struct {
-	Capacity, Used, Free int64
-	Inodes, Chunks, Data int64
-}
-
 // clusterReport is the state of the cluster.
 type clusterReport struct {
 	ClusterID       string
 	Leader          string
 	SafeMode        bool
-	Totals          fsTotals
+	Totals          client.FSStats
 	UnderReplicated int64
 	Missing         int64
 	Corrupt         int64
 	PendingDeletion int64
 	RepairsRunning  int64
-	Backup          *backupReport    // nil: the master makes none
-	Scanned         bool             // the counts are from a scan that finished after the last change
-	Counted         bool             // the counts are from a scan at all
-	Waiting         int64            // chunks that cannot be read until chunkservers come back
-	MinReplicas     int              // that must take a write
-	Refuses         string           // why the master takes nothing but deletions
-	Rebalance       *rebalanceReport // nil: there was none since the master started
+	Backup          *client.BackupReport    // nil: the master makes none
+	Scanned         bool                    // the counts are from a scan that finished after the last change
+	Counted         bool                    // the counts are from a scan at all
+	Waiting         int64                   // chunks that cannot be read until chunkservers come back
+	MinReplicas     int                     // that must take a write
+	Refuses         string                  // why the master takes nothing but deletions
+	Rebalance       *client.RebalanceReport // nil: there was none since the master started
 	Servers         []serverReport
 	Apart           [][2]string // ids of chunkservers that work and do not reach each other
 	AnyGroup        []openClient
@@ -210,21 +204,6 @@ type clusterReport struct {
 
 // openClient is a client that was admitted for some users, by their ids, and may name all groups.
 type openClient struct{ Name, UIDs string }
-
-// rebalanceReport says how the last rebalancing stands, in replicas.
-type rebalanceReport struct {
-	Running bool  `json:"running"`
-	Moved   int64 `json:"moved"`
-	Left    int64 `json:"left"`
-}
-
-// backupReport says how the master's backups stand; see client.BackupReport.
-type backupReport struct {
-	Made    time.Time `json:"made,omitzero"`
-	Dir     string    `json:"dir"`
-	Failure string    `json:"failure,omitempty"`
-	Beside  bool      `json:"on_masters_disk,omitempty"`
-}
 
 // serverReport is one chunkserver in a clusterReport. State is "live", "away" or "dead".
 type serverReport struct {
@@ -264,25 +243,4 @@ type finding struct {
 
 	Left       []remnant `json:"left,omitempty"`       // of a chunk without a good replica
 	Revertible bool      `json:"revertible,omitempty"` // by 'dfs admin revert'
-}
-
-// fsckTotals is what fsck counted.
-type fsckTotals struct {
-	Bytes               int64 `json:"bytes"`
-	Directories         int64 `json:"directories"`
-	Files               int64 `json:"files"`
-	Symlinks            int64 `json:"symlinks"`
-	Chunks              int64 `json:"chunks"`
-	MissingChunks       int64 `json:"missing_chunks"`
-	MissingFiles        int64 `json:"missing_files"`
-	MissingBytes        int64 `json:"missing_bytes"`
-	UnderReplicated     int64 `json:"under_replicated"`
-	OverReplicated      int64 `json:"over_replicated"`
-	CorruptChunks       int64 `json:"corrupt_chunks"`
-	MissingReplicas     int64 `json:"missing_replicas"`
-	Replicas            int64 `json:"replicas"`
-	DefaultReplication  int   `json:"default_replication"`
-	LiveServers         int64 `json:"live_servers"`
-	Racks               int64 `json:"racks"`
-	MinimallyReplicated int64 `json:"minimally_replicated"`
 }

@@ -13,10 +13,8 @@ import (
 	"dfs/client"
 )
 
-// sdk answers the shell's questions with package client.
-type sdk struct {
-	c *client.Client
-}
+// sdk answers the shell's questions with package client: as that does, where nothing else stands here.
+type sdk struct{ *client.Client }
 
 var _ remote = (*sdk)(nil)
 
@@ -34,14 +32,10 @@ func dialSDK(ctx context.Context, where target) (remote, error) {
 	if err != nil {
 		return nil, where.failed(err)
 	}
-	return &sdk{c: c}, nil
+	return &sdk{c}, nil
 }
 
-func (s *sdk) URI() string { return scheme + s.c.Masters()[0] }
-
-func (s *sdk) Member() string { return s.c.Member() }
-
-func (s *sdk) Close() error { return s.c.Close() }
+func (s *sdk) URI() string { return scheme + s.Client.Masters()[0] }
 
 // infoOf converts what the SDK says about an inode.
 func infoOf(i *client.FileInfo) fileInfo {
@@ -58,7 +52,7 @@ func (s *sdk) Below(ctx context.Context, path string, dir *fileInfo) context.Con
 }
 
 func (s *sdk) Stat(ctx context.Context, path string) (fileInfo, error) {
-	i, err := s.c.Peek(ctx, path, false)
+	i, err := s.Client.Peek(ctx, path, false)
 	if err != nil {
 		return fileInfo{}, err
 	}
@@ -66,7 +60,7 @@ func (s *sdk) Stat(ctx context.Context, path string) (fileInfo, error) {
 }
 
 func (s *sdk) Lstat(ctx context.Context, path string) (fileInfo, error) {
-	i, err := s.c.Peek(ctx, path, true)
+	i, err := s.Client.Peek(ctx, path, true)
 	if err != nil {
 		return fileInfo{}, err
 	}
@@ -74,73 +68,30 @@ func (s *sdk) Lstat(ctx context.Context, path string) (fileInfo, error) {
 }
 
 func (s *sdk) ReadDir(ctx context.Context, path string, each func(fileInfo) error) error {
-	return s.c.ReadDirFunc(ctx, path, "", func(i *client.FileInfo) error { return each(infoOf(i)) })
+	return s.Client.ReadDirFunc(ctx, path, "", func(i *client.FileInfo) error { return each(infoOf(i)) })
 }
 
 func (s *sdk) Mkdir(ctx context.Context, path string, perm fs.FileMode) (fileInfo, error) {
-	i, err := s.c.NewDir(ctx, path, perm)
+	i, err := s.Client.NewDir(ctx, path, perm)
 	if err != nil {
 		return fileInfo{}, err
 	}
 	return infoOf(i), nil
 }
 
-func (s *sdk) MkdirAll(ctx context.Context, path string, perm fs.FileMode) error {
-	return s.c.MkdirAll(ctx, path, perm)
-}
-
-func (s *sdk) Remove(ctx context.Context, path string) error { return s.c.Remove(ctx, path) }
-
-func (s *sdk) RemoveAll(ctx context.Context, path string) error { return s.c.RemoveAll(ctx, path) }
-
 func (s *sdk) Rename(ctx context.Context, old, new string, replace bool) error {
 	if replace {
-		return s.c.Rename(ctx, old, new)
+		return s.Client.Rename(ctx, old, new)
 	}
-	return s.c.RenameNoReplace(ctx, old, new)
-}
-
-func (s *sdk) Link(ctx context.Context, old, new string) error { return s.c.Link(ctx, old, new) }
-
-func (s *sdk) Symlink(ctx context.Context, target, path string) error {
-	return s.c.Symlink(ctx, target, path)
-}
-
-func (s *sdk) Chmod(ctx context.Context, path string, mode fs.FileMode) error {
-	return s.c.Chmod(ctx, path, mode)
+	return s.Client.RenameNoReplace(ctx, old, new)
 }
 
 func (s *sdk) Chown(ctx context.Context, path string, uid, gid int) error {
-	return s.c.Lchown(ctx, path, uid, gid)
-}
-
-func (s *sdk) Chtimes(ctx context.Context, path string, atime, mtime time.Time) error {
-	return s.c.Chtimes(ctx, path, atime, mtime)
-}
-
-func (s *sdk) Lchtimes(ctx context.Context, path string, atime, mtime time.Time) error {
-	return s.c.Lchtimes(ctx, path, atime, mtime)
-}
-
-func (s *sdk) Truncate(ctx context.Context, path string, length int64) error {
-	return s.c.Truncate(ctx, path, length)
-}
-
-func (s *sdk) SetReplication(ctx context.Context, path string, n int) error {
-	return s.c.SetReplication(ctx, path, n)
-}
-
-func (s *sdk) StatFS(ctx context.Context) (fsTotals, error) {
-	t, err := s.c.StatFS(ctx)
-	return totalsOf(t), err
-}
-
-func totalsOf(t client.FSStats) fsTotals {
-	return fsTotals{Capacity: t.Capacity, Used: t.Used, Free: t.Free, Inodes: t.Inodes, Chunks: t.Chunks, Data: t.DataBytes}
+	return s.Client.Lchown(ctx, path, uid, gid)
 }
 
 func (s *sdk) Chunks(ctx context.Context, path string) ([]chunkInfo, error) {
-	found, err := s.c.Chunks(ctx, path)
+	found, err := s.Client.Chunks(ctx, path)
 	if err != nil {
 		return nil, err
 	}
@@ -157,21 +108,15 @@ func (s *sdk) Chunks(ctx context.Context, path string) ([]chunkInfo, error) {
 }
 
 func (s *sdk) Report(ctx context.Context) (clusterReport, error) {
-	r, err := s.c.ClusterReport(ctx)
+	r, err := s.Client.ClusterReport(ctx)
 	if err != nil {
 		return clusterReport{}, err
 	}
 	report := clusterReport{
-		ClusterID: r.ClusterID.String(), Leader: r.Leader, SafeMode: r.SafeMode, Totals: totalsOf(r.Totals),
+		ClusterID: r.ClusterID.String(), Leader: r.Leader, SafeMode: r.SafeMode, Totals: r.Totals,
 		UnderReplicated: r.UnderReplicated, Missing: r.Missing, Corrupt: r.Corrupt, PendingDeletion: r.PendingDeletion,
 		RepairsRunning: r.RepairsRunning, Scanned: r.RepairsScanned,
-		Counted: r.RepairsCounted, Waiting: r.Waiting, MinReplicas: r.MinReplicas, Refuses: r.Refuses,
-	}
-	if b := r.Backup; b != nil {
-		report.Backup = &backupReport{Made: b.Made, Dir: b.Dir, Failure: b.Failure, Beside: b.Beside}
-	}
-	if b := r.Rebalance; b != nil {
-		report.Rebalance = &rebalanceReport{Running: b.Running, Moved: b.Moved, Left: b.Left}
+		Counted: r.RepairsCounted, Waiting: r.Waiting, MinReplicas: r.MinReplicas, Refuses: r.Refuses, Backup: r.Backup, Rebalance: r.Rebalance,
 	}
 	for _, p := range r.Apart {
 		report.Apart = append(report.Apart, [2]string{p[0].String(), p[1].String()})
@@ -202,54 +147,14 @@ func (s *sdk) ForgetServer(ctx context.Context, id string, plan bool) (refusal s
 		return "", err
 	}
 	if plan {
-		return s.c.MayForgetServer(ctx, client.ServerID(n))
+		return s.Client.MayForgetServer(ctx, client.ServerID(n))
 	}
-	return s.c.ForgetServer(ctx, client.ServerID(n))
+	return s.Client.ForgetServer(ctx, client.ServerID(n))
 }
 
 func (s *sdk) CountsAs(who identity) identity {
-	as := s.c.CountsAs(client.Caller{UID: who.uid, GID: who.gid, Groups: who.groups})
+	as := s.Client.CountsAs(client.Caller{UID: who.uid, GID: who.gid, Groups: who.groups})
 	return identity{as.UID, as.GID, as.Groups}
-}
-
-func (s *sdk) MakeToken(ctx context.Context, role, name string, life time.Duration, joins int) (string, error) {
-	return s.c.MakeToken(ctx, role, name, life, joins)
-}
-
-func (s *sdk) MakeClientToken(ctx context.Context, name string, users client.Users, life time.Duration) (string, error) {
-	return s.c.MakeClientToken(ctx, name, users, life)
-}
-
-func (s *sdk) Expel(ctx context.Context, role, name string) error { return s.c.Expel(ctx, role, name) }
-
-func (s *sdk) Tokens(ctx context.Context) ([]client.Token, error) { return s.c.Tokens(ctx) }
-
-func (s *sdk) RevokeToken(ctx context.Context, id string) (client.Token, error) {
-	return s.c.RevokeToken(ctx, id)
-}
-
-func (s *sdk) Members(ctx context.Context) ([]client.Member, error) { return s.c.Members(ctx) }
-
-func (s *sdk) ListMasters(ctx context.Context) ([]client.MasterInfo, error) {
-	return s.c.ListMasters(ctx)
-}
-
-func (s *sdk) RemoveMaster(ctx context.Context, name string) (refusal string, err error) {
-	return s.c.RemoveMaster(ctx, name)
-}
-
-func (s *sdk) ReplaceMaster(ctx context.Context, name string) (refusal string, err error) {
-	return s.c.ReplaceMaster(ctx, name)
-}
-
-func (s *sdk) HandOver(ctx context.Context, name string) (refusal string, err error) {
-	return s.c.HandOver(ctx, name)
-}
-
-func (s *sdk) Settings(ctx context.Context) ([]client.Setting, error) { return s.c.Settings(ctx) }
-
-func (s *sdk) SetSettings(ctx context.Context, values map[string]string) (refusal string, err error) {
-	return s.c.SetSettings(ctx, values)
 }
 
 func (s *sdk) DrainServer(ctx context.Context, id string, action client.MoveAction) (plan client.MovePlan, refusal string, err error) {
@@ -257,15 +162,11 @@ func (s *sdk) DrainServer(ctx context.Context, id string, action client.MoveActi
 	if err != nil {
 		return plan, "", err
 	}
-	return s.c.DrainServer(ctx, client.ServerID(n), action)
-}
-
-func (s *sdk) Rebalance(ctx context.Context, action client.MoveAction) (plan client.MovePlan, fullest, emptiest int, err error) {
-	return s.c.Rebalance(ctx, action)
+	return s.Client.DrainServer(ctx, client.ServerID(n), action)
 }
 
 func (s *sdk) Revert(ctx context.Context, path string, plan bool) ([]reverted, error) {
-	found, err := s.c.Revert(ctx, path, plan)
+	found, err := s.Client.Revert(ctx, path, plan)
 	var all []reverted
 	for _, k := range found {
 		c := reverted{Index: k.Index, Chunk: k.Chunk.String(), Refusal: k.Refusal}
@@ -278,8 +179,8 @@ func (s *sdk) Revert(ctx context.Context, path string, plan bool) ([]reverted, e
 	return all, err
 }
 
-func (s *sdk) Fsck(ctx context.Context, path string, each func(finding) error) (fsckTotals, error) {
-	t, err := s.c.Fsck(ctx, path, func(f client.Finding) error {
+func (s *sdk) Fsck(ctx context.Context, path string, each func(finding) error) (client.FsckTotals, error) {
+	t, err := s.Client.Fsck(ctx, path, func(f client.Finding) error {
 		found := finding{Path: f.Path, Chunk: f.Chunk.String(), Index: f.Index, Problem: f.Problem, Live: f.Live, Want: f.Want, Length: f.Length}
 		if f.Left != nil {
 			found.Revertible = f.Left.Revertible
@@ -290,15 +191,9 @@ func (s *sdk) Fsck(ctx context.Context, path string, each func(finding) error) (
 		return each(found)
 	})
 	if err != nil {
-		return fsckTotals{}, err
+		return client.FsckTotals{}, err
 	}
-	return fsckTotals{
-		Bytes: t.Bytes, Directories: t.Directories, Files: t.Files, Symlinks: t.Symlinks, Chunks: t.Chunks,
-		MissingChunks: t.MissingChunks, MissingFiles: t.MissingFiles, MissingBytes: t.MissingBytes,
-		UnderReplicated: t.UnderReplicated, OverReplicated: t.OverReplicated, CorruptChunks: t.CorruptChunks,
-		MissingReplicas: t.MissingReplicas, Replicas: t.Replicas, DefaultReplication: t.DefaultReplication,
-		LiveServers: t.LiveServers, Racks: t.Racks, MinimallyReplicated: t.MinimallyReplicated,
-	}, nil
+	return *t, nil
 }
 
 // sdkReader reads through the context of Open.
@@ -313,7 +208,7 @@ func (r sdkReader) Size(ctx context.Context) (int64, error) {
 }
 
 func (s *sdk) Open(ctx context.Context, path string) (reader, error) {
-	f, err := s.c.Open(ctx, path)
+	f, err := s.Client.Open(ctx, path)
 	if err != nil {
 		return nil, err
 	}
@@ -391,15 +286,15 @@ func writing(ctx context.Context, f *client.File, err error) (writer, error) {
 }
 
 func (s *sdk) Create(ctx context.Context, path string, perm fs.FileMode, large bool) (writer, error) {
-	f, err := s.c.CreateFile(ctx, path, os.O_WRONLY|os.O_EXCL, perm, client.CreateOptions{Large: large})
+	f, err := s.Client.CreateFile(ctx, path, os.O_WRONLY|os.O_EXCL, perm, client.CreateOptions{Large: large})
 	return writing(ctx, f, err)
 }
 
 func (s *sdk) OpenAppend(ctx context.Context, path string) (writer, error) {
-	f, err := s.c.OpenFile(ctx, path, os.O_WRONLY|os.O_APPEND, 0)
+	f, err := s.Client.OpenFile(ctx, path, os.O_WRONLY|os.O_APPEND, 0)
 	return writing(ctx, f, err)
 }
 
 func (s *sdk) WriteSmall(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
-	return s.c.WriteNewFile(ctx, path, data, perm)
+	return s.Client.WriteNewFile(ctx, path, data, perm)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"dfs/client"
 	"dfs/internal/dfs"
 )
 
@@ -53,7 +54,7 @@ func newRig(t *testing.T) *rig {
 	r := &rig{t: t, now: recordedAt, dir: t.TempDir()}
 	now := func() time.Time { return r.now }
 	r.fs = newFakeFS(now)
-	r.fs.totals = fsTotals{Capacity: 811659522048, Used: 9171609, Free: 230437490688}
+	r.fs.totals = client.FSStats{Capacity: 811659522048, Used: 9171609, Free: 230437490688}
 	for i := range 3 {
 		r.fs.report.Servers = append(r.fs.report.Servers, serverReport{ID: fmt.Sprintf("%016x", i+1), Addr: fmt.Sprintf("127.0.0.1:741%d", i), State: "live", Rack: "default-rack"})
 	}
@@ -566,7 +567,7 @@ func TestFindExpressions(t *testing.T) {
 func TestFsckAndReport(t *testing.T) {
 	r := newRig(t)
 	r.files()
-	r.fs.fsck = fsckTotals{Bytes: 3009067, Directories: 8, Files: 18, Chunks: 16, Replicas: 47, DefaultReplication: 3, LiveServers: 3, Racks: 1, MinimallyReplicated: 16}
+	r.fs.fsck = client.FsckTotals{Bytes: 3009067, Directories: 8, Files: 18, Chunks: 16, Replicas: 47, DefaultReplication: 3, LiveServers: 3, Racks: 1, MinimallyReplicated: 16}
 	want := `FSCK started by root (auth:SIMPLE) from /127.0.0.1 for path / at Mon Nov 23 03:30:46 UTC 2026
 
 
@@ -609,7 +610,7 @@ The filesystem under path '/' is HEALTHY
 	if code != 0 || out != "" || !strings.HasSuffix(errOut, "DFSck exiting.\n") {
 		t.Errorf("fsck of nothing: exit %d\n%s%s", code, out, errOut)
 	}
-	r.fs.report.Totals = fsTotals{Capacity: 207929917440, Used: 24576, Free: 100}
+	r.fs.report.Totals = client.FSStats{Capacity: 207929917440, Used: 24576, Free: 100}
 	r.fs.report.Servers[1].State, r.fs.report.Servers[2].State = "away", "dead"
 	out = r.ok("admin", "report")
 	for _, line := range []string{"Configured Capacity: 207929917440 (193.65 GB)", "DFS Used: 24576 (24 KB)", "Live datanodes (1):", "Away datanodes (1):", "Dead datanodes (1):", "Name: 127.0.0.1:7410 (127.0.0.1)", "Missing blocks: 0"} {

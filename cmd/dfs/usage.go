@@ -185,7 +185,7 @@ func runDf(ctx context.Context, sh *shell, args []string) error {
 		if sh.json {
 			sh.printJSON(map[string]any{
 				"filesystem": sh.fs.URI(), "capacity_bytes": s.Capacity, "used_bytes": s.Used, "free_bytes": s.Free,
-				"inodes": s.Inodes, "chunks": s.Chunks, "data_bytes": s.Data,
+				"inodes": s.Inodes, "chunks": s.Chunks, "data_bytes": s.DataBytes,
 			})
 			return nil
 		}
