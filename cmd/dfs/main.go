@@ -4,7 +4,8 @@
 // It holds no file-system logic. Its shape is flags → configuration → construct → run → stop:
 //
 //   - cli.go turns any accepted spelling of a command line (dfs ls, dfs -ls, dfs fs -ls, dfs dfs -ls) into one.
-//   - verb.go has the table of shell verbs and their Hadoop-like option parser; each verb group has a file.
+//   - verb.go has the Hadoop-like option parser of the shell, fileverbs.go and adminverbs.go list its
+//     commands, and each of these has a file of its name.
 //   - remote.go states, as small interfaces, what the shell asks of a cluster; sdk.go answers them with package
 //     client, and the tests with a working file system in memory.
 //   - config.go layers defaults < TOML < DFS_* < flags, and remembers where each value came from.

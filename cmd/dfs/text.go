@@ -1,93 +1,39 @@
 package main
 
 import (
-	"fmt"
-	"strings"
-	"unicode"
-	"unicode/utf8"
-
-	"dfs/internal/quote"
+	"bufio"
+	"bytes"
+	"compress/bzip2"
+	"compress/gzip"
+	"context"
+	"errors"
+	"io"
 )
 
-// Names, targets of links, racks, versions and messages are of users and of other machines: any
-// bytes. A terminal takes some for orders, and a line break makes one line two.
-
-// printable puts ? for what a terminal cannot show.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r == utf8.RuneError || !unicode.IsPrint(r) {
-			return '?'
-		}
-		return r
-	}, s)
-}
-
-// printableLines is printable for text of several lines, with tabs.
-func printableLines(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r == utf8.RuneError || !unicode.IsPrint(r) && r != '\n' && r != '\t' {
-			return '?'
-		}
-		return r
-	}, s)
-}
-
-// escaped writes each byte of what printable leaves out as in URLs.
-func escaped(s string) string {
-	var b strings.Builder
-	for len(s) > 0 {
-		r, n := utf8.DecodeRuneInString(s)
-		if unicode.IsPrint(r) && (n > 1 || r < utf8.RuneSelf) {
-			b.WriteString(s[:n])
-		} else {
-			for i := range n {
-				fmt.Fprintf(&b, "%%%02X", s[i])
+func runText(ctx context.Context, sh *shell, args []string) error {
+	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
+		return sh.reading(ctx, o, func(r reader) error {
+			plain, err := decompress(bufio.NewReaderSize(r, copyBuffer))
+			if err != nil {
+				return err
 			}
-		}
-		s = s[n:]
-	}
-	return b.String()
+			_, err = pour(ctx, sh.out, plain)
+			return err
+		})
+	})
 }
 
-// text is how standard output shows what others have written. Programs get the bytes as they are,
-// except in reports.
-func (sh *shell) text(s string) string {
+// decompress looks at the first bytes to tell gzip and bzip2 from plain data.
+func decompress(r *bufio.Reader) (io.Reader, error) {
+	magic, err := r.Peek(3)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
 	switch {
-	case sh.verb.report:
-		return escaped(s)
-	case sh.env.screen || sh.plain:
-		return printable(s)
+	case bytes.HasPrefix(magic, []byte{0x1f, 0x8b}):
+		return gzip.NewReader(r)
+	case bytes.HasPrefix(magic, []byte("BZh")):
+		return bzip2.NewReader(r), nil
 	}
-	return s
-}
-
-// printf prints on standard output, with the strings among args as text has them.
-func (sh *shell) printf(format string, args ...any) {
-	fmt.Fprintf(sh.out, format, shown(args, sh.text)...)
-}
-
-// shown returns args with their strings as text has them.
-func shown(args []any, text func(string) string) []any {
-	all := make([]any, len(args))
-	for i, a := range args {
-		if s, ok := a.(string); ok {
-			a = text(s)
-		}
-		all[i] = a
-	}
-	return all
-}
-
-// shellWord writes a path of the cluster so that a shell, and then this program, which knows
-// patterns, take it for what it is.
-func shellWord(path string) string {
-	const patterns = `\*?[]{}`
-	var b strings.Builder
-	for i := range len(path) {
-		if strings.IndexByte(patterns, path[i]) >= 0 {
-			b.WriteByte('\\')
-		}
-		b.WriteByte(path[i])
-	}
-	return quote.Shell(b.String())
+	return r, nil
 }

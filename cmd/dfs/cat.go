@@ -1,0 +1,26 @@
+package main
+
+import (
+	"context"
+	"errors"
+
+	"dfs/internal/dfserr"
+)
+
+func runCat(ctx context.Context, sh *shell, args []string) error {
+	var unread []error // told at the end, where what was printed does not hide it
+	err := sh.eachOperand(ctx, args, true, nil, func(o operand) error {
+		return sh.reading(ctx, o, func(r reader) error {
+			_, err := pour(ctx, sh.out, r)
+			if errors.Is(err, dfserr.ErrCorrupt) || errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, dfserr.ErrNoReplica) {
+				unread = append(unread, err)
+				return nil
+			}
+			return err
+		})
+	})
+	for _, u := range unread {
+		sh.fail(u)
+	}
+	return err
+}

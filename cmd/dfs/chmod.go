@@ -1,0 +1,123 @@
+package main
+
+import (
+	"context"
+	"io/fs"
+	"strconv"
+	"strings"
+
+	"dfs/internal/dfserr"
+)
+
+func runChmod(ctx context.Context, sh *shell, args []string) error {
+	change, err := parseMode(args[0])
+	if err != nil {
+		return usagef("chmod : mode '%s' does not match the expected pattern.", args[0])
+	}
+	return sh.each(ctx, args[1:], func(ctx context.Context, o operand) error {
+		mode := change(o.info.Mode, sh.env.umask)
+		if mode == bitsMode(modeBits(o.info.Mode)) {
+			return nil
+		}
+		return sh.fs.Chmod(ctx, o.path, mode)
+	})
+}
+
+// modeChange computes new permission bits from a file's mode and the umask.
+type modeChange func(old, umask fs.FileMode) fs.FileMode
+
+// parseMode reads an octal mode or a list of symbolic ones, as chmod(1) does: [ugoa]*([-+=]([rwxXst]*|[ugo]))+,…
+func parseMode(text string) (modeChange, error) {
+	if n, err := strconv.ParseUint(text, 8, 32); err == nil {
+		if n > 0o7777 {
+			return nil, dfserr.Errorf(dfserr.ErrInvalid, "mode %q", text)
+		}
+		return func(fs.FileMode, fs.FileMode) fs.FileMode { return bitsMode(uint32(n)) }, nil
+	}
+	var steps []func(bits, umask uint32, dir bool) uint32
+	for clause := range strings.SplitSeq(text, ",") {
+		who := strings.TrimLeft(clause, "ugoa")
+		letters := clause[:len(clause)-len(who)]
+		if who == "" {
+			return nil, dfserr.Errorf(dfserr.ErrInvalid, "mode %q", text)
+		}
+		for who != "" {
+			op := who[0]
+			rest := who[1:]
+			end := strings.IndexAny(rest, "+-=")
+			if end < 0 {
+				end = len(rest)
+			}
+			perms := rest[:end]
+			who = rest[end:]
+			isCopy := len(perms) == 1 && strings.Contains("ugo", perms)
+			if !strings.ContainsRune("+-=", rune(op)) || !isCopy && strings.Trim(perms, "rwxXst") != "" {
+				return nil, dfserr.Errorf(dfserr.ErrInvalid, "mode %q", text)
+			}
+			steps = append(steps, func(bits, umask uint32, dir bool) uint32 { return applyMode(bits, umask, dir, letters, op, perms) })
+		}
+	}
+	return func(old, umask fs.FileMode) fs.FileMode {
+		bits := modeBits(old)
+		for _, step := range steps {
+			bits = step(bits, modeBits(umask), old.IsDir())
+		}
+		return bitsMode(bits)
+	}, nil
+}
+
+// applyMode carries out one symbolic step on twelve permission bits.
+func applyMode(bits, umask uint32, dir bool, who string, op byte, perms string) uint32 {
+	mask := uint32(0) // bits that the step may touch
+	for _, w := range who {
+		switch w {
+		case 'u':
+			mask |= 0o4700
+		case 'g':
+			mask |= 0o2070
+		case 'o':
+			mask |= 0o1007
+		case 'a':
+			mask |= 0o7777
+		}
+	}
+	if who == "" {
+		mask = 0o7777 &^ umask
+	}
+	set := uint32(0)
+	for _, p := range perms {
+		switch p {
+		case 'r':
+			set |= 0o444
+		case 'w':
+			set |= 0o222
+		case 'x':
+			set |= 0o111
+		case 'X':
+			if dir || bits&0o111 != 0 {
+				set |= 0o111
+			}
+		case 's':
+			set |= 0o6000
+		case 't':
+			set |= 0o1000
+			mask |= 0o1000
+		case 'u':
+			set |= bits >> 6 & 7 * 0o111
+		case 'g':
+			set |= bits >> 3 & 7 * 0o111
+		case 'o':
+			set |= bits & 7 * 0o111
+		}
+	}
+	switch op {
+	case '+':
+		return bits | set&mask
+	case '-':
+		return bits &^ (set & mask)
+	}
+	if dir {
+		mask &^= 0o6000 &^ set // = keeps a directory's setuid and setgid unless named
+	}
+	return bits&^mask | set&mask
+}

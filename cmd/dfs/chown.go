@@ -1,0 +1,37 @@
+package main
+
+import (
+	"context"
+	"regexp"
+)
+
+func runChown(ctx context.Context, sh *shell, args []string) error {
+	m := ownerPattern().FindStringSubmatch(args[0])
+	if m == nil || m[1] == "" && m[3] == "" {
+		return usagef("'%s' does not match expected pattern for [owner][:group].", args[0])
+	}
+	return sh.chown(ctx, m[1], m[3], args[1:])
+}
+
+// ownerPattern is what HDFS accepts as [owner][:group].
+func ownerPattern() *regexp.Regexp {
+	return regexp.MustCompile(`^\s*([-_./@a-zA-Z0-9]+)?([:]([-_./@a-zA-Z0-9]+)?)?\s*$`)
+}
+
+func (sh *shell) chown(ctx context.Context, owner, group string, paths []string) error {
+	uid, gid := -1, -1
+	var ok bool
+	if owner != "" {
+		if uid, ok = sh.env.names.userID(owner); !ok {
+			return failuref(owner, "no such user on this machine; give the number instead")
+		}
+	}
+	if group != "" {
+		if gid, ok = sh.env.names.groupID(group); !ok {
+			return failuref(group, "no such group on this machine; give the number instead")
+		}
+	}
+	return sh.each(ctx, paths, func(ctx context.Context, o operand) error {
+		return sh.fs.Chown(ctx, o.path, uid, gid)
+	})
+}

@@ -1,0 +1,83 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/auth"
+)
+
+func runExpel(ctx context.Context, sh *shell, args []string) error {
+	role, name := args[0], args[1]
+	if !slices.Contains(auth.TokenRoles(), auth.Role(role)) {
+		return usagef("expel a %q: want client, monitor, admin or chunkserver", role)
+	}
+	if role == "chunkserver" { // which is a member by its id
+		r, err := sh.fs.Report(ctx)
+		if err != nil {
+			return err
+		}
+		switch found := serversCalled(r.Servers, name); len(found) {
+		case 0:
+		case 1:
+			name = found[0].ID
+		default: // a dead one must not be expelled in place of its successor
+			return severalServers(found)
+		}
+	}
+	members, err := sh.fs.Members(ctx)
+	if err != nil {
+		return err
+	}
+	if _, force := sh.opts["f"]; !force && !slices.ContainsFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name }) {
+		return fmt.Errorf("no %s is called %s: 'dfs admin members' lists them. With -f whoever has the name is expelled, as is needed after a restore for who joined since the backup", role, name)
+	}
+	if err := sh.fs.Expel(ctx, role, name); err != nil {
+		return err
+	}
+	if members, err = sh.fs.Members(ctx); err != nil { // again: nobody joins by its tokens any more
+		return fmt.Errorf("%s %s is expelled. Who has joined by its tokens cannot be listed: %w", role, name, err)
+	}
+	admitted, unknown := admittedBy(role+" "+name, members)
+	if sh.json {
+		list := []map[string]string{}
+		for _, m := range admitted {
+			list = append(list, map[string]string{"role": m.Role, "name": m.Name})
+		}
+		sh.printJSON(map[string]any{"role": role, "name": name, "expelled": true, "admitted": list, "admitted_by_unknown": unknown})
+		return nil
+	}
+	fmt.Fprintf(sh.out, "Expelled %s %s\n", role, name)
+	if len(admitted) > 0 {
+		fmt.Fprintln(sh.out, "Who has joined by its tokens stays. To end that, too:")
+		for _, m := range admitted {
+			fmt.Fprintf(sh.out, "  dfs admin expel %s %s  # since %s\n", m.Role, m.Name, m.Since.In(sh.env.zone).Format(time.DateTime))
+		}
+	}
+	switch {
+	case role == "admin" && unknown > 0:
+		fmt.Fprintf(sh.out, "Of %s it is not known whose token let them in: 'dfs admin members' lists them\n", count(int64(unknown), "other member"))
+	case role == "chunkserver":
+		fmt.Fprintln(sh.out, "Its replicas count as lost. They are made anew from others when it has been silent for dead_after; 'dfs admin health' counts what had no other.")
+		fmt.Fprintln(sh.out, "Tokens for chunkservers are for nobody in particular: whoever has one can join. 'dfs admin tokens' lists them.")
+	}
+	return nil
+}
+
+// admittedBy returns who is a member by a token of another's, administrators first, and of how many
+// that is not known.
+func admittedBy(maker string, members []client.Member) (admitted []client.Member, unknown int) {
+	for _, m := range members {
+		switch {
+		case m.Expelled:
+		case m.AdmittedBy == maker:
+			admitted = append(admitted, m)
+		case m.AdmittedBy == "":
+			unknown++
+		}
+	}
+	return admitted, unknown // by role, and "admin" is the first
+}

@@ -1,0 +1,36 @@
+package main
+
+import (
+	"context"
+	"fmt"
+)
+
+func runForget(ctx context.Context, sh *shell, args []string) error {
+	r, err := sh.fs.Report(ctx)
+	if err != nil {
+		return err
+	}
+	_, plan := sh.opts["plan"]
+	for _, arg := range args {
+		s, err := findServer(r.Servers, arg)
+		if err != nil {
+			sh.fail(about(arg, err))
+			continue
+		}
+		refusal, err := sh.fs.ForgetServer(ctx, s.ID, plan)
+		if err == nil && refusal != "" {
+			err = fmt.Errorf("chunkserver %s at %s is not forgotten: %s", s.ID, s.Addr, refusal)
+		}
+		switch {
+		case err != nil:
+			sh.fail(about(arg, err))
+		case sh.json:
+			sh.printJSON(map[string]any{"id": s.ID, "address": s.Addr, "forgotten": !plan})
+		case plan:
+			sh.printf("Chunkserver %s at %s can be forgotten. To do so, leave out --plan\n", s.ID, s.Addr)
+		default:
+			sh.printf("Forgot chunkserver %s at %s\n", s.ID, s.Addr)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,272 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"dfs/client"
+)
+
+// javaFloat prints a float32 as Java does: shortest form, at least one decimal.
+func javaFloat(v float32) string {
+	s := strconv.FormatFloat(float64(v), 'f', -1, 32)
+	if !strings.Contains(s, ".") {
+		s += ".0"
+	}
+	return s
+}
+
+// share prints n of all as HDFS's fsck does.
+func share(n, all int64) string {
+	if all == 0 {
+		return strconv.FormatInt(n, 10)
+	}
+	return fmt.Sprintf("%d (%s %%)", n, javaFloat(float32(n*100)/float32(all)))
+}
+
+// fsckOptions are read by hand: HDFS lets them stand before and after the path.
+type fsckOptions struct{ files, blocks, locations, listCorrupt bool }
+
+func parseFsck(args []string) (fsckOptions, string, error) {
+	var o fsckOptions
+	path := ""
+	for _, a := range args {
+		switch a {
+		case "-files":
+			o.files = true
+		case "-blocks":
+			o.blocks = true
+		case "-locations":
+			o.locations = true
+		case "-list-corruptfileblocks":
+			o.listCorrupt = true
+		default:
+			if strings.HasPrefix(a, "-") {
+				return o, "", usagef("fsck: Illegal option '%s'", a)
+			}
+			if path != "" {
+				return o, "", usagef("fsck: can only operate on one path at a time '%s'", a)
+			}
+			path = a
+		}
+	}
+	if path == "" {
+		path = "/"
+	}
+	if o.locations && !o.blocks || o.blocks && !o.files {
+		return o, "", usagef("fsck: -locations needs -blocks, and -blocks needs -files")
+	}
+	return o, path, nil
+}
+
+func runFsck(ctx context.Context, sh *shell, args []string) error {
+	opts, path, err := parseFsck(args)
+	if err != nil {
+		return err
+	}
+	items, err := sh.expand(ctx, path, true)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err != nil || !items[0].exists() {
+		sh.note("FileSystem is inaccessible due to:\nFile does not exist: %s\nDFSck exiting.", path)
+		return nil
+	}
+	o := items[0]
+	begin := sh.env.now()
+	var found []finding
+	totals, err := sh.fs.Fsck(ctx, o.path, func(f finding) error {
+		found = append(found, f)
+		return nil
+	})
+	if err != nil {
+		return about(o.shown, err)
+	}
+	strange, err := sh.foundData(ctx, o)
+	if err != nil {
+		return about(o.shown, err)
+	}
+	healthy := totals.MissingChunks == 0 && totals.CorruptChunks == 0
+	verdict := "HEALTHY"
+	if !healthy {
+		verdict = "CORRUPT"
+	}
+	switch {
+	case sh.json:
+		for _, f := range found {
+			sh.printJSON(f)
+		}
+		end := map[string]any{"path": o.shown, "status": verdict, "totals": totals}
+		if len(strange) > 0 {
+			end["found"] = strange
+		}
+		sh.printJSON(end)
+	case opts.listCorrupt:
+		sh.listCorrupt(o, found)
+	default:
+		from := "(auth:SIMPLE) from /127.0.0.1" // as HDFS has it
+		if member := sh.fs.Member(); member != "" {
+			from = "(auth:CERTIFICATE) from " + member
+		}
+		sh.printf("FSCK started by %s %s for path %s at %s\n\n", sh.env.user, from, o.shown, begin.In(sh.env.zone).Format(hadoopDate))
+		if opts.files {
+			if err := sh.fsckFiles(ctx, o, opts); err != nil {
+				return err
+			}
+		}
+		sh.fsckFindings(found)
+		for _, dir := range slices.Sorted(maps.Keys(strange)) {
+			sh.printf("\n%s: %d chunks that the restored master did not know; remove the directory when nobody needs them\n", dir, strange[dir])
+		}
+		sh.printf("\nStatus: %s\n", verdict)
+		if err := sh.fsckTotals(ctx, totals); err != nil {
+			return err
+		}
+		end := sh.env.now()
+		sh.printf("FSCK ended at %s in %d milliseconds\n\n\nThe filesystem under path '%s' is %s\n",
+			end.In(sh.env.zone).Format(hadoopDate), end.Sub(begin).Milliseconds(), o.shown, verdict)
+	}
+	if !healthy {
+		return &exitError{exitFailed}
+	}
+	return nil
+}
+
+// foundData returns the directories below the root in which a restored master has put chunks that its backup did not know, and how many.
+func (sh *shell) foundData(ctx context.Context, o operand) (map[string]int, error) {
+	found := map[string]int{}
+	if o.path != "/" {
+		return found, nil
+	}
+	err := sh.fs.ReadDir(ctx, "/", func(i fileInfo) error {
+		if i.Mode.IsDir() && strings.HasPrefix(i.Name, "lost+found-") {
+			found["/"+i.Name] = 0
+		}
+		return nil
+	})
+	for dir := range found {
+		if err == nil {
+			err = sh.fs.ReadDir(ctx, dir, func(fileInfo) error { found[dir]++; return nil })
+		}
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		err = nil // they are root's
+	}
+	return found, err
+}
+
+func (sh *shell) listCorrupt(o operand, found []finding) {
+	files := map[string]bool{}
+	for _, f := range found {
+		if f.Problem == "missing" || f.Problem == "corrupt" {
+			sh.printf("%s\t%s\n", f.Chunk, f.Path)
+			files[f.Path] = true
+		}
+	}
+	sh.printf("The filesystem under path '%s' has %d CORRUPT files\n", o.shown, len(files))
+}
+
+// fsckFindings prints a line per problem, in HDFS's words.
+func (sh *shell) fsckFindings(found []finding) {
+	for i, f := range found {
+		switch f.Problem {
+		case "missing":
+			sh.printf("\n%s: MISSING chunk %d %s of size %d B\n", f.Path, f.Index, f.Chunk, f.Length)
+		case "corrupt":
+			sh.printf("\n%s: CORRUPT chunk %d %s: %d of %d replicas are good\n", f.Path, f.Index, f.Chunk, f.Live, f.Want)
+		default:
+			sh.printf("\n%s:  Under replicated %s. Target Replicas is %d but found %d live replica(s).\n", f.Path, f.Chunk, f.Want, f.Live)
+		}
+		sh.printLeft(f.Left)
+		if i+1 == len(found) || found[i+1].Path != f.Path {
+			sh.advise(found[:i+1])
+		}
+	}
+}
+
+// fsckTotals prints the block of totals.
+func (sh *shell) fsckTotals(ctx context.Context, t client.FsckTotals) error {
+	report, err := sh.fs.Report(ctx)
+	if err != nil {
+		return err
+	}
+	w := sh.out
+	sh.printf(" Number of data-nodes:\t%d\n Number of racks:\t\t%d\n Total dirs:\t\t\t%d\n Total symlinks:\t\t%d\n\n", t.LiveServers, t.Racks, t.Directories, t.Symlinks)
+	sh.printf("Replicated Blocks:\n Total size:\t%d B\n Total files:\t%d\n Total blocks (validated):\t%d", t.Bytes, t.Files, t.Chunks)
+	if t.Chunks > 0 {
+		sh.printf(" (avg. block size %d B)", t.Bytes/t.Chunks)
+	}
+	fmt.Fprintln(w)
+	if t.MissingFiles > 0 || t.CorruptChunks > 0 {
+		sh.printf("  ********************************\n  CORRUPT FILES:\t%d\n", t.MissingFiles)
+		if t.MissingChunks > 0 {
+			sh.printf("  MISSING BLOCKS:\t%d\n  MISSING SIZE:\t\t%d B\n", t.MissingChunks, t.MissingBytes)
+		}
+		if t.CorruptChunks > 0 {
+			sh.printf("  CORRUPT BLOCKS: \t%d\n", t.CorruptChunks)
+		}
+		fmt.Fprintln(w, "  ********************************")
+	}
+	average := float32(0)
+	if t.Chunks > 0 {
+		average = float32(t.Replicas) / float32(t.Chunks)
+	}
+	sh.printf(" Minimally replicated blocks:\t%s\n", share(t.MinimallyReplicated, t.Chunks))
+	sh.printf(" Over-replicated blocks:\t%s\n", share(t.OverReplicated, t.Chunks))
+	sh.printf(" Under-replicated blocks:\t%s\n", share(t.UnderReplicated, t.Chunks))
+	sh.printf(" Default replication factor:\t%d\n", t.DefaultReplication)
+	sh.printf(" Average block replication:\t%s\n", javaFloat(average))
+	sh.printf(" Missing blocks:\t\t%d\n Corrupt blocks:\t\t%d\n", t.MissingChunks, t.CorruptChunks)
+	sh.printf(" Missing replicas:\t\t%s\n", share(t.MissingReplicas, t.Replicas+t.MissingReplicas))
+	sh.printf(" Blocks queued for replication:\t%d\n", report.RepairsRunning)
+	return nil
+}
+
+// fsckFiles lists what was checked, as -files, -blocks and -locations do.
+func (sh *shell) fsckFiles(ctx context.Context, o operand, opts fsckOptions) error {
+	return sh.walk(ctx, o, func(ctx context.Context, item operand) error {
+		switch {
+		case item.isDir():
+			sh.printf("%s <dir>\n", item.shown)
+			return nil
+		case !item.info.Mode.IsRegular():
+			return nil
+		}
+		chunks, err := sh.fs.Chunks(ctx, item.path)
+		if err != nil {
+			return err
+		}
+		state := " OK"
+		for _, c := range chunks {
+			switch live := validReplicas(c); {
+			case live == 0:
+				state = "MISSING"
+			case live < c.Want && state == " OK":
+				state = fmt.Sprintf(" Under replicated %s", c.ID)
+			}
+		}
+		sh.printf("%s %d bytes, replicated: replication=%d, %d block(s): %s\n", item.shown, item.info.Size, item.info.Replication, len(chunks), state)
+		if !opts.blocks {
+			return nil
+		}
+		for _, c := range chunks {
+			sh.printf("%d. %s_%d len=%d Live_repl=%d", c.Index, c.ID, c.Version, c.Length, validReplicas(c))
+			if opts.locations {
+				var at []string
+				for _, r := range c.Replicas {
+					at = append(at, r.Addr)
+				}
+				sh.printf("  [%s]", strings.Join(at, ", "))
+			}
+			fmt.Fprintln(sh.out)
+		}
+		fmt.Fprintln(sh.out)
+		return nil
+	})
+}

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"strconv"
+)
+
+func runHead(ctx context.Context, sh *shell, args []string) error {
+	size, lines, err := sh.endOptions()
+	if err != nil {
+		return err
+	}
+	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
+		return sh.reading(ctx, o, func(r reader) error {
+			if lines < 0 {
+				_, err := pour(ctx, sh.out, io.LimitReader(r, size))
+				return err
+			}
+			lineReader := bufio.NewReaderSize(r, 64<<10)
+			for n := int64(0); n < lines; {
+				part, err := lineReader.ReadSlice('\n')
+				if _, writeErr := sh.out.Write(part); writeErr != nil {
+					return writeErr
+				}
+				switch {
+				case errors.Is(err, bufio.ErrBufferFull):
+				case errors.Is(err, io.EOF):
+					return nil
+				case err != nil:
+					return err
+				default:
+					n++
+				}
+			}
+			return nil
+		})
+	})
+}
+
+// endBytes is what head and tail print unless told otherwise.
+const endBytes = 1024
+
+// endOptions reads -c and -n; lines is -1 unless -n was given.
+func (sh *shell) endOptions() (size, lines int64, err error) {
+	size, lines = endBytes, -1
+	for name, into := range map[string]*int64{"c": &size, "n": &lines} {
+		if !sh.opts.on(name) {
+			continue
+		}
+		n, err := strconv.ParseInt(sh.opts[name], 10, 64)
+		if err != nil || n < 0 {
+			return 0, 0, usagef("Option -%s needs a number of at least 0, not %q", name, sh.opts[name])
+		}
+		*into = n
+	}
+	if sh.opts.on("c") && sh.opts.on("n") {
+		return 0, 0, usagef("Options -c and -n exclude each other")
+	}
+	return size, lines, nil
+}

@@ -1,0 +1,24 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"strings"
+)
+
+func runMoveFromLocal(ctx context.Context, sh *shell, args []string) error {
+	stored, err := sh.put(ctx, args, true)
+	if err != nil {
+		return err
+	}
+	if sh.failed {
+		sh.note("%s: not everything was stored, so nothing was removed here", sh.as)
+		return nil
+	}
+	// What is in a directory comes before it.
+	slices.SortFunc(stored, func(a, b localSource) int { return strings.Compare(b.path, a.path) })
+	for _, src := range stored {
+		sh.fail(about(src.path, src.remove()))
+	}
+	return nil
+}

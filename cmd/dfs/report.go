@@ -1,0 +1,174 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"dfs/client"
+)
+
+func runReport(ctx context.Context, sh *shell, args []string) error {
+	r, err := sh.reportByAddress(ctx, args)
+	if err != nil {
+		return err
+	}
+	if sh.json {
+		sh.printJSON(reportJSON(r))
+		return nil
+	}
+	w, t := sh.out, r.Totals
+	if r.SafeMode {
+		fmt.Fprintln(w, "Safe mode is ON")
+	}
+	present := t.Free + t.Used
+	bytesLine(w, "Configured Capacity", t.Capacity)
+	bytesLine(w, "Present Capacity", present)
+	bytesLine(w, "DFS Remaining", t.Free)
+	bytesLine(w, "DFS Used", t.Used)
+	sh.printf("DFS Used%%: %s%%\n", percent(t.Used, present, 2))
+	fmt.Fprintln(w, "Replicated Blocks:")
+	if !r.Scanned {
+		fmt.Fprintln(w, "\t(a scan is under way; the numbers are of the last one)")
+	}
+	sh.printf("\tUnder replicated blocks: %d\n", r.UnderReplicated)
+	sh.printf("\tBlocks with corrupt replicas: %d\n", r.Corrupt)
+	sh.printf("\tMissing blocks: %d\n", r.Missing)
+	if r.Waiting > 0 {
+		sh.printf("\tBlocks that wait for datanodes, or to be compared: %d\n", r.Waiting)
+	}
+	if r.Missing+r.Waiting > 0 {
+		fmt.Fprintln(w, "\t('dfs admin fsck /' names their files and what to do)")
+	}
+	sh.printf("\tPending deletion blocks: %d\n", r.PendingDeletion)
+	sh.printf("\tBlocks being re-replicated: %d\n", r.RepairsRunning)
+	if b := r.Rebalance; b != nil && b.Running {
+		sh.printf("Rebalancing: %s moved, about %d left\n", count(b.Moved, "replica"), b.Left)
+	}
+	for _, text := range r.apart() {
+		sh.printf("WARNING: %s\n", text)
+	}
+	sh.reportBackup(r.Backup)
+	fmt.Fprintln(w, "\n-------------------------------------------------")
+	states := []string{"live", "away", "dead"}
+	all := !slices.ContainsFunc(states, sh.opts.on)
+	for _, state := range states {
+		if all || sh.opts.on(state) {
+			sh.reportServers(r, state, all)
+		}
+	}
+	return nil
+}
+
+// reportBackup says how old the master's newest backup is, and warns when that is nothing to rely on.
+func (sh *shell) reportBackup(b *client.BackupReport) {
+	if b == nil {
+		return
+	}
+	if b.Made.IsZero() {
+		sh.printf("Newest backup of the master: none\n")
+	} else {
+		minutes := int64(max(0, sh.env.now().Sub(b.Made)) / time.Minute)
+		sh.printf("Newest backup of the master: %s (%d h %d min ago)\n", b.Made.In(sh.env.zone).Format(time.DateTime), minutes/60, minutes%60)
+	}
+	if text := backupWarning(b, sh.env.now()); text != "" {
+		sh.printf("WARNING: %s\n", text)
+	}
+}
+
+func (sh *shell) reportServers(r clusterReport, state string, quiet bool) {
+	var some []serverReport
+	for _, s := range r.Servers {
+		if s.State == state {
+			some = append(some, s)
+		}
+	}
+	if len(some) == 0 && quiet && state != "live" {
+		return
+	}
+	w := sh.out
+	sh.printf("%s datanodes (%d):\n\n", capital(state), len(some))
+	for _, s := range some {
+		host, _, err := net.SplitHostPort(s.Addr)
+		if err != nil {
+			host = s.Addr
+		}
+		sh.printf("Name: %s (%s)\nHostname: %s\nServer: %s\nRack: %s\n", s.Addr, host, host, s.ID, s.Rack)
+		bytesLine(w, "Configured Capacity", s.Capacity)
+		bytesLine(w, "DFS Used", s.Used)
+		bytesLine(w, "Non DFS Used", max(0, s.Capacity-s.Used-s.Free))
+		bytesLine(w, "DFS Remaining", s.Free)
+		sh.printf("DFS Used%%: %s%%\nDFS Remaining%%: %s%%\n", percent(s.Used, s.Capacity, 2), percent(s.Free, s.Capacity, 2))
+		if s.ReadOnly {
+			fmt.Fprintln(w, "Read only: yes")
+		}
+		for _, d := range s.SlowDisks {
+			sh.printf("Slow disk: %s takes %.1f s for a small write; %s\n", d.Dir, float64(d.TakesMS)/1000, slowDiskHelp)
+		}
+		if s.Draining {
+			sh.printf("Draining: %s\n", drainState(s, r.Scanned))
+		}
+		sh.printf("Last contact: %s\n", sh.env.now().Add(-s.HeartbeatAgo).In(sh.env.zone).Format(hadoopDate))
+		sh.printf("Num of Blocks: %d\n\n\n", s.Chunks)
+	}
+}
+
+func bytesLine(w io.Writer, label string, n int64) {
+	fmt.Fprintf(w, "%s: %d (%s)\n", label, n, byteDesc(n))
+}
+
+// reportJSON is the documented form of `dfs admin report --json`.
+func reportJSON(r clusterReport) map[string]any {
+	servers := slices.Clone(r.Servers)
+	if servers == nil {
+		servers = []serverReport{}
+	}
+	apart := r.Apart
+	if apart == nil {
+		apart = [][2]string{}
+	}
+	return map[string]any{
+		"apart": apart, "backup": r.Backup, "cluster_id": r.ClusterID, "leader": r.Leader, "safe_mode": r.SafeMode,
+		"capacity_bytes": r.Totals.Capacity, "used_bytes": r.Totals.Used, "free_bytes": r.Totals.Free,
+		"inodes": r.Totals.Inodes, "chunks": r.Totals.Chunks, "data_bytes": r.Totals.DataBytes,
+		"under_replicated": r.UnderReplicated, "missing": r.Missing, "waiting": r.Waiting, "corrupt": r.Corrupt,
+		"pending_deletion": r.PendingDeletion, "repairs_running": r.RepairsRunning, "scanned": r.Scanned, "servers": servers, "rebalance": r.Rebalance,
+	}
+}
+
+// backupWarning says why the backups are nothing to rely on; empty: they are.
+func backupWarning(b *client.BackupReport, now time.Time) string {
+	if b == nil {
+		return ""
+	}
+	old := now.Sub(b.Made) > oldBackup || b.Dir != "" && now.Sub(b.Made) > oldOwnBackup
+	switch {
+	case b.Failure != "":
+		return fmt.Sprintf("the last backup to %s failed: %s", b.Dir, b.Failure)
+	case b.Dir == "" && old:
+		return backupIsNeeded
+	case old && !b.Made.IsZero():
+		return fmt.Sprintf("the newest backup is old, although one is to be made in %s every hour", b.Dir)
+	case b.Beside:
+		return fmt.Sprintf("the backups are on the master's own disk, and go with it: mount another one at %s, best of another machine", b.Dir)
+	}
+	return ""
+}
+
+// apart says which chunkservers do not reach each other, and what to do.
+func (r *clusterReport) apart() (texts []string) {
+	addr := map[string]string{}
+	for _, s := range r.Servers {
+		addr[s.ID] = s.Addr
+	}
+	for _, p := range r.Apart {
+		texts = append(texts, fmt.Sprintf("chunkservers %s and %s do not reach each other: see the network and the firewalls between them", addr[p[0]], addr[p[1]]))
+	}
+	return texts
+}
+
+// slowDiskHelp says what to do about a disk that takes much longer than the others.
+const slowDiskHelp = "replace it, or see who else uses it"

@@ -1,0 +1,87 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+func runStat(ctx context.Context, sh *shell, args []string) error {
+	format := "%y"
+	switch {
+	case sh.opts.on("c"):
+		format = sh.opts["c"]
+	case strings.Contains(args[0], "%"):
+		format, args = args[0], args[1:]
+		if len(args) == 0 {
+			return usagef("Not enough arguments: expected 1 but got 0")
+		}
+	}
+	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
+		if sh.json {
+			sh.printJSON(sh.infoJSON(o))
+			return nil
+		}
+		if strings.Contains(format, "%b") || strings.Contains(format, "%s") {
+			if err := o.sizeKnown(); err != nil {
+				return err
+			}
+		}
+		fmt.Fprintln(sh.out, sh.statText(format, o))
+		return nil
+	})
+}
+
+// statText fills a stat format; an unknown letter stands for itself.
+func (sh *shell) statText(format string, o operand) string {
+	var b strings.Builder
+	info := o.info
+	stamp := func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05") }
+	size, repl, chunk := info.Size, info.Replication, info.ChunkSize
+	if !info.Mode.IsRegular() {
+		repl, chunk = 0, 0
+	}
+	if info.Mode.IsDir() {
+		size = 0
+	}
+	for i := 0; i < len(format); i++ {
+		if format[i] != '%' || i+1 == len(format) {
+			b.WriteByte(format[i])
+			continue
+		}
+		i++
+		switch format[i] {
+		case 'a':
+			fmt.Fprintf(&b, "%o", modeBits(info.Mode))
+		case 'A':
+			b.WriteString(permText(info.Mode))
+		case 'b', 's':
+			b.WriteString(strconv.FormatInt(size, 10))
+		case 'F':
+			b.WriteString(typeText(info.Mode))
+		case 'g':
+			b.WriteString(sh.env.names.group(info.GID))
+		case 'n':
+			b.WriteString(sh.text(o.base()))
+		case 'o':
+			b.WriteString(strconv.FormatInt(chunk, 10))
+		case 'r':
+			b.WriteString(strconv.Itoa(repl))
+		case 'u':
+			b.WriteString(sh.env.names.owner(info.UID))
+		case 'x':
+			b.WriteString(stamp(info.ATime))
+		case 'X':
+			b.WriteString(strconv.FormatInt(info.ATime.UnixMilli(), 10))
+		case 'y':
+			b.WriteString(stamp(info.MTime))
+		case 'Y':
+			b.WriteString(strconv.FormatInt(info.MTime.UnixMilli(), 10))
+		default:
+			b.WriteByte(format[i])
+		}
+	}
+	return b.String()
+}

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"context"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// summary is what is below a path.
+type summary struct {
+	dirs, files  int64
+	length, disk int64 // bytes; bytes with all replicas
+}
+
+// summaryReaders is how many directories are listed at a time.
+const summaryReaders = 16
+
+// summarize adds up everything at and below o, each inode once; links are counted as files and not followed.
+func (sh *shell) summarize(ctx context.Context, o operand) (summary, error) {
+	c := counter{sh: sh, seen: map[uint64]bool{}}
+	g, ctx := errgroup.WithContext(ctx)
+	c.group = g
+	g.SetLimit(summaryReaders)
+	if err := c.visit(ctx, o); err != nil {
+		return summary{}, err
+	}
+	if err := g.Wait(); err != nil {
+		return summary{}, err
+	}
+	return c.total, nil
+}
+
+type counter struct {
+	sh    *shell
+	group *errgroup.Group
+
+	mu    sync.Mutex // guards total and seen
+	total summary
+	seen  map[uint64]bool // inodes with several links
+}
+
+func (c *counter) visit(ctx context.Context, o operand) error {
+	c.mu.Lock()
+	if o.isDir() {
+		c.total.dirs++
+	} else if o.info.Nlink < 2 || !c.seen[o.info.Inode] {
+		c.seen[o.info.Inode] = o.info.Nlink > 1
+		c.total.files++
+		if o.info.Mode.IsRegular() {
+			c.total.length += o.info.Size
+			c.total.disk += o.info.Size * int64(o.info.Replication)
+		}
+	}
+	c.mu.Unlock()
+	if !o.isDir() {
+		return nil
+	}
+	list := func() error {
+		items, err := c.sh.list(ctx, o)
+		if err != nil {
+			return err
+		}
+		for _, item := range items {
+			if err := c.visit(ctx, item); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if !c.group.TryGo(list) {
+		return list() // every reader is busy: this one goes down itself
+	}
+	return nil
+}

@@ -1,0 +1,220 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/user"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/auth"
+)
+
+func runToken(ctx context.Context, sh *shell, args []string) error {
+	if id, ok := sh.opts["revoke"]; ok {
+		if len(args) > 0 {
+			return usagef("--revoke ends one token, and makes none")
+		}
+		return sh.revoke(ctx, id)
+	}
+	if len(args) == 0 {
+		return usagef("Not enough arguments: expected 1 but got 0")
+	}
+	life, joins, name := 24*time.Hour, 1, ""
+	var err error
+	if text, ok := sh.opts["for"]; ok {
+		if life, err = parseLife(text); err != nil {
+			return err
+		}
+	}
+	if text, ok := sh.opts["joins"]; ok {
+		if joins, err = strconv.Atoi(text); err != nil {
+			return usagef("-joins %s: want a number", text)
+		}
+	}
+	role := args[0]
+	switch {
+	case !slices.Contains(auth.TokenRoles(), auth.Role(role)):
+		return usagef("token for %q: want client, monitor, admin, chunkserver or master", role)
+	case !auth.Role(role).Numbered() && len(args) < 2:
+		return usagef("token for a %s: what is it to be called?", role)
+	case len(args) > 1:
+		name = args[1]
+	}
+	users, said, err := usersFor(sh.opts)
+	if err != nil {
+		return err
+	}
+	if said && (role != "client" || joins != 1) {
+		return usagef("--root, --user, --uids, --gids and --read-only are for the token of one client")
+	}
+	members, err := sh.fs.Members(ctx)
+	if err != nil {
+		return err
+	}
+	var token string
+	if said {
+		token, err = sh.fs.MakeClientToken(ctx, name, users, life)
+	} else {
+		token, err = sh.fs.MakeToken(ctx, role, name, life, joins)
+	}
+	if err != nil {
+		return err
+	}
+	verb := "login"
+	if auth.Role(role).Numbered() {
+		verb = "join"
+	}
+	call, until := fmt.Sprintf("dfs %s %s ", verb, shortAddress(sh.at.masters[0])), sh.env.now().Add(life)
+	holder := slices.IndexFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name && !m.Expelled })
+	if sh.json {
+		sh.printJSON(map[string]any{"token": token, "command": call + token, "until": until.Format(time.RFC3339), "name_in_use": holder >= 0})
+		return nil
+	}
+	if holder >= 0 {
+		sh.note("%s %s has access since %s. When another machine logs in with this token, that access ends, with the mounts and programs that use it: choose another name to keep both",
+			role, name, members[holder].Since.In(sh.env.zone).Format(time.DateTime))
+	}
+	if !sh.env.screen {
+		fmt.Fprintln(sh.out, call+token)
+		return nil
+	}
+	fmt.Fprint(sh.out, wrapped(sh.env.out, fmt.Sprintf("Type this there, until %s:\n\n  %s-\n\nand, when it asks, paste the token:\n\n  %s\n\n"+
+		"So it gets into neither the shell's history nor 'ps'. Where that does not matter, type it in place of the \"-\".\n", until.In(sh.env.zone).Format(time.DateTime), call, token)))
+	return nil
+}
+
+// parseLife reads how long a token is to be good, also in days.
+func parseLife(text string) (time.Duration, error) {
+	if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
+		return time.Duration(days) * 24 * time.Hour, nil
+	}
+	life, err := time.ParseDuration(text)
+	if err != nil {
+		return 0, usagef("-for %s: want a duration such as 24h or 7d, up to 720h (30d)", text)
+	}
+	return life, nil
+}
+
+// revoke ends a token.
+func (sh *shell) revoke(ctx context.Context, id string) error {
+	t, err := sh.fs.RevokeToken(ctx, id)
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("no token has the id %s: 'dfs admin tokens' lists them", id)
+	}
+	if err != nil {
+		return err
+	}
+	if sh.json {
+		sh.printJSON(tokenJSON(t))
+		return nil
+	}
+	fmt.Fprintf(sh.out, "Nobody can join by token %s any more\n", t.ID)
+	if len(t.Members) > 0 {
+		fmt.Fprintln(sh.out, "Who has joined by it stays. To end that, too:")
+		for _, name := range t.Members {
+			fmt.Fprintf(sh.out, "  dfs admin expel %s %s\n", t.Role, name)
+		}
+	}
+	return nil
+}
+
+// usersFor reads on whose behalf a client is to ask, and for what; said is false when that is left
+// to the master.
+func usersFor(opts map[string]string) (users client.Users, said bool, err error) {
+	users, said, err = idsFor(opts)
+	groups, some := opts["gids"]
+	_, readOnly := opts["read-only"]
+	if err != nil || !some && !readOnly {
+		return users, said, err
+	}
+	if !said {
+		users = client.AllButRoot()
+	}
+	if some {
+		if users.Only != nil || users.First == 0 {
+			return users, false, usagef("--gids is for a client that asks for several users, and not for root")
+		}
+		if _, err := auth.ParseRanges(groups); err != nil {
+			return users, false, usagef("--gids %s: want the ids of groups as in 1000-1999,100, without root's", groups)
+		}
+	}
+	users.Groups, users.ReadOnly = groups, readOnly
+	return users, true, nil
+}
+
+// idsFor reads who the users of a client are.
+func idsFor(opts map[string]string) (users client.Users, said bool, err error) {
+	_, root := opts["root"]
+	name, one := opts["user"]
+	ids, some := opts["uids"]
+	switch {
+	case root && (one || some) || one && some:
+		return users, false, usagef("only one of --root, --user and --uids can be given")
+	case one:
+		who, err := personCalled(name)
+		return client.Users{Only: &who}, true, err
+	case some:
+		first, last, _ := strings.Cut(ids, "-")
+		from, err1 := strconv.ParseUint(strings.TrimSpace(first), 10, 32)
+		to, err2 := strconv.ParseUint(strings.TrimSpace(last), 10, 32)
+		if err1 != nil || err2 != nil || from == 0 || from > to {
+			return users, false, usagef("--uids %s: want the ids of users as in 1000-1999; with root among them it is --root", ids)
+		}
+		return client.Users{First: uint32(from), Last: uint32(to)}, true, nil
+	}
+	return users, root, nil
+}
+
+// personCalled returns the ids of a user, by name or number, as this machine knows them.
+func personCalled(name string) (client.Caller, error) {
+	u, err := user.Lookup(name)
+	if err != nil {
+		u, err = user.LookupId(name)
+	}
+	if err != nil {
+		return client.Caller{}, fmt.Errorf("--user %s: this machine knows no such user, by name or number", name)
+	}
+	uid, uidErr := strconv.ParseUint(u.Uid, 10, 32)
+	gid, gidErr := strconv.ParseUint(u.Gid, 10, 32)
+	groups, err := auth.GroupsOf(u, uint32(gid))
+	if err = errors.Join(uidErr, gidErr, err); err != nil {
+		return client.Caller{}, fmt.Errorf("--user %s: %w", name, err)
+	}
+	return client.Caller{UID: uint32(uid), GID: uint32(gid), Groups: groups[1:]}, nil
+}
+
+// readToken reads a token from standard input. A person ends it with the line: a token that was cut
+// into several goes on until it is whole, or a line is empty.
+func (env *environ) readToken(ctx context.Context) (string, error) {
+	f, ok := env.in.(*os.File)
+	asks := ok && isTerminal(f)
+	text, lines := "", bufio.NewReader(io.LimitReader(interruptibleReader{ctx, env.in}, 4096))
+	for {
+		if asks {
+			fmt.Fprint(env.err, "Token: ")
+		}
+		line, err := lines.ReadString('\n')
+		if asks && ctx.Err() != nil {
+			fmt.Fprintln(env.err) // the shell's prompt gets a line of its own
+		}
+		text += line
+		if errors.Is(err, io.EOF) || asks && strings.TrimSpace(line) == "" {
+			return text, nil
+		}
+		if err != nil {
+			return "", fmt.Errorf("reading the token: %w", err)
+		}
+		if _, err := auth.ParseToken(text); err == nil {
+			return text, nil
+		}
+	}
+}

@@ -1,0 +1,42 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"dfs/client"
+)
+
+func runTokens(ctx context.Context, sh *shell, args []string) error {
+	if err := noOperands(args); err != nil {
+		return err
+	}
+	tokens, err := sh.fs.Tokens(ctx)
+	if err != nil {
+		return err
+	}
+	t := table{}
+	for _, k := range tokens {
+		if sh.json {
+			sh.printJSON(tokenJSON(k))
+			continue
+		}
+		t.add(k.ID, strings.TrimSpace(k.Role+" "+k.Name), fmt.Sprintf("until %s, for %d, made by %s", k.Ends.In(sh.env.zone).Format(time.DateTime), k.Left, orUnknown(k.MadeBy)))
+	}
+	t.print(sh.out)
+	return nil
+}
+
+func tokenJSON(t client.Token) map[string]any {
+	line := map[string]any{"id": t.ID, "role": t.Role, "name": t.Name, "until": t.Ends.Format(time.RFC3339), "uses_left": t.Left, "made_by": t.MadeBy, "members": append([]string{}, t.Members...)}
+	if t.Role == "client" {
+		line["users"] = t.Users.String()
+	}
+	return line
+}
+
+// orUnknown names who has made a token. Earlier masters did not note it.
+func orUnknown(maker string) string { return cmp.Or(maker, "(not known)") }
