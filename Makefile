@@ -41,7 +41,7 @@ demo: build ## a real cluster: store, kill a chunkserver and the leading master 
 
 test: ## every test, with the race detector; simulation with a few seeds
 	$(GO) test ./internal/repocheck
-	cd tools && $(GO) test ./packages
+	cd tools && $(GO) test ./packages ./wrap
 	GOGC=400 $(GO) test -race -p $(PARALLEL) -timeout 40m $(PKGS)
 
 compat: ## what earlier releases have stored and offered, held against this build; make test has it, too
@@ -89,7 +89,8 @@ lint: $(TOOLS)/staticcheck ## vet and staticcheck
 	$(GO) vet ./...
 	$(TOOLS)/staticcheck ./...
 
-fmt: $(TOOLS)/gofumpt ## format the code
+fmt: $(TOOLS)/gofumpt ## format the code, and wrap its comments
+	cd tools && $(GO) run ./wrap $$(git ls-files -co --exclude-standard '../*.go')
 	$(TOOLS)/gofumpt -w $$(git ls-files -co --exclude-standard '*.go' | grep -v '\.pb\.go$$')
 
 fmt-check: $(TOOLS)/gofumpt ## fail when a file is not formatted

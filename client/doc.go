@@ -25,8 +25,7 @@
 //     buffer is cut into frames of 1 MiB that are in flight together; the call returns when all are acknowledged.
 //   - BufferedWriter.Write and ReadFrom: nothing yet; the promise comes with Flush, Sync or Close. It is the
 //     fast way to write a stream, and what "dfs put" uses.
-//   - Sync: also on stable storage on every replica, for what was written through this File and for the file's last
-//     chunk, whoever wrote it; together with the length.
+//   - Sync: also on stable storage on every replica, for all that was acknowledged before, whoever wrote it; together with the length.
 //   - WriteBehindAt: nothing yet, while nobody else has the file open; Sync, Close and others who ask wait for it.
 //   - Close: as Write, and the length and modification time are recorded.
 //
