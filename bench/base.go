@@ -24,7 +24,8 @@ import (
 
 // The bases: what this machine does without us, measured beside each row.
 
-// baseThreeFiles writes the stream's bytes to three local files in turn, 1 MiB at a time, each fsynced. MiB/s of one copy.
+// baseThreeFiles writes the stream's bytes to three local files in turn, 1 MiB at a time, each
+// fsynced. MiB/s of one copy.
 func baseThreeFiles(_ context.Context, e *env) (float64, error) {
 	began := time.Now()
 	for i := range 3 {
@@ -127,8 +128,8 @@ func baseTCP(_ context.Context, e *env) (float64, error) {
 	return mibPerSecond(e.streamBytes, time.Since(began)), nil
 }
 
-// baseUnary returns a base that makes unary gRPC calls over loopback from `callers` goroutines; each
-// reply carries replyBytes. Calls per second.
+// baseUnary returns a base that makes unary gRPC calls over loopback from `callers` goroutines;
+// each reply carries replyBytes. Calls per second.
 func baseUnary(callers, replyBytes int) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -201,8 +202,9 @@ func baseCopyTree(_ context.Context, e *env) (float64, error) {
 	return time.Since(began).Seconds(), nil
 }
 
-// callRate runs call from n goroutines for the window, notes the CPU use per call, and returns calls per second. call gets the
-// goroutine's number and how many calls that goroutine has made before.
+// callRate runs call from n goroutines for the window, notes the CPU use per call, and returns
+// calls per second. call gets the goroutine's number and how many calls that goroutine has made
+// before.
 func (e *env) callRate(ctx context.Context, n int, call func(ctx context.Context, caller, i int) error) (float64, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -1,11 +1,13 @@
 // Command bench measures the rows of the README's speed table on real processes and a real disk: a
-// cluster of one master and four chunkservers that it starts with `dfs local`, used through the SDK.
+// cluster of one master and four chunkservers that it starts with `dfs local`, used through the
+// SDK.
 //
-// Each row is measured against a base in the same run, alternating (A B A B …), and reported as the median of
-// each and their ratio, so that a noisy machine disturbs both alike. Nothing here decides a test.
+// Each row is measured against a base in the same run, alternating (A B A B …), and reported as the
+// median of each and their ratio, so that a noisy machine disturbs both alike. Nothing here decides
+// a test.
 //
-// With -base the base is another commit (compare.go). Exit status: 0 measured, and nothing is slower; 1 something is
-// slower than at that commit; 2 it could not be measured.
+// With -base the base is another commit (compare.go). Exit status: 0 measured, and nothing is
+// slower; 1 something is slower than at that commit; 2 it could not be measured.
 package main
 
 import (
@@ -139,8 +141,10 @@ func profiled(path string, f func() error) error {
 	return errors.Join(err, out.Close())
 }
 
-// workIn makes the directory in which others are made and removed. An ext4 without a journal looks at each inode of a part of the disk that was deleted in the last minutes when it makes a file there. With this attribute,
-// which other file systems may not know, each directory in here gets a part of its own, so that no cluster pays for those before it.
+// workIn makes the directory in which others are made and removed. An ext4 without a journal looks
+// at each inode of a part of the disk that was deleted in the last minutes when it makes a file
+// there. With this attribute, which other file systems may not know, each directory in here gets a
+// part of its own, so that no cluster pays for those before it.
 func workIn(dir string) error {
 	err := os.MkdirAll(dir, 0o755)
 	_ = exec.Command("chattr", "+T", dir).Run()

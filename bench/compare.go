@@ -19,8 +19,9 @@ import (
 	"time"
 )
 
-// Two builds are compared row by row. For each row both have a cluster of their own, and a process that uses it with the SDK of the build: this program, compiled
-// in either tree. They are measured in turn, base new new base …, so that what the machine does meanwhile disturbs both alike.
+// Two builds are compared row by row. For each row both have a cluster of their own, and a process
+// that uses it with the SDK of the build: this program, compiled in either tree. They are measured
+// in turn, base new new base …, so that what the machine does meanwhile disturbs both alike.
 
 // errSlower says that a row is slower than it was.
 var errSlower = errors.New("slower than the base")
@@ -28,7 +29,8 @@ var errSlower = errors.New("slower than the base")
 // sample is what one run of a row in one build came to.
 type sample struct {
 	Value float64 `json:"value"` // in the row's unit
-	// CPU is the processor time that it took, of all processes: per call, per GiB, or in all, as the row has it. 0: not known.
+	// CPU is the processor time that it took, of all processes: per call, per GiB, or in all, as
+	// the row has it. 0: not known.
 	CPU   float64 `json:"cpu"`
 	Error string  `json:"error,omitempty"`
 }
@@ -58,7 +60,8 @@ type side struct {
 	bench, dfs string // programs
 }
 
-// compare measures rows of this build and of a commit, and prints what differs. errSlower when a row is slower than it was.
+// compare measures rows of this build and of a commit, and prints what differs. errSlower when a
+// row is slower than it was.
 func compare(ctx context.Context, e *env, commit string, chosen []row, rounds int, flags []string) (err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -110,7 +113,8 @@ func compare(ctx context.Context, e *env, commit string, chosen []row, rounds in
 	return nil
 }
 
-// buildSide builds a commit's dfs and, with its SDK, this bench. A commit whose SDK lacks what this bench uses has its own.
+// buildSide builds a commit's dfs and, with its SDK, this bench. A commit whose SDK lacks what this
+// bench uses has its own.
 func buildSide(ctx context.Context, commit, dir string) (side, error) {
 	do := func(name string, args ...string) error {
 		cmd := gentle(exec.CommandContext(ctx, name, args...))
@@ -242,7 +246,8 @@ func stopAll(all []*measurer) error {
 // turn says whose the n-th run is: base new new base, base new new base …
 func turn(n int) int { return (n + 1) / 2 % 2 }
 
-// figures are the medians of two builds, and how much two runs of one of them differ at most, as a share of its median.
+// figures are the medians of two builds, and how much two runs of one of them differ at most, as a
+// share of its median.
 type figures struct{ base, now, spread float64 }
 
 func figuresOf(runs [2][]sample, of func(sample) float64) figures {
@@ -271,7 +276,8 @@ func (f figures) known() bool { return f.base > 0 && f.now > 0 }
 // tolerance is what two builds may differ by without a verdict.
 const tolerance = 0.05
 
-// better returns 1 if the new median is better by more than tolerance and by more than two runs of one build differ, -1 if it is worse by as much, else 0.
+// better returns 1 if the new median is better by more than tolerance and by more than two runs of
+// one build differ, -1 if it is worse by as much, else 0.
 func (f figures) better(lower bool) int {
 	change := f.now/f.base - 1
 	if math.Abs(change) <= max(tolerance, f.spread) {
@@ -291,8 +297,8 @@ type comparison struct {
 	unclear   bool // so was processor time
 }
 
-// judge compares two builds. Where runs of one build differ by more than the tolerance, time can say no more than that the builds differ by more than that; else processor
-// time decides.
+// judge compares two builds. Where runs of one build differ by more than the tolerance, time can
+// say no more than that the builds differ by more than that; else processor time decides.
 func judge(r row, base, now []sample) comparison {
 	runs := [2][]sample{base, now}
 	c := comparison{time: figuresOf(runs, func(one sample) float64 { return one.Value }), cpu: figuresOf(runs, func(one sample) float64 { return one.CPU })}

@@ -10,7 +10,8 @@ import (
 	"dfs/testcluster"
 )
 
-// encryptedRows say what certificates and encryption cost: each is measured on a cluster that has them, and its base is the same on one without.
+// encryptedRows say what certificates and encryption cost: each is measured on a cluster that has
+// them, and its base is the same on one without.
 func encryptedRows() []row {
 	return []row{
 		{name: "processor time to write 1 GiB, encrypted", unit: "s", target: 2.5, lower: true, run: encrypted(processorTime(streamWrite)), base: processorTime(streamWrite)},
@@ -45,7 +46,8 @@ func encrypted(run func(context.Context, *env) (float64, error)) func(context.Co
 	}
 }
 
-// processorTime runs a row that streams, and returns the seconds of processor time per GiB that all processes took for it.
+// processorTime runs a row that streams, and returns the seconds of processor time per GiB that all
+// processes took for it.
 func processorTime(run func(context.Context, *env) (float64, error)) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		if _, err := run(ctx, e); err != nil {

@@ -63,7 +63,8 @@ func (e *env) start(ctx context.Context) error {
 	return err
 }
 
-// up starts the cluster's processes. An interrupt is heeded when they are there, as only then all of them are known and can be stopped.
+// up starts the cluster's processes. An interrupt is heeded when they are there, as only then all
+// of them are known and can be stopped.
 func (e *env) up(ctx context.Context) error {
 	dir := filepath.Join(e.dir, "cluster")
 	c, err := testcluster.StartProcesses(context.WithoutCancel(ctx), e.bin, dir, servers)
@@ -122,12 +123,14 @@ func (e *env) pids() []int {
 	return pids
 }
 
-// cpuSeconds is what all of them have used, user and system, and programs that this one has waited for.
+// cpuSeconds is what all of them have used, user and system, and programs that this one has waited
+// for.
 func (e *env) cpuSeconds() float64 {
 	total := time.Duration(0)
 	for _, pid := range e.pids() {
 		var used unix.Timespec
-		// The clock of another process (clock_getcpuclockid(3)): /proc counts in hundredths of a second, which is too coarse.
+		// The clock of another process (clock_getcpuclockid(3)): /proc counts in hundredths of a
+		// second, which is too coarse.
 		if unix.ClockGettime(int32(^pid<<3|2), &used) == nil {
 			total += time.Duration(used.Nano())
 		}

@@ -15,9 +15,11 @@ import (
 	"dfs/testcluster"
 )
 
-// The rows about what is left on the master's disk. They share one run on clusters of their own: what other rows have done would count.
+// The rows about what is left on the master's disk. They share one run on clusters of their own:
+// what other rows have done would count.
 
-// growthRows change the same files -changes times: all that may be left is history, and nobody can ask for that.
+// growthRows change the same files -changes times: all that may be left is history, and nobody can
+// ask for that.
 func growthRows() []row {
 	s := shared[growth]{run: measureGrowth}
 	return []row{
@@ -113,7 +115,8 @@ func makeGrown(ctx context.Context, c *client.Client) error {
 	return forAll(grownFiles, func(i int) error { return c.WriteFile(ctx, grownName(i), randomBytes(100, uint64(i)), 0o644) })
 }
 
-// changeGrown overwrites, touches and renames the files in turns, n times in all; in the end each has its first name.
+// changeGrown overwrites, touches and renames the files in turns, n times in all; in the end each
+// has its first name.
 func changeGrown(ctx context.Context, c *client.Client, n int) error {
 	return forAll(grownFiles, func(i int) error {
 		name, other := grownName(i), grownName(i)+"-renamed"
@@ -173,7 +176,8 @@ func diskMiB(dirs ...string) (float64, error) {
 	return float64(total) / dfs.MiB, nil
 }
 
-// listGrown returns how long clients that know nothing yet take to list the files of two clusters, once both have settled: the medians of calls in turns, in ms.
+// listGrown returns how long clients that know nothing yet take to list the files of two clusters,
+// once both have settled: the medians of calls in turns, in ms.
 func listGrown(ctx context.Context, fresh, old *testcluster.Processes) (base, value float64, err error) {
 	select {
 	case <-time.After(settles):

@@ -19,7 +19,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The rows of the mount: the same work in a directory of the mount and in one of the local disk, in the same run.
+// The rows of the mount: the same work in a directory of the mount and in one of the local disk, in
+// the same run.
 
 // mountThreads is how many threads the rows with threads use.
 const mountThreads = 8
@@ -30,7 +31,8 @@ const mountFiles = 4096
 // work does something in an empty directory and returns a figure.
 type work func(ctx context.Context, e *env, dir string) (float64, error)
 
-// mountRows are the table of the mount. Where the target is a figure and not a ratio, the base is there to compare.
+// mountRows are the table of the mount. Where the target is a figure and not a ratio, the
+// base is there to compare.
 func mountRows() []row {
 	figure := func(name string, target float64, w work) row {
 		return row{name: "mount: " + name, unit: "/s", target: target, absolute: true, run: onMount(w), base: onDisk(w)}
@@ -165,7 +167,8 @@ func readStreamWarm(_ context.Context, e *env, dir string) (float64, error) {
 	return readStream(e, dir, func() error { return readFileWhole(filepath.Join(dir, "stream"), e.streamBytes) })
 }
 
-// randomOnFile lets threads do 4 KiB operations at random aligned places of one file of the stream's size, for the window. Per second.
+// randomOnFile lets threads do 4 KiB operations at random aligned places of one file of the
+// stream's size, for the window. Per second.
 func randomOnFile(ctx context.Context, e *env, dir string, do func(f *os.File, p []byte, off int64) error) (float64, error) {
 	name := filepath.Join(dir, "stream")
 	if err := writeLocal(name, e.streamBytes); err != nil {
@@ -223,7 +226,8 @@ func appendFsync(ctx context.Context, e *env, dir string) (float64, error) {
 	})
 }
 
-// creating makes files of n bytes, each thread in a directory of its own, for the window. Per second.
+// creating makes files of n bytes, each thread in a directory of its own, for the window. Per
+// second.
 func creating(n int) work {
 	return func(ctx context.Context, e *env, dir string) (float64, error) {
 		if err := threadDirs(dir); err != nil {
@@ -256,7 +260,8 @@ func threadFile(dir string, thread, i int) string {
 	return filepath.Join(dir, strconv.Itoa(thread), fmt.Sprintf("file-%06d", i))
 }
 
-// eachFile makes mountFiles files of n bytes, drops the caches if cold, and lets the threads do something to each. Files per second.
+// eachFile makes mountFiles files of n bytes, drops the caches if cold, and lets the threads do
+// something to each. Files per second.
 func eachFile(n int, cold bool, do func(name string) error) work {
 	return func(ctx context.Context, e *env, dir string) (float64, error) {
 		if err := threadDirs(dir); err != nil {

@@ -17,7 +17,8 @@ type removal struct {
 	slowest   float64 // what an unrelated mkdir took meanwhile, in milliseconds, at the 99th percentile
 }
 
-// removalRows remove a directory of -files files at once, as `dfs rm -r` does, until the last of them is gone.
+// removalRows remove a directory of -files files at once, as `dfs rm -r` does, until the last of
+// them is gone.
 func removalRows() []row {
 	s := shared[removal]{run: measureRemoval}
 	return []row{

@@ -77,7 +77,8 @@ func ensureStream(ctx context.Context, e *env) error {
 	return err
 }
 
-// streamReadCold reads the stream from the disk. With sockets set, all bytes come from chunkservers' sockets and none from their logs directly. MiB/s.
+// streamReadCold reads the stream from the disk. With sockets set, all bytes come from
+// chunkservers' sockets and none from their logs directly. MiB/s.
 func streamReadCold(sockets bool) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		if err := ensureStream(ctx, e); err != nil {
@@ -171,7 +172,8 @@ func appendRate(ctx context.Context, e *env, sync bool) (float64, error) {
 	return rate, errors.Join(err, f.Close(), e.c.Remove(ctx, path))
 }
 
-// recordAppend appends 4 KiB records to one file from n writers, each with its own handle. Per second, all together.
+// recordAppend appends 4 KiB records to one file from n writers, each with its own handle. Per
+// second, all together.
 func recordAppend(n int) func(context.Context, *env) (float64, error) {
 	return func(ctx context.Context, e *env) (float64, error) {
 		path := e.fresh("records")
@@ -194,7 +196,8 @@ func recordAppend(n int) func(context.Context, *env) (float64, error) {
 
 const callers = 64
 
-// perCaller gives each caller a directory of its own, so that the rate is the master's and not one directory's.
+// perCaller gives each caller a directory of its own, so that the rate is the master's and not one
+// directory's.
 func perCaller(ctx context.Context, e *env, prefix string) (string, error) {
 	base := e.fresh(prefix)
 	before, err := e.c.StatFS(ctx)
@@ -210,7 +213,8 @@ func perCaller(ctx context.Context, e *env, prefix string) (string, error) {
 	return base, nil
 }
 
-// clear removes what a round made since perCaller and waits until it has been reclaimed, so that the next round does not share the machine with that.
+// clear removes what a round made since perCaller and waits until it has been reclaimed, so that
+// the next round does not share the machine with that.
 func (e *env) clear(ctx context.Context, base string) error {
 	if err := e.c.RemoveAll(ctx, base); err != nil {
 		return err

@@ -11,7 +11,8 @@ import (
 	"dfs/testcluster"
 )
 
-// The rows about the room that many small files take on the chunkservers' disks, once they have been left alone. They share one run on a cluster of its own.
+// The rows about the room that many small files take on the chunkservers' disks, once they have
+// been left alone. They share one run on a cluster of its own.
 
 const (
 	smallFileCount = 100_000
@@ -68,7 +69,8 @@ func measureSmallFiles(ctx context.Context, e *env) (*smallFileRoom, error) {
 	})
 }
 
-// settledDisk waits until the chunkservers' disks have stayed as they are for a while, and returns how many times the bytes of n files' replicas they hold.
+// settledDisk waits until the chunkservers' disks have stayed as they are for a while, and returns
+// how many times the bytes of n files' replicas they hold.
 func settledDisk(ctx context.Context, c *testcluster.Processes, n int) (float64, error) {
 	for before := -1.0; ; {
 		select {

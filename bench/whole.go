@@ -35,7 +35,8 @@ func putTree(ctx context.Context, e *env) (float64, error) {
 	return took, e.c.RemoveAll(ctx, dst)
 }
 
-// coldStart stops every process, drops the caches, starts them and reads one file of 20,000. Seconds.
+// coldStart stops every process, drops the caches, starts them and reads one file of 20,000.
+// Seconds.
 func coldStart(ctx context.Context, e *env) (float64, error) {
 	const dirs, each = 100, 200
 	name := func(d, i int) string { return fmt.Sprintf("/bench-cold/%d/f%d", d, i) }
@@ -78,8 +79,8 @@ func coldStart(ctx context.Context, e *env) (float64, error) {
 	return took, err
 }
 
-// heapPerGiB writes the stream and reads it back, and returns what the chunkservers allocated meanwhile, in MiB, per GiB that went
-// through one of them: what is written goes through three.
+// heapPerGiB writes the stream and reads it back, and returns what the chunkservers allocated
+// meanwhile, in MiB, per GiB that went through one of them: what is written goes through three.
 func heapPerGiB(ctx context.Context, e *env) (float64, error) {
 	transfer := func() error {
 		if _, err := streamWrite(ctx, e); err != nil {
@@ -104,7 +105,8 @@ func heapPerGiB(ctx context.Context, e *env) (float64, error) {
 	return (after - before) / dfs.MiB / (passes * float64(e.streamBytes) / dfs.GiB), err
 }
 
-// allocated returns the bytes that the chunkservers have allocated on their heaps since they started, as their profiles say.
+// allocated returns the bytes that the chunkservers have allocated on their heaps since they
+// started, as their profiles say.
 func (e *env) allocated(ctx context.Context) (float64, error) {
 	total := 0.0
 	for _, n := range e.cluster.Nodes("chunkserver") {
@@ -158,8 +160,8 @@ func profileAddress(logFile string) (string, error) {
 	return address, nil
 }
 
-// masterMemory makes files of one chunk (the chunk is allocated, not written) until there are e.files, and returns
-// the master's resident memory, in MiB.
+// masterMemory makes files of one chunk (the chunk is allocated, not written) until there are
+// e.files, and returns the master's resident memory, in MiB.
 func masterMemory(ctx context.Context, e *env) (float64, error) {
 	pool := rpc.NewPool(rpc.TCP(), rpc.PoolOptions{})
 	defer pool.Close()

@@ -74,8 +74,9 @@ type peerError struct {
 func (e *peerError) Error() string { return fmt.Sprintf("replica on server %s: %v", e.server, e.err) }
 func (e *peerError) Unwrap() error { return e.err }
 
-// activate makes this server the active primary: with the lease, and with every replica of the configuration in step. It
-// reports replicas that fail and goes on with the configuration that the master then commits.
+// activate makes this server the active primary: with the lease, and with every replica of the
+// configuration in step. It reports replicas that fail and goes on with the configuration that the
+// master then commits.
 func (c *chunk) activate(ctx context.Context) error {
 	stale := 0
 	for range maxAttempts {
@@ -145,7 +146,8 @@ func (c *chunk) activate(ctx context.Context) error {
 	return dfserr.Errorf(dfserr.ErrUnavailable, "activate chunk %s: given up after %d configurations", c.id, maxAttempts)
 }
 
-// giveUp ends the role after this server's own replica was reported lost; cfg is what the master goes on with.
+// giveUp ends the role after this server's own replica was reported lost; cfg is what the master
+// goes on with.
 func (c *chunk) giveUp(f *failure, cfg *chunkConfig) error {
 	sentinel := dfserr.ErrNotPrimary
 	if cfg.primary() == c.srv.ID() { // there is no other
@@ -171,8 +173,9 @@ func (c *chunk) renewed(g grantReply, period uint64) bool {
 	return true
 }
 
-// prepareAll takes the granted configuration up: prepares the other replicas, finds the longest log, brings all into step with
-// it, applies what the master has ordered to come first, and makes this server active.
+// prepareAll takes the granted configuration up: prepares the other replicas, finds the longest
+// log, brings all into step with it, applies what the master has ordered to come first, and makes
+// this server active.
 func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64) error {
 	if err := c.lock(ctx); err != nil {
 		return err
@@ -214,8 +217,8 @@ func (c *chunk) writesWait() bool {
 	return len(c.queue) > 0 && c.queue[0].fromClient()
 }
 
-// becomeActiveLocked starts ordering writes: everything in the log is on every replica, so what clients wait for is
-// done.
+// becomeActiveLocked starts ordering writes: everything in the log is on every replica, so what
+// clients wait for is done.
 func (c *chunk) becomeActiveLocked(a *activation, g grantReply, period uint64) {
 	c.rep = a.rep
 	last := a.own.last

@@ -10,7 +10,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// activation is one attempt to bring the replicas of a configuration into step. It is used with the chunk's token held.
+// activation is one attempt to bring the replicas of a configuration into step. It is used with the
+// chunk's token held.
 type activation struct {
 	c      *chunk
 	cfg    *chunkConfig
@@ -65,8 +66,9 @@ func (a *activation) begin() error {
 	return nil
 }
 
-// inspect returns the replica and its state if it may take part in a configuration of the given version: also one with damaged bytes may, which
-// serves the others. The caller holds the token. ErrNotExist: there is none.
+// inspect returns the replica and its state if it may take part in a configuration of the given
+// version: also one with damaged bytes may, which serves the others. The caller holds the token.
+// ErrNotExist: there is none.
 func (c *chunk) inspect(version dfs.Version) (*store.Replica, store.State, error) {
 	none := func(err error) (*store.Replica, store.State, error) { return nil, store.State{}, err }
 	rep, err := c.open()
@@ -117,7 +119,8 @@ func (a *activation) prepareOthers(ctx context.Context) error {
 	})
 }
 
-// each calls f for every other replica at the same time and returns the first failure, in chain order, as a *peerError.
+// each calls f for every other replica at the same time and returns the first failure, in chain
+// order, as a *peerError.
 func (a *activation) each(f func(i int, server dfs.ServerID) error) error {
 	servers := a.cfg.replicas[1:]
 	errs := make([]error, len(servers))
@@ -148,8 +151,10 @@ func (a *activation) each(f func(i int, server dfs.ServerID) error) error {
 	return nil
 }
 
-// youngLog is up to how many mutations of others a primary takes over that has no replica: the primary before it may have died over the first ones, which bring the
-// configuration to replicas one by one (docs/adr/0025-first-mutation.md). Beyond that it has lost its own, and another takes its place.
+// youngLog is up to how many mutations of others a primary takes over that has no replica: the
+// primary before it may have died over the first ones, which bring the configuration to replicas
+// one by one (docs/adr/0025-first-mutation.md). Beyond that it has lost its own, and another takes
+// its place.
 const youngLog = 64
 
 // alignSelf makes the log here the longest of all and brings it up to the configuration.
@@ -207,7 +212,8 @@ func (a *activation) alignSelf(ctx context.Context) error {
 	return nil
 }
 
-// create makes the replica of a chunk that has never been used, with its seed. The caller holds the token.
+// create makes the replica of a chunk that has never been used, with its seed. The caller holds the
+// token.
 func (c *chunk) create(cfg *chunkConfig) (*store.Replica, store.State, error) {
 	version := cfg.version
 	if len(cfg.seed) > 0 {
@@ -249,8 +255,9 @@ func (a *activation) bestOf(i int) logEnd {
 	return a.others[i].end
 }
 
-// applyOrders appends the seed and the cut that the master wants before any other mutation, unless the log has them. They are on stable storage when it returns, as
-// they were at the masters, which forget them.
+// applyOrders appends the seed and the cut that the master wants before any other mutation, unless
+// the log has them. They are on stable storage when it returns, as they were at the masters, which
+// forget them.
 func (a *activation) applyOrders() error {
 	state, err := a.rep.State()
 	if err != nil {

@@ -20,7 +20,8 @@ type logEnd struct {
 	epochs []epoch // ascending by version and by first; some may hold no mutation
 }
 
-// versionAt returns the version of mutation s, and the first mutation of its epoch. s must be in the log.
+// versionAt returns the version of mutation s, and the first mutation of its epoch. s must be in
+// the log.
 func (l logEnd) versionAt(s dfs.Seq) (dfs.Version, dfs.Seq) {
 	for i := len(l.epochs) - 1; i >= 0; i-- {
 		if l.epochs[i].first <= s {
@@ -39,14 +40,15 @@ func (l logEnd) lastVersion() dfs.Version {
 	return v
 }
 
-// compareLogs orders logs by how much they hold: by the version of the last mutation, then by its seq. Logs that compare equal
-// are equal, because one primary orders all mutations of a version (PacificA §3; Raft §5.4.1 compares likewise).
+// compareLogs orders logs by how much they hold: by the version of the last mutation, then by its
+// seq. Logs that compare equal are equal, because one primary orders all mutations of a version
+// (PacificA §3; Raft §5.4.1 compares likewise).
 func compareLogs(a, b logEnd) int {
 	return cmp.Or(cmp.Compare(a.lastVersion(), b.lastVersion()), cmp.Compare(a.last, b.last))
 }
 
-// commonPrefix returns the highest seq up to which both logs hold the same mutations: those with equal
-// version and seq are the same, and so is everything before them.
+// commonPrefix returns the highest seq up to which both logs hold the same mutations: those with
+// equal version and seq are the same, and so is everything before them.
 func commonPrefix(a, b logEnd) dfs.Seq {
 	s := min(a.last, b.last)
 	for s > 0 {
@@ -64,8 +66,8 @@ func commonPrefix(a, b logEnd) dfs.Seq {
 	return 0
 }
 
-// copyPlan says how target becomes a copy of source: what it keeps, and whether it must take everything anew
-// because one of the two no longer has single mutations from there on.
+// copyPlan says how target becomes a copy of source: what it keeps, and whether it must take
+// everything anew because one of the two no longer has single mutations from there on.
 func copyPlan(source, target logEnd) (keep dfs.Seq, whole bool) {
 	if !target.exists {
 		return 0, true

@@ -12,9 +12,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// An append goes to the end of the file, and where that is only the master knows: another client may have added a chunk further on, or made the file longer without
-// writing. So a primary takes appends only while it knows from the master that the file ends in its chunk, and the master, before it lets the file end elsewhere, has the
-// primary forget that (Stat with hold_appends). From then on the next append makes the primary ask again.
+// An append goes to the end of the file, and where that is only the master knows: another client
+// may have added a chunk further on, or made the file longer without writing. So a primary takes
+// appends only while it knows from the master that the file ends in its chunk, and the master,
+// before it lets the file end elsewhere, has the primary forget that (Stat with hold_appends). From
+// then on the next append makes the primary ask again.
 
 // fileEnd is what a primary knows about the end of the file. chunk.mu guards it.
 type fileEnd struct {
@@ -52,15 +54,16 @@ func (e *fileEnd) unsure(now boottime.Instant, length int64) bool {
 	return !e.takes(length) && now.Sub(e.askedAt) >= askPause
 }
 
-// isTail reports whether the file ends in this chunk, and so has none after it, as far as the master has said and not taken back. Without appends it mostly has not said.
+// isTail reports whether the file ends in this chunk, and so has none after it, as far as the
+// master has said and not taken back. Without appends it mostly has not said.
 func (c *chunk) isTail() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.end.may && c.usableLocked(c.srv.boot.Now())
 }
 
-// tailLackedBy refuses an append that the file does not end here for, or that has been refused before: its client has gone on
-// elsewhere, and what arrives is a late copy.
+// tailLackedBy refuses an append that the file does not end here for, or that has been refused
+// before: its client has gone on elsewhere, and what arrives is a late copy.
 func (c *chunk) tailLackedBy(h *dfsv1.WriteHeader) error {
 	if h.GetKind() != dfsv1.MutationKind_APPEND {
 		return nil
@@ -73,7 +76,8 @@ func (c *chunk) tailLackedBy(h *dfsv1.WriteHeader) error {
 	return nil
 }
 
-// takeAppendLocked notes the seq that an append is about to get, or refuses it because the master has taken the permission back since it was looked at.
+// takeAppendLocked notes the seq that an append is about to get, or refuses it because the master
+// has taken the permission back since it was looked at.
 func (c *chunk) takeAppendLocked(h *dfsv1.WriteHeader, seq dfs.Seq) error {
 	if h.GetKind() != dfsv1.MutationKind_APPEND {
 		return nil
@@ -112,7 +116,8 @@ func (e *fileEnd) refuse(h *dfsv1.WriteHeader) {
 	e.refused = append(e.refused, id)
 }
 
-// holdAppends takes no appends until the master has been asked again, and waits until those taken are committed.
+// holdAppends takes no appends until the master has been asked again, and waits until those taken
+// are committed.
 func (c *chunk) holdAppends(ctx context.Context, v view) error {
 	c.mu.Lock()
 	c.end.holds++

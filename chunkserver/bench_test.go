@@ -83,7 +83,8 @@ func BenchmarkAppend(b *testing.B) {
 	}
 }
 
-// BenchmarkWriteStream streams 1 MiB frames with a window of 8, as a client writing a large file does.
+// BenchmarkWriteStream streams 1 MiB frames with a window of 8, as a client writing a large file
+// does.
 func BenchmarkWriteStream(b *testing.B) {
 	w := newRealWorld(b)
 	wr := w.writer(w.nodes[0])

@@ -21,7 +21,8 @@ const (
 	rolePrimary
 )
 
-// chunk is the state of one replica's role. It outlives roles and is dropped when idle; the log is the store's.
+// chunk is the state of one replica's role. It outlives roles and is dropped when idle; the log is
+// the store's.
 type chunk struct {
 	id  dfs.ChunkID
 	srv *Server
@@ -34,8 +35,8 @@ type chunk struct {
 	usedAt time.Time
 
 	mu sync.Mutex
-	// All below is guarded by mu; rep, promised and the log are changed only with the token too, and a role is
-	// taken up only with it.
+	// All below is guarded by mu; rep, promised and the log are changed only with the token too,
+	// and a role is taken up only with it.
 
 	rep        *store.Replica // nil: not looked up, or there is none
 	made       uint64         // grows when the replica is made, replaced or deleted
@@ -75,7 +76,8 @@ type chunk struct {
 	queueBytes int64
 	working    bool // somebody works the queue off
 
-	// sentTo is where the frame in the hands of the token's holder has been put, out what takes together what is to be sent for its sake; nil: it is sent at once.
+	// sentTo is where the frame in the hands of the token's holder has been put, out what takes
+	// together what is to be sent for its sake; nil: it is sent at once.
 	sentTo []*downstream
 	out    *outbox
 }
@@ -131,7 +133,8 @@ func (c *chunk) unlock() {
 	c.kick(false, nil)
 }
 
-// interruptible returns a context for a long wait of the token's holder, which a Prepare of a higher version ends.
+// interruptible returns a context for a long wait of the token's holder, which a Prepare of a
+// higher version ends.
 func (c *chunk) interruptible(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	c.mu.Lock()
@@ -145,7 +148,8 @@ func (c *chunk) interruptible(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// enqueue takes a frame. It is refused, and answered, when too much waits already. It reports whether the caller is to work the queue off.
+// enqueue takes a frame. It is refused, and answered, when too much waits already. It reports
+// whether the caller is to work the queue off.
 func (c *chunk) enqueue(w *work) (inline bool) {
 	n := int64(w.frame.Len())
 	c.mu.Lock()
@@ -171,7 +175,8 @@ func (c *chunk) enqueue(w *work) (inline bool) {
 // inlineFrames is how many frames a stream's goroutine works off before it hands over.
 const inlineFrames = 64
 
-// kick works the queue off unless somebody does. An inline caller is let go after a while. What is sent goes by way of out, unless that is nil.
+// kick works the queue off unless somebody does. An inline caller is let go after a while. What is
+// sent goes by way of out, unless that is nil.
 func (c *chunk) kick(inline bool, out *outbox) {
 	limit := 0
 	if inline {
@@ -200,7 +205,8 @@ func (c *chunk) kick(inline bool, out *outbox) {
 	}
 }
 
-// drain works off up to limit frames (0: all). The caller holds the token. It reports whether it stopped for the limit.
+// drain works off up to limit frames (0: all). The caller holds the token. It reports whether it
+// stopped for the limit.
 func (c *chunk) drain(limit int) bool {
 	for n := 0; ; n++ {
 		c.mu.Lock()
@@ -236,8 +242,8 @@ func (c *chunk) popLocked() {
 	c.queueBytes -= int64(w.frame.Len())
 }
 
-// open returns the replica, looking it up when that has not been done. ErrNotExist: there is none. It may wait for the
-// disk.
+// open returns the replica, looking it up when that has not been done. ErrNotExist: there is none.
+// It may wait for the disk.
 func (c *chunk) open() (*store.Replica, error) {
 	c.mu.Lock()
 	rep, made := c.rep, c.made
@@ -260,7 +266,8 @@ func (c *chunk) open() (*store.Replica, error) {
 	return c.rep, nil
 }
 
-// advanceLocked commits what the log here and all after it hold. Only for a primary; the caller holds mu.
+// advanceLocked commits what the log here and all after it hold. Only for a primary; the caller
+// holds mu.
 func (c *chunk) advanceLocked() {
 	to := c.reachLocked()
 	if to <= c.committed {
@@ -311,8 +318,8 @@ func (c *chunk) wakeLocked() {
 	}
 }
 
-// dropPendingLocked answers every client that waits for a mutation after keep with err: whether it took effect is
-// not known.
+// dropPendingLocked answers every client that waits for a mutation after keep with err: whether it
+// took effect is not known.
 func (c *chunk) dropPendingLocked(keep dfs.Seq, err error) {
 	drop := func(list []pending) []pending {
 		kept := list[:0]
@@ -357,8 +364,8 @@ func (c *chunk) refuseQueuedLocked(err error) {
 	c.queue = kept
 }
 
-// breakLocked ends an active primary's or a secondary's being in step. A primary begins activation again, with f for
-// the master if it is not nil.
+// breakLocked ends an active primary's or a secondary's being in step. A primary begins activation
+// again, with f for the master if it is not nil.
 func (c *chunk) breakLocked(f *failure) {
 	if !c.ready {
 		return

@@ -25,16 +25,19 @@ type Config struct {
 	Masters []string
 	// Network is what to listen and dial on; nil: TCP.
 	Network rpc.Network
-	// Identity encrypts connections and proves who this server is, under whose id its disks are formatted; nil: connections are plain.
+	// Identity encrypts connections and proves who this server is, under whose id its disks are
+	// formatted; nil: connections are plain.
 	Identity *auth.Holder
 	// Insecure lets plain connections in besides, which may call everything.
 	Insecure bool
-	// LocalSocket is the path of the unix socket through which clients on this host, who may read the disks anyway, get logs to read them
-	// themselves; empty: none. When it cannot be made, the server says so in its log and goes on without.
+	// LocalSocket is the path of the unix socket through which clients on this host, who may read
+	// the disks anyway, get logs to read them themselves; empty: none. When it cannot be made, the
+	// server says so in its log and goes on without.
 	LocalSocket string
 	// Rack names the failure domain; empty: the default rack.
 	Rack string
-	// Reserve is the room kept free on each disk; 0: a twentieth of it, at most 1 GiB; negative: none.
+	// Reserve is the room kept free on each disk; 0: a twentieth of it, at most 1 GiB; negative:
+	// none.
 	Reserve int64
 	// MaxOpen bounds how many replicas' files are open at once; 0: the store's default.
 	MaxOpen int
@@ -47,41 +50,49 @@ type Config struct {
 	PeerTimeout time.Duration
 	// CopyTimeout bounds bringing one replica into step, which may copy a whole chunk. [60 s]
 	CopyTimeout time.Duration
-	// MasterTimeout bounds one call to the master. It must exceed the serving lease, for which the master
-	// may have to wait before it grants a write lease. [15 s]
+	// MasterTimeout bounds one call to the master. It must exceed the serving lease, for which the
+	// master may have to wait before it grants a write lease. [15 s]
 	MasterTimeout time.Duration
-	// StallTimeout is how long a server that passes a mutation on no further may leave it unacknowledged before it is given
-	// up; one that has it to pass on along a chain has half as long again for each after it. [6 s]
+	// StallTimeout is how long a server that passes a mutation on no further may leave it
+	// unacknowledged before it is given up; one that has it to pass on along a chain has half as
+	// long again for each after it. [6 s]
 	StallTimeout time.Duration
 	// IdleRelease is how long a primary keeps its lease without use; 0: the lease's own duration.
 	IdleRelease time.Duration
-	// StreamWindow bounds the payload that one Write or Forward stream may have inside the server. [64 MiB]
+	// StreamWindow bounds the payload that one Write or Forward stream may have inside the server.
+	// [64 MiB]
 	StreamWindow int64
-	// FrameMemory bounds what is being written inside the server, of all streams together: half of it is for clients, the rest for what other
-	// chunkservers pass on. Streams share it evenly, and wait when it is full. More only makes them wait longer under load. [64 MiB]
+	// FrameMemory bounds what is being written inside the server, of all streams together: half of
+	// it is for clients, the rest for what other chunkservers pass on. Streams share it evenly, and
+	// wait when it is full. More only makes them wait longer under load. [64 MiB]
 	FrameMemory int64
-	// SpreadBelow is the payload of a mutation from which it goes along the chain of replicas; smaller ones go from the primary to all the others at
-	// once. [64 KiB; negative: everything goes along the chain]
+	// SpreadBelow is the payload of a mutation from which it goes along the chain of replicas;
+	// smaller ones go from the primary to all the others at once. [64 KiB; negative: everything
+	// goes along the chain]
 	SpreadBelow int64
-	// ChunkQueue bounds the payload that waits for one chunk while it is being prepared. It must be less than what one stream may have inside the server, so that
-	// other chunks' frames get by. [8 MiB, which is what a client has under way for one chunk]
+	// ChunkQueue bounds the payload that waits for one chunk while it is being prepared. It must be
+	// less than what one stream may have inside the server, so that other chunks' frames get by. [8
+	// MiB, which is what a client has under way for one chunk]
 	ChunkQueue int64
 	// MaxChunks is how many chunks the process keeps roles of before it forgets idle ones. [4096]
 	MaxChunks int
-	// MaxCopies is how many replicas are copied to this server at once on the master's order; the master, which knows their sizes, keeps to
-	// fewer. [64]
+	// MaxCopies is how many replicas are copied to this server at once on the master's order; the
+	// master, which knows their sizes, keeps to fewer. [64]
 	MaxCopies int
-	// ScrubInterval is the time in which every replica is read and verified once. [7 days; negative: never]
+	// ScrubInterval is the time in which every replica is read and verified once. [7 days;
+	// negative: never]
 	ScrubInterval time.Duration
 	// ScrubRate bounds scrubbing of each disk, in bytes per second. [32 MiB]
 	ScrubRate int64
-	// PackAfter is for how long nobody must have used the replicas of small files before they are moved to a file that they share: for that long at least, and twice as long at most. PackLeast
+	// PackAfter is for how long nobody must have used the replicas of small files before they are
+	// moved to a file that they share: for that long at least, and twice as long at most. PackLeast
 	// is how many there must be on a disk. [10 minutes, 64; negative: never]
 	PackAfter time.Duration
 	PackLeast int
 	// Faults, in tests, decides the fate of unary calls made by this server.
 	Faults rpc.FaultFunc
-	// Suspended, in tests, says for how long the machine has been suspended so far. Nil: the kernel does.
+	// Suspended, in tests, says for how long the machine has been suspended so far. Nil: the kernel
+	// does.
 	Suspended func() time.Duration
 }
 

@@ -55,11 +55,13 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 	return c, nil
 }
 
-// seedVersion is the version of the mutation that stores a seed. It is the same in every replica and below every configuration's, so that replicas that are made with
-// their seed, each by itself, have equal logs, and none is taken for longer than one with a write.
+// seedVersion is the version of the mutation that stores a seed. It is the same in every replica
+// and below every configuration's, so that replicas that are made with their seed, each by itself,
+// have equal logs, and none is taken for longer than one with a write.
 const seedVersion dfs.Version = 1
 
-// newborn is where the log of a replica ends that is made for this configuration of a chunk that has never been used.
+// newborn is where the log of a replica ends that is made for this configuration of a chunk that
+// has never been used.
 func (c *chunkConfig) newborn() logEnd {
 	end := logEnd{exists: true}
 	if len(c.seed) > 0 {
@@ -71,7 +73,8 @@ func (c *chunkConfig) newborn() logEnd {
 // primary returns the server that orders writes.
 func (c *chunkConfig) primary() dfs.ServerID { return c.replicas[0] }
 
-// precedes reports whether a server that has proved who it is, else 0, passes mutations on to another.
+// precedes reports whether a server that has proved who it is, else 0, passes mutations on to
+// another.
 func (c *chunkConfig) precedes(from, to dfs.ServerID) bool {
 	i := slices.Index(c.replicas, from)
 	return from == 0 || i >= 0 && i < slices.Index(c.replicas, to)

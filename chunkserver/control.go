@@ -13,7 +13,8 @@ import (
 // maxDeletes bounds one DeleteReplicas call.
 const maxDeletes = 100_000
 
-// Stat describes this server's replica. With exact, only the active primary answers, with the committed length.
+// Stat describes this server's replica. With exact, only the active primary answers, with the
+// committed length.
 func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv1.ChunkStatReply, error) {
 	s := h.srv
 	if err := s.maySee(ctx, req); err != nil {
@@ -51,7 +52,8 @@ func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv
 // maxVerifies is how many replicas are verified at once on demand.
 const maxVerifies = 2
 
-// verify reads the whole log and checks all of it. Damage that is not mended is noted, as by the scrubber, and is no error here. ErrBusy: enough is being verified.
+// verify reads the whole log and checks all of it. Damage that is not mended is noted, as by the
+// scrubber, and is no error here. ErrBusy: enough is being verified.
 func (c *chunk) verify(ctx context.Context, mend bool) error {
 	select {
 	case c.srv.verifying <- struct{}{}:
@@ -111,8 +113,8 @@ func (c *chunk) describe() (*dfsv1.ReplicaState, error) {
 		LastVersion: uint64(endOf(state).lastVersion()), CutVersion: uint64(state.CutVersion), Discarded: rep.Discarded(),
 		Old: rep.Old(), Unusable: err != nil || state.Structural,
 	}
-	// What is committed only the primary knows: the others are told with the next mutation. Their length is that
-	// of what they hold.
+	// What is committed only the primary knows: the others are told with the next mutation. Their
+	// length is that of what they hold.
 	if c.role == rolePrimary && c.ready {
 		out.CommittedSeq, out.Length = uint64(c.committed), c.commitLen
 	}
@@ -125,7 +127,8 @@ func (c *chunk) describe() (*dfsv1.ReplicaState, error) {
 	return out, nil
 }
 
-// Activate brings all replicas of a new configuration, of which this server is the primary, into step.
+// Activate brings all replicas of a new configuration, of which this server is the primary, into
+// step.
 func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*dfsv1.ActivateReply, error) {
 	s := h.srv
 	cfg, err := s.configFor(ctx, req.GetConfig())
@@ -171,7 +174,8 @@ func (c *chunk) startOver(ctx context.Context, version dfs.Version, restarted []
 	}
 }
 
-// metView is primaryView once every replica of the configuration exists: those that the first mutation was to make are prepared at once.
+// metView is primaryView once every replica of the configuration exists: those that the first
+// mutation was to make are prepared at once.
 func (c *chunk) metView(ctx context.Context, version dfs.Version) (view, error) {
 	for {
 		v, err := c.primaryView(ctx, version)
@@ -190,8 +194,9 @@ func (c *chunk) metView(ctx context.Context, version dfs.Version) (view, error) 
 	}
 }
 
-// CopyReplica accepts the order to copy a replica to this server; the outcome goes to the master by ReplicaCopied. ErrBusy:
-// too many copies are being made. ErrExist: this server takes part in the configuration.
+// CopyReplica accepts the order to copy a replica to this server; the outcome goes to the master by
+// ReplicaCopied. ErrBusy: too many copies are being made. ErrExist: this server takes part in the
+// configuration.
 func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest) (*dfsv1.CopyReplicaReply, error) {
 	s := h.srv
 	cfg, err := parseConfig(req.GetConfig())
@@ -228,8 +233,8 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 	return &dfsv1.CopyReplicaReply{}, nil
 }
 
-// copyFrom replaces whatever is here by a copy of the source's replica, which is durable when it returns. The copy
-// serves nothing until a primary prepares it.
+// copyFrom replaces whatever is here by a copy of the source's replica, which is durable when it
+// returns. The copy serves nothing until a primary prepares it.
 func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.ServerID, permit []byte) (dfs.Seq, error) {
 	chunks := max(1, cfg.chunkSize/dfs.DefaultChunkSize) // as many of the usual size
 	ctx, cancel := context.WithTimeout(ctx, copyFactor*c.srv.cfg.CopyTimeout*time.Duration(chunks))
@@ -241,7 +246,8 @@ func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.Serve
 	ctx, done := c.interruptible(ctx)
 	defer done()
 	c.mu.Lock()
-	// That the master has put this server out of the version does not matter: a copy takes part only in later ones.
+	// That the master has put this server out of the version does not matter: a copy takes part
+	// only in later ones.
 	if c.promised > cfg.version || (c.promised == cfg.version && c.role > roleReader) {
 		promised := c.promised
 		c.mu.Unlock()
@@ -263,11 +269,13 @@ func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.Serve
 	return state.LastSeq, err
 }
 
-// copyFactor is how much longer than bringing a replica into step a copy in the background may take, for each dfs.DefaultChunkSize of the chunk.
+// copyFactor is how much longer than bringing a replica into step a copy in the background may
+// take, for each dfs.DefaultChunkSize of the chunk.
 const copyFactor = 10
 
-// DeleteReplicas removes replicas that the master no longer wants, or, with fence_only, only ends their use, or, with keep_ms, has them removed when the room is needed. One with a higher version than
-// the master names is kept: it may be the only trace of what the master has forgotten.
+// DeleteReplicas removes replicas that the master no longer wants, or, with fence_only, only ends
+// their use, or, with keep_ms, has them removed when the room is needed. One with a higher version
+// than the master names is kept: it may be the only trace of what the master has forgotten.
 func (h *handlers) DeleteReplicas(ctx context.Context, req *dfsv1.DeleteReplicasRequest) (*dfsv1.DeleteReplicasReply, error) {
 	s := h.srv
 	if len(req.GetItems()) > maxDeletes {
@@ -307,11 +315,13 @@ func (h *handlers) DeleteReplicas(ctx context.Context, req *dfsv1.DeleteReplicas
 const (
 	// maxKeep bounds what a master may ask for.
 	maxKeep = 10 * 365 * 24 * time.Hour
-	// readableFor is for how long a deleted chunk can be used as before. Somebody may be reading the file that did not need to tell the master.
+	// readableFor is for how long a deleted chunk can be used as before. Somebody may be reading
+	// the file that did not need to tell the master.
 	readableFor = time.Minute
 )
 
-// discardReplica leaves one replica of at most the given version to the store, which removes it when the room is needed; that there is none is success.
+// discardReplica leaves one replica of at most the given version to the store, which removes it
+// when the room is needed; that there is none is success.
 func (s *Server) discardReplica(id dfs.ChunkID, version dfs.Version, keep time.Duration) error {
 	if c := s.chunks.find(id); c != nil {
 		c.mu.Lock()
@@ -328,7 +338,8 @@ func (s *Server) discardReplica(id dfs.ChunkID, version dfs.Version, keep time.D
 	return nil
 }
 
-// retireLater has the use of discarded replicas end after a while: nobody is to write to them for as long as they stay. Those that are not in use need nothing: who asks for one makes this server
+// retireLater has the use of discarded replicas end after a while: nobody is to write to them for
+// as long as they stay. Those that are not in use need nothing: who asks for one makes this server
 // ask the master.
 func (s *Server) retireLater(items []*dfsv1.DeleteReplicasRequest_Item) {
 	var used []*dfsv1.DeleteReplicasRequest_Item
@@ -364,8 +375,8 @@ func (s *Server) retire(items []*dfsv1.DeleteReplicasRequest_Item) {
 	}
 }
 
-// fenceReplica takes the role of a replica of at most the given version away: it serves nothing until the master has
-// been asked again, and acknowledges nothing until it is prepared again.
+// fenceReplica takes the role of a replica of at most the given version away: it serves nothing
+// until the master has been asked again, and acknowledges nothing until it is prepared again.
 func (s *Server) fenceReplica(_ context.Context, id dfs.ChunkID, version dfs.Version) error {
 	c, err := s.chunks.acquire(id)
 	if err != nil {

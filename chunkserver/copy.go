@@ -25,7 +25,8 @@ type pullRequest struct {
 	permit  []byte      // of the master, to a server that is to get a replica
 }
 
-// pull makes the log here a copy of the source's. The caller holds the token. Its error is a *peerError, which says whose replica cannot be used.
+// pull makes the log here a copy of the source's. The caller holds the token. Its error is a
+// *peerError, which says whose replica cannot be used.
 func (c *chunk) pull(ctx context.Context, p pullRequest) error {
 	if !p.whole {
 		rep := c.replica()
@@ -54,8 +55,9 @@ func (c *chunk) pull(ctx context.Context, p pullRequest) error {
 // own says that an error is that of the replica here.
 func (s *Server) own(err error) error { return &peerError{s.ID(), err} }
 
-// fetch receives log records from another server into the store, where they are durable when it returns. The replica
-// returned replaces any other handle. Errors are as of pull: bytes that are corrupt are the source's.
+// fetch receives log records from another server into the store, where they are durable when it
+// returns. The replica returned replaces any other handle. Errors are as of pull: bytes that are
+// corrupt are the source's.
 func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *store.Replica, err error) {
 	defer func() {
 		var blamed *peerError
@@ -217,8 +219,9 @@ func (c *chunk) source(version dfs.Version) (*store.Replica, error) {
 	return rep, nil
 }
 
-// noticeDamage has the master told that the replica is corrupt, if that is what err says, and returns err. The replica goes on serving what its
-// checksums prove good: the others may be damaged elsewhere.
+// noticeDamage has the master told that the replica is corrupt, if that is what err says, and
+// returns err. The replica goes on serving what its checksums prove good: the others may be damaged
+// elsewhere.
 func (c *chunk) noticeDamage(err error) error {
 	if errors.Is(err, dfserr.ErrCorrupt) {
 		c.srv.noteCorrupt(c.id, err)
@@ -226,7 +229,8 @@ func (c *chunk) noticeDamage(err error) error {
 	return err
 }
 
-// fill reads until p is full or the reader ends, which it tells by io.EOF along with the last bytes.
+// fill reads until p is full or the reader ends, which it tells by io.EOF along with the last
+// bytes.
 func fill(r io.Reader, p []byte) (int, error) {
 	n := 0
 	for n < len(p) {

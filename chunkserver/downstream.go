@@ -15,22 +15,25 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A frame of at most inlineSend bytes is sent by the goroutine that has it when at most inlineOutstanding mutations are on
-// their way: so little fits gRPC's 64 KiB of buffer per stream, and the send cannot block.
+// A frame of at most inlineSend bytes is sent by the goroutine that has it when at most
+// inlineOutstanding mutations are on their way: so little fits gRPC's 64 KiB of buffer per stream,
+// and the send cannot block.
 const (
 	inlineSend        = 12 * dfs.KiB
 	inlineOutstanding = 3
 )
 
-// route is what the frames of one stream have in common: the successor, and how many servers each of them is to reach after it.
+// route is what the frames of one stream have in common: the successor, and how many servers each
+// of them is to reach after it.
 type route struct {
 	server dfs.ServerID
 	hops   int
 }
 
-// downstream is a stream of mutations from this server to a successor, shared by all chunks whose mutations take its route.
-// The successor gives each stream a window of its own, so that frames wait for room only where frames leave that have fewer hops to go.
-// It lives until an error; then every chunk with unacknowledged mutations on it hears of it.
+// downstream is a stream of mutations from this server to a successor, shared by all chunks whose
+// mutations take its route. The successor gives each stream a window of its own, so that frames
+// wait for room only where frames leave that have fewer hops to go. It lives until an error; then
+// every chunk with unacknowledged mutations on it hears of it.
 type downstream struct {
 	route
 	srv    *Server
@@ -62,8 +65,8 @@ type downstreams struct {
 	m   map[route]*downstream // guarded by mu
 }
 
-// get returns the stream of a route, making it when there is none. It does not block; a stream that cannot be
-// opened fails later.
+// get returns the stream of a route, making it when there is none. It does not block; a stream that
+// cannot be opened fails later.
 func (ds *downstreams) get(r route) (*downstream, error) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -120,7 +123,8 @@ func (d *downstream) leave(c *chunk, unacked int64) {
 	delete(d.users, c)
 }
 
-// push puts a frame, with one hold on its payload, into the queue. Calls for one chunk come in order of seq.
+// push puts a frame, with one hold on its payload, into the queue. Calls for one chunk come in
+// order of seq.
 func (d *downstream) push(w *work) {
 	if w.link.GetKind() != dfsv1.MutationKind_MUTATION_UNSPECIFIED {
 		d.outstanding.Add(1)
@@ -135,8 +139,8 @@ func (d *downstream) push(w *work) {
 	d.mu.Unlock()
 }
 
-// flush gets what was pushed on its way: at once when that cannot block, else through the stream's goroutine. w is
-// what the caller pushed.
+// flush gets what was pushed on its way: at once when that cannot block, else through the stream's
+// goroutine. w is what the caller pushed.
 func (d *downstream) flush(w *work) {
 	inline := w.frame.Len() <= inlineSend && d.outstanding.Load() <= inlineOutstanding
 	if inline {
@@ -281,7 +285,8 @@ func (d *downstream) waits() bool {
 	return len(d.queue) > 0 && !d.sending
 }
 
-// watchSuccessors fails the streams to successors that have stopped: those that acknowledge nothing, and do not answer when they are asked.
+// watchSuccessors fails the streams to successors that have stopped: those that acknowledge
+// nothing, and do not answer when they are asked.
 func (s *Server) watchSuccessors() {
 	for _, d := range s.downs.all() {
 		if d.waits() { // in an outbox, whose owner is held up by a disk
@@ -297,7 +302,8 @@ func (s *Server) watchSuccessors() {
 	}
 }
 
-// movingFactor is how many times longer a mutation may take while something moves at its successor: that may be others.
+// movingFactor is how many times longer a mutation may take while something moves at its successor:
+// that may be others.
 const movingFactor = 4
 
 // moves reports whether the successor acknowledges something, if not within an interval.
@@ -305,7 +311,8 @@ func (d *downstream) moves(within time.Duration) bool {
 	return time.Duration(d.quiet)*watchInterval < within
 }
 
-// blocked reports whether the successor takes no data: the frame that is being sent has been for longer than patience.
+// blocked reports whether the successor takes no data: the frame that is being sent has been for
+// longer than patience.
 func (d *downstream) blocked(now time.Time, patience time.Duration) bool {
 	if addr, err := d.srv.members.lookup(d.server); err == nil {
 		if n := d.srv.data.Traffic(addr, d.server).Sent; n >= d.sentBytes+rpc.Moved {

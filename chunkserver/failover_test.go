@@ -16,7 +16,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// retry writes until acknowledged, the way a client does: with the same request, at whoever is primary.
+// retry writes until acknowledged, the way a client does: with the same request, at whoever is
+// primary.
 func (w *world) retry(off int64, data []byte, writer, request uint64) *dfsv1.WriteAck {
 	w.t.Helper()
 	var last error
@@ -63,8 +64,9 @@ func (w *world) retry(off int64, data []byte, writer, request uint64) *dfsv1.Wri
 	return nil
 }
 
-// TestKillEachPosition kills a server of each position in the configuration after each of the first disk operations of a run of writes,
-// and checks that the survivors are the same, that they have everything acknowledged, and that writing goes on.
+// TestKillEachPosition kills a server of each position in the configuration after each of the first
+// disk operations of a run of writes, and checks that the survivors are the same, that they have
+// everything acknowledged, and that writing goes on.
 func TestKillEachPosition(t *testing.T) {
 	for _, way := range []struct {
 		name   string
@@ -78,7 +80,8 @@ func TestKillEachPosition(t *testing.T) {
 	}
 }
 
-// testKillPosition writes bursts of 1,000 and of 900 bytes in turn; with sync every other write is to be synced as well.
+// testKillPosition writes bursts of 1,000 and of 900 bytes in turn; with sync every other write is
+// to be synced as well.
 func testKillPosition(t *testing.T, position int, spreadBelow int64, sync bool) {
 	for _, step := range []int{0, 1, 2, 3, 5, 8, 13} {
 		inBubble(t, 3, func(c *Config) { c.SpreadBelow = spreadBelow }, func(w *world) {
@@ -192,8 +195,9 @@ func TestReplicaComesBackByTail(t *testing.T) {
 	})
 }
 
-// TestFencedWhileBroughtIntoStep: the master puts a replica out of a version in which it is just being brought into step, as primary or by a
-// copy of the log. It stays out: it acknowledges nothing and serves nothing of that version, and takes part in the next.
+// TestFencedWhileBroughtIntoStep: the master puts a replica out of a version in which it is just
+// being brought into step, as primary or by a copy of the log. It stays out: it acknowledges
+// nothing and serves nothing of that version, and takes part in the next.
 func TestFencedWhileBroughtIntoStep(t *testing.T) {
 	for _, victim := range []int{0, 2} {
 		inBubble(t, 3, nil, func(w *world) {
@@ -207,7 +211,8 @@ func TestFencedWhileBroughtIntoStep(t *testing.T) {
 			}
 			wr := w.writer(n[0])
 			ch := wr.send(writeHeader(testChunk, uint64(version), 0, text(2, 100), 9, 2), text(2, 100))
-			// Prepare is under way to the primary's peers after 150 ms; the copy of the log to the last one after 750 ms.
+			// Prepare is under way to the primary's peers after 150 ms; the copy of the log to the
+			// last one after 750 ms.
 			time.Sleep(150*time.Millisecond + time.Duration(victim)*300*time.Millisecond)
 			c, err := n[victim].srv().chunks.acquire(testChunk)
 			if err != nil {
@@ -243,7 +248,8 @@ func TestFencedWhileBroughtIntoStep(t *testing.T) {
 	}
 }
 
-// TestRestartWithinVersion restarts servers without any change of configuration: what is idle comes back by itself.
+// TestRestartWithinVersion restarts servers without any change of configuration: what is idle comes
+// back by itself.
 func TestRestartWithinVersion(t *testing.T) {
 	for position := range 3 {
 		inBubble(t, 3, nil, func(w *world) {
@@ -270,7 +276,8 @@ func TestRestartWithinVersion(t *testing.T) {
 	}
 }
 
-// primaryLosesPower writes two mutations to the test chunk, and starts its primary, which it returns, without the second.
+// primaryLosesPower writes two mutations to the test chunk, and starts its primary, which it
+// returns, without the second.
 func (w *world) primaryLosesPower() *node {
 	w.t.Helper()
 	w.retry(0, text(1, 3000), 9, 1)
@@ -288,8 +295,9 @@ func (w *world) primaryLosesPower() *node {
 	return p
 }
 
-// TestLongestLogWins gives a secondary mutations that the primary has lost with its power, and checks that they are kept; and
-// one that a newer version has made void, and checks that it is dropped.
+// TestLongestLogWins gives a secondary mutations that the primary has lost with its power, and
+// checks that they are kept; and one that a newer version has made void, and checks that it is
+// dropped.
 func TestLongestLogWins(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -299,7 +307,8 @@ func TestLongestLogWins(t *testing.T) {
 		w.retry(6000, text(3, 10), 9, 3)
 		w.sameEverywhere(w.nodes...)
 
-		// The last server alone gets a mutation that was never acknowledged; the others go on without it.
+		// The last server alone gets a mutation that was never acknowledged; the others go on
+		// without it.
 		w.master.configure(testChunk, nil, w.nodes[0], w.nodes[1])
 		last, err := w.nodes[2].srv().store().Replica(testChunk)
 		if err != nil {
@@ -393,7 +402,8 @@ func TestBornAndUnborn(t *testing.T) {
 	})
 }
 
-// TestSeedNeedsNoCopy: each replica of a new chunk is made with the seed from the configuration; nothing is copied from one to another.
+// TestSeedNeedsNoCopy: each replica of a new chunk is made with the seed from the configuration;
+// nothing is copied from one to another.
 func TestSeedNeedsNoCopy(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		for _, nd := range w.nodes {
@@ -446,7 +456,8 @@ func TestSeedAndCutOnce(t *testing.T) {
 	})
 }
 
-// A primary that cannot store what it copies from another replica is itself put out, and not the one that it copies from.
+// A primary that cannot store what it copies from another replica is itself put out, and not the
+// one that it copies from.
 func TestCopyToAFailingDisk(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
@@ -591,7 +602,8 @@ func TestTooFewReplicas(t *testing.T) {
 	})
 }
 
-// TestMinReplicasChange: a primary goes by the cluster's setting as it is, without a new lease. Who lets writes go on with a single replica wants that now.
+// TestMinReplicasChange: a primary goes by the cluster's setting as it is, without a new lease. Who
+// lets writes go on with a single replica wants that now.
 func TestMinReplicasChange(t *testing.T) {
 	inBubble(t, 2, nil, func(w *world) {
 		w.master.configure(testChunk, func(c *dfsv1.ChunkConfig) { c.Replication = 3 }, w.nodes...)
@@ -610,8 +622,8 @@ func TestMinReplicasChange(t *testing.T) {
 	})
 }
 
-// TestStalledSuccessor stops a secondary in the middle of writes: it is given up after a second, and chunks that do not go through it
-// are not held up.
+// TestStalledSuccessor stops a secondary in the middle of writes: it is given up after a second,
+// and chunks that do not go through it are not held up.
 func TestStalledSuccessor(t *testing.T) {
 	for _, size := range []int{1000, 300_000} {
 		inBubble(t, 4, nil, func(w *world) {
@@ -664,7 +676,8 @@ func TestStalledSuccessor(t *testing.T) {
 	}
 }
 
-// TestSyncsAreShared has many callers sync one chunk: they share fsyncs, and each covers what was acknowledged before it.
+// TestSyncsAreShared has many callers sync one chunk: they share fsyncs, and each covers what was
+// acknowledged before it.
 func TestSyncsAreShared(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -741,7 +754,8 @@ func (f hungFile) WriteVAt(bufs [][]byte, off int64) (int, error) {
 	return f.File.WriteVAt(bufs, off)
 }
 
-// TestHungDisk: a server whose process answers while its disk takes nothing gets time, wherever it stands, and then loses its place: also when it is the primary, which only it can tell.
+// TestHungDisk: a server whose process answers while its disk takes nothing gets time, wherever it
+// stands, and then loses its place: also when it is the primary, which only it can tell.
 func TestHungDisk(t *testing.T) {
 	for position := range 3 {
 		gate := new(atomic.Pointer[chan struct{}])

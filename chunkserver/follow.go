@@ -11,8 +11,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// followLocked takes the first frame of the queue, a predecessor's, as a secondary: passes it on and appends it. The
-// caller holds the token and mu, which is unlocked.
+// followLocked takes the first frame of the queue, a predecessor's, as a secondary: passes it on
+// and appends it. The caller holds the token and mu, which is unlocked.
 func (c *chunk) followLocked(w *work) {
 	c.popLocked()
 	l := w.link
@@ -68,7 +68,8 @@ func (c *chunk) followLocked(w *work) {
 	c.follow(w, m) // unlocks
 }
 
-// introduced prepares this replica by a mutation that brings the configuration. The caller holds the token.
+// introduced prepares this replica by a mutation that brings the configuration. The caller holds
+// the token.
 func (c *chunk) introduced(l *dfsv1.ForwardHeader) error {
 	ctx, cancel := context.WithTimeout(c.srv.ctx, c.srv.cfg.PeerTimeout)
 	defer cancel()
@@ -92,7 +93,8 @@ func (c *chunk) introduced(l *dfsv1.ForwardHeader) error {
 	return err
 }
 
-// follow passes a checked mutation on and appends it. The caller holds the token and mu, which is unlocked.
+// follow passes a checked mutation on and appends it. The caller holds the token and mu, which is
+// unlocked.
 func (c *chunk) follow(w *work, m *store.Mutation) {
 	c.sentTo = c.sentTo[:0]
 	if len(c.along) > 0 {
@@ -141,8 +143,8 @@ func (c *chunk) answer(f *forwardStream) {
 	}
 }
 
-// followNoticeLocked passes on how far the chunk is committed, to whom the last mutation was passed on. The caller holds mu, which is
-// unlocked.
+// followNoticeLocked passes on how far the chunk is committed, to whom the last mutation was passed
+// on. The caller holds mu, which is unlocked.
 func (c *chunk) followNoticeLocked(w *work) {
 	var down *downstream
 	if len(c.along) > 0 && c.along[0].down != nil {
@@ -160,14 +162,16 @@ func (c *chunk) followNoticeLocked(w *work) {
 	c.noteCommitted(rep, committed)
 }
 
-// noteCommitted tells the store how far the chunk is committed. It is knowledge that makes reads cheaper, no more.
+// noteCommitted tells the store how far the chunk is committed. It is knowledge that makes reads
+// cheaper, no more.
 func (c *chunk) noteCommitted(rep *store.Replica, seq dfs.Seq) {
 	if err := rep.SetCommitted(seq); err != nil {
 		c.srv.log.Warn("note of committed mutations failed", "chunk", c.id, "seq", seq, "error", err)
 	}
 }
 
-// checkLinkLocked refuses frames of another version or activation, and all while the log is not in step.
+// checkLinkLocked refuses frames of another version or activation, and all while the log is not in
+// step.
 func (c *chunk) checkLinkLocked(l *dfsv1.ForwardHeader) error {
 	switch {
 	case c.role == roleSecondary && c.ready && c.promised == dfs.Version(l.GetVersion()) && c.activation == l.GetActivation(),
@@ -180,8 +184,8 @@ func (c *chunk) checkLinkLocked(l *dfsv1.ForwardHeader) error {
 	}
 }
 
-// setChainLocked notes who comes after this server for the mutation after localSeq. A primary changes that only when every replica has all the
-// mutations before.
+// setChainLocked notes who comes after this server for the mutation after localSeq. A primary
+// changes that only when every replica has all the mutations before.
 func (c *chunk) setChainLocked(chain []uint64) error {
 	next, rest := dfs.ServerID(0), []uint64(nil)
 	if len(chain) > 0 {
@@ -202,7 +206,8 @@ func (c *chunk) setChainLocked(chain []uint64) error {
 	return nil
 }
 
-// ackUpstreamLocked tells the predecessor how far the logs from here on reach. The caller flushes what it returns, without mu.
+// ackUpstreamLocked tells the predecessor how far the logs from here on reach. The caller flushes
+// what it returns, without mu.
 func (c *chunk) ackUpstreamLocked() *forwardStream {
 	to := c.reachLocked()
 	if c.upstream == nil || to == 0 {

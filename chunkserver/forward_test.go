@@ -31,8 +31,8 @@ func forward(t *testing.T, stream grpc.BidiStreamingClient[dfsv1.ForwardFrame, d
 	return dfserr.FromReason(ack.GetErrorReason(), ack.GetErrorText())
 }
 
-// TestForwardIsFenced speaks to a secondary as primaries would: of an older version, of another activation under the same
-// version, with gaps, repetitions and damage.
+// TestForwardIsFenced speaks to a secondary as primaries would: of an older version, of another
+// activation under the same version, with gaps, repetitions and damage.
 func TestForwardIsFenced(t *testing.T) {
 	inBubble(t, 2, nil, func(w *world) {
 		cfg := w.master.configure(testChunk, nil, w.nodes...)
@@ -109,7 +109,8 @@ func TestForwardIsFenced(t *testing.T) {
 		if _, state := w.nodes[1].onDisk(t); state.LastSeq != 2 {
 			t.Errorf("%d mutations in the log, want 2", state.LastSeq)
 		}
-		// The primary's process, had it sent all that and died, would find the longer log when it comes back.
+		// The primary's process, had it sent all that and died, would find the longer log when it
+		// comes back.
 		w.kill(w.nodes[0])
 		w.boot(w.nodes[0])
 		w.retry(100, text(3, 10), 9, 3)
@@ -188,7 +189,8 @@ func TestFirstMutationPrepares(t *testing.T) {
 		if err := first(w.nodes[2], func(*dfsv1.ForwardHeader) {}); err != nil {
 			t.Fatal(err)
 		}
-		// The same again is of an activation that is over, as far as a server can tell that has restarted.
+		// The same again is of an activation that is over, as far as a server can tell that has
+		// restarted.
 		w.kill(w.nodes[2])
 		w.boot(w.nodes[2])
 		if err := first(w.nodes[2], func(h *dfsv1.ForwardHeader) { h.Activation = 51 }); !errors.Is(err, dfserr.ErrLeaseExpired) {
@@ -200,7 +202,8 @@ func TestFirstMutationPrepares(t *testing.T) {
 	})
 }
 
-// TestActivateMeetsOthers orders a primary to activate a chunk whose other replicas it has not met: they exist afterwards.
+// TestActivateMeetsOthers orders a primary to activate a chunk whose other replicas it has not met:
+// they exist afterwards.
 func TestActivateMeetsOthers(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		cfg := w.master.configure(testChunk, nil, w.nodes...)

@@ -24,7 +24,8 @@ type outAck struct {
 	server     dfs.ServerID
 }
 
-// forwardStream is the receiving end of a predecessor's stream. Acknowledgements are sent by whoever finds nobody sending.
+// forwardStream is the receiving end of a predecessor's stream. Acknowledgements are sent by
+// whoever finds nobody sending.
 type forwardStream struct {
 	srv    *Server
 	from   dfs.ServerID // 0: not proved
@@ -69,7 +70,8 @@ func (h *handlers) Forward(stream grpc.BidiStreamingServer[dfsv1.ForwardFrame, d
 	}
 }
 
-// ack queues an acknowledgement; flush sends it. Later ones of the same activation replace earlier ones.
+// ack queues an acknowledgement; flush sends it. Later ones of the same activation replace earlier
+// ones.
 func (f *forwardStream) ack(a outAck) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -32,8 +32,8 @@ const (
 	testInterval = time.Second
 )
 
-// fakeMaster is a master that works: it keeps configurations, gives leases, fences what it leaves out, and answers
-// failure reports the way a master does.
+// fakeMaster is a master that works: it keeps configurations, gives leases, fences what it leaves
+// out, and answers failure reports the way a master does.
 type fakeMaster struct {
 	dfsv1.UnimplementedClusterServer
 	dfsv1.UnimplementedMasterServer
@@ -285,7 +285,8 @@ func (m *fakeMaster) configure(chunk uint64, change func(*dfsv1.ChunkConfig), se
 	return cfg
 }
 
-// overslept has the serving lease of a server be over for the master, because its machine was suspended for so long.
+// overslept has the serving lease of a server be over for the master, because its machine was
+// suspended for so long.
 func (m *fakeMaster) overslept(nd *node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -22,21 +22,23 @@ import (
 const (
 	// firstInterval is how often to send before the master has said.
 	firstInterval = 500 * time.Millisecond
-	// firstPause is the pause before a master is tried again; it doubles up to refusedPause while nobody listens there, which a process that
-	// starts with the cluster soon finds otherwise and which costs nobody anything, and up to lastPause after other failures.
+	// firstPause is the pause before a master is tried again; it doubles up to refusedPause while
+	// nobody listens there, which a process that starts with the cluster soon finds otherwise and
+	// which costs nobody anything, and up to lastPause after other failures.
 	firstPause   = 50 * time.Millisecond
 	refusedPause = 200 * time.Millisecond
 	lastPause    = time.Second
 	// remindAfter is how often it is said again that no master can be reached.
 	remindAfter = 10 * time.Minute
-	// silence is how long a master may leave heartbeats unanswered before another one is tried, and patience
-	// until the others are asked whether they lead.
+	// silence is how long a master may leave heartbeats unanswered before another one is tried, and
+	// patience until the others are asked whether they lead.
 	silence  = 4 * time.Second
 	patience = time.Second
-	// conflictPatience is for how long another process with this server's id may be seen before it is taken to be
-	// real: after a quick restart it is this one's predecessor.
+	// conflictPatience is for how long another process with this server's id may be seen before it
+	// is taken to be real: after a quick restart it is this one's predecessor.
 	conflictPatience = 20 * time.Second
-	// lowSpace is the room on a disk, in bytes, below which it might become full before the next heartbeat.
+	// lowSpace is the room on a disk, in bytes, below which it might become full before the next
+	// heartbeat.
 	lowSpace = 1 * dfs.GiB
 	// reportBatch is how many chunk ids one message of a full report holds.
 	reportBatch = 16 * 1024
@@ -113,8 +115,8 @@ func (s *Server) heartbeats(ctx context.Context) error {
 	return nil
 }
 
-// explain returns why a master could not be reached: err, or, where another cluster answers, what to
-// do about it.
+// explain returns why a master could not be reached: err, or, where another cluster answers, what
+// to do about it.
 func (s *Server) explain(ctx context.Context, addr string, err error) error {
 	member := join.Membership{Holder: s.cfg.Identity}
 	if s.cfg.Identity == nil || !errors.Is(err, dfserr.ErrNoAccess) || !member.IsStranger(ctx, s.cfg.Network, addr) {
@@ -127,8 +129,8 @@ func (s *Server) explain(ctx context.Context, addr string, err error) error {
 // errFatal marks errors that no other master can heal.
 var errFatal = errors.New("this chunkserver cannot run")
 
-// heartbeatStream registers with one master and sends heartbeats until the stream ends. answered: it
-// replied at least once. leads is another master that was found to lead meanwhile, if any.
+// heartbeatStream registers with one master and sends heartbeats until the stream ends. answered:
+// it replied at least once. leads is another master that was found to lead meanwhile, if any.
 func (s *Server) heartbeatStream(ctx context.Context, addr string) (answered bool, leads string, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -175,8 +177,8 @@ func (s *Server) heartbeatStream(ctx context.Context, addr string) (answered boo
 	return answered, "", err
 }
 
-// watch gives the stream up when the master is silent: for another one that leads as soon as there is
-// one, which it returns.
+// watch gives the stream up when the master is silent: for another one that leads as soon as there
+// is one, which it returns.
 func (h *heartbeat) watch(ctx context.Context, cancel context.CancelCauseFunc) (leads string) {
 	tick := time.NewTicker(firstInterval)
 	defer tick.Stop()
@@ -410,7 +412,8 @@ func (h *heartbeat) take(ctx context.Context, reply *dfsv1.HeartbeatReply) error
 	return nil
 }
 
-// extend notes a renewed write lease, and how many replicas must take a write from now on; 0: as many as before.
+// extend notes a renewed write lease, and how many replicas must take a write from now on; 0: as
+// many as before.
 func (c *chunk) extend(until boottime.Instant, minReplicas int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -419,8 +422,9 @@ func (c *chunk) extend(until boottime.Instant, minReplicas int) {
 	}
 }
 
-// leases returns the chunks whose write leases are to be renewed: also those whose lease ran out, while no master could be reached, and that have data to be synced; and those that
-// are being activated, for the lease may have been granted already.
+// leases returns the chunks whose write leases are to be renewed: also those whose lease ran out,
+// while no master could be reached, and that have data to be synced; and those that are being
+// activated, for the lease may have been granted already.
 func (s *Server) leases() []*chunk {
 	now := s.boot.Now()
 	var list []*chunk
@@ -463,7 +467,8 @@ func (s *Server) beatNow() {
 	}
 }
 
-// noteCorrupt has the master told of a damaged replica: each time that damage is met, and whenever this server registers.
+// noteCorrupt has the master told of a damaged replica: each time that damage is met, and whenever
+// this server registers.
 func (s *Server) noteCorrupt(id dfs.ChunkID, err error) {
 	s.beatMu.Lock()
 	_, known := s.corrupt[id]

@@ -7,11 +7,14 @@ import (
 	"dfs/internal/planted"
 )
 
-// A mutation goes from the primary to the other replicas in one of two ways (docs/adr/0017-spread.md): along the chain, where each server passes it on, or
-// spread, from the primary to all at once. The first spares the primary's network, the second is two hops there and back instead of one for each replica. Which of
-// them is taken changes only while every replica has everything that was sent, so that no server ever gets mutations over two ways at a time.
+// A mutation goes from the primary to the other replicas in one of two ways
+// (docs/adr/0017-spread.md): along the chain, where each server passes it on, or spread, from the
+// primary to all at once. The first spares the primary's network, the second is two hops there and
+// back instead of one for each replica. Which of them is taken changes only while every replica has
+// everything that was sent, so that no server ever gets mutations over two ways at a time.
 //
-// Frames share a stream to a server only with those that go equally far after it (docs/adr/0031-no-rings.md).
+// Frames share a stream to a server only with those that go equally far after it
+// (docs/adr/0031-no-rings.md).
 
 // link is the way from this server to another for mutations of one chunk. chunk.mu guards it.
 type link struct {
@@ -25,7 +28,8 @@ type link struct {
 	askedAt time.Time   // synced last rose, or syncAsked rose from it
 }
 
-// linkAllLocked makes a primary's links, over which everything up to localSeq counts as sent and acknowledged.
+// linkAllLocked makes a primary's links, over which everything up to localSeq counts as sent and
+// acknowledged.
 func (c *chunk) linkAllLocked() {
 	others := c.cfg.replicas[1:]
 	c.direct = make([]link, len(others))
@@ -61,7 +65,8 @@ func (c *chunk) settledLocked() bool {
 	return true
 }
 
-// reachLocked returns the highest mutation that is in the log here and in those of everyone after this server.
+// reachLocked returns the highest mutation that is in the log here and in those of everyone after
+// this server.
 func (c *chunk) reachLocked() dfs.Seq {
 	to := c.localSeq
 	if planted.Bug("a primary acknowledges alone") {
@@ -73,7 +78,8 @@ func (c *chunk) reachLocked() dfs.Seq {
 	return to
 }
 
-// chooseWayLocked decides, at a primary, how the next mutation goes, which has so many bytes of data: small ones spread.
+// chooseWayLocked decides, at a primary, how the next mutation goes, which has so many bytes of
+// data: small ones spread.
 func (c *chunk) chooseWayLocked(n int) {
 	spread := int64(n) < c.srv.cfg.SpreadBelow
 	if len(c.along) == 0 || spread == c.spread || !c.settledLocked() {
@@ -107,7 +113,8 @@ func (c *chunk) owedLocked(l *link) bool {
 	return l.sent > l.acked || asks && l.synced < c.syncAsked
 }
 
-// openLocked sees to it that a link has a stream. When it cannot, the link's server is lost, and what is under way.
+// openLocked sees to it that a link has a stream. When it cannot, the link's server is lost, and
+// what is under way.
 func (c *chunk) openLocked(l *link) bool {
 	if l.down != nil {
 		return true
@@ -124,8 +131,8 @@ func (c *chunk) openLocked(l *link) bool {
 	return true
 }
 
-// passLocked puts a frame, whose link header says all, into the stream of a link and notes that in sentTo. Failing to is found out like a stream that breaks. The
-// caller holds the token.
+// passLocked puts a frame, whose link header says all, into the stream of a link and notes that in
+// sentTo. Failing to is found out like a stream that breaks. The caller holds the token.
 func (c *chunk) passLocked(w *work, l *link, seq dfs.Seq) {
 	c.sentSeq = seq
 	if !c.openLocked(l) {
@@ -140,7 +147,8 @@ func (c *chunk) passLocked(w *work, l *link, seq dfs.Seq) {
 	c.sentTo = append(c.sentTo, l.down)
 }
 
-// flushSent gets on its way what passLocked has put into streams since sentTo was emptied. The caller holds the token and not mu.
+// flushSent gets on its way what passLocked has put into streams since sentTo was emptied. The
+// caller holds the token and not mu.
 func (c *chunk) flushSent(w *work) {
 	for _, d := range c.sentTo {
 		if c.out == nil {

@@ -16,7 +16,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestBothWays mixes mutations that spread with mutations that go along a chain of four, over connections of different speed.
+// TestBothWays mixes mutations that spread with mutations that go along a chain of four, over
+// connections of different speed.
 func TestBothWays(t *testing.T) {
 	const limit = 1000
 	inBubble(t, 4, func(c *Config) { c.SpreadBelow = limit }, func(w *world) {
@@ -78,7 +79,8 @@ func TestBothWays(t *testing.T) {
 	})
 }
 
-// TestNoChangeOfWayUnderWay speaks to a secondary as a primary that changes the way while a mutation is under way would.
+// TestNoChangeOfWayUnderWay speaks to a secondary as a primary that changes the way while a
+// mutation is under way would.
 func TestNoChangeOfWayUnderWay(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		cfg := w.master.configure(testChunk, nil, w.nodes...)

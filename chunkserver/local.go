@@ -11,7 +11,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Reads by clients on this host, who get told where the bytes are in place of the bytes (docs/adr/0021-short-circuit-reads.md).
+// Reads by clients on this host, who get told where the bytes are in place of the bytes
+// (docs/adr/0021-short-circuit-reads.md).
 
 // passLogs begins to hand out logs, if the configuration names a socket for it.
 func (s *Server) passLogs() {
@@ -44,7 +45,8 @@ func (s *Server) openLog(id dfs.ChunkID, log uint64) (*os.File, error) {
 // LocalReads returns how many reads were answered with a plan, and how many logs were handed out.
 func (s *Server) LocalReads() (plans, logs int64) { return s.plans.Load(), s.handed.Load() }
 
-// ReadPlan tells where bytes of a chunk are in the replica's log. Whether this replica may answer is decided as for Read; the plan is of that instant.
+// ReadPlan tells where bytes of a chunk are in the replica's log. Whether this replica may answer
+// is decided as for Read; the plan is of that instant.
 func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.ReadPlanReply, error) {
 	s := h.srv
 	if err := s.permitted(ctx, dfs.ChunkID(req.GetChunk()), req.GetPermit(), false); err != nil {

@@ -104,7 +104,8 @@ func TestDirtyPlans(t *testing.T) {
 		if _, err := answer(ch); err != nil {
 			t.Fatal(err)
 		}
-		// A range in front of an uncommitted write is planned at once, and ends where the committed chunk does.
+		// A range in front of an uncommitted write is planned at once, and ends where the committed
+		// chunk does.
 		w.net.SetDelay("cs1", "cs3", time.Second)
 		ch = wr.send(writeHeader(testChunk, v, 5000, text(3, 10), 9, 3), text(3, 10))
 		synctest.Wait()
@@ -122,7 +123,8 @@ func TestDirtyPlans(t *testing.T) {
 	})
 }
 
-// TestPlanNeedsRight: a replica that was left out, and a server that hears from no master, plan nothing.
+// TestPlanNeedsRight: a replica that was left out, and a server that hears from no master, plan
+// nothing.
 func TestPlanNeedsRight(t *testing.T) {
 	inBubble(t, 3, onRealDisks(t), func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -155,7 +157,8 @@ func TestPlanNeedsRight(t *testing.T) {
 	})
 }
 
-// TestSocketIsTold: without a socket the call says that there are no plans, and with one it names it to those who do not know it.
+// TestSocketIsTold: without a socket the call says that there are no plans, and with one it names
+// it to those who do not know it.
 func TestSocketIsTold(t *testing.T) {
 	w := newWorld(t, 1, func(c *Config) {
 		onRealDisks(t)(c)

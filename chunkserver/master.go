@@ -71,7 +71,8 @@ type failure struct {
 	full    bool // the replica is whole, and has no room to grow
 }
 
-// reportFailure tells the master of a replica that cannot be used and returns the configuration to go on with.
+// reportFailure tells the master of a replica that cannot be used and returns the configuration to
+// go on with.
 func (s *Server) reportFailure(ctx context.Context, id dfs.ChunkID, f failure) (*chunkConfig, error) {
 	reply, err := askLeader(ctx, s, func(ctx context.Context, conn grpc.ClientConnInterface) (*dfsv1.ReportFailureReply, error) {
 		return dfsv1.NewMasterClient(conn).ReportFailure(ctx, &dfsv1.ReportFailureRequest{
@@ -89,12 +90,14 @@ func (s *Server) reportFailure(ctx context.Context, id dfs.ChunkID, f failure) (
 	return cfg, nil
 }
 
-// lookupConfig asks the master for the committed configuration of a chunk: a report about no server.
+// lookupConfig asks the master for the committed configuration of a chunk: a report about no
+// server.
 func (s *Server) lookupConfig(ctx context.Context, id dfs.ChunkID) (*chunkConfig, error) {
 	return s.reportFailure(ctx, id, failure{reason: "lookup"})
 }
 
-// peer returns a client for control calls to another chunkserver, which are given up when that has stopped.
+// peer returns a client for control calls to another chunkserver, which are given up when that has
+// stopped.
 func (s *Server) peer(id dfs.ServerID) (dfsv1.ChunkClient, error) {
 	addr, err := s.members.lookup(id)
 	if err != nil {
@@ -134,7 +137,8 @@ func (s *Server) greet(ctx context.Context, id dfs.ServerID) error {
 	return err
 }
 
-// answers reports whether a fresh connection to another chunkserver can be made and it is that server which answers.
+// answers reports whether a fresh connection to another chunkserver can be made and it is that
+// server which answers.
 func (s *Server) answers(ctx context.Context, id dfs.ServerID, addr string) bool {
 	if s.control.Probe(ctx, addr) != nil {
 		return false

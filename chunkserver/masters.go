@@ -13,8 +13,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// mastersFile has where the masters are, one in a line: those of the configuration are as of the first
-// day, and may all be gone.
+// mastersFile has where the masters are, one in a line: those of the configuration are as of the
+// first day, and may all be gone.
 const mastersFile = "masters"
 
 // masters knows where to look for the leading master.

@@ -8,8 +8,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// members knows where the other chunkservers answer. Addresses come from the master only: from heartbeat replies,
-// and from configurations in its replies.
+// members knows where the other chunkservers answer. Addresses come from the master only: from
+// heartbeat replies, and from configurations in its replies.
 type members struct {
 	mu   sync.Mutex
 	addr map[dfs.ServerID]string // guarded by mu

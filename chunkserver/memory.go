@@ -15,9 +15,10 @@ const frameOverhead = 1 * dfs.KiB
 // fromClients is the class of frames that no other server has had.
 const fromClients = 2 * dfs.MaxReplication
 
-// memory bounds what frames take inside the server, from before they are read until they are in the log and passed on. Each class of frames has a part of its own: those of
-// clients, and those of predecessors by the hops that they have left. So a frame waits for room only where others leave that depend on nothing but frames with fewer
-// hops (docs/adr/0031-no-rings.md).
+// memory bounds what frames take inside the server, from before they are read until they are in the
+// log and passed on. Each class of frames has a part of its own: those of clients, and those of
+// predecessors by the hops that they have left. So a frame waits for room only where others leave
+// that depend on nothing but frames with fewer hops (docs/adr/0031-no-rings.md).
 type memory struct {
 	mu    sync.Mutex // guards all that is in parts and windows
 	parts [fromClients + 1]part
@@ -30,7 +31,8 @@ type part struct {
 	waiting []*window // in the order in which they came
 }
 
-// window is the account of one stream, which brings one frame at a time. Frames are given back by any goroutine.
+// window is the account of one stream, which brings one frame at a time. Frames are given back by
+// any goroutine.
 type window struct {
 	m     *memory
 	limit int64
@@ -40,7 +42,8 @@ type window struct {
 	turn  chan struct{} // has room for one token: it has got that
 }
 
-// newMemory divides limit: half of it is for clients, a quarter for frames on their last hop, an eighth for those with one more to go, and so on.
+// newMemory divides limit: half of it is for clients, a quarter for frames on their last hop, an
+// eighth for those with one more to go, and so on.
 func newMemory(limit int64) *memory {
 	m := &memory{}
 	for hops := range m.parts {
@@ -121,7 +124,8 @@ func (w *window) reach(class int) {
 	w.m.parts[class].used += w.used
 }
 
-// letInLocked gives those who wait their room, as far as there is any. Whoever has nothing here yet is not overtaken by others behind him.
+// letInLocked gives those who wait their room, as far as there is any. Whoever has nothing here yet
+// is not overtaken by others behind him.
 func (p *part) letInLocked() {
 	overtake := true
 	p.waiting = slices.DeleteFunc(p.waiting, func(w *window) bool {
@@ -137,9 +141,11 @@ func (p *part) letInLocked() {
 	})
 }
 
-// fitsLocked reports whether there is room for the frame that a stream wants to bring. It may have as much as it leaves free: alone half of the part, together with another
-// one a third. So there is room for one that has nothing here, whatever the frames of the others wait for (Choudhury and Hahne, Dynamic queue length thresholds in a shared
-// memory packet switch, 1998). Something always fits into an empty part.
+// fitsLocked reports whether there is room for the frame that a stream wants to bring. It may have
+// as much as it leaves free: alone half of the part, together with another one a third. So there is
+// room for one that has nothing here, whatever the frames of the others wait for (Choudhury and
+// Hahne, Dynamic queue length thresholds in a shared memory packet switch, 1998). Something always
+// fits into an empty part.
 func (w *window) fitsLocked(p *part) bool {
 	if p.used == 0 {
 		return true

@@ -10,7 +10,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestMemoryLeavesRoom has streams bring frames that stay, until none of them gets in: what they have is about the same, and there is room for another stream.
+// TestMemoryLeavesRoom has streams bring frames that stay, until none of them gets in: what they
+// have is about the same, and there is room for another stream.
 func TestMemoryLeavesRoom(t *testing.T) {
 	const frame = 10
 	for _, streams := range []int{1, 2, 3, 10, 40} {
@@ -41,7 +42,8 @@ func TestMemoryLeavesRoom(t *testing.T) {
 	}
 }
 
-// TestMemoryIsBounded has many streams bring and take back frames of all sizes, in any order: the limits hold at all times, nobody waits for ever, and nothing remains.
+// TestMemoryIsBounded has many streams bring and take back frames of all sizes, in any order: the
+// limits hold at all times, nobody waits for ever, and nothing remains.
 func TestMemoryIsBounded(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -101,7 +103,8 @@ func TestMemoryIsBounded(t *testing.T) {
 	}
 }
 
-// TestManyClients has far more clients write than there is memory for, to chunks of which one in three gets nowhere for a while: what is inside a server never exceeds the limit.
+// TestManyClients has far more clients write than there is memory for, to chunks of which one in
+// three gets nowhere for a while: what is inside a server never exceeds the limit.
 func TestManyClients(t *testing.T) {
 	const limit, clients = 16 * dfs.MiB, 60
 	inBubble(t, 3, func(c *Config) { c.FrameMemory = limit }, func(w *world) {

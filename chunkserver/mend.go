@@ -10,13 +10,15 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// mend makes the damaged replica here whole, with the blocks that other replicas have good. Reads and writes go on.
+// mend makes the damaged replica here whole, with the blocks that other replicas have good. Reads
+// and writes go on.
 func (c *chunk) mend(ctx context.Context) error {
 	v, err := c.readable(ctx, 0)
 	if err != nil {
 		return err
 	}
-	// With all that the log holds committed, the store can tell the chunk's bytes from the mutations that made them.
+	// With all that the log holds committed, the store can tell the chunk's bytes from the
+	// mutations that made them.
 	if v.primary {
 		err = v.rep.SetCommitted(v.committed)
 	} else if upTo, dirtyErr := v.rep.DirtyUpTo(0, dfs.MaxChunkSize); dirtyErr != nil {
@@ -48,7 +50,9 @@ func (c *chunk) mend(ctx context.Context) error {
 	return nil
 }
 
-// readElsewhere returns n bytes at off, all in one block, from the first other replica of the configuration that has them good. Bytes beyond the chunk's end, which was cut meanwhile, are zero.
+// readElsewhere returns n bytes at off, all in one block, from the first other replica of the
+// configuration that has them good. Bytes beyond the chunk's end, which was cut meanwhile, are
+// zero.
 func (c *chunk) readElsewhere(ctx context.Context, cfg *chunkConfig, off, n int64) ([]byte, error) {
 	err := dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s has no other replica", c.id)
 	for _, server := range cfg.replicas {

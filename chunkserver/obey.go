@@ -8,14 +8,16 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Which master this server obeys (docs/adr/0037-backup-and-restore.md). The index of a cluster's master only grows, also by a restore. One that is behind what another has said here is an
-// old copy, or the one that was replaced.
+// Which master this server obeys (docs/adr/0037-backup-and-restore.md). The index of a cluster's
+// master only grows, also by a restore. One that is behind what another has said here is an old
+// copy, or the one that was replaced.
 
 const (
 	// obeyedEvery is how often a growing index is noted on the disks. An image of a disk that is
 	// younger than some of these is not told from the disk.
 	obeyedEvery = 20 * time.Second
-	// obeyedJump is a step that only a restored master makes: it is noted before that master is obeyed.
+	// obeyedJump is a step that only a restored master makes: it is noted before that master is
+	// obeyed.
 	obeyedJump = 1 << 30
 )
 

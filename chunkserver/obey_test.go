@@ -8,7 +8,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Once a server has obeyed a master that was restored, whose index is far above all before, the one before is not obeyed any more, not even by the server's next process.
+// Once a server has obeyed a master that was restored, whose index is far above all before, the one
+// before is not obeyed any more, not even by the server's next process.
 func TestOldMasterIsNotObeyed(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		tell := func(index uint64) {
@@ -48,7 +49,8 @@ func TestOldMasterIsNotObeyed(t *testing.T) {
 	})
 }
 
-// A server that can only be read from any more, because its disk was condemned, obeys a restored master all the same: what it has may be the last replicas.
+// A server that can only be read from any more, because its disk was condemned, obeys a restored
+// master all the same: what it has may be the last replicas.
 func TestCondemnedServerObeys(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		nd := w.nodes[0]

@@ -16,9 +16,10 @@ import (
 // maxTries is how many activations one frame may cause before it is given back to its client.
 const maxTries = 3
 
-// orderLocked takes the first frame of the queue, a client's, as the chunk's primary: checks it, recognises a
-// repetition, gives it the next seq, sends it down the chain and appends it to the log. It may instead leave the frame
-// where it is and begin activation. The caller holds the token and mu, which is unlocked.
+// orderLocked takes the first frame of the queue, a client's, as the chunk's primary: checks it,
+// recognises a repetition, gives it the next seq, sends it down the chain and appends it to the
+// log. It may instead leave the frame where it is and begin activation. The caller holds the token
+// and mu, which is unlocked.
 func (c *chunk) orderLocked(w *work) {
 	h := w.client
 	now := c.srv.boot.Now()
@@ -111,8 +112,8 @@ func (c *chunk) answerRepeat(w *work, rep *store.Replica) bool {
 	return true
 }
 
-// commitMutation gives w.mutation the next seq, sends it to the successor, appends it, and notes that it is in the
-// log here. The caller holds the token.
+// commitMutation gives w.mutation the next seq, sends it to the successor, appends it, and notes
+// that it is in the log here. The caller holds the token.
 func (c *chunk) commitMutation(w *work, length int64) {
 	m := &w.mutation
 	switch m.Kind {
@@ -121,7 +122,8 @@ func (c *chunk) commitMutation(w *work, length int64) {
 	case store.KindTruncate:
 		length = m.Off
 	}
-	// With little room left, the log here goes first, so that a full disk refuses the client instead of breaking the chain.
+	// With little room left, the log here goes first, so that a full disk refuses the client
+	// instead of breaking the chain.
 	if c.srv.lowSpace.Load() {
 		c.appendFirst(w, length)
 		return
@@ -214,8 +216,8 @@ func (c *chunk) appendFirst(w *work, length int64) {
 	w.release()
 }
 
-// handOn asks the master for another primary, as the disk here is full, and returns what the client is
-// told: to write there, or that there is no room anywhere.
+// handOn asks the master for another primary, as the disk here is full, and returns what the client
+// is told: to write there, or that there is no room anywhere.
 func (c *chunk) handOn(version dfs.Version, full error) error {
 	cfg, err := c.srv.reportFailure(c.srv.ctx, c.id, failure{server: c.srv.ID(), version: version, reason: full.Error(), full: true})
 	if err != nil || cfg.primary() == c.srv.ID() {
@@ -224,7 +226,8 @@ func (c *chunk) handOn(version dfs.Version, full error) error {
 	return dfserr.Errorf(dfserr.ErrNotPrimary, "chunk %s: %v", c.id, full)
 }
 
-// sendLocked gives the mutation to the successors' streams, in order of seq. The caller holds the token, and calls flushSent without mu.
+// sendLocked gives the mutation to the successors' streams, in order of seq. The caller holds the
+// token, and calls flushSent without mu.
 func (c *chunk) sendLocked(w *work) {
 	c.sentTo = c.sentTo[:0]
 	c.chooseWayLocked(w.frame.Len())
@@ -265,8 +268,8 @@ func (c *chunk) appendedLocked(m *store.Mutation, length int64) {
 	}
 }
 
-// appendFailedLocked notes that a mutation, which others may have, could not be put into the log here: this replica
-// is lost to its configuration.
+// appendFailedLocked notes that a mutation, which others may have, could not be put into the log
+// here: this replica is lost to its configuration.
 func (c *chunk) appendFailedLocked(seq dfs.Seq, err error) {
 	kept := c.pending[:0]
 	for _, p := range c.pending {
@@ -281,7 +284,8 @@ func (c *chunk) appendFailedLocked(seq dfs.Seq, err error) {
 	c.breakLocked(&failure{server: c.srv.ID(), version: c.promised, reason: err.Error(), corrupt: errors.Is(err, dfserr.ErrCorrupt)})
 }
 
-// asRefresh makes a failure of this replica into an error that sends the client to the next configuration.
+// asRefresh makes a failure of this replica into an error that sends the client to the next
+// configuration.
 func asRefresh(err error) error {
 	switch dfserr.ClassOf(err) {
 	case dfserr.Refresh, dfserr.Backoff:
@@ -332,7 +336,8 @@ func (c *chunk) downRefusedLocked(err error, server dfs.ServerID) {
 		return
 	}
 	c.srv.log.Warn("replica refused a mutation", "chunk", c.id, "version", c.promised, "server", server, "error", err)
-	// A replica that lost its preparation, after a restart, is prepared again; anything else is for the master.
+	// A replica that lost its preparation, after a restart, is prepared again; anything else is for
+	// the master.
 	if errors.Is(err, dfserr.ErrLeaseExpired) || errors.Is(err, dfserr.ErrStaleVersion) || errors.Is(err, dfserr.ErrBusy) {
 		c.breakLocked(nil)
 		return
@@ -355,7 +360,8 @@ func (c *chunk) downFailed(d *downstream, err error) {
 	c.downLostLocked(l.server, err)
 }
 
-// downLostLocked handles mutations that will not be acknowledged because a successor cannot be reached.
+// downLostLocked handles mutations that will not be acknowledged because a successor cannot be
+// reached.
 func (c *chunk) downLostLocked(next dfs.ServerID, err error) {
 	c.srv.log.Warn("successor failed", "chunk", c.id, "version", c.promised, "server", next, "error", err)
 	if c.role == rolePrimary {
@@ -365,7 +371,8 @@ func (c *chunk) downLostLocked(next dfs.ServerID, err error) {
 	c.failUpstreamLocked(dfserr.Errorf(dfserr.ErrUnavailable, "forward to chunkserver %s: %v", next, err), next)
 }
 
-// failUpstreamLocked tells the predecessor that mutations are lost here or further down, and takes no more of them.
+// failUpstreamLocked tells the predecessor that mutations are lost here or further down, and takes
+// no more of them.
 func (c *chunk) failUpstreamLocked(err error, server dfs.ServerID) {
 	up, link := c.upstream, c.linkLocked()
 	c.breakLocked(nil)
@@ -379,7 +386,8 @@ func (c *chunk) linkLocked() *dfsv1.ForwardHeader {
 	return &dfsv1.ForwardHeader{Chunk: uint64(c.id), Version: uint64(c.promised), Activation: c.activation}
 }
 
-// shape checks a client's frame and makes a mutation, without version and seq, of it. end is where an append goes at the earliest.
+// shape checks a client's frame and makes a mutation, without version and seq, of it. end is where
+// an append goes at the earliest.
 func shape(m *store.Mutation, w *work, chunkSize, end int64) error {
 	h, n := w.client, int64(w.frame.Len())
 	bad := func(format string, args ...any) error { return dfserr.Errorf(dfserr.ErrInvalid, format, args...) }

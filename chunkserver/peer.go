@@ -10,7 +10,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// configFor checks a configuration that a peer or the master sent to this server as one of its replicas.
+// configFor checks a configuration that a peer or the master sent to this server as one of its
+// replicas.
 func (s *Server) configFor(ctx context.Context, w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 	cfg, err := parseConfig(w)
 	if err != nil {
@@ -22,8 +23,8 @@ func (s *Server) configFor(ctx context.Context, w *dfsv1.ChunkConfig) (*chunkCon
 	return cfg, s.genuine(ctx, cfg)
 }
 
-// Prepare binds this replica to one activation by a primary: from now on it refuses lower versions and other
-// activations. It says how far the log reaches.
+// Prepare binds this replica to one activation by a primary: from now on it refuses lower versions
+// and other activations. It says how far the log reaches.
 func (h *handlers) Prepare(ctx context.Context, req *dfsv1.PrepareRequest) (*dfsv1.PrepareReply, error) {
 	s := h.srv
 	cfg, err := s.configFor(ctx, req.GetConfig())
@@ -45,7 +46,8 @@ func (h *handlers) Prepare(ctx context.Context, req *dfsv1.PrepareRequest) (*dfs
 		return nil, err
 	}
 	if !s.members.knows(cfg.replicas) {
-		// A server that has just joined: the master's answer has its address. Without it the chain breaks here and is made anew.
+		// A server that has just joined: the master's answer has its address. Without it the chain
+		// breaks here and is made anew.
 		if _, err := s.lookupConfig(ctx, cfg.chunk); err != nil {
 			s.log.Debug("addresses of a configuration not learnt", "chunk", cfg.chunk, "error", err)
 		}
@@ -123,7 +125,8 @@ func (c *chunk) prepare(cfg *chunkConfig, req *dfsv1.PrepareRequest) (*dfsv1.Pre
 	return reply, nil
 }
 
-// inStepLocked makes a secondary ready for the mutations after those in its log, which is as long as the primary's.
+// inStepLocked makes a secondary ready for the mutations after those in its log, which is as long
+// as the primary's.
 func (c *chunk) inStepLocked(state store.State) {
 	c.run = run{ready: true, localSeq: state.LastSeq, sentSeq: state.LastSeq, committed: min(state.Committed, state.LastSeq)}
 }
@@ -231,7 +234,8 @@ func (h *handlers) Committed(ctx context.Context, req *dfsv1.CommittedRequest) (
 	return &dfsv1.CommittedReply{CommittedSeq: uint64(c.committed), Activation: v.activation}, nil
 }
 
-// prepareAgain has an active primary prepare its replicas anew, because one of them has forgotten that it was.
+// prepareAgain has an active primary prepare its replicas anew, because one of them has forgotten
+// that it was.
 func (c *chunk) prepareAgain(version dfs.Version, server dfs.ServerID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,7 +13,8 @@ import (
 
 // What others say that a master has said (docs/adr/0040-users-and-permits.md).
 
-// permitted returns an error when the client that makes a call may not read, or write, a chunk. One that may ask on behalf of some users only needs a permit.
+// permitted returns an error when the client that makes a call may not read, or write, a chunk. One
+// that may ask on behalf of some users only needs a permit.
 func (s *Server) permitted(ctx context.Context, chunk dfs.ChunkID, permit []byte, write bool) error {
 	v, _ := rpc.Caller(ctx).(*auth.Visitor)
 	if !v.Limited() {
@@ -79,7 +80,8 @@ func (s *Server) genuine(ctx context.Context, cfg *chunkConfig) error {
 	return dfserr.Errorf(dfserr.ErrNoPermit, "configuration of chunk %s version %d, which no master has made", cfg.chunk, cfg.version)
 }
 
-// fromPrimary returns an error when a chunkserver acts as the primary of a configuration and is not.
+// fromPrimary returns an error when a chunkserver acts as the primary of a configuration and is
+// not.
 func fromPrimary(ctx context.Context, cfg *chunkConfig) error {
 	if from := otherServer(ctx); from != 0 && from != cfg.primary() {
 		return dfserr.Errorf(dfserr.ErrNoPermit, "chunkserver %s acts as the primary of chunk %s version %d", from, cfg.chunk, cfg.version)
@@ -87,7 +89,8 @@ func fromPrimary(ctx context.Context, cfg *chunkConfig) error {
 	return nil
 }
 
-// mayRead returns an error when whoever makes a call, a client or another chunkserver, may not read a chunk.
+// mayRead returns an error when whoever makes a call, a client or another chunkserver, may not read
+// a chunk.
 func (s *Server) mayRead(ctx context.Context, id dfs.ChunkID, permit []byte) error {
 	if err := s.permitted(ctx, id, permit, false); err != nil {
 		return err
@@ -95,7 +98,8 @@ func (s *Server) mayRead(ctx context.Context, id dfs.ChunkID, permit []byte) err
 	return s.shares(ctx, id, nil)
 }
 
-// shares returns an error when another chunkserver asks for a chunk of which it has no replica, and is not to get one. What is known here may be out of date, so the master says.
+// shares returns an error when another chunkserver asks for a chunk of which it has no replica, and
+// is not to get one. What is known here may be out of date, so the master says.
 func (s *Server) shares(ctx context.Context, id dfs.ChunkID, permit []byte) error {
 	from := otherServer(ctx)
 	if from == 0 {
@@ -111,7 +115,8 @@ func (s *Server) shares(ctx context.Context, id dfs.ChunkID, permit []byte) erro
 	return err
 }
 
-// maySee is permitted for a question about a replica. Everybody may ask about none, which tells who answers; what costs more than an answer is up to masters.
+// maySee is permitted for a question about a replica. Everybody may ask about none, which tells who
+// answers; what costs more than an answer is up to masters.
 func (s *Server) maySee(ctx context.Context, req *dfsv1.ChunkStatRequest) error {
 	if v, _ := rpc.Caller(ctx).(*auth.Visitor); v.Limited() && (req.GetVerify() || req.GetHoldAppends()) {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s has a replica verified, or appends held back", v.Member)

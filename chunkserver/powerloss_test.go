@@ -35,7 +35,8 @@ func (p powered) losePower(w *world, nodes ...*node) {
 	time.Sleep(testInterval + time.Second)
 }
 
-// halfLost makes a chunk of whose last, acknowledged, mutation only the last node still has anything.
+// halfLost makes a chunk of whose last, acknowledged, mutation only the last node still has
+// anything.
 func halfLost(w *world, p powered) (v uint64, want []byte) {
 	w.master.configure(testChunk, nil, w.nodes...)
 	wr := w.writer(w.nodes[0])
@@ -58,7 +59,8 @@ func halfLost(w *world, p powered) (v uint64, want []byte) {
 	return v, want
 }
 
-// A replica that agrees with its primary's log is not in step while a third may have more: two machines have lost power, and the third is slow to answer.
+// A replica that agrees with its primary's log is not in step while a third may have more: two
+// machines have lost power, and the third is slow to answer.
 func TestReadWhileLongestLogIsSought(t *testing.T) {
 	p := powered{}
 	inBubble(t, 3, p.tune, func(w *world) {
@@ -79,7 +81,8 @@ func TestReadWhileLongestLogIsSought(t *testing.T) {
 	})
 }
 
-// The same, with an activation that is broken off: the second replica goes on as if it were in step, which it was not, or, once its state was dropped, remembers that.
+// The same, with an activation that is broken off: the second replica goes on as if it were in
+// step, which it was not, or, once its state was dropped, remembers that.
 func TestReadAfterBrokenActivation(t *testing.T) {
 	for _, forgotten := range []bool{false, true} {
 		t.Run(fmt.Sprint("forgotten ", forgotten), func(t *testing.T) {
@@ -124,7 +127,8 @@ func TestReadOfNewChunkAfterPowerLoss(t *testing.T) {
 	})
 }
 
-// A replica is fenced, because its chunk was cut off, while it asks its primary what is committed in order to be mended.
+// A replica is fenced, because its chunk was cut off, while it asks its primary what is committed
+// in order to be mended.
 func TestFencedWhileMended(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()

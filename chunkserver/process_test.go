@@ -367,8 +367,8 @@ func TestCorruptReplicaIsReportedAndReplaced(t *testing.T) {
 	}
 }
 
-// TestDamagedReplicasServeTheRest: replicas with damage take part in everything, as before, but for their bad bytes. The master hears of them, also one that has
-// just started.
+// TestDamagedReplicasServeTheRest: replicas with damage take part in everything, as before, but for
+// their bad bytes. The master hears of them, also one that has just started.
 func TestDamagedReplicasServeTheRest(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -412,7 +412,8 @@ func TestDamagedReplicasServeTheRest(t *testing.T) {
 	})
 }
 
-// TestMend: each of three replicas is made whole from the others while the chunk is written, but for a block that is bad in all.
+// TestMend: each of three replicas is made whole from the others while the chunk is written, but
+// for a block that is bad in all.
 func TestMend(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		inBubble(t, 3, nil, func(w *world) {
@@ -484,7 +485,8 @@ func TestDeleteKeepsNewerReplicas(t *testing.T) {
 	})
 }
 
-// Replicas of deleted chunks are kept for a while: they count as free, can be read for a minute, and are there when another master needs them.
+// Replicas of deleted chunks are kept for a while: they count as free, can be read for a minute,
+// and are there when another master needs them.
 func TestKeepDeletedReplicas(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -735,8 +737,8 @@ func TestDisksOfAnother(t *testing.T) {
 	}
 }
 
-// TestAnotherClustersMaster: a chunkserver that meets the master of another cluster says so, and what
-// to do.
+// TestAnotherClustersMaster: a chunkserver that meets the master of another cluster says so, and
+// what to do.
 func TestAnotherClustersMaster(t *testing.T) {
 	admit := func(cluster dfs.ClusterID, role auth.Role, id string) *auth.Holder {
 		ca, err := auth.NewCA(cluster, time.Now())

@@ -15,7 +15,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// maxRereads bounds how often one frame of a read is begun again because the chunk changed hands meanwhile.
+// maxRereads bounds how often one frame of a read is begun again because the chunk changed hands
+// meanwhile.
 const maxRereads = 8
 
 // view is a replica's right to answer, as of one instant.
@@ -72,7 +73,8 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	header := new(dfsv1.ReadHeader)
 	off, end := req.GetOffset(), req.GetOffset()+req.GetLength()
 	for {
-		// After the first frame, frames begin at block boundaries, so that stored checksums serve as they are.
+		// After the first frame, frames begin at block boundaries, so that stored checksums serve
+		// as they are.
 		n := min(end-off, dfs.FrameSize-off%dfs.BlockSize)
 		res, length, err := c.readFrame(stream.Context(), dfs.Version(req.GetVersion()), off, n)
 		if err != nil {
@@ -99,8 +101,8 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	}
 }
 
-// readFrame reads n bytes, or those up to the chunk's end, as a committed state shows them, and returns the chunk's committed
-// length with them.
+// readFrame reads n bytes, or those up to the chunk's end, as a committed state shows them, and
+// returns the chunk's committed length with them.
 func (c *chunk) readFrame(ctx context.Context, version dfs.Version, off, n int64) (*store.ReadResult, int64, error) {
 	var res *store.ReadResult
 	length, err := c.look(ctx, version, off, n, func(rep *store.Replica) (seen store.Seen, err error) {
@@ -118,8 +120,8 @@ func (c *chunk) readFrame(ctx context.Context, version dfs.Version, off, n int64
 	return res, length, nil
 }
 
-// look has at the replica look at n bytes from off, again until what it has seen is a committed state, and returns the chunk's length in that
-// state.
+// look has at the replica look at n bytes from off, again until what it has seen is a committed
+// state, and returns the chunk's length in that state.
 func (c *chunk) look(ctx context.Context, version dfs.Version, off, n int64, at func(*store.Replica) (store.Seen, error)) (int64, error) {
 	for range maxRereads {
 		v, err := c.readable(ctx, version)
@@ -136,8 +138,9 @@ func (c *chunk) look(ctx context.Context, version dfs.Version, off, n int64, at 
 			return 0, c.noticeDamage(err)
 		}
 		length := seen.CommittedLength
-		// Mutations that are not known to be committed matter when they change the bytes, or the length and the read
-		// reaches that far. With all that the log held committed, the bytes and the length are a committed state.
+		// Mutations that are not known to be committed matter when they change the bytes, or the
+		// length and the read reaches that far. With all that the log held committed, the bytes and
+		// the length are a committed state.
 		if seen.DirtyUpTo != 0 || (off+n > seen.CommittedLength && seen.Length > seen.CommittedLength) {
 			length = seen.Length
 			upTo, err := v.rep.DirtyUpTo(0, dfs.MaxChunkSize)
@@ -166,7 +169,8 @@ func (c *chunk) look(ctx context.Context, version dfs.Version, off, n int64, at 
 	return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "read of chunk %s: its configuration keeps changing", c.id)
 }
 
-// cutResult drops the bytes from length on, which an uncommitted mutation beyond them has made part of the chunk.
+// cutResult drops the bytes from length on, which an uncommitted mutation beyond them has made part
+// of the chunk.
 func cutResult(res *store.ReadResult, off, length int64) {
 	keep := max(0, length-off)
 	if keep >= int64(len(res.Data)) {
@@ -180,8 +184,8 @@ func cutResult(res *store.ReadResult, off, length int64) {
 	}
 }
 
-// settle waits until a mutation seen in a view is committed: at the primary for its acknowledgement, elsewhere by
-// asking the primary.
+// settle waits until a mutation seen in a view is committed: at the primary for its
+// acknowledgement, elsewhere by asking the primary.
 func (c *chunk) settle(ctx context.Context, v view, seq dfs.Seq) error {
 	if v.primary {
 		return c.awaitCommit(ctx, v, seq)
@@ -234,7 +238,8 @@ func (c *chunk) awaitCommit(ctx context.Context, v view, seq dfs.Seq) error {
 	}
 }
 
-// readable returns a view of at least the given version, finding out this replica's standing when it is not known.
+// readable returns a view of at least the given version, finding out this replica's standing when
+// it is not known.
 func (c *chunk) readable(ctx context.Context, version dfs.Version) (view, error) {
 	for range maxRereads {
 		now := c.srv.boot.Now()
@@ -255,7 +260,8 @@ func (c *chunk) readable(ctx context.Context, version dfs.Version) (view, error)
 	return view{}, dfserr.Errorf(dfserr.ErrStaleVersion, "read of chunk %s version %d: this replica is not of that version", c.id, version)
 }
 
-// primaryView returns a view of this server as the active primary, of at least the given version, becoming it when necessary.
+// primaryView returns a view of this server as the active primary, of at least the given version,
+// becoming it when necessary.
 func (c *chunk) primaryView(ctx context.Context, version dfs.Version) (view, error) {
 	for range maxTries {
 		now := c.srv.boot.Now()
@@ -283,7 +289,8 @@ func (c *chunk) resolveAgain(ctx context.Context) error {
 	return f.wait(ctx)
 }
 
-// resolveLocked begins finding out, from the master and the primary, what this replica is, or joins that.
+// resolveLocked begins finding out, from the master and the primary, what this replica is, or joins
+// that.
 func (c *chunk) resolveLocked() *flight {
 	if c.resolving != nil {
 		return c.resolving
@@ -302,8 +309,8 @@ func (c *chunk) resolveLocked() *flight {
 	return f
 }
 
-// resolve learns the committed configuration by a question asked in the present serving period. The primary of it
-// becomes active; another replica has the primary bring it into step unless it is.
+// resolve learns the committed configuration by a question asked in the present serving period. The
+// primary of it becomes active; another replica has the primary bring it into step unless it is.
 func (c *chunk) resolve(ctx context.Context) error {
 	c.mu.Lock()
 	primary := c.role == rolePrimary
@@ -375,7 +382,8 @@ func (c *chunk) prepared(version dfs.Version) bool {
 	return c.role == roleSecondary && c.ready && c.promised == version
 }
 
-// heard takes the news that the primary is active under an activation; 0: one of an older build, which does not say under which.
+// heard takes the news that the primary is active under an activation; 0: one of an older build,
+// which does not say under which.
 func (c *chunk) heard(activation uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -384,7 +392,8 @@ func (c *chunk) heard(activation uint64) {
 	}
 }
 
-// leaderFailed reports a primary whose process cannot be reached or does not answer; the result then wraps errLeaderGone. Otherwise it returns err.
+// leaderFailed reports a primary whose process cannot be reached or does not answer; the result
+// then wraps errLeaderGone. Otherwise it returns err.
 func (c *chunk) leaderFailed(ctx context.Context, primary dfs.ServerID, version dfs.Version, err error) error {
 	if !errors.Is(err, dfserr.ErrUnavailable) && !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
 		return err

@@ -18,8 +18,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestCutOffReplicaServesNothingStale puts a secondary out of reach of master and chain, has the others go on, and checks that
-// it refuses reads from the moment the new configuration can acknowledge, also after it has come back.
+// TestCutOffReplicaServesNothingStale puts a secondary out of reach of master and chain, has the
+// others go on, and checks that it refuses reads from the moment the new configuration can
+// acknowledge, also after it has come back.
 func TestCutOffReplicaServesNothingStale(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -54,7 +55,8 @@ func TestCutOffReplicaServesNothingStale(t *testing.T) {
 	})
 }
 
-// TestSuspendedMachine suspends a chunkserver's machine for a minute, in which others write. To the server no time has passed; it must serve nothing from before, and take no write as a primary.
+// TestSuspendedMachine suspends a chunkserver's machine for a minute, in which others write. To the
+// server no time has passed; it must serve nothing from before, and take no write as a primary.
 func TestSuspendedMachine(t *testing.T) {
 	for i, role := range []string{"primary", "secondary"} {
 		t.Run(role, func(t *testing.T) {
@@ -101,8 +103,8 @@ func TestSuspendedMachine(t *testing.T) {
 	}
 }
 
-// TestLiveReplicaLeftOut leaves a replica out while its server is well: the master ends its serving period, and the server
-// asks again.
+// TestLiveReplicaLeftOut leaves a replica out while its server is well: the master ends its serving
+// period, and the server asks again.
 func TestLiveReplicaLeftOut(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -116,7 +118,8 @@ func TestLiveReplicaLeftOut(t *testing.T) {
 	})
 }
 
-// TestPausedPrimary stops a primary's network, has another one take over, and lets the old one run again.
+// TestPausedPrimary stops a primary's network, has another one take over, and lets the old one run
+// again.
 func TestPausedPrimary(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -147,14 +150,15 @@ func TestPausedPrimary(t *testing.T) {
 	})
 }
 
-// TestDirtyReads delays the last replica's acknowledgements and reads meanwhile: a replica answers only with what is
-// committed by then, and no later read, anywhere, shows older bytes.
+// TestDirtyReads delays the last replica's acknowledgements and reads meanwhile: a replica answers
+// only with what is committed by then, and no later read, anywhere, shows older bytes.
 func TestDirtyReads(t *testing.T) {
 	t.Run("spread", func(t *testing.T) { testDirtyReads(t, 0, "cs1") })
 	t.Run("chain", func(t *testing.T) { testDirtyReads(t, -1, "cs2") })
 }
 
-// testDirtyReads has the last of three replicas, cs3, get its mutations from the server on host before.
+// testDirtyReads has the last of three replicas, cs3, get its mutations from the server on host
+// before.
 func testDirtyReads(t *testing.T, spreadBelow int64, before string) {
 	inBubble(t, 3, func(c *Config) { c.SpreadBelow = spreadBelow }, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -217,8 +221,8 @@ func testDirtyReads(t *testing.T, spreadBelow int64, before string) {
 	})
 }
 
-// TestSupersededPrimaryCannotAck keeps a primary that can reach the chain, but not the master, from acknowledging once another
-// configuration is in use.
+// TestSupersededPrimaryCannotAck keeps a primary that can reach the chain, but not the master, from
+// acknowledging once another configuration is in use.
 func TestSupersededPrimaryCannotAck(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -242,9 +246,10 @@ func TestSupersededPrimaryCannotAck(t *testing.T) {
 	})
 }
 
-// TestHistoryUnderFaults has writers and readers use one chunk while servers are killed, cut off and brought back, and checks that the
-// registers read are linearizable: a read returns a value that was written no later than the read ended, and none older
-// than what was acknowledged, or read, before it began.
+// TestHistoryUnderFaults has writers and readers use one chunk while servers are killed, cut off
+// and brought back, and checks that the registers read are linearizable: a read returns a value
+// that was written no later than the read ended, and none older than what was acknowledged, or
+// read, before it began.
 func TestHistoryUnderFaults(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -1,9 +1,14 @@
 package chunkserver
 
-// The first read of a chunk that nobody uses need not wake it, which takes a lease for its primary and a message to every other replica (docs/adr/0047-resting-chunks.md). A mutation is acknowledged only when every replica of the
-// configuration has it, and none takes one before it was prepared. So a replica that was in step with the present configuration, and that nobody has prepared since, has all that was ever acknowledged.
+// The first read of a chunk that nobody uses need not wake it, which takes a lease for its primary
+// and a message to every other replica (docs/adr/0047-resting-chunks.md). A mutation is
+// acknowledged only when every replica of the configuration has it, and none takes one before it
+// was prepared. So a replica that was in step with the present configuration, and that nobody has
+// prepared since, has all that was ever acknowledged.
 
-// rests makes this replica a reader, if it was in step with a configuration that the master has just confirmed, and reports whether it is. After a start that is not known: the end of a log may have gone with the power.
+// rests makes this replica a reader, if it was in step with a configuration that the master has
+// just confirmed, and reports whether it is. After a start that is not known: the end of a log may
+// have gone with the power.
 func (c *chunk) rests(cfg *chunkConfig, period uint64) bool {
 	rep, err := c.open()
 	if err != nil || rep.InStep() != cfg.version {

@@ -12,7 +12,8 @@ func (m *fakeMaster) leases() int {
 	return m.grants
 }
 
-// TestReadOfRestingChunk: reads wake nobody while a chunk rests, at whichever replica; writes do, and what they acknowledge is read everywhere.
+// TestReadOfRestingChunk: reads wake nobody while a chunk rests, at whichever replica; writes do,
+// and what they acknowledge is read everywhere.
 func TestReadOfRestingChunk(t *testing.T) {
 	tune := func(c *Config) { c.IdleRelease = 5 * time.Second }
 	inBubble(t, 3, tune, func(w *world) {
@@ -40,7 +41,8 @@ func TestReadOfRestingChunk(t *testing.T) {
 	})
 }
 
-// TestReadAfterStart: a process that has just started does not know whether it has all of a chunk, and asks.
+// TestReadAfterStart: a process that has just started does not know whether it has all of a chunk,
+// and asks.
 func TestReadAfterStart(t *testing.T) {
 	tune := func(c *Config) { c.IdleRelease = 5 * time.Second }
 	inBubble(t, 3, tune, func(w *world) {

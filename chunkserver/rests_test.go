@@ -44,7 +44,8 @@ func (nd *node) rests(t *testing.T, chunk uint64) bool {
 	return rep.Rests()
 }
 
-// Who reads a replica in a pack leaves it there, also the first after a restart, for whom its primary prepares all others.
+// Who reads a replica in a pack leaves it there, also the first after a restart, for whom its
+// primary prepares all others.
 func TestReadLeavesPacks(t *testing.T) {
 	tune := func(cfg *Config) { cfg.PackAfter, cfg.PackLeast = 5*time.Second, 1 }
 	inBubble(t, 3, tune, func(w *world) {
@@ -71,7 +72,8 @@ func TestReadLeavesPacks(t *testing.T) {
 	})
 }
 
-// The first write to a replica in a pack makes nobody wait who writes to another one over the same stream.
+// The first write to a replica in a pack makes nobody wait who writes to another one over the same
+// stream.
 func TestRestingHoldsUpNobody(t *testing.T) {
 	for _, packs := range []bool{false, true} {
 		var takes atomic.Int64

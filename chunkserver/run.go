@@ -7,8 +7,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// run is what is true of a replica in step, from when it becomes so until the activation or the configuration changes. The next one replaces it as a whole. Clients that wait
-// outlive it: the next activation answers them. chunk.mu guards it.
+// run is what is true of a replica in step, from when it becomes so until the activation or the
+// configuration changes. The next one replaces it as a whole. Clients that wait outlive it: the
+// next activation answers them. chunk.mu guards it.
 type run struct {
 	ready       bool    // false once it is over: the rest is then how it ended
 	began       dfs.Seq // of a primary: the last in the log when the activation began
@@ -32,7 +33,8 @@ type run struct {
 	unsynced    []unsynced     // committed, and acknowledged when they are on stable storage; ascending by seq but for repetitions
 }
 
-// completeLocked notes that the log has everything that was acknowledged, and not only what the primary had when it began.
+// completeLocked notes that the log has everything that was acknowledged, and not only what the
+// primary had when it began.
 func (c *chunk) completeLocked() {
 	if !c.complete {
 		c.complete = true
@@ -40,7 +42,8 @@ func (c *chunk) completeLocked() {
 	}
 }
 
-// stopLocked ends the run, if there is one: its streams are used no more, and who waits for a sync is answered.
+// stopLocked ends the run, if there is one: its streams are used no more, and who waits for a sync
+// is answered.
 func (c *chunk) stopLocked() {
 	c.ready = false
 	c.detachLocked()

@@ -44,9 +44,10 @@ func (s *serving) holds(period uint64, now boottime.Instant) bool {
 	return ok && p == period
 }
 
-// grant notes a reply to a heartbeat sent at sentAt. A lease that had run out, or that this one comes too late to continue,
-// begins a new period. So does the first grant on a stream: another master may not know what the one before has put out of
-// configurations. A margin is taken off for clocks that run at different rates.
+// grant notes a reply to a heartbeat sent at sentAt. A lease that had run out, or that this one
+// comes too late to continue, begins a new period. So does the first grant on a stream: another
+// master may not know what the one before has put out of configurations. A margin is taken off for
+// clocks that run at different rates.
 func (s *serving) grant(sentAt boottime.Instant, lease time.Duration, first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,7 +79,8 @@ func (s *serving) end() {
 	s.state.Store(&servingState{period: s.state.Load().period})
 }
 
-// refuse ends the lease, and has nobody wait for another: the masters do not know this chunkserver any more.
+// refuse ends the lease, and has nobody wait for another: the masters do not know this chunkserver
+// any more.
 func (s *serving) refuse(err error) {
 	s.end()
 	s.mu.Lock()

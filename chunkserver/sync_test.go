@@ -14,7 +14,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestSyncUnanswered cuts off what a replica says while nothing but a sync is under way: the replica is reported after a second, and the sync is done with the others, once the lost one
+// TestSyncUnanswered cuts off what a replica says while nothing but a sync is under way: the
+// replica is reported after a second, and the sync is done with the others, once the lost one
 // cannot serve any more.
 func TestSyncUnanswered(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
@@ -81,8 +82,8 @@ func wish(v uint64, off int64, data []byte, request uint64) *dfsv1.WriteHeader {
 	return h
 }
 
-// TestSyncWithWrite has small writes synced in the same round trip, by any number of replicas, repetitions included. Other writes and those that go along the
-// chain are acknowledged as usual.
+// TestSyncWithWrite has small writes synced in the same round trip, by any number of replicas,
+// repetitions included. Other writes and those that go along the chain are acknowledged as usual.
 func TestSyncWithWrite(t *testing.T) {
 	for n := 1; n <= 3; n++ {
 		inBubble(t, n, nil, func(w *world) {
@@ -128,8 +129,9 @@ func TestSyncWithWrite(t *testing.T) {
 	}
 }
 
-// TestSlowSyncHoldsNothingBack stops the fsyncs of one server: what is written with the wish to be synced is acknowledged all the same, soon, as not synced; nobody is given up, and what
-// others write meanwhile is not held up at all.
+// TestSlowSyncHoldsNothingBack stops the fsyncs of one server: what is written with the wish to be
+// synced is acknowledged all the same, soon, as not synced; nobody is given up, and what others
+// write meanwhile is not held up at all.
 func TestSlowSyncHoldsNothingBack(t *testing.T) {
 	for position := range 3 {
 		hold, waits := new(atomic.Pointer[chan struct{}]), new(atomic.Int32)
@@ -174,7 +176,8 @@ func TestSlowSyncHoldsNothingBack(t *testing.T) {
 	}
 }
 
-// TestFsyncErrorWithWrite fails the fsync that a write asked for, at each position: the replica is lost, and the write is acknowledged by the others.
+// TestFsyncErrorWithWrite fails the fsync that a write asked for, at each position: the replica is
+// lost, and the write is acknowledged by the others.
 func TestFsyncErrorWithWrite(t *testing.T) {
 	for position := range 3 {
 		inBubble(t, 3, nil, func(w *world) {
@@ -217,7 +220,8 @@ func TestFsyncErrorWithWrite(t *testing.T) {
 	}
 }
 
-// TestSyncTellsTheTail: a primary says that the file ends in its chunk from when it has the master's word for an append until that is taken back, or its lease is over.
+// TestSyncTellsTheTail: a primary says that the file ends in its chunk from when it has the
+// master's word for an append until that is taken back, or its lease is over.
 func TestSyncTellsTheTail(t *testing.T) {
 	inBubble(t, 3, func(c *Config) { c.IdleRelease = time.Hour }, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -248,7 +252,8 @@ func TestSyncTellsTheTail(t *testing.T) {
 	})
 }
 
-// TestMoreIdleChunksThanAreKept writes to more chunks than servers keep in mind and leaves them alone: each is synced once and its lease given back, with nothing prepared again for that.
+// TestMoreIdleChunksThanAreKept writes to more chunks than servers keep in mind and leaves them
+// alone: each is synced once and its lease given back, with nothing prepared again for that.
 func TestMoreIdleChunksThanAreKept(t *testing.T) {
 	const chunks = 40
 	inBubble(t, 3, func(c *Config) { c.MaxChunks = chunks / 8 }, func(w *world) {

@@ -20,7 +20,8 @@ type chunkTable struct {
 // hardLimit is how many times the limit the table may grow to while nothing is idle.
 const hardLimit = 16
 
-// acquire returns the state of a chunk, made when there is none; release ends its use. ErrBusy: too many are in use.
+// acquire returns the state of a chunk, made when there is none; release ends its use. ErrBusy: too
+// many are in use.
 func (t *chunkTable) acquire(id dfs.ChunkID) (*chunk, error) {
 	if id == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunk id 0")
@@ -39,7 +40,8 @@ func (t *chunkTable) acquire(id dfs.ChunkID) (*chunk, error) {
 	return c, nil
 }
 
-// find returns the state of a chunk if there is one, for a use that ends before the caller next blocks.
+// find returns the state of a chunk if there is one, for a use that ends before the caller next
+// blocks.
 func (t *chunkTable) find(id dfs.ChunkID) *chunk {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -66,9 +68,10 @@ func (t *chunkTable) all() []*chunk {
 	return list
 }
 
-// evict drops idle chunks that were unused for a minute, or, above the limit, for a second. It is safe at any time: a
-// secondary without state refuses mutations until it is prepared again, and a primary is dropped only after it gave its
-// lease back. For that it has the secondaries sync first, so these stay until they have, or it is clear that nobody will ask them.
+// evict drops idle chunks that were unused for a minute, or, above the limit, for a second. It is
+// safe at any time: a secondary without state refuses mutations until it is prepared again, and a
+// primary is dropped only after it gave its lease back. For that it has the secondaries sync first,
+// so these stay until they have, or it is clear that nobody will ask them.
 func (t *chunkTable) evict(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -10,12 +10,15 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A frame may carry several small mutations, of any chunks (docs/adr/0046-together.md). They are taken one after the other, each as if it had come alone; only what is sent for their sake leaves together, too.
+// A frame may carry several small mutations, of any chunks (docs/adr/0046-together.md). They are
+// taken one after the other, each as if it had come alone; only what is sent for their sake leaves
+// together, too.
 
 // togetherMost bounds the data of one frame that carries several.
 const togetherMost = 256 * dfs.KiB
 
-// outbox has the streams on which something waits to be sent until a frame's mutations have all been taken.
+// outbox has the streams on which something waits to be sent until a frame's mutations have all
+// been taken.
 type outbox struct {
 	downs []*downstream
 	ups   []*forwardStream
@@ -79,7 +82,8 @@ func (w *work) each() ([]*work, error) {
 	return frames, nil
 }
 
-// take hands frames that have come together to their chunks, which admit names; or it says why one is refused.
+// take hands frames that have come together to their chunks, which admit names; or it says why one
+// is refused.
 func (s *Server) take(frames []*work, admit func(w *work) (dfs.ChunkID, error)) {
 	var out *outbox
 	if len(frames) > 1 {
@@ -110,7 +114,8 @@ func (s *Server) take(frames []*work, admit func(w *work) (dfs.ChunkID, error)) 
 	}
 }
 
-// together returns how many of the frames at the beginning of a queue, but at least one, can be sent as one.
+// together returns how many of the frames at the beginning of a queue, but at least one, can be
+// sent as one.
 func together(queue []*work) int {
 	bytes := 0
 	for i, w := range queue[:min(len(queue), dfs.MaxTogether)] {

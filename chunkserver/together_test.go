@@ -34,7 +34,8 @@ func (wr *writer) sendEach(headers []*dfsv1.WriteHeader, data []byte) []chan *df
 	return answers
 }
 
-// TestTogether: mutations of several chunks in one frame take effect in their order, and each has its own answer; the replicas get them together, too.
+// TestTogether: mutations of several chunks in one frame take effect in their order, and each has
+// its own answer; the replicas get them together, too.
 func TestTogether(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		const chunks, writes = 3, 60
@@ -84,7 +85,8 @@ func TestTogether(t *testing.T) {
 	})
 }
 
-// TestTogetherMalformed: a frame whose data are not those of its mutations ends the stream, and leaves nothing behind.
+// TestTogetherMalformed: a frame whose data are not those of its mutations ends the stream, and
+// leaves nothing behind.
 func TestTogetherMalformed(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
@@ -112,7 +114,8 @@ func TestTogetherMalformed(t *testing.T) {
 	})
 }
 
-// TestTogetherQueue: what is sent as one frame keeps its order, and leaves out what is large or no write.
+// TestTogetherQueue: what is sent as one frame keeps its order, and leaves out what is large or no
+// write.
 func TestTogetherQueue(t *testing.T) {
 	frame := func(kind dfsv1.MutationKind, n int) *work {
 		return &work{link: &dfsv1.ForwardHeader{Kind: kind}, frame: rpc.Frame{Data: mem.BufferSlice{mem.SliceBuffer(make([]byte, n))}}}
@@ -136,7 +139,9 @@ func TestTogetherQueue(t *testing.T) {
 	}
 }
 
-// TestTogetherHungDisk: one of a secondary's two disks takes nothing for a while. A mutation of a chunk on the other disk, which came in the same frame and is in the log, is acknowledged all the same.
+// TestTogetherHungDisk: one of a secondary's two disks takes nothing for a while. A mutation of a
+// chunk on the other disk, which came in the same frame and is in the log, is acknowledged all the
+// same.
 func TestTogetherHungDisk(t *testing.T) {
 	t.Run("two frames", func(t *testing.T) { togetherHungDisk(t, false) })
 	t.Run("one frame", func(t *testing.T) { togetherHungDisk(t, true) })
@@ -204,7 +209,8 @@ func togetherHungDisk(t *testing.T, together bool) {
 	})
 }
 
-// TestTogetherTooMany: a frame that carries more mutations than a stream may have unanswered is answered, or ends its stream.
+// TestTogetherTooMany: a frame that carries more mutations than a stream may have unanswered is
+// answered, or ends its stream.
 func TestTogetherTooMany(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
@@ -227,7 +233,8 @@ func TestTogetherTooMany(t *testing.T) {
 	})
 }
 
-// TestTogetherFitsMessage: what is sent as one frame fits into a message, however small the mutations are.
+// TestTogetherFitsMessage: what is sent as one frame fits into a message, however small the
+// mutations are.
 func TestTogetherFitsMessage(t *testing.T) {
 	var queue []*work
 	for i := range 200_000 {
@@ -248,7 +255,8 @@ func TestTogetherFitsMessage(t *testing.T) {
 	}
 }
 
-// TestTogetherMemory: what the mutations of a frame take inside the server is charged to its stream, however many and small they are.
+// TestTogetherMemory: what the mutations of a frame take inside the server is charged to its
+// stream, however many and small they are.
 func TestTogetherMemory(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
@@ -278,7 +286,8 @@ func TestTogetherMemory(t *testing.T) {
 	})
 }
 
-// TestCompactIdleOnce: a scattered chunk with a single replica is copied once when it has become idle, not twice.
+// TestCompactIdleOnce: a scattered chunk with a single replica is copied once when it has become
+// idle, not twice.
 func TestCompactIdleOnce(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		w.master.configure(testChunk, func(c *dfsv1.ChunkConfig) { c.ChunkSize = 64 * dfs.MiB }, w.nodes...)
@@ -313,7 +322,8 @@ func TestCompactIdleOnce(t *testing.T) {
 	})
 }
 
-// TestTogetherCharge: while a mutation waits inside the server its data are charged, also when it came with many that are gone.
+// TestTogetherCharge: while a mutation waits inside the server its data are charged, also when it
+// came with many that are gone.
 func TestTogetherCharge(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)

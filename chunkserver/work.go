@@ -13,8 +13,8 @@ import (
 // largeFrame is the payload in bytes from which a frame is worth a goroutine of its own.
 const largeFrame = 64 * dfs.KiB
 
-// work is one frame on its way through its chunk. The payload stays in the buffers that gRPC received it in until it
-// is in the log and on its way to the successor.
+// work is one frame on its way through its chunk. The payload stays in the buffers that gRPC
+// received it in until it is in the log and on its way to the successor.
 type work struct {
 	frame  rpc.Frame
 	client *dfsv1.WriteHeader   // of a client's frame

@@ -14,8 +14,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// maxUnanswered is how many frames of one Write stream may be unanswered: a client that takes no acknowledgements is
-// not listened to any further.
+// maxUnanswered is how many frames of one Write stream may be unanswered: a client that takes no
+// acknowledgements is not listened to any further.
 const maxUnanswered = 16 * 1024
 
 // clientAck is an acknowledgement on its way to a client.
@@ -33,8 +33,8 @@ type clientAck struct {
 	began      dfs.Seq // the last in the log when that began
 }
 
-// writeStream is the serving end of a client's stream. One goroutine sends the acknowledgements, so that no chunk waits for
-// a client that does not read them.
+// writeStream is the serving end of a client's stream. One goroutine sends the acknowledgements, so
+// that no chunk waits for a client that does not read them.
 type writeStream struct {
 	stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1.WriteAck]
 	window *window
@@ -124,8 +124,8 @@ func (ws *writeStream) await(ctx context.Context, n int) error {
 // settle waits until every frame has its answer.
 func (ws *writeStream) settle(ctx context.Context) error { return ws.await(ctx, 0) }
 
-// fail says that a mutation was refused, or that its fate is not known; server is the replica that could not
-// take it, or 0. It does not block.
+// fail says that a mutation was refused, or that its fate is not known; server is the replica that
+// could not take it, or 0. It does not block.
 func (ws *writeStream) fail(tag uint64, err error, server dfs.ServerID) {
 	ws.put(clientAck{tag: tag, err: err, server: server})
 }

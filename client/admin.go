@@ -73,14 +73,15 @@ type ReplicaInfo struct {
 // statTimeout bounds the question to one chunkserver about one replica.
 const statTimeout = 3 * time.Second
 
-// chunksPage is how many chunks one call locates; statsAtOnce is how many replicas are asked about at a time.
+// chunksPage is how many chunks one call locates; statsAtOnce is how many replicas are asked about
+// at a time.
 const (
 	chunksPage  = 256
 	statsAtOnce = 32
 )
 
-// Chunks returns the chunks of a file in order, holes left out, each with its replicas as their chunkservers see
-// them; primary first. A file whose bytes are in its inode has none.
+// Chunks returns the chunks of a file in order, holes left out, each with its replicas as their
+// chunkservers see them; primary first. A file whose bytes are in its inode has none.
 func (c *Client) Chunks(ctx context.Context, path string) ([]ChunkInfo, error) {
 	r, err := ref(ctx, path, false)
 	if err != nil {
@@ -273,8 +274,10 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 	return out, nil
 }
 
-// ForgetServer takes a chunkserver that is gone for good off the list of those that the master knows, and waits for after its next start. It must be dead, and no chunk may list it; otherwise
-// refusal says why it is not forgotten, and what to do. A server that is not known is forgotten already.
+// ForgetServer takes a chunkserver that is gone for good off the list of those that the master
+// knows, and waits for after its next start. It must be dead, and no chunk may list it; otherwise
+// refusal says why it is not forgotten, and what to do. A server that is not known is forgotten
+// already.
 func (c *Client) ForgetServer(ctx context.Context, id dfs.ServerID) (refusal string, err error) {
 	return c.forgetServer(ctx, &dfsv1.ForgetServerRequest{Server: uint64(id)})
 }
@@ -318,8 +321,10 @@ func movePlanOf(p *dfsv1.MovePlan) MovePlan {
 	}
 }
 
-// DrainServer has every replica moved off a chunkserver, and no new ones placed there. It returns when that has begun; ClusterReport says how much is left. No replica is given up before its successor is complete.
-// refusal says why it is not done, and what to do. ErrNotExist: no such server is known.
+// DrainServer has every replica moved off a chunkserver, and no new ones placed there. It returns
+// when that has begun; ClusterReport says how much is left. No replica is given up before its
+// successor is complete. refusal says why it is not done, and what to do. ErrNotExist: no such
+// server is known.
 func (c *Client) DrainServer(ctx context.Context, id dfs.ServerID, action MoveAction) (plan MovePlan, refusal string, err error) {
 	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
 		r, err := m.DrainServer(ctx, &dfsv1.DrainServerRequest{Server: uint64(id), Plan: action == MovePreview, Cancel: action == MoveCancel})
@@ -329,8 +334,10 @@ func (c *Client) DrainServer(ctx context.Context, id dfs.ServerID, action MoveAc
 	return plan, refusal, err
 }
 
-// Rebalance has replicas moved until the chunkservers are about equally full. It returns when that has begun; ClusterReport says how it stands. fullest and emptiest say how full the chunkservers are now, in percent.
-// A plan without replicas: there is nothing to do. It ends by itself, and does not go on after a restart of the master: repeat it then.
+// Rebalance has replicas moved until the chunkservers are about equally full. It returns when that
+// has begun; ClusterReport says how it stands. fullest and emptiest say how full the chunkservers
+// are now, in percent. A plan without replicas: there is nothing to do. It ends by itself, and does
+// not go on after a restart of the master: repeat it then.
 func (c *Client) Rebalance(ctx context.Context, action MoveAction) (plan MovePlan, fullest, emptiest int, err error) {
 	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
 		r, err := m.Rebalance(ctx, &dfsv1.RebalanceRequest{Plan: action == MovePreview, Cancel: action == MoveCancel})
@@ -442,8 +449,8 @@ type FsckTotals struct {
 	MinimallyReplicated int64 `json:"minimally_replicated"`
 }
 
-// Fsck walks the tree at path and calls each for every problem, then returns the totals. An error of each ends it. It
-// is not retried once it has begun to answer.
+// Fsck walks the tree at path and calls each for every problem, then returns the totals. An error
+// of each ends it. It is not retried once it has begun to answer.
 func (c *Client) Fsck(ctx context.Context, path string, each func(Finding) error) (*FsckTotals, error) {
 	r, err := ref(ctx, path, true)
 	if err != nil {

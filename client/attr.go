@@ -44,18 +44,19 @@ type Attr struct {
 	Chunks      int64     // index of the last chunk + 1; 0 when inline
 	Version     dfs.Index // of the last change of these attributes
 	Xattrs      int       // number of extended attributes
-	// Holes is how many of the Size bytes hold nothing: parts of a file that were never written, or punched. Bytes written to chunks count from when the
-	// modification time is recorded, at a close as a rule; until then a new chunk counts as full.
+	// Holes is how many of the Size bytes hold nothing: parts of a file that were never written, or
+	// punched. Bytes written to chunks count from when the modification time is recorded, at a
+	// close as a rule; until then a new chunk counts as full.
 	Holes int64
-	// SizeIsBound, in directory listings and after Peek: the chunkservers that know the length did not answer, and
-	// the file has at least Size bytes.
+	// SizeIsBound, in directory listings and after Peek: the chunkservers that know the length did
+	// not answer, and the file has at least Size bytes.
 	SizeIsBound bool
 	tailOpen    bool // the length lives with the last chunk's primary
 	permit      uint64
 }
 
-// FileInfo describes one name and the inode behind it. It implements fs.FileInfo and fs.DirEntry; Sys
-// returns the *Attr.
+// FileInfo describes one name and the inode behind it. It implements fs.FileInfo and fs.DirEntry;
+// Sys returns the *Attr.
 type FileInfo struct {
 	name string
 	Attr Attr
@@ -112,7 +113,8 @@ func attrOf(a *dfsv1.Attr) Attr {
 	}
 }
 
-// Allocated is how many bytes a file's content takes, once and not once per replica. It is 0 only of a file that holds nothing.
+// Allocated is how many bytes a file's content takes, once and not once per replica. It is 0 only
+// of a file that holds nothing.
 func (a *Attr) Allocated() int64 {
 	n := a.Size - a.Holes
 	if a.Chunks > 0 && n < dfs.BlockSize {

@@ -12,11 +12,13 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// BufferedWriter writes a stream to a File without waiting for acknowledgements: it fills frames of 1 MiB and keeps
-// up to chunkio.WindowBytes of them in flight. Nothing is promised about what Write or ReadFrom took until Flush, or the
-// File's Sync or Close, succeeds. Safe for concurrent use, though of concurrent Writes the order is open.
+// BufferedWriter writes a stream to a File without waiting for acknowledgements: it fills frames of
+// 1 MiB and keeps up to chunkio.WindowBytes of them in flight. Nothing is promised about what Write
+// or ReadFrom took until Flush, or the File's Sync or Close, succeeds. Safe for concurrent use,
+// though of concurrent Writes the order is open.
 //
-// On a File opened with O_APPEND each frame is appended, and acknowledged, before the next one is sent.
+// On a File opened with O_APPEND each frame is appended, and acknowledged, before the next one is
+// sent.
 type BufferedWriter struct {
 	f *File
 
@@ -34,8 +36,8 @@ type bufferedFlight struct {
 	data mem.Buffer
 }
 
-// Buffered returns a writer that continues at the File's position. It does not move the position. Writing the same
-// range by other means before Flush has no defined outcome.
+// Buffered returns a writer that continues at the File's position. It does not move the position.
+// Writing the same range by other means before Flush has no defined outcome.
 func (f *File) Buffered() *BufferedWriter {
 	f.posMu.Lock()
 	defer f.posMu.Unlock()

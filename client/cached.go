@@ -14,9 +14,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What Inodes answers from memory, and what its changes do to it. See metacache.Tree for when that is allowed.
+// What Inodes answers from memory, and what its changes do to it. See metacache.Tree for when that
+// is allowed.
 
-// lease prepares a request for something that may be cached: the session to grant a lease to, 0 when nothing is to be cached, and the moment.
+// lease prepares a request for something that may be cached: the session to grant a lease to, 0
+// when nothing is to be cached, and the moment.
 func (c *Client) lease() (session uint64, m metacache.Mark) {
 	if c.tree == nil {
 		return 0, 0
@@ -53,7 +55,8 @@ func (c *Client) cachedPage(who Caller, dir dfs.InodeID, after string, limit int
 	return page, ok
 }
 
-// may reports whether somebody is known to have a permission on a directory: 4 to list it, 1 to look up names in it.
+// may reports whether somebody is known to have a permission on a directory: 4 to list it, 1 to
+// look up names in it.
 func (c *Client) may(who Caller, dir dfs.InodeID, bit uint32) bool {
 	if who = c.CountsAs(who); who.UID == 0 {
 		return true
@@ -62,7 +65,8 @@ func (c *Client) may(who Caller, dir dfs.InodeID, bit uint32) bool {
 	return ok && permits(who, &a, bit)
 }
 
-// permits reports whether an inode's mode gives somebody other than root a permission: 4 to read, 2 to write, 1 to search.
+// permits reports whether an inode's mode gives somebody other than root a permission: 4 to read, 2
+// to write, 1 to search.
 func permits(who Caller, a *Attr, bit uint32) bool {
 	perm := permBits(a.Mode)
 	switch {
@@ -117,17 +121,20 @@ func (c *Client) keepPage(m metacache.Mark, after []byte, reply *dfsv1.ReadDirRe
 	c.tree.PutAttr(m, dir.Inode, dir)
 }
 
-// Holder keeps copies, outside of the client, of what Inodes has answered from memory, for as long as it is told nothing else.
+// Holder keeps copies, outside of the client, of what Inodes has answered from memory, for as long
+// as it is told nothing else.
 type Holder interface {
-	// Forget returns once no copy of the inodes' attributes is in use that was made before the call.
+	// Forget returns once no copy of the inodes' attributes is in use that was made before the
+	// call.
 	Forget(inodes ...dfs.InodeID)
 	// ForgetAll does so for all inodes.
 	ForgetAll()
 }
 
-// HeldBy says who keeps copies of the attributes that Known returns. It is told to forget them before others' changes are acknowledged, and before methods return that have
-// made changes. What Known returned must not be used any more a short while after it was asked: of the end of trust the holder is not told.
-// Nil: nobody does any more.
+// HeldBy says who keeps copies of the attributes that Known returns. It is told to forget them
+// before others' changes are acknowledged, and before methods return that have made changes. What
+// Known returned must not be used any more a short while after it was asked: of the end of trust
+// the holder is not told. Nil: nobody does any more.
 func (t Inodes) HeldBy(h Holder) {
 	if h == nil {
 		t.c.holder.Store(nil)
@@ -154,12 +161,15 @@ func (c *Client) forgetAll() {
 type ownChange struct {
 	attrs []dfs.InodeID // inodes whose attributes change, directories of names included
 	names []metacache.Name
-	// outcome says, after success, what the names stand for now (nil: not known) and what has become of the attributes of attrs (nil: not known; it may be
-	// shorter). It may store what else the answer tells, as of the moment.
+	// outcome says, after success, what the names stand for now (nil: not known) and what has
+	// become of the attributes of attrs (nil: not known; it may be shorter). It may store what else
+	// the answer tells, as of the moment.
 	outcome func(m metacache.Mark) (targets []dfs.InodeID, attrs []*Attr)
-	// keepsLength: the length of the file stays as it is, and what the answer says of it may be too little while the tail is open.
+	// keepsLength: the length of the file stays as it is, and what the answer says of it may be too
+	// little while the tail is open.
 	keepsLength bool
-	// unlinks: inodes may be left without a name. Those that are open are not covered, so that the master hears of all handles first (masters.Handles).
+	// unlinks: inodes may be left without a name. Those that are open are not covered, so that the
+	// master hears of all handles first (masters.Handles).
 	unlinks bool
 }
 
@@ -175,7 +185,8 @@ var attrKind = metacache.Kind[Attr]{
 	Later: func(a, b Attr) bool { return a.Version > b.Version },
 }
 
-// mutateOwn is mutate for a change that concerns the cache. What it changes is not answered from memory before it is over, so that the master need not recall it from us.
+// mutateOwn is mutate for a change that concerns the cache. What it changes is not answered from
+// memory before it is over, so that the master need not recall it from us.
 func (c *Client) mutateOwn(ctx context.Context, o ownChange, do masters.Change) error {
 	if c.tree == nil {
 		return c.mutate(ctx, do)
@@ -238,7 +249,8 @@ func known(a *dfsv1.Attr) *Attr {
 	return &out
 }
 
-// changed returns what has become of inodes, as far as an answer tells. Of a file whose tail is open it does not tell the length.
+// changed returns what has become of inodes, as far as an answer tells. Of a file whose tail is
+// open it does not tell the length.
 func changed(inodes []dfs.InodeID, told []*dfsv1.Attr) []*Attr {
 	out := make([]*Attr, len(inodes))
 	for _, a := range told {
@@ -271,7 +283,8 @@ func (t Inodes) changeAs(ctx context.Context, who Caller, own ownChange, reply *
 	return attrOf((*reply).GetAttr()), nil
 }
 
-// record tells the master about the file, which changes nothing of its length, and is answered with its attributes.
+// record tells the master about the file, which changes nothing of its length, and is answered with
+// its attributes.
 func (f *file) record(ctx context.Context, do func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (*dfsv1.AttrReply, error)) error {
 	return f.c.Inodes().record(ctx, *f.c.cfg.Caller, f.inode, do)
 }
@@ -298,7 +311,8 @@ func (t Inodes) target(attrs []dfs.InodeID, name metacache.Name) (list []dfs.Ino
 	return attrs, inode, ok
 }
 
-// openLeased opens a file for reading under the lease on its attributes; nil when the master has to be asked.
+// openLeased opens a file for reading under the lease on its attributes; nil when the master has to
+// be asked.
 func (t Inodes) openLeased(who Caller, inode dfs.InodeID, read bool) (*File, Attr) {
 	c := t.c
 	if c.tree == nil || c.masters.Handles.Full() {
@@ -310,7 +324,8 @@ func (t Inodes) openLeased(who Caller, inode dfs.InodeID, read bool) (*File, Att
 	}
 	handle := randomID()
 	c.masters.Handles.OpenedUntold(inode, handle)
-	// Again, now that the handle is listed: who takes the lease away after this tells the master of it.
+	// Again, now that the handle is listed: who takes the lease away after this tells the master of
+	// it.
 	a, ok := c.tree.Attr(inode)
 	if !ok || !opensLeased(who, &a, read) {
 		c.masters.Handles.Release(c.ctx, inode, handle, false)
@@ -322,7 +337,8 @@ func (t Inodes) openLeased(who Caller, inode dfs.InodeID, read bool) (*File, Att
 	return f, a
 }
 
-// opensLeased reports whether a file with these attributes may be opened without the master, which keeps no file that has no name only because it is read.
+// opensLeased reports whether a file with these attributes may be opened without the master, which
+// keeps no file that has no name only because it is read.
 func opensLeased(who Caller, a *Attr, read bool) bool {
 	return a.Mode.IsRegular() && a.Nlink > 0 && !a.tailOpen && !a.SizeIsBound && (!read || who.UID == 0 || permits(who, a, 0o4))
 }

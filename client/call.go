@@ -19,9 +19,9 @@ func (c *Client) opContext(ctx context.Context) (context.Context, context.Cancel
 // caller is the identity as the wire has it.
 func (c *Client) caller() *dfsv1.Caller { return c.callerMsg }
 
-// look asks the masters about a directory and what is in it. It waits for the changes of the directory
-// alone that were made behind, unless the answer tells of another inode that was changed so: found
-// returns the numbers of those that it tells of.
+// look asks the masters about a directory and what is in it. It waits for the changes of the
+// directory alone that were made behind, unless the answer tells of another inode that was changed
+// so: found returns the numbers of those that it tells of.
 func (c *Client) look(ctx context.Context, dir dfs.InodeID, call masters.Call, found func() []uint64) error {
 	changed := c.names.changed()
 	err := c.masters.Ask(ctx, call, dir)

@@ -633,7 +633,8 @@ func TestMastersRotate(t *testing.T) {
 	}, func(c *client.Config) { c.Masters = []string{"dead:1", fake.MasterAddr} })
 }
 
-// TestMutationsHappenOnce loses requests and replies of every mutation, and the master in the middle.
+// TestMutationsHappenOnce loses requests and replies of every mutation, and the master in the
+// middle.
 func TestMutationsHappenOnce(t *testing.T) {
 	var fired atomic.Int64
 	faults := func(_ context.Context, _, method string) rpc.Fault {
@@ -936,7 +937,8 @@ func TestSync(t *testing.T) {
 	})
 }
 
-// A Sync covers what was written also while, and after, the close of another descriptor settles the file's tail, which takes the Writers away.
+// A Sync covers what was written also while, and after, the close of another descriptor settles the
+// file's tail, which takes the Writers away.
 func TestSyncWhileSettling(t *testing.T) {
 	for name, sync := range map[string]func(*client.File, context.Context) error{"all": (*client.File).Sync, "own": (*client.File).SyncOwn} {
 		t.Run(name, func(t *testing.T) {
@@ -981,7 +983,8 @@ func TestSyncWhileSettling(t *testing.T) {
 	}
 }
 
-// A Record that finds another one at it waits for that: a time that is set after it returns is not overtaken by that of the last write.
+// A Record that finds another one at it waits for that: a time that is set after it returns is not
+// overtaken by that of the last write.
 func TestRecordWaitsForRecord(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		f := create(t, c, "/f")
@@ -1009,8 +1012,9 @@ func TestRecordWaitsForRecord(t *testing.T) {
 	})
 }
 
-// TestSyncHabit has a file whose writes are each followed by a Sync ask for that with the write. A Sync that is to cover what others have written asks the
-// primary nevertheless, as does one whose write was acknowledged without it.
+// TestSyncHabit has a file whose writes are each followed by a Sync ask for that with the write. A
+// Sync that is to cover what others have written asks the primary nevertheless, as does one whose
+// write was acknowledged without it.
 func TestSyncHabit(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		var syncs, wished int64
@@ -1263,8 +1267,8 @@ func TestClientCloses(t *testing.T) {
 	})
 }
 
-// TestCloseRename: closing under another name is one request that also ends the handle's count; when the name is refused the file is
-// closed, complete, under its old one.
+// TestCloseRename: closing under another name is one request that also ends the handle's count;
+// when the name is refused the file is closed, complete, under its old one.
 func TestCloseRename(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		ctx, data := t.Context(), random(3*dfs.InlineMax)

@@ -13,7 +13,8 @@ import (
 	"dfs/testcluster"
 )
 
-// Two mounts whose hosts' clocks are two seconds apart, neither of them right, write in turn. Everything is dated as it happened, whether the master does it or a mount.
+// Two mounts whose hosts' clocks are two seconds apart, neither of them right, write in turn.
+// Everything is dated as it happened, whether the master does it or a mount.
 func TestClocksApart(t *testing.T) {
 	dir := t.TempDir()
 	bubble.Test(t, func(t *testing.T) {

@@ -10,7 +10,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Calls of a client that caches may return before the cluster has what they did: names and small files are told to the master a little later, and written bytes may be on their way. So a client
+// Calls of a client that caches may return before the cluster has what they did: names and small
+// files are told to the master a little later, and written bytes may be on their way. So a client
 // that is closed first waits until the cluster has everything.
 
 const (
@@ -57,7 +58,8 @@ func count(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-// Pending returns what the cluster does not have yet of what this client's calls have done. It is on its way without being asked for.
+// Pending returns what the cluster does not have yet of what this client's calls have done. It is
+// on its way without being asked for.
 func (c *Client) Pending() Pending {
 	c.names.mu.Lock()
 	lost := len(c.names.lost)
@@ -68,11 +70,14 @@ func (c *Client) Pending() Pending {
 // Close is Shutdown, for as long as an operation may take (Config.OpTimeout).
 func (c *Client) Close() error { return c.Shutdown(context.Background()) }
 
-// Shutdown ends the client. First it waits until the cluster has everything that calls had done and returned before it, also while masters or chunkservers are away, until ctx ends or OpTimeout has
-// passed. What the cluster does not have by then is lost: the error is ErrBehindLost, and the log says what it was. Then it ends the session, and with it the client's locks, and the connections.
+// Shutdown ends the client. First it waits until the cluster has everything that calls had done and
+// returned before it, also while masters or chunkservers are away, until ctx ends or OpTimeout has
+// passed. What the cluster does not have by then is lost: the error is ErrBehindLost, and the log
+// says what it was. Then it ends the session, and with it the client's locks, and the connections.
 //
-// Files still open become useless, and what their BufferedWriters hold is lost: close them first. Operations in progress fail with ErrClosed or context.Canceled. A client that has been closed, or is
-// being closed, gives ErrClosed.
+// Files still open become useless, and what their BufferedWriters hold is lost: close them first.
+// Operations in progress fail with ErrClosed or context.Canceled. A client that has been closed, or
+// is being closed, gives ErrClosed.
 func (c *Client) Shutdown(ctx context.Context) error {
 	if c.closing.Swap(true) {
 		return dfserr.Errorf(dfserr.ErrClosed, "client")
@@ -99,7 +104,8 @@ func (c *Client) tellAccesses() {
 	c.masters.Accesses.Stop(ctx)
 }
 
-// awaitAll waits until the cluster has everything that has returned. An error: some of it is lost, or will be when the client ends.
+// awaitAll waits until the cluster has everything that has returned. An error: some of it is lost,
+// or will be when the client ends.
 func (c *Client) awaitAll(ctx context.Context) error {
 	log := c.cfg.Logger
 	notice := time.AfterFunc(closeNotice, func() {
@@ -121,7 +127,8 @@ func (c *Client) awaitAll(ctx context.Context) error {
 	return nil
 }
 
-// endSession ends the session at the master, so that others need not wait until it lapses. Only for its locks may they be waiting, so without any the master is given a moment.
+// endSession ends the session at the master, so that others need not wait until it lapses. Only for
+// its locks may they be waiting, so without any the master is given a moment.
 func (c *Client) endSession(ctx context.Context) {
 	c.locks.mu.Lock()
 	locks := len(c.locks.held)

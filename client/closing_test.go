@@ -15,7 +15,8 @@ import (
 	"dfs/testcluster"
 )
 
-// Others need not wait until the session lapses because the master was busy for a moment when its client ended.
+// Others need not wait until the session lapses because the master was busy for a moment when its
+// client ended.
 func TestSessionEndIsRepeated(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		check(t, create(t, c, "/f").Close())
@@ -53,8 +54,8 @@ func TestFullDiskIsToldOnce(t *testing.T) {
 	})
 }
 
-// A write under a lock ends when its client has been closed. It once went on for ever, looking for a
-// session that still had the lock.
+// A write under a lock ends when its client has been closed. It once went on for ever, looking for
+// a session that still had the lock.
 func TestWriteUnderLockAfterClose(t *testing.T) {
 	dir := t.TempDir()
 	bubble.Test(t, func(t *testing.T) {

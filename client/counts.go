@@ -7,8 +7,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What the acknowledgements of writes say of how much of a chunk holds nothing. The master is told of it together with the modification time, and
-// so knows the space that a sparse file takes without asking anybody.
+// What the acknowledgements of writes say of how much of a chunk holds nothing. The master is told
+// of it together with the modification time, and so knows the space that a sparse file takes
+// without asking anybody.
 
 // holeCount is how a chunk was after a mutation.
 type holeCount struct {
@@ -24,7 +25,8 @@ func (a holeCount) before(b holeCount) bool {
 // countsPerCall is how many chunks one call to the master tells of.
 const countsPerCall = 1024
 
-// HasHoles reports whether a chunk that was written through the file since its modification time was last recorded has bytes that hold nothing.
+// HasHoles reports whether a chunk that was written through the file since its modification time
+// was last recorded has bytes that hold nothing.
 func (f *File) HasHoles() bool {
 	if f.c.behind.sparse(f.inode) {
 		return true
@@ -56,8 +58,9 @@ func (f *file) takeCounts() (counts []*dfsv1.HoleCount, more bool) {
 	return counts, false
 }
 
-// tellCounts tells the master of the holes in chunks that were written, but for the last countsPerCall, which it returns: they go with the caller's own call.
-// What a failed call did not tell is lost: the master takes those chunks for full, or for as they were.
+// tellCounts tells the master of the holes in chunks that were written, but for the last
+// countsPerCall, which it returns: they go with the caller's own call. What a failed call did not
+// tell is lost: the master takes those chunks for full, or for as they were.
 func (f *file) tellCounts(ctx context.Context) ([]*dfsv1.HoleCount, error) {
 	for {
 		counts, more := f.takeCounts()

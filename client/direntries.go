@@ -5,10 +5,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// infoBlock is how many infos are allocated together, with their names: whoever keeps one keeps them all.
+// infoBlock is how many infos are allocated together, with their names: whoever keeps one keeps
+// them all.
 const infoBlock = 64
 
-// infosOf describes the entries of a page of a directory. ErrInvalid: its lists do not fit together.
+// infosOf describes the entries of a page of a directory. ErrInvalid: its lists do not fit
+// together.
 func infosOf(e *dfsv1.DirEntries) ([]*FileInfo, error) {
 	if err := checkEntries(e); err != nil {
 		return nil, err
@@ -59,7 +61,8 @@ func at[T any](column []T, i int) (v T) {
 	return v
 }
 
-// checkEntries makes sure that columns are of one length, or left out, and that names and targets are all there.
+// checkEntries makes sure that columns are of one length, or left out, and that names and targets
+// are all there.
 func checkEntries(e *dfsv1.DirEntries) error {
 	n := len(e.GetInode())
 	for _, length := range []int{

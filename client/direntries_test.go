@@ -9,7 +9,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestInfosOf reads more entries than are allocated together, with columns left out and links among files.
+// TestInfosOf reads more entries than are allocated together, with columns left out and links among
+// files.
 func TestInfosOf(t *testing.T) {
 	const n = 2*infoBlock + 7
 	e := &dfsv1.DirEntries{}

@@ -7,8 +7,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// What errors.Is finds in the errors of this package. Each matches its errno as well: errors.Is(err, syscall.ENOTEMPTY) is
-// errors.Is(err, ErrNotEmpty).
+// What errors.Is finds in the errors of this package. Each matches its errno as well:
+// errors.Is(err, syscall.ENOTEMPTY) is errors.Is(err, ErrNotEmpty).
 var (
 	ErrNotExist     = fs.ErrNotExist
 	ErrExist        = fs.ErrExist

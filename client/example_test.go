@@ -73,7 +73,8 @@ func ExampleFile_Buffered() {
 	_ = copyIn
 }
 
-// ExampleFile_TryLock has one of several programs do a job: it goes by the error, whose text is for people.
+// ExampleFile_TryLock has one of several programs do a job: it goes by the error, whose text is for
+// people.
 func ExampleFile_TryLock() {
 	ctx := context.Background()
 	alone := func(c *client.Client, path string, job func() error) error {

@@ -6,7 +6,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// fetcher is the client as package ahead sees it. It implements ahead.Leases, ahead.Dirs and ahead.Files.
+// fetcher is the client as package ahead sees it. It implements ahead.Leases, ahead.Dirs and
+// ahead.Files.
 type fetcher struct{ c *Client }
 
 func (f fetcher) Go(do func())                     { f.c.wg.Go(do) }

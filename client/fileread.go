@@ -20,7 +20,8 @@ import (
 // readsAtOnce is how many frames one large read asks for at a time.
 const readsAtOnce = 8
 
-// ReadAt reads len(p) bytes at off, or fewer with io.EOF where the file ends. Large reads go to several chunkservers at once.
+// ReadAt reads len(p) bytes at off, or fewer with io.EOF where the file ends. Large reads go to
+// several chunkservers at once.
 func (f *File) ReadAt(p []byte, off int64) (int, error) {
 	if err := f.useFor("read", false); err != nil {
 		return 0, err
@@ -95,8 +96,8 @@ func (f *file) readAt(ctx context.Context, p []byte, off int64) (int, error) {
 	return 0, dfserr.Errorf(dfserr.ErrBusy, "the file changes its form all the time")
 }
 
-// readOnce reads p, or the part of it before the end of the file. again: the file has moved between inode and
-// chunks.
+// readOnce reads p, or the part of it before the end of the file. again: the file has moved between
+// inode and chunks.
 func (f *file) readOnce(ctx context.Context, p []byte, off int64) (n int, again bool, err error) {
 	f.mu.Lock()
 	inline := f.inline
@@ -126,8 +127,8 @@ func (f *file) readOnce(ctx context.Context, p []byte, off int64) (n int, again 
 	if !short {
 		return len(p), false, nil
 	}
-	// Something is missing: the file ends, or has a hole, or has just grown. First the length, then the bytes: what is
-	// below a published length and not in a chunk by then is zero.
+	// Something is missing: the file ends, or has a hole, or has just grown. First the length, then
+	// the bytes: what is below a published length and not in a chunk by then is zero.
 	a, err := f.attrNow(ctx)
 	if err != nil {
 		return 0, false, err
@@ -150,7 +151,8 @@ func (f *file) readOnce(ctx context.Context, p []byte, off int64) (n int, again 
 			return 0, false, err
 		}
 		if slices.ContainsFunc(missing, func(q part) bool { return q.have < len(q.dst) }) {
-			// They are zeros, unless the file has just been cut: then its length is from before that, and the bytes are from after.
+			// They are zeros, unless the file has just been cut: then its length is from before
+			// that, and the bytes are from after.
 			now, err := f.attrNow(ctx)
 			if err != nil || now.Size < a.Size {
 				return 0, err == nil, err
@@ -187,7 +189,8 @@ func (f *file) keepContent(a *dfsv1.Attr, data []byte) {
 	f.bytes = inodeBytes{dfs.Index(a.GetVersion()), data}
 }
 
-// content returns the bytes of a file that is in its inode, if those in memory are good: the attributes of the same version are there under a lease.
+// content returns the bytes of a file that is in its inode, if those in memory are good: the
+// attributes of the same version are there under a lease.
 func (f *file) content() (a Attr, data []byte, ok bool) {
 	if f.c.tree == nil {
 		return Attr{}, nil, false
@@ -218,8 +221,8 @@ func copyInline(p []byte, off int64, data []byte, length int64) int {
 	return n
 }
 
-// readParts fills the parts from their chunks, several at a time; what no chunk has is zeroed. With fresh the master is asked
-// where the chunks are, whatever is known.
+// readParts fills the parts from their chunks, several at a time; what no chunk has is zeroed. With
+// fresh the master is asked where the chunks are, whatever is known.
 func (f *file) readParts(ctx context.Context, parts []part, fresh bool) error {
 	if len(parts) == 1 && !fresh {
 		if l, ok := f.c.cache.Get(f.inode, parts[0].index); ok {
@@ -320,8 +323,8 @@ func (f *file) locate(ctx context.Context, parts []part, fresh bool) (map[int64]
 // locatePatience is for how long a read waits for the master when it could do with what it knows.
 const locatePatience = 100 * time.Millisecond
 
-// locatedLast returns what is known of all parts when what was known last counts, too, nil when some are
-// missing: masters count on reads that go on for that long.
+// locatedLast returns what is known of all parts when what was known last counts, too, nil when
+// some are missing: masters count on reads that go on for that long.
 func (f *file) locatedLast(parts []part, found map[int64]chunkio.Location) map[int64]chunkio.Location {
 	all := maps.Clone(found)
 	for i := range parts {
@@ -380,7 +383,8 @@ func (f *file) readPart(ctx context.Context, q *part, l chunkio.Location, exists
 	clear(q.dst[q.have:])
 }
 
-// edition returns a number that is the same only as long as nobody changes the file; 0: there is none.
+// edition returns a number that is the same only as long as nobody changes the file; 0: there is
+// none.
 func (f *file) edition() uint64 {
 	if f.c.tree == nil {
 		return 0
@@ -395,8 +399,8 @@ func (f *file) sawVersion(index int64, l chunkio.Location, v dfs.Version) {
 	}
 }
 
-// readFrame reads a part of at most a frame. The range is widened to whole blocks, so that the checksums verified are those that
-// the writer made.
+// readFrame reads a part of at most a frame. The range is widened to whole blocks, so that the
+// checksums verified are those that the writer made.
 func (f *file) readFrame(ctx context.Context, q *part, l chunkio.Location) {
 	from := q.off - q.off%dfs.BlockSize
 	to := min((q.off+int64(len(q.dst))+dfs.BlockSize-1)/dfs.BlockSize*dfs.BlockSize, f.chunkSize)
@@ -437,8 +441,8 @@ func (c *Client) ReadFile(ctx context.Context, path string) ([]byte, error) {
 		copyInline(p, 0, reply.GetInlineData(), a.GetLength())
 		return p, nil
 	}
-	// The handle is not counted at the master: should the file be removed meanwhile, its chunks outlive it by the
-	// garbage grace.
+	// The handle is not counted at the master: should the file be removed meanwhile, its chunks
+	// outlive it by the garbage grace.
 	f := c.newFile(path, 0, reply, opening{asked: asked}, false)
 	defer func() { _ = f.Close() }() // reads only
 	p := make([]byte, a.GetLength())
@@ -497,14 +501,16 @@ func (s *readAhead) reset() {
 	s.queue, s.next, s.window = nil, 0, 0
 }
 
-// fresh reports whether a finished fetch may be used by a call that began at an instant: what it got is hardly older than that, however long it took to come.
+// fresh reports whether a finished fetch may be used by a call that began at an instant: what it
+// got is hardly older than that, however long it took to come.
 func (t *fetch) fresh(f *file, begun boottime.Instant) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return t.changes == f.changes && begun.Sub(t.at) < f.c.cfg.LocationTTL
 }
 
-// fit makes the window no larger than what comes within half of the LocationTTL when n bytes take so long: what is older than that when it is wanted has come in vain.
+// fit makes the window no larger than what comes within half of the LocationTTL when n bytes take
+// so long: what is older than that when it is wanted has come in vain.
 func (s *readAhead) fit(f *file, n int64, took time.Duration) {
 	if n == 0 {
 		return
@@ -540,7 +546,8 @@ func (s *readAhead) extend(f *file, from int64) {
 	}
 }
 
-// front returns the fetch that covers pos, once it is there; nil when there is none that may be used by a call that began at an instant.
+// front returns the fetch that covers pos, once it is there; nil when there is none that may be
+// used by a call that began at an instant.
 func (s *readAhead) front(ctx context.Context, f *file, pos int64, begun boottime.Instant) (*fetch, error) {
 	for len(s.queue) > 0 {
 		t := s.queue[0]
@@ -620,7 +627,8 @@ func (f *file) readSeq(ctx context.Context, p []byte) (int, error) {
 	return n, nil
 }
 
-// readDirect reads at the position without help, and begins to fetch what comes after. It holds posMu.
+// readDirect reads at the position without help, and begins to fetch what comes after. It holds
+// posMu.
 func (f *file) readDirect(ctx context.Context, p []byte) (int, error) {
 	s := &f.seq
 	sequential := f.pos == s.last
@@ -644,7 +652,8 @@ func (f *file) readDirect(ctx context.Context, p []byte) (int, error) {
 	return n, nil
 }
 
-// WriteTo writes the file from the position to its end to w, with as much in flight as the configuration allows.
+// WriteTo writes the file from the position to its end to w, with as much in flight as the
+// configuration allows.
 func (f *File) WriteTo(w io.Writer) (int64, error) {
 	if err := f.useFor("read", false); err != nil {
 		return 0, err

@@ -19,8 +19,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// WriteAt writes p at off; the file grows, with zeros in between, as needed. It returns when every replica has all of
-// it. After an error n bytes from the beginning are known to be written; any of the rest may be.
+// WriteAt writes p at off; the file grows, with zeros in between, as needed. It returns when every
+// replica has all of it. After an error n bytes from the beginning are known to be written; any of
+// the rest may be.
 func (f *File) WriteAt(p []byte, off int64) (int, error) {
 	if f.flag&os.O_APPEND != 0 {
 		return 0, pathErr("write", f.name, dfserr.Errorf(dfserr.ErrInvalid, "WriteAt on a file opened with O_APPEND"))
@@ -35,7 +36,8 @@ func (f *File) WriteAt(p []byte, off int64) (int, error) {
 	return n, pathErr("write", f.name, f.awaitInline(f.ctx, err))
 }
 
-// awaitInline returns the error of a write, and when there is none waits until the master has what was written to the inode.
+// awaitInline returns the error of a write, and when there is none waits until the master has what
+// was written to the inode.
 func (f *file) awaitInline(ctx context.Context, err error) error {
 	f.mu.Lock()
 	named := f.named
@@ -120,8 +122,8 @@ func (f *file) wrote(ctx context.Context, p []byte, off int64, n int, err error)
 	return n, nil
 }
 
-// writeInlineAt writes into the inode if the file lives there and stays small enough; otherwise it sees to it that the
-// file lives in chunks.
+// writeInlineAt writes into the inode if the file lives there and stays small enough; otherwise it
+// sees to it that the file lives in chunks.
 func (f *file) writeInlineAt(ctx context.Context, p []byte, off int64) (done bool, err error) {
 	f.mu.Lock()
 	inline := f.inline
@@ -177,7 +179,8 @@ func (f *file) leaveInode(ctx context.Context) error {
 			release()
 			return err
 		}
-		// From here on it does not depend on the caller: what was written to the inode may be on its way.
+		// From here on it does not depend on the caller: what was written to the inode may be on
+		// its way.
 		done := make(chan struct{})
 		f.c.wg.Go(func() { f.moveToChunk(made, asked, func() { release(); close(done) }) })
 		select {
@@ -188,8 +191,9 @@ func (f *file) leaveInode(ctx context.Context) error {
 	}
 }
 
-// moveToChunk waits until a file is made together with its first chunk, and carries to that what was written to the inode. Without a chunk that goes to the inode after all. It calls moved when it is known where the file lives;
-// what it carries is on its way then, as any write behind.
+// moveToChunk waits until a file is made together with its first chunk, and carries to that what
+// was written to the inode. Without a chunk that goes to the inode after all. It calls moved when
+// it is known where the file lives; what it carries is on its way then, as any write behind.
 func (f *file) moveToChunk(made *madeWithChunk, asked func(uint64), moved func()) {
 	ctx, cancel := f.c.opContext(f.c.ctx)
 	defer cancel()
@@ -262,7 +266,8 @@ func (f *file) lockGrow(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// lockInline is lockGrow for who moves the file out of its inode; release is nil when it does not live there any more.
+// lockInline is lockGrow for who moves the file out of its inode; release is nil when it does not
+// live there any more.
 func (f *file) lockInline(ctx context.Context) (release func(), err error) {
 	release, err = f.lockGrow(ctx)
 	if err != nil {
@@ -441,8 +446,8 @@ func (f *file) send(ctx context.Context, data []byte, index, off int64) (flight,
 	return flight{w: w, p: p, index: index, off: off, n: int64(len(data))}, err
 }
 
-// land waits for a frame. When its chunk has been cut off meanwhile, the data is written again to the chunk that takes
-// its place.
+// land waits for a frame. When its chunk has been cut off meanwhile, the data is written again to
+// the chunk that takes its place.
 func (f *file) land(ctx context.Context, fl flight, data []byte) error {
 	for range vanishedTries {
 		res, err := fl.p.Wait(ctx)
@@ -461,9 +466,10 @@ func (f *file) land(ctx context.Context, fl flight, data []byte) error {
 	return dfserr.Errorf(dfserr.ErrBusy, "chunk %d of the file is cut off again and again", fl.index)
 }
 
-// Append writes p at the end of the file, wherever others have moved that, and returns where it went. Up to FrameSize
-// bytes that fit into the last chunk are one atomic step: contiguous, and never mixed with another's append. What is longer, or
-// crosses into the next chunk, is several such steps, between which others' appends may come. The position is left alone.
+// Append writes p at the end of the file, wherever others have moved that, and returns where it
+// went. Up to FrameSize bytes that fit into the last chunk are one atomic step: contiguous, and
+// never mixed with another's append. What is longer, or crosses into the next chunk, is several
+// such steps, between which others' appends may come. The position is left alone.
 func (f *File) Append(ctx context.Context, p []byte) (off int64, err error) {
 	if err := f.useFor("append", true); err != nil {
 		return 0, err
@@ -498,8 +504,8 @@ func (f *file) appendAll(ctx context.Context, p []byte) (off int64, n int, err e
 // errInInode says that there is no chunk to append to because the content is in the inode.
 var errInInode = errors.New("file is in its inode")
 
-// appendSome appends p, or, unless whole, as much of its beginning as fits into the last chunk. It returns where that went
-// and how much it was.
+// appendSome appends p, or, unless whole, as much of its beginning as fits into the last chunk. It
+// returns where that went and how much it was.
 func (f *file) appendSome(ctx context.Context, p []byte, whole bool) (off int64, n int, err error) {
 	u, err := f.underLocks(ctx)
 	if err != nil {
@@ -590,8 +596,9 @@ func (f *file) appendFrame(ctx context.Context, w *chunkio.Writer, p []byte, min
 	})
 }
 
-// appendFull deals with a chunk that has no room for p: a record leaves the rest of the chunk as padding, other data
-// fills it. It returns how much it appended, 0 when the next chunk is to be tried.
+// appendFull deals with a chunk that has no room for p: a record leaves the rest of the chunk as
+// padding, other data fills it. It returns how much it appended, 0 when the next chunk is to be
+// tried.
 func (f *file) appendFull(ctx context.Context, index int64, w *chunkio.Writer, p []byte, minOff int64, whole bool) (int, chunkio.Result, error) {
 	if whole {
 		// Pad to the end, so that nobody appends here any more and readers know to go on.
@@ -663,7 +670,8 @@ func (f *file) tailWriter(ctx context.Context) (index, minOff int64, w *chunkio.
 	return index, f.tailMin, f.writerLocked(index), nil
 }
 
-// knownTail returns what is known about the end of the file, if that is recent enough to be relied on.
+// knownTail returns what is known about the end of the file, if that is recent enough to be relied
+// on.
 func (f *file) knownTail() (index, minOff int64, w *chunkio.Writer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -711,8 +719,8 @@ func (f *file) roll(ctx context.Context, full int64) error {
 	return nil
 }
 
-// WriteFile writes data to path, making it with the permission bits of perm or replacing its content. Up to InlineMax bytes
-// take a single, atomic operation.
+// WriteFile writes data to path, making it with the permission bits of perm or replacing its
+// content. Up to InlineMax bytes take a single, atomic operation.
 func (c *Client) WriteFile(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
 	if len(data) <= dfs.InlineMax {
 		reply, err := c.create(ctx, path, modeRegular|permBits(perm), func(r *dfsv1.CreateRequest) {
@@ -734,8 +742,8 @@ func (c *Client) WriteFile(ctx context.Context, path string, data []byte, perm f
 	return cmp.Or(err, f.Close()) // which says the same again
 }
 
-// ReadFrom writes what r has, from the position on, with as much in flight as the window allows, and returns when every
-// replica has all of it.
+// ReadFrom writes what r has, from the position on, with as much in flight as the window allows,
+// and returns when every replica has all of it.
 func (f *File) ReadFrom(r io.Reader) (int64, error) {
 	if err := f.useFor("write", true); err != nil {
 		return 0, err

@@ -5,8 +5,8 @@ import (
 	"io/fs"
 )
 
-// FS returns the cluster's tree as an io/fs file system, rooted at "/" and working under ctx. It implements fs.StatFS,
-// fs.ReadDirFS, fs.ReadFileFS and fs.ReadLinkFS.
+// FS returns the cluster's tree as an io/fs file system, rooted at "/" and working under ctx. It
+// implements fs.StatFS, fs.ReadDirFS, fs.ReadFileFS and fs.ReadLinkFS.
 func (c *Client) FS(ctx context.Context) fs.FS { return &fsView{c, ctx} }
 
 type fsView struct {

@@ -23,7 +23,8 @@ type MasterInfo struct {
 	Full bool
 	// Differs: its names and settings are not those of another one.
 	Differs bool
-	// Only are members and machines whose programs know no other master, because they are of an earlier build. They wait while another one leads.
+	// Only are members and machines whose programs know no other master, because they are of an
+	// earlier build. They wait while another one leads.
 	Only []string
 }
 
@@ -43,14 +44,14 @@ func (c *Client) ListMasters(ctx context.Context) (all []MasterInfo, err error) 
 	return all, err
 }
 
-// RemoveMaster ends the membership of a master for good; it is named by name, id or address. Refusal says
-// why it stays, and what to do. Only administrators may.
+// RemoveMaster ends the membership of a master for good; it is named by name, id or address.
+// Refusal says why it stays, and what to do. Only administrators may.
 func (c *Client) RemoveMaster(ctx context.Context, name string) (refusal string, err error) {
 	return c.removeMaster(ctx, &dfsv1.RemoveMasterRequest{Master: name})
 }
 
-// ReplaceMaster is RemoveMaster for one of three whose vote goes to a fourth. It is refused until that
-// one has joined, and is up to date.
+// ReplaceMaster is RemoveMaster for one of three whose vote goes to a fourth. It is refused until
+// that one has joined, and is up to date.
 func (c *Client) ReplaceMaster(ctx context.Context, name string) (refusal string, err error) {
 	return c.removeMaster(ctx, &dfsv1.RemoveMasterRequest{Master: name, Replace: true})
 }

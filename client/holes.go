@@ -10,14 +10,18 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What a program needs to copy a file with holes as one with holes: where there is something in it, and a way to leave the rest out.
+// What a program needs to copy a file with holes as one with holes: where there is something in it,
+// and a way to leave the rest out.
 
-// searchPage is how many chunks one call locates while a file is searched for data: as many as the master answers.
+// searchPage is how many chunks one call locates while a file is searched for data: as many as the
+// master answers.
 const searchPage = 1024
 
-// EachData calls each for the parts of the file's bytes [off, end) that may hold something, in order; two of them may touch. All other bytes there are in
-// holes: they were never written, or were punched, and read as zero. What was acknowledged before the call is found; of what is written during it any part may be.
-// Where it cannot be learnt what a chunk holds, all of it counts. An error of each ends the search, and is returned as it is.
+// EachData calls each for the parts of the file's bytes [off, end) that may hold something, in
+// order; two of them may touch. All other bytes there are in holes: they were never written, or
+// were punched, and read as zero. What was acknowledged before the call is found; of what is
+// written during it any part may be. Where it cannot be learnt what a chunk holds, all of it
+// counts. An error of each ends the search, and is returned as it is.
 func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to int64) error) error {
 	if err := f.useFor("seek", false); err != nil {
 		return err
@@ -111,7 +115,8 @@ func (s *dataSearch) chunk(ctx context.Context, l chunkio.Location, from, to int
 	}
 }
 
-// plan asks the replicas of a chunk in turn what lies where from off on, as for a local read (docs/adr/0021-short-circuit-reads.md); nil: none says.
+// plan asks the replicas of a chunk in turn what lies where from off on, as for a local read
+// (docs/adr/0021-short-circuit-reads.md); nil: none says.
 func (s *dataSearch) plan(ctx context.Context, l chunkio.Location, off, n int64) *dfsv1.ReadPlanReply {
 	for _, r := range l.Replicas {
 		if !r.Alive || r.Addr == "" || s.mute[r.Server] {
@@ -136,8 +141,9 @@ func (s *dataSearch) plan(ctx context.Context, l chunkio.Location, off, n int64)
 	return nil
 }
 
-// Skip leaves out n bytes: what Write takes next goes that much further on. In a new file the bytes between are a hole. The file does not grow by it
-// before something is written behind: Truncate gives it a hole at its end. Not for a File opened with O_APPEND.
+// Skip leaves out n bytes: what Write takes next goes that much further on. In a new file the bytes
+// between are a hole. The file does not grow by it before something is written behind: Truncate
+// gives it a hole at its end. Not for a File opened with O_APPEND.
 func (w *BufferedWriter) Skip(n int64) error {
 	if err := w.f.useFor("write", true); err != nil {
 		return err

@@ -11,7 +11,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestEachDataOfStrangers asks chunkservers that do not say what they hold: chunks that exist count as full, and the rest of the file as holes.
+// TestEachDataOfStrangers asks chunkservers that do not say what they hold: chunks that exist count
+// as full, and the rest of the file as holes.
 func TestEachDataOfStrangers(t *testing.T) {
 	run(t, func(t *testing.T, _ *fake.Cluster, c *client.Client) {
 		ctx := t.Context()
@@ -30,7 +31,8 @@ func TestEachDataOfStrangers(t *testing.T) {
 	})
 }
 
-// TestSkipInStream leaves bytes out at every place in a frame: what was written around them is where it belongs.
+// TestSkipInStream leaves bytes out at every place in a frame: what was written around them is
+// where it belongs.
 func TestSkipInStream(t *testing.T) {
 	run(t, func(t *testing.T, _ *fake.Cluster, c *client.Client) {
 		ctx := t.Context()

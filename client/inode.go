@@ -11,8 +11,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// openInode is what this client has open of an inode, on its way to it, or not told the master yet: whatever is true of the file, and not of one descriptor. All Files on the inode share it. It goes with the last of them,
-// once nothing is on its way.
+// openInode is what this client has open of an inode, on its way to it, or not told the master yet:
+// whatever is true of the file, and not of one descriptor. All Files on the inode share it. It goes
+// with the last of them, once nothing is on its way.
 type openInode struct {
 	inode     dfs.InodeID
 	chunkSize int64
@@ -68,7 +69,8 @@ func newOpenInode(id dfs.InodeID, chunkSize int64) *openInode {
 	return &openInode{inode: id, chunkSize: chunkSize, grow: make(chan struct{}, 1), tail: -1, handles: map[*file]struct{}{}}
 }
 
-// attach gives a new handle what its client has of the inode, of which the master has told attributes.
+// attach gives a new handle what its client has of the inode, of which the master has told
+// attributes.
 func (t *behindTable) attach(f *file, a *dfsv1.Attr) {
 	id := dfs.InodeID(a.GetInode())
 	t.mu.Lock()
@@ -119,8 +121,9 @@ func (t *behindTable) detach(f *file) {
 	t.dropIdleLocked(in)
 }
 
-// beginTelling waits until nobody tells the master of writes to the file, and reports whether there are some that it does not know, and whether there is something to tell: at the last close of a writer, also that the tail may be settled.
-// Then endTelling follows.
+// beginTelling waits until nobody tells the master of writes to the file, and reports whether there
+// are some that it does not know, and whether there is something to tell: at the last close of a
+// writer, also that the tail may be settled. Then endTelling follows.
 func (f *file) beginTelling(ctx context.Context, last bool) (modified, tells bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

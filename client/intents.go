@@ -12,7 +12,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// intents are changes made behind that the client has left with the master, which makes them should the client not tell them (docs/adr/0044-intents.md). nameTable.mu guards them.
+// intents are changes made behind that the client has left with the master, which makes them should
+// the client not tell them (docs/adr/0044-intents.md). nameTable.mu guards them.
 type intents struct {
 	left    uint64           // changes up to here are with the master, or known to it, or void
 	sent    uint64           // changes up to here may be with the master
@@ -20,7 +21,8 @@ type intents struct {
 	refuses *masters.Session // of a master that takes none: it is an older one
 }
 
-// leave returns when a change, and those before it, outlive this client: the master has them, if only as intents.
+// leave returns when a change, and those before it, outlive this client: the master has them, if
+// only as intents.
 func (t *nameTable) leave(ctx context.Context, seq uint64) error {
 	for {
 		s := t.c.masters.Session()
@@ -58,7 +60,8 @@ func (t *nameTable) leave(ctx context.Context, seq uint64) error {
 	}
 }
 
-// leaveWhole returns whether the master has a change, those before it, and what a file is to hold that they make, before it has returned.
+// leaveWhole returns whether the master has a change, those before it, and what a file is to hold
+// that they make, before it has returned.
 func (t *nameTable) leaveWhole(ctx context.Context, seq uint64, content *dfsv1.FileContent) bool {
 	s := t.c.masters.Session()
 	t.mu.Lock()
@@ -88,8 +91,9 @@ func (t *nameTable) sendIntents(ctx context.Context, s *masters.Session, req *df
 	return err
 }
 
-// intentsLocked returns what the master is to keep: all changes that it neither knows nor has, as far as they go into one message, and the number of the last. nil: it takes none in this session, or would
-// not have the change seq after that.
+// intentsLocked returns what the master is to keep: all changes that it neither knows nor has, as
+// far as they go into one message, and the number of the last. nil: it takes none in this session,
+// or would not have the change seq after that.
 func (t *nameTable) intentsLocked(s *masters.Session, seq uint64) (req *dfsv1.ChangeNamesRequest, upTo uint64) {
 	if s == nil || t.intents.refuses == s {
 		return nil, 0
@@ -120,7 +124,8 @@ func (t *nameTable) carryLocked(req *dfsv1.ChangeNamesRequest, ch *nameChange) {
 	t.nameRightsLocked(req, ch.rights)
 }
 
-// nameRightsLocked adds rights to a message, and those that make the directories that the master does not know yet.
+// nameRightsLocked adds rights to a message, and those that make the directories that the master
+// does not know yet.
 func (t *nameTable) nameRightsLocked(req *dfsv1.ChangeNamesRequest, rights []*namesRight) {
 	for _, r := range rights {
 		if slices.ContainsFunc(req.GetRights(), func(b *dfsv1.BehindRight) bool { return b.GetInode() == uint64(r.dir) }) {

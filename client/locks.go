@@ -35,7 +35,8 @@ const (
 // LastByte is the end of a range that goes on for ever.
 const LastByte = 1<<63 - 1
 
-// LockSpec is a lock as a mount needs it, which acts for many processes: with an explicit owner. Locks of one owner never conflict.
+// LockSpec is a lock as a mount needs it, which acts for many processes: with an explicit owner.
+// Locks of one owner never conflict.
 type LockSpec struct {
 	Kind        LockKind
 	Owner       uint64 // unique within this Client for the kind
@@ -51,42 +52,51 @@ func (s *LockSpec) message() *dfsv1.LockSpec {
 	}
 }
 
-// Lock takes a lock on the whole file (flock), in place of what this File has, and waits for as long as ctx lives while others have locks that exclude it. It
-// returns the fencing token: the index of the grant in the cluster's log. Of two locks that exclude one another the later has the greater. Waiters are served in the order in which they
-// came.
+// Lock takes a lock on the whole file (flock), in place of what this File has, and waits for as
+// long as ctx lives while others have locks that exclude it. It returns the fencing token: the
+// index of the grant in the cluster's log. Of two locks that exclude one another the later has the
+// greater. Waiters are served in the order in which they came.
 //
-// The lock is held by the cluster for this client's session, until Unlock, Close of this File, the end of the client, or the loss of its session. After a
-// loss another client may have the lock: writing, locking and unlocking through files that were open then fail with ErrLocksLost, until
-// they are closed. Locks are advisory: who does not ask is not stopped. What others wrote before they unlocked is read after Lock.
+// The lock is held by the cluster for this client's session, until Unlock, Close of this File, the
+// end of the client, or the loss of its session. After a loss another client may have the lock:
+// writing, locking and unlocking through files that were open then fail with ErrLocksLost, until
+// they are closed. Locks are advisory: who does not ask is not stopped. What others wrote before
+// they unlocked is read after Lock.
 //
-// To make a shared lock exclusive, or the reverse, is not atomic when it has to wait: as with flock(2), the old lock is given up first.
+// To make a shared lock exclusive, or the reverse, is not atomic when it has to wait: as with
+// flock(2), the old lock is given up first.
 //
-// When ctx ends while the lock is being taken it is not held afterwards, if this File had none of the kind; had it one, it may
-// have become the one asked for.
+// When ctx ends while the lock is being taken it is not held afterwards, if this File had none of
+// the kind; had it one, it may have become the one asked for.
 //
 // Errors: ErrWouldBlock never; ErrNoLocks at a limit; ErrLocksLost; ErrClosed.
 func (f *File) Lock(ctx context.Context, mode LockMode) (dfs.Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: WholeFile, Owner: f.owner, Mode: mode}, true)
 }
 
-// TryLock is Lock without waiting: ErrWouldBlock when another has a lock that excludes it. What this File has stays then.
+// TryLock is Lock without waiting: ErrWouldBlock when another has a lock that excludes it. What
+// this File has stays then.
 func (f *File) TryLock(ctx context.Context, mode LockMode) (dfs.Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: WholeFile, Owner: f.owner, Mode: mode}, false)
 }
 
-// Unlock gives up this File's lock on the whole file; none is success. What was written through this File before is seen by who locks it next.
+// Unlock gives up this File's lock on the whole file; none is success. What was written through
+// this File before is seen by who locks it next.
 func (f *File) Unlock(ctx context.Context) error {
 	return f.ClearLock(ctx, LockSpec{Kind: WholeFile, Owner: f.owner})
 }
 
-// LockRange takes a lock on the bytes from first to last, inclusive (LastByte: for ever), as fcntl(2) does: in place of what this File has
-// there, and waiting for as long as ctx lives. A shared lock needs a file that is open for reading, an exclusive one a file that is open for writing: ErrBadHandle. ErrDeadlock
-// when the owner of a lock in the way waits, directly or not, for one of this File's. Else as Lock.
+// LockRange takes a lock on the bytes from first to last, inclusive (LastByte: for ever), as
+// fcntl(2) does: in place of what this File has there, and waiting for as long as ctx lives. A
+// shared lock needs a file that is open for reading, an exclusive one a file that is open for
+// writing: ErrBadHandle. ErrDeadlock when the owner of a lock in the way waits, directly or not,
+// for one of this File's. Else as Lock.
 func (f *File) LockRange(ctx context.Context, mode LockMode, first, last int64) (dfs.Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: ByteRange, Owner: f.owner, Mode: mode, First: first, Last: last}, true)
 }
 
-// TryLockRange is LockRange without waiting: ErrWouldBlock when another has a lock that excludes it.
+// TryLockRange is LockRange without waiting: ErrWouldBlock when another has a lock that excludes
+// it.
 func (f *File) TryLockRange(ctx context.Context, mode LockMode, first, last int64) (dfs.Index, error) {
 	return f.SetLock(ctx, LockSpec{Kind: ByteRange, Owner: f.owner, Mode: mode, First: first, Last: last}, false)
 }
@@ -164,7 +174,8 @@ func (f *file) clearLock(ctx context.Context, s LockSpec) error {
 	return f.oneLock(ctx, &dfsv1.LockRequest{Inode: uint64(f.inode), Lock: s.message(), Unlock: true}, s.key(f.inode)).err
 }
 
-// ReleaseLocks gives up everything of one kind that an owner has locked of the file, also when the session has been lost. It costs nothing when there is nothing.
+// ReleaseLocks gives up everything of one kind that an owner has locked of the file, also when the
+// session has been lost. It costs nothing when there is nothing.
 func (f *File) ReleaseLocks(ctx context.Context, kind LockKind, owner uint64) error {
 	return pathErr("unlock", f.name, f.releaseLocks(ctx, kind, owner))
 }
@@ -199,7 +210,8 @@ type LockConflict struct {
 	Own bool // it is of this Client: Owner and PID mean something here
 }
 
-// TestLock returns the first lock of another owner that would keep a lock from being set, nil when there is none.
+// TestLock returns the first lock of another owner that would keep a lock from being set, nil when
+// there is none.
 func (f *File) TestLock(ctx context.Context, s LockSpec) (*LockConflict, error) {
 	if err := f.use("lock"); err != nil {
 		return nil, err
@@ -250,8 +262,9 @@ type lockOutcome struct {
 	err     error
 }
 
-// oneLock makes one change of an owner's locks. Such changes come one after another, and each is followed to its end even when ctx ends first: else a request
-// that is late could undo the next one. A lock that its caller has given up is given back when the owner had none before.
+// oneLock makes one change of an owner's locks. Such changes come one after another, and each is
+// followed to its end even when ctx ends first: else a request that is late could undo the next
+// one. A lock that its caller has given up is given back when the owner had none before.
 func (f *file) oneLock(ctx context.Context, r *dfsv1.LockRequest, key lockKey) lockOutcome {
 	t := f.c.locks
 	release, err := t.turn(ctx, key)
@@ -290,7 +303,8 @@ func (f *file) oneLock(ctx context.Context, r *dfsv1.LockRequest, key lockKey) l
 	}
 }
 
-// changeLock asks the master, in whatever session there is. What a lost session had locked is gone, so that a change in doubt is none.
+// changeLock asks the master, in whatever session there is. What a lost session had locked is gone,
+// so that a change in doubt is none.
 func (f *file) changeLock(ctx context.Context, r *dfsv1.LockRequest, key lockKey) lockOutcome {
 	ready, err := f.c.masters.Await(ctx, f.inode)
 	if err != nil {
@@ -339,7 +353,8 @@ func (f *file) changeLock(ctx context.Context, r *dfsv1.LockRequest, key lockKey
 	}
 }
 
-// awaitLock waits in the master's queue until a lock is worth trying, for as long as ctx lives and masters answer.
+// awaitLock waits in the master's queue until a lock is worth trying, for as long as ctx lives and
+// masters answer.
 func (c *Client) awaitLock(ctx context.Context, session *masters.Session, r *dfsv1.AwaitLockRequest) error {
 	select {
 	case c.locks.waits <- struct{}{}:
@@ -404,12 +419,13 @@ const leaving LockKind = -1
 // LockHolder is a Holder that locks for others: a mount, for the programs that use it.
 type LockHolder interface {
 	Holder
-	// SettleLocks returns once all locks on a file have been given up that nobody had any more when it was called. An error says that this is not known.
+	// SettleLocks returns once all locks on a file have been given up that nobody had any more when
+	// it was called. An error says that this is not known.
 	SettleLocks(ctx context.Context, inode dfs.InodeID) error
 }
 
-// maxLockWaits bounds the waits that a client has at the master at a time; others wait for their turn to ask. Calls on a connection are bounded, and an unlock
-// must always find room.
+// maxLockWaits bounds the waits that a client has at the master at a time; others wait for their
+// turn to ask. Calls on a connection are bounded, and an unlock must always find room.
 const maxLockWaits = 1024
 
 // lockTable is what a client knows of the locks of its session, and of those it has lost.
@@ -521,7 +537,8 @@ func (t *lockTable) idle(key lockKey) bool {
 	return t.held[key.inode][key] == 0 && t.turns[key] == nil
 }
 
-// note keeps how many locks an owner has now; false when the session they are in has been lost meanwhile.
+// note keeps how many locks an owner has now; false when the session they are in has been lost
+// meanwhile.
 func (t *lockTable) note(session *masters.Session, key lockKey, n int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -577,7 +594,8 @@ func (t *lockTable) lostBy(f *file) error {
 	return err
 }
 
-// standing reports whether this client has locks on a file; ErrLocksLost when it had some, and lost them while the file was open.
+// standing reports whether this client has locks on a file; ErrLocksLost when it had some, and lost
+// them while the file was open.
 func (t *lockTable) standing(f *file) (locked bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -596,8 +614,10 @@ type underLocks struct {
 	detach func() bool // from the caller's context
 }
 
-// underLocks begins a change of the file's bytes; end ends it. A client that has locks on the file must be sure that it still has them: when it has not heard from a master for
-// so long that its session may have ended, it waits until it has; and a change that is still under way by then is given up. ErrLocksLost when they are gone.
+// underLocks begins a change of the file's bytes; end ends it. A client that has locks on the file
+// must be sure that it still has them: when it has not heard from a master for so long that its
+// session may have ended, it waits until it has; and a change that is still under way by then is
+// given up. ErrLocksLost when they are gone.
 func (f *file) underLocks(ctx context.Context) (underLocks, error) {
 	f.changing.Add(1)
 	u, err := f.sureOfLocks(ctx)
@@ -658,8 +678,9 @@ func (u *underLocks) end(err error) error {
 	return err
 }
 
-// MayChange returns nil when the file may be changed as far as locks go, ErrLocksLost when this client has lost locks on it. What changes it through the File
-// asks by itself; this is for changes by other ways.
+// MayChange returns nil when the file may be changed as far as locks go, ErrLocksLost when this
+// client has lost locks on it. What changes it through the File asks by itself; this is for changes
+// by other ways.
 func (f *File) MayChange(ctx context.Context) error {
 	u, err := f.underLocks(ctx)
 	if err == nil {

@@ -10,7 +10,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A write under a lock may begin at the very moment at which the session is found to be lost. It is refused, or guarded by the session that has the lock.
+// A write under a lock may begin at the very moment at which the session is found to be lost. It is
+// refused, or guarded by the session that has the lock.
 func TestWriteWhileLocksAreLost(t *testing.T) {
 	b := fake.Start(t, 0) // on several processors, and so not in a bubble
 	c, err := Dial(t.Context(), Config{Masters: []string{fake.MasterAddr}, Network: b.Net.Host("client")})

@@ -107,13 +107,15 @@ func usersOf(text string) (Users, error) {
 	return u, err
 }
 
-// MakeToken returns a token by which newcomers become members ('dfs login', 'dfs join'): as many as joins, within life. name is what they are called then, "" for chunkservers. A client may
-// ask on behalf of everybody but root (MakeClientToken). ErrUnsupported: the cluster has no certificates.
+// MakeToken returns a token by which newcomers become members ('dfs login', 'dfs join'): as many as
+// joins, within life. name is what they are called then, "" for chunkservers. A client may ask on
+// behalf of everybody but root (MakeClientToken). ErrUnsupported: the cluster has no certificates.
 func (c *Client) MakeToken(ctx context.Context, role, name string, life time.Duration, joins int) (token string, err error) {
 	return c.makeToken(ctx, &dfsv1.MakeTokenRequest{Role: role, Name: name, LifeMs: life.Milliseconds(), Joins: uint32(max(joins, 0))})
 }
 
-// MakeClientToken returns a token by which one newcomer becomes a client that may ask on behalf of users. Errors are as of MakeToken.
+// MakeClientToken returns a token by which one newcomer becomes a client that may ask on behalf of
+// users. Errors are as of MakeToken.
 func (c *Client) MakeClientToken(ctx context.Context, name string, users Users, life time.Duration) (token string, err error) {
 	in, err := users.internal()
 	if err != nil {

@@ -12,11 +12,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What a mount needs of files beyond what programs do: times recorded without closing, chunks synced that an
-// earlier handle wrote, and whether others write.
+// What a mount needs of files beyond what programs do: times recorded without closing, chunks
+// synced that an earlier handle wrote, and whether others write.
 
-// GetAttrShared describes an inode, and tells whether other sessions have it open for writing, or may have: then its bytes can
-// change without its modification time doing so at once.
+// GetAttrShared describes an inode, and tells whether other sessions have it open for writing, or
+// may have: then its bytes can change without its modification time doing so at once.
 func (t Inodes) GetAttrShared(ctx context.Context, inode dfs.InodeID) (a Attr, others bool, err error) {
 	if t.c.tree != nil {
 		// What is cached is not written by others: that would have recalled it.
@@ -48,7 +48,8 @@ func (t Inodes) GetAttrShared(ctx context.Context, inode dfs.InodeID) (a Attr, o
 // nobodyUID stands for root without its privileges.
 const nobodyUID = 65534
 
-// DropPrivileges takes setuid and setgid off a file that somebody without the right to keep them writes at a time, as write(2) does. The rest of the mode stays, whoever changes it.
+// DropPrivileges takes setuid and setgid off a file that somebody without the right to keep them
+// writes at a time, as write(2) does. The rest of the mode stays, whoever changes it.
 func (t Inodes) DropPrivileges(ctx context.Context, who Caller, inode dfs.InodeID, at time.Time) error {
 	if who.UID == 0 {
 		who.UID = nobodyUID
@@ -58,7 +59,8 @@ func (t Inodes) DropPrivileges(ctx context.Context, who Caller, inode dfs.InodeI
 	})
 }
 
-// Lease returns a number that stays the same as long as nobody but this client can have changed an inode, or its bytes; 0 when that is not known.
+// Lease returns a number that stays the same as long as nobody but this client can have changed an
+// inode, or its bytes; 0 when that is not known.
 func (t Inodes) Lease(inode dfs.InodeID) uint64 {
 	if t.c.tree == nil {
 		return 0
@@ -72,23 +74,23 @@ func (t Inodes) MastersAway() bool {
 	return t.c.masters.Silence() >= dfs.CacheTrust
 }
 
-// Keep says that somebody may ask about an inode at any time from now on, as does a kernel that knows
-// it, until Drop has been called as often as Keep. Other inodes can be asked about for as long as
-// nothing else is, and then have to be looked up again (ErrStaleInode), by clients that may ask on
-// behalf of some users only.
+// Keep says that somebody may ask about an inode at any time from now on, as does a kernel that
+// knows it, until Drop has been called as often as Keep. Other inodes can be asked about for as
+// long as nothing else is, and then have to be looked up again (ErrStaleInode), by clients that may
+// ask on behalf of some users only.
 func (t Inodes) Keep(inode dfs.InodeID) { t.c.masters.Permits.Keep(inode) }
 
 // Drop ends what Keep began.
 func (t Inodes) Drop(inode dfs.InodeID) { t.c.masters.Permits.Drop(inode) }
 
-// Now returns the time by the cluster's clock, to date a change of a file whose last change was at a
-// time, or the zero time: it is later than that, unless that is more than a minute ahead.
+// Now returns the time by the cluster's clock, to date a change of a file whose last change was at
+// a time, or the zero time: it is later than that, unless that is more than a minute ahead.
 func (t Inodes) Now(changed time.Time) time.Time {
 	return masters.Later(t.c.masters.Clock.Now(), changed)
 }
 
-// Accessed notes that an inode's content was read at a time. The master knows about a second later; a
-// time that is not after the one it has, it ignores. What a client that dies had noted is lost.
+// Accessed notes that an inode's content was read at a time. The master knows about a second later;
+// a time that is not after the one it has, it ignores. What a client that dies had noted is lost.
 func (t Inodes) Accessed(inode dfs.InodeID, at time.Time) { t.c.masters.Accesses.Add(inode, at) }
 
 // AccessedAt returns when this client has read an inode's content, if the master has not been told
@@ -98,14 +100,17 @@ func (t Inodes) AccessedAt(inode dfs.InodeID) time.Time { return t.c.masters.Acc
 // Forget drops what is remembered about where a file's chunks are, so that the next read asks.
 func (t Inodes) Forget(inode dfs.InodeID) { t.c.cache.InvalidateFrom(inode, 0) }
 
-// Unrecorded reports whether chunks were written through the file since its modification time was last recorded.
+// Unrecorded reports whether chunks were written through the file since its modification time was
+// last recorded.
 func (f *File) Unrecorded() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.modified || f.telling != nil
 }
 
-// Leave is Record for who closes a descriptor, and then calls it again for the last one. Of a small file that is on its way it leaves a copy with the master the first time, which outlives this client, and does not wait.
+// Leave is Record for who closes a descriptor, and then calls it again for the last one. Of a small
+// file that is on its way it leaves a copy with the master the first time, which outlives this
+// client, and does not wait.
 func (f *File) Leave(ctx context.Context, modifiedAt func() time.Time) error {
 	if err := f.use("close"); err != nil {
 		return err
@@ -122,8 +127,9 @@ func (f *File) Leave(ctx context.Context, modifiedAt func() time.Time) error {
 	return f.Record(ctx, modifiedAt)
 }
 
-// Record tells the master how long the file is and when it was last modified, if there is something to tell, and returns the
-// error of an earlier write, as Close does. modifiedAt is asked when no write is left to wait for. The File stays open.
+// Record tells the master how long the file is and when it was last modified, if there is something
+// to tell, and returns the error of an earlier write, as Close does. modifiedAt is asked when no
+// write is left to wait for. The File stays open.
 func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
 	if err := f.use("close"); err != nil {
 		return err
@@ -149,7 +155,8 @@ func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
 	return pathErr("close", f.name, cmp.Or(f.failure(), err))
 }
 
-// Unsynced returns the chunks, by index in the file, that this client has written and not synced since.
+// Unsynced returns the chunks, by index in the file, that this client has written and not synced
+// since.
 //
 // Deprecated: Sync covers them, through whatever File.
 func (f *File) Unsynced() []int64 {
@@ -172,8 +179,8 @@ func (f *File) SyncOwn(ctx context.Context) error {
 	return f.syncAll(ctx, false)
 }
 
-// SyncChunks makes chunks durable that were written through other Files, as Sync does for those of this one. Indexes
-// without a chunk are passed over.
+// SyncChunks makes chunks durable that were written through other Files, as Sync does for those of
+// this one. Indexes without a chunk are passed over.
 //
 // Deprecated: Sync covers them.
 func (f *File) SyncChunks(ctx context.Context, indexes []int64) error {

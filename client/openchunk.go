@@ -7,7 +7,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// openChunk is what this client knows of a chunk that it writes, or has written. openInode.mu guards it.
+// openChunk is what this client knows of a chunk that it writes, or has written. openInode.mu
+// guards it.
 type openChunk struct {
 	writer   *chunkio.Writer // the same one all along: it knows what has not been synced
 	usable   bool            // more may be written with it; else the master has to be asked where to write

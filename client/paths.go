@@ -41,8 +41,9 @@ func (c *Client) askAttr(ctx context.Context, req *dfsv1.GetAttrRequest) (*dfsv1
 	return reply.GetAttr(), nil
 }
 
-// Peek is Stat, or Lstat with noFollow, for callers that can do without the exact length of a file: when the chunkservers that
-// know it do not answer within about two seconds, Attr.SizeIsBound is set. Stat waits for them.
+// Peek is Stat, or Lstat with noFollow, for callers that can do without the exact length of a file:
+// when the chunkservers that know it do not answer within about two seconds, Attr.SizeIsBound is
+// set. Stat waits for them.
 func (c *Client) Peek(ctx context.Context, path string, noFollow bool) (*FileInfo, error) {
 	r, err := ref(ctx, path, noFollow)
 	if err != nil {
@@ -93,9 +94,11 @@ func (c *Client) ReadDir(ctx context.Context, path string) ([]*FileInfo, error) 
 	return all, err
 }
 
-// ReadDirFunc calls each for the entries of a directory whose names come after the given one ("": all), in byte order of
-// name, with attributes, fetching a page at a time. Entries made or removed meanwhile may or may not be
-// seen; all others are seen exactly once. Where Attr.SizeIsBound is set the exact length was not to be had. fs.SkipAll from each ends it without an error, any other error is returned.
+// ReadDirFunc calls each for the entries of a directory whose names come after the given one ("":
+// all), in byte order of name, with attributes, fetching a page at a time. Entries made or removed
+// meanwhile may or may not be seen; all others are seen exactly once. Where Attr.SizeIsBound is set
+// the exact length was not to be had. fs.SkipAll from each ends it without an error, any other
+// error is returned.
 func (c *Client) ReadDirFunc(ctx context.Context, path, after string, each func(*FileInfo) error) error {
 	r, err := ref(ctx, path, false)
 	if err != nil {
@@ -134,8 +137,8 @@ type page struct {
 	err     error
 }
 
-// readPages lists a directory from after on, one page ahead of who takes the pages. The channel is closed after the last page, the
-// first error, or the end of ctx.
+// readPages lists a directory from after on, one page ahead of who takes the pages. The channel is
+// closed after the last page, the first error, or the end of ctx.
 func (c *Client) readPages(ctx context.Context, r *dfsv1.Ref, after []byte) <-chan page {
 	pages := make(chan page)
 	go func() {
@@ -222,13 +225,15 @@ func (c *Client) MkdirAll(ctx context.Context, path string, perm fs.FileMode) er
 	return pathErr("mkdir", path, err)
 }
 
-// Mknod makes a special file: a named pipe, a socket or a device with number rdev; mode gives type and permission.
+// Mknod makes a special file: a named pipe, a socket or a device with number rdev; mode gives type
+// and permission.
 func (c *Client) Mknod(ctx context.Context, path string, mode fs.FileMode, rdev uint32) error {
 	_, err := c.create(ctx, path, statMode(mode), func(r *dfsv1.CreateRequest) { r.Rdev = rdev })
 	return pathErr("mknod", path, err)
 }
 
-// Symlink makes path a symbolic link to target, which may be any text of 1 to SymlinkMax bytes without NUL.
+// Symlink makes path a symbolic link to target, which may be any text of 1 to SymlinkMax bytes
+// without NUL.
 func (c *Client) Symlink(ctx context.Context, target, path string) error {
 	err := checkTarget(target)
 	if err == nil {
@@ -524,7 +529,8 @@ func (c *Client) chown(ctx context.Context, op, path string, uid, gid int, noFol
 	})
 }
 
-// Chtimes sets access and modification time, following a last symbolic link; a zero time leaves one as it is.
+// Chtimes sets access and modification time, following a last symbolic link; a zero time leaves one
+// as it is.
 func (c *Client) Chtimes(ctx context.Context, path string, atime, mtime time.Time) error {
 	return c.chtimes(ctx, "chtimes", path, atime, mtime, false)
 }
@@ -550,8 +556,8 @@ func (c *Client) Touch(ctx context.Context, path string) error {
 	return c.setAttr(ctx, "touch", path, false, func(r *dfsv1.SetAttrRequest) { r.AtimeNow, r.MtimeNow = true, true })
 }
 
-// SetReplication sets how many replicas each chunk of a file is to have, 0 to MaxReplication; the cluster gets there
-// in the background.
+// SetReplication sets how many replicas each chunk of a file is to have, 0 to MaxReplication; the
+// cluster gets there in the background.
 func (c *Client) SetReplication(ctx context.Context, path string, n int) error {
 	if n < 0 || n > dfs.MaxReplication {
 		return pathErr("setrep", path, dfserr.Errorf(dfserr.ErrInvalid, "replication %d: want 0 to %d", n, dfs.MaxReplication))

@@ -10,8 +10,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Zero makes n bytes at off read as zero. The length does not change: what lies beyond it is left alone. It returns when
-// every replica has it.
+// Zero makes n bytes at off read as zero. The length does not change: what lies beyond it is left
+// alone. It returns when every replica has it.
 func (f *File) Zero(ctx context.Context, off, n int64) error {
 	if err := f.useFor("zero", true); err != nil {
 		return err

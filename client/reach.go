@@ -11,7 +11,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Every write to a chunk goes through start, so that its client knows how long the files are that it alone is writing, and which of its writes may still take effect.
+// Every write to a chunk goes through start, so that its client knows how long the files are that
+// it alone is writing, and which of its writes may still take effect.
 
 // start sends a mutation of a chunk.
 func (f *file) start(ctx context.Context, w *chunkio.Writer, m chunkio.Mutation) (*chunkio.Pending, error) {
@@ -27,7 +28,8 @@ func guardOf(ctx context.Context) chunkio.Guard {
 	return g
 }
 
-// startAfter is start. Writes on their way behind that overlap it come first; fl is its own flight, nil if it is not behind.
+// startAfter is start. Writes on their way behind that overlap it come first; fl is its own flight,
+// nil if it is not behind.
 func (f *file) startAfter(ctx context.Context, w *chunkio.Writer, m chunkio.Mutation, fl *behindFlight) (*chunkio.Pending, error) {
 	base := w.Location().Index * f.chunkSize
 	from, to := int64(0), int64(dfs.MaxFileLength)
@@ -76,7 +78,8 @@ func (f *file) perform(ctx context.Context, w *chunkio.Writer, m chunkio.Mutatio
 	return p.Wait(ctx)
 }
 
-// mayReach returns where the file ends at most for a mutation's sake, of a chunk that begins at base.
+// mayReach returns where the file ends at most for a mutation's sake, of a chunk that begins at
+// base.
 func mayReach(base, chunkSize int64, m *chunkio.Mutation) int64 {
 	switch m.Kind {
 	case dfsv1.MutationKind_APPEND:

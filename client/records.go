@@ -9,9 +9,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Records are framed in the file's bytes: a 16-byte header {magic, length, CRC-32C of the data, CRC-32C of the first 12
-// bytes}, all little-endian, then the data. A record lies within one chunk. Where the next one did not fit, zeros fill the
-// chunk, so a header of zeros means: go on at the next chunk. docs/format/records.md has the details.
+// Records are framed in the file's bytes: a 16-byte header {magic, length, CRC-32C of the data,
+// CRC-32C of the first 12 bytes}, all little-endian, then the data. A record lies within one chunk.
+// Where the next one did not fit, zeros fill the chunk, so a header of zeros means: go on at the
+// next chunk. docs/format/records.md has the details.
 const (
 	recordHeader = 16
 	recordMagic  = 0x72666473 // "sdfr"
@@ -19,9 +20,10 @@ const (
 	MaxRecord = dfs.FrameSize - recordHeader
 )
 
-// AppendRecord appends a record of 1 to MaxRecord bytes exactly once, in one piece, whatever fails and is retried meanwhile (GFS §3.3, without its
-// duplicates), and returns where it begins. Any number of writers on any number of clients may append records to one file. After an
-// error the record is in the file once or not at all. A file written this way is read with ReadRecords.
+// AppendRecord appends a record of 1 to MaxRecord bytes exactly once, in one piece, whatever fails
+// and is retried meanwhile (GFS §3.3, without its duplicates), and returns where it begins. Any
+// number of writers on any number of clients may append records to one file. After an error the
+// record is in the file once or not at all. A file written this way is read with ReadRecords.
 func (f *File) AppendRecord(ctx context.Context, data []byte) (off int64, err error) {
 	if err := f.useFor("append", true); err != nil {
 		return 0, err
@@ -43,10 +45,11 @@ func (f *File) AppendRecord(ctx context.Context, data []byte) (off int64, err er
 	return off, pathErr("append", f.name, f.failed(ctx, err))
 }
 
-// ReadRecords calls each for the records from off on, which is 0 or what an earlier call returned or a record's own
-// offset, until the last complete one. It returns where the next record will begin, to go on from there later. data is valid only
-// during the call. An error of each ends it and is returned with the offset of that record. ErrCorrupt names the
-// offset of bytes that are no record.
+// ReadRecords calls each for the records from off on, which is 0 or what an earlier call returned
+// or a record's own offset, until the last complete one. It returns where the next record will
+// begin, to go on from there later. data is valid only during the call. An error of each ends it
+// and is returned with the offset of that record. ErrCorrupt names the offset of bytes that are no
+// record.
 func (f *File) ReadRecords(ctx context.Context, off int64, each func(off int64, data []byte) error) (next int64, err error) {
 	if err := f.useFor("read", false); err != nil {
 		return off, err
@@ -93,8 +96,8 @@ func (r *recordReader) window(ctx context.Context, off int64, n int) ([]byte, er
 	return (*r.buf)[from:min(from+int64(n), int64(r.n))], nil
 }
 
-// next returns the first record at or after off, where it begins, and where it ends; io.EOF with the place to look
-// again when there is none yet.
+// next returns the first record at or after off, where it begins, and where it ends; io.EOF with
+// the place to look again when there is none yet.
 func (r *recordReader) next(ctx context.Context, off int64) (data []byte, at, after int64, err error) {
 	for {
 		chunkEnd := (off/r.f.chunkSize + 1) * r.f.chunkSize

@@ -15,10 +15,12 @@ type Setting struct {
 	Allowed              string // which values it can have
 	Usage                string // what it means
 	IsSet                bool   // false: the default holds
-	// SetBy is the member, as "admin/NAME", or the address that has set the value, or the default, by SetSettings. Empty: nobody since the master's configuration did, if that has.
+	// SetBy is the member, as "admin/NAME", or the address that has set the value, or the default,
+	// by SetSettings. Empty: nobody since the master's configuration did, if that has.
 	SetBy string
 	Since time.Time // when the value was set; zero: never
-	// Configured is what the master's configuration had when it started, and ConfiguredIn the file, variable or flag. Empty: nothing.
+	// Configured is what the master's configuration had when it started, and ConfiguredIn the file,
+	// variable or flag. Empty: nothing.
 	Configured, ConfiguredIn string
 }
 
@@ -43,7 +45,9 @@ func (c *Client) Settings(ctx context.Context) ([]Setting, error) {
 	return all, err
 }
 
-// SetSettings changes settings of the cluster, by name; an empty value means the default. They hold at once. Refusal says what is wrong with one, and what is wanted: then none is changed. Only administrators may.
+// SetSettings changes settings of the cluster, by name; an empty value means the default. They hold
+// at once. Refusal says what is wrong with one, and what is wanted: then none is changed. Only
+// administrators may.
 func (c *Client) SetSettings(ctx context.Context, values map[string]string) (refusal string, err error) {
 	req := &dfsv1.SetSettingsRequest{}
 	for _, name := range slices.Sorted(maps.Keys(values)) {

@@ -12,8 +12,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// An inode is synced by one round after the other. Who calls Sync waits for one that has not begun yet, which so covers everything that was acknowledged before the call, through whatever File. A round does not depend on who
-// waits for it: what it finds unsynced is either synced after it, or found by the next.
+// An inode is synced by one round after the other. Who calls Sync waits for one that has not begun
+// yet, which so covers everything that was acknowledged before the call, through whatever File. A
+// round does not depend on who waits for it: what it finds unsynced is either synced after it, or
+// found by the next.
 
 // syncRound is one sync of an inode.
 type syncRound struct {
@@ -22,8 +24,10 @@ type syncRound struct {
 	err  error // valid once done is closed
 }
 
-// Sync returns when everything is on stable storage on every replica that was acknowledged before the call: the bytes of the file, whoever wrote them, its length and its names. The File may be open for reading only. It also
-// flushes the BufferedWriters of this File. An error is one of the file: every File of this client that has it open returns it from then on.
+// Sync returns when everything is on stable storage on every replica that was acknowledged before
+// the call: the bytes of the file, whoever wrote them, its length and its names. The File may be
+// open for reading only. It also flushes the BufferedWriters of this File. An error is one of the
+// file: every File of this client that has it open returns it from then on.
 func (f *File) Sync(ctx context.Context) error {
 	if err := f.use("sync"); err != nil {
 		return err
@@ -91,7 +95,8 @@ func (f *file) syncRounds() {
 // syncsAtOnce is how many chunks of one file are synced at a time.
 const syncsAtOnce = 32
 
-// sync makes every chunk concerned durable, several at a time: those that this client has written, and with all those that others have.
+// sync makes every chunk concerned durable, several at a time: those that this client has written,
+// and with all those that others have.
 func (f *file) sync(ctx context.Context, all bool) error {
 	lease, unknown := f.c.Inodes().Lease(f.inode), f.c.names.home(f.inode) != 0 // before anybody is asked
 	f.mu.Lock()
@@ -167,14 +172,16 @@ func (f *file) sync(ctx context.Context, all bool) error {
 	return err
 }
 
-// othersSynced notes that everything is synced that others had written when this client had a lease on the file.
+// othersSynced notes that everything is synced that others had written when this client had a lease
+// on the file.
 func (f *file) othersSynced(lease uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.synced = lease
 }
 
-// eachUnsynced calls fn for the file's chunks that may hold data which is not on stable storage, as the master knows.
+// eachUnsynced calls fn for the file's chunks that may hold data which is not on stable storage, as
+// the master knows.
 func (f *file) eachUnsynced(ctx context.Context, fn func(*dfsv1.ChunkConfig)) error {
 	for first := int64(0); ; {
 		reply, err := f.c.askChunks(ctx, &dfsv1.GetChunksRequest{

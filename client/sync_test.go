@@ -13,7 +13,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A Sync returns only when everything has been synced that was acknowledged before it, also while another is at that, through whatever File.
+// A Sync returns only when everything has been synced that was acknowledged before it, also while
+// another is at that, through whatever File.
 func TestSyncDuringSync(t *testing.T) {
 	for name, sync := range map[string]func(*client.File, context.Context) error{"all": (*client.File).Sync, "own": (*client.File).SyncOwn} {
 		t.Run(name, func(t *testing.T) {
@@ -86,7 +87,8 @@ func TestSyncInterrupted(t *testing.T) {
 	})
 }
 
-// Bytes that could not be synced are an error of every File that was open, one for reading included, and it stays.
+// Bytes that could not be synced are an error of every File that was open, one for reading
+// included, and it stays.
 func TestSyncErrorIsTold(t *testing.T) {
 	run(t, func(t *testing.T, b *fake.Cluster, c *client.Client) {
 		f := create(t, c, "/f")

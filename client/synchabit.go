@@ -1,7 +1,8 @@
 package client
 
-// syncHabit notices that a file's writes are each followed by a Sync, as those of a log are. Then a write asks the replicas to sync by itself, in the same
-// round trip, and the Sync finds that done. A write that is not followed by one after all has only taken longer.
+// syncHabit notices that a file's writes are each followed by a Sync, as those of a log are. Then a
+// write asks the replicas to sync by itself, in the same round trip, and the Sync finds that done.
+// A write that is not followed by one after all has only taken longer.
 type syncHabit struct {
 	writes int // frames since the last Sync
 	pairs  int // of one frame and one Sync, in an unbroken row
@@ -26,7 +27,8 @@ func (h *syncHabit) synced() {
 	h.writes = 0
 }
 
-// toSync notes that a frame is about to be sent, and reports whether it is to be synced before it is acknowledged.
+// toSync notes that a frame is about to be sent, and reports whether it is to be synced before it
+// is acknowledged.
 func (f *file) toSync() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

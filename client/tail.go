@@ -2,9 +2,12 @@ package client
 
 import "maps"
 
-// The kernel tells a mount of each close of a descriptor, and not whether it was the last of the open file. It mostly is. So the tail of the file is settled then, as
-// the close of a File does it: a file whose handle is closed with an open tail is settled by the master a second later, which gives all its chunks new versions. If more is written all the same, through another descriptor of
-// the open file or a mapping, the master is asked anew where to write, and from then on the tail is left open until the File is closed.
+// The kernel tells a mount of each close of a descriptor, and not whether it was the last of the
+// open file. It mostly is. So the tail of the file is settled then, as the close of a File does it:
+// a file whose handle is closed with an open tail is settled by the master a second later, which
+// gives all its chunks new versions. If more is written all the same, through another descriptor of
+// the open file or a mapping, the master is asked anew where to write, and from then on the tail is
+// left open until the File is closed.
 
 // pause keeps a file from being written by this client while the tail is settled.
 type pause struct {
@@ -12,7 +15,8 @@ type pause struct {
 	closing bool // the last handle for writing
 }
 
-// pause begins one, unless somebody is writing, or is likely to go on: then it is nil. end follows. closing says that the last handle for writing is being closed.
+// pause begins one, unless somebody is writing, or is likely to go on: then it is nil. end follows.
+// closing says that the last handle for writing is being closed.
 func (f *file) pause(closing bool) *pause {
 	if f.handle == 0 || !f.asWriter {
 		return nil
@@ -34,7 +38,8 @@ func (f *file) pause(closing bool) *pause {
 	}
 	f.tail, f.open = -1, false
 	f.mu.Unlock()
-	// Who has taken a Writer before that has been counted before: as changing the file, then perhaps as on his way behind, until the handle knows of the write and has the Writer again.
+	// Who has taken a Writer before that has been counted before: as changing the file, then
+	// perhaps as on his way behind, until the handle knows of the write and has the Writer again.
 	if f.changing.Load() > 0 || f.flying.Load() > 0 || f.c.behind.busy(f.inode) || f.hasWriters() {
 		p.resume()
 		return nil
@@ -64,7 +69,8 @@ func (p *pause) resume() {
 	<-f.grow
 }
 
-// end ends the pause. Unless the master has said that the tail is still open, it may have been settled: then the Writers are not used any more.
+// end ends the pause. Unless the master has said that the tail is still open, it may have been
+// settled: then the Writers are not used any more.
 func (p *pause) end() {
 	if p == nil {
 		return

@@ -8,8 +8,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Small files that are written at once (docs/adr/0044-intents.md). The write returns while the file is still being made, together with its chunk, and its bytes are carried there by themselves. If the file is closed before
-// they have arrived, the master gets a copy of them as an intent.
+// Small files that are written at once (docs/adr/0044-intents.md). The write returns while the file
+// is still being made, together with its chunk, and its bytes are carried there by themselves. If
+// the file is closed before they have arrived, the master gets a copy of them as an intent.
 
 // wholeFile is a new file whose bytes are on their way; openInode.mu guards it.
 type wholeFile struct {
@@ -19,10 +20,12 @@ type wholeFile struct {
 	left    bool   // the master has a copy
 }
 
-// wholeRoom is for how long the chunkservers are taken to have room after the master has said so: nobody would hear of it that they had none.
+// wholeRoom is for how long the chunkservers are taken to have room after the master has said so:
+// nobody would hear of it that they had none.
 const wholeRoom = 2 * time.Second
 
-// writeWhole takes a write by which a new file outgrows its inode, and reports whether it has: if so, the bytes are on their way.
+// writeWhole takes a write by which a new file outgrows its inode, and reports whether it has: if
+// so, the bytes are on their way.
 func (f *file) writeWhole(ctx context.Context, p []byte, off int64) bool {
 	if off+int64(len(p)) > dfs.SmallMax || !f.c.behind.roomy(dfs.SmallMax) {
 		return false
@@ -56,7 +59,8 @@ func (f *file) writeWhole(ctx context.Context, p []byte, off int64) bool {
 	return true
 }
 
-// roomy reports whether n more bytes can be under way, and the chunkservers are known to have room for them.
+// roomy reports whether n more bytes can be under way, and the chunkservers are known to have room
+// for them.
 func (t *behindTable) roomy(n int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,7 +68,8 @@ func (t *behindTable) roomy(n int64) bool {
 	return t.bytes+n <= behindMax && now.Sub(t.roomAt) < wholeRoom && !now.Before(t.fullTo)
 }
 
-// leaveWhole returns whether the master has just got a copy of all that the file holds, which is on its way; before says that it has had one already.
+// leaveWhole returns whether the master has just got a copy of all that the file holds, which is on
+// its way; before says that it has had one already.
 func (f *file) leaveWhole(ctx context.Context) (left, before bool) {
 	f.mu.Lock()
 	w := f.whole

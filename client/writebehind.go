@@ -17,21 +17,28 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Write-behind (docs/adr/0022-write-behind.md): a write returns once it is on its way. That is allowed under a right of the master, which nobody else has a file open beside, and while
-// the client is sure to have it: for as long as it trusts its cache. What is on its way
+// Write-behind (docs/adr/0022-write-behind.md): a write returns once it is on its way. That is
+// allowed under a right of the master, which nobody else has a file open beside, and while the
+// client is sure to have it: for as long as it trusts its cache. What is on its way
 //   - is waited for by everything of this client that depends on it (land);
-//   - is sent again after a failure only under a configuration that was learnt before a moment at which the client was sure of the right (MaySend). The master
-//     gives chunks new versions when it takes the right from a client that is silent, so that nothing sent under older ones takes effect;
-//   - fails, when the right is lost: every descriptor that has the file open for writing reports it.
+//   - is sent again after a failure only under a configuration that was learnt before a moment at
+//     which the client was sure of the right (MaySend). The master gives chunks new versions when
+//     it takes the right from a client that is silent, so that nothing sent under older ones takes
+//     effect;
+//   - fails, when the right is lost: every descriptor that has the file open for writing reports
+//     it.
 //
-// When the trust ends, or the stream to the master, nothing new is written behind, and what is on its way is not sent again until the master has said, in the first answer on a new
-// stream, that the right still stands.
+// When the trust ends, or the stream to the master, nothing new is written behind, and what is on
+// its way is not sent again until the master has said, in the first answer on a new stream, that
+// the right still stands.
 
 const (
-	// behindMax bounds the bytes that a client has on their way behind, and behindFileMax those of one file.
+	// behindMax bounds the bytes that a client has on their way behind, and behindFileMax those of
+	// one file.
 	behindMax     = 32 * dfs.MiB
 	behindFileMax = 8 * dfs.MiB
-	// behindAskEvery is how often the right to write a file behind is asked for that was not granted.
+	// behindAskEvery is how often the right to write a file behind is asked for that was not
+	// granted.
 	behindAskEvery = 2 * time.Second
 	// behindNoSpace is for how long nothing is written behind after a chunkserver had no space.
 	behindNoSpace = 30 * time.Second
@@ -106,7 +113,8 @@ func (t *behindTable) newsLocked() {
 	t.news = make(chan struct{})
 }
 
-// closing says that a handle for writing is about to be closed, and reports whether the file has no other. With the last one goes the right: the master takes it back when it is told of the close.
+// closing says that a handle for writing is about to be closed, and reports whether the file has no
+// other. With the last one goes the right: the master takes it back when it is told of the close.
 func (t *behindTable) closing(f *file) (last bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -151,7 +159,8 @@ func (t *behindTable) tellEndedLocked(e *dfsv1.BehindRight) {
 	}
 }
 
-// beginStream ends all rights at the beginning of a stream, and returns those with something on its way.
+// beginStream ends all rights at the beginning of a stream, and returns those with something on its
+// way.
 func (t *behindTable) beginStream(giveBack func(*dfsv1.BehindRight)) (dirty []*dfsv1.BehindRight) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -177,7 +186,8 @@ func (t *behindTable) beginStream(giveBack func(*dfsv1.BehindRight)) (dirty []*d
 	return dirty
 }
 
-// confirmed takes the first answer on a stream: refused are those of dirty that do not stand any more.
+// confirmed takes the first answer on a stream: refused are those of dirty that do not stand any
+// more.
 func (t *behindTable) confirmed(dirty, refused []*dfsv1.BehindRight) {
 	t.mu.Lock()
 	var lost []*openInode
@@ -232,7 +242,9 @@ func errBehindLost(inode dfs.InodeID) error {
 	return dfserr.Errorf(dfserr.ErrBehindLost, "inode %d", inode)
 }
 
-// failed has every File on an inode told that something is lost that had been accepted. By then this client has forgotten what it knows of the bytes and the length: some of that may be known to nobody else.
+// failed has every File on an inode told that something is lost that had been accepted. By then
+// this client has forgotten what it knows of the bytes and the length: some of that may be known to
+// nobody else.
 func (t *behindTable) failed(in *openInode, err error) {
 	t.forget(in)
 	in.fail(err)
@@ -270,7 +282,8 @@ func (t *behindTable) endRights(list []*dfsv1.BehindRight) {
 	}
 }
 
-// ask begins a question to the master that may be answered with the right to write a file behind. stream goes with it, and asked takes the answer.
+// ask begins a question to the master that may be answered with the right to write a file behind.
+// stream goes with it, and asked takes the answer.
 func (t *behindTable) ask(f *file) (stream uint64, asked func(number uint64)) {
 	none := func(uint64) {}
 	if t.c.tree == nil || !f.wantsBehind.Load() {
@@ -317,7 +330,8 @@ func (t *behindTable) dueToAsk(in *openInode) bool {
 	return (b.right == nil || b.right.ended || !t.sureLocked(b.right)) && time.Since(b.askedAt) >= behindAskEvery
 }
 
-// begin notes a write of a file that is about to be sent, once there is room for it; nil when it may not be behind.
+// begin notes a write of a file that is about to be sent, once there is room for it; nil when it
+// may not be behind.
 func (t *behindTable) begin(ctx context.Context, f *file, from, to int64) (*behindFlight, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -341,7 +355,9 @@ func (t *behindTable) begin(ctx context.Context, f *file, from, to int64) (*behi
 	}
 }
 
-// carry notes n bytes at the beginning of a file that have been accepted while they fitted into the inode, and are to be carried to its first chunk. There is none yet, nor a right to write it behind.
+// carry notes n bytes at the beginning of a file that have been accepted while they fitted into the
+// inode, and are to be carried to its first chunk. There is none yet, nor a right to write it
+// behind.
 func (t *behindTable) carry(in *openInode, n int64) *behindFlight {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -371,7 +387,8 @@ func (t *behindTable) flightLocked(in *openInode, r *behindRight, from, to int64
 	return fl
 }
 
-// accept reports whether a write that has been sent may be left to itself: the client is sure of its right now, after it was sent. If so, its file is known to be that long.
+// accept reports whether a write that has been sent may be left to itself: the client is sure of
+// its right now, after it was sent. If so, its file is known to be that long.
 func (fl *behindFlight) accept() bool {
 	t := fl.t
 	t.mu.Lock()
@@ -424,7 +441,8 @@ func (fl *behindFlight) MaySend() (news <-chan struct{}, err error) {
 	return t.news, dfserr.Errorf(dfserr.ErrBusy, "inode %d: the right to write it behind is in doubt", fl.right.inode)
 }
 
-// await waits until every write of a file has landed that is on its way now, is before (nil: any) and overlaps a range.
+// await waits until every write of a file has landed that is on its way now, is before (nil: any)
+// and overlaps a range.
 func (t *behindTable) await(ctx context.Context, inode dfs.InodeID, from, to int64, before *behindFlight) error {
 	list := t.under(inode, from, to, before)
 	if len(list) > 0 {
@@ -471,7 +489,8 @@ func awaitFlights(ctx context.Context, list []*behindFlight) error {
 	return nil
 }
 
-// land waits until everything of a file has landed that is on its way now. That it has failed is told by the descriptors.
+// land waits until everything of a file has landed that is on its way now. That it has failed is
+// told by the descriptors.
 func (t *behindTable) land(ctx context.Context, inode dfs.InodeID) error {
 	return t.await(ctx, inode, 0, dfs.MaxFileLength, nil)
 }
@@ -542,11 +561,15 @@ func (t *behindTable) idle() bool {
 	return true
 }
 
-// WriteBehindAt is WriteAt for a client with Config.CacheNames, except that it may return when p is on its way, with up to 8 MiB of the file and 32 MiB in all that the replicas do not have yet. That is
-// so only while no other session has the file open; everybody who asks for it, or opens it, waits until they have it, so that nothing of this shows. Sync, Record, Close, Truncate, locks and reads of this client wait
-// for it too. What is on its way when this process dies, or does not reach the master for three seconds while others want the file, is lost.
+// WriteBehindAt is WriteAt for a client with Config.CacheNames, except that it may return when p is
+// on its way, with up to 8 MiB of the file and 32 MiB in all that the replicas do not have yet.
+// That is so only while no other session has the file open; everybody who asks for it, or opens it,
+// waits until they have it, so that nothing of this shows. Sync, Record, Close, Truncate, locks and
+// reads of this client wait for it too. What is on its way when this process dies, or does not
+// reach the master for three seconds while others want the file, is lost.
 //
-// An error may be that of an earlier write. It stays with every File of this client that has the file open for writing: later writes, Sync and Close return it.
+// An error may be that of an earlier write. It stays with every File of this client that has the
+// file open for writing: later writes, Sync and Close return it.
 func (f *File) WriteBehindAt(p []byte, off int64) (int, error) {
 	if f.neverBehind() {
 		return f.WriteAt(p, off)
@@ -606,7 +629,8 @@ func (f *file) writeBehind(ctx context.Context, p []byte, off int64) (int, error
 	return f.wrote(ctx, p, off, n, u.end(err))
 }
 
-// askBehind asks for the right to write the file behind, if that is due, by way of the chunk at an index.
+// askBehind asks for the right to write the file behind, if that is due, by way of the chunk at an
+// index.
 func (f *file) askBehind(ctx context.Context, index int64) error {
 	f.mu.Lock()
 	known := f.writerLocked(index) != nil
@@ -634,7 +658,9 @@ func (f *file) writePartBehind(ctx context.Context, q part) (allowed bool, err e
 	return true, err
 }
 
-// sendBehind sends a part of a write behind, if that is allowed; nil: it is not. Nothing was sent if there is an error. A write that is awaited may not be left to itself: it is not sent again once waits has ended.
+// sendBehind sends a part of a write behind, if that is allowed; nil: it is not. Nothing was sent
+// if there is an error. A write that is awaited may not be left to itself: it is not sent again
+// once waits has ended.
 func (f *file) sendBehind(ctx context.Context, w *chunkio.Writer, q part, waits context.Context) (*behindFlight, error) {
 	from := q.index*f.chunkSize + q.off
 	fl, err := f.c.behind.begin(ctx, f, from, from+int64(len(q.dst)))
@@ -683,8 +709,9 @@ func (fl *behindFlight) outcome(ctx context.Context) error {
 	}
 }
 
-// finishBehind waits for a write on its way, no longer than waits: after that it is not sent again. When its chunk has been cut off, by what came before the write, it goes to the chunk that
-// takes its place. If nobody waits for it that takes the right, too.
+// finishBehind waits for a write on its way, no longer than waits: after that it is not sent again.
+// When its chunk has been cut off, by what came before the write, it goes to the chunk that takes
+// its place. If nobody waits for it that takes the right, too.
 func (f *file) finishBehind(waits context.Context, fl *behindFlight, w *chunkio.Writer, index int64, p *chunkio.Pending, m chunkio.Mutation) error {
 	ctx, cancel := f.c.opContext(f.c.ctx)
 	defer cancel()

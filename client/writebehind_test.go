@@ -6,7 +6,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Rights that one command has granted, with files made together, have one number. The master is asked about each of them when a stream begins: else the client would never be sure again of what is on its way under the others.
+// Rights that one command has granted, with files made together, have one number. The master is
+// asked about each of them when a stream begins: else the client would never be sure again of what
+// is on its way under the others.
 func TestRightsOfOneNumber(t *testing.T) {
 	table := newBehindTable(nil)
 	for id := dfs.InodeID(1); id <= 3; id++ {

@@ -13,8 +13,11 @@ var never = func() context.Context {
 	return ctx
 }()
 
-// WriteNow is WriteBehindAt for a write that waits for nobody: its bytes go into the inode of a file that nobody else knows, or on their way behind. taken is false, and nothing has been written, when it might have to
-// wait, or to report an error. If outcome is not nil the write has been sent and may not be left to itself after all: outcome waits until it is made, and returns what WriteBehindAt would.
+// WriteNow is WriteBehindAt for a write that waits for nobody: its bytes go into the inode of a
+// file that nobody else knows, or on their way behind. taken is false, and nothing has been
+// written, when it might have to wait, or to report an error. If outcome is not nil the write has
+// been sent and may not be left to itself after all: outcome waits until it is made, and returns
+// what WriteBehindAt would.
 func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.Context) error) {
 	end := off + int64(len(p))
 	if f.neverBehind() || len(p) == 0 || len(p) > dfs.FrameSize || checkSpan(off, int64(len(p))) != nil || f.useFor("write", true) != nil {

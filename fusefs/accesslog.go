@@ -10,10 +10,12 @@ import (
 	"bazil.org/fuse"
 )
 
-// accessLogLines is how many lines a reader of the access log may be behind before it loses the oldest.
+// accessLogLines is how many lines a reader of the access log may be behind before it loses the
+// oldest.
 const accessLogLines = 10_000
 
-// accessLog hands a line per request to everyone who has it open. While nobody has, it costs a load of an integer.
+// accessLog hands a line per request to everyone who has it open. While nobody has, it costs a load
+// of an integer.
 type accessLog struct {
 	count atomic.Int32 // of readers
 
@@ -91,8 +93,8 @@ func (r *accessReader) wake() {
 	}
 }
 
-// ReadAt returns the next bytes of the log wherever off is, and waits when there are none. A reader that was too slow is told how
-// many lines it has lost.
+// ReadAt returns the next bytes of the log wherever off is, and waits when there are none. A reader
+// that was too slow is told how many lines it has lost.
 func (r *accessReader) ReadAt(ctx context.Context, p []byte, _ int64) (int, error) {
 	for {
 		if n, ended := r.take(p); n > 0 || ended {
@@ -138,7 +140,8 @@ func (r *accessReader) Close(context.Context) error {
 	return nil
 }
 
-// accessLine is what the log says of a request: when it came, who asked, what, how it ended and how long it took.
+// accessLine is what the log says of a request: when it came, who asked, what, how it ended and how
+// long it took.
 func accessLine(begun time.Time, h *fuse.Header, what string, err error, took time.Duration) string {
 	result := "ok"
 	if err != nil {

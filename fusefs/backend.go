@@ -7,33 +7,41 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Backend is what the mount asks of a cluster. Errors wrap the sentinels of internal/dfserr. All methods
-// are safe for concurrent use. Names are bytes without '/' and NUL.
+// Backend is what the mount asks of a cluster. Errors wrap the sentinels of internal/dfserr. All
+// methods are safe for concurrent use. Names are bytes without '/' and NUL.
 type Backend interface {
 	Lookup(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte) (Attr, error)
 	GetAttr(ctx context.Context, inode dfs.InodeID) (Attr, error)
-	// LookupKnown is Lookup for what is in memory and may be told to a user whatever his groups: it never waits, and ok is false of all else.
+	// LookupKnown is Lookup for what is in memory and may be told to a user whatever his groups: it
+	// never waits, and ok is false of all else.
 	LookupKnown(uid uint32, parent dfs.InodeID, name []byte) (a Attr, absent, ok bool)
-	// Known is GetAttrShared for what is in memory, and not shared: it never waits, and ok is false of all else.
+	// Known is GetAttrShared for what is in memory, and not shared: it never waits, and ok is false
+	// of all else.
 	Known(inode dfs.InodeID) (a Attr, ok bool)
-	// GetAttrShared also tells whether others may have the file open for writing, so that its bytes may change
-	// without a change of its attributes.
+	// GetAttrShared also tells whether others may have the file open for writing, so that its bytes
+	// may change without a change of its attributes.
 	GetAttrShared(ctx context.Context, inode dfs.InodeID) (a Attr, shared bool, err error)
-	// Accessed notes that the content of a file or directory that is open was read, by which its access time changes as relatime has it. It reports whether it does.
+	// Accessed notes that the content of a file or directory that is open was read, by which its
+	// access time changes as relatime has it. It reports whether it does.
 	Accessed(inode dfs.InodeID) (renewed bool)
-	// Lease returns a number that stays the same as long as nobody but this backend can have changed the file; 0 when that is not known.
+	// Lease returns a number that stays the same as long as nobody but this backend can have
+	// changed the file; 0 when that is not known.
 	Lease(inode dfs.InodeID) uint64
-	// Current reports whether attributes are, at this moment, those that a lease stands for. It never waits.
+	// Current reports whether attributes are, at this moment, those that a lease stands for. It
+	// never waits.
 	Current(a *Attr, lease uint64) bool
-	// HeldBy says who keeps copies of attributes that were current, and is told before anybody can know that they are not any more.
+	// HeldBy says who keeps copies of attributes that were current, and is told before anybody can
+	// know that they are not any more.
 	HeldBy(h client.Holder)
 	SetAttr(ctx context.Context, who client.Caller, inode dfs.InodeID, change client.AttrChange) (Attr, error)
-	// DropPrivileges takes setuid and setgid off a file that is about to be written by somebody who may not keep them.
+	// DropPrivileges takes setuid and setgid off a file that is about to be written by somebody who
+	// may not keep them.
 	DropPrivileges(ctx context.Context, who client.Caller, inode dfs.InodeID) error
-	// Truncate sets a file's length. byHandle says that the caller holds it open for writing, so that its
-	// permission was checked at open.
+	// Truncate sets a file's length. byHandle says that the caller holds it open for writing, so
+	// that its permission was checked at open.
 	Truncate(ctx context.Context, who client.Caller, inode dfs.InodeID, length int64, byHandle bool) (Attr, error)
-	// Grow makes a file that the caller holds open for writing at least so long. It never cuts off what others have written.
+	// Grow makes a file that the caller holds open for writing at least so long. It never cuts off
+	// what others have written.
 	Grow(ctx context.Context, who client.Caller, inode dfs.InodeID, length int64) (Attr, error)
 	// Make creates anything but an open file; it fails if the name exists.
 	Make(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte, node client.NewNode) (Attr, error)
@@ -48,7 +56,8 @@ type Backend interface {
 	ReadDir(ctx context.Context, who client.Caller, dir dfs.InodeID, after []byte, limit int) (DirPage, error)
 	// SyncDir returns when the names in a directory are durable.
 	SyncDir(ctx context.Context, dir dfs.InodeID) error
-	// NoXattr reports whether an inode is known to have no extended attribute of a name that everybody may ask for. It never waits.
+	// NoXattr reports whether an inode is known to have no extended attribute of a name that
+	// everybody may ask for. It never waits.
 	NoXattr(inode dfs.InodeID, name string) bool
 	GetXattr(ctx context.Context, who client.Caller, inode dfs.InodeID, name string) ([]byte, error)
 	ListXattr(ctx context.Context, who client.Caller, inode dfs.InodeID) ([]string, error)
@@ -59,47 +68,57 @@ type Backend interface {
 	// Away reports whether no master has answered for some seconds, though one was asked. It never
 	// waits.
 	Away() bool
-	// Refers tells that the kernel refers to an inode from now on, and may ask about it at any time; or that it does no more.
+	// Refers tells that the kernel refers to an inode from now on, and may ask about it at any
+	// time; or that it does no more.
 	Refers(inode dfs.InodeID, refers bool)
 }
 
 // File is an open file of the backend.
 type File interface {
-	// ReadAt reads up to len(p) bytes at off in the file; fewer only at the end of the file, without an error.
+	// ReadAt reads up to len(p) bytes at off in the file; fewer only at the end of the file,
+	// without an error.
 	ReadAt(ctx context.Context, p []byte, off int64) (int, error)
-	// WriteAt writes all of p at off. What its return promises is dfs's write promise: the bytes are in the
-	// memory of every replica. With behind it may return before, while nobody else has the file open: everything that depends on the bytes waits for
-	// that, and Flush and Sync of every handle that was open for writing return the error if it comes to nothing.
+	// WriteAt writes all of p at off. What its return promises is dfs's write promise: the bytes
+	// are in the memory of every replica. With behind it may return before, while nobody else has
+	// the file open: everything that depends on the bytes waits for that, and Flush and Sync of
+	// every handle that was open for writing return the error if it comes to nothing.
 	WriteAt(ctx context.Context, p []byte, off int64, behind bool) error
-	// WriteNow is WriteAt with behind, unless that might have to wait or has an error to report: then taken is false, and the write has still to be made. With an outcome it is under way, and
+	// WriteNow is WriteAt with behind, unless that might have to wait or has an error to report:
+	// then taken is false, and the write has still to be made. With an outcome it is under way, and
 	// that is to be waited for.
 	WriteNow(p []byte, off int64) (taken bool, outcome func(context.Context) error)
-	// Append writes p at the end of the file, wherever that is when it gets there, and returns where that was.
+	// Append writes p at the end of the file, wherever that is when it gets there, and returns
+	// where that was.
 	Append(ctx context.Context, p []byte) (off int64, err error)
 	// Zero makes n bytes at off read as zero without changing the length (punch hole).
 	Zero(ctx context.Context, off, n int64) error
-	// Flush is what close(2) waits for: the modification time is recorded, and an error that an earlier write met is
-	// returned.
+	// Flush is what close(2) waits for: the modification time is recorded, and an error that an
+	// earlier write met is returned.
 	Flush(ctx context.Context) error
 	// Sync makes everything written through any handle durable.
 	Sync(ctx context.Context) error
 	// Close records the length and ends the handle.
 	Close(ctx context.Context) error
 
-	// SetLock takes a lock in place of what its owner has within the range; with wait it waits until ctx ends while others have locks in the way. What is
-	// read afterwards is what they wrote before they unlocked.
+	// SetLock takes a lock in place of what its owner has within the range; with wait it waits
+	// until ctx ends while others have locks in the way. What is read afterwards is what they wrote
+	// before they unlocked.
 	SetLock(ctx context.Context, l Lock, wait bool) error
 	// Unlock gives up what the owner has within the range.
 	Unlock(ctx context.Context, l Lock) error
-	// ReleaseLocks gives up everything of one kind that an owner has locked of the file, also after Close.
+	// ReleaseLocks gives up everything of one kind that an owner has locked of the file, also after
+	// Close.
 	ReleaseLocks(ctx context.Context, flock bool, owner uint64) error
-	// TestLock returns a lock of another owner that keeps l from being set, nil when there is none. PID is 0 when the owner is elsewhere.
+	// TestLock returns a lock of another owner that keeps l from being set, nil when there is none.
+	// PID is 0 when the owner is elsewhere.
 	TestLock(ctx context.Context, l Lock) (*Lock, error)
-	// MayChange returns nil when the file may be changed as far as locks go. WriteAt, Append and Zero ask by themselves.
+	// MayChange returns nil when the file may be changed as far as locks go. WriteAt, Append and
+	// Zero ask by themselves.
 	MayChange(ctx context.Context) error
 }
 
-// Lock is an advisory lock: of flock(2) on the whole file, or of fcntl(2) on the bytes First to Last, both inclusive.
+// Lock is an advisory lock: of flock(2) on the whole file, or of fcntl(2) on the bytes First to
+// Last, both inclusive.
 type Lock struct {
 	Flock       bool
 	Owner       uint64
@@ -108,7 +127,8 @@ type Lock struct {
 	First, Last int64
 }
 
-// Attr is what stat(2) reports. Times are nanoseconds since the epoch; Mode is st_mode with type bits.
+// Attr is what stat(2) reports. Times are nanoseconds since the epoch; Mode is st_mode with type
+// bits.
 type Attr struct {
 	Inode                     dfs.InodeID
 	Mode, UID, GID            uint32
@@ -140,7 +160,8 @@ type DirEntry struct {
 	Mode  uint32 // st_mode; only its type bits count
 }
 
-// Totals is the space of the cluster, in bytes of files with the usual number of replicas, and its inode count. What others have on the disks does not count.
+// Totals is the space of the cluster, in bytes of files with the usual number of replicas, and its
+// inode count. What others have on the disks does not count.
 type Totals struct {
 	Capacity, Free, Inodes int64
 }

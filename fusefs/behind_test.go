@@ -24,7 +24,8 @@ func away(t *testing.T, cluster *part, what string) {
 	}
 }
 
-// TestWriteBehindWaits writes while all chunkservers are away: the write returns, and what depends on it does not before they are back.
+// TestWriteBehindWaits writes while all chunkservers are away: the write returns, and what depends
+// on it does not before they are back.
 func TestWriteBehindWaits(t *testing.T) {
 	m, cluster := ownCluster(t, "30s", nil)
 	a, _ := mountOf(t, m)
@@ -95,7 +96,9 @@ func TestWriteBehindWaits(t *testing.T) {
 	}
 }
 
-// TestWriteBehindStopped stops the process of a mount while writes are under way that have returned. Another mount overwrites what they wrote. When the process goes on nothing of them gets in, and its programs are told.
+// TestWriteBehindStopped stops the process of a mount while writes are under way that have
+// returned. Another mount overwrites what they wrote. When the process goes on nothing of them gets
+// in, and its programs are told.
 func TestWriteBehindStopped(t *testing.T) {
 	for name, ttl := range map[string]string{"its session lives": "60s", "its session ends": "2s"} {
 		t.Run(name, func(t *testing.T) {

@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Whoever moves a file from one directory to another has it, also when two mounts move it to the same name at once.
+// Whoever moves a file from one directory to another has it, also when two mounts move it to the
+// same name at once.
 func TestRenameHasOneWinner(t *testing.T) {
 	const jobs = 300
 	one, _ := mountCluster(t)

@@ -12,11 +12,14 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Nobody waits for a RELEASE, by which the last close of a file ends the locks taken through it. But who has seen that close return, on whatever host, must find
-// the file free. So before another client is refused a lock the masters ask this mount, which reads first what the kernel has for it (settleLocks).
+// Nobody waits for a RELEASE, by which the last close of a file ends the locks taken through it.
+// But who has seen that close return, on whatever host, must find the file free. So before another
+// client is refused a lock the masters ask this mount, which reads first what the kernel has for it
+// (settleLocks).
 //
-// The kernel holds a RELEASE back in two cases. It runs in the background, where only maxBackground requests are under way at a time; and while reads ahead or written
-// pages of the file are under way, it is not even sent.
+// The kernel holds a RELEASE back in two cases. It runs in the background, where only maxBackground
+// requests are under way at a time; and while reads ahead or written pages of the file are under
+// way, it is not even sent.
 
 // maxBackground is how many requests the kernel has under way in the background.
 const maxBackground = 128
@@ -50,8 +53,9 @@ func (c *closes) marked(r *fuse.NotifyReply) {
 	(&fuse.NotifyRetrieval{}).Finish(r) // which gives its buffer back
 }
 
-// mark has the kernel put a message behind those that it has for the mount, and returns when that has been read. The message is the answer to a question for no bytes of what is cached of a regular file.
-// ErrNotCached: the kernel does not know the file any more.
+// mark has the kernel put a message behind those that it has for the mount, and returns when that
+// has been read. The message is the answer to a question for no bytes of what is cached of a
+// regular file. ErrNotCached: the kernel does not know the file any more.
 func (s *Server) mark(ctx context.Context, file dfs.InodeID) error {
 	read := make(chan struct{})
 	c := &s.closes
@@ -75,7 +79,8 @@ func (s *Server) mark(ctx context.Context, file dfs.InodeID) error {
 	return err
 }
 
-// drain returns once everything has been read, and noted, that the kernel had for the mount at the time of the call. file is one that the kernel knows, else ErrNotCached.
+// drain returns once everything has been read, and noted, that the kernel had for the mount at the
+// time of the call. file is one that the kernel knows, else ErrNotCached.
 func (s *Server) drain(ctx context.Context, file dfs.InodeID) error {
 	for wait := time.Millisecond; ; wait *= 2 {
 		over := s.closes.over.Load()
@@ -96,7 +101,9 @@ func (s *Server) drain(ctx context.Context, file dfs.InodeID) error {
 	}
 }
 
-// settleLocks returns once all locks of a file have been given up whose last close had returned at the time of the call. Where no descriptor has been closed since the last time, as a rule, that is at once.
+// settleLocks returns once all locks of a file have been given up whose last close had returned at
+// the time of the call. Where no descriptor has been closed since the last time, as a rule, that is
+// at once.
 func (s *Server) settleLocks(ctx context.Context, inode dfs.InodeID) error {
 	if closed := s.owners.perhapsClosed(inode); len(closed) > 0 {
 		if err := s.findClosed(ctx, inode, closed); err != nil {
@@ -107,7 +114,8 @@ func (s *Server) settleLocks(ctx context.Context, inode dfs.InodeID) error {
 	return s.owners.settled(ctx, inode)
 }
 
-// findClosed returns once the RELEASE of these handles of a file has been read, of those that had seen their last close at the time of the call.
+// findClosed returns once the RELEASE of these handles of a file has been read, of those that had
+// seen their last close at the time of the call.
 func (s *Server) findClosed(ctx context.Context, inode dfs.InodeID, handles map[fuse.HandleID]int64) error {
 	err := s.drain(ctx, inode)
 	if err == nil {
@@ -161,7 +169,8 @@ func (s *Server) transfers(of map[fuse.HandleID]int64) (list []context.Context) 
 	return list
 }
 
-// lockHolder is told of both what the backend's attributes are not any more, and of questions about locks.
+// lockHolder is told of both what the backend's attributes are not any more, and of questions about
+// locks.
 type lockHolder struct {
 	*holding
 	s *Server

@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestLockAfterTheLastClose locks a file on two mounts in turn, without waiting, each time after the last close of the one before has returned. It must never be refused.
+// TestLockAfterTheLastClose locks a file on two mounts in turn, without waiting, each time after
+// the last close of the one before has returned. It must never be refused.
 func TestLockAfterTheLastClose(t *testing.T) {
 	m := masters(t)
 	a, _ := mountOf(t, m)
@@ -72,7 +73,8 @@ func TestLockAfterTheLastClose(t *testing.T) {
 		})
 	}
 	t.Run("one that is held is refused", func(t *testing.T) {
-		// Also when other descriptors of the open file have been closed, so that the mount has to look.
+		// Also when other descriptors of the open file have been closed, so that the mount has to
+		// look.
 		for i, path := range []string{filepath.Join(dir, "held"), filepath.Join(other, "held"), filepath.Join(dir, "held")} {
 			holder, err := os.OpenFile(filepath.Join(dir, "held"), os.O_RDWR|os.O_CREATE, 0o644)
 			if err != nil {

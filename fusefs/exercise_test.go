@@ -20,7 +20,8 @@ var (
 	exerciseDir2 = flag.String("exercise-dir2", "", "see -exercise-dir")
 )
 
-// exerciser does random things to one file, through one or two mounts, and compares what it reads with a model in memory.
+// exerciser does random things to one file, through one or two mounts, and compares what it reads
+// with a model in memory.
 type exerciser struct {
 	t     *testing.T
 	rng   *rand.Rand
@@ -275,8 +276,8 @@ func (e *exerciser) readCold(i int) {
 	e.compare("cold read", p[:n], off)
 }
 
-// mapped reads or writes through a mapping. With two mounts the file is opened for it: a mapping of a file that another
-// mount has changed shows the change from the next open on (docs/semantics.md).
+// mapped reads or writes through a mapping. With two mounts the file is opened for it: a mapping of
+// a file that another mount has changed shows the change from the next open on (docs/semantics.md).
 func (e *exerciser) mapped(i int, write bool) {
 	if len(e.model) == 0 {
 		return

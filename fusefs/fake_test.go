@@ -13,8 +13,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// fake is a Backend in memory: one directory of numbered empty files, "0000000" and on. Files that are created or removed by name
-// come and go; there is nothing to read or write. It exists for listings of a size that would take long to make on a cluster.
+// fake is a Backend in memory: one directory of numbered empty files, "0000000" and on. Files that
+// are created or removed by name come and go; there is nothing to read or write. It exists for
+// listings of a size that would take long to make on a cluster.
 type fake struct {
 	mu      sync.Mutex
 	n       int             // guarded by mu: numbered files that exist from the start

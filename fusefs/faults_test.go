@@ -13,7 +13,8 @@ import (
 
 // Bad luck, on clusters of a test's own.
 
-// TestChunkserverDies kills a chunkserver of a file's three under a running write, read and mapping.
+// TestChunkserverDies kills a chunkserver of a file's three under a running write, read and
+// mapping.
 func TestChunkserverDies(t *testing.T) {
 	m, cluster := ownCluster(t, "30s", nil)
 	dir, _ := mountOf(t, m)
@@ -84,8 +85,9 @@ func TestChunkserverDies(t *testing.T) {
 	}
 }
 
-// TestMountStopped stops the process of a mount for longer than its session lives, with a file open on it and a write under way. When
-// it goes on, it shows what others have done meanwhile, and works.
+// TestMountStopped stops the process of a mount for longer than its session lives, with a file open
+// on it and a write under way. When it goes on, it shows what others have done meanwhile, and
+// works.
 func TestMountStopped(t *testing.T) {
 	m, _ := ownCluster(t, "2s", nil)
 	a, stopped := mountOf(t, m)
@@ -116,7 +118,8 @@ func TestMountStopped(t *testing.T) {
 		written <- err
 	}()
 	fresh := bytes.Repeat([]byte("new"), 10_000)
-	// Longer than the session's TTL: until the master has forgotten it, and with it that the file is open on a.
+	// Longer than the session's TTL: until the master has forgotten it, and with it that the file
+	// is open on a.
 	for range 6 {
 		must(os.WriteFile(filepath.Join(b, "f"), fresh, 0o644))
 		must(unix.Utimes(filepath.Join(b, "f"), []unix.Timeval{{Sec: 1}, {Sec: 1}}))
@@ -171,7 +174,8 @@ func threadsStopped(pid int) error {
 	return nil
 }
 
-// TestClusterFull fills chunkservers whose disks are small. Writing says so, what is there stays right, and deleting helps.
+// TestClusterFull fills chunkservers whose disks are small. Writing says so, what is there stays
+// right, and deleting helps.
 func TestClusterFull(t *testing.T) {
 	const disk = 48 << 20
 	m, _ := ownCluster(t, "30s", func(dir string) {
@@ -255,8 +259,8 @@ func eventually(t *testing.T, what string, f func() error) {
 	t.Fatalf("%s: not within a minute: %v", what, err)
 }
 
-// TestManyOpenFiles has as many files open as a process may, and then meets EMFILE; the mount itself needs no descriptor for an open
-// file, and serves on.
+// TestManyOpenFiles has as many files open as a process may, and then meets EMFILE; the mount
+// itself needs no descriptor for an open file, and serves on.
 func TestManyOpenFiles(t *testing.T) {
 	dir, p := mountCluster(t)
 	var old unix.Rlimit

@@ -13,7 +13,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// settledHolding returns a holding under virtual time, with inodes that the kernel refers to and may be told of with validity under lease 7.
+// settledHolding returns a holding under virtual time, with inodes that the kernel refers to and
+// may be told of with validity under lease 7.
 func settledHolding(t *testing.T, notify func(dfs.InodeID) error, inodes ...dfs.InodeID) *holding {
 	t.Helper()
 	h := newHolding(1, notify, func(dfs.InodeID, bool) {})
@@ -97,7 +98,8 @@ func TestHoldingForgets(t *testing.T) {
 	})
 }
 
-// TestHoldingWaits forgets an inode of which the kernel knows nothing yet: the answer to its first lookup is on the way.
+// TestHoldingWaits forgets an inode of which the kernel knows nothing yet: the answer to its first
+// lookup is on the way.
 func TestHoldingWaits(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -135,7 +137,8 @@ func TestHoldingWaits(t *testing.T) {
 	}
 }
 
-// TestHoldingForgetsAtATime has two forget the same inode: neither is done before the kernel was notified.
+// TestHoldingForgetsAtATime has two forget the same inode: neither is done before the kernel was
+// notified.
 func TestHoldingForgetsAtATime(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		release := make(chan struct{})

@@ -54,7 +54,8 @@ func TestInitFlags(t *testing.T) {
 	}
 }
 
-// TestHangUpLate ends the connection of a mount whose serving has just ended by itself. It is no error, and a file that has got the number of a closed descriptor stays what it is.
+// TestHangUpLate ends the connection of a mount whose serving has just ended by itself. It is no
+// error, and a file that has got the number of a closed descriptor stays what it is.
 func TestHangUpLate(t *testing.T) {
 	dev, err := os.Open(os.DevNull)
 	if err != nil {
@@ -179,7 +180,8 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestPagesOwnVersions: under one lease a new version of the attributes is this mount's own doing, unless bytes went around the pages.
+// TestPagesOwnVersions: under one lease a new version of the attributes is this mount's own doing,
+// unless bytes went around the pages.
 func TestPagesOwnVersions(t *testing.T) {
 	p := newPages()
 	truth := Attr{Inode: 9, MtimeNS: 100, Version: 1}
@@ -358,7 +360,8 @@ func TestSplitOptions(t *testing.T) {
 	}
 }
 
-// TestProcesses looks at this process, and at one that cannot be seen: it lives, and nobody knows its groups.
+// TestProcesses looks at this process, and at one that cannot be seen: it lives, and nobody knows
+// its groups.
 func TestProcesses(t *testing.T) {
 	self := uint32(os.Getpid())
 	want, err := os.Getgroups()
@@ -381,7 +384,8 @@ func TestProcesses(t *testing.T) {
 	}
 }
 
-// TestAccessLogBounded has a reader that is too slow: it loses the oldest lines and is told how many.
+// TestAccessLogBounded has a reader that is too slow: it loses the oldest lines and is told how
+// many.
 func TestAccessLogBounded(t *testing.T) {
 	l := newAccessLog()
 	if l.wanted() {

@@ -5,23 +5,26 @@ import (
 	"syscall"
 )
 
-// What the kernel itself says, and is told, by number: errors of /dev/fuse and of mount points. Every other error of
-// this package comes out of the table of internal/dfserr.
+// What the kernel itself says, and is told, by number: errors of /dev/fuse and of mount points.
+// Every other error of this package comes out of the table of internal/dfserr.
 
 // The answers that are the mount's own.
 const (
 	// interrupted ends a request that its caller no longer waits for.
 	interrupted = syscall.EINTR
-	// askAgain answers an interrupt of a request that is not known: the kernel sends it again, unless the request is over.
+	// askAgain answers an interrupt of a request that is not known: the kernel sends it again,
+	// unless the request is over.
 	askAgain = syscall.EAGAIN
-	// leftToKernel makes the kernel do by itself what a request asks, now and ever after (access, poll, lseek …).
+	// leftToKernel makes the kernel do by itself what a request asks, now and ever after (access,
+	// poll, lseek …).
 	leftToKernel = syscall.ENOSYS
 )
 
 // nothingThere reports whether reading a request failed because there is none yet.
 func nothingThere(err error) bool { return errors.Is(err, syscall.EAGAIN) }
 
-// readAgain reports whether reading a request failed in passing: it was interrupted, or the request went away.
+// readAgain reports whether reading a request failed in passing: it was interrupted, or the request
+// went away.
 func readAgain(err error) bool {
 	return errors.Is(err, syscall.EINTR) || errors.Is(err, syscall.ENOENT)
 }

@@ -11,18 +11,23 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Locks are the cluster's. The kernel passes on flock(2), fcntl(2) and the unlocking that a close implies, and keeps nothing of its own.
+// Locks are the cluster's. The kernel passes on flock(2), fcntl(2) and the unlocking that a close
+// implies, and keeps nothing of its own.
 //
-// The owner of a flock lock is the open file, which is our handle: its number is used, because the kernel's own for it may be used again before the RELEASE has come. The
-// owner of a POSIX lock is the process, as the kernel numbers its table of descriptors; the FLUSH of any close of the file ends its locks. Open file description
-// locks (F_OFD_SETLK) look the same, with a number that no FLUSH names: they end with the RELEASE of the handle they were taken through.
+// The owner of a flock lock is the open file, which is our handle: its number is used, because the
+// kernel's own for it may be used again before the RELEASE has come. The owner of a POSIX lock is
+// the process, as the kernel numbers its table of descriptors; the FLUSH of any close of the file
+// ends its locks. Open file description locks (F_OFD_SETLK) look the same, with a number that no
+// FLUSH names: they end with the RELEASE of the handle they were taken through.
 //
 // What is on its way when a lock is refused, here or on another host, is in closes.go.
 
-// lockOwners remembers which owners have POSIX locks, perhaps, and through which handles they took them.
+// lockOwners remembers which owners have POSIX locks, perhaps, and through which handles they took
+// them.
 //
-// It also knows the files of which locks are being given up. The kernel does not wait for the answer to a RELEASE, nor a process that was killed for that to its FLUSH; but who locks a
-// file after that process has ended must find it free. So locking waits for what was read before it.
+// It also knows the files of which locks are being given up. The kernel does not wait for the
+// answer to a RELEASE, nor a process that was killed for that to its FLUSH; but who locks a file
+// after that process has ended must find it free. So locking waits for what was read before it.
 type lockOwners struct {
 	reading sync.RWMutex // held for reading from before a request is read until it is known what it gives up; taken before mu
 
@@ -84,7 +89,8 @@ func (o *lockOwners) settled(ctx context.Context, inode dfs.InodeID) error {
 	}
 }
 
-// note remembers that somebody is about to lock: an owner of POSIX locks, unless the lock belongs to the handle.
+// note remembers that somebody is about to lock: an owner of POSIX locks, unless the lock belongs
+// to the handle.
 func (o *lockOwners) note(h *fileHandle, handle fuse.HandleID, owner fuse.LockOwner, flock bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -114,7 +120,8 @@ func (o *lockOwners) flushed(inode dfs.InodeID, owner fuse.LockOwner) bool {
 	return ok
 }
 
-// perhapsClosed returns the handles of a file that were locked through and may have seen their last close, with how many closes there were.
+// perhapsClosed returns the handles of a file that were locked through and may have seen their last
+// close, with how many closes there were.
 func (o *lockOwners) perhapsClosed(inode dfs.InodeID) map[fuse.HandleID]int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -130,7 +137,8 @@ func (o *lockOwners) perhapsClosed(inode dfs.InodeID) map[fuse.HandleID]int64 {
 	return closed
 }
 
-// stillOpen is told that, as far as these handles are still there, so many closes were not their last.
+// stillOpen is told that, as far as these handles are still there, so many closes were not their
+// last.
 func (o *lockOwners) stillOpen(inode dfs.InodeID, closed map[fuse.HandleID]int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -216,7 +224,8 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	if err := h.file.SetLock(ctx, l, wait); err != nil {
 		return err
 	}
-	// Reads through a handle would find out by themselves that the pages are old; those through a mapping do not ask.
+	// Reads through a handle would find out by themselves that the pages are old; those through a
+	// mapping do not ask.
 	a, shared, err := s.backend.GetAttrShared(ctx, h.inode)
 	if err != nil || !s.pages.good(&a, shared, s.backend.Lease(h.inode)) {
 		s.dropPages(r.Node, h.inode)
@@ -225,14 +234,16 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	return nil
 }
 
-// dropPages makes the kernel forget what it caches of a file; what was stored through a mapping is written first.
+// dropPages makes the kernel forget what it caches of a file; what was stored through a mapping is
+// written first.
 func (s *Server) dropPages(node fuse.NodeID, inode dfs.InodeID) {
 	if err := s.conn.InvalidateNode(node, 0, 0); err != nil && !errors.Is(err, fuse.ErrNotCached) {
 		s.log.Debug("dropping cached pages", "inode", inode, "error", err)
 	}
 }
 
-// unlock answers SETLK and SETLKW with F_UNLCK. An error of an earlier write is reported, but the lock goes all the same.
+// unlock answers SETLK and SETLKW with F_UNLCK. An error of an earlier write is reported, but the
+// lock goes all the same.
 func (s *Server) unlock(ctx context.Context, r *fuse.LockRequest) error {
 	h, err := s.file(r.Handle)
 	if err != nil {
@@ -273,8 +284,8 @@ func (s *Server) queryLock(ctx context.Context, r *fuse.QueryLockRequest) error 
 	return nil
 }
 
-// releaseOwner gives up the POSIX locks of a process that closes a file. It is done even when the process does not wait for it any more, as one that was
-// killed does not.
+// releaseOwner gives up the POSIX locks of a process that closes a file. It is done even when the
+// process does not wait for it any more, as one that was killed does not.
 func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.LockOwner) error {
 	if !s.owners.flushed(h.inode, owner) {
 		return nil

@@ -23,8 +23,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Lock tests. Programs that lock are processes of their own (roleLocker), which do what they are told, a line at a time, and answer with a line. The same table of cases
-// runs on a local directory, to show that the cases are right, on one mount, and on two.
+// Lock tests. Programs that lock are processes of their own (roleLocker), which do what they are
+// told, a line at a time, and answer with a line. The same table of cases runs on a local
+// directory, to show that the cases are right, on one mount, and on two.
 
 // File descriptors that a locker inherits, in the order of lockerWith's files.
 const inherited = 3
@@ -57,7 +58,8 @@ func playLocker() error {
 	return in.Err()
 }
 
-// interrupting makes a signal that is handled end system calls, which Go's handlers do not: they have them restarted.
+// interrupting makes a signal that is handled end system calls, which Go's handlers do not: they
+// have them restarted.
 func interrupting(sig syscall.Signal) error {
 	const restart = 0x10000000 // SA_RESTART
 	return react(sig, func(a *sigaction) { a.flags &^= restart })
@@ -90,8 +92,9 @@ func errnoName(err error) string {
 	return err.Error()
 }
 
-// obey does one command: open NAME PATH ro|rw · close NAME · flock NAME sh|ex|un [nb] · set|wait|ofd NAME r|w|u START LENGTH · get NAME r|w START LENGTH ·
-// read NAME · write NAME TEXT · map NAME · mapped.
+// obey does one command: open NAME PATH ro|rw · close NAME · flock NAME sh|ex|un [nb] ·
+// set|wait|ofd NAME r|w|u START LENGTH · get NAME r|w START LENGTH · read NAME · write NAME TEXT ·
+// map NAME · mapped.
 func obey(files map[string]int, c []string) (string, error) {
 	if c[0] == "open" {
 		flag := map[string]int{"ro": unix.O_RDONLY, "rw": unix.O_RDWR}[c[3]]
@@ -237,7 +240,8 @@ func (l *locker) do(want, format string, args ...any) {
 	}
 }
 
-// block gives an order that will wait, for a lock as a rule, and returns its thread once that is in the system call.
+// block gives an order that will wait, for a lock as a rule, and returns its thread once that is in
+// the system call.
 func (l *locker) block(format string, args ...any) int {
 	l.t.Helper()
 	l.begin(format, args...)
@@ -267,7 +271,8 @@ func (l *locker) block(format string, args ...any) int {
 	}
 }
 
-// soon gives an order again and again until the answer is the one wanted: for what happens after a process has died.
+// soon gives an order again and again until the answer is the one wanted: for what happens after a
+// process has died.
 func (l *locker) soon(want, format string, args ...any) {
 	l.t.Helper()
 	for end := time.Now().Add(patience); ; {
@@ -350,7 +355,8 @@ var processLockCases = []struct {
 		b.do("error EAGAIN", "flock f sh nb")
 		a.do("ok", "flock f sh")
 		b.do("ok", "flock f sh nb")
-		// Both want more, and do not wait for one another for ever: who waits gives its own up, as flock(2) says.
+		// Both want more, and do not wait for one another for ever: who waits gives its own up, as
+		// flock(2) says.
 		a.block("flock f ex")
 		b.begin("flock f ex")
 		b.line() // its thread
@@ -732,7 +738,8 @@ func playCounter(path, how, times string) error {
 	return unix.Close(fd)
 }
 
-// TestCounterUnderLocks has many processes on two mounts count in one file: no step is lost. Some files are small, others have chunks.
+// TestCounterUnderLocks has many processes on two mounts count in one file: no step is lost. Some
+// files are small, others have chunks.
 func TestCounterUnderLocks(t *testing.T) {
 	a, _ := mountCluster(t)
 	b, _ := mountCluster(t)
@@ -772,7 +779,8 @@ func TestCounterUnderLocks(t *testing.T) {
 // ttl is the sessions' lifetime in tests of their end.
 const ttl = 3 * time.Second
 
-// TestLocksOfAMountThatIsGone kills a mount, unmounts one, and stops one for so long that its session ends. Then its locks are free, and who had them hears it.
+// TestLocksOfAMountThatIsGone kills a mount, unmounts one, and stops one for so long that its
+// session ends. Then its locks are free, and who had them hears it.
 func TestLocksOfAMountThatIsGone(t *testing.T) {
 	needFuse(t)
 	cluster, err := start(roleCluster, t.TempDir(), ttl.String())

@@ -277,7 +277,8 @@ func TestTwoMounts(t *testing.T) {
 	})
 }
 
-// TestAccessTimes reads on one mount: the other sees it soon, and a mount with noatime leaves the time alone.
+// TestAccessTimes reads on one mount: the other sees it soon, and a mount with noatime leaves the
+// time alone.
 func TestAccessTimes(t *testing.T) {
 	a, _ := mountCluster(t)
 	b, _ := mountCluster(t)
@@ -540,7 +541,8 @@ func TestLocksBetweenProcesses(t *testing.T) {
 	}
 }
 
-// A mount that is frozen delays what others change by 3 s at most, and when it goes on it shows nothing of before.
+// A mount that is frozen delays what others change by 3 s at most, and when it goes on it shows
+// nothing of before.
 func TestFrozenMount(t *testing.T) {
 	a, frozen := mountCluster(t)
 	b, _ := mountCluster(t)

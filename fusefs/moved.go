@@ -9,10 +9,14 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// movedNames notices that a file has moved between two questions of one thread, the last of which finds it under a second name though it has only one.
+// movedNames notices that a file has moved between two questions of one thread, the last of which
+// finds it under a second name though it has only one.
 //
-// rename(2) asks for both of its names, one after the other, and says that it succeeded, without a word to the file system, when both are the same file: they might be links. If another mount moves the
-// file meanwhile to the same name, both programs believe that they have moved it. The answer ESTALE makes the kernel begin the whole call anew, once, and then it finds that the first name is gone.
+// rename(2) asks for both of its names, one after the other, and says that it succeeded, without a
+// word to the file system, when both are the same file: they might be links. If another mount moves
+// the file meanwhile to the same name, both programs believe that they have moved it. The answer
+// ESTALE makes the kernel begin the whole call anew, once, and then it finds that the first name is
+// gone.
 type movedNames [256]atomic.Pointer[foundName] // by thread; two threads may share a place, and then nothing is noticed
 
 // foundName is a name that a thread was told a file has.
@@ -30,7 +34,8 @@ func (m *movedNames) place(r *fuse.LookupRequest) *atomic.Pointer[foundName] {
 // absent notes that a LOOKUP finds nothing.
 func (m *movedNames) absent(r *fuse.LookupRequest) { m.place(r).Store(nil) }
 
-// found notes what a LOOKUP finds. It returns ErrStaleInode, once, if the thread has just been told that the file is elsewhere.
+// found notes what a LOOKUP finds. It returns ErrStaleInode, once, if the thread has just been told
+// that the file is elsewhere.
 func (m *movedNames) found(r *fuse.LookupRequest, a *Attr) error {
 	if a.Nlink != 1 { // of directories the kernel notices it itself
 		m.absent(r)

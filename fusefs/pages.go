@@ -9,16 +9,18 @@ import (
 	"dfs/internal/dfs"
 )
 
-// pages decides which mtime the kernel is told when it asks before a read, for that is how it learns whether the pages
-// it caches are still good: a new mtime makes it drop them. It is not the mtime that stat(2) shows; stat asks by itself,
-// and is told the truth. Only when both would be told the same may the kernel do for a while without asking (settled).
+// pages decides which mtime the kernel is told when it asks before a read, for that is how it
+// learns whether the pages it caches are still good: a new mtime makes it drop them. It is not the
+// mtime that stat(2) shows; stat asks by itself, and is told the truth. Only when both would be
+// told the same may the kernel do for a while without asking (settled).
 //
-// While only this mount writes a file, its pages are good: the kernel put the written bytes there. It is told the same as
-// the last time. When others have the file open for writing, every read must see what they have written: it
-// is told a new time each time. In between, attributes that the cluster has changed mean new pages once.
+// While only this mount writes a file, its pages are good: the kernel put the written bytes there.
+// It is told the same as the last time. When others have the file open for writing, every read must
+// see what they have written: it is told a new time each time. In between, attributes that the
+// cluster has changed mean new pages once.
 //
-// A file is remembered after its last handle was closed: if the lease on it is the same when it is opened again, nobody else has had it open for writing, and its
-// pages are kept.
+// A file is remembered after its last handle was closed: if the lease on it is the same when it is
+// opened again, nobody else has had it open for writing, and its pages are kept.
 type pages struct {
 	mu    sync.Mutex
 	files map[dfs.InodeID]*pageFile // guarded by mu: those with handles, and at most idleFiles others
@@ -43,7 +45,8 @@ type pageFile struct {
 
 func newPages() *pages { return &pages{files: map[dfs.InodeID]*pageFile{}} }
 
-// opened counts a handle. keep says that the pages of earlier opens are good: the kernel drops them otherwise.
+// opened counts a handle. keep says that the pages of earlier opens are good: the kernel drops them
+// otherwise.
 func (p *pages) opened(inode dfs.InodeID, lease uint64) (keep bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -89,7 +92,8 @@ func (p *pages) closed(inode dfs.InodeID) {
 	}
 }
 
-// forgetIdleLocked forgets a file without handles if its pages cannot be kept, and others when there are too many.
+// forgetIdleLocked forgets a file without handles if its pages cannot be kept, and others when
+// there are too many.
 func (p *pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
 	if !f.read || f.shared || f.around || f.lease == 0 {
 		delete(p.files, inode)
@@ -107,8 +111,9 @@ func (p *pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
 	}
 }
 
-// settled reports whether reads need not ask for as long as the file is under a lease: nobody has it open, or nothing can have changed since they asked last, or since it
-// was opened. noted says that reads are to be noted, for which they have to ask if anybody has it open who may read it.
+// settled reports whether reads need not ask for as long as the file is under a lease: nobody has
+// it open, or nothing can have changed since they asked last, or since it was opened. noted says
+// that reads are to be noted, for which they have to ask if anybody has it open who may read it.
 func (p *pages) settled(inode dfs.InodeID, lease uint64, noted bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -126,7 +131,8 @@ func (p *pages) truth(a *Attr) {
 	}
 }
 
-// good reports whether the kernel's pages of a file are certainly up to date, going by what has just been learnt of it.
+// good reports whether the kernel's pages of a file are certainly up to date, going by what has
+// just been learnt of it.
 func (p *pages) good(a *Attr, shared bool, lease uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -134,8 +140,9 @@ func (p *pages) good(a *Attr, shared bool, lease uint64) bool {
 	return f != nil && f.goodLocked(a, shared, lease)
 }
 
-// goodLocked: only this mount has written the file since the last read, and it puts the bytes there. Under one lease a new version is of this mount's own doing, too,
-// of which the kernel knows: it has cut the pages itself, or punched them.
+// goodLocked: only this mount has written the file since the last read, and it puts the bytes
+// there. Under one lease a new version is of this mount's own doing, too, of which the kernel
+// knows: it has cut the pages itself, or punched them.
 func (f *pageFile) goodLocked(a *Attr, shared bool, lease uint64) bool {
 	if shared || f.shared || !f.read {
 		return false
@@ -155,7 +162,8 @@ func (p *pages) beforeRead(a *Attr, shared bool, lease uint64) {
 	case f.goodLocked(a, shared, lease):
 		a.MtimeNS = f.told
 	case first && !shared && (f.lease == 0 || f.lease == lease):
-		// Opening has dropped the pages of earlier opens, and what may have been read since without a question is under the lease.
+		// Opening has dropped the pages of earlier opens, and what may have been read since without
+		// a question is under the lease.
 	default:
 		p.last = max(p.last+1, time.Now().UnixNano())
 		a.MtimeNS = p.last

@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pathCall is a system call that takes a path. What it does at the end of the path does not matter to walkCases.
+// pathCall is a system call that takes a path. What it does at the end of the path does not matter
+// to walkCases.
 type pathCall struct {
 	name string
 	call func(path string) error
@@ -23,7 +24,8 @@ type pathCall struct {
 	writes bool
 }
 
-// pathCalls are the system calls with a path; other is an existing file that the two-path calls use as their other one.
+// pathCalls are the system calls with a path; other is an existing file that the two-path calls use
+// as their other one.
 func pathCalls(other string) []pathCall {
 	open := func(flags int) func(string) error {
 		return func(path string) error {

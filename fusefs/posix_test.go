@@ -18,8 +18,9 @@ import (
 
 func ptr(s []uint32) uintptr { return uintptr(unsafe.Pointer(&s[0])) }
 
-// The POSIX suite: one table of cases, by system call, that runs first on a local directory, to show that the cases are
-// right, and then on a mount of a real cluster. Each case has a directory of its own.
+// The POSIX suite: one table of cases, by system call, that runs first on a local directory, to
+// show that the cases are right, and then on a mount of a real cluster. Each case has a directory
+// of its own.
 
 // users other than root, and a group that both may be in.
 const (
@@ -35,7 +36,8 @@ type posix struct {
 	fds   map[int]bool // opened by open and not closed
 }
 
-// allocated checks that a file's st_blocks say that it has n bytes, give or take what ext4 spends on its own account, and that they are not 0.
+// allocated checks that a file's st_blocks say that it has n bytes, give or take what ext4 spends
+// on its own account, and that they are not 0.
 func (p *posix) allocated(name string, n int64) {
 	p.Helper()
 	const slack = 128 << 10
@@ -131,7 +133,8 @@ func (p *posix) open(name string, flags int, perm uint32) int {
 	return fd
 }
 
-// close closes a descriptor, which is not closed again when the case ends: by then its number may be that of another file.
+// close closes a descriptor, which is not closed again when the case ends: by then its number may
+// be that of another file.
 func (p *posix) close(fd int) error {
 	delete(p.fds, fd)
 	return unix.Close(fd)

@@ -18,10 +18,12 @@ import (
 
 // What the mount knows of the processes that use it, and what it does where it knows nothing.
 
-// container starts a process in a pid namespace of its own, as containers have: processes outside have no number there.
+// container starts a process in a pid namespace of its own, as containers have: processes outside
+// have no number there.
 var container = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
 
-// playRenamer makes and renames directories while a timer goes off each millisecond. No call may fail.
+// playRenamer makes and renames directories while a timer goes off each millisecond. No call may
+// fail.
 func playRenamer(dir, times string) error {
 	n, err := strconv.Atoi(times)
 	if err != nil {
@@ -45,7 +47,8 @@ func playRenamer(dir, times string) error {
 	return nil
 }
 
-// disturb has a timer send this thread a signal again and again. Go's handler ignores it, and has system calls restarted.
+// disturb has a timer send this thread a signal again and again. Go's handler ignores it, and has
+// system calls restarted.
 func disturb(every time.Duration) error {
 	const toThread = 4 // SIGEV_THREAD_ID
 	event := struct {  // struct sigevent
@@ -88,7 +91,8 @@ func TestMountInAContainer(t *testing.T) {
 	})
 }
 
-// groupCases has users do what only the members of a supplementary group may do, and what only others may.
+// groupCases has users do what only the members of a supplementary group may do, and what only
+// others may.
 func groupCases(t *testing.T, dir string) {
 	const user, own, shared = 4101, 4102, 4103
 	in := func(name string) string { return filepath.Join(dir, name) }
@@ -228,7 +232,8 @@ func TestKill(t *testing.T) {
 				if err := unix.Tgkill(l.pid(), tid, c.first); err != nil {
 					t.Fatal(err)
 				}
-				// It waits for good once the kernel has told the mount of the signal, which has heard of it before it answers what is asked afterwards.
+				// It waits for good once the kernel has told the mount of the signal, which has
+				// heard of it before it answers what is asked afterwards.
 				for l.state(tid) != "D" {
 					runtime.Gosched()
 				}

@@ -17,8 +17,8 @@ var programsLong = flag.Bool("programs-long", false, "run the databases and buil
 // postgres is where Debian has PostgreSQL's programs, of whatever version.
 const postgres = "/usr/lib/postgresql/*/bin"
 
-// program is a shell script that works in an empty directory on the mount ($PWD) and has a local one ($LOCAL). It checks
-// its own result. $OTHER is the same directory through a second mount.
+// program is a shell script that works in an empty directory on the mount ($PWD) and has a local
+// one ($LOCAL). It checks its own result. $OTHER is the same directory through a second mount.
 type program struct {
 	name   string
 	needs  []string

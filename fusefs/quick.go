@@ -10,12 +10,15 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// quickWrite is the most data of a write that is taken by the reader, who keeps others waiting meanwhile.
+// quickWrite is the most data of a write that is taken by the reader, who keeps others waiting
+// meanwhile.
 const quickWrite = 16 * dfs.KiB
 
-// quick answers a LOOKUP, a GETATTR, a GETXATTR for what is not there, or a small WRITE that need not wait, from memory, in the goroutine that has read it: walking a path is several of them, and to hand each to a goroutine
-// of its own, that could be interrupted, costs more than the answer. It never waits, and is false of everything that must go the long way. So do requests while somebody reads
-// the access log.
+// quick answers a LOOKUP, a GETATTR, a GETXATTR for what is not there, or a small WRITE that need
+// not wait, from memory, in the goroutine that has read it: walking a path is several of them, and
+// to hand each to a goroutine of its own, that could be interrupted, costs more than the answer. It
+// never waits, and is false of everything that must go the long way. So do requests while somebody
+// reads the access log.
 func (s *Server) quick(ctx context.Context, r fuse.Request) bool {
 	if !s.hasBegun() || s.access.wanted() || dfs.InodeID(r.Hdr().Node) >= virtualDir {
 		return false

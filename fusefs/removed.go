@@ -10,8 +10,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A directory that has been removed goes on to exist for who is in it, or has it open: it has attributes, is empty, and nothing can be made in it (ENOENT). The cluster keeps none, as nothing
-// can come of it. So the mount answers for those that it has removed itself, while the kernel refers to them.
+// A directory that has been removed goes on to exist for who is in it, or has it open: it has
+// attributes, is empty, and nothing can be made in it (ENOENT). The cluster keeps none, as nothing
+// can come of it. So the mount answers for those that it has removed itself, while the kernel
+// refers to them.
 
 // remove answers UNLINK and RMDIR.
 func (s *Server) remove(ctx context.Context, r *fuse.RemoveRequest) error {
@@ -45,7 +47,8 @@ func (h *holding) removed(a Attr) {
 	}
 }
 
-// instead returns what to answer in place of the error that the cluster knows no such inode: the attributes of a directory that was removed here.
+// instead returns what to answer in place of the error that the cluster knows no such inode: the
+// attributes of a directory that was removed here.
 func (h *holding) instead(err error, inode dfs.InodeID) (a Attr, ok bool) {
 	if !errors.Is(err, dfserr.ErrStaleInode) {
 		return Attr{}, false

@@ -11,8 +11,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The kernel's reply structures (linux/include/uapi/linux/fuse.h, protocol 7.33), encoded here because bazil's
-// Attr cannot carry the sticky bit. All integers are in the machine's byte order.
+// The kernel's reply structures (linux/include/uapi/linux/fuse.h, protocol 7.33), encoded here
+// because bazil's Attr cannot carry the sticky bit. All integers are in the machine's byte order.
 const (
 	outHeaderSize = 16
 	attrSize      = 88
@@ -26,10 +26,12 @@ func newReply(size int) *reply {
 	return &reply{b: make([]byte, outHeaderSize, outHeaderSize+size)}
 }
 
-// readReplies recycles replies to READ. Fresh memory for each was most of what reading cost: it is cleared, collected, and never in the processor's cache.
+// readReplies recycles replies to READ. Fresh memory for each was most of what reading cost: it is
+// cleared, collected, and never in the processor's cache.
 var readReplies = sync.Pool{New: func() any { return newReply(blksize) }}
 
-// readReply returns a reply with room for size bytes of arbitrary content. It goes back to readReplies once it was sent.
+// readReply returns a reply with room for size bytes of arbitrary content. It goes back to
+// readReplies once it was sent.
 func readReply(size int) *reply {
 	r := readReplies.Get().(*reply)
 	if cap(r.b) < outHeaderSize+size {
@@ -65,7 +67,8 @@ func (r *reply) attr(a *Attr, blksize uint32) {
 	r.u32(0) // flags
 }
 
-// entry appends struct fuse_entry_out. name and valid are for how long the kernel may use the name, and the attributes.
+// entry appends struct fuse_entry_out. name and valid are for how long the kernel may use the name,
+// and the attributes.
 func (r *reply) entry(a *Attr, name, valid time.Duration, blksize uint32) {
 	r.u64(uint64(a.Inode))
 	r.u64(0) // generation: inode numbers are never reused
@@ -100,7 +103,8 @@ func splitNS(ns int64) (sec int64, nsec uint32) {
 	return sec, uint32(rest)
 }
 
-// send writes the reply to request h and gives the request's buffer back to bazil. It reports whether the kernel has taken it.
+// send writes the reply to request h and gives the request's buffer back to bazil. It reports
+// whether the kernel has taken it.
 func (s *Server) send(h *fuse.Header, r *reply) bool {
 	binary.NativeEndian.PutUint32(r.b[0:], uint32(len(r.b)))
 	binary.NativeEndian.PutUint64(r.b[8:], uint64(h.ID))
@@ -119,7 +123,8 @@ func (s *Server) sendReference(h *fuse.Header, inode dfs.InodeID, r *reply) {
 	}
 }
 
-// recycle gives the request's buffer back without a reply: what bazil does for FORGET, the one request that has none.
+// recycle gives the request's buffer back without a reply: what bazil does for FORGET, the one
+// request that has none.
 func recycle(h *fuse.Header) { (&fuse.ForgetRequest{Header: *h}).Respond() }
 
 // appendDirent appends struct fuse_dirent with padding.

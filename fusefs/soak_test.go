@@ -91,8 +91,9 @@ func usageOf(t *testing.T, mount string) usage {
 // hang is the longest that one system call may take while chunkservers die one at a time.
 const hang = 5 * time.Second
 
-// TestSoak runs the random exerciser on files that two mounts share while chunkservers are killed and restarted all the time. No byte may
-// be wrong, no call may hang, and the mounts' processes may not grow.
+// TestSoak runs the random exerciser on files that two mounts share while chunkservers are killed
+// and restarted all the time. No byte may be wrong, no call may hang, and the mounts' processes may
+// not grow.
 func TestSoak(t *testing.T) {
 	const files = 4
 	s := soakTarget(t)

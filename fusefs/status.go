@@ -7,14 +7,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A mount tells about itself in an extended attribute of the directory that is mounted, and not only in files under /.dfs: the kernel finds those by way of the directory's attributes, for which the
-// mount may have to ask a master. An attribute of this namespace it passes on unseen (xattr_permission in fs/xattr.c), so the answer comes also while no master does.
+// A mount tells about itself in an extended attribute of the directory that is mounted, and not
+// only in files under /.dfs: the kernel finds those by way of the directory's attributes, for which
+// the mount may have to ask a master. An attribute of this namespace it passes on unseen
+// (xattr_permission in fs/xattr.c), so the answer comes also while no master does.
 const statusName = "system.dfs.status"
 
 // maxStatus bounds an answer, in bytes.
 const maxStatus = 4096
 
-// Status returns what the process that serves the mount on dir says through Options.Status. An error: nothing is mounted there that knows the question.
+// Status returns what the process that serves the mount on dir says through Options.Status. An
+// error: nothing is mounted there that knows the question.
 func Status(dir string) ([]byte, error) {
 	buf := make([]byte, maxStatus)
 	n, err := unix.Lgetxattr(dir, statusName, buf)

@@ -21,17 +21,19 @@ import (
 
 var stressOps = flag.Int("stress-ops", 0, "operations per worker of the directory stress; 0: 100, with the race detector 30")
 
-// The directory stress: processes create, rename, link and unlink in directories that they share, through two mounts. What a worker made
-// only it touches, so its model says what every one of its calls must return. Besides, all of them fight for tokens: files
-// that whoever renames them first has, and gives back later. At the end the directories must hold what the models say together, and every
-// token once.
+// The directory stress: processes create, rename, link and unlink in directories that they share,
+// through two mounts. What a worker made only it touches, so its model says what every one of its
+// calls must return. Besides, all of them fight for tokens: files that whoever renames them first
+// has, and gives back later. At the end the directories must hold what the models say together, and
+// every token once.
 const (
 	stressWorkers = 16
 	stressDirs    = 3
 	stressTokens  = 5
 )
 
-// stressModel is what a worker has: names, as DIRECTORY/NAME, of files by number, and its own directories.
+// stressModel is what a worker has: names, as DIRECTORY/NAME, of files by number, and its own
+// directories.
 type stressModel struct {
 	Files map[string]int  // name → number of the file
 	Dirs  map[string]bool // empty directories
@@ -197,7 +199,8 @@ func (w *stressWorker) step() error {
 	}
 }
 
-// tokenName is what a token is called while the worker has it. A name for all of them would let the kernel take two mounts' renames of one file for one (docs/semantics.md).
+// tokenName is what a token is called while the worker has it. A name for all of them would let the
+// kernel take two mounts' renames of one file for one (docs/semantics.md).
 func (w *stressWorker) tokenName(token int) string {
 	return w.path(fmt.Sprintf("d0/token-%d-of-%d", token, w.id))
 }

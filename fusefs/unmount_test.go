@@ -74,7 +74,8 @@ func TestUnmountWaits(t *testing.T) {
 	}
 }
 
-// TestShutdownBusy ends a mount that programs go on using. Whatever they were told is done, until they got errors, is done.
+// TestShutdownBusy ends a mount that programs go on using. Whatever they were told is done, until
+// they got errors, is done.
 func TestShutdownBusy(t *testing.T) {
 	dir, mount := mountCluster(t)
 	other, _ := mountCluster(t)

@@ -36,7 +36,8 @@ func answered(t *testing.T, mount, kind string) int {
 	return 0
 }
 
-// watched is a file or directory that one mount has open, and looks at without pause while another changes it.
+// watched is a file or directory that one mount has open, and looks at without pause while another
+// changes it.
 type watched struct {
 	name string
 	fd   int
@@ -51,11 +52,13 @@ func (w *watched) stat(t *testing.T) unix.Stat_t {
 	return st
 }
 
-// looks is how often a file is looked at before a change, so that the kernel is sure to have its attributes.
+// looks is how often a file is looked at before a change, so that the kernel is sure to have its
+// attributes.
 const looks = 10
 
-// TestKernelForgets has one mount's kernel answer by itself what it has been told a moment ago, while another mount changes it: what the change was shows as soon as
-// the call has returned that made it.
+// TestKernelForgets has one mount's kernel answer by itself what it has been told a moment ago,
+// while another mount changes it: what the change was shows as soon as the call has returned that
+// made it.
 func TestKernelForgets(t *testing.T) {
 	a, _ := mountCluster(t)
 	b, _ := mountCluster(t)
@@ -151,7 +154,8 @@ func TestKernelForgets(t *testing.T) {
 		defer unix.Close(w.fd)
 		all = append(all, w)
 	}
-	// While nobody changes anything the kernel answers. First it has to have been told for a while without validity, which is asked for until it has.
+	// While nobody changes anything the kernel answers. First it has to have been told for a while
+	// without validity, which is asked for until it has.
 	looked, asked := 0, 1
 	for end := time.Now().Add(30 * time.Second); asked*2 > looked; {
 		if time.Now().After(end) {
@@ -186,8 +190,10 @@ func TestKernelForgets(t *testing.T) {
 				var st unix.Stat_t
 				w := now.Load()
 				if strings.HasPrefix(w.name, "write") {
-					// Of two threads that ask for attributes at the same time the kernel believes the one that runs first, also if it was answered first. What
-					// fstat returns is the answer itself, but a read goes by the length that the kernel has taken over.
+					// Of two threads that ask for attributes at the same time the kernel believes
+					// the one that runs first, also if it was answered first. What fstat returns is
+					// the answer itself, but a read goes by the length that the kernel has taken
+					// over.
 					continue
 				}
 				unix.Fstat(w.fd, &st)

@@ -112,7 +112,8 @@ func TestAccessLog(t *testing.T) {
 		if !strings.Contains(lines.Text(), " uid=0 gid=0 pid=") {
 			t.Fatalf("line %q", lines.Text())
 		}
-		// A line is written when its request has been answered, and so may come after that of the next request.
+		// A line is written when its request has been answered, and so may come after that of the
+		// next request.
 		wanted = slices.DeleteFunc(wanted, func(want string) bool { return strings.Contains(lines.Text(), want) })
 	}
 	if len(wanted) > 0 {

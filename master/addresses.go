@@ -13,9 +13,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Where the masters are stands in the state. But a state that is rebuilt from the log, as after a loss
-// of power, gets there only once a leader has been elected, and that takes the addresses. So each master
-// of several also keeps them in a file.
+// Where the masters are stands in the state. But a state that is rebuilt from the log, as after a
+// loss of power, gets there only once a leader has been elected, and that takes the addresses. So
+// each master of several also keeps them in a file.
 
 // addressBook is what that file says.
 type addressBook struct {

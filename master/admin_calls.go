@@ -139,7 +139,8 @@ func movePlan(s *repair.Sketch) *dfsv1.MovePlan {
 	}
 }
 
-// fsck walks a tree and sends what is wrong with the chunks of its files, and then the totals. It changes nothing.
+// fsck walks a tree and sends what is wrong with the chunks of its files, and then the totals. It
+// changes nothing.
 func (l *leader) fsck(r *dfsv1.FsckRequest, stream grpc.ServerStreamingServer[dfsv1.FsckReply]) error {
 	ctx := stream.Context()
 	v, err := l.read(ctx, 0)
@@ -217,7 +218,8 @@ func (c *checker) file(path []byte, id dfs.InodeID, n *namespace.Inode) error {
 	return err
 }
 
-// chunk judges one chunk by what is known of its replicas' servers, and reports whether it is missing.
+// chunk judges one chunk by what is known of its replicas' servers, and reports whether it is
+// missing.
 func (c *checker) chunk(path []byte, id dfs.InodeID, n *namespace.Inode, index int64, chunk dfs.ChunkID) (missing bool, err error) {
 	r, ok, err := c.view.Chunk(chunk)
 	if err != nil {

@@ -20,8 +20,8 @@ const (
 	announceEvery = time.Second
 	// announceTakes is how long it waits for one master's answer.
 	announceTakes = 2 * time.Second
-	// refusalPatience is for how long a master is refused that then ends: its connections from before a
-	// restart may look like those of another one with its id.
+	// refusalPatience is for how long a master is refused that then ends: its connections from
+	// before a restart may look like those of another one with its id.
 	refusalPatience = 10 * time.Second
 )
 
@@ -57,9 +57,9 @@ func (m *Master) announceLoop() {
 	}
 }
 
-// announce does so unless the leader knows all; told is that it has been told since this process began:
-// the machine may have another address. A master that is a group of its own knows others only from before
-// it was restored, and must not join them.
+// announce does so unless the leader knows all; told is that it has been told since this process
+// began: the machine may have another address. A master that is a group of its own knows others
+// only from before it was restored, and must not join them.
 func (m *Master) announce(ctx context.Context, told *bool) error {
 	if m.leader.Load() != nil || m.alone() {
 		return nil
@@ -111,7 +111,8 @@ func (m *Master) alone() bool {
 	return len(all) == 1 && all[0].ID == m.node.ID()
 }
 
-// follow does what a master does whose state grows by another one's word: it refuses who was expelled.
+// follow does what a master does whose state grows by another one's word: it refuses who was
+// expelled.
 func (m *Master) follow() error {
 	if m.gate == nil {
 		return nil

@@ -24,7 +24,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What the audit log says of calls (docs/adr/0041-audit-log.md). The server tells of each that was answered, or turned away, before the answer leaves (rpc.ServerOptions.Answered).
+// What the audit log says of calls (docs/adr/0041-audit-log.md). The server tells of each that was
+// answered, or turned away, before the answer leaves (rpc.ServerOptions.Answered).
 
 // openAudit begins the audit log, if there is to be one.
 func (m *Master) openAudit() (err error) {
@@ -121,7 +122,8 @@ func ended(e *audit.Event, err error) {
 	}
 }
 
-// changesMade returns the events of changes that a mount has made by itself, each with its own user, time and outcome. from has what they have in common.
+// changesMade returns the events of changes that a mount has made by itself, each with its own
+// user, time and outcome. from has what they have in common.
 func changesMade(from audit.Event, r *dfsv1.ChangeNamesRequest, a rpc.Answered) []audit.Event {
 	reply, _ := a.Reply.(*dfsv1.ChangeNamesReply)
 	refused, changes := reply.GetRefused(), r.GetChanges()
@@ -153,7 +155,8 @@ func changesMade(from audit.Event, r *dfsv1.ChangeNamesRequest, a rpc.Answered) 
 	return events
 }
 
-// describe says in an event what a request asks, unless it is one that has no line. reply may be nil.
+// describe says in an event what a request asks, unless it is one that has no line. reply may be
+// nil.
 func describe(e *audit.Event, request, reply any) {
 	switch r := request.(type) {
 	case interface{ GetHeader() *dfsv1.MutationHeader }:
@@ -408,7 +411,8 @@ func pathOf(r *dfsv1.Ref, name []byte) audit.Path {
 	return audit.Path{Inode: cmp.Or(dfs.InodeID(r.GetInode()), dfs.RootInode), Below: r.GetPath(), Name: name}
 }
 
-// userOf returns for whom a request was carried out, who need not be whom the client has named (leader.vouchFor).
+// userOf returns for whom a request was carried out, who need not be whom the client has named
+// (leader.vouchFor).
 func userOf(c *dfsv1.Caller) string { return strconv.FormatUint(uint64(fsm.CallerOf(c).UID), 10) }
 
 // permOf is as "1000:100:0644". What is nil is left out; "" when all is.

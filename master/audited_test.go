@@ -21,7 +21,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// audited returns what a log says of calls but for when and from where: user, operation, paths, permissions and outcome.
+// audited returns what a log says of calls but for when and from where: user, operation, paths,
+// permissions and outcome.
 func audited(t *testing.T, file string) (lines []string) {
 	t.Helper()
 	text, err := os.ReadFile(file)
@@ -162,7 +163,8 @@ func TestAuditLog(t *testing.T) {
 	}, func(c *Config) { c.AuditLog = file })
 }
 
-// TestAuditChanges: changes that a mount has made by itself have a line each, with their own user, time and outcome.
+// TestAuditChanges: changes that a mount has made by itself have a line each, with their own user,
+// time and outcome.
 func TestAuditChanges(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "audit.log")
 	inBubble(t, func(t *testing.T, w *world) {
@@ -259,7 +261,8 @@ func TestEveryCallDecided(t *testing.T) {
 	}
 }
 
-// TestAuditMembers: whoever has a certificate is named by it, and what is refused before it reaches a handler has a line, too.
+// TestAuditMembers: whoever has a certificate is named by it, and what is refused before it reaches
+// a handler has a line, too.
 func TestAuditMembers(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "audit.log")
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), AuditLog: file, Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}

@@ -23,7 +23,8 @@ import (
 
 const (
 	backupPart = 256 << 10 // bytes of a backup in one message
-	// backupPatience is how long who asked for a backup may take none of it. Meanwhile the store keeps what has changed since.
+	// backupPatience is how long who asked for a backup may take none of it. Meanwhile the store
+	// keeps what has changed since.
 	backupPatience = time.Minute
 )
 
@@ -79,7 +80,8 @@ func (s backupSender) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// writeBackup writes a backup of everything that was acknowledged before the call, while the master goes on.
+// writeBackup writes a backup of everything that was acknowledged before the call, while the master
+// goes on.
 func (l *leader) writeBackup(ctx context.Context, w io.Writer) error {
 	index, err := l.pinState(ctx)
 	if err != nil {
@@ -114,7 +116,8 @@ const (
 	// backupFar is for how long one counts that somebody has taken elsewhere, as a program does
 	// every night.
 	backupFar = 26 * time.Hour
-	// notedBackup is a file in the data directory that says when the latest backup was made that was taken from this master.
+	// notedBackup is a file in the data directory that says when the latest backup was made that
+	// was taken from this master.
 	notedBackup = "last-backup"
 )
 

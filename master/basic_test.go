@@ -38,7 +38,8 @@ func wantErr(t *testing.T, what string, err, want error) {
 	}
 }
 
-// A call that began in one reign of a node and ends in the next is not answered: what the next one has granted was not called back for it.
+// A call that began in one reign of a node and ends in the next is not answered: what the next one
+// has granted was not called back for it.
 func TestAnswerOfAnEarlierReign(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		s := w.addServers(3)

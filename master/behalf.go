@@ -15,7 +15,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// On whose behalf members ask (docs/adr/0040-users-and-permits.md). A request is looked at before its handler sees it, and what is told of inodes and chunks afterwards: handlers know nothing of this.
+// On whose behalf members ask (docs/adr/0040-users-and-permits.md). A request is looked at before
+// its handler sees it, and what is told of inodes and chunks afterwards: handlers know nothing of
+// this.
 
 // visitor returns who makes a call; nil where there are no certificates.
 func visitor(ctx context.Context) *auth.Visitor {
@@ -31,7 +33,8 @@ func (l *leader) inSession(ctx context.Context, id dfs.SessionID) error {
 	return nil
 }
 
-// vouch makes sure that a request claims only what its sender may: its own session, users on whose behalf it may ask (others count as nobody), and inodes of which it has been told.
+// vouch makes sure that a request claims only what its sender may: its own session, users on whose
+// behalf it may ask (others count as nobody), and inodes of which it has been told.
 func (l *leader) vouch(ctx context.Context, req any) error {
 	session := sessionOf(req)
 	if err := l.inSession(ctx, session); err != nil {
@@ -139,7 +142,8 @@ func refuseChange(v *auth.Visitor, req any) error {
 	return nil
 }
 
-// told returns what gives an error unless a member has been told of every inode that a request begins from. Permits end there: they do not get into the log.
+// told returns what gives an error unless a member has been told of every inode that a request
+// begins from. Permits end there: they do not get into the log.
 func (l *leader) told(v *auth.Visitor, session dfs.SessionID) func(req any) error {
 	permits := l.gate.permits.Inodes(v.Member)
 	before := sync.OnceValue(func() auth.InodePermits { return l.gate.permits.InodesOfAdmission(v.Member) })
@@ -168,7 +172,8 @@ func (l *leader) told(v *auth.Visitor, session dfs.SessionID) func(req any) erro
 	}
 }
 
-// reserved tells the inode numbers that a session may give to new files. It has no permits for those that it has used just now.
+// reserved tells the inode numbers that a session may give to new files. It has no permits for
+// those that it has used just now.
 func (l *leader) reserved(session dfs.SessionID) (own func(dfs.InodeID) bool, err error) {
 	view, err := l.view()
 	if err != nil {
@@ -216,8 +221,10 @@ func (l *leader) vouchOpen(ctx context.Context, r *dfsv1.KeepAliveRequest) error
 	return nil
 }
 
-// vouchFor has the caller of a request count as whom the member may speak for. A request about the bytes of a file that is open names only the inode: then somebody for whom the member may speak must be
-// allowed to open it so, or have been when it was opened. Who that was is not told, and need not be: the member could name anybody among them.
+// vouchFor has the caller of a request count as whom the member may speak for. A request about the
+// bytes of a file that is open names only the inode: then somebody for whom the member may speak
+// must be allowed to open it so, or have been when it was opened. Who that was is not told, and
+// need not be: the member could name anybody among them.
 func (l *leader) vouchFor(v *auth.Visitor, session dfs.SessionID, req any, who *dfsv1.Caller) error {
 	limitCapabilities(v.Users, who)
 	if id, want := openedFor(req); id != 0 {
@@ -246,7 +253,8 @@ func renames(req any) bool {
 // anyhow is in any way to open a file. Whoever may write it, or run it, has his machine read it.
 const anyhow = namespace.Read | namespace.Write | namespace.Exec
 
-// openedFor returns the file that a request is about whose sender has it open, and for what; 0: it says on whose behalf it is.
+// openedFor returns the file that a request is about whose sender has it open, and for what; 0: it
+// says on whose behalf it is.
 func openedFor(req any) (dfs.InodeID, namespace.Access) {
 	switch r := req.(type) {
 	case *dfsv1.WriteInlineRequest:
@@ -272,7 +280,8 @@ func openedFor(req any) (dfs.InodeID, namespace.Access) {
 	return 0, 0
 }
 
-// someone reports whether anybody among users may open an inode so, or in some way if want is anyhow. An owner counts, who can change the mode, and may have had the file open before.
+// someone reports whether anybody among users may open an inode so, or in some way if want is
+// anyhow. An owner counts, who can change the mode, and may have had the file open before.
 func someone(users auth.Users, n *namespace.Inode, want namespace.Access) bool {
 	if want == anyhow {
 		return someone(users, n, namespace.Read) || someone(users, n, namespace.Write) || someone(users, n, namespace.Exec)

@@ -14,25 +14,32 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Write-behind (docs/adr/0022-write-behind.md). A session that alone has a file open may have the right to return from writes before the replicas have them. Then nobody
-// else may be told where the file's chunks are, how long it is, or anything else that such a write changes, before the right has ended:
+// Write-behind (docs/adr/0022-write-behind.md). A session that alone has a file open may have the
+// right to return from writes before the replicas have them. Then nobody else may be told where the
+// file's chunks are, how long it is, or anything else that such a write changes, before the right
+// has ended:
 //   - its holder has given it back, with nothing under way; or
-//   - its holder is silent, cannot trust its cache any more, and the file is fenced, so that what it has sent or will send takes no effect (fenceBehind).
+//   - its holder is silent, cannot trust its cache any more, and the file is fenced, so that what
+//     it has sent or will send takes no effect (fenceBehind).
 //
-// That a right was granted is in the state (Inode.BehindBy, BehindAt), committed before the holder is told. So the reign after this one knows of it too: a holder tells, in
-// the first message of a stream, the rights under which it has writes under way (resume), and who does not come is silent.
+// That a right was granted is in the state (Inode.BehindBy, BehindAt), committed before the holder
+// is told. So the reign after this one knows of it too: a holder tells, in the first message of a
+// stream, the rights under which it has writes under way (resume), and who does not come is silent.
 
-// behindRoom is the space that every chunkserver must have before writes may be behind: an error for want of space comes from the write itself then.
+// behindRoom is the space that every chunkserver must have before writes may be behind: an error
+// for want of space comes from the write itself then.
 const behindRoom = 256 * dfs.MiB
 
-// endBehind returns when nobody but the caller writes a file behind, and nobody gets the right to for a while. Who answers anything about a file that such writes change calls it first. n is the inode as of a
-// moment at which the caller was not yet waiting for anything.
+// endBehind returns when nobody but the caller writes a file behind, and nobody gets the right to
+// for a while. Who answers anything about a file that such writes change calls it first. n is the
+// inode as of a moment at which the caller was not yet waiting for anything.
 func (l *leader) endBehind(ctx context.Context, id dfs.InodeID, n *namespace.Inode) error {
 	_, err := l.awaitBehind(ctx, id, n)
 	return err
 }
 
-// awaitBehind is endBehind, and tells whether there was somebody to wait for: then the file may have got chunks since n was read.
+// awaitBehind is endBehind, and tells whether there was somebody to wait for: then the file may
+// have got chunks since n was read.
 func (l *leader) awaitBehind(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (waited bool, err error) {
 	r := l.beginEndBehind(ctx, id, n)
 	if r == nil {
@@ -41,7 +48,8 @@ func (l *leader) awaitBehind(ctx context.Context, id dfs.InodeID, n *namespace.I
 	return true, l.awaitRight(ctx, r)
 }
 
-// awaitRight returns when a right is over that is ending. A holder that is silent for too long is given up.
+// awaitRight returns when a right is over that is ending. A holder that is silent for too long is
+// given up.
 func (l *leader) awaitRight(ctx context.Context, r *rights.Right) error {
 	return awaitOver(ctx, r.Over(), func(now time.Time) time.Duration {
 		again, silent := l.rights.Press(r, now)
@@ -52,7 +60,8 @@ func (l *leader) awaitRight(ctx context.Context, r *rights.Right) error {
 	})
 }
 
-// endAllBehind is endBehind for who is about to take away all chunks of a file: the right to write it behind goes with them, so it ends before that also when it is the caller's own.
+// endAllBehind is endBehind for who is about to take away all chunks of a file: the right to write
+// it behind goes with them, so it ends before that also when it is the caller's own.
 func (l *leader) endAllBehind(ctx context.Context, id dfs.InodeID, n *namespace.Inode) error {
 	if err := l.endBehind(ctx, id, n); err != nil {
 		return err
@@ -60,7 +69,8 @@ func (l *leader) endAllBehind(ctx context.Context, id dfs.InodeID, n *namespace.
 	return l.endBehind(context.WithValue(ctx, depsKey{}, nil), id, n)
 }
 
-// beginEndBehind is endBehind without the wait: it returns the right that is about to end, nil when there is none.
+// beginEndBehind is endBehind without the wait: it returns the right that is about to end, nil when
+// there is none.
 func (l *leader) beginEndBehind(ctx context.Context, id dfs.InodeID, n *namespace.Inode) *rights.Right {
 	d := depsOf(ctx)
 	var r *rights.Right
@@ -75,7 +85,8 @@ func (l *leader) beginEndBehind(ctx context.Context, id dfs.InodeID, n *namespac
 	return l.rights.Inherit(rights.ID{Inode: id, Number: n.BehindAt}, n.BehindBy)
 }
 
-// fenceBehind makes worthless what a silent holder has not finished and ends its right, however long that takes.
+// fenceBehind makes worthless what a silent holder has not finished and ends its right, however
+// long that takes.
 func (l *leader) fenceBehind(ctx context.Context, r *rights.Right) {
 	l.log.Warn("a client that makes changes behind is silent: what it has not finished takes no effect", "inode", uint64(r.Inode), "session", uint64(r.Holder))
 	p := rpc.Backoff{First: 10 * time.Millisecond, Last: 500 * time.Millisecond}
@@ -123,7 +134,8 @@ type behindGrant struct {
 	number  dfs.Index     // of that
 }
 
-// beginBehind begins to grant a session the right to write a file behind that it has open alone, if it asked for that: stream is the number of its keep-alive stream. end follows.
+// beginBehind begins to grant a session the right to write a file behind that it has open alone, if
+// it asked for that: stream is the number of its keep-alive stream. end follows.
 func (l *leader) beginBehind(id dfs.InodeID, session dfs.SessionID, stream uint64) behindGrant {
 	g := behindGrant{l: l, id: id, session: session}
 	if stream == 0 || session == 0 || l.sessions.soleWriter(id) != session || !l.replicas.Roomy(behindRoom) {
@@ -167,7 +179,8 @@ func (g *behindGrant) end(ok bool) dfs.Index {
 	return number
 }
 
-// resume begins a keep-alive stream of a session that caches. dirty are the rights under which it has changes under way, refused those of them that do not stand any more.
+// resume begins a keep-alive stream of a session that caches. dirty are the rights under which it
+// has changes under way, refused those of them that do not stand any more.
 func (l *leader) resume(ctx context.Context, id dfs.SessionID, stream uint64, dirty []*dfsv1.BehindRight) (wake <-chan struct{}, refused []*dfsv1.BehindRight, err error) {
 	if len(dirty) > rights.MaxRights {
 		return nil, nil, dfserr.Errorf(dfserr.ErrTooBig, "session %d names %d files that it writes behind, the limit is %d", id, len(dirty), rights.MaxRights)
@@ -186,7 +199,8 @@ func (l *leader) resume(ctx context.Context, id dfs.SessionID, stream uint64, di
 	if err != nil {
 		return nil, nil, err
 	}
-	// One may have been taken out of the state after that was read, and before the table knew that its holder is back.
+	// One may have been taken out of the state after that was read, and before the table knew that
+	// its holder is back.
 	standing = slices.DeleteFunc(standing, func(r rights.ID) bool { return slices.Contains(others, r) })
 	_, late, err := l.standing(id, standing)
 	if err != nil {
@@ -228,7 +242,8 @@ func behindRights(ids []rights.ID) []*dfsv1.BehindRight {
 	return list
 }
 
-// handleClosed takes back a handle, and with a session's last one for writing its right to write behind.
+// handleClosed takes back a handle, and with a session's last one for writing its right to write
+// behind.
 func (l *leader) handleClosed(session dfs.SessionID, id dfs.InodeID, write bool, name uint64) {
 	l.sessions.closeNamed(session, id, write, name)
 	for write {

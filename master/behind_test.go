@@ -100,7 +100,8 @@ func over(ch <-chan struct{}) bool {
 	}
 }
 
-// A holder that comes back after a silence, and is told that its right stands, is not given up at that moment: others wait for what it has on its way.
+// A holder that comes back after a silence, and is told that its right stands, is not given up at
+// that moment: others wait for what it has on its way.
 func TestBehindHolderReturns(t *testing.T) {
 	inBehindBubble(t, func(t *testing.T, w *behindWorld) {
 		time.Sleep(dfs.CacheWait + time.Second)
@@ -117,7 +118,8 @@ func TestBehindHolderReturns(t *testing.T) {
 	})
 }
 
-// A session that opens a file again while its close is taken in keeps the right that it is told of then.
+// A session that opens a file again while its close is taken in keeps the right that it is told of
+// then.
 func TestBehindAcrossAReopening(t *testing.T) {
 	const session, ino = 1, 7
 	l := &leader{sessions: soleWorld()}
@@ -169,7 +171,8 @@ func (s *sentOn) Send(r *dfsv1.KeepAliveReply) error {
 	return nil
 }
 
-// That a right ends is told on the present stream of its holder, and not on one that it has given up.
+// That a right ends is told on the present stream of its holder, and not on one that it has given
+// up.
 func TestBehindEndIsToldOnThePresentStream(t *testing.T) {
 	inBehindBubble(t, func(t *testing.T, w *behindWorld) {
 		var streams [2]sentOn
@@ -202,7 +205,8 @@ func TestBehindEndIsToldOnThePresentStream(t *testing.T) {
 	})
 }
 
-// Nobody gets the right for a while after another has asked about the file, also when that one has waited for long.
+// Nobody gets the right for a while after another has asked about the file, also when that one has
+// waited for long.
 func TestBehindPauseAfterAWait(t *testing.T) {
 	inBehindBubble(t, func(t *testing.T, w *behindWorld) {
 		seen := w.look()
@@ -228,7 +232,8 @@ func TestBehindPauseAfterAWait(t *testing.T) {
 	})
 }
 
-// A holder that empties the file gives the right back before that, and may write the file behind again at once.
+// A holder that empties the file gives the right back before that, and may write the file behind
+// again at once.
 func TestBehindAfterOwnTruncation(t *testing.T) {
 	inBehindBubble(t, func(t *testing.T, w *behindWorld) {
 		emptied := make(chan struct{})
@@ -253,7 +258,8 @@ func TestBehindAfterOwnTruncation(t *testing.T) {
 	})
 }
 
-// Who waits for what another has on its way does not keep that one from making a chunk, which it may need when the file has been cut meanwhile.
+// Who waits for what another has on its way does not keep that one from making a chunk, which it
+// may need when the file has been cut meanwhile.
 func TestBehindNeedsAChunk(t *testing.T) {
 	inBehindBubble(t, func(t *testing.T, w *behindWorld) {
 		moved, err := w.l.ends.move(w.ctx(), dfs.InodeID(w.ino)) // a truncation that takes long

@@ -43,7 +43,8 @@ func benchMaster(b *testing.B) (dfsv1.MasterClient, uint64, *atomic.Uint64) {
 	return c, s.GetSession(), new(atomic.Uint64)
 }
 
-// cpuTime returns the processor time that this process, clients and master, has used: what a busy machine does not change much.
+// cpuTime returns the processor time that this process, clients and master, has used: what a busy
+// machine does not change much.
 func cpuTime(b *testing.B) time.Duration {
 	b.Helper()
 	var r unix.Rusage
@@ -139,7 +140,8 @@ func BenchmarkRename(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	// Each name is moved back and forth; two callers never hold one at once, because they take turns of 64.
+	// Each name is moved back and forth; two callers never hold one at once, because they take
+	// turns of 64.
 	names := make(chan [2]string, 64)
 	for i := range 64 {
 		names <- [2]string{fmt.Sprintf("d%d", i), fmt.Sprintf("e%d", i)}

@@ -14,7 +14,8 @@ import (
 	"dfs/master/raftlog"
 )
 
-// between is the network between masters: encrypted where there are certificates, and for masters alone.
+// between is the network between masters: encrypted where there are certificates, and for masters
+// alone.
 func (g *gate) between(n rpc.Network) raftlog.Network {
 	if g == nil {
 		return n

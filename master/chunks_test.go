@@ -90,7 +90,8 @@ func TestLeaseGoesToThePrimary(t *testing.T) {
 	})
 }
 
-// TestFirstLease: only the first lease on a chunk of this reign comes with the word that nobody has written to it.
+// TestFirstLease: only the first lease on a chunk of this reign comes with the word that nobody has
+// written to it.
 func TestFirstLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -115,8 +116,8 @@ func TestFirstLease(t *testing.T) {
 	})
 }
 
-// TestFenceWaitsForTheServingLease excludes a paused server: the new primary gets its lease only when the paused one can no
-// longer serve.
+// TestFenceWaitsForTheServingLease excludes a paused server: the new primary gets its lease only
+// when the paused one can no longer serve.
 func TestFenceWaitsForTheServingLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -141,7 +142,8 @@ func TestFenceWaitsForTheServingLease(t *testing.T) {
 	})
 }
 
-// TestNoRoomToGrow lets a chunk down to one replica: who wants to write to it waits for another, or is told that the servers are full.
+// TestNoRoomToGrow lets a chunk down to one replica: who wants to write to it waits for another, or
+// is told that the servers are full.
 func TestNoRoomToGrow(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		servers := w.addServers(3)
@@ -229,8 +231,8 @@ func TestFenceByOrder(t *testing.T) {
 	})
 }
 
-// TestFenceWithheld excludes a server that sends heartbeats and cannot be told: it gets no serving lease until the one it had is over,
-// and then serves again.
+// TestFenceWithheld excludes a server that sends heartbeats and cannot be told: it gets no serving
+// lease until the one it had is over, and then serves again.
 func TestFenceWithheld(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -256,7 +258,8 @@ func TestFenceWithheld(t *testing.T) {
 	})
 }
 
-// TestFenceRefusedConnection kills the primary: only if a refused connection is believed does it shorten the wait. By default it is not, for the servers of these tests are on other hosts.
+// TestFenceRefusedConnection kills the primary: only if a refused connection is believed does it
+// shorten the wait. By default it is not, for the servers of these tests are on other hosts.
 func TestFenceRefusedConnection(t *testing.T) {
 	for _, fence := range []string{"auto", "process", "lease"} {
 		t.Run(fence, func(t *testing.T) {
@@ -322,8 +325,9 @@ func TestComplaints(t *testing.T) {
 	})
 }
 
-// TestSaidToBeCorrupt: a reader whose memory is bad, or that means harm, says of every replica that it is corrupt. Each is verified by its own
-// server, once in a while, and nothing else happens. Of a replica that is corrupt indeed the same word is enough.
+// TestSaidToBeCorrupt: a reader whose memory is bad, or that means harm, says of every replica that
+// it is corrupt. Each is verified by its own server, once in a while, and nothing else happens. Of
+// a replica that is corrupt indeed the same word is enough.
 func TestSaidToBeCorrupt(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -432,7 +436,8 @@ func TestWhoIsCutOff(t *testing.T) {
 	}
 }
 
-// TestCutOffPrimaryStaysWhenItIsTheLast: the replica that it accuses has only just joined, and need not have everything.
+// TestCutOffPrimaryStaysWhenItIsTheLast: the replica that it accuses has only just joined, and need
+// not have everything.
 func TestCutOffPrimaryStaysWhenItIsTheLast(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -463,7 +468,8 @@ func TestCutOffPrimaryStaysWhenItIsTheLast(t *testing.T) {
 }
 
 // TestUnreachablePrimary cuts the primary off from the master and the clients, without killing it.
-// TestAllCorrupt: a corrupt replica is given up only when one that stays is whole; when none is, all are mended where they are.
+// TestAllCorrupt: a corrupt replica is given up only when one that stays is whole; when none is,
+// all are mended where they are.
 func TestAllCorrupt(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -572,7 +578,8 @@ func TestExactLength(t *testing.T) {
 		if err != nil || list.GetEntries().GetLength()[0] != 2000 {
 			t.Fatalf("listing: %v %v", list, err)
 		}
-		// A new chunk ahead of the writer does not change the length, and what the old tail then gets still counts.
+		// A new chunk ahead of the writer does not change the length, and what the old tail then
+		// gets still counts.
 		next := w.addChunk(ino, 1)
 		if n := w.mustStat("/f").GetLength(); n != 2000 {
 			t.Fatalf("length %d after a chunk was added, want 2000", n)
@@ -639,8 +646,8 @@ func TestClosingWithOtherWriters(t *testing.T) {
 	})
 }
 
-// TestWriterDies: the session of a writer expires; the file's length is recorded under a new version, so that frames of the dead
-// writer are refused.
+// TestWriterDies: the session of a writer expires; the file's length is recorded under a new
+// version, so that frames of the dead writer are refused.
 func TestWriterDies(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -680,7 +687,8 @@ func TestLengthWithDeadPrimary(t *testing.T) {
 		if dfserr.ClassOf(err) != dfserr.Backoff {
 			t.Fatalf("%v is not of the kind that clients retry", err)
 		}
-		// A listing goes on, and says that this length is a lower bound; so does a stat that allows it.
+		// A listing goes on, and says that this length is a lower bound; so does a stat that allows
+		// it.
 		begun := time.Now()
 		list, err := w.client.ReadDir(w.ctx(), &dfsv1.ReadDirRequest{Caller: &dfsv1.Caller{}, Ref: path("/")})
 		if err != nil || len(list.GetEntries().GetLengthIsBound()) != 1 || !list.GetEntries().GetLengthIsBound()[0] {
@@ -748,8 +756,9 @@ func TestTruncate(t *testing.T) {
 	})
 }
 
-// TestTruncateIsAtomic has a server not confirm that it has given up a chunk which was cut off: it may serve the old bytes until its serving lease is over, and nobody may learn of
-// the new length before, be it that the caller has gone.
+// TestTruncateIsAtomic has a server not confirm that it has given up a chunk which was cut off: it
+// may serve the old bytes until its serving lease is over, and nobody may learn of the new length
+// before, be it that the caller has gone.
 func TestTruncateIsAtomic(t *testing.T) {
 	cut := map[string]func(ctx context.Context, w *world, ino uint64) error{
 		"truncate": func(ctx context.Context, w *world, ino uint64) error {
@@ -803,7 +812,8 @@ func TestTruncateIsAtomic(t *testing.T) {
 	}
 }
 
-// TestTruncateAcrossRestart has the master die while a truncation waits for a server that is cut off, and may serve the old bytes until its serving lease is over: the next master tells nobody of
+// TestTruncateAcrossRestart has the master die while a truncation waits for a server that is cut
+// off, and may serve the old bytes until its serving lease is over: the next master tells nobody of
 // the new length before.
 func TestTruncateAcrossRestart(t *testing.T) {
 	for name, length := range map[string]int64{"a chunk goes": dfs.MinChunkSize, "a chunk is cut": dfs.MinChunkSize + 100} {
@@ -864,7 +874,8 @@ func TestTruncateBeforeRestart(t *testing.T) {
 	})
 }
 
-// TestTruncatePendingCut sends the request again after the cut could not be made: the repeat completes it.
+// TestTruncatePendingCut sends the request again after the cut could not be made: the repeat
+// completes it.
 func TestTruncatePendingCut(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -907,7 +918,8 @@ func TestTruncatePendingCut(t *testing.T) {
 	})
 }
 
-// TestTruncateFails: a cut that cannot be made leaves old bytes with servers that go on serving. Nobody learns the new length while others may still read them, because they know the chunk from
+// TestTruncateFails: a cut that cannot be made leaves old bytes with servers that go on serving.
+// Nobody learns the new length while others may still read them, because they know the chunk from
 // before.
 func TestTruncateFails(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
@@ -987,7 +999,8 @@ func TestTruncateByName(t *testing.T) {
 	})
 }
 
-// The last chunk may be empty, because who made it has not written yet or never will, and what was written last be far before it. It counts, also when the writers are gone.
+// The last chunk may be empty, because who made it has not written yet or never will, and what was
+// written last be far before it. It counts, also when the writers are gone.
 func TestLengthFarBeforeTheEnd(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -1007,7 +1020,8 @@ func TestLengthFarBeforeTheEnd(t *testing.T) {
 	})
 }
 
-// TestSettleBesideUnreachableFiles: files whose chunkserver is away or does not answer do not keep the tails of others from being settled, nor their own next writers waiting for long.
+// TestSettleBesideUnreachableFiles: files whose chunkserver is away or does not answer do not keep
+// the tails of others from being settled, nor their own next writers waiting for long.
 func TestSettleBesideUnreachableFiles(t *testing.T) {
 	for name, c := range map[string]struct {
 		cut   func(w *world, yes bool)
@@ -1071,7 +1085,8 @@ func TestSettleBesideUnreachableFiles(t *testing.T) {
 	}
 }
 
-// A new master does not know which chunks have data that is not on stable storage until their primaries have told. Until then it names all that may.
+// A new master does not know which chunks have data that is not on stable storage until their
+// primaries have told. Until then it names all that may.
 func TestUnsyncedAfterRestart(t *testing.T) {
 	for _, returns := range []bool{true, false} {
 		t.Run(fmt.Sprintf("the primary returns: %t", returns), func(t *testing.T) {
@@ -1096,7 +1111,8 @@ func TestUnsyncedAfterRestart(t *testing.T) {
 				if got := unsynced(); len(got) != 8 {
 					t.Fatalf("before the restart: %v", got)
 				}
-				// Only the first chunk has not been synced, and its primary does not reach the next master.
+				// Only the first chunk has not been synced, and its primary does not reach the next
+				// master.
 				primary.mu.Lock()
 				primary.silent, primary.unsynced = true, []uint64{first.GetChunk()}
 				primary.mu.Unlock()
@@ -1134,7 +1150,8 @@ func TestUnsyncedAfterRestart(t *testing.T) {
 	}
 }
 
-// TestTruncationWhileATailIsSettled: the length that is recorded for a file that nobody writes any more is not one from before it was cut.
+// TestTruncationWhileATailIsSettled: the length that is recorded for a file that nobody writes any
+// more is not one from before it was cut.
 func TestTruncationWhileATailIsSettled(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -1162,7 +1179,8 @@ func TestTruncationWhileATailIsSettled(t *testing.T) {
 	})
 }
 
-// TestNoTailIsSettledDuringATruncation: until that is over the last chunk may have what is to be cut off.
+// TestNoTailIsSettledDuringATruncation: until that is over the last chunk may have what is to be
+// cut off.
 func TestNoTailIsSettledDuringATruncation(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)

@@ -7,8 +7,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// clock dates commands: none before one that has been applied, also when this machine's clock is set back, or a former leader's was a little ahead. One that was far ahead is
-// not followed.
+// clock dates commands: none before one that has been applied, also when this machine's clock is
+// set back, or a former leader's was a little ahead. One that was far ahead is not followed.
 type clock struct {
 	host func() time.Time
 

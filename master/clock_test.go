@@ -34,7 +34,8 @@ func TestClock(t *testing.T) {
 	}
 }
 
-// TestDatesGoOn: a master whose clock is behind that of the one before dates nothing before what that one has done.
+// TestDatesGoOn: a master whose clock is behind that of the one before dates nothing before what
+// that one has done.
 func TestDatesGoOn(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		l, err := w.m.lead()

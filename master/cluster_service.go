@@ -8,8 +8,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// clusterService serves dfs.v1.Cluster, for chunkservers and other masters. Package replicas answers, but
-// for where files end, and who the masters are.
+// clusterService serves dfs.v1.Cluster, for chunkservers and other masters. Package replicas
+// answers, but for where files end, and who the masters are.
 type clusterService struct {
 	dfsv1.UnimplementedClusterServer
 	*Master

@@ -16,7 +16,8 @@ import (
 	"dfs/master/settings"
 )
 
-// Config configures a master. Dir and Listen are required; a zero in any other field means the default in brackets.
+// Config configures a master. Dir and Listen are required; a zero in any other field means the
+// default in brackets.
 type Config struct {
 	// Dir is the data directory. It is created when it does not exist.
 	Dir string
@@ -27,44 +28,54 @@ type Config struct {
 	LogFS vfs.FS
 	// Listen is the address ("host:port", port 0 draws one) that clients and chunkservers dial.
 	Listen string
-	// RaftListen is the address that other masters dial. [Listen's host, the port of last time; at first 7401, or, where connections are plain, a free one]
+	// RaftListen is the address that other masters dial. [Listen's host, the port of last time; at
+	// first 7401, or, where connections are plain, a free one]
 	RaftListen string
 	// Masters are addresses of other masters, which one that joins is to find. [none]
 	Masters []string
 	// Network makes connections. [TCP]
 	Network rpc.Network
-	// KeyDir holds the key of the cluster's CA. Connections are encrypted then, and the addresses need not be loopback ones. [none: connections are plain]
+	// KeyDir holds the key of the cluster's CA. Connections are encrypted then, and the addresses
+	// need not be loopback ones. [none: connections are plain]
 	KeyDir string
 	// Insecure lets plain connections in besides, which may call everything.
 	Insecure bool
 
-	// AuditLog is a file that gets a line for each call about the tree (docs/adr/0041-audit-log.md). The master does not start when it cannot be opened. [none]
+	// AuditLog is a file that gets a line for each call about the tree
+	// (docs/adr/0041-audit-log.md). The master does not start when it cannot be opened. [none]
 	AuditLog string
 
-	// ClusterID is the cluster that the data must belong to, or the id of the new one. [any, or drawn at random]
+	// ClusterID is the cluster that the data must belong to, or the id of the new one. [any, or
+	// drawn at random]
 	ClusterID dfs.ClusterID
 	// UID and GID own the root directory of a new cluster.
 	UID, GID uint32
 
-	// Values are the cluster's settings while nobody has set them. A zero field means the default. [settings.Default]
+	// Values are the cluster's settings while nobody has set them. A zero field means the default.
+	// [settings.Default]
 	settings.Values
-	// Configured are those that this process's configuration has. One that it did not have so at the last start is set, as if by an administrator.
+	// Configured are those that this process's configuration has. One that it did not have so at
+	// the last start is set, as if by an administrator.
 	Configured []conf.Given
 
 	// SessionTTL is how long a session lives after its last word. [30 s]
 	SessionTTL time.Duration
 	// WriteLease is how long a chunk's primary may order writes without renewal. [30 s]
 	WriteLease time.Duration
-	// ServingLease is how long a chunkserver may serve reads after its last heartbeat. [dfs.ServingLease]
+	// ServingLease is how long a chunkserver may serve reads after its last heartbeat.
+	// [dfs.ServingLease]
 	ServingLease time.Duration
 	// HeartbeatInterval is how often chunkservers are to send heartbeats. [ServingLease/4]
 	HeartbeatInterval time.Duration
-	// Heartbeat is how long another master waits for a word of the leader before it stands for election. [300 ms]
+	// Heartbeat is how long another master waits for a word of the leader before it stands for
+	// election. [300 ms]
 	Heartbeat time.Duration
 
-	// MinFree is the free space of Dir's disk, in bytes, below which only reads and deletions are accepted. [512 MiB]
+	// MinFree is the free space of Dir's disk, in bytes, below which only reads and deletions are
+	// accepted. [512 MiB]
 	MinFree int64
-	// Ballast is the size in bytes of a file in Dir that an operator may delete on a full disk; negative: none. [64 MiB]
+	// Ballast is the size in bytes of a file in Dir that an operator may delete on a full disk;
+	// negative: none. [64 MiB]
 	Ballast int64
 	// DiskUsage replaces the question to Dir's disk, in tests.
 	DiskUsage func() (capacity, free int64, err error)

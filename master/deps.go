@@ -26,7 +26,8 @@ type deps struct {
 
 type depsKey struct{}
 
-// depsOf returns where a call notes what its answer depends on, nil when nobody waits for an answer.
+// depsOf returns where a call notes what its answer depends on, nil when nobody waits for an
+// answer.
 func depsOf(ctx context.Context) *deps {
 	d, _ := ctx.Value(depsKey{}).(*deps)
 	return d
@@ -56,7 +57,8 @@ func (d *deps) inode(id dfs.InodeID) {
 	}
 }
 
-// view notes what a view is asked: for rights to change names behind, and with track for leases that may contradict the answer.
+// view notes what a view is asked: for rights to change names behind, and with track for leases
+// that may contradict the answer.
 func (d *deps) view(v *fsm.View, track bool) {
 	if d == nil {
 		return
@@ -124,7 +126,8 @@ func (l *leader) await(ctx context.Context, d *deps) error {
 	return nil
 }
 
-// awaitOver returns when something is over. Meanwhile look is called, first at once and then each time after as long as it says: it notices what time brings.
+// awaitOver returns when something is over. Meanwhile look is called, first at once and then each
+// time after as long as it says: it notices what time brings.
 func awaitOver(ctx context.Context, over <-chan struct{}, look func(now time.Time) (again time.Duration)) error {
 	for {
 		if is, err := waitFor(ctx, over, look(time.Now())); is || err != nil {
@@ -147,7 +150,8 @@ func waitFor(ctx context.Context, what <-chan struct{}, d time.Duration) (over b
 	}
 }
 
-// changed tells the table of rights what a command has done. Raft's goroutine calls it before the effect can be seen.
+// changed tells the table of rights what a command has done. Raft's goroutine calls it before the
+// effect can be seen.
 func (l *leader) changed(c fsm.Change) {
 	h := c.Header
 	change := rights.Change{

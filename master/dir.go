@@ -46,8 +46,9 @@ const (
 // newDisk is what a file system may have at its root when it is new.
 const newDisk = "lost+found"
 
-// Versions of the layout above. A directory of the second one holds a backup that a cluster is to go on from, and one of the third is to get a copy of another master's; each is of the first again when that
-// is done.
+// Versions of the layout above. A directory of the second one holds a backup that a cluster is to
+// go on from, and one of the third is to get a copy of another master's; each is of the first again
+// when that is done.
 const (
 	dirFormat       = 1
 	restoringFormat = 2
@@ -59,7 +60,8 @@ type identity struct {
 	Format  int
 	Cluster dfs.ClusterID
 	Node    uint64
-	// Formatted says that a log with the cluster in it has been made, so that it must be there from now on.
+	// Formatted says that a log with the cluster in it has been made, so that it must be there from
+	// now on.
 	Formatted bool
 	// Anew says that the log and the state are to be removed, and copied from other masters.
 	Anew bool
@@ -85,9 +87,9 @@ type dataDir struct {
 	backups     backups
 }
 
-// openDir creates or opens the data directory, takes its lock and reads or writes its identity. want is the cluster that
-// it must belong to, or 0. Errors name the directory and what to do: ErrInUse, ErrWrongCluster, ErrFormat,
-// ErrCorrupt, ErrPermission.
+// openDir creates or opens the data directory, takes its lock and reads or writes its identity.
+// want is the cluster that it must belong to, or 0. Errors name the directory and what to do:
+// ErrInUse, ErrWrongCluster, ErrFormat, ErrCorrupt, ErrPermission.
 func openDir(path string, want dfs.ClusterID) (*dataDir, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("master data directory %s cannot be created: %w; choose another directory, or fix its permissions", path, err)
@@ -189,7 +191,8 @@ func checkExisting(path string) error {
 		"Only if that disk is lost: where other masters work, 'dfs admin masters remove' this one, and have it join anew; else 'dfs admin restore' puts the latest backup there", path)
 }
 
-// checkEmpty refuses, before anything is made in it, a directory without an identity file that holds something.
+// checkEmpty refuses, before anything is made in it, a directory without an identity file that
+// holds something.
 func checkEmpty(path string) error {
 	entries, err := os.ReadDir(path)
 	if err != nil {
@@ -221,8 +224,8 @@ func (d *dataDir) makeIdentity(want dfs.ClusterID) error {
 	return nil
 }
 
-// ClusterIn returns the cluster whose data a master's directory has, an error that wraps fs.ErrNotExist
-// when it has none.
+// ClusterIn returns the cluster whose data a master's directory has, an error that wraps
+// fs.ErrNotExist when it has none.
 func ClusterIn(path string) (dfs.ClusterID, error) {
 	text, err := os.ReadFile(filepath.Join(path, identityFile))
 	if err != nil {
@@ -264,8 +267,8 @@ func (d *dataDir) markFormatted() error {
 	return nil
 }
 
-// copyAnew has the next start remove what is here, and copy it from other masters. It has another id
-// then: the first entries that it gets may name the old one as the only voter.
+// copyAnew has the next start remove what is here, and copy it from other masters. It has another
+// id then: the first entries that it gets may name the old one as the only voter.
 func (d *dataDir) copyAnew() error {
 	next := identity{Format: joiningFormat, Cluster: d.ident.Cluster, Node: randomID(), Anew: true}
 	return writeFileDurably(d.path, identityFile, next.encode())
@@ -312,8 +315,8 @@ func (i identity) encode() []byte {
 	return fmt.Appendf([]byte(body), "crc %08x\n", crc32.Checksum([]byte(body), castagnoli))
 }
 
-// parseIdentity reads what encode wrote. The format is judged before the rest, so that a newer layout is
-// named as such.
+// parseIdentity reads what encode wrote. The format is judged before the rest, so that a newer
+// layout is named as such.
 func parseIdentity(text []byte) (identity, error) {
 	var i identity
 	if len(text) > maxIdentity {

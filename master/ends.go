@@ -14,10 +14,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Where files end, as far as chunkservers must be told: appends go there, and what lies beyond is not read.
+// Where files end, as far as chunkservers must be told: appends go there, and what lies beyond is
+// not read.
 
-// fileEnds knows whose end is about to move to where the primary of the last chunk cannot see it: beyond that chunk, or in it without a
-// write. Meanwhile no primary gets leave to append to the file.
+// fileEnds knows whose end is about to move to where the primary of the last chunk cannot see it:
+// beyond that chunk, or in it without a write. Meanwhile no primary gets leave to append to the
+// file.
 type fileEnds struct {
 	locks keyed.Locks[dfs.InodeID]
 
@@ -25,8 +27,8 @@ type fileEnds struct {
 	moving map[dfs.InodeID]struct{} // guarded by mu
 }
 
-// move begins to move the end of a file, once nobody else does; done ends that. The caller reads the inode in between, has the primary of the last chunk hold its
-// appends (holdTail), and commits.
+// move begins to move the end of a file, once nobody else does; done ends that. The caller reads
+// the inode in between, has the primary of the last chunk hold its appends (holdTail), and commits.
 func (e *fileEnds) move(ctx context.Context, id dfs.InodeID) (done func(), err error) {
 	unlock, err := e.locks.Lock(ctx, id)
 	if err != nil {
@@ -53,8 +55,8 @@ func (e *fileEnds) moves(id dfs.InodeID) bool {
 	return ok
 }
 
-// holdTail returns the exact length of a file, 0 when its tail is not open, and sees to it that no append is taken before the primary
-// has asked again.
+// holdTail returns the exact length of a file, 0 when its tail is not open, and sees to it that no
+// append is taken before the primary has asked again.
 func (m *leader) holdTail(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (int64, error) {
 	for range 16 {
 		length, err := int64(0), error(nil)
@@ -75,8 +77,8 @@ func (m *leader) holdTail(ctx context.Context, id dfs.InodeID, n *namespace.Inod
 	return 0, dfserr.Errorf(dfserr.ErrBusy, "inode %d keeps changing", id)
 }
 
-// holdClosedTail is holdTail for a file whose tail is not open, but may be any moment: a primary that still has the lease, from before the last writer closed, takes appends at
-// once.
+// holdClosedTail is holdTail for a file whose tail is not open, but may be any moment: a primary
+// that still has the lease, from before the last writer closed, takes appends at once.
 func (m *leader) holdClosedTail(ctx context.Context, id dfs.InodeID, n *namespace.Inode) error {
 	if n.Chunks == 0 {
 		return nil
@@ -95,11 +97,13 @@ func (m *leader) holdClosedTail(ctx context.Context, id dfs.InodeID, n *namespac
 	return err
 }
 
-// trimPatience is how long an append waits for the first write to a chunk further on. Without it a writer with a slow network could find its chunks gone again and again.
+// trimPatience is how long an append waits for the first write to a chunk further on. Without it a
+// writer with a slow network could find its chunks gone again and again.
 const trimPatience = 200 * time.Millisecond
 
-// trimTail deletes the last chunks of a file as long as they are empty and the file does not reach them: who made them has not written yet, or never will. Others are to append to where the file ends.
-// Who writes there after all finds the chunk gone, as after a truncation, and makes it again.
+// trimTail deletes the last chunks of a file as long as they are empty and the file does not reach
+// them: who made them has not written yet, or never will. Others are to append to where the file
+// ends. Who writes there after all finds the chunk gone, as after a truncation, and makes it again.
 func (m *leader) trimTail(ctx context.Context, id dfs.InodeID) error {
 	begunAt := time.Now()
 	for {
@@ -134,7 +138,9 @@ func (m *leader) dropEmpty(ctx context.Context, id dfs.InodeID, chunk dfs.ChunkI
 	})
 }
 
-// ifEmpty commits what is to become of a file's last chunk if that is empty; chunk 0: it has none. From before that is found out until nobody can read the chunk any more, nobody is told where to write.
+// ifEmpty commits what is to become of a file's last chunk if that is empty; chunk 0: it has none.
+// From before that is found out until nobody can read the chunk any more, nobody is told where to
+// write.
 func (m *leader) ifEmpty(ctx context.Context, id dfs.InodeID, chunk dfs.ChunkID, then func(version dfs.Version) *dfsv1.Command) error {
 	moved, err := m.ends.move(ctx, id)
 	if err != nil {
@@ -160,8 +166,9 @@ func (m *leader) ifEmpty(ctx context.Context, id dfs.InodeID, chunk dfs.ChunkID,
 	return err
 }
 
-// appendsAt returns the least offset at which an append may go in a chunk, or that none may go there because the file does not end in it. Below 0 the file is not known to reach the chunk,
-// and none may go there while that is empty.
+// appendsAt returns the least offset at which an append may go in a chunk, or that none may go
+// there because the file does not end in it. Below 0 the file is not known to reach the chunk, and
+// none may go there while that is empty.
 func (m *leader) appendsAt(r *chunks.Record) (from int64, none bool, err error) {
 	// In this order: an end that has moved by the time of the first look shows in the second.
 	if m.ends.moves(r.Inode) {

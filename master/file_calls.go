@@ -12,7 +12,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Calls about a file's bytes: where they are, and how many. They name the inode; permission was checked when it was opened.
+// Calls about a file's bytes: where they are, and how many. They name the inode; permission was
+// checked when it was opened.
 
 func (l *leader) closeHandle(_ context.Context, r *dfsv1.CloseRequest) (*dfsv1.CloseReply, error) {
 	l.handleClosed(dfs.SessionID(r.GetSession()), dfs.InodeID(r.GetInode()), r.GetWrite(), r.GetHandle())
@@ -73,8 +74,8 @@ func (l *leader) getChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfs
 	return l.getChunksToWrite(ctx, r, id)
 }
 
-// getChunksToWrite is getChunks for a caller that is going to write, while nobody settles the tail. It needs no exact length, and asking the primary for it would
-// delay every write.
+// getChunksToWrite is getChunks for a caller that is going to write, while nobody settles the tail.
+// It needs no exact length, and asking the primary for it would delay every write.
 func (l *leader) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksRequest, id dfs.InodeID) (*dfsv1.GetChunksReply, error) {
 	session := dfs.SessionID(r.GetSession())
 	reply, opened, err := l.readChunks(ctx, r)
@@ -106,8 +107,8 @@ func (l *leader) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksRequest
 	return reply, nil
 }
 
-// readChunks reads what getChunks answers, but for addresses and an exact length. opened is false when the tail must be
-// opened first.
+// readChunks reads what getChunks answers, but for addresses and an exact length. opened is false
+// when the tail must be opened first.
 func (l *leader) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (reply *dfsv1.GetChunksReply, opened bool, err error) {
 	v, err := l.read(ctx, r.GetMinIndex())
 	if err != nil {
@@ -129,11 +130,13 @@ func (l *leader) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (rep
 		return reply, true, err
 	}
 	reply.Chunks, err = v.FileConfigs(id, first, int(count))
-	// Also for a chunk in the middle: that the tail is not open means that nobody may write to the file.
+	// Also for a chunk in the middle: that the tail is not open means that nobody may write to the
+	// file.
 	return reply, n.TailOpen || !r.GetForWrite() || len(reply.GetChunks()) == 0, err
 }
 
-// openTail commits that the file's length lives with its last chunk's primary, and with behind that a session has the right to write it behind.
+// openTail commits that the file's length lives with its last chunk's primary, and with behind that
+// a session has the right to write it behind.
 func (l *leader) openTail(ctx context.Context, id dfs.InodeID, behind bool, session dfs.SessionID) error {
 	cmd := &dfsv1.OpenTailCommand{Inode: uint64(id)}
 	if behind {
@@ -246,7 +249,8 @@ func (l *leader) commitLength(ctx context.Context, r *dfsv1.CommitLengthRequest)
 	if r.GetClosing() {
 		done, ok := l.sessions.beginClosingBy(session, id)
 		if ok {
-			// Also when the caller gives up: the command may settle the tail all the same, and until it has nobody else may be told where to write.
+			// Also when the caller gives up: the command may settle the tail all the same, and
+			// until it has nobody else may be told where to write.
 			var release func()
 			ctx, release = l.lasting(ctx)
 			defer release()
@@ -270,7 +274,8 @@ func (l *leader) commitLength(ctx context.Context, r *dfsv1.CommitLengthRequest)
 	if r.GetRelease() {
 		l.handleClosed(session, id, true, r.GetHandle())
 	}
-	// The caller knows how much it has written; an exact length would cost a question to the primary per fsync.
+	// The caller knows how much it has written; an exact length would cost a question to the
+	// primary per fsync.
 	return &dfsv1.AttrReply{Attr: res.GetAttr(), Index: res.GetIndex()}, nil
 }
 

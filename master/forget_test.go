@@ -18,7 +18,8 @@ func (w *world) forget(s *fakeServer) string {
 	return r.GetRefusal()
 }
 
-// After chunkservers were replaced, a master that starts waits for those that are gone for good, unless it was told to forget them.
+// After chunkservers were replaced, a master that starts waits for those that are gone for good,
+// unless it was told to forget them.
 func TestForgottenServersAreNotWaitedFor(t *testing.T) {
 	for _, forget := range []bool{false, true} {
 		t.Run(fmt.Sprintf("forgotten: %t", forget), func(t *testing.T) {
@@ -77,7 +78,8 @@ func TestForgetRefused(t *testing.T) {
 		if refusal := w.forget(first); refusal != "" {
 			t.Fatal(refusal)
 		}
-		// With two chunkservers left there is no place for a third replica, and with none only dead ones have the chunk.
+		// With two chunkservers left there is no place for a third replica, and with none only dead
+		// ones have the chunk.
 		list := ids(w.config(ino, 0))
 		w.server(list[0]).kill()
 		w.server(list[1]).kill()

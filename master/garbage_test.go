@@ -8,7 +8,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A deletion that a wrong clock has dated a year ahead is carried out like any other, and holds up none.
+// A deletion that a wrong clock has dated a year ahead is carried out like any other, and holds up
+// none.
 func TestDeletionDatedAhead(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)

@@ -137,8 +137,9 @@ func (m *Master) ownCertificate(ca *auth.CA) (*auth.Holder, error) {
 	return ca.Admit(who, time.Now(), certificateLife)
 }
 
-// ownLookEvery is how often a master looks whether its certificate still counts. That takes no call; a timer for the day itself would be late on a machine that has slept, and
-// know nothing of a clock that was set: many small machines start with a wrong one.
+// ownLookEvery is how often a master looks whether its certificate still counts. That takes no
+// call; a timer for the day itself would be late on a machine that has slept, and know nothing of a
+// clock that was set: many small machines start with a wrong one.
 const ownLookEvery = 10 * time.Second
 
 // renewOwn keeps the master's certificate young.
@@ -164,7 +165,8 @@ func (m *Master) renewOwn() {
 	}
 }
 
-// admissions say, of names that were given anew or taken away, from which admission on certificates count.
+// admissions say, of names that were given anew or taken away, from which admission on certificates
+// count.
 type admissions struct {
 	list  []*dfsv1.Admission // for chunkservers
 	least map[auth.Admission]uint64
@@ -177,8 +179,8 @@ func (a *admissions) add(role, name string, m *dfsv1.MemberRecord) {
 	}
 }
 
-// expelOld tells the guard whose certificates do not count any more by a state, and returns them for
-// chunkservers.
+// expelOld tells the guard whose certificates do not count any more by a state, and returns them
+// for chunkservers.
 func (g *gate) expelOld(v *fsm.View) ([]*dfsv1.Admission, error) {
 	a := admissions{least: map[auth.Admission]uint64{}}
 	err := v.Members(func(role, name string, m *dfsv1.MemberRecord) bool {

@@ -19,9 +19,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The group of masters: one, or three of which any one may fail. Each announces itself to the leader,
-// which takes it in as one that copies everything, and gives the second and the third their votes
-// together: of two, both would be needed. A fourth is a spare, until it gets the vote of one that goes.
+// The group of masters: one, or three of which any one may fail. Each announces itself to the
+// leader, which takes it in as one that copies everything, and gives the second and the third their
+// votes together: of two, both would be needed. A fourth is a spare, until it gets the vote of one
+// that goes.
 
 const (
 	// groupEvery is how often the leader looks at the others.
@@ -45,8 +46,8 @@ func masterCommand(id uint64, record *dfsv1.MasterRecord) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Master{Master: &dfsv1.MasterCommand{Master: id, Record: record}}}
 }
 
-// record is what the others are to know of this master. One that listens on all addresses does not know
-// which the others use: that stays as it was known, or empty.
+// record is what the others are to know of this master. One that listens on all addresses does not
+// know which the others use: that stays as it was known, or empty.
 func (m *Master) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 	name, _ := os.Hostname() // without one it is known by its address
 	summed, sum := m.fsm.Sum()
@@ -265,8 +266,8 @@ type progress struct {
 	changed dfs.Index // up to here the log had other entries than those, which need no note themselves
 }
 
-// noteProgress has the state know what each master has on its disk, so that one is recognised that comes
-// back with less.
+// noteProgress has the state know what each master has on its disk, so that one is recognised that
+// comes back with less.
 func (l *leader) noteProgress(ctx context.Context, p *progress) error {
 	if !l.shared.Load() && l.crowd.Load() == nil || time.Since(p.at) < progressEvery {
 		return nil
@@ -385,7 +386,8 @@ func (l *leader) settleVotes(ctx context.Context, seen upToDate) error {
 	return nil
 }
 
-// endIntents takes no more intents, and makes all that there are: another leader would not know them.
+// endIntents takes no more intents, and makes all that there are: another leader would not know
+// them.
 func (l *leader) endIntents(ctx context.Context) error {
 	l.shared.Store(true)
 	for _, session := range l.intents.Older(time.Now().Add(time.Hour)) {

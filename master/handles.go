@@ -9,9 +9,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A client draws a number for each handle it opens (OpenRequest.handle), so that an open whose reply was lost counts once however often it is sent, and so
-// does its close. Handles without a number are only counted. After a restart of the master numbers are not known any more; the handles that are announced again are
-// only counted too.
+// A client draws a number for each handle it opens (OpenRequest.handle), so that an open whose
+// reply was lost counts once however often it is sent, and so does its close. Handles without a
+// number are only counted. After a restart of the master numbers are not known any more; the
+// handles that are announced again are only counted too.
 
 // namedHandles are a session's handles by number.
 type namedHandles struct {
@@ -19,7 +20,8 @@ type namedHandles struct {
 	ended  []uint64 // closed ones that are still remembered, oldest first
 }
 
-// endedKept is how many closed handles a session remembers, for late copies of their opens and closes.
+// endedKept is how many closed handles a session remembers, for late copies of their opens and
+// closes.
 const endedKept = 16 * 1024
 
 // namedHandle is one handle.
@@ -61,7 +63,8 @@ func (t *sessionTable) openNamed(id dfs.SessionID, ino dfs.InodeID, write bool, 
 	return nil
 }
 
-// openedBefore counts handles for reading that a session has opened without a call, under leases that it still has.
+// openedBefore counts handles for reading that a session has opened without a call, under leases
+// that it still has.
 func (t *sessionTable) openedBefore(id dfs.SessionID, opened []*dfsv1.OpenedHandle) {
 	if len(opened) == 0 {
 		return
@@ -98,7 +101,8 @@ func (n *namedHandles) get(name uint64) *namedHandle {
 	return h
 }
 
-// endOpen ends an open that was counted. One that failed is not counted any more, unless another copy of it has succeeded or is under way.
+// endOpen ends an open that was counted. One that failed is not counted any more, unless another
+// copy of it has succeeded or is under way.
 func (t *sessionTable) endOpen(id dfs.SessionID, ino dfs.InodeID, write bool, name uint64, ok bool) {
 	if name == 0 {
 		if !ok {
@@ -124,8 +128,9 @@ func (t *sessionTable) endOpen(id dfs.SessionID, ino dfs.InodeID, write bool, na
 	t.tellLeft(writersGone, gone)
 }
 
-// closeNamed is close for a handle with a number. A number that is not known is that of a handle announced after a restart, or of one that was never opened (then ino is
-// 0); in any case a repetition does nothing.
+// closeNamed is close for a handle with a number. A number that is not known is that of a handle
+// announced after a restart, or of one that was never opened (then ino is 0); in any case a
+// repetition does nothing.
 func (t *sessionTable) closeNamed(id dfs.SessionID, ino dfs.InodeID, write bool, name uint64) {
 	if name == 0 {
 		t.close(id, ino, write)

@@ -16,8 +16,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// world is a master on an in-memory network, with clients and scripted chunkservers. It lives in a synctest bubble, so its time
-// is virtual; only the master's disk is real.
+// world is a master on an in-memory network, with clients and scripted chunkservers. It lives in a
+// synctest bubble, so its time is virtual; only the master's disk is real.
 type world struct {
 	t   *testing.T
 	net *rpc.Mem
@@ -210,8 +210,9 @@ type fakeReplica struct {
 	fenced  uint64 // nothing is served at or below this version
 }
 
-// fakeServer is a scripted chunkserver: it registers, sends heartbeats, reports, takes leases, and answers the master's
-// calls from a map of replicas. Reads and writes go through serve and write, under the rules that a real one has.
+// fakeServer is a scripted chunkserver: it registers, sends heartbeats, reports, takes leases, and
+// answers the master's calls from a map of replicas. Reads and writes go through serve and write,
+// under the rules that a real one has.
 type fakeServer struct {
 	dfsv1.UnimplementedChunkServer
 	w           *world
@@ -551,7 +552,8 @@ func (s *fakeServer) get(chunk uint64) (fakeReplica, bool) {
 	return fakeReplica{}, false
 }
 
-// write has the primary take a lease and lengthen every replica of the configuration, as acknowledged writes do.
+// write has the primary take a lease and lengthen every replica of the configuration, as
+// acknowledged writes do.
 func (w *world) write(config *dfsv1.ChunkConfig, length int64) *dfsv1.AcquireLeaseReply {
 	w.t.Helper()
 	lease, err := w.server(config.GetReplicas()[0].GetServer()).acquire(config.GetChunk())
@@ -650,7 +652,8 @@ func (s *fakeServer) adopt(c *dfsv1.ChunkConfig) {
 	}
 }
 
-// follows reports whether the server takes part in a configuration: a late one may name it although its replica was fenced or deleted since.
+// follows reports whether the server takes part in a configuration: a late one may name it although
+// its replica was fenced or deleted since.
 func (s *fakeServer) follows(c *dfsv1.ChunkConfig) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,15 +18,20 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Intents (docs/adr/0044-intents.md). What a session has changed behind it tells within milliseconds (names.go). Before a file's close returns it leaves the changes here, which costs no commit; should it end before it
-// has told them, they are made in its place. So they are before it loses what it needs for them: a right on a directory, or the session. That each is made once the state machine sees to, by their numbers.
+// Intents (docs/adr/0044-intents.md). What a session has changed behind it tells within
+// milliseconds (names.go). Before a file's close returns it leaves the changes here, which costs no
+// commit; should it end before it has told them, they are made in its place. So they are before it
+// loses what it needs for them: a right on a directory, or the session. That each is made once the
+// state machine sees to, by their numbers.
 
 const (
 	// intentsFile is in the data directory.
 	intentsFile = "intents"
-	// intentsPatience is after how long they are made although nothing has happened to the session. A loss of power takes those that are younger.
+	// intentsPatience is after how long they are made although nothing has happened to the session.
+	// A loss of power takes those that are younger.
 	intentsPatience = 500 * time.Millisecond
-	// contentPatience is the same for what files are to hold, which the client sends again and again while it lives.
+	// contentPatience is the same for what files are to hold, which the client sends again and
+	// again while it lives.
 	contentPatience = time.Minute
 )
 
@@ -39,7 +44,8 @@ func (m *Master) openIntents() error {
 	return err
 }
 
-// leaveIntents keeps what a session is about to tell, if that would be accepted now, and what is on its way to chunks.
+// leaveIntents keeps what a session is about to tell, if that would be accepted now, and what is on
+// its way to chunks.
 func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*dfsv1.ChangeNamesReply, error) {
 	session := dfs.SessionID(r.GetHeader().GetSession())
 	if err := checkChanges(r); err != nil {
@@ -67,8 +73,9 @@ func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*
 			return nil, dfserr.Errorf(dfserr.ErrInvalid, "%d bytes for inode %d", len(c.GetData()), id)
 		}
 	}
-	// As the intents are added, so that who ends the session or a right from there on finds them. One that came later would be refused when it is made, and the client, which may tell of the changes only after that, would
-	// take them for made.
+	// As the intents are added, so that who ends the session or a right from there on finds them.
+	// One that came later would be refused when it is made, and the client, which may tell of the
+	// changes only after that, would take them for made.
 	check := func() error {
 		if l.shared.Load() && !planted.Bug("intents are taken beside other masters") { // the client waits for the commit
 			return dfserr.Errorf(dfserr.ErrInvalid, "there are several masters, and intents are with one")
@@ -105,7 +112,8 @@ func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*
 	return &dfsv1.ChangeNamesReply{}, nil
 }
 
-// makeIntents makes what a session has left and not told, and gives files what they should hold by now: it is about to lose what it needs for that. It can leave no more until open is called.
+// makeIntents makes what a session has left and not told, and gives files what they should hold by
+// now: it is about to lose what it needs for that. It can leave no more until open is called.
 func (l *leader) makeIntents(ctx context.Context, session dfs.SessionID) (open func(), err error) {
 	list, open := l.intents.Close(session)
 	err = l.makeChanges(ctx, list)
@@ -147,7 +155,8 @@ func (l *leader) awaited(id dfs.InodeID) (n namespace.Inode, ok bool, err error)
 	return n, n.Awaits && n.Length == 0, err
 }
 
-// giveContent sees to it that a file holds what a session has left for it, unless the bytes have arrived, or something else has become of them.
+// giveContent sees to it that a file holds what a session has left for it, unless the bytes have
+// arrived, or something else has become of them.
 func (l *leader) giveContent(ctx context.Context, in intents.Intent) error {
 	for {
 		n, ok, err := l.awaited(in.Inode)

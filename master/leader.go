@@ -148,7 +148,8 @@ func (l *leader) run() {
 	<-l.ctx.Done()
 }
 
-// outlastCuts ends the truncations that the leader before this one has not seen the end of: once no chunkserver serves under a lease from that one, each asks before it serves what was cut off.
+// outlastCuts ends the truncations that the leader before this one has not seen the end of: once no
+// chunkserver serves under a lease from that one, each asks before it serves what was cut off.
 func (l *leader) outlastCuts(ctx context.Context) {
 	if l.replicas.OutlastFormer(ctx) == nil {
 		l.rights.CutsOver(l.cuts, false)
@@ -175,15 +176,16 @@ func (l *leader) background(f func(ctx context.Context)) {
 	l.wg.Go(func() { f(l.ctx) })
 }
 
-// lasting returns a context for a call that must not stop halfway when its caller goes: it ends with the reign. release frees it.
+// lasting returns a context for a call that must not stop halfway when its caller goes: it ends
+// with the reign. release frees it.
 func (l *leader) lasting(ctx context.Context) (lasting context.Context, release func()) {
 	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(l.ctx, cancel)
 	return lasting, func() { stop(); cancel() }
 }
 
-// view returns the applied state as of now. On a leader that is everything it has acknowledged; whether it still leads is not
-// checked, so what a client is told goes through read.
+// view returns the applied state as of now. On a leader that is everything it has acknowledged;
+// whether it still leads is not checked, so what a client is told goes through read.
 func (l *leader) view() (*fsm.View, error) { return l.fsm.View() }
 
 // metadata is what package replicas sees of the leader.
@@ -208,7 +210,8 @@ func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Conf
 	return replicas.Config{
 		Config: cluster.Config{
 			ServingLease: c.ServingLease,
-			// A leader gives serving leases only once a majority has confirmed it since the heartbeat came, so before the next one was elected; zero means a default.
+			// A leader gives serving leases only once a majority has confirmed it since the
+			// heartbeat came, so before the next one was elected; zero means a default.
 			LeaderOverlap: time.Nanosecond,
 		},
 		ClusterID: l.cluster, Addr: l.addr, Pool: m.pool, Log: l.log, Settings: values, WriteLease: c.WriteLease,
@@ -216,8 +219,9 @@ func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Conf
 	}
 }
 
-// read returns the state after a read barrier: it reflects everything acknowledged before the call by whatever master, and
-// at least minIndex, an index the caller has been told. The view must be closed.
+// read returns the state after a read barrier: it reflects everything acknowledged before the call
+// by whatever master, and at least minIndex, an index the caller has been told. The view must be
+// closed.
 func (l *leader) read(ctx context.Context, minIndex uint64) (*fsm.View, error) {
 	if _, err := l.node.ReadBarrier(ctx); err != nil {
 		return nil, err
@@ -235,8 +239,9 @@ func (l *leader) read(ctx context.Context, minIndex uint64) (*fsm.View, error) {
 	return v, nil
 }
 
-// propose commits a command and returns its result. The error is the command's own when it was refused; then the result is there
-// too. Other errors leave open whether the command will be applied.
+// propose commits a command and returns its result. The error is the command's own when it was
+// refused; then the result is there too. Other errors leave open whether the command will be
+// applied.
 func (l *leader) propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	if err := l.space.CheckAny(); err != nil {
 		return nil, dfserr.Errorf(err, "master in %s takes no changes until there is room, not even deletions or new sessions", l.cfg.Dir)
@@ -302,8 +307,8 @@ func (l *leader) endExpired(ctx context.Context, id dfs.SessionID) {
 	l.log.Info("session expired", "session", uint64(id))
 }
 
-// adoptSessions finds sessions whose opening was committed although the call that opened them had given up: if nobody
-// comes for them they expire like others.
+// adoptSessions finds sessions whose opening was committed although the call that opened them had
+// given up: if nobody comes for them they expire like others.
 func (l *leader) adoptSessions() {
 	v, err := l.view()
 	if err != nil {

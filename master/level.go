@@ -9,7 +9,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// ensureLevel raises the level that commands are applied by to the highest that the software of all masters knows (docs/adr/0035-apply-level.md). A new reign does so before it changes anything else.
+// ensureLevel raises the level that commands are applied by to the highest that the software of all
+// masters knows (docs/adr/0035-apply-level.md). A new reign does so before it changes anything
+// else.
 func (m *Master) ensureLevel(ctx context.Context) error {
 	v, err := m.fsm.View()
 	if err != nil {
@@ -35,8 +37,8 @@ func (m *Master) ensureLevel(ctx context.Context) error {
 	return nil
 }
 
-// commonLevel returns the highest level that all masters know: one that is off comes back as it was. That
-// of this one may have changed since its record was made.
+// commonLevel returns the highest level that all masters know: one that is off comes back as it
+// was. That of this one may have changed since its record was made.
 func commonLevel(all map[uint64]*dfsv1.MasterRecord, self uint64) uint32 {
 	highest := uint32(fsm.Level)
 	for id, r := range all {

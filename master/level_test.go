@@ -14,7 +14,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestLevelIsRaised starts a master in a new directory, and again after a newer dfs has worked there.
+// TestLevelIsRaised starts a master in a new directory, and again after a newer dfs has worked
+// there.
 func TestLevelIsRaised(t *testing.T) {
 	cfg := Config{Dir: t.TempDir(), Listen: "127.0.0.1:0"}
 	start := func() (*Master, error) {

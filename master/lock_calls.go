@@ -12,7 +12,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Calls about locks. A lock is set by a command, in one try; who has to wait asks awaitLock when it is worth trying again.
+// Calls about locks. A lock is set by a command, in one try; who has to wait asks awaitLock when it
+// is worth trying again.
 
 // lookLocks returns the locks on a file by the newest applied state.
 func (l *leader) lookLocks(inode dfs.InodeID) (locks.Record, error) {
@@ -55,7 +56,8 @@ func (l *leader) lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockRep
 	}
 	res, err := l.propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Lock{Lock: c}})
 	l.locks.tried(place, err == nil)
-	// Also a grant can make room for others: it may have replaced an exclusive lock by a shared one.
+	// Also a grant can make room for others: it may have replaced an exclusive lock by a shared
+	// one.
 	l.locks.changed(inode)
 	if try && r.GetRepeats() && errors.Is(err, dfserr.ErrWouldBlock) {
 		refused, lerr := l.locks.refused(asked, place, inode, kind, &want)
@@ -69,7 +71,8 @@ func (l *leader) lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockRep
 	return &dfsv1.LockReply{Index: res.GetIndex(), Held: res.GetLocksHeld()}, nil
 }
 
-// answerTime is how long before the caller's deadline a wait is answered; a caller in a greater hurry hears of its deadline.
+// answerTime is how long before the caller's deadline a wait is answered; a caller in a greater
+// hurry hears of its deadline.
 const answerTime = 500 * time.Millisecond
 
 // awaitLock waits until a lock is worth trying, for a bounded time.
@@ -92,7 +95,8 @@ func (l *leader) awaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*dfs
 	if err != nil {
 		return nil, err
 	}
-	// After it has joined, so that an end of the session that this does not see yet finds the waiter.
+	// After it has joined, so that an end of the session that this does not see yet finds the
+	// waiter.
 	if !l.sessions.alive(session) {
 		l.locks.part(w)
 		l.locks.leave(place)

@@ -13,11 +13,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// lockAnswer is how long a session may take to say that it still has its locks on a file. One that has not said so by then is not waited for any more on account of that file.
+// lockAnswer is how long a session may take to say that it still has its locks on a file. One that
+// has not said so by then is not waited for any more on account of that file.
 const lockAnswer = 2 * time.Second
 
-// lockQuestions is what sessions are asked about their locks, on their keep-alive streams (docs/adr/0030-locks-of-closed-files.md). A question that has been sent says nothing of what came after it,
-// so who comes later asks again; those who come before it is sent share it. There are as many as calls that wait for an answer.
+// lockQuestions is what sessions are asked about their locks, on their keep-alive streams
+// (docs/adr/0030-locks-of-closed-files.md). A question that has been sent says nothing of what came
+// after it, so who comes later asks again; those who come before it is sent share it. There are as
+// many as calls that wait for an answer.
 type lockQuestions struct {
 	mu       sync.Mutex
 	sessions map[dfs.SessionID]*askedSession // guarded by mu: those that answer
@@ -39,7 +42,8 @@ type lockQuestion struct {
 	over   chan struct{} // closed with the answer, or the session
 }
 
-// attach is told of a new stream of a session that answers. What is not answered is asked again on it. news has a token when there is something to take.
+// attach is told of a new stream of a session that answers. What is not answered is asked again on
+// it. news has a token when there is something to take.
 func (t *lockQuestions) attach(id dfs.SessionID) (news <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -95,8 +99,8 @@ func (s *askingStream) Recv() (*dfsv1.KeepAliveRequest, error) {
 	return r, nil
 }
 
-// next waits for a message, but not beyond the reign if another master may have the next one: that waits
-// for the client.
+// next waits for a message, but not beyond the reign if another master may have the next one: that
+// waits for the client.
 func (s *askingStream) next() (*dfsv1.KeepAliveRequest, error) {
 	if !s.l.shared.Load() {
 		return s.BidiStreamingServer.Recv()
@@ -171,7 +175,8 @@ func (t *lockQuestions) answered(id dfs.SessionID, numbers []uint64) {
 	})
 }
 
-// ask asks the sessions that have some locks about all theirs on the file, those that answer. Each channel returned is closed with an answer.
+// ask asks the sessions that have some locks about all theirs on the file, those that answer. Each
+// channel returned is closed with an answer.
 func (t *lockQuestions) ask(inode dfs.InodeID, held []locks.Lock) (answers []<-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -11,19 +11,23 @@ import (
 	"dfs/master/locks"
 )
 
-// lockQueues is the leader's memory of who waits for locks. Held locks are in the Raft state; who waits for them is not: after a change of leaders the
-// waiters come again by themselves.
+// lockQueues is the leader's memory of who waits for locks. Held locks are in the Raft state; who
+// waits for them is not: after a change of leaders the waiters come again by themselves.
 //
-// A file's waiters stand in order of arrival. A waiter is called when nothing that is held, or promised to one called before, stands in its way, and
-// nobody who came before it wants what it wants; it then tries the lock, by a command in the log like any other. Until it has, the range is
+// A file's waiters stand in order of arrival. A waiter is called when nothing that is held, or
+// promised to one called before, stands in its way, and nobody who came before it wants what it
+// wants; it then tries the lock, by a command in the log like any other. Until it has, the range is
 // promised to it. So nobody starves, and grants have one path: the command.
 //
-// Nobody waits for the sake of order alone when that could be for ever: a waiter passes one that waits, directly or not, for itself (mayPass).
-// That is judged by owners and processes. Of a process that its client does not know, as a mount in a container does not, nothing is ruled out: after passUnseen it counts as
-// any other such process of that client. Even so not everything is seen (a descriptor passed to another process), so after passAfter a waiter passes all the same.
+// Nobody waits for the sake of order alone when that could be for ever: a waiter passes one that
+// waits, directly or not, for itself (mayPass). That is judged by owners and processes. Of a
+// process that its client does not know, as a mount in a container does not, nothing is ruled out:
+// after passUnseen it counts as any other such process of that client. Even so not everything is
+// seen (a descriptor passed to another process), so after passAfter a waiter passes all the same.
 //
-// Memory: one waiter per call that waits, bounded per file. lockQueues.mu is held while the state is looked at, so that what one waiter sees is not older than
-// what the last one saw: of two owners that begin to wait for one another, the second finds the deadlock.
+// Memory: one waiter per call that waits, bounded per file. lockQueues.mu is held while the state
+// is looked at, so that what one waiter sees is not older than what the last one saw: of two owners
+// that begin to wait for one another, the second finds the deadlock.
 type lockQueues struct {
 	// look returns the locks held on a file by the newest applied state.
 	look func(inode dfs.InodeID) (locks.Record, error)
@@ -72,7 +76,9 @@ func newLockQueues(look func(dfs.InodeID) (locks.Record, error)) *lockQueues {
 	}
 }
 
-// join takes a place in the queue, or finds the one taken before, for one call, which part ends. news is closed when there is something to hear. ErrDeadlock: its owner would wait for itself. ErrNoLocks: too many wait.
+// join takes a place in the queue, or finds the one taken before, for one call, which part ends.
+// news is closed when there is something to hear. ErrDeadlock: its owner would wait for itself.
+// ErrNoLocks: too many wait.
 func (q *lockQueues) join(place lockPlace, inode dfs.InodeID, k locks.Kind, want locks.Lock) (w *lockWaiter, news <-chan struct{}, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -104,7 +110,8 @@ func (q *lockQueues) join(place lockPlace, inode dfs.InodeID, k locks.Kind, want
 	return w, w.news, nil
 }
 
-// part ends a call that waited; the place is kept for lockGrace. It reports whether the waiter may try now, and whether its session has ended.
+// part ends a call that waited; the place is kept for lockGrace. It reports whether the waiter may
+// try now, and whether its session has ended.
 func (q *lockQueues) part(w *lockWaiter) (called, over bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -123,7 +130,8 @@ func (q *lockQueues) leave(place lockPlace) {
 	}
 }
 
-// tried is told how the try of one who was called went: with the lock its place is gone, else it waits again.
+// tried is told how the try of one who was called went: with the lock its place is gone, else it
+// waits again.
 func (q *lockQueues) tried(place lockPlace, granted bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -166,7 +174,8 @@ func (q *lockQueues) endSession(id dfs.SessionID) {
 	}
 }
 
-// sweep drops the places that nobody has asked for lately, and lets those pass who have waited long enough.
+// sweep drops the places that nobody has asked for lately, and lets those pass who have waited long
+// enough.
 func (q *lockQueues) sweep(now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -190,8 +199,8 @@ func (q *lockQueues) removeLocked(w *lockWaiter) {
 	q.files[w.inode] = rest
 }
 
-// tryAdvanceLocked is advanceLocked where a state that cannot be read only means that those who wait go on waiting: the failure stops
-// the process elsewhere.
+// tryAdvanceLocked is advanceLocked where a state that cannot be read only means that those who
+// wait go on waiting: the failure stops the process elsewhere.
 func (q *lockQueues) tryAdvanceLocked(inode dfs.InodeID) { _ = q.advanceLocked(inode) }
 
 // advanceLocked calls the waiters of a file whose turn has come.
@@ -221,8 +230,9 @@ func (q *lockQueues) advanceLocked(inode dfs.InodeID) error {
 	return nil
 }
 
-// promised reports whether a lock may not be tried although nothing held stands in its way: it is promised to one who was called, or, for one who is prepared to
-// wait, it is wanted by one who came first.
+// promised reports whether a lock may not be tried although nothing held stands in its way: it is
+// promised to one who was called, or, for one who is prepared to wait, it is wanted by one who came
+// first.
 func (q *lockQueues) promised(place lockPlace, inode dfs.InodeID, k locks.Kind, want locks.Lock, patient bool) (bool, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -248,7 +258,8 @@ func (q *lockQueues) promised(place lockPlace, inode dfs.InodeID, k locks.Kind, 
 	return q.heldBackLocked(w, before, now)
 }
 
-// heldBackLocked reports whether a waiter must let others go first: those who were called, and those before it.
+// heldBackLocked reports whether a waiter must let others go first: those who were called, and
+// those before it.
 func (q *lockQueues) heldBackLocked(w *lockWaiter, before []*lockWaiter, now time.Time) (bool, error) {
 	for _, o := range q.files[w.inode] {
 		if o.called && o != w && o.kind == w.kind && o.want.Conflicts(&w.want) {
@@ -267,8 +278,9 @@ func (q *lockQueues) heldBackLocked(w *lockWaiter, before []*lockWaiter, now tim
 	return false, nil
 }
 
-// mayPassLocked reports whether w need not wait for o, who came first: o waits for w's owner or process, directly or through others, so that w's waiting for o would
-// be for ever; or w has waited long enough.
+// mayPassLocked reports whether w need not wait for o, who came first: o waits for w's owner or
+// process, directly or through others, so that w's waiting for o would be for ever; or w has waited
+// long enough.
 func (q *lockQueues) mayPassLocked(w, o *lockWaiter, now time.Time) (bool, error) {
 	waited := now.Sub(w.arrived)
 	if waited > passAfter {
@@ -283,8 +295,8 @@ func (q *lockQueues) mayPassLocked(w, o *lockWaiter, now time.Time) (bool, error
 	}, same)
 }
 
-// deadlockLocked reports whether a waiter waits for itself: its lock conflicts with one held by an owner that waits in its turn, and so on back to it.
-// Only POSIX locks have this, as fcntl(2) says.
+// deadlockLocked reports whether a waiter waits for itself: its lock conflicts with one held by an
+// owner that waits in its turn, and so on back to it. Only POSIX locks have this, as fcntl(2) says.
 func (q *lockQueues) deadlockLocked(w *lockWaiter) (bool, error) {
 	if w.kind != locks.Posix {
 		return false, nil
@@ -292,8 +304,10 @@ func (q *lockQueues) deadlockLocked(w *lockWaiter) (bool, error) {
 	return q.reachesLocked(w, func(k locks.Kind, l *locks.Lock) bool { return k == locks.Posix && l.Owner == w.want.Owner }, nil)
 }
 
-// reachesLocked follows who waits for whom from a waiter on, and reports whether it comes to a lock that is: one that is held, or promised to one who was
-// called. With same, which tells locks of one process, owners of both kinds count, all of a process are taken together, and so does waiting for those who came first.
+// reachesLocked follows who waits for whom from a waiter on, and reports whether it comes to a lock
+// that is: one that is held, or promised to one who was called. With same, which tells locks of one
+// process, owners of both kinds count, all of a process are taken together, and so does waiting for
+// those who came first.
 func (q *lockQueues) reachesLocked(from *lockWaiter, is func(locks.Kind, *locks.Lock) bool, same func(a, b *locks.Lock) bool) (bool, error) {
 	wide := same != nil
 	seen := map[*lockWaiter]bool{from: true}
@@ -321,7 +335,8 @@ func (q *lockQueues) reachesLocked(from *lockWaiter, is func(locks.Kind, *locks.
 	return false, nil
 }
 
-// blockersLocked returns the locks, held or promised, that a waiter waits for, with wide also those wanted by others who came first.
+// blockersLocked returns the locks, held or promised, that a waiter waits for, with wide also those
+// wanted by others who came first.
 func (q *lockQueues) blockersLocked(w *lockWaiter, wide bool) ([]locks.Lock, error) {
 	r, err := q.look(w.inode)
 	if err != nil {
@@ -346,8 +361,9 @@ func (q *lockQueues) blockersLocked(w *lockWaiter, wide bool) ([]locks.Lock, err
 	return out, nil
 }
 
-// settle returns when every session that stands in the way of a lock has given up what nobody there has any more. It is for those who do not wait: who has seen the last close of a file return finds it free. Waiters
-// hear of it anyway. asked is what was in the way.
+// settle returns when every session that stands in the way of a lock has given up what nobody there
+// has any more. It is for those who do not wait: who has seen the last close of a file return finds
+// it free. Waiters hear of it anyway. asked is what was in the way.
 func (q *lockQueues) settle(ctx context.Context, place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (asked []locks.Lock, err error) {
 	asked, err = q.inTheWay(place, inode, k, want)
 	if err != nil || len(asked) == 0 {
@@ -388,8 +404,9 @@ func (q *lockQueues) inTheWay(place lockPlace, inode dfs.InodeID, k locks.Kind, 
 	return list, nil
 }
 
-// refused reports whether a lock that was refused had to be: something is in its way that was asked about. Else what refused it has come up since, and may be nobody's any more, as when a request is late whose process has been
-// killed.
+// refused reports whether a lock that was refused had to be: something is in its way that was asked
+// about. Else what refused it has come up since, and may be nobody's any more, as when a request is
+// late whose process has been killed.
 func (q *lockQueues) refused(asked []locks.Lock, place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (bool, error) {
 	now, err := q.inTheWay(place, inode, k, want)
 	return slices.ContainsFunc(now, func(l locks.Lock) bool { return slices.Contains(asked, l) }), err

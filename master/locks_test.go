@@ -67,7 +67,8 @@ type waiting struct {
 	stop context.CancelFunc
 }
 
-// acquire waits for a lock as clients do, in the background. It returns when the waiter has its place or its lock.
+// acquire waits for a lock as clients do, in the background. It returns when the waiter has its
+// place or its lock.
 func (k *locker) acquire(ino uint64, l *dfsv1.LockSpec) *waiting {
 	k.wait++
 	wait := k.wait
@@ -131,7 +132,8 @@ func (w *waiting) done(want error, within ...time.Duration) {
 	}
 }
 
-// inLockBubble runs f with a file and three sessions besides the world's own. Sessions live for as long as the test.
+// inLockBubble runs f with a file and three sessions besides the world's own. Sessions live for as
+// long as the test.
 func inLockBubble(t *testing.T, f func(w *world, a, b, c *locker, ino uint64)) {
 	inBubble(t, func(t *testing.T, w *world) {
 		a, b, c := w.locker(), w.locker(), w.locker()
@@ -160,7 +162,8 @@ func TestLockWaitersAreServedInOrder(t *testing.T) {
 	})
 }
 
-// TestReadersDoNotStarveAWriter has readers follow one another without a gap while a writer waits: those who are prepared to wait come behind it.
+// TestReadersDoNotStarveAWriter has readers follow one another without a gap while a writer waits:
+// those who are prepared to wait come behind it.
 func TestReadersDoNotStarveAWriter(t *testing.T) {
 	inLockBubble(t, func(w *world, a, b, c *locker, ino uint64) {
 		a.must(ino, posix(1, 0, 9, false))
@@ -179,7 +182,8 @@ func TestReadersDoNotStarveAWriter(t *testing.T) {
 	})
 }
 
-// TestOrderMakesNoDeadlock: a reader passes the writer that waits for the reader's own locks, here and on another file.
+// TestOrderMakesNoDeadlock: a reader passes the writer that waits for the reader's own locks, here
+// and on another file.
 func TestOrderMakesNoDeadlock(t *testing.T) {
 	inLockBubble(t, func(w *world, a, b, c *locker, ino uint64) {
 		other := w.create("g").GetAttr().GetInode()
@@ -187,7 +191,8 @@ func TestOrderMakesNoDeadlock(t *testing.T) {
 		writer := b.acquire(ino, posix(1, 0, 9, true))
 		a.acquire(ino, posix(1, 5, 5, false)).done(nil)
 
-		// a holds ino; c holds other and waits for ino; b's second process waits for other, before a, who can share it with c.
+		// a holds ino; c holds other and waits for ino; b's second process waits for other, before
+		// a, who can share it with c.
 		c.must(other, posix(1, 0, 9, false))
 		wc := c.acquire(ino, posix(1, 0, 0, true))
 		wb := b.acquire(other, posix(2, 0, 9, true))
@@ -205,7 +210,8 @@ func TestOrderMakesNoDeadlock(t *testing.T) {
 	})
 }
 
-// TestOrderMakesNoDeadlockAmongUnseenProcesses: the same where owners do not tell that a process waits for itself, because its client does not know who it is. Others wait in order.
+// TestOrderMakesNoDeadlockAmongUnseenProcesses: the same where owners do not tell that a process
+// waits for itself, because its client does not know who it is. Others wait in order.
 func TestOrderMakesNoDeadlockAmongUnseenProcesses(t *testing.T) {
 	inLockBubble(t, func(w *world, a, b, c *locker, ino uint64) {
 		a.must(ino, flock(1, false))
@@ -274,7 +280,8 @@ func TestDeadlock(t *testing.T) {
 	})
 }
 
-// TestLostWaiterHoldsNobodyUp: a waiter that does not come back loses its place, one that gives up at once.
+// TestLostWaiterHoldsNobodyUp: a waiter that does not come back loses its place, one that gives up
+// at once.
 func TestLostWaiterHoldsNobodyUp(t *testing.T) {
 	inLockBubble(t, func(w *world, a, b, c *locker, ino uint64) {
 		a.must(ino, flock(1, false))

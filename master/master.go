@@ -1,34 +1,39 @@
-// Package master is the master process: it serves dfs.v1.Master to clients and dfs.v1.Cluster to chunkservers over a replicated
-// state machine, and runs what has to happen in the background.
+// Package master is the master process: it serves dfs.v1.Master to clients and dfs.v1.Cluster to
+// chunkservers over a replicated state machine, and runs what has to happen in the background.
 //
-// Metadata is changed only by commands in the Raft log (packages raftlog, fsm, kv) and read, linearizably, from the state they make.
-// A handler decodes, checks limits, proposes a command or takes a read barrier, and encodes. What is not in the log is
-// the leader's soft state: chunkservers and what they have (package replicas), sessions' deadlines and opens (sessions.go), what they may do without asking
-// (package rights), who waits for locks (lockqueue.go). It begins empty with each reign and is filled by heartbeats and re-announcements.
+// Metadata is changed only by commands in the Raft log (packages raftlog, fsm, kv) and read,
+// linearizably, from the state they make. A handler decodes, checks limits, proposes a command or
+// takes a read barrier, and encodes. What is not in the log is the leader's soft state:
+// chunkservers and what they have (package replicas), sessions' deadlines and opens (sessions.go),
+// what they may do without asking (package rights), who waits for locks (lockqueue.go). It begins
+// empty with each reign and is filled by heartbeats and re-announcements.
 //
-// What it does not do: file bytes never pass through it, except those of files small enough to live in their inode.
+// What it does not do: file bytes never pass through it, except those of files small enough to live
+// in their inode.
 //
 // # Reigns
 //
-// While this node leads, one *leader exists; losing the lead ends its context, joins its goroutines and drops it. Without one, every call
-// is refused with ErrNotLeader.
+// While this node leads, one *leader exists; losing the lead ends its context, joins its goroutines
+// and drops it. Without one, every call is refused with ErrNotLeader.
 //
 // # Failure model
 //
-// A disk error, a checksum mismatch or a state hash that differs stops the process: Failed is closed, and no call is
-// answered any more. A state that was found damaged when it was opened is set aside and rebuilt from the log.
-// When the disk is nearly full, what would grow the metadata is refused with ErrNoSpace; reads, deletions and repairs go on.
+// A disk error, a checksum mismatch or a state hash that differs stops the process: Failed is
+// closed, and no call is answered any more. A state that was found damaged when it was opened is
+// set aside and rebuilt from the log. When the disk is nearly full, what would grow the metadata is
+// refused with ErrNoSpace; reads, deletions and repairs go on.
 //
 // # Locks
 //
-// A file's lock (fileEnds.locks) is held across proposals and calls to chunkservers by whoever moves its end. Below it, and never held across
-// anything that blocks: sessionTable.mu, unsettled.mu, deps.mu, all of them leaves.
-// Packages replicas and rights have locks of their own, and know none of these.
+// A file's lock (fileEnds.locks) is held across proposals and calls to chunkservers by whoever
+// moves its end. Below it, and never held across anything that blocks: sessionTable.mu,
+// unsettled.mu, deps.mu, all of them leaves. Packages replicas and rights have locks of their own,
+// and know none of these.
 //
 // # Goroutines
 //
-// gRPC's (joined by Server.Stop), Raft's and Badger's (joined by their Close), and those started through Master.wg, leader.background and in
-// package replicas, which Close joins.
+// gRPC's (joined by Server.Stop), Raft's and Badger's (joined by their Close), and those started
+// through Master.wg, leader.background and in package replicas, which Close joins.
 package master
 
 import (
@@ -105,9 +110,10 @@ func New(cfg Config) (*Master, error) {
 	return &Master{cfg: cfg, log: cfg.Logger, turns: newTurns(), opened: make(chan struct{}), led: make(chan struct{}), failed: make(chan struct{})}, nil
 }
 
-// Start opens the data directory, making a new cluster in an empty one and finishing a Restore, listens, and returns when this master answers calls. On an error
-// everything is closed again. Errors name the directory or address and the way out; they wrap ErrInUse, ErrWrongCluster, ErrFormat, ErrCorrupt,
-// ErrInvalid, fs.ErrPermission or ctx's error. Start is called once.
+// Start opens the data directory, making a new cluster in an empty one and finishing a Restore,
+// listens, and returns when this master answers calls. On an error everything is closed again.
+// Errors name the directory or address and the way out; they wrap ErrInUse, ErrWrongCluster,
+// ErrFormat, ErrCorrupt, ErrInvalid, fs.ErrPermission or ctx's error. Start is called once.
 func (m *Master) Start(ctx context.Context) error {
 	m.ctx, m.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	if err := m.start(ctx); err != nil {
@@ -218,15 +224,19 @@ func (m *Master) start(ctx context.Context) error {
 }
 
 const (
-	// verifyAtOnce is up to how many keys of a state that was not closed the state hash is recomputed before anything is served; otherwise it is done beside.
+	// verifyAtOnce is up to how many keys of a state that was not closed the state hash is
+	// recomputed before anything is served; otherwise it is done beside.
 	verifyAtOnce = 100_000
-	// verifyCleanAfter is when it is recomputed of a state that was closed: when the cluster has come back, which needs the processors.
+	// verifyCleanAfter is when it is recomputed of a state that was closed: when the cluster has
+	// come back, which needs the processors.
 	verifyCleanAfter = 10 * time.Second
 )
 
-// openState opens the materialised state, or sets a damaged one aside so that it is rebuilt from the log.
+// openState opens the materialised state, or sets a damaged one aside so that it is rebuilt from
+// the log.
 func (m *Master) openState(ctx context.Context) error {
-	// What is found wrong before it is used can be mended, and does not count as the failure of the process.
+	// What is found wrong before it is used can be mended, and does not count as the failure of the
+	// process.
 	var inUse atomic.Bool
 	opts := kv.Options{CacheBytes: m.cfg.CacheBytes / 2, Cluster: m.dir.ident.Cluster, Room: m.space.Room, Logger: m.log.Named("kv"), OnFail: func(err error) {
 		if inUse.Load() {
@@ -258,7 +268,8 @@ func (m *Master) openState(ctx context.Context) error {
 	return nil
 }
 
-// verifyBeside recomputes the state hash while the master works; a difference stops it, and has the next start rebuild the state.
+// verifyBeside recomputes the state hash while the master works; a difference stops it, and has the
+// next start rebuild the state.
 func (m *Master) verifyBeside() {
 	if m.db.Clean() {
 		wait := time.NewTimer(verifyCleanAfter)
@@ -286,7 +297,8 @@ func (m *Master) logFS() (vfs.FS, error) {
 	return disk, nil
 }
 
-// removeUnfinished makes room before it is measured: a disk that ran full may hold what was being written then.
+// removeUnfinished makes room before it is measured: a disk that ran full may hold what was being
+// written then.
 func (m *Master) removeUnfinished() error {
 	logFS, err := m.logFS()
 	if err != nil {
@@ -305,7 +317,8 @@ func (m *Master) openLog(ctx context.Context) error {
 		return err
 	}
 	if m.dir.ident.Formatted {
-		// A directory that has held a log never gets a new, empty one: that would be a silent loss of everything.
+		// A directory that has held a log never gets a new, empty one: that would be a silent loss
+		// of everything.
 		if entries, err := logFS.ReadDir(logDir); err != nil || len(entries) == 0 {
 			return dfserr.Errorf(dfserr.ErrCorrupt, "master data directory %s: its Raft log in %s is missing (have 'dfs admin salvage' make a backup of what is in %s, and 'dfs admin restore' that, or a newer one, into an empty directory; at worst what was changed since is lost)",
 				m.cfg.Dir, filepath.Join(m.cfg.Dir, logDir), stateDir)
@@ -392,7 +405,8 @@ func (m *Master) begin(ctx context.Context) (*leader, error) {
 	return newLeader(ctx, m)
 }
 
-// ensureFormat makes the cluster when the log is empty, and otherwise checks that it is the one in the identity file.
+// ensureFormat makes the cluster when the log is empty, and otherwise checks that it is the one in
+// the identity file.
 func (m *Master) ensureFormat(ctx context.Context) error {
 	v, err := m.fsm.View()
 	if err != nil {
@@ -437,7 +451,8 @@ func (m *Master) lead() (*leader, error) {
 	return l, nil
 }
 
-// leads returns nil if this node has led without a break since a reign began, else ErrNotLeader. Before an answer leaves that a later reign could disagree with, it is asked.
+// leads returns nil if this node has led without a break since a reign began, else ErrNotLeader.
+// Before an answer leaves that a later reign could disagree with, it is asked.
 func (m *Master) leads(l *leader) error {
 	// In this order: the node leads again only after m.leader has changed.
 	if !m.node.IsLeader() || m.leader.Load() != l {
@@ -455,7 +470,8 @@ func (m *Master) fail(err error) {
 	})
 }
 
-// Failed is closed when the master has failed for good: a disk error or damaged state. The process must then stop; Err says why.
+// Failed is closed when the master has failed for good: a disk error or damaged state. The process
+// must then stop; Err says why.
 func (m *Master) Failed() <-chan struct{} { return m.failed }
 
 // Err returns why the master failed, nil while it has not.
@@ -480,8 +496,9 @@ func (m *Master) Votes() bool {
 // ClusterID returns the cluster's id; valid after Start.
 func (m *Master) ClusterID() dfs.ClusterID { return m.dir.ident.Cluster }
 
-// Close ends the process cleanly: calls in progress fail, everything on disk is synced and closed, all goroutines are joined. It takes
-// under two seconds on a healthy disk. Further calls return the same error.
+// Close ends the process cleanly: calls in progress fail, everything on disk is synced and closed,
+// all goroutines are joined. It takes under two seconds on a healthy disk. Further calls return the
+// same error.
 func (m *Master) Close() error {
 	m.closeOnce.Do(func() {
 		m.handOver()
@@ -493,8 +510,8 @@ func (m *Master) Close() error {
 // handOverPatience is how long an end waits for another leader.
 const handOverPatience = 2 * time.Second
 
-// handOver has another master lead, if there is one that can: nobody has to notice then that this one has
-// gone.
+// handOver has another master lead, if there is one that can: nobody has to notice then that this
+// one has gone.
 func (m *Master) handOver() {
 	if m.leader.Load() == nil || len(m.node.Members()) == 1 {
 		return
@@ -506,8 +523,8 @@ func (m *Master) handOver() {
 	}
 }
 
-// Kill ends the process as if it had died: nobody is told, nothing is flushed that a killed process would not have flushed by
-// itself, and its connections are gone. All goroutines are joined.
+// Kill ends the process as if it had died: nobody is told, nothing is flushed that a killed process
+// would not have flushed by itself, and its connections are gone. All goroutines are joined.
 func (m *Master) Kill() {
 	m.closeOnce.Do(func() {
 		// From here on fail has been called: the failures that follow are not the disk's.

@@ -123,7 +123,8 @@ func (l *leader) checkJoin(ctx context.Context, r *dfsv1.JoinCommand) error {
 	return v.CheckJoin(r, l.clock.now())
 }
 
-// succeed frees the id of a dead chunkserver for who has a token. Whoever has none is told only that.
+// succeed frees the id of a dead chunkserver for who has a token. Whoever has none is told only
+// that.
 func (l *leader) succeed(ctx context.Context, node string, secret, key []byte) (*replicas.Succession, string, error) {
 	v, err := l.view()
 	if err != nil {
@@ -200,7 +201,8 @@ func oneOf(machine auth.Identity, users string) (auth.Identity, error) {
 	return machine, dfserr.Errorf(dfserr.ErrNoAccess, "%s %s gives no certificate for users %.100q", machine.Role, machine.ID, users)
 }
 
-// waitingMembers serves dfs.v1.Members while a master is being restored: chunkservers whose certificates ended while there was no master are waited for.
+// waitingMembers serves dfs.v1.Members while a master is being restored: chunkservers whose
+// certificates ended while there was no master are waited for.
 type waitingMembers struct {
 	dfsv1.UnimplementedMembersServer
 	*gate
@@ -245,7 +247,8 @@ const (
 	byKey    = "ca-key"
 )
 
-// MakeToken returns a token by which newcomers can become members. It is for the process that the master is part of; others ask by the call.
+// MakeToken returns a token by which newcomers can become members. It is for the process that the
+// master is part of; others ask by the call.
 func (m *Master) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, error) {
 	l, err := m.lead()
 	if err != nil {

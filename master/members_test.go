@@ -20,8 +20,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestMembers: who has joined renews its certificate after the master has started anew; without the CA's key no master starts, neither in its directory nor in one that a backup
-// was put into, and none listens meanwhile.
+// TestMembers: who has joined renews its certificate after the master has started anew; without the
+// CA's key no master starts, neither in its directory nor in one that a backup was put into, and
+// none listens meanwhile.
 func TestMembers(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
 	start := func(cfg Config) (*Master, error) {
@@ -99,7 +100,8 @@ func TestMembers(t *testing.T) {
 	}
 }
 
-// TestRestoreAdmits: while a master that is being restored waits for chunkservers, they can renew certificates, speak for themselves only, and who was expelled stays out.
+// TestRestoreAdmits: while a master that is being restored waits for chunkservers, they can renew
+// certificates, speak for themselves only, and who was expelled stays out.
 func TestRestoreAdmits(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
 	m, err := New(cfg)
@@ -177,7 +179,8 @@ func TestRestoreAdmits(t *testing.T) {
 	}
 }
 
-// TestUsersOfMachines: a machine gets certificates for users on whose behalf it may ask, each for himself and for a day, and these give no others.
+// TestUsersOfMachines: a machine gets certificates for users on whose behalf it may ask, each for
+// himself and for a day, and these give no others.
 func TestUsersOfMachines(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
 	m, err := New(cfg)

@@ -8,17 +8,18 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Masters at other addresses than their records name. One may have moved, or be a copy of a directory
-// whose master still runs. A leader tells which, for it hears the old one or not. Without a leader the
-// others first wait for one that the old one would help to elect, and then believe the move.
+// Masters at other addresses than their records name. One may have moved, or be a copy of a
+// directory whose master still runs. A leader tells which, for it hears the old one or not. Without
+// a leader the others first wait for one that the old one would help to elect, and then believe the
+// move.
 
 // leaderlessFor is for how long they wait.
 const leaderlessFor = 5 * time.Second
 
 // moves is what a master knows of that beside the records.
 type moves struct {
-	// welcome: another master takes this process for the master that it says it is, or it leads. Until
-	// then it calls none for a vote.
+	// welcome: another master takes this process for the master that it says it is, or it leads.
+	// Until then it calls none for a vote.
 	welcome atomic.Bool
 
 	mu    sync.Mutex

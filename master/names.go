@@ -16,11 +16,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Names changed behind (docs/adr/0027-names-behind.md). A session that alone uses a directory may have the right to make files in it, and to rename, link and remove them, by itself, and tell
-// the master afterwards. The right is in the directory's inode. Whatever of another session comes across it there, reading or changing, is refused by the state machine, waits here until the holder has told
-// everything and given the right back, and begins anew. A holder that is silent for as long as its cache is trusted loses it: once the right is out of the state, what it tells later is refused.
+// Names changed behind (docs/adr/0027-names-behind.md). A session that alone uses a directory may
+// have the right to make files in it, and to rename, link and remove them, by itself, and tell the
+// master afterwards. The right is in the directory's inode. Whatever of another session comes
+// across it there, reading or changing, is refused by the state machine, waits here until the
+// holder has told everything and given the right back, and begins anew. A holder that is silent for
+// as long as its cache is trusted loses it: once the right is out of the state, what it tells later
+// is refused.
 
-// offerNames decides whether a command may grant the right on a directory that it asks for: not while others take an interest in the directory, or space is short.
+// offerNames decides whether a command may grant the right on a directory that it asks for: not
+// while others take an interest in the directory, or space is short.
 func (l *leader) offerNames(h *dfsv1.MutationHeader, dir dfs.InodeID) {
 	id, now := dfs.SessionID(h.GetSession()), time.Now()
 	if h.GetNames() && (l.room() != nil || !l.rights.OnStream(id, h.GetCache(), now) || l.rights.OthersHold(dir, id) || l.rights.OthersWant(dir, id, now)) {
@@ -36,12 +41,14 @@ func checkFiles(files []uint64) error {
 	return nil
 }
 
-// unused returns those files that no other session has open, or can answer for from memory. While the session that asks has the right to change names in their directory, nobody else comes to know one
-// that has no other name.
+// unused returns those files that no other session has open, or can answer for from memory. While
+// the session that asks has the right to change names in their directory, nobody else comes to know
+// one that has no other name.
 func (l *leader) unused(session dfs.SessionID, files []uint64) (list []uint64) {
 	now := time.Now()
 	for _, f := range files {
-		// In this order: who has opened a file under a lease tells of that before the lease has ended.
+		// In this order: who has opened a file under a lease tells of that before the lease has
+		// ended.
 		if id := dfs.InodeID(f); l.rights.Unshared(id, session, now) {
 			if others, known := l.sessions.othersOpen(session, id); known && others.zero() {
 				list = append(list, f)
@@ -126,7 +133,8 @@ func checkChanges(r *dfsv1.ChangeNamesRequest) error {
 	return nil
 }
 
-// changeNames takes what a session has changed by itself. Also on a disk that is nearly full: its programs have been told that it is done.
+// changeNames takes what a session has changed by itself. Also on a disk that is nearly full: its
+// programs have been told that it is done.
 func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (*dfsv1.ChangeNamesReply, error) {
 	if err := checkNameChanges(r); err != nil {
 		return nil, err
@@ -194,7 +202,8 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 	return reply, nil
 }
 
-// placeMade chooses the places of the first chunk of a file that is to have one. Without chunkservers the file is made all the same; the client finds out when it asks for the chunk.
+// placeMade chooses the places of the first chunk of a file that is to have one. Without
+// chunkservers the file is made all the same; the client finds out when it asks for the chunk.
 func (l *leader) placeMade(c *dfsv1.NameChange) {
 	r := c.GetCreate()
 	c.Placement = nil
@@ -207,7 +216,8 @@ func (l *leader) placeMade(c *dfsv1.NameChange) {
 	}
 }
 
-// giveMade completes what a session is told of the first chunk of a file that it has made, and has open.
+// giveMade completes what a session is told of the first chunk of a file that it has made, and has
+// open.
 func (l *leader) giveMade(ctx context.Context, session dfs.SessionID, id dfs.InodeID, config *dfsv1.ChunkConfig, behind bool) *dfsv1.MadeChunk {
 	made := &dfsv1.MadeChunk{Chunk: config}
 	if behind && l.sessions.soleWriter(id) == session {
@@ -223,7 +233,8 @@ func (l *leader) giveMade(ctx context.Context, session dfs.SessionID, id dfs.Ino
 	return made
 }
 
-// openMade counts the handle for writing with which a file was made, and which may have been closed, and the file removed, since.
+// openMade counts the handle for writing with which a file was made, and which may have been
+// closed, and the file removed, since.
 func (l *leader) openMade(ctx context.Context, session dfs.SessionID, id dfs.InodeID, handle uint64, made bool, since uint64) error {
 	err := l.sessions.openNamed(session, id, true, handle)
 	if err == nil {

@@ -11,8 +11,8 @@ import (
 	"dfs/internal/rpc"
 )
 
-// Programs and chunkservers of earlier builds know one master, the first. They wait while another one
-// leads, so it takes the lead back as long as they call it.
+// Programs and chunkservers of earlier builds know one master, the first. They wait while another
+// one leads, so it takes the lead back as long as they call it.
 
 const (
 	// callerMemory is for how long such a caller is remembered.

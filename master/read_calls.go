@@ -17,7 +17,9 @@ import (
 
 // Calls that read the namespace.
 
-// found answers a call that has found an inode by its name. When the inode is removed before the answer is complete, the name is another's by then, or nobody's: gone says so, and the call begins anew.
+// found answers a call that has found an inode by its name. When the inode is removed before the
+// answer is complete, the name is another's by then, or nobody's: gone says so, and the call begins
+// anew.
 func found[R any](ctx context.Context, r *dfsv1.Ref, answer func() (reply R, gone bool, err error)) (R, error) {
 	p := rpc.Backoff{First: time.Millisecond, Last: 100 * time.Millisecond}
 	for {
@@ -76,7 +78,8 @@ func plainName(r *dfsv1.Ref) bool {
 	return r.GetInode() != 0 && r.GetNoFollow() && dfs.CheckName(r.GetPath()) == nil
 }
 
-// dirExists reports whether a directory is there: what is missing in one that has gone is not the name.
+// dirExists reports whether a directory is there: what is missing in one that has gone is not the
+// name.
 func dirExists(v *fsm.View, id dfs.InodeID) bool {
 	_, ok, err := v.Inode(id)
 	return ok && err == nil
@@ -93,7 +96,8 @@ func (l *leader) grantDir(r *dfsv1.GetAttrRequest, index dfs.Index) bool {
 	return l.lease(dfs.SessionID(r.GetSession()), dfs.InodeID(r.GetRef().GetInode()), index)
 }
 
-// grantAttr grants a lease on attributes as of an index. Those of a file whose tail is open change without a command: only its sole writer knows when.
+// grantAttr grants a lease on attributes as of an index. Those of a file whose tail is open change
+// without a command: only its sole writer knows when.
 func (l *leader) grantAttr(session dfs.SessionID, a *dfsv1.Attr, index dfs.Index) bool {
 	id := dfs.InodeID(a.GetInode())
 	if a.GetLengthIsBound() || a.GetTailOpen() && l.sessions.soleWriter(id) != session || !l.lease(session, id, index) {
@@ -146,11 +150,12 @@ func (l *leader) grantEntries(session dfs.SessionID, page *fsm.Page, reply *dfsv
 	}
 }
 
-// boundPatience bounds how long a call that may answer with a lower bound asks for exact lengths: one file whose
-// chunkservers are all gone must not keep a directory from being listed.
+// boundPatience bounds how long a call that may answer with a lower bound asks for exact lengths:
+// one file whose chunkservers are all gone must not keep a directory from being listed.
 const boundPatience = 2 * time.Second
 
-// completeOrBound is completeAttr, except that a length that cannot be learnt now becomes a lower bound.
+// completeOrBound is completeAttr, except that a length that cannot be learnt now becomes a lower
+// bound.
 func (l *leader) completeOrBound(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, error) {
 	exact, err := l.completeAttr(ctx, a)
 	switch {
@@ -163,7 +168,8 @@ func (l *leader) completeOrBound(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Att
 	return nil, err
 }
 
-// completeEntries makes the lengths of files that are being written exact, as far as boundPatience allows.
+// completeEntries makes the lengths of files that are being written exact, as far as boundPatience
+// allows.
 func (l *leader) completeEntries(ctx context.Context, page *fsm.Page) error {
 	if len(page.Open) == 0 {
 		return nil
@@ -267,7 +273,8 @@ func (l *leader) openOnce(ctx context.Context, r *dfsv1.OpenRequest) (reply *dfs
 	return reply, errors.Is(err, dfserr.ErrStaleInode), err
 }
 
-// opened answers who opens a file that was found as of an index. ErrStaleInode: it has been removed since.
+// opened answers who opens a file that was found as of an index. ErrStaleInode: it has been removed
+// since.
 func (l *leader) opened(ctx context.Context, r *dfsv1.OpenRequest, id dfs.InodeID, n namespace.Inode, index dfs.Index) (*dfsv1.OpenReply, error) {
 	session := dfs.SessionID(r.GetSession())
 	if session != 0 {
@@ -284,7 +291,8 @@ func (l *leader) opened(ctx context.Context, r *dfsv1.OpenRequest, id dfs.InodeI
 			}
 		}
 		depsOf(ctx).inode(id)
-		// Counted: from here on the inode stays, if it is still there, and nobody else is granted the right to write it behind.
+		// Counted: from here on the inode stays, if it is still there, and nobody else is granted
+		// the right to write it behind.
 		var err error
 		if n, err = l.inode(id); err != nil {
 			l.sessions.endOpen(session, id, r.GetWrite(), r.GetHandle(), false)

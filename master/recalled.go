@@ -13,11 +13,13 @@ import (
 	"dfs/master/fsm"
 )
 
-// A new reign knows nothing of the leases that an earlier one has granted. Only about what was changed late in that one, or is changed now, can they contradict an answer (package
-// rights). How far the leases had been called back is noted in a file of this master's. It is a hint: without it, or after another master has led, more answers
-// wait for the 2.8 s in which such leases lapse.
+// A new reign knows nothing of the leases that an earlier one has granted. Only about what was
+// changed late in that one, or is changed now, can they contradict an answer (package rights). How
+// far the leases had been called back is noted in a file of this master's. It is a hint: without
+// it, or after another master has led, more answers wait for the 2.8 s in which such leases lapse.
 
-// recalledFile has one line: an index (rights.Table.Recalled), and a checksum of that and the cluster's id.
+// recalledFile has one line: an index (rights.Table.Recalled), and a checksum of that and the
+// cluster's id.
 const recalledFile = "recalled"
 
 // recalledEvery is how often it is written while that changes.
@@ -44,7 +46,8 @@ func readRecalled(path string, cluster dfs.ClusterID) (dfs.Index, error) {
 	return dfs.Index(index), nil
 }
 
-// writeRecalled writes over the old line, which takes no room on a disk that is full. Nothing is synced: an older line is as true.
+// writeRecalled writes over the old line, which takes no room on a disk that is full. Nothing is
+// synced: an older line is as true.
 func writeRecalled(path string, cluster dfs.ClusterID, index dfs.Index) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
@@ -54,7 +57,8 @@ func writeRecalled(path string, cluster dfs.ClusterID, index dfs.Index) error {
 	return errors.Join(err, f.Close())
 }
 
-// formerRecalled returns up to which command of the state as of last the leases were called back when it was noted.
+// formerRecalled returns up to which command of the state as of last the leases were called back
+// when it was noted.
 func (l *leader) formerRecalled(last dfs.Index) dfs.Index {
 	index, err := readRecalled(l.recalled, l.cluster)
 	if err == nil && index > last { // of a state that was replaced by an older one: it must not come true later
@@ -93,7 +97,8 @@ func (l *leader) noteRecalled(ctx context.Context) {
 	}
 }
 
-// awaitCaller returns when a session that may have leases of an earlier reign has come. What it had open and under way is known from then on.
+// awaitCaller returns when a session that may have leases of an earlier reign has come. What it had
+// open and under way is known from then on.
 func (l *leader) awaitCaller(ctx context.Context, id dfs.SessionID) error {
 	if l.ready() {
 		return nil
@@ -145,7 +150,8 @@ func (l *leader) ready() bool {
 	}
 }
 
-// changedSince reports whether one of some inodes has changed after a command, or is gone, for all that is known.
+// changedSince reports whether one of some inodes has changed after a command, or is gone, for all
+// that is known.
 func changedSince(v *fsm.View, inodes []dfs.InodeID, index dfs.Index) bool {
 	for _, id := range inodes {
 		if n, ok, err := v.Inode(id); err != nil || !ok || n.Version > index {

@@ -67,7 +67,8 @@ func TestAnswersAfterARestart(t *testing.T) {
 	}
 }
 
-// What an earlier reign had not told anybody when it ended is not told before nobody can contradict it: neither who looks, nor who repeats the call.
+// What an earlier reign had not told anybody when it ended is not told before nobody can contradict
+// it: neither who looks, nor who repeats the call.
 func TestLateChangeAfterARestart(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		id := dfs.InodeID(w.create("f").GetAttr().GetInode())

@@ -17,14 +17,18 @@ import (
 const (
 	reclaimPause = 50 * time.Millisecond // before a round, so that removals gather
 	reclaimEvery = 5 * time.Second
-	// reclaimTime is how long one command may keep others waiting. How many keys it may change follows from how long the last ones took.
+	// reclaimTime is how long one command may keep others waiting. How many keys it may change
+	// follows from how long the last ones took.
 	reclaimTime  = 3 * time.Millisecond
 	reclaimFirst = 256
 	reclaimLeast = 32
 	reclaimMost  = 4096
-	// restMost is how long the removal rests after a command at most. Otherwise it rests for as long as that took.
+	// restMost is how long the removal rests after a command at most. Otherwise it rests for as
+	// long as that took.
 	restMost = 50 * time.Millisecond
-	// stretch is how many names are read ahead at once. Inodes lie in the order of their numbers, which is not that of names: the more are looked for at once, the fewer others lie between them.
+	// stretch is how many names are read ahead at once. Inodes lie in the order of their numbers,
+	// which is not that of names: the more are looked for at once, the fewer others lie between
+	// them.
 	stretch = 2048
 )
 
@@ -46,8 +50,8 @@ type lookahead struct {
 	coming chan [][]byte // gives the next ones; nil: there are none
 }
 
-// reclaimLoop removes what has no name any more and nobody has open: it looks when poked, a little later so that
-// removals gather, and now and then.
+// reclaimLoop removes what has no name any more and nobody has open: it looks when poked, a little
+// later so that removals gather, and now and then.
 func (m *leader) reclaimLoop(ctx context.Context) {
 	m.fsm.FollowOrphans(time.Now)
 	defer m.fsm.FollowOrphans(nil)
@@ -105,7 +109,8 @@ func (r *removal) find() error {
 	})
 }
 
-// round looks at every orphan until it is gone, or in use. It reports whether another round will find work soon.
+// round looks at every orphan until it is gone, or in use. It reports whether another round will
+// find work soon.
 func (r *removal) round(ctx context.Context) (again bool, err error) {
 	if !r.sessions.settled() {
 		return false, nil
@@ -141,7 +146,8 @@ func (r *removal) round(ctx context.Context) (again bool, err error) {
 	}
 }
 
-// step deletes orphans, or a part of them, by one command. It reports whether some that are in use may soon not be.
+// step deletes orphans, or a part of them, by one command. It reports whether some that are in use
+// may soon not be.
 func (r *removal) step(ctx context.Context, batch []dfs.InodeID) (soon bool, err error) {
 	v, err := r.view()
 	if err != nil {
@@ -210,7 +216,8 @@ func (r *removal) step(ctx context.Context, batch []dfs.InodeID) (soon bool, err
 	return soon, nil
 }
 
-// below returns what lies below removed directories, as much as the next command may take, and nobody has open or a lease on. Nobody can open it until it is released.
+// below returns what lies below removed directories, as much as the next command may take, and
+// nobody has open or a lease on. Nobody can open it until it is released.
 func (r *removal) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, error) {
 	var found, dirs []dfs.InodeID
 	large := false // the first
@@ -252,7 +259,8 @@ func (r *removal) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, erro
 	}
 	leased := func(id dfs.InodeID) bool { return r.rights.Recalling(id) || r.rights.OthersHold(id, 0) }
 	free, _ := r.sessions.claim(slices.DeleteFunc(found, leased))
-	// Once more: from the claim on no lease is granted (leader.lease), but one may have been just before.
+	// Once more: from the claim on no lease is granted (leader.lease), but one may have been just
+	// before.
 	return slices.DeleteFunc(free, func(id dfs.InodeID) bool {
 		late := leased(id)
 		if late {
@@ -262,7 +270,8 @@ func (r *removal) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, erro
 	}), nil
 }
 
-// lookAhead returns when all that the next command may take out of a directory, whose names up to one are gone, is in memory. What follows is read while commands work on that.
+// lookAhead returns when all that the next command may take out of a directory, whose names up to
+// one are gone, is in memory. What follows is read while commands work on that.
 func (r *removal) lookAhead(dir dfs.InodeID, gone []byte) {
 	a := &r.ahead
 	if a.dir != dir {
@@ -309,8 +318,9 @@ func (a *lookahead) end() {
 // batch is how many inodes the next command can delete: each takes two keys or more.
 func (r *removal) batch() int { return r.limit/2 + 1 }
 
-// pace sets how much the next command may do by how long the last ones took. One that was fast counts at once, slow ones bit by bit: mostly it was not they that took the time,
-// but others on a busy machine, whom smaller steps would only burden more.
+// pace sets how much the next command may do by how long the last ones took. One that was fast
+// counts at once, slow ones bit by bit: mostly it was not they that took the time, but others on a
+// busy machine, whom smaller steps would only burden more.
 func (r *removal) pace(took time.Duration) {
 	perKey := took / time.Duration(r.limit)
 	if r.perKey == 0 || perKey < r.perKey {

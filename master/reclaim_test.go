@@ -17,7 +17,8 @@ func reclaimCommand(limit uint32, orphans, below []dfs.InodeID) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: inodeNumbers(orphans), Limit: limit, Below: inodeNumbers(below)}}}
 }
 
-// TestFileThatIsBeingRemoved: once a part of a file has gone the rest is not taken for the file, by whoever still knows its inode, and nothing is added to it.
+// TestFileThatIsBeingRemoved: once a part of a file has gone the rest is not taken for the file, by
+// whoever still knows its inode, and nothing is added to it.
 func TestFileThatIsBeingRemoved(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -60,7 +61,8 @@ func TestFileThatIsBeingRemoved(t *testing.T) {
 	})
 }
 
-// TestNoLeaseOnWhatGoes: what the next command deletes below a removed directory is not leased meanwhile, for a mount may open by itself what it has a lease on.
+// TestNoLeaseOnWhatGoes: what the next command deletes below a removed directory is not leased
+// meanwhile, for a mount may open by itself what it has a lease on.
 func TestNoLeaseOnWhatGoes(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		dir := w.mkdir("d").GetAttr().GetInode()
@@ -104,7 +106,8 @@ func TestNoLeaseOnWhatGoes(t *testing.T) {
 	})
 }
 
-// TestRemovalWithoutCommands: while nothing can be committed the removal remembers each orphan once.
+// TestRemovalWithoutCommands: while nothing can be committed the removal remembers each orphan
+// once.
 func TestRemovalWithoutCommands(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		l, err := w.m.lead()
@@ -143,7 +146,8 @@ func TestRemovalWithoutCommands(t *testing.T) {
 	})
 }
 
-// TestLookAhead: what the next command may take out of a directory has been read before, in whatever steps it is emptied.
+// TestLookAhead: what the next command may take out of a directory has been read before, in
+// whatever steps it is emptied.
 func TestLookAhead(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		l, err := w.m.lead()
@@ -206,7 +210,8 @@ func TestPace(t *testing.T) {
 	})
 }
 
-// TestRemovalOfATree removes a wide and deep tree while a file in it is open, another has a name elsewhere, and the master is killed halfway.
+// TestRemovalOfATree removes a wide and deep tree while a file in it is open, another has a name
+// elsewhere, and the master is killed halfway.
 func TestRemovalOfATree(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)

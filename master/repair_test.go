@@ -18,7 +18,8 @@ func (w *world) healed() bool {
 	return r.GetRepairsScanned() && r.GetUnderReplicated() == 0 && r.GetMissing() == 0 && r.GetCorrupt() == 0 && r.GetRepairsRunning() == 0
 }
 
-// TestReportStates: a server that is not heard is away, and dead once it has been given up; after a change of masters it is away again.
+// TestReportStates: a server that is not heard is away, and dead once it has been given up; after a
+// change of masters it is away again.
 func TestReportStates(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		s := w.addServers(3)[0]
@@ -129,8 +130,8 @@ func TestRepairAfterDeath(t *testing.T) {
 	}, func(c *Config) { c.DeadAfter = 10 * time.Second })
 }
 
-// TestReturnBeforeDeath: a server that is away for less than DeadAfter, and whose chunks nobody wrote meanwhile, is
-// simply good again.
+// TestReturnBeforeDeath: a server that is away for less than DeadAfter, and whose chunks nobody
+// wrote meanwhile, is simply good again.
 func TestReturnBeforeDeath(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -149,7 +150,8 @@ func TestReturnBeforeDeath(t *testing.T) {
 	}, func(c *Config) { c.DeadAfter = 20 * time.Second })
 }
 
-// TestStaleReplicaReturns: a server comes back to a chunk that lacks replicas; it is preferred as the target.
+// TestStaleReplicaReturns: a server comes back to a chunk that lacks replicas; it is preferred as
+// the target.
 func TestStaleReplicaReturns(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -283,7 +285,8 @@ func TestSetReplication(t *testing.T) {
 	})
 }
 
-// TestCopyFails: the target says no; another try comes later, and a target that dies is given up at once.
+// TestCopyFails: the target says no; another try comes later, and a target that dies is given up at
+// once.
 func TestCopyFails(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(5)
@@ -336,8 +339,9 @@ func TestCopyFails(t *testing.T) {
 	}, func(c *Config) { c.DeadAfter = 10 * time.Second })
 }
 
-// TestCopyThatDoesNotJoin: the primary cannot reach one server, which can copy all the same. The copy is not made again and again: there is a pause, and then
-// another server is tried, until there is none.
+// TestCopyThatDoesNotJoin: the primary cannot reach one server, which can copy all the same. The
+// copy is not made again and again: there is a pause, and then another server is tried, until there
+// is none.
 func TestCopyThatDoesNotJoin(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(5)
@@ -422,7 +426,8 @@ func TestUnaskedCopy(t *testing.T) {
 	})
 }
 
-// TestSafeModeAfterRestart: until enough servers are back nothing is placed or leased anew, and nothing is copied.
+// TestSafeModeAfterRestart: until enough servers are back nothing is placed or leased anew, and
+// nothing is copied.
 func TestSafeModeAfterRestart(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -454,7 +459,8 @@ func TestSafeModeAfterRestart(t *testing.T) {
 				t.Fatal("something was copied although every server came back")
 			}
 		}
-		// A reconfigured chunk's lease waits for serving leases that the leader before may have granted.
+		// A reconfigured chunk's lease waits for serving leases that the leader before may have
+		// granted.
 		now := w.complain(c, ids(c)[1], ids(c)[0], false)
 		if _, err := w.server(ids(now)[0]).acquire(c.GetChunk()); err != nil {
 			t.Fatal(err)
@@ -570,7 +576,8 @@ func TestMalformedReports(t *testing.T) {
 	})
 }
 
-// TestComplaintRightAfterRestart: servers that have not come back yet are not dropped along with the one complained of.
+// TestComplaintRightAfterRestart: servers that have not come back yet are not dropped along with
+// the one complained of.
 func TestComplaintRightAfterRestart(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)

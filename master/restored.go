@@ -27,15 +27,20 @@ import (
 
 // RestoreConfig says what a master is to go on from.
 type RestoreConfig struct {
-	// Dir is its data directory, which must hold nothing, or a restore that is not finished: that begins anew.
+	// Dir is its data directory, which must hold nothing, or a restore that is not finished: that
+	// begins anew.
 	Dir string
 	// File is the backup.
 	File string
-	// Without are chunkservers that are gone for good; all others that the backup knows must be there before the master goes on.
+	// Without are chunkservers that are gone for good; all others that the backup knows must be
+	// there before the master goes on.
 	Without []dfs.ServerID
 }
 
-// Restore puts a backup into the data directory of a master that does not run. Its next Start waits for the chunkservers and learns from them what has happened since. Until it does, nothing has changed anywhere, and the directory may be emptied again. Errors name the file or the directory and what to do: ErrNotEmpty, ErrInUse, ErrFormat, ErrCorrupt, ErrNoSpace.
+// Restore puts a backup into the data directory of a master that does not run. Its next Start waits
+// for the chunkservers and learns from them what has happened since. Until it does, nothing has
+// changed anywhere, and the directory may be emptied again. Errors name the file or the directory
+// and what to do: ErrNotEmpty, ErrInUse, ErrFormat, ErrCorrupt, ErrNoSpace.
 func Restore(ctx context.Context, cfg RestoreConfig) (h backup.Header, err error) {
 	in, err := openBackup(ctx, cfg.File)
 	if err != nil {
@@ -140,8 +145,9 @@ func (b *openedBackup) pairs(ctx context.Context) fsm.Pairs {
 	}
 }
 
-// goOn makes the log that the master begins with, in a directory that holds a backup (Restore), once all chunkservers have said what has happened since the backup was
-// made; meanwhile it listens in the master's place. It can be repeated after an error or the end of ctx.
+// goOn makes the log that the master begins with, in a directory that holds a backup (Restore),
+// once all chunkservers have said what has happened since the backup was made; meanwhile it listens
+// in the master's place. It can be repeated after an error or the end of ctx.
 func goOn(ctx context.Context, cfg *Config, dir *dataDir, gate *gate) error {
 	log := cfg.Logger
 	b, err := openBackup(ctx, filepath.Join(cfg.Dir, backupFile))
@@ -275,12 +281,14 @@ func laterDesc(why func() error) *grpc.ServiceDesc {
 	return &desc
 }
 
-// superseded stops a master whose chunkservers have obeyed a later one, and keeps it from starting again.
+// superseded stops a master whose chunkservers have obeyed a later one, and keeps it from starting
+// again.
 func (m *Master) superseded(why error) {
 	m.dir.replaceOnce.Do(func() { m.fail(m.dir.replaced(why)) })
 }
 
-// mistaken stops a master that has just founded a cluster where chunkservers have data of another, and keeps it from starting again.
+// mistaken stops a master that has just founded a cluster where chunkservers have data of another,
+// and keeps it from starting again.
 func (m *Master) mistaken(why error) {
 	m.dir.replaceOnce.Do(func() { m.fail(m.dir.misfounded(why)) })
 }

@@ -77,7 +77,8 @@ func TestRestoreRefusals(t *testing.T) {
 	})
 }
 
-// TestRestoreDies: a master that dies at an operation on its log while it goes on from a backup does so at the next start.
+// TestRestoreDies: a master that dies at an operation on its log while it goes on from a backup
+// does so at the next start.
 func TestRestoreDies(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.mkdir("kept")
@@ -147,7 +148,8 @@ func (w *world) restore(file string, without ...dfs.ServerID) {
 	w.open()
 }
 
-// TestRestoreWaitsForNobodyWhoIsGone: a forgotten server is not waited for, and one that was said to be gone may come after all.
+// TestRestoreWaitsForNobodyWhoIsGone: a forgotten server is not waited for, and one that was said
+// to be gone may come after all.
 func TestRestoreWaitsForNobodyWhoIsGone(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -165,7 +167,8 @@ func TestRestoreWaitsForNobodyWhoIsGone(t *testing.T) {
 	})
 }
 
-// TestRestoreDuringATruncation takes the backup while a truncation is known, and not yet made. The restored master makes it, once.
+// TestRestoreDuringATruncation takes the backup while a truncation is known, and not yet made. The
+// restored master makes it, once.
 func TestRestoreDuringATruncation(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -205,7 +208,8 @@ func TestRestoreDuringATruncation(t *testing.T) {
 	})
 }
 
-// TestLateServerIsRefused: a server that joined after the backup, and was away during the restore, keeps what it has until somebody decides.
+// TestLateServerIsRefused: a server that joined after the backup, and was away during the restore,
+// keeps what it has until somebody decides.
 func TestLateServerIsRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -231,7 +235,8 @@ func TestLateServerIsRefused(t *testing.T) {
 	})
 }
 
-// TestLaterStreams: a master that was being restored logged an error for each stream that a waiting client opened, several a second.
+// TestLaterStreams: a master that was being restored logged an error for each stream that a waiting
+// client opened, several a second.
 func TestLaterStreams(t *testing.T) {
 	desc := laterDesc(func() error { return dfserr.Errorf(dfserr.ErrSafeMode, "later") })
 	if len(desc.Streams) == 0 {

@@ -11,9 +11,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Room for the metadata, on the disks of all masters. One whose disk is nearly full leads only while no
-// other can, and ends before the disk is full. The others go on. With a majority nearly full, nothing
-// may grow.
+// Room for the metadata, on the disks of all masters. One whose disk is nearly full leads only
+// while no other can, and ends before the disk is full. The others go on. With a majority nearly
+// full, nothing may grow.
 
 // crowd is what the masters' disks were like when the leader last looked.
 type crowd struct {
@@ -65,8 +65,8 @@ func (l *leader) lookAtDisks(ctx context.Context, records map[string]*dfsv1.Mast
 	return l.node.HandOver(ctx, now.relief)
 }
 
-// checkOwnDisk ends a master that does not lead before its disk is full: what the leader sends must be
-// written, and Badger would end the process in the middle.
+// checkOwnDisk ends a master that does not lead before its disk is full: what the leader sends must
+// be written, and Badger would end the process in the middle.
 func (m *Master) checkOwnDisk() {
 	if err := m.space.CheckAny(); err != nil && len(m.node.Members()) > 1 {
 		m.fail(fmt.Errorf("this master cannot follow the others: %w", err))

@@ -19,11 +19,11 @@ import (
 	"dfs/master/raftlog"
 )
 
-// Salvage writes a backup of what is whole in the data directory of a master that does not start any more:
-// the materialised state or, where that is damaged, the last checkpoint, and then all entries of the log,
-// committed or not. These are applied to a copy, which lies in scratch meanwhile. lacks says why the
-// backup may be older than the master's last moment. The directory keeps what it holds. Errors name it
-// and what to do.
+// Salvage writes a backup of what is whole in the data directory of a master that does not start
+// any more: the materialised state or, where that is damaged, the last checkpoint, and then all
+// entries of the log, committed or not. These are applied to a copy, which lies in scratch
+// meanwhile. lacks says why the backup may be older than the master's last moment. The directory
+// keeps what it holds. Errors name it and what to do.
 func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (lacks, err error) {
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "master data directory %s", dir)
@@ -53,7 +53,8 @@ func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (l
 	return lacks, backup.Write(w, h, func(w io.Writer) error { return db.WriteSnapshot(ctx, h.Index, w) })
 }
 
-// salvageState returns the latest state that a directory leads to, which may be empty; done ends its use.
+// salvageState returns the latest state that a directory leads to, which may be empty; done ends
+// its use.
 func salvageState(ctx context.Context, disk *vfs.Disk, scratch string) (db *kv.DB, done func() error, lacks, err error) {
 	tmp, err := os.MkdirTemp(scratch, "salvage-")
 	if err != nil {
@@ -88,7 +89,8 @@ func salvageState(ctx context.Context, disk *vfs.Disk, scratch string) (db *kv.D
 	return db, done, lacks, nil
 }
 
-// copyState gives a state machine the materialised state in a directory, if that proves to be whole.
+// copyState gives a state machine the materialised state in a directory, if that proves to be
+// whole.
 func copyState(ctx context.Context, dir string, to *fsm.FSM) error {
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) == 0 { // opening it would make a new one
 		return dfserr.Errorf(dfserr.ErrNotExist, "the state in %s", dir)

@@ -7,7 +7,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// proofs is what chunkservers are given to check what clients and other chunkservers say that a master has said (docs/adr/0040-users-and-permits.md).
+// proofs is what chunkservers are given to check what clients and other chunkservers say that a
+// master has said (docs/adr/0040-users-and-permits.md).
 type proofs struct{ l *leader }
 
 // Keys implements replicas.Permits.

@@ -68,8 +68,8 @@ func (l *leader) closeSession(ctx context.Context, r *dfsv1.CloseSessionRequest)
 // maxAnnounced bounds the handles that one session may announce: more than it may open.
 const maxAnnounced = 2 * dfs.MaxOpen
 
-// keepAlive renews a session with every message of the stream. The first one lists the session's handles. On the stream of a client that caches, recalls go out as they
-// come up.
+// keepAlive renews a session with every message of the stream. The first one lists the session's
+// handles. On the stream of a client that caches, recalls go out as they come up.
 func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRequest, dfsv1.KeepAliveReply]) error {
 	var out keepAliveSender
 	var refused []*dfsv1.BehindRight

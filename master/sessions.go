@@ -12,10 +12,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// sessionTable is the leader's memory of sessions: when each one lapses, and which inodes it has open.
-// None of it is in the Raft state. After a restart every session gets a full TTL and announces its
-// opens again; until all have done so, or their time is up, settled is false and nobody may conclude that
-// an inode is not open.
+// sessionTable is the leader's memory of sessions: when each one lapses, and which inodes it has
+// open. None of it is in the Raft state. After a restart every session gets a full TTL and
+// announces its opens again; until all have done so, or their time is up, settled is false and
+// nobody may conclude that an inode is not open.
 //
 // Memory: one entry per session and one per inode open in it.
 type sessionTable struct {
@@ -64,14 +64,15 @@ const (
 type handles struct {
 	readers, writers int
 	at               time.Time // of the last open or close
-	// allowed is for what a session has it open by calls that were checked, and not only by its word (announce).
+	// allowed is for what a session has it open by calls that were checked, and not only by its
+	// word (announce).
 	allowed namespace.Access
 }
 
 func (h *handles) zero() bool { return h.readers == 0 && h.writers == 0 }
 
-// staleOpenAfter is how long an open that its session no longer announces is kept: longer than any request
-// that opened it can still be on its way back.
+// staleOpenAfter is how long an open that its session no longer announces is kept: longer than any
+// request that opened it can still be on its way back.
 const staleOpenAfter = time.Minute
 
 func newSessionTable(ttl time.Duration, left func(writersGone, gone []dfs.InodeID)) *sessionTable {
@@ -92,7 +93,8 @@ func newSessionTable(ttl time.Duration, left func(writersGone, gone []dfs.InodeI
 	}
 }
 
-// load takes the sessions found in the state at start, with whose they are: each gets a full TTL from now.
+// load takes the sessions found in the state at start, with whose they are: each gets a full TTL
+// from now.
 func (t *sessionTable) load(members map[dfs.SessionID]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -199,9 +201,10 @@ func (t *sessionTable) alive(id dfs.SessionID) bool {
 	return s != nil && !s.ending
 }
 
-// announce takes the full list of handles a session has open; an inode that is listed n times has n handles.
-// Announced handles that were not known count as writers, because the list does not tell. Known ones that
-// are not announced are dropped unless they are too young to be in the list. opened are others, for reading, that it has opened without a call.
+// announce takes the full list of handles a session has open; an inode that is listed n times has n
+// handles. Announced handles that were not known count as writers, because the list does not tell.
+// Known ones that are not announced are dropped unless they are too young to be in the list. opened
+// are others, for reading, that it has opened without a call.
 func (t *sessionTable) announce(id dfs.SessionID, inodes []dfs.InodeID, opened []*dfsv1.OpenedHandle) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -240,8 +243,9 @@ func (t *sessionTable) announce(id dfs.SessionID, inodes []dfs.InodeID, opened [
 	return nil
 }
 
-// open counts a handle. ErrUnknownSession when the session has ended, ErrStaleInode when the inode is being
-// reclaimed. The caller then reads the state again: an inode that still exists stays until the handle closes.
+// open counts a handle. ErrUnknownSession when the session has ended, ErrStaleInode when the inode
+// is being reclaimed. The caller then reads the state again: an inode that still exists stays until
+// the handle closes.
 func (t *sessionTable) open(id dfs.SessionID, ino dfs.InodeID, write bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -296,7 +300,8 @@ func (t *sessionTable) allowed(id dfs.SessionID, ino dfs.InodeID, want namespace
 	return s != nil && s.opens[ino] != nil && s.opens[ino].allowed&want != 0
 }
 
-// close takes back one handle; one that is not counted is ignored, so a repeated close does no harm.
+// close takes back one handle; one that is not counted is ignored, so a repeated close does no
+// harm.
 func (t *sessionTable) close(id dfs.SessionID, ino dfs.InodeID, write bool) {
 	t.mu.Lock()
 	s := t.sessions[id]
@@ -309,7 +314,8 @@ func (t *sessionTable) close(id dfs.SessionID, ino dfs.InodeID, write bool) {
 	t.tellLeft(writersGone, gone)
 }
 
-// uncountLocked takes back one of a session's handles on an inode, which has one. It returns the inode as one whose last writer, and whose last handle, has gone.
+// uncountLocked takes back one of a session's handles on an inode, which has one. It returns the
+// inode as one whose last writer, and whose last handle, has gone.
 func (t *sessionTable) uncountLocked(s *session, ino dfs.InodeID, write bool) (writersGone, gone []dfs.InodeID) {
 	h, total := s.opens[ino], t.inodes[ino]
 	h.at = time.Now()
@@ -391,11 +397,12 @@ func (t *sessionTable) end(id dfs.SessionID) {
 // lookEvery is how often expired is to be called.
 func (t *sessionTable) lookEvery() time.Duration { return max(time.Millisecond, t.ttl/16) }
 
-// expired marks the sessions whose time is up as ending and returns them; the caller, who calls it every lookEvery, proposes their ends
-// and then calls end, or revive when that failed.
+// expired marks the sessions whose time is up as ending and returns them; the caller, who calls it
+// every lookEvery, proposes their ends and then calls end, or revive when that failed.
 //
-// Time in which this process did not run does not count: while it was held up, by a busy disk or a suspended machine, nobody could renew.
-// So a call that comes late moves every deadline by as much as it is late.
+// Time in which this process did not run does not count: while it was held up, by a busy disk or a
+// suspended machine, nobody could renew. So a call that comes late moves every deadline by as much
+// as it is late.
 func (t *sessionTable) expired(now time.Time) []dfs.SessionID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -431,8 +438,8 @@ func (t *sessionTable) settled() bool {
 	return len(t.silent) == 0
 }
 
-// beginCreate announces a create that will open the inode it makes; nothing orphaned meanwhile is reaped
-// before endCreate.
+// beginCreate announces a create that will open the inode it makes; nothing orphaned meanwhile is
+// reaped before endCreate.
 func (t *sessionTable) beginCreate() uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -447,8 +454,9 @@ func (t *sessionTable) endCreate(ticket uint64) {
 	delete(t.creates, ticket)
 }
 
-// claim returns those of the orphans that nobody has open and nobody can be about to open, and marks them so
-// that open refuses them. An orphan is claimed once every create that was under way when it was first seen is over. again reports that some must wait for that.
+// claim returns those of the orphans that nobody has open and nobody can be about to open, and
+// marks them so that open refuses them. An orphan is claimed once every create that was under way
+// when it was first seen is over. again reports that some must wait for that.
 func (t *sessionTable) claim(orphans []dfs.InodeID) (claimed []dfs.InodeID, again bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -512,7 +520,8 @@ func (t *sessionTable) writes(id dfs.SessionID, ino dfs.InodeID) bool {
 	return s != nil && s.opens[ino] != nil && s.opens[ino].writers > 0
 }
 
-// onlyOpener reports whether a session has the inode open for writing, and nobody else has it open at all.
+// onlyOpener reports whether a session has the inode open for writing, and nobody else has it open
+// at all.
 func (t *sessionTable) onlyOpener(id dfs.SessionID, ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -524,14 +533,15 @@ func (t *sessionTable) onlyOpener(id dfs.SessionID, ino dfs.InodeID) bool {
 	return own.writers > 0 && own.writers == total.writers && own.readers == total.readers
 }
 
-// othersWrite reports whether a session other than the one named has the inode open for writing, or may have: right after
-// a restart that is not known yet.
+// othersWrite reports whether a session other than the one named has the inode open for writing, or
+// may have: right after a restart that is not known yet.
 func (t *sessionTable) othersWrite(id dfs.SessionID, ino dfs.InodeID) bool {
 	others, known := t.othersOpen(id, ino)
 	return !known || others.writers > 0
 }
 
-// othersOpen counts the handles that sessions other than the one named have on an inode. Right after a restart they are not known yet.
+// othersOpen counts the handles that sessions other than the one named have on an inode. Right
+// after a restart they are not known yet.
 func (t *sessionTable) othersOpen(id dfs.SessionID, ino dfs.InodeID) (others handles, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -548,14 +558,17 @@ func (t *sessionTable) othersOpen(id dfs.SessionID, ino dfs.InodeID) (others han
 	return others, true
 }
 
-// beginClosing claims the right to settle the tail of an inode that nobody has open for writing. While it is held,
-// beginUse blocks those who would start to use the tail. done must be called once.
+// beginClosing claims the right to settle the tail of an inode that nobody has open for writing.
+// While it is held, beginUse blocks those who would start to use the tail. done must be called
+// once.
 func (t *sessionTable) beginClosing(ino dfs.InodeID) (done func(), ok bool) {
 	return t.claimClosing(ino, func(total *handles) bool { return total == nil || total.writers == 0 })
 }
 
-// beginClosingBy is beginClosing for a session that is about to close its handle, which must be the only one for writing. Nobody else may have written
-// since the tail was settled last: a session that has ended may have left without a word, and only settleTail makes sure that its writes come too late.
+// beginClosingBy is beginClosing for a session that is about to close its handle, which must be the
+// only one for writing. Nobody else may have written since the tail was settled last: a session
+// that has ended may have left without a word, and only settleTail makes sure that its writes come
+// too late.
 func (t *sessionTable) beginClosingBy(id dfs.SessionID, ino dfs.InodeID) (done func(), ok bool) {
 	return t.claimClosing(ino, func(total *handles) bool {
 		s := t.sessions[id]
@@ -580,7 +593,8 @@ func (t *sessionTable) beginTrimming(ino dfs.InodeID) (done func(), ok bool) {
 	return t.stopUseLocked(ino)
 }
 
-// stopUseLocked blocks beginUse until done is called, unless somebody is using the tail or has done the same.
+// stopUseLocked blocks beginUse until done is called, unless somebody is using the tail or has done
+// the same.
 func (t *sessionTable) stopUseLocked(ino dfs.InodeID) (done func(), ok bool) {
 	if t.closing[ino] != nil || t.using[ino] > 0 {
 		return nil, false
@@ -595,8 +609,8 @@ func (t *sessionTable) stopUseLocked(ino dfs.InodeID) (done func(), ok bool) {
 	}, true
 }
 
-// beginUse waits until nobody is settling the inode's tail, and keeps everybody from it until done is called: so that what a writer is told of the file's chunks
-// holds when it is told.
+// beginUse waits until nobody is settling the inode's tail, and keeps everybody from it until done
+// is called: so that what a writer is told of the file's chunks holds when it is told.
 func (t *sessionTable) beginUse(ctx context.Context, ino dfs.InodeID) (done func(), err error) {
 	for {
 		t.mu.Lock()

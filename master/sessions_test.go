@@ -125,7 +125,8 @@ func TestUnlinkedWhileOpen(t *testing.T) {
 	})
 }
 
-// TestOrphanSurvivesRestart has a session announce its handle after the master has come back, and another that never does.
+// TestOrphanSurvivesRestart has a session announce its handle after the master has come back, and
+// another that never does.
 func TestOrphanSurvivesRestart(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		kept := w.create("kept").GetAttr().GetInode()
@@ -199,7 +200,8 @@ func TestTreeRemoval(t *testing.T) {
 	})
 }
 
-// TestGarbageWaitsForServers deletes a file while one of its servers is away for a moment, and another while one is dead.
+// TestGarbageWaitsForServers deletes a file while one of its servers is away for a moment, and
+// another while one is dead.
 func TestGarbageWaitsForServers(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -309,7 +311,8 @@ func TestSessionTableAnnounce(t *testing.T) {
 	})
 }
 
-// TestHeldUpMasterEndsNoSession: time in which the master did not run is not time in which its clients were silent.
+// TestHeldUpMasterEndsNoSession: time in which the master did not run is not time in which its
+// clients were silent.
 func TestHeldUpMasterEndsNoSession(t *testing.T) {
 	st := newSessionTable(30*time.Second, func(_, _ []dfs.InodeID) {})
 	now := time.Now()

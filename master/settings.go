@@ -14,7 +14,8 @@ import (
 
 // The settings of the cluster: docs/adr/0043-settings-of-the-cluster.md.
 
-// ensureSettings has the state take over what this master's configuration says differently than at the last start. Several would undo one another's: there, administrators set them.
+// ensureSettings has the state take over what this master's configuration says differently than at
+// the last start. Several would undo one another's: there, administrators set them.
 func (m *Master) ensureSettings(ctx context.Context) error {
 	v, err := m.fsm.View()
 	if err != nil {

@@ -39,7 +39,8 @@ func (w *world) setting(name string) *dfsv1.ListSettingsReply_Setting {
 	return reply.GetSettings()[at]
 }
 
-// TestSettings changes settings while a master works, and starts it again with one configuration and another.
+// TestSettings changes settings while a master works, and starts it again with one configuration
+// and another.
 func TestSettings(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)

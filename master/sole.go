@@ -7,16 +7,22 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Sole writers. While a file's tail is open its length changes without a command, so nobody may cache it, except the one who makes all the changes: the session that alone
-// has had the file open for writing since its tail was last settled. It keeps the length itself (docs/adr/0016-sole-writer.md).
+// Sole writers. While a file's tail is open its length changes without a command, so nobody may
+// cache it, except the one who makes all the changes: the session that alone has had the file open
+// for writing since its tail was last settled. It keeps the length itself
+// (docs/adr/0016-sole-writer.md).
 //
-// That a tail is not open means that nobody can write to the file's chunks: either its only writer has closed it in order (beginClosingBy), or settleTail has fenced it
-// after the writers had gone. So who has the file open for writing when its tail is not open, and finds no other writer, is alone. It stays so until
-//   - another session opens the file for writing, or is told by any other way where its chunks are, to write to them: letWrite;
+// That a tail is not open means that nobody can write to the file's chunks: either its only writer
+// has closed it in order (beginClosingBy), or settleTail has fenced it after the writers had gone.
+// So who has the file open for writing when its tail is not open, and finds no other writer, is
+// alone. It stays so until
+//   - another session opens the file for writing, or is told by any other way where its chunks are,
+//     to write to them: letWrite;
 //   - it ends, whereupon its late writes may come at any time until the tail is settled.
 // After a restart of the master nobody is alone before a tail has been settled.
 
-// maxSole bounds the files whose only writer is remembered, those without writers included, of which the tails are not settled yet.
+// maxSole bounds the files whose only writer is remembered, those without writers included, of
+// which the tails are not settled yet.
 const maxSole = 1 << 17
 
 // soleClaim is a session's claim to be the only writer of a file.
@@ -25,8 +31,10 @@ type soleClaim struct {
 	proven  bool // the tail was seen not to be open after the claim had been made
 }
 
-// claimSole claims for a session that it is the only writer of an inode, which it has open for writing; nil when it is not, or the claim has been made before. The caller looks at the
-// tail after that, and proves the claim or takes it back: whoever was told of the file's chunks before the claim has opened the tail.
+// claimSole claims for a session that it is the only writer of an inode, which it has open for
+// writing; nil when it is not, or the claim has been made before. The caller looks at the tail
+// after that, and proves the claim or takes it back: whoever was told of the file's chunks before
+// the claim has opened the tail.
 func (t *sessionTable) claimSole(id dfs.SessionID, ino dfs.InodeID) *soleClaim {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -67,7 +75,8 @@ func (t *sessionTable) forgetIdleSoleLocked() {
 	}
 }
 
-// soleWriter returns the session that alone has written an inode since its tail was settled, 0 when that is not known.
+// soleWriter returns the session that alone has written an inode since its tail was settled, 0 when
+// that is not known.
 func (t *sessionTable) soleWriter(ino dfs.InodeID) dfs.SessionID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -81,7 +90,8 @@ func (t *sessionTable) soleWriterLocked(ino dfs.InodeID) dfs.SessionID {
 	return 0
 }
 
-// toldToWrite notes that a session is told where a file's chunks are, to write to them: nobody else is its only writer any more. It reports whether the session is.
+// toldToWrite notes that a session is told where a file's chunks are, to write to them: nobody else
+// is its only writer any more. It reports whether the session is.
 func (t *sessionTable) toldToWrite(ino dfs.InodeID, id dfs.SessionID) (sole bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -111,7 +121,8 @@ func (r *toldRing) note(ino dfs.InodeID, id dfs.SessionID) {
 	r.next++
 }
 
-// others reports whether another session may have been told of an inode since entry number since was the next.
+// others reports whether another session may have been told of an inode since entry number since
+// was the next.
 func (r *toldRing) others(ino dfs.InodeID, id dfs.SessionID, since uint64) bool {
 	if r.next-since > uint64(len(r.last)) {
 		return true
@@ -131,7 +142,8 @@ func (t *sessionTable) toldSoFar() uint64 {
 	return t.told.next
 }
 
-// toldOthers reports whether a session other than the one named may have been told since a moment where to write to an inode.
+// toldOthers reports whether a session other than the one named may have been told since a moment
+// where to write to an inode.
 func (t *sessionTable) toldOthers(ino dfs.InodeID, id dfs.SessionID, since uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -147,7 +159,8 @@ func (t *sessionTable) spoilAllLocked(id dfs.SessionID) {
 	}
 }
 
-// forgetSole forgets who wrote an inode, whose tail is settled, unless it has been opened for writing again.
+// forgetSole forgets who wrote an inode, whose tail is settled, unless it has been opened for
+// writing again.
 func (t *sessionTable) forgetSole(ino dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -156,8 +169,9 @@ func (t *sessionTable) forgetSole(ino dfs.InodeID) {
 	}
 }
 
-// openedToWrite is called when a session has a file open for writing, and is counted: others hold no lease on it when the answer leaves, and if there are none the session
-// is its sole writer. made says that this call has made the file, after the moment since.
+// openedToWrite is called when a session has a file open for writing, and is counted: others hold
+// no lease on it when the answer leaves, and if there are none the session is its sole writer. made
+// says that this call has made the file, after the moment since.
 func (l *leader) openedToWrite(ctx context.Context, session dfs.SessionID, id dfs.InodeID, made bool, since uint64) error {
 	l.rights.Recall(id, session, time.Now())
 	depsOf(ctx).inode(id)
@@ -174,8 +188,9 @@ func (l *leader) openedToWrite(ctx context.Context, session dfs.SessionID, id df
 	return err
 }
 
-// letWrite is called when it has been found out where a file's chunks are, and before a session is told, to write to them. From when the answer leaves it may do so, handle or not.
-// Until the call is over nobody settles the tail (beginUse).
+// letWrite is called when it has been found out where a file's chunks are, and before a session is
+// told, to write to them. From when the answer leaves it may do so, handle or not. Until the call
+// is over nobody settles the tail (beginUse).
 func (l *leader) letWrite(ctx context.Context, session dfs.SessionID, id dfs.InodeID) {
 	keep := session
 	if !l.sessions.toldToWrite(id, session) {

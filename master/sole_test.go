@@ -176,7 +176,8 @@ func TestUseAndClosing(t *testing.T) {
 	})
 }
 
-// A close settles the tail only when nobody else may have written: else the master makes sure of that first.
+// A close settles the tail only when nobody else may have written: else the master makes sure of
+// that first.
 func TestClosingAfterAGhost(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -203,7 +204,8 @@ func TestClosingAfterAGhost(t *testing.T) {
 	})
 }
 
-// A tail is settled only when every chunk that its writers could write to is active under its new version: also those whose activation has failed before.
+// A tail is settled only when every chunk that its writers could write to is active under its new
+// version: also those whose activation has failed before.
 func TestSettlingAfterALostActivation(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -245,7 +247,8 @@ func TestSettlingAfterALostActivation(t *testing.T) {
 	})
 }
 
-// A master that ends between giving a chunk a new version and having that reach the replicas leaves it to the next one.
+// A master that ends between giving a chunk a new version and having that reach the replicas leaves
+// it to the next one.
 func TestActivationOfTheLastReign(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -266,7 +269,8 @@ func TestActivationOfTheLastReign(t *testing.T) {
 	})
 }
 
-// A writer that has vanished can write nothing any more once the tail is settled, whichever chunk it was told of, and whoever has that chunk's lease by then, if anybody.
+// A writer that has vanished can write nothing any more once the tail is settled, whichever chunk
+// it was told of, and whoever has that chunk's lease by then, if anybody.
 func TestSettlingFencesEveryChunk(t *testing.T) {
 	for name, between := range map[string]func(w *world, c *dfsv1.ChunkConfig){
 		"its lease goes on":      func(*world, *dfsv1.ChunkConfig) {},
@@ -331,7 +335,8 @@ func TestSettlingAfterAWriterOfTheMiddle(t *testing.T) {
 	})
 }
 
-// A chunkserver that gives a lease back may get it anew before the master hears of that: then it has it.
+// A chunkserver that gives a lease back may get it anew before the master hears of that: then it
+// has it.
 func TestLeaseReturnedLate(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)

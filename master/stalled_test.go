@@ -54,8 +54,9 @@ func inStallingBubble(t *testing.T, f func(t *testing.T, w *world, disk *stallin
 	})
 }
 
-// A close whose caller gives up while it is on its way into the log may settle the tail all the same. Until that is decided nobody else is told where to write: what he wrote would be
-// lost, for of a file whose tail is settled nobody asks how long it is.
+// A close whose caller gives up while it is on its way into the log may settle the tail all the
+// same. Until that is decided nobody else is told where to write: what he wrote would be lost, for
+// of a file whose tail is settled nobody asks how long it is.
 func TestCloseGivenUp(t *testing.T) {
 	inStallingBubble(t, func(t *testing.T, w *world, disk *stallingFS) {
 		w.addServers(3)
@@ -82,7 +83,8 @@ func TestCloseGivenUp(t *testing.T) {
 	})
 }
 
-// Likewise a new last chunk may still come to be: until that is decided nothing is appended to the one before.
+// Likewise a new last chunk may still come to be: until that is decided nothing is appended to the
+// one before.
 func TestAddChunkGivenUp(t *testing.T) {
 	inStallingBubble(t, func(t *testing.T, w *world, disk *stallingFS) {
 		w.addServers(3)

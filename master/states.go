@@ -12,10 +12,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// All masters apply the same log, and must come to the same state. Each tells the others what hash its
-// state had at some index, and whose was another one. When two agree that the third differs, that one
-// loses its vote, removes what it has, and joins anew. Where only two can be compared nobody knows
-// which is right, and a person is told.
+// All masters apply the same log, and must come to the same state. Each tells the others what hash
+// its state had at some index, and whose was another one. When two agree that the third differs,
+// that one loses its vote, removes what it has, and joins anew. Where only two can be compared
+// nobody knows which is right, and a person is told.
 
 // differing returns the masters that are known to have had another state than this one.
 func (m *Master) differing() (others []string) {
@@ -68,8 +68,8 @@ func oddOne(records map[string]*dfsv1.MasterRecord) string {
 	return ""
 }
 
-// lookAtStates takes its vote from a master whose state is not that of the others, and returns it. This
-// one hands the lead over first.
+// lookAtStates takes its vote from a master whose state is not that of the others, and returns it.
+// This one hands the lead over first.
 func (l *leader) lookAtStates(ctx context.Context, records map[string]*dfsv1.MasterRecord, all []raftlog.Member) (odd string, err error) {
 	if odd = oddOne(records); odd == "" {
 		return "", nil
@@ -95,7 +95,8 @@ func (m *Master) copyAnew() error {
 	return err
 }
 
-// beginAnew removes what is to be copied from other masters. The state stays aside while there is room.
+// beginAnew removes what is to be copied from other masters. The state stays aside while there is
+// room.
 func (m *Master) beginAnew() error {
 	if !m.dir.ident.Anew {
 		return nil

@@ -16,8 +16,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Open tails: while a file is being written the master's length is a lower bound, and the primary of the last chunk knows the
-// exact one.
+// Open tails: while a file is being written the master's length is a lower bound, and the primary
+// of the last chunk knows the exact one.
 
 const (
 	// tailParallel bounds the questions that one directory listing has under way.
@@ -27,12 +27,14 @@ const (
 	settleRetry    = 10 * time.Second
 	maxUnsettled   = 100_000
 	settleParallel = 8
-	// settlePatience bounds one attempt, during which nobody else is told where to write to the file. It is longer than what package replicas gives a chunk to be fenced.
+	// settlePatience bounds one attempt, during which nobody else is told where to write to the
+	// file. It is longer than what package replicas gives a chunk to be fenced.
 	settlePatience = 20 * time.Second
 )
 
-// unsettled remembers files whose tails were seen open, so that those nobody writes any more get their length recorded. One
-// that is forgotten, because there are too many or the master restarted, is noticed when its length is next asked for.
+// unsettled remembers files whose tails were seen open, so that those nobody writes any more get
+// their length recorded. One that is forgotten, because there are too many or the master restarted,
+// is noticed when its length is next asked for.
 type unsettled struct {
 	mu    sync.Mutex
 	files map[dfs.InodeID]time.Time // guarded by mu; not to be tried before, zero: is being tried
@@ -78,10 +80,11 @@ func (u *unsettled) later(id dfs.InodeID) {
 	u.files[id] = time.Now().Add(settleRetry)
 }
 
-// exactLength returns the length of a file that was read as n, asking chunkservers when its tail is open. The answer is
-// exact at some instant after n was read, or, when the file was cut or written behind meanwhile, ErrStaleVersion tells the caller to read
-// the inode again. Otherwise errors are of the kind that the client retries. With hold the primary of the last chunk takes no appends after
-// that instant before it has asked where the file ends (AcquireLease).
+// exactLength returns the length of a file that was read as n, asking chunkservers when its tail is
+// open. The answer is exact at some instant after n was read, or, when the file was cut or written
+// behind meanwhile, ErrStaleVersion tells the caller to read the inode again. Otherwise errors are
+// of the kind that the client retries. With hold the primary of the last chunk takes no appends
+// after that instant before it has asked where the file ends (AcquireLease).
 func (m *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.Inode, hold bool) (int64, error) {
 	if !hold {
 		if waited, err := m.awaitBehind(ctx, id, n); err != nil {
@@ -90,7 +93,8 @@ func (m *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.I
 			return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: writes behind have ended since it was read", id)
 		}
 	} else if m.beginEndBehind(ctx, id, n) != nil {
-		// What is on its way may need a new chunk, and the caller keeps the file's end from moving: it must not wait.
+		// What is on its way may need a new chunk, and the caller keeps the file's end from moving:
+		// it must not wait.
 		return 0, dfserr.Errorf(dfserr.ErrBusy, "inode %d is written behind again", id)
 	}
 	if !n.TailOpen || n.Chunks == 0 {
@@ -111,7 +115,8 @@ func (m *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.I
 	if err != nil || length > 0 {
 		return length, err
 	}
-	// It is empty: who made it has not written yet, or never will. What was written last may be far before it.
+	// It is empty: who made it has not written yet, or never will. What was written last may be far
+	// before it.
 	before, err := m.chunksBetween(id, n.Length/n.ChunkSize(), n.Chunks-1)
 	if err != nil {
 		return 0, err
@@ -124,7 +129,8 @@ func (m *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.I
 	return n.Length, nil
 }
 
-// lengthUpTo returns the length of a file that has nothing after one of its chunks, 0 when that is empty, too.
+// lengthUpTo returns the length of a file that has nothing after one of its chunks, 0 when that is
+// empty, too.
 func (m *leader) lengthUpTo(ctx context.Context, n *namespace.Inode, index int64, chunk dfs.ChunkID, hold bool) (int64, error) {
 	length, err := m.replicas.Length(ctx, chunk, hold)
 	switch {
@@ -184,8 +190,9 @@ func (m *leader) fileChunk(id dfs.InodeID, index int64) (dfs.ChunkID, bool, erro
 	return v.FileChunk(id, index)
 }
 
-// attr turns an inode into what clients see, with an exact length. When the file was cut while its primary was asked, it is
-// read again, so the reply may reflect a later index than the one n was read at.
+// attr turns an inode into what clients see, with an exact length. When the file was cut while its
+// primary was asked, it is read again, so the reply may reflect a later index than the one n was
+// read at.
 func (m *leader) attr(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (*dfsv1.Attr, error) {
 	depsOf(ctx).inode(id)
 	for range 16 {
@@ -224,7 +231,8 @@ func (m *leader) inode(id dfs.InodeID) (namespace.Inode, error) {
 	return n, err
 }
 
-// completeAttr makes the length in attributes exact; see attr. ErrStaleInode: the file has been removed since they were read.
+// completeAttr makes the length in attributes exact; see attr. ErrStaleInode: the file has been
+// removed since they were read.
 func (m *leader) completeAttr(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, error) {
 	if a == nil || !a.GetTailOpen() {
 		return a, nil
@@ -237,7 +245,8 @@ func (m *leader) completeAttr(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, 
 	return m.attr(ctx, id, &n)
 }
 
-// completeResult is completeAttr for what a command has returned, which is as good as it gets when the file has been removed since.
+// completeResult is completeAttr for what a command has returned, which is as good as it gets when
+// the file has been removed since.
 func (m *leader) completeResult(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, error) {
 	exact, err := m.completeAttr(ctx, a)
 	if errors.Is(err, dfserr.ErrStaleInode) {
@@ -280,8 +289,9 @@ func (m *leader) settleLoop(ctx context.Context) {
 	}
 }
 
-// settleTail records the length of a file whose writers have gone. They may have gone without a word and still be writing, so
-// first it is fenced: what is acknowledged after that has asked the master where to write, and with that opened the tail again.
+// settleTail records the length of a file whose writers have gone. They may have gone without a
+// word and still be writing, so first it is fenced: what is acknowledged after that has asked the
+// master where to write, and with that opened the tail again.
 func (m *leader) settleTail(ctx context.Context, id dfs.InodeID) error {
 	patient, cancel := context.WithTimeout(ctx, settlePatience)
 	defer cancel()
@@ -290,13 +300,15 @@ func (m *leader) settleTail(ctx context.Context, id dfs.InodeID) error {
 		err = m.fenceable(id, &n)
 	}
 	if err == nil || errors.Is(err, dfserr.ErrStaleInode) {
-		// It may have been written behind, to any chunk. Its writer needs answers to come to an end. Also if it has gone meanwhile: the right does not go by itself.
+		// It may have been written behind, to any chunk. Its writer needs answers to come to an
+		// end. Also if it has gone meanwhile: the right does not go by itself.
 		err = m.endBehind(patient, id, &n)
 	}
 	if err != nil {
 		return err
 	}
-	// A truncation that is under way has the chunk cut after it has told the length: until then the chunk has what is to go.
+	// A truncation that is under way has the chunk cut after it has told the length: until then the
+	// chunk has what is to go.
 	moved, err := m.ends.move(patient, id)
 	if err != nil {
 		return err
@@ -322,7 +334,8 @@ func (m *leader) settleTail(ctx context.Context, id dfs.InodeID) error {
 	if err != nil {
 		return err
 	}
-	// As of now: it may have been cut while it was being fenced. If it is from here on, the last chunk has not the version any more that the command names.
+	// As of now: it may have been cut while it was being fenced. If it is from here on, the last
+	// chunk has not the version any more that the command names.
 	if n, err = m.inode(id); err != nil {
 		return err
 	}
@@ -340,7 +353,8 @@ func (m *leader) settleTail(ctx context.Context, id dfs.InodeID) error {
 	return err
 }
 
-// fenceable says what keeps a file with an open tail from being fenced for the time being: a chunk in use without a replica on a server that is alive.
+// fenceable says what keeps a file with an open tail from being fenced for the time being: a chunk
+// in use without a replica on a server that is alive.
 func (m *leader) fenceable(id dfs.InodeID, n *namespace.Inode) error {
 	if !n.TailOpen {
 		return nil
@@ -357,7 +371,8 @@ func (m *leader) fenceable(id dfs.InodeID, n *namespace.Inode) error {
 	return nil
 }
 
-// chunksInUse returns the chunks of a file whose primaries may take writes without asking, and the last one, 0 when there is none.
+// chunksInUse returns the chunks of a file whose primaries may take writes without asking, and the
+// last one, 0 when there is none.
 func (m *leader) chunksInUse(id dfs.InodeID, n *namespace.Inode) (list []dfs.ChunkID, last dfs.ChunkID, err error) {
 	list = m.replicas.Unsynced(id)
 	last, ok, err := m.fileChunk(id, n.Chunks-1)
@@ -367,8 +382,10 @@ func (m *leader) chunksInUse(id dfs.InodeID, n *namespace.Inode) (list []dfs.Chu
 	return list, last, err
 }
 
-// fenceFile sees to it that no write takes effect any more that was sent under what anybody knows of the file's chunks now. The last one, and those whose primaries may take writes without
-// asking, get new versions that are made effective; the others get theirs with their next leases (AcquireLease). The result names the last chunk, if it is still there, and says where the file
+// fenceFile sees to it that no write takes effect any more that was sent under what anybody knows
+// of the file's chunks now. The last one, and those whose primaries may take writes without asking,
+// get new versions that are made effective; the others get theirs with their next leases
+// (AcquireLease). The result names the last chunk, if it is still there, and says where the file
 // ends at least.
 func (m *leader) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleTailCommand, error) {
 	end := &dfsv1.SettleTailCommand{Inode: uint64(id)}

@@ -15,13 +15,15 @@ import (
 
 // Calls that change the namespace.
 
-// proposeAll proposes a command until no part of it is left: one that deletes or changes very many records does so in
-// bounded pieces, under one request number. Chunks that were cut off are fenced when it returns.
+// proposeAll proposes a command until no part of it is left: one that deletes or changes very many
+// records does so in bounded pieces, under one request number. Chunks that were cut off are fenced
+// when it returns.
 func (l *leader) proposeAll(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	for {
 		res, err := l.propose(ctx, cmd)
 		if err == nil && res.GetDropped() > 0 {
-			// With an older session it may be a repeat, of which the leader before this one has done a part.
+			// With an older session it may be a repeat, of which the leader before this one has
+			// done a part.
 			err = l.replicas.FenceDropped(ctx, dfs.Index(res.GetIndex()), dfs.Index(cmd.GetHeader().GetSession()) <= l.beganAt)
 		}
 		if err != nil || !res.GetMore() {
@@ -82,7 +84,8 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 		if size == 0 {
 			size = dfs.DefaultChunkSize
 		}
-		// Without servers the file is made all the same; the client finds out when it asks for the chunk.
+		// Without servers the file is made all the same; the client finds out when it asks for the
+		// chunk.
 		if placed, err := l.replicas.Place(replication, r.GetNearServer(), size); err == nil {
 			cmd.Placement = placed
 		} else {
@@ -138,8 +141,9 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 	return reply, err
 }
 
-// endBehindOf returns when nobody writes the file behind that a create is about to cut, and says so in its command: what has been written before must not come after the cut. found is false
-// when nothing is found under the name.
+// endBehindOf returns when nobody writes the file behind that a create is about to cut, and says so
+// in its command: what has been written before must not come after the cut. found is false when
+// nothing is found under the name.
 func (l *leader) endBehindOf(ctx context.Context, cmd *dfsv1.Command) (found bool, err error) {
 	v, err := l.read(ctx, 0)
 	if err != nil {
@@ -310,9 +314,10 @@ func (l *leader) removeXattr(ctx context.Context, r *dfsv1.RemoveXattrRequest) (
 	return l.attrReply(ctx, res, err)
 }
 
-// truncate sets a file's length. When it returns, bytes that were cut off are gone for good: no replica of what was dropped
-// takes writes or answers reads any more, and the cut inside the last chunk has been made. And no append goes anywhere but to the new end. Until then nobody is told
-// of the new length (rights.Table.CutsOver).
+// truncate sets a file's length. When it returns, bytes that were cut off are gone for good: no
+// replica of what was dropped takes writes or answers reads any more, and the cut inside the last
+// chunk has been made. And no append goes anywhere but to the new end. Until then nobody is told of
+// the new length (rights.Table.CutsOver).
 func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1.AttrReply, error) {
 	if err := checkRequest(r.GetHeader(), []*dfsv1.Ref{r.GetRef()}); err != nil {
 		return nil, err
@@ -347,8 +352,9 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 		defer done()
 		n, resolveErr = l.inode(id)
 	}
-	// From here on the file is named by its inode: what is learnt of its length must not be applied to another that gets its name. The
-	// command goes into the log even when the name is gone: it may be a repeat whose reply is known.
+	// From here on the file is named by its inode: what is learnt of its length must not be applied
+	// to another that gets its name. The command goes into the log even when the name is gone: it
+	// may be a repeat whose reply is known.
 	byInode := &dfsv1.TruncateRequest{Header: r.GetHeader(), Ref: &dfsv1.Ref{Inode: uint64(id)}, Length: r.GetLength(), HandleInode: r.GetHandleInode(), Grow: r.GetGrow()}
 	if resolveErr != nil {
 		byInode.Ref.Inode = noInode
@@ -389,7 +395,8 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 // noInode is an inode that never exists.
 const noInode = 1<<64 - 1
 
-// truncated finds the file that a request is about. That the caller may change it is checked when the command is applied.
+// truncated finds the file that a request is about. That the caller may change it is checked when
+// the command is applied.
 func (l *leader) truncated(ctx context.Context, r *dfsv1.TruncateRequest) (dfs.InodeID, namespace.Inode, error) {
 	v, err := l.read(ctx, 0)
 	if err != nil {

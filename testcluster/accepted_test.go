@@ -32,7 +32,8 @@ func (w *alone) wantFile(name string, want []byte) {
 	w.must(f.Close())
 }
 
-// The first bytes of a new file are kept by the client alone when their write returns. They are there whatever becomes of the next write, which needs a chunk for the file.
+// The first bytes of a new file are kept by the client alone when their write returns. They are
+// there whatever becomes of the next write, which needs a chunk for the file.
 func TestFirstBytesOutliveTheNextWrite(t *testing.T) {
 	first, second := pattern(dfs.InlineMax, 1), pattern(dfs.InlineMax, 2)
 	write := func(w *alone, within time.Duration) *client.File {
@@ -76,7 +77,8 @@ func TestFirstBytesOutliveTheNextWrite(t *testing.T) {
 	}
 }
 
-// fsync through a descriptor that may only read makes durable what another client has written, and so does the next one through any other.
+// fsync through a descriptor that may only read makes durable what another client has written, and
+// so does the next one through any other.
 func TestSyncThroughAReader(t *testing.T) {
 	for name, sync := range map[string]func(ctx context.Context, reader, writer fusefs.File) error{
 		"reader": func(ctx context.Context, reader, _ fusefs.File) error { return reader.Sync(ctx) },
@@ -119,7 +121,8 @@ func TestSyncThroughAReader(t *testing.T) {
 	}
 }
 
-// What was written through a descriptor that is closed, and not synced, is made durable through another: one that was open all the time, or one that is opened later.
+// What was written through a descriptor that is closed, and not synced, is made durable through
+// another: one that was open all the time, or one that is opened later.
 func TestSyncAfterAClose(t *testing.T) {
 	for _, c := range []struct {
 		name           string
@@ -168,7 +171,8 @@ func TestSyncAfterAClose(t *testing.T) {
 	}
 }
 
-// A file that was made where nobody else looks is synced without asking who else has written it, as long as it was open ever since.
+// A file that was made where nobody else looks is synced without asking who else has written it, as
+// long as it was open ever since.
 func TestSyncOfANewFile(t *testing.T) {
 	for _, reopened := range []bool{false, true} {
 		t.Run(fmt.Sprintf("opened again %v", reopened), func(t *testing.T) {
@@ -216,7 +220,8 @@ func TestSyncOfANewFile(t *testing.T) {
 	}
 }
 
-// A write that fails after it has returned is told to every descriptor of the client, and by then nobody there sees any more of it than others do.
+// A write that fails after it has returned is told to every descriptor of the client, and by then
+// nobody there sees any more of it than others do.
 func TestFailedWriteBehindIsNotSeen(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *alone) {
 		f := w.file(w.home, "x")

@@ -73,8 +73,9 @@ func TestUnreadableSectorIsMended(t *testing.T) {
 	}
 }
 
-// TestUnreadableRemainder: a chunkserver was away for long, and comes back with a replica that nobody
-// needs any more and that its disk does not return. That holds up nothing, and the replica is deleted.
+// TestUnreadableRemainder: a chunkserver was away for long, and comes back with a replica that
+// nobody needs any more and that its disk does not return. That holds up nothing, and the replica
+// is deleted.
 func TestUnreadableRemainder(t *testing.T) {
 	bad := vfs.NewInject(vfs.NewMem())
 	cfg := Config{Chunkservers: 4, Chunkserver: func(i int, c *chunkserver.Config) {

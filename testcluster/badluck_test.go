@@ -258,8 +258,8 @@ func TestReplicationOutsideTheCluster(t *testing.T) {
 	})
 }
 
-// TestNoChunkserver: names and small files go on, chunk data says why not, deletes work, and everything is back with the
-// servers.
+// TestNoChunkserver: names and small files go on, chunk data says why not, deletes work, and
+// everything is back with the servers.
 func TestNoChunkserver(t *testing.T) {
 	cfg := Config{Client: func(c *client.Config) { c.OpTimeout = 20 * time.Second }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -448,8 +448,8 @@ func TestTwoChunkserversWithOneID(t *testing.T) {
 	})
 }
 
-// TestAddressOfAnotherCluster: an address where a chunkserver of another cluster listens by now, which has a
-// chunk of the same id, is not mistaken for the one that had it.
+// TestAddressOfAnotherCluster: an address where a chunkserver of another cluster listens by now,
+// which has a chunk of the same id, is not mistaken for the one that had it.
 func TestAddressOfAnotherCluster(t *testing.T) {
 	dir := t.TempDir()
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -505,8 +505,8 @@ func TestAddressOfAnotherCluster(t *testing.T) {
 	})
 }
 
-// TestFullChunkserverDisks: the cluster stops taking bytes well before its disks are full, goes on reading and
-// deleting, and takes bytes again when deleted ones are gone.
+// TestFullChunkserverDisks: the cluster stops taking bytes well before its disks are full, goes on
+// reading and deleting, and takes bytes again when deleted ones are gone.
 func TestFullChunkserverDisks(t *testing.T) {
 	const capacity, reserve = 24 * dfs.MiB, 4 * dfs.MiB
 	cfg := Config{
@@ -568,7 +568,8 @@ func TestFullChunkserverDisks(t *testing.T) {
 	})
 }
 
-// TestDeletedFilesCountAsFree: what is removed is free at once, in the numbers and for others, although it stays on the disks while there is room.
+// TestDeletedFilesCountAsFree: what is removed is free at once, in the numbers and for others,
+// although it stays on the disks while there is room.
 func TestDeletedFilesCountAsFree(t *testing.T) {
 	const capacity, files = 32 * dfs.MiB, 18
 	cfg := Config{Chunkserver: func(_ int, c *chunkserver.Config) { c.Reserve = 4 * dfs.MiB }}
@@ -665,9 +666,11 @@ func replicaFiles(t *testing.T, disk vfs.FS) []string {
 	return names
 }
 
-// TestCorruptReplica: readers get the right bytes from another replica, and the damaged one is replaced by itself.
-// TestPrimaryCutOffFromChunkservers: a primary that reaches the master and clients, and no other chunkserver, is replaced; it does not shrink the chunk to itself. Nothing is
-// acknowledged with fewer than min_replicas meanwhile, and what was acknowledged is there when the primary's disk is lost.
+// TestCorruptReplica: readers get the right bytes from another replica, and the damaged one is
+// replaced by itself. TestPrimaryCutOffFromChunkservers: a primary that reaches the master and
+// clients, and no other chunkserver, is replaced; it does not shrink the chunk to itself. Nothing
+// is acknowledged with fewer than min_replicas meanwhile, and what was acknowledged is there when
+// the primary's disk is lost.
 func TestPrimaryCutOffFromChunkservers(t *testing.T) {
 	for _, x := range []struct{ servers, replication int }{{3, 3}, {4, 3}, {4, 2}} {
 		t.Run(fmt.Sprintf("%d servers, %d replicas", x.servers, x.replication), func(t *testing.T) {
@@ -714,7 +717,8 @@ func TestPrimaryCutOffFromChunkservers(t *testing.T) {
 	}
 }
 
-// TestReaderThatSeesDamageEverywhere: a client's word that replicas are corrupt costs none of them its place.
+// TestReaderThatSeesDamageEverywhere: a client's word that replicas are corrupt costs none of them
+// its place.
 func TestReaderThatSeesDamageEverywhere(t *testing.T) {
 	inMemory(t, Config{}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -745,7 +749,8 @@ func TestReaderThatSeesDamageEverywhere(t *testing.T) {
 		if totals.CorruptChunks != 0 {
 			t.Errorf("%+v", totals)
 		}
-		// One of them is damaged indeed: the same word has it found and repaired, without anybody reading it.
+		// One of them is damaged indeed: the same word has it found and repaired, without anybody
+		// reading it.
 		victim := cl.index(t, before[0].Replicas[2].Server)
 		disk := cl.Disk(victim).(*vfs.Mem)
 		check(t, disk.Corrupt(replicaFiles(t, disk)[0], func(b []byte) { b[len(b)/2] ^= 1 }))
@@ -802,7 +807,8 @@ func TestCorruptReplica(t *testing.T) {
 			for range 12 { // some of them ask the victim first
 				wantContent(ctx, t, cl.dial(ctx, t), "/f", want)
 			}
-			// The reads above need not have met the victim: ask for its opinion as the scrubber would.
+			// The reads above need not have met the victim: ask for its opinion as the scrubber
+			// would.
 			eventually(t, 5*time.Minute, fmt.Sprintf("repaired in round %d", round), func() bool {
 				wantContent(ctx, t, cl.dial(ctx, t), "/f", want)
 				chunks, err := c.Chunks(ctx, "/f")
@@ -828,7 +834,8 @@ func TestCorruptReplica(t *testing.T) {
 	})
 }
 
-// TestEverythingKilledDuringWrites: what was synced or closed is there after every process died at once.
+// TestEverythingKilledDuringWrites: what was synced or closed is there after every process died at
+// once.
 func TestEverythingKilledDuringWrites(t *testing.T) {
 	cfg := Config{Client: func(c *client.Config) { c.OpTimeout = 10 * time.Second }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -887,7 +894,8 @@ func TestEverythingKilledDuringWrites(t *testing.T) {
 	})
 }
 
-// TestPausedForAMinute: writes go on within seconds without a server that hangs, which does not serve old bytes when it wakes.
+// TestPausedForAMinute: writes go on within seconds without a server that hangs, which does not
+// serve old bytes when it wakes.
 func TestPausedForAMinute(t *testing.T) {
 	inMemory(t, Config{}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -944,7 +952,8 @@ func TestPausedForAMinute(t *testing.T) {
 	})
 }
 
-// TestRestartStorm: everybody restarts again and again while clients work; nothing acknowledged is lost, and work goes on after it.
+// TestRestartStorm: everybody restarts again and again while clients work; nothing acknowledged is
+// lost, and work goes on after it.
 func TestRestartStorm(t *testing.T) {
 	cfg := Config{Client: func(c *client.Config) { c.OpTimeout = 5 * time.Minute }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -1004,8 +1013,9 @@ func TestRestartStorm(t *testing.T) {
 	})
 }
 
-// TestPrimaryGoneBeforeItsCommitWasKnown: the other replicas do not know yet that the last bytes are acknowledged when
-// their primary dies; a reader, who writes nothing, gets them all the same, and soon.
+// TestPrimaryGoneBeforeItsCommitWasKnown: the other replicas do not know yet that the last bytes
+// are acknowledged when their primary dies; a reader, who writes nothing, gets them all the same,
+// and soon.
 func TestPrimaryGoneBeforeItsCommitWasKnown(t *testing.T) {
 	inMemory(t, Config{}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

@@ -15,7 +15,8 @@ import (
 
 // Write-behind: docs/adr/0022-write-behind.md.
 
-// behind has client a open the file for writing, with some bytes written and the right to write more behind.
+// behind has client a open the file for writing, with some bytes written and the right to write
+// more behind.
 func (w *cached) behind() *client.File {
 	w.t.Helper()
 	time.Sleep(7 * time.Second) // nobody else has asked about the file for long enough
@@ -229,7 +230,8 @@ func TestWriteBehindSurvivesPrimary(t *testing.T) {
 	})
 }
 
-// silence cuts client a off from the master, with a write under way that reaches the chunkservers late.
+// silence cuts client a off from the master, with a write under way that reaches the chunkservers
+// late.
 func (w *cached) silence(f *client.File, late time.Duration) {
 	w.links(func(cs string) { w.cl.Net.SetDelay(w.hostA, cs, late) })
 	w.fill(f, '1', 0, 200_000)
@@ -246,7 +248,8 @@ func (w *cached) overwrites() {
 	w.must(g.Close())
 }
 
-// stays checks that nothing of client a's write gets in, while it is away for some more seconds and after it is back, and that it hears of that.
+// stays checks that nothing of client a's write gets in, while it is away for some more seconds and
+// after it is back, and that it hears of that.
 func (w *cached) stays(f *client.File, away int) {
 	w.t.Helper()
 	for range away {
@@ -270,7 +273,8 @@ func (w *cached) stays(f *client.File, away int) {
 	w.wantSize(w.a, 200_000)
 }
 
-// A client that is cut off with a write under way is given up after 3 s: the write takes no effect, whenever it arrives, and fails.
+// A client that is cut off with a write under way is given up after 3 s: the write takes no effect,
+// whenever it arrives, and fails.
 func TestWriteBehindFenced(t *testing.T) {
 	for name, late := range map[string]time.Duration{"before its session ends": 10 * time.Second, "after": 60 * time.Second} {
 		t.Run(name, func(t *testing.T) {
@@ -310,7 +314,8 @@ func TestWriteBehindFencedByOldMaster(t *testing.T) {
 	})
 }
 
-// A write under way outlives a restart of the master, and one of everything else at the same time: nobody sees the file without it.
+// A write under way outlives a restart of the master, and one of everything else at the same time:
+// nobody sees the file without it.
 func TestWriteBehindAndRestart(t *testing.T) {
 	for name, all := range map[string]bool{"master": false, "everything": true} {
 		t.Run(name, func(t *testing.T) {
@@ -356,7 +361,8 @@ func TestWriteBehindAfterGap(t *testing.T) {
 	})
 }
 
-// A write that fails after it has returned is reported by every descriptor that was open for writing, and stays.
+// A write that fails after it has returned is reported by every descriptor that was open for
+// writing, and stays.
 func TestWriteBehindFails(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.behind()
@@ -405,7 +411,8 @@ func TestWriteBehindBounds(t *testing.T) {
 	})
 }
 
-// Writes go on behind after the file was cut off under the descriptor: the chunks that it knows have gone.
+// Writes go on behind after the file was cut off under the descriptor: the chunks that it knows
+// have gone.
 func TestWriteBehindAfterCut(t *testing.T) {
 	for name, by := range map[string]func(w *cached) client.Inodes{
 		"own":       func(w *cached) client.Inodes { return w.a },
@@ -432,7 +439,8 @@ func TestWriteBehindAfterCut(t *testing.T) {
 	}
 }
 
-// What is written through a handle after its client has cut off the chunk counts for others at once: it goes to a chunk that they have not heard of.
+// What is written through a handle after its client has cut off the chunk counts for others at
+// once: it goes to a chunk that they have not heard of.
 func TestWriteBehindAfterOwnCut(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		for _, size := range []int64{0, 100} { // all chunks go, or the last one
@@ -451,7 +459,8 @@ func TestWriteBehindAfterOwnCut(t *testing.T) {
 	})
 }
 
-// A file that is written behind is renamed onto a name while another client makes that file anew: what has been written before does not come after the cut.
+// A file that is written behind is renamed onto a name while another client makes that file anew:
+// what has been written before does not come after the cut.
 func TestWriteBehindRenamedIntoCreate(t *testing.T) {
 	for name, anew := range map[string]func(w *cached) error{
 		"create": func(w *cached) error {

@@ -18,7 +18,8 @@ import (
 	"dfs/internal/rpc"
 )
 
-// cached is a cluster with two clients that cache what is in "/d", and a count of the calls for attributes.
+// cached is a cluster with two clients that cache what is in "/d", and a count of the calls for
+// attributes.
 type cached struct {
 	t       *testing.T
 	ctx     context.Context
@@ -179,7 +180,8 @@ func TestCacheSeesChanges(t *testing.T) {
 	})
 }
 
-// Of a file that a client has closed others hear within half a second, also when that client has not used its cache.
+// Of a file that a client has closed others hear within half a second, also when that client has
+// not used its cache.
 func TestCacheAfterAClose(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		c, err := w.cl.Client(w.ctx, "c")
@@ -192,8 +194,9 @@ func TestCacheAfterAClose(t *testing.T) {
 }
 
 // A client's own changes are seen at once, too, and cost no call for what the change itself tells.
-// TestAccessTimes notes that a client has read a file: it sees the access time at once, the master and the other client a second later, and nobody loses a lease. A
-// time that was set afterwards stays.
+// TestAccessTimes notes that a client has read a file: it sees the access time at once, the master
+// and the other client a second later, and nobody loses a lease. A time that was set afterwards
+// stays.
 func TestAccessTimes(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		time.Sleep(10 * time.Second) // of virtual time: nothing is accessed later than now
@@ -362,7 +365,8 @@ func TestListingFromMemory(t *testing.T) {
 	})
 }
 
-// A file whose attributes are known is opened for reading and closed without a call, and by who may read it alone.
+// A file whose attributes are known is opened for reading and closed without a call, and by who may
+// read it alone.
 func TestOpenCalls(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		w.chmod(0o640)
@@ -386,7 +390,8 @@ func TestOpenCalls(t *testing.T) {
 	})
 }
 
-// A file that is open stays readable when it loses its last name, also if the master was not told that it was opened, and goes when it is closed.
+// A file that is open stays readable when it loses its last name, also if the master was not told
+// that it was opened, and goes when it is closed.
 func TestUntoldOpens(t *testing.T) {
 	name := []byte("f")
 	for i, c := range []struct {
@@ -460,7 +465,8 @@ func TestUntoldOpens(t *testing.T) {
 	}
 }
 
-// A client that has not used its cache for five minutes speaks to the master only now and then, but trusts the cache for a moment longer. What it opens then is told at once.
+// A client that has not used its cache for five minutes speaks to the master only now and then, but
+// trusts the cache for a moment longer. What it opens then is told at once.
 func TestUntoldOpenAfterARest(t *testing.T) {
 	hits := 0
 	for step := range 4 {
@@ -495,7 +501,8 @@ func (w *cached) replace(by client.Inodes) {
 	w.must(by.Rename(w.ctx, nobody, w.dir, []byte("new"), w.dir, []byte("f")))
 }
 
-// A small file that is opened and read costs one call, and shows what others write meanwhile through the same handle.
+// A small file that is opened and read costs one call, and shows what others write meanwhile
+// through the same handle.
 func TestSmallReadCalls(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		write := func(text string) {
@@ -532,7 +539,8 @@ func TestSmallReadCalls(t *testing.T) {
 	})
 }
 
-// A small file that is made, written and closed, with all that the kernel asks meanwhile, costs two calls to the master. That it was closed is told on the stream.
+// A small file that is made, written and closed, with all that the kernel asks meanwhile, costs two
+// calls to the master. That it was closed is told on the stream.
 func TestSmallFileCalls(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		d, err := w.a.Make(w.ctx, nobody, w.dir, []byte("small"), client.NewNode{Mode: 0o040755})
@@ -615,7 +623,8 @@ func TestClosesToldAgain(t *testing.T) {
 	})
 }
 
-// A client that cannot be reached delays a change until its cache has lapsed, by 3 s at most, and does not answer from it after that.
+// A client that cannot be reached delays a change until its cache has lapsed, by 3 s at most, and
+// does not answer from it after that.
 func TestCacheCutOff(t *testing.T) {
 	for name, cut := range map[string]func(w *cached) (heal func()){
 		"cut": func(w *cached) func() {
@@ -665,7 +674,8 @@ func TestCacheCutOff(t *testing.T) {
 	}
 }
 
-// A master that comes back does not know what was cached: it answers nothing before that has lapsed, unless all who cached have come.
+// A master that comes back does not know what was cached: it answers nothing before that has
+// lapsed, unless all who cached have come.
 func TestCacheMasterRestart(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		w.must(w.cl.KillMaster(w.ctx))
@@ -689,7 +699,8 @@ func TestCacheMasterRestart(t *testing.T) {
 	})
 }
 
-// When the outcome of a client's own change is not known, it forgets what it has cached: the change may come at any time.
+// When the outcome of a client's own change is not known, it forgets what it has cached: the change
+// may come at any time.
 func TestCacheOwnChangeInDoubt(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		w.cl.Net.CutOneWay(MasterHost, w.hostA) // the request arrives, its answer does not
@@ -741,7 +752,8 @@ func (c *copies) forgotten(inode dfs.InodeID) int {
 	return c.one[inode]
 }
 
-// Who keeps copies of what is cached has forgotten them before anybody can know that they are not true any more.
+// Who keeps copies of what is cached has forgotten them before anybody can know that they are not
+// true any more.
 func TestCacheHeldByAnother(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		const takes = 150 * time.Millisecond // less than what makes the master stop trusting the client

@@ -9,7 +9,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A client that is closed while its master is away waits, and ends with everything at the master that had returned.
+// A client that is closed while its master is away waits, and ends with everything at the master
+// that had returned.
 func TestCloseWaits(t *testing.T) {
 	for _, c := range []struct {
 		name string

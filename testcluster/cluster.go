@@ -1,12 +1,14 @@
-// Package testcluster runs whole dfs clusters for tests: this project's, and those of programs that use the SDK.
+// Package testcluster runs whole dfs clusters for tests: this project's, and those of programs that
+// use the SDK.
 //
-// Start gives a Cluster inside the test's process: one or three masters and several chunkservers, either on an in-memory
-// network with in-memory disks (the default, fit for testing/synctest) or on loopback TCP with real directories.
-// StartProcesses gives the same as real processes. Both can kill, pause and restart nodes; Nodes is what they
-// have in common, so that one scenario runs on either.
+// Start gives a Cluster inside the test's process: one or three masters and several chunkservers,
+// either on an in-memory network with in-memory disks (the default, fit for testing/synctest) or on
+// loopback TCP with real directories. StartProcesses gives the same as real processes. Both can
+// kill, pause and restart nodes; Nodes is what they have in common, so that one scenario runs on
+// either.
 //
-// The master's Badger always lives in a real directory. A Cluster is safe for concurrent use; the test that started it owns
-// it, and its Close joins everything it started.
+// The master's Badger always lives in a real directory. A Cluster is safe for concurrent use; the
+// test that started it owns it, and its Close joins everything it started.
 package testcluster
 
 import (
@@ -37,10 +39,12 @@ type Nodes interface {
 	Masters() []string
 	// Chunkservers returns how many chunkservers the cluster was started with.
 	Chunkservers() int
-	// KillChunkserver ends chunkserver i as `kill -9` does; StartChunkserver brings it back on its disks.
+	// KillChunkserver ends chunkserver i as `kill -9` does; StartChunkserver brings it back on its
+	// disks.
 	KillChunkserver(ctx context.Context, i int) error
 	StartChunkserver(ctx context.Context, i int) error
-	// PauseChunkserver stops chunkserver i as SIGSTOP does, seen from outside; ResumeChunkserver goes on.
+	// PauseChunkserver stops chunkserver i as SIGSTOP does, seen from outside; ResumeChunkserver
+	// goes on.
 	PauseChunkserver(ctx context.Context, i int) error
 	ResumeChunkserver(ctx context.Context, i int) error
 	// KillMaster and StartMaster do the same for the master.
@@ -63,7 +67,8 @@ type Config struct {
 	Chunkserver func(i int, c *chunkserver.Config)
 	// Client changes the configuration of every client.
 	Client func(*client.Config)
-	// Faults, if set, is asked about every unary call between nodes and from clients (in-memory only).
+	// Faults, if set, is asked about every unary call between nodes and from clients (in-memory
+	// only).
 	Faults rpc.FaultFunc
 
 	disk  func(i int) vfs.FS // nil: vfs.NewMem; in-memory only
@@ -72,7 +77,8 @@ type Config struct {
 
 // Cluster is a cluster inside this process.
 type Cluster struct {
-	// Net is the in-memory network for faults between hosts (MasterHost, ChunkserverHost, ClientHost); nil when Real.
+	// Net is the in-memory network for faults between hosts (MasterHost, ChunkserverHost,
+	// ClientHost); nil when Real.
 	Net *rpc.Mem
 
 	cfg     Config
@@ -140,7 +146,8 @@ func (c *Cluster) start(ctx context.Context) error {
 	if !c.cfg.Certificates {
 		return nil
 	}
-	// Now, and not for each client: writing files takes real time, which would make the order of things another each time.
+	// Now, and not for each client: writing files takes real time, which would make the order of
+	// things another each time.
 	if _, err := c.Login(auth.Client, "machine", auth.AllButRoot()); err != nil {
 		return err
 	}
@@ -178,7 +185,8 @@ func (c *Cluster) listenAddr(host string, port int) string {
 	return fmt.Sprintf("%s:%d", host, port)
 }
 
-// lock is a mutex for which virtual time does not stop: it is held while a process starts, which takes time.
+// lock is a mutex for which virtual time does not stop: it is held while a process starts, which
+// takes time.
 type lock chan struct{}
 
 func (l lock) Lock()   { l <- struct{}{} }

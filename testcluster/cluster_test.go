@@ -28,11 +28,13 @@ func testLogger() hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Level: hclog.LevelFromString(level), Output: os.Stderr})
 }
 
-// hangs is how long, in real time, one run on virtual time may take: many times what any takes on a slow machine with the race detector.
+// hangs is how long, in real time, one run on virtual time may take: many times what any takes on a
+// slow machine with the race detector.
 const hangs = 5 * time.Minute
 
-// watch ends the whole process, with the stacks of all goroutines, unless it is stopped: a bubble in which something waits for what is outside never ends, and its own
-// clock stands still. It must be called outside the bubble.
+// watch ends the whole process, with the stacks of all goroutines, unless it is stopped: a bubble
+// in which something waits for what is outside never ends, and its own clock stands still. It must
+// be called outside the bubble.
 func watch(name string) *time.Timer {
 	return time.AfterFunc(hangs, func() {
 		debug.SetTraceback("all")
@@ -144,7 +146,8 @@ func TestChunkserverKilledDuringWrite(t *testing.T) {
 			if _, err := f.Write(want[:half]); err != nil {
 				t.Fatal(err)
 			}
-			// A server that has just come back may have missed the chain; repair then makes the third replica.
+			// A server that has just come back may have missed the chain; repair then makes the
+			// third replica.
 			chunks, err := c.Chunks(ctx, path)
 			for err == nil && len(chunks[0].Replicas) < 3 {
 				if err = ctx.Err(); err == nil {

@@ -104,8 +104,8 @@ func namespaceOf(ctx context.Context, c *client.Client) ([]string, error) {
 	return all, walk("/")
 }
 
-// TestFlippedBitInMasterFiles: with one bit flipped in any of its files a master either refuses to start or has
-// everything as it was.
+// TestFlippedBitInMasterFiles: with one bit flipped in any of its files a master either refuses to
+// start or has everything as it was.
 func TestFlippedBitInMasterFiles(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a master for every flipped bit")
@@ -243,7 +243,8 @@ func (rawCodec) Unmarshal(b []byte, v any) error {
 }
 func (rawCodec) Name() string { return "proto" }
 
-// hostile returns payloads that no honest peer sends: random bytes, and fields whose length claims gigabytes.
+// hostile returns payloads that no honest peer sends: random bytes, and fields whose length claims
+// gigabytes.
 func hostile(rng *rand.Rand) []noise {
 	var all []noise
 	for _, n := range []int{0, 1, 3, 17, 300, 70_000} {
@@ -267,8 +268,8 @@ func hostile(rng *rand.Rand) []noise {
 	return all
 }
 
-// TestMalformedFrames throws rubbish at every method of a master and a chunkserver, and at their bare ports. Nothing falls
-// over, nothing large is allocated, and the cluster works on.
+// TestMalformedFrames throws rubbish at every method of a master and a chunkserver, and at their
+// bare ports. Nothing falls over, nothing large is allocated, and the cluster works on.
 func TestMalformedFrames(t *testing.T) {
 	onLoopback(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -346,7 +347,8 @@ func TestMalformedFrames(t *testing.T) {
 	})
 }
 
-// flip flips a bit in the block at offset off of a file, whose content is want, in the one replica that a server has.
+// flip flips a bit in the block at offset off of a file, whose content is want, in the one replica
+// that a server has.
 func flip(t *testing.T, cl *Cluster, server int, want []byte, off int) {
 	t.Helper()
 	disk := cl.Disk(server).(*vfs.Mem)
@@ -374,7 +376,8 @@ func statesOf(ctx context.Context, t *testing.T, c *client.Client, path string) 
 	return states
 }
 
-// TestEveryReplicaDamagedElsewhere: as long as every block is good on one of the replicas, the file is read, and its replicas become whole again.
+// TestEveryReplicaDamagedElsewhere: as long as every block is good on one of the replicas, the file
+// is read, and its replicas become whole again.
 func TestEveryReplicaDamagedElsewhere(t *testing.T) {
 	for name, offs := range map[string][]int{
 		"in one frame":  {100 * dfs.BlockSize, 101 * dfs.BlockSize, 190 * dfs.BlockSize},
@@ -413,7 +416,8 @@ func TestEveryReplicaDamagedElsewhere(t *testing.T) {
 	}
 }
 
-// TestLostBlock: a block that is bad on every replica is refused, by name, and costs nobody anything else of the chunk, however long it lasts.
+// TestLostBlock: a block that is bad on every replica is refused, by name, and costs nobody
+// anything else of the chunk, however long it lasts.
 func TestLostBlock(t *testing.T) {
 	for _, replicas := range []int{1, 3} {
 		t.Run(fmt.Sprint(replicas), func(t *testing.T) {

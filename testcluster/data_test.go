@@ -12,7 +12,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// dataBlocks returns the blocks of a file that EachData names in [off, end), and fails the test when parts are out of order or of the range.
+// dataBlocks returns the blocks of a file that EachData names in [off, end), and fails the test
+// when parts are out of order or of the range.
 func dataBlocks(ctx context.Context, t *testing.T, c *client.Client, path string, off, end int64) []int64 {
 	t.Helper()
 	f, err := c.Open(ctx, path)
@@ -33,8 +34,8 @@ func dataBlocks(ctx context.Context, t *testing.T, c *client.Client, path string
 	return blocks
 }
 
-// TestEachData writes and punches blocks of a file at random. The blocks named as holding data must be those that were written and not punched since, also the ones
-// with nothing but zeros.
+// TestEachData writes and punches blocks of a file at random. The blocks named as holding data must
+// be those that were written and not punched since, also the ones with nothing but zeros.
 func TestEachData(t *testing.T) {
 	l := startLocal(t, 1, nil)
 	ctx := l.ctx
@@ -86,7 +87,8 @@ func TestEachData(t *testing.T) {
 	}
 }
 
-// TestSkip writes a file with holes as a stream, and one of ten TiB with a block in it. Both take the space of what was written.
+// TestSkip writes a file with holes as a stream, and one of ten TiB with a block in it. Both take
+// the space of what was written.
 func TestSkip(t *testing.T) {
 	l := startLocal(t, 1, nil)
 	ctx := l.ctx

@@ -15,8 +15,9 @@ import (
 	"dfs/master"
 )
 
-// TestDrainUnderFaults empties a chunkserver while somebody appends and syncs all the while, the master is killed and comes back, and one of the chunkservers that take
-// the replicas dies. Nothing is lost, and the server ends up with nothing.
+// TestDrainUnderFaults empties a chunkserver while somebody appends and syncs all the while, the
+// master is killed and comes back, and one of the chunkservers that take the replicas dies. Nothing
+// is lost, and the server ends up with nothing.
 func TestDrainUnderFaults(t *testing.T) {
 	cfg := Config{Chunkservers: 6, Master: func(c *master.Config) { c.DeadAfter = 10 * time.Second }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {

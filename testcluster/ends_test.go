@@ -47,8 +47,9 @@ func chunked(ctx context.Context, t *testing.T, c *client.Client, path string, c
 	return f
 }
 
-// TestCutOffBytesAreGoneForEveryone cuts whole chunks off a file that another client has read just before and knows the chunks of: from the moment the cut returns it reads none
-// of them, however it was made, and also when the master cannot reach a server that the reader can.
+// TestCutOffBytesAreGoneForEveryone cuts whole chunks off a file that another client has read just
+// before and knows the chunks of: from the moment the cut returns it reads none of them, however it
+// was made, and also when the master cannot reach a server that the reader can.
 func TestCutOffBytesAreGoneForEveryone(t *testing.T) {
 	cuts := []struct {
 		name string
@@ -125,7 +126,8 @@ func TestCutOffBytesAreGoneForEveryone(t *testing.T) {
 	}
 }
 
-// TestAppendGoesBehindWhatOthersAdded has one client append, and so know the last chunk, before another makes the file longer: the next append goes behind that.
+// TestAppendGoesBehindWhatOthersAdded has one client append, and so know the last chunk, before
+// another makes the file longer: the next append goes behind that.
 func TestAppendGoesBehindWhatOthersAdded(t *testing.T) {
 	const size = dfs.MinChunkSize
 	grow := []struct {
@@ -188,7 +190,8 @@ func TestAppendGoesBehindWhatOthersAdded(t *testing.T) {
 	}
 }
 
-// TestBufferedWriteOutlivesACut: another client cuts a file off while a frame of a BufferedWriter is on its way to the chunk that goes. It comes after the cut.
+// TestBufferedWriteOutlivesACut: another client cuts a file off while a frame of a BufferedWriter
+// is on its way to the chunk that goes. It comes after the cut.
 func TestBufferedWriteOutlivesACut(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -217,8 +220,9 @@ func TestBufferedWriteOutlivesACut(t *testing.T) {
 	})
 }
 
-// TestAppendBeforeAnEmptyChunk: one client has made a chunk further on, and what it writes there has not reached the chunkservers. Until it has, others append to where the file ends, as
-// stat tells it, and what is written there after all counts.
+// TestAppendBeforeAnEmptyChunk: one client has made a chunk further on, and what it writes there
+// has not reached the chunkservers. Until it has, others append to where the file ends, as stat
+// tells it, and what is written there after all counts.
 func TestAppendBeforeAnEmptyChunk(t *testing.T) {
 	const far = 5*dfs.MinChunkSize + 100
 	late := bytes.Repeat([]byte{9}, 3000)
@@ -285,7 +289,8 @@ func TestAppendBeforeAnEmptyChunk(t *testing.T) {
 	}
 }
 
-// TestAppendAfterAFailedExtension: an extension that is given up half way does not keep others from appending.
+// TestAppendAfterAFailedExtension: an extension that is given up half way does not keep others from
+// appending.
 func TestAppendAfterAFailedExtension(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -311,7 +316,8 @@ func TestAppendAfterAFailedExtension(t *testing.T) {
 	})
 }
 
-// TestRecordsGoBehindWhatOthersAdded is TestAppendGoesBehindWhatOthersAdded for records: they stay whole, once each, and in order.
+// TestRecordsGoBehindWhatOthersAdded is TestAppendGoesBehindWhatOthersAdded for records: they stay
+// whole, once each, and in order.
 func TestRecordsGoBehindWhatOthersAdded(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -353,7 +359,8 @@ func TestRecordsGoBehindWhatOthersAdded(t *testing.T) {
 	})
 }
 
-// powered returns the configuration of a cluster whose power can fail, and what makes it fail everywhere and come back: what the chunkservers have not synced is lost.
+// powered returns the configuration of a cluster whose power can fail, and what makes it fail
+// everywhere and come back: what the chunkservers have not synced is lost.
 func powered() (cfg Config, fail func(context.Context, *testing.T, *Cluster)) {
 	disks := make([]*vfs.Crashable, 4)
 	cfg = Config{Chunkservers: len(disks), disk: func(i int) vfs.FS {
@@ -371,8 +378,9 @@ func powered() (cfg Config, fail func(context.Context, *testing.T, *Cluster)) {
 	}
 }
 
-// TestSyncCoversWhatOthersWrote: one client writes in several chunks and does not sync, another syncs, and then the power fails everywhere. Also when the writer's primary
-// has died in between, and when the master was restarted.
+// TestSyncCoversWhatOthersWrote: one client writes in several chunks and does not sync, another
+// syncs, and then the power fails everywhere. Also when the writer's primary has died in between,
+// and when the master was restarted.
 func TestSyncCoversWhatOthersWrote(t *testing.T) {
 	for _, between := range []string{
 		"nothing", "the primary of a chunk dies", "the master restarts", "the master restarts and does not reach the primary", "the master and the primary restart",
@@ -427,7 +435,8 @@ func TestSyncCoversWhatOthersWrote(t *testing.T) {
 	}
 }
 
-// TestGrownFileKeepsItsBeginning: what was in an inode, and so on stable storage, is there after a power failure also when the file has just moved to a chunk that nobody has synced.
+// TestGrownFileKeepsItsBeginning: what was in an inode, and so on stable storage, is there after a
+// power failure also when the file has just moved to a chunk that nobody has synced.
 func TestGrownFileKeepsItsBeginning(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -451,7 +460,8 @@ func TestGrownFileKeepsItsBeginning(t *testing.T) {
 	})
 }
 
-// TestTailLostByAll: when a power failure has taken a file's last chunk from all of its replicas, what was synced before it can still be had.
+// TestTailLostByAll: when a power failure has taken a file's last chunk from all of its replicas,
+// what was synced before it can still be had.
 func TestTailLostByAll(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -496,7 +506,8 @@ func TestTailLostByAll(t *testing.T) {
 	})
 }
 
-// TestTruncationStays: a power failure does not undo it, also when there is no second replica, which would have it by a copy that is synced.
+// TestTruncationStays: a power failure does not undo it, also when there is no second replica,
+// which would have it by a copy that is synced.
 func TestTruncationStays(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -520,8 +531,9 @@ func TestTruncationStays(t *testing.T) {
 	})
 }
 
-// TestSyncedWritesSurvive: appends that are each followed by a sync, and so come to be synced with the write, are there after the power has failed everywhere; the last of them is
-// not followed by a call any more.
+// TestSyncedWritesSurvive: appends that are each followed by a sync, and so come to be synced with
+// the write, are there after the power has failed everywhere; the last of them is not followed by a
+// call any more.
 func TestSyncedWritesSurvive(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -552,7 +564,8 @@ func TestSyncedWritesSurvive(t *testing.T) {
 	})
 }
 
-// TestSyncAsksWhoKnows: what another client has written to a chunk further on is durable after a Sync of a client that appends, and whose appends are synced already.
+// TestSyncAsksWhoKnows: what another client has written to a chunk further on is durable after a
+// Sync of a client that appends, and whose appends are synced already.
 func TestSyncAsksWhoKnows(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {

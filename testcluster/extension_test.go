@@ -11,7 +11,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// extension is what is known of a file that is only ever made longer: by appends, by writes beyond its end, and by truncations to more than its length.
+// extension is what is known of a file that is only ever made longer: by appends, by writes beyond
+// its end, and by truncations to more than its length.
 type extension struct {
 	turn   chan struct{} // held while the file is made longer other than by an append
 	mu     sync.Mutex
@@ -62,8 +63,9 @@ func (e *extension) append(ctx context.Context, s *sim, r record, n int, f *clie
 	e.note(p.off+int64(len(p.data)), &p)
 }
 
-// extend makes the file longer, well beyond what appends under way can reach, so that nothing is ever cut off or overwritten. Its ends leave room in their chunks, so that no append is
-// cut in two.
+// extend makes the file longer, well beyond what appends under way can reach, so that nothing is
+// ever cut off or overwritten. Its ends leave room in their chunks, so that no append is cut in
+// two.
 func (e *extension) extend(ctx context.Context, s *sim, rng *rand.Rand, f *client.File) {
 	e.turn <- struct{}{}
 	defer func() { <-e.turn }()

@@ -45,7 +45,8 @@ func (h *held) check(t *testing.T) {
 	}
 }
 
-// stallScenario strikes the chunkserver of each replica of a file in turn while programs write it, read what they have written, and read what is older.
+// stallScenario strikes the chunkserver of each replica of a file in turn while programs write it,
+// read what they have written, and read what is older.
 func stallScenario(ctx context.Context, t *testing.T, cl *Cluster, size int, writer, reader time.Duration, strike, undo func(i int)) {
 	c := cl.dial(ctx, t)
 	for victim := range positions() {
@@ -134,7 +135,8 @@ func stallScenario(ctx context.Context, t *testing.T, cl *Cluster, size int, wri
 
 func formatSize(n int) string { return fmt.Sprintf("%d KiB at a time", n/dfs.KiB) }
 
-// TestFrozenChunkserver: one that stops without a word holds writers up for three seconds at most, wherever it stands in the chain, and hardly anybody who reads what is committed.
+// TestFrozenChunkserver: one that stops without a word holds writers up for three seconds at most,
+// wherever it stands in the chain, and hardly anybody who reads what is committed.
 func TestFrozenChunkserver(t *testing.T) {
 	for _, size := range []int{4 * dfs.KiB, 256 * dfs.KiB} { // to all at once, and along the chain
 		inMemory(t, Config{Client: likeMounts}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -181,7 +183,8 @@ func TestBriefPause(t *testing.T) {
 	})
 }
 
-// TestWritesWaitForChunkservers: while all chunkservers are away, as in a restart, new files wait as readers do; also for servers that come for the first time, whose disks are not known yet.
+// TestWritesWaitForChunkservers: while all chunkservers are away, as in a restart, new files wait
+// as readers do; also for servers that come for the first time, whose disks are not known yet.
 func TestWritesWaitForChunkservers(t *testing.T) {
 	inMemory(t, Config{Client: likeMounts}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -215,7 +218,8 @@ func TestWritesWaitForChunkservers(t *testing.T) {
 	})
 }
 
-// TestRoomAfterRemoval: on full disks, what is removed makes room within seconds, although deleted chunks are kept for a minute otherwise.
+// TestRoomAfterRemoval: on full disks, what is removed makes room within seconds, although deleted
+// chunks are kept for a minute otherwise.
 func TestRoomAfterRemoval(t *testing.T) {
 	cfg := Config{
 		Chunkservers: 3, Client: likeMounts,
@@ -252,7 +256,8 @@ func TestRoomAfterRemoval(t *testing.T) {
 	})
 }
 
-// TestExpelledChunkserver: one that is expelled while its process goes on holds writers up little longer than one that is frozen.
+// TestExpelledChunkserver: one that is expelled while its process goes on holds writers up little
+// longer than one that is frozen.
 func TestExpelledChunkserver(t *testing.T) {
 	for victim, size := range []int{4 * dfs.KiB, 256 * dfs.KiB} { // to all at once, and along the chain
 		t.Run(fmt.Sprintf("%s, %s", positions()[victim], formatSize(size)), func(t *testing.T) {

@@ -17,8 +17,10 @@ import (
 	"dfs/master"
 )
 
-// TestMasterOnAFullDisk fills a master's disk: nearly, with the default limit, and then to the last byte. Badger writes through memory maps, where a full disk ends the process
-// (SIGBUS); so the master takes nothing new long before, and at last no change at all, goes on reading, and can be stopped. It does not start on a disk without any room.
+// TestMasterOnAFullDisk fills a master's disk: nearly, with the default limit, and then to the last
+// byte. Badger writes through memory maps, where a full disk ends the process (SIGBUS); so the
+// master takes nothing new long before, and at last no change at all, goes on reading, and can be
+// stopped. It does not start on a disk without any room.
 func TestMasterOnAFullDisk(t *testing.T) {
 	disk := t.TempDir()
 	err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size=1200m")

@@ -14,8 +14,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestFullPrimary: one disk is full, and the others have room. Files whose chunks that server orders
-// the writes of can be written on, and read.
+// TestFullPrimary: one disk is full, and the others have room. Files whose chunks that server
+// orders the writes of can be written on, and read.
 func TestFullPrimary(t *testing.T) {
 	for _, servers := range []int{4, 3} {
 		t.Run(fmt.Sprint(servers), func(t *testing.T) {
@@ -60,8 +60,9 @@ func TestFullPrimary(t *testing.T) {
 	}
 }
 
-// TestNothingWritten: files are made while the disks become full, so that some chunks have no replica
-// on any disk. When the chunkservers have been killed and there is room, nothing is missing.
+// TestNothingWritten: files are made while the disks become full, so that some chunks have no
+// replica on any disk. When the chunkservers have been killed and there is room, nothing is
+// missing.
 func TestNothingWritten(t *testing.T) {
 	disks, on := disksOf(3, vfs.NewMem)
 	forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {

@@ -7,23 +7,24 @@ import (
 	"sync"
 )
 
-// History records what clients did to one register (one cell of a file), and checks that it is linearizable.
-// Written values are unique and never zero. It is safe for concurrent use.
+// History records what clients did to one register (one cell of a file), and checks that it is
+// linearizable. Written values are unique and never zero. It is safe for concurrent use.
 //
-// Instants are ticks of one counter that only grows (Clock), taken before an operation is invoked and
-// after it returned, so that "before" means really before.
+// Instants are ticks of one counter that only grows (Clock), taken before an operation is invoked
+// and after it returned, so that "before" means really before.
 type History struct {
 	mu     sync.Mutex
 	writes map[uint64]op   // by value
 	reads  map[uint64][]op // by value seen
 	zeroes []op            // operations that set the register to zero
 	zeroAt []op            // reads that saw zero
-	// repeats says that a write which is under way may take effect again once the register has been set to zero (docs/semantics.md, "cut").
+	// repeats says that a write which is under way may take effect again once the register has been
+	// set to zero (docs/semantics.md, "cut").
 	repeats bool
 }
 
-// op is one operation: from invocation to return, in ticks. A return of math.MaxInt64 means that the outcome is
-// not known: it may take effect at any later time, or never.
+// op is one operation: from invocation to return, in ticks. A return of math.MaxInt64 means that
+// the outcome is not known: it may take effect at any later time, or never.
 type op struct {
 	invoked, returned int64
 }
@@ -66,8 +67,9 @@ func orNever(returned int64) int64 {
 	return returned
 }
 
-// zone is the span of a value's life that operations prove: from the first return to the last invocation
-// among its write and reads (forward, if the first is earlier), or the other way round (backward).
+// zone is the span of a value's life that operations prove: from the first return to the last
+// invocation among its write and reads (forward, if the first is earlier), or the other way round
+// (backward).
 type zone struct {
 	lo, hi  int64
 	forward bool
@@ -76,10 +78,11 @@ type zone struct {
 
 // Check returns an error if no order of the recorded operations explains what the reads returned.
 //
-// For non-zero values it is the zone test of Gibbons and Korach, "Testing Shared Memories" (SIAM J. Comput.
-// 26(4), 1997), §4.1, which is exact for one register with unique values: no value is read before it was
-// written, no two forward zones overlap, no backward zone lies within a forward zone. Zero is not unique, so
-// a read of zero is only checked against values that were certainly there, from before it until after it; and so is an operation that set the register to zero.
+// For non-zero values it is the zone test of Gibbons and Korach, "Testing Shared Memories" (SIAM J.
+// Comput. 26(4), 1997), §4.1, which is exact for one register with unique values: no value is read
+// before it was written, no two forward zones overlap, no backward zone lies within a forward zone.
+// Zero is not unique, so a read of zero is only checked against values that were certainly there,
+// from before it until after it; and so is an operation that set the register to zero.
 func (h *History) Check() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -130,7 +133,8 @@ func (h *History) Check() error {
 
 // checkZeroesLocked finds reads of zero that nothing explains.
 func (h *History) checkZeroesLocked(zones []zone) error {
-	// over reports whether the register certainly held a value from before an operation until after it.
+	// over reports whether the register certainly held a value from before an operation until after
+	// it.
 	over := func(z zone, o op) bool {
 		return z.forward && z.lo < o.invoked && o.returned < z.hi && !(h.repeats && h.writes[z.value].returned > o.invoked)
 	}

@@ -9,7 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestHoles writes a file of three chunks with gaps, punches and fills it, through two handles, and compares what the master says of its holes after each close.
+// TestHoles writes a file of three chunks with gaps, punches and fills it, through two handles, and
+// compares what the master says of its holes after each close.
 func TestHoles(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)

@@ -10,7 +10,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// insider calls a master by itself, as a machine that may ask for everybody but root, and has the right to change names in a directory of its own.
+// insider calls a master by itself, as a machine that may ask for everybody but root, and has the
+// right to change names in a directory of its own.
 type insider struct {
 	*guarded
 	master  dfsv1.MasterClient
@@ -60,7 +61,8 @@ func (in *insider) creates(name string, inode uint64) *dfsv1.NameChange {
 	}
 }
 
-// TestPermitsOfRefusedChanges: who says that it makes a file gets a permit only for one that it has made.
+// TestPermitsOfRefusedChanges: who says that it makes a file gets a permit only for one that it has
+// made.
 func TestPermitsOfRefusedChanges(t *testing.T) {
 	in := newInsider(t)
 	info, err := in.root.Stat(t.Context(), "/closed/f")
@@ -78,7 +80,8 @@ func TestPermitsOfRefusedChanges(t *testing.T) {
 	}
 }
 
-// TestChangesThatFollow: whoever makes a file and records its length in one request is nobody else for that, though the file is not there yet when the request is looked at.
+// TestChangesThatFollow: whoever makes a file and records its length in one request is nobody else
+// for that, though the file is not there yet when the request is looked at.
 func TestChangesThatFollow(t *testing.T) {
 	in := newInsider(t)
 	reply := in.change([]*dfsv1.NameChange{in.creates("mine", in.numbers), {
@@ -112,7 +115,8 @@ func TestLinksBehind(t *testing.T) {
 	}
 }
 
-// TestListedOnly: who may list a directory and not pass it reads names there, and gets at nothing behind them.
+// TestListedOnly: who may list a directory and not pass it reads names there, and gets at nothing
+// behind them.
 func TestListedOnly(t *testing.T) {
 	in := newInsider(t)
 	in.must(in.root.Chmod(t.Context(), "/closed", 0o744))
@@ -134,7 +138,8 @@ func TestListedOnly(t *testing.T) {
 	}
 }
 
-// TestMadeBefore: who makes a file that is there already, and does not open it, gets at nothing in it.
+// TestMadeBefore: who makes a file that is there already, and does not open it, gets at nothing in
+// it.
 func TestMadeBefore(t *testing.T) {
 	in := newInsider(t)
 	in.must(in.root.WriteFile(t.Context(), "/big", make([]byte, 100_000), 0o600))
@@ -151,7 +156,8 @@ func TestMadeBefore(t *testing.T) {
 	}
 }
 
-// TestOpenedToRun: who opens a file neither for reading nor for writing, as a mount does to run it, gets at what is in it if it may be run.
+// TestOpenedToRun: who opens a file neither for reading nor for writing, as a mount does to run it,
+// gets at what is in it if it may be run.
 func TestOpenedToRun(t *testing.T) {
 	in := newInsider(t)
 	for _, c := range []struct {
@@ -175,7 +181,8 @@ func TestOpenedToRun(t *testing.T) {
 	}
 }
 
-// TestChangesBesideRefusedOnes: a change of names that may not be made leaves the others of its request alone: their programs have been told that they are done.
+// TestChangesBesideRefusedOnes: a change of names that may not be made leaves the others of its
+// request alone: their programs have been told that they are done.
 func TestChangesBesideRefusedOnes(t *testing.T) {
 	in := newInsider(t)
 	in.must(in.root.WriteFile(t.Context(), "/roots", []byte("root's"), 0o644))

@@ -10,7 +10,9 @@ import (
 	"dfs/internal/rpc"
 )
 
-// TestClosedFilesOutliveTheClient cuts a client off at the moment at which it is told that a file is closed, and before the master is told of it. Whatever happens then, others find what was closed.
+// TestClosedFilesOutliveTheClient cuts a client off at the moment at which it is told that a file
+// is closed, and before the master is told of it. Whatever happens then, others find what was
+// closed.
 func TestClosedFilesOutliveTheClient(t *testing.T) {
 	for what, then := range map[string]func(w *alone){
 		"another looks at once":                     func(*alone) {},
@@ -111,7 +113,8 @@ func (w *alone) restartMaster() {
 	w.must(w.cl.StartMaster(w.ctx))
 }
 
-// TestSlowClientTellsTwice has the master make what a client is slow to tell, which it tells afterwards all the same, and goes on with.
+// TestSlowClientTellsTwice has the master make what a client is slow to tell, which it tells
+// afterwards all the same, and goes on with.
 func TestSlowClientTellsTwice(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *alone) {
 		f := w.file(w.home, "x")
@@ -137,7 +140,8 @@ func TestSlowClientTellsTwice(t *testing.T) {
 	})
 }
 
-// whole makes a file of more bytes than an inode holds with one write, which is on its way when it returns.
+// whole makes a file of more bytes than an inode holds with one write, which is on its way when it
+// returns.
 func (w *alone) whole(name string, n int) *client.File {
 	w.t.Helper()
 	for again := range 2 { // until the client knows that the chunkservers have room
@@ -157,7 +161,8 @@ func (w *alone) whole(name string, n int) *client.File {
 	return nil
 }
 
-// TestWholeFileAtAnyMoment ends a client at each moment of the way of a small file from its close to its chunk.
+// TestWholeFileAtAnyMoment ends a client at each moment of the way of a small file from its close
+// to its chunk.
 func TestWholeFileAtAnyMoment(t *testing.T) {
 	for restarts, step := range map[bool]time.Duration{false: time.Millisecond, true: 2300 * time.Microsecond} {
 		t.Run(fmt.Sprintf("the master restarts %v", restarts), func(t *testing.T) {
@@ -185,7 +190,8 @@ func TestWholeFileAtAnyMoment(t *testing.T) {
 	}
 }
 
-// TestWholeFileWithoutChunkservers closes a small file just before all chunkservers stop for a while. The client lives on.
+// TestWholeFileWithoutChunkservers closes a small file just before all chunkservers stop for a
+// while. The client lives on.
 func TestWholeFileWithoutChunkservers(t *testing.T) {
 	for _, away := range []time.Duration{time.Second, 3 * time.Minute} {
 		t.Run(away.String(), func(t *testing.T) {
@@ -207,7 +213,9 @@ func TestWholeFileWithoutChunkservers(t *testing.T) {
 	}
 }
 
-// TestOutgrownWhileIntentsAreLeft has a file outgrow its inode while its first bytes are being left as an intent, with another file that is closed. Others empty it and write to it, and nothing may come after that.
+// TestOutgrownWhileIntentsAreLeft has a file outgrow its inode while its first bytes are being left
+// as an intent, with another file that is closed. Others empty it and write to it, and nothing may
+// come after that.
 func TestOutgrownWhileIntentsAreLeft(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *alone) {
 		shared := w.mkdir(w.b, dfs.RootInode, "shared")
@@ -241,7 +249,9 @@ func TestOutgrownWhileIntentsAreLeft(t *testing.T) {
 	})
 }
 
-// TestLateIntents has a client leave intents after it has lost the right that they need, and tell of the changes only when the master has had time to make the intents: they are lost, and it has to hear of that.
+// TestLateIntents has a client leave intents after it has lost the right that they need, and tell
+// of the changes only when the master has had time to make the intents: they are lost, and it has
+// to hear of that.
 func TestLateIntents(t *testing.T) {
 	withHome(t, 30*time.Second, func(w *alone) {
 		lose := &fault{"ChangeNames", rpc.Fault{DropRequest: true}}

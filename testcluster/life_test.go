@@ -40,8 +40,8 @@ import (
 //   - Processes may end, machines may be off, and power may fail, at any time and anywhere. That
 //     costs nothing that was synced. What was acknowledged and not synced may go when two machines
 //     have lost power, or more, since the report was clean (looseBytes).
-//   - What takes good bytes away for good (an empty disk, an old one, a flipped bit) happens after a
-//     clean report only, and to one machine until the next one. After damage that nobody notices,
+//   - What takes good bytes away for good (an empty disk, an old one, a flipped bit) happens after
+//     a clean report only, and to one machine until the next one. After damage that nobody notices,
 //     time has to pass before a report counts: two rounds of the scrubber.
 //   - Two machines at most are off or cut off at a time, of five, but for moments.
 //   - No disk is slow: the store holds a log's mutex while the disk works, and virtual time stands

@@ -22,7 +22,8 @@ import (
 // slowLink is 5 Mbit/s, in bytes per second.
 const slowLink = 5_000_000 / 8
 
-// transfer runs f, which moves n bytes over the link of a host, and checks that it takes hardly more time and hardly more bytes than that needs.
+// transfer runs f, which moves n bytes over the link of a host, and checks that it takes hardly
+// more time and hardly more bytes than that needs.
 func (c *Cluster) transfer(t *testing.T, what, host string, n int64, f func()) {
 	t.Helper()
 	sent, received := c.Net.Carried(host)
@@ -40,7 +41,8 @@ func (c *Cluster) transfer(t *testing.T, what, host string, n int64, f func()) {
 	}
 }
 
-// TestSlowClientLink: over 5 Mbit/s a client writes and reads at the link's speed, and hardly sends anything twice.
+// TestSlowClientLink: over 5 Mbit/s a client writes and reads at the link's speed, and hardly sends
+// anything twice.
 func TestSlowClientLink(t *testing.T) {
 	const size = 8 * dfs.MiB // at least what is under way at a time
 	for _, kind := range []struct {
@@ -77,7 +79,8 @@ func TestSlowClientLink(t *testing.T) {
 	}
 }
 
-// TestSlowChunkserverLink: a chunkserver behind 5 Mbit/s keeps its replicas, and is sent hardly anything twice, while many clients write through it.
+// TestSlowChunkserverLink: a chunkserver behind 5 Mbit/s keeps its replicas, and is sent hardly
+// anything twice, while many clients write through it.
 func TestSlowChunkserverLink(t *testing.T) {
 	const uploads, size = 24, 2 * dfs.MiB
 	seen := &logLines{texts: []string{"successor failed", "replica refused", "cannot be brought into step", "chunk reconfigured"}}

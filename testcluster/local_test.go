@@ -34,7 +34,8 @@ type local struct {
 
 const localPath = "/file"
 
-// startLocal makes the cluster and the file. Names of sockets are short, so the directory is not the test's.
+// startLocal makes the cluster and the file. Names of sockets are short, so the directory is not
+// the test's.
 func startLocal(t *testing.T, size int, change func(*Config)) *local {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -187,7 +188,8 @@ func TestLocalReads(t *testing.T) {
 	}
 }
 
-// TestLocalReadsOff: a client that is told not to, and one whose chunkservers do not, read through the network.
+// TestLocalReadsOff: a client that is told not to, and one whose chunkservers do not, read through
+// the network.
 func TestLocalReadsOff(t *testing.T) {
 	for name, change := range map[string]func(*Config){
 		"client":      func(c *Config) { c.Client = func(c *client.Config) { c.NoLocalReads = true } },
@@ -217,7 +219,8 @@ func TestLocalSocketGone(t *testing.T) {
 	}
 }
 
-// TestLocalSocketOfAnother: at the path that a chunkserver names another one listens, as it might on another host.
+// TestLocalSocketOfAnother: at the path that a chunkserver names another one listens, as it might
+// on another host.
 func TestLocalSocketOfAnother(t *testing.T) {
 	l := startLocal(t, 3*dfs.MiB, nil)
 	for _, step := range [][2]string{{l.socket(0), "tmp"}, {l.socket(1), l.socket(0)}, {l.socket(2), l.socket(1)}, {"tmp", l.socket(2)}} {
@@ -269,7 +272,8 @@ func TestLocalCompaction(t *testing.T) {
 	}
 }
 
-// TestLocalCorruption flips a bit of the log that is read from: the reader gets the right bytes, and the replica is made anew.
+// TestLocalCorruption flips a bit of the log that is read from: the reader gets the right bytes,
+// and the replica is made anew.
 func TestLocalCorruption(t *testing.T) {
 	for name, damage := range map[string]func(*os.File) error{
 		"flipped bit": func(f *os.File) error {
@@ -309,7 +313,8 @@ func TestLocalCorruption(t *testing.T) {
 			if n := l.c.LocalReads(); n.Mismatches == 0 {
 				t.Fatalf("%+v", n)
 			}
-			// The configuration goes on without the bad replica, and then there are three good ones.
+			// The configuration goes on without the bad replica, and then there are three good
+			// ones.
 			tick := time.NewTicker(20 * time.Millisecond)
 			defer tick.Stop()
 			for {
@@ -384,7 +389,8 @@ func TestLocalKill(t *testing.T) {
 	}
 }
 
-// TestLocalDescriptorLimit: a client that can open no more files reads through the connections that it has.
+// TestLocalDescriptorLimit: a client that can open no more files reads through the connections that
+// it has.
 func TestLocalDescriptorLimit(t *testing.T) {
 	l := startLocal(t, 3*dfs.MiB, func(c *Config) { c.Client = func(c *client.Config) { c.NoLocalReads = true } })
 	l.mustRead()
@@ -433,7 +439,8 @@ func TestLocalDescriptorLimit(t *testing.T) {
 	}
 }
 
-// TestLocalReadersSeeWrites: readers that share plans never get bytes older than a write that was acknowledged before they asked.
+// TestLocalReadersSeeWrites: readers that share plans never get bytes older than a write that was
+// acknowledged before they asked.
 func TestLocalReadersSeeWrites(t *testing.T) {
 	const blocks, size = 256, 256 * dfs.BlockSize
 	l := startLocal(t, size, nil)

@@ -118,8 +118,9 @@ func TestLocksOfTheSDK(t *testing.T) {
 	})
 }
 
-// TestLostLocksAreNoticed cuts a client off for longer than its session lives: another gets its locks, and it may not write any more, by whatever it has open; not even before
-// it has heard that the session is over.
+// TestLostLocksAreNoticed cuts a client off for longer than its session lives: another gets its
+// locks, and it may not write any more, by whatever it has open; not even before it has heard that
+// the session is over.
 func TestLostLocksAreNoticed(t *testing.T) {
 	for _, size := range []int{3, 100_000} { // in the inode, and in a chunk
 		t.Run(fmt.Sprintf("%d bytes", size), func(t *testing.T) { lostLocks(t, size) })
@@ -186,8 +187,10 @@ func lostLocks(t *testing.T, size int) {
 	})
 }
 
-// TestLocksOutliveTheMaster restarts the master, and keeps it away for longer than sessions live, while one client has a lock and another waits for it.
-// TestOrderMakesNoDeadlock: who has a lock that others share does not wait for long behind somebody who waits for him, although the master cannot know that both are one program.
+// TestLocksOutliveTheMaster restarts the master, and keeps it away for longer than sessions live,
+// while one client has a lock and another waits for it. TestOrderMakesNoDeadlock: who has a lock
+// that others share does not wait for long behind somebody who waits for him, although the master
+// cannot know that both are one program.
 func TestOrderMakesNoDeadlock(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -214,7 +217,8 @@ func TestOrderMakesNoDeadlock(t *testing.T) {
 	})
 }
 
-// TestLocksThatNobodyHasAnyMore gives up locking, and waiting for a lock, at any moment. Once that has returned, the file is free for others who do not wait.
+// TestLocksThatNobodyHasAnyMore gives up locking, and waiting for a lock, at any moment. Once that
+// has returned, the file is free for others who do not wait.
 func TestLocksThatNobodyHasAnyMore(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -307,9 +311,10 @@ type section struct {
 	attempted bool
 }
 
-// TestLockSimulation has clients count in files, each step under a lock, while the master restarts, chunkservers die and stop, and clients are cut off, also for so long that they lose
-// their locks: then they open the file anew. No two may have been in a file at the same time: in the order of the locks' tokens the numbers only
-// grow, by what was acknowledged.
+// TestLockSimulation has clients count in files, each step under a lock, while the master restarts,
+// chunkservers die and stop, and clients are cut off, also for so long that they lose their locks:
+// then they open the file anew. No two may have been in a file at the same time: in the order of
+// the locks' tokens the numbers only grow, by what was acknowledged.
 func TestLockSimulation(t *testing.T) {
 	first, n := uint64(1), 2
 	if s := os.Getenv("DFS_SIM_SEEDS"); s != "" {

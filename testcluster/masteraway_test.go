@@ -11,8 +11,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestMasterAway has programs write and read open files while the master is restarted, or another one
-// takes over. They notice next to nothing.
+// TestMasterAway has programs write and read open files while the master is restarted, or another
+// one takes over. They notice next to nothing.
 func TestMasterAway(t *testing.T) {
 	for _, masters := range []int{1, 3} {
 		for _, away := range []time.Duration{0, time.Second} {

@@ -102,7 +102,8 @@ func (c *Cluster) leader() int {
 	return -1
 }
 
-// StartMaster implements Nodes: the master comes up on its data and, after a kill, on its old address.
+// StartMaster implements Nodes: the master comes up on its data and, after a kill, on its old
+// address.
 func (c *Cluster) StartMaster(ctx context.Context) error { return c.startMaster(ctx, 0) }
 
 func (c *Cluster) startMaster(ctx context.Context, i int) error {

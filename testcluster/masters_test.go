@@ -57,8 +57,8 @@ func leaderDies(t *testing.T, cfg Config) {
 	})
 }
 
-// TestLeaderAndChunkserverDie: the leader ends together with a chunkserver that stays away. The next
-// leader has what was there made anew, and nothing else.
+// TestLeaderAndChunkserverDie: the leader ends together with a chunkserver that stays away. The
+// next leader has what was there made anew, and nothing else.
 func TestLeaderAndChunkserverDie(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 5}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -82,8 +82,8 @@ func TestLeaderAndChunkserverDie(t *testing.T) {
 	})
 }
 
-// TestTwoMastersComeBack: all three masters are off, and two of them come back; then the third one is
-// started with an empty disk, and founds nothing.
+// TestTwoMastersComeBack: all three masters are off, and two of them come back; then the third one
+// is started with an empty disk, and founds nothing.
 func TestTwoMastersComeBack(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -111,8 +111,8 @@ func TestTwoMastersComeBack(t *testing.T) {
 	})
 }
 
-// TestAllStatesLost: no master has its state any more, as when all lose power before any has synced it.
-// They find one another, which it takes to apply their logs.
+// TestAllStatesLost: no master has its state any more, as when all lose power before any has synced
+// it. They find one another, which it takes to apply their logs.
 func TestAllStatesLost(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -127,8 +127,8 @@ func TestAllStatesLost(t *testing.T) {
 }
 
 // TestClusterGrows has one master become three under a program that makes files, and then loses the
-// first one, right after the program has ended without a word. What was closed is there, also when that
-// was before the others could go on alone.
+// first one, right after the program has ended without a word. What was closed is there, also when
+// that was before the others could go on alone.
 func TestClusterGrows(t *testing.T) {
 	growing := func(i int64) []byte {
 		if i%50 == 49 {
@@ -201,9 +201,9 @@ func TestClusterGrows(t *testing.T) {
 	}
 }
 
-// TestLeaderFreezes has the machine of the leading master stop without a word, again and again, under a
-// program that writes to a file that it holds open. The others go on within seconds, and what the frozen
-// one knew is not believed when it wakes.
+// TestLeaderFreezes has the machine of the leading master stop without a word, again and again,
+// under a program that writes to a file that it holds open. The others go on within seconds, and
+// what the frozen one knew is not believed when it wakes.
 func TestLeaderFreezes(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -273,8 +273,8 @@ func TestRemovedMasterEnds(t *testing.T) {
 	})
 }
 
-// TestRestoredFromThree: one master goes on from a backup of three. The others do not count any more,
-// and two new ones join.
+// TestRestoredFromThree: one master goes on from a backup of three. The others do not count any
+// more, and two new ones join.
 func TestRestoredFromThree(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -303,8 +303,8 @@ func TestRestoredFromThree(t *testing.T) {
 	})
 }
 
-// TestMastersRestarted restarts newcomers while they copy, then all three masters one right after the
-// other, as a script does, and at last one at another address.
+// TestMastersRestarted restarts newcomers while they copy, then all three masters one right after
+// the other, as a script does, and at last one at another address.
 func TestMastersRestarted(t *testing.T) {
 	cfg := Config{Chunkservers: 3, alone: true}
 	threeMasters(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -346,8 +346,8 @@ func TestMastersRestarted(t *testing.T) {
 	})
 }
 
-// TestOldImageOfAMaster: the disk of one master is put back from an image that is a minute older. It
-// catches up, and what was acknowledged since is there also when the leader dies then.
+// TestOldImageOfAMaster: the disk of one master is put back from an image that is a minute older.
+// It catches up, and what was acknowledged since is there also when the leader dies then.
 func TestOldImageOfAMaster(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -414,9 +414,10 @@ func TestForeignMaster(t *testing.T) {
 	})
 }
 
-// TestDeposedLeaderLetsNobodyServe: to the leading master time passes so slowly that the others, which do
-// not reach it, have elected one of them while it still takes itself for the leader. A chunkserver that
-// reaches only the first answers no reads once another's word may count: they could be of what is old.
+// TestDeposedLeaderLetsNobodyServe: to the leading master time passes so slowly that the others,
+// which do not reach it, have elected one of them while it still takes itself for the leader. A
+// chunkserver that reaches only the first answers no reads once another's word may count: they
+// could be of what is old.
 func TestDeposedLeaderLetsNobodyServe(t *testing.T) {
 	slow := false
 	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {

@@ -58,8 +58,8 @@ func startBeside(ctx context.Context, t *testing.T, cl *Cluster, host int, dir s
 	return m
 }
 
-// TestMasterReplaced: a fourth master copies first, and then gets the vote of one that has died. One
-// that joins at the address of a dead one takes its place by itself.
+// TestMasterReplaced: a fourth master copies first, and then gets the vote of one that has died.
+// One that joins at the address of a dead one takes its place by itself.
 func TestMasterReplaced(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -114,8 +114,8 @@ func TestGroupShrinks(t *testing.T) {
 	})
 }
 
-// TestMovedWhileNobodyLeads: a master comes back at another address when a second one has died, so that
-// no leader is there to note where it is.
+// TestMovedWhileNobodyLeads: a master comes back at another address when a second one has died, so
+// that no leader is there to note where it is.
 func TestMovedWhileNobodyLeads(t *testing.T) {
 	moved := false
 	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {
@@ -137,8 +137,8 @@ func TestMovedWhileNobodyLeads(t *testing.T) {
 	})
 }
 
-// TestCopiedMaster: the directory of a master is copied to another machine while all are off, and all
-// four start together. The copy gets no vote, and ends.
+// TestCopiedMaster: the directory of a master is copied to another machine while all are off, and
+// all four start together. The copy gets no vote, and ends.
 func TestCopiedMaster(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -164,8 +164,9 @@ func TestCopiedMaster(t *testing.T) {
 	})
 }
 
-// TestImageFromBeforeTheOthers: the first master is put back from an image of when it was the only voter,
-// and would lead alone. Nobody follows it, and it ends as soon as another one calls, for good.
+// TestImageFromBeforeTheOthers: the first master is put back from an image of when it was the only
+// voter, and would lead alone. Nobody follows it, and it ends as soon as another one calls, for
+// good.
 func TestImageFromBeforeTheOthers(t *testing.T) {
 	for _, masters := range []int{1, 2} {
 		t.Run(fmt.Sprint(masters, " in the image"), func(t *testing.T) { imageFromBefore(t, masters) })
@@ -236,8 +237,9 @@ func TestSalvageOfAFollower(t *testing.T) {
 	})
 }
 
-// TestOutcomeOfADeposedLeader: a leader that is deposed while a change is on its way does not say that it
-// does not lead. Callers take that for a change that was not made, and may make it in another session.
+// TestOutcomeOfADeposedLeader: a leader that is deposed while a change is on its way does not say
+// that it does not lead. Callers take that for a change that was not made, and may make it in
+// another session.
 func TestOutcomeOfADeposedLeader(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		leads := cl.leader()

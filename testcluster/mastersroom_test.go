@@ -15,9 +15,9 @@ import (
 	"dfs/master"
 )
 
-// TestMastersDisksFill fills the disk of the leading master, then of the next one: no name is refused
-// until a majority has no room, and then only what would take more. At last a follower's disk is quite
-// full, and it ends.
+// TestMastersDisksFill fills the disk of the leading master, then of the next one: no name is
+// refused until a majority has no room, and then only what would take more. At last a follower's
+// disk is quite full, and it ends.
 func TestMastersDisksFill(t *testing.T) {
 	const tib = 1 << 40
 	free := map[string]*atomic.Int64{} // by directory
@@ -90,8 +90,8 @@ func TestMastersDisksFill(t *testing.T) {
 	})
 }
 
-// TestLeadersDiskFails: a program whose call meets the failure of the leader's disk does not hear of
-// it, also when that call opens its session.
+// TestLeadersDiskFails: a program whose call meets the failure of the leader's disk does not hear
+// of it, also when that call opens its session.
 func TestLeadersDiskFails(t *testing.T) {
 	disks := map[string]*vfs.Inject{}
 	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {

@@ -15,8 +15,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestStateDiffers has the state of the master that leads become another than that of the two others. It
-// hands the lead over, ends, and copies theirs when it starts again.
+// TestStateDiffers has the state of the master that leads become another than that of the two
+// others. It hands the lead over, ends, and copies theirs when it starts again.
 func TestStateDiffers(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

@@ -14,7 +14,8 @@ import (
 	"dfs/internal/join"
 )
 
-// Clusters with certificates (Config.Certificates). They are made with the key of the cluster's authority, so nobody has to wait for a master that may be down.
+// Clusters with certificates (Config.Certificates). They are made with the key of the cluster's
+// authority, so nobody has to wait for a master that may be down.
 
 // keyDir is where the master has that key, and members their certificates.
 func (c *Cluster) keyDir() string { return filepath.Join(c.cfg.Dir, "keys") }
@@ -61,7 +62,8 @@ func (c *Cluster) openRoot(ctx context.Context) error {
 	return errors.Join(admin.Chmod(ctx, "/", 0o777), admin.Close())
 }
 
-// Login makes a member of the cluster, which must have certificates, and returns the directory to give client.Config.LoginDir. A client may ask on behalf of users.
+// Login makes a member of the cluster, which must have certificates, and returns the directory to
+// give client.Config.LoginDir. A client may ask on behalf of users.
 func (c *Cluster) Login(role auth.Role, name string, users auth.Users) (dir string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

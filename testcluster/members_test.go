@@ -60,7 +60,8 @@ func (g *guarded) as(name string, users auth.Users, who client.Caller, caches bo
 	return c
 }
 
-// raw logs a member in that may ask for everybody but root, and returns what it takes to make single calls as that, with a session.
+// raw logs a member in that may ask for everybody but root, and returns what it takes to make
+// single calls as that, with a session.
 func (g *guarded) raw(name string) (*rpc.Pool, dfsv1.MasterClient, uint64) {
 	g.t.Helper()
 	return g.rawFor(name, auth.AllButRoot())
@@ -85,7 +86,8 @@ func (g *guarded) rawFor(name string, users auth.Users) (*rpc.Pool, dfsv1.Master
 
 var ann, bob = client.Caller{UID: 1000, GID: 1000}, client.Caller{UID: 1001, GID: 1001}
 
-// TestOnBehalf: a machine asks for its users, and whoever else asks there counts as nobody: root, and users that it may not speak for. What they make belongs to nobody, too.
+// TestOnBehalf: a machine asks for its users, and whoever else asks there counts as nobody: root,
+// and users that it may not speak for. What they make belongs to nobody, too.
 func TestOnBehalf(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.WriteFile(t.Context(), "/secret", []byte("root's"), 0o600))
@@ -116,7 +118,8 @@ func TestOnBehalf(t *testing.T) {
 	}
 }
 
-// TestMountedOnBehalf: a program that keeps inodes, as a mount does, works on behalf of several users, also from memory.
+// TestMountedOnBehalf: a program that keeps inodes, as a mount does, works on behalf of several
+// users, also from memory.
 func TestMountedOnBehalf(t *testing.T) {
 	g := newGuarded(t)
 	mount := g.as("ws1", auth.AllButRoot(), client.Caller{}, true)
@@ -153,7 +156,8 @@ func TestMountedOnBehalf(t *testing.T) {
 	}
 }
 
-// TestNumbersOpenNothing tries, with the certificate of a machine that may speak for everybody but root, all that could be had by guessing numbers.
+// TestNumbersOpenNothing tries, with the certificate of a machine that may speak for everybody but
+// root, all that could be had by guessing numbers.
 func TestNumbersOpenNothing(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.Mkdir(t.Context(), "/closed", 0o700))
@@ -360,7 +364,8 @@ func writeTo(t *testing.T, c dfsv1.ChunkClient, chunk, version uint64) error {
 	return dfserr.FromReason(ack.GetErrorReason(), ack.GetErrorText())
 }
 
-// TestStolenChunkserver tries, with the certificate of one chunkserver, to get at chunks of which it has no replica.
+// TestStolenChunkserver tries, with the certificate of one chunkserver, to get at chunks of which
+// it has no replica.
 func TestStolenChunkserver(t *testing.T) {
 	g := newGuarded(t)
 	asAnn := g.as("ws1", auth.AllButRoot(), ann, false)

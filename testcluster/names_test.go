@@ -14,9 +14,11 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// names is the part of the simulation in which clients that cache attributes and names read them all the time while all change them. Each register is written by several
-// clients with values that are never the same twice, and read through caches, so its history must be linearizable, whatever is cut off, frozen or restarted meanwhile:
-// the modification time of a file; the modification time of the file that a name stands for, 0 while there is none; and the length of a file.
+// names is the part of the simulation in which clients that cache attributes and names read them
+// all the time while all change them. Each register is written by several clients with values that
+// are never the same twice, and read through caches, so its history must be linearizable, whatever
+// is cut off, frozen or restarted meanwhile: the modification time of a file; the modification time
+// of the file that a name stands for, 0 while there is none; and the length of a file.
 type names struct {
 	attr, entry, length [simNames]*History
 
@@ -51,7 +53,8 @@ func (n *names) setup(ctx context.Context, s *sim, c *client.Client) {
 	}
 }
 
-// distances keeps changing how far clients are from the master, so that a recall takes longer to reach one than the answer takes to reach another.
+// distances keeps changing how far clients are from the master, so that a recall takes longer to
+// reach one than the answer takes to reach another.
 func (n *names) distances(s *sim, stop <-chan struct{}) {
 	rng := s.rng(4000)
 	for {

@@ -16,7 +16,8 @@ import (
 	"dfs/internal/rpc"
 )
 
-// alone is a cluster in which client a has "/home" for itself. Calls of the master take a millisecond, so that what takes no time was done behind.
+// alone is a cluster in which client a has "/home" for itself. Calls of the master take a
+// millisecond, so that what takes no time was done behind.
 type alone struct {
 	*cached
 	home  dfs.InodeID
@@ -103,7 +104,8 @@ func (w *alone) read(c client.Inodes, inode dfs.InodeID) string {
 	return string(p)
 }
 
-// Cases in which changes made behind were once lost, held up others, or showed what was not true any more.
+// Cases in which changes made behind were once lost, held up others, or showed what was not true
+// any more.
 func TestNamesBehindCases(t *testing.T) {
 	for name, run := range map[string]func(w *alone){
 		"two handles on one file": func(w *alone) {
@@ -446,7 +448,8 @@ func TestNamesBehindCases(t *testing.T) {
 	}
 }
 
-// A call that cannot be finished keeps neither this client from what else there is to do in a directory, nor others from looking there.
+// A call that cannot be finished keeps neither this client from what else there is to do in a
+// directory, nor others from looking there.
 func TestNamesBehindBesideAStuckCall(t *testing.T) {
 	withHome(t, 10*time.Minute, func(w *alone) {
 		w.must(w.file(w.home, "x").Close())
@@ -487,7 +490,8 @@ type holder func()
 func (h holder) Forget(...dfs.InodeID) { h() }
 func (h holder) ForgetAll()            {}
 
-// TestWhileADirectoryIsRemoved makes a file in a directory, and writes to one that was there, in the moment in which the directory's removal is made and has not returned.
+// TestWhileADirectoryIsRemoved makes a file in a directory, and writes to one that was there, in
+// the moment in which the directory's removal is made and has not returned.
 func TestWhileADirectoryIsRemoved(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *alone) {
 		dir := w.mkdir(w.a, w.home, "dir")

@@ -23,7 +23,8 @@ type modelNode struct {
 	seen  [2]bool // by the clients
 }
 
-// TestNamesAgainstAModel has two clients change few names in few directories by turns. Each answer must be what all that has returned leads to.
+// TestNamesAgainstAModel has two clients change few names in few directories by turns. Each answer
+// must be what all that has returned leads to.
 func TestNamesAgainstAModel(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -33,7 +33,8 @@ func (w *cached) makeFile(dir dfs.InodeID, name string, size int) dfs.InodeID {
 	return a.Inode
 }
 
-// In a directory of its own a client changes names without a call, and another sees the same the moment it looks.
+// In a directory of its own a client changes names without a call, and another sees the same the
+// moment it looks.
 func TestNamesBehind(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		dir := w.own()
@@ -84,7 +85,8 @@ func TestNamesBehind(t *testing.T) {
 	})
 }
 
-// What was changed behind and has returned is there when the master has been away, and only lost when its client was away itself while another has looked. Then it says so.
+// What was changed behind and has returned is there when the master has been away, and only lost
+// when its client was away itself while another has looked. Then it says so.
 func TestNamesBehindLost(t *testing.T) {
 	for _, c := range []struct {
 		name string

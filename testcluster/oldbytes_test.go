@@ -36,7 +36,8 @@ type blockWas struct {
 	stamp  uint64 // 0: zeros
 }
 
-// changing is a file that is changed by two clients, one change after the other, while both read it all the time.
+// changing is a file that is changed by two clients, one change after the other, while both read it
+// all the time.
 type changing struct {
 	t       *testing.T
 	ctx     context.Context
@@ -57,7 +58,8 @@ type changing struct {
 	open   [2]*client.File
 }
 
-// change does something to the file after which blocks [from, to) hold a stamp of their own, or zeros, and the file has so many blocks.
+// change does something to the file after which blocks [from, to) hold a stamp of their own, or
+// zeros, and the file has so many blocks.
 func (w *changing) change(what string, from, to, length int64, zeros bool, do func(stamp uint64) error) {
 	n := w.begun.Load() + 1
 	w.mu.Lock()
@@ -86,7 +88,8 @@ func (w *changing) change(what string, from, to, length int64, zeros bool, do fu
 	w.acked.Store(n)
 }
 
-// allowed reports whether a block held a stamp at some time from the change least to the change most.
+// allowed reports whether a block held a stamp at some time from the change least to the change
+// most.
 func (w *changing) allowed(block int64, stamp, least, most uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -195,7 +198,8 @@ func (w *changing) step() {
 	}
 }
 
-// read reads blocks at random until it is told to end, each as a mount does for its kernel: first the attributes are asked for.
+// read reads blocks at random until it is told to end, each as a mount does for its kernel: first
+// the attributes are asked for.
 func (w *changing) read(c *client.Client, seed uint64, done <-chan struct{}) error {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	in := c.Inodes()
@@ -260,8 +264,9 @@ func (w *changing) advance() {
 	}
 }
 
-// TestNoOldBytes: small reads of files that are now and then changed, by the reader's client and by another one, go by kept plans, and never return bytes older than a change that was
-// acknowledged before them.
+// TestNoOldBytes: small reads of files that are now and then changed, by the reader's client and by
+// another one, go by kept plans, and never return bytes older than a change that was acknowledged
+// before them.
 func TestNoOldBytes(t *testing.T) {
 	seed, ops := *oldBytesSeed, *oldBytesOps
 	if seed == 0 {

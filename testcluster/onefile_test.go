@@ -12,7 +12,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// oneFile does random things to one file, one after the other, through descriptors that come and go on two mounts, and knows what must come of it.
+// oneFile does random things to one file, one after the other, through descriptors that come and go
+// on two mounts, and knows what must come of it.
 type oneFile struct {
 	*cached
 	rng    *rand.Rand
@@ -39,7 +40,8 @@ const (
 
 func (o *oneFile) start(chunk int) int64 { return int64(chunk) * dfs.DefaultChunkSize }
 
-// span draws a range at the beginning of a chunk; some are about as long as what fits into an inode.
+// span draws a range at the beginning of a chunk; some are about as long as what fits into an
+// inode.
 func (o *oneFile) span() (chunk, off, n int) {
 	if o.rng.IntN(4) == 0 {
 		return 0, o.rng.IntN(5000), 1 + o.rng.IntN(3000)
@@ -180,7 +182,8 @@ func (o *oneFile) trouble() {
 	}
 }
 
-// Whatever is done to a file through however many descriptors: its length and its bytes are right all the time. -count tries more seeds, as make sim does.
+// Whatever is done to a file through however many descriptors: its length and its bytes are right
+// all the time. -count tries more seeds, as make sim does.
 func TestHandlesOfOneFile(t *testing.T) {
 	for _, troubled := range []bool{false, true} {
 		seed := rand.Uint64()

@@ -11,7 +11,8 @@ import (
 	"dfs/internal/auth"
 )
 
-// TestOpenFilesOfOthers: a file of another's that is open stays so, whatever becomes of its mode, its name and the directory; and who may only write may do that.
+// TestOpenFilesOfOthers: a file of another's that is open stays so, whatever becomes of its mode,
+// its name and the directory; and who may only write may do that.
 func TestOpenFilesOfOthers(t *testing.T) {
 	for _, c := range []struct {
 		name   string

@@ -9,7 +9,8 @@ import (
 	"dfs/testcluster"
 )
 
-// TestOtherModule builds a program in a module of its own, which reaches package client by a replace line, and runs it on a cluster.
+// TestOtherModule builds a program in a module of its own, which reaches package client by a
+// replace line, and runs it on a cluster.
 func TestOtherModule(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds a program")

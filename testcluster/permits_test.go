@@ -20,7 +20,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestForgottenInodes: a mount uses a file that it has made behind also after its kernel has forgotten it, and many others were made since.
+// TestForgottenInodes: a mount uses a file that it has made behind also after its kernel has
+// forgotten it, and many others were made since.
 func TestForgottenInodes(t *testing.T) {
 	inMemory(t, Config{Certificates: true, Client: func(c *client.Config) { c.CacheNames = true }}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		mount, err := cl.Client(ctx, "mount")

@@ -16,7 +16,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Processes is a cluster of real processes on loopback, run with the `local` commands of a dfs binary.
+// Processes is a cluster of real processes on loopback, run with the `local` commands of a dfs
+// binary.
 type Processes struct {
 	bin, dir string
 	n        int
@@ -44,8 +45,9 @@ type clusterFile struct {
 	Nodes   []Node   `json:"nodes"`
 }
 
-// StartProcesses starts one master and n chunkservers of the dfs binary bin, with all data under dir, and returns
-// when the cluster serves. options are more flags of 'dfs local up', such as --encrypted.
+// StartProcesses starts one master and n chunkservers of the dfs binary bin, with all data under
+// dir, and returns when the cluster serves. options are more flags of 'dfs local up', such as
+// --encrypted.
 func StartProcesses(ctx context.Context, bin, dir string, n int, options ...string) (*Processes, error) {
 	p := &Processes{bin: bin, dir: dir, n: n, paused: map[int]bool{}}
 	if err := p.local(ctx, append([]string{"up", "--chunkservers", fmt.Sprint(n)}, options...)...); err != nil {

@@ -11,7 +11,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestRackOfAClient: a client on a machine without a chunkserver, which knows its rack, writes the first replica there, on each of the rack's chunkservers in turn, and reads there.
+// TestRackOfAClient: a client on a machine without a chunkserver, which knows its rack, writes the
+// first replica there, on each of the rack's chunkservers in turn, and reads there.
 func TestRackOfAClient(t *testing.T) {
 	racks := []string{"far", "near", "far", "near"}
 	cfg := Config{

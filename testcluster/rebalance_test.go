@@ -12,8 +12,9 @@ import (
 	"dfs/master"
 )
 
-// TestRebalance adds an empty chunkserver to four that are half full. The master is killed once meanwhile, and the command repeated. No chunk ever has fewer than three replicas, and in the end all
-// are about equally full.
+// TestRebalance adds an empty chunkserver to four that are half full. The master is killed once
+// meanwhile, and the command repeated. No chunk ever has fewer than three replicas, and in the end
+// all are about equally full.
 func TestRebalance(t *testing.T) {
 	small := func(int) vfs.FS {
 		disk := vfs.NewMem()

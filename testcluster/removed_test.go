@@ -13,7 +13,8 @@ import (
 	"dfs/internal/rpc"
 )
 
-// TestRemovedWhileAsked removes a file while the master asks how long it is, for its writer has gone without a word. Who uses the name finds what is there by then, or nothing.
+// TestRemovedWhileAsked removes a file while the master asks how long it is, for its writer has
+// gone without a word. Who uses the name finds what is there by then, or nothing.
 func TestRemovedWhileAsked(t *testing.T) {
 	var silent atomic.Bool // chunkservers do not say how long chunks are
 	cfg := Config{Faults: func(_ context.Context, _, method string) rpc.Fault {

@@ -61,8 +61,9 @@ func (r *restored) expected() []byte {
 	return r.content[:min(int64(len(r.content)), r.chunks*dfs.MinChunkSize)]
 }
 
-// TestRestore takes a backup of a cluster that then goes on for a long time, with changes of every kind, loses the master, and compares the restored one file by file. A client that was there
-// all the time goes on with it.
+// TestRestore takes a backup of a cluster that then goes on for a long time, with changes of every
+// kind, loses the master, and compares the restored one file by file. A client that was there all
+// the time goes on with it.
 func TestRestore(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx := t.Context()
@@ -159,7 +160,8 @@ func TestRestore(t *testing.T) {
 		}
 		check(t, c.WriteFile(ctx, "/after", text(100_000), 0o644))
 
-		// One server has old replicas when the master's disk is lost, and is back before the others are asked.
+		// One server has old replicas when the master's disk is lost, and is back before the others
+		// are asked.
 		check(t, cl.PauseChunkserver(ctx, 2))
 		for _, r := range files {
 			if at, ok := paths[r]; ok && !r.gone && !r.inline {
@@ -250,8 +252,9 @@ func TestRestoreWithAnOldDisk(t *testing.T) {
 	})
 }
 
-// TestRestoreTwice restores the same backup again after the cluster has gone on, with a clock that is behind both times (it is 2000 in a bubble): what was written in between is found, and stays as it
-// is when new files are made.
+// TestRestoreTwice restores the same backup again after the cluster has gone on, with a clock that
+// is behind both times (it is 2000 in a bubble): what was written in between is found, and stays as
+// it is when new files are made.
 func TestRestoreTwice(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx := t.Context()

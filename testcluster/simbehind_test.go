@@ -16,11 +16,14 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// simBehind is how many clients take part in the write-behind of the simulation: one writes, and others look and write in between.
+// simBehind is how many clients take part in the write-behind of the simulation: one writes, and
+// others look and write in between.
 const simBehind = 2
 
-// behind is the part of the simulation in which a client writes cells behind, and another opens the file from time to time, reads and overwrites them, and goes again. A write that has returned must be seen by every
-// read that begins later, whatever is cut off, frozen or restarted meanwhile, unless its writer is told that it was lost.
+// behind is the part of the simulation in which a client writes cells behind, and another opens the
+// file from time to time, reads and overwrites them, and goes again. A write that has returned must
+// be seen by every read that begins later, whatever is cut off, frozen or restarted meanwhile,
+// unless its writer is told that it was lost.
 type behind struct {
 	cells cellSet        // of "/behind"
 	c     *client.Client // the writer
@@ -42,7 +45,8 @@ func (b *behind) setup(ctx context.Context, s *sim) {
 	b.c, b.host, b.come = s.client(ctx, "cacher-behind"), ClientHost(1), make(chan struct{})
 }
 
-// disturb delays acknowledgements on their way to the writer, so that more is under way, and freezes it from time to time, mostly while a visitor comes.
+// disturb delays acknowledgements on their way to the writer, so that more is under way, and
+// freezes it from time to time, mostly while a visitor comes.
 func (b *behind) disturb(s *sim, stop <-chan struct{}) {
 	rng := s.rng(6000)
 	wait := func(d time.Duration) bool {
@@ -139,7 +143,8 @@ func (b *behind) write(ctx context.Context, s *sim, id int, stop <-chan struct{}
 		if err != nil && !errors.Is(err, dfserr.ErrBehindLost) && !errors.Is(err, dfserr.ErrUnknownSession) {
 			s.must(err)
 		}
-		// Time for the master to settle the tail, if another has written: the next round has the file for itself then.
+		// Time for the master to settle the tail, if another has written: the next round has the
+		// file for itself then.
 		select {
 		case <-stop:
 			return

@@ -20,8 +20,10 @@ import (
 // simHomes is how many registers there are in the directory whose names are changed behind.
 const simHomes = 3
 
-// home is the part of the simulation in which a client makes, renames, links, overwrites and removes small files in a directory of its own, and another comes by from time to time. The value of
-// a register is what the file of its name holds, 0 while there is none. What has returned must be seen by every read that begins later, whatever is cut off, frozen or restarted meanwhile,
+// home is the part of the simulation in which a client makes, renames, links, overwrites and
+// removes small files in a directory of its own, and another comes by from time to time. The value
+// of a register is what the file of its name holds, 0 while there is none. What has returned must
+// be seen by every read that begins later, whatever is cut off, frozen or restarted meanwhile,
 // unless the one who changed it is told that it was lost.
 type home struct {
 	registers [simHomes]*History
@@ -117,7 +119,8 @@ func (h *home) live(ctx context.Context, s *sim, c *client.Client, stop <-chan s
 	}
 }
 
-// change changes a register in one of several ways. Whatever has happened before an error is in doubt.
+// change changes a register in one of several ways. Whatever has happened before an error is in
+// doubt.
 func (h *home) change(ctx context.Context, s *sim, rng *rand.Rand, t client.Inodes, i int, value uint64) (pendingChange, error) {
 	who, name := s.who, fmt.Appendf(nil, "r%d", i)
 	p := pendingChange{history: h.registers[i], value: value}

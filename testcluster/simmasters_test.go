@@ -25,8 +25,8 @@ import (
 // masterFaults, in random order, and what an administrator does about it.
 //
 // The fault model: processes end, pause and lose power anywhere, all three at once too. What takes
-// acknowledged entries off a disk happens to one master, while the two others are whole, and that one
-// stays away until they have gone on without it.
+// acknowledged entries off a disk happens to one master, while the two others are whole, and that
+// one stays away until they have gone on without it.
 type simMasters struct {
 	s        *sim
 	rng      *rand.Rand
@@ -181,8 +181,9 @@ func (m *simMasters) kill(ctx context.Context, i int) {
 	m.s.must(m.s.cl.startMaster(ctx, i))
 }
 
-// switchOff takes what a master has not synced. Badger's files are real: they are there as the process
-// has left them, or as of its last sync, which in so short a run was that of an empty state.
+// switchOff takes what a master has not synced. Badger's files are real: they are there as the
+// process has left them, or as of its last sync, which in so short a run was that of an empty
+// state.
 func (m *simMasters) switchOff(i int) {
 	m.s.cl.killMaster(i)
 	m.machines[i].disk = m.machines[i].disk.Crash(m.rng)
@@ -211,7 +212,8 @@ func (m *simMasters) pause(_ context.Context, i int) {
 	m.s.cl.Net.Resume(masterHost(i))
 }
 
-// isolate has a master not hear the others, or these not hear it, or both. Everybody else reaches it.
+// isolate has a master not hear the others, or these not hear it, or both. Everybody else reaches
+// it.
 func (m *simMasters) isolate(_ context.Context, i int) {
 	net := m.s.cl.Net
 	cuts := []func(own, other string){net.Cut, net.CutOneWay, func(own, other string) { net.CutOneWay(other, own) }}
@@ -236,8 +238,8 @@ func (m *simMasters) wrongDate(_ context.Context, i int) {
 	m.machines[i].ahead.Store(int64(m.ms(-3000, 3000)))
 }
 
-// slowClock has a master lead to which time passes ten times as slowly, and cuts it off: it takes itself
-// for the leader long after another one is.
+// slowClock has a master lead to which time passes ten times as slowly, and cuts it off: it takes
+// itself for the leader long after another one is.
 func (m *simMasters) slowClock(ctx context.Context, i int) {
 	m.machines[i].heartbeat = 3 * time.Second
 	m.kill(ctx, i)
@@ -288,8 +290,8 @@ func (m *simMasters) failingDisk(ctx context.Context, i int) {
 	m.powerCut(ctx, i)
 }
 
-// lyingDisk has a disk say that it has synced entries, which a loss of power then takes. A master that
-// finds out refuses to start, and is replaced.
+// lyingDisk has a disk say that it has synced entries, which a loss of power then takes. A master
+// that finds out refuses to start, and is replaced.
 func (m *simMasters) lyingDisk(ctx context.Context, i int) {
 	m.awaitWhole(ctx)
 	m.machines[i].faults.SetFaults(func(op vfs.Op) *vfs.Fault {
@@ -335,7 +337,8 @@ func (m *simMasters) replace(ctx context.Context, i int) {
 	m.renew(ctx, i)
 }
 
-// renew puts a new master in the place of one that is down, which an administrator may remove first.
+// renew puts a new master in the place of one that is down, which an administrator may remove
+// first.
 func (m *simMasters) renew(ctx context.Context, i int) {
 	if m.rng.IntN(2) == 0 {
 		m.remove(ctx, i)
@@ -401,7 +404,8 @@ func (m *simMasters) await(ctx context.Context, what string, is func([]client.Ma
 	}
 }
 
-// check demands, when all has healed, that each master works, has the state of the others, and can lead.
+// check demands, when all has healed, that each master works, has the state of the others, and can
+// lead.
 func (m *simMasters) check(ctx context.Context) {
 	m.dial(ctx)
 	defer m.admin.Close()

@@ -16,8 +16,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// programs is the part of the simulation in which mounts come and go. On each, some programs write a file each, and are killed at any moment, in the middle of a call; others store larger files at the same
-// time. Then the mount ends at once. What a returned call had accepted must be there afterwards, unless the mount was told that it was lost.
+// programs is the part of the simulation in which mounts come and go. On each, some programs write
+// a file each, and are killed at any moment, in the middle of a call; others store larger files at
+// the same time. Then the mount ends at once. What a returned call had accepted must be there
+// afterwards, unless the mount was told that it was lost.
 type programs struct {
 	killed, stored, lost atomic.Int64 // programs that were killed, and that ended; mounts that were told of a loss
 }
@@ -97,7 +99,8 @@ func (p *programs) round(ctx context.Context, s *sim, rng *rand.Rand, round int,
 	}
 }
 
-// killedWriter makes a file and writes it in pieces until it is killed. As the kernel does for a process that has gone, its file is flushed and closed all the same.
+// killedWriter makes a file and writes it in pieces until it is killed. As the kernel does for a
+// process that has gone, its file is flushed and closed all the same.
 func (p *programs) killedWriter(ctx context.Context, mount fusefs.Backend, dir dfs.InodeID, rng *rand.Rand, w *written) error {
 	f, _, err := mount.Create(ctx, client.Caller{}, dir, w.name, 0o644, true, false)
 	if err != nil {

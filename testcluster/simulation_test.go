@@ -24,14 +24,19 @@ import (
 	"dfs/master"
 )
 
-// The simulation runs a whole cluster in one process on virtual time: four clients write, append, truncate, read and
-// rename, and two more read and overwrite the same few bytes all the time, while chunkservers are killed, paused and isolated, links are cut and delayed, calls are lost and
-// doubled, and the master restarts. With odd seeds there are three masters, which have faults of their own (simMasters). Every read is checked: against a model for files that one client owns, as a linearizable register for
-// cells that all share (History), in one file of which all also cut off and lengthen, and as an exactly-once set for appended records. Mounts come and go, and programs on them are killed while they write. Where a file is appended to
-// while others make it longer (extension), each append must go behind everything that was there when it began.
+// The simulation runs a whole cluster in one process on virtual time: four clients write, append,
+// truncate, read and rename, and two more read and overwrite the same few bytes all the time, while
+// chunkservers are killed, paused and isolated, links are cut and delayed, calls are lost and
+// doubled, and the master restarts. With odd seeds there are three masters, which have faults of
+// their own (simMasters). Every read is checked: against a model for files that one client owns, as
+// a linearizable register for cells that all share (History), in one file of which all also cut off
+// and lengthen, and as an exactly-once set for appended records. Mounts come and go, and programs
+// on them are killed while they write. Where a file is appended to while others make it longer
+// (extension), each append must go behind everything that was there when it began.
 //
-// A seed fixes every client's operations and the whole schedule of faults in virtual time; built and run by tools/replay (make sim), it fixes
-// everything, so that a run can be repeated exactly. DFS_SIM_SEEDS says how many seeds to run, DFS_SIM_SEED runs one.
+// A seed fixes every client's operations and the whole schedule of faults in virtual time; built
+// and run by tools/replay (make sim), it fixes everything, so that a run can be repeated exactly.
+// DFS_SIM_SEEDS says how many seeds to run, DFS_SIM_SEED runs one.
 
 const (
 	simClients = 4
@@ -41,11 +46,12 @@ const (
 	regionLen  = 8 // cells
 )
 
-// regions are where the shared cells lie in the shared files: at their start, over the boundary of two chunks, and
-// across blocks in a third chunk.
+// regions are where the shared cells lie in the shared files: at their start, over the boundary of
+// two chunks, and across blocks in a third chunk.
 var regions = []int64{0, dfs.MiB - 4*cellBytes, 2*dfs.MiB + 300}
 
-// cuts are lengths that the file "/cut" is given, all between cells: nothing, within the first region, at its end, at the ends of chunks, within the last region, and beyond everything.
+// cuts are lengths that the file "/cut" is given, all between cells: nothing, within the first
+// region, at its end, at the ends of chunks, within the last region, and beyond everything.
 var cuts = []int64{0, 3 * cellBytes, dfs.MiB - 4*cellBytes, dfs.MiB, 2 * dfs.MiB, 2*dfs.MiB + 300 + 5*cellBytes, 3 * dfs.MiB, 5 * dfs.MiB}
 
 // cellSet is the cells of one file, by region.
@@ -165,8 +171,9 @@ func simulate(t *testing.T, seed uint64) {
 	})
 }
 
-// fate decides about one unary call: most go through. Those of a change of configuration have it harder: that is when replicas are put out that could go on serving (Prepare), the
-// master tells them so (DeleteReplicas), and new ones are brought into step (Activate).
+// fate decides about one unary call: most go through. Those of a change of configuration have it
+// harder: that is when replicas are put out that could go on serving (Prepare), the master tells
+// them so (DeleteReplicas), and new ones are brought into step (Activate).
 func (s *sim) fate(_ context.Context, addr, method string) rpc.Fault {
 	if strings.HasSuffix(method, "/GetAttr") {
 		s.getAttrs.Add(1)
@@ -520,7 +527,8 @@ func (s *sim) readCells(rng *rand.Rand, cells cellSet, readAt func(p []byte, off
 	}
 }
 
-// reader is one of the ways to read "/cut": through a handle that has been open all along, or as a whole.
+// reader is one of the ways to read "/cut": through a handle that has been open all along, or as a
+// whole.
 func (s *sim) reader(ctx context.Context, rng *rand.Rand, c *client.Client, f *client.File) func(p []byte, off int64) (int, error) {
 	if rng.IntN(4) > 0 {
 		return f.ReadAt
@@ -702,7 +710,8 @@ func (s *sim) check(ctx context.Context, c *client.Client) {
 	}
 }
 
-// checkRecords wants every acknowledged record once, whole and contiguous, and each client's in order.
+// checkRecords wants every acknowledged record once, whole and contiguous, and each client's in
+// order.
 func (s *sim) checkRecords(path string, b []byte, plain bool) {
 	seen := map[record]bool{}
 	last := map[uint32]uint32{}
@@ -752,7 +761,8 @@ func (s *sim) waitHealed(ctx context.Context, c *client.Client) {
 		}
 		time.Sleep(time.Second)
 	}
-	// Sessions that were lost may end as late as now, and the files they had open get their lengths recorded: then replicas are out of date for a moment.
+	// Sessions that were lost may end as late as now, and the files they had open get their lengths
+	// recorded: then replicas are out of date for a moment.
 	for {
 		bad := s.badReplicas(ctx, c)
 		if len(bad) == 0 {

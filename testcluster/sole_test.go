@@ -31,7 +31,8 @@ func (w *cached) writeAt(f *client.File, off int64, n int) {
 	w.must(err)
 }
 
-// wantLength checks the length in client a's eyes, and by how many calls for attributes it was learnt.
+// wantLength checks the length in client a's eyes, and by how many calls for attributes it was
+// learnt.
 func (w *cached) wantLength(want, calls int64) {
 	w.t.Helper()
 	before := w.calls.Load()
@@ -110,8 +111,9 @@ func TestSoleWriter(t *testing.T) {
 	})
 }
 
-// What a mount records when a descriptor is closed settles the file's tail: the master has nothing left to do once the file is closed. Writing on after that opens it again, and
-// then it is the end of the File that settles it.
+// What a mount records when a descriptor is closed settles the file's tail: the master has nothing
+// left to do once the file is closed. Writing on after that opens it again, and then it is the end
+// of the File that settles it.
 func TestRecordSettlesTail(t *testing.T) {
 	for _, more := range []bool{false, true} {
 		t.Run(fmt.Sprintf("written after that %v", more), func(t *testing.T) {
@@ -139,7 +141,8 @@ func TestRecordSettlesTail(t *testing.T) {
 	}
 }
 
-// A File does not know how far it has written since somebody else cut off the chunk with its highest byte. Then the next one to be closed does not settle the tail.
+// A File does not know how far it has written since somebody else cut off the chunk with its
+// highest byte. Then the next one to be closed does not settle the tail.
 func TestCutUnderAWriter(t *testing.T) {
 	for _, size := range []int64{0, 64 * dfs.MiB} {
 		t.Run(fmt.Sprint("to ", size), func(t *testing.T) {
@@ -163,7 +166,8 @@ func TestCutUnderAWriter(t *testing.T) {
 	}
 }
 
-// A File that was closed without the master hearing how far it had written leaves the tail to the master, too.
+// A File that was closed without the master hearing how far it had written leaves the tail to the
+// master, too.
 func TestCloseWithoutMaster(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
@@ -226,7 +230,9 @@ func TestWriteWhileSettling(t *testing.T) {
 	})
 }
 
-// A write that is acknowledged together with the one for which a close has waited is not left out when the tail is settled, and neither is what follows it. Which of them the client hears of first is chance.
+// A write that is acknowledged together with the one for which a close has waited is not left out
+// when the tail is settled, and neither is what follows it. Which of them the client hears of first
+// is chance.
 func TestSettlingWaitsForWrites(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		for range 150 {
@@ -256,7 +262,8 @@ func TestSettlingWaitsForWrites(t *testing.T) {
 	})
 }
 
-// As soon as another client has the file open for writing it is not cached any more, and its writes show at once.
+// As soon as another client has the file open for writing it is not cached any more, and its writes
+// show at once.
 func TestSoleWriterEnds(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
@@ -292,7 +299,8 @@ func TestSoleWriterEnds(t *testing.T) {
 	})
 }
 
-// A client whose session has ended goes on writing through the handle it had: who has become the only writer meanwhile sees that.
+// A client whose session has ended goes on writing through the handle it had: who has become the
+// only writer meanwhile sees that.
 func TestSoleWriterAndGhost(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		ghost, err := w.cl.Client(w.ctx, "ghost")
@@ -322,7 +330,8 @@ func TestSoleWriterAndGhost(t *testing.T) {
 	})
 }
 
-// A client that has lost the masters for good, and still reaches the chunkservers, changes nothing any more once its file is settled: also not in a chunk that was not in use any more by then.
+// A client that has lost the masters for good, and still reaches the chunkservers, changes nothing
+// any more once its file is settled: also not in a chunk that was not in use any more by then.
 func TestGhostWritesToTheMiddle(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		ghost, err := w.cl.Client(w.ctx, "ghost")
@@ -350,7 +359,8 @@ func TestGhostWritesToTheMiddle(t *testing.T) {
 	})
 }
 
-// A write whose outcome nobody has heard of may take effect later. Until it cannot any more the length is asked for.
+// A write whose outcome nobody has heard of may take effect later. Until it cannot any more the
+// length is asked for.
 func TestSoleWriterAbandonsWrite(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
@@ -388,7 +398,8 @@ func TestSoleWriterAbandonsWrite(t *testing.T) {
 	})
 }
 
-// A new master does not know who has written: until the tail has been settled it leases nothing of it.
+// A new master does not know who has written: until the tail has been settled it leases nothing of
+// it.
 func TestSoleWriterAndNewMaster(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
@@ -410,7 +421,8 @@ func TestSoleWriterAndNewMaster(t *testing.T) {
 	})
 }
 
-// fsync on a mount asks the master once what others have written, and again when another may have written since.
+// fsync on a mount asks the master once what others have written, and again when another may have
+// written since.
 func TestSyncUnderLease(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		mounted, err := w.cl.Client(w.ctx, "mounted")

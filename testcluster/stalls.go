@@ -18,7 +18,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// How long programs are held up when a chunkserver stops: MeasureStalls does that to real processes again and again.
+// How long programs are held up when a chunkserver stops: MeasureStalls does that to real processes
+// again and again.
 
 // Blow is what happens to a server.
 type Blow string
@@ -54,7 +55,8 @@ type StallOptions struct {
 // mountAckTimeout is what `dfs mount` waits for an acknowledgement.
 const mountAckTimeout = 5 * time.Second
 
-// MeasureStalls stops chunkservers of a running cluster, which needs four of them, and returns a row for each blow and position.
+// MeasureStalls stops chunkservers of a running cluster, which needs four of them, and returns a
+// row for each blow and position.
 func MeasureStalls(ctx context.Context, p *Processes, o StallOptions) ([]Stalls, error) {
 	if p.Chunkservers() < 4 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "measuring stalls takes 4 chunkservers, not %d", p.Chunkservers())
@@ -98,7 +100,8 @@ type stallTrial struct {
 const (
 	stallPiece = 4 * dfs.KiB
 	stallFile  = 1 * dfs.MiB
-	// stallCalm is for how long nothing may be slow after the blow, or after the stall, for a trial to be over.
+	// stallCalm is for how long nothing may be slow after the blow, or after the stall, for a trial
+	// to be over.
 	stallCalm = 1500 * time.Millisecond
 	// stallSlow is what counts as slow for that.
 	stallSlow = 300 * time.Millisecond
@@ -149,7 +152,8 @@ func (s *stallTrial) run(ctx context.Context) error {
 	return errors.Join(c.Remove(ctx, s.path), c.Remove(ctx, old))
 }
 
-// prepare makes the file to be written and one to be read, and finds the victim, which has replicas of both.
+// prepare makes the file to be written and one to be read, and finds the victim, which has replicas
+// of both.
 func (s *stallTrial) prepare(ctx context.Context, c *client.Client) (old string, victim int, err error) {
 	data := make([]byte, stallFile)
 	if err := c.WriteFile(ctx, s.path, data, 0o644); err != nil {
@@ -209,7 +213,8 @@ func writePieces(ctx context.Context, f io.WriterAt, p *pace) error {
 	return nil
 }
 
-// read reads piece after piece of a file, opened anew each time it has been read, by a client that keeps nothing.
+// read reads piece after piece of a file, opened anew each time it has been read, by a client that
+// keeps nothing.
 func (s *stallTrial) read(ctx context.Context, c *client.Client, path string, p *pace) error {
 	f, err := c.OpenFile(context.WithoutCancel(ctx), path, os.O_RDONLY, 0)
 	if err != nil {
@@ -315,7 +320,8 @@ func PrintStalls(w io.Writer, rows []Stalls) error {
 	return t.Flush()
 }
 
-// Quantile returns the least duration that a share of the list, from 0 to 1, does not exceed; 0 of none.
+// Quantile returns the least duration that a share of the list, from 0 to 1, does not exceed; 0 of
+// none.
 func Quantile(list []time.Duration, share float64) time.Duration {
 	if len(list) == 0 {
 		return 0

@@ -15,7 +15,8 @@ var (
 	stallBin    = flag.String("stalls.dfs", "", "the dfs binary that TestStalls measures; empty: it is built")
 )
 
-// TestStalls measures how long real processes are held up when a chunkserver is frozen or killed: go test ./testcluster -run TestStalls -stalls 20 -v
+// TestStalls measures how long real processes are held up when a chunkserver is frozen or killed:
+// go test ./testcluster -run TestStalls -stalls 20 -v
 func TestStalls(t *testing.T) {
 	if *stallTrials == 0 {
 		t.Skip("measures only with -stalls N")

@@ -21,7 +21,9 @@ func suspendable(suspended *atomic.Int64) Config {
 	}}
 }
 
-// TestSuspendedWithLocks suspends a client's machine for longer than its session is sure to live. To the client no time has passed; it must not write until it has heard that it still has its locks.
+// TestSuspendedWithLocks suspends a client's machine for longer than its session is sure to live.
+// To the client no time has passed; it must not write until it has heard that it still has its
+// locks.
 func TestSuspendedWithLocks(t *testing.T) {
 	var suspended atomic.Int64
 	inMemory(t, suspendable(&suspended), func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -51,7 +53,8 @@ func TestSuspendedWithLocks(t *testing.T) {
 	})
 }
 
-// TestSuspendedWhileWriting suspends the machine in the middle of a long write under a lock: what has not been sent by then is not sent any more.
+// TestSuspendedWhileWriting suspends the machine in the middle of a long write under a lock: what
+// has not been sent by then is not sent any more.
 func TestSuspendedWhileWriting(t *testing.T) {
 	const size = 12 * dfs.MiB // more than may be under way
 	var suspended atomic.Int64

@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// trace is everything that a run of the simulation did, in order, with virtual time: operations and what came of them, faults, and calls between nodes.
-// Two runs of a seed that did the same have the same hash.
+// trace is everything that a run of the simulation did, in order, with virtual time: operations and
+// what came of them, faults, and calls between nodes. Two runs of a seed that did the same have the
+// same hash.
 type trace struct {
 	mu    sync.Mutex
 	hash  hash.Hash64 // guarded by mu
@@ -21,7 +22,8 @@ type trace struct {
 	begun time.Time
 }
 
-// newTrace begins a trace inside the run's bubble. DFS_SIM_TRACE names a directory in which the events are kept, to see where two runs first differ.
+// newTrace begins a trace inside the run's bubble. DFS_SIM_TRACE names a directory in which the
+// events are kept, to see where two runs first differ.
 func newTrace(t *testing.T, seed uint64) *trace {
 	tr := &trace{hash: fnv.New64a(), begun: time.Now()}
 	if dir := os.Getenv("DFS_SIM_TRACE"); dir != "" {

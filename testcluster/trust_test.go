@@ -8,8 +8,9 @@ import (
 	"dfs/client"
 )
 
-// An answer that says where the bytes of a file are is as old as the question. Here it is held up on its way, and meanwhile another client writes to the file behind: that write has returned
-// and is in no replica yet, so who goes by the old answer misses it.
+// An answer that says where the bytes of a file are is as old as the question. Here it is held up
+// on its way, and meanwhile another client writes to the file behind: that write has returned and
+// is in no replica yet, so who goes by the old answer misses it.
 func TestLateLocations(t *testing.T) {
 	t.Run("open file", func(t *testing.T) { lateLocations(t, false) })
 	t.Run("whole file", func(t *testing.T) { lateLocations(t, true) })

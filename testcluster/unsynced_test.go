@@ -13,8 +13,9 @@ import (
 	"dfs/internal/vfs"
 )
 
-// A program writes, and then all machines that have the chunk lose power and are back. Sync promised
-// bytes that had gone: it vouched for what the replicas had left, and not for what they had had.
+// A program writes, and then all machines that have the chunk lose power and are back. Sync
+// promised bytes that had gone: it vouched for what the replicas had left, and not for what they
+// had had.
 func TestSyncAfterPowerLoss(t *testing.T) {
 	const at = 100_000 // where the program writes
 	data := pattern(100_000, 1)

@@ -34,8 +34,9 @@ func (l *logLines) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// TestParallelUploads has a hundred clients write files at once. Three chunkservers pass them on to each other in all directions, with little room for it: none of them may be taken
-// for dead, and no chunk needs another configuration.
+// TestParallelUploads has a hundred clients write files at once. Three chunkservers pass them on to
+// each other in all directions, with little room for it: none of them may be taken for dead, and no
+// chunk needs another configuration.
 func TestParallelUploads(t *testing.T) {
 	const uploads, size = 100, dfs.MiB
 	seen := &logLines{texts: []string{"successor failed", "replica refused", "cannot be brought into step", "chunk reconfigured"}}

@@ -13,8 +13,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestVanishedAtAnyMoment has a client make, write, move and remove files and directories of its own at random, and vanish. Others must find what there was at one moment, not before the last close. That stays, also when the
-// client comes back.
+// TestVanishedAtAnyMoment has a client make, write, move and remove files and directories of its
+// own at random, and vanish. Others must find what there was at one moment, not before the last
+// close. That stays, also when the client comes back.
 func TestVanishedAtAnyMoment(t *testing.T) {
 	for seed := range uint64(30) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -134,7 +135,8 @@ func (h *history) step() {
 	h.note()
 }
 
-// inOrder makes a change. What is not made behind may overtake earlier changes that have nothing to do with it.
+// inOrder makes a change. What is not made behind may overtake earlier changes that have nothing to
+// do with it.
 func (h *history) inOrder(change func() error) {
 	begun := time.Now()
 	h.must(change())
@@ -146,7 +148,8 @@ func (h *history) inOrder(change func() error) {
 // below reports whether a directory is the other, or in it.
 func (e *entry) below(top *entry) bool { return e != nil && (e == top || e.up.below(top)) }
 
-// makeFile makes a file, writes to it at once, and mostly does what a mount does when a program closes it.
+// makeFile makes a file, writes to it at once, and mostly does what a mount does when a program
+// closes it.
 func (h *history) makeFile(dir *entry, name string) *client.File {
 	f := h.file(dir.inode, name)
 	at := &entry{inode: f.Inode(), up: dir}

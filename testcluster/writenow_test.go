@@ -52,7 +52,8 @@ func TestWriteNow(t *testing.T) {
 	})
 }
 
-// suspends is a machine that, once armed, is suspended for a minute after a write has been sent, before its client looks whether it may leave it to itself.
+// suspends is a machine that, once armed, is suspended for a minute after a write has been sent,
+// before its client looks whether it may leave it to itself.
 type suspends struct{ armed, done atomic.Bool }
 
 func (s *suspends) suspended() time.Duration {
@@ -73,7 +74,8 @@ func (s *suspends) suspended() time.Duration {
 	return 0
 }
 
-// TestWriteNowInDoubt: a write that was sent and may not be left to itself is waited for, and not made a second time, over what another has written in between.
+// TestWriteNowInDoubt: a write that was sent and may not be left to itself is waited for, and not
+// made a second time, over what another has written in between.
 func TestWriteNowInDoubt(t *testing.T) {
 	var s suspends
 	clients := 0

@@ -23,8 +23,8 @@ import (
 
 // Options configure Run.
 type Options struct {
-	// Interval is the time from the beginning of one round to that of the next. A round that takes longer is
-	// followed by the next at once.
+	// Interval is the time from the beginning of one round to that of the next. A round that takes
+	// longer is followed by the next at once.
 	Interval time.Duration
 	// Rate bounds reading from each disk, in bytes per second.
 	Rate int64

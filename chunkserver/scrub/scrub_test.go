@@ -31,7 +31,8 @@ func fill(t *testing.T, st *store.Store, id dfs.ChunkID) {
 	}
 }
 
-// TestRun lets the scrubber make three rounds over replicas of which one is damaged between the first and the second.
+// TestRun lets the scrubber make three rounds over replicas of which one is damaged between the
+// first and the second.
 func TestRun(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())

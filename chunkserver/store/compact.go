@@ -11,28 +11,34 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A chunk that is written in small pieces all over is read piece by piece. It is compacted for that reason alone once it has manyExtents of less than smallExtent bytes on average, but only when nobody writes
-// it any more (CompactIdle): while somebody does, its log would be written anew for a quarter of a chunk each time. Unless the pieces are so small that the index would grow out of proportion.
+// A chunk that is written in small pieces all over is read piece by piece. It is compacted for that
+// reason alone once it has manyExtents of less than smallExtent bytes on average, but only when
+// nobody writes it any more (CompactIdle): while somebody does, its log would be written anew for a
+// quarter of a chunk each time. Unless the pieces are so small that the index would grow out of
+// proportion.
 const (
 	manyExtents = 8192
 	smallExtent = 32 * dfs.KiB
 	tinyExtent  = dfs.BlockSize
 )
 
-// scattered reports whether the chunk's bytes lie in many pieces that are smaller than size on average, and in more than a compaction would leave.
+// scattered reports whether the chunk's bytes lie in many pieces that are smaller than size on
+// average, and in more than a compaction would leave.
 func (x *index) scattered(size int64) bool {
 	n := x.extents.count
 	return n > manyExtents && n > 2*x.baseExt && x.extents.live/int64(n) < size
 }
 
-// compactIfWorthwhile asks for a compaction when more than half of the log is garbage; appendMu is held.
+// compactIfWorthwhile asks for a compaction when more than half of the log is garbage; appendMu is
+// held.
 func (st *openLog) compactIfWorthwhile() {
 	if x := st.x; st.r.overwritten.Load() > x.end/2 || x.scattered(tinyExtent) {
 		st.r.wantCompaction(x.end)
 	}
 }
 
-// CompactIdle asks for a compaction of the replicas that are very fragmented and have not been written since the call before this one. It may wait for the disks.
+// CompactIdle asks for a compaction of the replicas that are very fragmented and have not been
+// written since the call before this one. It may wait for the disks.
 func (s *Store) CompactIdle() {
 	s.mu.Lock()
 	open := slices.Clone(s.open)
@@ -55,7 +61,8 @@ func (s *Store) CompactIdle() {
 	}
 }
 
-// wantCompaction has the replica compacted in the background, if its log, of so many bytes, is long enough for that.
+// wantCompaction has the replica compacted in the background, if its log, of so many bytes, is long
+// enough for that.
 func (r *Replica) wantCompaction(size int64) {
 	s := r.s
 	if s.opts.NoCompaction || size < s.opts.CompactMin {
@@ -139,21 +146,25 @@ func (s *Store) compact(r *Replica) error {
 	return err
 }
 
-// catchUpRounds is how often a compaction copies what was appended meanwhile before it makes writers wait.
+// catchUpRounds is how often a compaction copies what was appended meanwhile before it makes
+// writers wait.
 const (
 	catchUpRounds = 4
 	catchUpEnough = 1 * dfs.MiB
 )
 
-// Compact rewrites the log without what later mutations overwrote, merging the committed ones into a base.
-// Reads and writes go on; writes wait while the last bytes are copied and made durable. The replica is
-// durable afterwards. ErrBusy when another compaction of it runs or its log was replaced meanwhile;
-// ErrNoSpace when the disk has not enough room for both logs; ErrCorrupt when the log is damaged.
+// Compact rewrites the log without what later mutations overwrote, merging the committed ones into
+// a base. Reads and writes go on; writes wait while the last bytes are copied and made durable. The
+// replica is durable afterwards. ErrBusy when another compaction of it runs or its log was replaced
+// meanwhile; ErrNoSpace when the disk has not enough room for both logs; ErrCorrupt when the log is
+// damaged.
 func (r *Replica) Compact(ctx context.Context) error { return r.rewrite(ctx, rewriting{}) }
 
-// Mend is Compact for a replica with damaged bytes, which is whole afterwards: elsewhere returns bytes of the chunk that are bad here, as another replica has them. They must show
-// all committed mutations; later ones among them do no harm, because those are in this log too, or will be. Errors are those of Compact and of elsewhere; ErrCorrupt also when what is damaged
-// is not the chunk's committed bytes.
+// Mend is Compact for a replica with damaged bytes, which is whole afterwards: elsewhere returns
+// bytes of the chunk that are bad here, as another replica has them. They must show all committed
+// mutations; later ones among them do no harm, because those are in this log too, or will be.
+// Errors are those of Compact and of elsewhere; ErrCorrupt also when what is damaged is not the
+// chunk's committed bytes.
 func (r *Replica) Mend(ctx context.Context, elsewhere func(off, n int64) ([]byte, error)) error {
 	return r.rewrite(ctx, rewriting{elsewhere: elsewhere})
 }
@@ -161,7 +172,9 @@ func (r *Replica) Mend(ctx context.Context, elsewhere func(off, n int64) ([]byte
 // rewriting says how a log is rewritten.
 type rewriting struct {
 	elsewhere func(off, n int64) ([]byte, error) // of Mend
-	// ahead merges also what is not known to be committed yet, and expects to hear of that before the end: to leave it out, the log would have to be read from its beginning. It ends with errUncommitted otherwise.
+	// ahead merges also what is not known to be committed yet, and expects to hear of that before
+	// the end: to leave it out, the log would have to be read from its beginning. It ends with
+	// errUncommitted otherwise.
 	ahead bool
 	away  bool // to another disk
 }
@@ -290,8 +303,8 @@ func (st *openLog) compactInto(ctx context.Context, b *builder, src *source) err
 	return st.installLocked(b)
 }
 
-// catchUp copies the mutations that came after those in b, unless the log is no longer the one that src
-// reads.
+// catchUp copies the mutations that came after those in b, unless the log is no longer the one that
+// src reads.
 func (st *openLog) catchUp(b *builder, src *source) error {
 	tail, err := st.newSource(b.x.lastSeq, false, false)
 	if err == nil {

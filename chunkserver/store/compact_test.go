@@ -70,7 +70,8 @@ func TestCompactIdle(t *testing.T) {
 	}
 }
 
-// TestCompactAhead: what is not known to be committed may be merged, but the merged log takes its place only once it is.
+// TestCompactAhead: what is not known to be committed may be merged, but the merged log takes its
+// place only once it is.
 func TestCompactAhead(t *testing.T) {
 	s := openStore(t, formatted(t, vfs.NewMem()), testOptions())
 	r, err := s.Create(testChunk, 1)
@@ -93,7 +94,8 @@ func TestCompactAhead(t *testing.T) {
 	}
 }
 
-// TestCompactIdleDamaged: an idle chunk with a damaged block, which cannot be compacted until it has been mended, is not copied up to there again at each look.
+// TestCompactIdleDamaged: an idle chunk with a damaged block, which cannot be compacted until it
+// has been mended, is not copied up to there again at each look.
 func TestCompactIdleDamaged(t *testing.T) {
 	opts := testOptions()
 	opts.NoCompaction = false

@@ -14,8 +14,9 @@ import (
 	"dfs/internal/vfs"
 )
 
-// damagedLog builds a log of every kind of record, with its synced part before the last mutations, and
-// returns the file's bytes, the chunk's contents after each mutation, and the last synced mutation.
+// damagedLog builds a log of every kind of record, with its synced part before the last mutations,
+// and returns the file's bytes, the chunk's contents after each mutation, and the last synced
+// mutation.
 func damagedLog(t testing.TB, clean bool) (file []byte, m *model, synced dfs.Seq) {
 	t.Helper()
 	fsys := formatted(t, vfs.NewMem())
@@ -60,7 +61,8 @@ func openDamaged(t testing.TB, fsys *vfs.Mem, file []byte) *Store {
 	return openStore(t, fsys, testOptions())
 }
 
-// replaceLog gives the replica in an open store another log, as if the store had been opened with it.
+// replaceLog gives the replica in an open store another log, as if the store had been opened with
+// it.
 func replaceLog(t testing.TB, s *Store, file []byte) {
 	t.Helper()
 	if old, err := s.Replica(testChunk); err == nil {
@@ -79,7 +81,8 @@ func replaceLog(t testing.TB, s *Store, file []byte) {
 	s.mu.Unlock()
 }
 
-// checkDamaged checks the one rule: right bytes or ErrCorrupt. It returns whether damage was noticed.
+// checkDamaged checks the one rule: right bytes or ErrCorrupt. It returns whether damage was
+// noticed.
 func checkDamaged(t *testing.T, s *Store, m *model, synced dfs.Seq, what string, at int) bool {
 	t.Helper()
 	r, err := s.Replica(testChunk)
@@ -142,7 +145,8 @@ func checkDamaged(t *testing.T, s *Store, m *model, synced dfs.Seq, what string,
 	return noticed || st.LastSeq < dfs.Seq(len(m.history)-1)
 }
 
-// TestFlipBits flips a bit in every third byte of a log: with an index footer, without one, and with room after it.
+// TestFlipBits flips a bit in every third byte of a log: with an index footer, without one, and
+// with room after it.
 func TestFlipBits(t *testing.T) {
 	for name, room := range map[string]int{"footer": 0, "no footer": 0, "room": 500} {
 		t.Run(name, func(t *testing.T) {
@@ -268,7 +272,8 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	}
 }
 
-// TestMend damages replicas at random and has them mended with what another replica has, which goes on being written meanwhile.
+// TestMend damages replicas at random and has them mended with what another replica has, which goes
+// on being written meanwhile.
 func TestMend(t *testing.T) {
 	asked := 0
 	for seed := range uint64(50) {

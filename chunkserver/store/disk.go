@@ -73,23 +73,24 @@ func (d *disk) failed() error {
 	return nil
 }
 
-// condemn records the first failed write or sync. A second try might succeed without the data being on the
-// disk (fsync marks pages clean when it fails), so there is none.
+// condemn records the first failed write or sync. A second try might succeed without the data being
+// on the disk (fsync marks pages clean when it fails), so there is none.
 func (d *disk) condemn(what string, cause error) error {
 	err := dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s: %s: %v", d.Name, what, cause)
 	if !d.failure.CompareAndSwap(nil, &err) {
 		return d.failed()
 	}
 	d.logger.Error("disk condemned: no more writes until it is re-admitted", "disk", d.Name, "operation", what, "error", cause)
-	// The note keeps the disk condemned after a restart. If it cannot be written either, the next failure will
-	// condemn the disk again.
+	// The note keeps the disk condemned after a restart. If it cannot be written either, the next
+	// failure will condemn the disk again.
 	if noteErr := vfs.WriteFile(d.FS, failedFile, fmt.Appendf(nil, "%v\n", err), 0o644); noteErr != nil {
 		d.logger.Warn("could not note on the disk that it is condemned", "disk", d.Name, "error", noteErr)
 	}
 	return err
 }
 
-// judge returns the error of an operation that can be repeated, or left out, without harm: only one that is about the hardware condemns the disk.
+// judge returns the error of an operation that can be repeated, or left out, without harm: only one
+// that is about the hardware condemns the disk.
 func (d *disk) judge(what string, err error) error {
 	switch {
 	case err == nil:
@@ -118,8 +119,9 @@ func (d *disk) syncChunkDir(id dfs.ChunkID) error {
 	return nil
 }
 
-// syncTogether makes a log durable whose sync is not urgent. What others want synced while the disk is busy with the round before is synced in one go with everything else
-// on the disk: then all is true, and the directories are durable as well.
+// syncTogether makes a log durable whose sync is not urgent. What others want synced while the disk
+// is busy with the round before is synced in one go with everything else on the disk: then all is
+// true, and the directories are durable as well.
 func (d *disk) syncTogether(f vfs.File) (all bool, err error) {
 	d.mu.Lock()
 	r := d.round
@@ -185,7 +187,8 @@ func (s *Store) LeaveRoom(device string, bytes int64) {
 // kept returns how many bytes stay free.
 func (d *disk) kept() int64 { return max(d.reserve, d.beside.Load()) }
 
-// spend asks for n bytes of space for new data, and removes garbage for it. ErrNoSpace when it would use the reserve.
+// spend asks for n bytes of space for new data, and removes garbage for it. ErrNoSpace when it
+// would use the reserve.
 func (d *disk) spend(n int64) error {
 	err := d.trySpend(n)
 	if errors.Is(err, dfserr.ErrNoSpace) && d.unneeded() > 0 {
@@ -224,7 +227,8 @@ func (d *disk) freeBeyond(reserve int64) (int64, error) {
 // unneeded returns how many bytes are garbage, or are to be wiped in packs.
 func (d *disk) unneeded() int64 { return d.garbage.Load() + d.packs.leavingBytes.Load() }
 
-// room returns how many bytes are free beyond the reserve, or would be without those that are not needed; negative when the reserve is in use.
+// room returns how many bytes are free beyond the reserve, or would be without those that are not
+// needed; negative when the reserve is in use.
 func (d *disk) room() (int64, error) {
 	free, err := d.freeBeyond(d.kept())
 	return free + d.unneeded(), err

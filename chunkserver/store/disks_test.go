@@ -229,8 +229,8 @@ func TestFullDisk(t *testing.T) {
 	must(t, err)
 }
 
-// TestUsedBytes follows the running total of the replicas' bytes through everything that changes a log, and compares it
-// with the lengths of the files.
+// TestUsedBytes follows the running total of the replicas' bytes through everything that changes a
+// log, and compares it with the lengths of the files.
 func TestUsedBytes(t *testing.T) {
 	disk := formatted(t, vfs.NewMem())
 	s := openStore(t, disk, testOptions())
@@ -297,7 +297,8 @@ func TestDefaultReserve(t *testing.T) {
 	}
 }
 
-// TestDiskLeftOut: a disk of which a directory cannot be read is left out with all that is on it, and hides nothing on others.
+// TestDiskLeftOut: a disk of which a directory cannot be read is left out with all that is on it,
+// and hides nothing on others.
 func TestDiskLeftOut(t *testing.T) {
 	a, b := Disk{Name: "/a", FS: formatted(t, vfs.NewMem())}, Disk{Name: "/b", FS: vfs.NewMem()}
 	must(t, Format(b, Identity{testCluster, testServer, 2}))

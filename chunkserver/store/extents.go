@@ -8,7 +8,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// extent says that bytes [off, end) of the chunk are found in the log, inside the payload of one record.
+// extent says that bytes [off, end) of the chunk are found in the log, inside the payload of one
+// record.
 type extent struct {
 	off, end       int64 // in the chunk
 	recOff, recEnd int64 // the range of the whole record, in the chunk; contains [off, end)
@@ -19,7 +20,8 @@ type extent struct {
 // logPos returns where the byte at offset off of the chunk is in the log.
 func (e *extent) logPos(off int64) int64 { return e.pos + off - e.recOff }
 
-// pieceStart returns where the piece that holds offset off begins; pieceEnd where the one that holds off-1 ends.
+// pieceStart returns where the piece that holds offset off begins; pieceEnd where the one that
+// holds off-1 ends.
 func (e *extent) pieceStart(off int64) int64 { return max(e.recOff, off&^(dfs.BlockSize-1)) }
 
 func (e *extent) pieceEnd(off int64) int64 {
@@ -46,8 +48,9 @@ func extentOf(r *record) extent {
 // extentSpan is what extents are kept by: a change moves only those of the same span.
 const extentSpan = dfs.FrameSize
 
-// extentMap holds the live bytes of a chunk: extents in ascending order that do not overlap, none of them across a multiple of extentSpan. What no extent covers reads as
-// zero. Not safe for concurrent use.
+// extentMap holds the live bytes of a chunk: extents in ascending order that do not overlap, none
+// of them across a multiple of extentSpan. What no extent covers reads as zero. Not safe for
+// concurrent use.
 type extentMap struct {
 	spans [][]extent // by offset / extentSpan
 	count int

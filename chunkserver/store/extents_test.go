@@ -8,7 +8,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestExtentMap compares the map with an array that has, for each unit of the chunk, which insertion covers it.
+// TestExtentMap compares the map with an array that has, for each unit of the chunk, which
+// insertion covers it.
 func TestExtentMap(t *testing.T) {
 	const unit, units = 1000, 3500 // three and a half spans
 	for seed := range uint64(20) {

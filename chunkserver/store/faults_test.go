@@ -236,7 +236,8 @@ func (w *workload) sourceAt(id dfs.ChunkID, seq dfs.Seq) []byte {
 	return m.data
 }
 
-// reopen closes the store cleanly, which makes the replicas durable that are open: all, once they were read.
+// reopen closes the store cleanly, which makes the replicas durable that are open: all, once they
+// were read.
 func (w *workload) reopen() {
 	for id := dfs.ChunkID(1); id <= 3; id++ {
 		if c := w.chunks[id]; c != nil && c.acked.exists {
@@ -403,8 +404,9 @@ func newWorkload(t *testing.T, fsys *vfs.Crashable) (*workload, *vfs.Inject) {
 // formattedDisk is a formatted Crashable whose contents can be made again at once.
 func formattedDisk(t *testing.T) *vfs.Crashable { return formatted(t, vfs.NewCrashable()) }
 
-// operations runs the workload without faults and returns the numbers of its disk operations, without most of
-// the listings that each opening of the disk makes of directories that are all alike.
+// operations runs the workload without faults and returns the numbers of its disk operations,
+// without most of the listings that each opening of the disk makes of directories that are all
+// alike.
 func operations(t *testing.T) (numbers []int) {
 	w, in := newWorkload(t, formattedDisk(t))
 	in.Record()
@@ -478,8 +480,8 @@ var faultKinds = map[string]vfs.Fault{
 	"dead after":   {Dead: true, Apply: true},
 }
 
-// TestFailEveryOperation fails each disk operation of the workload, in each way; then it kills the process and
-// opens the disk again, and it cuts the power and opens it again.
+// TestFailEveryOperation fails each disk operation of the workload, in each way; then it kills the
+// process and opens the disk again, and it cuts the power and opens it again.
 func TestFailEveryOperation(t *testing.T) {
 	numbers := operations(t)
 	t.Logf("%d disk operations", len(numbers))
@@ -531,7 +533,8 @@ func failOne(t *testing.T, i int, name string, fault vfs.Fault) {
 		}
 		return s
 	}
-	// Reads do not depend on repairs, so a store that only reads leaves the disk for the power loss.
+	// Reads do not depend on repairs, so a store that only reads leaves the disk for the power
+	// loss.
 	s := reopen(killed, label)
 	w.checkKilled(s, label+", killed")
 	s.Kill()
@@ -587,8 +590,9 @@ func (w *workload) afterwards(s *Store, fsys *vfs.Crashable, label string) {
 	s.Kill()
 }
 
-// TestNoSpaceEveryWrite fails each write of the workload once for lack of space: the call is refused, nothing is
-// condemned, nothing is left half done, and the same call succeeds when there is space again.
+// TestNoSpaceEveryWrite fails each write of the workload once for lack of space: the call is
+// refused, nothing is condemned, nothing is left half done, and the same call succeeds when there
+// is space again.
 func TestNoSpaceEveryWrite(t *testing.T) {
 	for i := 0; ; i++ {
 		fsys := formattedDisk(t)
@@ -625,8 +629,8 @@ func TestNoSpaceEveryWrite(t *testing.T) {
 	}
 }
 
-// TestFailedDiskStaysCondemned checks that after one failed sync nothing more is acknowledged, reads go on, a
-// restart remembers, and Readmit forgets.
+// TestFailedDiskStaysCondemned checks that after one failed sync nothing more is acknowledged,
+// reads go on, a restart remembers, and Readmit forgets.
 func TestFailedDiskStaysCondemned(t *testing.T) {
 	fsys := formattedDisk(t)
 	in := vfs.NewInject(fsys)
@@ -677,8 +681,8 @@ func TestFailedDiskStaysCondemned(t *testing.T) {
 	must(t, replica(t, s, testChunk).Sync())
 }
 
-// TestLyingSync checks that data which a disk lost after reporting it durable is noticed as damage, and never
-// passed off as a torn tail, as soon as anything written later survived.
+// TestLyingSync checks that data which a disk lost after reporting it durable is noticed as damage,
+// and never passed off as a torn tail, as soon as anything written later survived.
 func TestLyingSync(t *testing.T) {
 	noticed := 0
 	for seed := range uint64(60) {

@@ -87,8 +87,8 @@ func (h *fileHeader) encode(dst []byte) []byte {
 	return binary.LittleEndian.AppendUint32(dst, h.crc)
 }
 
-// decodeFileHeader reads a header of a file, or of a stream. The error wraps ErrCorrupt, or ErrFormat when
-// the header is sound but of a version this code does not know.
+// decodeFileHeader reads a header of a file, or of a stream. The error wraps ErrCorrupt, or
+// ErrFormat when the header is sound but of a version this code does not know.
 func decodeFileHeader(b []byte, stream bool) (fileHeader, error) {
 	h := fileHeader{stream: stream}
 	if len(b) < fileHeaderSize {
@@ -119,8 +119,8 @@ func decodeFileHeader(b []byte, stream bool) (fileHeader, error) {
 	return h, nil
 }
 
-// seed is the checksum that the checksums of the file's records and trailer continue, so that a record
-// of another chunk, cluster or file is never taken for one of this.
+// seed is the checksum that the checksums of the file's records and trailer continue, so that a
+// record of another chunk, cluster or file is never taken for one of this.
 func (h *fileHeader) seed() uint32 {
 	var salt [24]byte
 	binary.LittleEndian.PutUint64(salt[0:], uint64(h.cluster))
@@ -190,9 +190,9 @@ func (r *record) encode(dst []byte, seed uint32) []byte {
 // errShort is returned by decodeRecord when it needs more bytes than it was given.
 var errShort = errors.New("record header is cut short")
 
-// decodeRecord reads the header at the start of b, which lies at logOff in its file. When b is too short it
-// returns how many bytes are needed and errShort; any other error says what is wrong with the bytes. It does
-// not see the payload.
+// decodeRecord reads the header at the start of b, which lies at logOff in its file. When b is too
+// short it returns how many bytes are needed and errShort; any other error says what is wrong with
+// the bytes. It does not see the payload.
 func decodeRecord(b []byte, seed uint32, logOff int64) (r record, need int, err error) {
 	if len(b) < recordHeaderSize {
 		return r, recordHeaderSize, errShort
@@ -233,7 +233,8 @@ func decodeRecord(b []byte, seed uint32, logOff int64) (r record, need int, err 
 	return r, need, nil
 }
 
-// check refuses headers whose fields cannot be: they are the work of another program, or of a collision.
+// check refuses headers whose fields cannot be: they are the work of another program, or of a
+// collision.
 func (r *record) check(logOff int64, payloadLen uint32, reserved []byte, pieces int) error {
 	switch {
 	case r.logOff != logOff:
@@ -253,8 +254,8 @@ func (r *record) check(logOff int64, payloadLen uint32, reserved []byte, pieces 
 	return nil
 }
 
-// verify checks the payload's pieces against the record's checksums; at names where in the chunk the first
-// bad piece begins.
+// verify checks the payload's pieces against the record's checksums; at names where in the chunk
+// the first bad piece begins.
 func (r *record) verify(payload []byte) (at int64, ok bool) {
 	if r.typ == recBase {
 		return 0, dfs.CRC(payload) == r.crcs[0]
@@ -291,8 +292,8 @@ func (t *trailer) encode(dst []byte, seed uint32) []byte {
 	return binary.LittleEndian.AppendUint32(dst, t.trailerCRC)
 }
 
-// decodeTrailer reads the last trailerSize bytes of a file of the given size; ok is false when they are not
-// a trailer that belongs to it.
+// decodeTrailer reads the last trailerSize bytes of a file of the given size; ok is false when they
+// are not a trailer that belongs to it.
 func decodeTrailer(b []byte, seed uint32, fileSize int64) (t trailer, ok bool) {
 	if len(b) != trailerSize || [8]byte(b) != trailerMagic ||
 		dfs.UpdateCRC(seed, b[:44]) != binary.LittleEndian.Uint32(b[44:]) {

@@ -8,15 +8,19 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Replicas of deleted chunks are garbage. They count as free and stay while nothing else needs the room: who puts back a master's backup wants them again.
+// Replicas of deleted chunks are garbage. They count as free and stay while nothing else needs the
+// room: who puts back a master's backup wants them again.
 
 const (
-	// garbageAtLeast is for how long garbage stays however short the room is. Clients may still be reading what they were told of a moment ago.
+	// garbageAtLeast is for how long garbage stays however short the room is. Clients may still be
+	// reading what they were told of a moment ago.
 	garbageAtLeast = 3 * time.Second
-	// roomPatience is how long a write waits for garbage that may not go yet, and roomRetry how often it looks.
+	// roomPatience is how long a write waits for garbage that may not go yet, and roomRetry how
+	// often it looks.
 	roomPatience = 5 * time.Second
 	roomRetry    = 20 * time.Millisecond
-	// sweepStep is how many bytes of garbage in packs are wiped at a time for a write that waits for room.
+	// sweepStep is how many bytes of garbage in packs are wiped at a time for a write that waits
+	// for room.
 	sweepStep = 1 * dfs.MiB
 )
 
@@ -30,8 +34,10 @@ type garbage struct {
 	round      uint64 // Store.garbageRound when that was last said
 }
 
-// Discard says that a replica is garbage, unless its version is above maxVersion (ErrStaleVersion): it goes when its disk needs the room, the oldest first, and after
-// keep in any case. It can be read until then, and is garbage no more once it is told a version above maxVersion. ErrNotExist when there is none.
+// Discard says that a replica is garbage, unless its version is above maxVersion (ErrStaleVersion):
+// it goes when its disk needs the room, the oldest first, and after keep in any case. It can be
+// read until then, and is garbage no more once it is told a version above maxVersion. ErrNotExist
+// when there is none.
 func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Duration) error {
 	r, err := s.Replica(id)
 	if err != nil {
@@ -86,7 +92,8 @@ func (r *Replica) needed(v dfs.Version) {
 	}
 }
 
-// noGarbageLocked takes a replica out of what counts as garbage, because it is needed or gone. Its place in the queue is skipped.
+// noGarbageLocked takes a replica out of what counts as garbage, because it is needed or gone. Its
+// place in the queue is skipped.
 func (r *Replica) noGarbageLocked() {
 	if r.garbage != nil {
 		r.disk.garbage.Add(-r.garbage.bytes)
@@ -94,8 +101,8 @@ func (r *Replica) noGarbageLocked() {
 	}
 }
 
-// DoubtGarbage keeps all garbage until it has been discarded again. It is called when the master may have changed: one that was restored from a backup may need
-// what the one before has deleted.
+// DoubtGarbage keeps all garbage until it has been discarded again. It is called when the master
+// may have changed: one that was restored from a backup may need what the one before has deleted.
 func (s *Store) DoubtGarbage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,7 +165,8 @@ func (d *disk) sweepPacks() {
 	}
 }
 
-// takeGarbage takes the oldest garbage of a disk that may go now: where the room is needed, or if its time is over. Nobody can use it from then on, and removeGarbage follows.
+// takeGarbage takes the oldest garbage of a disk that may go now: where the room is needed, or if
+// its time is over. Nobody can use it from then on, and removeGarbage follows.
 func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -183,7 +191,8 @@ func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
 	return nil
 }
 
-// removeGarbage removes the file of a replica that takeGarbage has taken. A crash may bring it back; then the master is told of it, and says again what it is.
+// removeGarbage removes the file of a replica that takeGarbage has taken. A crash may bring it
+// back; then the master is told of it, and says again what it is.
 func (s *Store) removeGarbage(g *garbage) error {
 	r := g.r
 	if err := r.close(false); err != nil {
@@ -195,7 +204,8 @@ func (s *Store) removeGarbage(g *garbage) error {
 	return err
 }
 
-// makeRoom is spend on a disk where garbage must go for it. Locks of other replicas may be held: what it takes is in nobody's hands.
+// makeRoom is spend on a disk where garbage must go for it. Locks of other replicas may be held:
+// what it takes is in nobody's hands.
 func (s *Store) makeRoom(d *disk, n int64) error {
 	giveUp := time.Now().Add(roomPatience)
 	for {

@@ -25,7 +25,8 @@ func filled(t *testing.T, s *Store, id dfs.ChunkID, size int) *Replica {
 	return r
 }
 
-// Garbage counts as free, and it is: writes take the room of the oldest, and never find the disk full.
+// Garbage counts as free, and it is: writes take the room of the oldest, and never find the disk
+// full.
 func TestGarbageMakesRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())

@@ -19,7 +19,8 @@ const (
 	failedFile   = "FAILED" // says why the disk was condemned
 )
 
-// The versions of the layout of a disk: this file, chunks/<hh>/ and what is in it; and with packs besides.
+// The versions of the layout of a disk: this file, chunks/<hh>/ and what is in it; and with packs
+// besides.
 const (
 	filesLayout = 1
 	packsLayout = 2
@@ -43,8 +44,8 @@ func (id Identity) encode(layout int) []byte {
 	return fmt.Appendf(b, "crc %08x\n", dfs.CRC(b))
 }
 
-// decodeIdentity reads what encode wrote, to the byte: ErrCorrupt for anything else, ErrFormat for a file of
-// a later version.
+// decodeIdentity reads what encode wrote, to the byte: ErrCorrupt for anything else, ErrFormat for
+// a file of a later version.
 func decodeIdentity(b []byte) (Identity, error) {
 	var version int
 	var id Identity
@@ -59,9 +60,10 @@ func decodeIdentity(b []byte) (Identity, error) {
 	return id, nil
 }
 
-// Format makes an empty directory a disk of the store, durably: it lays out the directories and writes the
-// identity file last, so that an interrupted Format can be repeated. ErrExist when the disk is formatted
-// already; ErrInvalid for an identity with a zero field; ErrNotEmpty when the directory holds something else.
+// Format makes an empty directory a disk of the store, durably: it lays out the directories and
+// writes the identity file last, so that an interrupted Format can be repeated. ErrExist when the
+// disk is formatted already; ErrInvalid for an identity with a zero field; ErrNotEmpty when the
+// directory holds something else.
 func Format(disk Disk, id Identity) error {
 	if id.Cluster == 0 || id.Server == 0 || id.Disk == 0 {
 		return dfserr.Errorf(dfserr.ErrInvalid, "identity %+v for disk %s has a zero field", id, disk.Name)
@@ -88,7 +90,8 @@ func Format(disk Disk, id Identity) error {
 	return nil
 }
 
-// checkEmpty refuses a directory that has no identity file and holds something else than an interrupted Format leaves.
+// checkEmpty refuses a directory that has no identity file and holds something else than an
+// interrupted Format leaves.
 func checkEmpty(disk Disk) error {
 	entries, err := disk.FS.ReadDir(".")
 	if err != nil {
@@ -134,9 +137,9 @@ func layOut(disk Disk) error {
 	return disk.FS.SyncDir(chunksDir)
 }
 
-// ReadIdentity reads a disk's identity. ErrNotExist when it is not formatted, ErrFormat when a newer program
-// formatted it or it is a master's directory, ErrCorrupt when the file is damaged, ErrPermission or ErrDiskFailed when it cannot be read;
-// each names the directory and what to do.
+// ReadIdentity reads a disk's identity. ErrNotExist when it is not formatted, ErrFormat when a
+// newer program formatted it or it is a master's directory, ErrCorrupt when the file is damaged,
+// ErrPermission or ErrDiskFailed when it cannot be read; each names the directory and what to do.
 func ReadIdentity(disk Disk) (Identity, error) {
 	b, err := vfs.ReadFile(disk.FS, identityFile, 4*dfs.KiB)
 	switch {
@@ -159,9 +162,9 @@ func ReadIdentity(disk Disk) (Identity, error) {
 	return id, nil
 }
 
-// Readmit clears the condemnation of a disk that is not in use by a Store, after an operator has repaired or
-// checked it and mounted it anew, so that nothing in the page cache pretends to be on the disk. ErrInUse while a
-// Store has it.
+// Readmit clears the condemnation of a disk that is not in use by a Store, after an operator has
+// repaired or checked it and mounted it anew, so that nothing in the page cache pretends to be on
+// the disk. ErrInUse while a Store has it.
 func Readmit(disk Disk) error {
 	unlock, err := lockDisk(disk)
 	if err != nil {
@@ -177,8 +180,9 @@ func Readmit(disk Disk) error {
 	return nil
 }
 
-// CheckWritable finds out, without making anything but the lock file, whether a disk that is not formatted could be formatted and used:
-// ErrNotEmpty (then there is no lock file, either), ErrInUse, ErrPermission, ErrNoSpace or ErrDiskFailed, naming the directory and what to do.
+// CheckWritable finds out, without making anything but the lock file, whether a disk that is not
+// formatted could be formatted and used: ErrNotEmpty (then there is no lock file, either),
+// ErrInUse, ErrPermission, ErrNoSpace or ErrDiskFailed, naming the directory and what to do.
 func CheckWritable(disk Disk) error {
 	if err := checkEmpty(disk); err != nil {
 		return err

@@ -15,8 +15,8 @@ const markSpacing = 256 * dfs.KiB
 // maxPending is the most uncommitted mutations that a footer records.
 const maxPending = 1 << 16
 
-// pendingMut is a mutation that is not known to be committed: the bytes it changes, and the length of the
-// chunk after it.
+// pendingMut is a mutation that is not known to be committed: the bytes it changes, and the length
+// of the chunk after it.
 type pendingMut struct {
 	seq      dfs.Seq
 	off, end int64
@@ -29,7 +29,8 @@ type mark struct {
 	off int64
 }
 
-// index is what a replica's log adds up to. It is a plain value without lock or I/O, changed by apply.
+// index is what a replica's log adds up to. It is a plain value without lock or I/O, changed by
+// apply.
 type index struct {
 	version         dfs.Version
 	lastSeq         dfs.Seq
@@ -66,7 +67,8 @@ func newIndex(h *fileHeader) *index {
 	return x
 }
 
-// apply adds a record, other than a base, to the index. Records must have passed admit, or come from the log.
+// apply adds a record, other than a base, to the index. Records must have passed admit, or come
+// from the log.
 func (x *index) apply(r *record) {
 	switch {
 	case r.typ == recExtent:
@@ -120,8 +122,8 @@ func (x *index) setVersion(v dfs.Version) {
 	x.epochs = append(x.epochs, Epoch{Version: v, First: x.lastSeq + 1})
 }
 
-// noteEpoch notes that mutation seq was ordered under version v, which may be below the version that the
-// replica was told since: then later epochs have no mutation yet and begin after it.
+// noteEpoch notes that mutation seq was ordered under version v, which may be below the version
+// that the replica was told since: then later epochs have no mutation yet and begin after it.
 func (x *index) noteEpoch(v dfs.Version, seq dfs.Seq) {
 	i, found := slices.BinarySearchFunc(x.epochs, v, func(e Epoch, v dfs.Version) int {
 		switch {
@@ -144,15 +146,16 @@ func (x *index) noteEpoch(v dfs.Version, seq dfs.Seq) {
 	}
 }
 
-// settleEpochs lets epochs without mutations begin after the last one, also when mutations that moved them up
-// were dropped later in the log.
+// settleEpochs lets epochs without mutations begin after the last one, also when mutations that
+// moved them up were dropped later in the log.
 func (x *index) settleEpochs() {
 	for j := range x.epochs {
 		x.epochs[j].First = min(x.epochs[j].First, x.lastSeq+1)
 	}
 }
 
-// lastMutationVersion returns the version under which the last mutation was ordered, 0 when there is none.
+// lastMutationVersion returns the version under which the last mutation was ordered, 0 when there
+// is none.
 func (x *index) lastMutationVersion() dfs.Version {
 	for i := len(x.epochs) - 1; i >= 0; i-- {
 		if x.epochs[i].First <= x.lastSeq {
@@ -244,7 +247,8 @@ func (x *index) encodeBase() []byte {
 	var e encoder
 	base := *x
 	base.baseSeq, base.committed, base.committedLength = x.lastSeq, x.lastSeq, x.length
-	// Epochs that ended before the base cannot end a common prefix that a tail could be copied after.
+	// Epochs that ended before the base cannot end a common prefix that a tail could be copied
+	// after.
 	for len(base.epochs) > 1 && base.epochs[1].First <= base.baseSeq {
 		base.epochs = base.epochs[1:]
 	}
@@ -304,8 +308,8 @@ func (x *index) encodeFooter() (payload []byte, ok bool) {
 	return e.b, len(e.b) <= maxFooter
 }
 
-// decodeFooter restores the index of a log that ends at t.end. The error wraps ErrCorrupt; then the log must
-// be scanned.
+// decodeFooter restores the index of a log that ends at t.end. The error wraps ErrCorrupt; then the
+// log must be scanned.
 func decodeFooter(payload []byte, t *trailer) (*index, error) {
 	d := decoder{b: payload}
 	x := &index{end: t.end, chain: t.chain, synced: t.end, dirtyEnd: t.end}
@@ -396,8 +400,8 @@ func (d *decoder) off() int64 {
 	return int64(v)
 }
 
-// count reads how many items follow, each at least size bytes long and at most limit of them, so that a
-// loop over them allocates no more than the input justifies.
+// count reads how many items follow, each at least size bytes long and at most limit of them, so
+// that a loop over them allocates no more than the input justifies.
 func (d *decoder) count(size, limit int) int {
 	n := d.u32()
 	if int64(n) > int64(limit) || int64(n)*int64(size) > int64(len(d.b)) {

@@ -14,7 +14,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestLives lets processes follow one another on a disk, each of which does anything until an operation fails, or it is killed, or the power goes. Some find the disk full for a moment.
+// TestLives lets processes follow one another on a disk, each of which does anything until an
+// operation fails, or it is killed, or the power goes. Some find the disk full for a moment.
 func TestLives(t *testing.T) {
 	for seed := range uint64(100) {
 		fsys := formattedDisk(t)
@@ -104,7 +105,8 @@ func (l *lives) step(full bool) {
 	}
 }
 
-// refused checks that a call which found the disk full has changed nothing, or has done all it was to do.
+// refused checks that a call which found the disk full has changed nothing, or has done all it was
+// to do.
 func (l *lives) refused(label string) {
 	l.err = nil
 	must(l.t, l.s.disks[0].packs.sweep()) // which had found no room, either

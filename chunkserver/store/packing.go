@@ -23,8 +23,9 @@ const (
 	packRests = 64
 )
 
-// PackIdle moves the logs of small replicas to packs that nobody has used since the call before, if a disk has at least Options.PackLeast of them. It waits for the disks, and rests for as
-// long as it works. Calls must not overlap.
+// PackIdle moves the logs of small replicas to packs that nobody has used since the call before, if
+// a disk has at least Options.PackLeast of them. It waits for the disks, and rests for as long as
+// it works. Calls must not overlap.
 func (s *Store) PackIdle(ctx context.Context) {
 	s.mu.Lock()
 	if s.closed {
@@ -53,7 +54,8 @@ func (s *Store) PackIdle(ctx context.Context) {
 	}
 }
 
-// takeIdle returns a disk's small replicas that have files of their own and were not used since the call before, in the order in which their chunks were made: those are likely to go together.
+// takeIdle returns a disk's small replicas that have files of their own and were not used since the
+// call before, in the order in which their chunks were made: those are likely to go together.
 func (s *Store) takeIdle(d *disk) []*Replica {
 	var idle []*Replica
 	s.mu.Lock()
@@ -71,7 +73,8 @@ func (s *Store) takeIdle(d *disk) []*Replica {
 	return idle
 }
 
-// pack moves the first n of the replicas to a pack, as many as there is room for, but for those that are in use.
+// pack moves the first n of the replicas to a pack, as many as there is room for, but for those
+// that are in use.
 func (p *packs) pack(ctx context.Context, idle []*Replica) (n int, err error) {
 	d := p.d
 	free, err := d.freeBeyond(d.kept() / 2) // packing gives room back
@@ -230,7 +233,8 @@ func (w *packWriter) add(r *Replica) error {
 	return nil
 }
 
-// publish makes the file a pack. Until moveTo all logs in it are to leave: the replicas have files of their own.
+// publish makes the file a pack. Until moveTo all logs in it are to leave: the replicas have files
+// of their own.
 func (w *packWriter) publish() error {
 	p, d, k := w.p, w.p.d, w.pack
 	if err := w.f.Sync(); err != nil { // most of it, while nobody waits
@@ -276,7 +280,8 @@ func (w *packWriter) publish() error {
 	return nil
 }
 
-// seal writes the tables and headers, and makes the file durable. It is ErrCorrupt when the next start would not find in it what was written.
+// seal writes the tables and headers, and makes the file durable. It is ErrCorrupt when the next
+// start would not find in it what was written.
 func (w *packWriter) seal(header, table []byte) error {
 	p, d, k := w.p, w.p.d, w.pack
 	_, err := w.f.WriteVAt([][]byte{header, table}, 0)
@@ -340,7 +345,8 @@ func (r *Replica) closeUnused() {
 	r.closeIdle()
 }
 
-// closedLog returns the whole file of a replica whose log is closed; nil when that cannot be had. buf is used if it is long enough.
+// closedLog returns the whole file of a replica whose log is closed; nil when that cannot be had.
+// buf is used if it is long enough.
 func (r *Replica) closedLog(buf []byte) []byte {
 	r.openMu.Lock()
 	defer r.openMu.Unlock()
@@ -364,7 +370,8 @@ func (r *Replica) closedLog(buf []byte) []byte {
 	return buf
 }
 
-// moveTo has the replica's log be the one in the pack, and removes the replica's file, unless somebody has opened that since it was copied.
+// moveTo has the replica's log be the one in the pack, and removes the replica's file, unless
+// somebody has opened that since it was copied.
 func (r *Replica) moveTo(p *packs, e *packed) error {
 	r.openMu.Lock()
 	defer r.openMu.Unlock()

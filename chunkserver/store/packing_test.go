@@ -71,7 +71,8 @@ func usedBytes(t testing.TB, fsys vfs.FS) int64 {
 	return capacity - free
 }
 
-// TestPackIdle: small replicas that nobody uses end up in one file, as long as there are enough, and stay what they are. What is deleted gives its room back.
+// TestPackIdle: small replicas that nobody uses end up in one file, as long as there are enough,
+// and stay what they are. What is deleted gives its room back.
 func TestPackIdle(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	layout := func() string {
@@ -135,7 +136,8 @@ func TestPackIdle(t *testing.T) {
 	}
 }
 
-// TestPackedAtRandom does anything to three replicas that go into packs and out of them; then the process is killed, and the power goes.
+// TestPackedAtRandom does anything to three replicas that go into packs and out of them; then the
+// process is killed, and the power goes.
 func TestPackedAtRandom(t *testing.T) {
 	for seed := range uint64(300) {
 		fsys := formattedDisk(t)
@@ -195,7 +197,8 @@ func (w *workload) anything(rng *rand.Rand, id dfs.ChunkID) {
 	}
 }
 
-// TestPackingWhileUsed packs without a pause while others read, change, delete and copy the replicas.
+// TestPackingWhileUsed packs without a pause while others read, change, delete and copy the
+// replicas.
 func TestPackingWhileUsed(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	opts := testOptions()
@@ -272,7 +275,8 @@ func TestPackingWhileUsed(t *testing.T) {
 	}
 }
 
-// TestNearlyFullDisk has many write, discard and read small replicas on a disk that is nearly full of garbage while they are packed. Nobody finds it full, and its books are right in the end.
+// TestNearlyFullDisk has many write, discard and read small replicas on a disk that is nearly full
+// of garbage while they are packed. Nobody finds it full, and its books are right in the end.
 func TestNearlyFullDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		mem := formatted(t, vfs.NewMem())
@@ -356,7 +360,8 @@ func (s *Store) checkBooks(t *testing.T) {
 	}
 }
 
-// TestGarbageInPacksMakesRoom: writes find the room of deleted chunks also where these lie among others.
+// TestGarbageInPacksMakesRoom: writes find the room of deleted chunks also where these lie among
+// others.
 func TestGarbageInPacksMakesRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())

@@ -19,8 +19,9 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Packs are files with the logs of many small replicas (docs/format/packs.md). A pack is written once, as a whole, and what leaves it is wiped. Where a replica has a file of its own as
-// well, that one counts.
+// Packs are files with the logs of many small replicas (docs/format/packs.md). A pack is written
+// once, as a whole, and what leaves it is wiped. Where a replica has a file of its own as well,
+// that one counts.
 
 const (
 	packsDir = "packs"
@@ -41,7 +42,8 @@ type packs struct {
 	d *disk
 
 	sweepMu sync.Mutex // held while logs are wiped, and while a pack gets its name
-	// unsure: replicas have files of their own beside logs in packs, and an earlier process may have died before those files were durable. Changed with sweepMu.
+	// unsure: replicas have files of their own beside logs in packs, and an earlier process may
+	// have died before those files were durable. Changed with sweepMu.
 	unsure bool
 
 	// PackIdle's.
@@ -99,7 +101,8 @@ func (h *packHeader) encode() []byte {
 	return binary.LittleEndian.AppendUint32(b, h.crc)
 }
 
-// decodePackHeader reads a header, which must be that of want but for the number of slots and the checksum.
+// decodePackHeader reads a header, which must be that of want but for the number of slots and the
+// checksum.
 func decodePackHeader(b []byte, want packHeader) (packHeader, error) {
 	want.slots = int(binary.LittleEndian.Uint32(b[12:]))
 	if string(want.encode()) != string(b) || want.size < int64(2*(packHeaderSize+want.slots*slotSize)) {
@@ -149,7 +152,8 @@ func (h *packHeader) goneCRC(e *packed) []byte {
 // slotAt is where the first table has a slot.
 func slotAt(slot int) int64 { return packHeaderSize + int64(slot)*slotSize }
 
-// readPack returns the logs that a pack has, and how many there are whose place is not known any more.
+// readPack returns the logs that a pack has, and how many there are whose place is not known any
+// more.
 func readPack(f vfs.File, want packHeader) (h packHeader, logs []*packed, lost int, err error) {
 	if want.size, err = f.Size(); err != nil {
 		return want, nil, 0, err
@@ -302,7 +306,8 @@ func (s *section) Close() error {
 	return s.File.Close()
 }
 
-// recoverPacked is recoverLog for a log in a pack. It was durable as a whole, so nothing about it is torn, and it is never written to.
+// recoverPacked is recoverLog for a log in a pack. It was durable as a whole, so nothing about it
+// is torn, and it is never written to.
 func recoverPacked(f vfs.File, e *packed, cluster dfs.ClusterID) (recovered, error) {
 	rec, err := recoverLog(f, cluster, e.id)
 	rec.tornAt = -1
@@ -318,7 +323,8 @@ func recoverPacked(f vfs.File, e *packed, cluster dfs.ClusterID) (recovered, err
 	return rec, nil
 }
 
-// leave notes that a pack has a log which is not needed there. What is held stays until purge, or until settle has said that it leaves.
+// leave notes that a pack has a log which is not needed there. What is held stays until purge, or
+// until settle has said that it leaves.
 func (p *packs) leave(e *packed, held bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -364,14 +370,16 @@ func (p *packs) leftLocked(e *packed) {
 	p.leavingBytes.Add(-e.size)
 }
 
-// has reports whether packs have earlier logs of a chunk. While they do, the replica's own file must not go: after a power loss one of them would take its place.
+// has reports whether packs have earlier logs of a chunk. While they do, the replica's own file
+// must not go: after a power loss one of them would take its place.
 func (p *packs) has(id dfs.ChunkID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.ContainsFunc(p.leaving[id], func(e *packed) bool { return !e.held })
 }
 
-// release ends that logs of a chunk are held. It returns how many are to be wiped, and whether somebody still reads one.
+// release ends that logs of a chunk are held. It returns how many are to be wiped, and whether
+// somebody still reads one.
 func (p *packs) release(id dfs.ChunkID) (n int, read bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -488,7 +496,8 @@ func (p *packs) wipe(k *pack, logs []*packed) error {
 	return d.judge("wipe logs in "+name, errors.Join(k.wipe(f, logs), f.Close()))
 }
 
-// wipe wipes logs. Each step is durable before the next, but for the last, which is repeated if it was lost: the logs are gone; their room is free; nothing is left to do.
+// wipe wipes logs. Each step is durable before the next, but for the last, which is repeated if it
+// was lost: the logs are gone; their room is free; nothing is left to do.
 func (k *pack) wipe(f vfs.File, logs []*packed) error {
 	for _, e := range logs {
 		if err := writeAt(f, k.goneCRC(e), slotAt(e.slot)+slotSize-4); err != nil {
@@ -512,7 +521,8 @@ func (k *pack) wipe(f vfs.File, logs []*packed) error {
 	return nil
 }
 
-// punch frees the room of logs that are gone, and of the blocks that they have shared with others that are gone.
+// punch frees the room of logs that are gone, and of the blocks that they have shared with others
+// that are gone.
 func (k *pack) punch(f vfs.File, logs []*packed) error {
 	for _, e := range logs {
 		k.live[e.slot] = nil
@@ -558,7 +568,8 @@ func writeAt(f vfs.File, b []byte, off int64) error {
 	return err
 }
 
-// punch is File.Punch, or writes zeros where there is none: the disk was copied to another file system.
+// punch is File.Punch, or writes zeros where there is none: the disk was copied to another file
+// system.
 func punch(f vfs.File, off, n int64) error {
 	err := f.Punch(off, n)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -567,7 +578,8 @@ func punch(f vfs.File, off, n int64) error {
 	return err
 }
 
-// unpackLocked gives a replica whose log is in a pack a file of its own, with the same log, durably; appendMu is held.
+// unpackLocked gives a replica whose log is in a pack a file of its own, with the same log,
+// durably; appendMu is held.
 func (st *openLog) unpackLocked() error {
 	if st.r.packed.Load() == nil {
 		return nil
@@ -625,7 +637,8 @@ func (st *openLog) copyOut() error {
 	return nil
 }
 
-// Rests reports whether the log is in a pack, so that the next change takes a while: the replica gets a file of its own first.
+// Rests reports whether the log is in a pack, so that the next change takes a while: the replica
+// gets a file of its own first.
 func (r *Replica) Rests() bool { return r.packed.Load() != nil }
 
 // leavePack notes that the replica has a file of its own, which is durable; appendMu is held.

@@ -28,7 +28,8 @@ func waitPins(t *testing.T, r *Replica, n int) {
 	t.Fatal("the calls have not begun")
 }
 
-// A damaged table may name a log that was wiped. Two calls that open it at a time find none, and the other replicas of the pack are still there.
+// A damaged table may name a log that was wiped. Two calls that open it at a time find none, and
+// the other replicas of the pack are still there.
 func TestWipedLogOpenedTwice(t *testing.T) {
 	fsys := formattedDisk(t)
 	s := openStore(t, fsys, testOptions())
@@ -61,7 +62,8 @@ func TestWipedLogOpenedTwice(t *testing.T) {
 	wantSmall(t, s, 2, 3000)
 }
 
-// A process dies after a replica that leaves its pack got its file, and before the name is durable. What the next process syncs is there after a power loss, and not the log in the pack.
+// A process dies after a replica that leaves its pack got its file, and before the name is durable.
+// What the next process syncs is there after a power loss, and not the log in the pack.
 func TestSyncAfterKilledWhileLeavingPack(t *testing.T) {
 	fsys := formattedDisk(t)
 	in := vfs.NewInject(fsys)
@@ -83,7 +85,8 @@ func TestSyncAfterKilledWhileLeavingPack(t *testing.T) {
 	}
 }
 
-// A replica is deleted from a pack, and a copy of the chunk arrives on another disk. After a power loss that one is found.
+// A replica is deleted from a pack, and a copy of the chunk arrives on another disk. After a power
+// loss that one is found.
 func TestWipedLogHidesNoReplica(t *testing.T) {
 	a := Disk{Name: "/a", FS: formattedDisk(t)}
 	b := Disk{Name: "/b", FS: vfs.NewCrashable()}
@@ -110,7 +113,8 @@ func TestWipedLogHidesNoReplica(t *testing.T) {
 	wantSmall(t, s, 1, 3000)
 }
 
-// A log in a pack whose base and index are damaged is one corrupt replica, and no reason to write to the pack.
+// A log in a pack whose base and index are damaged is one corrupt replica, and no reason to write
+// to the pack.
 func TestDamagedBaseInPack(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	s := openStore(t, fsys, testOptions())
@@ -137,7 +141,8 @@ func TestDamagedBaseInPack(t *testing.T) {
 	}
 }
 
-// Who has no file descriptor left for the identity, when a disk gets its first pack, tries again later.
+// Who has no file descriptor left for the identity, when a disk gets its first pack, tries again
+// later.
 func TestNoDescriptorForIdentity(t *testing.T) {
 	in := vfs.NewInject(formatted(t, vfs.NewMem()))
 	s := openStore(t, in, testOptions())
@@ -152,7 +157,8 @@ func TestNoDescriptorForIdentity(t *testing.T) {
 	}
 }
 
-// The same where the files of replicas must be synced one by one before their logs in packs are wiped.
+// The same where the files of replicas must be synced one by one before their logs in packs are
+// wiped.
 func TestNoDescriptorForSync(t *testing.T) {
 	fsys := formattedDisk(t)
 	s := openStore(t, fsys, testOptions())
@@ -211,7 +217,8 @@ func TestDeletedWhilePackedFreesRoom(t *testing.T) {
 	}
 }
 
-// A disk that was away has an old replica in a pack, which is left alone. When the chunk gets another replica on that disk, and that is deleted, the old one must not come back.
+// A disk that was away has an old replica in a pack, which is left alone. When the chunk gets
+// another replica on that disk, and that is deleted, the old one must not come back.
 func TestForgottenLogStaysAway(t *testing.T) {
 	a, b := twoDisks(t)
 	s := disks(t, b)
@@ -274,7 +281,8 @@ func TestOneBadFileWhilePacking(t *testing.T) {
 	}
 }
 
-// A replica in a pack with a sector that cannot be read takes changes as one with a file of its own does: overwriting what is damaged may be the only way to make the chunk whole.
+// A replica in a pack with a sector that cannot be read takes changes as one with a file of its own
+// does: overwriting what is damaged may be the only way to make the chunk whole.
 func TestUnreadableSectorInPack(t *testing.T) {
 	for _, packed := range []bool{false, true} {
 		in := vfs.NewInject(formatted(t, vfs.NewMem()))
@@ -305,7 +313,8 @@ func TestUnreadableSectorInPack(t *testing.T) {
 	}
 }
 
-// Many replicas that leave their packs, one after the other, use the room that the first have left behind.
+// Many replicas that leave their packs, one after the other, use the room that the first have left
+// behind.
 func TestLeavingPacksOnFullDisk(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	mem.SetCapacity(24 * dfs.MiB)
@@ -354,7 +363,8 @@ func TestCloseWaitsForPacking(t *testing.T) {
 	}
 }
 
-// A write that finds the disk full of garbage in packs, and the process without a file descriptor for wiping it, is not told that the disk has failed.
+// A write that finds the disk full of garbage in packs, and the process without a file descriptor
+// for wiping it, is not told that the disk has failed.
 func TestNoDescriptorForRoom(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	mem.SetCapacity(12 * dfs.MiB)
@@ -395,7 +405,8 @@ func TestNoDescriptorForRoom(t *testing.T) {
 	}
 }
 
-// A sector that has become zeros at the beginning of a log is damage, in a pack as elsewhere. The log does not pass for a wiped one, and its other bytes stay.
+// A sector that has become zeros at the beginning of a log is damage, in a pack as elsewhere. The
+// log does not pass for a wiped one, and its other bytes stay.
 func TestZeroedSectorInPack(t *testing.T) {
 	for _, packed := range []bool{false, true} {
 		mem := formatted(t, vfs.NewMem())
@@ -468,7 +479,9 @@ func TestDeletedWhilePackIsNamed(t *testing.T) {
 	}
 }
 
-// File systems that find their place only when they write out (Btrfs, ZFS, thin volumes) may say at a sync that the disk is full. While a log is copied into a pack or out of it that costs nothing, since it still is where it was.
+// File systems that find their place only when they write out (Btrfs, ZFS, thin volumes) may say at
+// a sync that the disk is full. While a log is copied into a pack or out of it that costs nothing,
+// since it still is where it was.
 func TestFullDiskAtSync(t *testing.T) {
 	for _, name := range []string{packFile(1) + newSuffix, chunkFile(1) + newSuffix} {
 		in := vfs.NewInject(formatted(t, vfs.NewMem()))
@@ -486,7 +499,8 @@ func TestFullDiskAtSync(t *testing.T) {
 	}
 }
 
-// Logs that were closed without an index, because the disk was full, are packed once there is room again.
+// Logs that were closed without an index, because the disk was full, are packed once there is room
+// again.
 func TestPackedAfterFullDisk(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	in := vfs.NewInject(mem)

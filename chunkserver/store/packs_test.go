@@ -87,7 +87,8 @@ func TestGoldenPack(t *testing.T) {
 	golden(t, "pack.hex", []byte(hex.Dump(b)))
 }
 
-// TestDeletedWhilePacked deletes a replica at each step of packing it, and cuts the power at once or later.
+// TestDeletedWhilePacked deletes a replica at each step of packing it, and cuts the power at once
+// or later.
 func TestDeletedWhilePacked(t *testing.T) {
 	for step := 0; ; step++ {
 		disk := formattedDisk(t)
@@ -132,7 +133,8 @@ func TestDeletedWhilePacked(t *testing.T) {
 	}
 }
 
-// A deletion that the power cuts short leaves the replica as it was, or none, but not the one that was in a pack.
+// A deletion that the power cuts short leaves the replica as it was, or none, but not the one that
+// was in a pack.
 func TestDeletionCutShort(t *testing.T) {
 	for _, garbage := range []bool{false, true} {
 		bubble.Test(t, func(t *testing.T) {
@@ -162,7 +164,8 @@ func TestDeletionCutShort(t *testing.T) {
 	}
 }
 
-// killedWhileLeaving has a process die when the first replica, which leaves its pack, has a file, and before the name of that is durable.
+// killedWhileLeaving has a process die when the first replica, which leaves its pack, has a file,
+// and before the name of that is durable.
 func killedWhileLeaving(t *testing.T, s *Store, fsys *vfs.Crashable, in *vfs.Inject) *vfs.Crashable {
 	t.Helper()
 	must(t, fsys.SyncDir(chunkDir(1))) // as the kernel does sooner or later
@@ -174,7 +177,8 @@ func killedWhileLeaving(t *testing.T, s *Store, fsys *vfs.Crashable, in *vfs.Inj
 	return fsys.Kill()
 }
 
-// A process dies when a replica that leaves its pack has its file, whose name is not durable yet. The next process must not wipe the log in the pack before it is.
+// A process dies when a replica that leaves its pack has its file, whose name is not durable yet.
+// The next process must not wipe the log in the pack before it is.
 func TestKilledWhileLeavingPack(t *testing.T) {
 	for _, syncfs := range []bool{true, false} {
 		fsys := formattedDisk(t)
@@ -258,7 +262,8 @@ func TestLostWrites(t *testing.T) {
 	}
 }
 
-// A disk that was away for a while comes back with an old replica. The newer one, in a pack of another disk, must still be there once the old one is not.
+// A disk that was away for a while comes back with an old replica. The newer one, in a pack of
+// another disk, must still be there once the old one is not.
 func TestPackedSecondReplica(t *testing.T) {
 	a, b := twoDisks(t)
 	s := disks(t, a)
@@ -382,7 +387,8 @@ func TestUnreadableTable(t *testing.T) {
 	}
 }
 
-// A replica with a damaged block can be written to in a pack as elsewhere: that may be what makes it whole.
+// A replica with a damaged block can be written to in a pack as elsewhere: that may be what makes
+// it whole.
 func TestWriteOverDamageInPack(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	s := openStore(t, mem, testOptions())
@@ -428,7 +434,8 @@ func TestPackedAfterKill(t *testing.T) {
 	}
 }
 
-// Who reads a log in a pack reads on when its replica is changed or deleted, and the room is free once he is done.
+// Who reads a log in a pack reads on when its replica is changed or deleted, and the room is free
+// once he is done.
 func TestReadWhileLeavingPack(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		mem := formatted(t, vfs.NewMem())
@@ -461,7 +468,8 @@ func TestReadWhileLeavingPack(t *testing.T) {
 	}
 }
 
-// On a file system that cannot free parts of a file, replicas keep files of their own. A disk that was copied there works.
+// On a file system that cannot free parts of a file, replicas keep files of their own. A disk that
+// was copied there works.
 func TestWithoutPunch(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	s := openStore(t, mem, testOptions())

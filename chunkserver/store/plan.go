@@ -9,24 +9,26 @@ import (
 	"dfs/internal/vfs"
 )
 
-// MaxPlanExtents bounds the extents of one Plan: more, and reading them is no longer cheap for anybody.
+// MaxPlanExtents bounds the extents of one Plan: more, and reading them is no longer cheap for
+// anybody.
 const MaxPlanExtents = 1024
 
-// Plan tells where the bytes of a range of the chunk lie in the log, for a reader that has the file open itself. What no extent covers is zero. The places keep
-// their bytes for as long as the file exists, since a log only grows, but for a tail that was never acknowledged; the checksums tell.
+// Plan tells where the bytes of a range of the chunk lie in the log, for a reader that has the file
+// open itself. What no extent covers is zero. The places keep their bytes for as long as the file
+// exists, since a log only grows, but for a tail that was never acknowledged; the checksums tell.
 type Plan struct {
 	Seen
 	// Log names the log file: OpenDirect takes it.
 	Log uint64
-	// Len is how many bytes from the offset asked for the plan covers: fewer than asked for where the chunk ends, or where MaxPlanExtents is
-	// reached.
+	// Len is how many bytes from the offset asked for the plan covers: fewer than asked for where
+	// the chunk ends, or where MaxPlanExtents is reached.
 	Len int64
 	// Extents are in ascending order and do not overlap.
 	Extents []PlanExtent
 }
 
-// PlanExtent says that bytes [Off, End) of the chunk are in the log. They are verified with the pieces they are in, [Start, Stop), whose first byte
-// is at LogOff.
+// PlanExtent says that bytes [Off, End) of the chunk are in the log. They are verified with the
+// pieces they are in, [Start, Stop), whose first byte is at LogOff.
 type PlanExtent struct {
 	Off, End    int64    // in the chunk
 	Start, Stop int64    // in the chunk; contains [Off, End)
@@ -34,8 +36,10 @@ type PlanExtent struct {
 	CRCs        []uint32 // of the pieces of [Start, Stop) cut at block boundaries; not to be changed
 }
 
-// Plan returns where up to n bytes of the chunk at offset off lie, cut at the chunk's length, with all mutations in the log applied. Nothing is read.
-// ErrUnsupported: the disk's files cannot be handed to another process. Else errors as those of ReadAt, but for bytes that fail their checksum.
+// Plan returns where up to n bytes of the chunk at offset off lie, cut at the chunk's length, with
+// all mutations in the log applied. Nothing is read. ErrUnsupported: the disk's files cannot be
+// handed to another process. Else errors as those of ReadAt, but for bytes that fail their
+// checksum.
 func (r *Replica) Plan(off, n int64) (*Plan, error) {
 	if !dfs.CheckRange(off, n, dfs.MaxChunkSize) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunk %v: plan of %d+%d", r.id, off, n)
@@ -107,8 +111,9 @@ func (r *Replica) log() ([]byte, error) {
 	return b, readFull(st.log.f, b, 0)
 }
 
-// OpenDirect opens the replica's log, if it still is the one that a Plan named, for reading by another process. The caller closes it. ErrNotExist: the log
-// was replaced or deleted. ErrUnsupported as for Plan; ErrBusy, ErrDiskFailed when it cannot be opened.
+// OpenDirect opens the replica's log, if it still is the one that a Plan named, for reading by
+// another process. The caller closes it. ErrNotExist: the log was replaced or deleted.
+// ErrUnsupported as for Plan; ErrBusy, ErrDiskFailed when it cannot be opened.
 func (r *Replica) OpenDirect(log uint64) (*os.File, error) {
 	d, name := r.onDisk(), chunkFile(r.id)
 	direct, ok := d.FS.(vfs.Direct)

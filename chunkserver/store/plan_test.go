@@ -137,7 +137,8 @@ func TestPlanIsBounded(t *testing.T) {
 	wantPlan(t, r, p.Len, dfs.MiB, model)
 }
 
-// TestOpenDirect: a log that was replaced or deleted is not handed out under its old name, and one that is open keeps its bytes.
+// TestOpenDirect: a log that was replaced or deleted is not handed out under its old name, and one
+// that is open keeps its bytes.
 func TestOpenDirect(t *testing.T) {
 	s := openStore(t, osDisk(t), testOptions())
 	r, err := s.Create(testChunk, 5)
@@ -171,7 +172,8 @@ func TestOpenDirect(t *testing.T) {
 	wantErr(t, err, dfserr.ErrNotExist)
 }
 
-// TestPlanInRoom: who opened the log before it had room reads what has been written into that since, also after what was left of it has been cut off.
+// TestPlanInRoom: who opened the log before it had room reads what has been written into that
+// since, also after what was left of it has been cut off.
 func TestPlanInRoom(t *testing.T) {
 	s := openStore(t, osDisk(t), testOptions())
 	r, err := s.Create(testChunk, 5)
@@ -199,7 +201,8 @@ func TestPlanInRoom(t *testing.T) {
 	}
 }
 
-// TestNoPlan: where files cannot be handed out there are no plans, whatever the disk; and bad ranges have none.
+// TestNoPlan: where files cannot be handed out there are no plans, whatever the disk; and bad
+// ranges have none.
 func TestNoPlan(t *testing.T) {
 	for name, fsys := range map[string]vfs.FS{"mem": formatted(t, vfs.NewMem()), "inject": vfs.NewInject(osDisk(t))} {
 		t.Run(name, func(t *testing.T) {

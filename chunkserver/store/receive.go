@@ -9,8 +9,9 @@ import (
 	"dfs/internal/planted"
 )
 
-// Receiver is the receiving side of a copy. A whole copy is written under a temporary name and becomes the
-// replica in Commit; a tail is appended to the replica as it arrives. Not safe for concurrent use.
+// Receiver is the receiving side of a copy. A whole copy is written under a temporary name and
+// becomes the replica in Commit; a tail is appended to the replica as it arrives. Not safe for
+// concurrent use.
 type Receiver struct {
 	s     *Store
 	id    dfs.ChunkID
@@ -73,8 +74,8 @@ func (s *Store) Receive(id dfs.ChunkID, opts ReceiveOptions) (*Receiver, error) 
 	return rc, nil
 }
 
-// Write takes the next bytes of the stream, cut anywhere. It keeps none of p. ErrCorrupt when they fail a
-// checksum or do not follow what came before; after any error the copy can only be aborted.
+// Write takes the next bytes of the stream, cut anywhere. It keeps none of p. ErrCorrupt when they
+// fail a checksum or do not follow what came before; after any error the copy can only be aborted.
 func (rc *Receiver) Write(p []byte) (int, error) {
 	if rc.err == nil && rc.done {
 		rc.err = dfserr.Errorf(dfserr.ErrClosed, "copy of chunk %v", rc.id)
@@ -174,8 +175,8 @@ func (rc *Receiver) record(rec *record, payload []byte) error {
 	return err
 }
 
-// appendTail appends a mutation, which may be of an earlier version than the replica was told, unless the
-// replica has it already.
+// appendTail appends a mutation, which may be of an earlier version than the replica was told,
+// unless the replica has it already.
 func (rc *Receiver) appendTail(rec *record, payload []byte) error {
 	st, err := rc.r.pin()
 	if err != nil {
@@ -200,10 +201,10 @@ func (rc *Receiver) appendTail(rec *record, payload []byte) error {
 	return st.appendMutation(rec, data)
 }
 
-// Commit ends the copy: the stream must have come to its end (else ErrCorrupt), and the replica is durable and
-// visible afterwards. It keeps the higher of its own version and the stream's. ErrStaleVersion when a whole
-// copy would replace mutations of a version that the copied log has not reached. On an error a whole copy is
-// gone, of a tail there is what arrived.
+// Commit ends the copy: the stream must have come to its end (else ErrCorrupt), and the replica is
+// durable and visible afterwards. It keeps the higher of its own version and the stream's.
+// ErrStaleVersion when a whole copy would replace mutations of a version that the copied log has
+// not reached. On an error a whole copy is gone, of a tail there is what arrived.
 func (rc *Receiver) Commit() (*Replica, error) {
 	if rc.err == nil && rc.done {
 		rc.err = dfserr.Errorf(dfserr.ErrClosed, "copy of chunk %v", rc.id)

@@ -19,19 +19,20 @@ type recovered struct {
 	footer bool
 	// tornAt is where the torn tail begins that must be cut off before writing, -1 for none.
 	tornAt int64
-	// room says that the torn tail is all zero: the log was given room, and nothing that was appended is missing as far as one can tell.
+	// room says that the torn tail is all zero: the log was given room, and nothing that was
+	// appended is missing as far as one can tell.
 	room bool
-	// corrupt is why the log as a whole cannot be trusted, nil when it can. x then describes what comes before
-	// the damage.
+	// corrupt is why the log as a whole cannot be trusted, nil when it can. x then describes what
+	// comes before the damage.
 	corrupt error
 }
 
 // errNeverDurable is returned by recoverLog for a file whose creation never became durable.
 var errNeverDurable = errors.New("the log's creation was not completed")
 
-// recoverLog opens a log: from its index footer, or by walking over its records. It changes nothing. Errors
-// say that the disk cannot be read (ErrDiskFailed), that the format is a newer one (ErrFormat), or
-// errNeverDurable; damage is reported in the result.
+// recoverLog opens a log: from its index footer, or by walking over its records. It changes
+// nothing. Errors say that the disk cannot be read (ErrDiskFailed), that the format is a newer one
+// (ErrFormat), or errNeverDurable; damage is reported in the result.
 func recoverLog(f vfs.File, cluster dfs.ClusterID, id dfs.ChunkID) (rec recovered, err error) {
 	size, err := f.Size()
 	if err != nil {
@@ -123,8 +124,8 @@ func (rec *recovered) scan(size int64, t *trailer, haveTrailer bool) error {
 			rec.corrupt = dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: log is damaged at %d (%v), before %d up to where it was durable", l.head.chunk, end, stuck, synced)
 		}
 	}
-	// The tail that may not have been durable must hold what it says; from the first record that does not on,
-	// it is torn.
+	// The tail that may not have been durable must hold what it says; from the first record that
+	// does not on, it is torn.
 	var buf []byte
 	for i := range all {
 		r := &all[i]
@@ -167,8 +168,8 @@ func (rec *recovered) scan(size int64, t *trailer, haveTrailer bool) error {
 
 func allZero(b []byte) bool { return len(bytes.Trim(b, "\x00")) == 0 }
 
-// claimsDurable looks, in a log without a header, for anything that can only have been written after a
-// successful sync: a record with a synced mark, or the trailer of a footer.
+// claimsDurable looks, in a log without a header, for anything that can only have been written
+// after a successful sync: a record with a synced mark, or the trailer of a footer.
 func claimsDurable(f vfs.File, size int64) (bool, error) {
 	const step = 1 * dfs.MiB
 	buf := make([]byte, min(step+recordHeaderSize, size))

@@ -14,10 +14,10 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Replica is one replica of a chunk. Safe for concurrent use. Every method may find that the log must be
-// opened first, and then returns what that found: ErrDiskFailed when it cannot be read, ErrFormat when a newer
-// program wrote it, ErrNotExist when the replica was deleted or its creation never became durable, ErrClosed
-// when the store is closed.
+// Replica is one replica of a chunk. Safe for concurrent use. Every method may find that the log
+// must be opened first, and then returns what that found: ErrDiskFailed when it cannot be read,
+// ErrFormat when a newer program wrote it, ErrNotExist when the replica was deleted or its creation
+// never became durable, ErrClosed when the store is closed.
 type Replica struct {
 	s  *Store
 	id dfs.ChunkID
@@ -30,7 +30,8 @@ type Replica struct {
 	// log was not opened since the start.
 	overwritten atomic.Int64
 
-	// packed is where a pack has the log; nil: it has a file of its own. Changed with openMu while the log is closed, else with appendMu.
+	// packed is where a pack has the log; nil: it has a file of its own. Changed with openMu while
+	// the log is closed, else with appendMu.
 	packed atomic.Pointer[packed]
 
 	openMu sync.Mutex // serialises opening and closing the log
@@ -60,7 +61,9 @@ func (r *Replica) ID() dfs.ChunkID { return r.id }
 // Disk returns the name of the disk that the replica is on.
 func (r *Replica) Disk() string { return r.disk.Name }
 
-// NoteInStep notes that the log has everything that was acknowledged under configuration v, and will have: whoever orders mutations gives them to this replica, or the configuration becomes another.
+// NoteInStep notes that the log has everything that was acknowledged under configuration v, and
+// will have: whoever orders mutations gives them to this replica, or the configuration becomes
+// another.
 func (r *Replica) NoteInStep(v dfs.Version) { r.inStep.Store(uint64(v)) }
 
 // InStep returns the configuration that was noted last by this process, 0 for none.
@@ -71,9 +74,9 @@ func (r *Replica) setBytes(n int64) { r.disk.used.Add(n - r.bytes.Swap(n)) }
 
 // openLog is a replica whose log is open.
 //
-// Locks, in order: Replica.openMu, syncMu, appendMu, mu, Store.mu. x is changed only with appendMu and mu
-// both held, except for x.committed and x.pending, for which mu is enough; so holding either makes the rest
-// readable.
+// Locks, in order: Replica.openMu, syncMu, appendMu, mu, Store.mu. x is changed only with appendMu
+// and mu both held, except for x.committed and x.pending, for which mu is enough; so holding either
+// makes the rest readable.
 type openLog struct {
 	r *Replica
 
@@ -173,8 +176,8 @@ func (s *Store) opened(r *Replica) bool {
 // earlyBatch is how many replicas are closed at a time in the background.
 const earlyBatch = 256
 
-// evict closes replicas that nobody uses while more than MaxOpen are open. That makes the caller wait for the disk, so when it is about to come to that some are closed
-// in the background.
+// evict closes replicas that nobody uses while more than MaxOpen are open. That makes the caller
+// wait for the disk, so when it is about to come to that some are closed in the background.
 func (s *Store) evict() {
 	for {
 		s.mu.Lock()
@@ -192,7 +195,8 @@ func (s *Store) evict() {
 	}
 }
 
-// closeEarly closes replicas that nobody uses until no more than limit are open, many at a time, so that they are synced together.
+// closeEarly closes replicas that nobody uses until no more than limit are open, many at a time, so
+// that they are synced together.
 func (s *Store) closeEarly(limit int) {
 	defer s.wg.Done()
 	for {
@@ -223,8 +227,8 @@ func (s *Store) closeEarly(limit int) {
 	}
 }
 
-// victimLocked takes a replica that was not used lately off the list of open ones and pins it; nil when no more than limit
-// are open or all are in use.
+// victimLocked takes a replica that was not used lately off the list of open ones and pins it; nil
+// when no more than limit are open or all are in use.
 func (s *Store) victimLocked(limit int) *Replica {
 	if s.closed || len(s.open) <= limit {
 		return nil
@@ -344,7 +348,8 @@ func (r *Replica) openLocked() (*openLog, error) {
 	return st, nil
 }
 
-// removeUnborn removes a log whose creation a crash has undone, or whose removal from a pack it has cut short.
+// removeUnborn removes a log whose creation a crash has undone, or whose removal from a pack it has
+// cut short.
 func (r *Replica) removeUnborn(cause error) error {
 	if r.disk.failed() == nil {
 		if err := r.removeLog(); err != nil {
@@ -356,8 +361,9 @@ func (r *Replica) removeUnborn(cause error) error {
 	return dfserr.Errorf(dfserr.ErrNotExist, "replica of chunk %v: %v", r.id, cause)
 }
 
-// shutdown closes the log. With clean set it first makes the log durable, unless it is damaged, and writes an index footer, so that
-// the next opening need not walk over the log. Calls under way fail with why.
+// shutdown closes the log. With clean set it first makes the log durable, unless it is damaged, and
+// writes an index footer, so that the next opening need not walk over the log. Calls under way fail
+// with why.
 func (st *openLog) shutdown(clean bool, why error) error {
 	st.syncMu.Lock()
 	defer st.syncMu.Unlock()
@@ -388,7 +394,8 @@ func (st *openLog) shutdownLocked(why error) {
 	}
 }
 
-// writeFooterLocked makes the log durable and puts an index footer after it; syncMu and appendMu are held.
+// writeFooterLocked makes the log durable and puts an index footer after it; syncMu and appendMu
+// are held.
 func (st *openLog) writeFooterLocked() error {
 	d, x := st.r.disk, st.x
 	if st.footer {
@@ -450,8 +457,8 @@ func (st *openLog) syncDirLocked() error {
 
 func isNoSpace(err error) bool { return vfs.IsNoSpace(err) }
 
-// writeFailed judges a failed write after an attempt to undo it: a full disk is ErrNoSpace as long as
-// the undoing worked, anything else condemns the disk.
+// writeFailed judges a failed write after an attempt to undo it: a full disk is ErrNoSpace as long
+// as the undoing worked, anything else condemns the disk.
 func (d *disk) writeFailed(what string, err, undo error) error {
 	d.mu.Lock()
 	d.credit = 0
@@ -462,7 +469,8 @@ func (d *disk) writeFailed(what string, err, undo error) error {
 	return d.condemn(what, errors.Join(err, undo))
 }
 
-// usable returns why the log can neither be read nor written, nil when it can; mu or appendMu is held.
+// usable returns why the log can neither be read nor written, nil when it can; mu or appendMu is
+// held.
 func (st *openLog) usable() error { return st.ended }
 
 // sound is usable, and refuses a log that cannot be trusted as a whole.
@@ -520,8 +528,9 @@ func (r *Replica) State() (State, error) {
 	return state, nil
 }
 
-// LookupRequest tells whether a writer's request is in the log, and where it went: the offset in the chunk and
-// the seq. ErrDuplicate when the request is so old (WriterWindow) that it is no longer known.
+// LookupRequest tells whether a writer's request is in the log, and where it went: the offset in
+// the chunk and the seq. ErrDuplicate when the request is so old (WriterWindow) that it is no
+// longer known.
 func (r *Replica) LookupRequest(writer, request uint64) (off int64, seq dfs.Seq, found bool, err error) {
 	st, err := r.pin()
 	if err != nil {
@@ -553,8 +562,8 @@ func (r *Replica) Lacks(writer, request uint64) bool {
 	return st.soundLocked() == nil && st.x.writers.lacks(writer, request)
 }
 
-// SetCommitted notes that every replica of the configuration has the mutations up to seq. Lower than what is
-// known, or beyond the log's end, it has no or only partial effect.
+// SetCommitted notes that every replica of the configuration has the mutations up to seq. Lower
+// than what is known, or beyond the log's end, it has no or only partial effect.
 func (r *Replica) SetCommitted(seq dfs.Seq) error {
 	st, err := r.pin()
 	if err != nil {
@@ -571,9 +580,9 @@ func (r *Replica) SetCommitted(seq dfs.Seq) error {
 	return nil
 }
 
-// DirtyUpTo returns the highest mutation that changes a byte of [off, off+n) of the chunk and is not known to
-// be committed, 0 when there is none. A read that must not see uncommitted bytes uses ReadResult.DirtyUpTo,
-// which belongs to the same instant as the bytes.
+// DirtyUpTo returns the highest mutation that changes a byte of [off, off+n) of the chunk and is
+// not known to be committed, 0 when there is none. A read that must not see uncommitted bytes uses
+// ReadResult.DirtyUpTo, which belongs to the same instant as the bytes.
 func (r *Replica) DirtyUpTo(off, n int64) (dfs.Seq, error) {
 	st, err := r.pin()
 	if err != nil {

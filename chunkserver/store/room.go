@@ -8,22 +8,26 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A log that is synced after every little append, as that of a database is, gets room: zeros behind its end, which the next records overwrite. An fdatasync
-// then writes the records and nothing else. When a log grows with each record, it also writes how long the file is and where its blocks are, one after the
-// other (docs/adr/0023-room.md). To recovery, room is a torn tail of which nothing has arrived.
+// A log that is synced after every little append, as that of a database is, gets room: zeros behind
+// its end, which the next records overwrite. An fdatasync then writes the records and nothing else.
+// When a log grows with each record, it also writes how long the file is and where its blocks are,
+// one after the other (docs/adr/0023-room.md). To recovery, room is a torn tail of which nothing
+// has arrived.
 
 const (
 	// roomSyncs is how many little syncs in an unbroken row it takes.
 	roomSyncs = 4
 	// littleSync is how many bytes of the log a little sync makes durable at most.
 	littleSync = 64 * dfs.KiB
-	// maxRoom is how much room a log has at most, give or take a page; it never has more than it is long.
+	// maxRoom is how much room a log has at most, give or take a page; it never has more than it is
+	// long.
 	maxRoom = 256 * dfs.KiB
 	// zeroPage is in how many bytes the zeros are written.
 	zeroPage = 4 * dfs.KiB
 )
 
-// makeRoomLocked is called by a sync before it makes what was appended durable, and the room with it. appendMu is held.
+// makeRoomLocked is called by a sync before it makes what was appended durable, and the room with
+// it. appendMu is held.
 func (st *openLog) makeRoomLocked() error {
 	x, d := st.x, st.r.disk
 	fresh := x.end - x.synced
@@ -66,7 +70,8 @@ func (st *openLog) truncateLocked() error {
 	return st.log.f.Truncate(st.x.end)
 }
 
-// cutRoomLocked gives the room back, if there is any; appendMu is held. A crash may undo that, and the next opening repeats it.
+// cutRoomLocked gives the room back, if there is any; appendMu is held. A crash may undo that, and
+// the next opening repeats it.
 func (st *openLog) cutRoomLocked() error {
 	st.littleSyncs = 0
 	if st.roomEnd <= st.x.end {
@@ -85,7 +90,8 @@ func (r *Replica) keepRoom() {
 	r.roomLooks = 2
 }
 
-// CutIdleRoom gives back the space that was written ahead in logs which have not been synced since the call before this one. It may wait for the disks.
+// CutIdleRoom gives back the space that was written ahead in logs which have not been synced since
+// the call before this one. It may wait for the disks.
 func (s *Store) CutIdleRoom() {
 	var idle []*Replica
 	s.mu.Lock()

@@ -28,8 +28,9 @@ func fileSize(t testing.TB, fsys vfs.FS) int64 {
 	return info.Size()
 }
 
-// TestRoom follows the length of a log: it does not change while little appends are synced, is never more than twice what was appended, is counted, and
-// returns to that of the log when it is closed.
+// TestRoom follows the length of a log: it does not change while little appends are synced, is
+// never more than twice what was appended, is counted, and returns to that of the log when it is
+// closed.
 func TestRoom(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	s := openStore(t, fsys, testOptions())
@@ -63,7 +64,8 @@ func TestRoom(t *testing.T) {
 	}
 }
 
-// TestNoRoom: what is not synced after every little append has no byte more on the disk than its records.
+// TestNoRoom: what is not synced after every little append has no byte more on the disk than its
+// records.
 func TestNoRoom(t *testing.T) {
 	for name, write := range map[string]func(r *Replica){
 		"never synced": func(r *Replica) {
@@ -91,7 +93,8 @@ func TestNoRoom(t *testing.T) {
 	}
 }
 
-// TestCutIdleRoom: a log that is synced between the calls keeps its room, another loses it, and gets it again.
+// TestCutIdleRoom: a log that is synced between the calls keeps its room, another loses it, and
+// gets it again.
 func TestCutIdleRoom(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	s := openStore(t, fsys, testOptions())
@@ -134,8 +137,9 @@ func TestNoSpaceForRoom(t *testing.T) {
 	}
 }
 
-// TestCrashInRoom cuts the power on a log that is mostly synced after each little change, three times over. What was synced is there, what is there is right,
-// and both ends that such a log can have are met: zeros, and a record in them that did not arrive whole.
+// TestCrashInRoom cuts the power on a log that is mostly synced after each little change, three
+// times over. What was synced is there, what is there is right, and both ends that such a log can
+// have are met: zeros, and a record in them that did not arrive whole.
 func TestCrashInRoom(t *testing.T) {
 	blank, torn := 0, 0
 	for seed := range uint64(200) {

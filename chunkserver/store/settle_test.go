@@ -34,7 +34,8 @@ func (f heldFile) Sync() error {
 	return f.File.Sync()
 }
 
-// settleFour has four replicas settled, of which the first keeps the disk busy, and returns what came of it and the operations.
+// settleFour has four replicas settled, of which the first keeps the disk busy, and returns what
+// came of it and the operations.
 func settleFour(t *testing.T, s *Store, disk *vfs.Inject, hold chan struct{}) (errs []error, ops []vfs.OpKind) {
 	t.Helper()
 	var replicas []*Replica
@@ -63,7 +64,8 @@ func settleFour(t *testing.T, s *Store, disk *vfs.Inject, hold chan struct{}) (e
 	return errs, ops
 }
 
-// TestSettleTogether: while the disk is busy with one log, the others gather, and one sync of everything serves them all.
+// TestSettleTogether: while the disk is busy with one log, the others gather, and one sync of
+// everything serves them all.
 func TestSettleTogether(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		crashable := formattedDisk(t)
@@ -85,7 +87,8 @@ func TestSettleTogether(t *testing.T) {
 	})
 }
 
-// TestSettleFails: a sync of the whole disk that fails condemns it, and nobody who has waited for it is told that all is well.
+// TestSettleFails: a sync of the whole disk that fails condemns it, and nobody who has waited for
+// it is told that all is well.
 func TestSettleFails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		disk, hold := vfs.NewInject(formattedDisk(t)), make(chan struct{})

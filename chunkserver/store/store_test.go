@@ -381,7 +381,8 @@ func (f slowSyncFile) Sync() error {
 	return f.File.Sync()
 }
 
-// TestCloseOfManyIsShort closes many replicas on a slow disk: some in order, the rest as a kill would, with nothing lost.
+// TestCloseOfManyIsShort closes many replicas on a slow disk: some in order, the rest as a kill
+// would, with nothing lost.
 func TestCloseOfManyIsShort(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := slowSync{formatted(t, vfs.NewMem()), new(atomic.Int32)}
@@ -413,7 +414,8 @@ func TestCloseOfManyIsShort(t *testing.T) {
 	})
 }
 
-// TestManyAreClosedInTheBackground makes more replicas than may be open, on a slow disk: hardly anybody waits for others to be closed.
+// TestManyAreClosedInTheBackground makes more replicas than may be open, on a slow disk: hardly
+// anybody waits for others to be closed.
 func TestManyAreClosedInTheBackground(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := slowSync{formatted(t, vfs.NewMem()), new(atomic.Int32)}
@@ -446,8 +448,8 @@ func TestManyAreClosedInTheBackground(t *testing.T) {
 	})
 }
 
-// TestConcurrentReplicas uses more replicas than may be open from many goroutines at once, while they are closed,
-// compacted, copied and deleted.
+// TestConcurrentReplicas uses more replicas than may be open from many goroutines at once, while
+// they are closed, compacted, copied and deleted.
 func TestConcurrentReplicas(t *testing.T) {
 	opts := testOptions()
 	opts.MaxOpen = 2
@@ -588,7 +590,8 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// TestSyncOfClosedLog: closing a replica's log makes it durable, so neither Sync nor Settle opens it again; a disk that has failed since is still told of.
+// TestSyncOfClosedLog: closing a replica's log makes it durable, so neither Sync nor Settle opens
+// it again; a disk that has failed since is still told of.
 func TestSyncOfClosedLog(t *testing.T) {
 	crashable := formattedDisk(t)
 	disk := vfs.NewInject(crashable)

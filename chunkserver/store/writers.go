@@ -9,8 +9,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// maxWriters is how many writers a replica remembers per chunk; the one that wrote longest ago is forgotten
-// first. The order is that of the mutations, so all replicas forget the same.
+// maxWriters is how many writers a replica remembers per chunk; the one that wrote longest ago is
+// forgotten first. The order is that of the mutations, so all replicas forget the same.
 const maxWriters = 4096
 
 // done says where a request's mutation went.

@@ -16,8 +16,10 @@ const (
 	contentCost = 256
 )
 
-// Contents keeps the bytes of small files that this client has just made, for those who read them next: compilers, git, unpackers; and of those that were read ahead (Neighbours). They are good as long as nobody else can have
-// changed the file, which its lease tells, and this client has not either.
+// Contents keeps the bytes of small files that this client has just made, for those who read them
+// next: compilers, git, unpackers; and of those that were read ahead (Neighbours). They are good as
+// long as nobody else can have changed the file, which its lease tells, and this client has not
+// either.
 type Contents struct {
 	leases Leases
 
@@ -110,7 +112,8 @@ func (t *Contents) dropLocked(e *content) {
 	t.bytes -= contentCost + int64(len(e.data))
 }
 
-// Writing says that a handle is about to write: only what is written through the first one, one piece after the other, is followed.
+// Writing says that a handle is about to write: only what is written through the first one, one
+// piece after the other, is followed.
 func (t *Contents) Writing(inode dfs.InodeID, handle any, off int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -135,7 +138,8 @@ func (t *Contents) Wrote(inode dfs.InodeID, handle any, off int64, p []byte) {
 	t.growLocked(int64(len(p)))
 }
 
-// Closed ends the making of a file: everything that was written through the handle has landed, if ok.
+// Closed ends the making of a file: everything that was written through the handle has landed, if
+// ok.
 func (t *Contents) Closed(inode dfs.InodeID, handle any, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -146,7 +150,8 @@ func (t *Contents) Closed(inode dfs.InodeID, handle any, ok bool) {
 	}
 }
 
-// Read copies what a file holds from off on; ok is false when that is not known. io.EOF goes with a short count.
+// Read copies what a file holds from off on; ok is false when that is not known. io.EOF goes with a
+// short count.
 func (t *Contents) Read(inode dfs.InodeID, p []byte, off int64) (n int, err error, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// nearBy is how far apart the inode numbers of files are, at most, that are taken for neighbours.
+	// nearBy is how far apart the inode numbers of files are, at most, that are taken for
+	// neighbours.
 	nearBy   = 1 << nearBits
 	nearBits = 5
 	// nearMax is the largest file that is read ahead whole, and nearAtOnce how many are at a time.
@@ -18,8 +19,10 @@ const (
 	triedMax = 1024
 )
 
-// Neighbours reads small files ahead for programs that read one after the other, as cat, grep -r, cp -r and compilers do: the first bytes of each take a call to a server. Files that were made one after the other, and so
-// have numbers close to one another, are mostly read so. What was read ahead is in Contents.
+// Neighbours reads small files ahead for programs that read one after the other, as cat, grep -r,
+// cp -r and compilers do: the first bytes of each take a call to a server. Files that were made one
+// after the other, and so have numbers close to one another, are mostly read so. What was read
+// ahead is in Contents.
 type Neighbours struct {
 	files    Files
 	contents *Contents
@@ -35,7 +38,8 @@ type Neighbours struct {
 type Files interface {
 	// Size returns the length of a regular file whose attributes are cached, else 0.
 	Size(inode dfs.InodeID) int64
-	// Read returns all bytes of a file, if they are no more than size, and can be read without a master.
+	// Read returns all bytes of a file, if they are no more than size, and can be read without a
+	// master.
 	Read(inode dfs.InodeID, size int64) (data []byte, ok bool)
 	// Go runs a function in a goroutine of the client's.
 	Go(func())
@@ -46,7 +50,8 @@ func NewNeighbours(files Files, contents *Contents) *Neighbours {
 	return &Neighbours{files: files, contents: contents, coming: map[dfs.InodeID]chan struct{}{}, tried: map[dfs.InodeID]struct{}{}}
 }
 
-// Begun is called before somebody reads the first bytes of a file. It returns when those are not on their way any more.
+// Begun is called before somebody reads the first bytes of a file. It returns when those are not on
+// their way any more.
 func (n *Neighbours) Begun(ctx context.Context, inode dfs.InodeID) {
 	n.mu.Lock()
 	if inode != n.last {
@@ -70,7 +75,8 @@ func (n *Neighbours) Begun(ctx context.Context, inode dfs.InodeID) {
 	}
 }
 
-// nextLocked begins to read the file next to the last one that is not known yet; false: there is none.
+// nextLocked begins to read the file next to the last one that is not known yet; false: there is
+// none.
 func (n *Neighbours) nextLocked() bool {
 	if n.run < 2 {
 		return false

@@ -9,15 +9,18 @@ import (
 )
 
 const (
-	// walkAhead is how many of the directories that come next are listed ahead, and walkAtOnce how many at a time.
+	// walkAhead is how many of the directories that come next are listed ahead, and walkAtOnce how
+	// many at a time.
 	walkAhead  = 32
 	walkAtOnce = 8
 	// walkMax bounds the directories remembered that may come next.
 	walkMax = 1024
 )
 
-// Walks lists directories ahead for programs that walk through a tree, as find, ls -R, rm -r and grep -r do: each listing takes a call to the master, and they make one after the other. What was found in a directory comes
-// next, in the order of the listing. Once somebody lists one of these, those after it are listed, too. U is a user.
+// Walks lists directories ahead for programs that walk through a tree, as find, ls -R, rm -r and
+// grep -r do: each listing takes a call to the master, and they make one after the other. What was
+// found in a directory comes next, in the order of the listing. Once somebody lists one of these,
+// those after it are listed, too. U is a user.
 type Walks[U any] struct {
 	dirs Dirs[U]
 
@@ -34,10 +37,11 @@ type step struct {
 
 // Dirs is what Walks needs of a client.
 type Dirs[U any] interface {
-	// Unlisted reports whether a directory's listing is not cached, and a user is known to be allowed it.
+	// Unlisted reports whether a directory's listing is not cached, and a user is known to be
+	// allowed it.
 	Unlisted(who U, dir dfs.InodeID) bool
-	// List lists a directory for the cache, and returns the directories in it, unless that has failed or
-	// there is more than a page.
+	// List lists a directory for the cache, and returns the directories in it, unless that has
+	// failed or there is more than a page.
 	List(who U, dir dfs.InodeID) (below []dfs.InodeID, ok bool)
 	// Go runs a function in a goroutine of the client's.
 	Go(func())
@@ -63,7 +67,8 @@ func (w *Walks[U]) Await(ctx context.Context, dir dfs.InodeID) bool {
 	return true
 }
 
-// Listed notes that somebody has listed a directory, from the beginning on, and found some others there.
+// Listed notes that somebody has listed a directory, from the beginning on, and found some others
+// there.
 func (w *Walks[U]) Listed(who U, dir dfs.InodeID, found []dfs.InodeID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

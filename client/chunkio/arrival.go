@@ -9,14 +9,17 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// How long the answer to a read may take is not known beforehand: on a slow link it comes after all that was asked for before it. So the clock of a read begins anew as long as
-// bytes come from its server. They may be those of other reads, while a disk keeps this one waiting; but answers take turns on a connection, and once several times as much has come as was asked
-// for when the read began, its own should have been there.
+// How long the answer to a read may take is not known beforehand: on a slow link it comes after all
+// that was asked for before it. So the clock of a read begins anew as long as bytes come from its
+// server. They may be those of other reads, while a disk keeps this one waiting; but answers take
+// turns on a connection, and once several times as much has come as was asked for when the read
+// began, its own should have been there.
 
 const (
 	// arrivalShare is how many times as much may come first as was asked for.
 	arrivalShare = 4
-	// arrivalLeast is what must come within an AckTimeout to count as progress, in bytes: more than acknowledgements of writes.
+	// arrivalLeast is what must come within an AckTimeout to count as progress, in bytes: more than
+	// acknowledgements of writes.
 	arrivalLeast = 64 * dfs.KiB
 )
 
@@ -40,7 +43,8 @@ func (x *IO) expect(r Replica, s *server, n int64) arrival {
 	return arrival{x: x, r: r, s: s, begun: seen, seen: seen, beside: n}
 }
 
-// look returns how many bytes have come since the last look, 0 when the answer cannot be among them.
+// look returns how many bytes have come since the last look, 0 when the answer cannot be among
+// them.
 func (a *arrival) look() int64 {
 	now := a.x.pool.Traffic(a.r.Addr, a.r.Server).Received
 	came := now - a.seen
@@ -64,7 +68,8 @@ type patience struct {
 	timer  *time.Timer // guarded by mu
 }
 
-// await returns a context for a read of n bytes, which ends by errOverdue when nothing of the answer comes any more.
+// await returns a context for a read of n bytes, which ends by errOverdue when nothing of the
+// answer comes any more.
 func (x *IO) await(ctx context.Context, r Replica, s *server, n int64) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, x.cfg.OpTimeout)
 	ctx, end := context.WithCancelCause(ctx)

@@ -1,31 +1,39 @@
-// Package chunkio reads and writes one chunk at a time: it turns "these bytes of this chunk" into calls to chunkservers, with
-// failover, hedging, retries under the same request ids, and checksums made and checked at this end. It does not know
-// files, names or lengths of files; package client builds those on it.
+// Package chunkio reads and writes one chunk at a time: it turns "these bytes of this chunk" into
+// calls to chunkservers, with failover, hedging, retries under the same request ids, and checksums
+// made and checked at this end. It does not know files, names or lengths of files; package client
+// builds those on it.
 //
 // # Reading
 //
-// A read goes to one replica of the chunk's configuration: in the order of the configuration rotated by a number of the
-// client's own and the chunk, the near one first, recently failed and silent ones last. When it is slower than is usual for that server, a second
-// replica is asked as well (within a budget of one hedged read in twenty) and the first good answer wins; so it is, whatever the budget, when the server says nothing at all. Every answer's checksums
-// are verified. A replica that is corrupt, or says so, is reported. When all have failed, the master is asked for the
-// current configuration, until the deadline.
+// A read goes to one replica of the chunk's configuration: in the order of the configuration
+// rotated by a number of the client's own and the chunk, the near one first, recently failed and
+// silent ones last. When it is slower than is usual for that server, a second replica is asked as
+// well (within a budget of one hedged read in twenty) and the first good answer wins; so it is,
+// whatever the budget, when the server says nothing at all. Every answer's checksums are verified.
+// A replica that is corrupt, or says so, is reported. When all have failed, the master is asked for
+// the current configuration, until the deadline.
 //
-// ReadLocal reads from the log of a replica on this host, by a descriptor from its chunkserver, which says where the bytes are. Whatever does not work is
-// left to the ordinary read.
+// ReadLocal reads from the log of a replica on this host, by a descriptor from its chunkserver,
+// which says where the bytes are. Whatever does not work is left to the ordinary read.
 //
 // # Writing
 //
-// A Writer sends mutations of one chunk to its primary, over one stream per chunkserver that all writers of the process
-// share. Each mutation has (writer, request) ids that never change; however often it is sent, replicas carry it out once.
-// At most half of dfs.WriterWindow requests and WindowBytes bytes are outstanding per Writer. A mutation that
-// overlaps one still outstanding waits for it, so overlapping mutations of one Writer take effect in the order in which they were
-// started; others may be retried independently. A primary that says nothing any more is complained of (rpc.Vigil), and left when the master has replaced it; one that is slow gets time. On failure the Writer tells the master, takes the configuration it gets, and sends the
-// unacknowledged mutations again, in order.
+// A Writer sends mutations of one chunk to its primary, over one stream per chunkserver that all
+// writers of the process share. Each mutation has (writer, request) ids that never change; however
+// often it is sent, replicas carry it out once. At most half of dfs.WriterWindow requests and
+// WindowBytes bytes are outstanding per Writer. A mutation that overlaps one still outstanding
+// waits for it, so overlapping mutations of one Writer take effect in the order in which they were
+// started; others may be retried independently. A primary that says nothing any more is complained
+// of (rpc.Vigil), and left when the master has replaced it; one that is slow gets time. On failure
+// the Writer tells the master, takes the configuration it gets, and sends the unacknowledged
+// mutations again, in order.
 //
 // # Goroutines and locks
 //
-// Per stream two goroutines, per Writer in trouble one, per hedged read one, per report to the master one, and one while logs are open; IO.Close ends
-// and joins them. Lock order: Writer.mu, then stream.mu; logs.mu, then IO.mu; planner.mu and keptPlans.mu alone; none is held across a call.
+// Per stream two goroutines, per Writer in trouble one, per hedged read one, per report to the
+// master one, and one while logs are open; IO.Close ends and joins them. Lock order: Writer.mu,
+// then stream.mu; logs.mu, then IO.mu; planner.mu and keptPlans.mu alone; none is held across a
+// call.
 package chunkio
 
 import (
@@ -84,13 +92,14 @@ func (l *Location) Permit(server dfs.ServerID) []byte {
 	return nil
 }
 
-// Source is the master, as far as this package needs it. Implementations retry what can be retried before they return
-// an error, and are safe for concurrent use.
+// Source is the master, as far as this package needs it. Implementations retry what can be retried
+// before they return an error, and are safe for concurrent use.
 type Source interface {
-	// Locate returns the current configuration of the chunk at l; write says that it is going to be written. ErrNotExist: that
-	// chunk is no longer the file's.
+	// Locate returns the current configuration of the chunk at l; write says that it is going to be
+	// written. ErrNotExist: that chunk is no longer the file's.
 	Locate(ctx context.Context, l Location, write bool) (Location, error)
-	// Report tells that a replica of the configuration l could not be used. After that Locate returns the configuration to use next, which may be the same.
+	// Report tells that a replica of the configuration l could not be used. After that Locate
+	// returns the configuration to use next, which may be the same.
 	Report(ctx context.Context, l Location, f Failure) error
 }
 
@@ -99,15 +108,18 @@ type Config struct {
 	Pool   *rpc.Pool
 	Source Source
 	Logger hclog.Logger // nil: nothing is logged
-	// Near returns the chunkserver to prefer for reading, and the rack whose chunkservers come next; 0 and "": none.
+	// Near returns the chunkserver to prefer for reading, and the rack whose chunkservers come
+	// next; 0 and "": none.
 	Near func() (dfs.ServerID, string)
 	// OpTimeout bounds how long one read or mutation is retried; 0 means 60 s.
 	OpTimeout time.Duration
-	// AckTimeout is how long one attempt may take; 0 means 10 s. A write waits for twice as long, for a chunkserver that is there: it may have to find out who holds it up.
+	// AckTimeout is how long one attempt may take; 0 means 10 s. A write waits for twice as long,
+	// for a chunkserver that is there: it may have to find out who holds it up.
 	AckTimeout time.Duration
 	// Local makes ReadLocal try.
 	Local bool
-	// HedgeAfter is how long to wait before a second replica is asked; 0: adaptive; negative: never.
+	// HedgeAfter is how long to wait before a second replica is asked; 0: adaptive; negative:
+	// never.
 	HedgeAfter time.Duration
 }
 

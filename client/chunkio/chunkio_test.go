@@ -240,7 +240,8 @@ func TestReadAllCorrupt(t *testing.T) {
 	})
 }
 
-// TestReadDamagedElsewhere: a range that no replica has whole is put together, and a replica with damage is asked last.
+// TestReadDamagedElsewhere: a range that no replica has whole is put together, and a replica with
+// damage is asked last.
 func TestReadDamagedElsewhere(t *testing.T) {
 	run(t, chunkio.Config{HedgeAfter: -1}, func(t *testing.T, b *bench) {
 		const n = 100*dfs.BlockSize + 10
@@ -414,7 +415,8 @@ func TestWriteSurvivesPrimary(t *testing.T) {
 	})
 }
 
-// TestAppendIsNotRepeated loses acknowledgements, and the configuration changes under the writer: each append is there once.
+// TestAppendIsNotRepeated loses acknowledgements, and the configuration changes under the writer:
+// each append is there once.
 func TestAppendIsNotRepeated(t *testing.T) {
 	run(t, chunkio.Config{AckTimeout: time.Second}, func(t *testing.T, b *bench) {
 		var mu sync.Mutex
@@ -601,7 +603,8 @@ func TestWriteTimesOutAtAllServersDead(t *testing.T) {
 	})
 }
 
-// TestHungPrimary: a primary that takes frames and says nothing any more is given up after a second.
+// TestHungPrimary: a primary that takes frames and says nothing any more is given up after a
+// second.
 func TestHungPrimary(t *testing.T) {
 	run(t, chunkio.Config{AckTimeout: 5 * time.Second}, func(t *testing.T, b *bench) {
 		b.Net.Pause(b.Primary(b.chunk).Host)
@@ -639,7 +642,8 @@ func TestSlowPrimary(t *testing.T) {
 	})
 }
 
-// TestFrozenReplica: readers wait for a server that says nothing any more once, and for a moment; there is no budget for that. One that answers again is read from again.
+// TestFrozenReplica: readers wait for a server that says nothing any more once, and for a moment;
+// there is no budget for that. One that answers again is read from again.
 func TestFrozenReplica(t *testing.T) {
 	run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
 		data := b.fill(t, 8192)

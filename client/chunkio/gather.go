@@ -7,8 +7,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Small mutations that nobody waits for leave together: a chunkserver, the replicas after it and the way back take many at a time for little more than one. The first after a pause leaves at once;
-// those that follow soon are kept back until gatherFor has passed since, there are dfs.MaxTogether, or somebody waits for one of them.
+// Small mutations that nobody waits for leave together: a chunkserver, the replicas after it and
+// the way back take many at a time for little more than one. The first after a pause leaves at
+// once; those that follow soon are kept back until gatherFor has passed since, there are
+// dfs.MaxTogether, or somebody waits for one of them.
 
 const gatherFor = 10 * time.Millisecond
 

@@ -11,7 +11,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestGather: what nobody waits for leaves together, the first of it at once, and everything as soon as somebody does wait.
+// TestGather: what nobody waits for leaves together, the first of it at once, and everything as
+// soon as somebody does wait.
 func TestGather(t *testing.T) {
 	run(t, chunkio.Config{}, func(t *testing.T, b *bench) {
 		var mu sync.Mutex

@@ -37,7 +37,8 @@ type server struct {
 	damaged map[dfs.ChunkID]dfs.Version // guarded by mu: replicas that had bad bytes, at most maxDamaged
 }
 
-// latency follows mean and mean deviation of a duration, as TCP does of round trips (Jacobson 1988).
+// latency follows mean and mean deviation of a duration, as TCP does of round trips (Jacobson
+// 1988).
 type latency struct {
 	samples   int
 	mean, dev float64 // nanoseconds
@@ -95,7 +96,8 @@ func (s *server) foundDamaged(l *Location) {
 	s.damaged[l.Chunk] = l.Version
 }
 
-// isDamaged reports whether that was noted of a replica; one that was made anew since is of another version.
+// isDamaged reports whether that was noted of a replica; one that was made anew since is of another
+// version.
 func (s *server) isDamaged(l *Location) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,7 +117,8 @@ func (s *server) answered(n int64, took time.Duration) {
 	s.latency[sizeClass(n)].add(took)
 }
 
-// hedgeAfter returns how long a read of n bytes may take before another replica is asked; negative: never.
+// hedgeAfter returns how long a read of n bytes may take before another replica is asked; negative:
+// never.
 func (x *IO) hedgeAfter(s *server, n int64) time.Duration {
 	if x.cfg.HedgeAfter != 0 {
 		return x.cfg.HedgeAfter

@@ -13,7 +13,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestGreet: a chunkserver that proves its id is asked by that id. Asked as anybody else it would not be heard, and a failed handshake says nothing of whether it is alive.
+// TestGreet: a chunkserver that proves its id is asked by that id. Asked as anybody else it would
+// not be heard, and a failed handshake says nothing of whether it is alive.
 func TestGreet(t *testing.T) {
 	ca, err := auth.NewCA(1, time.Now())
 	if err != nil {
@@ -51,7 +52,8 @@ func TestGreet(t *testing.T) {
 	}
 }
 
-// TestOrder: the own machine's chunkserver is asked first, then those of its rack, and whatever does not seem to work last.
+// TestOrder: the own machine's chunkserver is asked first, then those of its rack, and whatever
+// does not seem to work last.
 func TestOrder(t *testing.T) {
 	replicas := func(racks ...string) (list []Replica) {
 		for i, rack := range racks {

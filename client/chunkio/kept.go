@@ -8,18 +8,22 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Kept plans (docs/adr/0042-kept-plans.md). A plan may be used again for as long as nobody changes the file, which the caller knows by the file's edition. So small reads at
-// random places of a file need no call each.
+// Kept plans (docs/adr/0042-kept-plans.md). A plan may be used again for as long as nobody changes
+// the file, which the caller knows by the file's edition. So small reads at random places of a file
+// need no call each.
 
 const (
 	// stretchBytes is how much of a chunk one kept plan is for, aligned.
 	stretchBytes = dfs.MaxPlan
-	// maxStretches is how many stretches are remembered, with a plan or without: as much of files as maxLogs logs of chunks of the usual size have. Where reads go about in more than that, plans
-	// would be gone before they are used, and none are asked for.
+	// maxStretches is how many stretches are remembered, with a plan or without: as much of files
+	// as maxLogs logs of chunks of the usual size have. Where reads go about in more than that,
+	// plans would be gone before they are used, and none are asked for.
 	maxStretches = maxLogs * dfs.DefaultChunkSize / stretchBytes
-	// maxPlanBytes bounds the memory of the plans. One of a stretch that a mount has written in order takes 14 KiB.
+	// maxPlanBytes bounds the memory of the plans. One of a stretch that a mount has written in
+	// order takes 14 KiB.
 	maxPlanBytes = 16 * dfs.MiB
-	// readsForPlan is with which read of a stretch, of one edition, a plan of all of it is worth asking for: it costs a little more than a small read.
+	// readsForPlan is with which read of a stretch, of one edition, a plan of all of it is worth
+	// asking for: it costs a little more than a small read.
 	readsForPlan = 2
 )
 
@@ -52,7 +56,8 @@ type keptPlans struct {
 	bytes  int64                   // guarded by mu: of plans
 }
 
-// find returns the plan of a stretch that holds for an edition, nil when there is none. due says that it is time to ask for it; keep or drop follows.
+// find returns the plan of a stretch that holds for an edition, nil when there is none. due says
+// that it is time to ask for it; keep or drop follows.
 func (t *keptPlans) find(key stretchKey, edition uint64) (p *plan, due bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -131,7 +136,8 @@ func (p *plan) reaches(off int64) bool {
 	return off >= p.off && (off < p.off+p.len || p.off+p.len >= p.chunkLength)
 }
 
-// planFor returns a plan that tells what is at off and, unless it ends before, in the n bytes from there. errNotLocal: none is worth asking for.
+// planFor returns a plan that tells what is at off and, unless it ends before, in the n bytes from
+// there. errNotLocal: none is worth asking for.
 func (q *localRead) planFor(ctx context.Context, off, n int64) (*plan, error) {
 	if q.edition != 0 {
 		key := stretchOf(q.l, q.r, off)

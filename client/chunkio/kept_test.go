@@ -12,7 +12,8 @@ import (
 
 func newKept() *keptPlans { return &keptPlans{m: map[stretchKey]*stretch{}} }
 
-// TestKeptPlan: a plan holds for one edition of the file, and is worth asking for when some reads have come.
+// TestKeptPlan: a plan holds for one edition of the file, and is worth asking for when some reads
+// have come.
 func TestKeptPlan(t *testing.T) {
 	kept, key, p := newKept(), stretchKey{server: 1, chunk: 2}, &plan{len: 10}
 	want := func(edition uint64, plan *plan, due bool) {
@@ -44,7 +45,8 @@ func TestKeptPlan(t *testing.T) {
 	ask(6)
 }
 
-// TestKeptPlansBounded: neither their number nor their memory grows without end, and those used last stay.
+// TestKeptPlansBounded: neither their number nor their memory grows without end, and those used
+// last stay.
 func TestKeptPlansBounded(t *testing.T) {
 	kept := newKept()
 	check := func() {
@@ -81,7 +83,8 @@ func TestKeptPlansBounded(t *testing.T) {
 	check()
 }
 
-// TestPlansForSmallReads: one plan of a whole stretch serves small reads of one edition, and whatever comes of asking for it, they can go another way.
+// TestPlansForSmallReads: one plan of a whole stretch serves small reads of one edition, and
+// whatever comes of asking for it, they can go another way.
 func TestPlansForSmallReads(t *testing.T) {
 	withPlans(t, func(x *IO, s *planServer, _ func(off, n int64) chan error) {
 		loc := &Location{Chunk: 1, Version: 2, ChunkSize: 64 * dfs.MiB}

@@ -15,17 +15,21 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Reading past the socket (docs/adr/0021-short-circuit-reads.md): the chunkserver says where in a replica's log the bytes are, and this process reads
-// them there itself. Nothing here is needed for a read to be right: whatever fails is read again in the ordinary way, and counted.
+// Reading past the socket (docs/adr/0021-short-circuit-reads.md): the chunkserver says where in a
+// replica's log the bytes are, and this process reads them there itself. Nothing here is needed for
+// a read to be right: whatever fails is read again in the ordinary way, and counted.
 
 const (
-	// planPatience is how long an answer may take before the read goes the ordinary way, which asks a second server when one is slow; where that never does
-	// (Config.HedgeAfter), it is AckTimeout.
+	// planPatience is how long an answer may take before the read goes the ordinary way, which asks
+	// a second server when one is slow; where that never does (Config.HedgeAfter), it is
+	// AckTimeout.
 	planPatience = 250 * time.Millisecond
-	// A server whose logs cannot be had is not asked again for so long: because it is on another host or hands out none; because something is short or slow.
+	// A server whose logs cannot be had is not asked again for so long: because it is on another
+	// host or hands out none; because something is short or slow.
 	farFor   = 10 * time.Second
 	tiredFor = time.Second
-	// verifyStep is how much is read before it is verified, while the processor's cache still has it.
+	// verifyStep is how much is read before it is verified, while the processor's cache still has
+	// it.
 	verifyStep = 256 * dfs.KiB
 )
 
@@ -97,14 +101,17 @@ type ReadInfo struct {
 // errNotLocal says that a read was not tried.
 var errNotLocal = errors.New("no replica on this host")
 
-// localMin is the shortest read that is worth a plan of its own: a shorter one costs less as one call with the bytes in the reply.
+// localMin is the shortest read that is worth a plan of its own: a shorter one costs less as one
+// call with the bytes in the reply.
 const localMin = 32 * dfs.KiB
 
-// ReadLocal fills dst with bytes of a chunk from off on, from the log of a replica on this host. ok is false when that cannot be done, for whatever reason, or is not worth it: then
-// the content of dst is undefined, and Read has the bytes or the error.
+// ReadLocal fills dst with bytes of a chunk from off on, from the log of a replica on this host. ok
+// is false when that cannot be done, for whatever reason, or is not worth it: then the content of
+// dst is undefined, and Read has the bytes or the error.
 //
-// edition is a number that was learnt after the read had begun, and is the same only as long as nobody changes the file; 0: there is none. What earlier reads of the same edition were told of the
-// replica counts for this one, too.
+// edition is a number that was learnt after the read had begun, and is the same only as long as
+// nobody changes the file; 0: there is none. What earlier reads of the same edition were told of
+// the replica counts for this one, too.
 func (x *IO) ReadLocal(ctx context.Context, l Location, edition uint64, off int64, dst []byte) (info ReadInfo, ok bool) {
 	if !x.cfg.Local || !dfs.CheckRange(off, int64(len(dst)), l.ChunkSize) {
 		return info, false
@@ -190,8 +197,9 @@ func (x *IO) localReplica(l *Location) (Replica, *server, bool) {
 	return Replica{}, nil, false
 }
 
-// recheck has a replica whose log does not hold what was planned at chunk offset at read that block itself: if it is damaged, its server finds out, and it is
-// reported as for every read. If not, the log was changed meanwhile.
+// recheck has a replica whose log does not hold what was planned at chunk offset at read that block
+// itself: if it is damaged, its server finds out, and it is reported as for every read. If not, the
+// log was changed meanwhile.
 func (x *IO) recheck(ctx context.Context, l *Location, r Replica, at int64) {
 	ctx, cancel := context.WithTimeout(ctx, x.cfg.AckTimeout)
 	defer cancel()
@@ -279,7 +287,8 @@ func (p *plan) sound(n int64) bool {
 	return pieces == len(p.crcs)
 }
 
-// read fills dst with the bytes from off on, all of which the plan covers, from the log, and verifies them. With an error it says near which offset of the chunk it was met.
+// read fills dst with the bytes from off on, all of which the plan covers, from the log, and
+// verifies them. With an error it says near which offset of the chunk it was met.
 func (p *plan) read(f *os.File, off int64, dst []byte) (bad int64, err error) {
 	crcs, at, end := p.crcs, off, off+int64(len(dst))
 	for _, e := range p.extents {
@@ -304,7 +313,8 @@ func (p *plan) read(f *os.File, off int64, dst []byte) (bad int64, err error) {
 	return 0, nil
 }
 
-// extentReader reads from the pieces of one extent, which are [start, stop) of the chunk and begin at pos of the log.
+// extentReader reads from the pieces of one extent, which are [start, stop) of the chunk and begin
+// at pos of the log.
 type extentReader struct {
 	f           *os.File
 	dst         []byte // the byte at chunk offset base comes first
@@ -314,14 +324,16 @@ type extentReader struct {
 	crcs        []uint32
 }
 
-// pieceStart returns where the piece that holds offset off begins; pieceEnd where the one that holds off-1 ends.
+// pieceStart returns where the piece that holds offset off begins; pieceEnd where the one that
+// holds off-1 ends.
 func (x *extentReader) pieceStart(off int64) int64 { return max(x.start, off&^(dfs.BlockSize-1)) }
 
 func (x *extentReader) pieceEnd(off int64) int64 {
 	return min(x.stop, (off+dfs.BlockSize-1)&^(dfs.BlockSize-1))
 }
 
-// read reads [off, end). Whole pieces are read where they belong, cut ones by way of a buffer. With an error it says where it was met.
+// read reads [off, end). Whole pieces are read where they belong, cut ones by way of a buffer. With
+// an error it says where it was met.
 func (x *extentReader) read(off, end int64) (int64, error) {
 	for off < end {
 		start, stop := x.pieceStart(off), x.pieceEnd(off+1)

@@ -33,7 +33,8 @@ type openLog struct {
 	used time.Time // guarded by logs.mu
 }
 
-// logs keeps the descriptors of logs that were read lately. A file that is closed while somebody reads it stays open until he is done.
+// logs keeps the descriptors of logs that were read lately. A file that is closed while somebody
+// reads it stays open until he is done.
 type logs struct {
 	x *IO
 
@@ -157,7 +158,8 @@ func (t *logs) closeUnused(at time.Time) bool {
 	return len(t.m) > 0
 }
 
-// nameless reports whether a file has been deleted or replaced, and takes space only because it is open.
+// nameless reports whether a file has been deleted or replaced, and takes space only because it is
+// open.
 func nameless(f *os.File) bool {
 	info, err := f.Stat()
 	if err != nil {

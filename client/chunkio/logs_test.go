@@ -18,7 +18,8 @@ import (
 // deletedChunk is one whose log has been deleted.
 const deletedChunk = 99
 
-// logsOf returns an IO and a server on this host whose logs are all there and empty, but for that of deletedChunk.
+// logsOf returns an IO and a server on this host whose logs are all there and empty, but for that
+// of deletedChunk.
 func logsOf(t *testing.T) (*IO, *server) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "s")
@@ -109,7 +110,8 @@ func TestLogs(t *testing.T) {
 	}
 }
 
-// TestLogsFail: what is wrong with a server's socket keeps it from being asked for a while; that a log is gone does not.
+// TestLogsFail: what is wrong with a server's socket keeps it from being asked for a while; that a
+// log is gone does not.
 func TestLogsFail(t *testing.T) {
 	x, s := logsOf(t)
 	if _, err := x.logs.get(context.Background(), logKey{7, 0, 1}, s); !errors.Is(err, dfserr.ErrNotExist) || !s.socket.usable(time.Now()) {

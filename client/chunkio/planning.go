@@ -7,9 +7,10 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Reads of one replica that wait at the same time share a plan, as writers share an fsync in a group commit: one is asked for at a time, and those that come meanwhile
-// wait for the next, which covers all of them. So every plan was asked for after the reads that it serves had begun. A mount's kernel asks for 128 KiB at a time, and for
-// many at once.
+// Reads of one replica that wait at the same time share a plan, as writers share an fsync in a
+// group commit: one is asked for at a time, and those that come meanwhile wait for the next, which
+// covers all of them. So every plan was asked for after the reads that it serves had begun. A
+// mount's kernel asks for 128 KiB at a time, and for many at once.
 
 // planKey names a replica to get plans from.
 type planKey struct {
@@ -40,7 +41,8 @@ type planner struct {
 	m  map[planKey]*planning // guarded by mu: the replicas of which a plan is asked for
 }
 
-// get returns a plan that covers off and, unless the chunk ends or the plan would be too long, n bytes from there.
+// get returns a plan that covers off and, unless the chunk ends or the plan would be too long, n
+// bytes from there.
 func (t *planner) get(ctx context.Context, l *Location, r Replica, s *server, off, n int64) (*plan, error) {
 	key, n := planKey{r, l.Chunk, l.Version}, min(n, dfs.MaxPlan)
 	t.mu.Lock()
@@ -76,7 +78,8 @@ func (t *planner) get(ctx context.Context, l *Location, r Replica, s *server, of
 	return b.p, b.err
 }
 
-// lead asks for the plan of a batch when the one before is there. That its own read is given up does not matter to the others.
+// lead asks for the plan of a batch when the one before is there. That its own read is given up
+// does not matter to the others.
 func (t *planner) lead(ctx context.Context, l *Location, key planKey, g *planning, b *planBatch, s *server) {
 	<-g.done
 	t.mu.Lock()

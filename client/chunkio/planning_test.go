@@ -101,7 +101,8 @@ func (s *planServer) wantAsked(t *testing.T, want ...[2]int64) {
 	}
 }
 
-// TestPlansAreShared: reads that come while a plan is on its way do not use that one, but one that covers them all.
+// TestPlansAreShared: reads that come while a plan is on its way do not use that one, but one that
+// covers them all.
 func TestPlansAreShared(t *testing.T) {
 	withPlans(t, func(_ *IO, s *planServer, get func(off, n int64) chan error) {
 		const k = dfs.KiB
@@ -144,7 +145,8 @@ func TestSharedPlanFails(t *testing.T) {
 	})
 }
 
-// TestSharedPlanTooShort: a read that the common plan does not reach gets one of its own, and one behind the chunk's end does not.
+// TestSharedPlanTooShort: a read that the common plan does not reach gets one of its own, and one
+// behind the chunk's end does not.
 func TestSharedPlanTooShort(t *testing.T) {
 	withPlans(t, func(_ *IO, s *planServer, get func(off, n int64) chan error) {
 		s.longest, s.length = 50, 1000

@@ -17,8 +17,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// slowFactor is how many times AckTimeout a server that is there may take for a write after anything has moved: an acknowledgement of the same chunk, or bytes to the server. It finds out itself who holds
-// it up, sooner than that, and to send the bytes again would only make a slow link slower.
+// slowFactor is how many times AckTimeout a server that is there may take for a write after
+// anything has moved: an acknowledgement of the same chunk, or bytes to the server. It finds out
+// itself who holds it up, sooner than that, and to send the bytes again would only make a slow link
+// slower.
 const slowFactor = 20
 
 // streamIdle is how long a stream without anything outstanding is kept.
@@ -35,8 +37,8 @@ type sending struct {
 	gather  bool      // it may be kept back
 }
 
-// stream is a Write call to one chunkserver, shared by all Writers. It dies as a whole: every attempt on it then fails, and
-// the next mutation opens another.
+// stream is a Write call to one chunkserver, shared by all Writers. It dies as a whole: every
+// attempt on it then fails, and the next mutation opens another.
 type stream struct {
 	x      *IO
 	to     peer
@@ -66,8 +68,8 @@ type peer struct {
 	addr   string
 }
 
-// send gives an attempt to the stream to a server. It does not block. Nil: the IO is closed, and nothing was taken.
-// The caller calls pump on the stream once it holds no lock.
+// send gives an attempt to the stream to a server. It does not block. Nil: the IO is closed, and
+// nothing was taken. The caller calls pump on the stream once it holds no lock.
 func (x *IO) send(to peer, s *sending) *stream {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -98,11 +100,12 @@ func (st *stream) put(s *sending) bool {
 	return true
 }
 
-// directBytes is how much may be under way for a caller to send by itself: so little that SendMsg, which gives each
-// stream 64 KiB to buffer, does not wait.
+// directBytes is how much may be under way for a caller to send by itself: so little that SendMsg,
+// which gives each stream 64 KiB to buffer, does not wait.
 const directBytes = 48 << 10
 
-// waitingLocked returns a Writer that has waited for an acknowledgement for so long that its server is to be asked whether it is there; nil: none has.
+// waitingLocked returns a Writer that has waited for an acknowledgement for so long that its server
+// is to be asked whether it is there; nil: none has.
 func (st *stream) waitingLocked(now time.Time) *Writer {
 	if now.Sub(st.heardLocked()) < dfs.AskAfter {
 		return nil
@@ -130,8 +133,8 @@ func (st *stream) heardLocked() time.Time {
 	return first
 }
 
-// pump sees to it that the queue is sent: here and now when that is a little and nobody else is at it, which spares a
-// small write the way through another goroutine; else by the stream's own.
+// pump sees to it that the queue is sent: here and now when that is a little and nobody else is at
+// it, which spares a small write the way through another goroutine; else by the stream's own.
 func (st *stream) pump() {
 	if st.small() && st.sendMu.TryLock() {
 		list, call := st.pop(directBytes)
@@ -186,8 +189,8 @@ func (st *stream) transmit(call dfsv1.Chunk_WriteClient, list []*sending) {
 	}
 }
 
-// pop takes the next attempts to send together and gives them tags; none when there are none, or when with the first more than limit bytes
-// were under way. The caller holds sendMu.
+// pop takes the next attempts to send together and gives them tags; none when there are none, or
+// when with the first more than limit bytes were under way. The caller holds sendMu.
 func (st *stream) pop(limit int) ([]*sending, dfsv1.Chunk_WriteClient) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -323,8 +326,8 @@ func (st *stream) receive(call dfsv1.Chunk_WriteClient) error {
 	}
 }
 
-// watch gives up the whole stream when its server has stopped or no acknowledgement comes any more, attempts whose own stays out, and a
-// stream that nobody uses.
+// watch gives up the whole stream when its server has stopped or no acknowledgement comes any more,
+// attempts whose own stays out, and a stream that nobody uses.
 func (st *stream) watch() {
 	limit := slowFactor * st.x.cfg.AckTimeout
 	ticker := time.NewTicker(min(limit/4, dfs.AskAfter))

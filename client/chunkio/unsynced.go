@@ -9,8 +9,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What is acknowledged and not synced is gone when all machines that have the chunk lose power. They
-// cannot know that, so a Writer remembers what it needs to notice, and its next Sync says so.
+// What is acknowledged and not synced is gone when all machines that have the chunk lose power.
+// They cannot know that, so a Writer remembers what it needs to notice, and its next Sync says so.
 
 // unsynced is what a Writer has had acknowledged since it was synced.
 type unsynced struct {
@@ -51,8 +51,8 @@ func (u *unsynced) note(a acked, off int64) {
 
 // Sync returns when everything acknowledged before the call is on stable storage on every replica,
 // and tells whether the file is known to have had no chunk after this one at some moment of the
-// call. ErrUnsyncedLost, which is returned once: some of what this Writer has had acknowledged since
-// the last Sync is gone.
+// call. ErrUnsyncedLost, which is returned once: some of what this Writer has had acknowledged
+// since the last Sync is gone.
 func (w *Writer) Sync(ctx context.Context) (last bool, err error) {
 	w.mu.Lock()
 	l, u := w.loc, w.unsynced
@@ -76,8 +76,8 @@ func (w *Writer) Sync(ctx context.Context) (last bool, err error) {
 	return last, err
 }
 
-// Cutting says that the chunk is about to be cut off at an offset. The caller calls done when it has
-// been: what had been acknowledged before, if it was all behind there, is not missed any more.
+// Cutting says that the chunk is about to be cut off at an offset. The caller calls done when it
+// has been: what had been acknowledged before, if it was all behind there, is not missed any more.
 func (w *Writer) Cutting(off int64) (done func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -91,7 +91,8 @@ func (w *Writer) Cutting(off int64) (done func()) {
 	}
 }
 
-// Use has the Writer go on with a configuration that was learnt elsewhere, unless it knows a newer one.
+// Use has the Writer go on with a configuration that was learnt elsewhere, unless it knows a newer
+// one.
 func (w *Writer) Use(l Location) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

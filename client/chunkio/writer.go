@@ -24,18 +24,23 @@ type Mutation struct {
 	Off  int64           // in the chunk; of a TRUNCATE the new length; unused by APPEND
 	Len  int64           // bytes of Data, or of the range that ZERO clears
 	Data mem.BufferSlice // WRITE and APPEND: at most dfs.FrameSize bytes
-	// CRCs are of the pieces of Data cut at block boundaries of the chunk (WRITE); CRC is of all of it (APPEND).
+	// CRCs are of the pieces of Data cut at block boundaries of the chunk (WRITE); CRC is of all of
+	// it (APPEND).
 	CRCs []uint32
 	CRC  uint32
 	// MinOff is the least offset an APPEND may choose.
 	MinOff int64
-	// Sync asks that the mutation be put on stable storage on every replica before it is acknowledged. Result.Synced tells whether it was.
+	// Sync asks that the mutation be put on stable storage on every replica before it is
+	// acknowledged. Result.Synced tells whether it was.
 	Sync bool
-	// Gather says that nobody waits for the mutation yet: it may be kept back for a few milliseconds, to leave together with others. Pending.Hurry ends that.
+	// Gather says that nobody waits for the mutation yet: it may be kept back for a few
+	// milliseconds, to leave together with others. Pending.Hurry ends that.
 	Gather bool
-	// Guard, unless nil, is asked before every attempt, the first one included; see Pending.Guard for one that comes later.
+	// Guard, unless nil, is asked before every attempt, the first one included; see Pending.Guard
+	// for one that comes later.
 	Guard Guard
-	// Done, unless nil, is called once when the outcome of a mutation that was started is known, before anybody who waits is told; also when nobody does. It must not block.
+	// Done, unless nil, is called once when the outcome of a mutation that was started is known,
+	// before anybody who waits is told; also when nobody does. It must not block.
 	Done func(Result, error)
 	// GivenUp, unless nil, is called when somebody who waited for the mutation does not do so any
 	// more, before he is told. It must not block.
@@ -53,8 +58,8 @@ type Result struct {
 	Synced      bool  // it is on stable storage on every replica, with everything before it
 }
 
-// Writer sends mutations of one chunk. Safe for concurrent use. A Writer holds no resources while nothing is
-// outstanding.
+// Writer sends mutations of one chunk. Safe for concurrent use. A Writer holds no resources while
+// nothing is outstanding.
 type Writer struct {
 	x  *IO
 	id uint64 // names this Writer to the replicas, for ever
@@ -72,10 +77,11 @@ type Writer struct {
 	unsynced   unsynced      // guarded by mu
 }
 
-// Guard decides whether a mutation may be sent, or sent again. It is asked after the configuration has been learnt under which that would be, must not
-// block, and must not call the Writer.
+// Guard decides whether a mutation may be sent, or sent again. It is asked after the configuration
+// has been learnt under which that would be, must not block, and must not call the Writer.
 type Guard interface {
-	// MaySend returns nil when it may; ErrBusy when that is not known until news is closed; any other error ends the mutation.
+	// MaySend returns nil when it may; ErrBusy when that is not known until news is closed; any
+	// other error ends the mutation.
 	MaySend() (news <-chan struct{}, err error)
 }
 
@@ -132,9 +138,10 @@ func (w *Writer) Do(ctx context.Context, m Mutation) (Result, error) {
 	return p.Wait(ctx)
 }
 
-// Start sends a mutation once there is room in the window and nothing outstanding overlaps it; ctx bounds that wait. From
-// then on it is retried until it is acknowledged, refused, or the operation's time is up, whether anyone waits or
-// not. Data is freed when that is known, or when Start fails.
+// Start sends a mutation once there is room in the window and nothing outstanding overlaps it; ctx
+// bounds that wait. From then on it is retried until it is acknowledged, refused, or the
+// operation's time is up, whether anyone waits or not. Data is freed when that is known, or when
+// Start fails.
 func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 	w.mu.Lock()
 	for {
@@ -205,8 +212,9 @@ func (w *Writer) roomLocked(m *Mutation) bool {
 	return true
 }
 
-// overlaps reports whether the order of two mutations matters. Appends that are outstanding together may go in any
-// order; against anything else an append counts as being everywhere, and so does a truncation.
+// overlaps reports whether the order of two mutations matters. Appends that are outstanding
+// together may go in any order; against anything else an append counts as being everywhere, and so
+// does a truncation.
 func overlaps(a, b *Mutation) bool {
 	const everywhere = 1 << 62
 	span := func(m *Mutation) (from, to int64) {
@@ -224,8 +232,9 @@ func overlaps(a, b *Mutation) bool {
 	return aFrom < bTo && bFrom < aTo
 }
 
-// Wait returns the outcome. When ctx ends first the mutation's outcome is unknown, and it is not retried any
-// further, but it may still be carried out; the Writer keeps later overlapping ones behind it.
+// Wait returns the outcome. When ctx ends first the mutation's outcome is unknown, and it is not
+// retried any further, but it may still be carried out; the Writer keeps later overlapping ones
+// behind it.
 func (p *Pending) Wait(ctx context.Context) (Result, error) {
 	select {
 	case <-p.done:
@@ -290,7 +299,8 @@ func (w *Writer) finishLocked(p *Pending, res Result, err error) {
 	close(p.done)
 }
 
-// sendLocked hands p to the stream of the primary and returns that, to be pumped without w.mu; nil when p has failed.
+// sendLocked hands p to the stream of the primary and returns that, to be pumped without w.mu; nil
+// when p has failed.
 func (w *Writer) sendLocked(p *Pending) *stream {
 	p.version = w.loc.Version
 	p.attempts++
@@ -370,8 +380,8 @@ func (w *Writer) failLocked(p *Pending, version dfs.Version, err error, culprit 
 	}
 }
 
-// recover brings the Writer to a configuration that works and sends again what failed. What fails again later starts
-// another recovery.
+// recover brings the Writer to a configuration that works and sends again what failed. What fails
+// again later starts another recovery.
 func (w *Writer) recover() {
 	for {
 		w.mu.Lock()
@@ -435,7 +445,8 @@ func (w *Writer) recover() {
 	}
 }
 
-// guardPoll bounds how long a mutation is held back before its Guard is asked again and its deadline looked at.
+// guardPoll bounds how long a mutation is held back before its Guard is asked again and its
+// deadline looked at.
 const guardPoll = 500 * time.Millisecond
 
 func (w *Writer) await(news <-chan struct{}) {
@@ -448,8 +459,8 @@ func (w *Writer) await(news <-chan struct{}) {
 	}
 }
 
-// worst picks the failure to act on: one under the current version, best one that names a server. It also returns how often the
-// most unlucky mutation has been tried.
+// worst picks the failure to act on: one under the current version, best one that names a server.
+// It also returns how often the most unlucky mutation has been tried.
 func worst(batch []*Pending, version dfs.Version) (*Pending, int) {
 	var pick *Pending
 	attempts := 0
@@ -486,7 +497,8 @@ func (e *gaveUpError) Error() string {
 	return fmt.Sprintf("write to chunk %s: gave up after %d attempts: %v", e.chunk, e.attempts, e.last)
 }
 
-// Unwrap: that an attempt of ours timed out or was cut off is not the caller's deadline or cancellation.
+// Unwrap: that an attempt of ours timed out or was cut off is not the caller's deadline or
+// cancellation.
 func (e *gaveUpError) Unwrap() error {
 	if isLost(e.last) {
 		return dfserr.ErrUnavailable

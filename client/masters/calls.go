@@ -24,7 +24,8 @@ func NewBackoff() rpc.Backoff {
 	return rpc.Backoff{First: 10 * time.Millisecond, Last: time.Second}
 }
 
-// pauses are those of attempts that may find no master: short while another one may be about to lead.
+// pauses are those of attempts that may find no master: short while another one may be about to
+// lead.
 type pauses struct {
 	soon, later rpc.Backoff
 	until       time.Time // soon counts; the zero time: there was no pause yet
@@ -55,8 +56,8 @@ type turn struct {
 	at    int
 }
 
-// learn takes a leader's word of where all masters are, if a reply has it. Those that the client was told
-// at first stay behind them.
+// learn takes a leader's word of where all masters are, if a reply has it. Those that the client
+// was told at first stay behind them.
 func (m *Conn) learn(reply any) {
 	r, ok := reply.(interface{ GetMasters() []string })
 	if !ok {
@@ -191,8 +192,9 @@ func (m *Conn) pick() (dfsv1.MasterClient, *turn, error) {
 	return dfsv1.NewMasterClient(line{cc, m}), t, nil
 }
 
-// wanted returns the cluster that a master must be of, 0 for any: that of an address which the client was
-// told by others, where another cluster may be by now. Certificates say so by themselves.
+// wanted returns the cluster that a master must be of, 0 for any: that of an address which the
+// client was told by others, where another cluster may be by now. Certificates say so by
+// themselves.
 func (m *Conn) wanted(addr string) dfs.ServerID {
 	if slices.Contains(m.cfg.Addrs, addr) {
 		return 0
@@ -216,15 +218,16 @@ func (m *Conn) blame(t *turn) {
 	}
 }
 
-// patience is how long a master may leave a question unanswered before it is found out whether another
-// one leads, and lookEvery how often.
+// patience is how long a master may leave a question unanswered before it is found out whether
+// another one leads, and lookEvery how often.
 const (
 	patience  = time.Second
 	lookEvery = 500 * time.Millisecond
 )
 
 // whenSilent returns a timer that runs for a question to a master. When it has run out, and another
-// master leads, it gives the question up. It looks for one until ctx ends, or waiting returns false.
+// master leads, it gives the question up. It looks for one until ctx ends, or waiting returns
+// false.
 func (m *Conn) whenSilent(ctx context.Context, t *turn, giveUp context.CancelFunc, waiting func() bool) *time.Timer {
 	return time.AfterFunc(patience, func() {
 		if len(t.addrs) == 1 {
@@ -255,8 +258,8 @@ type finding struct {
 	leads string
 }
 
-// look asks the other masters whether they lead, unless somebody does already, and turns to one that
-// does.
+// look asks the other masters whether they lead, unless somebody does already, and turns to one
+// that does.
 func (m *Conn) look(ctx context.Context, t *turn) {
 	if !m.looking.CompareAndSwap(false, true) {
 		return

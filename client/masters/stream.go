@@ -118,7 +118,8 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *pauses) error {
 	return err
 }
 
-// asks notes that a master is about to be asked for a sign of life, and reports whether it owed none.
+// asks notes that a master is about to be asked for a sign of life, and reports whether it owed
+// none.
 func (m *Conn) asks() bool {
 	if m.silent.Load() != nil {
 		return false

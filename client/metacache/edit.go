@@ -2,10 +2,12 @@ package metacache
 
 import "dfs/internal/dfs"
 
-// Edit is a Tree while the client changes inodes and names that nobody else uses, so that the master need not be asked and what is known after the change is true at once.
+// Edit is a Tree while the client changes inodes and names that nobody else uses, so that the
+// master need not be asked and what is known after the change is true at once.
 type Edit[A any] struct{ t *Tree[A] }
 
-// Edit calls fn with the Tree locked, if it is trusted, and in the generation gen (Trusted). fn must use the Tree only through e, and must not block.
+// Edit calls fn with the Tree locked, if it is trusted, and in the generation gen (Trusted). fn
+// must use the Tree only through e, and must not block.
 func (t *Tree[A]) Edit(gen uint64, fn func(e Edit[A])) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -20,7 +22,8 @@ func (t *Tree[A]) Edit(gen uint64, fn func(e Edit[A])) bool {
 // Attr returns the attributes of an inode, if they are known.
 func (e Edit[A]) Attr(inode dfs.InodeID) (A, bool) { return e.t.attrLocked(inode) }
 
-// Target returns the inode that a name stands for, 0 when it is absent. ok is false when that is not known.
+// Target returns the inode that a name stands for, 0 when it is absent. ok is false when that is
+// not known.
 func (e Edit[A]) Target(name Name) (inode dfs.InodeID, ok bool) { return e.t.targetLocked(name) }
 
 // Set stores what has become of an inode's attributes, or what those of a new one are.
@@ -55,7 +58,8 @@ func (e Edit[A]) Empty(dir dfs.InodeID) bool {
 	return true
 }
 
-// Some returns at most limit inodes in a directory whose attributes are known, and which pick chooses. It looks at four times as many names, whichever, for everybody waits meanwhile.
+// Some returns at most limit inodes in a directory whose attributes are known, and which pick
+// chooses. It looks at four times as many names, whichever, for everybody waits meanwhile.
 func (e Edit[A]) Some(dir dfs.InodeID, limit int, pick func(inode dfs.InodeID, attr A) bool) (list []dfs.InodeID) {
 	if n := e.t.nodes[dir]; n != nil {
 		looked := 0
@@ -80,7 +84,8 @@ func (e Edit[A]) Name(name Name, inode dfs.InodeID) {
 	e.t.touchLocked(name.Dir)
 }
 
-// Revise changes what is known of an inode's attributes without anything having happened to the inode. revise must not call the Tree.
+// Revise changes what is known of an inode's attributes without anything having happened to the
+// inode. revise must not call the Tree.
 func (t *Tree[A]) Revise(inode dfs.InodeID, revise func(attr *A)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -89,7 +94,8 @@ func (t *Tree[A]) Revise(inode dfs.InodeID, revise func(attr *A)) {
 	}
 }
 
-// Changing returns a channel that is closed when the next own change of the client ends, nil when none of the inode's attributes is under way.
+// Changing returns a channel that is closed when the next own change of the client ends, nil when
+// none of the inode's attributes is under way.
 func (t *Tree[A]) Changing(inode dfs.InodeID) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()

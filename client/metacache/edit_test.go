@@ -153,7 +153,8 @@ func TestEditDuringOwnChange(t *testing.T) {
 	})
 }
 
-// TestEditDuringWrite changes a length while a write to the file's chunks is under way: which came first is not known.
+// TestEditDuringWrite changes a length while a write to the file's chunks is under way: which came
+// first is not known.
 func TestEditDuringWrite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -185,7 +186,9 @@ func TestRevise(t *testing.T) {
 	})
 }
 
-// TestSomeLooksAtFew: everybody waits while Some looks for inodes. It is called with the removal of each file that has another name, or that others use: it must not look through a large directory each time.
+// TestSomeLooksAtFew: everybody waits while Some looks for inodes. It is called with the removal of
+// each file that has another name, or that others use: it must not look through a large directory
+// each time.
 func TestSomeLooksAtFew(t *testing.T) {
 	const files, limit = 50_000, 32
 	tree := trusted(1 << 17)

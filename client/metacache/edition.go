@@ -2,11 +2,13 @@ package metacache
 
 import "dfs/internal/dfs"
 
-// Edition returns a number of the bytes that a file has in its chunks: as long as it is the same, so are they. 0: that cannot be known.
+// Edition returns a number of the bytes that a file has in its chunks: as long as it is the same,
+// so are they. 0: that cannot be known.
 //
-// Others change a file only after the lease on it has been recalled, and no write of theirs from before is still to come when it is granted (docs/adr/0016-sole-writer.md). The
-// client's own writes and truncations begin a new edition, and while one is under way, or may still take effect though nobody waits for it, there is none: some readers may see it
-// already, and some not yet.
+// Others change a file only after the lease on it has been recalled, and no write of theirs from
+// before is still to come when it is granted (docs/adr/0016-sole-writer.md). The client's own
+// writes and truncations begin a new edition, and while one is under way, or may still take effect
+// though nobody waits for it, there is none: some readers may see it already, and some not yet.
 func (t *Tree[A]) Edition(inode dfs.InodeID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()

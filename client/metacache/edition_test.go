@@ -9,7 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The number of a file's bytes stays the same while others may not have changed them and this client has not, and is never told while it does.
+// The number of a file's bytes stays the same while others may not have changed them and this
+// client has not, and is never told while it does.
 func TestEdition(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var suspended time.Duration

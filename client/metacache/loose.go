@@ -7,11 +7,14 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Loose remembers the files of which a write may still take effect though nobody waits for it any more, or of which it is not known how far they have been written: their tails are left to the master
-// to settle, which makes sure of both. A file is forgotten once the master says that its tail is not open, and all are with the session in which they were written, because to a later one the master
-// does not leave the settling before it has seen to it itself.
+// Loose remembers the files of which a write may still take effect though nobody waits for it any
+// more, or of which it is not known how far they have been written: their tails are left to the
+// master to settle, which makes sure of both. A file is forgotten once the master says that its
+// tail is not open, and all are with the session in which they were written, because to a later one
+// the master does not leave the settling before it has seen to it itself.
 //
-// The memory is bounded. When there were too many, any file counts as one of them of which the master has not said so since. Safe for concurrent use.
+// The memory is bounded. When there were too many, any file counts as one of them of which the
+// master has not said so since. Safe for concurrent use.
 type Loose struct {
 	boot  *boottime.Clock
 	limit int
@@ -66,7 +69,8 @@ func (l *Loose) Settled(inode dfs.InodeID) {
 	l.settled[inode] = struct{}{}
 }
 
-// SettledAsOf is Settled by an answer to a question that was asked at a time: it tells nothing of what was added since.
+// SettledAsOf is Settled by an answer to a question that was asked at a time: it tells nothing of
+// what was added since.
 func (l *Loose) SettledAsOf(asked boottime.Instant, inode dfs.InodeID) {
 	l.mu.Lock()
 	old := !l.addedAt.Before(asked)

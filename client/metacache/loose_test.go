@@ -9,7 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Files are forgotten when their tails have been settled, and all with the session; also when there were too many to remember.
+// Files are forgotten when their tails have been settled, and all with the session; also when there
+// were too many to remember.
 func TestLoose(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := NewLoose(boottime.New(nil), 3)

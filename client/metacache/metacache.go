@@ -1,6 +1,8 @@
-// Package metacache is a client's memory. Cache says, for a bounded number of chunks and a bounded time, where the chunks of files are: it
-// holds values of any type under (inode, index of the chunk in the file), evicts the least recently used, and forgets
-// by inode or from an index on when something says that they changed. Tree has attributes and names, under leases that the master recalls.
+// Package metacache is a client's memory. Cache says, for a bounded number of chunks and a bounded
+// time, where the chunks of files are: it holds values of any type under (inode, index of the chunk
+// in the file), evicts the least recently used, and forgets by inode or from an index on when
+// something says that they changed. Tree has attributes and names, under leases that the master
+// recalls.
 //
 // It does no I/O and starts no goroutine.
 package metacache
@@ -14,7 +16,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Cache maps (inode, chunk index) to V. The zero value is not usable; use New. Safe for concurrent use.
+// Cache maps (inode, chunk index) to V. The zero value is not usable; use New. Safe for concurrent
+// use.
 type Cache[V any] struct {
 	boot  *boottime.Clock
 	limit int
@@ -33,8 +36,9 @@ type entry[V any] struct {
 	asOf  boottime.Instant
 }
 
-// New returns a cache of at most limit chunks, at least one, whose entries are good for ttl after the moment as of which they are true. A ttl that
-// is not positive makes a cache that never returns anything. Last returns them for longer.
+// New returns a cache of at most limit chunks, at least one, whose entries are good for ttl after
+// the moment as of which they are true. A ttl that is not positive makes a cache that never returns
+// anything. Last returns them for longer.
 func New[V any](boot *boottime.Clock, limit int, ttl, most time.Duration) *Cache[V] {
 	return &Cache[V]{boot: boot, limit: max(1, limit), ttl: ttl, most: max(ttl, most), byFile: map[dfs.InodeID]map[int64]*list.Element{}}
 }
@@ -64,7 +68,8 @@ func (c *Cache[V]) get(inode dfs.InodeID, index int64, age time.Duration) (V, bo
 	return v.value, true
 }
 
-// Put stores a value, replacing what was there. Of an answer asOf is a moment before the question was sent: who has answered counts from when it did, and the way back may have taken any time.
+// Put stores a value, replacing what was there. Of an answer asOf is a moment before the question
+// was sent: who has answered counts from when it did, and the way back may have taken any time.
 func (c *Cache[V]) Put(asOf boottime.Instant, inode dfs.InodeID, index int64, value V) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,7 +102,8 @@ func (c *Cache[V]) Drop(inode dfs.InodeID, index int64) {
 	}
 }
 
-// InvalidateFrom forgets the chunks of a file from an index on, as after a truncation; from 0 it forgets the file.
+// InvalidateFrom forgets the chunks of a file from an index on, as after a truncation; from 0 it
+// forgets the file.
 func (c *Cache[V]) InvalidateFrom(inode dfs.InodeID, index int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

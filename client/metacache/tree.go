@@ -10,12 +10,15 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Tree remembers attributes of type A by inode, and what names in directories stand for or that they are absent, as far as the master has granted leases on them.
-// Everything in it is true while it is trusted (Answered): whoever changes an inode has it dropped here first (Drop). The changes of its own client come in between
-// Begin and End, and what they concern is not answered meanwhile.
+// Tree remembers attributes of type A by inode, and what names in directories stand for or that
+// they are absent, as far as the master has granted leases on them. Everything in it is true while
+// it is trusted (Answered): whoever changes an inode has it dropped here first (Drop). The changes
+// of its own client come in between Begin and End, and what they concern is not answered meanwhile.
 //
-// An answer of the master that was on its way while something about its inode changed is not stored: every call for one takes a Mark before it is sent, and the Put
-// functions compare. The memory is bounded; the inodes used least recently are forgotten, which the master need not know. Safe for concurrent use.
+// An answer of the master that was on its way while something about its inode changed is not
+// stored: every call for one takes a Mark before it is sent, and the Put functions compare. The
+// memory is bounded; the inodes used least recently are forgotten, which the master need not know.
+// Safe for concurrent use.
 type Tree[A any] struct {
 	boot  *boottime.Clock
 	limit int
@@ -84,7 +87,8 @@ type own[A any] struct {
 // changedMax bounds the memory of changes.
 const changedMax = 1 << 16
 
-// NewTree returns a Tree of at most limit inodes and names, which is trusted for the given time after the sending of a message that was answered.
+// NewTree returns a Tree of at most limit inodes and names, which is trusted for the given time
+// after the sending of a message that was answered.
 func NewTree[A any](boot *boottime.Clock, limit int, trust time.Duration, kind Kind[A]) *Tree[A] {
 	return &Tree[A]{
 		boot: boot, limit: max(2, limit), trust: trust, kind: kind, written: newWritten(boot), nodes: map[dfs.InodeID]*node[A]{}, changed: map[dfs.InodeID]Mark{},
@@ -92,8 +96,9 @@ func NewTree[A any](boot *boottime.Clock, limit int, trust time.Duration, kind K
 	}
 }
 
-// Answered says that a message sent at an instant has been answered by a master that leads, so that the Tree is trusted for a while longer. When trust
-// had ended everything is forgotten: the master may have thought so and not have told us of changes.
+// Answered says that a message sent at an instant has been answered by a master that leads, so that
+// the Tree is trusted for a while longer. When trust had ended everything is forgotten: the master
+// may have thought so and not have told us of changes.
 func (t *Tree[A]) Answered(sentAt boottime.Instant) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -162,7 +167,8 @@ func (t *Tree[A]) attrLocked(inode dfs.InodeID) (attr A, ok bool) {
 	return n.attr, true
 }
 
-// Lookup returns the attributes of what a name stands for, or that it is absent. ok is false when either is not known.
+// Lookup returns the attributes of what a name stands for, or that it is absent. ok is false when
+// either is not known.
 func (t *Tree[A]) Lookup(name Name) (attr A, absent, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -188,8 +194,9 @@ func (t *Tree[A]) Lookup(name Name) (attr A, absent, ok bool) {
 	return attr, false, ok
 }
 
-// Serial returns a number of the lease under which something about an inode is held, 0 when nothing is. While it stays the same nobody but this client has changed
-// the inode or had it open for writing.
+// Serial returns a number of the lease under which something about an inode is held, 0 when nothing
+// is. While it stays the same nobody but this client has changed the inode or had it open for
+// writing.
 func (t *Tree[A]) Serial(inode dfs.InodeID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -199,8 +206,9 @@ func (t *Tree[A]) Serial(inode dfs.InodeID) uint64 {
 	return 0
 }
 
-// Target returns the inode that a name stands for, 0 when it is absent, trusted or not. ok is false when that is not known. When it is, it is so as long as the
-// lease on the directory is not recalled.
+// Target returns the inode that a name stands for, 0 when it is absent, trusted or not. ok is false
+// when that is not known. When it is, it is so as long as the lease on the directory is not
+// recalled.
 func (t *Tree[A]) Target(name Name) (inode dfs.InodeID, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -216,7 +224,8 @@ func (t *Tree[A]) targetLocked(name Name) (inode dfs.InodeID, ok bool) {
 	return inode, ok || n.complete
 }
 
-// PutAttr stores attributes that came under a lease, if nothing about the inode has changed since m.
+// PutAttr stores attributes that came under a lease, if nothing about the inode has changed since
+// m.
 func (t *Tree[A]) PutAttr(m Mark, inode dfs.InodeID, attr A) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -232,8 +241,8 @@ func (t *Tree[A]) putAttrLocked(m Mark, inode dfs.InodeID, attr A) {
 	n.attr, n.known, n.bare = attr, true, t.kind.Bare(attr)
 }
 
-// Update changes attributes that are known, without anything having happened to the lease, and makes answers that are on their way worthless. update
-// must not call the Tree.
+// Update changes attributes that are known, without anything having happened to the lease, and
+// makes answers that are on their way worthless. update must not call the Tree.
 func (t *Tree[A]) Update(inode dfs.InodeID, update func(attr *A)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -264,7 +273,8 @@ func (t *Tree[A]) BareNoMore(inode dfs.InodeID) {
 	}
 }
 
-// PutName stores what a name stands for, 0 if it is absent, as it came under a lease on the directory.
+// PutName stores what a name stands for, 0 if it is absent, as it came under a lease on the
+// directory.
 func (t *Tree[A]) PutName(m Mark, name Name, inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -275,7 +285,8 @@ func (t *Tree[A]) PutName(m Mark, name Name, inode dfs.InodeID) {
 	t.shrinkLocked()
 }
 
-// Entry is a name in a directory and what it stands for. Attr is nil when the attributes are not under a lease.
+// Entry is a name in a directory and what it stands for. Attr is nil when the attributes are not
+// under a lease.
 type Entry[A any] struct {
 	Name  string
 	Inode dfs.InodeID
@@ -289,7 +300,8 @@ type Page[A any] struct {
 	End     bool        // no name follows
 }
 
-// PutPage stores a part of a directory's names that came under a lease on it, all those that follow after ("": from the first). From parts without a gap it learns which names are absent.
+// PutPage stores a part of a directory's names that came under a lease on it, all those that follow
+// after ("": from the first). From parts without a gap it learns which names are absent.
 func (t *Tree[A]) PutPage(m Mark, dir dfs.InodeID, after string, page Page[A]) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -320,7 +332,8 @@ func (t *Tree[A]) PutPage(m Mark, dir dfs.InodeID, after string, page Page[A]) {
 // maxListed bounds how many names List looks through, while others wait.
 const maxListed = 1 << 14
 
-// List returns at most limit entries of a directory that follow a name, with their attributes. ok is false unless all of that is known.
+// List returns at most limit entries of a directory that follow a name, with their attributes. ok
+// is false unless all of that is known.
 func (t *Tree[A]) List(dir dfs.InodeID, after string, limit int) (page Page[A], ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -363,7 +376,8 @@ func (t *Tree[A]) Listed(dir dfs.InodeID) bool {
 	return n != nil && n.complete && t.trustedLocked()
 }
 
-// PutEmptyDir stores the attributes of a directory that was made just now, under a lease: nothing is in it.
+// PutEmptyDir stores the attributes of a directory that was made just now, under a lease: nothing
+// is in it.
 func (t *Tree[A]) PutEmptyDir(m Mark, inode, parent dfs.InodeID, attr A) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -461,8 +475,8 @@ type Change[A any] struct {
 	nodes []*node[A] // of attrs and then of the directories of names, as they were at the beginning
 }
 
-// Begin says that a request is about to be sent that changes the attributes of inodes, those of the names' directories included, and what names stand for. End or
-// Cancel follows, once.
+// Begin says that a request is about to be sent that changes the attributes of inodes, those of the
+// names' directories included, and what names stand for. End or Cancel follows, once.
 func (t *Tree[A]) Begin(attrs []dfs.InodeID, names ...Name) *Change[A] {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -480,7 +494,8 @@ func (t *Tree[A]) Begin(attrs []dfs.InodeID, names ...Name) *Change[A] {
 	return c
 }
 
-// BeginKeeping is Begin for a change of attributes that leaves the length of a file as it is, and of which the answer need not tell it.
+// BeginKeeping is Begin for a change of attributes that leaves the length of a file as it is, and
+// of which the answer need not tell it.
 func (t *Tree[A]) BeginKeeping(attrs []dfs.InodeID, names ...Name) *Change[A] {
 	c := t.Begin(attrs, names...)
 	c.keeps = true
@@ -496,10 +511,12 @@ func (o *own[A]) begin() *own[A] {
 	return o
 }
 
-// Mark returns the moment of the beginning: what the answer tells of inodes that are not among the changed ones is stored as of it.
+// Mark returns the moment of the beginning: what the answer tells of inodes that are not among the
+// changed ones is stored as of it.
 func (c *Change[A]) Mark() Mark { return c.mark }
 
-// attrsEndedLocked stores what own changes have made of attributes once the last of those that overlap has ended, if it is known of all.
+// attrsEndedLocked stores what own changes have made of attributes once the last of those that
+// overlap has ended, if it is known of all.
 func (t *Tree[A]) attrsEndedLocked(n *node[A], o *own[A], keeps bool) {
 	if n == nil || o.newest == nil && !o.lost {
 		return // they were all refused
@@ -533,8 +550,10 @@ func endOwn[K comparable, A any](m map[K]*own[A], k K) *own[A] {
 	return o
 }
 
-// End says that the request has been answered, or never will be (then the caller calls Reset). targets are what the names stand for now, 0: absent; nil when that is not known.
-// attrs are what the request has made of the attributes of the inodes, in their order, nil where that is not known; it may be shorter.
+// End says that the request has been answered, or never will be (then the caller calls Reset).
+// targets are what the names stand for now, 0: absent; nil when that is not known. attrs are what
+// the request has made of the attributes of the inodes, in their order, nil where that is not
+// known; it may be shorter.
 func (c *Change[A]) End(targets []dfs.InodeID, attrs []*A) {
 	t := c.t
 	t.mu.Lock()
@@ -546,7 +565,8 @@ func (c *Change[A]) End(targets []dfs.InodeID, attrs []*A) {
 			n.parent = 0 // a rename may have moved it
 		}
 		switch {
-		// With the same node the lease was there all the time, so nobody else has changed the inode.
+		// With the same node the lease was there all the time, so nobody else has changed the
+		// inode.
 		case n == nil || n != c.nodes[i] || i >= len(attrs) || attrs[i] == nil:
 			o.lost = true
 		case o.mixed && (c.keeps || t.kind.Open(*attrs[i])):

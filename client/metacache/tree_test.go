@@ -12,7 +12,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// kind of attributes that are words: a "+" stands for extended ones, a "~" for an open tail, and "#n" at the end for a length.
+// kind of attributes that are words: a "+" stands for extended ones, a "~" for an open tail, and
+// "#n" at the end for a length.
 var kind = Kind[string]{
 	Bare: func(attr string) bool { return !strings.Contains(attr, "+") },
 	Open: func(attr string) bool { return strings.Contains(attr, "~") },
@@ -136,7 +137,8 @@ func TestOwnChange(t *testing.T) {
 		chmod.End(nil, []*string{&attr})
 		wantName(t, tree, f, "chmodded")
 
-		// Several at a time: what the latest has led to holds, whichever ends last, but not before all have ended, and only if all tell.
+		// Several at a time: what the latest has led to holds, whichever ends last, but not before
+		// all have ended, and only if all tell.
 		x, y := "x", "y"
 		one, two, none := tree.Begin([]dfs.InodeID{7}), tree.Begin([]dfs.InodeID{7}), tree.Begin([]dfs.InodeID{7})
 		two.End(nil, []*string{&y})
@@ -195,7 +197,8 @@ func TestOwnChange(t *testing.T) {
 	})
 }
 
-// Pages of a listing without a gap tell which names are absent; those that are changed or made unknown meanwhile do not mislead.
+// Pages of a listing without a gap tell which names are absent; those that are changed or made
+// unknown meanwhile do not mislead.
 func TestListing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(1000)
@@ -228,7 +231,8 @@ func TestListing(t *testing.T) {
 		wantName(t, tree, name("a"), "unknown")
 		page(tree.Mark(), "d", true)
 		wantName(t, tree, name("a"), "unknown")
-		// A page that was on its way while a name was made does not count; one during which the making goes on does not know the name.
+		// A page that was on its way while a name was made does not count; one during which the
+		// making goes on does not know the name.
 		m := tree.Mark()
 		tree.Begin([]dfs.InodeID{3}, name("g")).End([]dfs.InodeID{107}, nil)
 		page(m, "", true, "b")

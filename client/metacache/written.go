@@ -5,8 +5,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// What the client's own writes to chunks do to the lengths in a Tree. The master does not know of them while they happen: it has leased the attributes of a file that is being
-// written to its only writer, who keeps the length itself.
+// What the client's own writes to chunks do to the lengths in a Tree. The master does not know of
+// them while they happen: it has leased the attributes of a file that is being written to its only
+// writer, who keeps the length itself.
 
 // written is what a Tree knows of the client's own writes to chunks.
 type written struct {
@@ -42,11 +43,12 @@ const (
 	Unknown                // it may have taken effect, or may do so at any time
 )
 
-// Loose returns the memory of files of which a write may still take effect, which the Tree shares with its client.
+// Loose returns the memory of files of which a write may still take effect, which the Tree shares
+// with its client.
 func (t *Tree[A]) Loose() *Loose { return t.loose }
 
-// BeginWrite says that bytes of a file are about to be written to its chunks, up to end at most. EndWrite follows, once. A length that they may be changing is not
-// answered meanwhile.
+// BeginWrite says that bytes of a file are about to be written to its chunks, up to end at most.
+// EndWrite follows, once. A length that they may be changing is not answered meanwhile.
 func (t *Tree[A]) BeginWrite(inode dfs.InodeID, end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,7 +65,8 @@ func (t *Tree[A]) BeginWrite(inode dfs.InodeID, end int64) {
 	}
 }
 
-// Accepted says that a write under way, up to end, counts as done for the client's own programs. It returns the length before it, if that is known.
+// Accepted says that a write under way, up to end, counts as done for the client's own programs. It
+// returns the length before it, if that is known.
 func (t *Tree[A]) Accepted(inode dfs.InodeID, end int64) (size int64, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -137,7 +140,8 @@ func (t *Tree[A]) growingLocked(inode dfs.InodeID, attr A) bool {
 	return w != nil && w.reach > t.kind.Size(attr)
 }
 
-// settleLocked reports whether attributes may be stored as far as loose writes go. When the file is not open for writing they come too late for ever.
+// settleLocked reports whether attributes may be stored as far as loose writes go. When the file is
+// not open for writing they come too late for ever.
 func (t *Tree[A]) settleLocked(inode dfs.InodeID, attr A) bool {
 	if !t.kind.Open(attr) {
 		t.loose.Settled(inode)
@@ -146,14 +150,16 @@ func (t *Tree[A]) settleLocked(inode dfs.InodeID, attr A) bool {
 	return !t.loose.Has(inode)
 }
 
-// outgrownLocked reports whether the master may have told a length, asked at m, without knowing of a write that has ended since and reached beyond it. If it knew, others have
-// cut the file after the write.
+// outgrownLocked reports whether the master may have told a length, asked at m, without knowing of
+// a write that has ended since and reached beyond it. If it knew, others have cut the file after
+// the write.
 func (t *Tree[A]) outgrownLocked(m Mark, inode dfs.InodeID, attr A) bool {
 	e := t.ends[inode]
 	return m < e.last && e.reach > t.kind.Size(attr)
 }
 
-// mergedLocked returns what the attributes of an inode are after an own change, and whether that is known: old is how they were, attr what the answer says.
+// mergedLocked returns what the attributes of an inode are after an own change, and whether that is
+// known: old is how they were, attr what the answer says.
 func (t *Tree[A]) mergedLocked(old *node[A], attr A, keeps, wrote bool) (A, bool) {
 	switch {
 	case t.kind.Open(attr) && !t.settleLocked(old.inode, attr):

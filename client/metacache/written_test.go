@@ -7,7 +7,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The only writer of a file keeps its length: as it was while nothing reaches beyond, not answered while something may, and as it is after.
+// The only writer of a file keeps its length: as it was while nothing reaches beyond, not answered
+// while something may, and as it is after.
 func TestWrites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -50,7 +51,8 @@ func TestWriteDuringQuestion(t *testing.T) {
 	})
 }
 
-// What is not under a lease may be cut by others without a word. A question that is asked after that is answered rightly, however far was written before.
+// What is not under a lease may be cut by others without a word. A question that is asked after
+// that is answered rightly, however far was written before.
 func TestCutWithoutLease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -61,7 +63,8 @@ func TestCutWithoutLease(t *testing.T) {
 	})
 }
 
-// When something else may have changed the length while a write was under way, their order is not known: the master is asked.
+// When something else may have changed the length while a write was under way, their order is not
+// known: the master is asked.
 func TestWriteAndTruncation(t *testing.T) {
 	for name, truncate := range map[string]func(tree *Tree[string]){
 		"own": func(tree *Tree[string]) {
@@ -106,7 +109,8 @@ func TestWriteBeforeTruncation(t *testing.T) {
 	})
 }
 
-// A change whose answer does not tell the length keeps what is known of it, also when writes end meanwhile.
+// A change whose answer does not tell the length keeps what is known of it, also when writes end
+// meanwhile.
 func TestKeeping(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -124,7 +128,8 @@ func TestKeeping(t *testing.T) {
 	})
 }
 
-// While a write may take effect without a word, nothing is known of an open tail. The master's word that it is not open is its word that nothing can any more.
+// While a write may take effect without a word, nothing is known of an open tail. The master's word
+// that it is not open is its word that nothing can any more.
 func TestLooseWrite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := trusted(100)
@@ -177,7 +182,8 @@ func TestWritesBounded(t *testing.T) {
 	})
 }
 
-// An answer that does not tell the length is not taken for it when the file was truncated meanwhile, whichever of the two ends last.
+// An answer that does not tell the length is not taken for it when the file was truncated
+// meanwhile, whichever of the two ends last.
 func TestKeepingAndTruncation(t *testing.T) {
 	for _, recordLast := range []bool{false, true} {
 		bubble.Test(t, func(t *testing.T) {

@@ -15,7 +15,8 @@ func noOperands(args []string) error {
 	return nil
 }
 
-// oldBackup is from when on a backup is called old: twice as long as lies between two, where the master makes them.
+// oldBackup is from when on a backup is called old: twice as long as lies between two, where the
+// master makes them.
 const (
 	oldBackup      = 26 * time.Hour
 	oldOwnBackup   = 2 * time.Hour

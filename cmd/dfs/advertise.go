@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// advertised returns the host:port that others are to dial, "" for the address listened on. master is where the way out of this machine is looked for when nobody says which
-// of its addresses others reach.
+// advertised returns the host:port that others are to dial, "" for the address listened on. master
+// is where the way out of this machine is looked for when nobody says which of its addresses others
+// reach.
 func advertised(said, listen, master string) (string, error) {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
@@ -59,7 +60,8 @@ func wayTo(address string) (string, error) {
 	return host, err
 }
 
-// isHere reports whether an advertised host:port is one of this machine's, as far as that is known: a name may be anything.
+// isHere reports whether an advertised host:port is one of this machine's, as far as that is known:
+// a name may be anything.
 func isHere(advertise string) bool {
 	host, _, err := net.SplitHostPort(advertise)
 	ip := net.ParseIP(host)

@@ -42,7 +42,8 @@ func TestReportTellsOfBackups(t *testing.T) {
 	}
 }
 
-// A restored master has put the data that its backup does not know into directories of their own, of which fsck tells.
+// A restored master has put the data that its backup does not know into directories of their own,
+// of which fsck tells.
 func TestFsckTellsOfFoundData(t *testing.T) {
 	r := newRig(t)
 	r.ok("mkdir", "/lost+found-20261221T074339Z")

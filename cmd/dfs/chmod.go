@@ -26,7 +26,8 @@ func runChmod(ctx context.Context, sh *shell, args []string) error {
 // modeChange computes new permission bits from a file's mode and the umask.
 type modeChange func(old, umask fs.FileMode) fs.FileMode
 
-// parseMode reads an octal mode or a list of symbolic ones, as chmod(1) does: [ugoa]*([-+=]([rwxXst]*|[ugo]))+,…
+// parseMode reads an octal mode or a list of symbolic ones, as chmod(1) does:
+// [ugoa]*([-+=]([rwxXst]*|[ugo]))+,…
 func parseMode(text string) (modeChange, error) {
 	if n, err := strconv.ParseUint(text, 8, 32); err == nil {
 		if n > 0o7777 {

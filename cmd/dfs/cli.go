@@ -86,8 +86,8 @@ func run(ctx context.Context, env *environ, args []string) int {
 	return exitFailed
 }
 
-// normalize brings every accepted spelling into cobra's order: `dfs [generic options] [dfs|fs] [-]verb …` becomes
-// verb, generic options, rest. dfsadmin is admin.
+// normalize brings every accepted spelling into cobra's order: `dfs [generic options] [dfs|fs]
+// [-]verb …` becomes verb, generic options, rest. dfsadmin is admin.
 func normalize(args []string) ([]string, error) {
 	var generic []string
 	i := 0
@@ -199,7 +199,8 @@ File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs 
 	return root
 }
 
-// checkCalls makes a wrong number of operands, of c or a command below it, wrong usage, and so an option that is given no text: the shell's variable was empty.
+// checkCalls makes a wrong number of operands, of c or a command below it, wrong usage, and so an
+// option that is given no text: the shell's variable was empty.
 func checkCalls(c *cobra.Command) {
 	if check := c.Args; check != nil {
 		c.Args = func(cmd *cobra.Command, args []string) error {
@@ -218,7 +219,8 @@ func checkCalls(c *cobra.Command) {
 	}
 }
 
-// emptyOption finds an option of text that was given none. Settings of daemons are checked with those from other sources.
+// emptyOption finds an option of text that was given none. Settings of daemons are checked with
+// those from other sources.
 func emptyOption(cmd *cobra.Command) (err error) {
 	if cmd.Flags().Lookup("config") != nil {
 		return nil
@@ -241,7 +243,8 @@ func childNamed(parent *cobra.Command, name string) *cobra.Command {
 	return nil
 }
 
-// helpCommand prints the help of commands: each operand names one, or one below the command before it.
+// helpCommand prints the help of commands: each operand names one, or one below the command before
+// it.
 func helpCommand(env *environ) *cobra.Command {
 	return &cobra.Command{
 		Use: "help [command ...]", Short: "Help about any command", DisableFlagParsing: true,
@@ -321,7 +324,8 @@ func unknownCommand(env *environ, parent *cobra.Command, name string) error {
 	return &exitError{usageStatus(parent)}
 }
 
-// usageStatus is the exit status for a wrong use of a command that has others below it: HDFS has dfs and dfs admin.
+// usageStatus is the exit status for a wrong use of a command that has others below it: HDFS has
+// dfs and dfs admin.
 func usageStatus(c *cobra.Command) int {
 	if !c.HasParent() || c.Name() == "admin" {
 		return exitVerbUsage

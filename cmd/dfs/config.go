@@ -14,9 +14,10 @@ import (
 	"dfs/internal/rpc"
 )
 
-// Each daemon has one configuration struct. Its fields are the keys of the TOML file, with "-" for "_" the flags, and
-// in capitals behind DFS_<SECTION>_ the environment variables. Later layers win: defaults, file, environment, flags.
-// What a key may be stands beside it, and holds whoever gives the value.
+// Each daemon has one configuration struct. Its fields are the keys of the TOML file, with "-" for
+// "_" the flags, and in capitals behind DFS_<SECTION>_ the environment variables. Later layers win:
+// defaults, file, environment, flags. What a key may be stands beside it, and holds whoever gives
+// the value.
 
 // layered is a configuration struct with the origin of every value.
 type layered struct {
@@ -56,7 +57,8 @@ func (l *layered) variable(key string) string {
 	return "DFS_" + strings.ToUpper(l.section) + "_" + strings.ToUpper(key)
 }
 
-// loadEnv reads DFS_<SECTION>_<KEY>. An empty variable is a value like any other: who set it expected something in it.
+// loadEnv reads DFS_<SECTION>_<KEY>. An empty variable is a value like any other: who set it
+// expected something in it.
 func (l *layered) loadEnv(lookup func(string) (string, bool)) error {
 	for _, s := range l.settings() {
 		name := l.variable(s.Name)
@@ -118,7 +120,8 @@ func fromWhom(origin string, err error) error {
 	return err
 }
 
-// check returns an error for the first value that is not allowed. It names the key, who gave the value, and what is allowed.
+// check returns an error for the first value that is not allowed. It names the key, who gave the
+// value, and what is allowed.
 func (l *layered) check() error {
 	encrypted := false
 	for _, s := range l.settings() {

@@ -117,7 +117,8 @@ func TestConfigRanges(t *testing.T) {
 	}
 }
 
-// TestConfigAsWritten gives the same settings whatever editor has saved the file, and however people write keys and values.
+// TestConfigAsWritten gives the same settings whatever editor has saved the file, and however
+// people write keys and values.
 func TestConfigAsWritten(t *testing.T) {
 	const clean = "dir = \"/größe\"\nlisten = \"127.0.0.1:1\"\nmin_replicas = 1\ndead_after = \"90s\"\ncache_size = \"64MiB\"\nlog_level = \"warn\"\n"
 	utf16Of := func(text string, order binary.AppendByteOrder) string {

@@ -21,8 +21,8 @@ import (
 	"dfs/internal/conf"
 )
 
-// loadFile reads a TOML file. What is wrong in it is said with file, line and column. Keys may be written as flags are, with "-" for "_", and values as they are
-// given to flags, in quotes.
+// loadFile reads a TOML file. What is wrong in it is said with file, line and column. Keys may be
+// written as flags are, with "-" for "_", and values as they are given to flags, in quotes.
 func (l *layered) loadFile(path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -123,8 +123,8 @@ func (l *layered) setTOML(s conf.Key, value any, path string) error {
 	return nil
 }
 
-// plainText returns the text of a file in UTF-8, without the byte order mark that editors on Windows put before it. UTF-16 is told by its mark, or by the zeros between
-// the letters.
+// plainText returns the text of a file in UTF-8, without the byte order mark that editors on
+// Windows put before it. UTF-16 is told by its mark, or by the zeros between the letters.
 func plainText(data []byte) ([]byte, error) {
 	var order binary.ByteOrder
 	switch {

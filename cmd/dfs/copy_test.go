@@ -193,7 +193,8 @@ func TestStandardStreams(t *testing.T) {
 	r.noLeftovers()
 }
 
-// TestSourceChanges lets the source change in the middle of a put: nothing may appear under the final name.
+// TestSourceChanges lets the source change in the middle of a put: nothing may appear under the
+// final name.
 func TestSourceChanges(t *testing.T) {
 	for name, change := range map[string]func(path string) error{
 		"changed while it was read (it had": func(path string) error { return os.WriteFile(path, []byte("short"), 0o644) },
@@ -229,8 +230,8 @@ func TestSourceChanges(t *testing.T) {
 	}
 }
 
-// TestInterrupt interrupts copies at every operation in turn: no half file may be under a final name, no temporary
-// name may stay.
+// TestInterrupt interrupts copies at every operation in turn: no half file may be under a final
+// name, no temporary name may stay.
 func TestInterrupt(t *testing.T) {
 	prepare := func(r *rig) {
 		r.local("tree/big", bytesOf(2*copyBuffer+9))
@@ -289,7 +290,8 @@ func TestInterrupt(t *testing.T) {
 	}
 }
 
-// TestClusterFails fails every operation in turn for good: the copy ends, says so, and leaves nothing half.
+// TestClusterFails fails every operation in turn for good: the copy ends, says so, and leaves
+// nothing half.
 func TestClusterFails(t *testing.T) {
 	for step := 1; ; step++ {
 		r := newRig(t)
@@ -332,7 +334,8 @@ func TestGetIntoFullDisk(t *testing.T) {
 	}
 }
 
-// TestGetMeetsFullDisk lets the file system run full in the middle of a get, by a limit on file size.
+// TestGetMeetsFullDisk lets the file system run full in the middle of a get, by a limit on file
+// size.
 func TestGetMeetsFullDisk(t *testing.T) {
 	r := newRig(t)
 	r.place("/big", bytesOf(4*copyBuffer), recordedAt)

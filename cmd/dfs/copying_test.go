@@ -24,9 +24,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These tests are about what a copy keeps, follows and refuses. Some need a cluster that knows holes, links and damage: newClusterRig has one.
+// These tests are about what a copy keeps, follows and refuses. Some need a cluster that knows
+// holes, links and damage: newClusterRig has one.
 
-// newClusterRig is a rig over a whole cluster inside this process, on real directories below clusterDir.
+// newClusterRig is a rig over a whole cluster inside this process, on real directories below
+// clusterDir.
 func newClusterRig(t *testing.T) (r *rig, clusterDir string) {
 	t.Helper()
 	clusterDir, err := os.MkdirTemp("", "dfs-copy-") // names of sockets are short
@@ -61,7 +63,8 @@ func (r *rig) fails(want []string, args ...string) {
 	}
 }
 
-// TestPutOfGrowingFile appends to a file at every operation of a put: what was there when it began is stored.
+// TestPutOfGrowingFile appends to a file at every operation of a put: what was there when it began
+// is stored.
 func TestPutOfGrowingFile(t *testing.T) {
 	for _, n := range []int{0, 1, dfs.InlineMax, dfs.InlineMax + 1, copyBuffer, 3*copyBuffer + 5} {
 		r := newRig(t)
@@ -246,7 +249,8 @@ func TestIntoItself(t *testing.T) {
 	}
 }
 
-// TestHolesThereAndBack copies a file of ten TiB with a MiB in it into the cluster, within it, and back.
+// TestHolesThereAndBack copies a file of ten TiB with a MiB in it into the cluster, within it, and
+// back.
 func TestHolesThereAndBack(t *testing.T) {
 	r, _ := newClusterRig(t)
 	const length = 10 << 40
@@ -353,7 +357,8 @@ func TestLinksKeepAttributes(t *testing.T) {
 	}
 }
 
-// spoil overwrites the beginning of a mark in the logs of so many replicas of a cluster on real directories.
+// spoil overwrites the beginning of a mark in the logs of so many replicas of a cluster on real
+// directories.
 func spoil(t *testing.T, clusterDir, mark string, replicas int) {
 	t.Helper()
 	err := filepath.WalkDir(clusterDir, func(path string, e fs.DirEntry, err error) error {
@@ -378,8 +383,8 @@ func spoil(t *testing.T, clusterDir, mark string, replicas int) {
 	}
 }
 
-// TestDamagedReplicas reads a file that has damage in two of its replicas, of which nothing is missing, and one that has it in all: what comes before the block
-// is printed, and the block named.
+// TestDamagedReplicas reads a file that has damage in two of its replicas, of which nothing is
+// missing, and one that has it in all: what comes before the block is printed, and the block named.
 func TestDamagedReplicas(t *testing.T) {
 	r, dir := newClusterRig(t)
 	const at = 5*dfs.MiB + 3*dfs.BlockSize
@@ -412,7 +417,8 @@ func TestDamagedReplicas(t *testing.T) {
 	}
 }
 
-// TestMoveFromLocalKeepsWhatIsNew lets files change and appear after they, or their directory, were stored.
+// TestMoveFromLocalKeepsWhatIsNew lets files change and appear after they, or their directory, were
+// stored.
 func TestMoveFromLocalKeepsWhatIsNew(t *testing.T) {
 	r := newRig(t)
 	log, other := r.local("tree/a.log", "line\n"), r.local("else/f", "f")
@@ -511,7 +517,8 @@ func (p *terminal) fills() []int {
 	return fills
 }
 
-// TestProgressNeverGoesBack copies a tree in which ever larger files are found, and waits for the bar to be drawn before each is written.
+// TestProgressNeverGoesBack copies a tree in which ever larger files are found, and waits for the
+// bar to be drawn before each is written.
 func TestProgressNeverGoesBack(t *testing.T) {
 	r := newRig(t)
 	for i := range 4 {

@@ -39,8 +39,8 @@ func (t target) failed(err error) error {
 	return fmt.Errorf("%s the cluster at %s (from %s): %w", what, strings.Join(t.masters, ","), t.source, err)
 }
 
-// findCluster decides which cluster a command line means: an address in an operand, -fs or --masters, DFS_MASTERS, or
-// the current cluster as mini or local noted it, in this order.
+// findCluster decides which cluster a command line means: an address in an operand, -fs or
+// --masters, DFS_MASTERS, or the current cluster as mini or local noted it, in this order.
 func findCluster(env *environ, opts options, operands []string) (t target, err error) {
 	t.runDir = env.runDir
 	source := "--log-level"
@@ -109,10 +109,12 @@ func findCluster(env *environ, opts options, operands []string) (t target, err e
 	return t, nil
 }
 
-// isMasterRunning ends what is said when nothing runs at the address of a cluster of several machines.
+// isMasterRunning ends what is said when nothing runs at the address of a cluster of several
+// machines.
 const isMasterRunning = ": is 'dfs master' running there?"
 
-// unreachable says in a few words that nothing runs at a cluster's address, which is what most failures to reach one come to. Others are returned as they are.
+// unreachable says in a few words that nothing runs at a cluster's address, which is what most
+// failures to reach one come to. Others are returned as they are.
 func (env *environ) unreachable(where target, err error) error {
 	if !dfserr.IsRefused(err) {
 		return err
@@ -127,7 +129,8 @@ func (env *environ) unreachable(where target, err error) error {
 	return fmt.Errorf("no cluster runs at %s (from %s): connection refused%s", strings.Join(where.masters, ","), where.source, hint)
 }
 
-// parseMasters reads host:port,host:port; a missing port is the default one. Blanks and semicolons separate, too, and an address may have the scheme.
+// parseMasters reads host:port,host:port; a missing port is the default one. Blanks and semicolons
+// separate, too, and an address may have the scheme.
 func parseMasters(list string) ([]string, error) {
 	var masters []string
 	for _, m := range strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) }) {
@@ -147,7 +150,8 @@ func parseMasters(list string) ([]string, error) {
 	return masters, nil
 }
 
-// currentFile has a line for each cluster that mini or local has started here: its masters. The first is the current one.
+// currentFile has a line for each cluster that mini or local has started here: its masters. The
+// first is the current one.
 func (env *environ) currentFile() string { return filepath.Join(env.configDir, "current") }
 
 // noted reads currentFile.
@@ -220,7 +224,8 @@ func (env *environ) dropCurrent(ctx context.Context, masters []string) {
 	}
 }
 
-// listening reports whether anybody listens on the address of one of the masters, also when ctx has ended.
+// listening reports whether anybody listens on the address of one of the masters, also when ctx has
+// ended.
 func listening(ctx context.Context, masters string) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
@@ -233,7 +238,8 @@ func listening(ctx context.Context, masters string) bool {
 	return false
 }
 
-// makeHome makes the user's directory in a cluster that has just started, so that relative paths work.
+// makeHome makes the user's directory in a cluster that has just started, so that relative paths
+// work.
 func (env *environ) makeHome(ctx context.Context, fsys remote) error {
 	home := "/user/" + env.user
 	if err := fsys.MkdirAll(ctx, home, 0o755); err != nil && !errors.Is(err, fs.ErrPermission) {

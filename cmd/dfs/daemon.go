@@ -359,8 +359,8 @@ func serve(ctx context.Context, s server, log hclog.Logger) error {
 // portTries is how many ports are looked at before giving up.
 const portTries = 200
 
-// choosePort returns address if its port is free. If it is taken and may move, the next free port is taken and said;
-// otherwise that is an error.
+// choosePort returns address if its port is free. If it is taken and may move, the next free port
+// is taken and said; otherwise that is an error.
 func choosePort(ctx context.Context, log hclog.Logger, address string, mayMove bool) (string, error) {
 	if !mayMove {
 		if err := portFree(ctx, address); err != nil {
@@ -397,10 +397,12 @@ func nextFreePort(ctx context.Context, address string, avoid map[string]bool) (s
 	return "", fmt.Errorf("no free port from %s on", address)
 }
 
-// portsSocket is a name of Linux's abstract sockets: like ports, it exists once in a network namespace, and is free again when its process ends.
+// portsSocket is a name of Linux's abstract sockets: like ports, it exists once in a network
+// namespace, and is free again when its process ends.
 const portsSocket = "@dfs-ports"
 
-// lockPorts waits until no other command on this machine is between choosing ports and listening on them. say is told when that takes a while.
+// lockPorts waits until no other command on this machine is between choosing ports and listening on
+// them. say is told when that takes a while.
 func lockPorts(ctx context.Context, say func(format string, args ...any)) (release func(), err error) {
 	var lc net.ListenConfig
 	var l net.Listener
@@ -414,7 +416,8 @@ func lockPorts(ctx context.Context, say func(format string, args ...any)) (relea
 	return func() { l.Close() }, nil //nolint:errcheck // nobody connects to it
 }
 
-// awaitTurn calls take until it fails no more because somebody else has taken it. tell is called once, when that lasts for a second.
+// awaitTurn calls take until it fails no more because somebody else has taken it. tell is called
+// once, when that lasts for a second.
 func awaitTurn(ctx context.Context, taken func(error) bool, take func() error, tell func()) error {
 	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()

@@ -24,7 +24,8 @@ func (s stubborn) Addr() string                { return "" }
 func (s stubborn) Close() error                { return s.closing }
 func (s stubborn) wait(context.Context) error  { return s.failure }
 
-// TestServeSaysWhatWasNotClosed: a daemon that is told to stop ends with status 130 whatever comes of it, so its log has to say it.
+// TestServeSaysWhatWasNotClosed: a daemon that is told to stop ends with status 130 whatever comes
+// of it, so its log has to say it.
 func TestServeSaysWhatWasNotClosed(t *testing.T) {
 	failure, closing := errors.New("it broke"), errors.New("the disk is gone")
 	for _, c := range []struct {

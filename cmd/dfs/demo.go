@@ -24,8 +24,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The demo shows what the system is for, on real processes: store many files and a large one, lose a chunkserver and
-// the leading master in the middle of a write, go on, heal, and give every byte back.
+// The demo shows what the system is for, on real processes: store many files and a large one, lose
+// a chunkserver and the leading master in the middle of a write, go on, heal, and give every byte
+// back.
 
 const (
 	demoMasters  = 3
@@ -36,7 +37,8 @@ const (
 	demoKillAt = demoBigFile * 2 / 5
 	// demoDeposeAt is how much of it is when the leading master is.
 	demoDeposeAt = demoBigFile * 7 / 10
-	// demoDeadAfter is how soon the master gives a silent chunkserver up, for the sake of an impatient audience.
+	// demoDeadAfter is how soon the master gives a silent chunkserver up, for the sake of an
+	// impatient audience.
 	demoDeadAfter = 3 * time.Second
 	demoHealLimit = 2 * time.Minute
 )
@@ -264,7 +266,8 @@ func (d *demo) storeBig(ctx context.Context) error {
 	return nil
 }
 
-// kill ends, with SIGKILL, a chunkserver that holds a replica of the chunk being written: the primary, the hardest case.
+// kill ends, with SIGKILL, a chunkserver that holds a replica of the chunk being written: the
+// primary, the hardest case.
 func (d *demo) kill(ctx context.Context, fsys remote) error {
 	chunks, err := fsys.Chunks(ctx, bigPath)
 	if err != nil {
@@ -441,8 +444,8 @@ func sameLink(ctx context.Context, fsys remote, local, stored string) error {
 	return nil
 }
 
-// watchHealing runs beside the demo from the kill on: it returns when the master does not hear the killed server any more, has looked at
-// every chunk since, and finds all replicas there.
+// watchHealing runs beside the demo from the kill on: it returns when the master does not hear the
+// killed server any more, has looked at every chunk since, and finds all replicas there.
 func (d *demo) watchHealing(ctx context.Context) error {
 	fsys, err := d.connect(ctx)
 	if err != nil {
@@ -460,7 +463,8 @@ func (d *demo) watchHealing(ctx context.Context) error {
 		}
 		silent := slices.ContainsFunc(r.Servers, func(s serverReport) bool { return s.Addr == d.killed.Address && s.State != "live" })
 		if silent && r.Scanned && r.UnderReplicated == 0 && r.Missing == 0 && r.RepairsRunning == 0 {
-			// Also when the server has only just gone, and its chunks are not counted yet: fsck knows.
+			// Also when the server has only just gone, and its chunks are not counted yet: fsck
+			// knows.
 			at := d.env.now()
 			lacking := 0
 			if _, err := fsys.Fsck(ctx, "/", func(finding) error { lacking++; return nil }); err != nil {
@@ -495,7 +499,8 @@ func (d *demo) heal(ctx context.Context) error {
 	return d.verifyReplicas(ctx, fsys)
 }
 
-// verifyReplicas asks fsck about every chunk, and the chunkservers about each replica of the large file.
+// verifyReplicas asks fsck about every chunk, and the chunkservers about each replica of the large
+// file.
 func (d *demo) verifyReplicas(ctx context.Context, fsys remote) error {
 	totals, err := fsys.Fsck(ctx, "/", func(f finding) error {
 		return fmt.Errorf("fsck: %s chunk %d is %s (%d of %d replicas)", f.Path, f.Index, f.Problem, f.Live, f.Want)

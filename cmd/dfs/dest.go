@@ -17,8 +17,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// destination resolves the last argument of mv, cp, put and ln, with the rules of HDFS: several sources need an
-// existing directory; one source needs a free name in an existing directory, or a directory to go into, or overwrite.
+// destination resolves the last argument of mv, cp, put and ln, with the rules of HDFS: several
+// sources need an existing directory; one source needs a free name in an existing directory, or a
+// directory to go into, or overwrite.
 func (sh *shell) destination(ctx context.Context, arg string, sources int, overwrite bool) (operand, error) {
 	items, err := sh.expand(ctx, arg, true)
 	if err != nil {
@@ -63,14 +64,16 @@ func (sh *shell) targetIn(ctx context.Context, dst operand, base string) (operan
 	return target, sh.fill(ctx, &target, false)
 }
 
-// A directory must not be copied or moved into itself. Names do not tell, since links may lead there, and mounts; inodes do.
+// A directory must not be copied or moved into itself. Names do not tell, since links may lead
+// there, and mounts; inodes do.
 
 // itself is the error of a source that holds its target.
 func itself(src, target string) error {
 	return &operandError{path: src, to: target, text: "is a subdirectory of itself", err: dfserr.ErrInvalid}
 }
 
-// above returns the inodes of the directories in which something at p is or would be, and of itself if it is a directory.
+// above returns the inodes of the directories in which something at p is or would be, and of itself
+// if it is a directory.
 func (sh *shell) above(ctx context.Context, p string) (map[uint64]bool, error) {
 	info, err := sh.fs.Stat(ctx, p)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode.IsDir() {
@@ -105,7 +108,8 @@ func (c *copying) holds(ctx context.Context, inode uint64, target operand) (bool
 	return c.above.inodes[inode], nil
 }
 
-// mounts knows which local files are the cluster's own, seen through a mount. Safe for concurrent use.
+// mounts knows which local files are the cluster's own, seen through a mount. Safe for concurrent
+// use.
 type mounts struct {
 	master string // host:port
 

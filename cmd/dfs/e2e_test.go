@@ -20,8 +20,9 @@ import (
 	"dfs/internal/vfs"
 )
 
-// These tests run the real command as real processes: the test binary is the command when actAsCommand is set, so that
-// `dfs local`, which starts itself, starts the same code. Only processes that were started here are ever signalled.
+// These tests run the real command as real processes: the test binary is the command when
+// actAsCommand is set, so that `dfs local`, which starts itself, starts the same code. Only
+// processes that were started here are ever signalled.
 
 const actAsCommand = "DFS_TEST_ACT_AS_COMMAND"
 
@@ -119,7 +120,8 @@ func (w *world) cluster(dir string) map[string]localNode {
 	return nodes
 }
 
-// TestCopiedCluster: a copy of a cluster's directory is another cluster, whose commands leave the original alone.
+// TestCopiedCluster: a copy of a cluster's directory is another cluster, whose commands leave the
+// original alone.
 func TestCopiedCluster(t *testing.T) {
 	w := newWorld(t)
 	original, copied := filepath.Join(w.dir, "original"), filepath.Join(w.dir, "copied")
@@ -412,7 +414,8 @@ func (w *world) interruptPut() {
 	}
 }
 
-// TestClustersStartAtOnce starts several clusters at the same moment: none may take the ports that another has chosen.
+// TestClustersStartAtOnce starts several clusters at the same moment: none may take the ports that
+// another has chosen.
 func TestClustersStartAtOnce(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 4 {

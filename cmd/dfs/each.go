@@ -10,7 +10,8 @@ import (
 // changesAtOnce is how many files one recursive command changes at a time.
 const changesAtOnce = 16
 
-// each calls do for every operand, and with -R for everything below it, for several files at a time. Links below are left alone.
+// each calls do for every operand, and with -R for everything below it, for several files at a
+// time. Links below are left alone.
 func (sh *shell) each(ctx context.Context, args []string, do func(context.Context, operand) error) error {
 	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
 		if !sh.opts.on("R") {

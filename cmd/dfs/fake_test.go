@@ -18,8 +18,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// fakeFS is a whole cluster in memory: a working remote for tests of the shell. Faults are injected by hook, which is
-// called before every operation with its name and path.
+// fakeFS is a whole cluster in memory: a working remote for tests of the shell. Faults are injected
+// by hook, which is called before every operation with its name and path.
 type fakeFS struct {
 	masters []client.MasterInfo
 	noRoot  bool // root counts as nobody

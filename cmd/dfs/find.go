@@ -23,7 +23,8 @@ func findVerbs() []*verb {
 // findTest is one condition, or several joined.
 type findTest func(ctx context.Context, o operand) bool
 
-// findParser reads an expression: or := and {-o and}; and := not {[-a] not}; not := ! not | ( or ) | test.
+// findParser reads an expression: or := and {-o and}; and := not {[-a] not}; not := ! not | ( or ) |
+// test.
 type findParser struct {
 	sh       *shell
 	ctx      context.Context

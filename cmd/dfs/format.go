@@ -10,8 +10,8 @@ import (
 	"unicode/utf8"
 )
 
-// humanSize prints a byte count as `hdfs dfs -ls -h` does: below 1024 the number, an exact multiple without
-// decimals, anything else with one decimal, rounded half up, and a space before the letter.
+// humanSize prints a byte count as `hdfs dfs -ls -h` does: below 1024 the number, an exact multiple
+// without decimals, anything else with one decimal, rounded half up, and a space before the letter.
 func humanSize(n int64) string { return binarySize(n, 1, "") }
 
 // byteDesc prints a byte count as `hdfs dfsadmin -report` does: two decimals and the unit B.

@@ -138,7 +138,8 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// foundData returns the directories below the root in which a restored master has put chunks that its backup did not know, and how many.
+// foundData returns the directories below the root in which a restored master has put chunks that
+// its backup did not know, and how many.
 func (sh *shell) foundData(ctx context.Context, o operand) (map[string]int, error) {
 	found := map[string]int{}
 	if o.path != "/" {

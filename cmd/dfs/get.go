@@ -64,7 +64,8 @@ func runGet(ctx context.Context, sh *shell, args []string) error {
 	return err
 }
 
-// localDestination applies the rules of destination to a local path; into says that it is a directory.
+// localDestination applies the rules of destination to a local path; into says that it is a
+// directory.
 func localDestination(dst string, sources int, overwrite, asDir bool) (into bool, err error) {
 	info, err := os.Stat(dst)
 	switch {
@@ -279,13 +280,14 @@ type localTarget struct {
 	perm    fs.FileMode
 	replace bool
 	finish  func(temp place, f *os.File) error // sets attributes before the file gets its name
-	// syncsLater says that the caller makes it durable, with many others. What replaces a file is synced at once all the same.
+	// syncsLater says that the caller makes it durable, with many others. What replaces a file is
+	// synced at once all the same.
 	syncsLater bool
 }
 
-// storeLocal writes a local file so that its name appears when it is complete and on stable storage, or not at all:
-// fill writes to a temporary name in the same directory, which is synced and renamed. A device or pipe that was named is written
-// as it is.
+// storeLocal writes a local file so that its name appears when it is complete and on stable
+// storage, or not at all: fill writes to a temporary name in the same directory, which is synced
+// and renamed. A device or pipe that was named is written as it is.
 func (sh *shell) storeLocal(ctx context.Context, to place, t localTarget, fill func(io.Writer) error) (err error) {
 	info, err := to.stat()
 	if err == nil {
@@ -351,7 +353,8 @@ func fillDevice(path string, fill func(io.Writer) error) error {
 	return about(path, err)
 }
 
-// syncFileSystem makes everything durable that was written to the file system of a local path: for thousands of files that is much faster than one after the other.
+// syncFileSystem makes everything durable that was written to the file system of a local path: for
+// thousands of files that is much faster than one after the other.
 func syncFileSystem(path string) error {
 	f, err := os.Open(path)
 	if err != nil {

@@ -29,7 +29,8 @@ func (s healthStatus) String() string {
 }
 
 const (
-	// healthPatience is for how long a master is asked: less than monitoring systems wait for a plugin.
+	// healthPatience is for how long a master is asked: less than monitoring systems wait for a
+	// plugin.
 	healthPatience = 8 * time.Second
 	// fullWarning and fullCritical are percentages of the room for data that is taken.
 	fullWarning  = 85
@@ -235,7 +236,8 @@ func count(n int64, thing string) string {
 	return fmt.Sprintf("%d %ss", n, thing)
 }
 
-// String returns the line: the status, what is wrong, how the cluster stands, and the same as performance data.
+// String returns the line: the status, what is wrong, how the cluster stands, and the same as
+// performance data.
 func (h health) String() string {
 	var b strings.Builder
 	b.WriteString(h.status.String() + ": ")

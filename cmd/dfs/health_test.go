@@ -81,7 +81,8 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-// TestHealthUnknown: whatever keeps the question from a master, the answer is a line on standard output and status 3.
+// TestHealthUnknown: whatever keeps the question from a master, the answer is a line on standard
+// output and status 3.
 func TestHealthUnknown(t *testing.T) {
 	r := newRig(t)
 	r.env.dial = func(ctx context.Context, _ target) (remote, error) {

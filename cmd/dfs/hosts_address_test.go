@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// replicasOf returns the chunkservers, by id, that have good replicas of all chunks of a file, as this host sees them.
+// replicasOf returns the chunkservers, by id, that have good replicas of all chunks of a file, as
+// this host sees them.
 func (h *host) replicasOf(file string) ([]string, error) {
 	h.t.Helper()
 	out, err := h.typed("dfs fileinfo --json " + file)
@@ -52,7 +53,8 @@ func (h *host) sameReplicas(want []string) {
 // inNet returns an address with the size of the hosts' networks.
 func inNet(address string) netip.Prefix { return netip.MustParsePrefix(address + "/24") }
 
-// TestNewAddresses: a chunkserver that comes back with another address has its replicas, and nobody else is restarted.
+// TestNewAddresses: a chunkserver that comes back with another address has its replicas, and nobody
+// else is restarted.
 func TestNewAddresses(t *testing.T) {
 	hosts := newHosts(t, 4, ipv4)
 	first, said, silent, user := hosts[0], hosts[1], hosts[2], hosts[3]
@@ -93,7 +95,8 @@ func TestNewAddresses(t *testing.T) {
 	}
 }
 
-// TestNames: machines that are known by names, which lead the servers to one address and users to another. When they move, nobody is restarted.
+// TestNames: machines that are known by names, which lead the servers to one address and users to
+// another. When they move, nobody is restarted.
 func TestNames(t *testing.T) {
 	takesMinutes(t)
 	hosts := newHosts(t, 4, ipv4)

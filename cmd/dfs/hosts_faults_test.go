@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// archives makes a directory with four archives for tar(1), which have n small files together, of which some do not fit into their inodes, and one of 32 MiB each.
+// archives makes a directory with four archives for tar(1), which have n small files together, of
+// which some do not fit into their inodes, and one of 32 MiB each.
 func archives(t *testing.T, n int) string {
 	t.Helper()
 	random := rand.NewChaCha8([32]byte{1})
@@ -41,7 +42,8 @@ func archives(t *testing.T, n int) string {
 	return dir
 }
 
-// TestCablePulled: with one machine's cable pulled everything that was stored is there, and the cluster mends itself when it is back.
+// TestCablePulled: with one machine's cable pulled everything that was stored is there, and the
+// cluster mends itself when it is back.
 func TestCablePulled(t *testing.T) {
 	takesMinutes(t)
 	hosts := newHosts(t, 5, ipv4)
@@ -74,7 +76,8 @@ func TestCablePulled(t *testing.T) {
 	runs(t, m.dir, "tail -c +$((32*1024*1024+1)) large1 | cmp - "+files+"/1.tar; cmp "+files+"/2.tar new; [ ! -e large3 ]")
 }
 
-// TestHalfSwitchedOff: half of the machines lose their power at once, the master's among them, and later the other half. Programs wait, and nothing that they were told is done is lost.
+// TestHalfSwitchedOff: half of the machines lose their power at once, the master's among them, and
+// later the other half. Programs wait, and nothing that they were told is done is lost.
 func TestHalfSwitchedOff(t *testing.T) {
 	takesMinutes(t)
 	hosts := newHosts(t, 5, ipv4)

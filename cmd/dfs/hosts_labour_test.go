@@ -16,8 +16,9 @@ import (
 // someone is an ordinary user's number.
 const someone = 4711
 
-// program is a shell script, in a directory, of an ordinary user. The shell goes there, and not the process that is to become it, during whose first steps all of this one may stand still: a mount on
-// a bad line needs this one.
+// program is a shell script, in a directory, of an ordinary user. The shell goes there, and not the
+// process that is to become it, during whose first steps all of this one may stand still: a mount
+// on a bad line needs this one.
 func program(dir, script string) *exec.Cmd {
 	cmd := exec.Command("sh", "-euc", `cd "$0"; `+script, dir)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: someone, Gid: someone}, Setpgid: true}
@@ -34,8 +35,9 @@ func runs(t *testing.T, dir, script string) string {
 	return out
 }
 
-// labour is what an ordinary user's programs do on a mount while something happens to the cluster: they make files, add lines to one, and write a few large ones anew and anew. No error may reach them, and
-// what they were told is done may not be lost.
+// labour is what an ordinary user's programs do on a mount while something happens to the cluster:
+// they make files, add lines to one, and write a few large ones anew and anew. No error may reach
+// them, and what they were told is done may not be lost.
 type labour struct {
 	mount *mounting
 	local string // a directory that is not on the mount
@@ -113,7 +115,8 @@ func (l *labour) goesOn() {
 	}
 }
 
-// end has the programs end, and looks at what they have left behind with a new mount, which remembers nothing.
+// end has the programs end, and looks at what they have left behind with a new mount, which
+// remembers nothing.
 func (l *labour) end() {
 	t := l.mount.host.t
 	t.Helper()

@@ -16,7 +16,8 @@ import (
 // hastyLife is for how long certificates of the dfs count that buildHasty makes.
 const hastyLife = 24 * time.Second
 
-// buildHasty builds a dfs whose certificates last for seconds: their life is no setting, so the constants are replaced in what the compiler reads.
+// buildHasty builds a dfs whose certificates last for seconds: their life is no setting, so the
+// constants are replaced in what the compiler reads.
 func buildHasty(t *testing.T) string {
 	t.Helper()
 	if _, err := exec.LookPath("go"); err != nil {
@@ -62,7 +63,8 @@ func buildHasty(t *testing.T) string {
 	return program
 }
 
-// TestRenewal: every certificate is renewed, and the one before ends, while files are written and read. Nobody notices.
+// TestRenewal: every certificate is renewed, and the one before ends, while files are written and
+// read. Nobody notices.
 func TestRenewal(t *testing.T) {
 	takesMinutes(t)
 	program := buildHasty(t)

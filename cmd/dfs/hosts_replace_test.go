@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// TestMachineReplaced has a new machine take the place of one of three, with a token that is good for one. The command fails half-way the first time, and is typed again.
+// TestMachineReplaced has a new machine take the place of one of three, with a token that is good
+// for one. The command fails half-way the first time, and is typed again.
 func TestMachineReplaced(t *testing.T) {
 	hosts := newHosts(t, 4, ipv4)
 	first, old, next := hosts[0], hosts[2], hosts[3]
@@ -70,7 +71,8 @@ func TestMachineReplaced(t *testing.T) {
 	says("cannot reach any master")
 	old.plug()
 	says("has joined anew with another certificate")
-	// It is told to join anew. With its data it would put the new machine out, and what only that one has.
+	// It is told to join anew. With its data it would put the new machine out, and what only that
+	// one has.
 	if err := os.Remove(filepath.Join(old.dir, "etc", "chunkserver.toml")); err != nil {
 		t.Fatal(err)
 	}

@@ -31,7 +31,8 @@ func takesMinutes(t *testing.T) {
 	}
 }
 
-// host is a network namespace with an address of its own, and a directory in the place of its disk. All hosts are on one bridge.
+// host is a network namespace with an address of its own, and a directory in the place of its disk.
+// All hosts are on one bridge.
 type host struct {
 	*world
 	ns, addr string
@@ -55,7 +56,8 @@ func ip(t *testing.T, args ...string) {
 	}
 }
 
-// newHosts makes n hosts on a bridge that leads nowhere else, with the first addresses of a network.
+// newHosts makes n hosts on a bridge that leads nowhere else, with the first addresses of a
+// network.
 func newHosts(t *testing.T, n int, network string) []*host {
 	if os.Geteuid() != 0 {
 		t.Skip("network namespaces take root")
@@ -108,7 +110,8 @@ func (h *host) addAddress(a netip.Prefix) {
 func (h *host) unplug() { ip(h.t, "-n", h.bridge, "link", "set", h.port, "down") }
 func (h *host) plug()   { ip(h.t, "-n", h.bridge, "link", "set", h.port, "up") }
 
-// typed runs a command line as a person types it on this host, with more options for where its files go.
+// typed runs a command line as a person types it on this host, with more options for where its
+// files go.
 func (h *host) typed(line string, more ...string) (string, error) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -136,7 +139,8 @@ func (h *host) must(line string, more ...string) string {
 	return out
 }
 
-// on returns dfs with arguments, to be run on this host. It has the machine's mounts: ip(8) would give it copies of its own, which outlive umount.
+// on returns dfs with arguments, to be run on this host. It has the machine's mounts: ip(8) would
+// give it copies of its own, which outlive umount.
 func (h *host) on(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := h.command(ctx, args...)
 	enter := []string{"nsenter", "--net=/run/netns/" + h.ns}
@@ -148,7 +152,8 @@ func (h *host) on(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// knows writes the host's own /etc/hosts: lines of an address and a name. A host that is to have one gets it before anything runs there.
+// knows writes the host's own /etc/hosts: lines of an address and a name. A host that is to have
+// one gets it before anything runs there.
 func (h *host) knows(lines ...string) {
 	h.t.Helper()
 	h.names = h.file("hosts", strings.Join(lines, "\n")+"\n")
@@ -238,7 +243,8 @@ func (d *daemon) said() string {
 	return string(text)
 }
 
-// powerOff ends all that runs on some hosts, at once and without a word, and powerOn starts them again.
+// powerOff ends all that runs on some hosts, at once and without a word, and powerOn starts them
+// again.
 func powerOff(hosts ...*host) {
 	for _, h := range hosts {
 		h.unplug()
@@ -259,7 +265,8 @@ func powerOn(hosts ...*host) {
 	}
 }
 
-// lineOf returns the line of a command's output that begins with a word, as a person picks it out to type it.
+// lineOf returns the line of a command's output that begins with a word, as a person picks it out
+// to type it.
 func lineOf(t *testing.T, output, prefix string) (found string) {
 	t.Helper()
 	for l := range strings.Lines(output) {
@@ -296,7 +303,8 @@ func (h *host) join(line string, options ...string) {
 	h.daemon(lineOf(h.t, said, "dfs chunkserver"))
 }
 
-// newCluster makes a cluster of some hosts, whose first is the master, and returns when it is in order.
+// newCluster makes a cluster of some hosts, whose first is the master, and returns when it is in
+// order.
 func newCluster(t *testing.T, hosts []*host) {
 	t.Helper()
 	join := hosts[0].found()
@@ -329,7 +337,8 @@ func (h *host) healthy() {
 	})
 }
 
-// staysHealthy asks until something is over whether the cluster is in order, which it has to be all the time.
+// staysHealthy asks until something is over whether the cluster is in order, which it has to be all
+// the time.
 func (h *host) staysHealthy(over func() bool) {
 	h.t.Helper()
 	for begin := time.Now(); !over(); time.Sleep(200 * time.Millisecond) {
@@ -398,7 +407,8 @@ func openDir(t *testing.T) string {
 	return dir
 }
 
-// inside runs a function on a thread that is in a network namespace: sockets and devices that it opens are there.
+// inside runs a function on a thread that is in a network namespace: sockets and devices that it
+// opens are there.
 func inside(t *testing.T, ns string, what func() error) {
 	t.Helper()
 	done := make(chan error)

@@ -16,7 +16,8 @@ import (
 	"dfs/internal/auth"
 )
 
-// eavesdropper reads every packet that goes through a bridge, and notes which of some texts it has seen.
+// eavesdropper reads every packet that goes through a bridge, and notes which of some texts it has
+// seen.
 type eavesdropper struct {
 	t     *testing.T
 	fd    int
@@ -84,7 +85,8 @@ func (e *eavesdropper) heard() (seen map[string]int, bytes int) {
 	return e.seen, e.bytes
 }
 
-// TestNothingReadable: who listens on the network learns neither what is in files, nor their names, nor a token.
+// TestNothingReadable: who listens on the network learns neither what is in files, nor their names,
+// nor a token.
 func TestNothingReadable(t *testing.T) {
 	hosts := newHosts(t, 4, ipv4)
 	first, user := hosts[0], hosts[3]
@@ -94,7 +96,8 @@ func TestNothingReadable(t *testing.T) {
 	const size = 4 << 20
 	texts := map[string][]byte{control: []byte(control), "bytes of a file": []byte(line[:40]), "the name of a file": []byte(name), "the name of a directory": []byte(directory)}
 
-	// The first tokens are on nobody's screen yet while hosts join with them, so what is listened for grows.
+	// The first tokens are on nobody's screen yet while hosts join with them, so what is listened
+	// for grows.
 	join := first.found()
 	secrets := func(kind, line string) {
 		token := line[strings.LastIndex(line, " ")+1:]

@@ -22,7 +22,8 @@ func buildOld(t *testing.T, commit string) string {
 	return program + "-" + commit
 }
 
-// TestUpgrade: the servers of an older build are replaced one by one, the master first, while programs work on a mount of that build; then the mount is.
+// TestUpgrade: the servers of an older build are replaced one by one, the master first, while
+// programs work on a mount of that build; then the mount is.
 func TestUpgrade(t *testing.T) {
 	if *upgradeFrom == "" {
 		t.Skip("say from what: go test ./cmd/dfs -run TestUpgrade -upgrade-from HEAD~20")

@@ -100,7 +100,8 @@ func (l *line) carry(from, to *os.File) {
 	}
 }
 
-// TestBadLine: with 20 ms between any two machines, and one packet in a hundred lost, files are written and read, nobody is taken for dead, and no replica is given up.
+// TestBadLine: with 20 ms between any two machines, and one packet in a hundred lost, files are
+// written and read, nobody is taken for dead, and no replica is given up.
 func TestBadLine(t *testing.T) {
 	takesMinutes(t)
 	if _, err := os.Stat("/dev/net/tun"); err != nil {

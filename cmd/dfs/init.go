@@ -30,7 +30,8 @@ const (
 	// firstTokenLife and firstTokenJoins bound the token that init prints.
 	firstTokenLife  = 24 * time.Hour
 	firstTokenJoins = 100
-	// mastersTokenLife bounds the one for the second and third master: it brings the key of the cluster.
+	// mastersTokenLife bounds the one for the second and third master: it brings the key of the
+	// cluster.
 	mastersTokenLife = time.Hour
 )
 
@@ -140,7 +141,8 @@ func (f *founding) mayFound() error {
 	return mayFound(filepath.Join(f.data, "master"), filepath.Join(f.data, "backups"), []string{filepath.Join(f.data, "chunks")})
 }
 
-// admit makes this machine's administrator and its chunkserver members, and a token for the machines to come.
+// admit makes this machine's administrator and its chunkserver members, and a token for the
+// machines to come.
 func (f *founding) admit(ctx context.Context, m masterServer, made *founded) error {
 	masters := []string{made.Address}
 	token, err := m.MakeToken(ctx, master.TokenOptions{Role: auth.Admin, Name: "init", Life: time.Hour, Joins: 1})
@@ -234,7 +236,8 @@ func (f *founding) host() (string, error) {
 	return "", fmt.Errorf("this machine has several addresses: choose that by which the others reach it with --advertise (%s)", strings.Join(found, ", "))
 }
 
-// anyAddress returns what to listen on when others dial host: all addresses of its kind, or of every kind when it is a name.
+// anyAddress returns what to listen on when others dial host: all addresses of its kind, or of
+// every kind when it is a name.
 func anyAddress(host, port string) string {
 	switch ip := net.ParseIP(host); {
 	case ip == nil:

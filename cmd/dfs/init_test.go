@@ -37,7 +37,8 @@ func TestInitSays(t *testing.T) {
 	}
 }
 
-// TestInitWhereSomethingIs: no cluster is founded on a machine that has a part of one, and nothing is made or removed before that is said.
+// TestInitWhereSomethingIs: no cluster is founded on a machine that has a part of one, and nothing
+// is made or removed before that is said.
 func TestInitWhereSomethingIs(t *testing.T) {
 	for name, c := range map[string]struct {
 		there func(s site) error

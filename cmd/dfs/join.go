@@ -73,7 +73,8 @@ type joining struct {
 	masterOnly bool   // it becomes a master, and no chunkserver
 }
 
-// chunkserver gets a certificate, writes the configuration, and returns the command that starts the chunkserver.
+// chunkserver gets a certificate, writes the configuration, and returns the command that starts the
+// chunkserver.
 func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.Token) (command string, err error) {
 	name := j.file("chunkserver")
 	data := filepath.Join(j.data, "chunks")
@@ -124,7 +125,8 @@ func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.
 // keyFile has the key of a machine that joins, until it has.
 func (j *joining) keyFile() string { return filepath.Join(j.tlsDir("chunkserver"), "replacing.key") }
 
-// member gets a certificate for the chunkserver whose data a directory has, or for a new one. rack is that of the one that is replaced.
+// member gets a certificate for the chunkserver whose data a directory has, or for a new one. rack
+// is that of the one that is replaced.
 func (j *joining) member(ctx context.Context, masters []string, token auth.Token, data string, known store.Identity) (m *join.Membership, rack string, err error) {
 	err = join.MakePublicDir(filepath.Dir(data)) // the daemon's user passes it
 	if err == nil {

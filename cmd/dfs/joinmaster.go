@@ -45,8 +45,8 @@ func (j *joining) asMaster(ctx context.Context, masters []string, token auth.Tok
 	return nil
 }
 
-// master gets the key of the cluster's authority, lays out the data directory, writes the configuration,
-// and returns the command that starts the master.
+// master gets the key of the cluster's authority, lays out the data directory, writes the
+// configuration, and returns the command that starts the master.
 func (j *joining) master(ctx context.Context, masters []string, token auth.Token) (ca *auth.CA, command string, err error) {
 	name, data, tls := j.file("master"), filepath.Join(j.data, "master"), j.tlsDir("master")
 	if _, err := os.Stat(name); err == nil {

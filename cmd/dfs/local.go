@@ -35,7 +35,8 @@ import (
 //	D/tls/NAME            certificates, of an encrypted cluster
 //	D/logs/NAME.log       what the process printed
 //
-// A mount of the cluster (--mount) is a node like the others, with a directory in place of an address.
+// A mount of the cluster (--mount) is a node like the others, with a directory in place of an
+// address.
 
 // Roles of nodes.
 const (
@@ -77,7 +78,8 @@ type localCluster struct {
 
 	dir string
 	env *environ
-	// children are the processes started by this command, with a channel that is closed when they end.
+	// children are the processes started by this command, with a channel that is closed when they
+	// end.
 	children map[int]<-chan struct{}
 	// extra is added to the environment of started processes.
 	extra []string
@@ -85,8 +87,8 @@ type localCluster struct {
 	say func(format string, args ...any)
 }
 
-// openLocalCluster reads the cluster of a directory and takes its lock until release is called. With create, a missing or empty directory
-// becomes a cluster's.
+// openLocalCluster reads the cluster of a directory and takes its lock until release is called.
+// With create, a missing or empty directory becomes a cluster's.
 func openLocalCluster(ctx context.Context, env *environ, dir string, create bool) (c *localCluster, release func(), err error) {
 	dir, err = filepath.Abs(dir)
 	if err != nil {
@@ -127,7 +129,8 @@ func openLocalCluster(ctx context.Context, env *environ, dir string, create bool
 	return c, release, nil
 }
 
-// settleIn corrects what the file says when the directory has been moved or copied since. The processes and mounts of the original are not the copy's.
+// settleIn corrects what the file says when the directory has been moved or copied since. The
+// processes and mounts of the original are not the copy's.
 func (c *localCluster) settleIn() {
 	copied := false
 	for i := range c.Nodes {
@@ -186,7 +189,8 @@ func (c *localCluster) node(name string) (*localNode, error) {
 	return nil, fmt.Errorf("no node %q; there are %s", name, strings.Join(names, ", "))
 }
 
-// plan adds the nodes that a cluster of so many masters and chunkservers, mounted on mountDir unless that is "", lacks.
+// plan adds the nodes that a cluster of so many masters and chunkservers, mounted on mountDir
+// unless that is "", lacks.
 func (c *localCluster) plan(masters, chunkservers int, mountDir string) {
 	add := func(role, name, dir string) {
 		if _, err := c.node(name); err == nil {
@@ -218,7 +222,8 @@ func (c *localCluster) nodesOf(role string) []*localNode {
 	return nodes
 }
 
-// up starts what does not run and returns when the cluster serves, with every chunkserver registered and every mount there.
+// up starts what does not run and returns when the cluster serves, with every chunkserver
+// registered and every mount there.
 func (c *localCluster) up(ctx context.Context) error {
 	start := func(role string) error {
 		for _, n := range c.nodesOf(role) {
@@ -350,8 +355,8 @@ func (c *localCluster) withTLS(n *localNode, args []string) []string {
 	return append(args, "--tls-dir", c.tlsDir(n.Name))
 }
 
-// processors shares the machine's processors out among the chunkservers, unless GOMAXPROCS is set: if each ran threads for all of them, most of what these
-// do would be to wake one another.
+// processors shares the machine's processors out among the chunkservers, unless GOMAXPROCS is set:
+// if each ran threads for all of them, most of what these do would be to wake one another.
 func (c *localCluster) processors(n *localNode) []string {
 	if n.Role != roleChunkserver || os.Getenv("GOMAXPROCS") != "" {
 		return nil
@@ -370,7 +375,8 @@ func (c *localCluster) warnOfFew() {
 	}
 }
 
-// launch runs this binary as a process of its own, in its own session, with its output in the node's log.
+// launch runs this binary as a process of its own, in its own session, with its output in the
+// node's log.
 func (c *localCluster) launch(n *localNode) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -410,7 +416,8 @@ func (c *localCluster) launch(n *localNode) error {
 	return nil
 }
 
-// waitReady returns when a master answers, every chunkserver is registered and alive, and the user has a directory, or says who is missing.
+// waitReady returns when a master answers, every chunkserver is registered and alive, and the user
+// has a directory, or says who is missing.
 func (c *localCluster) waitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -483,7 +490,8 @@ func (c *localCluster) waitMounted(ctx context.Context) error {
 	return nil
 }
 
-// mounted reports whether the cluster is mounted where the node says. A dead mount left there does not count: asking it fails.
+// mounted reports whether the cluster is mounted where the node says. A dead mount left there does
+// not count: asking it fails.
 func (n *localNode) mounted(masters []string) bool {
 	source, _, ok := fusefs.MountedOn(n.DataDir)
 	if !ok || source != mountSource(masters, "") {
@@ -517,7 +525,8 @@ func (c *localCluster) missing(ctx context.Context, fsys remote) (string, error)
 	return strings.Join(names, ", "), nil
 }
 
-// usable reports whether new chunks can be placed on the server: it is live and has reported its disks.
+// usable reports whether new chunks can be placed on the server: it is live and has reported its
+// disks.
 func (s serverReport) usable() bool { return s.State == "live" && s.Capacity > 0 }
 
 // stopNode ends a node cleanly and says if it had to be forced.
@@ -552,7 +561,8 @@ func (c *localCluster) reap(n *localNode) {
 	}
 }
 
-// down stops every node: mounts while they can still flush, then chunkservers, then the master; those of a kind all at once.
+// down stops every node: mounts while they can still flush, then chunkservers, then the master;
+// those of a kind all at once.
 func (c *localCluster) down(ctx context.Context) error {
 	for _, role := range []string{roleMount, roleChunkserver, roleMaster} {
 		results := make(chan error)

@@ -17,7 +17,8 @@ import (
 	"dfs/internal/join"
 )
 
-// An encrypted local cluster has the certificates of its processes in D/tls/NAME. Who starts it becomes its administrator.
+// An encrypted local cluster has the certificates of its processes in D/tls/NAME. Who starts it
+// becomes its administrator.
 
 func (c *localCluster) tlsDir(name string) string { return c.path(filepath.Join("tls", name)) }
 
@@ -63,7 +64,8 @@ func (c *localCluster) admit(ctx context.Context) error {
 	return nil
 }
 
-// loginHere logs the user in unless he is. That takes the key of the cluster's authority, which is his.
+// loginHere logs the user in unless he is. That takes the key of the cluster's authority, which is
+// his.
 func (c *localCluster) loginHere(ctx context.Context) error {
 	master, err := c.node("master1")
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 // authorityFile has the certificate and the key of the cluster's authority, in a master's tls_dir.
 const authorityFile = "ca.pem"
 
-// joinMaster lays out a master's directory, unless it has data, for the cluster of the first one, and
-// gives it the key of the cluster's authority.
+// joinMaster lays out a master's directory, unless it has data, for the cluster of the first one,
+// and gives it the key of the cluster's authority.
 func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
 	first, err := c.node("master1")
 	if err != nil {
@@ -53,8 +53,8 @@ func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
 	return master.Join(n.DataDir, cluster, 0) // last: then nothing of this is done again
 }
 
-// founded returns the cluster that the first master has made, and the key of its authority, if there is
-// to be one.
+// founded returns the cluster that the first master has made, and the key of its authority, if
+// there is to be one.
 func (c *localCluster) founded(first *localNode) (cluster dfs.ClusterID, key []byte, err error) {
 	if cluster, err = master.ClusterIn(first.DataDir); err == nil && c.Encrypted {
 		key, err = os.ReadFile(filepath.Join(c.tlsDir(first.Name), authorityFile))

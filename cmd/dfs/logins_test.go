@@ -171,8 +171,8 @@ func TestTokenNotUsedUp(t *testing.T) {
 	}
 }
 
-// TestLoginCutShort: until a login is wholly kept, the newcomer has its key: the same token lets it in
-// again.
+// TestLoginCutShort: until a login is wholly kept, the newcomer has its key: the same token lets it
+// in again.
 func TestLoginCutShort(t *testing.T) {
 	r := newRig(t)
 	if _, err := join.KeptKey(r.env.newcomerFile()); err != nil {

@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// TestFirstDay is what a person types who makes a cluster of three machines and uses it from a fourth: each command that is printed is typed as it stands.
+// TestFirstDay is what a person types who makes a cluster of three machines and uses it from a
+// fourth: each command that is printed is typed as it stands.
 func TestFirstDay(t *testing.T) {
 	for name, network := range map[string]string{"IPv4": ipv4, "IPv6": ipv6} {
 		t.Run(name, func(t *testing.T) { firstDay(t, newHosts(t, 5, network)) })

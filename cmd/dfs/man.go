@@ -15,7 +15,8 @@ import (
 	"dfs/master/settings"
 )
 
-// manPages are the pages of the manual by the names of their files. All that they say of commands, options and keys is what help says.
+// manPages are the pages of the manual by the names of their files. All that they say of commands,
+// options and keys is what help says.
 func manPages() map[string]func(p *roff, root *cobra.Command) {
 	return map[string]func(*roff, *cobra.Command){"dfs.1": manOfCommands, "dfs.toml.5": manOfKeys, "mount.dfs.8": manOfMount}
 }
@@ -120,7 +121,8 @@ func manOfCommand(p *roff, c *cobra.Command) {
 	}
 }
 
-// ownOptions returns the options of a command without those that are a daemon's settings, and whose settings these are.
+// ownOptions returns the options of a command without those that are a daemon's settings, and whose
+// settings these are.
 func ownOptions(c *cobra.Command) (own *pflag.FlagSet, section string) {
 	settings := map[string]bool{}
 	for _, l := range daemonSettings() {

@@ -10,7 +10,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// readRoff returns the words of a page as man(1) shows them. It knows only what pages may have, so that anything else is an error.
+// readRoff returns the words of a page as man(1) shows them. It knows only what pages may have, so
+// that anything else is an error.
 func readRoff(t *testing.T, page string) string {
 	t.Helper()
 	signs := strings.NewReplacer(`\-`, "-", `\(aq`, "'", `\(dq`, `"`, `\(ga`, "`", `\(ha`, "^", `\(ti`, "~", `\(rs`, `\`, `\&.`, ".")
@@ -33,7 +34,8 @@ func readRoff(t *testing.T, page string) string {
 	return strings.Join(words, " ")
 }
 
-// TestManual holds the pages against what help prints: each line of each command has to be there, and each key.
+// TestManual holds the pages against what help prints: each line of each command has to be there,
+// and each key.
 func TestManual(t *testing.T) {
 	r := newRig(t)
 	pages := map[string]string{}
@@ -54,7 +56,8 @@ func TestManual(t *testing.T) {
 			t.Errorf("%s lacks %q", page, text)
 		}
 	}
-	// What else help prints is titles, lists of commands that have an entry of their own, and the options that every command has.
+	// What else help prints is titles, lists of commands that have an entry of their own, and the
+	// options that every command has.
 	passed := regexp.MustCompile(`^(Usage:.*|[A-Z][A-Za-z ]*:|Use "dfs .*|  (dfs|-help,|-h, --help|--masters|-fs,|--log-level level) ?.*)$`)
 	lines := 0
 	eachCommand(newRoot(r.env), func(c *cobra.Command, words []string) {

@@ -98,8 +98,8 @@ func onlyKnown(m client.MasterInfo) string {
 // masterSilent is from when on a master counts as away.
 const masterSilent = 3 * time.Second
 
-// masterBehind is how many changes a master may lack that counts as up to date: it is sent them all the
-// time.
+// masterBehind is how many changes a master may lack that counts as up to date: it is sent them all
+// the time.
 const masterBehind = 250
 
 // masterState says how a master stands.

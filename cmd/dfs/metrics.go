@@ -9,7 +9,8 @@ import (
 
 // watched is a server with figures for Prometheus.
 type watched interface {
-	// figures calls put with each figure of now, and returns an error when the server does not serve. Labels come in pairs of name and value.
+	// figures calls put with each figure of now, and returns an error when the server does not
+	// serve. Labels come in pairs of name and value.
 	figures(put func(name, help string, value float64, labels ...string)) error
 }
 

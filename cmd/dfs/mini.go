@@ -22,7 +22,8 @@ import (
 // miniServers is how many chunkservers `dfs mini` runs: as many as a file has replicas.
 const miniServers = dfs.DefaultReplication
 
-// miniMark is a file that says that a directory was made by mini, so that --reset wipes nothing else.
+// miniMark is a file that says that a directory was made by mini, so that --reset wipes nothing
+// else.
 const miniMark = "dfs-mini.lock"
 
 // miniBanner is what `dfs mini --json` prints.
@@ -116,8 +117,9 @@ func (m *mini) run(ctx context.Context, reset, asJSON bool) (err error) {
 	return m.wait(ctx)
 }
 
-// hush keeps warnings off the terminal until the returned function is called, unless somebody wants to see more than
-// warnings: while all parts start or stop at once, they miss one another, and that is nothing to warn of.
+// hush keeps warnings off the terminal until the returned function is called, unless somebody wants
+// to see more than warnings: while all parts start or stop at once, they miss one another, and that
+// is nothing to warn of.
 func (m *mini) hush() (speak func()) {
 	level := m.log.GetLevel()
 	if level == hclog.Warn {
@@ -317,7 +319,8 @@ func (m *mini) banner(asJSON bool, took time.Duration) error {
 	return nil
 }
 
-// close stops everything: the mount while it can still flush, then the chunkservers, all at once, then the master.
+// close stops everything: the mount while it can still flush, then the chunkservers, all at once,
+// then the master.
 func (m *mini) close() error {
 	var errs []error
 	if m.attached != nil {

@@ -297,7 +297,8 @@ With -f, as with umount(8), it does not wait: the mount's process stays until th
 	return c
 }
 
-// mountStatus is what a mount says of itself (fusefs.Status). Mounts and commands of different releases talk to one another: fields are only added.
+// mountStatus is what a mount says of itself (fusefs.Status). Mounts and commands of different
+// releases talk to one another: fields are only added.
 type mountStatus struct {
 	Pending string `json:"pending"` // what the cluster does not have yet of what programs were told is done; empty: nothing
 	Lost    int    `json:"lost"`    // directories in which some of that came to nothing
@@ -326,8 +327,9 @@ const (
 	settleSay  = 10 * time.Second      // and how often again
 )
 
-// awaitSettled waits until the cluster has everything that programs have done on the mount on dir. It returns at once for a mount that does not answer: it is dead, no dfs mount, or of a release that did
-// not know the question, and waited before it said so.
+// awaitSettled waits until the cluster has everything that programs have done on the mount on dir.
+// It returns at once for a mount that does not answer: it is dead, no dfs mount, or of a release
+// that did not know the question, and waited before it said so.
 func awaitSettled(ctx context.Context, env *environ, dir string) error {
 	type answer struct {
 		mountStatus
@@ -379,7 +381,8 @@ func awaitSettled(ctx context.Context, env *environ, dir string) error {
 	return nil
 }
 
-// readyVariable names, in the environment of a background mount, the descriptor on which it tells how mounting went.
+// readyVariable names, in the environment of a background mount, the descriptor on which it tells
+// how mounting went.
 const readyVariable = "DFS_MOUNT_READY"
 
 func (m *mountArgs) run(ctx context.Context, env *environ) error {
@@ -560,7 +563,8 @@ func mountSource(masters []string, subdir string) string {
 	return strings.Join(masters, ",") + ":/" + strings.Trim(subdir, "/")
 }
 
-// detach unmounts unless somebody else has, and ends the connection when the cluster has everything that programs were told is done, or when the mount's patience is over.
+// detach unmounts unless somebody else has, and ends the connection when the cluster has everything
+// that programs were told is done, or when the mount's patience is over.
 func (a *attached) detach(ctx context.Context) error {
 	a.stopLooking()
 	a.looking.Wait()
@@ -578,8 +582,8 @@ func (a *attached) detach(ctx context.Context) error {
 	return err
 }
 
-// A mount waits longer than a command for a cluster that is away: programs on it know no retry. Mounting itself does not wait: who
-// asked is told within five seconds that no master answers.
+// A mount waits longer than a command for a cluster that is away: programs on it know no retry.
+// Mounting itself does not wait: who asked is told within five seconds that no master answers.
 const (
 	mountDialTimeout = 4 * time.Second
 	bgDialTimeout    = time.Second // then it goes on in the background
@@ -587,7 +591,8 @@ const (
 	mountAckTimeout  = 5 * time.Second
 )
 
-// spawn starts this command line again as a process of its own and returns when that says that it serves.
+// spawn starts this command line again as a process of its own and returns when that says that it
+// serves.
 func (m *mountArgs) spawn(ctx context.Context, env *environ) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -664,7 +669,8 @@ func (m *mountArgs) serveDaemon(ctx context.Context, env *environ) error {
 	return err
 }
 
-// systemLog is where a background mount logs that was given no file: nobody else hears what it has to say after umount(8) has returned. On a machine without one it says nothing.
+// systemLog is where a background mount logs that was given no file: nobody else hears what it has
+// to say after umount(8) has returned. On a machine without one it says nothing.
 func systemLog() io.Writer {
 	w, err := syslog.New(syslog.LOG_DAEMON|syslog.LOG_WARNING, "dfs-mount")
 	if err != nil {
@@ -673,8 +679,8 @@ func systemLog() io.Writer {
 	return w
 }
 
-// asMountHelper runs this binary under one of the names by which others start it: mount(8)'s helper for fstab, and the
-// one that mounts for the FUSE library.
+// asMountHelper runs this binary under one of the names by which others start it: mount(8)'s helper
+// for fstab, and the one that mounts for the FUSE library.
 func asMountHelper(env *environ, args []string) (code int, ok bool) {
 	fail := func(err error) (int, bool) {
 		if err != nil {
@@ -698,8 +704,8 @@ func asMountHelper(env *environ, args []string) (code int, ok bool) {
 	return 0, false
 }
 
-// parseMountHelper reads what mount(8) gives: SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE] [-o OPTIONS]. With -f (fake) there is
-// nothing to do, and it returns nil.
+// parseMountHelper reads what mount(8) gives: SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE] [-o
+// OPTIONS]. With -f (fake) there is nothing to do, and it returns nil.
 func parseMountHelper(args []string) (*mountArgs, error) {
 	m := newMountArgs()
 	m.background = true

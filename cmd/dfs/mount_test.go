@@ -155,7 +155,8 @@ func TestMiniMount(t *testing.T) {
 	}
 }
 
-// TestLocalMount has a mount among the processes of a local cluster: killed, started again, unmounted by down.
+// TestLocalMount has a mount among the processes of a local cluster: killed, started again,
+// unmounted by down.
 func TestLocalMount(t *testing.T) {
 	needMount(t)
 	w := newWorld(t)
@@ -275,8 +276,8 @@ func TestMountCommand(t *testing.T) {
 // The promise is five seconds; what goes beyond mountDialTimeout is starting a process.
 const _ = uint(5*time.Second - mountDialTimeout - time.Second/2)
 
-// TestMountWithoutMaster is told within five seconds that nobody answers: neither where connections are refused nor where they are
-// taken and nothing is said.
+// TestMountWithoutMaster is told within five seconds that nobody answers: neither where connections
+// are refused nor where they are taken and nothing is said.
 func TestMountWithoutMaster(t *testing.T) {
 	needMount(t)
 	w := newWorld(t)
@@ -389,8 +390,9 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// TestMountAsUser mounts through fusermount3 as an ordinary user, who needs a /dev/fuse that everybody may open: the test has one
-// in a mount namespace of its own. In another there is none at all.
+// TestMountAsUser mounts through fusermount3 as an ordinary user, who needs a /dev/fuse that
+// everybody may open: the test has one in a mount namespace of its own. In another there is none at
+// all.
 func TestMountAsUser(t *testing.T) {
 	needMount(t)
 	if _, err := exec.LookPath(fusefs.HelperName); err != nil {

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// nameCache turns user and group ids into names and back, with the local machine's tables. It is safe for
-// concurrent use and remembers each answer for the life of the process.
+// nameCache turns user and group ids into names and back, with the local machine's tables. It is
+// safe for concurrent use and remembers each answer for the life of the process.
 type nameCache struct {
 	// lookup functions, by id and by name.
 	userByID, groupByID     func(id string) (string, bool)

@@ -94,7 +94,8 @@ func splitURI(arg string) (authority, rest string, ok bool) {
 	return rest[:i], rest[i:], true
 }
 
-// refuseScheme returns an error for a path with the scheme of another file system. file:// is left alone.
+// refuseScheme returns an error for a path with the scheme of another file system. file:// is left
+// alone.
 func refuseScheme(arg string) error {
 	name, _, ok := strings.Cut(arg, "://")
 	if !ok || name+"://" == scheme || name == "file" || strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789+-.") != "" || name == "" {
@@ -103,8 +104,9 @@ func refuseScheme(arg string) error {
 	return &operandError{path: arg, text: fmt.Sprintf("there is no %s:// here; give the path alone, and name the cluster with --masters host:port", name), err: dfserr.ErrInvalid}
 }
 
-// locate makes an operand of an argument without looking at the cluster: it strips the scheme, anchors a relative
-// path at /user/NAME, and drops doubled slashes and "." (".." is left to the server, which knows the parents).
+// locate makes an operand of an argument without looking at the cluster: it strips the scheme,
+// anchors a relative path at /user/NAME, and drops doubled slashes and "." (".." is left to the
+// server, which knows the parents).
 func (env *environ) locate(arg string) operand {
 	_, p, isURI := splitURI(arg)
 	o := operand{shown: arg, asDir: strings.HasSuffix(arg, "/")}
@@ -142,8 +144,9 @@ func tidy(p string) string {
 	return b.String()
 }
 
-// expand turns one argument into the paths it stands for. A pattern that matches nothing is an error; a plain path
-// that does not exist is an operand without info. follow says whether a last symbolic link is followed.
+// expand turns one argument into the paths it stands for. A pattern that matches nothing is an
+// error; a plain path that does not exist is an operand without info. follow says whether a last
+// symbolic link is followed.
 func (sh *shell) expand(ctx context.Context, arg string, follow bool) ([]operand, error) {
 	if arg == "" {
 		return nil, &operandError{path: arg, text: "Can not create a Path from an empty string", err: dfserr.ErrInvalid}
@@ -278,8 +281,9 @@ func (sh *shell) list(ctx context.Context, dir operand) ([]operand, error) {
 	return items, about(dir.shown, err)
 }
 
-// walk calls do for o and, in byte order, for everything below it, each in its own context; links are not followed below o. A directory that
-// cannot be listed is reported and left out; an error of do about one path is reported and the walk goes on.
+// walk calls do for o and, in byte order, for everything below it, each in its own context; links
+// are not followed below o. A directory that cannot be listed is reported and left out; an error of
+// do about one path is reported and the walk goes on.
 func (sh *shell) walk(ctx context.Context, o operand, do func(context.Context, operand) error) error {
 	if err := ctx.Err(); err != nil {
 		return err

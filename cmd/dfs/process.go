@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// processID names a process for ever: a pid alone is given to another process sooner or later, but never with the
-// same start time in the same boot of the machine.
+// processID names a process for ever: a pid alone is given to another process sooner or later, but
+// never with the same start time in the same boot of the machine.
 type processID struct {
 	Pid   int    `json:"pid"`
 	Start uint64 `json:"start_ticks"` // since boot
@@ -43,8 +43,9 @@ func processStart(pid int) (start uint64, ended bool, err error) {
 	return parseStat(b)
 }
 
-// parseStat picks fields 3 (state), 20 (threads) and 22 (start time) out of a stat line. The second field, the command in
-// parentheses, may hold blanks and parentheses itself. A zombie has ended, but only once its other threads have: until then its ports are taken.
+// parseStat picks fields 3 (state), 20 (threads) and 22 (start time) out of a stat line. The second
+// field, the command in parentheses, may hold blanks and parentheses itself. A zombie has ended,
+// but only once its other threads have: until then its ports are taken.
 func parseStat(b []byte) (start uint64, ended bool, err error) {
 	end := bytes.LastIndexByte(b, ')')
 	if end < 0 {
@@ -79,8 +80,8 @@ func (p processID) alive() bool {
 // errNoProcess says that the process is gone; a process that has taken over its pid is not touched.
 var errNoProcess = errors.New("the process is not running")
 
-// signal sends a signal to exactly this process: the handle is taken first and the identity checked after, so that
-// the pid cannot change hands in between.
+// signal sends a signal to exactly this process: the handle is taken first and the identity checked
+// after, so that the pid cannot change hands in between.
 func (p processID) signal(sig syscall.Signal) error {
 	if p.Pid <= 0 {
 		return errNoProcess
@@ -100,7 +101,8 @@ func (p processID) signal(sig syscall.Signal) error {
 	return err
 }
 
-// exitPoll is how often waitGone looks; the process is usually not our child, so there is nothing to wait on.
+// exitPoll is how often waitGone looks; the process is usually not our child, so there is nothing
+// to wait on.
 const exitPoll = 10 * time.Millisecond
 
 // waitGone returns when the process has ended; an error when ctx ends first.
@@ -117,8 +119,8 @@ func (p processID) waitGone(ctx context.Context) error {
 	return nil
 }
 
-// stop ends the process with SIGTERM, and with SIGKILL if it is still there after patience. forced says that it came
-// to that.
+// stop ends the process with SIGTERM, and with SIGKILL if it is still there after patience. forced
+// says that it came to that.
 func (p processID) stop(ctx context.Context, patience time.Duration) (forced bool, err error) {
 	err = p.signal(syscall.SIGTERM)
 	if errors.Is(err, errNoProcess) {

@@ -33,7 +33,8 @@ func profiles(address string) page {
 	return page{"pprof", address, mux}
 }
 
-// figures has what Prometheus asks for, and /healthz, which answers 503 while the server does not serve.
+// figures has what Prometheus asks for, and /healthz, which answers 503 while the server does not
+// serve.
 func figures(address, prefix string, of watched) page {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector{of, prefix}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))

@@ -25,8 +25,9 @@ type progress struct {
 	steps   atomic.Int64 // grows with every file and piece of one
 }
 
-// showProgress shows a bar on a terminal until the function that it returns is called; messages appear above it. What there is to copy is added up while
-// the copying goes on. The bar begins to fill when that is known, so that it never goes back.
+// showProgress shows a bar on a terminal until the function that it returns is called; messages
+// appear above it. What there is to copy is added up while the copying goes on. The bar begins to
+// fill when that is known, so that it never goes back.
 func (c *copying) showProgress(ctx context.Context, sources []source) (stop func()) {
 	sh, p := c.sh, &c.progress
 	if !sh.env.terminal {
@@ -129,7 +130,8 @@ func (sh *shell) waitsFor(ctx context.Context) string {
 	return ""
 }
 
-// sizeOf adds up the bytes of files at and below sources. What cannot be looked at is for the copying to tell.
+// sizeOf adds up the bytes of files at and below sources. What cannot be looked at is for the
+// copying to tell.
 func sizeOf(ctx context.Context, sources []source) int64 {
 	total := int64(0)
 	for _, src := range sources {

@@ -14,7 +14,8 @@ func runPut(ctx context.Context, sh *shell, args []string) error {
 	return err
 }
 
-// put copies local arguments into the cluster. With moves it returns what it has stored, which is to be removed.
+// put copies local arguments into the cluster. With moves it returns what it has stored, which is
+// to be removed.
 func (sh *shell) put(ctx context.Context, args []string, moves bool) ([]localSource, error) {
 	last := len(args) - 1
 	dstArg := "."

@@ -10,8 +10,8 @@ import (
 	"dfs/client"
 )
 
-// refusals is a cluster that says of a refusal who may not do what to which inode, in the words of HDFS. The master has decided; what it went by is looked up after
-// that, for the message alone.
+// refusals is a cluster that says of a refusal who may not do what to which inode, in the words of
+// HDFS. The master has decided; what it went by is looked up after that, for the message alone.
 type refusals struct {
 	remote
 	env *environ
@@ -54,7 +54,8 @@ func (r refusals) inode(path string, info fileInfo) string {
 	return fmt.Sprintf("\"%s\":%s:%s:%s", path, r.env.names.owner(info.UID), r.env.names.group(info.GID), modeText(info.Mode))
 }
 
-// explain returns err, or, when somebody was refused access to one of the paths, an error that says to which inode.
+// explain returns err, or, when somebody was refused access to one of the paths, an error that says
+// to which inode.
 func (r refusals) explain(ctx context.Context, err error, need access, paths ...string) error {
 	var known *refusal
 	if !errors.Is(err, fs.ErrPermission) || errors.As(err, &known) {
@@ -68,7 +69,8 @@ func (r refusals) explain(ctx context.Context, err error, need access, paths ...
 	return &refusal{fmt.Sprintf("Permission denied: user=%s, access=%s, path=\"%s\"", r.user(), need.name, paths[len(paths)-1]), err}
 }
 
-// denied looks for the first inode on the way to path that refuses the user. Of a path that does not exist the last directory that does is asked for need.
+// denied looks for the first inode on the way to path that refuses the user. Of a path that does
+// not exist the last directory that does is asked for need.
 func (r refusals) denied(ctx context.Context, need access, path string) string {
 	last, lastPath := fileInfo{}, ""
 	for at := range prefixes(path) {
@@ -123,7 +125,8 @@ func (r refusals) owned(ctx context.Context, err error, doing, path string) erro
 	return &refusal{fmt.Sprintf("changing %s of '%s': Permission denied. user=%s is not the owner of inode=%s", doing, path, r.user(), path), err}
 }
 
-// renamed is explain for names that are taken away or given. In a directory with the sticky bit only owners may do so.
+// renamed is explain for names that are taken away or given. In a directory with the sticky bit
+// only owners may do so.
 func (r refusals) renamed(ctx context.Context, err error, paths ...string) error {
 	var parents []string
 	for _, path := range paths {
@@ -151,7 +154,8 @@ func (r refusals) renamed(ctx context.Context, err error, paths ...string) error
 	return err
 }
 
-// The operations of a cluster, each with the access that it needs. What makes a name needs to write the directory, which is the last inode there is on the way to it.
+// The operations of a cluster, each with the access that it needs. What makes a name needs to write
+// the directory, which is the last inode there is on the way to it.
 
 func (r refusals) Stat(ctx context.Context, path string) (fileInfo, error) {
 	info, err := r.remote.Stat(ctx, path)

@@ -9,9 +9,9 @@ import (
 	"dfs/client"
 )
 
-// remote is everything the shell asks of a cluster. sdk.go implements it with package client; fake_test.go with a
-// file system in memory. Paths are absolute and may hold any bytes but NUL. Failures wrap the sentinels of
-// internal/dfserr. All methods are safe for concurrent use.
+// remote is everything the shell asks of a cluster. sdk.go implements it with package client;
+// fake_test.go with a file system in memory. Paths are absolute and may hold any bytes but NUL.
+// Failures wrap the sentinels of internal/dfserr. All methods are safe for concurrent use.
 type remote interface {
 	namespace
 	contents
@@ -31,15 +31,18 @@ type namespace interface {
 	// Below returns a context under which path is the directory that was described, whatever its
 	// names lead to by now, and no link in it is followed; see client.Below.
 	Below(ctx context.Context, path string, dir *fileInfo) context.Context
-	// Stat follows a last symbolic link, Lstat does not. Neither waits long for an exact size: fileInfo.SizeIsBound.
+	// Stat follows a last symbolic link, Lstat does not. Neither waits long for an exact size:
+	// fileInfo.SizeIsBound.
 	Stat(ctx context.Context, path string) (fileInfo, error)
 	Lstat(ctx context.Context, path string) (fileInfo, error)
-	// ReadDir calls each for every entry in byte order of name, with attributes; an error of each ends it.
+	// ReadDir calls each for every entry in byte order of name, with attributes; an error of each
+	// ends it.
 	ReadDir(ctx context.Context, path string, each func(fileInfo) error) error
 	Mkdir(ctx context.Context, path string, perm fs.FileMode) (fileInfo, error)
 	// MkdirAll makes missing parents too and is content with an existing directory.
 	MkdirAll(ctx context.Context, path string, perm fs.FileMode) error
-	// Remove takes away one name: a file, a link or an empty directory. RemoveAll takes a whole tree, on the server.
+	// Remove takes away one name: a file, a link or an empty directory. RemoveAll takes a whole
+	// tree, on the server.
 	Remove(ctx context.Context, path string) error
 	RemoveAll(ctx context.Context, path string) error
 	// Rename moves old to new; without replace an existing new is ErrExist.
@@ -58,8 +61,8 @@ type namespace interface {
 // contents is file data.
 type contents interface {
 	Open(ctx context.Context, path string) (reader, error)
-	// Create makes a regular file and opens it for writing; it fails with ErrExist if the name is taken. large says that more than
-	// dfs.InlineMax bytes are coming.
+	// Create makes a regular file and opens it for writing; it fails with ErrExist if the name is
+	// taken. large says that more than dfs.InlineMax bytes are coming.
 	Create(ctx context.Context, path string, perm fs.FileMode, large bool) (writer, error)
 	// OpenAppend opens an existing file so that every write goes to its end.
 	OpenAppend(ctx context.Context, path string) (writer, error)
@@ -88,7 +91,8 @@ type linkKeeper interface {
 	Lchtimes(ctx context.Context, path string, atime, mtime time.Time) error
 }
 
-// Lchtimes implements linkKeeper. Where the cluster does not, a link keeps the time at which it was made.
+// Lchtimes implements linkKeeper. Where the cluster does not, a link keeps the time at which it was
+// made.
 func (r refusals) Lchtimes(ctx context.Context, path string, atime, mtime time.Time) error {
 	k, ok := r.remote.(linkKeeper)
 	if !ok {
@@ -97,8 +101,9 @@ func (r refusals) Lchtimes(ctx context.Context, path string, atime, mtime time.T
 	return r.owned(ctx, k.Lchtimes(ctx, path, atime, mtime), "times", path)
 }
 
-// writer is a file open for writing. After a successful Close the data is where docs/durability.md says; CloseAs gives the file another name
-// in the same step, as Rename would; Abandon gives up without caring for the content. One that is a skipper, too, makes holes.
+// writer is a file open for writing. After a successful Close the data is where docs/durability.md
+// says; CloseAs gives the file another name in the same step, as Rename would; Abandon gives up
+// without caring for the content. One that is a skipper, too, makes holes.
 type writer interface {
 	io.Writer
 	Close() error
@@ -106,7 +111,8 @@ type writer interface {
 	Abandon()
 }
 
-// syncer is a writer that can put everything it took on stable storage, on every replica. A Close does not.
+// syncer is a writer that can put everything it took on stable storage, on every replica. A Close
+// does not.
 type syncer interface{ Sync() error }
 
 // inspector is what administration looks at.
@@ -114,7 +120,8 @@ type inspector interface {
 	StatFS(ctx context.Context) (client.FSStats, error)
 	Chunks(ctx context.Context, path string) ([]chunkInfo, error)
 	Report(ctx context.Context) (clusterReport, error)
-	// ForgetServer returns why the master does not forget a chunkserver; empty: it has, or, if plan, would.
+	// ForgetServer returns why the master does not forget a chunkserver; empty: it has, or, if
+	// plan, would.
 	ForgetServer(ctx context.Context, id string, plan bool) (refusal string, err error)
 	MakeToken(ctx context.Context, role, name string, life time.Duration, joins int) (string, error)
 	MakeClientToken(ctx context.Context, name string, users client.Users, life time.Duration) (string, error)
@@ -127,7 +134,8 @@ type inspector interface {
 	RemoveMaster(ctx context.Context, name string) (refusal string, err error)
 	ReplaceMaster(ctx context.Context, name string) (refusal string, err error)
 	HandOver(ctx context.Context, name string) (refusal string, err error)
-	// SetSettings changes settings of the cluster; refusal says what is wrong. An empty value means the default.
+	// SetSettings changes settings of the cluster; refusal says what is wrong. An empty value means
+	// the default.
 	SetSettings(ctx context.Context, values map[string]string) (refusal string, err error)
 	// DrainServer has a chunkserver emptied; refusal says why not.
 	DrainServer(ctx context.Context, id string, action client.MoveAction) (plan client.MovePlan, refusal string, err error)
@@ -169,8 +177,8 @@ type chunkInfo struct {
 	Replicas []replicaInfo
 }
 
-// replicaInfo is one replica as its chunkserver has it. State is "valid", "stale", "corrupt", "missing", "unwritten",
-// "unreachable" or "copying".
+// replicaInfo is one replica as its chunkserver has it. State is "valid", "stale", "corrupt",
+// "missing", "unwritten", "unreachable" or "copying".
 type replicaInfo struct {
 	Server  string `json:"server"`
 	Addr    string `json:"address"`

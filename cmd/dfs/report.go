@@ -63,7 +63,8 @@ func runReport(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// reportBackup says how old the master's newest backup is, and warns when that is nothing to rely on.
+// reportBackup says how old the master's newest backup is, and warns when that is nothing to rely
+// on.
 func (sh *shell) reportBackup(b *client.BackupReport) {
 	if b == nil {
 		return

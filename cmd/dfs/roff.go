@@ -32,7 +32,8 @@ func (p *roff) heading(kind, title string) {
 	p.apart = false
 }
 
-// text writes paragraphs. A line that begins with a blank has a term and, behind two blanks at least, what it means; an empty line ends a paragraph.
+// text writes paragraphs. A line that begins with a blank has a term and, behind two blanks at
+// least, what it means; an empty line ends a paragraph.
 func (p *roff) text(s string) {
 	for line := range strings.SplitSeq(strings.TrimRight(s, "\n"), "\n") {
 		switch m := termAndMeaning.FindStringSubmatch(line); {
@@ -91,7 +92,8 @@ func (p *roff) fill(s string) {
 	end()
 }
 
-// escapeRoff writes text so that each character is printed as it is: bare, roff makes typographic quotes and hyphens of some, which no shell understands.
+// escapeRoff writes text so that each character is printed as it is: bare, roff makes typographic
+// quotes and hyphens of some, which no shell understands.
 func escapeRoff(s string) string {
 	var b strings.Builder
 	for _, r := range roffSigns.Replace(s) {

@@ -11,9 +11,11 @@ import (
 	"dfs/internal/dfs"
 )
 
-// How the long-lived processes set Go's runtime up. Its own variables, GOMEMLIMIT, GOGC and GOMAXPROCS, go before all of this.
+// How the long-lived processes set Go's runtime up. Its own variables, GOMEMLIMIT, GOGC and
+// GOMAXPROCS, go before all of this.
 
-// limitMemory sets the heap size above which the collector works harder, until ctx ends. It is soft: a process that needs more takes more.
+// limitMemory sets the heap size above which the collector works harder, until ctx ends. It is
+// soft: a process that needs more takes more.
 func limitMemory(ctx context.Context, env *environ, limit conf.Size) {
 	if limit <= 0 || env.getenv("GOMEMLIMIT") != "" {
 		return
@@ -36,11 +38,13 @@ func limitMemory(ctx context.Context, env *environ, limit conf.Size) {
 	}()
 }
 
-// heapLimit leaves room above what is in use, up to half as much as the limit again: close to it the collector would run all the time, and take half of the processors.
+// heapLimit leaves room above what is in use, up to half as much as the limit again: close to it
+// the collector would run all the time, and take half of the processors.
 func heapLimit(limit, live int64) int64 { return min(max(limit, live+live/2), limit+limit/2) }
 
-// collectSeldom lets the heap grow to four times what is in use, instead of twice, before garbage is collected. What is in use is little, and
-// collecting it for every few megabytes of messages was a tenth of the work.
+// collectSeldom lets the heap grow to four times what is in use, instead of twice, before garbage
+// is collected. What is in use is little, and collecting it for every few megabytes of messages was
+// a tenth of the work.
 func collectSeldom(env *environ) {
 	if env.getenv("GOGC") == "" {
 		debug.SetGCPercent(300)
@@ -50,8 +54,9 @@ func collectSeldom(env *environ) {
 // mountMemory is the heap size above which a mount collects garbage more often.
 const mountMemory = 256 * dfs.MiB
 
-// shareMachine makes a mount a light guest on the machine whose programs use it: half of the processors are theirs. On few processors it also does more with less, because
-// threads that have nothing to do do not wake one another.
+// shareMachine makes a mount a light guest on the machine whose programs use it: half of the
+// processors are theirs. On few processors it also does more with less, because threads that have
+// nothing to do do not wake one another.
 func shareMachine(ctx context.Context, env *environ) {
 	limitMemory(ctx, env, mountMemory)
 	collectSeldom(env)
@@ -60,8 +65,10 @@ func shareMachine(ctx context.Context, env *environ) {
 	}
 }
 
-// rideOverStalls lets a master on a small machine run more of Go's threads than that has processors. When Badger merges tables, several of them wait
-// for the disk in msync and page faults, where Go takes them for busy, and for up to 10 ms each nothing else would run: calls took a second.
+// rideOverStalls lets a master on a small machine run more of Go's threads than that has
+// processors. When Badger merges tables, several of them wait for the disk in msync and page
+// faults, where Go takes them for busy, and for up to 10 ms each nothing else would run: calls took
+// a second.
 func rideOverStalls(env *environ) {
 	if env.getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(4, runtime.GOMAXPROCS(0)))

@@ -13,13 +13,15 @@ import (
 	"dfs/client"
 )
 
-// sdk answers the shell's questions with package client: as that does, where nothing else stands here.
+// sdk answers the shell's questions with package client: as that does, where nothing else stands
+// here.
 type sdk struct{ *client.Client }
 
 var _ remote = (*sdk)(nil)
 
-// patience is for how long one operation is tried again while servers are away: longer than it takes to go on without
-// one of them or to start them again, shorter than a person waits without a word.
+// patience is for how long one operation is tried again while servers are away: longer than it
+// takes to go on without one of them or to start them again, shorter than a person waits without a
+// word.
 const patience = 30 * time.Second
 
 // dialSDK connects to a cluster; a failure names the addresses and who gave them.

@@ -179,7 +179,8 @@ func open(s string) string {
 	return s + "[no newline at end]\n"
 }
 
-// line runs one line of a script: a dfs command, or cat of a local file; "| tail -n N" and "| tr "\0" "|"" are known.
+// line runs one line of a script: a dfs command, or cat of a local file; "| tail -n N" and "| tr
+// "\0" "|"" are known.
 func (r *rig) line(line string) (int, string, string) {
 	command, filter, _ := strings.Cut(line, " | ")
 	words := splitWords(command)
@@ -514,7 +515,8 @@ func TestTailAndHead(t *testing.T) {
 	}
 }
 
-// TestTextOfCutFile prints what can be read of a compressed file that is cut, and then says that it is.
+// TestTextOfCutFile prints what can be read of a compressed file that is cut, and then says that it
+// is.
 func TestTextOfCutFile(t *testing.T) {
 	r := newRig(t)
 	var packed bytes.Buffer

@@ -68,7 +68,8 @@ func (s *site) command(section string) string {
 	return "dfs " + section + " --config " + quote.Shell(s.file(section))
 }
 
-// give hands directories, and what is in them, over to the user that a unit runs as, if there is one.
+// give hands directories, and what is in them, over to the user that a unit runs as, if there is
+// one.
 func (s *site) give(name string, dirs ...string) error {
 	u, err := user.Lookup(name)
 	if err != nil || os.Geteuid() != 0 {

@@ -26,7 +26,8 @@ type source interface {
 	Info() sourceInfo
 	// Open opens a regular file.
 	Open(ctx context.Context) (sourceFile, error)
-	// List gives the entries of a directory. What is wrong with one of them alone is told to failed, and the entry left out.
+	// List gives the entries of a directory. What is wrong with one of them alone is told to
+	// failed, and the entry left out.
 	List(ctx context.Context, failed func(error)) ([]source, error)
 	// Target is what a symbolic link says.
 	Target() (string, error)
@@ -41,8 +42,9 @@ type sourceInfo struct {
 	uid, gid     int
 }
 
-// sourceFile is an open source: one with holes may be a sparseFile, too. Unchanged fails if the file is not any more what it was when it was
-// opened, but for what was appended to it since; n is how many bytes were read.
+// sourceFile is an open source: one with holes may be a sparseFile, too. Unchanged fails if the
+// file is not any more what it was when it was opened, but for what was appended to it since; n is
+// how many bytes were read.
 type sourceFile interface {
 	io.Reader
 	Unchanged(n int64) error
@@ -115,7 +117,8 @@ func (s localSource) Open(ctx context.Context) (sourceFile, error) {
 	return &localFile{SectionReader: io.NewSectionReader(f, 0, info.Size()), file: f, path: s.path, was: info}, nil
 }
 
-// hidesLength reports whether a file has bytes although it says that it has none, as those of /proc do.
+// hidesLength reports whether a file has bytes although it says that it has none, as those of /proc
+// do.
 func hidesLength(f *os.File, info fs.FileInfo) bool {
 	if info.Size() > 0 {
 		return false
@@ -127,8 +130,9 @@ func hidesLength(f *os.File, info fs.FileInfo) bool {
 	return err == nil && now.Size() == 0 // else it has grown
 }
 
-// interruptibleReader reads from a stream that may stay silent for ever, and gives up when ctx ends. The read that was
-// going on then is left behind: it holds one buffer until the stream or the process ends.
+// interruptibleReader reads from a stream that may stay silent for ever, and gives up when ctx
+// ends. The read that was going on then is left behind: it holds one buffer until the stream or the
+// process ends.
 type interruptibleReader struct {
 	ctx context.Context
 	r   io.Reader
@@ -174,7 +178,8 @@ func (s localSource) List(ctx context.Context, failed func(error)) ([]source, er
 	return items, ctx.Err()
 }
 
-// leadsBack returns an error for a directory that is one of those it was reached through, or a link to one that the link itself is in.
+// leadsBack returns an error for a directory that is one of those it was reached through, or a link
+// to one that the link itself is in.
 func (s localSource) leadsBack() error {
 	back := false
 	for up := s.within; up != nil && !back; up = up.within {
@@ -209,7 +214,8 @@ func (s localSource) throughLink() bool {
 	return false
 }
 
-// remove takes the name away if it still stands for what s describes. Of a directory only an empty one goes.
+// remove takes the name away if it still stands for what s describes. Of a directory only an empty
+// one goes.
 func (s localSource) remove() error {
 	look := os.Lstat
 	if s.link {
@@ -239,7 +245,8 @@ func (f *localFile) Close() error { return f.file.Close() }
 // Length implements sparseFile.
 func (f *localFile) Length(context.Context) (int64, error) { return f.was.Size(), nil }
 
-// EachData implements sparseFile with what the local file system says; one that knows no holes says that there are none.
+// EachData implements sparseFile with what the local file system says; one that knows no holes says
+// that there are none.
 func (f *localFile) EachData(_ context.Context, off, end int64, each func(from, to int64) error) error {
 	fd := int(f.file.Fd())
 	for off < end {
@@ -292,13 +299,15 @@ func (f *localFile) Unchanged(n int64) error {
 	return nil
 }
 
-// A write that appends sets a file's time a moment before its length. Where only the time is new, so many more looks tell whether it was one.
+// A write that appends sets a file's time a moment before its length. Where only the time is new,
+// so many more looks tell whether it was one.
 const (
 	appendLooks = 20
 	appendPause = 5 * time.Millisecond
 )
 
-// localArgs turns a local argument into paths: a pattern that is not itself a file's name is expanded.
+// localArgs turns a local argument into paths: a pattern that is not itself a file's name is
+// expanded.
 func localArgs(arg string) []string {
 	path := localPath(arg)
 	if _, err := os.Lstat(path); err == nil || !hasMeta(path) {

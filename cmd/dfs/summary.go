@@ -16,7 +16,8 @@ type summary struct {
 // summaryReaders is how many directories are listed at a time.
 const summaryReaders = 16
 
-// summarize adds up everything at and below o, each inode once; links are counted as files and not followed.
+// summarize adds up everything at and below o, each inode once; links are counted as files and not
+// followed.
 func (sh *shell) summarize(ctx context.Context, o operand) (summary, error) {
 	c := counter{sh: sh, seen: map[uint64]bool{}}
 	g, ctx := errgroup.WithContext(ctx)

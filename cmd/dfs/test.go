@@ -63,7 +63,8 @@ func (sh *shell) answer(question string, o operand) bool {
 	return true
 }
 
-// may applies POSIX permission rules to the bits of one inode: want is 4 to read, 2 to write, 1 to execute.
+// may applies POSIX permission rules to the bits of one inode: want is 4 to read, 2 to write, 1 to
+// execute.
 func (id identity) may(info *fileInfo, want fs.FileMode) bool {
 	perm := info.Mode.Perm()
 	switch {

@@ -20,7 +20,8 @@ var pourBuffers = sync.Pool{New: func() any {
 	return &b
 }}
 
-// pour copies r to w in whole frames until the end. That r is cut (io.ErrUnexpectedEOF) is an error, after what came before.
+// pour copies r to w in whole frames until the end. That r is cut (io.ErrUnexpectedEOF) is an
+// error, after what came before.
 func pour(ctx context.Context, w io.Writer, r io.Reader) (int64, error) {
 	kept := pourBuffers.Get().(*[]byte)
 	defer pourBuffers.Put(kept)
@@ -143,7 +144,8 @@ func (sh *shell) reading(ctx context.Context, o operand, use func(reader) error)
 	return err
 }
 
-// exactReader reads up to the very byte that no replica has intact. The reader below gives up a whole read for it.
+// exactReader reads up to the very byte that no replica has intact. The reader below gives up a
+// whole read for it.
 type exactReader struct {
 	reader
 	shown string
@@ -177,7 +179,8 @@ func (r *exactReader) Read(p []byte) (int, error) {
 	}
 }
 
-// unreadable is the error of reading a file from byte at on; one about damage says itself which bytes have it.
+// unreadable is the error of reading a file from byte at on; one about damage says itself which
+// bytes have it.
 func unreadable(shown string, at int64, err error) error {
 	if errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, dfserr.ErrNoReplica) {
 		return &operandError{path: shown, text: fmt.Sprintf("Bytes from %d on cannot be read: %v", at, cause(err)), err: err}

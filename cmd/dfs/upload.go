@@ -21,8 +21,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// filesInFlight is how many files a copy works on at a time unless -t says otherwise. An upload has smallFactor times as many
-// under way while most of them are small: such a file is one request, and the master answers many of them together.
+// filesInFlight is how many files a copy works on at a time unless -t says otherwise. An upload has
+// smallFactor times as many under way while most of them are small: such a file is one request, and
+// the master answers many of them together.
 const (
 	filesInFlight = 16
 	smallFactor   = 4
@@ -31,7 +32,8 @@ const (
 // cleanUpTime bounds what a copy does after it was interrupted: removing its temporary names.
 const cleanUpTime = 5 * time.Second
 
-// copying is one put, get or cp. Files are copied by its group; directories are made by the goroutine that walks.
+// copying is one put, get or cp. Files are copied by its group; directories are made by the
+// goroutine that walks.
 type copying struct {
 	sh       *shell
 	group    *errgroup.Group
@@ -46,7 +48,8 @@ type copying struct {
 		path   string
 		inodes map[uint64]bool
 	}
-	// into has the directories, by inode, that the copy has come to other than from their parents: it may meet them as a source.
+	// into has the directories, by inode, that the copy has come to other than from their parents:
+	// it may meet them as a source.
 	into     map[uint64]bool
 	moves    bool       // what was stored is to be removed here
 	mu       sync.Mutex // guards finished, into and stored
@@ -57,8 +60,9 @@ type copying struct {
 // preserved says what of the source's attributes is kept.
 type preserved struct{ times, owner, mode bool }
 
-// startCopying prepares a copy with the options of the verb. The returned context is for the copying itself: it ends
-// when the cluster fails, and with wait. upload says that files are copied into the cluster.
+// startCopying prepares a copy with the options of the verb. The returned context is for the
+// copying itself: it ends when the cluster fails, and with wait. upload says that files are copied
+// into the cluster.
 func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) (*copying, context.Context, error) {
 	workers := filesInFlight
 	if text, ok := sh.opts["t"]; ok {
@@ -84,8 +88,8 @@ func (sh *shell) startCopying(ctx context.Context, keep preserved, upload bool) 
 	return c, work, nil
 }
 
-// spawn copies one file in the group. A failure of the file is reported and the rest goes on; a failure of the whole
-// cluster ends the copy.
+// spawn copies one file in the group. A failure of the file is reported and the rest goes on; a
+// failure of the whole cluster ends the copy.
 func (c *copying) spawn(one func() error) {
 	c.group.Go(func() error {
 		err := one()
@@ -150,7 +154,8 @@ func (c *copying) goesInto(inode uint64) {
 	}
 }
 
-// notInto returns an error for a source directory that is being written to: copying it would never end.
+// notInto returns an error for a source directory that is being written to: copying it would never
+// end.
 func (c *copying) notInto(src source) error {
 	inode := c.inodeOf(src)
 	c.mu.Lock()
@@ -186,8 +191,8 @@ func temporaryName(base string) string {
 	return base + suffix
 }
 
-// upload copies src to target, a path of the cluster, with everything below it. fresh says that nothing can be
-// there yet.
+// upload copies src to target, a path of the cluster, with everything below it. fresh says that
+// nothing can be there yet.
 func (c *copying) upload(ctx context.Context, src source, target operand, fresh bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -227,7 +232,8 @@ type madeDir struct {
 // followed.
 func (c *copying) makeDir(ctx context.Context, target operand, fresh bool) madeDir {
 	ctx = c.sh.found(ctx, target)
-	// Until the copy is complete its owner must be able to write into it, whatever mode it ends up with.
+	// Until the copy is complete its owner must be able to write into it, whatever mode it ends up
+	// with.
 	perm := fs.FileMode(0o777)&^c.sh.env.umask | 0o700
 	info, err := c.sh.fs.Mkdir(ctx, target.path, perm)
 	made := err == nil
@@ -335,8 +341,9 @@ func (c *copying) uploadLink(ctx context.Context, src source, target operand) er
 	return c.keepAttributes(ctx, src, target, target.path)
 }
 
-// uploadFile copies one regular file. A small one under a new name appears in one atomic operation; any other is written under a
-// temporary name and renamed when it is complete and the source is known not to have changed.
+// uploadFile copies one regular file. A small one under a new name appears in one atomic operation;
+// any other is written under a temporary name and renamed when it is complete and the source is
+// known not to have changed.
 func (c *copying) uploadFile(ctx context.Context, src source, target operand, fresh bool) error {
 	f, err := src.Open(ctx)
 	if err != nil {
@@ -346,7 +353,8 @@ func (c *copying) uploadFile(ctx context.Context, src source, target operand, fr
 	var begin []byte
 	ended := false
 	if src.Info().size <= dfs.InlineMax {
-		// What was said to be small may have grown, and of a stream nothing is known before its end was seen.
+		// What was said to be small may have grown, and of a stream nothing is known before its end
+		// was seen.
 		begin = make([]byte, dfs.InlineMax+1)
 		n, err := io.ReadFull(f, begin)
 		begin, ended = begin[:n], errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
@@ -478,7 +486,8 @@ func (c *copying) discard(ctx context.Context, temp string) (there bool) {
 	return !isGone(err)
 }
 
-// keepAttributes gives at, which is or becomes target, the attributes of src that the options ask for.
+// keepAttributes gives at, which is or becomes target, the attributes of src that the options ask
+// for.
 func (c *copying) keepAttributes(ctx context.Context, src source, target operand, at string) error {
 	ctx, info := c.sh.found(ctx, target), src.Info()
 	if c.keep.owner {

@@ -17,7 +17,8 @@ func eachCommand(c *cobra.Command, do func(c *cobra.Command, words []string)) {
 	}
 }
 
-// TestWrongUsage calls every command in ways that it does not understand. Each has to say so on standard error, with the documented status, before it does anything.
+// TestWrongUsage calls every command in ways that it does not understand. Each has to say so on
+// standard error, with the documented status, before it does anything.
 func TestWrongUsage(t *testing.T) {
 	r := newRig(t)
 	r.fs = nil // nothing may be asked of the cluster

@@ -15,9 +15,10 @@ import (
 	"unicode"
 )
 
-// verb is one command of the shell. Its options are parsed the way Hadoop's CommandFormat does it: single-dash words,
-// before the operands, unknown ones refused with status 255. On top of that, options may be bundled (-rf), and the
-// GNU spellings (--skip-trash, --json) are understood anywhere before "--".
+// verb is one command of the shell. Its options are parsed the way Hadoop's CommandFormat does it:
+// single-dash words, before the operands, unknown ones refused with status 255. On top of that,
+// options may be bundled (-rf), and the GNU spellings (--skip-trash, --json) are understood
+// anywhere before "--".
 type verb struct {
 	name    string
 	under   string // the command that it is below, if any
@@ -43,7 +44,8 @@ type verb struct {
 	aside bool
 	// patience is how long the verb may take in all; 0: as long as it does.
 	patience time.Duration
-	// unreached, if set, reports in the verb's own way that there is no cluster to ask, and returns how the verb ends.
+	// unreached, if set, reports in the verb's own way that there is no cluster to ask, and returns
+	// how the verb ends.
 	unreached func(sh *shell, why error) error
 	run       func(ctx context.Context, sh *shell, args []string) error
 }
@@ -158,7 +160,8 @@ func (v *verb) parse(args []string) (options, []string, error) {
 	return opts, operands, nil
 }
 
-// findFlag looks arg up in any of its spellings: -name, --name, --long, --long=value, -p with attached letters.
+// findFlag looks arg up in any of its spellings: -name, --name, --long, --long=value, -p with
+// attached letters.
 func findFlag(defs []flagDef, arg string) (def flagDef, value string, hasValue, ok bool) {
 	if len(arg) < 2 || arg[0] != '-' {
 		return flagDef{}, "", false, false
@@ -432,8 +435,9 @@ func optionsText(defs []flagDef) string {
 // noLimit is the max of verbs that take any number of operands but need an explicit figure.
 const noLimit = math.MaxInt
 
-// eachOperand expands every argument and calls do for each path it stands for, in order. A path that does not exist
-// is reported, unless missing takes care of it. Failures are reported and the rest goes on.
+// eachOperand expands every argument and calls do for each path it stands for, in order. A path
+// that does not exist is reported, unless missing takes care of it. Failures are reported and the
+// rest goes on.
 func (sh *shell) eachOperand(ctx context.Context, args []string, follow bool, missing, do func(operand) error) error {
 	return sh.eachItem(ctx, sh.expandAll(ctx, args, follow), missing, do)
 }

@@ -26,7 +26,8 @@ func newCA(t *testing.T, cluster dfs.ClusterID) *CA {
 	return ca
 }
 
-// holder makes a member of the CA's cluster whose certificate was made at an instant and counts for life.
+// holder makes a member of the CA's cluster whose certificate was made at an instant and counts for
+// life.
 func holder(t *testing.T, ca *CA, i Identity, at time.Time, life time.Duration) *Holder {
 	t.Helper()
 	h, err := ca.Admit(i, at, life)

@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// caLife is how long the CA's own certificate counts, before its making and after. Nobody could connect any more when it ended, or when a clock was ahead that day.
+	// caLife is how long the CA's own certificate counts, before its making and after. Nobody could
+	// connect any more when it ended, or when a clock was ahead that day.
 	caLife = 100 * 365 * 24 * time.Hour
 	// backdated is how long before its making a certificate begins to count: clocks differ.
 	backdated = time.Hour
@@ -87,7 +88,8 @@ func sign(template, parent *x509.Certificate, public crypto.PublicKey, key *ecds
 // Certificate returns the authority's own certificate, in DER.
 func (ca *CA) Certificate() []byte { return ca.cert.Raw }
 
-// CheckKey returns nil when a certificate can be made for a public key (in PKIX form). Errors wrap ErrInvalid.
+// CheckKey returns nil when a certificate can be made for a public key (in PKIX form). Errors wrap
+// ErrInvalid.
 func CheckKey(public []byte) error {
 	_, err := parseKey(public)
 	return err
@@ -105,7 +107,8 @@ func parseKey(public []byte) (*ecdsa.PublicKey, error) {
 	return p, nil
 }
 
-// Issue makes a certificate, in DER, for the holder of a public key (in PKIX form) that counts for life from now on. Errors wrap ErrInvalid.
+// Issue makes a certificate, in DER, for the holder of a public key (in PKIX form) that counts for
+// life from now on. Errors wrap ErrInvalid.
 func (ca *CA) Issue(i Identity, public []byte, now time.Time, life time.Duration) ([]byte, error) {
 	return ca.issue(i, i.Role, public, now, life)
 }
@@ -157,7 +160,8 @@ func admittedBy(cert *x509.Certificate, i Identity) Admission {
 	return Admission{i.Role, i.ID}
 }
 
-// Admit makes a key and a certificate for it, for who has the CA's key at hand. Errors are as of Issue.
+// Admit makes a key and a certificate for it, for who has the CA's key at hand. Errors are as of
+// Issue.
 func (ca *CA) Admit(i Identity, now time.Time, life time.Duration) (*Holder, error) {
 	key, public, err := NewKey()
 	if err != nil {
@@ -173,7 +177,8 @@ func (ca *CA) Admit(i Identity, now time.Time, life time.Duration) (*Holder, err
 // keyHolderLife is for how long the certificate of Administrator counts: for one call.
 const keyHolderLife = 5 * time.Minute
 
-// Administrator returns a certificate for who has the authority's key, and makes itself an administrator's token with it. It counts also when somebody of the name was expelled.
+// Administrator returns a certificate for who has the authority's key, and makes itself an
+// administrator's token with it. It counts also when somebody of the name was expelled.
 func (ca *CA) Administrator(name string, now time.Time) (*Holder, error) {
 	if err := CheckName(name); err != nil {
 		return nil, err

@@ -33,10 +33,12 @@ type Visitor struct {
 // certificates.
 func (v *Visitor) Limited() bool { return v != nil && v.Users.Limited() }
 
-// Guard admits calls by the table of methods; it is the rpc.Guard of a server that has a Holder. Safe for concurrent use.
+// Guard admits calls by the table of methods; it is the rpc.Guard of a server that has a Holder.
+// Safe for concurrent use.
 type Guard struct {
 	holder *Holder
-	// plain says that whoever connects without encryption may call everything, as in releases that knew no certificates. Only loopback addresses can be listened on then.
+	// plain says that whoever connects without encryption may call everything, as in releases that
+	// knew no certificates. Only loopback addresses can be listened on then.
 	plain bool
 	least atomic.Pointer[map[Admission]uint64]
 
@@ -50,13 +52,15 @@ type Admission struct {
 	Name string
 }
 
-// NewGuard returns the Guard of a holder's server. With plain, connections that are not encrypted may call everything.
+// NewGuard returns the Guard of a holder's server. With plain, connections that are not encrypted
+// may call everything.
 func NewGuard(h *Holder, plain bool) *Guard {
 	return &Guard{holder: h, plain: plain, here: map[*Visitor]func(){}}
 }
 
-// Expel refuses certificates of the names in least from now on when their admission is lower than it says. Connections that were made with them are closed, so that no call that was admitted goes on:
-// who dials again reads why. The map belongs to the Guard then.
+// Expel refuses certificates of the names in least from now on when their admission is lower than
+// it says. Connections that were made with them are closed, so that no call that was admitted goes
+// on: who dials again reads why. The map belongs to the Guard then.
 func (g *Guard) Expel(least map[Admission]uint64) {
 	g.least.Store(&least)
 	g.mu.Lock()
@@ -110,7 +114,8 @@ func (g *Guard) visitor(state *tls.ConnectionState) *Visitor {
 	return v
 }
 
-// Master returns nil when a connection comes from another master of the cluster. Errors wrap ErrNoAccess.
+// Master returns nil when a connection comes from another master of the cluster. Errors wrap
+// ErrNoAccess.
 func (g *Guard) Master(state *tls.ConnectionState) error {
 	v := g.visitor(state)
 	if err := cmp.Or(v.known(time.Now()), g.admitted(v)); err != nil {
@@ -122,7 +127,8 @@ func (g *Guard) Master(state *tls.ConnectionState) error {
 	return nil
 }
 
-// Admit returns nil when a Visitor may call a method ("/package.Service/Method") now. Errors wrap ErrNoAccess and say what to do.
+// Admit returns nil when a Visitor may call a method ("/package.Service/Method") now. Errors wrap
+// ErrNoAccess and say what to do.
 func (g *Guard) Admit(who any, method string) error {
 	v, _ := who.(*Visitor)
 	if v == nil {

@@ -62,7 +62,8 @@ func member(t *testing.T, ca *auth.CA, role auth.Role, name string, made time.Ti
 	return h
 }
 
-// serve starts a server with both services, which proves to be who and lets in whom the table allows.
+// serve starts a server with both services, which proves to be who and lets in whom the table
+// allows.
 func serve(t *testing.T, who *auth.Holder, plain bool) string {
 	t.Helper()
 	guard := auth.NewGuard(who, plain)
@@ -121,7 +122,8 @@ func callServer(t *testing.T, tls func(string) *tls.Config, addr string, id dfs.
 	return stream.RecvMsg(&dfsv1.StatFsReply{})
 }
 
-// TestMethods tries every method of every service as everybody, and compares with the table as it was thought out.
+// TestMethods tries every method of every service as everybody, and compares with the table as it
+// was thought out.
 func TestMethods(t *testing.T) {
 	addr := serve(t, member(t, authority, auth.Master, "m1", time.Now()), false)
 	s := rpc.NewServer(rpc.ServerOptions{})
@@ -260,7 +262,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestAnotherServer: a certificate proves which chunkserver answers; one that has the address of another is told apart.
+// TestAnotherServer: a certificate proves which chunkserver answers; one that has the address of
+// another is told apart.
 func TestAnotherServer(t *testing.T) {
 	addr := serve(t, member(t, authority, auth.Chunkserver, dfs.ServerID(0xaa).String(), time.Now()), false)
 	ws1 := member(t, authority, auth.Client, "ws1", time.Now())
@@ -293,7 +296,8 @@ func TestCallStream(t *testing.T) {
 	}
 }
 
-// TestExpel: the connection of a member ends when it is expelled, and not before; one that it makes later is left alone, so that it can read why.
+// TestExpel: the connection of a member ends when it is expelled, and not before; one that it makes
+// later is left alone, so that it can read why.
 func TestExpel(t *testing.T) {
 	guard := auth.NewGuard(member(t, authority, auth.Master, "m1", time.Now()), false)
 	state := tls.ConnectionState{}
@@ -367,7 +371,8 @@ func TestExpelDuringACall(t *testing.T) {
 	}
 }
 
-// TestPlainAllowed: where that is said, programs that know no certificates go on working beside those that do.
+// TestPlainAllowed: where that is said, programs that know no certificates go on working beside
+// those that do.
 func TestPlainAllowed(t *testing.T) {
 	addr := serve(t, member(t, authority, auth.Master, "m1", time.Now()), true)
 	for name, tls := range map[string]func(string) *tls.Config{"plain": nil, "with a certificate": member(t, authority, auth.Client, "ws1", time.Now()).Client} {
@@ -377,7 +382,8 @@ func TestPlainAllowed(t *testing.T) {
 	}
 }
 
-// TestRenewed: who has renewed its certificate goes on after the old one's end, also where a connection that was made with the old one is in use all the time.
+// TestRenewed: who has renewed its certificate goes on after the old one's end, also where a
+// connection that was made with the old one is in use all the time.
 func TestRenewed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ca, err := auth.NewCA(1, time.Now())
@@ -426,7 +432,8 @@ func TestRenewed(t *testing.T) {
 	})
 }
 
-// TestOldCluster: an authority cannot be replaced, so it does not end, nor begin: not even when it was made by a clock that was ahead.
+// TestOldCluster: an authority cannot be replaced, so it does not end, nor begin: not even when it
+// was made by a clock that was ahead.
 func TestOldCluster(t *testing.T) {
 	for _, years := range []int{-20, 60} {
 		now := time.Now().AddDate(years, 0, 0)

@@ -28,11 +28,12 @@ type credential struct {
 	roots    *x509.CertPool // the CA alone
 }
 
-// Holder has one identity and proves it. Its certificate can be replaced while connections are made with it: every listener and dialler asks for the newest. Safe
-// for concurrent use.
+// Holder has one identity and proves it. Its certificate can be replaced while connections are made
+// with it: every listener and dialler asks for the newest. Safe for concurrent use.
 type Holder struct{ now atomic.Pointer[credential] }
 
-// NewHolder returns the holder of a certificate (in DER), which belongs to key and was made by ca (in DER). Errors wrap ErrInvalid.
+// NewHolder returns the holder of a certificate (in DER), which belongs to key and was made by ca
+// (in DER). Errors wrap ErrInvalid.
 func NewHolder(key *ecdsa.PrivateKey, cert, ca []byte) (*Holder, error) {
 	leaf, err := x509.ParseCertificate(cert)
 	if err != nil {
@@ -103,15 +104,17 @@ func (h *Holder) Ends() time.Time { return h.now.Load().cert.NotAfter }
 // Authority returns the hash of the key of the CA that has made the certificate.
 func (h *Holder) Authority() KeyHash { return sha256.Sum256(h.now.Load().ca.RawSubjectPublicKeyInfo) }
 
-// Due reports whether the certificate is to be renewed: once between half and two thirds of its life have passed, share, from 0 to 1, says when in between, so that not
-// everybody comes at once; and while it does not count yet, which comes of a clock that was wrong when it was made.
+// Due reports whether the certificate is to be renewed: once between half and two thirds of its
+// life have passed, share, from 0 to 1, says when in between, so that not everybody comes at once;
+// and while it does not count yet, which comes of a clock that was wrong when it was made.
 func (h *Holder) Due(now time.Time, share float64) bool {
 	from, until := h.Validity()
 	life := until.Sub(from)
 	return now.Before(from) || !now.Before(from.Add(life/2+time.Duration(float64(life/6)*share)))
 }
 
-// Marshal returns key, certificate and the CA's certificate, in PEM. One text has all of it, so that a file with it can be replaced whole.
+// Marshal returns key, certificate and the CA's certificate, in PEM. One text has all of it, so
+// that a file with it can be replaced whole.
 func (h *Holder) Marshal() ([]byte, error) {
 	c := h.now.Load()
 	key, err := x509.MarshalPKCS8PrivateKey(c.key)

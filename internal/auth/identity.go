@@ -40,7 +40,8 @@ type Identity struct {
 	Role    Role
 	// ID is the name in this role: of a chunkserver its ServerID, of others a word (CheckName).
 	ID string
-	// Admission counts how often the name has been given out. Older certificates of the same name are refused; a renewed one keeps the number.
+	// Admission counts how often the name has been given out. Older certificates of the same name
+	// are refused; a renewed one keeps the number.
 	Admission uint64
 	// Users says on whose behalf a client may ask, and for what, as ParseUsers reads it. It belongs
 	// to the admission: who is to speak for others gets a new one.
@@ -86,7 +87,8 @@ const usersQuery = "users="
 // maxName is the longest name, in bytes: with a role it has to fit into a label of a DNS name.
 const maxName = 48
 
-// CheckName returns nil when name can be the ID of an identity: up to 48 small letters, digits and "-", as in the names of hosts. Errors wrap ErrInvalid.
+// CheckName returns nil when name can be the ID of an identity: up to 48 small letters, digits and
+// "-", as in the names of hosts. Errors wrap ErrInvalid.
 func CheckName(name string) error {
 	allowed := func(r rune) bool { return r == '-' || r >= 'a' && r <= 'z' || r >= '0' && r <= '9' }
 	if name == "" || len(name) > maxName || strings.ContainsFunc(name, func(r rune) bool { return !allowed(r) }) || strings.Trim(name, "-") != name {

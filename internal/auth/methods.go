@@ -2,13 +2,15 @@ package auth
 
 import "sync"
 
-// In the place of a role: Newcomers are all who connect with encryption, with or without a certificate. Anybody also connects without.
+// In the place of a role: Newcomers are all who connect with encryption, with or without a
+// certificate. Anybody also connects without.
 const (
 	Newcomers Role = "newcomers"
 	Anybody   Role = "anybody"
 )
 
-// methods says who may call what. What else has to hold, such as that a chunkserver speaks for itself only, is up to the handlers.
+// methods says who may call what. What else has to hold, such as that a chunkserver speaks for
+// itself only, is up to the handlers.
 var methods = sync.OnceValue(func() map[string][]Role {
 	clients := []Role{Client, Admin}
 	table := map[string][]Role{

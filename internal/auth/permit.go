@@ -14,10 +14,13 @@ import (
 	"dfs/internal/planted"
 )
 
-// Numbers of inodes and chunks can be guessed, so a number opens nothing by itself to a member that is limited to some users (Visitor.Limited). Whatever a master tells it of comes with a
-// permit, which only that member can use: 8 bytes for an inode, which it gives back to the master, and 16 for a chunk at one chunkserver.
+// Numbers of inodes and chunks can be guessed, so a number opens nothing by itself to a member that
+// is limited to some users (Visitor.Limited). Whatever a master tells it of comes with a permit,
+// which only that member can use: 8 bytes for an inode, which it gives back to the master, and 16
+// for a chunk at one chunkserver.
 
-// Permits makes permits. Its key comes from the CA's, so all masters make the same ones, also after a restart.
+// Permits makes permits. Its key comes from the CA's, so all masters make the same ones, also after
+// a restart.
 type Permits struct{ secret []byte }
 
 // Permits returns what makes the permits of the authority's cluster.
@@ -66,7 +69,8 @@ func (p InodePermits) Of(inode dfs.InodeID) uint64 {
 	return max(1, binary.BigEndian.Uint64(b[:]))
 }
 
-// permitPeriod is how long the permits for chunks last that are made with one key, and half of how long they can be used at most. Who has them renews them by asking the master where the chunk is.
+// permitPeriod is how long the permits for chunks last that are made with one key, and half of how
+// long they can be used at most. Who has them renews them by asking the master where the chunk is.
 const permitPeriod = time.Hour
 
 // ChunkKey is a chunkserver's key for the permits of a period.
@@ -86,7 +90,8 @@ func (p *Permits) ChunkKey(server dfs.ServerID, now time.Time) ChunkKey {
 	return p.chunkKey(server, periodAt(now))
 }
 
-// ChunkKeys returns the keys by which a chunkserver checks permits now: of this period, the last, and the next, which may begin before it hears from a master again.
+// ChunkKeys returns the keys by which a chunkserver checks permits now: of this period, the last,
+// and the next, which may begin before it hears from a master again.
 func (p *Permits) ChunkKeys(server dfs.ServerID, now time.Time) []ChunkKey {
 	period := periodAt(now)
 	return []ChunkKey{p.chunkKey(server, period), p.chunkKey(server, period-1), p.chunkKey(server, period+1)}
@@ -107,7 +112,8 @@ func (k ChunkKey) ChunkPermit(member string, chunk dfs.ChunkID, write bool) []by
 	return append([]byte{kind}, h.Sum(nil)[:15]...)
 }
 
-// SealKey is a chunkserver's key for Seal. It never changes: what is sealed is told from what came after by its own number.
+// SealKey is a chunkserver's key for Seal. It never changes: what is sealed is told from what came
+// after by its own number.
 func (p *Permits) SealKey(server dfs.ServerID) []byte { return p.derive("seals", uint64(server)) }
 
 // Seal returns the proof that a master has made some text, for who has the key.
@@ -120,7 +126,8 @@ func Seal(key, text []byte) []byte {
 // Sealed reports whether a seal is that of a text.
 func Sealed(key, text, seal []byte) bool { return hmac.Equal(Seal(key, text), seal) }
 
-// CheckChunk returns nil when a permit lets a member use a chunk. Errors wrap ErrNoPermit: the master gives another to who may have it.
+// CheckChunk returns nil when a permit lets a member use a chunk. Errors wrap ErrNoPermit: the
+// master gives another to who may have it.
 func CheckChunk(keys []ChunkKey, permit []byte, member string, chunk dfs.ChunkID, write bool) error {
 	if len(permit) > 0 && (!write || permit[0]&1 == 1) {
 		for _, k := range keys {

@@ -18,7 +18,8 @@ func permits(t *testing.T, ca *auth.CA) *auth.Permits {
 	return p
 }
 
-// TestInodePermits: a permit is of one member, one inode and one cluster, and the same after the master has started anew.
+// TestInodePermits: a permit is of one member, one inode and one cluster, and the same after the
+// master has started anew.
 func TestInodePermits(t *testing.T) {
 	text, err := authority.Marshal()
 	if err != nil {

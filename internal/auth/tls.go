@@ -13,7 +13,8 @@ func (c *credential) certificate() *tls.Certificate {
 	return &tls.Certificate{Certificate: [][]byte{c.cert.Raw, c.ca.Raw}, PrivateKey: c.key, Leaf: c.cert}
 }
 
-// Server returns what a listener needs. The handshake turns nobody away, so that the answer to a call can say what is wrong: see Guard.
+// Server returns what a listener needs. The handshake turns nobody away, so that the answer to a
+// call can say what is wrong: see Guard.
 func (h *Holder) Server() *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -23,7 +24,8 @@ func (h *Holder) Server() *tls.Config {
 	}
 }
 
-// Client returns what is needed to dial once the server that has a name: MasterName, or a chunkserver's "ID.chunkserver".
+// Client returns what is needed to dial once the server that has a name: MasterName, or a
+// chunkserver's "ID.chunkserver".
 func (h *Holder) Client(name string) *tls.Config {
 	c := h.now.Load()
 	return &tls.Config{
@@ -43,8 +45,8 @@ func checkMade(ca, cert *x509.Certificate, use x509.ExtKeyUsage) error {
 	return nil
 }
 
-// Newcomer returns what is needed to dial a master before one has a certificate. The master must be of the cluster whose CA has the hash: its
-// chain, which it sends with the handshake, ends there.
+// Newcomer returns what is needed to dial a master before one has a certificate. The master must be
+// of the cluster whose CA has the hash: its chain, which it sends with the handshake, ends there.
 func Newcomer(ca KeyHash) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: MasterName,
@@ -53,7 +55,8 @@ func Newcomer(ca KeyHash) *tls.Config {
 	}
 }
 
-// checkMaster returns an error unless certs is the chain of a master, whenever it counts: a newcomer's clock may be wrong.
+// checkMaster returns an error unless certs is the chain of a master, whenever it counts: a
+// newcomer's clock may be wrong.
 func checkMaster(certs []*x509.Certificate, ca KeyHash) error {
 	if len(certs) != 2 || sha256.Sum256(certs[1].RawSubjectPublicKeyInfo) != ca {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "whoever answers is not of the cluster that made the token: check the address")

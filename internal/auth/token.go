@@ -14,7 +14,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Token makes its bearer a member of a cluster: it says which one, and has a secret that masters know the hash of.
+// Token makes its bearer a member of a cluster: it says which one, and has a secret that masters
+// know the hash of.
 type Token struct {
 	Role   Role // one of TokenRoles
 	CA     KeyHash
@@ -62,7 +63,8 @@ func tokenSum(role Role, b []byte) uint32 {
 	return crc32.Update(crc32.Checksum([]byte(role), castagnoli), castagnoli, b)
 }
 
-// ParseToken reads a token as people paste it: with blanks or line ends in it, in quotes, in capitals. Errors wrap ErrInvalid and do not have the token in them.
+// ParseToken reads a token as people paste it: with blanks or line ends in it, in quotes, in
+// capitals. Errors wrap ErrInvalid and do not have the token in them.
 func ParseToken(text string) (Token, error) {
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsSpace(r) || strings.ContainsRune("\"'`\ufeff", r) {

@@ -49,7 +49,8 @@ func (u Users) WithOwnGroups() Users {
 	return u
 }
 
-// GroupsOf returns the groups that this machine knows somebody to be in, as Users has them: primary comes first.
+// GroupsOf returns the groups that this machine knows somebody to be in, as Users has them: primary
+// comes first.
 func GroupsOf(u *user.User, primary uint32) ([]uint32, error) {
 	groups := []uint32{primary}
 	ids, err := u.GroupIds()

@@ -59,7 +59,8 @@ func TestUsers(t *testing.T) {
 	}
 }
 
-// TestIdentityOfUsers: a certificate names on whose behalf its holder may ask; where that is everybody, it is as it always was.
+// TestIdentityOfUsers: a certificate names on whose behalf its holder may ask; where that is
+// everybody, it is as it always was.
 func TestIdentityOfUsers(t *testing.T) {
 	for users, want := range map[string]string{
 		"":             "dfs://0000000000000001/client/ws1/3",

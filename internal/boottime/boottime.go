@@ -1,8 +1,10 @@
-// Package boottime is the clock of everybody who holds a lease. Go's monotonic clock stands still while the machine is suspended, and the lease does not: who trusts it by that clock
-// goes on when others have long had what it was about. This clock goes on, as CLOCK_BOOTTIME of Linux does.
+// Package boottime is the clock of everybody who holds a lease. Go's monotonic clock stands still
+// while the machine is suspended, and the lease does not: who trusts it by that clock goes on when
+// others have long had what it was about. This clock goes on, as CLOCK_BOOTTIME of Linux does.
 //
-// Holders count from before the request for the lease was sent, and look at the clock whenever they use the lease: timers stand still, too. Who grants leases uses time.Now. If his machine
-// is suspended he waits for longer than he must, which harms nobody.
+// Holders count from before the request for the lease was sent, and look at the clock whenever they
+// use the lease: timers stand still, too. Who grants leases uses time.Now. If his machine is
+// suspended he waits for longer than he must, which harms nobody.
 package boottime
 
 import (
@@ -15,7 +17,8 @@ import (
 	"dfs/internal/planted"
 )
 
-// Instant is a moment by a Clock, and means nothing to others. The zero Instant is before all that a Clock tells.
+// Instant is a moment by a Clock, and means nothing to others. The zero Instant is before all that
+// a Clock tells.
 type Instant struct{ t time.Time }
 
 // Add returns the instant that is d later.
@@ -32,7 +35,8 @@ type Clock struct {
 	suspended func(now time.Time) time.Duration // for how long the machine has been, by a time that was read just now
 }
 
-// New returns a clock. suspended, in tests, says for how long the machine has been suspended so far; nil: the kernel does.
+// New returns a clock. suspended, in tests, says for how long the machine has been suspended so
+// far; nil: the kernel does.
 func New(suspended func() time.Duration) *Clock {
 	if suspended != nil {
 		return &Clock{func(time.Time) time.Duration { return suspended() }}
@@ -58,10 +62,13 @@ func (c *Clock) Since(i Instant) time.Duration { return c.Now().Sub(i) }
 // Until returns how far ahead i is.
 func (c *Clock) Until(i Instant) time.Duration { return i.Sub(c.Now()) }
 
-// machine remembers for how long a machine has been suspended. To ask the kernel takes system calls, too much for every read of a cached attribute. But a suspend moves the wall clock away
-// from the monotonic one, by as much as it lasts, so the kernel is asked only when the two have moved apart. On virtual time they never do.
+// machine remembers for how long a machine has been suspended. To ask the kernel takes system
+// calls, too much for every read of a cached attribute. But a suspend moves the wall clock away
+// from the monotonic one, by as much as it lasts, so the kernel is asked only when the two have
+// moved apart. On virtual time they never do.
 //
-// That the wall clock was put forward by a second or more counts as a suspend, too: a virtual machine that was paused may see it by nothing else. At worst a lease ends early, once.
+// That the wall clock was put forward by a second or more counts as a suspend, too: a virtual
+// machine that was paused may see it by nothing else. At worst a lease ends early, once.
 type machine struct {
 	ask func() time.Duration // the kernel
 
@@ -71,7 +78,8 @@ type machine struct {
 	total atomic.Int64  // written with mu; only grows
 }
 
-// movedApart is a difference that is not only due to the time between reading the one clock and the other. Shorter suspends do not matter: leases have margins.
+// movedApart is a difference that is not only due to the time between reading the one clock and the
+// other. Shorter suspends do not matter: leases have margins.
 const movedApart = time.Millisecond
 
 // putForward is by how much the wall clock is put forward after a pause that matters.
@@ -79,7 +87,8 @@ const putForward = time.Second
 
 func newMachine(ask func() time.Duration) *machine { return &machine{ask: ask, asked: ask()} }
 
-// suspended returns for how long the machine has been suspended since newMachine. apart is how much further than the monotonic clock the wall clock has gone since then.
+// suspended returns for how long the machine has been suspended since newMachine. apart is how much
+// further than the monotonic clock the wall clock has gone since then.
 func (m *machine) suspended(apart time.Duration) time.Duration {
 	if (apart - time.Duration(m.apart.Load())).Abs() >= movedApart {
 		m.look(apart)
@@ -100,7 +109,8 @@ func (m *machine) look(apart time.Duration) {
 	m.apart.Store(int64(apart))
 }
 
-// kernelSuspended returns by how much CLOCK_BOOTTIME is ahead of CLOCK_MONOTONIC. They cannot be read at the same time, so it reads again when much time has passed in between.
+// kernelSuspended returns by how much CLOCK_BOOTTIME is ahead of CLOCK_MONOTONIC. They cannot be
+// read at the same time, so it reads again when much time has passed in between.
 func kernelSuspended() time.Duration {
 	for much := 10 * time.Microsecond; ; much *= 2 {
 		before, boot, after := read(unix.CLOCK_MONOTONIC), read(unix.CLOCK_BOOTTIME), read(unix.CLOCK_MONOTONIC)

@@ -63,7 +63,8 @@ func TestClock(t *testing.T) {
 	}
 }
 
-// TestVirtualTime: in a bubble nothing but virtual time passes, so that a simulation always runs alike.
+// TestVirtualTime: in a bubble nothing but virtual time passes, so that a simulation always runs
+// alike.
 func TestVirtualTime(t *testing.T) {
 	outside := New(nil)
 	synctest.Test(t, func(t *testing.T) {

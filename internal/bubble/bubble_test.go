@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestDueTimers has many goroutines look at timers that are due, which crashes the race detector when synctest.Test runs it on two processors.
+// TestDueTimers has many goroutines look at timers that are due, which crashes the race detector
+// when synctest.Test runs it on two processors.
 func TestDueTimers(t *testing.T) {
 	Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup

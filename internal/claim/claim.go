@@ -1,5 +1,7 @@
-// Package claim finds in a request to a master what its sender claims: on whose behalf it asks, and from which inodes it begins by their numbers. The client completes it there, and the master
-// checks it, so that neither can overlook a field. It also says what a configuration of a chunk claims.
+// Package claim finds in a request to a master what its sender claims: on whose behalf it asks, and
+// from which inodes it begins by their numbers. The client completes it there, and the master
+// checks it, so that neither can overlook a field. It also says what a configuration of a chunk
+// claims.
 package claim
 
 import (
@@ -28,7 +30,8 @@ func Callers(req any, fn func(*dfsv1.Caller)) {
 	}
 }
 
-// Inodes calls fn with every inode that a request begins from, and where its permit stands. A path from the root begins from none; the root's own number needs no permit.
+// Inodes calls fn with every inode that a request begins from, and where its permit stands. A path
+// from the root begins from none; the root's own number needs no permit.
 func Inodes(req any, fn func(inode uint64, permit *uint64)) {
 	refs := func(list ...*dfsv1.Ref) {
 		for _, r := range list {
@@ -106,7 +109,8 @@ func Change(c *dfsv1.NameChange) any {
 	return nil
 }
 
-// Refuse takes the directory out of a change of names, so that it alone of its request is refused, as without a right.
+// Refuse takes the directory out of a change of names, so that it alone of its request is refused,
+// as without a right.
 func Refuse(c *dfsv1.NameChange) {
 	c.Home = 0
 	switch r := Change(c).(type) {
@@ -141,7 +145,8 @@ func Attrs(reply any, fn func(*dfsv1.Attr)) {
 	}
 }
 
-// Config returns all that a configuration says, but for where its replicas can be reached, in a form that is the same for the same and different for others.
+// Config returns all that a configuration says, but for where its replicas can be reached, in a
+// form that is the same for the same and different for others.
 func Config(c *dfsv1.ChunkConfig) []byte {
 	born := uint64(0)
 	if c.GetBorn() {

@@ -14,7 +14,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// messages returns every request, or reply, of the service for clients, filled in, with the parts that only one of can be there each in a message of its own.
+// messages returns every request, or reply, of the service for clients, filled in, with the parts
+// that only one of can be there each in a message of its own.
 func messages(t *testing.T, of func(protoreflect.MethodDescriptor) protoreflect.MessageDescriptor) []proto.Message {
 	t.Helper()
 	var list []proto.Message
@@ -57,7 +58,8 @@ func fill(m protoreflect.Message, choice int, last *uint64) {
 	}
 }
 
-// visit calls fn with a message and all that are in it. It does not look into headers of requests within requests, which are ignored, nor into a rename's within a request.
+// visit calls fn with a message and all that are in it. It does not look into headers of requests
+// within requests, which are ignored, nor into a rename's within a request.
 func visit(m protoreflect.Message, path string, fn func(path string, m protoreflect.Message)) {
 	fn(path, m)
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
@@ -75,7 +77,8 @@ func visit(m protoreflect.Message, path string, fn func(path string, m protorefl
 	})
 }
 
-// TestNothingIsOverlooked: whatever a request says of whom it is for, and every number that it begins from and that has a permit, is found; so is every inode of which a reply has attributes.
+// TestNothingIsOverlooked: whatever a request says of whom it is for, and every number that it
+// begins from and that has a permit, is found; so is every inode of which a reply has attributes.
 func TestNothingIsOverlooked(t *testing.T) {
 	seen := 0
 	for _, req := range messages(t, protoreflect.MethodDescriptor.Input) {
@@ -129,7 +132,8 @@ var byNumber = map[string]string{
 	"TruncateRequest.handle_inode": "has that of ref",
 }
 
-// TestNumbersHavePermits: a field that names an inode in a request has a permit, or a reason to have none.
+// TestNumbersHavePermits: a field that names an inode in a request has a permit, or a reason to
+// have none.
 func TestNumbersHavePermits(t *testing.T) {
 	var missing []string
 	for _, req := range messages(t, protoreflect.MethodDescriptor.Input) {
@@ -151,7 +155,8 @@ func TestNumbersHavePermits(t *testing.T) {
 	}
 }
 
-// TestConfig: whatever changes in a configuration changes what is sealed, but for addresses and the seals themselves.
+// TestConfig: whatever changes in a configuration changes what is sealed, but for addresses and the
+// seals themselves.
 func TestConfig(t *testing.T) {
 	m := (&dfsv1.ChunkConfig{}).ProtoReflect()
 	fill(m, 0, new(uint64))

@@ -19,7 +19,8 @@ import (
 // sdk is the package whose API is promised.
 const sdk = "dfs/client"
 
-// TestAPI compiles in its head what programs may have written: everything that a release exported is there, with the same type.
+// TestAPI compiles in its head what programs may have written: everything that a release exported
+// is there, with the same type.
 func TestAPI(t *testing.T) {
 	now := apiOf(load(t, sdk))
 	for name, was := range kept(t, ".api") {
@@ -48,7 +49,8 @@ func load(t *testing.T, path string) *types.Package {
 	return pkg
 }
 
-// api collects what a package exports, and with it what is exported of this module's other types that it shows.
+// api collects what a package exports, and with it what is exported of this module's other types
+// that it shows.
 type api struct {
 	facts facts
 	seen  map[*types.TypeName]bool
@@ -82,7 +84,8 @@ func apiOf(pkg *types.Package) facts {
 	return a.facts
 }
 
-// text writes a type with full paths. Aliases are what they stand for: a new name for a type changes no program.
+// text writes a type with full paths. Aliases are what they stand for: a new name for a type
+// changes no program.
 func (a *api) text(t types.Type) string {
 	a.visit(t)
 	return types.TypeString(unalias(t), nil)
@@ -156,7 +159,8 @@ func (a *api) visit(t types.Type) {
 	}
 }
 
-// unalias replaces every alias in a type, and leaves out the names of parameters and results, which no caller uses.
+// unalias replaces every alias in a type, and leaves out the names of parameters and results, which
+// no caller uses.
 func unalias(t types.Type) types.Type {
 	tuple := func(old *types.Tuple) *types.Tuple {
 		var vars []*types.Var

@@ -16,13 +16,15 @@ import (
 	"testing"
 )
 
-// A directory is kept as a tar file in gzip, the same bytes for the same directory. Most of what a running cluster has on its disks is room: zeros at the ends of files. They are left out,
-// and how long such a file is stands beside it.
+// A directory is kept as a tar file in gzip, the same bytes for the same directory. Most of what a
+// running cluster has on its disks is room: zeros at the ends of files. They are left out, and how
+// long such a file is stands beside it.
 
 // sizeRecord is the tar record that holds the whole length of a file whose end is left out.
 const sizeRecord = "DFS.size"
 
-// pack writes a directory to an archive: directories and regular files, with their permissions; all else goes with the processes that made it.
+// pack writes a directory to an archive: directories and regular files, with their permissions; all
+// else goes with the processes that made it.
 func pack(dir, archive string) (err error) {
 	out, err := os.Create(archive)
 	if err != nil {

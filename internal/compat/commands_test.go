@@ -32,7 +32,8 @@ func newProgram(t *testing.T) *program {
 	p := &program{t: t, dir: tempDir(t)}
 	var err error
 	if *dfsProgram == "" {
-		// The go command repeats a kept result until something that the test looked at has changed: these are not among its imports.
+		// The go command repeats a kept result until something that the test looked at has changed:
+		// these are not among its imports.
 		for _, dir := range []string{"../../cmd/dfs", "../../fusefs"} {
 			files, err := filepath.Glob(dir + "/*.go")
 			if err != nil || len(files) == 0 {
@@ -97,7 +98,8 @@ func (p *program) up(archive string) {
 	}
 }
 
-// TestCommands holds command lines, options, exit statuses, fields of JSON and keys of configurations against those of earlier releases.
+// TestCommands holds command lines, options, exit statuses, fields of JSON and keys of
+// configurations against those of earlier releases.
 func TestCommands(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("the kept answers are those that root gets")
@@ -352,7 +354,8 @@ func (p *program) keys(now facts) {
 	}
 }
 
-// oldKeys gives every key that a release had, with the value that it had, in the environment and then in a file: both must be understood.
+// oldKeys gives every key that a release had, with the value that it had, in the environment and
+// then in a file: both must be understood.
 func (p *program) oldKeys(was facts) {
 	own := *p
 	files := map[string]string{}

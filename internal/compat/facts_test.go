@@ -78,7 +78,8 @@ func kept(t *testing.T, suffix string) map[string]facts {
 	return all
 }
 
-// mustKeep compares what a release offered with what there is. What was changed on purpose stands, with the reason, in testdata/RELEASE.changed.
+// mustKeep compares what a release offered with what there is. What was changed on purpose stands,
+// with the reason, in testdata/RELEASE.changed.
 func mustKeep(t *testing.T, release string, was, now facts) {
 	t.Helper()
 	was = maps.Clone(was)

@@ -42,7 +42,8 @@ const (
 	acknowledgedNames   = "acknowledged names"
 )
 
-// pattern gives n bytes of a file from off on, which are other ones in each file and at each place, and take little room in an archive.
+// pattern gives n bytes of a file from off on, which are other ones in each file and at each place,
+// and take little room in an archive.
 func pattern(seed uint64, off, n int64) []byte {
 	b := make([]byte, n)
 	for i := range b {
@@ -78,7 +79,8 @@ func (k *keeper) must(err error) {
 	}
 }
 
-// TestKeep makes what the later releases will be tested with. It runs in the sources of the release.
+// TestKeep makes what the later releases will be tested with. It runs in the sources of the
+// release.
 func TestKeep(t *testing.T) {
 	if *keepAs == "" {
 		t.Skip("makes files for the releases to come")
@@ -334,7 +336,8 @@ func (k *keeper) lost() {
 	k.file("/lost/after", 60_000, client.CreateOptions{ChunkSize: dfs.MinChunkSize})
 }
 
-// mounted does through the kernel what has commands of its own in the log, and returns the process of the mount.
+// mounted does through the kernel what has commands of its own in the log, and returns the process
+// of the mount.
 func (k *keeper) mounted(bin, dir string) *exec.Cmd {
 	k.must(os.Mkdir(dir, 0o755))
 	cmd := exec.CommandContext(k.ctx, bin, "mount", strings.Join(k.p.Masters(), ","), dir)
@@ -400,7 +403,8 @@ func (k *keeper) locks() {
 	k.must(err)
 }
 
-// killed ends all processes amid the work of several writers, and returns how many records and names these had been told are there.
+// killed ends all processes amid the work of several writers, and returns how many records and
+// names these had been told are there.
 func (k *keeper) killed(mounted *exec.Cmd) (records, names int64) {
 	k.must(k.c.MkdirAll(k.ctx, runningNames, 0o755))
 	open, err := k.c.CreateFile(k.ctx, openFile, os.O_RDWR, 0o644, client.CreateOptions{ChunkSize: dfs.MinChunkSize})

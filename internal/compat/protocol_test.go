@@ -10,8 +10,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestProtocol looks at the messages: servers, mounts and programs of earlier releases send and expect them, and logs and states hold them. A field may get another name, but
-// not another number or type, and none may go.
+// TestProtocol looks at the messages: servers, mounts and programs of earlier releases send and
+// expect them, and logs and states hold them. A field may get another name, but not another number
+// or type, and none may go.
 func TestProtocol(t *testing.T) {
 	now := protocol()
 	for name, was := range kept(t, ".protocol") {

@@ -126,7 +126,8 @@ func (o *opened) mustHave(when string, want facts, without ...string) {
 	}
 }
 
-// TestStored opens the clusters of earlier releases, whose processes were killed amid their work: everything is there as it was, can be changed, and stays, also with two more masters.
+// TestStored opens the clusters of earlier releases, whose processes were killed amid their work:
+// everything is there as it was, can be changed, and stays, also with two more masters.
 func TestStored(t *testing.T) {
 	t.Parallel() // they wait for disks most of the time
 	for _, r := range releases(t) {
@@ -162,7 +163,8 @@ func TestStored(t *testing.T) {
 	}
 }
 
-// checkRunning looks for what was acknowledged up to the moment when all was killed. One more record and name may be there: they were under way.
+// checkRunning looks for what was acknowledged up to the moment when all was killed. One more
+// record and name may be there: they were under way.
 func (o *opened) checkRunning() {
 	o.t.Helper()
 	f, err := o.c.Open(o.ctx, runningFile)
@@ -284,7 +286,8 @@ func (o *opened) change(name string) {
 	o.must(f.Close())
 }
 
-// checkEnded waits until nothing is left of the sessions of the release, nor of what it had removed, and has every chunk looked at.
+// checkEnded waits until nothing is left of the sessions of the release, nor of what it had
+// removed, and has every chunk looked at.
 func (o *opened) checkEnded(now facts) {
 	o.t.Helper()
 	f, err := o.c.OpenFile(o.ctx, lockedFile, os.O_RDWR, 0)
@@ -322,7 +325,8 @@ func (o *opened) checkEnded(now facts) {
 	o.must(err)
 }
 
-// TestStoredLog applies the logs of earlier releases from their beginning: the state must be, to the byte, the one that the release had made of them.
+// TestStoredLog applies the logs of earlier releases from their beginning: the state must be, to
+// the byte, the one that the release had made of them.
 func TestStoredLog(t *testing.T) {
 	t.Parallel()
 	for _, r := range releases(t) {

@@ -16,7 +16,8 @@ import (
 	"dfs/client"
 )
 
-// readTree writes down everything that a program can see of the tree from dir on, but for the names in without: a line for each path, which stands there as strconv.Quote has it.
+// readTree writes down everything that a program can see of the tree from dir on, but for the names
+// in without: a line for each path, which stands there as strconv.Quote has it.
 func readTree(ctx context.Context, c *client.Client, dir string, without ...string) (facts, error) {
 	t := facts{}
 	var walk func(name string, i *client.FileInfo) error

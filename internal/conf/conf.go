@@ -1,11 +1,13 @@
-// Package conf reads, prints and checks the keys of a configuration: the fields of a struct that have a tag `toml`, which is the key's name. What a key may be stands beside
-// it, in other tags, and holds whoever gives the value:
+// Package conf reads, prints and checks the keys of a configuration: the fields of a struct that
+// have a tag `toml`, which is the key's name. What a key may be stands beside it, in other tags,
+// and holds whoever gives the value:
 //
 //	choice  the words that it can be: "auto, process or lease"
 //	range   the least and the greatest value: "1s to 8760h"
 //	usage   what it means, for people
 //
-// Fields are strings, lists of strings, int, time.Duration or Size. Nothing here knows where values come from.
+// Fields are strings, lists of strings, int, time.Duration or Size. Nothing here knows where values
+// come from.
 package conf
 
 import (
@@ -45,7 +47,8 @@ func Keys(config any) []Key {
 	return all
 }
 
-// Spelled returns the name of a key that may be written as a flag is, with "-" for "_", and in capitals.
+// Spelled returns the name of a key that may be written as a flag is, with "-" for "_", and in
+// capitals.
 func Spelled(name string) string { return strings.ToLower(strings.ReplaceAll(name, "-", "_")) }
 
 // Usage says what the key means.
@@ -105,7 +108,8 @@ func (k Key) Text() string {
 	return fmt.Sprint(k.Value.Interface())
 }
 
-// Check returns "", or what is wanted instead of the value. A word of a choice may be written in capitals. An error is one of the program.
+// Check returns "", or what is wanted instead of the value. A word of a choice may be written in
+// capitals. An error is one of the program.
 func (k Key) Check() (want string, err error) {
 	if allowed := k.Tag.Get("choice"); allowed != "" {
 		word := strings.ToLower(k.Value.String())

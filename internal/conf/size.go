@@ -24,7 +24,8 @@ func (b Size) MarshalText() ([]byte, error) {
 	return []byte(strconv.FormatInt(n, 10) + []string{"", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}[unit]), nil
 }
 
-// UnmarshalText reads a size; letters without "i" mean powers of 1024, too, as everywhere in this project.
+// UnmarshalText reads a size; letters without "i" mean powers of 1024, too, as everywhere in this
+// project.
 func (b *Size) UnmarshalText(text []byte) error {
 	number, unit := CutSize(string(text))
 	n, err := humanize.ParseBytes(number + unit)

@@ -11,12 +11,12 @@ var zeroBlock [BlockSize]byte
 // CRC returns the CRC-32C (Castagnoli) of data: the checksum used everywhere in the project.
 func CRC(data []byte) uint32 { return crc32.Update(0, castagnoli, data) }
 
-// UpdateCRC returns the CRC-32C of the bytes that gave crc followed by data, so that a checksum can be
-// taken over scattered buffers. UpdateCRC(0, data) equals CRC(data).
+// UpdateCRC returns the CRC-32C of the bytes that gave crc followed by data, so that a checksum can
+// be taken over scattered buffers. UpdateCRC(0, data) equals CRC(data).
 func UpdateCRC(crc uint32, data []byte) uint32 { return crc32.Update(crc, castagnoli, data) }
 
-// BlockPieces returns how many pieces a range of length bytes at chunk offset off is cut into at block
-// boundaries: 0 for an empty range.
+// BlockPieces returns how many pieces a range of length bytes at chunk offset off is cut into at
+// block boundaries: 0 for an empty range.
 func BlockPieces(off, length int64) int {
 	if length <= 0 {
 		return 0
@@ -24,9 +24,9 @@ func BlockPieces(off, length int64) int {
 	return int((off+length-1)/BlockSize - off/BlockSize + 1)
 }
 
-// BlockCRCs returns the CRC-32C of each piece of data, cut at the block boundaries of the chunk when data
-// begins at offset off in the chunk. The first and the last piece may be shorter than BlockSize. The
-// result has BlockPieces(off, len(data)) elements.
+// BlockCRCs returns the CRC-32C of each piece of data, cut at the block boundaries of the chunk
+// when data begins at offset off in the chunk. The first and the last piece may be shorter than
+// BlockSize. The result has BlockPieces(off, len(data)) elements.
 func BlockCRCs(off int64, data []byte) []uint32 {
 	return AppendBlockCRCs(make([]uint32, 0, BlockPieces(off, int64(len(data)))), off, data)
 }
@@ -84,9 +84,10 @@ func ZeroCRC(n int64) uint32 {
 	return crc
 }
 
-// CombineCRC returns the CRC-32C of the concatenation of two byte strings, given the CRC a of the first, the
-// CRC b of the second and the length of the second in bytes (>= 0). It multiplies a by x^(8·lenB) in
-// GF(2)[x] modulo the Castagnoli polynomial, as zlib's crc32_combine does for its own.
+// CombineCRC returns the CRC-32C of the concatenation of two byte strings, given the CRC a of the
+// first, the CRC b of the second and the length of the second in bytes (>= 0). It multiplies a by
+// x^(8·lenB) in GF(2)[x] modulo the Castagnoli polynomial, as zlib's crc32_combine does for its
+// own.
 func CombineCRC(a, b uint32, lenB int64) uint32 {
 	p := uint32(1) << 31 // the polynomial 1, bits reflected
 	for k := 3; lenB > 0; lenB, k = lenB>>1, k+1 {
@@ -97,7 +98,8 @@ func CombineCRC(a, b uint32, lenB int64) uint32 {
 	return multModP(p, a) ^ b
 }
 
-// powers[k] is x^(2^k) modulo the Castagnoli polynomial, enough for any int64 length. It is never modified.
+// powers[k] is x^(2^k) modulo the Castagnoli polynomial, enough for any int64 length. It is never
+// modified.
 var powers = func() (t [67]uint32) {
 	t[0] = 1 << 30 // the polynomial x, bits reflected
 	for k := 1; k < len(t); k++ {

@@ -1,8 +1,9 @@
 // Package dfs is the vocabulary of the project: typed identifiers, sizes, limits, and the rules for
-// names and paths. It does no I/O, holds no state, and every function in it is safe for concurrent use.
+// names and paths. It does no I/O, holds no state, and every function in it is safe for concurrent
+// use.
 //
-// The words are those of docs/glossary.md. An identifier type exists for each idea so that the compiler
-// keeps them apart; zero is never a valid identifier.
+// The words are those of docs/glossary.md. An identifier type exists for each idea so that the
+// compiler keeps them apart; zero is never a valid identifier.
 package dfs
 
 import (
@@ -12,8 +13,8 @@ import (
 	"time"
 )
 
-// InodeID names an inode. Ids are allocated by the master's state machine and never reused; the high
-// 16 bits are a shard number (0 today).
+// InodeID names an inode. Ids are allocated by the master's state machine and never reused; the
+// high 16 bits are a shard number (0 today).
 type InodeID uint64
 
 // RootInode is the inode of "/".
@@ -66,11 +67,12 @@ type SessionID uint64
 // Index is an index in the master's Raft log; it versions all metadata.
 type Index uint64
 
-// Version is a chunk's configuration number: the Raft index of the commit that made the configuration.
+// Version is a chunk's configuration number: the Raft index of the commit that made the
+// configuration.
 type Version uint64
 
-// Seq is the order of a mutation within a chunk. It keeps growing across versions; (Version, Seq) is to
-// a chunk what (term, index) is to Raft.
+// Seq is the order of a mutation within a chunk. It keeps growing across versions; (Version, Seq)
+// is to a chunk what (term, index) is to Raft.
 type Seq uint64
 
 // Sizes, in bytes unless said otherwise.
@@ -81,7 +83,8 @@ const (
 
 	// BlockSize is the checksum unit inside a chunk. Blocks are aligned to chunk offset 0.
 	BlockSize = 4 * KiB
-	// FrameSize is the largest payload of one data frame on the wire and of one record in a replica log.
+	// FrameSize is the largest payload of one data frame on the wire and of one record in a replica
+	// log.
 	FrameSize = 1 * MiB
 	// MaxPlan is the longest range that one answer to ReadPlan is about.
 	MaxPlan = 8 * MiB
@@ -91,14 +94,17 @@ const (
 	MaxChunkSize     = 1 * GiB
 	DefaultChunkSize = 64 * MiB
 
-	// SmallMax is the largest file whose first bytes a master keeps while they are on their way to its chunk, and makes that with should they not arrive.
+	// SmallMax is the largest file whose first bytes a master keeps while they are on their way to
+	// its chunk, and makes that with should they not arrive.
 	SmallMax = 64 * KiB
 	// InlineMax is the largest file whose bytes live in its inode.
 	InlineMax = 4 * KiB
 
-	// InodeSpan is how many inode numbers a session gets at a time, for files that it makes before the master knows of them.
+	// InodeSpan is how many inode numbers a session gets at a time, for files that it makes before
+	// the master knows of them.
 	InodeSpan = 4096
-	// BehindDepth is how many directories a session may make in one another before the master knows of them.
+	// BehindDepth is how many directories a session may make in one another before the master knows
+	// of them.
 	BehindDepth = 16
 	// MaxOpen is how many handles a session may have.
 	MaxOpen = 1 << 19
@@ -131,27 +137,29 @@ const (
 
 	// MaxEntrySize is the largest Raft log entry.
 	MaxEntrySize = 1 * MiB
-	// CacheTrust is for how long after it sent the last keep-alive message that was answered a client trusts what it has cached under leases.
+	// CacheTrust is for how long after it sent the last keep-alive message that was answered a
+	// client trusts what it has cached under leases.
 	CacheTrust = 2 * time.Second
-	// CacheWait is for how long after it received that message the master counts with the client's trust. The difference is what
-	// clocks may run apart in that time.
+	// CacheWait is for how long after it received that message the master counts with the client's
+	// trust. The difference is what clocks may run apart in that time.
 	CacheWait = 2800 * time.Millisecond
 	// CacheRenew is how often a client that uses its cache sends keep-alive messages.
 	CacheRenew = 500 * time.Millisecond
 	// ReplyWindow is how many mutations one session may have outstanding: the master remembers that
 	// many replies per session, so a request id may only be reused after ReplyWindow later ones.
 	ReplyWindow = 1024
-	// MaxTogether is how many mutations one frame may carry, SmallTogether the most data of one that is sent so.
+	// MaxTogether is how many mutations one frame may carry, SmallTogether the most data of one
+	// that is sent so.
 	MaxTogether   = 64
 	SmallTogether = 16 * KiB
-	// WriterWindow is how many writes one writer may have outstanding on one chunk: replicas remember
-	// that many request ids per writer to recognise duplicates.
+	// WriterWindow is how many writes one writer may have outstanding on one chunk: replicas
+	// remember that many request ids per writer to recognise duplicates.
 	WriterWindow = 256
 )
 
-// MinReplicas returns how many replicas must hold a write before it is acknowledged, for a file that
-// asks for the given replication while the cluster's setting is minReplicas: never more than asked for,
-// never less than one.
+// MinReplicas returns how many replicas must hold a write before it is acknowledged, for a file
+// that asks for the given replication while the cluster's setting is minReplicas: never more than
+// asked for, never less than one.
 func MinReplicas(replication, minReplicas int) int {
 	return max(1, min(replication, minReplicas))
 }
@@ -161,7 +169,8 @@ func ValidChunkSize(n int64) bool {
 	return n >= MinChunkSize && n <= MaxChunkSize && n&(n-1) == 0
 }
 
-// Range is a span of bytes of a file or of a chunk: Off is inclusive and counted from its start, Len is in bytes.
+// Range is a span of bytes of a file or of a chunk: Off is inclusive and counted from its start,
+// Len is in bytes.
 type Range struct {
 	Off, Len int64
 }
@@ -183,8 +192,8 @@ type ChunkSpan struct {
 	OffInRange int64 // where this part begins, counted from the start of the split range
 }
 
-// SplitRange cuts a legal file range (see CheckRange) at chunk boundaries, in ascending order. An empty
-// range gives no spans.
+// SplitRange cuts a legal file range (see CheckRange) at chunk boundaries, in ascending order. An
+// empty range gives no spans.
 func SplitRange(off, length, chunkSize int64) []ChunkSpan {
 	var spans []ChunkSpan
 	for done := int64(0); done < length; {
@@ -197,7 +206,8 @@ func SplitRange(off, length, chunkSize int64) []ChunkSpan {
 	return spans
 }
 
-// UnixNano is t.UnixNano() for any t: what int64 cannot hold, before 1677 or after 2262, becomes the first or the last instant that it can.
+// UnixNano is t.UnixNano() for any t: what int64 cannot hold, before 1677 or after 2262, becomes
+// the first or the last instant that it can.
 func UnixNano(t time.Time) int64 {
 	switch first, last := time.Unix(0, math.MinInt64), time.Unix(0, math.MaxInt64); {
 	case t.Before(first):

@@ -7,8 +7,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// CheckName reports whether name may be an entry of a directory: 1 to NameMax bytes, any bytes but NUL and
-// '/', and neither "." nor "..". The error wraps ErrInvalid or ErrNameTooLong and names the input.
+// CheckName reports whether name may be an entry of a directory: 1 to NameMax bytes, any bytes but
+// NUL and '/', and neither "." nor "..". The error wraps ErrInvalid or ErrNameTooLong and names the
+// input.
 func CheckName(name []byte) error {
 	switch {
 	case len(name) == 0:
@@ -25,9 +26,9 @@ func CheckName(name []byte) error {
 	return nil
 }
 
-// SplitPath cuts a path at its slashes. Empty components and "." are dropped, as POSIX does; ".." is
-// kept for the walker, which knows the parents. A path over PathMax bytes, with a NUL, or with a name over
-// NameMax gives ErrNameTooLong or ErrInvalid.
+// SplitPath cuts a path at its slashes. Empty components and "." are dropped, as POSIX does; ".."
+// is kept for the walker, which knows the parents. A path over PathMax bytes, with a NUL, or with a
+// name over NameMax gives ErrNameTooLong or ErrInvalid.
 func SplitPath(path []byte) ([][]byte, error) {
 	if len(path) > PathMax {
 		return nil, dfserr.Errorf(dfserr.ErrNameTooLong, "path %.32q… is %d bytes long, the limit is %d", path, len(path), PathMax)
@@ -47,8 +48,8 @@ func SplitPath(path []byte) ([][]byte, error) {
 	return names, nil
 }
 
-// SplitDirBase cuts an absolute path into its directory and its last name, the way mkdir and rename need
-// it. The last name must satisfy CheckName, so "/", "a/." and "a/.." are ErrInvalid.
+// SplitDirBase cuts an absolute path into its directory and its last name, the way mkdir and rename
+// need it. The last name must satisfy CheckName, so "/", "a/." and "a/.." are ErrInvalid.
 func SplitDirBase(path string) (dir, base string, err error) {
 	trimmed := strings.TrimRight(path, "/")
 	if trimmed == "" {

@@ -1,10 +1,10 @@
 // Package dfserr is the closed list of errors that cross a process boundary, and the one table that
-// says, for each, its gRPC code, its wire reason, its errno, and what a client does about it. No other file
-// in the project names a gRPC code or an errno.
+// says, for each, its gRPC code, its wire reason, its errno, and what a client does about it. No
+// other file in the project names a gRPC code or an errno.
 //
-// Servers return errors that wrap a sentinel (Errorf); the RPC interceptors call ToStatus and FromStatus, so
-// that errors.Is works the same on both sides of a connection. The reason travels in the status
-// details, never in the text. Everything here is safe for concurrent use.
+// Servers return errors that wrap a sentinel (Errorf); the RPC interceptors call ToStatus and
+// FromStatus, so that errors.Is works the same on both sides of a connection. The reason travels in
+// the status details, never in the text. Everything here is safe for concurrent use.
 package dfserr
 
 import (
@@ -34,8 +34,8 @@ type elsewhere struct {
 
 func (e *elsewhere) Unwrap() error { return e.error }
 
-// Masters returns where all masters of a cluster are, as one has said that does not lead; none for other
-// errors.
+// Masters returns where all masters of a cluster are, as one has said that does not lead; none for
+// other errors.
 func Masters(err error) (cluster uint64, addrs []string) {
 	if e := (*elsewhere)(nil); errors.As(err, &e) {
 		return e.cluster, e.masters
@@ -43,7 +43,8 @@ func Masters(err error) (cluster uint64, addrs []string) {
 	return 0, nil
 }
 
-// Words returns the text of err without that of its sentinel at the end, for messages that have words of their own for the sentinel. They are empty when err says no more.
+// Words returns the text of err without that of its sentinel at the end, for messages that have
+// words of their own for the sentinel. They are empty when err says no more.
 func Words(err error) string {
 	s := Sentinel(err)
 	if s == nil || err == s { //nolint:errorlint // the very value
@@ -61,7 +62,8 @@ type worded struct {
 func (w *worded) Error() string { return w.text }
 func (w *worded) Unwrap() error { return w.sentinel }
 
-// Is reports whether target is the errno of the sentinel: those of package context do not know theirs.
+// Is reports whether target is the errno of the sentinel: those of package context do not know
+// theirs.
 func (w *worded) Is(target error) bool { return hasErrno(w.sentinel, target) }
 
 // Timeout is what os.IsTimeout asks.

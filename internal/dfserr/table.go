@@ -13,7 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// The sentinels. Those with a twin in io/fs wrap it, so that errors.Is(err, fs.ErrNotExist) holds at the SDK.
+// The sentinels. Those with a twin in io/fs wrap it, so that errors.Is(err, fs.ErrNotExist) holds
+// at the SDK.
 var (
 	ErrNotExist       = sentinel("no such file or directory", fs.ErrNotExist)
 	ErrExist          = sentinel("file exists", fs.ErrExist)
@@ -70,7 +71,8 @@ var (
 	ErrClosed         = sentinel("already closed", fs.ErrClosed)
 )
 
-// sentinelError is a member of the closed list; like is its twin in the standard library, if it has one.
+// sentinelError is a member of the closed list; like is its twin in the standard library, if it has
+// one.
 type sentinelError struct {
 	text string
 	like error
@@ -171,8 +173,8 @@ const (
 	mastersKey = "masters"
 )
 
-// ToStatus turns an error into what gRPC sends. nil stays nil; an error that already is a status passes
-// unchanged; one that wraps no sentinel becomes Internal.
+// ToStatus turns an error into what gRPC sends. nil stays nil; an error that already is a status
+// passes unchanged; one that wraps no sentinel becomes Internal.
 func ToStatus(err error) error {
 	if err == nil {
 		return nil
@@ -195,9 +197,9 @@ func ToStatus(err error) error {
 	return st.Err()
 }
 
-// FromStatus turns what gRPC delivered back into an error that wraps the sentinel. A status without our
-// reason maps by what gRPC itself raises: Canceled, DeadlineExceeded, Unavailable (the peer cannot be
-// reached), Unimplemented; anything else is returned as it is.
+// FromStatus turns what gRPC delivered back into an error that wraps the sentinel. A status without
+// our reason maps by what gRPC itself raises: Canceled, DeadlineExceeded, Unavailable (the peer
+// cannot be reached), Unimplemented; anything else is returned as it is.
 func FromStatus(err error) error {
 	if err == nil {
 		return nil
@@ -234,7 +236,8 @@ func FromStatus(err error) error {
 	return err
 }
 
-// Errno returns the error number that POSIX callers see: 0 for nil, EIO for what the table does not know.
+// Errno returns the error number that POSIX callers see: 0 for nil, EIO for what the table does not
+// know.
 func Errno(err error) syscall.Errno {
 	if err == nil {
 		return 0
@@ -254,8 +257,9 @@ func known(n syscall.Errno) bool {
 	return n == syscall.ENOENT || n == syscall.EEXIST || n == syscall.EACCES || n == syscall.EPERM
 }
 
-// ForOS returns err as it belongs into an *fs.PathError. os.IsExist, os.IsNotExist and os.IsPermission look no further than there, and know nothing but an errno:
-// that takes the place of the sentinel and its text. Any other err keeps both, and matches its errno, too.
+// ForOS returns err as it belongs into an *fs.PathError. os.IsExist, os.IsNotExist and
+// os.IsPermission look no further than there, and know nothing but an errno: that takes the place
+// of the sentinel and its text. Any other err keeps both, and matches its errno, too.
 func ForOS(err error) error {
 	switch r := rowOf(err); {
 	case r == nil:
@@ -276,14 +280,15 @@ func Sentinel(err error) error {
 	return nil
 }
 
-// IsRefused reports whether err says that the peer's machine answered a dial and nothing listened there:
-// ErrRefused, or the operating system's own error for it.
+// IsRefused reports whether err says that the peer's machine answered a dial and nothing listened
+// there: ErrRefused, or the operating system's own error for it.
 func IsRefused(err error) bool {
 	return errors.Is(err, ErrRefused) || errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// Reason returns the wire reason of the sentinel that err wraps: "" for nil, "INTERNAL" for what the table does not know. Replies that are
-// not gRPC statuses (the master's cached results, acks on a stream) carry it.
+// Reason returns the wire reason of the sentinel that err wraps: "" for nil, "INTERNAL" for what
+// the table does not know. Replies that are not gRPC statuses (the master's cached results, acks on
+// a stream) carry it.
 func Reason(err error) string {
 	if err == nil {
 		return ""
@@ -294,8 +299,8 @@ func Reason(err error) string {
 	return "INTERNAL"
 }
 
-// FromReason turns a wire reason and its text back into an error that wraps the sentinel; nil for the empty reason. An unknown reason gives an
-// error that wraps none.
+// FromReason turns a wire reason and its text back into an error that wraps the sentinel; nil for
+// the empty reason. An unknown reason gives an error that wraps none.
 func FromReason(reason, text string) error {
 	if reason == "" {
 		return nil

@@ -47,7 +47,8 @@ func TestWords(t *testing.T) {
 	}
 }
 
-// TestErrnoOfEachRow finds every row by its errno, and by no other, in all the forms that its errors take.
+// TestErrnoOfEachRow finds every row by its errno, and by no other, in all the forms that its
+// errors take.
 func TestErrnoOfEachRow(t *testing.T) {
 	for _, r := range table {
 		worded := Errorf(r.sentinel, "doing this")

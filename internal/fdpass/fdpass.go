@@ -1,18 +1,21 @@
-// Package fdpass hands open log files of replicas from a chunkserver to a client on the same host, over a unix socket (SCM_RIGHTS). It carries no file
-// bytes and decides nothing about what may be read: that a chunkserver says in its answer to ReadPlan (docs/adr/0021-short-circuit-reads.md).
+// Package fdpass hands open log files of replicas from a chunkserver to a client on the same host,
+// over a unix socket (SCM_RIGHTS). It carries no file bytes and decides nothing about what may be
+// read: that a chunkserver says in its answer to ReadPlan (docs/adr/0021-short-circuit-reads.md).
 //
 // # Protocol
 //
-// The socket keeps packet boundaries (SOCK_SEQPACKET). A client connects, sends one packet, gets one packet, and both close. Byte by byte it is
-// docs/format/log-passing.md.
+// The socket keeps packet boundaries (SOCK_SEQPACKET). A client connects, sends one packet, gets
+// one packet, and both close. Byte by byte it is docs/format/log-passing.md.
 //
-// process is drawn at random by each process that listens and told only in answers to ReadPlan, so a client on another host, where the same path
-// may lead to another chunkserver, is turned away. Who may connect is decided by the permissions of the socket: its owner alone, who can read the disk
-// anyway.
+// process is drawn at random by each process that listens and told only in answers to ReadPlan, so
+// a client on another host, where the same path may lead to another chunkserver, is turned away.
+// Who may connect is decided by the permissions of the socket: its owner alone, who can read the
+// disk anyway.
 //
 // # Goroutines
 //
-// A Server has one that accepts and one per connection, at most maxConns, each for at most patience; Close joins them.
+// A Server has one that accepts and one per connection, at most maxConns, each for at most
+// patience; Close joins them.
 package fdpass
 
 import (
@@ -35,7 +38,8 @@ import (
 // Process names one run of a chunkserver's process.
 type Process [16]byte
 
-// Source opens the log of a chunk's replica for reading; the caller closes it. An error: there is no such log (any more).
+// Source opens the log of a chunk's replica for reading; the caller closes it. An error: there is
+// no such log (any more).
 type Source func(chunk dfs.ChunkID, log uint64) (*os.File, error)
 
 const (
@@ -74,10 +78,12 @@ type Server struct {
 	conns  map[*net.UnixConn]struct{} // guarded by mu
 }
 
-// Listen makes the socket, in the place of what is at path, and begins to serve. Only the process's user can connect. Close ends it and removes
-// the socket. ErrInvalid: the path is too long for a socket.
+// Listen makes the socket, in the place of what is at path, and begins to serve. Only the process's
+// user can connect. Close ends it and removes the socket. ErrInvalid: the path is too long for a
+// socket.
 func Listen(path string, source Source) (*Server, error) {
-	// Bound under another name and renamed when its permissions are right, so that nobody else ever connects.
+	// Bound under another name and renamed when its permissions are right, so that nobody else ever
+	// connects.
 	fresh := path + ".new"
 	if len(fresh) > maxPath {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "socket %s: the name is %d bytes long, at most %d are allowed", path, len(fresh), maxPath)
@@ -205,8 +211,9 @@ func (s *Server) serve(c *net.UnixConn) {
 	})
 }
 
-// Get asks the process that listens at path for a log of a chunk's replica. The caller closes the file. ErrWrongCluster: another process listens there.
-// ErrNotExist: it has no such log. ErrBusy: this process can open no more files. ErrUnavailable: nobody answers there as expected.
+// Get asks the process that listens at path for a log of a chunk's replica. The caller closes the
+// file. ErrWrongCluster: another process listens there. ErrNotExist: it has no such log. ErrBusy:
+// this process can open no more files. ErrUnavailable: nobody answers there as expected.
 func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, log uint64) (*os.File, error) {
 	if len(path) > maxPath {
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "socket %.200q", path)
@@ -262,7 +269,8 @@ func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, l
 	return nil, err
 }
 
-// received makes a file of the descriptor in a control message, nil if there is none. Any others are closed.
+// received makes a file of the descriptor in a control message, nil if there is none. Any others
+// are closed.
 func received(oob []byte, path string) (f *os.File) {
 	messages, err := syscall.ParseSocketControlMessage(oob)
 	if err != nil {

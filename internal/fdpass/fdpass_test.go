@@ -89,7 +89,8 @@ func TestPass(t *testing.T) {
 	}
 }
 
-// TestTakesOver: a socket left behind by a process that died is replaced, and a new process has another name.
+// TestTakesOver: a socket left behind by a process that died is replaced, and a new process has
+// another name.
 func TestTakesOver(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: path, Net: "unixpacket"})
@@ -233,7 +234,8 @@ func descriptors(t *testing.T) int {
 	return len(list)
 }
 
-// TestOutOfDescriptors: a process that can open no more files is told so by ErrBusy, whether the connection or the descriptor is what finds no room.
+// TestOutOfDescriptors: a process that can open no more files is told so by ErrBusy, whether the
+// connection or the descriptor is what finds no room.
 func TestOutOfDescriptors(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	s := serve(t, path, "log")
@@ -267,7 +269,8 @@ func TestOutOfDescriptors(t *testing.T) {
 		held = append(held, f)
 	}
 	fired := 0
-	// One more free descriptor each time: server and client share this process, so different steps fail.
+	// One more free descriptor each time: server and client share this process, so different steps
+	// fail.
 	for range 8 {
 		f, err := Get(context.Background(), path, s.Process(), testChunk, testLog)
 		if err == nil {

@@ -23,10 +23,11 @@ import (
 type Membership struct {
 	Masters []string // host:port
 	Holder  *auth.Holder
-	// ClockBehind is by how much this machine's clock was behind the master's when it joined; below 0: ahead.
+	// ClockBehind is by how much this machine's clock was behind the master's when it joined; below
+	// 0: ahead.
 	ClockBehind time.Duration
-	// Authority has the key of the cluster's CA, in PEM, when a master has just joined. It is not kept
-	// with the rest.
+	// Authority has the key of the cluster's CA, in PEM, when a master has just joined. It is not
+	// kept with the rest.
 	Authority []byte
 
 	mu      sync.Mutex
@@ -47,7 +48,8 @@ func (m *Membership) Dial() rpc.PoolOptions {
 // mastersLine begins the line before the PEM blocks of a file.
 const mastersLine = "masters: "
 
-// Save writes the membership to a file that only its owner may read; its directory is made. The file has the old content or the new one, whatever happens.
+// Save writes the membership to a file that only its owner may read; its directory is made. The
+// file has the old content or the new one, whatever happens.
 func (m *Membership) Save(path string) error {
 	text, err := m.Holder.Marshal()
 	if err != nil {
@@ -61,8 +63,8 @@ func (m *Membership) Save(path string) error {
 	return nil
 }
 
-// Known returns where to look for a master of the cluster: where the member has heard that they are, the
-// newest word first, and the addresses given. A nil Membership has heard nothing.
+// Known returns where to look for a master of the cluster: where the member has heard that they
+// are, the newest word first, and the addresses given. A nil Membership has heard nothing.
 func (m *Membership) Known(addrs []string) []string {
 	if m == nil {
 		return slices.Clone(addrs)
@@ -72,8 +74,8 @@ func (m *Membership) Known(addrs []string) []string {
 	return rpc.Addresses(m.learned, m.Masters, addrs)
 }
 
-// Learn notes where masters are, the leading one first, also in the file, which stays as old as it is:
-// the newest one counts where there are several.
+// Learn notes where masters are, the leading one first, also in the file, which stays as old as it
+// is: the newest one counts where there are several.
 func (m *Membership) Learn(addrs []string) error {
 	if m == nil {
 		return nil

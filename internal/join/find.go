@@ -24,7 +24,8 @@ import (
 // An address can have had several clusters, one after the other. Whether a program encrypts there,
 // and which clusters it believes, is decided by the files in a directory of its user, and by what
 // root of its machine has mounted, never by who answers: a machine in the middle can end a
-// connection, and no more. Among these clusters who answers proves by its certificate which one it is.
+// connection, and no more. Among these clusters who answers proves by its certificate which one it
+// is.
 
 // For returns by which membership a program dials masters: one of its user's, or one that this
 // machine gives him. It is nil when there is none, and connections are not encrypted.
@@ -42,8 +43,8 @@ func For(ctx context.Context, network rpc.Network, loginDir, machineDir string, 
 	return cmp.Or(m.Instead(ctx, network, machineDir, masters), m), nil
 }
 
-// Instead returns what this machine gives its user for the masters when another cluster than that of
-// m answers there by now, and the machine has mounted it; otherwise nil.
+// Instead returns what this machine gives its user for the masters when another cluster than that
+// of m answers there by now, and the machine has mounted it; otherwise nil.
 func (m *Membership) Instead(ctx context.Context, network rpc.Network, machineDir string, masters []string) *Membership {
 	here := Here(machineDir)
 	if !slices.ContainsFunc(masters, func(a string) bool { return slices.Contains(here, a) }) {

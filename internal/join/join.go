@@ -14,8 +14,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Join becomes a member by a token. name is the newcomer's own, "" for the token's. network nil means TCP. Errors: ErrNoAccess says what is wrong with the token, or that
-// whoever answers is not of its cluster; ErrUnavailable, ErrInvalid.
+// Join becomes a member by a token. name is the newcomer's own, "" for the token's. network nil
+// means TCP. Errors: ErrNoAccess says what is wrong with the token, or that whoever answers is not
+// of its cluster; ErrUnavailable, ErrInvalid.
 func Join(ctx context.Context, network rpc.Network, masters []string, token auth.Token, name string) (*Membership, error) {
 	key, err := newKey()
 	if err != nil {
@@ -73,7 +74,8 @@ func (k *Key) join(ctx context.Context, network rpc.Network, masters []string, t
 // tokenLife is how long the token counts that JoinByKey makes for itself.
 const tokenLife = time.Minute
 
-// JoinByKey becomes an administrator by the key of the cluster's CA, for when there is none who could make a token. Errors are as of Join.
+// JoinByKey becomes an administrator by the key of the cluster's CA, for when there is none who
+// could make a token. Errors are as of Join.
 func JoinByKey(ctx context.Context, network rpc.Network, masters []string, ca *auth.CA, name string) (*Membership, error) {
 	token, err := tokenByKey(ctx, network, masters, ca, name, &dfsv1.MakeTokenRequest{Role: string(auth.Admin), Name: name, LifeMs: tokenLife.Milliseconds(), Joins: 1})
 	if err != nil {
@@ -82,8 +84,8 @@ func JoinByKey(ctx context.Context, network rpc.Network, masters []string, ca *a
 	return Join(ctx, network, masters, token, "")
 }
 
-// TokenByKey makes a token for a chunkserver by the key of the cluster's CA, which a master has. Errors are
-// as of Join.
+// TokenByKey makes a token for a chunkserver by the key of the cluster's CA, which a master has.
+// Errors are as of Join.
 func TokenByKey(ctx context.Context, network rpc.Network, masters []string, ca *auth.CA) (auth.Token, error) {
 	return tokenByKey(ctx, network, masters, ca, "master", &dfsv1.MakeTokenRequest{Role: string(auth.Chunkserver), LifeMs: tokenLife.Milliseconds(), Joins: 1})
 }
@@ -214,8 +216,8 @@ const (
 	againSoon = time.Minute
 )
 
-// Keep renews the certificate when it is due (auth.Holder.Due), and tries again hourly until that works, more often when it has ended. It returns when ctx ends. failed is
-// told of failures.
+// Keep renews the certificate when it is due (auth.Holder.Due), and tries again hourly until that
+// works, more often when it has ended. It returns when ctx ends. failed is told of failures.
 func (m *Membership) Keep(ctx context.Context, network rpc.Network, share float64, failed func(error)) {
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()

@@ -58,7 +58,8 @@ func (s members) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinR
 	return &dfsv1.JoinReply{Certificate: cert, Ca: s.ca.Certificate()}, err
 }
 
-// TestKeep: a certificate that does not count is renewed as soon as there is a master, be it that it has ended or that it was made by a clock that was ahead.
+// TestKeep: a certificate that does not count is renewed as soon as there is a master, be it that
+// it has ended or that it was made by a clock that was ahead.
 func TestKeep(t *testing.T) {
 	for name, made := range map[string]time.Duration{"ended": -2 * time.Hour, "of a clock that was ahead": 1000 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -127,7 +128,8 @@ func TestKeepAfterASleep(t *testing.T) {
 	})
 }
 
-// TestFind: a program finds the certificate for the masters that it dials, whatever else is in the directory.
+// TestFind: a program finds the certificate for the masters that it dials, whatever else is in the
+// directory.
 func TestFind(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "login")
 	if m, err := join.Find(t.Context(), nil, dir, []string{"a:1"}); m != nil || err != nil {

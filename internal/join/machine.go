@@ -23,8 +23,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A machine that has logged in lets its users in: a mount, which has the machine's certificate, answers on a socket in a directory that only root can write to. Who asks there gets a certificate for a
-// day, by which he can ask on his own behalf; the kernel says who he is.
+// A machine that has logged in lets its users in: a mount, which has the machine's certificate,
+// answers on a socket in a directory that only root can write to. Who asks there gets a certificate
+// for a day, by which he can ask on his own behalf; the kernel says who he is.
 
 // RunDir is where the sockets are, unless somebody says otherwise.
 const RunDir = "/run/dfs"
@@ -52,7 +53,8 @@ type (
 	}
 )
 
-// LetUsersIn serves users of this machine until the returned function is called. loginDir has the machine's membership. It does nothing where there is none, or dir cannot be made.
+// LetUsersIn serves users of this machine until the returned function is called. loginDir has the
+// machine's membership. It does nothing where there is none, or dir cannot be made.
 func LetUsersIn(ctx context.Context, network rpc.Network, dir, loginDir string, masters []string, failed func(error)) (stop func(), err error) {
 	m, err := Find(ctx, network, loginDir, masters)
 	if m == nil || err != nil {
@@ -169,7 +171,8 @@ func certify(ctx context.Context, network rpc.Network, conn *net.UnixConn, login
 	return reply, m, err
 }
 
-// peer returns who is at the other end of a socket, and the groups that this machine knows him to be in, the process's own first.
+// peer returns who is at the other end of a socket, and the groups that this machine knows him to
+// be in, the process's own first.
 func peer(conn *net.UnixConn) (uid uint32, groups []uint32, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -188,7 +191,8 @@ func peer(conn *net.UnixConn) (uid uint32, groups []uint32, err error) {
 	return cred.Uid, groups, err
 }
 
-// FromMachine returns a membership that this machine gives its user for a cluster, nil when it gives none.
+// FromMachine returns a membership that this machine gives its user for a cluster, nil when it
+// gives none.
 func FromMachine(ctx context.Context, dir string, masters []string) (*Membership, error) {
 	var errs []error
 	for _, s := range socketsIn(dir) {

@@ -20,7 +20,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// serveMembers runs a master that renews certificates, until the test ends, and returns its address.
+// serveMembers runs a master that renews certificates, until the test ends, and returns its
+// address.
 func serveMembers(t *testing.T, ca *auth.CA) (masters []string) {
 	t.Helper()
 	m := holder(t, ca, 1, auth.Master, time.Now(), time.Hour)
@@ -40,7 +41,8 @@ func serveMembers(t *testing.T, ca *auth.CA) (masters []string) {
 	return []string{lis.Addr().String()}
 }
 
-// TestUsersOfAMachine: who uses a machine that has logged in gets a certificate of his own, on behalf of himself only, and again when that is to be renewed.
+// TestUsersOfAMachine: who uses a machine that has logged in gets a certificate of his own, on
+// behalf of himself only, and again when that is to be renewed.
 func TestUsersOfAMachine(t *testing.T) {
 	ca := authority(t, 1)
 	masters := serveMembers(t, ca)

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// mayImport is the import table: for each package, the packages of ours that its code (not its tests) may import.
-// An entry that ends in "/…" stands for everything below.
+// mayImport is the import table: for each package, the packages of ours that its code (not its
+// tests) may import. An entry that ends in "/…" stands for everything below.
 func mayImport() map[string][]string {
 	return map[string][]string{
 		"proto/dfs/v1":       {},

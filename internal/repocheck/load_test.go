@@ -68,7 +68,8 @@ func (s *source) at(n ast.Node) string {
 	return fmt.Sprintf("%s:%d", s.path, p.Line)
 }
 
-// pkgSelector returns the import path and the name of an expression like time.Sleep, "" for anything else.
+// pkgSelector returns the import path and the name of an expression like time.Sleep, "" for
+// anything else.
 func (s *source) pkgSelector(n ast.Node) (importPath, name string) {
 	sel, ok := n.(*ast.SelectorExpr)
 	if !ok {
@@ -99,8 +100,8 @@ var repo = sync.OnceValues(func() (*repository, error) {
 		return nil, err
 	}
 	for _, dir := range dirs(r.files) {
-		// The go command keeps a test's result until something that it opened changes; this makes it notice new
-		// files.
+		// The go command keeps a test's result until something that it opened changes; this makes
+		// it notice new files.
 		if _, err := os.ReadDir(filepath.Join(r.root, dir)); err != nil {
 			return nil, err
 		}
@@ -132,7 +133,8 @@ func dirs(files []string) []string {
 	return slices.Compact(all)
 }
 
-// listFiles returns what git tracks or would track; without git, every file outside hidden folders and bin.
+// listFiles returns what git tracks or would track; without git, every file outside hidden folders
+// and bin.
 func listFiles(root string) ([]string, error) {
 	var files []string
 	if out, err := exec.Command("git", "-C", root, "ls-files", "-co", "--exclude-standard", "-z").Output(); err == nil {

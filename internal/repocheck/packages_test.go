@@ -55,15 +55,15 @@ func TestPackageComments(t *testing.T) {
 	report(t, "each package says once what its job is, what it does not do, and its invariants:", found)
 }
 
-// constantCalls are the functions that may initialise a package-level variable: their results are not changed by
-// anyone.
+// constantCalls are the functions that may initialise a package-level variable: their results are
+// not changed by anyone.
 func constantCalls() []string {
 	return strings.Fields("errors.New fmt.Errorf dfserr.Errorf regexp.MustCompile crc32.MakeTable template.Must strings.NewReplacer " +
 		"sync.OnceValue sync.OnceValues sync.OnceFunc sentinel dfserr.ForOS metadata.New big.NewInt")
 }
 
-// checkGlobals finds package-level variables that can change. Sentinels, compiled tables, functions, pools and
-// embedded files may stay, if nothing assigns to them.
+// checkGlobals finds package-level variables that can change. Sentinels, compiled tables,
+// functions, pools and embedded files may stay, if nothing assigns to them.
 func checkGlobals(files []*source) (found []finding) {
 	globals, top := map[string]bool{}, map[*ast.ValueSpec]bool{}
 	for _, s := range files {
@@ -199,8 +199,8 @@ func root(e ast.Expr) *ast.Ident {
 	}
 }
 
-// packageLevel reports whether an identifier means a variable of the package and not a local one: one of the
-// given top-level specs, or something that another file of the package declares.
+// packageLevel reports whether an identifier means a variable of the package and not a local one:
+// one of the given top-level specs, or something that another file of the package declares.
 func packageLevel(id *ast.Ident, top map[*ast.ValueSpec]bool) bool {
 	if id.Obj == nil {
 		return true
@@ -218,7 +218,8 @@ func TestGlobals(t *testing.T) {
 	report(t, "package-level state is shared by everything in a process, several clusters in one test among it; put it in a value:", found)
 }
 
-// checkErrorNames finds errors that the comments of a package name and the package does not declare: its users could not name them.
+// checkErrorNames finds errors that the comments of a package name and the package does not
+// declare: its users could not name them.
 func checkErrorNames(files []*source) (found []finding) {
 	declared := map[string]bool{}
 	for _, s := range files {

@@ -140,9 +140,9 @@ func receiverName(d *ast.FuncDecl) string {
 	}
 }
 
-// checkErrorTable finds gRPC codes and errnos outside the one table. internal/vfs is the disk and may say what
-// the disk said; fusefs/kernel.go is where the mount names what /dev/fuse itself says and understands; generated
-// stubs answer Unimplemented by themselves.
+// checkErrorTable finds gRPC codes and errnos outside the one table. internal/vfs is the disk and
+// may say what the disk said; fusefs/kernel.go is where the mount names what /dev/fuse itself says
+// and understands; generated stubs answer Unimplemented by themselves.
 func checkErrorTable(s *source) (found []finding) {
 	if s.test || s.generated || s.path == "internal/dfserr/table.go" {
 		return nil
@@ -285,9 +285,10 @@ func isGotten(e ast.Expr) bool {
 	return ok && strings.HasPrefix(method.Sel.Name, "Get")
 }
 
-// checkContextFirst finds functions and methods whose context is not their first parameter. A testing.T may come
-// before it. Function literals and parameters that are functions are left alone: a handler's parameters are the
-// choice of whom it is given to, and a method expression begins with its receiver.
+// checkContextFirst finds functions and methods whose context is not their first parameter. A
+// testing.T may come before it. Function literals and parameters that are functions are left alone:
+// a handler's parameters are the choice of whom it is given to, and a method expression begins with
+// its receiver.
 func checkContextFirst(s *source) (found []finding) {
 	if s.generated {
 		return nil

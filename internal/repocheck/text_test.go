@@ -49,7 +49,8 @@ func TestText(t *testing.T) {
 	report(t, "the tree holds finished work:", leftovers)
 }
 
-// TestLinks follows every relative link in Markdown, and every mention of a file under docs/ anywhere.
+// TestLinks follows every relative link in Markdown, and every mention of a file under docs/
+// anywhere.
 func TestLinks(t *testing.T) {
 	r := load(t)
 	link := regexp.MustCompile(`\]\(([^)\s]+)\)`)
@@ -101,8 +102,8 @@ func formatPages() map[string]string {
 	}
 }
 
-// TestFormatPages wants a page for every format on disk, mentioned by the package that writes it, and knows
-// a format by the constant that holds its magic number.
+// TestFormatPages wants a page for every format on disk, mentioned by the package that writes it,
+// and knows a format by the constant that holds its magic number.
 func TestFormatPages(t *testing.T) {
 	r := load(t)
 	mentioned := map[string]bool{}

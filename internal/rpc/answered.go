@@ -8,10 +8,12 @@ import (
 	grpcpeer "google.golang.org/grpc/peer"
 )
 
-// Answered is a call that a server has answered, or turned away. Its messages may be kept, and are not to be changed.
+// Answered is a call that a server has answered, or turned away. Its messages may be kept, and are
+// not to be changed.
 type Answered struct {
 	Method string // "/package.Service/Method"
-	// Request is the message of the call; nil of a stream that was turned away, and of one on which the client sends many.
+	// Request is the message of the call; nil of a stream that was turned away, and of one on which
+	// the client sends many.
 	Request any
 	// Reply is the answer; nil, or a nil pointer, when the call has failed, and of streams.
 	Reply any
@@ -19,7 +21,8 @@ type Answered struct {
 	Err error
 }
 
-// CallerAddr returns the IP address from which the call comes that a handler's context belongs to, be it a loopback address; on a network in memory the host's name. "" when it is not known.
+// CallerAddr returns the IP address from which the call comes that a handler's context belongs to,
+// be it a loopback address; on a network in memory the host's name. "" when it is not known.
 func CallerAddr(ctx context.Context) string {
 	p, ok := grpcpeer.FromContext(ctx)
 	if !ok {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Backoff is the waiting of one retry loop: pauses that double from First to Last, each drawn at random from its
-// upper half. It belongs to one goroutine.
+// Backoff is the waiting of one retry loop: pauses that double from First to Last, each drawn at
+// random from its upper half. It belongs to one goroutine.
 type Backoff struct {
 	First, Last time.Duration
 

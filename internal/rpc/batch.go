@@ -6,9 +6,11 @@ import (
 	"sync"
 )
 
-// Package tls reads and writes each record, of at most 16 KiB, with system calls of its own, which is a quarter of what encryption costs a stream. These connections lie below it, and above it.
+// Package tls reads and writes each record, of at most 16 KiB, with system calls of its own, which
+// is a quarter of what encryption costs a stream. These connections lie below it, and above it.
 
-// recordsBelow is the connection below: it reads ahead, and holds writes back while batched tells it to.
+// recordsBelow is the connection below: it reads ahead, and holds writes back while batched tells
+// it to.
 type recordsBelow struct {
 	net.Conn
 	in *bufio.Reader

@@ -15,10 +15,10 @@ const (
 	maxTier = 22
 )
 
-// Buffers is a pool of byte buffers in power-of-two sizes from 1 KiB to 4 MiB; larger ones are allocated and
-// left to the collector. Unlike grpc's own pool it does not clear what it hands out, so only its first
-// length bytes, once written, mean anything. It implements mem.BufferPool, is safe for concurrent use, and
-// must not be copied.
+// Buffers is a pool of byte buffers in power-of-two sizes from 1 KiB to 4 MiB; larger ones are
+// allocated and left to the collector. Unlike grpc's own pool it does not clear what it hands out,
+// so only its first length bytes, once written, mean anything. It implements mem.BufferPool, is
+// safe for concurrent use, and must not be copied.
 type Buffers struct {
 	tiers [maxTier - minTier + 1]sync.Pool
 }
@@ -44,7 +44,8 @@ func (b *Buffers) Get(length int) *[]byte {
 	return &p
 }
 
-// Put takes a buffer back; the caller must not touch it again. Buffers that Get did not make are dropped.
+// Put takes a buffer back; the caller must not touch it again. Buffers that Get did not make are
+// dropped.
 func (b *Buffers) Put(p *[]byte) {
 	c := cap(*p)
 	if c < 1<<minTier || c > 1<<maxTier || c&(c-1) != 0 {
@@ -54,11 +55,12 @@ func (b *Buffers) Put(p *[]byte) {
 	b.tiers[tierFor(c)-minTier].Put(p)
 }
 
-// Frame returns an empty payload buffer with room for dfs.FrameSize bytes, to be filled and then wrapped with Own.
+// Frame returns an empty payload buffer with room for dfs.FrameSize bytes, to be filled and then
+// wrapped with Own.
 func (b *Buffers) Frame() *[]byte { return b.Get(dfs.FrameSize) }
 
-// Own makes a reference-counted buffer, with one reference, out of a slice that came from Get. The slice goes
-// back to the pool by itself when the last reference is freed.
+// Own makes a reference-counted buffer, with one reference, out of a slice that came from Get. The
+// slice goes back to the pool by itself when the last reference is freed.
 func (b *Buffers) Own(p *[]byte) mem.Buffer { return mem.NewBuffer(p, b) }
 
 // tierFor returns the exponent of the smallest tier that holds n bytes.
@@ -75,10 +77,11 @@ type lent struct{ released func() }
 func (l lent) Get(length int) *[]byte { p := make([]byte, length); return &p }
 func (l lent) Put(*[]byte)            { l.released() }
 
-// Lend makes a reference-counted buffer, with one reference, out of memory that stays the caller's. The bytes
-// must not change until released is called, once, when the last reference is freed: by the sender's
-// Frame.Free and by gRPC when the bytes are on the wire or the call has ended, whichever is later; it may run on any
-// goroutine and must not block. A small p is copied and released at once.
+// Lend makes a reference-counted buffer, with one reference, out of memory that stays the caller's.
+// The bytes must not change until released is called, once, when the last reference is freed: by
+// the sender's Frame.Free and by gRPC when the bytes are on the wire or the call has ended,
+// whichever is later; it may run on any goroutine and must not block. A small p is copied and
+// released at once.
 func Lend(p []byte, released func()) mem.Buffer {
 	if mem.IsBelowBufferPoolingThreshold(cap(p)) {
 		c := append(make(mem.SliceBuffer, 0, len(p)), p...)

@@ -236,7 +236,8 @@ func TestGetUp(t *testing.T) {
 	})
 }
 
-// TestForgetDuringCall: who calls while the connection is given up may try again, and gets a new one.
+// TestForgetDuringCall: who calls while the connection is given up may try again, and gets a new
+// one.
 func TestForgetDuringCall(t *testing.T) {
 	for kind, client := range map[string]func(testing.TB, *rpc.Pool, string) dfsv1.ChunkClient{"unary": chunkClient, "call stream": callClient} {
 		t.Run(kind, func(t *testing.T) {
@@ -540,7 +541,8 @@ func TestStreamAllocations(t *testing.T) {
 	})
 }
 
-// TestLentBuffersComeBack cancels a stream whose peer does not read and expects every lent buffer back.
+// TestLentBuffersComeBack cancels a stream whose peer does not read and expects every lent buffer
+// back.
 func TestLentBuffersComeBack(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := rpc.NewMem()

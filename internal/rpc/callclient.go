@@ -16,8 +16,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// CallConn makes unary calls to one peer over a call stream, which the peer must serve (RegisterCalls). Deadlines, cancellation, errors and a test's faults
-// are as for unary calls on a connection of the Pool; call options have no effect. Streams go over the connection as usual. Safe for concurrent use.
+// CallConn makes unary calls to one peer over a call stream, which the peer must serve
+// (RegisterCalls). Deadlines, cancellation, errors and a test's faults are as for unary calls on a
+// connection of the Pool; call options have no effect. Streams go over the connection as usual.
+// Safe for concurrent use.
 type CallConn struct {
 	pool *Pool
 	peer *peer
@@ -34,7 +36,8 @@ func (p *Pool) GetCalls(addr string, id dfs.ServerID) (*CallConn, error) {
 	return p.getCalls(peerKey{addr: addr, server: id})
 }
 
-// GetApart is GetCalls over a connection that nothing else uses, so that questions do not wait behind file bytes.
+// GetApart is GetCalls over a connection that nothing else uses, so that questions do not wait
+// behind file bytes.
 func (p *Pool) GetApart(addr string, id dfs.ServerID) (*CallConn, error) {
 	return p.getCalls(peerKey{addr: addr, server: id, apart: true})
 }
@@ -171,7 +174,8 @@ func (s *callStream) forget(id uint64) bool {
 	return ok
 }
 
-// run opens the stream, sends and receives until it breaks, and gives the calls that are left its error.
+// run opens the stream, sends and receives until it breaks, and gives the calls that are left its
+// error.
 func (s *callStream) run(cc *grpc.ClientConn) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var others sync.WaitGroup
@@ -238,7 +242,8 @@ func (s *callStream) receive(stream grpc.ClientStream) error {
 	}
 }
 
-// deliver hands a record to the call that waits for it; one that nobody waits for any more is dropped.
+// deliver hands a record to the call that waits for it; one that nobody waits for any more is
+// dropped.
 func (s *callStream) deliver(r record) error {
 	var a answer
 	switch r.kind {

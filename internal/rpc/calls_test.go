@@ -101,7 +101,8 @@ func TestCallsAnswersFindTheirCalls(t *testing.T) {
 	})
 }
 
-// TestCallsEndWithTheirContexts: a time-out travels to the handler, and so does a cancellation; other calls on the stream go on.
+// TestCallsEndWithTheirContexts: a time-out travels to the handler, and so does a cancellation;
+// other calls on the stream go on.
 func TestCallsEndWithTheirContexts(t *testing.T) {
 	ended := make(chan error, 1)
 	stat := func(ctx context.Context, r *dfsv1.ChunkStatRequest) (*dfsv1.ChunkStatReply, error) {
@@ -140,7 +141,8 @@ func TestCallsEndWithTheirContexts(t *testing.T) {
 	})
 }
 
-// TestCallsUnreachable: a peer that is away, dies under a call, is cut off and comes back looks as it does to unary calls.
+// TestCallsUnreachable: a peer that is away, dies under a call, is cut off and comes back looks as
+// it does to unary calls.
 func TestCallsUnreachable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := rpc.NewMem()
@@ -240,7 +242,8 @@ func TestCallsTooLarge(t *testing.T) {
 	})
 }
 
-// TestCallsRubbish: a server ends a stream that it cannot read, and the handlers of its calls, and goes on serving others.
+// TestCallsRubbish: a server ends a stream that it cannot read, and the handlers of its calls, and
+// goes on serving others.
 func TestCallsRubbish(t *testing.T) {
 	entered, left := make(chan struct{}), make(chan struct{})
 	stat := func(ctx context.Context, r *dfsv1.ChunkStatRequest) (*dfsv1.ChunkStatReply, error) {
@@ -298,7 +301,8 @@ func TestCallsRubbish(t *testing.T) {
 	})
 }
 
-// TestCallsIdle: a connection on which nothing is called any more is closed, and the next call opens one again. A call that takes long is not disturbed.
+// TestCallsIdle: a connection on which nothing is called any more is closed, and the next call
+// opens one again. A call that takes long is not disturbed.
 func TestCallsIdle(t *testing.T) {
 	slow := func(ctx context.Context, r *dfsv1.ChunkStatRequest) (*dfsv1.ChunkStatReply, error) {
 		time.Sleep(time.Duration(r.GetChunk()) * time.Minute)

@@ -19,7 +19,8 @@ type CallService struct {
 	Impl any // implements the service
 }
 
-// RegisterCalls makes s serve call streams (Pool.GetCalls) for services, which are registered with s as well. Handlers see no difference.
+// RegisterCalls makes s serve call streams (Pool.GetCalls) for services, which are registered with
+// s as well. Handlers see no difference.
 func RegisterCalls(s grpc.ServiceRegistrar, o ServerOptions, services ...CallService) {
 	o = o.withDefaults()
 	c := &callServer{edge: serverEdge{o.Logger, o.ID, o.Guard, o.Answered}, turn: o.Turn, buffers: o.Buffers, methods: make(map[string]callMethod)}
@@ -168,7 +169,8 @@ func (s *servedStream) take(r record) error {
 // maxTimeoutMicros keeps a time-out within a time.Duration.
 const maxTimeoutMicros = uint64(1<<63-1) / 1000
 
-// handleMany handles a call, and then others: a goroutine that stays need not grow its stack again. At most streamWorkers wait.
+// handleMany handles a call, and then others: a goroutine that stays need not grow its stack again.
+// At most streamWorkers wait.
 func (s *servedStream) handleMany(call servedCall) {
 	for {
 		s.handle(call)

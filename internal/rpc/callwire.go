@@ -11,8 +11,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Many small calls share one stream, the call stream: an HTTP/2 stream of its own for each, with its headers and its goroutines, is most of the
-// processor time of a small call. Messages in both directions are Frames without a header whose payload is any number of records:
+// Many small calls share one stream, the call stream: an HTTP/2 stream of its own for each, with
+// its headers and its goroutines, is most of the processor time of a small call. Messages in both
+// directions are Frames without a header whose payload is any number of records:
 //
 //	type (1 byte), call (uvarint), then by type
 //	request: time-out in microseconds (uvarint, 0: none), method (uvarint length, bytes), message (uvarint length, bytes)
@@ -20,8 +21,9 @@ import (
 //	failure: google.rpc.Status (uvarint length, bytes)
 //	cancel:  nothing
 //
-// A call is the client's number for it, used once per stream. Each request is answered by one reply or failure, in any order. A cancel ends the context of the
-// handler, whose answer then interests nobody.
+// A call is the client's number for it, used once per stream. Each request is answered by one reply
+// or failure, in any order. A cancel ends the context of the handler, whose answer then interests
+// nobody.
 const (
 	recordRequest = 1
 	recordReply   = 2
@@ -29,7 +31,8 @@ const (
 	recordCancel  = 4
 )
 
-// callsMethod is the stream's name; it is no service of package proto because this package carries any.
+// callsMethod is the stream's name; it is no service of package proto because this package carries
+// any.
 const (
 	callsService = "dfs.rpc.Calls"
 	callsStream  = "Carry"
@@ -147,8 +150,9 @@ type outbox struct {
 
 func newOutbox(b *Buffers) *outbox { return &outbox{buffers: b, wake: make(chan struct{}, 1)} }
 
-// add appends a record, which write puts at the end of what it is given and which takes at most size bytes. It waits while too much is queued, and returns false when ctx has ended
-// or the outbox has been closed: the record is not sent then.
+// add appends a record, which write puts at the end of what it is given and which takes at most
+// size bytes. It waits while too much is queued, and returns false when ctx has ended or the outbox
+// has been closed: the record is not sent then.
 func (o *outbox) add(ctx context.Context, size int, write func([]byte) []byte) bool {
 	for {
 		o.mu.Lock()

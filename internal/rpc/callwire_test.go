@@ -46,7 +46,8 @@ func FuzzRecords(f *testing.F) {
 	})
 }
 
-// TestOutboxIsBounded: what is queued stays in order and within the bound; who waits for room goes on when there is, or gives up with its context.
+// TestOutboxIsBounded: what is queued stays in order and within the bound; who waits for room goes
+// on when there is, or gives up with its context.
 func TestOutboxIsBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		o := newOutbox(NewBuffers())

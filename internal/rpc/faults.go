@@ -13,17 +13,18 @@ import (
 // ("/dfs.v1.Master/Create"). It must be safe for concurrent use.
 type FaultFunc func(ctx context.Context, addr, method string) Fault
 
-// Fault is what a test does to one unary call. The zero value does nothing. Effects combine in the order
-// of the fields.
+// Fault is what a test does to one unary call. The zero value does nothing. Effects combine in the
+// order of the fields.
 type Fault struct {
 	// Delay holds the request back.
 	Delay time.Duration
 	// DropRequest loses the request: the peer never sees it and the caller gets ErrUnavailable.
 	DropRequest bool
-	// Duplicate delivers the request a second time after the first delivery was answered; the caller gets
-	// the second answer.
+	// Duplicate delivers the request a second time after the first delivery was answered; the
+	// caller gets the second answer.
 	Duplicate bool
-	// DropReply loses the answer: the peer has handled the request and the caller gets ErrUnavailable.
+	// DropReply loses the answer: the peer has handled the request and the caller gets
+	// ErrUnavailable.
 	DropReply bool
 }
 

@@ -11,24 +11,26 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Frame is any protobuf message of the shape {Header header = 1; bytes data = 2;}, with the payload in buffers. It
-// is passed to SendMsg and RecvMsg of generated streams in place of the generated message.
+// Frame is any protobuf message of the shape {Header header = 1; bytes data = 2;}, with the payload
+// in buffers. It is passed to SendMsg and RecvMsg of generated streams in place of the generated
+// message.
 //
 // A Frame is not safe for concurrent use; distinct Frames are independent.
 type Frame struct {
-	// Header is the message in field 1. The receiver sets it to an empty message of the right type before
-	// RecvMsg, which resets it first.
+	// Header is the message in field 1. The receiver sets it to an empty message of the right type
+	// before RecvMsg, which resets it first.
 	Header proto.Message
-	// Data is field 2. After RecvMsg the receiver owns one reference to each buffer. Before SendMsg the sender
-	// owns one, which SendMsg leaves alone. RecvMsg overwrites the field without freeing what was there.
+	// Data is field 2. After RecvMsg the receiver owns one reference to each buffer. Before SendMsg
+	// the sender owns one, which SendMsg leaves alone. RecvMsg overwrites the field without freeing
+	// what was there.
 	Data mem.BufferSlice
 }
 
 // Len returns the length of the payload in bytes.
 func (f *Frame) Len() int { return f.Data.Len() }
 
-// Bytes returns the payload in one piece. The slice is valid until Free and must not be changed; it is a
-// view when the payload is in one buffer and a copy otherwise.
+// Bytes returns the payload in one piece. The slice is valid until Free and must not be changed; it
+// is a view when the payload is in one buffer and a copy otherwise.
 func (f *Frame) Bytes() []byte {
 	if len(f.Data) == 1 {
 		return f.Data[0].ReadOnlyData()
@@ -60,7 +62,8 @@ func (f *Frame) Free() {
 	f.Data = nil
 }
 
-// Codec returns the codec of every connection: protobuf, with *Frame handled without copying the payload.
+// Codec returns the codec of every connection: protobuf, with *Frame handled without copying the
+// payload.
 func Codec() encoding.CodecV2 { return codec{encoding.GetCodecV2(encproto.Name)} }
 
 // codec passes everything but *Frame to gRPC's own codec, whose name it bears.
@@ -71,7 +74,8 @@ func (codec) Name() string { return encproto.Name }
 // maxHeader bounds the encoded header of a frame: what it becomes in memory is charged to nobody.
 const maxHeader = 64 << 10
 
-// The frame's two fields. Numbers and types are those of WriteFrame, ReadFrame, ForwardFrame and LogFrame.
+// The frame's two fields. Numbers and types are those of WriteFrame, ReadFrame, ForwardFrame and
+// LogFrame.
 const (
 	headerField = 1
 	dataField   = 2
@@ -142,8 +146,8 @@ type cursor struct {
 	left int // bytes left in all
 }
 
-// frame parses a whole message. As protobuf has it: repeated headers merge, the last data wins, unknown fields
-// and known ones of the wrong wire type are skipped.
+// frame parses a whole message. As protobuf has it: repeated headers merge, the last data wins,
+// unknown fields and known ones of the wrong wire type are skipped.
 func (c *cursor) frame(header proto.Message, payload *mem.BufferSlice) error {
 	for c.left > 0 {
 		num, typ, err := c.tag()

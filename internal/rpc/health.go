@@ -14,8 +14,9 @@ import (
 // healthLook is how often a Watch looks whether something has changed.
 const healthLook = time.Second
 
-// RegisterHealth has s answer the gRPC health protocol, as load balancers and container platforms ask it: working returns nil while the server does its work. The name of the service asked about does
-// not matter.
+// RegisterHealth has s answer the gRPC health protocol, as load balancers and container platforms
+// ask it: working returns nil while the server does its work. The name of the service asked about
+// does not matter.
 func RegisterHealth(s grpc.ServiceRegistrar, working func() error) {
 	grpc_health_v1.RegisterHealthServer(s, health{working: working})
 }
@@ -60,8 +61,8 @@ func (h health) Watch(_ *grpc_health_v1.HealthCheckRequest, stream grpc.ServerSt
 // lookTakes is how long a server may take to say whether it works.
 const lookTakes = time.Second
 
-// FindServing returns the first of some servers that says it works, "" when none does. Of masters the
-// one that leads works. id is as for GetServer.
+// FindServing returns the first of some servers that says it works, "" when none does. Of masters
+// the one that leads works. id is as for GetServer.
 func (p *Pool) FindServing(ctx context.Context, addrs []string, id dfs.ServerID) string {
 	ctx, cancel := context.WithTimeout(ctx, lookTakes)
 	defer cancel()

@@ -13,13 +13,14 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Mem is a network in memory, for tests: named hosts, connections like TCP's (ordered, reliable, flow-controlled),
-// and faults between hosts. Every wait is on a sync.Cond or a timer, so it works inside a testing/synctest bubble; a Mem
-// belongs to the bubble that made it. Given the same calls in the same order it does the same. Safe for
-// concurrent use.
+// Mem is a network in memory, for tests: named hosts, connections like TCP's (ordered, reliable,
+// flow-controlled), and faults between hosts. Every wait is on a sync.Cond or a timer, so it works
+// inside a testing/synctest bubble; a Mem belongs to the bubble that made it. Given the same calls
+// in the same order it does the same. Safe for concurrent use.
 //
-// Faults act on bytes, as on a real network: while a direction is cut or a host is paused, what is written is
-// kept (up to the window) and arrives after healing; nobody is told, keepalives and deadlines find out.
+// Faults act on bytes, as on a real network: while a direction is cut or a host is paused, what is
+// written is kept (up to the window) and arrives after healing; nobody is told, keepalives and
+// deadlines find out.
 type Mem struct {
 	mu    sync.Mutex
 	cond  sync.Cond              // on mu: anything a Dial or an Accept waits for
@@ -83,12 +84,14 @@ func (m *Mem) Heal(a, b string) {
 	m.change(func() { m.linkLocked(a, b).cut, m.linkLocked(b, a).cut = false, false })
 }
 
-// SetDelay makes bytes from one host to another arrive d after they were written, for what is written from now on.
+// SetDelay makes bytes from one host to another arrive d after they were written, for what is
+// written from now on.
 func (m *Mem) SetDelay(from, to string, d time.Duration) {
 	m.change(func() { m.linkLocked(from, to).delay = d })
 }
 
-// SetRate makes all that a host sends, and all that it receives, take turns on a line each that carries so many bytes per second, from what is written from now on. 0: no limit.
+// SetRate makes all that a host sends, and all that it receives, take turns on a line each that
+// carries so many bytes per second, from what is written from now on. 0: no limit.
 func (m *Mem) SetRate(host string, bytesPerSecond int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -105,16 +108,16 @@ func (m *Mem) Carried(host string) (sent, received int64) {
 	return h.out.bytes(), h.in.bytes()
 }
 
-// Pause stops a host as SIGSTOP would, seen from outside: it neither sends nor receives, its connections stay,
-// and dials to it succeed without being served. Its own timers run on.
+// Pause stops a host as SIGSTOP would, seen from outside: it neither sends nor receives, its
+// connections stay, and dials to it succeed without being served. Its own timers run on.
 func (m *Mem) Pause(host string) { m.change(func() { m.hostLocked(host).paused = true }) }
 
 // Resume ends Pause.
 func (m *Mem) Resume(host string) { m.change(func() { m.hostLocked(host).paused = false }) }
 
-// Kill ends a host's process, seen from outside: its listeners and connections are gone, peers get a reset as soon as
-// the network lets it through, and dials to it are refused until it listens again. Dials from it fail until it
-// listens or Host is called for it.
+// Kill ends a host's process, seen from outside: its listeners and connections are gone, peers get
+// a reset as soon as the network lets it through, and dials to it are refused until it listens
+// again. Dials from it fail until it listens or Host is called for it.
 func (m *Mem) Kill(host string) {
 	m.mu.Lock()
 	h := m.hostLocked(host)

@@ -30,7 +30,8 @@ func (l *line) bytes() int64 {
 	return l.carried
 }
 
-// carry returns when n bytes are through that come at an instant; zero means now, also in the result.
+// carry returns when n bytes are through that come at an instant; zero means now, also in the
+// result.
 func (l *line) carry(n int, at time.Time) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -57,7 +57,8 @@ func (p *pipe) setFaults(stalled bool, delay time.Duration) {
 	p.cond.Broadcast()
 }
 
-// reset breaks the pipe. At the host that died both ends fail at once; a peer finds out when the path is open.
+// reset breaks the pipe. At the host that died both ends fail at once; a peer finds out when the
+// path is open.
 func (p *pipe) reset(writerDied bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -134,7 +135,8 @@ func (p *pipe) waitLocked(due time.Time) {
 	t.Stop()
 }
 
-// carryLocked gives the first segment to the lines, unless they have it, and returns when it arrives. One at a time: so connections share a line evenly, as those of TCP do.
+// carryLocked gives the first segment to the lines, unless they have it, and returns when it
+// arrives. One at a time: so connections share a line evenly, as those of TCP do.
 func (p *pipe) carryLocked(s *segment) time.Time {
 	if !s.carried {
 		s.carried = true

@@ -12,27 +12,31 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// rawStream is what a call's messages are read from. gRPC offers it to nobody, but the type that it gives handlers as grpc.ServerTransportStream has these methods; without them
-// a Receiver works too, and is told of a message's length when it is here.
+// rawStream is what a call's messages are read from. gRPC offers it to nobody, but the type that it
+// gives handlers as grpc.ServerTransportStream has these methods; without them a Receiver works
+// too, and is told of a message's length when it is here.
 type rawStream interface {
 	ReadMessageHeader(header []byte) error
 	Read(n int) (mem.BufferSlice, error)
 }
 
-// Receiver takes frames from a stream, in the handler of a call, and lets no more of each into this process than an HTTP/2 window before there is room for it.
+// Receiver takes frames from a stream, in the handler of a call, and lets no more of each into this
+// process than an HTTP/2 window before there is room for it.
 type Receiver struct {
 	stream grpc.ServerStream
 	raw    rawStream // nil: not to be had
 	header [5]byte   // of a message: whether it is compressed, and its length
 }
 
-// NewReceiver returns a Receiver for a stream of a server of this package. The stream's own RecvMsg must not be used besides.
+// NewReceiver returns a Receiver for a stream of a server of this package. The stream's own RecvMsg
+// must not be used besides.
 func NewReceiver(stream grpc.ServerStream) *Receiver {
 	raw, _ := grpc.ServerTransportStreamFromContext(stream.Context()).(rawStream)
 	return &Receiver{stream: stream, raw: raw}
 }
 
-// Receive is RecvMsg. It calls admit, which may wait, with the length of the next message in bytes before it takes that in; an error of admit is returned and ends the stream's use.
+// Receive is RecvMsg. It calls admit, which may wait, with the length of the next message in bytes
+// before it takes that in; an error of admit is returned and ends the stream's use.
 func (r *Receiver) Receive(f *Frame, admit func(n int) error) error {
 	if r.raw == nil {
 		if err := r.stream.RecvMsg(f); err != nil {

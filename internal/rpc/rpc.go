@@ -1,35 +1,39 @@
-// Package rpc is how processes talk: it dials and serves gRPC with one set of limits, deadlines and error
-// rules, carries file bytes without copying them (Frame), and lets a test put a whole cluster on an
-// in-memory network (Mem). It knows no service and holds no state of its own.
+// Package rpc is how processes talk: it dials and serves gRPC with one set of limits, deadlines and
+// error rules, carries file bytes without copying them (Frame), and lets a test put a whole cluster
+// on an in-memory network (Mem). It knows no service and holds no state of its own.
 //
 // # Errors
 //
-// A handler returns errors that wrap a sentinel of dfserr; NewServer's interceptors put the sentinel's
-// reason into the status, and a Pool's interceptors take it out again, for unary calls and for streams, so
-// errors.Is works across a connection. A peer that cannot be reached gives ErrUnavailable with the address
-// in the text, or ErrRefused when the machine answered and nothing listened (IsRefused).
+// A handler returns errors that wrap a sentinel of dfserr; NewServer's interceptors put the
+// sentinel's reason into the status, and a Pool's interceptors take it out again, for unary calls
+// and for streams, so errors.Is works across a connection. A peer that cannot be reached gives
+// ErrUnavailable with the address in the text, or ErrRefused when the machine answered and nothing
+// listened (IsRefused).
 //
 // # Frames and buffers
 //
-// Messages shaped {Header header = 1; bytes data = 2;} are sent and received as *Frame through the generated
-// streams' SendMsg and RecvMsg. On the wire a Frame is exactly that protobuf message. The payload stays in
-// reference-counted buffers (google.golang.org/grpc/mem) on both sides:
+// Messages shaped {Header header = 1; bytes data = 2;} are sent and received as *Frame through the
+// generated streams' SendMsg and RecvMsg. On the wire a Frame is exactly that protobuf message. The
+// payload stays in reference-counted buffers (google.golang.org/grpc/mem) on both sides:
 //
-//   - The sender gives buffers; SendMsg takes its own references and returns before the bytes are on the wire.
-//     A payload buffer may be written to again only after its release callback ran (see Lend), or when it came
-//     from a Buffers pool, which takes it back by itself. After SendMsg the sender drops its own reference with Frame.Free.
-//   - The receiver owns one reference to everything in Frame.Data after RecvMsg and ends it with Frame.Free.
+//   - The sender gives buffers; SendMsg takes its own references and returns before the bytes are
+//     on the wire. A payload buffer may be written to again only after its release callback ran
+//     (see Lend), or when it came from a Buffers pool, which takes it back by itself. After SendMsg
+//     the sender drops its own reference with Frame.Free.
+//   - The receiver owns one reference to everything in Frame.Data after RecvMsg and ends it with
+//     Frame.Free.
 //
 // # Networks
 //
-// Network is the seam for time and sockets: TCP is the real one, Mem.Host gives one host's view of an in-memory
-// network with faults, fit for testing/synctest. TCP does not encrypt, so it listens on loopback
-// only; TCPForTLS is for servers whose connections TLS protects, and listens anywhere.
+// Network is the seam for time and sockets: TCP is the real one, Mem.Host gives one host's view of
+// an in-memory network with faults, fit for testing/synctest. TCP does not encrypt, so it listens
+// on loopback only; TCPForTLS is for servers whose connections TLS protects, and listens anywhere.
 //
 // # Call streams
 //
-// CallConn makes unary calls as records on one stream that many share, which takes half the processor time of a stream for each; RegisterCalls serves
-// such streams (docs/adr/0014-call-stream.md). The records are described in callwire.go.
+// CallConn makes unary calls as records on one stream that many share, which takes half the
+// processor time of a stream for each; RegisterCalls serves such streams
+// (docs/adr/0014-call-stream.md). The records are described in callwire.go.
 //
 // # Goroutines
 //
@@ -54,15 +58,17 @@ const (
 	MaxHeaderList = 16 * dfs.KiB
 	// DefaultMaxStreams is how many calls one connection may have in progress at a server.
 	DefaultMaxStreams = 4096
-	// StreamWindow and ConnWindow are the static HTTP/2 flow-control windows, in bytes: what a receiver may
-	// be made to buffer per call and per connection.
+	// StreamWindow and ConnWindow are the static HTTP/2 flow-control windows, in bytes: what a
+	// receiver may be made to buffer per call and per connection.
 	StreamWindow = 8 * dfs.MiB
 	ConnWindow   = 16 * dfs.MiB
-	// ioBufferSize is the size of a connection's read and write buffers, in bytes. Every byte is copied through both, so
-	// they are to stay in the processor's cache: 32 KiB costs system calls, 256 KiB and more measured slower than 64.
+	// ioBufferSize is the size of a connection's read and write buffers, in bytes. Every byte is
+	// copied through both, so they are to stay in the processor's cache: 32 KiB costs system calls,
+	// 256 KiB and more measured slower than 64.
 	ioBufferSize = 64 * dfs.KiB
 
-	// DataPingTimeout is how long the answer to a keepalive may take on connections that carry data: on a slow link it comes after all that is on its way.
+	// DataPingTimeout is how long the answer to a keepalive may take on connections that carry
+	// data: on a slow link it comes after all that is on its way.
 	DataPingTimeout = 30 * time.Second
 	// DefaultCallTimeout bounds a unary call whose context has no deadline.
 	DefaultCallTimeout = 30 * time.Second
@@ -79,17 +85,19 @@ const (
 	idleTimeout     = 5 * time.Minute
 )
 
-// Network listens and dials. Addresses are "host:port". Both calls return errors that wrap a sentinel;
-// implementations are safe for concurrent use.
+// Network listens and dials. Addresses are "host:port". Both calls return errors that wrap a
+// sentinel; implementations are safe for concurrent use.
 type Network interface {
-	// Listen accepts connections on addr; port 0 draws a free port, which the listener's Addr tells.
+	// Listen accepts connections on addr; port 0 draws a free port, which the listener's Addr
+	// tells.
 	Listen(ctx context.Context, addr string) (net.Listener, error)
-	// Dial connects to addr until ctx ends. Nothing listening there gives an error for which IsRefused is true.
+	// Dial connects to addr until ctx ends. Nothing listening there gives an error for which
+	// IsRefused is true.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// IsRefused reports whether err says that the peer's machine answered and nothing listened on the address:
-// the process is gone, as opposed to slow, paused or cut off.
+// IsRefused reports whether err says that the peer's machine answered and nothing listened on the
+// address: the process is gone, as opposed to slow, paused or cut off.
 func IsRefused(err error) bool { return dfserr.IsRefused(err) }
 
 // IsLoopback reports whether addr ("host:port") leads every host to itself.
@@ -98,8 +106,9 @@ func IsLoopback(addr string) bool {
 	return err == nil && (host == "localhost" || net.ParseIP(host).IsLoopback())
 }
 
-// CheckListenAddr returns nil when addr ("host:port") may be listened on: only loopback addresses and
-// "localhost", because connections are neither encrypted nor authenticated. The error wraps ErrInvalid and names addr.
+// CheckListenAddr returns nil when addr ("host:port") may be listened on: only loopback addresses
+// and "localhost", because connections are neither encrypted nor authenticated. The error wraps
+// ErrInvalid and names addr.
 func CheckListenAddr(addr string) error {
 	if err := CheckListenAddrForTLS(addr); err != nil {
 		return err

@@ -11,8 +11,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// TCP returns the real network. It listens on loopback only (CheckListenAddr) and dials directly, without
-// proxies.
+// TCP returns the real network. It listens on loopback only (CheckListenAddr) and dials directly,
+// without proxies.
 func TCP() Network { return tcpNetwork{} }
 
 // TCPForTLS is TCP for servers that encrypt: it listens on any address.
@@ -43,7 +43,8 @@ func (tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nil, dfserr.Errorf(dfserr.ErrUnavailable, "dial %s: %v", addr, err)
 }
 
-// giveUp has the kernel end a connection whose bytes the other machine has not acknowledged for unackedTimeout.
+// giveUp has the kernel end a connection whose bytes the other machine has not acknowledged for
+// unackedTimeout.
 func giveUp(_, _ string, c syscall.RawConn) error {
 	var failed error
 	err := c.Control(func(fd uintptr) {

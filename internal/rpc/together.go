@@ -8,21 +8,26 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// togetherKey stands in the header metadata of a stream whose serving end takes frames that carry several (docs/adr/0046-together.md).
+// togetherKey stands in the header metadata of a stream whose serving end takes frames that carry
+// several (docs/adr/0046-together.md).
 const togetherKey = "dfs-together"
 
-// OfferTogether tells the client of a stream that its frames may carry several. It comes before the first message.
+// OfferTogether tells the client of a stream that its frames may carry several. It comes before the
+// first message.
 func OfferTogether(stream grpc.ServerStream) error {
 	return stream.SendHeader(metadata.Pairs(togetherKey, "1"))
 }
 
-// TakesTogether reports whether the other end has said OfferTogether. It waits for the stream's first answer, which an older server gives with its first message.
+// TakesTogether reports whether the other end has said OfferTogether. It waits for the stream's
+// first answer, which an older server gives with its first message.
 func TakesTogether(stream grpc.ClientStream) bool {
 	header, err := stream.Header()
 	return err == nil && len(header.Get(togetherKey)) > 0
 }
 
-// Divide cuts the payload into pieces of so many bytes, each with references of its own, which take the place of the frame's. ErrInvalid, with the frame as it was: it does not have exactly that many.
+// Divide cuts the payload into pieces of so many bytes, each with references of its own, which take
+// the place of the frame's. ErrInvalid, with the frame as it was: it does not have exactly that
+// many.
 func (f *Frame) Divide(lengths []int64) ([]mem.BufferSlice, error) {
 	left := int64(f.Len())
 	for _, n := range lengths {

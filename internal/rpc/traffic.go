@@ -7,11 +7,13 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Traffic is what has gone over the connections to a peer so far, whatever for, in bytes. By it, whoever waits over a slow link sees that something moves: gRPC tells of a message only when
-// all of it is there.
+// Traffic is what has gone over the connections to a peer so far, whatever for, in bytes. By it,
+// whoever waits over a slow link sees that something moves: gRPC tells of a message only when all
+// of it is there.
 type Traffic struct{ Sent, Received int64 }
 
-// Moved is by how many bytes traffic has to grow to show that something moves: more than keepalives.
+// Moved is by how many bytes traffic has to grow to show that something moves: more than
+// keepalives.
 const Moved = 4 * dfs.KiB
 
 type traffic struct{ sent, received atomic.Int64 }

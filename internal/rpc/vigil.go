@@ -13,13 +13,18 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Vigil tells chunkservers that have stopped from those that are slow. To the network a frozen process looks like a busy one: the kernel accepts its connections and
-// acknowledges its packets. So a server that somebody waits for is asked a question that needs neither disk nor locks, on a connection that carries nothing else. Whatever it says, there or
-// elsewhere (Heard), shows that it is alive; how long it may take for that depends on how long it usually does.
+// Vigil tells chunkservers that have stopped from those that are slow. To the network a frozen
+// process looks like a busy one: the kernel accepts its connections and acknowledges its packets.
+// So a server that somebody waits for is asked a question that needs neither disk nor locks, on a
+// connection that carries nothing else. Whatever it says, there or elsewhere (Heard), shows that it
+// is alive; how long it may take for that depends on how long it usually does.
 //
-// Only silence that this process was awake for counts: one that was frozen itself, or got no processor, has heard nobody and blames nobody for it.
+// Only silence that this process was awake for counts: one that was frozen itself, or got no
+// processor, has heard nobody and blames nobody for it.
 //
-// Safe for concurrent use; mu is held for moments only. While nobody waits for anybody it does nothing. One goroutine per server that somebody waits for, and one per question, are joined by Close.
+// Safe for concurrent use; mu is held for moments only. While nobody waits for anybody it does
+// nothing. One goroutine per server that somebody waits for, and one per question, are joined by
+// Close.
 type Vigil struct {
 	ask    func(ctx context.Context, id dfs.ServerID) error
 	ctx    context.Context
@@ -49,13 +54,16 @@ type watchedCall struct {
 }
 
 const (
-	// How often the clock is looked at while an answer stays out: at first, and when it has for as long as readers wait.
+	// How often the clock is looked at while an answer stays out: at first, and when it has for as
+	// long as readers wait.
 	vigilStep, vigilLongStep = 20 * time.Millisecond, 100 * time.Millisecond
-	// The pause between an answer and the next question: at first, and at most. It doubles, for questions are work for a busy machine, too.
+	// The pause between an answer and the next question: at first, and at most. It doubles, for
+	// questions are work for a busy machine, too.
 	vigilRest, vigilLongRest = 100 * time.Millisecond, 800 * time.Millisecond
 	// vigilAsk is when a question is put again: the first may have been lost with its connection.
 	vigilAsk = 2 * time.Second
-	// vigilKept is for how long after the last use a server is watched that answers, vigilHopes for how long one is that does not.
+	// vigilKept is for how long after the last use a server is watched that answers, vigilHopes for
+	// how long one is that does not.
 	vigilKept  = time.Second
 	vigilHopes = time.Minute
 	// vigilFactor is how many times longer than usual an answer may take, up to vigilMost.
@@ -63,7 +71,8 @@ const (
 	vigilMost   = 5 * time.Second
 )
 
-// NewVigil returns a Vigil that puts questions by ask, whose error tells whether there was an answer (Answers).
+// NewVigil returns a Vigil that puts questions by ask, whose error tells whether there was an
+// answer (Answers).
 func NewVigil(ask func(ctx context.Context, id dfs.ServerID) error) *Vigil {
 	v := &Vigil{ask: ask, peers: map[dfs.ServerID]*watched{}}
 	v.ctx, v.cancel = context.WithCancel(context.Background())
@@ -79,8 +88,9 @@ func (v *Vigil) Close() {
 	v.wg.Wait()
 }
 
-// Stopped reports whether a server has said nothing for so long, although it was asked, that it counts as stopped. It is for somebody who waits for the server and has no other: from the first call on
-// the server is asked, as long as calls go on.
+// Stopped reports whether a server has said nothing for so long, although it was asked, that it
+// counts as stopped. It is for somebody who waits for the server and has no other: from the first
+// call on the server is asked, as long as calls go on.
 func (v *Vigil) Stopped(id dfs.ServerID) bool { return v.unheard(id, dfs.SilentAfter) }
 
 // Late is Stopped for somebody who can try another server as well, and so need not be sure.
@@ -93,7 +103,8 @@ func (v *Vigil) unheard(id dfs.ServerID, patience time.Duration) bool {
 	return w != nil && w.unheard(patience)
 }
 
-// Avoid reports whether a server was late when somebody waited for it last, and has not been heard since. It asks nothing.
+// Avoid reports whether a server was late when somebody waited for it last, and has not been heard
+// since. It asks nothing.
 func (v *Vigil) Avoid(id dfs.ServerID) bool {
 	if v.busy.Load() == 0 {
 		return false
@@ -116,7 +127,8 @@ func (v *Vigil) Heard(id dfs.ServerID) {
 	}
 }
 
-// Over returns a connection to a server whose unary calls are given up when the server has stopped: their errors wrap ErrUnavailable then.
+// Over returns a connection to a server whose unary calls are given up when the server has stopped:
+// their errors wrap ErrUnavailable then.
 func (v *Vigil) Over(cc grpc.ClientConnInterface, id dfs.ServerID) grpc.ClientConnInterface {
 	return vigilantConn{cc, v, id}
 }
@@ -133,7 +145,8 @@ func (c vigilantConn) Invoke(ctx context.Context, method string, args, reply any
 	})
 }
 
-// Try makes a call for what can be done in another way as well: it is given up, with an error for which IsSilent is true, when the server is late.
+// Try makes a call for what can be done in another way as well: it is given up, with an error for
+// which IsSilent is true, when the server is late.
 func (v *Vigil) Try(ctx context.Context, id dfs.ServerID, call func(context.Context) error) error {
 	return v.call(ctx, id, dfs.ReadAskAfter, &watchedCall{patience: dfs.ReadLateAfter}, call)
 }
@@ -165,7 +178,8 @@ func (v *Vigil) call(ctx context.Context, id dfs.ServerID, askAfter time.Duratio
 // errSilent marks errors that say that a server was given up for its silence.
 var errSilent = dfserr.Errorf(dfserr.ErrUnavailable, "no sign of life")
 
-// IsSilent reports whether err is that of a call that was given up because the server had fallen silent.
+// IsSilent reports whether err is that of a call that was given up because the server had fallen
+// silent.
 func IsSilent(err error) bool { return errors.Is(err, errSilent) }
 
 // watchLocked has a server watched from now on; nil when the Vigil is closed.
@@ -184,7 +198,8 @@ func (v *Vigil) watchLocked(id dfs.ServerID) *watched {
 	return w
 }
 
-// unheard reports whether the server has been silent for longer than patience, or than is usual for it.
+// unheard reports whether the server has been silent for longer than patience, or than is usual for
+// it.
 func (w *watched) unheard(patience time.Duration) bool {
 	return w.silence >= min(vigilMost, max(patience, vigilFactor*w.usual))
 }
@@ -269,7 +284,8 @@ func (v *Vigil) put(ctx context.Context, id dfs.ServerID, w *watched) {
 	}
 }
 
-// Answers reports whether the outcome of a call is an answer of the server's, if only that the question makes no sense.
+// Answers reports whether the outcome of a call is an answer of the server's, if only that the
+// question makes no sense.
 func Answers(err error) bool {
 	return err == nil || !errors.Is(err, dfserr.ErrUnavailable) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled)
 }

@@ -30,7 +30,8 @@ func (a *asked) greet(ctx context.Context, _ dfs.ServerID) error {
 	}
 }
 
-// stoppedAfter waits for a server until it counts as stopped, or for limit, and returns for how long.
+// stoppedAfter waits for a server until it counts as stopped, or for limit, and returns for how
+// long.
 func stoppedAfter(v *Vigil, limit time.Duration) time.Duration {
 	begun := time.Now()
 	for time.Since(begun) < limit && !v.Stopped(1) {

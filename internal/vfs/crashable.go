@@ -9,15 +9,17 @@ import (
 // sectorSize is the unit that a disk writes atomically, in bytes.
 const sectorSize = 512
 
-// Crashable is an FS in memory that can lose power. It remembers, for each file, the contents at the last
-// Sync and every write (cut at 512-byte sectors) and truncation since; for each directory, the entries at
-// the last SyncDir and every change since. Crash keeps an arbitrary subset of those: sectors of one write
-// independently of one another, a later write without an earlier one, a new length without the data (which then
-// reads as zero), data without its length (which is then lost), a directory entry without the file's contents.
-// A rename within one directory is atomic; one between two directories is atomic until one of them is synced.
+// Crashable is an FS in memory that can lose power. It remembers, for each file, the contents at
+// the last Sync and every write (cut at 512-byte sectors) and truncation since; for each directory,
+// the entries at the last SyncDir and every change since. Crash keeps an arbitrary subset of those:
+// sectors of one write independently of one another, a later write without an earlier one, a new
+// length without the data (which then reads as zero), data without its length (which is then lost),
+// a directory entry without the file's contents. A rename within one directory is atomic; one
+// between two directories is atomic until one of them is synced.
 //
-// That is at least as bad as what ext4, XFS and Btrfs do with default mount options (ALICE, OSDI'14), and
-// it assumes of the disk that a sector is written wholly or not at all and that a flush is honoured.
+// That is at least as bad as what ext4, XFS and Btrfs do with default mount options (ALICE,
+// OSDI'14), and it assumes of the disk that a sector is written wholly or not at all and that a
+// flush is honoured.
 type Crashable struct {
 	*tree
 }
@@ -77,8 +79,8 @@ func (c dirChange) applyTo(entries map[string]*node) {
 	}
 }
 
-// Kill ends the process that uses the FS: its handles and locks stop working (fs.ErrClosed) and the returned
-// FS shows everything that was written, still as durable or not as it was.
+// Kill ends the process that uses the FS: its handles and locks stop working (fs.ErrClosed) and the
+// returned FS shows everything that was written, still as durable or not as it was.
 func (c *Crashable) Kill() *Crashable {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,15 +97,17 @@ func (c *Crashable) Kill() *Crashable {
 	return &Crashable{fresh}
 }
 
-// Crash cuts the power: every handle and lock stops working (fs.ErrClosed) and the returned FS holds what
-// the disk holds afterwards, chosen by rng among everything that may be. All of it is durable.
+// Crash cuts the power: every handle and lock stops working (fs.ErrClosed) and the returned FS
+// holds what the disk holds afterwards, chosen by rng among everything that may be. All of it is
+// durable.
 func (c *Crashable) Crash(rng *rand.Rand) *Crashable {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.crashLocked(func() bool { return rng.IntN(2) == 0 }, rng)
 }
 
-// CrashKeepNothing cuts the power and keeps only what is durable: the most forgetful outcome of Crash.
+// CrashKeepNothing cuts the power and keeps only what is durable: the most forgetful outcome of
+// Crash.
 func (c *Crashable) CrashKeepNothing() *Crashable {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -157,9 +161,9 @@ func (c *Crashable) crashLocked(coin func() bool, rng *rand.Rand) *Crashable {
 	return &Crashable{fresh}
 }
 
-// afterCrash returns what the disk holds of a file: the durable contents and some of the changes. With a
-// source of randomness, each file is treated evenly, or favours keeping or losing, so that long runs of
-// changes are also kept and lost whole.
+// afterCrash returns what the disk holds of a file: the durable contents and some of the changes.
+// With a source of randomness, each file is treated evenly, or favours keeping or losing, so that
+// long runs of changes are also kept and lost whole.
 func (n *node) afterCrash(coin func() bool, rng *rand.Rand) image {
 	if rng != nil {
 		share := [...]int{0, 5, 50, 95, 100}[rng.IntN(5)]
@@ -187,7 +191,8 @@ func (n *node) afterCrash(coin func() bool, rng *rand.Rand) image {
 		case ch.off >= 0 && !ch.extends() && coin():
 			img.apply(ch)
 		}
-		// Data beyond the length is on the disk but not in the file, unless a later length covers it.
+		// Data beyond the length is on the disk but not in the file, unless a later length covers
+		// it.
 		img.size = max(img.size, size)
 	}
 	img.truncate(size)
@@ -223,8 +228,9 @@ func (t *tree) walkLocked(visit func(*node)) {
 	walk(t.root)
 }
 
-// DropSynced makes the FS forget, as a failing disk does, that file name was synced: the durable contents
-// become empty and a power loss keeps nothing of it. It is the effect of lost writes below a lying cache.
+// DropSynced makes the FS forget, as a failing disk does, that file name was synced: the durable
+// contents become empty and a power loss keeps nothing of it. It is the effect of lost writes below
+// a lying cache.
 func (c *Crashable) DropSynced(name string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -236,8 +242,8 @@ func (c *Crashable) DropSynced(name string) error {
 	return nil
 }
 
-// Corrupt applies damage to the stored bytes of file name, durably, as bit rot does: it is given the contents
-// and changes them in place.
+// Corrupt applies damage to the stored bytes of file name, durably, as bit rot does: it is given
+// the contents and changes them in place.
 func (t *tree) Corrupt(name string, damage func(contents []byte)) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

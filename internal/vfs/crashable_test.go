@@ -259,8 +259,8 @@ func TestCapacity(t *testing.T) {
 	}
 }
 
-// TestCrashModel checks Crash against the rule that every sector holds one of the values it had since the last
-// sync, on random operations.
+// TestCrashModel checks Crash against the rule that every sector holds one of the values it had
+// since the last sync, on random operations.
 func TestCrashModel(t *testing.T) {
 	for seed := range uint64(60) {
 		rng := rand.New(rand.NewPCG(seed, 3))

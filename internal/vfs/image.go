@@ -38,7 +38,8 @@ func (m *image) page(off int64) *[pageSize]byte {
 	return nil
 }
 
-// writeAt writes p at off. alloc is asked before each new page; when it says no, the write ends there.
+// writeAt writes p at off. alloc is asked before each new page; when it says no, the write ends
+// there.
 func (m *image) writeAt(p []byte, off int64, alloc func() bool) int {
 	for done := 0; done < len(p); {
 		at := off + int64(done)
@@ -207,8 +208,8 @@ func (t *tree) unlinkLocked(n *node) {
 	}
 }
 
-// releaseLocked gives back the space of a file that nothing names or has open. What a power loss could
-// bring back is kept by the durable image, which does not count as used.
+// releaseLocked gives back the space of a file that nothing names or has open. What a power loss
+// could bring back is kept by the durable image, which does not count as used.
 func (t *tree) releaseLocked(n *node) {
 	if n.links > 0 || n.opens > 0 || n.mode.IsDir() {
 		return

@@ -68,8 +68,8 @@ func (o Op) String() string {
 	return s
 }
 
-// Fault says what happens to an operation in place of what it asks for. The zero Fault fails it with ErrIO
-// before anything is done.
+// Fault says what happens to an operation in place of what it asks for. The zero Fault fails it
+// with ErrIO before anything is done.
 type Fault struct {
 	// Err is returned; nil means ErrIO. NoSpace is the error of a full disk.
 	Err error
@@ -77,8 +77,8 @@ type Fault struct {
 	Short bool
 	// Apply carries out the whole operation before failing.
 	Apply bool
-	// Lie makes the operation return success without doing anything: a fsync that does not flush, a write that
-	// is lost. Err is ignored. It is for Sync, SyncDir, SyncAll, WriteAt and Truncate.
+	// Lie makes the operation return success without doing anything: a fsync that does not flush, a
+	// write that is lost. Err is ignored. It is for Sync, SyncDir, SyncAll, WriteAt and Truncate.
 	Lie bool
 	// Dead makes every operation after this one fail with Err too.
 	Dead bool
@@ -87,8 +87,9 @@ type Fault struct {
 // NoSpace is a Fault's Err for a full disk; IsNoSpace is true of it.
 var NoSpace = errNoSpace
 
-// Inject is a decorator that numbers the operations of an FS and of the Files opened through it, keeps a
-// log of them, and makes chosen ones fail. The numbers are reproducible when the caller's operations are.
+// Inject is a decorator that numbers the operations of an FS and of the Files opened through it,
+// keeps a log of them, and makes chosen ones fail. The numbers are reproducible when the caller's
+// operations are.
 type Inject struct {
 	inner FS
 
@@ -106,8 +107,9 @@ var _ FS = (*Inject)(nil)
 // NewInject returns a decorator of inner without faults.
 func NewInject(inner FS) *Inject { return &Inject{inner: inner} }
 
-// SetFaults makes choose decide on every later operation: nil lets it pass. choose is called with the Inject's
-// lock held, one call at a time, and must not use the FS. A nil choose clears faults and revives a dead disk.
+// SetFaults makes choose decide on every later operation: nil lets it pass. choose is called with
+// the Inject's lock held, one call at a time, and must not use the FS. A nil choose clears faults
+// and revives a dead disk.
 func (in *Inject) SetFaults(choose func(Op) *Fault) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// Mem is an FS in memory. Nothing outlives it; the Sync methods only check their operands. With a capacity
-// it refuses writes that do not fit, after writing the part that does, as a full disk does.
+// Mem is an FS in memory. Nothing outlives it; the Sync methods only check their operands. With a
+// capacity it refuses writes that do not fit, after writing the part that does, as a full disk
+// does.
 type Mem struct {
 	*tree
 }
@@ -23,7 +24,8 @@ func NewMem() *Mem { return &Mem{newTree(false)} }
 // pageSize is the unit in which the in-memory implementations allocate.
 const pageSize = 4096
 
-// tree is the file tree that Mem and Crashable share. With track set it also remembers what is durable.
+// tree is the file tree that Mem and Crashable share. With track set it also remembers what is
+// durable.
 type tree struct {
 	mu       sync.Mutex
 	track    bool
@@ -69,7 +71,8 @@ func newNode(mode fs.FileMode) *node {
 	return n
 }
 
-// SetCapacity limits the file contents to capacity bytes, 0 for no limit. Contents already there stay.
+// SetCapacity limits the file contents to capacity bytes, 0 for no limit. Contents already there
+// stay.
 func (t *tree) SetCapacity(capacity int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -109,7 +112,8 @@ func (t *tree) lookupLocked(op, name string) (*node, error) {
 	return n, nil
 }
 
-// parentLocked returns the directory that holds name, which is clean, and the last part of the name.
+// parentLocked returns the directory that holds name, which is clean, and the last part of the
+// name.
 func (t *tree) parentLocked(op, name string) (*node, string, error) {
 	if name == "." {
 		return nil, "", pathErr(op, name, fs.ErrInvalid)
@@ -313,7 +317,8 @@ func (t *tree) SyncAll() error {
 	return nil
 }
 
-// syncAllLocked makes durable what is below a node. A file without a name that is still open cannot be seen after a crash.
+// syncAllLocked makes durable what is below a node. A file without a name that is still open cannot
+// be seen after a crash.
 func (t *tree) syncAllLocked(n *node) {
 	if !n.mode.IsDir() {
 		t.syncLocked(n)

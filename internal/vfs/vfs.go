@@ -1,18 +1,20 @@
-// Package vfs is the disk seam: everything that must be tested against failing and crashing disks does its
-// file I/O through FS and File. Four implementations: OS (the real disk), Mem (in memory), Crashable (in
-// memory, can lose power), and Inject (a decorator that makes chosen operations fail or lie). One conformance
-// suite runs on all of them.
+// Package vfs is the disk seam: everything that must be tested against failing and crashing disks
+// does its file I/O through FS and File. Four implementations: OS (the real disk), Mem (in memory),
+// Crashable (in memory, can lose power), and Inject (a decorator that makes chosen operations fail
+// or lie). One conformance suite runs on all of them.
 //
-// Names are slash-separated and relative to the FS's root; "." is the root. An FS is safe for concurrent use; a
-// File allows concurrent ReadAt, and WriteAt to disjoint ranges, like the operating system's. A file that was
-// removed or replaced stays readable and writable through the Files that have it open.
+// Names are slash-separated and relative to the FS's root; "." is the root. An FS is safe for
+// concurrent use; a File allows concurrent ReadAt, and WriteAt to disjoint ranges, like the
+// operating system's. A file that was removed or replaced stays readable and writable through the
+// Files that have it open.
 //
-// What survives: a process kill loses nothing that was written. A power loss keeps an arbitrary part of what was
-// not made durable: for data and lengths by File.Sync, for directory entries by FS.SyncDir. Crashable
-// implements the worst case that real file systems show, so code that survives it survives them.
+// What survives: a process kill loses nothing that was written. A power loss keeps an arbitrary
+// part of what was not made durable: for data and lengths by File.Sync, for directory entries by
+// FS.SyncDir. Crashable implements the worst case that real file systems show, so code that
+// survives it survives them.
 //
-// Failures match the sentinels of this package (IsNoSpace, ErrLocked) and of io/fs with errors.Is; everything
-// else is an I/O error of the disk. The package starts no goroutines.
+// Failures match the sentinels of this package (IsNoSpace, ErrLocked) and of io/fs with errors.Is;
+// everything else is an I/O error of the disk. The package starts no goroutines.
 package vfs
 
 import (
@@ -28,10 +30,12 @@ var ErrLocked = errors.New("locked by another process")
 
 // FS is one directory tree on one disk.
 type FS interface {
-	// OpenFile opens name with the flags of os.OpenFile (O_RDONLY, O_RDWR, O_CREATE, O_EXCL, O_TRUNC). A new
-	// directory entry is durable only after SyncDir of its directory. A directory cannot be opened.
+	// OpenFile opens name with the flags of os.OpenFile (O_RDONLY, O_RDWR, O_CREATE, O_EXCL,
+	// O_TRUNC). A new directory entry is durable only after SyncDir of its directory. A directory
+	// cannot be opened.
 	OpenFile(name string, flag int, perm fs.FileMode) (File, error)
-	// Mkdir creates one directory; its entry is durable after SyncDir of the parent. fs.ErrExist when there is one.
+	// Mkdir creates one directory; its entry is durable after SyncDir of the parent. fs.ErrExist
+	// when there is one.
 	Mkdir(name string, perm fs.FileMode) error
 	// Rename atomically replaces newname; durable after SyncDir of both directories.
 	Rename(oldname, newname string) error
@@ -48,19 +52,19 @@ type FS interface {
 	// errors.ErrUnsupported, having done nothing, where the system would not say that it had
 	// failed. After any other error nothing is known about what was written before.
 	SyncAll() error
-	// Usage returns the capacity and the free space of the disk, in bytes; free is what an unprivileged
-	// process may use.
+	// Usage returns the capacity and the free space of the disk, in bytes; free is what an
+	// unprivileged process may use.
 	Usage() (capacity, free int64, err error)
 	// Boot names the run of the machine that the disk is in, "" when that is not known. What was
 	// written in another run, and not synced, may be gone.
 	Boot() string
-	// Lock takes an exclusive advisory lock on file name (created when missing) until the returned closer
-	// is closed or the process ends; it fails with ErrLocked when another holder has it.
+	// Lock takes an exclusive advisory lock on file name (created when missing) until the returned
+	// closer is closed or the process ends; it fails with ErrLocked when another holder has it.
 	Lock(name string) (Unlocker, error)
 }
 
-// Direct is an FS whose files are the operating system's own, which can be handed to another process. Of the four only OS is: what the others do to
-// reads would be bypassed.
+// Direct is an FS whose files are the operating system's own, which can be handed to another
+// process. Of the four only OS is: what the others do to reads would be bypassed.
 type Direct interface {
 	FS
 	// OpenDirect opens file name for reading only.
@@ -76,19 +80,22 @@ type File interface {
 	ReadAt(p []byte, off int64) (int, error)
 	// WriteAt writes p at off, extending the file as needed; a short write returns an error.
 	WriteAt(p []byte, off int64) (int, error)
-	// WriteVAt writes the buffers one after the other at off with one gathering write where the system has
-	// one, and otherwise behaves as WriteAt of their concatenation. It does not change the slice.
+	// WriteVAt writes the buffers one after the other at off with one gathering write where the
+	// system has one, and otherwise behaves as WriteAt of their concatenation. It does not change
+	// the slice.
 	WriteVAt(bufs [][]byte, off int64) (int, error)
 	// Truncate sets the length; durable after Sync. Bytes added read as zero.
 	Truncate(size int64) error
-	// Punch has the n bytes at off read as zero, and frees what whole blocks of them took on the disk. The length stays; durable after Sync. It wraps errors.ErrUnsupported,
-	// having done nothing, where the file system cannot free a part of a file.
+	// Punch has the n bytes at off read as zero, and frees what whole blocks of them took on the
+	// disk. The length stays; durable after Sync. It wraps errors.ErrUnsupported, having done
+	// nothing, where the file system cannot free a part of a file.
 	Punch(off, n int64) error
-	// WriteOut has the system begin to write the n bytes at off to the disk, where it has a way to, so that less is left for Sync. It may wait for the disk's queue, not for the
-	// bytes. It makes nothing durable, and what goes wrong is said by Sync.
+	// WriteOut has the system begin to write the n bytes at off to the disk, where it has a way to,
+	// so that less is left for Sync. It may wait for the disk's queue, not for the bytes. It makes
+	// nothing durable, and what goes wrong is said by Sync.
 	WriteOut(off, n int64)
-	// Sync makes data and length durable (fdatasync). After an error nothing about the file's durability may
-	// be assumed and Sync must not be retried (docs/durability.md).
+	// Sync makes data and length durable (fdatasync). After an error nothing about the file's
+	// durability may be assumed and Sync must not be retried (docs/durability.md).
 	Sync() error
 	// Size returns the current length.
 	Size() (int64, error)
@@ -114,9 +121,10 @@ func MkdirAll(fsys FS, name string, perm fs.FileMode) error {
 	return fsys.SyncDir(parent)
 }
 
-// WriteFile durably replaces file name by data: it writes name+".tmp", syncs it, renames it and syncs the
-// directory, so that after a crash at any point the file holds the old contents or the new. Leftovers of
-// earlier attempts are overwritten. It is the one place where a small file is replaced.
+// WriteFile durably replaces file name by data: it writes name+".tmp", syncs it, renames it and
+// syncs the directory, so that after a crash at any point the file holds the old contents or the
+// new. Leftovers of earlier attempts are overwritten. It is the one place where a small file is
+// replaced.
 func WriteFile(fsys FS, name string, data []byte, perm fs.FileMode) error {
 	tmp := name + ".tmp"
 	f, err := fsys.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, perm)
@@ -138,7 +146,8 @@ func WriteFile(fsys FS, name string, data []byte, perm fs.FileMode) error {
 	return fsys.SyncDir(path.Dir(name))
 }
 
-// ReadFile returns the contents of file name, which may be at most limit bytes long (else ErrTooLong).
+// ReadFile returns the contents of file name, which may be at most limit bytes long (else
+// ErrTooLong).
 func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
 	if err != nil {

@@ -1,16 +1,23 @@
-// Package audit writes who has asked the master for what: a line for each call about the tree (docs/adr/0041-audit-log.md).
+// Package audit writes who has asked the master for what: a line for each call about the tree
+// (docs/adr/0041-audit-log.md).
 //
-// Calls are not delayed. Add puts an event into a queue of bounded size and returns; what does not fit is counted. One goroutine takes the queue ten times a second, finds the paths, and appends lines to
-// the file. A file that cannot be written stops nobody: the log goes on trying, and says in a line of its own how many others are missing.
+// Calls are not delayed. Add puts an event into a queue of bounded size and returns; what does not
+// fit is counted. One goroutine takes the queue ten times a second, finds the paths, and appends
+// lines to the file. A file that cannot be written stops nobody: the log goes on trying, and says
+// in a line of its own how many others are missing.
 //
 // # Paths
 //
-// A mount names a directory by its inode, and a file that it has looked up before by its inode alone. The log remembers under which names it has met inodes last (names), in the order of the events, so that
-// a line has the path as it was at the time. A directory that it does not know is looked for in its parent (Tree), with bounded effort. What is not found is written as inode:NUMBER.
+// A mount names a directory by its inode, and a file that it has looked up before by its inode
+// alone. The log remembers under which names it has met inodes last (names), in the order of the
+// events, so that a line has the path as it was at the time. A directory that it does not know is
+// looked for in its parent (Tree), with bounded effort. What is not found is written as
+// inode:NUMBER.
 //
 // # What it does not do
 //
-// It does not sync: a loss of power takes the last lines, as of any log. It does not rotate: it notices that the file was renamed or removed, and begins a new one.
+// It does not sync: a loss of power takes the last lines, as of any log. It does not rotate: it
+// notices that the file was renamed or removed, and begins a new one.
 //
 // # Locks and goroutines
 //
@@ -38,7 +45,8 @@ type Config struct {
 const (
 	// gatherFor is how long events are gathered before they are written together.
 	gatherFor = 100 * time.Millisecond
-	// tryEvery is how often a file that could not be written is tried again while there are no events.
+	// tryEvery is how often a file that could not be written is tried again while there are no
+	// events.
 	tryEvery = time.Second
 	// writeAtOnce is how many bytes of lines are written in one go.
 	writeAtOnce = 64 << 10
@@ -67,10 +75,12 @@ func Open(c Config) (*Log, error) {
 	return l, nil
 }
 
-// Add takes events, in this order, and returns at once. What their fields point to must not be changed any more.
+// Add takes events, in this order, and returns at once. What their fields point to must not be
+// changed any more.
 func (l *Log) Add(events ...Event) { l.queue.add(events) }
 
-// Close writes what has been added, and closes the file. It is called once; events that are added afterwards are dropped.
+// Close writes what has been added, and closes the file. It is called once; events that are added
+// afterwards are dropped.
 func (l *Log) Close() error {
 	l.queue.end()
 	l.wg.Wait()

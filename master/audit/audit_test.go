@@ -25,7 +25,8 @@ func open(t *testing.T, tree Tree) (l *Log, name string) {
 	return l, name
 }
 
-// TestCloseWritesAll: what was added is in the file once the log is closed, in the order of each caller.
+// TestCloseWritesAll: what was added is in the file once the log is closed, in the order of each
+// caller.
 func TestCloseWritesAll(t *testing.T) {
 	l, name := open(t, newTree())
 	var wg sync.WaitGroup
@@ -62,7 +63,8 @@ func TestCloseWritesAll(t *testing.T) {
 	}
 }
 
-// TestNobodyWaits: while the log hangs, events are taken until the queue is full, and then counted; the file says how many are missing, and where.
+// TestNobodyWaits: while the log hangs, events are taken until the queue is full, and then counted;
+// the file says how many are missing, and where.
 func TestNobodyWaits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := newTree()
@@ -99,7 +101,8 @@ func TestNobodyWaits(t *testing.T) {
 	})
 }
 
-// TestWrittenSoon: a line is in the file a tenth of a second after its event, and a file that could not be written is completed without any further event.
+// TestWrittenSoon: a line is in the file a tenth of a second after its event, and a file that could
+// not be written is completed without any further event.
 func TestWrittenSoon(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, name := open(t, newTree())

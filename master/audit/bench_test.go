@@ -38,7 +38,8 @@ func BenchmarkLine(b *testing.B) {
 	}
 }
 
-// BenchmarkList is what it costs to remember a name that a mount was told of, while ever new ones come.
+// BenchmarkList is what it costs to remember a name that a mount was told of, while ever new ones
+// come.
 func BenchmarkList(b *testing.B) {
 	r := newResolver(newTree())
 	name := []byte("report-00000000.txt")

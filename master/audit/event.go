@@ -9,14 +9,16 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Event is a call that was answered. What its strings and slices say may come from users: any bytes.
+// Event is a call that was answered. What its strings and slices say may come from users: any
+// bytes.
 type Event struct {
 	At time.Time
 	// Refused: for want of permission.
 	Refused bool
 	// Error is why it has failed, as package dfserr names reasons; "": it has not.
 	Error string
-	// User is for whom it was made, Addr the IP address that it came from, and Member whose certificate it came with; "": not known.
+	// User is for whom it was made, Addr the IP address that it came from, and Member whose
+	// certificate it came with; "": not known.
 	User, Addr, Member string
 	// Op is what was asked.
 	Op string
@@ -35,7 +37,8 @@ type Event struct {
 	List *List
 }
 
-// Path is how a call names a path: Below, and then Name, from an inode on. With Inode 0 it is the text Below. The zero Path is none.
+// Path is how a call names a path: Below, and then Name, from an inode on. With Inode 0 it is the
+// text Below. The zero Path is none.
 type Path struct {
 	Inode dfs.InodeID
 	Below []byte
@@ -113,7 +116,8 @@ func appendTime(b []byte, at time.Time) []byte {
 	return at.UTC().AppendFormat(append(b, "time="...), timeFormat)
 }
 
-// appendField appends a tab, a key, and a value of which every reader of key=value finds the end, whatever is in it. null stands for an empty one.
+// appendField appends a tab, a key, and a value of which every reader of key=value finds the end,
+// whatever is in it. null stands for an empty one.
 func appendField(b []byte, key string, value []byte) []byte {
 	b = append(append(append(b, '\t'), key...), '=')
 	if len(value) == 0 {

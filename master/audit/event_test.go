@@ -11,7 +11,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// fields reads a line as docs/operations.md says that it can be read: by tabs, "=", quotes and URLs' %XX. A null without quotes is nothing.
+// fields reads a line as docs/operations.md says that it can be read: by tabs, "=", quotes and
+// URLs' %XX. A null without quotes is nothing.
 func fields(t testing.TB, line string) map[string]string {
 	t.Helper()
 	rest, ok := strings.CutSuffix(line, "\n")

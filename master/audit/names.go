@@ -8,7 +8,8 @@ type place struct {
 	name string
 }
 
-// names remembers under which name each inode was met last. An inode has at most one place here, and a place at most one inode.
+// names remembers under which name each inode was met last. An inode has at most one place here,
+// and a place at most one inode.
 type names struct {
 	half       int        // how many a generation holds
 	young, old generation // what is asked for moves to young; old goes when that is full

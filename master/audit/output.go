@@ -25,7 +25,8 @@ type output struct {
 	failedAt time.Time // the last time that a failure was met of which log has not been told that it is over; zero: there is none
 }
 
-// calmAfter is how long a file has to be written without a failure until that is said: on a disk that is full now and then there is room for a line or two.
+// calmAfter is how long a file has to be written without a failure until that is said: on a disk
+// that is full now and then there is room for a line or two.
 const calmAfter = time.Minute
 
 // file is what output needs of an *os.File.
@@ -67,7 +68,8 @@ func (o *output) close() error {
 	return f.Close()
 }
 
-// follow opens the file that has the name now, if that is another one than before: logrotate renames it.
+// follow opens the file that has the name now, if that is another one than before: logrotate
+// renames it.
 func (o *output) follow() error {
 	if o.file != nil {
 		now, err := os.Stat(o.path)
@@ -88,7 +90,8 @@ func (o *output) lost(count int64) {
 	}
 }
 
-// write appends whole lines, after one that says how many are missing before them. What cannot be written is counted.
+// write appends whole lines, after one that says how many are missing before them. What cannot be
+// written is counted.
 func (o *output) write(lines []byte, count int64) {
 	said := o.missing > 0
 	if said {
@@ -129,7 +132,8 @@ func (o *output) calm(now time.Time) {
 	}
 }
 
-// takeBack removes the beginning of a line for which there was no room, so that the next one stands by itself.
+// takeBack removes the beginning of a line for which there was no room, so that the next one stands
+// by itself.
 func (o *output) takeBack(size int64) {
 	is, err := o.file.Stat()
 	if err == nil {

@@ -15,7 +15,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// count returns how many lines a log has of events, and how many it says are missing. Each line has to be whole.
+// count returns how many lines a log has of events, and how many it says are missing. Each line has
+// to be whole.
 func count(t *testing.T, name string) (there, missing int64) {
 	t.Helper()
 	text, err := os.ReadFile(name)
@@ -92,7 +93,8 @@ func TestRotation(t *testing.T) {
 	}
 }
 
-// TestFullDisk: a disk without room is said once, and what is missing is said in the file when there is room again.
+// TestFullDisk: a disk without room is said once, and what is missing is said in the file when
+// there is room again.
 func TestFullDisk(t *testing.T) {
 	if _, err := os.Stat("/dev/full"); err != nil {
 		t.Skip("this system has no /dev/full")
@@ -144,7 +146,8 @@ func (d smallDisk) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// TestEveryRoom: wherever the disk becomes full, there are whole lines only, and with those that are said to be missing they are all.
+// TestEveryRoom: wherever the disk becomes full, there are whole lines only, and with those that
+// are said to be missing they are all.
 func TestEveryRoom(t *testing.T) {
 	three := lines(3)
 	for room := range 2*len(three) + 2 {

@@ -10,14 +10,17 @@ import (
 
 // Tree knows where directories are now.
 type Tree interface {
-	// NameOf returns in which directory a directory is, and under which name. It looks at no more than limit names there, and returns at how many it has. ok is false when it has not found the name.
+	// NameOf returns in which directory a directory is, and under which name. It looks at no more
+	// than limit names there, and returns at how many it has. ok is false when it has not found the
+	// name.
 	NameOf(dir dfs.InodeID, limit int) (parent dfs.InodeID, name string, looked int, ok bool)
 }
 
 const (
 	// namesKept is how many names are remembered. They take some 25 MB.
 	namesKept = 1 << 17
-	// looksPerDir bounds how many names are looked at to find a directory, and looksPerSecond all that in a second: the master has better things to do.
+	// looksPerDir bounds how many names are looked at to find a directory, and looksPerSecond all
+	// that in a second: the master has better things to do.
 	looksPerDir    = 10_000
 	looksPerSecond = 50_000
 	// pathBytes is how long a path may get that begins at the root. What is above is left out.

@@ -207,7 +207,8 @@ func TestForgets(t *testing.T) {
 	}
 }
 
-// TestKeepsWhatIsUsed: the names of a large listing do not push out the directory in which somebody works.
+// TestKeepsWhatIsUsed: the names of a large listing do not push out the directory in which somebody
+// works.
 func TestKeepsWhatIsUsed(t *testing.T) {
 	n := newNames(8)
 	n.put(1, place{9, "kept"})
@@ -223,7 +224,8 @@ func TestKeepsWhatIsUsed(t *testing.T) {
 	}
 }
 
-// TestModel makes random changes in a tree, told as mounts and as programs that name paths tell them, and compares the paths of all inodes.
+// TestModel makes random changes in a tree, told as mounts and as programs that name paths tell
+// them, and compares the paths of all inodes.
 func TestModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 0))

@@ -3,7 +3,8 @@ package audit
 import "sync"
 
 const (
-	// queueBytes bounds what events that wait take, in bytes: some 50,000 with names of ordinary length, which is what comes in five seconds of full load.
+	// queueBytes bounds what events that wait take, in bytes: some 50,000 with names of ordinary
+	// length, which is what comes in five seconds of full load.
 	queueBytes = 16 << 20
 	// eventBytes is about what an event takes besides its names.
 	eventBytes = 320

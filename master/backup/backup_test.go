@@ -95,7 +95,8 @@ func exists(fsys vfs.FS, name string) bool {
 	return err == nil
 }
 
-// checkPut expects of a disk that name holds nothing, what was there before, or the whole new backup.
+// checkPut expects of a disk that name holds nothing, what was there before, or the whole new
+// backup.
 func checkPut(t *testing.T, when string, fsys vfs.FS, done bool) {
 	t.Helper()
 	b, err := vfs.ReadFile(fsys, "b", 1<<20)
@@ -303,7 +304,8 @@ func (a afterOpen) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, 
 	return f, err
 }
 
-// TestPutJustAfterAnother: a backup that begins as another of the same name ends does not write over that.
+// TestPutJustAfterAnother: a backup that begins as another of the same name ends does not write
+// over that.
 func TestPutJustAfterAnother(t *testing.T) {
 	disk := vfs.NewMem()
 	writing, goOn, first := make(chan struct{}), make(chan struct{}), make(chan error, 1)

@@ -28,7 +28,8 @@ type Source struct {
 	masters []string
 }
 
-// From returns a source that asks the leading one of the masters at the given addresses, over a network (nil: TCP). Close ends it.
+// From returns a source that asks the leading one of the masters at the given addresses, over a
+// network (nil: TCP). Close ends it.
 func From(network rpc.Network, masters []string, o rpc.PoolOptions) *Source {
 	return &Source{pool: rpc.NewPool(network, o), masters: masters}
 }
@@ -36,18 +37,21 @@ func From(network rpc.Network, masters []string, o rpc.PoolOptions) *Source {
 // Close closes the connections.
 func (s *Source) Close() { s.pool.Close() }
 
-// Take writes a backup of the state as of now to w. What it has written when it fails is none: Checker and Open tell. Errors: those of w; ErrUnavailable, whose text says what became of the master;
-// ErrUnsupported from a master that is too old.
+// Take writes a backup of the state as of now to w. What it has written when it fails is none:
+// Checker and Open tell. Errors: those of w; ErrUnavailable, whose text says what became of the
+// master; ErrUnsupported from a master that is too old.
 func (s *Source) Take(ctx context.Context, w io.Writer) error {
 	return s.ask(ctx, &dfsv1.BackupRequest{}, w)
 }
 
-// Stored tells the master that the backup of an index is where it is to stay, so that reports can say how old the newest is.
+// Stored tells the master that the backup of an index is where it is to stay, so that reports can
+// say how old the newest is.
 func (s *Source) Stored(ctx context.Context, index dfs.Index) error {
 	return s.ask(ctx, &dfsv1.BackupRequest{Stored: uint64(index)}, io.Discard)
 }
 
-// ask makes one request at whichever master leads. Once something has been written it is not made again.
+// ask makes one request at whichever master leads. Once something has been written it is not made
+// again.
 func (s *Source) ask(ctx context.Context, req *dfsv1.BackupRequest, w io.Writer) error {
 	patient, cancel := context.WithTimeout(ctx, answerPatience)
 	defer cancel()

@@ -37,7 +37,8 @@ func (h Header) encode() []byte {
 	return fmt.Appendf(b, "crc %08x\n", dfs.CRC(b))
 }
 
-// parseHeader reads what encode wrote at the beginning of b. The format is judged first, so that a newer one is named as such.
+// parseHeader reads what encode wrote at the beginning of b. The format is judged first, so that a
+// newer one is named as such.
 func parseHeader(b []byte) (h Header, err error) {
 	bad := func(err error) (Header, error) {
 		return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "its header is damaged (%v)", err)
@@ -121,7 +122,8 @@ func Write(w io.Writer, h Header, state func(w io.Writer) error) error {
 	return err
 }
 
-// Checker is a Writer that takes a backup in and can tell whether it was whole. The zero value is ready.
+// Checker is a Writer that takes a backup in and can tell whether it was whole. The zero value is
+// ready.
 type Checker struct {
 	head   []byte // the first bytes, at most maxHeader
 	before total
@@ -139,7 +141,8 @@ func (c *Checker) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Close returns what the backup is of, when all that was written is a whole one. Errors are as of Open.
+// Close returns what the backup is of, when all that was written is a whole one. Errors are as of
+// Open.
 func (c *Checker) Close() (Header, error) {
 	if len(c.head) == 0 {
 		return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "it is empty")
@@ -165,8 +168,9 @@ type File struct {
 	begin, end int64 // of the state
 }
 
-// Open reads a backup of so many bytes whole and proves it. Errors wrap ErrFormat for a file of another kind or a newer format, and ErrCorrupt for one that is cut off or changed;
-// they say what is wrong with "it". r is used until the File is not needed any more.
+// Open reads a backup of so many bytes whole and proves it. Errors wrap ErrFormat for a file of
+// another kind or a newer format, and ErrCorrupt for one that is cut off or changed; they say what
+// is wrong with "it". r is used until the File is not needed any more.
 func Open(r io.ReaderAt, size int64) (*File, error) {
 	var c Checker
 	if _, err := io.CopyBuffer(&c, io.NewSectionReader(r, 0, size), make([]byte, min(size, 1<<20)+1)); err != nil {

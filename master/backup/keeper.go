@@ -15,7 +15,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Keeper keeps the latest backups of one cluster in a directory, which others may use, too: it removes only what it has made. It belongs to one goroutine.
+// Keeper keeps the latest backups of one cluster in a directory, which others may use, too: it
+// removes only what it has made. It belongs to one goroutine.
 type Keeper struct {
 	FS      vfs.FS // whose root is the directory
 	Cluster dfs.ClusterID

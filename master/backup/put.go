@@ -15,8 +15,11 @@ import (
 // PartSuffix ends the name that a backup has until it is whole.
 const PartSuffix = ".part"
 
-// Put makes file name of the backup that write writes. The name exists once the backup is whole, proved and durable, and not before; after a crash there may be a file with PartSuffix, which the next
-// attempt takes over. An existing file is replaced or, without replace, kept: ErrExist. Errors of write pass; others wrap ErrInUse when the same name is being written, ErrNoSpace, or the disk's.
+// Put makes file name of the backup that write writes. The name exists once the backup is whole,
+// proved and durable, and not before; after a crash there may be a file with PartSuffix, which the
+// next attempt takes over. An existing file is replaced or, without replace, kept: ErrExist. Errors
+// of write pass; others wrap ErrInUse when the same name is being written, ErrNoSpace, or the
+// disk's.
 func Put(fsys vfs.FS, name string, replace bool, write func(w io.Writer) error) (h Header, err error) {
 	if err := vacant(fsys, name, replace); err != nil {
 		return h, err

@@ -1,30 +1,35 @@
-// Package chunks keeps the records of chunks: which chunk holds which piece of a file, its configuration (version and
-// replicas), and what must happen to it before it is written again (a seed to store, a cut to make). Deleted chunks become
-// garbage records until their replicas are gone.
+// Package chunks keeps the records of chunks: which chunk holds which piece of a file, its
+// configuration (version and replicas), and what must happen to it before it is written again (a
+// seed to store, a cut to make). Deleted chunks become garbage records until their replicas are
+// gone.
 //
-// Like package namespace it is deterministic: each operation is a function of a Txn, an Env and its arguments, and
-// one that fails may have used its Txn, which the caller then discards. It knows of a file only what is in File; that the file
-// exists, and that the caller may change it, has been checked.
+// Like package namespace it is deterministic: each operation is a function of a Txn, an Env and its
+// arguments, and one that fails may have used its Txn, which the caller then discards. It knows of
+// a file only what is in File; that the file exists, and that the caller may change it, has been
+// checked.
 //
 // # Invariants
 //
-// c/<inode>/<n> names a chunk whose record has that inode and index n; no two name the same. File.Chunks is the greatest n + 1, or 0. A record's
-// version is the Raft index of the command that made its configuration, and only grows. CutVersion is 0 or at most Version.
-// Inline data and chunks exclude one another.
+// c/<inode>/<n> names a chunk whose record has that inode and index n; no two name the same.
+// File.Chunks is the greatest n + 1, or 0. A record's version is the Raft index of the command that
+// made its configuration, and only grows. CutVersion is 0 or at most Version. Inline data and
+// chunks exclude one another.
 //
 // # Born
 //
-// A chunk is born when replicas are known to exist: from then on a primary that has none reports a loss instead of making an empty
-// replica. A length beyond what the master knew can only come from replicas, so learning one makes its chunk born;
-// so does an explicit report (CutDone). A record that has not been born is harmless to mark too late, and fatal to mark too early: a hole
-// would read as a lost chunk. A seed is dropped only together with becoming born.
+// A chunk is born when replicas are known to exist: from then on a primary that has none reports a
+// loss instead of making an empty replica. A length beyond what the master knew can only come from
+// replicas, so learning one makes its chunk born; so does an explicit report (CutDone). A record
+// that has not been born is harmless to mark too late, and fatal to mark too early: a hole would
+// read as a lost chunk. A seed is dropped only together with becoming born.
 //
 // # Holes
 //
-// File.Holes is how many bytes below the length hold nothing, as far as it was told: chunks that do not exist, what a truncation added, what a chunk leaves
-// empty when the file comes to end elsewhere, and what primaries have counted in a chunk (Counted). Record.Holes is the part of it that lies in the
-// chunk's range. What is not known counts as full, so that no data is ever taken for a hole for longer than until the next count. It serves st_blocks and
-// decides nothing.
+// File.Holes is how many bytes below the length hold nothing, as far as it was told: chunks that do
+// not exist, what a truncation added, what a chunk leaves empty when the file comes to end
+// elsewhere, and what primaries have counted in a chunk (Counted). Record.Holes is the part of it
+// that lies in the chunk's range. What is not known counts as full, so that no data is ever taken
+// for a hole for longer than until the next count. It serves st_blocks and decides nothing.
 package chunks
 
 import (
@@ -34,8 +39,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// MaxPerCommand bounds the chunks that one command deletes or changes; a command that would need more does a
-// part, and says so.
+// MaxPerCommand bounds the chunks that one command deletes or changes; a command that would need
+// more does a part, and says so.
 const MaxPerCommand = 2048
 
 // Env is what an operation knows besides the state and its arguments.
@@ -44,7 +49,8 @@ type Env struct {
 	Index dfs.Index // of the command; the version of the configurations it makes
 }
 
-// File is the part of a regular file's inode that says where its bytes are. Inline is shared and never modified in place.
+// File is the part of a regular file's inode that says where its bytes are. Inline is shared and
+// never modified in place.
 type File struct {
 	Inode         dfs.InodeID
 	Length        int64 // committed bytes; a lower bound while TailOpen
@@ -65,8 +71,9 @@ type Record struct {
 	Index    int64 // of the chunk in its file
 	Version  dfs.Version
 	Replicas []dfs.ServerID // primary first; never empty; not modified in place
-	// Joining are those of Replicas that may lack what was acknowledged before they were added: no configuration that
-	// has them is known to have been in step. At least one replica is not among them. Not modified in place.
+	// Joining are those of Replicas that may lack what was acknowledged before they were added: no
+	// configuration that has them is known to have been in step. At least one replica is not among
+	// them. Not modified in place.
 	Joining       []dfs.ServerID
 	Unsettled     bool   // Version is a later one than the first, and its replicas are not known to have been in step
 	Replication   uint32 // wanted
@@ -80,7 +87,8 @@ type Record struct {
 	Counted       Mutation // as of which they were counted
 }
 
-// Mutation names one change of a chunk's bytes. Of two the one with the greater version, then seq, came later.
+// Mutation names one change of a chunk's bytes. Of two the one with the greater version, then seq,
+// came later.
 type Mutation struct {
 	Version dfs.Version
 	Seq     dfs.Seq
@@ -104,8 +112,9 @@ type Totals struct {
 	Garbage   int64
 }
 
-// Txn is the state as this package needs it. The bool of a getter says whether there is such a value; an error means
-// that the state could not be read. Setters cannot fail; what they take is theirs to keep.
+// Txn is the state as this package needs it. The bool of a getter says whether there is such a
+// value; an error means that the state could not be read. Setters cannot fail; what they take is
+// theirs to keep.
 type Txn interface {
 	Chunk(id dfs.ChunkID) (Record, bool, error)
 	SetChunk(id dfs.ChunkID, r Record)
@@ -114,8 +123,8 @@ type Txn interface {
 	FileChunk(inode dfs.InodeID, index int64) (dfs.ChunkID, bool, error)
 	SetFileChunk(inode dfs.InodeID, index int64, id dfs.ChunkID)
 	DeleteFileChunk(inode dfs.InodeID, index int64)
-	// FileChunks calls fn for a file's chunks from an index on, ascending, until it returns false. Changes of
-	// the running command need not be seen.
+	// FileChunks calls fn for a file's chunks from an index on, ascending, until it returns false.
+	// Changes of the running command need not be seen.
 	FileChunks(inode dfs.InodeID, from int64, fn func(index int64, id dfs.ChunkID) bool) error
 	SetGarbage(index dfs.Index, id dfs.ChunkID, g Garbage)
 	Garbage(index dfs.Index, id dfs.ChunkID) (Garbage, bool, error)
@@ -167,7 +176,8 @@ func checkReplicas(replicas []dfs.ServerID) error {
 	return nil
 }
 
-// allocate makes a chunk at an index of a file, which holds nothing but the seed; span bytes of it are below the file's length.
+// allocate makes a chunk at an index of a file, which holds nothing but the seed; span bytes of it
+// are below the file's length.
 func allocate(tx Txn, env Env, f *File, index int64, replicas []dfs.ServerID, seed []byte, span int64) (dfs.ChunkID, Record, error) {
 	t, err := tx.ChunkTotals()
 	if err != nil {
@@ -208,8 +218,9 @@ func discard(tx Txn, env Env, inode dfs.InodeID, index int64, id dfs.ChunkID) (h
 	return r.Holes, nil
 }
 
-// learn marks a chunk born when a length shows that it has replicas: one beyond what was known, that reaches into the
-// chunk. A length that was known shows nothing: a file may have been made longer than its chunks. It reports whether it changed r.
+// learn marks a chunk born when a length shows that it has replicas: one beyond what was known,
+// that reaches into the chunk. A length that was known shows nothing: a file may have been made
+// longer than its chunks. It reports whether it changed r.
 func learn(f *File, r *Record, length int64) bool {
 	return length > f.Length && length > r.Index<<r.ChunkSizeLog2 && bear(r)
 }
@@ -230,12 +241,13 @@ type Added struct {
 	New    bool
 }
 
-// Add makes the chunk at an index of a file, unless there is one. Inline data becomes the seed of chunk 0, which is made along
-// with any other. A new last chunk opens the tail; tailLength is what the proposer has learnt of the file's length from the primary of the
-// last chunk so far (0: nothing), and becomes committed here. replicas, primary first, are used when something is made.
+// Add makes the chunk at an index of a file, unless there is one. Inline data becomes the seed of
+// chunk 0, which is made along with any other. A new last chunk opens the tail; tailLength is what
+// the proposer has learnt of the file's length from the primary of the last chunk so far (0:
+// nothing), and becomes committed here. replicas, primary first, are used when something is made.
 //
-// Errors: ErrInvalid for an index below 0 or impossible replicas; ErrFileTooLarge beyond dfs.MaxFileLength; ErrTooFewReplicas for no
-// replicas.
+// Errors: ErrInvalid for an index below 0 or impossible replicas; ErrFileTooLarge beyond
+// dfs.MaxFileLength; ErrTooFewReplicas for no replicas.
 func Add(tx Txn, env Env, f *File, index int64, replicas []dfs.ServerID, tailLength int64) (Added, error) {
 	if index < 0 {
 		return Added{}, dfserr.Errorf(dfserr.ErrInvalid, "chunk %d of inode %d", index, f.Inode)
@@ -291,8 +303,8 @@ func closeTail(tx Txn, f *File, length int64) error {
 	return nil
 }
 
-// Reconfigure commits a new configuration of a chunk. Errors: ErrNotExist; ErrStaleVersion when the chunk's version is not expect;
-// ErrTooFewReplicas, ErrInvalid for impossible replicas.
+// Reconfigure commits a new configuration of a chunk. Errors: ErrNotExist; ErrStaleVersion when the
+// chunk's version is not expect; ErrTooFewReplicas, ErrInvalid for impossible replicas.
 func Reconfigure(tx Txn, env Env, id dfs.ChunkID, expect dfs.Version, replicas []dfs.ServerID) (Record, error) {
 	r, err := get(tx, id)
 	if err != nil {
@@ -326,8 +338,8 @@ type Done struct {
 	InStep     dfs.Version // had all replicas of the configuration with this version in step
 }
 
-// CutDone records what a primary has done. A cut that is not pending, and an InStep that is not the present version, are
-// ignored. Errors: ErrNotExist.
+// CutDone records what a primary has done. A cut that is not pending, and an InStep that is not the
+// present version, are ignored. Errors: ErrNotExist.
 func CutDone(tx Txn, id dfs.ChunkID, d Done) (Record, error) {
 	r, err := get(tx, id)
 	if err != nil {
@@ -352,7 +364,8 @@ func CutDone(tx Txn, id dfs.ChunkID, d Done) (Record, error) {
 	return r, nil
 }
 
-// Reclaim deletes up to limit chunks of a file that has no name any more, from an index on; those before it are gone. It returns how many, and the index to go on at; -1: none is left.
+// Reclaim deletes up to limit chunks of a file that has no name any more, from an index on; those
+// before it are gone. It returns how many, and the index to go on at; -1: none is left.
 func Reclaim(tx Txn, env Env, inode dfs.InodeID, from int64, limit int) (deleted int, next int64, err error) {
 	refs, more, err := list(tx, inode, from, limit)
 	if err != nil {
@@ -404,8 +417,8 @@ func GarbageDone(tx Txn, index dfs.Index, id dfs.ChunkID) error {
 	return nil
 }
 
-// SetReplication brings the wanted replication of a file's chunk records to the file's. It changes at most MaxPerCommand records and
-// reports whether some are left; calling it again goes on.
+// SetReplication brings the wanted replication of a file's chunk records to the file's. It changes
+// at most MaxPerCommand records and reports whether some are left; calling it again goes on.
 func SetReplication(tx Txn, f *File) (more bool, err error) {
 	var change []fileChunk
 	var inner error

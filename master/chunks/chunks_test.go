@@ -501,7 +501,8 @@ func TestSetReplication(t *testing.T) {
 	}
 }
 
-// TestRandom runs random operations and checks the invariants after each, and that no version ever sinks.
+// TestRandom runs random operations and checks the invariants after each, and that no version ever
+// sinks.
 func TestGrow(t *testing.T) {
 	x := newFixture(t)
 	grow := func(length, tail int64, want bool, wantLength int64) {
@@ -523,7 +524,8 @@ func TestGrow(t *testing.T) {
 	grow(9*chunkSize, 0, true, 9*chunkSize)
 }
 
-// TestHoles lets a file grow, be written here and there, and be cut, and compares its holes with a model of its blocks.
+// TestHoles lets a file grow, be written here and there, and be cut, and compares its holes with a
+// model of its blocks.
 func TestHoles(t *testing.T) {
 	const block = 64 << 10
 	const perChunk = chunkSize / block

@@ -15,7 +15,8 @@ type Count struct {
 	Holes  int64 // bytes below Length that hold nothing
 }
 
-// Counted takes over what primaries have counted in chunks of a file. Counts of other files' chunks, and such as are older than what is known, are ignored.
+// Counted takes over what primaries have counted in chunks of a file. Counts of other files'
+// chunks, and such as are older than what is known, are ignored.
 func Counted(tx Txn, f *File, counts []Count) error {
 	for _, c := range counts {
 		r, ok, err := tx.Chunk(c.Chunk)
@@ -45,8 +46,8 @@ func (f *File) setHoles(r *Record, holes int64) {
 // beyondChunks is how much of a file of some length lies after its last chunk: all of it is a hole.
 func (f *File) beyondChunks(length int64) int64 { return max(0, length-f.Chunks<<f.ChunkSizeLog2) }
 
-// leaveTail counts what becomes a hole when the file, whose length is known exactly, gets a chunk at an index after the last one: the rest of
-// the last chunk, and what is between the two.
+// leaveTail counts what becomes a hole when the file, whose length is known exactly, gets a chunk
+// at an index after the last one: the rest of the last chunk, and what is between the two.
 func leaveTail(tx Txn, f *File, index int64) error {
 	if err := stretchTail(tx, f, f.Length, f.Chunks<<f.ChunkSizeLog2); err != nil {
 		return err
@@ -71,7 +72,8 @@ func stretchTail(tx Txn, f *File, length, to int64) error {
 	return nil
 }
 
-// shrinkTail takes back what leaveTail has counted in the chunk that is the last one again: what lies beyond the file's length, as far as that is known, is no hole.
+// shrinkTail takes back what leaveTail has counted in the chunk that is the last one again: what
+// lies beyond the file's length, as far as that is known, is no hole.
 func shrinkTail(tx Txn, f *File) error {
 	if f.Chunks == 0 {
 		return nil
@@ -86,8 +88,9 @@ func shrinkTail(tx Txn, f *File) error {
 	return nil
 }
 
-// cutHoles counts the holes of a chunk that a file of length current is cut in. Where in the chunk they are is not known: they are taken for the last of it, as after
-// a truncation that made the file longer. Counts from before the cut are not taken any more.
+// cutHoles counts the holes of a chunk that a file of length current is cut in. Where in the chunk
+// they are is not known: they are taken for the last of it, as after a truncation that made the
+// file longer. Counts from before the cut are not taken any more.
 func cutHoles(env Env, f *File, r *Record, length, current int64) {
 	gone := min(current, (r.Index+1)<<r.ChunkSizeLog2) - length
 	f.setHoles(r, min(max(0, r.Holes-gone), length-r.Index<<r.ChunkSizeLog2))

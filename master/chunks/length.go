@@ -5,16 +5,20 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// holeProbe is how many indexes below a cut are probed for the last chunk before all chunks are walked.
+// holeProbe is how many indexes below a cut are probed for the last chunk before all chunks are
+// walked.
 const holeProbe = 16
 
-// Truncate sets a file's length. tailLength is what the proposer has learnt of the length of an open tail (0: nothing).
+// Truncate sets a file's length. tailLength is what the proposer has learnt of the length of an
+// open tail (0: nothing).
 //
-// Growing changes only the length. Shrinking deletes the chunks beyond; the chunk that the new end falls into gets a new version
-// and a pending cut, so that the bytes cut off never come back. Where more than MaxPerCommand chunks must go, the last ones do, the
-// length becomes what is left (at least the wanted one), and more is true: the same call again goes on.
+// Growing changes only the length. Shrinking deletes the chunks beyond; the chunk that the new end
+// falls into gets a new version and a pending cut, so that the bytes cut off never come back. Where
+// more than MaxPerCommand chunks must go, the last ones do, the length becomes what is left (at
+// least the wanted one), and more is true: the same call again goes on.
 //
-// Errors: ErrBusy when the chunk to be cut has a cut pending already, which must be made (CutDone) before.
+// Errors: ErrBusy when the chunk to be cut has a cut pending already, which must be made (CutDone)
+// before.
 func Truncate(tx Txn, env Env, f *File, length, tailLength int64) (more bool, err error) {
 	if f.Chunks == 0 {
 		if int64(len(f.Inline)) > length {
@@ -58,7 +62,8 @@ func Truncate(tx Txn, env Env, f *File, length, tailLength int64) (more bool, er
 	return false, nil
 }
 
-// Grow makes a file at least so long, and reports whether it was shorter. Nothing is cut off, whatever has been written since the proposer learnt tailLength.
+// Grow makes a file at least so long, and reports whether it was shorter. Nothing is cut off,
+// whatever has been written since the proposer learnt tailLength.
 func Grow(tx Txn, f *File, length, tailLength int64) (grown bool, err error) {
 	current := f.exact(tailLength)
 	if length <= current {
@@ -82,8 +87,8 @@ func (f *File) exact(tailLength int64) int64 {
 	return max(f.Length, min(tailLength, f.Chunks<<f.ChunkSizeLog2))
 }
 
-// dropFrom deletes a file's chunks from index keep on, the last ones first when there are too many for one command, and sets f.Chunks to
-// what is left. It reports whether all have gone.
+// dropFrom deletes a file's chunks from index keep on, the last ones first when there are too many
+// for one command, and sets f.Chunks to what is left. It reports whether all have gone.
 func dropFrom(tx Txn, env Env, f *File, keep int64) (bool, error) {
 	from := max(keep, f.Chunks-MaxPerCommand)
 	refs, _, err := list(tx, f.Inode, from, MaxPerCommand)
@@ -127,8 +132,9 @@ func lastBelow(tx Txn, inode dfs.InodeID, bound int64) (int64, error) {
 	return last, err
 }
 
-// DropEmpty deletes a file's last chunk, which nothing has been written to, so that the file may be appended to where it ends: before that chunk. It reports whether it did: not
-// when the chunk is not the last any more, has another version, or is known to be reached by the file.
+// DropEmpty deletes a file's last chunk, which nothing has been written to, so that the file may be
+// appended to where it ends: before that chunk. It reports whether it did: not when the chunk is
+// not the last any more, has another version, or is known to be reached by the file.
 func DropEmpty(tx Txn, env Env, f *File, id dfs.ChunkID, version dfs.Version) (bool, error) {
 	r, err := current(tx, f, id, version)
 	if err != nil || r == nil || r.Index != f.Chunks-1 || f.Length >= r.Index<<r.ChunkSizeLog2 {
@@ -147,8 +153,9 @@ func DropEmpty(tx Txn, env Env, f *File, id dfs.ChunkID, version dfs.Version) (b
 	return true, nil
 }
 
-// Refill makes the first chunk of an empty file, with data as its seed, in place of the only one that it has, to which nothing has been written. That must have a version; 0 means that there is none. Added.New is false, and
-// nothing has changed, when it is not so.
+// Refill makes the first chunk of an empty file, with data as its seed, in place of the only one
+// that it has, to which nothing has been written. That must have a version; 0 means that there is
+// none. Added.New is false, and nothing has changed, when it is not so.
 func Refill(tx Txn, env Env, f *File, id dfs.ChunkID, version dfs.Version, replicas []dfs.ServerID, data []byte) (Added, error) {
 	if err := checkReplicas(replicas); err != nil {
 		return Added{}, err
@@ -166,7 +173,8 @@ func Refill(tx Txn, env Env, f *File, id dfs.ChunkID, version dfs.Version, repli
 	return Add(tx, env, f, 0, replicas, 0)
 }
 
-// toCut returns the chunk that a new, shorter length falls into; ok is false when it falls on a boundary or into a hole.
+// toCut returns the chunk that a new, shorter length falls into; ok is false when it falls on a
+// boundary or into a hole.
 func toCut(tx Txn, f *File, length int64) (id dfs.ChunkID, r Record, ok bool, err error) {
 	if length&(f.ChunkSize()-1) == 0 {
 		return 0, Record{}, false, nil
@@ -183,7 +191,8 @@ func checkCut(tx Txn, f *File, length int64) error {
 	return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is to be cut to %d first", id, r.CutLength)
 }
 
-// cut orders the truncation of the chunk that a new, shorter length falls into. The file was of length current.
+// cut orders the truncation of the chunk that a new, shorter length falls into. The file was of
+// length current.
 func cut(tx Txn, env Env, f *File, length, current int64) error {
 	id, r, ok, err := toCut(tx, f, length)
 	if err != nil || !ok {
@@ -196,9 +205,9 @@ func cut(tx Txn, env Env, f *File, length, current int64) error {
 	return nil
 }
 
-// WriteInline puts data at an offset of a file without chunks, filling a gap with zeros, and returns the offset. With atEnd the
-// offset is the file's length. Errors: ErrInlineMoved when the file has chunks; ErrFileTooLarge beyond dfs.InlineMax; ErrInvalid for an
-// offset below 0.
+// WriteInline puts data at an offset of a file without chunks, filling a gap with zeros, and
+// returns the offset. With atEnd the offset is the file's length. Errors: ErrInlineMoved when the
+// file has chunks; ErrFileTooLarge beyond dfs.InlineMax; ErrInvalid for an offset below 0.
 func WriteInline(f *File, off int64, atEnd bool, data []byte) (int64, error) {
 	if f.Chunks > 0 {
 		return 0, dfserr.Errorf(dfserr.ErrInlineMoved, "inode %d", f.Inode)
@@ -233,8 +242,9 @@ type Commit struct {
 	Closing  bool        // nobody else has the file open for writing: the tail may be settled
 }
 
-// CommitLength raises a file's length. A length that is covered already is accepted whatever the version; otherwise the version must be the
-// chunk's, or the bytes may have been cut off since: ErrStaleVersion. ErrInvalid for a length outside the chunk.
+// CommitLength raises a file's length. A length that is covered already is accepted whatever the
+// version; otherwise the version must be the chunk's, or the bytes may have been cut off since:
+// ErrStaleVersion. ErrInvalid for a length outside the chunk.
 func CommitLength(tx Txn, f *File, c Commit) error {
 	if c.Length < 0 || c.Length > dfs.MaxFileLength {
 		return dfserr.Errorf(dfserr.ErrInvalid, "length %d of inode %d", c.Length, f.Inode)
@@ -280,11 +290,13 @@ func current(tx Txn, f *File, id dfs.ChunkID, version dfs.Version) (*Record, err
 	return &r, nil
 }
 
-// OpenTail marks a file's length as living with its last chunk's primary; a file without chunks has no tail.
+// OpenTail marks a file's length as living with its last chunk's primary; a file without chunks has
+// no tail.
 func OpenTail(f *File) { f.TailOpen = f.Chunks > 0 }
 
-// SettleTail records the length that the last chunk's primary gave and closes the tail, if the chunk is still the last one and has that
-// version; else nothing happens. It reports whether it did. length is the file's, not the chunk's.
+// SettleTail records the length that the last chunk's primary gave and closes the tail, if the
+// chunk is still the last one and has that version; else nothing happens. It reports whether it
+// did. length is the file's, not the chunk's.
 func SettleTail(tx Txn, f *File, length int64, id dfs.ChunkID, version dfs.Version) (bool, error) {
 	if !f.TailOpen {
 		return false, nil

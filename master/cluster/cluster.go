@@ -1,28 +1,32 @@
-// Package cluster is the leading master's knowledge of the chunkservers: who is there, since when, with how
-// much room, and until when each of them may serve reads. It is soft state: a new leader starts from the
-// list of servers that ever registered (in the metadata) and learns the rest from heartbeats. It holds
-// nothing per chunk; memory is proportional to the number of servers.
+// Package cluster is the leading master's knowledge of the chunkservers: who is there, since when,
+// with how much room, and until when each of them may serve reads. It is soft state: a new leader
+// starts from the list of servers that ever registered (in the metadata) and learns the rest from
+// heartbeats. It holds nothing per chunk; memory is proportional to the number of servers.
 //
-// A State has no lock, clock or goroutine: calls must not overlap, and time comes in as an argument. The
-// instants given to it must come from one monotonic clock (time.Now within one process).
+// A State has no lock, clock or goroutine: calls must not overlap, and time comes in as an
+// argument. The instants given to it must come from one monotonic clock (time.Now within one
+// process).
 //
 // # Liveness
 //
-// A server is Live while it has a heartbeat stream and was heard within SilentAfter. When the stream breaks or falls
-// silent it is Unknown: its process may have died, or only the network. When the stream is broken and a dial to
-// its address has been refused, the process is Gone. After DeadAfter without a word, from whatever state, it is Dead, and
-// re-replication replaces what it held. Registering again makes it Live.
+// A server is Live while it has a heartbeat stream and was heard within SilentAfter. When the
+// stream breaks or falls silent it is Unknown: its process may have died, or only the network. When
+// the stream is broken and a dial to its address has been refused, the process is Gone. After
+// DeadAfter without a word, from whatever state, it is Dead, and re-replication replaces what it
+// held. Registering again makes it Live.
 //
 // # Serving leases
 //
 // A replica answers reads only within its server's serving lease. The holder counts the lease from
-// before it sent the heartbeat that is answered; this package counts it from when that heartbeat came, which is later; so with
-// clocks that run at the same rate to within ClockMargin/ServingLease the holder always stops first. The bookkeeping
-// errs on the long side: an unheard-of server is taken to have a lease from the leader before this one, which may have been of another
-// release and given longer ones.
+// before it sent the heartbeat that is answered; this package counts it from when that heartbeat
+// came, which is later; so with clocks that run at the same rate to within ClockMargin/ServingLease
+// the holder always stops first. The bookkeeping errs on the long side: an unheard-of server is
+// taken to have a lease from the leader before this one, which may have been of another release and
+// given longer ones.
 //
-// A refused connection means a dead process only where nobody but the host itself can refuse. A firewall or a proxy between two hosts refuses for a living
-// server, which goes on serving reads; so the lease of a server on another host is waited for (Fence).
+// A refused connection means a dead process only where nobody but the host itself can refuse. A
+// firewall or a proxy between two hosts refuses for a living server, which goes on serving reads;
+// so the lease of a server on another host is waited for (Fence).
 package cluster
 
 import (
@@ -38,7 +42,8 @@ import (
 type Fence uint8
 
 const (
-	// FenceAuto is the default: FenceProcess for servers on the master's host, FenceLease for others.
+	// FenceAuto is the default: FenceProcess for servers on the master's host, FenceLease for
+	// others.
 	FenceAuto Fence = iota
 	// FenceProcess is: when its serving lease has lapsed or its process is seen gone.
 	FenceProcess
@@ -50,7 +55,8 @@ const (
 type Config struct {
 	ServingLease time.Duration // [dfs.ServingLease] how long a heartbeat's reply lets a server answer reads
 	ClockMargin  time.Duration // [ServingLease/20] added to leases here, for clocks that run at different rates
-	// FormerLease is the longest serving lease that a leader before this one may have given. [dfs.LongestServingLease, or ServingLease if that is longer]
+	// FormerLease is the longest serving lease that a leader before this one may have given.
+	// [dfs.LongestServingLease, or ServingLease if that is longer]
 	FormerLease time.Duration
 	// LeaderOverlap is how long a deposed leader may go on answering heartbeats after this one
 	// started: Raft's leader lease timeout, rounded up. [1 s]
@@ -59,8 +65,8 @@ type Config struct {
 	DeadAfter     time.Duration // [60 s] without a word, after which a server is Dead
 	Fence         Fence
 
-	// Safe mode ends when SafeModeShare of the servers that ever registered have registered with this
-	// leader, or SafeModeTimeout after its start, whichever is first. [2/3, 30 s]
+	// Safe mode ends when SafeModeShare of the servers that ever registered have registered with
+	// this leader, or SafeModeTimeout after its start, whichever is first. [2/3, 30 s]
 	SafeModeShare   float64
 	SafeModeTimeout time.Duration
 
@@ -167,11 +173,12 @@ func New(cfg Config, now time.Time) *State {
 	}
 }
 
-// Configure replaces the configuration. A server that is dead stays so until it is heard, and safe mode over.
+// Configure replaces the configuration. A server that is dead stays so until it is heard, and safe
+// mode over.
 func (s *State) Configure(cfg Config) { s.cfg = cfg.withDefaults() }
 
-// Known tells of a chunkserver that registered with some earlier leader, from the metadata. One that is
-// already there is left alone.
+// Known tells of a chunkserver that registered with some earlier leader, from the metadata. One
+// that is already there is left alone.
 func (s *State) Known(id dfs.ServerID, addr, rack string) {
 	if s.servers[id] != nil {
 		return
@@ -181,7 +188,8 @@ func (s *State) Known(id dfs.ServerID, addr, rack string) {
 	s.changes++
 }
 
-// SetDraining notes that a server is being emptied, or not any more: it gets no replicas then. One that is not known is ignored.
+// SetDraining notes that a server is being emptied, or not any more: it gets no replicas then. One
+// that is not known is ignored.
 func (s *State) SetDraining(id dfs.ServerID, draining bool) {
 	if sv := s.servers[id]; sv != nil && sv.draining != draining {
 		sv.draining = draining
@@ -207,9 +215,9 @@ func (s *State) Forget(id dfs.ServerID) {
 	s.changes++
 }
 
-// Register begins a heartbeat stream, replacing the server's earlier one. ErrServerConflict: another
-// process has this id, has a stream, and was heard within the serving lease; ErrInvalid: the id or the address
-// is missing.
+// Register begins a heartbeat stream, replacing the server's earlier one. ErrServerConflict:
+// another process has this id, has a stream, and was heard within the serving lease; ErrInvalid:
+// the id or the address is missing.
 //
 // A server that registers owes a full chunk report (AskReport).
 func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
@@ -245,8 +253,8 @@ func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
 	return sv.stream, nil
 }
 
-// Heartbeat notes a later message of a stream. ErrUnavailable: the stream is no longer the server's; it must be
-// closed without an answer.
+// Heartbeat notes a later message of a stream. ErrUnavailable: the stream is no longer the
+// server's; it must be closed without an answer.
 func (s *State) Heartbeat(stream StreamID, b Beat, now time.Time) error {
 	sv := s.streams[stream]
 	if sv == nil {
@@ -260,9 +268,10 @@ func (s *State) Heartbeat(stream StreamID, b Beat, now time.Time) error {
 	return nil
 }
 
-// Grant returns the serving lease to put into the reply that is about to be sent to the last heartbeat of the stream: call it before
-// sending, and only for a server that may serve reads. Zero, to be sent as zero: the stream is no longer the server's. A second reply to the same heartbeat
-// makes the lease no longer.
+// Grant returns the serving lease to put into the reply that is about to be sent to the last
+// heartbeat of the stream: call it before sending, and only for a server that may serve reads.
+// Zero, to be sent as zero: the stream is no longer the server's. A second reply to the same
+// heartbeat makes the lease no longer.
 func (s *State) Grant(stream StreamID) time.Duration {
 	sv := s.streams[stream]
 	if sv == nil {
@@ -284,19 +293,19 @@ func (s *State) StreamBroken(stream StreamID) {
 	s.changes++
 }
 
-// ProcessGone notes that a dial to the server's address, begun at dialedAt, was refused. It is ignored when
-// the server has a stream, or another incarnation than the caller saw; the caller takes incarnation and address
-// from one Lookup that found no stream, before it dials.
+// ProcessGone notes that a dial to the server's address, begun at dialedAt, was refused. It is
+// ignored when the server has a stream, or another incarnation than the caller saw; the caller
+// takes incarnation and address from one Lookup that found no stream, before it dials.
 func (s *State) ProcessGone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	if sv := s.servers[id]; sv != nil && sv.stream == 0 && sv.incarnation == incarnation {
 		sv.goneAt = dialedAt
 	}
 }
 
-// ReadFenceAt returns the instant from which reads by the server's replicas are surely over, as things are now; an
-// instant not after now means: they are over already. For a server that goes on getting heartbeats answered
-// with a lease (Grant) the instant moves on. A server that was never heard of may have a lease from the
-// leader before this one.
+// ReadFenceAt returns the instant from which reads by the server's replicas are surely over, as
+// things are now; an instant not after now means: they are over already. For a server that goes on
+// getting heartbeats answered with a lease (Grant) the instant moves on. A server that was never
+// heard of may have a lease from the leader before this one.
 func (s *State) ReadFenceAt(id dfs.ServerID, now time.Time) time.Time {
 	inherited := s.startedAt.Add(s.cfg.LeaderOverlap + s.cfg.FormerLease + s.cfg.FormerLease/20)
 	sv := s.servers[id]
@@ -354,9 +363,9 @@ func (s *State) usualTime() time.Duration {
 	return dfs.UsualTime(all)
 }
 
-// AskReport reports whether the next reply on the stream should ask for a full chunk report, and if so
-// counts it as under way. At most MaxReports are under way at once, so that a restarted master is not
-// flooded.
+// AskReport reports whether the next reply on the stream should ask for a full chunk report, and if
+// so counts it as under way. At most MaxReports are under way at once, so that a restarted master
+// is not flooded.
 func (s *State) AskReport(stream StreamID, now time.Time) bool {
 	sv := s.streams[stream]
 	if sv == nil || !sv.reportDue {
@@ -393,7 +402,8 @@ func (s *State) VoidReport(id dfs.ServerID) {
 	}
 }
 
-// ReportFailed notes that a report which was asked for did not come in whole: it is owed again at once.
+// ReportFailed notes that a report which was asked for did not come in whole: it is owed again at
+// once.
 func (s *State) ReportFailed(id dfs.ServerID) {
 	if sv := s.servers[id]; sv != nil {
 		sv.reportDue = true

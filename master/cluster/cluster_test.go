@@ -84,7 +84,8 @@ func TestLiveness(t *testing.T) {
 	}
 }
 
-// TestTickEndsSilentStream: a server that is dead has no stream any more, even if nobody saw it break.
+// TestTickEndsSilentStream: a server that is dead has no stream any more, even if nobody saw it
+// break.
 func TestTickEndsSilentStream(t *testing.T) {
 	s := New(Config{}, epoch())
 	stream := register(t, s, hello(1, 1), epoch())
@@ -114,7 +115,8 @@ func TestConflict(t *testing.T) {
 	if s.Liveness(1, after(2*time.Second)) != Live {
 		t.Error("the end of the replaced stream ended the new one")
 	}
-	// A process that has been silent for a serving lease gives way, and so does one whose stream broke.
+	// A process that has been silent for a serving lease gives way, and so does one whose stream
+	// broke.
 	third := register(t, s, hello(1, 200), after(5*time.Second))
 	if s.Grant(second) != 0 {
 		t.Error("the silent one gets a lease")
@@ -178,7 +180,8 @@ func TestReadFence(t *testing.T) {
 		}
 		check("gone", 1, now.Add(time.Second), want)
 
-		// A new process inherits the wait for the old one's lease: only the data directory says they are two.
+		// A new process inherits the wait for the old one's lease: only the data directory says
+		// they are two.
 		again := register(t, s, hello(1, 101), now.Add(2*time.Second))
 		check("registered again", 1, now.Add(2*time.Second), now.Add(lease))
 		s.Grant(again)
@@ -186,9 +189,10 @@ func TestReadFence(t *testing.T) {
 	}
 }
 
-// TestReadFenceIsSafe plays random histories of two leaders, one server and the network, and checks that no process
-// ever believes in a serving lease at or after the instant that the second leader names as the fence. The first leader may be of another release, with longer leases, and between hosts a firewall may
-// refuse connections for a process that lives.
+// TestReadFenceIsSafe plays random histories of two leaders, one server and the network, and checks
+// that no process ever believes in a serving lease at or after the instant that the second leader
+// names as the fence. The first leader may be of another release, with longer leases, and between
+// hosts a firewall may refuse connections for a process that lives.
 func TestReadFenceIsSafe(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		cfg := Config{}.withDefaults()

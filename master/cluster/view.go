@@ -14,8 +14,8 @@ import (
 type Liveness uint8
 
 const (
-	// Unknown servers have no heartbeat stream, or a silent one, and are not yet dead. It is also the answer about a server
-	// never heard of.
+	// Unknown servers have no heartbeat stream, or a silent one, and are not yet dead. It is also
+	// the answer about a server never heard of.
 	Unknown Liveness = iota
 	// Live servers have a heartbeat stream and were heard of late.
 	Live
@@ -67,7 +67,8 @@ func (s Server) Slow() bool {
 	return len(s.SlowDisks) > 0 && len(s.SlowDisks) == len(s.Disks)-s.FailedDisks
 }
 
-// Ready reports whether the server has told of its disks, which it opens after it has registered for the first time.
+// Ready reports whether the server has told of its disks, which it opens after it has registered
+// for the first time.
 func (s Server) Ready() bool { return len(s.Disks) > 0 }
 
 // Room returns how many bytes the disk has free that has the most.
@@ -162,8 +163,8 @@ type Member struct {
 	Alive bool // has a heartbeat stream
 }
 
-// Members returns all servers in order of id, and the change counter: the list is the same for as long as the
-// counter is.
+// Members returns all servers in order of id, and the change counter: the list is the same for as
+// long as the counter is.
 func (s *State) Members() ([]Member, uint64) {
 	list := make([]Member, 0, len(s.servers))
 	for _, sv := range s.servers {
@@ -193,8 +194,8 @@ func (m SafeMode) String() string {
 	return fmt.Sprintf("on: %d of %d known chunkservers have registered, %d are needed", m.Registered, m.Known, m.Needed)
 }
 
-// SafeMode returns whether the master must refuse mutations because too few chunkservers have come back since it
-// started (see Config). Once over it stays over.
+// SafeMode returns whether the master must refuse mutations because too few chunkservers have come
+// back since it started (see Config). Once over it stays over.
 func (s *State) SafeMode(now time.Time) SafeMode {
 	m := SafeMode{
 		Registered: s.returned,

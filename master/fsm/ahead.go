@@ -9,7 +9,8 @@ import (
 	"dfs/master/namespace"
 )
 
-// ReadAhead has commands to come that delete n names of a directory after one find all that they ask for in memory: the names, which it returns, the inodes that they stand for, and whether those
+// ReadAhead has commands to come that delete n names of a directory after one find all that they
+// ask for in memory: the names, which it returns, the inodes that they stand for, and whether those
 // have locks.
 func (v *View) ReadAhead(dir dfs.InodeID, after []byte, n int) (names [][]byte, err error) {
 	var ids []dfs.InodeID
@@ -37,7 +38,8 @@ func (v *View) ReadAhead(dir dfs.InodeID, after []byte, n int) (names [][]byte, 
 	return names, v.walkAlong(kindLocks, ids) // hardly any file has locks
 }
 
-// Files that were made one after the other have numbers in a row. To walk along them is several times cheaper than to look each up, as long as few others lie between.
+// Files that were made one after the other have numbers in a row. To walk along them is several
+// times cheaper than to look each up, as long as few others lie between.
 const (
 	runGap   = 8
 	runLeast = 8
@@ -79,7 +81,8 @@ func (v *View) readRun(kind byte, ids []dfs.InodeID) error {
 	return nil
 }
 
-// walkAlong reads what there is of a kind from the first of the ids to the last, and keeps what they ask for. Where too much else lies between them it leaves the rest.
+// walkAlong reads what there is of a kind from the first of the ids to the last, and keeps what
+// they ask for. Where too much else lies between them it leaves the rest.
 func (v *View) walkAlong(kind byte, ids []dfs.InodeID) error {
 	next, passed := 0, 0
 	var inner error
@@ -112,7 +115,8 @@ func (v *View) walkAlong(kind byte, ids []dfs.InodeID) error {
 	return cmp.Or(err, inner)
 }
 
-// keepAhead keeps what was read of a key, nil for nothing. The value belongs to the writer from here on.
+// keepAhead keeps what was read of a key, nil for nothing. The value belongs to the writer from
+// here on.
 func (v *View) keepAhead(key, value []byte) error {
 	var decoded any
 	if value != nil {

@@ -12,7 +12,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestReadAhead reads a part of a directory ahead, whose files were made in another order than that of their names, among others, and some of which have locks. Then some change. The removal finds
+// TestReadAhead reads a part of a directory ahead, whose files were made in another order than that
+// of their names, among others, and some of which have locks. Then some change. The removal finds
 // everything as it is: the state's hash would tell, and locks that are left.
 func TestReadAhead(t *testing.T) {
 	const files, part = 400, 250

@@ -13,7 +13,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Encode returns the bytes to propose for a command. Fields of a newer client's request that this software does not know are left out: it does not do what they ask for.
+// Encode returns the bytes to propose for a command. Fields of a newer client's request that this
+// software does not know are left out: it does not do what they ask for.
 func Encode(cmd *dfsv1.Command) ([]byte, error) {
 	b, err := proto.Marshal(cmd)
 	if _, number := commandShape.unknown(b); number != 0 && err == nil {
@@ -67,7 +68,8 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 		err = t.stage()
 	}
 	if errors.Is(err, dfserr.ErrTooBig) {
-		// Commands are bounded so that this does not happen; should one get through, it is refused and nothing else.
+		// Commands are bounded so that this does not happen; should one get through, it is refused
+		// and nothing else.
 		t.discard()
 		t.store.Reset()
 		res = t.refusal(err)
@@ -88,7 +90,8 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 	return res, f.db.Write() // so that its time is known: others wait for all of it
 }
 
-// execute runs a command at most once and leaves its changes, and its cached reply, in t. An error stops the replica.
+// execute runs a command at most once and leaves its changes, and its cached reply, in t. An error
+// stops the replica.
 func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	session, seq := dfs.SessionID(cmd.GetHeader().GetSession()), cmd.GetHeader().GetSeq()
 	if session != 0 {
@@ -134,7 +137,8 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	}
 	keep := true
 	if err != nil {
-		// The state is what it was before: an error that has no place in a reply says that the state itself is wrong.
+		// The state is what it was before: an error that has no place in a reply says that the
+		// state itself is wrong.
 		if dfserr.Sentinel(err) == nil || errors.Is(err, dfserr.ErrCorrupt) || errors.Is(err, dfserr.ErrFormat) {
 			return nil, err
 		}
@@ -158,7 +162,8 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 // MaxCovers is how many inodes a request may cover.
 const MaxCovers = 8
 
-// changed returns what has become of the inodes that a change of names covers, as far as they are left.
+// changed returns what has become of the inodes that a change of names covers, as far as they are
+// left.
 func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 	covers := cmd.GetHeader().GetCovers()
 	switch cmd.GetOp().(type) {
@@ -200,7 +205,8 @@ func (t *txn) remember(cmd *dfsv1.Command, res *dfsv1.Result) error {
 	return nil
 }
 
-// withoutTexts returns a result as it is remembered: what errors say may change with the software, the state may not.
+// withoutTexts returns a result as it is remembered: what errors say may change with the software,
+// the state may not.
 func withoutTexts(res *dfsv1.Result) *dfsv1.Result {
 	if res.GetErrorReason() == "" && len(res.GetRefused()) == 0 {
 		return res
@@ -213,7 +219,8 @@ func withoutTexts(res *dfsv1.Result) *dfsv1.Result {
 	return res
 }
 
-// addTexts gives the errors of a remembered result the texts of their sentinels, where they have none.
+// addTexts gives the errors of a remembered result the texts of their sentinels, where they have
+// none.
 func addTexts(res *dfsv1.Result) {
 	text := func(reason, text string) string {
 		if reason == "" || text != "" {
@@ -435,7 +442,8 @@ func fileOf(id dfs.InodeID, n *namespace.Inode) chunks.File {
 	}
 }
 
-// putFile stores n with what package chunks made of its part, and returns it. The totals follow what the state held before.
+// putFile stores n with what package chunks made of its part, and returns it. The totals follow
+// what the state held before.
 func (o op) putFile(id dfs.InodeID, n namespace.Inode, f chunks.File) (namespace.Inode, error) {
 	old, err := namespace.Get(o.t, id)
 	if err != nil {

@@ -16,7 +16,8 @@ import (
 // MaxClientText bounds what a client says of itself, in bytes.
 const MaxClientText = 1024
 
-// openSession makes a session whose id is the entry's index. A nonce that has made one gives that one again.
+// openSession makes a session whose id is the entry's index. A nonce that has made one gives that
+// one again.
 func (o op) openSession(r *dfsv1.OpenSessionCommand) (*dfsv1.Result, error) {
 	if len(r.GetClient()) > MaxClientText {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "client text of %d bytes, the limit is %d", len(r.GetClient()), MaxClientText)
@@ -41,8 +42,9 @@ func (o op) openSession(r *dfsv1.OpenSessionCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{Session: uint64(id), Created: true}, nil
 }
 
-// endSession deletes a session with its locks and its replies; one that is not there is success. When there are too many locks for one command
-// it takes a part away, and from then on the session's own commands are refused.
+// endSession deletes a session with its locks and its replies; one that is not there is success.
+// When there are too many locks for one command it takes a part away, and from then on the
+// session's own commands are refused.
 func (o op) endSession(r *dfsv1.EndSessionCommand) (*dfsv1.Result, error) {
 	id := dfs.SessionID(r.GetSession())
 	s, err := o.t.Session(id)
@@ -101,8 +103,8 @@ func (o op) server(r *dfsv1.ServerCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{Created: known == nil}, nil
 }
 
-// master notes a master. One that was removed never comes back: what others know of its log is not true
-// of another one with its id.
+// master notes a master. One that was removed never comes back: what others know of its log is not
+// true of another one with its id.
 func (o op) master(r *dfsv1.MasterCommand) (*dfsv1.Result, error) {
 	if r.GetMaster() == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "master 0")

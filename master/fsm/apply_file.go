@@ -8,7 +8,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The commands about a file's bytes name it by its inode: whoever sends them has it open, and permission was checked at open.
+// The commands about a file's bytes name it by its inode: whoever sends them has it open, and
+// permission was checked at open.
 
 func (o op) writeInline(r *dfsv1.WriteInlineRequest) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
@@ -34,7 +35,8 @@ func (o op) writeInline(r *dfsv1.WriteInlineRequest) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// content gives a small file its first bytes, of which the client has left a copy, unless they have come in another way.
+// content gives a small file its first bytes, of which the client has left a copy, unless they have
+// come in another way.
 func (o op) content(r *dfsv1.ContentCommand) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
 	n, err := namespace.GetFile(o.t, id)
@@ -206,7 +208,8 @@ func (o op) settleTail(r *dfsv1.SettleTailCommand) (*dfsv1.Result, error) {
 	return attrs(id, &n), nil
 }
 
-// dropEmpty is a truncation to readers who know the chunk: another may come in its place and be written to.
+// dropEmpty is a truncation to readers who know the chunk: another may come in its place and be
+// written to.
 func (o op) dropEmpty(r *dfsv1.DropEmptyCommand) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
 	n, err := namespace.GetFile(o.t, id)

@@ -8,7 +8,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// lock sets a lock that is free, or takes locks away. The index of the command is the lock's fencing token.
+// lock sets a lock that is free, or takes locks away. The index of the command is the lock's
+// fencing token.
 func (o op) lock(c *dfsv1.LockCommand) (*dfsv1.Result, error) {
 	r := c.GetRequest()
 	inode := dfs.InodeID(r.GetInode())

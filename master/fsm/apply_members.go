@@ -62,7 +62,8 @@ func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// join makes who has a token a member. Errors wrap ErrNoAccess and say what is wrong with the token.
+// join makes who has a token a member. Errors wrap ErrNoAccess and say what is wrong with the
+// token.
 func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	refuse := func(format string, args ...any) (*dfsv1.Result, error) {
 		another := "dfs admin token " + r.GetRole()
@@ -115,8 +116,10 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{Admission: next.GetAdmission(), Name: name, Users: next.GetUsers(), Created: true}, nil
 }
 
-// expel makes a member's certificates worthless. A master that was restored from a backup may not know somebody who has joined since, or may know a lower number than was
-// given out: so everybody can be expelled, and the numbers go on from the time, which is above all of them. ErrInvalid for the last administrator.
+// expel makes a member's certificates worthless. A master that was restored from a backup may not
+// know somebody who has joined since, or may know a lower number than was given out: so everybody
+// can be expelled, and the numbers go on from the time, which is above all of them. ErrInvalid for
+// the last administrator.
 func (o op) expel(r *dfsv1.ExpelCommand) (*dfsv1.Result, error) {
 	if r.GetRole() == "" || r.GetName() == "" || len(r.GetRole())+len(r.GetName()) > MaxClientText {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "expel %.100q %.100q", r.GetRole(), r.GetName())
@@ -189,7 +192,8 @@ func (o op) otherAdmin(name string) error {
 	return err
 }
 
-// Admits reports whether JoinCommand would make the holder of a key a member by a token, or has done so.
+// Admits reports whether JoinCommand would make the holder of a key a member by a token, or has
+// done so.
 func (v *View) Admits(secretHash, keyHash []byte, role string, now time.Time) (bool, error) {
 	value, err := v.load(append(bytes.Clone(keyTokens), secretHash...))
 	token, _ := value.(*dfsv1.TokenRecord)
@@ -230,12 +234,14 @@ func (r *reader) member(key []byte) (*dfsv1.MemberRecord, error) {
 	return v.(*dfsv1.MemberRecord), nil
 }
 
-// Member returns who has a certificate of a role under a name, nil when nobody ever had. It is shared.
+// Member returns who has a certificate of a role under a name, nil when nobody ever had. It is
+// shared.
 func (r *reader) Member(role, name string) (*dfsv1.MemberRecord, error) {
 	return r.member(appendMemberKey(nil, role, name))
 }
 
-// Members calls fn with all members, by role and name, until it returns false. The records are shared.
+// Members calls fn with all members, by role and name, until it returns false. The records are
+// shared.
 func (v *View) Members(fn func(role, name string, m *dfsv1.MemberRecord) bool) error {
 	return v.scan(keyMembers, nil, func(suffix []byte, value any) bool {
 		role, name, _ := strings.Cut(string(suffix), "/")

@@ -11,16 +11,19 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Changes of names that a session has made by itself (docs/adr/0027-names-behind.md). Who may do so in a directory is in the directory's inode: commands of others that look at it are
-// refused (reader.noteHeld) until the right has been taken out of it.
+// Changes of names that a session has made by itself (docs/adr/0027-names-behind.md). Who may do so
+// in a directory is in the directory's inode: commands of others that look at it are refused
+// (reader.noteHeld) until the right has been taken out of it.
 
 // MaxNameChanges bounds a ChangeNamesRequest: each may rewrite an inode with its inline data.
 const MaxNameChanges = 256
 
-// keptSpans is how many spans of inode numbers a session may use: it asks for a new one while it still uses the last.
+// keptSpans is how many spans of inode numbers a session may use: it asks for a new one while it
+// still uses the last.
 const keptSpans = 2
 
-// grantNames gives the session of the command the right to change names in a directory behind, if it asks for that.
+// grantNames gives the session of the command the right to change names in a directory behind, if
+// it asks for that.
 func (o op) grantNames(id dfs.InodeID, res *dfsv1.Result) error {
 	h := o.cmd.GetHeader()
 	if !h.GetNames() {
@@ -187,7 +190,8 @@ func (o op) tailOf(c *dfsv1.CommitLengthRequest, res *dfsv1.Result) error {
 	return err
 }
 
-// mayRemove returns ErrBehindLost unless the session has the right on the directory that it removes: without it others may have been told that the directory is there.
+// mayRemove returns ErrBehindLost unless the session has the right on the directory that it
+// removes: without it others may have been told that the directory is there.
 func (o op) mayRemove(r *dfsv1.ChangeNamesRequest, q *dfsv1.RemoveRequest) error {
 	if !o.t.rules.both {
 		return nil
@@ -208,8 +212,10 @@ func (o op) checkFile(dir *dfsv1.Ref, name []byte) error {
 	return err
 }
 
-// createBehind makes a directory, or a regular file with a first chunk if there is a place for that, under a number that the session has reserved. In the new directory the session may change names behind, too: the right has
-// the number of that on its parent, which the session knows before the command is there.
+// createBehind makes a directory, or a regular file with a first chunk if there is a place for
+// that, under a number that the session has reserved. In the new directory the session may change
+// names behind, too: the right has the number of that on its parent, which the session knows before
+// the command is there.
 func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, q *dfsv1.CreateRequest, res *dfsv1.Result) error {
 	id := dfs.InodeID(change.GetInode())
 	if err := o.mayChange(r, q.GetParent()); err != nil {

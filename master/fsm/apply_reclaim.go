@@ -9,12 +9,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What has no name any more is deleted in steps, each a command that the leader bounds by the time that the last one took: others wait for no longer than that.
+// What has no name any more is deleted in steps, each a command that the leader bounds by the time
+// that the last one took: others wait for no longer than that.
 //
-// A step goes on where the last one ended, which stands in the orphan's record: what has been deleted leaves marks in the store, and to pass those of a whole directory at each
-// step would make the removal of a large one quadratic. Files that nobody can have open go with their names. All others become orphans first.
+// A step goes on where the last one ended, which stands in the orphan's record: what has been
+// deleted leaves marks in the store, and to pass those of a whole directory at each step would make
+// the removal of a large one quadratic. Files that nobody can have open go with their names. All
+// others become orphans first.
 
-// reclaim works through orphans until the limit is reached; those that are not orphans (any more) are skipped.
+// reclaim works through orphans until the limit is reached; those that are not orphans (any more)
+// are skipped.
 func (o op) reclaim(r *dfsv1.ReclaimCommand) (*dfsv1.Result, error) {
 	if len(r.GetInodes()) > maxItems {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "reclaim %d inodes, the limit is %d", len(r.GetInodes()), maxItems)
@@ -115,7 +119,8 @@ func (s *reclaimStep) take(id dfs.InodeID, orphan namespace.Orphan) (bool, error
 	return err == nil, err
 }
 
-// drop deletes what has just lost its last name, if nobody has it open and that is a small thing. What nobody has open and is large follows in this command, if there is room.
+// drop deletes what has just lost its last name, if nobody has it open and that is a small thing.
+// What nobody has open and is large follows in this command, if there is room.
 func (s *reclaimStep) drop(id dfs.InodeID, n *namespace.Inode) (bool, error) {
 	if _, ok := s.below[id]; !ok {
 		return false, nil
@@ -130,7 +135,8 @@ func (s *reclaimStep) drop(id dfs.InodeID, n *namespace.Inode) (bool, error) {
 	return true, namespace.Delete(s.t, id, n)
 }
 
-// reclaimFromStart is reclaim at level 0: it begins with the first name and chunk of each orphan, and whatever has no name becomes an orphan.
+// reclaimFromStart is reclaim at level 0: it begins with the first name and chunk of each orphan,
+// and whatever has no name becomes an orphan.
 func (o op) reclaimFromStart(r *dfsv1.ReclaimCommand) (*dfsv1.Result, error) {
 	left := int(min(r.GetLimit(), chunks.MaxPerCommand))
 	if left == 0 {
@@ -158,8 +164,9 @@ func (o op) reclaimFromStart(r *dfsv1.ReclaimCommand) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// reclaimOne deletes an orphan, or a part of what it holds: up to limit values, and about as many bytes as the command has left. It returns how many values it has
-// handled, and whether the orphan is gone.
+// reclaimOne deletes an orphan, or a part of what it holds: up to limit values, and about as many
+// bytes as the command has left. It returns how many values it has handled, and whether the orphan
+// is gone.
 func (o op) reclaimOne(id dfs.InodeID, limit int) (int, bool, error) {
 	n, err := namespace.Get(o.t, id)
 	if err != nil {

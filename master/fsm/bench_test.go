@@ -31,7 +31,8 @@ func filled(b *testing.B, n int) *machine {
 	return m
 }
 
-// reportCPU adds the processor time of the whole process, per operation: unlike the clock's, it does not depend on what else the machine does.
+// reportCPU adds the processor time of the whole process, per operation: unlike the clock's, it
+// does not depend on what else the machine does.
 func reportCPU(b *testing.B, fn func()) {
 	used := func() int64 {
 		var r syscall.Rusage
@@ -45,7 +46,8 @@ func reportCPU(b *testing.B, fn func()) {
 	b.ReportMetric(float64(used()-before)/float64(b.N), "cpu-ns/op")
 }
 
-// BenchmarkReadDir reads a directory of 10,000 entries with their attributes, in pages of 4096. Cold reads go to kv only.
+// BenchmarkReadDir reads a directory of 10,000 entries with their attributes, in pages of 4096.
+// Cold reads go to kv only.
 func BenchmarkReadDir(b *testing.B) {
 	m := filled(b, 10_000)
 	read := func(b *testing.B) {
@@ -120,7 +122,8 @@ func applyAll(b *testing.B, m *machine, batch []*raft.Log) {
 	}
 }
 
-// BenchmarkCreate creates files through ApplyBatch, 256 entries per batch, in a session; the time is per command.
+// BenchmarkCreate creates files through ApplyBatch, 256 entries per batch, in a session; the time
+// is per command.
 func BenchmarkCreate(b *testing.B) {
 	m := newMachine(b)
 	dir := m.mkdir("/", "d")
@@ -145,7 +148,8 @@ func BenchmarkCreate(b *testing.B) {
 	})
 }
 
-// BenchmarkRename renames files in a directory of their own each, 64 entries per batch, in a session; the time is per command.
+// BenchmarkRename renames files in a directory of their own each, 64 entries per batch, in a
+// session; the time is per command.
 func BenchmarkRename(b *testing.B) {
 	m := newMachine(b)
 	session := m.must(&dfsv1.Command{Op: &dfsv1.Command_OpenSession{OpenSession: &dfsv1.OpenSessionCommand{Nonce: 1}}}).GetSession()

@@ -15,8 +15,9 @@ import (
 
 func root() *dfsv1.MutationHeader { return &dfsv1.MutationHeader{Caller: &dfsv1.Caller{}} }
 
-// TestReclaimOfManyInlineFiles removes trees whose files fill their inodes, as 64 clients that wrote small files leave them: every command must fit into a
-// transaction, and all of it must be gone in the end.
+// TestReclaimOfManyInlineFiles removes trees whose files fill their inodes, as 64 clients that
+// wrote small files leave them: every command must fit into a transaction, and all of it must be
+// gone in the end.
 func TestReclaimOfManyInlineFiles(t *testing.T) {
 	m := newMachine(t)
 	const dirs, files = 16, 150
@@ -67,8 +68,8 @@ func TestReclaimOfManyInlineFiles(t *testing.T) {
 	t.Logf("%d commands for %d files", commands, dirs*files)
 }
 
-// TestTooBigACommandIsRefused has a command whose changes this DB's transactions cannot hold, which a DB of the usual size could: it is refused, its refusal is
-// remembered, and the replica goes on.
+// TestTooBigACommandIsRefused has a command whose changes this DB's transactions cannot hold, which
+// a DB of the usual size could: it is refused, its refusal is remembered, and the replica goes on.
 func TestTooBigACommandIsRefused(t *testing.T) {
 	m := newMachine(t)
 	if err := m.db.Close(); err != nil {

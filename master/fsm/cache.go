@@ -11,19 +11,25 @@ import (
 	"dfs/master/namespace"
 )
 
-// cache holds decoded values by key, so that hot reads cost no Badger look-up and no decoding. Its size is bounded in bytes, as
-// estimated by sizeOf; the least recently used go first. Values are shared and never modified.
+// cache holds decoded values by key, so that hot reads cost no Badger look-up and no decoding. Its
+// size is bounded in bytes, as estimated by sizeOf; the least recently used go first. Values are
+// shared and never modified.
 //
 // # Consistency
 //
-// A view as of index V must see exactly the state as of V. Each entry carries since: it is the value from index since on, up to now. Rules:
+// A view as of index V must see exactly the state as of V. Each entry carries since: it is the
+// value from index since on, up to now. Rules:
 //
-//  1. The writer puts every change of a cached kind, deletions too, with since = its index, before the index becomes visible in kv.
-//  2. get at V returns an entry only when since <= V. Since the newest change is in the cache or evicted, an entry that is present is the newest
-//     value; so it is the value as of any V >= since.
-//  3. fill adds what a reader found in kv as of V, but only when the key is absent and V >= the shard's floor, which is the
-//     highest since of any change evicted from the shard. Had the key changed after V, and that change been put, then it would be present,
-//     or evicted with floor > V. If it is put later, it replaces the filled value; views that could miss it are below its index, and those do not see it.
+//  1. The writer puts every change of a cached kind, deletions too, with since = its index, before
+//     the index becomes visible in kv.
+//  2. get at V returns an entry only when since <= V. Since the newest change is in the cache or
+//     evicted, an entry that is present is the newest value; so it is the value as of any V >=
+//     since.
+//  3. fill adds what a reader found in kv as of V, but only when the key is absent and V >= the
+//     shard's floor, which is the highest since of any change evicted from the shard. Had the key
+//     changed after V, and that change been put, then it would be present, or evicted with floor >
+//     V. If it is put later, it replaces the filled value; views that could miss it are below its
+//     index, and those do not see it.
 //
 // The cache belongs to one generation of the state: installing a snapshot replaces it.
 type cache struct {
@@ -43,7 +49,8 @@ type shard struct {
 	floor dfs.Index // guarded by mu
 }
 
-// idKey is a key that is one id, as those of inodes are. A map of them is much faster than one of strings, whose bytes lie elsewhere.
+// idKey is a key that is one id, as those of inodes are. A map of them is much faster than one of
+// strings, whose bytes lie elsewhere.
 type idKey struct {
 	id   uint64
 	kind byte
@@ -183,7 +190,8 @@ func (e *entry) linkAfter(at *entry) {
 	at.next.prev, at.next = e, e
 }
 
-// entryOverhead is what an entry costs besides its key and value: itself, its share of the map, and allocation headers.
+// entryOverhead is what an entry costs besides its key and value: itself, its share of the map, and
+// allocation headers.
 const entryOverhead = 176
 
 // sizeOf estimates what an entry takes in memory.

@@ -59,7 +59,8 @@ func encode(v any) ([]byte, error) {
 	return b, nil
 }
 
-// decode reads the stored value of a key. The result shares nothing with value. Errors wrap ErrCorrupt.
+// decode reads the stored value of a key. The result shares nothing with value. Errors wrap
+// ErrCorrupt.
 func decode(key, value []byte) (any, error) {
 	bad := func(err error) (any, error) {
 		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q: %v", key, err)
@@ -283,10 +284,12 @@ func serverIDs(numbers []uint64) []dfs.ServerID {
 	return out
 }
 
-// nobody is who a request without a caller runs as: a request that does not say for whom it asks must not be root's.
+// nobody is who a request without a caller runs as: a request that does not say for whom it asks
+// must not be root's.
 const nobody = 65534
 
-// CallerOf reads the caller of a request. A request without one runs as nobody (uid and gid 65534), not as root.
+// CallerOf reads the caller of a request. A request without one runs as nobody (uid and gid 65534),
+// not as root.
 func CallerOf(c *dfsv1.Caller) namespace.Caller {
 	if c == nil {
 		return namespace.Caller{UID: nobody, GID: nobody}
@@ -311,7 +314,8 @@ func RefOf(r *dfsv1.Ref) namespace.Ref {
 	return namespace.Ref{Inode: dfs.InodeID(r.GetInode()), Path: r.GetPath(), NoFollow: r.GetNoFollow()}
 }
 
-// AttrOf returns what stat(2) reports of an inode as the state has it: the length of a file with TailOpen is a lower bound.
+// AttrOf returns what stat(2) reports of an inode as the state has it: the length of a file with
+// TailOpen is a lower bound.
 func AttrOf(id dfs.InodeID, n *namespace.Inode) *dfsv1.Attr {
 	a := &dfsv1.Attr{}
 	setAttr(a, id, n)

@@ -12,7 +12,8 @@ const (
 	defaultPage  = 1000 // entries
 	maxPage      = 4096
 	maxPageBytes = 3 * dfs.MiB
-	// entryBytes is more than an entry takes besides its name and the target of a link, which are what can be long.
+	// entryBytes is more than an entry takes besides its name and the target of a link, which are
+	// what can be long.
 	entryBytes = 160
 )
 
@@ -44,7 +45,8 @@ func newDirPage(dir *dfsv1.Attr, size int) *dirPage {
 	return &dirPage{Page: Page{Dir: dir, Entries: e, End: true}, size: size}
 }
 
-// add appends an entry, of which n is the inode; nil: only its type is to be told. It returns false, and appends nothing, when the page is full.
+// add appends an entry, of which n is the inode; nil: only its type is to be told. It returns
+// false, and appends nothing, when the page is full.
 func (p *dirPage) add(name []byte, d namespace.Dentry, n *namespace.Inode) bool {
 	bytes := entryBytes + len(name)
 	if n != nil {
@@ -133,8 +135,9 @@ func cutColumns[T any](n int, lists ...*[]T) {
 	}
 }
 
-// ReadDir returns the entries of a directory with names above after (empty: from the first), at most limit of them (0: 1000; at most 4096). The attributes
-// are complete, unless namesOnly or the caller may not search the directory: then they are the inode and the type. Errors: of Resolve;
+// ReadDir returns the entries of a directory with names above after (empty: from the first), at
+// most limit of them (0: 1000; at most 4096). The attributes are complete, unless namesOnly or the
+// caller may not search the directory: then they are the inode and the type. Errors: of Resolve;
 // ErrNotDir; ErrPermission.
 func (v *View) ReadDir(c *dfsv1.Caller, ref *dfsv1.Ref, after []byte, limit int, namesOnly bool) (Page, error) {
 	caller := CallerOf(c)

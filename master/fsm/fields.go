@@ -59,8 +59,9 @@ func wireOf(k protoreflect.Kind) protowire.Type {
 	return protowire.VarintType
 }
 
-// unknown finds a field in an encoded message, at any depth, that package protobuf would carry along without a look at it. It returns its message and number; 0: there is none.
-// Of what does not decode it finds none either.
+// unknown finds a field in an encoded message, at any depth, that package protobuf would carry
+// along without a look at it. It returns its message and number; 0: there is none. Of what does not
+// decode it finds none either.
 func (s *shape) unknown(b []byte) (protoreflect.FullName, protowire.Number) {
 	for len(b) > 0 {
 		number, wire, n := protowire.ConsumeTag(b)

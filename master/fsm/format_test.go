@@ -21,7 +21,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write testdata/format.txt anew")
 
-// TestFormat compares keys and values of every kind with the bytes on record, and reads them back: what is on disk must stay readable.
+// TestFormat compares keys and values of every kind with the bytes on record, and reads them back:
+// what is on disk must stay readable.
 func TestFormatOnDisk(t *testing.T) {
 	servers := []dfs.ServerID{1 << 63, 5}
 	values := []struct {

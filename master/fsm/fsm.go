@@ -1,32 +1,38 @@
-// Package fsm is the master's replicated state machine: it applies dfsv1.Command entries of the Raft log, in order, to master/kv, and gives
-// views of the result to the handlers.
+// Package fsm is the master's replicated state machine: it applies dfsv1.Command entries of the
+// Raft log, in order, to master/kv, and gives views of the result to the handlers.
 //
-// Apply is a pure function of (state, index, command): the packages namespace, chunks and locks do the work, this one decodes, keeps sessions and the
-// reply cache, stores, and encodes. Replicas that have applied the same entries have the same kv state hash.
+// Apply is a pure function of (state, index, command): the packages namespace, chunks and locks do
+// the work, this one decodes, keeps sessions and the reply cache, stores, and encodes. Replicas
+// that have applied the same entries have the same kv state hash.
 //
 // # One entry, one kv.Txn
 //
-// Each entry is one kv.Txn with the entry's index; kv writes those of a batch together. A command's changes are collected decoded, and stored only when it succeeds; a failed
-// command leaves nothing but its cached reply. Its error is a result (Result.error_reason), not a failure. Failures are: an
-// entry that does not decode, a command that is not known, a state that cannot be read or contradicts itself, a write that fails. They stop the
-// replica: OnFail is called once, and every later entry is answered with the same error, an error value instead of a *dfsv1.Result.
+// Each entry is one kv.Txn with the entry's index; kv writes those of a batch together. A command's
+// changes are collected decoded, and stored only when it succeeds; a failed command leaves nothing
+// but its cached reply. Its error is a result (Result.error_reason), not a failure. Failures are:
+// an entry that does not decode, a command that is not known, a state that cannot be read or
+// contradicts itself, a write that fails. They stop the replica: OnFail is called once, and every
+// later entry is answered with the same error, an error value instead of a *dfsv1.Result.
 //
 // # Repeated requests
 //
-// A command with a session in its header is executed once: r/<session>/<seq mod ReplyWindow> keeps the Result of the latest
-// request in that slot. The same seq again gets that Result; an older one ErrDuplicate. Not kept are results that invite a
-// retry under the same seq: errors whose class is not GiveUp, and results with more set, after which the same command is proposed
-// again to go on (Create and Truncate that delete many chunks, SetAttr with a replication that changes many). Without a session nothing is remembered.
+// A command with a session in its header is executed once: r/<session>/<seq mod ReplyWindow> keeps
+// the Result of the latest request in that slot. The same seq again gets that Result; an older one
+// ErrDuplicate. Not kept are results that invite a retry under the same seq: errors whose class is
+// not GiveUp, and results with more set, after which the same command is proposed again to go on
+// (Create and Truncate that delete many chunks, SetAttr with a replication that changes many).
+// Without a session nothing is remembered.
 //
 // # Views
 //
-// View is the state as of the latest applied index. Hot values are served from a cache of decoded values, bounded in bytes; see cache
-// for why a view cannot see a value of another index.
+// View is the state as of the latest applied index. Hot values are served from a cache of decoded
+// values, bounded in bytes; see cache for why a view cannot see a value of another index.
 //
 // # Concurrency
 //
-// ApplyBatch, Apply, Snapshot and Restore belong to Raft's FSM goroutine. Everything else is safe for concurrent use, except that one View belongs to
-// one goroutine. The package starts no goroutines.
+// ApplyBatch, Apply, Snapshot and Restore belong to Raft's FSM goroutine. Everything else is safe
+// for concurrent use, except that one View belongs to one goroutine. The package starts no
+// goroutines.
 package fsm
 
 import (
@@ -46,9 +52,11 @@ import (
 
 // Config configures a state machine. The zero value is usable.
 type Config struct {
-	// CacheBytes bounds the cache of decoded values, by an estimate of the memory it takes. 0 means 64 MiB.
+	// CacheBytes bounds the cache of decoded values, by an estimate of the memory it takes. 0 means
+	// 64 MiB.
 	CacheBytes int64
-	// OnFail is called once, from Raft's goroutine, when the replica must stop. It must not block. nil means nobody is told.
+	// OnFail is called once, from Raft's goroutine, when the replica must stop. It must not block.
+	// nil means nobody is told.
 	OnFail func(error)
 	// Logger receives the failure. nil discards it.
 	Logger hclog.Logger
@@ -74,7 +82,8 @@ type FSM struct {
 
 var _ raft.BatchingFSM = (*FSM)(nil)
 
-// New returns a state machine over an open DB, which it does not close. Entries at or below db.Applied are skipped.
+// New returns a state machine over an open DB, which it does not close. Entries at or below
+// db.Applied are skipped.
 func New(db *kv.DB, cfg Config) *FSM {
 	if cfg.CacheBytes <= 0 {
 		cfg.CacheBytes = defaultCacheBytes
@@ -96,7 +105,8 @@ type Change struct {
 	Header  *dfsv1.MutationHeader // nil: not a client's
 	Touched []dfs.InodeID         // whose attributes, entries, extended attributes or inline bytes have changed; may repeat
 	Read    []dfs.InodeID         // that it looked at, or in; may repeat
-	// Accesses are access times that the command has raised. Their inodes are not among Touched: nothing else about them has changed.
+	// Accesses are access times that the command has raised. Their inodes are not among Touched:
+	// nothing else about them has changed.
 	Accesses []*dfsv1.Access
 	By       dfs.SessionID // which knows of Accesses; 0: none
 	Cut      dfs.InodeID   // whose bytes it has cut off, which chunkservers may still serve; 0: none
@@ -105,8 +115,8 @@ type Change struct {
 	Own      bool          // the session of Header knows of all the changes already
 }
 
-// Watch has fn called for each command, from Raft's goroutine, after its outcome is known and before any view can see it. fn must not block and
-// must not keep the slices. nil ends that.
+// Watch has fn called for each command, from Raft's goroutine, after its outcome is known and
+// before any view can see it. fn must not block and must not keep the slices. nil ends that.
 func (f *FSM) Watch(fn func(Change)) {
 	if fn == nil {
 		f.watch.Store(nil)
@@ -130,12 +140,14 @@ func (f *FSM) tell(t *txn, cmd *dfsv1.Command) {
 	}
 }
 
-// tailOf returns the file whose tail a command opens or settles, or on the way to that fences, or of which it ends the right to write behind.
+// tailOf returns the file whose tail a command opens or settles, or on the way to that fences, or
+// of which it ends the right to write behind.
 func tailOf(cmd *dfsv1.Command) dfs.InodeID {
 	return dfs.InodeID(max(cmd.GetOpenTail().GetInode(), cmd.GetFenceFile().GetInode(), cmd.GetSettleTail().GetInode(), cmd.GetEndBehind().GetInode()))
 }
 
-// Applied returns the index of the newest command that views see. Raft's own entries do not count: it may stay below Raft's applied index.
+// Applied returns the index of the newest command that views see. Raft's own entries do not count:
+// it may stay below Raft's applied index.
 func (f *FSM) Applied() dfs.Index { return f.db.Applied() }
 
 // Err returns the error that stopped the replica, or nil.
@@ -159,8 +171,9 @@ func (f *FSM) fail(err error) error {
 // Apply applies one entry; see ApplyBatch.
 func (f *FSM) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch applies entries in order and returns when all of them are visible. For each it returns a *dfsv1.Result, an error when the replica has
-// stopped, or nil for an entry that is not a command or was applied before a restart.
+// ApplyBatch applies entries in order and returns when all of them are visible. For each it returns
+// a *dfsv1.Result, an error when the replica has stopped, or nil for an entry that is not a command
+// or was applied before a restart.
 func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	for rest, at := logs, 0; len(rest) > 0; rest = logs[at:] {
@@ -238,8 +251,9 @@ func cancel(sink raft.SnapshotSink, err error) error {
 // Release gives up the pin.
 func (s *snapshot) Release() { s.db.Unpin(s.index) }
 
-// Restore replaces the state by a snapshot's, atomically; views opened before keep the old one. After an error the old state is still there, unless the new one
-// is of a level that this software does not know.
+// Restore replaces the state by a snapshot's, atomically; views opened before keep the old one.
+// After an error the old state is still there, unless the new one is of a level that this software
+// does not know.
 func (f *FSM) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	f.cache.Store(nil)

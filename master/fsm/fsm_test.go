@@ -126,7 +126,8 @@ func TestRepeatedRequests(t *testing.T) {
 	m.restart()
 	same()
 
-	// The slot is shared by requests ReplyWindow apart: the later one wins, the earlier one is gone for good.
+	// The slot is shared by requests ReplyWindow apart: the later one wins, the earlier one is gone
+	// for good.
 	m.must(inSession(createCmd("/", "g", 0o644), s, 1+dfs.ReplyWindow))
 	wantResult(t, m.apply(inSession(createCmd("/", "f", 0o644), s, 1)), dfserr.ErrDuplicate)
 	wantResult(t, m.apply(inSession(createCmd("/", "g", 0o644), s, 0)), dfserr.ErrInvalid)
@@ -135,7 +136,8 @@ func TestRepeatedRequests(t *testing.T) {
 	wantResult(t, m.apply(inSession(createCmd("/", "g", 0o644), m.openSession(2), 1)), dfserr.ErrExist)
 }
 
-// TestRetryableErrorsAreNotRemembered: a request that was refused for now must succeed under the same seq later.
+// TestRetryableErrorsAreNotRemembered: a request that was refused for now must succeed under the
+// same seq later.
 func TestRetryableErrorsAreNotRemembered(t *testing.T) {
 	m := newMachine(t)
 	s := m.openSession(1)
@@ -155,7 +157,8 @@ func TestRetryableErrorsAreNotRemembered(t *testing.T) {
 	}
 }
 
-// TestFailureLeavesTheStateAlone runs commands that fail, each outside a session, so that not even a reply is kept.
+// TestFailureLeavesTheStateAlone runs commands that fail, each outside a session, so that not even
+// a reply is kept.
 func TestFailureLeavesTheStateAlone(t *testing.T) {
 	m := newMachine(t)
 	m.mkdir("/", "d")
@@ -305,7 +308,8 @@ func TestEntriesThatAreNotCommandsAndReplays(t *testing.T) {
 	}
 }
 
-// TestSnapshotRestore moves a state to another replica, which then applies the same entries to the same hash.
+// TestSnapshotRestore moves a state to another replica, which then applies the same entries to the
+// same hash.
 func TestSnapshotRestore(t *testing.T) {
 	a, b := newMachine(t), newEmptyMachine(t)
 	a.mkdir("/", "d")
@@ -445,7 +449,8 @@ func TestReclaim(t *testing.T) {
 	}
 }
 
-// TestBigTruncateGoesOn drives a truncation that takes several commands, as the handler does: the same request until more is false.
+// TestBigTruncateGoesOn drives a truncation that takes several commands, as the handler does: the
+// same request until more is false.
 func TestBigTruncateGoesOn(t *testing.T) {
 	m := newMachine(t)
 	s := m.openSession(1)
@@ -508,7 +513,8 @@ func TestServers(t *testing.T) {
 	})
 }
 
-// TestDrainStays: a chunkserver that is being emptied stays so wherever it moves, until that is cancelled or the server forgotten.
+// TestDrainStays: a chunkserver that is being emptied stays so wherever it moves, until that is
+// cancelled or the server forgotten.
 func TestDrainStays(t *testing.T) {
 	m := newMachine(t)
 	register := func(addr string) {

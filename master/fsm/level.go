@@ -9,13 +9,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The levels that commands are applied by (docs/adr/0035-apply-level.md). The level stands in the state and is raised by a command, so that a command does the same whenever
-// it is applied, and by whatever version of this software. What a level brings is said once, in rulesOf.
+// The levels that commands are applied by (docs/adr/0035-apply-level.md). The level stands in the
+// state and is raised by a command, so that a command does the same whenever it is applied, and by
+// whatever version of this software. What a level brings is said once, in rulesOf.
 const (
-	// level1 bounds the depth of new names, has removals go on where they were, remembers replies without their texts, and refuses fields that are not known wherever they are in a
-	// command.
+	// level1 bounds the depth of new names, has removals go on where they were, remembers replies
+	// without their texts, and refuses fields that are not known wherever they are in a command.
 	level1 = 1
-	// level3 brings intents: changes of names are numbered, and files made behind await their first bytes. It also has directories made behind. Level 2 has brought SettingsCommand: no log of before has one, so that there is nothing for rulesOf to say.
+	// level3 brings intents: changes of names are numbered, and files made behind await their first
+	// bytes. It also has directories made behind. Level 2 has brought SettingsCommand: no log of
+	// before has one, so that there is nothing for rulesOf to say.
 	level3 = 3
 	// level4 has a directory removed behind only under the right on it, besides that on its parent.
 	level4 = 4
@@ -68,7 +71,8 @@ func checkLevel(level uint32) error {
 	return nil
 }
 
-// CheckLevel returns ErrFormat when the state is of a level that this software does not know: a newer one has worked on it.
+// CheckLevel returns ErrFormat when the state is of a level that this software does not know: a
+// newer one has worked on it.
 func (f *FSM) CheckLevel() error {
 	v, err := f.View()
 	if err != nil {
@@ -82,7 +86,8 @@ func (f *FSM) CheckLevel() error {
 	return checkLevel(level)
 }
 
-// rulesNow returns the rules for the command that t begins with. They are read from the state once, and again when they may have changed.
+// rulesNow returns the rules for the command that t begins with. They are read from the state once,
+// and again when they may have changed.
 func (f *FSM) rulesNow(t *txn) (rules, error) {
 	if f.rules == nil {
 		level, err := t.Level()
@@ -119,7 +124,8 @@ func (o op) raise(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
 // clockStep is how exactly the state knows by what time commands are dated.
 const clockStep = 100 * time.Millisecond
 
-// dated notes the time of a command, when it is not the one that the state knows: seldom, as each command would change the record.
+// dated notes the time of a command, when it is not the one that the state knows: seldom, as each
+// command would change the record.
 func (t *txn) dated(now int64) error {
 	v, err := t.load(keyClock)
 	if err != nil {
@@ -132,7 +138,8 @@ func (t *txn) dated(now int64) error {
 	return nil
 }
 
-// Clock returns a time that is not before that of any command which has been applied, and at most twice clockStep after the latest; the zero time: not known.
+// Clock returns a time that is not before that of any command which has been applied, and at most
+// twice clockStep after the latest; the zero time: not known.
 func (v *View) Clock() (time.Time, error) {
 	c, err := v.load(keyClock)
 	if known, ok := c.(*dfsv1.ClockRecord); ok {

@@ -31,7 +31,8 @@ func levelCmd(level uint32) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Level{Level: &dfsv1.LevelCommand{Level: level}}}
 }
 
-// readLog reads a log that a release has applied, and the hash of the state that it made: entries of index, length and bytes, and at the end index 0 with the hash.
+// readLog reads a log that a release has applied, and the hash of the state that it made: entries
+// of index, length and bytes, and at the end index 0 with the hash.
 func readLog(t *testing.T, file string) (log []*raft.Log, hash []byte) {
 	t.Helper()
 	packed, err := os.ReadFile(file)
@@ -62,7 +63,8 @@ func readLog(t *testing.T, file string) (log []*raft.Log, hash []byte) {
 	return nil, nil
 }
 
-// TestLogs applies logs of earlier releases: each command must do what it did, down to the texts of refusals, which are kept with replies.
+// TestLogs applies logs of earlier releases: each command must do what it did, down to the texts of
+// refusals, which are kept with replies.
 func TestLogs(t *testing.T) {
 	files, err := filepath.Glob("testdata/*/*.log.gz")
 	if err != nil || len(files) < 20 {
@@ -148,7 +150,8 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// TestRemembered compares what is remembered with what clients do: they send a request again under the same number only when its failure is not kept.
+// TestRemembered compares what is remembered with what clients do: they send a request again under
+// the same number only when its failure is not kept.
 func TestRemembered(t *testing.T) {
 	table, err := os.ReadFile("../../internal/dfserr/table.go")
 	if err != nil {
@@ -237,7 +240,8 @@ func withField(b []byte, number protowire.Number) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(b, number, protowire.VarintType), 1)
 }
 
-// TestUnknownFields has fields of a newer dfs in commands: those of clients are left out, those of a newer master stop this one, once it can be sure that they are a master's.
+// TestUnknownFields has fields of a newer dfs in commands: those of clients are left out, those of
+// a newer master stop this one, once it can be sure that they are a master's.
 func TestUnknownFields(t *testing.T) {
 	m := newOldMachine(t)
 	create := createCmd("/", "d", 0o040755)
@@ -268,7 +272,8 @@ func TestUnknownFields(t *testing.T) {
 	}
 }
 
-// TestShape compares the search for unknown fields with package protobuf on random commands, cut off and with a field more.
+// TestShape compares the search for unknown fields with package protobuf on random commands, cut
+// off and with a field more.
 func TestShape(t *testing.T) {
 	m := newEmptyMachine(t)
 	for i, l := range randomLog(m, 5, 3000) {
@@ -296,7 +301,8 @@ func TestShape(t *testing.T) {
 	}
 }
 
-// TestRepliesWithoutTexts repeats requests that were refused: the state keeps the reason, and texts may change.
+// TestRepliesWithoutTexts repeats requests that were refused: the state keeps the reason, and texts
+// may change.
 func TestRepliesWithoutTexts(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
@@ -323,7 +329,8 @@ func TestRepliesWithoutTexts(t *testing.T) {
 	})
 }
 
-// TestDates: the state knows how its commands are dated, to a fifth of a second, and does not change with each of them.
+// TestDates: the state knows how its commands are dated, to a fifth of a second, and does not
+// change with each of them.
 func TestDates(t *testing.T) {
 	m := newMachine(t)
 	at := int64(1e18)

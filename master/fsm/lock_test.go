@@ -31,7 +31,8 @@ func (m *machine) file(name string) uint64 {
 	}}}).GetAttr().GetInode()
 }
 
-// TestLockIsExactlyOnce repeats requests: a grant and a refusal are each decided once, whatever has happened in between.
+// TestLockIsExactlyOnce repeats requests: a grant and a refusal are each decided once, whatever has
+// happened in between.
 func TestLockIsExactlyOnce(t *testing.T) {
 	m := newMachine(t)
 	a, b, inode := m.session(1), m.session(2), m.file("f")
@@ -69,8 +70,8 @@ func TestLockIsExactlyOnce(t *testing.T) {
 	}
 }
 
-// TestEndOfASessionWithManyLocks ends a session that has more locks than one command may take away. From the first piece on its own
-// commands are refused.
+// TestEndOfASessionWithManyLocks ends a session that has more locks than one command may take away.
+// From the first piece on its own commands are refused.
 func TestEndOfASessionWithManyLocks(t *testing.T) {
 	m := newMachine(t)
 	a, b := m.session(1), m.session(2)
@@ -134,8 +135,8 @@ func TestLocksGoWithTheFile(t *testing.T) {
 	})
 }
 
-// FuzzLocks decodes arbitrary values under a file's locks: it is refused as corrupt, or is a record that holds what package locks promises and survives being
-// encoded again.
+// FuzzLocks decodes arbitrary values under a file's locks: it is refused as corrupt, or is a record
+// that holds what package locks promises and survives being encoded again.
 func FuzzLocks(f *testing.F) {
 	good, err := encode(&locks.Record{
 		Flock: []locks.Lock{{Owner: locks.Owner{Session: 88, ID: 1 << 63}, Last: locks.End, PID: 6, Since: 90}},

@@ -82,7 +82,8 @@ func expel(role, name string) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Expel{Expel: &dfsv1.ExpelCommand{Role: role, Name: name}}}
 }
 
-// TestExpelAfterRestore: who joined after the backup could not be expelled, because the restored master did not know the name.
+// TestExpelAfterRestore: who joined after the backup could not be expelled, because the restored
+// master did not know the name.
 func TestExpelAfterRestore(t *testing.T) {
 	m := newMachine(t)
 	m.must(expel("client", "since"))

@@ -190,7 +190,8 @@ func TestNamesAreGranted(t *testing.T) {
 	}
 }
 
-// TestCommandsMeetHeldNames sends commands that look into a directory in which a session may change names behind.
+// TestCommandsMeetHeldNames sends commands that look into a directory in which a session may change
+// names behind.
 func TestCommandsMeetHeldNames(t *testing.T) {
 	m := newMachine(t)
 	m.mkfile("/", "beside")
@@ -472,7 +473,8 @@ func TestEndNamesOfAnotherNumber(t *testing.T) {
 	}
 }
 
-// TestIntents makes changes that a session has left behind, before and after it tells of them itself.
+// TestIntents makes changes that a session has left behind, before and after it tells of them
+// itself.
 func TestIntents(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
@@ -511,7 +513,8 @@ func TestIntents(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestDirectoriesMadeBehind makes them in one another. The right on each has the number of the first.
+// TestDirectoriesMadeBehind makes them in one another. The right on each has the number of the
+// first.
 func TestDirectoriesMadeBehind(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
@@ -541,7 +544,8 @@ func TestDirectoriesMadeBehind(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestDirectoriesMadeBehindAreNotTooDeep: nobody can refuse them, so that the right is not given where they could be.
+// TestDirectoriesMadeBehindAreNotTooDeep: nobody can refuse them, so that the right is not given
+// where they could be.
 func TestDirectoriesMadeBehindAreNotTooDeep(t *testing.T) {
 	m := newMachine(t)
 	s, up := m.sender(), uint64(dfs.RootInode)

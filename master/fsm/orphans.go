@@ -9,8 +9,9 @@ import (
 	"dfs/master/namespace"
 )
 
-// orphanList gathers inodes that have lost their last name, for who deletes them: the records of all that ever were orphans leave marks in the store, and to look for the present
-// ones among them takes long.
+// orphanList gathers inodes that have lost their last name, for who deletes them: the records of
+// all that ever were orphans leave marks in the store, and to look for the present ones among them
+// takes long.
 type orphanList struct {
 	fresh []dfs.InodeID // that no view shows yet; Raft's goroutine
 
@@ -20,7 +21,8 @@ type orphanList struct {
 	took time.Duration    // guarded by mu: for the last ReclaimCommand
 }
 
-// note takes those among the changes of a command. Ones whose removal has only gone on are among them: a new one may have been begun with already.
+// note takes those among the changes of a command. Ones whose removal has only gone on are among
+// them: a new one may have been begun with already.
 func (l *orphanList) note(changes []change) {
 	for i := range changes {
 		if changes[i].key[0] != kindOrphan {
@@ -62,15 +64,17 @@ func (l *orphanList) time() (done func()) {
 	}
 }
 
-// FollowOrphans begins to gather inodes that lose their last name, for who deletes them, and to measure with a clock how long that takes. nil ends both. The inodes that
-// there are already are found with View.Orphans.
+// FollowOrphans begins to gather inodes that lose their last name, for who deletes them, and to
+// measure with a clock how long that takes. nil ends both. The inodes that there are already are
+// found with View.Orphans.
 func (f *FSM) FollowOrphans(now func() time.Time) {
 	f.orphans.mu.Lock()
 	defer f.orphans.mu.Unlock()
 	f.orphans.now, f.orphans.ids = now, nil
 }
 
-// NewOrphans returns the inodes that have lost their last name since it was called last, in that order, and those whose removal has gone on without an end; they may repeat.
+// NewOrphans returns the inodes that have lost their last name since it was called last, in that
+// order, and those whose removal has gone on without an end; they may repeat.
 func (f *FSM) NewOrphans() []dfs.InodeID {
 	f.orphans.mu.Lock()
 	defer f.orphans.mu.Unlock()

@@ -30,10 +30,12 @@ var (
 	_ io.ReadCloser     = (*sink)(nil)
 )
 
-// randomSessions is how many sessions a random log opens, with ids from 2 on; the first is never ended.
+// randomSessions is how many sessions a random log opens, with ids from 2 on; the first is never
+// ended.
 const randomSessions = 20
 
-// randomLog draws commands of every kind over few names, inodes and chunks. The first formats, those after it open sessions.
+// randomLog draws commands of every kind over few names, inodes and chunks. The first formats,
+// those after it open sessions.
 func randomLog(m *machine, seed uint64, n int) []*raft.Log {
 	r := rand.New(rand.NewPCG(seed, 9))
 	log := []*raft.Log{
@@ -153,7 +155,8 @@ func randomCommand(r *rand.Rand) *dfsv1.Command {
 	return cmd
 }
 
-// checkState verifies what the packages promise of a whole state: names and inodes, counts, chunks of files.
+// checkState verifies what the packages promise of a whole state: names and inodes, counts, chunks
+// of files.
 func checkState(t testing.TB, v *View) {
 	t.Helper()
 	type seen struct {
@@ -225,7 +228,8 @@ func checkState(t testing.TB, v *View) {
 				names = 0
 			}
 		}
-		// What a reclaim of a tree has not reached yet still hangs below an orphan, and counts its names.
+		// What a reclaim of a tree has not reached yet still hangs below an orphan, and counts its
+		// names.
 		if orphan != (s.n.Nlink == 0) || s.names != names || s.entries != s.n.Entries || s.chunks != s.n.Chunks || (s.n.Chunks > 0 && len(s.n.Inline) > 0) {
 			t.Fatalf("inode %d: %+v has %d names, %d entries, %d chunks, orphan %v", id, s.n, s.names, s.entries, s.chunks, orphan)
 		}
@@ -301,8 +305,8 @@ func testRandomState(t *testing.T, level uint32) {
 	t.Log(outcomes)
 }
 
-// TestViewsSeeOneIndex runs views beside the writer, with a cache so small that it evicts all the time, and compares each with what kv alone says at
-// the same index.
+// TestViewsSeeOneIndex runs views beside the writer, with a cache so small that it evicts all the
+// time, and compares each with what kv alone says at the same index.
 func TestViewsSeeOneIndex(t *testing.T) {
 	m := newEmptyMachine(t)
 	m.fsm.cache.Store(newCache(cacheShards*1500, m.db.Applied()))

@@ -20,8 +20,9 @@ type backend interface {
 	Iterate(prefix, after []byte, fn func(key, value []byte) bool) error
 }
 
-// reader gives typed access to the state as of one index: through the running command's changes, if there are any, the cache, and kv. It
-// implements the reading parts of namespace.Txn, chunks.Txn and locks.Txn. Not safe for concurrent use: it reuses its key buffer.
+// reader gives typed access to the state as of one index: through the running command's changes, if
+// there are any, the cache, and kv. It implements the reading parts of namespace.Txn, chunks.Txn
+// and locks.Txn. Not safe for concurrent use: it reuses its key buffer.
 type reader struct {
 	kv    backend
 	cache *cache // nil: none
@@ -38,7 +39,8 @@ type reader struct {
 	held  []*dfsv1.BehindRight // these rights; may repeat
 }
 
-// noteHeld notes the right of another session on a directory. That of one that has ended is worth nothing.
+// noteHeld notes the right of another session on a directory. That of one that has ended is worth
+// nothing.
 func (r *reader) noteHeld(id dfs.InodeID, n *namespace.Inode) {
 	s, err := r.Session(n.BehindBy)
 	if last := len(r.held) - 1; err != nil || s == nil || s.GetEnding() || last >= 0 && r.held[last].GetInode() == uint64(id) {
@@ -61,7 +63,8 @@ func (r *reader) fail(err error) error {
 	return err
 }
 
-// load returns the decoded value of a key, nil when there is none. The value is shared and must not be modified.
+// load returns the decoded value of a key, nil when there is none. The value is shared and must not
+// be modified.
 func (r *reader) load(key []byte) (any, error) {
 	if r.dirty != nil {
 		if v, ok := r.dirty.get(key); ok {
@@ -90,8 +93,9 @@ func (r *reader) load(key []byte) (any, error) {
 	return v, nil
 }
 
-// scan calls fn with the keys under a prefix (without it) that are above after (without it, nil: all) and their decoded values, until it returns
-// false. Changes of the running command are not seen. fn must not keep suffix.
+// scan calls fn with the keys under a prefix (without it) that are above after (without it, nil:
+// all) and their decoded values, until it returns false. Changes of the running command are not
+// seen. fn must not keep suffix.
 func (r *reader) scan(prefix, after []byte, fn func(suffix []byte, v any) bool) error {
 	if after != nil {
 		after = append(bytes.Clone(prefix), after...)
@@ -191,7 +195,8 @@ func (r *reader) XattrNames(id dfs.InodeID, fn func(name []byte) bool) error {
 	return r.scan(appendXattrKey(nil, id, nil), nil, func(name []byte, _ any) bool { return fn(name) })
 }
 
-// Parent returns where a directory is, and whether it has a name; namespace.Txn. Others' changes behind do not matter: they move no directories.
+// Parent returns where a directory is, and whether it has a name; namespace.Txn. Others' changes
+// behind do not matter: they move no directories.
 func (r *reader) Parent(dir dfs.InodeID) (dfs.InodeID, bool, error) {
 	r.buf = appendInodeKey(r.buf[:0], dir)
 	v, err := r.load(r.buf)

@@ -32,7 +32,8 @@ func reclaimCmd(limit uint32, inodes, below []uint64) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: inodes, Limit: limit, Below: below}}}
 }
 
-// TestRemovalInSteps removes a tree of all kinds of things in steps of every size. Each changes about as many keys as it may, whatever it meets, and nothing is left at the end.
+// TestRemovalInSteps removes a tree of all kinds of things in steps of every size. Each changes
+// about as many keys as it may, whatever it meets, and nothing is left at the end.
 func TestRemovalInSteps(t *testing.T) {
 	for _, limit := range []uint32{1, 2, 7, 64, 4096} {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
@@ -134,7 +135,8 @@ func TestRemovalGoesOn(t *testing.T) {
 	}
 }
 
-// TestNewOrphansAreInViews: an orphan that no view shows yet would be taken for one that has been deleted, and stay for ever.
+// TestNewOrphansAreInViews: an orphan that no view shows yet would be taken for one that has been
+// deleted, and stay for ever.
 func TestNewOrphansAreInViews(t *testing.T) {
 	m := newMachine(t)
 	m.fsm.FollowOrphans(func() time.Time { return time.Time{} })
@@ -150,7 +152,8 @@ func TestNewOrphansAreInViews(t *testing.T) {
 	}
 }
 
-// TestNewOrphansAreToldOf: also a directory below a removed one whose own removal the same command has begun.
+// TestNewOrphansAreToldOf: also a directory below a removed one whose own removal the same command
+// has begun.
 func TestNewOrphansAreToldOf(t *testing.T) {
 	m := newMachine(t)
 	top, sub := m.mkdir("/", "top"), m.mkdir("/top", "sub")
@@ -166,7 +169,8 @@ func TestNewOrphansAreToldOf(t *testing.T) {
 	}
 }
 
-// TestDepthBehind has a directory moved as far below the root as names may be: who changes names behind in it loses nothing.
+// TestDepthBehind has a directory moved as far below the root as names may be: who changes names
+// behind in it loses nothing.
 func TestDepthBehind(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
@@ -193,7 +197,8 @@ func TestDepthBehind(t *testing.T) {
 	}
 }
 
-// TestEndlessWalkStopsNothing applies the command that stopped releases up to f26a609 for good, at level 0: a move to where the root is out of reach.
+// TestEndlessWalkStopsNothing applies the command that stopped releases up to f26a609 for good, at
+// level 0: a move to where the root is out of reach.
 func TestEndlessWalkStopsNothing(t *testing.T) {
 	m := newOldMachine(t)
 	m.mkdir("/", "e")

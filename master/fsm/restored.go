@@ -39,13 +39,15 @@ type Server struct {
 type Restoration struct {
 	Backup dfs.Index // that the backup is as of
 	Index  dfs.Index // that the new state is as of
-	// NextInode and NextChunk are the next ids to be given out. Like Index they are above all that can have been given out since the backup.
+	// NextInode and NextChunk are the next ids to be given out. Like Index they are above all that
+	// can have been given out since the backup.
 	NextInode dfs.InodeID
 	NextChunk dfs.ChunkID
 	Now       time.Time
 	// Find returns what there is of a chunk that the backup knows; false: nothing.
 	Find func(id dfs.ChunkID) (Found, bool)
-	// Strange are the chunks that were made after the backup, in ascending order. Each becomes a file of its own.
+	// Strange are the chunks that were made after the backup, in ascending order. Each becomes a
+	// file of its own.
 	Strange []StrangeChunk
 	Servers []Server
 
@@ -59,8 +61,9 @@ type StrangeChunk struct {
 }
 
 const (
-	// indexesPerSecond and idsPerSecond are more than a master ever gives out, on average over its life. So what is given out by a time is below what they say of that time, also
-	// by a master that was restored from the same backup before.
+	// indexesPerSecond and idsPerSecond are more than a master ever gives out, on average over its
+	// life. So what is given out by a time is below what they say of that time, also by a master
+	// that was restored from the same backup before.
 	indexesPerSecond = 1 << 20
 	idsPerSecond     = 1 << 17
 	// backupStep is by how much numbers grow at least, where the clock is behind.
@@ -71,7 +74,8 @@ const (
 // numbersFrom is when numbers are counted from: 2020-01-01, in seconds since the Unix epoch.
 const numbersFrom = 1_577_836_800
 
-// Above sets the numbers to go on with: far above all that the cluster can have given out by now. known is the greatest index that anybody has heard of.
+// Above sets the numbers to go on with: far above all that the cluster can have given out by now.
+// known is the greatest index that anybody has heard of.
 func (r *Restoration) Above(known dfs.Index, nextInode dfs.InodeID, nextChunk dfs.ChunkID, now time.Time) {
 	seconds := uint64(max(0, now.Unix()-numbersFrom)) + 1
 	r.Now = now
@@ -82,16 +86,19 @@ func (r *Restoration) Above(known dfs.Index, nextInode dfs.InodeID, nextChunk df
 		return known + step
 	}
 	r.Index = dfs.Index(beyond(seconds*indexesPerSecond, uint64(known), backupStep))
-	// The index may be above what the clock says, because an earlier restore has been there: so are the ids then.
+	// The index may be above what the clock says, because an earlier restore has been there: so are
+	// the ids then.
 	ids := uint64(r.Index) / (indexesPerSecond / idsPerSecond)
 	r.NextInode = dfs.InodeID(beyond(ids, uint64(nextInode), idStep))
 	r.NextChunk = dfs.ChunkID(beyond(ids, uint64(nextChunk), idStep))
 }
 
-// Pairs are the keys and values of a state, in ascending order of key. They can be gone through again and again; the slices are valid during the call only.
+// Pairs are the keys and values of a state, in ascending order of key. They can be gone through
+// again and again; the slices are valid during the call only.
 type Pairs func(fn func(key, value []byte) error) error
 
-// BackupCounters returns what a backup says of the cluster: its next ids and how many chunks there are. ErrFormat when a newer software has worked on it.
+// BackupCounters returns what a backup says of the cluster: its next ids and how many chunks there
+// are. ErrFormat when a newer software has worked on it.
 func BackupCounters(backup Pairs) (nextInode dfs.InodeID, nextChunk dfs.ChunkID, servers []Server, err error) {
 	err = backup(func(key, value []byte) error {
 		if key[0] != kindSetting {
@@ -187,7 +194,8 @@ func (r *Restoration) State(backup Pairs) (Pairs, error) {
 	}, nil
 }
 
-// findCuts finds the root directory's owner, and the files that were truncated after the backup. The first chunk that was cut is where such a file ended: what was after it went with that.
+// findCuts finds the root directory's owner, and the files that were truncated after the backup.
+// The first chunk that was cut is where such a file ended: what was after it went with that.
 func (r *Restoration) findCuts(backup Pairs) (map[dfs.InodeID]*cutFile, error) {
 	cuts := map[dfs.InodeID]*cutFile{}
 	root := appendInodeKey(nil, dfs.RootInode)
@@ -228,7 +236,8 @@ func (r *Restoration) foundName() string {
 	return "lost+found-" + r.Now.UTC().Format("20060102T150405Z")
 }
 
-// found makes the pairs that the backup does not have: a directory with a file for each strange chunk, and servers.
+// found makes the pairs that the backup does not have: a directory with a file for each strange
+// chunk, and servers.
 func (r *Restoration) found(backup Pairs) ([]pair, error) {
 	var list []pair
 	var err error
@@ -351,7 +360,8 @@ func (p *restorer) pair(key, value []byte) error {
 	return p.emit(key, b)
 }
 
-// inode ends rights to change it behind, and opens the tails of files: who knows how long they are is the primary of the last chunk.
+// inode ends rights to change it behind, and opens the tails of files: who knows how long they are
+// is the primary of the last chunk.
 func (p *restorer) inode(id dfs.InodeID, n *namespace.Inode) {
 	n.BehindBy, n.BehindAt = 0, 0
 	n.TailOpen = n.Chunks > 0
@@ -383,7 +393,8 @@ func (p *restorer) fileChunk(key []byte) (bool, error) {
 	return true, nil
 }
 
-// chunk corrects a chunk's record, and reports whether the chunk still belongs to its file. One of which nothing was found keeps its servers: that they have lost it, their reports will say.
+// chunk corrects a chunk's record, and reports whether the chunk still belongs to its file. One of
+// which nothing was found keeps its servers: that they have lost it, their reports will say.
 func (p *restorer) chunk(id dfs.ChunkID, rec *chunks.Record) bool {
 	if c := p.cuts[rec.Inode]; c != nil {
 		if rec.Index > c.last {
@@ -413,8 +424,10 @@ func (p *restorer) counters(c counters) counters {
 	return c
 }
 
-// Newest chooses a chunk's configuration among all replicas that there are: those with the longest log, by the version and number of the last mutation, and those that were in a configuration as late.
-// Only where the last mutation's version is not known, because the server is of an older release, the replica's takes its place.
+// Newest chooses a chunk's configuration among all replicas that there are: those with the longest
+// log, by the version and number of the last mutation, and those that were in a configuration as
+// late. Only where the last mutation's version is not known, because the server is of an older
+// release, the replica's takes its place.
 func Newest(states []*dfsv1.ReplicaState) Found {
 	last := func(s *dfsv1.ReplicaState) [2]uint64 {
 		return [2]uint64{cmp.Or(s.GetLastVersion(), s.GetVersion()), s.GetSeq()}

@@ -59,7 +59,8 @@ func restorationOf(t *testing.T, m *machine) *Restoration {
 	return r
 }
 
-// TestRestoredState has random states go on, with whatever chunkservers may say: everything that holds of a state must hold, and commands must work.
+// TestRestoredState has random states go on, with whatever chunkservers may say: everything that
+// holds of a state must hold, and commands must work.
 func TestRestoredState(t *testing.T) {
 	for seed := range uint64(6) {
 		m := newMachine(t)
@@ -127,7 +128,8 @@ func TestRestoredState(t *testing.T) {
 	}
 }
 
-// What is found belongs to who owns the root directory, and so can be read and removed without being root.
+// What is found belongs to who owns the root directory, and so can be read and removed without
+// being root.
 func TestFoundDataHasAnOwner(t *testing.T) {
 	m := newMachine(t)
 	uid := uint32(1000)

@@ -7,10 +7,12 @@ import (
 	"dfs/master/namespace"
 )
 
-// What apply decides by, besides the limits of packages dfs, chunks and locks. A command in the log must do the same whenever it is applied: none of this may change
-// but above a new level (docs/adr/0035-apply-level.md). TestRules and TestLogs hold it.
+// What apply decides by, besides the limits of packages dfs, chunks and locks. A command in the log
+// must do the same whenever it is applied: none of this may change but above a new level
+// (docs/adr/0035-apply-level.md). TestRules and TestLogs hold it.
 
-// Bounds of one command. kv bounds a transaction (about 1.8 MiB); these, with chunks.MaxPerCommand and what a request may hold, keep every command well below.
+// Bounds of one command. kv bounds a transaction (about 1.8 MiB); these, with chunks.MaxPerCommand
+// and what a request may hold, keep every command well below.
 const (
 	defaultReclaim   = 256     // values
 	maxReclaimNames  = 256     // per directory
@@ -42,7 +44,8 @@ func weight(key []byte, value any) int64 {
 	return n
 }
 
-// remembered reports whether the reply to a command that has failed is kept: not when the client sends the same request again. A new sentinel gets its place here.
+// remembered reports whether the reply to a command that has failed is kept: not when the client
+// sends the same request again. A new sentinel gets its place here.
 func remembered(err error) bool {
 	switch dfserr.Sentinel(err) {
 	case dfserr.ErrStaleVersion, dfserr.ErrNotPrimary, dfserr.ErrLeaseExpired, dfserr.ErrChunkFull, dfserr.ErrNotTail, dfserr.ErrInlineMoved,

@@ -9,8 +9,8 @@ import (
 	"dfs/master/kv"
 )
 
-// Every sumEvery entries a replica notes the hash of its state, so that it can be compared with those of
-// other replicas at the same index. The last maxSums are kept.
+// Every sumEvery entries a replica notes the hash of its state, so that it can be compared with
+// those of other replicas at the same index. The last maxSums are kept.
 const (
 	sumEvery = 250
 	maxSums  = 4000
@@ -23,7 +23,8 @@ type sums struct {
 	at     map[dfs.Index]kv.Hash // guarded by mu
 }
 
-// note keeps the hash of the state before an entry is applied, if that is the first one of sumEvery.
+// note keeps the hash of the state before an entry is applied, if that is the first one of
+// sumEvery.
 func (s *sums) note(db *kv.DB, next dfs.Index) {
 	at := next / sumEvery * sumEvery
 	applied, hash, _ := db.State()
@@ -54,7 +55,8 @@ func (f *FSM) Differs(at dfs.Index, hash []byte) bool {
 	return ok && string(own.Bytes()) != string(hash)
 }
 
-// beforeSum returns how many of these entries, which follow one another, come before the next hash is noted.
+// beforeSum returns how many of these entries, which follow one another, come before the next hash
+// is noted.
 func beforeSum(logs []*raft.Log) int {
 	for i, l := range logs {
 		if l.Index/sumEvery != logs[0].Index/sumEvery {

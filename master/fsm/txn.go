@@ -14,7 +14,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// changes are what the running command has written, in the order of first writes, so that every replica hands the same sequence to kv.
+// changes are what the running command has written, in the order of first writes, so that every
+// replica hands the same sequence to kv.
 type changes struct {
 	list  []change
 	pos   map[string]int
@@ -55,8 +56,8 @@ func (c *changes) reset() {
 	c.bytes, c.sets = 0, 0
 }
 
-// txn is the state as the running command sees and changes it. Changes stay here, decoded, until commit; a command that fails leaves none.
-// It implements namespace.Txn, chunks.Txn and locks.Txn.
+// txn is the state as the running command sees and changes it. Changes stay here, decoded, until
+// commit; a command that fails leaves none. It implements namespace.Txn, chunks.Txn and locks.Txn.
 type txn struct {
 	reader
 	rules   rules
@@ -175,7 +176,8 @@ func (t *txn) DeleteOrphan(id dfs.InodeID) {
 	t.dirty.set(t.buf, nil)
 }
 
-// SetTotals stores the namespace's part of the counters. They were read before, or there are none yet.
+// SetTotals stores the namespace's part of the counters. They were read before, or there are none
+// yet.
 func (t *txn) SetTotals(n namespace.Totals) {
 	c, err := t.counters()
 	if err != nil {

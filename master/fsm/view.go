@@ -9,9 +9,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// View is the state as of one index. It implements namespace.Reader, so that the functions of package namespace work on it. It belongs to one
-// goroutine and must be closed; keep it short, because the files of its generation stay until then. Values it returns are shared: they must
-// not be modified, and may be kept.
+// View is the state as of one index. It implements namespace.Reader, so that the functions of
+// package namespace work on it. It belongs to one goroutine and must be closed; keep it short,
+// because the files of its generation stay until then. Values it returns are shared: they must not
+// be modified, and may be kept.
 type View struct {
 	reader
 	txn *kv.ReadTxn
@@ -20,12 +21,14 @@ type View struct {
 // View returns the state as of the newest index that is visible.
 func (f *FSM) View() (*View, error) { return f.view(f.db.Read) }
 
-// ViewAt returns the state as of an index that Applied has returned: ErrUnavailable when it is not applied yet, ErrNotExist when its history is gone.
+// ViewAt returns the state as of an index that Applied has returned: ErrUnavailable when it is not
+// applied yet, ErrNotExist when its history is gone.
 func (f *FSM) ViewAt(index dfs.Index) (*View, error) {
 	return f.view(func() (*kv.ReadTxn, error) { return f.db.ReadAt(index) })
 }
 
-// view pairs a read transaction with the cache of its generation: the one that was there both before and after the transaction began.
+// view pairs a read transaction with the cache of its generation: the one that was there both
+// before and after the transaction began.
 func (f *FSM) view(open func() (*kv.ReadTxn, error)) (*View, error) {
 	before := f.cache.Load()
 	txn, err := open()
@@ -45,14 +48,17 @@ func (v *View) Index() dfs.Index { return v.at }
 // Track makes the view note which inodes it is asked about from now on; Seen returns them.
 func (v *View) Track() { v.track = true }
 
-// Seen returns the inodes whose attributes or entries were looked at since Track, perhaps repeatedly. The slice may be kept once the view is closed.
+// Seen returns the inodes whose attributes or entries were looked at since Track, perhaps
+// repeatedly. The slice may be kept once the view is closed.
 func (v *View) Seen() []dfs.InodeID { return v.seen }
 
-// Guard has the methods that follow references, or list, all but Walk, fail with ErrNamesHeld from now on when another session than asker (0: not known) may change names behind in a directory
-// that they look at.
+// Guard has the methods that follow references, or list, all but Walk, fail with ErrNamesHeld from
+// now on when another session than asker (0: not known) may change names behind in a directory that
+// they look at.
 func (v *View) Guard(asker dfs.SessionID) { v.guard, v.asker = true, asker }
 
-// Held returns the rights because of which methods have failed with ErrNamesHeld, perhaps repeatedly. The slice may be kept once the view is closed.
+// Held returns the rights because of which methods have failed with ErrNamesHeld, perhaps
+// repeatedly. The slice may be kept once the view is closed.
 func (v *View) Held() []*dfsv1.BehindRight { return v.held }
 
 // known returns err, or ErrNamesHeld when what was read for it may not be all that there is.
@@ -72,7 +78,8 @@ func (v *View) Resolve(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, name
 	return id, n, v.known(err)
 }
 
-// LookupPath walks a request's reference and returns the attributes of what it names; errors as of namespace.Resolve.
+// LookupPath walks a request's reference and returns the attributes of what it names; errors as of
+// namespace.Resolve.
 func (v *View) LookupPath(c *dfsv1.Caller, ref *dfsv1.Ref) (*dfsv1.Attr, error) {
 	id, n, err := v.Resolve(CallerOf(c), RefOf(ref))
 	if err != nil {
@@ -81,8 +88,8 @@ func (v *View) LookupPath(c *dfsv1.Caller, ref *dfsv1.Ref) (*dfsv1.Attr, error) 
 	return AttrOf(id, &n), nil
 }
 
-// Open walks a request's reference and checks that the caller may read and write what it names, as asked. Errors: of Resolve; ErrPermission;
-// ErrIsDir for writing a directory.
+// Open walks a request's reference and checks that the caller may read and write what it names, as
+// asked. Errors: of Resolve; ErrPermission; ErrIsDir for writing a directory.
 func (v *View) Open(c *dfsv1.Caller, ref *dfsv1.Ref, read, write bool) (dfs.InodeID, namespace.Inode, error) {
 	caller := CallerOf(c)
 	id, n, err := v.Resolve(caller, RefOf(ref))
@@ -161,7 +168,8 @@ func (v *View) Config(id dfs.ChunkID) (*dfsv1.ChunkConfig, error) {
 // maxChunks bounds what FileConfigs returns.
 const maxChunks = 1024
 
-// FileConfigs returns the configurations of the chunks of a file at indexes [first, first+count), leaving out holes. count is at most 1024.
+// FileConfigs returns the configurations of the chunks of a file at indexes [first, first+count),
+// leaving out holes. count is at most 1024.
 func (v *View) FileConfigs(inode dfs.InodeID, first int64, count int) ([]*dfsv1.ChunkConfig, error) {
 	if first < 0 || count < 0 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunks from %d, %d of them", first, count)
@@ -242,17 +250,20 @@ func (v *View) scanIDs(prefix []byte, after uint64, fn func(id uint64, value any
 	return err
 }
 
-// Chunks calls fn with the records of chunks with ids above after, ascending, until it returns false. The records are shared.
+// Chunks calls fn with the records of chunks with ids above after, ascending, until it returns
+// false. The records are shared.
 func (v *View) Chunks(after dfs.ChunkID, fn func(id dfs.ChunkID, r *chunks.Record) bool) error {
 	return v.scanIDs([]byte{kindChunk, '/'}, uint64(after), func(id uint64, value any) bool { return fn(dfs.ChunkID(id), value.(*chunks.Record)) })
 }
 
-// Inodes calls fn with inodes with ids above after, ascending, until it returns false. The inodes are shared.
+// Inodes calls fn with inodes with ids above after, ascending, until it returns false. The inodes
+// are shared.
 func (v *View) Inodes(after dfs.InodeID, fn func(id dfs.InodeID, n *namespace.Inode) bool) error {
 	return v.scanIDs([]byte{kindInode, '/'}, uint64(after), func(id uint64, value any) bool { return fn(dfs.InodeID(id), value.(*namespace.Inode)) })
 }
 
-// Orphans calls fn with the inodes above after that have no name, ascending, until it returns false.
+// Orphans calls fn with the inodes above after that have no name, ascending, until it returns
+// false.
 func (v *View) Orphans(after dfs.InodeID, fn func(id dfs.InodeID, o namespace.Orphan) bool) error {
 	return v.scanIDs([]byte{kindOrphan, '/'}, uint64(after), func(id uint64, value any) bool { return fn(dfs.InodeID(id), value.(namespace.Orphan)) })
 }
@@ -263,7 +274,8 @@ type GarbageID struct {
 	Chunk dfs.ChunkID
 }
 
-// GarbageList calls fn with the deleted chunks above after (zero: from the first), oldest first, until it returns false.
+// GarbageList calls fn with the deleted chunks above after (zero: from the first), oldest first,
+// until it returns false.
 func (v *View) GarbageList(after GarbageID, fn func(id GarbageID, g chunks.Garbage) bool) error {
 	var from []byte
 	if after != (GarbageID{}) {
@@ -287,7 +299,8 @@ func (v *View) GarbageList(after GarbageID, fn func(id GarbageID, g chunks.Garba
 	return err
 }
 
-// Truncations calls fn with the truncations that are not known to be over, in order of index, until it returns false.
+// Truncations calls fn with the truncations that are not known to be over, in order of index, until
+// it returns false.
 func (v *View) Truncations(fn func(index dfs.Index, inode dfs.InodeID) bool) error {
 	return v.scanIDs([]byte{kindCut, '/'}, 0, func(id uint64, value any) bool {
 		return fn(dfs.Index(id), dfs.InodeID(value.(*dfsv1.Truncation).GetInode()))
@@ -299,7 +312,8 @@ func (v *View) Sessions(fn func(id dfs.SessionID, s *dfsv1.SessionRecord) bool) 
 	return v.scanIDs([]byte{kindSession, '/'}, 0, func(id uint64, value any) bool { return fn(dfs.SessionID(id), value.(*dfsv1.SessionRecord)) })
 }
 
-// Servers calls fn with all chunkservers that have ever registered, ascending, until it returns false.
+// Servers calls fn with all chunkservers that have ever registered, ascending, until it returns
+// false.
 func (v *View) Servers(fn func(id dfs.ServerID, s *dfsv1.ServerRecord) bool) error {
 	return v.scanIDs(keyServers, 0, func(id uint64, value any) bool { return fn(dfs.ServerID(id), value.(*dfsv1.ServerRecord)) })
 }

@@ -9,10 +9,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Walk calls fn with the inode that a reference names and, when that is a directory, with everything below it, until it returns false: parents before children,
-// the children of a directory in byte order. Paths are absolute, of the walk's start as the tree has it. Hard links are visited once per
-// name. Directories that the caller may not read and search are visited and not entered. path is valid during the call. The depth of the tree is not bounded,
-// the memory used is proportional to it. Errors: of namespace.Resolve.
+// Walk calls fn with the inode that a reference names and, when that is a directory, with
+// everything below it, until it returns false: parents before children, the children of a directory
+// in byte order. Paths are absolute, of the walk's start as the tree has it. Hard links are visited
+// once per name. Directories that the caller may not read and search are visited and not entered.
+// path is valid during the call. The depth of the tree is not bounded, the memory used is
+// proportional to it. Errors: of namespace.Resolve.
 func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, fn func(path []byte, id dfs.InodeID, n *namespace.Inode) bool) error {
 	caller := CallerOf(c)
 	id, n, err := namespace.Resolve(v, caller, RefOf(ref))
@@ -30,7 +32,8 @@ func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, fn func(path []byte, id dfs
 	if !fn(path, id, &n) || !n.IsDir() {
 		return nil
 	}
-	// One frame per level: a page of the directory, so that no iterator stays open while its children are walked.
+	// One frame per level: a page of the directory, so that no iterator stays open while its
+	// children are walked.
 	type frame struct {
 		dir     dfs.InodeID
 		pathLen int
@@ -105,8 +108,9 @@ func (v *View) walkPage(dir dfs.InodeID, after []byte) (page []walkEntry, end bo
 	return page, end, err
 }
 
-// PathOf returns the absolute path of a directory, by its parents; "/" of the root. Each level costs a walk through the parent's names. Of anything else it
-// is ErrNotDir (an inode may have many names or none), of a directory that has been removed ErrNotExist.
+// PathOf returns the absolute path of a directory, by its parents; "/" of the root. Each level
+// costs a walk through the parent's names. Of anything else it is ErrNotDir (an inode may have many
+// names or none), of a directory that has been removed ErrNotExist.
 func (v *View) PathOf(id dfs.InodeID) ([]byte, error) {
 	var names [][]byte
 	for at := id; at != dfs.RootInode; {

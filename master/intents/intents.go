@@ -1,6 +1,8 @@
-// Package intents keeps changes that sessions have made behind and not told the master yet, so that they outlive the client (docs/adr/0044-intents.md). It does not know what is in them.
+// Package intents keeps changes that sessions have made behind and not told the master yet, so that
+// they outlive the client (docs/adr/0044-intents.md). It does not know what is in them.
 //
-// They are in memory and in a file, which is never synced: they survive the end of every process, and a loss of power takes the latest. The file is a log, begun anew when it has grown: see
+// They are in memory and in a file, which is never synced: they survive the end of every process,
+// and a loss of power takes the latest. The file is a log, begun anew when it has grown: see
 // docs/format/intents.md. A Log is safe for concurrent use, and starts no goroutines.
 package intents
 
@@ -21,7 +23,8 @@ import (
 )
 
 const (
-	// maxBytes bounds what is kept, of all sessions together. They tell of their changes within milliseconds.
+	// maxBytes bounds what is kept, of all sessions together. They tell of their changes within
+	// milliseconds.
 	maxBytes = 64 * dfs.MiB
 	// fileBytes is the size at which the file is begun anew.
 	fileBytes = 8 * dfs.MiB
@@ -53,7 +56,8 @@ type Log struct {
 	closed map[dfs.SessionID]int      // guarded by mu: who may leave nothing at present
 }
 
-// Open reads what an earlier process has kept in a file, which is made if there is none. A record that was not written whole, or was lost with the power, ends it.
+// Open reads what an earlier process has kept in a file, which is made if there is none. A record
+// that was not written whole, or was lost with the power, ends it.
 func Open(fsys vfs.FS, name string) (*Log, error) {
 	f, err := fsys.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -90,7 +94,8 @@ func (l *Log) load() error {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// appendRecords appends intents as they are in the file, after a record with a CRC. It returns that of the last.
+// appendRecords appends intents as they are in the file, after a record with a CRC. It returns that
+// of the last.
 func appendRecords(b []byte, list []Intent, sum uint32) ([]byte, uint32) {
 	for _, in := range list {
 		start := len(b)
@@ -131,8 +136,10 @@ func (l *Log) keepLocked(in Intent) {
 	l.bytes += int64(len(in.Data))
 }
 
-// Add keeps what a session leaves with one call, all of it or nothing. It survives the end of this process when Add returns. ErrBusy: the session may not leave it here now. check, unless it is nil, says whether the
-// session still has what it needs for that: nobody calls Close meanwhile. It must not use the Log.
+// Add keeps what a session leaves with one call, all of it or nothing. It survives the end of this
+// process when Add returns. ErrBusy: the session may not leave it here now. check, unless it is
+// nil, says whether the session still has what it needs for that: nobody calls Close meanwhile. It
+// must not use the Log.
 func (l *Log) Add(check func() error, list ...Intent) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -226,7 +233,8 @@ func (l *Log) Retain(known func(dfs.SessionID) bool) {
 	}
 }
 
-// Close keeps a session from leaving more until open is called, and returns what it has left, in order.
+// Close keeps a session from leaving more until open is called, and returns what it has left, in
+// order.
 func (l *Log) Close(session dfs.SessionID) (left []Intent, open func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -32,7 +32,8 @@ func open(t *testing.T, fsys vfs.FS) *Log {
 	return l
 }
 
-// TestLogIsKept has sessions leave and tell much more than the file holds, and opens it again and again as another process finds it.
+// TestLogIsKept has sessions leave and tell much more than the file holds, and opens it again and
+// again as another process finds it.
 func TestLogIsKept(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	disk := vfs.NewMem()
@@ -82,7 +83,8 @@ func last(numbers []uint64, next uint64) uint64 {
 	return numbers[0]
 }
 
-// TestTornFile cuts the file anywhere, and changes a byte of it: what is before is kept, and more can be left.
+// TestTornFile cuts the file anywhere, and changes a byte of it: what is before is kept, and more
+// can be left.
 func TestTornFile(t *testing.T) {
 	whole := vfs.NewMem()
 	l := open(t, whole)

@@ -1,4 +1,5 @@
-// Package keyed has locks by key, for what is changed one at a time while many others of its kind are changed, too.
+// Package keyed has locks by key, for what is changed one at a time while many others of its kind
+// are changed, too.
 package keyed
 
 import (

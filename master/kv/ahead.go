@@ -9,7 +9,8 @@ import (
 // aheadBytes bounds what is read ahead and not yet asked for.
 const aheadBytes = 24 << 20
 
-// ahead holds what others have read for the writer (see ForWriter). Each key counts from the index that it was read as of, as long as recent knows of every change since. Safe for concurrent use.
+// ahead holds what others have read for the writer (see ForWriter). Each key counts from the index
+// that it was read as of, as long as recent knows of every change since. Safe for concurrent use.
 type ahead struct {
 	mu    sync.Mutex
 	gen   *generation          // guarded by mu
@@ -61,7 +62,8 @@ func (a *ahead) take(key []byte, since dfs.Index) (known, bool) {
 	return k.known, ok && k.at >= since
 }
 
-// ForWriter gives the writer, who is about to ask for it or to change it, a value that was read through r, so that it need not ask Badger. The value belongs to it from here on. Not safe for
+// ForWriter gives the writer, who is about to ask for it or to change it, a value that was read
+// through r, so that it need not ask Badger. The value belongs to it from here on. Not safe for
 // concurrent use.
 func (r *ReadTxn) ForWriter(key, value []byte) {
 	k := known{change: change{value: value}, sum: r.hasher.sum(key, value), summed: true}

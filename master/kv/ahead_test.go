@@ -9,7 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestReadAhead: what others have read for the writer is right, however old their views are and whatever the writer has forgotten since; the state hash would tell.
+// TestReadAhead: what others have read for the writer is right, however old their views are and
+// whatever the writer has forgotten since; the state hash would tell.
 func TestReadAhead(t *testing.T) {
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()

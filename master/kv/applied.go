@@ -7,14 +7,15 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// internalPrefix starts the keys of this package; callers' keys must not start with it. Internal keys are not part of the state: no hash,
-// no iteration, no snapshot sees them.
+// internalPrefix starts the keys of this package; callers' keys must not start with it. Internal
+// keys are not part of the state: no hash, no iteration, no snapshot sees them.
 const internalPrefix = 0x00
 
 // appliedKey holds the applied record. Each transaction writes a version of it.
 var appliedKey = []byte("\x00applied")
 
-// appliedRecord is what is known of the state as of one index; the index itself is the version of the key.
+// appliedRecord is what is known of the state as of one index; the index itself is the version of
+// the key.
 type appliedRecord struct {
 	index dfs.Index // not stored: the version
 	prev  dfs.Index // that of the transaction before this one, 0 for the first

@@ -17,7 +17,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// BenchmarkApply is the path of a create: three new keys and one changed, of a few hundred bytes, in batches of 256 indexes.
+// BenchmarkApply is the path of a create: three new keys and one changed, of a few hundred bytes,
+// in batches of 256 indexes.
 func BenchmarkApply(b *testing.B) {
 	db := mustOpen(b, b.TempDir(), Options{})
 	defer db.Close()
@@ -48,8 +49,10 @@ func BenchmarkApply(b *testing.B) {
 	b.ReportMetric(float64(n)/b.Elapsed().Seconds(), "entries/s")
 }
 
-// BenchmarkSmallFiles stores 2,500 files a second whose bytes are in their inodes, and tells what merging tables costs: the processor time of each, and bytes written to the disk for each
-// that is stored. It says something from 100,000 files on (-benchtime 100000x). Faster ones would say less: Badger merges fewer, larger heaps of them.
+// BenchmarkSmallFiles stores 2,500 files a second whose bytes are in their inodes, and tells what
+// merging tables costs: the processor time of each, and bytes written to the disk for each that is
+// stored. It says something from 100,000 files on (-benchtime 100000x). Faster ones would say less:
+// Badger merges fewer, larger heaps of them.
 func BenchmarkSmallFiles(b *testing.B) {
 	db := mustOpen(b, b.TempDir(), Options{})
 	defer db.Close()
@@ -155,7 +158,8 @@ func load(b testing.TB, db *DB, keys uint64) {
 	must(b, db.Flush())
 }
 
-// TestMemory makes a state like that of a million files and reports what the process holds. It runs on request: go test -run TestMemory -memory.
+// TestMemory makes a state like that of a million files and reports what the process holds. It runs
+// on request: go test -run TestMemory -memory.
 func TestMemory(t *testing.T) {
 	if testing.Short() || !*memoryTest {
 		t.Skip("needs -memory")

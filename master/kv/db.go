@@ -16,7 +16,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// DB is the metadata as of every index from its floor to Applied. See the package comment for who may call what.
+// DB is the metadata as of every index from its floor to Applied. See the package comment for who
+// may call what.
 type DB struct {
 	dir   string
 	opts  Options
@@ -49,7 +50,8 @@ type DB struct {
 	discard   dfs.Index         // as given to Badger; at most the floor on disk in the SYNCED mark. Guarded by mu.
 }
 
-// generation is one Badger directory, shared by the DB and the read transactions open on it; it is closed by the last.
+// generation is one Badger directory, shared by the DB and the read transactions open on it; it is
+// closed by the last.
 type generation struct {
 	name  string
 	path  string
@@ -63,8 +65,9 @@ func newGeneration(path string, bdb *badger.DB) *generation {
 	return &generation{name: filepath.Base(path), path: path, bdb: bdb, refs: 1, views: make(map[dfs.Index]int), done: make(chan struct{})}
 }
 
-// Open opens the metadata in dir, creating both when missing. Errors wrap ErrInUse when another process has it, ErrFormat for an
-// unknown layout, and ErrCorrupt when the state must not be used: then Discard, Open again, and rebuild.
+// Open opens the metadata in dir, creating both when missing. Errors wrap ErrInUse when another
+// process has it, ErrFormat for an unknown layout, and ErrCorrupt when the state must not be used:
+// then Discard, Open again, and rebuild.
 func Open(dir string, opts Options) (_ *DB, err error) {
 	opts = opts.withDefaults()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -110,7 +113,8 @@ func Open(dir string, opts Options) (_ *DB, err error) {
 	return db, nil
 }
 
-// adopt makes gen, whose newest applied record is rec and of which synced is durable, the current generation.
+// adopt makes gen, whose newest applied record is rec and of which synced is durable, the current
+// generation.
 func (db *DB) adopt(gen *generation, rec, synced appliedRecord) {
 	db.mu.Lock()
 	db.gen = gen
@@ -138,10 +142,12 @@ func (db *DB) retire(old *generation) {
 	})
 }
 
-// Applied returns the index of the newest entry that readers see, 0 for none. Entries at or below it must not be applied again.
+// Applied returns the index of the newest entry that readers see, 0 for none. Entries at or below
+// it must not be applied again.
 func (db *DB) Applied() dfs.Index { return db.visible.Load().index }
 
-// Synced returns the index up to which the state survives a power loss, as found by Open or by the last SyncTo.
+// Synced returns the index up to which the state survives a power loss, as found by Open or by the
+// last SyncTo.
 func (db *DB) Synced() dfs.Index { return dfs.Index(db.synced.Load()) }
 
 // Hash returns the state hash at Applied.
@@ -159,7 +165,8 @@ func (db *DB) State() (index dfs.Index, hash Hash, keys uint64) {
 // Fresh reports whether Open found nothing and made an empty state.
 func (db *DB) Fresh() bool { return db.fresh }
 
-// Clean reports whether the last user of the directory closed it. After an unclean end it is prudent to run VerifyHash.
+// Clean reports whether the last user of the directory closed it. After an unclean end it is
+// prudent to run VerifyHash.
 func (db *DB) Clean() bool { return db.clean || db.fresh }
 
 // Err returns the error that poisoned the DB, or nil.
@@ -212,12 +219,14 @@ func (db *DB) releaseLocked(g *generation) {
 	}
 }
 
-// closePatience is how long closing may take. Badger tries for ever to write its last table on a disk that refuses it.
+// closePatience is how long closing may take. Badger tries for ever to write its last table on a
+// disk that refuses it.
 var closePatience = time.Minute
 
-// Close waits for asynchronous commits and for open ReadTxns, syncs, notes that the end was clean, and closes Badger. It must not run
-// beside the writer. A poisoned DB is closed without the note. ErrDiskFailed when that takes a minute: it goes on, with the directory locked, until it succeeds or the process ends, which loses nothing
-// that was durable.
+// Close waits for asynchronous commits and for open ReadTxns, syncs, notes that the end was clean,
+// and closes Badger. It must not run beside the writer. A poisoned DB is closed without the note.
+// ErrDiskFailed when that takes a minute: it goes on, with the directory locked, until it succeeds
+// or the process ends, which loses nothing that was durable.
 func (db *DB) Close() error {
 	done := make(chan error, 1)
 	go func() { done <- db.close() }()
@@ -253,8 +262,9 @@ func (db *DB) close() error {
 	return errors.Join(flushErr, err, db.lock.release())
 }
 
-// SyncTo makes the state durable and returns the index up to which it now is: at least Applied at the time of the call. Readers and the writer go on
-// meanwhile. An error poisons the DB, because nothing is known about durability after a failed fsync.
+// SyncTo makes the state durable and returns the index up to which it now is: at least Applied at
+// the time of the call. Readers and the writer go on meanwhile. An error poisons the DB, because
+// nothing is known about durability after a failed fsync.
 func (db *DB) SyncTo() (dfs.Index, error) {
 	db.installMu.Lock()
 	defer db.installMu.Unlock()
@@ -278,16 +288,18 @@ func (db *DB) SyncTo() (dfs.Index, error) {
 	return rec.index, nil
 }
 
-// SetDiscard lets compaction drop the history below index; what a reader as of index or later sees stays. The floor never sinks, does not pass a Pin or what is synced, and moves
-// at the SyncTo after the next commit.
+// SetDiscard lets compaction drop the history below index; what a reader as of index or later sees
+// stays. The floor never sinks, does not pass a Pin or what is synced, and moves at the SyncTo
+// after the next commit.
 func (db *DB) SetDiscard(index dfs.Index) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	db.wantFloor = max(db.wantFloor, index)
 }
 
-// Pin keeps the state as of index readable until Unpin; pins nest. It fails with ErrNotExist when that history is gone already. Pins live in
-// memory: who needs one across a restart pins again after Open, before the first SetDiscard.
+// Pin keeps the state as of index readable until Unpin; pins nest. It fails with ErrNotExist when
+// that history is gone already. Pins live in memory: who needs one across a restart pins again
+// after Open, before the first SetDiscard.
 func (db *DB) Pin(index dfs.Index) error {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -306,7 +318,8 @@ func (db *DB) readableLocked(index dfs.Index) error {
 	return nil
 }
 
-// PinApplied pins the newest state and returns its index. Between Applied and Pin it may become history, and go.
+// PinApplied pins the newest state and returns its index. Between Applied and Pin it may become
+// history, and go.
 func (db *DB) PinApplied() (dfs.Index, error) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -340,7 +353,8 @@ func (db *DB) Floor() dfs.Index {
 	return db.promised
 }
 
-// nextFloor returns the floor that the commit of index writes down. From now on no reader gets below it.
+// nextFloor returns the floor that the commit of index writes down. From now on no reader gets
+// below it.
 func (db *DB) nextFloor(index dfs.Index) dfs.Index {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -348,7 +362,8 @@ func (db *DB) nextFloor(index dfs.Index) dfs.Index {
 	return db.promised
 }
 
-// heldLocked returns the lowest index at or below floor that somebody reads or has pinned, else floor.
+// heldLocked returns the lowest index at or below floor that somebody reads or has pinned, else
+// floor.
 func (db *DB) heldLocked(gen *generation, floor dfs.Index) dfs.Index {
 	for pin := range db.pins {
 		floor = min(floor, pin)
@@ -359,7 +374,8 @@ func (db *DB) heldLocked(gen *generation, floor dfs.Index) dfs.Index {
 	return floor
 }
 
-// moveFloor tells Badger of the floor in rec, which is durable now: a floor is always known on disk before history under it goes.
+// moveFloor tells Badger of the floor in rec, which is durable now: a floor is always known on disk
+// before history under it goes.
 func (db *DB) moveFloor(gen *generation, rec appliedRecord) {
 	db.mu.Lock()
 	floor := db.heldLocked(gen, rec.floor)
@@ -373,8 +389,9 @@ func (db *DB) moveFloor(gen *generation, rec appliedRecord) {
 	}
 }
 
-// VerifyHash recomputes the hash and the number of keys at Applied by a full scan and compares them with the running ones. A difference is
-// ErrCorrupt and poisons the DB; it is noted on disk, so that the next Open fails with ErrCorrupt too.
+// VerifyHash recomputes the hash and the number of keys at Applied by a full scan and compares them
+// with the running ones. A difference is ErrCorrupt and poisons the DB; it is noted on disk, so
+// that the next Open fails with ErrCorrupt too.
 func (db *DB) VerifyHash(ctx context.Context) error { return db.verifyHash(ctx, &pace{}) }
 
 func (db *DB) verifyHash(ctx context.Context, p *pace) error {

@@ -7,8 +7,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// EncodeSnapshot writes a snapshot stream, as WriteSnapshot does, of pairs that are in no DB. pairs calls emit with each, in ascending order of key; it is called twice and must give the same
-// pairs both times, because the stream begins with their number and hash. Errors are those of pairs and of w; ErrInvalid for pairs that no DB can hold or that are out of order.
+// EncodeSnapshot writes a snapshot stream, as WriteSnapshot does, of pairs that are in no DB. pairs
+// calls emit with each, in ascending order of key; it is called twice and must give the same pairs
+// both times, because the stream begins with their number and hash. Errors are those of pairs and
+// of w; ErrInvalid for pairs that no DB can hold or that are out of order.
 func EncodeSnapshot(w io.Writer, cluster dfs.ClusterID, index dfs.Index, pairs func(emit func(key, value []byte) error) error) (SnapshotInfo, error) {
 	info := SnapshotInfo{Cluster: cluster, Index: index}
 	measure := snapshotCheck{}

@@ -7,8 +7,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Envelope of a stored value: one format byte, the CRC32C (Castagnoli, big-endian) of key, format byte and value, and the
-// value. The key salts the sum, so that a value that turns up under another key is found out.
+// Envelope of a stored value: one format byte, the CRC32C (Castagnoli, big-endian) of key, format
+// byte and value, and the value. The key salts the sum, so that a value that turns up under another
+// key is found out.
 const (
 	envelopeFormat = 1
 	envelopeSize   = 5
@@ -38,7 +39,8 @@ func envelopeSum(key, format, value []byte) uint32 {
 	return crc32.Update(sum, castagnoli, value)
 }
 
-// unseal verifies an envelope and returns the value in it, a part of stored. Errors wrap ErrCorrupt or ErrFormat.
+// unseal verifies an envelope and returns the value in it, a part of stored. Errors wrap ErrCorrupt
+// or ErrFormat.
 func unseal(key, stored []byte) ([]byte, error) {
 	if len(stored) < envelopeSize {
 		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "value of key %q is %d bytes long, an envelope has at least %d", key, len(stored), envelopeSize)

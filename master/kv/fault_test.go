@@ -66,7 +66,9 @@ func TestKilledProcessComesBackWithEverything(t *testing.T) {
 	must(t, again.VerifyHash(context.Background()))
 }
 
-// TestCloseWithoutDisk takes the directory away, as a disk that is unmounted or broken does. Badger tries for ever to write its last table; Close does not, and leaves the directory locked for as long as that goes on.
+// TestCloseWithoutDisk takes the directory away, as a disk that is unmounted or broken does. Badger
+// tries for ever to write its last table; Close does not, and leaves the directory locked for as
+// long as that goes on.
 func TestCloseWithoutDisk(t *testing.T) {
 	patience := closePatience
 	defer func() { closePatience = patience }()
@@ -99,7 +101,8 @@ func TestCloseWithoutDisk(t *testing.T) {
 	}
 }
 
-// TestShortWAL cuts the write-ahead file: what is lost was not synced, so the DB opens at an older index, with the state of that index.
+// TestShortWAL cuts the write-ahead file: what is lost was not synced, so the DB opens at an older
+// index, with the state of that index.
 func TestShortWAL(t *testing.T) {
 	dir := t.TempDir()
 	db := mustOpen(t, dir, Options{CacheBytes: 8 << 20, MemtableBytes: minMemtable})
@@ -173,7 +176,8 @@ func TestSyncedLossIsCorrupt(t *testing.T) {
 	}
 }
 
-// TestHoleBetweenMemtablesIsFound loses the older of two write-ahead files, as a power loss may, which Badger itself does not notice.
+// TestHoleBetweenMemtablesIsFound loses the older of two write-ahead files, as a power loss may,
+// which Badger itself does not notice.
 func TestHoleBetweenMemtablesIsFound(t *testing.T) {
 	dir := t.TempDir()
 	opts := Options{CacheBytes: 8 << 20, MemtableBytes: minMemtable}
@@ -202,7 +206,8 @@ func TestHoleBetweenMemtablesIsFound(t *testing.T) {
 	}
 }
 
-// TestFlippedBits flips one bit at many places of every file of a killed and of a closed DB. The DB must refuse to open, or come back with a state that once was, verified by its hash.
+// TestFlippedBits flips one bit at many places of every file of a killed and of a closed DB. The DB
+// must refuse to open, or come back with a state that once was, verified by its hash.
 func TestFlippedBits(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		t.Run(fmt.Sprintf("clean=%v", clean), func(t *testing.T) {

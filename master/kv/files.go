@@ -29,7 +29,8 @@ const (
 	markMagic    = "dfskvmrk1"
 )
 
-// SetAside is the folder in a metadata directory that holds the generation that Discard set aside last.
+// SetAside is the folder in a metadata directory that holds the generation that Discard set aside
+// last.
 const SetAside = "corrupt"
 
 // dirLock is an advisory lock on a metadata directory.
@@ -162,8 +163,9 @@ func nextGeneration(dir string) (string, error) {
 	return fmt.Sprintf("%s%016x", genPrefix, highest+1), nil
 }
 
-// RemoveUnfinished removes from a metadata directory that is not open what a crash, or a full disk, has left unfinished. Open does it, too; a caller that first wants to know how much room there is calls it before. A
-// directory that is missing, or that Open will refuse, is left alone.
+// RemoveUnfinished removes from a metadata directory that is not open what a crash, or a full disk,
+// has left unfinished. Open does it, too; a caller that first wants to know how much room there is
+// calls it before. A directory that is missing, or that Open will refuse, is left alone.
 func RemoveUnfinished(dir string) error {
 	if !exists(dir) {
 		return nil
@@ -194,7 +196,8 @@ func removeOtherGenerations(dir, keep string) error {
 	return nil
 }
 
-// Discard sets the state in dir aside, as dir/corrupt, so that the next Open begins with an empty one. An older dir/corrupt is removed. The directory must not be open.
+// Discard sets the state in dir aside, as dir/corrupt, so that the next Open begins with an empty
+// one. An older dir/corrupt is removed. The directory must not be open.
 func Discard(dir string) error {
 	lock, err := lockDir(dir)
 	if err != nil {

@@ -12,8 +12,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// openGeneration opens the Badger directory path and checks that it lost nothing it must not lose. It returns the newest applied record, the one that survives
-// a power loss, and whether the end of the last use was clean. Errors wrap ErrCorrupt, except those of an ailing disk.
+// openGeneration opens the Badger directory path and checks that it lost nothing it must not lose.
+// It returns the newest applied record, the one that survives a power loss, and whether the end of
+// the last use was clean. Errors wrap ErrCorrupt, except those of an ailing disk.
 func openGeneration(path string, opts Options, fresh bool) (_ *generation, rec, synced appliedRecord, clean bool, err error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil, rec, synced, false, dfserr.Errorf(dfserr.ErrCorrupt, "metadata generation %s is missing", path)
@@ -69,8 +70,9 @@ func openBadger(path string, opts Options) (bdb *badger.DB, err error) {
 	return bdb, err
 }
 
-// checkRecords walks the applied records from the newest back to the synced one, or to where history was discarded, and requires that none is missing. A
-// transaction is kept or lost as a whole, so a record that is there vouches for the changes of its index.
+// checkRecords walks the applied records from the newest back to the synced one, or to where
+// history was discarded, and requires that none is missing. A transaction is kept or lost as a
+// whole, so a record that is there vouches for the changes of its index.
 func checkRecords(bdb *badger.DB, synced appliedRecord) (newestRec appliedRecord, err error) {
 	txn := bdb.NewTransactionAt(newest, false)
 	defer txn.Discard()
@@ -111,8 +113,9 @@ func checkRecords(bdb *badger.DB, synced appliedRecord) (newestRec appliedRecord
 	return newestRec, nil
 }
 
-// syncGeneration makes everything written to Badger so far durable. Badger's own Sync covers the active memtable only, so the write-ahead files of those
-// waiting to be flushed are synced here; a file that vanishes meanwhile has become a table, which Badger syncs before it removes the file.
+// syncGeneration makes everything written to Badger so far durable. Badger's own Sync covers the
+// active memtable only, so the write-ahead files of those waiting to be flushed are synced here; a
+// file that vanishes meanwhile has become a table, which Badger syncs before it removes the file.
 func syncGeneration(g *generation) error {
 	if err := g.bdb.Sync(); err != nil {
 		return dfserr.Errorf(dfserr.ErrDiskFailed, "sync metadata: %v", err)
@@ -129,7 +132,8 @@ func syncGeneration(g *generation) error {
 	return nil
 }
 
-// closeGeneration closes Badger, which moves everything to tables, and leaves the marks of a clean end.
+// closeGeneration closes Badger, which moves everything to tables, and leaves the marks of a clean
+// end.
 func closeGeneration(g *generation, rec appliedRecord) error {
 	if err := g.bdb.Close(); err != nil {
 		return dfserr.Errorf(dfserr.ErrDiskFailed, "close metadata: %v", err)

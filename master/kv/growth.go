@@ -12,8 +12,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// growth knows how much of what Badger keeps is the state and how much is history: older versions, and the markers of deleted keys. Sizes are in bytes, of keys and values as
-// they are before compression. Safe for concurrent use.
+// growth knows how much of what Badger keeps is the state and how much is history: older versions,
+// and the markers of deleted keys. Sizes are in bytes, of keys and values as they are before
+// compression. Safe for concurrent use.
 type growth struct {
 	live, stale atomic.Int64
 	passed      atomic.Int64 // versions and markers that reads had to pass since the last renewal
@@ -47,7 +48,8 @@ func (g *growth) note(d delta) {
 	g.stale.Add(d.stale + appliedWeight)
 }
 
-// weigh estimates both parts of a generation that holds keys live keys, from what its tables say of themselves.
+// weigh estimates both parts of a generation that holds keys live keys, from what its tables say of
+// themselves.
 func (g *growth) weigh(bdb *badger.DB, keys uint64) {
 	var bytes, versions int64
 	for _, t := range bdb.Tables() {
@@ -63,20 +65,25 @@ func (g *growth) weigh(bdb *badger.DB, keys uint64) {
 	g.passed.Store(0)
 }
 
-// When history is worth a renewal, which costs as much as there is state. Either rule makes it a constant cost for each write, or for each version that a read has to pass.
+// When history is worth a renewal, which costs as much as there is state. Either rule makes it a
+// constant cost for each write, or for each version that a read has to pass.
 const (
-	// maxStale is how much history there may be, besides as much as there is state, while the master is busy.
+	// maxStale is how much history there may be, besides as much as there is state, while the
+	// master is busy.
 	maxStale = 32 << 20
-	// quietStale and quietShare take the place of maxStale once nothing much happens: history goes when it has grown to this, and to that part of the state.
+	// quietStale and quietShare take the place of maxStale once nothing much happens: history goes
+	// when it has grown to this, and to that part of the state.
 	quietStale = 256 << 10
 	quietShare = 4
-	// passesPerKey is how many versions reads may pass for each key of the state, and for passesFree keys more. Copying a key takes a few times as long.
+	// passesPerKey is how many versions reads may pass for each key of the state, and for
+	// passesFree keys more. Copying a key takes a few times as long.
 	passesPerKey = 16
 	passesFree   = 10_000
 )
 
-// due reports whether history has outgrown the state. shrunkFrom is how much state there was before much of it began to be deleted, while that goes on, else 0: what a renewal
-// copies then may be gone before it ends, and the deleted take no more room than they did.
+// due reports whether history has outgrown the state. shrunkFrom is how much state there was before
+// much of it began to be deleted, while that goes on, else 0: what a renewal copies then may be
+// gone before it ends, and the deleted take no more room than they did.
 func (g *growth) due(keys uint64, quiet bool, shrunkFrom int64) bool {
 	live, stale := g.live.Load(), g.stale.Load()
 	if shrunkFrom > 0 {
@@ -104,7 +111,8 @@ const (
 	shrinksFor = 5 * time.Second
 )
 
-// look returns how much state there was before it began to shrink, 0 when it does not. live is how much there is now.
+// look returns how much state there was before it began to shrink, 0 when it does not. live is how
+// much there is now.
 func (s *shrinking) look(live int64, now time.Time) int64 {
 	switch {
 	case s.last-live > shrinksBy:
@@ -122,18 +130,22 @@ func (s *shrinking) look(live int64, now time.Time) int64 {
 const (
 	// lookEvery is how often Tidy looks.
 	lookEvery = time.Second
-	// quietIndexes is how many indexes at most are applied between two looks when nothing much happens.
+	// quietIndexes is how many indexes at most are applied between two looks when nothing much
+	// happens.
 	quietIndexes = 100
 	// putOffFor is how long a renewal that could not be made is put off.
 	putOffFor = time.Minute
 )
 
-// tidyAfter is how long Tidy waits at first: a cluster that has just been started needs the processors.
+// tidyAfter is how long Tidy waits at first: a cluster that has just been started needs the
+// processors.
 const tidyAfter = 10 * time.Second
 
-// Tidy keeps what is on disk in proportion to the state, until ctx ends: when older versions and markers of deleted keys outweigh it, the state is
-// renewed without them (see Renew). From now on only the newest state, what is pinned, and open views can be read. It must have returned before Close. repin is called before each renewal, which copies pinned
-// states, too: who pins a state that may be replaced by the newest does that then.
+// Tidy keeps what is on disk in proportion to the state, until ctx ends: when older versions and
+// markers of deleted keys outweigh it, the state is renewed without them (see Renew). From now on
+// only the newest state, what is pinned, and open views can be read. It must have returned before
+// Close. repin is called before each renewal, which copies pinned states, too: who pins a state
+// that may be replaced by the newest does that then.
 func (db *DB) Tidy(ctx context.Context, repin func(context.Context)) {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
@@ -171,8 +183,9 @@ func (db *DB) Tidy(ctx context.Context, repin func(context.Context)) {
 	}
 }
 
-// renewUnlessDeleted is repin and Renew, but gives up, with context.Canceled, when so much is deleted meanwhile that nobody would begin now: the copy takes the processors from the removal, and holds
-// what is already gone.
+// renewUnlessDeleted is repin and Renew, but gives up, with context.Canceled, when so much is
+// deleted meanwhile that nobody would begin now: the copy takes the processors from the removal,
+// and holds what is already gone.
 func (db *DB) renewUnlessDeleted(ctx context.Context, repin func(context.Context), looks <-chan time.Time, deleted *shrinking) error {
 	ctx, giveUp := context.WithCancel(ctx)
 	defer giveUp()

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// TestNotRenewedWhileShrinking: a large removal, which pauses now and then, has nothing copied that it will delete; what is left is renewed when it has ended.
+// TestNotRenewedWhileShrinking: a large removal, which pauses now and then, has nothing copied that
+// it will delete; what is left is renewed when it has ended.
 func TestNotRenewedWhileShrinking(t *testing.T) {
 	const mib = 1 << 20
 	g, s, now := &growth{}, shrinking{}, time.Unix(1000, 0)
@@ -60,7 +61,8 @@ func TestNotRenewedWhileShrinking(t *testing.T) {
 	}
 }
 
-// TestRenewalGivenUpWhileShrinking: a renewal that has begun when a large removal does ends without a copy, unless history has become too much by then.
+// TestRenewalGivenUpWhileShrinking: a renewal that has begun when a large removal does ends without
+// a copy, unless history has become too much by then.
 func TestRenewalGivenUpWhileShrinking(t *testing.T) {
 	const keys, step = 8 << 10, 128
 	// change gives keys up to n a value, or deletes them.

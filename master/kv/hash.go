@@ -6,8 +6,9 @@ import (
 	"fmt"
 )
 
-// Hash identifies a state: the sum, lane by lane modulo 2^64, of the first 128 bits of SHA-256(len(key) ‖ key ‖ value) over all
-// pairs (an AdHash). Equal states have equal hashes whatever the order of the changes that led to them.
+// Hash identifies a state: the sum, lane by lane modulo 2^64, of the first 128 bits of
+// SHA-256(len(key) ‖ key ‖ value) over all pairs (an AdHash). Equal states have equal hashes
+// whatever the order of the changes that led to them.
 type Hash [2]uint64
 
 // String returns 32 hexadecimal digits.

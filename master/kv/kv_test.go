@@ -174,7 +174,8 @@ func TestResetForgetsChangesButCommitsTheIndex(t *testing.T) {
 	}
 }
 
-// TestModel runs random batches beside a plain map and compares reads, iteration, history, the hash and what is there after a restart.
+// TestModel runs random batches beside a plain map and compares reads, iteration, history, the hash
+// and what is there after a restart.
 func TestModel(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { testModel(t, seed) })
@@ -287,7 +288,8 @@ func TestHashDoesNotDependOnTheWay(t *testing.T) {
 	}
 }
 
-// TestCompactionDropsHistoryBelowTheFloorOnly fills tables with versions of the same keys, lets the floor rise, and counts what Badger still has.
+// TestCompactionDropsHistoryBelowTheFloorOnly fills tables with versions of the same keys, lets the
+// floor rise, and counts what Badger still has.
 func TestCompactionDropsHistoryBelowTheFloorOnly(t *testing.T) {
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()
@@ -362,7 +364,8 @@ func versions(t *testing.T, db *DB, key string) (n int) {
 	return n
 }
 
-// TestOpenViewHoldsTheFloor: a view must not lose what it reads to a compaction that runs beside it.
+// TestOpenViewHoldsTheFloor: a view must not lose what it reads to a compaction that runs beside
+// it.
 func TestOpenViewHoldsTheFloor(t *testing.T) {
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()
@@ -521,7 +524,8 @@ func TestSortedKeys(t *testing.T) {
 	}
 }
 
-// TestTooMuchForOneIndexIsRefusedInTime: what would not fit into Badger's transaction is refused before the commit, and Reset mends it.
+// TestTooMuchForOneIndexIsRefusedInTime: what would not fit into Badger's transaction is refused
+// before the commit, and Reset mends it.
 func TestTooMuchForOneIndexIsRefusedInTime(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -573,7 +577,8 @@ func TestTooMuchForOneIndexIsRefusedInTime(t *testing.T) {
 	}
 }
 
-// TestSpaceStaleAnswer: while one caller asks the disk, another whose answer is too old waits for the new one.
+// TestSpaceStaleAnswer: while one caller asks the disk, another whose answer is too old waits for
+// the new one.
 func TestSpaceStaleAnswer(t *testing.T) {
 	asking, answer := make(chan struct{}, 10), make(chan int64, 10)
 	answer <- 1 << 40
@@ -604,7 +609,8 @@ func TestSpaceStaleAnswer(t *testing.T) {
 	}
 }
 
-// TestRecentForgetsAndNeverGoesBack: its size is bounded, and what it returns is what was put last, also when an older state lies in the other half.
+// TestRecentForgetsAndNeverGoesBack: its size is bounded, and what it returns is what was put last,
+// also when an older state lies in the other half.
 func TestRecentForgetsAndNeverGoesBack(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	r := newRecent(0)

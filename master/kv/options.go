@@ -15,14 +15,18 @@ import (
 type Options struct {
 	// CacheBytes bounds the block and index caches together. 0 means 64 MiB.
 	CacheBytes int64
-	// MemtableBytes is the size of one memtable; three may exist. It also bounds one transaction, at 15 % of it. 0 means 12 MiB, the least is 8 MiB.
-	// All masters of a cluster must use the same value.
+	// MemtableBytes is the size of one memtable; three may exist. It also bounds one transaction,
+	// at 15 % of it. 0 means 12 MiB, the least is 8 MiB. All masters of a cluster must use the same
+	// value.
 	MemtableBytes int64
-	// Cluster is written to snapshots and compared when one is restored. 0 means that it is not checked.
+	// Cluster is written to snapshots and compared when one is restored. 0 means that it is not
+	// checked.
 	Cluster dfs.ClusterID
-	// OnFail is called once, from any goroutine, when the DB is poisoned. It must not block. nil means nobody is told.
+	// OnFail is called once, from any goroutine, when the DB is poisoned. It must not block. nil
+	// means nobody is told.
 	OnFail func(error)
-	// Room is asked before a renewal (see Tidy) writes bytes more, and again on the way; an error puts it off. nil means that there is always room.
+	// Room is asked before a renewal (see Tidy) writes bytes more, and again on the way; an error
+	// puts it off. nil means that there is always room.
 	Room func(bytes int64) error
 	// Logger receives Badger's messages. nil discards them.
 	Logger hclog.Logger
@@ -30,8 +34,9 @@ type Options struct {
 
 const minMemtable = 8 << 20
 
-// txnBytes bounds the changes of one index, by the measure of overlay: Badger's own bound, 15 % of a memtable, less what the applied record takes. It is the same
-// on every master, so that all of them refuse the same commands.
+// txnBytes bounds the changes of one index, by the measure of overlay: Badger's own bound, 15 % of
+// a memtable, less what the applied record takes. It is the same on every master, so that all of
+// them refuse the same commands.
 func (o Options) txnBytes() int { return int(o.MemtableBytes*15/100) - 16<<10 }
 
 func (o Options) withDefaults() Options {

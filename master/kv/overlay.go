@@ -11,11 +11,13 @@ type change struct {
 	gone  bool
 }
 
-// changeOverhead is what a change counts for besides its key and value. Badger bounds a transaction in entries too, at one for each 96 bytes of
-// its bound in bytes; with this the bound in bytes covers both.
+// changeOverhead is what a change counts for besides its key and value. Badger bounds a transaction
+// in entries too, at one for each 96 bytes of its bound in bytes; with this the bound in bytes
+// covers both.
 const changeOverhead = 128
 
-// overlay holds changes by key and gives them back in key order. It is owned by the writer's goroutine.
+// overlay holds changes by key and gives them back in key order. It is owned by the writer's
+// goroutine.
 type overlay struct {
 	changes map[string]change
 	keys    sortedKeys
@@ -61,8 +63,8 @@ func (o *overlay) from(start, prefix string) []string {
 // keyBlock bounds how many keys one insertion moves.
 const keyBlock = 128
 
-// sortedKeys is an ordered set of strings in blocks of at most keyBlock: every block is ascending and below the next one.
-// A batch holds a few thousand keys, for which this beats a tree.
+// sortedKeys is an ordered set of strings in blocks of at most keyBlock: every block is ascending
+// and below the next one. A batch holds a few thousand keys, for which this beats a tree.
 type sortedKeys struct{ blocks [][]string }
 
 // insert adds a key that is not in the set.

@@ -5,15 +5,16 @@ import (
 	"time"
 )
 
-// pace holds back a long job that goes through many keys, and stops it when its context ends. After each slice of work it rests rests times as long as it
-// has worked. The zero value never rests.
+// pace holds back a long job that goes through many keys, and stops it when its context ends. After
+// each slice of work it rests rests times as long as it has worked. The zero value never rests.
 type pace struct {
 	rests int
 	calls int
 	since time.Time // begin of the slice
 }
 
-// workSlice is how long a job works before it rests: short, so that nobody who waits for the processor notices.
+// workSlice is how long a job works before it rests: short, so that nobody who waits for the
+// processor notices.
 const workSlice = 5 * time.Millisecond
 
 // rest is called for each key.

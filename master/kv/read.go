@@ -15,7 +15,8 @@ import (
 // newest is a read timestamp above every index.
 const newest = math.MaxUint64
 
-// ReadTxn is the state as of one index. It must be closed; a DB's Close waits for it. It is safe for concurrent use.
+// ReadTxn is the state as of one index. It must be closed; a DB's Close waits for it. It is safe
+// for concurrent use.
 type ReadTxn struct {
 	db    *DB
 	gen   *generation
@@ -32,8 +33,9 @@ func (db *DB) Read() (*ReadTxn, error) {
 	return db.viewLocked(db.visible.Load().index)
 }
 
-// ReadAt returns a view of the state as of index, which is one that Applied has returned: after the entries at or below it, before those above. Errors wrap ErrNotExist when that
-// history has been discarded, ErrUnavailable when index is not applied yet.
+// ReadAt returns a view of the state as of index, which is one that Applied has returned: after the
+// entries at or below it, before those above. Errors wrap ErrNotExist when that history has been
+// discarded, ErrUnavailable when index is not applied yet.
 func (db *DB) ReadAt(index dfs.Index) (*ReadTxn, error) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -43,7 +45,8 @@ func (db *DB) ReadAt(index dfs.Index) (*ReadTxn, error) {
 	return db.viewLocked(index)
 }
 
-// viewLocked opens a view. It holds its generation's floor down: compaction beside it must not take what it will read.
+// viewLocked opens a view. It holds its generation's floor down: compaction beside it must not take
+// what it will read.
 func (db *DB) viewLocked(index dfs.Index) (*ReadTxn, error) {
 	if err := db.readableLocked(index); err != nil {
 		return nil, err
@@ -80,8 +83,8 @@ func (r *ReadTxn) Get(key []byte) ([]byte, bool, error) {
 	return value, found, nil
 }
 
-// View calls fn with the value of key, if it exists, and reports whether it did. The slice is valid during the call only and must not be
-// modified. The error is fn's, or as of Get.
+// View calls fn with the value of key, if it exists, and reports whether it did. The slice is valid
+// during the call only and must not be modified. The error is fn's, or as of Get.
 func (r *ReadTxn) View(key []byte, fn func(value []byte) error) (bool, error) {
 	if err := checkKey(key); err != nil {
 		return false, err
@@ -107,8 +110,9 @@ func (r *ReadTxn) View(key []byte, fn func(value []byte) error) (bool, error) {
 	return true, fnErr
 }
 
-// Iterate calls fn with each key that has the prefix and, when after is not nil, is above after, in ascending order, until fn returns false. The slices are valid during the
-// call only and must not be modified. ErrCorrupt poisons the DB.
+// Iterate calls fn with each key that has the prefix and, when after is not nil, is above after, in
+// ascending order, until fn returns false. The slices are valid during the call only and must not
+// be modified. ErrCorrupt poisons the DB.
 func (r *ReadTxn) Iterate(prefix, after []byte, fn func(key, value []byte) bool) error {
 	return r.iterate(span{start: lowerBound(prefix, after), prefix: prefix}, fn)
 }
@@ -127,7 +131,8 @@ func (r *ReadTxn) iterate(keys span, fn func(key, value []byte) bool) error {
 	return nil
 }
 
-// scan is Iterate with a context, checked now and then, and an error from fn. Those two do not poison.
+// scan is Iterate with a context, checked now and then, and an error from fn. Those two do not
+// poison.
 func (r *ReadTxn) scan(ctx context.Context, prefix, after []byte, fn func(key, value []byte) (bool, error)) error {
 	var (
 		n     int
@@ -183,7 +188,8 @@ func itemRecord(item *badger.Item) (rec appliedRecord, err error) {
 	return rec, nil
 }
 
-// readError gives an error of Badger's our sentinel; its own ones say so little that all are taken for a damaged state.
+// readError gives an error of Badger's our sentinel; its own ones say so little that all are taken
+// for a damaged state.
 func readError(key []byte, err error) error {
 	if dfserr.Sentinel(err) != nil {
 		return err
@@ -212,11 +218,13 @@ func getCopy(txn *badger.Txn, key []byte) ([]byte, bool, error) {
 	return out, true, nil
 }
 
-// skipAfter is how many older versions of a key are passed one by one before the rest is skipped by a search, which costs as much as some dozens.
+// skipAfter is how many older versions of a key are passed one by one before the rest is skipped by
+// a search, which costs as much as some dozens.
 const skipAfter = 16
 
-// newestVersions calls fn with the newest version that txn sees of each key that has the prefix in opts and is not below start, in ascending order, until fn returns false. A deleted key comes
-// as the marker of its deletion. passed is how many versions there were besides.
+// newestVersions calls fn with the newest version that txn sees of each key that has the prefix in
+// opts and is not below start, in ascending order, until fn returns false. A deleted key comes as
+// the marker of its deletion. passed is how many versions there were besides.
 func newestVersions(txn *badger.Txn, opts badger.IteratorOptions, start []byte, fn func(*badger.Item) (bool, error)) (passed int64, err error) {
 	opts.AllVersions = true
 	opts.PrefetchValues = false // values lie beside the keys in the LSM tree: nothing to fetch ahead
@@ -246,11 +254,13 @@ func newestVersions(txn *badger.Txn, opts badger.IteratorOptions, start []byte, 
 	return passed, nil
 }
 
-// span is the keys that have the prefix, are not below start, and not above last unless that is nil.
+// span is the keys that have the prefix, are not below start, and not above last unless that is
+// nil.
 type span struct{ start, prefix, last []byte }
 
-// iterate merges txn's keys with over, whose changes win, and calls fn in key order. over is ascending and within the same span. passed is how
-// many versions there were that are not part of the state.
+// iterate merges txn's keys with over, whose changes win, and calls fn in key order. over is
+// ascending and within the same span. passed is how many versions there were that are not part of
+// the state.
 func iterate(txn *badger.Txn, keys span, over []overlaidKey, fn func(key, value []byte) bool) (passed int64, err error) {
 	start := keys.start
 	if len(start) == 0 {

@@ -2,7 +2,8 @@ package kv
 
 import "dfs/internal/dfs"
 
-// known is the newest committed state of one key, with the hash of the pair once that has been computed.
+// known is the newest committed state of one key, with the hash of the pair once that has been
+// computed.
 type known struct {
 	change
 	sum    Hash
@@ -15,9 +16,11 @@ const recentBytes = 8 << 20
 // knownOverhead is what one entry takes besides its key and value.
 const knownOverhead = 128
 
-// recent keeps the newest state of the keys that the writer has read or changed last, so that it seldom asks Badger: the same directories, counters and
-// replies change again and again. It is in two halves: what is used goes to young; when young is full it becomes old, and what was old is forgotten. What is in young is
-// never older than what is in old. It is owned by the writer's goroutine and belongs to one generation.
+// recent keeps the newest state of the keys that the writer has read or changed last, so that it
+// seldom asks Badger: the same directories, counters and replies change again and again. It is in
+// two halves: what is used goes to young; when young is full it becomes old, and what was old is
+// forgotten. What is in young is never older than what is in old. It is owned by the writer's
+// goroutine and belongs to one generation.
 type recent struct {
 	young, old map[string]known
 	bytes      int       // of young

@@ -15,11 +15,16 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// renewal builds a new generation of the state beside the one in use, while the writer works. First it copies the state as of an index, then, in rounds that become ever shorter, what has changed since. For the last
-// few milliseconds' worth the writer leaves a trail of its commits, which are repeated one by one; the very last between two batches of the writer, who goes on in the new generation.
+// renewal builds a new generation of the state beside the one in use, while the writer works. First
+// it copies the state as of an index, then, in rounds that become ever shorter, what has changed
+// since. For the last few milliseconds' worth the writer leaves a trail of its commits, which are
+// repeated one by one; the very last between two batches of the writer, who goes on in the new
+// generation.
 //
-// Versions of a key are written in ascending order: Badger may drop the marker of a deletion that has reached the last level while an older version, written later, lies above it, and
-// the key would be back. For the same reason the old generation is held as of the last round: it must still have the markers that the next one looks for.
+// Versions of a key are written in ascending order: Badger may drop the marker of a deletion that
+// has reached the last level while an older version, written later, lies above it, and the key
+// would be back. For the same reason the old generation is held as of the last round: it must still
+// have the markers that the next one looks for.
 type renewal struct {
 	db    *DB
 	old   *generation
@@ -35,14 +40,17 @@ type renewal struct {
 }
 
 const (
-	// renewalRests is how long a renewal rests for each moment that it works on the state as a whole.
+	// renewalRests is how long a renewal rests for each moment that it works on the state as a
+	// whole.
 	renewalRests = 1
-	// maxRounds is how many rounds there are at most before the trail; shortRound is how many changed bytes make the last of them.
+	// maxRounds is how many rounds there are at most before the trail; shortRound is how many
+	// changed bytes make the last of them.
 	maxRounds  = 8
 	shortRound = 1 << 20
 	// roomStep is how much is written between two questions for room.
 	roomStep = 4 << 20
-	// lastCommits is how many commits at most, each of up to a batch, the writer has to wait for at the switch, maxRepeats how often the trail is followed to get there.
+	// lastCommits is how many commits at most, each of up to a batch, the writer has to wait for at
+	// the switch, maxRepeats how often the trail is followed to get there.
 	lastCommits = 16
 	maxRepeats  = 1000
 )
@@ -50,9 +58,12 @@ const (
 // errReplaced says that a snapshot from the leader has replaced the state meanwhile.
 var errReplaced = errors.New("the state was replaced meanwhile")
 
-// Renew makes a new generation of the state that has no history but pinned states, and goes on with it; views keep the old one until they are closed. Readers notice nothing, the writer waits for
-// some milliseconds. It takes half of a processor most of the time and, meanwhile, as much room again as the state. On an error the old generation stays: it wraps ErrNoSpace when there is no room, ErrCorrupt when the copy does not
-// have the state's hash, or is ctx's. One call at a time; it must have returned before Close.
+// Renew makes a new generation of the state that has no history but pinned states, and goes on with
+// it; views keep the old one until they are closed. Readers notice nothing, the writer waits for
+// some milliseconds. It takes half of a processor most of the time and, meanwhile, as much room
+// again as the state. On an error the old generation stays: it wraps ErrNoSpace when there is no
+// room, ErrCorrupt when the copy does not have the state's hash, or is ctx's. One call at a time;
+// it must have returned before Close.
 func (db *DB) Renew(ctx context.Context) error {
 	began := time.Now()
 	old, err := db.acquire()
@@ -150,8 +161,9 @@ func (r *renewal) run(ctx context.Context) (waited time.Duration, err error) {
 	return r.takeOver(ctx)
 }
 
-// boundary opens a view of the state to copy next: as of the lowest pinned index above the last one, so that who has pinned it finds it in the new generation, else as of now. From now on nothing below now can be
-// pinned that is not pinned already.
+// boundary opens a view of the state to copy next: as of the lowest pinned index above the last
+// one, so that who has pinned it finds it in the new generation, else as of now. From now on
+// nothing below now can be pinned that is not pinned already.
 func (r *renewal) boundary() (*ReadTxn, error) {
 	db, after := r.db, dfs.Index(0)
 	if r.held != nil {
@@ -173,7 +185,8 @@ func (r *renewal) boundary() (*ReadTxn, error) {
 	return db.viewLocked(at)
 }
 
-// record returns view's applied record as the new generation has it: the one before is that of the round before, and so is what can be read below.
+// record returns view's applied record as the new generation has it: the one before is that of the
+// round before, and so is what can be read below.
 func (r *renewal) record(view *ReadTxn) (appliedRecord, error) {
 	rec, err := view.record()
 	rec.prev, rec.floor = r.at.index, rec.index
@@ -226,7 +239,8 @@ func (r *renewal) copyState(ctx context.Context) (err error) {
 	return nil
 }
 
-// round writes what has changed up to the next boundary, and returns how much that was, in bytes. With trail, the writer leaves one from there on.
+// round writes what has changed up to the next boundary, and returns how much that was, in bytes.
+// With trail, the writer leaves one from there on.
 func (r *renewal) round(ctx context.Context, withTrail bool) (changed int64, err error) {
 	db := r.db
 	db.turn.Lock()
@@ -338,8 +352,10 @@ func diskError(err error) error {
 	return dfserr.Errorf(dfserr.ErrDiskFailed, "write metadata: %v", err)
 }
 
-// takeOver makes the new generation the current one: first on disk, then, between two batches, for everybody. In between the writer goes on in the old one. A process that dies then comes back with the new one, which
-// has all that SyncTo has ever vouched for, and repeats the rest from the log. SyncTo waits meanwhile.
+// takeOver makes the new generation the current one: first on disk, then, between two batches, for
+// everybody. In between the writer goes on in the old one. A process that dies then comes back with
+// the new one, which has all that SyncTo has ever vouched for, and repeats the rest from the log.
+// SyncTo waits meanwhile.
 func (r *renewal) takeOver(ctx context.Context) (waited time.Duration, err error) {
 	db := r.db
 	db.installMu.Lock()
@@ -374,7 +390,8 @@ func (r *renewal) takeOver(ctx context.Context) (waited time.Duration, err error
 	return 0, r.stay(errors.New("the writer was always faster"))
 }
 
-// stay makes the old generation the current one on disk again. If that fails, nobody knows which one is, and the process must stop: either is whole, as long as nothing more is vouched for.
+// stay makes the old generation the current one on disk again. If that fails, nobody knows which
+// one is, and the process must stop: either is whole, as long as nothing more is vouched for.
 func (r *renewal) stay(cause error) error {
 	if err := writeCurrent(r.db.dir, r.old.name); err != nil {
 		r.named = true
@@ -383,7 +400,8 @@ func (r *renewal) stay(cause error) error {
 	return cause
 }
 
-// follow repeats the commits of the trail. With mayEnd, if they are few, the writer waits for that, and then for the switch.
+// follow repeats the commits of the trail. With mayEnd, if they are few, the writer waits for that,
+// and then for the switch.
 func (r *renewal) follow(ctx context.Context, mayEnd bool) (ended bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
@@ -463,7 +481,8 @@ func (r *renewal) switchOver() {
 	db.retire(r.old)
 }
 
-// trail is what the writer has committed since an index. Guarded by DB.turn. A nil one notes nothing.
+// trail is what the writer has committed since an index. Guarded by DB.turn. A nil one notes
+// nothing.
 type trail struct {
 	after   dfs.Index // commits above this are in it
 	commits []commit

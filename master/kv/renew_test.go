@@ -113,7 +113,8 @@ func TestRenewalLeavesNothingButTheState(t *testing.T) {
 	must(t, db.VerifyHash(t.Context()))
 }
 
-// TestRenewalBesideWriterAndReaders renews again and again while a writer, readers, syncs and pins are at work, and compares everything with a model.
+// TestRenewalBesideWriterAndReaders renews again and again while a writer, readers, syncs and pins
+// are at work, and compares everything with a model.
 func TestRenewalBesideWriterAndReaders(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { testBeside(t, seed) })
@@ -250,7 +251,8 @@ func TestRenewalFindsDamage(t *testing.T) {
 	}
 }
 
-// TestTidyKeepsTheDiskSmall writes the same few keys for long, after others have gone that are part of a pinned state.
+// TestTidyKeepsTheDiskSmall writes the same few keys for long, after others have gone that are part
+// of a pinned state.
 func TestTidyKeepsTheDiskSmall(t *testing.T) {
 	db := mustOpen(t, t.TempDir(), small)
 	db.tidyAfter = 0
@@ -292,7 +294,8 @@ func TestTidyKeepsTheDiskSmall(t *testing.T) {
 
 const killedEnv = "DFS_KV_KILLED_DIR"
 
-// TestKilledWhileRenewing kills a process that writes, syncs and renews without a pause, at any moment, and opens what it left.
+// TestKilledWhileRenewing kills a process that writes, syncs and renews without a pause, at any
+// moment, and opens what it left.
 func TestKilledWhileRenewing(t *testing.T) {
 	if dir := os.Getenv(killedEnv); dir != "" {
 		writeUntilKilled(t, dir)
@@ -335,7 +338,8 @@ func killedValue(key int, index dfs.Index) string {
 	return fmt.Sprint(key, " ", index, strings.Repeat("x", key*3))
 }
 
-// writeUntilKilled writes indexes whose effects can be computed. The file beside says what SyncTo has vouched for.
+// writeUntilKilled writes indexes whose effects can be computed. The file beside says what SyncTo
+// has vouched for.
 func writeUntilKilled(t *testing.T, dir string) {
 	db := mustOpen(t, dir, small)
 	fmt.Println("begun")
@@ -369,7 +373,8 @@ func writeUntilKilled(t *testing.T, dir string) {
 
 const killedKeys = 200
 
-// checkKilled opens what a killed process left: everything that was written is there, at least what was synced, and the state is that of its index.
+// checkKilled opens what a killed process left: everything that was written is there, at least what
+// was synced, and the state is that of its index.
 func checkKilled(t *testing.T, dir string) {
 	t.Helper()
 	db := mustOpen(t, dir, small)
@@ -404,7 +409,8 @@ func checkKilled(t *testing.T, dir string) {
 	}
 }
 
-// BenchmarkBesideRenewal tells how long the writer takes for a batch of 16 indexes while the state, 100,000 keys, is renewed, and while it is not.
+// BenchmarkBesideRenewal tells how long the writer takes for a batch of 16 indexes while the state,
+// 100,000 keys, is renewed, and while it is not.
 func BenchmarkBesideRenewal(b *testing.B) {
 	db := mustOpen(b, b.TempDir(), Options{})
 	defer db.Close()

@@ -14,8 +14,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Restore makes the state in dir that of a snapshot stream; an existing state is replaced, atomically, once the new one has been verified and is durable. The directory must not be
-// open. Errors wrap ErrCorrupt or ErrFormat for a bad stream, ErrWrongCluster for another cluster's; the old state is then untouched.
+// Restore makes the state in dir that of a snapshot stream; an existing state is replaced,
+// atomically, once the new one has been verified and is durable. The directory must not be open.
+// Errors wrap ErrCorrupt or ErrFormat for a bad stream, ErrWrongCluster for another cluster's; the
+// old state is then untouched.
 func Restore(ctx context.Context, dir string, opts Options, r io.Reader) (SnapshotInfo, error) {
 	opts = opts.withDefaults()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -35,8 +37,9 @@ func Restore(ctx context.Context, dir string, opts Options, r io.Reader) (Snapsh
 	return info, errors.Join(err, lock.release())
 }
 
-// InstallSnapshot replaces the state of an open DB by that of a snapshot stream, atomically. It belongs to the writer's goroutine, between batches. Views opened before
-// keep the old state, which goes when they are closed. Errors are as of Restore.
+// InstallSnapshot replaces the state of an open DB by that of a snapshot stream, atomically. It
+// belongs to the writer's goroutine, between batches. Views opened before keep the old state, which
+// goes when they are closed. Errors are as of Restore.
 func (db *DB) InstallSnapshot(ctx context.Context, r io.Reader) error {
 	if err := db.Flush(); err != nil {
 		return err
@@ -65,7 +68,8 @@ func (db *DB) InstallSnapshot(ctx context.Context, r io.Reader) error {
 	return nil
 }
 
-// buildGeneration makes a new generation out of a snapshot stream: verified, durable, closed, and not yet current.
+// buildGeneration makes a new generation out of a snapshot stream: verified, durable, closed, and
+// not yet current.
 func buildGeneration(ctx context.Context, dir string, opts Options, r io.Reader) (info SnapshotInfo, name string, err error) {
 	if name, err = nextGeneration(dir); err != nil {
 		return info, "", err
@@ -93,7 +97,8 @@ func buildGeneration(ctx context.Context, dir string, opts Options, r io.Reader)
 	if err := syncPath(dir); err != nil {
 		return info, "", err
 	}
-	// What will be served is what comes back from the disk, so that is what is compared with the stream.
+	// What will be served is what comes back from the disk, so that is what is compared with the
+	// stream.
 	gen, rec, _, _, err := openGeneration(path, opts, false)
 	if err != nil {
 		return info, "", err

@@ -12,8 +12,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A snapshot stream is the magic, then frames {type byte, body length, CRC32C, body}, numbers big-endian. The sum covers the frame's number, type and body,
-// so that frames cannot be exchanged, repeated or left out. First a header, then any number of data frames with pairs in ascending key order, then a trailer.
+// A snapshot stream is the magic, then frames {type byte, body length, CRC32C, body}, numbers
+// big-endian. The sum covers the frame's number, type and body, so that frames cannot be exchanged,
+// repeated or left out. First a header, then any number of data frames with pairs in ascending key
+// order, then a trailer.
 const (
 	snapshotMagic  = "dfskvsnap1\n"
 	frameHeader    = 'h'
@@ -32,7 +34,8 @@ type SnapshotInfo struct {
 	Keys    uint64
 }
 
-// WriteSnapshot writes the state as of index to w. The same index always gives the same bytes. Errors are those of ReadAt, of w, and of ctx.
+// WriteSnapshot writes the state as of index to w. The same index always gives the same bytes.
+// Errors are those of ReadAt, of w, and of ctx.
 func (db *DB) WriteSnapshot(ctx context.Context, index dfs.Index, w io.Writer) error {
 	_, err := db.writeSnapshot(ctx, index, w)
 	return err
@@ -72,7 +75,8 @@ func (db *DB) writeSnapshot(ctx context.Context, index dfs.Index, w io.Writer) (
 	return info, out.end()
 }
 
-// snapshotWriter writes a snapshot stream: pair is called with each pair in ascending order of key, then end.
+// snapshotWriter writes a snapshot stream: pair is called with each pair in ascending order of key,
+// then end.
 type snapshotWriter struct {
 	info SnapshotInfo
 	buf  *bufio.Writer
@@ -191,7 +195,8 @@ type frameReader struct {
 	buf []byte
 }
 
-// read returns the next frame; the body is valid until the next call. A stream that ends is ErrCorrupt: a whole one ends with a trailer.
+// read returns the next frame; the body is valid until the next call. A stream that ends is
+// ErrCorrupt: a whole one ends with a trailer.
 func (f *frameReader) read() (typ byte, body []byte, err error) {
 	var head [frameHeadBytes]byte
 	if _, err := io.ReadFull(f.r, head[:]); err != nil {
@@ -215,8 +220,10 @@ func (f *frameReader) read() (typ byte, body []byte, err error) {
 	return head[0], body, nil
 }
 
-// ReadSnapshot reads a stream that WriteSnapshot wrote, verifies it whole, and calls fn with each pair, in ascending key order. The slices are valid
-// during the call only. What fn saw counts only when the error is nil, because the hash is compared last. Errors wrap ErrCorrupt or ErrFormat, or are fn's or ctx's.
+// ReadSnapshot reads a stream that WriteSnapshot wrote, verifies it whole, and calls fn with each
+// pair, in ascending key order. The slices are valid during the call only. What fn saw counts only
+// when the error is nil, because the hash is compared last. Errors wrap ErrCorrupt or ErrFormat, or
+// are fn's or ctx's.
 func ReadSnapshot(ctx context.Context, r io.Reader, fn func(info SnapshotInfo, key, value []byte) error) (SnapshotInfo, error) {
 	magic := make([]byte, len(snapshotMagic))
 	if _, err := io.ReadFull(r, magic); err != nil {

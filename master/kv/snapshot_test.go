@@ -79,7 +79,8 @@ func TestSnapshotOfNothing(t *testing.T) {
 	}
 }
 
-// TestPinDoesNotOutliveItsState: what was pinned before a snapshot was installed is gone, and not empty.
+// TestPinDoesNotOutliveItsState: what was pinned before a snapshot was installed is gone, and not
+// empty.
 func TestPinDoesNotOutliveItsState(t *testing.T) {
 	from, to := mustOpen(t, t.TempDir(), small), mustOpen(t, t.TempDir(), small)
 	defer from.Close()

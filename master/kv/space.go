@@ -17,11 +17,14 @@ import (
 
 // SpaceOptions configures a Space. The zero value is usable.
 type SpaceOptions struct {
-	// MinFree is the free space, in bytes, below which proposals are refused. They are accepted again at 1.25 times as much. 0 means 512 MiB.
+	// MinFree is the free space, in bytes, below which proposals are refused. They are accepted
+	// again at 1.25 times as much. 0 means 512 MiB.
 	MinFree int64
-	// Ballast is the size in bytes of a file that only takes up room, so that an operator who deletes it has some to work with on a full disk. 0 means 64 MiB, negative means none.
+	// Ballast is the size in bytes of a file that only takes up room, so that an operator who
+	// deletes it has some to work with on a full disk. 0 means 64 MiB, negative means none.
 	Ballast int64
-	// Spare names other files or folders, relative to the directory, that an operator may delete to make room. They need not exist.
+	// Spare names other files or folders, relative to the directory, that an operator may delete to
+	// make room. They need not exist.
 	Spare []string
 	// Refresh is how long one look at the disk counts. 0 means 200 ms.
 	Refresh time.Duration
@@ -32,8 +35,10 @@ type SpaceOptions struct {
 // ballastFile is the name of the ballast in the watched directory.
 const ballastFile = "BALLAST-delete-when-the-disk-is-full"
 
-// Space watches the free space of a directory's disk. Badger writes through memory maps, and a store to a map on a full disk ends the process with SIGBUS, where apply
-// cannot refuse; so the path that proposes asks Check first. Safe for concurrent use; no goroutine, no lock on the way of a fresh answer.
+// Space watches the free space of a directory's disk. Badger writes through memory maps, and a
+// store to a map on a full disk ends the process with SIGBUS, where apply cannot refuse; so the
+// path that proposes asks Check first. Safe for concurrent use; no goroutine, no lock on the way of
+// a fresh answer.
 type Space struct {
 	dir     string
 	opts    SpaceOptions
@@ -67,7 +72,8 @@ func NewSpace(dir string, opts SpaceOptions) (*Space, error) {
 	return s, nil
 }
 
-// placeBallast makes the ballast file when it is missing and there is plenty of room for it; otherwise it may have been deleted on purpose.
+// placeBallast makes the ballast file when it is missing and there is plenty of room for it;
+// otherwise it may have been deleted on purpose.
 func (s *Space) placeBallast() error {
 	path := filepath.Join(s.dir, ballastFile)
 	if _, err := os.Stat(path); err == nil || !errors.Is(err, fs.ErrNotExist) || s.opts.Ballast < 0 {
@@ -91,8 +97,9 @@ func (s *Space) placeBallast() error {
 	return nil
 }
 
-// DropBallast removes the ballast if there is no room for any change, so that what is in memory finds room when the store is closed. A later
-// NewSpace puts it back. It reports whether there was one to remove.
+// DropBallast removes the ballast if there is no room for any change, so that what is in memory
+// finds room when the store is closed. A later NewSpace puts it back. It reports whether there was
+// one to remove.
 func (s *Space) DropBallast() (dropped bool, err error) {
 	if s.CheckAny() == nil {
 		return false, nil
@@ -107,12 +114,13 @@ func (s *Space) DropBallast() (dropped bool, err error) {
 // Needs returns how many bytes have to be free for Check to return nil, also after it has not.
 func (s *Space) Needs() int64 { return s.opts.MinFree + s.opts.MinFree/4 }
 
-// floorShare is the part of MinFree below which not even deletions are taken: they are written down, too, and what is in memory
-// must still find room on the disk.
+// floorShare is the part of MinFree below which not even deletions are taken: they are written
+// down, too, and what is in memory must still find room on the disk.
 const floorShare = 8
 
-// Check returns nil when there is room for more metadata, else an error that wraps ErrNoSpace, or ErrDiskFailed when the disk cannot be asked. It costs a
-// few nanoseconds, and a statfs once per Refresh.
+// Check returns nil when there is room for more metadata, else an error that wraps ErrNoSpace, or
+// ErrDiskFailed when the disk cannot be asked. It costs a few nanoseconds, and a statfs once per
+// Refresh.
 func (s *Space) Check() error {
 	if s.age() >= s.opts.Refresh {
 		s.look(s.opts.Refresh)
@@ -120,11 +128,12 @@ func (s *Space) Check() error {
 	return loadError(&s.full)
 }
 
-// askEvery is how old an answer of the disk may be for CheckAny. What a disk takes meanwhile is far below what is left when Check begins to refuse.
+// askEvery is how old an answer of the disk may be for CheckAny. What a disk takes meanwhile is far
+// below what is left when Check begins to refuse.
 const askEvery = time.Millisecond
 
-// CheckAny is Check for any change at all, also those that do not make the metadata grow: they are taken down to an eighth of MinFree.
-// It goes by an answer that is at most a millisecond old.
+// CheckAny is Check for any change at all, also those that do not make the metadata grow: they are
+// taken down to an eighth of MinFree. It goes by an answer that is at most a millisecond old.
 func (s *Space) CheckAny() error {
 	if oldest := min(askEvery, s.opts.Refresh); s.age() >= oldest {
 		s.look(oldest)
@@ -132,8 +141,8 @@ func (s *Space) CheckAny() error {
 	return loadError(&s.out)
 }
 
-// Room returns nil when bytes more may be written by something that makes the metadata smaller in the end. It may use most of what is
-// reserved for deletions, which it serves like them.
+// Room returns nil when bytes more may be written by something that makes the metadata smaller in
+// the end. It may use most of what is reserved for deletions, which it serves like them.
 func (s *Space) Room(bytes int64) error {
 	_, free, err := s.opts.Usage()
 	if err != nil {
@@ -170,7 +179,8 @@ func loadError(why *atomic.Pointer[error]) error {
 // age is how long ago the disk was asked for the answer at hand.
 func (s *Space) age() time.Duration { return time.Since(s.start) - time.Duration(s.askedAt.Load()) }
 
-// look asks the disk, unless somebody has while it waited for its turn, so that the answer is no longer too old.
+// look asks the disk, unless somebody has while it waited for its turn, so that the answer is no
+// longer too old.
 func (s *Space) look(oldest time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,9 +18,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// verifyTables reads every table that Badger's manifest names and compares all checksums. Badger can do the same when it opens (ChecksumVerificationMode), but it
-// does so in goroutines of its own, where damage that does not decompress is a nil dereference that ends the process; and a master that dies at each start cannot
-// say what to do. Here the same code runs under recover. Having passed, the tables are opened without a second verification.
+// verifyTables reads every table that Badger's manifest names and compares all checksums. Badger
+// can do the same when it opens (ChecksumVerificationMode), but it does so in goroutines of its
+// own, where damage that does not decompress is a nil dereference that ends the process; and a
+// master that dies at each start cannot say what to do. Here the same code runs under recover.
+// Having passed, the tables are opened without a second verification.
 func verifyTables(path string, opts badger.Options) error {
 	f, err := os.Open(filepath.Join(path, badger.ManifestFilename))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -70,7 +72,9 @@ func verifyTables(path string, opts badger.Options) error {
 	return first.get()
 }
 
-// verifyTable reads a table file whole and compares the checksums of its index and its blocks. It reads through no memory map: Badger cuts a table that it removes, and a map of it would end the process.
+// verifyTable reads a table file whole and compares the checksums of its index and its blocks. It
+// reads through no memory map: Badger cuts a table that it removes, and a map of it would end the
+// process.
 func verifyTable(name string, compression badgeroptions.CompressionType, opts badger.Options) error {
 	data, err := os.ReadFile(name)
 	if err != nil {
@@ -88,8 +92,9 @@ func verifyTable(name string, compression badgeroptions.CompressionType, opts ba
 	return t.VerifyChecksum()
 }
 
-// verifyIndex compares the checksum of a table's index, from which Badger then takes where the blocks are: given a wrong one it ends the process. The file ends with the index, its length (u32), its checksum, and the length of
-// that (u32).
+// verifyIndex compares the checksum of a table's index, from which Badger then takes where the
+// blocks are: given a wrong one it ends the process. The file ends with the index, its length
+// (u32), its checksum, and the length of that (u32).
 func verifyIndex(data []byte) error {
 	sum, rest, err := cutTail(data)
 	if err != nil {

@@ -78,8 +78,9 @@ func (db *DB) takeTurn() {
 // errCommitted is what a Txn says after its commit.
 var errCommitted = dfserr.Errorf(dfserr.ErrInvalid, "use of an index after its commit")
 
-// Txn is the changes of one index. Its methods see the changes made through it and by the earlier indexes of the batch. It belongs to the
-// writer's goroutine and is valid until Commit or the next Begin.
+// Txn is the changes of one index. Its methods see the changes made through it and by the earlier
+// indexes of the batch. It belongs to the writer's goroutine and is valid until Commit or the next
+// Begin.
 type Txn struct {
 	db    *DB
 	index dfs.Index
@@ -87,7 +88,8 @@ type Txn struct {
 	err   error
 }
 
-// Begin starts the changes of an index, which must be above every earlier one. An error (misuse, or a poisoned DB) shows at the first use of the Txn.
+// Begin starts the changes of an index, which must be above every earlier one. An error (misuse, or
+// a poisoned DB) shows at the first use of the Txn.
 func (db *DB) Begin(index dfs.Index) *Txn {
 	db.takeTurn()
 	t := db.w.txn
@@ -111,7 +113,8 @@ func checkKey(key []byte) error {
 	return nil
 }
 
-// Get returns the value of key and whether it exists. The slice must not be modified; it stays valid. Errors wrap ErrCorrupt or are those of a poisoned DB.
+// Get returns the value of key and whether it exists. The slice must not be modified; it stays
+// valid. Errors wrap ErrCorrupt or are those of a poisoned DB.
 func (t *Txn) Get(key []byte) ([]byte, bool, error) {
 	if t.err != nil {
 		return nil, false, t.err
@@ -138,8 +141,8 @@ func (t *Txn) lookup(key []byte) (change, error) {
 	return k.change, nil
 }
 
-// written returns the state of key as of what was handed to Badger last. Badger may not have all of the batch yet, and recent may have forgotten it: the overlay has
-// it.
+// written returns the state of key as of what was handed to Badger last. Badger may not have all of
+// the batch yet, and recent may have forgotten it: the overlay has it.
 func (db *DB) written(key []byte) (known, error) {
 	w := &db.w
 	if k, ok := w.recent.get(key); ok {
@@ -165,8 +168,9 @@ func (db *DB) written(key []byte) (known, error) {
 	return k, nil
 }
 
-// Set gives key a value. Both slices belong to the Txn from here on and must not be modified. ErrTooBig: the value alone, or the changes of the
-// index together, are more than one transaction may hold; the Txn then goes on only with Reset.
+// Set gives key a value. Both slices belong to the Txn from here on and must not be modified.
+// ErrTooBig: the value alone, or the changes of the index together, are more than one transaction
+// may hold; the Txn then goes on only with Reset.
 func (t *Txn) Set(key, value []byte) error {
 	if len(value) > MaxValue {
 		return dfserr.Errorf(dfserr.ErrTooBig, "value of key %.64q is %d bytes long, the limit is %d", key, len(value), MaxValue)
@@ -194,14 +198,16 @@ func (t *Txn) change(key []byte, c change) error {
 	return nil
 }
 
-// Reset forgets the changes made through t, as when a command fails half way or is too big. Commit must still follow.
+// Reset forgets the changes made through t, as when a command fails half way or is too big. Commit
+// must still follow.
 func (t *Txn) Reset() { t.own.reset() }
 
 // Changes returns how many keys t has changed.
 func (t *Txn) Changes() int { return len(t.own.changes) }
 
-// Iterate calls fn with each key that has the prefix and, when after is not nil, is above after, in ascending order, until fn returns false. The slices are valid during the
-// call only and must not be modified. fn must not change t.
+// Iterate calls fn with each key that has the prefix and, when after is not nil, is above after, in
+// ascending order, until fn returns false. The slices are valid during the call only and must not
+// be modified. fn must not change t.
 func (t *Txn) Iterate(prefix, after []byte, fn func(key, value []byte) bool) error {
 	if t.err != nil {
 		return t.err
@@ -227,7 +233,8 @@ func lowerBound(prefix, after []byte) []byte {
 	return append(slices.Clip(slices.Clone(after)), 0)
 }
 
-// overlaid returns the overlay changes with the prefix that are not below start, in key order: of each key the newest.
+// overlaid returns the overlay changes with the prefix that are not below start, in key order: of
+// each key the newest.
 func (t *Txn) overlaid(start, prefix []byte) []overlaidKey {
 	var out []overlaidKey
 	for _, o := range []*overlay{t.own, t.db.w.group, t.db.w.pending} {
@@ -259,7 +266,8 @@ type overlaidKey struct {
 	change
 }
 
-// base returns a transaction that reads the newest state in Badger, whose generation stays the current one until Flush. It may see in-flight commits of the batch, which the overlay hides.
+// base returns a transaction that reads the newest state in Badger, whose generation stays the
+// current one until Flush. It may see in-flight commits of the batch, which the overlay hides.
 func (db *DB) base() (*badger.Txn, error) {
 	if db.w.base == nil {
 		db.takeTurn()
@@ -275,8 +283,9 @@ func (db *DB) base() (*badger.Txn, error) {
 	return db.w.base, nil
 }
 
-// Commit ends the index. Its changes go to Badger with those of the other indexes of the batch, as one transaction, at the latest in Flush. Every index begun must be committed, also
-// without changes. An error poisons the DB.
+// Commit ends the index. Its changes go to Badger with those of the other indexes of the batch, as
+// one transaction, at the latest in Flush. Every index begun must be committed, also without
+// changes. An error poisons the DB.
 func (t *Txn) Commit() error {
 	if t.err != nil {
 		return t.err
@@ -319,7 +328,8 @@ func (db *DB) Write() error {
 	return nil
 }
 
-// write hands what was committed since the last call to Badger, as one transaction of the newest index, together with that index and the new state hash. It does not wait for it. What several
+// write hands what was committed since the last call to Badger, as one transaction of the newest
+// index, together with that index and the new state hash. It does not wait for it. What several
 // indexes have changed is hashed and written once.
 func (db *DB) write() error {
 	w := &db.w
@@ -400,7 +410,8 @@ func batchError(index dfs.Index, err error) error {
 	return dfserr.Errorf(dfserr.ErrDiskFailed, "commit index %d: %v", index, err)
 }
 
-// Flush waits until Badger has the batch and then shows it to readers, all at once. An error poisons the DB.
+// Flush waits until Badger has the batch and then shows it to readers, all at once. An error
+// poisons the DB.
 func (db *DB) Flush() error {
 	w := &db.w
 	db.takeTurn()

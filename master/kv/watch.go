@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// watchRests is how long Watch rests for each moment that it works: it takes 0.5 % of a processor.
+	// watchRests is how long Watch rests for each moment that it works: it takes 0.5 % of a
+	// processor.
 	watchRests = 200
 	// watchBytes is how much it reads in a second at most.
 	watchBytes = 8 << 20
@@ -23,9 +24,11 @@ const (
 	hashEvery = 24 * time.Hour
 )
 
-// Watch looks for damage that came after Open, until ctx ends: Badger does not compare checksums when it reads, and a key whose bytes went bad looks like one that does not exist. It
-// reads all tables, slowly, again and again, and compares their checksums, and once a day the state hash, which knows of everything that can be missing. Damage poisons the DB and is noted on disk, so that the next Open fails
-// with ErrCorrupt, too. It must have returned before Close.
+// Watch looks for damage that came after Open, until ctx ends: Badger does not compare checksums
+// when it reads, and a key whose bytes went bad looks like one that does not exist. It reads all
+// tables, slowly, again and again, and compares their checksums, and once a day the state hash,
+// which knows of everything that can be missing. Damage poisons the DB and is noted on disk, so
+// that the next Open fails with ErrCorrupt, too. It must have returned before Close.
 func (db *DB) Watch(ctx context.Context) {
 	hashed := time.Now()
 	for sleep(ctx, watchPause) == nil && db.Err() == nil {

@@ -1,14 +1,15 @@
 // Package lease keeps the write leases: which chunkserver is primary of which chunk until when. It
 // is soft state of the leading master, rebuilt from nothing after a failover.
 //
-// A lease orders writes; it does not fence them. Fencing is done by versions: the primary is the first replica of
-// the committed configuration, another primary takes another version, and an old one gets no
-// acknowledgement from a replica that has moved on. So a wrong clock can make a lease useless but never
-// harmful, and a configuration with a higher version takes the lease over at once.
+// A lease orders writes; it does not fence them. Fencing is done by versions: the primary is the
+// first replica of the committed configuration, another primary takes another version, and an old
+// one gets no acknowledgement from a replica that has moved on. So a wrong clock can make a lease
+// useless but never harmful, and a configuration with a higher version takes the lease over at
+// once.
 //
-// A Table has no lock, clock or goroutine: calls must not overlap, and time comes in as an argument. Leases all
-// last equally long, so they are kept in order of expiry and a tick costs only what it expires. Memory is
-// bounded by Config.Max leases.
+// A Table has no lock, clock or goroutine: calls must not overlap, and time comes in as an
+// argument. Leases all last equally long, so they are kept in order of expiry and a tick costs only
+// what it expires. Memory is bounded by Config.Max leases.
 package lease
 
 import (
@@ -60,13 +61,14 @@ func New(cfg Config) *Table {
 	return t
 }
 
-// Len returns the number of leases, including any that are over and have not been collected by Expire.
+// Len returns the number of leases, including any that are over and have not been collected by
+// Expire.
 func (t *Table) Len() int { return len(t.byChunk) }
 
-// Grant gives or renews the lease on a chunk to the primary of the committed configuration with the given
-// version. A higher version than the lease's takes it over, whoever holds it. Errors wrap
-// ErrStaleVersion when a lease for a higher version exists; ErrLeaseHeld when another server
-// holds the lease for this very version; ErrBusy when the table is full.
+// Grant gives or renews the lease on a chunk to the primary of the committed configuration with the
+// given version. A higher version than the lease's takes it over, whoever holds it. Errors wrap
+// ErrStaleVersion when a lease for a higher version exists; ErrLeaseHeld when another server holds
+// the lease for this very version; ErrBusy when the table is full.
 func (t *Table) Grant(chunk dfs.ChunkID, version dfs.Version, primary dfs.ServerID, now time.Time) (Lease, error) {
 	e := t.byChunk[chunk]
 	if e != nil && now.Before(e.Until) {
@@ -99,8 +101,8 @@ func (t *Table) Grant(chunk dfs.ChunkID, version dfs.Version, primary dfs.Server
 // expireWhenFull is how many leases a grant collects when the table is full.
 const expireWhenFull = 64
 
-// Renew extends the lease that primary holds on chunk. ErrLeaseExpired: it has none, or no longer; it must ask
-// for a grant, and may find that the configuration has changed.
+// Renew extends the lease that primary holds on chunk. ErrLeaseExpired: it has none, or no longer;
+// it must ask for a grant, and may find that the configuration has changed.
 func (t *Table) Renew(chunk dfs.ChunkID, primary dfs.ServerID, now time.Time) (Lease, error) {
 	e := t.byChunk[chunk]
 	if e == nil || e.Primary != primary || !now.Before(e.Until) {
@@ -138,8 +140,8 @@ func (t *Table) Holder(chunk dfs.ChunkID, now time.Time) (Lease, bool) {
 	return e.Lease, true
 }
 
-// Expire removes at most limit leases that are over, the earliest first, and returns them. The result is
-// shorter than limit only when none is left.
+// Expire removes at most limit leases that are over, the earliest first, and returns them. The
+// result is shorter than limit only when none is left.
 func (t *Table) Expire(now time.Time, limit int) []Lease {
 	var over []Lease
 	for len(over) < limit {
@@ -153,8 +155,8 @@ func (t *Table) Expire(now time.Time, limit int) []Lease {
 	return over
 }
 
-// insert puts e in order of expiry. Callers' clocks agree but for the moments between reading the clock and
-// calling, so the place is at the end or a few steps before it.
+// insert puts e in order of expiry. Callers' clocks agree but for the moments between reading the
+// clock and calling, so the place is at the end or a few steps before it.
 func (t *Table) insert(e *entry) {
 	at := t.head.prev
 	for at != &t.head && e.Until.Before(at.Until) {

@@ -105,8 +105,8 @@ func TestBounded(t *testing.T) {
 	}
 }
 
-// TestAgainstModel drives a table and a plain map with the same operations, at instants that are out of order
-// by a little, as those of concurrent handlers are.
+// TestAgainstModel drives a table and a plain map with the same operations, at instants that are
+// out of order by a little, as those of concurrent handlers are.
 func TestAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const d = 10 * time.Second

@@ -1,19 +1,23 @@
-// Package locks keeps the advisory locks of files: flock(2) locks on a whole file, and POSIX (fcntl) locks on ranges of bytes. The two
-// kinds do not see one another, as on Linux.
+// Package locks keeps the advisory locks of files: flock(2) locks on a whole file, and POSIX
+// (fcntl) locks on ranges of bytes. The two kinds do not see one another, as on Linux.
 //
-// Like packages namespace and chunks it is deterministic: each operation is a function of a Txn, an Env and its arguments, and one that
-// fails may have used its Txn, which the caller then discards. It only grants what is free: who waits, in what order, and whether waiting
-// would be a deadlock is soft state of the leading master (package master). Whether the file exists has been checked.
+// Like packages namespace and chunks it is deterministic: each operation is a function of a Txn, an
+// Env and its arguments, and one that fails may have used its Txn, which the caller then discards.
+// It only grants what is free: who waits, in what order, and whether waiting would be a deadlock is
+// soft state of the leading master (package master). Whether the file exists has been checked.
 //
 // # Owners
 //
-// A lock belongs to an owner, which is a number that a session (a client) has chosen: a process or an open file of that
-// client. Locks of one owner never conflict. They go when they are unlocked, when the owner is released, when its session ends, and with the file.
+// A lock belongs to an owner, which is a number that a session (a client) has chosen: a process or
+// an open file of that client. Locks of one owner never conflict. They go when they are unlocked,
+// when the owner is released, when its session ends, and with the file.
 //
 // # Invariants
 //
-// Two locks of different owners that overlap are both shared. The locks of one owner do not overlap, and two that touch differ in mode. A record is sorted
-// by first byte, then session, then owner; it is never empty. A session has a mark on a file if and only if it has a lock on it, and its count is that of its marks.
+// Two locks of different owners that overlap are both shared. The locks of one owner do not
+// overlap, and two that touch differ in mode. A record is sorted by first byte, then session, then
+// owner; it is never empty. A session has a mark on a file if and only if it has a lock on it, and
+// its count is that of its marks.
 package locks
 
 import (
@@ -25,7 +29,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Limits. A record must stay well below what one value may hold (1 MiB); a lock takes at most 64 bytes of it.
+// Limits. A record must stay well below what one value may hold (1 MiB); a lock takes at most 64
+// bytes of it.
 const (
 	MaxPerFile         = 4096  // locks on one file, of both kinds
 	MaxFilesPerSession = 65536 // files on which one session has locks
@@ -141,7 +146,8 @@ func (r *Record) Check() error {
 				return bad("two of one owner that overlap, or should be one")
 			}
 			last[l.Owner] = l
-			// Whatever reaches into a lock that starts later belongs to another owner: that was checked above.
+			// Whatever reaches into a lock that starts later belongs to another owner: that was
+			// checked above.
 			if exclusive >= l.First || l.Mode == Exclusive && shared >= l.First {
 				return bad("two that exclude one another")
 			}
@@ -165,8 +171,9 @@ type Env struct {
 	Index dfs.Index // of the command
 }
 
-// Txn is the state as this package needs it. The bool of a getter says whether there is such a value; an error means that the state could not
-// be read. Setters cannot fail; what they take is theirs to keep.
+// Txn is the state as this package needs it. The bool of a getter says whether there is such a
+// value; an error means that the state could not be read. Setters cannot fail; what they take is
+// theirs to keep.
 type Txn interface {
 	Locks(inode dfs.InodeID) (Record, bool, error)
 	SetLocks(inode dfs.InodeID, r Record)
@@ -174,17 +181,21 @@ type Txn interface {
 	// Mark notes that a session has locks on a file; Unmark takes that back.
 	Mark(id dfs.SessionID, inode dfs.InodeID)
 	Unmark(id dfs.SessionID, inode dfs.InodeID)
-	// Marks calls fn with the files that a session has locks on, ascending, until it returns false. Changes of the running command need not be seen.
+	// Marks calls fn with the files that a session has locks on, ascending, until it returns false.
+	// Changes of the running command need not be seen.
 	Marks(id dfs.SessionID, fn func(inode dfs.InodeID) bool) error
-	// LockedFiles is the session's count of marks; a session that is not there has none, and its count is not kept.
+	// LockedFiles is the session's count of marks; a session that is not there has none, and its
+	// count is not kept.
 	LockedFiles(id dfs.SessionID) (int64, error)
 	SetLockedFiles(id dfs.SessionID, n int64)
 }
 
-// Set grants a lock, in place of what its owner has within the range, or changes nothing. It returns how many locks of the kind
-// the owner has then. want.Since is ignored: what is granted, and what it is merged with, is since this command.
+// Set grants a lock, in place of what its owner has within the range, or changes nothing. It
+// returns how many locks of the kind the owner has then. want.Since is ignored: what is granted,
+// and what it is merged with, is since this command.
 //
-// Errors: ErrWouldBlock when another owner has a lock that conflicts; ErrNoLocks beyond a limit; ErrInvalid for an impossible range.
+// Errors: ErrWouldBlock when another owner has a lock that conflicts; ErrNoLocks beyond a limit;
+// ErrInvalid for an impossible range.
 func Set(tx Txn, env Env, inode dfs.InodeID, k Kind, want Lock) (int, error) {
 	if err := checkRange(k, want.First, want.Last); err != nil {
 		return 0, err
@@ -203,7 +214,8 @@ func Set(tx Txn, env Env, inode dfs.InodeID, k Kind, want Lock) (int, error) {
 	return change(tx, inode, k, r, want.Owner, func(list []Lock) []Lock { return place(list, want) })
 }
 
-// Unlock takes away what an owner has within a range; nothing is success. It returns how many locks of the kind the owner has then.
+// Unlock takes away what an owner has within a range; nothing is success. It returns how many locks
+// of the kind the owner has then.
 //
 // Errors: ErrNoLocks when a lock would be cut in two beyond the limit; ErrInvalid.
 func Unlock(tx Txn, inode dfs.InodeID, k Kind, o Owner, first, last int64) (int, error) {
@@ -224,7 +236,8 @@ func checkRange(k Kind, first, last int64) error {
 	return nil
 }
 
-// change replaces the locks of one kind by what fn makes of a copy, and keeps the marks and counts of the one owner concerned.
+// change replaces the locks of one kind by what fn makes of a copy, and keeps the marks and counts
+// of the one owner concerned.
 func change(tx Txn, inode dfs.InodeID, k Kind, r Record, o Owner, fn func([]Lock) []Lock) (int, error) {
 	had := r.Has(o.Session)
 	list := fn(slices.Clone(r.Of(k)))
@@ -297,7 +310,8 @@ func carve(list []Lock, o Owner, first, last int64) []Lock {
 	return out
 }
 
-// place puts a lock in the stead of what its owner has within the range, and makes one of it and those of the same mode that touch it.
+// place puts a lock in the stead of what its owner has within the range, and makes one of it and
+// those of the same mode that touch it.
 func place(list []Lock, want Lock) []Lock {
 	list = carve(list, want.Owner, want.First, want.Last)
 	list = slices.DeleteFunc(list, func(l Lock) bool {
@@ -324,8 +338,9 @@ func Release(tx Txn, inode dfs.InodeID, k Kind, o Owner) error {
 	return err
 }
 
-// EndSession takes away locks of a session, until nothing is left or enough says, after at least one file, that the command has done enough. It reports whether some are
-// left; calling it again goes on. The session's own record is the caller's.
+// EndSession takes away locks of a session, until nothing is left or enough says, after at least
+// one file, that the command has done enough. It reports whether some are left; calling it again
+// goes on. The session's own record is the caller's.
 func EndSession(tx Txn, id dfs.SessionID, enough func() bool) (more bool, err error) {
 	n, err := tx.LockedFiles(id)
 	if err != nil || n == 0 {

@@ -73,7 +73,8 @@ func (m *mem) check(t *testing.T) {
 	}
 }
 
-// bytesModel is what the locks on one file mean, byte by byte. The last byte stands for all that follow.
+// bytesModel is what the locks on one file mean, byte by byte. The last byte stands for all that
+// follow.
 type bytesModel [][]cell
 
 type cell struct {
@@ -108,7 +109,8 @@ func (b bytesModel) clear(o Owner, first, last int) {
 	}
 }
 
-// TestAgainstBytes does random operations on a few bytes of a few files and compares what is held, byte by byte, with a model that knows no ranges.
+// TestAgainstBytes does random operations on a few bytes of a few files and compares what is held,
+// byte by byte, with a model that knows no ranges.
 func TestAgainstBytes(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -193,7 +195,8 @@ func TestAgainstBytes(t *testing.T) {
 	}
 }
 
-// compare wants the record to say of every byte what the model does, through the locks, Conflict and Held.
+// compare wants the record to say of every byte what the model does, through the locks, Conflict
+// and Held.
 func compare(t *testing.T, seed uint64, r Record, k Kind, b bytesModel) {
 	t.Helper()
 	for i, cells := range b {

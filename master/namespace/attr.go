@@ -18,13 +18,15 @@ type AttrChange struct {
 
 // SetAttr changes attributes, all of them or none.
 //
-// Mode: the owner and root; setgid is dropped when the caller is neither root nor in the file's group. UID: root. GID: root, and the owner to a
-// group of its own. (Who has the capability for it counts as root here.) A change of owner or group of anything but a directory drops capabilities, and setuid and setgid unless Mode is given too.
-// Times: the owner and root, and for the present time whoever may write. Replication: whoever may write; the caller of this function
-// changes the chunk records. ctime becomes the command's time.
+// Mode: the owner and root; setgid is dropped when the caller is neither root nor in the file's
+// group. UID: root. GID: root, and the owner to a group of its own. (Who has the capability for it
+// counts as root here.) A change of owner or group of anything but a directory drops capabilities,
+// and setuid and setgid unless Mode is given too. Times: the owner and root, and for the present
+// time whoever may write. Replication: whoever may write; the caller of this function changes the
+// chunk records. ctime becomes the command's time.
 //
-// Errors: of Resolve; ErrNotPermitted; ErrPermission; ErrUnsupported for the mode of a symbolic link; ErrIsDir, ErrInvalid for
-// the replication.
+// Errors: of Resolve; ErrNotPermitted; ErrPermission; ErrUnsupported for the mode of a symbolic
+// link; ErrIsDir, ErrInvalid for the replication.
 func SetAttr(tx Txn, env Env, ref Ref, a AttrChange) (dfs.InodeID, Inode, error) {
 	id, n, err := resolve(tx, env, ref)
 	if err != nil {
@@ -116,9 +118,10 @@ func maySetAttr(c Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
 	return nil
 }
 
-// ForTruncate finds the file that a truncation to length names, and checks it: through a handle (an inode id; write
-// permission was checked at open) or, when that is 0, through a reference. The inode returned has its times set and privileges
-// dropped; the caller sets its length and stores it with SetFile. old is as it is in the state. Errors: of Resolve; ErrPermission; ErrIsDir;
+// ForTruncate finds the file that a truncation to length names, and checks it: through a handle (an
+// inode id; write permission was checked at open) or, when that is 0, through a reference. The
+// inode returned has its times set and privileges dropped; the caller sets its length and stores it
+// with SetFile. old is as it is in the state. Errors: of Resolve; ErrPermission; ErrIsDir;
 // ErrInvalid; ErrFileTooLarge.
 func ForTruncate(tx Txn, env Env, ref Ref, handle dfs.InodeID, length int64) (id dfs.InodeID, old, n Inode, err error) {
 	if handle != 0 {

@@ -33,20 +33,22 @@ type Created struct {
 	ID      dfs.InodeID
 	Inode   Inode
 	Created bool // a new inode; otherwise the name existed
-	// Cut asks the caller to cut the existing file to length 0, with its chunks, and to store Data after that. The
-	// inode's times are set already.
+	// Cut asks the caller to cut the existing file to length 0, with its chunks, and to store Data
+	// after that. The inode's times are set already.
 	Cut bool
 }
 
-// Create makes an inode and its name. Without Exclusive, a regular file that exists is returned (a last symbolic link is followed, and what a dangling
-// one names is made); that needs write permission when Truncate or Writing. Data is not written to a file that exists unless Truncate.
+// Create makes an inode and its name. Without Exclusive, a regular file that exists is returned (a
+// last symbolic link is followed, and what a dangling one names is made); that needs write
+// permission when Truncate or Writing. Data is not written to a file that exists unless Truncate.
 //
-// With MakeParents, missing directories get the owner and group they would get from mkdir, and the permission bits of Mode with search where there
-// is read permission, and u+wx.
+// With MakeParents, missing directories get the owner and group they would get from mkdir, and the
+// permission bits of Mode with search where there is read permission, and u+wx.
 //
-// Errors: of Resolve; ErrExist; ErrLoop; ErrIsDir when a regular file is asked for and a directory exists; ErrPermission; ErrNotPermitted for a device
-// and not root; ErrNotExist in a removed directory; ErrInvalid for a mode, chunk size, replication or link target that cannot be; ErrFileTooLarge
-// for too much data.
+// Errors: of Resolve; ErrExist; ErrLoop; ErrIsDir when a regular file is asked for and a directory
+// exists; ErrPermission; ErrNotPermitted for a device and not root; ErrNotExist in a removed
+// directory; ErrInvalid for a mode, chunk size, replication or link target that cannot be;
+// ErrFileTooLarge for too much data.
 func Create(tx Txn, env Env, a CreateArgs) (Created, error) {
 	log2, err := a.check()
 	if err != nil {
@@ -184,7 +186,8 @@ func (w *walker) chase(p Place) (Place, error) {
 	return p, nil
 }
 
-// checkKept returns ErrNotExist of what is in a detached subtree: it may go at any moment, and only who opened it before can count on it.
+// checkKept returns ErrNotExist of what is in a detached subtree: it may go at any moment, and only
+// who opened it before can count on it.
 func checkKept(tx Txn, env Env, dir dfs.InodeID) error {
 	t, err := tx.Totals()
 	if err != nil || t.Subtrees == 0 {
@@ -277,7 +280,8 @@ func makeParents(tx Txn, env Env, w *walker, a CreateArgs) (Place, error) {
 	return w.placeIn(at, n, a.Name)
 }
 
-// mayDeepen is mayAdd for a directory whose depth may be known (else negative). It returns that of what is added.
+// mayDeepen is mayAdd for a directory whose depth may be known (else negative). It returns that of
+// what is added.
 func mayDeepen(tx Txn, env Env, dir dfs.InodeID, n *Inode, depth int) (int, error) {
 	switch {
 	case env.MaxDepth == 0:
@@ -311,7 +315,8 @@ func newInode(env Env, mode uint32, parent *Inode) Inode {
 	return n
 }
 
-// Reserve takes the next count inode numbers out of use, for inodes that are made later with CreateArgs.ID, and returns the first.
+// Reserve takes the next count inode numbers out of use, for inodes that are made later with
+// CreateArgs.ID, and returns the first.
 func Reserve(tx Txn, count int) (dfs.InodeID, error) {
 	t, err := tx.Totals()
 	if err != nil {
@@ -323,7 +328,8 @@ func Reserve(tx Txn, count int) (dfs.InodeID, error) {
 	return first, nil
 }
 
-// add gives a new inode an id, unless it has one, and a name. parent is the directory as it is in the state.
+// add gives a new inode an id, unless it has one, and a name. parent is the directory as it is in
+// the state.
 func add(tx Txn, env Env, id, dir dfs.InodeID, parent Inode, name []byte, n Inode) (dfs.InodeID, Inode, error) {
 	t, err := tx.Totals()
 	if err != nil {
@@ -378,8 +384,9 @@ func linkOut(tx Txn, env Env, dir dfs.InodeID, parent *Inode, name []byte, typ u
 	parent.Mtime, parent.Ctime, parent.Version = env.Now, env.Now, env.Index
 }
 
-// Link makes a further name for an inode that is not a directory. A last symbolic link in target is followed unless target.NoFollow, as link(2) does
-// not. Errors: of Resolve; ErrExist; ErrPermission; ErrNotPermitted for a directory; ErrNotExist for an inode that has no name left;
+// Link makes a further name for an inode that is not a directory. A last symbolic link in target is
+// followed unless target.NoFollow, as link(2) does not. Errors: of Resolve; ErrExist;
+// ErrPermission; ErrNotPermitted for a directory; ErrNotExist for an inode that has no name left;
 // ErrTooManyLinks; ErrNotPermitted by Guards.Hardlinks.
 func Link(tx Txn, env Env, target, parent Ref, name []byte) (dfs.InodeID, Inode, error) {
 	id, n, err := resolve(tx, env, target)

@@ -111,7 +111,8 @@ func TestMaxDepth(t *testing.T) {
 	w.must(w.reclaimAll(3))
 }
 
-// TestEndlessWalk: without a greatest depth, what cannot reach the root in any reasonable number of steps is refused, and is no damage that stops a master.
+// TestEndlessWalk: without a greatest depth, what cannot reach the root in any reasonable number of
+// steps is refused, and is no damage that stops a master.
 func TestEndlessWalk(t *testing.T) {
 	w := newWorld(t)
 	chain := w.nest(dfs.RootInode, 3)

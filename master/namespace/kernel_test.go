@@ -23,8 +23,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// The kernel test runs random operations, by several users, on a tree of ours and on a real directory, and wants the same errors and the same
-// trees. One thread is locked to the goroutine for good: it has its own root directory and file-system uid.
+// The kernel test runs random operations, by several users, on a tree of ours and on a real
+// directory, and wants the same errors and the same trees. One thread is locked to the goroutine
+// for good: it has its own root directory and file-system uid.
 
 // kernel executes operations through system calls, as the user that became was called with.
 type kernel struct{}
@@ -328,8 +329,9 @@ func protects(what string) bool {
 	return err == nil && string(bytes.TrimSpace(b)) != "0"
 }
 
-// deviceInSticky reports whether a step opens somebody's device in a sticky directory with O_CREAT, which the kernel refuses besides what POSIX
-// says (may_create_in_sticky, for everything but what fs.protected_regular and fs.protected_fifos govern).
+// deviceInSticky reports whether a step opens somebody's device in a sticky directory with O_CREAT,
+// which the kernel refuses besides what POSIX says (may_create_in_sticky, for everything but what
+// fs.protected_regular and fs.protected_fifos govern).
 func deviceInSticky(w *world, s step) bool {
 	dir, name := split(s.a)
 	p, err := LookupPlace(w.m, w.env.Caller, dir, name)

@@ -36,7 +36,8 @@ func target(mode uint32) []byte {
 	return nil
 }
 
-// TestDetachedTree: whoever still holds an inode of a removed tree can look around in it, but adds nothing that would vanish.
+// TestDetachedTree: whoever still holds an inode of a removed tree can look around in it, but adds
+// nothing that would vanish.
 func TestDetachedTree(t *testing.T) {
 	w := newWorld(t)
 	top, err := w.create("/top", TypeDir|0o755)

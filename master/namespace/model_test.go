@@ -185,7 +185,8 @@ func (m *memTxn) modelLines(id dfs.InodeID, p string) []string {
 	return out
 }
 
-// TestModel runs random operations on a tree and on the model and wants the same errors and the same trees.
+// TestModel runs random operations on a tree and on the model and wants the same errors and the
+// same trees.
 func TestModel(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 3))
 	m := &model{root: &modelNode{children: map[string]*modelNode{}, nlink: 1}}

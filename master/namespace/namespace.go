@@ -1,27 +1,31 @@
-// Package namespace is the POSIX tree: inodes, dentries, symbolic and hard links, extended attributes, permissions.
+// Package namespace is the POSIX tree: inodes, dentries, symbolic and hard links, extended
+// attributes, permissions.
 //
-// Every operation is a function of a Txn (the state), an Env (who asks, when, at which Raft index) and its
-// arguments. It is deterministic: no clock, no disk, no randomness, no iteration over Go maps. An operation that
-// returns an error may have used its Txn already (Create with MakeParents does): the caller discards it.
+// Every operation is a function of a Txn (the state), an Env (who asks, when, at which Raft index)
+// and its arguments. It is deterministic: no clock, no disk, no randomness, no iteration over Go
+// maps. An operation that returns an error may have used its Txn already (Create with MakeParents
+// does): the caller discards it.
 //
-// What it does not do: chunks. It knows that a regular file has a number of them and that its bytes may be inline, and
-// leaves what that means to package chunks; Create and Reclaim tell their caller when there is something to do there.
-// It knows no sessions either: an inode whose last name has gone becomes an orphan (o/<inode>), and the
-// caller decides when to reclaim it.
+// What it does not do: chunks. It knows that a regular file has a number of them and that its bytes
+// may be inline, and leaves what that means to package chunks; Create and Reclaim tell their caller
+// when there is something to do there. It knows no sessions either: an inode whose last name has
+// gone becomes an orphan (o/<inode>), and the caller decides when to reclaim it.
 //
 // # Rules
 //
-// The order in which errors are found is Linux's (search permission, existence, write permission, sticky bit,
-// type, emptiness), because programs depend on it. Uid 0 is root: it passes every check, except that executing a file
-// needs one x bit. Times are those of the command, taken as given: they may go backwards.
+// The order in which errors are found is Linux's (search permission, existence, write permission,
+// sticky bit, type, emptiness), because programs depend on it. Uid 0 is root: it passes every
+// check, except that executing a file needs one x bit. Times are those of the command, taken as
+// given: they may go backwards.
 //
 // # Invariants
 //
-// A directory's Entries is the number of its dentries, Subdirs that of its directories among them, Nlink is Subdirs + 2, or 0 once it
-// has no name. Any other inode's Nlink is the number of dentries that name it. An inode with Nlink 0 has an orphan
-// record, and one with an orphan record has Nlink 0. A directory has exactly one dentry, in Parent; the parents form no cycle. The one
-// exception is a detached subtree (Remove with Tree): its root is an orphan, what lies below is as it was until it is reclaimed, and no
-// name can be added anywhere in it.
+// A directory's Entries is the number of its dentries, Subdirs that of its directories among them,
+// Nlink is Subdirs + 2, or 0 once it has no name. Any other inode's Nlink is the number of dentries
+// that name it. An inode with Nlink 0 has an orphan record, and one with an orphan record has Nlink 0.
+// A directory has exactly one dentry, in Parent; the parents form no cycle. The one exception is a
+// detached subtree (Remove with Tree): its root is an orphan, what lies below is as it was until it
+// is reclaimed, and no name can be added anywhere in it.
 package namespace
 
 import (
@@ -87,7 +91,8 @@ type Env struct {
 	Caller Caller
 	Now    int64     // the command's time, nanoseconds since the Unix epoch
 	Index  dfs.Index // of the command; the new version of every inode it changes
-	// MaxDepth is how many levels below the root a new name may be. 0: as many as a walk to the root can pass.
+	// MaxDepth is how many levels below the root a new name may be. 0: as many as a walk to the
+	// root can pass.
 	MaxDepth int
 	// Deep lets names be added below MaxDepth all the same.
 	Deep   bool
@@ -108,8 +113,8 @@ func AllGuards() Guards {
 	return Guards{Symlinks: true, Hardlinks: true, Trees: true, Capabilities: true}
 }
 
-// Inode is everything the master knows about one inode, except its chunks and extended attributes. Values are
-// copied freely; the byte slices in it are shared and never modified in place.
+// Inode is everything the master knows about one inode, except its chunks and extended attributes.
+// Values are copied freely; the byte slices in it are shared and never modified in place.
 type Inode struct {
 	Mode  uint32 // type and permission bits
 	UID   uint32
@@ -191,22 +196,24 @@ type Totals struct {
 	Subtrees    int64 // orphans that are detached subtrees
 }
 
-// Reader is the state as lookups need it. The bool of a getter says whether there is such a value; an error means
-// that the state could not be read, and the operation must fail with it.
+// Reader is the state as lookups need it. The bool of a getter says whether there is such a value;
+// an error means that the state could not be read, and the operation must fail with it.
 type Reader interface {
 	Inode(id dfs.InodeID) (Inode, bool, error)
 	Dentry(dir dfs.InodeID, name []byte) (Dentry, bool, error)
-	// Dentries calls fn for the entries of dir with names strictly above after, in byte order, until it returns false. fn must not
-	// keep name. Changes of the running command need not be seen.
+	// Dentries calls fn for the entries of dir with names strictly above after, in byte order,
+	// until it returns false. fn must not keep name. Changes of the running command need not be
+	// seen.
 	Dentries(dir dfs.InodeID, after []byte, fn func(name []byte, d Dentry) bool) error
 	Xattr(id dfs.InodeID, name []byte) ([]byte, bool, error)
-	// XattrNames calls fn for each attribute name in byte order until it returns false; as Dentries.
+	// XattrNames calls fn for each attribute name in byte order until it returns false; as
+	// Dentries.
 	XattrNames(id dfs.InodeID, fn func(name []byte) bool) error
 	Orphan(id dfs.InodeID) (Orphan, bool, error)
 }
 
-// Txn is the state as operations need it: reads see the changes of the running command. Setters cannot fail; what they take is
-// theirs to keep.
+// Txn is the state as operations need it: reads see the changes of the running command. Setters
+// cannot fail; what they take is theirs to keep.
 type Txn interface {
 	Reader
 	SetInode(id dfs.InodeID, n Inode)
@@ -215,7 +222,8 @@ type Txn interface {
 	DeleteDentry(dir dfs.InodeID, name []byte)
 	SetXattr(id dfs.InodeID, name, value []byte)
 	DeleteXattr(id dfs.InodeID, name []byte)
-	// Parent returns where a directory is, and whether it has a name. The answer depends on moves and removals of directories alone, so that it does not count as a look at it.
+	// Parent returns where a directory is, and whether it has a name. The answer depends on moves
+	// and removals of directories alone, so that it does not count as a look at it.
 	Parent(dir dfs.InodeID) (parent dfs.InodeID, named bool, err error)
 	SetOrphan(id dfs.InodeID, o Orphan)
 	DeleteOrphan(id dfs.InodeID)
@@ -223,7 +231,8 @@ type Txn interface {
 	SetTotals(Totals)
 }
 
-// Format makes the root directory, owned by uid and gid with mode 0755. It returns ErrExist when there is one.
+// Format makes the root directory, owned by uid and gid with mode 0755. It returns ErrExist when
+// there is one.
 func Format(tx Txn, env Env, uid, gid uint32) error {
 	if _, ok, err := tx.Inode(dfs.RootInode); err != nil {
 		return err
@@ -238,7 +247,8 @@ func Format(tx Txn, env Env, uid, gid uint32) error {
 	return nil
 }
 
-// Get returns an inode that a caller names by its id. One that does not exist (any more) is ErrStaleInode.
+// Get returns an inode that a caller names by its id. One that does not exist (any more) is
+// ErrStaleInode.
 func Get(r Reader, id dfs.InodeID) (Inode, error) {
 	n, ok, err := r.Inode(id)
 	if err != nil {
@@ -250,8 +260,8 @@ func Get(r Reader, id dfs.InodeID) (Inode, error) {
 	return n, nil
 }
 
-// GetFile returns a regular file that a caller names by its id: ErrStaleInode when it does not exist, ErrIsDir of a
-// directory, ErrInvalid of anything else that is not a regular file.
+// GetFile returns a regular file that a caller names by its id: ErrStaleInode when it does not
+// exist, ErrIsDir of a directory, ErrInvalid of anything else that is not a regular file.
 func GetFile(r Reader, id dfs.InodeID) (Inode, error) {
 	n, err := Get(r, id)
 	if err != nil {
@@ -263,7 +273,8 @@ func GetFile(r Reader, id dfs.InodeID) (Inode, error) {
 	return n, CheckWhole(r, id, &n)
 }
 
-// CheckWhole returns ErrStaleInode of a file whose removal has begun: what is left of it must not be taken for the file.
+// CheckWhole returns ErrStaleInode of a file whose removal has begun: what is left of it must not
+// be taken for the file.
 func CheckWhole(r Reader, id dfs.InodeID, n *Inode) error {
 	if n.Nlink > 0 || !n.IsRegular() {
 		return nil
@@ -285,7 +296,8 @@ func checkRegular(id dfs.InodeID, n *Inode) error {
 	return nil
 }
 
-// SetFile stores a regular file whose length or layout has changed from old to n and keeps the totals right.
+// SetFile stores a regular file whose length or layout has changed from old to n and keeps the
+// totals right.
 func SetFile(tx Txn, env Env, id dfs.InodeID, old, n Inode) error {
 	n.Version = env.Index
 	tx.SetInode(id, n)
@@ -312,8 +324,8 @@ func Modified(tx Txn, env Env, id dfs.InodeID, n *Inode) error {
 	return DropCapabilities(tx, env, id, n)
 }
 
-// dropPrivileges clears setuid, and setgid of what the group may execute. Setgid without group execution marks mandatory
-// locking and stays, unless the caller is a stranger to the group.
+// dropPrivileges clears setuid, and setgid of what the group may execute. Setgid without group
+// execution marks mandatory locking and stays, unless the caller is a stranger to the group.
 func dropPrivileges(c Caller, n *Inode) {
 	n.Mode &^= SetUID
 	if n.Mode&0o010 != 0 || !c.InGroup(n.GID) && !c.mayGive(capFsetid, n, n.GID) {

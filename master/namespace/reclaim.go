@@ -5,13 +5,16 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Reclaim says how much of an orphaned directory ReclaimEntries takes, and what becomes of what was in it.
+// Reclaim says how much of an orphaned directory ReclaimEntries takes, and what becomes of what was
+// in it.
 type Reclaim struct {
 	After string // names up to it are gone
 	Limit int    // names
-	// Full is told of the inode of the next name, and returns true when that is too much for this command. The first is taken in any case. nil: never.
+	// Full is told of the inode of the next name, and returns true when that is too much for this
+	// command. The first is taken in any case. nil: never.
 	Full func(n *Inode) bool
-	// Drop deletes an inode that has lost its last name, or returns false: then it becomes an orphan. nil: all do.
+	// Drop deletes an inode that has lost its last name, or returns false: then it becomes an
+	// orphan. nil: all do.
 	Drop func(id dfs.InodeID, n *Inode) (bool, error)
 }
 
@@ -71,8 +74,8 @@ func ReclaimEntries(tx Txn, env Env, dir dfs.InodeID, r Reclaim) (Reclaimed, err
 	return done, nil
 }
 
-// Drop deletes an orphan for good: the inode, its extended attributes and its orphan record. The caller has seen to its chunks; a
-// directory must be empty. It returns how many values it deleted.
+// Drop deletes an orphan for good: the inode, its extended attributes and its orphan record. The
+// caller has seen to its chunks; a directory must be empty. It returns how many values it deleted.
 func Drop(tx Txn, id dfs.InodeID) (int, error) {
 	n, err := Get(tx, id)
 	if err != nil {
@@ -102,7 +105,8 @@ func Drop(tx Txn, id dfs.InodeID) (int, error) {
 	return dropped + 2, Delete(tx, id, &n)
 }
 
-// Delete deletes an inode that has nothing any more: no name, entries, chunks or extended attributes, and no orphan record.
+// Delete deletes an inode that has nothing any more: no name, entries, chunks or extended
+// attributes, and no orphan record.
 func Delete(tx Txn, id dfs.InodeID, n *Inode) error {
 	tx.DeleteInode(id)
 	t, err := tx.Totals()
@@ -118,7 +122,8 @@ func Delete(tx Txn, id dfs.InodeID, n *Inode) error {
 	return nil
 }
 
-// DropXattrs deletes up to limit extended attributes, and counts them out of n, which the caller stores or deletes. It returns how many, and whether none is left.
+// DropXattrs deletes up to limit extended attributes, and counts them out of n, which the caller
+// stores or deletes. It returns how many, and whether none is left.
 func DropXattrs(tx Txn, id dfs.InodeID, n *Inode, limit int) (int, bool, error) {
 	if n.Xattrs == 0 {
 		return 0, true, nil

@@ -16,8 +16,8 @@ const (
 	Tree                  // anything; a directory with all that is in it
 )
 
-// Remove takes away a name. An inode that has no other becomes an orphan: it keeps its contents, for those who have it open, until
-// Reclaim.
+// Remove takes away a name. An inode that has no other becomes an orphan: it keeps its contents,
+// for those who have it open, until Reclaim.
 //
 // Tree detaches a directory in one step, however much is in it: what is below is reclaimed later,
 // in bounded pieces. A caller other than root needs what rmdir needs for the name, and what rm -r
@@ -110,7 +110,8 @@ func mayEmpty(tx Txn, c Caller, dir dfs.InodeID, n Inode) error {
 	return nil
 }
 
-// unlinked counts a name out of an inode, whose dentry is gone, and makes it an orphan when that was the last one.
+// unlinked counts a name out of an inode, whose dentry is gone, and makes it an orphan when that
+// was the last one.
 func unlinked(tx Txn, env Env, id dfs.InodeID, n Inode) error {
 	n.Ctime, n.Version = env.Now, env.Index
 	if !n.IsDir() && n.Nlink > 1 {

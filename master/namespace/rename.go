@@ -15,13 +15,16 @@ type RenameArgs struct {
 	Exchange  bool // the two names swap what they stand for
 }
 
-// Rename moves a name, replacing what the new name stands for (which becomes an orphan when that was its last name), as renameat2(2). Two
-// names of one inode are left alone. It returns the inode moved.
+// Rename moves a name, replacing what the new name stands for (which becomes an orphan when that
+// was its last name), as renameat2(2). Two names of one inode are left alone. It returns the inode
+// moved.
 //
-// A directory takes along what is below it, which may then be deeper than a new name could be: how deep it goes is not known.
+// A directory takes along what is below it, which may then be deeper than a new name could be: how
+// deep it goes is not known.
 //
-// Errors: of Resolve; ErrNotExist; ErrExist; ErrNameTooLong for a place that is too deep; ErrInvalid for a directory into itself or below, or both flags; ErrNotEmpty; ErrIsDir,
-// ErrNotDir when kinds do not fit; ErrPermission; ErrNotPermitted by a sticky directory.
+// Errors: of Resolve; ErrNotExist; ErrExist; ErrNameTooLong for a place that is too deep;
+// ErrInvalid for a directory into itself or below, or both flags; ErrNotEmpty; ErrIsDir, ErrNotDir
+// when kinds do not fit; ErrPermission; ErrNotPermitted by a sticky directory.
 func Rename(tx Txn, env Env, a RenameArgs) (dfs.InodeID, Inode, error) {
 	if a.NoReplace && a.Exchange {
 		return 0, Inode{}, dfserr.Errorf(dfserr.ErrInvalid, "rename %q: both no-replace and exchange", a.OldName)

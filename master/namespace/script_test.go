@@ -17,8 +17,9 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the transcripts in testdata anew")
 
-// TestScripts runs the transcripts in testdata: lines that start with "> " are operations, what follows each is its outcome. Comments start with '#'. Run
-// with -rewrite to record what happens now.
+// TestScripts runs the transcripts in testdata: lines that start with "> " are operations, what
+// follows each is its outcome. Comments start with '#'. Run with -rewrite to record what happens
+// now.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {

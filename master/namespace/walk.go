@@ -5,8 +5,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Ref names an inode: the one reached from Inode (0 means the root) along Path. Slashes at the front of Path mean nothing. A
-// trailing slash, "." or ".." demands a directory. The last symbolic link is followed unless NoFollow.
+// Ref names an inode: the one reached from Inode (0 means the root) along Path. Slashes at the
+// front of Path mean nothing. A trailing slash, "." or ".." demands a directory. The last symbolic
+// link is followed unless NoFollow.
 type Ref struct {
 	Inode    dfs.InodeID
 	Path     []byte
@@ -38,9 +39,9 @@ func allowed(c Caller, n *Inode, want Access) bool {
 	return Access(bits)&want == want || c.overrides(n, want)
 }
 
-// Resolve walks a reference and returns the inode it names. Each directory on the way needs search permission. Errors:
-// ErrNotExist, ErrNotDir, ErrPermission, ErrLoop after dfs.SymlinkDepth links, ErrInvalid and ErrNameTooLong of a malformed
-// path, ErrStaleInode when ref.Inode is gone.
+// Resolve walks a reference and returns the inode it names. Each directory on the way needs search
+// permission. Errors: ErrNotExist, ErrNotDir, ErrPermission, ErrLoop after dfs.SymlinkDepth links,
+// ErrInvalid and ErrNameTooLong of a malformed path, ErrStaleInode when ref.Inode is gone.
 func Resolve(r Reader, c Caller, ref Ref) (dfs.InodeID, Inode, error) {
 	return resolve(r, Env{Caller: c, Guards: AllGuards()}, ref)
 }
@@ -59,8 +60,8 @@ type Place struct {
 	Inode  Inode       // of Child
 }
 
-// LookupPlace resolves a directory and looks name up in it, following no link there. A name that is free is no error. Errors
-// as of Resolve, and of dfs.CheckName.
+// LookupPlace resolves a directory and looks name up in it, following no link there. A name that is
+// free is no error. Errors as of Resolve, and of dfs.CheckName.
 func LookupPlace(r Reader, c Caller, dir Ref, name []byte) (Place, error) {
 	w := newWalker(r, Env{Caller: c}) // no link is at the end
 	return w.place(dir, name)
@@ -262,7 +263,8 @@ const (
 	tooDeep      // no further: the walk began too far down
 )
 
-// climb walks from a directory towards the root until it finds top (0: nothing is looked for). It returns how many levels it has gone.
+// climb walks from a directory towards the root until it finds top (0: nothing is looked for). It
+// returns how many levels it has gone.
 func climb(tx Txn, env Env, dir, top dfs.InodeID) (at end, levels int, err error) {
 	limit := env.MaxDepth
 	if limit == 0 {
@@ -305,13 +307,15 @@ func errTooDeep(env Env, dir dfs.InodeID) error {
 	return dfserr.Errorf(dfserr.ErrNameTooLong, "directory %d is %d levels below the root or more, and new names may be %d below it at most", dir, env.MaxDepth, env.MaxDepth)
 }
 
-// CheckPlace returns why no name can be added in a directory: ErrNotExist when it has been removed, or is part of a detached subtree, ErrNameTooLong when it is too far below the root.
+// CheckPlace returns why no name can be added in a directory: ErrNotExist when it has been removed,
+// or is part of a detached subtree, ErrNameTooLong when it is too far below the root.
 func CheckPlace(tx Txn, env Env, dir dfs.InodeID, n *Inode) error {
 	_, err := depthOf(tx, env, dir, n)
 	return err
 }
 
-// depthOf is CheckPlace, and returns how far the directory is below the root, if there is a greatest depth.
+// depthOf is CheckPlace, and returns how far the directory is below the root, if there is a
+// greatest depth.
 func depthOf(tx Txn, env Env, dir dfs.InodeID, n *Inode) (int, error) {
 	if n.Nlink == 0 {
 		return 0, dfserr.Errorf(dfserr.ErrNotExist, "directory %d has been removed", dir)

@@ -14,11 +14,13 @@ type XattrFlags struct {
 	Replace bool // it must exist: ErrNoAttr
 }
 
-// xattrOverhead is what an attribute counts for besides its name and value, so that their number is bounded too.
+// xattrOverhead is what an attribute counts for besides its name and value, so that their number is
+// bounded too.
 const xattrOverhead = 32
 
-// checkXattrName tells the namespace of an attribute's name, "user", "trusted" or "security". System attributes are ACLs, which are not
-// kept: to accept one and not enforce it would be worse than ErrUnsupported.
+// checkXattrName tells the namespace of an attribute's name, "user", "trusted" or "security".
+// System attributes are ACLs, which are not kept: to accept one and not enforce it would be worse
+// than ErrUnsupported.
 func checkXattrName(name []byte) (string, error) {
 	if len(name) == 0 || len(name) > dfs.XattrNameMax {
 		return "", dfserr.Errorf(dfserr.ErrRange, "attribute name of %d bytes", len(name))
@@ -58,8 +60,9 @@ func dropXattr(tx Txn, id dfs.InodeID, n *Inode, name, value []byte) {
 	tx.DeleteXattr(id, name)
 }
 
-// mayXattr checks the rules of xattr(7): user attributes need the file's own permission, and are for regular files and directories
-// (of a sticky one only the owner's); trusted ones are root's; security ones are read by all and written by root. Who may write capabilities it does not say.
+// mayXattr checks the rules of xattr(7): user attributes need the file's own permission, and are
+// for regular files and directories (of a sticky one only the owner's); trusted ones are root's;
+// security ones are read by all and written by root. Who may write capabilities it does not say.
 func mayXattr(c Caller, id dfs.InodeID, n *Inode, space string, name []byte, want Access) error {
 	denied := dfserr.ErrNotPermitted
 	if want == Read {
@@ -90,8 +93,9 @@ func errSecurity(id dfs.InodeID) error {
 	return dfserr.Errorf(dfserr.ErrNotPermitted, "security attribute of inode %d", id)
 }
 
-// SetXattr sets one extended attribute; ctime changes. Errors: of Resolve; ErrRange for the name's length; ErrUnsupported outside user, trusted and
-// security; ErrNotPermitted; ErrPermission; ErrTooBig for the value; ErrNoSpace for all attributes together; ErrExist and ErrNoAttr by the
+// SetXattr sets one extended attribute; ctime changes. Errors: of Resolve; ErrRange for the name's
+// length; ErrUnsupported outside user, trusted and security; ErrNotPermitted; ErrPermission;
+// ErrTooBig for the value; ErrNoSpace for all attributes together; ErrExist and ErrNoAttr by the
 // flags; ErrInvalid for both flags.
 func SetXattr(tx Txn, env Env, ref Ref, name, value []byte, flags XattrFlags) (dfs.InodeID, Inode, error) {
 	id, n, err := forXattr(tx, env, ref, name, Write)
@@ -172,7 +176,8 @@ func GetXattr(r Reader, c Caller, ref Ref, name []byte) ([]byte, error) {
 	return value, nil
 }
 
-// ListXattr returns the names of an inode's extended attributes, in byte order; trusted ones are root's to see.
+// ListXattr returns the names of an inode's extended attributes, in byte order; trusted ones are
+// root's to see.
 func ListXattr(r Reader, c Caller, ref Ref) ([][]byte, error) {
 	id, n, err := Resolve(r, c, ref)
 	if err != nil {

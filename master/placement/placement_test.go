@@ -44,8 +44,8 @@ func genNodes(t *rapid.T, least, most int) []Node {
 	return nodes
 }
 
-// TestChooseRules checks rules 1 to 3 of the package comment, and that shortfalls are told, for any cluster
-// and request.
+// TestChooseRules checks rules 1 to 3 of the package comment, and that shortfalls are told, for any
+// cluster and request.
 func TestChooseRules(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		nodes := genNodes(t, 0, 40)
@@ -238,8 +238,8 @@ func TestShort(t *testing.T) {
 	}
 }
 
-// TestMoves checks that a join or leave moves at most 1.2 times the least that must move, over the whole hash
-// space and not a sample, and that nothing else moves.
+// TestMoves checks that a join or leave moves at most 1.2 times the least that must move, over the
+// whole hash space and not a sample, and that nothing else moves.
 func TestMoves(t *testing.T) {
 	for _, n := range []int{3, 5, 10, 30, 100} {
 		for _, replicas := range []int{1, 3} {
@@ -323,7 +323,8 @@ func TestUpdate(t *testing.T) {
 	p.AddLoad(nodes[0].ID, 1)
 }
 
-// TestRoom: there is room when Choose finds a server, and room in another rack when it need not leave all in one.
+// TestRoom: there is room when Choose finds a server, and room in another rack when it need not
+// leave all in one.
 func TestRoom(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		nodes := genNodes(t, 1, 6)

@@ -10,8 +10,9 @@ import (
 // BoundFactor is how far above its share of the mean load a server may go.
 const BoundFactor = 1.25
 
-// Placer chooses servers by ring and load. It has no lock: calls must not overlap. Loads cost O(log n) to
-// change; only Update with other servers, racks or noticeably other weights builds a new ring.
+// Placer chooses servers by ring and load. It has no lock: calls must not overlap. Loads cost O(log
+// n) to change; only Update with other servers, racks or noticeably other weights builds a new
+// ring.
 type Placer struct {
 	opts  Options
 	ring  *Ring
@@ -78,8 +79,8 @@ func (n *Node) roomier(before *Node) bool {
 	return n.Room > 0 && before.Room > 0 && step(n) > step(before)
 }
 
-// Changes returns a counter that grows with every Update after which other servers than before may take replicas: what could not be
-// placed may find a place now.
+// Changes returns a counter that grows with every Update after which other servers than before may
+// take replicas: what could not be placed may find a place now.
 func (p *Placer) Changes() uint64 { return p.changes }
 
 // Returns is Changes without those by which a server has only got more room, as one does after a
@@ -112,7 +113,8 @@ func (p *Placer) Node(id dfs.ServerID) (Node, bool) {
 	return p.nodes[i], true
 }
 
-// SetLoad records what a server said about itself. An unknown server is ignored: it comes with Update.
+// SetLoad records what a server said about itself. An unknown server is ignored: it comes with
+// Update.
 func (p *Placer) SetLoad(id dfs.ServerID, load int64, full, draining bool) {
 	i, ok := p.ring.index(id)
 	if !ok {
@@ -130,8 +132,8 @@ func (p *Placer) SetRoom(id dfs.ServerID, room int64, fill float64) {
 	}
 }
 
-// AddLoad adds delta to a server's load, so that choices made before its next word about itself take
-// account of those before them. A load never falls below zero. An unknown server is ignored.
+// AddLoad adds delta to a server's load, so that choices made before its next word about itself
+// take account of those before them. A load never falls below zero. An unknown server is ignored.
 func (p *Placer) AddLoad(id dfs.ServerID, delta int64) {
 	if i, ok := p.ring.index(id); ok {
 		p.count(i, -1)
@@ -145,8 +147,8 @@ type Request struct {
 	Chunk dfs.ChunkID
 	// Replicas is how many servers to choose, not counting Existing.
 	Replicas int
-	// Near is the chunkserver of the writer, or 0: the first choice is that server, else one in its rack, as far
-	// as the rules allow.
+	// Near is the chunkserver of the writer, or 0: the first choice is that server, else one in its
+	// rack, as far as the rules allow.
 	Near dfs.ServerID
 	// Existing are the replicas that stay: never chosen again, and their racks count.
 	Existing []dfs.ServerID
@@ -162,20 +164,21 @@ type Request struct {
 
 // Choice is the answer to a Request.
 type Choice struct {
-	// Replicas are the chosen servers, the one to be primary first, at most as many as were asked for.
+	// Replicas are the chosen servers, the one to be primary first, at most as many as were asked
+	// for.
 	Replicas []dfs.ServerID
 	// Short is how many are lacking.
 	Short int
-	// OneRack says that all replicas, existing and chosen, are in one rack although there are others:
-	// none of those can take the chunk.
+	// OneRack says that all replicas, existing and chosen, are in one rack although there are
+	// others: none of those can take the chunk.
 	OneRack bool
-	// OverBound is how many of the chosen were beyond the load bound, for want of others that keep the
-	// rules above it.
+	// OverBound is how many of the chosen were beyond the load bound, for want of others that keep
+	// the rules above it.
 	OverBound int
 }
 
-// Choose picks servers by the rules of the package comment. It changes no load: call AddLoad for the replicas
-// that come into being.
+// Choose picks servers by the rules of the package comment. It changes no load: call AddLoad for
+// the replicas that come into being.
 func (p *Placer) Choose(req Request) Choice {
 	c := chooser{p: p, req: req, hash: chunkHash(req.Chunk), size: float64(max(1, req.Size)), oneRack: -1}
 	if p.openWeight > 0 {
@@ -245,8 +248,8 @@ func (c *chooser) next() int {
 	return c.best(func(int) bool { return true })
 }
 
-// best returns the first node in ring order that fits and is within the load bound, else the one with the
-// least load for its weight, else the same among slow ones, else -1.
+// best returns the first node in ring order that fits and is within the load bound, else the one
+// with the least load for its weight, else the same among slow ones, else -1.
 func (c *chooser) best(fits func(i int) bool) int {
 	for _, slow := range []bool{false, true} {
 		if i := c.bestOf(func(i int) bool { return c.p.nodes[i].Slow == slow && fits(i) }); i >= 0 {

@@ -12,14 +12,17 @@ import (
 // Node is one chunkserver as placement sees it.
 type Node struct {
 	ID dfs.ServerID
-	// Weight is the capacity, in bytes or any unit that all nodes share. A server of weight zero or less
-	// takes nothing.
+	// Weight is the capacity, in bytes or any unit that all nodes share. A server of weight zero or
+	// less takes nothing.
 	Weight int64
-	// Rack is the failure domain; servers with equal strings fail together. "" is a rack like any other.
+	// Rack is the failure domain; servers with equal strings fail together. "" is a rack like any
+	// other.
 	Rack string
-	// Load is what the server holds, in any unit that all nodes and Request.Size share; replicas, say.
+	// Load is what the server holds, in any unit that all nodes and Request.Size share; replicas,
+	// say.
 	Load int64
-	// Full servers have no room; Draining ones are being emptied. Both keep their place on the ring.
+	// Full servers have no room; Draining ones are being emptied. Both keep their place on the
+	// ring.
 	Full, Draining bool
 	// Room is the largest replica, in bytes, that the server can take. 0: it is not known, and any
 	// fits.
@@ -34,15 +37,15 @@ type Node struct {
 
 // Options adjusts a ring. The zero value is the default.
 type Options struct {
-	// Unit is the weight that gets pointsPerUnit virtual nodes. Zero: the largest power of two that is not
-	// above the median of the positive weights.
+	// Unit is the weight that gets pointsPerUnit virtual nodes. Zero: the largest power of two that
+	// is not above the median of the positive weights.
 	Unit int64
 }
 
 const (
-	// pointsPerUnit is the number of virtual nodes per unit of weight. The share of the ring that a server
-	// gets has a relative standard deviation of about 1/sqrt(points): 4 % here, and less for its share of
-	// replicas, because a chunk has several.
+	// pointsPerUnit is the number of virtual nodes per unit of weight. The share of the ring that a
+	// server gets has a relative standard deviation of about 1/sqrt(points): 4 % here, and less for
+	// its share of replicas, because a chunk has several.
 	pointsPerUnit = 512
 	// maxPoints bounds the virtual nodes of one server.
 	maxPoints = 64 * pointsPerUnit
@@ -70,12 +73,12 @@ func comparePoints(a, b point) int {
 	return cmp.Or(cmp.Compare(a.hash, b.hash), cmp.Compare(a.owner, b.owner))
 }
 
-// NewRing builds a ring. Nodes may come in any order; of several with one ID the first counts. It takes
-// time in proportion to the number of virtual nodes, about 512 to 1023 for a typical server.
+// NewRing builds a ring. Nodes may come in any order; of several with one ID the first counts. It
+// takes time in proportion to the number of virtual nodes, about 512 to 1023 for a typical server.
 func NewRing(nodes []Node, opts Options) *Ring { return (&Ring{}).with(sortedNodes(nodes), opts) }
 
-// with returns the ring of other nodes, ascending by ID. It is the one that NewRing would build, but only the
-// virtual nodes that r does not have are computed and sorted.
+// with returns the ring of other nodes, ascending by ID. It is the one that NewRing would build,
+// but only the virtual nodes that r does not have are computed and sorted.
 func (r *Ring) with(nodes []Node, opts Options) *Ring {
 	n := &Ring{nodes: nodes}
 	n.counts, n.unit = pointCounts(nodes, opts)
@@ -180,8 +183,8 @@ func (r *Ring) Rack(id dfs.ServerID) (string, bool) {
 	return r.nodes[i].Rack, true
 }
 
-// Walk yields every server of positive weight once, in the order in which the ring prefers them for the
-// chunk. Loads, flags and racks play no part.
+// Walk yields every server of positive weight once, in the order in which the ring prefers them for
+// the chunk. Loads, flags and racks play no part.
 func (r *Ring) Walk(chunk dfs.ChunkID) iter.Seq[dfs.ServerID] {
 	return func(yield func(dfs.ServerID) bool) {
 		seen := make([]bool, len(r.nodes))
@@ -206,8 +209,8 @@ func (r *Ring) Walk(chunk dfs.ChunkID) iter.Seq[dfs.ServerID] {
 	}
 }
 
-// Ideal returns the n servers that the ring and the rack rule alone give the chunk, fewer when there are
-// fewer: where rebalancing would like the replicas to be.
+// Ideal returns the n servers that the ring and the rack rule alone give the chunk, fewer when
+// there are fewer: where rebalancing would like the replicas to be.
 func (r *Ring) Ideal(chunk dfs.ChunkID, n int) []dfs.ServerID {
 	picked := r.ideal(chunkHash(chunk), n)
 	ids := make([]dfs.ServerID, len(picked))
@@ -242,7 +245,8 @@ func (r *Ring) ideal(hash uint64, n int) []int {
 	return picked
 }
 
-// scanAfter is how many virtual nodes first visits before it asks whether any node is acceptable at all.
+// scanAfter is how many virtual nodes first visits before it asks whether any node is acceptable at
+// all.
 const scanAfter = 1024
 
 // first returns the index of the first node at or after hash that accept takes, or -1. accept is
@@ -303,8 +307,9 @@ func Moves(old, updated *Ring, chunks []dfs.ChunkID, n int) (moved, total int) {
 	return moved, total
 }
 
-// Share returns the exact fraction of all replicas, over the whole hash space, that a change of rings moves:
-// what Moves tends to as the number of chunks grows. It takes time in proportion to both rings' virtual nodes.
+// Share returns the exact fraction of all replicas, over the whole hash space, that a change of
+// rings moves: what Moves tends to as the number of chunks grows. It takes time in proportion to
+// both rings' virtual nodes.
 func Share(old, updated *Ring, n int) float64 {
 	if len(old.hashes) == 0 || len(updated.hashes) == 0 || n <= 0 {
 		return 0
@@ -328,11 +333,11 @@ func Share(old, updated *Ring, n int) float64 {
 	return moved / total
 }
 
-// The hash functions are part of what "deterministic across processes" means: changing them moves nearly every
-// replica that rebalancing has an opinion about.
+// The hash functions are part of what "deterministic across processes" means: changing them moves
+// nearly every replica that rebalancing has an opinion about.
 
-// mix is the finaliser of SplitMix64 (Steele, Lea and Flood 2014): a bijection in which every input bit
-// affects every output bit.
+// mix is the finaliser of SplitMix64 (Steele, Lea and Flood 2014): a bijection in which every input
+// bit affects every output bit.
 func mix(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9

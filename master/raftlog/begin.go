@@ -20,8 +20,10 @@ import (
 // firstTerm is the term of a log that begins with a state.
 const firstTerm = 1
 
-// Begin lays out what Open needs to go on from a state that no log leads to: a checkpoint of it, and a record that says so, for a group with this node as the only voter. state writes the state's
-// stream as of index, as State.WriteSnapshot does. Nothing may be in the directory. It is durable on return; after a crash or an error the directory is to be emptied and Begin called again.
+// Begin lays out what Open needs to go on from a state that no log leads to: a checkpoint of it,
+// and a record that says so, for a group with this node as the only voter. state writes the state's
+// stream as of index, as State.WriteSnapshot does. Nothing may be in the directory. It is durable
+// on return; after a crash or an error the directory is to be emptied and Begin called again.
 func Begin(ctx context.Context, fsys vfs.FS, dir, id string, index dfs.Index, state func(w io.Writer) error) error {
 	snap := path.Join(dir, "snap")
 	for _, d := range []string{dir, path.Join(dir, "log"), snap} {
@@ -86,7 +88,8 @@ func beginError(err error) error {
 	return dfserr.Errorf(err, "write the first checkpoint")
 }
 
-// Checkpoint verifies the newest checkpoint in the directory of a node that is not open, and returns the state's stream and its index. ErrNotExist when there is none.
+// Checkpoint verifies the newest checkpoint in the directory of a node that is not open, and
+// returns the state's stream and its index. ErrNotExist when there is none.
 func Checkpoint(ctx context.Context, fsys vfs.FS, dir string) (dfs.Index, io.ReadCloser, error) {
 	s := &snapshotStore{fs: fsys, dir: path.Join(dir, "snap")}
 	entries, err := fsys.ReadDir(s.dir)

@@ -10,7 +10,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestBegin goes on from a state at a great index, and loses the power at every operation on the way there: what is left is either complete or can be begun anew.
+// TestBegin goes on from a state at a great index, and loses the power at every operation on the
+// way there: what is left is either complete or can be begun anew.
 func TestBegin(t *testing.T) {
 	const index = 1 << 48
 	before := newListState()

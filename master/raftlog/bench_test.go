@@ -37,7 +37,8 @@ func benchNode(b *testing.B) *Node {
 	return n
 }
 
-// BenchmarkPropose is 256 bytes from so many callers at once, on the disk that holds the temporary directory.
+// BenchmarkPropose is 256 bytes from so many callers at once, on the disk that holds the temporary
+// directory.
 func BenchmarkPropose(b *testing.B) {
 	for _, callers := range []int{1, 64, 256} {
 		b.Run(map[int]string{1: "1", 64: "64", 256: "256"}[callers], func(b *testing.B) {

@@ -10,7 +10,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// logCache keeps the newest entries in memory for followers, so that sending them waits neither for the disk nor for an append. A lone voter has nobody to send to and keeps none. Safe for
+// logCache keeps the newest entries in memory for followers, so that sending them waits neither for
+// the disk nor for an append. A lone voter has nobody to send to and keeps none. Safe for
 // concurrent use.
 type logCache struct {
 	*segmentLog
@@ -42,8 +43,11 @@ func (c *logCache) configured(index uint64, conf raft.Configuration) {
 	c.alone.Store(len(conf.Servers) == 1)
 }
 
-// GetLog reads one entry. Its slices must not be modified. Raft reads all that follow the newest snapshot when it starts, and so do configurations come by. A follower whose log begins behind its snapshot is asked
-// for the term of the snapshot's own entry, by a leader that goes on from there: it gets an empty one. No leader sends that to anybody, for it looks for the entry before it first.
+// GetLog reads one entry. Its slices must not be modified. Raft reads all that follow the newest
+// snapshot when it starts, and so do configurations come by. A follower whose log begins behind its
+// snapshot is asked for the term of the snapshot's own entry, by a leader that goes on from there:
+// it gets an empty one. No leader sends that to anybody, for it looks for the entry before it
+// first.
 func (c *logCache) GetLog(index uint64, l *raft.Log) error {
 	c.cacheMu.RLock()
 	if n := len(c.newest); n > 0 && index >= c.newest[0].Index && index <= c.newest[n-1].Index {
@@ -68,7 +72,8 @@ func (c *logCache) GetLog(index uint64, l *raft.Log) error {
 // StoreLog appends one entry.
 func (c *logCache) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs appends entries as segmentLog does, and keeps them, which must not be modified any more.
+// StoreLogs appends entries as segmentLog does, and keeps them, which must not be modified any
+// more.
 func (c *logCache) StoreLogs(logs []*raft.Log) error {
 	c.replaced.Store(false)
 	if !c.alone.Load() && c.watch != nil {
@@ -101,8 +106,11 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// DeleteRange drops entries as segmentLog does, except when a snapshot from the leader has replaced the state. Raft then drops the whole log, and goes on as if it had the entries that follow the
-// snapshot (github.com/hashicorp/raft/issues/697): it would vote by them, and take none in their place. So they stay. If they contradict the snapshot, the log goes, and the process has to start again.
+// DeleteRange drops entries as segmentLog does, except when a snapshot from the leader has replaced
+// the state. Raft then drops the whole log, and goes on as if it had the entries that follow the
+// snapshot (github.com/hashicorp/raft/issues/697): it would vote by them, and take none in their
+// place. So they stay. If they contradict the snapshot, the log goes, and the process has to start
+// again.
 func (c *logCache) DeleteRange(lo, hi uint64) error {
 	last, _ := c.LastIndex()
 	if hi >= last && c.replaced.Swap(false) {
@@ -120,7 +128,8 @@ func (c *logCache) DeleteRange(lo, hi uint64) error {
 	return c.segmentLog.DeleteRange(lo, hi)
 }
 
-// goOnAfter keeps a log that goes on after a snapshot from the leader. An error: the process has to start again.
+// goOnAfter keeps a log that goes on after a snapshot from the leader. An error: the process has to
+// start again.
 func (c *logCache) goOnAfter(rec record, first, last uint64) error {
 	if !c.follows(rec) {
 		err := c.segmentLog.DeleteRange(first, last)

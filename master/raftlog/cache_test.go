@@ -11,7 +11,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestLogAfterASnapshotFromTheLeader does with the log what Raft does when it has taken over a snapshot, of index 6 and term 2.
+// TestLogAfterASnapshotFromTheLeader does with the log what Raft does when it has taken over a
+// snapshot, of index 6 and term 2.
 func TestLogAfterASnapshotFromTheLeader(t *testing.T) {
 	for name, c := range map[string]struct {
 		first uint64
@@ -60,7 +61,9 @@ func TestLogAfterASnapshotFromTheLeader(t *testing.T) {
 	}
 }
 
-// TestCrashWhileALogIsDropped cuts the power at every step of dropping a log that contradicts the leader's snapshot. What is left must not begin behind the entry after the snapshot: a master refuses to start with that.
+// TestCrashWhileALogIsDropped cuts the power at every step of dropping a log that contradicts the
+// leader's snapshot. What is left must not begin behind the entry after the snapshot: a master
+// refuses to start with that.
 func TestCrashWhileALogIsDropped(t *testing.T) {
 	const snapshot, last = 6, 60
 	for i := 0; ; i++ {
@@ -89,7 +92,9 @@ func TestCrashWhileALogIsDropped(t *testing.T) {
 	}
 }
 
-// TestMembersAfterASnapshotFromTheLeader: a follower gets a snapshot although it has entries that follow it, because its answers were lost. It keeps them, and who is in the group by them, also when it starts again.
+// TestMembersAfterASnapshotFromTheLeader: a follower gets a snapshot although it has entries that
+// follow it, because its answers were lost. It keeps them, and who is in the group by them, also
+// when it starts again.
 func TestMembersAfterASnapshotFromTheLeader(t *testing.T) {
 	g := newGroup(t, func(c *Config) { c.CheckpointBytes = -1 })
 	defer g.close()

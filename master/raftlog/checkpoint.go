@@ -19,7 +19,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// localSnapshot is raft.FSMSnapshot: the state as of now is made durable and noted, and perhaps streamed into a checkpoint.
+// localSnapshot is raft.FSMSnapshot: the state as of now is made durable and noted, and perhaps
+// streamed into a checkpoint.
 type localSnapshot struct {
 	fsm   *stateMachine
 	index dfs.Index
@@ -49,7 +50,8 @@ func (l *localSnapshot) Persist(out raft.SnapshotSink) error {
 // Release ends the pin that keeps the state as of the index.
 func (l *localSnapshot) Release() { l.fsm.cfg.State.Unpin(l.index) }
 
-// checkpointDue reports whether the log has outgrown the last checkpoint: then the two together would take more than their share of the state.
+// checkpointDue reports whether the log has outgrown the last checkpoint: then the two together
+// would take more than their share of the state.
 func (s *snapshotStore) checkpointDue() bool {
 	s.mu.Lock()
 	size, from, putOff := s.ckptBytes, s.logBytes, s.putOff
@@ -60,7 +62,8 @@ func (s *snapshotStore) checkpointDue() bool {
 // putOffFor is how long a checkpoint for which there is no room is put off.
 const putOffFor = time.Minute
 
-// maybeCheckpoint writes a checkpoint as of index, which the caller has pinned, if one is due. One for which there is no room is put off: the log stays as long as it is.
+// maybeCheckpoint writes a checkpoint as of index, which the caller has pinned, if one is due. One
+// for which there is no room is put off: the log stays as long as it is.
 func (s *snapshotStore) maybeCheckpoint(index dfs.Index) error {
 	if index == 0 || !s.checkpointDue() {
 		return nil
@@ -94,7 +97,8 @@ func (s *snapshotStore) maybeCheckpoint(index dfs.Index) error {
 	return s.latch.fail(s.remove(fileName(ckptPrefix, uint64(last))))
 }
 
-// A checkpoint file is magic, index u64, length of the stream u64, CRC32C of the stream u32, CRC32C of the 28 bytes before, and the stream, which also verifies itself.
+// A checkpoint file is magic, index u64, length of the stream u64, CRC32C of the stream u32, CRC32C
+// of the 28 bytes before, and the stream, which also verifies itself.
 const (
 	ckptMagic    = "dfsrckp1"
 	ckptHeadSize = 8 + 8 + 8 + 4 + 4
@@ -121,8 +125,9 @@ func decodeCkptHead(b []byte, index dfs.Index) (size int64, sum uint32, err erro
 	return size, binary.BigEndian.Uint32(body[24:]), nil
 }
 
-// writeCheckpoint streams the state as of index into a file that replaces older ones once it is durable, and returns its size. ErrDiskFailed: nothing may be written any more. After any other error
-// nothing is left of it.
+// writeCheckpoint streams the state as of index into a file that replaces older ones once it is
+// durable, and returns its size. ErrDiskFailed: nothing may be written any more. After any other
+// error nothing is left of it.
 func (s *snapshotStore) writeCheckpoint(index dfs.Index) (size int64, err error) {
 	s.mu.Lock()
 	expected := s.ckptBytes
@@ -188,10 +193,13 @@ func checkpointError(err error) error {
 	return dfserr.Errorf(dfserr.ErrDiskFailed, "checkpoint: %v", err)
 }
 
-// checkpointStep is how much of a checkpoint is written at a time. Each part is made durable before the next, so that no append to the log finds the disk busy with more, and followed by a rest as long as it took.
+// checkpointStep is how much of a checkpoint is written at a time. Each part is made durable before
+// the next, so that no append to the log finds the disk busy with more, and followed by a rest as
+// long as it took.
 const checkpointStep = 4 << 20
 
-// fileWriter writes a file front to back, in steps, keeps a sum, and remembers the disk's first error.
+// fileWriter writes a file front to back, in steps, keeps a sum, and remembers the disk's first
+// error.
 type fileWriter struct {
 	f       vfs.File
 	off     int64
@@ -276,7 +284,8 @@ type readCloser struct {
 	io.Closer
 }
 
-// checkpointOnDisk returns the index of the newest checkpoint, 0 for none, whatever the settings are.
+// checkpointOnDisk returns the index of the newest checkpoint, 0 for none, whatever the settings
+// are.
 func (s *snapshotStore) checkpointOnDisk() dfs.Index {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,8 +10,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// The envelope of an entry's data: magic, format, a zero byte, and the CRC32C of those four bytes and the payload. It is made by the proposer and verified before
-// apply, on every master. The index and the term are not known to the proposer; the log's own records bind the data to them.
+// The envelope of an entry's data: magic, format, a zero byte, and the CRC32C of those four bytes
+// and the payload. It is made by the proposer and verified before apply, on every master. The index
+// and the term are not known to the proposer; the log's own records bind the data to them.
 const (
 	envelopeMagic  = 0xDF5E
 	envelopeFormat = 1
@@ -37,7 +38,8 @@ func envelopeSum(sealed []byte) uint32 {
 	return crc32.Update(crc32.Checksum(sealed[:4], castagnoli), castagnoli, sealed[envelopeBytes:])
 }
 
-// unseal verifies an envelope and returns the payload, a part of data. Errors wrap ErrCorrupt or ErrFormat.
+// unseal verifies an envelope and returns the payload, a part of data. Errors wrap ErrCorrupt or
+// ErrFormat.
 func unseal(index uint64, data []byte) ([]byte, error) {
 	if len(data) < envelopeBytes {
 		return nil, dfserr.Errorf(dfserr.ErrCorrupt, "log entry %d has %d bytes", index, len(data))

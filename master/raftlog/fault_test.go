@@ -17,7 +17,9 @@ import (
 	"dfs/internal/vfs"
 )
 
-// workload proposes, takes snapshots that truncate the log, and restarts, until it is done or the node fails. It returns what was acknowledged, in order, and what was proposed last without an answer.
+// workload proposes, takes snapshots that truncate the log, and restarts, until it is done or the
+// node fails. It returns what was acknowledged, in order, and what was proposed last without an
+// answer.
 type workload struct {
 	acked   []string
 	unknown string
@@ -68,7 +70,8 @@ func (w *workload) live(fsys vfs.FS, state *listState, next *int, life int) (err
 	return n.Err()
 }
 
-// check opens the disk without faults and requires that everything acknowledged is there, in order, and nothing else but perhaps the one that got no answer.
+// check opens the disk without faults and requires that everything acknowledged is there, in order,
+// and nothing else but perhaps the one that got no answer.
 func (w *workload) check(t *testing.T, what string, fsys vfs.FS, state *listState) {
 	t.Helper()
 	cfg := config(fsys, state, newPipes().host("a"))
@@ -96,14 +99,16 @@ func (w *workload) check(t *testing.T, what string, fsys vfs.FS, state *listStat
 	propose(t, n, "afterwards")
 }
 
-// TestFailEveryOperation fails the i-th disk operation, for every i, and goes on with a sound disk afterwards.
+// TestFailEveryOperation fails the i-th disk operation, for every i, and goes on with a sound disk
+// afterwards.
 func TestFailEveryOperation(t *testing.T) {
 	fired := 0
 	for i := 0; ; i++ {
 		inner := vfs.NewMem()
 		disk := vfs.NewInject(inner)
 		state := newListState()
-		// A quarter of a write gets through now and then, and now and then the operation happens all the same.
+		// A quarter of a write gets through now and then, and now and then the operation happens
+		// all the same.
 		disk.FailNthOf(i, func(op vfs.Op) bool { return op.Kind != vfs.OpClose && op.Kind != vfs.OpLock }, vfs.Fault{Short: i%3 == 1, Apply: i%3 == 2})
 		var w workload
 		w.run(disk, state)
@@ -123,7 +128,8 @@ func TestFailEveryOperation(t *testing.T) {
 	}
 }
 
-// TestCrashAfterEveryOperation cuts the power after the i-th operation, for every i, keeping all, none and random parts of what was not synced.
+// TestCrashAfterEveryOperation cuts the power after the i-th operation, for every i, keeping all,
+// none and random parts of what was not synced.
 func TestCrashAfterEveryOperation(t *testing.T) {
 	crashes := 0
 	step := 1
@@ -183,7 +189,8 @@ func listFiles(t *testing.T, fsys vfs.FS, dir string) (out []string) {
 	return out
 }
 
-// TestFlippedBits flips one bit anywhere in any file of a closed and of a killed node. The node must refuse to start, or come back with all that was acknowledged. Of a killed node, a damaged
+// TestFlippedBits flips one bit anywhere in any file of a closed and of a killed node. The node
+// must refuse to start, or come back with all that was acknowledged. Of a killed node, a damaged
 // last append is taken for one that was torn if the state, too, has lost it: two faults at once.
 func TestFlippedBits(t *testing.T) {
 	for _, clean := range []bool{true, false} {
@@ -301,7 +308,8 @@ func writeAll(t *testing.T, files map[string][]byte) *vfs.Mem {
 	return fsys
 }
 
-// TestLostStateIsRebuilt takes the state away: from a log that reaches back, from a checkpoint, and from a log that does neither.
+// TestLostStateIsRebuilt takes the state away: from a log that reaches back, from a checkpoint, and
+// from a log that does neither.
 func TestLostStateIsRebuilt(t *testing.T) {
 	for _, c := range []struct {
 		name    string

@@ -13,7 +13,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// stateMachine stands between Raft and the caller's state machine: it opens envelopes, skips what has been applied, tells waiters how far apply is, and applies nothing behind a closed latch. Its
+// stateMachine stands between Raft and the caller's state machine: it opens envelopes, skips what
+// has been applied, tells waiters how far apply is, and applies nothing behind a closed latch. Its
 // methods run on Raft's state machine goroutine.
 type stateMachine struct {
 	cfg     Config
@@ -28,7 +29,9 @@ var (
 	_ raft.ConfigurationStore = (*stateMachine)(nil)
 )
 
-// ApplyBatch applies committed entries and returns one result for each. An error among the caller's results closes the latch: the state lacks that entry. Behind the latch, and for one that was applied in an earlier life, the result is an error or nil: nobody waits for it.
+// ApplyBatch applies committed entries and returns one result for each. An error among the caller's
+// results closes the latch: the state lacks that entry. Behind the latch, and for one that was
+// applied in an earlier life, the result is an error or nil: nobody waits for it.
 func (m *stateMachine) ApplyBatch(logs []*raft.Log) []any {
 	if len(logs) > 0 {
 		defer m.handed.Store(logs[len(logs)-1].Index)
@@ -86,13 +89,16 @@ func (m *stateMachine) ApplyBatch(logs []*raft.Log) []any {
 // Apply applies one entry.
 func (m *stateMachine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
 
-// StoreConfiguration lets Raft send configurations here, so that they count as progress. They are kept by Raft.
+// StoreConfiguration lets Raft send configurations here, so that they count as progress. They are
+// kept by Raft.
 func (m *stateMachine) StoreConfiguration(uint64, raft.Configuration) {}
 
-// replaying reports whether the state, which outlives the process, is still ahead of what Raft has handed over since the start.
+// replaying reports whether the state, which outlives the process, is still ahead of what Raft has
+// handed over since the start.
 func (m *stateMachine) replaying() bool { return uint64(m.cfg.State.Applied()) > m.handed.Load() }
 
-// Snapshot notes the state as of now. It runs between batches, so the state's index is exact; the pin holds it until Persist is done. While the log is being replayed Raft would record it under an
+// Snapshot notes the state as of now. It runs between batches, so the state's index is exact; the
+// pin holds it until Persist is done. While the log is being replayed Raft would record it under an
 // older index.
 func (m *stateMachine) Snapshot() (raft.FSMSnapshot, error) {
 	if err := m.latch.err(); err != nil {

@@ -10,16 +10,17 @@ import (
 	"dfs/internal/planted"
 )
 
-// greeting is what a master says first on a connection to another one: who calls whom. Raft's messages
-// go to addresses, and there may be somebody else by now: another cluster's master, or one that has
-// lost its data and must not vote as if it had them.
+// greeting is what a master says first on a connection to another one: who calls whom. Raft's
+// messages go to addresses, and there may be somebody else by now: another cluster's master, or one
+// that has lost its data and must not vote as if it had them.
 type greeting struct {
 	cluster, from, to string
-	// had is the newest entry that the one who is called is known to have had. With less it comes from an
-	// old copy of its disk, and must not vote until it has that again: others have counted on it.
+	// had is the newest entry that the one who is called is known to have had. With less it comes
+	// from an old copy of its disk, and must not vote until it has that again: others have counted
+	// on it.
 	had uint64
-	// has is the caller's newest entry. With less than it is known to have had it is not listened to: its
-	// old copy may take it for the only voter.
+	// has is the caller's newest entry. With less than it is known to have had it is not listened
+	// to: its old copy may take it for the only voter.
 	has uint64
 }
 

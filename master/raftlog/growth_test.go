@@ -53,7 +53,8 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// TestLogStaysInProportion proposes few but large entries. The log is cut by its size, not by their number.
+// TestLogStaysInProportion proposes few but large entries. The log is cut by its size, not by their
+// number.
 func TestLogStaysInProportion(t *testing.T) {
 	fsys, state := vfs.NewMem(), newListState()
 	cfg := config(fsys, state, newPipes().host("a"))
@@ -96,7 +97,8 @@ func TestCheckpointOutgrown(t *testing.T) {
 	}
 }
 
-// TestCheckpointWithoutRoom: one that finds no room, before or while it is written, is put off; the node goes on, and a start after it makes good for it.
+// TestCheckpointWithoutRoom: one that finds no room, before or while it is written, is put off; the
+// node goes on, and a start after it makes good for it.
 func TestCheckpointWithoutRoom(t *testing.T) {
 	for _, where := range []string{"before", "create", "write", "sync"} {
 		t.Run(where, func(t *testing.T) {
@@ -176,7 +178,9 @@ func TestCloseEndsACheckpoint(t *testing.T) {
 	}
 }
 
-// TestSnapshotDuringReplay asks for one while the state, which the process before has left, is ahead of what Raft has replayed. Recorded under Raft's index it would be taken for lost data at the next start.
+// TestSnapshotDuringReplay asks for one while the state, which the process before has left, is
+// ahead of what Raft has replayed. Recorded under Raft's index it would be taken for lost data at
+// the next start.
 func TestSnapshotDuringReplay(t *testing.T) {
 	state := newListState()
 	cfg := config(vfs.NewMem(), state, newPipes().host("a"))
@@ -276,7 +280,8 @@ func TestUnfinished(t *testing.T) {
 	}
 }
 
-// TestSnapshotWhileClosing: whoever asks for a snapshot need not know that the node is being closed.
+// TestSnapshotWhileClosing: whoever asks for a snapshot need not know that the node is being
+// closed.
 func TestSnapshotWhileClosing(t *testing.T) {
 	for range 20 {
 		n := open(t, config(vfs.NewMem(), newListState(), newPipes().host("a")))

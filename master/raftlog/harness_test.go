@@ -40,7 +40,8 @@ type applied struct {
 	data  string
 }
 
-// listState is a state machine whose state is the list of what was applied. Like package kv it may lose, at a power loss, what was not synced.
+// listState is a state machine whose state is the list of what was applied. Like package kv it may
+// lose, at a power loss, what was not synced.
 type listState struct {
 	mu      sync.Mutex
 	list    []applied
@@ -170,7 +171,8 @@ func (s *listState) data() []string {
 	return out
 }
 
-// crash returns what a power loss leaves: all that was synced and the first keep entries of the rest.
+// crash returns what a power loss leaves: all that was synced and the first keep entries of the
+// rest.
 func (s *listState) crash(keep func(n int) int) *listState {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -80,7 +80,8 @@ func start(t *testing.T, fsys vfs.FS, fsm *setter) *raftlog.Node {
 	return n
 }
 
-// TestStateAndLogTogether kills a master with a real state: what comes back has the same hash, whether the state was only behind, damaged, or gone.
+// TestStateAndLogTogether kills a master with a real state: what comes back has the same hash,
+// whether the state was only behind, damaged, or gone.
 func TestStateAndLogTogether(t *testing.T) {
 	log, dir := vfs.NewCrashable(), t.TempDir()
 	db, err := kv.Open(dir, kv.Options{CacheBytes: 8 << 20})

@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// latch closes once, on the first error after which this process must not acknowledge anything. Safe for concurrent use.
+// latch closes once, on the first error after which this process must not acknowledge anything.
+// Safe for concurrent use.
 type latch struct {
 	once   sync.Once
 	ch     chan struct{}

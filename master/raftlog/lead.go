@@ -8,7 +8,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// leadershipLoop follows Raft's changes of leadership. A new leader first commits and applies an entry of its own term; only then does it know what is committed, and only then does it count as leading.
+// leadershipLoop follows Raft's changes of leadership. A new leader first commits and applies an
+// entry of its own term; only then does it know what is committed, and only then does it count as
+// leading.
 func (n *Node) leadershipLoop() {
 	end := func() {} // stops the OnLead that runs and waits for it
 	defer func() { end() }()
@@ -73,13 +75,15 @@ func (n *Node) setLeading(l *leadership) {
 	n.leaderCh = make(chan struct{})
 }
 
-// IsLeader reports whether this node leads and has caught up. It may be outdated on return; ReadBarrier and Propose make sure.
+// IsLeader reports whether this node leads and has caught up. It may be outdated on return;
+// ReadBarrier and Propose make sure.
 func (n *Node) IsLeader() bool {
 	lead := n.leading.Load()
 	return lead != nil && n.raft.State() == raft.Leader && n.raft.CurrentTerm() == lead.term && n.latch.err() == nil
 }
 
-// Leader returns the address and the id of the leading master as far as this node knows, "" for unknown.
+// Leader returns the address and the id of the leading master as far as this node knows, "" for
+// unknown.
 func (n *Node) Leader() (addr, id string) {
 	a, i := n.raft.LeaderWithID()
 	return string(a), string(i)
@@ -91,7 +95,8 @@ func (n *Node) LeaderAddr() string {
 	return addr
 }
 
-// WaitLeader returns when this node leads and has caught up. The error is ctx's or the node's failure.
+// WaitLeader returns when this node leads and has caught up. The error is ctx's or the node's
+// failure.
 func (n *Node) WaitLeader(ctx context.Context) error {
 	for {
 		n.leaderMu.Lock()

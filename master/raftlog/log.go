@@ -20,24 +20,28 @@ import (
 	"dfs/internal/vfs"
 )
 
-// segmentLog is raft.LogStore on segment files. One append is one write and one fsync. After an error that may concern durability, or a bad checksum, the latch is closed and
-// the log goes on only in appearance: it stores nothing, and reads give an empty entry where they cannot give the right one (the package comment says why). Safe for concurrent use.
+// segmentLog is raft.LogStore on segment files. One append is one write and one fsync. After an
+// error that may concern durability, or a bad checksum, the latch is closed and the log goes on
+// only in appearance: it stores nothing, and reads give an empty entry where they cannot give the
+// right one (the package comment says why). Safe for concurrent use.
 type segmentLog struct {
 	fs           vfs.FS
 	dir          string // of the segments
 	segmentBytes int64
 	latch        *latch
 	logger       hclog.Logger
-	// keepFrom returns the index up to which entries may be dropped although Raft would let go of more: the newest checkpoint. nil means no limit.
+	// keepFrom returns the index up to which entries may be dropped although Raft would let go of
+	// more: the newest checkpoint. nil means no limit.
 	keepFrom func() uint64
-	// trailing returns how many of the newest entries stay for followers, up to trailingBytes. nil means none.
+	// trailing returns how many of the newest entries stay for followers, up to trailingBytes. nil
+	// means none.
 	trailing func() uint64
 
 	// appended is how many bytes were appended since the log was opened.
 	appended atomic.Int64
 
-	// writing has a token while the log is changed, and comes before mu. An append lets go of mu while
-	// the disk works, so that entries can be read for a follower that catches up.
+	// writing has a token while the log is changed, and comes before mu. An append lets go of mu
+	// while the disk works, so that entries can be read for a follower that catches up.
 	writing chan struct{}
 
 	mu       sync.RWMutex
@@ -56,9 +60,10 @@ type segment struct {
 	size  int64   // of the file: from end on it holds zeros, written ahead
 }
 
-// roomBytes is how far the newest segment is filled with zeros ahead of the entries. Syncing an append into blocks that have been written
-// costs the disk the data alone; one that makes the file grow costs the inode, or a commit of the journal, as well: a third to a half of the time. A segment
-// that is full has no such room, so all but the newest are valid to their end.
+// roomBytes is how far the newest segment is filled with zeros ahead of the entries. Syncing an
+// append into blocks that have been written costs the disk the data alone; one that makes the file
+// grow costs the inode, or a commit of the journal, as well: a third to a half of the time. A
+// segment that is full has no such room, so all but the newest are valid to their end.
 const roomBytes = 256 << 10
 
 // place is where a record lies.
@@ -279,7 +284,8 @@ func (s *segment) read(index uint64, l *raft.Log) error {
 // StoreLog appends one entry.
 func (s *segmentLog) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs appends entries, which must follow the last one; an empty log begins anywhere. They are durable on return.
+// StoreLogs appends entries, which must follow the last one; an empty log begins anywhere. They are
+// durable on return.
 func (s *segmentLog) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -350,7 +356,8 @@ func (s *segmentLog) appendLocked(logs []*raft.Log) (int, error) {
 // maxAppendBytes bounds the buffer that stays allocated, and the size of one write.
 const maxAppendBytes = 4 << 20
 
-// tailLocked returns the segment to append entry next to, a new one when there is none or the last is full.
+// tailLocked returns the segment to append entry next to, a new one when there is none or the last
+// is full.
 func (s *segmentLog) tailLocked(next uint64) (*segment, error) {
 	if n := len(s.segments); n > 0 {
 		tail := s.segments[n-1]
@@ -383,8 +390,9 @@ func (s *segmentLog) tailLocked(next uint64) (*segment, error) {
 	return seg, nil
 }
 
-// DeleteRange drops entries lo to hi, which must be a prefix or a suffix of the log. A prefix goes by whole files and not beyond the newest checkpoint, so some of it may stay; Raft
-// does not mind. A suffix, and the whole log, are gone durably on return.
+// DeleteRange drops entries lo to hi, which must be a prefix or a suffix of the log. A prefix goes
+// by whole files and not beyond the newest checkpoint, so some of it may stay; Raft does not mind.
+// A suffix, and the whole log, are gone durably on return.
 func (s *segmentLog) DeleteRange(lo, hi uint64) error {
 	defer s.lock()()
 	if s.latch.err() != nil {
@@ -417,10 +425,12 @@ func (s *segmentLog) DeleteRange(lo, hi uint64) error {
 	return nil
 }
 
-// trailingBytes is how much of the log stays for followers at most: from there on a snapshot is the shorter way.
+// trailingBytes is how much of the log stays for followers at most: from there on a snapshot is the
+// shorter way.
 const trailingBytes = 64 << 20
 
-// beforeTrailLocked returns the index before the newest count entries, or before the oldest segment that begins within the newest trailingBytes, if that is higher.
+// beforeTrailLocked returns the index before the newest count entries, or before the oldest segment
+// that begins within the newest trailingBytes, if that is higher.
 func (s *segmentLog) beforeTrailLocked(last, count uint64) uint64 {
 	before := last - min(last, count)
 	size := int64(0)
@@ -457,7 +467,8 @@ func (s *segmentLog) dropOldestLocked() error {
 	return errors.Join(seg.file.Close(), s.remove(seg.first))
 }
 
-// cutLocked removes entry from and all after it, newest files first, so that a crash never leaves a gap.
+// cutLocked removes entry from and all after it, newest files first, so that a crash never leaves a
+// gap.
 func (s *segmentLog) cutLocked(from uint64) error {
 	for n := len(s.segments); n > 0 && s.segments[n-1].first >= from; n = len(s.segments) {
 		seg := s.segments[n-1]

@@ -140,7 +140,8 @@ func TestLogRefusesGaps(t *testing.T) {
 	}
 }
 
-// TestTornTailAndCorruptionAreToldApart damages each byte of a log of three appends: in the last one it is a torn tail, before it corruption.
+// TestTornTailAndCorruptionAreToldApart damages each byte of a log of three appends: in the last
+// one it is a torn tail, before it corruption.
 func TestTornTailAndCorruptionAreToldApart(t *testing.T) {
 	fsys := vfs.NewMem()
 	l := mustLog(t, fsys, 1<<20)
@@ -221,7 +222,8 @@ func TestBitRotWhileRunning(t *testing.T) {
 	}
 }
 
-// TestOneAppendIsOneWriteAndOneSync pins the order of disk operations. The first append fills the segment with zeros to its end, the second finds room, and the third does not.
+// TestOneAppendIsOneWriteAndOneSync pins the order of disk operations. The first append fills the
+// segment with zeros to its end, the second finds room, and the third does not.
 func TestOneAppendIsOneWriteAndOneSync(t *testing.T) {
 	disk := vfs.NewInject(vfs.NewMem())
 	l := mustLog(t, disk, 250)
@@ -334,6 +336,7 @@ func FuzzDecode(f *testing.F) {
 			t.Fatal("record")
 		}
 		_, _, _ = decodeCkptHead(b, 1)
-		// Not checkConfiguration: the library's decoder, behind our CRC, takes a length for granted.
+		// Not checkConfiguration: the library's decoder, behind our CRC, takes a length for
+		// granted.
 	})
 }

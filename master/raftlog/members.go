@@ -35,8 +35,8 @@ func (n *Node) Members() []Member {
 	return all
 }
 
-// Add has the leader take another master in, which gets a copy of everything and does not vote yet. One
-// that is there already keeps what it has.
+// Add has the leader take another master in, which gets a copy of everything and does not vote yet.
+// One that is there already keeps what it has.
 func (n *Node) Add(ctx context.Context, id string) error {
 	if slices.ContainsFunc(n.Members(), func(m Member) bool { return m.ID == id }) {
 		return nil

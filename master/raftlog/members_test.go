@@ -70,8 +70,8 @@ func TestGroupGrows(t *testing.T) {
 	}
 }
 
-// TestEmptiedVoter has a master come back to its old address with nothing and another id, as one does
-// that was emptied: what it says does not count as the old one's word.
+// TestEmptiedVoter has a master come back to its old address with nothing and another id, as one
+// does that was emptied: what it says does not count as the old one's word.
 func TestEmptiedVoter(t *testing.T) {
 	g := newGroup(t, nil)
 	defer g.close()
@@ -96,8 +96,8 @@ func TestEmptiedVoter(t *testing.T) {
 	}
 }
 
-// TestOldCopyOfAVoter has a master come back with an old copy of its disk: it gives no vote until it has
-// again what it is known to have had.
+// TestOldCopyOfAVoter has a master come back with an old copy of its disk: it gives no vote until
+// it has again what it is known to have had.
 func TestOldCopyOfAVoter(t *testing.T) {
 	var known atomic.Uint64
 	g := newGroup(t, func(c *Config) { c.Had = func(string) dfs.Index { return dfs.Index(known.Load()) } })
@@ -132,8 +132,8 @@ func TestOldCopyOfAVoter(t *testing.T) {
 	}
 }
 
-// TestNoPipeline: a leader that sent entries through hashicorp/raft's pipeline could stop sending them to
-// a follower for good, and not end when it is told to (hashicorp/raft#612).
+// TestNoPipeline: a leader that sent entries through hashicorp/raft's pipeline could stop sending
+// them to a follower for good, and not end when it is told to (hashicorp/raft#612).
 func TestNoPipeline(t *testing.T) {
 	g := newGroup(t, nil)
 	defer g.close()
@@ -144,8 +144,8 @@ func TestNoPipeline(t *testing.T) {
 	}
 }
 
-// TestCopyStandsStill: a leader vanishes without a word while it sends its state to a voter, which Raft
-// takes on the goroutine that votes.
+// TestCopyStandsStill: a leader vanishes without a word while it sends its state to a voter, which
+// Raft takes on the goroutine that votes.
 func TestCopyStandsStill(t *testing.T) {
 	g := newGroup(t, nil)
 	defer g.close()

@@ -50,14 +50,17 @@ type Node struct {
 	closeErr error
 }
 
-// leadership is a term in which this node leads and has committed an entry; everything up to barrier has been applied.
+// leadership is a term in which this node leads and has committed an entry; everything up to
+// barrier has been applied.
 type leadership struct {
 	term    uint64
 	barrier dfs.Index
 }
 
-// Open recovers what is on disk and joins the group. It returns before a leader is known: see WaitLeader. Errors wrap ErrInvalid for a bad Config, ErrInUse when another
-// process has the directory, ErrCorrupt when what is on disk must not be used (the text says what is damaged or missing), and ErrFormat for an unknown format.
+// Open recovers what is on disk and joins the group. It returns before a leader is known: see
+// WaitLeader. Errors wrap ErrInvalid for a bad Config, ErrInUse when another process has the
+// directory, ErrCorrupt when what is on disk must not be used (the text says what is damaged or
+// missing), and ErrFormat for an unknown format.
 func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -197,7 +200,8 @@ func (n *Node) openStores(ctx context.Context) error {
 	return n.recover(ctx)
 }
 
-// Failed is closed when the node has failed for good: a disk error or corruption. The process must then exit; Err says why.
+// Failed is closed when the node has failed for good: a disk error or corruption. The process must
+// then exit; Err says why.
 func (n *Node) Failed() <-chan struct{} { return n.latch.ch }
 
 // Err returns why the node failed, or nil.
@@ -221,7 +225,9 @@ func (n *Node) Committed() dfs.Index { return dfs.Index(n.raft.CommitIndex()) }
 // Term returns the current term.
 func (n *Node) Term() uint64 { return n.raft.CurrentTerm() }
 
-// Snapshot takes a snapshot now, without waiting for SnapshotEntries, and lets the log shrink accordingly. It returns nil when there is nothing new, and ErrUnavailable when the node is closed.
+// Snapshot takes a snapshot now, without waiting for SnapshotEntries, and lets the log shrink
+// accordingly. It returns nil when there is nothing new, and ErrUnavailable when the node is
+// closed.
 func (n *Node) Snapshot(ctx context.Context) error {
 	done := make(chan error, 1)
 	select {
@@ -247,7 +253,8 @@ func (n *Node) snapshot() error {
 	return n.translate(err)
 }
 
-// snapshotLoop takes a snapshot when it is asked to, when there is enough in the log that could go, and when the state as of the last one is gone, which a new follower would need.
+// snapshotLoop takes a snapshot when it is asked to, when there is enough in the log that could go,
+// and when the state as of the last one is gone, which a new follower would need.
 func (n *Node) snapshotLoop() {
 	tick := time.NewTicker(n.cfg.SnapshotInterval)
 	defer tick.Stop()
@@ -271,7 +278,8 @@ func (n *Node) snapshotLoop() {
 	}
 }
 
-// Close leaves the group, in the sense of going silent, and closes what is on disk. It waits for every goroutine. It does not close State.
+// Close leaves the group, in the sense of going silent, and closes what is on disk. It waits for
+// every goroutine. It does not close State.
 func (n *Node) Close() error {
 	n.closing.Do(func() { n.closeErr = n.shut() })
 	return n.closeErr
@@ -283,7 +291,8 @@ func (n *Node) shut() error {
 	if n.snaps != nil {
 		n.snaps.stop() // a checkpoint under way would hold up the rest
 	}
-	// The loops end first: Raft answers what they have asked while it runs, and forgets some of it when it is shut down.
+	// The loops end first: Raft answers what they have asked while it runs, and forgets some of it
+	// when it is shut down.
 	n.stopIn()
 	n.pipeline.Wait()
 	n.stop()

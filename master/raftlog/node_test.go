@@ -252,7 +252,8 @@ func TestThreeVoters(t *testing.T) {
 			t.Fatalf("propose on a follower: %v", err)
 		}
 	}
-	// The leader is cut off: another one leads with everything, and the old one no longer answers reads.
+	// The leader is cut off: another one leads with everything, and the old one no longer answers
+	// reads.
 	g.network.isolate(id, true)
 	next, successor := g.leader(id)
 	after := propose(t, successor, "after")
@@ -266,7 +267,8 @@ func TestThreeVoters(t *testing.T) {
 	}
 }
 
-// TestFollowerCatchesUpBySnapshot: the leader's log no longer reaches back to where a follower stopped.
+// TestFollowerCatchesUpBySnapshot: the leader's log no longer reaches back to where a follower
+// stopped.
 func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 	g := newGroup(t, func(c *Config) {
 		c.SnapshotEntries, c.TrailingEntries, c.SegmentBytes, c.CheckpointBytes = 10, 5, 1<<10, -1
@@ -338,7 +340,8 @@ func TestNodeFailsForGoodAtTheFirstDiskError(t *testing.T) {
 	}
 }
 
-// TestNodeFailsForGoodWhenItsStateDoes has an entry that the state machine cannot apply: it does not count as applied, nothing is acknowledged after it, and no snapshot claims it.
+// TestNodeFailsForGoodWhenItsStateDoes has an entry that the state machine cannot apply: it does
+// not count as applied, nothing is acknowledged after it, and no snapshot claims it.
 func TestNodeFailsForGoodWhenItsStateDoes(t *testing.T) {
 	state := newListState()
 	state.failAt = "bad"

@@ -15,8 +15,8 @@ import (
 	"dfs/internal/planted"
 )
 
-// others is Raft's transport to the other masters. It knows who has heard this node since a question
-// was asked, waits for those that cannot be reached, and bounds messages in bytes.
+// others is Raft's transport to the other masters. It knows who has heard this node since a
+// question was asked, waits for those that cannot be reached, and bounds messages in bytes.
 type others struct {
 	*raft.NetworkTransport
 	logger hclog.Logger
@@ -32,7 +32,8 @@ type others struct {
 	heard map[raft.ServerID]heard // Guarded by mu.
 }
 
-// heard is the newest message that a follower has answered as one of its leader's, and what it said.
+// heard is the newest message that a follower has answered as one of its leader's, and what it
+// said.
 type heard struct {
 	term, message uint64
 	at            time.Time
@@ -40,15 +41,15 @@ type heard struct {
 }
 
 const (
-	// maxMessage is how many bytes of entries one message has, but for a single larger entry: it must
-	// arrive before the transport gives up.
+	// maxMessage is how many bytes of entries one message has, but for a single larger entry: it
+	// must arrive before the transport gives up.
 	maxMessage = 1 << 20
 	// redialPause is how long after a failure a follower is tried again.
 	redialPause = 50 * time.Millisecond
 )
 
-// AppendEntries sends a message, and goes on trying while this node leads: Raft would wait for up to
-// ten seconds after some failures, although the follower is back.
+// AppendEntries sends a message, and goes on trying while this node leads: Raft would wait for up
+// to ten seconds after some failures, although the follower is back.
 func (o *others) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	bound(args)
 	for failed := false; ; failed = true {
@@ -103,8 +104,8 @@ func (o *others) pass() {
 	}
 }
 
-// copyPatience is for how long a copy of the state may stand still. Raft takes it on the goroutine that
-// votes, and would wait for a leader that has vanished until TCP gives up.
+// copyPatience is for how long a copy of the state may stand still. Raft takes it on the goroutine
+// that votes, and would wait for a leader that has vanished until TCP gives up.
 const copyPatience = 3 * time.Second
 
 // impatient is the stream of a snapshot.
@@ -125,8 +126,8 @@ func (o *others) leads(id raft.ServerID, term uint64) bool {
 		slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id })
 }
 
-// bound takes entries off the end of a message that would be too long. Raft looks at what is left in
-// it, and sends the others next.
+// bound takes entries off the end of a message that would be too long. Raft looks at what is left
+// in it, and sends the others next.
 func bound(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, l := range args.Entries {
@@ -164,9 +165,9 @@ func (o *others) lastHeard(id raft.ServerID) heard {
 	return o.heard[id]
 }
 
-// confirm reports whether a majority of the voters has answered messages of a term that were sent after
-// a question; self, if it is a voter, counts as one that has. None of them can have voted for another
-// leader before the question.
+// confirm reports whether a majority of the voters has answered messages of a term that were sent
+// after a question; self, if it is a voter, counts as one that has. None of them can have voted for
+// another leader before the question.
 func (o *others) confirm(question, term uint64, self raft.ServerID) bool {
 	voters, yes := 0, 0
 	o.mu.Lock()
@@ -183,8 +184,8 @@ func (o *others) confirm(question, term uint64, self raft.ServerID) bool {
 	return yes > voters/2
 }
 
-// confirmPatience is for how long answers are waited for before Raft is asked whether this node still
-// leads.
+// confirmPatience is for how long answers are waited for before Raft is asked whether this node
+// still leads.
 const confirmPatience = 10 * time.Millisecond
 
 // awaitConfirm is confirm for answers that may be on their way. It is called once at a time.
@@ -204,8 +205,8 @@ func (o *others) awaitConfirm(question, term uint64, self raft.ServerID) bool {
 // appendPatience is how long an append may take at a leader whom others can replace.
 const appendPatience = 2 * time.Second
 
-// watchAppend closes the latch when an append hangs, and the others have a majority without this node:
-// heartbeats need no disk, and would keep it in the lead.
+// watchAppend closes the latch when an append hangs, and the others have a majority without this
+// node: heartbeats need no disk, and would keep it in the lead.
 func (o *others) watchAppend(l *latch) (end func()) {
 	r := o.raft.Load()
 	if r == nil {

@@ -17,8 +17,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestLateAnswers has a leader whose answers are late, while the others elect another one: it must not
-// take them for answers to a question that came later.
+// TestLateAnswers has a leader whose answers are late, while the others elect another one: it must
+// not take them for answers to a question that came later.
 func TestLateAnswers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newGroup(t, func(c *Config) {
@@ -52,7 +52,8 @@ func TestLateAnswers(t *testing.T) {
 	})
 }
 
-// TestBackAtOnce has a follower that was away for long: it hears from its leader as soon as it is back.
+// TestBackAtOnce has a follower that was away for long: it hears from its leader as soon as it is
+// back.
 func TestBackAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newGroup(t, func(c *Config) { c.Heartbeat = 300 * time.Millisecond })
@@ -100,7 +101,8 @@ func TestLongEntries(t *testing.T) {
 	}
 }
 
-// TestHangingAppend has a leader whose disk hangs: another one takes its place, if there are enough.
+// TestHangingAppend has a leader whose disk hangs: another one takes its place, if there are
+// enough.
 func TestHangingAppend(t *testing.T) {
 	slow := &slowDisk{FS: vfs.NewMem()}
 	g := newGroup(t, func(c *Config) {
@@ -127,8 +129,8 @@ func TestHangingAppend(t *testing.T) {
 	}
 }
 
-// TestNewestEntryIsOfMembers: a snapshot ends with a change of members, which the state never sees. A
-// follower that gets it starts again.
+// TestNewestEntryIsOfMembers: a snapshot ends with a change of members, which the state never sees.
+// A follower that gets it starts again.
 func TestNewestEntryIsOfMembers(t *testing.T) {
 	g := newGroup(t, func(c *Config) {
 		c.SnapshotEntries, c.TrailingEntries, c.SegmentBytes, c.CheckpointBytes = 10, 5, 1<<10, -1
@@ -156,8 +158,8 @@ func TestNewestEntryIsOfMembers(t *testing.T) {
 	}
 }
 
-// TestVoteIsOneWrite: after a loss of power between the two halves of a vote the master has either none
-// or both.
+// TestVoteIsOneWrite: after a loss of power between the two halves of a vote the master has either
+// none or both.
 func TestVoteIsOneWrite(t *testing.T) {
 	disk := vfs.NewMem()
 	l := newLatch(testLogger())

@@ -29,11 +29,13 @@ type proposed struct {
 	f raft.ApplyFuture
 }
 
-// Propose appends data, at most MaxEntry bytes, to the log and returns what the state machine answered and the entry's index. On return without an error the entry is committed: durable on a
+// Propose appends data, at most MaxEntry bytes, to the log and returns what the state machine
+// answered and the entry's index. On return without an error the entry is committed: durable on a
 // majority and applied here. Many callers at once share the fsyncs. Data is not kept.
 //
-// ErrNotLeader, ErrTooBig, and what Config.Admit returned mean that nothing was done. ErrUnavailable, ErrDiskFailed, and the error of ctx mean that the entry may or may not
-// be committed later; a caller that tries again makes the command recognisable to the state machine.
+// ErrNotLeader, ErrTooBig, and what Config.Admit returned mean that nothing was done.
+// ErrUnavailable, ErrDiskFailed, and the error of ctx mean that the entry may or may not be
+// committed later; a caller that tries again makes the command recognisable to the state machine.
 func (n *Node) Propose(ctx context.Context, data []byte) (any, dfs.Index, error) {
 	if len(data) > MaxEntry {
 		return nil, 0, dfserr.Errorf(dfserr.ErrTooBig, "command of %d bytes, the limit is %d", len(data), MaxEntry)
@@ -79,8 +81,9 @@ func (n *Node) propose() {
 	}
 }
 
-// complete waits for what Raft has taken, in order: entries are applied in order, so nothing waits behind something slower. Raft answers every
-// proposal while it runs, and forgets some when it is shut down, so shut waits for this loop first.
+// complete waits for what Raft has taken, in order: entries are applied in order, so nothing waits
+// behind something slower. Raft answers every proposal while it runs, and forgets some when it is
+// shut down, so shut waits for this loop first.
 func (n *Node) complete() {
 	for in := range n.inFlight {
 		in.p.done <- n.outcome(in.f)

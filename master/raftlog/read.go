@@ -52,8 +52,9 @@ func (b *barrier) take() *round {
 	return r
 }
 
-// ReadBarrier returns an index that has been applied here and covers everything committed before the call: a read of the state as of that index, or later, is linearizable. Errors
-// wrap ErrNotLeader, ErrUnavailable, the node's failure, or ctx's.
+// ReadBarrier returns an index that has been applied here and covers everything committed before
+// the call: a read of the state as of that index, or later, is linearizable. Errors wrap
+// ErrNotLeader, ErrUnavailable, the node's failure, or ctx's.
 func (n *Node) ReadBarrier(ctx context.Context) (dfs.Index, error) {
 	if err := n.latch.err(); err != nil {
 		return 0, err
@@ -82,12 +83,16 @@ func (n *Node) ReadBarrier(ctx context.Context) (dfs.Index, error) {
 	return index, nil
 }
 
-// soleVoter is the way of a node that is the only voter: it returns the commit index without asking anyone.
+// soleVoter is the way of a node that is the only voter: it returns the commit index without asking
+// anyone.
 //
-// That is linearizable: the configuration is the newest in this node's log, committed or not. Another node could lead only with votes of a majority of the
-// configuration that it knows. While ours holds no other voter, any configuration that another node may act upon either precedes ours, and then includes this node in every majority it can form with a
-// log as new as ours, or would have been appended here first. To vote for another, this node steps down before it answers, and then it is not Leader in the same term, which is checked
-// after the commit index was read. No clock is involved.
+// That is linearizable: the configuration is the newest in this node's log, committed or not.
+// Another node could lead only with votes of a majority of the configuration that it knows. While
+// ours holds no other voter, any configuration that another node may act upon either precedes ours,
+// and then includes this node in every majority it can form with a log as new as ours, or would
+// have been appended here first. To vote for another, this node steps down before it answers, and
+// then it is not Leader in the same term, which is checked after the commit index was read. No
+// clock is involved.
 func (n *Node) soleVoter() (dfs.Index, bool, error) {
 	lead := n.leading.Load()
 	if lead == nil {
@@ -104,8 +109,9 @@ func (n *Node) soleVoter() (dfs.Index, bool, error) {
 	return lead.covers(index), true, nil
 }
 
-// covers returns what must have been applied for everything up to the commit index to be: entries that never reach the state machine (a term's first, and barriers) all lie
-// at or below the leadership's barrier, which has been applied.
+// covers returns what must have been applied for everything up to the commit index to be: entries
+// that never reach the state machine (a term's first, and barriers) all lie at or below the
+// leadership's barrier, which has been applied.
 func (l *leadership) covers(commit dfs.Index) dfs.Index {
 	if commit <= l.barrier {
 		return 0
@@ -118,7 +124,8 @@ func (n *Node) notLeading() error {
 	return dfserr.Errorf(dfserr.ErrNotLeader, "master %s; leading is %q", n.cfg.ID, id)
 }
 
-// barrierLoop answers rounds one after the other; callers that come while one is out share the next.
+// barrierLoop answers rounds one after the other; callers that come while one is out share the
+// next.
 func (n *Node) barrierLoop() {
 	for {
 		select {
@@ -132,10 +139,10 @@ func (n *Node) barrierLoop() {
 	}
 }
 
-// verify asks a majority whether this node leads. The commit index is read before: what was committed
-// by the time the round began is at or below it. Raft sends the messages, and is content with answers
-// to earlier ones, which may have waited while another master was elected, and with those of masters
-// without a vote; so it is asked until there are others.
+// verify asks a majority whether this node leads. The commit index is read before: what was
+// committed by the time the round began is at or below it. Raft sends the messages, and is content
+// with answers to earlier ones, which may have waited while another master was elected, and with
+// those of masters without a vote; so it is asked until there are others.
 func (n *Node) verify() (dfs.Index, error) {
 	lead := n.leading.Load()
 	if lead == nil {

@@ -16,9 +16,10 @@ import (
 //	record:  magic u32, body length u32, index u64, synced u64, header CRC u32, body CRC u32, body
 //	body:    type u8, term u64, appended at i64 (Unix nanoseconds, 0 for none), extensions length u32, extensions, data
 //
-// synced is the length of the file that was durable before the append that the record belongs to began. The header CRC is salted with the segment's first index and the record's offset, so
-// that old bytes are never taken for a record; the body CRC continues the body CRC of the record before (the chain) over the index and the body, so that no record can be
-// lost, repeated or exchanged.
+// synced is the length of the file that was durable before the append that the record belongs to
+// began. The header CRC is salted with the segment's first index and the record's offset, so that
+// old bytes are never taken for a record; the body CRC continues the body CRC of the record before
+// (the chain) over the index and the body, so that no record can be lost, repeated or exchanged.
 const (
 	segmentMagic    = "dfsrlog1"
 	segmentHeadSize = 24

@@ -16,7 +16,8 @@ import (
 // wayOut is what an operator can do when what is on disk does not lead to the current state.
 const wayOut = "keep this directory, have 'dfs admin salvage' make a backup of what is whole in it, and 'dfs admin restore' that, or a newer one, into an empty directory; at worst what was changed since is lost"
 
-// checkEnd compares the log with the mark of the last clean close, if there was one, and removes the mark.
+// checkEnd compares the log with the mark of the last clean close, if there was one, and removes
+// the mark.
 func (n *Node) checkEnd() error {
 	last, chain := n.log.tail()
 	if n.stable.empty() && last > 0 {
@@ -32,7 +33,8 @@ func (n *Node) checkEnd() error {
 	return nil
 }
 
-// recover brings the state up to the newest snapshot record, which is where Raft goes on, and removes what of the log contradicts it.
+// recover brings the state up to the newest snapshot record, which is where Raft goes on, and
+// removes what of the log contradicts it.
 func (n *Node) recover(ctx context.Context) error {
 	if err := n.takeReceived(ctx); err != nil {
 		return err
@@ -53,7 +55,8 @@ func (n *Node) recover(ctx context.Context) error {
 		return n.finishRecovery()
 	}
 	if last > 0 && (last < rec.index || rec.received && !n.log.follows(rec)) {
-		// A snapshot from the leader replaced a log that ended before it, or contradicts it; that log was about to be emptied.
+		// A snapshot from the leader replaced a log that ended before it, or contradicts it; that
+		// log was about to be emptied.
 		if err := n.log.DeleteRange(first, last); err != nil {
 			return err
 		}
@@ -80,7 +83,8 @@ func (n *Node) finishRecovery() error {
 	return n.latch.err()
 }
 
-// takeReceived loads a snapshot from the leader that the state did not get before the last end. One that is damaged is dropped, like one that never arrived.
+// takeReceived loads a snapshot from the leader that the state did not get before the last end. One
+// that is damaged is dropped, like one that never arrived.
 func (n *Node) takeReceived(ctx context.Context) error {
 	rec, ok := n.snaps.newest()
 	if !ok || !rec.received || n.cfg.State.Applied() >= rec.state {
@@ -103,7 +107,8 @@ func (n *Node) takeReceived(ctx context.Context) error {
 	return n.snaps.loaded(n.cfg.State.Applied())
 }
 
-// rebuild is the way back when the state has lost what a snapshot record says it has: from the log alone, or from a checkpoint and the log.
+// rebuild is the way back when the state has lost what a snapshot record says it has: from the log
+// alone, or from a checkpoint and the log.
 func (n *Node) rebuild(ctx context.Context, rec record, first, last uint64) error {
 	applied := n.cfg.State.Applied()
 	reaches := func(from dfs.Index) bool { return first > 0 && first <= uint64(from)+1 && last >= rec.index }
@@ -153,7 +158,8 @@ func (n *Node) rebuild(ctx context.Context, rec record, first, last uint64) erro
 	return nil
 }
 
-// bootstrap makes a group of this node alone, if nothing is stored yet. A crash half way through leaves a term without a log, which is as good as nothing.
+// bootstrap makes a group of this node alone, if nothing is stored yet. A crash half way through
+// leaves a term without a log, which is as good as nothing.
 func (n *Node) bootstrap(conf *raft.Config) error {
 	last, _ := n.log.LastIndex()
 	if _, has := n.snaps.newest(); last > 0 || has {

@@ -14,8 +14,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Replay applies all entries above an index, committed or not, from the directory of a node that is not
-// open. It changes nothing there, and stops with an error where entries are damaged or missing.
+// Replay applies all entries above an index, committed or not, from the directory of a node that is
+// not open. It changes nothing there, and stops with an error where entries are damaged or missing.
 func Replay(ctx context.Context, fsys vfs.FS, dir string, after dfs.Index, to raft.BatchingFSM) error {
 	dir = path.Join(dir, "log")
 	entries, err := fsys.ReadDir(dir)

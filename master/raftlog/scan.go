@@ -11,8 +11,10 @@ import (
 	"dfs/internal/vfs"
 )
 
-// scanSegment reads and verifies a whole segment. Behind the returned segment's end there may be zeros written ahead; torn says that there is an append that never became durable. A nil segment
-// without an error means that the file was being created and holds nothing. Only the newest segment may be any of this; anything else is ErrCorrupt.
+// scanSegment reads and verifies a whole segment. Behind the returned segment's end there may be
+// zeros written ahead; torn says that there is an append that never became durable. A nil segment
+// without an error means that the file was being created and holds nothing. Only the newest segment
+// may be any of this; anything else is ErrCorrupt.
 func scanSegment(f vfs.File, name string, first uint64, newest bool) (seg *segment, torn bool, err error) {
 	size, err := f.Size()
 	if err != nil {
@@ -94,7 +96,8 @@ func (w *window) at(off, n int64) ([]byte, error) {
 	return w.buf[off-w.off:][:n], nil
 }
 
-// record verifies the record at off, which must be that of entry index. recErr says what is wrong with it, err that the disk did not answer.
+// record verifies the record at off, which must be that of entry index. recErr says what is wrong
+// with it, err that the disk did not answer.
 func (w *window) record(off int64, first, index uint64, chain uint32) (p place, recErr, err error) {
 	if off+recordHeadSize > w.size {
 		return p, fmt.Errorf("%d bytes after entry %d", w.size-off, index-1), nil
@@ -142,8 +145,9 @@ func (w *window) zeroFrom(off int64) (bool, error) {
 	return true, nil
 }
 
-// liveAfter reports whether any record header at offset from or later says that more than bad bytes were durable before it was written: then what lies at bad
-// was acknowledged. Header CRCs are salted with the offset, so neither data nor old bytes look like one.
+// liveAfter reports whether any record header at offset from or later says that more than bad bytes
+// were durable before it was written: then what lies at bad was acknowledged. Header CRCs are
+// salted with the offset, so neither data nor old bytes look like one.
 func (w *window) liveAfter(from, bad int64, first uint64) (bool, error) {
 	for off := from; off+recordHeadSize <= w.size; off++ {
 		b, err := w.at(off, recordHeadSize)

@@ -29,7 +29,8 @@ import (
 //	recv-<index>   the stream of a snapshot that came from the leader, until the state has it
 //	ckpt-<index>   the newest checkpoint: the state's stream as of that index
 //
-// and *.tmp of things being written. A snapshot taken here is only a record; opened for a follower it streams from State, where its index is pinned. Safe for concurrent use.
+// and *.tmp of things being written. A snapshot taken here is only a record; opened for a follower
+// it streams from State, where its index is pinned. Safe for concurrent use.
 type snapshotStore struct {
 	fs     vfs.FS
 	dir    string
@@ -86,7 +87,8 @@ func parseName(name, prefix string) (uint64, bool) {
 	return n, err == nil && fileName(prefix, n) == name
 }
 
-// encode writes magic, index, term, state index, configuration index, size, received u8, configuration length u32, configuration, CRC32C.
+// encode writes magic, index, term, state index, configuration index, size, received u8,
+// configuration length u32, configuration, CRC32C.
 func (r record) encode() []byte {
 	b := []byte(recordFileMagic)
 	for _, v := range []uint64{r.index, r.term, uint64(r.state), r.confIndex, uint64(r.size)} {
@@ -171,7 +173,9 @@ func openSnapshots(ctx context.Context, cfg Config, l *latch, log *logCache) (*s
 	return s, nil
 }
 
-// RemoveUnfinished removes from the directory of a Node that is not open what a crash, or a full disk, has left unfinished. Open does it, too; a caller that first wants to know how much room there is calls it before.
+// RemoveUnfinished removes from the directory of a Node that is not open what a crash, or a full
+// disk, has left unfinished. Open does it, too; a caller that first wants to know how much room
+// there is calls it before.
 func RemoveUnfinished(fsys vfs.FS, dir string) error {
 	dir = path.Join(dir, "snap")
 	entries, err := fsys.ReadDir(dir)
@@ -219,7 +223,8 @@ func Discard(fsys vfs.FS, dir string) error {
 	return fsys.SyncDir(path.Dir(dir))
 }
 
-// unfinished returns those of the names that stand for nothing: what was being written, streams without a record, and checkpoints that a newer one has replaced.
+// unfinished returns those of the names that stand for nothing: what was being written, streams
+// without a record, and checkpoints that a newer one has replaced.
 func unfinished(names []string) (out []string) {
 	newest := uint64(0)
 	for _, name := range names {
@@ -284,7 +289,8 @@ func (s *snapshotStore) newest() (record, bool) {
 	return s.records[len(s.records)-1], true
 }
 
-// checkpointIndex returns the index of the newest checkpoint, 0 for none: the log must be kept from the entry after it. Without checkpoints nothing is kept for their sake.
+// checkpointIndex returns the index of the newest checkpoint, 0 for none: the log must be kept from
+// the entry after it. Without checkpoints nothing is kept for their sake.
 func (s *snapshotStore) checkpointIndex() uint64 {
 	if s.every < 0 {
 		return ^uint64(0)
@@ -294,7 +300,8 @@ func (s *snapshotStore) checkpointIndex() uint64 {
 	return uint64(s.checkpoint)
 }
 
-// unpinned reports whether the state as of the newest record cannot be streamed: after a restart it may have gone.
+// unpinned reports whether the state as of the newest record cannot be streamed: after a restart it
+// may have gone.
 func (s *snapshotStore) unpinned() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -310,7 +317,8 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{r.meta()}, nil
 }
 
-// Create begins a snapshot. Written to, the sink keeps a stream from the leader; left empty, it becomes a record of the local state.
+// Create begins a snapshot. Written to, the sink keeps a stream from the leader; left empty, it
+// becomes a record of the local state.
 func (s *snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	if err := s.latch.err(); err != nil {
 		return nil, err
@@ -426,7 +434,8 @@ func (s *snapshotStore) loaded(state dfs.Index) error {
 	return writeDurable(s.fs, s.dir, name, b)
 }
 
-// settle is called when the state holds the newest record's index: it pins that index and removes what has become superfluous.
+// settle is called when the state holds the newest record's index: it pins that index and removes
+// what has become superfluous.
 func (s *snapshotStore) settle() error {
 	s.mu.Lock()
 	if len(s.records) == 0 {
@@ -440,7 +449,8 @@ func (s *snapshotStore) settle() error {
 	s.pinned = 0
 	s.mu.Unlock()
 	if err := s.state.Pin(newest.state); err != nil {
-		// History below the state's floor cannot be streamed; a follower that needs it waits for the next snapshot.
+		// History below the state's floor cannot be streamed; a follower that needs it waits for
+		// the next snapshot.
 		s.logger.Warn("state as of the newest snapshot cannot be pinned", "index", newest.state, "error", err)
 	} else {
 		s.mu.Lock()
@@ -496,7 +506,8 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return s.stream(r)
 }
 
-// openReceived returns the stream of a snapshot from the leader; fs.ErrNotExist when it is gone, because the state has it.
+// openReceived returns the stream of a snapshot from the leader; fs.ErrNotExist when it is gone,
+// because the state has it.
 func (s *snapshotStore) openReceived(r record) (io.ReadCloser, error) {
 	f, err := s.fs.OpenFile(path.Join(s.dir, fileName(receivedPrefix, r.index)), os.O_RDONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -508,7 +519,8 @@ func (s *snapshotStore) openReceived(r record) (io.ReadCloser, error) {
 	return &fileReader{f: f, size: r.size}, nil
 }
 
-// stream sends the state as of a record. Raft announces the size first, so the stream is made twice; it is the same both times.
+// stream sends the state as of a record. Raft announces the size first, so the stream is made
+// twice; it is the same both times.
 func (s *snapshotStore) stream(r record) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if uint64(r.state) != r.index && r.state == 0 {
 		return nil, nil, dfserr.Errorf(dfserr.ErrNotExist, "snapshot of index %d has no state", r.index)

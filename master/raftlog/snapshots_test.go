@@ -29,7 +29,8 @@ func (s *slowSync) SyncTo() (dfs.Index, error) {
 	return s.listState.SyncTo()
 }
 
-// TestSnapshotFromTheLeaderBesideOwn: a follower is still writing its own snapshot when a newer one comes from the leader. The newer one counts, and the follower comes back from it.
+// TestSnapshotFromTheLeaderBesideOwn: a follower is still writing its own snapshot when a newer one
+// comes from the leader. The newer one counts, and the follower comes back from it.
 func TestSnapshotFromTheLeaderBesideOwn(t *testing.T) {
 	slow := map[string]*slowSync{}
 	g := newGroup(t, func(c *Config) {
@@ -71,7 +72,8 @@ func TestSnapshotFromTheLeaderBesideOwn(t *testing.T) {
 	g.reaches(late, propose(t, n, "and more"))
 }
 
-// TestOwnSnapshotDropsNoLog: only a snapshot from the leader can contradict the log. One of the node's own that does not fit costs no entry.
+// TestOwnSnapshotDropsNoLog: only a snapshot from the leader can contradict the log. One of the
+// node's own that does not fit costs no entry.
 func TestOwnSnapshotDropsNoLog(t *testing.T) {
 	disk, state := vfs.NewMem(), newListState()
 	n := open(t, config(disk, state, newPipes().host("a")))

@@ -17,7 +17,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// stableStore is raft.StableStore: the term, the vote, and the mark of a clean end, in one small file that is replaced as a whole. Safe for concurrent use.
+// stableStore is raft.StableStore: the term, the vote, and the mark of a clean end, in one small
+// file that is replaced as a whole. Safe for concurrent use.
 type stableStore struct {
 	fs    vfs.FS
 	dir   string
@@ -52,7 +53,8 @@ func openStable(fsys vfs.FS, dir string, l *latch) (*stableStore, error) {
 	return s, nil
 }
 
-// encodeStable writes magic, number of keys u32, then per key its length u32, the key, the value's length u32, the value, in key order, and the CRC32C of all that.
+// encodeStable writes magic, number of keys u32, then per key its length u32, the key, the value's
+// length u32, the value, in key order, and the CRC32C of all that.
 func encodeStable(values map[string][]byte) []byte {
 	keys := make([]string, 0, len(values))
 	for k := range values {
@@ -128,8 +130,9 @@ func (s *stableStore) Get(key []byte) ([]byte, error) {
 const voteTermKey = "LastVoteTerm"
 
 // Set stores a value; it is durable on return. The term of a vote waits for its candidate: with the
-// one before it, this master might vote for that one again, whatever its log has.
-// Behind a closed latch Set only pretends, because Raft panics on an error here, and nothing that follows can be seen from outside.
+// one before it, this master might vote for that one again, whatever its log has. Behind a closed
+// latch Set only pretends, because Raft panics on an error here, and nothing that follows can be
+// seen from outside.
 func (s *stableStore) Set(key, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -190,7 +193,8 @@ func (s *stableStore) markEnd(last uint64, chain uint32) error {
 	return writeDurable(s.fs, s.dir, stableFile, encodeStable(s.values))
 }
 
-// takeEnd returns the mark of a clean end and removes it, durably. found is false when the last user did not close.
+// takeEnd returns the mark of a clean end and removes it, durably. found is false when the last
+// user did not close.
 func (s *stableStore) takeEnd() (last uint64, chain uint32, found bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,7 +14,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// layer is raft.StreamLayer on a Network. Behind a closed latch it refuses to dial and its connections carry nothing out, so no vote and no acknowledgement leaves a node whose storage has failed.
+// layer is raft.StreamLayer on a Network. Behind a closed latch it refuses to dial and its
+// connections carry nothing out, so no vote and no acknowledgement leaves a node whose storage has
+// failed.
 type layer struct {
 	net.Listener
 	cfg   Config
@@ -47,8 +49,8 @@ func listen(ctx context.Context, cfg Config, l *latch) (*layer, error) {
 	return s, nil
 }
 
-// Addr returns what Raft takes for this node's address: its id. Where that is, Config.Address says, so
-// that masters can move.
+// Addr returns what Raft takes for this node's address: its id. Where that is, Config.Address says,
+// so that masters can move.
 func (s *layer) Addr() net.Addr { return address(s.cfg.ID) }
 
 // Accept returns the next connection.
@@ -60,7 +62,8 @@ func (s *layer) Accept() (net.Conn, error) {
 	return s.track(c, true)
 }
 
-// track wraps a connection and remembers it, so that Close can end it: Raft leaves accepted ones open until the other side closes them.
+// track wraps a connection and remembers it, so that Close can end it: Raft leaves accepted ones
+// open until the other side closes them.
 func (s *layer) track(c net.Conn, accepted bool) (net.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +115,8 @@ func (s *layer) hangUp() {
 	}
 }
 
-// Close stops listening and dialling, ends all connections, and waits until Raft has let go of those that it served.
+// Close stops listening and dialling, ends all connections, and waits until Raft has let go of
+// those that it served.
 func (s *layer) Close() error {
 	s.stop()
 	err := s.Listener.Close()
@@ -126,7 +130,8 @@ func (s *layer) Close() error {
 	return err
 }
 
-// latchedConn writes nothing behind a closed latch, and reads nothing that was not meant for this node.
+// latchedConn writes nothing behind a closed latch, and reads nothing that was not meant for this
+// node.
 type latchedConn struct {
 	net.Conn
 	layer    *layer

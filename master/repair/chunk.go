@@ -15,10 +15,11 @@ type Health uint8
 const (
 	// Good replicas are valid and on a live server.
 	Good Health = iota
-	// Draining replicas are good, on a server that is being emptied: they serve as source, and do not count
-	// towards the wanted number.
+	// Draining replicas are good, on a server that is being emptied: they serve as source, and do
+	// not count towards the wanted number.
 	Draining
-	// Away replicas are on a server that does not answer and is not yet dead: they count until it is.
+	// Away replicas are on a server that does not answer and is not yet dead: they count until it
+	// is.
 	Away
 	// Dead replicas are on a server that is dead.
 	Dead
@@ -43,8 +44,8 @@ type Replica struct {
 	Health Health
 }
 
-// Stray is a replica reported by a live server that is not in the chunk's configuration, most often because the
-// server was away when the configuration changed.
+// Stray is a replica reported by a live server that is not in the chunk's configuration, most often
+// because the server was away when the configuration changed.
 type Stray struct {
 	Server  dfs.ServerID
 	Version dfs.Version
@@ -58,7 +59,8 @@ type Chunk struct {
 	Want    int       // wanted replicas; less than 1 counts as 1
 	Size    int64     // bytes to copy per replica, an estimate
 	Members []Replica // the configuration, primary first
-	// Target is where the replica that takes the place of a draining one is to go, when that is not only a matter of the ring: chunkservers are being made equally full. 0: it is.
+	// Target is where the replica that takes the place of a draining one is to go, when that is not
+	// only a matter of the ring: chunkservers are being made equally full. 0: it is.
 	Target dfs.ServerID
 	// Strays must have been reported before the record was read: only then does "not in the
 	// configuration" mean anything.
@@ -73,8 +75,8 @@ const (
 	Missing Problem = iota + 1
 	// Waiting: no replica is good, but some server is only away.
 	Waiting
-	// NewerReplica: a replica outside the configuration has a version above the record's. It is kept; someone
-	// must look.
+	// NewerReplica: a replica outside the configuration has a version above the record's. It is
+	// kept; someone must look.
 	NewerReplica
 	// NoTarget: no server can take another replica.
 	NoTarget
@@ -141,13 +143,13 @@ func (t *Totals) Add(a Assessment) {
 type Kind uint8
 
 const (
-	// Copy makes a replica on Target from the one on Source; once it is complete, the configuration that Joined
-	// returns is to be committed.
+	// Copy makes a replica on Target from the one on Source; once it is complete, the configuration
+	// that Joined returns is to be committed.
 	Copy Kind = iota + 1
 	// Reconfigure commits a configuration of Replicas: some of the present one, or all and strays.
 	Reconfigure
-	// Delete removes the replica on Target, which is outside the configuration, unless it has a version above
-	// Version.
+	// Delete removes the replica on Target, which is outside the configuration, unless it has a
+	// version above Version.
 	Delete
 )
 
@@ -208,9 +210,10 @@ func (c *Chunk) member(id dfs.ServerID) bool {
 	return slices.ContainsFunc(c.Members, func(m Replica) bool { return m.Server == id })
 }
 
-// Joined returns the configuration to commit once a copy on target is complete: the members as the chunk
-// now has them, a good one first, then target. Dead and corrupt members are left out, because a target joins only
-// when every member takes part. It returns nil when no member is good or target is one already.
+// Joined returns the configuration to commit once a copy on target is complete: the members as the
+// chunk now has them, a good one first, then target. Dead and corrupt members are left out, because
+// a target joins only when every member takes part. It returns nil when no member is good or target
+// is one already.
 func Joined(c Chunk, target dfs.ServerID) []dfs.ServerID {
 	if len(c.servers(Good, Draining)) == 0 || c.member(target) {
 		return nil

@@ -13,11 +13,14 @@ type Move struct {
 	Size     int64 // bytes, an estimate
 }
 
-// Slack is how far from the mean a chunkserver may be when the others are levelled: a part of its room for data.
+// Slack is how far from the mean a chunkserver may be when the others are levelled: a part of its
+// room for data.
 const Slack = 0.02
 
-// Level returns the move of a replica of the chunk that makes chunkservers more equally full, and notes it; false: none does, or the chunk is not as it should be. Each move takes from a server that is fuller
-// than the mean, gives to one that is emptier, and leaves the first fuller than the second, so that it never pays to move anything back.
+// Level returns the move of a replica of the chunk that makes chunkservers more equally full, and
+// notes it; false: none does, or the chunk is not as it should be. Each move takes from a server
+// that is fuller than the mean, gives to one that is emptier, and leaves the first fuller than the
+// second, so that it never pays to move anything back.
 func (s *Sketch) Level(c *Chunk) (Move, bool) {
 	good := c.servers(Good)
 	if len(good) != len(c.Members) || len(good) != max(1, c.Want) || len(c.Strays) > 0 || c.Size <= 0 {

@@ -9,7 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestLevel: whatever the cluster, moves end, make no server fuller than the fullest was, keep racks, and leave nothing to do for a second run.
+// TestLevel: whatever the cluster, moves end, make no server fuller than the fullest was, keep
+// racks, and leave nothing to do for a second run.
 func TestLevel(t *testing.T) {
 	evened := 0
 	rapid.Check(t, func(t *rapid.T) {

@@ -8,7 +8,8 @@ import (
 	"dfs/master/placement"
 )
 
-// TestSmallCopies: copies below CopyUnit count in part, so that many of them are under way, and all of what they count is given back.
+// TestSmallCopies: copies below CopyUnit count in part, so that many of them are under way, and all
+// of what they count is given back.
 func TestSmallCopies(t *testing.T) {
 	const unit = 16 * dfs.MiB
 	for _, c := range []struct {
@@ -35,7 +36,8 @@ func TestSmallCopies(t *testing.T) {
 	}
 }
 
-// TestOtherLimits changes the rate while copies are due: what was copied without a limit is no debt under one.
+// TestOtherLimits changes the rate while copies are due: what was copied without a limit is no debt
+// under one.
 func TestOtherLimits(t *testing.T) {
 	placer := placement.NewPlacer(nil, placement.Options{})
 	placer.Update([]placement.Node{{ID: 1, Weight: 1, Rack: "a"}, {ID: 2, Weight: 1, Rack: "a"}})
@@ -72,7 +74,8 @@ func TestOtherLimits(t *testing.T) {
 	}
 }
 
-// TestLargeCopies: a copy has time by its size, also behind a slow link, and is tried again after it.
+// TestLargeCopies: a copy has time by its size, also behind a slow link, and is tried again after
+// it.
 func TestLargeCopies(t *testing.T) {
 	for size, want := range map[int64]time.Duration{0: time.Minute, dfs.DefaultChunkSize - 1: time.Minute, 4 * dfs.DefaultChunkSize: 5 * time.Minute} {
 		placer := placement.NewPlacer(nil, placement.Options{})

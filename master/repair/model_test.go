@@ -151,8 +151,8 @@ func (m *model) carryOut(cmd Command) {
 	}
 }
 
-// finish ends a copy. The master's part of it: the source must still be good, and the configuration the one that
-// the copy was made under.
+// finish ends a copy. The master's part of it: the source must still be good, and the configuration
+// the one that the copy was made under.
 func (m *model) finish(cmd Command, fail bool) {
 	c := m.chunks[cmd.Chunk-1]
 	target := m.server(cmd.Target)
@@ -229,9 +229,9 @@ func newModel(t *rapid.T) *model {
 	return m
 }
 
-// TestModel checks the invariants of the package comment under random failures, and that once failures stop,
-// every chunk comes to rest with its replicas in good number, on servers that stay, in two racks if there are
-// two, and with nothing left over.
+// TestModel checks the invariants of the package comment under random failures, and that once
+// failures stop, every chunk comes to rest with its replicas in good number, on servers that stay,
+// in two racks if there are two, and with nothing left over.
 func TestModel(t *testing.T) {
 	copied, reconfigured, deleted := 0, 0, 0
 	rapid.Check(t, func(t *rapid.T) {

@@ -46,8 +46,8 @@ type Planner struct {
 	limits Limits
 	placer *placement.Placer
 
-	// queues holds the tasks of each class ascending by urgency, at most limits.Queue of each: tasks that
-	// nothing can be done about must not keep those of another class out.
+	// queues holds the tasks of each class ascending by urgency, at most limits.Queue of each:
+	// tasks that nothing can be done about must not keep those of another class out.
 	queues  [classes][]*task
 	byChunk map[dfs.ChunkID]*task // the tasks in queues
 	dropped int64                 // tasks that found no place since TakeDropped
@@ -72,8 +72,8 @@ type running struct {
 	size           int64
 }
 
-// partsPerCopy is what a copy of CopyUnit or more counts in the limits. Small copies cost mostly waiting, so more of them may be
-// under way.
+// partsPerCopy is what a copy of CopyUnit or more counts in the limits. Small copies cost mostly
+// waiting, so more of them may be under way.
 const partsPerCopy = 16
 
 // parts is what a copy of so many bytes counts.
@@ -89,8 +89,8 @@ func (p *Planner) fits(id dfs.ServerID, parts int) bool {
 	return p.perNode[id]+parts <= partsPerCopy*p.limits.CopiesPerServer
 }
 
-// failure is a copy that failed. Tasks of that class for the chunk wait, and stand behind the others of their class. After the wait
-// another target is preferred for a while.
+// failure is a copy that failed. Tasks of that class for the chunk wait, and stand behind the
+// others of their class. After the wait another target is preferred for a while.
 type failure struct {
 	class  class
 	waits  bool // RetryAfter is not over
@@ -115,8 +115,8 @@ func (f *failure) pause(first, most time.Duration) time.Duration {
 // avoidFactor is how many times as long as it waits a failed copy's target is avoided.
 const avoidFactor = 10
 
-// New returns a planner that chooses targets with placer. The placer must know exactly the servers that can
-// take replicas now, and is only read, by Observe and Next.
+// New returns a planner that chooses targets with placer. The placer must know exactly the servers
+// that can take replicas now, and is only read, by Observe and Next.
 func New(placer *placement.Placer, limits Limits) *Planner {
 	return &Planner{
 		limits:  limits.withDefaults(),
@@ -158,8 +158,8 @@ func (p *Planner) Urgent() bool {
 	return false
 }
 
-// TakeDropped returns how many observed tasks were not remembered, being the least urgent, since the last
-// call. They are found again by the next walk over the chunks.
+// TakeDropped returns how many observed tasks were not remembered, being the least urgent, since
+// the last call. They are found again by the next walk over the chunks.
 func (p *Planner) TakeDropped() int64 {
 	n := p.dropped
 	p.dropped = 0
@@ -203,8 +203,8 @@ func (p *Planner) hasRoom(t *task) bool {
 	return p.placer.Room(t.chunk.all(), t.class == classOneRack, t.chunk.room())
 }
 
-// withoutRoom returns what can be done for a chunk although no server can take another replica. A task that waited for one would keep
-// others out of the queue.
+// withoutRoom returns what can be done for a chunk although no server can take another replica. A
+// task that waited for one would keep others out of the queue.
 func (p *Planner) withoutRoom(t *task, a *Assessment) *task {
 	if t.class == classMove {
 		return nil
@@ -220,7 +220,8 @@ func (p *Planner) withoutRoom(t *task, a *Assessment) *task {
 	return t
 }
 
-// Forget drops what was observed of a chunk: it was deleted, or is in order. A copy under way goes on.
+// Forget drops what was observed of a chunk: it was deleted, or is in order. A copy under way goes
+// on.
 func (p *Planner) Forget(id dfs.ChunkID) {
 	t := p.byChunk[id]
 	if t == nil {
@@ -232,9 +233,9 @@ func (p *Planner) Forget(id dfs.ChunkID) {
 	}
 }
 
-// Next returns the commands that may begin now, most urgent first. Copies among them count as under way until
-// Done or CopyTimeout. A task is handed out once; the chunk is to be observed again after the command was
-// carried out or failed. Tasks held back by the limits stay.
+// Next returns the commands that may begin now, most urgent first. Copies among them count as under
+// way until Done or CopyTimeout. A task is handed out once; the chunk is to be observed again after
+// the command was carried out or failed. Tasks held back by the limits stay.
 func (p *Planner) Next(now time.Time) []Command {
 	p.expire(now)
 	p.refill(now)
@@ -255,7 +256,8 @@ func (p *Planner) Next(now time.Time) []Command {
 	return out
 }
 
-// Done ends the copy of a chunk to a target. A failed one is not planned again for RetryAfter, or RetryLast.
+// Done ends the copy of a chunk to a target. A failed one is not planned again for RetryAfter, or
+// RetryLast.
 func (p *Planner) Done(chunk dfs.ChunkID, target dfs.ServerID, failedCopy bool, now time.Time) {
 	r, ok := p.running[chunk]
 	if !ok || r.target != target {
@@ -392,8 +394,8 @@ func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep boo
 	}}, false
 }
 
-// source returns the good replica whose server has the fewest copies under way, secondaries before the
-// primary; false: all are at their limit.
+// source returns the good replica whose server has the fewest copies under way, secondaries before
+// the primary; false: all are at their limit.
 func (p *Planner) source(c *Chunk, parts int) (dfs.ServerID, bool) {
 	type candidate struct {
 		busy, primary int
@@ -418,8 +420,8 @@ func (p *Planner) source(c *Chunk, parts int) (dfs.ServerID, bool) {
 	return best.id, true
 }
 
-// freeTarget returns where the task's copy should go now, or 0. The target of a copy that failed of late comes into question only when
-// there is no other, busy or not.
+// freeTarget returns where the task's copy should go now, or 0. The target of a copy that failed of
+// late comes into question only when there is no other, busy or not.
 func (p *Planner) freeTarget(t *task, busy []dfs.ServerID) dfs.ServerID {
 	if f := p.failed[t.chunk.ID]; f.target != 0 {
 		if target := p.target(t, append(slices.Clip(busy), f.target)); target != 0 {

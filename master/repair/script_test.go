@@ -16,8 +16,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the actual output into testdata")
 
-// TestScripts runs testdata/*.txt: a command and its input lines, a line "----", and the expected output up
-// to an empty line. The commands are in script.run.
+// TestScripts runs testdata/*.txt: a command and its input lines, a line "----", and the expected
+// output up to an empty line. The commands are in script.run.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {

@@ -17,7 +17,8 @@ type Space struct {
 // fill returns how full the server is, from 0 to 1.
 func (s *Space) fill() float64 { return float64(s.Used) / float64(max(1, s.Used+s.Free)) }
 
-// spareShare is the part of a chunkserver that a sketch leaves free: the sizes of replicas are estimates, and files grow.
+// spareShare is the part of a chunkserver that a sketch leaves free: the sizes of replicas are
+// estimates, and files grow.
 const spareShare = 20
 
 // fits reports whether the server takes a replica of so many bytes.
@@ -39,7 +40,8 @@ const (
 	LackServers
 )
 
-// Sketch works out, before anything is moved, where replicas would go, and how full chunkservers would be then. It always takes the emptiest server that will do; the planner, which goes by the
+// Sketch works out, before anything is moved, where replicas would go, and how full chunkservers
+// would be then. It always takes the emptiest server that will do; the planner, which goes by the
 // ring, may take others. The zero value is not ready for use.
 type Sketch struct {
 	spaces  []Space
@@ -96,7 +98,8 @@ func (s *Sketch) put(to *Space, size int64) {
 	s.Bytes += size
 }
 
-// emptiest returns the emptiest server that can take a replica beside the holders, and with apart, in another rack than those that stay; or nil and why there is none.
+// emptiest returns the emptiest server that can take a replica beside the holders, and with apart,
+// in another rack than those that stay; or nil and why there is none.
 func (s *Sketch) emptiest(holders, stay []dfs.ServerID, apart bool, size int64) (best *Space, lack Lack) {
 	lack = LackServers
 	for i := range s.spaces {

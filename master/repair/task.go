@@ -45,7 +45,8 @@ func (t *task) copies() bool {
 // last reports whether the chunk should have more replicas and has one good one.
 func (t *task) last() bool { return t.good == 1 && t.want() > 1 }
 
-// compareTasks orders by class, then those that have not just failed, then fewest good replicas, then most lacking, then chunk id.
+// compareTasks orders by class, then those that have not just failed, then fewest good replicas,
+// then most lacking, then chunk id.
 func compareTasks(a, b *task) int {
 	return cmp.Or(
 		cmp.Compare(a.class, b.class),
@@ -127,7 +128,8 @@ func (p *Planner) assess(c Chunk) (*task, Assessment) {
 	return t, a
 }
 
-// deletions are the commands that delete the chunk's strays, which it has enough good members to do without.
+// deletions are the commands that delete the chunk's strays, which it has enough good members to do
+// without.
 func (t *task) deletions() (commands []Command) {
 	for _, s := range t.strays {
 		commands = append(commands, Command{
@@ -137,8 +139,8 @@ func (t *task) deletions() (commands []Command) {
 	return commands
 }
 
-// usableStrays returns the strays whose version is not above the record's and which are no members after all,
-// in order of falling version; and those whose version is above.
+// usableStrays returns the strays whose version is not above the record's and which are no members
+// after all, in order of falling version; and those whose version is above.
 func (c *Chunk) usableStrays() (usable, newer []Stray) {
 	for _, s := range c.Strays {
 		switch {
@@ -175,8 +177,9 @@ func (c *Chunk) without(drop []dfs.ServerID) []dfs.ServerID {
 	return ids
 }
 
-// trimmed returns the configuration reduced to want good replicas, of which it has at least as many. Racks are
-// kept apart, the fullest servers go first, and of equally full ones the primary stays.
+// trimmed returns the configuration reduced to want good replicas, of which it has at least as
+// many. Racks are kept apart, the fullest servers go first, and of equally full ones the primary
+// stays.
 func (p *Planner) trimmed(c *Chunk, want int) []dfs.ServerID {
 	good := c.servers(Good)
 	for len(good) > want {
@@ -231,7 +234,8 @@ func (p *Planner) TakesBack(c *Chunk, id dfs.ServerID) bool {
 	})
 }
 
-// relativeLoad is a server's load for its capacity; servers that the placer does not know are the fullest.
+// relativeLoad is a server's load for its capacity; servers that the placer does not know are the
+// fullest.
 func (p *Planner) relativeLoad(id dfs.ServerID) float64 {
 	n, ok := p.placer.Node(id)
 	if !ok || n.Weight <= 0 {

@@ -11,21 +11,28 @@ import (
 	"dfs/master/repair"
 )
 
-// Making chunkservers equally full. A run goes in rounds: it looks at how full they are, plans moves, and has the repair planner make them, each as if the replica were on a server that is being emptied; it ends when
-// nothing is left to do. Nothing of it stands in the metadata: who repeats it after a restart of the master gets what was left.
+// Making chunkservers equally full. A run goes in rounds: it looks at how full they are, plans
+// moves, and has the repair planner make them, each as if the replica were on a server that is
+// being emptied; it ends when nothing is left to do. Nothing of it stands in the metadata: who
+// repeats it after a restart of the master gets what was left.
 
 const (
-	// moveRate is how many bytes per second are moved to or from one chunkserver at most: clients come first.
+	// moveRate is how many bytes per second are moved to or from one chunkserver at most: clients
+	// come first.
 	moveRate = 32 << 20
-	// maxMoves is how many moves are planned at a time, maxMoving how many are under way, and maxLooked how many are looked at per tick whether they may begin.
+	// maxMoves is how many moves are planned at a time, maxMoving how many are under way, and
+	// maxLooked how many are looked at per tick whether they may begin.
 	maxMoves  = 65_536
 	maxMoving = 256
 	maxLooked = 4096
-	// writtenFor is how long chunks that are being written are waited for: twice as long as a write lease lasts.
+	// writtenFor is how long chunks that are being written are waited for: twice as long as a write
+	// lease lasts.
 	writtenFor = time.Minute
-	// movePatience is how long a move, or others that must come first, may take before a run gives up.
+	// movePatience is how long a move, or others that must come first, may take before a run gives
+	// up.
 	movePatience = 15 * time.Minute
-	// settleFor is how long it takes after the last move until heartbeats tell how full the servers are.
+	// settleFor is how long it takes after the last move until heartbeats tell how full the servers
+	// are.
 	settleFor = 10 * time.Second
 )
 
@@ -66,7 +73,8 @@ func (rs *Replicas) Balance() Balance {
 	return Balance{b.run > 0, b.running, b.moved, b.left}
 }
 
-// Rebalance has replicas moved until the chunkservers are about equally full. now is how they stand. One that runs already goes on. ErrSafeMode passes.
+// Rebalance has replicas moved until the chunkservers are about equally full. now is how they
+// stand. One that runs already goes on. ErrSafeMode passes.
 func (rs *Replicas) Rebalance(ctx context.Context, change Change) (now, plan *repair.Sketch, err error) {
 	if change == Cancel {
 		rs.repairs.endBalance(0)
@@ -94,7 +102,8 @@ func (rs *Replicas) Rebalance(ctx context.Context, change Change) (now, plan *re
 	return now, plan, nil
 }
 
-// sketchBalance plans the moves that make the servers equally full, the first maxMoves of them in detail.
+// sketchBalance plans the moves that make the servers equally full, the first maxMoves of them in
+// detail.
 func (rs *Replicas) sketchBalance(ctx context.Context) (*repair.Sketch, []repair.Move, error) {
 	sketch := repair.NewSketch(rs.spaces())
 	var moves []repair.Move
@@ -106,7 +115,8 @@ func (rs *Replicas) sketchBalance(ctx context.Context) (*repair.Sketch, []repair
 	return sketch, moves, err
 }
 
-// endBalance ends a run, or with 0 whichever there is. Copies that have begun are finished, or given up, as the planner sees fit.
+// endBalance ends a run, or with 0 whichever there is. Copies that have begun are finished, or
+// given up, as the planner sees fit.
 func (r *repairs) endBalance(run uint64) {
 	r.mu.Lock()
 	b := &r.balance
@@ -133,7 +143,8 @@ func (r *repairs) level(ctx context.Context, run uint64, plan *repair.Sketch, mo
 			return
 		}
 		next, more, err := r.rs.sketchBalance(ctx)
-		// What is left must have become less by half of what was moved at least: the run ends, whatever clients do meanwhile.
+		// What is left must have become less by half of what was moved at least: the run ends,
+		// whatever clients do meanwhile.
 		if err != nil || len(more) == 0 || next.Bytes > plan.Bytes-moved/2 || moved == 0 {
 			return
 		}
@@ -149,7 +160,8 @@ func (r *repairs) level(ctx context.Context, run uint64, plan *repair.Sketch, mo
 // levelsLocked reports whether a run goes on.
 func (r *repairs) levelsLocked(run uint64) bool { return r.balance.running && r.balance.run == run }
 
-// settled waits until the planner has nothing to do, and then for heartbeats. False: the run was cancelled, or has given up.
+// settled waits until the planner has nothing to do, and then for heartbeats. False: the run was
+// cancelled, or has given up.
 func (r *repairs) settled(ctx context.Context, run uint64) bool {
 	tick := time.NewTicker(repairTick)
 	defer tick.Stop()
@@ -177,7 +189,8 @@ func (r *repairs) settled(ctx context.Context, run uint64) bool {
 	return false
 }
 
-// makeMoves has replicas moved, and returns how many bytes that were. False: the run was cancelled, or has given up.
+// makeMoves has replicas moved, and returns how many bytes that were. False: the run was cancelled,
+// or has given up.
 func (r *repairs) makeMoves(ctx context.Context, run uint64, moves []repair.Move) (moved int64, ok bool) {
 	tick := time.NewTicker(repairTick)
 	defer tick.Stop()
@@ -251,7 +264,8 @@ func (r *repairs) urgent() bool {
 	return r.planner.Urgent()
 }
 
-// beginMove gives a move to the planner, unless the chunk has changed: then it stays where it is. later: it is being written, or was until just now.
+// beginMove gives a move to the planner, unless the chunk has changed: then it stays where it is.
+// later: it is being written, or was until just now.
 func (r *repairs) beginMove(run uint64, m repair.Move) (begun, later bool) {
 	rec, err := r.rs.chunkRecord(m.Chunk)
 	if err != nil || !slices.Contains(rec.Replicas, m.From) || slices.Contains(rec.Replicas, m.To) {
@@ -271,7 +285,8 @@ func (r *repairs) beginMove(run uint64, m repair.Move) (begun, later bool) {
 	return true, false
 }
 
-// finishMoves takes moves off the books that are done, or have become impossible, and returns the bytes of the first and how many are left.
+// finishMoves takes moves off the books that are done, or have become impossible, and returns the
+// bytes of the first and how many are left.
 func (r *repairs) finishMoves(run uint64) (done int64, left int, running bool) {
 	r.mu.Lock()
 	running = r.levelsLocked(run)

@@ -12,8 +12,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Calls to chunkservers. Each has a deadline of its own below the caller's, so that one slow server costs a
-// bounded time.
+// Calls to chunkservers. Each has a deadline of its own below the caller's, so that one slow server
+// costs a bounded time.
 const (
 	statTimeout     = 2 * time.Second
 	activateTimeout = 15 * time.Second
@@ -24,7 +24,8 @@ const (
 	verifyTimeout   = 2 * time.Minute // for the largest chunk on a slow disk
 )
 
-// chunkClient returns a client for calls to a chunkserver, which are given up when that has stopped. ErrUnavailable when its address is not known.
+// chunkClient returns a client for calls to a chunkserver, which are given up when that has
+// stopped. ErrUnavailable when its address is not known.
 func (rs *Replicas) chunkClient(id dfs.ServerID) (dfsv1.ChunkClient, error) {
 	conn, err := rs.chunkConn(id)
 	if err != nil {
@@ -41,8 +42,8 @@ func (rs *Replicas) chunkConn(id dfs.ServerID) (*rpc.CallConn, error) {
 	return rs.cfg.Pool.GetCalls(s.Addr, id)
 }
 
-// probe opens a fresh connection to a chunkserver. rpc.IsRefused of the error means that its process is gone: nothing
-// listens at its address, or another server does.
+// probe opens a fresh connection to a chunkserver. rpc.IsRefused of the error means that its
+// process is gone: nothing listens at its address, or another server does.
 func (rs *Replicas) probe(ctx context.Context, id dfs.ServerID, addr string) error {
 	if err := rs.cfg.Pool.Probe(ctx, addr); err != nil {
 		return err
@@ -57,7 +58,8 @@ func (rs *Replicas) probe(ctx context.Context, id dfs.ServerID, addr string) err
 	return nil // whatever else it says, somebody is there
 }
 
-// greet asks a chunkserver whether it is there: about no chunk, which needs neither disk nor locks. Any answer is one (rpc.Answers).
+// greet asks a chunkserver whether it is there: about no chunk, which needs neither disk nor locks.
+// Any answer is one (rpc.Answers).
 func greet(ctx context.Context, conn grpc.ClientConnInterface) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -80,7 +82,8 @@ func (rs *Replicas) replicaState(ctx context.Context, server dfs.ServerID, chunk
 	return reply.GetReplica(), nil
 }
 
-// verifiedState has a server read its replica and verify it, and mend it if that is asked for, and returns what it then says about it.
+// verifiedState has a server read its replica and verify it, and mend it if that is asked for, and
+// returns what it then says about it.
 func (rs *Replicas) verifiedState(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, mend bool) (*dfsv1.ReplicaState, error) {
 	c, err := rs.chunkClient(server)
 	if err != nil {
@@ -149,7 +152,8 @@ const (
 	fenceOnly               // they are not served, and stay
 )
 
-// deleteReplicas has a server delete replicas, or what else how says, and returns those that it says are done.
+// deleteReplicas has a server delete replicas, or what else how says, and returns those that it
+// says are done.
 func (rs *Replicas) deleteReplicas(ctx context.Context, server dfs.ServerID, items []replicaItem, how removal) (map[dfs.ChunkID]bool, error) {
 	c, err := rs.chunkClient(server)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// complaints remembers since when clients have complained about primaries that look well from here. At most
-// maxComplaints, each for complaintMemory after the last one.
+// complaints remembers since when clients have complained about primaries that look well from here.
+// At most maxComplaints, each for complaintMemory after the last one.
 type complaints struct {
 	mu   sync.Mutex
 	open map[complaintKey]complaintTimes // guarded by mu
@@ -58,7 +58,8 @@ func (c *complaints) repeated(chunk dfs.ChunkID, server dfs.ServerID, version df
 	return now.Sub(t.first) >= patience
 }
 
-// verifications remembers which replicas servers were asked to verify of late: at most maxComplaints, each for verifyPause.
+// verifications remembers which replicas servers were asked to verify of late: at most
+// maxComplaints, each for verifyPause.
 type verifications struct {
 	mu    sync.Mutex
 	begun map[complaintKey]time.Time // guarded by mu
@@ -88,8 +89,9 @@ func (v *verifications) begin(chunk dfs.ChunkID, server dfs.ServerID) bool {
 	return true
 }
 
-// verifyReplica has a server read its replica whole, because somebody says that it is corrupt. Nothing else follows from such a word: the memory
-// of whoever says so may be bad, or its intentions. What the server finds is as if its scrubber had found it.
+// verifyReplica has a server read its replica whole, because somebody says that it is corrupt.
+// Nothing else follows from such a word: the memory of whoever says so may be bad, or its
+// intentions. What the server finds is as if its scrubber had found it.
 func (rs *Replicas) verifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason string) {
 	r, err := rs.chunkRecord(chunk)
 	if err != nil || !slices.Contains(r.Replicas, server) || rs.repairs.isCorrupt(chunk, server) || !rs.verifying.begin(chunk, server) {
@@ -127,7 +129,8 @@ func (c *complaints) expireLocked(now time.Time) {
 	}
 }
 
-// ReportFailure takes a complaint about a replica and returns its chunk's configuration as it then is. Without a server it only asks for that, and so does a chunkserver that has no replica itself.
+// ReportFailure takes a complaint about a replica and returns its chunk's configuration as it then
+// is. Without a server it only asks for that, and so does a chunkserver that has no replica itself.
 // reader says that it comes from somebody who may only read the chunk.
 func (rs *Replicas) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureRequest, reader bool) (*dfsv1.ReportFailureReply, error) {
 	// A caller that is told that nothing has changed must be able to rely on it.

@@ -10,11 +10,13 @@ import (
 	"dfs/master/repair"
 )
 
-// Chunks with replicas that are known to be corrupt. Such a replica serves what is good in it, and may be the only one that has that; so it is replaced by a copy
-// of one that is whole, and when there is none, it is mended.
+// Chunks with replicas that are known to be corrupt. Such a replica serves what is good in it, and
+// may be the only one that has that; so it is replaced by a copy of one that is whole, and when
+// there is none, it is mended.
 
-// spares returns nil when the chunk can do without the replicas that a command takes out. Corrupt ones may have bytes that are bad in those that stay, which nobody may have
-// read for long: so one of these is verified first.
+// spares returns nil when the chunk can do without the replicas that a command takes out. Corrupt
+// ones may have bytes that are bad in those that stay, which nobody may have read for long: so one
+// of these is verified first.
 func (r *repairs) spares(ctx context.Context, c repair.Command) error {
 	rec, err := r.rs.chunkRecord(c.Chunk)
 	if err != nil {

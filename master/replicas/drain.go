@@ -15,9 +15,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Emptying a chunkserver. That it is to be emptied stands in the metadata; the repair planner does the rest: replicas on a draining server serve as sources, and leave only when the others are enough.
+// Emptying a chunkserver. That it is to be emptied stands in the metadata; the repair planner does
+// the rest: replicas on a draining server serve as sources, and leave only when the others are
+// enough.
 
-// drainScanEvery is how often the records are walked while a server is being emptied: a chunk may have been placed there just before.
+// drainScanEvery is how often the records are walked while a server is being emptied: a chunk may
+// have been placed there just before.
 const drainScanEvery = 10 * time.Second
 
 // Change says what to do about a request to move replicas.
@@ -32,8 +35,9 @@ const (
 	Cancel
 )
 
-// Drain has every replica moved off a chunkserver, and no new ones placed there, until it is cancelled or the server is forgotten. refusal says why that is not done. ErrSafeMode passes, ErrNotExist is
-// about a server that is not known.
+// Drain has every replica moved off a chunkserver, and no new ones placed there, until it is
+// cancelled or the server is forgotten. refusal says why that is not done. ErrSafeMode passes,
+// ErrNotExist is about a server that is not known.
 func (rs *Replicas) Drain(ctx context.Context, id dfs.ServerID, change Change) (plan *repair.Sketch, refusal string, err error) {
 	s, ok := rs.fleet.lookup(id)
 	if !ok {
@@ -62,7 +66,8 @@ func (rs *Replicas) Drain(ctx context.Context, id dfs.ServerID, change Change) (
 
 // setDraining commits whether a server is to be emptied, and acts by it.
 func (rs *Replicas) setDraining(ctx context.Context, id dfs.ServerID, draining bool) error {
-	// The outcome matters more than the caller's patience: what is in the state must be what is done.
+	// The outcome matters more than the caller's patience: what is in the state must be what is
+	// done.
 	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigurePatience)
 	defer cancel()
 	_, err := rs.meta.Propose(pctx, &dfsv1.Command{Op: &dfsv1.Command_Drain{Drain: &dfsv1.DrainCommand{Server: uint64(id), Draining: draining}}})
@@ -99,7 +104,8 @@ func (rs *Replicas) spaces() []repair.Space {
 	return list
 }
 
-// sketchDrain works out where the replicas of a server would go, beside those of others that are being emptied already.
+// sketchDrain works out where the replicas of a server would go, beside those of others that are
+// being emptied already.
 func (rs *Replicas) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.Sketch, error) {
 	spaces := rs.spaces()
 	for i := range spaces {
@@ -118,7 +124,8 @@ func (rs *Replicas) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.S
 	return sketch, err
 }
 
-// eachChunk calls fn for every chunk, as it stands with the servers in the given states. fn is called under repairs.mu and must not block.
+// eachChunk calls fn for every chunk, as it stands with the servers in the given states. fn is
+// called under repairs.mu and must not block.
 func (rs *Replicas) eachChunk(ctx context.Context, fn func(c *repair.Chunk), states serverStates) error {
 	return rs.walk(ctx, func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
 		rs.repairs.mu.Lock()
@@ -173,7 +180,8 @@ func (l chunksLeft) count(replicas []dfs.ServerID) {
 	}
 }
 
-// ChunksLeft returns how many chunks still have a replica on a server that is being emptied, as of the last walk over the records; -1: there was none since that began.
+// ChunksLeft returns how many chunks still have a replica on a server that is being emptied, as of
+// the last walk over the records; -1: there was none since that began.
 func (rs *Replicas) ChunksLeft(id dfs.ServerID) int64 {
 	rs.repairs.mu.Lock()
 	defer rs.repairs.mu.Unlock()

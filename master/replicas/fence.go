@@ -15,10 +15,12 @@ import (
 	"dfs/master/fsm"
 )
 
-// Making sure that what was valid is so no more: writes under an old version, and reads of what was cut off.
+// Making sure that what was valid is so no more: writes under an old version, and reads of what was
+// cut off.
 
-// Fence gives a chunk a new version with the same replicas and makes it effective, so that no write under the old one can
-// succeed any more. It returns the new record and the committed length in bytes.
+// Fence gives a chunk a new version with the same replicas and makes it effective, so that no write
+// under the old one can succeed any more. It returns the new record and the committed length in
+// bytes.
 func (rs *Replicas) Fence(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error) {
 	r, err := rs.chunkRecord(id)
 	if err == nil {
@@ -74,7 +76,8 @@ func (f *fleet) lapsed(id dfs.ServerID) bool {
 	return !f.state.ReadFenceAt(id, now).After(now)
 }
 
-// supersede gives a chunk a new version with the same replicas, unless it has a higher one than it is said to have.
+// supersede gives a chunk a new version with the same replicas, unless it has a higher one than it
+// is said to have.
 func (rs *Replicas) supersede(ctx context.Context, id dfs.ChunkID, version dfs.Version) error {
 	unlock, err := rs.locks.Lock(ctx, id)
 	if err != nil {
@@ -103,13 +106,15 @@ func (rs *Replicas) MakeCut(ctx context.Context, id dfs.ChunkID) error {
 	return err
 }
 
-// OutlastFormer returns when no chunkserver serves reads or takes writes any more under a lease from the leader before this one.
+// OutlastFormer returns when no chunkserver serves reads or takes writes any more under a lease
+// from the leader before this one.
 func (rs *Replicas) OutlastFormer(ctx context.Context) error {
 	return rs.fleet.awaitFence(ctx, 0, true) // there is no chunk 0: nothing else is waited for
 }
 
-// awaitFence waits until no replica outside a chunk's configuration can be served (fleet.awaitFence). Only a chunk that is
-// older than this reign, and has another configuration than its first, can have exclusions that this leader knows nothing of.
+// awaitFence waits until no replica outside a chunk's configuration can be served
+// (fleet.awaitFence). Only a chunk that is older than this reign, and has another configuration
+// than its first, can have exclusions that this leader knows nothing of.
 func (rs *Replicas) awaitFence(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
 	return rs.fleet.awaitFence(ctx, id, r.Birth <= rs.beganAt && r.Version != dfs.Version(r.Birth))
 }
@@ -120,9 +125,11 @@ const (
 	fenceParallel = 32
 )
 
-// FenceDropped returns when the chunks that the command at index has cut off take no writes and answer no reads any more: each server with a replica was told, or cannot
-// serve any longer. It is the command of a truncation, which is not over before; one that removes a name leaves those who have the file open alone. inherited says that the leader before
-// this one may have cut off other chunks for the same request.
+// FenceDropped returns when the chunks that the command at index has cut off take no writes and
+// answer no reads any more: each server with a replica was told, or cannot serve any longer. It is
+// the command of a truncation, which is not over before; one that removes a name leaves those who
+// have the file open alone. inherited says that the leader before this one may have cut off other
+// chunks for the same request.
 func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited bool) error {
 	v, err := rs.meta.View()
 	if err != nil {
@@ -138,7 +145,8 @@ func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited
 		for _, s := range g.Replicas {
 			perServer[s] = append(perServer[s], replicaItem{id.Chunk, dfs.Version(index)})
 		}
-		// A server that has had a gap in its leases since asks for the chunk and learns that it is gone; any other gets no further lease until it was told.
+		// A server that has had a gap in its leases since asks for the chunk and learns that it is
+		// gone; any other gets no further lease until it was told.
 		rs.fleet.exclude(id.Chunk, g.Replicas)
 		rs.fleet.committed(id.Chunk, g.Replicas)
 		return true
@@ -167,7 +175,8 @@ func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited
 	return nil
 }
 
-// fenceAt has one server fence replicas of chunks that are gone. Those that it does not confirm remain exclusions.
+// fenceAt has one server fence replicas of chunks that are gone. Those that it does not confirm
+// remain exclusions.
 func (rs *Replicas) fenceAt(ctx context.Context, server dfs.ServerID, items []replicaItem) {
 	for len(items) > 0 {
 		batch := items[:min(len(items), fenceBatch)]

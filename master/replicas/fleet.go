@@ -15,12 +15,15 @@ import (
 )
 
 // fleet is what is known about chunkservers, behind one lock: presence and serving leases (package
-// cluster), write leases (package lease) and the placer (package placement), plus what ties them together:
+// cluster), write leases (package lease) and the placer (package placement), plus what ties them
+// together:
 //
-//   - A replica that is put out of its chunk's configuration while its server may be serving is an *exclusion*, until the server has
-//     deleted or fenced it, or the serving lease it had is over: after such a gap a chunkserver asks for each chunk's configuration before
-//     it serves it again. A server that cannot be told gets no new serving lease, so that the old one does end.
-//   - A server that was away comes back with a gap, so what it holds is not served unless it is still in the configuration.
+//   - A replica that is put out of its chunk's configuration while its server may be serving is an
+//     *exclusion*, until the server has deleted or fenced it, or the serving lease it had is over:
+//     after such a gap a chunkserver asks for each chunk's configuration before it serves it again.
+//     A server that cannot be told gets no new serving lease, so that the old one does end.
+//   - A server that was away comes back with a gap, so what it holds is not served unless it is
+//     still in the configuration.
 //
 // Memory: per server, per write lease, and per exclusion; the last is empty but for moments.
 //
@@ -50,7 +53,8 @@ type fleet struct {
 type seat struct {
 	stream      cluster.StreamID
 	incarnation uint64
-	// keepsDeleted: it keeps replicas of deleted chunks while there is room; one of an earlier release removes them at once.
+	// keepsDeleted: it keeps replicas of deleted chunks while there is room; one of an earlier
+	// release removes them at once.
 	keepsDeleted bool
 	host         string    // from where it calls; "": this machine
 	rebooted     bool      // its machine lost power, and something may still be missing there
@@ -68,7 +72,8 @@ type seat struct {
 
 func newFleet(cfg Config, now time.Time) *fleet {
 	return &fleet{
-		// What is seen from this very instant on is seen after the overlap with the leader before, of which there is none (LeaderOverlap).
+		// What is seen from this very instant on is seen after the overlap with the leader before,
+		// of which there is none (LeaderOverlap).
 		state:    cluster.New(presence(cfg.Config, &cfg.Settings), now.Add(-cfg.LeaderOverlap)),
 		leases:   lease.New(lease.Config{Duration: cfg.WriteLease}),
 		placer:   placement.NewPlacer(nil, placement.Options{}),
@@ -148,8 +153,8 @@ func (f *fleet) on(host string) (found dfs.ServerID) {
 	return found
 }
 
-// kickAllBelow is up to how many servers all are told at once of a new one; in larger clusters they hear of it with their next
-// heartbeats.
+// kickAllBelow is up to how many servers all are told at once of a new one; in larger clusters they
+// hear of it with their next heartbeats.
 const kickAllBelow = 256
 
 // conflict reports whether register would refuse the server now, so that nothing is recorded of it.
@@ -227,7 +232,8 @@ type excluded struct {
 	committed bool // false: about to be
 }
 
-// tellPatience is for how long a server goes on getting serving leases while it is being told of an exclusion.
+// tellPatience is for how long a server goes on getting serving leases while it is being told of an
+// exclusion.
 const tellPatience = 500 * time.Millisecond
 
 // withheldLocked reports whether the server must not get a serving lease.
@@ -240,8 +246,9 @@ func (f *fleet) withheldLocked(id dfs.ServerID, now time.Time) bool {
 	return false
 }
 
-// pruneLocked forgets the exclusions on a server whose serving lease is over, but for those that are only about to be
-// committed: between the two a server may be granted a lease and look the old configuration up.
+// pruneLocked forgets the exclusions on a server whose serving lease is over, but for those that
+// are only about to be committed: between the two a server may be granted a lease and look the old
+// configuration up.
 func (f *fleet) pruneLocked(id dfs.ServerID, now time.Time) {
 	if len(f.out[id]) == 0 || now.Before(f.state.ReadFenceAt(id, now)) {
 		return
@@ -257,7 +264,8 @@ func (f *fleet) pruneLocked(id dfs.ServerID, now time.Time) {
 	f.announceLocked()
 }
 
-// tick finds servers that have become dead, ends their streams, and forgets leases and exclusions that are over.
+// tick finds servers that have become dead, ends their streams, and forgets leases and exclusions
+// that are over.
 func (f *fleet) tick() (dead []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -308,8 +316,8 @@ func (f *fleet) wantReport(id dfs.ServerID) {
 	f.state.WantReport(id)
 }
 
-// reportBegins returns the stream under which a report is being taken; ErrUnavailable when the server has none or is another
-// incarnation.
+// reportBegins returns the stream under which a report is being taken; ErrUnavailable when the
+// server has none or is another incarnation.
 func (f *fleet) reportBegins(id dfs.ServerID, incarnation uint64) (cluster.StreamID, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -360,7 +368,8 @@ func (f *fleet) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	}
 }
 
-// committed notes that exclusions are in the state: from here on a server that had a gap in its leases finds out by itself.
+// committed notes that exclusions are in the state: from here on a server that had a gap in its
+// leases finds out by itself.
 func (f *fleet) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -374,7 +383,8 @@ func (f *fleet) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	}
 }
 
-// fenced takes back exclude: the replica is deleted or fenced, or still in the configuration after all.
+// fenced takes back exclude: the replica is deleted or fenced, or still in the configuration after
+// all.
 func (f *fleet) fenced(chunk dfs.ChunkID, id dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -414,9 +424,10 @@ func (f *fleet) exclusions(limit int) []exclusion {
 	return list
 }
 
-// awaitFence waits until no replica outside the chunk's configuration can be served: every exclusion of the chunk was
-// acknowledged, or its server's serving lease is over, or its process is gone. With inherited, the leader before this one may
-// have excluded servers that this one does not know, and those are waited for as well.
+// awaitFence waits until no replica outside the chunk's configuration can be served: every
+// exclusion of the chunk was acknowledged, or its server's serving lease is over, or its process is
+// gone. With inherited, the leader before this one may have excluded servers that this one does not
+// know, and those are waited for as well.
 func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited bool) error {
 	for {
 		f.mu.Lock()
@@ -452,8 +463,8 @@ func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited boo
 	}
 }
 
-// recentFor is how long after its last heartbeat a server with a stream counts as alive for new work; a
-// stalled process keeps its stream for longer than that.
+// recentFor is how long after its last heartbeat a server with a stream counts as alive for new
+// work; a stalled process keeps its stream for longer than that.
 const recentFor = dfs.ServingLease
 
 func aliveNow(s cluster.Server, now time.Time) bool {
@@ -466,7 +477,8 @@ func (f *fleet) alive(id dfs.ServerID) bool {
 	return ok && aliveNow(s, time.Now())
 }
 
-// returning reports whether the reign is younger than the given age and some of the servers have not registered in it.
+// returning reports whether the reign is younger than the given age and some of the servers have
+// not registered in it.
 func (f *fleet) returning(ids []dfs.ServerID, age time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -510,7 +522,8 @@ func (f *fleet) safeMode() cluster.SafeMode {
 	return f.state.SafeMode(time.Now())
 }
 
-// allKeepDeleted reports whether all servers with a stream keep replicas of deleted chunks while there is room.
+// allKeepDeleted reports whether all servers with a stream keep replicas of deleted chunks while
+// there is room.
 func (f *fleet) allKeepDeleted() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -522,10 +535,12 @@ func (f *fleet) allKeepDeleted() bool {
 	return true
 }
 
-// frozenGap is from when on a gap between heartbeats says that a server was frozen or away, and nothing of how busy it is.
+// frozenGap is from when on a gap between heartbeats says that a server was frozen or away, and
+// nothing of how busy it is.
 const frozenGap = 3 * time.Second
 
-// gapLocked returns the longest gap between two heartbeats of any server of late: on a busy machine all are late, and silence means less.
+// gapLocked returns the longest gap between two heartbeats of any server of late: on a busy machine
+// all are late, and silence means less.
 func (f *fleet) gapLocked() time.Duration {
 	gap := time.Duration(0)
 	for _, s := range f.seats {

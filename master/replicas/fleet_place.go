@@ -21,7 +21,8 @@ type choice struct {
 	coming  int            // those: not alive, or not ready, and neither dead nor known to be full
 }
 
-// growthFor is how long a chunk that was placed on a server counts in full beside what heartbeats say, give or take as much. By then most are written, and told of.
+// growthFor is how long a chunk that was placed on a server counts in full beside what heartbeats
+// say, give or take as much. By then most are written, and told of.
 const growthFor = 5 * time.Second
 
 // growth is the room, in bytes, of the chunks that were placed on a server of late.
@@ -97,7 +98,8 @@ func (f *fleet) growthLocked(id dfs.ServerID) *growth {
 	return g
 }
 
-// count adds a server, which is full with less than so much room. One that is being emptied takes nothing, and does not count.
+// count adds a server, which is full with less than so much room. One that is being emptied takes
+// nothing, and does not count.
 func (c *choice) count(s cluster.Server, room int64, now time.Time) {
 	full := s.Ready() && s.Full(room)
 	switch {
@@ -110,7 +112,8 @@ func (c *choice) count(s cluster.Server, room int64, now time.Time) {
 	}
 }
 
-// others counts the servers beside those of a chunk; one with less room than that is full, and one that is away for a moment counts as alive.
+// others counts the servers beside those of a chunk; one with less room than that is full, and one
+// that is away for a moment counts as alive.
 func (f *fleet) others(members []dfs.ServerID, room int64) choice {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -175,8 +178,8 @@ func (f *fleet) placementNodes() []placement.Node {
 	return nodes
 }
 
-// chain orders the servers of a configuration: the present primary stays if it is among them and alive, and those
-// that are alive come first.
+// chain orders the servers of a configuration: the present primary stays if it is among them and
+// alive, and those that are alive come first.
 func chain(replicas []dfs.ServerID, alive func(dfs.ServerID) bool) []dfs.ServerID {
 	ordered := slices.Clone(replicas)
 	slices.SortStableFunc(ordered, func(a, b dfs.ServerID) int {

@@ -14,8 +14,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Forget takes a chunkserver that is dead and that no chunk lists off the list of those that ever registered: safe mode does not wait for it any more. Otherwise it returns why
-// not, and what to do. One that is not known is forgotten already. Should the server come back after all, it is a new one.
+// Forget takes a chunkserver that is dead and that no chunk lists off the list of those that ever
+// registered: safe mode does not wait for it any more. Otherwise it returns why not, and what to
+// do. One that is not known is forgotten already. Should the server come back after all, it is a
+// new one.
 func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (refusal string, err error) {
 	s, ok := rs.fleet.lookup(id)
 	if !ok {
@@ -70,7 +72,8 @@ func (rs *Replicas) chunksOf(ctx context.Context, id dfs.ServerID) (listed, last
 	return listed, last, err
 }
 
-// beginForget keeps a dead server from registering until endForget. False: it is not dead any more, or somebody forgets it already.
+// beginForget keeps a dead server from registering until endForget. False: it is not dead any more,
+// or somebody forgets it already.
 func (f *fleet) beginForget(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -97,7 +100,8 @@ func (f *fleet) endForget(id dfs.ServerID, forgotten bool) {
 	f.announceLocked()
 }
 
-// endLeavingLocked ends what beginForget has begun. gone has forgottenLocked refuse a registration that was under way before.
+// endLeavingLocked ends what beginForget has begun. gone has forgottenLocked refuse a registration
+// that was under way before.
 func (f *fleet) endLeavingLocked(id dfs.ServerID, gone bool) {
 	if gone {
 		f.leaving[id] = false
@@ -106,7 +110,8 @@ func (f *fleet) endLeavingLocked(id dfs.ServerID, gone bool) {
 	}
 }
 
-// forgottenLocked refuses a server that is being forgotten, and once when it has been: its record may have been looked up before.
+// forgottenLocked refuses a server that is being forgotten, and once when it has been: its record
+// may have been looked up before.
 func (f *fleet) forgottenLocked(id dfs.ServerID) error {
 	going, ok := f.leaving[id]
 	if !ok {

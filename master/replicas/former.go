@@ -9,8 +9,10 @@ import (
 	"dfs/master/cluster"
 )
 
-// former is what a new leader does not know of the one before: which chunks have data that is not on stable storage. A primary tells of its own when it registers. Those of a primary that does
-// not come back, or that was to be the next one and has not begun, are found in the chunk records. fleet.mu guards it.
+// former is what a new leader does not know of the one before: which chunks have data that is not
+// on stable storage. A primary tells of its own when it registers. Those of a primary that does not
+// come back, or that was to be the next one and has not begun, are found in the chunk records.
+// fleet.mu guards it.
 type former struct {
 	silent map[dfs.ServerID]struct{} // servers of before that have not told yet
 	open   bool                      // there may be such chunks that are not among fleet.unsynced
@@ -30,7 +32,8 @@ func (f *fleet) awaitsWordLocked(now time.Time) bool {
 	return f.state.SafeMode(now).On
 }
 
-// toldUnsynced notes that all chunks are known of which a server is primary and that have such data. It reports whether that is new.
+// toldUnsynced notes that all chunks are known of which a server is primary and that have such
+// data. It reports whether that is new.
 func (f *fleet) toldUnsynced(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -39,7 +42,8 @@ func (f *fleet) toldUnsynced(id dfs.ServerID) bool {
 	return silent
 }
 
-// hasFormer reports whether mayBeFormer must be asked about chunks that are not known to have unsynced data.
+// hasFormer reports whether mayBeFormer must be asked about chunks that are not known to have
+// unsynced data.
 func (f *fleet) hasFormer() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -53,7 +57,8 @@ func (f *fleet) endFormer() {
 	f.former.open = false
 }
 
-// mayBeFormer reports whether a chunk may have unsynced data from before the reign although nobody has told of it. What only dead servers have cannot be synced.
+// mayBeFormer reports whether a chunk may have unsynced data from before the reign although nobody
+// has told of it. What only dead servers have cannot be synced.
 func (rs *Replicas) mayBeFormer(r *chunks.Record) bool {
 	f := rs.fleet
 	f.mu.Lock()
@@ -65,7 +70,8 @@ func (rs *Replicas) mayBeFormer(r *chunks.Record) bool {
 	return slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return f.state.Liveness(s, now) != cluster.Dead })
 }
 
-// keepFormer is called before a chunk gets another configuration than r. Its next primary does not know of unsynced data from before the reign.
+// keepFormer is called before a chunk gets another configuration than r. Its next primary does not
+// know of unsynced data from before the reign.
 func (f *fleet) keepFormer(id dfs.ChunkID, r *chunks.Record) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

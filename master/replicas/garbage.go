@@ -14,21 +14,24 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Deleted chunks are handed over to the chunkservers at once. These count their replicas as free, and keep them for a while where there is room
-// (docs/adr/0033-deleted-chunks.md).
+// Deleted chunks are handed over to the chunkservers at once. These count their replicas as free,
+// and keep them for a while where there is room (docs/adr/0033-deleted-chunks.md).
 
 const (
 	garbagePage  = 4096
 	garbageEvery = 250 * time.Millisecond
-	// garbageRetry is the least pause before servers that have not taken over theirs are asked again. All deleted chunks since are looked at then, so it is never less than garbageRetryFactor
-	// times what that took.
+	// garbageRetry is the least pause before servers that have not taken over theirs are asked
+	// again. All deleted chunks since are looked at then, so it is never less than
+	// garbageRetryFactor times what that took.
 	garbageRetry       = 5 * time.Second
 	garbageRetryFactor = 10
-	// removedAfter is how long deleted chunks stay while there are chunkservers that remove them when they are told: longer than clients believe in a chunk's location without asking.
+	// removedAfter is how long deleted chunks stay while there are chunkservers that remove them
+	// when they are told: longer than clients believe in a chunk's location without asking.
 	removedAfter = 3 * time.Second
 )
 
-// garbageWalk is how far the deleted chunks have been handed over. None passes the same ones again and again: the store has marks of all that were ever deleted.
+// garbageWalk is how far the deleted chunks have been handed over. None passes the same ones again
+// and again: the store has marks of all that were ever deleted.
 type garbageWalk struct {
 	next    fsm.GarbageID // those up to here have been offered to their servers
 	stuck   bool          // some of them were not taken over
@@ -55,7 +58,8 @@ func (w *garbageWalk) settled(now time.Time, index dfs.Index, age time.Duration)
 	return w.heads[0].index
 }
 
-// garbageLoop hands deleted chunks over. When they were deleted does not matter, so clocks that were wrong delay nothing.
+// garbageLoop hands deleted chunks over. When they were deleted does not matter, so clocks that
+// were wrong delay nothing.
 func (rs *Replicas) garbageLoop(ctx context.Context) {
 	every := time.NewTicker(max(time.Millisecond, min(garbageEvery, rs.Settings().GarbageGrace)))
 	defer every.Stop()
@@ -81,7 +85,8 @@ type garbageItem struct {
 	chunks.Garbage
 }
 
-// handOver offers the deleted chunks to their servers that are new, or that it is time to offer again.
+// handOver offers the deleted chunks to their servers that are new, or that it is time to offer
+// again.
 func (rs *Replicas) handOver(ctx context.Context, w *garbageWalk) error {
 	began := time.Now()
 	v, err := rs.meta.View()
@@ -132,7 +137,8 @@ func (rs *Replicas) handOver(ctx context.Context, w *garbageWalk) error {
 	}
 }
 
-// garbageAfter returns the first deleted chunks after one, as far as they were deleted up to an index.
+// garbageAfter returns the first deleted chunks after one, as far as they were deleted up to an
+// index.
 func (rs *Replicas) garbageAfter(after fsm.GarbageID, upTo dfs.Index) (page []garbageItem, err error) {
 	v, err := rs.meta.View()
 	if err != nil {
@@ -149,8 +155,9 @@ func (rs *Replicas) garbageAfter(after fsm.GarbageID, upTo dfs.Index) (page []ga
 	return page, err
 }
 
-// discard has the servers take over the replicas of deleted chunks, and forgets the chunks of which every server has
-// either done so or is dead: what a dead one brings back is found by its chunk report. It returns how many these are.
+// discard has the servers take over the replicas of deleted chunks, and forgets the chunks of which
+// every server has either done so or is dead: what a dead one brings back is found by its chunk
+// report. It returns how many these are.
 func (rs *Replicas) discard(ctx context.Context, page []garbageItem) (gone int, err error) {
 	perServer := map[dfs.ServerID][]int{}
 	left := make([]int, len(page))

@@ -54,8 +54,8 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		return err
 	}
 	if before, _ := rs.fleet.lookup(hello.Server); before.Incarnation != hello.Incarnation {
-		// Before the new process can be given any work: what ends here is the last one's, its copies and a connection
-		// that waits to be tried again.
+		// Before the new process can be given any work: what ends here is the last one's, its
+		// copies and a connection that waits to be tried again.
 		rs.repairs.serverLost(hello.Server)
 		rs.cfg.Pool.Forget(hello.Addr)
 	}
@@ -79,7 +79,8 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	return err
 }
 
-// reach makes sure that a server on another machine can be reached where it says: a closed port, or a wrong address, would have it count as alive and hold up everybody who is sent there.
+// reach makes sure that a server on another machine can be reached where it says: a closed port, or
+// a wrong address, would have it count as alive and hold up everybody who is sent there.
 func (rs *Replicas) reach(ctx context.Context, h cluster.Hello) error {
 	if rpc.CallerHost(ctx) == "" {
 		return nil
@@ -91,13 +92,15 @@ func (rs *Replicas) reach(ctx context.Context, h cluster.Hello) error {
 	return nil
 }
 
-// reachEvery is how often it is tried again whether a server can be reached, and reachTries how often in a row that may fail.
+// reachEvery is how often it is tried again whether a server can be reached, and reachTries how
+// often in a row that may fail.
 const (
 	reachEvery = 20 * time.Second
 	reachTries = 3
 )
 
-// unreached returns when a server cannot be reached any more although it is heard: a port was closed, say. It is nil when ctx ends.
+// unreached returns when a server cannot be reached any more although it is heard: a port was
+// closed, say. It is nil when ctx ends.
 func unreached(ctx context.Context, reach func(context.Context) error) error {
 	tick := time.NewTicker(reachEvery)
 	defer tick.Stop()
@@ -117,7 +120,8 @@ func unreached(ctx context.Context, reach func(context.Context) error) error {
 	}
 }
 
-// checkFounding stops this master when a chunkserver has data of another cluster while this one has nothing that could be lost.
+// checkFounding stops this master when a chunkserver has data of another cluster while this one has
+// nothing that could be lost.
 func (rs *Replicas) checkFounding(h cluster.Hello, other dfs.ClusterID) error {
 	v, err := rs.meta.View()
 	if err != nil {
@@ -139,7 +143,8 @@ func (rs *Replicas) checkFounding(h cluster.Hello, other dfs.ClusterID) error {
 	return nil
 }
 
-// checkObeyed stops this master when a chunkserver has obeyed one that was further: this is an old copy, or was replaced.
+// checkObeyed stops this master when a chunkserver has obeyed one that was further: this is an old
+// copy, or was replaced.
 func (rs *Replicas) checkObeyed(h cluster.Hello, obeyed dfs.Index) error {
 	at, err := rs.index()
 	if err != nil || obeyed <= at {
@@ -163,8 +168,10 @@ func (rs *Replicas) index() (dfs.Index, error) {
 	return v.Index(), nil
 }
 
-// recordServer commits a server's address when the metadata have another or none. One that has data of this cluster, and is not known, joined after the backup that the master was restored from, and
-// was not there when it was: what it has may be newer than anything else, and would be taken for old or deleted.
+// recordServer commits a server's address when the metadata have another or none. One that has data
+// of this cluster, and is not known, joined after the backup that the master was restored from, and
+// was not there when it was: what it has may be newer than anything else, and would be taken for
+// old or deleted.
 func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *dfsv1.HeartbeatRequest) (known *dfsv1.ServerRecord, err error) {
 	if h.Server == 0 || h.Addr == "" {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %q: id and address are needed", h.Server, h.Addr)
@@ -286,7 +293,8 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 		return err
 	}
 	for {
-		// A serving lease that a deposed leader has given would outlast what its successor waits for.
+		// A serving lease that a deposed leader has given would outlast what its successor waits
+		// for.
 		if !planted.Bug("a deposed leader grants serving leases") {
 			if _, err := rs.meta.ReadBarrier(ctx); err != nil {
 				return err
@@ -331,7 +339,8 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 // takeBeat acts on the lists of a heartbeat.
 func (rs *Replicas) takeBeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error {
 	for _, c := range rs.fleet.renewLeases(id, req.GetRenewLeases(), req.GetReleaseLeases()) {
-		// A lease that is no longer the server's is not renewed; it finds out when it uses the old version.
+		// A lease that is no longer the server's is not renewed; it finds out when it uses the old
+		// version.
 		r, err := rs.chunkRecord(c)
 		if err != nil || r.Replicas[0] != id {
 			continue
@@ -353,8 +362,8 @@ func (rs *Replicas) takeBeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error
 	return nil
 }
 
-// heartbeatReply makes the answer to request `number`. The serving lease counts, at the server, from when it sent
-// that request, which is before the instant that grant takes down here.
+// heartbeatReply makes the answer to request `number`. The serving lease counts, at the server,
+// from when it sent that request, which is before the instant that grant takes down here.
 func (rs *Replicas) heartbeatReply(id dfs.ServerID, st *seat, number uint64, membersAt *uint64) *dfsv1.HeartbeatReply {
 	serving, report := rs.fleet.grant(id, st)
 	reply := &dfsv1.HeartbeatReply{
@@ -388,15 +397,17 @@ func (rs *Replicas) heartbeatReply(id dfs.ServerID, st *seat, number uint64, mem
 	return reply
 }
 
-// Looking whether a process whose stream broke has gone. Writers wait for that, so the first looks come quickly.
+// Looking whether a process whose stream broke has gone. Writers wait for that, so the first looks
+// come quickly.
 const (
 	watchFirst = 2 * time.Millisecond
 	watchLast  = 200 * time.Millisecond
 	watchFor   = 10 * time.Second
 )
 
-// watchProcess dials the address of a server whose stream broke until the dial is refused, the server is back, or
-// watchFor has passed: a dying process may close its listener after its connections.
+// watchProcess dials the address of a server whose stream broke until the dial is refused, the
+// server is back, or watchFor has passed: a dying process may close its listener after its
+// connections.
 func (rs *Replicas) watchProcess(ctx context.Context, h cluster.Hello) {
 	ctx, cancel := context.WithTimeout(ctx, watchFor)
 	defer cancel()

@@ -9,7 +9,8 @@ import (
 	"dfs/internal/bubble"
 )
 
-// TestUnreached: a server that is heard and cannot be reached does not count any more, unless it was a moment's trouble.
+// TestUnreached: a server that is heard and cannot be reached does not count any more, unless it
+// was a moment's trouble.
 func TestUnreached(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		closed, begun := errors.New("closed port"), time.Now()

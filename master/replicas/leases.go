@@ -17,8 +17,10 @@ import (
 
 // Write leases, and what follows from who has one.
 
-// AcquireLease grants a chunk's write lease to the first replica of its configuration. Before it does, no replica outside the
-// configuration can serve a read any more, so the first write acknowledged under it cannot be missed by a reader. The reply lacks where appends may go; for that the chunk's record is returned, too.
+// AcquireLease grants a chunk's write lease to the first replica of its configuration. Before it
+// does, no replica outside the configuration can serve a read any more, so the first write
+// acknowledged under it cannot be missed by a reader. The reply lacks where appends may go; for
+// that the chunk's record is returned, too.
 func (rs *Replicas) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseRequest) (*dfsv1.AcquireLeaseReply, chunks.Record, error) {
 	id, server := dfs.ChunkID(r.GetChunk()), dfs.ServerID(r.GetServer())
 	if err := rs.cfg.Speaks(ctx, server); err != nil {
@@ -46,7 +48,8 @@ func (rs *Replicas) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseReque
 		if err != nil {
 			return nil, rec, err
 		}
-		// With the lease in the table, whoever changes the chunk from here on sees it; what happened before shows now.
+		// With the lease in the table, whoever changes the chunk from here on sees it; what
+		// happened before shows now.
 		again, err := rs.chunkRecord(id)
 		if err != nil || again.Version != rec.Version {
 			rs.fleet.revokeLease(id)
@@ -72,7 +75,8 @@ func (rs *Replicas) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseReque
 	}
 }
 
-// fencedAt returns below which version nobody may write to the chunks of a file any more; 0 when it has gone.
+// fencedAt returns below which version nobody may write to the chunks of a file any more; 0 when it
+// has gone.
 func (rs *Replicas) fencedAt(inode dfs.InodeID) (dfs.Index, error) {
 	v, err := rs.meta.View()
 	if err != nil {
@@ -83,16 +87,20 @@ func (rs *Replicas) fencedAt(inode dfs.InodeID) (dfs.Index, error) {
 	return n.FencedAt, err
 }
 
-// MayOrder reports whether a chunk has a primary that can take mutations without asking for a lease first: one with a lease, or, early in a reign, one that the leader
-// before this one gave a serving lease to.
+// MayOrder reports whether a chunk has a primary that can take mutations without asking for a lease
+// first: one with a lease, or, early in a reign, one that the leader before this one gave a serving
+// lease to.
 func (rs *Replicas) MayOrder(id dfs.ChunkID) bool { return rs.fleet.mayOrder(id) }
 
-// Unsynced returns the chunks of a file that may hold data which is not on stable storage, in no order. These and no others have primaries that may take writes without asking, but early in a reign
-// (OutlastFormer).
+// Unsynced returns the chunks of a file that may hold data which is not on stable storage, in no
+// order. These and no others have primaries that may take writes without asking, but early in a
+// reign (OutlastFormer).
 func (rs *Replicas) Unsynced(inode dfs.InodeID) []dfs.ChunkID { return rs.fleet.unsyncedOf(inode) }
 
-// UnsyncedConfigs returns, in order of index, at most count of a file's chunks from index first on that may hold data which is not on stable storage: those with a
-// lease that was not given back after a sync, those of which that is not known yet, early in a reign, and the last one while the file's length lives with it.
+// UnsyncedConfigs returns, in order of index, at most count of a file's chunks from index first on
+// that may hold data which is not on stable storage: those with a lease that was not given back
+// after a sync, those of which that is not known yet, early in a reign, and the last one while the
+// file's length lives with it.
 func (rs *Replicas) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace.Inode, first int64, count int) ([]*dfsv1.ChunkConfig, error) {
 	ids := rs.fleet.unsyncedOf(id)
 	if n.TailOpen {

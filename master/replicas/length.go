@@ -15,14 +15,17 @@ import (
 // How long a chunk is, which its primary knows.
 
 const (
-	// lengthPatience bounds how long a call tries to learn a length before it tells the client to come back.
+	// lengthPatience bounds how long a call tries to learn a length before it tells the client to
+	// come back.
 	lengthPatience = 15 * time.Second
 	lengthRetryMin = 10 * time.Millisecond
 	lengthRetryMax = 500 * time.Millisecond
 )
 
-// Length asks the primary of a chunk for its committed length in bytes, and goes through the failure rules when the primary
-// does not answer. With hold the primary takes no more appends before it has asked where the file ends. A chunk that all of its replicas have lost is 0 bytes long. ErrNotExist: the chunk has gone.
+// Length asks the primary of a chunk for its committed length in bytes, and goes through the
+// failure rules when the primary does not answer. With hold the primary takes no more appends
+// before it has asked where the file ends. A chunk that all of its replicas have lost is 0 bytes
+// long. ErrNotExist: the chunk has gone.
 func (rs *Replicas) Length(ctx context.Context, id dfs.ChunkID, hold bool) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, lengthPatience)
 	defer cancel()
@@ -53,14 +56,15 @@ func (rs *Replicas) Length(ctx context.Context, id dfs.ChunkID, hold bool) (int6
 	}
 }
 
-// exactLength asks a server for the committed length of a chunk. It fails when the server is not the primary of that
-// version or a newer one.
+// exactLength asks a server for the committed length of a chunk. It fails when the server is not
+// the primary of that version or a newer one.
 func (rs *Replicas) exactLength(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, version dfs.Version, hold bool) (int64, error) {
 	c, err := rs.chunkClient(server)
 	if err != nil {
 		return 0, err
 	}
-	// It leaves room for the primary to take its lease, which may wait for a serving lease to lapse.
+	// It leaves room for the primary to take its lease, which may wait for a serving lease to
+	// lapse.
 	ctx, cancel := context.WithTimeout(ctx, statTimeout+rs.cfg.ServingLease+rs.cfg.ServingLease/4)
 	defer cancel()
 	reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk), Version: uint64(version), Exact: true, HoldAppends: hold})
@@ -74,8 +78,9 @@ func (rs *Replicas) exactLength(ctx context.Context, server dfs.ServerID, chunk 
 	return length, nil
 }
 
-// LostByAll reports whether an error of a chunk's primary means that none of its replicas is there any more, as after a power failure before anything was synced. Then nobody knows how
-// long the chunk was: what was recorded of the file's length stands.
+// LostByAll reports whether an error of a chunk's primary means that none of its replicas is there
+// any more, as after a power failure before anything was synced. Then nobody knows how long the
+// chunk was: what was recorded of the file's length stands.
 func (rs *Replicas) LostByAll(ctx context.Context, id dfs.ChunkID, r *chunks.Record, err error) bool {
 	return errors.Is(err, dfserr.ErrNoReplica) && !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
 		_, err := rs.replicaState(ctx, s, id)

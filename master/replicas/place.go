@@ -10,8 +10,10 @@ import (
 
 // Where new chunks go, and whether there is room.
 
-// Place chooses the servers of a new chunk, the primary first, for Command.Placement: as many as the replication says, or fewer that are still enough. near is the server on the caller's host, or 0;
-// the chunk's size is in bytes. ErrSafeMode, ErrNoReplica and ErrTooFewReplicas pass, ErrNoSpace calls for somebody to make room.
+// Place chooses the servers of a new chunk, the primary first, for Command.Placement: as many as
+// the replication says, or fewer that are still enough. near is the server on the caller's host, or
+// 0; the chunk's size is in bytes. ErrSafeMode, ErrNoReplica and ErrTooFewReplicas pass, ErrNoSpace
+// calls for somebody to make room.
 func (rs *Replicas) Place(replication uint32, near uint64, chunkSize int64) ([]uint64, error) {
 	if safe := rs.fleet.safeMode(); safe.On {
 		return nil, dfserr.Errorf(dfserr.ErrSafeMode, "place a chunk: %s", safe)
@@ -30,8 +32,8 @@ func (rs *Replicas) Place(replication uint32, near uint64, chunkSize int64) ([]u
 	return nil, dfserr.Errorf(dfserr.ErrTooFewReplicas, "place a chunk: %d of %d known chunkservers can be reached, and it takes %d", c.live, c.known, need)
 }
 
-// MayGrow refuses a writer a chunk with too few replicas to be written when full servers are what keeps it from having another soon:
-// the writer would wait in vain.
+// MayGrow refuses a writer a chunk with too few replicas to be written when full servers are what
+// keeps it from having another soon: the writer would wait in vain.
 func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 	have, need := len(c.GetReplicas()), dfs.MinReplicas(int(max(1, c.GetReplication())), rs.Settings().MinReplicas)
 	if have >= need {

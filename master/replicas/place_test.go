@@ -24,7 +24,8 @@ func fleetOf(t *testing.T, free ...int64) *fleet {
 	return f
 }
 
-// A chunk takes its room bit by bit, and heartbeats tell of it later still. Servers that may be full by then are the last to get another one.
+// A chunk takes its room bit by bit, and heartbeats tell of it later still. Servers that may be
+// full by then are the last to get another one.
 func TestPlaceLeavesRoomForWhatWasPlaced(t *testing.T) {
 	const room = 100 * dfs.MiB
 	for chunk := range dfs.ChunkID(50) {

@@ -15,8 +15,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Changing a chunk's configuration. Whoever does so holds the chunk's lock (Replicas.locks) from reading the
-// record to the commit, so that reports about one chunk coalesce and a deletion never meets a copy.
+// Changing a chunk's configuration. Whoever does so holds the chunk's lock (Replicas.locks) from
+// reading the record to the commit, so that reports about one chunk coalesce and a deletion never
+// meets a copy.
 
 // config describes a chunk's record to a client or a chunkserver.
 func (rs *Replicas) config(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig {
@@ -45,8 +46,9 @@ func (rs *Replicas) Fill(configs ...*dfsv1.ChunkConfig) {
 	}
 }
 
-// reconfigure commits a configuration of the given servers, primary first, in place of the one in r, and sees to it
-// that those left out are fenced. It returns the new record. The caller holds the chunk's lock.
+// reconfigure commits a configuration of the given servers, primary first, in place of the one in
+// r, and sees to it that those left out are fenced. It returns the new record. The caller holds the
+// chunk's lock.
 func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string) (chunks.Record, error) {
 	var dropped []dfs.ServerID
 	for _, s := range r.Replicas {
@@ -94,7 +96,8 @@ func seasoned(s dfs.ServerID, r *chunks.Record) bool {
 	return slices.Contains(r.Replicas, s) && !slices.Contains(r.Joining, s)
 }
 
-// seasonedFirst orders the servers of a configuration that follows r: the primary is one that has everything.
+// seasonedFirst orders the servers of a configuration that follows r: the primary is one that has
+// everything.
 func seasonedFirst(replicas []dfs.ServerID, r *chunks.Record) []dfs.ServerID {
 	ordered := slices.Clone(replicas)
 	slices.SortStableFunc(ordered, func(a, b dfs.ServerID) int {
@@ -113,9 +116,10 @@ func (rs *Replicas) resolveSoon(id dfs.ChunkID, dropped []dfs.ServerID) {
 	}
 }
 
-// resolveExclusion has a server fence a replica that is out of its chunk's configuration; whether it is then deleted or completed is
-// the repair planner's decision. A server that cannot be told is tried again by the sweep, or its lease lapses. No lock is needed: what is
-// fenced is below the present version, so a copy that joins the chunk meanwhile is not touched.
+// resolveExclusion has a server fence a replica that is out of its chunk's configuration; whether
+// it is then deleted or completed is the repair planner's decision. A server that cannot be told is
+// tried again by the sweep, or its lease lapses. No lock is needed: what is fenced is below the
+// present version, so a copy that joins the chunk meanwhile is not touched.
 func (rs *Replicas) resolveExclusion(ctx context.Context, e exclusion) {
 	if e.unsure {
 		// A command of the same leader that is applied later settles the fate of the one in doubt.
@@ -179,14 +183,16 @@ func (c *complaint) about(r *chunks.Record) bool {
 	return r.Version == c.version && slices.Contains(r.Replicas, c.server)
 }
 
-// For how long a complaint about a primary that the master can reach must have been made again and again before it is believed, when a chunkserver makes it, and when a client does: the path between
-// those two may be broken, but clients may also be many, on a busy machine.
+// For how long a complaint about a primary that the master can reach must have been made again and
+// again before it is believed, when a chunkserver makes it, and when a client does: the path
+// between those two may be broken, but clients may also be many, on a busy machine.
 const (
 	repeatFor       = 3 * time.Second
 	clientRepeatFor = 10 * time.Second
 )
 
-// takeComplaint decides about a complaint and returns the chunk's record as it then is, changed or not.
+// takeComplaint decides about a complaint and returns the chunk's record as it then is, changed or
+// not.
 func (rs *Replicas) takeComplaint(ctx context.Context, c complaint) (chunks.Record, error) {
 	r, err := rs.chunkRecord(c.chunk)
 	if err != nil || !c.about(&r) {
@@ -226,12 +232,15 @@ func (rs *Replicas) takeComplaint(ctx context.Context, c complaint) (chunks.Reco
 	return rs.excludeReplica(ctx, c, r)
 }
 
-// believe decides whether a complaint about a server that has not stopped costs the replica its place in the configuration.
+// believe decides whether a complaint about a server that has not stopped costs the replica its
+// place in the configuration.
 //
-// A complaint by a member of the chain about another, or about itself, is believed: those two must work together. (Which of the two is to
-// go, takeComplaint asks witnesses.) That a replica is corrupt is believed of nobody but its own server (verifyReplica).
-// A client only ever needs the primary; when a secondary does not answer it, it reads elsewhere, and a
-// replica that merely cannot be read by someone keeps its place. What it says of the primary counts when it may write, and has been saying so for a while: both may just be very busy.
+// A complaint by a member of the chain about another, or about itself, is believed: those two must
+// work together. (Which of the two is to go, takeComplaint asks witnesses.) That a replica is
+// corrupt is believed of nobody but its own server (verifyReplica). A client only ever needs the
+// primary; when a secondary does not answer it, it reads elsewhere, and a replica that merely
+// cannot be read by someone keeps its place. What it says of the primary counts when it may write,
+// and has been saying so for a while: both may just be very busy.
 func (rs *Replicas) believe(c complaint, r *chunks.Record) bool {
 	switch {
 	case c.full:
@@ -250,8 +259,9 @@ func (rs *Replicas) believe(c complaint, r *chunks.Record) bool {
 	return rs.complaints.repeated(c.chunk, c.server, c.version, patience)
 }
 
-// excludeReplica commits a configuration without the replica complained of and without those on servers that are not
-// alive, if those who are left may take their place. The caller holds the chunk's lock.
+// excludeReplica commits a configuration without the replica complained of and without those on
+// servers that are not alive, if those who are left may take their place. The caller holds the
+// chunk's lock.
 func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Record) (chunks.Record, error) {
 	if rs.fleet.returning(r.Replicas, 3*rs.cfg.ServingLease) {
 		return r, nil // right after a start, servers that have not come back yet are not to be dropped with the one complained of
@@ -270,9 +280,9 @@ func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Re
 	return now, nil
 }
 
-// activateChunk has the primary of the chunk's configuration bring its replicas into step, and records what that
-// means: replicas exist, a seed is stored, a cut is made. It returns the record and the primary's committed length.
-// The caller does not hold the chunk's lock.
+// activateChunk has the primary of the chunk's configuration bring its replicas into step, and
+// records what that means: replicas exist, a seed is stored, a cut is made. It returns the record
+// and the primary's committed length. The caller does not hold the chunk's lock.
 func (rs *Replicas) activateChunk(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error) {
 	for {
 		r, err := rs.chunkRecord(id)
@@ -297,8 +307,9 @@ func (rs *Replicas) activateChunk(ctx context.Context, id dfs.ChunkID) (chunks.R
 	}
 }
 
-// recoverFrom reacts to a primary that failed a call of the master's: it goes through the complaint rules, and reports whether the
-// configuration has changed since r, so that the call is worth making again.
+// recoverFrom reacts to a primary that failed a call of the master's: it goes through the complaint
+// rules, and reports whether the configuration has changed since r, so that the call is worth
+// making again.
 func (rs *Replicas) recoverFrom(ctx context.Context, id dfs.ChunkID, r chunks.Record, cause error) (chunks.Record, bool) {
 	if now, err := rs.chunkRecord(id); err != nil || now.Version != r.Version {
 		return now, err == nil

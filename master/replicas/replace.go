@@ -16,17 +16,21 @@ import (
 	"dfs/master/cluster"
 )
 
-// A new machine in the place of a chunkserver that is gone for good. It gets the same id, and comes with empty disks: so no chunk may count on that id any more when it registers.
+// A new machine in the place of a chunkserver that is gone for good. It gets the same id, and comes
+// with empty disks: so no chunk may count on that id any more when it registers.
 
-// Succession is a dead chunkserver's id that is free for another machine. Until Over the old one cannot register.
+// Succession is a dead chunkserver's id that is free for another machine. Until Over the old one
+// cannot register.
 type Succession struct {
 	ID   dfs.ServerID
 	Rack string
 	rs   *Replicas
 }
 
-// Succeed frees the id of a dead chunkserver, which is named by id or address: its chunks get configurations without it. refusal says why that is not done, and what to do: it is alive, or has what no other
-// has. What was begun before an error does no harm, and a repetition goes on from there.
+// Succeed frees the id of a dead chunkserver, which is named by id or address: its chunks get
+// configurations without it. refusal says why that is not done, and what to do: it is alive, or has
+// what no other has. What was begun before an error does no harm, and a repetition goes on from
+// there.
 func (rs *Replicas) Succeed(ctx context.Context, node string) (s *Succession, refusal string, err error) {
 	old, refusal := find(rs.fleet.snapshot(), node)
 	if refusal != "" {
@@ -66,7 +70,8 @@ func (rs *Replicas) Succeed(ctx context.Context, node string) (s *Succession, re
 	return s, "", nil
 }
 
-// Over lets the id register again. taken says that only the new machine can: the old one's certificate does not count any more. A registration that was under way before is refused.
+// Over lets the id register again. taken says that only the new machine can: the old one's
+// certificate does not count any more. A registration that was under way before is refused.
 func (s *Succession) Over(taken bool) {
 	f := s.rs.fleet
 	f.mu.Lock()
@@ -74,8 +79,10 @@ func (s *Succession) Over(taken bool) {
 	f.endLeavingLocked(s.ID, taken)
 }
 
-// MayJoin returns ErrServerConflict when a machine wants to join under the id of a chunkserver that runs on another: that one would get in no more, with all that only it has. It is so when a machine comes back that was
-// replaced, and when a directory was copied. host is from where the newcomer calls; "": this machine.
+// MayJoin returns ErrServerConflict when a machine wants to join under the id of a chunkserver that
+// runs on another: that one would get in no more, with all that only it has. It is so when a
+// machine comes back that was replaced, and when a directory was copied. host is from where the
+// newcomer calls; "": this machine.
 func (rs *Replicas) MayJoin(id dfs.ServerID, host string) error {
 	f := rs.fleet
 	f.mu.Lock()
@@ -88,7 +95,8 @@ func (rs *Replicas) MayJoin(id dfs.ServerID, host string) error {
 	return dfserr.Errorf(dfserr.ErrServerConflict, "chunkserver %s runs at %s. If that machine has taken this one's place, or this one's data were copied from it, empty the data directory here, and join as a new one; if it is the same machine, stop the chunkserver first", id, s.Addr)
 }
 
-// find returns the chunkserver that is meant by an id, with or without leading zeros, or by an address, with or without its port. Of several that had the same address it is the dead one.
+// find returns the chunkserver that is meant by an id, with or without leading zeros, or by an
+// address, with or without its port. Of several that had the same address it is the dead one.
 func find(all []cluster.Server, node string) (found cluster.Server, refusal string) {
 	node = strings.TrimSpace(node)
 	var some []cluster.Server

@@ -1,13 +1,16 @@
-// Package replicas keeps chunks on chunkservers: who is there, who may order writes, which replicas a chunk has, and what is copied, mended
-// and deleted. It serves what chunkservers ask of the master, but for where files end. It knows no sessions, and of files only which chunks they have.
+// Package replicas keeps chunks on chunkservers: who is there, who may order writes, which replicas
+// a chunk has, and what is copied, mended and deleted. It serves what chunkservers ask of the
+// master, but for where files end. It knows no sessions, and of files only which chunks they have.
 //
-// A Replicas is the soft state of one reign. It begins with the list of servers that ever registered and is filled by heartbeats and chunk
-// reports. What must outlast it is proposed as commands through Metadata.
+// A Replicas is the soft state of one reign. It begins with the list of servers that ever
+// registered and is filled by heartbeats and chunk reports. What must outlast it is proposed as
+// commands through Metadata.
 //
 // # Locks
 //
-// A chunk's lock (Replicas.locks) is held across proposals and calls to chunkservers by whoever changes the chunk's configuration or deletes replicas of it; several are taken only in
-// ascending order of chunk id. Below it, and never held across anything that blocks:
+// A chunk's lock (Replicas.locks) is held across proposals and calls to chunkservers by whoever
+// changes the chunk's configuration or deletes replicas of it; several are taken only in ascending
+// order of chunk id. Below it, and never held across anything that blocks:
 //
 //	repairs.mu
 //	  fleet.mu (also taken by Raft's goroutine, for each command that makes chunks)
@@ -18,7 +21,8 @@
 //
 // # Goroutines
 //
-// Those of the calls that it serves, and those started through Replicas.background, which Close joins.
+// Those of the calls that it serves, and those started through Replicas.background, which Close
+// joins.
 package replicas
 
 import (
@@ -44,9 +48,11 @@ import (
 type Metadata interface {
 	// View returns the applied state as of now. On a leader that is everything it has acknowledged.
 	View() (*fsm.View, error)
-	// Propose commits a command and returns its result. The error is the command's own when it was refused; others leave open whether it will be applied.
+	// Propose commits a command and returns its result. The error is the command's own when it was
+	// refused; others leave open whether it will be applied.
 	Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error)
-	// ReadBarrier returns when a View reflects everything acknowledged before the call by whatever master.
+	// ReadBarrier returns when a View reflects everything acknowledged before the call by whatever
+	// master.
 	ReadBarrier(ctx context.Context) (dfs.Index, error)
 }
 
@@ -54,13 +60,15 @@ type Metadata interface {
 type Permits interface {
 	// Keys adds a chunkserver's keys to a reply to it.
 	Keys(server dfs.ServerID, reply *dfsv1.HeartbeatReply)
-	// Seal makes a configuration one that chunkservers believe whichever of its replicas passes it on.
+	// Seal makes a configuration one that chunkservers believe whichever of its replicas passes it
+	// on.
 	Seal(config *dfsv1.ChunkConfig)
 	// Copy lets target read a chunk at source, which has not heard of it.
 	Copy(chunk dfs.ChunkID, target, source dfs.ServerID) []byte
 }
 
-// Config says how chunks are kept. Every field must be set; the defaults are those of package master.
+// Config says how chunks are kept. Every field must be set; the defaults are those of package
+// master.
 type Config struct {
 	cluster.Config // who counts as alive, and until when it may serve reads
 
@@ -73,21 +81,27 @@ type Config struct {
 	Device            string          // the file system of this master's directory, as vfs.Device names it
 	Room              int64           // bytes that it needs free there
 	Settings          settings.Values // to begin with; Adopt changes them
-	// Admissions returns what chunkservers are told with each heartbeat of whose certificates count.
+	// Admissions returns what chunkservers are told with each heartbeat of whose certificates
+	// count.
 	Admissions func() *[]*dfsv1.Admission
-	// Permits proves to chunkservers what this master has said; nil where there are no certificates.
+	// Permits proves to chunkservers what this master has said; nil where there are no
+	// certificates.
 	Permits Permits
 	// Masters returns where all masters are, nil where there is one.
 	Masters func() []string
-	// Speaks returns an error when the chunkserver that makes a call has proved to be another one than it says.
+	// Speaks returns an error when the chunkserver that makes a call has proved to be another one
+	// than it says.
 	Speaks func(ctx context.Context, id dfs.ServerID) error
-	// Superseded is told, from any goroutine, that another master has taken this one's place, and stops it. nil: nobody is told.
+	// Superseded is told, from any goroutine, that another master has taken this one's place, and
+	// stops it. nil: nobody is told.
 	Superseded func(error)
-	// Mistaken is told likewise that a chunkserver has data of another cluster while this one has nothing yet: its master has lost its data, and must not begin anew. nil: nobody is told.
+	// Mistaken is told likewise that a chunkserver has data of another cluster while this one has
+	// nothing yet: its master has lost its data, and must not begin anew. nil: nobody is told.
 	Mistaken func(error)
 }
 
-// Replicas is what the leading master knows of chunkservers, and what it does with them. Its methods are safe for concurrent use.
+// Replicas is what the leading master knows of chunkservers, and what it does with them. Its
+// methods are safe for concurrent use.
 type Replicas struct {
 	cfg      Config
 	meta     Metadata
@@ -111,7 +125,8 @@ type Replicas struct {
 	end bool // guarded by mu; no new goroutines
 }
 
-// New returns the Replicas of a reign, which ends with ctx, with the servers that the metadata know. Start and Close follow.
+// New returns the Replicas of a reign, which ends with ctx, with the servers that the metadata
+// know. Start and Close follow.
 func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
 	rs := &Replicas{cfg: cfg, meta: meta, ctx: ctx}
 	rs.settings.Store(&cfg.Settings)
@@ -142,7 +157,8 @@ func (rs *Replicas) Start() {
 	}
 }
 
-// Close ends the heartbeat streams and waits for everything that was started; the reign's context must have ended.
+// Close ends the heartbeat streams and waits for everything that was started; the reign's context
+// must have ended.
 func (rs *Replicas) Close() {
 	rs.mu.Lock()
 	rs.end = true
@@ -162,7 +178,8 @@ func (rs *Replicas) background(f func(ctx context.Context)) {
 	rs.wg.Go(func() { f(rs.ctx) })
 }
 
-// tickLoop notices what time brings: dead servers, leases that are over, exclusions to be tried again.
+// tickLoop notices what time brings: dead servers, leases that are over, exclusions to be tried
+// again.
 func (rs *Replicas) tickLoop(ctx context.Context) {
 	tick := time.NewTicker(max(time.Millisecond, rs.cfg.ServingLease/8))
 	defer tick.Stop()
@@ -200,7 +217,8 @@ func (rs *Replicas) ChunksMade(made []dfs.ChunkID) { rs.fleet.chunksMade(made) }
 // Check has all chunks looked at soon: how many replicas some have, or are to have, has changed.
 func (rs *Replicas) Check() { rs.repairs.wake() }
 
-// SafeMode returns whether chunks are not to be changed yet because too few servers have come back since the reign began.
+// SafeMode returns whether chunks are not to be changed yet because too few servers have come back
+// since the reign began.
 func (rs *Replicas) SafeMode() cluster.SafeMode { return rs.fleet.safeMode() }
 
 // Servers returns what is known about all servers, in order of id.
@@ -232,7 +250,8 @@ func (rs *Replicas) InRack(rack string) []uint64 {
 // Standing returns what is known of chunks that lack replicas.
 func (rs *Replicas) Standing() Standing { return rs.repairs.standing() }
 
-// Reachable reports whether a chunk has a replica on a server that is alive. One that has gone needs none.
+// Reachable reports whether a chunk has a replica on a server that is alive. One that has gone
+// needs none.
 func (rs *Replicas) Reachable(id dfs.ChunkID) bool {
 	r, err := rs.chunkRecord(id)
 	return err != nil || rs.liveReplicas(r.Replicas) > 0
@@ -246,7 +265,8 @@ func (rs *Replicas) read(ctx context.Context) (*fsm.View, error) {
 	return rs.meta.View()
 }
 
-// chunkRecord reads a chunk's record as of now, from the applied state. ErrNotExist when there is none.
+// chunkRecord reads a chunk's record as of now, from the applied state. ErrNotExist when there is
+// none.
 func (rs *Replicas) chunkRecord(id dfs.ChunkID) (chunks.Record, error) {
 	v, err := rs.meta.View()
 	if err != nil {

@@ -25,10 +25,10 @@ const (
 	reportRetry = 5 * time.Second
 )
 
-// ReportChunks compares a server's full list of replicas with the chunk records, page by page, so memory does not grow with
-// either. A replica that its chunk's record does not list is garbage: the record was read after the list was made, and ids
-// and memberships are committed before a replica is made. Of what a record lists the report says
-// whether the server vouches for it (doubt).
+// ReportChunks compares a server's full list of replicas with the chunk records, page by page, so
+// memory does not grow with either. A replica that its chunk's record does not list is garbage: the
+// record was read after the list was made, and ids and memberships are committed before a replica
+// is made. Of what a record lists the report says whether the server vouches for it (doubt).
 func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]) error {
 	ctx := stream.Context()
 	first, err := stream.Recv()
@@ -236,8 +236,10 @@ func (j *reportJoin) flush(ctx context.Context) error {
 	return nil
 }
 
-// dropStrays sees to it that a server no longer serves the given replicas: it deletes those that nobody needs, or keeps them for a while when the chunk is deleted, and fences those of
-// chunks that lack replicas, which are then the cheapest to complete. Each record is read again under its chunk's lock.
+// dropStrays sees to it that a server no longer serves the given replicas: it deletes those that
+// nobody needs, or keeps them for a while when the chunk is deleted, and fences those of chunks
+// that lack replicas, which are then the cheapest to complete. Each record is read again under its
+// chunk's lock.
 func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items []replicaItem, newer *int64) error {
 	var deleted, gone, keep []replicaItem
 	var unlocks []func()
@@ -247,7 +249,8 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 		}
 	}()
 	for _, it := range items {
-		// Ascending order of chunk ids is the only order in which more than one of these locks is taken.
+		// Ascending order of chunk ids is the only order in which more than one of these locks is
+		// taken.
 		unlock, err := rs.locks.Lock(ctx, it.chunk)
 		if err != nil {
 			return err
@@ -301,8 +304,9 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 	return nil
 }
 
-// explainKept looks at a replica that the server would not delete. One that is newer than its record means that this master
-// has lost committed state, or that the server belongs elsewhere: it is left alone and reported loudly.
+// explainKept looks at a replica that the server would not delete. One that is newer than its
+// record means that this master has lost committed state, or that the server belongs elsewhere: it
+// is left alone and reported loudly.
 func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it replicaItem, newer *int64) error {
 	state, err := rs.replicaState(ctx, server, it.chunk)
 	if errors.Is(err, dfserr.ErrNotExist) {

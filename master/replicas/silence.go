@@ -33,8 +33,9 @@ const (
 	stopped                     // it serves nobody any more
 )
 
-// seek finds out where a server is. It has stopped when its process is gone, or when it has neither sent a heartbeat nor answered since the call began, and its serving lease is
-// over. So what is decided by that takes effect at once, and a server that is back before keeps its place.
+// seek finds out where a server is. It has stopped when its process is gone, or when it has neither
+// sent a heartbeat nor answered since the call began, and its serving lease is over. So what is
+// decided by that takes effect at once, and a server that is back before keeps its place.
 func (rs *Replicas) seek(ctx context.Context, id dfs.ServerID) whereabouts {
 	rs.silences.mu.Lock()
 	s := rs.silences.m[id]
@@ -123,7 +124,8 @@ func (rs *Replicas) greet(ctx context.Context, id dfs.ServerID) error {
 	return greet(ctx, conn)
 }
 
-// standing returns what is known about a server, whether it is gone or silent and its serving lease over, and what is closed when either may have changed but by a heartbeat or by time.
+// standing returns what is known about a server, whether it is gone or silent and its serving lease
+// over, and what is closed when either may have changed but by a heartbeat or by time.
 func (f *fleet) standing(id dfs.ServerID) (s cluster.Server, over bool, changed <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

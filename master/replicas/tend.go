@@ -129,8 +129,8 @@ type chore struct {
 	failed atomic.Int64 // so many could not be helped, and rest
 }
 
-// begin does a chore in the background when there is more of it than what rests: nothing new waits for
-// what cannot be helped now.
+// begin does a chore in the background when there is more of it than what rests: nothing new waits
+// for what cannot be helped now.
 func (r *repairs) begin(c *chore, wanted int, do func(ctx context.Context) (failed int64)) {
 	if int64(wanted) <= c.failed.Load() || !c.busy.CompareAndSwap(false, true) {
 		return

@@ -9,9 +9,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// A member of a chain that cannot reach another one accuses it. If the accused is alive, either of the two may be the one that is cut
-// off, and to put out the wrong one leaves the chunk to a primary that nobody can copy from. So other chunkservers are asked which of the two
-// they reach.
+// A member of a chain that cannot reach another one accuses it. If the accused is alive, either of
+// the two may be the one that is cut off, and to put out the wrong one leaves the chunk to a
+// primary that nobody can copy from. So other chunkservers are asked which of the two they reach.
 
 const (
 	maxWitnesses   = 3
@@ -45,7 +45,8 @@ func (v *verdict) expired(now time.Time) bool {
 	}
 }
 
-// accuserCutOff reports whether fewer witnesses reach the accuser than the accused. Without witnesses it is false.
+// accuserCutOff reports whether fewer witnesses reach the accuser than the accused. Without
+// witnesses it is false.
 func (rs *Replicas) accuserCutOff(ctx context.Context, accuser, accused dfs.ServerID, members []dfs.ServerID) bool {
 	pair, now := serverPair{accuser, accused}, time.Now()
 	rs.verdicts.mu.Lock()
@@ -82,7 +83,8 @@ func (rs *Replicas) accuserCutOff(ctx context.Context, accuser, accused dfs.Serv
 	}
 }
 
-// askWitnesses asks some live servers, members of the configuration first, which of the two they reach.
+// askWitnesses asks some live servers, members of the configuration first, which of the two they
+// reach.
 func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members []dfs.ServerID) bool {
 	var witnesses []dfs.ServerID
 	for _, id := range slices.Concat(members, rs.fleet.liveServers()) {

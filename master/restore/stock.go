@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// settleFor is how long a chunkserver takes at most to notice that it has lost its master and to find this one. One that the backup does not know is not waited for longer.
+	// settleFor is how long a chunkserver takes at most to notice that it has lost its master and
+	// to find this one. One that the backup does not know is not waited for longer.
 	settleFor = 6 * time.Second
 	interval  = 500 * time.Millisecond // of heartbeats
 	remind    = 15 * time.Second       // how often it is said who is missing
@@ -38,7 +39,8 @@ type Config struct {
 	Index dfs.Index
 	// Without are chunkservers that are gone for good.
 	Without []dfs.ServerID
-	// Speaks returns an error when the chunkserver that makes a call has proved to be another one than it says.
+	// Speaks returns an error when the chunkserver that makes a call has proved to be another one
+	// than it says.
 	Speaks func(ctx context.Context, id dfs.ServerID) error
 	// Admissions is what chunkservers are told of whose certificates count.
 	Admissions []*dfsv1.Admission
@@ -68,7 +70,8 @@ type server struct {
 	chunks      []dfs.ChunkID // ascending
 }
 
-// New reads from the backup who is to be waited for. Errors wrap ErrFormat for a backup of a newer software, ErrCorrupt for a damaged one.
+// New reads from the backup who is to be waited for. Errors wrap ErrFormat for a backup of a newer
+// software, ErrCorrupt for a damaged one.
 func New(cfg Config) (*Stock, error) {
 	s := &Stock{cfg: cfg, inBackup: map[dfs.ServerID]bool{}, noted: map[dfs.ServerID]dfs.Index{}, servers: map[dfs.ServerID]*server{}, changed: make(chan struct{})}
 	nextInode, nextChunk, servers, err := fsm.BackupCounters(cfg.Backup)

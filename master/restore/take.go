@@ -193,7 +193,8 @@ func (s *Stock) stat(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkID) (*
 	return dfsv1.NewChunkClient(conn).Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk)})
 }
 
-// table keeps what was found of many chunks in little memory: most have one of a few sets of servers.
+// table keeps what was found of many chunks in little memory: most have one of a few sets of
+// servers.
 type table struct {
 	ids  []dfs.ChunkID // ascending
 	rows []row

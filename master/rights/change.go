@@ -12,7 +12,8 @@ const (
 	changedKept = 8192
 	maxCovers   = 8
 	maxCutsDone = 64 // in one command
-	// toldReads bounds the access times that wait to be told to a session. Beyond that its leases are called back instead.
+	// toldReads bounds the access times that wait to be told to a session. Beyond that its leases
+	// are called back instead.
 	toldReads = 4096
 )
 
@@ -52,7 +53,8 @@ type Wait struct {
 // Over is closed when it is over. Until then Expire has to be called as it says.
 func (w *Wait) Over() <-chan struct{} { return w.over }
 
-// Changed is told of each command, in order, before its effect can be seen. It begins to call back the leases on what has changed.
+// Changed is told of each command, in order, before its effect can be seen. It begins to call back
+// the leases on what has changed.
 func (t *Table) Changed(c Change, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -93,7 +95,8 @@ func (t *Table) Changed(c Change, now time.Time) {
 	}
 }
 
-// accessedLocked has the holders of leases told of access times. No answer waits for that: they see them soon, and keep their leases.
+// accessedLocked has the holders of leases told of access times. No answer waits for that: they see
+// them soon, and keep their leases.
 func (t *Table) accessedLocked(c Change, now time.Time) {
 	for _, a := range c.Accesses {
 		t.changed.note(a.Inode, c.Index)
@@ -118,7 +121,8 @@ func (t *Table) accessedLocked(c Change, now time.Time) {
 	}
 }
 
-// coveredLocked returns the session that takes care of its own lease on an inode that it has changed, 0 when it does not.
+// coveredLocked returns the session that takes care of its own lease on an inode that it has
+// changed, 0 when it does not.
 func (t *Table) coveredLocked(by Author, ino dfs.InodeID) dfs.SessionID {
 	if (by.All || len(by.Covers) <= maxCovers && slices.Contains(by.Covers, uint64(ino))) && t.presentLocked(by.Session, by.Stream) != nil {
 		return by.Session
@@ -141,7 +145,8 @@ func joinLocked(w *Wait, n *inode) *Wait {
 // Quiet reports whether no answer has to wait at the moment.
 func (t *Table) Quiet() bool { return t.held.Load() == 0 }
 
-// Waits returns what must be over before an answer may leave that depends on commands, by index, and on inodes as they were read.
+// Waits returns what must be over before an answer may leave that depends on commands, by index,
+// and on inodes as they were read.
 func (t *Table) Waits(commands []dfs.Index, inodes []dfs.InodeID) (list []*Wait) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -183,8 +188,9 @@ func (t *Table) Cutting(commands []dfs.Index) bool {
 	return slices.ContainsFunc(commands, func(index dfs.Index) bool { _, ok := t.cuts[index]; return ok })
 }
 
-// CutsOver ends the truncations among some commands: nothing that they have cut off can be read any more. failed says that this was not
-// made sure of, and is left to the repetition of the call, and to the next reign.
+// CutsOver ends the truncations among some commands: nothing that they have cut off can be read any
+// more. failed says that this was not made sure of, and is left to the repetition of the call, and
+// to the next reign.
 func (t *Table) CutsOver(commands []dfs.Index, failed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -203,8 +209,8 @@ func (t *Table) CutsOver(commands []dfs.Index, failed bool) {
 	}
 }
 
-// TakeCutsDone returns truncations that are over, for a command to say so. If that comes to nothing, the next reign holds back answers about their
-// files once more.
+// TakeCutsDone returns truncations that are over, for a command to say so. If that comes to
+// nothing, the next reign holds back answers about their files once more.
 func (t *Table) TakeCutsDone() []uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()

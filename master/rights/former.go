@@ -6,9 +6,11 @@ import (
 	"dfs/internal/dfs"
 )
 
-// A new master knows nothing of the leases that those before it have granted. They can contradict an answer only about what has changed since they
-// were granted. Every change has its leases called back, and is answered when that is over. So it is enough to know up to which command
-// that was so (Recalled): only answers about what has changed after that wait until all who may have such leases have come, or cannot trust them any more.
+// A new master knows nothing of the leases that those before it have granted. They can contradict
+// an answer only about what has changed since they were granted. Every change has its leases called
+// back, and is answered when that is over. So it is enough to know up to which command that was so
+// (Recalled): only answers about what has changed after that wait until all who may have such
+// leases have come, or cannot trust them any more.
 
 // Former is what a new reign knows of those before it.
 type Former struct {
@@ -27,7 +29,8 @@ func newEarly() early {
 	return early{changed: map[dfs.InodeID]struct{}{}, looked: map[dfs.Index][]dfs.InodeID{}}
 }
 
-// Ready is closed when nobody trusts a lease of an earlier reign any more: all who may have had one have come, or ended, or Outlasted was called.
+// Ready is closed when nobody trusts a lease of an earlier reign any more: all who may have had one
+// have come, or ended, or Outlasted was called.
 func (t *Table) Ready() <-chan struct{} { return t.ready }
 
 // Outlasted is called dfs.CacheWait after New: who has not come by then trusts nothing any more.
@@ -54,15 +57,17 @@ func (t *Table) knownLocked(id dfs.SessionID) {
 	}
 }
 
-// Came returns what is closed when a session has no lease of an earlier reign any more; nil when it has none. What it had open and under way is
-// known from then on, so its calls are taken after that.
+// Came returns what is closed when a session has no lease of an earlier reign any more; nil when it
+// has none. What it had open and under way is known from then on, so its calls are taken after
+// that.
 func (t *Table) Came(id dfs.SessionID) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.unknown[id]
 }
 
-// Recalled returns the last command of which it is sure that no lease from before it, or before an earlier one, is trusted by anybody.
+// Recalled returns the last command of which it is sure that no lease from before it, or before an
+// earlier one, is trusted by anybody.
 func (t *Table) Recalled() dfs.Index {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -78,8 +83,9 @@ func (t *Table) Recalled() dfs.Index {
 	return t.last
 }
 
-// Former tells whether an answer has to wait for Ready that depends on commands, by index, and on inodes as they were read. If not, it still has to when one of the
-// inodes in look has changed after Former.Recalled, by the state, or is not there any more.
+// Former tells whether an answer has to wait for Ready that depends on commands, by index, and on
+// inodes as they were read. If not, it still has to when one of the inodes in look has changed
+// after Former.Recalled, by the state, or is not there any more.
 func (t *Table) Former(commands []dfs.Index, inodes []dfs.InodeID) (look []dfs.InodeID, wait bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -11,7 +11,8 @@ import (
 const (
 	maxLeases        = 1 << 19
 	maxSessionLeases = 1 << 17
-	// recallShare is the part of a session's leases that is called back, oldest first, when it has as many as it may.
+	// recallShare is the part of a session's leases that is called back, oldest first, when it has
+	// as many as it may.
 	recallShare = 16
 )
 
@@ -26,7 +27,8 @@ type inode struct {
 // held reports whether answers about the inode must wait. Meanwhile no lease is granted.
 func (n *inode) held() bool { return len(n.left) > 0 || n.cuts > 0 }
 
-// Lease gives a session a lease on an inode as it was at an index, or does not. The caller must not have answered yet.
+// Lease gives a session a lease on an inode as it was at an index, or does not. The caller must not
+// have answered yet.
 func (t *Table) Lease(id dfs.SessionID, ino dfs.InodeID, at dfs.Index, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -66,7 +68,8 @@ func (t *Table) shrinkLocked(id dfs.SessionID, s *session, now time.Time) {
 	}
 }
 
-// Recall calls back the leases of others than keep on an inode that a session is about to change by other ways than commands. Awaiting it is the caller's.
+// Recall calls back the leases of others than keep on an inode that a session is about to change by
+// other ways than commands. Awaiting it is the caller's.
 func (t *Table) Recall(ino dfs.InodeID, keep dfs.SessionID, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -78,7 +81,8 @@ func (t *Table) Recall(ino dfs.InodeID, keep dfs.SessionID, now time.Time) {
 	}
 }
 
-// Recalling reports whether somebody has not confirmed yet that he has given up his lease on an inode.
+// Recalling reports whether somebody has not confirmed yet that he has given up his lease on an
+// inode.
 func (t *Table) Recalling(ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,7 +98,8 @@ func (t *Table) OthersHold(ino dfs.InodeID, id dfs.SessionID) bool {
 	return n != nil && slices.ContainsFunc(n.holders, func(h dfs.SessionID) bool { return h != id })
 }
 
-// Unshared reports whether no session but the one named can have a lease on an inode. If others have, theirs are called back, so that it is true a little later.
+// Unshared reports whether no session but the one named can have a lease on an inode. If others
+// have, theirs are called back, so that it is true a little later.
 func (t *Table) Unshared(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -102,7 +107,8 @@ func (t *Table) Unshared(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool 
 	return t.unknown == nil && (n == nil || !t.recallLocked(ino, n, id, now))
 }
 
-// recallLocked calls back the leases on an inode, but for that of the session keep. It reports whether answers about the inode must wait.
+// recallLocked calls back the leases on an inode, but for that of the session keep. It reports
+// whether answers about the inode must wait.
 func (t *Table) recallLocked(ino dfs.InodeID, n *inode, keep dfs.SessionID, now time.Time) bool {
 	for _, id := range slices.Clone(n.holders) {
 		s := t.sessions[id]

@@ -11,8 +11,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// model is a master and clients that keep to the protocol, on a network that delays and loses. It checks after each step that nobody answers from memory what
-// an answer to anybody has contradicted, and that who changes an inode behind is alone with it.
+// model is a master and clients that keep to the protocol, on a network that delays and loses. It
+// checks after each step that nobody answers from memory what an answer to anybody has
+// contradicted, and that who changes an inode behind is alone with it.
 type model struct {
 	*rapid.T
 	*Table
@@ -72,7 +73,8 @@ type modelAnswer struct {
 	leave func()
 }
 
-// trustFor is how long a client trusts its cache by the master's clock, at most: its own may be slow.
+// trustFor is how long a client trusts its cache by the master's clock, at most: its own may be
+// slow.
 const trustFor = dfs.CacheTrust * 4 / 3
 
 func (m *model) trusts(c *client) bool {
@@ -92,7 +94,8 @@ func (c *client) cut() {
 	clear(c.rights)
 }
 
-// moment returns what changes when an answer to what is asked now about an inode must not be remembered.
+// moment returns what changes when an answer to what is asked now about an inode must not be
+// remembered.
 func (c *client) moment(ino dfs.InodeID) [2]int { return [2]int{c.gaps, c.forgot[ino]} }
 
 func (c *client) forget(ino dfs.InodeID) {
@@ -186,7 +189,8 @@ func (m *model) early(commands []dfs.Index, inodes []dfs.InodeID) bool {
 	return wait
 }
 
-// answer has an answer to a client leave as soon as it may. It tells of the last change of an inode.
+// answer has an answer to a client leave as soon as it may. It tells of the last change of an
+// inode.
 func (m *model) answer(c *client, ino dfs.InodeID, asked [2]int, tells dfs.Index, commands []dfs.Index, inodes []dfs.InodeID, keep func()) {
 	m.answers = append(m.answers, &modelAnswer{waits: m.Waits(commands, inodes), early: m.early(commands, inodes), leave: func() {
 		m.told[ino] = max(m.told[ino], tells)
@@ -447,7 +451,8 @@ func (m *model) step() {
 	}
 }
 
-// TestModel: whatever is late, lost or silent, nobody who trusts his cache contradicts what others were told, and nobody waits for long.
+// TestModel: whatever is late, lost or silent, nobody who trusts his cache contradicts what others
+// were told, and nobody waits for long.
 func TestModel(t *testing.T) {
 	saw := map[string]int{}
 	rapid.Check(t, func(t *rapid.T) {

@@ -10,8 +10,9 @@ import (
 const (
 	// MaxRights bounds the rights at a time, and the files remembered that others have asked about.
 	MaxRights = 1 << 16
-	// LocationsKnown is longer than a client may use what it was told of a file's chunks (Config.LocationTTL of package client), open handle or
-	// not. So nobody gets a right for that long after another has asked about the file.
+	// LocationsKnown is longer than a client may use what it was told of a file's chunks
+	// (Config.LocationTTL of package client), open handle or not. So nobody gets a right for that
+	// long after another has asked about the file.
 	LocationsKnown = 3 * time.Second
 )
 
@@ -21,7 +22,8 @@ type ID struct {
 	Number dfs.Index // of the command that has granted it
 }
 
-// Right is the right of one session to change an inode before the master knows. It leaves the table when it is over.
+// Right is the right of one session to change an inode before the master knows. It leaves the table
+// when it is over.
 type Right struct {
 	ID     // Number is 0 until Granted, and then stays
 	Holder dfs.SessionID
@@ -48,7 +50,8 @@ const (
 // Over is closed when nobody has the right any more. Until then Press has to be called as it says.
 func (r *Right) Over() <-chan struct{} { return r.over }
 
-// Offer begins to grant a session the right to an inode; Granted ends that. number is that of the right it has already; r is nil when it gets none.
+// Offer begins to grant a session the right to an inode; Granted ends that. number is that of the
+// right it has already; r is nil when it gets none.
 func (t *Table) Offer(ino dfs.InodeID, id dfs.SessionID, now time.Time) (r *Right, number dfs.Index) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,7 +68,8 @@ func (t *Table) Offer(ino dfs.InodeID, id dfs.SessionID, now time.Time) (r *Righ
 	return t.addLocked(ID{Inode: ino}, id, offered), 0
 }
 
-// Granted ends what Offer began. false: somebody has asked meanwhile, or number is 0; then there is no right.
+// Granted ends what Offer began. false: somebody has asked meanwhile, or number is 0; then there is
+// no right.
 func (t *Table) Granted(r *Right, number dfs.Index, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,7 +98,8 @@ func (t *Table) overLocked(r *Right, now time.Time) {
 	close(r.over)
 }
 
-// Ask is called before a session (0: not known which) is told about an inode. It returns the right of another to change it, which ends.
+// Ask is called before a session (0: not known which) is told about an inode. It returns the right
+// of another to change it, which ends.
 func (t *Table) Ask(ino dfs.InodeID, id dfs.SessionID, now time.Time) *Right {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -116,7 +121,8 @@ func (t *Table) Ask(ino dfs.InodeID, id dfs.SessionID, now time.Time) *Right {
 	return r
 }
 
-// Stop is Ask for the master itself, whose interest keeps nobody from getting the right again. It ends whoever's right there is.
+// Stop is Ask for the master itself, whose interest keeps nobody from getting the right again. It
+// ends whoever's right there is.
 func (t *Table) Stop(ino dfs.InodeID) *Right {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,14 +145,16 @@ func (t *Table) Inherit(id ID, holder dfs.SessionID) *Right {
 	return r
 }
 
-// OthersWant reports whether others than a session have asked about an inode lately, or wait for it.
+// OthersWant reports whether others than a session have asked about an inode lately, or wait for
+// it.
 func (t *Table) OthersWant(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.rights[ino] != nil || t.asked.byOthers(ino, id, now)
 }
 
-// endLocked has the holder of a right asked to give it back. One without a stream tells at the beginning of the next what it has under way.
+// endLocked has the holder of a right asked to give it back. One without a stream tells at the
+// beginning of the next what it has under way.
 func (t *Table) endLocked(r *Right) {
 	switch r.state {
 	case offered:
@@ -187,7 +195,8 @@ func (t *Table) resumeLocked(id dfs.SessionID, named []ID, now time.Time) (refus
 	return refused
 }
 
-// Returned notes that a session has given rights back. It does so only with those that end: one that does not may be told to it again.
+// Returned notes that a session has given rights back. It does so only with those that end: one
+// that does not may be told to it again.
 func (t *Table) Returned(id dfs.SessionID, list []ID, now time.Time) {
 	if len(list) == 0 {
 		return
@@ -201,7 +210,8 @@ func (t *Table) Returned(id dfs.SessionID, list []ID, now time.Time) {
 	}
 }
 
-// Told returns how often a session was told of the right to an inode that it has; 0 when it has none.
+// Told returns how often a session was told of the right to an inode that it has; 0 when it has
+// none.
 func (t *Table) Told(ino dfs.InodeID, id dfs.SessionID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -211,8 +221,9 @@ func (t *Table) Told(ino dfs.InodeID, id dfs.SessionID) uint64 {
 	return 0
 }
 
-// Closed ends a session's right to a file that it has not open for writing: nothing of its writes is under way. told is what Told returned before that was looked at; false:
-// the session was told of the right since, and it must be looked at again.
+// Closed ends a session's right to a file that it has not open for writing: nothing of its writes
+// is under way. told is what Told returned before that was looked at; false: the session was told
+// of the right since, and it must be looked at again.
 func (t *Table) Closed(ino dfs.InodeID, id dfs.SessionID, told uint64, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -227,7 +238,8 @@ func (t *Table) Closed(ino dfs.InodeID, id dfs.SessionID, told uint64, now time.
 	return true
 }
 
-// Untold drops a session's right that the state does not tell of any more, where the latest is number: its holder has closed the file.
+// Untold drops a session's right that the state does not tell of any more, where the latest is
+// number: its holder has closed the file.
 func (t *Table) Untold(ino dfs.InodeID, id dfs.SessionID, number dfs.Index, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -245,8 +257,9 @@ func (t *Table) EndUntold(id ID, holder dfs.SessionID) {
 	}
 }
 
-// Press looks after a right that somebody waits for the end of, and says when to do so again. silent: its holder cannot trust anything any more and
-// is given up by this call; the caller has to see to it that what it has not finished takes no effect, and to call Fenced.
+// Press looks after a right that somebody waits for the end of, and says when to do so again.
+// silent: its holder cannot trust anything any more and is given up by this call; the caller has to
+// see to it that what it has not finished takes no effect, and to call Fenced.
 func (t *Table) Press(r *Right, now time.Time) (again time.Duration, silent bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -267,7 +280,8 @@ func (t *Table) Fenced(r *Right, now time.Time) {
 	}
 }
 
-// questions remembers who has asked about which inodes during the last LocationsKnown, and perhaps the time before that once more.
+// questions remembers who has asked about which inodes during the last LocationsKnown, and perhaps
+// the time before that once more.
 type questions struct {
 	asked  [2]map[dfs.InodeID]dfs.SessionID // in the present span and the one before, and by whom; 0: several
 	many   [2]bool                          // there were too many, any may have been asked about

@@ -1,21 +1,27 @@
-// Package rights remembers, for one reign of a master, what sessions may do without asking it, and which answers wait until that is over.
+// Package rights remembers, for one reign of a master, what sessions may do without asking it, and
+// which answers wait until that is over.
 //
 // There are two kinds:
 //
-//   - A lease lets a session answer from memory what an inode's attributes are and, of a directory, what names in it stand for
-//     (docs/adr/0010-cache-leases.md). Many may have one. It is called back after a change was applied, and ends at the latest when its holder
-//     cannot trust its cache any more.
-//   - A Right lets one session change an inode before the master knows: write a file, or change names in a directory, behind
-//     (docs/adr/0022-write-behind.md, 0027-names-behind.md). It is in the replicated state as well. Its holder finishes what it has begun before
-//     others are answered; one that is silent is fenced first.
+//   - A lease lets a session answer from memory what an inode's attributes are and, of a directory,
+//     what names in it stand for (docs/adr/0010-cache-leases.md). Many may have one. It is called
+//     back after a change was applied, and ends at the latest when its holder cannot trust its
+//     cache any more.
+//   - A Right lets one session change an inode before the master knows: write a file, or change
+//     names in a directory, behind (docs/adr/0022-write-behind.md, 0027-names-behind.md). It is in
+//     the replicated state as well. Its holder finishes what it has begun before others are
+//     answered; one that is silent is fenced first.
 //
-// Both depend on the same word of the session: dfs.CacheWait after the last message that was answered nothing that it was granted counts any more.
-// What ends is told on the session's keep-alive stream (Take).
+// Both depend on the same word of the session: dfs.CacheWait after the last message that was
+// answered nothing that it was granted counts any more. What ends is told on the session's
+// keep-alive stream (Take).
 //
-// The package has no clock: now is an argument, and never goes back. It reads no state, makes no calls and starts no goroutines; the master does that
-// between two calls of a Table. Its one mutex is a leaf: nothing is called with it held. Raft's goroutine takes it for each command.
+// The package has no clock: now is an argument, and never goes back. It reads no state, makes no
+// calls and starts no goroutines; the master does that between two calls of a Table. Its one mutex
+// is a leaf: nothing is called with it held. Raft's goroutine takes it for each command.
 //
-// Memory: at most maxLeases leases of about 200 bytes, MaxRights rights, and what the last changes and questions were about.
+// Memory: at most maxLeases leases of about 200 bytes, MaxRights rights, and what the last changes
+// and questions were about.
 package rights
 
 import (
@@ -28,8 +34,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// ConfirmWithin is how long a session may take to confirm a recall and still have its trust lengthened. A change waits at most that long and
-// dfs.CacheWait: 3 s.
+// ConfirmWithin is how long a session may take to confirm a recall and still have its trust
+// lengthened. A change waits at most that long and dfs.CacheWait: 3 s.
 const ConfirmWithin = 200 * time.Millisecond
 
 // Table is the memory. All methods are safe for concurrent use.
@@ -113,11 +119,14 @@ func New(f Former, now time.Time) *Table {
 	return t
 }
 
-// Attach begins a stream of a session that has no leases. Of the streams of a session the one with the highest number counts: ErrBusy when this
-// one comes late. named are the rights under which the session has changes under way: they end when it gives them back. Those that another has, or that it was
-// given up over, are refused. All that it does not name are over. wake has a token when there is something for Take.
+// Attach begins a stream of a session that has no leases. Of the streams of a session the one with
+// the highest number counts: ErrBusy when this one comes late. named are the rights under which the
+// session has changes under way: they end when it gives them back. Those that another has, or that
+// it was given up over, are refused. All that it does not name are over. wake has a token when
+// there is something for Take.
 //
-// The state must tell of each right named both before the call and after it: what it does not tell after it is to be given to Returned.
+// The state must tell of each right named both before the call and after it: what it does not tell
+// after it is to be given to Returned.
 func (t *Table) Attach(id dfs.SessionID, stream uint64, named []ID, now time.Time) (wake <-chan struct{}, refused []ID, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -136,9 +145,10 @@ func (t *Table) Attach(id dfs.SessionID, stream uint64, named []ID, now time.Tim
 	return s.wake, refused, nil
 }
 
-// Heard notes a message of a session's stream. Recalls up to recalled are confirmed. If the session asks for an answer, it tells whether it may have
-// one, which lengthens the trust in what it was granted: not while a recall is overdue, for it may hear nothing of what we send. ErrBusy when the stream is not the
-// session's any more, or never confirms: it must end then.
+// Heard notes a message of a session's stream. Recalls up to recalled are confirmed. If the session
+// asks for an answer, it tells whether it may have one, which lengthens the trust in what it was
+// granted: not while a recall is overdue, for it may hear nothing of what we send. ErrBusy when the
+// stream is not the session's any more, or never confirms: it must end then.
 func (t *Table) Heard(id dfs.SessionID, stream, recalled uint64, asks bool, now time.Time) (answer bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -173,7 +183,8 @@ type News struct {
 	Inodes   []dfs.InodeID // leases on these are called back
 }
 
-// Take returns what is to be sent on a stream, and counts as sent; nothing when it is not the session's any more.
+// Take returns what is to be sent on a stream, and counts as sent; nothing when it is not the
+// session's any more.
 func (t *Table) Take(id dfs.SessionID, stream uint64) (n News) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -220,7 +231,8 @@ func (t *Table) HeardOf(id dfs.SessionID) bool {
 	return t.sessions[id] != nil
 }
 
-// OnStream reports whether a stream is a session's present one, under which it can trust what it is granted.
+// OnStream reports whether a stream is a session's present one, under which it can trust what it is
+// granted.
 func (t *Table) OnStream(id dfs.SessionID, stream uint64, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -228,7 +240,8 @@ func (t *Table) OnStream(id dfs.SessionID, stream uint64, now time.Time) bool {
 	return s != nil && !s.lapsed(now)
 }
 
-// Expire voids what sessions can no longer trust, of those that owe a confirmation, and returns when to look again.
+// Expire voids what sessions can no longer trust, of those that owe a confirmation, and returns
+// when to look again.
 func (t *Table) Expire(now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -260,7 +273,8 @@ func (t *Table) Counts() Counts {
 	return Counts{Leases: t.leases, Rights: len(t.rights), Held: int(t.held.Load()), Waits: len(t.waits)}
 }
 
-// trustLeftLocked returns for how long a session may still trust what it was granted, in whatever reign, at most.
+// trustLeftLocked returns for how long a session may still trust what it was granted, in whatever
+// reign, at most.
 func (t *Table) trustLeftLocked(id dfs.SessionID, now time.Time) time.Duration {
 	heardAt := t.began // by the master before, at the latest
 	if s := t.sessions[id]; s != nil {

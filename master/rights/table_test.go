@@ -164,7 +164,8 @@ func TestCacheRecall(t *testing.T) {
 	w.counts(Counts{Leases: 2})
 }
 
-// A command that only looked at what is under recall, one that failed for instance, is not answered either.
+// A command that only looked at what is under recall, one that failed for instance, is not answered
+// either.
 func TestCacheRead(t *testing.T) {
 	w := newWorld(t)
 	w.leased(1, 7, 100, true)
@@ -181,7 +182,8 @@ func TestCacheRead(t *testing.T) {
 	}
 }
 
-// While a file is being truncated, nothing is told of it, and nothing may be cached; another command on it waits as well.
+// While a file is being truncated, nothing is told of it, and nothing may be cached; another
+// command on it waits as well.
 func TestCacheCut(t *testing.T) {
 	w := newWorld(t)
 	w.leased(1, 7, 100, true)
@@ -252,7 +254,8 @@ func TestCacheTail(t *testing.T) {
 	w.counts(Counts{Held: 3, Waits: 3})
 }
 
-// A session that is not heard of delays a change until it cannot trust its cache any more, and no longer.
+// A session that is not heard of delays a change until it cannot trust its cache any more, and no
+// longer.
 func TestCacheLapse(t *testing.T) {
 	w := newWorld(t)
 	w.leased(1, 7, 100, true)
@@ -326,7 +329,8 @@ func TestCacheStreams(t *testing.T) {
 	w.counts(Counts{})
 }
 
-// An earlier stream whose first message comes late changes nothing: its session has rights by now that it does not name.
+// An earlier stream whose first message comes late changes nothing: its session has rights by now
+// that it does not name.
 func TestCacheLateStream(t *testing.T) {
 	w := newWorld(t)
 	w.attach(1, 3)
@@ -365,7 +369,8 @@ func TestCacheReign(t *testing.T) {
 	}
 }
 
-// Until all who may have leases of an earlier reign have come, answers wait that these could contradict, and no others.
+// Until all who may have leases of an earlier reign have come, answers wait that these could
+// contradict, and no others.
 func TestCacheFormer(t *testing.T) {
 	type answer struct {
 		commands []dfs.Index

@@ -10,10 +10,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Records are what the state has of settings, by name. Nothing here changes them: what is to change is returned.
+// Records are what the state has of settings, by name. Nothing here changes them: what is to change
+// is returned.
 type Records map[string]*dfsv1.SettingRecord
 
-// Values returns the settings in force: base where nothing is recorded. A value that is not allowed any more, in a newer version, is left out and named in the error.
+// Values returns the settings in force: base where nothing is recorded. A value that is not allowed
+// any more, in a newer version, is left out and named in the error.
 func (r Records) Values(base Values) (Values, error) {
 	var errs []error
 	for _, k := range conf.Keys(&base) {
@@ -41,8 +43,10 @@ func assign(k conf.Key, value string) error {
 	return err
 }
 
-// Configure returns the records that change because the master has started with the settings given in its configuration. Only what is there differently than at the last start changes
-// anything; so it does not undo what was set by a call. A setting that was taken out of the configuration gets its default again, unless it was set by a call since.
+// Configure returns the records that change because the master has started with the settings given
+// in its configuration. Only what is there differently than at the last start changes anything; so
+// it does not undo what was set by a call. A setting that was taken out of the configuration gets
+// its default again, unless it was set by a call since.
 func (r Records) Configure(given []conf.Given, now time.Time) Records {
 	changes := Records{}
 	for _, k := range conf.Keys(&Values{}) {
@@ -65,7 +69,8 @@ func (r Records) Configure(given []conf.Given, now time.Time) Records {
 	return changes
 }
 
-// Set returns the records that change because somebody sets settings by a call. An empty value means the default. Errors are for who did so: they name what is wrong, and say what is wanted.
+// Set returns the records that change because somebody sets settings by a call. An empty value
+// means the default. Errors are for who did so: they name what is wrong, and say what is wanted.
 func (r Records) Set(values []conf.Given, by string, now time.Time) (Records, error) {
 	changes := Records{}
 	var scratch Values

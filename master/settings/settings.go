@@ -1,5 +1,7 @@
-// Package settings has the settings of the cluster: what holds whichever master leads, and therefore stands in the replicated state (docs/adr/0043-settings-of-the-cluster.md).
-// Values is the table of them. What concerns one process only, such as its directory, is in that process's configuration alone.
+// Package settings has the settings of the cluster: what holds whichever master leads, and
+// therefore stands in the replicated state (docs/adr/0043-settings-of-the-cluster.md). Values is
+// the table of them. What concerns one process only, such as its directory, is in that process's
+// configuration alone.
 package settings
 
 import (
@@ -9,8 +11,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Values are the settings. Each field is a row of the table: name, what is allowed, what it means; Default has the defaults. Who uses a value asks for it again each time, or is told
-// of changes (replicas.Replicas.Adopt).
+// Values are the settings. Each field is a row of the table: name, what is allowed, what it means;
+// Default has the defaults. Who uses a value asks for it again each time, or is told of changes
+// (replicas.Replicas.Adopt).
 type Values struct {
 	MinReplicas           int           `toml:"min_replicas" range:"1 to 16" usage:"fewest replicas that may acknowledge a write; all of them, where a file has fewer"`
 	Fence                 string        `toml:"fence" choice:"auto, process or lease" usage:"when an excluded replica is known to be silent: process (its address refuses connections, else wait), lease (always wait) or auto: process for chunkservers on the master's host, lease for others, for which a firewall may refuse"`

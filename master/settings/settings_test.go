@@ -22,7 +22,8 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestRecords plays starts of a master, each with what its configuration has, and calls that set settings. The promise to who runs one: what is changed in the configuration counts, and what is
+// TestRecords plays starts of a master, each with what its configuration has, and calls that set
+// settings. The promise to who runs one: what is changed in the configuration counts, and what is
 // not changed there undoes nothing.
 func TestRecords(t *testing.T) {
 	for name, script := range map[string]string{

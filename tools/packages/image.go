@@ -18,7 +18,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// imageUser is who runs in a container, and imageHome the only directory that is his: what has to outlive the container is mounted there.
+// imageUser is who runs in a container, and imageHome the only directory that is his: what has to
+// outlive the container is mounted there.
 const (
 	imageUser = 65532
 	imageHome = "/var/lib/dfs"
@@ -32,8 +33,9 @@ type entry struct {
 	data  []byte
 }
 
-// image returns a container image with nothing but a static binary: an archive of the OCI image layout (image-spec 1.1), with the manifest.json by which Docker reads it, too.
-// The same binary always makes the same bytes.
+// image returns a container image with nothing but a static binary: an archive of the OCI image
+// layout (image-spec 1.1), with the manifest.json by which Docker reads it, too. The same binary
+// always makes the same bytes.
 func image(binary, version string) ([]byte, error) {
 	if err := checkStatic(binary); err != nil {
 		return nil, err
@@ -87,7 +89,8 @@ func image(binary, version string) ([]byte, error) {
 		Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageManifest,
 		Config: l.addJSON(ocispec.MediaTypeImageConfig, config), Layers: []ocispec.Descriptor{l.add(ocispec.MediaTypeImageLayerGzip, packed)},
 	}
-	// localhost: so the name is the same for podman and Docker, and neither looks for it elsewhere. Tags have no plus.
+	// localhost: so the name is the same for podman and Docker, and neither looks for it elsewhere.
+	// Tags have no plus.
 	name := "localhost/dfs:" + strings.ReplaceAll(version, "+", "-")
 	top := l.addJSON(ocispec.MediaTypeImageManifest, manifest)
 	top.Annotations = map[string]string{ocispec.AnnotationRefName: name}

@@ -1,5 +1,6 @@
-// Packages makes a deb and an rpm of a dfs binary: the command, its mount helper, systemd units, their users, the manual, and shell completion. Installing them starts nothing.
-// Of the same binary without a C library it makes a container image.
+// Packages makes a deb and an rpm of a dfs binary: the command, its mount helper, systemd units,
+// their users, the manual, and shell completion. Installing them starts nothing. Of the same binary
+// without a C library it makes a container image.
 package main
 
 import (
@@ -52,7 +53,8 @@ func build(binary, static, version, out string) error {
 	return nil
 }
 
-// release returns a version as packages can have it, with a number first and without hyphens, for what git describes: a tag, a tag with what came after it, or a commit alone.
+// release returns a version as packages can have it, with a number first and without hyphens, for
+// what git describes: a tag, a tag with what came after it, or a commit alone.
 func release(described string) string {
 	number, after, _ := strings.Cut(described, "-")
 	if !strings.Contains(number, ".") {

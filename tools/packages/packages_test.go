@@ -168,7 +168,8 @@ func (u *unpacked) apply(t *testing.T, root string) {
 	}
 }
 
-// command is the entry point in the directory of a container, as the user that the image names, and with nothing of this process's environment.
+// command is the entry point in the directory of a container, as the user that the image names, and
+// with nothing of this process's environment.
 func (u *unpacked) command(t *testing.T, root string, args ...string) *exec.Cmd {
 	t.Helper()
 	var uid, gid uint32

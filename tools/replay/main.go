@@ -3,7 +3,8 @@
 // Go's runtime in which nothing is random and nothing depends on real time (overlay.go). The Go
 // distribution is not changed.
 //
-// Some seeds are run twice, and their traces compared. See docs/adr/0013-replay.md for what this can do and what not.
+// Some seeds are run twice, and their traces compared. See docs/adr/0013-replay.md for what this
+// can do and what not.
 package main
 
 import (
@@ -145,7 +146,8 @@ func (r *runner) seed(s run) {
 
 var traceLine = regexp.MustCompile(`trace [0-9a-f]{16} of \d+ events`)
 
-// once runs a seed in a process of its own and returns its trace. What it needs lies in directories of the same names every time.
+// once runs a seed in a process of its own and returns its trace. What it needs lies in directories
+// of the same names every time.
 func (r *runner) once(s run, which string) ([]byte, bool) {
 	dir := filepath.Join(r.dir, fmt.Sprintf("%s-%d", s.test, s.seed))
 	tmp := filepath.Join(dir, "tmp")
@@ -156,7 +158,8 @@ func (r *runner) once(s run, which string) ([]byte, bool) {
 	}
 	cmd := exec.Command(r.binary, "-test.v", "-test.timeout=20m", "-test.run=^"+s.test+"$")
 	cmd.Dir = filepath.Join(r.repo, "testcluster")
-	// No more of the environment than needed: its size is seen in the addresses of what comes after it.
+	// No more of the environment than needed: its size is seen in the addresses of what comes after
+	// it.
 	cmd.Env = []string{
 		"PATH=/usr/bin:/bin", "HOME=/", "TMPDIR=" + tmp, "DFS_SIM_TRACE=" + dir, fmt.Sprintf("DFS_SIM_SEED=%d", s.seed),
 		"GOMAXPROCS=1", "GOGC=off", "GOMEMLIMIT=3GiB", "GODEBUG=memprofilerate=0",

@@ -9,11 +9,12 @@ import (
 	"strings"
 )
 
-// patch replaces one piece of text, which must occur exactly once, in a file of the Go distribution.
+// patch replaces one piece of text, which must occur exactly once, in a file of the Go
+// distribution.
 type patch struct{ file, old, new string }
 
-// patches make a program behave the same every time it runs, as far as what it does in a synctest bubble on one P goes. What a
-// goroutine outside bubbles does is left as it is.
+// patches make a program behave the same every time it runs, as far as what it does in a synctest
+// bubble on one P goes. What a goroutine outside bubbles does is left as it is.
 var patches = []patch{
 	// Hashes of maps are seeded when the process starts.
 	{"runtime/rand.go", "\tglobalRand.state.Init(*seed)\n", "\tclear(seed[:])\n\tseed[0] = 1\n\tglobalRand.state.Init(*seed)\n"},
@@ -24,18 +25,20 @@ var patches = []patch{
 	{"runtime/alg.go", "\tif (GOARCH == \"386\" || GOARCH == \"amd64\") &&\n", "\tif false &&\n"},
 	{"runtime/alg.go", "\tif GOARCH == \"arm64\" && cpu.ARM64.HasAES {\n", "\tif false {\n"},
 	{"runtime/hash64.go", "func memhash64Fallback(p unsafe.Pointer, seed uintptr) uintptr {\n\ta := r8(p)\n", "func memhash64Fallback(p unsafe.Pointer, seed uintptr) uintptr {\n\ta := r8(p)\n\tif a>>36 == 0xc000000000>>36 {\n\t\ta = 0\n\t}\n"},
-	// Whatever else is random for a program, such as the choice of select and the order of maps, comes from one sequence per bubble instead of one per thread.
+	// Whatever else is random for a program, such as the choice of select and the order of maps,
+	// comes from one sequence per bubble instead of one per thread.
 	{"runtime/synctest.go", "type synctestBubble struct {\n", replayRand + "type synctestBubble struct {\n\treplay uint64\n"},
 	{"runtime/rand.go", "func rand() uint64 {\n", "func rand() uint64 {\n\tif b := getg().bubble; b != nil {\n\t\treturn b.replayRand()\n\t}\n"},
 	{"runtime/select.go", "\t\tj := cheaprandn(uint32(norder + 1))\n", "\t\tj := randn(uint32(norder + 1))\n"},
 	{"runtime/time.go", "\t\t\tt.rand = cheaprand()\n", "\t\t\tt.rand = uint32(rand())\n"},
-	// A select locks its channels, and starts their timers, in the order of their addresses, which differ a little from run to run.
+	// A select locks its channels, and starts their timers, in the order of their addresses, which
+	// differ a little from run to run.
 	{"runtime/chan.go", "\tbubble   *synctestBubble\n\n\t// lock protects", "\tbubble   *synctestBubble\n\treplayID uintptr\n\n\t// lock protects"},
 	{"runtime/chan.go", "type waitq struct {\n", "var replayChans atomic.Uintptr\n\ntype waitq struct {\n"},
 	{"runtime/chan.go", "\tlockInit(&c.lock, lockRankHchan)\n", "\tlockInit(&c.lock, lockRankHchan)\n\tc.replayID = replayChans.Add(1)\n"},
 	{"runtime/select.go", "func (c *hchan) sortkey() uintptr {\n", "func (c *hchan) sortkey() uintptr {\n\tif c.replayID != 0 {\n\t\treturn c.replayID\n\t}\n"},
-	// Goroutines take turns only where they block: not by real time, and not because a system call takes long. How often there were turns before the bubble
-	// does not count.
+	// Goroutines take turns only where they block: not by real time, and not because a system call
+	// takes long. How often there were turns before the bubble does not count.
 	{"runtime/proc.go", "func retake(now int64) uint32 {\n", "func retake(now int64) uint32 {\n\tif now != 0 {\n\t\treturn 0\n\t}\n"},
 	{"runtime/proc.go", "\tif !inheritTime {\n\t\tmp.p.ptr().schedtick++\n", "\tif !inheritTime && gp.bubble != nil {\n\t\tmp.p.ptr().schedtick++\n"},
 	{"runtime/synctest.go", "\tgp.bubble = bubble\n\tdefer func() {\n", "\tgp.m.p.ptr().schedtick = 0\n\tgp.bubble = bubble\n\tdefer func() {\n"},
@@ -55,7 +58,8 @@ func (b *synctestBubble) replayRand() uint64 {
 
 `
 
-// overlay writes patched copies of files of the Go distribution below dir, and returns the file that tells the go command of them.
+// overlay writes patched copies of files of the Go distribution below dir, and returns the file
+// that tells the go command of them.
 func overlay(dir string) (string, error) {
 	out, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {

@@ -86,8 +86,8 @@ func isText(line, prefix string) bool {
 	return ok && prefix != "" && !noText.MatchString(rest)
 }
 
-// fill returns the lines of a paragraph, which are filled anew if one is too long. first stands before
-// the first one, and next, which is as long, before the others.
+// fill returns the lines of a paragraph, which are filled anew if one is too long. first stands
+// before the first one, and next, which is as long, before the others.
 func fill(lines []string, first, next string) []string {
 	var words []string
 	tooLong := false

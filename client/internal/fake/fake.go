@@ -1,6 +1,6 @@
-// Package fake is a cluster in memory for the client's tests: one master and some chunkservers that speak the real
-// protocol over an rpc.Mem and do what they are asked, without Raft, disks, leases or chains. Hooks let a test make any
-// call fail, stall or lie. It does not check permissions.
+// Package fake is a cluster in memory for the client's tests: one master and some chunkservers that
+// speak the real protocol over an rpc.Mem and do what they are asked, without Raft, disks, leases
+// or chains. Hooks let a test make any call fail, stall or lie. It does not check permissions.
 //
 // Cluster.mu guards all state; hooks are called without it.
 package fake
@@ -23,8 +23,8 @@ import (
 type Cluster struct {
 	Net *rpc.Mem
 
-	// Before, if set, sees each call to the master before it is handled, After after it; an error is returned to the caller in
-	// place of the reply.
+	// Before, if set, sees each call to the master before it is handled, After after it; an error
+	// is returned to the caller in place of the reply.
 	Before, After func(method string, req any) error
 
 	Servers []*Server
@@ -70,7 +70,8 @@ type chunk struct {
 // MasterAddr is where the master listens.
 const MasterAddr = "master:1"
 
-// Start runs a cluster of n chunkservers until the test ends. Call it inside the test's bubble, if there is one.
+// Start runs a cluster of n chunkservers until the test ends. Call it inside the test's bubble, if
+// there is one.
 func Start(t *testing.T, n int) *Cluster {
 	t.Helper()
 	c := &Cluster{
@@ -178,8 +179,8 @@ func (c *Cluster) ForgetSessions() {
 	c.opens = map[uint64]int{}
 }
 
-// Reconfigure gives a chunk a new version with the given servers, primary first; replicas that are new get the old primary's
-// bytes.
+// Reconfigure gives a chunk a new version with the given servers, primary first; replicas that are
+// new get the old primary's bytes.
 func (c *Cluster) Reconfigure(id uint64, replicas ...*Server) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -22,9 +22,10 @@ type Server struct {
 	ID         uint64
 	Host, Addr string
 
-	// OnWrite sees each frame before it is carried out: an error refuses it. OnAck sees it after: an error is sent in place
-	// of the acknowledgement, ErrSilent sends none. OnRead sees each read; an error is returned. Mangle may change the payload of
-	// an answer on its way out. Set them before the server is used, or through a synchronised closure.
+	// OnWrite sees each frame before it is carried out: an error refuses it. OnAck sees it after:
+	// an error is sent in place of the acknowledgement, ErrSilent sends none. OnRead sees each
+	// read; an error is returned. Mangle may change the payload of an answer on its way out. Set
+	// them before the server is used, or through a synchronised closure.
 	OnWrite func(ctx context.Context, h *dfsv1.WriteHeader) error
 	OnAck   func(h *dfsv1.WriteHeader) error
 	OnRead  func(ctx context.Context, r *dfsv1.ReadRequest) error

@@ -1,5 +1,5 @@
-// Package main is a program of another module: it can use only what package client itself exports. Its argument is a master's address; it prints
-// what is not as the documentation of client says.
+// Package main is a program of another module: it can use only what package client itself exports.
+// Its argument is a master's address; it prints what is not as the documentation of client says.
 package main
 
 import (
