@@ -18,7 +18,7 @@ import (
 func TestClocksApart(t *testing.T) {
 	dir := t.TempDir()
 	bubble.Test(t, func(t *testing.T) {
-		ctx, who := context.Background(), fusefs.Caller{}
+		ctx, who := context.Background(), client.Caller{}
 		cl, err := testcluster.Start(ctx, testcluster.Config{Dir: dir, Client: func(c *client.Config) { c.CacheNames = true }})
 		check(t, err)
 		defer func() { check(t, cl.Close()) }()
@@ -32,7 +32,7 @@ func TestClocksApart(t *testing.T) {
 			clients[i], mounts[i] = c, fusefs.SDK(c)
 		}
 		time.Sleep(time.Minute) // until there have been answers
-		shared, err := mounts[0].Make(ctx, who, dfs.RootInode, []byte("shared"), fusefs.NewNode{Mode: 0o100644})
+		shared, err := mounts[0].Make(ctx, who, dfs.RootInode, []byte("shared"), client.NewNode{Mode: 0o100644})
 		check(t, err)
 
 		for turn := range 6 {
@@ -45,7 +45,7 @@ func TestClocksApart(t *testing.T) {
 					t.Errorf("turn %d, mount %d: %s is dated %v after the turn began, %v ago", turn, by, what, at.Sub(begun), time.Since(begun))
 				}
 			}
-			dir, err := m.Make(ctx, who, dfs.RootInode, fmt.Append(nil, turn), fusefs.NewNode{Mode: 0o040755})
+			dir, err := m.Make(ctx, who, dfs.RootInode, fmt.Append(nil, turn), client.NewNode{Mode: 0o040755})
 			dated("a directory", dir, err)
 			time.Sleep(100 * time.Millisecond) // until the mount may make files there by itself
 			f, made, err := m.Create(ctx, who, dir.Inode, []byte("f"), 0o644, true, false)
