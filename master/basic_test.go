@@ -54,7 +54,7 @@ func TestAnswerOfAnEarlierReign(t *testing.T) {
 			w.m.leader.Store(&leader{})
 			return reply, err
 		})
-		wantErr(t, "stat across reigns", err, dfserr.ErrNotLeader)
+		wantErr(t, "stat across reigns", err, dfserr.ErrUnavailable)
 
 		w.m.leader.Store(reign)
 		away := w.server(ids(c)[2])

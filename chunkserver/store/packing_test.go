@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -239,8 +240,10 @@ func TestPackingWhileUsed(t *testing.T) {
 				}
 				switch rng.IntN(8) {
 				case 0:
-					must(t, s.Delete(id, 1000))
-					models[i] = nil
+					if err := s.Delete(id, 1000); !errors.Is(err, dfserr.ErrBusy) { // else it stays as it is
+						must(t, err)
+						models[i] = nil
+					}
 				case 1:
 					must(t, r.SetVersion(state(t, r).Version+1))
 				case 2, 3:
