@@ -49,7 +49,7 @@ type Replica struct {
 type Stray struct {
 	Server  dfs.ServerID
 	Version dfs.Version
-	Bad     bool // it is known to be corrupt
+	Bad     bool // it is known to be corrupt, or has just been moved away
 }
 
 // Chunk is what the owner knows about one chunk.

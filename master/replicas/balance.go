@@ -46,7 +46,8 @@ type balance struct {
 	moving map[dfs.ChunkID]repair.Move
 }
 
-// apply has the planner see a replica that is to move as one that leaves.
+// apply has the planner see a replica that is to move as one that leaves, and that does not come
+// back once it has left.
 func (b *balance) apply(c *repair.Chunk) {
 	m, ok := b.moving[c.ID]
 	if !ok {
@@ -56,6 +57,9 @@ func (b *balance) apply(c *repair.Chunk) {
 		if c.Members[i] == (repair.Replica{Server: m.From, Health: repair.Good}) {
 			c.Members[i].Health, c.Target = repair.Draining, m.To
 		}
+	}
+	for i := range c.Strays {
+		c.Strays[i].Bad = c.Strays[i].Bad || c.Strays[i].Server == m.From
 	}
 }
 
