@@ -8,6 +8,7 @@ COMMIT   := $(shell git log -1 --format='-X main.commit=%H -X main.date=%cI' 2>/
 PREFIX   ?= /usr/local
 FUZZTIME ?= 10s
 SEEDS    ?= 200
+SIMS     ?= TestSimulation,TestLife
 SOAK     ?= 30m
 TRIALS   ?= 30
 # The long suites have targets of their own: the simulation (sim) and the ones that need real processes (demo).
@@ -55,8 +56,8 @@ mixed: ## this build and that of BASE=commit use each other's servers, as during
 
 race: test ## the same as test: tests always run with the race detector
 
-sim: ## whole clusters in random minutes and in random weeks, SEEDS seeds or the one SEED, each exactly as it will run again; and random operations on one file
-	cd tools && $(GO) run ./replay $(if $(SEED),-first $(SEED) -seeds 1 -twice 1,-seeds $(SEEDS))
+sim: ## whole clusters in random minutes and in random weeks, SEEDS seeds or the one SEED, SIMS picks which; and random operations on one file
+	cd tools && $(GO) run ./replay -tests $(SIMS) $(if $(SEED),-first $(SEED) -seeds 1 -twice 1,-seeds $(SEEDS))
 	$(if $(SEED),,$(GO) test -run TestHandlesOfOneFile -count $(SEEDS) ./testcluster)
 
 programs: ## real programs on a mount, a database and a build of this project among them (needs root)
