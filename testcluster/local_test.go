@@ -409,27 +409,15 @@ func TestLocalDescriptorLimit(t *testing.T) {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &old); err != nil {
 		t.Fatal(err)
 	}
-	var held []*os.File
 	defer func() {
-		for _, f := range held {
-			f.Close()
-		}
 		if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &old); err != nil {
 			t.Error(err)
 		}
 	}()
-	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 256, Max: old.Max}); err != nil {
+	// Only the three standard descriptors are below this limit, so a file that a server of this
+	// process closes meanwhile makes no room.
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 3, Max: old.Max}); err != nil {
 		t.Fatal(err)
-	}
-	for {
-		n, err := os.Open(os.DevNull)
-		if errors.Is(err, syscall.EMFILE) {
-			break
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		held = append(held, n)
 	}
 	if n, err := f.ReadAt(got, 0); err != nil || !bytes.Equal(got[:n], l.data) {
 		t.Fatalf("ReadAt gives %d bytes, %v", n, err)
