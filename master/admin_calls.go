@@ -9,9 +9,9 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
-	"dfs/master/namespace"
 	"dfs/master/repair"
 	"dfs/master/replicas"
 	dfsv1 "dfs/proto/dfs/v1"

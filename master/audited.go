@@ -17,10 +17,10 @@ import (
 	"dfs/internal/claim"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/internal/rpc"
 	"dfs/master/audit"
 	"dfs/master/fsm"
-	"dfs/master/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

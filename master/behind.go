@@ -8,8 +8,8 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/internal/rpc"
-	"dfs/master/namespace"
 	"dfs/master/rights"
 	dfsv1 "dfs/proto/dfs/v1"
 )

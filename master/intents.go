@@ -12,9 +12,9 @@ import (
 	"dfs/internal/claim"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/internal/planted"
 	"dfs/master/intents"
-	"dfs/master/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/master/fsm"
-	"dfs/master/namespace"
 	"dfs/master/rights"
 	dfsv1 "dfs/proto/dfs/v1"
 )

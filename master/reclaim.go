@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/namespace"
 	"dfs/master/fsm"
-	"dfs/master/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/master/fsm"
-	"dfs/master/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -185,7 +185,7 @@ func (l *leader) createReply(ctx context.Context, session dfs.SessionID, res *df
 	return &dfsv1.OpenReply{
 		Leased: res.GetCreated() && l.grantAttr(session, attr, dfs.Index(res.GetIndex())),
 		Attr:   attr, InlineData: res.GetInlineData(), Chunks: res.GetChunks(), Index: res.GetIndex(), Created: res.GetCreated(), Changed: res.GetChanged(),
-		Names: res.GetNames(),
+		Names: res.GetNames(), NamesLevel: namespace.Level,
 	}, nil
 }
 
@@ -226,7 +226,7 @@ func (l *leader) remove(ctx context.Context, r *dfsv1.RemoveRequest) (*dfsv1.Rem
 		return nil, err
 	}
 	poke(l.reclaim)
-	reply := &dfsv1.RemoveReply{Index: res.GetIndex(), Changed: res.GetChanged(), Names: res.GetNames()}
+	reply := &dfsv1.RemoveReply{Index: res.GetIndex(), Changed: res.GetChanged(), Names: res.GetNames(), NamesLevel: namespace.Level}
 	if res.GetNames() != 0 {
 		reply.Unused = l.unused(dfs.SessionID(r.GetHeader().GetSession()), files)
 	}

@@ -17,6 +17,7 @@ func mayImport() map[string][]string {
 		"proto/dfs/v1":       {},
 		"internal/dfserr":    {},
 		"internal/dfs":       {"internal/dfserr"}, // docs/adr/0004-import-table.md
+		"internal/namespace": {"internal/dfs", "internal/dfserr"},
 		"internal/vfs":       {},
 		"internal/repocheck": {},
 		"internal/bubble":    {},
@@ -32,10 +33,9 @@ func mayImport() map[string][]string {
 
 		"master/kv":        {"internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":   {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
-		"master/namespace": {"internal/dfs", "internal/dfserr"},
 		"master/chunks":    {"internal/dfs", "internal/dfserr"},
 		"master/locks":     {"internal/dfs", "internal/dfserr"},
-		"master/fsm":       {"master/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/planted"},
+		"master/fsm":       {"internal/namespace", "master/chunks", "master/locks", "master/kv", "proto/…", "internal/dfs", "internal/dfserr", "internal/planted"},
 		"master/cluster":   {"internal/dfs", "internal/dfserr"},
 		"master/settings":  {"proto/…", "internal/conf", "internal/dfs", "internal/dfserr"},
 		"master/lease":     {"internal/dfs", "internal/dfserr"},
@@ -47,7 +47,7 @@ func mayImport() map[string][]string {
 		"master/audit":     {"internal/dfs"}, // it knows neither calls nor the state
 		// It sees files only as owners of chunks, and neither sessions nor locks.
 		"master/replicas": {
-			"master/fsm", "master/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/keyed", "master/settings",
+			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/keyed", "master/settings",
 			"proto/…", "internal/dfs", "internal/dfserr", "internal/planted", "internal/rpc",
 		},
 		"master/backup":  {"proto/…", "internal/…"},

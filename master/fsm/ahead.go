@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"dfs/internal/dfs"
-	"dfs/master/namespace"
+	"dfs/internal/namespace"
 )
 
 // ReadAhead has commands to come that delete n names of a directory after one find all that they

@@ -7,9 +7,9 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/internal/planted"
 	"dfs/master/chunks"
-	"dfs/master/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

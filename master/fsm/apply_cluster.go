@@ -7,9 +7,9 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/locks"
-	"dfs/master/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

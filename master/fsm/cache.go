@@ -6,9 +6,9 @@ import (
 	"sync"
 
 	"dfs/internal/dfs"
+	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/locks"
-	"dfs/master/namespace"
 )
 
 // cache holds decoded values by key, so that hot reads cost no Badger look-up and no decoding. Its

@@ -3,7 +3,7 @@ package fsm
 import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/master/namespace"
+	"dfs/internal/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

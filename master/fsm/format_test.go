@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfs"
+	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/locks"
-	"dfs/master/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

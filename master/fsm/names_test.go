@@ -10,7 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
-	"dfs/master/namespace"
+	"dfs/internal/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/master/namespace"
+	"dfs/internal/namespace"
 )
 
 // orphanList gathers inodes that have lost their last name, for who deletes them: the records of

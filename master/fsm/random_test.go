@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"dfs/internal/dfs"
+	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/locks"
-	"dfs/master/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

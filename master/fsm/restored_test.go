@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/kv"
-	"dfs/master/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -2,9 +2,9 @@ package fsm
 
 import (
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/locks"
-	"dfs/master/namespace"
 )
 
 // What apply decides by, besides the limits of packages dfs, chunks and locks. A command in the log

@@ -8,10 +8,10 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
-	"dfs/master/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 

@@ -33,6 +33,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
+// Level is the latest level (docs/adr/0035-apply-level.md) that has changed a rule of this package.
+// A client changes names by itself only where the master's is not higher than its own.
+const Level = 6
+
 // Mode bits, as in stat(2).
 const (
 	TypeMask    = 0o170000
