@@ -7,8 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"dfs/client/files"
+	"dfs/client/masters"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -28,11 +31,7 @@ func statsOf(r *dfsv1.StatFsReply) FSStats {
 
 // StatFS returns the cluster's totals.
 func (c *Client) StatFS(ctx context.Context) (FSStats, error) {
-	var reply *dfsv1.StatFsReply
-	err := c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) (err error) {
-		reply, err = m.StatFs(ctx, &dfsv1.StatFsRequest{})
-		return err
-	})
+	reply, err := ask(ctx, c, dfsv1.MasterClient.StatFs, &dfsv1.StatFsRequest{})
 	return statsOf(reply), err
 }
 
@@ -73,12 +72,8 @@ type ReplicaInfo struct {
 // statTimeout bounds the question to one chunkserver about one replica.
 const statTimeout = 3 * time.Second
 
-// chunksPage is how many chunks one call locates; statsAtOnce is how many replicas are asked about
-// at a time.
-const (
-	chunksPage  = 256
-	statsAtOnce = 32
-)
+// statsAtOnce is how many replicas are asked about at a time.
+const statsAtOnce = 32
 
 // Chunks returns the chunks of a file in order, holes left out, each with its replicas as their
 // chunkservers see them; primary first. A file whose bytes are in its inode has none.
@@ -91,12 +86,12 @@ func (c *Client) Chunks(ctx context.Context, path string) ([]ChunkInfo, error) {
 	if err != nil {
 		return nil, pathErr("chunks", path, err)
 	}
-	if a.GetMode()&modeTypeMask == modeDir {
+	if a.GetMode()&namespace.TypeMask == namespace.TypeDir {
 		return nil, pathErr("chunks", path, dfserr.ErrIsDir)
 	}
 	var all []ChunkInfo
-	for first := int64(0); first < a.GetChunks(); first += chunksPage {
-		reply, err := c.getChunks(ctx, dfs.InodeID(a.GetInode()), first, uint32(min(chunksPage, a.GetChunks()-first)), false)
+	for first := int64(0); first < a.GetChunks(); first += files.ChunksPage {
+		reply, err := c.files.Locate(ctx, dfs.InodeID(a.GetInode()), first, uint32(min(files.ChunksPage, a.GetChunks()-first)), false)
 		if err != nil {
 			return nil, pathErr("chunks", path, err)
 		}
@@ -227,11 +222,7 @@ type BackupReport struct {
 
 // ClusterReport asks for the state of the cluster.
 func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
-	var r *dfsv1.ClusterReportReply
-	err := c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) (err error) {
-		r, err = m.ClusterReport(ctx, &dfsv1.ClusterReportRequest{})
-		return err
-	})
+	r, err := ask(ctx, c, dfsv1.MasterClient.ClusterReport, &dfsv1.ClusterReportRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -288,12 +279,8 @@ func (c *Client) MayForgetServer(ctx context.Context, id dfs.ServerID) (refusal 
 }
 
 func (c *Client) forgetServer(ctx context.Context, req *dfsv1.ForgetServerRequest) (refusal string, err error) {
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		r, err := m.ForgetServer(ctx, req)
-		refusal = r.GetRefusal()
-		return err
-	})
-	return refusal, err
+	r, err := ask(ctx, c, dfsv1.MasterClient.ForgetServer, req)
+	return r.GetRefusal(), err
 }
 
 // MoveAction says what to do about moving replicas.
@@ -326,12 +313,8 @@ func movePlanOf(p *dfsv1.MovePlan) MovePlan {
 // successor is complete. refusal says why it is not done, and what to do. ErrNotExist: no such
 // server is known.
 func (c *Client) DrainServer(ctx context.Context, id dfs.ServerID, action MoveAction) (plan MovePlan, refusal string, err error) {
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		r, err := m.DrainServer(ctx, &dfsv1.DrainServerRequest{Server: uint64(id), Plan: action == MovePreview, Cancel: action == MoveCancel})
-		plan, refusal = movePlanOf(r.GetPlan()), r.GetRefusal()
-		return err
-	})
-	return plan, refusal, err
+	r, err := ask(ctx, c, dfsv1.MasterClient.DrainServer, &dfsv1.DrainServerRequest{Server: uint64(id), Plan: action == MovePreview, Cancel: action == MoveCancel})
+	return movePlanOf(r.GetPlan()), r.GetRefusal(), err
 }
 
 // Rebalance has replicas moved until the chunkservers are about equally full. It returns when that
@@ -339,12 +322,8 @@ func (c *Client) DrainServer(ctx context.Context, id dfs.ServerID, action MoveAc
 // are now, in percent. A plan without replicas: there is nothing to do. It ends by itself, and does
 // not go on after a restart of the master: repeat it then.
 func (c *Client) Rebalance(ctx context.Context, action MoveAction) (plan MovePlan, fullest, emptiest int, err error) {
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		r, err := m.Rebalance(ctx, &dfsv1.RebalanceRequest{Plan: action == MovePreview, Cancel: action == MoveCancel})
-		plan, fullest, emptiest = movePlanOf(r.GetPlan()), int(r.GetFullestPercent()), int(r.GetEmptiestPercent())
-		return err
-	})
-	return plan, fullest, emptiest, err
+	r, err := ask(ctx, c, dfsv1.MasterClient.Rebalance, &dfsv1.RebalanceRequest{Plan: action == MovePreview, Cancel: action == MoveCancel})
+	return movePlanOf(r.GetPlan()), int(r.GetFullestPercent()), int(r.GetEmptiestPercent()), err
 }
 
 // Reverted is a chunk that could not go on by itself, and what Revert has done about it.
@@ -363,17 +342,12 @@ type Reverted struct {
 func (c *Client) Revert(ctx context.Context, path string, plan bool) (all []Reverted, err error) {
 	r, err := ref(ctx, path, false)
 	for first, more := int64(0), true; more && err == nil; more = first > 0 {
-		err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-			reply, err := m.Revert(ctx, &dfsv1.RevertRequest{Caller: c.caller(), Ref: r, Plan: plan, First: first})
-			if err != nil {
-				return err
-			}
-			for _, k := range reply.GetChunks() {
-				all = append(all, Reverted{Index: k.GetIndex(), Chunk: dfs.ChunkID(k.GetChunk()), Taken: remnantOf(k.GetTaken()), Refusal: k.GetRefusal()})
-			}
-			first = reply.GetNext()
-			return nil
-		})
+		var reply *dfsv1.RevertReply
+		reply, err = ask(ctx, c, dfsv1.MasterClient.Revert, &dfsv1.RevertRequest{Caller: c.caller, Ref: r, Plan: plan, First: first})
+		for _, k := range reply.GetChunks() {
+			all = append(all, Reverted{Index: k.GetIndex(), Chunk: dfs.ChunkID(k.GetChunk()), Taken: remnantOf(k.GetTaken()), Refusal: k.GetRefusal()})
+		}
+		first = reply.GetNext()
 	}
 	return all, pathErr("revert", path, err)
 }
@@ -456,18 +430,18 @@ func (c *Client) Fsck(ctx context.Context, path string, each func(Finding) error
 	if err != nil {
 		return nil, pathErr("fsck", path, err)
 	}
-	ready, err := c.masters.Await(ctx)
+	ready, err := c.masters.Await(ctx, masters.Told)
 	if err != nil {
 		return nil, pathErr("fsck", path, err)
 	}
 	var totals *FsckTotals
 	var own error // of each, or of a stream that broke after it began: not to be retried
-	octx, cancelOp := c.opContext(ctx)
+	octx, cancelOp := c.tasks.Op(ctx)
 	defer cancelOp()
 	err = ready.Call(octx, func(_ context.Context, m dfsv1.MasterClient) error {
 		sctx, cancel := context.WithCancel(ctx) // a walk may take longer than a call
 		defer cancel()
-		stream, err := m.Fsck(sctx, &dfsv1.FsckRequest{Caller: c.caller(), Ref: r})
+		stream, err := m.Fsck(sctx, &dfsv1.FsckRequest{Caller: c.caller, Ref: r})
 		if err != nil {
 			return err
 		}

@@ -6,23 +6,10 @@ import (
 	"strings"
 	"time"
 
+	"dfs/client/metacache"
 	"dfs/internal/dfs"
+	"dfs/internal/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
-)
-
-// The type and permission bits of st_mode, as every Unix has them.
-const (
-	modeTypeMask = 0o170000
-	modeFIFO     = 0o010000
-	modeChar     = 0o020000
-	modeDir      = 0o040000
-	modeBlock    = 0o060000
-	modeRegular  = 0o100000
-	modeSymlink  = 0o120000
-	modeSocket   = 0o140000
-	modeSetUID   = 0o4000
-	modeSetGID   = 0o2000
-	modeSticky   = 0o1000
 )
 
 // Attr is everything that is known about one inode at one moment.
@@ -51,7 +38,6 @@ type Attr struct {
 	// SizeIsBound, in directory listings and after Peek: the chunkservers that know the length did
 	// not answer, and the file has at least Size bytes.
 	SizeIsBound bool
-	tailOpen    bool // the length lives with the last chunk's primary
 	permit      uint64
 }
 
@@ -100,17 +86,24 @@ func infoOf(p string, a *dfsv1.Attr) *FileInfo {
 	if t := strings.TrimRight(p, "/"); t != "" {
 		name = path.Base(t)
 	}
-	return &FileInfo{name: name, Attr: attrOf(a)}
+	return &FileInfo{name: name, Attr: attrOf(metacache.AttrOf(a))}
 }
 
-func attrOf(a *dfsv1.Attr) Attr {
+func attrOf(a metacache.Attr) Attr {
 	return Attr{
-		Inode: dfs.InodeID(a.GetInode()), Mode: fileMode(a.GetMode()), UID: a.GetUid(), GID: a.GetGid(), Nlink: a.GetNlink(), Rdev: a.GetRdev(),
-		Size: a.GetLength(), Atime: instant(a.GetAtimeNs()), Mtime: instant(a.GetMtimeNs()), Ctime: instant(a.GetCtimeNs()), Btime: instant(a.GetBtimeNs()),
-		Target: string(a.GetSymlinkTarget()), ChunkSize: a.GetChunkSize(), Replication: int(a.GetReplication()), Inline: a.GetInline(),
-		Chunks: a.GetChunks(), Version: dfs.Index(a.GetVersion()), Xattrs: int(a.GetXattrs()), Holes: a.GetHoles(), SizeIsBound: a.GetLengthIsBound(),
-		tailOpen: a.GetTailOpen(), permit: a.GetPermit(),
+		Inode: a.ID, Mode: fileMode(a.Mode), UID: a.UID, GID: a.GID, Nlink: a.Nlink, Rdev: a.Rdev, Size: a.Length,
+		Atime: time.Unix(0, a.Atime), Mtime: time.Unix(0, a.Mtime), Ctime: time.Unix(0, a.Ctime), Btime: time.Unix(0, a.Btime),
+		Target: string(a.Target), ChunkSize: a.ChunkSize(), Replication: int(a.Replication), Inline: a.InInode(),
+		Chunks: a.Chunks, Version: a.Version, Xattrs: int(a.Xattrs), Holes: a.Holes, SizeIsBound: a.LengthIsBound, permit: a.Permit,
 	}
+}
+
+// described is attrOf for the result of a call.
+func described(a metacache.Attr, err error) (Attr, error) {
+	if err != nil {
+		return Attr{}, err
+	}
+	return attrOf(a), nil
 }
 
 // Allocated is how many bytes a file's content takes, once and not once per replica. It is 0 only
@@ -123,33 +116,30 @@ func (a *Attr) Allocated() int64 {
 	return max(0, n)
 }
 
-// instant is a time of the wire format. All of int64's nanoseconds are representable.
-func instant(ns int64) time.Time { return time.Unix(0, ns) }
-
 // fileMode turns st_mode into Go's form.
 func fileMode(m uint32) fs.FileMode {
 	out := fs.FileMode(m & 0o777)
-	switch m & modeTypeMask {
-	case modeDir:
+	switch m & namespace.TypeMask {
+	case namespace.TypeDir:
 		out |= fs.ModeDir
-	case modeSymlink:
+	case namespace.TypeSymlink:
 		out |= fs.ModeSymlink
-	case modeFIFO:
+	case namespace.TypeFifo:
 		out |= fs.ModeNamedPipe
-	case modeSocket:
+	case namespace.TypeSocket:
 		out |= fs.ModeSocket
-	case modeChar:
+	case namespace.TypeChar:
 		out |= fs.ModeDevice | fs.ModeCharDevice
-	case modeBlock:
+	case namespace.TypeBlock:
 		out |= fs.ModeDevice
 	}
-	if m&modeSetUID != 0 {
+	if m&namespace.SetUID != 0 {
 		out |= fs.ModeSetuid
 	}
-	if m&modeSetGID != 0 {
+	if m&namespace.SetGID != 0 {
 		out |= fs.ModeSetgid
 	}
-	if m&modeSticky != 0 {
+	if m&namespace.Sticky != 0 {
 		out |= fs.ModeSticky
 	}
 	return out
@@ -160,19 +150,19 @@ func statMode(m fs.FileMode) uint32 {
 	out := permBits(m)
 	switch {
 	case m&fs.ModeDir != 0:
-		out |= modeDir
+		out |= namespace.TypeDir
 	case m&fs.ModeSymlink != 0:
-		out |= modeSymlink
+		out |= namespace.TypeSymlink
 	case m&fs.ModeNamedPipe != 0:
-		out |= modeFIFO
+		out |= namespace.TypeFifo
 	case m&fs.ModeSocket != 0:
-		out |= modeSocket
+		out |= namespace.TypeSocket
 	case m&fs.ModeCharDevice != 0:
-		out |= modeChar
+		out |= namespace.TypeChar
 	case m&fs.ModeDevice != 0:
-		out |= modeBlock
+		out |= namespace.TypeBlock
 	default:
-		out |= modeRegular
+		out |= namespace.TypeRegular
 	}
 	return out
 }
@@ -181,13 +171,13 @@ func statMode(m fs.FileMode) uint32 {
 func permBits(m fs.FileMode) uint32 {
 	out := uint32(m.Perm())
 	if m&fs.ModeSetuid != 0 {
-		out |= modeSetUID
+		out |= namespace.SetUID
 	}
 	if m&fs.ModeSetgid != 0 {
-		out |= modeSetGID
+		out |= namespace.SetGID
 	}
 	if m&fs.ModeSticky != 0 {
-		out |= modeSticky
+		out |= namespace.Sticky
 	}
 	return out
 }

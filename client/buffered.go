@@ -1,13 +1,15 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"io"
+	"maps"
 	"os"
+	"slices"
 	"sync"
 
-	"google.golang.org/grpc/mem"
-
+	"dfs/client/files"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -22,18 +24,12 @@ import (
 type BufferedWriter struct {
 	f *File
 
-	mu      sync.Mutex
-	off     int64            // guarded by mu: in the file, of the first byte in buf
-	buf     *[]byte          // guarded by mu: being filled; nil: none
-	n       int              // guarded by mu: bytes in buf
-	flights []bufferedFlight // guarded by mu: in order
-	err     error            // guarded by mu: stays
-}
-
-// bufferedFlight is a frame on its way, and what is in it.
-type bufferedFlight struct {
-	flight
-	data mem.Buffer
+	mu     sync.Mutex
+	off    int64         // guarded by mu: in the file, of the first byte in buf
+	buf    *[]byte       // guarded by mu: being filled; nil: none
+	n      int           // guarded by mu: bytes in buf
+	stream *files.Stream // guarded by mu
+	err    error         // guarded by mu: stays
 }
 
 // Buffered returns a writer that continues at the File's position. It does not move the position.
@@ -45,9 +41,12 @@ func (f *File) Buffered() *BufferedWriter {
 }
 
 func (f *File) bufferedAt(off int64) *BufferedWriter {
-	w := &BufferedWriter{f: f, off: off}
+	w := &BufferedWriter{f: f, off: off, stream: f.open.Stream()}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.buffers == nil {
+		f.buffers = map[*BufferedWriter]struct{}{}
+	}
 	f.buffers[w] = struct{}{}
 	return w
 }
@@ -56,24 +55,22 @@ func (f *File) bufferedAt(off int64) *BufferedWriter {
 func (w *BufferedWriter) detach() {
 	w.f.mu.Lock()
 	defer w.f.mu.Unlock()
-	delete(w.f.buffers, w)
+	if _, ok := w.f.buffers[w]; ok {
+		delete(w.f.buffers, w)
+		w.stream.End()
+	}
+}
+
+func (f *file) bufferedWriters() []*BufferedWriter {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Collect(maps.Keys(f.buffers))
 }
 
 // flushBuffers flushes all BufferedWriters of the File.
-func (f *File) flushBuffers(ctx context.Context) error {
-	f.mu.Lock()
-	var writers []*BufferedWriter
-	for w := range f.buffers {
-		if w.f.file == f.file {
-			writers = append(writers, w)
-		}
-	}
-	f.mu.Unlock()
-	var first error
-	for _, w := range writers {
-		if err := w.flush(ctx); err != nil && first == nil {
-			first = err
-		}
+func (f *file) flushBuffers(ctx context.Context) (first error) {
+	for _, w := range f.bufferedWriters() {
+		first = cmp.Or(first, w.flush(ctx))
 	}
 	return first
 }
@@ -153,95 +150,39 @@ func (w *BufferedWriter) roomLocked() ([]byte, error) {
 }
 
 // pushLocked sends the frame being filled.
-func (w *BufferedWriter) pushLocked(ctx context.Context) error {
-	f := w.f
+func (w *BufferedWriter) pushLocked(ctx context.Context) (err error) {
 	buf, n := w.buf, w.n
 	w.buf, w.n = nil, 0
-	if buf == nil || n == 0 {
-		return w.reapLocked(ctx, false)
-	}
-	if w.appends() {
-		_, _, err := f.appendAll(ctx, (*buf)[:n])
-		f.c.dataPool.Buffers().Put(buf)
-		return w.failLocked(ctx, err)
-	}
-	u, err := f.underLocks(ctx)
-	if err == nil {
-		err = u.end(nil) // only the beginning is under the locks: the frame is sent at once, and its end is seen by reapLocked
+	switch {
+	case buf == nil || n == 0:
+	case w.appends():
+		_, _, err = w.f.open.Append(ctx, (*buf)[:n])
+		w.f.c.dataPool.Buffers().Put(buf)
+	default:
+		*buf = (*buf)[:n]
+		err = w.stream.Send(ctx, buf, w.off)
+		w.off += int64(n)
 	}
 	if err != nil {
-		f.c.dataPool.Buffers().Put(buf)
-		return w.failLocked(ctx, err)
+		return w.failLocked(err)
 	}
-	f.changed()
-	off := w.off
-	w.off += int64(n)
-	done, err := f.writeInlineAt(ctx, (*buf)[:n], off)
-	if done || err != nil {
-		f.changed()
-		f.c.dataPool.Buffers().Put(buf)
-		return w.failLocked(ctx, err)
-	}
-	index, inChunk := off/f.chunkSize, off%f.chunkSize
-	cw, err := f.writer(ctx, index)
-	if err != nil {
-		f.c.dataPool.Buffers().Put(buf)
-		return w.failLocked(ctx, err)
-	}
-	*buf = (*buf)[:n]
-	data := f.c.dataPool.Buffers().Own(buf)
-	data.Ref() // ours, should it have to be sent to another chunk
-	p, err := f.launch(ctx, cw, inChunk, data)
-	if err != nil {
-		data.Free()
-		return w.failLocked(ctx, err)
-	}
-	w.flights = append(w.flights, bufferedFlight{flight{w: cw, p: p, index: index, off: inChunk, n: int64(n)}, data})
 	return w.reapLocked(ctx, false)
 }
 
 // reapLocked takes note of acknowledged frames; with all it waits for every one.
 func (w *BufferedWriter) reapLocked(ctx context.Context, all bool) error {
-	for len(w.flights) > 0 {
-		fl := w.flights[0]
-		select {
-		case <-fl.p.Done():
-		default:
-			if !all {
-				return nil
-			}
-			select {
-			case <-fl.p.Done():
-			case <-ctx.Done():
-				return ctx.Err() // still in flight: Flush may be called again
-			}
-		}
-		w.flights = w.flights[1:]
-		u, err := w.f.underLocks(ctx)
-		if err == nil {
-			err = u.end(w.f.land(u.ctx, fl.flight, fl.data.ReadOnlyData()))
-		}
-		fl.data.Free()
-		if err != nil {
-			return w.failLocked(ctx, err)
-		}
-	}
-	w.f.changed()
-	return nil
-}
-
-// failLocked keeps an error: what was taken after it cannot be written where it belongs.
-func (w *BufferedWriter) failLocked(ctx context.Context, err error) error {
-	if err == nil {
-		return nil
-	}
-	w.err = err
-	w.f.mu.Lock()
-	defer w.f.mu.Unlock()
-	if w.f.err == nil {
-		w.f.err = err // even when ctx ended: bytes that Write took are lost
+	lost, err := w.stream.Reap(ctx, all)
+	if lost {
+		return w.failLocked(err)
 	}
 	return err
+}
+
+// failLocked keeps an error, even the end of a context: what Write has taken is lost, and what it
+// takes after that cannot be written where it belongs.
+func (w *BufferedWriter) failLocked(err error) error {
+	w.err = err
+	return w.f.open.Failed(context.Background(), err)
 }
 
 // Flush returns when every replica has everything taken so far.
@@ -258,7 +199,7 @@ func (w *BufferedWriter) flush(ctx context.Context) error {
 	if err := w.pushLocked(ctx); err != nil {
 		return err
 	}
-	return w.f.awaitInline(ctx, w.reapLocked(ctx, true))
+	return w.reapLocked(ctx, true)
 }
 
 // Close flushes and closes the File.

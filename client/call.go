@@ -3,7 +3,8 @@ package client
 import (
 	"context"
 	"io/fs"
-	"slices"
+
+	"google.golang.org/grpc"
 
 	"dfs/client/masters"
 	"dfs/internal/dfs"
@@ -11,34 +12,18 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// opContext bounds one operation.
-func (c *Client) opContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(ctx, c.cfg.OpTimeout)
+// ask makes a call that may be repeated, once the masters know of all that was changed behind.
+func ask[Q, R any](ctx context.Context, c *Client, method func(dfsv1.MasterClient, context.Context, Q, ...grpc.CallOption) (R, error), req Q) (R, error) {
+	return masters.Ask(ctx, c.masters, masters.Told, method, req)
 }
 
-// caller is the identity as the wire has it.
-func (c *Client) caller() *dfsv1.Caller { return c.callerMsg }
-
-// look asks the masters about a directory and what is in it. It waits for the changes of the
-// directory alone that were made behind, unless the answer tells of another inode that was changed
-// so: found returns the numbers of those that it tells of.
-func (c *Client) look(ctx context.Context, dir dfs.InodeID, call masters.Call, found func() []uint64) error {
-	changed := c.names.changed()
-	err := c.masters.Ask(ctx, call, dir)
-	if err != nil || len(changed) == 0 || !slices.ContainsFunc(found(), func(inode uint64) bool { return changed[dfs.InodeID(inode)] != 0 }) {
+// mutate makes a change by path then. Each attempt puts its header into the request's.
+func mutate[Q, R any](ctx context.Context, c *Client, method func(dfsv1.MasterClient, context.Context, Q, ...grpc.CallOption) (R, error), req Q, header **dfsv1.MutationHeader) error {
+	return c.pending.ByPath(ctx, masters.Told, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) error {
+		*header = h
+		_, err := method(m, ctx, req)
 		return err
-	}
-	return c.masters.Ask(ctx, call)
-}
-
-// mutate makes a change that may depend on any that was made behind.
-func (c *Client) mutate(ctx context.Context, change masters.Change) error {
-	c.names.shown()
-	r, err := c.masters.Await(ctx)
-	if err != nil {
-		return err
-	}
-	return r.Change(ctx, change)
+	})
 }
 
 // pathErr wraps err as os does, so that os.IsNotExist and its like know it; nil stays nil.

@@ -1,12 +1,12 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
 	"time"
 
+	"dfs/client/masters"
 	"dfs/internal/dfserr"
 )
 
@@ -61,10 +61,8 @@ func count(n int, what string) string {
 // Pending returns what the cluster does not have yet of what this client's calls have done. It is
 // on its way without being asked for.
 func (c *Client) Pending() Pending {
-	c.names.mu.Lock()
-	lost := len(c.names.lost)
-	c.names.mu.Unlock()
-	return Pending{Changes: int(c.names.pending.Load()), Files: len(c.behind.inodes()), Err: c.masters.Trouble(), Lost: lost}
+	s := c.pending.Status()
+	return Pending{Changes: s.Changes, Files: len(s.Files), Err: c.masters.Trouble(), Lost: len(s.Lost)}
 }
 
 // Close is Shutdown, for as long as an operation may take (Config.OpTimeout).
@@ -82,24 +80,23 @@ func (c *Client) Shutdown(ctx context.Context) error {
 	if c.closing.Swap(true) {
 		return dfserr.Errorf(dfserr.ErrClosed, "client")
 	}
-	ctx, cancel := c.opContext(ctx)
+	ctx, cancel := c.tasks.Op(ctx)
 	defer cancel()
 	c.tellAccesses()
 	lost := c.awaitAll(ctx)
 	c.masters.Stop() // not before: what is on its way may have to ask where to go
-	c.locks.stop()
-	c.endSession(ctx)
-	c.cancel()
-	c.chunks.Close()
+	c.endSession(ctx, c.locks.Stop())
+	c.tasks.End()
+	c.files.Chunks.Close()
 	c.masters.Close()
 	c.dataPool.Close()
-	c.wg.Wait()
+	c.tasks.Wait()
 	return lost
 }
 
 // tellAccesses tells the masters of access times that they do not know yet.
 func (c *Client) tellAccesses() {
-	ctx, cancel := context.WithTimeout(c.ctx, closeTimeout)
+	ctx, cancel := context.WithTimeout(c.tasks.Life, closeTimeout)
 	defer cancel()
 	c.masters.Accesses.Stop(ctx)
 }
@@ -112,16 +109,14 @@ func (c *Client) awaitAll(ctx context.Context) error {
 		log.Warn("closing waits until the cluster has everything that was done", "pending", c.Pending().String())
 	})
 	defer notice.Stop()
-	if err := cmp.Or(c.behind.landAll(ctx), c.names.awaitAbout(ctx)); err != nil {
+	if err := c.pending.Await(ctx, masters.Arrived); err != nil {
 		p := c.Pending()
-		for _, inode := range c.behind.inodes() {
+		for _, inode := range c.pending.Status().Files {
 			log.Error("bytes that were written are given up: the client is closed and their chunkservers do not take them", "inode", inode)
 		}
 		return dfserr.Errorf(dfserr.ErrBehindLost, "the client was closed and %s given up", p)
 	}
-	c.names.mu.Lock()
-	defer c.names.mu.Unlock()
-	for dir, err := range c.names.lost { // of which nobody has been told by SyncDir
+	for dir, err := range c.pending.Status().Lost { // of which nobody has been told by SyncDir
 		return dfserr.Errorf(dfserr.ErrBehindLost, "changes of names in directory %d came to nothing: %v", dir, err)
 	}
 	return nil
@@ -129,12 +124,9 @@ func (c *Client) awaitAll(ctx context.Context) error {
 
 // endSession ends the session at the master, so that others need not wait until it lapses. Only for
 // its locks may they be waiting, so without any the master is given a moment.
-func (c *Client) endSession(ctx context.Context) {
-	c.locks.mu.Lock()
-	locks := len(c.locks.held)
-	c.locks.mu.Unlock()
+func (c *Client) endSession(ctx context.Context, locks bool) {
 	patience := closeTimeout
-	if e := c.masters.Session(); e != nil && locks > 0 {
+	if e := c.masters.Session(); e != nil && locks {
 		patience = e.TTL
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"dfs/client/metacache"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -10,8 +11,8 @@ import (
 const infoBlock = 64
 
 // infosOf describes the entries of a page of a directory. ErrInvalid: its lists do not fit
-// together.
-func infosOf(e *dfsv1.DirEntries) ([]*FileInfo, error) {
+// together. each, unless it is nil, gets every entry as the cache has it.
+func infosOf(e *dfsv1.DirEntries, each func(metacache.Entry[metacache.Attr])) ([]*FileInfo, error) {
 	if err := checkEntries(e); err != nil {
 		return nil, err
 	}
@@ -31,12 +32,18 @@ func infosOf(e *dfsv1.DirEntries) ([]*FileInfo, error) {
 		for k := range infos {
 			i, info := from+k, &infos[k]
 			entryAttr(e, i, &a)
-			info.Attr = attrOf(&a)
-			if b := at(e.GetSymlinkTargetBytes(), i); b > 0 {
-				info.Attr.Target, targets = string(targets[:b]), targets[b:]
+			b := at(e.GetSymlinkTargetBytes(), i)
+			a.SymlinkTarget, targets = targets[:b], targets[b:]
+			attr := metacache.AttrOf(&a)
+			b = e.GetNameBytes()[i]
+			info.Attr, info.name, text = attrOf(attr), text[:b], text[b:]
+			if each != nil {
+				entry := metacache.Entry[metacache.Attr]{Name: info.name, Inode: attr.ID}
+				if at(e.GetLeased(), i) {
+					entry.Attr = new(attr)
+				}
+				each(entry)
 			}
-			b := e.GetNameBytes()[i]
-			info.name, text = text[:b], text[b:]
 			all = append(all, info)
 		}
 	}

@@ -23,7 +23,7 @@ func TestInfosOf(t *testing.T) {
 		e.SymlinkTargets, e.SymlinkTargetBytes = append(e.SymlinkTargets, target...), append(e.SymlinkTargetBytes, uint32(len(target)))
 		e.Inode, e.MtimeNs = append(e.Inode, uint64(i+1)), append(e.MtimeNs, int64(-i))
 	}
-	infos, err := infosOf(e)
+	infos, err := infosOf(e, nil)
 	if err != nil || len(infos) != n {
 		t.Fatal(len(infos), err)
 	}
@@ -36,7 +36,7 @@ func TestInfosOf(t *testing.T) {
 			t.Errorf("entry %d is %+v", i, info)
 		}
 	}
-	if infos, err := infosOf(nil); err != nil || len(infos) != 0 {
+	if infos, err := infosOf(nil, nil); err != nil || len(infos) != 0 {
 		t.Error(infos, err)
 	}
 }
@@ -54,7 +54,7 @@ func TestInfosOfMalformed(t *testing.T) {
 		"targets missing":  {Inode: []uint64{1}, Names: []byte("a"), NameBytes: []uint32{1}, SymlinkTargetBytes: []uint32{1}},
 		"targets too long": {Inode: []uint64{1}, Names: []byte("a"), NameBytes: []uint32{1}, SymlinkTargets: []byte("x")},
 	} {
-		if infos, err := infosOf(e); !errors.Is(err, dfserr.ErrInvalid) {
+		if infos, err := infosOf(e, nil); !errors.Is(err, dfserr.ErrInvalid) {
 			t.Errorf("%s: %v, %v", name, infos, err)
 		}
 	}

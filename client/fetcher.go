@@ -3,23 +3,23 @@ package client
 import (
 	"io"
 
+	"dfs/client/metacache"
 	"dfs/internal/dfs"
+	"dfs/internal/namespace"
 )
 
-// fetcher is the client as package ahead sees it. It implements ahead.Leases, ahead.Dirs and
-// ahead.Files.
+// fetcher is the client as package ahead sees it. It implements ahead.Dirs and ahead.Files.
 type fetcher struct{ c *Client }
 
-func (f fetcher) Go(do func())                     { f.c.wg.Go(do) }
-func (f fetcher) Serial(inode dfs.InodeID) uint64  { return f.c.Inodes().Lease(inode) }
+func (f fetcher) Go(do func())                     { f.c.tasks.Go(do) }
 func (f fetcher) Edition(inode dfs.InodeID) uint64 { return f.c.tree.Edition(inode) }
 
 func (f fetcher) Unlisted(who Caller, dir dfs.InodeID) bool {
-	return !f.c.tree.Listed(dir) && f.c.may(who, dir, 0o4) && f.c.may(who, dir, 0o1)
+	return !f.c.tree.Listed(dir) && f.c.may(who, dir, namespace.Read|namespace.Exec)
 }
 
 func (f fetcher) List(who Caller, dir dfs.InodeID) (below []dfs.InodeID, ok bool) {
-	page, err := f.c.Inodes().list(f.c.ctx, who, dir, nil, listPage)
+	page, err := f.c.Inodes().list(f.c.tasks.Life, who, dir, nil, listPage)
 	return page.dirs(), err == nil && page.End
 }
 
@@ -34,19 +34,19 @@ func (p *DirPage) dirs() (all []dfs.InodeID) {
 }
 
 func (f fetcher) Size(inode dfs.InodeID) int64 {
-	if a, ok := f.c.tree.Attr(inode); ok && a.Mode.IsRegular() {
-		return a.Size
+	if a, ok := f.c.tree.Attr(inode); ok && a.IsRegular() {
+		return a.Length
 	}
 	return 0
 }
 
 func (f fetcher) Read(inode dfs.InodeID, size int64) (data []byte, ok bool) {
-	file, _ := f.c.Inodes().openLeased(Caller{}, inode, true)
+	file, _ := f.c.files.OpenLeased(inode, func(a *metacache.Attr) bool { return f.c.permits(Caller{}, a, namespace.Read) })
 	if file == nil {
 		return nil, false
 	}
 	data = make([]byte, size+1)
-	n, err := file.readAt(f.c.ctx, data, 0)
-	_ = file.Close() // it was only read
+	n, err := file.ReadAt(f.c.tasks.Life, data, 0)
+	_, _, _ = file.Close(f.c.tasks.Life, true, nil) // it was only read
 	return data[:n], err == io.EOF
 }

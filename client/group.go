@@ -30,11 +30,7 @@ type MasterInfo struct {
 
 // ListMasters returns the masters of the cluster.
 func (c *Client) ListMasters(ctx context.Context) (all []MasterInfo, err error) {
-	var r *dfsv1.ListMastersReply
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) (err error) {
-		r, err = m.ListMasters(ctx, &dfsv1.ListMastersRequest{})
-		return err
-	})
+	r, err := ask(ctx, c, dfsv1.MasterClient.ListMasters, &dfsv1.ListMastersRequest{})
 	for _, m := range r.GetMasters() {
 		all = append(all, MasterInfo{
 			ID: dfs.ServerID(m.GetId()).String(), Name: m.GetName(), Addr: m.GetAddr(), Software: m.GetSoftware(), Leads: m.GetLeads(), Votes: m.GetVotes(),
@@ -57,20 +53,12 @@ func (c *Client) ReplaceMaster(ctx context.Context, name string) (refusal string
 }
 
 func (c *Client) removeMaster(ctx context.Context, req *dfsv1.RemoveMasterRequest) (refusal string, err error) {
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		r, err := m.RemoveMaster(ctx, req)
-		refusal = r.GetRefusal()
-		return err
-	})
-	return refusal, err
+	r, err := ask(ctx, c, dfsv1.MasterClient.RemoveMaster, req)
+	return r.GetRefusal(), err
 }
 
 // HandOver makes another master the leader, "" any; otherwise it is as RemoveMaster.
 func (c *Client) HandOver(ctx context.Context, name string) (refusal string, err error) {
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		r, err := m.HandOver(ctx, &dfsv1.HandOverRequest{Master: name})
-		refusal = r.GetRefusal()
-		return err
-	})
-	return refusal, err
+	r, err := ask(ctx, c, dfsv1.MasterClient.HandOver, &dfsv1.HandOverRequest{Master: name})
+	return r.GetRefusal(), err
 }

@@ -6,4 +6,4 @@ import "dfs/client/chunkio"
 type LocalReads = chunkio.LocalReads
 
 // LocalReads returns the counts since Dial.
-func (c *Client) LocalReads() LocalReads { return c.chunks.LocalReads() }
+func (c *Client) LocalReads() LocalReads { return c.files.Chunks.LocalReads() }

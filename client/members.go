@@ -129,40 +129,29 @@ func (c *Client) MakeClientToken(ctx context.Context, name string, users Users, 
 }
 
 func (c *Client) makeToken(ctx context.Context, req *dfsv1.MakeTokenRequest) (token string, err error) {
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		r, err := m.MakeToken(ctx, req)
-		token = r.GetToken()
-		return err
-	})
-	return token, err
+	r, err := ask(ctx, c, dfsv1.MasterClient.MakeToken, req)
+	return r.GetToken(), err
 }
 
 // Tokens returns the tokens by which somebody can still join. The first to end comes first.
 func (c *Client) Tokens(ctx context.Context) (tokens []Token, err error) {
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		r, err := m.ListTokens(ctx, &dfsv1.ListTokensRequest{})
-		tokens = tokens[:0]
-		for _, x := range r.GetTokens() {
-			t, terr := tokenOf(x)
-			err = errors.Join(err, terr)
-			tokens = append(tokens, t)
-		}
-		return err
-	})
+	r, err := ask(ctx, c, dfsv1.MasterClient.ListTokens, &dfsv1.ListTokensRequest{})
+	for _, x := range r.GetTokens() {
+		t, terr := tokenOf(x)
+		err = errors.Join(err, terr)
+		tokens = append(tokens, t)
+	}
 	return tokens, err
 }
 
 // RevokeToken ends a token, which is returned. Who has joined by it stays a member. ErrNotExist: no
 // token has the id.
 func (c *Client) RevokeToken(ctx context.Context, id string) (token Token, err error) {
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		r, err := m.RevokeToken(ctx, &dfsv1.RevokeTokenRequest{Id: id})
-		if err == nil {
-			token, err = tokenOf(r.GetToken())
-		}
-		return err
-	})
-	return token, err
+	r, err := ask(ctx, c, dfsv1.MasterClient.RevokeToken, &dfsv1.RevokeTokenRequest{Id: id})
+	if err != nil {
+		return Token{}, err
+	}
+	return tokenOf(r.GetToken())
 }
 
 func tokenOf(x *dfsv1.TokenInfo) (Token, error) {
@@ -177,18 +166,14 @@ func calledByPeople(member string) string { return strings.Replace(member, "/", 
 
 // Members returns all members, by role and name.
 func (c *Client) Members(ctx context.Context) (members []Member, err error) {
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		r, err := m.ListMembers(ctx, &dfsv1.ListMembersRequest{})
-		members = members[:0]
-		for _, x := range r.GetMembers() {
-			users, uerr := usersOf(cmp.Or(x.GetMay(), x.GetUsers())) // an older master says less
-			err = errors.Join(err, uerr)
-			members = append(members, Member{
-				Role: x.GetRole(), Name: x.GetName(), Since: time.Unix(0, x.GetSinceNs()), Expelled: x.GetExpelled(), Users: users, AdmittedBy: calledByPeople(x.GetAdmittedBy()),
-			})
-		}
-		return err
-	})
+	r, err := ask(ctx, c, dfsv1.MasterClient.ListMembers, &dfsv1.ListMembersRequest{})
+	for _, x := range r.GetMembers() {
+		users, uerr := usersOf(cmp.Or(x.GetMay(), x.GetUsers())) // an older master says less
+		err = errors.Join(err, uerr)
+		members = append(members, Member{
+			Role: x.GetRole(), Name: x.GetName(), Since: time.Unix(0, x.GetSinceNs()), Expelled: x.GetExpelled(), Users: users, AdmittedBy: calledByPeople(x.GetAdmittedBy()),
+		})
+	}
 	return members, err
 }
 
@@ -197,8 +182,6 @@ func (c *Client) Members(ctx context.Context) (members []Member, err error) {
 // nobody: a restored one has forgotten who joined after the backup. ErrInvalid: it is the last
 // administrator.
 func (c *Client) Expel(ctx context.Context, role, name string) error {
-	return c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		_, err := m.Expel(ctx, &dfsv1.ExpelRequest{Role: role, Name: name})
-		return err
-	})
+	_, err := ask(ctx, c, dfsv1.MasterClient.Expel, &dfsv1.ExpelRequest{Role: role, Name: name})
+	return err
 }

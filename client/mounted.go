@@ -1,14 +1,13 @@
 package client
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"dfs/client/masters"
+	"dfs/client/metacache"
+	"dfs/client/pending"
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -18,31 +17,21 @@ import (
 // GetAttrShared describes an inode, and tells whether other sessions have it open for writing, or
 // may have: then its bytes can change without its modification time doing so at once.
 func (t Inodes) GetAttrShared(ctx context.Context, inode dfs.InodeID) (a Attr, others bool, err error) {
-	if t.c.tree != nil {
-		// What is cached is not written by others: that would have recalled it.
-		if a, ok := t.c.tree.Attr(inode); ok {
-			return a, false, nil
-		}
+	if a, ok := t.Known(inode); ok {
+		return a, false, nil // another writer would have had it recalled
 	}
-	if err := t.c.behind.land(ctx, inode); err != nil {
+	if err := t.c.pending.Await(ctx, masters.Landed, inode); err != nil { // before the mark is taken
 		return Attr{}, false, err
 	}
 	session, mark := t.c.lease()
-	req := &dfsv1.GetAttrRequest{Caller: t.c.caller(), Ref: inodeRef(inode), MinIndex: t.c.masters.Seen(), Lease: session != 0}
-	req.Session = t.c.masters.SessionID()
-	var reply *dfsv1.AttrReply
-	err = t.c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) (err error) {
-		reply, err = m.GetAttr(ctx, req)
-		return err
-	}, inode)
-	if err != nil {
-		return Attr{}, false, err
-	}
-	a = attrOf(reply.GetAttr())
+	req := &dfsv1.GetAttrRequest{Caller: t.c.caller, Ref: inodeRef(inode), MinIndex: t.c.masters.Seen(), Lease: session != 0, Session: t.c.masters.SessionID()}
+	reply, err := masters.Ask(ctx, t.c.masters, masters.Told, dfsv1.MasterClient.GetAttr, req, inode)
+	attr := metacache.AttrOf(reply.GetAttr())
 	if reply.GetLeased() {
-		t.c.keepAttr(mark, a)
+		t.c.tree.PutAttr(mark, inode, attr)
 	}
-	return a, reply.GetOtherWriters(), nil
+	a, err = described(attr, err)
+	return a, reply.GetOtherWriters(), err
 }
 
 // nobodyUID stands for root without its privileges.
@@ -54,17 +43,15 @@ func (t Inodes) DropPrivileges(ctx context.Context, who Caller, inode dfs.InodeI
 	if who.UID == 0 {
 		who.UID = nobodyUID
 	}
-	return t.record(ctx, who, inode, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (*dfsv1.AttrReply, error) {
+	_, err := t.c.pending.ByInode(ctx, callerMessage(who), inode, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
 		return m.CommitLength(ctx, &dfsv1.CommitLengthRequest{Header: h, Inode: uint64(inode), Modified: true, ModifiedNs: at.UnixNano()})
 	})
+	return err
 }
 
 // Lease returns a number that stays the same as long as nobody but this client can have changed an
 // inode, or its bytes; 0 when that is not known.
 func (t Inodes) Lease(inode dfs.InodeID) uint64 {
-	if t.c.tree == nil {
-		return 0
-	}
 	return t.c.tree.Serial(inode)
 }
 
@@ -98,33 +85,22 @@ func (t Inodes) Accessed(inode dfs.InodeID, at time.Time) { t.c.masters.Accesses
 func (t Inodes) AccessedAt(inode dfs.InodeID) time.Time { return t.c.masters.Accesses.At(inode) }
 
 // Forget drops what is remembered about where a file's chunks are, so that the next read asks.
-func (t Inodes) Forget(inode dfs.InodeID) { t.c.cache.InvalidateFrom(inode, 0) }
+func (t Inodes) Forget(inode dfs.InodeID) { t.c.files.Forget(inode) }
 
 // Unrecorded reports whether chunks were written through the file since its modification time was
 // last recorded.
 func (f *File) Unrecorded() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.modified || f.telling != nil
+	return f.open.Unrecorded()
 }
 
-// Leave is Record for who closes a descriptor, and then calls it again for the last one. Of a small
-// file that is on its way it leaves a copy with the master the first time, which outlives this
-// client, and does not wait.
+// Leave is Record for the close of a descriptor, which is followed by that of the last one. Of a
+// small file that is on its way it leaves a copy with the master the first time, which outlives
+// this client, and does not wait.
 func (f *File) Leave(ctx context.Context, modifiedAt func() time.Time) error {
 	if err := f.use("close"); err != nil {
 		return err
 	}
-	left, before := f.leaveWhole(ctx)
-	if left {
-		return nil
-	}
-	if before { // nobody waits, so it may be told of together with others
-		if err := awaitFlights(ctx, f.c.behind.under(f.inode, 0, dfs.MaxFileLength, nil)); err != nil {
-			return pathErr("close", f.name, err)
-		}
-	}
-	return f.Record(ctx, modifiedAt)
+	return pathErr("close", f.name, f.open.Leave(ctx, modifiedAt))
 }
 
 // Record tells the master how long the file is and when it was last modified, if there is something
@@ -134,25 +110,7 @@ func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
 	if err := f.use("close"); err != nil {
 		return err
 	}
-	if err := f.awaitLanding(ctx); err != nil {
-		return pathErr("close", f.name, err)
-	}
-	defer f.endGivenUp(ctx)
-	modified, tells, err := f.beginTelling(ctx, false) // whoever sets the time next must come after that
-	if !tells {
-		return pathErr("close", f.name, cmp.Or(err, f.failure()))
-	}
-	p := f.pause(false)
-	at := modifiedAt()
-	if p == nil || !f.c.names.commitLength(ctx, f.file, at) {
-		err = f.commitLength(ctx, lastCommit{modified: modified, at: at, settles: p != nil})
-	}
-	p.end()
-	if errors.Is(err, dfserr.ErrStaleInode) {
-		err = nil // it has gone, and its times with it
-	}
-	f.endTelling(err != nil)
-	return pathErr("close", f.name, cmp.Or(f.failure(), err))
+	return pathErr("close", f.name, f.open.Record(ctx, modifiedAt))
 }
 
 // Unsynced returns the chunks, by index in the file, that this client has written and not synced
@@ -160,23 +118,12 @@ func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
 //
 // Deprecated: Sync covers them, through whatever File.
 func (f *File) Unsynced() []int64 {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	indexes := make([]int64, 0, len(f.chunks))
-	for i, k := range f.chunks {
-		if k.unsynced {
-			indexes = append(indexes, i)
-		}
-	}
-	return indexes
+	return f.open.Unsynced()
 }
 
 // SyncOwn is Sync for what this client has written. The master is not asked.
 func (f *File) SyncOwn(ctx context.Context) error {
-	if err := f.use("sync"); err != nil {
-		return err
-	}
-	return f.syncAll(ctx, false)
+	return f.sync(ctx, false)
 }
 
 // SyncChunks makes chunks durable that were written through other Files, as Sync does for those of
@@ -185,15 +132,13 @@ func (f *File) SyncOwn(ctx context.Context) error {
 // Deprecated: Sync covers them.
 func (f *File) SyncChunks(ctx context.Context, indexes []int64) error {
 	for _, index := range indexes {
-		reply, err := f.c.getChunks(ctx, f.inode, index, 1, false)
-		if err != nil {
+		if err := f.open.SyncChunk(ctx, index); err != nil {
 			return pathErr("sync", f.name, err)
-		}
-		for _, k := range reply.GetChunks() {
-			if err := f.c.chunks.Sync(ctx, locationOf(k)); err != nil && !errors.Is(err, dfserr.ErrNotExist) {
-				return pathErr("sync", f.name, err)
-			}
 		}
 	}
 	return nil
 }
+
+// HasHoles reports whether a chunk that was written through the file since its modification time
+// was last recorded has bytes that hold nothing.
+func (f *File) HasHoles() bool { return f.open.HasHoles() }

@@ -10,35 +10,16 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"dfs/client/masters"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // getAttr asks for attributes, fresh.
 func (c *Client) getAttr(ctx context.Context, r *dfsv1.Ref) (*dfsv1.Attr, error) {
-	return c.askAttr(ctx, &dfsv1.GetAttrRequest{Ref: r})
-}
-
-// askAttr sends a request that names what to describe.
-func (c *Client) askAttr(ctx context.Context, req *dfsv1.GetAttrRequest) (*dfsv1.Attr, error) {
-	req.Caller, req.MinIndex = c.caller(), c.masters.Seen()
-	if c.tree != nil {
-		// The master leaves what this client writes behind alone when it knows who asks.
-		if err := c.behind.landAll(ctx); err != nil {
-			return nil, err
-		}
-		req.Session = c.masters.SessionID()
-	}
-	var reply *dfsv1.AttrReply
-	err := c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) (err error) {
-		reply, err = m.GetAttr(ctx, req)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return reply.GetAttr(), nil
+	return c.files.Stat(ctx, &dfsv1.GetAttrRequest{Ref: r})
 }
 
 // Peek is Stat, or Lstat with noFollow, for callers that can do without the exact length of a file:
@@ -49,7 +30,7 @@ func (c *Client) Peek(ctx context.Context, path string, noFollow bool) (*FileInf
 	if err != nil {
 		return nil, pathErr("stat", path, err)
 	}
-	a, err := c.askAttr(ctx, &dfsv1.GetAttrRequest{Ref: r, BoundOk: true})
+	a, err := c.files.Stat(ctx, &dfsv1.GetAttrRequest{Ref: r, BoundOk: true})
 	if err != nil {
 		return nil, pathErr("stat", path, err)
 	}
@@ -161,32 +142,26 @@ func (c *Client) readPages(ctx context.Context, r *dfsv1.Ref, after []byte) <-ch
 
 // readDirPage lists a part of a directory.
 func (c *Client) readDirPage(ctx context.Context, r *dfsv1.Ref, after []byte, limit uint32) page {
-	req := &dfsv1.ReadDirRequest{Caller: c.caller(), Ref: r, After: after, Limit: limit, MinIndex: c.masters.Seen()}
-	var reply *dfsv1.ReadDirReply
-	err := c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) (err error) {
-		reply, err = m.ReadDir(ctx, req)
-		return err
-	})
+	req := &dfsv1.ReadDirRequest{Caller: c.caller, Ref: r, After: after, Limit: limit, MinIndex: c.masters.Seen()}
+	reply, err := ask(ctx, c, dfsv1.MasterClient.ReadDir, req)
 	if err != nil {
 		return page{err: err}
 	}
-	entries, err := infosOf(reply.GetEntries())
+	entries, err := infosOf(reply.GetEntries(), nil)
 	return page{entries, reply.GetEnd() || len(entries) == 0, err}
 }
 
 // create makes one name; fill completes the request.
 func (c *Client) create(ctx context.Context, path string, mode uint32, fill func(*dfsv1.CreateRequest)) (*dfsv1.OpenReply, error) {
 	parent, name, err := parentRef(ctx, path)
-	if err == nil {
-		err = c.behind.landAll(ctx) // it may cut off an existing file
-	}
 	if err != nil {
 		return nil, err
 	}
 	var reply *dfsv1.OpenReply
-	err = c.mutate(ctx, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+	// It may cut off an existing file, to which bytes are on their way.
+	err = c.pending.ByPath(ctx, masters.Arrived, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 		req := &dfsv1.CreateRequest{Header: h, Parent: parent, Name: name, Mode: mode &^ (c.cfg.Umask & 0o777), Exclusive: true}
-		if mode&modeTypeMask == modeSymlink {
+		if mode&namespace.TypeMask == namespace.TypeSymlink {
 			req.Mode = mode
 		}
 		if fill != nil {
@@ -209,7 +184,7 @@ func (c *Client) Mkdir(ctx context.Context, path string, perm fs.FileMode) error
 
 // NewDir is Mkdir that describes what it has made.
 func (c *Client) NewDir(ctx context.Context, path string, perm fs.FileMode) (*FileInfo, error) {
-	reply, err := c.create(ctx, path, modeDir|permBits(perm), nil)
+	reply, err := c.create(ctx, path, namespace.TypeDir|permBits(perm), nil)
 	if err != nil {
 		return nil, pathErr("mkdir", path, err)
 	}
@@ -221,7 +196,7 @@ func (c *Client) MkdirAll(ctx context.Context, path string, perm fs.FileMode) er
 	if names, err := dfs.SplitPath([]byte(path)); err == nil && len(names) == 0 && checkPath(path) == nil {
 		return nil // "/"
 	}
-	_, err := c.create(ctx, path, modeDir|permBits(perm), func(r *dfsv1.CreateRequest) { r.Exclusive, r.MakeParents = false, true })
+	_, err := c.create(ctx, path, namespace.TypeDir|permBits(perm), func(r *dfsv1.CreateRequest) { r.Exclusive, r.MakeParents = false, true })
 	return pathErr("mkdir", path, err)
 }
 
@@ -237,7 +212,7 @@ func (c *Client) Mknod(ctx context.Context, path string, mode fs.FileMode, rdev 
 func (c *Client) Symlink(ctx context.Context, target, path string) error {
 	err := checkTarget(target)
 	if err == nil {
-		_, err = c.create(ctx, path, modeSymlink|0o777, func(r *dfsv1.CreateRequest) { r.SymlinkTarget = []byte(target) })
+		_, err = c.create(ctx, path, namespace.TypeSymlink|0o777, func(r *dfsv1.CreateRequest) { r.SymlinkTarget = []byte(target) })
 	}
 	return pathErr("symlink", path, err)
 }
@@ -279,27 +254,8 @@ func (c *Client) Link(ctx context.Context, oldPath, newPath string) error {
 	if err != nil {
 		return pathErr("link", newPath, err)
 	}
-	return pathErr("link", newPath, c.changeAttr(ctx, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (*dfsv1.AttrReply, error) {
-		return m.Link(ctx, &dfsv1.LinkRequest{Header: h, Target: target, Parent: parent, Name: name})
-	}))
-}
-
-// changeAttr makes a mutation that is answered with attributes.
-func (c *Client) changeAttr(ctx context.Context, do func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (*dfsv1.AttrReply, error)) error {
-	_, err := c.changedAttr(ctx, do)
-	return err
-}
-
-func (c *Client) changedAttr(ctx context.Context, do func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (*dfsv1.AttrReply, error)) (*dfsv1.Attr, error) {
-	var reply *dfsv1.AttrReply
-	err := c.mutate(ctx, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
-		reply, err = do(ctx, m, h)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return reply.GetAttr(), nil
+	req := &dfsv1.LinkRequest{Target: target, Parent: parent, Name: name}
+	return pathErr("link", newPath, mutate(ctx, c, dfsv1.MasterClient.Link, req, &req.Header))
 }
 
 // Remove takes away one name: a file of any type or an empty directory.
@@ -431,10 +387,8 @@ func (c *Client) remove(ctx context.Context, path string, what dfsv1.RemoveReque
 }
 
 func (c *Client) removeName(ctx context.Context, parent *dfsv1.Ref, name []byte, what dfsv1.RemoveRequest_What) error {
-	return c.mutate(ctx, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) error {
-		_, err := m.Remove(ctx, &dfsv1.RemoveRequest{Header: h, Parent: parent, Name: name, What: what})
-		return err
-	})
+	req := &dfsv1.RemoveRequest{Parent: parent, Name: name, What: what}
+	return mutate(ctx, c, dfsv1.MasterClient.Remove, req, &req.Header)
 }
 
 // Rename moves oldPath to newPath in one step, replacing what rename(2) would replace.
@@ -476,12 +430,7 @@ func renameRequest(ctx context.Context, oldPath, newPath string) (*dfsv1.RenameR
 
 // renameAs makes a request that is complete but for its header.
 func (c *Client) renameAs(ctx context.Context, r *dfsv1.RenameRequest) error {
-	return c.changeAttr(ctx, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (*dfsv1.AttrReply, error) {
-		return m.Rename(ctx, &dfsv1.RenameRequest{
-			Header: h, OldParent: r.GetOldParent(), OldName: r.GetOldName(), NewParent: r.GetNewParent(), NewName: r.GetNewName(),
-			NoReplace: r.GetNoReplace(), Exchange: r.GetExchange(),
-		})
-	})
+	return mutate(ctx, c, dfsv1.MasterClient.Rename, r, &r.Header)
 }
 
 // setAttr changes attributes of path.
@@ -490,11 +439,9 @@ func (c *Client) setAttr(ctx context.Context, op, path string, noFollow bool, fi
 	if err != nil {
 		return pathErr(op, path, err)
 	}
-	return pathErr(op, path, c.changeAttr(ctx, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (*dfsv1.AttrReply, error) {
-		req := &dfsv1.SetAttrRequest{Header: h, Ref: r}
-		fill(req)
-		return m.SetAttr(ctx, req)
-	}))
+	req := &dfsv1.SetAttrRequest{Ref: r}
+	fill(req)
+	return pathErr(op, path, mutate(ctx, c, dfsv1.MasterClient.SetAttr, req, &req.Header))
 }
 
 // Chmod sets permission, setuid, setgid and sticky bits.
@@ -572,31 +519,13 @@ func (c *Client) Truncate(ctx context.Context, path string, size int64) error {
 	if err == nil {
 		err = checkLength(size)
 	}
-	if err == nil {
-		err = c.behind.landAll(ctx)
-	}
 	for err == nil {
-		if err = c.truncate(ctx, r, size, 0); !errors.Is(err, dfserr.ErrStaleInode) {
+		if err = c.files.TruncatePath(ctx, masters.Arrived, &dfsv1.TruncateRequest{Ref: r, Length: size}); !errors.Is(err, dfserr.ErrStaleInode) {
 			break
 		}
 		err = ctx.Err() // the file was removed after it had been found by its name, which is another's by now, or nobody's
 	}
 	return pathErr("truncate", path, err)
-}
-
-func (c *Client) truncate(ctx context.Context, r *dfsv1.Ref, size int64, handle dfs.InodeID) error {
-	a, err := c.changedAttr(ctx, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (*dfsv1.AttrReply, error) {
-		return m.Truncate(ctx, &dfsv1.TruncateRequest{Header: h, Ref: r, Length: size, HandleInode: uint64(handle)})
-	})
-	if err != nil {
-		return err
-	}
-	first := int64(0)
-	if a.GetChunkSize() > 0 {
-		first = size / a.GetChunkSize()
-	}
-	c.cache.InvalidateFrom(dfs.InodeID(a.GetInode()), first)
-	return nil
 }
 
 // checkLength says what is wrong with a file length.
@@ -619,12 +548,8 @@ func (c *Client) Getxattr(ctx context.Context, path, name string) ([]byte, error
 	if err != nil {
 		return nil, pathErr("getxattr", path, err)
 	}
-	req := &dfsv1.GetXattrRequest{Caller: c.caller(), Ref: r, Name: []byte(name), MinIndex: c.masters.Seen()}
-	var reply *dfsv1.GetXattrReply
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) (err error) {
-		reply, err = m.GetXattr(ctx, req)
-		return err
-	})
+	req := &dfsv1.GetXattrRequest{Caller: c.caller, Ref: r, Name: []byte(name), MinIndex: c.masters.Seen()}
+	reply, err := ask(ctx, c, dfsv1.MasterClient.GetXattr, req)
 	if err != nil {
 		return nil, pathErr("getxattr", path, err)
 	}
@@ -637,12 +562,8 @@ func (c *Client) Listxattr(ctx context.Context, path string) ([]string, error) {
 	if err != nil {
 		return nil, pathErr("listxattr", path, err)
 	}
-	req := &dfsv1.ListXattrRequest{Caller: c.caller(), Ref: r, MinIndex: c.masters.Seen()}
-	var reply *dfsv1.ListXattrReply
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) (err error) {
-		reply, err = m.ListXattr(ctx, req)
-		return err
-	})
+	req := &dfsv1.ListXattrRequest{Caller: c.caller, Ref: r, MinIndex: c.masters.Seen()}
+	reply, err := ask(ctx, c, dfsv1.MasterClient.ListXattr, req)
 	if err != nil {
 		return nil, pathErr("listxattr", path, err)
 	}
@@ -674,11 +595,8 @@ func (c *Client) Setxattr(ctx context.Context, path, name string, value []byte, 
 	if err != nil {
 		return pathErr("setxattr", path, err)
 	}
-	return pathErr("setxattr", path, c.changeAttr(ctx, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (*dfsv1.AttrReply, error) {
-		return m.SetXattr(ctx, &dfsv1.SetXattrRequest{
-			Header: h, Ref: r, Name: []byte(name), Value: value, Create: mode == XattrCreate, Replace: mode == XattrReplace,
-		})
-	}))
+	req := &dfsv1.SetXattrRequest{Ref: r, Name: []byte(name), Value: value, Create: mode == XattrCreate, Replace: mode == XattrReplace}
+	return pathErr("setxattr", path, mutate(ctx, c, dfsv1.MasterClient.SetXattr, req, &req.Header))
 }
 
 // Removexattr takes away an extended attribute.
@@ -690,9 +608,8 @@ func (c *Client) Removexattr(ctx context.Context, path, name string) error {
 	if err != nil {
 		return pathErr("removexattr", path, err)
 	}
-	return pathErr("removexattr", path, c.changeAttr(ctx, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (*dfsv1.AttrReply, error) {
-		return m.RemoveXattr(ctx, &dfsv1.RemoveXattrRequest{Header: h, Ref: r, Name: []byte(name)})
-	}))
+	req := &dfsv1.RemoveXattrRequest{Ref: r, Name: []byte(name)}
+	return pathErr("removexattr", path, mutate(ctx, c, dfsv1.MasterClient.RemoveXattr, req, &req.Header))
 }
 
 func checkXattr(name string, value []byte) error {

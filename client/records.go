@@ -31,8 +31,6 @@ func (f *File) AppendRecord(ctx context.Context, data []byte) (off int64, err er
 	if len(data) == 0 || len(data) > MaxRecord {
 		return 0, pathErr("append", f.name, dfserr.Errorf(dfserr.ErrInvalid, "record of %d bytes: want 1 to %d", len(data), MaxRecord))
 	}
-	f.changed()
-	defer f.changed()
 	buf := f.c.dataPool.Buffers().Get(recordHeader + len(data))
 	defer f.c.dataPool.Buffers().Put(buf)
 	h := (*buf)[:recordHeader]
@@ -41,8 +39,8 @@ func (f *File) AppendRecord(ctx context.Context, data []byte) (off int64, err er
 	binary.LittleEndian.PutUint32(h[8:], dfs.CRC(data))
 	binary.LittleEndian.PutUint32(h[12:], dfs.CRC(h[:12]))
 	copy((*buf)[recordHeader:], data)
-	off, _, err = f.appendSome(ctx, *buf, true)
-	return off, pathErr("append", f.name, f.failed(ctx, err))
+	off, err = f.open.AppendWhole(ctx, *buf)
+	return off, pathErr("append", f.name, err)
 }
 
 // ReadRecords calls each for the records from off on, which is 0 or what an earlier call returned
@@ -86,7 +84,7 @@ type recordReader struct {
 // window returns n bytes at off, fewer only where the file ends.
 func (r *recordReader) window(ctx context.Context, off int64, n int) ([]byte, error) {
 	if off < r.from || (off+int64(n) > r.from+int64(r.n) && !r.eof) || r.n == 0 {
-		m, err := r.f.readAt(ctx, *r.buf, off)
+		m, err := r.f.open.ReadAt(ctx, *r.buf, off)
 		if err != nil && err != io.EOF {
 			return nil, err
 		}
@@ -100,7 +98,7 @@ func (r *recordReader) window(ctx context.Context, off int64, n int) ([]byte, er
 // the place to look again when there is none yet.
 func (r *recordReader) next(ctx context.Context, off int64) (data []byte, at, after int64, err error) {
 	for {
-		chunkEnd := (off/r.f.chunkSize + 1) * r.f.chunkSize
+		chunkEnd := (off/r.f.open.ChunkSize() + 1) * r.f.open.ChunkSize()
 		if chunkEnd-off < recordHeader {
 			off = chunkEnd
 			continue

@@ -26,11 +26,7 @@ type Setting struct {
 
 // Settings returns the settings of the cluster. Only administrators may ask.
 func (c *Client) Settings(ctx context.Context) ([]Setting, error) {
-	var r *dfsv1.ListSettingsReply
-	err := c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) (err error) {
-		r, err = m.ListSettings(ctx, &dfsv1.ListSettingsRequest{})
-		return err
-	})
+	r, err := ask(ctx, c, dfsv1.MasterClient.ListSettings, &dfsv1.ListSettingsRequest{})
 	var all []Setting
 	for _, s := range r.GetSettings() {
 		one := Setting{
@@ -53,10 +49,6 @@ func (c *Client) SetSettings(ctx context.Context, values map[string]string) (ref
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		req.Values = append(req.Values, &dfsv1.SetSettingsRequest_Value{Name: name, Value: values[name]})
 	}
-	err = c.masters.Ask(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
-		r, err := m.SetSettings(ctx, req)
-		refusal = r.GetRefusal()
-		return err
-	})
-	return refusal, err
+	r, err := ask(ctx, c, dfsv1.MasterClient.SetSettings, req)
+	return r.GetRefusal(), err
 }

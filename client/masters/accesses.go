@@ -112,15 +112,12 @@ func (q *Accesses) tell(ctx context.Context) error {
 
 func (q *Accesses) tellSome(ctx context.Context, req *dfsv1.AccessedRequest) error {
 	req.Session = q.m.SessionID()
-	err := q.m.Ask(ctx, func(ctx context.Context, c dfsv1.MasterClient) error { // after Await: the masters may not know the files yet
-		_, err := c.Accessed(ctx, req)
-		return err
-	})
+	_, err := Ask(ctx, q.m, Told, dfsv1.MasterClient.Accessed, req) // the masters may not know the files yet
 	if err != nil && (!Refused(err) || errors.Is(err, dfserr.ErrClosed)) {
 		return err // to be told again
 	}
-	if q.m.cfg.Cache != nil {
-		q.m.cfg.Cache.Accessed(req.GetAccesses()) // what is cached need not ask for it
+	if q.m.cache != nil {
+		q.m.cache.Accessed(req.GetAccesses()) // what is cached need not ask for it
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -85,34 +85,6 @@ func (m *Conn) hear(cluster uint64, addrs []string) {
 	}
 }
 
-// Ready makes calls. There is none without Await, so that no call can forget to wait for what it
-// depends on.
-type Ready struct{ m *Conn }
-
-// Await waits until the masters know of what the client has changed by itself of some inodes
-// (docs/adr/0027-names-behind.md), of all if none is named.
-func (m *Conn) Await(ctx context.Context, about ...dfs.InodeID) (Ready, error) {
-	err := m.cfg.Holder.Await(ctx, about...)
-	if err == nil && m.stopped.Load() {
-		err = dfserr.Errorf(dfserr.ErrClosed, "client")
-	}
-	return Ready{m}, err
-}
-
-// AtOnce is Await for calls that depend on nothing that the client changes by itself.
-func (m *Conn) AtOnce() Ready { return Ready{m} }
-
-// Ask makes a reading call, after Await.
-func (m *Conn) Ask(ctx context.Context, call Call, about ...dfs.InodeID) error {
-	r, err := m.Await(ctx, about...)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := m.opContext(ctx)
-	defer cancel()
-	return r.Call(ctx, call)
-}
-
 // Call makes attempts until one gives an answer: success, or an error that trying again does not
 // change. Attempts that end in a Backoff-class error, a broken connection or the attempt's own
 // time-out are repeated until ctx ends, at the next master when the one tried does not lead or does

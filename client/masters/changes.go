@@ -118,8 +118,8 @@ func (r Ready) changeAs(ctx context.Context, s *Session, seq uint64, change Chan
 
 // InSession makes a call that names the session without being a numbered change (Open), after
 // Await.
-func (m *Conn) InSession(ctx context.Context, call func(ctx context.Context, c dfsv1.MasterClient, session uint64) error, about ...dfs.InodeID) error {
-	r, err := m.Await(ctx, about...)
+func (m *Conn) InSession(ctx context.Context, p Promise, call func(ctx context.Context, c dfsv1.MasterClient, session uint64) error, about ...dfs.InodeID) error {
+	r, err := m.Await(ctx, p, about...)
 	if err != nil {
 		return err
 	}

@@ -158,7 +158,7 @@ func (h *Handles) Release(ctx context.Context, inode dfs.InodeID, handle uint64,
 		return
 	}
 	r := &dfsv1.CloseRequest{Session: s.ID, Inode: uint64(inode), Write: write, Handle: handle, Unannounced: u != nil && u.number == 0}
-	if h.m.cfg.Cache != nil && h.closeOnStream(s, r) {
+	if h.m.cache != nil && h.closeOnStream(s, r) {
 		return
 	}
 	if u != nil {

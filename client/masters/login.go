@@ -45,10 +45,10 @@ func (l *login) held() any {
 // unless the client caches or has to know which cluster it is.
 func (m *Conn) Reach(ctx context.Context) error {
 	var err error
-	if m.cfg.ClusterID != 0 || m.cfg.Cache != nil {
+	if m.cfg.ClusterID != 0 || m.cache != nil {
 		_, err = m.OpenSession(ctx)
 	} else {
-		err = m.Ask(ctx, statFS)
+		err = m.Ask(ctx, Told, statFS)
 	}
 	if err != nil {
 		return err

@@ -40,7 +40,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Config is what a Conn is made of. Cache and Member may be nil.
+// Config is what a Conn is made of. Member may be nil.
 type Config struct {
 	Addrs   []string         // of the masters, tried in turn
 	Pool    *rpc.Pool        // connects to them; the Conn closes it
@@ -57,16 +57,13 @@ type Config struct {
 
 	OpTimeout   time.Duration // bounds one operation
 	CallTimeout time.Duration // bounds one attempt of a call
-
-	Holder Holder
-	Cache  Cache // nil: the client does not cache
 }
 
 // Holder has what a client is given in a session, and what it has done and not told yet.
 type Holder interface {
-	// Await returns once the masters know of all that the client has changed by itself of some
-	// inodes before the call; of all inodes if none is named.
-	Await(ctx context.Context, about ...dfs.InodeID) error
+	// Await returns once a promise holds of all that the client has done to some inodes before the
+	// call; to all inodes if none is named.
+	Await(ctx context.Context, p Promise, about ...dfs.InodeID) error
 	// AwaitUnlocks returns once all locks on a file have been given up that nobody had any more
 	// when it was called. Until then the masters refuse nobody else a lock because of this
 	// client's.
@@ -120,6 +117,8 @@ type Conn struct {
 	Clock    *Clock
 
 	cfg     Config
+	holder  Holder
+	cache   Cache           // nil: the client does not cache
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
@@ -148,7 +147,7 @@ type Conn struct {
 	cut     context.CancelFunc      // guarded by mu: ends it
 }
 
-// New returns a Conn. It calls nobody before it is used.
+// New returns a Conn. Attach follows. It calls nobody before it is used.
 func New(cfg Config) *Conn {
 	m := &Conn{cfg: cfg, opening: make(chan struct{}, 1), busy: make(chan struct{}, 1), Clock: newClock()}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -158,6 +157,10 @@ func New(cfg Config) *Conn {
 	m.Handles, m.Accesses, m.Permits = newHandles(m), newAccesses(m), newPermits(m)
 	return m
 }
+
+// Attach says whom the Conn tells what becomes of sessions and streams. cache is nil for a client
+// that does not cache.
+func (m *Conn) Attach(holder Holder, cache Cache) { m.holder, m.cache = holder, cache }
 
 // Users returns on whose behalf the client may ask, and for what.
 func (m *Conn) Users() auth.Users { return m.login.may() }

@@ -73,8 +73,8 @@ func (p *Permits) of(inode dfs.InodeID) uint64 {
 	p.mu.Lock()
 	permit := p.knownLocked(inode)
 	p.mu.Unlock()
-	if permit == 0 && p.m.cfg.Cache != nil {
-		permit = p.m.cfg.Cache.Permit(inode)
+	if permit == 0 && p.m.cache != nil {
+		permit = p.m.cache.Permit(inode)
 	}
 	return permit
 }
@@ -119,7 +119,7 @@ func (p *Permits) learn(req, reply any) {
 				inode, permit := dfs.InodeID(c.GetInode()), given[0]
 				given = given[1:]
 				p.learnLocked(inode, permit)
-				p.m.cfg.Cache.Permitted(inode, permit)
+				p.m.cache.Permitted(inode, permit)
 			}
 		}
 	}

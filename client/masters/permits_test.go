@@ -20,7 +20,9 @@ func (c cached) Permitted(inode dfs.InodeID, permit uint64) { c.permits[inode] =
 // however many others the master has told of since.
 func TestPermitOfCachedFile(t *testing.T) {
 	const made, permit = dfs.InodeID(5), 77
-	p := New(Config{Cache: cached{permits: map[dfs.InodeID]uint64{}}}).Permits
+	m := New(Config{})
+	m.Attach(nil, cached{permits: map[dfs.InodeID]uint64{}})
+	p := m.Permits
 	create := &dfsv1.NameChange{Inode: uint64(made), Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{}}}
 	p.learn(&dfsv1.ChangeNamesRequest{Changes: []*dfsv1.NameChange{create}}, &dfsv1.ChangeNamesReply{Permits: []uint64{permit}})
 	for i := range uint64(2 * latestPermits) {

@@ -64,7 +64,7 @@ func (m *Conn) OpenSession(ctx context.Context) (*Session, error) {
 
 func (m *Conn) open(ctx context.Context) (*Session, error) {
 	req := &dfsv1.OpenSessionRequest{
-		Client: m.cfg.Name, Nonce: rand.Uint64() | 1, ClusterId: uint64(m.cfg.ClusterID), Caches: m.cfg.Cache != nil,
+		Client: m.cfg.Name, Nonce: rand.Uint64() | 1, ClusterId: uint64(m.cfg.ClusterID), Caches: m.cache != nil,
 		NearServer: uint64(m.cfg.NearServer), Rack: m.cfg.Rack,
 	}
 	var reply *dfsv1.OpenSessionReply
@@ -99,7 +99,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	s.beSureLocked()
 	s.lapse = time.AfterFunc(m.cfg.Boot.Until(until), s.lapsed)
 	m.session.Store(s)
-	m.cfg.Holder.Began(asked)
+	m.holder.Began(asked)
 	m.wg.Go(func() { m.keepAlive(ctx, s) })
 	return s, nil
 }
@@ -113,7 +113,7 @@ func (m *Conn) Lose(s *Session) {
 	}
 	m.cfg.Logger.Warn("the master no longer knows this client's session; the next operation opens a new one", "session", s.ID)
 	m.session.Store(nil)
-	m.cfg.Holder.Lost()
+	m.holder.Lost()
 	m.Handles.lost()
 	s.cancel()
 	s.stopLocked()
@@ -127,7 +127,7 @@ func (m *Conn) End(ctx context.Context) {
 	s := m.Session()
 	m.session.Store(nil)
 	m.mu.Unlock()
-	if m.cfg.Cache != nil {
+	if m.cache != nil {
 		m.DropCache()
 	}
 	if s == nil {

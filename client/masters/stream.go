@@ -35,7 +35,7 @@ func (m *Conn) DropCache() {
 	m.stream.Store(0)
 	m.cut = nil
 	m.mu.Unlock()
-	m.cfg.Cache.Distrust()
+	m.cache.Distrust()
 	if cut != nil {
 		cut()
 	}
@@ -67,7 +67,7 @@ func (m *Conn) keepAlive(ctx context.Context, s *Session) {
 
 // reopen gets a new session at once when there are handles to announce, or to cache under.
 func (m *Conn) reopen() {
-	if m.stopped.Load() || m.cfg.Cache == nil && m.Handles.none() {
+	if m.stopped.Load() || m.cache == nil && m.Handles.none() {
 		return
 	}
 	ctx, cancel := m.opContext(m.ctx)
@@ -98,8 +98,8 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *pauses) error {
 		late: m.whenSilent(ctx, i, cancel, func() bool { return m.Silence() >= patience }), answered: p.reset,
 	}
 	defer k.late.Stop()
-	if m.cfg.Cache != nil {
-		k.underWay = m.cfg.Cache.Begin(k.giveBack) // before the master hears of the stream, and takes nothing as cached
+	if m.cache != nil {
+		k.underWay = m.cache.Begin(k.giveBack) // before the master hears of the stream, and takes nothing as cached
 		k.id = m.begin(cancel)
 		defer m.end(k.id)
 	}
@@ -146,7 +146,7 @@ func (m *Conn) end(id uint64) {
 		m.cut = nil
 	}
 	m.mu.Unlock()
-	m.cfg.Cache.Distrust()
+	m.cache.Distrust()
 }
 
 // stream is one keep-alive stream.
@@ -233,7 +233,7 @@ func (k *stream) rest(ctx context.Context, every time.Duration) error {
 	for {
 		k.m.resting.Store(k.id != 0) // before the use of the cache is looked at
 		wait := every
-		if k.id != 0 && (k.m.Handles.closing() || k.m.cfg.Cache.UsedSince(since.Add(-idleAfter))) {
+		if k.id != 0 && (k.m.Handles.closing() || k.m.cache.UsedSince(since.Add(-idleAfter))) {
 			wait = min(wait, dfs.CacheRenew)
 		}
 		k.m.resting.Store(k.id != 0 && wait > dfs.CacheRenew)
@@ -305,7 +305,7 @@ func (k *stream) receive(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		switch cache := k.m.cfg.Cache; {
+		switch cache := k.m.cache; {
 		case r.GetRecallNumber() != 0 && cache != nil:
 			inodes := make([]dfs.InodeID, len(r.GetRecall()))
 			for i, n := range r.GetRecall() {
@@ -372,8 +372,8 @@ func (k *stream) trust(sentAt boottime.Instant, r *dfsv1.KeepAliveReply) error {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master has not answered the first message")
 	case !k.heard:
 		k.heard = true
-		k.m.cfg.Cache.Resumed(sentAt, k.underWay, r.GetRefused())
-	case !k.m.cfg.Cache.Trusted(sentAt):
+		k.m.cache.Resumed(sentAt, k.underWay, r.GetRefused())
+	case !k.m.cache.Trusted(sentAt):
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master has answered too late")
 	}
 	return nil
@@ -381,7 +381,7 @@ func (k *stream) trust(sentAt boottime.Instant, r *dfsv1.KeepAliveReply) error {
 
 // answerLocks answers a question about locks, once nothing is locked any more that nobody has.
 func (k *stream) answerLocks(ctx context.Context, q *dfsv1.LockQuestion) {
-	if err := k.m.cfg.Holder.AwaitUnlocks(ctx, dfs.InodeID(q.GetInode())); ctx.Err() != nil {
+	if err := k.m.holder.AwaitUnlocks(ctx, dfs.InodeID(q.GetInode())); ctx.Err() != nil {
 		return // it is asked again on the next stream
 	} else if err != nil {
 		k.m.cfg.Logger.Warn("locks on a file may seem to be held that nobody has any more", "inode", q.GetInode(), "error", err)

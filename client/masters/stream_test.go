@@ -41,7 +41,7 @@ func (l *listener) take() []string {
 	return told
 }
 
-func (l *listener) Await(context.Context, ...dfs.InodeID) error           { return nil }
+func (l *listener) Await(context.Context, Promise, ...dfs.InodeID) error  { return nil }
 func (l *listener) AwaitUnlocks(context.Context, dfs.InodeID) error       { return nil }
 func (l *listener) Began(boottime.Instant)                                { l.note("began") }
 func (l *listener) Lost()                                                 { l.note("lost") }
@@ -61,8 +61,9 @@ func TestStreamsOfASession(t *testing.T) {
 		b, l := fake.Start(t, 0), &listener{}
 		m := New(Config{
 			Addrs: []string{fake.MasterAddr}, Pool: rpc.NewPool(b.Net.Host("client"), rpc.PoolOptions{}), Boot: boottime.New(nil), Logger: hclog.NewNullLogger(),
-			OpTimeout: time.Minute, CallTimeout: time.Second, Holder: l, Cache: l,
+			OpTimeout: time.Minute, CallTimeout: time.Second,
 		})
+		m.Attach(l, l)
 		defer m.Close()
 		expect := func(when string, want ...string) {
 			t.Helper()

@@ -11,6 +11,7 @@ type Edit[A any] struct{ t *Tree[A] }
 func (t *Tree[A]) Edit(gen uint64, fn func(e Edit[A])) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.usedAt = t.boot.Now()
 	if t.gen != gen || !t.trustedLocked() {
 		return false
 	}
@@ -19,8 +20,9 @@ func (t *Tree[A]) Edit(gen uint64, fn func(e Edit[A])) bool {
 	return true
 }
 
-// Attr returns the attributes of an inode, if they are known.
-func (e Edit[A]) Attr(inode dfs.InodeID) (A, bool) { return e.t.attrLocked(inode) }
+// Attr returns the attributes of an inode, if they are known. That trust ends during an edit
+// changes nothing: a change is made whole.
+func (e Edit[A]) Attr(inode dfs.InodeID) (A, bool) { return e.t.knownLocked(inode) }
 
 // Target returns the inode that a name stands for, 0 when it is absent. ok is false when that is
 // not known.

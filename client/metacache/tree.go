@@ -158,9 +158,16 @@ func (t *Tree[A]) Attr(inode dfs.InodeID) (attr A, ok bool) {
 }
 
 func (t *Tree[A]) attrLocked(inode dfs.InodeID) (attr A, ok bool) {
-	t.usedAt = t.boot.Now()
+	if t.usedAt = t.boot.Now(); !t.usedAt.Before(t.until) {
+		return attr, false
+	}
+	return t.knownLocked(inode)
+}
+
+// knownLocked is attrLocked, trusted or not.
+func (t *Tree[A]) knownLocked(inode dfs.InodeID) (attr A, ok bool) {
 	n := t.nodes[inode]
-	if n == nil || !n.known || t.attrs[inode] != nil || t.growingLocked(inode, n.attr) || !t.trustedLocked() {
+	if n == nil || !n.known || t.attrs[inode] != nil || t.growingLocked(inode, n.attr) {
 		return attr, false
 	}
 	t.recent.MoveToFront(n.at)

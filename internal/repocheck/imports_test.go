@@ -60,9 +60,18 @@ func mayImport() map[string][]string {
 
 		"client/chunkio":   {"proto/…", "internal/dfs", "internal/dfserr", "internal/fdpass", "internal/rpc"},
 		"client/ahead":     {"internal/dfs"},
-		"client/metacache": {"internal/dfs", "internal/boottime"},
-		"client/masters":   {"proto/…", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/rpc"},
-		"client":           {"client/…", "proto/…", "internal/…"},
+		"client/metacache": {"proto/…", "internal/dfs", "internal/boottime", "internal/namespace"},
+		"client/locks":     {"client/masters", "client/chunkio", "client/internal/task", "proto/…", "internal/dfs", "internal/dfserr"},
+		"client/pending": {
+			"client/masters", "client/metacache", "client/chunkio", "client/internal/task", "proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace",
+		},
+		"client/files": {
+			"client/pending", "client/locks", "client/ahead", "client/masters", "client/metacache", "client/chunkio", "client/internal/task",
+			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/rpc",
+		},
+		"client/internal/task": {},
+		"client/masters":       {"proto/…", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/rpc"},
+		"client":               {"client/…", "proto/…", "internal/…"},
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},
 

@@ -1,4 +1,4 @@
-package client
+package files
 
 // syncHabit notices that a file's writes are each followed by a Sync, as those of a log are. Then a
 // write asks the replicas to sync by itself, in the same round trip, and the Sync finds that done.
@@ -29,7 +29,7 @@ func (h *syncHabit) synced() {
 
 // toSync notes that a frame is about to be sent, and reports whether it is to be synced before it
 // is acknowledged.
-func (f *file) toSync() bool {
+func (f *File) toSync() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.habit.wrote()

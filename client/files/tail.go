@@ -1,4 +1,4 @@
-package client
+package files
 
 import "maps"
 
@@ -11,24 +11,24 @@ import "maps"
 
 // pause keeps a file from being written by this client while the tail is settled.
 type pause struct {
-	f       *file
+	f       *File
 	closing bool // the last handle for writing
 }
 
 // pause begins one, unless somebody is writing, or is likely to go on: then it is nil. end follows.
 // closing says that the last handle for writing is being closed.
-func (f *file) pause(closing bool) *pause {
-	if f.handle == 0 || !f.asWriter {
+func (f *File) pause(closing bool) *pause {
+	if !f.writes {
 		return nil
 	}
 	select {
-	case f.grow <- struct{}{}: // without Writers, who wants to write waits for it
+	case f.grow <- struct{}{}: // a write that finds no Writer waits for it
 	default:
 		return nil
 	}
 	f.mu.Lock()
 	p := &pause{f, closing}
-	if !closing && (f.rewrites || len(f.buffers) > 0) {
+	if !closing && (f.rewrites || f.streams.Load() > 0) {
 		f.mu.Unlock()
 		<-f.grow
 		return nil
@@ -38,16 +38,17 @@ func (f *file) pause(closing bool) *pause {
 	}
 	f.tail, f.open = -1, false
 	f.mu.Unlock()
-	// Who has taken a Writer before that has been counted before: as changing the file, then
-	// perhaps as on his way behind, until the handle knows of the write and has the Writer again.
-	if f.changing.Load() > 0 || f.flying.Load() > 0 || f.c.behind.busy(f.inode) || f.hasWriters() {
+	// A write that has taken a Writer before that has been counted before: as changing the file,
+	// then perhaps as on its way behind, until the handle knows of the write and has the Writer
+	// again.
+	if f.changing.Load() > 0 || f.flying.Load() > 0 || f.pending.Flying(false) || f.hasWriters() {
 		p.resume()
 		return nil
 	}
 	return p
 }
 
-func (f *file) hasWriters() bool {
+func (f *File) hasWriters() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, k := range f.chunks {
@@ -85,23 +86,14 @@ func (p *pause) end() {
 	maps.DeleteFunc(f.chunks, func(_ int64, k *openChunk) bool { return !k.usable && k.idle() })
 	f.settled, f.rewrites = !p.closing, f.rewrites && !p.closing
 	f.mu.Unlock()
-	f.c.behind.settled(f.openInode)
+	f.pending.Settled()
 	<-f.grow
 }
 
 // writtenLocked notes that chunk data was written; mu is held.
-func (in *openInode) writtenLocked() {
+func (in *inode) writtenLocked() {
 	in.modified = true
 	if in.settled {
 		in.settled, in.rewrites = false, true
-	}
-}
-
-// settled ends the right to write a file behind: the master has taken it back with the open tail.
-func (t *behindTable) settled(in *openInode) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if r := in.behind.right; r != nil {
-		r.ended = true
 	}
 }

@@ -1,8 +1,9 @@
-package client
+package files
 
 import (
 	"context"
 
+	"dfs/client/pending"
 	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -28,7 +29,7 @@ const countsPerCall = 1024
 // HasHoles reports whether a chunk that was written through the file since its modification time
 // was last recorded has bytes that hold nothing.
 func (f *File) HasHoles() bool {
-	if f.c.behind.sparse(f.inode) {
+	if f.pending.Flying(true) {
 		return true
 	}
 	f.mu.Lock()
@@ -42,7 +43,7 @@ func (f *File) HasHoles() bool {
 }
 
 // takeCounts returns and forgets up to countsPerCall counts, and says whether there are more.
-func (f *file) takeCounts() (counts []*dfsv1.HoleCount, more bool) {
+func (f *File) takeCounts() (counts []*dfsv1.HoleCount, more bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, k := range f.chunks {
@@ -61,14 +62,14 @@ func (f *file) takeCounts() (counts []*dfsv1.HoleCount, more bool) {
 // tellCounts tells the master of the holes in chunks that were written, but for the last
 // countsPerCall, which it returns: they go with the caller's own call. What a failed call did not
 // tell is lost: the master takes those chunks for full, or for as they were.
-func (f *file) tellCounts(ctx context.Context) ([]*dfsv1.HoleCount, error) {
+func (f *File) tellCounts(ctx context.Context) ([]*dfsv1.HoleCount, error) {
 	for {
 		counts, more := f.takeCounts()
 		if !more {
 			return counts, nil
 		}
-		err := f.record(ctx, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (*dfsv1.AttrReply, error) {
-			return m.CommitLength(ctx, &dfsv1.CommitLengthRequest{Header: h, Inode: uint64(f.inode), Counts: counts})
+		_, err := f.t.Pending.ByInode(ctx, nil, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
+			return m.CommitLength(ctx, &dfsv1.CommitLengthRequest{Header: h, Inode: uint64(f.id), Counts: counts})
 		})
 		if err != nil {
 			return nil, err

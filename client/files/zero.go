@@ -1,4 +1,4 @@
-package client
+package files
 
 import (
 	"context"
@@ -10,27 +10,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Zero makes n bytes at off read as zero. The length does not change: what lies beyond it is left
-// alone. It returns when every replica has it.
+// Zero makes n bytes at off read as zero, as far as they lie within the file.
 func (f *File) Zero(ctx context.Context, off, n int64) error {
-	if err := f.useFor("zero", true); err != nil {
-		return err
-	}
-	if err := checkSpan(off, n); err != nil {
-		return pathErr("zero", f.name, err)
-	}
-	f.changed()
-	defer f.changed()
-	u, err := f.underLocks(ctx)
-	if err == nil {
-		err = u.end(f.zero(u.ctx, off, n))
-	}
-	return pathErr("zero", f.name, f.failed(ctx, err))
+	f.Changed()
+	defer f.Changed()
+	return f.Failed(ctx, f.change(ctx, func(ctx context.Context) error { return f.zero(ctx, off, n) }))
 }
 
-func (f *file) zero(ctx context.Context, off, n int64) error {
+func (f *File) zero(ctx context.Context, off, n int64) error {
 	for range vanishedTries {
-		a, err := f.c.getAttr(ctx, f.ref())
+		a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref()})
 		if err != nil {
 			return err
 		}
@@ -45,7 +34,7 @@ func (f *file) zero(ctx context.Context, off, n int64) error {
 		if end = min(end, dfs.InlineMax); off >= end {
 			return nil
 		}
-		_, err = f.writeInline(ctx, &dfsv1.WriteInlineRequest{Inode: uint64(f.inode), Offset: off, Data: make([]byte, end-off)})
+		_, err = f.writeInline(ctx, make([]byte, end-off), off, false)
 		if err == nil || !leavesInode(err) {
 			return err
 		}
@@ -54,10 +43,10 @@ func (f *file) zero(ctx context.Context, off, n int64) error {
 }
 
 // zeroChunks clears from off to end in the chunks that exist there.
-func (f *file) zeroChunks(ctx context.Context, off, end int64) error {
+func (f *File) zeroChunks(ctx context.Context, off, end int64) error {
 	for off < end {
 		first := off / f.chunkSize
-		reply, err := f.c.getChunks(ctx, f.inode, first, chunksPage, true)
+		reply, err := f.t.Locate(ctx, f.id, first, ChunksPage, true)
 		if err != nil {
 			return err
 		}
@@ -67,10 +56,7 @@ func (f *file) zeroChunks(ctx context.Context, off, end int64) error {
 			if from >= to {
 				continue
 			}
-			f.mu.Lock()
-			f.keepLocked(index, f.c.chunks.NewWriter(locationOf(k)))
-			w := f.writerLocked(index)
-			f.mu.Unlock()
+			w := f.keepWriter(index, k)
 			res, err := f.perform(ctx, w, chunkio.Mutation{Kind: dfsv1.MutationKind_ZERO, Off: from - index*f.chunkSize, Len: to - from})
 			switch {
 			case errors.Is(err, dfserr.ErrNotExist):
@@ -81,13 +67,13 @@ func (f *file) zeroChunks(ctx context.Context, off, end int64) error {
 				f.zeroed(index, w, res)
 			}
 		}
-		off = (first + chunksPage) * f.chunkSize
+		off = (first + ChunksPage) * f.chunkSize
 	}
 	return nil
 }
 
 // zeroed notes an acknowledged ZERO; unlike other mutations it says nothing about the length.
-func (f *file) zeroed(index int64, w *chunkio.Writer, res chunkio.Result) {
+func (f *File) zeroed(index int64, w *chunkio.Writer, res chunkio.Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ackedLocked(index, w, res)

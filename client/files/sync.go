@@ -1,7 +1,6 @@
-package client
+package files
 
 import (
-	"cmp"
 	"context"
 	"errors"
 
@@ -12,43 +11,21 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// An inode is synced by one round after the other. Who calls Sync waits for one that has not begun
+// An inode is synced by one round after the other. A call of Sync waits for one that has not begun
 // yet, which so covers everything that was acknowledged before the call, through whatever File. A
 // round does not depend on who waits for it: what it finds unsynced is either synced after it, or
 // found by the next.
 
 // syncRound is one sync of an inode.
 type syncRound struct {
-	all  bool // what others have written, too; guarded by openInode.mu until it begins
+	all  bool // what others have written, too; guarded by inode.mu until it begins
 	done chan struct{}
 	err  error // valid once done is closed
 }
 
-// Sync returns when everything is on stable storage on every replica that was acknowledged before
-// the call: the bytes of the file, whoever wrote them, its length and its names. The File may be
-// open for reading only. It also flushes the BufferedWriters of this File. An error is one of the
-// file: every File of this client that has it open returns it from then on.
-func (f *File) Sync(ctx context.Context) error {
-	if err := f.use("sync"); err != nil {
-		return err
-	}
-	return f.syncAll(ctx, true)
-}
-
-// syncAll is Sync; all says that what others have written matters, too.
-func (f *File) syncAll(ctx context.Context, all bool) error {
-	err := cmp.Or(f.c.names.awaitAbout(ctx, f.inode), f.landAll(ctx))
-	if err == nil {
-		err = f.flushBuffers(ctx)
-	}
-	if err == nil && f.regular {
-		err = f.awaitSync(ctx, all)
-	}
-	return pathErr("sync", f.name, err)
-}
-
-// awaitSync waits for a round that begins after the call.
-func (f *file) awaitSync(ctx context.Context, all bool) error {
+// Sync waits for a round that begins after the call; all says that what others have written
+// matters, too.
+func (f *File) Sync(ctx context.Context, all bool) error {
 	f.mu.Lock()
 	r := f.round
 	if r == nil {
@@ -58,7 +35,7 @@ func (f *file) awaitSync(ctx context.Context, all bool) error {
 	r.all = r.all || all
 	if !f.syncing {
 		f.syncing = true
-		f.c.wg.Go(f.syncRounds)
+		f.t.Tasks.Go(f.syncRounds)
 	}
 	f.mu.Unlock()
 	select {
@@ -70,7 +47,7 @@ func (f *file) awaitSync(ctx context.Context, all bool) error {
 }
 
 // syncRounds does rounds until nobody waits for one.
-func (f *file) syncRounds() {
+func (f *File) syncRounds() {
 	for {
 		f.mu.Lock()
 		r := f.round
@@ -82,9 +59,10 @@ func (f *file) syncRounds() {
 		}
 		all := r.all
 		f.mu.Unlock()
-		if r.err = f.sync(f.c.ctx, all); r.err != nil {
+		if r.err = f.sync(f.t.Tasks.Life, all); r.err != nil {
 			if errors.Is(r.err, dfserr.ErrUnsyncedLost) {
-				f.c.behind.forget(f.openInode) // nobody else has these bytes
+				f.t.Tree.Drop(f.id) // nobody else has these bytes
+				f.Changed()
 			}
 			f.fail(r.err)
 		}
@@ -97,8 +75,8 @@ const syncsAtOnce = 32
 
 // sync makes every chunk concerned durable, several at a time: those that this client has written,
 // and with all those that others have.
-func (f *file) sync(ctx context.Context, all bool) error {
-	lease, unknown := f.c.Inodes().Lease(f.inode), f.c.names.home(f.inode) != 0 // before anybody is asked
+func (f *File) sync(ctx context.Context, all bool) error {
+	lease, unknown := f.t.Tree.Serial(f.id), f.pending.Unknown() // before anybody is asked
 	f.mu.Lock()
 	f.habit.synced()
 	// Nobody else has written since the master was asked last, under the same lease, or ever.
@@ -147,7 +125,7 @@ func (f *file) sync(ctx context.Context, all bool) error {
 	if all && err == nil {
 		err = f.eachUnsynced(ctx, func(k *dfsv1.ChunkConfig) {
 			if _, own := written[k.GetIndex()]; !own {
-				one(func() error { return f.c.chunks.Sync(ctx, locationOf(k)) })
+				one(func() error { return f.t.Chunks.Sync(ctx, locationOf(k)) })
 			}
 		})
 	}
@@ -174,7 +152,7 @@ func (f *file) sync(ctx context.Context, all bool) error {
 
 // othersSynced notes that everything is synced that others had written when this client had a lease
 // on the file.
-func (f *file) othersSynced(lease uint64) {
+func (f *File) othersSynced(lease uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.synced = lease
@@ -182,11 +160,9 @@ func (f *file) othersSynced(lease uint64) {
 
 // eachUnsynced calls fn for the file's chunks that may hold data which is not on stable storage, as
 // the master knows.
-func (f *file) eachUnsynced(ctx context.Context, fn func(*dfsv1.ChunkConfig)) error {
+func (f *File) eachUnsynced(ctx context.Context, fn func(*dfsv1.ChunkConfig)) error {
 	for first := int64(0); ; {
-		reply, err := f.c.askChunks(ctx, &dfsv1.GetChunksRequest{
-			Inode: uint64(f.inode), First: first, Count: chunksPage, Unsynced: true, Caller: f.c.caller(), MinIndex: f.c.masters.Seen(),
-		})
+		reply, err := f.t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(f.id), First: first, Count: ChunksPage, Unsynced: true})
 		if err != nil {
 			return err
 		}
@@ -195,8 +171,32 @@ func (f *file) eachUnsynced(ctx context.Context, fn func(*dfsv1.ChunkConfig)) er
 			fn(k)
 			first = k.GetIndex() + 1
 		}
-		if len(list) < chunksPage {
+		if len(list) < ChunksPage {
 			return nil
 		}
 	}
+}
+
+// Unsynced returns the chunks, by index, that this client has written and not synced since.
+func (f *File) Unsynced() []int64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	indexes := make([]int64, 0, len(f.chunks))
+	for i, k := range f.chunks {
+		if k.unsynced {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
+
+// SyncChunk makes the chunk at an index durable, if there is one.
+func (f *File) SyncChunk(ctx context.Context, index int64) error {
+	reply, err := f.t.Locate(ctx, f.id, index, 1, false)
+	for _, k := range reply.GetChunks() {
+		if err := f.t.Chunks.Sync(ctx, locationOf(k)); !errors.Is(err, dfserr.ErrNotExist) {
+			return err
+		}
+	}
+	return err
 }

@@ -1,0 +1,249 @@
+package files
+
+import (
+	"context"
+	"errors"
+
+	"google.golang.org/grpc/mem"
+
+	"dfs/client/chunkio"
+	"dfs/client/masters"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Append appends frame by frame. off is where the first byte went.
+func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err error) {
+	if err := f.land(ctx); err != nil {
+		return 0, 0, err
+	}
+	for n < len(p) {
+		at, m, err := f.appendSome(ctx, p[n:min(len(p), n+dfs.FrameSize)], false)
+		if n == 0 {
+			off = at
+		}
+		if n += m; err != nil {
+			return off, n, err
+		}
+	}
+	return off, n, f.awaitInline(ctx, nil)
+}
+
+// AppendWhole appends up to a frame within one chunk, and returns where it went.
+func (f *File) AppendWhole(ctx context.Context, p []byte) (off int64, err error) {
+	off, _, err = f.appendSome(ctx, p, true)
+	return off, f.awaitInline(ctx, err)
+}
+
+// errInInode says that there is no chunk to append to because the content is in the inode.
+var errInInode = errors.New("file is in its inode")
+
+// appendSome appends p, or, unless whole, as much of its beginning as fits into the last chunk. It
+// returns where that went and how much it was. The handle keeps an error.
+func (f *File) appendSome(ctx context.Context, p []byte, whole bool) (off int64, n int, err error) {
+	f.Changed()
+	defer f.Changed()
+	err = f.change(ctx, func(ctx context.Context) (err error) {
+		off, n, err = f.appendStep(ctx, p, whole)
+		return err
+	})
+	return off, n, f.Failed(ctx, err)
+}
+
+func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int, error) {
+	octx, cancel := f.t.Tasks.Op(ctx)
+	defer cancel()
+	moved := masters.NewBackoff()
+	for {
+		if err := octx.Err(); err != nil {
+			if ctx.Err() != nil {
+				return 0, 0, ctx.Err()
+			}
+			return 0, 0, dfserr.Errorf(dfserr.ErrBusy, "append: the file's end moves all the time")
+		}
+		off, done, err := f.appendInline(octx, p)
+		if done || err != nil {
+			return off, len(p), err
+		}
+		index, minOff, w, err := f.tailWriter(octx)
+		if errors.Is(err, errInInode) {
+			f.setInline(true)
+			continue
+		}
+		if err != nil {
+			return 0, 0, err
+		}
+		n := len(p)
+		res, err := f.appendFrame(octx, w, p, minOff)
+		if errors.Is(err, dfserr.ErrChunkFull) {
+			n, res, err = f.appendFull(octx, index, w, p, minOff, whole)
+		}
+		switch {
+		case errors.Is(err, dfserr.ErrNotExist):
+			f.forget(index, w)
+			f.dropTail(index)
+		case errors.Is(err, dfserr.ErrNotTail): // others have moved the end, or are about to
+			f.dropTail(index)
+			if err := moved.Wait(octx); err != nil && ctx.Err() != nil {
+				return 0, 0, ctx.Err()
+			}
+		case err != nil:
+			return 0, 0, err
+		case n > 0:
+			f.acked(index, w, res.Off+int64(n), res)
+			f.mu.Lock()
+			if f.tail == index {
+				f.tailMin = 0 // the chunk's own length says it from now on
+			}
+			f.mu.Unlock()
+			return index*f.chunkSize + res.Off, n, nil
+		}
+	}
+}
+
+// appendInline appends inside the inode if the file lives there and stays small enough.
+func (f *File) appendInline(ctx context.Context, p []byte) (off int64, done bool, err error) {
+	if !f.isInline() {
+		return 0, false, nil
+	}
+	if len(p) <= dfs.InlineMax {
+		off, err := f.writeInline(ctx, p, 0, true)
+		if !leavesInode(err) {
+			return off, err == nil, err
+		}
+	}
+	if err := f.leaveInode(ctx); err != nil {
+		return 0, false, err
+	}
+	return 0, false, f.land(ctx) // what has left the inode is what to append to
+}
+
+// appendFrame sends one APPEND and waits for it.
+func (f *File) appendFrame(ctx context.Context, w *chunkio.Writer, p []byte, minOff int64) (chunkio.Result, error) {
+	return f.perform(ctx, w, chunkio.Mutation{
+		Kind: dfsv1.MutationKind_APPEND, Len: int64(len(p)), Data: mem.BufferSlice{f.copied(p)}, CRC: dfs.CRC(p), MinOff: minOff,
+		Sync: f.toSync(),
+	})
+}
+
+// appendFull deals with a chunk that has no room for p: a record leaves the rest of the chunk as
+// padding, other data fills it. It returns how much it appended, 0 when the next chunk is to be
+// tried.
+func (f *File) appendFull(ctx context.Context, index int64, w *chunkio.Writer, p []byte, minOff int64, whole bool) (int, chunkio.Result, error) {
+	if whole {
+		// Pad to the end, so that nobody appends here any more and readers know to go on.
+		res, err := f.perform(ctx, w, chunkio.Mutation{Kind: dfsv1.MutationKind_TRUNCATE, Off: f.chunkSize})
+		if err != nil {
+			return 0, res, err
+		}
+		f.acked(index, w, f.chunkSize, res)
+		return 0, res, f.roll(ctx, index)
+	}
+	length, err := f.t.Chunks.Length(ctx, w.Location())
+	if err != nil {
+		return 0, chunkio.Result{}, err
+	}
+	room := f.chunkSize - max(length, minOff)
+	if room <= 0 {
+		return 0, chunkio.Result{}, f.roll(ctx, index)
+	}
+	n := int(min(room, int64(len(p))))
+	res, err := f.appendFrame(ctx, w, p[:n], minOff)
+	if errors.Is(err, dfserr.ErrChunkFull) {
+		return 0, res, nil // somebody was faster: look again
+	}
+	if err != nil {
+		return 0, res, err
+	}
+	return n, res, nil
+}
+
+// tailWriter returns the chunk to append to.
+func (f *File) tailWriter(ctx context.Context) (index, minOff int64, w *chunkio.Writer, err error) {
+	if index, minOff, w = f.knownTail(); w != nil {
+		return index, minOff, w, nil
+	}
+	release, err := f.lockGrow(ctx)
+	if err != nil {
+		return 0, 0, nil, err
+	}
+	defer release()
+	if index, minOff, w = f.knownTail(); w != nil {
+		return index, minOff, w, nil
+	}
+	asked := f.t.Boot.Now()
+	reply, err := f.t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(f.id), Last: true, Count: 1, ForWrite: true})
+	if err != nil {
+		return 0, 0, nil, err
+	}
+	length := reply.GetAttr().GetLength()
+	if reply.GetAttr().GetInline() {
+		return 0, 0, nil, errInInode
+	}
+	k := reply.GetChunks()
+	if len(k) == 0 || length > (k[0].GetIndex()+1)*f.chunkSize {
+		index = length / f.chunkSize
+		if _, err := f.addChunk(ctx, index); err != nil {
+			return 0, 0, nil, err
+		}
+	} else {
+		index = k[0].GetIndex()
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(k) > 0 && k[0].GetIndex() == index {
+		f.keepLocked(index, f.t.Chunks.NewWriter(locationOf(k[0])))
+	}
+	f.tail, f.tailAt, f.tailMin = index, asked, max(0, length-index*f.chunkSize)
+	return index, f.tailMin, f.writerLocked(index), nil
+}
+
+// knownTail returns what is known about the end of the file, if that is recent enough to be relied
+// on.
+func (f *File) knownTail() (index, minOff int64, w *chunkio.Writer) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.tail < 0 || f.t.Boot.Since(f.tailAt) >= f.t.LocationTTL {
+		return 0, 0, nil
+	}
+	return f.tail, f.tailMin, f.writerLocked(f.tail)
+}
+
+func (f *File) dropTail(index int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.tail == index {
+		f.tail = -1
+	}
+}
+
+// roll makes the chunk after a full one the one to append to.
+func (f *File) roll(ctx context.Context, full int64) error {
+	release, err := f.lockGrow(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	f.mu.Lock()
+	moved := f.tail != full
+	f.mu.Unlock()
+	if moved {
+		return nil
+	}
+	if (full+1)*f.chunkSize >= dfs.MaxFileLength {
+		return dfserr.Errorf(dfserr.ErrFileTooLarge, "append beyond %d, the largest file", dfs.MaxFileLength)
+	}
+	asked := f.t.Boot.Now()
+	reply, err := f.addChunk(ctx, full+1)
+	if err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.tail, f.tailAt, f.tailMin = full+1, asked, 0
+	if reply.GetAttr().GetChunks() > full+2 {
+		f.tail = -1 // others are further still
+	}
+	return nil
+}

@@ -1,0 +1,204 @@
+package files
+
+import (
+	"context"
+	"maps"
+
+	"dfs/client/chunkio"
+	"dfs/client/pending"
+	"dfs/internal/boottime"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// openChunk is what this client knows of a chunk that it writes, or has written. inode.mu
+// guards it.
+type openChunk struct {
+	writer   *chunkio.Writer // the same one all along: it knows what has not been synced
+	usable   bool            // more may be written with it; else the master has to be asked where to write
+	paused   bool            // it is usable again when the pause is over (tail.go), unless that has settled the tail
+	written  bool            // since the last sync
+	unsynced bool            // and the acknowledgements have not said that the data is on stable storage
+	count    holeCount       // to be told the master; the zero value: nothing is
+}
+
+// writersKept is how many chunks one file remembers how to write.
+const writersKept = 64
+
+// idle reports whether nothing would be missed if the chunk was forgotten.
+func (k *openChunk) idle() bool {
+	return !k.written && k.count == (holeCount{}) && k.writer.Idle()
+}
+
+// holes returns the message about count.
+func (k *openChunk) holes() *dfsv1.HoleCount {
+	return &dfsv1.HoleCount{
+		Chunk: uint64(k.writer.Location().Chunk), Version: uint64(k.count.version), Seq: uint64(k.count.seq), ChunkLength: k.count.length, Holes: k.count.holes,
+	}
+}
+
+// writerLocked returns the Writer of a chunk, nil when the master has to be asked where to write.
+func (in *inode) writerLocked(index int64) *chunkio.Writer {
+	if k := in.chunks[index]; k != nil && k.usable {
+		return k.writer
+	}
+	return nil
+}
+
+// keepLocked remembers a Writer, unless there is one, and forgets idle ones beyond writersKept.
+func (in *inode) keepLocked(index int64, w *chunkio.Writer) {
+	k := in.chunks[index]
+	same := k != nil && k.writer.Location().Chunk == w.Location().Chunk
+	if same && k.usable {
+		return
+	}
+	if len(in.chunks) >= writersKept {
+		maps.DeleteFunc(in.chunks, func(_ int64, k *openChunk) bool { return k.idle() })
+	}
+	if !same {
+		k = &openChunk{writer: w}
+	}
+	k.writer.Use(w.Location())
+	k.usable = true
+	in.chunks[index] = k
+}
+
+// ackedLocked notes an acknowledged mutation of a chunk.
+func (in *inode) ackedLocked(index int64, w *chunkio.Writer, res chunkio.Result) {
+	in.writtenLocked()
+	if in.writerLocked(index) == nil {
+		in.keepLocked(index, w)
+	}
+	k := in.chunks[index]
+	k.written, k.unsynced = true, k.unsynced || !res.Synced
+	if c := (holeCount{res.Version, res.Seq, res.ChunkLength, res.Holes}); res.Counted && k.writer == w && k.count.before(c) {
+		k.count = c
+	}
+}
+
+// forget drops a Writer whose chunk is no longer the file's.
+func (f *File) forget(index int64, w *chunkio.Writer) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if k := f.chunks[index]; k != nil && k.writer == w {
+		delete(f.chunks, index)
+	}
+	f.t.located.InvalidateFrom(f.id, index)
+}
+
+// keepWriter remembers how to write a chunk that the master has located, and returns its Writer.
+func (in *inode) keepWriter(index int64, k *dfsv1.ChunkConfig) *chunkio.Writer {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.keepLocked(index, in.t.Chunks.NewWriter(locationOf(k)))
+	return in.writerLocked(index)
+}
+
+// knownWriter is writerLocked.
+func (in *inode) knownWriter(index int64) *chunkio.Writer {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.writerLocked(index)
+}
+
+// lockGrow takes grow.
+func (f *File) lockGrow(ctx context.Context) (release func(), err error) {
+	release = func() { <-f.grow }
+	select {
+	case f.grow <- struct{}{}:
+		return release, nil
+	default:
+		f.t.Pending.Hurry() // its holder may be waiting until changes are told
+	}
+	select {
+	case f.grow <- struct{}{}:
+		return release, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// addChunk makes a chunk of the file, or returns the one there is. The caller holds grow.
+func (f *File) addChunk(ctx context.Context, index int64) (reply *dfsv1.AddChunkReply, err error) {
+	begun := f.t.Boot.Now()
+	stream, asked := f.pending.Ask(f.wantsBehind.Load())
+	defer func() { asked(reply.GetBehind()) }()
+	_, err = f.t.Pending.ByInode(ctx, nil, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
+		reply, err = m.AddChunk(ctx, &dfsv1.AddChunkRequest{Header: h, Inode: uint64(f.id), Index: index, NearServer: uint64(f.t.Masters.NearForPlacing()), Behind: stream})
+		return reply, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	f.gotChunk(begun, index, reply.GetChunk(), reply.GetAttr().GetChunks())
+	return reply, nil
+}
+
+// gotChunk notes a chunk that the file has got, as of an instant, and how many it has, at least.
+func (f *File) gotChunk(asOf boottime.Instant, index int64, config *dfsv1.ChunkConfig, chunks int64) {
+	if config == nil {
+		return
+	}
+	l := locationOf(config)
+	f.t.located.Put(asOf, f.id, index, l)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.inline = false
+	f.known = max(f.known, chunks, index+1)
+	f.keepLocked(index, f.t.Chunks.NewWriter(l))
+}
+
+// writer returns the Writer of a chunk, locating or adding the chunk at first.
+func (f *File) writer(ctx context.Context, index int64) (*chunkio.Writer, error) {
+	if w := f.knownWriter(index); w != nil {
+		return w, nil
+	}
+	release, err := f.lockGrow(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	f.mu.Lock()
+	w, known := f.writerLocked(index), f.known
+	f.mu.Unlock()
+	if w != nil {
+		return w, nil
+	}
+	if index < known {
+		reply, err := f.chunksToWrite(ctx, index)
+		if err != nil {
+			return nil, err
+		}
+		if k := reply.GetChunks(); len(k) > 0 && k[0].GetIndex() == index {
+			return f.keepWriter(index, k[0]), nil
+		}
+		if reply.GetAttr().GetInline() && index > 0 { // it was cut short meanwhile
+			if _, err := f.addChunk(ctx, 0); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if _, err := f.addChunk(ctx, index); err != nil {
+		return nil, err
+	}
+	return f.knownWriter(index), nil
+}
+
+// chunksToWrite asks where the chunk at an index is, to write to it.
+func (f *File) chunksToWrite(ctx context.Context, index int64) (reply *dfsv1.GetChunksReply, err error) {
+	stream, asked := f.pending.Ask(f.wantsBehind.Load())
+	defer func() { asked(reply.GetBehind()) }()
+	return f.t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(f.id), First: index, Count: 1, ForWrite: true, Behind: stream})
+}
+
+// acked notes an acknowledged mutation that ends at off in the chunk.
+func (f *File) acked(index int64, w *chunkio.Writer, off int64, res chunkio.Result) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.ackedLocked(index, w, res)
+	if index > f.tail {
+		f.tail = -1 // the file ends further than was known
+	}
+	if end := index*f.chunkSize + off; end >= f.reach.off {
+		f.reach = written{off: end, index: index, chunk: w.Location().Chunk, version: res.Version}
+	}
+}

@@ -1,0 +1,145 @@
+package files
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"google.golang.org/grpc/mem"
+
+	"dfs/client/chunkio"
+	"dfs/client/locks"
+	"dfs/client/metacache"
+	"dfs/client/pending"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Every mutation of a chunk goes through start, so that its client knows how long the files are
+// that it alone is writing, and which of its writes may still take effect.
+
+// start sends a mutation of a chunk, and takes over a reference to its data. Writes on their way
+// behind that overlap it come first; own is its flight, nil if it is not behind.
+func (f *File) start(ctx context.Context, w *chunkio.Writer, m chunkio.Mutation, own *pending.Flight) (*chunkio.Pending, error) {
+	base, tree := w.Location().Index*f.chunkSize, f.t.Tree
+	from, to := int64(0), int64(dfs.MaxFileLength)
+	if m.Kind == dfsv1.MutationKind_WRITE || m.Kind == dfsv1.MutationKind_ZERO {
+		from, to = base+m.Off, base+m.Off+m.Len
+	}
+	if err := f.pending.Order(ctx, from, to, own); err != nil {
+		m.Data.Free()
+		return nil, err
+	}
+	if m.Guard == nil {
+		m.Guard = locks.Guard(ctx)
+	}
+	f.flying.Add(1)
+	tree.BeginWrite(f.id, reached(base, &m, f.chunkSize-m.Len))
+	m.Done = func(res chunkio.Result, err error) {
+		how := outcomeOf(err)
+		if how == metacache.Unknown {
+			f.givenUp.Write()
+		}
+		tree.EndWrite(f.id, reached(base, &m, res.Off), how)
+		f.flying.Add(-1)
+	}
+	m.GivenUp = f.givenUp.Write
+	p, err := w.Start(ctx, m)
+	if err != nil { // nothing was sent
+		tree.EndWrite(f.id, 0, metacache.Refused)
+		f.flying.Add(-1)
+	} else if own != nil {
+		own.Sent(p)
+	}
+	return p, err
+}
+
+// perform sends a mutation and waits for it.
+func (f *File) perform(ctx context.Context, w *chunkio.Writer, m chunkio.Mutation) (chunkio.Result, error) {
+	p, err := f.start(ctx, w, m, nil)
+	if err != nil {
+		return chunkio.Result{}, err
+	}
+	return p.Wait(ctx)
+}
+
+// reached returns where the file ends at least after a mutation of a chunk that begins at base. An
+// append goes to appended in the chunk.
+func reached(base int64, m *chunkio.Mutation, appended int64) int64 {
+	switch m.Kind {
+	case dfsv1.MutationKind_APPEND:
+		return base + appended + m.Len
+	case dfsv1.MutationKind_ZERO:
+		return 0
+	case dfsv1.MutationKind_TRUNCATE:
+		return base + m.Off
+	}
+	return base + m.Off + m.Len
+}
+
+func outcomeOf(err error) metacache.Outcome {
+	switch {
+	case err == nil:
+		return metacache.Done
+	case errors.Is(err, dfserr.ErrNotExist), errors.Is(err, dfserr.ErrChunkFull), errors.Is(err, dfserr.ErrNotTail):
+		return metacache.Refused
+	}
+	return metacache.Unknown
+}
+
+// frame is a write of up to FrameSize bytes to one chunk.
+type frame struct {
+	index  int64
+	m      chunkio.Mutation // without Data
+	flight *pending.Flight  // nil: it is not behind
+	waits  context.Context  // for how long one that is behind is waited for
+	w      *chunkio.Writer
+	p      *chunkio.Pending
+}
+
+// newFrame returns one that writes data to off in the chunk at an index.
+func newFrame(w *chunkio.Writer, index, off int64, data []byte) *frame {
+	return &frame{index: index, w: w, m: chunkio.Mutation{Kind: dfsv1.MutationKind_WRITE, Off: off, Len: int64(len(data)), CRCs: dfs.BlockCRCs(off, data)}}
+}
+
+// copied returns p in a buffer of the pool.
+func (f *File) copied(p []byte) mem.Buffer {
+	buf := f.t.buffers.Get(len(p))
+	copy(*buf, p)
+	return f.t.buffers.Own(buf)
+}
+
+// send sends a frame, and takes over a reference to its data.
+func (f *File) send(ctx context.Context, fr *frame, data mem.Buffer) (err error) {
+	m := fr.m
+	m.Data = mem.BufferSlice{data}
+	fr.p, err = f.start(ctx, fr.w, m, fr.flight)
+	return err
+}
+
+// vanishedTries is how often a write follows a file whose chunks are cut off under it.
+const vanishedTries = 16
+
+// follow waits for a frame. Once it has ceased to, that is not sent again. When its chunk
+// has been cut off meanwhile, the data is written to the chunk that takes its place.
+func (f *File) follow(ctx context.Context, fr *frame, data []byte) error {
+	for range vanishedTries {
+		res, err := fr.p.Wait(cmp.Or(fr.waits, ctx))
+		if err == nil {
+			f.acked(fr.index, fr.w, fr.m.Off+fr.m.Len, res)
+			return nil
+		}
+		if !errors.Is(err, dfserr.ErrNotExist) {
+			return err
+		}
+		f.forget(fr.index, fr.w)
+		if fr.w, err = f.writer(ctx, fr.index); err == nil {
+			err = f.send(ctx, fr, f.copied(data))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return dfserr.Errorf(dfserr.ErrBusy, "chunk %d of the file is cut off again and again", fr.index)
+}

@@ -1,0 +1,191 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/grpc/mem"
+
+	"dfs/client/pending"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Files that live in their inodes, and how they leave them.
+
+// writeInlineAt writes into the inode if the file lives there and stays small enough; otherwise it
+// sees to it that the file lives in chunks.
+func (f *File) writeInlineAt(ctx context.Context, p []byte, off int64) (done bool, err error) {
+	if !f.isInline() {
+		return false, nil
+	}
+	if off+int64(len(p)) <= dfs.InlineMax {
+		if _, err := f.writeInline(ctx, p, off, false); !leavesInode(err) {
+			return err == nil, err
+		}
+	}
+	return false, f.leaveInode(ctx)
+}
+
+// leavesInode reports whether an inline write was refused because the file has, or needs, chunks.
+func leavesInode(err error) bool {
+	return errors.Is(err, dfserr.ErrInlineMoved) || errors.Is(err, dfserr.ErrFileTooLarge)
+}
+
+// writeInline writes to the inode, at its end if appends, and returns where.
+func (f *File) writeInline(ctx context.Context, p []byte, off int64, appends bool) (int64, error) {
+	if off, ok := f.pending.WriteInline(ctx, p, off, appends); ok {
+		return off, nil
+	}
+	var reply *dfsv1.WriteInlineReply
+	_, err := f.t.Pending.ByInode(f.t.changing(ctx, f.id), nil, f.id, false, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
+		reply, err = m.WriteInline(ctx, &dfsv1.WriteInlineRequest{Header: h, Inode: uint64(f.id), Offset: off, Data: p, Append: appends})
+		return reply, err
+	})
+	return reply.GetOffset(), err
+}
+
+// keepBytes remembers the bytes of an inode, if it can be known for how long they are good.
+func (f *File) keepBytes(a *dfsv1.Attr, data []byte) {
+	if f.t.Caches && a.GetInline() {
+		f.pending.KeepBytes(dfs.Index(a.GetVersion()), data)
+	}
+}
+
+// lockInline is lockGrow for moving the file out of its inode; release is nil when it does not live
+// there any more.
+func (f *File) lockInline(ctx context.Context) (release func(), err error) {
+	if release, err = f.lockGrow(ctx); err == nil && !f.isInline() {
+		release()
+		return nil, nil
+	}
+	return release, err
+}
+
+// leaveInode moves the file's content to chunks.
+func (f *File) leaveInode(ctx context.Context) error {
+	for {
+		release, err := f.lockInline(ctx)
+		if release == nil {
+			return err
+		}
+		m := f.pending.Move(f.wantsBehind.Load(), nil, 0)
+		if m == nil {
+			_, err = f.addChunk(ctx, 0)
+			release()
+			return err
+		}
+		// From here on it does not depend on the caller: what was written to the inode may be on
+		// its way.
+		done := make(chan struct{})
+		f.t.Tasks.Go(func() { f.move(m, func() { release(); close(done) }) })
+		select {
+		case <-done:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// move waits until a file is made together with its first chunk, and carries to that what was
+// written to the inode. Without a chunk that goes to the inode after all. It calls moved when it is
+// known where the file lives; what it carries is on its way then, as any write behind.
+func (f *File) move(m *pending.Move, moved func()) {
+	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
+	defer cancel()
+	waited := f.t.Boot.Now()
+	chunk, err := m.Chunk(ctx)
+	f.gotChunk(waited, 0, chunk, 1)
+	if m.Flight == nil {
+		moved()
+		return
+	}
+	stays := chunk == nil && len(m.Held) <= dfs.InlineMax
+	if err == nil && stays {
+		_, err = f.writeInline(ctx, m.Held, 0, false)
+	} else if err == nil && chunk == nil {
+		_, err = f.addChunk(ctx, 0)
+	}
+	if stays || err != nil {
+		m.Flight.Landed(err)
+		moved()
+		return
+	}
+	f.mu.Lock()
+	w := f.writerLocked(0)
+	f.writtenLocked()
+	f.mu.Unlock()
+	fr := newFrame(w, 0, 0, m.Held)
+	if fr.flight, fr.waits = m.Flight, context.Background(); m.Board() {
+		fr.m.Guard = m.Flight
+	}
+	err = f.send(ctx, fr, mem.SliceBuffer(m.Held))
+	if moved(); err != nil {
+		m.Flight.Landed(err)
+		return
+	}
+	f.finish(fr, m.Held)
+}
+
+// Small files that are written at once (docs/adr/0044-intents.md). The write returns while the file
+// is still being made, together with its chunk, and its bytes are carried there by themselves. If
+// the file is closed before they have arrived, the master gets a copy of them as an intent.
+
+// wholeFile is a new file whose bytes are on their way; inode.mu guards it.
+type wholeFile struct {
+	*pending.Move
+	changes uint64 // inode.changes when nothing else has been written
+	left    bool   // the master has a copy
+}
+
+// writeWhole takes a write by which a new file outgrows its inode, and reports whether it has: if
+// so, the bytes are on their way.
+func (f *File) writeWhole(ctx context.Context, p []byte, off int64) bool {
+	if end := off + int64(len(p)); end <= dfs.InlineMax || end > dfs.SmallMax || !f.isInline() {
+		return false
+	}
+	release, _ := f.lockInline(ctx) // the ordinary way meets the same error
+	if release == nil {
+		return false
+	}
+	m := f.pending.Move(true, p, off)
+	if m == nil {
+		release()
+		return false
+	}
+	f.mu.Lock()
+	f.inline, f.known = false, 1
+	f.writtenLocked()
+	f.whole = &wholeFile{Move: m, changes: f.changes + 1} // this write ends with one
+	f.mu.Unlock()
+	f.t.Tasks.Go(func() {
+		f.move(m, release)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.whole = nil
+	})
+	return true
+}
+
+// Leave is Record for the close of a descriptor, which is followed by that of the last one. Of a
+// small file that is on its way it leaves a copy with the master the first time, which outlives
+// this client, and does not wait.
+func (f *File) Leave(ctx context.Context, modifiedAt func() time.Time) error {
+	f.mu.Lock()
+	w := f.whole
+	before := w != nil && w.left
+	leaves := w != nil && !w.left && w.changes == f.changes && f.err == nil
+	if leaves {
+		w.left = true // or about to be: only one close in a row is answered by that
+	}
+	f.mu.Unlock()
+	if leaves && w.Leave(ctx) {
+		return nil
+	}
+	if before { // nobody waits, so it may be told of together with others
+		_ = w.Flight.Outcome(ctx) // Record tells
+	}
+	return f.Record(ctx, modifiedAt)
+}

@@ -1,0 +1,269 @@
+package files
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"dfs/client/masters"
+	"dfs/client/pending"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Telling the master how far a file was written, and when.
+
+// beginTelling waits until nobody tells the master of writes to the file, and reports whether there
+// are some that it does not know, and whether there is something to tell: at the last close of a
+// writer, also that the tail may be settled. Then endTelling follows.
+func (f *File) beginTelling(ctx context.Context, last bool) (modified, tells bool, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for f.telling != nil {
+		over := f.telling
+		f.mu.Unlock()
+		select {
+		case <-over:
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+		f.mu.Lock()
+		if err != nil {
+			return f.modified, false, err
+		}
+	}
+	if modified = f.modified; !modified && !(f.open && last) {
+		return false, false, nil
+	}
+	f.modified, f.telling = false, make(chan struct{})
+	return modified, true, nil
+}
+
+// endTelling ends what beginTelling began; again says that it has to be told again.
+func (f *File) endTelling(again bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.modified = f.modified || again
+	close(f.telling)
+	f.telling = nil
+}
+
+// Unrecorded reports whether chunks were written since the modification time was last recorded.
+func (f *File) Unrecorded() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.modified || f.telling != nil
+}
+
+// Record tells the master how long the file is and when it was last modified, if there is something
+// to tell, and returns the handle's Failure. modifiedAt is asked when no write is left to wait for.
+func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
+	if err := f.t.Pending.Await(ctx, masters.Kept, f.id); err != nil {
+		return err
+	}
+	defer f.Locks.Fence(ctx)
+	modified, tells, err := f.beginTelling(ctx, false) // whoever sets the time next must come after that
+	if !tells {
+		return cmp.Or(err, f.Failure())
+	}
+	p := f.pause(false)
+	at := modifiedAt()
+	if p == nil || !f.recordBehind(ctx, at) {
+		err = f.commitLength(ctx, lastCommit{modified: modified, at: at, settles: p != nil})
+	}
+	p.end()
+	if errors.Is(err, dfserr.ErrStaleInode) {
+		err = nil // it has gone, and its times with it
+	}
+	f.endTelling(err != nil)
+	return cmp.Or(f.Failure(), err)
+}
+
+// recordBehind records the length of a file that nobody else knows; false: the master has to be
+// asked. Nothing is written to the file until it is asked where.
+func (f *File) recordBehind(ctx context.Context, at time.Time) bool {
+	if !f.t.Caches || f.t.Tree.Loose().Has(f.id) || f.flying.Load() > 0 {
+		return false
+	}
+	r := f.denseCommit(at)
+	if r == nil || !f.pending.Record(ctx, r, func(closed bool) { f.recordAgain(at, closed) }) {
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.open = false
+	for _, k := range f.chunks {
+		k.count = holeCount{}
+	}
+	return true
+}
+
+// denseCommit returns the request that records the length and settles the tail; nil when the chunks
+// have holes, or are too many for one message.
+func (f *File) denseCommit(at time.Time) *dfsv1.CommitLengthRequest {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	r := &dfsv1.CommitLengthRequest{
+		Inode: uint64(f.id), Length: f.reach.off, Chunk: uint64(f.reach.chunk), Version: uint64(f.reach.version), Modified: true, ModifiedNs: at.UnixNano(),
+		Closing: true, Handle: f.handle,
+	}
+	for _, k := range f.chunks {
+		switch {
+		case k.count == (holeCount{}):
+		case k.count.holes > 0, len(r.GetCounts()) == countsPerCall:
+			return nil
+		default:
+			r.Counts = append(r.Counts, k.holes())
+		}
+	}
+	return r
+}
+
+// recordAgain records the length, as of an instant, that could not be recorded behind: the chunk
+// has got another version meanwhile, or the right on the file's home has ended. closed: the handle
+// is, of which the master is told after that.
+func (f *File) recordAgain(at time.Time, closed bool) {
+	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
+	defer cancel()
+	err := f.commitLength(ctx, lastCommit{modified: true, at: at})
+	if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
+		f.t.Logger.Warn("the length of a file was not recorded; the master learns it from the chunkservers", "inode", f.id, "error", err)
+	}
+	if closed {
+		f.t.Masters.Handles.Release(ctx, f.id, f.handle, true)
+	}
+}
+
+// closeWriter is Close for a handle for writing.
+func (f *File) closeWriter(ctx context.Context, r *dfsv1.RenameRequest) (renamed bool, refusal, err error) {
+	last := f.pending.Closing()
+	if last && f.flying.Load() > 0 {
+		f.t.Tree.Loose().Add(f.id)
+	}
+	modified, tells, err := f.beginTelling(ctx, last)
+	if !tells {
+		if err != nil {
+			f.t.Tree.Loose().Add(f.id)
+		}
+		f.release(ctx)
+		if !modified {
+			err = nil
+		}
+		return false, nil, err
+	}
+	c := lastCommit{modified: modified, release: true, rename: r}
+	var p *pause
+	if last {
+		p = f.pause(true)
+		c.settles = p != nil
+	}
+	err = f.commitLength(ctx, c)
+	if err != nil && r != nil && masters.Refused(err) {
+		// Nothing has happened. Without the name it succeeds, or says that it was not the name.
+		c.rename = nil
+		if again := f.commitLength(ctx, c); again == nil {
+			refusal, err = err, nil
+		}
+	}
+	p.end()
+	f.endTelling(modified && err != nil && !last)
+	if err == nil {
+		f.t.Masters.Handles.Closed(f.id) // the master has ended the count, too
+	} else {
+		f.release(ctx)
+	}
+	renamed = r != nil && refusal == nil && err == nil
+	if !modified {
+		err = nil
+	}
+	return renamed, refusal, err
+}
+
+// lastCommit is what the recording of a file's length may do besides.
+type lastCommit struct {
+	modified bool                 // since that was recorded last
+	at       time.Time            // when; zero: now
+	settles  bool                 // nothing more is written through this handle without asking where: the tail may be settled
+	release  bool                 // end the count of the handle
+	rename   *dfsv1.RenameRequest // nil: none
+}
+
+// commitLength records how far the file was written through this handle, and that it was. After an
+// error no handle of this client settles the file's tail.
+func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
+	defer func() {
+		if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
+			f.t.Tree.Loose().Add(f.id)
+		}
+	}()
+	if last.settles && f.flying.Load() > 0 {
+		f.t.Tree.Loose().Add(f.id)
+	}
+	f.mu.Lock()
+	end := f.reach
+	f.mu.Unlock()
+	closing := last.settles && !f.t.Tree.Loose().Has(f.id)
+	counts, err := f.tellCounts(ctx)
+	if err != nil {
+		return err
+	}
+	modifiedNS := int64(0)
+	if !last.at.IsZero() {
+		modifiedNS = last.at.UnixNano()
+	}
+	for attempt := 0; ; attempt++ {
+		_, err := f.t.Pending.ByInode(ctx, nil, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
+			reply, err := m.CommitLength(ctx, &dfsv1.CommitLengthRequest{
+				Header: h, Inode: uint64(f.id), Length: end.off, Chunk: uint64(end.chunk), Version: uint64(end.version), Modified: last.modified, ModifiedNs: modifiedNS,
+				Closing: closing, Release: last.release, Rename: last.rename, Handle: f.handle, Counts: counts,
+			})
+			if err == nil {
+				f.mu.Lock()
+				f.open = reply.GetAttr().GetTailOpen()
+				f.mu.Unlock()
+			}
+			return reply, err
+		})
+		if err == nil || !errors.Is(err, dfserr.ErrStaleVersion) || attempt == commitAttempts {
+			return err
+		}
+		if end, err = f.remaining(ctx, end); err != nil {
+			return err
+		}
+		if end.off == 0 {
+			// What was written since the cut may end anywhere before it. Nobody but the master can
+			// learn where the file ends.
+			f.t.Tree.Loose().Add(f.id)
+			closing = false
+		}
+	}
+}
+
+// remaining returns what is left of a write after its chunk got a newer configuration: all of it,
+// unless somebody has made the file shorter since; then recording its end would make the file
+// longer again.
+func (f *File) remaining(ctx context.Context, end written) (written, error) {
+	reply, err := f.t.Locate(ctx, f.id, end.index, 1, false)
+	if err != nil {
+		return end, err
+	}
+	k := reply.GetChunks()
+	if len(k) == 0 || dfs.ChunkID(k[0].GetChunk()) != end.chunk {
+		return written{}, nil // the time is all there is to record
+	}
+	n, err := f.t.Chunks.Length(ctx, locationOf(k[0]))
+	switch {
+	case errors.Is(err, dfserr.ErrNotExist), err == nil && n == 0:
+		return written{}, nil
+	case err != nil:
+		return end, err
+	}
+	end.off = min(end.off, end.index*f.chunkSize+n)
+	end.version = dfs.Version(k[0].GetVersion())
+	return end, nil
+}
+
+// commitAttempts is how many changes of configuration recording a length may run into.
+const commitAttempts = 20

@@ -1,0 +1,348 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"dfs/client/chunkio"
+	"dfs/client/metacache"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// readsAtOnce is how many frames one large read asks for at a time.
+const readsAtOnce = 8
+
+// partBytes is how much of a read is done at a time: by one plan, or several frames.
+const partBytes = 4 * dfs.FrameSize
+
+// part is a piece of a read: where it lies, and how much of it there is.
+type part struct {
+	index  int64  // of the chunk
+	off    int64  // in the chunk
+	at     int64  // in the read
+	dst    []byte // zeroed behind have
+	have   int    // bytes that chunk data covers
+	failed error
+}
+
+// split cuts a read at frame boundaries of the chunks, into parts of up to unit bytes.
+func (f *File) split(p []byte, off, unit int64) []part {
+	parts := make([]part, 0, int64(len(p))/unit+2)
+	for at := int64(0); at < int64(len(p)); {
+		o := (off + at) % f.chunkSize
+		n := min(unit-o%unit, f.chunkSize-o, int64(len(p))-at)
+		parts = append(parts, part{index: (off + at) / f.chunkSize, off: o, at: at, dst: p[at : at+n]})
+		at += n
+	}
+	return parts
+}
+
+// maxReattempts bounds how often a read starts over because the file changed its form under it.
+const maxReattempts = 16
+
+// ReadAt reads at off. io.EOF goes with every short count.
+func (f *File) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	if len(p) == 0 {
+		return 0, nil
+	}
+	if off >= dfs.MaxFileLength {
+		return 0, io.EOF
+	}
+	if n, err, ok := f.t.Contents.Read(f.id, p, off); ok {
+		return n, err
+	}
+	if err := f.land(ctx); err != nil {
+		return 0, err
+	}
+	whole := len(p)
+	p = p[:min(int64(whole), dfs.MaxFileLength-off)]
+	for range maxReattempts {
+		n, again, err := f.readOnce(ctx, p, off)
+		if again {
+			continue
+		}
+		if err == nil && n < whole {
+			err = io.EOF
+		}
+		return n, err
+	}
+	return 0, dfserr.Errorf(dfserr.ErrBusy, "the file changes its form all the time")
+}
+
+// readOnce reads p, or the part of it before the end of the file. again: the file has moved between
+// inode and chunks.
+func (f *File) readOnce(ctx context.Context, p []byte, off int64) (n int, again bool, err error) {
+	if f.isInline() {
+		if data, length, ok := f.pending.Bytes(); ok {
+			return CopyInline(p, off, data, length), false, nil
+		}
+		reply, err := f.t.Locate(ctx, f.id, off/f.chunkSize, 1, false)
+		if err != nil {
+			return 0, false, err
+		}
+		if reply.GetAttr().GetInline() {
+			f.keepBytes(reply.GetAttr(), reply.GetInlineData())
+			return CopyInline(p, off, reply.GetInlineData(), reply.GetAttr().GetLength()), false, nil
+		}
+		f.setInline(false)
+	}
+	parts := f.split(p, off, f.t.ReadUnit())
+	if err := f.readParts(ctx, parts, false); err != nil {
+		return 0, false, err
+	}
+	short := false
+	for i := range parts {
+		short = short || parts[i].have < len(parts[i].dst)
+	}
+	if !short {
+		return len(p), false, nil
+	}
+	// Something is missing: the file ends, or has a hole, or has just grown. First the length, then
+	// the bytes: what is below a published length and not in a chunk by then is zero.
+	a, err := f.attrNow(ctx)
+	if err != nil {
+		return 0, false, err
+	}
+	if a.InInode() {
+		f.setInline(true)
+		return 0, true, nil
+	}
+	end := int(max(0, min(int64(len(p)), a.Length-off)))
+	var missing []part
+	for _, q := range parts {
+		if q.at+int64(q.have) < int64(end) && q.have < len(q.dst) {
+			q.have = 0
+			q.dst = q.dst[:min(int64(len(q.dst)), int64(end)-q.at)]
+			missing = append(missing, q)
+		}
+	}
+	if len(missing) > 0 {
+		if err := f.readParts(ctx, missing, true); err != nil {
+			return 0, false, err
+		}
+		if slices.ContainsFunc(missing, func(q part) bool { return q.have < len(q.dst) }) {
+			// They are zeros, unless the file has just been cut: then its length is from before
+			// that, and the bytes are from after.
+			now, err := f.attrNow(ctx)
+			if err != nil || now.Length < a.Length {
+				return 0, err == nil, err
+			}
+		}
+	}
+	return end, false, nil
+}
+
+// attrNow returns the file's attributes, from memory under a lease if they are there.
+func (f *File) attrNow(ctx context.Context) (metacache.Attr, error) {
+	if a, ok := f.t.Tree.Attr(f.id); ok {
+		return a, nil
+	}
+	a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref()})
+	return metacache.AttrOf(a), err
+}
+
+// CopyInline copies from an inode's bytes, which read as zero from their end to the file's length.
+func CopyInline(p []byte, off int64, data []byte, length int64) int {
+	n := int(max(0, min(int64(len(p)), length-off)))
+	p = p[:n]
+	copied := 0
+	if off < int64(len(data)) {
+		copied = copy(p, data[off:])
+	}
+	clear(p[copied:])
+	return n
+}
+
+// readParts fills the parts from their chunks, several at a time; what no chunk has is zeroed. With
+// fresh the master is asked where the chunks are, whatever is known.
+func (f *File) readParts(ctx context.Context, parts []part, fresh bool) error {
+	if len(parts) == 1 && !fresh {
+		if l, ok := f.t.located.Get(f.id, parts[0].index); ok {
+			f.readPart(ctx, &parts[0], l, true)
+			return parts[0].failed
+		}
+	}
+	locations, err := f.locate(ctx, parts, fresh)
+	if err != nil {
+		return err
+	}
+	read := func(q *part) {
+		l, ok := locations[q.index]
+		f.readPart(ctx, q, l, ok)
+	}
+	if len(parts) == 1 {
+		read(&parts[0])
+		return parts[0].failed
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var wg sync.WaitGroup
+	next := make(chan *part)
+	for range min(readsAtOnce, len(parts)) {
+		wg.Go(func() {
+			for q := range next {
+				if read(q); q.failed != nil {
+					cancel()
+				}
+			}
+		})
+	}
+	for i := range parts {
+		next <- &parts[i]
+	}
+	close(next)
+	wg.Wait()
+	for i := range parts { // the first that failed by itself, not by the cancellation of the others
+		if err := parts[i].failed; err != nil && !errors.Is(err, context.Canceled) {
+			return err
+		}
+	}
+	for i := range parts {
+		if parts[i].failed != nil {
+			return parts[i].failed
+		}
+	}
+	return nil
+}
+
+// locate finds the chunks of parts, which are in ascending order. Holes are absent.
+func (f *File) locate(ctx context.Context, parts []part, fresh bool) (map[int64]chunkio.Location, error) {
+	found := make(map[int64]chunkio.Location, 1)
+	first, last := int64(-1), int64(-1)
+	for i := range parts {
+		index := parts[i].index
+		if _, ok := found[index]; ok {
+			continue
+		}
+		if l, ok := f.t.located.Get(f.id, index); ok && !fresh {
+			found[index] = l
+			continue
+		}
+		if first < 0 {
+			first = index
+		}
+		last = index
+	}
+	if first < 0 {
+		return found, nil
+	}
+	asking, before := ctx, map[int64]chunkio.Location(nil)
+	if !fresh {
+		if before = f.locatedLast(parts, found); before != nil {
+			if f.t.Masters.Trouble() != nil {
+				return before, nil
+			}
+			var cancel context.CancelFunc
+			asking, cancel = context.WithTimeout(ctx, locatePatience)
+			defer cancel()
+		}
+	}
+	for ; first <= last; first += ChunksPage {
+		reply, err := f.t.Locate(asking, f.id, first, uint32(min(ChunksPage, last-first+1)), false)
+		if err != nil && before != nil && asking.Err() != nil && ctx.Err() == nil {
+			return before, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, k := range reply.GetChunks() {
+			found[k.GetIndex()] = locationOf(k)
+		}
+	}
+	return found, nil
+}
+
+// locatePatience is for how long a read waits for the master when it could do with what it knows.
+const locatePatience = 100 * time.Millisecond
+
+// locatedLast returns what is known of all parts when what was known last counts, too, nil when
+// some are missing: masters count on reads that go on for that long.
+func (f *File) locatedLast(parts []part, found map[int64]chunkio.Location) map[int64]chunkio.Location {
+	all := maps.Clone(found)
+	for i := range parts {
+		index := parts[i].index
+		if _, ok := all[index]; ok {
+			continue
+		}
+		l, ok := f.t.located.Last(f.id, index)
+		if !ok {
+			return nil
+		}
+		all[index] = l
+	}
+	return all
+}
+
+// ReadUnit is how much of a read to do at a time: more where one small call is enough for it.
+func (t *Table) ReadUnit() int64 {
+	if t.Chunks.ReadsLocally() {
+		return partBytes
+	}
+	return dfs.FrameSize
+}
+
+// readPart reads one part from its chunk, if that exists.
+func (f *File) readPart(ctx context.Context, q *part, l chunkio.Location, exists bool) {
+	if !exists {
+		clear(q.dst)
+		return
+	}
+	if info, ok := f.t.Chunks.ReadLocal(ctx, l, f.t.Tree.Edition(f.id), q.off, q.dst); ok {
+		q.have = info.Len
+		clear(q.dst[q.have:])
+		f.sawVersion(q.index, l, info.Version)
+		return
+	}
+	var wg sync.WaitGroup
+	frames := f.split(q.dst, q.index*f.chunkSize+q.off, dfs.FrameSize)
+	for i := range frames[1:] {
+		wg.Go(func() { f.readFrame(ctx, &frames[1+i], l) })
+	}
+	f.readFrame(ctx, &frames[0], l)
+	wg.Wait()
+	for i := range frames {
+		if frames[i].failed != nil {
+			q.failed = frames[i].failed
+			return
+		}
+	}
+	for i := range frames {
+		q.have += frames[i].have
+		if frames[i].have < len(frames[i].dst) {
+			break
+		}
+	}
+	clear(q.dst[q.have:])
+}
+
+// sawVersion notes the version of a chunk that a read came upon.
+func (f *File) sawVersion(index int64, l chunkio.Location, v dfs.Version) {
+	if v > l.Version {
+		f.t.located.Drop(f.id, index) // there is a newer configuration to learn
+	}
+}
+
+// readFrame reads a part of at most a frame. The range is widened to whole blocks, so that the
+// checksums verified are those that the writer made.
+func (f *File) readFrame(ctx context.Context, q *part, l chunkio.Location) {
+	from := q.off - q.off%dfs.BlockSize
+	to := min((q.off+int64(len(q.dst))+dfs.BlockSize-1)/dfs.BlockSize*dfs.BlockSize, f.chunkSize)
+	piece, err := f.t.Chunks.Read(ctx, l, from, to-from)
+	switch {
+	case errors.Is(err, dfserr.ErrNotExist): // the chunk is gone: cut off, or replaced
+		f.t.located.Drop(f.id, q.index)
+	case err != nil:
+		q.failed = err
+	default:
+		q.have = piece.CopyTo(q.dst, q.off-from)
+		f.sawVersion(q.index, l, piece.Version)
+		piece.Free()
+	}
+}

@@ -1,0 +1,114 @@
+package files
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"math"
+
+	"dfs/client/masters"
+	"dfs/client/metacache"
+	"dfs/client/pending"
+	"dfs/internal/dfs"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// changing returns a context for a call that changes a file's bytes.
+func (t *Table) changing(ctx context.Context, id dfs.InodeID) context.Context {
+	return masters.NoteGivenUp(ctx, func(call masters.GivenUp) {
+		if in, ok := t.Pending.UserOf(id).(*inode); ok {
+			in.givenUp.Call(call)
+		}
+	})
+}
+
+// Truncate sets the length of the file. It waits for the writes that are under way.
+func (f *File) Truncate(ctx context.Context, size int64) error {
+	if err := f.Await(ctx, masters.Kept); err != nil {
+		return err
+	}
+	release, err := f.lockGrow(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	u, err := f.begin(ctx)
+	if err != nil {
+		return f.Failed(ctx, err)
+	}
+	f.Changed()
+	defer f.Changed()
+	done := f.cutting(size)
+	err = f.end(u, f.t.TruncatePath(f.t.changing(u.Ctx, f.id), masters.Told, &dfsv1.TruncateRequest{Ref: f.ref(), Length: size, HandleInode: uint64(f.id)}))
+	done(err)
+	return err
+}
+
+// TruncatePath sets the length of whatever file a request names, once a promise holds of all.
+func (t *Table) TruncatePath(ctx context.Context, p masters.Promise, r *dfsv1.TruncateRequest) error {
+	var reply *dfsv1.AttrReply
+	err := t.Pending.ByPath(ctx, p, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+		r.Header = h
+		reply, err = m.Truncate(ctx, r)
+		return err
+	})
+	if a := reply.GetAttr(); err == nil {
+		t.located.InvalidateFrom(dfs.InodeID(a.GetInode()), r.GetLength()/cmp.Or(a.GetChunkSize(), math.MaxInt64))
+	}
+	return err
+}
+
+// TruncateInode sets the length of a file by inode, on behalf of somebody.
+func (t *Table) TruncateInode(ctx context.Context, who *dfsv1.Caller, r *dfsv1.TruncateRequest) (metacache.Attr, error) {
+	id := dfs.InodeID(r.GetRef().GetInode())
+	if err := t.Pending.Await(ctx, masters.Landed, id); err != nil {
+		return metacache.Attr{}, err
+	}
+	if r.GetHandleInode() != 0 && !r.GetGrow() {
+		if a, ok := t.Pending.KeepLength(ctx, who, id, r.GetLength()); ok {
+			return a, nil
+		}
+	}
+	t.Contents.Drop(id)
+	done := func(error) {}
+	if in, ok := t.Pending.UserOf(id).(*inode); ok && !r.GetGrow() {
+		done = in.cutting(r.GetLength())
+	}
+	a, err := t.Pending.ByInode(t.changing(ctx, id), who, id, false, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
+		r.Header = h
+		return m.Truncate(ctx, r)
+	})
+	t.Forget(id)
+	if err == nil {
+		done(nil)
+	}
+	return a, err
+}
+
+// cutting says that this client is about to set the file's length, and done how that has ended.
+func (in *inode) cutting(size int64) (done func(error)) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	begun, cut := in.changes, func() {}
+	if k := in.chunks[size/in.chunkSize]; k != nil {
+		cut = k.writer.Cutting(size % in.chunkSize)
+	}
+	return func(err error) {
+		in.cut(size, begun)
+		if err == nil {
+			cut()
+		}
+	}
+}
+
+// cut notes that the length has been set. begun is what changes was before that.
+func (in *inode) cut(size int64, begun uint64) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	maps.DeleteFunc(in.chunks, func(i int64, _ *openChunk) bool { return i*in.chunkSize >= size })
+	in.tail = -1
+	in.known = min(in.known, (size+in.chunkSize-1)/in.chunkSize)
+	if in.reach.off > size && in.changes == begun { // else it may be the end of a write that came after the cut
+		in.reach = written{}
+	}
+}

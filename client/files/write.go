@@ -1,0 +1,218 @@
+package files
+
+import (
+	"cmp"
+	"context"
+
+	"dfs/client/chunkio"
+	"dfs/client/locks"
+	"dfs/client/masters"
+	"dfs/client/pending"
+	"dfs/internal/dfs"
+)
+
+// WriteAt writes a legal span, and returns when every replica has all of it. After an error, which
+// the handle keeps, n bytes from the beginning are known to be written.
+func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err error) {
+	n, err = f.write(ctx, p, off, false)
+	return n, f.awaitInline(ctx, err)
+}
+
+// WriteBehind is WriteAt, except that it may return when p is on its way.
+func (f *File) WriteBehind(ctx context.Context, p []byte, off int64) (int, error) {
+	if !f.t.Caches || !f.writes {
+		return f.WriteAt(ctx, p, off)
+	}
+	f.wantsBehind.Store(true)
+	return f.write(ctx, p, off, true)
+}
+
+// awaitInline returns the error of a write, and when there is none waits until the master has what
+// was written to the inode.
+func (f *File) awaitInline(ctx context.Context, err error) error {
+	if err != nil || !f.t.Caches {
+		return err
+	}
+	return f.Await(ctx, masters.Told)
+}
+
+func (f *File) write(ctx context.Context, p []byte, off int64, behind bool) (n int, err error) {
+	if len(p) == 0 {
+		return 0, nil
+	}
+	u, err := f.begin(ctx)
+	if err != nil {
+		return 0, f.Failed(ctx, err)
+	}
+	f.outdated()
+	defer f.outdated()
+	f.t.Contents.Writing(f.id, f, off)
+	done := behind && f.writeWhole(u.Ctx, p, off)
+	if !done {
+		done, err = f.writeInlineAt(u.Ctx, p, off)
+	}
+	switch {
+	case done:
+		n = len(p)
+	case err != nil:
+	case behind:
+		n, err = f.writeChunksBehind(u.Ctx, p, off)
+	default:
+		n, err = f.writeChunks(u.Ctx, p, off)
+	}
+	if err = f.end(u, err); err != nil {
+		f.t.Contents.Drop(f.id)
+		return n, f.Failed(ctx, err)
+	}
+	f.t.Contents.Wrote(f.id, f, off, p)
+	return n, nil
+}
+
+// writeChunks writes a span to chunks, frames in flight together, and waits for all.
+func (f *File) writeChunks(ctx context.Context, p []byte, off int64) (int, error) {
+	var frames []*frame
+	var failed error
+	parts := f.split(p, off, dfs.FrameSize)
+	for _, q := range parts {
+		var w *chunkio.Writer
+		if w, failed = f.writer(ctx, q.index); failed != nil {
+			break
+		}
+		data := f.copied(q.dst)
+		fr := newFrame(w, q.index, q.off, data.ReadOnlyData())
+		fr.m.Sync = f.toSync()
+		if failed = f.send(ctx, fr, data); failed != nil {
+			break
+		}
+		frames = append(frames, fr)
+	}
+	good := int64(0)
+	for i, fr := range frames {
+		err := f.follow(ctx, fr, parts[i].dst)
+		if failed = cmp.Or(failed, err); err == nil && good == parts[i].at {
+			good += fr.m.Len
+		}
+	}
+	return int(good), failed
+}
+
+// writeChunksBehind is writeChunks, behind for as long as that is allowed.
+func (f *File) writeChunksBehind(ctx context.Context, p []byte, off int64) (int, error) {
+	if index := off / f.chunkSize; f.knownWriter(index) != nil && f.pending.DueToAsk() { // else finding the chunk asks for the right
+		if _, err := f.chunksToWrite(ctx, index); err != nil {
+			return 0, err
+		}
+	}
+	for _, q := range f.split(p, off, dfs.FrameSize) {
+		w, err := f.writer(ctx, q.index)
+		if err != nil {
+			return int(q.at), err
+		}
+		sent, awaited, err := f.sendBehind(ctx, w, q)
+		if awaited != nil {
+			err = awaited.Outcome(ctx)
+		}
+		if err != nil {
+			return int(q.at), err
+		}
+		if !sent {
+			n, err := f.writeChunks(ctx, p[q.at:], off+q.at)
+			return int(q.at) + n, err
+		}
+	}
+	return len(p), nil
+}
+
+// sendBehind sends a part of a write behind, if that is allowed. Nothing was sent if there is an
+// error. A write that may not be left to itself after all is awaited: it is not sent again once
+// ctx has ended, or with never the client.
+func (f *File) sendBehind(ctx context.Context, w *chunkio.Writer, q part) (sent bool, awaited *pending.Flight, err error) {
+	from := q.index*f.chunkSize + q.off
+	fl, err := f.pending.Begin(ctx, from, from+int64(len(q.dst)))
+	if fl == nil {
+		return false, nil, err
+	}
+	data := f.copied(q.dst)
+	fr := newFrame(w, q.index, q.off, data.ReadOnlyData())
+	fr.flight, fr.m.Gather = fl, true
+	data.Ref() // ours, should it have to be sent to another chunk
+	if err := f.send(ctx, fr, data); err != nil {
+		data.Free()
+		fl.Landed(nil) // it never took off
+		return false, nil, err
+	}
+	fr.p.Guard(fl)
+	if fl.Accept() {
+		fr.waits, fr.m.Guard = context.Background(), fl // it ends by itself
+		f.mu.Lock()
+		f.writtenLocked()
+		f.mu.Unlock()
+	} else {
+		awaited, fr.waits, fr.m.Guard = fl, ctx, locks.Guard(ctx)
+		if ctx == never {
+			fr.waits = f.t.Tasks.Life
+		}
+		fr.p.Hurry()
+		fr.p.Guard(fr.m.Guard)
+	}
+	f.t.Tasks.Go(func() {
+		defer data.Free()
+		f.finish(fr, data.ReadOnlyData())
+	})
+	return true, awaited, nil
+}
+
+// finish follows a frame that is behind, and ends its flight.
+func (f *File) finish(fr *frame, data []byte) {
+	ctx, cancel := f.t.Tasks.Op(f.t.Tasks.Life)
+	defer cancel()
+	err := f.follow(ctx, fr, data)
+	f.outdated()
+	fr.flight.Landed(err)
+}
+
+// never is a context that has ended: what is called with it gives up where it would wait.
+var never = func() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}()
+
+// WriteNow is WriteBehind for a write of one frame at most that waits for nobody. taken is false,
+// and nothing has been written, when it might have to wait. If outcome is not nil the write has
+// been sent and may not be left to itself after all: outcome waits until it is made.
+func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.Context) error) {
+	index, end := off/f.chunkSize, off+int64(len(p))
+	f.mu.Lock()
+	inline, w := f.inline, f.writerLocked(index)
+	f.mu.Unlock()
+	if !f.t.Caches || !f.writes || inline && end > dfs.InlineMax || !inline && (w == nil || (end-1)/f.chunkSize != index || f.pending.DueToAsk()) {
+		return false, nil
+	}
+	u, err := f.begin(never)
+	if err != nil {
+		return false, nil
+	}
+	defer f.end(u, nil)
+	if locks.Guard(u.Ctx) != nil { // a write under locks has to end with the session
+		return false, nil
+	}
+	f.wantsBehind.Store(true)
+	f.outdated()
+	defer f.outdated()
+	f.t.Contents.Writing(f.id, f, off)
+	var awaited *pending.Flight
+	if inline {
+		_, taken = f.pending.WriteInline(never, p, off, false)
+	} else {
+		taken, awaited, _ = f.sendBehind(never, w, part{index: index, off: off - index*f.chunkSize, dst: p}) // WriteBehind meets the error again
+	}
+	if awaited != nil {
+		f.t.Contents.Drop(f.id)
+		return true, func(ctx context.Context) error { return f.Failed(ctx, awaited.Outcome(ctx)) }
+	}
+	if taken {
+		f.t.Contents.Wrote(f.id, f, off, p)
+	}
+	return taken, nil
+}

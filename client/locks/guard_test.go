@@ -1,0 +1,74 @@
+package locks
+
+import (
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"dfs/client/internal/fake"
+	"dfs/client/internal/task"
+	"dfs/client/masters"
+	"dfs/internal/boottime"
+	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
+)
+
+// holder has nothing in a session but locks.
+type holder struct {
+	masters.Holder
+	table *Table
+}
+
+func (holder) Began(boottime.Instant) {}
+func (h holder) Lost()                { h.table.Lose() }
+
+// A write under a lock may begin at the very moment at which the session is found to be lost. It is
+// refused, or guarded by the session that has the lock.
+func TestWriteWhileLocksAreLost(t *testing.T) {
+	b := fake.Start(t, 0) // on several processors, and so not in a bubble
+	conn := masters.New(masters.Config{
+		Addrs: []string{fake.MasterAddr}, Pool: rpc.NewPool(b.Net.Host("client"), rpc.PoolOptions{}), Boot: boottime.New(nil), Logger: hclog.NewNullLogger(),
+		OpTimeout: time.Minute, CallTimeout: 10 * time.Second,
+	})
+	table := New(conn, task.NewGroup(time.Minute), hclog.NewNullLogger(), time.Minute)
+	conn.Attach(holder{table: table}, nil)
+	defer conn.Close()
+	for i := range 500 {
+		h := table.Open(1, &GivenUp{})
+		s, err := conn.OpenSession(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		table.note(s, owner{inode: 1}, 1)
+		last, begun := Change{}, make(chan struct{})
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for {
+				u, err := h.Begin(t.Context())
+				if err != nil && errors.Is(err, dfserr.ErrLocksLost) {
+					return
+				}
+				if err != nil || u.alive == nil {
+					t.Errorf("after %d losses a write goes on with guard %v, error %v", i, u.alive, err)
+					return
+				}
+				if last.alive == nil {
+					close(begun)
+				} else {
+					_ = last.End(nil)
+				}
+				last = u
+			}
+		})
+		<-begun
+		conn.Lose(s)
+		wg.Wait()
+		if last.Ctx.Err() == nil {
+			t.Fatalf("after %d losses a write goes on", i)
+		}
+		_ = last.End(nil)
+	}
+}

@@ -1,0 +1,254 @@
+package locks
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"dfs/client/internal/task"
+	"dfs/client/masters"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Handle is the locks of a file, for one handle on it.
+type Handle struct {
+	t       *Table
+	inode   dfs.InodeID
+	givenUp *GivenUp
+	begun   uint64 // Table.losses when it was opened
+}
+
+// Open returns that of a handle which is being opened. All handles on an inode share givenUp.
+func (t *Table) Open(inode dfs.InodeID, givenUp *GivenUp) Handle {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return Handle{t, inode, givenUp, t.losses}
+}
+
+func (h Handle) owner(l *dfsv1.LockSpec) owner {
+	return owner{inode: h.inode, number: l.GetOwner(), posix: l.GetPosix()}
+}
+
+// standing reports whether the client has locks on the file; ErrLocksLost when it had some, and
+// lost them while the handle was open.
+func (h Handle) standing() (locked bool, err error) {
+	h.t.mu.Lock()
+	defer h.t.mu.Unlock()
+	if h.t.lost[h.inode] > h.begun {
+		return false, dfserr.Errorf(dfserr.ErrLocksLost, "inode %d", h.inode)
+	}
+	return len(h.t.held[h.inode]) > 0, nil
+}
+
+// Set takes a lock, and with wait waits for it as long as ctx lives. It returns the fencing token.
+func (h Handle) Set(ctx context.Context, l *dfsv1.LockSpec, wait bool) (dfs.Index, error) {
+	number, at := task.ID(), place{}
+	defer func() { h.leave(at) }()
+	for {
+		o := h.one(ctx, &dfsv1.LockRequest{Lock: l, Wait: at.wait, Patient: wait})
+		if o.err == nil {
+			at = place{}
+			return dfs.Index(o.reply.GetIndex()), nil
+		}
+		if !wait || !errors.Is(o.err, dfserr.ErrWouldBlock) {
+			return 0, o.err
+		}
+		if n, _ := h.t.count(h.owner(l)); n > 0 && !l.GetPosix() {
+			// As flock(2): two that share and both want more would else wait for one another.
+			if err := h.Clear(ctx, l); err != nil {
+				return 0, err
+			}
+		}
+		at = place{o.session, number}
+		err := h.queue(ctx, at, l)
+		if errors.Is(err, dfserr.ErrUnknownSession) {
+			h.t.masters.Lose(o.session)
+			at = place{}
+		} else if err != nil {
+			return 0, err
+		}
+	}
+}
+
+// Clear gives up what an owner has locked within a range, or of a whole file.
+func (h Handle) Clear(ctx context.Context, l *dfsv1.LockSpec) error {
+	if _, err := h.standing(); err != nil {
+		return err
+	}
+	return h.Release(ctx, l)
+}
+
+// Release is Clear, also when the session has been lost.
+func (h Handle) Release(ctx context.Context, l *dfsv1.LockSpec) error {
+	return h.one(ctx, &dfsv1.LockRequest{Lock: l, Unlock: true}).err
+}
+
+// Idle reports whether an owner has no locks of a kind, and no change under way.
+func (h Handle) Idle(posix bool, number uint64) bool {
+	n, changing := h.t.count(owner{inode: h.inode, number: number, posix: posix})
+	return n == 0 && !changing
+}
+
+// Test asks for the first lock of another owner that would keep a lock from being set.
+func (h Handle) Test(ctx context.Context, l *dfsv1.LockSpec) (*dfsv1.GetLockReply, error) {
+	if _, err := h.standing(); err != nil {
+		return nil, err
+	}
+	m := h.t.masters
+	return masters.Ask(ctx, m, masters.Told, dfsv1.MasterClient.GetLock, &dfsv1.GetLockRequest{Inode: uint64(h.inode), Lock: l, MinIndex: m.Seen(), Session: m.SessionID()})
+}
+
+// outcome is how a change of locks ended, and in which session.
+type outcome struct {
+	reply   *dfsv1.LockReply
+	session *masters.Session
+	err     error
+}
+
+// one makes one change of an owner's locks. Such changes come one after another, and each is
+// followed to its end even when ctx ends first: else a request that is late could undo the next
+// one. A lock that its caller has given up is given back when the owner had none before.
+func (h Handle) one(ctx context.Context, r *dfsv1.LockRequest) outcome {
+	t, who := h.t, h.owner(r.GetLock())
+	release, err := t.await(ctx, who)
+	if err != nil {
+		return outcome{err: err}
+	}
+	var decided atomic.Bool // set by whoever is first: the end of the change, or the caller that gives it up
+	done := make(chan outcome, 1)
+	before, _ := t.count(who)
+	running := t.spawn(release, func() {
+		octx, cancel := t.tasks.Op(t.tasks.Life)
+		defer cancel()
+		o := h.change(octx, r)
+		if !decided.CompareAndSwap(false, true) && o.err == nil && !r.GetUnlock() && before == 0 {
+			if o := h.change(octx, &dfsv1.LockRequest{Lock: r.GetLock(), Unlock: true}); o.err != nil {
+				t.log.Warn("a lock that nobody waits for any more was not given back", "inode", h.inode, "error", o.err)
+			}
+		}
+		done <- o
+	})
+	if !running {
+		return outcome{err: dfserr.Errorf(dfserr.ErrClosed, "client")}
+	}
+	select {
+	case o := <-done:
+		return o
+	case <-ctx.Done():
+		t.giveUp(who)
+		if decided.CompareAndSwap(false, true) {
+			return outcome{err: ctx.Err()}
+		}
+		return <-done
+	}
+}
+
+// change asks the master, in whatever session there is. What a lost session had locked is gone, so
+// that a change in doubt is none.
+func (h Handle) change(ctx context.Context, r *dfsv1.LockRequest) outcome {
+	conn := h.t.masters
+	ready, err := conn.Await(ctx, masters.Told, h.inode)
+	if err != nil {
+		return outcome{err: err}
+	}
+	for {
+		session := conn.Session()
+		if r.GetUnlock() {
+			if session == nil {
+				return outcome{} // gone with the session
+			}
+		} else {
+			_, err := h.standing()
+			if err == nil {
+				session, err = conn.OpenSession(ctx)
+			}
+			if err != nil {
+				return outcome{err: err}
+			}
+		}
+		var reply *dfsv1.LockReply
+		doubted := uint64(0)
+		if r.GetUnlock() || !r.GetLock().GetExclusive() { // others may write, or read, after that
+			if err := h.useUp(ctx, ready, session); err != nil {
+				return outcome{session: session, err: err}
+			}
+			doubted = h.givenUp.doubted()
+		}
+		err := ready.ChangeIn(ctx, session, func(ctx context.Context, m dfsv1.MasterClient, header *dfsv1.MutationHeader) (err error) {
+			reply, err = m.Lock(ctx, &dfsv1.LockRequest{
+				Header: header, Inode: uint64(h.inode), Lock: r.GetLock(), Unlock: r.GetUnlock(), Wait: r.GetWait(), Patient: r.GetPatient(), Repeats: true,
+				Fence: doubted != 0,
+			})
+			return err
+		})
+		switch {
+		case errors.Is(err, dfserr.ErrUnknownSession):
+			conn.Lose(session)
+		case err != nil:
+			return outcome{session: session, err: err}
+		case reply.GetAgain():
+		case h.t.note(session, h.owner(r.GetLock()), reply.GetHeld()):
+			h.givenUp.over(doubted)
+			return outcome{reply: reply, session: session}
+		}
+	}
+}
+
+// place is a place in a queue at the master: session is nil when there is none.
+type place struct {
+	session *masters.Session
+	wait    uint64
+}
+
+// queue waits at the master until a lock is worth trying, for as long as ctx lives and masters
+// answer.
+func (h Handle) queue(ctx context.Context, p place, l *dfsv1.LockSpec) error {
+	select {
+	case h.t.waits <- struct{}{}:
+		defer func() { <-h.t.waits }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	r := &dfsv1.AwaitLockRequest{Session: p.session.ID, Inode: uint64(h.inode), Lock: l, Wait: p.wait}
+	for {
+		reply, err := masters.Ask(ctx, h.t.masters, masters.Told, dfsv1.MasterClient.AwaitLock, r)
+		if err != nil && ctx.Err() != nil {
+			return ctx.Err() // and not that no master answered in time
+		}
+		if err != nil || reply.GetReady() {
+			return err
+		}
+		select {
+		case <-p.session.Lost():
+			return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d", p.session.ID)
+		default:
+		}
+	}
+}
+
+// leaveTime bounds what giving up a place costs; the master drops it by itself soon after.
+const leaveTime = 2 * time.Second
+
+// leave tells the master that a place is not needed any more, in the background.
+func (h Handle) leave(p place) {
+	if p.session == nil {
+		return
+	}
+	t, who := h.t, owner{inode: h.inode, number: p.wait, leaving: true}
+	release, err := t.await(t.tasks.Life, who)
+	if err != nil {
+		return
+	}
+	t.giveUp(who)
+	t.spawn(release, func() {
+		ctx, cancel := context.WithTimeout(t.tasks.Life, leaveTime)
+		defer cancel()
+		r := &dfsv1.AwaitLockRequest{Session: p.session.ID, Wait: p.wait, Leave: true}
+		if _, err := masters.Ask(ctx, t.masters, masters.Told, dfsv1.MasterClient.AwaitLock, r); err != nil {
+			t.log.Debug("the master was not told that nobody waits for a lock any more", "error", err)
+		}
+	})
+}

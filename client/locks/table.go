@@ -1,0 +1,199 @@
+// Package locks is a client's side of flock and fcntl locks, which the masters hold for its session
+// (docs/adr/0015-locks.md). It makes each owner's changes one after the other, waits in the
+// masters' queues, and sees to it that nothing the client has done to a file under a lock takes
+// effect once the lock may be another's.
+//
+// Everything is safe for concurrent use. Nothing is locked under the mutexes of this package.
+package locks
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"dfs/client/internal/task"
+	"dfs/client/masters"
+	"dfs/internal/dfs"
+)
+
+// waitsMax bounds the waits that a client has at the master at a time; others wait for their turn
+// to ask. Calls on a connection are bounded, and an unlock must always find room.
+const waitsMax = 1024
+
+// Table is what a client knows of the locks of its session, and of those it has lost.
+type Table struct {
+	masters     *masters.Conn
+	tasks       *task.Group
+	log         hclog.Logger
+	callTimeout time.Duration
+	waits       chan struct{} // one for each wait at the master
+
+	// noted counts files in held and lost; while it is 0 a write has nothing to check.
+	noted atomic.Int64
+
+	mu     sync.Mutex
+	closed bool                            // guarded by mu: no new goroutines
+	held   map[dfs.InodeID]map[owner]int64 // guarded by mu: how many locks, of the present session; none is 0 or empty
+	lost   map[dfs.InodeID]uint64          // guarded by mu: the number of the latest loss that took locks on the file
+	losses uint64                          // guarded by mu: sessions that were lost
+	turns  map[owner]*turn                 // guarded by mu: owners with changes under way
+}
+
+// owner is whose locks of which kind on which file; with leaving, a place in a queue that is being
+// given up.
+type owner struct {
+	inode          dfs.InodeID
+	number         uint64
+	posix, leaving bool
+}
+
+// turn lets changes of one owner's locks follow one another.
+type turn struct {
+	users   int  // guarded by Table.mu
+	givenUp bool // guarded by Table.mu: a caller has returned before its change was over
+	held    chan struct{}
+}
+
+// New returns a Table without locks. callTimeout bounds one attempt of a call.
+func New(m *masters.Conn, tasks *task.Group, log hclog.Logger, callTimeout time.Duration) *Table {
+	return &Table{
+		masters: m, tasks: tasks, log: log, callTimeout: callTimeout, waits: make(chan struct{}, waitsMax),
+		held: map[dfs.InodeID]map[owner]int64{}, lost: map[dfs.InodeID]uint64{}, turns: map[owner]*turn{},
+	}
+}
+
+// spawn runs f in a goroutine of the client, and then release. false: the client is closed, and
+// only release was run.
+func (t *Table) spawn(release, f func()) bool {
+	t.mu.Lock()
+	closed := t.closed
+	if !closed {
+		t.tasks.Go(func() {
+			defer release()
+			f()
+		})
+	}
+	t.mu.Unlock()
+	if closed {
+		release()
+	}
+	return !closed
+}
+
+// Stop lets no new changes begin, and reports whether there are locks.
+func (t *Table) Stop() (some bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.closed = true
+	return len(t.held) > 0
+}
+
+// await waits until no other change of an owner's locks is under way.
+func (t *Table) await(ctx context.Context, o owner) (release func(), err error) {
+	t.mu.Lock()
+	u := t.turns[o]
+	if u == nil {
+		u = &turn{held: make(chan struct{}, 1)}
+		t.turns[o] = u
+	}
+	u.users++
+	t.mu.Unlock()
+	drop := func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if u.users--; u.users == 0 {
+			delete(t.turns, o)
+		}
+	}
+	select {
+	case u.held <- struct{}{}:
+		return func() { <-u.held; drop() }, nil
+	case <-ctx.Done():
+		drop()
+		return nil, ctx.Err()
+	}
+}
+
+// giveUp notes that nobody waits for a change any more that is under way.
+func (t *Table) giveUp(o owner) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if u := t.turns[o]; u != nil {
+		u.givenUp = true
+	}
+}
+
+// Settle returns when the changes of a file's locks are over for which nobody waits. Places in the
+// queue for a lock count as locks.
+func (t *Table) Settle(ctx context.Context, inode dfs.InodeID) error {
+	var owners []owner
+	t.mu.Lock()
+	for o, u := range t.turns {
+		if o.inode == inode && u.givenUp {
+			owners = append(owners, o)
+		}
+	}
+	t.mu.Unlock()
+	for _, o := range owners {
+		release, err := t.await(ctx, o)
+		if err != nil {
+			return err
+		}
+		release()
+	}
+	return nil
+}
+
+// count returns how many locks an owner has, by the last answer, and whether a change is under way.
+func (t *Table) count(o owner) (n int64, changing bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.held[o.inode][o], t.turns[o] != nil
+}
+
+// note keeps how many locks an owner has now; false when the session they are in has been lost
+// meanwhile.
+func (t *Table) note(session *masters.Session, o owner, n int64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.masters.Session() != session {
+		return false
+	}
+	of := t.held[o.inode]
+	switch {
+	case n > 0 && of == nil:
+		t.held[o.inode] = map[owner]int64{o: n}
+	case n > 0:
+		of[o] = n
+	default:
+		delete(of, o)
+		if len(of) == 0 {
+			delete(t.held, o.inode)
+		}
+	}
+	t.noted.Store(int64(len(t.held) + len(t.lost)))
+	return true
+}
+
+// Lose is told that the session has been lost, and with it all locks.
+func (t *Table) Lose() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.losses++
+	for inode := range t.held {
+		t.lost[inode] = t.losses
+	}
+	clear(t.held)
+	t.noted.Store(int64(len(t.lost)))
+}
+
+// Forget is told that this client has closed its last handle of a file.
+func (t *Table) Forget(inode dfs.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.lost, inode)
+	t.noted.Store(int64(len(t.held) + len(t.lost)))
+}

@@ -1,0 +1,353 @@
+package pending
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"dfs/client/masters"
+	"dfs/client/metacache"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// The queue of changes that were made under rights on directories (docs/adr/0027-names-behind.md).
+// The master is told of them in order, of many with one message. Whoever else asks about such a
+// directory waits until it has been told.
+
+const (
+	// changesDelay is how long a change is kept for others to go with it while nobody waits for it.
+	changesDelay = 5 * time.Millisecond
+	// batchChanges is how many changes go into one message, and batchBytes about how many bytes:
+	// less than the master takes.
+	batchChanges = 200
+	batchBytes   = 512 * dfs.KiB
+	// changesMax bounds the changes of which the master does not know. Beyond that they go to it at
+	// once, which waits for the others.
+	changesMax = 8 * batchChanges
+	// changesNotice is after how long the log says that no master takes changes.
+	changesNotice = 10 * time.Second
+)
+
+// change is one change of which the master does not know.
+type change struct {
+	seq    uint64
+	msg    *dfsv1.NameChange
+	rights []*right         // that it needs
+	inodes []dfs.InodeID    // that it changes
+	asks   []dfs.InodeID    // files in the first directory of which the master is asked whether others use them
+	attr   metacache.Attr   // of the first of inodes, after it
+	chunk  *dfsv1.MadeChunk // of one that makes a file with a chunk: valid once it is told; nil: there is none
+
+	file   *File             // that it makes or writes to; nil: none
+	handle uint64            // with which it makes the file, or records its length
+	closed bool              // that handle is
+	again  func(closed bool) // records the length in another way, should it be refused
+
+	sent    bool
+	void    bool  // it is not to be told: another takes its place
+	awaited bool  // its caller waits for the answer, and learns of lost by itself
+	lost    error // why it came to nothing
+}
+
+// onItsWayLocked reports whether the master does not know of a change, and may still learn of it.
+// nil is none.
+func (l *Log) onItsWayLocked(ch *change) bool { return ch != nil && ch.seq > l.told && ch.lost == nil }
+
+// inodeNumbers are those that a session may give to new files.
+type inodeNumbers struct {
+	next, end dfs.InodeID
+	spare     dfs.InodeID // first of another InodeSpan of them; 0: there is none
+}
+
+// take returns the next number, 0 when there is none.
+func (n *inodeNumbers) take() dfs.InodeID {
+	if n.next == n.end {
+		if n.spare == 0 {
+			return 0
+		}
+		n.next, n.end, n.spare = n.spare, n.spare+dfs.InodeSpan, 0
+	}
+	n.next++
+	return n.next - 1
+}
+
+// low reports whether it is time to ask for more.
+func (n *inodeNumbers) low() bool { return n.spare == 0 && n.end-n.next < dfs.InodeSpan/2 }
+
+// tell is Await's wait until the master knows of a change, and those before it. It takes no longer
+// than an operation may. Unless hurried, they are told when it suits.
+func (l *Log) tell(ctx context.Context, seq uint64, hurried bool) error {
+	missing := func() <-chan struct{} {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.told >= seq {
+			return nil
+		}
+		return l.answer
+	}
+	news := missing()
+	if news == nil {
+		return nil
+	}
+	ctx, cancel := l.cfg.Tasks.Op(ctx)
+	defer cancel()
+	for ; news != nil; news = missing() {
+		if hurried {
+			l.Hurry()
+		}
+		select {
+		case <-news:
+		case <-ctx.Done():
+			return l.cfg.Masters.GaveUp(ctx.Err(), dfserr.Errorf(dfserr.ErrUnavailable, "earlier changes have not reached one yet"))
+		}
+	}
+	return nil
+}
+
+// sendLocked has changes sent, or more inode numbers asked for.
+func (l *Log) sendLocked() {
+	if !l.sending {
+		l.sending = true
+		l.cfg.Tasks.Go(l.send)
+	}
+}
+
+// send tells the master of changes, in order, until there are none left.
+func (l *Log) send() {
+	for {
+		select { // a little while for more changes, unless somebody waits for those that there are
+		case <-l.hurry:
+		case <-time.After(changesDelay):
+		case <-l.cfg.Tasks.Life.Done():
+		}
+		l.mu.Lock()
+		req, batch, told := l.batchLocked()
+		l.sending = len(batch) > 0 || req.GetReserve()
+		done := !l.sending
+		l.mu.Unlock()
+		if done {
+			return
+		}
+		s := l.cfg.Masters.Session()
+		var reply *dfsv1.ChangeNamesReply
+		var err error
+		if len(told) > 0 || req.GetReserve() {
+			reply, err = l.call(s, req)
+		}
+		l.takeAnswer(told, reply, err)
+		l.endBatch(s, batch, reply, err)
+	}
+}
+
+// batchLocked takes as many changes off the queue as go into one message. told are those that do.
+func (l *Log) batchLocked() (req *dfsv1.ChangeNamesRequest, batch, told []*change) {
+	req = &dfsv1.ChangeNamesRequest{Reserve: l.numbers.low() && l.anyDirLocked()}
+	bytes := 0
+	for _, ch := range l.queue {
+		if bytes += proto.Size(ch.msg); len(batch) > 0 && full(req, len(batch), ch, bytes) {
+			break
+		}
+		ch.sent = true
+		batch = append(batch, ch)
+		if ch.void {
+			continue
+		}
+		if r := ch.msg.GetCreate(); r != nil && ch.closed {
+			r.Open, r.Handle = false, 0
+		}
+		told = append(told, ch)
+		l.carryLocked(req, ch)
+		for _, inode := range ch.asks[:min(len(ch.asks), dfs.FilesAsked-len(req.GetFiles()))] {
+			req.Files = append(req.Files, uint64(inode))
+			l.asked[inode] = ch.rights[0]
+		}
+	}
+	l.queue, l.telling = l.queue[len(batch):], batch
+	return req, batch, told
+}
+
+// anyDirLocked reports whether there is a right on a directory.
+func (l *Log) anyDirLocked() bool {
+	for _, list := range l.rights {
+		if list[0].dir {
+			return true
+		}
+	}
+	return false
+}
+
+// full reports whether a message with n changes has no room for another, with which it would have
+// so many bytes.
+func full(req *dfsv1.ChangeNamesRequest, n int, ch *change, bytes int) bool {
+	return n == batchChanges || len(req.GetRights())+len(ch.rights) > batchChanges || bytes > batchBytes
+}
+
+// carryLocked adds a change to a message, with the rights that it needs.
+func (l *Log) carryLocked(req *dfsv1.ChangeNamesRequest, ch *change) {
+	req.Changes = append(req.Changes, proto.CloneOf(ch.msg)) // permits are put into each message
+	l.nameRightsLocked(req, ch.rights)
+}
+
+// nameRightsLocked adds rights to a message, and those that make the directories that the master
+// does not know yet.
+func (l *Log) nameRightsLocked(req *dfsv1.ChangeNamesRequest, rights []*right) {
+	for _, r := range rights {
+		if slices.ContainsFunc(req.GetRights(), func(b *dfsv1.BehindRight) bool { return b.GetInode() == uint64(r.inode) }) {
+			continue
+		}
+		m := r.message()
+		req.Rights = append(req.Rights, m)
+		if m.Untold = l.onItsWayLocked(r.made); m.GetUntold() {
+			l.nameRightsLocked(req, r.made.rights)
+		}
+	}
+}
+
+// call sends a batch, and repeats that for as long as the client lives: what has returned is not
+// given up because no master answers.
+func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest) (reply *dfsv1.ChangeNamesReply, err error) {
+	if s == nil {
+		return nil, dfserr.Errorf(dfserr.ErrUnknownSession, "the session was lost")
+	}
+	m := l.cfg.Masters
+	notice := time.AfterFunc(changesNotice, func() {
+		l.cfg.Logger.Warn("no master has taken the latest changes yet; they are kept, and told again", "changes", l.untold.Load(), "error", m.Trouble())
+	})
+	defer notice.Stop()
+	stream := m.Stream()
+	err = s.ChangeNames(l.cfg.Tasks.Life, func(ctx context.Context, c dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+		h.Cache, req.Header = stream, h
+		reply, err = c.ChangeNames(ctx, req)
+		return err
+	})
+	switch {
+	case errors.Is(err, dfserr.ErrUnknownSession):
+		m.Lose(s)
+	case err != nil && !masters.Refused(err):
+		m.DropCache() // it may be carried out at any time from now on
+	}
+	return reply, err
+}
+
+// takeAnswer notes what has become of each change that the master was told.
+func (l *Log) takeAnswer(told []*change, reply *dfsv1.ChangeNamesReply, err error) {
+	made := reply.GetChunks()
+	for _, ch := range told {
+		if err != nil {
+			l.lose(ch, err)
+		} else if len(made) > 0 && made[0].GetChunk().GetInode() == uint64(ch.inodes[0]) && ch.msg.GetCreate() != nil {
+			ch.chunk, made = made[0], made[1:]
+		}
+	}
+	for _, r := range reply.GetRefused() {
+		l.lose(told[r.GetAt()], dfserr.FromReason(r.GetErrorReason(), r.GetErrorText()))
+	}
+	for _, inode := range reply.GetUnleased() {
+		l.cfg.Tree.Drop(dfs.InodeID(inode))
+	}
+}
+
+// lose has it told, by the file and the directories concerned, that a change was lost that had
+// returned.
+func (l *Log) lose(ch *change, err error) {
+	l.cfg.Tree.Drop(ch.inodes...)
+	l.mu.Lock()
+	awaited, closed := ch.awaited, ch.closed
+	ch.lost = err
+	if ch.again == nil && !awaited && len(l.lost) < changesMax {
+		for _, r := range ch.rights {
+			l.lost[r.inode] = err
+		}
+	}
+	l.mu.Unlock()
+	if ch.again != nil {
+		l.cfg.Tasks.Go(func() { ch.again(closed) })
+		return
+	}
+	if !awaited {
+		l.cfg.Logger.Warn("a change of names came to nothing that had been made under a right on the directory", "change", ch.msg.String(), "error", err)
+	}
+	if ch.file != nil {
+		ch.file.User.Lost(err)
+	}
+}
+
+// endBatch lets those go on who wait for a batch, and takes what came with the answer.
+func (l *Log) endBatch(s *masters.Session, batch []*change, reply *dfsv1.ChangeNamesReply, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, ch := range batch {
+		if ch.lost == nil && !ch.void {
+			l.toldLocked(s, ch, reply)
+		} else if r := l.newestLocked(ch.inodes[0]); r != nil && r.made == ch {
+			l.endLocked(r) // the directory has not come into being
+		}
+		for _, inode := range ch.inodes {
+			if l.last[inode] == ch.seq {
+				delete(l.last, inode)
+			}
+		}
+		l.releaseLocked(ch.rights...)
+		l.told = ch.seq
+	}
+	for _, f := range reply.GetUnused() {
+		l.unusedLocked(dfs.InodeID(f), l.asked[dfs.InodeID(f)])
+	}
+	if len(reply.GetUnused()) == 0 {
+		for _, r := range l.asked {
+			r.asks = 0
+		}
+	}
+	clear(l.asked)
+	present := l.cfg.Masters.Session() == s // else what it was given has ended, or is about to (Lose)
+	if present {
+		l.dirs, l.oldDirs = l.dirs || reply.GetDirs(), l.oldDirs || reply.GetOldDirs()
+	}
+	switch first := dfs.InodeID(reply.GetReserved()); {
+	case err != nil:
+		l.numbers = inodeNumbers{} // the master may have given out more, and then takes the oldest no longer
+	case first != 0 && present:
+		l.numbers.spare = first
+	}
+	if err != nil || reply.GetEnough() {
+		for _, r := range l.allLocked() {
+			if r.dir {
+				l.endLocked(r)
+			}
+		}
+	}
+	l.telling = nil
+	l.untold.Add(-int64(len(batch)))
+	close(l.answer)
+	l.answer = make(chan struct{})
+}
+
+// toldLocked notes that the master knows of a change, by its answer.
+func (l *Log) toldLocked(s *masters.Session, ch *change, reply *dfsv1.ChangeNamesReply) {
+	inode, index := ch.inodes[0], dfs.Index(reply.GetIndex())
+	commit, handles := ch.msg.GetCommit(), l.cfg.Masters.Handles
+	switch made := ch.msg.GetCreate(); {
+	case commit != nil && ch.closed:
+		handles.ClosedSoon(s, inode, ch.handle)
+	case made != nil && !ch.closed:
+		handles.Opened(inode)
+	case made.GetOpen():
+		handles.Opened(inode)
+		handles.ClosedSoon(s, inode, ch.handle)
+	}
+	l.cfg.Tree.Revise(inode, func(a *metacache.Attr) {
+		if a.Version != ch.attr.Version {
+			return // a later change has been made
+		}
+		a.Version = index
+		a.TailOpen = a.TailOpen && (commit == nil || slices.Contains(reply.GetTails(), uint64(inode)))
+		if f := ch.file; f != nil && f.held.version == ch.attr.Version {
+			f.held.version = index
+		}
+	})
+}

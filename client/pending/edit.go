@@ -1,0 +1,207 @@
+package pending
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"dfs/client/masters"
+	"dfs/client/metacache"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+const (
+	// groupsMax is in how many groups a user may be whose changes are made behind: they go with
+	// each.
+	groupsMax = 64
+	// busyPatience is how long a change waits for others of the same directory that are on their
+	// way through the master.
+	busyPatience = 10 * time.Millisecond
+	// privileged are the bits of a mode whose fate depends on a caller's capabilities. How far
+	// those count only the master knows.
+	privileged = namespace.SetUID | namespace.SetGID
+)
+
+// change makes a change under the rights on directories. fn makes it in the cache and returns what
+// the master is to be told, nil when it cannot be made so. Then, and when a right is missing, nil
+// is returned, and the master has to be asked.
+func (l *Log) change(ctx context.Context, who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) *change) *change {
+	if !l.cfg.Caches || len(who.GetGroups()) > groupsMax {
+		return nil
+	}
+	var patience <-chan time.Time
+	for {
+		ch, busy := l.tryChange(who, dirs, fn)
+		if ch != nil {
+			l.cfg.Copies.Forget(ch.inodes...)
+		}
+		if busy == nil {
+			return ch
+		}
+		if patience == nil {
+			patience = time.After(busyPatience)
+		}
+		select {
+		case <-busy:
+		case <-patience:
+			return nil
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// tryChange is change, unless somebody is changing one of the directories by way of the master:
+// then busy is closed when it is time to try again.
+func (l *Log) tryChange(who *dfsv1.Caller, dirs []dfs.InodeID, fn func(e *edit) *change) (ch *change, busy <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	users := l.cfg.Masters.Users()
+	if l.untold.Load() >= changesMax || users.ReadOnly { // the master says no
+		return nil, nil
+	}
+	e := &edit{l: l, at: l.cfg.Masters.Clock.Now()}
+	e.who.UID, e.who.GID, e.who.Groups = users.As(who.GetUid(), who.GetGid(), who.GetGroups())
+	for _, dir := range dirs {
+		r := l.newestLocked(dir)
+		if r == nil || !r.dir || r.state != standing || len(e.rights) > 0 && r.gen != e.rights[0].gen {
+			return nil, nil
+		}
+		if busy := l.cfg.Tree.Changing(dir); busy != nil {
+			return nil, busy
+		}
+		e.rights = append(e.rights, r)
+	}
+	l.untold.Add(1) // before anybody can see the change and rely on the master's knowing it
+	l.cfg.Tree.Edit(e.rights[0].gen, func(tree metacache.Edit[metacache.Attr]) {
+		e.tree = tree
+		if ch = fn(e); ch != nil {
+			ch.attr, _ = tree.Attr(ch.inodes[0])
+			ch.attr.Version = e.version()
+		}
+	})
+	if ch == nil {
+		l.untold.Add(-1)
+		return nil, nil
+	}
+	l.seq++
+	ch.seq, ch.rights = l.seq, e.rights
+	ch.msg.Caller, ch.msg.TimeNs, ch.msg.Number = who, e.at.UnixNano(), ch.seq
+	l.cfg.Masters.Permits.ShowLater(ch.msg)
+	for _, r := range ch.rights {
+		r.pending++
+	}
+	for _, inode := range ch.inodes {
+		l.last[inode] = ch.seq
+	}
+	if e.then != nil {
+		e.then(ch)
+	}
+	if l.queue = append(l.queue, ch); len(l.queue) >= batchChanges {
+		l.Hurry()
+	}
+	l.sendLocked()
+	return ch, nil
+}
+
+// edit is a change that is being made, with Log.mu and the Tree locked. It is the namespace.Txn of
+// the cache: the rules are those by which the master makes the change when it is told.
+type edit struct {
+	l      *Log
+	tree   metacache.Edit[metacache.Attr]
+	who    namespace.Caller
+	at     time.Time
+	rights []*right      // on the directories, in their order
+	named  []dfs.InodeID // directories whose names change: they keep the version that the master gave them
+	empty  dfs.InodeID   // a directory that is known to have no names
+	then   func(*change) // follows, with Log.mu alone; nil: nothing does
+}
+
+// version returns a version for attributes that the master does not know.
+func (e *edit) version() dfs.Index { return 1<<63 | dfs.Index(e.l.seq+1) }
+
+// env returns the environment for a rule that changes an inode, 0 for a new one, and the names in
+// directories. The change is dated after the last one of each, whoever made that.
+func (e *edit) env(inode dfs.InodeID, dirs ...dfs.InodeID) namespace.Env {
+	date := func(inode dfs.InodeID) {
+		if a, ok := e.tree.Attr(inode); ok {
+			e.at = masters.Later(e.at, time.Unix(0, a.Ctime))
+		}
+	}
+	date(inode)
+	for _, dir := range dirs {
+		date(dir)
+	}
+	e.named = dirs
+	return namespace.Env{Caller: e.who, Now: e.at.UnixNano(), Index: e.version(), Guards: namespace.AllGuards()}
+}
+
+// file returns the inode that a name stands for, if it is known, and is no directory.
+func (e *edit) file(dir dfs.InodeID, name []byte) (a metacache.Attr, ok bool) {
+	inode, _ := e.tree.Target(metacache.Name{Dir: dir, Name: string(name)})
+	a, ok = e.tree.Attr(inode)
+	return a, ok && !a.IsDir()
+}
+
+// errUnknown says that the cache does not have what a rule needs.
+var errUnknown = dfserr.ErrBusy
+
+func (e *edit) Inode(id dfs.InodeID) (namespace.Inode, bool, error) {
+	a, ok := e.tree.Attr(id)
+	if !ok || a.Mode&privileged != 0 {
+		return namespace.Inode{}, false, errUnknown
+	}
+	if a.Entries = 0; a.IsDir() && id != e.empty {
+		a.Entries = 1 // at least, for all that is known
+	}
+	return a.Inode, true, nil
+}
+
+func (e *edit) SetInode(id dfs.InodeID, n namespace.Inode) {
+	a, known := e.tree.Attr(id)
+	if slices.Contains(e.named, id) {
+		n.Version = a.Version
+	}
+	if a.ID, a.Inode = id, n; !known && n.IsDir() {
+		e.tree.EmptyDir(id, n.Parent, a)
+	} else {
+		e.tree.Set(id, a)
+	}
+}
+
+func (e *edit) Dentry(dir dfs.InodeID, name []byte) (namespace.Dentry, bool, error) {
+	inode, known := e.tree.Target(metacache.Name{Dir: dir, Name: string(name)})
+	if !known {
+		return namespace.Dentry{}, false, errUnknown
+	}
+	return namespace.Dentry{Inode: inode}, inode != 0, nil
+}
+
+func (e *edit) SetDentry(dir dfs.InodeID, name []byte, d namespace.Dentry) {
+	e.tree.Name(metacache.Name{Dir: dir, Name: string(name)}, d.Inode)
+}
+
+func (e *edit) DeleteDentry(dir dfs.InodeID, name []byte) { e.SetDentry(dir, name, namespace.Dentry{}) }
+
+// The cache knows none of the rest. Rules read before they write, so that one which needs it fails
+// before it has changed anything. What they count, the master counts.
+
+func (*edit) Dentries(dfs.InodeID, []byte, func([]byte, namespace.Dentry) bool) error {
+	return errUnknown
+}
+func (*edit) Xattr(dfs.InodeID, []byte) ([]byte, bool, error) { return nil, false, errUnknown }
+func (*edit) XattrNames(dfs.InodeID, func([]byte) bool) error { return errUnknown }
+func (*edit) Orphan(dfs.InodeID) (namespace.Orphan, bool, error) {
+	return namespace.Orphan{}, false, errUnknown
+}
+func (*edit) Parent(dfs.InodeID) (dfs.InodeID, bool, error) { return 0, false, errUnknown }
+func (*edit) Totals() (namespace.Totals, error)             { return namespace.Totals{}, nil }
+func (*edit) SetTotals(namespace.Totals)                    {}
+func (*edit) SetXattr(dfs.InodeID, []byte, []byte)          {}
+func (*edit) DeleteXattr(dfs.InodeID, []byte)               {}
+func (*edit) SetOrphan(dfs.InodeID, namespace.Orphan)       {}
+func (*edit) DeleteOrphan(dfs.InodeID)                      {}
+func (*edit) DeleteInode(dfs.InodeID)                       {}

@@ -1,0 +1,104 @@
+package pending
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"dfs/client/masters"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// intents are changes that the client has left with the master, which makes them should the client
+// not tell them (docs/adr/0044-intents.md).
+type intents struct {
+	left    uint64           // changes up to here are with the master, or known to it, or void
+	sent    uint64           // changes up to here may be with the master
+	leaving chan struct{}    // closed when more may have been left; nil: nobody is at it
+	refuses *masters.Session // in which the masters take none: they are older ones, or several
+}
+
+// leave is Await's wait until a change, and those before it, outlive this client: the master has
+// them, if only as intents.
+func (l *Log) leave(ctx context.Context, seq uint64) error {
+	for {
+		l.mu.Lock()
+		kept, leaving := max(l.told, l.intents.left) >= seq, l.intents.leaving
+		if !kept && leaving == nil {
+			l.intents.leaving = make(chan struct{})
+		}
+		l.mu.Unlock()
+		switch {
+		case kept:
+			return nil
+		case leaving == nil:
+			left := l.sendIntents(ctx, seq)
+			l.mu.Lock()
+			close(l.intents.leaving)
+			l.intents.leaving = nil
+			l.mu.Unlock()
+			if !left {
+				return l.tell(ctx, seq, true)
+			}
+			return nil
+		}
+		select {
+		case <-leaving:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// sendIntents reports whether the master has got a change, those before it, and what files are to
+// hold that they make.
+func (l *Log) sendIntents(ctx context.Context, seq uint64, contents ...*dfsv1.FileContent) bool {
+	s := l.cfg.Masters.Session()
+	req, upTo := l.intentsFor(s, seq)
+	if req == nil {
+		return false
+	}
+	req.Header, req.Contents = &dfsv1.MutationHeader{Session: s.ID}, contents
+	err := l.cfg.Masters.AtOnce().Once(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
+		_, err := m.ChangeNames(ctx, req)
+		return err
+	})
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err == nil {
+		l.intents.left = max(l.intents.left, upTo)
+	} else if errors.Is(err, dfserr.ErrInvalid) {
+		l.intents.refuses = s
+	}
+	return err == nil
+}
+
+// intentsFor returns what the master is to keep: all changes that it neither knows nor has, as far
+// as they go into one message, and the number of the last. nil: it takes none in this session, or
+// would not have the change seq after that.
+func (l *Log) intentsFor(s *masters.Session, seq uint64) (req *dfsv1.ChangeNamesRequest, upTo uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s == nil || l.intents.refuses == s {
+		return nil, 0
+	}
+	req = &dfsv1.ChangeNamesRequest{Intents: true}
+	bytes := 0
+	for _, ch := range slices.Concat(l.telling, l.queue) {
+		if ch.seq > l.intents.left && !ch.void {
+			if bytes += proto.Size(ch.msg); full(req, len(req.GetChanges()), ch, bytes) {
+				break
+			}
+			l.carryLocked(req, ch)
+		}
+		upTo = ch.seq
+	}
+	if max(upTo, l.told, l.intents.left) < seq {
+		return nil, 0
+	}
+	l.intents.sent = max(l.intents.sent, upTo)
+	return req, upTo
+}

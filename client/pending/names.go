@@ -1,0 +1,343 @@
+package pending
+
+import (
+	"context"
+
+	"dfs/client/masters"
+	"dfs/client/metacache"
+	"dfs/internal/dfs"
+	"dfs/internal/namespace"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// The changes of names and attributes, by inode. Each is made behind where the client has the
+// rights and knows enough, and by the master otherwise. Requests come without a header, and are the
+// Log's from then on.
+
+func inodeOf(r *dfsv1.Ref) dfs.InodeID { return dfs.InodeID(r.GetInode()) }
+
+// Make creates an inode of any type under a name that must be free.
+func (l *Log) Make(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest) (metacache.Attr, error) {
+	if r.GetMode()&namespace.TypeMask == namespace.TypeDir {
+		if ch := l.makeBehind(ctx, who, r, nil); ch != nil {
+			return ch.attr, nil
+		}
+	}
+	reply, err := l.makeAtMaster(ctx, who, r)
+	return metacache.AttrOf(reply.GetAttr()), err
+}
+
+// Create makes and opens a regular file, or opens the existing one unless the request is exclusive.
+// Either it has made it behind: then it returns the File, opened as by Open, and its attributes. Or
+// it returns the master's answer.
+func (l *Log) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest, first NewUser) (*File, metacache.Attr, *dfsv1.OpenReply, error) {
+	if !l.cfg.Masters.Handles.Full() {
+		if ch := l.makeBehind(ctx, who, r, first); ch != nil {
+			return ch.file, ch.attr, nil, nil
+		}
+	}
+	if !r.GetExclusive() { // it may cut off what is on its way
+		var files []dfs.InodeID
+		if inode, known := l.cfg.Tree.Target(metacache.Name{Dir: inodeOf(r.GetParent()), Name: string(r.GetName())}); known {
+			files = append(files, inode)
+		}
+		if err := l.Await(ctx, masters.Landed, files...); err != nil {
+			return nil, metacache.Attr{}, nil, err
+		}
+	}
+	reply, err := l.makeAtMaster(ctx, who, r)
+	if err != nil {
+		l.cfg.Masters.Handles.Abandon(r.GetHandle(), err)
+	}
+	return nil, metacache.AttrOf(reply.GetAttr()), reply, err
+}
+
+// makeBehind makes a directory, with the right on it, or a regular file, which it opens.
+func (l *Log) makeBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest, first NewUser) *change {
+	parent, dir := inodeOf(r.GetParent()), first == nil
+	return l.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
+		above, numbers := e.rights[0], l.numbers
+		id := numbers.take()
+		if id == 0 || dir && (!l.dirs || above.below == dfs.BehindDepth) {
+			return nil
+		}
+		if _, err := namespace.Create(e, e.env(0, parent), namespace.CreateArgs{ID: id, Parent: namespace.Ref{Inode: parent}, Name: r.GetName(), Mode: r.GetMode(), Exclusive: true}); err != nil {
+			return nil
+		}
+		l.numbers = numbers
+		l.setHomeLocked(id, home{right: above})
+		e.then = func(ch *change) {
+			if dir {
+				l.addLocked(&right{inode: id, number: above.number, gen: above.gen, dir: true, made: ch, below: above.below + 1})
+				return
+			}
+			ch.file = l.openLocked(id, true, first)
+			ch.file.maker, ch.file.held = ch, inodeBytes{version: ch.attr.Version}
+		}
+		return &change{handle: r.GetHandle(), closed: dir, inodes: []dfs.InodeID{id, parent}, msg: &dfsv1.NameChange{Inode: uint64(id), Change: &dfsv1.NameChange_Create{
+			Create: &dfsv1.CreateRequest{Parent: r.GetParent(), Name: r.GetName(), Mode: r.GetMode(), Open: !dir, Handle: r.GetHandle()},
+		}}}
+	})
+}
+
+func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest) (reply *dfsv1.OpenReply, err error) {
+	if err := dfs.CheckName(r.GetName()); err != nil {
+		return nil, err
+	}
+	parent := inodeOf(r.GetParent())
+	used := parent // where names are likely to be changed next
+	if r.GetMode()&namespace.TypeMask == namespace.TypeDir {
+		used = 0
+	}
+	q, e := l.askDir(used), effect{attrs: []dfs.InodeID{parent}}
+	old, known := e.name(l.cfg.Tree, r.GetParent(), r.GetName())
+	e.outcome = func(m metacache.Mark) ([]dfs.InodeID, []*metacache.Attr) {
+		a, after := metacache.AttrOf(reply.GetAttr()), changed(e.attrs, reply.GetChanged())
+		if used == 0 {
+			used = a.ID
+		}
+		l.grantDir(q, used, reply, nil) // before anything else can be changed there
+		switch {
+		case !reply.GetCreated(), a.IsRegular() && (!known || old != 0): // it may be the target of a symbolic link with that name
+			return nil, after
+		case !reply.GetLeased():
+		case a.IsDir():
+			l.cfg.Tree.PutEmptyDir(m, a.ID, parent, a)
+		default:
+			l.cfg.Tree.PutAttr(m, a.ID, a)
+		}
+		return []dfs.InodeID{a.ID}, after
+	}
+	err = l.mutate(ctx, who, e, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+		h.Names, r.Header = q != nil, h
+		reply, err = m.Create(ctx, r)
+		return err
+	})
+	if err != nil {
+		reply = nil
+		l.grantDir(q, used, reply, nil)
+	}
+	return reply, err
+}
+
+// Remove takes away one name: of an empty directory, or of anything else.
+func (l *Log) Remove(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) error {
+	parent := inodeOf(r.GetParent())
+	e := effect{attrs: []dfs.InodeID{parent}, unlinks: true}
+	behind := l.unlinkBehind
+	if r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY {
+		behind = l.rmdirBehind
+	}
+	if done, err := l.outcome(ctx, behind(ctx, who, r)); done {
+		return err
+	}
+	target, _ := e.name(l.cfg.Tree, r.GetParent(), r.GetName())
+	q := l.askDir(parent)
+	if q != nil {
+		r.Files = l.filesToAskFor(q)
+	}
+	var reply *dfsv1.RemoveReply
+	e.outcome = func(metacache.Mark) ([]dfs.InodeID, []*metacache.Attr) {
+		l.grantDir(q, parent, reply, reply.GetUnused())
+		return []dfs.InodeID{0}, changed(e.attrs, reply.GetChanged())
+	}
+	err := l.mutate(ctx, who, e, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+		h.Names, r.Header = q != nil, h
+		reply, err = m.Remove(ctx, r)
+		return err
+	})
+	if err != nil {
+		l.grantDir(q, parent, (*dfsv1.RemoveReply)(nil), nil)
+	} else if r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.endLocked(l.newestLocked(target))
+	}
+	return err
+}
+
+func (l *Log) unlinkBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
+	parent := inodeOf(r.GetParent())
+	return l.change(ctx, who, []dfs.InodeID{parent}, func(e *edit) *change {
+		a, ok := e.file(parent, r.GetName())
+		if !ok || l.cfg.Masters.Handles.Untold(a.ID) { // the master must know of a handle before the file loses a name
+			return nil
+		}
+		awaited, asks := e.othersMaySee(&a)
+		if namespace.Remove(e, e.env(a.ID, parent), namespace.Ref{Inode: parent}, r.GetName(), namespace.File) != nil {
+			return nil
+		}
+		return &change{awaited: awaited, asks: asks, inodes: []dfs.InodeID{a.ID, parent}, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Remove{Remove: r}}}
+	})
+}
+
+// rmdirBehind needs the right on the directory that it removes, too.
+func (l *Log) rmdirBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) *change {
+	name := metacache.Name{Dir: inodeOf(r.GetParent()), Name: string(r.GetName())}
+	dir, _ := l.cfg.Tree.Target(name)
+	ch := l.change(ctx, who, []dfs.InodeID{name.Dir, dir}, func(e *edit) *change {
+		if now, _ := e.tree.Target(name); now != dir || !l.oldDirs && !e.alone(dir) || !e.tree.Empty(dir) {
+			return nil
+		}
+		if e.empty = dir; namespace.Remove(e, e.env(dir, name.Dir), namespace.Ref{Inode: name.Dir}, r.GetName(), namespace.Directory) != nil {
+			return nil
+		}
+		e.rights[1].state = ending // with the change, so that nothing is made there after it
+		return &change{inodes: []dfs.InodeID{dir, name.Dir}, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Remove{Remove: r}}}
+	})
+	if ch != nil {
+		l.cfg.Tree.Drop(dir)
+	}
+	return ch
+}
+
+// outcome waits until the master knows of a change whose file others may have open: they see its
+// link count and ctime. done is false when there is no change, or the master has refused it because
+// the right had ended: then it is asked as if the client had never tried.
+func (l *Log) outcome(ctx context.Context, ch *change) (done bool, err error) {
+	if ch == nil || !ch.awaited {
+		return ch != nil, nil
+	}
+	waited := l.tell(ctx, ch.seq, true) == nil
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case !waited && ch.lost == nil:
+		ch.awaited = false
+		return true, nil // it is made, though the caller cannot wait until the master knows
+	case ch.lost != nil && masters.Refused(ch.lost):
+		return false, nil
+	}
+	return true, ch.lost
+}
+
+// Rename moves a name, or exchanges two, as renameat2(2) does.
+func (l *Log) Rename(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequest) error {
+	dirs := []dfs.InodeID{inodeOf(r.GetOldParent())}
+	if to := inodeOf(r.GetNewParent()); to != dirs[0] {
+		dirs = append(dirs, to)
+	}
+	if done, err := l.outcome(ctx, l.renameBehind(ctx, who, r, dirs)); done {
+		return err
+	}
+	e := effect{attrs: dirs, unlinks: !r.GetExchange()}
+	moved, _ := e.name(l.cfg.Tree, r.GetOldParent(), r.GetOldName())
+	other, known := e.name(l.cfg.Tree, r.GetNewParent(), r.GetNewName())
+	if e.names[0] == e.names[1] || moved != 0 && moved == other { // two names of one inode both stay
+		e.attrs, e.names = nil, nil // nothing is covered: the master recalls what changes
+	}
+	var reply *dfsv1.AttrReply
+	e.outcome = func(metacache.Mark) (targets []dfs.InodeID, _ []*metacache.Attr) {
+		switch {
+		case moved == 0 || !known:
+		case r.GetExchange():
+			targets = []dfs.InodeID{other, moved}
+		default:
+			targets = []dfs.InodeID{0, moved}
+		}
+		return targets, changed(e.attrs, reply.GetChanged())
+	}
+	return l.mutate(ctx, who, e, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+		r.Header = h
+		reply, err = m.Rename(ctx, r)
+		return err
+	})
+}
+
+// renameBehind moves the name of a file to one that is free.
+func (l *Log) renameBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RenameRequest, dirs []dfs.InodeID) *change {
+	from, to := namespace.Ref{Inode: dirs[0]}, namespace.Ref{Inode: dirs[len(dirs)-1]}
+	return l.change(ctx, who, dirs, func(e *edit) *change {
+		a, ok := e.file(from.Inode, r.GetOldName())
+		if _, taken, err := e.Dentry(to.Inode, r.GetNewName()); !ok || taken || err != nil || r.GetExchange() {
+			return nil
+		}
+		awaited, asks := e.othersMaySee(&a)
+		if _, _, err := namespace.Rename(e, e.env(a.ID, dirs...), namespace.RenameArgs{OldParent: from, OldName: r.GetOldName(), NewParent: to, NewName: r.GetNewName(), NoReplace: true}); err != nil {
+			return nil
+		}
+		if len(dirs) > 1 {
+			// Another client may remove the tree that a file has left for another directory,
+			// without ever looking there. So that is not left to itself.
+			awaited = true
+			delete(l.homes, a.ID)
+		}
+		return &change{awaited: awaited, asks: asks, inodes: append([]dfs.InodeID{a.ID}, dirs...), msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Rename{Rename: r}}}
+	})
+}
+
+// Link gives an inode another name: behind, if nobody else knows it and the name is in its home.
+func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest) (metacache.Attr, error) {
+	inode, parent := inodeOf(r.GetTarget()), inodeOf(r.GetParent())
+	if err := l.Await(ctx, masters.Landed, inode); err != nil {
+		return metacache.Attr{}, err
+	}
+	both := []dfs.InodeID{inode, parent}
+	if ch := l.change(ctx, who, both[1:], func(e *edit) *change {
+		if !e.alone(inode) {
+			return nil
+		}
+		if _, _, err := namespace.Link(e, e.env(inode, parent), namespace.Ref{Inode: inode}, namespace.Ref{Inode: parent}, r.GetName()); err != nil {
+			return nil
+		}
+		return &change{inodes: both, msg: &dfsv1.NameChange{Home: uint64(parent), Change: &dfsv1.NameChange_Link{Link: r}}}
+	}); ch != nil {
+		return ch.attr, nil
+	}
+	var reply *dfsv1.AttrReply
+	err := l.mutate(ctx, who, effect{attrs: both, names: []metacache.Name{{Dir: parent, Name: string(r.GetName())}}, outcome: func(metacache.Mark) ([]dfs.InodeID, []*metacache.Attr) {
+		return both[:1], changed(both, reply.GetChanged())
+	}}, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+		r.Header = h
+		reply, err = m.Link(ctx, r)
+		return err
+	})
+	return metacache.AttrOf(reply.GetAttr()), err
+}
+
+// SetAttr changes mode, owner and times: behind, if nobody else knows the inode.
+func (l *Log) SetAttr(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRequest) (metacache.Attr, error) {
+	inode := inodeOf(r.GetRef())
+	err := l.Await(ctx, masters.Landed, inode)
+	if err == nil && (r.AtimeNs != nil || r.GetAtimeNow()) {
+		err = l.cfg.Masters.Accesses.Drop(ctx, inode)
+	}
+	if err != nil {
+		return metacache.Attr{}, err
+	}
+	if ch := l.changeAtHome(ctx, who, inode, func(e *edit) *change { return e.setAttr(r) }); ch != nil {
+		return ch.attr, nil
+	}
+	return l.ByInode(ctx, who, inode, false, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (Reply, error) {
+		r.Header = h
+		return m.SetAttr(ctx, r)
+	})
+}
+
+func (e *edit) setAttr(r *dfsv1.SetAttrRequest) *change {
+	inode := inodeOf(r.GetRef())
+	c := namespace.AttrChange{Mode: r.Mode, UID: r.Uid, GID: r.Gid, Atime: r.AtimeNs, Mtime: r.MtimeNs, AtimeNow: r.GetAtimeNow(), MtimeNow: r.GetMtimeNow()}
+	if c == (namespace.AttrChange{}) || r.GetMode()&privileged != 0 {
+		return nil
+	}
+	if _, _, err := namespace.SetAttr(e, e.env(inode), namespace.Ref{Inode: inode}, c); err != nil {
+		return nil
+	}
+	return &change{msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_SetAttr{SetAttr: r}}}
+}
+
+// KeepLength truncates a file in its inode that nobody else knows to the length that it has: only
+// its times change. Go's build cache does so after each entry that it writes. false: the master has
+// to be asked.
+func (l *Log) KeepLength(ctx context.Context, who *dfsv1.Caller, inode dfs.InodeID, length int64) (metacache.Attr, bool) {
+	ch := l.changeAtHome(ctx, who, inode, func(e *edit) *change {
+		if a, ok := e.tree.Attr(inode); !ok || !a.InInode() || a.Length != length {
+			return nil
+		}
+		return e.setAttr(&dfsv1.SetAttrRequest{Ref: &dfsv1.Ref{Inode: uint64(inode)}, MtimeNow: true})
+	})
+	if ch == nil {
+		return metacache.Attr{}, false
+	}
+	return ch.attr, true
+}

@@ -1,0 +1,207 @@
+package pending
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"dfs/client/internal/task"
+	"dfs/client/masters"
+	"dfs/client/metacache"
+	"dfs/internal/boottime"
+	"dfs/internal/bubble"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// user notes what it is told.
+type user struct{ lost error }
+
+func (u *user) Lost(err error)      { u.lost = err }
+func (*user) Gone()                 {}
+func (*user) Forget(...dfs.InodeID) {}
+func (*user) ForgetAll()            {}
+
+// bench is a Log that is trusted, and has no master.
+type bench struct {
+	*Log
+	boot *boottime.Clock
+	back []string // rights that were given back
+}
+
+func newBench() *bench {
+	b := &bench{boot: boottime.New(nil)}
+	b.Log = New(Config{Masters: masters.New(masters.Config{}), Tree: metacache.NewInodes(b.boot), Copies: &user{}, Tasks: task.NewGroup(time.Minute), Caches: true})
+	b.numbers.spare = 100 // so that it asks for none
+	b.Resumed(b.boot.Now(), b.begin(), nil)
+	return b
+}
+
+func (b *bench) begin() []*dfsv1.BehindRight {
+	return b.Begin(func(m *dfsv1.BehindRight) { b.back = append(b.back, fmt.Sprintf("%d#%d", m.GetInode(), m.GetNumber())) })
+}
+
+func (b *bench) open(inode dfs.InodeID) *File {
+	return b.Open(inode, true, func(dfs.InodeID, *File) User { return &user{} })
+}
+
+// ask begins a question, as if there was a stream.
+func (b *bench) ask(inode dfs.InodeID) *question {
+	gen, _ := b.cfg.Tree.Trusted()
+	q := &question{inode: inode, gen: gen}
+	b.questions[q] = struct{}{}
+	return q
+}
+
+func (b *bench) answer(f *File, q *question, number uint64) {
+	if r := b.answeredLocked(q, f.inode, number); r != nil {
+		f.grantLocked(r)
+	}
+}
+
+func (b *bench) grant(f *File, number uint64) { b.answer(f, b.ask(f.inode), number) }
+
+func (b *bench) end(inode, number uint64) {
+	b.End([]*dfsv1.BehindRight{{Inode: inode, Number: number}})
+}
+
+// fly begins a write; nil: it may not be behind.
+func fly(t *testing.T, f *File) *Flight {
+	fl, err := f.Begin(t.Context(), 0, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fl
+}
+
+// Rights that one command has granted, with files made together, have one number. The master is
+// asked about each of them when a stream begins: else the client would never be sure again of what
+// is on its way under the others.
+func TestRightsOfOneNumber(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBench()
+		var flights []*Flight
+		for id := dfs.InodeID(1); id <= 3; id++ {
+			f := b.open(id)
+			b.grant(f, 7)
+			flights = append(flights, fly(t, f), fly(t, f))
+		}
+		underWay := b.begin()
+		slices.SortFunc(underWay, func(a, b *dfsv1.BehindRight) int { return int(a.GetInode()) - int(b.GetInode()) })
+		if len(underWay) != 3 || underWay[0].GetInode() != 1 || underWay[1].GetInode() != 2 || underWay[2].GetInode() != 3 {
+			t.Fatalf("asked about %v", underWay)
+		}
+		if _, err := flights[0].MaySend(); !errors.Is(err, dfserr.ErrBusy) {
+			t.Errorf("before the answer: %v", err)
+		}
+		b.Resumed(b.boot.Now(), underWay, underWay[1:2])
+		for i, fl := range flights {
+			_, err := fl.MaySend()
+			if refused := i/2 == 1; refused != errors.Is(err, dfserr.ErrBehindLost) || refused != (fl.f.User.(*user).lost != nil) || !refused && err != nil {
+				t.Errorf("write %d may be sent: %v; its file was told %v", i, err, fl.f.User.(*user).lost)
+			}
+		}
+	})
+}
+
+// A right goes back when the master wants it and nothing is pending under it, once, and whatever
+// other rights the file has.
+func TestGivingBack(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBench()
+		f := b.open(1)
+		b.grant(f, 7)
+		first, second := fly(t, f), fly(t, f)
+		b.grant(f, 9)
+		later := fly(t, f)
+		for _, step := range []struct {
+			what string
+			do   func()
+			want []string
+		}{
+			{"wanted", func() { b.end(1, 7) }, nil},
+			{"one has landed", func() { first.Landed(nil) }, nil},
+			{"both have", func() { second.Landed(nil) }, []string{"1#7"}},
+			{"one that nobody wants is idle", func() { later.Landed(nil) }, nil},
+			{"that is wanted", func() { b.end(1, 9) }, []string{"1#9"}},
+			{"one is wanted that the client has not", func() { b.end(2, 3) }, []string{"2#3"}},
+		} {
+			b.back = nil
+			if step.do(); !slices.Equal(b.back, step.want) {
+				t.Errorf("%s: gave back %v, want %v", step.what, b.back, step.want)
+			}
+		}
+		if len(b.rights) > 0 || fly(t, f) != nil {
+			t.Errorf("rights are left: %v", b.rights)
+		}
+	})
+}
+
+// An answer that grants a right may come after anything.
+func TestLateGrants(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(t *testing.T, b *bench, f *File)
+		usable    bool
+	}{
+		"nothing":                  {func(*testing.T, *bench, *File) {}, true},
+		"its end":                  {func(_ *testing.T, b *bench, _ *File) { b.end(1, 7) }, false},
+		"the end of another's":     {func(_ *testing.T, b *bench, _ *File) { b.end(2, 7) }, true},
+		"a new stream":             {func(_ *testing.T, b *bench, _ *File) { b.Resumed(b.boot.Now(), b.begin(), nil) }, false},
+		"a later one, and its end": {func(_ *testing.T, b *bench, f *File) { b.grant(f, 8); f.Settled() }, false},
+		"the same, and its loss":   {func(_ *testing.T, b *bench, f *File) { b.grant(f, 7); b.Lose() }, false},
+		"the same, which the client has ended with a write on its way": {func(t *testing.T, b *bench, f *File) { b.grant(f, 7); fly(t, f); f.Settled() }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				b := newBench()
+				f := b.open(1)
+				q := b.ask(1)
+				c.meanwhile(t, b, f)
+				if b.answer(f, q, 7); (fly(t, f) != nil) != c.usable {
+					t.Errorf("usable: %v", !c.usable)
+				}
+			})
+		})
+	}
+}
+
+// A client changes names by itself only by rules that it knows.
+func TestLevelOfARight(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for level, want := range map[uint32]bool{0: true, namespace.Level: true, namespace.Level + 1: false} {
+			b := newBench()
+			b.grantDir(b.ask(1), 1, &dfsv1.OpenReply{Names: 7, NamesLevel: level}, nil)
+			if got := b.usableLocked(b.newestLocked(1)); got != want {
+				t.Errorf("a right of level %d is usable: %v", level, got)
+			}
+		}
+	})
+}
+
+// A file can ask for its first chunk, and be closed, while others change names.
+func TestMoveBesideChanges(t *testing.T) {
+	b := newBench()
+	f := b.open(1)
+	f.maker = &change{file: f, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{}}}}
+	const times = 20_000
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for range times {
+			b.change(t.Context(), nil, []dfs.InodeID{1}, nil) // there is no right, so nothing comes of it
+		}
+	})
+	for range times {
+		m := f.Move(false, nil, 0)
+		if m == nil {
+			t.Error("the file is not made together with a chunk")
+			break
+		}
+		m.Leave(t.Context()) // there is no session, so nothing is sent
+	}
+	wg.Wait()
+}

@@ -1,0 +1,206 @@
+package pending
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"dfs/client/metacache"
+	"dfs/internal/dfs"
+	"dfs/internal/namespace"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// What is done behind to the bytes of a file that nobody else knows: they are written to its inode,
+// move to its first chunk, and have their length recorded.
+
+// inodeBytes are the bytes that an inode held as of a version of its attributes. data is never
+// changed.
+type inodeBytes struct {
+	version dfs.Index
+	data    []byte
+}
+
+// KeepBytes remembers what the inode held as of a version.
+func (f *File) KeepBytes(version dfs.Index, data []byte) {
+	f.l.mu.Lock()
+	defer f.l.mu.Unlock()
+	f.held = inodeBytes{version, data}
+}
+
+// Bytes returns what a file holds that is in its inode, and its length, if that is in memory: the
+// attributes of the same version are there under a lease.
+func (f *File) Bytes() (data []byte, length int64, ok bool) {
+	f.l.mu.Lock()
+	defer f.l.mu.Unlock()
+	return f.bytesLocked()
+}
+
+func (f *File) bytesLocked() (data []byte, length int64, ok bool) {
+	a, ok := f.l.cfg.Tree.Attr(f.inode)
+	return f.held.data, a.Length, ok && a.InInode() && a.Version == f.held.version
+}
+
+// overlaid returns a copy of data with p written at off.
+func overlaid(data, p []byte, off int64) []byte {
+	out := make([]byte, max(int64(len(data)), off+int64(len(p))))
+	copy(out, data)
+	copy(out[off:], p)
+	return out
+}
+
+// WriteInline writes bytes that stay in the inode, at its end if appends. It returns where; false:
+// the master has to be asked.
+func (f *File) WriteInline(ctx context.Context, p []byte, off int64, appends bool) (at int64, ok bool) {
+	ch := f.l.changeAtHome(ctx, f.l.cfg.Caller, f.inode, func(e *edit) *change {
+		n, _, err := e.Inode(f.inode)
+		if appends {
+			off = n.Length
+		}
+		before, env := n.Version, e.env(f.inode)
+		if err != nil || f.moving || n.Chunks > 0 || off+int64(len(p)) > dfs.InlineMax || namespace.Modified(e, env, f.inode, &n) != nil {
+			return nil
+		}
+		held := max(n.Length-n.Holes, off+int64(len(p))) // from there to the end of the file it reads as zero
+		n.Length = max(n.Length, held)
+		n.Holes, n.Version = n.Length-held, env.Index
+		e.SetInode(f.inode, n)
+		if f.held.version == before { // else it is out of date, and a read asks
+			f.held = inodeBytes{n.Version, overlaid(f.held.data, p, off)}
+		}
+		e.then = func(ch *change) { f.written = ch.seq }
+		return &change{file: f, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Write{
+			Write: &dfsv1.WriteInlineRequest{Inode: uint64(f.inode), Offset: off, Data: bytes.Clone(p)},
+		}}}
+	})
+	return off, ch != nil
+}
+
+// Record records how far a file without holes was written, and when; false: the master has to be
+// asked. Should the master refuse it, again is called, with whether the handle is closed by then.
+func (f *File) Record(ctx context.Context, r *dfsv1.CommitLengthRequest, again func(closed bool)) bool {
+	return nil != f.l.changeAtHome(ctx, f.l.cfg.Caller, f.inode, func(e *edit) *change {
+		n, _, err := e.Inode(f.inode)
+		if err != nil || n.Holes != 0 || f.l.onItsWayLocked(f.recording) {
+			return nil
+		}
+		n.Mtime, n.Ctime, n.Version = r.GetModifiedNs(), max(n.Ctime, r.GetModifiedNs()), e.env(f.inode).Index
+		e.SetInode(f.inode, n)
+		f.recording = &change{file: f, handle: r.GetHandle(), again: again, msg: &dfsv1.NameChange{Change: &dfsv1.NameChange_Commit{Commit: r}}}
+		return f.recording
+	})
+}
+
+// Move is a new file that outgrows its inode while the master does not know it yet. It is made
+// together with its first chunk, and what was written to the inode is not told.
+type Move struct {
+	Held   []byte  // has to be carried to the chunk
+	Flight *Flight // of Held; nil: there is nothing to carry
+
+	f     *File
+	whole bool // nobody waits for the chunk
+	asked func(number uint64)
+}
+
+// wholeRoom is for how long the chunkservers are taken to have room after the master has said so:
+// nobody would hear of it that they had none.
+const wholeRoom = 2 * time.Second
+
+// Move begins one, and Chunk follows; nil: the chunk has to be asked for. behind says that the
+// right to write the file behind is wanted. p, if there is any, counts as written at off from then
+// on (docs/adr/0044-intents.md).
+func (f *File) Move(behind bool, p []byte, off int64) *Move {
+	l := f.l
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	m := &Move{f: f, whole: len(p) > 0}
+	if f.maker == nil || f.maker.sent && !m.whole || m.whole && !f.takesWholeLocked() {
+		return nil
+	}
+	var writes []*change
+	for _, ch := range l.queue {
+		if !ch.void && ch.file == f && ch.msg.GetWrite() != nil {
+			if ch.seq <= l.intents.sent {
+				return nil // the master may make it, whatever has become of the file by then; and if the file has been closed since, the master alone answers for it
+			}
+			writes = append(writes, ch)
+		}
+	}
+	if len(writes) > 0 || m.whole {
+		data, length, ok := f.bytesLocked()
+		if !ok || int64(len(data)) != length {
+			return nil
+		}
+		for _, ch := range writes {
+			ch.void = true
+		}
+		m.Held = overlaid(data, p, off)
+		m.Flight = f.flightLocked(0, int64(len(m.Held)), f.maker.rights...)
+	}
+	if m.whole {
+		f.chunked()
+		l.cfg.Tree.Accepted(f.inode, int64(len(m.Held)))
+	}
+	var stream uint64
+	stream, m.asked = f.askLocked(behind)
+	if f.moving = true; !f.maker.sent { // else the chunk is asked for once the file is there
+		r := f.maker.msg.GetCreate()
+		r.WantChunk, r.NearServer, f.maker.msg.Behind = true, uint64(l.cfg.Masters.NearForPlacing()), stream != 0
+	}
+	return m
+}
+
+// takesWholeLocked reports whether a write may return before the file has a chunk: nobody else
+// knows the file, and there is room. If the master has been told of the file, it awaits the first
+// bytes only as long as nothing has been done to it.
+func (f *File) takesWholeLocked() bool {
+	l, now := f.l, time.Now()
+	if l.bytes+dfs.SmallMax > flightsMax || now.Sub(l.roomAt) >= wholeRoom || now.Before(l.fullTo) || !l.usableLocked(l.homeLocked(f.inode)) {
+		return false
+	}
+	a, _ := l.cfg.Tree.Attr(f.inode)
+	return !f.maker.sent || a.Length == 0 && a.Mtime == a.Btime
+}
+
+// chunked notes in the cache that the file has got its first chunk.
+func (f *File) chunked() {
+	f.l.cfg.Tree.Revise(f.inode, func(a *metacache.Attr) { a.Chunks, a.TailOpen = 1, true })
+}
+
+// Chunk returns the file's first chunk once the master knows the file; nil: it has got none.
+func (m *Move) Chunk(ctx context.Context) (*dfsv1.ChunkConfig, error) {
+	f := m.f
+	var made *dfsv1.MadeChunk
+	err := f.l.tell(ctx, f.maker.seq, !m.whole)
+	if err == nil {
+		made = f.maker.chunk
+	}
+	if m.asked(made.GetBehind()); made != nil {
+		f.chunked()
+	}
+	f.l.mu.Lock()
+	defer f.l.mu.Unlock()
+	f.moving = false
+	return made.GetChunk(), err
+}
+
+// Board has Held fly under the right to write the file behind, and reports whether there is one.
+// Others may find the file from then on: they wait for the flight.
+func (m *Move) Board() bool {
+	l, fl := m.f.l, m.Flight
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r := m.f.right
+	if !l.usableLocked(r) {
+		return false
+	}
+	r.pending++
+	l.releaseLocked(fl.rights...)
+	fl.rights = []*right{r}
+	return true
+}
+
+// Leave reports whether the master has got a copy of Held, as an intent.
+func (m *Move) Leave(ctx context.Context) bool {
+	return m.f.l.sendIntents(ctx, m.f.maker.seq, &dfsv1.FileContent{Inode: uint64(m.f.inode), Data: m.Held})
+}

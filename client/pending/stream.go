@@ -1,0 +1,162 @@
+package pending
+
+import (
+	"slices"
+
+	"dfs/client/metacache"
+	"dfs/internal/boottime"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// What streams and sessions do to the cache and to rights. When trust ends, or the stream, nothing
+// new is done behind. What is on its way to replicas is not sent again until the master has said,
+// in the first answer on a new stream, that its right still stands.
+
+// Begin implements masters.Cache. For now nothing counts any more that was cached before.
+func (l *Log) Begin(giveBack func(*dfsv1.BehindRight)) (underWay []*dfsv1.BehindRight) {
+	l.cfg.Tree.Reset()
+	l.cfg.Copies.ForgetAll()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.giveBack = giveBack
+	for _, r := range l.allLocked() {
+		if r.wanted = r.pending > 0 && r.state != lost; r.wanted {
+			underWay = append(underWay, r.message())
+		}
+		l.endLocked(r)
+	}
+	return underWay
+}
+
+// Resumed implements masters.Cache.
+func (l *Log) Resumed(asked boottime.Instant, underWay, refused []*dfsv1.BehindRight) {
+	l.cfg.Tree.Answered(asked)
+	l.mu.Lock()
+	gen, ok := l.cfg.Tree.Trusted()
+	for _, m := range underWay {
+		if r := l.findLocked(m); r != nil && ok {
+			r.gen = gen
+		}
+	}
+	var failed []*File
+	for _, m := range refused {
+		if r := l.findLocked(m); r != nil {
+			if r.state = lost; !r.dir && r.pending > 0 {
+				failed = append(failed, l.files[r.inode])
+			}
+		}
+	}
+	l.newsLocked()
+	l.mu.Unlock()
+	l.fail(failed)
+}
+
+// Lose says that the session has been lost: all rights with it, and the numbers it had reserved.
+func (l *Log) Lose() {
+	l.mu.Lock()
+	l.numbers, l.dirs, l.oldDirs = inodeNumbers{}, false, false
+	for _, r := range l.allLocked() {
+		r.state, r.wanted = lost, false
+		l.endLocked(r)
+	}
+	var failed []*File
+	for _, f := range l.files {
+		if len(f.flights) > 0 {
+			failed = append(failed, f)
+		}
+	}
+	l.newsLocked()
+	l.mu.Unlock()
+	l.fail(failed)
+}
+
+// fail tells the Users of files that writes are lost which had returned. By then the client has
+// forgotten the length: it may be known to nobody else.
+func (l *Log) fail(files []*File) {
+	for _, f := range files {
+		l.cfg.Tree.Drop(f.inode) // a kernel's pages go by the lease, which is another from now on
+		f.User.Lost(errLost(f.inode))
+	}
+}
+
+func errLost(inode dfs.InodeID) error { return dfserr.Errorf(dfserr.ErrBehindLost, "inode %d", inode) }
+
+// Trusted implements masters.Cache. Changes of names need no new stream: the master answers each.
+func (l *Log) Trusted(asked boottime.Instant) bool {
+	if _, trusted := l.cfg.Tree.Trusted(); !trusted && l.writesBehind() {
+		return false
+	}
+	l.cfg.Tree.Answered(asked)
+	return true
+}
+
+// writesBehind reports whether there is a right on a file, or something on its way to one.
+func (l *Log) writesBehind() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.flights.Load() > 0 || slices.ContainsFunc(l.allLocked(), func(r *right) bool { return !r.dir })
+}
+
+// End implements masters.Cache.
+func (l *Log) End(rights []*dfsv1.BehindRight) {
+	var files []dfs.InodeID
+	l.mu.Lock()
+	for _, m := range rights {
+		inode := dfs.InodeID(m.GetInode())
+		for q := range l.questions {
+			if q.inode == 0 || q.inode == inode {
+				q.ended = append(q.ended, inode)
+			}
+		}
+		r := l.findLocked(m)
+		switch {
+		case r == nil:
+			l.giveBack(m)
+			continue
+		case r.dir:
+			l.Hurry()
+		default:
+			files = append(files, inode)
+		}
+		r.wanted = true
+		l.endLocked(r)
+	}
+	l.mu.Unlock()
+	if len(files) > 0 {
+		hurry(l.flightsOf(files))
+	}
+}
+
+// Distrust implements masters.Cache.
+func (l *Log) Distrust() { l.cfg.Tree.Reset() }
+
+// Recall implements masters.Cache.
+func (l *Log) Recall(inodes []dfs.InodeID) (forget func()) {
+	l.cfg.Tree.Drop(inodes...)
+	return func() { l.cfg.Copies.Forget(inodes...) }
+}
+
+// Accessed implements masters.Cache.
+func (l *Log) Accessed(list []*dfsv1.Access) {
+	for _, a := range list {
+		l.cfg.Tree.Update(dfs.InodeID(a.GetInode()), func(attr *metacache.Attr) { attr.Atime = max(attr.Atime, a.GetAtNs()) })
+	}
+}
+
+// UsedSince implements masters.Cache. Writes on their way are a use.
+func (l *Log) UsedSince(at boottime.Instant) bool {
+	return l.flights.Load() > 0 || l.cfg.Tree.UsedSince(at)
+}
+
+// Permit implements masters.Cache.
+func (l *Log) Permit(inode dfs.InodeID) uint64 {
+	a, _ := l.cfg.Tree.Attr(inode)
+	return a.Permit
+}
+
+// Permitted implements masters.Cache.
+func (l *Log) Permitted(inode dfs.InodeID, permit uint64) {
+	l.cfg.Tree.Revise(inode, func(a *metacache.Attr) { a.Permit = permit })
+}
