@@ -197,6 +197,7 @@ type ClusterReport struct {
 	Totals                            FSStats
 	Servers                           []ServerReport
 	UnderReplicated, Missing, Corrupt int64 // chunks
+	OneRack                           int64 // chunks with enough replicas, all in one rack, though there are several
 	PendingDeletion                   int64 // chunks
 	RepairsRunning                    int64
 	RepairsScanned                    bool             // the counts are from a scan that finished after the last change
@@ -228,7 +229,7 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 	}
 	out := &ClusterReport{
 		ClusterID: dfs.ClusterID(r.GetClusterId()), Leader: r.GetLeader(), SafeMode: r.GetSafeMode(), Totals: statsOf(r.GetTotals()),
-		UnderReplicated: r.GetUnderReplicated(), Missing: r.GetMissing(), Corrupt: r.GetCorrupt(), PendingDeletion: r.GetPendingDeletion(),
+		UnderReplicated: r.GetUnderReplicated(), Missing: r.GetMissing(), Corrupt: r.GetCorrupt(), OneRack: r.GetOneRack(), PendingDeletion: r.GetPendingDeletion(),
 		RepairsRunning: r.GetRepairsRunning(), RepairsScanned: r.GetRepairsScanned(), Index: dfs.Index(r.GetIndex()),
 		RepairsCounted: r.GetRepairsCounted() || r.GetRepairsScanned(), Waiting: r.GetWaiting(), MinReplicas: int(r.GetMinReplicas()), Refuses: r.GetRefuses(),
 	}

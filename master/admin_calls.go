@@ -35,7 +35,7 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 	}
 	st := l.replicas.Standing()
 	reply := &dfsv1.ClusterReportReply{
-		Totals: totals, UnderReplicated: st.Under, Missing: st.Missing, Corrupt: st.Corrupt,
+		Totals: totals, UnderReplicated: st.Under, Missing: st.Missing, Corrupt: st.Corrupt, OneRack: st.OneRack,
 		PendingDeletion: stats.Garbage, SafeMode: l.replicas.SafeMode().On, Index: uint64(v.Index()), ClusterId: uint64(l.cluster),
 		Leader: l.addr, RepairsRunning: int64(st.Running), RepairsScanned: st.Exact, RepairsCounted: st.Counted, Waiting: st.Waiting,
 		MinReplicas: uint32(l.replicas.Settings().MinReplicas),

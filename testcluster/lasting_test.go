@@ -267,3 +267,34 @@ func TestSmallFilesComeAndGo(t *testing.T) {
 		}
 	})
 }
+
+// TestFailedStepRests: a replica that cannot be given up yet is tried again once a second, however
+// often the master has reason to look at its chunk. The failure itself can be such a reason.
+func TestFailedStepRests(t *testing.T) {
+	var failing atomic.Bool
+	var tries atomic.Int64
+	cfg := Config{Faults: func(_ context.Context, _, method string) rpc.Fault {
+		if !failing.Load() || !strings.HasSuffix(method, "/Activate") {
+			return rpc.Fault{}
+		}
+		return rpc.Fault{DropRequest: tries.Add(1) < 100} // else a master that does not rest would never end
+	}}
+	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		mustWriteFile(ctx, t, c, "/f", pattern(20_000, 1))
+		atRest(t, c, time.Minute)
+		failing.Store(true)
+		for i := range 100 {
+			check(t, c.SetReplication(ctx, "/f", 1+i%2))
+			time.Sleep(5 * time.Millisecond)
+		}
+		if n := tries.Load(); n != 1 {
+			t.Errorf("%d tries in half a second", n)
+		}
+		failing.Store(false)
+		atRest(t, c, time.Minute)
+		if k, err := c.Chunks(ctx, "/f"); err != nil || len(k[0].Replicas) != 2 {
+			t.Errorf("afterwards: %+v, %v", k, err)
+		}
+	})
+}

@@ -40,8 +40,9 @@ func (l *life) waitClean(ctx context.Context) {
 				r.RepairsScanned, r.UnderReplicated, r.Missing, r.Corrupt, r.Waiting, r.RepairsRunning, serverStates(r), strings.Join(l.findings(ctx), "\n"))
 			panic(simFailed{})
 		}
-		if time.Since(began) > lifeHeals/2 {
+		if before := time.Now(); before.Sub(began) > lifeHeals/2 {
 			l.giveUpShort(ctx)
+			began = began.Add(time.Since(before)) // a close may wait for a machine that is off
 		}
 		time.Sleep(time.Second)
 	}

@@ -58,26 +58,26 @@ func (c *complaints) repeated(chunk dfs.ChunkID, server dfs.ServerID, version df
 	return now.Sub(t.first) >= patience
 }
 
-// verifications remembers which replicas servers were asked to verify of late: at most
-// maxComplaints, each for verifyPause.
-type verifications struct {
+// recently remembers for which replicas something was begun of late: at most maxComplaints, each
+// for recentPause.
+type recently struct {
 	mu    sync.Mutex
 	begun map[complaintKey]time.Time // guarded by mu
 }
 
-// verifyPause is how long a replica is not verified again, whatever is said of it.
-const verifyPause = 10 * time.Second
+// recentPause is for how long it is not begun again, whatever is said of the replica.
+const recentPause = 10 * time.Second
 
-// begin reports whether a replica is to be verified now.
-func (v *verifications) begin(chunk dfs.ChunkID, server dfs.ServerID) bool {
+// begin reports whether it is to be begun now.
+func (v *recently) begin(chunk dfs.ChunkID, server dfs.ServerID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	now, k := time.Now(), complaintKey{chunk, server}
-	if at, ok := v.begun[k]; ok && now.Sub(at) < verifyPause {
+	if at, ok := v.begun[k]; ok && now.Sub(at) < recentPause {
 		return false
 	}
 	if len(v.begun) >= maxComplaints {
-		maps.DeleteFunc(v.begun, func(_ complaintKey, at time.Time) bool { return now.Sub(at) >= verifyPause })
+		maps.DeleteFunc(v.begun, func(_ complaintKey, at time.Time) bool { return now.Sub(at) >= recentPause })
 	}
 	if len(v.begun) >= maxComplaints {
 		return false

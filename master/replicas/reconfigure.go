@@ -268,7 +268,9 @@ func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Re
 	}
 	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !rs.fleet.alive(s) })
 	if !rs.maySucceed(c.chunk, &r, left) {
-		rs.cfg.Log.Warn("replica complained of stays: no other that is there has as much", "chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)
+		if rs.staying.begin(c.chunk, c.server) {
+			rs.cfg.Log.Warn("replica complained of stays: no other that is there has as much", "chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)
+		}
 		rs.repairs.observe(c.chunk)
 		return r, nil
 	}

@@ -17,7 +17,7 @@
 //	  Replicas.mu
 //	silences.mu, verdicts.mu
 //	  Replicas.mu
-//	complaints.mu, verifications.mu, placementHint.mu, notes.mu
+//	complaints.mu, recently.mu, placementHint.mu, notes.mu
 //
 // # Goroutines
 //
@@ -113,7 +113,8 @@ type Replicas struct {
 	verdicts   verdicts
 	silences   silences
 	vigil      *rpc.Vigil // of chunkservers that are called
-	verifying  verifications
+	verifying  recently   // replicas that servers were asked to read
+	staying    recently   // replicas of which the log has said that they stay
 	locks      keyed.Locks[dfs.ChunkID]
 	nextChunk  placementHint
 	notes      notes
