@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"bazil.org/fuse"
+
+	"dfs/client"
 )
 
 // accessLogLines is how many lines a reader of the access log may be behind before it loses the
@@ -188,7 +190,7 @@ func describe(kind opKind, r fuse.Request) string {
 		return fmt.Sprintf("%s (%d, %q)", name, node, r.Name)
 	}
 	if l := lockIn(r); l != nil {
-		return fmt.Sprintf("%s (%d, %+v)", name, node, *l)
+		return fmt.Sprintf("%s (%d, {Flock:%v Owner:%d PID:%d Exclusive:%v First:%d Last:%d})", name, node, l.Kind == client.WholeFile, l.Owner, l.PID, l.Mode == client.ExclusiveLock, l.First, l.Last)
 	}
 	return fmt.Sprintf("%s (%d)", name, node)
 }

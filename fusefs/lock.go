@@ -7,6 +7,7 @@ import (
 
 	"bazil.org/fuse"
 
+	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
@@ -175,20 +176,22 @@ func (o *lockOwners) forgetLocked(inode dfs.InodeID, owner fuse.LockOwner) {
 }
 
 // lockOf converts the kernel's lock.
-func lockOf(r *fuse.LockRequest) Lock {
-	l := Lock{
-		Owner: uint64(r.LockOwner), PID: uint32(r.Lock.PID), Exclusive: r.Lock.Type == fuse.LockWrite,
-		First: int64(min(r.Lock.Start, lastByte)), Last: int64(min(r.Lock.End, lastByte)),
+func lockOf(r *fuse.LockRequest) client.LockSpec {
+	l := client.LockSpec{
+		Kind: client.ByteRange, Owner: uint64(r.LockOwner), PID: uint32(r.Lock.PID), First: int64(min(r.Lock.Start, client.LastByte)), Last: int64(min(r.Lock.End, client.LastByte)),
+	}
+	if r.Lock.Type == fuse.LockWrite {
+		l.Mode = client.ExclusiveLock
 	}
 	if r.LockFlags&fuse.LockFlock != 0 {
-		l.Flock, l.Owner = true, uint64(r.Handle)
+		l.Kind, l.Owner = client.WholeFile, uint64(r.Handle)
 	}
 	return l
 }
 
 // lockIn returns the lock of a request that is about one, else nil.
-func lockIn(r fuse.Request) *Lock {
-	var l Lock
+func lockIn(r fuse.Request) *client.LockSpec {
+	var l client.LockSpec
 	switch r := r.(type) {
 	case *fuse.LockRequest:
 		l = lockOf(r)
@@ -204,9 +207,6 @@ func lockIn(r fuse.Request) *Lock {
 	return &l
 }
 
-// lastByte is the end of a range that goes on for ever.
-const lastByte = 1<<63 - 1
-
 // setLock answers SETLK and SETLKW.
 func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) error {
 	h, err := s.file(r.Handle)
@@ -214,10 +214,10 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 		return err
 	}
 	l := lockOf(r)
-	if l.Flock {
+	if l.Kind == client.WholeFile {
 		h.flocked.Store(true)
 	}
-	s.owners.note(h, r.Handle, r.LockOwner, l.Flock)
+	s.owners.note(h, r.Handle, r.LockOwner, l.Kind == client.WholeFile)
 	if err := s.owners.settled(ctx, h.inode); err != nil {
 		return err
 	}
@@ -276,7 +276,7 @@ func (s *Server) queryLock(ctx context.Context, r *fuse.QueryLockRequest) error 
 	out := fuse.FileLock{Type: fuse.LockUnlock}
 	if l != nil {
 		out = fuse.FileLock{Start: uint64(l.First), End: uint64(l.Last), Type: fuse.LockRead, PID: int32(l.PID)}
-		if l.Exclusive {
+		if l.Mode == client.ExclusiveLock {
 			out.Type = fuse.LockWrite
 		}
 	}
@@ -293,7 +293,7 @@ func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.Loc
 	done, over := make(chan error, 1), s.owners.begin(h.inode)
 	s.wg.Go(func() {
 		defer over()
-		err := h.file.ReleaseLocks(context.WithoutCancel(ctx), false, uint64(owner))
+		err := h.file.ReleaseLocks(context.WithoutCancel(ctx), client.ByteRange, uint64(owner))
 		if err != nil {
 			s.log.Warn("giving up locks of a file", "inode", h.inode, "error", err)
 		}
@@ -311,10 +311,10 @@ func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.Loc
 func (s *Server) releaseHandle(ctx context.Context, id fuse.HandleID, h *fileHandle) {
 	var errs []error
 	if h.flocked.Load() {
-		errs = append(errs, h.file.ReleaseLocks(ctx, true, uint64(id)))
+		errs = append(errs, h.file.ReleaseLocks(ctx, client.WholeFile, uint64(id)))
 	}
 	for _, owner := range s.owners.released(h.inode, id) {
-		errs = append(errs, h.file.ReleaseLocks(ctx, false, uint64(owner)))
+		errs = append(errs, h.file.ReleaseLocks(ctx, client.ByteRange, uint64(owner)))
 	}
 	if err := errors.Join(errs...); err != nil {
 		s.log.Warn("giving up locks of a file", "inode", h.inode, "error", err)

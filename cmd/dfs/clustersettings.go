@@ -56,14 +56,14 @@ func runSettings(ctx context.Context, sh *shell, args []string) error {
 
 // explainMinReplicas says what the setting comes to where somebody may not expect it.
 func (sh *shell) explainMinReplicas(ctx context.Context) error {
-	r, err := sh.fs.Report(ctx)
+	r, err := sh.fs.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
 	if r.MinReplicas > dfs.DefaultReplication {
 		sh.note("No write waits for more replicas than its file has: new files have %d, and all of them have to take it.", dfs.DefaultReplication)
 	}
-	if text := r.refusesData(); text != "" {
+	if text := refusesData(r); text != "" {
 		sh.note("WARNING: %s", text)
 	}
 	return nil

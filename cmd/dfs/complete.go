@@ -110,7 +110,7 @@ func (sh *shell) operandsFor(ctx context.Context, before []string) (all []string
 	case sh.verb.name == "safemode" && first:
 		return []string{"get"}, 0
 	case strings.Contains(sh.verb.usage, "<server>"):
-		r, err := sh.fs.Report(ctx)
+		r, err := sh.fs.ClusterReport(ctx)
 		if err != nil {
 			return nil, 0
 		}

@@ -43,7 +43,7 @@ func runCp(ctx context.Context, sh *shell, args []string) error {
 			return failure(target.shown, fs.ErrExist)
 		}
 		if src.isDir() {
-			if nested, err := c.holds(work, src.info.Inode, target); err != nil || nested {
+			if nested, err := c.holds(work, uint64(src.info.Inode), target); err != nil || nested {
 				return cmp.Or(err, itself(src.shown, target.shown))
 			}
 		}

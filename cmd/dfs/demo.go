@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"dfs/client"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
 )
@@ -295,10 +296,10 @@ func (d *demo) kill(ctx context.Context, fsys remote) error {
 		d.killed = n
 		d.healing = make(chan error, 1)
 		go func() { d.healing <- d.watchHealing(ctx) }()
-		d.say("kill -9 %s (pid %d): %s of chunk %d (%s), which is being written", n.Name, n.Pid, d.killedRole, last.Index, last.ID)
+		d.say("kill -9 %s (pid %d): %s of chunk %d (%s), which is being written", n.Name, n.Pid, d.killedRole, last.Index, last.Chunk)
 		return nil
 	}
-	return fmt.Errorf("no chunkserver of this cluster holds chunk %s", last.ID)
+	return fmt.Errorf("no chunkserver of this cluster holds chunk %s", last.Chunk)
 }
 
 // killLeader ends the leading master, and waits until another one makes a directory.
@@ -457,12 +458,12 @@ func (d *demo) watchHealing(ctx context.Context) error {
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		r, err := fsys.Report(ctx)
+		r, err := fsys.ClusterReport(ctx)
 		if err != nil {
 			return fmt.Errorf("waiting for the cluster to heal: %w", err)
 		}
-		silent := slices.ContainsFunc(r.Servers, func(s serverReport) bool { return s.Addr == d.killed.Address && s.State != "live" })
-		if silent && r.Scanned && r.UnderReplicated == 0 && r.Missing == 0 && r.RepairsRunning == 0 {
+		silent := slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return s.Addr == d.killed.Address && s.State != "live" })
+		if silent && r.RepairsScanned && r.UnderReplicated == 0 && r.Missing == 0 && r.RepairsRunning == 0 {
 			// Also when the server has only just gone, and its chunks are not counted yet: fsck
 			// knows.
 			at := d.env.now()

@@ -81,8 +81,8 @@ func (sh *shell) above(ctx context.Context, p string) (map[uint64]bool, error) {
 		info, err = sh.fs.Stat(ctx, p)
 	}
 	inodes := map[uint64]bool{}
-	for err == nil && !inodes[info.Inode] { // the root is its own parent
-		inodes[info.Inode] = true
+	for err == nil && !inodes[uint64(info.Inode)] { // the root is its own parent
+		inodes[uint64(info.Inode)] = true
 		p = strings.TrimRight(p, "/") + "/.."
 		info, err = sh.fs.Stat(ctx, p)
 	}

@@ -41,7 +41,7 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	r, err := sh.fs.Report(ctx)
+	r, err := sh.fs.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
@@ -49,26 +49,26 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 	if err != nil {
 		return about(args[0], err)
 	}
-	plan, refusal, err := sh.fs.DrainServer(ctx, s.ID, action)
+	plan, refusal, err := sh.fs.DrainServer(ctx, s.Server, action)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		err = errors.New("the master knows no such chunkserver any more")
 	case err == nil && refusal != "":
-		err = fmt.Errorf("chunkserver %s at %s cannot be drained: %s", s.ID, s.Addr, refusal)
+		err = fmt.Errorf("chunkserver %s at %s cannot be drained: %s", s.Server, s.Addr, refusal)
 	}
 	if err != nil {
 		return about(args[0], err)
 	}
 	if sh.json {
-		sh.printJSON(map[string]any{"id": s.ID, "address": s.Addr, "draining": s.Draining && action == client.MovePreview || action == client.MoveBegin, "plan": planJSON(plan)})
+		sh.printJSON(map[string]any{"id": s.Server.String(), "address": s.Addr, "draining": s.Draining && action == client.MovePreview || action == client.MoveBegin, "plan": planJSON(plan)})
 		return nil
 	}
 	w := sh.out
 	if action == client.MoveCancel {
-		sh.printf("Chunkserver %s at %s keeps what it has, and gets replicas again.\n", s.ID, s.Addr)
+		sh.printf("Chunkserver %s at %s keeps what it has, and gets replicas again.\n", s.Server, s.Addr)
 		return nil
 	}
-	sh.printf("Chunkserver %s at %s: %s to move.", s.ID, s.Addr, planText(plan))
+	sh.printf("Chunkserver %s at %s: %s to move.", s.Server, s.Addr, planText(plan))
 	if plan.Replicas > 0 {
 		sh.printf(" They fit on %s, which will be %d %% full at most.", count(int64(plan.Targets), "chunkserver"), plan.Fullest)
 	}
@@ -91,7 +91,7 @@ func planJSON(p client.MovePlan) map[string]any {
 }
 
 // drainState says how far the draining of a chunkserver is.
-func drainState(s serverReport, scanned bool) string {
+func drainState(s client.ServerReport, scanned bool) string {
 	switch {
 	case s.ChunksLeft < 0:
 		return "its chunks are being counted"

@@ -16,14 +16,14 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 		return usagef("expel a %q: want client, monitor, admin or chunkserver", role)
 	}
 	if role == "chunkserver" { // which is a member by its id
-		r, err := sh.fs.Report(ctx)
+		r, err := sh.fs.ClusterReport(ctx)
 		if err != nil {
 			return err
 		}
 		switch found := serversCalled(r.Servers, name); len(found) {
 		case 0:
 		case 1:
-			name = found[0].ID
+			name = found[0].Server.String()
 		default: // a dead one must not be expelled in place of its successor
 			return severalServers(found)
 		}

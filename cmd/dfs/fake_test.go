@@ -32,7 +32,7 @@ type fakeFS struct {
 	uid     uint32
 	gid     uint32
 	hook    func(op, path string) error
-	report  clusterReport
+	report  client.ClusterReport
 	fsck    client.FsckTotals
 	found   []finding
 	totals  client.FSStats
@@ -52,7 +52,7 @@ type fakeNode struct {
 	target       string
 	repl         int
 	children     map[string]*fakeNode
-	chunks       []chunkInfo
+	chunks       []client.ChunkInfo
 }
 
 func newFakeFS(now func() time.Time) *fakeFS {
@@ -136,7 +136,7 @@ type fakeDir string
 func (f *fakeFS) Below(ctx context.Context, path string, dir *fileInfo) context.Context {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return context.WithValue(ctx, fakeDir(strings.TrimRight(path, "/")), f.nodes[dir.Inode])
+	return context.WithValue(ctx, fakeDir(strings.TrimRight(path, "/")), f.nodes[uint64(dir.Inode)])
 }
 
 // find is walk that goes by what Below has put into ctx.
@@ -169,10 +169,10 @@ func (f *fakeFS) parent(ctx context.Context, path string) (*fakeNode, string, er
 }
 
 func (n *fakeNode) info(name string) fileInfo {
-	i := fileInfo{
-		Name: name, Inode: n.inode, Mode: n.mode, UID: n.uid, GID: n.gid, Nlink: n.nlink, ATime: n.atime, MTime: n.mtime,
+	i := fileInfo{Name: name, Attr: client.Attr{
+		Inode: client.InodeID(n.inode), Mode: n.mode, UID: n.uid, GID: n.gid, Nlink: n.nlink, Atime: n.atime, Mtime: n.mtime,
 		Target: n.target, Size: int64(len(n.data)),
-	}
+	}}
 	if n.mode.IsRegular() {
 		i.ChunkSize, i.Replication, i.Inline = dfs.DefaultChunkSize, n.repl, len(n.data) <= dfs.InlineMax && n.chunks == nil
 	}
@@ -538,8 +538,8 @@ func (f *fakeFS) WriteSmall(ctx context.Context, path string, data []byte, perm 
 
 func (f *fakeFS) StatFS(context.Context) (client.FSStats, error) { return f.totals, nil }
 
-func (f *fakeFS) Chunks(ctx context.Context, path string) ([]chunkInfo, error) {
-	var chunks []chunkInfo
+func (f *fakeFS) Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error) {
+	var chunks []client.ChunkInfo
 	err := f.change(ctx, "chunks", path, true, func(n *fakeNode) error {
 		chunks = n.chunks
 		return nil
@@ -547,7 +547,9 @@ func (f *fakeFS) Chunks(ctx context.Context, path string) ([]chunkInfo, error) {
 	return chunks, err
 }
 
-func (f *fakeFS) Report(context.Context) (clusterReport, error) { return f.report, nil }
+func (f *fakeFS) ClusterReport(context.Context) (*client.ClusterReport, error) {
+	return new(f.report), nil
+}
 
 func (f *fakeFS) CountsAs(who identity) identity {
 	if f != nil && f.noRoot && who.uid == 0 {
@@ -622,12 +624,20 @@ func (f *fakeFS) SetSettings(_ context.Context, values map[string]string) (strin
 	return "", nil
 }
 
-func (f *fakeFS) ForgetServer(_ context.Context, id string, plan bool) (string, error) {
+func (f *fakeFS) ForgetServer(_ context.Context, id client.ServerID) (string, error) {
+	return f.forget(id, false)
+}
+
+func (f *fakeFS) MayForgetServer(_ context.Context, id client.ServerID) (string, error) {
+	return f.forget(id, true)
+}
+
+func (f *fakeFS) forget(id client.ServerID, plan bool) (string, error) {
 	for i, s := range f.report.Servers {
-		if s.ID == id && s.State != "dead" {
+		if s.Server == id && s.State != "dead" {
 			return "it is " + s.State, nil
 		}
-		if s.ID == id && !plan {
+		if s.Server == id && !plan {
 			f.report.Servers = slices.Delete(slices.Clone(f.report.Servers), i, i+1)
 			break
 		}
@@ -635,11 +645,11 @@ func (f *fakeFS) ForgetServer(_ context.Context, id string, plan bool) (string, 
 	return "", nil
 }
 
-func (f *fakeFS) DrainServer(_ context.Context, id string, action client.MoveAction) (client.MovePlan, string, error) {
+func (f *fakeFS) DrainServer(_ context.Context, id client.ServerID, action client.MoveAction) (client.MovePlan, string, error) {
 	plan := client.MovePlan{Replicas: 2, Bytes: 3 << 20, Targets: 2, Fullest: 64, Emptiest: 60}
 	for i, s := range f.report.Servers {
 		switch {
-		case s.ID != id:
+		case s.Server != id:
 		case s.State != "live":
 			return client.MovePlan{}, "it is " + s.State, nil
 		case action != client.MovePreview:

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"strings"
+
+	"dfs/client"
 )
 
 func runFileinfo(ctx context.Context, sh *shell, args []string) error {
 	return sh.eachOperand(ctx, args, true, nil, func(o operand) error {
-		var chunks []chunkInfo
+		var chunks []client.ChunkInfo
 		if o.info.Mode.IsRegular() && !o.info.Inline {
 			var err error
 			if chunks, err = sh.fs.Chunks(ctx, o.path); err != nil {
@@ -31,14 +33,14 @@ func runFileinfo(ctx context.Context, sh *shell, args []string) error {
 		}
 		sh.printf(", %d chunks of %s, replication %d\n", len(chunks), humanSize(o.info.ChunkSize), o.info.Replication)
 		for _, c := range chunks {
-			sh.printf("  chunk %d: id %s version %d length %d, %d of %d replicas valid\n", c.Index, c.ID, c.Version, c.Length, validReplicas(c), c.Want)
+			sh.printf("  chunk %d: id %s version %d length %d, %d of %d replicas valid\n", c.Index, c.Chunk, c.Version, c.Length, validReplicas(c), c.Replication)
 			t := table{}
 			for i, r := range c.Replicas {
 				role := ""
 				if i == 0 {
 					role = "primary"
 				}
-				t.add("    replica", sh.text(r.Addr), "server "+r.Server, fmt.Sprintf("version %d", r.Version), fmt.Sprintf("length %d", r.Length), strings.ToUpper(r.State), role)
+				t.add("    replica", sh.text(r.Addr), "server "+r.Server.String(), fmt.Sprintf("version %d", r.Version), fmt.Sprintf("length %d", r.Length), strings.ToUpper(r.State), role)
 			}
 			t.print(w)
 		}
@@ -47,18 +49,29 @@ func runFileinfo(ctx context.Context, sh *shell, args []string) error {
 }
 
 // fileinfoJSON is the documented form of `dfs fileinfo --json`.
-func (sh *shell) fileinfoJSON(o operand, chunks []chunkInfo) any {
+func (sh *shell) fileinfoJSON(o operand, chunks []client.ChunkInfo) any {
+	type replicaRow struct {
+		Server  string         `json:"server"`
+		Addr    string         `json:"address"`
+		Version client.Version `json:"version"`
+		Length  int64          `json:"length"`
+		State   string         `json:"state"`
+	}
 	type chunkRow struct {
-		Index    int64         `json:"index"`
-		ID       string        `json:"id"`
-		Version  uint64        `json:"version"`
-		Length   int64         `json:"length"`
-		Want     int           `json:"want"`
-		Replicas []replicaInfo `json:"replicas"`
+		Index    int64          `json:"index"`
+		ID       string         `json:"id"`
+		Version  client.Version `json:"version"`
+		Length   int64          `json:"length"`
+		Want     int            `json:"want"`
+		Replicas []replicaRow   `json:"replicas"`
 	}
 	rows := []chunkRow{}
 	for _, c := range chunks {
-		rows = append(rows, chunkRow(c))
+		row := chunkRow{Index: c.Index, ID: c.Chunk.String(), Version: c.Version, Length: c.Length, Want: c.Replication}
+		for _, r := range c.Replicas {
+			row.Replicas = append(row.Replicas, replicaRow{r.Server.String(), r.Addr, r.Version, r.Length, r.State})
+		}
+		rows = append(rows, row)
 	}
 	return struct {
 		infoRow

@@ -307,7 +307,7 @@ func (p *findParser) mtimeTest(text string) (findTest, error) {
 	}
 	now := p.sh.env.now()
 	return func(_ context.Context, o operand) bool {
-		return compared(sign, int64(now.Sub(o.info.MTime)/(24*time.Hour)), n)
+		return compared(sign, int64(now.Sub(o.info.Mtime)/(24*time.Hour)), n)
 	}, nil
 }
 
@@ -322,6 +322,6 @@ func (p *findParser) newerTest(path string) (findTest, error) {
 	if !o.exists() {
 		return nil, &operandError{path: o.shown, text: describe(fs.ErrNotExist), err: dfserr.ErrNotExist}
 	}
-	than := o.info.MTime
-	return func(_ context.Context, o operand) bool { return o.info.MTime.After(than) }, nil
+	than := o.info.Mtime
+	return func(_ context.Context, o operand) bool { return o.info.Mtime.After(than) }, nil
 }

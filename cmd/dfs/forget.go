@@ -6,7 +6,7 @@ import (
 )
 
 func runForget(ctx context.Context, sh *shell, args []string) error {
-	r, err := sh.fs.Report(ctx)
+	r, err := sh.fs.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
@@ -17,19 +17,23 @@ func runForget(ctx context.Context, sh *shell, args []string) error {
 			sh.fail(about(arg, err))
 			continue
 		}
-		refusal, err := sh.fs.ForgetServer(ctx, s.ID, plan)
+		forget := sh.fs.ForgetServer
+		if plan {
+			forget = sh.fs.MayForgetServer
+		}
+		refusal, err := forget(ctx, s.Server)
 		if err == nil && refusal != "" {
-			err = fmt.Errorf("chunkserver %s at %s is not forgotten: %s", s.ID, s.Addr, refusal)
+			err = fmt.Errorf("chunkserver %s at %s is not forgotten: %s", s.Server, s.Addr, refusal)
 		}
 		switch {
 		case err != nil:
 			sh.fail(about(arg, err))
 		case sh.json:
-			sh.printJSON(map[string]any{"id": s.ID, "address": s.Addr, "forgotten": !plan})
+			sh.printJSON(map[string]any{"id": s.Server.String(), "address": s.Addr, "forgotten": !plan})
 		case plan:
-			sh.printf("Chunkserver %s at %s can be forgotten. To do so, leave out --plan\n", s.ID, s.Addr)
+			sh.printf("Chunkserver %s at %s can be forgotten. To do so, leave out --plan\n", s.Server, s.Addr)
 		default:
-			sh.printf("Forgot chunkserver %s at %s\n", s.ID, s.Addr)
+			sh.printf("Forgot chunkserver %s at %s\n", s.Server, s.Addr)
 		}
 	}
 	return nil

@@ -193,7 +193,7 @@ func (sh *shell) fsckFindings(found []finding) {
 
 // fsckTotals prints the block of totals.
 func (sh *shell) fsckTotals(ctx context.Context, t client.FsckTotals) error {
-	report, err := sh.fs.Report(ctx)
+	report, err := sh.fs.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
@@ -248,8 +248,8 @@ func (sh *shell) fsckFiles(ctx context.Context, o operand, opts fsckOptions) err
 			switch live := validReplicas(c); {
 			case live == 0:
 				state = "MISSING"
-			case live < c.Want && state == " OK":
-				state = fmt.Sprintf(" Under replicated %s", c.ID)
+			case live < c.Replication && state == " OK":
+				state = fmt.Sprintf(" Under replicated %s", c.Chunk)
 			}
 		}
 		sh.printf("%s %d bytes, replicated: replication=%d, %d block(s): %s\n", item.shown, item.info.Size, item.info.Replication, len(chunks), state)
@@ -257,7 +257,7 @@ func (sh *shell) fsckFiles(ctx context.Context, o operand, opts fsckOptions) err
 			return nil
 		}
 		for _, c := range chunks {
-			sh.printf("%d. %s_%d len=%d Live_repl=%d", c.Index, c.ID, c.Version, c.Length, validReplicas(c))
+			sh.printf("%d. %s_%d len=%d Live_repl=%d", c.Index, c.Chunk, c.Version, c.Length, validReplicas(c))
 			if opts.locations {
 				var at []string
 				for _, r := range c.Replicas {

@@ -52,7 +52,7 @@ func runGet(ctx context.Context, sh *shell, args []string) error {
 		default:
 			to = inside.within(base)
 		}
-		if src.isDir() && c.mounts.above(to.shown)[src.info.Inode] { // the target is on a mount
+		if src.isDir() && c.mounts.above(to.shown)[uint64(src.info.Inode)] { // the target is on a mount
 			return itself(src.shown, to.shown)
 		}
 		return c.download(work, remoteSource{sh: sh, o: src}, to)

@@ -66,12 +66,12 @@ func (h *health) add(level healthStatus, format string, args ...any) {
 }
 
 // judge finds what is wrong with a cluster.
-func judge(r clusterReport, now time.Time) health {
+func judge(r *client.ClusterReport, now time.Time) health {
 	h := health{all: len(r.Servers), short: r.UnderReplicated, missing: r.Missing + r.Waiting}
 	if r.Refuses != "" {
 		h.add(healthCritical, "the master takes no changes: %s", r.Refuses)
 	}
-	if apart := r.apart(); len(apart) > 0 {
+	if apart := apart(r); len(apart) > 0 {
 		h.add(healthWarning, "%s", apart[0])
 	}
 	if h.missing > 0 {
@@ -90,10 +90,13 @@ func judge(r clusterReport, now time.Time) health {
 	switch {
 	case r.SafeMode:
 		h.add(healthWarning, "safe mode: the master has started and waits for chunkservers")
-	case !r.Counted:
+	case !r.RepairsCounted:
 		h.add(healthWarning, "the master has started and has not counted the replicas yet")
 	case r.UnderReplicated > 0:
 		h.add(healthWarning, "replicas are missing")
+	}
+	if r.OneRack > 0 {
+		h.add(healthWarning, "%s with all replicas in one rack", count(r.OneRack, "chunk"))
 	}
 	if r.Corrupt > 0 {
 		h.add(healthWarning, "%s with corrupt replicas", count(r.Corrupt, "chunk"))
@@ -101,7 +104,7 @@ func judge(r clusterReport, now time.Time) health {
 	if text := backupWarning(r.Backup, now); text != "" {
 		h.add(healthWarning, "%s", text)
 	}
-	if text := r.anyGroup(); text != "" {
+	if text := anyGroup(r); text != "" {
 		h.add(healthWarning, "%s", text)
 	}
 	return h
@@ -151,7 +154,7 @@ func (h *health) masters(all []client.MasterInfo) {
 }
 
 // anyGroup names the clients whose groups nobody has decided about, and how that is done.
-func (r clusterReport) anyGroup() string {
+func anyGroup(r *client.ClusterReport) string {
 	if len(r.AnyGroup) == 0 {
 		return ""
 	}
@@ -160,12 +163,12 @@ func (r clusterReport) anyGroup() string {
 		names = append(names, c.Name)
 	}
 	first := r.AnyGroup[0]
-	return fmt.Sprintf("%s for some users may use the files of every group (%s): 'dfs admin token client %s --uids %s', and 'dfs login' there, limits one to its users' groups (or others, by --gids)",
-		count(int64(len(names)), "client"), some(names), first.Name, first.UIDs)
+	return fmt.Sprintf("%s for some users may use the files of every group (%s): 'dfs admin token client %s --uids %d-%d', and 'dfs login' there, limits one to its users' groups (or others, by --gids)",
+		count(int64(len(names)), "client"), some(names), first.Name, first.Users.First, first.Users.Last)
 }
 
 // servers looks at the chunkservers, and whether there are enough for new data.
-func (h *health) servers(r clusterReport) {
+func (h *health) servers(r *client.ClusterReport) {
 	var slow []string
 	troubled := map[string][]string{} // addresses by what is wrong
 	for _, s := range r.Servers {
@@ -177,7 +180,7 @@ func (h *health) servers(r clusterReport) {
 		if s.FailedDisks > 0 {
 			troubled["with failed disks"] = append(troubled["with failed disks"], s.Addr)
 		}
-		for _, d := range s.SlowDisks {
+		for _, d := range slowDisks(r, s.Server) {
 			slow = append(slow, s.Addr+" "+d.Dir)
 		}
 		if s.ReadOnly {
@@ -192,15 +195,15 @@ func (h *health) servers(r clusterReport) {
 	if len(slow) > 0 {
 		h.add(healthWarning, "%s (%s): %s", count(int64(len(slow)), "slow disk"), some(slow), slowDiskHelp)
 	}
-	if text := r.refusesData(); text != "" {
+	if text := refusesData(r); text != "" {
 		h.add(healthCritical, "%s", text)
-	} else if takers := r.takers(); takers < dfs.DefaultReplication {
+	} else if takers := takers(r); takers < dfs.DefaultReplication {
 		h.add(healthWarning, "new files get %s, not %d: there are too few chunkservers", count(int64(takers), "replica"), dfs.DefaultReplication)
 	}
 }
 
 // takers returns how many chunkservers take new data.
-func (r *clusterReport) takers() (n int) {
+func takers(r *client.ClusterReport) (n int) {
 	for _, s := range r.Servers {
 		if s.State == "live" && !s.ReadOnly && !s.Draining {
 			n++
@@ -211,12 +214,12 @@ func (r *clusterReport) takers() (n int) {
 
 // refusesData says why new files with the usual number of replicas are refused; empty: they are
 // not.
-func (r *clusterReport) refusesData() string {
+func refusesData(r *client.ClusterReport) string {
 	need := dfs.MinReplicas(dfs.DefaultReplication, r.MinReplicas)
-	if r.takers() >= need {
+	if takers(r) >= need {
 		return ""
 	}
-	return fmt.Sprintf("new data is refused: %s can take it, and it takes %d", count(int64(r.takers()), "chunkserver"), need)
+	return fmt.Sprintf("new data is refused: %s can take it, and it takes %d", count(int64(takers(r)), "chunkserver"), need)
 }
 
 // some names a few of many.
@@ -253,7 +256,7 @@ func runHealth(ctx context.Context, sh *shell, args []string) error {
 	if err := noOperands(args); err != nil {
 		return err
 	}
-	r, err := sh.fs.Report(ctx)
+	r, err := sh.fs.ClusterReport(ctx)
 	if err != nil {
 		return sh.healthUnknown(err)
 	}

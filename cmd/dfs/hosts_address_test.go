@@ -21,7 +21,11 @@ func (h *host) replicasOf(file string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	var info struct{ Chunks []chunkInfo }
+	var info struct {
+		Chunks []struct {
+			Replicas []struct{ Server, Address, State string }
+		}
+	}
 	if err := json.Unmarshal([]byte(out), &info); err != nil {
 		return nil, err
 	}
@@ -29,7 +33,7 @@ func (h *host) replicasOf(file string) ([]string, error) {
 	for _, c := range info.Chunks {
 		for _, r := range c.Replicas {
 			if r.State != "valid" {
-				return nil, fmt.Errorf("%s is %s at %s", file, r.State, r.Addr)
+				return nil, fmt.Errorf("%s is %s at %s", file, r.State, r.Address)
 			}
 			servers = append(servers, r.Server)
 		}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"dfs/client"
 	"dfs/fusefs"
 	"dfs/internal/dfs"
 	"dfs/internal/join"
@@ -503,7 +504,7 @@ func (n *localNode) mounted(masters []string) bool {
 
 // missing names the chunkservers that have not registered, or says that the master is in safe mode.
 func (c *localCluster) missing(ctx context.Context, fsys remote) (string, error) {
-	r, err := fsys.Report(ctx)
+	r, err := fsys.ClusterReport(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -512,7 +513,7 @@ func (c *localCluster) missing(ctx context.Context, fsys remote) (string, error)
 		if n.Role != roleChunkserver {
 			continue
 		}
-		if !slices.ContainsFunc(r.Servers, func(s serverReport) bool { return s.Addr == n.Address && s.usable() }) {
+		if !slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return s.Addr == n.Address && usable(s) }) {
 			names = append(names, n.Name)
 		}
 	}
@@ -527,7 +528,7 @@ func (c *localCluster) missing(ctx context.Context, fsys remote) (string, error)
 
 // usable reports whether new chunks can be placed on the server: it is live and has reported its
 // disks.
-func (s serverReport) usable() bool { return s.State == "live" && s.Capacity > 0 }
+func usable(s client.ServerReport) bool { return s.State == "live" && s.Capacity > 0 }
 
 // stopNode ends a node cleanly and says if it had to be forced.
 func (c *localCluster) stopNode(ctx context.Context, n *localNode) error {

@@ -79,9 +79,9 @@ func runLs(ctx context.Context, sh *shell, args []string) error {
 func lsOrder(opts options) func(a, b operand) int {
 	var order func(a, b operand) int
 	byName := func(a, b operand) int { return strings.Compare(a.path, b.path) }
-	when := func(o operand) time.Time { return o.info.MTime }
+	when := func(o operand) time.Time { return o.info.Mtime }
 	if opts.on("u") {
-		when = func(o operand) time.Time { return o.info.ATime }
+		when = func(o operand) time.Time { return o.info.Atime }
 	}
 	switch {
 	case opts.on("t"):
@@ -168,9 +168,9 @@ func (l *lister) row(item operand) {
 	if info.Mode.IsDir() {
 		size = 0
 	}
-	when := info.MTime
+	when := info.Mtime
 	if l.sh.opts.on("u") {
-		when = info.ATime
+		when = info.Atime
 	}
 	if info.Mode&fs.ModeSymlink != 0 && info.Target != "" {
 		shown += " -> " + info.Target
@@ -214,8 +214,8 @@ func (sh *shell) infoJSON(o operand) infoRow {
 	row := infoRow{
 		Path: o.shown, Type: typeWord(i.Mode), Mode: fmt.Sprintf("%04o", modeBits(i.Mode)), Permission: modeText(i.Mode),
 		Owner: sh.env.names.owner(i.UID), Group: sh.env.names.group(i.GID), UID: i.UID, GID: i.GID,
-		Links: i.Nlink, Inode: i.Inode, Inline: i.Inline, Target: i.Target,
-		Modified: i.MTime.UTC().Format(time.RFC3339Nano), Accessed: i.ATime.UTC().Format(time.RFC3339Nano),
+		Links: i.Nlink, Inode: uint64(i.Inode), Inline: i.Inline, Target: i.Target,
+		Modified: i.Mtime.UTC().Format(time.RFC3339Nano), Accessed: i.Atime.UTC().Format(time.RFC3339Nano),
 	}
 	if !utf8.ValidString(o.shown) {
 		row.PathBytes = []byte(o.shown)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"dfs/client"
 )
 
 func runMembers(ctx context.Context, sh *shell, args []string) error {
@@ -15,14 +17,14 @@ func runMembers(ctx context.Context, sh *shell, args []string) error {
 	if err != nil {
 		return err
 	}
-	r, err := sh.fs.Report(ctx)
+	r, err := sh.fs.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}
 	t := table{}
 	for _, m := range members {
-		var server *serverReport
-		if i := slices.IndexFunc(r.Servers, func(s serverReport) bool { return m.Role == "chunkserver" && m.Name == s.ID }); i >= 0 {
+		var server *client.ServerReport
+		if i := slices.IndexFunc(r.Servers, func(s client.ServerReport) bool { return m.Role == "chunkserver" && m.Name == s.Server.String() }); i >= 0 {
 			server = &r.Servers[i]
 		}
 		if sh.json {
@@ -56,4 +58,6 @@ func runMembers(ctx context.Context, sh *shell, args []string) error {
 }
 
 // lastContact returns when the master has heard a chunkserver last.
-func (sh *shell) lastContact(s *serverReport) time.Time { return sh.env.now().Add(-s.HeartbeatAgo) }
+func (sh *shell) lastContact(s *client.ServerReport) time.Time {
+	return sh.env.now().Add(-s.LastHeartbeat)
+}

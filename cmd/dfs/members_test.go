@@ -58,8 +58,8 @@ func TestTokenInUse(t *testing.T) {
 func TestMembersNamesServers(t *testing.T) {
 	r := newRig(t)
 	r.fs.report = healthy(r.now, 1)
-	r.fs.report.Servers[0].HeartbeatAgo = time.Minute
-	r.fs.members = []client.Member{{Role: "chunkserver", Name: r.fs.report.Servers[0].ID, Since: r.now}, {Role: "client", Name: "ws1", Since: r.now, AdmittedBy: "admin ann"}}
+	r.fs.report.Servers[0].LastHeartbeat = time.Minute
+	r.fs.members = []client.Member{{Role: "chunkserver", Name: r.fs.report.Servers[0].Server.String(), Since: r.now}, {Role: "client", Name: "ws1", Since: r.now, AdmittedBy: "admin ann"}}
 	_, out, _ := r.run("admin", "members")
 	if contact := r.now.Add(-time.Minute).In(r.env.zone).Format(time.DateTime); !strings.Contains(out, "at s1, last contact "+contact+"\n") || !strings.Contains(out, "let in by admin ann\n") {
 		t.Error(out)

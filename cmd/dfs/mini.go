@@ -264,13 +264,13 @@ func (m *mini) waitReady(ctx context.Context, masters []string) error {
 	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()
 	for {
-		r, err := fsys.Report(ctx)
+		r, err := fsys.ClusterReport(ctx)
 		if err != nil {
 			return err
 		}
 		live := 0
 		for _, s := range r.Servers {
-			if s.usable() {
+			if usable(s) {
 				live++
 			}
 		}

@@ -30,7 +30,7 @@ func runMv(ctx context.Context, sh *shell, args []string) error {
 		}
 		err = sh.fs.Rename(ctx, src.path, target.path, force)
 		if errors.Is(err, dfserr.ErrInvalid) && src.isDir() {
-			if above, aboveErr := sh.above(ctx, target.path); aboveErr == nil && above[src.info.Inode] {
+			if above, aboveErr := sh.above(ctx, target.path); aboveErr == nil && above[uint64(src.info.Inode)] {
 				return itself(src.shown, target.shown)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/client"
 	"dfs/internal/dfs"
 )
 
@@ -148,7 +149,7 @@ type strangeFS struct {
 
 func (s strangeFS) ReadDir(ctx context.Context, path string, each func(fileInfo) error) error {
 	for _, name := range s.names {
-		if err := each(fileInfo{Name: name, Mode: 0o644, Inode: 99}); err != nil {
+		if err := each(fileInfo{Name: name, Attr: client.Attr{Mode: 0o644, Inode: 99}}); err != nil {
 			return err
 		}
 	}

@@ -112,7 +112,7 @@ func (c *copying) explainWaits(ctx context.Context) {
 func (sh *shell) waitsFor(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, hush)
 	defer cancel()
-	r, err := sh.fs.Report(ctx)
+	r, err := sh.fs.ClusterReport(ctx)
 	var h health
 	h.servers(r)
 	switch {

@@ -259,7 +259,7 @@ func (r refusals) WriteSmall(ctx context.Context, path string, data []byte, perm
 	return r.explain(ctx, r.remote.WriteSmall(ctx, path, data, perm), toWrite, path)
 }
 
-func (r refusals) Chunks(ctx context.Context, path string) ([]chunkInfo, error) {
+func (r refusals) Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error) {
 	chunks, err := r.remote.Chunks(ctx, path)
 	return chunks, r.explain(ctx, err, toRead, path)
 }

@@ -90,7 +90,7 @@ func TestLinksKeepTimes(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.ok("cp", "-p", "/t", "/copy")
-	if info, err := r.fs.Lstat(t.Context(), "/copy/link"); err != nil || !info.MTime.Equal(old) {
-		t.Errorf("the copy of a link is of %v, want %v: %v", info.MTime, old, err)
+	if info, err := r.fs.Lstat(t.Context(), "/copy/link"); err != nil || !info.Mtime.Equal(old) {
+		t.Errorf("the copy of a link is of %v, want %v: %v", info.Mtime, old, err)
 	}
 }

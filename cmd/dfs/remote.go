@@ -118,11 +118,11 @@ type syncer interface{ Sync() error }
 // inspector is what administration looks at.
 type inspector interface {
 	StatFS(ctx context.Context) (client.FSStats, error)
-	Chunks(ctx context.Context, path string) ([]chunkInfo, error)
-	Report(ctx context.Context) (clusterReport, error)
-	// ForgetServer returns why the master does not forget a chunkserver; empty: it has, or, if
-	// plan, would.
-	ForgetServer(ctx context.Context, id string, plan bool) (refusal string, err error)
+	Chunks(ctx context.Context, path string) ([]client.ChunkInfo, error)
+	ClusterReport(ctx context.Context) (*client.ClusterReport, error)
+	// ForgetServer returns why the master does not forget a chunkserver; empty: it has.
+	ForgetServer(ctx context.Context, id client.ServerID) (refusal string, err error)
+	MayForgetServer(ctx context.Context, id client.ServerID) (refusal string, err error)
 	MakeToken(ctx context.Context, role, name string, life time.Duration, joins int) (string, error)
 	MakeClientToken(ctx context.Context, name string, users client.Users, life time.Duration) (string, error)
 	Tokens(ctx context.Context) ([]client.Token, error)
@@ -138,7 +138,7 @@ type inspector interface {
 	// the default.
 	SetSettings(ctx context.Context, values map[string]string) (refusal string, err error)
 	// DrainServer has a chunkserver emptied; refusal says why not.
-	DrainServer(ctx context.Context, id string, action client.MoveAction) (plan client.MovePlan, refusal string, err error)
+	DrainServer(ctx context.Context, id client.ServerID, action client.MoveAction) (plan client.MovePlan, refusal string, err error)
 	// Rebalance makes chunkservers equally full; fullest and emptiest are as of now, in percent.
 	Rebalance(ctx context.Context, action client.MoveAction) (plan client.MovePlan, fullest, emptiest int, err error)
 	// Revert has a file's chunks go on with the best that is left of them; those that need no such
@@ -150,93 +150,9 @@ type inspector interface {
 
 // fileInfo is what the shell prints about one inode. Name is the last name of the path asked for.
 type fileInfo struct {
-	Name        string
-	Inode       uint64
-	dir         client.Dir // the same, for Below
-	Mode        fs.FileMode
-	UID, GID    uint32
-	Nlink       uint32
-	Size        int64
-	Holes       int64 // bytes of Size that are known to hold nothing
-	SizeIsBound bool  // the chunkservers that know the exact length do not answer: it is at least Size
-	ATime       time.Time
-	MTime       time.Time
-	Target      string // of a symbolic link
-	ChunkSize   int64
-	Replication int
-	Inline      bool
-}
-
-// chunkInfo is one chunk of a file with its replicas, primary first.
-type chunkInfo struct {
-	Index    int64
-	ID       string
-	Version  uint64
-	Length   int64
-	Want     int
-	Replicas []replicaInfo
-}
-
-// replicaInfo is one replica as its chunkserver has it. State is "valid", "stale", "corrupt",
-// "missing", "unwritten", "unreachable" or "copying".
-type replicaInfo struct {
-	Server  string `json:"server"`
-	Addr    string `json:"address"`
-	Version uint64 `json:"version"`
-	Length  int64  `json:"length"`
-	State   string `json:"state"`
-}
-
-// clusterReport is the state of the cluster.
-type clusterReport struct {
-	ClusterID       string
-	Leader          string
-	SafeMode        bool
-	Totals          client.FSStats
-	UnderReplicated int64
-	Missing         int64
-	Corrupt         int64
-	PendingDeletion int64
-	RepairsRunning  int64
-	Backup          *client.BackupReport    // nil: the master makes none
-	Scanned         bool                    // the counts are from a scan that finished after the last change
-	Counted         bool                    // the counts are from a scan at all
-	Waiting         int64                   // chunks that cannot be read until chunkservers come back
-	MinReplicas     int                     // that must take a write
-	Refuses         string                  // why the master takes nothing but deletions
-	Rebalance       *client.RebalanceReport // nil: there was none since the master started
-	Servers         []serverReport
-	Apart           [][2]string // ids of chunkservers that work and do not reach each other
-	AnyGroup        []openClient
-}
-
-// openClient is a client that was admitted for some users, by their ids, and may name all groups.
-type openClient struct{ Name, UIDs string }
-
-// serverReport is one chunkserver in a clusterReport. State is "live", "away" or "dead".
-type serverReport struct {
-	ID             string        `json:"id"`
-	Addr           string        `json:"address"`
-	Rack           string        `json:"rack"`
-	State          string        `json:"state"`
-	Capacity       int64         `json:"capacity_bytes"`
-	Used           int64         `json:"used_bytes"`
-	Free           int64         `json:"free_bytes"`
-	Chunks         int64         `json:"chunks"`
-	HeartbeatAgo   time.Duration `json:"-"`
-	HeartbeatAgoMS int64         `json:"last_heartbeat_ms_ago"`
-	Software       string        `json:"version"`
-	ReadOnly       bool          `json:"read_only"`
-	FailedDisks    int           `json:"failed_disks"`
-	Draining       bool          `json:"draining"`
-	ChunksLeft     int64         `json:"chunks_left"` // of a draining one: chunks that still have a replica there; -1: not counted yet
-	SlowDisks      []slowDisk    `json:"slow_disks,omitempty"`
-}
-
-// slowDisk is a disk that takes much longer than the others in the cluster.
-type slowDisk struct {
-	Dir     string `json:"directory"`
-	TakesMS int64  `json:"takes_ms"` // for a small write that is made durable
+	client.Attr
+	Name string
+	dir  client.Dir // the same, for Below
 }
 
 // finding is one problem that fsck found. Problem is "missing", "under-replicated" or "corrupt".

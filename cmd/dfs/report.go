@@ -31,12 +31,15 @@ func runReport(ctx context.Context, sh *shell, args []string) error {
 	bytesLine(w, "DFS Used", t.Used)
 	sh.printf("DFS Used%%: %s%%\n", percent(t.Used, present, 2))
 	fmt.Fprintln(w, "Replicated Blocks:")
-	if !r.Scanned {
+	if !r.RepairsScanned {
 		fmt.Fprintln(w, "\t(a scan is under way; the numbers are of the last one)")
 	}
 	sh.printf("\tUnder replicated blocks: %d\n", r.UnderReplicated)
 	sh.printf("\tBlocks with corrupt replicas: %d\n", r.Corrupt)
 	sh.printf("\tMissing blocks: %d\n", r.Missing)
+	if r.OneRack > 0 {
+		sh.printf("\tBlocks with all replicas in one rack: %d\n", r.OneRack)
+	}
 	if r.Waiting > 0 {
 		sh.printf("\tBlocks that wait for datanodes, or to be compared: %d\n", r.Waiting)
 	}
@@ -48,7 +51,7 @@ func runReport(ctx context.Context, sh *shell, args []string) error {
 	if b := r.Rebalance; b != nil && b.Running {
 		sh.printf("Rebalancing: %s moved, about %d left\n", count(b.Moved, "replica"), b.Left)
 	}
-	for _, text := range r.apart() {
+	for _, text := range apart(r) {
 		sh.printf("WARNING: %s\n", text)
 	}
 	sh.reportBackup(r.Backup)
@@ -80,8 +83,8 @@ func (sh *shell) reportBackup(b *client.BackupReport) {
 	}
 }
 
-func (sh *shell) reportServers(r clusterReport, state string, quiet bool) {
-	var some []serverReport
+func (sh *shell) reportServers(r *client.ClusterReport, state string, quiet bool) {
+	var some []client.ServerReport
 	for _, s := range r.Servers {
 		if s.State == state {
 			some = append(some, s)
@@ -97,7 +100,7 @@ func (sh *shell) reportServers(r clusterReport, state string, quiet bool) {
 		if err != nil {
 			host = s.Addr
 		}
-		sh.printf("Name: %s (%s)\nHostname: %s\nServer: %s\nRack: %s\n", s.Addr, host, host, s.ID, s.Rack)
+		sh.printf("Name: %s (%s)\nHostname: %s\nServer: %s\nRack: %s\n", s.Addr, host, host, s.Server, s.Rack)
 		bytesLine(w, "Configured Capacity", s.Capacity)
 		bytesLine(w, "DFS Used", s.Used)
 		bytesLine(w, "Non DFS Used", max(0, s.Capacity-s.Used-s.Free))
@@ -106,13 +109,13 @@ func (sh *shell) reportServers(r clusterReport, state string, quiet bool) {
 		if s.ReadOnly {
 			fmt.Fprintln(w, "Read only: yes")
 		}
-		for _, d := range s.SlowDisks {
-			sh.printf("Slow disk: %s takes %.1f s for a small write; %s\n", d.Dir, float64(d.TakesMS)/1000, slowDiskHelp)
+		for _, d := range slowDisks(r, s.Server) {
+			sh.printf("Slow disk: %s takes %.1f s for a small write; %s\n", d.Dir, d.Takes.Seconds(), slowDiskHelp)
 		}
 		if s.Draining {
-			sh.printf("Draining: %s\n", drainState(s, r.Scanned))
+			sh.printf("Draining: %s\n", drainState(s, r.RepairsScanned))
 		}
-		sh.printf("Last contact: %s\n", sh.env.now().Add(-s.HeartbeatAgo).In(sh.env.zone).Format(hadoopDate))
+		sh.printf("Last contact: %s\n", sh.env.now().Add(-s.LastHeartbeat).In(sh.env.zone).Format(hadoopDate))
 		sh.printf("Num of Blocks: %d\n\n\n", s.Chunks)
 	}
 }
@@ -122,22 +125,58 @@ func bytesLine(w io.Writer, label string, n int64) {
 }
 
 // reportJSON is the documented form of `dfs admin report --json`.
-func reportJSON(r clusterReport) map[string]any {
-	servers := slices.Clone(r.Servers)
-	if servers == nil {
-		servers = []serverReport{}
+func reportJSON(r *client.ClusterReport) map[string]any {
+	servers, apart := []any{}, [][2]string{}
+	for _, s := range r.Servers {
+		servers = append(servers, serverJSON(r, s))
 	}
-	apart := r.Apart
-	if apart == nil {
-		apart = [][2]string{}
+	for _, p := range r.Apart {
+		apart = append(apart, [2]string{p[0].String(), p[1].String()})
 	}
 	return map[string]any{
-		"apart": apart, "backup": r.Backup, "cluster_id": r.ClusterID, "leader": r.Leader, "safe_mode": r.SafeMode,
+		"apart": apart, "backup": r.Backup, "cluster_id": r.ClusterID.String(), "leader": r.Leader, "safe_mode": r.SafeMode,
 		"capacity_bytes": r.Totals.Capacity, "used_bytes": r.Totals.Used, "free_bytes": r.Totals.Free,
 		"inodes": r.Totals.Inodes, "chunks": r.Totals.Chunks, "data_bytes": r.Totals.DataBytes,
-		"under_replicated": r.UnderReplicated, "missing": r.Missing, "waiting": r.Waiting, "corrupt": r.Corrupt,
-		"pending_deletion": r.PendingDeletion, "repairs_running": r.RepairsRunning, "scanned": r.Scanned, "servers": servers, "rebalance": r.Rebalance,
+		"under_replicated": r.UnderReplicated, "missing": r.Missing, "waiting": r.Waiting, "corrupt": r.Corrupt, "in_one_rack": r.OneRack,
+		"pending_deletion": r.PendingDeletion, "repairs_running": r.RepairsRunning, "scanned": r.RepairsScanned, "servers": servers, "rebalance": r.Rebalance,
 	}
+}
+
+// serverJSON is the documented form of a chunkserver.
+func serverJSON(r *client.ClusterReport, s client.ServerReport) any {
+	type slowDisk struct {
+		Dir     string `json:"directory"`
+		TakesMS int64  `json:"takes_ms"` // for a small write that is made durable
+	}
+	var slow []slowDisk
+	for _, d := range slowDisks(r, s.Server) {
+		slow = append(slow, slowDisk{d.Dir, d.Takes.Milliseconds()})
+	}
+	return struct {
+		ID          string     `json:"id"`
+		Addr        string     `json:"address"`
+		Rack        string     `json:"rack"`
+		State       string     `json:"state"`
+		Capacity    int64      `json:"capacity_bytes"`
+		Used        int64      `json:"used_bytes"`
+		Free        int64      `json:"free_bytes"`
+		Chunks      int64      `json:"chunks"`
+		HeardMSAgo  int64      `json:"last_heartbeat_ms_ago"`
+		Software    string     `json:"version"`
+		ReadOnly    bool       `json:"read_only"`
+		FailedDisks int        `json:"failed_disks"`
+		Draining    bool       `json:"draining"`
+		ChunksLeft  int64      `json:"chunks_left"`
+		SlowDisks   []slowDisk `json:"slow_disks,omitempty"`
+	}{
+		s.Server.String(), s.Addr, s.Rack, s.State, s.Capacity, s.Used, s.Free, s.Chunks, s.LastHeartbeat.Milliseconds(), s.Software, s.ReadOnly,
+		s.FailedDisks, s.Draining, s.ChunksLeft, slow,
+	}
+}
+
+// slowDisks returns those of one chunkserver.
+func slowDisks(r *client.ClusterReport, server client.ServerID) []client.SlowDisk {
+	return slices.DeleteFunc(slices.Clone(r.SlowDisks), func(d client.SlowDisk) bool { return d.Server != server })
 }
 
 // backupWarning says why the backups are nothing to rely on; empty: they are.
@@ -160,10 +199,10 @@ func backupWarning(b *client.BackupReport, now time.Time) string {
 }
 
 // apart says which chunkservers do not reach each other, and what to do.
-func (r *clusterReport) apart() (texts []string) {
-	addr := map[string]string{}
+func apart(r *client.ClusterReport) (texts []string) {
+	addr := map[client.ServerID]string{}
 	for _, s := range r.Servers {
-		addr[s.ID] = s.Addr
+		addr[s.Server] = s.Addr
 	}
 	for _, p := range r.Apart {
 		texts = append(texts, fmt.Sprintf("chunkservers %s and %s do not reach each other: see the network and the firewalls between them", addr[p[0]], addr[p[1]]))

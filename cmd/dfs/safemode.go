@@ -8,7 +8,7 @@ func runSafeMode(ctx context.Context, sh *shell, args []string) error {
 	if args[0] != "get" {
 		return usagef("safemode knows only get")
 	}
-	r, err := sh.fs.Report(ctx)
+	r, err := sh.fs.ClusterReport(ctx)
 	if err != nil {
 		return err
 	}

@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"io/fs"
 	"os"
-	"strconv"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -39,14 +37,11 @@ func dialSDK(ctx context.Context, where target) (remote, error) {
 
 func (s *sdk) URI() string { return scheme + s.Client.Masters()[0] }
 
-// infoOf converts what the SDK says about an inode.
-func infoOf(i *client.FileInfo) fileInfo {
-	a := i.Attr
-	return fileInfo{
-		Name: i.Name(), Inode: uint64(a.Inode), Mode: a.Mode, UID: a.UID, GID: a.GID, Nlink: a.Nlink, Size: a.Size,
-		ATime: a.Atime, MTime: a.Mtime, Target: a.Target, ChunkSize: a.ChunkSize, Replication: a.Replication, Inline: a.Inline,
-		Holes: a.Holes, SizeIsBound: a.SizeIsBound, dir: i.Dir(),
+func infoOf(i *client.FileInfo, err error) (fileInfo, error) {
+	if err != nil {
+		return fileInfo{}, err
 	}
+	return fileInfo{i.Attr, i.Name(), i.Dir()}, nil
 }
 
 func (s *sdk) Below(ctx context.Context, path string, dir *fileInfo) context.Context {
@@ -54,31 +49,19 @@ func (s *sdk) Below(ctx context.Context, path string, dir *fileInfo) context.Con
 }
 
 func (s *sdk) Stat(ctx context.Context, path string) (fileInfo, error) {
-	i, err := s.Client.Peek(ctx, path, false)
-	if err != nil {
-		return fileInfo{}, err
-	}
-	return infoOf(i), nil
+	return infoOf(s.Peek(ctx, path, false))
 }
 
 func (s *sdk) Lstat(ctx context.Context, path string) (fileInfo, error) {
-	i, err := s.Client.Peek(ctx, path, true)
-	if err != nil {
-		return fileInfo{}, err
-	}
-	return infoOf(i), nil
+	return infoOf(s.Peek(ctx, path, true))
 }
 
 func (s *sdk) ReadDir(ctx context.Context, path string, each func(fileInfo) error) error {
-	return s.Client.ReadDirFunc(ctx, path, "", func(i *client.FileInfo) error { return each(infoOf(i)) })
+	return s.Client.ReadDirFunc(ctx, path, "", func(i *client.FileInfo) error { return each(fileInfo{i.Attr, i.Name(), i.Dir()}) })
 }
 
 func (s *sdk) Mkdir(ctx context.Context, path string, perm fs.FileMode) (fileInfo, error) {
-	i, err := s.Client.NewDir(ctx, path, perm)
-	if err != nil {
-		return fileInfo{}, err
-	}
-	return infoOf(i), nil
+	return infoOf(s.NewDir(ctx, path, perm))
 }
 
 func (s *sdk) Rename(ctx context.Context, old, new string, replace bool) error {
@@ -92,79 +75,9 @@ func (s *sdk) Chown(ctx context.Context, path string, uid, gid int) error {
 	return s.Client.Lchown(ctx, path, uid, gid)
 }
 
-func (s *sdk) Chunks(ctx context.Context, path string) ([]chunkInfo, error) {
-	found, err := s.Client.Chunks(ctx, path)
-	if err != nil {
-		return nil, err
-	}
-	chunks := make([]chunkInfo, len(found))
-	for i, k := range found {
-		chunks[i] = chunkInfo{Index: k.Index, ID: k.Chunk.String(), Version: uint64(k.Version), Length: k.Length, Want: k.Replication}
-		for _, r := range k.Replicas {
-			chunks[i].Replicas = append(chunks[i].Replicas, replicaInfo{
-				Server: r.Server.String(), Addr: r.Addr, Version: uint64(r.Version), Length: r.Length, State: r.State,
-			})
-		}
-	}
-	return chunks, nil
-}
-
-func (s *sdk) Report(ctx context.Context) (clusterReport, error) {
-	r, err := s.Client.ClusterReport(ctx)
-	if err != nil {
-		return clusterReport{}, err
-	}
-	report := clusterReport{
-		ClusterID: r.ClusterID.String(), Leader: r.Leader, SafeMode: r.SafeMode, Totals: r.Totals,
-		UnderReplicated: r.UnderReplicated, Missing: r.Missing, Corrupt: r.Corrupt, PendingDeletion: r.PendingDeletion,
-		RepairsRunning: r.RepairsRunning, Scanned: r.RepairsScanned,
-		Counted: r.RepairsCounted, Waiting: r.Waiting, MinReplicas: r.MinReplicas, Refuses: r.Refuses, Backup: r.Backup, Rebalance: r.Rebalance,
-	}
-	for _, p := range r.Apart {
-		report.Apart = append(report.Apart, [2]string{p[0].String(), p[1].String()})
-	}
-	for _, m := range r.AnyGroup {
-		report.AnyGroup = append(report.AnyGroup, openClient{m.Name, fmt.Sprintf("%d-%d", m.Users.First, m.Users.Last)})
-	}
-	for _, c := range r.Servers {
-		var slow []slowDisk
-		for _, d := range r.SlowDisks {
-			if d.Server == c.Server {
-				slow = append(slow, slowDisk{d.Dir, d.Takes.Milliseconds()})
-			}
-		}
-		report.Servers = append(report.Servers, serverReport{
-			ID: c.Server.String(), Addr: c.Addr, Rack: c.Rack, State: c.State, Capacity: c.Capacity, Used: c.Used, Free: c.Free,
-			Chunks: c.Chunks, HeartbeatAgo: c.LastHeartbeat, HeartbeatAgoMS: c.LastHeartbeat.Milliseconds(), Software: c.Software, ReadOnly: c.ReadOnly,
-			FailedDisks: c.FailedDisks, Draining: c.Draining, ChunksLeft: c.ChunksLeft,
-			SlowDisks: slow,
-		})
-	}
-	return report, nil
-}
-
-func (s *sdk) ForgetServer(ctx context.Context, id string, plan bool) (refusal string, err error) {
-	n, err := strconv.ParseUint(id, 16, 64)
-	if err != nil {
-		return "", err
-	}
-	if plan {
-		return s.Client.MayForgetServer(ctx, client.ServerID(n))
-	}
-	return s.Client.ForgetServer(ctx, client.ServerID(n))
-}
-
 func (s *sdk) CountsAs(who identity) identity {
 	as := s.Client.CountsAs(client.Caller{UID: who.uid, GID: who.gid, Groups: who.groups})
 	return identity{as.UID, as.GID, as.Groups}
-}
-
-func (s *sdk) DrainServer(ctx context.Context, id string, action client.MoveAction) (plan client.MovePlan, refusal string, err error) {
-	n, err := strconv.ParseUint(id, 16, 64)
-	if err != nil {
-		return plan, "", err
-	}
-	return s.Client.DrainServer(ctx, client.ServerID(n), action)
 }
 
 func (s *sdk) Revert(ctx context.Context, path string, plan bool) ([]reverted, error) {

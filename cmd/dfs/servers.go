@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"dfs/client"
 )
 
 // The chunkservers, as administrators see and name them.
@@ -30,7 +32,7 @@ func runServers(ctx context.Context, sh *shell, args []string) error {
 	t.add("Address", "State", "Room", "Replicas", "Rack", "Version", "Heard")
 	for _, s := range r.Servers {
 		if sh.json {
-			sh.printJSON(s)
+			sh.printJSON(serverJSON(r, s))
 			continue
 		}
 		state := s.State
@@ -41,7 +43,7 @@ func runServers(ctx context.Context, sh *shell, args []string) error {
 		case s.ReadOnly:
 			state = "full"
 		}
-		t.add(printable(s.Addr), state, humanSize(s.Free), fmt.Sprint(s.Chunks), printable(s.Rack), printable(s.Software), agoText(s.HeartbeatAgo))
+		t.add(printable(s.Addr), state, humanSize(s.Free), fmt.Sprint(s.Chunks), printable(s.Rack), printable(s.Software), agoText(s.LastHeartbeat))
 	}
 	if !sh.json {
 		t.print(sh.out)
@@ -63,26 +65,26 @@ func agoText(d time.Duration) string {
 }
 
 // reportByAddress asks for the state of the cluster, for a verb without operands.
-func (sh *shell) reportByAddress(ctx context.Context, args []string) (clusterReport, error) {
+func (sh *shell) reportByAddress(ctx context.Context, args []string) (*client.ClusterReport, error) {
 	if err := noOperands(args); err != nil {
-		return clusterReport{}, err
+		return nil, err
 	}
-	r, err := sh.fs.Report(ctx)
-	slices.SortFunc(r.Servers, func(a, b serverReport) int { return strings.Compare(a.Addr, b.Addr) })
+	r, err := sh.fs.ClusterReport(ctx)
+	slices.SortFunc(r.Servers, func(a, b client.ServerReport) int { return strings.Compare(a.Addr, b.Addr) })
 	return r, err
 }
 
 // serversCalled returns the chunkservers that are meant by an id, with or without leading zeros, or
 // by an address, whose port may be left out.
-func serversCalled(all []serverReport, arg string) []serverReport {
+func serversCalled(all []client.ServerReport, arg string) []client.ServerReport {
 	arg = strings.TrimSpace(arg)
 	id := strings.TrimLeft(strings.TrimPrefix(strings.ToLower(arg), "0x"), "0")
-	var found, onHost []serverReport
+	var found, onHost []client.ServerReport
 	for _, s := range all {
 		host, _, _ := net.SplitHostPort(s.Addr)
 		switch {
-		case strings.TrimLeft(s.ID, "0") == id:
-			return []serverReport{s}
+		case strings.TrimLeft(s.Server.String(), "0") == id:
+			return []client.ServerReport{s}
 		case s.Addr == arg:
 			found = append(found, s)
 		case host != "" && host == strings.Trim(arg, "[]"):
@@ -97,26 +99,26 @@ func serversCalled(all []serverReport, arg string) []serverReport {
 
 // findServer finds the one chunkserver that is meant. Of several that had the same address, one
 // after the other, it is the dead one.
-func findServer(all []serverReport, arg string) (serverReport, error) {
+func findServer(all []client.ServerReport, arg string) (client.ServerReport, error) {
 	found := serversCalled(all, arg)
-	oneAddress := !slices.ContainsFunc(found, func(s serverReport) bool { return s.Addr != found[0].Addr })
-	if dead := slices.DeleteFunc(slices.Clone(found), func(s serverReport) bool { return s.State != "dead" }); oneAddress && len(dead) > 0 {
+	oneAddress := !slices.ContainsFunc(found, func(s client.ServerReport) bool { return s.Addr != found[0].Addr })
+	if dead := slices.DeleteFunc(slices.Clone(found), func(s client.ServerReport) bool { return s.State != "dead" }); oneAddress && len(dead) > 0 {
 		found = dead
 	}
 	switch len(found) {
 	case 0:
-		return serverReport{}, errors.New("the master knows no such chunkserver: 'dfs admin report' lists them, each with its id (Server) and address (Name)")
+		return client.ServerReport{}, errors.New("the master knows no such chunkserver: 'dfs admin report' lists them, each with its id (Server) and address (Name)")
 	case 1:
 		return found[0], nil
 	}
-	return serverReport{}, severalServers(found)
+	return client.ServerReport{}, severalServers(found)
 }
 
 // severalServers asks for the id of one of several chunkservers.
-func severalServers(found []serverReport) error {
+func severalServers(found []client.ServerReport) error {
 	names := make([]string, len(found))
 	for i, s := range found {
-		names[i] = s.ID + " at " + s.Addr
+		names[i] = s.Server.String() + " at " + s.Addr
 	}
 	return fmt.Errorf("%d chunkservers have, or had, this address: name one by its id (%s)", len(found), strings.Join(names, ", "))
 }

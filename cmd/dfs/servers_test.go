@@ -4,15 +4,17 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/client"
 )
 
 func TestServers(t *testing.T) {
 	r := newRig(t)
-	r.fs.report.Servers = []serverReport{
-		{ID: "00000000000000a2", Addr: "10.77.1.12:7410", State: "dead", Rack: "r\x1b[8m2", Software: "v1.2", HeartbeatAgo: 50 * time.Hour},
-		{ID: "00000000000000a1", Addr: "10.77.1.11:7410", State: "live", Free: 412 << 30, Chunks: 120345, Rack: "default-rack", Software: "v1.3", HeartbeatAgo: time.Second},
-		{ID: "00000000000000a3", Addr: "10.77.1.13:7410", State: "live", ReadOnly: true, Rack: "default-rack", Software: "v1.3", HeartbeatAgo: 2 * time.Minute},
-		{ID: "00000000000000a4", Addr: "10.77.1.13:7411", State: "live", Draining: true, ReadOnly: true, Rack: "default-rack", Software: "v1.3"},
+	r.fs.report.Servers = []client.ServerReport{
+		{Server: 0x00000000000000a2, Addr: "10.77.1.12:7410", State: "dead", Rack: "r\x1b[8m2", Software: "v1.2", LastHeartbeat: 50 * time.Hour},
+		{Server: 0x00000000000000a1, Addr: "10.77.1.11:7410", State: "live", Free: 412 << 30, Chunks: 120345, Rack: "default-rack", Software: "v1.3", LastHeartbeat: time.Second},
+		{Server: 0x00000000000000a3, Addr: "10.77.1.13:7410", State: "live", ReadOnly: true, Rack: "default-rack", Software: "v1.3", LastHeartbeat: 2 * time.Minute},
+		{Server: 0x00000000000000a4, Addr: "10.77.1.13:7411", State: "live", Draining: true, ReadOnly: true, Rack: "default-rack", Software: "v1.3"},
 	}
 	const want = `Address          State      Room  Replicas  Rack          Version  Heard
 10.77.1.11:7410  live      412 G    120345  default-rack  v1.3        1s
@@ -42,7 +44,7 @@ func TestServers(t *testing.T) {
 		"10.77.1.13": "name one by its id (00000000000000a3 at 10.77.1.13:7410, 00000000000000a4 at 10.77.1.13:7411)", "10.77.1.1": "no such chunkserver",
 	} {
 		s, err := findServer(r.fs.report.Servers, arg)
-		if err != nil && !strings.Contains(err.Error(), want) || err == nil && !strings.HasSuffix(s.ID, want) {
+		if err != nil && !strings.Contains(err.Error(), want) || err == nil && !strings.HasSuffix(s.Server.String(), want) {
 			t.Errorf("%s: %v %v", arg, s, err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"dfs/client"
 	"dfs/internal/dfs"
 )
 
@@ -75,7 +76,7 @@ func runSetrep(ctx context.Context, sh *shell, args []string) error {
 
 // liveServers counts the chunkservers that answer.
 func (sh *shell) liveServers(ctx context.Context) (int, error) {
-	report, err := sh.fs.Report(ctx)
+	report, err := sh.fs.ClusterReport(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -118,7 +119,7 @@ func (sh *shell) waitReplicated(ctx context.Context, o operand, n int) error {
 	}
 }
 
-func validReplicas(c chunkInfo) int {
+func validReplicas(c client.ChunkInfo) int {
 	n := 0
 	for _, r := range c.Replicas {
 		if r.State == "valid" {

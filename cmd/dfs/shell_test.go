@@ -17,7 +17,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"dfs/client"
-	"dfs/internal/dfs"
 )
 
 var rewrite = flag.Bool("rewrite", false, "replace the expected answers in testdata by the actual ones")
@@ -56,7 +55,7 @@ func newRig(t *testing.T) *rig {
 	r.fs = newFakeFS(now)
 	r.fs.totals = client.FSStats{Capacity: 811659522048, Used: 9171609, Free: 230437490688}
 	for i := range 3 {
-		r.fs.report.Servers = append(r.fs.report.Servers, serverReport{ID: fmt.Sprintf("%016x", i+1), Addr: fmt.Sprintf("127.0.0.1:741%d", i), State: "live", Rack: "default-rack"})
+		r.fs.report.Servers = append(r.fs.report.Servers, client.ServerReport{Server: client.ServerID(i + 1), Addr: fmt.Sprintf("127.0.0.1:741%d", i), State: "live", Rack: "default-rack"})
 	}
 	r.env = &environ{
 		in: strings.NewReader(""), lookup: func(string) (string, bool) { return "", false }, user: "root", umask: 0o022,
@@ -637,7 +636,7 @@ func TestForget(t *testing.T) {
 		r.fs.report.Servers[i].State = "dead"
 	}
 	r.fs.report.Servers[0].State = "live"
-	r.fs.report.Servers = append(r.fs.report.Servers, serverReport{ID: "00000000000000ab", Addr: "127.0.0.1:7410", State: "dead"}, serverReport{ID: "00000000000000ac", Addr: "127.0.0.1:7411", State: "dead"})
+	r.fs.report.Servers = append(r.fs.report.Servers, client.ServerReport{Server: 0x00000000000000ab, Addr: "127.0.0.1:7410", State: "dead"}, client.ServerReport{Server: 0x00000000000000ac, Addr: "127.0.0.1:7411", State: "dead"})
 	for _, c := range []struct{ args, out, errOut string }{
 		{"1", "", "hunkserver 0000000000000001 at 127.0.0.1:7410 is not forgotten: it is live"},
 		{"--plan 127.0.0.1:7410", "Chunkserver 00000000000000ab at 127.0.0.1:7410 can be forgotten. To do so, leave out --plan\n", ""},
@@ -660,9 +659,9 @@ func TestFileinfo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.chunks = []chunkInfo{{ID: dfs.ChunkID(7).String(), Version: 12, Length: 3000000, Want: 3, Replicas: []replicaInfo{
-		{Server: "0000000000000001", Addr: "127.0.0.1:7410", Version: 12, Length: 3000000, State: "valid"},
-		{Server: "0000000000000002", Addr: "127.0.0.1:7411", Version: 11, Length: 2000000, State: "stale"},
+	n.chunks = []client.ChunkInfo{{Chunk: 7, Version: 12, Length: 3000000, Replication: 3, Replicas: []client.ReplicaInfo{
+		{Server: 0x0000000000000001, Addr: "127.0.0.1:7410", Version: 12, Length: 3000000, State: "valid"},
+		{Server: 0x0000000000000002, Addr: "127.0.0.1:7411", Version: 11, Length: 2000000, State: "stale"},
 	}}}
 	want := fmt.Sprintf(`/g/big.bin: regular file, 3000000 bytes, inode %d, 1 chunks of 64 M, replication 3
   chunk 0: id 0000000000000007 version 12 length 3000000, 1 of 3 replicas valid

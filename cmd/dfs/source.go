@@ -363,7 +363,7 @@ func (s remoteSource) Base() string  { return s.o.base() }
 
 func (s remoteSource) Info() sourceInfo {
 	i := s.o.info
-	return sourceInfo{mode: i.Mode, size: i.Size, sparse: i.Holes > 0, atime: i.ATime, mtime: i.MTime, uid: int(i.UID), gid: int(i.GID)}
+	return sourceInfo{mode: i.Mode, size: i.Size, sparse: i.Holes > 0, atime: i.Atime, mtime: i.Mtime, uid: int(i.UID), gid: int(i.GID)}
 }
 
 func (s remoteSource) Open(ctx context.Context) (sourceFile, error) {

@@ -72,13 +72,13 @@ func (sh *shell) statText(format string, o operand) string {
 		case 'u':
 			b.WriteString(sh.env.names.owner(info.UID))
 		case 'x':
-			b.WriteString(stamp(info.ATime))
+			b.WriteString(stamp(info.Atime))
 		case 'X':
-			b.WriteString(strconv.FormatInt(info.ATime.UnixMilli(), 10))
+			b.WriteString(strconv.FormatInt(info.Atime.UnixMilli(), 10))
 		case 'y':
-			b.WriteString(stamp(info.MTime))
+			b.WriteString(stamp(info.Mtime))
 		case 'Y':
-			b.WriteString(strconv.FormatInt(info.MTime.UnixMilli(), 10))
+			b.WriteString(strconv.FormatInt(info.Mtime.UnixMilli(), 10))
 		default:
 			b.WriteByte(format[i])
 		}

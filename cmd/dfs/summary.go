@@ -45,8 +45,8 @@ func (c *counter) visit(ctx context.Context, o operand) error {
 	c.mu.Lock()
 	if o.isDir() {
 		c.total.dirs++
-	} else if o.info.Nlink < 2 || !c.seen[o.info.Inode] {
-		c.seen[o.info.Inode] = o.info.Nlink > 1
+	} else if o.info.Nlink < 2 || !c.seen[uint64(o.info.Inode)] {
+		c.seen[uint64(o.info.Inode)] = o.info.Nlink > 1
 		c.total.files++
 		if o.info.Mode.IsRegular() {
 			c.total.length += o.info.Size

@@ -138,7 +138,7 @@ func (c *copying) later(f func(context.Context) error) {
 func (c *copying) inodeOf(src source) uint64 {
 	switch s := src.(type) {
 	case remoteSource:
-		return s.o.info.Inode
+		return uint64(s.o.info.Inode)
 	case localSource:
 		return c.mounts.inode(s.info)
 	}
@@ -217,7 +217,7 @@ func (c *copying) uploadDir(ctx context.Context, src source, target operand, fre
 	if d.err != nil {
 		return d.err
 	}
-	c.goesInto(d.info.Inode)
+	c.goesInto(uint64(d.info.Inode))
 	return c.fillDir(ctx, src, d)
 }
 
@@ -242,7 +242,7 @@ func (c *copying) makeDir(ctx context.Context, target operand, fresh bool) madeD
 		switch {
 		case err != nil:
 		case info.Mode.IsDir():
-			c.goesInto(info.Inode)
+			c.goesInto(uint64(info.Inode))
 		case info.Mode&fs.ModeSymlink == 0:
 			err = dfserr.ErrNotDir
 		case !c.force:
