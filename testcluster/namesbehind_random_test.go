@@ -73,7 +73,7 @@ func runModel(w *alone, rng *rand.Rand) {
 		d := dirs[rng.IntN(len(dirs))]
 		n := name()
 		at := d.names[n]
-		op := rng.IntN(13)
+		op := rng.IntN(15)
 		if op == 3 && len(dirs) > 4 {
 			op = 4
 		}
@@ -131,6 +131,28 @@ func runModel(w *alone, rng *rand.Rand) {
 			if check("rename", err, true) {
 				delete(d.names, n)
 				to.names[m] = at
+			}
+		case 13:
+			to, m := dirs[rng.IntN(len(dirs))], name()
+			if at == nil || at.dir {
+				continue
+			}
+			walk(by, to)
+			err := c.RenameNoReplace(w.ctx, nobody, d.inode, []byte(n), to.inode, []byte(m))
+			if check("rename that replaces nothing", err, to.names[m] == nil) {
+				delete(d.names, n)
+				to.names[m] = at
+			}
+		case 14: // of files anywhere, and of whatever is in one directory
+			to, m := dirs[rng.IntN(len(dirs))], name()
+			if at != nil && at.dir || to.names[m] != nil && to.names[m].dir {
+				to = d
+			}
+			walk(by, to)
+			other := to.names[m]
+			if check("exchange", c.Exchange(w.ctx, nobody, d.inode, []byte(n), to.inode, []byte(m)), at != nil && other != nil) {
+				d.names[n], to.names[m] = other, at
+				at.name, other.name = m, n
 			}
 		case 9:
 			to, m := dirs[rng.IntN(len(dirs))], name()
