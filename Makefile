@@ -12,10 +12,11 @@ SIMS     ?= TestSimulation,TestLife
 SOAK     ?= 30m
 TRIALS   ?= 30
 # The long suites have targets of their own: the simulation (sim) and the ones that need real processes (demo).
-# The two slowest packages come first, so that they run side by side and not one after the other at the end. Tests also wait, for disks and
-# for one another, so that one package more than there are processors is under way. Memory is cheaper there than collecting garbage (GOGC).
-PKGS     ?= ./testcluster ./fusefs ./...
-PARALLEL ?= $(shell expr $$(nproc) + 1)
+# The slowest packages come first. A test in virtual time uses one processor, so testcluster runs beside all others, and leaves those
+# of its tests that match LATER to follow them. Memory is cheaper there than collecting garbage (GOGC).
+PKGS     ?= ./fusefs ./cmd/dfs ./...
+LATER    := ^Test[S-Z]
+RACE     := GOGC=400 $(GO) test -race -timeout 40m
 
 .DEFAULT_GOAL := help
 
@@ -43,7 +44,11 @@ demo: build ## a real cluster: store, kill a chunkserver and the leading master 
 test: ## every test, with the race detector; simulation with a few seeds
 	$(GO) test ./internal/repocheck
 	cd tools && $(GO) test ./packages ./wrap
-	GOGC=400 $(GO) test -race -p $(PARALLEL) -timeout 40m $(PKGS)
+	$(GO) build -race ./testcluster
+	$(RACE) -skip '$(LATER)' ./testcluster & beside=$$!; failed=0; \
+	  $(RACE) $$($(GO) list $(PKGS) | grep -v '/testcluster$$') || failed=1; \
+	  $(RACE) -run '$(LATER)' ./testcluster || failed=1; \
+	  wait $$beside && exit $$failed
 
 compat: ## what earlier releases have stored and offered, held against this build; make test has it, too
 	$(GO) test -count=1 ./internal/compat
