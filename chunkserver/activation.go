@@ -153,7 +153,7 @@ func (a *activation) each(f func(i int, server dfs.ServerID) error) error {
 
 // youngLog is up to how many mutations of others a primary takes over that has no replica: the
 // primary before it may have died over the first ones, which bring the configuration to replicas
-// one by one (docs/adr/0025-first-mutation.md). Beyond that it has lost its own, and another takes
+// one by one (docs/adr/0007-activation.md). Beyond that it has lost its own, and another takes
 // its place.
 const youngLog = 64
 

@@ -8,13 +8,14 @@ import (
 )
 
 // A mutation goes from the primary to the other replicas in one of two ways
-// (docs/adr/0017-spread.md): along the chain, where each server passes it on, or spread, from the
-// primary to all at once. The first spares the primary's network, the second is two hops there and
-// back instead of one for each replica. Which of them is taken changes only while every replica has
-// everything that was sent, so that no server ever gets mutations over two ways at a time.
+// (docs/adr/0017-ways-of-frames.md): along the chain, where each server passes it on, or spread,
+// from the primary to all at once. The first spares the primary's network, the second is two hops
+// there and back instead of one for each replica. Which of them is taken changes only while every
+// replica has everything that was sent, so that no server ever gets mutations over two ways at a
+// time.
 //
 // Frames share a stream to a server only with those that go equally far after it
-// (docs/adr/0031-no-rings.md).
+// (docs/adr/0017-ways-of-frames.md).
 
 // link is the way from this server to another for mutations of one chunk. chunk.mu guards it.
 type link struct {

@@ -18,7 +18,7 @@ const fromClients = 2 * dfs.MaxReplication
 // memory bounds what frames take inside the server, from before they are read until they are in the
 // log and passed on. Each class of frames has a part of its own: those of clients, and those of
 // predecessors by the hops that they have left. So a frame waits for room only where others leave
-// that depend on nothing but frames with fewer hops (docs/adr/0031-no-rings.md).
+// that depend on nothing but frames with fewer hops (docs/adr/0017-ways-of-frames.md).
 type memory struct {
 	mu    sync.Mutex // guards all that is in parts and windows
 	parts [fromClients + 1]part

@@ -1,7 +1,7 @@
 package chunkserver
 
 // The first read of a chunk that nobody uses need not wake it, which takes a lease for its primary
-// and a message to every other replica (docs/adr/0047-resting-chunks.md). A mutation is
+// and a message to every other replica (docs/adr/0007-activation.md). A mutation is
 // acknowledged only when every replica of the configuration has it, and none takes one before it
 // was prepared. So a replica that was in step with the present configuration, and that nobody has
 // prepared since, has all that was ever acknowledged.

@@ -64,17 +64,15 @@
 //
 //	file.posMu
 //	  BufferedWriter.mu
-//	    openInode.grow
+//	    grow of an inode in package files
 //	      those of masters under which it makes calls; none below this line is held across a call
-//	        masters.Conn.mu
-//	          nameTable.mu
-//	            openInode.mu
-//	              chunkio.Writer.mu
-//	                behindTable.mu
-//	                  masters.Permits.mu
-//	                    metacache.Tree.mu     also under those of package ahead
-//	                      masters.Handles.mu
-//	          ahead.Contents.mu               also under ahead.Neighbours.mu
+//	        masters.Conn.mu, mu of an inode in package files
+//	          chunkio.Writer.mu
+//	            pending.Log.mu
+//	              masters.Permits.mu
+//	                metacache.Tree.mu     also under those of package ahead
+//	                  masters.Handles.mu
+//	          ahead.Contents.mu           also under ahead.Neighbours.mu
 //
 // All others are leaves: nothing is locked under them.
 package client

@@ -11,8 +11,8 @@ import (
 // A log that is synced after every little append, as that of a database is, gets room: zeros behind
 // its end, which the next records overwrite. An fdatasync then writes the records and nothing else.
 // When a log grows with each record, it also writes how long the file is and where its blocks are,
-// one after the other (docs/adr/0023-room.md). To recovery, room is a torn tail of which nothing
-// has arrived.
+// one after the other (docs/adr/0020-small-synced-writes.md). To recovery, room is a torn tail of
+// which nothing has arrived.
 
 const (
 	// roomSyncs is how many little syncs in an unbroken row it takes.

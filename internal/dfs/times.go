@@ -2,7 +2,7 @@ package dfs
 
 import "time"
 
-// How long a chunkserver that has stopped holds others up (docs/adr/0032-silent-servers.md).
+// How long a chunkserver that has stopped holds others up (docs/adr/0012-giving-up-replicas.md).
 //
 // A server that is killed on the master's host is known to be gone at once: connections to it are
 // refused. One that is frozen, cut off, or killed on another host, for which a firewall may refuse,

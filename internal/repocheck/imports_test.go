@@ -16,7 +16,7 @@ func mayImport() map[string][]string {
 	return map[string][]string{
 		"proto/dfs/v1":       {},
 		"internal/dfserr":    {},
-		"internal/dfs":       {"internal/dfserr"}, // docs/adr/0004-import-table.md
+		"internal/dfs":       {"internal/dfserr"}, // the rules for names say with a sentinel which one was broken
 		"internal/namespace": {"internal/dfs", "internal/dfserr"},
 		"internal/vfs":       {},
 		"internal/repocheck": {},

@@ -10,7 +10,7 @@ import (
 	"dfs/master/cluster"
 )
 
-// Whether a chunkserver that others cannot reach has stopped (docs/adr/0032-silent-servers.md).
+// Whether a chunkserver that others cannot reach has stopped (docs/adr/0012-giving-up-replicas.md).
 
 // silences are the questions about servers that are under way: many chunks have the same one.
 type silences struct {
