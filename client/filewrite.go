@@ -80,7 +80,7 @@ func (f *File) Write(p []byte) (int, error) {
 	if n > 0 {
 		f.pos = off + int64(n)
 	}
-	return n, pathErr("write", f.name, err)
+	return n, pathErr("write", f.name, f.open.AwaitInline(f.ctx, err))
 }
 
 // WriteString is Write.
@@ -108,7 +108,7 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, err error) {
 		return 0, err
 	}
 	off, _, err = f.open.Append(ctx, p)
-	return off, pathErr("append", f.name, err)
+	return off, pathErr("append", f.name, f.open.AwaitInline(ctx, err))
 }
 
 // Zero makes n bytes at off read as zero. The length does not change: what lies beyond it is left

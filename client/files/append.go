@@ -13,7 +13,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Append appends frame by frame. off is where the first byte went.
+// Append appends frame by frame. off is where the first byte went. What has gone into the inode may
+// not have been told yet: see AwaitInline.
 func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err error) {
 	if err := f.land(ctx); err != nil {
 		return 0, 0, err
@@ -27,13 +28,13 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 			return off, n, err
 		}
 	}
-	return off, n, f.awaitInline(ctx, nil)
+	return off, n, nil
 }
 
 // AppendWhole appends up to a frame within one chunk, and returns where it went.
 func (f *File) AppendWhole(ctx context.Context, p []byte) (off int64, err error) {
 	off, _, err = f.appendSome(ctx, p, true)
-	return off, f.awaitInline(ctx, err)
+	return off, f.AwaitInline(ctx, err)
 }
 
 // errInInode says that there is no chunk to append to because the content is in the inode.

@@ -84,7 +84,7 @@ func (s *Stream) Reap(ctx context.Context, all bool) (lost bool, err error) {
 	}
 	s.f.Changed()
 	if all {
-		err = s.f.awaitInline(ctx, nil)
+		err = s.f.AwaitInline(ctx, nil)
 	}
 	return false, err
 }

@@ -15,7 +15,7 @@ import (
 // the handle keeps, n bytes from the beginning are known to be written.
 func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err error) {
 	n, err = f.write(ctx, p, off, false)
-	return n, f.awaitInline(ctx, err)
+	return n, f.AwaitInline(ctx, err)
 }
 
 // WriteBehind is WriteAt, except that it may return when p is on its way.
@@ -27,9 +27,9 @@ func (f *File) WriteBehind(ctx context.Context, p []byte, off int64) (int, error
 	return f.write(ctx, p, off, true)
 }
 
-// awaitInline returns the error of a write, and when there is none waits until the master has what
+// AwaitInline returns the error of a write, and when there is none waits until the master has what
 // was written to the inode.
-func (f *File) awaitInline(ctx context.Context, err error) error {
+func (f *File) AwaitInline(ctx context.Context, err error) error {
 	if err != nil || !f.t.Caches {
 		return err
 	}

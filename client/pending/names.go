@@ -205,7 +205,7 @@ func (l *Log) outcome(ctx context.Context, ch *change) (done bool, err error) {
 	case !waited && ch.lost == nil:
 		ch.awaited = false
 		return true, nil // it is made, though the caller cannot wait until the master knows
-	case ch.lost != nil && masters.Refused(ch.lost):
+	case waited && ch.lost != nil && masters.Refused(ch.lost): // and its request is not in the queue any more
 		return false, nil
 	}
 	return true, ch.lost

@@ -142,6 +142,22 @@ func TestGivingBack(t *testing.T) {
 	})
 }
 
+// A master refuses the right on a directory that it has not been told of yet, and grants it when
+// it is. So the next stream names that right again, or others would not wait for what is pending.
+func TestRightOnAnUntoldDirectory(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBench()
+		b.addLocked(&right{inode: 5, number: 7, dir: true, pending: 1})
+		for stream := range 2 {
+			underWay := b.begin()
+			if len(underWay) != 1 {
+				t.Fatalf("stream %d begins with %v", stream, underWay)
+			}
+			b.Resumed(b.boot.Now(), underWay, underWay)
+		}
+	})
+}
+
 // An answer that grants a right may come after anything.
 func TestLateGrants(t *testing.T) {
 	for name, c := range map[string]struct {

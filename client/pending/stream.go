@@ -42,8 +42,10 @@ func (l *Log) Resumed(asked boottime.Instant, underWay, refused []*dfsv1.BehindR
 	}
 	var failed []*File
 	for _, m := range refused {
-		if r := l.findLocked(m); r != nil {
-			if r.state = lost; !r.dir && r.pending > 0 {
+		// The right on a directory is refused, too, as long as the master does not know the
+		// directory. Each change under it gets an answer of its own.
+		if r := l.findLocked(m); r != nil && !r.dir {
+			if r.state = lost; r.pending > 0 {
 				failed = append(failed, l.files[r.inode])
 			}
 		}
