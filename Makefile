@@ -15,7 +15,7 @@ TRIALS   ?= 30
 # The slowest packages come first. A test in virtual time uses one processor, so testcluster runs beside all others, and leaves those
 # of its tests that match LATER to follow them. Memory is cheaper there than collecting garbage (GOGC).
 PKGS     ?= ./fusefs ./cmd/dfs ./...
-LATER    := ^Test[S-Z]
+LATER    := ^Test[T-Z]
 RACE     := GOGC=400 $(GO) test -race -timeout 40m
 
 .DEFAULT_GOAL := help

@@ -120,6 +120,32 @@ func (w *BufferedWriter) ReadFrom(r io.Reader) (int64, error) {
 	}
 }
 
+// Skip leaves out n bytes: what Write takes next goes that much further on. In a new file the bytes
+// between are a hole. The file does not grow by it before something is written behind: Truncate
+// gives it a hole at its end. Not for a File opened with O_APPEND.
+func (w *BufferedWriter) Skip(n int64) error {
+	if err := w.f.useFor("write", true); err != nil {
+		return err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	err := w.err
+	switch {
+	case err != nil:
+	case w.appends():
+		err = dfserr.Errorf(dfserr.ErrInvalid, "Skip on a file opened with O_APPEND")
+	default:
+		err = checkSpan(w.off+int64(w.n), n)
+	}
+	if err == nil && w.n > 0 {
+		err = w.pushLocked(w.f.ctx)
+	}
+	if err == nil {
+		w.off += n
+	}
+	return pathErr("write", w.f.name, err)
+}
+
 // limit is how many bytes the frame that begins at off holds: to the next multiple of FrameSize.
 func (w *BufferedWriter) limit() int {
 	if w.appends() {

@@ -277,7 +277,7 @@ func (l *Log) lose(ch *change, err error) {
 	}
 }
 
-// endBatch lets those go on who wait for a batch, and takes what came with the answer.
+// endBatch ends the wait for a batch, and takes what came with the answer.
 func (l *Log) endBatch(s *masters.Session, batch []*change, reply *dfsv1.ChangeNamesReply, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -116,7 +116,7 @@ func (fl *Flight) MaySend() (news <-chan struct{}, err error) {
 // Landed ends a flight.
 func (fl *Flight) Landed(err error) {
 	f, l := fl.f, fl.f.l
-	if err != nil && !fl.awaited { // before anybody who waits is told
+	if err != nil && !fl.awaited { // before a call that waits goes on
 		l.cfg.Tree.Drop(f.inode)
 		l.cfg.Copies.Forget(f.inode)
 		f.User.Lost(err)
