@@ -111,7 +111,7 @@ func (c *Client) awaitAll(ctx context.Context) error {
 	defer notice.Stop()
 	if err := c.pending.Await(ctx, masters.Arrived); err != nil {
 		p := c.Pending()
-		for _, inode := range c.pending.Status().Files {
+		for _, inode := range c.pending.Written() {
 			log.Error("bytes that were written are given up: the client is closed and their chunkservers do not take them", "inode", inode)
 		}
 		return dfserr.Errorf(dfserr.ErrBehindLost, "the client was closed and %s given up", p)

@@ -154,15 +154,25 @@ type Status struct {
 
 // Status returns it as it is now.
 func (l *Log) Status() Status {
+	files := l.Written()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s := Status{Changes: int(l.untold.Load()), Lost: maps.Clone(l.lost)}
+	return Status{Changes: int(l.untold.Load()), Files: files, Lost: maps.Clone(l.lost)}
+}
+
+// Written returns the files whose bytes are on their way.
+func (l *Log) Written() (files []dfs.InodeID) {
+	if l.flights.Load() == 0 {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for inode, f := range l.files {
 		if len(f.flights) > 0 {
-			s.Files = append(s.Files, inode)
+			files = append(files, inode)
 		}
 	}
-	return s
+	return files
 }
 
 // SyncDir returns when the names in a directory are durable, with the error that changes there have

@@ -192,21 +192,17 @@ func (l *Log) grantDir(q *question, dir dfs.InodeID, g grant, unused []uint64) {
 
 // Look asks the masters about a directory and what is in it. It waits for the changes of the
 // directory alone, unless the answer tells of another inode with changes that the master did not
-// know: found returns the numbers of those that it tells of. written are the files whose bytes were
-// on their way: the answer may not have their lengths.
-func (l *Log) Look(ctx context.Context, dir dfs.InodeID, call masters.Call, found func() []uint64) (written []dfs.InodeID, err error) {
+// know: found returns the numbers of those that it tells of.
+func (l *Log) Look(ctx context.Context, dir dfs.InodeID, call masters.Call, found func() []uint64) error {
 	var untold map[dfs.InodeID]uint64
-	if l.flights.Load() > 0 {
-		written = l.Status().Files
-	}
 	if l.untold.Load() > 0 {
 		l.mu.Lock()
 		untold = maps.Clone(l.last)
 		l.mu.Unlock()
 	}
-	err = l.cfg.Masters.Ask(ctx, masters.Told, call, dir)
+	err := l.cfg.Masters.Ask(ctx, masters.Told, call, dir)
 	if err == nil && len(untold) > 0 && slices.ContainsFunc(found(), func(inode uint64) bool { return untold[dfs.InodeID(inode)] != 0 }) {
 		err = l.cfg.Masters.Ask(ctx, masters.Told, call)
 	}
-	return written, err
+	return err
 }

@@ -122,8 +122,6 @@ func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Crea
 
 // Remove takes away one name: of an empty directory, or of anything else.
 func (l *Log) Remove(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) error {
-	parent := inodeOf(r.GetParent())
-	e := effect{attrs: []dfs.InodeID{parent}, unlinks: true}
 	behind := l.unlinkBehind
 	if r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY {
 		behind = l.rmdirBehind
@@ -131,6 +129,8 @@ func (l *Log) Remove(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequ
 	if done, err := l.outcome(ctx, behind(ctx, who, r)); done {
 		return err
 	}
+	parent := inodeOf(r.GetParent())
+	e := effect{attrs: []dfs.InodeID{parent}, unlinks: true}
 	target, _ := e.name(l.cfg.Tree, r.GetParent(), r.GetName())
 	q := l.askDir(parent)
 	if q != nil {
