@@ -55,3 +55,33 @@ func unreadableLog(t *testing.T, at int64, passes bool) {
 		t.Errorf("the log of a deleted replica: %v", err)
 	}
 }
+
+// What follows the last record is read when a log is opened. A sector there that cannot be read is
+// found while the replica can still be mended, not at the next start.
+func TestUnreadableBehindLog(t *testing.T) {
+	for _, what := range []string{"room", "footer"} {
+		t.Run(what, func(t *testing.T) {
+			in := vfs.NewInject(formatted(t, vfs.NewMem()))
+			s := openStore(t, in, testOptions())
+			r, err := s.Create(testChunk, 1)
+			must(t, err)
+			diary(t, r, 50)
+			if what == "footer" {
+				must(t, s.Close())
+				r = replica(t, openStore(t, in, testOptions()), testChunk)
+			}
+			must(t, r.Verify(t.Context(), nil))
+			last := fileSize(t, in) - 1
+			if last < r.st.x.end {
+				t.Fatalf("the log has no %s", what)
+			}
+			in.SetFaults(func(op vfs.Op) *vfs.Fault {
+				if op.Kind == vfs.OpRead && op.Name == chunkFile(testChunk) && op.Off+int64(op.Len) > last {
+					return &vfs.Fault{}
+				}
+				return nil
+			})
+			wantErr(t, r.Verify(t.Context(), nil), dfserr.ErrCorrupt)
+		})
+	}
+}
