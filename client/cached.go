@@ -86,6 +86,31 @@ type Holder interface {
 	ForgetAll()
 }
 
+// NameHolder is a Holder that also keeps the names of directories, each for NameValid after
+// MayKeepName has allowed it. What this client renames or removes it sees to by itself.
+type NameHolder interface {
+	Holder
+	// Named returns those of some directories whose names may be in use; without any named, all.
+	// A name counts from before the call of MayKeepName. It never waits.
+	Named(dirs ...dfs.InodeID) []dfs.InodeID
+	// ForgetName is called before another client renames or removes a directory. That one waits
+	// until it has returned and the directory is not Named any more, or the name is over.
+	ForgetName(dir dfs.InodeID)
+}
+
+// NameValid is for how long a NameHolder may use a name.
+const NameValid = dfs.NameValid
+
+// MayKeepName reports whether a name stands for a directory, and the NameHolder may go by that. It
+// never waits.
+func (t Inodes) MayKeepName(parent dfs.InodeID, name string, dir dfs.InodeID) bool {
+	if !t.c.masters.AsksNames() || !t.c.tree.TrustedFor(NameValid) { // so that it ends with the trust
+		return false
+	}
+	a, absent, ok := t.c.tree.Lookup(metacache.Name{Dir: parent, Name: name})
+	return ok && !absent && a.ID == dir && a.IsDir()
+}
+
 // HeldBy says who keeps copies of the attributes that Known returns. It is told to forget them
 // before others' changes are acknowledged, and before methods return that have made changes. What
 // Known returned must not be used any more a short while after it was asked: of the end of trust
@@ -111,5 +136,18 @@ func (c *copies) Forget(inodes ...dfs.InodeID) {
 func (c *copies) ForgetAll() {
 	if h := c.holder(); h != nil {
 		h.ForgetAll()
+	}
+}
+
+func (c *copies) Named(dirs ...dfs.InodeID) []dfs.InodeID {
+	if h, ok := c.holder().(NameHolder); ok {
+		return h.Named(dirs...)
+	}
+	return nil
+}
+
+func (c *copies) ForgetName(dir dfs.InodeID) {
+	if h, ok := c.holder().(NameHolder); ok {
+		h.ForgetName(dir)
 	}
 }

@@ -93,6 +93,25 @@ func (f *File) Unrecorded() bool {
 	return f.open.Unrecorded()
 }
 
+// SetAttrNow is Inodes.SetAttr for a file with writes that are Unrecorded, unless that would have
+// to wait for them: then ok is false, and nothing has changed. If it sets the modification time it
+// calls dated, before any Record asks for one: that has to be given this time, until more is
+// written.
+func (f *File) SetAttrNow(ctx context.Context, who Caller, change AttrChange, dated func(time.Time)) (_ Attr, ok bool) {
+	// A record takes the epoch for now, and a time to come for that of the change, too.
+	if at := change.Mtime; at != nil && (dfs.UnixNano(*at) == 0 || at.After(f.c.masters.Clock.Now())) {
+		return Attr{}, false
+	}
+	var a metacache.Attr
+	f.open.BeforeRecord(func() {
+		a, ok, _ = f.c.pending.SetAttrBehind(ctx, callerMessage(who), change.request(f.open.ID())) // SetAttr meets the error again
+		if ok && (change.Mtime != nil || change.MtimeNow) {
+			dated(time.Unix(0, a.Mtime))
+		}
+	})
+	return attrOf(a), ok
+}
+
 // Leave is Record for the close of a descriptor, which is followed by that of the last one. Of a
 // small file that is on its way it leaves a copy with the master the first time, which outlives
 // this client, and does not wait.

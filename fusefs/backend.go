@@ -30,6 +30,9 @@ type Backend interface {
 	// Current reports whether attributes are, at this moment, those that a lease stands for. It
 	// never waits.
 	Current(a *Attr, lease uint64) bool
+	// MayKeepName reports whether a name stands for a directory, and the kernel may keep it, as
+	// client.NameHolder has it. It never waits.
+	MayKeepName(parent dfs.InodeID, name string, dir dfs.InodeID) bool
 	// HeldBy says who keeps copies of attributes that were current, and is told before anybody can
 	// know that they are not any more.
 	HeldBy(h client.Holder)

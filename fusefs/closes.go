@@ -169,14 +169,15 @@ func (s *Server) transfers(of map[fuse.HandleID]int64) (list []context.Context) 
 	return list
 }
 
-// lockHolder is told of both what the backend's attributes are not any more, and of questions about
+// holder is told what the backend's attributes and names are not any more, and of questions about
 // locks.
-type lockHolder struct {
+type holder struct {
 	*holding
+	*names
 	s *Server
 }
 
 // SettleLocks is settleLocks, for the backend.
-func (h lockHolder) SettleLocks(ctx context.Context, inode dfs.InodeID) error {
+func (h holder) SettleLocks(ctx context.Context, inode dfs.InodeID) error {
 	return h.s.settleLocks(ctx, inode)
 }

@@ -91,7 +91,8 @@ func (f *fake) Refers(dfs.InodeID, bool)          {}
 func (f *fake) LookupKnown(uint32, dfs.InodeID, []byte) (fusefs.Attr, bool, bool) {
 	return fusefs.Attr{}, false, false
 }
-func (f *fake) Known(dfs.InodeID) (fusefs.Attr, bool) { return fusefs.Attr{}, false }
+func (f *fake) MayKeepName(dfs.InodeID, string, dfs.InodeID) bool { return false }
+func (f *fake) Known(dfs.InodeID) (fusefs.Attr, bool)             { return fusefs.Attr{}, false }
 
 func (f *fake) NoXattr(dfs.InodeID, string) bool { return false }
 

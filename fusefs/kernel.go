@@ -18,6 +18,8 @@ const (
 	// leftToKernel makes the kernel do by itself what a request asks, now and ever after (access,
 	// poll, lseek …).
 	leftToKernel = syscall.ENOSYS
+	// dead answers for a mount that has lost its process.
+	dead = syscall.ENOTCONN
 )
 
 // nothingThere reports whether reading a request failed because there is none yet.
@@ -32,8 +34,11 @@ func readAgain(err error) bool {
 // nobodyWaits reports whether a reply was refused because the request had been interrupted.
 func nobodyWaits(err error) bool { return errors.Is(err, syscall.ENOENT) }
 
+// notCached reports whether a notification was about something that the kernel has not got.
+func notCached(err error) bool { return errors.Is(err, syscall.ENOENT) }
+
 // IsDead reports whether a mount point's file system has lost its process.
-func IsDead(err error) bool { return errors.Is(err, syscall.ENOTCONN) }
+func IsDead(err error) bool { return errors.Is(err, dead) }
 
 // IsBusy reports whether unmounting failed because programs use the mount.
 func IsBusy(err error) bool { return errors.Is(err, syscall.EBUSY) }

@@ -259,7 +259,7 @@ func (l *leader) commitLength(ctx context.Context, r *dfsv1.CommitLengthRequest)
 			r.Closing = false // others write on, and the last of them settles the tail
 		}
 	}
-	res, err := l.propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_CommitLength{CommitLength: r}})
+	res, err := l.proposeUnnaming(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_CommitLength{CommitLength: r}})
 	if err != nil {
 		return nil, err
 	}

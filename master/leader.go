@@ -55,6 +55,7 @@ type leader struct {
 	recalled  string        // path of recalledFile
 	former    dfs.Index     // what it said when the reign began
 	beganAt   dfs.Index     // the state's index when the reign began
+	level     uint32        // that commands are applied by; it rises only between reigns
 	cuts      []dfs.Index   // truncations that were not over then
 	clock     clock
 
@@ -105,6 +106,9 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	}
 	l.intents.Retain(l.sessions.alive)
 	l.beganAt = v.Index()
+	if l.level, err = v.Level(); err != nil {
+		return nil, err
+	}
 	latest, err := v.Clock()
 	if err != nil {
 		return nil, err

@@ -25,12 +25,27 @@ import (
 // is refused.
 
 // offerNames decides whether a command may grant the right on a directory that it asks for: not
-// while others take an interest in the directory, or space is short.
-func (l *leader) offerNames(h *dfsv1.MutationHeader, dir dfs.InodeID) {
+// while others take an interest in the directory, or space is short. Others get no lease on it, and
+// so not its name, until the command is applied: that is proposed with the context returned, and
+// then done is called.
+func (l *leader) offerNames(ctx context.Context, h *dfsv1.MutationHeader, dir dfs.InodeID) (_ context.Context, done func()) {
 	id, now := dfs.SessionID(h.GetSession()), time.Now()
-	if h.GetNames() && (l.room() != nil || !l.rights.OnStream(id, h.GetCache(), now) || l.rights.OthersHold(dir, id) || l.rights.OthersWant(dir, id, now)) {
-		h.Names = false
+	if !h.GetNames() {
+		return ctx, func() {}
 	}
+	release := l.rights.Withhold([]dfs.InodeID{dir}, id)
+	if l.room() != nil || !l.rights.OnStream(id, h.GetCache(), now) || !l.leftTo(id, dir, now) {
+		h.Names = false
+		release()
+		return ctx, func() {}
+	}
+	ctx, cancel := l.lasting(ctx)
+	return ctx, func() { cancel(); release() }
+}
+
+// leftTo reports whether no session but one takes an interest in a directory.
+func (l *leader) leftTo(id dfs.SessionID, dir dfs.InodeID, now time.Time) bool {
+	return !l.rights.OthersKnow(dir, id, now) && !l.rights.OthersWant(dir, id, now)
 }
 
 // checkFiles bounds the files of which a session wants to know whether others use them.

@@ -200,7 +200,7 @@ func (r *removal) step(ctx context.Context, batch []dfs.InodeID) (soon bool, err
 	}
 	defer r.sessions.release(below)
 	res, err := r.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{
-		Inodes: inodeNumbers(orphans), Limit: uint32(r.limit), Below: inodeNumbers(below),
+		Inodes: dfs.Recast[uint64](orphans), Limit: uint32(r.limit), Below: dfs.Recast[uint64](below),
 	}}})
 	if err != nil {
 		return false, err
@@ -257,7 +257,7 @@ func (r *removal) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, erro
 			return nil, err
 		}
 	}
-	leased := func(id dfs.InodeID) bool { return r.rights.Recalling(id) || r.rights.OthersHold(id, 0) }
+	leased := r.rights.Leased
 	free, _ := r.sessions.claim(slices.DeleteFunc(found, leased))
 	// Once more: from the claim on no lease is granted (leader.lease), but one may have been just
 	// before.
@@ -342,12 +342,4 @@ func (r *removal) giveBack() {
 		r.later = append(r.later, id)
 		r.release(id)
 	}
-}
-
-func inodeNumbers(ids []dfs.InodeID) []uint64 {
-	n := make([]uint64, len(ids))
-	for i, id := range ids {
-		n[i] = uint64(id)
-	}
-	return n
 }

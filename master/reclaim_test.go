@@ -14,7 +14,7 @@ import (
 )
 
 func reclaimCommand(limit uint32, orphans, below []dfs.InodeID) *dfsv1.Command {
-	return &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: inodeNumbers(orphans), Limit: limit, Below: inodeNumbers(below)}}}
+	return &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: dfs.Recast[uint64](orphans), Limit: limit, Below: dfs.Recast[uint64](below)}}}
 }
 
 // TestFileThatIsBeingRemoved: once a part of a file has gone the rest is not taken for the file, by

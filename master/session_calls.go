@@ -90,6 +90,9 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 		if err := l.sessions.renew(id); err != nil {
 			return err
 		}
+		if err := l.rights.Named(id, dfs.Recast[dfs.InodeID](req.GetUnnamed()), dfs.Recast[dfs.InodeID](req.GetNamed()), time.Now()); err != nil {
+			return err
+		}
 		if first {
 			if err := l.announced(id, req.GetOpenInodes(), req.GetOpened()); err != nil {
 				return err
@@ -128,7 +131,7 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 		if first {
 			out.run()
 		}
-		reply := &dfsv1.KeepAliveReply{TtlMs: l.cfg.SessionTTL.Milliseconds(), Number: req.GetNumber(), Refused: refused, TimeNs: l.clock.now().UnixNano()}
+		reply := &dfsv1.KeepAliveReply{TtlMs: l.cfg.SessionTTL.Milliseconds(), Number: req.GetNumber(), Refused: refused, TimeNs: l.clock.now().UnixNano(), AsksNames: l.asksNames()}
 		if now := l.where(); !slices.Equal(now, masters) {
 			reply.Masters, masters = now, now
 		}
@@ -144,11 +147,7 @@ func (l *leader) announced(id dfs.SessionID, list []uint64, opened []*dfsv1.Open
 	if n := len(list) + len(opened); n > maxAnnounced {
 		return dfserr.Errorf(dfserr.ErrTooBig, "session %d announces %d handles, the limit is %d", id, n, maxAnnounced)
 	}
-	inodes := make([]dfs.InodeID, len(list))
-	for i, n := range list {
-		inodes[i] = dfs.InodeID(n)
-	}
-	if err := l.sessions.announce(id, inodes, opened); err != nil {
+	if err := l.sessions.announce(id, dfs.Recast[dfs.InodeID](list), opened); err != nil {
 		return err
 	}
 	if l.sessions.settled() {
@@ -214,8 +213,11 @@ func (k *keepAliveSender) sendRecalls() {
 		if len(news.Ends) > 0 {
 			replies = append(replies, &dfsv1.KeepAliveReply{EndBehind: behindRights(news.Ends)})
 		}
+		if len(news.Names) > 0 {
+			replies = append(replies, &dfsv1.KeepAliveReply{ForgetNames: dfs.Recast[uint64](news.Names)})
+		}
 		if news.Recall != 0 {
-			replies = append(replies, &dfsv1.KeepAliveReply{Recall: inodeNumbers(news.Inodes), RecallNumber: news.Recall})
+			replies = append(replies, &dfsv1.KeepAliveReply{Recall: dfs.Recast[uint64](news.Inodes), RecallNumber: news.Recall})
 		}
 		for _, r := range replies {
 			if k.answer(r) != nil {

@@ -100,7 +100,9 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 		defer l.sessions.endCreate(ticket)
 	}
 	if r.GetMode()&namespace.TypeMask != namespace.TypeDir {
-		l.offerNames(r.GetHeader(), dfs.InodeID(r.GetParent().GetInode()))
+		var done func()
+		ctx, done = l.offerNames(ctx, r.GetHeader(), dfs.InodeID(r.GetParent().GetInode()))
+		defer done()
 	} // else the right is on the new directory, of which nobody knows
 	since, before := l.sessions.toldSoFar(), l.db.Applied()
 	res, err := l.proposeAll(ctx, cmd)
@@ -218,17 +220,20 @@ func (l *leader) remove(ctx context.Context, r *dfsv1.RemoveRequest) (*dfsv1.Rem
 	if err := checkFiles(r.GetFiles()); err != nil {
 		return nil, err
 	}
-	files := r.GetFiles()
-	r.Files = nil // they do not go into the log
-	l.offerNames(r.GetHeader(), dfs.InodeID(r.GetParent().GetInode()))
-	res, err := l.propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Remove{Remove: r}})
+	files, removed := r.GetFiles(), r.GetRemoved()
+	r.Files, r.Removed = nil, nil // they do not go into the log
+	ctx, done := l.offerNames(ctx, r.GetHeader(), dfs.InodeID(r.GetParent().GetInode()))
+	defer done()
+	cmd := &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Remove{Remove: r}}
+	defer l.offerTree(cmd, removed)()
+	res, err := l.proposeUnnaming(ctx, cmd)
 	if err != nil {
 		return nil, err
 	}
 	poke(l.reclaim)
 	reply := &dfsv1.RemoveReply{Index: res.GetIndex(), Changed: res.GetChanged(), Names: res.GetNames(), NamesLevel: namespace.Level}
-	if res.GetNames() != 0 {
-		reply.Unused = l.unused(dfs.SessionID(r.GetHeader().GetSession()), files)
+	if session := dfs.SessionID(r.GetHeader().GetSession()); res.GetNames() != 0 {
+		reply.Unused, reply.Granted = l.unused(session, files), l.grantedDirs(session, res.GetGranted())
 	}
 	return reply, nil
 }
@@ -237,7 +242,7 @@ func (l *leader) rename(ctx context.Context, r *dfsv1.RenameRequest) (*dfsv1.Att
 	if err := checkRequest(r.GetHeader(), []*dfsv1.Ref{r.GetOldParent(), r.GetNewParent()}, r.GetOldName(), r.GetNewName()); err != nil {
 		return nil, err
 	}
-	res, err := l.propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Rename{Rename: r}})
+	res, err := l.proposeUnnaming(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Rename{Rename: r}})
 	if err == nil {
 		poke(l.reclaim)
 	}

@@ -18,9 +18,10 @@ import (
 // all the time while all change them. Each register is written by several clients with values that
 // are never the same twice, and read through caches, so its history must be linearizable, whatever
 // is cut off, frozen or restarted meanwhile: the modification time of a file; the modification time
-// of the file that a name stands for, 0 while there is none; and the length of a file.
+// of the file that a name stands for, 0 while there is none; the length of a file; and the
+// directory that a name stands for, as a kernel keeps it.
 type names struct {
-	attr, entry, length [simNames]*History
+	attr, entry, length, dir [simNames]*History
 
 	hits atomic.Int64 // answers that came without asking the master
 }
@@ -34,7 +35,7 @@ const (
 func newNames() *names {
 	n := &names{}
 	for i := range simNames {
-		n.attr[i], n.entry[i], n.length[i] = &History{}, &History{}, &History{}
+		n.attr[i], n.entry[i], n.length[i], n.dir[i] = &History{}, &History{}, &History{}, &History{}
 	}
 	return n
 }
@@ -81,6 +82,7 @@ func (n *names) hammer(ctx context.Context, s *sim, id int, stop <-chan struct{}
 	s.must(err)
 	value := int64(id+1) << 32
 	var made int
+	k := newKernel(t)
 	for {
 		select {
 		case <-stop:
@@ -89,6 +91,10 @@ func (n *names) hammer(ctx context.Context, s *sim, id int, stop <-chan struct{}
 		}
 		i := rng.IntN(simNames)
 		value++
+		if rng.IntN(4) == 0 {
+			n.useDir(ctx, s, rng, k, root.Inode, i, fmt.Sprintf("temp-dir-%d", id))
+			continue
+		}
 		if rng.IntN(6) > 0 {
 			n.read(ctx, s, rng, t, root.Inode, i)
 			continue
@@ -130,6 +136,30 @@ func (n *names) hammer(ctx context.Context, s *sim, id int, stop <-chan struct{}
 			s.must(err)
 			n.length[i].Wrote(uint64(value), invoked, s.tick())
 		}
+	}
+}
+
+// useDir reads the register of a directory, and seldom replaces or removes that.
+func (n *names) useDir(ctx context.Context, s *sim, rng *rand.Rand, k *kernel, parent dfs.InodeID, i int, temp string) {
+	name := fmt.Sprintf("dir%d", i)
+	switch invoked := s.tick(); rng.IntN(30) {
+	case 0, 1:
+		a, err := k.t.Make(ctx, s.who, parent, []byte(temp), client.NewNode{Mode: 0o040755})
+		s.must(err)
+		invoked = s.tick()
+		s.must(k.t.Rename(ctx, s.who, parent, []byte(temp), parent, []byte(name)))
+		k.changed(parent, name)
+		n.dir[i].Wrote(uint64(a.Inode), invoked, s.tick())
+	case 2:
+		if err := k.t.Remove(ctx, s.who, parent, []byte(name), true); !errors.Is(err, dfserr.ErrNotExist) {
+			s.must(err)
+			k.changed(parent, name)
+			n.dir[i].Zeroed(invoked, s.tick())
+		}
+	default:
+		dir, err := k.lookup(ctx, s.who, parent, name)
+		s.must(err)
+		n.dir[i].Read(uint64(dir), invoked, s.tick())
 	}
 }
 
@@ -191,7 +221,7 @@ func (n *names) record(kind string, i int, a client.Attr, invoked, returned int6
 
 func (n *names) check(s *sim) {
 	for i := range simNames {
-		for kind, h := range map[string]*History{"attr": n.attr[i], "entry": n.entry[i], "length": n.length[i]} {
+		for kind, h := range map[string]*History{"attr": n.attr[i], "entry": n.entry[i], "length": n.length[i], "dir": n.dir[i]} {
 			if err := h.Check(); err != nil {
 				s.t.Errorf("seed %d: %s%d: %v", s.seed, kind, i, err)
 			}

@@ -140,11 +140,14 @@ type wholeFile struct {
 	left    bool   // the master has a copy
 }
 
-// writeWhole takes a write by which a new file outgrows its inode, and reports whether it has: if
-// so, the bytes are on their way.
+// writeWhole takes a write by which a new file outgrows its inode, or that follows such a one, and
+// reports whether it has: if so, the bytes are on their way.
 func (f *File) writeWhole(ctx context.Context, p []byte, off int64) bool {
-	if end := off + int64(len(p)); end <= dfs.InlineMax || end > dfs.SmallMax || !f.isInline() {
+	if end := off + int64(len(p)); end <= dfs.InlineMax || end > dfs.SmallMax {
 		return false
+	}
+	if !f.isInline() {
+		return f.extendWhole(p, off)
 	}
 	release, _ := f.lockInline(ctx) // the ordinary way meets the same error
 	if release == nil {
@@ -166,6 +169,21 @@ func (f *File) writeWhole(ctx context.Context, p []byte, off int64) bool {
 		defer f.mu.Unlock()
 		f.whole = nil
 	})
+	return true
+}
+
+// extendWhole adds a write to the bytes that wait for their chunk, unless another has come between.
+func (f *File) extendWhole(p []byte, off int64) bool {
+	f.mu.Lock()
+	w := f.whole
+	next := w != nil && w.changes == f.changes-1 // this write has begun with one
+	f.mu.Unlock()
+	if !next || !w.Extend(p, off) {
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	w.changes += 2
 	return true
 }
 

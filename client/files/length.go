@@ -81,6 +81,21 @@ func (f *File) Record(ctx context.Context, modifiedAt func() time.Time) error {
 	return cmp.Or(f.Failure(), err)
 }
 
+// BeforeRecord calls fn, unless writes are just being recorded, and keeps that from beginning
+// meanwhile.
+func (f *File) BeforeRecord(fn func()) {
+	f.mu.Lock()
+	free := f.telling == nil
+	if free {
+		f.telling = make(chan struct{})
+	}
+	f.mu.Unlock()
+	if free {
+		defer f.endTelling(false)
+		fn()
+	}
+}
+
 // recordBehind records the length of a file that nobody else knows; false: the master has to be
 // asked. Nothing is written to the file until it is asked where.
 func (f *File) recordBehind(ctx context.Context, at time.Time) bool {

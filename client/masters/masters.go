@@ -96,6 +96,11 @@ type Cache interface {
 	// Recall says that others are about to change inodes. Nothing is answered from the cache about
 	// them any more; forget returns once nobody uses copies of what was.
 	Recall(inodes []dfs.InodeID) (forget func())
+	// Named returns those of some directories whose names a kernel may still use; without any
+	// named, all. It never waits.
+	Named(dirs ...dfs.InodeID) []dfs.InodeID
+	// ForgetName has the kernel forget the name of a directory, if it can.
+	ForgetName(dir dfs.InodeID)
 	// End says that others want what the client has rights on.
 	End(rights []*dfsv1.BehindRight)
 	// Accessed says when others have read files.
@@ -137,6 +142,7 @@ type Conn struct {
 	// Of sessions and streams (session.go, stream.go).
 	opening chan struct{}                    // held while a session is being opened
 	busy    chan struct{}                    // one token: the cache is about to be used
+	askers  atomic.Bool                      // the masters ask before a directory loses its name
 	resting atomic.Bool                      // the stream's next message may be seconds away
 	silent  atomic.Pointer[boottime.Instant] // since when no master has answered on a stream; nil: none is without an answer
 

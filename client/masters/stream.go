@@ -20,6 +20,9 @@ func (m *Conn) Wake() { poke(m.busy) }
 // none. It takes no lock.
 func (m *Conn) Stream() uint64 { return m.stream.Load() }
 
+// AsksNames reports whether the masters call Cache.ForgetName before a directory loses its name.
+func (m *Conn) AsksNames() bool { return m.askers.Load() }
+
 // Silence returns for how long no master has answered on a stream that should have.
 func (m *Conn) Silence() time.Duration {
 	if since := m.silent.Load(); since != nil {
@@ -100,6 +103,7 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *pauses) error {
 	defer k.late.Stop()
 	if m.cache != nil {
 		k.underWay = m.cache.Begin(k.giveBack) // before the master hears of the stream, and takes nothing as cached
+		k.names.kept = m.cache.Named()
 		k.id = m.begin(cancel)
 		defer m.end(k.id)
 	}
@@ -169,6 +173,7 @@ type stream struct {
 	sent      map[uint64]boottime.Instant // guarded by mu: messages without an answer yet, and when they were sent
 	unlocked  []uint64                    // guarded by mu: questions about locks to be answered
 	ended     []*dfsv1.BehindRight        // guarded by mu: rights to be given back
+	names     names                       // guarded by mu: to be told
 	recalled  uint64                      // guarded by mu: the last recall that was carried out
 	confirmed uint64                      // guarded by mu: the last one of which the master was told
 }
@@ -176,7 +181,17 @@ type stream struct {
 // recall is a message of the master that calls leases back.
 type recall struct {
 	number uint64
+	inodes []dfs.InodeID
 	forget func() // as Cache.Recall returns it
+}
+
+// names are directories whose names a kernel may have beyond their leases, and those that it has
+// been made to forget (docs/adr/0052-names-in-the-kernel.md).
+type names struct{ kept, forgotten []dfs.InodeID }
+
+// moveTo puts them into a message.
+func (n *names) moveTo(r *dfsv1.KeepAliveRequest) {
+	r.Named, r.Unnamed, *n = dfs.Recast[uint64](n.kept), dfs.Recast[uint64](n.forgotten), names{}
 }
 
 // recallsWaiting bounds the recalls that wait for users of copies. Beyond that no more messages are
@@ -204,6 +219,7 @@ func (k *stream) send(ctx context.Context) error {
 		k.number++
 		req.Number, req.Recalled = k.number, k.recalled
 		k.sent[k.number], k.confirmed = sentAt, k.recalled
+		k.names.moveTo(req)
 		k.mu.Unlock()
 		if k.m.asks() {
 			k.late.Reset(patience)
@@ -257,11 +273,12 @@ func (k *stream) rest(ctx context.Context, every time.Duration) error {
 }
 
 // tellNews tells the master which recalls have been carried out, which rights are given back, and
-// which questions about locks are answered.
+// which questions about names and locks are answered.
 func (k *stream) tellNews() error {
 	k.mu.Lock()
 	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, Recalled: k.recalled, EndedBehind: k.ended, SettledLocks: k.unlocked}
-	news := k.recalled > k.confirmed || len(k.ended) > 0 || len(k.unlocked) > 0
+	k.names.moveTo(req)
+	news := k.recalled > k.confirmed || len(k.ended)+len(k.unlocked)+len(req.GetUnnamed()) > 0
 	k.confirmed, k.ended, k.unlocked = k.recalled, nil, nil
 	next := k.number + 1
 	k.mu.Unlock()
@@ -307,15 +324,16 @@ func (k *stream) receive(ctx context.Context) error {
 		}
 		switch cache := k.m.cache; {
 		case r.GetRecallNumber() != 0 && cache != nil:
-			inodes := make([]dfs.InodeID, len(r.GetRecall()))
-			for i, n := range r.GetRecall() {
-				inodes[i] = dfs.InodeID(n)
-			}
+			inodes := dfs.Recast[dfs.InodeID](r.GetRecall())
 			forget := cache.Recall(inodes)
 			select {
-			case k.recalls <- recall{r.GetRecallNumber(), forget}:
+			case k.recalls <- recall{r.GetRecallNumber(), inodes, forget}:
 			case <-ctx.Done():
 				return ctx.Err()
+			}
+		case len(r.GetForgetNames()) > 0 && cache != nil:
+			for _, dir := range r.GetForgetNames() {
+				k.m.wg.Go(func() { k.forgetName(dfs.InodeID(dir)) })
 			}
 		case len(r.GetEndBehind()) > 0 && cache != nil:
 			cache.End(r.GetEndBehind())
@@ -339,6 +357,7 @@ func (k *stream) answer(r *dfsv1.KeepAliveReply) error {
 	k.m.silent.Store(nil)
 	k.answered()
 	k.m.learn(r)
+	k.m.askers.Store(r.GetAsksNames())
 	number := r.GetNumber()
 	k.mu.Lock()
 	sentAt, ok := k.sent[number]
@@ -392,13 +411,26 @@ func (k *stream) answerLocks(ctx context.Context, q *dfsv1.LockQuestion) {
 	poke(k.news)
 }
 
+// forgetName answers the question for a directory's name, unless the kernel still has it then. It
+// is not in line with recalls: it may wait for a program that waits for one of them.
+func (k *stream) forgetName(dir dfs.InodeID) {
+	k.m.cache.ForgetName(dir)
+	k.mu.Lock()
+	if len(k.m.cache.Named(dir)) == 0 { // with mu: a name that is given from now on is told later
+		k.names.forgotten = append(k.names.forgotten, dir)
+	}
+	k.mu.Unlock()
+	poke(k.news)
+}
+
 // carryOut has the copies forgotten that recalls are about, and confirms the recalls, one after the
 // other.
 func (k *stream) carryOut() {
 	for r := range k.recalls {
 		r.forget()
+		named := k.m.cache.Named(r.inodes...)
 		k.mu.Lock()
-		k.recalled = r.number
+		k.recalled, k.names.kept = r.number, append(k.names.kept, named...)
 		k.mu.Unlock()
 		poke(k.news)
 	}

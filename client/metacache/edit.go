@@ -34,9 +34,11 @@ func (e Edit[A]) Set(inode dfs.InodeID, attr A) {
 		e.t.loose.Settled(inode) // it is new
 	}
 	n := e.t.nodeLocked(inode)
+	if !n.known || e.t.kind.Size(n.attr) != e.t.kind.Size(attr) {
+		e.t.resizedLocked(inode)
+	}
 	n.attr, n.known, n.bare = attr, true, e.t.kind.Bare(attr)
 	e.t.touchLocked(inode)
-	e.t.resizedLocked(inode)
 }
 
 // EmptyDir stores a new directory.

@@ -136,6 +136,13 @@ func (t *Tree[A]) Trusted() (gen uint64, ok bool) {
 	return t.gen, t.trustedLocked()
 }
 
+// TrustedFor reports whether the Tree is trusted for some time yet.
+func (t *Tree[A]) TrustedFor(d time.Duration) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.boot.Until(t.until) >= d
+}
+
 // UsedSince reports whether anything was asked for after an instant.
 func (t *Tree[A]) UsedSince(at boottime.Instant) bool {
 	t.mu.Lock()

@@ -56,12 +56,15 @@ type Config struct {
 	SyncNames bool // no right on a directory is
 }
 
-// Copies are those of attributes outside of the Tree: a kernel's.
+// Copies are those of attributes and names outside of the Tree: a kernel's.
 type Copies interface {
 	// Forget returns once no copy of the inodes' attributes is in use that was made before the
 	// call. ForgetAll does so for all inodes.
 	Forget(inodes ...dfs.InodeID)
 	ForgetAll()
+	// Named and ForgetName are as of masters.Cache.
+	Named(dirs ...dfs.InodeID) []dfs.InodeID
+	ForgetName(dir dfs.InodeID)
 }
 
 // Log is what a client has done and the cluster does not have yet. It implements masters.Cache.
@@ -88,6 +91,9 @@ type Log struct {
 	numbers inodeNumbers
 	dirs    bool // the master takes directories that were made behind
 	oldDirs bool // it takes the removal of others, too
+
+	removed   *dfsv1.Removed // the directory that was removed last
+	removedAt time.Time
 
 	queue   []*change              // to be sent
 	telling []*change              // sent, and not answered yet

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	"dfs/client/masters"
 	"dfs/client/metacache"
@@ -168,25 +169,53 @@ type grant interface {
 	GetNamesLevel() uint32
 }
 
-// grantDir takes the answer, and with the right the files that nobody else uses there.
-func (l *Log) grantDir(q *question, dir dfs.InodeID, g grant, unused []uint64) {
+// treePause is after how long the removal of a directory is not taken for part of a tree's any
+// more.
+const treePause = time.Second
+
+// askTree widens a question to the directories that follow the one removed last, which it returns,
+// if a tree seems to be removed.
+func (l *Log) askTree(q *question) *dfsv1.Removed {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Since(l.removedAt) > treePause {
+		return nil
+	}
+	q.tree = true
+	for other := range l.questions {
+		if other != q {
+			q.ended = append(q.ended, other.inode)
+		}
+	}
+	return l.removed
+}
+
+// grantDir takes the answer: rights, and with them the files that nobody else uses there.
+func (l *Log) grantDir(q *question, dir dfs.InodeID, g grant) {
 	if q == nil {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r, old := l.answeredLocked(q, dir, g.GetNames()), l.newestLocked(dir)
-	if r == nil || g.GetNamesLevel() > namespace.Level || old != nil && (old.pending > 0 || old.number > r.number) {
-		return
+	take := func(dir dfs.InodeID, unused []uint64) {
+		r, old := l.answeredLocked(q, dir, g.GetNames()), l.newestLocked(dir)
+		if r == nil || g.GetNamesLevel() > namespace.Level || old != nil && (old.pending > 0 || old.number > r.number) {
+			return
+		}
+		r.dir = true
+		l.addLocked(r)
+		for _, f := range unused {
+			l.unusedLocked(dfs.InodeID(f), r)
+		}
+		if l.numbers.low() {
+			l.Hurry()
+			l.sendLocked()
+		}
 	}
-	r.dir = true
-	l.addLocked(r)
-	for _, f := range unused {
-		l.unusedLocked(dfs.InodeID(f), r)
-	}
-	if l.numbers.low() {
-		l.Hurry()
-		l.sendLocked()
+	removal, _ := g.(*dfsv1.RemoveReply)
+	take(dir, removal.GetUnused())
+	for _, d := range removal.GetGranted() {
+		take(dfs.InodeID(d.GetInode()), d.GetUnused())
 	}
 }
 

@@ -1,7 +1,9 @@
 package pending
 
 import (
+	"bytes"
 	"context"
+	"time"
 
 	"dfs/client/masters"
 	"dfs/client/metacache"
@@ -96,7 +98,7 @@ func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Crea
 		if used == 0 {
 			used = a.ID
 		}
-		l.grantDir(q, used, reply, nil) // before anything else can be changed there
+		l.grantDir(q, used, reply) // before anything else can be changed there
 		switch {
 		case !reply.GetCreated(), a.IsRegular() && (!known || old != 0): // it may be the target of a symbolic link with that name
 			return nil, after
@@ -115,30 +117,40 @@ func (l *Log) makeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Crea
 	})
 	if err != nil {
 		reply = nil
-		l.grantDir(q, used, reply, nil)
+		l.grantDir(q, used, reply)
 	}
 	return reply, err
 }
 
 // Remove takes away one name: of an empty directory, or of anything else.
 func (l *Log) Remove(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) error {
-	behind := l.unlinkBehind
-	if r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY {
+	behind, dir := l.unlinkBehind, r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY
+	if dir {
 		behind = l.rmdirBehind
 	}
-	if done, err := l.outcome(ctx, behind(ctx, who, r)); done {
-		return err
+	done, err := l.outcome(ctx, behind(ctx, who, r))
+	if !done {
+		err = l.removeAtMaster(ctx, who, r)
 	}
+	if dir && err == nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.removed, l.removedAt = &dfsv1.Removed{Parent: r.GetParent().GetInode(), Name: bytes.Clone(r.GetName())}, time.Now()
+	}
+	return err
+}
+
+func (l *Log) removeAtMaster(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequest) error {
 	parent := inodeOf(r.GetParent())
 	e := effect{attrs: []dfs.InodeID{parent}, unlinks: true}
 	target, _ := e.name(l.cfg.Tree, r.GetParent(), r.GetName())
 	q := l.askDir(parent)
 	if q != nil {
-		r.Files = l.filesToAskFor(q)
+		r.Files, r.Removed = l.filesToAskFor(q), l.askTree(q)
 	}
 	var reply *dfsv1.RemoveReply
 	e.outcome = func(metacache.Mark) ([]dfs.InodeID, []*metacache.Attr) {
-		l.grantDir(q, parent, reply, reply.GetUnused())
+		l.grantDir(q, parent, reply)
 		return []dfs.InodeID{0}, changed(e.attrs, reply.GetChanged())
 	}
 	err := l.mutate(ctx, who, e, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
@@ -147,7 +159,7 @@ func (l *Log) Remove(ctx context.Context, who *dfsv1.Caller, r *dfsv1.RemoveRequ
 		return err
 	})
 	if err != nil {
-		l.grantDir(q, parent, (*dfsv1.RemoveReply)(nil), nil)
+		l.grantDir(q, parent, (*dfsv1.RemoveReply)(nil))
 	} else if r.GetWhat() == dfsv1.RemoveRequest_DIRECTORY {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -298,20 +310,30 @@ func (l *Log) Link(ctx context.Context, who *dfsv1.Caller, r *dfsv1.LinkRequest)
 // SetAttr changes mode, owner and times: behind, if nobody else knows the inode.
 func (l *Log) SetAttr(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRequest) (metacache.Attr, error) {
 	inode := inodeOf(r.GetRef())
-	err := l.Await(ctx, masters.Landed, inode)
-	if err == nil && (r.AtimeNs != nil || r.GetAtimeNow()) {
-		err = l.cfg.Masters.Accesses.Drop(ctx, inode)
-	}
-	if err != nil {
+	if err := l.Await(ctx, masters.Landed, inode); err != nil {
 		return metacache.Attr{}, err
 	}
-	if ch := l.changeAtHome(ctx, who, inode, func(e *edit) *change { return e.setAttr(r) }); ch != nil {
-		return ch.attr, nil
+	if a, ok, err := l.SetAttrBehind(ctx, who, r); ok || err != nil {
+		return a, err
 	}
 	return l.ByInode(ctx, who, inode, false, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (Reply, error) {
 		r.Header = h
 		return m.SetAttr(ctx, r)
 	})
+}
+
+// SetAttrBehind is SetAttr without the wait for writes; false: the master has to be asked.
+func (l *Log) SetAttrBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.SetAttrRequest) (metacache.Attr, bool, error) {
+	inode := inodeOf(r.GetRef())
+	if r.AtimeNs != nil || r.GetAtimeNow() {
+		if err := l.cfg.Masters.Accesses.Drop(ctx, inode); err != nil {
+			return metacache.Attr{}, false, err
+		}
+	}
+	if ch := l.changeAtHome(ctx, who, inode, func(e *edit) *change { return e.setAttr(r) }); ch != nil {
+		return ch.attr, true, nil
+	}
+	return metacache.Attr{}, false, nil
 }
 
 func (e *edit) setAttr(r *dfsv1.SetAttrRequest) *change {

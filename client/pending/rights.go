@@ -120,7 +120,8 @@ type question struct {
 	inode  dfs.InodeID // 0: the directory that the request makes
 	stream uint64
 	gen    uint64
-	ended  []dfs.InodeID // whose rights the master has ended meanwhile: its answer may come later
+	tree   bool          // the answer may have rights on any directories besides
+	ended  []dfs.InodeID // whose rights may have ended, or been replaced, before the answer comes
 }
 
 // askLocked begins a question; nil: no right could be used now. answeredLocked follows.
@@ -133,6 +134,11 @@ func (l *Log) askLocked(inode dfs.InodeID) *question {
 	q := &question{inode: inode, gen: gen, stream: l.cfg.Masters.Stream()}
 	if !ok || q.stream == 0 {
 		return nil
+	}
+	for other := range l.questions {
+		if other.tree {
+			other.ended = append(other.ended, inode)
+		}
 	}
 	l.questions[q] = struct{}{}
 	return q

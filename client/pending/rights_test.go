@@ -22,10 +22,12 @@ import (
 // user notes what it is told.
 type user struct{ lost error }
 
-func (u *user) Lost(err error)      { u.lost = err }
-func (*user) Gone()                 {}
-func (*user) Forget(...dfs.InodeID) {}
-func (*user) ForgetAll()            {}
+func (u *user) Lost(err error)                   { u.lost = err }
+func (*user) Gone()                              {}
+func (*user) Forget(...dfs.InodeID)              {}
+func (*user) ForgetAll()                         {}
+func (*user) Named(...dfs.InodeID) []dfs.InodeID { return nil }
+func (*user) ForgetName(dfs.InodeID)             {}
 
 // bench is a Log that is trusted, and has no master.
 type bench struct {

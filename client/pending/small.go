@@ -94,11 +94,12 @@ func (f *File) Record(ctx context.Context, r *dfsv1.CommitLengthRequest, again f
 // Move is a new file that outgrows its inode while the master does not know it yet. It is made
 // together with its first chunk, and what was written to the inode is not told.
 type Move struct {
-	Held   []byte  // has to be carried to the chunk
+	Held   []byte  // has to be carried to the chunk; it may grow until Chunk returns
 	Flight *Flight // of Held; nil: there is nothing to carry
 
 	f     *File
 	whole bool // nobody waits for the chunk
+	grows bool // Extend may add to Held
 	asked func(number uint64)
 }
 
@@ -113,7 +114,7 @@ func (f *File) Move(behind bool, p []byte, off int64) *Move {
 	l := f.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m := &Move{f: f, whole: len(p) > 0}
+	m := &Move{f: f, whole: len(p) > 0, grows: len(p) > 0}
 	if f.maker == nil || f.maker.sent && !m.whole || m.whole && !f.takesWholeLocked() {
 		return nil
 	}
@@ -150,16 +151,33 @@ func (f *File) Move(behind bool, p []byte, off int64) *Move {
 	return m
 }
 
-// takesWholeLocked reports whether a write may return before the file has a chunk: nobody else
-// knows the file, and there is room. If the master has been told of the file, it awaits the first
-// bytes only as long as nothing has been done to it.
+// takesWholeLocked reports whether a write may return before the file has a chunk. If the master
+// has been told of the file, it awaits the first bytes only as long as nothing has been done to it.
 func (f *File) takesWholeLocked() bool {
+	a, _ := f.l.cfg.Tree.Attr(f.inode)
+	return f.mayHoldLocked() && (!f.maker.sent || a.Length == 0 && a.Mtime == a.Btime)
+}
+
+// mayHoldLocked reports whether nobody else knows the file, and there is room.
+func (f *File) mayHoldLocked() bool {
 	l, now := f.l, time.Now()
-	if l.bytes+dfs.SmallMax > flightsMax || now.Sub(l.roomAt) >= wholeRoom || now.Before(l.fullTo) || !l.usableLocked(l.homeLocked(f.inode)) {
+	return l.bytes+dfs.SmallMax <= flightsMax && now.Sub(l.roomAt) < wholeRoom && !now.Before(l.fullTo) && l.usableLocked(l.homeLocked(f.inode))
+}
+
+// Extend takes a write at the end of Held, and reports whether it has: tar writes a file in pieces.
+func (m *Move) Extend(p []byte, off int64) bool {
+	f, l := m.f, m.f.l
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	n := int64(len(p))
+	if !m.grows || off != int64(len(m.Held)) || off+n > dfs.SmallMax || !f.mayHoldLocked() {
 		return false
 	}
-	a, _ := l.cfg.Tree.Attr(f.inode)
-	return !f.maker.sent || a.Length == 0 && a.Mtime == a.Btime
+	m.Held, m.Flight.to = append(m.Held, p...), off+n
+	f.bytes += n
+	l.bytes += n
+	l.cfg.Tree.Accepted(f.inode, off+n)
+	return true
 }
 
 // chunked notes in the cache that the file has got its first chunk.
@@ -180,7 +198,7 @@ func (m *Move) Chunk(ctx context.Context) (*dfsv1.ChunkConfig, error) {
 	}
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
-	f.moving = false
+	f.moving, m.grows = false, false
 	return made.GetChunk(), err
 }
 
@@ -202,5 +220,9 @@ func (m *Move) Board() bool {
 
 // Leave reports whether the master has got a copy of Held, as an intent.
 func (m *Move) Leave(ctx context.Context) bool {
-	return m.f.l.sendIntents(ctx, m.f.maker.seq, &dfsv1.FileContent{Inode: uint64(m.f.inode), Data: m.Held})
+	l := m.f.l
+	l.mu.Lock()
+	m.grows = false
+	l.mu.Unlock()
+	return l.sendIntents(ctx, m.f.maker.seq, &dfsv1.FileContent{Inode: uint64(m.f.inode), Data: m.Held})
 }

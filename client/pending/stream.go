@@ -108,7 +108,7 @@ func (l *Log) End(rights []*dfsv1.BehindRight) {
 	for _, m := range rights {
 		inode := dfs.InodeID(m.GetInode())
 		for q := range l.questions {
-			if q.inode == 0 || q.inode == inode {
+			if q.inode == 0 || q.inode == inode || q.tree {
 				q.ended = append(q.ended, inode)
 			}
 		}
@@ -139,6 +139,12 @@ func (l *Log) Recall(inodes []dfs.InodeID) (forget func()) {
 	l.cfg.Tree.Drop(inodes...)
 	return func() { l.cfg.Copies.Forget(inodes...) }
 }
+
+// Named implements masters.Cache.
+func (l *Log) Named(dirs ...dfs.InodeID) []dfs.InodeID { return l.cfg.Copies.Named(dirs...) }
+
+// ForgetName implements masters.Cache.
+func (l *Log) ForgetName(dir dfs.InodeID) { l.cfg.Copies.ForgetName(dir) }
 
 // Accessed implements masters.Cache.
 func (l *Log) Accessed(list []*dfsv1.Access) {

@@ -145,6 +145,11 @@ const (
 	CacheWait = 2800 * time.Millisecond
 	// CacheRenew is how often a client that uses its cache sends keep-alive messages.
 	CacheRenew = 500 * time.Millisecond
+	// NameValid is for how long a kernel may use the name of a directory without asking.
+	NameValid = time.Second
+	// NameKept is for how long a client and the master count with that: the kernel's time begins
+	// when the thread that has asked runs again.
+	NameKept = 3 * time.Second
 	// ReplyWindow is how many mutations one session may have outstanding: the master remembers that
 	// many replies per session, so a request id may only be reused after ReplyWindow later ones.
 	ReplyWindow = 1024
@@ -216,4 +221,13 @@ func UnixNano(t time.Time) int64 {
 		return math.MaxInt64
 	}
 	return t.UnixNano()
+}
+
+// Recast returns a list of ids as another type, as messages need them and give them.
+func Recast[To, From ~uint64](list []From) []To {
+	out := make([]To, len(list))
+	for i, id := range list {
+		out[i] = To(id)
+	}
+	return out
 }

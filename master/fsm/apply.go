@@ -144,7 +144,7 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		}
 		t.discard()
 		res = t.refusal(err)
-		keep = remembered(err)
+		res.Unnames, keep = t.unnames, remembered(err)
 	}
 	res.Index = uint64(t.index)
 	if keep && !res.GetMore() {
@@ -471,18 +471,28 @@ func (o op) remove(r *dfsv1.RemoveRequest) (*dfsv1.Result, error) {
 	default:
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "remove %q: kind %d", r.GetName(), r.GetWhat())
 	}
-	if err := namespace.Remove(o.t, o.env, RefOf(r.GetParent()), r.GetName(), what); err != nil {
+	err := o.unnaming(func(tx namespace.Txn) error {
+		return namespace.Remove(tx, o.env, RefOf(r.GetParent()), r.GetName(), what)
+	})
+	if err != nil {
 		return nil, err
 	}
 	res := &dfsv1.Result{}
+	if err := o.grantMore(res); err != nil {
+		return nil, err
+	}
 	return res, o.grantNames(dfs.InodeID(r.GetParent().GetInode()), res)
 }
 
-func (o op) rename(r *dfsv1.RenameRequest) (*dfsv1.Result, error) {
-	return named(namespace.Rename(o.t, o.env, namespace.RenameArgs{
-		OldParent: RefOf(r.GetOldParent()), OldName: r.GetOldName(), NewParent: RefOf(r.GetNewParent()), NewName: r.GetNewName(),
-		NoReplace: r.GetNoReplace(), Exchange: r.GetExchange(),
-	}))
+func (o op) rename(r *dfsv1.RenameRequest) (res *dfsv1.Result, err error) {
+	err = o.unnaming(func(tx namespace.Txn) (err error) {
+		res, err = named(namespace.Rename(tx, o.env, namespace.RenameArgs{
+			OldParent: RefOf(r.GetOldParent()), OldName: r.GetOldName(), NewParent: RefOf(r.GetNewParent()), NewName: r.GetNewName(),
+			NoReplace: r.GetNoReplace(), Exchange: r.GetExchange(),
+		}))
+		return err
+	})
+	return res, err
 }
 
 func (o op) link(r *dfsv1.LinkRequest) (*dfsv1.Result, error) {

@@ -47,6 +47,31 @@ func (o op) grantNames(id dfs.InodeID, res *dfsv1.Result) error {
 	return nil
 }
 
+// MaxGrants bounds Command.grants.
+const MaxGrants = 128
+
+// grantMore grants the rights that the proposer has added. One that the session has keeps its
+// number: changes may be on their way under it.
+func (o op) grantMore(res *dfsv1.Result) error {
+	if n := len(o.cmd.GetGrants()); n > MaxGrants {
+		return dfserr.Errorf(dfserr.ErrTooBig, "rights on %d directories, the limit is %d", n, MaxGrants)
+	}
+	for _, id := range o.cmd.GetGrants() {
+		var one dfsv1.Result
+		n, _, err := o.t.Inode(dfs.InodeID(id))
+		if err == nil && n.BehindBy != o.session() {
+			err = o.grantNames(dfs.InodeID(id), &one)
+		}
+		if err != nil {
+			return err
+		}
+		if one.GetNames() != 0 {
+			res.Granted = append(res.Granted, id)
+		}
+	}
+	return nil
+}
+
 // endNames changes nothing that anybody is told.
 func (o op) endNames(r *dfsv1.EndNamesCommand) (*dfsv1.Result, error) {
 	if len(r.GetRights()) > maxItems {

@@ -112,6 +112,7 @@ type Change struct {
 	Cut      dfs.InodeID   // whose bytes it has cut off, which chunkservers may still serve; 0: none
 	Tail     dfs.InodeID   // whose tail it has opened or settled, and nothing else: the length is what it was; 0: none
 	Made     []dfs.ChunkID // chunks that it has made
+	Grants   []uint64      // of Touched: directories that have got a right, and nothing else
 	Own      bool          // the session of Header knows of all the changes already
 }
 
@@ -129,7 +130,7 @@ func (f *FSM) Watch(fn func(Change)) {
 func (f *FSM) tell(t *txn, cmd *dfsv1.Command) {
 	if fn := f.watch.Load(); fn != nil {
 		t.touched = t.dirty.inodes(t.touched[:0])
-		c := Change{Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Cut: t.cut, Tail: tailOf(cmd), Made: t.made, Own: cmd.GetChangeNames() != nil}
+		c := Change{Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Cut: t.cut, Tail: tailOf(cmd), Made: t.made, Grants: cmd.GetGrants(), Own: cmd.GetChangeNames() != nil}
 		if a := cmd.GetAccessed(); a != nil {
 			c.Touched, c.Read, c.Accesses, c.By = nil, nil, a.GetAccesses(), dfs.SessionID(a.GetSession())
 		}

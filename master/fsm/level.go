@@ -25,8 +25,10 @@ const (
 	// level6 has the guards of links, removals, privileged programs and members. Level 5 has
 	// brought NotedCommand, which no log of before has.
 	level6 = 6
-	// Level is the highest that this software knows. Level 7 has brought MasterCommand.
-	Level = 7
+	// LevelNames has brought Command.unnamed and grants, and level 7 MasterCommand.
+	LevelNames = 8
+	// Level is the highest that this software knows.
+	Level = LevelNames
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.

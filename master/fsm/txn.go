@@ -66,6 +66,7 @@ type txn struct {
 	touched []dfs.InodeID // reused by FSM.tell
 	cut     dfs.InodeID   // whose chunks are truncated
 	made    []dfs.ChunkID // that were added
+	unnames []uint64      // as in Result
 }
 
 // begin starts the command of an index.
@@ -79,7 +80,7 @@ func (f *FSM) begin(index dfs.Index) *txn {
 	}
 	t.dirty.reset()
 	t.track, t.seen, t.cut, t.made = true, t.seen[:0], 0, nil
-	t.guard, t.asker, t.held = false, 0, nil
+	t.guard, t.asker, t.held, t.unnames = false, 0, nil, nil
 	return t
 }
 

@@ -26,6 +26,7 @@ type Change struct {
 	Accesses []Access      // access times that it has raised, of which By.Session knows
 	Cut      dfs.InodeID   // whose bytes it has cut off, which chunkservers may still serve; 0: none
 	Tail     dfs.InodeID   // whose length has only moved to or from its last chunk; 0: none
+	Grants   []uint64      // of Touched: directories on which By.Session has got a right; for it nothing has changed
 	Sole     dfs.SessionID // keeps the length of Tail itself: for it nothing has changed; 0: nobody
 }
 
@@ -76,6 +77,8 @@ func (t *Table) Changed(c Change, now time.Time) {
 		keep := t.coveredLocked(c.By, ino)
 		if ino == c.Tail {
 			keep = c.Sole
+		} else if slices.Contains(c.Grants, uint64(ino)) {
+			keep = c.By.Session
 		}
 		if n := t.inodes[ino]; n != nil && t.recallLocked(ino, n, keep, now) {
 			w = joinLocked(w, n)

@@ -40,7 +40,7 @@ func (t *Table) Lease(id dfs.SessionID, ino dfs.InodeID, at dfs.Index, now time.
 		return true
 	}
 	n := t.inodes[ino]
-	if n != nil && n.held() {
+	if n != nil && n.held() || anyBut(t.withheld[ino], id) {
 		return false
 	}
 	if t.leases >= maxLeases || len(s.leases) >= maxSessionLeases {
@@ -90,12 +90,12 @@ func (t *Table) Recalling(ino dfs.InodeID) bool {
 	return n != nil && len(n.left) > 0
 }
 
-// OthersHold reports whether a session other than the one named has a lease on an inode.
-func (t *Table) OthersHold(ino dfs.InodeID, id dfs.SessionID) bool {
+// Leased reports whether any session has a lease on an inode, or has not confirmed its recall.
+func (t *Table) Leased(ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := t.inodes[ino]
-	return n != nil && slices.ContainsFunc(n.holders, func(h dfs.SessionID) bool { return h != id })
+	return n != nil && len(n.holders)+len(n.left) > 0
 }
 
 // Unshared reports whether no session but the one named can have a lease on an inode. If others

@@ -51,6 +51,8 @@ type Table struct {
 	early    early                           // guarded by mu
 	inodes   map[dfs.InodeID]*inode          // guarded by mu: with a holder, under recall, or being truncated
 	leases   int                             // guarded by mu
+	named    namings                         // guarded by mu: at most maxLeases
+	withheld map[dfs.InodeID][]dfs.SessionID // guarded by mu: once for each Withhold, with the session that it spares
 	rights   map[dfs.InodeID]*Right          // guarded by mu: at most MaxRights
 	asked    questions                       // guarded by mu
 	changed  changes                         // guarded by mu
@@ -74,6 +76,7 @@ type session struct {
 	number  uint64                   // of the last batch
 	reads   map[dfs.InodeID]int64    // access times to be told of; at most toldReads
 	ends    []ID                     // rights to be given back that it has not been told of
+	names   []dfs.InodeID            // directories whose names are to be forgotten, likewise
 	wake    chan struct{}            // one token: there is something to be sent
 }
 
@@ -111,6 +114,7 @@ func New(f Former, now time.Time) *Table {
 		began: now, former: f, ready: make(chan struct{}), sessions: map[dfs.SessionID]*session{}, unknown: map[dfs.SessionID]chan struct{}{},
 		early: newEarly(), inodes: map[dfs.InodeID]*inode{}, rights: map[dfs.InodeID]*Right{}, asked: newQuestions(now), changed: newChanges(),
 		waits: map[dfs.Index]*Wait{}, last: f.Last, cuts: map[dfs.Index]dfs.InodeID{},
+		named: namings{of: map[dfs.InodeID][]*naming{}}, withheld: map[dfs.InodeID][]dfs.SessionID{},
 	}
 	for _, id := range f.Sessions {
 		t.unknown[id] = make(chan struct{})
@@ -179,6 +183,7 @@ func (t *Table) Heard(id dfs.SessionID, stream, recalled uint64, asks bool, now 
 type News struct {
 	Accesses []Access
 	Ends     []ID          // rights that it is to give back
+	Names    []dfs.InodeID // directories whose names it is to have forgotten
 	Recall   uint64        // number of the recall, which confirms those before it too; 0: there is none
 	Inodes   []dfs.InodeID // leases on these are called back
 }
@@ -195,8 +200,8 @@ func (t *Table) Take(id dfs.SessionID, stream uint64) (n News) {
 	for ino, at := range s.reads {
 		n.Accesses = append(n.Accesses, Access{ino, at})
 	}
-	n.Ends, n.Inodes = s.ends, s.queue
-	s.reads, s.ends, s.queue = nil, nil, nil
+	n.Ends, n.Names, n.Inodes = s.ends, s.names, s.queue
+	s.reads, s.ends, s.names, s.queue = nil, nil, nil, nil
 	if len(n.Inodes) > 0 {
 		s.number++
 		n.Recall = s.number

@@ -78,8 +78,12 @@ type Command struct {
 	BehindEnded uint64 `protobuf:"varint,5,opt,name=behind_ended,json=behindEnded,proto3" json:"behind_ended,omitempty"`
 	// Truncations, by index, that are over: no chunkserver serves what they have cut off.
 	TruncationsOver []uint64 `protobuf:"varint,6,rep,packed,name=truncations_over,json=truncationsOver,proto3" json:"truncations_over,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Of a remove or a rename, from level 8 on: directories whose names no kernel keeps. The command is refused if another would lose its name.
+	Unnamed *Directories `protobuf:"bytes,7,opt,name=unnamed,proto3" json:"unnamed,omitempty"`
+	// Of a remove with header.names, from level 8 on: the session gets the rights on these directories, too, unless it has them.
+	Grants        []uint64 `protobuf:"varint,8,rep,packed,name=grants,proto3" json:"grants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Command) Reset() {
@@ -503,6 +507,20 @@ func (x *Command) GetTruncationsOver() []uint64 {
 	return nil
 }
 
+func (x *Command) GetUnnamed() *Directories {
+	if x != nil {
+		return x.Unnamed
+	}
+	return nil
+}
+
+func (x *Command) GetGrants() []uint64 {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -735,6 +753,50 @@ func (*Command_Expel) isCommand_Op() {}
 
 func (*Command_Revoke) isCommand_Op() {}
 
+type Directories struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inodes        []uint64               `protobuf:"varint,1,rep,packed,name=inodes,proto3" json:"inodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Directories) Reset() {
+	*x = Directories{}
+	mi := &file_dfs_v1_command_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Directories) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Directories) ProtoMessage() {}
+
+func (x *Directories) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Directories.ProtoReflect.Descriptor instead.
+func (*Directories) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Directories) GetInodes() []uint64 {
+	if x != nil {
+		return x.Inodes
+	}
+	return nil
+}
+
 type OpenSessionCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Client        string                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
@@ -748,7 +810,7 @@ type OpenSessionCommand struct {
 
 func (x *OpenSessionCommand) Reset() {
 	*x = OpenSessionCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[1]
+	mi := &file_dfs_v1_command_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -760,7 +822,7 @@ func (x *OpenSessionCommand) String() string {
 func (*OpenSessionCommand) ProtoMessage() {}
 
 func (x *OpenSessionCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[1]
+	mi := &file_dfs_v1_command_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -773,7 +835,7 @@ func (x *OpenSessionCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionCommand.ProtoReflect.Descriptor instead.
 func (*OpenSessionCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{1}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *OpenSessionCommand) GetClient() string {
@@ -820,7 +882,7 @@ type EndSessionCommand struct {
 
 func (x *EndSessionCommand) Reset() {
 	*x = EndSessionCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[2]
+	mi := &file_dfs_v1_command_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -832,7 +894,7 @@ func (x *EndSessionCommand) String() string {
 func (*EndSessionCommand) ProtoMessage() {}
 
 func (x *EndSessionCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[2]
+	mi := &file_dfs_v1_command_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -845,7 +907,7 @@ func (x *EndSessionCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSessionCommand.ProtoReflect.Descriptor instead.
 func (*EndSessionCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{2}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *EndSessionCommand) GetSession() uint64 {
@@ -866,7 +928,7 @@ type OpenTailCommand struct {
 
 func (x *OpenTailCommand) Reset() {
 	*x = OpenTailCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[3]
+	mi := &file_dfs_v1_command_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -878,7 +940,7 @@ func (x *OpenTailCommand) String() string {
 func (*OpenTailCommand) ProtoMessage() {}
 
 func (x *OpenTailCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[3]
+	mi := &file_dfs_v1_command_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -891,7 +953,7 @@ func (x *OpenTailCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenTailCommand.ProtoReflect.Descriptor instead.
 func (*OpenTailCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{3}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *OpenTailCommand) GetInode() uint64 {
@@ -919,7 +981,7 @@ type EndBehindCommand struct {
 
 func (x *EndBehindCommand) Reset() {
 	*x = EndBehindCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[4]
+	mi := &file_dfs_v1_command_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -931,7 +993,7 @@ func (x *EndBehindCommand) String() string {
 func (*EndBehindCommand) ProtoMessage() {}
 
 func (x *EndBehindCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[4]
+	mi := &file_dfs_v1_command_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -944,7 +1006,7 @@ func (x *EndBehindCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndBehindCommand.ProtoReflect.Descriptor instead.
 func (*EndBehindCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{4}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *EndBehindCommand) GetInode() uint64 {
@@ -971,7 +1033,7 @@ type EndNamesCommand struct {
 
 func (x *EndNamesCommand) Reset() {
 	*x = EndNamesCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[5]
+	mi := &file_dfs_v1_command_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -983,7 +1045,7 @@ func (x *EndNamesCommand) String() string {
 func (*EndNamesCommand) ProtoMessage() {}
 
 func (x *EndNamesCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[5]
+	mi := &file_dfs_v1_command_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -996,7 +1058,7 @@ func (x *EndNamesCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndNamesCommand.ProtoReflect.Descriptor instead.
 func (*EndNamesCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{5}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EndNamesCommand) GetRights() []*BehindRight {
@@ -1016,7 +1078,7 @@ type FenceFileCommand struct {
 
 func (x *FenceFileCommand) Reset() {
 	*x = FenceFileCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[6]
+	mi := &file_dfs_v1_command_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1090,7 @@ func (x *FenceFileCommand) String() string {
 func (*FenceFileCommand) ProtoMessage() {}
 
 func (x *FenceFileCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[6]
+	mi := &file_dfs_v1_command_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1103,7 @@ func (x *FenceFileCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceFileCommand.ProtoReflect.Descriptor instead.
 func (*FenceFileCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{6}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *FenceFileCommand) GetInode() uint64 {
@@ -1064,7 +1126,7 @@ type SettleTailCommand struct {
 
 func (x *SettleTailCommand) Reset() {
 	*x = SettleTailCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[7]
+	mi := &file_dfs_v1_command_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1076,7 +1138,7 @@ func (x *SettleTailCommand) String() string {
 func (*SettleTailCommand) ProtoMessage() {}
 
 func (x *SettleTailCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[7]
+	mi := &file_dfs_v1_command_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1089,7 +1151,7 @@ func (x *SettleTailCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleTailCommand.ProtoReflect.Descriptor instead.
 func (*SettleTailCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{7}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SettleTailCommand) GetInode() uint64 {
@@ -1133,7 +1195,7 @@ type ContentCommand struct {
 
 func (x *ContentCommand) Reset() {
 	*x = ContentCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[8]
+	mi := &file_dfs_v1_command_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1207,7 @@ func (x *ContentCommand) String() string {
 func (*ContentCommand) ProtoMessage() {}
 
 func (x *ContentCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[8]
+	mi := &file_dfs_v1_command_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1158,7 +1220,7 @@ func (x *ContentCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContentCommand.ProtoReflect.Descriptor instead.
 func (*ContentCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{8}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ContentCommand) GetInode() uint64 {
@@ -1201,7 +1263,7 @@ type DropEmptyCommand struct {
 
 func (x *DropEmptyCommand) Reset() {
 	*x = DropEmptyCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[9]
+	mi := &file_dfs_v1_command_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1275,7 @@ func (x *DropEmptyCommand) String() string {
 func (*DropEmptyCommand) ProtoMessage() {}
 
 func (x *DropEmptyCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[9]
+	mi := &file_dfs_v1_command_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1226,7 +1288,7 @@ func (x *DropEmptyCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropEmptyCommand.ProtoReflect.Descriptor instead.
 func (*DropEmptyCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{9}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DropEmptyCommand) GetInode() uint64 {
@@ -1261,7 +1323,7 @@ type ReconfigureCommand struct {
 
 func (x *ReconfigureCommand) Reset() {
 	*x = ReconfigureCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[10]
+	mi := &file_dfs_v1_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1273,7 +1335,7 @@ func (x *ReconfigureCommand) String() string {
 func (*ReconfigureCommand) ProtoMessage() {}
 
 func (x *ReconfigureCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[10]
+	mi := &file_dfs_v1_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1286,7 +1348,7 @@ func (x *ReconfigureCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconfigureCommand.ProtoReflect.Descriptor instead.
 func (*ReconfigureCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{10}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReconfigureCommand) GetChunk() uint64 {
@@ -1323,7 +1385,7 @@ type CutDoneCommand struct {
 
 func (x *CutDoneCommand) Reset() {
 	*x = CutDoneCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[11]
+	mi := &file_dfs_v1_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1397,7 @@ func (x *CutDoneCommand) String() string {
 func (*CutDoneCommand) ProtoMessage() {}
 
 func (x *CutDoneCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[11]
+	mi := &file_dfs_v1_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1410,7 @@ func (x *CutDoneCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDoneCommand.ProtoReflect.Descriptor instead.
 func (*CutDoneCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{11}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CutDoneCommand) GetChunk() uint64 {
@@ -1398,7 +1460,7 @@ type ReclaimCommand struct {
 
 func (x *ReclaimCommand) Reset() {
 	*x = ReclaimCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[12]
+	mi := &file_dfs_v1_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1410,7 +1472,7 @@ func (x *ReclaimCommand) String() string {
 func (*ReclaimCommand) ProtoMessage() {}
 
 func (x *ReclaimCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[12]
+	mi := &file_dfs_v1_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1423,7 +1485,7 @@ func (x *ReclaimCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimCommand.ProtoReflect.Descriptor instead.
 func (*ReclaimCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{12}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReclaimCommand) GetInodes() []uint64 {
@@ -1456,7 +1518,7 @@ type GarbageDoneCommand struct {
 
 func (x *GarbageDoneCommand) Reset() {
 	*x = GarbageDoneCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[13]
+	mi := &file_dfs_v1_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1468,7 +1530,7 @@ func (x *GarbageDoneCommand) String() string {
 func (*GarbageDoneCommand) ProtoMessage() {}
 
 func (x *GarbageDoneCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[13]
+	mi := &file_dfs_v1_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1481,7 +1543,7 @@ func (x *GarbageDoneCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageDoneCommand.ProtoReflect.Descriptor instead.
 func (*GarbageDoneCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{13}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GarbageDoneCommand) GetItems() []*GarbageDoneCommand_Item {
@@ -1502,7 +1564,7 @@ type ServerCommand struct {
 
 func (x *ServerCommand) Reset() {
 	*x = ServerCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[14]
+	mi := &file_dfs_v1_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1514,7 +1576,7 @@ func (x *ServerCommand) String() string {
 func (*ServerCommand) ProtoMessage() {}
 
 func (x *ServerCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[14]
+	mi := &file_dfs_v1_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1527,7 +1589,7 @@ func (x *ServerCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerCommand.ProtoReflect.Descriptor instead.
 func (*ServerCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{14}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ServerCommand) GetServer() uint64 {
@@ -1562,7 +1624,7 @@ type DrainCommand struct {
 
 func (x *DrainCommand) Reset() {
 	*x = DrainCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[15]
+	mi := &file_dfs_v1_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1574,7 +1636,7 @@ func (x *DrainCommand) String() string {
 func (*DrainCommand) ProtoMessage() {}
 
 func (x *DrainCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[15]
+	mi := &file_dfs_v1_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1587,7 +1649,7 @@ func (x *DrainCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCommand.ProtoReflect.Descriptor instead.
 func (*DrainCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DrainCommand) GetServer() uint64 {
@@ -1614,7 +1676,7 @@ type NotedCommand struct {
 
 func (x *NotedCommand) Reset() {
 	*x = NotedCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[16]
+	mi := &file_dfs_v1_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1626,7 +1688,7 @@ func (x *NotedCommand) String() string {
 func (*NotedCommand) ProtoMessage() {}
 
 func (x *NotedCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[16]
+	mi := &file_dfs_v1_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1639,7 +1701,7 @@ func (x *NotedCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotedCommand.ProtoReflect.Descriptor instead.
 func (*NotedCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *NotedCommand) GetNotes() []*NotedCommand_Note {
@@ -1660,7 +1722,7 @@ type MasterCommand struct {
 
 func (x *MasterCommand) Reset() {
 	*x = MasterCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	mi := &file_dfs_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1672,7 +1734,7 @@ func (x *MasterCommand) String() string {
 func (*MasterCommand) ProtoMessage() {}
 
 func (x *MasterCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	mi := &file_dfs_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1685,7 +1747,7 @@ func (x *MasterCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterCommand.ProtoReflect.Descriptor instead.
 func (*MasterCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MasterCommand) GetMaster() uint64 {
@@ -1712,7 +1774,7 @@ type SettingsCommand struct {
 
 func (x *SettingsCommand) Reset() {
 	*x = SettingsCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[18]
+	mi := &file_dfs_v1_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1724,7 +1786,7 @@ func (x *SettingsCommand) String() string {
 func (*SettingsCommand) ProtoMessage() {}
 
 func (x *SettingsCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[18]
+	mi := &file_dfs_v1_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1737,7 +1799,7 @@ func (x *SettingsCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsCommand.ProtoReflect.Descriptor instead.
 func (*SettingsCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SettingsCommand) GetChanges() []*SettingsCommand_Change {
@@ -1758,7 +1820,7 @@ type FormatCommand struct {
 
 func (x *FormatCommand) Reset() {
 	*x = FormatCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[19]
+	mi := &file_dfs_v1_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1770,7 +1832,7 @@ func (x *FormatCommand) String() string {
 func (*FormatCommand) ProtoMessage() {}
 
 func (x *FormatCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[19]
+	mi := &file_dfs_v1_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1783,7 +1845,7 @@ func (x *FormatCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormatCommand.ProtoReflect.Descriptor instead.
 func (*FormatCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FormatCommand) GetClusterId() uint64 {
@@ -1817,7 +1879,7 @@ type LevelCommand struct {
 
 func (x *LevelCommand) Reset() {
 	*x = LevelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[20]
+	mi := &file_dfs_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1829,7 +1891,7 @@ func (x *LevelCommand) String() string {
 func (*LevelCommand) ProtoMessage() {}
 
 func (x *LevelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[20]
+	mi := &file_dfs_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1842,7 +1904,7 @@ func (x *LevelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelCommand.ProtoReflect.Descriptor instead.
 func (*LevelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LevelCommand) GetLevel() uint32 {
@@ -1863,7 +1925,7 @@ type TokenCommand struct {
 
 func (x *TokenCommand) Reset() {
 	*x = TokenCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[21]
+	mi := &file_dfs_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1875,7 +1937,7 @@ func (x *TokenCommand) String() string {
 func (*TokenCommand) ProtoMessage() {}
 
 func (x *TokenCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[21]
+	mi := &file_dfs_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1888,7 +1950,7 @@ func (x *TokenCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenCommand.ProtoReflect.Descriptor instead.
 func (*TokenCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TokenCommand) GetSecretHash() []byte {
@@ -1918,7 +1980,7 @@ type JoinCommand struct {
 
 func (x *JoinCommand) Reset() {
 	*x = JoinCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[22]
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +1992,7 @@ func (x *JoinCommand) String() string {
 func (*JoinCommand) ProtoMessage() {}
 
 func (x *JoinCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[22]
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +2005,7 @@ func (x *JoinCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinCommand.ProtoReflect.Descriptor instead.
 func (*JoinCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *JoinCommand) GetSecretHash() []byte {
@@ -1985,7 +2047,7 @@ type ExpelCommand struct {
 
 func (x *ExpelCommand) Reset() {
 	*x = ExpelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1997,7 +2059,7 @@ func (x *ExpelCommand) String() string {
 func (*ExpelCommand) ProtoMessage() {}
 
 func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2010,7 +2072,7 @@ func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpelCommand.ProtoReflect.Descriptor instead.
 func (*ExpelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ExpelCommand) GetRole() string {
@@ -2037,7 +2099,7 @@ type RevokeCommand struct {
 
 func (x *RevokeCommand) Reset() {
 	*x = RevokeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2049,7 +2111,7 @@ func (x *RevokeCommand) String() string {
 func (*RevokeCommand) ProtoMessage() {}
 
 func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2062,7 +2124,7 @@ func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCommand.ProtoReflect.Descriptor instead.
 func (*RevokeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RevokeCommand) GetSecretHash() []byte {
@@ -2083,7 +2145,7 @@ type LockCommand struct {
 
 func (x *LockCommand) Reset() {
 	*x = LockCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2095,7 +2157,7 @@ func (x *LockCommand) String() string {
 func (*LockCommand) ProtoMessage() {}
 
 func (x *LockCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2108,7 +2170,7 @@ func (x *LockCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockCommand.ProtoReflect.Descriptor instead.
 func (*LockCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *LockCommand) GetRequest() *LockRequest {
@@ -2148,6 +2210,8 @@ type Result struct {
 	Admission     uint64                 `protobuf:"varint,19,opt,name=admission,proto3" json:"admission,omitempty"` // of a JoinCommand, with the name that it was given
 	Name          string                 `protobuf:"bytes,20,opt,name=name,proto3" json:"name,omitempty"`
 	Users         string                 `protobuf:"bytes,21,opt,name=users,proto3" json:"users,omitempty"`                           // as in MemberRecord
+	Unnames       []uint64               `protobuf:"varint,22,rep,packed,name=unnames,proto3" json:"unnames,omitempty"`               // of a command that is refused because of Command.unnamed: all directories that would lose their names
+	Granted       []uint64               `protobuf:"varint,23,rep,packed,name=granted,proto3" json:"granted,omitempty"`               // those of Command.grants on which it has granted a right
 	LocksHeld     int64                  `protobuf:"varint,12,opt,name=locks_held,json=locksHeld,proto3" json:"locks_held,omitempty"` // after a LockCommand: locks of its kind that the owner has on the file
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2155,7 +2219,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2167,7 +2231,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2180,7 +2244,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Result) GetErrorReason() string {
@@ -2323,6 +2387,20 @@ func (x *Result) GetUsers() string {
 	return ""
 }
 
+func (x *Result) GetUnnames() []uint64 {
+	if x != nil {
+		return x.Unnames
+	}
+	return nil
+}
+
+func (x *Result) GetGranted() []uint64 {
+	if x != nil {
+		return x.Granted
+	}
+	return nil
+}
+
 func (x *Result) GetLocksHeld() int64 {
 	if x != nil {
 		return x.LocksHeld
@@ -2340,7 +2418,7 @@ type GarbageDoneCommand_Item struct {
 
 func (x *GarbageDoneCommand_Item) Reset() {
 	*x = GarbageDoneCommand_Item{}
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2430,7 @@ func (x *GarbageDoneCommand_Item) String() string {
 func (*GarbageDoneCommand_Item) ProtoMessage() {}
 
 func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2443,7 @@ func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageDoneCommand_Item.ProtoReflect.Descriptor instead.
 func (*GarbageDoneCommand_Item) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{13, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{14, 0}
 }
 
 func (x *GarbageDoneCommand_Item) GetIndex() uint64 {
@@ -2392,7 +2470,7 @@ type NotedCommand_Note struct {
 
 func (x *NotedCommand_Note) Reset() {
 	*x = NotedCommand_Note{}
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2404,7 +2482,7 @@ func (x *NotedCommand_Note) String() string {
 func (*NotedCommand_Note) ProtoMessage() {}
 
 func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2417,7 +2495,7 @@ func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotedCommand_Note.ProtoReflect.Descriptor instead.
 func (*NotedCommand_Note) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{16, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17, 0}
 }
 
 func (x *NotedCommand_Note) GetServer() uint64 {
@@ -2444,7 +2522,7 @@ type SettingsCommand_Change struct {
 
 func (x *SettingsCommand_Change) Reset() {
 	*x = SettingsCommand_Change{}
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2456,7 +2534,7 @@ func (x *SettingsCommand_Change) String() string {
 func (*SettingsCommand_Change) ProtoMessage() {}
 
 func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2469,7 +2547,7 @@ func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsCommand_Change.ProtoReflect.Descriptor instead.
 func (*SettingsCommand_Change) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19, 0}
 }
 
 func (x *SettingsCommand_Change) GetName() string {
@@ -2490,7 +2568,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/state.proto\"\xf0\x11\n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/state.proto\"\xb7\x12\n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -2542,8 +2620,12 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\vtail_length\x18\x04 \x01(\x03R\n" +
 	"tailLength\x12!\n" +
 	"\fbehind_ended\x18\x05 \x01(\x04R\vbehindEnded\x12)\n" +
-	"\x10truncations_over\x18\x06 \x03(\x04R\x0ftruncationsOverB\x04\n" +
-	"\x02op\"\x89\x01\n" +
+	"\x10truncations_over\x18\x06 \x03(\x04R\x0ftruncationsOver\x12-\n" +
+	"\aunnamed\x18\a \x01(\v2\x13.dfs.v1.DirectoriesR\aunnamed\x12\x16\n" +
+	"\x06grants\x18\b \x03(\x04R\x06grantsB\x04\n" +
+	"\x02op\"%\n" +
+	"\vDirectories\x12\x16\n" +
+	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\"\x89\x01\n" +
 	"\x12OpenSessionCommand\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x15\n" +
@@ -2643,7 +2725,7 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"secretHash\"X\n" +
 	"\vLockCommand\x12-\n" +
 	"\arequest\x18\x01 \x01(\v2\x13.dfs.v1.LockRequestR\arequest\x12\x1a\n" +
-	"\bpromised\x18\x02 \x01(\bR\bpromised\"\xfb\x04\n" +
+	"\bpromised\x18\x02 \x01(\bR\bpromised\"\xaf\x05\n" +
 	"\x06Result\x12!\n" +
 	"\ferror_reason\x18\x01 \x01(\tR\verrorReason\x12\x1d\n" +
 	"\n" +
@@ -2667,7 +2749,9 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x05tails\x18\x12 \x03(\x04R\x05tails\x12\x1c\n" +
 	"\tadmission\x18\x13 \x01(\x04R\tadmission\x12\x12\n" +
 	"\x04name\x18\x14 \x01(\tR\x04name\x12\x14\n" +
-	"\x05users\x18\x15 \x01(\tR\x05users\x12\x1d\n" +
+	"\x05users\x18\x15 \x01(\tR\x05users\x12\x18\n" +
+	"\aunnames\x18\x16 \x03(\x04R\aunnames\x12\x18\n" +
+	"\agranted\x18\x17 \x03(\x04R\agranted\x12\x1d\n" +
 	"\n" +
 	"locks_held\x18\f \x01(\x03R\tlocksHeldB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
@@ -2683,119 +2767,121 @@ func file_dfs_v1_command_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_command_proto_rawDescData
 }
 
-var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_dfs_v1_command_proto_goTypes = []any{
 	(*Command)(nil),                 // 0: dfs.v1.Command
-	(*OpenSessionCommand)(nil),      // 1: dfs.v1.OpenSessionCommand
-	(*EndSessionCommand)(nil),       // 2: dfs.v1.EndSessionCommand
-	(*OpenTailCommand)(nil),         // 3: dfs.v1.OpenTailCommand
-	(*EndBehindCommand)(nil),        // 4: dfs.v1.EndBehindCommand
-	(*EndNamesCommand)(nil),         // 5: dfs.v1.EndNamesCommand
-	(*FenceFileCommand)(nil),        // 6: dfs.v1.FenceFileCommand
-	(*SettleTailCommand)(nil),       // 7: dfs.v1.SettleTailCommand
-	(*ContentCommand)(nil),          // 8: dfs.v1.ContentCommand
-	(*DropEmptyCommand)(nil),        // 9: dfs.v1.DropEmptyCommand
-	(*ReconfigureCommand)(nil),      // 10: dfs.v1.ReconfigureCommand
-	(*CutDoneCommand)(nil),          // 11: dfs.v1.CutDoneCommand
-	(*ReclaimCommand)(nil),          // 12: dfs.v1.ReclaimCommand
-	(*GarbageDoneCommand)(nil),      // 13: dfs.v1.GarbageDoneCommand
-	(*ServerCommand)(nil),           // 14: dfs.v1.ServerCommand
-	(*DrainCommand)(nil),            // 15: dfs.v1.DrainCommand
-	(*NotedCommand)(nil),            // 16: dfs.v1.NotedCommand
-	(*MasterCommand)(nil),           // 17: dfs.v1.MasterCommand
-	(*SettingsCommand)(nil),         // 18: dfs.v1.SettingsCommand
-	(*FormatCommand)(nil),           // 19: dfs.v1.FormatCommand
-	(*LevelCommand)(nil),            // 20: dfs.v1.LevelCommand
-	(*TokenCommand)(nil),            // 21: dfs.v1.TokenCommand
-	(*JoinCommand)(nil),             // 22: dfs.v1.JoinCommand
-	(*ExpelCommand)(nil),            // 23: dfs.v1.ExpelCommand
-	(*RevokeCommand)(nil),           // 24: dfs.v1.RevokeCommand
-	(*LockCommand)(nil),             // 25: dfs.v1.LockCommand
-	(*Result)(nil),                  // 26: dfs.v1.Result
-	(*GarbageDoneCommand_Item)(nil), // 27: dfs.v1.GarbageDoneCommand.Item
-	(*NotedCommand_Note)(nil),       // 28: dfs.v1.NotedCommand.Note
-	(*SettingsCommand_Change)(nil),  // 29: dfs.v1.SettingsCommand.Change
-	(*MutationHeader)(nil),          // 30: dfs.v1.MutationHeader
-	(*CreateRequest)(nil),           // 31: dfs.v1.CreateRequest
-	(*RemoveRequest)(nil),           // 32: dfs.v1.RemoveRequest
-	(*RenameRequest)(nil),           // 33: dfs.v1.RenameRequest
-	(*LinkRequest)(nil),             // 34: dfs.v1.LinkRequest
-	(*SetAttrRequest)(nil),          // 35: dfs.v1.SetAttrRequest
-	(*TruncateRequest)(nil),         // 36: dfs.v1.TruncateRequest
-	(*SetXattrRequest)(nil),         // 37: dfs.v1.SetXattrRequest
-	(*RemoveXattrRequest)(nil),      // 38: dfs.v1.RemoveXattrRequest
-	(*WriteInlineRequest)(nil),      // 39: dfs.v1.WriteInlineRequest
-	(*AddChunkRequest)(nil),         // 40: dfs.v1.AddChunkRequest
-	(*CommitLengthRequest)(nil),     // 41: dfs.v1.CommitLengthRequest
-	(*AccessedRequest)(nil),         // 42: dfs.v1.AccessedRequest
-	(*ChangeNamesRequest)(nil),      // 43: dfs.v1.ChangeNamesRequest
-	(*BehindRight)(nil),             // 44: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 45: dfs.v1.MasterRecord
-	(*TokenRecord)(nil),             // 46: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 47: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 48: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 49: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 50: dfs.v1.RefusedChange
-	(*SettingRecord)(nil),           // 51: dfs.v1.SettingRecord
+	(*Directories)(nil),             // 1: dfs.v1.Directories
+	(*OpenSessionCommand)(nil),      // 2: dfs.v1.OpenSessionCommand
+	(*EndSessionCommand)(nil),       // 3: dfs.v1.EndSessionCommand
+	(*OpenTailCommand)(nil),         // 4: dfs.v1.OpenTailCommand
+	(*EndBehindCommand)(nil),        // 5: dfs.v1.EndBehindCommand
+	(*EndNamesCommand)(nil),         // 6: dfs.v1.EndNamesCommand
+	(*FenceFileCommand)(nil),        // 7: dfs.v1.FenceFileCommand
+	(*SettleTailCommand)(nil),       // 8: dfs.v1.SettleTailCommand
+	(*ContentCommand)(nil),          // 9: dfs.v1.ContentCommand
+	(*DropEmptyCommand)(nil),        // 10: dfs.v1.DropEmptyCommand
+	(*ReconfigureCommand)(nil),      // 11: dfs.v1.ReconfigureCommand
+	(*CutDoneCommand)(nil),          // 12: dfs.v1.CutDoneCommand
+	(*ReclaimCommand)(nil),          // 13: dfs.v1.ReclaimCommand
+	(*GarbageDoneCommand)(nil),      // 14: dfs.v1.GarbageDoneCommand
+	(*ServerCommand)(nil),           // 15: dfs.v1.ServerCommand
+	(*DrainCommand)(nil),            // 16: dfs.v1.DrainCommand
+	(*NotedCommand)(nil),            // 17: dfs.v1.NotedCommand
+	(*MasterCommand)(nil),           // 18: dfs.v1.MasterCommand
+	(*SettingsCommand)(nil),         // 19: dfs.v1.SettingsCommand
+	(*FormatCommand)(nil),           // 20: dfs.v1.FormatCommand
+	(*LevelCommand)(nil),            // 21: dfs.v1.LevelCommand
+	(*TokenCommand)(nil),            // 22: dfs.v1.TokenCommand
+	(*JoinCommand)(nil),             // 23: dfs.v1.JoinCommand
+	(*ExpelCommand)(nil),            // 24: dfs.v1.ExpelCommand
+	(*RevokeCommand)(nil),           // 25: dfs.v1.RevokeCommand
+	(*LockCommand)(nil),             // 26: dfs.v1.LockCommand
+	(*Result)(nil),                  // 27: dfs.v1.Result
+	(*GarbageDoneCommand_Item)(nil), // 28: dfs.v1.GarbageDoneCommand.Item
+	(*NotedCommand_Note)(nil),       // 29: dfs.v1.NotedCommand.Note
+	(*SettingsCommand_Change)(nil),  // 30: dfs.v1.SettingsCommand.Change
+	(*MutationHeader)(nil),          // 31: dfs.v1.MutationHeader
+	(*CreateRequest)(nil),           // 32: dfs.v1.CreateRequest
+	(*RemoveRequest)(nil),           // 33: dfs.v1.RemoveRequest
+	(*RenameRequest)(nil),           // 34: dfs.v1.RenameRequest
+	(*LinkRequest)(nil),             // 35: dfs.v1.LinkRequest
+	(*SetAttrRequest)(nil),          // 36: dfs.v1.SetAttrRequest
+	(*TruncateRequest)(nil),         // 37: dfs.v1.TruncateRequest
+	(*SetXattrRequest)(nil),         // 38: dfs.v1.SetXattrRequest
+	(*RemoveXattrRequest)(nil),      // 39: dfs.v1.RemoveXattrRequest
+	(*WriteInlineRequest)(nil),      // 40: dfs.v1.WriteInlineRequest
+	(*AddChunkRequest)(nil),         // 41: dfs.v1.AddChunkRequest
+	(*CommitLengthRequest)(nil),     // 42: dfs.v1.CommitLengthRequest
+	(*AccessedRequest)(nil),         // 43: dfs.v1.AccessedRequest
+	(*ChangeNamesRequest)(nil),      // 44: dfs.v1.ChangeNamesRequest
+	(*BehindRight)(nil),             // 45: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 46: dfs.v1.MasterRecord
+	(*TokenRecord)(nil),             // 47: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 48: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 49: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 50: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 51: dfs.v1.RefusedChange
+	(*SettingRecord)(nil),           // 52: dfs.v1.SettingRecord
 }
 var file_dfs_v1_command_proto_depIdxs = []int32{
-	30, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
-	31, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
-	32, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
-	33, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
-	34, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
-	35, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
-	36, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
-	37, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
-	38, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
-	39, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
-	40, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
-	41, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
-	42, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
-	43, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
-	1,  // 14: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
-	2,  // 15: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
-	3,  // 16: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
-	10, // 17: dfs.v1.Command.reconfigure:type_name -> dfs.v1.ReconfigureCommand
-	11, // 18: dfs.v1.Command.cut_done:type_name -> dfs.v1.CutDoneCommand
-	12, // 19: dfs.v1.Command.reclaim:type_name -> dfs.v1.ReclaimCommand
-	13, // 20: dfs.v1.Command.garbage_done:type_name -> dfs.v1.GarbageDoneCommand
-	14, // 21: dfs.v1.Command.server:type_name -> dfs.v1.ServerCommand
-	19, // 22: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
-	7,  // 23: dfs.v1.Command.settle_tail:type_name -> dfs.v1.SettleTailCommand
-	4,  // 24: dfs.v1.Command.end_behind:type_name -> dfs.v1.EndBehindCommand
-	6,  // 25: dfs.v1.Command.fence_file:type_name -> dfs.v1.FenceFileCommand
-	9,  // 26: dfs.v1.Command.drop_empty:type_name -> dfs.v1.DropEmptyCommand
-	5,  // 27: dfs.v1.Command.end_names:type_name -> dfs.v1.EndNamesCommand
-	20, // 28: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
-	15, // 29: dfs.v1.Command.drain:type_name -> dfs.v1.DrainCommand
-	18, // 30: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
-	8,  // 31: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
-	16, // 32: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
-	17, // 33: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
-	25, // 34: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
-	21, // 35: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
-	22, // 36: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
-	23, // 37: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
-	24, // 38: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
-	44, // 39: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	27, // 40: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	28, // 41: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	45, // 42: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	29, // 43: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	46, // 44: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	47, // 45: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	48, // 46: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	49, // 47: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	48, // 48: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	44, // 49: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	50, // 50: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	51, // 51: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	52, // [52:52] is the sub-list for method output_type
-	52, // [52:52] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	31, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
+	32, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
+	33, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
+	34, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
+	35, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
+	36, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
+	37, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
+	38, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
+	39, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
+	40, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
+	41, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
+	42, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
+	43, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
+	44, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
+	2,  // 14: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
+	3,  // 15: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
+	4,  // 16: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
+	11, // 17: dfs.v1.Command.reconfigure:type_name -> dfs.v1.ReconfigureCommand
+	12, // 18: dfs.v1.Command.cut_done:type_name -> dfs.v1.CutDoneCommand
+	13, // 19: dfs.v1.Command.reclaim:type_name -> dfs.v1.ReclaimCommand
+	14, // 20: dfs.v1.Command.garbage_done:type_name -> dfs.v1.GarbageDoneCommand
+	15, // 21: dfs.v1.Command.server:type_name -> dfs.v1.ServerCommand
+	20, // 22: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
+	8,  // 23: dfs.v1.Command.settle_tail:type_name -> dfs.v1.SettleTailCommand
+	5,  // 24: dfs.v1.Command.end_behind:type_name -> dfs.v1.EndBehindCommand
+	7,  // 25: dfs.v1.Command.fence_file:type_name -> dfs.v1.FenceFileCommand
+	10, // 26: dfs.v1.Command.drop_empty:type_name -> dfs.v1.DropEmptyCommand
+	6,  // 27: dfs.v1.Command.end_names:type_name -> dfs.v1.EndNamesCommand
+	21, // 28: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
+	16, // 29: dfs.v1.Command.drain:type_name -> dfs.v1.DrainCommand
+	19, // 30: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
+	9,  // 31: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
+	17, // 32: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
+	18, // 33: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
+	26, // 34: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
+	22, // 35: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
+	23, // 36: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
+	24, // 37: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
+	25, // 38: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
+	1,  // 39: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	45, // 40: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	28, // 41: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	29, // 42: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	46, // 43: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	30, // 44: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	47, // 45: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	48, // 46: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	49, // 47: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	50, // 48: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	49, // 49: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	45, // 50: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	51, // 51: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	52, // 52: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	53, // [53:53] is the sub-list for method output_type
+	53, // [53:53] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -2852,7 +2938,7 @@ func file_dfs_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_command_proto_rawDesc), len(file_dfs_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,62 @@
+package fusefs
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"dfs/internal/boottime"
+	"dfs/internal/bubble"
+	"dfs/internal/dfs"
+)
+
+func always() bool { return true }
+
+// A rename on this mount has the lock before the notification, and takes the validity along.
+func TestNameMovesWhileItIsForgotten(t *testing.T) {
+	from, to := place{1, "from"}, place{2, "to"}
+	var n *names
+	var notified []place
+	n = newNames(func(p place) error {
+		if notified = append(notified, p); p == from {
+			n.moved(from, to)
+		}
+		return nil
+	}, boottime.New(nil))
+	n.give(from, 7, always)
+	n.ForgetName(7)
+	if !slices.Equal(notified, []place{from, to}) || len(n.Named())+len(n.at) > 0 {
+		t.Errorf("notified of %v; left: %v, %v", notified, n.Named(), n.at)
+	}
+}
+
+func TestNameThatCannotBeForgotten(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := newNames(func(place) error { return errors.New("no guard") }, boottime.New(nil))
+		n.give(place{1, "d"}, 7, always)
+		n.ForgetName(7)
+		if len(n.Named(7)) != 1 || n.give(place{1, "e"}, 8, always) {
+			t.Error("the name counts as forgotten, or another is given")
+		}
+		if time.Sleep(dfs.NameKept); len(n.Named()) > 0 {
+			t.Error("the name is never over")
+		}
+	})
+}
+
+func TestNamesOfASuspendedMachine(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var suspended time.Duration
+		n := newNames(nil, boottime.New(func() time.Duration { return suspended }))
+		n.give(place{1, "d"}, 7, always)
+		given := time.Now()
+		if n.outlast(); time.Since(given) > 0 {
+			t.Errorf("an answer waits for %v", time.Since(given))
+		}
+		suspended = time.Hour
+		if n.outlast(); time.Since(given) < dfs.NameValid {
+			t.Errorf("after a suspension an answer comes %v after the name", time.Since(given))
+		}
+	})
+}

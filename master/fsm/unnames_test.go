@@ -1,0 +1,52 @@
+package fsm
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// A path has come to lead to another directory than that which the leader has asked about. The
+// command is refused, says which it is, and succeeds under the same number when it names that.
+func TestUnnamed(t *testing.T) {
+	m := newMachine(t)
+	s, first := m.sender(), m.mkdir("/", "d")
+	cmd := inSession(removeCmd("/", "d", dfsv1.RemoveRequest_ANY), s.id, 1)
+	cmd.Unnamed = &dfsv1.Directories{}
+	m.inView(func(v *View) {
+		dirs, err := v.Unnames(cmd)
+		if !slices.Equal(dirs, []uint64{first}) || err != nil {
+			t.Fatalf("the trial gives %v, %v; want %d", dirs, err, first)
+		}
+		cmd.Unnamed.Inodes = dirs
+	})
+	m.must(removeCmd("/", "d", dfsv1.RemoveRequest_ANY))
+	second := m.mkdir("/", "d")
+	r := m.apply(cmd)
+	if err := ResultError(r); !errors.Is(err, dfserr.ErrBusy) || !slices.Equal(r.GetUnnames(), []uint64{second}) || m.attr("d").GetInode() != second {
+		t.Fatalf("%v, because of %v; want %d", err, r.GetUnnames(), second)
+	}
+	cmd.Unnamed.Inodes = r.GetUnnames()
+	m.must(cmd)
+}
+
+// Changes may be on their way under a right that a session has, so that it keeps its number.
+func TestGrantsLeaveRightsAlone(t *testing.T) {
+	m := newMachine(t)
+	s := m.sender()
+	had := s.take("had")
+	fresh, file := m.mkdir("/", "fresh"), m.mkfile("/", "file")
+	m.mkfile("/", "goes")
+	cmd := asking(removeCmd("/", "goes", dfsv1.RemoveRequest_FILE))
+	cmd.Grants = []uint64{had.GetInode(), fresh, file, 1 << 40}
+	r := s.send(cmd)
+	if !slices.Equal(r.GetGranted(), []uint64{fresh}) {
+		t.Errorf("granted: %v, %v; want %d", r.GetGranted(), ResultError(r), fresh)
+	}
+	first := s.reserve()
+	rights := []*dfsv1.BehindRight{had, {Inode: fresh, Number: r.GetIndex()}}
+	wantRefused(t, s.send(changeNamesCmd(0, rights, createChange(had.GetInode(), "x", first), createChange(fresh, "x", first+1))), nil, nil)
+}

@@ -1,0 +1,49 @@
+package rights
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+func TestWithhold(t *testing.T) {
+	w, dirs := newWorld(t), []dfs.InodeID{7}
+	first, second := w.Withhold(dirs, 1), w.Withhold(dirs, 1)
+	w.leased(1, 7, 100, true)
+	first()
+	w.leased(2, 7, 100, false)
+	second()
+	w.leased(2, 7, 100, true)
+}
+
+func TestNames(t *testing.T) {
+	w, dirs := newWorld(t), []dfs.InodeID{7}
+	named := func(forgotten, kept []dfs.InodeID, known bool) {
+		t.Helper()
+		if err := w.Named(2, forgotten, kept, w.now); err != nil || w.OthersKnow(7, 1, w.now) != known || w.OthersKnow(7, 2, w.now) {
+			t.Fatalf("%v; others know it: %v, want %v", err, w.OthersKnow(7, 1, w.now), known)
+		}
+	}
+	named(nil, dirs, true)
+	if len(w.AskNames(dirs, 2, w.now)) > 0 {
+		t.Error("a session is asked about its own change")
+	}
+	gone := w.AskNames(dirs, 1, w.now)
+	if asked := w.Take(2, 1).Names; len(gone) != 1 || !slices.Equal(asked, dirs) {
+		t.Fatalf("%d waits, and the question is for %v", len(gone), asked)
+	}
+	named(dirs, nil, false)
+	<-gone[0]
+	named(dirs, dirs, true) // it has got it again
+	w.pass(dfs.NameKept)
+	named(nil, nil, false)
+	if len(w.AskNames(dirs, 1, w.now))+len(w.named.of)+len(w.named.order) > 0 {
+		t.Errorf("left when all is over: %+v", w.named)
+	}
+	if err := w.Named(2, nil, make([]dfs.InodeID, maxLeases+1), w.now); !errors.Is(err, dfserr.ErrBusy) {
+		t.Errorf("too many: %v", err)
+	}
+}
