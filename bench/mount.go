@@ -55,6 +55,12 @@ func mountRows() []row {
 		figure("rename, 8 threads", 4000, renaming),
 		figure("unlink, 8 threads", 6900, unlinking),
 		seconds("cp of the Go tree", 30, true, copyTree),
+		figure("stat at depth 30", 20_000, deepStat),
+		seconds("ls -lR of Go's src/cmd", 1, true, after("cp -r $TREE/src/cmd .", "ls -lR >/dev/null")),
+		seconds("git status in Go's src/cmd", 1, true, after("cp -r $TREE/src/cmd .; cd cmd; git init -q; git add -A; sleep 1; git status", "cd cmd; git status")),
+		seconds("initdb", 10, true, after("", initDB)),
+		seconds("tar x of 20,000 small files", 30, true, untar),
+		seconds("rm -r of 20,000 older files", 5, true, removeOlder),
 		seconds("git add + commit + gc + clone of Go's src/cmd", 20, true, gitWork),
 		seconds("go build of dfs, empty cache", 1.2, false, goBuild),
 	}

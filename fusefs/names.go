@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -43,6 +44,7 @@ type givenName struct {
 	place
 	at     time.Time // by the kernel's clock, which stands still while the machine is suspended
 	atBoot boottime.Instant
+	first  bool // with the kernel's only reference: its thread holds the lock until it has taken it
 }
 
 func newNames(notify func(place) error, boot *boottime.Clock) *names {
@@ -51,13 +53,13 @@ func newNames(notify func(place) error, boot *boottime.Clock) *names {
 
 // give notes that the kernel is about to be given a name, if may allows it. A recall that comes
 // after may has looked finds the note.
-func (n *names) give(p place, dir dfs.InodeID, may func() bool) bool {
+func (n *names) give(p place, dir dfs.InodeID, first bool, may func() bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.unable.Load() || !may() {
 		return false
 	}
-	given := &givenName{p, time.Now(), n.boot.Now()}
+	given := &givenName{p, time.Now(), n.boot.Now(), first}
 	n.setLocked(dir, given)
 	n.last.Store(given)
 	return true
@@ -127,11 +129,27 @@ func (n *names) ForgetName(dir dfs.InodeID) {
 		if given == nil || notified != nil && given.place == notified.place {
 			return // else a rename here had the lock first
 		}
+		if !given.first {
+			// The thread that has asked may not have taken the answer yet. Should another look the
+			// name up in between, the kernel uses the same dentry again, and that gets the
+			// validity.
+			<-time.After(settling - time.Since(given.at))
+		}
 		if n.notify(given.place) != nil {
 			n.unable.Store(true)
 			return
 		}
 		notified = given
+	}
+}
+
+// doubt has a name forgotten that may be about to change, or have changed, without a question.
+func (n *names) doubt(p place) {
+	n.mu.Lock()
+	dir, ok := n.at[p]
+	n.mu.Unlock()
+	if ok {
+		n.ForgetName(dir)
 	}
 }
 
@@ -154,15 +172,25 @@ func (n *names) outlast() {
 
 // nameValidity returns for how long the kernel may use a name that is about to be sent with these
 // attributes.
-func (s *Server) nameValidity(p place, a *Attr) time.Duration {
+func (s *Server) nameValidity(p place, a *Attr, first bool) time.Duration {
 	if s.attrValid > 0 || a.Mode&syscall.S_IFMT != syscall.S_IFDIR {
 		return s.attrValid
 	}
 	parent := s.inodeOf(p.parent)
-	if s.holding.leasedFor(parent, s.backend.Lease(parent), calm) && s.names.give(p, a.Inode, func() bool { return s.backend.MayKeepName(parent, p.name, a.Inode) }) {
+	if s.holding.leasedFor(parent, s.backend.Lease(parent), calm) && s.names.give(p, a.Inode, first, func() bool { return s.backend.MayKeepName(parent, p.name, a.Inode) }) {
 		return dfs.NameValid
 	}
 	return 0
+}
+
+// givenUp is told of the names of a remove or rename that has failed. If that is because its
+// program was killed, it may be made all the same, and the master asks only other mounts.
+func (s *Server) givenUp(ctx context.Context, places ...place) {
+	if ctx.Err() != nil {
+		for _, p := range places {
+			s.wg.Go(func() { s.names.doubt(p) })
+		}
+	}
 }
 
 // notifyName makes the kernel forget a name.

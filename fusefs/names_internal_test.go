@@ -24,7 +24,7 @@ func TestNameMovesWhileItIsForgotten(t *testing.T) {
 		}
 		return nil
 	}, boottime.New(nil))
-	n.give(from, 7, always)
+	n.give(from, 7, true, always)
 	n.ForgetName(7)
 	if !slices.Equal(notified, []place{from, to}) || len(n.Named())+len(n.at) > 0 {
 		t.Errorf("notified of %v; left: %v, %v", notified, n.Named(), n.at)
@@ -34,9 +34,9 @@ func TestNameMovesWhileItIsForgotten(t *testing.T) {
 func TestNameThatCannotBeForgotten(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := newNames(func(place) error { return errors.New("no guard") }, boottime.New(nil))
-		n.give(place{1, "d"}, 7, always)
+		n.give(place{1, "d"}, 7, true, always)
 		n.ForgetName(7)
-		if len(n.Named(7)) != 1 || n.give(place{1, "e"}, 8, always) {
+		if len(n.Named(7)) != 1 || n.give(place{1, "e"}, 8, true, always) {
 			t.Error("the name counts as forgotten, or another is given")
 		}
 		if time.Sleep(dfs.NameKept); len(n.Named()) > 0 {
@@ -49,7 +49,7 @@ func TestNamesOfASuspendedMachine(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var suspended time.Duration
 		n := newNames(nil, boottime.New(func() time.Duration { return suspended }))
-		n.give(place{1, "d"}, 7, always)
+		n.give(place{1, "d"}, 7, true, always)
 		given := time.Now()
 		if n.outlast(); time.Since(given) > 0 {
 			t.Errorf("an answer waits for %v", time.Since(given))
@@ -57,6 +57,26 @@ func TestNamesOfASuspendedMachine(t *testing.T) {
 		suspended = time.Hour
 		if n.outlast(); time.Since(given) < dfs.NameValid {
 			t.Errorf("after a suspension an answer comes %v after the name", time.Since(given))
+		}
+	})
+}
+
+// A name that was given anew is forgotten only when the thread that has asked has had time to take
+// it.
+func TestNameGivenAgainSettles(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for first, want := range map[bool]time.Duration{true: 0, false: settling} {
+			given := time.Now()
+			n := newNames(func(place) error {
+				if after := time.Since(given); after != want {
+					t.Errorf("first=%v: notified after %v, want %v", first, after, want)
+				}
+				return nil
+			}, boottime.New(nil))
+			n.give(place{1, "d"}, 7, first, always)
+			if n.doubt(place{1, "d"}); len(n.Named()) > 0 {
+				t.Error("it is kept")
+			}
 		}
 	})
 }

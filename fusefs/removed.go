@@ -26,6 +26,7 @@ func (s *Server) remove(ctx context.Context, r *fuse.RemoveRequest) error {
 		}
 	}
 	if err := s.backend.Remove(ctx, who, parent, name, r.Dir); err != nil {
+		s.givenUp(ctx, place{r.Node, r.Name})
 		return err
 	}
 	if a.Inode != 0 {

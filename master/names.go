@@ -211,6 +211,9 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 		}
 		if !l.lease(session, id, index) {
 			reply.Unleased = append(reply.Unleased, c.GetInode())
+			if c.GetCreate().GetMode()&namespace.TypeMask == namespace.TypeDir { // no recall will tell of its name
+				l.rights.Keeps(session, id, time.Now())
+			}
 		}
 	}
 	poke(l.reclaim)

@@ -90,7 +90,7 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 		if err := l.sessions.renew(id); err != nil {
 			return err
 		}
-		if err := l.rights.Named(id, dfs.Recast[dfs.InodeID](req.GetUnnamed()), dfs.Recast[dfs.InodeID](req.GetNamed()), time.Now()); err != nil {
+		if err := l.rights.Named(id, out.cache, dfs.Recast[dfs.InodeID](req.GetUnnamed()), dfs.Recast[dfs.InodeID](req.GetNamed()), time.Now()); err != nil {
 			return err
 		}
 		if first {

@@ -57,12 +57,15 @@ type treeWalk struct {
 	dirs    []dfs.InodeID
 }
 
-// isAbove reports whether a directory is another, or not far above it.
+// isAbove reports whether a directory is another, or the caller gets there from it by a few "..".
 func (w *treeWalk) isAbove(top, dir dfs.InodeID) bool {
 	for range treeClimb {
 		n, err := w.v.GetInode(dir)
 		if dir == top || err != nil {
 			return err == nil
+		}
+		if namespace.Check(w.caller, dir, &n, namespace.Exec) != nil {
+			return false
 		}
 		dir = n.Parent
 	}

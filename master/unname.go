@@ -57,7 +57,10 @@ func (l *leader) proposeUnnamed(ctx context.Context, cmd *dfsv1.Command, dirs []
 		return l.propose(ctx, cmd)
 	}
 	ids, caller := dfs.Recast[dfs.InodeID](dirs), dfs.SessionID(cmd.GetHeader().GetSession())
-	defer l.rights.Withhold(ids, caller)()
+	if !l.rights.OnStream(caller, cmd.GetHeader().GetCache(), time.Now()) {
+		caller = 0 // it may have given the call up
+	}
+	defer l.rights.Withhold(ids, 0)()
 	if err := l.forgetNames(ctx, ids, caller); err != nil {
 		return nil, err
 	}

@@ -61,7 +61,7 @@ func (l *life) rebalance(ctx context.Context) {
 
 // setReplication gives some files two or three replicas.
 func (l *life) setReplication(ctx context.Context) {
-	l.pause.close()
+	l.closeGate(ctx)
 	defer l.pause.open()
 	for _, f := range l.files() {
 		if l.rng.IntN(4) == 0 {
@@ -74,7 +74,7 @@ func (l *life) setReplication(ctx context.Context) {
 
 // oneReplica has some files get along with one replica for a while, in which nothing else happens.
 func (l *life) oneReplica(ctx context.Context) {
-	l.pause.close()
+	l.closeGate(ctx)
 	defer l.pause.open()
 	l.waitClean(ctx)
 	some := slices.DeleteFunc(l.files(), func(*lifeFile) bool { return l.rng.IntN(4) > 0 })
@@ -203,7 +203,7 @@ func (l *life) chunksOf(ctx context.Context) map[*lifeFile][]dfs.ChunkID {
 // backUp takes a backup, or has the master go on from the last one.
 func (l *life) backUp(ctx context.Context) {
 	l.comeBack(ctx, true)
-	l.pause.close()
+	l.closeGate(ctx)
 	defer l.pause.open()
 	if l.backup != nil {
 		l.restore(ctx)

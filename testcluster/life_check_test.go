@@ -16,7 +16,7 @@ import (
 // rest waits, while nobody writes, until the report says that all is well. From then on other good
 // bytes may be taken away.
 func (l *life) rest(ctx context.Context) {
-	l.pause.close()
+	l.closeGate(ctx)
 	defer l.pause.open()
 	l.waitClean(ctx)
 }
@@ -145,7 +145,7 @@ func (l *life) short(ctx context.Context, files ...*lifeFile) (list []string) {
 // machines at a time, and reads every file. n says how many pairs are tried, 0 for all. A file that
 // keeps a replica must be there; any other may be refused.
 func (l *life) everyCombination(ctx context.Context, n int) {
-	l.pause.close()
+	l.closeGate(ctx)
 	defer l.pause.open()
 	var pairs [][2]int
 	for a := range lifeMachines {
@@ -238,6 +238,9 @@ func (l *life) readAll(ctx context.Context, when string, where map[*lifeFile][][
 		kept := !slices.ContainsFunc(where[f], func(chunk []int) bool {
 			return len(chunk) > 0 && !slices.ContainsFunc(chunk, func(i int) bool { return !l.machines[i].off })
 		})
+		if f.mayLack(&l.losses) {
+			_ = f.closeAll() // records the length that was written, or says that something has gone
+		}
 		within := 2 * time.Minute
 		if !kept {
 			within = time.Second
@@ -267,11 +270,8 @@ func (l *life) readAll(ctx context.Context, when string, where map[*lifeFile][][
 
 // settle notes what has become of bytes that might have been gone: that does not change any more.
 func (f *lifeFile) settle(l *losses, got []byte) {
-	before := len(f.loose)
-	f.loose = slices.DeleteFunc(f.loose, func(b looseBytes) bool { return l.mayBeGone(b.since) })
-	if len(f.loose) < before {
-		f.now = got
-		_ = f.closeAll() // says what has gone, if something has
+	if f.mayLack(l) {
+		f.now, f.loose = got, slices.DeleteFunc(f.loose, func(b looseBytes) bool { return l.mayBeGone(b.since) })
 	}
 }
 

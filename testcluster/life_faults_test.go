@@ -115,7 +115,7 @@ func (l *life) setBack(ctx context.Context) {
 
 // powerSynced is powerFails when everything has been synced.
 func (l *life) powerSynced(ctx context.Context) {
-	l.pause.close()
+	l.closeGate(ctx)
 	defer l.pause.open()
 	for _, f := range l.files() {
 		if err := f.w.syncAll(ctx, f); err != nil {

@@ -225,9 +225,16 @@ type gate chan struct{}
 func (g gate) enter() { g <- struct{}{} }
 func (g gate) leave() { <-g }
 
-func (g gate) close() {
-	for range cap(g) {
-		g <- struct{}{}
+// closeGate waits for the writers. One of them may wait for machines that are off, and that only
+// the operator switches on.
+func (l *life) closeGate(ctx context.Context) {
+	for in := 0; in < cap(l.pause); {
+		select {
+		case l.pause <- struct{}{}:
+			in++
+		case <-time.After(10 * time.Minute):
+			l.comeBack(ctx, true)
+		}
 	}
 }
 

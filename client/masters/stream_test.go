@@ -47,6 +47,7 @@ func (l *listener) Began(boottime.Instant)                                { l.no
 func (l *listener) Lost()                                                 { l.note("lost") }
 func (l *listener) Trusted(boottime.Instant) bool                         { l.note("trusted"); return true }
 func (l *listener) Distrust()                                             { l.note("distrust") }
+func (l *listener) Named(...dfs.InodeID) []dfs.InodeID                    { return nil }
 func (l *listener) UsedSince(boottime.Instant) bool                       { return true }
 func (l *listener) Resumed(_ boottime.Instant, _, _ []*dfsv1.BehindRight) { l.note("resumed") }
 func (l *listener) Begin(func(*dfsv1.BehindRight)) []*dfsv1.BehindRight {

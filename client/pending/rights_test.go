@@ -193,7 +193,7 @@ func TestLevelOfARight(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for level, want := range map[uint32]bool{0: true, namespace.Level: true, namespace.Level + 1: false} {
 			b := newBench()
-			b.grantDir(b.ask(1), 1, &dfsv1.OpenReply{Names: 7, NamesLevel: level}, nil)
+			b.grantDir(b.ask(1), 1, &dfsv1.OpenReply{Names: 7, NamesLevel: level})
 			if got := b.usableLocked(b.newestLocked(1)); got != want {
 				t.Errorf("a right of level %d is usable: %v", level, got)
 			}

@@ -80,7 +80,7 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.tell(t, cmd)
+	f.tell(t, cmd, res)
 	if cmd.GetLevel() != nil {
 		f.rules = nil
 	}

@@ -127,10 +127,10 @@ func (f *FSM) Watch(fn func(Change)) {
 }
 
 // tell calls the watcher, if there is one.
-func (f *FSM) tell(t *txn, cmd *dfsv1.Command) {
+func (f *FSM) tell(t *txn, cmd *dfsv1.Command, res *dfsv1.Result) {
 	if fn := f.watch.Load(); fn != nil {
 		t.touched = t.dirty.inodes(t.touched[:0])
-		c := Change{Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Cut: t.cut, Tail: tailOf(cmd), Made: t.made, Grants: cmd.GetGrants(), Own: cmd.GetChangeNames() != nil}
+		c := Change{Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Cut: t.cut, Tail: tailOf(cmd), Made: t.made, Grants: res.GetGranted(), Own: cmd.GetChangeNames() != nil}
 		if a := cmd.GetAccessed(); a != nil {
 			c.Touched, c.Read, c.Accesses, c.By = nil, nil, a.GetAccesses(), dfs.SessionID(a.GetSession())
 		}

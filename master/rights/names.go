@@ -14,6 +14,7 @@ import (
 
 // naming is a name that a session's kernel may have beyond its lease.
 type naming struct {
+	dir     dfs.InodeID
 	session dfs.SessionID
 	until   time.Time
 	gone    chan struct{} // closed when the session has had it forgotten; nil: it was not asked
@@ -21,55 +22,80 @@ type naming struct {
 
 // namings are all of them.
 type namings struct {
-	of    map[dfs.InodeID][]*naming
-	order []namedAt // oldest first
+	of    map[dfs.InodeID]map[dfs.SessionID]*naming
+	count map[dfs.SessionID]int // in order
+	order []*naming             // in which they are looked at by expire; also some that were dropped
 }
 
-type namedAt struct {
-	dir dfs.InodeID
-	n   *naming
+func (s *namings) add(id dfs.SessionID, dir dfs.InodeID, now time.Time) {
+	s.expire(now)
+	n := s.of[dir][id]
+	if n == nil {
+		if n = (&naming{dir: dir, session: id}); s.of[dir] == nil {
+			s.of[dir] = map[dfs.SessionID]*naming{}
+		}
+		s.of[dir][id], s.order = n, append(s.order, n)
+		s.count[id]++
+	}
+	n.until = now.Add(dfs.NameKept)
 }
 
-// drop forgets the namings of a directory that match.
-func (s *namings) drop(dir dfs.InodeID, match func(*naming) bool) {
-	if s.of[dir] = slices.DeleteFunc(s.of[dir], match); len(s.of[dir]) == 0 {
-		delete(s.of, dir)
+func (s *namings) drop(n *naming) {
+	if delete(s.of[n.dir], n.session); len(s.of[n.dir]) == 0 {
+		delete(s.of, n.dir)
 	}
 }
 
-// expire forgets those that are over.
+// expire looks at the first two, which is more than are added meanwhile. One that is not over goes
+// to the end.
 func (s *namings) expire(now time.Time) {
-	for ; len(s.order) > 0 && !now.Before(s.order[0].n.until); s.order = s.order[1:] {
-		s.drop(s.order[0].dir, func(n *naming) bool { return n == s.order[0].n })
+	for range min(2, len(s.order)) {
+		n := s.order[0]
+		s.order = s.order[1:]
+		if s.of[n.dir][n.session] == n {
+			if now.Before(n.until) {
+				s.order = append(s.order, n)
+				continue
+			}
+			s.drop(n)
+		}
+		if s.count[n.session]--; s.count[n.session] == 0 {
+			delete(s.count, n.session)
+		}
 	}
 }
 
-// Named takes a session's word on which names its kernel has forgotten, and which it may have. It
-// comes before the Attach or Heard by which their leases end. ErrBusy: there are too many, and the
-// stream must end.
-func (t *Table) Named(id dfs.SessionID, forgotten, kept []dfs.InodeID, now time.Time) error {
-	if len(forgotten)+len(kept) == 0 {
-		return nil
-	}
+// Named takes the word of a session's stream on which names its kernel has forgotten, and which it
+// may have. It comes before the Attach or Heard by which their leases end. ErrBusy: there are too
+// many, and the stream must end.
+func (t *Table) Named(id dfs.SessionID, stream uint64, forgotten, kept []dfs.InodeID, now time.Time) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.named.expire(now)
 	for _, dir := range forgotten {
-		t.named.drop(dir, func(n *naming) bool {
-			if n.session == id && n.gone != nil {
-				close(n.gone)
-			}
-			return n.session == id
-		})
+		if n := t.named.of[dir][id]; n != nil && n.gone != nil && t.presentLocked(id, stream) != nil {
+			close(n.gone)
+			t.named.drop(n)
+		}
 	}
-	if t.named.expire(now); len(t.named.order)+len(kept) > maxLeases {
+	if len(kept) > 0 && t.named.count[id]+len(kept) > maxLeases {
+		for range len(t.named.order) / 2 {
+			t.named.expire(now)
+		}
 		return dfserr.Errorf(dfserr.ErrBusy, "session %d keeps the names of %d more directories", id, len(kept))
 	}
 	for _, dir := range kept {
-		n := &naming{session: id, until: now.Add(dfs.NameKept)}
-		t.named.of[dir] = append(t.named.of[dir], n)
-		t.named.order = append(t.named.order, namedAt{dir, n})
+		t.named.add(id, dir, now)
 	}
 	return nil
+}
+
+// Keeps notes that a session may have the name of a directory that it has made, and got no lease
+// on.
+func (t *Table) Keeps(id dfs.SessionID, dir dfs.InodeID, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.named.add(id, dir, now)
 }
 
 // Withhold gives no session but one a lease on some directories, until release is called.
@@ -95,11 +121,10 @@ func (t *Table) Withhold(dirs []dfs.InodeID, but dfs.SessionID) (release func())
 func (t *Table) AskNames(dirs []dfs.InodeID, but dfs.SessionID, now time.Time) (gone []<-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.named.expire(now)
 	for _, dir := range dirs {
 		for _, n := range t.named.of[dir] {
 			s := t.sessions[n.session]
-			if n.session == but || s == nil { // a session ends after its mount, or long after its trust
+			if n.session == but || !now.Before(n.until) || s == nil || s.lapsed(now) { // a session ends after its mount, or its trust
 				continue
 			}
 			if n.gone == nil {
@@ -123,7 +148,12 @@ func (t *Table) OthersKnow(ino dfs.InodeID, id dfs.SessionID, now time.Time) boo
 	if n := t.inodes[ino]; t.unknown != nil || n != nil && (anyBut(n.holders, id) || anyBut(n.left, id)) {
 		return true
 	}
-	return slices.ContainsFunc(t.named.of[ino], func(n *naming) bool { return n.session != id && now.Before(n.until) })
+	for other, n := range t.named.of[ino] {
+		if other != id && now.Before(n.until) {
+			return true
+		}
+	}
+	return false
 }
 
 func anyBut(list []dfs.SessionID, id dfs.SessionID) bool {

@@ -23,7 +23,7 @@ func TestNames(t *testing.T) {
 	w, dirs := newWorld(t), []dfs.InodeID{7}
 	named := func(forgotten, kept []dfs.InodeID, known bool) {
 		t.Helper()
-		if err := w.Named(2, forgotten, kept, w.now); err != nil || w.OthersKnow(7, 1, w.now) != known || w.OthersKnow(7, 2, w.now) {
+		if err := w.Named(2, 1, forgotten, kept, w.now); err != nil || w.OthersKnow(7, 1, w.now) != known || w.OthersKnow(7, 2, w.now) {
 			t.Fatalf("%v; others know it: %v, want %v", err, w.OthersKnow(7, 1, w.now), known)
 		}
 	}
@@ -35,15 +35,18 @@ func TestNames(t *testing.T) {
 	if asked := w.Take(2, 1).Names; len(gone) != 1 || !slices.Equal(asked, dirs) {
 		t.Fatalf("%d waits, and the question is for %v", len(gone), asked)
 	}
+	if err := w.Named(2, 9, dirs, nil, w.now); err != nil || !w.OthersKnow(7, 1, w.now) {
+		t.Errorf("the answer on another stream counts: %v", err)
+	}
 	named(dirs, nil, false)
 	<-gone[0]
 	named(dirs, dirs, true) // it has got it again
 	w.pass(dfs.NameKept)
 	named(nil, nil, false)
-	if len(w.AskNames(dirs, 1, w.now))+len(w.named.of)+len(w.named.order) > 0 {
+	if len(w.AskNames(dirs, 1, w.now))+len(w.named.of)+len(w.named.order)+len(w.named.count) > 0 {
 		t.Errorf("left when all is over: %+v", w.named)
 	}
-	if err := w.Named(2, nil, make([]dfs.InodeID, maxLeases+1), w.now); !errors.Is(err, dfserr.ErrBusy) {
+	if err := w.Named(2, 1, nil, make([]dfs.InodeID, maxLeases+1), w.now); !errors.Is(err, dfserr.ErrBusy) {
 		t.Errorf("too many: %v", err)
 	}
 }

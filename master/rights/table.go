@@ -51,7 +51,7 @@ type Table struct {
 	early    early                           // guarded by mu
 	inodes   map[dfs.InodeID]*inode          // guarded by mu: with a holder, under recall, or being truncated
 	leases   int                             // guarded by mu
-	named    namings                         // guarded by mu: at most maxLeases
+	named    namings                         // guarded by mu: at most maxLeases of a session
 	withheld map[dfs.InodeID][]dfs.SessionID // guarded by mu: once for each Withhold, with the session that it spares
 	rights   map[dfs.InodeID]*Right          // guarded by mu: at most MaxRights
 	asked    questions                       // guarded by mu
@@ -114,7 +114,7 @@ func New(f Former, now time.Time) *Table {
 		began: now, former: f, ready: make(chan struct{}), sessions: map[dfs.SessionID]*session{}, unknown: map[dfs.SessionID]chan struct{}{},
 		early: newEarly(), inodes: map[dfs.InodeID]*inode{}, rights: map[dfs.InodeID]*Right{}, asked: newQuestions(now), changed: newChanges(),
 		waits: map[dfs.Index]*Wait{}, last: f.Last, cuts: map[dfs.Index]dfs.InodeID{},
-		named: namings{of: map[dfs.InodeID][]*naming{}}, withheld: map[dfs.InodeID][]dfs.SessionID{},
+		named: namings{of: map[dfs.InodeID]map[dfs.SessionID]*naming{}, count: map[dfs.SessionID]int{}}, withheld: map[dfs.InodeID][]dfs.SessionID{},
 	}
 	for _, id := range f.Sessions {
 		t.unknown[id] = make(chan struct{})

@@ -1,0 +1,93 @@
+package main
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+// The rows of programs that use many names, one after the other.
+
+// deepStat looks at a directory 30 levels down. Per second.
+func deepStat(ctx context.Context, e *env, dir string) (float64, error) {
+	deep := dir + strings.Repeat("/d", 30)
+	if err := os.MkdirAll(deep, 0o755); err != nil {
+		return 0, err
+	}
+	return e.callRate(ctx, 1, func(context.Context, int, int) error {
+		_, err := os.Stat(deep)
+		return err
+	})
+}
+
+// after returns the work of a script that follows another, which is not timed.
+func after(first, timed string) work {
+	return func(ctx context.Context, e *env, dir string) (float64, error) {
+		vars := []string{"TREE=" + e.tree, "HOME=" + e.dir}
+		if _, err := script(ctx, dir, first, vars...); err != nil {
+			return 0, err
+		}
+		return script(ctx, dir, timed, vars...)
+	}
+}
+
+// initDB makes a database of PostgreSQL, whose user must not be root. The directories above this
+// one may be closed to that user, so it is shown at /mnt.
+const initDB = `chown nobody .; unshare -m sh -ec 'mount --no-canonicalize --bind . /mnt; cd /mnt
+setpriv --reuid nobody --regid nogroup --clear-groups /usr/lib/postgresql/*/bin/initdb -N -A trust /mnt/db'`
+
+// smallArchive returns an archive of 1,000 directories with 20 files each. Half of the files have
+// less than 2 KB, three in ten more than 4 KiB.
+func smallArchive() ([]byte, error) {
+	var out bytes.Buffer
+	w, rng, data := tar.NewWriter(&out), rand.New(rand.NewPCG(1, 0)), randomBytes(60_000, 9)
+	for i := range 20_000 {
+		size := min(int(math.Exp(7.6+1.3*rng.NormFloat64())), len(data))
+		h := &tar.Header{Name: fmt.Sprintf("tree/p%d/d%d/f%d", i/500, i/20%25, i%20), Size: int64(size), Mode: 0o644, ModTime: time.Unix(1.6e9, 0)}
+		if err := w.WriteHeader(h); err != nil {
+			return nil, err
+		}
+		if _, err := w.Write(data[:size]); err != nil {
+			return nil, err
+		}
+	}
+	err := w.Close()
+	return out.Bytes(), err
+}
+
+func untar(ctx context.Context, e *env, dir string) (_ float64, err error) {
+	archive, err := smallArchive()
+	if err != nil {
+		return 0, err
+	}
+	name, err := filepath.Abs(filepath.Join(e.dir, e.fresh("archive")))
+	if err != nil {
+		return 0, err
+	}
+	if err := os.WriteFile(name, archive, 0o644); err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, os.Remove(name)) }()
+	return script(ctx, dir, `tar xf "$ARCHIVE"`, "ARCHIVE="+name)
+}
+
+// removeOlder removes what untar has made through a mount before this one.
+func removeOlder(ctx context.Context, e *env, dir string) (float64, error) {
+	if _, err := untar(ctx, e, dir); err != nil {
+		return 0, err
+	}
+	if e.mount != "" && strings.HasPrefix(dir, e.mount) {
+		if err := errors.Join(e.unmount(), e.ensureMount(ctx)); err != nil {
+			return 0, err
+		}
+	}
+	return script(ctx, dir, "rm -r tree")
+}
