@@ -16,7 +16,8 @@ TRIALS   ?= 30
 # of its tests that match LATER to follow them. Memory is cheaper there than collecting garbage (GOGC).
 PKGS     ?= ./fusefs ./cmd/dfs ./...
 LATER    := ^Test[T-Z]
-RACE     := GOGC=400 $(GO) test -race -timeout 40m
+# make lint has vet. Without GORACE each process that a test starts sleeps for a second at its end.
+RACE     := GOGC=400 GORACE=atexit_sleep_ms=0 $(GO) test -race -vet=off -timeout 40m
 
 .DEFAULT_GOAL := help
 

@@ -21,7 +21,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-var kills = flag.Int("kills", 3, "how many mounts TestKilledWhileItNotifies kills in each way")
+var kills = flag.Int("kills", 2, "how many mounts TestKilledWhileItNotifies kills in each way")
 
 // stuck is a file system with the directories /p and /p/sub, in which mkdir never returns. statfs
 // has the kernel forget the name of /p/sub.

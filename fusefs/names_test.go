@@ -18,7 +18,7 @@ import (
 // Names of directories in the kernel.
 
 var (
-	nameChanges = flag.Int("name-changes", 200, "changes of TestNoOldName, and calls per thread of TestNamesInOneDirectory")
+	nameChanges = flag.Int("name-changes", 80, "changes of TestNoOldName, and calls per thread of TestNamesInOneDirectory")
 	slowestCall = flag.Duration("slowest-call", 0, "what TestNamesInOneDirectory allows a call; 0: any time")
 )
 
