@@ -24,7 +24,7 @@ import (
 var kills = flag.Int("kills", 2, "how many mounts TestKilledWhileItNotifies kills in each way")
 
 // stuck is a file system with the directories /p and /p/sub, in which mkdir never returns. statfs
-// has the kernel forget the name of /p/sub.
+// has the kernel forget the name of /p/sub, and counts one inode until it has.
 type stuck struct {
 	fusefs.Backend
 	holder client.NameHolder
@@ -53,10 +53,8 @@ func (s *stuck) Make(ctx context.Context, _ client.Caller, _ dfs.InodeID, _ []by
 }
 
 func (s *stuck) StatFS(context.Context) (fusefs.Totals, error) {
-	if s.holder != nil {
-		go s.holder.ForgetName(stuckSub)
-	}
-	return fusefs.Totals{}, nil
+	go s.holder.ForgetName(stuckSub)
+	return fusefs.Totals{Inodes: int64(len(s.holder.Named(stuckSub)))}, nil
 }
 
 // states returns the letters of the states of a process's threads, and its parent.
@@ -147,8 +145,8 @@ func killWhileItNotifies(t *testing.T, guardFirst bool) {
 	if look(); guardFirst {
 		notify()
 		eventually(t, "the name is forgotten", func() error {
-			before := answered(t, dir, "lookup")
-			if look(); answered(t, dir, "lookup")-before < 4 { // p, sub, and the two of the count
+			var st unix.Statfs_t
+			if unix.Statfs(dir, &st) != nil || st.Files != st.Ffree {
 				return errors.New("it is kept")
 			}
 			return nil

@@ -6,7 +6,6 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 )
 
 // movedNames notices that a file has moved between two questions of one thread, the last of which
@@ -16,7 +15,8 @@ import (
 // word to the file system, when both are the same file: they might be links. If another mount moves
 // the file meanwhile to the same name, both programs believe that they have moved it. The answer
 // ESTALE makes the kernel begin the whole call anew, once, and then it finds that the first name is
-// gone.
+// gone. Calls that make a name are not begun anew, so a thread that is known not to rename is
+// spared.
 type movedNames [256]atomic.Pointer[foundName] // by thread; two threads may share a place, and then nothing is noticed
 
 // foundName is a name that a thread was told a file has.
@@ -34,16 +34,18 @@ func (m *movedNames) place(r *fuse.LookupRequest) *atomic.Pointer[foundName] {
 // absent notes that a LOOKUP finds nothing.
 func (m *movedNames) absent(r *fuse.LookupRequest) { m.place(r).Store(nil) }
 
-// found notes what a LOOKUP finds. It returns ErrStaleInode, once, if the thread has just been told
-// that the file is elsewhere.
-func (m *movedNames) found(r *fuse.LookupRequest, a *Attr) error {
+// elsewhere reports whether the thread of a LOOKUP has just been told that the file which it finds
+// has another name.
+func (m *movedNames) elsewhere(r *fuse.LookupRequest, a *Attr) bool {
+	last := m.place(r).Load()
+	return a.Nlink == 1 && last != nil && last.thread == r.Pid && last.inode == a.Inode && (last.parent != r.Node || last.name != r.Name)
+}
+
+// found notes what a LOOKUP finds.
+func (m *movedNames) found(r *fuse.LookupRequest, a *Attr) {
 	if a.Nlink != 1 { // of directories the kernel notices it itself
 		m.absent(r)
-		return nil
+		return
 	}
-	last := m.place(r).Swap(&foundName{r.Pid, r.Node, r.Name, a.Inode})
-	if last == nil || last.thread != r.Pid || last.inode != a.Inode || last.parent == r.Node && last.name == r.Name {
-		return nil
-	}
-	return dfserr.Errorf(dfserr.ErrStaleInode, "%q: it was %q a moment ago", r.Name, last.name)
+	m.place(r).Store(&foundName{r.Pid, r.Node, r.Name, a.Inode})
 }

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -147,10 +148,11 @@ func TestNamesInOneDirectory(t *testing.T) {
 			}
 			for range *nameChanges {
 				began := time.Now()
-				switch err := calls[rand.IntN(len(calls))](); err {
+				call := rand.IntN(len(calls))
+				switch err := calls[call](); err {
 				case nil, unix.ENOENT, unix.EEXIST, unix.ENOTDIR, unix.EISDIR:
 				default:
-					t.Error(err)
+					t.Errorf("call %d: %v", call, err)
 				}
 				slowest[i] = max(slowest[i], time.Since(began))
 			}
@@ -276,5 +278,53 @@ func TestDatedAfterWrite(t *testing.T) {
 				t.Errorf("%s: mtime %v, ctime %v, owner %d, mode %o; want mtime %v", name, mtime, ctime, st.Uid, st.Mode, at)
 			}
 		}
+	}
+}
+
+// Two mounts move a directory into each other's at the same moment. Each holds the lock for which
+// the other's question waits, until the names are over.
+func TestRenamesIntoEachOther(t *testing.T) {
+	a, _ := mountCluster(t)
+	b, _ := mountCluster(t)
+	base := filepath.Base(freshDir(t, a))
+	mounts, dirs := []string{a, b}, []string{"x", "y"}
+	path := func(mount, dir, name int) string {
+		return filepath.Join(mounts[mount], base, dirs[dir], fmt.Sprint(name))
+	}
+	for i := range 2 {
+		must(t, os.MkdirAll(path(0, i, i), 0o755))
+	}
+	for i := range 2 {
+		keeps(t, mounts[i], path(i, 1-i, 1-i), 1)
+	}
+	var wg sync.WaitGroup
+	for i := range 2 {
+		wg.Go(func() {
+			if err := unix.Rename(path(i, i, i), path(i, 1-i, i)); err != nil {
+				t.Error(err)
+			} else if unix.Access(path(1-i, i, i), unix.F_OK) != unix.ENOENT {
+				t.Errorf("%s is still there", path(1-i, i, i))
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// A thread looks at a file, which then moves to where the thread makes a directory. Only rename(2)
+// is to begin anew because of that: mkdir(2) would return ESTALE.
+func TestMakeWhereAFileHasMoved(t *testing.T) {
+	a, _ := mountCluster(t)
+	b, _ := mountCluster(t)
+	base := filepath.Base(freshDir(t, b))
+	must(t, os.WriteFile(filepath.Join(b, base, "from"), nil, 0o644))
+	dir, err := os.Open(filepath.Join(a, base))
+	must(t, err)
+	defer dir.Close()
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	must(t, unix.Faccessat(int(dir.Fd()), "from", unix.F_OK, 0))
+	must(t, os.Rename(filepath.Join(b, base, "from"), filepath.Join(b, base, "to")))
+	if err := unix.Mkdirat(int(dir.Fd()), "to", 0o755); err != unix.EEXIST {
+		t.Errorf("mkdir: %v", err)
 	}
 }

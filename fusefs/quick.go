@@ -31,18 +31,16 @@ func (s *Server) quick(ctx context.Context, r fuse.Request) bool {
 			return false
 		}
 		a, absent, ok := s.backend.LookupKnown(r.Uid, s.inodeOf(r.Node), []byte(r.Name))
-		if !ok {
+		if !ok || s.moved.elsewhere(r, &a) {
 			return false
 		}
 		kind = opLookup
 		if absent {
 			s.moved.absent(r)
 			err = dfserr.ErrNotExist
-		} else {
-			err = s.sendFound(r, &a)
-		}
-		if err != nil {
 			r.RespondError(errno(err))
+		} else {
+			s.sendFound(r, &a)
 		}
 	case *fuse.GetattrRequest:
 		inode := s.inodeOf(r.Node)
