@@ -34,14 +34,19 @@ func (l *leader) proposeUnnaming(ctx context.Context, cmd *dfsv1.Command) (*dfsv
 	if !l.asksNames() || !mayUnname(cmd) {
 		return l.propose(ctx, cmd)
 	}
-	v, err := l.view()
-	if err != nil {
-		return nil, err
-	}
 	cmd.Unnamed = &dfsv1.Directories{}
-	dirs, err := v.Unnames(cmd)
-	if v.Close(); err != nil {
-		return nil, err
+	var dirs []uint64
+	// Renames and other removals are mostly of files, for which a trial would be a sixth of the
+	// work.
+	if what := cmd.GetRemove().GetWhat(); what == dfsv1.RemoveRequest_DIRECTORY || what == dfsv1.RemoveRequest_TREE {
+		v, err := l.view()
+		if err != nil {
+			return nil, err
+		}
+		dirs, err = v.Unnames(cmd)
+		if v.Close(); err != nil {
+			return nil, err
+		}
 	}
 	for {
 		res, err := l.proposeUnnamed(ctx, cmd, dirs)

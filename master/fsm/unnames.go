@@ -10,8 +10,8 @@ import (
 )
 
 // Kernels keep the names of directories, and have to forget one before it changes
-// (docs/adr/0052-names-in-the-kernel.md). The leader finds out which those are by a trial. A path
-// may lead elsewhere by the time the command is applied: then it is refused.
+// (docs/adr/0052-names-in-the-kernel.md). A command that would take a name of which it does not
+// tell is refused, and says which. A trial on a view saves that commit.
 
 // unnaming runs a rule that takes names away. ErrBusy: a directory would lose its name that the
 // command does not tell of.
@@ -32,16 +32,32 @@ func (o op) unnaming(rule func(namespace.Txn) error) error {
 	return nil
 }
 
-// unnamer notes which directories lose their names.
+// unnamer notes which directories lose their names. Rules look a name up before they take it away.
 type unnamer struct {
 	namespace.Txn
-	dirs []uint64
+	found map[place]dfs.InodeID // directories; nil: none yet
+	dirs  []uint64
+}
+
+type place struct {
+	dir  dfs.InodeID
+	name string
+}
+
+func (u *unnamer) Dentry(dir dfs.InodeID, name []byte) (namespace.Dentry, bool, error) {
+	d, ok, err := u.Txn.Dentry(dir, name)
+	if ok && d.Type == namespace.TypeDir {
+		if u.found == nil {
+			u.found = map[place]dfs.InodeID{}
+		}
+		u.found[place{dir, string(name)}] = d.Inode
+	}
+	return d, ok, err
 }
 
 func (u *unnamer) DeleteDentry(dir dfs.InodeID, name []byte) {
-	// An error is kept by the reader, and stops the replica.
-	if d, ok, _ := u.Dentry(dir, name); ok && d.Type == namespace.TypeDir {
-		u.dirs = append(u.dirs, uint64(d.Inode))
+	if id, ok := u.found[place{dir, string(name)}]; ok {
+		u.dirs = append(u.dirs, uint64(id))
 	}
 	u.Txn.DeleteDentry(dir, name)
 }
