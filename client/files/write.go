@@ -108,7 +108,7 @@ func (f *File) writeChunksBehind(ctx context.Context, p []byte, off int64) (int,
 		if err != nil {
 			return int(q.at), err
 		}
-		sent, awaited, err := f.sendBehind(ctx, ctx, w, q)
+		sent, awaited, err := f.sendBehind(ctx, w, q)
 		if awaited != nil {
 			err = awaited.Outcome(ctx)
 		}
@@ -125,8 +125,8 @@ func (f *File) writeChunksBehind(ctx context.Context, p []byte, off int64) (int,
 
 // sendBehind sends a part of a write behind, if that is allowed. Nothing was sent if there is an
 // error. A write that may not be left to itself after all is awaited: it is not sent again once
-// waits has ended.
-func (f *File) sendBehind(ctx, waits context.Context, w *chunkio.Writer, q part) (sent bool, awaited *pending.Flight, err error) {
+// ctx has ended, or with never the client.
+func (f *File) sendBehind(ctx context.Context, w *chunkio.Writer, q part) (sent bool, awaited *pending.Flight, err error) {
 	from := q.index*f.chunkSize + q.off
 	fl, err := f.pending.Begin(ctx, from, from+int64(len(q.dst)))
 	if fl == nil {
@@ -148,7 +148,10 @@ func (f *File) sendBehind(ctx, waits context.Context, w *chunkio.Writer, q part)
 		f.writtenLocked()
 		f.mu.Unlock()
 	} else {
-		awaited, fr.waits, fr.m.Guard = fl, waits, locks.Guard(ctx)
+		awaited, fr.waits, fr.m.Guard = fl, ctx, locks.Guard(ctx)
+		if ctx == never {
+			fr.waits = f.t.Tasks.Life
+		}
 		fr.p.Hurry()
 		fr.p.Guard(fr.m.Guard)
 	}
@@ -202,7 +205,7 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	if inline {
 		_, taken = f.pending.WriteInline(never, p, off, false)
 	} else {
-		taken, awaited, _ = f.sendBehind(never, f.t.Tasks.Life, w, part{index: index, off: off - index*f.chunkSize, dst: p}) // WriteBehind meets the error again
+		taken, awaited, _ = f.sendBehind(never, w, part{index: index, off: off - index*f.chunkSize, dst: p}) // WriteBehind meets the error again
 	}
 	if awaited != nil {
 		f.t.Contents.Drop(f.id)
