@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -28,6 +29,7 @@ var kills = flag.Int("kills", 2, "how many mounts TestKilledWhileItNotifies kill
 type stuck struct {
 	fusefs.Backend
 	holder client.NameHolder
+	making atomic.Bool
 }
 
 const stuckP, stuckSub = 1000, 1001
@@ -48,13 +50,17 @@ func (s *stuck) Lookup(ctx context.Context, _ client.Caller, _ dfs.InodeID, name
 }
 
 func (s *stuck) Make(ctx context.Context, _ client.Caller, _ dfs.InodeID, _ []byte, _ client.NewNode) (fusefs.Attr, error) {
+	s.making.Store(true)
 	<-ctx.Done()
 	return fusefs.Attr{}, ctx.Err()
 }
 
 func (s *stuck) StatFS(context.Context) (fusefs.Totals, error) {
-	go s.holder.ForgetName(stuckSub)
-	return fusefs.Totals{Inodes: int64(len(s.holder.Named(stuckSub)))}, nil
+	named := len(s.holder.Named(stuckSub))
+	if named > 0 || s.making.Load() {
+		go s.holder.ForgetName(stuckSub)
+	}
+	return fusefs.Totals{Inodes: int64(named)}, nil
 }
 
 // states returns the letters of the states of a process's threads, and its parent.

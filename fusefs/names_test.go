@@ -148,11 +148,11 @@ func TestNamesInOneDirectory(t *testing.T) {
 			}
 			for range *nameChanges {
 				began := time.Now()
-				call := rand.IntN(len(calls))
-				switch err := calls[call](); err {
+				switch err := calls[rand.IntN(len(calls))](); err {
 				case nil, unix.ENOENT, unix.EEXIST, unix.ENOTDIR, unix.EISDIR:
+				case unix.ESTALE: // the kernel begins a call anew only once when its file has gone
 				default:
-					t.Errorf("call %d: %v", call, err)
+					t.Error(err)
 				}
 				slowest[i] = max(slowest[i], time.Since(began))
 			}
@@ -232,12 +232,17 @@ func TestNoFlushWithLocalLocks(t *testing.T) {
 		mount, _ := mountOf(t, masters(t), options)
 		file := filepath.Join(mount, "no-flush-"+options)
 		must(t, os.WriteFile(file, []byte("x"), 0o644))
-		before := answered(t, mount, "flush")
-		_, err := os.ReadFile(file)
-		must(t, err)
-		if n := answered(t, mount, "flush") - before - 1; n != want { // one is the count's own
-			t.Errorf("with %q: %d FLUSHes, want %d", options, n, want)
-		}
+		eventually(t, "the count is right", func() error { // a request is counted after its answer
+			before := answered(t, mount, "flush")
+			for range 10 {
+				_, err := os.ReadFile(file)
+				must(t, err)
+			}
+			if n := answered(t, mount, "flush") - before - 1; n != 10*want { // one is the count's own
+				return fmt.Errorf("with %q: %d FLUSHes for 10 files", options, n)
+			}
+			return nil
+		})
 	}
 }
 
