@@ -118,7 +118,13 @@ func (l *leader) await(ctx context.Context, d *deps) error {
 	if l.rights.Quiet() {
 		return nil
 	}
-	for _, w := range l.rights.Waits(d.commands(), d.looked()) {
+	return l.awaitRecalls(ctx, d.commands(), d.looked())
+}
+
+// awaitRecalls returns when the recalls and truncations are over that concern some commands, by
+// index, and some inodes.
+func (l *leader) awaitRecalls(ctx context.Context, commands []dfs.Index, inodes []dfs.InodeID) error {
+	for _, w := range l.rights.Waits(commands, inodes) {
 		if err := awaitOver(ctx, w.Over(), l.rights.Expire); err != nil {
 			return err
 		}

@@ -84,10 +84,8 @@ func (l *leader) forgetNames(ctx context.Context, dirs []dfs.InodeID, but dfs.Se
 	for _, dir := range dirs {
 		l.rights.Recall(dir, but, time.Now())
 	}
-	for _, w := range l.rights.Waits(nil, dirs) {
-		if err := awaitOver(ctx, w.Over(), l.rights.Expire); err != nil {
-			return err
-		}
+	if err := l.awaitRecalls(ctx, nil, dirs); err != nil {
+		return err
 	}
 	if planted.Bug("nobody is asked for names") {
 		return nil

@@ -42,7 +42,7 @@ func encode(v any) ([]byte, error) {
 	case namespace.Orphan:
 		m = &dfsv1.Orphan{UnlinkedAtNs: v.UnlinkedAt, Subtree: v.Subtree, NamesGone: []byte(v.NamesGone), ChunksGone: v.ChunksGone}
 	case chunks.Garbage:
-		m = &dfsv1.Garbage{Replicas: serverNumbers(v.Replicas), Version: uint64(v.Version), DeletedAtNs: v.DeletedAt}
+		m = &dfsv1.Garbage{Replicas: dfs.Recast[uint64](v.Replicas), Version: uint64(v.Version), DeletedAtNs: v.DeletedAt}
 	case *locks.Record:
 		m = &dfsv1.FileLocks{Flock: heldProto(v.Flock), Posix: heldProto(v.Posix)}
 	case counters:
@@ -189,9 +189,9 @@ func inodeOf(m *dfsv1.Inode) *namespace.Inode {
 
 func recordProto(r *chunks.Record) *dfsv1.ChunkRecord {
 	return &dfsv1.ChunkRecord{
-		Inode: uint64(r.Inode), Index: r.Index, Version: uint64(r.Version), Replicas: serverNumbers(r.Replicas), Replication: r.Replication,
+		Inode: uint64(r.Inode), Index: r.Index, Version: uint64(r.Version), Replicas: dfs.Recast[uint64](r.Replicas), Replication: r.Replication,
 		ChunkSizeLog2: r.ChunkSizeLog2, BirthIndex: uint64(r.Birth), Born: r.Born, Seed: r.Seed, CutLength: r.CutLength, CutVersion: uint64(r.CutVersion),
-		Joining: serverNumbers(r.Joining), Holes: r.Holes, CountedVersion: uint64(r.Counted.Version), CountedSeq: uint64(r.Counted.Seq), Unsettled: r.Unsettled,
+		Joining: dfs.Recast[uint64](r.Joining), Holes: r.Holes, CountedVersion: uint64(r.Counted.Version), CountedSeq: uint64(r.Counted.Seq), Unsettled: r.Unsettled,
 	}
 }
 
@@ -265,23 +265,11 @@ func countersOf(m *dfsv1.Counters) counters {
 	}
 }
 
-func serverNumbers(ids []dfs.ServerID) []uint64 {
-	out := make([]uint64, len(ids))
-	for i, id := range ids {
-		out[i] = uint64(id)
-	}
-	return out
-}
-
 func serverIDs(numbers []uint64) []dfs.ServerID {
 	if len(numbers) == 0 {
 		return nil
 	}
-	out := make([]dfs.ServerID, len(numbers))
-	for i, n := range numbers {
-		out[i] = dfs.ServerID(n)
-	}
-	return out
+	return dfs.Recast[dfs.ServerID](numbers)
 }
 
 // nobody is who a request without a caller runs as: a request that does not say for whom it asks

@@ -23,7 +23,7 @@ func (rs *Replicas) Place(replication uint32, near uint64, chunkSize int64) ([]u
 	need := dfs.MinReplicas(want, rs.Settings().MinReplicas)
 	switch {
 	case len(c.servers) >= need:
-		return serverNumbers(c.servers), nil
+		return dfs.Recast[uint64](c.servers), nil
 	case c.live == 0:
 		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "place a chunk: none of %d known chunkservers is alive, %d replicas are needed", c.known, need)
 	case c.full > 0:

@@ -59,7 +59,7 @@ func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Re
 	replicas = seasonedFirst(replicas, &r)
 	rs.fleet.exclude(id, dropped)
 	rs.fleet.keepFormer(id, &r)
-	cmd := &dfsv1.ReconfigureCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version), Replicas: serverNumbers(replicas)}
+	cmd := &dfsv1.ReconfigureCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version), Replicas: dfs.Recast[uint64](replicas)}
 	// The outcome matters more than the caller's patience.
 	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigurePatience)
 	_, err := rs.meta.Propose(pctx, &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: cmd}})
@@ -338,12 +338,4 @@ func (rs *Replicas) activated(ctx context.Context, id dfs.ChunkID, r chunks.Reco
 	}
 	now, err := rs.chunkRecord(id)
 	return now, length, err
-}
-
-func serverNumbers(ids []dfs.ServerID) []uint64 {
-	n := make([]uint64, len(ids))
-	for i, id := range ids {
-		n[i] = uint64(id)
-	}
-	return n
 }

@@ -245,7 +245,7 @@ func (rs *Replicas) InRack(rack string) []uint64 {
 			ids = append(ids, s.ID)
 		}
 	}
-	return serverNumbers(ids)
+	return dfs.Recast[uint64](ids)
 }
 
 // Standing returns what is known of chunks that lack replicas.
