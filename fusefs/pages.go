@@ -35,6 +35,9 @@ const idleFiles = 1 << 16
 type pageFile struct {
 	handles int
 	told    int64  // mtime
+	length  int64  // as told with it
+	cut     bool   // a READ has told a shorter one since the last read (short.go)
+	cutAt   int64  // that one
 	version uint64 // of the attributes at the last read
 	read    bool   // there was one: version is set
 	shared  bool   // others could write at the last read
@@ -127,7 +130,7 @@ func (p *pages) truth(a *Attr) {
 	defer p.mu.Unlock()
 	// The version stays: only a read's answer takes a new one into account.
 	if f := p.files[a.Inode]; f != nil {
-		f.told = a.MtimeNS
+		f.told, f.length = a.MtimeNS, a.Length
 	}
 }
 
@@ -168,7 +171,8 @@ func (p *pages) beforeRead(a *Attr, shared bool, lease uint64) {
 		p.last = max(p.last+1, time.Now().UnixNano())
 		a.MtimeNS = p.last
 	}
-	f.told, f.version, f.read, f.shared, f.lease = a.MtimeNS, a.Version, true, shared, lease
+	f.told, f.length, f.version, f.read, f.shared, f.lease = a.MtimeNS, a.Length, a.Version, true, shared, lease
+	f.cut = false
 }
 
 // handleOf returns the handle of a GETATTR that comes before a read; ok is false for stat(2).

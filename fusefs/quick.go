@@ -46,7 +46,7 @@ func (s *Server) quick(ctx context.Context, r fuse.Request) bool {
 		inode := s.inodeOf(r.Node)
 		id, reads := handleOf(r)
 		a, ok := s.backend.Known(inode)
-		if !ok {
+		if !ok || reads && s.pages.mustDrop(&a) {
 			return false
 		}
 		if reads {

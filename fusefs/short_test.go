@@ -1,0 +1,122 @@
+package fusefs_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"dfs/client"
+	"dfs/fusefs"
+	"dfs/internal/dfs"
+)
+
+// lateOffset is where the kernel reads ahead in these tests.
+const lateOffset = 1 << 20
+
+// late is a backend in which the first READ at lateOffset is answered while the kernel waits for
+// the attributes of a file that has been cut before that offset.
+type late struct {
+	fusefs.Backend
+	once        sync.Once
+	asked, read chan struct{}
+}
+
+func newLate(b fusefs.Backend) *late {
+	return &late{Backend: b, asked: make(chan struct{}), read: make(chan struct{})}
+}
+
+func (l *late) GetAttrShared(ctx context.Context, inode dfs.InodeID) (fusefs.Attr, bool, error) {
+	if a, _, err := l.Backend.GetAttrShared(ctx, inode); err == nil && a.Length < lateOffset {
+		l.once.Do(func() { close(l.asked) })
+		<-l.read
+	}
+	return l.Backend.GetAttrShared(ctx, inode)
+}
+
+func (l *late) Open(ctx context.Context, who client.Caller, inode dfs.InodeID, read, write bool) (fusefs.File, fusefs.Attr, error) {
+	f, a, err := l.Backend.Open(ctx, who, inode, read, write)
+	return lateFile{f, l}, a, err
+}
+
+type lateFile struct {
+	fusefs.File
+	*late
+}
+
+func (f lateFile) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	if off == lateOffset {
+		<-f.asked
+		defer close(f.read)
+	}
+	return f.File.ReadAt(ctx, p, off)
+}
+
+// sharedFile makes a file of a length, and opens it for writing on one mount and for reading on
+// another, whose kernel gets its first pages and reads ahead only when it is told to.
+func sharedFile(t *testing.T, writes, reads string, length int) (w *os.File, fd int) {
+	t.Helper()
+	dir := freshDir(t, writes)
+	w, err := os.Create(filepath.Join(dir, "f"))
+	must(t, err)
+	t.Cleanup(func() { w.Close() })
+	_, err = w.Write(bytes.Repeat([]byte("o"), length))
+	must(t, err)
+	fd, err = unix.Open(filepath.Join(reads, filepath.Base(dir), "f"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	must(t, err)
+	t.Cleanup(func() { unix.Close(fd) })
+	must(t, unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM))
+	wantAt(t, fd, 0, 16384, bytes.Repeat([]byte("o"), 16384))
+	return w, fd
+}
+
+// wantAt reads n bytes at an offset.
+func wantAt(t *testing.T, fd int, off int64, n int, want []byte) {
+	t.Helper()
+	got := make([]byte, n)
+	n, err := unix.Pread(fd, got, off)
+	must(t, err)
+	if !bytes.Equal(got[:n], want) {
+		t.Fatalf("read %d bytes at %d, %.8q…; want %d, %.8q…", n, off, got[:n], len(want), want)
+	}
+}
+
+// A read-ahead that came back short made the kernel throw away the answer by which a read was to
+// learn that another mount had cut the file. The read returned what had been cut off.
+func TestReadAheadMeetsTheNewEnd(t *testing.T) {
+	other, _ := mountCluster(t)
+	for _, pages := range []int{1, 8} {
+		t.Run(fmt.Sprint(pages, " pages"), func(t *testing.T) {
+			mount, _ := mountOf(t, masters(t), "late")
+			w, fd := sharedFile(t, other, mount, 2*lateOffset)
+			must(t, unix.Fadvise(fd, lateOffset, int64(pages*os.Getpagesize()), unix.FADV_WILLNEED))
+			must(t, w.Truncate(0))
+			now := bytes.Repeat([]byte("n"), 5000)
+			_, err := w.WriteAt(now, 0)
+			must(t, err)
+			wantAt(t, fd, 0, 16384, now)
+			wantAt(t, fd, 8192, 16384, nil)
+		})
+	}
+}
+
+// The end that a read-ahead has met does not hide what was written beyond it afterwards.
+func TestFileGrowsAfterShortReadAhead(t *testing.T) {
+	other, _ := mountCluster(t)
+	mount, _ := mountCluster(t)
+	w, fd := sharedFile(t, other, mount, 2*lateOffset)
+	must(t, w.Truncate(5000))
+	must(t, unix.Fadvise(fd, lateOffset, 1, unix.FADV_WILLNEED))
+	m, err := unix.Mmap(fd, lateOffset, 1, unix.PROT_READ, unix.MAP_SHARED)
+	must(t, err)
+	defer unix.Munmap(m)
+	unix.Madvise(m, unix.MADV_POPULATE_READ) // waits for the page, and finds it beyond the end
+	_, err = w.WriteAt([]byte("new"), 3*lateOffset)
+	must(t, err)
+	wantAt(t, fd, 3*lateOffset, 100, []byte("new"))
+}
