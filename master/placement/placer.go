@@ -113,6 +113,9 @@ func (p *Placer) Node(id dfs.ServerID) (Node, bool) {
 	return p.nodes[i], true
 }
 
+// Len returns the number of servers.
+func (p *Placer) Len() int { return len(p.nodes) }
+
 // SetLoad records what a server said about itself. An unknown server is ignored: it comes with
 // Update.
 func (p *Placer) SetLoad(id dfs.ServerID, load int64, full, draining bool) {

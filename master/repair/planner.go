@@ -240,20 +240,34 @@ func (p *Planner) Next(now time.Time) []Command {
 	p.expire(now)
 	p.refill(now)
 	var out []Command
+	saturated := p.saturated()
 	for class, q := range p.queues {
 		p.queues[class] = slices.DeleteFunc(q, func(t *task) bool {
-			if len(out) >= p.limits.Commands {
+			if len(out) >= p.limits.Commands || saturated && t.copies() {
 				return false
 			}
 			commands, keep := p.step(t, now)
 			out = append(out, commands...)
 			if !keep {
 				delete(p.byChunk, t.chunk.ID)
+				saturated = p.saturated()
 			}
 			return !keep
 		})
 	}
 	return out
+}
+
+// saturated reports whether so many copies are under way that none more can begin, whatever its
+// chunk. Next is called at the end of each, and then need not try all tasks.
+func (p *Planner) saturated() bool {
+	busy := 0
+	for id := range p.perNode {
+		if _, ok := p.placer.Node(id); ok && !p.fits(id, 1) {
+			busy++
+		}
+	}
+	return p.used >= partsPerCopy*p.limits.Copies || busy > 0 && busy == p.placer.Len()
 }
 
 // Done ends the copy of a chunk to a target. A failed one is not planned again for RetryAfter, or
