@@ -65,6 +65,24 @@ func (c *Client) Pending() Pending {
 	return Pending{Changes: s.Changes, Files: len(s.Files), Err: c.masters.Trouble(), Lost: len(s.Lost)}
 }
 
+// Flush returns when all that the calls of a client with Config.CacheNames have done is on stable
+// storage, as syncfs(2) does: names, and the bytes of files, be they open or closed. ErrBehindLost:
+// changes of names came to nothing after they had returned, of which Inodes.SyncDir has not told.
+// Other clients keep no list of what they have written: they sync each File (ErrUnsupported).
+func (c *Client) Flush(ctx context.Context) error {
+	if !c.cfg.CacheNames {
+		return dfserr.Errorf(dfserr.ErrUnsupported, "flush without CacheNames")
+	}
+	if err := c.files.Flush(ctx); err != nil {
+		return err
+	}
+	for dir := range c.pending.Status().Lost {
+		err := c.pending.SyncDir(ctx, dir) // so that it is told once
+		return dfserr.Errorf(dfserr.ErrBehindLost, "changes of names in directory %d came to nothing: %v", dir, err)
+	}
+	return nil
+}
+
 // Close is Shutdown, for as long as an operation may take (Config.OpTimeout).
 func (c *Client) Close() error { return c.Shutdown(context.Background()) }
 

@@ -161,3 +161,7 @@ func (f *File) SyncChunks(ctx context.Context, indexes []int64) error {
 // HasHoles reports whether a chunk that was written through the file since its modification time
 // was last recorded has bytes that hold nothing.
 func (f *File) HasHoles() bool { return f.open.HasHoles() }
+
+// Changes returns a number that stays the same as long as this client changes nothing of the file's
+// bytes.
+func (f *File) Changes() uint64 { return f.open.Changes() }

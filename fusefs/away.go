@@ -135,7 +135,7 @@ func (s *Server) answerAlone(r fuse.Request) bool {
 		return false
 	}
 	switch r := r.(type) {
-	case *fuse.UnrecognizedRequest: // as ever; stat(1) begins with one
+	case *fuse.UnrecognizedRequest: // as ever
 		r.RespondError(leftToKernel)
 	case *fuse.OpenRequest: // df(1) opens what it is about to ask for its space
 		s.openDir(r)
@@ -143,13 +143,13 @@ func (s *Server) answerAlone(r fuse.Request) bool {
 		_ = s.release(context.Background(), r) // of a directory it has no error
 	case *fuse.GetattrRequest:
 		a := *s.seen.root.Load()
-		s.show.apply(&a)
-		out := newReply(16 + attrSize)
-		out.attrOut(&a, 0, blksize)
-		s.send(&r.Header, out)
+		s.sendStat(r, &a, 0)
 	case *fuse.StatfsRequest:
 		respondStatfs(r, s.seen.totals.Load())
 	case *fuse.GetxattrRequest:
+		if r.Name == flushName { // nothing was done
+			return s.sendXattr(&r.Header, r.Size, nil) == nil
+		}
 		ok, err := s.statusAsked(r)
 		if err != nil {
 			r.RespondError(errno(err))

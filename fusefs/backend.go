@@ -54,11 +54,16 @@ type Backend interface {
 	// Remove takes away one name: of a directory if dir, else of anything else.
 	Remove(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte, dir bool) error
 	Rename(ctx context.Context, who client.Caller, oldParent dfs.InodeID, oldName []byte, newParent dfs.InodeID, newName []byte) error
+	// RenameNoReplace fails if the new name exists. Exchange swaps two names.
+	RenameNoReplace(ctx context.Context, who client.Caller, oldParent dfs.InodeID, oldName []byte, newParent dfs.InodeID, newName []byte) error
+	Exchange(ctx context.Context, who client.Caller, oldParent dfs.InodeID, oldName []byte, newParent dfs.InodeID, newName []byte) error
 	Link(ctx context.Context, who client.Caller, inode, parent dfs.InodeID, name []byte) (Attr, error)
 	// ReadDir returns at most limit entries whose names follow after in byte order.
 	ReadDir(ctx context.Context, who client.Caller, dir dfs.InodeID, after []byte, limit int) (DirPage, error)
 	// SyncDir returns when the names in a directory are durable.
 	SyncDir(ctx context.Context, dir dfs.InodeID) error
+	// Flush returns when everything that has returned is durable, of whatever file.
+	Flush(ctx context.Context) error
 	// NoXattr reports whether an inode is known to have no extended attribute of a name that
 	// everybody may ask for. It never waits.
 	NoXattr(inode dfs.InodeID, name string) bool
@@ -95,6 +100,10 @@ type File interface {
 	Append(ctx context.Context, p []byte) (off int64, err error)
 	// Zero makes n bytes at off read as zero without changing the length (punch hole).
 	Zero(ctx context.Context, off, n int64) error
+	// EachData calls each for the parts of [off, end) that may hold something, in order.
+	EachData(ctx context.Context, off, end int64, each func(from, to int64) error) error
+	// Changes returns a number that stays the same as long as this backend writes nothing.
+	Changes() uint64
 	// Flush is what close(2) waits for: the modification time is recorded, and an error that an
 	// earlier write met is returned.
 	Flush(ctx context.Context) error
@@ -128,6 +137,7 @@ type Attr struct {
 	Nlink, Rdev               uint32
 	Length                    int64
 	AtimeNS, MtimeNS, CtimeNS int64
+	BtimeNS                   int64  // of its making; 0: not known
 	Allocated                 int64  // bytes that the content takes
 	Target                    []byte // of a symbolic link
 	Version                   uint64 // changes with every change of the attributes that the backend was told of

@@ -2,6 +2,7 @@ package fusefs_test
 
 import (
 	"bytes"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -239,6 +240,8 @@ func (e *exerciser) step(i int) {
 		e.grow(off + n)
 	case k < 90:
 		e.mapped(i, k < 84)
+	case k < 92:
+		e.seek(i)
 	case k < 95:
 		e.note("mount %d: reopen", i)
 		e.check(unix.Close(fd))
@@ -260,6 +263,20 @@ func (e *exerciser) step(i int) {
 	default:
 		e.note("mount %d: drop caches", i)
 		e.check(unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED))
+	}
+}
+
+// seek goes through the holes of the file, in which there must be nothing.
+func (e *exerciser) seek(i int) {
+	e.note("mount %d: seek holes", i)
+	for off := int64(0); off < int64(len(e.model)); {
+		hole, err := unix.Seek(e.fds[i], off, unix.SEEK_HOLE)
+		e.check(err)
+		if off, err = unix.Seek(e.fds[i], hole, unix.SEEK_DATA); errors.Is(err, unix.ENXIO) {
+			off, err = int64(len(e.model)), nil
+		}
+		e.check(err)
+		e.compare("hole", make([]byte, off-hole), int(hole))
 	}
 }
 

@@ -199,6 +199,16 @@ func (f *fake) Rename(context.Context, client.Caller, dfs.InodeID, []byte, dfs.I
 	return dfserr.ErrUnsupported
 }
 
+func (f *fake) RenameNoReplace(context.Context, client.Caller, dfs.InodeID, []byte, dfs.InodeID, []byte) error {
+	return dfserr.ErrUnsupported
+}
+
+func (f *fake) Exchange(context.Context, client.Caller, dfs.InodeID, []byte, dfs.InodeID, []byte) error {
+	return dfserr.ErrUnsupported
+}
+
+func (f *fake) Flush(context.Context) error { return nil }
+
 func (f *fake) Link(context.Context, client.Caller, dfs.InodeID, dfs.InodeID, []byte) (fusefs.Attr, error) {
 	return fusefs.Attr{}, dfserr.ErrUnsupported
 }

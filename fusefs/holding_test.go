@@ -189,7 +189,7 @@ func TestSettledPages(t *testing.T) {
 	p.opened(9, 5)
 	check("open, and not read", 5, false, true)
 	check("reads are to be noted, but nobody may read", 5, true, true)
-	p.notes(9, 1)
+	p.count(&fileHandle{inode: 9, atime: true}, 1)
 	check("reads are to be noted", 5, true, false)
 	check("another lease", 6, false, false)
 	a := Attr{Inode: 9, MtimeNS: 100, Version: 1}

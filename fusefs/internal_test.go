@@ -13,7 +13,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-	"unsafe"
 
 	"bazil.org/fuse"
 
@@ -31,26 +30,19 @@ func TestInitFlags(t *testing.T) {
 		}
 	}
 	check(config, "initFlags", reflect.TypeFor[fuse.InitFlags]())
-	check(config, "options", reflect.TypeFor[map[string]string]())
-	check(config, "maxReadahead", reflect.TypeFor[uint32]())
-	check(config, "maxBackground", reflect.TypeFor[uint16]())
-	check(config, "congestionThreshold", reflect.TypeFor[uint16]())
+	message, _ := reflect.TypeFor[fuse.Header]().FieldByName("msg")
+	check(message.Type.Elem(), "buf", reflect.TypeFor[[]byte]())
 	conn := reflect.TypeFor[fuse.Conn]()
 	check(conn, "dev", reflect.TypeFor[*os.File]())
 	check(conn, "proto", reflect.TypeFor[fuse.Protocol]())
 	check(conn, "flags", reflect.TypeFor[fuse.InitFlags]())
 	value := reflect.New(config)
-	options := value.Elem().FieldByName("options")
-	*(*map[string]string)(unsafe.Pointer(options.UnsafeAddr())) = map[string]string{}
-	out := reflect.ValueOf(initFlags(fuse.InitAtomicTrunc, map[string]string{"max_read": "1"})).Call([]reflect.Value{value})
+	out := reflect.ValueOf(initFlags(fuse.InitAtomicTrunc)).Call([]reflect.Value{value})
 	if !out[0].IsNil() {
 		t.Fatal(out[0])
 	}
 	if got := value.Elem().FieldByName("initFlags").Uint(); got != uint64(fuse.InitAtomicTrunc) {
 		t.Errorf("flags %#x", got)
-	}
-	if options.MapIndex(reflect.ValueOf("max_read")).String() != "1" {
-		t.Error("the option was not set")
 	}
 }
 
@@ -351,12 +343,6 @@ func TestDirCursor(t *testing.T) {
 	b.change(func() { b.fail = dfserr.ErrUnavailable })
 	if _, err := fresh().read(t.Context(), b, client.Caller{}, 2, 4096); err == nil {
 		t.Fatal("an error was swallowed")
-	}
-}
-
-func TestSplitOptions(t *testing.T) {
-	if got := splitOptions(`a,b=c\,d,e=\\`); !slices.Equal(got, []string{"a", "b=c,d", `e=\`}) {
-		t.Fatalf("%q", got)
 	}
 }
 

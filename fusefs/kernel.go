@@ -16,8 +16,10 @@ const (
 	// unless the request is over.
 	askAgain = syscall.EAGAIN
 	// leftToKernel makes the kernel do by itself what a request asks, now and ever after (access,
-	// poll, lseek …).
+	// poll, copy_file_range …).
 	leftToKernel = syscall.ENOSYS
+	// noIoctl answers one that the file does not know.
+	noIoctl = syscall.ENOTTY
 	// dead answers for a mount that has lost its process.
 	dead = syscall.ENOTCONN
 )
@@ -51,3 +53,8 @@ func IsNotMounted(err error) bool { return errors.Is(err, notMounted) }
 
 // notAllowed reports whether the kernel left mounting and unmounting to root.
 func notAllowed(err error) bool { return errors.Is(err, syscall.EPERM) }
+
+// unknownAttribute reports whether a file system knows no extended attribute of the name asked for.
+func unknownAttribute(err error) bool {
+	return errors.Is(err, syscall.ENODATA) || errors.Is(err, syscall.EOPNOTSUPP)
+}

@@ -75,15 +75,22 @@ func (n *names) setLocked(dir dfs.InodeID, given *givenName) {
 	}
 }
 
-// moved notes a rename through this mount, before it is answered: the kernel takes the validity
-// along.
-func (n *names) moved(from, to place) {
+// moved notes a rename through this mount, or an exchange, before it is answered: the kernel takes
+// the validity along.
+func (n *names) moved(from, to place, exchange bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if dir, ok := n.at[from]; ok {
-		given := *n.dirs[dir]
-		given.place = to
-		n.setLocked(dir, &given)
+	move := func(dir dfs.InodeID, to place) {
+		if dir != 0 {
+			given := *n.dirs[dir]
+			given.place = to
+			n.setLocked(dir, &given)
+		}
+	}
+	other := n.at[to]
+	move(n.at[from], to)
+	if exchange {
+		move(other, from)
 	}
 }
 

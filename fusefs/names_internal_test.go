@@ -20,7 +20,7 @@ func TestNameMovesWhileItIsForgotten(t *testing.T) {
 	var notified []place
 	n = newNames(func(p place) error {
 		if notified = append(notified, p); p == from {
-			n.moved(from, to)
+			n.moved(from, to, false)
 		}
 		return nil
 	}, boottime.New(nil))

@@ -94,6 +94,8 @@ func oldNames(t *testing.T, changes int, options ...string) (old int, parts [2]*
 				err = os.Mkdir(x, 0o755)
 			case 2:
 				err = os.WriteFile(x, nil, 0o644)
+			case 3:
+				err = unix.Renameat2(unix.AT_FDCWD, x, unix.AT_FDCWD, y, unix.RENAME_EXCHANGE)
 			default:
 				err = unix.Rename(x, y)
 			}

@@ -43,6 +43,7 @@ type pageFile struct {
 	shared  bool   // others could write at the last read
 	lease   uint64 // as of the last read; before the first, as of the opening
 	around  bool   // bytes were written around the pages since the file was first opened
+	mapping int    // handles whose mappings can change it
 	noting  int    // handles whose reads change the access time
 }
 
@@ -66,12 +67,19 @@ func (p *pages) opened(inode dfs.InodeID, lease uint64) (keep bool) {
 	return keep
 }
 
-// notes counts n handles more whose reads change the access time.
-func (p *pages) notes(inode dfs.InodeID, n int) {
+// count counts a handle n times more among those that reads and seeks have to mind.
+func (p *pages) count(h *fileHandle, n int) {
+	if !h.atime && !h.mapping {
+		return
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if f := p.files[inode]; f != nil {
+	f := p.files[h.inode]
+	if f != nil && h.atime {
 		f.noting += n
+	}
+	if f != nil && h.mapping {
+		f.mapping += n
 	}
 }
 

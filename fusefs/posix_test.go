@@ -58,6 +58,7 @@ func TestPosix(t *testing.T) {
 	for _, group := range [][]posixCase{
 		openCases(), modeCases(), nameCases(), linkCases(), renameCases(), removeCases(), timeCases(), xattrCases(), ioCases(), truncCases(),
 		mapCases(), lockCases(), dirCases(), specialCases(), permCases(), statfsCases(), walkCases(), errnoCases(),
+		holeCases(), newerCases(),
 	} {
 		cases = append(cases, group...)
 	}

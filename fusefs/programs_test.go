@@ -46,6 +46,17 @@ tar -C $LOCAL -cf - tree | tar xf - && tar -C $LOCAL -cf $LOCAL/t.tar tree && ta
 	{name: "rsync", needs: []string{"rsync"}, script: tree + `
 rsync -aH $LOCAL/tree/ dst/ && rsync -aH --itemize-changes $LOCAL/tree/ dst/ > $LOCAL/second && cat $LOCAL/second && [ ! -s $LOCAL/second ]
 rsync -aHc --itemize-changes $LOCAL/tree/ $OTHER/dst/ > $LOCAL/third && [ ! -s $LOCAL/third ]`},
+	{name: "sparse image", needs: []string{"cp", "tar", "rsync", "qemu-img"}, script: `
+head -c 1M /dev/urandom > $LOCAL/part; truncate -s 10G image
+for at in 0 63 5000 10239; do dd if=$LOCAL/part of=image bs=1M seek=$at conv=notrunc status=none; done
+same() { qemu-img compare -q -f raw -F ${2:-raw} $OTHER/image $1 && [ $(du -k $1 | cut -f1) -lt 5000 ] || { echo $1; du -k $1; exit 1; }; }
+cp image copy; same copy; cp --sparse=always $OTHER/image $LOCAL/copy; same $LOCAL/copy; cp $LOCAL/copy back; same back
+tar -Scf $LOCAL/t.tar image; mkdir x; tar -C x -xf $LOCAL/t.tar; same x/image
+qemu-img convert -O qcow2 image image.qcow2; same image.qcow2 qcow2
+truncate -s 100M copy; rsync -S copy synced; cmp copy synced; [ $(du -k synced | cut -f1) -lt 3000 ]`},
+	{name: "mv and stat", script: `
+echo a > a; echo b > b; mv -n a b || true; mv -n a c; [ "$(cat $OTHER/b $OTHER/c | tr -d '\n')" = ba ]
+[ $(stat -c %W c) -gt 0 ] && [ "$(stat -c %w c)" = "$(stat -c %w $OTHER/c)" ]`},
 	{name: "git", needs: []string{"git"}, script: tree + `
 export GIT_AUTHOR_NAME=a GIT_AUTHOR_EMAIL=a@b GIT_COMMITTER_NAME=a GIT_COMMITTER_EMAIL=a@b HOME=$LOCAL
 git init -q repo && cd repo && rm -f $LOCAL/tree/a/pipe && cp -r $LOCAL/tree/* . && git add -A && git commit -qm one

@@ -20,6 +20,10 @@ const quickWrite = 16 * dfs.KiB
 // never waits, and is false of everything that must go the long way. So do requests while somebody
 // reads the access log.
 func (s *Server) quick(ctx context.Context, r fuse.Request) bool {
+	if _, ok := r.(*ioctlRequest); ok { // Python asks of each file that it opens whether it is a terminal
+		r.RespondError(noIoctl)
+		return true
+	}
 	if !s.hasBegun() || s.access.wanted() || dfs.InodeID(r.Hdr().Node) >= virtualDir {
 		return false
 	}
@@ -52,7 +56,7 @@ func (s *Server) quick(ctx context.Context, r fuse.Request) bool {
 		if reads {
 			s.sendBeforeRead(&r.Header, id, &a, false)
 		} else {
-			s.sendAttr(&r.Header, &a, s.validity(&a, false))
+			s.sendStat(r, &a, s.validity(&a, false))
 		}
 	case *fuse.GetxattrRequest:
 		if !s.backend.NoXattr(s.inodeOf(r.Node), r.Name) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"bazil.org/fuse"
+	"golang.org/x/sys/unix"
 
 	"dfs/internal/dfs"
 )
@@ -16,6 +17,7 @@ import (
 const (
 	outHeaderSize = 16
 	attrSize      = 88
+	statxSize     = 256
 	entrySize     = 40 + attrSize
 )
 
@@ -85,6 +87,37 @@ func (r *reply) attrOut(a *Attr, valid time.Duration, blksize uint32) {
 	r.u32(uint32(valid % time.Second))
 	r.u32(0)
 	r.attr(a, blksize)
+}
+
+// statxOut appends struct fuse_statx_out.
+func (r *reply) statxOut(a *Attr, valid time.Duration, blksize uint32) {
+	r.u64(uint64(valid / time.Second))
+	r.u32(uint32(valid % time.Second))
+	r.b = append(r.b, make([]byte, 20)...)
+	mask := uint32(unix.STATX_BASIC_STATS)
+	if a.BtimeNS != 0 {
+		mask |= unix.STATX_BTIME
+	}
+	r.u32(mask)
+	r.u32(blksize)
+	r.u64(0) // attributes
+	r.u32(a.Nlink)
+	r.u32(a.UID)
+	r.u32(a.GID)
+	r.b = append(binary.NativeEndian.AppendUint16(r.b, uint16(a.Mode)), 0, 0)
+	r.u64(uint64(a.Inode))
+	r.u64(uint64(a.Length))
+	r.u64(uint64(a.Allocated+511) / 512)
+	r.u64(0) // which attributes there may be
+	for _, ns := range []int64{a.AtimeNS, a.BtimeNS, a.CtimeNS, a.MtimeNS} {
+		sec, nsec := splitNS(ns)
+		r.u64(uint64(sec))
+		r.u32(nsec)
+		r.u32(0)
+	}
+	r.u32(unix.Major(uint64(a.Rdev)))
+	r.u32(unix.Minor(uint64(a.Rdev)))
+	r.b = append(r.b, make([]byte, 120)...)
 }
 
 // openOut appends struct fuse_open_out.

@@ -36,6 +36,7 @@ const (
 	opFsync
 	opRelease
 	opFallocate
+	opLseek
 	opStatfs
 	opGetxattr
 	opListxattr
@@ -51,7 +52,7 @@ const (
 
 var opNames = [opKinds]string{
 	"lookup", "getattr", "setattr", "readlink", "mkdir", "mknod", "symlink", "link", "unlink", "rmdir", "rename", "open", "opendir",
-	"create", "read", "readdir", "write", "flush", "fsync", "release", "fallocate", "statfs", "getxattr", "listxattr", "setxattr", "removexattr",
+	"create", "read", "readdir", "write", "flush", "fsync", "release", "fallocate", "lseek", "statfs", "getxattr", "listxattr", "setxattr", "removexattr",
 	"lock", "lockwait", "unlock", "getlock", "other",
 }
 
@@ -82,7 +83,9 @@ func kindOf(r fuse.Request) opKind {
 		return opLink
 	case *fuse.RemoveRequest:
 		return either(r.Dir, opUnlink, opRmdir)
-	case *fuse.RenameRequest:
+	case *lseekRequest:
+		return opLseek
+	case *fuse.RenameRequest, *rename2Request:
 		return opRename
 	case *fuse.OpenRequest:
 		return either(r.Dir, opOpen, opOpendir)

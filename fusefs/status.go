@@ -1,10 +1,14 @@
 package fusefs
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 
 	"bazil.org/fuse"
 	"golang.org/x/sys/unix"
+
+	"dfs/internal/dfserr"
 )
 
 // A mount tells about itself in an extended attribute of the directory that is mounted, and not
@@ -12,6 +16,10 @@ import (
 // the mount may have to ask a master. An attribute of this namespace it passes on unseen
 // (xattr_permission in fs/xattr.c), so the answer comes also while no master does.
 const statusName = "system.dfs.status"
+
+// flushName is an attribute of every file and directory, by reading which a mount is flushed. The
+// kernel does not pass syncfs(2) on.
+const flushName = "system.dfs.flush"
 
 // maxStatus bounds an answer, in bytes.
 const maxStatus = 4096
@@ -27,7 +35,28 @@ func Status(dir string) ([]byte, error) {
 	return buf[:n], nil
 }
 
-// statusAsked answers that question; ok is false for every other.
+// Flush returns when the cluster has on stable storage all that programs have done on the mount
+// that path is on. ErrUnsupported: that is no mount of dfs, or one that does not know the question.
+func Flush(path string) error {
+	_, err := unix.Getxattr(path, flushName, nil)
+	if unknownAttribute(err) {
+		return dfserr.ErrUnsupported
+	}
+	return err
+}
+
+// asked answers these questions; ok is false for every other.
+func (s *Server) asked(ctx context.Context, r *fuse.GetxattrRequest) (ok bool, err error) {
+	if r.Name != flushName {
+		return s.statusAsked(r)
+	}
+	if err := cmp.Or(s.flushAll(ctx), s.backend.Flush(ctx)); err != nil {
+		return true, err
+	}
+	return true, s.sendXattr(&r.Header, r.Size, nil)
+}
+
+// statusAsked is asked for the status alone. It never waits.
 func (s *Server) statusAsked(r *fuse.GetxattrRequest) (ok bool, err error) {
 	if r.Node != fuse.RootID || r.Name != statusName || s.stats.status == nil {
 		return false, nil

@@ -70,6 +70,9 @@ func (in *inode) ackedLocked(index int64, w *chunkio.Writer, res chunkio.Result)
 	}
 	k := in.chunks[index]
 	k.written, k.unsynced = true, k.unsynced || !res.Synced
+	if !res.Synced && in.t.Caches {
+		in.noteUnflushedLocked()
+	}
 	if c := (holeCount{res.Version, res.Seq, res.ChunkLength, res.Holes}); res.Counted && k.writer == w && k.count.before(c) {
 		k.count = c
 	}

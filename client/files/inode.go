@@ -44,11 +44,12 @@ type inode struct {
 	rewrites bool                 // guarded by mu: something was written after that
 
 	// What is to be synced (sync.go), besides chunks.
-	habit   syncHabit  // guarded by mu
-	synced  uint64     // guarded by mu: the lease under which all that others had written was synced last; 0: none
-	made    bool       // guarded by mu: by this client, which has had it open ever since
-	round   *syncRound // guarded by mu: the next one; nil: nobody waits for it
-	syncing bool       // guarded by mu: syncRounds runs
+	habit      syncHabit  // guarded by mu
+	synced     uint64     // guarded by mu: the lease under which all that others had written was synced last; 0: none
+	made       bool       // guarded by mu: by this client, which has had it open ever since
+	round      *syncRound // guarded by mu: the next one; nil: nobody waits for it
+	flushRound uint64     // guarded by mu: in which it was noted as unflushed last
+	syncing    bool       // guarded by mu: syncRounds runs
 }
 
 // written is how far a file has been written by this client.

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"dfs/client/chunkio"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -123,7 +124,7 @@ func (f *File) sync(ctx context.Context, all bool) error {
 		one(func() error { _, err := w.Sync(ctx); return err })
 	}
 	if all && err == nil {
-		err = f.eachUnsynced(ctx, func(k *dfsv1.ChunkConfig) {
+		err = f.t.eachUnsynced(ctx, f.id, func(k *dfsv1.ChunkConfig) {
 			if _, own := written[k.GetIndex()]; !own {
 				one(func() error { return f.t.Chunks.Sync(ctx, locationOf(k)) })
 			}
@@ -158,11 +159,11 @@ func (f *File) othersSynced(lease uint64) {
 	f.synced = lease
 }
 
-// eachUnsynced calls fn for the file's chunks that may hold data which is not on stable storage, as
+// eachUnsynced calls fn for a file's chunks that may hold data which is not on stable storage, as
 // the master knows.
-func (f *File) eachUnsynced(ctx context.Context, fn func(*dfsv1.ChunkConfig)) error {
+func (t *Table) eachUnsynced(ctx context.Context, id dfs.InodeID, fn func(*dfsv1.ChunkConfig)) error {
 	for first := int64(0); ; {
-		reply, err := f.t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(f.id), First: first, Count: ChunksPage, Unsynced: true})
+		reply, err := t.askChunks(ctx, &dfsv1.GetChunksRequest{Inode: uint64(id), First: first, Count: ChunksPage, Unsynced: true})
 		if err != nil {
 			return err
 		}

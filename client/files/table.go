@@ -62,14 +62,17 @@ type Table struct {
 	Config
 	Chunks *chunkio.IO // the client closes it
 
-	pool    *rpc.Pool
-	buffers *rpc.Buffers
-	located *metacache.Cache[chunkio.Location]
+	pool      *rpc.Pool
+	buffers   *rpc.Buffers
+	located   *metacache.Cache[chunkio.Location]
+	unflushed unflushed
 }
 
 // New returns one that reaches chunks as chunks says, of which it is the Source.
 func New(cfg Config, chunks chunkio.Config) *Table {
 	t := &Table{Config: cfg, pool: chunks.Pool, buffers: chunks.Pool.Buffers(), located: metacache.New[chunkio.Location](cfg.Boot, locationsMax, cfg.LocationTTL, MaxLocationTTL)}
+	t.unflushed.turn, t.unflushed.files = make(chan struct{}, 1), map[dfs.InodeID]struct{}{}
+	t.unflushed.round.Store(1)
 	chunks.Source = source{t}
 	t.Chunks = chunkio.New(chunks)
 	return t

@@ -176,7 +176,7 @@ File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs 
 		c.GroupID = "run"
 		root.AddCommand(c)
 	}
-	for _, c := range []*cobra.Command{mountCommand(env), umountCommand(env)} {
+	for _, c := range []*cobra.Command{mountCommand(env), umountCommand(env), flushCommand(env)} {
 		c.GroupID = "files"
 		root.AddCommand(c)
 	}

@@ -680,7 +680,7 @@ func systemLog() io.Writer {
 }
 
 // asMountHelper runs this binary under one of the names by which others start it: mount(8)'s helper
-// for fstab, the one that mounts for the FUSE library, and a mount's guard.
+// for fstab, and a mount's guard.
 func asMountHelper(env *environ, args []string) (code int, ok bool) {
 	fail := func(err error) (int, bool) {
 		if err != nil {
@@ -690,8 +690,6 @@ func asMountHelper(env *environ, args []string) (code int, ok bool) {
 		return exitDone, true
 	}
 	switch filepath.Base(args[0]) {
-	case fusefs.HelperName:
-		return fail(fusefs.Helper(args[1:]))
 	case fusefs.GuardName:
 		return fail(fusefs.Guard())
 	case "mount.dfs", "mount.fuse.dfs":

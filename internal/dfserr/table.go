@@ -34,6 +34,7 @@ var (
 	ErrFileTooLarge   = sentinel("file too large", nil)
 	ErrNoAttr         = sentinel("no such attribute", nil)
 	ErrRange          = sentinel("result too large", nil)
+	ErrNoSuchOffset   = sentinel("nothing from this offset on", nil)
 	ErrTooBig         = sentinel("argument too big", nil)
 	ErrReadOnly       = sentinel("read-only", nil)
 	ErrStaleInode     = sentinel("stale file handle", nil)
@@ -128,6 +129,7 @@ var table = []row{
 	{ErrFileTooLarge, "FILE_TOO_LARGE", codes.OutOfRange, syscall.EFBIG, GiveUp},
 	{ErrNoAttr, "NO_ATTR", codes.NotFound, syscall.ENODATA, GiveUp},
 	{ErrRange, "RANGE", codes.OutOfRange, syscall.ERANGE, GiveUp},
+	{ErrNoSuchOffset, "NO_SUCH_OFFSET", codes.OutOfRange, syscall.ENXIO, GiveUp},
 	{ErrTooBig, "TOO_BIG", codes.InvalidArgument, syscall.E2BIG, GiveUp},
 	{ErrReadOnly, "READ_ONLY", codes.FailedPrecondition, syscall.EROFS, GiveUp},
 	{ErrStaleInode, "STALE_INODE", codes.NotFound, syscall.ESTALE, GiveUp},

@@ -1,0 +1,106 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"dfs/client/masters"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// unflushed is the files whose chunks a client has written since its last Flush, open or not. Their
+// permits are kept.
+type unflushed struct {
+	turn  chan struct{} // held by the one Flush that runs
+	round atomic.Uint64 // grows when files is taken away; changed under mu
+
+	mu    sync.Mutex
+	files map[dfs.InodeID]struct{} // guarded by mu
+}
+
+// flushAfter is after how many files more a client flushes by itself, so as to forget them.
+const flushAfter = 1 << 16
+
+// noteUnflushedLocked notes that a write to a chunk has been acknowledged, and not synced.
+func (in *inode) noteUnflushedLocked() {
+	t, u := in.t, &in.t.unflushed
+	if in.flushRound == u.round.Load() {
+		return
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	in.flushRound = u.round.Load()
+	if _, ok := u.files[in.id]; ok {
+		return
+	}
+	u.files[in.id] = struct{}{}
+	t.Masters.Permits.Keep(in.id)
+	if len(u.files)%flushAfter == 0 {
+		t.Tasks.Go(func() { _ = t.flush(t.Tasks.Life, 1) }) // what fails stays for the next
+	}
+}
+
+// Flush returns when all that this client has written is on stable storage.
+func (t *Table) Flush(ctx context.Context) error {
+	if err := t.Pending.Await(ctx, masters.Arrived); err != nil {
+		return err
+	}
+	return t.flush(ctx, syncsAtOnce)
+}
+
+// flush syncs the files that are unflushed, so many at a time.
+func (t *Table) flush(ctx context.Context, atOnce int) error {
+	u := &t.unflushed
+	select {
+	case u.turn <- struct{}{}:
+		defer func() { <-u.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	u.mu.Lock()
+	files := u.files
+	u.files = map[dfs.InodeID]struct{}{}
+	u.round.Add(1)
+	u.mu.Unlock()
+	var g errgroup.Group
+	g.SetLimit(atOnce)
+	for id := range maps.Keys(files) {
+		g.Go(func() error {
+			err := t.syncChunks(ctx, id)
+			u.mu.Lock()
+			defer u.mu.Unlock()
+			if _, again := u.files[id]; err == nil || again {
+				t.Masters.Permits.Drop(id)
+			} else {
+				u.files[id] = struct{}{}
+			}
+			return err
+		})
+	}
+	return g.Wait()
+}
+
+// syncChunks makes the chunks of a file durable, unless it has been removed.
+func (t *Table) syncChunks(ctx context.Context, id dfs.InodeID) error {
+	var g errgroup.Group
+	g.SetLimit(syncsAtOnce)
+	err := t.eachUnsynced(ctx, id, func(k *dfsv1.ChunkConfig) {
+		g.Go(func() error { return unlessGone(t.Chunks.Sync(ctx, locationOf(k))) })
+	})
+	return errors.Join(unlessGone(err), g.Wait())
+}
+
+// unlessGone returns nil for an error that says that a file or a chunk has been removed.
+func unlessGone(err error) error {
+	if errors.Is(err, dfserr.ErrNotExist) || errors.Is(err, dfserr.ErrStaleInode) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,142 @@
+package fusefs
+
+import (
+	"context"
+	"errors"
+	"sort"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+// SEEK_DATA and SEEK_HOLE. What is in doubt is data: a program that is told of a hole does not read
+// it.
+
+// lseek answers LSEEK. It may wait for other requests.
+func (s *Server) lseek(ctx context.Context, r *lseekRequest) error {
+	h, err := s.file(r.handle)
+	if err != nil {
+		return err
+	}
+	if s.pages.mappable(h.inode) {
+		s.dropPages(r.Node, h.inode) // the kernel asks without writing what was stored through a mapping
+	}
+	state := fileState{lease: s.backend.Lease(h.inode), changes: h.file.Changes()}
+	a, err := s.backend.GetAttr(ctx, h.inode)
+	if err != nil {
+		return err
+	}
+	state.ctimeNS, state.length = a.CtimeNS, a.Length
+	search := h.file.EachData
+	if a.Allocated >= a.Length {
+		search = func(_ context.Context, off, end int64, each func(from, to int64) error) error { return each(off, end) }
+	}
+	off, err := h.extents.seek(ctx, state, search, r.offset, r.whence == unix.SEEK_DATA)
+	if err != nil {
+		return err
+	}
+	out := newReply(8)
+	out.u64(uint64(off))
+	s.send(&r.Header, out)
+	return nil
+}
+
+// fileState is the same for as long as a file's holes are, if there is a lease.
+type fileState struct {
+	lease, changes  uint64
+	ctimeNS, length int64
+}
+
+// extent is the bytes [from, to) of a file.
+type extent struct{ from, to int64 }
+
+// extents remembers for a handle where a part of its file has data: a program that copies it asks
+// twice for each extent.
+type extents struct {
+	mu    sync.Mutex
+	state fileState // guarded by mu
+	part  extent    // guarded by mu
+	data  []extent  // guarded by mu: all in part, in order, and none touches the next
+}
+
+const (
+	// holeUnit is what holes consist of, as on a local disk. Some programs count on it.
+	holeUnit = 4096
+	// A search ends so far behind the first data, or with so many extents; without a lease, with
+	// the first.
+	searchBytes   = 256 * dfs.MiB
+	searchExtents = 1 << 16
+)
+
+// eachData is File.EachData.
+type eachData func(ctx context.Context, off, end int64, each func(from, to int64) error) error
+
+// seek returns where the next data or the next hole begins, from off on. At the end of a file is a
+// hole.
+func (e *extents) seek(ctx context.Context, state fileState, search eachData, off int64, data bool) (int64, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if state != e.state || state.lease == 0 {
+		e.state, e.part = state, extent{}
+	}
+	inside := off >= 0 && off < state.length
+	for inside && off < state.length {
+		if off < e.part.from || off >= e.part.to {
+			if err := e.searchLocked(ctx, search, off/holeUnit*holeUnit); err != nil {
+				return 0, err
+			}
+		}
+		next := extent{e.part.to, e.part.to}
+		if i := sort.Search(len(e.data), func(i int) bool { return e.data[i].to > off }); i < len(e.data) {
+			next = e.data[i]
+		}
+		switch {
+		case data == (next.from <= off):
+			return off, nil
+		case data:
+			off = next.from
+		default:
+			off = next.to
+		}
+	}
+	if data || !inside {
+		return 0, dfserr.ErrNoSuchOffset
+	}
+	return state.length, nil
+}
+
+// searchLocked learns about a part that begins at off.
+func (e *extents) searchLocked(ctx context.Context, search eachData, off int64) error {
+	enough := errors.New("enough")
+	e.part, e.data = extent{}, e.data[:0]
+	end := e.state.length
+	err := search(ctx, off, end, func(from, to int64) error {
+		from, to = from/holeUnit*holeUnit, min(end, (to+holeUnit-1)/holeUnit*holeUnit)
+		if n := len(e.data); n > 0 && e.data[n-1].to >= from {
+			e.data[n-1].to = to
+		} else {
+			e.data = append(e.data, extent{from, to})
+		}
+		if e.state.lease != 0 && to-e.data[0].from < searchBytes && len(e.data) < searchExtents {
+			return nil
+		}
+		end = to
+		return enough
+	})
+	if err != nil && !errors.Is(err, enough) {
+		return err
+	}
+	e.part = extent{off, end}
+	return nil
+}
+
+// mappable reports whether a file is open here so that a mapping can change it.
+func (p *pages) mappable(inode dfs.InodeID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f := p.files[inode]
+	return f != nil && f.mapping > 0
+}
