@@ -62,6 +62,9 @@ func mountRows() []row {
 		seconds("tar x of 20,000 small files", 30, true, untar),
 		seconds("rm -r of 20,000 older files", 5, true, removeOlder),
 		seconds("git add + commit + gc + clone of Go's src/cmd", 20, true, gitWork),
+		seconds("cp of 10 GiB with 10 MiB in it", 5, false, onImage("cp image copy")),
+		seconds("tar -S of 10 GiB with 10 MiB in it", 5, false, onImage("tar cSf copy.tar image")),
+		seconds("seek and read 10,000 extents", 1, true, walkExtents),
 		seconds("go build of dfs, empty cache", 1.2, false, goBuild),
 	}
 }

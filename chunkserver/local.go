@@ -53,6 +53,9 @@ func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*d
 		return nil, err
 	}
 	passer := s.passer.Load()
+	if req.GetWithoutLog() {
+		return s.plan(ctx, req)
+	}
 	if passer == nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "server %s hands out no logs", s.ID())
 	}
@@ -81,6 +84,9 @@ func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.R
 	defer s.chunks.release(c)
 	var plan *store.Plan
 	length, err := c.look(ctx, dfs.Version(req.GetVersion()), off, n, func(rep *store.Replica) (seen store.Seen, err error) {
+		if !req.GetWithoutLog() && !rep.HandsOut() {
+			return seen, dfserr.Errorf(dfserr.ErrUnsupported, "chunk %016x: its disk has no files to hand out", req.GetChunk())
+		}
 		if plan, err = rep.Plan(off, n); err != nil {
 			return seen, err
 		}

@@ -20,12 +20,13 @@ type FSStats struct {
 	Capacity, Free, Used int64 // bytes
 	Inodes, Chunks       int64
 	DataBytes            int64 // sum of file lengths
+	ACLs                 bool  // some file or directory has had one
 }
 
 func statsOf(r *dfsv1.StatFsReply) FSStats {
 	return FSStats{
 		Capacity: r.GetCapacityBytes(), Free: r.GetFreeBytes(), Used: r.GetUsedBytes(),
-		Inodes: r.GetInodes(), Chunks: r.GetChunks(), DataBytes: r.GetDataBytes(),
+		Inodes: r.GetInodes(), Chunks: r.GetChunks(), DataBytes: r.GetDataBytes(), ACLs: r.GetAcls(),
 	}
 }
 

@@ -31,6 +31,9 @@ type Attr struct {
 	Chunks      int64     // index of the last chunk + 1; 0 when inline
 	Version     dfs.Index // of the last change of these attributes
 	Xattrs      int       // number of extended attributes
+	ACL         ACL       // that decides who may use it; none: the permission bits do
+	DefaultACL  ACL       // of a directory: what is made in it inherits
+	Flags       Flags
 	// Holes is how many of the Size bytes hold nothing: parts of a file that were never written, or
 	// punched. Bytes written to chunks count from when the modification time is recorded, at a
 	// close as a rule; until then a new chunk counts as full.
@@ -95,6 +98,7 @@ func attrOf(a metacache.Attr) Attr {
 		Atime: time.Unix(0, a.Atime), Mtime: time.Unix(0, a.Mtime), Ctime: time.Unix(0, a.Ctime), Btime: time.Unix(0, a.Btime),
 		Target: string(a.Target), ChunkSize: a.ChunkSize(), Replication: int(a.Replication), Inline: a.InInode(),
 		Chunks: a.Chunks, Version: a.Version, Xattrs: int(a.Xattrs), Holes: a.Holes, SizeIsBound: a.LengthIsBound, permit: a.Permit,
+		ACL: a.AccessACL(), DefaultACL: a.DefaultACL, Flags: a.Flags,
 	}
 }
 

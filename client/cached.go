@@ -73,7 +73,7 @@ func (c *Client) permits(who Caller, a *metacache.Attr, want namespace.Access) b
 func (c *Client) allSearch(dir dfs.InodeID) bool {
 	const search = 0o111
 	a, ok := c.tree.Attr(dir)
-	return ok && a.Mode&search == search
+	return ok && a.Mode&search == search && a.ACL == ""
 }
 
 // Holder keeps copies, outside of the client, of what Inodes has answered from memory, for as long

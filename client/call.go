@@ -19,7 +19,7 @@ func ask[Q, R any](ctx context.Context, c *Client, method func(dfsv1.MasterClien
 
 // mutate makes a change by path then. Each attempt puts its header into the request's.
 func mutate[Q, R any](ctx context.Context, c *Client, method func(dfsv1.MasterClient, context.Context, Q, ...grpc.CallOption) (R, error), req Q, header **dfsv1.MutationHeader) error {
-	return c.pending.ByPath(ctx, masters.Told, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) error {
+	return c.pending.ByPath(ctx, c.caller, masters.Told, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) error {
 		*header = h
 		_, err := method(m, ctx, req)
 		return err
@@ -32,6 +32,14 @@ func pathErr(op, path string, err error) error {
 		return nil
 	}
 	return &fs.PathError{Op: op, Path: path, Err: dfserr.ForOS(err)}
+}
+
+// bare takes the path off an error of pathErr.
+func bare(err error) error {
+	if pe, ok := err.(*fs.PathError); ok {
+		return pe.Err
+	}
+	return err
 }
 
 // ref names an inode by an absolute path. It checks what can be checked here.

@@ -48,14 +48,14 @@ func TestClocksApart(t *testing.T) {
 			dir, err := m.Make(ctx, who, dfs.RootInode, fmt.Append(nil, turn), client.NewNode{Mode: 0o040755})
 			dated("a directory", dir, err)
 			time.Sleep(100 * time.Millisecond) // until the mount may make files there by itself
-			f, made, err := m.Create(ctx, who, dir.Inode, []byte("f"), 0o644, true, false)
+			f, made, err := m.Create(ctx, who, dir.Inode, []byte("f"), client.NewNode{Mode: 0o644}, true, false)
 			dated("a new file", made, err)
 			if made.MtimeNS <= dir.MtimeNS {
 				t.Errorf("turn %d, mount %d: a file is dated %v before its directory was made", turn, by, time.Duration(dir.MtimeNS-made.MtimeNS))
 			}
 			time.Sleep(time.Millisecond)
 			check(t, f.Close(ctx))
-			f, _, err = m.Open(ctx, who, shared.Inode, true, true)
+			f, _, err = m.Open(ctx, who, shared.Inode, true, true, false)
 			check(t, err)
 			check(t, f.WriteAt(ctx, make([]byte, 2*dfs.InlineMax), 0, true))
 			check(t, f.Close(ctx))
@@ -78,7 +78,7 @@ func TestClocksApart(t *testing.T) {
 		check(t, old.Close())
 		before, err := mounts[1].GetAttr(ctx, shared.Inode)
 		check(t, err)
-		f, _, err := mounts[1].Open(ctx, who, shared.Inode, true, true)
+		f, _, err := mounts[1].Open(ctx, who, shared.Inode, true, true, false)
 		check(t, err)
 		check(t, f.WriteAt(ctx, make([]byte, 2*dfs.InlineMax), 0, true))
 		check(t, f.Close(ctx))

@@ -58,6 +58,7 @@ func entryAttr(e *dfsv1.DirEntries, i int, a *dfsv1.Attr) {
 	a.ChunkSize, a.Replication, a.Inline = at(e.GetChunkSize(), i), at(e.GetReplication(), i), at(e.GetInline(), i)
 	a.Chunks, a.Version, a.LengthIsBound = at(e.GetChunks(), i), at(e.GetVersion(), i), at(e.GetLengthIsBound(), i)
 	a.Xattrs, a.Holes, a.Permit = at(e.GetXattrs(), i), at(e.GetHoles(), i), at(e.GetPermit(), i)
+	a.Acl, a.DefaultAcl, a.Flags = at(e.GetAcl(), i), at(e.GetDefaultAcl(), i), at(e.GetFlags(), i)
 }
 
 // at returns an element of a column; one that was left out holds zeroes.
@@ -77,6 +78,7 @@ func checkEntries(e *dfsv1.DirEntries) error {
 		len(e.GetAtimeNs()), len(e.GetMtimeNs()), len(e.GetCtimeNs()), len(e.GetBtimeNs()), len(e.GetSymlinkTargetBytes()),
 		len(e.GetChunkSize()), len(e.GetReplication()), len(e.GetInline()), len(e.GetChunks()), len(e.GetVersion()),
 		len(e.GetLengthIsBound()), len(e.GetXattrs()), len(e.GetHoles()), len(e.GetLeased()), len(e.GetPermit()),
+		len(e.GetAcl()), len(e.GetDefaultAcl()), len(e.GetFlags()),
 	} {
 		if length != 0 && length != n {
 			return dfserr.Errorf(dfserr.ErrInvalid, "a directory page has %d entries and a column of %d", n, length)

@@ -42,6 +42,21 @@
 // bytes fetched ahead or with Open, and any read may miss that another client truncated the file.
 // Changes through the same File are always seen.
 //
+// # Programs that work together
+//
+//   - Client.PutFile: a file appears whole or not at all. Client.CreateUnnamed and Batch.Publish
+//     are its two halves.
+//   - Client.Commit: changes of names and small files happen as one, on conditions. Client.Update
+//     finds the conditions by itself, and repeats a function until they hold.
+//   - Client.Lock: no other client can write a file. File.Lock is advisory.
+//   - File.AppendRecord: a record is in a file once, whoever else appends.
+//   - Client.Watch: what happens in a directory.
+//   - Client.As: one session for many users, as a server wants.
+//
+// The directory examples has a lock, a counter, a queue and a transaction that are made of these.
+// Batches, unnamed files, guarded locks, ACLs and flags give ErrUnsupported until all masters know
+// them.
+//
 // # Sessions
 //
 // The first operation that changes or opens something opens a session at the master; a stream keeps

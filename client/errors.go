@@ -37,6 +37,7 @@ var (
 	ErrWouldBlock = dfserr.ErrWouldBlock // another has a lock that excludes the one asked for
 	ErrDeadlock   = dfserr.ErrDeadlock   // its owner waits for the one who asks
 	ErrNoLocks    = dfserr.ErrNoLocks    // there are too many
+	ErrConflict   = dfserr.ErrConflict   // a condition of a Batch does not hold
 	ErrLocksLost  = dfserr.ErrLocksLost  // with the session; others may have them
 
 	ErrUnavailable    = dfserr.ErrUnavailable    // no master, or no chunkserver, could be reached

@@ -45,7 +45,15 @@ func (f *file) mayWriteAt(off int64, n int) error {
 	if f.flag&os.O_APPEND != 0 {
 		return pathErr("write", f.name, dfserr.Errorf(dfserr.ErrInvalid, "WriteAt on a file opened with O_APPEND"))
 	}
-	return cmp.Or(f.useFor("write", true), pathErr("write", f.name, checkSpan(off, int64(n))))
+	return f.mayChange("write", off, int64(n))
+}
+
+// mayChange says what keeps n bytes at off from being changed.
+func (f *file) mayChange(op string, off, n int64) error {
+	if f.appendOnly {
+		return cmp.Or(f.useFor(op, true), pathErr(op, f.name, dfserr.Errorf(dfserr.ErrNotPermitted, "the file is append-only")))
+	}
+	return cmp.Or(f.useFor(op, true), pathErr(op, f.name, checkSpan(off, n)))
 }
 
 // WriteNow is WriteBehindAt for a write that waits for nobody: its bytes go into the inode of a
@@ -114,7 +122,7 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, err error) {
 // Zero makes n bytes at off read as zero. The length does not change: what lies beyond it is left
 // alone. It returns when every replica has it.
 func (f *File) Zero(ctx context.Context, off, n int64) error {
-	if err := cmp.Or(f.useFor("zero", true), pathErr("zero", f.name, checkSpan(off, n))); err != nil {
+	if err := f.mayChange("zero", off, n); err != nil {
 		return err
 	}
 	return pathErr("zero", f.name, f.open.Zero(ctx, off, n))

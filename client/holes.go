@@ -27,3 +27,20 @@ func (f *File) EachData(ctx context.Context, off, end int64, each func(from, to 
 	})
 	return cmp.Or(own, pathErr("seek", f.name, err))
 }
+
+// Checksum returns the CRC-32C (Castagnoli) of a file's bytes, whatever its chunks are: what
+// hash/crc32 gives for the same bytes anywhere. It does not read them, but joins the checksums that
+// chunkservers keep; so it does not find a replica that has gone bad, either. Of a file that is
+// written during the call it is of no use.
+func (c *Client) Checksum(ctx context.Context, path string) (uint32, error) {
+	f, err := c.Open(ctx, path)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = f.WithContext(ctx).Close() }() // reads only
+	if err := f.useFor("checksum", false); err != nil {
+		return 0, err
+	}
+	sum, err := f.open.Checksum(ctx)
+	return sum, pathErr("checksum", path, err)
+}

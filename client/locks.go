@@ -57,8 +57,8 @@ func (s *LockSpec) message() *dfsv1.LockSpec {
 // The lock is held by the cluster for this client's session, until Unlock, Close of this File, the
 // end of the client, or the loss of its session. After a loss another client may have the lock:
 // writing, locking and unlocking through files that were open then fail with ErrLocksLost, until
-// they are closed. Locks are advisory: who does not ask is not stopped. What others wrote before
-// they unlocked is read after Lock.
+// they are closed. These locks are advisory, unlike those of Client.Lock: a program that does not
+// ask is not stopped. What others wrote before they unlocked is read after Lock.
 //
 // To make a shared lock exclusive, or the reverse, is not atomic when it has to wait: as with
 // flock(2), the old lock is given up first.
@@ -108,18 +108,18 @@ func (f *File) SetLock(ctx context.Context, s LockSpec, wait bool) (dfs.Index, e
 	if err := f.Land(ctx); err != nil {
 		return 0, err
 	}
-	token, err := f.setLock(ctx, s, wait)
+	token, err := f.setLock(ctx, s.message(), wait)
 	return token, pathErr("lock", f.name, err)
 }
 
-func (f *File) setLock(ctx context.Context, s LockSpec, wait bool) (dfs.Index, error) {
+func (f *File) setLock(ctx context.Context, s *dfsv1.LockSpec, wait bool) (dfs.Index, error) {
 	if err := f.use("lock"); err != nil {
 		return 0, err
 	}
-	if access := f.flag & accessMask; s.Kind == ByteRange && (s.Mode == SharedLock && access == os.O_WRONLY || s.Mode == ExclusiveLock && access == os.O_RDONLY) {
+	if access := f.flag & accessMask; s.GetPosix() && (!s.GetExclusive() && access == os.O_WRONLY || s.GetExclusive() && access == os.O_RDONLY) {
 		return 0, dfserr.ErrBadHandle
 	}
-	token, err := f.open.Locks.Set(ctx, s.message(), wait)
+	token, err := f.open.Locks.Set(ctx, s, wait)
 	if err == nil {
 		f.open.Changed()
 		f.c.files.Forget(f.Inode())

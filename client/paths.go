@@ -19,7 +19,7 @@ import (
 
 // getAttr asks for attributes, fresh.
 func (c *Client) getAttr(ctx context.Context, r *dfsv1.Ref) (*dfsv1.Attr, error) {
-	return c.files.Stat(ctx, &dfsv1.GetAttrRequest{Ref: r})
+	return c.files.Stat(ctx, &dfsv1.GetAttrRequest{Caller: c.caller, Ref: r})
 }
 
 // Peek is Stat, or Lstat with noFollow, for callers that can do without the exact length of a file:
@@ -30,7 +30,7 @@ func (c *Client) Peek(ctx context.Context, path string, noFollow bool) (*FileInf
 	if err != nil {
 		return nil, pathErr("stat", path, err)
 	}
-	a, err := c.files.Stat(ctx, &dfsv1.GetAttrRequest{Ref: r, BoundOk: true})
+	a, err := c.files.Stat(ctx, &dfsv1.GetAttrRequest{Caller: c.caller, Ref: r, BoundOk: true})
 	if err != nil {
 		return nil, pathErr("stat", path, err)
 	}
@@ -115,6 +115,7 @@ func (c *Client) ReadDirFunc(ctx context.Context, path, after string, each func(
 type page struct {
 	entries []*FileInfo
 	last    bool
+	index   uint64 // that it is as of
 	err     error
 }
 
@@ -148,7 +149,16 @@ func (c *Client) readDirPage(ctx context.Context, r *dfsv1.Ref, after []byte, li
 		return page{err: err}
 	}
 	entries, err := infosOf(reply.GetEntries(), nil)
-	return page{entries, reply.GetEnd() || len(entries) == 0, err}
+	return page{entries, reply.GetEnd() || len(entries) == 0, reply.GetIndex(), err}
+}
+
+// createRequest asks for an inode under a name that is free, with the client's umask.
+func (c *Client) createRequest(parent *dfsv1.Ref, name []byte, mode uint32) *dfsv1.CreateRequest {
+	masked := mode & c.cfg.Umask & 0o777
+	if mode&namespace.TypeMask == namespace.TypeSymlink {
+		masked = 0
+	}
+	return &dfsv1.CreateRequest{Parent: parent, Name: name, Mode: mode &^ masked, Masked: masked, Exclusive: true}
 }
 
 // create makes one name; fill completes the request.
@@ -159,12 +169,9 @@ func (c *Client) create(ctx context.Context, path string, mode uint32, fill func
 	}
 	var reply *dfsv1.OpenReply
 	// It may cut off an existing file, to which bytes are on their way.
-	err = c.pending.ByPath(ctx, masters.Arrived, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
-		req := &dfsv1.CreateRequest{Header: h, Parent: parent, Name: name, Mode: mode &^ (c.cfg.Umask & 0o777), Exclusive: true}
-		if mode&namespace.TypeMask == namespace.TypeSymlink {
-			req.Mode = mode
-		}
-		if fill != nil {
+	err = c.pending.ByPath(ctx, c.caller, masters.Arrived, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+		req := c.createRequest(parent, name, mode)
+		if req.Header = h; fill != nil {
 			fill(req)
 		}
 		reply, err = m.Create(ctx, req)
@@ -520,7 +527,7 @@ func (c *Client) Truncate(ctx context.Context, path string, size int64) error {
 		err = checkLength(size)
 	}
 	for err == nil {
-		if err = c.files.TruncatePath(ctx, masters.Arrived, &dfsv1.TruncateRequest{Ref: r, Length: size}); !errors.Is(err, dfserr.ErrStaleInode) {
+		if err = c.files.TruncatePath(ctx, c.caller, masters.Arrived, &dfsv1.TruncateRequest{Ref: r, Length: size}); !errors.Is(err, dfserr.ErrStaleInode) {
 			break
 		}
 		err = ctx.Err() // the file was removed after it had been found by its name, which is another's by now, or nobody's

@@ -48,9 +48,11 @@ type Backend interface {
 	Grow(ctx context.Context, who client.Caller, inode dfs.InodeID, length int64) (Attr, error)
 	// Make creates anything but an open file; it fails if the name exists.
 	Make(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte, node client.NewNode) (Attr, error)
-	// Create makes and opens a regular file, or opens the existing one unless exclusive.
-	Create(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte, mode uint32, exclusive, truncate bool) (File, Attr, error)
-	Open(ctx context.Context, who client.Caller, inode dfs.InodeID, read, write bool) (File, Attr, error)
+	// Create makes and opens a regular file, or opens the existing one unless exclusive. It may
+	// have no name.
+	Create(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte, node client.NewNode, exclusive, truncate bool) (File, Attr, error)
+	// Open opens one; appends says that it is written at its end alone.
+	Open(ctx context.Context, who client.Caller, inode dfs.InodeID, read, write, appends bool) (File, Attr, error)
 	// Remove takes away one name: of a directory if dir, else of anything else.
 	Remove(ctx context.Context, who client.Caller, parent dfs.InodeID, name []byte, dir bool) error
 	Rename(ctx context.Context, who client.Caller, oldParent dfs.InodeID, oldName []byte, newParent dfs.InodeID, newName []byte) error
@@ -140,13 +142,15 @@ type Attr struct {
 	BtimeNS                   int64  // of its making; 0: not known
 	Allocated                 int64  // bytes that the content takes
 	Target                    []byte // of a symbolic link
+	ACL, DefaultACL           client.ACL
+	Flags                     client.Flags
 	Version                   uint64 // changes with every change of the attributes that the backend was told of
 }
 
 // same reports whether attributes are the same in all that the kernel is told.
 func (a *Attr) same(b *Attr) bool {
 	return a.Inode == b.Inode && a.Mode == b.Mode && a.UID == b.UID && a.GID == b.GID && a.Nlink == b.Nlink && a.Rdev == b.Rdev && a.Length == b.Length &&
-		a.Allocated == b.Allocated && a.AtimeNS == b.AtimeNS && a.MtimeNS == b.MtimeNS && a.CtimeNS == b.CtimeNS
+		a.Allocated == b.Allocated && a.AtimeNS == b.AtimeNS && a.MtimeNS == b.MtimeNS && a.CtimeNS == b.CtimeNS && a.ACL == b.ACL
 }
 
 // DirPage is a part of a directory.

@@ -67,8 +67,11 @@ func connect(dir string, opts Options) (c connection, err error) {
 
 // wantedFlags returns those of the first 32 that a mount asks for.
 func wantedFlags(opts *Options) fuse.InitFlags {
-	flags := fuse.InitAsyncRead | fuse.InitHandleKillPrivV2 | fuse.InitAtomicTrunc | fuse.InitAutoInvalData |
+	flags := fuse.InitAsyncRead | fuse.InitHandleKillPrivV2 | fuse.InitAtomicTrunc | fuse.InitAutoInvalData | fuse.InitDontMask |
 		fuse.InitAsyncDIO | fuse.InitSetxattrExt | fuse.InitBigWrites | fuse.InitParallelDirOps
+	if opts.ACL {
+		flags |= fuse.InitPosixACL
+	}
 	if !opts.LocalLocks {
 		flags |= fuse.InitFlockLocks | fuse.InitPOSIXLocks
 	}

@@ -187,11 +187,11 @@ func (f *fake) Grow(ctx context.Context, _ client.Caller, inode dfs.InodeID, _ i
 	return f.GetAttr(ctx, inode)
 }
 
-func (f *fake) Create(context.Context, client.Caller, dfs.InodeID, []byte, uint32, bool, bool) (fusefs.File, fusefs.Attr, error) {
+func (f *fake) Create(context.Context, client.Caller, dfs.InodeID, []byte, client.NewNode, bool, bool) (fusefs.File, fusefs.Attr, error) {
 	return nil, fusefs.Attr{}, dfserr.ErrUnsupported
 }
 
-func (f *fake) Open(context.Context, client.Caller, dfs.InodeID, bool, bool) (fusefs.File, fusefs.Attr, error) {
+func (f *fake) Open(context.Context, client.Caller, dfs.InodeID, bool, bool, bool) (fusefs.File, fusefs.Attr, error) {
 	return nil, fusefs.Attr{}, dfserr.ErrUnsupported
 }
 

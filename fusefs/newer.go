@@ -4,9 +4,13 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"io/fs"
 	"reflect"
+	"syscall"
 
 	"bazil.org/fuse"
+
+	"dfs/client"
 )
 
 // Requests that are newer than bazil (linux/include/uapi/linux/fuse.h). It hands them on unread,
@@ -16,14 +20,19 @@ const (
 	codeIoctl   = 39
 	codeRename2 = 45
 	codeLseek   = 46
+	codeTmpfile = 51
 	codeStatx   = 52
 )
 
 // inHeaderSize is the length of struct fuse_in_header.
 const inHeaderSize = 40
 
-// ioctlRequest is an IOCTL. The mount knows none.
-type ioctlRequest struct{ fuse.Header }
+// ioctlRequest is an IOCTL.
+type ioctlRequest struct {
+	fuse.Header
+	cmd, outSize uint32
+	in           []byte // until it is answered
+}
 
 func (r *ioctlRequest) String() string { return fmt.Sprintf("Ioctl [%v]", &r.Header) }
 
@@ -55,8 +64,11 @@ func decode(request fuse.Request) fuse.Request {
 	}
 	in, ne := bodyOf(&r.Header), binary.NativeEndian
 	switch {
-	case r.Opcode == codeIoctl:
-		return &ioctlRequest{r.Header}
+	case r.Opcode == codeIoctl && len(in) >= 32:
+		return &ioctlRequest{r.Header, ne.Uint32(in[12:]), ne.Uint32(in[28:]), in[32:]}
+	case r.Opcode == codeTmpfile && len(in) >= 12: // a CREATE without a name
+		mode := client.FileMode(syscall.S_IFREG | ne.Uint32(in[4:])&0o7777)
+		return &fuse.CreateRequest{Header: r.Header, Flags: fuse.OpenFlags(ne.Uint32(in)), Mode: mode, Umask: fs.FileMode(ne.Uint32(in[8:])).Perm()}
 	case r.Opcode == codeStatx:
 		return &fuse.GetattrRequest{Header: r.Header, Flags: getattrStatx}
 	case r.Opcode == codeLseek && len(in) >= 20:

@@ -174,3 +174,136 @@ func newerCases() []posixCase {
 		}},
 	}
 }
+
+// linkOpen gives an open file a name.
+func (p *posix) linkOpen(fd int, name string) error {
+	return unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", fd), unix.AT_FDCWD, p.p(name), unix.AT_SYMLINK_FOLLOW)
+}
+
+func unnamedCases() []posixCase {
+	return []posixCase{
+		{"O_TMPFILE/has no name until linkat", func(p *posix) {
+			for i, content := range []string{"small", strings.Repeat("large", 10_000)} {
+				before := p.lstat(".")
+				fd := p.open(".", unix.O_TMPFILE|unix.O_RDWR, 0o640)
+				p.writeAt(fd, content, 0)
+				var st unix.Stat_t
+				p.must(unix.Fstat(fd, &st))
+				p.equal(fmt.Sprint(st.Nlink, st.Size, st.Mode&0o7777, p.lstat(".").Mtim), fmt.Sprint(0, len(content), 0o640, before.Mtim))
+				p.errno(p.linkOpen(fd, "."), unix.EEXIST)
+				p.must(p.linkOpen(fd, fmt.Sprint(i)))
+				p.equal(p.lstat(fmt.Sprint(i)).Nlink, lstatNlink(1))
+				p.must(p.close(fd))
+				p.content(fmt.Sprint(i), content)
+			}
+		}},
+		{"O_TMPFILE/errors", func(p *posix) {
+			p.errno(p.linkOpen(p.open(".", unix.O_TMPFILE|unix.O_EXCL|unix.O_RDWR, 0o600), "f"), unix.ENOENT)
+			fd := p.open(".", unix.O_TMPFILE|unix.O_RDWR, 0o600)
+			p.must(p.linkOpen(fd, "f"))
+			p.must(unix.Unlink(p.p("f")))
+			p.errno(p.linkOpen(fd, "f"), unix.ENOENT)
+			p.mkdir("d", 0o755)
+			p.as(alice, team, nil, func() {
+				_, err := unix.Open(p.p("d"), unix.O_TMPFILE|unix.O_RDWR, 0o600)
+				p.errno(err, unix.EACCES)
+			})
+		}},
+	}
+}
+
+// The flags of linux/fs.h that are kept.
+const immutable, appendOnly, noDump, noAtime = 0x10, 0x20, 0x40, 0x80
+
+// chattr sets those flags of a file, and returns the ones that it had.
+func (p *posix) chattr(name string, flags int) (old int, err error) {
+	const kept = immutable | appendOnly | noDump | noAtime
+	fd, err := unix.Open(p.p(name), unix.O_RDONLY, 0)
+	p.must(err)
+	defer unix.Close(fd)
+	all, err := unix.IoctlGetUint32(fd, unix.FS_IOC_GETFLAGS)
+	p.must(err)
+	return int(all) & kept, unix.IoctlSetPointerInt(fd, unix.FS_IOC_SETFLAGS, int(all)&^kept|flags)
+}
+
+// protect sets flags until the case ends.
+func (p *posix) protect(name string, flags int) {
+	p.Helper()
+	_, err := p.chattr(name, flags)
+	p.must(err)
+	p.Cleanup(func() {
+		old, err := p.chattr(name, 0)
+		p.must(err)
+		p.equal(old, flags)
+	})
+}
+
+func flagCases() []posixCase {
+	// kept checks what both flags forbid.
+	kept := func(p *posix) {
+		p.file("other", "")
+		_, opened := unix.Open(p.p("f"), unix.O_WRONLY, 0)
+		_, cut := unix.Open(p.p("f"), unix.O_WRONLY|unix.O_APPEND|unix.O_TRUNC, 0)
+		for i, err := range []error{
+			opened, cut, unix.Truncate(p.p("f"), 0), unix.Unlink(p.p("f")), unix.Rename(p.p("f"), p.p("g")), unix.Rename(p.p("other"), p.p("f")), unix.Link(p.p("f"), p.p("g")),
+			unix.Chmod(p.p("f"), 0), unix.Chown(p.p("f"), alice, -1), unix.Setxattr(p.p("f"), "user.x", nil, 0), unix.UtimesNano(p.p("f"), make([]unix.Timespec, 2)),
+		} {
+			if err != unix.EPERM {
+				p.Errorf("call %d: %v", i, err)
+			}
+		}
+	}
+	return []posixCase{
+		{"chattr/an immutable file", func(p *posix) {
+			p.file("f", "abc")
+			fd := p.open("f", unix.O_WRONLY, 0)
+			p.protect("f", immutable)
+			kept(p)
+			_, err := unix.Write(fd, []byte("x"))
+			p.errno(err, unix.EPERM)
+			_, err = unix.Open(p.p("f"), unix.O_WRONLY|unix.O_APPEND, 0)
+			p.errno(err, unix.EPERM)
+			p.content("f", "abc")
+		}},
+		{"chattr/an append-only file", func(p *posix) {
+			p.file("f", "abc")
+			p.protect("f", appendOnly)
+			kept(p)
+			fd := p.open("f", unix.O_RDWR|unix.O_APPEND|unix.O_CREAT, 0)
+			p.writeAt(fd, "d", 0)
+			p.errno(unix.Ftruncate(fd, 0), unix.EPERM)
+			p.errno(unix.Fallocate(fd, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, 1), unix.EPERM)
+			p.content("f", "abcd")
+		}},
+		{"chattr/directories", func(p *posix) {
+			for _, dir := range []string{"i", "a"} {
+				p.mkdir(dir, 0o755)
+				p.file(dir+"/f", "")
+			}
+			p.protect("i", immutable)
+			p.protect("a", appendOnly)
+			p.errno(unix.Mkdir(p.p("i/d"), 0o755), unix.EPERM)
+			p.mkdir("a/d", 0o755)
+			for _, dir := range []string{"i", "a"} {
+				p.errno(unix.Unlink(p.p(dir+"/f")), unix.EPERM)
+				p.errno(unix.Rename(p.p(dir), p.p("x")), unix.EPERM)
+				p.file(dir+"/f", "its files change")
+			}
+		}},
+		{"chattr/by the owner, and inherited", func(p *posix) {
+			p.must(unix.Chown(p.mkdir("d", 0o755), alice, team))
+			p.as(alice, team, nil, func() {
+				_, err := p.chattr("d", immutable)
+				p.errno(err, unix.EPERM)
+				_, err = p.chattr("d", noDump|noAtime)
+				p.must(err)
+			})
+			p.must(unix.UtimesNano(p.file("d/f", "x"), make([]unix.Timespec, 2)))
+			p.content("d/f", "x")
+			p.equal(p.lstat("d/f").Atim, unix.Timespec{})
+			old, err := p.chattr("d/f", 0)
+			p.must(err)
+			p.equal(old, noDump|noAtime)
+		}},
+	}
+}

@@ -58,7 +58,7 @@ func TestPosix(t *testing.T) {
 	for _, group := range [][]posixCase{
 		openCases(), modeCases(), nameCases(), linkCases(), renameCases(), removeCases(), timeCases(), xattrCases(), ioCases(), truncCases(),
 		mapCases(), lockCases(), dirCases(), specialCases(), permCases(), statfsCases(), walkCases(), errnoCases(),
-		holeCases(), newerCases(),
+		holeCases(), newerCases(), unnamedCases(), flagCases(), aclCases(),
 	} {
 		cases = append(cases, group...)
 	}
@@ -81,7 +81,7 @@ func TestPosix(t *testing.T) {
 		run(t, dir, false)
 	})
 	t.Run("mount", func(t *testing.T) {
-		mount, _ := mountCluster(t)
+		mount, _ := mountOf(t, masters(t), "acl")
 		dir, err := os.MkdirTemp(mount, "posix-")
 		if err == nil {
 			err = os.Chmod(dir, 0o755)
@@ -300,14 +300,6 @@ func openCases() []posixCase {
 				p.must(unix.Ftruncate(fd, 2))
 			})
 			p.content("f", "ab")
-		}},
-		{"open/O_TMPFILE is refused cleanly or works", func(p *posix) {
-			fd, err := unix.Open(p.dir, unix.O_TMPFILE|unix.O_RDWR, 0o600)
-			if err == nil {
-				unix.Close(fd)
-			} else {
-				p.errno(err, unix.EOPNOTSUPP)
-			}
 		}},
 		{"open/O_PATH and fstat", func(p *posix) {
 			p.file("f", "abc")

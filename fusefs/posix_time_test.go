@@ -360,13 +360,6 @@ func xattrCases() []posixCase {
 			}
 			p.equal(st.Mtim, old.Mtim)
 		}},
-		{"xattr/ACLs are refused, not swallowed", func(p *posix) {
-			if !p.mount {
-				return // the local file system has them
-			}
-			f := p.file("f", "")
-			p.errno(unix.Setxattr(f, "system.posix_acl_access", []byte("\x02\x00\x00\x00"), 0), unix.EOPNOTSUPP)
-		}},
 	}
 }
 

@@ -54,6 +54,12 @@ cp image copy; same copy; cp --sparse=always $OTHER/image $LOCAL/copy; same $LOC
 tar -Scf $LOCAL/t.tar image; mkdir x; tar -C x -xf $LOCAL/t.tar; same x/image
 qemu-img convert -O qcow2 image image.qcow2; same image.qcow2 qcow2
 truncate -s 100M copy; rsync -S copy synced; cmp copy synced; [ $(du -k synced | cut -f1) -lt 3000 ]`},
+	{name: "setfacl and chattr", needs: []string{"setfacl", "chattr", "rsync"}, script: tree + `
+setfacl -R -m u:70001:rwX,d:g:70010:rx $LOCAL/tree/a; acls() { (cd $1; find a ! -type l | sort | xargs getfacl -n); }; acls $LOCAL/tree > $LOCAL/want
+cp -a $LOCAL/tree copy; rsync -aA $LOCAL/tree/ synced; tar -C $LOCAL --acls -cf - tree | tar --acls -xf -
+for dir in copy synced tree; do acls $OTHER/$dir | cmp - $LOCAL/want; done; ls -ld copy/a | grep -q '^d.........+'
+chattr +i copy/a/f1; lsattr $OTHER/copy/a/f1 | grep -q '^----i'; if rm -r copy 2>/dev/null; then exit 1; fi
+[ "$(find copy -type f)" = copy/a/f1 ]; chattr -i $OTHER/copy/a/f1; rm -r copy`},
 	{name: "mv and stat", script: `
 echo a > a; echo b > b; mv -n a b || true; mv -n a c; [ "$(cat $OTHER/b $OTHER/c | tr -d '\n')" = ba ]
 [ $(stat -c %W c) -gt 0 ] && [ "$(stat -c %w c)" = "$(stat -c %w $OTHER/c)" ]`},
@@ -125,8 +131,8 @@ func TestPrograms(t *testing.T) {
 		t.Skip("make programs runs them, without the race detector")
 	}
 	source := projectSource(t)
-	a, _ := mountCluster(t)
-	b, _ := mountCluster(t)
+	a, _ := mountOf(t, masters(t), "acl")
+	b, _ := mountOf(t, masters(t), "acl")
 	for _, p := range programs {
 		t.Run(p.name, func(t *testing.T) {
 			for _, need := range p.needs {

@@ -8,6 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 )
 
 // quickWrite is the most data of a write that is taken by the reader, who keeps others waiting
@@ -20,7 +21,7 @@ const quickWrite = 16 * dfs.KiB
 // never waits, and is false of everything that must go the long way. So do requests while somebody
 // reads the access log.
 func (s *Server) quick(ctx context.Context, r fuse.Request) bool {
-	if _, ok := r.(*ioctlRequest); ok { // Python asks of each file that it opens whether it is a terminal
+	if i, ok := r.(*ioctlRequest); ok && (!i.aboutFlags() || dfs.InodeID(i.Node) >= virtualDir) { // Python asks of each file that it opens whether it is a terminal
 		r.RespondError(noIoctl)
 		return true
 	}
@@ -59,10 +60,12 @@ func (s *Server) quick(ctx context.Context, r fuse.Request) bool {
 			s.sendStat(r, &a, s.validity(&a, false))
 		}
 	case *fuse.GetxattrRequest:
-		if !s.backend.NoXattr(s.inodeOf(r.Node), r.Name) {
+		kind, err = opGetxattr, dfserr.ErrNoAttr
+		if !s.acl && namespace.IsACLName(r.Name) {
+			err = dfserr.ErrUnsupported
+		} else if !s.backend.NoXattr(s.inodeOf(r.Node), r.Name) {
 			return false
 		}
-		kind, err = opGetxattr, dfserr.ErrNoAttr
 		r.RespondError(errno(err))
 	case *fuse.WriteRequest:
 		h, err := s.file(r.Handle)

@@ -39,8 +39,8 @@ func (l *late) GetAttrShared(ctx context.Context, inode dfs.InodeID) (fusefs.Att
 	return l.Backend.GetAttrShared(ctx, inode)
 }
 
-func (l *late) Open(ctx context.Context, who client.Caller, inode dfs.InodeID, read, write bool) (fusefs.File, fusefs.Attr, error) {
-	f, a, err := l.Backend.Open(ctx, who, inode, read, write)
+func (l *late) Open(ctx context.Context, who client.Caller, inode dfs.InodeID, read, write, appends bool) (fusefs.File, fusefs.Attr, error) {
+	f, a, err := l.Backend.Open(ctx, who, inode, read, write, appends)
 	return lateFile{f, l}, a, err
 }
 

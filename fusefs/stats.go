@@ -37,6 +37,7 @@ const (
 	opRelease
 	opFallocate
 	opLseek
+	opIoctl
 	opStatfs
 	opGetxattr
 	opListxattr
@@ -52,7 +53,7 @@ const (
 
 var opNames = [opKinds]string{
 	"lookup", "getattr", "setattr", "readlink", "mkdir", "mknod", "symlink", "link", "unlink", "rmdir", "rename", "open", "opendir",
-	"create", "read", "readdir", "write", "flush", "fsync", "release", "fallocate", "lseek", "statfs", "getxattr", "listxattr", "setxattr", "removexattr",
+	"create", "read", "readdir", "write", "flush", "fsync", "release", "fallocate", "lseek", "ioctl", "statfs", "getxattr", "listxattr", "setxattr", "removexattr",
 	"lock", "lockwait", "unlock", "getlock", "other",
 }
 
@@ -83,6 +84,8 @@ func kindOf(r fuse.Request) opKind {
 		return opLink
 	case *fuse.RemoveRequest:
 		return either(r.Dir, opUnlink, opRmdir)
+	case *ioctlRequest:
+		return opIoctl
 	case *lseekRequest:
 		return opLseek
 	case *fuse.RenameRequest, *rename2Request:

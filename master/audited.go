@@ -94,6 +94,10 @@ func (m *Master) note(ctx context.Context, a rpc.Answered) {
 			return
 		}
 	}
+	if r, ok := a.Request.(*dfsv1.BatchRequest); ok && len(r.GetChanges()) > 0 {
+		m.audit.Add(batchMade(e, r, a.Err)...)
+		return
+	}
 	if describe(&e, a.Request, a.Reply); e.Op == "" && refused {
 		describeOther(&e, a)
 	}
@@ -151,6 +155,19 @@ func changesMade(from audit.Event, r *dfsv1.ChangeNamesRequest, a rpc.Answered) 
 		}
 		ended(&e, err)
 		events = append(events, e)
+	}
+	return events
+}
+
+// batchMade returns the events of a batch, which have all ended alike.
+func batchMade(from audit.Event, r *dfsv1.BatchRequest, err error) (events []audit.Event) {
+	from.User = userOf(r.GetHeader().GetCaller())
+	for _, c := range r.GetChanges()[:min(len(r.GetChanges()), dfs.BatchMax)] {
+		e := from
+		if describeChange(&e, claim.Batched(c), nil); e.Op != "" {
+			ended(&e, err)
+			events = append(events, e)
+		}
 	}
 	return events
 }
@@ -227,7 +244,7 @@ func describeChange(e *audit.Event, request, reply any) {
 		if target := r.GetSymlinkTarget(); len(target) > 0 {
 			e.Dst = audit.Path{Below: target}
 		}
-		if made, _ := reply.(*dfsv1.OpenReply); made.GetCreated() {
+		if made, _ := reply.(*dfsv1.OpenReply); made.GetCreated() && !r.GetUnnamed() {
 			e.Effect, e.Inode = audit.Found, dfs.InodeID(left.GetInode())
 		}
 	case *dfsv1.RemoveRequest:
@@ -277,6 +294,9 @@ func createOp(r *dfsv1.CreateRequest, reply any) string {
 	case namespace.TypeSymlink:
 		return "symlink"
 	case namespace.TypeRegular:
+		if r.GetUnnamed() {
+			return "tmpfile"
+		}
 		if found, _ := reply.(*dfsv1.OpenReply); found != nil && !found.GetCreated() && !r.GetTruncate() {
 			return "openwrite" // there was one, which stays as it is
 		}
@@ -292,6 +312,8 @@ func setAttrOp(r *dfsv1.SetAttrRequest) string {
 		return "chown"
 	case r.Mode != nil:
 		return "chmod"
+	case r.Flags != nil:
+		return "chattr"
 	case r.Replication != nil:
 		return "setrep"
 	}

@@ -117,13 +117,15 @@ func refuseChange(v *auth.Visitor, req any) error {
 	writes, exclusive := true, false
 	switch r := req.(type) {
 	case *dfsv1.OpenSessionRequest, *dfsv1.CloseSessionRequest, *dfsv1.CloseRequest, *dfsv1.GetAttrRequest, *dfsv1.ReadDirRequest, *dfsv1.GetXattrRequest, *dfsv1.ListXattrRequest,
-		*dfsv1.GetLockRequest, *dfsv1.StatFsRequest, *dfsv1.ClusterReportRequest, *dfsv1.FsckRequest, *dfsv1.ReportFailureRequest:
+		*dfsv1.GetLockRequest, *dfsv1.StatFsRequest, *dfsv1.ClusterReportRequest, *dfsv1.FsckRequest, *dfsv1.ReportFailureRequest, *dfsv1.WatchRequest:
 		return nil
 	case *dfsv1.AccessedRequest:
 		r.Accesses = nil // nobody waits for it
 		return nil
 	case *dfsv1.ChangeNamesRequest:
 		return nil // each change is refused by itself
+	case *dfsv1.BatchRequest:
+		writes = len(r.GetChanges()) > 0
 	case *dfsv1.OpenRequest:
 		writes = r.GetWrite()
 	case *dfsv1.GetChunksRequest:
@@ -271,6 +273,9 @@ func openedFor(req any) (dfs.InodeID, namespace.Access) {
 		}
 		return dfs.InodeID(r.GetInode()), anyhow
 	case *dfsv1.LockRequest:
+		if r.GetLock().GetGuard() && !r.GetUnlock() {
+			return dfs.InodeID(r.GetInode()), namespace.Write
+		}
 		return dfs.InodeID(r.GetInode()), anyhow
 	case *dfsv1.AwaitLockRequest:
 		return dfs.InodeID(r.GetInode()), anyhow
@@ -293,8 +298,24 @@ func someone(users auth.Users, n *namespace.Inode, want namespace.Access) bool {
 	if users.Groups != nil {
 		return may(namespace.Caller{UID: users.First, GID: users.Groups[0], Groups: users.Groups[1:]})
 	}
-	stranger := namespace.Caller{UID: users.First, GID: n.GID + 1}
-	return may(stranger) || users.HasGroup(n.GID) && may(namespace.Caller{UID: users.First, GID: n.GID})
+	// Each user and group that the inode names, and one that it does not.
+	uids, gids := []uint32{users.First}, []uint32{n.GID}
+	for _, e := range n.ACL.Entries() {
+		switch e.Tag {
+		case namespace.ACLUser:
+			uids = append(uids, e.ID, e.ID+1)
+		case namespace.ACLGroup:
+			gids = append(gids, e.ID)
+		}
+	}
+	stranger := n.GID
+	for slices.Contains(gids, stranger) {
+		stranger++
+	}
+	return slices.ContainsFunc(uids, func(uid uint32) bool {
+		return (uid == users.First || users.Has(uid)) && (may(namespace.Caller{UID: uid, GID: stranger}) ||
+			slices.ContainsFunc(gids, func(gid uint32) bool { return users.HasGroup(gid) && may(namespace.Caller{UID: uid, GID: gid}) }))
+	})
 }
 
 // may is someone for an inode by its number.

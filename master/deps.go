@@ -174,6 +174,7 @@ func (l *leader) changed(c fsm.Change) {
 		}
 	}
 	l.rights.Changed(change, time.Now())
+	l.watchers.changed(c.Touched)
 }
 
 // outlastLeases waits until the leases of earlier reigns have lapsed.

@@ -61,10 +61,19 @@ func (l *leader) fenceWrites(ctx context.Context, id dfs.InodeID) error {
 	if errors.Is(err, dfserr.ErrStaleInode) {
 		return nil
 	}
-	if err == nil {
-		err = l.replicas.OutlastFormer(ctx) // until then it is not known which are in use
-	}
 	if err != nil {
+		return err
+	}
+	return l.retireFenced(ctx, id)
+}
+
+// retireFenced is the second half of fenceWrites, for a file that a command has just fenced: the
+// chunks that are in use get new versions.
+func (l *leader) retireFenced(ctx context.Context, id dfs.InodeID) error {
+	if n, err := l.inode(id); errors.Is(err, dfserr.ErrStaleInode) || err == nil && n.Chunks == 0 {
+		return nil
+	}
+	if err := l.replicas.OutlastFormer(ctx); err != nil { // until then it is not known which are in use
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)

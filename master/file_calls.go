@@ -117,6 +117,9 @@ func (l *leader) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (rep
 	defer v.Close()
 	id := dfs.InodeID(r.GetInode())
 	n, err := namespace.GetFile(v, id)
+	if err == nil && r.GetForWrite() {
+		err = v.MayWrite(dfs.SessionID(r.GetSession()), id, &n)
+	}
 	if err != nil {
 		return nil, false, err
 	}

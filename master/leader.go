@@ -51,6 +51,7 @@ type leader struct {
 	locks     *lockQueues
 	unsettled unsettled
 	ends      fileEnds
+	watchers  watchers
 	reclaim   chan struct{} // one token: look for orphans
 	recalled  string        // path of recalledFile
 	former    dfs.Index     // what it said when the reign began
@@ -249,6 +250,9 @@ func (l *leader) read(ctx context.Context, minIndex uint64) (*fsm.View, error) {
 func (l *leader) propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	if err := l.space.CheckAny(); err != nil {
 		return nil, dfserr.Errorf(err, "master in %s takes no changes until there is room, not even deletions or new sessions", l.cfg.Dir)
+	}
+	if err := l.fitLevel(cmd); err != nil {
+		return nil, err
 	}
 	cmd.TimeNs, cmd.TruncationsOver = l.clock.now().UnixNano(), l.rights.TakeCutsDone()
 	b, err := fsm.Encode(cmd)

@@ -65,6 +65,9 @@ func (l *leader) lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockRep
 			return &dfsv1.LockReply{Again: true}, nil
 		}
 	}
+	if err == nil && want.Guard && !r.GetUnlock() {
+		err = l.retireFenced(ctx, inode) // a client that gets an error repeats the request, or unlocks
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -74,6 +77,14 @@ func (l *leader) lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockRep
 // answerTime is how long before the caller's deadline a wait is answered; a caller in a greater
 // hurry hears of its deadline.
 const answerTime = 500 * time.Millisecond
+
+// holdFor returns for how long a call that waits may be left without an answer.
+func holdFor(ctx context.Context, most time.Duration) time.Duration {
+	if end, ok := ctx.Deadline(); ok && time.Until(end) > 2*answerTime {
+		return min(most, time.Until(end)-answerTime)
+	}
+	return most
+}
 
 // awaitLock waits until a lock is worth trying, for a bounded time.
 func (l *leader) awaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*dfsv1.AwaitLockReply, error) {
@@ -86,10 +97,7 @@ func (l *leader) awaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*dfs
 		l.locks.leave(place)
 		return &dfsv1.AwaitLockReply{}, nil
 	}
-	hold := lockHold
-	if end, ok := ctx.Deadline(); ok && time.Until(end) > 2*answerTime {
-		hold = min(hold, time.Until(end)-answerTime)
-	}
+	hold := holdFor(ctx, lockHold)
 	kind, want := fsm.LockOf(session, r.GetLock())
 	w, news, err := l.locks.join(place, dfs.InodeID(r.GetInode()), kind, want)
 	if err != nil {

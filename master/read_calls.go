@@ -87,6 +87,11 @@ func dirExists(v *fsm.View, id dfs.InodeID) bool {
 
 // lease gives a session a lease on an inode as of an index, or does not.
 func (l *leader) lease(session dfs.SessionID, id dfs.InodeID, index dfs.Index) bool {
+	if !l.sessions.knowsACLs(session) { // it would go by the mode alone
+		if n, err := l.inode(id); err != nil || n.ACL != "" || n.DefaultACL != "" || n.Flags != 0 {
+			return false
+		}
+	}
 	// In this order: either the removal of the inode sees the lease, or this sees the removal.
 	return l.rights.Lease(session, id, index, time.Now()) && !l.sessions.goes(id)
 }
@@ -245,6 +250,7 @@ func (l *leader) totals(v *fsm.View) (*dfsv1.StatFsReply, error) {
 	t := l.replicas.Totals()
 	return &dfsv1.StatFsReply{
 		CapacityBytes: t.Capacity, FreeBytes: t.Free, UsedBytes: t.Used, Inodes: stats.Inodes, Chunks: stats.Chunks, DataBytes: stats.Bytes, Masters: l.where(), ClusterId: uint64(l.cluster),
+		Level: l.level, Acls: stats.ACLs,
 	}, nil
 }
 
@@ -260,7 +266,7 @@ func (l *leader) openOnce(ctx context.Context, r *dfsv1.OpenRequest) (reply *dfs
 	if err != nil {
 		return nil, false, err
 	}
-	id, n, err := v.Open(r.GetCaller(), r.GetRef(), r.GetRead(), r.GetWrite())
+	id, n, err := v.Open(r)
 	if err == nil && n.IsSymlink() {
 		err = dfserr.Errorf(dfserr.ErrLoop, "open the symbolic link %q itself", r.GetRef().GetPath())
 	}

@@ -97,6 +97,7 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 			if err := l.announced(id, req.GetOpenInodes(), req.GetOpened()); err != nil {
 				return err
 			}
+			l.sessions.setKnowsACLs(id, req.GetKnowsAcls())
 			out.start(stream, l, id, req.GetCache())
 			if req.GetCache() != 0 {
 				if out.wake, refused, err = l.resume(stream.Context(), id, req.GetCache(), req.GetDirty()); err != nil {

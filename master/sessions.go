@@ -46,6 +46,7 @@ type session struct {
 	all      *holdings // the member's
 	deadline time.Time
 	ending   bool // its end has been proposed
+	acls     bool // its client knows ACLs and flags
 	opens    map[dfs.InodeID]*handles
 	count    int // of handles, in opens
 	named    namedHandles
@@ -199,6 +200,22 @@ func (t *sessionTable) alive(id dfs.SessionID) bool {
 	defer t.mu.Unlock()
 	s := t.sessions[id]
 	return s != nil && !s.ending
+}
+
+// setKnowsACLs notes whether a session's client goes by ACLs and flags.
+func (t *sessionTable) setKnowsACLs(id dfs.SessionID, knows bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s := t.sessions[id]; s != nil {
+		s.acls = knows
+	}
+}
+
+func (t *sessionTable) knowsACLs(id dfs.SessionID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.sessions[id]
+	return s != nil && s.acls
 }
 
 // announce takes the full list of handles a session has open; an inode that is listed n times has n

@@ -49,7 +49,7 @@ func newTurns() *turns {
 // chunkservers, for which clients wait, and calls that are made to wait.
 func (t *turns) take(ctx context.Context, method string) (over func(), err error) {
 	v := visitor(ctx)
-	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver || method == dfsv1.Master_AwaitLock_FullMethodName {
+	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver || method == dfsv1.Master_AwaitLock_FullMethodName || method == dfsv1.Master_Watch_FullMethodName {
 		return func() {}, nil
 	}
 	return t.takeAs(ctx, v.Member)

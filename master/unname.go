@@ -26,7 +26,7 @@ func mayUnname(cmd *dfsv1.Command) bool {
 	if r := cmd.GetRemove(); r != nil {
 		return r.GetWhat() != dfsv1.RemoveRequest_FILE
 	}
-	return cmd.GetRename() != nil || cmd.GetCommitLength().GetRename() != nil
+	return cmd.GetRename() != nil || cmd.GetBatch() != nil || cmd.GetCommitLength().GetRename() != nil
 }
 
 // proposeUnnaming is propose for a command that may remove or rename.

@@ -46,10 +46,16 @@ func (l *leader) attrReply(ctx context.Context, res *dfsv1.Result, err error) (*
 
 // checkCreate checks what can be checked before a create goes into the log.
 func checkCreate(r *dfsv1.CreateRequest) error {
-	if err := checkRequest(r.GetHeader(), []*dfsv1.Ref{r.GetParent()}, r.GetName()); err != nil {
+	names := [][]byte{r.GetName()}
+	if r.GetUnnamed() {
+		names = nil
+	}
+	if err := checkRequest(r.GetHeader(), []*dfsv1.Ref{r.GetParent()}, names...); err != nil {
 		return err
 	}
 	switch {
+	case r.GetUnnamed() && (len(r.GetName()) > 0 || !r.GetOpen() || r.GetTruncate()):
+		return dfserr.Errorf(dfserr.ErrInvalid, "a file without a name is made open, and has none")
 	case len(r.GetData()) > dfs.InlineMax:
 		return dfserr.Errorf(dfserr.ErrFileTooLarge, "create %q with %d bytes of data, the limit is %d", r.GetName(), len(r.GetData()), dfs.InlineMax)
 	case len(r.GetSymlinkTarget()) > dfs.SymlinkMax:
@@ -166,6 +172,11 @@ func (l *leader) endBehindOf(ctx context.Context, cmd *dfsv1.Command) (found boo
 }
 
 func (l *leader) createReply(ctx context.Context, session dfs.SessionID, res *dfsv1.Result) (*dfsv1.OpenReply, error) {
+	if a := res.GetAttr(); a.GetNlink() == 0 { // it has gone if this is a repeat, and the first answer was lost with a master
+		if _, err := l.inode(dfs.InodeID(a.GetInode())); err != nil {
+			return nil, err
+		}
+	}
 	if a := res.GetAttr(); !res.GetCreated() && a.GetChunks() > 0 && len(res.GetChunks()) == 0 {
 		// An existing file: the caller gets what an open would give.
 		n, err := l.inode(dfs.InodeID(a.GetInode()))
@@ -264,7 +275,18 @@ func (l *leader) setAttr(ctx context.Context, r *dfsv1.SetAttrRequest) (*dfsv1.A
 	if r.GetReplication() > dfs.MaxReplication {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "replication %d, the limit is %d", r.GetReplication(), dfs.MaxReplication)
 	}
+	freezes := namespace.Flags(r.GetFlags())&namespace.Immutable != 0
+	if freezes { // what has been acknowledged lands first
+		if id, n, err := l.resolve(ctx, r.GetHeader(), r.GetRef()); err == nil && n.IsRegular() {
+			if err := l.endAllBehind(ctx, id, &n); err != nil {
+				return nil, err
+			}
+		}
+	}
 	res, err := l.proposeAll(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_SetAttr{SetAttr: r}})
+	if err == nil && freezes {
+		err = l.retireFenced(ctx, dfs.InodeID(res.GetAttr().GetInode()))
+	}
 	if err == nil && r.Replication != nil && res.GetAttr().GetChunks() > 0 {
 		l.replicas.Check()
 	}
@@ -274,6 +296,9 @@ func (l *leader) setAttr(ctx context.Context, r *dfsv1.SetAttrRequest) (*dfsv1.A
 func checkXattr(h *dfsv1.MutationHeader, ref *dfsv1.Ref, name []byte) error {
 	if err := checkRequest(h, []*dfsv1.Ref{ref}); err != nil {
 		return err
+	}
+	if namespace.IsACLName(string(name)) {
+		h.Covers = nil // a client that does not know ACLs must lose its lease
 	}
 	if len(name) == 0 || len(name) > dfs.XattrNameMax {
 		return dfserr.Errorf(dfserr.ErrRange, "attribute name %.32q is %d bytes long, the limit is %d", name, len(name), dfs.XattrNameMax)
@@ -335,7 +360,11 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 	}
 	ctx, release := l.lasting(ctx)
 	defer release()
-	id, n, resolveErr := l.truncated(ctx, r)
+	ref := r.GetRef()
+	if r.GetHandleInode() != 0 {
+		ref = &dfsv1.Ref{Inode: r.GetHandleInode()}
+	}
+	id, n, resolveErr := l.resolve(ctx, r.GetHeader(), ref)
 	if errors.Is(resolveErr, dfserr.ErrNamesHeld) {
 		return nil, resolveErr
 	}
@@ -400,19 +429,15 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 // noInode is an inode that never exists.
 const noInode = 1<<64 - 1
 
-// truncated finds the file that a request is about. That the caller may change it is checked when
-// the command is applied.
-func (l *leader) truncated(ctx context.Context, r *dfsv1.TruncateRequest) (dfs.InodeID, namespace.Inode, error) {
+// resolve finds what a change is about. That the caller may change it is checked when the command
+// is applied.
+func (l *leader) resolve(ctx context.Context, h *dfsv1.MutationHeader, ref *dfsv1.Ref) (dfs.InodeID, namespace.Inode, error) {
 	v, err := l.read(ctx, 0)
 	if err != nil {
 		return 0, namespace.Inode{}, err
 	}
 	defer v.Close()
-	if id := dfs.InodeID(r.GetHandleInode()); id != 0 {
-		n, err := v.GetInode(id)
-		return id, n, err
-	}
-	return v.Resolve(fsm.CallerOf(r.GetHeader().GetCaller()), fsm.RefOf(r.GetRef()))
+	return v.Resolve(fsm.CallerOf(h.GetCaller()), fsm.RefOf(ref))
 }
 
 // makeCut has the cut made that is pending on the chunk in which length falls, if any.

@@ -101,7 +101,7 @@ func TestSyncThroughAReader(t *testing.T) {
 				mount := fusefs.SDK(b)
 				var files [2]fusefs.File
 				for i := range files {
-					files[i], _, err = mount.Open(ctx, client.Caller{}, info.Attr.Inode, true, i == 1)
+					files[i], _, err = mount.Open(ctx, client.Caller{}, info.Attr.Inode, true, i == 1, false)
 					check(t, err)
 					_, _, err = mount.GetAttrShared(ctx, info.Attr.Inode)
 					check(t, err)
@@ -137,10 +137,10 @@ func TestSyncAfterAClose(t *testing.T) {
 				defer b.Close()
 				mount, who := fusefs.SDK(a), client.Caller{}
 				time.Sleep(time.Second) // its cache is trusted by then
-				f, attr, err := mount.Create(ctx, who, dfs.RootInode, []byte("f"), 0o644, true, false)
+				f, attr, err := mount.Create(ctx, who, dfs.RootInode, []byte("f"), client.NewNode{Mode: 0o644}, true, false)
 				check(t, err)
 				open := func() fusefs.File {
-					f, _, err := mount.Open(ctx, who, attr.Inode, true, c.writes)
+					f, _, err := mount.Open(ctx, who, attr.Inode, true, c.writes, false)
 					check(t, err)
 					return f
 				}

@@ -159,6 +159,16 @@ func (c *Cluster) KillMaster(context.Context) error {
 	return nil
 }
 
+// KillLeader is KillMaster for the one that leads.
+func (c *Cluster) KillLeader(context.Context) error {
+	i := c.leader()
+	if i < 0 {
+		return dfserr.Errorf(dfserr.ErrNotLeader, "none leads")
+	}
+	c.killMaster(i)
+	return nil
+}
+
 func (c *Cluster) killMaster(i int) {
 	c.mu.Lock()
 	m := c.masters[i].running

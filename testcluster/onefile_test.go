@@ -80,7 +80,7 @@ func (o *oneFile) step() {
 	if len(o.files) == 0 || o.rng.IntN(10) == 0 {
 		m, writes := o.mount(), o.rng.IntN(4) > 0
 		o.note("open on mount %d, for writing %v", m, writes)
-		f, _, err := o.mounts[m].Open(o.ctx, client.Caller{}, o.file, true, writes)
+		f, _, err := o.mounts[m].Open(o.ctx, client.Caller{}, o.file, true, writes, false)
 		o.must(err)
 		o.files = append(o.files, openOn{f, m, writes})
 	}

@@ -30,6 +30,7 @@ func TestOtherModule(t *testing.T) {
 		}
 	}
 	copyIn("testdata/othermodule/main.go", "main.go")
+	copyIn("testdata/othermodule/programs.go", "programs.go")
 	copyIn("../go.mod", "go.mod") // with all that is needed, as go mod tidy would write it: the test downloads nothing
 	copyIn("../go.sum", "go.sum")
 	run := func(name string, args ...string) {

@@ -102,7 +102,7 @@ func (p *programs) round(ctx context.Context, s *sim, rng *rand.Rand, round int,
 // killedWriter makes a file and writes it in pieces until it is killed. As the kernel does for a
 // process that has gone, its file is flushed and closed all the same.
 func (p *programs) killedWriter(ctx context.Context, mount fusefs.Backend, dir dfs.InodeID, rng *rand.Rand, w *written) error {
-	f, _, err := mount.Create(ctx, client.Caller{}, dir, w.name, 0o644, true, false)
+	f, _, err := mount.Create(ctx, client.Caller{}, dir, w.name, client.NewNode{Mode: 0o644}, true, false)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (p *programs) killedWriter(ctx context.Context, mount fusefs.Backend, dir d
 
 // upload stores a larger file, as cp does.
 func (p *programs) upload(ctx context.Context, mount fusefs.Backend, dir dfs.InodeID, w *written) error {
-	f, _, err := mount.Create(ctx, client.Caller{}, dir, w.name, 0o644, true, false)
+	f, _, err := mount.Create(ctx, client.Caller{}, dir, w.name, client.NewNode{Mode: 0o644}, true, false)
 	if err != nil {
 		return err
 	}

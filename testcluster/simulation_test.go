@@ -31,8 +31,9 @@ import (
 // their own (simMasters). Every read is checked: against a model for files that one client owns, as
 // a linearizable register for cells that all share (History), in one file of which all also cut off
 // and lengthen, and as an exactly-once set for appended records. Mounts come and go, and programs
-// on them are killed while they write. Where a file is appended to while others make it longer
-// (extension), each append must go behind everything that was there when it began.
+// on them are killed while they write. Files are published, batches committed and locks guarded
+// (bank). Where a file is appended to while others make it longer (extension), each append must go
+// behind everything that was there when it began.
 //
 // A seed fixes every client's operations and the whole schedule of faults in virtual time; built
 // and run by tools/replay (make sim), it fixes everything, so that a run can be repeated exactly.
@@ -106,6 +107,7 @@ type sim struct {
 	behind   behind
 	home     home
 	programs programs
+	bank     bank
 	masters  *simMasters // nil: there is one
 
 	getAttrs atomic.Int64 // calls of the masters that tell attributes
@@ -224,6 +226,7 @@ func (s *sim) run(ctx context.Context) {
 		s.must(f.Close())
 	}
 	s.names.setup(ctx, s, c)
+	s.bank.setup(ctx, s, c)
 	s.behind.setup(ctx, s)
 	s.home.setup(ctx, s, s.behind.c)
 	var wg sync.WaitGroup
@@ -252,6 +255,9 @@ func (s *sim) run(ctx context.Context) {
 	}
 	hammers.Go(func() { s.home.visit(ctx, s, stop) })
 	hammers.Go(func() { s.programs.live(ctx, s, stop) })
+	for i := range simTellers {
+		hammers.Go(func() { s.bank.work(ctx, s, i, stop) })
+	}
 	var homes sync.WaitGroup
 	homes.Go(func() { s.home.live(ctx, s, s.behind.c, stop) })
 	hammers.Go(func() { s.behind.write(ctx, s, 0, stop); homes.Wait(); s.must(s.behind.c.Close()) })
@@ -262,6 +268,8 @@ func (s *sim) run(ctx context.Context) {
 	s.calm.Store(true)
 	if !s.t.Failed() {
 		s.check(ctx, c)
+		s.bank.balance(ctx, s, c)
+		s.bank.read(ctx, s, c)
 	}
 	s.must(c.Close())
 	s.mu.Lock()

@@ -430,7 +430,7 @@ func TestSyncUnderLease(t *testing.T) {
 		backend := fusefs.SDK(mounted)
 		time.Sleep(time.Second) // its cache is trusted by then
 		open := func() fusefs.File {
-			f, _, err := backend.Open(w.ctx, client.Caller{}, w.file, true, true)
+			f, _, err := backend.Open(w.ctx, client.Caller{}, w.file, true, true, false)
 			w.must(err)
 			_, _, err = backend.GetAttrShared(w.ctx, w.file)
 			w.must(err)

@@ -37,15 +37,11 @@ type PlanExtent struct {
 }
 
 // Plan returns where up to n bytes of the chunk at offset off lie, cut at the chunk's length, with
-// all mutations in the log applied. Nothing is read. ErrUnsupported: the disk's files cannot be
-// handed to another process. Else errors as those of ReadAt, but for bytes that fail their
-// checksum.
+// all mutations in the log applied. Nothing is read. Errors as those of ReadAt, but for bytes that
+// fail their checksum.
 func (r *Replica) Plan(off, n int64) (*Plan, error) {
 	if !dfs.CheckRange(off, n, dfs.MaxChunkSize) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunk %v: plan of %d+%d", r.id, off, n)
-	}
-	if d := r.onDisk(); !handsOut(d) {
-		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "chunk %v: disk %s has no files to hand out", r.id, d.Name)
 	}
 	st, err := r.pin()
 	if err != nil {
@@ -73,9 +69,9 @@ func (r *Replica) Plan(off, n int64) (*Plan, error) {
 	return p, nil
 }
 
-// handsOut reports whether a disk's files can be handed to another process.
-func handsOut(d *disk) bool {
-	_, ok := d.FS.(vfs.Direct)
+// HandsOut reports whether the replica's log can be handed to another process.
+func (r *Replica) HandsOut() bool {
+	_, ok := r.onDisk().FS.(vfs.Direct)
 	return ok
 }
 
@@ -113,7 +109,7 @@ func (r *Replica) log() ([]byte, error) {
 
 // OpenDirect opens the replica's log, if it still is the one that a Plan named, for reading by
 // another process. The caller closes it. ErrNotExist: the log was replaced or deleted.
-// ErrUnsupported as for Plan; ErrBusy, ErrDiskFailed when it cannot be opened.
+// ErrUnsupported unless HandsOut; ErrBusy, ErrDiskFailed when it cannot be opened.
 func (r *Replica) OpenDirect(log uint64) (*os.File, error) {
 	d, name := r.onDisk(), chunkFile(r.id)
 	direct, ok := d.FS.(vfs.Direct)

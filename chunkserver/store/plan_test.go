@@ -201,16 +201,16 @@ func TestPlanInRoom(t *testing.T) {
 	}
 }
 
-// TestNoPlan: where files cannot be handed out there are no plans, whatever the disk; and bad
-// ranges have none.
+// TestNoPlan: a disk whose files cannot be handed out says so; and bad ranges have no plans.
 func TestNoPlan(t *testing.T) {
 	for name, fsys := range map[string]vfs.FS{"mem": formatted(t, vfs.NewMem()), "inject": vfs.NewInject(osDisk(t))} {
 		t.Run(name, func(t *testing.T) {
 			s := openStore(t, fsys, testOptions())
 			r, err := s.Create(testChunk, 5)
 			must(t, err)
-			_, err = r.Plan(0, 1)
-			wantErr(t, err, dfserr.ErrUnsupported)
+			if r.HandsOut() {
+				t.Error("it hands its log out")
+			}
 			_, err = r.OpenDirect(1)
 			wantErr(t, err, dfserr.ErrUnsupported)
 			_, err = r.Plan(-1, 1)

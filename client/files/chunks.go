@@ -125,7 +125,7 @@ func (f *File) addChunk(ctx context.Context, index int64) (reply *dfsv1.AddChunk
 	begun := f.t.Boot.Now()
 	stream, asked := f.pending.Ask(f.wantsBehind.Load())
 	defer func() { asked(reply.GetBehind()) }()
-	_, err = f.t.Pending.ByInode(ctx, nil, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
+	_, err = f.t.Pending.ByInode(ctx, f.Caller, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
 		reply, err = m.AddChunk(ctx, &dfsv1.AddChunkRequest{Header: h, Inode: uint64(f.id), Index: index, NearServer: uint64(f.t.Masters.NearForPlacing()), Behind: stream})
 		return reply, err
 	})

@@ -68,7 +68,7 @@ func (f *File) tellCounts(ctx context.Context) ([]*dfsv1.HoleCount, error) {
 		if !more {
 			return counts, nil
 		}
-		_, err := f.t.Pending.ByInode(ctx, nil, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
+		_, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
 			return m.CommitLength(ctx, &dfsv1.CommitLengthRequest{Header: h, Inode: uint64(f.id), Counts: counts})
 		})
 		if err != nil {

@@ -18,7 +18,8 @@ import (
 // File is one handle on an inode.
 type File struct {
 	*inode
-	Locks locks.Handle
+	Locks  locks.Handle
+	Caller *dfsv1.Caller // on whose behalf it is written; set before it is used
 
 	handle      uint64      // under which the master counts it; 0: it does not
 	writes      bool        // as one for writing
@@ -116,6 +117,23 @@ func (t *Table) Create(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRe
 		t.Contents.Drop(f.id)
 	}
 	return f, a, nil
+}
+
+// CreateUnnamed makes and opens a file without a name.
+func (t *Table) CreateUnnamed(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CreateRequest) (*File, metacache.Attr, error) {
+	o := t.Begin(true)
+	r.Unnamed, r.Open, r.Handle = true, true, o.Handle
+	var reply *dfsv1.OpenReply
+	err := t.Pending.ByPath(ctx, who, masters.Told, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+		r.Header = h
+		reply, err = m.Create(ctx, r)
+		return err
+	})
+	if err != nil {
+		t.Masters.Handles.Abandon(o.Handle, err)
+		return nil, metacache.Attr{}, err
+	}
+	return t.Opened(o, reply), metacache.AttrOf(reply.GetAttr()), nil
 }
 
 func (t *Table) open(o Opening, a *metacache.Attr) *File {

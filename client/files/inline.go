@@ -36,11 +36,11 @@ func leavesInode(err error) bool {
 
 // writeInline writes to the inode, at its end if appends, and returns where.
 func (f *File) writeInline(ctx context.Context, p []byte, off int64, appends bool) (int64, error) {
-	if off, ok := f.pending.WriteInline(ctx, p, off, appends); ok {
+	if off, ok := f.pending.WriteInline(ctx, f.Caller, p, off, appends); ok {
 		return off, nil
 	}
 	var reply *dfsv1.WriteInlineReply
-	_, err := f.t.Pending.ByInode(f.t.changing(ctx, f.id), nil, f.id, false, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
+	_, err := f.t.Pending.ByInode(f.t.changing(ctx, f.id), f.Caller, f.id, false, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (_ pending.Reply, err error) {
 		reply, err = m.WriteInline(ctx, &dfsv1.WriteInlineRequest{Header: h, Inode: uint64(f.id), Offset: off, Data: p, Append: appends})
 		return reply, err
 	})

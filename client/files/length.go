@@ -103,7 +103,7 @@ func (f *File) recordBehind(ctx context.Context, at time.Time) bool {
 		return false
 	}
 	r := f.denseCommit(at)
-	if r == nil || !f.pending.Record(ctx, r, func(closed bool) { f.recordAgain(at, closed) }) {
+	if r == nil || !f.pending.Record(ctx, f.Caller, r, func(closed bool) { f.recordAgain(at, closed) }) {
 		return false
 	}
 	f.mu.Lock()
@@ -229,7 +229,7 @@ func (f *File) commitLength(ctx context.Context, last lastCommit) (err error) {
 		modifiedNS = last.at.UnixNano()
 	}
 	for attempt := 0; ; attempt++ {
-		_, err := f.t.Pending.ByInode(ctx, nil, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
+		_, err := f.t.Pending.ByInode(ctx, f.Caller, f.id, true, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (pending.Reply, error) {
 			reply, err := m.CommitLength(ctx, &dfsv1.CommitLengthRequest{
 				Header: h, Inode: uint64(f.id), Length: end.off, Chunk: uint64(end.chunk), Version: uint64(end.version), Modified: last.modified, ModifiedNs: modifiedNS,
 				Closing: closing, Release: last.release, Rename: last.rename, Handle: f.handle, Counts: counts,

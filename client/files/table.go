@@ -12,6 +12,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -84,7 +85,7 @@ func (t *Table) Forget(id dfs.InodeID) { t.located.InvalidateFrom(id, 0) }
 // Stat asks for attributes, fresh. The master leaves what this client writes behind alone when it
 // knows who asks, so all of that arrives first.
 func (t *Table) Stat(ctx context.Context, req *dfsv1.GetAttrRequest) (*dfsv1.Attr, error) {
-	req.Caller, req.MinIndex = t.Caller, t.Masters.Seen()
+	req.Caller, req.MinIndex = cmp.Or(req.Caller, t.Caller), t.Masters.Seen()
 	if t.Caches {
 		req.Session = t.Masters.SessionID()
 	}

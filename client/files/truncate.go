@@ -39,15 +39,15 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 	f.Changed()
 	defer f.Changed()
 	done := f.cutting(size)
-	err = f.end(u, f.t.TruncatePath(f.t.changing(u.Ctx, f.id), masters.Told, &dfsv1.TruncateRequest{Ref: f.ref(), Length: size, HandleInode: uint64(f.id)}))
+	err = f.end(u, f.t.TruncatePath(f.t.changing(u.Ctx, f.id), f.Caller, masters.Told, &dfsv1.TruncateRequest{Ref: f.ref(), Length: size, HandleInode: uint64(f.id)}))
 	done(err)
 	return err
 }
 
 // TruncatePath sets the length of whatever file a request names, once a promise holds of all.
-func (t *Table) TruncatePath(ctx context.Context, p masters.Promise, r *dfsv1.TruncateRequest) error {
+func (t *Table) TruncatePath(ctx context.Context, who *dfsv1.Caller, p masters.Promise, r *dfsv1.TruncateRequest) error {
 	var reply *dfsv1.AttrReply
-	err := t.Pending.ByPath(ctx, p, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+	err := t.Pending.ByPath(ctx, who, p, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
 		r.Header = h
 		reply, err = m.Truncate(ctx, r)
 		return err

@@ -203,7 +203,7 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	f.t.Contents.Writing(f.id, f, off)
 	var awaited *pending.Flight
 	if inline {
-		_, taken = f.pending.WriteInline(never, p, off, false)
+		_, taken = f.pending.WriteInline(never, f.Caller, p, off, false)
 	} else {
 		taken, awaited, _ = f.sendBehind(never, w, part{index: index, off: off - index*f.chunkSize, dst: p}) // WriteBehind meets the error again
 	}

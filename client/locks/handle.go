@@ -1,6 +1,7 @@
 package locks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -15,6 +16,8 @@ import (
 
 // Handle is the locks of a file, for one handle on it.
 type Handle struct {
+	Caller *dfsv1.Caller // on whose behalf locks are taken; nil: the client's own user
+
 	t       *Table
 	inode   dfs.InodeID
 	givenUp *GivenUp
@@ -25,7 +28,7 @@ type Handle struct {
 func (t *Table) Open(inode dfs.InodeID, givenUp *GivenUp) Handle {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return Handle{t, inode, givenUp, t.losses}
+	return Handle{t: t, inode: inode, givenUp: givenUp, begun: t.losses}
 }
 
 func (h Handle) owner(l *dfsv1.LockSpec) owner {
@@ -41,6 +44,12 @@ func (h Handle) standing() (locked bool, err error) {
 		return false, dfserr.Errorf(dfserr.ErrLocksLost, "inode %d", h.inode)
 	}
 	return len(h.t.held[h.inode]) > 0, nil
+}
+
+// Lost returns ErrLocksLost when the client has lost locks on the file while the handle was open.
+func (h Handle) Lost() error {
+	_, err := h.standing()
+	return err
 }
 
 // Set takes a lock, and with wait waits for it as long as ctx lives. It returns the fencing token.
@@ -75,7 +84,7 @@ func (h Handle) Set(ctx context.Context, l *dfsv1.LockSpec, wait bool) (dfs.Inde
 
 // Clear gives up what an owner has locked within a range, or of a whole file.
 func (h Handle) Clear(ctx context.Context, l *dfsv1.LockSpec) error {
-	if _, err := h.standing(); err != nil {
+	if err := h.Lost(); err != nil {
 		return err
 	}
 	return h.Release(ctx, l)
@@ -178,6 +187,7 @@ func (h Handle) change(ctx context.Context, r *dfsv1.LockRequest) outcome {
 			doubted = h.givenUp.doubted()
 		}
 		err := ready.ChangeIn(ctx, session, func(ctx context.Context, m dfsv1.MasterClient, header *dfsv1.MutationHeader) (err error) {
+			header.Caller = cmp.Or(h.Caller, header.Caller)
 			reply, err = m.Lock(ctx, &dfsv1.LockRequest{
 				Header: header, Inode: uint64(h.inode), Lock: r.GetLock(), Unlock: r.GetUnlock(), Wait: r.GetWait(), Patient: r.GetPatient(), Repeats: true,
 				Fence: doubted != 0,

@@ -212,7 +212,7 @@ func (k *stream) giveBack(r *dfsv1.BehindRight) {
 // send sends messages until one fails or stays without an answer for a third of the TTL.
 func (k *stream) send(ctx context.Context) error {
 	every := k.s.TTL / 3
-	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, OpenInodes: k.open, Cache: k.id, Dirty: k.underWay, SettlesLocks: true}
+	req := &dfsv1.KeepAliveRequest{Session: k.s.ID, OpenInodes: k.open, Cache: k.id, Dirty: k.underWay, SettlesLocks: true, KnowsAcls: true}
 	for {
 		sentAt := k.m.cfg.Boot.Now()
 		k.mu.Lock()

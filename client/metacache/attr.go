@@ -26,6 +26,7 @@ func AttrOf(a *dfsv1.Attr) Attr {
 		Atime: a.GetAtimeNs(), Mtime: a.GetMtimeNs(), Ctime: a.GetCtimeNs(), Btime: a.GetBtimeNs(), Target: bytes.Clone(a.GetSymlinkTarget()),
 		ChunkSizeLog2: uint32(bits.TrailingZeros64(uint64(a.GetChunkSize()))), Replication: a.GetReplication(), TailOpen: a.GetTailOpen(),
 		Chunks: a.GetChunks(), Holes: a.GetHoles(), Xattrs: a.GetXattrs(), Version: dfs.Index(a.GetVersion()),
+		ACL: namespace.ACL(a.GetAcl()), DefaultACL: namespace.ACL(a.GetDefaultAcl()), Flags: namespace.Flags(a.GetFlags()),
 	}}
 }
 
@@ -41,7 +42,7 @@ const cachedInodes = 1 << 17
 // NewInodes returns an empty one.
 func NewInodes(boot *boottime.Clock) *Inodes {
 	return NewTree(boot, cachedInodes, dfs.CacheTrust, Kind[Attr]{
-		Bare: func(a Attr) bool { return a.Xattrs == 0 },
+		Bare: func(a Attr) bool { return a.Xattrs == 0 && a.ACL == "" && a.DefaultACL == "" },
 		Open: func(a Attr) bool { return a.TailOpen },
 		Size: func(a Attr) int64 { return a.Length },
 		Resize: func(a Attr, n int64) Attr {

@@ -151,7 +151,7 @@ var errUnknown = dfserr.ErrBusy
 
 func (e *edit) Inode(id dfs.InodeID) (namespace.Inode, bool, error) {
 	a, ok := e.tree.Attr(id)
-	if !ok || a.Mode&privileged != 0 {
+	if !ok || a.Mode&privileged != 0 || a.Flags&(namespace.Immutable|namespace.AppendOnly) != 0 {
 		return namespace.Inode{}, false, errUnknown
 	}
 	if a.Entries = 0; a.IsDir() && id != e.empty {

@@ -50,7 +50,6 @@ type Config struct {
 	Copies  Copies
 	Tasks   *task.Group
 	Logger  hclog.Logger
-	Caller  *dfsv1.Caller // on whose behalf open files are written
 
 	Caches    bool // else no right is asked for
 	SyncNames bool // no right on a directory is

@@ -1,6 +1,7 @@
 package pending
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -23,14 +24,18 @@ type Reply = interface{ GetAttr() *dfsv1.Attr }
 // Request makes one attempt of a change, as a masters.Change does.
 type Request = func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) (Reply, error)
 
-// ByPath makes a change that may concern any inode, so that a promise has to hold of all.
-func (l *Log) ByPath(ctx context.Context, p masters.Promise, do masters.Change) error {
+// ByPath makes a change that may concern any inode, so that a promise has to hold of all. who is as
+// of ByInode.
+func (l *Log) ByPath(ctx context.Context, who *dfsv1.Caller, p masters.Promise, do masters.Change) error {
 	l.shown()
 	r, err := l.cfg.Masters.Await(ctx, p)
 	if err != nil {
 		return err
 	}
-	return r.Change(ctx, do)
+	return r.Change(ctx, func(ctx context.Context, m dfsv1.MasterClient, h *dfsv1.MutationHeader) error {
+		h.Caller = cmp.Or(who, h.Caller)
+		return do(ctx, m, h)
+	})
 }
 
 // ByInode makes a change of one inode's attributes on behalf of somebody, nil for the client's own

@@ -63,10 +63,14 @@ func (l *Log) makeBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Create
 		if id == 0 || dir && (!l.dirs || above.below == dfs.BehindDepth) {
 			return nil
 		}
-		if _, err := namespace.Create(e, e.env(0, parent), namespace.CreateArgs{ID: id, Parent: namespace.Ref{Inode: parent}, Name: r.GetName(), Mode: r.GetMode(), Exclusive: true}); err != nil {
+		if _, err := namespace.Create(e, e.env(0, parent), namespace.CreateArgs{ID: id, Parent: namespace.Ref{Inode: parent}, Name: r.GetName(), Mode: r.GetMode(), Masked: r.GetMasked(), Exclusive: true}); err != nil {
 			return nil
 		}
 		l.numbers = numbers
+		masked := uint32(0)
+		if a, _ := e.tree.Attr(parent); a.DefaultACL != "" {
+			masked = r.GetMasked()
+		}
 		l.setHomeLocked(id, home{right: above})
 		e.then = func(ch *change) {
 			if dir {
@@ -77,7 +81,7 @@ func (l *Log) makeBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Create
 			ch.file.maker, ch.file.held = ch, inodeBytes{version: ch.attr.Version}
 		}
 		return &change{handle: r.GetHandle(), closed: dir, inodes: []dfs.InodeID{id, parent}, msg: &dfsv1.NameChange{Inode: uint64(id), Change: &dfsv1.NameChange_Create{
-			Create: &dfsv1.CreateRequest{Parent: r.GetParent(), Name: r.GetName(), Mode: r.GetMode(), Open: !dir, Handle: r.GetHandle()},
+			Create: &dfsv1.CreateRequest{Parent: r.GetParent(), Name: r.GetName(), Mode: r.GetMode(), Masked: masked, Open: !dir, Handle: r.GetHandle()},
 		}}}
 	})
 }
@@ -339,7 +343,7 @@ func (l *Log) SetAttrBehind(ctx context.Context, who *dfsv1.Caller, r *dfsv1.Set
 func (e *edit) setAttr(r *dfsv1.SetAttrRequest) *change {
 	inode := inodeOf(r.GetRef())
 	c := namespace.AttrChange{Mode: r.Mode, UID: r.Uid, GID: r.Gid, Atime: r.AtimeNs, Mtime: r.MtimeNs, AtimeNow: r.GetAtimeNow(), MtimeNow: r.GetMtimeNow()}
-	if c == (namespace.AttrChange{}) || r.GetMode()&privileged != 0 {
+	if c == (namespace.AttrChange{}) || r.Flags != nil || r.GetMode()&privileged != 0 {
 		return nil
 	}
 	if _, _, err := namespace.SetAttr(e, e.env(inode), namespace.Ref{Inode: inode}, c); err != nil {

@@ -51,8 +51,8 @@ func overlaid(data, p []byte, off int64) []byte {
 
 // WriteInline writes bytes that stay in the inode, at its end if appends. It returns where; false:
 // the master has to be asked.
-func (f *File) WriteInline(ctx context.Context, p []byte, off int64, appends bool) (at int64, ok bool) {
-	ch := f.l.changeAtHome(ctx, f.l.cfg.Caller, f.inode, func(e *edit) *change {
+func (f *File) WriteInline(ctx context.Context, who *dfsv1.Caller, p []byte, off int64, appends bool) (at int64, ok bool) {
+	ch := f.l.changeAtHome(ctx, who, f.inode, func(e *edit) *change {
 		n, _, err := e.Inode(f.inode)
 		if appends {
 			off = n.Length
@@ -78,8 +78,8 @@ func (f *File) WriteInline(ctx context.Context, p []byte, off int64, appends boo
 
 // Record records how far a file without holes was written, and when; false: the master has to be
 // asked. Should the master refuse it, again is called, with whether the handle is closed by then.
-func (f *File) Record(ctx context.Context, r *dfsv1.CommitLengthRequest, again func(closed bool)) bool {
-	return nil != f.l.changeAtHome(ctx, f.l.cfg.Caller, f.inode, func(e *edit) *change {
+func (f *File) Record(ctx context.Context, who *dfsv1.Caller, r *dfsv1.CommitLengthRequest, again func(closed bool)) bool {
+	return nil != f.l.changeAtHome(ctx, who, f.inode, func(e *edit) *change {
 		n, _, err := e.Inode(f.inode)
 		if err != nil || n.Holes != 0 || f.l.onItsWayLocked(f.recording) {
 			return nil

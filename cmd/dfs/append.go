@@ -52,7 +52,7 @@ func (sh *shell) appendOne(ctx context.Context, name string, dst operand, create
 	open := sh.fs.OpenAppend
 	if create {
 		open = func(ctx context.Context, path string) (writer, error) {
-			return sh.fs.Create(ctx, path, 0o666&^sh.env.umask, false)
+			return sh.fs.Create(ctx, path, sh.newPerm(0o666), false)
 		}
 	}
 	w, err := open(ctx, dst.path)

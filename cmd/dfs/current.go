@@ -27,7 +27,8 @@ type target struct {
 	source   string
 	empty    string // which option or variable would have named another, and is empty; "": none
 	logLevel string
-	runDir   string // as in environ
+	runDir   string      // as in environ
+	umask    fs.FileMode // taken off the modes of what is made, unless a default ACL decides
 }
 
 // failed says of an error of dialling the cluster where that is, and who has named it.

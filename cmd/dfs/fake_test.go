@@ -377,6 +377,23 @@ func (f *fakeFS) Chmod(ctx context.Context, path string, mode fs.FileMode) error
 	})
 }
 
+// ACLs are tried on a cluster.
+func (f *fakeFS) SetACL(context.Context, string, []client.ACLEntry) error {
+	return dfserr.ErrUnsupported
+}
+
+func (f *fakeFS) SetDefaultACL(context.Context, string, []client.ACLEntry) error {
+	return dfserr.ErrUnsupported
+}
+
+func (f *fakeFS) Checksum(ctx context.Context, path string) (sum uint32, err error) {
+	err = f.change(ctx, "checksum", path, true, func(n *fakeNode) error {
+		sum = dfs.CRC(n.data)
+		return nil
+	})
+	return sum, err
+}
+
 func (f *fakeFS) Chown(ctx context.Context, path string, uid, gid int) error {
 	return f.change(ctx, "chown", path, false, func(n *fakeNode) error {
 		if uid >= 0 {
@@ -730,3 +747,25 @@ var (
 	_ remote      = (*fakeFS)(nil)
 	_ io.ReaderAt = fakeReader{}
 )
+
+// maskedFS is a fakeFS as a client with a umask has it.
+type maskedFS struct {
+	*fakeFS
+	umask fs.FileMode
+}
+
+func (m maskedFS) Mkdir(ctx context.Context, path string, perm fs.FileMode) (fileInfo, error) {
+	return m.fakeFS.Mkdir(ctx, path, perm&^m.umask)
+}
+
+func (m maskedFS) MkdirAll(ctx context.Context, path string, perm fs.FileMode) error {
+	return m.fakeFS.MkdirAll(ctx, path, perm&^m.umask)
+}
+
+func (m maskedFS) WriteSmall(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
+	return m.fakeFS.WriteSmall(ctx, path, data, perm&^m.umask)
+}
+
+func (m maskedFS) Create(ctx context.Context, path string, perm fs.FileMode, dense bool) (writer, error) {
+	return m.fakeFS.Create(ctx, path, perm&^m.umask, dense)
+}

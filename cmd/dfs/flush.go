@@ -20,7 +20,7 @@ func flushCommand(env *environ) *cobra.Command {
 Without a PATH, on all dfs mounts of this machine.
 
 It does for dfs what sync(1) does for local disks: the kernel does not pass sync and syncfs on to a mount.`,
-		DisableFlagsInUseLine: true,
+		Args: cobra.ArbitraryArgs, DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, paths []string) error {
 			if len(paths) == 0 {
 				for _, m := range fusefs.Mounts() {

@@ -32,7 +32,7 @@ func lsVerbs() []*verb {
 	}
 	ls := &verb{
 		name: "ls", usage: "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [<path> ...]", short: "List files and directories",
-		long:  "Columns: permissions, replication, owner, group, size in bytes, time of last modification (local), path.",
+		long:  "Columns: permissions, with a + if there is an ACL, replication, owner, group, size in bytes, time of last modification (local), path.",
 		flags: flags, printsJSON: true, run: runLs,
 	}
 	lsr := *ls
@@ -176,8 +176,12 @@ func (l *lister) row(item operand) {
 		shown += " -> " + info.Target
 	}
 	names := l.sh.env.names
-	l.sh.printf("%s %s %s %s %s %s %s\n",
-		modeText(info.Mode),
+	more := " "
+	if info.hasACL() {
+		more = "+"
+	}
+	l.sh.printf("%s%s%s %s %s %s %s %s\n",
+		modeText(info.Mode), more,
 		pad(repl, l.replWidth, true),
 		pad(names.owner(info.UID), l.ownerWidth, false),
 		pad(names.group(info.GID), l.groupWidth, false),
@@ -206,6 +210,7 @@ type infoRow struct {
 	Inline      bool   `json:"inline"`
 	Modified    string `json:"modified"`
 	Accessed    string `json:"accessed"`
+	ACL         bool   `json:"acl,omitempty"` // getfacl says more than the mode
 	Target      string `json:"target,omitempty"`
 }
 
@@ -214,7 +219,7 @@ func (sh *shell) infoJSON(o operand) infoRow {
 	row := infoRow{
 		Path: o.shown, Type: typeWord(i.Mode), Mode: fmt.Sprintf("%04o", modeBits(i.Mode)), Permission: modeText(i.Mode),
 		Owner: sh.env.names.owner(i.UID), Group: sh.env.names.group(i.GID), UID: i.UID, GID: i.GID,
-		Links: i.Nlink, Inode: uint64(i.Inode), Inline: i.Inline, Target: i.Target,
+		Links: i.Nlink, Inode: uint64(i.Inode), Inline: i.Inline, Target: i.Target, ACL: i.hasACL(),
 		Modified: i.Mtime.UTC().Format(time.RFC3339Nano), Accessed: i.Atime.UTC().Format(time.RFC3339Nano),
 	}
 	if !utf8.ValidString(o.shown) {

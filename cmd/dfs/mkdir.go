@@ -20,7 +20,7 @@ func runMkdir(ctx context.Context, sh *shell, args []string) error {
 		return nil
 	}
 	return sh.eachOperand(ctx, args, true, func(o operand) error {
-		perm := fs.FileMode(0o777) &^ sh.env.umask
+		perm := sh.newPerm(0o777)
 		if parents {
 			return sh.fs.MkdirAll(ctx, o.path, perm)
 		}

@@ -224,6 +224,19 @@ func (r refusals) Chmod(ctx context.Context, path string, mode fs.FileMode) erro
 	return r.owned(ctx, r.remote.Chmod(ctx, path, mode), "permissions", path)
 }
 
+func (r refusals) SetACL(ctx context.Context, path string, entries []client.ACLEntry) error {
+	return r.owned(ctx, r.remote.SetACL(ctx, path, entries), "ACL", path)
+}
+
+func (r refusals) SetDefaultACL(ctx context.Context, path string, entries []client.ACLEntry) error {
+	return r.owned(ctx, r.remote.SetDefaultACL(ctx, path, entries), "ACL", path)
+}
+
+func (r refusals) Checksum(ctx context.Context, path string) (uint32, error) {
+	sum, err := r.remote.Checksum(ctx, path)
+	return sum, r.explain(ctx, err, toRead, path)
+}
+
 func (r refusals) Chown(ctx context.Context, path string, uid, gid int) error {
 	return r.owned(ctx, r.remote.Chown(ctx, path, uid, gid), "ownership", path)
 }

@@ -50,6 +50,8 @@ type namespace interface {
 	Link(ctx context.Context, old, new string) error
 	Symlink(ctx context.Context, target, path string) error
 	Chmod(ctx context.Context, path string, mode fs.FileMode) error
+	SetACL(ctx context.Context, path string, entries []client.ACLEntry) error
+	SetDefaultACL(ctx context.Context, path string, entries []client.ACLEntry) error
 	// Chown leaves an id of -1 as it is and does not follow a last symbolic link.
 	Chown(ctx context.Context, path string, uid, gid int) error
 	// Chtimes leaves a zero time as it is.
@@ -61,6 +63,8 @@ type namespace interface {
 // contents is file data.
 type contents interface {
 	Open(ctx context.Context, path string) (reader, error)
+	// Checksum returns the CRC-32C of the bytes.
+	Checksum(ctx context.Context, path string) (uint32, error)
 	// Create makes a regular file and opens it for writing; it fails with ErrExist if the name is
 	// taken. large says that more than dfs.InlineMax bytes are coming.
 	Create(ctx context.Context, path string, perm fs.FileMode, large bool) (writer, error)
@@ -154,6 +158,8 @@ type fileInfo struct {
 	Name string
 	dir  client.Dir // the same, for Below
 }
+
+func (i *fileInfo) hasACL() bool { return i.ACL != "" || i.DefaultACL != "" }
 
 // finding is one problem that fsck found. Problem is "missing", "under-replicated" or "corrupt".
 type finding struct {

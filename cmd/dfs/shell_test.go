@@ -60,7 +60,7 @@ func newRig(t *testing.T) *rig {
 	r.env = &environ{
 		in: strings.NewReader(""), lookup: func(string) (string, bool) { return "", false }, user: "root", umask: 0o022,
 		now: now, zone: time.UTC, names: fixedNames(), configDir: filepath.Join(r.dir, "config"), daemonDir: filepath.Join(r.dir, "etc"),
-		dial: func(context.Context, target) (remote, error) { return r.fs, nil },
+		dial: func(_ context.Context, at target) (remote, error) { return maskedFS{r.fs, at.umask}, nil },
 	}
 	if err := r.env.setCurrent([]string{"127.0.0.1:7400"}); err != nil {
 		t.Fatal(err)

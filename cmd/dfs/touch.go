@@ -43,7 +43,7 @@ func runTouch(ctx context.Context, sh *shell, args []string) error {
 
 // createEmpty makes an empty file; a missing parent is named in full, as HDFS does.
 func (sh *shell) createEmpty(ctx context.Context, o operand) error {
-	err := sh.fs.WriteSmall(ctx, o.path, nil, 0o666&^sh.env.umask)
+	err := sh.fs.WriteSmall(ctx, o.path, nil, sh.newPerm(0o666))
 	if errors.Is(err, fs.ErrNotExist) {
 		return &operandError{path: o.shown, text: describe(err), full: sh.qualified(o.path), err: err}
 	}

@@ -234,7 +234,7 @@ func (c *copying) makeDir(ctx context.Context, target operand, fresh bool) madeD
 	ctx = c.sh.found(ctx, target)
 	// Until the copy is complete its owner must be able to write into it, whatever mode it ends up
 	// with.
-	perm := fs.FileMode(0o777)&^c.sh.env.umask | 0o700
+	const perm = 0o777
 	info, err := c.sh.fs.Mkdir(ctx, target.path, perm)
 	made := err == nil
 	if errors.Is(err, fs.ErrExist) && !fresh {
@@ -385,7 +385,7 @@ func (c *copying) filePerm(src source) fs.FileMode {
 	if c.keep.mode {
 		return src.Info().mode.Perm()
 	}
-	return 0o666 &^ c.sh.env.umask
+	return c.sh.newPerm(0o666)
 }
 
 func (c *copying) uploadSmall(ctx context.Context, src source, f sourceFile, data []byte, target operand) error {
@@ -507,7 +507,7 @@ func (c *copying) keepAttributes(ctx context.Context, src source, target operand
 		}
 		return nil
 	}
-	if c.keep.mode && (info.mode.IsDir() || info.mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky) != 0) {
+	if c.keep.mode && (info.mode.IsDir() || info.mode&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky|c.sh.at.umask) != 0) {
 		if err := c.sh.fs.Chmod(ctx, at, bitsMode(modeBits(info.mode))); err != nil {
 			return about(target.shown, err)
 		}

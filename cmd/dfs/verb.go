@@ -364,8 +364,15 @@ func runVerb(ctx context.Context, env *environ, v *verb, as string, args []strin
 	return exitDone
 }
 
+const ownerBits fs.FileMode = 0o700
+
+// newPerm returns the permission bits to ask for when something is made. The client takes the rest
+// of the umask off; the owner's part is taken here, since a copy has to write into its directories.
+func (sh *shell) newPerm(all fs.FileMode) fs.FileMode { return all &^ (sh.env.umask & ownerBits) }
+
 // dial connects to the cluster that is meant.
 func (sh *shell) dial(ctx context.Context) error {
+	sh.at.umask = sh.env.umask &^ ownerBits
 	cluster, err := sh.env.dial(ctx, sh.at)
 	if err != nil {
 		return sh.env.unreachable(sh.at, err)

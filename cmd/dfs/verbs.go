@@ -8,7 +8,7 @@ import (
 
 // shellVerbs are the verbs that work on files, in the order of the help.
 func shellVerbs() []*verb {
-	return slices.Concat(lsVerbs(), treeVerbs(), copyVerbs(), contentVerbs(), usageVerbs(), attrVerbs(), findVerbs(), inspectVerbs())
+	return slices.Concat(lsVerbs(), treeVerbs(), copyVerbs(), contentVerbs(), usageVerbs(), attrVerbs(), aclVerbs(), findVerbs(), inspectVerbs())
 }
 
 // verbsOfAdmin are the verbs below admin.

@@ -178,6 +178,7 @@ dfs.v1.Master  Accessed       admin client
 dfs.v1.Master  AddChunk       admin client
 dfs.v1.Master  AwaitLock      admin client
 dfs.v1.Master  Backup         admin
+dfs.v1.Master  Batch          admin client
 dfs.v1.Master  ChangeNames    admin client
 dfs.v1.Master  Close          admin client
 dfs.v1.Master  CloseSession   admin client
@@ -218,6 +219,7 @@ dfs.v1.Master  SetSettings    admin
 dfs.v1.Master  SetXattr       admin client
 dfs.v1.Master  StatFs         admin client monitor
 dfs.v1.Master  Truncate       admin client
+dfs.v1.Master  Watch          admin client
 dfs.v1.Master  WriteInline    admin client
 dfs.v1.Cluster AcquireLease   chunkserver
 dfs.v1.Cluster Announce       master

@@ -63,6 +63,13 @@ func Inodes(req any, fn func(inode uint64, permit *uint64)) {
 		for _, c := range r.GetChanges() {
 			Inodes(Change(c), fn)
 		}
+	case *dfsv1.BatchRequest:
+		for _, c := range r.GetConditions() {
+			Inodes(c, fn)
+		}
+		for _, c := range r.GetChanges() {
+			Inodes(Batched(c), fn)
+		}
 	case *dfsv1.CommitLengthRequest:
 		fn(r.Inode, &r.Permit)
 		refs(r.GetRename().GetOldParent(), r.GetRename().GetNewParent())
@@ -105,6 +112,23 @@ func Change(c *dfsv1.NameChange) any {
 		return c.SetAttr
 	case *dfsv1.NameChange_Commit:
 		return c.Commit
+	}
+	return nil
+}
+
+// Batched returns the request that a change of a batch carries; nil: none.
+func Batched(c *dfsv1.BatchChange) any {
+	switch c := c.GetChange().(type) {
+	case *dfsv1.BatchChange_Create:
+		return c.Create
+	case *dfsv1.BatchChange_Remove:
+		return c.Remove
+	case *dfsv1.BatchChange_Rename:
+		return c.Rename
+	case *dfsv1.BatchChange_Link:
+		return c.Link
+	case *dfsv1.BatchChange_SetAttr:
+		return c.SetAttr
 	}
 	return nil
 }

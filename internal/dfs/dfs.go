@@ -231,3 +231,14 @@ func Recast[To, From ~uint64](list []From) []To {
 	}
 	return out
 }
+
+// Limits of batches and watches.
+const (
+	BatchMax   = 256                    // changes of a batch, and conditions
+	BatchBytes = MaxEntrySize - 128*KiB // of all that it says
+	WatchMax   = 10_000                 // entries of a directory that is watched
+)
+
+// LevelPrograms is the level of the metadata (docs/adr/0035-apply-level.md) that has brought files
+// without a name, batches, guarded locks, ACLs and flags.
+const LevelPrograms = 9

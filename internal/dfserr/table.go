@@ -64,6 +64,7 @@ var (
 	ErrDiskFailed     = sentinel("disk failed", nil)
 	ErrWouldBlock     = sentinel("locked by another", nil)
 	ErrDeadlock       = sentinel("waiting for this lock would be a deadlock", nil)
+	ErrConflict       = sentinel("a condition does not hold", nil)
 	ErrNoLocks        = sentinel("no locks available", nil)
 	ErrTooManyOpen    = sentinel("too many open files", nil)
 	ErrLocksLost      = sentinel("locks were lost with the session", nil)
@@ -159,6 +160,7 @@ var table = []row{
 	{ErrDiskFailed, "DISK_FAILED", codes.Unavailable, syscall.EIO, OtherReplica},
 	{ErrWouldBlock, "WOULD_BLOCK", codes.FailedPrecondition, syscall.EAGAIN, GiveUp},
 	{ErrDeadlock, "DEADLOCK", codes.FailedPrecondition, syscall.EDEADLK, GiveUp},
+	{ErrConflict, "CONFLICT", codes.Aborted, syscall.ECANCELED, GiveUp},
 	{ErrNoLocks, "NO_LOCKS", codes.ResourceExhausted, syscall.ENOLCK, GiveUp},
 	{ErrTooManyOpen, "TOO_MANY_OPEN", codes.ResourceExhausted, syscall.ENFILE, GiveUp},
 	{ErrLocksLost, "LOCKS_LOST", codes.FailedPrecondition, syscall.EIO, GiveUp},

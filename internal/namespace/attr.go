@@ -14,6 +14,7 @@ type AttrChange struct {
 	AtimeNow    bool
 	MtimeNow    bool
 	Replication *uint32 // of a regular file
+	Flags       *Flags
 }
 
 // SetAttr changes attributes, all of them or none.
@@ -23,7 +24,8 @@ type AttrChange struct {
 // counts as root here.) A change of owner or group of anything but a directory drops capabilities,
 // and setuid and setgid unless Mode is given too. Times: the owner and root, and for the present
 // time whoever may write. Replication: whoever may write; the caller of this function changes the
-// chunk records. ctime becomes the command's time.
+// chunk records. Flags: the owner, and those that protect root alone; these keep all but flags and
+// replication as they are. ctime becomes the command's time.
 //
 // Errors: of Resolve; ErrNotPermitted; ErrPermission; ErrUnsupported for the mode of a symbolic
 // link; ErrIsDir, ErrInvalid for the replication.
@@ -53,9 +55,11 @@ func SetAttr(tx Txn, env Env, ref Ref, a AttrChange) (dfs.InodeID, Inode, error)
 		n.GID = *a.GID
 	}
 	if a.Mode != nil {
-		n.Mode = n.Type() | *a.Mode&PermMask
-		if !env.Caller.InGroup(n.GID) && !env.Caller.mayGive(capFsetid, &n, n.GID) {
-			n.Mode &^= SetGID
+		n.chmod(&env.Caller, *a.Mode)
+	}
+	if a.Flags != nil {
+		if err := setFlags(tx, &n, *a.Flags); err != nil {
+			return 0, Inode{}, err
 		}
 	}
 	if a.Atime != nil {
@@ -78,7 +82,34 @@ func SetAttr(tx Txn, env Env, ref Ref, a AttrChange) (dfs.InodeID, Inode, error)
 	return id, n, nil
 }
 
+// chmod sets the permission bits, without setgid for a stranger to the group.
+func (n *Inode) chmod(c *Caller, mode uint32) {
+	n.Mode = n.Type() | mode&PermMask
+	if !c.InGroup(n.GID) && !c.mayGive(capFsetid, n, n.GID) {
+		n.Mode &^= SetGID
+	}
+}
+
+// against returns the flags that forbid a change.
+func (a *AttrChange) against() Flags {
+	switch {
+	case a.Mode != nil || a.UID != nil || a.GID != nil || a.Atime != nil || a.Mtime != nil:
+		return protecting
+	case a.AtimeNow || a.MtimeNow:
+		return Immutable
+	}
+	return 0
+}
+
 func maySetAttr(c Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
+	if err := CheckFlags(id, n, a.against()); err != nil {
+		return err
+	}
+	if a.Flags != nil {
+		if err := maySetFlags(c, id, n, *a.Flags); err != nil {
+			return err
+		}
+	}
 	owner := c.UID == n.UID || c.capable(capFowner, n)
 	if a.UID != nil && (c.UID != n.UID || *a.UID != n.UID) && !c.mayGiveAway(n, *a.UID) {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "change owner of inode %d", id)
@@ -137,11 +168,13 @@ func ForTruncate(tx Txn, env Env, ref Ref, handle dfs.InodeID, length int64) (id
 		return 0, Inode{}, Inode{}, err
 	}
 	if handle == 0 {
-		if err := Check(env.Caller, id, &old, Write); err != nil {
-			return 0, Inode{}, Inode{}, err
-		}
+		err = CheckOpen(env.Caller, id, &old, Write, false)
+	} else {
+		err = CheckFlags(id, &old, protecting)
 	}
 	switch {
+	case err != nil:
+		return 0, Inode{}, Inode{}, err
 	case length < 0:
 		return 0, Inode{}, Inode{}, dfserr.Errorf(dfserr.ErrInvalid, "truncate inode %d to %d", id, length)
 	case length > dfs.MaxFileLength:

@@ -29,6 +29,7 @@ const (
 	capDACReadSearch = 2
 	capFowner        = 3
 	capFsetid        = 4
+	capImmutable     = 9
 	capSysAdmin      = 21
 	capMknod         = 27
 	capSetfcap       = 31

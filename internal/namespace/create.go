@@ -13,6 +13,8 @@ type CreateArgs struct {
 	Parent      Ref
 	Name        []byte
 	Mode        uint32 // type (none: regular) and permission bits, umask applied
+	Masked      uint32 // permission bits that the umask has taken out of Mode
+	Unnamed     bool   // a regular file without a name, as if in Parent; Env.Session may Link it
 	Rdev        uint32 // of a device
 	Target      []byte // of a symlink
 	Exclusive   bool   // a name that exists is ErrExist; implied for everything but regular files
@@ -56,9 +58,14 @@ func Create(tx Txn, env Env, a CreateArgs) (Created, error) {
 	}
 	w := newWalker(tx, env)
 	var p Place
-	if a.MakeParents {
+	switch {
+	case a.Unnamed:
+		if p.Dir, p.Parent, err = w.resolve(a.Parent, true); err == nil && !p.Parent.IsDir() {
+			err = dfserr.Errorf(dfserr.ErrNotDir, "inode %d", p.Dir)
+		}
+	case a.MakeParents:
 		p, err = makeParents(tx, env, &w, a)
-	} else {
+	default:
 		p, err = w.place(a.Parent, a.Name)
 	}
 	if err != nil {
@@ -86,7 +93,7 @@ func Create(tx Txn, env Env, a CreateArgs) (Created, error) {
 	if t := a.Mode & TypeMask; (t == TypeBlock || t == TypeChar) && !env.Caller.mayAsRoot(capMknod) {
 		return Created{}, dfserr.Errorf(dfserr.ErrNotPermitted, "make device %q", a.Name)
 	}
-	n := newInode(env, a.Mode, &p.Parent)
+	n := newInode(env, a.Mode, a.Masked, &p.Parent)
 	n.Rdev, n.Target, n.Inline, n.Awaits = a.Rdev, a.Target, a.Data, a.Awaits
 	n.Length = int64(len(a.Target) + len(a.Data))
 	if a.regular() {
@@ -134,7 +141,7 @@ func (a *CreateArgs) check() (uint32, error) {
 		return 0, dfserr.Errorf(dfserr.ErrInvalid, "create %q: a link target, but not a symbolic link", a.Name)
 	}
 	if !a.regular() {
-		if len(a.Data) > 0 || a.Truncate {
+		if len(a.Data) > 0 || a.Truncate || a.Unnamed {
 			return 0, dfserr.Errorf(dfserr.ErrInvalid, "create %q: data is for regular files", a.Name)
 		}
 		return 0, nil
@@ -217,7 +224,7 @@ func existing(tx Txn, env Env, a CreateArgs, p Place) (Created, error) {
 		return Created{}, dfserr.Errorf(dfserr.ErrIsDir, "%q", a.Name)
 	}
 	if a.Truncate || a.Writing {
-		if err := Check(env.Caller, p.Child, &p.Inode, Write); err != nil {
+		if err := CheckOpen(env.Caller, p.Child, &p.Inode, Write, false); err != nil {
 			return Created{}, err
 		}
 	}
@@ -257,7 +264,7 @@ func makeParents(tx Txn, env Env, w *walker, a CreateArgs) (Place, error) {
 				if depth, err = mayDeepen(tx, env, at, &n, depth); err != nil {
 					return Place{}, err
 				}
-				if at, n, err = add(tx, env, 0, at, n, name, newInode(env, mode, &n)); err != nil {
+				if at, n, err = add(tx, env, 0, at, n, name, newInode(env, mode, a.Masked|a.Masked&0o444>>2, &n)); err != nil {
 					return Place{}, err
 				}
 				continue
@@ -298,17 +305,21 @@ func mayDeepen(tx Txn, env Env, dir dfs.InodeID, n *Inode, depth int) (int, erro
 }
 
 // newInode returns an inode owned by the caller, with what it inherits from its parent.
-func newInode(env Env, mode uint32, parent *Inode) Inode {
+func newInode(env Env, mode, masked uint32, parent *Inode) Inode {
 	n := Inode{
 		Mode: mode, UID: env.Caller.UID, GID: env.Caller.GID, Nlink: 1,
 		Atime: env.Now, Mtime: env.Now, Ctime: env.Now, Btime: env.Now, Version: env.Index,
+	}
+	n.inherit(parent.DefaultACL, masked)
+	if n.IsRegular() || n.IsDir() {
+		n.Flags = parent.Flags & inherited
 	}
 	if parent.Mode&SetGID != 0 {
 		n.GID = parent.GID
 		switch {
 		case mode&TypeMask == TypeDir:
 			n.Mode |= SetGID
-		case mode&(SetGID|0o010) == SetGID|0o010 && !env.Caller.InGroup(n.GID) && !env.Caller.mayGive(capFsetid, parent, n.GID):
+		case (mode|n.Mode)&(SetGID|0o010) == SetGID|0o010 && !env.Caller.InGroup(n.GID) && !env.Caller.mayGive(capFsetid, parent, n.GID):
 			n.Mode &^= SetGID
 		}
 	}
@@ -328,8 +339,8 @@ func Reserve(tx Txn, count int) (dfs.InodeID, error) {
 	return first, nil
 }
 
-// add gives a new inode an id, unless it has one, and a name. parent is the directory as it is in
-// the state.
+// add gives a new inode an id, unless it has one, and a name. Without a name it is an orphan.
+// parent is the directory as it is in the state.
 func add(tx Txn, env Env, id, dir dfs.InodeID, parent Inode, name []byte, n Inode) (dfs.InodeID, Inode, error) {
 	t, err := tx.Totals()
 	if err != nil {
@@ -345,8 +356,16 @@ func add(tx Txn, env Env, id, dir dfs.InodeID, parent Inode, name []byte, n Inod
 		t.Directories++
 		n.Nlink, n.Parent = 2, dir
 	}
+	if len(name) == 0 {
+		t.Orphans++
+		n.Nlink = 0
+	}
 	tx.SetTotals(t)
 	tx.SetInode(id, n)
+	if len(name) == 0 {
+		tx.SetOrphan(id, Orphan{UnlinkedAt: env.Now, Linkable: env.Session})
+		return id, n, nil
+	}
 	linkIn(tx, env, dir, &parent, name, id, n.Type())
 	tx.SetInode(dir, parent)
 	return id, n, nil
@@ -386,8 +405,8 @@ func linkOut(tx Txn, env Env, dir dfs.InodeID, parent *Inode, name []byte, typ u
 
 // Link makes a further name for an inode that is not a directory. A last symbolic link in target is
 // followed unless target.NoFollow, as link(2) does not. Errors: of Resolve; ErrExist;
-// ErrPermission; ErrNotPermitted for a directory; ErrNotExist for an inode that has no name left;
-// ErrTooManyLinks; ErrNotPermitted by Guards.Hardlinks.
+// ErrPermission; ErrNotPermitted for a directory; ErrNotExist for an inode that has no name, unless
+// the session has made it so; ErrTooManyLinks; ErrNotPermitted by Guards.Hardlinks.
 func Link(tx Txn, env Env, target, parent Ref, name []byte) (dfs.InodeID, Inode, error) {
 	id, n, err := resolve(tx, env, target)
 	if err != nil {
@@ -409,8 +428,12 @@ func Link(tx Txn, env Env, target, parent Ref, name []byte) (dfs.InodeID, Inode,
 	switch {
 	case n.IsDir():
 		return 0, Inode{}, dfserr.Errorf(dfserr.ErrNotPermitted, "hard link to directory %d", id)
+	case n.Flags&protecting != 0:
+		return 0, Inode{}, CheckFlags(id, &n, protecting)
 	case n.Nlink == 0:
-		return 0, Inode{}, dfserr.Errorf(dfserr.ErrNotExist, "inode %d has been removed", id)
+		if err := adopt(tx, env, id); err != nil {
+			return 0, Inode{}, err
+		}
 	case n.Nlink >= dfs.LinkMax:
 		return 0, Inode{}, dfserr.Errorf(dfserr.ErrTooManyLinks, "inode %d", id)
 	}
@@ -420,6 +443,25 @@ func Link(tx Txn, env Env, target, parent Ref, name []byte) (dfs.InodeID, Inode,
 	linkIn(tx, env, p.Dir, &p.Parent, name, id, n.Type())
 	tx.SetInode(p.Dir, p.Parent)
 	return id, n, nil
+}
+
+// adopt makes a file an orphan no longer that is about to get its first name.
+func adopt(tx Txn, env Env, id dfs.InodeID) error {
+	o, _, err := tx.Orphan(id)
+	if err != nil {
+		return err
+	}
+	if o.Linkable == 0 || o.Linkable != env.Session || o.ChunksGone > 0 {
+		return dfserr.Errorf(dfserr.ErrNotExist, "inode %d has been removed", id)
+	}
+	t, err := tx.Totals()
+	if err != nil {
+		return err
+	}
+	t.Orphans--
+	tx.SetTotals(t)
+	tx.DeleteOrphan(id)
+	return nil
 }
 
 // MayLink reports whether the caller may give an inode a further name by Guards.Hardlinks: who

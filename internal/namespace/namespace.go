@@ -33,7 +33,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Level is the latest level (docs/adr/0035-apply-level.md) that has changed a rule of this package.
+// Level is the latest level (docs/adr/0035-apply-level.md) that has changed a rule of this package
+// for inodes without ACLs and flags: clients that do not know those get no leases on the others.
 // A client changes names by itself only where the master's is not higher than its own.
 const Level = 6
 
@@ -99,8 +100,10 @@ type Env struct {
 	// root can pass.
 	MaxDepth int
 	// Deep lets names be added below MaxDepth all the same.
-	Deep   bool
-	Guards Guards
+	Deep    bool
+	Session dfs.SessionID // that asks; 0: not known
+	ACLs    bool          // may be set
+	Guards  Guards
 }
 
 // Guards are the rules that Linux has beside POSIX, and that commands of older logs do not know.
@@ -126,6 +129,10 @@ type Inode struct {
 	Nlink uint32
 	Rdev  uint32 // of a device
 
+	Flags      Flags
+	ACL        ACL // none, or Extended; read it by AccessACL
+	DefaultACL ACL // of a directory: what is made in it inherits
+
 	Length int64 // bytes, committed; of a file, a lower bound while TailOpen; of a symlink, of its target; of a directory 0
 	Atime  int64 // nanoseconds since the Unix epoch, as all times here
 	Mtime  int64
@@ -145,7 +152,8 @@ type Inode struct {
 	BehindAt dfs.Index     // number of that right: index of the command that granted it, or that on the parent of a directory made behind
 	FencedAt dfs.Index     // of a file with chunks: one with a lower version gets a new one before anybody writes to it; a writer that has vanished may know the old
 
-	Awaits bool // of a file that a session has made behind: nothing was written to it yet, as far as is known here
+	Awaits  bool // of a file that a session has made behind: nothing was written to it yet, as far as is known here
+	Guarded bool // a lock on the file may be a guard (package locks)
 
 	Parent  dfs.InodeID // of a directory; the root's is itself
 	Entries int64       // of a directory: dentries
@@ -185,9 +193,10 @@ type Dentry struct {
 // Orphan says that an inode has no name left.
 type Orphan struct {
 	UnlinkedAt int64
-	Subtree    bool   // a directory that was detached with its contents
-	NamesGone  string // of a directory: its removal has come as far as this name
-	ChunksGone int64  // of a file: and as far as this chunk; above 0 the file is no file any more (CheckWhole)
+	Subtree    bool          // a directory that was detached with its contents
+	NamesGone  string        // of a directory: its removal has come as far as this name
+	ChunksGone int64         // of a file: and as far as this chunk; above 0 the file is no file any more (CheckWhole)
+	Linkable   dfs.SessionID // of a file that was made without a name: who may give it one
 }
 
 // Totals are the counts this package keeps, besides the next inode id.
@@ -198,6 +207,8 @@ type Totals struct {
 	Bytes       int64 // sum of the Length of regular files
 	Orphans     int64
 	Subtrees    int64 // orphans that are detached subtrees
+	Protected   int64 // inodes that are Immutable or AppendOnly
+	ACLs        bool  // some inode has had one
 }
 
 // Reader is the state as lookups need it. The bool of a getter says whether there is such a value;

@@ -118,6 +118,7 @@ func Delete(tx Txn, id dfs.InodeID, n *Inode) error {
 		t.Directories--
 	}
 	t.Bytes -= fileBytes(n)
+	t.Protected -= n.Flags.protected()
 	tx.SetTotals(t)
 	return nil
 }

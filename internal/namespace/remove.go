@@ -46,7 +46,7 @@ func Remove(tx Txn, env Env, parent Ref, name []byte, what What) error {
 			return dfserr.Errorf(dfserr.ErrNotEmpty, "%q", name)
 		case n.Entries > 0 && !allowed(env.Caller, &n, Read|Write|Exec):
 			return dfserr.Errorf(dfserr.ErrPermission, "remove the tree %q", name)
-		case n.Entries > 0 && env.Guards.Trees && !env.Caller.IsRoot():
+		case n.Entries > 0 && env.Guards.Trees:
 			if err := mayEmpty(tx, env.Caller, p.Child, n); err != nil {
 				return err
 			}
@@ -64,8 +64,13 @@ const MaxTreeNames = 1024
 
 // mayEmpty returns an error unless the caller may take away, name by name, all that is in a
 // directory. Where neither directories are in one, nor the sticky bit tells owners apart, the
-// directory itself says so, and its names are not looked at.
+// directory itself says so, and its names are not looked at. For root none are. All are, for
+// everybody, while there are protected inodes anywhere.
 func mayEmpty(tx Txn, c Caller, dir dfs.InodeID, n Inode) error {
+	t, err := tx.Totals()
+	if err != nil || c.IsRoot() && t.Protected == 0 {
+		return err
+	}
 	type place struct {
 		id dfs.InodeID
 		n  Inode
@@ -77,8 +82,8 @@ func mayEmpty(tx Txn, c Caller, dir dfs.InodeID, n Inode) error {
 		if err := Check(c, at.id, &at.n, Read|Write|Exec); err != nil {
 			return err
 		}
-		sticky := at.n.Mode&Sticky != 0 && c.UID != at.n.UID
-		if at.n.Subdirs == 0 && !sticky {
+		each := t.Protected > 0 || at.n.Mode&Sticky != 0 && c.UID != at.n.UID
+		if at.n.Subdirs == 0 && !each {
 			continue
 		}
 		if looked += at.n.Entries; looked > MaxTreeNames {
@@ -86,7 +91,7 @@ func mayEmpty(tx Txn, c Caller, dir dfs.InodeID, n Inode) error {
 		}
 		var entries []Dentry
 		err := tx.Dentries(at.id, nil, func(_ []byte, d Dentry) bool {
-			if sticky || d.Type == TypeDir {
+			if each || d.Type == TypeDir {
 				entries = append(entries, d)
 			}
 			return true

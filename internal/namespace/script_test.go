@@ -267,7 +267,7 @@ func (w *world) operation(tx Txn, env Env, f []string) (string, error) {
 		for _, id := range slices.Sorted(maps.Keys(w.m.orphans)) {
 			text += fmt.Sprintf("  inode %d subtree %v\n", id, w.m.orphans[id].Subtree)
 		}
-		return text + fmt.Sprintf("  %+v\n", w.m.totals), nil
+		return text + strings.Replace(fmt.Sprintf("  %+v\n", w.m.totals), " Protected:0 ACLs:false", "", 1), nil
 	case "reclaim":
 		id := dfs.InodeID(number(arg(1), 10))
 		done, err := ReclaimEntries(tx, env, id, Reclaim{Limit: int(number(arg(2), 10))})

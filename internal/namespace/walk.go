@@ -33,6 +33,8 @@ func allowed(c Caller, n *Inode, want Access) bool {
 	switch {
 	case c.UID == n.UID:
 		bits >>= 6
+	case n.ACL != "" && bits&0o070 != 0: // with a mask of nothing Linux does not look at the ACL
+		return n.grants(&c, want) || c.overrides(n, want)
 	case c.InGroup(n.GID):
 		bits >>= 3
 	}
@@ -346,6 +348,9 @@ func mayAdd(tx Txn, env Env, dir dfs.InodeID, n *Inode) error {
 }
 
 func mayChange(c Caller, dir dfs.InodeID, n *Inode) error {
+	if err := CheckFlags(dir, n, Immutable); err != nil {
+		return err
+	}
 	if !allowed(c, n, Write|Exec) {
 		return dfserr.Errorf(dfserr.ErrPermission, "change directory %d", dir)
 	}
@@ -360,5 +365,8 @@ func mayDelete(c Caller, dir dfs.InodeID, parent, n *Inode) error {
 	if parent.Mode&Sticky != 0 && c.UID != n.UID && c.UID != parent.UID && !c.capable(capFowner, n) {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "directory %d is sticky", dir)
 	}
-	return nil
+	if n.Flags&protecting != 0 {
+		return dfserr.Errorf(dfserr.ErrNotPermitted, "what is to lose its name in directory %d is immutable or append-only", dir)
+	}
+	return CheckFlags(dir, parent, AppendOnly)
 }

@@ -2,6 +2,7 @@ package namespace
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 
 	"dfs/internal/dfs"
@@ -19,8 +20,7 @@ type XattrFlags struct {
 const xattrOverhead = 32
 
 // checkXattrName tells the namespace of an attribute's name, "user", "trusted" or "security".
-// System attributes are ACLs, which are not kept: to accept one and not enforce it would be worse
-// than ErrUnsupported.
+// Of system attributes only ACLs are kept, and elsewhere.
 func checkXattrName(name []byte) (string, error) {
 	if len(name) == 0 || len(name) > dfs.XattrNameMax {
 		return "", dfserr.Errorf(dfserr.ErrRange, "attribute name of %d bytes", len(name))
@@ -98,6 +98,9 @@ func errSecurity(id dfs.InodeID) error {
 // ErrTooBig for the value; ErrNoSpace for all attributes together; ErrExist and ErrNoAttr by the
 // flags; ErrInvalid for both flags.
 func SetXattr(tx Txn, env Env, ref Ref, name, value []byte, flags XattrFlags) (dfs.InodeID, Inode, error) {
+	if env.ACLs && IsACLName(string(name)) {
+		return setACL(tx, env, ref, string(name), value)
+	}
 	id, n, err := forXattr(tx, env, ref, name, Write)
 	if err != nil {
 		return 0, Inode{}, err
@@ -140,6 +143,9 @@ func SetXattr(tx Txn, env Env, ref Ref, name, value []byte, flags XattrFlags) (d
 // Who could take capabilities away by a write may also remove them: so the kernel does, in the name
 // of whoever writes.
 func RemoveXattr(tx Txn, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, error) {
+	if env.ACLs && IsACLName(string(name)) {
+		return setACL(tx, env, ref, string(name), nil)
+	}
 	id, n, err := forXattr(tx, env, ref, name, Write)
 	if err != nil {
 		return 0, Inode{}, err
@@ -162,6 +168,13 @@ func RemoveXattr(tx Txn, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, err
 
 // GetXattr reads one extended attribute. Errors as of SetXattr, and ErrNoAttr.
 func GetXattr(r Reader, c Caller, ref Ref, name []byte) ([]byte, error) {
+	if IsACLName(string(name)) {
+		_, n, err := Resolve(r, c, ref)
+		if acl := n.ACLNamed(string(name)); acl != "" || err != nil {
+			return []byte(acl), err
+		}
+		return nil, dfserr.Errorf(dfserr.ErrNoAttr, "attribute %q", name)
+	}
 	id, _, err := forXattr(r, Env{Caller: c, Guards: AllGuards()}, ref, name, Read)
 	if err != nil {
 		return nil, err
@@ -184,8 +197,13 @@ func ListXattr(r Reader, c Caller, ref Ref) ([][]byte, error) {
 		return nil, err
 	}
 	var names [][]byte
+	for _, name := range []string{AccessACLName, DefaultACLName} {
+		if n.ACLNamed(name) != "" {
+			names = append(names, []byte(name))
+		}
+	}
 	if n.Xattrs == 0 {
-		return nil, nil
+		return names, nil
 	}
 	err = r.XattrNames(id, func(name []byte) bool {
 		if c.mayAsRoot(capSysAdmin) || !bytes.HasPrefix(name, []byte("trusted.")) {
@@ -193,6 +211,7 @@ func ListXattr(r Reader, c Caller, ref Ref) ([][]byte, error) {
 		}
 		return true
 	})
+	slices.SortFunc(names, bytes.Compare)
 	return names, err
 }
 
@@ -202,6 +221,9 @@ func forXattr(r Reader, env Env, ref Ref, name []byte, want Access) (dfs.InodeID
 		return 0, Inode{}, err
 	}
 	space, err := checkXattrName(name)
+	if err == nil && want == Write {
+		err = CheckFlags(id, &n, protecting)
+	}
 	if err != nil {
 		return 0, Inode{}, err
 	}

@@ -75,7 +75,7 @@ func mayImport() map[string][]string {
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},
 
-		"fusefs":      {"client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/quote"},
+		"fusefs":      {"client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/quote"},
 		"testcluster": {"…"},
 		// Of the processes' parts only those whose types their Config has.
 		"cmd/dfs": {"master", "master/backup", "master/settings", "chunkserver", "chunkserver/store", "client", "fusefs", "testcluster", "internal/…"},

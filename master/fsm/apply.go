@@ -249,9 +249,9 @@ func ResultError(res *dfsv1.Result) error {
 
 // dispatch runs a command. What it does not know stops the replica.
 func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
-	env := namespace.Env{Caller: namespace.Root(), Now: cmd.GetTimeNs(), Index: t.index, MaxDepth: t.rules.maxDepth, Guards: t.rules.guards}
+	env := namespace.Env{Caller: namespace.Root(), Now: cmd.GetTimeNs(), Index: t.index, MaxDepth: t.rules.maxDepth, Guards: t.rules.guards, ACLs: t.rules.acls}
 	if h := cmd.GetHeader(); h != nil {
-		env.Caller = CallerOf(h.GetCaller())
+		env.Caller, env.Session = CallerOf(h.GetCaller()), dfs.SessionID(h.GetSession())
 	}
 	o := op{t: t, env: env, cmd: cmd}
 	switch c := cmd.GetOp().(type) {
@@ -281,6 +281,8 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		return o.accessed(c.Accessed)
 	case *dfsv1.Command_ChangeNames:
 		return o.changeNames(c.ChangeNames)
+	case *dfsv1.Command_Batch:
+		return o.batch(c.Batch)
 	case *dfsv1.Command_OpenSession:
 		return o.openSession(c.OpenSession)
 	case *dfsv1.Command_EndSession:
@@ -362,7 +364,7 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 		Parent: RefOf(r.GetParent()), Name: r.GetName(), Mode: r.GetMode(), Rdev: r.GetRdev(), Target: r.GetSymlinkTarget(),
 		Exclusive: r.GetExclusive(), MakeParents: r.GetMakeParents(), Truncate: r.GetTruncate(), Writing: r.GetOpen(), Data: r.GetData(),
 		ChunkSize: r.GetChunkSize(), Replication: r.GetReplication(), ReplicationSet: r.GetReplicationSet(),
-		NoFollow: o.t.rules.noFollow && r.GetParent().GetNoFollow(),
+		NoFollow: o.t.rules.noFollow && r.GetParent().GetNoFollow(), Masked: r.GetMasked(), Unnamed: r.GetUnnamed(),
 	})
 	if err != nil {
 		return nil, err
@@ -372,6 +374,9 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 	if n.IsRegular() && (c.Cut || c.Created && r.GetWantChunk()) {
 		f := fileOf(c.ID, &n)
 		if c.Cut {
+			if err := o.t.MayWrite(o.env.Session, c.ID, &n); err != nil {
+				return nil, err
+			}
 			if n.BehindBy != 0 && uint64(n.BehindAt) != o.cmd.GetBehindEnded() {
 				return nil, dfserr.Errorf(dfserr.ErrBusy, "create %q: inode %d has got the name, and may be written behind", r.GetName(), c.ID)
 			}
@@ -426,7 +431,7 @@ func (o op) accessed(r *dfsv1.AccessedRequest) (*dfsv1.Result, error) {
 		if err != nil {
 			return nil, err
 		}
-		if ok && a.GetAtNs() > n.Atime {
+		if ok && a.GetAtNs() > n.Atime && n.Flags&namespace.NoAtime == 0 {
 			n.Atime = a.GetAtNs()
 			o.t.SetInode(id, n)
 		}
@@ -486,13 +491,17 @@ func (o op) remove(r *dfsv1.RemoveRequest) (*dfsv1.Result, error) {
 
 func (o op) rename(r *dfsv1.RenameRequest) (res *dfsv1.Result, err error) {
 	err = o.unnaming(func(tx namespace.Txn) (err error) {
-		res, err = named(namespace.Rename(tx, o.env, namespace.RenameArgs{
-			OldParent: RefOf(r.GetOldParent()), OldName: r.GetOldName(), NewParent: RefOf(r.GetNewParent()), NewName: r.GetNewName(),
-			NoReplace: r.GetNoReplace(), Exchange: r.GetExchange(),
-		}))
+		res, err = named(namespace.Rename(tx, o.env, renameArgs(r)))
 		return err
 	})
 	return res, err
+}
+
+func renameArgs(r *dfsv1.RenameRequest) namespace.RenameArgs {
+	return namespace.RenameArgs{
+		OldParent: RefOf(r.GetOldParent()), OldName: r.GetOldName(), NewParent: RefOf(r.GetNewParent()), NewName: r.GetNewName(),
+		NoReplace: r.GetNoReplace(), Exchange: r.GetExchange(),
+	}
 }
 
 func (o op) link(r *dfsv1.LinkRequest) (*dfsv1.Result, error) {
@@ -502,10 +511,14 @@ func (o op) link(r *dfsv1.LinkRequest) (*dfsv1.Result, error) {
 func (o op) setAttr(r *dfsv1.SetAttrRequest) (*dfsv1.Result, error) {
 	id, n, err := namespace.SetAttr(o.t, o.env, RefOf(r.GetRef()), namespace.AttrChange{
 		Mode: r.Mode, UID: r.Uid, GID: r.Gid, Atime: r.AtimeNs, Mtime: r.MtimeNs, AtimeNow: r.GetAtimeNow(), MtimeNow: r.GetMtimeNow(),
-		Replication: r.Replication,
+		Replication: r.Replication, Flags: (*namespace.Flags)(r.Flags),
 	})
 	if err != nil {
 		return nil, err
+	}
+	if r.Flags != nil && n.Flags&namespace.Immutable != 0 && n.Chunks > 0 {
+		n.FencedAt = o.env.Index
+		o.t.SetInode(id, n)
 	}
 	res := attrs(id, &n)
 	if r.Replication != nil && n.Chunks > 0 {
@@ -519,6 +532,9 @@ func (o op) setAttr(r *dfsv1.SetAttrRequest) (*dfsv1.Result, error) {
 
 func (o op) truncate(r *dfsv1.TruncateRequest) (*dfsv1.Result, error) {
 	id, old, n, err := namespace.ForTruncate(o.t, o.env, RefOf(r.GetRef()), dfs.InodeID(r.GetHandleInode()), r.GetLength())
+	if err == nil {
+		err = o.t.MayWrite(o.env.Session, id, &n)
+	}
 	if err != nil {
 		return nil, err
 	}

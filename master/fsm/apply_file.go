@@ -4,6 +4,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/planted"
 	"dfs/master/chunks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -11,9 +12,32 @@ import (
 // The commands about a file's bytes name it by its inode: whoever sends them has it open, and
 // permission was checked at open.
 
+// MayWrite returns why a session that has a file open for writing may not change its bytes now:
+// ErrWouldBlock while another guards it, ErrNotPermitted when it is immutable.
+func (r *reader) MayWrite(session dfs.SessionID, id dfs.InodeID, n *namespace.Inode) error {
+	if n.Guarded && !planted.Bug("a guard lets others write") {
+		held, _, err := r.Locks(id)
+		if err != nil {
+			return err
+		}
+		if g := held.Guard(); g != 0 && g != session {
+			return dfserr.Errorf(dfserr.ErrWouldBlock, "inode %d is guarded", id)
+		}
+	}
+	return namespace.CheckFlags(id, n, namespace.Immutable)
+}
+
+func (o op) fileToWrite(id dfs.InodeID) (namespace.Inode, error) {
+	n, err := namespace.GetFile(o.t, id)
+	if err != nil {
+		return n, err
+	}
+	return n, o.t.MayWrite(o.env.Session, id, &n)
+}
+
 func (o op) writeInline(r *dfsv1.WriteInlineRequest) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
-	n, err := namespace.GetFile(o.t, id)
+	n, err := o.fileToWrite(id)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +93,7 @@ func (o op) content(r *dfsv1.ContentCommand) (*dfsv1.Result, error) {
 
 func (o op) addChunk(r *dfsv1.AddChunkRequest) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
-	n, err := namespace.GetFile(o.t, id)
+	n, err := o.fileToWrite(id)
 	if err != nil {
 		return nil, err
 	}

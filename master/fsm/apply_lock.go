@@ -13,7 +13,7 @@ import (
 func (o op) lock(c *dfsv1.LockCommand) (*dfsv1.Result, error) {
 	r := c.GetRequest()
 	inode := dfs.InodeID(r.GetInode())
-	kind, l := LockOf(dfs.SessionID(o.cmd.GetHeader().GetSession()), r.GetLock())
+	kind, l := LockOf(o.env.Session, r.GetLock())
 	if r.GetUnlock() {
 		held, err := locks.Unlock(o.t, inode, kind, l.Owner, l.First, l.Last)
 		return &dfsv1.Result{LocksHeld: int64(held)}, err
@@ -25,5 +25,25 @@ func (o op) lock(c *dfsv1.LockCommand) (*dfsv1.Result, error) {
 		return nil, dfserr.Errorf(dfserr.ErrWouldBlock, "bytes %d to %d of inode %d, promised to another", l.First, l.Last, inode)
 	}
 	held, err := locks.Set(o.t, locks.Env{Index: o.env.Index}, inode, kind, l)
+	if err == nil && l.Guard {
+		err = o.guard(inode)
+	}
 	return &dfsv1.Result{LocksHeld: int64(held)}, err
+}
+
+// guard marks a file that gets a guard, for which it takes the permission to write it, and fences
+// it. The mark stays: it only says to look at the locks. So does the version.
+func (o op) guard(id dfs.InodeID) error {
+	n, err := namespace.GetFile(o.t, id)
+	if err == nil {
+		err = namespace.Check(o.env.Caller, id, &n, namespace.Write)
+	}
+	if err != nil || n.Guarded && n.Chunks == 0 {
+		return err
+	}
+	if n.Guarded = true; n.Chunks > 0 {
+		n.FencedAt = o.env.Index
+	}
+	o.t.SetInode(id, n)
+	return nil
 }

@@ -59,7 +59,7 @@ func (o op) grantMore(res *dfsv1.Result) error {
 	for _, id := range o.cmd.GetGrants() {
 		var one dfsv1.Result
 		n, _, err := o.t.Inode(dfs.InodeID(id))
-		if err == nil && n.BehindBy != o.session() {
+		if err == nil && n.BehindBy != o.env.Session {
 			err = o.grantNames(dfs.InodeID(id), &one)
 		}
 		if err != nil {
@@ -96,7 +96,7 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 	if len(r.GetChanges()) > MaxNameChanges {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "%d changes of names, the limit is %d", len(r.GetChanges()), MaxNameChanges)
 	}
-	s, err := o.t.Session(o.session())
+	s, err := o.t.Session(o.env.Session)
 	if err != nil {
 		return nil, err
 	}
@@ -128,14 +128,14 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 		res.Refused = append(res.Refused, &dfsv1.RefusedChange{At: uint32(i), ErrorReason: dfserr.Reason(err), ErrorText: err.Error()})
 	}
 	if told > s.GetTold() {
-		o.t.setSession(o.session(), func(s *dfsv1.SessionRecord) { s.Told = told })
+		o.t.setSession(o.env.Session, func(s *dfsv1.SessionRecord) { s.Told = told })
 	}
 	if r.GetReserve() {
 		first, err := namespace.Reserve(o.t, dfs.InodeSpan)
 		if err != nil {
 			return nil, err
 		}
-		o.t.setSession(o.session(), func(s *dfsv1.SessionRecord) {
+		o.t.setSession(o.env.Session, func(s *dfsv1.SessionRecord) {
 			s.Reserved = append(s.Reserved, uint64(first))
 			s.Reserved = s.Reserved[max(0, len(s.Reserved)-keptSpans):]
 		})
@@ -143,8 +143,6 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 	}
 	return res, nil
 }
-
-func (o op) session() dfs.SessionID { return dfs.SessionID(o.cmd.GetHeader().GetSession()) }
 
 // changeName makes one change, on behalf of its caller and as of its time.
 func (o op) changeName(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, res *dfsv1.Result) error {
@@ -246,7 +244,7 @@ func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, 
 	if err := o.mayChange(r, q.GetParent()); err != nil {
 		return err
 	}
-	s, err := o.t.Session(o.session())
+	s, err := o.t.Session(o.env.Session)
 	if err != nil {
 		return err
 	}
@@ -258,7 +256,7 @@ func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, 
 	} else if ok {
 		return dfserr.Errorf(dfserr.ErrExist, "create %q: inode %d", q.GetName(), id)
 	}
-	args := namespace.CreateArgs{ID: id, Parent: RefOf(q.GetParent()), Name: q.GetName(), Mode: namespace.TypeRegular | q.GetMode()&namespace.PermMask, Exclusive: true, Awaits: o.t.rules.awaits}
+	args := namespace.CreateArgs{ID: id, Parent: RefOf(q.GetParent()), Name: q.GetName(), Mode: namespace.TypeRegular | q.GetMode()&namespace.PermMask, Masked: q.GetMasked(), Exclusive: true, Awaits: o.t.rules.awaits}
 	dir := o.t.rules.dirs && q.GetMode()&namespace.TypeMask == namespace.TypeDir
 	if dir {
 		args.Mode, args.Awaits = q.GetMode()&(namespace.TypeMask|namespace.PermMask), false
@@ -270,7 +268,7 @@ func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, 
 	n := c.Inode
 	if dir {
 		parent, _, err := o.t.Inode(n.Parent)
-		n.BehindBy, n.BehindAt = o.session(), parent.BehindAt
+		n.BehindBy, n.BehindAt = o.env.Session, parent.BehindAt
 		o.t.SetInode(id, n)
 		return err
 	}
@@ -285,7 +283,7 @@ func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, 
 	o.t.made = append(o.t.made, added.Chunk)
 	res.Chunks = append(res.Chunks, ConfigOf(added.Chunk, &added.Record))
 	if change.GetBehind() {
-		n.BehindBy, n.BehindAt = o.session(), o.env.Index
+		n.BehindBy, n.BehindAt = o.env.Session, o.env.Index
 	}
 	_, err = o.putFile(id, n, f)
 	return err
@@ -298,7 +296,7 @@ func (o op) mayChange(r *dfsv1.ChangeNamesRequest, dirs ...*dfsv1.Ref) error {
 		if err != nil {
 			return err
 		}
-		if !ok || n.BehindBy != o.session() || !slices.ContainsFunc(r.GetRights(), func(b *dfsv1.BehindRight) bool {
+		if !ok || n.BehindBy != o.env.Session || !slices.ContainsFunc(r.GetRights(), func(b *dfsv1.BehindRight) bool {
 			return b.GetInode() == d.GetInode() && b.GetNumber() == uint64(n.BehindAt)
 		}) {
 			return dfserr.Errorf(dfserr.ErrBehindLost, "directory %d", d.GetInode())

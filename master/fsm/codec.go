@@ -40,7 +40,7 @@ func encode(v any) ([]byte, error) {
 	case xattrValue:
 		m = &dfsv1.Xattr{Value: v}
 	case namespace.Orphan:
-		m = &dfsv1.Orphan{UnlinkedAtNs: v.UnlinkedAt, Subtree: v.Subtree, NamesGone: []byte(v.NamesGone), ChunksGone: v.ChunksGone}
+		m = &dfsv1.Orphan{UnlinkedAtNs: v.UnlinkedAt, Subtree: v.Subtree, NamesGone: []byte(v.NamesGone), ChunksGone: v.ChunksGone, Linkable: uint64(v.Linkable)}
 	case chunks.Garbage:
 		m = &dfsv1.Garbage{Replicas: dfs.Recast[uint64](v.Replicas), Version: uint64(v.Version), DeletedAtNs: v.DeletedAt}
 	case *locks.Record:
@@ -104,7 +104,7 @@ func decode(key, value []byte) (any, error) {
 		if err := proto.Unmarshal(value, &m); err != nil {
 			return bad(err)
 		}
-		return namespace.Orphan{UnlinkedAt: m.GetUnlinkedAtNs(), Subtree: m.GetSubtree(), NamesGone: string(m.GetNamesGone()), ChunksGone: m.GetChunksGone()}, nil
+		return namespace.Orphan{UnlinkedAt: m.GetUnlinkedAtNs(), Subtree: m.GetSubtree(), NamesGone: string(m.GetNamesGone()), ChunksGone: m.GetChunksGone(), Linkable: dfs.SessionID(m.GetLinkable())}, nil
 	case kindGarbage:
 		var m dfsv1.Garbage
 		if err := proto.Unmarshal(value, &m); err != nil {
@@ -173,6 +173,7 @@ func inodeProto(n *namespace.Inode) *dfsv1.Inode {
 		TailOpen: n.TailOpen, Chunks: n.Chunks, Parent: uint64(n.Parent), Version: uint64(n.Version),
 		Entries: n.Entries, Subdirs: n.Subdirs, Xattrs: n.Xattrs, XattrBytes: n.XattrBytes, Holes: n.Holes,
 		BehindSession: uint64(n.BehindBy), BehindNumber: uint64(n.BehindAt), FencedAt: uint64(n.FencedAt), Awaits: n.Awaits,
+		Acl: bytesOf(n.ACL), DefaultAcl: bytesOf(n.DefaultACL), Flags: uint32(n.Flags), Guarded: n.Guarded,
 	}
 }
 
@@ -184,7 +185,15 @@ func inodeOf(m *dfsv1.Inode) *namespace.Inode {
 		TailOpen: m.GetTailOpen(), Chunks: m.GetChunks(), Parent: dfs.InodeID(m.GetParent()), Version: dfs.Index(m.GetVersion()),
 		Entries: m.GetEntries(), Subdirs: m.GetSubdirs(), Xattrs: m.GetXattrs(), XattrBytes: m.GetXattrBytes(), Holes: m.GetHoles(),
 		BehindBy: dfs.SessionID(m.GetBehindSession()), BehindAt: dfs.Index(m.GetBehindNumber()), FencedAt: dfs.Index(m.GetFencedAt()), Awaits: m.GetAwaits(),
+		ACL: namespace.ACL(m.GetAcl()), DefaultACL: namespace.ACL(m.GetDefaultAcl()), Flags: namespace.Flags(m.GetFlags()), Guarded: m.GetGuarded(),
 	}
+}
+
+func bytesOf(a namespace.ACL) []byte {
+	if a == "" {
+		return nil
+	}
+	return []byte(a)
 }
 
 func recordProto(r *chunks.Record) *dfsv1.ChunkRecord {
@@ -209,7 +218,7 @@ func heldProto(list []locks.Lock) []*dfsv1.HeldLock {
 	for i, l := range list {
 		out[i] = &dfsv1.HeldLock{
 			Session: uint64(l.Owner.Session), Owner: l.Owner.ID, First: l.First, Last: l.Last, Exclusive: l.Mode == locks.Exclusive,
-			Pid: l.PID, Since: uint64(l.Since),
+			Pid: l.PID, Since: uint64(l.Since), Guard: l.Guard,
 		}
 	}
 	return out
@@ -223,7 +232,7 @@ func heldOf(list []*dfsv1.HeldLock) []locks.Lock {
 	for i, l := range list {
 		out[i] = locks.Lock{
 			Owner: locks.Owner{Session: dfs.SessionID(l.GetSession()), ID: l.GetOwner()}, First: l.GetFirst(), Last: l.GetLast(),
-			Mode: modeOf(l.GetExclusive()), PID: l.GetPid(), Since: dfs.Index(l.GetSince()),
+			Mode: modeOf(l.GetExclusive()), PID: l.GetPid(), Since: dfs.Index(l.GetSince()), Guard: l.GetGuard(),
 		}
 	}
 	return out
@@ -239,7 +248,7 @@ func modeOf(exclusive bool) locks.Mode {
 // LockOf reads the lock of a session's request.
 func LockOf(session dfs.SessionID, s *dfsv1.LockSpec) (locks.Kind, locks.Lock) {
 	l := locks.Lock{
-		Owner: locks.Owner{Session: session, ID: s.GetOwner()}, First: s.GetFirst(), Last: s.GetLast(), Mode: modeOf(s.GetExclusive()), PID: s.GetPid(),
+		Owner: locks.Owner{Session: session, ID: s.GetOwner()}, First: s.GetFirst(), Last: s.GetLast(), Mode: modeOf(s.GetExclusive()), PID: s.GetPid(), Guard: s.GetGuard(),
 	}
 	if s.GetPosix() {
 		return locks.Posix, l
@@ -250,7 +259,7 @@ func LockOf(session dfs.SessionID, s *dfsv1.LockSpec) (locks.Kind, locks.Lock) {
 
 func countersProto(c counters) *dfsv1.Counters {
 	return &dfsv1.Counters{
-		NextInode: uint64(c.NextInode), Inodes: c.Inodes, Directories: c.Directories, Bytes: c.Bytes, Orphans: c.Orphans, Subtrees: c.Subtrees,
+		NextInode: uint64(c.NextInode), Inodes: c.Inodes, Directories: c.Directories, Bytes: c.Bytes, Orphans: c.Orphans, Subtrees: c.Subtrees, Protected: c.Protected, Acls: c.ACLs,
 		NextChunk: uint64(c.chunk.NextChunk), Chunks: c.chunk.Chunks, Garbage: c.chunk.Garbage,
 	}
 }
@@ -259,7 +268,7 @@ func countersOf(m *dfsv1.Counters) counters {
 	return counters{
 		Totals: namespace.Totals{
 			NextInode: dfs.InodeID(m.GetNextInode()), Inodes: m.GetInodes(), Directories: m.GetDirectories(), Bytes: m.GetBytes(),
-			Orphans: m.GetOrphans(), Subtrees: m.GetSubtrees(),
+			Orphans: m.GetOrphans(), Subtrees: m.GetSubtrees(), Protected: m.GetProtected(), ACLs: m.GetAcls(),
 		},
 		chunk: chunks.Totals{NextChunk: dfs.ChunkID(m.GetNextChunk()), Chunks: m.GetChunks(), Garbage: m.GetGarbage()},
 	}
@@ -316,6 +325,7 @@ func setAttr(a *dfsv1.Attr, id dfs.InodeID, n *namespace.Inode) {
 	a.Length, a.AtimeNs, a.MtimeNs, a.CtimeNs, a.BtimeNs = n.Length, n.Atime, n.Mtime, n.Ctime, n.Btime
 	a.SymlinkTarget, a.ChunkSize, a.Replication, a.Inline = n.Target, n.ChunkSize(), n.Replication, n.IsRegular() && n.Chunks == 0
 	a.TailOpen, a.Chunks, a.Version, a.Xattrs = n.TailOpen, n.Chunks, uint64(n.Version), n.Xattrs
+	a.Acl, a.DefaultAcl, a.Flags = bytesOf(n.ACL), bytesOf(n.DefaultACL), uint32(n.Flags)
 	if a.Holes = n.Holes; a.GetInline() {
 		a.Holes = n.Length - int64(len(n.Inline))
 	}

@@ -50,7 +50,7 @@ func newDirPage(dir *dfsv1.Attr, size int) *dirPage {
 func (p *dirPage) add(name []byte, d namespace.Dentry, n *namespace.Inode) bool {
 	bytes := entryBytes + len(name)
 	if n != nil {
-		bytes += len(n.Target)
+		bytes += len(n.Target) + len(n.ACL) + len(n.DefaultACL)
 	}
 	if p.count == p.size || p.bytes+bytes > maxPageBytes {
 		p.End = false
@@ -78,7 +78,8 @@ func (p *dirPage) add(name []byte, d namespace.Dentry, n *namespace.Inode) bool 
 // page returns what was gathered.
 func (p *dirPage) page() Page {
 	e := p.Entries
-	cutColumns(p.count, &e.NameBytes, &e.Mode, &e.Uid, &e.Gid, &e.Nlink, &e.Rdev, &e.SymlinkTargetBytes, &e.Replication, &e.Xattrs)
+	cutColumns(p.count, &e.NameBytes, &e.Mode, &e.Uid, &e.Gid, &e.Nlink, &e.Rdev, &e.SymlinkTargetBytes, &e.Replication, &e.Xattrs, &e.Flags)
+	cutColumns(p.count, &e.Acl, &e.DefaultAcl)
 	cutColumns(p.count, &e.Inode, &e.Version)
 	cutColumns(p.count, &e.Length, &e.AtimeNs, &e.MtimeNs, &e.CtimeNs, &e.BtimeNs, &e.ChunkSize, &e.Chunks, &e.Holes)
 	cutColumns(p.count, &e.Inline, &e.LengthIsBound)
@@ -91,7 +92,7 @@ func SetEntry(e *dfsv1.DirEntries, i int, a *dfsv1.Attr) { setEntry(e, i, len(e.
 // SetLeased marks entry i of a page as one that may be cached.
 func SetLeased(e *dfsv1.DirEntries, i int) { setColumn(&e.Leased, i, len(e.GetInode()), true) }
 
-// setEntry sets the fixed-size attributes of entry i of n.
+// setEntry sets the attributes of entry i of n, except the target of a link.
 func setEntry(e *dfsv1.DirEntries, i, n int, a *dfsv1.Attr) {
 	setColumn(&e.Inode, i, n, a.GetInode())
 	setColumn(&e.Mode, i, n, a.GetMode())
@@ -112,6 +113,19 @@ func setEntry(e *dfsv1.DirEntries, i, n int, a *dfsv1.Attr) {
 	setColumn(&e.LengthIsBound, i, n, a.GetLengthIsBound())
 	setColumn(&e.Xattrs, i, n, a.GetXattrs())
 	setColumn(&e.Holes, i, n, a.GetHoles())
+	setColumn(&e.Flags, i, n, a.GetFlags())
+	setBytes(&e.Acl, i, n, a.GetAcl())
+	setBytes(&e.DefaultAcl, i, n, a.GetDefaultAcl())
+}
+
+// setBytes is setColumn for bytes.
+func setBytes(list *[][]byte, i, n int, v []byte) {
+	if *list == nil && len(v) > 0 {
+		*list = make([][]byte, n)
+	}
+	if *list != nil {
+		(*list)[i] = v
+	}
 }
 
 // setColumn sets element i of a list of n, which is made when the first value is not zero.

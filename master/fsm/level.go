@@ -27,8 +27,11 @@ const (
 	level6 = 6
 	// LevelNames has brought Command.unnamed and grants, and level 7 MasterCommand.
 	LevelNames = 8
+	// LevelPrograms has brought files without a name, batches, guarded locks, ACLs and flags. Only
+	// ACLs come by a command that older logs may hold.
+	LevelPrograms = dfs.LevelPrograms
 	// Level is the highest that this software knows.
-	Level = LevelNames
+	Level = LevelPrograms
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
@@ -46,6 +49,7 @@ type rules struct {
 	both      bool // to remove one behind takes the rights on it and on its parent
 	noFollow  bool // who makes a file can have a symbolic link of that name left alone
 	ends      bool // the tokens of an expelled member end
+	acls      bool // they may be set
 	guards    namespace.Guards
 
 	manyGroups bool // a token may be for a user in more groups than fit into MaxClientText
@@ -57,7 +61,7 @@ func rulesOf(level uint32) rules {
 	}
 	r := rules{
 		strict: true, positions: true, maxDepth: maxDepth, clock: true, awaits: level >= level3, dirs: level >= level3, both: level >= level4,
-		noFollow: level >= level6, ends: level >= level6, manyGroups: level >= level6,
+		noFollow: level >= level6, ends: level >= level6, manyGroups: level >= level6, acls: level >= LevelPrograms,
 	}
 	if level >= level6 {
 		r.guards = namespace.AllGuards()

@@ -261,7 +261,10 @@ func TestViewsMeetHeldNames(t *testing.T) {
 	}{
 		{"its attributes", false, func(v *View) error { _, err := v.LookupPath(root, byPath("d")); return err }},
 		{"a name that is not in it", false, func(v *View) error { _, err := v.LookupPath(root, byPath("d/new")); return err }},
-		{"open", false, func(v *View) error { _, _, err := v.Open(root, byPath("d/f"), true, false); return err }},
+		{"open", false, func(v *View) error {
+			_, _, err := v.Open(&dfsv1.OpenRequest{Caller: root, Ref: byPath("d/f"), Read: true, Write: false})
+			return err
+		}},
 		{"xattr", false, func(v *View) error { _, err := v.GetXattr(root, byPath("d/f"), []byte("user.x")); return err }},
 		{"xattrs", false, func(v *View) error { _, err := v.ListXattr(root, byPath("d/f")); return err }},
 		{"list", false, list("d", true)},

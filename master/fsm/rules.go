@@ -32,7 +32,7 @@ func weight(key []byte, value any) int64 {
 	n := int64(176 + len(key))
 	switch v := value.(type) {
 	case *namespace.Inode:
-		n += 256 + int64(len(v.Target)+len(v.Inline))
+		n += 256 + int64(len(v.Target)+len(v.Inline)+len(v.ACL)+len(v.DefaultACL))
 	case *chunks.Record:
 		n += 144 + int64(8*len(v.Replicas)+len(v.Seed))
 	case *locks.Record:

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"math"
 	"slices"
 
 	"dfs/internal/dfs"
@@ -16,6 +17,12 @@ import (
 // unnaming runs a rule that takes names away. ErrBusy: a directory would lose its name that the
 // command does not tell of.
 func (o op) unnaming(rule func(namespace.Txn) error) error {
+	return o.unnamingBelow(math.MaxUint64, rule)
+}
+
+// unnamingBelow is unnaming for a rule that makes inodes, too, from a number on: nobody knows their
+// names.
+func (o op) unnamingBelow(made dfs.InodeID, rule func(namespace.Txn) error) error {
 	if o.cmd.GetUnnamed() == nil {
 		return rule(o.t)
 	}
@@ -23,6 +30,7 @@ func (o op) unnaming(rule func(namespace.Txn) error) error {
 	if err := rule(tx); err != nil {
 		return err
 	}
+	tx.dirs = slices.DeleteFunc(tx.dirs, func(dir uint64) bool { return dir >= uint64(made) })
 	for _, dir := range tx.dirs {
 		if !slices.Contains(o.cmd.GetUnnamed().GetInodes(), dir) {
 			o.t.unnames = tx.dirs

@@ -89,27 +89,27 @@ func (v *View) LookupPath(c *dfsv1.Caller, ref *dfsv1.Ref) (*dfsv1.Attr, error) 
 }
 
 // Open walks a request's reference and checks that the caller may read and write what it names, as
-// asked. Errors: of Resolve; ErrPermission; ErrIsDir for writing a directory.
-func (v *View) Open(c *dfsv1.Caller, ref *dfsv1.Ref, read, write bool) (dfs.InodeID, namespace.Inode, error) {
-	caller := CallerOf(c)
-	id, n, err := v.Resolve(caller, RefOf(ref))
+// asked. Errors: of Resolve; ErrPermission; ErrNotPermitted; ErrIsDir for writing a directory.
+func (v *View) Open(r *dfsv1.OpenRequest) (dfs.InodeID, namespace.Inode, error) {
+	caller := CallerOf(r.GetCaller())
+	id, n, err := v.Resolve(caller, RefOf(r.GetRef()))
 	if err != nil {
 		return 0, namespace.Inode{}, err
 	}
-	if write && n.IsDir() {
+	if r.GetWrite() && n.IsDir() {
 		return 0, namespace.Inode{}, dfserr.Errorf(dfserr.ErrIsDir, "inode %d", id)
 	}
 	var want namespace.Access
-	if read {
+	if r.GetRead() {
 		want |= namespace.Read
 	}
-	if write {
+	if r.GetWrite() {
 		want |= namespace.Write
 	}
 	if err := namespace.CheckWhole(v, id, &n); err != nil {
 		return 0, namespace.Inode{}, err
 	}
-	return id, n, namespace.Check(caller, id, &n, want)
+	return id, n, namespace.CheckOpen(caller, id, &n, want, r.GetAppend())
 }
 
 // GetInode returns an inode by its id; ErrStaleInode when it is gone.
@@ -146,13 +146,14 @@ type Stats struct {
 	Chunks              int64
 	Orphans             int64 // inodes without a name
 	Garbage             int64 // deleted chunks whose replicas may still exist
+	ACLs                bool  // some inode has had one
 }
 
 // Stats returns the state's counts.
 func (v *View) Stats() (Stats, error) {
 	c, err := v.counters()
 	return Stats{
-		Inodes: c.Inodes, Directories: c.Directories, Bytes: c.Bytes, Orphans: c.Orphans, Chunks: c.chunk.Chunks, Garbage: c.chunk.Garbage,
+		Inodes: c.Inodes, Directories: c.Directories, Bytes: c.Bytes, Orphans: c.Orphans, Chunks: c.chunk.Chunks, Garbage: c.chunk.Garbage, ACLs: c.ACLs,
 	}, err
 }
 

@@ -102,13 +102,13 @@ func TestOpen(t *testing.T) {
 	m.inView(func(v *View) {
 		user := &dfsv1.Caller{Uid: 9, Gid: 9}
 		file, dir := &dfsv1.Ref{Path: []byte("d/f")}, &dfsv1.Ref{Path: []byte("d")}
-		if id, n, err := v.Open(user, file, true, false); err != nil || !n.IsRegular() || id != 3 {
+		if id, n, err := v.Open(&dfsv1.OpenRequest{Caller: user, Ref: file, Read: true}); err != nil || !n.IsRegular() || id != 3 {
 			t.Error(id, n, err)
 		}
-		if _, _, err := v.Open(user, file, true, true); !errors.Is(err, dfserr.ErrPermission) {
+		if _, _, err := v.Open(&dfsv1.OpenRequest{Caller: user, Ref: file, Read: true, Write: true}); !errors.Is(err, dfserr.ErrPermission) {
 			t.Error(err)
 		}
-		if _, _, err := v.Open(&dfsv1.Caller{}, dir, true, true); !errors.Is(err, dfserr.ErrIsDir) {
+		if _, _, err := v.Open(&dfsv1.OpenRequest{Caller: &dfsv1.Caller{}, Ref: dir, Read: true, Write: true}); !errors.Is(err, dfserr.ErrIsDir) {
 			t.Error(err)
 		}
 		if _, err := v.Attr(99); !errors.Is(err, dfserr.ErrStaleInode) {

@@ -68,6 +68,7 @@ type Lock struct {
 	Owner       Owner
 	First, Last int64 // bytes of the file, both inclusive
 	Mode        Mode
+	Guard       bool      // of an exclusive Flock: no other session may write the file
 	PID         uint32    // of the process, as its machine knows it: for F_GETLK only
 	Since       dfs.Index // of the command that granted it: the fencing token
 }
@@ -102,6 +103,14 @@ func (r *Record) Conflict(k Kind, want *Lock) *Lock {
 		}
 	}
 	return nil
+}
+
+// Guard returns the session that alone may write the file, 0 when all may.
+func (r *Record) Guard() dfs.SessionID {
+	if len(r.Flock) == 1 && r.Flock[0].Guard {
+		return r.Flock[0].Owner.Session
+	}
+	return 0
 }
 
 // Held returns how many locks of one kind an owner has.
@@ -200,7 +209,7 @@ func Set(tx Txn, env Env, inode dfs.InodeID, k Kind, want Lock) (int, error) {
 	if err := checkRange(k, want.First, want.Last); err != nil {
 		return 0, err
 	}
-	if want.Mode > Exclusive || want.Owner.Session == 0 {
+	if want.Mode > Exclusive || want.Owner.Session == 0 || want.Guard && (k != Flock || want.Mode != Exclusive) {
 		return 0, dfserr.Errorf(dfserr.ErrInvalid, "lock of inode %d: mode %d, session %d", inode, want.Mode, want.Owner.Session)
 	}
 	r, _, err := tx.Locks(inode)

@@ -952,8 +952,9 @@ type ReadPlanRequest struct {
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // at least
 	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
-	Process       []byte                 `protobuf:"bytes,5,opt,name=process,proto3" json:"process,omitempty"` // of the socket that the caller knows, empty: none
-	Permit        []byte                 `protobuf:"bytes,6,opt,name=permit,proto3" json:"permit,omitempty"`   // as in ServerAddr
+	Process       []byte                 `protobuf:"bytes,5,opt,name=process,proto3" json:"process,omitempty"`                          // of the socket that the caller knows, empty: none
+	Permit        []byte                 `protobuf:"bytes,6,opt,name=permit,proto3" json:"permit,omitempty"`                            // as in ServerAddr
+	WithoutLog    bool                   `protobuf:"varint,7,opt,name=without_log,json=withoutLog,proto3" json:"without_log,omitempty"` // the caller is after holes or checksums: also a server that hands out no logs answers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1028,6 +1029,13 @@ func (x *ReadPlanRequest) GetPermit() []byte {
 		return x.Permit
 	}
 	return nil
+}
+
+func (x *ReadPlanRequest) GetWithoutLog() bool {
+	if x != nil {
+		return x.WithoutLog
+	}
+	return false
 }
 
 // PlannedExtent says that bytes [offset, offset+length) of the chunk lie in the log. The checksummed pieces they are in begin `before` bytes earlier,
@@ -2722,14 +2730,16 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\x04R\aversion\"K\n" +
 	"\tReadFrame\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.dfs.v1.ReadHeaderR\x06header\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\xa3\x01\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\xc4\x01\n" +
 	"\x0fReadPlanRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x18\n" +
 	"\aprocess\x18\x05 \x01(\fR\aprocess\x12\x16\n" +
-	"\x06permit\x18\x06 \x01(\fR\x06permit\"\x8c\x01\n" +
+	"\x06permit\x18\x06 \x01(\fR\x06permit\x12\x1f\n" +
+	"\vwithout_log\x18\a \x01(\bR\n" +
+	"withoutLog\"\x8c\x01\n" +
 	"\rPlannedExtent\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\x12\x1d\n" +

@@ -43,6 +43,7 @@ type Command struct {
 	//	*Command_CommitLength
 	//	*Command_Accessed
 	//	*Command_ChangeNames
+	//	*Command_Batch
 	//	*Command_OpenSession
 	//	*Command_EndSession
 	//	*Command_OpenTail
@@ -249,6 +250,15 @@ func (x *Command) GetChangeNames() *ChangeNamesRequest {
 	if x != nil {
 		if x, ok := x.Op.(*Command_ChangeNames); ok {
 			return x.ChangeNames
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetBatch() *BatchRequest {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Batch); ok {
+			return x.Batch
 		}
 	}
 	return nil
@@ -577,6 +587,10 @@ type Command_ChangeNames struct {
 	ChangeNames *ChangeNamesRequest `protobuf:"bytes,22,opt,name=change_names,json=changeNames,proto3,oneof"`
 }
 
+type Command_Batch struct {
+	Batch *BatchRequest `protobuf:"bytes,23,opt,name=batch,proto3,oneof"`
+}
+
 type Command_OpenSession struct {
 	OpenSession *OpenSessionCommand `protobuf:"bytes,40,opt,name=open_session,json=openSession,proto3,oneof"`
 }
@@ -702,6 +716,8 @@ func (*Command_CommitLength) isCommand_Op() {}
 func (*Command_Accessed) isCommand_Op() {}
 
 func (*Command_ChangeNames) isCommand_Op() {}
+
+func (*Command_Batch) isCommand_Op() {}
 
 func (*Command_OpenSession) isCommand_Op() {}
 
@@ -2568,7 +2584,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/state.proto\"\xb7\x12\n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/state.proto\"\xe5\x12\n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -2585,7 +2601,8 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\tadd_chunk\x18\x13 \x01(\v2\x17.dfs.v1.AddChunkRequestH\x00R\baddChunk\x12B\n" +
 	"\rcommit_length\x18\x14 \x01(\v2\x1b.dfs.v1.CommitLengthRequestH\x00R\fcommitLength\x125\n" +
 	"\baccessed\x18\x15 \x01(\v2\x17.dfs.v1.AccessedRequestH\x00R\baccessed\x12?\n" +
-	"\fchange_names\x18\x16 \x01(\v2\x1a.dfs.v1.ChangeNamesRequestH\x00R\vchangeNames\x12?\n" +
+	"\fchange_names\x18\x16 \x01(\v2\x1a.dfs.v1.ChangeNamesRequestH\x00R\vchangeNames\x12,\n" +
+	"\x05batch\x18\x17 \x01(\v2\x14.dfs.v1.BatchRequestH\x00R\x05batch\x12?\n" +
 	"\fopen_session\x18( \x01(\v2\x1a.dfs.v1.OpenSessionCommandH\x00R\vopenSession\x12<\n" +
 	"\vend_session\x18) \x01(\v2\x19.dfs.v1.EndSessionCommandH\x00R\n" +
 	"endSession\x126\n" +
@@ -2814,14 +2831,15 @@ var file_dfs_v1_command_proto_goTypes = []any{
 	(*CommitLengthRequest)(nil),     // 42: dfs.v1.CommitLengthRequest
 	(*AccessedRequest)(nil),         // 43: dfs.v1.AccessedRequest
 	(*ChangeNamesRequest)(nil),      // 44: dfs.v1.ChangeNamesRequest
-	(*BehindRight)(nil),             // 45: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 46: dfs.v1.MasterRecord
-	(*TokenRecord)(nil),             // 47: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 48: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 49: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 50: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 51: dfs.v1.RefusedChange
-	(*SettingRecord)(nil),           // 52: dfs.v1.SettingRecord
+	(*BatchRequest)(nil),            // 45: dfs.v1.BatchRequest
+	(*BehindRight)(nil),             // 46: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 47: dfs.v1.MasterRecord
+	(*TokenRecord)(nil),             // 48: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 49: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 50: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 51: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 52: dfs.v1.RefusedChange
+	(*SettingRecord)(nil),           // 53: dfs.v1.SettingRecord
 }
 var file_dfs_v1_command_proto_depIdxs = []int32{
 	31, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
@@ -2838,50 +2856,51 @@ var file_dfs_v1_command_proto_depIdxs = []int32{
 	42, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
 	43, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
 	44, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
-	2,  // 14: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
-	3,  // 15: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
-	4,  // 16: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
-	11, // 17: dfs.v1.Command.reconfigure:type_name -> dfs.v1.ReconfigureCommand
-	12, // 18: dfs.v1.Command.cut_done:type_name -> dfs.v1.CutDoneCommand
-	13, // 19: dfs.v1.Command.reclaim:type_name -> dfs.v1.ReclaimCommand
-	14, // 20: dfs.v1.Command.garbage_done:type_name -> dfs.v1.GarbageDoneCommand
-	15, // 21: dfs.v1.Command.server:type_name -> dfs.v1.ServerCommand
-	20, // 22: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
-	8,  // 23: dfs.v1.Command.settle_tail:type_name -> dfs.v1.SettleTailCommand
-	5,  // 24: dfs.v1.Command.end_behind:type_name -> dfs.v1.EndBehindCommand
-	7,  // 25: dfs.v1.Command.fence_file:type_name -> dfs.v1.FenceFileCommand
-	10, // 26: dfs.v1.Command.drop_empty:type_name -> dfs.v1.DropEmptyCommand
-	6,  // 27: dfs.v1.Command.end_names:type_name -> dfs.v1.EndNamesCommand
-	21, // 28: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
-	16, // 29: dfs.v1.Command.drain:type_name -> dfs.v1.DrainCommand
-	19, // 30: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
-	9,  // 31: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
-	17, // 32: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
-	18, // 33: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
-	26, // 34: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
-	22, // 35: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
-	23, // 36: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
-	24, // 37: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
-	25, // 38: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
-	1,  // 39: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
-	45, // 40: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	28, // 41: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	29, // 42: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	46, // 43: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	30, // 44: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	47, // 45: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	48, // 46: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	49, // 47: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	50, // 48: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	49, // 49: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	45, // 50: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	51, // 51: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	52, // 52: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	53, // [53:53] is the sub-list for method output_type
-	53, // [53:53] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	45, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
+	2,  // 15: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
+	3,  // 16: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
+	4,  // 17: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
+	11, // 18: dfs.v1.Command.reconfigure:type_name -> dfs.v1.ReconfigureCommand
+	12, // 19: dfs.v1.Command.cut_done:type_name -> dfs.v1.CutDoneCommand
+	13, // 20: dfs.v1.Command.reclaim:type_name -> dfs.v1.ReclaimCommand
+	14, // 21: dfs.v1.Command.garbage_done:type_name -> dfs.v1.GarbageDoneCommand
+	15, // 22: dfs.v1.Command.server:type_name -> dfs.v1.ServerCommand
+	20, // 23: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
+	8,  // 24: dfs.v1.Command.settle_tail:type_name -> dfs.v1.SettleTailCommand
+	5,  // 25: dfs.v1.Command.end_behind:type_name -> dfs.v1.EndBehindCommand
+	7,  // 26: dfs.v1.Command.fence_file:type_name -> dfs.v1.FenceFileCommand
+	10, // 27: dfs.v1.Command.drop_empty:type_name -> dfs.v1.DropEmptyCommand
+	6,  // 28: dfs.v1.Command.end_names:type_name -> dfs.v1.EndNamesCommand
+	21, // 29: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
+	16, // 30: dfs.v1.Command.drain:type_name -> dfs.v1.DrainCommand
+	19, // 31: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
+	9,  // 32: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
+	17, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
+	18, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
+	26, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
+	22, // 36: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
+	23, // 37: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
+	24, // 38: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
+	25, // 39: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
+	1,  // 40: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	46, // 41: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	28, // 42: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	29, // 43: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	47, // 44: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	30, // 45: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	48, // 46: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	49, // 47: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	50, // 48: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	51, // 49: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	50, // 50: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	46, // 51: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	52, // 52: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	53, // 53: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	54, // [54:54] is the sub-list for method output_type
+	54, // [54:54] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -2906,6 +2925,7 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_CommitLength)(nil),
 		(*Command_Accessed)(nil),
 		(*Command_ChangeNames)(nil),
+		(*Command_Batch)(nil),
 		(*Command_OpenSession)(nil),
 		(*Command_EndSession)(nil),
 		(*Command_OpenTail)(nil),

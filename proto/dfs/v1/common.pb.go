@@ -313,6 +313,9 @@ type Attr struct {
 	Holes         int64                  `protobuf:"varint,21,opt,name=holes,proto3" json:"holes,omitempty"`                                        // bytes below length that hold nothing, as far as they were counted (CommitLengthRequest.counts)
 	// Proves that the member who was told of the inode was told: without it nobody may begin from the inode's number whose certificate names users. Of others it is 0.
 	Permit        uint64 `protobuf:"fixed64,22,opt,name=permit,proto3" json:"permit,omitempty"`
+	Acl           []byte `protobuf:"bytes,23,opt,name=acl,proto3" json:"acl,omitempty"` // as in Inode
+	DefaultAcl    []byte `protobuf:"bytes,24,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"`
+	Flags         uint32 `protobuf:"varint,25,opt,name=flags,proto3" json:"flags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -497,6 +500,27 @@ func (x *Attr) GetHoles() int64 {
 func (x *Attr) GetPermit() uint64 {
 	if x != nil {
 		return x.Permit
+	}
+	return 0
+}
+
+func (x *Attr) GetAcl() []byte {
+	if x != nil {
+		return x.Acl
+	}
+	return nil
+}
+
+func (x *Attr) GetDefaultAcl() []byte {
+	if x != nil {
+		return x.DefaultAcl
+	}
+	return nil
+}
+
+func (x *Attr) GetFlags() uint32 {
+	if x != nil {
+		return x.Flags
 	}
 	return 0
 }
@@ -869,7 +893,7 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x1b\n" +
 	"\tno_follow\x18\x03 \x01(\bR\bnoFollow\x12\x16\n" +
-	"\x06permit\x18\x04 \x01(\x06R\x06permit\"\xbf\x04\n" +
+	"\x06permit\x18\x04 \x01(\x06R\x06permit\"\x88\x05\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -894,7 +918,11 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"\x0flength_is_bound\x18\x13 \x01(\bR\rlengthIsBound\x12\x16\n" +
 	"\x06xattrs\x18\x14 \x01(\rR\x06xattrs\x12\x14\n" +
 	"\x05holes\x18\x15 \x01(\x03R\x05holes\x12\x16\n" +
-	"\x06permit\x18\x16 \x01(\x06R\x06permit\"z\n" +
+	"\x06permit\x18\x16 \x01(\x06R\x06permit\x12\x10\n" +
+	"\x03acl\x18\x17 \x01(\fR\x03acl\x12\x1f\n" +
+	"\vdefault_acl\x18\x18 \x01(\fR\n" +
+	"defaultAcl\x12\x14\n" +
+	"\x05flags\x18\x19 \x01(\rR\x05flags\"z\n" +
 	"\n" +
 	"ServerAddr\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x12\n" +

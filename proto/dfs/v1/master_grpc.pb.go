@@ -30,6 +30,7 @@ const (
 	Master_GetXattr_FullMethodName      = "/dfs.v1.Master/GetXattr"
 	Master_ListXattr_FullMethodName     = "/dfs.v1.Master/ListXattr"
 	Master_StatFs_FullMethodName        = "/dfs.v1.Master/StatFs"
+	Master_Watch_FullMethodName         = "/dfs.v1.Master/Watch"
 	Master_Create_FullMethodName        = "/dfs.v1.Master/Create"
 	Master_Remove_FullMethodName        = "/dfs.v1.Master/Remove"
 	Master_Rename_FullMethodName        = "/dfs.v1.Master/Rename"
@@ -38,6 +39,7 @@ const (
 	Master_Truncate_FullMethodName      = "/dfs.v1.Master/Truncate"
 	Master_SetXattr_FullMethodName      = "/dfs.v1.Master/SetXattr"
 	Master_RemoveXattr_FullMethodName   = "/dfs.v1.Master/RemoveXattr"
+	Master_Batch_FullMethodName         = "/dfs.v1.Master/Batch"
 	Master_ChangeNames_FullMethodName   = "/dfs.v1.Master/ChangeNames"
 	Master_Accessed_FullMethodName      = "/dfs.v1.Master/Accessed"
 	Master_Open_FullMethodName          = "/dfs.v1.Master/Open"
@@ -84,6 +86,8 @@ type MasterClient interface {
 	GetXattr(ctx context.Context, in *GetXattrRequest, opts ...grpc.CallOption) (*GetXattrReply, error)
 	ListXattr(ctx context.Context, in *ListXattrRequest, opts ...grpc.CallOption) (*ListXattrReply, error)
 	StatFs(ctx context.Context, in *StatFsRequest, opts ...grpc.CallOption) (*StatFsReply, error)
+	// Watch answers when a directory or an inode in it may have changed, or after some seconds.
+	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (*WatchReply, error)
 	// Namespace, changing.
 	Create(ctx context.Context, in *CreateRequest, opts ...grpc.CallOption) (*OpenReply, error)
 	Remove(ctx context.Context, in *RemoveRequest, opts ...grpc.CallOption) (*RemoveReply, error)
@@ -93,6 +97,8 @@ type MasterClient interface {
 	Truncate(ctx context.Context, in *TruncateRequest, opts ...grpc.CallOption) (*AttrReply, error)
 	SetXattr(ctx context.Context, in *SetXattrRequest, opts ...grpc.CallOption) (*AttrReply, error)
 	RemoveXattr(ctx context.Context, in *RemoveXattrRequest, opts ...grpc.CallOption) (*AttrReply, error)
+	// Batch makes several changes as one, on conditions.
+	Batch(ctx context.Context, in *BatchRequest, opts ...grpc.CallOption) (*BatchReply, error)
 	// ChangeNames tells of changes that a session has made by itself, in directories on which it has rights.
 	ChangeNames(ctx context.Context, in *ChangeNamesRequest, opts ...grpc.CallOption) (*ChangeNamesReply, error)
 	// Accessed raises access times. Repeating it changes nothing more.
@@ -236,6 +242,16 @@ func (c *masterClient) StatFs(ctx context.Context, in *StatFsRequest, opts ...gr
 	return out, nil
 }
 
+func (c *masterClient) Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (*WatchReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(WatchReply)
+	err := c.cc.Invoke(ctx, Master_Watch_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *masterClient) Create(ctx context.Context, in *CreateRequest, opts ...grpc.CallOption) (*OpenReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(OpenReply)
@@ -310,6 +326,16 @@ func (c *masterClient) RemoveXattr(ctx context.Context, in *RemoveXattrRequest, 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(AttrReply)
 	err := c.cc.Invoke(ctx, Master_RemoveXattr_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) Batch(ctx context.Context, in *BatchRequest, opts ...grpc.CallOption) (*BatchReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(BatchReply)
+	err := c.cc.Invoke(ctx, Master_Batch_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -639,6 +665,8 @@ type MasterServer interface {
 	GetXattr(context.Context, *GetXattrRequest) (*GetXattrReply, error)
 	ListXattr(context.Context, *ListXattrRequest) (*ListXattrReply, error)
 	StatFs(context.Context, *StatFsRequest) (*StatFsReply, error)
+	// Watch answers when a directory or an inode in it may have changed, or after some seconds.
+	Watch(context.Context, *WatchRequest) (*WatchReply, error)
 	// Namespace, changing.
 	Create(context.Context, *CreateRequest) (*OpenReply, error)
 	Remove(context.Context, *RemoveRequest) (*RemoveReply, error)
@@ -648,6 +676,8 @@ type MasterServer interface {
 	Truncate(context.Context, *TruncateRequest) (*AttrReply, error)
 	SetXattr(context.Context, *SetXattrRequest) (*AttrReply, error)
 	RemoveXattr(context.Context, *RemoveXattrRequest) (*AttrReply, error)
+	// Batch makes several changes as one, on conditions.
+	Batch(context.Context, *BatchRequest) (*BatchReply, error)
 	// ChangeNames tells of changes that a session has made by itself, in directories on which it has rights.
 	ChangeNames(context.Context, *ChangeNamesRequest) (*ChangeNamesReply, error)
 	// Accessed raises access times. Repeating it changes nothing more.
@@ -732,6 +762,9 @@ func (UnimplementedMasterServer) ListXattr(context.Context, *ListXattrRequest) (
 func (UnimplementedMasterServer) StatFs(context.Context, *StatFsRequest) (*StatFsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method StatFs not implemented")
 }
+func (UnimplementedMasterServer) Watch(context.Context, *WatchRequest) (*WatchReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Watch not implemented")
+}
 func (UnimplementedMasterServer) Create(context.Context, *CreateRequest) (*OpenReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Create not implemented")
 }
@@ -755,6 +788,9 @@ func (UnimplementedMasterServer) SetXattr(context.Context, *SetXattrRequest) (*A
 }
 func (UnimplementedMasterServer) RemoveXattr(context.Context, *RemoveXattrRequest) (*AttrReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveXattr not implemented")
+}
+func (UnimplementedMasterServer) Batch(context.Context, *BatchRequest) (*BatchReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Batch not implemented")
 }
 func (UnimplementedMasterServer) ChangeNames(context.Context, *ChangeNamesRequest) (*ChangeNamesReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ChangeNames not implemented")
@@ -997,6 +1033,24 @@ func _Master_StatFs_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Master_Watch_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(WatchRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).Watch(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_Watch_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).Watch(ctx, req.(*WatchRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Master_Create_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CreateRequest)
 	if err := dec(in); err != nil {
@@ -1137,6 +1191,24 @@ func _Master_RemoveXattr_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(MasterServer).RemoveXattr(ctx, req.(*RemoveXattrRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_Batch_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BatchRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).Batch(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_Batch_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).Batch(ctx, req.(*BatchRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1685,6 +1757,10 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Master_StatFs_Handler,
 		},
 		{
+			MethodName: "Watch",
+			Handler:    _Master_Watch_Handler,
+		},
+		{
 			MethodName: "Create",
 			Handler:    _Master_Create_Handler,
 		},
@@ -1715,6 +1791,10 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveXattr",
 			Handler:    _Master_RemoveXattr_Handler,
+		},
+		{
+			MethodName: "Batch",
+			Handler:    _Master_Batch_Handler,
 		},
 		{
 			MethodName: "ChangeNames",

@@ -55,6 +55,11 @@ type Inode struct {
 	BehindNumber  uint64 `protobuf:"varint,25,opt,name=behind_number,json=behindNumber,proto3" json:"behind_number,omitempty"` // of that right
 	FencedAt      uint64 `protobuf:"varint,26,opt,name=fenced_at,json=fencedAt,proto3" json:"fenced_at,omitempty"`             // of a file with chunks: one with a lower version gets a new one before anybody writes to it
 	Awaits        bool   `protobuf:"varint,27,opt,name=awaits,proto3" json:"awaits,omitempty"`                                 // of a file that a session has made behind: nothing was written to it yet, as far as the master knows
+	// The value of system.posix_acl_access, if it has a mask. Its permissions of owner, mask and others do not count: those of mode do.
+	Acl           []byte `protobuf:"bytes,28,opt,name=acl,proto3" json:"acl,omitempty"`
+	DefaultAcl    []byte `protobuf:"bytes,29,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"` // of a directory: the value of system.posix_acl_default
+	Flags         uint32 `protobuf:"varint,30,opt,name=flags,proto3" json:"flags,omitempty"`                            // of chattr(1), as in linux/fs.h
+	Guarded       bool   `protobuf:"varint,31,opt,name=guarded,proto3" json:"guarded,omitempty"`                        // a lock on it may be a guard
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -274,6 +279,34 @@ func (x *Inode) GetFencedAt() uint64 {
 func (x *Inode) GetAwaits() bool {
 	if x != nil {
 		return x.Awaits
+	}
+	return false
+}
+
+func (x *Inode) GetAcl() []byte {
+	if x != nil {
+		return x.Acl
+	}
+	return nil
+}
+
+func (x *Inode) GetDefaultAcl() []byte {
+	if x != nil {
+		return x.DefaultAcl
+	}
+	return nil
+}
+
+func (x *Inode) GetFlags() uint32 {
+	if x != nil {
+		return x.Flags
+	}
+	return 0
+}
+
+func (x *Inode) GetGuarded() bool {
+	if x != nil {
+		return x.Guarded
 	}
 	return false
 }
@@ -969,6 +1002,7 @@ type HeldLock struct {
 	Exclusive     bool                   `protobuf:"varint,5,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	Pid           uint32                 `protobuf:"varint,6,opt,name=pid,proto3" json:"pid,omitempty"`
 	Since         uint64                 `protobuf:"varint,7,opt,name=since,proto3" json:"since,omitempty"` // index of the command that granted it
+	Guard         bool                   `protobuf:"varint,8,opt,name=guard,proto3" json:"guard,omitempty"` // no other session may write the file
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1050,6 +1084,13 @@ func (x *HeldLock) GetSince() uint64 {
 		return x.Since
 	}
 	return 0
+}
+
+func (x *HeldLock) GetGuard() bool {
+	if x != nil {
+		return x.Guard
+	}
+	return false
 }
 
 // LockMark is the value under h/<session>/<inode>: the session has locks on the file.
@@ -1141,6 +1182,7 @@ type Orphan struct {
 	Subtree       bool                   `protobuf:"varint,2,opt,name=subtree,proto3" json:"subtree,omitempty"`                         // a detached directory whose contents are to be reclaimed
 	NamesGone     []byte                 `protobuf:"bytes,3,opt,name=names_gone,json=namesGone,proto3" json:"names_gone,omitempty"`     // of a directory: the last name that its removal has taken; those up to it are gone
 	ChunksGone    int64                  `protobuf:"varint,4,opt,name=chunks_gone,json=chunksGone,proto3" json:"chunks_gone,omitempty"` // of a file: index of the first chunk that its removal has not taken
+	Linkable      uint64                 `protobuf:"varint,5,opt,name=linkable,proto3" json:"linkable,omitempty"`                       // of a file that was made without a name: the session that may give it one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1199,6 +1241,13 @@ func (x *Orphan) GetNamesGone() []byte {
 func (x *Orphan) GetChunksGone() int64 {
 	if x != nil {
 		return x.ChunksGone
+	}
+	return 0
+}
+
+func (x *Orphan) GetLinkable() uint64 {
+	if x != nil {
+		return x.Linkable
 	}
 	return 0
 }
@@ -1429,10 +1478,12 @@ type Counters struct {
 	Inodes        int64                  `protobuf:"varint,3,opt,name=inodes,proto3" json:"inodes,omitempty"`
 	Directories   int64                  `protobuf:"varint,4,opt,name=directories,proto3" json:"directories,omitempty"`
 	Chunks        int64                  `protobuf:"varint,5,opt,name=chunks,proto3" json:"chunks,omitempty"`
-	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`       // sum of committed lengths
-	Orphans       int64                  `protobuf:"varint,7,opt,name=orphans,proto3" json:"orphans,omitempty"`   // values under o/
-	Subtrees      int64                  `protobuf:"varint,8,opt,name=subtrees,proto3" json:"subtrees,omitempty"` // those of them that are detached directories with contents
-	Garbage       int64                  `protobuf:"varint,9,opt,name=garbage,proto3" json:"garbage,omitempty"`   // values under g/
+	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`          // sum of committed lengths
+	Orphans       int64                  `protobuf:"varint,7,opt,name=orphans,proto3" json:"orphans,omitempty"`      // values under o/
+	Subtrees      int64                  `protobuf:"varint,8,opt,name=subtrees,proto3" json:"subtrees,omitempty"`    // those of them that are detached directories with contents
+	Garbage       int64                  `protobuf:"varint,9,opt,name=garbage,proto3" json:"garbage,omitempty"`      // values under g/
+	Protected     int64                  `protobuf:"varint,10,opt,name=protected,proto3" json:"protected,omitempty"` // inodes that are immutable or append-only
+	Acls          bool                   `protobuf:"varint,11,opt,name=acls,proto3" json:"acls,omitempty"`           // some inode has had an ACL
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1528,6 +1579,20 @@ func (x *Counters) GetGarbage() int64 {
 		return x.Garbage
 	}
 	return 0
+}
+
+func (x *Counters) GetProtected() int64 {
+	if x != nil {
+		return x.Protected
+	}
+	return 0
+}
+
+func (x *Counters) GetAcls() bool {
+	if x != nil {
+		return x.Acls
+	}
+	return false
 }
 
 // ClusterRecord is the value under z/cluster, written by FormatCommand and LevelCommand.
@@ -1910,7 +1975,7 @@ var File_dfs_v1_state_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x12dfs/v1/state.proto\x12\x06dfs.v1\"\xea\x05\n" +
+	"\x12dfs/v1/state.proto\x12\x06dfs.v1\"\xcd\x06\n" +
 	"\x05Inode\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -1941,7 +2006,12 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x0ebehind_session\x18\x18 \x01(\x04R\rbehindSession\x12#\n" +
 	"\rbehind_number\x18\x19 \x01(\x04R\fbehindNumber\x12\x1b\n" +
 	"\tfenced_at\x18\x1a \x01(\x04R\bfencedAt\x12\x16\n" +
-	"\x06awaits\x18\x1b \x01(\bR\x06awaits\"2\n" +
+	"\x06awaits\x18\x1b \x01(\bR\x06awaits\x12\x10\n" +
+	"\x03acl\x18\x1c \x01(\fR\x03acl\x12\x1f\n" +
+	"\vdefault_acl\x18\x1d \x01(\fR\n" +
+	"defaultAcl\x12\x14\n" +
+	"\x05flags\x18\x1e \x01(\rR\x05flags\x12\x18\n" +
+	"\aguarded\x18\x1f \x01(\bR\aguarded\"2\n" +
 	"\x06Dentry\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\"\x1d\n" +
@@ -1997,7 +2067,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x06result\x18\x02 \x01(\fR\x06result\"[\n" +
 	"\tFileLocks\x12&\n" +
 	"\x05flock\x18\x01 \x03(\v2\x10.dfs.v1.HeldLockR\x05flock\x12&\n" +
-	"\x05posix\x18\x02 \x03(\v2\x10.dfs.v1.HeldLockR\x05posix\"\xaa\x01\n" +
+	"\x05posix\x18\x02 \x03(\v2\x10.dfs.v1.HeldLockR\x05posix\"\xc0\x01\n" +
 	"\bHeldLock\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\x06R\x05owner\x12\x14\n" +
@@ -2005,18 +2075,20 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x04last\x18\x04 \x01(\x03R\x04last\x12\x1c\n" +
 	"\texclusive\x18\x05 \x01(\bR\texclusive\x12\x10\n" +
 	"\x03pid\x18\x06 \x01(\rR\x03pid\x12\x14\n" +
-	"\x05since\x18\a \x01(\x04R\x05since\"\n" +
+	"\x05since\x18\a \x01(\x04R\x05since\x12\x14\n" +
+	"\x05guard\x18\b \x01(\bR\x05guard\"\n" +
 	"\n" +
 	"\bLockMark\"&\n" +
 	"\vClockRecord\x12\x17\n" +
-	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"\x88\x01\n" +
+	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"\xa4\x01\n" +
 	"\x06Orphan\x12$\n" +
 	"\x0eunlinked_at_ns\x18\x01 \x01(\x03R\funlinkedAtNs\x12\x18\n" +
 	"\asubtree\x18\x02 \x01(\bR\asubtree\x12\x1d\n" +
 	"\n" +
 	"names_gone\x18\x03 \x01(\fR\tnamesGone\x12\x1f\n" +
 	"\vchunks_gone\x18\x04 \x01(\x03R\n" +
-	"chunksGone\"\x8c\x01\n" +
+	"chunksGone\x12\x1a\n" +
+	"\blinkable\x18\x05 \x01(\x04R\blinkable\"\x8c\x01\n" +
 	"\fServerRecord\x12\x12\n" +
 	"\x04addr\x18\x01 \x01(\tR\x04addr\x12\x12\n" +
 	"\x04rack\x18\x02 \x01(\tR\x04rack\x12\"\n" +
@@ -2037,7 +2109,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	" \x01(\x04R\x06summed\x12\x10\n" +
 	"\x03sum\x18\v \x01(\fR\x03sum\x12\x18\n" +
 	"\adiffers\x18\f \x03(\tR\adiffers\x12\x12\n" +
-	"\x04only\x18\r \x03(\tR\x04only\"\x80\x02\n" +
+	"\x04only\x18\r \x03(\tR\x04only\"\xb2\x02\n" +
 	"\bCounters\x12\x1d\n" +
 	"\n" +
 	"next_inode\x18\x01 \x01(\x04R\tnextInode\x12\x1d\n" +
@@ -2049,7 +2121,10 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x12\x18\n" +
 	"\aorphans\x18\a \x01(\x03R\aorphans\x12\x1a\n" +
 	"\bsubtrees\x18\b \x01(\x03R\bsubtrees\x12\x18\n" +
-	"\agarbage\x18\t \x01(\x03R\agarbage\"l\n" +
+	"\agarbage\x18\t \x01(\x03R\agarbage\x12\x1c\n" +
+	"\tprotected\x18\n" +
+	" \x01(\x03R\tprotected\x12\x12\n" +
+	"\x04acls\x18\v \x01(\bR\x04acls\"l\n" +
 	"\rClusterRecord\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12&\n" +

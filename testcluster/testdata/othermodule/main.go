@@ -153,5 +153,5 @@ func run(ctx context.Context, master string) error {
 		return err
 	}
 	check("the holder heard of no change", h.forgotten.Load() > 0)
-	return errors.Join(wrong...)
+	return errors.Join(append(wrong, together(ctx, c))...)
 }

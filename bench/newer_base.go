@@ -1,0 +1,17 @@
+//go:build base
+
+package main
+
+import (
+	"context"
+	"errors"
+)
+
+// These are for this build alone: the SDK of a base may lack what they measure (compare.go).
+
+func encryptedRows() []row { return nil }
+func togetherRows() []row  { return nil }
+
+func stalls(context.Context, *env, string, int) error {
+	return errors.New("stalls are not measured for -base")
+}

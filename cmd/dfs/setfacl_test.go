@@ -1,0 +1,40 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+// Each step begins with what the one before has left.
+func TestACLCommands(t *testing.T) {
+	r, _ := newClusterRig(t)
+	r.ok("mkdir", "/d")
+	const inherited = "default:user::rwx default:group::r-x default:group:crew:rw- default:mask::rwx default:other::r-x"
+	for _, step := range []struct{ args, path, want string }{
+		{"setfacl -m user:alice:rwx,g:staff:r /d", "/d", "user::rwx user:alice:rwx group::r-x group:staff:r-- mask::rwx other::r-x"},
+		{"chmod 740 /d", "/d", "user::rwx user:alice:rwx #effective:r-- group::r-x #effective:r-- group:staff:r-- mask::r-- other::---"},
+		{"setfacl -x User:1001 /d", "/d", "user::rwx group::r-x group:staff:r-- mask::r-x other::---"},
+		{"setfacl -b /d", "/d", "user::rwx group::r-x other::---"},
+		{"setfacl --set u::7,g::5,o:5,d:g:crew:RW /d", "/d", "user::rwx group::r-x other::r-x " + inherited},
+		{"touchz /d/f", "/d/f", "user::rw- group::r-x #effective:r-- group:crew:rw- mask::rw- other::r--"},
+		{"setfacl -R -m u:bob:rX /d", "/d/f", "user::rw- user:bob:r-- group::r-x group:crew:rw- mask::rwx other::r--"},
+		{"setfacl -k /d", "/d", "user::rwx user:bob:r-x group::r-x mask::r-x other::r-x"},
+	} {
+		r.ok(strings.Fields(step.args)...)
+		_, entries, _ := strings.Cut(r.ok("getfacl", step.path), "\nuser::")
+		if got := strings.Join(strings.Fields("user::"+entries), " "); got != step.want {
+			t.Errorf("after %s:\n got %s\nwant %s", step.args, got, step.want)
+		}
+	}
+	if out := r.ok("ls", "/d"); !strings.Contains(out, "-rw-rwxr--+") {
+		t.Errorf("ls shows no +:\n%s", out)
+	}
+	for spec, want := range map[string]string{
+		" , ": "is empty", "u:bob": "is no entry such as user:ann:rw-", "u:nobody:r": "no such user or group", "x::r": "none of user, group",
+		"u:bob:q": "permissions are made of", "d:u:bob:r": "only a directory has a default ACL",
+	} {
+		if code, _, errOut := r.run("setfacl", "-m", spec, "/d/f"); code == 0 || !strings.Contains(errOut, want) {
+			t.Errorf("%q: exit %d, %s", spec, code, errOut)
+		}
+	}
+}

@@ -1,0 +1,108 @@
+// Package ordeal is what the tests of the examples put their writers through: 100 of them use a
+// cluster of three masters, in memory and on virtual time. Some are killed, cut off or frozen for
+// longer than their sessions live, and the leading master is replaced.
+package ordeal
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/bubble"
+	"dfs/master"
+	"dfs/testcluster"
+)
+
+// Writers is how many there are.
+const Writers = 100
+
+// SessionTTL is how long a session outlives its client's silence.
+const SessionTTL = 5 * time.Second
+
+// Writer is one program, with a client and a machine of its own.
+type Writer struct {
+	*client.Client
+	ID int
+
+	cluster *testcluster.Cluster
+	kill    context.CancelFunc
+	faults  *sync.WaitGroup
+	once    sync.Once
+	struck  bool
+}
+
+// Strike is called where bad luck hurts most. To every tenth writer it does something, the first
+// time: it is killed, cut off from the masters, or frozen, by turns. Only a frozen one returns
+// late.
+func (w *Writer) Strike() {
+	w.once.Do(func() {
+		if w.struck = w.ID%10 == 3; !w.struck {
+			return
+		}
+		net, host := w.cluster.Net, testcluster.ClientHost(1+w.ID)
+		switch w.ID / 10 % 3 {
+		case 0:
+			net.Kill(host)
+			w.kill()
+		case 1:
+			for _, m := range []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"} {
+				net.Cut(host, m)
+				w.faults.Go(func() {
+					<-time.After(2 * SessionTTL)
+					net.Heal(host, m)
+				})
+			}
+		case 2:
+			net.Pause(host)
+			<-time.After(2 * SessionTTL)
+			net.Resume(host)
+		}
+	})
+}
+
+// Run calls write for each writer, all at the same time, and then check. Only a writer that was
+// struck may fail.
+func Run(t *testing.T, write func(context.Context, *Writer) error, check func(context.Context, *testing.T, *client.Client)) {
+	dir := t.TempDir()
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		must := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		cluster, err := testcluster.Start(ctx, testcluster.Config{
+			Dir: dir, MasterCount: 3, Chunkservers: 3, Master: func(c *master.Config) { c.SessionTTL = SessionTTL },
+		})
+		must(err)
+		defer func() { must(cluster.Close()) }()
+		checker, err := cluster.Client(ctx, "checker")
+		must(err)
+		defer func() { must(checker.Close()) }()
+		var wg, faults sync.WaitGroup
+		for id := range Writers {
+			c, err := cluster.Client(ctx, fmt.Sprint("writer-", id))
+			must(err)
+			living, kill := context.WithCancel(ctx)
+			w := &Writer{Client: c, ID: id, cluster: cluster, kill: kill, faults: &faults}
+			wg.Go(func() {
+				defer func() { _ = c.Shutdown(living) }() // it may be dead
+				<-time.After(rand.N(time.Second))
+				if err := write(living, w); err != nil && !w.struck {
+					t.Errorf("writer %d: %v", id, err)
+				}
+			})
+		}
+		<-time.After(time.Second / 2)
+		must(cluster.KillLeader(ctx))
+		wg.Wait()
+		faults.Wait()
+		check(ctx, t, checker)
+	})
+}

@@ -1,0 +1,52 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+
+	"dfs/client"
+	"dfs/examples/internal/ordeal"
+)
+
+// Each writer puts three messages in, and takes two out; of a message it makes a directory. That
+// fails for one that is consumed twice.
+func TestEachMessageTakesEffectOnce(t *testing.T) {
+	var put sync.Map
+	consume := func(b *client.Batch, message string) { b.Mkdir("/jobs/"+message, 0o755) }
+	ordeal.Run(t, func(ctx context.Context, w *ordeal.Writer) error {
+		q, err := open(ctx, w.Client, "/jobs")
+		for i := 0; i < 3 && err == nil; i++ {
+			message := fmt.Sprint("done-", w.ID, "-", i)
+			if err = q.put(ctx, message); err == nil {
+				put.Store(message, true)
+			}
+		}
+		if err == nil {
+			_, err = q.take(ctx, 2, func(b *client.Batch, message string) {
+				w.Strike()
+				consume(b, message)
+			})
+		}
+		return err
+	}, func(ctx context.Context, t *testing.T, c *client.Client) {
+		q, err := open(ctx, c, "/jobs")
+		for n := 1; n > 0 && err == nil; {
+			n, err = q.take(ctx, 100, consume)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		count := 0
+		for message := range put.Range {
+			if _, err := c.Stat(ctx, fmt.Sprint("/jobs/", message)); err != nil {
+				t.Error(err)
+			}
+			count++
+		}
+		if count != 3*ordeal.Writers {
+			t.Errorf("%d messages were put in", count)
+		}
+	})
+}

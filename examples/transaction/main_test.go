@@ -1,0 +1,65 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"dfs/client"
+	"dfs/examples/internal/ordeal"
+)
+
+// Whoever adds the accounts up, at whatever moment, finds what they were opened with; and each has
+// what the transfers that were made come to.
+func TestMoneyIsKept(t *testing.T) {
+	const accounts = 8
+	var least, most [accounts]atomic.Int64 // by how much each has changed
+	audit := func(ctx context.Context, c *client.Client) (map[string]int, error) {
+		all, err := balances(ctx, c, "/bank")
+		sum := 0
+		for _, has := range all {
+			sum += has
+		}
+		if err == nil && sum != opening*len(all) {
+			t.Errorf("the accounts have %d: %v", sum, all)
+		}
+		return all, err
+	}
+	ordeal.Run(t, func(ctx context.Context, w *ordeal.Writer) error {
+		if err := w.MkdirAll(ctx, "/bank", 0o777); err != nil {
+			return err
+		}
+		for range 3 {
+			from, to, amount := rand.IntN(accounts), rand.IntN(accounts), rand.Int64N(50)
+			err := transfer(ctx, w.Client, "/bank", fmt.Sprint(from), fmt.Sprint(to), int(amount))
+			if errors.Is(err, errTooPoor) {
+				continue
+			}
+			least[from].Add(-amount)
+			most[to].Add(amount)
+			if err != nil { // it may have been made
+				return err
+			}
+			most[from].Add(-amount)
+			least[to].Add(amount)
+			w.Strike()
+			time.Sleep(rand.N(300 * time.Millisecond))
+		}
+		_, err := audit(ctx, w.Client)
+		return err
+	}, func(ctx context.Context, t *testing.T, c *client.Client) {
+		all, err := audit(ctx, c)
+		if err != nil || len(all) != accounts {
+			t.Fatal(all, err)
+		}
+		for i := range accounts {
+			if got := int64(all[fmt.Sprint(i)] - opening); got < least[i].Load() || got > most[i].Load() {
+				t.Errorf("account %d has changed by %d, want %d to %d", i, got, least[i].Load(), most[i].Load())
+			}
+		}
+	})
+}

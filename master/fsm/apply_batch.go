@@ -1,0 +1,117 @@
+package fsm
+
+import (
+	"errors"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	"dfs/internal/planted"
+	"dfs/master/locks"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// A batch is one command, so that its changes happen as one: a command that fails leaves none
+// (docs/adr/0053-batches.md).
+
+// batch makes changes one after the other, if its conditions hold before the first.
+func (o op) batch(r *dfsv1.BatchRequest) (*dfsv1.Result, error) {
+	if n := max(len(r.GetChanges()), len(r.GetConditions())); n > dfs.BatchMax {
+		return nil, dfserr.Errorf(dfserr.ErrTooBig, "a batch of %d changes or conditions, the limit is %d", n, dfs.BatchMax)
+	}
+	if err := o.t.check(o.env.Caller, o.env.Session, r.GetConditions()); err != nil && !planted.Bug("a batch has no conditions") {
+		return nil, err
+	}
+	totals, err := o.t.Totals()
+	if err != nil {
+		return nil, err
+	}
+	return &dfsv1.Result{}, o.unnamingBelow(totals.NextInode, func(tx namespace.Txn) error {
+		for i, c := range r.GetChanges() {
+			if err := o.batchChange(tx, c); err != nil {
+				return dfserr.Errorf(err, "change %d of the batch", i+1)
+			}
+		}
+		return nil
+	})
+}
+
+// batchChange makes one. Names are taken away through tx.
+func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error) {
+	free := func(parent *dfsv1.Ref, name []byte) error {
+		if !change.GetReplace() {
+			return nil
+		}
+		p, err := namespace.LookupPlace(tx, o.env.Caller, RefOf(parent), name)
+		if err != nil || p.Child == 0 {
+			return err
+		}
+		return namespace.Remove(tx, o.env, namespace.Ref{Inode: p.Dir}, name, namespace.File)
+	}
+	switch c := change.GetChange().(type) {
+	case *dfsv1.BatchChange_Create:
+		if err := free(c.Create.GetParent(), c.Create.GetName()); err != nil {
+			return err
+		}
+		if _, err = o.create(c.Create); o.t.cut != 0 || errors.Is(err, dfserr.ErrBusy) { // which takes fences around the command
+			err = dfserr.Errorf(dfserr.ErrFileTooLarge, "%q has chunks, and a batch cuts none off: remove it first", c.Create.GetName())
+		}
+	case *dfsv1.BatchChange_Remove:
+		err = namespace.Remove(tx, o.env, RefOf(c.Remove.GetParent()), c.Remove.GetName(), namespace.Any)
+	case *dfsv1.BatchChange_Rename:
+		_, _, err = namespace.Rename(tx, o.env, renameArgs(c.Rename))
+	case *dfsv1.BatchChange_Link:
+		if err = free(c.Link.GetParent(), c.Link.GetName()); err == nil {
+			_, err = o.link(c.Link)
+		}
+	case *dfsv1.BatchChange_SetAttr:
+		_, err = o.setAttr(c.SetAttr)
+	default:
+		err = dfserr.Errorf(dfserr.ErrUnsupported, "a change that this master does not know")
+	}
+	return err
+}
+
+// Check returns ErrConflict unless the conditions of a batch hold; ErrLocksLost of one about a
+// lock.
+func (v *View) Check(r *dfsv1.BatchRequest) error {
+	h := r.GetHeader()
+	return v.known(v.check(CallerOf(h.GetCaller()), dfs.SessionID(h.GetSession()), r.GetConditions()))
+}
+
+func (r *reader) check(c namespace.Caller, session dfs.SessionID, conditions []*dfsv1.Condition) error {
+	for _, want := range conditions {
+		ref := want.GetRef()
+		id, n, err := namespace.Resolve(r, c, RefOf(ref))
+		absent := errors.Is(err, dfserr.ErrNotExist) || errors.Is(err, dfserr.ErrNotDir) || errors.Is(err, dfserr.ErrStaleInode)
+		if err != nil && !absent {
+			return err
+		}
+		same := uint64(id) == want.GetInode()
+		switch want.GetKind() {
+		case dfsv1.Condition_ABSENT:
+			if !absent {
+				return dfserr.Errorf(dfserr.ErrConflict, "%q exists", ref.GetPath())
+			}
+		case dfsv1.Condition_UNCHANGED:
+			if absent || !same || uint64(n.Version) != want.GetVersion() {
+				return dfserr.Errorf(dfserr.ErrConflict, "%q has changed", ref.GetPath())
+			}
+			if n.TailOpen {
+				return dfserr.Errorf(dfserr.ErrInvalid, "%q is being written, and changes unseen until it is closed", ref.GetPath())
+			}
+		case dfsv1.Condition_LOCKED:
+			held, _, err := r.Locks(id)
+			if err != nil {
+				return err
+			}
+			if absent || !same || !slices.ContainsFunc(held.Flock, func(l locks.Lock) bool { return l.Owner.Session == session && uint64(l.Since) == want.GetVersion() }) {
+				return dfserr.Errorf(dfserr.ErrLocksLost, "the lock on %q", ref.GetPath())
+			}
+		default:
+			return dfserr.Errorf(dfserr.ErrUnsupported, "a condition that this master does not know")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,126 @@
+package master
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// A client that watches a directory asks, and is answered when something there has changed. It
+// holds no lease, so nobody who changes anything waits for it, however slow it is.
+
+const (
+	// watchHold is after how long a watcher is answered although nothing has changed.
+	watchHold = 8 * time.Second
+	// maxWatched bounds the inodes that all watchers wait for. Beyond that they look once a second.
+	maxWatched = 1 << 20
+)
+
+// watchers are those who wait for inodes to change. Safe for concurrent use.
+type watchers struct {
+	mu    sync.Mutex
+	of    map[dfs.InodeID][]chan struct{} // guarded by mu
+	count int                             // guarded by mu: of all elements in that
+}
+
+// add has a token put into changed when a command changes one of some inodes, until remove is
+// called. nil: there is no room.
+func (w *watchers) add(inodes []dfs.InodeID, changed chan struct{}) (remove func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.count+len(inodes) > maxWatched {
+		return nil
+	}
+	if w.count += len(inodes); w.of == nil {
+		w.of = map[dfs.InodeID][]chan struct{}{}
+	}
+	for _, id := range inodes {
+		w.of[id] = append(w.of[id], changed)
+	}
+	return func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.count -= len(inodes)
+		for _, id := range inodes {
+			if w.of[id] = slices.DeleteFunc(w.of[id], func(c chan struct{}) bool { return c == changed }); len(w.of[id]) == 0 {
+				delete(w.of, id)
+			}
+		}
+	}
+}
+
+// changed is told what a command has changed.
+func (w *watchers) changed(inodes []dfs.InodeID) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, id := range inodes {
+		for _, c := range w.of[id] {
+			poke(c)
+		}
+	}
+}
+
+// watch answers when a directory, or what is in it, may have changed after an index, or a while has
+// passed.
+func (l *leader) watch(ctx context.Context, r *dfsv1.WatchRequest) (*dfsv1.WatchReply, error) {
+	inodes, err := l.watched(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	hold, changed := holdFor(ctx, watchHold), make(chan struct{}, 1)
+	if remove := l.watchers.add(inodes, changed); remove != nil {
+		defer remove()
+	} else {
+		hold = min(hold, time.Second)
+	}
+	v, err := l.read(ctx, r.GetAfter()) // from here on no change passes unseen
+	if err != nil {
+		return nil, err
+	}
+	// Who may change names behind in the directory does so without a command.
+	if _, _, err = v.Resolve(fsm.CallerOf(r.GetCaller()), fsm.RefOf(r.GetRef())); err == nil && slices.ContainsFunc(inodes, func(id dfs.InodeID) bool {
+		n, ok, _ := v.Inode(id) // the listing that follows meets an error again
+		return !ok || uint64(n.Version) > r.GetAfter()
+	}) {
+		poke(changed)
+	}
+	if v.Close(); err != nil {
+		return nil, err
+	}
+	defer context.AfterFunc(l.ctx, func() { poke(changed) })()
+	is, err := waitFor(ctx, changed, hold)
+	return &dfsv1.WatchReply{Changed: is}, err
+}
+
+// watched returns a directory that the caller may list, and the inodes in it.
+func (l *leader) watched(ctx context.Context, r *dfsv1.WatchRequest) ([]dfs.InodeID, error) {
+	v, err := l.read(ctx, r.GetAfter())
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	caller := fsm.CallerOf(r.GetCaller())
+	id, dir, err := v.Resolve(caller, fsm.RefOf(r.GetRef()))
+	if err == nil {
+		err = namespace.Check(caller, id, &dir, namespace.Read|namespace.Exec)
+	}
+	if err == nil && dir.Entries > dfs.WatchMax {
+		err = dfserr.Errorf(dfserr.ErrTooBig, "a directory of %d entries, the limit is %d", dir.Entries, dfs.WatchMax)
+	}
+	if err != nil {
+		return nil, err
+	}
+	inodes := []dfs.InodeID{id}
+	err = v.Dentries(id, nil, func(_ []byte, d namespace.Dentry) bool {
+		inodes = append(inodes, d.Inode)
+		return true
+	})
+	return inodes, err
+}
