@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,12 +62,34 @@ func (r refusals) explain(ctx context.Context, err error, need access, paths ...
 	if !errors.Is(err, fs.ErrPermission) || errors.As(err, &known) {
 		return err
 	}
+	if flagged := r.flagged(ctx, err, paths...); flagged != nil {
+		return flagged
+	}
 	for _, path := range paths {
 		if text := r.denied(ctx, need, path); text != "" {
 			return &refusal{"Permission denied: user=" + r.user() + ", " + text, err}
 		}
 	}
 	return &refusal{fmt.Sprintf("Permission denied: user=%s, access=%s, path=\"%s\"", r.user(), need.name, paths[len(paths)-1]), err}
+}
+
+// flagged returns an error that names the flag behind a refusal, if one of the paths, or its
+// directory, has one; else nil.
+func (r refusals) flagged(ctx context.Context, err error, paths ...string) error {
+	if !errors.Is(err, client.ErrNotPermitted) {
+		return nil
+	}
+	for _, path := range paths {
+		for _, at := range []string{path, parentOf(path)} {
+			switch info, _ := r.remote.Stat(ctx, at); {
+			case info.Flags&client.Immutable != 0:
+				return &refusal{"Operation not permitted: \"" + at + "\" is immutable; root ends that on a mount, with chattr -i", err}
+			case info.Flags&client.AppendOnly != 0:
+				return &refusal{"Operation not permitted: \"" + at + "\" is append-only; root ends that on a mount, with chattr -a", err}
+			}
+		}
+	}
+	return nil
 }
 
 // denied looks for the first inode on the way to path that refuses the user. Of a path that does
@@ -122,6 +145,9 @@ func (r refusals) owned(ctx context.Context, err error, doing, path string) erro
 	if !errors.Is(err, client.ErrNotPermitted) {
 		return r.explain(ctx, err, toWrite, path)
 	}
+	if info, _ := r.remote.Stat(ctx, path); info.Flags&(client.Immutable|client.AppendOnly) != 0 {
+		return r.flagged(ctx, err, path)
+	}
 	return &refusal{fmt.Sprintf("changing %s of '%s': Permission denied. user=%s is not the owner of inode=%s", doing, path, r.user(), path), err}
 }
 
@@ -151,7 +177,7 @@ func (r refusals) renamed(ctx context.Context, err error, paths ...string) error
 			return &refusal{fmt.Sprintf("Permission denied by sticky bit: user=%s, path=%s, parent=%s", r.user(), r.inode(path, info), r.inode(parents[i], parent)), err}
 		}
 	}
-	return err
+	return cmp.Or(r.flagged(ctx, err, paths...), err)
 }
 
 // The operations of a cluster, each with the access that it needs. What makes a name needs to write
@@ -212,6 +238,9 @@ func (r refusals) RemoveAll(ctx context.Context, path string) error {
 	if !errors.Is(err, fs.ErrPermission) || errors.Is(err, client.ErrNotPermitted) && errors.As(explained, &known) ||
 		r.denied(ctx, toWrite, parentOf(path)) != "" || r.denied(ctx, toWrite, path) != "" {
 		return explained
+	}
+	if errors.Is(err, client.ErrNotPermitted) && r.ids.uid == 0 { // nothing else stops root
+		return &refusal{"Operation not permitted: something in \"" + path + "\" is immutable or append-only; lsattr -R on a mount shows what", err}
 	}
 	return &refusal{"Permission denied: user=" + r.user() + " may not remove all that is in \"" + path + "\"", err}
 }

@@ -3,6 +3,8 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"dfs/client"
 )
 
 // Each step begins with what the one before has left.
@@ -35,6 +37,29 @@ func TestACLCommands(t *testing.T) {
 	} {
 		if code, _, errOut := r.run("setfacl", "-m", spec, "/d/f"); code == 0 || !strings.Contains(errOut, want) {
 			t.Errorf("%q: exit %d, %s", spec, code, errOut)
+		}
+	}
+}
+
+func TestRefusalsNameFlags(t *testing.T) {
+	r, _ := newClusterRig(t)
+	r.ok("mkdir", "-p", "/d/e")
+	r.ok("put", r.local("f", "text"), "/d/e/f")
+	masters, err := r.env.noted()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := client.Dial(t.Context(), client.Config{Masters: masters})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if err := c.SetFlags(t.Context(), "/d/e/f", client.Immutable); err != nil {
+		t.Fatal(err)
+	}
+	for _, args := range []string{"rm /d/e/f", "rm -r /d", "mv /d/e/f /g", "chmod 600 /d/e/f", "truncate 0 /d/e/f", "setfacl -m u:bob:r /d/e/f"} {
+		if code, _, errOut := r.run(strings.Fields(args)...); code == 0 || !strings.Contains(errOut, "is immutable") {
+			t.Errorf("%s: exit %d, %s", args, code, errOut)
 		}
 	}
 }
