@@ -145,9 +145,9 @@ func (b *Batch) Publish(f *File, path string) {
 // others, and none is lost without the others. Of a Batch without changes it tells whether the
 // conditions hold at one moment.
 //
-// After an error nothing has happened, unless it is ErrUnknownSession, ErrUnavailable or that of
-// ctx: then all may have. ErrConflict: a condition does not hold; ErrLocksLost: that of Lock.Held.
-// The error of a change says which it is.
+// After an error nothing has happened, unless it is ErrUnknownSession, ErrUnavailable, ErrNoSpace
+// or that of ctx: then all may have. ErrConflict: a condition does not hold; ErrLocksLost: that of
+// Lock.Held. The error of a change says which it is.
 func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 	if n := max(len(b.changes), len(b.conditions)); n > MaxBatch {
 		return dfserr.Errorf(dfserr.ErrTooBig, "a batch of %d changes or conditions, the limit is %d", n, MaxBatch)

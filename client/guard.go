@@ -14,7 +14,8 @@ import (
 // Lock is a guarded lock on a file: an exclusive lock as of File.Lock, and while it is held the
 // cluster lets no other client change the file's bytes, whether that asks for locks or not. Theirs
 // is ErrWouldBlock, also through files that were open before. A file that nobody guards is as any
-// other.
+// other. The name is not guarded: a program that may change the directory can remove or replace
+// the file, which Lock.Held notices.
 type Lock struct {
 	f     *File
 	token dfs.Index

@@ -263,6 +263,8 @@ func flagCases() []posixCase {
 			p.errno(err, unix.EPERM)
 			_, err = unix.Open(p.p("f"), unix.O_WRONLY|unix.O_APPEND, 0)
 			p.errno(err, unix.EPERM)
+			_, err = p.chattr("f", immutable|noDump)
+			p.errno(err, unix.EPERM)
 			p.content("f", "abc")
 		}},
 		{"chattr/an append-only file", func(p *posix) {

@@ -167,6 +167,7 @@ func (r *removal) step(ctx context.Context, batch []dfs.InodeID) (soon bool, err
 			if claimed {
 				r.release(id)
 			}
+			r.sessions.adopted(id)
 			continue
 		}
 		switch {

@@ -502,6 +502,13 @@ func (t *sessionTable) claim(orphans []dfs.InodeID) (claimed []dfs.InodeID, agai
 	return claimed, again
 }
 
+// adopted forgets that an inode was seen as an orphan: it has got a name, or has gone.
+func (t *sessionTable) adopted(ino dfs.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.orphans, ino)
+}
+
 // goes reports whether an inode is being reclaimed.
 func (t *sessionTable) goes(ino dfs.InodeID) bool {
 	t.mu.Lock()

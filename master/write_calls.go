@@ -276,7 +276,11 @@ func (l *leader) setAttr(ctx context.Context, r *dfsv1.SetAttrRequest) (*dfsv1.A
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "replication %d, the limit is %d", r.GetReplication(), dfs.MaxReplication)
 	}
 	freezes := namespace.Flags(r.GetFlags())&namespace.Immutable != 0
-	if freezes { // what has been acknowledged lands first
+	if freezes {
+		var release func()
+		ctx, release = l.lasting(ctx) // or writers would go on under the flag
+		defer release()
+		// What has been acknowledged lands first.
 		if id, n, err := l.resolve(ctx, r.GetHeader(), r.GetRef()); err == nil && n.IsRegular() {
 			if err := l.endAllBehind(ctx, id, &n); err != nil {
 				return nil, err

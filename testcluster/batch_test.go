@@ -278,3 +278,17 @@ func TestUpdate(t *testing.T) {
 		refused("a directory that it changes", func(tx *client.Tx) (any, error) { tx.Remove("/a"); return tx.ReadDirNames("/") })
 	})
 }
+
+// A program that does not know whether Commit has happened commits again.
+func TestPublishAgain(t *testing.T) {
+	inMemory(t, Config{}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		defer c.Close()
+		f, err := c.CreateUnnamed(ctx, "/", 0o644)
+		check(t, err)
+		for range 2 {
+			check(t, commit(ctx, c, func(b *client.Batch) { b.Publish(f, "/f") }))
+		}
+		check(t, errors.Join(f.Close(), second(c.Stat(ctx, "/f"))))
+	})
+}

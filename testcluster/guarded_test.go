@@ -106,3 +106,20 @@ func TestGuardIsLost(t *testing.T) {
 		check(t, third.Unlock())
 	})
 }
+
+// What was written before another took the guard can be synced, whichever server is lost.
+func TestSyncUnderAnothersGuard(t *testing.T) {
+	for lost := range 3 {
+		inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+			c, writer := two(ctx, t, cl)
+			defer c.Close()
+			defer writer.Close()
+			f, err := writer.Create(ctx, "/f", 0o666)
+			check(t, err)
+			check(t, second(f.Write(report(dfs.MiB))))
+			l, _, err := c.Lock(ctx, "/f")
+			check(t, errors.Join(err, cl.KillChunkserver(ctx, lost)))
+			check(t, errors.Join(f.Sync(ctx), f.Close(), l.Unlock()))
+		})
+	}
+}

@@ -72,6 +72,7 @@ func TestWrongUsage(t *testing.T) {
 			refused(with("no-such-command"), want, "an unknown command")
 		case c.HasSubCommands():
 			refused(with("no-such-command"), want, "an unknown command")
+		case name == "flush": // of any number of paths
 		case c.Args == nil:
 			t.Errorf("dfs %s does not say how many operands it takes (Args)", name)
 		default:

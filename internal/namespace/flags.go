@@ -53,7 +53,8 @@ func maySetFlags(c Caller, id dfs.InodeID, n *Inode, flags Flags) error {
 	switch {
 	case flags&^(protecting|inherited) != 0, !n.IsRegular() && !n.IsDir():
 		return dfserr.Errorf(dfserr.ErrUnsupported, "flags %#x for inode %d: regular files and directories have i, a, d and A", flags, id)
-	case c.UID != n.UID && !c.capable(capFowner, n), (flags^n.Flags)&protecting != 0 && !c.mayAsRoot(capImmutable):
+	case c.UID != n.UID && !c.capable(capFowner, n), (flags^n.Flags)&protecting != 0 && !c.mayAsRoot(capImmutable),
+		flags != n.Flags && flags&n.Flags&Immutable != 0:
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "change flags of inode %d", id)
 	}
 	return nil

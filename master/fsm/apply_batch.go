@@ -62,6 +62,10 @@ func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error)
 	case *dfsv1.BatchChange_Rename:
 		_, _, err = namespace.Rename(tx, o.env, renameArgs(c.Rename))
 	case *dfsv1.BatchChange_Link:
+		p, perr := namespace.LookupPlace(tx, o.env.Caller, RefOf(c.Link.GetParent()), c.Link.GetName())
+		if id, _, err := namespace.Resolve(tx, o.env.Caller, RefOf(c.Link.GetTarget())); change.GetReplace() && perr == nil && err == nil && p.Child == id {
+			return nil // it is published already
+		}
 		if err = free(c.Link.GetParent(), c.Link.GetName()); err == nil {
 			_, err = o.link(c.Link)
 		}
