@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -28,7 +29,7 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) error {
 	for {
 		tx := &Tx{c: c, ctx: ctx}
 		err := fn(tx)
-		if err == nil && tx.broken == nil && len(tx.batch.changes) > 0 {
+		if err == nil && tx.broken == nil && len(tx.batch.changes)+len(tx.given) > 0 {
 			tx.broken = c.Commit(ctx, &tx.batch)
 		}
 		switch {
@@ -140,8 +141,11 @@ func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) (*dfsv1.
 	if err == nil {
 		info = infoOf(name, a)
 		seen = Unchanged(name, info)
-	} else if !errors.Is(err, ErrNotExist) {
-		return nil, pathErr(op, name, err)
+	} else if !errors.Is(err, ErrNotExist) && !errors.Is(err, ErrNotDir) {
+		if len(tx.batch.conditions) > 0 && errors.Is(err, fs.ErrPermission) { // it may be of a later moment than what was read before
+			tx.broken = tx.c.Commit(tx.ctx, &Batch{conditions: tx.batch.conditions})
+		}
+		return nil, cmp.Or(tx.broken, pathErr(op, name, err))
 	}
 	if !slices.Contains(tx.batch.conditions, seen) {
 		tx.batch.If(seen)

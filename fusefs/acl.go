@@ -7,6 +7,7 @@ import (
 	"bazil.org/fuse"
 
 	"dfs/client"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
 )
@@ -16,12 +17,39 @@ import (
 // mount that has not said so knows none, as a disk with noacl; the master goes by them all the
 // same.
 
+// unseenACL reports whether a directory is known to have an ACL that the kernel does not go by.
+// Then it has to ask for each name in it, so that the mount can.
+func (s *Server) unseenACL(dir dfs.InodeID) bool {
+	if s.acl {
+		return false
+	}
+	a, _ := s.backend.Known(dir)
+	return a.ACL != ""
+}
+
+// mayRun returns ErrPermission if an ACL that the kernel does not go by forbids running a program.
+func (s *Server) mayRun(h *fuse.Header, a *Attr) error {
+	if s.acl || a.ACL == "" {
+		return nil
+	}
+	who := s.caller(h)
+	n := namespace.Inode{Mode: a.Mode, UID: a.UID, GID: a.GID, ACL: a.ACL}
+	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, &n, namespace.Exec)
+}
+
 // getACL answers GETXATTR for one.
 func (s *Server) getACL(ctx context.Context, r *fuse.GetxattrRequest) error {
 	if !s.acl {
 		return dfserr.ErrUnsupported
 	}
-	a, err := s.backend.GetAttr(ctx, s.inodeOf(r.Node))
+	ask := func(ctx context.Context) (Attr, error) { return s.backend.GetAttr(ctx, s.inodeOf(r.Node)) }
+	var a Attr
+	var err error
+	if r.Node == fuse.RootID { // df and umount do not wait
+		a, err = orSeen(ctx, s, &s.seen.root, ask)
+	} else {
+		a, err = ask(ctx)
+	}
 	if err != nil {
 		return err
 	}

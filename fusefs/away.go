@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"bazil.org/fuse"
+
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 )
 
 // Programs that want nothing of the cluster ask a mount point what it is: umount(8) begins with
@@ -149,6 +152,10 @@ func (s *Server) answerAlone(r fuse.Request) bool {
 	case *fuse.GetxattrRequest:
 		if r.Name == flushName { // nothing was done
 			return s.sendXattr(&r.Header, r.Size, nil) == nil
+		}
+		if s.acl && namespace.IsACLName(r.Name) {
+			r.RespondError(errno(dfserr.ErrNoAttr))
+			return true
 		}
 		ok, err := s.statusAsked(r)
 		if err != nil {

@@ -6,6 +6,7 @@ import (
 	"sort"
 	"sync"
 
+	"bazil.org/fuse"
 	"golang.org/x/sys/unix"
 
 	"dfs/internal/dfs"
@@ -21,8 +22,10 @@ func (s *Server) lseek(ctx context.Context, r *lseekRequest) error {
 	if err != nil {
 		return err
 	}
-	if s.pages.mappable(h.inode) {
-		s.dropPages(r.Node, h.inode) // the kernel asks without writing what was stored through a mapping
+	if s.pages.mappable(h.inode) { // the kernel asks without writing what was stored through a mapping
+		if err := s.awaitStores(ctx, h.inode); err != nil {
+			return err
+		}
 	}
 	state := fileState{lease: s.backend.Lease(h.inode), changes: h.file.Changes()}
 	a, err := s.backend.GetAttr(ctx, h.inode)
@@ -139,4 +142,29 @@ func (p *pages) mappable(inode dfs.InodeID) bool {
 	defer p.mu.Unlock()
 	f := p.files[inode]
 	return f != nil && f.mapping > 0
+}
+
+// awaitStores returns when what was stored through mappings of a file has been written. Before
+// Linux 6.16 a page counts as clean once its WRITE is in the queue, so those are waited for, too.
+func (s *Server) awaitStores(ctx context.Context, inode dfs.InodeID) error {
+	s.dropPages(fuse.NodeID(inode), inode)
+	if err := s.drain(ctx, inode); err != nil && !errors.Is(err, fuse.ErrNotCached) {
+		return err
+	}
+	var writes []context.Context
+	s.mu.Lock()
+	for _, op := range s.running {
+		if w, ok := op.request.(*fuse.WriteRequest); ok && w.Node == fuse.NodeID(inode) && w.Flags&fuse.WriteCache != 0 {
+			writes = append(writes, op.ctx)
+		}
+	}
+	s.mu.Unlock()
+	for _, w := range writes {
+		select {
+		case <-w.Done():
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }

@@ -180,10 +180,13 @@ func (n *names) outlast() {
 // nameValidity returns for how long the kernel may use a name that is about to be sent with these
 // attributes.
 func (s *Server) nameValidity(p place, a *Attr, first bool) time.Duration {
-	if s.attrValid > 0 || a.Mode&syscall.S_IFMT != syscall.S_IFDIR {
+	parent := s.inodeOf(p.parent)
+	if s.attrValid == 0 && a.Mode&syscall.S_IFMT != syscall.S_IFDIR || s.unseenACL(parent) {
+		return 0
+	}
+	if s.attrValid > 0 {
 		return s.attrValid
 	}
-	parent := s.inodeOf(p.parent)
 	if s.holding.leasedFor(parent, s.backend.Lease(parent), calm) && s.names.give(p, a.Inode, first, func() bool { return s.backend.MayKeepName(parent, p.name, a.Inode) }) {
 		return dfs.NameValid
 	}

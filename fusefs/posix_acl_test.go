@@ -1,12 +1,16 @@
 package fusefs_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -153,6 +157,21 @@ func TestACLsOfAnotherMount(t *testing.T) {
 				p.equal(p.opens("d/f", alice), []string{"", "r"}[i%2])
 			}
 		}
+	}
+	// What the kernel of a mount without ACLs would allow without asking.
+	must(t, errors.Join(os.Mkdir(setter.p("d/sub"), 0o755), os.WriteFile(setter.p("run"), []byte("#!/bin/true\n"), 0o755)))
+	setter.file("d/sub/f", "x")
+	for _, name := range []string{"d", "run"} {
+		must(t, setter.setACL(name, accessACL, "u::7 u:70001:0 g::5 m::5 o::5"))
+	}
+	for begun := time.Now(); time.Since(begun) < 1200*time.Millisecond; { // the kernel gets names after a calm second
+		plain.content("d/sub/f", "x")
+		plain.equal(plain.opens("d/sub/f", alice), "")
+	}
+	run := exec.Command(plain.p("run"))
+	run.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: alice, Gid: alice}}
+	if err := run.Run(); !errors.Is(err, unix.EACCES) {
+		t.Errorf("a program that the ACL does not let her run: %v", err)
 	}
 	_, err := unix.Getxattr(plain.p("d"), accessACL, nil)
 	plain.errno(err, unix.EOPNOTSUPP)

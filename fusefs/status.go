@@ -50,7 +50,7 @@ func (s *Server) asked(ctx context.Context, r *fuse.GetxattrRequest) (ok bool, e
 	if r.Name != flushName {
 		return s.statusAsked(r)
 	}
-	if err := cmp.Or(s.flushAll(ctx), s.backend.Flush(ctx)); err != nil {
+	if err := cmp.Or(s.flushAll(ctx, true), s.backend.Flush(ctx)); err != nil {
 		return true, err
 	}
 	return true, s.sendXattr(&r.Header, r.Size, nil)

@@ -84,6 +84,7 @@ func TestGuardIsLost(t *testing.T) {
 			wantErr(t, "a batch", err, client.ErrLocksLost)
 		}
 		wantErr(t, "the next", commit(ctx, c, func(b *client.Batch) { b.If(l.Held()); b.Mkdir("/d", 0o755) }), client.ErrLocksLost)
+		wantErr(t, "an update that changes nothing", c.Update(ctx, func(tx *client.Tx) error { tx.If(l.Held()); return nil }), client.ErrLocksLost)
 		wantErr(t, "what they would have made", second(next.Stat(ctx, "/d")), client.ErrNotExist)
 		_, err = l.File().Write([]byte("x"))
 		wantErr(t, "a write", err, client.ErrLocksLost)

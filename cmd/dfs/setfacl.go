@@ -52,6 +52,9 @@ func changedACLs(how string, spec []specEntry, a *client.Attr) (access, def []cl
 	access, def = a.ACLEntries(), a.DefaultACL.Entries()
 	switch how {
 	case "b":
+		if n := len(access); n > 3 { // the group gains nothing by the end of the mask
+			access[slices.IndexFunc(access, func(e client.ACLEntry) bool { return e.Tag == client.ACLOwnerGroup })].Perm &= access[n-2].Perm
+		}
 		return baseEntries(access), nil
 	case "k":
 		return access, nil
