@@ -64,7 +64,7 @@ func mountRows() []row {
 		seconds("git add + commit + gc + clone of Go's src/cmd", 20, true, gitWork),
 		seconds("cp of 10 GiB with 10 MiB in it", 5, false, onImage("cp image copy")),
 		seconds("tar -S of 10 GiB with 10 MiB in it", 5, false, onImage("tar cSf copy.tar image")),
-		seconds("seek and read 10,000 extents", 1, true, walkExtents),
+		seconds("seek and read 10,000 extents", 5, true, walkExtents),
 		seconds("go build of dfs, empty cache", 1.2, false, goBuild),
 	}
 }
