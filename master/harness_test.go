@@ -255,6 +255,7 @@ type fakeServer struct {
 	gone       map[uint64]uint64 // by chunk: the version up to which its replica was deleted
 	deletions  int               // replicas that it was to delete, there or not
 	fences     int
+	fenceTime  time.Duration // that a call to delete or fence takes; set while it is killed
 	stats      int
 	leases     map[uint64]time.Time
 	member     uint64 // whose data it says it has
@@ -745,6 +746,7 @@ func (s *fakeServer) DeleteReplicas(_ context.Context, r *dfsv1.DeleteReplicasRe
 	if err := s.broken(); err != nil {
 		return nil, err
 	}
+	time.Sleep(s.fenceTime)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	reply := &dfsv1.DeleteReplicasReply{}

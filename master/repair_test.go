@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -627,6 +628,44 @@ func TestManyChunksAreSettled(t *testing.T) {
 		}
 		if behind > 0 {
 			t.Fatalf("%d of %d chunks have replicas that are not in step", behind, n)
+		}
+	})
+}
+
+// TestStraysThatStay: two replicas outside of a chunk's configuration are kept while a member is
+// silent, although the planner still counts on that one. The master does not ask about them without
+// a pause.
+func TestStraysThatStay(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		w.addServers(5)
+		defer w.keepAlive(w.session)()
+		ino, c := w.newChunk("a", 1000)
+		if err := w.commit(ino, c, 1000, true); err != nil {
+			t.Fatal(err)
+		}
+		gone := []*fakeServer{w.server(ids(c)[0]), w.server(ids(c)[1])}
+		for _, s := range gone {
+			s.kill()
+		}
+		w.eventually("copies", 10*time.Minute, func() bool {
+			now := ids(w.config(ino, 0))
+			return len(now) == 3 && !slices.Contains(now, ids(c)[0]) && !slices.Contains(now, ids(c)[1])
+		})
+		member := w.server(ids(c)[2]).host
+		w.net.Pause(member)
+		defer w.net.Resume(member)
+		time.Sleep(dfs.ServingLease)
+		for _, s := range gone {
+			s.fenceTime = time.Millisecond
+			s.back()
+		}
+		time.Sleep(5 * time.Second)
+		for _, s := range gone {
+			s.mu.Lock()
+			if s.fences == 0 || s.fences > 20 {
+				t.Errorf("%s was fenced %d times", s.host, s.fences)
+			}
+			s.mu.Unlock()
 		}
 	})
 }
