@@ -113,7 +113,11 @@ func (m *Master) masters() (map[uint64]*dfsv1.MasterRecord, error) {
 
 // notLeading is what callers are told while another master leads, or may.
 func (m *Master) notLeading() error {
-	return dfserr.NotLeader(uint64(m.ClusterID()), addrs(m.addresses(), 0), "master %s", masterID(m.dir.ident.Node))
+	all := m.addresses()
+	if len(all) == 1 && all[m.dir.ident.Node] != nil { // it may be a copy, and that address the original's
+		all = nil
+	}
+	return dfserr.NotLeader(uint64(m.ClusterID()), addrs(all, 0), "master %s", masterID(m.dir.ident.Node))
 }
 
 // addrs returns where masters are that others can reach; the leading one first, if it is given.

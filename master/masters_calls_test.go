@@ -2,7 +2,9 @@ package master
 
 import (
 	"testing"
+	"time"
 
+	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -27,4 +29,15 @@ func TestIsCalled(t *testing.T) {
 			t.Errorf("%q: %v %v, want %v %v", c.name, a, b, c.four, c.six)
 		}
 	}
+}
+
+// A master that is alone sends nobody elsewhere while it starts. It may be a copy, and at the
+// address in its state the original goes on.
+func TestSingleMasterNamesNoAddress(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		w.eventually("its record", time.Minute, func() bool { return len(addrs(w.m.addresses(), 0)) == 1 })
+		if _, named := dfserr.Masters(w.m.notLeading()); len(named) > 0 {
+			t.Errorf("it names %q", named)
+		}
+	})
 }
