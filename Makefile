@@ -15,7 +15,7 @@ TRIALS   ?= 30
 # The slowest packages come first. A test in virtual time uses one processor, so testcluster runs beside all others, and leaves those
 # of its tests that match LATER to follow them. Memory is cheaper there than collecting garbage (GOGC).
 PKGS     ?= ./fusefs ./cmd/dfs ./...
-LATER    := ^Test[T-Z]
+LATER    := ^Test[S-Z]
 # make lint has vet. Without GORACE each process that a test starts sleeps for a second at its end.
 RACE     := GOGC=400 GORACE=atexit_sleep_ms=0 $(GO) test -race -vet=off -timeout 40m
 

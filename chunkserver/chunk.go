@@ -151,7 +151,7 @@ func (c *chunk) interruptible(ctx context.Context) (context.Context, func()) {
 // enqueue takes a frame. It is refused, and answered, when too much waits already. It reports
 // whether the caller is to work the queue off.
 func (c *chunk) enqueue(w *work) (inline bool) {
-	n := int64(w.frame.Len())
+	n, introduces := int64(w.frame.Len()), w.link.GetConfig() != nil // once it is in the queue, w is another's
 	c.mu.Lock()
 	if w.fromClient() && len(c.queue) > 0 && c.queueBytes+n > c.srv.cfg.ChunkQueue {
 		c.mu.Unlock()
@@ -164,7 +164,7 @@ func (c *chunk) enqueue(w *work) (inline bool) {
 	c.mu.Unlock()
 	switch {
 	case !idle: // whoever works, or the activation when it ends, gets to it
-	case n >= largeFrame || w.link.GetConfig() != nil || rests: // both of these make a file
+	case n >= largeFrame || introduces || rests: // both of these make a file
 		c.srv.start(func() { c.kick(false, nil) })
 	default:
 		return true

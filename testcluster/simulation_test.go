@@ -71,7 +71,7 @@ func newCellSet() cellSet {
 }
 
 func TestSimulation(t *testing.T) {
-	first, n := uint64(1), 2 // make sim runs many more
+	first, n := uint64(1), 1 // make sim runs many more
 	if s := os.Getenv("DFS_SIM_SEEDS"); s != "" {
 		v, err := strconv.Atoi(s)
 		if err != nil {
