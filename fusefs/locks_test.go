@@ -680,7 +680,7 @@ func TestLocks(t *testing.T) {
 func runLockCases(t *testing.T, where, a, b string) {
 	for i, c := range processLockCases {
 		t.Run(c.name, func(t *testing.T) {
-			name := fmt.Sprintf("file-%d", i)
+			name := fmt.Sprintf("%s-%d", strings.ReplaceAll(where, " ", "-"), i)
 			c.run(t, &lockEnv{t, filepath.Join(a, name), filepath.Join(b, name), where})
 		})
 	}

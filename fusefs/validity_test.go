@@ -32,8 +32,7 @@ func answered(t *testing.T, mount, kind string) int {
 			return n
 		}
 	}
-	t.Fatalf("no count of %s", kind)
-	return 0
+	return 0 // a kind has no line before its first request is counted
 }
 
 // watched is a file or directory that one mount has open, and looks at without pause while another
