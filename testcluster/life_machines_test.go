@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path"
+	"strings"
 	"sync"
 	"time"
 
@@ -99,7 +100,9 @@ func (d *lifeDisk) fault(op vfs.Op) *vfs.Fault {
 	if d.bad == "" {
 		return nil
 	}
-	covers := op.Name == d.bad && op.Off <= d.at && d.at < op.Off+int64(op.Len)
+	// A log that was copied or compacted is still open under its temporary name, which has its id.
+	same := op.Name == d.bad || strings.HasPrefix(d.bad, "chunks/") && strings.HasPrefix(path.Base(op.Name), path.Base(d.bad))
+	covers := same && op.Off <= d.at && d.at < op.Off+int64(op.Len)
 	switch {
 	case covers && op.Kind == vfs.OpRead:
 		return &vfs.Fault{Err: vfs.ErrIO}
