@@ -20,16 +20,19 @@ func ownerPattern() *regexp.Regexp {
 
 func (sh *shell) chown(ctx context.Context, owner, group string, paths []string) error {
 	uid, gid := -1, -1
-	var ok bool
 	if owner != "" {
-		if uid, ok = sh.env.names.userID(owner); !ok {
+		id, ok := sh.env.names.UID(owner)
+		if !ok {
 			return failuref(owner, "no such user on this machine; give the number instead")
 		}
+		uid = int(id)
 	}
 	if group != "" {
-		if gid, ok = sh.env.names.groupID(group); !ok {
+		id, ok := sh.env.names.GID(group)
+		if !ok {
 			return failuref(group, "no such group on this machine; give the number instead")
 		}
+		gid = int(id)
 	}
 	return sh.each(ctx, paths, func(ctx context.Context, o operand) error {
 		return sh.fs.Chown(ctx, o.path, uid, gid)

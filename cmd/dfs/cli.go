@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
+	"dfs/internal/accounts"
 	"dfs/internal/join"
 )
 
@@ -31,7 +32,7 @@ var (
 func processEnviron() *environ {
 	env := &environ{
 		in: os.Stdin, out: os.Stdout, err: os.Stderr, terminal: isTerminal(os.Stderr), screen: isTerminal(os.Stdout), columns: helpWidth,
-		lookup: os.LookupEnv, now: time.Now, zone: time.Local, names: systemNames(), dial: dialSDK,
+		lookup: os.LookupEnv, now: time.Now, zone: time.Local, names: accounts.System(), dial: dialSDK,
 	}
 	env.ids = identity{uid: uint32(os.Geteuid()), gid: uint32(os.Getegid())}
 	if groups, err := os.Getgroups(); err == nil {
@@ -41,7 +42,7 @@ func processEnviron() *environ {
 	}
 	env.user = os.Getenv("USER")
 	if env.user == "" {
-		env.user = env.names.owner(env.ids.uid)
+		env.user = env.names.User(env.ids.uid)
 	}
 	mask := syscall.Umask(0)
 	syscall.Umask(mask)

@@ -52,12 +52,12 @@ func (sh *shell) printACL(o operand) {
 	i, names := o.info, sh.env.names
 	if sh.json {
 		sh.printJSON(map[string]any{
-			"path": o.shown, "owner": names.owner(i.UID), "group": names.group(i.GID),
+			"path": o.shown, "owner": names.User(i.UID), "group": names.Group(i.GID),
 			"entries": append(sh.aclLines("", i.ACLEntries(), false), sh.aclLines("default:", i.DefaultACL.Entries(), false)...),
 		})
 		return
 	}
-	sh.printf("# file: %s\n# owner: %s\n# group: %s\n", o.shown, names.owner(i.UID), names.group(i.GID))
+	sh.printf("# file: %s\n# owner: %s\n# group: %s\n", o.shown, names.User(i.UID), names.Group(i.GID))
 	if special := modeBits(i.Mode) >> 9; special != 0 {
 		sh.printf("# flags: %s\n", letters(special, "sst"))
 	}
@@ -80,11 +80,11 @@ func (sh *shell) aclLines(prefix string, entries []client.ACLEntry, effective bo
 		case client.ACLOwner:
 			who, masked = "user:", false
 		case client.ACLUser:
-			who = "user:" + sh.env.names.owner(e.ID)
+			who = "user:" + sh.env.names.User(e.ID)
 		case client.ACLOwnerGroup:
 			who = "group:"
 		case client.ACLGroup:
-			who = "group:" + sh.env.names.group(e.ID)
+			who = "group:" + sh.env.names.Group(e.ID)
 		case client.ACLMask:
 			who = "mask:"
 		case client.ACLOther:

@@ -144,8 +144,8 @@ func (l *lister) measure(items []operand) {
 	for _, item := range items {
 		l.replWidth = max(l.replWidth, len(strconv.Itoa(item.info.Replication)))
 		l.lenWidth = max(l.lenWidth, len(strconv.FormatInt(item.info.Size, 10)))
-		l.ownerWidth = max(l.ownerWidth, utf8.RuneCountInString(names.owner(item.info.UID)))
-		l.groupWidth = max(l.groupWidth, utf8.RuneCountInString(names.group(item.info.GID)))
+		l.ownerWidth = max(l.ownerWidth, utf8.RuneCountInString(names.User(item.info.UID)))
+		l.groupWidth = max(l.groupWidth, utf8.RuneCountInString(names.Group(item.info.GID)))
 	}
 }
 
@@ -183,8 +183,8 @@ func (l *lister) row(item operand) {
 	l.sh.printf("%s%s%s %s %s %s %s %s\n",
 		modeText(info.Mode), more,
 		pad(repl, l.replWidth, true),
-		pad(names.owner(info.UID), l.ownerWidth, false),
-		pad(names.group(info.GID), l.groupWidth, false),
+		pad(names.User(info.UID), l.ownerWidth, false),
+		pad(names.Group(info.GID), l.groupWidth, false),
 		pad(sizeText(size, l.human), l.lenWidth, true),
 		when.In(l.sh.env.zone).Format("2006-01-02 15:04"),
 		shown)
@@ -218,7 +218,7 @@ func (sh *shell) infoJSON(o operand) infoRow {
 	i := o.info
 	row := infoRow{
 		Path: o.shown, Type: typeWord(i.Mode), Mode: fmt.Sprintf("%04o", modeBits(i.Mode)), Permission: modeText(i.Mode),
-		Owner: sh.env.names.owner(i.UID), Group: sh.env.names.group(i.GID), UID: i.UID, GID: i.GID,
+		Owner: sh.env.names.User(i.UID), Group: sh.env.names.Group(i.GID), UID: i.UID, GID: i.GID,
 		Links: i.Nlink, Inode: uint64(i.Inode), Inline: i.Inline, Target: i.Target, ACL: i.hasACL(),
 		Modified: i.Mtime.UTC().Format(time.RFC3339Nano), Accessed: i.Atime.UTC().Format(time.RFC3339Nano),
 	}

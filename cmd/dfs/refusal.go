@@ -43,16 +43,16 @@ var (
 )
 
 func (r refusals) user() string {
-	is := r.env.names.owner(r.env.ids.uid)
+	is := r.env.names.User(r.env.ids.uid)
 	if r.ids.uid == r.env.ids.uid {
 		return is
 	}
-	return fmt.Sprintf("%s (as %s counts here: see 'dfs admin token --help')", r.env.names.owner(r.ids.uid), is)
+	return fmt.Sprintf("%s (as %s counts here: see 'dfs admin token --help')", r.env.names.User(r.ids.uid), is)
 }
 
 // inode describes an inode by path, owner, group and permissions.
 func (r refusals) inode(path string, info fileInfo) string {
-	return fmt.Sprintf("\"%s\":%s:%s:%s", path, r.env.names.owner(info.UID), r.env.names.group(info.GID), modeText(info.Mode))
+	return fmt.Sprintf("\"%s\":%s:%s:%s", path, r.env.names.User(info.UID), r.env.names.Group(info.GID), modeText(info.Mode))
 }
 
 // explain returns err, or, when somebody was refused access to one of the paths, an error that says

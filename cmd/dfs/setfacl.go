@@ -134,18 +134,18 @@ func (sh *shell) parseACLEntry(text string, withPerm bool) (e specEntry, err err
 		return e, usagef("%q is no entry such as %s", text, map[bool]string{true: "user:ann:rw-", false: "user:ann"}[withPerm])
 	}
 	parts = append(parts, "", "")
-	name, id, known := parts[1], 0, true
+	name, known := parts[1], true
 	switch {
 	case is("user") && name == "":
 		e.Tag = client.ACLOwner
 	case is("user"):
 		e.Tag = client.ACLUser
-		id, known = sh.env.names.userID(name)
+		e.ID, known = sh.env.names.UID(name)
 	case is("group") && name == "":
 		e.Tag = client.ACLOwnerGroup
 	case is("group"):
 		e.Tag = client.ACLGroup
-		id, known = sh.env.names.groupID(name)
+		e.ID, known = sh.env.names.GID(name)
 	case is("mask") && name == "":
 		e.Tag = client.ACLMask
 	case is("other") && name == "":
@@ -153,7 +153,7 @@ func (sh *shell) parseACLEntry(text string, withPerm bool) (e specEntry, err err
 	default:
 		return e, usagef("%q is for none of user, group, mask and other", text)
 	}
-	if e.ID = uint32(id); !known {
+	if !known {
 		return e, failuref(name, "no such user or group on this machine; give the number instead")
 	}
 	for _, c := range parts[2] {

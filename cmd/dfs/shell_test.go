@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"dfs/client"
+	"dfs/internal/accounts"
 )
 
 var rewrite = flag.Bool("rewrite", false, "replace the expected answers in testdata by the actual ones")
@@ -33,20 +34,11 @@ type rig struct {
 	dir string // of local files; relative local paths of scripts are relative to it
 }
 
-func fixedNames() *nameCache {
-	find := func(m map[string]string) func(string) (string, bool) {
-		return func(k string) (string, bool) { v, ok := m[k]; return v, ok }
-	}
-	users := map[string]string{"0": "root", "1001": "alice", "1002": "bob", "1003": "carol"}
-	groups := map[string]string{"0": "supergroup", "1": "root", "2001": "staff", "2002": "crew"}
-	invert := func(m map[string]string) map[string]string {
-		n := map[string]string{}
-		for k, v := range m {
-			n[v] = k
-		}
-		return n
-	}
-	return &nameCache{userByID: find(users), groupByID: find(groups), userByName: find(invert(users)), groupByName: find(invert(groups))}
+func fixedNames() *accounts.Names {
+	return accounts.New(accounts.Table{
+		Users:  map[string]uint32{"root": 0, "alice": 1001, "bob": 1002, "carol": 1003},
+		Groups: map[string]uint32{"supergroup": 0, "root": 1, "staff": 2001, "crew": 2002},
+	})
 }
 
 func newRig(t *testing.T) *rig {

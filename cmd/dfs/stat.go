@@ -62,7 +62,7 @@ func (sh *shell) statText(format string, o operand) string {
 		case 'F':
 			b.WriteString(typeText(info.Mode))
 		case 'g':
-			b.WriteString(sh.env.names.group(info.GID))
+			b.WriteString(sh.env.names.Group(info.GID))
 		case 'n':
 			b.WriteString(sh.text(o.base()))
 		case 'o':
@@ -70,7 +70,7 @@ func (sh *shell) statText(format string, o operand) string {
 		case 'r':
 			b.WriteString(strconv.Itoa(repl))
 		case 'u':
-			b.WriteString(sh.env.names.owner(info.UID))
+			b.WriteString(sh.env.names.User(info.UID))
 		case 'x':
 			b.WriteString(stamp(info.Atime))
 		case 'X':

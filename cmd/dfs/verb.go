@@ -13,6 +13,8 @@ import (
 	"sync"
 	"time"
 	"unicode"
+
+	"dfs/internal/accounts"
 )
 
 // verb is one command of the shell. Its options are parsed the way Hadoop's CommandFormat does it:
@@ -237,7 +239,7 @@ type environ struct {
 	umask    fs.FileMode
 	now      func() time.Time
 	zone     *time.Location
-	names    *nameCache
+	names    *accounts.Names
 	dial     func(ctx context.Context, where target) (remote, error)
 	// configDir is where the current cluster is noted.
 	configDir string

@@ -28,6 +28,8 @@ func mayImport() map[string][]string {
 		"internal/claim":     {"proto/…"},
 		"internal/conf":      {},
 		"internal/quote":     {},
+		"internal/accounts":  {},
+		"internal/health":    {"client", "internal/dfs", "internal/quote"},
 		"internal/planted":   {},
 		"internal/join":      {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
 
@@ -75,10 +77,15 @@ func mayImport() map[string][]string {
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},
 
+		"gateway/door":    {"client", "internal/…"},
+		"gateway/web":     {"gateway/door", "client", "internal/…"},
+		"gateway/webhdfs": {"gateway/door", "client", "internal/…"},
+		"gateway":         {"gateway/…", "client", "internal/…"},
+
 		"fusefs":      {"client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/quote"},
 		"testcluster": {"…"},
 		// Of the processes' parts only those whose types their Config has.
-		"cmd/dfs": {"master", "master/backup", "master/settings", "chunkserver", "chunkserver/store", "client", "fusefs", "testcluster", "internal/…"},
+		"cmd/dfs": {"master", "master/backup", "master/settings", "chunkserver", "chunkserver/store", "client", "fusefs", "gateway", "testcluster", "internal/…"},
 		"bench":   {"client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
 	}
 }

@@ -1,0 +1,68 @@
+// Package door has what the doors of a gateway have in common: who makes a request, and how bytes
+// go between HTTP and files. Package gateway finds out who it is; a door asks the cluster as that
+// user, and has no rights of its own.
+package door
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"time"
+
+	"dfs/client"
+)
+
+// Visit is a request whose user is known.
+type Visit struct {
+	// FS asks as the user, within the limits of the key. A door passes nothing that it has opened or
+	// learnt by it on to a visit with another Scope.
+	FS   *client.Client
+	User client.Caller
+	// Scope is the same for visits that may see the same.
+	Scope string
+	// Key is the id of the key or sign-in that was shown; "" where the cluster has no certificates
+	// and the user's word counts.
+	Key      string
+	Path     string // the user gets at this directory and what is below it; "/": no limit
+	ReadOnly bool
+	// Base is the gateway's address as the user has it, which may be a proxy's: scheme, host, and a
+	// path without a slash at its end.
+	Base url.URL
+	// Tokens is nil without a Key.
+	Tokens Tokens
+	// Lanes carry the bytes of files.
+	Lanes *Lanes
+}
+
+// Tokens are proofs that stand for the key of a visit, and end.
+type Tokens interface {
+	// New returns a token that may stand in an address.
+	New(ctx context.Context) (token string, ends time.Time, err error)
+	// Ends returns when a token of the same user ends. ErrPermission: it is not good.
+	Ends(ctx context.Context, token string) (time.Time, error)
+	// Cancel ends a token of the same user. ErrPermission: it is not good.
+	Cancel(ctx context.Context, token string) error
+}
+
+// Handler serves requests whose user is known. The request's context ends when the key does.
+type Handler interface {
+	Serve(w http.ResponseWriter, r *http.Request, v *Visit)
+	// Refuse answers a request that does not get in, in the door's own form. status is 401 for no
+	// proof or a bad one, 403 for what may not come from there, 503 while the masters are away.
+	Refuse(w http.ResponseWriter, r *http.Request, status int, why string)
+}
+
+// patience is for how long a door waits for masters before it says that they are away.
+const patience = 8 * time.Second
+
+// Quick returns the context for questions to the master. Transfers have the request's own, and
+// outlast a change of masters.
+func Quick(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, patience)
+}
+
+// Away reports whether an error says that the cluster did not answer, so that a later try may work.
+func Away(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrSafeMode)
+}

@@ -1,0 +1,133 @@
+// Package accounts turns the numbers of users and groups into names and back. The cluster knows
+// numbers only; names are those of the machine on which a shell or a gateway runs.
+package accounts
+
+import (
+	"os/user"
+	"strconv"
+	"sync"
+	"time"
+)
+
+// Directory is where a machine looks accounts up. Errors mean that there is no such account.
+type Directory interface {
+	UserByID(id string) (*user.User, error)
+	UserByName(name string) (*user.User, error)
+	GroupByID(id string) (*user.Group, error)
+	GroupByName(name string) (*user.Group, error)
+	// GroupsOf returns the ids of the groups that a user is in.
+	GroupsOf(u *user.User) ([]string, error)
+}
+
+// fresh is for how long names are kept: a listing asks for the same few again and again.
+const fresh = 30 * time.Second
+
+// Names answers from a Directory. It is safe for concurrent use.
+type Names struct {
+	dir Directory
+
+	mu     sync.Mutex
+	since  time.Time         // guarded by mu: when users and groups were empty
+	users  map[uint32]string // guarded by mu
+	groups map[uint32]string // guarded by mu
+}
+
+// New returns the names that a directory has.
+func New(dir Directory) *Names {
+	return &Names{dir: dir, users: map[uint32]string{}, groups: map[uint32]string{}}
+}
+
+// System returns the names of this machine.
+func System() *Names { return New(system{}) }
+
+// User returns the name of a user, or the number where there is none.
+func (n *Names) User(uid uint32) string {
+	return n.name(n.users, uid, func(id string) string {
+		if u, err := n.dir.UserByID(id); err == nil {
+			return u.Username
+		}
+		return id
+	})
+}
+
+// Group returns the name of a group, or the number where there is none.
+func (n *Names) Group(gid uint32) string {
+	return n.name(n.groups, gid, func(id string) string {
+		if g, err := n.dir.GroupByID(id); err == nil {
+			return g.Name
+		}
+		return id
+	})
+}
+
+func (n *Names) name(known map[uint32]string, id uint32, find func(id string) string) string {
+	n.mu.Lock()
+	if time.Since(n.since) > fresh {
+		n.since = time.Now()
+		clear(n.users)
+		clear(n.groups)
+	}
+	name, ok := known[id]
+	n.mu.Unlock()
+	if !ok {
+		name = find(format(id)) // may ask a server
+		n.mu.Lock()
+		known[id] = name
+		n.mu.Unlock()
+	}
+	return name
+}
+
+// UID returns the id of a user that is given by name or by number.
+func (n *Names) UID(name string) (uid uint32, ok bool) {
+	if u, err := n.dir.UserByName(name); err == nil {
+		name = u.Uid
+	}
+	return parse(name)
+}
+
+// GID returns the id of a group that is given by name or by number.
+func (n *Names) GID(name string) (gid uint32, ok bool) {
+	if g, err := n.dir.GroupByName(name); err == nil {
+		name = g.Gid
+	}
+	return parse(name)
+}
+
+// GroupsOf returns the groups that a user is in now, the primary one first; none for a number
+// without an account.
+func (n *Names) GroupsOf(uid uint32) []uint32 {
+	u, err := n.dir.UserByID(format(uid))
+	if err != nil {
+		return nil
+	}
+	primary, ok := parse(u.Gid)
+	if !ok {
+		return nil
+	}
+	groups := []uint32{primary}
+	ids, _ := n.dir.GroupsOf(u) // fewer groups allow less
+	for _, id := range ids {
+		if g, ok := parse(id); ok && g != primary {
+			groups = append(groups, g)
+		}
+	}
+	return groups
+}
+
+func format(id uint32) string { return strconv.FormatUint(uint64(id), 10) }
+
+// parse reads an id. The highest is none: chown(2) takes it for "as it is".
+func parse(text string) (uint32, bool) {
+	id, err := strconv.ParseUint(text, 10, 32)
+	return uint32(id), err == nil && id != 1<<32-1
+}
+
+// system is the Directory of this machine.
+type system struct{}
+
+func (system) UserByID(id string) (*user.User, error)       { return user.LookupId(id) }
+func (system) UserByName(name string) (*user.User, error)   { return user.Lookup(name) }
+func (system) GroupByID(id string) (*user.Group, error)     { return user.LookupGroupId(id) }
+func (system) GroupByName(name string) (*user.Group, error) { return user.LookupGroup(name) }
+func (system) GroupsOf(u *user.User) ([]string, error)      { return u.GroupIds() }
