@@ -180,7 +180,11 @@ type ServerReport struct {
 	ReadOnly             bool
 	FailedDisks          int
 	Draining             bool
-	ChunksLeft           int64 // of a draining one: chunks that still have a replica there; -1: not counted yet
+	ChunksLeft           int64        // of a draining one: chunks that still have a replica there; -1: not counted yet
+	BytesLeft            int64        // of a draining one: what those replicas hold, about
+	Load                 *Load        // nil: it is not live, or of a version that does not count
+	Disks                []DiskReport // as it has last told of them
+	CertificateEnds      time.Time    // zero: it has no certificate, or does not say
 }
 
 // SlowDisk is a disk that takes much longer than the others in the cluster.
@@ -212,6 +216,9 @@ type ClusterReport struct {
 	SlowDisks                         []SlowDisk
 	Apart                             [][2]dfs.ServerID // chunkservers that work and do not reach each other
 	AnyGroup                          []Member          // clients that were admitted for some users, and may name all groups
+	Load                              *ClusterLoad      // nil: the master is of a version that does not count
+	Moves                             Moves
+	UsedByDay                         []DayUsed // one for each of the last 400 days on which the cluster ran, the oldest first; see Growth
 }
 
 // BackupReport says how the master's backups stand.
