@@ -242,3 +242,7 @@ const (
 // LevelPrograms is the level of the metadata (docs/adr/0035-apply-level.md) that has brought files
 // without a name, batches, guarded locks, ACLs and flags.
 const LevelPrograms = 9
+
+// LevelGateway is the level that has brought keys, callers that stay below a directory, and the
+// room that was used on each day.
+const LevelGateway = 10
