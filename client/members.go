@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dfs/internal/auth"
+	"dfs/internal/dfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -47,6 +48,10 @@ type Users struct {
 	// "1000-1999,100". Empty: those in the range of the users.
 	Groups   string
 	ReadOnly bool // the client may change nothing
+	// Path is the directory that the client may not leave, root neither; "": none. Paths stay those
+	// of the cluster: the client passes through the directories above, and sees only the way down.
+	Path    string
+	Gateway bool // the client may check keys, as 'dfs gateway' does
 }
 
 // AllButRoot is what a client may do unless an administrator says otherwise.
@@ -56,12 +61,13 @@ func AllButRoot() Users {
 }
 
 func (u Users) internal() (auth.Users, error) {
-	if u.Only != nil {
-		return auth.Users{First: u.Only.UID, Last: u.Only.UID, Groups: append([]uint32{u.Only.GID}, u.Only.Groups...), ReadOnly: u.ReadOnly}, nil
-	}
-	in := auth.Users{First: u.First, Last: u.Last, ReadOnly: u.ReadOnly}
-	var err error
-	if u.Groups != "" {
+	path, err := dfs.CleanLimit(u.Path)
+	in := auth.Users{First: u.First, Last: u.Last, ReadOnly: u.ReadOnly, Path: path, Gateway: u.Gateway}
+	switch {
+	case err != nil:
+	case u.Only != nil:
+		in.First, in.Last, in.Groups = u.Only.UID, u.Only.UID, append([]uint32{u.Only.GID}, u.Only.Groups...)
+	case u.Groups != "":
 		in.Within, err = auth.ParseRanges(u.Groups)
 	}
 	return in, err
@@ -89,16 +95,22 @@ func (u Users) String() string {
 	if u.ReadOnly {
 		text += ", to read only"
 	}
+	if u.Path != "" {
+		text += fmt.Sprintf(", below %q", u.Path)
+	}
+	if u.Gateway {
+		text += ", as a gateway"
+	}
 	return text
 }
 
 // usersOf reads what a master says of a member.
 func usersOf(text string) (Users, error) {
 	in, err := auth.ParseUsers(text)
-	u := Users{First: in.First, Last: in.Last, ReadOnly: in.ReadOnly}
+	u := Users{First: in.First, Last: in.Last, ReadOnly: in.ReadOnly, Path: in.Path, Gateway: in.Gateway}
 	switch all := auth.AllButRoot(); {
 	case in.Groups != nil:
-		u = Users{Only: &Caller{UID: in.First, GID: in.Groups[0], Groups: in.Groups[1:]}, ReadOnly: in.ReadOnly}
+		u.First, u.Last, u.Only = 0, 0, &Caller{UID: in.First, GID: in.Groups[0], Groups: in.Groups[1:]}
 	case in.Within != nil:
 		u.Groups = auth.FormatRanges(in.Within)
 	case in.AnyGroup():

@@ -193,7 +193,7 @@ func oneOf(machine auth.Identity, users string) (auth.Identity, error) {
 		// them.
 		known := user.String() == users || as(own.Plain()).String() == users
 		if known && (machine.Role == auth.Client || machine.Role == auth.Admin) {
-			user.ReadOnly = own.ReadOnly
+			user.ReadOnly, user.Path = own.ReadOnly, own.Path
 			machine.Role, machine.Users = auth.Client, user.String()
 			return machine, nil
 		}
@@ -273,8 +273,10 @@ func (l *leader) makeToken(ctx context.Context, o TokenOptions) (auth.Token, err
 		return bad("token for %d members: want 1 to %d", joins, maxTokenJoins)
 	case role.Numbered() && name != "":
 		return bad("a %s is known by its id: its token has no name", role)
-	case role != auth.Client && o.Users.Limited():
-		return bad("a token for a %s that asks on behalf of some users, or only reads: only clients do", role)
+	case role != auth.Client && (o.Users.Limited() || o.Users.Gateway):
+		return bad("a token for a %s that asks on behalf of some users, only reads, stays below a directory or is a gateway: only clients do", role)
+	case (o.Users.Path != "" || o.Users.Gateway) && l.level < fsm.LevelGateway:
+		return auth.Token{}, dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know gateways, and clients that stay below a directory: upgrade them")
 	case !role.Numbered() && joins != 1:
 		return bad("token for %d members called %s: each would put out the one before; make a token for each, with a name of its own", joins, name)
 	}

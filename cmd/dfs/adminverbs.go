@@ -44,6 +44,8 @@ A monitor can use 'dfs admin report', 'dfs admin servers', 'dfs admin health' an
 				{name: "uids", value: "first-last", help: "of a client: only users with these ids can ask; others count as nobody"},
 				{name: "gids", value: "list", help: "of a client: the groups that count, as in 1000-1999,100 (with --uids the same range)"},
 				{name: "read-only", help: "of a client: it can change nothing"},
+				{name: "path", value: "dir", help: "of a client: it stays below this directory, also as root, and sees only the way there"},
+				{name: "gateway", help: "of a client: it can check keys, as 'dfs gateway' must"},
 			},
 			max: 2, printsJSON: true, run: runToken,
 		},

@@ -30,7 +30,7 @@ func runMembers(ctx context.Context, sh *shell, args []string) error {
 		if sh.json {
 			line := map[string]any{"role": m.Role, "name": m.Name, "since": m.Since.Format(time.RFC3339), "expelled": m.Expelled, "admitted_by": m.AdmittedBy}
 			if m.Role == "client" {
-				line["users"] = m.Users.String()
+				line["users"], line["path"], line["gateway"] = m.Users.String(), m.Users.Path, m.Users.Gateway
 			}
 			if server != nil {
 				line["address"], line["last_contact"] = server.Addr, sh.lastContact(server).Format(time.RFC3339)

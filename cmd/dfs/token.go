@@ -16,6 +16,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/auth"
+	"dfs/internal/dfs"
 )
 
 func runToken(ctx context.Context, sh *shell, args []string) error {
@@ -54,7 +55,7 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	if said && (role != "client" || joins != 1) {
-		return usagef("--root, --user, --uids, --gids and --read-only are for the token of one client")
+		return usagef("--root, --user, --uids, --gids, --read-only, --path and --gateway are for the token of one client")
 	}
 	members, err := sh.fs.Members(ctx)
 	if err != nil {
@@ -133,7 +134,9 @@ func usersFor(opts map[string]string) (users client.Users, said bool, err error)
 	users, said, err = idsFor(opts)
 	groups, some := opts["gids"]
 	_, readOnly := opts["read-only"]
-	if err != nil || !some && !readOnly {
+	path, below := opts["path"]
+	_, gateway := opts["gateway"]
+	if err != nil || !some && !readOnly && !below && !gateway {
 		return users, said, err
 	}
 	if !said {
@@ -147,7 +150,10 @@ func usersFor(opts map[string]string) (users client.Users, said bool, err error)
 			return users, false, usagef("--gids %s: want the ids of groups as in 1000-1999,100, without root's", groups)
 		}
 	}
-	users.Groups, users.ReadOnly = groups, readOnly
+	if users.Path, err = dfs.CleanLimit(path); err != nil || below && path == "" {
+		return users, false, usagef("--path %.200q: want a directory in dfs by its path from the root, as in /backups, without \"..\"", path)
+	}
+	users.Groups, users.ReadOnly, users.Gateway = groups, readOnly, gateway
 	return users, true, nil
 }
 

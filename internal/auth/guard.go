@@ -28,9 +28,9 @@ type Visitor struct {
 	until    time.Time
 }
 
-// Limited reports whether the visitor may ask on behalf of some users only, or only read. Then it
-// takes permits to use what has a number. A nil Visitor is anybody, where there are no
-// certificates.
+// Limited reports whether the visitor may ask on behalf of some users only, only read, or only
+// below a directory. Then it takes permits to use what has a number. A nil Visitor is anybody,
+// where there are no certificates.
 func (v *Visitor) Limited() bool { return v != nil && v.Users.Limited() }
 
 // Guard admits calls by the table of methods; it is the rpc.Guard of a server that has a Holder.

@@ -2,11 +2,13 @@ package auth
 
 import (
 	"math"
+	"net/url"
 	"os/user"
 	"slices"
 	"strconv"
 	"strings"
 
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
 
@@ -24,6 +26,9 @@ type Users struct {
 	// clients that joined before there was a choice (AnyGroup).
 	Within   []Range
 	ReadOnly bool // it may change nothing
+	// Path is the directory that it may not leave, as dfs.CleanLimit returns it; "": none.
+	Path    string
+	Gateway bool // it may check keys
 }
 
 // Range is of ids, both inclusive.
@@ -74,7 +79,7 @@ const MaxGroups = 4096
 func (u Users) Everybody() bool { return u.First == 0 }
 
 // Limited reports whether a client needs permits: it may not do everything.
-func (u Users) Limited() bool { return u.ReadOnly || !u.Everybody() }
+func (u Users) Limited() bool { return u.ReadOnly || u.Path != "" || !u.Everybody() }
 
 // Has reports whether a client may ask on behalf of a user.
 func (u Users) Has(uid uint32) bool { return u.First == 0 || u.First <= uid && uid <= u.Last }
@@ -116,11 +121,14 @@ func (u Users) As(uid, gid uint32, groups []uint32) (asUID, asGID uint32, asGrou
 const (
 	groupsOption   = "groups="
 	readOnlyOption = "read-only"
+	pathOption     = "path="
+	gatewayOption  = "gateway"
 )
 
 // String returns what ParseUsers reads: "" for everybody, "1000-1999" for users in a range,
 // "1000:1000,27" for one user with her groups. ";groups=1000-1999,100" says behind it which groups
-// count, and ";read-only" that the client may change nothing.
+// count, ";read-only" that the client may change nothing, ";path=/a%20b" below which directory it
+// stays, escaped as in a URL, and ";gateway" that it may check keys.
 func (u Users) String() string {
 	text := ""
 	switch {
@@ -140,6 +148,12 @@ func (u Users) String() string {
 	if u.ReadOnly {
 		text += ";" + readOnlyOption
 	}
+	if u.Path != "" {
+		text += ";" + pathOption + strings.ReplaceAll(url.PathEscape(u.Path), "%2F", "/")
+	}
+	if u.Gateway {
+		text += ";" + gatewayOption
+	}
 	return text
 }
 
@@ -148,19 +162,18 @@ func (r Range) String() string {
 	return strconv.FormatUint(uint64(r.First), 10) + "-" + strconv.FormatUint(uint64(r.Last), 10)
 }
 
-// Plain returns users as dfs knew them that knew neither limits of groups nor clients that only
-// read, for chunkservers and programs of that time. They go by whether it is everybody: a client
-// that may only read never is, so that it has to show permits.
+// Plain returns users as dfs knew them that knew none of the options, for chunkservers and
+// programs of that time. They go by whether it is everybody: a client that may only read, or stays
+// below a directory, never is, so that it has to show permits.
 func (u Users) Plain() Users {
 	const maxGroups = 64
-	if u.ReadOnly && u.Everybody() {
+	if u.Limited() && u.Everybody() {
 		u = AllButRoot()
 	}
 	if len(u.Groups) > maxGroups {
 		u.Groups = u.Groups[:1]
 	}
-	u.Within, u.ReadOnly = nil, false
-	return u
+	return Users{First: u.First, Last: u.Last, Groups: u.Groups}
 }
 
 // ParseUsers reads what String returns. Errors wrap ErrInvalid.
@@ -172,6 +185,7 @@ func ParseUsers(text string) (Users, error) {
 	}
 	for option := range strings.SplitSeq(options, ";") {
 		list, groups := strings.CutPrefix(option, groupsOption)
+		path, below := strings.CutPrefix(option, pathOption)
 		switch {
 		case groups:
 			if u.Within, err = ParseRanges(list); err != nil {
@@ -179,11 +193,26 @@ func ParseUsers(text string) (Users, error) {
 			}
 		case option == readOnlyOption:
 			u.ReadOnly = true
+		case below:
+			if u.Path, err = parsePath(path); err != nil {
+				return Users{}, err
+			}
+		case option == gatewayOption:
+			u.Gateway = true
 		default:
 			return Users{}, dfserr.Errorf(dfserr.ErrInvalid, "users %.100q: %.50q is not known", text, option)
 		}
 	}
 	return u, nil
+}
+
+// parsePath reads the directory that a client may not leave.
+func parsePath(escaped string) (string, error) {
+	path, err := url.PathUnescape(escaped)
+	if err != nil || path == "" {
+		return "", dfserr.Errorf(dfserr.ErrInvalid, "directory %.100q: want a path, escaped as in a URL", escaped)
+	}
+	return dfs.CleanLimit(path)
 }
 
 // parseIDs reads the part of users that says who they are.

@@ -30,6 +30,7 @@ func TestUsers(t *testing.T) {
 		{"1000-1999;groups=1000-1999", nobody, who{1000, 1000, nil}},
 		{"1000-1999;groups=4,20-30;read-only", nobody, who{1000, auth.Nobody, []uint32{27, 4}}},
 		{";read-only", root, ann},
+		{";path=/a%3Bb/%25%20%FF/%252F;gateway", root, ann},
 		{"2000-2000", nobody, nobody},
 		{"1001:1001,27", who{1001, 1001, []uint32{27}}, who{1001, 1001, []uint32{27}}},
 	} {
@@ -52,7 +53,7 @@ func TestUsers(t *testing.T) {
 			t.Errorf("%q: %v %v", text, u, err)
 		}
 	}
-	for _, bad := range []string{"ann", "5", "5-", "7-5", "5:", "5:x", "-5", "5-4294967296", "5:" + strings.Repeat("1,", auth.MaxGroups) + "1", "1-5;groups=", "1-5;groups=0", "1-5;groups=9-7", "1-5;write-only"} {
+	for _, bad := range []string{"ann", "5", "5-", "7-5", "5:", "5:x", "-5", "5-4294967296", "5:" + strings.Repeat("1,", auth.MaxGroups) + "1", "1-5;groups=", "1-5;groups=0", "1-5;groups=9-7", "1-5;write-only", ";path=", ";path=a", ";path=/a/..", ";path=/%zz", ";path=/%00"} {
 		if u, err := auth.ParseUsers(bad); !errors.Is(err, dfserr.ErrInvalid) {
 			t.Errorf("%.40q is read as %v, %v", bad, u, err)
 		}
@@ -103,6 +104,9 @@ func TestUsersInCertificates(t *testing.T) {
 		"1000-1999;groups=1000-1999": "?users=1000-1999",
 		"1000:27;read-only":          "?users=1000:27",
 		";read-only":                 "?users=1-4294967295",
+		";path=/a%3B%FF":             "?users=1-4294967295",
+		";gateway":                   "",
+		"1000:27;path=/a;gateway":    "?users=1000:27",
 		many.String():                "?users=1000:4294967295",
 	} {
 		i := auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 3, Users: users}

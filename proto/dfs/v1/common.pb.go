@@ -26,11 +26,15 @@ const (
 
 // Caller is on whose behalf an operation runs; permission checks use it.
 type Caller struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Uid           uint32                 `protobuf:"varint,1,opt,name=uid,proto3" json:"uid,omitempty"`
-	Gid           uint32                 `protobuf:"varint,2,opt,name=gid,proto3" json:"gid,omitempty"`
-	Groups        []uint32               `protobuf:"varint,3,rep,packed,name=groups,proto3" json:"groups,omitempty"`     // supplementary
-	Capabilities  *Capabilities          `protobuf:"bytes,4,opt,name=capabilities,proto3" json:"capabilities,omitempty"` // of a process on a mount, where it has any
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Uid          uint32                 `protobuf:"varint,1,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid          uint32                 `protobuf:"varint,2,opt,name=gid,proto3" json:"gid,omitempty"`
+	Groups       []uint32               `protobuf:"varint,3,rep,packed,name=groups,proto3" json:"groups,omitempty"`     // supplementary
+	Capabilities *Capabilities          `protobuf:"bytes,4,opt,name=capabilities,proto3" json:"capabilities,omitempty"` // of a process on a mount, where it has any
+	// The directory that the request may not leave, by its path from the root; empty: none. The master narrows it to that of the
+	// member. From level 10 on.
+	Within        []byte `protobuf:"bytes,5,opt,name=within,proto3" json:"within,omitempty"`
+	Key           string `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"` // id of the key by which a gateway asks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -91,6 +95,20 @@ func (x *Caller) GetCapabilities() *Capabilities {
 		return x.Capabilities
 	}
 	return nil
+}
+
+func (x *Caller) GetWithin() []byte {
+	if x != nil {
+		return x.Within
+	}
+	return nil
+}
+
+func (x *Caller) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
 }
 
 // Capabilities are those of a process, and over the inodes of which owners they count (docs/adr/0050-capabilities.md).
@@ -875,12 +893,14 @@ var File_dfs_v1_common_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_common_proto_rawDesc = "" +
 	"\n" +
-	"\x13dfs/v1/common.proto\x12\x06dfs.v1\"~\n" +
+	"\x13dfs/v1/common.proto\x12\x06dfs.v1\"\xa8\x01\n" +
 	"\x06Caller\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\x12\x16\n" +
 	"\x06groups\x18\x03 \x03(\rR\x06groups\x128\n" +
-	"\fcapabilities\x18\x04 \x01(\v2\x14.dfs.v1.CapabilitiesR\fcapabilities\"\x97\x01\n" +
+	"\fcapabilities\x18\x04 \x01(\v2\x14.dfs.v1.CapabilitiesR\fcapabilities\x12\x16\n" +
+	"\x06within\x18\x05 \x01(\fR\x06within\x12\x10\n" +
+	"\x03key\x18\x06 \x01(\tR\x03key\"\x97\x01\n" +
 	"\fCapabilities\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12%\n" +
 	"\x05users\x18\x02 \x03(\v2\x0f.dfs.v1.IDRangeR\x05users\x12'\n" +
