@@ -1,9 +1,5 @@
 package main
 
-import (
-	"time"
-)
-
 // hadoopDate is how Java prints a Date.
 const hadoopDate = "Mon Jan 02 15:04:05 MST 2006"
 
@@ -14,11 +10,3 @@ func noOperands(args []string) error {
 	}
 	return nil
 }
-
-// oldBackup is from when on a backup is called old: twice as long as lies between two, where the
-// master makes them.
-const (
-	oldBackup      = 26 * time.Hour
-	oldOwnBackup   = 2 * time.Hour
-	backupIsNeeded = "the names of all files are on one disk: set backup_dir for the master, or run 'dfs admin backup' now and then"
-)

@@ -10,6 +10,7 @@ import (
 	"dfs/client"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
+	"dfs/internal/health"
 )
 
 // `dfs admin settings`.
@@ -63,7 +64,7 @@ func (sh *shell) explainMinReplicas(ctx context.Context) error {
 	if r.MinReplicas > dfs.DefaultReplication {
 		sh.note("No write waits for more replicas than its file has: new files have %d, and all of them have to take it.", dfs.DefaultReplication)
 	}
-	if text := refusesData(r); text != "" {
+	if text := health.RefusesData(r); text != "" {
 		sh.note("WARNING: %s", text)
 	}
 	return nil

@@ -21,22 +21,23 @@ import (
 // fakeFS is a whole cluster in memory: a working remote for tests of the shell. Faults are injected
 // by hook, which is called before every operation with its name and path.
 type fakeFS struct {
-	masters []client.MasterInfo
-	noRoot  bool // root counts as nobody
-	member  string
-	mu      sync.Mutex
-	root    *fakeNode
-	next    uint64
-	nodes   map[uint64]*fakeNode // by inode
-	now     func() time.Time
-	uid     uint32
-	gid     uint32
-	hook    func(op, path string) error
-	report  client.ClusterReport
-	fsck    client.FsckTotals
-	found   []finding
-	totals  client.FSStats
-	renamed []string
+	masters  []client.MasterInfo
+	noRoot   bool // root counts as nobody
+	member   string
+	mu       sync.Mutex
+	root     *fakeNode
+	next     uint64
+	nodes    map[uint64]*fakeNode // by inode
+	now      func() time.Time
+	uid      uint32
+	gid      uint32
+	hook     func(op, path string) error
+	report   client.ClusterReport
+	noReport error // the answer in its place
+	fsck     client.FsckTotals
+	found    []finding
+	totals   client.FSStats
+	renamed  []string
 
 	settings []client.Setting
 	members  []client.Member
@@ -565,6 +566,9 @@ func (f *fakeFS) Chunks(ctx context.Context, path string) ([]client.ChunkInfo, e
 }
 
 func (f *fakeFS) ClusterReport(context.Context) (*client.ClusterReport, error) {
+	if f.noReport != nil {
+		return nil, f.noReport
+	}
 	return new(f.report), nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/health"
 )
 
 // healthy returns the report of a cluster in which all is well.
@@ -21,6 +22,32 @@ func healthy(now time.Time, servers int) client.ClusterReport {
 		r.Servers = append(r.Servers, client.ServerReport{Server: client.ServerID(i + 1), Addr: fmt.Sprintf("s%d", i+1), State: "live"})
 	}
 	return r
+}
+
+// checkAdvice wants advice for each problem, whose commands the shell has, with those options.
+func checkAdvice(t *testing.T, r *rig) {
+	t.Helper()
+	for _, p := range health.Judge(&r.fs.report, nil, r.now).Problems {
+		if len(p.Advice) == 0 {
+			t.Errorf("no advice for %q", p.Text)
+		}
+		for _, step := range p.Advice {
+			line, ours := strings.CutPrefix(step.Command, "dfs ")
+			if !ours {
+				continue
+			}
+			verbs := shellVerbs()
+			if line, ours = strings.CutPrefix(line, "admin "); ours {
+				verbs = verbsOfAdmin()
+			}
+			words := strings.Fields(line)
+			if v := verbNamed(verbs, words[0]); v == nil {
+				t.Errorf("%s: no such command", step.Command)
+			} else if _, _, err := v.parse(words[1:]); err != nil {
+				t.Errorf("%s: %v", step.Command, err)
+			}
+		}
+	}
 }
 
 func TestHealth(t *testing.T) {
@@ -77,10 +104,12 @@ func TestHealth(t *testing.T) {
 		if code != c.code || !strings.HasPrefix(out, c.want) || strings.Count(out, "\n") != 1 || strings.Count(out, "|") != 1 || errOut != "" {
 			t.Errorf("%s: exit %d, want %d\n%s%swant %s", c.name, code, c.code, out, errOut, c.want)
 		}
+		checkAdvice(t, r)
 	}
 	r.fs.report = healthy(r.now, 3)
 	r.fs.report.Missing = 1
-	want := `{"chunkservers":3,"full_percent":41,"live":3,"missing":1,"problems":[{"status":"CRITICAL","text":"1 chunk cannot be read ('dfs admin fsck /' names the files)"}],"short":0,"status":"CRITICAL"}` + "\n"
+	want := `{"chunkservers":3,"full_percent":41,"live":3,"missing":1,"problems":[{"status":"CRITICAL","text":"1 chunk cannot be read ('dfs admin fsck /' names the files)",` +
+		`"advice":[{"text":"See which files they belong to, and which chunkservers have to be started for them.","command":"dfs admin fsck /"}]}],"short":0,"status":"CRITICAL"}` + "\n"
 	if code, out, _ := r.run("admin", "health", "--json"); code != 2 || out != want {
 		t.Errorf("in JSON: exit %d\n%s", code, out)
 	}

@@ -3,9 +3,9 @@ package main
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"dfs/client"
+	"dfs/internal/health"
 )
 
 // `dfs admin masters`.
@@ -63,7 +63,7 @@ func (sh *shell) printMasters(all []client.MasterInfo) {
 			})
 			continue
 		}
-		state := masterState(m)
+		state, _ := health.MasterState(m)
 		if m.Full {
 			state += ", its disk is nearly full"
 		}
@@ -81,40 +81,8 @@ func (sh *shell) printMasters(all []client.MasterInfo) {
 // printOnly says who knows one master alone.
 func (sh *shell) printOnly(all []client.MasterInfo) {
 	for _, m := range all {
-		if text := onlyKnown(m); text != "" && !sh.json {
+		if text := health.OnlyKnown(m); text != "" && !sh.json {
 			fmt.Fprintln(sh.out, text)
 		}
 	}
-}
-
-// onlyKnown says who knows no other master than one, "" when that is nobody.
-func onlyKnown(m client.MasterInfo) string {
-	if len(m.Only) == 0 {
-		return ""
-	}
-	return fmt.Sprintf("programs of an earlier build know no master but %s %s, and wait while another one leads (%s): upgrade dfs there, and restart them", m.Name, m.Addr, some(m.Only))
-}
-
-// masterSilent is from when on a master counts as away.
-const masterSilent = 3 * time.Second
-
-// masterBehind is how many changes a master may lack that counts as up to date: it is sent them all
-// the time.
-const masterBehind = 250
-
-// masterState says how a master stands.
-func masterState(m client.MasterInfo) string {
-	switch {
-	case m.Leads:
-		return "leads"
-	case m.Silent < 0:
-		return "away"
-	case m.Silent > masterSilent:
-		return fmt.Sprintf("away for %v", m.Silent.Round(time.Second))
-	case m.Behind > masterBehind:
-		return fmt.Sprintf("copies, %d changes behind", m.Behind)
-	case !m.Votes:
-		return "up to date, without a vote"
-	}
-	return "follows"
 }

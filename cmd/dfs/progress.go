@@ -13,6 +13,7 @@ import (
 	"github.com/vbauerster/mpb/v8/decor"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/health"
 )
 
 // progress is how far a copy is, and its bar where standard error is a terminal. Safe for
@@ -113,8 +114,6 @@ func (sh *shell) waitsFor(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, hush)
 	defer cancel()
 	r, err := sh.fs.ClusterReport(ctx)
-	var h health
-	h.servers(r)
 	switch {
 	case errors.Is(err, dfserr.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded):
 		return "no master answers"
@@ -124,10 +123,8 @@ func (sh *shell) waitsFor(ctx context.Context) string {
 		return "the master takes no changes: " + r.Refuses
 	case r.SafeMode:
 		return "the master has started, and waits for chunkservers"
-	case h.status == healthCritical:
-		return h.problems[0].Text
 	}
-	return ""
+	return health.RefusesData(r)
 }
 
 // sizeOf adds up the bytes of files at and below sources. What cannot be looked at is for the

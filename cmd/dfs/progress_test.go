@@ -46,3 +46,12 @@ func TestStoredText(t *testing.T) {
 		}
 	}
 }
+
+// TestWaitWithoutReport: an upload that stood still ended with a panic when no master answered.
+func TestWaitWithoutReport(t *testing.T) {
+	r := newRig(t)
+	r.fs.noReport = dfserr.ErrUnavailable
+	if why := (&shell{fs: r.fs}).waitsFor(t.Context()); why != "no master answers" {
+		t.Errorf("it waits because %q", why)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/health"
 )
 
 func runReport(ctx context.Context, sh *shell, args []string) error {
@@ -51,8 +52,8 @@ func runReport(ctx context.Context, sh *shell, args []string) error {
 	if b := r.Rebalance; b != nil && b.Running {
 		sh.printf("Rebalancing: %s moved, about %d left\n", count(b.Moved, "replica"), b.Left)
 	}
-	for _, text := range apart(r) {
-		sh.printf("WARNING: %s\n", text)
+	for _, p := range health.Apart(r) {
+		sh.printf("WARNING: %s\n", p.Text)
 	}
 	sh.reportBackup(r.Backup)
 	fmt.Fprintln(w, "\n-------------------------------------------------")
@@ -78,8 +79,8 @@ func (sh *shell) reportBackup(b *client.BackupReport) {
 		minutes := int64(max(0, sh.env.now().Sub(b.Made)) / time.Minute)
 		sh.printf("Newest backup of the master: %s (%d h %d min ago)\n", b.Made.In(sh.env.zone).Format(time.DateTime), minutes/60, minutes%60)
 	}
-	if text := backupWarning(b, sh.env.now()); text != "" {
-		sh.printf("WARNING: %s\n", text)
+	if p, found := health.Backups(b, sh.env.now()); found {
+		sh.printf("WARNING: %s\n", p.Text)
 	}
 }
 
@@ -109,8 +110,8 @@ func (sh *shell) reportServers(r *client.ClusterReport, state string, quiet bool
 		if s.ReadOnly {
 			fmt.Fprintln(w, "Read only: yes")
 		}
-		for _, d := range slowDisks(r, s.Server) {
-			sh.printf("Slow disk: %s takes %.1f s for a small write; %s\n", d.Dir, d.Takes.Seconds(), slowDiskHelp)
+		for _, d := range health.SlowDisks(r, s.Server) {
+			sh.printf("Slow disk: %s takes %.1f s for a small write; %s\n", d.Dir, d.Takes.Seconds(), health.SlowDiskHint)
 		}
 		if s.Draining {
 			sh.printf("Draining: %s\n", drainState(s, r.RepairsScanned))
@@ -149,7 +150,7 @@ func serverJSON(r *client.ClusterReport, s client.ServerReport) any {
 		TakesMS int64  `json:"takes_ms"` // for a small write that is made durable
 	}
 	var slow []slowDisk
-	for _, d := range slowDisks(r, s.Server) {
+	for _, d := range health.SlowDisks(r, s.Server) {
 		slow = append(slow, slowDisk{d.Dir, d.Takes.Milliseconds()})
 	}
 	return struct {
@@ -173,42 +174,3 @@ func serverJSON(r *client.ClusterReport, s client.ServerReport) any {
 		s.FailedDisks, s.Draining, s.ChunksLeft, slow,
 	}
 }
-
-// slowDisks returns those of one chunkserver.
-func slowDisks(r *client.ClusterReport, server client.ServerID) []client.SlowDisk {
-	return slices.DeleteFunc(slices.Clone(r.SlowDisks), func(d client.SlowDisk) bool { return d.Server != server })
-}
-
-// backupWarning says why the backups are nothing to rely on; empty: they are.
-func backupWarning(b *client.BackupReport, now time.Time) string {
-	if b == nil {
-		return ""
-	}
-	old := now.Sub(b.Made) > oldBackup || b.Dir != "" && now.Sub(b.Made) > oldOwnBackup
-	switch {
-	case b.Failure != "":
-		return fmt.Sprintf("the last backup to %s failed: %s", b.Dir, b.Failure)
-	case b.Dir == "" && old:
-		return backupIsNeeded
-	case old && !b.Made.IsZero():
-		return fmt.Sprintf("the newest backup is old, although one is to be made in %s every hour", b.Dir)
-	case b.Beside:
-		return fmt.Sprintf("the backups are on the master's own disk, and go with it: mount another one at %s, best of another machine", b.Dir)
-	}
-	return ""
-}
-
-// apart says which chunkservers do not reach each other, and what to do.
-func apart(r *client.ClusterReport) (texts []string) {
-	addr := map[client.ServerID]string{}
-	for _, s := range r.Servers {
-		addr[s.Server] = s.Addr
-	}
-	for _, p := range r.Apart {
-		texts = append(texts, fmt.Sprintf("chunkservers %s and %s do not reach each other: see the network and the firewalls between them", addr[p[0]], addr[p[1]]))
-	}
-	return texts
-}
-
-// slowDiskHelp says what to do about a disk that takes much longer than the others.
-const slowDiskHelp = "replace it, or see who else uses it"

@@ -1,0 +1,185 @@
+// Package health judges a cluster by what its leading master reports: what is wrong, how bad that
+// is, and what to type. `dfs admin health` and the web page both say what it finds. It asks nobody,
+// and keeps nothing.
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"dfs/client"
+)
+
+// Status says how bad something is. Its number is the exit status of a monitoring plugin.
+type Status int
+
+// From good to bad.
+const (
+	OK       Status = iota
+	Warning         // something wants a look
+	Critical        // data cannot be read or written
+	Unknown         // no master answers
+)
+
+// String returns the word that monitoring systems know.
+func (s Status) String() string {
+	return [...]string{OK: "OK", Warning: "WARNING", Critical: "CRITICAL", Unknown: "UNKNOWN"}[s]
+}
+
+// MarshalText returns what String does.
+func (s Status) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// Percentages of the room for data from which on it is too full.
+const (
+	FullWarning  = 85
+	FullCritical = 95
+)
+
+// Problem is something that is not as it should be.
+type Problem struct {
+	Status Status `json:"status"`
+	// Text is for a line that stands alone: What, and perhaps a hint.
+	Text string `json:"text"`
+	// What says what is wrong, and leaves the rest to Advice.
+	What   string `json:"-"`
+	Advice []Step `json:"advice,omitempty"`
+}
+
+// Step is a piece of advice.
+type Step struct {
+	Text    string `json:"text"`              // whole sentences
+	Command string `json:"command,omitempty"` // quoted for a shell; empty: there is nothing to type
+}
+
+// Verdict is what is made of a report.
+type Verdict struct {
+	Status   Status
+	Problems []Problem // the worst first
+	Live     int       // chunkservers
+	All      int       // chunkservers that the master knows
+	Short    int64     // chunks that lack replicas
+	Missing  int64     // chunks that cannot be read
+	Full     int64     // percent
+}
+
+// add notes a problem; those of a status stay in order. hint goes behind what in the line.
+func (v *Verdict) add(status Status, what, hint string, advice ...Step) {
+	at := len(v.Problems)
+	for at > 0 && v.Problems[at-1].Status < status {
+		at--
+	}
+	v.Problems = slices.Insert(v.Problems, at, Problem{Status: status, Text: what + hint, What: what, Advice: advice})
+	v.Status = max(v.Status, status)
+}
+
+// Judge finds what is wrong with a cluster. masters is empty where they are of a release that does
+// not list them.
+func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) Verdict {
+	v := Verdict{All: len(r.Servers), Short: r.UnderReplicated, Missing: r.Missing + r.Waiting, Full: Full(r.Totals.Used, r.Totals.Free)}
+	if r.Refuses != "" {
+		v.add(Critical, "the master takes no changes: "+r.Refuses, "", masterRoom())
+	}
+	if apart := Apart(r); len(apart) > 0 {
+		v.add(Warning, apart[0].What, apartHint, apart[0].Advice...)
+	}
+	if v.Missing > 0 {
+		v.add(Critical, count(v.Missing, "chunk")+" cannot be read", " ('dfs admin fsck /' names the files)",
+			Step{"See which files they belong to, and which chunkservers have to be started for them.", "dfs admin fsck /"})
+	}
+	v.servers(r)
+	v.room()
+	v.replicas(r)
+	if p, ok := Backups(r.Backup, now); ok {
+		v.add(Warning, p.What, strings.TrimPrefix(p.Text, p.What), p.Advice...)
+	}
+	v.anyGroup(r)
+	v.masters(masters)
+	return v
+}
+
+// Unanswered is the verdict while no master answers; why is what asking has come to.
+func Unanswered(why string) Verdict {
+	var v Verdict
+	v.add(Unknown, why, "", Step{
+		"Look at the masters' machines, and start what does not run. Of three masters two have to work, and reach each other.", "systemctl status dfs-master",
+	})
+	return v
+}
+
+// Full returns the percentage of the room for data that is taken.
+func Full(usedBytes, freeBytes int64) int64 {
+	if room := usedBytes + freeBytes; room > 0 {
+		return usedBytes * 100 / room
+	}
+	return 0
+}
+
+// room looks at how full the cluster is.
+func (v *Verdict) room() {
+	advice := []Step{{"See what takes up the room, and remove what can go.", "dfs du -h /"}, addServer("Or add a chunkserver")}
+	switch {
+	case v.Full >= FullCritical:
+		v.add(Critical, "nearly full", "", advice...)
+	case v.Full >= FullWarning:
+		v.add(Warning, "filling up", "", advice...)
+	}
+}
+
+// replicas looks at whether chunks have the replicas that they should.
+func (v *Verdict) replicas(r *client.ClusterReport) {
+	switch {
+	case r.SafeMode:
+		v.add(Warning, "safe mode: the master has started and waits for chunkservers", "",
+			Step{"That ends by itself, within 30 seconds as a rule. See which have not come back.", "dfs admin servers"})
+	case !r.RepairsCounted:
+		v.add(Warning, "the master has started and has not counted the replicas yet", "", Step{Text: "That ends by itself."})
+	case r.UnderReplicated > 0:
+		v.add(Warning, "replicas are missing", "", Step{
+			"The cluster makes them anew by itself, where it has enough chunkservers with room. See which files lack some.", "dfs admin fsck /",
+		})
+	}
+	if r.OneRack > 0 {
+		v.add(Warning, count(r.OneRack, "chunk")+" with all replicas in one rack", "",
+			Step{"The cluster moves them by itself. If the number stays, the other racks have no live chunkserver with room.", "dfs admin servers"})
+	}
+	if r.Corrupt > 0 {
+		v.add(Warning, count(r.Corrupt, "chunk")+" with corrupt replicas", "",
+			Step{"The cluster replaces them from good ones. Replace a disk on which that happens a second time. See which files they belong to.", "dfs admin fsck /"})
+	}
+}
+
+// anyGroup names the clients whose groups nobody has decided about, and how that is done.
+func (v *Verdict) anyGroup(r *client.ClusterReport) {
+	if len(r.AnyGroup) == 0 {
+		return
+	}
+	var names []string
+	for _, c := range r.AnyGroup {
+		names = append(names, c.Name)
+	}
+	first := r.AnyGroup[0]
+	uids := fmt.Sprintf("%d-%d", first.Users.First, first.Users.Last)
+	v.add(Warning, fmt.Sprintf("%s for some users may use the files of every group (%s)", count(len(names), "client"), some(names)),
+		fmt.Sprintf(": 'dfs admin token client %s --uids %s', and 'dfs login' there, limits one to its users' groups (or others, by --gids)", first.Name, uids),
+		Step{"Limit one to its users' groups, or to others by --gids: type there what this prints.", command("dfs admin token client", first.Name, "--uids", uids)})
+}
+
+// Figures says in a few words how the cluster stands.
+func (v Verdict) Figures() string {
+	return fmt.Sprintf("%d of %s, %s short, %d %% full", v.Live, count(v.All, "chunkserver"), count(v.Short, "chunk"), v.Full)
+}
+
+// String returns the line for a monitoring system: the status, what is wrong, how the cluster
+// stands, and the same as performance data.
+func (v Verdict) String() string {
+	var b strings.Builder
+	b.WriteString(v.Status.String() + ": ")
+	for _, p := range v.Problems {
+		line, _, _ := strings.Cut(p.Text, "\n")
+		b.WriteString(strings.ReplaceAll(line, "|", "/") + "; ")
+	}
+	fmt.Fprintf(&b, "%s | chunkservers=%d short=%d missing=%d full=%d%%;%d;%d", v.Figures(), v.Live, v.Short, v.Missing, v.Full, FullWarning, FullCritical)
+	return b.String()
+}

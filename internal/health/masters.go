@@ -1,0 +1,137 @@
+package health
+
+import (
+	"fmt"
+	"time"
+
+	"dfs/client"
+)
+
+const (
+	// masterSilent is from when on a master counts as away.
+	masterSilent = 3 * time.Second
+	// masterBehind is how many changes a master may lack that counts as up to date: it is sent them
+	// all the time.
+	masterBehind = 250
+)
+
+// MasterState says how a master stands, and whether that is as it should be.
+func MasterState(m client.MasterInfo) (state string, well bool) {
+	switch {
+	case m.Leads:
+		return "leads", true
+	case m.Silent < 0:
+		return "away", false
+	case m.Silent > masterSilent:
+		return fmt.Sprintf("away for %v", m.Silent.Round(time.Second)), false
+	case m.Behind > masterBehind:
+		return fmt.Sprintf("copies, %d changes behind", m.Behind), false
+	case !m.Votes:
+		return "up to date, without a vote", false
+	}
+	return "follows", true
+}
+
+// masters looks at the masters, where there are several.
+func (v *Verdict) masters(all []client.MasterInfo) {
+	var away, behind, full, differ []string
+	for _, m := range all {
+		if m.Differs {
+			differ = append(differ, m.Name+" "+m.Addr)
+		}
+		if m.Full {
+			full = append(full, m.Name+" "+m.Addr)
+		}
+		switch {
+		case m.Leads:
+		case m.Silent < 0 || m.Silent > masterSilent:
+			away = append(away, m.Name+" "+m.Addr)
+		case m.Behind > masterBehind || !m.Votes && len(all) == 3:
+			behind = append(behind, m.Name+" "+m.Addr)
+		}
+	}
+	const list, restart = "dfs admin masters", "systemctl restart dfs-master"
+	if len(away) > 0 {
+		v.add(Warning, fmt.Sprintf("%d of %d masters away (%s)", len(away), len(all), some(away)), ": should another one fail, nothing can be changed",
+			Step{"Should another one fail, nothing can be changed. Start it again, on its machine.", restart},
+			Step{"If it is lost, have a new one join, and give it the old one's vote by 'dfs admin masters replace'.", "dfs admin token master"})
+	}
+	if len(behind) > 0 {
+		v.add(Warning, fmt.Sprintf("%s not up to date yet (%s)", count(len(behind), "master"), some(behind)), ": until then all others are needed",
+			Step{"It catches up by itself. Stop no other master until it follows.", list})
+	}
+	if len(full) > 0 {
+		v.add(Warning, fmt.Sprintf("%s with a nearly full disk (%s)", count(len(full), "master"), some(full)), ": one whose disk is full stops", masterRoom())
+	}
+	if len(differ) > 0 {
+		v.add(Critical, fmt.Sprintf("masters with different states (%s)", some(differ)),
+			": a restart checks what each has on its disk, and when two agree the third copies theirs. If this stays, remove the one that does not lead, and join it anew",
+			Step{"Restart them, one after the other: when two agree the third copies theirs. If this stays, remove the one that does not lead, and join it anew.", restart})
+	}
+	for _, m := range all {
+		if len(m.Only) > 0 && len(all) > 1 {
+			v.add(Warning, onlyKnown(m), onlyKnownHint, Step{"Upgrade dfs there, and restart them. This names them all.", list})
+		}
+	}
+	if len(all) > 3 {
+		v.add(Warning, "there is a fourth master, which has no vote", ": give it that of another one ('dfs admin masters replace')",
+			Step{"Choose the one that is to go, and give the fourth its vote by 'dfs admin masters replace'.", list})
+	}
+	if len(all) == 2 {
+		v.add(Warning, "there are two masters, of which one is needed", ": join a third ('dfs admin token master'), or remove one ('dfs admin masters remove')",
+			Step{"Have a third one join: type on its machine what this prints.", "dfs admin token master"})
+	}
+}
+
+// masterRoom is the advice for a master whose disk is nearly full.
+func masterRoom() Step {
+	return Step{"A master needs 512 MiB free, and stops when its disk is full. Make room there.", "df -h /var/lib/dfs/master"}
+}
+
+const onlyKnownHint = ": upgrade dfs there, and restart them"
+
+// OnlyKnown says who knows no other master than m, "" when that is nobody.
+func OnlyKnown(m client.MasterInfo) string {
+	if len(m.Only) == 0 {
+		return ""
+	}
+	return onlyKnown(m) + onlyKnownHint
+}
+
+func onlyKnown(m client.MasterInfo) string {
+	return fmt.Sprintf("programs of an earlier build know no master but %s %s, and wait while another one leads (%s)", m.Name, m.Addr, some(m.Only))
+}
+
+// From when on a backup is called old: twice as long as lies between two, where the master makes
+// them.
+const (
+	oldBackup    = 26 * time.Hour
+	oldOwnBackup = 2 * time.Hour
+)
+
+// Backups says why the masters' backups are nothing to rely on, if that is so.
+func Backups(b *client.BackupReport, now time.Time) (_ Problem, found bool) {
+	if b == nil {
+		return Problem{}, false
+	}
+	var v Verdict
+	take := Step{"Take one now, and keep it on another machine.", "dfs admin backup " + now.UTC().Format("dfs-2006-01-02.backup")}
+	log := Step{"See what the leading master's log says.", "journalctl -u dfs-master -n 50"}
+	old := now.Sub(b.Made) > oldBackup || b.Dir != "" && now.Sub(b.Made) > oldOwnBackup
+	switch {
+	case b.Failure != "":
+		v.add(Warning, fmt.Sprintf("the last backup to %s failed: %s", b.Dir, b.Failure), "",
+			Step{"See to it that the leading master can write there.", command("df -h", b.Dir)}, take)
+	case b.Dir == "" && old:
+		v.add(Warning, "the names of all files are on one disk", ": set backup_dir for the master, or run 'dfs admin backup' now and then",
+			Step{"With backup_dir in its configuration the master makes a backup every hour. " + take.Text, take.Command})
+	case old && !b.Made.IsZero():
+		v.add(Warning, fmt.Sprintf("the newest backup is old, although one is to be made in %s every hour", b.Dir), "", log, take)
+	case b.Beside:
+		v.add(Warning, "the backups are on the master's own disk, and go with it", fmt.Sprintf(": mount another one at %s, best of another machine", b.Dir),
+			Step{"Mount another disk at " + b.Dir + ", best of another machine. Or take one every day, and keep it elsewhere.", take.Command})
+	default:
+		return Problem{}, false
+	}
+	return v.Problems[0], true
+}

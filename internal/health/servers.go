@@ -1,0 +1,170 @@
+package health
+
+import (
+	"fmt"
+	"net"
+	"slices"
+
+	"dfs/client"
+	"dfs/internal/dfs"
+)
+
+// SlowDiskHint says what to do about a disk that takes much longer than the others.
+const SlowDiskHint = "replace it, or see who else uses it"
+
+// What can be wrong with a chunkserver.
+const (
+	dead        = "dead"
+	away        = "away"
+	failedDisks = "with failed disks"
+	full        = "full"
+)
+
+// servers looks at the chunkservers, and whether there are enough for new data.
+func (v *Verdict) servers(r *client.ClusterReport) {
+	for _, s := range r.Servers {
+		if s.State == "live" {
+			v.Live++
+		}
+	}
+	v.troubles(r, r.Servers)
+	if text := RefusesData(r); text != "" {
+		v.add(Critical, text, "", Step{"See which chunkservers are dead, full or being drained.", "dfs admin servers"}, addServer("Or add one"))
+	} else if takers := takers(r); takers < dfs.DefaultReplication {
+		v.add(Warning, fmt.Sprintf("new files get %s, not %d: there are too few chunkservers", count(takers, "replica"), dfs.DefaultReplication), "",
+			addServer("Add a chunkserver"))
+	}
+}
+
+// OfServer returns what is wrong with one chunkserver of a report.
+func OfServer(r *client.ClusterReport, s client.ServerReport) []Problem {
+	var v Verdict
+	v.troubles(r, []client.ServerReport{s})
+	return v.Problems
+}
+
+// troubles looks at some chunkservers. Where several have the same trouble, commands name the
+// first.
+func (v *Verdict) troubles(r *client.ClusterReport, servers []client.ServerReport) {
+	var slow []string
+	addrs, first := map[string][]string{}, map[string]client.ServerReport{} // by what is wrong
+	note := func(what string, s client.ServerReport) {
+		if addrs[what] = append(addrs[what], s.Addr); len(addrs[what]) == 1 {
+			first[what] = s
+		}
+	}
+	for _, s := range servers {
+		if s.State != "live" {
+			note(s.State, s)
+			continue
+		}
+		if s.FailedDisks > 0 {
+			note(failedDisks, s)
+		}
+		for _, d := range SlowDisks(r, s.Server) {
+			slow = append(slow, s.Addr+" "+d.Dir)
+		}
+		if s.ReadOnly {
+			note(full, s)
+		}
+	}
+	for _, what := range []string{dead, away, failedDisks, full} {
+		if at := addrs[what]; len(at) > 0 {
+			v.add(Warning, fmt.Sprintf("%s %s (%s)", count(len(at), "chunkserver"), what, some(at)), "", adviceFor(r, what, first[what])...)
+		}
+	}
+	if len(slow) > 0 {
+		v.add(Warning, fmt.Sprintf("%s (%s)", count(len(slow), "slow disk"), some(slow)), ": "+SlowDiskHint,
+			Step{"New files go elsewhere meanwhile. See on its machine what else uses the disk, and what the kernel says; replace a disk that is failing.", "journalctl -k -n 50"})
+	}
+}
+
+// adviceFor says what to do about a chunkserver.
+func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []Step {
+	host, name := hostOf(s.Addr), Operand(r, s)
+	start := Step{"Start it again, on " + host + ".", "systemctl restart dfs-chunkserver"}
+	see := func(text string) Step { return Step{text, "journalctl -u dfs-chunkserver -n 50"} }
+	if ip := net.ParseIP(host); ip != nil && ip.IsLoopback() { // no service of the packages listens there
+		start = Step{"Start it again. This starts what does not run of a local cluster; add its --dir.", "dfs local up"}
+		see = func(text string) Step { return Step{Text: text} }
+	}
+	forget := command("dfs admin forget", name)
+	switch {
+	case what == dead && s.Draining && s.ChunksLeft == 0:
+		return []Step{{"It was drained, and can be forgotten.", forget}}
+	case what == dead:
+		return []Step{start, {"If it is gone for good, have the master forget it, once its replicas have been made anew.", forget}}
+	case what == away:
+		return []Step{see("One that restarts is back within a minute. Otherwise see what its log says, on " + host + ".")}
+	case what == failedDisks:
+		return []Step{see("The cluster copies what they held. The log on " + host + " names the disk: stop the chunkserver, put an empty disk in its place, and start it.")}
+	}
+	return []Step{{"It takes no new data. See what evening out the chunkservers would move.", "dfs admin rebalance --plan"}}
+}
+
+// Operand returns the word by which commands know a chunkserver: its address, or its id where
+// another one has had that address, too.
+func Operand(r *client.ClusterReport, s client.ServerReport) string {
+	if s.Addr == "" || slices.ContainsFunc(r.Servers, func(o client.ServerReport) bool { return o.Addr == s.Addr && o.Server != s.Server }) {
+		return s.Server.String()
+	}
+	return s.Addr
+}
+
+// hostOf returns the machine of an address.
+func hostOf(addr string) string {
+	if host, _, err := net.SplitHostPort(addr); err == nil {
+		return host
+	}
+	return addr
+}
+
+// addServer is the advice to have a chunkserver join.
+func addServer(begin string) Step {
+	return Step{begin + ": type on the new machine what this prints.", "dfs admin token chunkserver"}
+}
+
+// takers returns how many chunkservers take new data.
+func takers(r *client.ClusterReport) (n int) {
+	for _, s := range r.Servers {
+		if s.State == "live" && !s.ReadOnly && !s.Draining {
+			n++
+		}
+	}
+	return n
+}
+
+// RefusesData says why new files with the usual number of replicas are refused; empty: they are
+// not.
+func RefusesData(r *client.ClusterReport) string {
+	need := dfs.MinReplicas(dfs.DefaultReplication, r.MinReplicas)
+	if takers(r) >= need {
+		return ""
+	}
+	return fmt.Sprintf("new data is refused: %s can take it, and it takes %d", count(takers(r), "chunkserver"), need)
+}
+
+// SlowDisks returns those of one chunkserver.
+func SlowDisks(r *client.ClusterReport, server client.ServerID) []client.SlowDisk {
+	return slices.DeleteFunc(slices.Clone(r.SlowDisks), func(d client.SlowDisk) bool { return d.Server != server })
+}
+
+const apartHint = ": see the network and the firewalls between them"
+
+// Apart says which chunkservers do not reach each other.
+func Apart(r *client.ClusterReport) []Problem {
+	addr := map[client.ServerID]string{}
+	for _, s := range r.Servers {
+		addr[s.Server] = s.Addr
+	}
+	var v Verdict
+	for _, p := range r.Apart {
+		one, other := addr[p[0]], addr[p[1]]
+		try := Step{Text: "See the network and the firewalls between them."}
+		if host, port, err := net.SplitHostPort(other); err == nil {
+			try = Step{try.Text + " Try the way from " + hostOf(one) + ".", command("nc -zv", host, port)}
+		}
+		v.add(Warning, fmt.Sprintf("chunkservers %s and %s do not reach each other", one, other), apartHint, try)
+	}
+	return v.Problems
+}
