@@ -175,11 +175,18 @@ func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 // ACL that it would get in dir. Nobody else can find it. It is gone when it is closed, or when this
 // client ends or loses its session, unless Batch.Publish has given it a name.
 func (c *Client) CreateUnnamed(ctx context.Context, dir string, perm fs.FileMode) (*File, error) {
+	return c.CreateUnnamedFile(ctx, dir, perm, CreateOptions{})
+}
+
+// CreateUnnamedFile is CreateUnnamed with a layout for the file.
+func (c *Client) CreateUnnamedFile(ctx context.Context, dir string, perm fs.FileMode, o CreateOptions) (*File, error) {
 	parent, err := ref(ctx, dir, false)
-	if err != nil {
+	if err = cmp.Or(err, o.check()); err != nil {
 		return nil, pathErr("create", dir, err)
 	}
-	f, _, err := c.createUnnamed(ctx, c.caller, dir, c.createRequest(parent, nil, namespace.TypeRegular|permBits(perm)))
+	r := c.createRequest(parent, nil, namespace.TypeRegular|permBits(perm))
+	c.layOut(r, o)
+	f, _, err := c.createUnnamed(ctx, c.caller, dir, r)
 	return f, pathErr("create", dir, err)
 }
 
