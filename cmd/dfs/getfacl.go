@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"dfs/client"
+	"dfs/internal/aclspec"
 )
 
 func aclVerbs() []*verb {
@@ -75,22 +76,8 @@ func (sh *shell) printACL(o operand) {
 func (sh *shell) aclLines(prefix string, entries []client.ACLEntry, effective bool) (lines []string) {
 	mask := slices.IndexFunc(entries, func(e client.ACLEntry) bool { return e.Tag == client.ACLMask })
 	for _, e := range entries {
-		who, masked := "", mask >= 0 && effective
-		switch e.Tag {
-		case client.ACLOwner:
-			who, masked = "user:", false
-		case client.ACLUser:
-			who = "user:" + sh.env.names.User(e.ID)
-		case client.ACLOwnerGroup:
-			who = "group:"
-		case client.ACLGroup:
-			who = "group:" + sh.env.names.Group(e.ID)
-		case client.ACLMask:
-			who = "mask:"
-		case client.ACLOther:
-			who, masked = "other:", false
-		}
-		line := prefix + who + ":" + letters(uint32(e.Perm), "rwx")
+		line := prefix + aclspec.Format(sh.env.names, e)
+		masked := mask >= 0 && effective && e.Tag != client.ACLOwner && e.Tag != client.ACLOther
 		if masked && e.Perm&^entries[mask].Perm != 0 {
 			line += "\t#effective:" + letters(uint32(e.Perm&entries[mask].Perm), "rwx")
 		}

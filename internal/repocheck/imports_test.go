@@ -29,6 +29,7 @@ func mayImport() map[string][]string {
 		"internal/conf":      {},
 		"internal/quote":     {},
 		"internal/accounts":  {},
+		"internal/aclspec":   {"client", "internal/accounts"},
 		"internal/health":    {"client", "internal/dfs", "internal/quote"},
 		"internal/planted":   {},
 		"internal/join":      {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},

@@ -1,0 +1,225 @@
+// Package aclspec has access control lists as people write them, and what setfacl(1) does with
+// them. The shell and WebHDFS share it.
+package aclspec
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"dfs/client"
+	"dfs/internal/accounts"
+)
+
+// How is a kind of change, named by its option of setfacl.
+type How string
+
+// The kinds.
+const (
+	Set           How = "set" // replace each of the two ACLs for which there are entries
+	Modify        How = "m"   // add entries, or change them
+	Remove        How = "x"   // remove entries, which are named without permissions
+	RemoveDefault How = "k"   // remove the default ACL
+	RemoveAll     How = "b"   // remove all but the entries of owner, group and others
+)
+
+// TakesEntries reports whether a change of this kind has a list.
+func (h How) TakesEntries() bool { return h != RemoveDefault && h != RemoveAll }
+
+// Entry is one of a list that Parse has read.
+type Entry struct {
+	client.ACLEntry
+	isDefault bool
+	ifRuns    bool // X: it may search a directory, and run what somebody may run
+}
+
+// UnknownName is the error of Parse for a user or group that the machine does not know.
+type UnknownName string
+
+func (n UnknownName) Error() string {
+	return string(n) + ": no such user or group on this machine; give the number instead"
+}
+
+// Change is one of the ACLs of an inode.
+type Change struct {
+	How     How
+	Entries []Entry
+}
+
+// SetsDefault reports whether the change is one for directories.
+func (c Change) SetsDefault() bool {
+	return c.How != Remove && slices.ContainsFunc(c.Entries, func(e Entry) bool { return e.isDefault })
+}
+
+// Setter is the part of client.Client that sets ACLs.
+type Setter interface {
+	SetACL(ctx context.Context, path string, entries []client.ACLEntry) error
+	SetDefaultACL(ctx context.Context, path string, entries []client.ACLEntry) error
+}
+
+// Apply makes the change to what has a path and these attributes, in a step for each of its two
+// ACLs that changes. Of a file it leaves default entries out.
+func (c Change) Apply(ctx context.Context, to Setter, path string, a *client.Attr) error {
+	access, def := c.result(a)
+	if !slices.Equal(access, a.ACLEntries()) {
+		if err := to.SetACL(ctx, path, access); err != nil {
+			return err
+		}
+	}
+	if !a.Mode.IsDir() || slices.Equal(def, a.DefaultACL.Entries()) {
+		return nil
+	}
+	return to.SetDefaultACL(ctx, path, def)
+}
+
+// result returns what the change makes of the two ACLs of an inode. One that changes gets its mask
+// anew, unless the list has one.
+func (c Change) result(a *client.Attr) (access, def []client.ACLEntry) {
+	access, def = a.ACLEntries(), a.DefaultACL.Entries()
+	switch c.How {
+	case RemoveAll:
+		if n := len(access); n > 3 { // the group gains nothing by the end of the mask
+			access[slices.IndexFunc(access, func(e client.ACLEntry) bool { return e.Tag == client.ACLOwnerGroup })].Perm &= access[n-2].Perm
+		}
+		return baseEntries(access), nil
+	case RemoveDefault:
+		return access, nil
+	}
+	change := func(list []client.ACLEntry, isDefault bool) []client.ACLEntry {
+		begun := false
+		for _, e := range c.Entries {
+			if e.isDefault != isDefault {
+				continue
+			}
+			if !begun {
+				begun, list = true, slices.DeleteFunc(list, func(old client.ACLEntry) bool { return c.How == Set || old.Tag == client.ACLMask })
+				if isDefault && len(list) == 0 && c.How != Remove {
+					list = baseEntries(access)
+				}
+			}
+			list = slices.DeleteFunc(list, func(old client.ACLEntry) bool { return old.Tag == e.Tag && (old.ID == e.ID || !namesSomebody(old)) })
+			if e.ifRuns && (a.Mode.IsDir() || a.Mode&0o111 != 0) {
+				e.Perm |= 1
+			}
+			if c.How != Remove {
+				list = append(list, e.ACLEntry)
+			}
+		}
+		return list
+	}
+	access = change(access, false)
+	return access, change(def, true)
+}
+
+func namesSomebody(e client.ACLEntry) bool {
+	return e.Tag == client.ACLUser || e.Tag == client.ACLGroup
+}
+
+// baseEntries returns those of owner, group and others.
+func baseEntries(entries []client.ACLEntry) []client.ACLEntry {
+	return slices.DeleteFunc(slices.Clone(entries), func(e client.ACLEntry) bool { return namesSomebody(e) || e.Tag == client.ACLMask })
+}
+
+// Parse reads [d[efault]:]{u[ser]|g[roup]|m[ask]|o[ther]}:[name][:permissions],… Entries may
+// also stand on lines of their own, with comments, as getfacl prints them.
+func Parse(names *accounts.Names, text string, how How) (spec []Entry, err error) {
+	for line := range strings.Lines(text) {
+		line, _, _ = strings.Cut(line, "#")
+		for one := range strings.SplitSeq(line, ",") {
+			if one = strings.TrimSpace(one); one == "" {
+				continue
+			}
+			e, err := parseEntry(names, one, how != Remove)
+			if err != nil {
+				return nil, err
+			}
+			spec = append(spec, e)
+		}
+	}
+	if len(spec) == 0 {
+		return nil, errors.New("the <acl_spec> is empty")
+	}
+	return spec, nil
+}
+
+func parseEntry(names *accounts.Names, text string, withPerm bool) (e Entry, err error) {
+	parts := strings.Split(text, ":")
+	for i := range parts {
+		parts[i] = strings.TrimSpace(parts[i])
+	}
+	is := func(word string) bool {
+		return strings.EqualFold(parts[0], word) || strings.EqualFold(parts[0], word[:1])
+	}
+	if e.isDefault = is("default") && len(parts) > 1; e.isDefault {
+		parts = parts[1:]
+	}
+	if withPerm && len(parts) == 2 && (is("mask") || is("other")) {
+		parts = []string{parts[0], "", parts[1]}
+	}
+	if len(parts) > 3 || withPerm != (len(parts) == 3 && parts[2] != "") {
+		return e, fmt.Errorf("%q is no entry such as %s", text, map[bool]string{true: "user:ann:rw-", false: "user:ann"}[withPerm])
+	}
+	parts = append(parts, "", "")
+	name, known := parts[1], true
+	switch {
+	case is("user") && name == "":
+		e.Tag = client.ACLOwner
+	case is("user"):
+		e.Tag = client.ACLUser
+		e.ID, known = names.UID(name)
+	case is("group") && name == "":
+		e.Tag = client.ACLOwnerGroup
+	case is("group"):
+		e.Tag = client.ACLGroup
+		e.ID, known = names.GID(name)
+	case is("mask") && name == "":
+		e.Tag = client.ACLMask
+	case is("other") && name == "":
+		e.Tag = client.ACLOther
+	default:
+		return e, fmt.Errorf("%q is for none of user, group, mask and other", text)
+	}
+	if !known {
+		return e, UnknownName(name)
+	}
+	for _, c := range parts[2] {
+		switch {
+		case c == 'r' || c == 'R':
+			e.Perm |= 4
+		case c == 'w' || c == 'W':
+			e.Perm |= 2
+		case c == 'x':
+			e.Perm |= 1
+		case c == 'X':
+			e.ifRuns = true
+		case c >= '0' && c <= '7' && len(parts[2]) == 1:
+			e.Perm = client.ACLPerm(c - '0')
+		case c != '-':
+			return e, fmt.Errorf("%q: permissions are made of r, w, x, X and -, or are one digit", text)
+		}
+	}
+	return e, nil
+}
+
+// Format returns an entry as getfacl prints it.
+func Format(names *accounts.Names, e client.ACLEntry) string {
+	var who string
+	switch e.Tag {
+	case client.ACLOwner:
+		who = "user:"
+	case client.ACLUser:
+		who = "user:" + names.User(e.ID)
+	case client.ACLOwnerGroup:
+		who = "group:"
+	case client.ACLGroup:
+		who = "group:" + names.Group(e.ID)
+	case client.ACLMask:
+		who = "mask:"
+	case client.ACLOther:
+		who = "other:"
+	}
+	return who + ":" + fs.FileMode(e.Perm).String()[7:]
+}
