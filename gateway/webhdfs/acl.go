@@ -1,0 +1,58 @@
+package webhdfs
+
+import (
+	"context"
+	"io/fs"
+
+	"dfs/client"
+	"dfs/internal/aclspec"
+)
+
+func (q *request) aclStatus(ctx context.Context) error {
+	a, err := q.stat(ctx)
+	if err != nil {
+		return err
+	}
+	entries := []string{}
+	for _, e := range a.ACL.Entries() {
+		if e.Tag != client.ACLOwner && e.Tag != client.ACLMask && e.Tag != client.ACLOther { // these are the permission bits
+			entries = append(entries, aclspec.Format(q.d.names, e))
+		}
+	}
+	for _, e := range a.DefaultACL.Entries() {
+		entries = append(entries, "default:"+aclspec.Format(q.d.names, e))
+	}
+	return q.reply(object{"AclStatus": object{
+		"entries": entries, "owner": q.d.names.User(a.UID), "group": q.d.names.Group(a.GID),
+		"permission": octal(a.Mode), "stickyBit": a.Mode&fs.ModeSticky != 0,
+	}})
+}
+
+func addACLChanges(ops map[string]operation) {
+	for name, how := range map[string]aclspec.How{
+		"SETACL": aclspec.Set, "MODIFYACLENTRIES": aclspec.Modify, "REMOVEACLENTRIES": aclspec.Remove,
+		"REMOVEDEFAULTACL": aclspec.RemoveDefault, "REMOVEACL": aclspec.RemoveAll,
+	} {
+		ops["PUT "+name] = func(q *request, ctx context.Context) error { return q.changeACL(ctx, how) }
+	}
+}
+
+func (q *request) changeACL(ctx context.Context, how aclspec.How) (err error) {
+	change := aclspec.Change{How: how}
+	if how.TakesEntries() {
+		if change.Entries, err = aclspec.Parse(q.d.names, q.required("aclspec"), how); err != nil {
+			q.refuse(invalid("aclspec", "%v", err))
+		}
+	}
+	if q.bad != nil {
+		return q.bad
+	}
+	a, err := q.stat(ctx)
+	switch {
+	case err != nil:
+		return err
+	case !a.Mode.IsDir() && change.SetsDefault():
+		return badACL.saying("Invalid ACL: only directories may have a default ACL. Path: %s", q.path)
+	}
+	return q.done(change.Apply(ctx, q.FS, q.path, a))
+}

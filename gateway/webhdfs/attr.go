@@ -1,0 +1,79 @@
+package webhdfs
+
+import (
+	"context"
+	"io/fs"
+	"math"
+	"time"
+
+	"dfs/internal/dfs"
+)
+
+func (q *request) setPermission(ctx context.Context) error {
+	mode := q.mode("permission", 0o755)
+	if q.bad != nil {
+		return q.bad
+	}
+	info, err := q.FS.Peek(ctx, q.path, false)
+	if err != nil {
+		return q.found(err)
+	}
+	if info.IsDir() { // clients can neither see nor set this bit
+		mode |= info.Mode() & fs.ModeSetgid
+	}
+	return q.done(q.FS.Chmod(ctx, q.path, mode))
+}
+
+func (q *request) setOwner(ctx context.Context) error {
+	id := func(param string, find func(string) (uint32, bool)) int {
+		if !q.params.Has(param) {
+			return -1
+		}
+		n, ok := find(q.params.Get(param))
+		if !ok {
+			q.refuse(invalid(param, "the gateway's machine does not know %q; give the number instead", q.params.Get(param)))
+		}
+		return int(n)
+	}
+	uid, gid := id("owner", q.d.names.UID), id("group", q.d.names.GID)
+	switch {
+	case q.bad != nil:
+		return q.bad
+	case uid < 0 && gid < 0:
+		return illegalArgument.saying("Both owner and group are empty.")
+	}
+	return q.done(q.found(q.FS.Chown(ctx, q.path, uid, gid)))
+}
+
+func (q *request) setTimes(ctx context.Context) error {
+	at := func(param string) (t time.Time) {
+		if ms := q.number(param, -1, -1, math.MaxInt64/int64(time.Millisecond)); ms >= 0 {
+			t = time.UnixMilli(ms)
+		}
+		return t
+	}
+	atime, mtime := at("accesstime"), at("modificationtime")
+	if q.bad != nil {
+		return q.bad
+	}
+	return q.done(q.found(q.FS.Chtimes(ctx, q.path, atime, mtime)))
+}
+
+// setReplication answers false for what is no file.
+func (q *request) setReplication(ctx context.Context) error {
+	n := q.number("replication", dfs.DefaultReplication, 1, dfs.MaxReplication)
+	if q.bad != nil {
+		return q.bad
+	}
+	info, err := q.FS.Peek(ctx, q.path, false)
+	if absent(err) || err == nil && !info.Mode().IsRegular() {
+		return q.replyBool(false)
+	}
+	if err == nil {
+		err = q.FS.SetReplication(ctx, q.path, int(n))
+	}
+	if err != nil {
+		return err
+	}
+	return q.replyBool(true)
+}

@@ -1,0 +1,140 @@
+package webhdfs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"strings"
+
+	"dfs/client"
+	"dfs/gateway/door"
+)
+
+// kind is a class of Java's exceptions, and the status that goes with it.
+type kind struct {
+	status int
+	class  string
+}
+
+var (
+	illegalArgument = kind{http.StatusBadRequest, "java.lang.IllegalArgumentException"}
+	invalidPath     = kind{http.StatusBadRequest, "org.apache.hadoop.fs.InvalidPathException"}
+	unsupported     = kind{http.StatusBadRequest, "java.lang.UnsupportedOperationException"}
+	shortBody       = kind{http.StatusBadRequest, "java.io.EOFException"}
+	accessDenied    = kind{http.StatusForbidden, "org.apache.hadoop.security.AccessControlException"}
+	invalidToken    = kind{http.StatusForbidden, "org.apache.hadoop.security.token.SecretManager$InvalidToken"}
+	alreadyExists   = kind{http.StatusForbidden, "org.apache.hadoop.fs.FileAlreadyExistsException"}
+	parentNotDir    = kind{http.StatusForbidden, "org.apache.hadoop.fs.ParentNotDirectoryException"}
+	notEmpty        = kind{http.StatusForbidden, "org.apache.hadoop.fs.PathIsNotEmptyDirectoryException"}
+	beingWritten    = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.AlreadyBeingCreatedException"}
+	nameTooLong     = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.FSLimitException$PathComponentTooLongException"}
+	badACL          = kind{http.StatusForbidden, "org.apache.hadoop.hdfs.protocol.AclException"}
+	refused         = kind{http.StatusForbidden, "java.io.IOException"}
+	notFound        = kind{http.StatusNotFound, "java.io.FileNotFoundException"}
+	failed          = kind{http.StatusInternalServerError, "java.io.IOException"}
+	// HDFS sends it with 403. Hadoop and hdfs go by the class; proxies and curl by the status.
+	retriable = kind{http.StatusServiceUnavailable, "org.apache.hadoop.ipc.RetriableException"}
+)
+
+// exception is an error in the form in which clients get it.
+type exception struct {
+	kind
+	message string
+}
+
+func (k kind) saying(format string, args ...any) *exception {
+	return &exception{k, fmt.Sprintf(format, args...)}
+}
+
+func (e *exception) Error() string { return e.message }
+
+func (e *exception) write(w http.ResponseWriter) {
+	if e.kind == retriable {
+		w.Header().Set("Retry-After", "1")
+	}
+	name := e.class[strings.LastIndexAny(e.class, ".$")+1:]
+	writeJSON(w, e.status, object{"RemoteException": object{"exception": name, "javaClassName": e.class, "message": shown(e.message)}})
+}
+
+// invalid is what is wrong with the value of a parameter.
+func invalid(name, format string, args ...any) error {
+	return illegalArgument.saying("Invalid value for webhdfs parameter %q: %s", name, fmt.Sprintf(format, args...))
+}
+
+// explain finds the exception for an error. Where clients look for words of HDFS, it has them.
+func (q *request) explain(err error) *exception {
+	if e, ok := errors.AsType[*exception](err); ok {
+		return e
+	}
+	is := func(targets ...error) bool {
+		for _, target := range targets {
+			if errors.Is(err, target) {
+				return true
+			}
+		}
+		return false
+	}
+	path, cause := q.path, err
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		path, cause = e.Path, e.Err
+	}
+	switch {
+	case is(door.ErrBody):
+		return shortBody.saying("%s: %v", q.path, cause)
+	case is(context.Canceled): // the client has gone, or its key has ended
+		return refused.saying("The request was ended: %v", context.Cause(q.r.Context()))
+	case door.Away(err) || is(client.ErrUnknownSession):
+		return retriable.saying("The cluster does not answer: its masters, or the chunkservers of this file, are away. Try again. (%v)", cause)
+	case is(client.ErrNotExist, client.ErrStaleInode):
+		return notFound.saying("File does not exist: %s", path)
+	case is(client.ErrIsDir):
+		return notFound.saying("Path is not a file: %s", path)
+	case is(client.ErrNotDir):
+		return parentNotDir.saying("Parent path is not a directory: %s", path)
+	case is(client.ErrExist):
+		return alreadyExists.saying("%s already exists", path)
+	case is(client.ErrNotEmpty):
+		return notEmpty.saying("`%s is non empty': Directory is not empty", path)
+	case is(client.ErrPermission, client.ErrNoAccess):
+		return accessDenied.saying("Permission denied: user=%s, path=\"%s\"%s", q.userName(), path, q.limits())
+	case is(client.ErrWouldBlock):
+		return beingWritten.saying("Failed to %s %s because another program is writing it, or has locked it", q.op, q.path)
+	case is(client.ErrUnsupported):
+		return unsupported.saying("%s: %v", path, cause)
+	case is(client.ErrInvalid, client.ErrRange, client.ErrTooBig, client.ErrFileTooLarge, client.ErrNameTooLong):
+		return illegalArgument.saying("%s: %v", path, cause)
+	case is(client.ErrNoSpace, client.ErrLoop, client.ErrTooManyLinks, client.ErrNoAttr):
+		return refused.saying("%s: %v", path, cause)
+	}
+	return failed.saying("%s: %v", path, cause)
+}
+
+func (q *request) userName() string { return q.d.names.User(q.User.UID) }
+
+// limits says what else than the rights of a file may have refused a request.
+func (q *request) limits() (text string) {
+	if q.ReadOnly {
+		text += "; this key may only read"
+	}
+	if q.confined() {
+		text += "; this key reaches " + q.Path + " alone"
+	}
+	return text
+}
+
+func (q *request) confined() bool { return len(q.Path) > 1 }
+
+// absent reports whether an error says that nothing has a path.
+func absent(err error) bool {
+	return errors.Is(err, client.ErrNotExist) || errors.Is(err, client.ErrNotDir)
+}
+
+// found returns the error of a look at the request's path: what lies below a file does not exist.
+func (q *request) found(err error) error {
+	if absent(err) {
+		return notFound.saying("File does not exist: %s", q.path)
+	}
+	return err
+}

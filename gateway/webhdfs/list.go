@@ -1,0 +1,127 @@
+package webhdfs
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"net/http"
+	"time"
+
+	"dfs/client"
+)
+
+const (
+	batchEntries = 1000     // of LISTSTATUS_BATCH, as in HDFS
+	listBuffer   = 64 << 10 // bytes of a listing that are sent at a time
+	// slowReader is for how long a client may leave a part of a listing unread.
+	slowReader = time.Minute
+)
+
+// watchdog is the patience of door.Quick for a task of many questions: it begins anew with each
+// answer.
+type watchdog struct {
+	timer    *time.Timer
+	patience time.Duration
+}
+
+// watch returns a context that ends with the request, and with the cause DeadlineExceeded when the
+// watchdog is not fed for as long as quick has left.
+func (q *request) watch(quick context.Context) (context.Context, watchdog, func()) {
+	deadline, _ := quick.Deadline()
+	ctx, cancel := context.WithCancelCause(q.r.Context())
+	dog := watchdog{patience: time.Until(deadline)}
+	dog.timer = time.AfterFunc(dog.patience, func() { cancel(context.DeadlineExceeded) })
+	return ctx, dog, func() {
+		dog.timer.Stop()
+		cancel(nil)
+	}
+}
+
+func (w watchdog) feed() { w.timer.Reset(w.patience) }
+
+// withCause returns why a context has ended in place of the error that this has caused.
+func withCause(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// nameOnly reports whether an entry comes without attributes, as from a directory that the user may
+// read and not search.
+func nameOnly(i *client.FileInfo) bool { return i.Attr.Nlink == 0 }
+
+// entries calls each for the entries of a directory that follow a name, or for a file itself.
+func (q *request) entries(ctx context.Context, after string, each func(fileStatus) error) error {
+	err := q.FS.ReadDirFunc(ctx, q.path, after, func(i *client.FileInfo) error {
+		if nameOnly(i) {
+			return client.ErrPermission
+		}
+		return each(q.d.statusOf(i.Name(), &i.Attr))
+	})
+	if !errors.Is(err, client.ErrNotDir) {
+		return err
+	}
+	a, err := q.stat(ctx)
+	switch {
+	case err != nil:
+		return err
+	case a.Mode.IsDir(): // it has taken the place of the file
+		return q.entries(ctx, after, each)
+	}
+	return each(q.d.statusOf("", a))
+}
+
+// list sends a directory of any size as it is read.
+func (q *request) list(quick context.Context) error {
+	ctx, dog, stop := q.watch(quick)
+	defer stop()
+	out, begun, comma := bytes.NewBufferString(`{"FileStatuses":{"FileStatus":[`), false, ""
+	encoder, control := json.NewEncoder(out), http.NewResponseController(q.w)
+	send := func() error {
+		dog.timer.Stop()
+		begun = true
+		q.w.Header().Set("Content-Type", "application/json")
+		_ = control.SetWriteDeadline(time.Now().Add(slowReader)) // not every writer has one
+		_, err := out.WriteTo(q.w)
+		return err
+	}
+	err := q.entries(ctx, "", func(s fileStatus) (err error) {
+		defer dog.feed()
+		out.WriteString(comma)
+		comma = ","
+		if err = encoder.Encode(s); err == nil && out.Len() >= listBuffer {
+			err = send()
+		}
+		return err
+	})
+	if err == nil {
+		out.WriteString("]}}\n")
+		err = send()
+	}
+	if err != nil && begun {
+		panic(http.ErrAbortHandler)
+	}
+	return withCause(ctx, err)
+}
+
+// listBatch does not count what remains: clients only ask whether anything does.
+func (q *request) listBatch(ctx context.Context) error {
+	batch, remaining := []fileStatus{}, 0
+	err := q.entries(ctx, stored(q.params.Get("startafter")), func(s fileStatus) error {
+		if len(batch) == batchEntries {
+			remaining = 1
+			return fs.SkipAll
+		}
+		batch = append(batch, s)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return q.reply(object{"DirectoryListing": object{
+		"partialListing": object{"FileStatuses": object{"FileStatus": batch}}, "remainingEntries": remaining,
+	}})
+}

@@ -1,0 +1,71 @@
+package webhdfs
+
+import (
+	"context"
+	"math"
+	"net/http"
+	"os"
+
+	"dfs/client"
+	"dfs/internal/namespace"
+)
+
+// span returns the parameters that name a part of a file.
+func (q *request) span() (off, n int64) {
+	return q.number("offset", 0, 0, math.MaxInt64), q.number("length", math.MaxInt64, 0, math.MaxInt64)
+}
+
+// redirects reports whether a read gets a redirect. Python's clients get the answer at once, which
+// they understand: fsspec takes the body of the second step for the file, whatever its status.
+func (q *request) redirects() bool {
+	return q.firstStep() && (!isRequests(q.r) || q.params.Has("noredirect"))
+}
+
+// readable describes a file that the user may read, so that the first step of a read fails as the
+// second would.
+func (q *request) readable(ctx context.Context) (*client.Attr, error) {
+	a, err := q.statFile(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return a, q.may(a, namespace.Read)
+}
+
+// openFile opens the request's file until the answer has left.
+func (q *request) openFile(ctx context.Context, flag int) (_ *client.Attr, err error) {
+	if q.file, err = q.FS.OpenFile(ctx, q.path, flag, 0); err != nil {
+		return nil, q.found(err)
+	}
+	info, err := q.file.Info(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular():
+		return nil, client.ErrIsDir
+	}
+	return &info.Attr, nil
+}
+
+func (q *request) open(ctx context.Context) (err error) {
+	off, n := q.span()
+	if q.bad != nil {
+		return q.bad
+	}
+	var a *client.Attr
+	if q.redirects() {
+		a, err = q.readable(ctx)
+	} else {
+		a, err = q.openFile(ctx, os.O_RDONLY)
+	}
+	switch {
+	case err != nil:
+		return err
+	case off > a.Size:
+		return refused.saying("Offset=%d out of the range [0, %d); OPEN, path=%s", off, a.Size, q.path)
+	case q.redirects():
+		return q.redirect()
+	}
+	q.w.Header().Set("Content-Type", "application/octet-stream")
+	q.w.Header().Set("Content-Disposition", "attachment")
+	return q.Send(q.w, q.r, http.StatusOK, q.file, off, min(n, a.Size-off))
+}

@@ -1,0 +1,197 @@
+package webhdfs
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"io/fs"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"dfs/client"
+	"dfs/gateway/door"
+)
+
+// request is one request, as it has been understood.
+type request struct {
+	*door.Visit
+	d *Door
+	w http.ResponseWriter
+	r *http.Request
+
+	op     string     // in upper case
+	path   string     // in the cluster
+	params url.Values // by name in lower case, without empty values
+	// bad is what was wrong with the first parameter that could not be read. An operation reads all
+	// that it takes, and then looks here.
+	bad  error
+	file *client.File // that the operation has opened; it is closed after the answer
+}
+
+func (q *request) parse() error {
+	given, err := url.ParseQuery(q.r.URL.RawQuery)
+	if err != nil {
+		return illegalArgument.saying("The parameters cannot be read: %v", err)
+	}
+	q.params = url.Values{}
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		for _, value := range given[name] {
+			if value != "" {
+				q.params.Add(strings.ToLower(name), value)
+			}
+		}
+	}
+	q.op = strings.ToUpper(q.params.Get("op"))
+	if strings.Contains(strings.ToUpper(q.r.URL.RawPath), "%2F") {
+		return invalidPath.saying("Invalid path name %s: a name cannot contain a slash (%%2F)", q.r.URL.RawPath)
+	}
+	q.path, err = clusterPath(cmp.Or(strings.TrimPrefix(q.r.URL.Path, Prefix), "/"))
+	return err
+}
+
+func (q *request) refuse(err error) {
+	if q.bad == nil {
+		q.bad = err
+	}
+}
+
+// required returns a parameter without which the operation cannot be.
+func (q *request) required(name string) string {
+	if !q.params.Has(name) {
+		q.refuse(illegalArgument.saying("Required param %s for op: %s is null or empty", name, q.op))
+	}
+	return q.params.Get(name)
+}
+
+func (q *request) boolean(name string, otherwise bool) bool {
+	switch text := q.params.Get(name); strings.ToLower(text) {
+	case "true":
+		return true
+	case "false":
+		return false
+	case "":
+	default:
+		q.refuse(invalid(name, "Failed to parse %q to Boolean.", text))
+	}
+	return otherwise
+}
+
+// number returns a parameter that lies between two bounds, both included.
+func (q *request) number(name string, otherwise, least, most int64) int64 {
+	text := q.params.Get(name)
+	if text == "" || text == "null" {
+		return otherwise
+	}
+	switch n, err := strconv.ParseInt(text, 10, 64); {
+	case err != nil:
+		q.refuse(invalid(name, "Failed to parse %q as a radix-10 long integer.", text))
+	case n < least:
+		q.refuse(invalid(name, "Invalid parameter range: %s = %d < %d", name, n, least))
+	case n > most:
+		q.refuse(invalid(name, "Invalid parameter range: %s = %d > %d", name, n, most))
+	default:
+		return n
+	}
+	return otherwise
+}
+
+// mode returns a parameter that is permission bits and the sticky bit, in octal.
+func (q *request) mode(name string, otherwise fs.FileMode) fs.FileMode {
+	text := q.params.Get(name)
+	if text == "" || text == "null" {
+		return otherwise
+	}
+	switch n, err := strconv.ParseUint(text, 8, 15); {
+	case err != nil:
+		q.refuse(invalid(name, "Failed to parse %q as a radix-8 short integer.", text))
+	case n > 0o1777:
+		q.refuse(invalid(name, "Invalid parameter range: %s = %o > 1777", name, n))
+	default:
+		return client.FileMode(uint32(n)) & (fs.ModePerm | fs.ModeSticky)
+	}
+	return otherwise
+}
+
+// words returns a parameter that is a list of some of the known words, in upper case.
+func (q *request) words(name string, known ...string) (list []string) {
+	for word := range strings.SplitSeq(strings.ToUpper(q.params.Get(name)), ",") {
+		switch word = strings.TrimSpace(word); {
+		case slices.Contains(known, word):
+			list = append(list, word)
+		case word != "":
+			q.refuse(invalid(name, "%s is none of %s", word, strings.Join(known, ", ")))
+		}
+	}
+	return list
+}
+
+// object is one of JSON.
+type object = map[string]any
+
+func (q *request) reply(answer object) error {
+	writeJSON(q.w, http.StatusOK, answer)
+	return nil
+}
+
+func (q *request) replyBool(b bool) error { return q.reply(object{"boolean": b}) }
+
+// done answers without a body, unless there is an error.
+func (q *request) done(err error) error {
+	if err == nil {
+		q.replyEmpty(http.StatusOK)
+	}
+	return err
+}
+
+func (q *request) replyEmpty(status int) {
+	q.w.Header().Set("Content-Type", "application/octet-stream")
+	q.w.Header().Set("Content-Length", "0")
+	q.w.WriteHeader(status)
+}
+
+func writeJSON(w http.ResponseWriter, status int, answer object) {
+	body, _ := json.Marshal(answer) // of texts, numbers and lists
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	w.WriteHeader(status)
+	_, _ = w.Write(body) // the client has gone
+}
+
+// firstStep reports whether a transfer has yet to be redirected.
+func (q *request) firstStep() bool { return !strings.EqualFold(q.params.Get("data"), "true") }
+
+// redirect sends the client to the same address with data=true, as HttpFS does. It adds no proof:
+// clients show there what they have shown here.
+func (q *request) redirect() error {
+	inBody := q.boolean("noredirect", false)
+	if q.bad != nil {
+		return q.bad
+	}
+	params := maps.Clone(q.params)
+	params.Del("noredirect")
+	params.Set("data", "true")
+	to := url.URL{Scheme: q.Base.Scheme, Host: q.Base.Host, Path: q.Base.Path + Prefix + shown(q.path), RawQuery: params.Encode()}
+	if inBody {
+		return q.reply(object{"Location": to.String()})
+	}
+	q.w.Header().Set("Location", to.String())
+	q.replyEmpty(http.StatusTemporaryRedirect)
+	return nil
+}
+
+// closeFile closes what the operation has opened. The answer leaves first: while the masters are
+// away closing takes as long again. Nothing depends on its outcome, since what was acknowledged is
+// synced and recorded.
+func (q *request) closeFile() {
+	if q.file == nil {
+		return
+	}
+	_ = http.NewResponseController(q.w).Flush()
+	ctx, cancel := door.Quick(context.WithoutCancel(q.r.Context()))
+	defer cancel()
+	_ = q.file.WithContext(ctx).Close()
+}

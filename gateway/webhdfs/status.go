@@ -1,0 +1,162 @@
+package webhdfs
+
+import (
+	"context"
+	"io/fs"
+	"path"
+	"strconv"
+	"strings"
+
+	"dfs/client"
+	"dfs/internal/dfs"
+	"dfs/internal/namespace"
+)
+
+// fileStatus is FileStatus of the protocol.
+type fileStatus struct {
+	AccessTime       int64  `json:"accessTime"`
+	ACLBit           bool   `json:"aclBit,omitempty"`
+	BlockSize        int64  `json:"blockSize"`
+	ChildrenNum      int64  `json:"childrenNum"`
+	FileID           uint64 `json:"fileId"`
+	Group            string `json:"group"`
+	Length           int64  `json:"length"`
+	ModificationTime int64  `json:"modificationTime"`
+	Owner            string `json:"owner"`
+	PathSuffix       string `json:"pathSuffix"`
+	Permission       string `json:"permission"`
+	Replication      int    `json:"replication"`
+	StoragePolicy    int    `json:"storagePolicy"`
+	Symlink          string `json:"symlink,omitempty"`
+	Type             string `json:"type"`
+}
+
+// statusOf describes an inode under a name. A device, pipe or socket is an empty file.
+func (d *Door) statusOf(name string, a *client.Attr) fileStatus {
+	s := fileStatus{
+		AccessTime: a.Atime.UnixMilli(), ModificationTime: a.Mtime.UnixMilli(), ACLBit: a.ACL != "" || a.DefaultACL != "",
+		FileID: uint64(a.Inode), Owner: d.names.User(a.UID), Group: d.names.Group(a.GID),
+		PathSuffix: shown(name), Permission: octal(a.Mode), Type: "FILE",
+	}
+	switch a.Mode.Type() {
+	case fs.ModeDir:
+		s.Type, s.ChildrenNum = "DIRECTORY", -1 // Hadoop's word for "not known"
+	case fs.ModeSymlink:
+		s.Type, s.Symlink = "SYMLINK", shown(a.Target)
+	case 0:
+		s.Length, s.BlockSize, s.Replication = a.Size, a.ChunkSize, a.Replication
+	}
+	return s
+}
+
+// octal returns the bits of a mode that HDFS knows: it has neither setuid nor setgid.
+func octal(m fs.FileMode) string { return strconv.FormatUint(uint64(client.StatMode(m)&0o1777), 8) }
+
+// stat describes what the request's path leads to.
+func (q *request) stat(ctx context.Context) (*client.Attr, error) {
+	info, err := q.FS.Stat(ctx, q.path)
+	if err != nil {
+		return nil, q.found(err)
+	}
+	return &info.Attr, nil
+}
+
+// statFile is stat for operations on the bytes of a file.
+func (q *request) statFile(ctx context.Context) (*client.Attr, error) {
+	a, err := q.stat(ctx)
+	if err == nil && !a.Mode.IsRegular() {
+		return nil, client.ErrIsDir
+	}
+	return a, err
+}
+
+func (q *request) fileStatus(ctx context.Context) error {
+	a, err := q.stat(ctx)
+	if err != nil {
+		return err
+	}
+	return q.reply(object{"FileStatus": q.d.statusOf("", a)})
+}
+
+func (q *request) linkStatus(ctx context.Context) error {
+	info, err := q.FS.Lstat(ctx, q.path)
+	if err != nil {
+		return q.found(err)
+	}
+	return q.reply(object{"FileStatus": q.d.statusOf("", &info.Attr)})
+}
+
+func (q *request) linkTarget(ctx context.Context) error {
+	info, err := q.FS.Lstat(ctx, q.path)
+	switch {
+	case err != nil:
+		return q.found(err)
+	case info.Type() != fs.ModeSymlink:
+		return refused.saying("Path %s is not a symbolic link", q.path)
+	}
+	return q.reply(object{"Path": shown(info.Attr.Target)})
+}
+
+func (q *request) checkAccess(ctx context.Context) error {
+	action := strings.ToLower(q.required("fsaction"))
+	var want namespace.Access
+	for i := range 3 {
+		switch {
+		case len(action) != 3 || action[i] != "rwx"[i] && action[i] != '-':
+			q.refuse(invalid("fsaction", "%q is not of the form rwx, with a dash for each that is not asked for", action))
+		case action[i] != '-':
+			want |= 4 >> i
+		}
+	}
+	if q.bad != nil {
+		return q.bad
+	}
+	a, err := q.stat(ctx)
+	if err != nil {
+		return err
+	}
+	return q.done(q.may(a, want))
+}
+
+// may returns ErrPermission unless the user has some permissions, by the master's own rule.
+func (q *request) may(a *client.Attr, want namespace.Access) error {
+	who := q.FS.CountsAs(q.User)
+	n := namespace.Inode{Mode: client.StatMode(a.Mode), UID: a.UID, GID: a.GID, ACL: a.ACL}
+	if want&namespace.Write != 0 && (q.ReadOnly || q.FS.ReadOnly() || a.Flags&client.Immutable != 0) {
+		return client.ErrPermission
+	}
+	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, &n, want)
+}
+
+// home is the user's directory as HDFS names it, or that of a key which does not reach there.
+func (q *request) home() string {
+	home := "/user/" + q.userName()
+	if q.confined() && !strings.HasPrefix(home, q.Path+"/") {
+		home = q.Path
+	}
+	return shown(home)
+}
+
+func (q *request) homeDirectory(context.Context) error { return q.reply(object{"Path": q.home()}) }
+
+func (q *request) trashRoot(context.Context) error {
+	return q.reply(object{"Path": path.Join(q.home(), ".Trash")})
+}
+
+func (q *request) space(ctx context.Context) error {
+	s, err := q.FS.StatFS(ctx)
+	if err != nil {
+		return err
+	}
+	return q.reply(object{"FsStatus": object{"capacity": s.Capacity, "used": s.Used, "remaining": s.Free}})
+}
+
+// serverDefaults has the layout of dfs, and for the rest what makes a client behave as with HDFS.
+func (q *request) serverDefaults(context.Context) error {
+	const crc32c, hot = 2, 7
+	return q.reply(object{"FsServerDefaults": object{
+		"replication": dfs.DefaultReplication, "blockSize": dfs.DefaultChunkSize, "checksumType": crc32c, "bytesPerChecksum": bytesPerCRC,
+		"writePacketSize": 64 << 10, "fileBufferSize": 4 << 10, "trashInterval": 0, "encryptDataTransfer": false, "keyProviderUri": "",
+		"defaultStoragePolicyId": hot,
+	}})
+}

@@ -1,0 +1,199 @@
+package webhdfs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"math"
+	"net/http"
+	"net/url"
+	"os"
+	"path"
+	"slices"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/dfs"
+	"dfs/internal/namespace"
+)
+
+// creation is what CREATE asks for.
+type creation struct {
+	modes
+	layout             client.CreateOptions
+	overwrite, parents bool
+}
+
+func (q *request) creation() creation {
+	flags := q.words("createflag", "CREATE", "OVERWRITE", "SYNC_BLOCK", "LAZY_PERSIST", "NEW_BLOCK", "NO_LOCAL_WRITE", "NO_LOCAL_RACK", "SHOULD_REPLICATE", "IGNORE_CLIENT_LOCALITY")
+	c := creation{
+		modes:     q.modes(0o644, 0o666),
+		overwrite: q.boolean("overwrite", false) || slices.Contains(flags, "OVERWRITE"),
+		parents:   q.boolean("createparent", true),
+	}
+	c.layout.Replication = int(q.number("replication", 0, 1, dfs.MaxReplication))
+	if size := q.number("blocksize", 0, 1, math.MaxInt64); dfs.ValidChunkSize(size) {
+		c.layout.ChunkSize = size
+	}
+	return c
+}
+
+// create writes a file without a name, which gets one when it is whole and durable.
+func (q *request) create(ctx context.Context) error {
+	c := q.creation()
+	switch {
+	case q.bad != nil:
+		return q.bad
+	case q.firstStep():
+		return q.redirect()
+	}
+	if err := q.begin(ctx, c); err != nil {
+		return err
+	}
+	if _, err := q.Receive(q.w, q.r, q.file, q.r.Body); err != nil {
+		return q.about(err)
+	}
+	var b client.Batch
+	if !c.overwrite {
+		b.If(client.Absent(q.path))
+	}
+	b.Publish(q.file, q.path)
+	switch err := q.FS.Commit(q.r.Context(), &b); { // what has come so far is worth more patience
+	case errors.Is(err, client.ErrConflict):
+		return q.taken(false)
+	case errors.Is(err, client.ErrIsDir):
+		return q.taken(true)
+	case err != nil:
+		return q.about(err)
+	}
+	scheme := "webhdfs"
+	if q.Base.Scheme == "https" {
+		scheme = "swebhdfs"
+	}
+	q.w.Header().Set("Location", (&url.URL{Scheme: scheme, Host: q.Base.Host, Path: shown(q.path)}).String())
+	q.replyEmpty(http.StatusCreated)
+	return nil
+}
+
+// begin makes the file and its directory. It refuses what it can before the body is read.
+func (q *request) begin(ctx context.Context, c creation) error {
+	old, err := q.FS.Lstat(ctx, q.path)
+	switch {
+	case errors.Is(err, client.ErrNotExist):
+		err = checkNew(q.path, path.Base(q.path))
+	case err != nil:
+	case old.IsDir() || !c.overwrite:
+		err = q.taken(old.IsDir())
+	default:
+		err = q.may(&old.Attr, namespace.Write)
+	}
+	if err != nil {
+		return err
+	}
+	dir, err := q.parent(ctx, c.parents)
+	if err != nil {
+		return err
+	}
+	q.file, err = q.FS.CreateUnnamedFile(ctx, path.Dir(q.path), c.in(dir), c.layout)
+	return q.about(err)
+}
+
+func (q *request) taken(byDir bool) error {
+	if byDir {
+		return alreadyExists.saying("%s already exists as a directory", q.path)
+	}
+	return alreadyExists.saying("%s already exists", q.path)
+}
+
+// about makes an error of a file without a name, which speaks of its directory, one of the path.
+func (q *request) about(err error) error {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		return &fs.PathError{Op: e.Op, Path: q.path, Err: e.Err}
+	}
+	return err
+}
+
+// writerWait is for how long a request waits for another one that writes the same file.
+const writerWait = 3 * time.Second
+
+// openAlone opens the request's file for writing, and locks it against other requests at all
+// gateways, and against programs that ask by flock. It returns the length at that time.
+func (q *request) openAlone(ctx context.Context, flag int) (size int64, err error) {
+	if q.file, err = q.FS.OpenFile(ctx, q.path, os.O_WRONLY|flag, 0); err != nil {
+		return 0, q.found(err)
+	}
+	if _, err = q.file.TryLock(ctx, client.ExclusiveLock); errors.Is(err, client.ErrWouldBlock) {
+		brief, cancel := context.WithTimeoutCause(ctx, writerWait, err)
+		defer cancel()
+		_, err = q.file.Lock(brief, client.ExclusiveLock)
+		err = withCause(brief, err)
+	}
+	if err != nil {
+		return 0, err
+	}
+	info, err := q.file.Info(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return info.Size(), nil
+}
+
+// append adds the body to a file. Of a body that stops, what has been written stays, as in HDFS:
+// readers may have seen it, and it may be hours of a log.
+func (q *request) append(quick context.Context) error {
+	if q.firstStep() {
+		a, err := q.statFile(quick)
+		if err == nil {
+			err = q.may(a, namespace.Write)
+		}
+		if err != nil {
+			return err
+		}
+		return q.redirect()
+	}
+	before, err := q.openAlone(quick, os.O_APPEND)
+	if err != nil {
+		return err
+	}
+	n, err := q.Receive(q.w, q.r, q.file, q.r.Body)
+	var info *client.FileInfo
+	if ctx := q.r.Context(); err == nil {
+		if err = cmp.Or(q.file.Sync(ctx), q.file.Record(ctx, func() time.Time { return time.Time{} })); err == nil {
+			info, err = q.file.Info(ctx)
+		}
+	}
+	switch {
+	case err != nil:
+		e := q.explain(err)
+		if e.kind == retriable { // a repetition would add the same bytes again
+			e = failed.saying("%s: the cluster has stopped answering (%v)", q.path, err)
+		}
+		return e.saying("%s. The file had %d bytes before, and may have a first part of the body behind them", e.message, before)
+	case n > 0 && info.Size() != before+n:
+		return refused.saying("Another program has written %s during this APPEND, without a lock: its bytes may lie between those of the body. The file had %d bytes before", q.path, before)
+	}
+	return q.done(nil)
+}
+
+func (q *request) truncate(ctx context.Context) error {
+	q.required("newlength")
+	length := q.number("newlength", 0, 0, math.MaxInt64)
+	if q.bad != nil {
+		return q.bad
+	}
+	size, err := q.openAlone(ctx, 0)
+	switch {
+	case err != nil:
+		return err
+	case length > size:
+		return illegalArgument.saying("Cannot truncate to a larger file size. Current size: %d, truncate size: %d.", size, length)
+	}
+	if err := q.file.Truncate(ctx, length); err != nil {
+		return err
+	}
+	if err := q.file.Sync(ctx); err != nil {
+		return err
+	}
+	return q.replyBool(true)
+}

@@ -1,0 +1,149 @@
+package webhdfs
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"dfs/client"
+)
+
+// isOffered reports whether an attribute is in one of the two namespaces that HDFS gives to users.
+// The others are the kernel's.
+func isOffered(name string) bool {
+	return strings.HasPrefix(name, "user.") || strings.HasPrefix(name, "trusted.")
+}
+
+// xattrName returns the name of an attribute, whose prefix may be given in any case.
+func (q *request) xattrName(given string) string {
+	prefix, rest, _ := strings.Cut(given, ".")
+	name := strings.ToLower(prefix) + "." + stored(rest)
+	if !isOffered(name) || rest == "" {
+		q.refuse(invalid("xattr.name", "%q is not user.NAME or trusted.NAME", given))
+	}
+	return name
+}
+
+func (q *request) xattrNames(ctx context.Context) ([]string, error) {
+	names, err := q.FS.Listxattr(ctx, q.path)
+	return slices.DeleteFunc(names, func(name string) bool { return !isOffered(name) }), q.found(err)
+}
+
+func (q *request) listXattrs(ctx context.Context) error {
+	names, err := q.xattrNames(ctx)
+	if err != nil {
+		return err
+	}
+	for i := range names {
+		names[i] = shown(names[i])
+	}
+	list, _ := json.Marshal(names)
+	return q.reply(object{"XAttrNames": string(list)}) // JSON in a string, as HDFS has it
+}
+
+func (q *request) getXattrs(ctx context.Context) (err error) {
+	q.required("encoding")
+	encoding := strings.Join(q.words("encoding", "TEXT", "HEX", "BASE64"), "")
+	var names []string
+	for _, given := range q.params["xattr.name"] {
+		if name := q.xattrName(given); !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	if q.bad != nil {
+		return q.bad
+	}
+	all := names == nil
+	if all {
+		if names, err = q.xattrNames(ctx); err != nil {
+			return err
+		}
+	}
+	list := []object{}
+	for _, name := range names {
+		switch value, err := q.FS.Getxattr(ctx, q.path, name); {
+		case err == nil:
+			list = append(list, object{"name": shown(name), "value": encodeValue(value, encoding)})
+		case !errors.Is(err, client.ErrNoAttr):
+			return q.found(err)
+		case !all:
+			return refused.saying("At least one of the attributes provided was not found.")
+		}
+	}
+	return q.reply(object{"XAttrs": list})
+}
+
+func (q *request) setXattr(ctx context.Context) error {
+	name, flags := q.xattrName(q.required("xattr.name")), q.words("flag", "CREATE", "REPLACE")
+	value, err := decodeValue(q.params.Get("xattr.value"))
+	if err != nil {
+		q.refuse(invalid("xattr.value", "%v", err))
+	}
+	if q.bad != nil {
+		return q.bad
+	}
+	mode := client.XattrSet
+	switch creates, replaces := slices.Contains(flags, "CREATE"), slices.Contains(flags, "REPLACE"); {
+	case creates && !replaces:
+		mode = client.XattrCreate
+	case replaces && !creates:
+		mode = client.XattrReplace
+	}
+	_, short, _ := strings.Cut(name, ".")
+	switch err = q.FS.Setxattr(ctx, q.path, name, value, mode); {
+	case errors.Is(err, client.ErrExist):
+		return refused.saying("XAttr: %s already exists. The REPLACE flag must be specified.", short)
+	case errors.Is(err, client.ErrNoAttr):
+		return refused.saying("XAttr: %s does not exist. The CREATE flag must be specified.", short)
+	}
+	return q.done(q.found(err))
+}
+
+func (q *request) removeXattr(ctx context.Context) error {
+	name := q.xattrName(q.required("xattr.name"))
+	if q.bad != nil {
+		return q.bad
+	}
+	err := q.FS.Removexattr(ctx, q.path, name)
+	if errors.Is(err, client.ErrNoAttr) {
+		return refused.saying("No matching attributes found for remove operation")
+	}
+	return q.done(q.found(err))
+}
+
+// encodeValue returns a value in a form that names its encoding. What is not text goes as base64
+// even where text was asked for, so that no byte is lost.
+func encodeValue(value []byte, encoding string) string {
+	switch {
+	case encoding == "HEX":
+		return "0x" + hex.EncodeToString(value)
+	case encoding == "TEXT" && utf8.Valid(value):
+		return `"` + string(value) + `"`
+	}
+	return "0s" + base64.StdEncoding.EncodeToString(value)
+}
+
+// decodeValue is the reverse of encodeValue. What names no encoding is text.
+func decodeValue(text string) ([]byte, error) {
+	switch {
+	case len(text) < 2:
+	case text[0] == '"' && text[len(text)-1] == '"':
+		text = text[1 : len(text)-1]
+	case strings.EqualFold(text[:2], "0x"):
+		return hex.DecodeString(text[2:])
+	case strings.EqualFold(text[:2], "0s"):
+		return decodeBase64(text[2:])
+	}
+	return []byte(text), nil
+}
+
+// decodeBase64 takes both alphabets, with or without padding, as Hadoop does. A space is a plus
+// that nobody has escaped.
+func decodeBase64(text string) ([]byte, error) {
+	return base64.RawURLEncoding.DecodeString(strings.NewReplacer("+", "-", " ", "-", "/", "_", "=", "").Replace(text))
+}
