@@ -88,9 +88,10 @@ type pending struct {
 	ws     *writeStream
 	tag    uint64
 	off    int64
-	length int64 // of the chunk after the mutation
-	holes  int64 // bytes below length that hold nothing then; -1: not counted
-	sync   bool  // the client would like to hear of it once it is on stable storage
+	length int64   // of the chunk after the mutation
+	holes  int64   // bytes below length that hold nothing then; -1: not counted
+	sync   bool    // the client would like to hear of it once it is on stable storage
+	came   arrival // zero of a repetition
 }
 
 // commitWaiter is told when seq is committed (nil) or can no longer be waited for.

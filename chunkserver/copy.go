@@ -134,6 +134,7 @@ func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], i
 			}
 		}
 		frame.Free()
+		s.meter.Copied.Add(n)
 		off += n
 		if header.GetEnd() {
 			return recv, nil

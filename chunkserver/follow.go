@@ -117,6 +117,7 @@ func (c *chunk) follow(w *work, m *store.Mutation) {
 		c.failUpstreamLocked(err, c.srv.ID())
 	default:
 		c.localSeq = m.Seq
+		c.srv.countStored(m)
 		if c.ready {
 			flush = c.ackUpstreamLocked()
 		}

@@ -298,6 +298,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 		}
 		s.lowSpace.Store(low)
 	}
+	s.tellFigures(req)
 	b := beat{sentAt: s.boot.Now(), renewed: s.leases(), disks: len(req.Disks) > 0}
 	for _, c := range b.renewed {
 		req.RenewLeases = append(req.RenewLeases, uint64(c.id))
@@ -328,6 +329,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 // take acts on a reply.
 func (h *heartbeat) take(ctx context.Context, reply *dfsv1.HeartbeatReply) error {
 	s := h.srv
+	s.compareClocks(reply)
 	s.beatMu.Lock()
 	b, ok := h.sent[reply.GetNumber()]
 	for n := range h.sent { // the last one may be answered again when the master has news

@@ -64,6 +64,7 @@ func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*d
 		return nil, err
 	}
 	s.plans.Add(1)
+	s.countPlan(ctx, req, reply)
 	if process := passer.Process(); process != processFrom(req.GetProcess()) {
 		reply.Process, reply.Socket = process[:], passer.Path()
 	}

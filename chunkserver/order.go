@@ -140,7 +140,7 @@ func (c *chunk) commitMutation(w *work, length int64) {
 		return
 	}
 	m.Seq = c.localSeq + 1
-	c.pending = append(c.pending, pending{m.Seq, w.ws, w.client.GetTag(), m.Off, length, -1, w.client.GetSync()})
+	c.pending = append(c.pending, w.pending(length))
 	c.sendLocked(w)
 	rep, committed := c.rep, c.committed
 	c.mu.Unlock()
@@ -193,7 +193,7 @@ func (c *chunk) appendFirst(w *work, length int64) {
 		return
 	}
 	if err != nil {
-		c.pending = append(c.pending, pending{m.Seq, w.ws, w.client.GetTag(), m.Off, length, -1, w.client.GetSync()})
+		c.pending = append(c.pending, w.pending(length))
 		c.appendFailedLocked(m.Seq, err)
 		c.mu.Unlock()
 		w.release()
@@ -204,7 +204,7 @@ func (c *chunk) appendFirst(w *work, length int64) {
 		w.refuse(0, dfserr.Errorf(dfserr.ErrLeaseExpired, "write to chunk %s", c.id))
 		return
 	}
-	c.pending = append(c.pending, pending{m.Seq, w.ws, w.client.GetTag(), m.Off, length, -1, w.client.GetSync()})
+	c.pending = append(c.pending, w.pending(length))
 	c.sentTo = c.sentTo[:0]
 	if c.ready {
 		c.sendLocked(w)
@@ -258,6 +258,7 @@ func (c *chunk) sendLocked(w *work) {
 // appendedLocked notes that a mutation is in the log here.
 func (c *chunk) appendedLocked(m *store.Mutation, length int64) {
 	c.localSeq, c.length = m.Seq, length
+	c.srv.countStored(m)
 	for i := len(c.pending) - 1; i >= 0 && c.pending[i].seq >= m.Seq; i-- {
 		if c.pending[i].seq == m.Seq {
 			c.pending[i].holes = m.Holes

@@ -94,6 +94,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 		if err != nil {
 			return err
 		}
+		s.countRead(stream.Context(), got)
 		off += got
 		if off >= end || got < n {
 			return nil

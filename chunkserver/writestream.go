@@ -5,11 +5,13 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/meter"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -28,6 +30,7 @@ type clientAck struct {
 	synced bool
 	err    error
 	server dfs.ServerID
+	came   arrival // zero with err
 
 	activation uint64  // of the primary that says so; 0: it has ended
 	began      dfs.Seq // the last in the log when that began
@@ -56,7 +59,7 @@ func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1
 	ctx, cancel := context.WithCancel(stream.Context())
 	sender := make(chan error, 1)
 	go func() {
-		err := ws.send(ctx)
+		err := ws.send(ctx, s)
 		cancel()
 		sender <- err
 	}()
@@ -87,6 +90,10 @@ func (ws *writeStream) receive(ctx context.Context, s *Server) error {
 		frames, err := w.each()
 		if err != nil {
 			return err
+		}
+		now := time.Now()
+		for _, w := range frames {
+			w.came = arrival{now, int64(w.frame.Len())}
 		}
 		ws.mu.Lock()
 		ws.unanswered += len(frames)
@@ -145,7 +152,8 @@ func (ws *writeStream) put(a clientAck) {
 }
 
 // send sends acknowledgements until ctx ends or the stream breaks.
-func (ws *writeStream) send(ctx context.Context) error {
+func (ws *writeStream) send(ctx context.Context, s *Server) error {
+	who, _ := meter.Caller(ctx) // only clients write
 	msg := new(dfsv1.WriteAck)
 	var spare []clientAck
 	for {
@@ -162,6 +170,7 @@ func (ws *writeStream) send(ctx context.Context) error {
 				return dfserr.Errorf(context.Canceled, "acknowledge writes")
 			}
 		}
+		s.countAcks(who, batch)
 		for i := range batch {
 			batch[i].fill(msg)
 			if err := ws.stream.SendMsg(msg); err != nil {

@@ -241,6 +241,10 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 		RepairsRunning: r.GetRepairsRunning(), RepairsScanned: r.GetRepairsScanned(), Index: dfs.Index(r.GetIndex()),
 		RepairsCounted: r.GetRepairsCounted() || r.GetRepairsScanned(), Waiting: r.GetWaiting(), MinReplicas: int(r.GetMinReplicas()), Refuses: r.GetRefuses(),
 	}
+	out.Load, out.Moves = clusterLoadOf(r.GetLoad()), movesOf(r.GetMoves())
+	for _, d := range r.GetUsedByDay() {
+		out.UsedByDay = append(out.UsedByDay, DayUsed{At: time.Unix(0, d.GetAtNs()), Used: d.GetUsedBytes()})
+	}
 	if b := r.GetBackup(); b != nil {
 		out.Backup = &BackupReport{Dir: b.GetDir(), Failure: b.GetFailure(), Beside: b.GetBeside()}
 		if b.GetMadeAtNs() > 0 {
@@ -269,6 +273,7 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 			Capacity: s.GetCapacityBytes(), Used: s.GetUsedBytes(), Free: s.GetFreeBytes(), Chunks: s.GetChunks(),
 			LastHeartbeat: time.Duration(s.GetLastHeartbeatMsAgo()) * time.Millisecond, Software: s.GetVersion(), ReadOnly: s.GetReadOnly(),
 			FailedDisks: int(s.GetFailedDisks()), Draining: s.GetDraining(), ChunksLeft: s.GetChunksLeft(),
+			BytesLeft: s.GetBytesLeft(), Load: serverLoadOf(s.GetLoad()), Disks: disksOf(s.GetDisks()), CertificateEnds: timeOrZero(s.GetCertificateEndsNs()),
 		})
 	}
 	return out, nil

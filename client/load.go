@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // The figures of a ClusterReport. Rates are per second, over the last ten seconds. None of them
@@ -19,7 +20,7 @@ type Load struct {
 	// Copied is in bytes per second that arrive for repair, drain and rebalance.
 	Copied float64
 	// SmallWrite is how long a write of up to 64 KiB takes, from its arrival at the primary until
-	// all replicas have it.
+	// that acknowledges it.
 	SmallWrite Times
 }
 
@@ -47,7 +48,7 @@ type Refusal struct {
 
 // ClientLoad is what one client asks of the cluster.
 type ClientLoad struct {
-	Name          string  // of the member; in a cluster without certificates, the client's address
+	Name          string  // of the member, such as "client/laptop"; without certificates, an address
 	Calls         float64 // to the master, per second
 	Read, Written float64 // bytes per second
 }
@@ -127,4 +128,61 @@ func (r *ClusterReport) Growth() (g Growth, ok bool) {
 // atRate returns the time for that many bytes at a positive rate per unit; a hundred years at most.
 func atRate(bytes int64, rate float64, unit time.Duration) time.Duration {
 	return time.Duration(min(float64(max(bytes, 0))/rate*float64(unit), float64(longest)))
+}
+
+func loadOf(l *dfsv1.Load, written float64) Load {
+	return Load{
+		Read: l.GetRead(), Written: written, Copied: l.GetCopied(),
+		SmallWrite: Times{PerSecond: l.GetSmallWrites(), Median: time.Duration(l.GetSmallWriteMedianNs()), P99: time.Duration(l.GetSmallWriteP99Ns())},
+	}
+}
+
+func serverLoadOf(l *dfsv1.Load) *Load {
+	if l == nil {
+		return nil
+	}
+	return new(loadOf(l, l.GetStored()))
+}
+
+func clusterLoadOf(l *dfsv1.Load) *ClusterLoad {
+	if l == nil {
+		return nil
+	}
+	out := &ClusterLoad{Load: loadOf(l, l.GetWritten()), Looks: l.GetLooks(), Changes: l.GetChanges()}
+	for _, r := range l.GetRefused() {
+		out.Refused = append(out.Refused, Refusal{Reason: r.GetReason(), PerSecond: r.GetRate(), Total: r.GetTotal()})
+	}
+	for _, c := range l.GetClients() {
+		out.Clients = append(out.Clients, ClientLoad{Name: c.GetName(), Calls: c.GetCalls(), Read: c.GetRead(), Written: c.GetWritten()})
+	}
+	return out
+}
+
+func movesOf(m *dfsv1.Moves) Moves {
+	out := Moves{Repair: m.GetRepairBytes(), Drain: m.GetDrainBytes(), Rebalance: m.GetRebalanceBytes()}
+	for _, c := range m.GetCopies() {
+		out.Copies = append(out.Copies, Copy{
+			Chunk: dfs.ChunkID(c.GetChunk()), Source: dfs.ServerID(c.GetSource()), Target: dfs.ServerID(c.GetTarget()),
+			Bytes: c.GetBytes(), Running: time.Duration(c.GetRunningMs()) * time.Millisecond,
+		})
+	}
+	return out
+}
+
+func disksOf(disks []*dfsv1.ServerReport_Disk) (out []DiskReport) {
+	for _, d := range disks {
+		out = append(out, DiskReport{
+			Dir: d.GetDir(), Capacity: d.GetCapacityBytes(), Used: d.GetUsedBytes(), Free: d.GetFreeBytes(), Failed: d.GetFailed(),
+			Takes: time.Duration(d.GetTakesUs()) * time.Microsecond,
+		})
+	}
+	return out
+}
+
+// timeOrZero reads nanoseconds since 1970, of which 0 stands for no time.
+func timeOrZero(ns int64) time.Time {
+	if ns <= 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, ns)
 }

@@ -60,8 +60,11 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 	for _, m := range masters { // another one may have made the latest
 		reply.Backup.MadeAtNs = max(reply.Backup.MadeAtNs, m.GetBackupNs())
 	}
-	now := time.Now()
-	for _, s := range l.replicas.Servers() {
+	if reply.UsedByDay, err = l.usedByDay(v); err != nil {
+		return nil, err
+	}
+	now, servers := time.Now(), l.replicas.Servers()
+	for _, s := range servers {
 		state := "away" // not heard, and not given up yet
 		switch s.State {
 		case cluster.Live:
@@ -81,6 +84,7 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 			SlowDisks: slow,
 		})
 	}
+	l.reportLoad(reply, servers, now)
 	return reply, nil
 }
 

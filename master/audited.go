@@ -35,14 +35,6 @@ func (m *Master) openAudit() (err error) {
 	return err
 }
 
-// watch has the audit log told of calls.
-func (m *Master) watch(o rpc.ServerOptions) rpc.ServerOptions {
-	if m.audit != nil {
-		o.Answered = m.note
-	}
-	return o
-}
-
 // directories tells the audit log where directories are.
 type directories struct{ m *Master }
 

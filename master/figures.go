@@ -2,12 +2,54 @@ package master
 
 import (
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/meter"
 	"dfs/master/cluster"
 )
+
+// counters are those of the process that only Figures gives.
+type counters struct {
+	reigns   atomic.Int64
+	repaired atomic.Int64 // bytes
+	commits  meter.Histogram
+}
+
+// Counts say what a master has done since its start, and how its disk is.
+type Counts struct {
+	meter.Totals
+	Reigns          int64       // how often it has begun to lead
+	Repaired        int64       // bytes of the copies that it has had made, an estimate
+	Commits         meter.Times // from a command's proposal until it is applied
+	Open            bool        // if not, nothing is known of what follows
+	State, DiskFree int64       // bytes
+	CertificateEnds time.Time   // zero: it has none
+}
+
+// Counts returns what is known now, whether or not any master leads.
+func (m *Master) Counts() Counts {
+	c := Counts{Totals: m.meter.Totals(), Reigns: m.counters.reigns.Load(), Repaired: m.counters.repaired.Load(), Commits: m.counters.commits.Times()}
+	if c.Open = m.isOpen(); c.Open {
+		c.State, c.DiskFree = m.db.Bytes(), m.space.Free()
+		if m.gate != nil {
+			c.CertificateEnds = m.gate.holder.Ends()
+		}
+	}
+	return c
+}
+
+// isOpen reports whether Start has opened the state and the log.
+func (m *Master) isOpen() bool {
+	select {
+	case <-m.opened:
+		return true
+	default:
+		return false
+	}
+}
 
 // Figures say how the cluster is, for who watches it.
 type Figures struct {
@@ -19,13 +61,18 @@ type Figures struct {
 	Live, Away, Dead                  int   // chunkservers
 	UnderReplicated, Missing, Corrupt int64 // chunks
 	Repairs                           int   // copies under way
+	Sessions                          int
+	Lag                               map[string]int64 // entries of the log that each other master lacks, by its id
 	SafeMode                          bool
 	Backup                            time.Time // of the newest that is known; zero: none
 }
 
 // Figures returns what is known now. ErrNotLeader: no master leads, as far as this one knows.
-// ErrUnavailable: it has failed.
+// ErrUnavailable: it is starting, or has failed.
 func (m *Master) Figures() (Figures, error) {
+	if !m.isOpen() {
+		return Figures{}, dfserr.Errorf(dfserr.ErrUnavailable, "the master is starting")
+	}
 	l, err := m.lead()
 	if errors.Is(err, dfserr.ErrNotLeader) && m.leaderKnown() {
 		return Figures{Applied: m.node.Applied()}, nil
@@ -47,6 +94,13 @@ func (m *Master) Figures() (Figures, error) {
 		Leads: true, Applied: v.Index(), Inodes: stats.Inodes, Chunks: stats.Chunks, Bytes: stats.Bytes, Capacity: space.Capacity, Free: space.Free,
 		UnderReplicated: standing.Under, Missing: standing.Missing, Corrupt: standing.Corrupt, Repairs: standing.Running,
 		SafeMode: l.replicas.SafeMode().On, Backup: m.dir.newestBackup(),
+	}
+	f.Sessions, _ = l.sessions.counts()
+	f.Lag = map[string]int64{}
+	for _, n := range m.node.Members() {
+		if n.ID != m.node.ID() {
+			f.Lag[n.ID] = max(0, int64(m.node.Last())-int64(n.Last))
+		}
 	}
 	masters, err := v.Masters()
 	if err != nil {

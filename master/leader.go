@@ -15,6 +15,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/meter"
 	"dfs/internal/vfs"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
@@ -41,6 +42,8 @@ type leader struct {
 	intents   *intents.Log
 	backups   *backups
 	oneMaster *oneMaster
+	meter     *meter.Meter
+	counters  *counters
 	made      func(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) // told of intents that were made
 	record    func(known *dfsv1.MasterRecord) *dfsv1.MasterRecord                 // of this master
 	raftAddr  func(id string) string                                              // where another one is called
@@ -79,6 +82,7 @@ type leader struct {
 func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l := &leader{
 		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.ident.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm, node: m.node, space: m.space, intents: m.intents, backups: &m.dir.backups, oneMaster: &m.oneMaster, made: m.noteMade, record: m.record, raftAddr: m.raftAddr, gate: m.gate,
+		meter: m.meter, counters: &m.counters,
 		reclaim: make(chan struct{}, 1), group: make(chan struct{}, 1), ctx: ctx, recalled: filepath.Join(m.cfg.Dir, recalledFile),
 	}
 	l.shared.Store(len(m.node.Members()) > 1)
@@ -147,7 +151,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 // run works until the reign ends.
 func (l *leader) run() {
 	l.replicas.Start()
-	for _, loop := range []func(context.Context){l.outlastLeases, l.noteRecalled, l.outlastCuts, l.sessionLoop, l.lockLoop, l.settleLoop, l.reclaimLoop, l.intentsLoop, l.groupLoop} {
+	for _, loop := range []func(context.Context){l.outlastLeases, l.noteRecalled, l.outlastCuts, l.sessionLoop, l.lockLoop, l.settleLoop, l.reclaimLoop, l.intentsLoop, l.groupLoop, l.usedLoop} {
 		l.background(loop)
 	}
 	<-l.ctx.Done()
@@ -221,6 +225,7 @@ func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Conf
 		},
 		ClusterID: l.cluster, Addr: l.addr, Pool: m.pool, Log: l.log, Settings: values, WriteLease: c.WriteLease,
 		HeartbeatInterval: c.HeartbeatInterval, Device: vfs.Device(c.Dir), Room: m.space.Needs(), Admissions: l.admissions.Load, Masters: l.where, Permits: permits, Speaks: speaksFor, Superseded: m.superseded, Mistaken: m.mistaken,
+		Repaired: &m.counters.repaired,
 	}
 }
 
@@ -259,10 +264,12 @@ func (l *leader) propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result
 	if err != nil {
 		return nil, err
 	}
+	began := time.Now()
 	answer, _, err := l.node.Propose(ctx, b)
 	if err != nil {
 		return nil, err
 	}
+	l.counters.commits.Observe(time.Since(began))
 	switch r := answer.(type) {
 	case *dfsv1.Result:
 		depsOf(ctx).command(dfs.Index(r.GetIndex()))

@@ -51,6 +51,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/meter"
 	"dfs/internal/rpc"
 	"dfs/internal/vfs"
 	"dfs/master/audit"
@@ -77,6 +78,9 @@ type Master struct {
 	lis     net.Listener
 	gate    *gate      // nil: connections are plain
 	audit   *audit.Log // nil: there is none
+
+	meter    *meter.Meter
+	counters counters
 
 	strangers strangersNoted
 	turns     *turns
@@ -107,7 +111,7 @@ func New(cfg Config) (*Master, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	return &Master{cfg: cfg, log: cfg.Logger, turns: newTurns(), opened: make(chan struct{}), led: make(chan struct{}), failed: make(chan struct{})}, nil
+	return &Master{cfg: cfg, log: cfg.Logger, turns: newTurns(), meter: meter.New(time.Now()), opened: make(chan struct{}), led: make(chan struct{}), failed: make(chan struct{})}, nil
 }
 
 // Start opens the data directory, making a new cluster in an empty one and finishing a Restore,
@@ -210,6 +214,7 @@ func (m *Master) start(ctx context.Context) error {
 		}
 	})
 	m.wg.Go(m.announceLoop)
+	m.wg.Go(m.sampleLoop)
 	if !m.alone() {
 		return nil // it may take others for one to lead, which may wait for this one
 	}
@@ -343,7 +348,7 @@ func (m *Master) openLog(ctx context.Context) error {
 // serve starts answering calls.
 func (m *Master) serve() error {
 	id := func() dfs.ServerID { return dfs.ServerID(m.ClusterID()) } // clients may say of which cluster they want a master
-	options := m.watch(m.gate.serve(rpc.ServerOptions{Logger: m.log, Turn: m.take, ID: id}))
+	options := m.gate.serve(rpc.ServerOptions{Logger: m.log, Turn: m.take, ID: id, Answered: m.answered})
 	m.server = rpc.NewServer(options)
 	forClients, forServers := masterService{Master: m}, clusterService{Master: m}
 	dfsv1.RegisterMasterServer(m.server, forClients)
@@ -355,6 +360,7 @@ func (m *Master) serve() error {
 	})
 	rpc.RegisterCalls(m.server, options,
 		rpc.CallService{Desc: &dfsv1.Master_ServiceDesc, Impl: forClients}, rpc.CallService{Desc: &dfsv1.Cluster_ServiceDesc, Impl: forServers})
+	m.meter.Serves(m.server.GetServiceInfo())
 	if err := m.gate.covers(m.server); err != nil {
 		return err
 	}
@@ -389,6 +395,7 @@ func (m *Master) reign(ctx context.Context) {
 		return
 	}
 	m.leader.Store(l)
+	m.counters.reigns.Add(1)
 	m.ledFor.Do(func() { close(m.led) })
 	l.run()
 	m.leader.Store(nil)

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -36,12 +37,23 @@ type Options struct {
 	Corrupt func(id dfs.ChunkID, err error)
 	// Sound is called likewise for every other.
 	Sound func(ctx context.Context, id dfs.ChunkID)
+	// Counts is added to; nil: nobody wants to know.
+	Counts *Counts
+}
+
+// Counts say what has been scrubbed.
+type Counts struct {
+	Bytes  atomic.Int64
+	Errors atomic.Int64 // replicas that were damaged, or could not be read
 }
 
 // Run scrubs until ctx ends.
 func Run(ctx context.Context, st *store.Store, o Options) {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
+	}
+	if o.Counts == nil {
+		o.Counts = new(Counts)
 	}
 	if o.Delay == 0 {
 		o.Delay = o.Interval / 100
@@ -77,7 +89,7 @@ func round(ctx context.Context, st *store.Store, o Options) (replicas, damaged i
 	read := make(chan verified)
 	var wg sync.WaitGroup
 	for _, chunks := range disks {
-		wg.Go(func() { verify(ctx, st, chunks, o.Rate, read) })
+		wg.Go(func() { verify(ctx, st, chunks, o, read) })
 	}
 	go func() { wg.Wait(); close(read) }()
 	for v := range read {
@@ -89,8 +101,10 @@ func round(ctx context.Context, st *store.Store, o Options) (replicas, damaged i
 			o.Sound(ctx, id)
 		case errors.Is(err, dfserr.ErrCorrupt), errors.Is(err, dfserr.ErrDiskFailed):
 			damaged++
+			o.Counts.Errors.Add(1)
 			o.Corrupt(id, err)
 		case err != nil && !errors.Is(err, dfserr.ErrNotExist):
+			o.Counts.Errors.Add(1)
 			o.Logger.Warn("scrub could not read a replica", "chunk", id, "error", err)
 		}
 		replicas++
@@ -105,14 +119,17 @@ type verified struct {
 }
 
 // verify reads the replicas of chunks that are on one disk, beginning at a random one.
-func verify(ctx context.Context, st *store.Store, chunks []dfs.ChunkID, rate int64, read chan<- verified) {
+func verify(ctx context.Context, st *store.Store, chunks []dfs.ChunkID, o Options, read chan<- verified) {
 	first := rand.IntN(len(chunks))
-	p := &pacer{rate: rate, next: time.Now()}
+	p := &pacer{rate: o.Rate, next: time.Now()}
 	for i := range chunks {
 		id := chunks[(first+i)%len(chunks)]
 		rep, err := st.Replica(id)
 		if err == nil {
-			err = rep.Verify(ctx, p.pace)
+			err = rep.Verify(ctx, func(ctx context.Context, bytes int) error {
+				o.Counts.Bytes.Add(int64(bytes))
+				return p.pace(ctx, bytes)
+			})
 		}
 		if ctx.Err() != nil {
 			return

@@ -12,6 +12,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/meter"
 	"dfs/internal/vfs"
 )
 
@@ -41,8 +42,10 @@ type disk struct {
 
 	learned bool // compactDisk's: of all logs it is known how much a compaction would save
 
-	packs *packs
-	times times
+	packs  *packs
+	times  times
+	syncs  meter.Histogram // of logs
+	errors atomic.Int64    // operations that have failed, but for want of room
 
 	held  bool          // it had replicas when it was opened
 	noted atomic.Uint64 // the index in its note
@@ -76,6 +79,7 @@ func (d *disk) failed() error {
 // condemn records the first failed write or sync. A second try might succeed without the data being
 // on the disk (fsync marks pages clean when it fails), so there is none.
 func (d *disk) condemn(what string, cause error) error {
+	d.errors.Add(1)
 	err := dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s: %s: %v", d.Name, what, cause)
 	if !d.failure.CompareAndSwap(nil, &err) {
 		return d.failed()
@@ -98,6 +102,7 @@ func (d *disk) judge(what string, err error) error {
 	case isNoSpace(err):
 		return dfserr.Errorf(dfserr.ErrNoSpace, "disk %s: %s", d.Name, what)
 	case vfs.IsTransient(err):
+		d.errors.Add(1)
 		return dfserr.Errorf(dfserr.ErrBusy, "disk %s: %s: %v", d.Name, what, err)
 	}
 	return d.condemn(what, err)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/meter"
 )
 
 // How long disks take. What clients write says little of that: it is more on one disk than on the
@@ -90,6 +91,15 @@ func (d *disk) writeTimed() error {
 		err = errors.Join(err, f.Close())
 	}
 	return d.judge("write "+timedFile, err)
+}
+
+// SyncTimes returns how long the syncs of logs have taken since the store was opened, by disk.
+func (s *Store) SyncTimes() map[string]meter.Times {
+	all := map[string]meter.Times{}
+	for _, d := range s.disks {
+		all[d.Name] = d.syncs.Times()
+	}
+	return all
 }
 
 // fastest returns how long the fastest disk takes that works, 0 while none is known.

@@ -29,6 +29,7 @@ const (
 type server struct {
 	badUntil atomic.Int64 // Unix nanoseconds
 	asked    atomic.Int64 // bytes that reads under way are for
+	untold   atomic.Int64 // bytes of reads from its logs that it has not been told of, for its figures
 	socket   localSocket
 
 	mu      sync.Mutex

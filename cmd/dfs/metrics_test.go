@@ -7,14 +7,22 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
+
+	"dfs/internal/meter"
 )
 
 // gauges is a server whose figures are given.
 type gauges struct{ err error }
 
-func (g gauges) figures(put func(name, help string, value float64, labels ...string)) error {
-	put("free_bytes", "Room", 5, "disk", "/a \"b\"\n")
-	put("free_bytes", "Room", 6, "disk", "/c")
+func (g gauges) figures(to sheet) error {
+	to.gauge("free_bytes", "Room", 5, "disk", "/a \"b\"\n")
+	to.gauge("free_bytes", "Room", 6, "disk", "/c")
+	to.counter("read_bytes_total", "Read", 7, "disk", "/\xff")
+	var h meter.Histogram
+	h.Observe(2 * time.Millisecond)
+	h.Observe(time.Minute)
+	to.histogram("sync_seconds", "Syncs", h.Times())
 	return g.err
 }
 
@@ -39,7 +47,11 @@ func TestFigures(t *testing.T) {
 			return r.StatusCode, string(b)
 		}
 		code, text := get("/metrics")
-		for _, want := range []string{"dfs_x_free_bytes{disk=\"/a \\\"b\\\"\\n\"} 5\n", "dfs_x_free_bytes{disk=\"/c\"} 6\n", c.serving + "\n", "go_goroutines "} {
+		for _, want := range []string{
+			"dfs_x_free_bytes{disk=\"/a \\\"b\\\"\\n\"} 5\n", "dfs_x_free_bytes{disk=\"/c\"} 6\n", c.serving + "\n", "go_goroutines ",
+			"# TYPE dfs_x_read_bytes_total counter\ndfs_x_read_bytes_total{disk=\"/\uFFFD\"} 7\n", "dfs_build_info{version=", "# TYPE dfs_x_sync_seconds histogram\n",
+			"{le=\"0.001\"} 0\ndfs_x_sync_seconds_bucket{le=\"0.0025\"} 1\n", "{le=\"10\"} 1\ndfs_x_sync_seconds_bucket{le=\"+Inf\"} 2\ndfs_x_sync_seconds_sum 60.002\n",
+		} {
 			if code != http.StatusOK || !strings.Contains(text, want) {
 				t.Errorf("status %d, no %q in\n%s", code, want, text)
 			}

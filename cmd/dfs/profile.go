@@ -41,7 +41,7 @@ func figures(address, prefix string, of watched) page {
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := of.figures(func(string, string, float64, ...string) {}); err != nil {
+		if err := of.figures(sheet{prefix, func(prometheus.Metric) {}}); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}

@@ -32,6 +32,7 @@ func mayImport() map[string][]string {
 		"internal/aclspec":   {"client", "internal/accounts"},
 		"internal/health":    {"client", "internal/dfs", "internal/quote"},
 		"internal/planted":   {},
+		"internal/meter":     {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
 		"internal/join":      {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
 
 		"master/kv":        {"internal/vfs", "internal/dfs", "internal/dfserr"},
@@ -51,13 +52,13 @@ func mayImport() map[string][]string {
 		// It sees files only as owners of chunks, and neither sessions nor locks.
 		"master/replicas": {
 			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/keyed", "master/settings",
-			"proto/…", "internal/dfs", "internal/dfserr", "internal/planted", "internal/rpc",
+			"proto/…", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted", "internal/rpc",
 		},
 		"master/backup":  {"proto/…", "internal/…"},
 		"master/restore": {"master/fsm", "proto/…", "internal/…"},
 		"master":         {"master/…", "proto/…", "internal/…"},
 
-		"chunkserver/store": {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
+		"chunkserver/store": {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/meter", "internal/planted"},
 		"chunkserver/scrub": {"chunkserver/store", "internal/dfs", "internal/dfserr"},
 		"chunkserver":       {"chunkserver/…", "proto/…", "internal/…"},
 

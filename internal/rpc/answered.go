@@ -3,8 +3,9 @@ package rpc
 import (
 	"context"
 	"net"
+	"net/netip"
+	"time"
 
-	"google.golang.org/grpc"
 	grpcpeer "google.golang.org/grpc/peer"
 )
 
@@ -19,37 +20,50 @@ type Answered struct {
 	Reply any
 	// Err is what the handler has returned, or why the call was turned away.
 	Err error
+	// Took is the time from when the call had its turn.
+	Took time.Duration
 }
 
 // CallerAddr returns the IP address from which the call comes that a handler's context belongs to,
 // be it a loopback address; on a network in memory the host's name. "" when it is not known.
 func CallerAddr(ctx context.Context) string {
-	p, ok := grpcpeer.FromContext(ctx)
-	if !ok {
-		return ""
+	ip, host := CallerIP(ctx)
+	if ip.IsValid() {
+		return ip.String()
 	}
-	if a, ok := p.Addr.(*net.TCPAddr); ok {
-		return a.IP.String()
-	}
-	host, _, _ := net.SplitHostPort(p.Addr.String())
 	return host
 }
 
+// CallerIP is CallerAddr without making text of an IP address: it returns either that or the host.
+func CallerIP(ctx context.Context) (ip netip.Addr, host string) {
+	p, ok := grpcpeer.FromContext(ctx)
+	if !ok {
+		return ip, ""
+	}
+	if a, ok := p.Addr.(*net.TCPAddr); ok {
+		ip, _ = netip.AddrFromSlice(a.IP)
+		return ip.Unmap(), ""
+	}
+	host, _, _ = net.SplitHostPort(p.Addr.String())
+	return ip, host
+}
+
 // tell tells whoever wants to know that a call was answered.
-func (e serverEdge) tell(ctx context.Context, a Answered) {
+func (e serverEdge) tell(ctx context.Context, a Answered, began time.Time) {
 	if e.answered != nil {
+		a.Took = time.Since(began)
 		e.answered(ctx, a)
 	}
 }
 
 // onlyRequest keeps the message of a call whose answer is a stream.
 type onlyRequest struct {
-	grpc.ServerStream
+	serverStream
 	message any
 }
 
 func (s *onlyRequest) RecvMsg(m any) error {
-	err := s.ServerStream.RecvMsg(m)
+	err := s.serverStream.RecvMsg(m)
 	if err == nil {
 		s.message = m
 	}

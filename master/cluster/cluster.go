@@ -113,8 +113,9 @@ type Hello struct {
 
 // Beat is what every heartbeat says, the registering one included.
 type Beat struct {
-	Disks  []Disk
-	Chunks int64 // replicas held
+	Disks           []Disk
+	Chunks          int64     // replicas held
+	CertificateEnds time.Time // zero: it has none, or does not say
 }
 
 // StreamID names one heartbeat stream within a State. Zero is none.

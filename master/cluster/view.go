@@ -53,6 +53,8 @@ type Server struct {
 	Disks       []Disk    // not to be changed
 	Chunks      int64
 
+	CertificateEnds time.Time // as in Beat
+
 	// Sums over the disks that have not failed, in bytes.
 	Capacity, Free, Used int64
 	// FailedDisks counts the others.
@@ -99,6 +101,7 @@ func (s *State) view(sv *server, now time.Time) Server {
 	v := Server{
 		ID: sv.id, Addr: sv.addr, Rack: sv.rack, Software: sv.software, Incarnation: sv.incarnation,
 		State: s.liveness(sv, now), HasStream: sv.stream != 0, Reported: sv.reported, Draining: sv.draining, HeardAt: sv.heardAt, Disks: sv.beat.Disks, Chunks: sv.beat.Chunks,
+		CertificateEnds: sv.beat.CertificateEnds,
 	}
 	for _, d := range sv.beat.Disks {
 		if d.Failed {

@@ -325,6 +325,8 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		return o.content(c.Content)
 	case *dfsv1.Command_Noted:
 		return o.noted(c.Noted)
+	case *dfsv1.Command_Used:
+		return o.used(c.Used)
 	case *dfsv1.Command_Master:
 		return o.master(c.Master)
 	case *dfsv1.Command_Settings:

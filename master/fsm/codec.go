@@ -138,6 +138,8 @@ func decode(key, value []byte) (any, error) {
 		m = &dfsv1.Counters{}
 	case string(key) == string(keyClock):
 		m = &dfsv1.ClockRecord{}
+	case string(key) == string(keyUsed):
+		m = &dfsv1.UsedRecord{}
 	case string(key) == string(keyCluster):
 		m = &dfsv1.ClusterRecord{}
 	case under(key, keyServers):

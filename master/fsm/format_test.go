@@ -58,6 +58,7 @@ func TestFormatOnDisk(t *testing.T) {
 		{keyCluster, &dfsv1.ClusterRecord{ClusterId: 1, FormattedAtNs: 2}},
 		{keyCluster, &dfsv1.ClusterRecord{ClusterId: 1, FormattedAtNs: 2, Level: 3}},
 		{keyClock, &dfsv1.ClockRecord{TimeNs: 3}},
+		{keyUsed, &dfsv1.UsedRecord{Days: []*dfsv1.DayUsed{{AtNs: 1, UsedBytes: 2}}}},
 		{keyCounters, counters{namespace.Totals{NextInode: 1, Inodes: 2, Directories: 3, Bytes: 4, Orphans: 5, Subtrees: 6}, chunks.Totals{NextChunk: 7, Chunks: 8, Garbage: 9}}},
 	}
 	var got strings.Builder

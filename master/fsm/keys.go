@@ -32,6 +32,7 @@ var (
 	keyCounters = []byte("z/counters")
 	keyCluster  = []byte("z/cluster")
 	keyClock    = []byte("z/clock")
+	keyUsed     = []byte("z/used")
 	keyServers  = []byte("z/server/")
 	keyMasters  = []byte("z/master/")
 	keyTokens   = []byte("z/token/")

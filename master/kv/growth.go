@@ -48,6 +48,9 @@ func (g *growth) note(d delta) {
 	g.stale.Add(d.stale + appliedWeight)
 }
 
+// Bytes estimates what the keys and values of the state take, without history.
+func (db *DB) Bytes() int64 { return max(0, db.growth.live.Load()) }
+
 // weigh estimates both parts of a generation that holds keys live keys, from what its tables say of
 // themselves.
 func (g *growth) weigh(bdb *badger.DB, keys uint64) {

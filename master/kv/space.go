@@ -154,6 +154,15 @@ func (s *Space) Room(bytes int64) error {
 	return nil
 }
 
+// Free returns how many bytes the disk has free; 0 when it cannot be asked.
+func (s *Space) Free() int64 {
+	_, free, err := s.opts.Usage()
+	if err != nil {
+		return 0
+	}
+	return free
+}
+
 // advice names what can be deleted to make room, if there is anything.
 func (s *Space) advice() string {
 	for _, name := range append([]string{ballastFile}, s.opts.Spare...) {

@@ -38,10 +38,11 @@ const (
 
 // balance is a run. Its fields are guarded by repairs.mu.
 type balance struct {
-	running bool
-	run     uint64 // its number: one that was cancelled does not go on as the next
-	moved   int64  // replicas
-	left    int64  // replicas that are to move, as far as is known
+	running   bool
+	run       uint64 // its number: one that was cancelled does not go on as the next
+	moved     int64  // replicas
+	left      int64  // replicas that are to move, as far as is known
+	leftBytes int64  // of those
 	// moving are the moves that the planner has been given.
 	moving map[dfs.ChunkID]repair.Move
 }
@@ -96,7 +97,7 @@ func (rs *Replicas) Rebalance(ctx context.Context, change Change) (now, plan *re
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.balance.running {
-		r.balance = balance{running: true, run: r.balance.run + 1, left: plan.Replicas, moving: map[dfs.ChunkID]repair.Move{}}
+		r.balance = balance{running: true, run: r.balance.run + 1, left: plan.Replicas, leftBytes: plan.Bytes, moving: map[dfs.ChunkID]repair.Move{}}
 		run := r.balance.run
 		rs.background(func(ctx context.Context) {
 			r.level(ctx, run, plan, moves)
@@ -129,7 +130,7 @@ func (r *repairs) endBalance(run uint64) {
 		return
 	}
 	moving := b.moving
-	b.running, b.moving, b.left = false, nil, 0
+	b.running, b.moving, b.left, b.leftBytes = false, nil, 0, 0
 	moved := b.moved
 	r.mu.Unlock()
 	for id := range moving {
@@ -154,7 +155,7 @@ func (r *repairs) level(ctx context.Context, run uint64, plan *repair.Sketch, mo
 		}
 		r.mu.Lock()
 		if r.levelsLocked(run) {
-			r.balance.left = next.Replicas
+			r.balance.left, r.balance.leftBytes = next.Replicas, next.Bytes
 		}
 		r.mu.Unlock()
 		plan, moves = next, more
@@ -318,7 +319,7 @@ func (r *repairs) finishMoves(run uint64) (done int64, left int, running bool) {
 			done += m.Size
 			r.balance.moved++
 		}
-		r.balance.left = max(0, r.balance.left-1)
+		r.balance.left, r.balance.leftBytes = max(0, r.balance.left-1), max(0, r.balance.leftBytes-m.Size)
 		r.mu.Unlock()
 		if !gone {
 			r.observe(m.Chunk)

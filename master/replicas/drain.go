@@ -77,6 +77,7 @@ func (rs *Replicas) setDraining(ctx context.Context, id dfs.ServerID, draining b
 	rs.fleet.setDraining(id, draining)
 	rs.repairs.mu.Lock()
 	delete(rs.repairs.left, id)
+	delete(rs.repairs.toCopy.drain, id)
 	rs.repairs.mu.Unlock()
 	rs.cfg.Log.Info("draining of a chunkserver", "server", id.String(), "on", draining)
 	rs.repairs.wake()

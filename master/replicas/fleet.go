@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"dfs/internal/dfs"
@@ -68,6 +69,8 @@ type seat struct {
 	gap         time.Duration // the longest between two of late, slowly forgotten
 	kick        chan struct{} // one token: a reply is wanted now
 	end         chan struct{} // closed: the stream must end
+
+	load atomic.Pointer[dfsv1.Load] // of the last heartbeat; nil: it tells none
 }
 
 func newFleet(cfg Config, now time.Time) *fleet {

@@ -251,6 +251,9 @@ func checkBeat(req *dfsv1.HeartbeatRequest) error {
 // beatOf turns the part of a heartbeat that package cluster keeps into its type.
 func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
 	b := cluster.Beat{Chunks: req.GetChunks()}
+	if ns := req.GetCertificateEndsNs(); ns > 0 {
+		b.CertificateEnds = time.Unix(0, ns)
+	}
 	for _, d := range req.GetDisks() {
 		b.Disks = append(b.Disks, cluster.Disk{
 			Dir: d.GetDir(), Capacity: d.GetCapacityBytes(), Free: d.GetFreeBytes(), Used: d.GetUsedBytes(), Failed: d.GetFailed(),
@@ -289,6 +292,7 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 	})
 	var membersAt uint64
 	number := first.GetNumber()
+	st.noteLoad(first.GetLoad())
 	if err := rs.takeBeat(id, first); err != nil {
 		return err
 	}
@@ -321,6 +325,7 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 				return err
 			}
 			rs.notes.take(id, dfs.Index(r.req.GetNoted()))
+			st.noteLoad(r.req.GetLoad())
 			number = r.req.GetNumber()
 		case <-st.kick:
 			// Something changed that the server should hear of before its next heartbeat is due.
@@ -378,6 +383,7 @@ func (rs *Replicas) heartbeatReply(id dfs.ServerID, st *seat, number uint64, mem
 		Device:         rs.cfg.Device,
 		Room:           rs.cfg.Room,
 		Masters:        rs.cfg.Masters(),
+		TimeNs:         time.Now().UnixNano(),
 	}
 	reply.Sound, reply.Short = rs.vouched(id, st)
 	if index, err := rs.index(); err == nil { // else the store's failure is noticed where it matters

@@ -98,6 +98,8 @@ type Config struct {
 	// Mistaken is told likewise that a chunkserver has data of another cluster while this one has
 	// nothing yet: its master has lost its data, and must not begin anew. nil: nobody is told.
 	Mistaken func(error)
+	// Repaired gets the bytes of each copy that is complete. It outlives the reign.
+	Repaired *atomic.Int64
 }
 
 // Replicas is what the leading master knows of chunkservers, and what it does with them. Its

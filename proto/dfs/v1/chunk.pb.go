@@ -952,9 +952,10 @@ type ReadPlanRequest struct {
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"` // at least
 	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
-	Process       []byte                 `protobuf:"bytes,5,opt,name=process,proto3" json:"process,omitempty"`                          // of the socket that the caller knows, empty: none
-	Permit        []byte                 `protobuf:"bytes,6,opt,name=permit,proto3" json:"permit,omitempty"`                            // as in ServerAddr
-	WithoutLog    bool                   `protobuf:"varint,7,opt,name=without_log,json=withoutLog,proto3" json:"without_log,omitempty"` // the caller is after holes or checksums: also a server that hands out no logs answers
+	Process       []byte                 `protobuf:"bytes,5,opt,name=process,proto3" json:"process,omitempty"`                             // of the socket that the caller knows, empty: none
+	Permit        []byte                 `protobuf:"bytes,6,opt,name=permit,proto3" json:"permit,omitempty"`                               // as in ServerAddr
+	WithoutLog    bool                   `protobuf:"varint,7,opt,name=without_log,json=withoutLog,proto3" json:"without_log,omitempty"`    // the caller is after holes or checksums: also a server that hands out no logs answers
+	ReadBytes     *int64                 `protobuf:"varint,8,opt,name=read_bytes,json=readBytes,proto3,oneof" json:"read_bytes,omitempty"` // what the caller has read from this server's logs, or is about to, and has not told yet; for figures
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1036,6 +1037,13 @@ func (x *ReadPlanRequest) GetWithoutLog() bool {
 		return x.WithoutLog
 	}
 	return false
+}
+
+func (x *ReadPlanRequest) GetReadBytes() int64 {
+	if x != nil && x.ReadBytes != nil {
+		return *x.ReadBytes
+	}
+	return 0
 }
 
 // PlannedExtent says that bytes [offset, offset+length) of the chunk lie in the log. The checksummed pieces they are in begin `before` bytes earlier,
@@ -2730,7 +2738,7 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\x04R\aversion\"K\n" +
 	"\tReadFrame\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.dfs.v1.ReadHeaderR\x06header\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\xc4\x01\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\xf7\x01\n" +
 	"\x0fReadPlanRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -2739,7 +2747,10 @@ const file_dfs_v1_chunk_proto_rawDesc = "" +
 	"\aprocess\x18\x05 \x01(\fR\aprocess\x12\x16\n" +
 	"\x06permit\x18\x06 \x01(\fR\x06permit\x12\x1f\n" +
 	"\vwithout_log\x18\a \x01(\bR\n" +
-	"withoutLog\"\x8c\x01\n" +
+	"withoutLog\x12\"\n" +
+	"\n" +
+	"read_bytes\x18\b \x01(\x03H\x00R\treadBytes\x88\x01\x01B\r\n" +
+	"\v_read_bytes\"\x8c\x01\n" +
 	"\rPlannedExtent\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\x12\x1d\n" +
@@ -3001,6 +3012,7 @@ func file_dfs_v1_chunk_proto_init() {
 		return
 	}
 	file_dfs_v1_common_proto_init()
+	file_dfs_v1_chunk_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

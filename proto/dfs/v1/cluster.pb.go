@@ -234,17 +234,19 @@ type HeartbeatRequest struct {
 	Members      []*ServerAddr `protobuf:"bytes,9,rep,name=members,proto3" json:"members,omitempty"`                                // that the last master has told it of
 	SameRun      bool          `protobuf:"varint,17,opt,name=same_run,json=sameRun,proto3" json:"same_run,omitempty"`               // the machine was not started anew since the masters last knew of everything that was not synced here: else the end of any log may be missing
 	// Every message.
-	Disks         []*DiskUsage `protobuf:"bytes,10,rep,name=disks,proto3" json:"disks,omitempty"`
-	Chunks        int64        `protobuf:"varint,11,opt,name=chunks,proto3" json:"chunks,omitempty"`
-	RenewLeases   []uint64     `protobuf:"varint,12,rep,packed,name=renew_leases,json=renewLeases,proto3" json:"renew_leases,omitempty"` // chunks being written
-	ReleaseLeases []uint64     `protobuf:"varint,13,rep,packed,name=release_leases,json=releaseLeases,proto3" json:"release_leases,omitempty"`
-	CorruptChunks []uint64     `protobuf:"varint,14,rep,packed,name=corrupt_chunks,json=corruptChunks,proto3" json:"corrupt_chunks,omitempty"`
-	Number        uint64       `protobuf:"varint,15,opt,name=number,proto3" json:"number,omitempty"`            // 1, 2, 3 … in this stream
-	Settling      bool         `protobuf:"varint,16,opt,name=settling,proto3" json:"settling,omitempty"`        // what an earlier process has written here may not be on stable storage yet, or more chunks are to follow in unsynced
-	Noted         uint64       `protobuf:"varint,18,opt,name=noted,proto3" json:"noted,omitempty"`              // the least index that is noted on the disks which work and have missed nothing; 0: none
-	Unsynced      []uint64     `protobuf:"varint,19,rep,packed,name=unsynced,proto3" json:"unsynced,omitempty"` // chunks with data here that nobody has had synced, as far as another server is to order that; told once in a stream
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Disks             []*DiskUsage `protobuf:"bytes,10,rep,name=disks,proto3" json:"disks,omitempty"`
+	Chunks            int64        `protobuf:"varint,11,opt,name=chunks,proto3" json:"chunks,omitempty"`
+	RenewLeases       []uint64     `protobuf:"varint,12,rep,packed,name=renew_leases,json=renewLeases,proto3" json:"renew_leases,omitempty"` // chunks being written
+	ReleaseLeases     []uint64     `protobuf:"varint,13,rep,packed,name=release_leases,json=releaseLeases,proto3" json:"release_leases,omitempty"`
+	CorruptChunks     []uint64     `protobuf:"varint,14,rep,packed,name=corrupt_chunks,json=corruptChunks,proto3" json:"corrupt_chunks,omitempty"`
+	Number            uint64       `protobuf:"varint,15,opt,name=number,proto3" json:"number,omitempty"`            // 1, 2, 3 … in this stream
+	Settling          bool         `protobuf:"varint,16,opt,name=settling,proto3" json:"settling,omitempty"`        // what an earlier process has written here may not be on stable storage yet, or more chunks are to follow in unsynced
+	Noted             uint64       `protobuf:"varint,18,opt,name=noted,proto3" json:"noted,omitempty"`              // the least index that is noted on the disks which work and have missed nothing; 0: none
+	Unsynced          []uint64     `protobuf:"varint,19,rep,packed,name=unsynced,proto3" json:"unsynced,omitempty"` // chunks with data here that nobody has had synced, as far as another server is to order that; told once in a stream
+	Load              *Load        `protobuf:"bytes,20,opt,name=load,proto3" json:"load,omitempty"`
+	CertificateEndsNs int64        `protobuf:"varint,21,opt,name=certificate_ends_ns,json=certificateEndsNs,proto3" json:"certificate_ends_ns,omitempty"` // 0: it has none
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *HeartbeatRequest) Reset() {
@@ -410,6 +412,20 @@ func (x *HeartbeatRequest) GetUnsynced() []uint64 {
 	return nil
 }
 
+func (x *HeartbeatRequest) GetLoad() *Load {
+	if x != nil {
+		return x.Load
+	}
+	return nil
+}
+
+func (x *HeartbeatRequest) GetCertificateEndsNs() int64 {
+	if x != nil {
+		return x.CertificateEndsNs
+	}
+	return 0
+}
+
 // Admission says from which admission on the certificates of a name count.
 type Admission struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -544,6 +560,7 @@ type HeartbeatReply struct {
 	Device         string                 `protobuf:"bytes,16,opt,name=device,proto3" json:"device,omitempty"`                                 // the file system that the master's directory is on, as vfs.Device names it
 	Room           int64                  `protobuf:"varint,17,opt,name=room,proto3" json:"room,omitempty"`                                    // bytes that the master needs free there: a chunkserver that shares it leaves them free
 	Masters        []string               `protobuf:"bytes,18,rep,name=masters,proto3" json:"masters,omitempty"`                               // where all masters are; none: there is one, where it was called
+	TimeNs         int64                  `protobuf:"varint,19,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`                  // by the master's clock
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -702,6 +719,13 @@ func (x *HeartbeatReply) GetMasters() []string {
 		return x.Masters
 	}
 	return nil
+}
+
+func (x *HeartbeatReply) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
 }
 
 type ChunkReport struct {
@@ -1077,7 +1101,7 @@ var File_dfs_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/cluster.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x12dfs/v1/state.proto\"\xaf\x01\n" +
+	"\x14dfs/v1/cluster.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/load.proto\x1a\x12dfs/v1/state.proto\"\xaf\x01\n" +
 	"\x0fAnnounceRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x16\n" +
@@ -1095,7 +1119,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\x12\x1d\n" +
 	"\n" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x19\n" +
-	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\xcd\x04\n" +
+	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\x9f\x05\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -1117,14 +1141,16 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06number\x18\x0f \x01(\x04R\x06number\x12\x1a\n" +
 	"\bsettling\x18\x10 \x01(\bR\bsettling\x12\x14\n" +
 	"\x05noted\x18\x12 \x01(\x04R\x05noted\x12\x1a\n" +
-	"\bunsynced\x18\x13 \x03(\x04R\bunsynced\"I\n" +
+	"\bunsynced\x18\x13 \x03(\x04R\bunsynced\x12 \n" +
+	"\x04load\x18\x14 \x01(\v2\f.dfs.v1.LoadR\x04load\x12.\n" +
+	"\x13certificate_ends_ns\x18\x15 \x01(\x03R\x11certificateEndsNs\"I\n" +
 	"\tAdmission\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05least\x18\x03 \x01(\x04R\x05least\"5\n" +
 	"\tPermitKey\x12\x16\n" +
 	"\x06period\x18\x01 \x01(\x04R\x06period\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\"\xce\x04\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"\xe7\x04\n" +
 	"\x0eHeartbeatReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x16\n" +
@@ -1149,7 +1175,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x05sound\x18\x0f \x01(\bR\x05sound\x12\x16\n" +
 	"\x06device\x18\x10 \x01(\tR\x06device\x12\x12\n" +
 	"\x04room\x18\x11 \x01(\x03R\x04room\x12\x18\n" +
-	"\amasters\x18\x12 \x03(\tR\amasters\"\x87\x01\n" +
+	"\amasters\x18\x12 \x03(\tR\amasters\x12\x17\n" +
+	"\atime_ns\x18\x13 \x01(\x03R\x06timeNs\"\x87\x01\n" +
 	"\vChunkReport\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x16\n" +
@@ -1212,31 +1239,33 @@ var file_dfs_v1_cluster_proto_goTypes = []any{
 	(*ReplicaCopiedReply)(nil),   // 12: dfs.v1.ReplicaCopiedReply
 	(*MasterRecord)(nil),         // 13: dfs.v1.MasterRecord
 	(*ServerAddr)(nil),           // 14: dfs.v1.ServerAddr
-	(*ChunkConfig)(nil),          // 15: dfs.v1.ChunkConfig
+	(*Load)(nil),                 // 15: dfs.v1.Load
+	(*ChunkConfig)(nil),          // 16: dfs.v1.ChunkConfig
 }
 var file_dfs_v1_cluster_proto_depIdxs = []int32{
 	13, // 0: dfs.v1.AnnounceRequest.record:type_name -> dfs.v1.MasterRecord
 	14, // 1: dfs.v1.HeartbeatRequest.members:type_name -> dfs.v1.ServerAddr
 	2,  // 2: dfs.v1.HeartbeatRequest.disks:type_name -> dfs.v1.DiskUsage
-	14, // 3: dfs.v1.HeartbeatReply.members:type_name -> dfs.v1.ServerAddr
-	4,  // 4: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
-	5,  // 5: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
-	15, // 6: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
-	3,  // 7: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
-	7,  // 8: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
-	9,  // 9: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
-	11, // 10: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
-	0,  // 11: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
-	6,  // 12: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
-	8,  // 13: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
-	10, // 14: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
-	12, // 15: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
-	1,  // 16: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
-	12, // [12:17] is the sub-list for method output_type
-	7,  // [7:12] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	15, // 3: dfs.v1.HeartbeatRequest.load:type_name -> dfs.v1.Load
+	14, // 4: dfs.v1.HeartbeatReply.members:type_name -> dfs.v1.ServerAddr
+	4,  // 5: dfs.v1.HeartbeatReply.admissions:type_name -> dfs.v1.Admission
+	5,  // 6: dfs.v1.HeartbeatReply.permit_keys:type_name -> dfs.v1.PermitKey
+	16, // 7: dfs.v1.AcquireLeaseReply.config:type_name -> dfs.v1.ChunkConfig
+	3,  // 8: dfs.v1.Cluster.Heartbeat:input_type -> dfs.v1.HeartbeatRequest
+	7,  // 9: dfs.v1.Cluster.ReportChunks:input_type -> dfs.v1.ChunkReport
+	9,  // 10: dfs.v1.Cluster.AcquireLease:input_type -> dfs.v1.AcquireLeaseRequest
+	11, // 11: dfs.v1.Cluster.ReplicaCopied:input_type -> dfs.v1.ReplicaCopiedRequest
+	0,  // 12: dfs.v1.Cluster.Announce:input_type -> dfs.v1.AnnounceRequest
+	6,  // 13: dfs.v1.Cluster.Heartbeat:output_type -> dfs.v1.HeartbeatReply
+	8,  // 14: dfs.v1.Cluster.ReportChunks:output_type -> dfs.v1.ChunkReportReply
+	10, // 15: dfs.v1.Cluster.AcquireLease:output_type -> dfs.v1.AcquireLeaseReply
+	12, // 16: dfs.v1.Cluster.ReplicaCopied:output_type -> dfs.v1.ReplicaCopiedReply
+	1,  // 17: dfs.v1.Cluster.Announce:output_type -> dfs.v1.AnnounceReply
+	13, // [13:18] is the sub-list for method output_type
+	8,  // [8:13] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_cluster_proto_init() }
@@ -1245,6 +1274,7 @@ func file_dfs_v1_cluster_proto_init() {
 		return
 	}
 	file_dfs_v1_common_proto_init()
+	file_dfs_v1_load_proto_init()
 	file_dfs_v1_state_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -65,6 +65,7 @@ type Command struct {
 	//	*Command_Noted
 	//	*Command_Master
 	//	*Command_Lock
+	//	*Command_Used
 	//	*Command_Token
 	//	*Command_Join
 	//	*Command_Expel
@@ -453,6 +454,15 @@ func (x *Command) GetLock() *LockCommand {
 	return nil
 }
 
+func (x *Command) GetUsed() *UsedCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Used); ok {
+			return x.Used
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetToken() *TokenCommand {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Token); ok {
@@ -675,6 +685,10 @@ type Command_Lock struct {
 	Lock *LockCommand `protobuf:"bytes,60,opt,name=lock,proto3,oneof"`
 }
 
+type Command_Used struct {
+	Used *UsedCommand `protobuf:"bytes,65,opt,name=used,proto3,oneof"`
+}
+
 type Command_Token struct {
 	Token *TokenCommand `protobuf:"bytes,70,opt,name=token,proto3,oneof"`
 }
@@ -760,6 +774,8 @@ func (*Command_Noted) isCommand_Op() {}
 func (*Command_Master) isCommand_Op() {}
 
 func (*Command_Lock) isCommand_Op() {}
+
+func (*Command_Used) isCommand_Op() {}
 
 func (*Command_Token) isCommand_Op() {}
 
@@ -1682,6 +1698,51 @@ func (x *DrainCommand) GetDraining() bool {
 	return false
 }
 
+// UsedCommand notes how many bytes the replicas take on the day of the command's time.
+type UsedCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	UsedBytes     int64                  `protobuf:"varint,1,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsedCommand) Reset() {
+	*x = UsedCommand{}
+	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsedCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsedCommand) ProtoMessage() {}
+
+func (x *UsedCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsedCommand.ProtoReflect.Descriptor instead.
+func (*UsedCommand) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *UsedCommand) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
 // NotedCommand says which index chunkservers have noted on their disks. It never takes a note back.
 type NotedCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1692,7 +1753,7 @@ type NotedCommand struct {
 
 func (x *NotedCommand) Reset() {
 	*x = NotedCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	mi := &file_dfs_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1704,7 +1765,7 @@ func (x *NotedCommand) String() string {
 func (*NotedCommand) ProtoMessage() {}
 
 func (x *NotedCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[17]
+	mi := &file_dfs_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1717,7 +1778,7 @@ func (x *NotedCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotedCommand.ProtoReflect.Descriptor instead.
 func (*NotedCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NotedCommand) GetNotes() []*NotedCommand_Note {
@@ -1738,7 +1799,7 @@ type MasterCommand struct {
 
 func (x *MasterCommand) Reset() {
 	*x = MasterCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[18]
+	mi := &file_dfs_v1_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1750,7 +1811,7 @@ func (x *MasterCommand) String() string {
 func (*MasterCommand) ProtoMessage() {}
 
 func (x *MasterCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[18]
+	mi := &file_dfs_v1_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1763,7 +1824,7 @@ func (x *MasterCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterCommand.ProtoReflect.Descriptor instead.
 func (*MasterCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MasterCommand) GetMaster() uint64 {
@@ -1790,7 +1851,7 @@ type SettingsCommand struct {
 
 func (x *SettingsCommand) Reset() {
 	*x = SettingsCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[19]
+	mi := &file_dfs_v1_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1802,7 +1863,7 @@ func (x *SettingsCommand) String() string {
 func (*SettingsCommand) ProtoMessage() {}
 
 func (x *SettingsCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[19]
+	mi := &file_dfs_v1_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1815,7 +1876,7 @@ func (x *SettingsCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsCommand.ProtoReflect.Descriptor instead.
 func (*SettingsCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SettingsCommand) GetChanges() []*SettingsCommand_Change {
@@ -1836,7 +1897,7 @@ type FormatCommand struct {
 
 func (x *FormatCommand) Reset() {
 	*x = FormatCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[20]
+	mi := &file_dfs_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1848,7 +1909,7 @@ func (x *FormatCommand) String() string {
 func (*FormatCommand) ProtoMessage() {}
 
 func (x *FormatCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[20]
+	mi := &file_dfs_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1861,7 +1922,7 @@ func (x *FormatCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormatCommand.ProtoReflect.Descriptor instead.
 func (*FormatCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FormatCommand) GetClusterId() uint64 {
@@ -1895,7 +1956,7 @@ type LevelCommand struct {
 
 func (x *LevelCommand) Reset() {
 	*x = LevelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[21]
+	mi := &file_dfs_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1907,7 +1968,7 @@ func (x *LevelCommand) String() string {
 func (*LevelCommand) ProtoMessage() {}
 
 func (x *LevelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[21]
+	mi := &file_dfs_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1920,7 +1981,7 @@ func (x *LevelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelCommand.ProtoReflect.Descriptor instead.
 func (*LevelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LevelCommand) GetLevel() uint32 {
@@ -1941,7 +2002,7 @@ type TokenCommand struct {
 
 func (x *TokenCommand) Reset() {
 	*x = TokenCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[22]
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1953,7 +2014,7 @@ func (x *TokenCommand) String() string {
 func (*TokenCommand) ProtoMessage() {}
 
 func (x *TokenCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[22]
+	mi := &file_dfs_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1966,7 +2027,7 @@ func (x *TokenCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenCommand.ProtoReflect.Descriptor instead.
 func (*TokenCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TokenCommand) GetSecretHash() []byte {
@@ -1996,7 +2057,7 @@ type JoinCommand struct {
 
 func (x *JoinCommand) Reset() {
 	*x = JoinCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2008,7 +2069,7 @@ func (x *JoinCommand) String() string {
 func (*JoinCommand) ProtoMessage() {}
 
 func (x *JoinCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[23]
+	mi := &file_dfs_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2021,7 +2082,7 @@ func (x *JoinCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinCommand.ProtoReflect.Descriptor instead.
 func (*JoinCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *JoinCommand) GetSecretHash() []byte {
@@ -2063,7 +2124,7 @@ type ExpelCommand struct {
 
 func (x *ExpelCommand) Reset() {
 	*x = ExpelCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2075,7 +2136,7 @@ func (x *ExpelCommand) String() string {
 func (*ExpelCommand) ProtoMessage() {}
 
 func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[24]
+	mi := &file_dfs_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2088,7 +2149,7 @@ func (x *ExpelCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpelCommand.ProtoReflect.Descriptor instead.
 func (*ExpelCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ExpelCommand) GetRole() string {
@@ -2115,7 +2176,7 @@ type RevokeCommand struct {
 
 func (x *RevokeCommand) Reset() {
 	*x = RevokeCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2127,7 +2188,7 @@ func (x *RevokeCommand) String() string {
 func (*RevokeCommand) ProtoMessage() {}
 
 func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[25]
+	mi := &file_dfs_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2140,7 +2201,7 @@ func (x *RevokeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCommand.ProtoReflect.Descriptor instead.
 func (*RevokeCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RevokeCommand) GetSecretHash() []byte {
@@ -2161,7 +2222,7 @@ type LockCommand struct {
 
 func (x *LockCommand) Reset() {
 	*x = LockCommand{}
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2173,7 +2234,7 @@ func (x *LockCommand) String() string {
 func (*LockCommand) ProtoMessage() {}
 
 func (x *LockCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[26]
+	mi := &file_dfs_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2186,7 +2247,7 @@ func (x *LockCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockCommand.ProtoReflect.Descriptor instead.
 func (*LockCommand) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *LockCommand) GetRequest() *LockRequest {
@@ -2235,7 +2296,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2247,7 +2308,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[27]
+	mi := &file_dfs_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2260,7 +2321,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Result) GetErrorReason() string {
@@ -2434,7 +2495,7 @@ type GarbageDoneCommand_Item struct {
 
 func (x *GarbageDoneCommand_Item) Reset() {
 	*x = GarbageDoneCommand_Item{}
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2446,7 +2507,7 @@ func (x *GarbageDoneCommand_Item) String() string {
 func (*GarbageDoneCommand_Item) ProtoMessage() {}
 
 func (x *GarbageDoneCommand_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[28]
+	mi := &file_dfs_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2486,7 +2547,7 @@ type NotedCommand_Note struct {
 
 func (x *NotedCommand_Note) Reset() {
 	*x = NotedCommand_Note{}
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2559,7 @@ func (x *NotedCommand_Note) String() string {
 func (*NotedCommand_Note) ProtoMessage() {}
 
 func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[29]
+	mi := &file_dfs_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2572,7 @@ func (x *NotedCommand_Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotedCommand_Note.ProtoReflect.Descriptor instead.
 func (*NotedCommand_Note) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{17, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{18, 0}
 }
 
 func (x *NotedCommand_Note) GetServer() uint64 {
@@ -2538,7 +2599,7 @@ type SettingsCommand_Change struct {
 
 func (x *SettingsCommand_Change) Reset() {
 	*x = SettingsCommand_Change{}
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2611,7 @@ func (x *SettingsCommand_Change) String() string {
 func (*SettingsCommand_Change) ProtoMessage() {}
 
 func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_command_proto_msgTypes[30]
+	mi := &file_dfs_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2624,7 @@ func (x *SettingsCommand_Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsCommand_Change.ProtoReflect.Descriptor instead.
 func (*SettingsCommand_Change) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_command_proto_rawDescGZIP(), []int{19, 0}
+	return file_dfs_v1_command_proto_rawDescGZIP(), []int{20, 0}
 }
 
 func (x *SettingsCommand_Change) GetName() string {
@@ -2584,7 +2645,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/state.proto\"\xe5\x12\n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/state.proto\"\x90\x13\n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -2628,7 +2689,8 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\acontent\x189 \x01(\v2\x16.dfs.v1.ContentCommandH\x00R\acontent\x12,\n" +
 	"\x05noted\x18: \x01(\v2\x14.dfs.v1.NotedCommandH\x00R\x05noted\x12/\n" +
 	"\x06master\x18; \x01(\v2\x15.dfs.v1.MasterCommandH\x00R\x06master\x12)\n" +
-	"\x04lock\x18< \x01(\v2\x13.dfs.v1.LockCommandH\x00R\x04lock\x12,\n" +
+	"\x04lock\x18< \x01(\v2\x13.dfs.v1.LockCommandH\x00R\x04lock\x12)\n" +
+	"\x04used\x18A \x01(\v2\x13.dfs.v1.UsedCommandH\x00R\x04used\x12,\n" +
 	"\x05token\x18F \x01(\v2\x14.dfs.v1.TokenCommandH\x00R\x05token\x12)\n" +
 	"\x04join\x18G \x01(\v2\x13.dfs.v1.JoinCommandH\x00R\x04join\x12,\n" +
 	"\x05expel\x18H \x01(\v2\x14.dfs.v1.ExpelCommandH\x00R\x05expel\x12/\n" +
@@ -2703,7 +2765,10 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x04rack\x18\x03 \x01(\tR\x04rack\"B\n" +
 	"\fDrainCommand\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1a\n" +
-	"\bdraining\x18\x02 \x01(\bR\bdraining\"u\n" +
+	"\bdraining\x18\x02 \x01(\bR\bdraining\",\n" +
+	"\vUsedCommand\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x01 \x01(\x03R\tusedBytes\"u\n" +
 	"\fNotedCommand\x12/\n" +
 	"\x05notes\x18\x01 \x03(\v2\x19.dfs.v1.NotedCommand.NoteR\x05notes\x1a4\n" +
 	"\x04Note\x12\x16\n" +
@@ -2784,7 +2849,7 @@ func file_dfs_v1_command_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_command_proto_rawDescData
 }
 
-var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_dfs_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_dfs_v1_command_proto_goTypes = []any{
 	(*Command)(nil),                 // 0: dfs.v1.Command
 	(*Directories)(nil),             // 1: dfs.v1.Directories
@@ -2803,60 +2868,61 @@ var file_dfs_v1_command_proto_goTypes = []any{
 	(*GarbageDoneCommand)(nil),      // 14: dfs.v1.GarbageDoneCommand
 	(*ServerCommand)(nil),           // 15: dfs.v1.ServerCommand
 	(*DrainCommand)(nil),            // 16: dfs.v1.DrainCommand
-	(*NotedCommand)(nil),            // 17: dfs.v1.NotedCommand
-	(*MasterCommand)(nil),           // 18: dfs.v1.MasterCommand
-	(*SettingsCommand)(nil),         // 19: dfs.v1.SettingsCommand
-	(*FormatCommand)(nil),           // 20: dfs.v1.FormatCommand
-	(*LevelCommand)(nil),            // 21: dfs.v1.LevelCommand
-	(*TokenCommand)(nil),            // 22: dfs.v1.TokenCommand
-	(*JoinCommand)(nil),             // 23: dfs.v1.JoinCommand
-	(*ExpelCommand)(nil),            // 24: dfs.v1.ExpelCommand
-	(*RevokeCommand)(nil),           // 25: dfs.v1.RevokeCommand
-	(*LockCommand)(nil),             // 26: dfs.v1.LockCommand
-	(*Result)(nil),                  // 27: dfs.v1.Result
-	(*GarbageDoneCommand_Item)(nil), // 28: dfs.v1.GarbageDoneCommand.Item
-	(*NotedCommand_Note)(nil),       // 29: dfs.v1.NotedCommand.Note
-	(*SettingsCommand_Change)(nil),  // 30: dfs.v1.SettingsCommand.Change
-	(*MutationHeader)(nil),          // 31: dfs.v1.MutationHeader
-	(*CreateRequest)(nil),           // 32: dfs.v1.CreateRequest
-	(*RemoveRequest)(nil),           // 33: dfs.v1.RemoveRequest
-	(*RenameRequest)(nil),           // 34: dfs.v1.RenameRequest
-	(*LinkRequest)(nil),             // 35: dfs.v1.LinkRequest
-	(*SetAttrRequest)(nil),          // 36: dfs.v1.SetAttrRequest
-	(*TruncateRequest)(nil),         // 37: dfs.v1.TruncateRequest
-	(*SetXattrRequest)(nil),         // 38: dfs.v1.SetXattrRequest
-	(*RemoveXattrRequest)(nil),      // 39: dfs.v1.RemoveXattrRequest
-	(*WriteInlineRequest)(nil),      // 40: dfs.v1.WriteInlineRequest
-	(*AddChunkRequest)(nil),         // 41: dfs.v1.AddChunkRequest
-	(*CommitLengthRequest)(nil),     // 42: dfs.v1.CommitLengthRequest
-	(*AccessedRequest)(nil),         // 43: dfs.v1.AccessedRequest
-	(*ChangeNamesRequest)(nil),      // 44: dfs.v1.ChangeNamesRequest
-	(*BatchRequest)(nil),            // 45: dfs.v1.BatchRequest
-	(*BehindRight)(nil),             // 46: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 47: dfs.v1.MasterRecord
-	(*TokenRecord)(nil),             // 48: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 49: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 50: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 51: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 52: dfs.v1.RefusedChange
-	(*SettingRecord)(nil),           // 53: dfs.v1.SettingRecord
+	(*UsedCommand)(nil),             // 17: dfs.v1.UsedCommand
+	(*NotedCommand)(nil),            // 18: dfs.v1.NotedCommand
+	(*MasterCommand)(nil),           // 19: dfs.v1.MasterCommand
+	(*SettingsCommand)(nil),         // 20: dfs.v1.SettingsCommand
+	(*FormatCommand)(nil),           // 21: dfs.v1.FormatCommand
+	(*LevelCommand)(nil),            // 22: dfs.v1.LevelCommand
+	(*TokenCommand)(nil),            // 23: dfs.v1.TokenCommand
+	(*JoinCommand)(nil),             // 24: dfs.v1.JoinCommand
+	(*ExpelCommand)(nil),            // 25: dfs.v1.ExpelCommand
+	(*RevokeCommand)(nil),           // 26: dfs.v1.RevokeCommand
+	(*LockCommand)(nil),             // 27: dfs.v1.LockCommand
+	(*Result)(nil),                  // 28: dfs.v1.Result
+	(*GarbageDoneCommand_Item)(nil), // 29: dfs.v1.GarbageDoneCommand.Item
+	(*NotedCommand_Note)(nil),       // 30: dfs.v1.NotedCommand.Note
+	(*SettingsCommand_Change)(nil),  // 31: dfs.v1.SettingsCommand.Change
+	(*MutationHeader)(nil),          // 32: dfs.v1.MutationHeader
+	(*CreateRequest)(nil),           // 33: dfs.v1.CreateRequest
+	(*RemoveRequest)(nil),           // 34: dfs.v1.RemoveRequest
+	(*RenameRequest)(nil),           // 35: dfs.v1.RenameRequest
+	(*LinkRequest)(nil),             // 36: dfs.v1.LinkRequest
+	(*SetAttrRequest)(nil),          // 37: dfs.v1.SetAttrRequest
+	(*TruncateRequest)(nil),         // 38: dfs.v1.TruncateRequest
+	(*SetXattrRequest)(nil),         // 39: dfs.v1.SetXattrRequest
+	(*RemoveXattrRequest)(nil),      // 40: dfs.v1.RemoveXattrRequest
+	(*WriteInlineRequest)(nil),      // 41: dfs.v1.WriteInlineRequest
+	(*AddChunkRequest)(nil),         // 42: dfs.v1.AddChunkRequest
+	(*CommitLengthRequest)(nil),     // 43: dfs.v1.CommitLengthRequest
+	(*AccessedRequest)(nil),         // 44: dfs.v1.AccessedRequest
+	(*ChangeNamesRequest)(nil),      // 45: dfs.v1.ChangeNamesRequest
+	(*BatchRequest)(nil),            // 46: dfs.v1.BatchRequest
+	(*BehindRight)(nil),             // 47: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 48: dfs.v1.MasterRecord
+	(*TokenRecord)(nil),             // 49: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 50: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 51: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 52: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 53: dfs.v1.RefusedChange
+	(*SettingRecord)(nil),           // 54: dfs.v1.SettingRecord
 }
 var file_dfs_v1_command_proto_depIdxs = []int32{
-	31, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
-	32, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
-	33, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
-	34, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
-	35, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
-	36, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
-	37, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
-	38, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
-	39, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
-	40, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
-	41, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
-	42, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
-	43, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
-	44, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
-	45, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
+	32, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
+	33, // 1: dfs.v1.Command.create:type_name -> dfs.v1.CreateRequest
+	34, // 2: dfs.v1.Command.remove:type_name -> dfs.v1.RemoveRequest
+	35, // 3: dfs.v1.Command.rename:type_name -> dfs.v1.RenameRequest
+	36, // 4: dfs.v1.Command.link:type_name -> dfs.v1.LinkRequest
+	37, // 5: dfs.v1.Command.set_attr:type_name -> dfs.v1.SetAttrRequest
+	38, // 6: dfs.v1.Command.truncate:type_name -> dfs.v1.TruncateRequest
+	39, // 7: dfs.v1.Command.set_xattr:type_name -> dfs.v1.SetXattrRequest
+	40, // 8: dfs.v1.Command.remove_xattr:type_name -> dfs.v1.RemoveXattrRequest
+	41, // 9: dfs.v1.Command.write_inline:type_name -> dfs.v1.WriteInlineRequest
+	42, // 10: dfs.v1.Command.add_chunk:type_name -> dfs.v1.AddChunkRequest
+	43, // 11: dfs.v1.Command.commit_length:type_name -> dfs.v1.CommitLengthRequest
+	44, // 12: dfs.v1.Command.accessed:type_name -> dfs.v1.AccessedRequest
+	45, // 13: dfs.v1.Command.change_names:type_name -> dfs.v1.ChangeNamesRequest
+	46, // 14: dfs.v1.Command.batch:type_name -> dfs.v1.BatchRequest
 	2,  // 15: dfs.v1.Command.open_session:type_name -> dfs.v1.OpenSessionCommand
 	3,  // 16: dfs.v1.Command.end_session:type_name -> dfs.v1.EndSessionCommand
 	4,  // 17: dfs.v1.Command.open_tail:type_name -> dfs.v1.OpenTailCommand
@@ -2865,42 +2931,43 @@ var file_dfs_v1_command_proto_depIdxs = []int32{
 	13, // 20: dfs.v1.Command.reclaim:type_name -> dfs.v1.ReclaimCommand
 	14, // 21: dfs.v1.Command.garbage_done:type_name -> dfs.v1.GarbageDoneCommand
 	15, // 22: dfs.v1.Command.server:type_name -> dfs.v1.ServerCommand
-	20, // 23: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
+	21, // 23: dfs.v1.Command.format:type_name -> dfs.v1.FormatCommand
 	8,  // 24: dfs.v1.Command.settle_tail:type_name -> dfs.v1.SettleTailCommand
 	5,  // 25: dfs.v1.Command.end_behind:type_name -> dfs.v1.EndBehindCommand
 	7,  // 26: dfs.v1.Command.fence_file:type_name -> dfs.v1.FenceFileCommand
 	10, // 27: dfs.v1.Command.drop_empty:type_name -> dfs.v1.DropEmptyCommand
 	6,  // 28: dfs.v1.Command.end_names:type_name -> dfs.v1.EndNamesCommand
-	21, // 29: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
+	22, // 29: dfs.v1.Command.level:type_name -> dfs.v1.LevelCommand
 	16, // 30: dfs.v1.Command.drain:type_name -> dfs.v1.DrainCommand
-	19, // 31: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
+	20, // 31: dfs.v1.Command.settings:type_name -> dfs.v1.SettingsCommand
 	9,  // 32: dfs.v1.Command.content:type_name -> dfs.v1.ContentCommand
-	17, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
-	18, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
-	26, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
-	22, // 36: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
-	23, // 37: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
-	24, // 38: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
-	25, // 39: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
-	1,  // 40: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
-	46, // 41: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	28, // 42: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	29, // 43: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	47, // 44: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	30, // 45: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	48, // 46: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	49, // 47: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	50, // 48: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	51, // 49: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	50, // 50: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	46, // 51: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	52, // 52: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	53, // 53: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	54, // [54:54] is the sub-list for method output_type
-	54, // [54:54] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	18, // 33: dfs.v1.Command.noted:type_name -> dfs.v1.NotedCommand
+	19, // 34: dfs.v1.Command.master:type_name -> dfs.v1.MasterCommand
+	27, // 35: dfs.v1.Command.lock:type_name -> dfs.v1.LockCommand
+	17, // 36: dfs.v1.Command.used:type_name -> dfs.v1.UsedCommand
+	23, // 37: dfs.v1.Command.token:type_name -> dfs.v1.TokenCommand
+	24, // 38: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
+	25, // 39: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
+	26, // 40: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
+	1,  // 41: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	47, // 42: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	29, // 43: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	30, // 44: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	48, // 45: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	31, // 46: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	49, // 47: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	50, // 48: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	51, // 49: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	52, // 50: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	51, // 51: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	47, // 52: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	53, // 53: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	54, // 54: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	55, // [55:55] is the sub-list for method output_type
+	55, // [55:55] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -2947,6 +3014,7 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_Noted)(nil),
 		(*Command_Master)(nil),
 		(*Command_Lock)(nil),
+		(*Command_Used)(nil),
 		(*Command_Token)(nil),
 		(*Command_Join)(nil),
 		(*Command_Expel)(nil),
@@ -2958,7 +3026,7 @@ func file_dfs_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_command_proto_rawDesc), len(file_dfs_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1175,6 +1175,51 @@ func (x *ClockRecord) GetTimeNs() int64 {
 	return 0
 }
 
+// UsedRecord is the value under z/used, from level 10 on: at most one entry for each day in UTC, the oldest first.
+type UsedRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Days          []*DayUsed             `protobuf:"bytes,1,rep,name=days,proto3" json:"days,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsedRecord) Reset() {
+	*x = UsedRecord{}
+	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsedRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsedRecord) ProtoMessage() {}
+
+func (x *UsedRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsedRecord.ProtoReflect.Descriptor instead.
+func (*UsedRecord) Descriptor() ([]byte, []int) {
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *UsedRecord) GetDays() []*DayUsed {
+	if x != nil {
+		return x.Days
+	}
+	return nil
+}
+
 // Orphan is the value under o/<inode>: no name left, perhaps still open.
 type Orphan struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1189,7 +1234,7 @@ type Orphan struct {
 
 func (x *Orphan) Reset() {
 	*x = Orphan{}
-	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	mi := &file_dfs_v1_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1246,7 @@ func (x *Orphan) String() string {
 func (*Orphan) ProtoMessage() {}
 
 func (x *Orphan) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[14]
+	mi := &file_dfs_v1_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1214,7 +1259,7 @@ func (x *Orphan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Orphan.ProtoReflect.Descriptor instead.
 func (*Orphan) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{14}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Orphan) GetUnlinkedAtNs() int64 {
@@ -1266,7 +1311,7 @@ type ServerRecord struct {
 
 func (x *ServerRecord) Reset() {
 	*x = ServerRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	mi := &file_dfs_v1_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1278,7 +1323,7 @@ func (x *ServerRecord) String() string {
 func (*ServerRecord) ProtoMessage() {}
 
 func (x *ServerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[15]
+	mi := &file_dfs_v1_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1291,7 +1336,7 @@ func (x *ServerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerRecord.ProtoReflect.Descriptor instead.
 func (*ServerRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{15}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ServerRecord) GetAddr() string {
@@ -1351,7 +1396,7 @@ type MasterRecord struct {
 
 func (x *MasterRecord) Reset() {
 	*x = MasterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	mi := &file_dfs_v1_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1363,7 +1408,7 @@ func (x *MasterRecord) String() string {
 func (*MasterRecord) ProtoMessage() {}
 
 func (x *MasterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[16]
+	mi := &file_dfs_v1_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1376,7 +1421,7 @@ func (x *MasterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterRecord.ProtoReflect.Descriptor instead.
 func (*MasterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{16}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MasterRecord) GetName() string {
@@ -1490,7 +1535,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	mi := &file_dfs_v1_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1502,7 +1547,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[17]
+	mi := &file_dfs_v1_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1515,7 +1560,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{17}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Counters) GetNextInode() uint64 {
@@ -1607,7 +1652,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	mi := &file_dfs_v1_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1619,7 +1664,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[18]
+	mi := &file_dfs_v1_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1632,7 +1677,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{18}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ClusterRecord) GetClusterId() uint64 {
@@ -1673,7 +1718,7 @@ type TokenRecord struct {
 
 func (x *TokenRecord) Reset() {
 	*x = TokenRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	mi := &file_dfs_v1_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1685,7 +1730,7 @@ func (x *TokenRecord) String() string {
 func (*TokenRecord) ProtoMessage() {}
 
 func (x *TokenRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[19]
+	mi := &file_dfs_v1_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1698,7 +1743,7 @@ func (x *TokenRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord.ProtoReflect.Descriptor instead.
 func (*TokenRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{19}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TokenRecord) GetRole() string {
@@ -1771,7 +1816,7 @@ type MemberRecord struct {
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[20]
+	mi := &file_dfs_v1_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1783,7 +1828,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[20]
+	mi := &file_dfs_v1_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1796,7 +1841,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MemberRecord) GetAdmission() uint64 {
@@ -1848,7 +1893,7 @@ type SettingRecord struct {
 
 func (x *SettingRecord) Reset() {
 	*x = SettingRecord{}
-	mi := &file_dfs_v1_state_proto_msgTypes[21]
+	mi := &file_dfs_v1_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1860,7 +1905,7 @@ func (x *SettingRecord) String() string {
 func (*SettingRecord) ProtoMessage() {}
 
 func (x *SettingRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[21]
+	mi := &file_dfs_v1_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1873,7 +1918,7 @@ func (x *SettingRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingRecord.ProtoReflect.Descriptor instead.
 func (*SettingRecord) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{21}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SettingRecord) GetValue() string {
@@ -1922,7 +1967,7 @@ type TokenRecord_Joined struct {
 
 func (x *TokenRecord_Joined) Reset() {
 	*x = TokenRecord_Joined{}
-	mi := &file_dfs_v1_state_proto_msgTypes[22]
+	mi := &file_dfs_v1_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1934,7 +1979,7 @@ func (x *TokenRecord_Joined) String() string {
 func (*TokenRecord_Joined) ProtoMessage() {}
 
 func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
-	mi := &file_dfs_v1_state_proto_msgTypes[22]
+	mi := &file_dfs_v1_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1947,7 +1992,7 @@ func (x *TokenRecord_Joined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenRecord_Joined.ProtoReflect.Descriptor instead.
 func (*TokenRecord_Joined) Descriptor() ([]byte, []int) {
-	return file_dfs_v1_state_proto_rawDescGZIP(), []int{19, 0}
+	return file_dfs_v1_state_proto_rawDescGZIP(), []int{20, 0}
 }
 
 func (x *TokenRecord_Joined) GetName() string {
@@ -1975,7 +2020,7 @@ var File_dfs_v1_state_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x12dfs/v1/state.proto\x12\x06dfs.v1\"\xcd\x06\n" +
+	"\x12dfs/v1/state.proto\x12\x06dfs.v1\x1a\x11dfs/v1/load.proto\"\xcd\x06\n" +
 	"\x05Inode\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -2080,7 +2125,10 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"\bLockMark\"&\n" +
 	"\vClockRecord\x12\x17\n" +
-	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"\xa4\x01\n" +
+	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\"1\n" +
+	"\n" +
+	"UsedRecord\x12#\n" +
+	"\x04days\x18\x01 \x03(\v2\x0f.dfs.v1.DayUsedR\x04days\"\xa4\x01\n" +
 	"\x06Orphan\x12$\n" +
 	"\x0eunlinked_at_ns\x18\x01 \x01(\x03R\funlinkedAtNs\x12\x18\n" +
 	"\asubtree\x18\x02 \x01(\bR\asubtree\x12\x1d\n" +
@@ -2171,7 +2219,7 @@ func file_dfs_v1_state_proto_rawDescGZIP() []byte {
 	return file_dfs_v1_state_proto_rawDescData
 }
 
-var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_dfs_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_dfs_v1_state_proto_goTypes = []any{
 	(*Inode)(nil),              // 0: dfs.v1.Inode
 	(*Dentry)(nil),             // 1: dfs.v1.Dentry
@@ -2187,25 +2235,28 @@ var file_dfs_v1_state_proto_goTypes = []any{
 	(*HeldLock)(nil),           // 11: dfs.v1.HeldLock
 	(*LockMark)(nil),           // 12: dfs.v1.LockMark
 	(*ClockRecord)(nil),        // 13: dfs.v1.ClockRecord
-	(*Orphan)(nil),             // 14: dfs.v1.Orphan
-	(*ServerRecord)(nil),       // 15: dfs.v1.ServerRecord
-	(*MasterRecord)(nil),       // 16: dfs.v1.MasterRecord
-	(*Counters)(nil),           // 17: dfs.v1.Counters
-	(*ClusterRecord)(nil),      // 18: dfs.v1.ClusterRecord
-	(*TokenRecord)(nil),        // 19: dfs.v1.TokenRecord
-	(*MemberRecord)(nil),       // 20: dfs.v1.MemberRecord
-	(*SettingRecord)(nil),      // 21: dfs.v1.SettingRecord
-	(*TokenRecord_Joined)(nil), // 22: dfs.v1.TokenRecord.Joined
+	(*UsedRecord)(nil),         // 14: dfs.v1.UsedRecord
+	(*Orphan)(nil),             // 15: dfs.v1.Orphan
+	(*ServerRecord)(nil),       // 16: dfs.v1.ServerRecord
+	(*MasterRecord)(nil),       // 17: dfs.v1.MasterRecord
+	(*Counters)(nil),           // 18: dfs.v1.Counters
+	(*ClusterRecord)(nil),      // 19: dfs.v1.ClusterRecord
+	(*TokenRecord)(nil),        // 20: dfs.v1.TokenRecord
+	(*MemberRecord)(nil),       // 21: dfs.v1.MemberRecord
+	(*SettingRecord)(nil),      // 22: dfs.v1.SettingRecord
+	(*TokenRecord_Joined)(nil), // 23: dfs.v1.TokenRecord.Joined
+	(*DayUsed)(nil),            // 24: dfs.v1.DayUsed
 }
 var file_dfs_v1_state_proto_depIdxs = []int32{
 	11, // 0: dfs.v1.FileLocks.flock:type_name -> dfs.v1.HeldLock
 	11, // 1: dfs.v1.FileLocks.posix:type_name -> dfs.v1.HeldLock
-	22, // 2: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
-	3,  // [3:3] is the sub-list for method output_type
-	3,  // [3:3] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	24, // 2: dfs.v1.UsedRecord.days:type_name -> dfs.v1.DayUsed
+	23, // 3: dfs.v1.TokenRecord.joined:type_name -> dfs.v1.TokenRecord.Joined
+	4,  // [4:4] is the sub-list for method output_type
+	4,  // [4:4] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_state_proto_init() }
@@ -2213,13 +2264,14 @@ func file_dfs_v1_state_proto_init() {
 	if File_dfs_v1_state_proto != nil {
 		return
 	}
+	file_dfs_v1_load_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dfs_v1_state_proto_rawDesc), len(file_dfs_v1_state_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

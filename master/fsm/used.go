@@ -1,0 +1,37 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// usedDays is for how many days the state says how full the chunkservers were.
+const usedDays = 400
+
+// DayOf returns the number of the day, in UTC, that a time in nanoseconds since 1970 is on.
+func DayOf(ns int64) int64 { return ns / int64(24*time.Hour) }
+
+// used notes how full the chunkservers are on the command's day, in the place of what was noted for
+// that day. A clock that is wrong costs no other day's entry but the oldest.
+func (o op) used(r *dfsv1.UsedCommand) (*dfsv1.Result, error) {
+	known, err := o.t.UsedByDay()
+	if err != nil {
+		return nil, err
+	}
+	at := o.cmd.GetTimeNs()
+	days := slices.DeleteFunc(slices.Clone(known), func(d *dfsv1.DayUsed) bool { return DayOf(d.GetAtNs()) == DayOf(at) })
+	days = append(days, &dfsv1.DayUsed{AtNs: at, UsedBytes: r.GetUsedBytes()})
+	slices.SortFunc(days, func(a, b *dfsv1.DayUsed) int { return cmp.Compare(a.GetAtNs(), b.GetAtNs()) })
+	o.t.dirty.set(keyUsed, &dfsv1.UsedRecord{Days: days[max(0, len(days)-usedDays):]})
+	return &dfsv1.Result{}, nil
+}
+
+// UsedByDay returns how full the chunkservers were, the oldest day first. The result is shared.
+func (r *reader) UsedByDay() ([]*dfsv1.DayUsed, error) {
+	v, err := r.load(keyUsed)
+	record, _ := v.(*dfsv1.UsedRecord)
+	return record.GetDays(), err
+}

@@ -1,0 +1,131 @@
+package master
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"dfs/internal/dfserr"
+	"dfs/internal/meter"
+	"dfs/internal/rpc"
+	"dfs/master/cluster"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// What the master counts of calls, and what the report says of the load.
+
+// How many clients and copies a report lists.
+const (
+	reportedClients = 20
+	reportedCopies  = 50
+)
+
+// answered is told of each call before its answer leaves.
+func (m *Master) answered(ctx context.Context, a rpc.Answered) {
+	m.meter.Answered(a)
+	if a.Request != nil && strings.HasPrefix(a.Method, "/dfs.v1.Master/") && !errors.Is(a.Err, dfserr.ErrNotLeader) {
+		if who, ok := meter.Caller(ctx); ok {
+			m.meter.Count(who, useOf(a))
+		}
+	}
+	if m.audit != nil {
+		m.note(ctx, a)
+	}
+}
+
+// useOf says what a call comes to. Its bytes are those of files that live in their inodes.
+func useOf(a rpc.Answered) meter.Use {
+	u := meter.Use{Looks: 1}
+	if changes(a.Request) {
+		u = meter.Use{Changes: 1}
+	}
+	if a.Err != nil {
+		return u
+	}
+	switch r := a.Request.(type) {
+	case *dfsv1.CreateRequest:
+		u.Written = int64(len(r.GetData()))
+		return u // the reply repeats them
+	case *dfsv1.WriteInlineRequest:
+		u.Written = int64(len(r.GetData()))
+	case *dfsv1.BatchRequest:
+		for _, c := range r.GetChanges() {
+			u.Written += int64(len(c.GetCreate().GetData()))
+		}
+	case *dfsv1.ChangeNamesRequest:
+		if r.GetIntents() { // they come again
+			return u
+		}
+		for _, c := range r.GetChanges() {
+			u.Written += int64(len(c.GetCreate().GetData()) + len(c.GetWrite().GetData()))
+		}
+	}
+	if r, ok := a.Reply.(interface{ GetInlineData() []byte }); ok {
+		u.Read = int64(len(r.GetInlineData()))
+	}
+	return u
+}
+
+// changes reports whether a request is to change files, locks or sessions. The few by which
+// administrators change the cluster count as looks.
+func changes(request any) bool {
+	switch r := request.(type) {
+	case *dfsv1.BatchRequest:
+		return len(r.GetChanges()) > 0
+	case *dfsv1.OpenSessionRequest, *dfsv1.CloseSessionRequest, *dfsv1.AccessedRequest:
+		return true
+	case interface{ GetHeader() *dfsv1.MutationHeader }:
+		return true
+	}
+	return false
+}
+
+// sampleLoop lets the meter know rates.
+func (m *Master) sampleLoop() {
+	tick := time.NewTicker(meter.Every)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			m.meter.Sample(time.Now())
+		case <-m.ctx.Done():
+			return
+		}
+	}
+}
+
+// reportLoad adds to a report what the master and the chunkservers do, and what is being moved.
+// servers are those of the report, in its order.
+func (l *leader) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.Server, now time.Time) {
+	told, moving := l.replicas.Loads(), l.replicas.Moving(reportedCopies)
+	all := []*dfsv1.Load{l.meter.Load(now, 0)}
+	reply.Moves = &dfsv1.Moves{RepairBytes: moving.Repair, RebalanceBytes: moving.Rebalance}
+	for i, s := range servers {
+		r := reply.Servers[i]
+		r.BytesLeft = moving.Drain[s.ID]
+		reply.Moves.DrainBytes += r.BytesLeft
+		if !s.CertificateEnds.IsZero() {
+			r.CertificateEndsNs = s.CertificateEnds.UnixNano()
+		}
+		for _, d := range s.Disks {
+			r.Disks = append(r.Disks, &dfsv1.ServerReport_Disk{
+				Dir: d.Dir, CapacityBytes: d.Capacity, UsedBytes: d.Used, FreeBytes: d.Free, Failed: d.Failed, TakesUs: d.Takes.Microseconds(),
+			})
+		}
+		if t := told[s.ID]; t != nil && s.State == cluster.Live {
+			all = append(all, t)
+			r.Load = &dfsv1.Load{
+				Read: t.GetRead(), Written: t.GetWritten(), Stored: t.GetStored(), Copied: t.GetCopied(),
+				SmallWrites: t.GetSmallWrites(), SmallWriteMedianNs: t.GetSmallWriteMedianNs(), SmallWriteP99Ns: t.GetSmallWriteP99Ns(),
+			}
+		}
+	}
+	reply.Load = meter.Sum(all, reportedClients)
+	reply.Load.SmallWriteBuckets = nil
+	for _, c := range moving.Copies {
+		reply.Moves.Copies = append(reply.Moves.Copies, &dfsv1.Moves_Copy{
+			Chunk: uint64(c.Chunk), Source: uint64(c.Source), Target: uint64(c.Target), Bytes: c.Size, RunningMs: max(0, now.Sub(c.BeganAt).Milliseconds()),
+		})
+	}
+}
