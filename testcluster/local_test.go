@@ -169,6 +169,13 @@ func TestLocalReads(t *testing.T) {
 	if first.Bytes < int64(2*len(l.data)) || first.Fallbacks != 0 || first.Opened != 1 || l.handed() != 1 {
 		t.Fatalf("%+v, %d logs handed out", first, l.handed())
 	}
+	counted := int64(0)
+	for _, s := range l.cl.servers {
+		counted += s.Figures().Read
+	}
+	if counted < first.Bytes {
+		t.Errorf("the chunkservers know of %d bytes that were read, of %d", counted, first.Bytes)
+	}
 	// Overwrites that cut pieces, holes, and what is in no log.
 	for range 30 {
 		off := rand.IntN(len(l.data) - 70_000)

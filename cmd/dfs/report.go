@@ -52,6 +52,7 @@ func runReport(ctx context.Context, sh *shell, args []string) error {
 	if b := r.Rebalance; b != nil && b.Running {
 		sh.printf("Rebalancing: %s moved, about %d left\n", count(b.Moved, "replica"), b.Left)
 	}
+	sh.reportLoad(r)
 	for _, p := range health.Apart(r) {
 		sh.printf("WARNING: %s\n", p.Text)
 	}
@@ -116,6 +117,9 @@ func (sh *shell) reportServers(r *client.ClusterReport, state string, quiet bool
 		if s.Draining {
 			sh.printf("Draining: %s\n", drainState(s, r.RepairsScanned))
 		}
+		if s.Load != nil {
+			sh.printf("Load: %s\n", loadWords(s.Load))
+		}
 		sh.printf("Last contact: %s\n", sh.env.now().Add(-s.LastHeartbeat).In(sh.env.zone).Format(hadoopDate))
 		sh.printf("Num of Blocks: %d\n\n\n", s.Chunks)
 	}
@@ -140,6 +144,7 @@ func reportJSON(r *client.ClusterReport) map[string]any {
 		"inodes": r.Totals.Inodes, "chunks": r.Totals.Chunks, "data_bytes": r.Totals.DataBytes,
 		"under_replicated": r.UnderReplicated, "missing": r.Missing, "waiting": r.Waiting, "corrupt": r.Corrupt, "in_one_rack": r.OneRack,
 		"pending_deletion": r.PendingDeletion, "repairs_running": r.RepairsRunning, "scanned": r.RepairsScanned, "servers": servers, "rebalance": r.Rebalance,
+		"load": clusterLoadJSON(r.Load), "left_to_copy": leftJSON(r.Moves), "growth": growthJSON(r),
 	}
 }
 
@@ -154,23 +159,24 @@ func serverJSON(r *client.ClusterReport, s client.ServerReport) any {
 		slow = append(slow, slowDisk{d.Dir, d.Takes.Milliseconds()})
 	}
 	return struct {
-		ID          string     `json:"id"`
-		Addr        string     `json:"address"`
-		Rack        string     `json:"rack"`
-		State       string     `json:"state"`
-		Capacity    int64      `json:"capacity_bytes"`
-		Used        int64      `json:"used_bytes"`
-		Free        int64      `json:"free_bytes"`
-		Chunks      int64      `json:"chunks"`
-		HeardMSAgo  int64      `json:"last_heartbeat_ms_ago"`
-		Software    string     `json:"version"`
-		ReadOnly    bool       `json:"read_only"`
-		FailedDisks int        `json:"failed_disks"`
-		Draining    bool       `json:"draining"`
-		ChunksLeft  int64      `json:"chunks_left"`
-		SlowDisks   []slowDisk `json:"slow_disks,omitempty"`
+		ID          string         `json:"id"`
+		Addr        string         `json:"address"`
+		Rack        string         `json:"rack"`
+		State       string         `json:"state"`
+		Capacity    int64          `json:"capacity_bytes"`
+		Used        int64          `json:"used_bytes"`
+		Free        int64          `json:"free_bytes"`
+		Chunks      int64          `json:"chunks"`
+		HeardMSAgo  int64          `json:"last_heartbeat_ms_ago"`
+		Software    string         `json:"version"`
+		ReadOnly    bool           `json:"read_only"`
+		FailedDisks int            `json:"failed_disks"`
+		Draining    bool           `json:"draining"`
+		ChunksLeft  int64          `json:"chunks_left"`
+		SlowDisks   []slowDisk     `json:"slow_disks,omitempty"`
+		Load        map[string]any `json:"load,omitempty"`
 	}{
 		s.Server.String(), s.Addr, s.Rack, s.State, s.Capacity, s.Used, s.Free, s.Chunks, s.LastHeartbeat.Milliseconds(), s.Software, s.ReadOnly,
-		s.FailedDisks, s.Draining, s.ChunksLeft, slow,
+		s.FailedDisks, s.Draining, s.ChunksLeft, slow, loadJSON(s.Load),
 	}
 }
