@@ -52,9 +52,6 @@ func Run(ctx context.Context, st *store.Store, o Options) {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
-	if o.Counts == nil {
-		o.Counts = new(Counts)
-	}
 	if o.Delay == 0 {
 		o.Delay = o.Interval / 100
 	}
@@ -80,6 +77,9 @@ func Run(ctx context.Context, st *store.Store, o Options) {
 
 // round verifies every replica once.
 func round(ctx context.Context, st *store.Store, o Options) (replicas, damaged int) {
+	if o.Counts == nil {
+		o.Counts = new(Counts)
+	}
 	disks := map[string][]dfs.ChunkID{}
 	for _, id := range st.Chunks() {
 		if rep, err := st.Replica(id); err == nil {
