@@ -17,6 +17,7 @@ var (
 	ErrClosed       = fs.ErrClosed
 	ErrUnsupported  = errors.ErrUnsupported
 	ErrNotPermitted = dfserr.ForOS(dfserr.ErrNotPermitted) // for the owner alone, or for root
+	ErrOutside      = dfserr.ErrOutside                    // it is beyond Users.Path, which the text names; ErrPermission to errors.Is, not to os.IsPermission
 
 	ErrNotDir       = dfserr.ErrNotDir
 	ErrIsDir        = dfserr.ErrIsDir

@@ -27,7 +27,7 @@ func visitor(ctx context.Context) *auth.Visitor {
 
 // inSession returns an error when a call names the session of another member.
 func (l *leader) inSession(ctx context.Context, id dfs.SessionID) error {
-	if v := visitor(ctx); id != 0 && v != nil && !v.Plain && !l.sessions.belongs(id, v.Member) {
+	if v := visitor(ctx); id != 0 && v != nil && !v.Plain && !l.sessions.belongs(id, v.Holder()) {
 		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d is not one of %s", id, v.Member)
 	}
 	return nil
@@ -44,13 +44,20 @@ func (l *leader) vouch(ctx context.Context, req any) error {
 	if r, ok := req.(*dfsv1.ReportFailureRequest); ok && v != nil && v.Identity.Role == auth.Chunkserver && r.GetReporter() == 0 {
 		return dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s reports as a client", v.Identity.ID)
 	}
+	if err := l.confine(v, req); err != nil {
+		return err
+	}
 	if !v.Limited() {
-		return nil
+		return l.checkLock(v, req)
 	}
 	if v.Users.ReadOnly {
 		if err := refuseChange(v, req); err != nil {
 			return err
 		}
+	}
+	if r, ok := req.(*dfsv1.AccessedRequest); ok { // each by itself
+		r.Accesses = slices.DeleteFunc(r.GetAccesses(), func(a *dfsv1.Access) bool { return !l.mayAccess(v, a) })
+		return nil
 	}
 	told := l.told(v, session)
 	if r, ok := req.(*dfsv1.ChangeNamesRequest); ok {
@@ -82,19 +89,15 @@ func (l *leader) vouch(ctx context.Context, req any) error {
 	if err := told(req); err != nil {
 		return err
 	}
-	switch r := req.(type) {
-	case *dfsv1.AccessedRequest:
-		r.Accesses = slices.DeleteFunc(r.GetAccesses(), func(a *dfsv1.Access) bool {
-			return !l.may(v, dfs.InodeID(a.GetInode()), namespace.Read)
-		})
-	case *dfsv1.ReportFailureRequest:
+	if r, ok := req.(*dfsv1.ReportFailureRequest); ok {
 		return l.checkPermit(v, r, false)
-	default:
-		var who *dfsv1.Caller
-		claim.Callers(req, func(c *dfsv1.Caller) { who = c })
-		return l.vouchFor(v, session, req, who)
 	}
-	return nil
+	if err := l.checkLock(v, req); err != nil {
+		return err
+	}
+	var who *dfsv1.Caller
+	claim.Callers(req, func(c *dfsv1.Caller) { who = c })
+	return l.vouchFor(v, session, req, who)
 }
 
 // checkPermit returns an error unless who complains of a replica may use the chunk there.
@@ -147,8 +150,8 @@ func refuseChange(v *auth.Visitor, req any) error {
 // told returns what gives an error unless a member has been told of every inode that a request
 // begins from. Permits end there: they do not get into the log.
 func (l *leader) told(v *auth.Visitor, session dfs.SessionID) func(req any) error {
-	permits := l.gate.permits.Inodes(v.Member)
-	before := sync.OnceValue(func() auth.InodePermits { return l.gate.permits.InodesOfAdmission(v.Member) })
+	permits := l.gate.permits.Inodes(v.Holder())
+	before := sync.OnceValue(func() auth.InodePermits { return l.gate.permits.InodesOfAdmission(v.Holder()) })
 	reserved := sync.OnceValues(func() (func(dfs.InodeID) bool, error) { return l.reserved(session) })
 	return func(req any) error {
 		var unknown []dfs.InodeID
@@ -193,20 +196,20 @@ func (l *leader) reserved(session dfs.SessionID) (own func(dfs.InodeID) bool, er
 
 // vouchOpen takes out of a keep-alive message the handles that its sender cannot have: on inodes of
 // which it shows no permit, and which nobody for whom it may ask can open. Clients of earlier
-// releases show none.
+// releases show none, and do not stay below a directory.
 func (l *leader) vouchOpen(ctx context.Context, r *dfsv1.KeepAliveRequest) error {
 	v := visitor(ctx)
 	if !v.Limited() || len(r.GetOpenInodes())+len(r.GetOpened()) == 0 {
 		return nil
 	}
-	session, permits := dfs.SessionID(r.GetSession()), l.gate.permits.Inodes(v.Member)
+	session, permits := dfs.SessionID(r.GetSession()), l.gate.permits.Inodes(v.Holder())
 	own, err := l.reserved(session)
 	if err != nil {
 		return err
 	}
 	has := func(inode, permit uint64) bool {
 		id := dfs.InodeID(inode)
-		return permit == permits.Of(id) || own(id) || l.sessions.allowed(session, id, anyhow) || l.may(v, id, anyhow)
+		return permit == permits.Of(id) || own(id) || l.sessions.allowed(session, id, anyhow) || v.Path() == "" && l.may(v, id, anyhow)
 	}
 	open := make([]uint64, 0, len(r.GetOpenInodes()))
 	for i, inode := range r.GetOpenInodes() {
@@ -330,7 +333,7 @@ func (l *leader) permit(ctx context.Context, req, reply any) {
 	if !v.Limited() {
 		return
 	}
-	inodes := l.gate.permits.Inodes(v.Member)
+	inodes := l.gate.permits.Inodes(v.Holder())
 	claim.Attrs(reply, func(a *dfsv1.Attr) { a.Permit = inodes.Of(dfs.InodeID(a.GetInode())) })
 	write := true
 	var chunks []*dfsv1.ChunkConfig

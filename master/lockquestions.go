@@ -90,6 +90,7 @@ func (s *askingStream) Recv() (*dfsv1.KeepAliveRequest, error) {
 	if err := s.l.vouchOpen(s.Context(), r); err != nil {
 		return nil, err
 	}
+	s.l.vouchNamed(s.Context(), r)
 	if !s.begun && r.GetSettlesLocks() && s.l.sessions.alive(id) {
 		news := s.l.locks.asks.attach(id)
 		s.wg.Go(func() { s.ask(id, news) })

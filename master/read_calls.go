@@ -128,7 +128,7 @@ func (l *leader) readDir(ctx context.Context, r *dfsv1.ReadDirRequest) (*dfsv1.R
 		return nil, err
 	}
 	reply := &dfsv1.ReadDirReply{Entries: page.Entries, End: page.End, Index: uint64(index), Dir: page.Dir, Parent: uint64(page.Parent)}
-	if session := dfs.SessionID(r.GetSession()); session != 0 && !r.GetNamesOnly() {
+	if session := dfs.SessionID(r.GetSession()); session != 0 && !r.GetNamesOnly() && !page.Partial {
 		l.grantEntries(session, &page, reply, index)
 	}
 	return reply, nil

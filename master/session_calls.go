@@ -29,7 +29,7 @@ func (l *leader) openSession(ctx context.Context, r *dfsv1.OpenSessionRequest) (
 	}
 	member := ""
 	if v := visitor(ctx); v != nil {
-		member = v.Member
+		member = v.Holder()
 	}
 	if err := l.sessions.mayBegin(member); err != nil {
 		return nil, err

@@ -108,6 +108,9 @@ func (l *leader) watched(ctx context.Context, r *dfsv1.WatchRequest) ([]dfs.Inod
 	defer v.Close()
 	caller := fsm.CallerOf(r.GetCaller())
 	id, dir, err := v.Resolve(caller, fsm.RefOf(r.GetRef()))
+	if err == nil && caller.Within != "" { // or it would tell when something changes beside the way down
+		_, _, err = namespace.ResolveToUse(v, caller, namespace.Ref{Inode: id})
+	}
 	if err == nil {
 		err = namespace.Check(caller, id, &dir, namespace.Read|namespace.Exec)
 	}

@@ -321,6 +321,7 @@ func (l *leader) accessed(ctx context.Context, r *dfsv1.AccessedRequest) (*dfsv1
 	now := l.clock.now().UnixNano()
 	for _, a := range r.GetAccesses() {
 		a.AtNs = min(a.GetAtNs(), now) // whoever may read a file says when
+		a.Permit = 0                   // it does not go into the log
 	}
 	res, err := l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Accessed{Accessed: r}})
 	if err != nil {

@@ -157,7 +157,7 @@ func changed(inodes []dfs.InodeID, told []*dfsv1.Attr) []*metacache.Attr {
 func (l *Log) askDir(dir dfs.InodeID) *question {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if r := l.newestLocked(dir); l.cfg.SyncNames || r != nil && (r.pending > 0 || l.sureLocked(r)) {
+	if r := l.newestLocked(dir); l.cfg.SyncNames || l.cfg.Masters.Users().Path != "" || r != nil && (r.pending > 0 || l.sureLocked(r)) {
 		return nil
 	}
 	for q := range l.questions {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -84,6 +85,8 @@ func describe(err error) string {
 		return refused.text
 	case errors.Is(err, dfserr.ErrNoAccess):
 		return capital(sentence(err))
+	case errors.Is(err, client.ErrOutside):
+		return "Permission denied: " + cmp.Or(dfserr.Words(cause(err)), "access is limited to another directory")
 	case errors.Is(err, client.ErrNotPermitted):
 		return "Operation not permitted"
 	case errors.Is(err, fs.ErrPermission):

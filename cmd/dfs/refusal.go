@@ -59,7 +59,7 @@ func (r refusals) inode(path string, info fileInfo) string {
 // to which inode.
 func (r refusals) explain(ctx context.Context, err error, need access, paths ...string) error {
 	var known *refusal
-	if !errors.Is(err, fs.ErrPermission) || errors.As(err, &known) {
+	if !errors.Is(err, fs.ErrPermission) || errors.Is(err, client.ErrOutside) || errors.As(err, &known) {
 		return err
 	}
 	if flagged := r.flagged(ctx, err, paths...); flagged != nil {
@@ -235,7 +235,7 @@ func (r refusals) RemoveAll(ctx context.Context, path string) error {
 	err := r.remote.RemoveAll(ctx, path)
 	explained := r.renamed(ctx, err, path)
 	var known *refusal
-	if !errors.Is(err, fs.ErrPermission) || errors.Is(err, client.ErrNotPermitted) && errors.As(explained, &known) ||
+	if !errors.Is(err, fs.ErrPermission) || errors.Is(err, client.ErrOutside) || errors.Is(err, client.ErrNotPermitted) && errors.As(explained, &known) ||
 		r.denied(ctx, toWrite, parentOf(path)) != "" || r.denied(ctx, toWrite, path) != "" {
 		return explained
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"net/url"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -32,6 +33,23 @@ type Visitor struct {
 // below a directory. Then it takes permits to use what has a number. A nil Visitor is anybody,
 // where there are no certificates.
 func (v *Visitor) Limited() bool { return v != nil && v.Users.Limited() }
+
+// Path returns the directory that the visitor may not leave, as Users has it.
+func (v *Visitor) Path() string {
+	if v == nil {
+		return ""
+	}
+	return v.Users.Path
+}
+
+// Holder returns whose the visitor's sessions and permits for inodes are: Member, and behind it the
+// directory that it may not leave. So none of them counts under another limit.
+func (v *Visitor) Holder() string {
+	if v.Users.Path == "" {
+		return v.Member
+	}
+	return v.Member + "#" + url.PathEscape(v.Users.Path)
+}
 
 // Guard admits calls by the table of methods; it is the rpc.Guard of a server that has a Holder.
 // Safe for concurrent use.

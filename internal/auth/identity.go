@@ -50,17 +50,21 @@ type Identity struct {
 
 // SamePerson reports whether two identities, as text, are of one machine, or of one user of it,
 // whatever their admissions: who has logged in anew stays the same, and so does a user who is in
-// other groups since.
+// other groups since. Holders (Visitor.Holder) must also stay below the same directory.
 func SamePerson(a, b string) bool { return a == b || person(a) == person(b) }
 
 // person returns the part of an identity, as text, that outlives an admission.
 func person(identity string) string {
+	identity, path, below := strings.Cut(identity, "#")
 	who, users, _ := strings.Cut(identity, "?"+usersQuery)
 	if i := strings.LastIndexByte(who, '/'); i >= 0 {
 		who = who[:i+1]
 	}
 	if uid, _, one := strings.Cut(users, ":"); one {
 		who += uid
+	}
+	if below {
+		who += "#" + path
 	}
 	return who
 }

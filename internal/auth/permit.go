@@ -48,7 +48,8 @@ func (p *Permits) derive(purpose string, about ...uint64) []byte {
 // InodePermits are one member's permits for inodes. Safe for concurrent use.
 type InodePermits struct{ block cipher.Block }
 
-// Inodes returns the permits for inodes of a member. They outlive its admission (SamePerson).
+// Inodes returns the permits for inodes of a member (Visitor.Holder). They outlive its admission
+// (SamePerson).
 func (p *Permits) Inodes(member string) InodePermits { return p.InodesOfAdmission(person(member)) }
 
 // InodesOfAdmission returns the permits for inodes of a member as masters gave them that had others

@@ -7,6 +7,9 @@ package claim
 import (
 	"encoding/binary"
 
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -27,6 +30,20 @@ func Callers(req any, fn func(*dfsv1.Caller)) {
 		for _, c := range r.GetChanges() {
 			found(c.GetCaller())
 		}
+	}
+}
+
+// NameCaller has a request that could say on whose behalf it is made, and does not, name who.
+func NameCaller(req any, who *dfsv1.Caller) {
+	if r, ok := req.(interface{ GetHeader() *dfsv1.MutationHeader }); ok && r.GetHeader() != nil {
+		req = r.GetHeader()
+	}
+	if r, ok := req.(interface {
+		proto.Message
+		GetCaller() *dfsv1.Caller
+	}); ok && r.GetCaller() == nil {
+		m := r.ProtoReflect()
+		m.Set(m.Descriptor().Fields().ByName("caller"), protoreflect.ValueOfMessage(who.ProtoReflect()))
 	}
 }
 
@@ -79,6 +96,10 @@ func Inodes(req any, fn func(inode uint64, permit *uint64)) {
 		}
 		for _, o := range r.GetOpened() {
 			fn(o.Inode, &o.Permit)
+		}
+	case *dfsv1.AccessedRequest:
+		for _, a := range r.GetAccesses() {
+			fn(a.Inode, &a.Permit)
 		}
 	case *dfsv1.WriteInlineRequest:
 		fn(r.Inode, &r.Permit)

@@ -123,7 +123,6 @@ func TestNothingIsOverlooked(t *testing.T) {
 var byNumber = map[string]string{
 	"CloseRequest.inode":           "takes back what the session has",
 	"Condition.inode":              "is compared with what ref leads to",
-	"Access.inode":                 "the master looks who may read it",
 	"BehindRight.inode":            "counts only for the session that has the right",
 	"KeepAliveRequest.open_inodes": "its permit is in open_permits",
 	"NameChange.inode":             "reserved for the session",

@@ -24,6 +24,7 @@ var (
 	ErrInvalid        = sentinel("invalid argument", fs.ErrInvalid)
 	ErrNameTooLong    = sentinel("file name too long", nil)
 	ErrPermission     = sentinel("permission denied", fs.ErrPermission)
+	ErrOutside        = sentinel("outside the limit", ErrPermission) // of a caller that stays below one directory
 	ErrNoAccess       = sentinel("no access to the cluster", fs.ErrPermission)
 	ErrNoPermit       = sentinel("without a permit that counts", fs.ErrPermission)
 	ErrNotPermitted   = sentinel("operation not permitted", fs.ErrPermission)
@@ -121,6 +122,7 @@ var table = []row{
 	{ErrNameTooLong, "NAME_TOO_LONG", codes.InvalidArgument, syscall.ENAMETOOLONG, GiveUp},
 	{ErrNoAccess, "NO_ACCESS", codes.Unauthenticated, syscall.EACCES, GiveUp},
 	{ErrNoPermit, "NO_PERMIT", codes.PermissionDenied, syscall.EACCES, Refresh},
+	{ErrOutside, "OUTSIDE", codes.PermissionDenied, syscall.EACCES, GiveUp},
 	{ErrPermission, "PERMISSION", codes.PermissionDenied, syscall.EACCES, GiveUp},
 	{ErrNotPermitted, "NOT_PERMITTED", codes.PermissionDenied, syscall.EPERM, GiveUp},
 	{ErrNoSpace, "NO_SPACE", codes.ResourceExhausted, syscall.ENOSPC, GiveUp},
@@ -263,12 +265,13 @@ func known(n syscall.Errno) bool {
 
 // ForOS returns err as it belongs into an *fs.PathError. os.IsExist, os.IsNotExist and
 // os.IsPermission look no further than there, and know nothing but an errno: that takes the place
-// of the sentinel and its text. Any other err keeps both, and matches its errno, too.
+// of the sentinel and its text. ErrOutside, which nobody would understand without its text, and any
+// other err keep both, and match their errno, too.
 func ForOS(err error) error {
 	switch r := rowOf(err); {
 	case r == nil:
 		return err
-	case known(r.errno):
+	case known(r.errno) && !errors.Is(err, ErrOutside):
 		return r.errno
 	case !errors.Is(err, r.errno):
 		return &worded{text: err.Error(), sentinel: err}

@@ -85,7 +85,10 @@ func Create(tx Txn, env Env, a CreateArgs) (Created, error) {
 				return Created{}, err
 			}
 		}
-		return existing(tx, env, a, p)
+		return existing(tx, env, &w, a, p)
+	}
+	if err := w.limit.CheckUse(p.Dir); err != nil { // only a file without a name comes so far
+		return Created{}, err
 	}
 	if err := mayAdd(tx, env, p.Dir, &p.Parent); err != nil {
 		return Created{}, err
@@ -208,16 +211,16 @@ func checkKept(tx Txn, env Env, dir dfs.InodeID) error {
 }
 
 // existing answers a Create whose name exists.
-func existing(tx Txn, env Env, a CreateArgs, p Place) (Created, error) {
+func existing(tx Txn, env Env, w *walker, a CreateArgs, p Place) (Created, error) {
 	if a.MakeParents && a.Mode&TypeMask == TypeDir && p.Inode.IsSymlink() {
-		w := newWalker(tx, env)
+		w.links = 0
 		if id, n, err := w.follow(p.Dir, p.Parent, &p.Inode, true); err == nil {
 			p.Child, p.Inode = id, n
 		}
 	}
 	switch {
 	case a.MakeParents && a.Mode&TypeMask == TypeDir && p.Inode.IsDir() && !a.Exclusive:
-		return Created{ID: p.Child, Inode: p.Inode}, nil
+		return Created{ID: p.Child, Inode: *w.limit.Shown(p.Child, &p.Inode)}, nil
 	case a.Exclusive || !a.regular():
 		return Created{}, dfserr.Errorf(dfserr.ErrExist, "%q", a.Name)
 	case p.Inode.IsDir():

@@ -211,7 +211,7 @@ func (w *world) do(s step) error {
 			_, _, err := RemoveXattr(tx, env, at, []byte("user."+s.b))
 			return err
 		case "getxattr":
-			id, _, err := forXattr(tx, env, at, []byte("user."+s.b), Read)
+			id, _, err := resolve(tx, env, at)
 			if err == nil {
 				_, err = GetXattr(tx, env.Caller, Ref{Inode: id}, []byte("user."+s.b))
 			}

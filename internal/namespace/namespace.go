@@ -70,6 +70,9 @@ type Caller struct {
 	UID, GID     uint32
 	Groups       []uint32      // supplementary
 	Capabilities *Capabilities // nil: none
+	// Within is the path of the directory that the caller may not leave, root neither (Limit); "":
+	// none. Whatever takes a Ref can then fail with ErrOutside.
+	Within string
 }
 
 // Root is the caller that passes permission checks.
@@ -225,6 +228,10 @@ type Reader interface {
 	// Dentries.
 	XattrNames(id dfs.InodeID, fn func(name []byte) bool) error
 	Orphan(id dfs.InodeID) (Orphan, bool, error)
+	// Parent returns where a directory is, 0 if it is gone, and whether it has a name. The answer
+	// depends on moves and removals of directories alone, so that it does not count as a look at
+	// it.
+	Parent(dir dfs.InodeID) (parent dfs.InodeID, named bool, err error)
 }
 
 // Txn is the state as operations need it: reads see the changes of the running command. Setters
@@ -237,9 +244,6 @@ type Txn interface {
 	DeleteDentry(dir dfs.InodeID, name []byte)
 	SetXattr(id dfs.InodeID, name, value []byte)
 	DeleteXattr(id dfs.InodeID, name []byte)
-	// Parent returns where a directory is, and whether it has a name. The answer depends on moves
-	// and removals of directories alone, so that it does not count as a look at it.
-	Parent(dir dfs.InodeID) (parent dfs.InodeID, named bool, err error)
 	SetOrphan(id dfs.InodeID, o Orphan)
 	DeleteOrphan(id dfs.InodeID)
 	Totals() (Totals, error)

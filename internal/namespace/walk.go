@@ -43,14 +43,28 @@ func allowed(c Caller, n *Inode, want Access) bool {
 
 // Resolve walks a reference and returns the inode it names. Each directory on the way needs search
 // permission. Errors: ErrNotExist, ErrNotDir, ErrPermission, ErrLoop after dfs.SymlinkDepth links,
-// ErrInvalid and ErrNameTooLong of a malformed path, ErrStaleInode when ref.Inode is gone.
+// ErrInvalid and ErrNameTooLong of a malformed path, ErrStaleInode when ref.Inode is gone;
+// ErrOutside. The inode is as the caller sees it (Limit.Shown).
 func Resolve(r Reader, c Caller, ref Ref) (dfs.InodeID, Inode, error) {
+	w := newWalker(r, Env{Caller: c, Guards: AllGuards()})
+	id, n, err := w.resolve(ref, true)
+	return id, *w.limit.Shown(id, &n), err
+}
+
+// ResolveToUse is Resolve for a caller that wants more than to look: a directory above its own is
+// ErrOutside.
+func ResolveToUse(r Reader, c Caller, ref Ref) (dfs.InodeID, Inode, error) {
 	return resolve(r, Env{Caller: c, Guards: AllGuards()}, ref)
 }
 
+// resolve is ResolveToUse by the guards of a command.
 func resolve(r Reader, env Env, ref Ref) (dfs.InodeID, Inode, error) {
 	w := newWalker(r, env)
-	return w.resolve(ref, true)
+	id, n, err := w.resolve(ref, true)
+	if err == nil {
+		err = w.limit.CheckUse(id)
+	}
+	return id, n, err
 }
 
 // Place is a name in a directory, and what it stands for now. The name itself may be free.
@@ -62,11 +76,15 @@ type Place struct {
 	Inode  Inode       // of Child
 }
 
-// LookupPlace resolves a directory and looks name up in it, following no link there. A name that is
-// free is no error. Errors as of Resolve, and of dfs.CheckName.
+// LookupPlace resolves a directory and looks up a name in it that is to change, following no link
+// there. A name that is free is no error. Errors as of ResolveToUse, and of dfs.CheckName.
 func LookupPlace(r Reader, c Caller, dir Ref, name []byte) (Place, error) {
 	w := newWalker(r, Env{Caller: c}) // no link is at the end
-	return w.place(dir, name)
+	p, err := w.place(dir, name)
+	if err == nil {
+		err = w.limit.CheckUse(p.Dir)
+	}
+	return p, err
 }
 
 // walker is one walk: its count of symbolic links is shared by everything the walk passes through.
@@ -75,6 +93,7 @@ type walker struct {
 	caller  Caller
 	guarded bool // Guards.Symlinks
 	links   int
+	limit   Limit // found by resolve, with which each walk begins
 }
 
 func newWalker(r Reader, env Env) walker {
@@ -95,6 +114,11 @@ func (w *walker) resolve(ref Ref, end bool) (dfs.InodeID, Inode, error) {
 		start = dfs.RootInode
 	}
 	n, err := Get(w.r, start)
+	if err == nil && w.caller.Within != "" {
+		if w.limit, err = LimitOf(w.r, w.caller); err == nil {
+			err = w.limit.checkStart(w.r, start, &n)
+		}
+	}
 	if err != nil {
 		return 0, Inode{}, err
 	}
@@ -131,6 +155,9 @@ func (w *walker) placeIn(dir dfs.InodeID, n Inode, name []byte) (Place, error) {
 func (w *walker) lookup(dir dfs.InodeID, n *Inode, name []byte) (Dentry, bool, error) {
 	if !n.IsDir() {
 		return Dentry{}, false, dfserr.Errorf(dfserr.ErrNotDir, "inode %d", dir)
+	}
+	if err := w.limit.checkName(dir, name); err != nil {
+		return Dentry{}, false, err
 	}
 	if !allowed(w.caller, n, Exec) {
 		return Dentry{}, false, dfserr.Errorf(dfserr.ErrPermission, "search directory %d", dir)

@@ -101,7 +101,7 @@ func SetXattr(tx Txn, env Env, ref Ref, name, value []byte, flags XattrFlags) (d
 	if env.ACLs && IsACLName(string(name)) {
 		return setACL(tx, env, ref, string(name), value)
 	}
-	id, n, err := forXattr(tx, env, ref, name, Write)
+	id, n, err := forXattr(tx, env, ref, name)
 	if err != nil {
 		return 0, Inode{}, err
 	}
@@ -146,7 +146,7 @@ func RemoveXattr(tx Txn, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, err
 	if env.ACLs && IsACLName(string(name)) {
 		return setACL(tx, env, ref, string(name), nil)
 	}
-	id, n, err := forXattr(tx, env, ref, name, Write)
+	id, n, err := forXattr(tx, env, ref, name)
 	if err != nil {
 		return 0, Inode{}, err
 	}
@@ -168,14 +168,20 @@ func RemoveXattr(tx Txn, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, err
 
 // GetXattr reads one extended attribute. Errors as of SetXattr, and ErrNoAttr.
 func GetXattr(r Reader, c Caller, ref Ref, name []byte) ([]byte, error) {
+	id, n, err := Resolve(r, c, ref)
+	if err != nil {
+		return nil, err
+	}
 	if IsACLName(string(name)) {
-		_, n, err := Resolve(r, c, ref)
-		if acl := n.ACLNamed(string(name)); acl != "" || err != nil {
-			return []byte(acl), err
+		if acl := n.ACLNamed(string(name)); acl != "" {
+			return []byte(acl), nil
 		}
 		return nil, dfserr.Errorf(dfserr.ErrNoAttr, "attribute %q", name)
 	}
-	id, _, err := forXattr(r, Env{Caller: c, Guards: AllGuards()}, ref, name, Read)
+	space, err := checkXattrName(name)
+	if err == nil {
+		err = mayXattr(c, id, &n, space, name, Read)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -183,7 +189,7 @@ func GetXattr(r Reader, c Caller, ref Ref, name []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !ok {
+	if !ok || n.Xattrs == 0 { // as the caller sees the inode
 		return nil, dfserr.Errorf(dfserr.ErrNoAttr, "attribute %q", name)
 	}
 	return value, nil
@@ -215,17 +221,18 @@ func ListXattr(r Reader, c Caller, ref Ref) ([][]byte, error) {
 	return names, err
 }
 
-func forXattr(r Reader, env Env, ref Ref, name []byte, want Access) (dfs.InodeID, Inode, error) {
+// forXattr finds an inode of which an attribute is to change.
+func forXattr(r Reader, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, error) {
 	id, n, err := resolve(r, env, ref)
 	if err != nil {
 		return 0, Inode{}, err
 	}
 	space, err := checkXattrName(name)
-	if err == nil && want == Write {
+	if err == nil {
 		err = CheckFlags(id, &n, protecting)
 	}
 	if err != nil {
 		return 0, Inode{}, err
 	}
-	return id, n, mayXattr(env.Caller, id, &n, space, name, want)
+	return id, n, mayXattr(env.Caller, id, &n, space, name, Write)
 }

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"errors"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -163,7 +164,7 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 const MaxCovers = 8
 
 // changed returns what has become of the inodes that a change of names covers, as far as they are
-// left.
+// left. Their numbers come without permits, so it tells only of those that the command has come to.
 func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 	covers := cmd.GetHeader().GetCovers()
 	switch cmd.GetOp().(type) {
@@ -177,6 +178,9 @@ func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 	var list []*dfsv1.Attr
 	for _, number := range covers {
 		id := dfs.InodeID(number)
+		if !t.cameTo(id, cmd.GetHeader().GetCaller()) {
+			continue
+		}
 		n, ok, err := t.Inode(id)
 		if err != nil {
 			return nil, err
@@ -186,6 +190,14 @@ func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 		}
 	}
 	return list, nil
+}
+
+// cameTo reports whether the command has changed an inode, or looked at it for a caller that sees
+// all of what it looks at.
+func (t *txn) cameTo(id dfs.InodeID, c *dfsv1.Caller) bool {
+	t.buf = appendInodeKey(t.buf[:0], id)
+	_, changed := t.dirty.get(t.buf)
+	return changed || len(c.GetWithin()) == 0 && slices.Contains(t.seen, id)
 }
 
 // remember keeps the result of a command that came with a session's header.

@@ -293,7 +293,7 @@ func CallerOf(c *dfsv1.Caller) namespace.Caller {
 	if c == nil {
 		return namespace.Caller{UID: nobody, GID: nobody}
 	}
-	who := namespace.Caller{UID: c.GetUid(), GID: c.GetGid(), Groups: c.GetGroups()}
+	who := namespace.Caller{UID: c.GetUid(), GID: c.GetGid(), Groups: c.GetGroups(), Within: string(c.GetWithin())}
 	if p := c.GetCapabilities(); p.GetSet() != 0 {
 		who.Capabilities = &namespace.Capabilities{Set: p.GetSet(), Users: rangesOf(p.GetUsers()), Groups: rangesOf(p.GetGroups()), Given: rangesOf(p.GetGiven())}
 	}

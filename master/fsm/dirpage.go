@@ -23,6 +23,7 @@ type Page struct {
 	Parent  dfs.InodeID
 	Entries *dfsv1.DirEntries
 	End     bool        // no name follows
+	Partial bool        // the caller sees only the way down to its own directory
 	Open    []OpenEntry // ascending
 }
 
@@ -166,18 +167,22 @@ func (v *View) ReadDir(c *dfsv1.Caller, ref *dfsv1.Ref, after []byte, limit int,
 		return Page{}, err
 	}
 	namesOnly = namesOnly || namespace.Check(caller, id, &dir, namespace.Exec) != nil
-	page, err := v.readDir(id, &dir, after, limit, namesOnly)
+	within, err := namespace.LimitOf(v, caller)
+	if err != nil {
+		return Page{}, err
+	}
+	page, err := v.readDir(&within, id, &dir, after, limit, namesOnly)
 	return page, v.known(err)
 }
 
-func (v *View) readDir(id dfs.InodeID, dir *namespace.Inode, after []byte, limit int, namesOnly bool) (Page, error) {
+func (v *View) readDir(within *namespace.Limit, id dfs.InodeID, dir *namespace.Inode, after []byte, limit int, namesOnly bool) (Page, error) {
 	if limit <= 0 {
 		limit = defaultPage
 	}
 	limit = min(limit, maxPage)
 	p := newDirPage(AttrOf(id, dir), int(min(int64(limit), dir.Entries)))
 	var inner error
-	err := v.Dentries(id, after, func(name []byte, d namespace.Dentry) bool {
+	err := within.Dentries(v, id, after, func(name []byte, d namespace.Dentry) bool {
 		if p.count == p.size && p.size < limit {
 			inner = v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "directory %d counts %d entries, and has more", id, dir.Entries))
 			return false
@@ -191,12 +196,13 @@ func (v *View) readDir(id dfs.InodeID, dir *namespace.Inode, after []byte, limit
 			if inner != nil {
 				return false
 			}
+			n = within.Shown(d.Inode, n)
 		}
 		return p.add(name, d, n)
 	})
 	if err == nil {
 		err = inner
 	}
-	p.Parent = dir.Parent
+	p.Parent, p.Partial = dir.Parent, within.Above(id)
 	return p.page(), err
 }

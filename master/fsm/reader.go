@@ -195,7 +195,7 @@ func (r *reader) XattrNames(id dfs.InodeID, fn func(name []byte) bool) error {
 	return r.scan(appendXattrKey(nil, id, nil), nil, func(name []byte, _ any) bool { return fn(name) })
 }
 
-// Parent returns where a directory is, and whether it has a name; namespace.Txn. Others' changes
+// Parent returns where a directory is, and whether it has a name; namespace.Reader. Others' changes
 // behind do not matter: they move no directories.
 func (r *reader) Parent(dir dfs.InodeID) (dfs.InodeID, bool, error) {
 	r.buf = appendInodeKey(r.buf[:0], dir)

@@ -21,6 +21,10 @@ func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, fn func(path []byte, id dfs
 	if err != nil {
 		return err
 	}
+	within, err := namespace.LimitOf(v, caller)
+	if err != nil {
+		return err
+	}
 	var path []byte
 	if n.IsDir() {
 		if path, err = v.PathOf(id); err != nil {
@@ -58,7 +62,7 @@ func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, fn func(path []byte, id dfs
 				stack = stack[:len(stack)-1]
 				continue
 			}
-			if top.page, top.end, err = v.walkPage(top.dir, top.after); err != nil {
+			if top.page, top.end, err = v.walkPage(&within, top.dir, top.after); err != nil {
 				return err
 			}
 			if len(top.page) > 0 {
@@ -76,7 +80,7 @@ func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, fn func(path []byte, id dfs
 			return v.fail(dfserr.Errorf(dfserr.ErrCorrupt, "%q in directory %d stands for inode %d, which does not exist", e.name, top.dir, e.inode))
 		}
 		path = append(path[:top.pathLen], e.name...)
-		if !fn(path, e.inode, child) {
+		if !fn(path, e.inode, within.Shown(e.inode, child)) {
 			return nil
 		}
 		if child.IsDir() && may(child, e.inode) {
@@ -95,9 +99,9 @@ type walkEntry struct {
 
 const walkPageSize = 256
 
-func (v *View) walkPage(dir dfs.InodeID, after []byte) (page []walkEntry, end bool, err error) {
+func (v *View) walkPage(within *namespace.Limit, dir dfs.InodeID, after []byte) (page []walkEntry, end bool, err error) {
 	end = true
-	err = v.Dentries(dir, after, func(name []byte, d namespace.Dentry) bool {
+	err = within.Dentries(v, dir, after, func(name []byte, d namespace.Dentry) bool {
 		if len(page) == walkPageSize {
 			end = false
 			return false
