@@ -24,7 +24,7 @@ const (
 // answered is told of each call before its answer leaves.
 func (m *Master) answered(ctx context.Context, a rpc.Answered) {
 	m.meter.Answered(a)
-	if a.Request != nil && strings.HasPrefix(a.Method, "/dfs.v1.Master/") && !errors.Is(a.Err, dfserr.ErrNotLeader) {
+	if isClients(a) {
 		if who, ok := meter.Caller(ctx); ok {
 			m.meter.Count(who, useOf(a))
 		}
@@ -32,6 +32,14 @@ func (m *Master) answered(ctx context.Context, a rpc.Answered) {
 	if m.audit != nil {
 		m.note(ctx, a)
 	}
+}
+
+// isClients reports whether a call is of those that clients make, and has reached the leader.
+func isClients(a rpc.Answered) bool {
+	if r, ok := a.Request.(*dfsv1.ReportFailureRequest); ok && r.GetReporter() != 0 {
+		return false // a chunkserver's, which without certificates nothing else tells
+	}
+	return a.Request != nil && strings.HasPrefix(a.Method, "/dfs.v1.Master/") && !errors.Is(a.Err, dfserr.ErrNotLeader)
 }
 
 // useOf says what a call comes to. Its bytes are those of files that live in their inodes.

@@ -17,9 +17,10 @@ import (
 )
 
 const (
-	// Window is about how far back rates look, and Every how often Sample is to be called at least.
+	// Window is about how far back rates look.
 	Window = 10 * time.Second
-	Every  = 2 * time.Second
+	// Every is how often Sample is to be called at least.
+	Every = 2 * time.Second
 	// kept is how many samples it takes for that.
 	kept = int(Window/Every) + 2
 	// maxClients is how many clients are told apart within a window.
