@@ -28,6 +28,7 @@ var (
 	ErrFileTooLarge = dfserr.ErrFileTooLarge
 	ErrNoSpace      = dfserr.ErrNoSpace
 	ErrTooManyOpen  = dfserr.ErrTooManyOpen // the client has as many open files as it may
+	ErrReadOnly     = dfserr.ErrReadOnly    // the machine, or the key, may only read
 	ErrBadHandle    = dfserr.ErrBadHandle   // the file was not opened for this
 	ErrStaleInode   = dfserr.ErrStaleInode  // the file has been removed
 

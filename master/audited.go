@@ -70,6 +70,7 @@ func (m *Master) note(ctx context.Context, a rpc.Answered) {
 	if v != nil && v.Identity.Role != "" {
 		e.Member = string(v.Identity.Role) + "/" + v.Identity.ID
 	}
+	claim.Callers(a.Request, func(c *dfsv1.Caller) { e.Key = c.GetKey()[:min(len(c.GetKey()), dfs.KeyIDLen)] })
 	if v != nil && a.Err != nil && !m.gate.guard.Knows(v) {
 		if _, joins := a.Request.(*dfsv1.JoinRequest); joins || refused {
 			ended(&e, a.Err)
@@ -211,6 +212,12 @@ func describeRead(e *audit.Event, request, reply any) {
 		e.Op, e.Src = "getxattr", pathOf(r.GetRef(), nil)
 	case *dfsv1.ListXattrRequest:
 		e.Op, e.Src = "listxattr", pathOf(r.GetRef(), nil)
+	case *dfsv1.MakeKeyRequest:
+		made, _ := reply.(*dfsv1.MakeKeyReply)
+		describeKey(e, "makekey", made.GetKey())
+	case *dfsv1.RemoveKeyRequest:
+		removed, _ := reply.(*dfsv1.RemoveKeyReply)
+		describeKey(e, "removekey", removed.GetKey())
 	case *dfsv1.FsckRequest:
 		e.Op, e.Src = "fsck", pathOf(r.GetRef(), nil)
 	case *dfsv1.RevertRequest:
@@ -221,6 +228,13 @@ func describeRead(e *audit.Event, request, reply any) {
 				e.Error = notDone
 			}
 		}
+	}
+}
+
+// describeKey says what has become of a key or token; k is nil where nothing has.
+func describeKey(e *audit.Event, op string, k *dfsv1.KeyInfo) {
+	if e.Op = op; k != nil {
+		e.User, e.Src, e.Dst, e.Key = strconv.FormatUint(uint64(k.GetUid()), 10), audit.Text(k.GetId()), audit.Text(string(k.GetPath())), k.GetOf()
 	}
 }
 

@@ -44,6 +44,9 @@ func (l *leader) vouch(ctx context.Context, req any) error {
 	if r, ok := req.(*dfsv1.ReportFailureRequest); ok && v != nil && v.Identity.Role == auth.Chunkserver && r.GetReporter() == 0 {
 		return dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s reports as a client", v.Identity.ID)
 	}
+	if err := l.holdToKeys(ctx, req); err != nil {
+		return err
+	}
 	if err := l.confine(v, req); err != nil {
 		return err
 	}
@@ -51,7 +54,7 @@ func (l *leader) vouch(ctx context.Context, req any) error {
 		return l.checkLock(v, req)
 	}
 	if v.Users.ReadOnly {
-		if err := refuseChange(v, req); err != nil {
+		if err := refuseChange("this machine, client "+v.Identity.ID+",", req); err != nil {
 			return err
 		}
 	}
@@ -116,12 +119,14 @@ func (l *leader) onlyReads(ctx context.Context, r *dfsv1.ReportFailureRequest) b
 // refuseChange returns an error unless a request may come from a machine that may only read. It may
 // lock as a client of an NFS export may that is read-only: what it has open for reading, and so not
 // exclusively.
-func refuseChange(v *auth.Visitor, req any) error {
+func refuseChange(who string, req any) error {
 	writes, exclusive := true, false
 	switch r := req.(type) {
 	case *dfsv1.OpenSessionRequest, *dfsv1.CloseSessionRequest, *dfsv1.CloseRequest, *dfsv1.GetAttrRequest, *dfsv1.ReadDirRequest, *dfsv1.GetXattrRequest, *dfsv1.ListXattrRequest,
 		*dfsv1.GetLockRequest, *dfsv1.StatFsRequest, *dfsv1.ClusterReportRequest, *dfsv1.FsckRequest, *dfsv1.ReportFailureRequest, *dfsv1.WatchRequest:
 		return nil
+	case *dfsv1.MakeKeyRequest, *dfsv1.ListKeysRequest, *dfsv1.RemoveKeyRequest, *dfsv1.CheckKeyRequest, *dfsv1.KeepKeysRequest:
+		return nil // its keys only read, too
 	case *dfsv1.AccessedRequest:
 		r.Accesses = nil // nobody waits for it
 		return nil
@@ -140,9 +145,9 @@ func refuseChange(v *auth.Visitor, req any) error {
 	}
 	switch {
 	case exclusive:
-		return dfserr.Errorf(dfserr.ErrBadHandle, "exclusive lock: client %s may only read", v.Identity.ID)
+		return dfserr.Errorf(dfserr.ErrBadHandle, "exclusive lock: %s may only read", who)
 	case writes:
-		return dfserr.Errorf(dfserr.ErrReadOnly, "this machine, client %s, may only read", v.Identity.ID)
+		return dfserr.Errorf(dfserr.ErrReadOnly, "%s may only read", who)
 	}
 	return nil
 }

@@ -71,6 +71,7 @@ type leader struct {
 
 	gate       *gate                              // nil: connections are plain
 	admissions atomic.Pointer[[]*dfsv1.Admission] // whose certificates count
+	gateways   gateways
 
 	ctx context.Context // of the reign
 	wg  sync.WaitGroup

@@ -277,6 +277,8 @@ func (l *leader) makeToken(ctx context.Context, o TokenOptions) (auth.Token, err
 		return bad("a token for a %s that asks on behalf of some users, only reads, stays below a directory or is a gateway: only clients do", role)
 	case (o.Users.Path != "" || o.Users.Gateway) && l.level < fsm.LevelGateway:
 		return auth.Token{}, dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know gateways, and clients that stay below a directory: upgrade them")
+	case o.Users.Gateway && o.Users.Groups != nil:
+		return bad("a token for a gateway on which everybody counts as one user: name its users by --uids")
 	case !role.Numbered() && joins != 1:
 		return bad("token for %d members called %s: each would put out the one before; make a token for each, with a name of its own", joins, name)
 	}

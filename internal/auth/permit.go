@@ -117,6 +117,9 @@ func (k ChunkKey) ChunkPermit(member string, chunk dfs.ChunkID, write bool) []by
 // after by its own number.
 func (p *Permits) SealKey(server dfs.ServerID) []byte { return p.derive("seals", uint64(server)) }
 
+// KeySecret returns the secret of the key, of those that gateways check, that has a salt.
+func (p *Permits) KeySecret(salt []byte) []byte { return p.derive("key " + string(salt)) }
+
 // Seal returns the proof that a master has made some text, for who has the key.
 func Seal(key, text []byte) []byte {
 	h := hmac.New(sha256.New, key)

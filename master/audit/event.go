@@ -20,6 +20,8 @@ type Event struct {
 	// User is for whom it was made, Addr the IP address that it came from, and Member whose
 	// certificate it came with; "": not known.
 	User, Addr, Member string
+	// Key is the id of the key by which a gateway has asked; "": none.
+	Key string
 	// Op is what was asked.
 	Op string
 	// Src is about what, Dst the other path of calls that name two.
@@ -108,6 +110,9 @@ func (e *Event) appendLine(b []byte, paths *resolver) []byte {
 	b = appendField(b, "perm", []byte(e.Perm))
 	b = appendField(b, "member", []byte(e.Member))
 	b = appendField(b, "error", []byte(e.Error))
+	if e.Key != "" {
+		b = appendField(b, "key", []byte(e.Key))
+	}
 	paths.learn(e)
 	return append(b, '\n')
 }

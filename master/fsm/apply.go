@@ -329,6 +329,10 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		return o.expel(c.Expel)
 	case *dfsv1.Command_Revoke:
 		return o.revoke(c.Revoke)
+	case *dfsv1.Command_Key:
+		return o.makeKey(c.Key)
+	case *dfsv1.Command_RemoveKey:
+		return o.removeKey(c.RemoveKey)
 	case *dfsv1.Command_Server:
 		return o.server(c.Server)
 	case *dfsv1.Command_Drain:

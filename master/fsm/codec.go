@@ -148,6 +148,8 @@ func decode(key, value []byte) (any, error) {
 		m = &dfsv1.MasterRecord{}
 	case under(key, keyTokens):
 		m = &dfsv1.TokenRecord{}
+	case under(key, keyKeys):
+		m = &dfsv1.KeyRecord{}
 	case under(key, keyMembers):
 		m = &dfsv1.MemberRecord{}
 	case under(key, keySettings):

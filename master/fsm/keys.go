@@ -35,6 +35,7 @@ var (
 	keyUsed     = []byte("z/used")
 	keyServers  = []byte("z/server/")
 	keyMasters  = []byte("z/master/")
+	keyKeys     = []byte("z/key/")
 	keyTokens   = []byte("z/token/")
 	keyMembers  = []byte("z/member/")
 	keySettings = []byte("z/setting/")

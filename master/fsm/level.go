@@ -30,8 +30,8 @@ const (
 	// LevelPrograms has brought files without a name, batches, guarded locks, ACLs and flags. Only
 	// ACLs come by a command that older logs may hold.
 	LevelPrograms = dfs.LevelPrograms
-	// LevelGateway has brought keys, callers that stay below a directory, and the room that was used
-	// on each day.
+	// LevelGateway has brought keys, callers that stay below a directory, and the room that was
+	// used on each day.
 	LevelGateway = dfs.LevelGateway
 	// Level is the highest that this software knows.
 	Level = LevelGateway

@@ -70,6 +70,8 @@ type Command struct {
 	//	*Command_Join
 	//	*Command_Expel
 	//	*Command_Revoke
+	//	*Command_Key
+	//	*Command_RemoveKey
 	Op isCommand_Op `protobuf_oneof:"op"`
 	// Chosen by the proposer for commands that may allocate a chunk: replicas, primary first.
 	Placement []uint64 `protobuf:"varint,3,rep,packed,name=placement,proto3" json:"placement,omitempty"`
@@ -499,6 +501,24 @@ func (x *Command) GetRevoke() *RevokeCommand {
 	return nil
 }
 
+func (x *Command) GetKey() *KeyCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Key); ok {
+			return x.Key
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRemoveKey() *RemoveKeyCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RemoveKey); ok {
+			return x.RemoveKey
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPlacement() []uint64 {
 	if x != nil {
 		return x.Placement
@@ -705,6 +725,14 @@ type Command_Revoke struct {
 	Revoke *RevokeCommand `protobuf:"bytes,73,opt,name=revoke,proto3,oneof"`
 }
 
+type Command_Key struct {
+	Key *KeyCommand `protobuf:"bytes,80,opt,name=key,proto3,oneof"`
+}
+
+type Command_RemoveKey struct {
+	RemoveKey *RemoveKeyCommand `protobuf:"bytes,81,opt,name=remove_key,json=removeKey,proto3,oneof"`
+}
+
 func (*Command_Create) isCommand_Op() {}
 
 func (*Command_Remove) isCommand_Op() {}
@@ -784,6 +812,10 @@ func (*Command_Join) isCommand_Op() {}
 func (*Command_Expel) isCommand_Op() {}
 
 func (*Command_Revoke) isCommand_Op() {}
+
+func (*Command_Key) isCommand_Op() {}
+
+func (*Command_RemoveKey) isCommand_Op() {}
 
 type Directories struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2645,7 +2677,7 @@ var File_dfs_v1_command_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/state.proto\"\x90\x13\n" +
+	"\x14dfs/v1/command.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\x1a\x11dfs/v1/keys.proto\x1a\x13dfs/v1/master.proto\x1a\x12dfs/v1/state.proto\"\xf3\x13\n" +
 	"\aCommand\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12.\n" +
 	"\x06header\x18\x02 \x01(\v2\x16.dfs.v1.MutationHeaderR\x06header\x12/\n" +
@@ -2694,7 +2726,10 @@ const file_dfs_v1_command_proto_rawDesc = "" +
 	"\x05token\x18F \x01(\v2\x14.dfs.v1.TokenCommandH\x00R\x05token\x12)\n" +
 	"\x04join\x18G \x01(\v2\x13.dfs.v1.JoinCommandH\x00R\x04join\x12,\n" +
 	"\x05expel\x18H \x01(\v2\x14.dfs.v1.ExpelCommandH\x00R\x05expel\x12/\n" +
-	"\x06revoke\x18I \x01(\v2\x15.dfs.v1.RevokeCommandH\x00R\x06revoke\x12\x1c\n" +
+	"\x06revoke\x18I \x01(\v2\x15.dfs.v1.RevokeCommandH\x00R\x06revoke\x12&\n" +
+	"\x03key\x18P \x01(\v2\x12.dfs.v1.KeyCommandH\x00R\x03key\x129\n" +
+	"\n" +
+	"remove_key\x18Q \x01(\v2\x18.dfs.v1.RemoveKeyCommandH\x00R\tremoveKey\x12\x1c\n" +
 	"\tplacement\x18\x03 \x03(\x04R\tplacement\x12\x1f\n" +
 	"\vtail_length\x18\x04 \x01(\x03R\n" +
 	"tailLength\x12!\n" +
@@ -2898,14 +2933,16 @@ var file_dfs_v1_command_proto_goTypes = []any{
 	(*AccessedRequest)(nil),         // 44: dfs.v1.AccessedRequest
 	(*ChangeNamesRequest)(nil),      // 45: dfs.v1.ChangeNamesRequest
 	(*BatchRequest)(nil),            // 46: dfs.v1.BatchRequest
-	(*BehindRight)(nil),             // 47: dfs.v1.BehindRight
-	(*MasterRecord)(nil),            // 48: dfs.v1.MasterRecord
-	(*TokenRecord)(nil),             // 49: dfs.v1.TokenRecord
-	(*LockRequest)(nil),             // 50: dfs.v1.LockRequest
-	(*Attr)(nil),                    // 51: dfs.v1.Attr
-	(*ChunkConfig)(nil),             // 52: dfs.v1.ChunkConfig
-	(*RefusedChange)(nil),           // 53: dfs.v1.RefusedChange
-	(*SettingRecord)(nil),           // 54: dfs.v1.SettingRecord
+	(*KeyCommand)(nil),              // 47: dfs.v1.KeyCommand
+	(*RemoveKeyCommand)(nil),        // 48: dfs.v1.RemoveKeyCommand
+	(*BehindRight)(nil),             // 49: dfs.v1.BehindRight
+	(*MasterRecord)(nil),            // 50: dfs.v1.MasterRecord
+	(*TokenRecord)(nil),             // 51: dfs.v1.TokenRecord
+	(*LockRequest)(nil),             // 52: dfs.v1.LockRequest
+	(*Attr)(nil),                    // 53: dfs.v1.Attr
+	(*ChunkConfig)(nil),             // 54: dfs.v1.ChunkConfig
+	(*RefusedChange)(nil),           // 55: dfs.v1.RefusedChange
+	(*SettingRecord)(nil),           // 56: dfs.v1.SettingRecord
 }
 var file_dfs_v1_command_proto_depIdxs = []int32{
 	32, // 0: dfs.v1.Command.header:type_name -> dfs.v1.MutationHeader
@@ -2949,25 +2986,27 @@ var file_dfs_v1_command_proto_depIdxs = []int32{
 	24, // 38: dfs.v1.Command.join:type_name -> dfs.v1.JoinCommand
 	25, // 39: dfs.v1.Command.expel:type_name -> dfs.v1.ExpelCommand
 	26, // 40: dfs.v1.Command.revoke:type_name -> dfs.v1.RevokeCommand
-	1,  // 41: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
-	47, // 42: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
-	29, // 43: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
-	30, // 44: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
-	48, // 45: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
-	31, // 46: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
-	49, // 47: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
-	50, // 48: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
-	51, // 49: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
-	52, // 50: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
-	51, // 51: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
-	47, // 52: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
-	53, // 53: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
-	54, // 54: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
-	55, // [55:55] is the sub-list for method output_type
-	55, // [55:55] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	47, // 41: dfs.v1.Command.key:type_name -> dfs.v1.KeyCommand
+	48, // 42: dfs.v1.Command.remove_key:type_name -> dfs.v1.RemoveKeyCommand
+	1,  // 43: dfs.v1.Command.unnamed:type_name -> dfs.v1.Directories
+	49, // 44: dfs.v1.EndNamesCommand.rights:type_name -> dfs.v1.BehindRight
+	29, // 45: dfs.v1.GarbageDoneCommand.items:type_name -> dfs.v1.GarbageDoneCommand.Item
+	30, // 46: dfs.v1.NotedCommand.notes:type_name -> dfs.v1.NotedCommand.Note
+	50, // 47: dfs.v1.MasterCommand.record:type_name -> dfs.v1.MasterRecord
+	31, // 48: dfs.v1.SettingsCommand.changes:type_name -> dfs.v1.SettingsCommand.Change
+	51, // 49: dfs.v1.TokenCommand.token:type_name -> dfs.v1.TokenRecord
+	52, // 50: dfs.v1.LockCommand.request:type_name -> dfs.v1.LockRequest
+	53, // 51: dfs.v1.Result.attr:type_name -> dfs.v1.Attr
+	54, // 52: dfs.v1.Result.chunks:type_name -> dfs.v1.ChunkConfig
+	53, // 53: dfs.v1.Result.changed:type_name -> dfs.v1.Attr
+	49, // 54: dfs.v1.Result.held:type_name -> dfs.v1.BehindRight
+	55, // 55: dfs.v1.Result.refused:type_name -> dfs.v1.RefusedChange
+	56, // 56: dfs.v1.SettingsCommand.Change.record:type_name -> dfs.v1.SettingRecord
+	57, // [57:57] is the sub-list for method output_type
+	57, // [57:57] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_dfs_v1_command_proto_init() }
@@ -2976,6 +3015,7 @@ func file_dfs_v1_command_proto_init() {
 		return
 	}
 	file_dfs_v1_common_proto_init()
+	file_dfs_v1_keys_proto_init()
 	file_dfs_v1_master_proto_init()
 	file_dfs_v1_state_proto_init()
 	file_dfs_v1_command_proto_msgTypes[0].OneofWrappers = []any{
@@ -3019,6 +3059,8 @@ func file_dfs_v1_command_proto_init() {
 		(*Command_Join)(nil),
 		(*Command_Expel)(nil),
 		(*Command_Revoke)(nil),
+		(*Command_Key)(nil),
+		(*Command_RemoveKey)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -69,6 +69,11 @@ const (
 	Master_RevokeToken_FullMethodName   = "/dfs.v1.Master/RevokeToken"
 	Master_ListMembers_FullMethodName   = "/dfs.v1.Master/ListMembers"
 	Master_Expel_FullMethodName         = "/dfs.v1.Master/Expel"
+	Master_MakeKey_FullMethodName       = "/dfs.v1.Master/MakeKey"
+	Master_ListKeys_FullMethodName      = "/dfs.v1.Master/ListKeys"
+	Master_RemoveKey_FullMethodName     = "/dfs.v1.Master/RemoveKey"
+	Master_CheckKey_FullMethodName      = "/dfs.v1.Master/CheckKey"
+	Master_KeepKeys_FullMethodName      = "/dfs.v1.Master/KeepKeys"
 )
 
 // MasterClient is the client API for Master service.
@@ -149,6 +154,13 @@ type MasterClient interface {
 	ListMembers(ctx context.Context, in *ListMembersRequest, opts ...grpc.CallOption) (*ListMembersReply, error)
 	// Expel makes a member's certificates worthless, at once.
 	Expel(ctx context.Context, in *ExpelRequest, opts ...grpc.CallOption) (*ExpelReply, error)
+	// Keys, for their users.
+	MakeKey(ctx context.Context, in *MakeKeyRequest, opts ...grpc.CallOption) (*MakeKeyReply, error)
+	ListKeys(ctx context.Context, in *ListKeysRequest, opts ...grpc.CallOption) (*ListKeysReply, error)
+	RemoveKey(ctx context.Context, in *RemoveKeyRequest, opts ...grpc.CallOption) (*RemoveKeyReply, error)
+	// For gateways: CheckKey says whose a key is, and KeepKeys which of those in use have ended.
+	CheckKey(ctx context.Context, in *CheckKeyRequest, opts ...grpc.CallOption) (*CheckKeyReply, error)
+	KeepKeys(ctx context.Context, in *KeepKeysRequest, opts ...grpc.CallOption) (*KeepKeysReply, error)
 }
 
 type masterClient struct {
@@ -650,6 +662,56 @@ func (c *masterClient) Expel(ctx context.Context, in *ExpelRequest, opts ...grpc
 	return out, nil
 }
 
+func (c *masterClient) MakeKey(ctx context.Context, in *MakeKeyRequest, opts ...grpc.CallOption) (*MakeKeyReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MakeKeyReply)
+	err := c.cc.Invoke(ctx, Master_MakeKey_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) ListKeys(ctx context.Context, in *ListKeysRequest, opts ...grpc.CallOption) (*ListKeysReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListKeysReply)
+	err := c.cc.Invoke(ctx, Master_ListKeys_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) RemoveKey(ctx context.Context, in *RemoveKeyRequest, opts ...grpc.CallOption) (*RemoveKeyReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveKeyReply)
+	err := c.cc.Invoke(ctx, Master_RemoveKey_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) CheckKey(ctx context.Context, in *CheckKeyRequest, opts ...grpc.CallOption) (*CheckKeyReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckKeyReply)
+	err := c.cc.Invoke(ctx, Master_CheckKey_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *masterClient) KeepKeys(ctx context.Context, in *KeepKeysRequest, opts ...grpc.CallOption) (*KeepKeysReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(KeepKeysReply)
+	err := c.cc.Invoke(ctx, Master_KeepKeys_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MasterServer is the server API for Master service.
 // All implementations must embed UnimplementedMasterServer
 // for forward compatibility.
@@ -728,6 +790,13 @@ type MasterServer interface {
 	ListMembers(context.Context, *ListMembersRequest) (*ListMembersReply, error)
 	// Expel makes a member's certificates worthless, at once.
 	Expel(context.Context, *ExpelRequest) (*ExpelReply, error)
+	// Keys, for their users.
+	MakeKey(context.Context, *MakeKeyRequest) (*MakeKeyReply, error)
+	ListKeys(context.Context, *ListKeysRequest) (*ListKeysReply, error)
+	RemoveKey(context.Context, *RemoveKeyRequest) (*RemoveKeyReply, error)
+	// For gateways: CheckKey says whose a key is, and KeepKeys which of those in use have ended.
+	CheckKey(context.Context, *CheckKeyRequest) (*CheckKeyReply, error)
+	KeepKeys(context.Context, *KeepKeysRequest) (*KeepKeysReply, error)
 	mustEmbedUnimplementedMasterServer()
 }
 
@@ -878,6 +947,21 @@ func (UnimplementedMasterServer) ListMembers(context.Context, *ListMembersReques
 }
 func (UnimplementedMasterServer) Expel(context.Context, *ExpelRequest) (*ExpelReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Expel not implemented")
+}
+func (UnimplementedMasterServer) MakeKey(context.Context, *MakeKeyRequest) (*MakeKeyReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method MakeKey not implemented")
+}
+func (UnimplementedMasterServer) ListKeys(context.Context, *ListKeysRequest) (*ListKeysReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListKeys not implemented")
+}
+func (UnimplementedMasterServer) RemoveKey(context.Context, *RemoveKeyRequest) (*RemoveKeyReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveKey not implemented")
+}
+func (UnimplementedMasterServer) CheckKey(context.Context, *CheckKeyRequest) (*CheckKeyReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckKey not implemented")
+}
+func (UnimplementedMasterServer) KeepKeys(context.Context, *KeepKeysRequest) (*KeepKeysReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method KeepKeys not implemented")
 }
 func (UnimplementedMasterServer) mustEmbedUnimplementedMasterServer() {}
 func (UnimplementedMasterServer) testEmbeddedByValue()                {}
@@ -1721,6 +1805,96 @@ func _Master_Expel_Handler(srv interface{}, ctx context.Context, dec func(interf
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Master_MakeKey_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MakeKeyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).MakeKey(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_MakeKey_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).MakeKey(ctx, req.(*MakeKeyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_ListKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListKeysRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).ListKeys(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_ListKeys_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).ListKeys(ctx, req.(*ListKeysRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_RemoveKey_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveKeyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).RemoveKey(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_RemoveKey_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).RemoveKey(ctx, req.(*RemoveKeyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_CheckKey_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckKeyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).CheckKey(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_CheckKey_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).CheckKey(ctx, req.(*CheckKeyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Master_KeepKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(KeepKeysRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).KeepKeys(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_KeepKeys_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).KeepKeys(ctx, req.(*KeepKeysRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Master_ServiceDesc is the grpc.ServiceDesc for Master service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1903,6 +2077,26 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Expel",
 			Handler:    _Master_Expel_Handler,
+		},
+		{
+			MethodName: "MakeKey",
+			Handler:    _Master_MakeKey_Handler,
+		},
+		{
+			MethodName: "ListKeys",
+			Handler:    _Master_ListKeys_Handler,
+		},
+		{
+			MethodName: "RemoveKey",
+			Handler:    _Master_RemoveKey_Handler,
+		},
+		{
+			MethodName: "CheckKey",
+			Handler:    _Master_CheckKey_Handler,
+		},
+		{
+			MethodName: "KeepKeys",
+			Handler:    _Master_KeepKeys_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

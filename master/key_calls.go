@@ -1,0 +1,371 @@
+package master
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// The calls by which users make, list and remove their keys, and gateways check them.
+
+const (
+	maxKeyLife      = 3660 * 24 * time.Hour
+	maxKeyTokenLife = 30 * 24 * time.Hour
+	maxCodeLife     = time.Minute
+	maxKeyName      = 100 // bytes
+)
+
+// MakeKey makes a key, a token or a code.
+func (s masterService) MakeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.MakeKeyReply, error) {
+	return forwardAtOnce(ctx, s.Master, r, (*leader).makeKey)
+}
+
+// ListKeys returns the keys that count, and where gateways are.
+func (s masterService) ListKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv1.ListKeysReply, error) {
+	return forwardAtOnce(ctx, s.Master, r, (*leader).listKeys)
+}
+
+// RemoveKey ends a key and its tokens.
+func (s masterService) RemoveKey(ctx context.Context, r *dfsv1.RemoveKeyRequest) (*dfsv1.RemoveKeyReply, error) {
+	return forwardAtOnce(ctx, s.Master, r, (*leader).removeKey)
+}
+
+// CheckKey tells a gateway whose key it was shown.
+func (s masterService) CheckKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (*dfsv1.CheckKeyReply, error) {
+	return forwardAtOnce(ctx, s.Master, r, (*leader).checkKey)
+}
+
+// KeepKeys tells a gateway which of its keys have ended.
+func (s masterService) KeepKeys(ctx context.Context, r *dfsv1.KeepKeysRequest) (*dfsv1.KeepKeysReply, error) {
+	return forwardAtOnce(ctx, s.Master, r, (*leader).keepKeys)
+}
+
+// keyUser is who makes a call about keys, from which machine.
+type keyUser struct {
+	uid, gid  uint32
+	may       auth.Users // of the machine
+	member    string     // role/name; "": there are no certificates
+	admission uint64
+	admin     bool
+}
+
+func keyUserOf(ctx context.Context, c *dfsv1.Caller) (keyUser, error) {
+	if c == nil || c.GetKey() != "" {
+		return keyUser{}, dfserr.Errorf(dfserr.ErrNoAccess, "keys are for their user to make, list and remove, and not for another key")
+	}
+	u := keyUser{uid: c.GetUid(), gid: c.GetGid(), admin: true} // vouch has said as whom they count
+	if v := visitor(ctx); v != nil && !v.Plain {
+		u.may, u.member, u.admission = v.Users, member(string(v.Admitted.Role), v.Admitted.Name), v.Identity.Admission
+		u.may.Gateway, u.admin = false, v.Identity.Role == auth.Admin || u.uid == 0 && !v.Limited()
+	}
+	return u, nil
+}
+
+// sees reports whether a key is the user's to list and remove. A machine that may only read, or
+// stays below a directory, has no say over keys that were made elsewhere.
+func (u keyUser) sees(k key) bool {
+	return u.admin || k.GetUid() == u.uid && (k.GetMaker() == u.member || !u.may.ReadOnly && u.may.Path == "")
+}
+
+func (l *leader) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.MakeKeyReply, error) {
+	if err := cmp.Or(l.knowsKeys(), checkKeyRequest(r)); err != nil {
+		return nil, err
+	}
+	salt := sha256.Sum256(r.GetNonce())
+	id, cmd, err := l.planKey(ctx, r, salt[:])
+	if err != nil {
+		return nil, err
+	}
+	secret := l.keySecret(r.GetNonce(), salt[:])
+	if cmd != nil {
+		hash := sha256.Sum256([]byte(secret))
+		cmd.Key.Salt, cmd.Key.SecretHash = salt[:], hash[:]
+		if _, err := l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Key{Key: cmd}}); err != nil {
+			return nil, err
+		}
+	}
+	v, err := l.read(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	k, why, err := l.liveKey(v, id)
+	if err != nil || why != "" {
+		return nil, cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "the new key does not count: %s", why))
+	}
+	return &dfsv1.MakeKeyReply{Key: k.info(l.clock.now().UnixNano()), Secret: secret}, nil
+}
+
+// keySecret derives a key's secret. Where there is an authority, masters can do so again, as
+// signatures will need that are made with the secret and do not show it.
+func (l *leader) keySecret(nonce, salt []byte) string {
+	if l.gate != nil {
+		return dfs.KeySecret(l.gate.permits.KeySecret(salt))
+	}
+	sum := sha256.Sum256(append([]byte("secret "), nonce...))
+	return dfs.KeySecret(sum[:])
+}
+
+func checkKeyRequest(r *dfsv1.MakeKeyRequest) error {
+	what, longest := "key", maxKeyLife
+	switch r.GetKind() {
+	case dfsv1.KeyKind_KEY_KIND_KEY:
+	case dfsv1.KeyKind_KEY_KIND_TOKEN:
+		what, longest = "token", maxKeyTokenLife
+	case dfsv1.KeyKind_KEY_KIND_CODE:
+		what, longest = "link", maxCodeLife
+	default:
+		return dfserr.Errorf(dfserr.ErrUnsupported, "keys of kind %d", r.GetKind())
+	}
+	switch {
+	case len(r.GetNonce()) != 32, (r.GetKind() == dfsv1.KeyKind_KEY_KIND_TOKEN) != (r.GetOf() != ""):
+		return dfserr.Errorf(dfserr.ErrInvalid, "%s with a nonce of %d bytes, for %.40q", what, len(r.GetNonce()), r.GetOf())
+	case r.GetLifeMs() < 1000 || r.GetLifeMs() > longest.Milliseconds():
+		return dfserr.Errorf(dfserr.ErrInvalid, "a %s lasts from a second to %.0f days", what, longest.Hours()/24)
+	case len(r.GetName()) > maxKeyName || !utf8.ValidString(r.GetName()):
+		return dfserr.Errorf(dfserr.ErrInvalid, "the name of a key is text of up to %d bytes", maxKeyName)
+	}
+	return nil
+}
+
+// planKey returns the command that makes what a request asks for, without its salt and hash; nil
+// when an earlier try of the request has made it.
+func (l *leader) planKey(ctx context.Context, r *dfsv1.MakeKeyRequest, salt []byte) (id string, _ *dfsv1.KeyCommand, err error) {
+	v, err := l.read(ctx, 0)
+	if err != nil {
+		return "", nil, err
+	}
+	defer v.Close()
+	uid, isToken := dfs.KeyUser(r.GetOf())
+	if !isToken {
+		uid = r.GetCaller().GetUid()
+	}
+	id = dfs.KeyID(uid, salt)
+	if made, err := v.Key(id); err != nil || bytes.Equal(made.GetSalt(), salt) {
+		return id, nil, err
+	}
+	now := l.clock.now().UnixNano()
+	cmd := &dfsv1.KeyCommand{}
+	ends := now + r.GetLifeMs()*1e6
+	if r.GetKind() != dfsv1.KeyKind_KEY_KIND_TOKEN {
+		cmd.Key, err = l.newKey(ctx, r)
+	} else if of, refused := l.keyOfToken(ctx, v, r); refused != nil {
+		err = refused
+	} else if cmd.Key = proto.CloneOf(of.KeyRecord); of.GetKind() == dfsv1.KeyKind_KEY_KIND_CODE {
+		cmd.Code = of.id
+	} else {
+		cmd.Key.Of, ends = of.id, min(ends, of.GetEndsNs())
+	}
+	if err != nil {
+		return "", nil, err
+	}
+	cmd.Key.Kind, cmd.Key.Name, cmd.Key.MadeNs, cmd.Key.EndsNs = r.GetKind(), r.GetName(), now, ends
+	return id, cmd, nil
+}
+
+// newKey returns the user and the limits of a key or code: never more than its maker's machine has.
+func (l *leader) newKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.KeyRecord, error) {
+	u, err := keyUserOf(ctx, r.GetCaller())
+	if err != nil {
+		return nil, err
+	}
+	if !u.may.Has(u.uid) {
+		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "you count as nobody on this machine, and nobody has no keys: see 'dfs admin token --help'")
+	}
+	if err := l.room(); err != nil && r.GetKind() == dfsv1.KeyKind_KEY_KIND_KEY { // a sign-in is how one sees that
+		return nil, err
+	}
+	path, err := dfs.CleanLimit(string(r.GetPath()))
+	if err != nil {
+		return nil, err
+	}
+	may, ok := u.may, false
+	if may.Path, ok = dfs.Narrower(u.may.Path, path); !ok {
+		return nil, dfserr.Errorf(dfserr.ErrPermission, "this machine stays below %q, and so do its keys", u.may.Path)
+	}
+	may.ReadOnly = may.ReadOnly || r.GetReadOnly()
+	return &dfsv1.KeyRecord{Uid: u.uid, Gid: u.gid, Users: may.String(), Maker: u.member, MakerAdmission: u.admission}, nil
+}
+
+// keyOfToken returns the key or code that a new token is to stand for. Without the secret it takes
+// the key's user on the machine that has made it: another one may be allowed less than the key.
+func (l *leader) keyOfToken(ctx context.Context, v *fsm.View, r *dfsv1.MakeKeyRequest) (k key, err error) {
+	refusal := ""
+	if r.GetSecret() != "" {
+		k, refusal, err = l.shownKey(ctx, v, r.GetOf(), r.GetSecret())
+	} else {
+		var u keyUser
+		if u, k, err = l.ownKey(ctx, v, r.GetCaller(), r.GetOf()); err == nil && (k.GetUid() != u.uid || k.GetMaker() != u.member) {
+			refusal = "tokens of a key are made by its user, on the machine that has made it"
+		}
+	}
+	if err == nil && refusal == "" && k.GetKind() == dfsv1.KeyKind_KEY_KIND_TOKEN {
+		refusal = "a token makes no further tokens: that takes its key"
+	}
+	if err == nil && refusal != "" {
+		err = dfserr.Errorf(dfserr.ErrNoAccess, "%s", refusal)
+	}
+	return k, err
+}
+
+// ownKey returns a key that the caller sees. Errors wrap ErrNotExist for others.
+func (l *leader) ownKey(ctx context.Context, v *fsm.View, c *dfsv1.Caller, id string) (keyUser, key, error) {
+	u, err := keyUserOf(ctx, c)
+	if err != nil {
+		return u, key{}, err
+	}
+	k, why, err := l.liveKey(v, id)
+	if err == nil && (why != "" || !u.sees(k)) {
+		err = dfserr.Errorf(dfserr.ErrNotExist, "you have no key %.40q", id)
+	}
+	return u, k, err
+}
+
+func (l *leader) listKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv1.ListKeysReply, error) {
+	u, err := keyUserOf(ctx, r.GetCaller())
+	if err != nil {
+		return nil, err
+	}
+	whose := &u.uid
+	if r.GetAll() {
+		if whose = nil; !u.admin {
+			return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the keys of all users are for administrators to list")
+		}
+	}
+	v, err := l.read(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	reply, now := &dfsv1.ListKeysReply{Gateways: l.gateways.addresses()}, l.clock.now().UnixNano()
+	var ids []string
+	if err := v.Keys(whose, func(id string, k *dfsv1.KeyRecord) bool {
+		if !r.GetAll() || k.GetOf() == "" { // the tokens of all would not fit into a reply
+			ids = append(ids, id)
+		}
+		return true
+	}); err != nil {
+		return nil, err
+	}
+	for _, id := range ids {
+		k, why, err := l.liveKey(v, id)
+		if err != nil {
+			return nil, err
+		}
+		if why == "" && u.sees(k) {
+			reply.Keys = append(reply.Keys, k.info(now))
+		}
+	}
+	slices.SortStableFunc(reply.Keys, func(a, b *dfsv1.KeyInfo) int { return cmp.Compare(a.GetMadeNs(), b.GetMadeNs()) })
+	return reply, nil
+}
+
+func (l *leader) removeKey(ctx context.Context, r *dfsv1.RemoveKeyRequest) (*dfsv1.RemoveKeyReply, error) {
+	v, err := l.read(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	var k key
+	if refusal := ""; r.GetSecret() == "" {
+		_, k, err = l.ownKey(ctx, v, r.GetCaller(), r.GetId())
+	} else if k, refusal, err = l.shownKey(ctx, v, r.GetId(), r.GetSecret()); err == nil && (refusal != "" || k.GetKind() != dfsv1.KeyKind_KEY_KIND_TOKEN) {
+		err = dfserr.Errorf(dfserr.ErrNoAccess, "%s", cmp.Or(refusal, "a key is removed by 'dfs key remove'"))
+	}
+	v.Close()
+	if err == nil {
+		_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_RemoveKey{RemoveKey: &dfsv1.RemoveKeyCommand{Id: k.id}}})
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &dfsv1.RemoveKeyReply{Key: k.info(l.clock.now().UnixNano())}, nil
+}
+
+func (l *leader) checkKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (*dfsv1.CheckKeyReply, error) {
+	v, err := l.read(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	k, refusal, err := l.shownKey(ctx, v, r.GetId(), r.GetSecret())
+	if err != nil || refusal != "" {
+		return &dfsv1.CheckKeyReply{Refusal: refusal}, err
+	}
+	if gateway := visitor(ctx); gateway != nil { // what it is to tell its user
+		k.may.Path, _ = dfs.Narrower(k.may.Path, gateway.Users.Path)
+		k.may.ReadOnly = k.may.ReadOnly || gateway.Users.ReadOnly
+	}
+	return &dfsv1.CheckKeyReply{Key: k.info(l.clock.now().UnixNano())}, nil
+}
+
+func (l *leader) keepKeys(ctx context.Context, r *dfsv1.KeepKeysRequest) (*dfsv1.KeepKeysReply, error) {
+	if err := isGateway(ctx); err != nil {
+		return nil, err
+	}
+	v, err := l.read(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer v.Close()
+	l.gateways.note(r.GetAddress())
+	reply := &dfsv1.KeepKeysReply{}
+	for _, id := range r.GetIds() {
+		k, why, err := l.liveKey(v, id)
+		if err != nil {
+			return nil, err
+		}
+		if why != "" || beyondGateway(visitor(ctx), k) != "" {
+			reply.Ended = append(reply.Ended, id)
+		}
+	}
+	return reply, nil
+}
+
+// gateways are the addresses of those that have called of late.
+type gateways struct {
+	mu    sync.Mutex
+	heard map[string]time.Time // guarded by mu
+}
+
+const (
+	gatewaySilent = 15 * time.Second
+	maxGateways   = 100
+	maxAddress    = 500 // bytes
+)
+
+func (g *gateways) note(address string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.heard == nil {
+		g.heard = map[string]time.Time{}
+	}
+	g.forgetLocked()
+	if address != "" && len(address) <= maxAddress && len(g.heard) < maxGateways {
+		g.heard[address] = time.Now()
+	}
+}
+
+func (g *gateways) addresses() []string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.forgetLocked()
+	return slices.Sorted(maps.Keys(g.heard))
+}
+
+func (g *gateways) forgetLocked() {
+	maps.DeleteFunc(g.heard, func(_ string, at time.Time) bool { return time.Since(at) > gatewaySilent })
+}
