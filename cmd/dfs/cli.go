@@ -125,6 +125,9 @@ func normalize(args []string) ([]string, error) {
 		}
 		return []string{"admin"}, nil
 	}
+	if (name == "key" || name == "keys") && len(rest) > 1 {
+		return slices.Concat(rest[:2], generic, rest[2:]), nil
+	}
 	if name == "--version" {
 		name = "version"
 	}
@@ -160,6 +163,7 @@ File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs 
 	})
 	root.AddGroup(
 		&cobra.Group{ID: "files", Title: "Files:"},
+		&cobra.Group{ID: "web", Title: "Browsers and WebHDFS:"},
 		&cobra.Group{ID: "admin", Title: "Administration:"},
 		&cobra.Group{ID: "run", Title: "Running clusters:"},
 	)
@@ -172,6 +176,12 @@ File commands are spelled as you know them: dfs ls, dfs -ls, dfs fs -ls and dfs 
 		admin.AddCommand(verbCommand(env, v, ""))
 	}
 	admin.AddCommand(restoreCommand(env), salvageCommand(env))
+	key := &cobra.Command{Use: "key", Aliases: []string{"keys"}, Short: "Make, list and remove the keys by which programs use a gateway", GroupID: "web"}
+	onlySubcommands(env, key)
+	for _, v := range keyVerbs() {
+		key.AddCommand(verbCommand(env, v, ""))
+	}
+	root.AddCommand(key, verbCommand(env, webVerb(), "web"))
 	root.AddCommand(admin, usageCommand(env), versionCommand(env), manCommand(env))
 	for _, c := range daemonCommands(env) {
 		c.GroupID = "run"

@@ -21,7 +21,7 @@ import (
 
 // layered is a configuration struct with the origin of every value.
 type layered struct {
-	section string            // master or chunkserver
+	section string            // master, chunkserver or gateway
 	config  any               // pointer to the struct
 	origin  map[string]string // by key: "default", a file, a variable or a flag
 	sizes   map[string]string // by key: a size as it was given, for which there are several spellings

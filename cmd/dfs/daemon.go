@@ -31,10 +31,10 @@ import (
 
 // daemonCommands are the commands that run servers.
 func daemonCommands(env *environ) []*cobra.Command {
-	return []*cobra.Command{miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env)}
+	return []*cobra.Command{miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env), gatewayCommand(env)}
 }
 
-// server is a master or a chunkserver of this process.
+// server is a master, a chunkserver or a gateway of this process.
 type server interface {
 	Start(ctx context.Context) error
 	Addr() string

@@ -156,7 +156,7 @@ func (d *demo) connect(ctx context.Context) (remote, error) {
 }
 
 func (d *demo) start(ctx context.Context) error {
-	d.cluster.plan(demoMasters, demoServers, "")
+	d.cluster.plan(demoMasters, demoServers, false, "")
 	if err := d.cluster.up(ctx); err != nil {
 		return err
 	}

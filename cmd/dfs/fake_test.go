@@ -21,6 +21,8 @@ import (
 // fakeFS is a whole cluster in memory: a working remote for tests of the shell. Faults are injected
 // by hook, which is called before every operation with its name and path.
 type fakeFS struct {
+	keyring // nil: keys are tested with real clusters
+
 	masters  []client.MasterInfo
 	noRoot   bool // root counts as nobody
 	member   string

@@ -43,6 +43,7 @@ import (
 const (
 	roleMaster      = "master"
 	roleChunkserver = "chunkserver"
+	roleGateway     = "gateway"
 	roleMount       = "mount"
 )
 
@@ -67,7 +68,7 @@ type localNode struct {
 	Name    string `json:"name"`
 	Address string `json:"address"` // "" for a mount
 	processID
-	DataDir string `json:"data_dir"` // for a mount, where it is
+	DataDir string `json:"data_dir"` // for a mount, where it is; "" for a gateway
 	LogFile string `json:"log_file"`
 }
 
@@ -136,13 +137,15 @@ func (c *localCluster) settleIn() {
 	copied := false
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
-		if n.Role == roleMount || n.DataDir == c.path(n.Name) {
+		if n.Role == roleMount || n.LogFile == c.logFile(n.Name) {
 			continue
 		}
-		if _, err := os.Stat(n.DataDir); err == nil {
+		if _, err := os.Stat(cmp.Or(n.DataDir, n.LogFile)); err == nil {
 			n.processID, copied = processID{}, true
 		}
-		n.DataDir, n.LogFile = c.path(n.Name), c.logFile(n.Name)
+		if n.LogFile = c.logFile(n.Name); n.DataDir != "" {
+			n.DataDir = c.path(n.Name)
+		}
 	}
 	if copied {
 		c.Nodes = slices.DeleteFunc(c.Nodes, func(n localNode) bool { return n.Role == roleMount })
@@ -192,7 +195,7 @@ func (c *localCluster) node(name string) (*localNode, error) {
 
 // plan adds the nodes that a cluster of so many masters and chunkservers, mounted on mountDir
 // unless that is "", lacks.
-func (c *localCluster) plan(masters, chunkservers int, mountDir string) {
+func (c *localCluster) plan(masters, chunkservers int, gateway bool, mountDir string) {
 	add := func(role, name, dir string) {
 		if _, err := c.node(name); err == nil {
 			return
@@ -206,6 +209,9 @@ func (c *localCluster) plan(masters, chunkservers int, mountDir string) {
 	for i := range chunkservers {
 		name := fmt.Sprintf("chunkserver%d", i+1)
 		add(roleChunkserver, name, c.path(name))
+	}
+	if gateway {
+		add(roleGateway, "gateway1", "")
 	}
 	mounts := c.nodesOf(roleMount)
 	if mountDir != "" && !slices.ContainsFunc(mounts, func(n *localNode) bool { return n.DataDir == mountDir }) {
@@ -254,6 +260,12 @@ func (c *localCluster) up(ctx context.Context) error {
 	if err := c.waitReady(ctx); err != nil {
 		return err
 	}
+	if err := start(roleGateway); err != nil {
+		return err
+	}
+	if err := c.waitListening(ctx); err != nil {
+		return err
+	}
 	release()
 	if err := start(roleMount); err != nil {
 		return err
@@ -283,13 +295,7 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 			promised[other.Address] = true
 		}
 	}
-	wanted := n.Address
-	if wanted == "" {
-		wanted = "127.0.0.1:" + defaultMasterPort
-		if n.Role == roleChunkserver {
-			wanted = "127.0.0.1:7410"
-		}
-	}
+	wanted := cmp.Or(n.Address, c.usualAddress(n.Role))
 	address, err := nextFreePort(ctx, wanted, promised)
 	if err != nil {
 		return err
@@ -321,10 +327,29 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 			return err
 		}
 	}
-	if err := c.launch(n); err != nil {
+	if n.Role == roleGateway {
+		err = c.admitGateway(ctx, n)
+	}
+	if err == nil {
+		err = c.launch(n)
+	}
+	if err != nil {
 		return fmt.Errorf("%s: %w", n.Name, err)
 	}
 	return c.save()
+}
+
+// usualAddress is from where on a free port is looked for.
+func (c *localCluster) usualAddress(role string) string {
+	switch {
+	case role == roleMaster:
+		return defaultMaster().Listen
+	case role == roleChunkserver:
+		return defaultChunkserver().Listen
+	case c.Encrypted:
+		return "127.0.0.1:" + gatewayHTTPSPort
+	}
+	return "127.0.0.1:" + gatewayPort
 }
 
 func (c *localCluster) anyAlive(role string) bool {
@@ -343,6 +368,8 @@ func (c *localCluster) arguments(n *localNode) []string {
 			args = append(args, "--backup-dir", c.path(backupsName))
 		}
 		return c.withTLS(n, args)
+	case roleGateway:
+		return c.withTLS(n, []string{"gateway", "--listen", n.Address, "--masters", strings.Join(c.Masters, ","), "--log-format", "json"})
 	case roleMount:
 		return []string{"mount", strings.Join(c.Masters, ","), n.DataDir}
 	}
@@ -435,7 +462,7 @@ func (c *localCluster) waitReady(ctx context.Context) error {
 	waiting := "the master"
 	for {
 		for i := range c.Nodes {
-			if n := &c.Nodes[i]; n.Role != roleMount && !n.alive() {
+			if n := &c.Nodes[i]; (n.Role == roleMaster || n.Role == roleChunkserver) && !n.alive() {
 				return n.ended()
 			}
 		}
@@ -472,18 +499,23 @@ func (c *localCluster) waitReady(ctx context.Context) error {
 
 // waitMounted returns when every mount is there, or says which one ended instead.
 func (c *localCluster) waitMounted(ctx context.Context) error {
+	return c.waitFor(ctx, roleMount, "nothing is mounted", func(n *localNode) bool { return n.mounted(c.Masters) })
+}
+
+// waitFor returns when every node of a role is ready. notYet says what that is until then.
+func (c *localCluster) waitFor(ctx context.Context, role, notYet string, ready func(*localNode) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()
-	for _, n := range c.nodesOf(roleMount) {
-		for !n.mounted(c.Masters) {
+	for _, n := range c.nodesOf(role) {
+		for !ready(n) {
 			if !n.alive() {
 				return n.ended()
 			}
 			select {
 			case <-ctx.Done():
-				return fmt.Errorf("%s: nothing is mounted on %s yet: %w; its log is %s", n.Name, n.DataDir, context.Cause(ctx), n.LogFile)
+				return fmt.Errorf("%s: %s on %s yet: %w; its log is %s", n.Name, notYet, cmp.Or(n.Address, n.DataDir), context.Cause(ctx), n.LogFile)
 			case <-tick.C:
 			}
 		}
@@ -562,10 +594,10 @@ func (c *localCluster) reap(n *localNode) {
 	}
 }
 
-// down stops every node: mounts while they can still flush, then chunkservers, then the master;
-// those of a kind all at once.
+// down stops every node: gateways and mounts while they can still flush, then chunkservers, then
+// the master; those of a kind all at once.
 func (c *localCluster) down(ctx context.Context) error {
-	for _, role := range []string{roleMount, roleChunkserver, roleMaster} {
+	for _, role := range []string{roleGateway, roleMount, roleChunkserver, roleMaster} {
 		results := make(chan error)
 		nodes := c.nodesOf(role)
 		for _, n := range nodes {
@@ -603,6 +635,8 @@ func (c *localCluster) printStatus(w io.Writer, asJSON bool) {
 		}
 		return "stopped"
 	}
+	fields := map[string]any{"masters": c.Masters, "dir": c.dir}
+	gateway := c.describeGateway(fields)
 	if asJSON {
 		type row struct {
 			localNode
@@ -612,7 +646,8 @@ func (c *localCluster) printStatus(w io.Writer, asJSON bool) {
 		for _, n := range c.Nodes {
 			rows = append(rows, row{n, state(n)})
 		}
-		encodeJSON(w, map[string]any{"masters": c.Masters, "dir": c.dir, "nodes": rows}, "")
+		fields["nodes"] = rows
+		encodeJSON(w, fields, "")
 		return
 	}
 	t := table{}
@@ -622,9 +657,10 @@ func (c *localCluster) printStatus(w io.Writer, asJSON bool) {
 		if n.alive() {
 			pid = fmt.Sprint(n.Pid)
 		}
-		t.add(n.Name, state(n), cmp.Or(n.Address, "-"), pid, n.DataDir, n.LogFile)
+		t.add(n.Name, state(n), cmp.Or(n.Address, "-"), pid, cmp.Or(n.DataDir, "-"), n.LogFile)
 	}
 	t.print(w)
+	fmt.Fprint(w, gateway)
 }
 
 func localCommand(env *environ) *cobra.Command {
@@ -663,7 +699,7 @@ func localCommand(env *environ) *cobra.Command {
 
 	var masters, chunkservers int
 	var mountDir string
-	var encrypted bool
+	var encrypted, noGateway bool
 	up := &cobra.Command{
 		Use: "up", Short: "Start the cluster, or what of it does not run, and return when it serves", Args: cobra.NoArgs,
 		RunE: within(true, func(ctx context.Context, c *localCluster, _ []string) error {
@@ -683,7 +719,7 @@ func localCommand(env *environ) *cobra.Command {
 				return &usageError{text: c.dir + " has a cluster without certificates: --encrypted is for a new one"}
 			}
 			c.Encrypted = c.Encrypted || encrypted
-			c.plan(masters, chunkservers, mountDir)
+			c.plan(masters, chunkservers, !noGateway, mountDir)
 			if err := c.up(ctx); err != nil {
 				return err
 			}
@@ -695,6 +731,7 @@ func localCommand(env *environ) *cobra.Command {
 	}
 	up.Flags().StringVar(&mountDir, "mount", "", "also mount the cluster on this directory, which is made if it is missing; down unmounts it")
 	up.Flags().BoolVar(&encrypted, "encrypted", false, "make a cluster that encrypts, and lets in nobody but you and whom you give a token ('dfs admin token')")
+	up.Flags().BoolVar(&noGateway, "no-gateway", false, "add no gateway, which serves the web page and WebHDFS")
 	up.Flags().IntVar(&masters, "masters", 1, "how many masters, 1 or 3; an existing cluster only grows")
 	up.Flags().IntVar(&chunkservers, "chunkservers", 4, "how many chunkservers; an existing cluster only grows")
 
@@ -758,5 +795,5 @@ func (c *localCluster) waitServing(ctx context.Context, names []string) error {
 	if err := some.waitReady(ctx); err != nil {
 		return err
 	}
-	return some.waitMounted(ctx)
+	return errors.Join(some.waitListening(ctx), some.waitMounted(ctx))
 }

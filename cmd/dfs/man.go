@@ -166,11 +166,11 @@ func manOfMount(p *roff, root *cobra.Command) {
 // manOfKeys has every key of the daemons' configuration.
 func manOfKeys(p *roff, _ *cobra.Command) {
 	p.heading("SH", "NAME")
-	p.fill("dfs.toml - configuration of dfs master and dfs chunkserver")
+	p.fill("dfs.toml - configuration of dfs master, dfs chunkserver and dfs gateway")
 	p.heading("SH", "DESCRIPTION")
 	at := site{config: defaultConfigDir}
-	p.fill(fmt.Sprintf("A daemon reads the TOML file that its option --config names: the systemd units name %s and %s. "+
-		"Each key can also be given as a variable of the environment, which counts more than the file, and as an option, with - for _, which counts most.", at.file("master"), at.file("chunkserver")))
+	p.fill(fmt.Sprintf("A daemon reads the TOML file that its option --config names: the systemd units name %s, %s and %s. "+
+		"Each key can also be given as a variable of the environment, which counts more than the file, and as an option, with - for _, which counts most.", at.file("master"), at.file("chunkserver"), at.file("gateway")))
 	p.apart = true
 	p.fill("Keys stand here with their defaults. 'dfs config show --origin' prints those in force.")
 	var shared []string

@@ -31,6 +31,7 @@ type miniBanner struct {
 	Version      string   `json:"version"`
 	Masters      []string `json:"masters"`
 	Chunkservers []string `json:"chunkservers"`
+	Gateway      string   `json:"gateway"`
 	Replication  int      `json:"replication"`
 	DataDir      string   `json:"data_dir"`
 	FreeBytes    int64    `json:"free_bytes"`
@@ -70,6 +71,7 @@ type mini struct {
 	log      hclog.Logger
 	master   server
 	servers  []server
+	gateway  *gatewayServer
 	attached *attached
 	open     *os.File // says that the master takes connections without encryption; see join.NoteOpen
 }
@@ -105,6 +107,12 @@ func (m *mini) run(ctx context.Context, reset, asJSON bool) (err error) {
 		}
 		return err
 	}
+	if err := m.startGateway(ctx, masters); err != nil {
+		if interrupted(ctx) {
+			return nil
+		}
+		return err
+	}
 	if err := m.mount(ctx, masters); err != nil {
 		return err
 	}
@@ -131,11 +139,31 @@ func (m *mini) hush() (speak func()) {
 // wait returns nil when ctx ends, or the failure of the first server that cannot go on.
 func (m *mini) wait(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, s := range append([]server{m.master}, m.servers...) {
+	for _, s := range append([]server{m.master, m.gateway}, m.servers...) {
 		g.Go(func() error { return s.wait(ctx) })
 	}
 	return g.Wait()
 }
+
+// startGateway serves the web page and WebHDFS on a free port.
+func (m *mini) startGateway(ctx context.Context, masters []string) error {
+	release, err := lockPorts(ctx, m.say)
+	if err != nil {
+		return err
+	}
+	defer release()
+	s := defaultGateway()
+	s.Masters = masters
+	if s.Listen, err = nextFreePort(ctx, "127.0.0.1:"+gatewayPort, nil); err != nil {
+		return err
+	}
+	if m.gateway, err = newGateway(ctx, m.env, s, m.log.Named("gateway")); err != nil {
+		return err
+	}
+	return m.gateway.Start(ctx)
+}
+
+func (m *mini) say(format string, args ...any) { fmt.Fprintf(m.env.err, format+"\n", args...) }
 
 // mount serves the mount that was asked for, in this process.
 func (m *mini) mount(ctx context.Context, masters []string) (err error) {
@@ -188,7 +216,7 @@ func prepareMini(dir string, reset bool) (unlock func(), err error) {
 }
 
 func (m *mini) start(ctx context.Context) error {
-	release, err := lockPorts(ctx, func(format string, args ...any) { fmt.Fprintf(m.env.err, format+"\n", args...) })
+	release, err := lockPorts(ctx, m.say)
 	if err != nil {
 		return err
 	}
@@ -297,7 +325,7 @@ func (m *mini) banner(asJSON bool, took time.Duration) error {
 	}
 	b := miniBanner{
 		Version: version, Masters: []string{m.master.Addr()}, Replication: dfs.DefaultReplication,
-		DataDir: m.dir, FreeBytes: free, ReadyMS: took.Milliseconds(), Mount: m.mountDir,
+		DataDir: m.dir, FreeBytes: free, ReadyMS: took.Milliseconds(), Mount: m.mountDir, Gateway: m.gateway.URL(),
 	}
 	for _, s := range m.servers {
 		b.Chunkservers = append(b.Chunkservers, s.Addr())
@@ -312,17 +340,21 @@ func (m *mini) banner(asJSON bool, took time.Duration) error {
 	}
 	fmt.Fprintf(m.env.out, `  dfs %s · all-in-one (1 master, %d chunkservers, replication %d)    ready in %.1f s
     Masters     %s
+    Web page    %s   and WebHDFS
     Data        %s   %s free
 %s  Try:   echo hello | dfs put -f - /hello && dfs cat /hello
   Ctrl-C stops everything; data is kept.  'dfs mini --reset' wipes it.
-`, b.Version, len(b.Chunkservers), b.Replication, took.Seconds(), b.Masters[0], b.DataDir, sizeWords(b.FreeBytes), mounted)
+`, b.Version, len(b.Chunkservers), b.Replication, took.Seconds(), b.Masters[0], b.Gateway, b.DataDir, sizeWords(b.FreeBytes), mounted)
 	return nil
 }
 
-// close stops everything: the mount while it can still flush, then the chunkservers, all at once,
-// then the master.
+// close stops everything: gateway and mount while they can still flush, then the chunkservers, all
+// at once, then the master.
 func (m *mini) close() error {
 	var errs []error
+	if m.gateway != nil {
+		errs = append(errs, m.gateway.Close())
+	}
 	if m.attached != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), stopPatience)
 		errs = append(errs, m.attached.detach(ctx))

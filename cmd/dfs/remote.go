@@ -16,6 +16,7 @@ type remote interface {
 	namespace
 	contents
 	inspector
+	keyring
 	// URI is "dfs://host:port" of the cluster's first master, without a trailing slash.
 	URI() string
 	// Member is the role and name of the certificate that is shown; "": the cluster takes none.
@@ -150,6 +151,16 @@ type inspector interface {
 	Revert(ctx context.Context, path string, plan bool) ([]reverted, error)
 	// Fsck calls each for every problem under path and returns the totals.
 	Fsck(ctx context.Context, path string, each func(finding) error) (client.FsckTotals, error)
+}
+
+// keyring is how programs and browsers get in at gateways; package client has the words.
+type keyring interface {
+	MakeKey(ctx context.Context, o client.KeyOptions) (_ client.Key, secret string, _ error)
+	MakeKeyToken(ctx context.Context, id string, life time.Duration) (_ client.Key, token string, _ error)
+	MakeCode(ctx context.Context) (string, error)
+	Keys(ctx context.Context, all bool) ([]client.Key, error)
+	RemoveKey(ctx context.Context, id string) (client.Key, error)
+	Gateways(ctx context.Context) ([]string, error)
 }
 
 // fileInfo is what the shell prints about one inode. Name is the last name of the path asked for.

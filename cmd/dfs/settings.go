@@ -88,7 +88,7 @@ func isOfCluster(key string) bool {
 	return slices.ContainsFunc(conf.Keys(&settings.Values{}), func(k conf.Key) bool { return k.Name == key })
 }
 
-// daemonSettings are the configurations of both daemons, with their defaults.
+// daemonSettings are the configurations of the daemons, with their defaults.
 func daemonSettings() []*layered {
-	return []*layered{newLayered("master", defaultMaster()), newLayered("chunkserver", defaultChunkserver())}
+	return []*layered{newLayered("master", defaultMaster()), newLayered("chunkserver", defaultChunkserver()), newLayered("gateway", defaultGateway())}
 }

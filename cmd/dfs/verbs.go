@@ -20,7 +20,9 @@ func verbsOfAdmin() []*verb {
 func verbOf(c *cobra.Command) *verb {
 	switch c.Parent().CommandPath() {
 	case "dfs":
-		return verbNamed(shellVerbs(), c.Name())
+		return verbNamed(append(shellVerbs(), webVerb()), c.Name())
+	case "dfs key":
+		return verbNamed(keyVerbs(), c.Name())
 	case "dfs admin":
 		return verbNamed(verbsOfAdmin(), c.Name())
 	}

@@ -15,8 +15,8 @@ import (
 
 // Visit is a request whose user is known.
 type Visit struct {
-	// FS asks as the user, within the limits of the key. A door passes nothing that it has opened or
-	// learnt by it on to a visit with another Scope.
+	// FS asks as the user, within the limits of the key. A door passes nothing that it has opened
+	// or learnt by it on to a visit with another Scope.
 	FS   *client.Client
 	User client.Caller
 	// Scope is the same for visits that may see the same.
@@ -33,6 +33,9 @@ type Visit struct {
 	Tokens Tokens
 	// Lanes carry the bytes of files.
 	Lanes *Lanes
+	// Confirmed, unless nil, waits while it is too long ago that a master has said that the key
+	// counts. Transfers pause then.
+	Confirmed func(context.Context) error
 }
 
 // Tokens are proofs that stand for the key of a visit, and end.

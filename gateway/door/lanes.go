@@ -1,52 +1,120 @@
 package door
 
 import (
-	"errors"
-	"fmt"
-	"io"
-	"net/http"
-	"strconv"
+	"context"
+	"sync"
 
-	"dfs/client"
+	"dfs/internal/dfs"
 )
+
+// A transfer moves a file in pieces. It always has one piece of memory; only while its user has few
+// transfers does it get a wide lane, with many pieces under way. Each user has the same number of
+// pieces at the cluster at a time, so that many transfers get no more of it than one.
+const (
+	pieceBytes    = 512 * dfs.KiB
+	piecesOfUser  = 16  // at the cluster at a time, and under way in a wide lane
+	wideLanes     = 12  // of a gateway
+	fewTransfers  = 4   // a user with no more gets wide lanes, and never waits for room
+	userTransfers = 256 // further ones wait
+	allTransfers  = 512
+)
+
+type piece = [pieceBytes]byte
 
 // Lanes move the bytes of all transfers of a gateway within a bounded amount of memory, of which
 // each user gets a share. They are safe for concurrent use.
-type Lanes struct{}
+type Lanes struct {
+	pieces sync.Pool
+
+	mu    sync.Mutex
+	users map[uint32]*share // guarded by mu: those with transfers
+	all   int               // guarded by mu: transfers
+	wide  int               // guarded by mu: of them
+	freed chan struct{}     // guarded by mu: closed when a transfer ends
+}
+
+// share is what one user has.
+type share struct {
+	transfers int           // guarded by Lanes.mu
+	atCluster chan struct{} // an element for each piece
+}
 
 // NewLanes returns the lanes of a gateway.
-func NewLanes() *Lanes { return &Lanes{} }
-
-// Send answers with n bytes of a file from off on; the caller has set all headers but the length.
-// After an error nothing has been sent, and the caller answers. A read that fails later cuts the
-// connection, by a panic with http.ErrAbortHandler, so that nobody takes a part for the whole.
-func (v *Visit) Send(w http.ResponseWriter, r *http.Request, status int, f *client.File, off, n int64) error {
-	w.Header().Set("Content-Length", strconv.FormatInt(n, 10))
-	w.WriteHeader(status)
-	if r.Method == http.MethodHead {
-		return nil
-	}
-	if _, err := io.CopyN(w, io.NewSectionReader(f.WithContext(r.Context()), off, n), n); err != nil {
-		panic(http.ErrAbortHandler)
-	}
-	return nil
+func NewLanes() *Lanes {
+	return &Lanes{pieces: sync.Pool{New: func() any { return new(piece) }}, users: map[uint32]*share{}, freed: make(chan struct{})}
 }
 
-// Receive writes a request's body, or a part of it, to a file: at its position, or at its end if it
-// was opened with O_APPEND. It neither syncs nor closes. An error of the body wraps ErrBody.
-func (v *Visit) Receive(w http.ResponseWriter, r *http.Request, f *client.File, body io.Reader) (int64, error) {
-	return f.WithContext(r.Context()).ReadFrom(sent{body})
+// lane is the room of one transfer.
+type lane struct {
+	*Lanes
+	uid    uint32
+	share  *share
+	isWide bool
 }
 
-// ErrBody is a body that is shorter than announced, or has stopped.
-var ErrBody = errors.New("the request's body has not arrived whole")
-
-type sent struct{ io.Reader }
-
-func (s sent) Read(p []byte) (int, error) {
-	n, err := s.Reader.Read(p)
-	if err != nil && err != io.EOF {
-		err = fmt.Errorf("%w: %w", ErrBody, err)
+// enter waits until there is room for a further transfer of a user.
+func (l *Lanes) enter(ctx context.Context, uid uint32) (*lane, error) {
+	for {
+		l.mu.Lock()
+		s, freed := l.users[uid], l.freed
+		if s == nil {
+			s = &share{atCluster: make(chan struct{}, piecesOfUser)}
+			l.users[uid] = s
+		}
+		if s.transfers < fewTransfers || s.transfers < userTransfers && l.all < allTransfers {
+			s.transfers++
+			l.all++
+			l.mu.Unlock()
+			return &lane{Lanes: l, uid: uid, share: s}, nil
+		}
+		l.mu.Unlock()
+		select {
+		case <-freed:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
 	}
-	return n, err
+}
+
+// leave gives the room back.
+func (l *lane) leave() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.setWideLocked(false)
+	l.all--
+	if l.share.transfers--; l.share.transfers == 0 {
+		delete(l.users, l.uid)
+	}
+	close(l.freed)
+	l.freed = make(chan struct{})
+}
+
+// widen reports whether the transfer may have many pieces under way now.
+func (l *lane) widen() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.setWideLocked(l.share.transfers <= fewTransfers && (l.isWide || l.wide < wideLanes))
+	return l.isWide
+}
+
+func (l *lane) setWideLocked(wide bool) {
+	switch {
+	case wide && !l.isWide:
+		l.wide++
+	case !wide && l.isWide:
+		l.wide--
+	}
+	l.isWide = wide
+}
+
+// atCluster runs a call that moves a piece from or to the cluster, when it is the user's turn. A
+// transfer that waits for its own user's slow line takes no turn away from the others.
+func (l *lane) atCluster(ctx context.Context, move func() error) error {
+	select {
+	case l.share.atCluster <- struct{}{}:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	defer func() { <-l.share.atCluster }()
+	return move()
 }

@@ -1,0 +1,138 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/spf13/cobra"
+
+	"dfs/client"
+	"dfs/gateway"
+	"dfs/internal/conf"
+	"dfs/internal/dfs"
+)
+
+// Where gateways listen unless they are told: for a cluster without certificates, and with.
+const (
+	gatewayPort      = "7480"
+	gatewayHTTPSPort = "7443"
+)
+
+// gatewaySettings configure `dfs gateway`.
+type gatewaySettings struct {
+	Masters     []string  `toml:"masters" address:"others" empty:"allowed" usage:"host:port of the masters; empty: those of the current cluster, as 'dfs login' has noted it"`
+	Listen      string    `toml:"listen" empty:"allowed" usage:"host:port to serve on; empty: port 7443 of all addresses for a cluster with certificates, else 127.0.0.1:7480"`
+	URL         string    `toml:"url" empty:"allowed" usage:"the address at which people reach it, as https://example.org/dfs; needed behind a proxy; empty: by listen and the machine's name"`
+	HTTPS       string    `toml:"https" choice:"on, off or auto" usage:"auto: on for a cluster with certificates, or with cert; off: loopback only, for a proxy on this machine"`
+	Cert        string    `toml:"cert" empty:"allowed" usage:"file with the certificate for HTTPS and its chain, in PEM, read anew when it changes; empty: the gateway signs one itself"`
+	Key         string    `toml:"key" empty:"allowed" usage:"file with the private key of cert"`
+	TLSDir      string    `toml:"tls_dir" empty:"allowed" usage:"where the gateway's login is, and the certificate that it has signed; empty: where 'dfs login' keeps this user's"`
+	MemoryLimit conf.Size `toml:"memory_limit" range:"0 to 1PiB" usage:"heap size above which garbage is collected more often; not a hard limit; 0: none"`
+	logSettings
+}
+
+func defaultGateway() *gatewaySettings {
+	return &gatewaySettings{HTTPS: "auto", MemoryLimit: 320 * dfs.MiB, logSettings: logSettings{LogLevel: "info", LogFormat: "auto"}}
+}
+
+func gatewayCommand(env *environ) *cobra.Command {
+	settings := defaultGateway()
+	l := newLayered("gateway", settings)
+	c := &cobra.Command{
+		Use: "gateway", Short: "Run a gateway: the web page, and WebHDFS", Args: cobra.NoArgs,
+		Long: `A gateway serves a cluster to browsers and to programs that speak WebHDFS. It is a client of the cluster, and asks as the user whose key is shown ('dfs key', 'dfs web').
+
+  dfs admin token client gw --gateway    as an administrator
+  dfs login ADDRESS -                    on the gateway's machine, with that token
+  dfs gateway
+
+'dfs mini' and 'dfs local up' run one by themselves.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := l.load(cmd.Flags(), env.lookup); err != nil {
+				return err
+			}
+			log, err := env.logger("gateway", settings.logSettings)
+			if err != nil {
+				return err
+			}
+			limitMemory(cmd.Context(), env, settings.MemoryLimit)
+			g, err := newGateway(cmd.Context(), env, settings, log)
+			if err != nil {
+				return err
+			}
+			return serveWith(cmd.Context(), g, log, profiles(settings.Pprof), figures(settings.HTTPListen, "dfs_gateway_", g))
+		},
+	}
+	l.addFlags(c.Flags())
+	return c
+}
+
+// gatewayServer owns its client.
+type gatewayServer struct {
+	*gateway.Gateway
+	cluster *client.Client
+}
+
+// gatewayPatience is for how long a transfer waits for a cluster that does not answer.
+const gatewayPatience = 5 * time.Minute
+
+// newGateway connects to the cluster, and constructs its gateway.
+func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog.Logger) (*gatewayServer, error) {
+	opts := options{}
+	if len(s.Masters) > 0 {
+		opts["masters"] = strings.Join(s.Masters, ",")
+	}
+	where, err := findCluster(env, opts, nil)
+	if err != nil {
+		return nil, err
+	}
+	dir := cmp.Or(s.TLSDir, env.loginDir())
+	cluster, err := client.Dial(ctx, client.Config{
+		Masters: where.masters, LoginDir: dir, MachineDir: env.runDir, Name: "dfs gateway", OpTimeout: gatewayPatience, Logger: log.Named("client"),
+	})
+	if err != nil {
+		return nil, env.unreachable(where, where.failed(err))
+	}
+	cfg := gateway.Config{
+		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+gatewayPort), URL: s.URL, Names: env.names, Version: version, Logger: log,
+		Self: client.Caller{UID: env.ids.uid, GID: env.ids.gid, Groups: env.ids.groups},
+	}
+	encrypted := cluster.Member() != ""
+	if s.HTTPS == "on" || s.HTTPS == "auto" && (encrypted || s.Cert != "" || s.Key != "") {
+		cfg.HTTPS = &gateway.HTTPS{CertFile: s.Cert, KeyFile: s.Key, Dir: dir}
+		if encrypted {
+			cfg.Listen = cmp.Or(s.Listen, ":"+gatewayHTTPSPort)
+		}
+	}
+	g, err := gateway.New(cfg)
+	if err != nil {
+		return nil, errors.Join(err, cluster.Close())
+	}
+	return &gatewayServer{g, cluster}, nil
+}
+
+// Addr is what the log says that it serves.
+func (g *gatewayServer) Addr() string { return g.URL() }
+
+func (g *gatewayServer) wait(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case err := <-g.Failed():
+		return err
+	}
+}
+
+// Close stops serving, and ends the session.
+func (g *gatewayServer) Close() error { return errors.Join(g.Gateway.Close(), g.cluster.Close()) }
+
+func (g *gatewayServer) figures(sheet) error {
+	if !g.Serving() {
+		return errors.New("no master answers this gateway")
+	}
+	return nil
+}

@@ -1,0 +1,76 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"time"
+
+	"dfs/client"
+	"dfs/gateway"
+	"dfs/internal/auth"
+	"dfs/internal/join"
+)
+
+// The gateway of a local cluster. That of an encrypted one may ask for everybody, as may the user
+// who has started it.
+
+// gatewayURL returns where people reach a gateway node.
+func (c *localCluster) gatewayURL(n *localNode) string {
+	if c.Encrypted {
+		return "https://" + n.Address
+	}
+	return "http://" + n.Address
+}
+
+// describeGateway adds to the fields of --json where the gateway is, and returns the same as text.
+func (c *localCluster) describeGateway(fields map[string]any) (text string) {
+	for _, n := range c.nodesOf(roleGateway) {
+		if !n.alive() {
+			continue
+		}
+		fields["gateway"] = c.gatewayURL(n)
+		text = fmt.Sprintf("\nWeb page and WebHDFS: %s\n", c.gatewayURL(n))
+		if c.Encrypted {
+			certificate := gateway.OwnCertificate(c.tlsDir(n.Name))
+			fields["gateway_certificate"] = certificate
+			text += fmt.Sprintf("'dfs web' signs a browser in, and 'dfs key new' a program, which is to trust %s\n", certificate)
+		}
+	}
+	return text
+}
+
+// admitGateway gives a gateway node its login, unless it has one.
+func (c *localCluster) admitGateway(ctx context.Context, n *localNode) error {
+	dir := c.tlsDir(n.Name)
+	if kept, err := join.Kept(dir, c.Masters); !c.Encrypted || err != nil || len(kept) > 0 {
+		return err
+	}
+	fsys, err := c.env.dial(ctx, target{masters: c.Masters, source: c.path(clusterFileName)})
+	if err != nil {
+		return err
+	}
+	defer fsys.Close() //nolint:errcheck // only made a token
+	text, err := fsys.MakeClientToken(ctx, n.Name, client.Users{Gateway: true}, time.Hour)
+	if err != nil {
+		return err
+	}
+	token, err := auth.ParseToken(text)
+	if err != nil {
+		return err
+	}
+	member, err := join.Join(ctx, nil, c.Masters, token, "")
+	if err != nil {
+		return err
+	}
+	return member.Save(join.FileIn(dir, member))
+}
+
+// waitListening returns when every gateway takes connections, or says which one has ended instead.
+func (c *localCluster) waitListening(ctx context.Context) error {
+	return c.waitFor(ctx, roleGateway, "it does not listen", func(n *localNode) bool {
+		var d net.Dialer
+		conn, err := d.DialContext(ctx, "tcp", n.Address)
+		return err == nil && conn.Close() == nil
+	})
+}

@@ -1,0 +1,176 @@
+package gateway
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"dfs/gateway/door"
+	"dfs/gateway/web"
+)
+
+// who says to whom a route answers.
+type who int
+
+const (
+	// anybody gets what says nothing of the cluster, and what is itself a way to show a key.
+	anybody who = iota
+	// signedIn is a browser with the cookie of a sign-in.
+	signedIn
+	// program shows a key or a token with each request. No website's request counts, and no cookie.
+	program
+)
+
+// route is a kind of request. A pattern that ends with * stands for all paths that begin with what
+// is before it; the method "" for all, and GET for HEAD, too.
+type route struct {
+	method, pattern string
+	who             who
+	serve           http.HandlerFunc // for anybody; others go to their door
+}
+
+// allRoutes is the table of who may ask for what. The first row that fits counts; what fits none is
+// for the pages to call missing, to those who are signed in.
+func (g *Gateway) allRoutes() []route {
+	routes := []route{
+		{http.MethodGet, "/healthz", anybody, g.serveHealth},
+		{http.MethodGet, "/static/*", anybody, g.pages.Assets.ServeHTTP},
+		{http.MethodGet, "/in", anybody, g.serveSignInPage},
+		{http.MethodPost, "/in", anybody, g.serveSignIn},
+		{http.MethodPost, "/out", anybody, g.serveSignOut},
+		{http.MethodPost, "/token", anybody, g.serveToken},
+		{"", "/webhdfs/v1", program, nil},
+		{"", "/webhdfs/v1/*", program, nil},
+	}
+	for _, r := range web.Routes() {
+		routes = append(routes, route{r.Method, r.Pattern, signedIn, nil})
+	}
+	return routes
+}
+
+func (g *Gateway) routeOf(r *http.Request) route {
+	for _, row := range g.routes {
+		prefix, below := strings.CutSuffix(row.pattern, "*")
+		if (row.method == "" || row.method == r.Method || row.method == http.MethodGet && r.Method == http.MethodHead) &&
+			(r.URL.Path == row.pattern || below && strings.HasPrefix(r.URL.Path, prefix)) {
+			return row
+		}
+	}
+	return route{who: signedIn}
+}
+
+// policy lets a page have the gateway's own files, and nothing else: no script or style in the
+// page itself.
+const policy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
+
+// ServeHTTP answers a request.
+func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	h := w.Header()
+	h.Set("Content-Security-Policy", policy)
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Referrer-Policy", "no-referrer")
+	h.Set("Cross-Origin-Resource-Policy", "same-origin")
+	h.Set("Cache-Control", "no-store")
+	base := g.baseOf(r)
+	r = web.WithBase(r, base) // a copy
+	r.URL = withoutPrefix(r.URL, base.Path)
+
+	row := g.routeOf(r)
+	d, identify := door.Handler(g.pages), g.browserVisit
+	if row.who == program {
+		d, identify = g.hadoop, g.programVisit
+	}
+	if g.fromWebsite(r, row.who) {
+		d.Refuse(w, r, http.StatusForbidden, "this request comes from a website, and websites have no access to dfs")
+		return
+	}
+	if row.who == anybody {
+		row.serve(w, r)
+		return
+	}
+	v, p, no := identify(r)
+	if no != nil {
+		no.headers(w, row.who)
+		d.Refuse(w, r, no.status, no.why)
+		return
+	}
+	v.Base, v.Lanes = base, g.lanes
+	if p != nil {
+		defer g.passes.release(p)
+		ctx, cancel := context.WithCancelCause(r.Context())
+		defer cancel(nil)
+		defer whenEnded(p.alive, func() {
+			cancel(context.Cause(p.alive))
+			conn := http.NewResponseController(w) // a read or write that waits looks at no context
+			_, _ = conn.SetReadDeadline(time.Now()), conn.SetWriteDeadline(time.Now().Add(time.Second))
+		})()
+		r = r.WithContext(ctx)
+	}
+	d.Serve(w, r, v)
+}
+
+// whenEnded is context.AfterFunc with a stop that waits for f.
+func whenEnded(ctx context.Context, f func()) (stop func()) {
+	done := make(chan struct{})
+	prevent := context.AfterFunc(ctx, func() {
+		defer close(done)
+		f()
+	})
+	return func() {
+		if !prevent() {
+			<-done
+		}
+	}
+}
+
+// baseOf returns the gateway's address as the sender of a request has it.
+func (g *Gateway) baseOf(r *http.Request) url.URL {
+	switch {
+	case g.public != nil:
+		return *g.public
+	case r.Host == "":
+		return url.URL{Scheme: g.scheme(), Host: g.Addr()}
+	}
+	return url.URL{Scheme: g.scheme(), Host: r.Host}
+}
+
+// withoutPrefix takes a proxy's path off an address, unless the proxy has done so.
+func withoutPrefix(u *url.URL, prefix string) *url.URL {
+	rest, ok := strings.CutPrefix(u.EscapedPath(), prefix)
+	if prefix == "" || !ok || rest != "" && rest[0] != '/' {
+		return u
+	}
+	cut := *u
+	if cut.Path, cut.RawPath = u.Path[len(prefix):], rest; rest == "" {
+		cut.Path = "/"
+	}
+	return &cut
+}
+
+// fromWebsite reports whether a browser makes a request for somebody else's page, other than by
+// following a link to one of ours. Browsers say so in headers that no page can set.
+func (g *Gateway) fromWebsite(r *http.Request, to who) bool {
+	site := r.Header.Get("Sec-Fetch-Site")
+	switch {
+	case to == program:
+		return site != "" && site != "none" || r.Header.Get("Origin") != "" || r.Header.Get("Referer") != ""
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		return g.origins.Check(r) != nil
+	}
+	return site != "" && site != "none" && site != "same-origin" && r.Header.Get("Sec-Fetch-Dest") != "document"
+}
+
+// serveHealth answers whether requests can be served, for a load balancer.
+func (g *Gateway) serveHealth(w http.ResponseWriter, _ *http.Request) {
+	if !g.Serving() {
+		http.Error(w, "no master answers", http.StatusServiceUnavailable)
+		return
+	}
+	fmt.Fprintln(w, "ok")
+}
+
+// Serving reports whether a master has answered of late.
+func (g *Gateway) Serving() bool { return g.passes.heard() }

@@ -1,0 +1,96 @@
+package gateway
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+	"unicode"
+
+	"dfs/client"
+	"dfs/gateway/door"
+)
+
+// A browser signs in with a key, or with the link of 'dfs web'. Its cookie is a token, which any
+// gateway can check, and which signing out ends.
+
+const (
+	signInLife = 12 * time.Hour
+	signInName = "sign-in"
+	maxForm    = 16 << 10 // bytes
+)
+
+// cookie returns that of a sign-in, without a value. Browsers keep cookies by host, whatever the
+// port: the name tells gateways on one host apart. Lax lets a link from an alert or a chat find
+// its user signed in; no GET changes anything.
+func (g *Gateway) cookie(r *http.Request) *http.Cookie {
+	base := g.baseOf(r)
+	sum := sha256.Sum256([]byte(base.Host + base.Path))
+	c := &http.Cookie{Name: fmt.Sprintf("dfs-%x", sum[:4]), Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode}
+	if base.Scheme == "https" {
+		c.Name, c.Secure = "__Host-"+c.Name, true
+	}
+	return c
+}
+
+func (g *Gateway) serveSignInPage(w http.ResponseWriter, r *http.Request) {
+	g.pages.SignIn(w, r, g.baseOf(r), http.StatusOK, "")
+}
+
+func (g *Gateway) serveSignIn(w http.ResponseWriter, r *http.Request) {
+	base := g.baseOf(r)
+	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+	if err := r.ParseForm(); err != nil {
+		g.pages.SignIn(w, r, base, http.StatusBadRequest, "The form has not arrived whole.")
+		return
+	}
+	proof, link := client.KeyProof(r.PostForm.Get("key"), r.PostForm.Get("secret")), r.PostForm.Get("code")
+	if link != "" {
+		proof = client.TokenProof(link[strings.LastIndexByte(link, '#')+1:])
+	}
+	key, no := g.passes.check(r.Context(), proof)
+	var token string
+	if no == nil {
+		key, token, no = g.makeToken(r.Context(), proof, signInName, signInLife)
+	}
+	if no != nil {
+		g.cfg.Logger.Debug("a sign-in is refused", "from", r.RemoteAddr, "why", no.why)
+		if link != "" && no.status == http.StatusUnauthorized && !strings.Contains(no.why, "gateway") {
+			no.why = "this link was used, or is older than a minute; 'dfs web' makes another"
+		}
+		no.headers(w, signedIn)
+		g.pages.SignIn(w, r, base, no.status, strings.ToUpper(no.why[:1])+no.why[1:]+".")
+		return
+	}
+	c := g.cookie(r)
+	c.Value, c.MaxAge = token, int(key.Left.Seconds()) // and no date: the browser's clock may be wrong
+	http.SetCookie(w, c)
+	seeOther(w, base.Path+ownPath(r.PostForm.Get("next")))
+}
+
+// ownPath returns where a browser is to go on to, if that is a path on this host, and else "/".
+func ownPath(next string) string {
+	if !strings.HasPrefix(next, "/") || strings.HasPrefix(next, "//") || strings.ContainsFunc(next, func(r rune) bool { return r == '\\' || r > unicode.MaxASCII || r <= ' ' }) {
+		return "/"
+	}
+	return next
+}
+
+// seeOther is http.Redirect without its cleaning of the path.
+func seeOther(w http.ResponseWriter, path string) {
+	w.Header().Set("Location", path)
+	w.WriteHeader(http.StatusSeeOther)
+}
+
+func (g *Gateway) serveSignOut(w http.ResponseWriter, r *http.Request) {
+	c := g.cookie(r)
+	if shown, err := r.Cookie(c.Name); err == nil {
+		if err := g.removeToken(r.Context(), client.TokenProof(shown.Value)); door.Away(err) {
+			g.cfg.Logger.Warn("a browser has signed out, and no master could be told: its token counts until it ends", "error", err)
+		}
+	}
+	c.MaxAge = -1
+	http.SetCookie(w, c)
+	seeOther(w, g.baseOf(r).Path+"/in")
+}

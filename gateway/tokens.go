@@ -1,0 +1,133 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"time"
+
+	"dfs/client"
+	"dfs/gateway/door"
+)
+
+// The tokens that programs get for their keys.
+
+const (
+	delegationLife = 7 * 24 * time.Hour // the longest in HDFS
+	bearerLife     = time.Hour
+)
+
+func (g *Gateway) makeToken(ctx context.Context, of client.Proof, name string, life time.Duration) (client.Key, string, *refusal) {
+	ctx, cancel := door.Quick(ctx)
+	defer cancel()
+	key, token, err := g.cfg.Cluster.Gateway().MakeToken(ctx, of, name, life)
+	if err != nil {
+		return key, "", refusalOf(err)
+	}
+	return key, token, nil
+}
+
+func (g *Gateway) removeToken(ctx context.Context, token client.Proof) error {
+	ctx, cancel := door.Quick(ctx)
+	defer cancel()
+	err := g.cfg.Cluster.Gateway().RemoveToken(ctx, token)
+	g.passes.forget(token)
+	return err
+}
+
+// tokens are the door.Tokens of a visit.
+type tokens struct {
+	g     *Gateway
+	proof client.Proof
+	key   client.Key
+}
+
+// New is for door.Tokens.
+func (t tokens) New(ctx context.Context) (string, time.Time, error) {
+	key, token, err := t.g.cfg.Cluster.Gateway().MakeToken(ctx, t.proof, "delegation", delegationLife)
+	return token, key.Ends, err
+}
+
+// Ends is for door.Tokens.
+func (t tokens) Ends(ctx context.Context, token string) (time.Time, error) {
+	key, why, err := t.g.cfg.Cluster.Gateway().Check(ctx, client.TokenProof(token))
+	if err == nil && (why != "" || key.Kind != client.KindToken || key.UID != t.key.UID) {
+		err = fmt.Errorf("%s: %w", cmp.Or(why, "this is no token of yours"), client.ErrPermission)
+	}
+	return key.Ends, err
+}
+
+// Cancel is for door.Tokens.
+func (t tokens) Cancel(ctx context.Context, token string) error {
+	if _, err := t.Ends(ctx, token); err != nil {
+		return err
+	}
+	return t.g.removeToken(ctx, client.TokenProof(token))
+}
+
+// bearer is a token of /token. All who show a key get the same one while more than half of its life
+// is left: the thousand workers of a job do not leave a thousand records.
+type bearer struct {
+	token  string
+	endsAt time.Time
+}
+
+// serveToken gives a token for a key, as the client credentials grant of OAuth 2 has it (RFC 6749
+// §4.4): that is how Hadoop's client proves itself without Kerberos.
+func (g *Gateway) serveToken(w http.ResponseWriter, r *http.Request) {
+	answer := func(status int, body map[string]any) {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(status)
+		_ = json.NewEncoder(w).Encode(body) // whoever has hung up needs no answer
+	}
+	fail := func(status int, code, why string) {
+		answer(status, map[string]any{"error": code, "error_description": why})
+	}
+	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+	// Hadoop's client calls its form JSON.
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	if err := r.ParseForm(); err != nil {
+		fail(http.StatusBadRequest, "invalid_request", "want a form with grant_type, client_id and client_secret")
+		return
+	}
+	if grant := r.PostForm.Get("grant_type"); grant != "client_credentials" && grant != "" {
+		fail(http.StatusBadRequest, "unsupported_grant_type", "want client_credentials")
+		return
+	}
+	id, secret, ok := r.BasicAuth()
+	if !ok {
+		id, secret = r.PostForm.Get("client_id"), r.PostForm.Get("client_secret")
+	}
+	b, no := g.bearerOf(r, client.KeyProof(id, secret))
+	if no == nil {
+		answer(http.StatusOK, map[string]any{"access_token": b.token, "token_type": "Bearer", "expires_in": int(time.Until(b.endsAt).Seconds())})
+		return
+	}
+	no.headers(w, program)
+	if no.status == http.StatusUnauthorized {
+		fail(no.status, "invalid_client", no.why)
+	} else {
+		fail(no.status, "temporarily_unavailable", no.why)
+	}
+}
+
+func (g *Gateway) bearerOf(r *http.Request, proof client.Proof) (bearer, *refusal) {
+	_, p, no := g.byProof(r, proof, client.KindKey)
+	if no != nil {
+		return bearer{}, no
+	}
+	defer g.passes.release(p)
+	p.bearerMu.Lock()
+	defer p.bearerMu.Unlock()
+	if time.Until(p.bearer.endsAt) > bearerLife/2 {
+		if _, no := g.passes.check(r.Context(), client.TokenProof(p.bearer.token)); no == nil || no.status != http.StatusUnauthorized {
+			return p.bearer, no
+		}
+	}
+	asked := time.Now()
+	key, token, no := g.makeToken(r.Context(), proof, "oauth2", bearerLife)
+	p.bearer = bearer{token, asked.Add(key.Left)}
+	return p.bearer, no
+}
