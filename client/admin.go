@@ -90,9 +90,22 @@ func (c *Client) Chunks(ctx context.Context, path string) ([]ChunkInfo, error) {
 	if a.GetMode()&namespace.TypeMask == namespace.TypeDir {
 		return nil, pathErr("chunks", path, dfserr.ErrIsDir)
 	}
+	return c.chunks(ctx, path, dfs.InodeID(a.GetInode()), 0, a.GetChunks())
+}
+
+// Chunks is Client.Chunks for the n indexes from first on.
+func (f *File) Chunks(ctx context.Context, first int64, n int) ([]ChunkInfo, error) {
+	if err := f.useFor("chunks", false); err != nil {
+		return nil, err
+	}
+	return f.c.chunks(ctx, f.name, f.Inode(), first, first+int64(n))
+}
+
+// chunks describes those with an index from first to before end.
+func (c *Client) chunks(ctx context.Context, path string, inode dfs.InodeID, first, end int64) ([]ChunkInfo, error) {
 	var all []ChunkInfo
-	for first := int64(0); first < a.GetChunks(); first += files.ChunksPage {
-		reply, err := c.files.Locate(ctx, dfs.InodeID(a.GetInode()), first, uint32(min(files.ChunksPage, a.GetChunks()-first)), false)
+	for ; first < end; first += files.ChunksPage {
+		reply, err := c.files.Locate(ctx, inode, first, uint32(min(files.ChunksPage, end-first)), false)
 		if err != nil {
 			return nil, pathErr("chunks", path, err)
 		}

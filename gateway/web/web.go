@@ -1,62 +1,131 @@
-// Package web is the gateway's door for browsers: pages that say how the cluster stands, and show
-// the tree as their user may see it.
+// Package web is the gateway's door for browsers: pages that say how the cluster stands, and that
+// show the tree as their user may see it. It never changes the cluster: it shows the command. Who
+// the user is, cookies and the headers that guard a page are the business of package gateway.
+//
+// Run is the one goroutine. It asks the master for all browsers, and pages about the cluster read
+// what it has got last. Pages about files ask as their user, within their request. A page is HTML
+// from the templates in pages/; the script in static/ fetches it again, and changes what differs.
 package web
 
 import (
 	"context"
+	"html/template"
 	"net/http"
 	"net/url"
-	"time"
+	"slices"
+	"strings"
 
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
 	"dfs/gateway/door"
 	"dfs/internal/accounts"
-	"dfs/internal/health"
 )
 
 // Config is what a Door needs.
 type Config struct {
 	Cluster *client.Client // the gateway's own: it is asked for the report and the masters only
 	Names   *accounts.Names
-	Version string // of the gateway
-	Logger  hclog.Logger
+	Version string       // of the gateway
+	Logger  hclog.Logger // nil: silent
 }
 
 // Door serves the pages. It is safe for concurrent use.
 type Door struct {
-	cfg Config
 	// Assets serves what is below /static/, to anybody.
 	Assets http.Handler
+
+	cfg    Config
+	stamp  string // changes with the assets
+	pages  map[string]*template.Template
+	watch  *watch
+	counts *counts
 }
 
-// New returns a door.
-func New(cfg Config) *Door { return &Door{cfg: cfg, Assets: http.NotFoundHandler()} }
+var _ door.Handler = (*Door)(nil)
 
-// Run watches the cluster until ctx ends.
-func (d *Door) Run(ctx context.Context) { <-ctx.Done() }
+// New returns a door. Its pages know about the cluster once Run runs.
+func New(cfg Config) *Door {
+	if cfg.Logger == nil {
+		cfg.Logger = hclog.NewNullLogger()
+	}
+	assets := newAssets()
+	return &Door{Assets: assets, cfg: cfg, stamp: assets.stamp, pages: parsePages(), watch: newWatch(cfg.Cluster, cfg.Logger), counts: newCounts()}
+}
+
+// Run watches the cluster until ctx ends. It is called once.
+func (d *Door) Run(ctx context.Context) { d.watch.run(ctx) }
 
 // Route is a kind of request that Serve answers; HEAD goes as GET does. A Pattern that ends with *
 // stands for all paths that begin with what is before it.
 type Route struct{ Method, Pattern string }
 
-// Routes returns all that Serve answers.
-func Routes() []Route { return []Route{{http.MethodGet, "/"}} }
-
-// Serve is for door.Handler.
-func (d *Door) Serve(w http.ResponseWriter, r *http.Request, _ *door.Visit) {
-	report, err := d.cfg.Cluster.ClusterReport(r.Context())
-	if err != nil {
-		d.Refuse(w, r, http.StatusServiceUnavailable, err.Error())
-		return
-	}
-	http.Error(w, health.Judge(report, nil, time.Now()).String(), http.StatusOK)
+// route is a Route with what serves it. rest is what stands for the *, still escaped.
+type route struct {
+	Route
+	serve func(q *request, rest string)
 }
 
-// Refuse is for door.Handler. Its links begin with the path that WithBase has put into the request.
-func (d *Door) Refuse(w http.ResponseWriter, _ *http.Request, status int, why string) {
-	http.Error(w, why, status)
+// routes is the table by which Serve dispatches: the first row that fits counts.
+func routes() []route {
+	const get, post = http.MethodGet, http.MethodPost
+	return []route{
+		{Route{get, "/"}, (*request).overview},
+		{Route{get, "/servers"}, (*request).servers},
+		{Route{get, "/servers/master/*"}, (*request).master},
+		{Route{get, "/servers/*"}, (*request).chunkserver},
+		{Route{get, "/activity"}, (*request).activity},
+		{Route{get, "/files"}, func(q *request, _ string) { q.redirect(q.link("/files", q.Path)) }},
+		{Route{get, "/files/*"}, atPath((*request).browse)},
+		{Route{get, "/download/*"}, atPath((*request).download)},
+		{Route{get, "/usage/*"}, atPath((*request).usage)},
+		{Route{post, "/upload/*"}, atPath((*request).upload)},
+		{Route{post, "/mkdir/*"}, atPath((*request).mkdir)},
+	}
+}
+
+// Routes returns all that Serve answers.
+func Routes() (all []Route) {
+	for _, r := range routes() {
+		all = append(all, r.Route)
+	}
+	return all
+}
+
+// request is a visit that is being answered.
+type request struct {
+	*door.Visit
+	d *Door
+	w http.ResponseWriter
+	r *http.Request
+}
+
+// Serve is for door.Handler.
+func (d *Door) Serve(w http.ResponseWriter, r *http.Request, v *door.Visit) {
+	q := &request{v, d, w, r}
+	method := r.Method
+	if method == http.MethodHead {
+		method = http.MethodGet
+	}
+	var allowed []string
+	for _, route := range routes() {
+		begin, open := strings.CutSuffix(route.Pattern, "*")
+		rest, fits := strings.CutPrefix(r.URL.EscapedPath(), begin)
+		switch {
+		case !fits || !open && rest != "":
+		case route.Method == method:
+			route.serve(q, rest)
+			return
+		default:
+			allowed = append(allowed, route.Method)
+		}
+	}
+	if len(allowed) == 0 {
+		q.refuse(http.StatusNotFound, "There is no such page.")
+		return
+	}
+	w.Header().Set("Allow", strings.Join(slices.Compact(allowed), ", "))
+	q.refuse(http.StatusMethodNotAllowed, "This address takes "+allowed[0]+" only.")
 }
 
 type baseKey struct{}
@@ -66,8 +135,26 @@ func WithBase(r *http.Request, base url.URL) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), baseKey{}, base))
 }
 
+// Refuse is for door.Handler. Its links begin with the path that WithBase has put into the request.
+func (d *Door) Refuse(w http.ResponseWriter, r *http.Request, status int, why string) {
+	base, _ := r.Context().Value(baseKey{}).(url.URL)
+	if status == http.StatusUnauthorized {
+		d.SignIn(w, r, base, status, why)
+		return
+	}
+	d.render(w, status, "refusal", d.frame(base, headline(status), refusalOf(status, sentence(why))))
+}
+
 // SignIn answers with the page that asks for a key. Its forms post key, secret and next, or code
-// and next, to /in. next is a path with its query, escaped, without base's path.
-func (d *Door) SignIn(w http.ResponseWriter, _ *http.Request, _ url.URL, status int, message string) {
-	http.Error(w, message, status)
+// and next, to /in. next is a path with its query, escaped, without base's path. The script posts
+// the bare code; a person may paste the whole link.
+func (d *Door) SignIn(w http.ResponseWriter, r *http.Request, base url.URL, status int, message string) {
+	next := r.PostForm.Get("next")
+	if r.Method == http.MethodGet && r.URL.Path != "/in" {
+		next = r.URL.RequestURI()
+	}
+	if !strings.HasPrefix(next, "/") || strings.HasPrefix(next, "//") || strings.Contains(next, `\`) {
+		next = "/"
+	}
+	d.render(w, status, "signin", d.frame(base, "Sign in", struct{ Message, Next string }{sentence(message), next}))
 }

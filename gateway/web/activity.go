@@ -1,0 +1,93 @@
+package web
+
+import (
+	"strings"
+
+	"dfs/client"
+	"dfs/internal/health"
+)
+
+// activity is the page of what goes on.
+type activity struct {
+	Jobs    []job
+	Copies  []copyRow
+	Clients []client.ClientLoad
+	Refused []client.Refusal
+	Charts  charts
+}
+
+// job is a reason for which replicas are being moved.
+type job struct {
+	ID         string // stays the same while it lasts
+	What, Left string
+	Ends       string
+	Step       health.Step
+}
+
+// copyRow is a replica that is being made.
+type copyRow struct {
+	client.Copy
+	From, To crumb
+}
+
+func (q *request) activity(string) {
+	s := q.d.watch.latest(q.r.Context())
+	var page activity
+	if r := s.Report; r != nil {
+		p := q.pastOf(s, 0)
+		page.Jobs, page.Charts = jobs(r), q.charts(p.data(), p.calls(), p.copies())
+		addr := map[client.ServerID]string{}
+		for _, server := range r.Servers {
+			addr[server.Server] = server.Addr
+		}
+		for _, c := range r.Moves.Copies {
+			page.Copies = append(page.Copies, copyRow{c, crumb{addr[c.Source], q.serverLink(c.Source)}, crumb{addr[c.Target], q.serverLink(c.Target)}})
+		}
+		if r.Load != nil {
+			page.Clients = r.Load.Clients
+			for _, refused := range r.Load.Refused {
+				refused.Reason = strings.ReplaceAll(refused.Reason, "_", " ")
+				page.Refused = append(page.Refused, refused)
+			}
+		}
+	}
+	q.live("activity", s, q.frame("activity", "Activity", page))
+}
+
+// jobs lists what is being moved. The master repairs first, then drains, then evens out: each ends
+// when what comes before it is copied, too.
+func jobs(r *client.ClusterReport) (all []job) {
+	m := r.Moves
+	ends := func(bytes int64) string {
+		if d, ok := r.TimeToCopy(bytes); ok {
+			return "done in " + about(d)
+		}
+		return "nothing is being copied now"
+	}
+	if r.UnderReplicated > 0 {
+		all = append(all, job{
+			"repair", "Making missing replicas anew", count(r.UnderReplicated, "chunk") + ", " + size(m.Repair) + " to copy", ends(m.Repair),
+			health.Step{Text: "To see which files lack some:", Command: "dfs admin fsck /"},
+		})
+	}
+	for _, s := range r.Servers {
+		if !s.Draining {
+			continue
+		}
+		j := job{"drain-" + s.Server.String(), "Draining " + text(s.Addr), "its chunks are being counted", ends(m.Repair + m.Drain), drainStep(r, s)}
+		if drained(r, s) {
+			j.Left, j.Ends = "nothing is left", "done"
+		} else if s.ChunksLeft >= 0 {
+			j.Left = count(s.ChunksLeft, "chunk") + ", " + size(s.BytesLeft) + " to copy"
+		}
+		all = append(all, j)
+	}
+	if b := r.Rebalance; b != nil && b.Running {
+		all = append(all, job{
+			"rebalance", "Evening out the chunkservers", count(b.Moved, "replica") + " moved, about " + number(b.Left) + " left, " + size(m.Rebalance) + " to copy",
+			ends(m.Repair + m.Drain + m.Rebalance),
+			health.Step{Text: "To move no more:", Command: "dfs admin rebalance --cancel"},
+		})
+	}
+	return all
+}

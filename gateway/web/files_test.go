@@ -1,0 +1,368 @@
+package web
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/bubble"
+	"dfs/testcluster"
+)
+
+// site is a door before a cluster, with a directory that belongs to ann.
+type site struct {
+	*testing.T
+	ctx      context.Context
+	root     *client.Client
+	ann, bob *visitor
+	dir      string
+}
+
+func (s site) must(err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+func startCluster(t *testing.T) (*testcluster.Cluster, *client.Client) {
+	c, err := testcluster.Start(t.Context(), testcluster.Config{
+		Dir: t.TempDir(), Chunkservers: 3, Client: func(c *client.Config) { c.LoginDir = t.TempDir() },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	tree, err := c.Client(t.Context(), "gateway")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = tree.Close() })
+	return c, tree.As(client.Caller{})
+}
+
+func newSite(t *testing.T, root *client.Client, dir string) site {
+	d := newDoor(root)
+	s := site{t, t.Context(), root, visit(t, d, root, 1000), visit(t, d, root, 1001), dir}
+	s.must(root.Mkdir(s.ctx, dir, 0o755))
+	s.must(root.Chown(s.ctx, dir, 1000, 1000))
+	return s
+}
+
+func random(n int) []byte {
+	p := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(p) // it never fails
+	return p
+}
+
+// has wants the names in the directory, and the content of the first.
+func (s site) has(content []byte, names ...string) {
+	s.Helper()
+	all, err := s.root.ReadDir(s.ctx, s.dir)
+	s.must(err)
+	if !slices.EqualFunc(all, names, func(i *client.FileInfo, name string) bool { return i.Name() == name }) {
+		s.Fatalf("the directory has %v, want %q", all, names)
+	}
+	if len(names) > 0 {
+		if got, err := s.root.ReadFile(s.ctx, s.dir+"/"+names[0]); err != nil || !bytes.Equal(got, content) {
+			s.Fatalf("%s has %d bytes, and not the %d that it should: %v", names[0], len(got), len(content), err)
+		}
+	}
+}
+
+// Parts of a form, as browsers write them.
+
+const formEnd = "--cut--\r\n"
+
+func field(name, value string) string {
+	return "--cut\r\nContent-Disposition: form-data; name=\"" + name + "\"\r\n\r\n" + value + "\r\n"
+}
+
+func attached(name string, content []byte) string {
+	return field(`file"; filename="`+name, string(content))
+}
+
+func (v *visitor) upload(dir string, body ...io.Reader) answer {
+	return v.do(http.MethodPost, "/upload"+dir, io.MultiReader(body...), "Content-Type", "multipart/form-data; boundary=cut")
+}
+
+func (v *visitor) send(dir string, parts ...string) answer {
+	return v.upload(dir, strings.NewReader(strings.Join(parts, "")+formEnd))
+}
+
+func (v *visitor) mkdir(dir, name string) answer {
+	return v.do(http.MethodPost, "/mkdir"+dir, strings.NewReader("name="+url.QueryEscape(name)), "Content-Type", "application/x-www-form-urlencoded")
+}
+
+// then follows a redirect.
+func (v *visitor) then(a answer) answer {
+	v.t.Helper()
+	return v.get(a.is(http.StatusSeeOther).Header().Get("Location"))
+}
+
+// meanwhile is a part of a body that has no bytes, and does something when it is its turn.
+type meanwhile func()
+
+func (m meanwhile) Read([]byte) (int, error) { m(); return 0, io.EOF }
+
+func TestFiles(t *testing.T) {
+	_, root := startCluster(t)
+	for name, test := range map[string]func(site){
+		"names": oddNames, "pages": pagesOfNames, "rights": rightsDecide, "limits": limitsOfKey, "download": downloads,
+		"chunks": pagesOfChunks, "upload": uploads, "cut": cutUploads, "mkdir": newDirectories, "usage": usage,
+	} {
+		t.Run(name, func(t *testing.T) { test(newSite(t, root, "/"+name)) })
+	}
+}
+
+func oddNames(s site) {
+	for i, name := range []string{
+		`<img src=x onerror="alert(1)">`, "a\nb\x1b[31m", "\u202etxt.exe", "\xff\xfe", strings.Repeat("ü", 127) + "x",
+		"...", "%2F", "%2e%2e", "a?b#c&d+e;f", `a\b'`, " ", "javascript:x",
+	} {
+		dir := fmt.Sprint(s.dir, "/", i)
+		s.ann.mkdir(s.dir, fmt.Sprint(i))
+		page := s.ann.then(s.ann.mkdir(dir, name)).is(ok, text(name), "This directory is empty")
+		page = s.ann.then(s.ann.do(http.MethodPost, page.links("/upload/")[0], strings.NewReader(field("name", url.PathEscape(name))+attached("file", []byte(name))+formEnd),
+			"Content-Type", "multipart/form-data; boundary=cut")).is(ok, "Stored 1 file")
+		if got, err := s.root.ReadFile(s.ctx, dir+"/"+name+"/"+name); string(got) != name {
+			s.Errorf("%q has %q: %v", name, got, err)
+		}
+		links := page.links("/files/")
+		file := s.ann.get(links[len(links)-1]).is(ok, text(name), "dfs get "+operand(dir+"/"+name+"/"+name))
+		for _, a := range []answer{page, file, s.ann.get("/usage"+dir).is(ok, text(name)), s.ann.mkdir(dir, name).is(http.StatusConflict)} {
+			a.lacks("<img src=x", "\x1b", "\u202e", "\xff", "ZgotmplZ")
+		}
+		if got := s.ann.get(file.links("/download/")[0]); got.Body.String() != name {
+			s.Errorf("%q is downloaded as %d %q", name, got.Code, got.Body)
+		}
+	}
+}
+
+func pagesOfNames(s site) {
+	var b client.Batch
+	for i := range 2 * namesAtATime {
+		if b.WriteFile(fmt.Sprintf("%s/%03d&\xff", s.dir, i), nil, 0o644); i%50 == 49 {
+			s.must(s.root.Commit(s.ctx, &b))
+			b = client.Batch{}
+		}
+	}
+	first := s.ann.get("/files"+s.dir).is(ok, "000&", "199&", "Next names").lacks("200&amp;", "First names")
+	s.ann.get(first.links("?after=")[0]).is(ok, "200&", "399&", "First names").lacks("199&amp;", "Next names")
+	for _, from := range []string{"390", "390%26%FF"} {
+		if n := len(s.ann.get("/files"+s.dir+"?from="+from).is(ok, "390&").links("/download/")); n != 10 {
+			s.Errorf("%d names from %s on", n, from)
+		}
+	}
+	s.ann.get("/files"+s.dir+"?from=z/%00"+strings.Repeat("z", 300)).is(ok, "No name comes after that")
+}
+
+func rightsDecide(s site) {
+	ann, p := s.ann.FS, s.dir+"/f"
+	s.must(ann.WriteFile(s.ctx, p, random(5000), 0o640))
+	s.ann.get("/files"+p).is(ok, "ann (owner) read, write group staff read others nothing", "Where it is")
+	s.bob.get("/files"+p).is(ok, "You do not have the permission to read").lacks("/download/", "Where it is")
+	s.bob.get("/download" + p).is(http.StatusForbidden)
+	s.must(ann.SetACL(s.ctx, p, []client.ACLEntry{
+		{Tag: client.ACLOwner, Perm: 6}, {Tag: client.ACLUser, ID: 1001, Perm: 6}, {Tag: client.ACLOwnerGroup}, {Tag: client.ACLMask, Perm: 4}, {Tag: client.ACLOther},
+	}))
+	s.bob.get("/files"+p).is(ok, "Download", "bob read (the mask takes away: write) group staff nothing", "Where it is")
+	s.bob.get("/files"+s.dir).is(ok, "ann:staff rw-r-----+")
+	s.bob.send(s.dir, attached("g", nil)).is(http.StatusForbidden, "“g” was not stored")
+	s.bob.mkdir(s.dir, "g").is(http.StatusForbidden)
+	s.has(random(5000), "f")
+
+	s.must(ann.Symlink(s.ctx, "nowhere", s.dir+"/link"))
+	s.must(ann.Mknod(s.ctx, s.dir+"/pipe", os.ModeNamedPipe|0o644, 0))
+	s.bob.get("/files"+s.dir+"/link").is(ok, "The link cannot be followed", "a symbolic link to nowhere")
+	s.bob.get("/files"+s.dir+"/pipe").is(ok, "a named pipe").lacks("/download/")
+	s.bob.get("/files" + s.dir + "/none").is(http.StatusNotFound)
+	s.must(ann.Chmod(s.ctx, s.dir, 0o700))
+	s.bob.get("/files"+s.dir).is(http.StatusForbidden, "permission to list", "others nothing").lacks("pipe")
+	s.bob.get("/files" + p).is(http.StatusForbidden)
+}
+
+func limitsOfKey(s site) {
+	s.ann.Path, s.ann.ReadOnly = s.dir, true
+	for _, above := range []string{"/files", "/files/"} {
+		s.ann.then(s.ann.get(above)).is(ok, s.dir, "This directory is empty").lacks("/upload/", "/mkdir/", `/files/"`)
+	}
+	s.ann.get("/files"+s.dir+"2").is(http.StatusForbidden, "You get at "+s.dir)
+	s.ann.send(s.dir, attached("f", nil)).is(http.StatusForbidden)
+	s.ann.mkdir(s.dir, "d").is(http.StatusForbidden)
+	s.has(nil)
+}
+
+func downloads(s site) {
+	content, target := append([]byte("<html>"), random(mib)...), "/download"+s.dir+"/a.html"
+	s.must(s.root.WriteFile(s.ctx, s.dir+"/a.html", content, 0o644))
+	whole := s.ann.get(target)
+	if h := whole.Header(); !bytes.Equal(whole.Body.Bytes(), content) || h.Get("Content-Type") != "application/octet-stream" || h.Get("Content-Disposition") != attachment("a.html") {
+		s.Errorf("%d bytes with %v", whole.Body.Len(), h)
+	}
+	rest := func() answer {
+		return s.ann.get(target, "Range", "bytes=70000-", "If-Range", whole.Header().Get("ETag"))
+	}
+	if a := rest(); a.Code != http.StatusPartialContent || !bytes.Equal(a.Body.Bytes(), content[70000:]) || a.Header().Get("Content-Range") != "bytes 70000-1048581/1048582" {
+		s.Errorf("the rest: %d, %d bytes with %v", a.Code, a.Body.Len(), a.Header())
+	}
+	content[0]++
+	f, err := s.root.OpenFile(s.ctx, s.dir+"/a.html", os.O_WRONLY, 0)
+	s.must(err)
+	_, err = f.Write(content[:1])
+	s.must(errors.Join(err, f.Close()))
+	if a := rest(); a.Code != ok || !bytes.Equal(a.Body.Bytes(), content) {
+		s.Errorf("the rest of a file that has changed: %d, %d bytes", a.Code, a.Body.Len())
+	}
+	s.ann.get(target, "Range", "bytes=2000000-").is(http.StatusRequestedRangeNotSatisfiable)
+	s.ann.get("/download"+s.dir).is(http.StatusBadRequest, "Only regular files")
+}
+
+func pagesOfChunks(s site) {
+	f, err := s.root.CreateFile(s.ctx, s.dir+"/f", os.O_WRONLY, 0o644, client.CreateOptions{ChunkSize: mib})
+	s.must(err)
+	for _, index := range []int64{0, 19, 40} {
+		_, err := f.WriteAt(random(5000), index*mib)
+		s.must(err)
+	}
+	s.must(f.Close())
+	page := s.ann.get("/files"+s.dir+"/f").is(ok, "chunks 0 to 19 of 41").lacks("too few", "Previous")
+	if n := len(page.links("/servers/")); n != 6 {
+		s.Errorf("two chunks have %d replicas: %s", n, page.words())
+	}
+	page = s.ann.get(page.links("?chunk=")[0]).is(ok, "chunks 20 to 39", "is a hole")
+	s.ann.get(page.links("?chunk=")[1]).is(ok, "chunks 40 to 40", "4.9 KiB", "valid").lacks("Next chunks")
+	s.ann.get("/files"+s.dir+"/f?chunk=99999999999999999999").is(ok, "chunks 40 to 40")
+	s.ann.get("/files"+s.dir+"/f?chunk=-1").is(ok, "chunks 0 to 19")
+}
+
+func uploads(s site) {
+	large := random(mib + 1)
+	s.ann.then(s.ann.send(s.dir, attached("a", large), attached(`b%22\`, nil))).is(ok, "Stored 2 files", "a 1 MiB", "ann:staff rw-r--r--")
+	s.ann.send(s.dir, attached("c", nil), attached("a", nil), attached("d", nil)).is(http.StatusConflict, "Stored 1 file. “a” was not stored. The name is taken")
+	s.has(large, "a", `b"\`, "c")
+	s.must(s.root.Chmod(s.ctx, s.dir+"/a", 0o600))
+	s.ann.then(s.ann.send(s.dir, field("replace", "yes"), attached("a", []byte("new")))).is(ok, "a 3 B", "rw-------")
+	for _, name := range []string{"", "..", "../x", "x/y", strings.Repeat("x", 256)} {
+		s.ann.send(s.dir, attached(name, nil)).is(http.StatusBadRequest)
+	}
+	s.ann.do(http.MethodPost, "/upload"+s.dir, strings.NewReader("x")).is(http.StatusBadRequest)
+	s.ann.send(s.dir+"/a", attached("x", nil)).is(http.StatusNotFound)
+	s.has([]byte("new"), "a", `b"\`, "c")
+}
+
+// cutUploads: a file has no name until it is whole, and then takes none that another has got.
+func cutUploads(s site) {
+	form := attached("a", random(100_000)) + formEnd
+	half, rest := form[:50_000], form[50_000:]
+	s.ann.upload(s.dir, strings.NewReader(half)).is(http.StatusBadRequest, "“a” was not stored")
+	s.ann.upload(s.dir, strings.NewReader(half), iotest.ErrReader(io.ErrClosedPipe)).is(http.StatusBadRequest)
+	s.ann.upload(s.dir, strings.NewReader(half), meanwhile(func() {
+		if all, err := s.root.ReadDir(s.ctx, s.dir); len(all) > 0 || err != nil {
+			s.Errorf("half-way there is %v: %v", all, err)
+		}
+		if err := s.root.WriteFile(s.ctx, s.dir+"/a", []byte("first"), 0o644); err != nil {
+			s.Error(err)
+		}
+	}), strings.NewReader(rest)).is(http.StatusConflict, "The name is taken")
+	s.ann.upload(s.dir, strings.NewReader(field("replace", "yes")+half)).is(http.StatusBadRequest)
+	s.has([]byte("first"), "a")
+}
+
+func newDirectories(s site) {
+	for _, name := range []string{"", "..", "a/b", strings.Repeat("x", 256), strings.Repeat("x", 5000)} {
+		s.ann.mkdir(s.dir, name).is(http.StatusBadRequest, "The directory was not made")
+	}
+	s.has(nil)
+	s.ann.then(s.ann.mkdir(s.dir, "a")).is(ok, "ann (owner) list, change, enter group staff list, enter")
+	s.must(s.root.SetDefaultACL(s.ctx, s.dir, []client.ACLEntry{{Tag: client.ACLOwner, Perm: 7}, {Tag: client.ACLOwnerGroup, Perm: 7}, {Tag: client.ACLOther}}))
+	s.ann.then(s.ann.mkdir(s.dir, "b")).is(ok, "group staff list, change, enter others nothing What is made in it gets its owner")
+}
+
+func usage(s site) {
+	counted := func(v *visitor) answer {
+		for {
+			if a := v.get("/usage" + s.dir).is(ok); !strings.Contains(a.words(), "Count on") {
+				return a
+			}
+		}
+	}
+	ann := s.ann.FS
+	s.must(ann.MkdirAll(s.ctx, s.dir+"/private/below", 0o700))
+	s.must(ann.WriteFile(s.ctx, s.dir+"/private/below/f", random(30<<10), 0o644))
+	s.must(ann.WriteFile(s.ctx, s.dir+"/open", random(10<<10), 0o644))
+	s.must(ann.Symlink(s.ctx, "private", s.dir+"/link"))
+	s.ann.d.counts.page = 2
+	var b client.Batch
+	for i := range largestShown {
+		b.WriteFile(fmt.Sprint(s.dir, "/small", i), random(1024), 0o644)
+	}
+	s.must(ann.Commit(s.ctx, &b))
+	counted(s.ann).is(ok, "120 KiB on disks 90 KiB in 52 files", "private/ 75 % 90 KiB 30 KiB 1 open 25 % 30 KiB", "All others 0 B 2 KiB 2")
+	counted(s.bob).is(ok, "30 KiB on disks 60 KiB in 51 files", "1 directory that you may not list")
+	s.must(ann.Remove(s.ctx, s.dir+"/open"))
+	counted(s.ann).is(ok, "120 KiB on disks")
+	s.ann.get("/usage" + s.dir + "?anew").is(http.StatusSeeOther)
+	counted(s.ann).is(ok, "90 KiB on disks")
+	s.bob.get("/usage" + s.dir + "/private").is(http.StatusForbidden)
+	for i := range 2 * countsKept {
+		s.ann.d.counts.of(countKey{"", fmt.Sprint(i)})
+	}
+	if n := len(s.ann.d.counts.all); n != countsKept {
+		s.Errorf("%d counts are kept", n)
+	}
+}
+
+// TestServersAway: each page answers within ten seconds, and says what is wrong.
+func TestServersAway(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, root := startCluster(t)
+		s := newSite(t, root, "/d")
+		quickly := func(ask func() answer) answer {
+			t.Helper()
+			began := time.Now()
+			a := ask()
+			if took := time.Since(began); took > 10*time.Second {
+				t.Errorf("after %v: %s", took, a.words())
+			}
+			return a
+		}
+		get := func(target string) answer { t.Helper(); return quickly(func() answer { return s.ann.get(target) }) }
+		content := random(100_000)
+		s.ann.send(s.dir, attached("a", content)).is(http.StatusSeeOther)
+
+		s.must(c.KillMaster(s.ctx))
+		for _, target := range []string{"/files/d", "/files/d/a", "/download/d/a", "/usage/d"} {
+			get(target).is(http.StatusServiceUnavailable, "No master answers")
+		}
+		quickly(func() answer { return s.ann.send(s.dir, attached("b", nil)) }).is(http.StatusServiceUnavailable)
+		s.must(c.StartMaster(s.ctx))
+		s.has(content, "a")
+
+		form := attached("b", content) + formEnd
+		s.ann.upload(s.dir, strings.NewReader(form[:50_000]), meanwhile(func() {
+			if err := errors.Join(c.KillMaster(s.ctx), c.StartMaster(s.ctx)); err != nil {
+				t.Error(err)
+			}
+		}), strings.NewReader(form[50_000:])).is(http.StatusSeeOther)
+		s.has(content, "a", "b")
+
+		s.must(c.KillChunkserver(s.ctx, 0))
+		get("/files/d/a").is(ok, "1 of them with too few replicas", "2 of 3 replicas")
+		s.must(errors.Join(c.PauseChunkserver(s.ctx, 1), c.KillChunkserver(s.ctx, 2)))
+		get("/files/d").is(ok, "a")
+		get("/files/d/a").is(ok, "unreachable", "no good replica")
+	})
+}

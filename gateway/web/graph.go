@@ -1,0 +1,183 @@
+package web
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"dfs/client"
+)
+
+// The size of a graph in its own units; the browser stretches it.
+const graphWidth, graphHeight = 720, 100
+
+// chart is a card with a figure, and a graph of its past.
+type chart struct {
+	Title, Figure string
+	Idle          string // why there is no figure
+	Lines         []line
+	Top, Since    string // what the upper and the left edge stand for
+	Words         string // the graph, for somebody who does not see it
+}
+
+// line is one measure in a chart.
+type line struct {
+	Name, Now  string
+	Path, Area string // as SVG has them
+}
+
+// unit says how the values of a chart are written.
+type unit struct {
+	format func(float64) string
+	step   float64 // from one prefix to the next
+	least  float64 // that the upper edge stands for
+	// sparse: a value of 0 is none, and leaves a gap.
+	sparse bool
+}
+
+var (
+	inBytes = unit{format: rate, step: 1024, least: 1024}
+	inCalls = unit{format: often, step: 1000, least: 1}
+	inTime  = unit{format: func(ns float64) string { return takes(time.Duration(ns)) }, step: 1000, least: 1e6, sparse: true}
+)
+
+// named is a measure with its word in the legend.
+type named struct {
+	name string
+	measure
+}
+
+// past is the load of one chunkserver, or of the cluster, over some time.
+type past struct {
+	at       []time.Time
+	values   [][measures]float32
+	now      [measures]float32
+	current  bool // now is of the last report
+	from, to time.Time
+}
+
+// pastOf returns the past that a request asks for: a quarter of an hour, or all that is remembered;
+// less while the gateway is younger.
+func (q *request) pastOf(s *snapshot, id client.ServerID) past {
+	p, over := past{to: s.At}, 15*time.Minute
+	if q.wantsHour() {
+		over = remembered
+	}
+	samples := since(s.history, s.At.Add(-over))
+	if len(samples) > 0 {
+		over = min(over, s.At.Sub(samples[0].at).Truncate(time.Minute)+time.Minute)
+	}
+	p.from = p.to.Add(-over)
+	for _, sample := range samples {
+		if i := slices.IndexFunc(sample.figures, func(f figures) bool { return f.of == id }); i >= 0 {
+			p.at, p.values = append(p.at, sample.at), append(p.values, sample.figures[i].values)
+			p.now, p.current = sample.figures[i].values, sample.at.Equal(s.At)
+		}
+	}
+	return p
+}
+
+func (q *request) wantsHour() bool { return q.r.URL.Query().Get("last") == "hour" }
+
+// charts are some of them in a row, with the choice of their time.
+type charts struct {
+	All  []chart
+	Hour bool
+}
+
+func (q *request) charts(all ...chart) charts { return charts{all, q.wantsHour()} }
+
+func (p past) data() chart {
+	return p.chart("Data", inBytes, p.now[bytesRead]+p.now[bytesWritten], named{"read", bytesRead}, named{"written", bytesWritten})
+}
+
+func (p past) calls() chart {
+	return p.chart("Calls to the master", inCalls, p.now[looks]+p.now[changes], named{"looks", looks}, named{"changes", changes})
+}
+
+func (p past) smallWrite() chart {
+	return p.chart("Time of a small write", inTime, p.now[writeMedian], named{"median", writeMedian}, named{"99th percentile", writeP99})
+}
+
+func (p past) copies() chart {
+	return p.chart("Copies between chunkservers", inBytes, p.now[bytesCopied], named{"arriving", bytesCopied})
+}
+
+func (p past) chart(title string, u unit, figure float32, of ...named) chart {
+	now := func(v float32) string {
+		if !p.current || u.sparse && v == 0 {
+			return none
+		}
+		return u.format(float64(v))
+	}
+	c := chart{Title: title, Figure: now(figure), Since: span(p.to.Sub(p.from)) + " ago"}
+	if !p.current {
+		c.Idle = "not known"
+	} else if c.Figure == none {
+		c.Idle = "none of late"
+	}
+	top, words := u.least, make([]string, len(of))
+	for i, m := range of {
+		least, most := math.Inf(1), math.Inf(-1)
+		for _, values := range p.values {
+			if v := float64(values[m.measure]); v > 0 || !u.sparse {
+				least, most = min(least, v), max(most, v)
+			}
+		}
+		if words[i] = m.name + ": nothing"; most > 0 {
+			top, words[i] = max(top, most), fmt.Sprintf("%s: between %s and %s", m.name, u.format(least), u.format(most))
+		}
+	}
+	top = roundUp(top, u.step)
+	c.Top, c.Words = u.format(top), "Since "+c.Since+", "+strings.Join(words, "; ")
+	for _, m := range of {
+		path, area := p.draw(m.measure, top, u.sparse)
+		c.Lines = append(c.Lines, line{m.name, now(p.now[m.measure]), path, area})
+	}
+	return c
+}
+
+// roundUp returns the next round value in a unit whose prefixes are a step apart.
+func roundUp(v, step float64) float64 {
+	prefix := 1.0
+	for v >= prefix*step {
+		prefix *= step
+	}
+	for _, round := range []float64{1, 2, 3, 5, 10, 20, 30, 50, 100, 200, 300, 500} {
+		if v <= round*prefix {
+			return round * prefix
+		}
+	}
+	return prefix * step
+}
+
+// draw returns the line of a measure, and the area below it. Both have a gap where nothing is
+// known.
+func (p past) draw(m measure, top float64, sparse bool) (path, area string) {
+	var lines, areas, run []byte
+	var last time.Time
+	end := func(first int) {
+		if len(run) > 0 {
+			lines = fmt.Appendf(lines, "M%sh0", run[1:]) // h0 makes a dot of a single point
+			areas = fmt.Appendf(areas, "M%d %d%sV%[2]dz", first, graphHeight, run)
+		}
+		run = run[:0]
+	}
+	first := 0
+	for i, at := range p.at {
+		v := float64(p.values[i][m])
+		if sparse && v == 0 {
+			continue
+		}
+		x := int(graphWidth * at.Sub(p.from) / p.to.Sub(p.from))
+		if at.Sub(last) > pollEvery+pollLate {
+			end(first)
+			first = x
+		}
+		run, last = fmt.Appendf(run, " %d %d", x, graphHeight-int(math.Round(graphHeight*v/top))), at
+	}
+	end(first)
+	return string(lines), string(areas)
+}

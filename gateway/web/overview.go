@@ -1,0 +1,144 @@
+package web
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/health"
+)
+
+// overviewRows is how many chunkservers the overview lists.
+const overviewRows = 10
+
+// overview is the page that says whether everything is all right.
+type overview struct {
+	Word, Sentence string // the verdict
+	More           string // what follows from it
+	Room           room
+	Live           int // chunkservers
+	MastersWell    int
+	Backup         string
+	Charts         charts
+	Servers        []serverRow
+}
+
+// room says how full the cluster is, and when it will be.
+type room struct {
+	Free, All int64 // bytes
+	Gauge     gauge
+	Growth    string
+	FullIn    string // empty: not in sight
+	Usage     string // the address of what takes it up
+}
+
+// gauge is a bar that says how full something is.
+type gauge struct {
+	Percent int64
+	Mood    string
+}
+
+func gaugeOf(usedBytes, freeBytes int64) gauge {
+	g := gauge{Percent: health.Full(usedBytes, freeBytes)}
+	switch {
+	case g.Percent >= health.FullCritical:
+		g.Mood = "bad"
+	case g.Percent >= health.FullWarning:
+		g.Mood = "warn"
+	}
+	return g
+}
+
+func (q *request) overview(string) {
+	s := q.d.watch.latest(q.r.Context())
+	page := overview{Word: "OK", Sentence: "Everything is all right", More: consequences(s)}
+	if v := s.Verdict; v.Status != health.OK {
+		page.Word, page.Sentence = capital(strings.ToLower(v.Status.String())), summary(v.Problems)
+	}
+	if r := s.Report; r != nil {
+		p, rows := q.pastOf(s, 0), q.serverRows(r)
+		page.Room, page.Backup = q.room(r), backupAge(r.Backup)
+		page.Charts, page.Servers = q.charts(p.data(), p.calls(), p.smallWrite()), rows[:min(len(rows), overviewRows)]
+		for _, row := range rows {
+			if row.Live {
+				page.Live++
+			}
+		}
+		for _, m := range s.Masters {
+			if _, well := health.MasterState(m); well {
+				page.MastersWell++
+			}
+		}
+	}
+	q.live("overview", s, q.frame("overview", page.Word+" · Overview", page))
+}
+
+// summary names the worst problems.
+func summary(problems []health.Problem) string {
+	const most = 2
+	var what []string
+	for _, p := range problems[:min(len(problems), most)] {
+		what = append(what, text(p.What))
+	}
+	if len(problems) > most {
+		what = append(what, fmt.Sprintf("and %d more", len(problems)-most))
+	}
+	return capital(strings.Join(what, "; "))
+}
+
+// consequences says what a verdict means for users, and how long that lasts.
+func consequences(s *snapshot) string {
+	r, v := s.Report, s.Verdict
+	switch {
+	case r == nil:
+		return "This gateway has had no report since it started."
+	case s.Stale():
+		return "What this page shows is " + span(s.Age()) + " old."
+	}
+	more := v.Figures() + "."
+	if v.Status <= health.Warning && !r.SafeMode && r.RepairsCounted {
+		more = "All data can be read, and new data is taken. " + more
+	}
+	if d, ok := r.TimeToCopy(r.Moves.Repair); ok && v.Short > 0 && r.Moves.Repair > 0 {
+		more += " Complete again in " + about(d) + "."
+	}
+	return more
+}
+
+// about writes an estimate.
+func about(d time.Duration) string {
+	if d < time.Minute {
+		return "less than a minute"
+	}
+	return "about " + span(d)
+}
+
+func (q *request) room(r *client.ClusterReport) room {
+	t := r.Totals
+	out := room{Free: t.Free, All: t.Used + t.Free, Gauge: gaugeOf(t.Used, t.Free), Usage: q.link("/usage", q.Path)}
+	g, ok := r.Growth()
+	switch {
+	case !ok:
+		out.Growth = "After its first day the cluster tells how fast it fills up."
+	case g.PerDay == 0:
+		out.Growth = "It has not grown in the last " + span(g.Over) + "."
+	case g.PerDay < 0:
+		out.Growth = fmt.Sprintf("It has shrunk by %s a day in the last %s.", size(-g.PerDay), span(g.Over))
+	default:
+		out.Growth = fmt.Sprintf("It has grown by %s a day in the last %s.", size(g.PerDay), span(g.Over))
+	}
+	if out.FullIn = span(g.FullIn); g.FullIn > 10*365*24*time.Hour {
+		out.FullIn = "more than 10 years"
+	} else if g.FullIn == 0 {
+		out.FullIn = ""
+	}
+	return out
+}
+
+func backupAge(b *client.BackupReport) string {
+	if b == nil || b.Made.IsZero() {
+		return "none"
+	}
+	return span(time.Since(b.Made)) + " old"
+}

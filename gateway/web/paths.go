@@ -1,0 +1,96 @@
+package web
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+
+	"dfs/internal/dfs"
+	"dfs/internal/quote"
+)
+
+// Paths of the cluster in addresses and in commands. Each name is one segment of an address, and
+// nothing is cleaned: what is not a name is refused.
+
+// checkName says why something cannot be the name of a file.
+func checkName(name string) error {
+	switch {
+	case name == "":
+		return badRequest("The name is empty.")
+	case name == "." || name == "..":
+		return badRequest("“%s” cannot be the name of a file or directory.", name)
+	case strings.ContainsAny(name, "/\x00"):
+		return badRequest("A name cannot have a slash or a zero byte in it.")
+	case len(name) > dfs.NameMax:
+		return badRequest("The name has %d bytes, and %d is the most.", len(name), dfs.NameMax)
+	}
+	return nil
+}
+
+// pathOf returns the path that the end of an address stands for.
+func pathOf(escaped string) (string, error) {
+	p := "/"
+	for segment := range strings.FieldsFuncSeq(escaped, func(r rune) bool { return r == '/' }) {
+		name, err := url.PathUnescape(segment)
+		if err != nil {
+			return "", badRequest("The address is not well-formed.")
+		}
+		if err := checkName(name); err != nil {
+			return "", err
+		}
+		p = child(p, name)
+	}
+	return p, nil
+}
+
+// atPath makes a route of what serves a path.
+func atPath(serve func(q *request, p string)) func(*request, string) {
+	return func(q *request, rest string) {
+		p, err := pathOf(rest)
+		switch {
+		case err != nil:
+			q.refuse(q.explain(err))
+		case within(p, q.Path):
+			serve(q, p)
+		case within(q.Path, p) && q.r.Method != http.MethodPost && strings.HasPrefix(q.r.URL.Path, "/files/"):
+			q.redirect(q.link("/files", q.Path))
+		default: // the master would say so, too, and more briefly
+			q.refuse(http.StatusForbidden, "You get at "+text(q.Path)+" and what is below it only.")
+		}
+	}
+}
+
+func child(dir, name string) string { return strings.TrimSuffix(dir, "/") + "/" + name }
+
+// within reports whether a path is that of a directory, or below it.
+func within(p, dir string) bool { return p == dir || strings.HasPrefix(p, child(dir, "")) }
+
+// link returns the address of a page about a path.
+func (q *request) link(page, p string) string {
+	names := strings.Split(p, "/")
+	for i, name := range names {
+		names[i] = url.PathEscape(name)
+	}
+	return q.Base.EscapedPath() + page + strings.Join(names, "/")
+}
+
+// crumb is a name that leads somewhere.
+type crumb struct{ Name, Link string }
+
+// crumbs returns the way from the top of the user's tree to a path.
+func (q *request) crumbs(page, p string) []crumb {
+	at := q.Path
+	all := []crumb{{at, q.link(page, at)}}
+	for name := range strings.FieldsFuncSeq(strings.TrimPrefix(p, at), func(r rune) bool { return r == '/' }) {
+		at = child(at, name)
+		all = append(all, crumb{name, q.link(page, at)})
+	}
+	all[len(all)-1].Link = ""
+	return all
+}
+
+// patternMarks protects what the shell of dfs would take for a pattern.
+var patternMarks = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `{`, `\{`)
+
+// operand writes a path for a command of dfs that is typed into a shell.
+func operand(p string) string { return quote.Shell(patternMarks.Replace(p)) }

@@ -1,0 +1,201 @@
+package web
+
+import (
+	"bytes"
+	"embed"
+	"errors"
+	"fmt"
+	"html/template"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"path"
+	"strconv"
+	"strings"
+
+	"dfs/client"
+	"dfs/gateway/door"
+	"dfs/internal/dfserr"
+	"dfs/internal/health"
+)
+
+//go:embed pages
+var pageFiles embed.FS
+
+// parsePages returns the templates by name. Each has frame.html and parts.html with it.
+func parsePages() map[string]*template.Template {
+	common := template.Must(template.New("frame.html").Funcs(template.FuncMap{
+		"size": size, "rate": rate, "number": number, "often": often, "takes": takes, "span": span, "ago": ago, "count": count,
+		"text": text, "pieces": pieces, "capital": capital, "date": date, "mood": mood,
+	}).ParseFS(pageFiles, "pages/frame.html", "pages/parts.html"))
+	pages := map[string]*template.Template{}
+	names, _ := fs.Glob(pageFiles, "pages/*.html") // the pattern is well-formed
+	for _, name := range names {
+		pages[strings.TrimSuffix(path.Base(name), ".html")] = template.Must(template.Must(common.Clone()).ParseFS(pageFiles, name))
+	}
+	return pages
+}
+
+// frame is what all pages have around them.
+type frame struct {
+	Base, Stamp string
+	Title       string
+	Icon        string // the name of the tab's icon
+	Section     string // that is marked in the menu
+	Who         *who   // nil: nobody is signed in, and there is no menu
+	Version     string
+	Refresh     int       // seconds after which the script fetches the page again; 0: never
+	Seen        *snapshot // that the page is made of; nil: it is not about the cluster
+	Body        any
+}
+
+// who describes the user.
+type who struct {
+	Name, Limits string
+	Files        string // where the user's tree begins
+	SignedIn     bool
+}
+
+func (d *Door) frame(base url.URL, title string, body any) frame {
+	return frame{Base: base.EscapedPath(), Stamp: d.stamp, Title: title, Icon: "icon", Body: body}
+}
+
+// frame returns that of a page for the user.
+func (q *request) frame(section, title string, body any) frame {
+	f := q.d.frame(q.Base, title, body)
+	var limits []string
+	if q.Path != "/" {
+		limits = append(limits, "below "+text(q.Path))
+	}
+	if q.ReadOnly {
+		limits = append(limits, "reading only")
+	}
+	f.Section, f.Version = section, q.d.cfg.Version
+	f.Who = &who{Name: q.d.cfg.Names.User(q.User.UID), Limits: strings.Join(limits, ", "), Files: q.link("/files", q.Path), SignedIn: q.Key != ""}
+	return f
+}
+
+// live answers with a page about the cluster, which keeps itself up to date.
+func (q *request) live(page string, s *snapshot, f frame) {
+	f.Seen, f.Refresh, f.Icon = s, int(pollEvery.Seconds()), "icon-"+mood(s.Verdict.Status)
+	q.d.render(q.w, http.StatusOK, page, f)
+}
+
+// render answers with a page: all of it, or none.
+func (d *Door) render(w http.ResponseWriter, status int, page string, f frame) {
+	var b bytes.Buffer
+	if err := d.pages[page].Execute(&b, f); err != nil {
+		d.cfg.Logger.Error("a page cannot be made", "page", page, "error", err)
+		http.Error(w, "This page cannot be made. The gateway's log says why.", http.StatusInternalServerError)
+		return
+	}
+	h := w.Header()
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("Content-Length", strconv.Itoa(b.Len()))
+	h.Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	_, _ = w.Write(b.Bytes()) // a browser that has gone needs no word
+}
+
+func (q *request) redirect(to string) {
+	q.w.Header().Set("Location", to)
+	q.w.WriteHeader(http.StatusSeeOther)
+}
+
+// refusal is the page that says why there is no other.
+type refusal struct {
+	Why    string
+	Advice []health.Step
+	Crumbs []crumb // of the path that it is about
+}
+
+func refusalOf(status int, why string) refusal {
+	if status == http.StatusServiceUnavailable {
+		return refusal{Why: why, Advice: []health.Step{{Text: "Try again in a moment, or see how the cluster stands.", Command: "dfs admin health"}}}
+	}
+	return refusal{Why: why}
+}
+
+func (q *request) refuse(status int, why string) {
+	q.d.render(q.w, status, "refusal", q.frame("", headline(status), refusalOf(status, why)))
+}
+
+// fail answers that something about a path has failed.
+func (q *request) fail(p string, err error) {
+	status, why := q.explain(err)
+	body := refusalOf(status, why)
+	body.Crumbs = q.crumbs("/files", p)
+	q.d.render(q.w, status, "refusal", q.frame("files", headline(status), body))
+}
+
+func headline(status int) string {
+	switch status {
+	case http.StatusForbidden:
+		return "Not allowed"
+	case http.StatusNotFound:
+		return "Not found"
+	case http.StatusServiceUnavailable:
+		return "The cluster does not answer"
+	}
+	return "That does not work"
+}
+
+// mistake is an error in a request, in words for its user.
+type mistake struct {
+	status int
+	why    string
+}
+
+func (m mistake) Error() string { return m.why }
+
+func badRequest(format string, args ...any) error {
+	return mistake{http.StatusBadRequest, fmt.Sprintf(format, args...)}
+}
+
+// explain returns the status for an error, and a sentence about it.
+func (q *request) explain(err error) (status int, why string) {
+	if m, ok := errors.AsType[mistake](err); ok {
+		return m.status, m.why
+	}
+	for _, known := range []struct {
+		err    error
+		status int
+		why    string
+	}{
+		{door.ErrBody, http.StatusBadRequest, "It has not arrived whole."},
+		{client.ErrNotExist, http.StatusNotFound, "There is no such file or directory."},
+		{client.ErrStaleInode, http.StatusNotFound, "It has just been removed."},
+		{client.ErrNotDir, http.StatusNotFound, "A name in this path is not that of a directory."},
+		{client.ErrLoop, http.StatusNotFound, "The symbolic links in this path go round in a circle."},
+		{client.ErrPermission, http.StatusForbidden, "You do not have the permission."},
+		{dfserr.ErrReadOnly, http.StatusForbidden, "You may only read."},
+		{client.ErrExist, http.StatusConflict, "The name is taken."},
+		{client.ErrIsDir, http.StatusConflict, "A directory has that name."},
+		{client.ErrNameTooLong, http.StatusBadRequest, "The name is too long: 255 bytes is the most, and 4,095 for a path."},
+		{client.ErrNoSpace, http.StatusInsufficientStorage, "The cluster has no room left."},
+		{client.ErrNoReplica, http.StatusServiceUnavailable, "No chunkserver that has the data answers."},
+		{client.ErrTooFewReplicas, http.StatusServiceUnavailable, "Too few chunkservers can take new data."},
+		{client.ErrSafeMode, http.StatusServiceUnavailable, "The master has started, and waits for chunkservers."},
+	} {
+		if errors.Is(err, known.err) {
+			return known.status, known.why
+		}
+	}
+	switch {
+	case door.Away(err):
+		return http.StatusServiceUnavailable, "No master answers, or no chunkserver that is needed."
+	case errors.Is(err, client.ErrInvalid):
+		return http.StatusBadRequest, sentence(err.Error())
+	case q.r.Context().Err() == nil:
+		q.d.cfg.Logger.Warn("a request of a browser has failed", "error", text(err.Error()))
+	}
+	return http.StatusInternalServerError, sentence(err.Error())
+}
+
+// mood returns the class by which the style sheet knows a status.
+func mood(s health.Status) string {
+	return [...]string{health.OK: "ok", health.Warning: "warn", health.Critical: "bad", health.Unknown: "bad"}[s]
+}
+
+// tag is a state: a word in a colour.
+type tag struct{ Mood, Text string }

@@ -1,0 +1,226 @@
+package web
+
+import (
+	"cmp"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/health"
+	"dfs/internal/quote"
+)
+
+// serverRow is a chunkserver in a table.
+type serverRow struct {
+	client.ServerReport
+	Link  string
+	Live  bool
+	Tags  []tag
+	Gauge gauge
+	need  int // how much it needs somebody
+	place netip.AddrPort
+}
+
+func (q *request) serverLink(id client.ServerID) string {
+	return q.Base.EscapedPath() + "/servers/" + id.String()
+}
+
+func (q *request) serverRow(r *client.ClusterReport, s client.ServerReport) serverRow {
+	row := serverRow{ServerReport: s, Link: q.serverLink(s.Server), Live: s.State == "live", Gauge: gaugeOf(s.Used, s.Free)}
+	row.place, _ = netip.ParseAddrPort(s.Addr) // names are sorted as text
+	note := func(when bool, need int, mood, what string) {
+		if when {
+			row.Tags, row.need = append(row.Tags, tag{mood, what}), max(row.need, need)
+		}
+	}
+	note(s.State == "dead", 5, "bad", "dead, silent for "+span(s.LastHeartbeat))
+	note(s.State == "away", 4, "warn", "away for "+span(s.LastHeartbeat))
+	if row.Live {
+		note(s.FailedDisks > 0, 3, "bad", count(int64(s.FailedDisks), "failed disk"))
+		note(s.ReadOnly, 3, "bad", "full")
+		note(!s.ReadOnly && row.Gauge.Mood != "", 2, "warn", "nearly full")
+		note(len(health.SlowDisks(r, s.Server)) > 0, 2, "warn", "slow disk")
+		note(slices.ContainsFunc(r.Apart, func(p [2]client.ServerID) bool { return slices.Contains(p[:], s.Server) }), 2, "warn", "does not reach all")
+	}
+	note(s.Draining && drained(r, s), 1, "info", "drained")
+	note(s.Draining && s.ChunksLeft < 0, 1, "info", "draining")
+	note(s.Draining && s.ChunksLeft >= 0 && !drained(r, s), 1, "info", "draining: "+number(s.ChunksLeft)+" left")
+	note(len(row.Tags) == 0, 0, "ok", s.State)
+	return row
+}
+
+// drained reports whether a chunkserver that is being drained has nothing left.
+func drained(r *client.ClusterReport, s client.ServerReport) bool {
+	return s.ChunksLeft == 0 && r.RepairsScanned
+}
+
+// serverRows returns all chunkservers, those that need somebody first.
+func (q *request) serverRows(r *client.ClusterReport) []serverRow {
+	rows := make([]serverRow, len(r.Servers))
+	for i, s := range r.Servers {
+		rows[i] = q.serverRow(r, s)
+	}
+	slices.SortFunc(rows, func(a, b serverRow) int {
+		return cmp.Or(b.need-a.need, a.place.Compare(b.place), cmp.Compare(a.Addr, b.Addr), cmp.Compare(a.Server, b.Server))
+	})
+	return rows
+}
+
+// masterRow is a master in a table.
+type masterRow struct {
+	client.MasterInfo
+	Link string
+	Tags []tag
+}
+
+func (q *request) masterRow(m client.MasterInfo) masterRow {
+	state, well := health.MasterState(m)
+	row := masterRow{m, q.Base.EscapedPath() + "/servers/master/" + url.PathEscape(m.ID), []tag{{"ok", state}}}
+	if !well {
+		row.Tags[0].Mood = "warn"
+	}
+	if m.Full {
+		row.Tags = append(row.Tags, tag{"warn", "its disk is nearly full"})
+	}
+	if m.Differs {
+		row.Tags = append(row.Tags, tag{"bad", "differs"})
+	}
+	return row
+}
+
+// uneven is from how many points of difference in how full they are chunkservers are worth evening
+// out.
+const uneven = 10
+
+func (q *request) servers(string) {
+	s := q.d.watch.latest(q.r.Context())
+	var page struct {
+		Masters []masterRow
+		Servers []serverRow
+		Advice  []health.Step
+	}
+	for _, m := range s.Masters {
+		page.Masters = append(page.Masters, q.masterRow(m))
+	}
+	if r := s.Report; r != nil {
+		page.Servers = q.serverRows(r)
+		least, most := int64(100), int64(0)
+		for _, row := range page.Servers {
+			if row.Live && !row.Draining {
+				least, most = min(least, row.Gauge.Percent), max(most, row.Gauge.Percent)
+			}
+		}
+		if most-least >= uneven && (r.Rebalance == nil || !r.Rebalance.Running) {
+			page.Advice = []health.Step{{
+				Text:    "The fullest is " + number(most) + " % full, the emptiest " + number(least) + " %. See what evening that out would move.",
+				Command: "dfs admin rebalance --plan",
+			}}
+		}
+	}
+	q.live("servers", s, q.frame("servers", "Servers", page))
+}
+
+// diskRow is a disk in a table.
+type diskRow struct {
+	client.DiskReport
+	Tag   tag
+	Gauge gauge
+}
+
+// known returns what is known of the cluster, or answers that nothing is.
+func (q *request) known() (*snapshot, bool) {
+	s := q.d.watch.latest(q.r.Context())
+	if s.Report == nil {
+		q.refuse(http.StatusServiceUnavailable, sentence(s.Verdict.Problems[0].What))
+	}
+	return s, s.Report != nil
+}
+
+func (q *request) chunkserver(id string) {
+	s, ok := q.known()
+	if !ok {
+		return
+	}
+	r := s.Report
+	i := slices.IndexFunc(r.Servers, func(c client.ServerReport) bool { return c.Server.String() == id })
+	if i < 0 {
+		q.refuse(http.StatusNotFound, "The master knows no such chunkserver. It may have been forgotten.")
+		return
+	}
+	server, p := r.Servers[i], q.pastOf(s, r.Servers[i].Server)
+	page := struct {
+		serverRow
+		Problems    []health.Problem
+		Certificate string
+		DiskRows    []diskRow
+		Charts      charts
+		Commands    []health.Step
+	}{serverRow: q.serverRow(r, server), Problems: health.OfServer(r, server), Charts: q.charts(p.data(), p.copies(), p.smallWrite())}
+	if ends := server.CertificateEnds; ends.After(time.Now()) {
+		page.Certificate = "ends in " + span(time.Until(ends))
+	} else if !ends.IsZero() {
+		page.Certificate = "ended " + ago(time.Since(ends))
+	}
+	slow := health.SlowDisks(r, server.Server)
+	for _, d := range server.Disks {
+		row := diskRow{d, tag{"ok", "works"}, gaugeOf(d.Used, d.Free)}
+		switch {
+		case d.Failed:
+			row.Tag = tag{"bad", "failed"}
+		case !page.Live:
+			row.Tag = tag{"plain", "not known"}
+		case slices.ContainsFunc(slow, func(s client.SlowDisk) bool { return s.Dir == d.Dir }):
+			row.Tag = tag{"warn", "slow"}
+		}
+		page.DiskRows = append(page.DiskRows, row)
+	}
+	if page.Live {
+		page.Commands = []health.Step{drainStep(r, server)}
+	}
+	q.live("chunkserver", s, q.frame("servers", "Chunkserver "+text(server.Addr), page))
+}
+
+// drainStep says what comes next for a live chunkserver that is to go.
+func drainStep(r *client.ClusterReport, s client.ServerReport) health.Step {
+	name := quote.Shell(health.Operand(r, s))
+	switch {
+	case !s.Draining:
+		return health.Step{Text: "If it is to go, see what moving its replicas away would come to.", Command: "dfs admin drain --plan " + name}
+	case drained(r, s):
+		return health.Step{Text: "It is drained. Stop it, and have the master forget it when it counts as dead.", Command: "dfs admin forget " + name}
+	}
+	return health.Step{Text: "To end the drain, and let it keep what it still has:", Command: "dfs admin drain --cancel " + name}
+}
+
+func (q *request) master(id string) {
+	s, ok := q.known()
+	if !ok {
+		return
+	}
+	i := slices.IndexFunc(s.Masters, func(m client.MasterInfo) bool { return m.ID == id })
+	if i < 0 {
+		q.refuse(http.StatusNotFound, "The cluster has no such master. It may have been removed.")
+		return
+	}
+	m := s.Masters[i]
+	page := struct {
+		masterRow
+		Backup   string
+		Calls    chart
+		Commands []health.Step
+	}{masterRow: q.masterRow(m), Backup: backupAge(s.Report.Backup), Calls: q.pastOf(s, 0).calls()}
+	switch _, well := health.MasterState(m); {
+	case m.Leads && len(s.Masters) > 1:
+		page.Commands = []health.Step{{Text: "Hand the lead to another one before you stop its machine.", Command: "dfs admin masters lead"}}
+	case m.Leads:
+		page.Commands = []health.Step{{Text: "It is the only one. With three any one may fail: type on two machines what this prints.", Command: "dfs admin token master --joins 2"}}
+	case well:
+		page.Commands = []health.Step{{Text: "To have it lead:", Command: "dfs admin masters lead " + quote.Shell(m.ID)}}
+	default:
+		page.Commands = []health.Step{{Text: "See what its log says, on its machine.", Command: "journalctl -u dfs-master -n 50"}}
+	}
+	q.live("master", s, q.frame("servers", "Master "+text(m.Addr), page))
+}

@@ -1,0 +1,227 @@
+package web
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"mime/multipart"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"dfs/client"
+	"dfs/gateway/door"
+)
+
+// fieldBytes bounds a form, or a field of one, that has no file in it.
+const fieldBytes = 4096
+
+// toChange returns the directory in which a request wants to make something, or answers why not.
+func (q *request) toChange(p string) (*client.FileInfo, bool) {
+	if q.ReadOnly {
+		q.refuse(http.StatusForbidden, "You may only read.")
+		return nil, false
+	}
+	ctx, cancel := door.Quick(q.r.Context())
+	defer cancel()
+	dir, err := q.FS.Stat(ctx, p)
+	if err == nil && !dir.IsDir() {
+		err = client.ErrNotDir
+	}
+	if err != nil {
+		q.fail(p, err)
+	}
+	return dir, err == nil
+}
+
+// unchanged answers that a change in a directory has failed. what is a sentence about the change.
+func (q *request) unchanged(p string, dir *client.FileInfo, what string, err error) {
+	status, why := q.explain(err)
+	if status == http.StatusServiceUnavailable { // there is no listing to be had
+		q.fail(p, mistake{status, what + " " + why})
+		return
+	}
+	ctx, cancel := door.Quick(q.r.Context())
+	defer cancel()
+	q.directory(ctx, p, dir, status, what+" "+why)
+}
+
+// newPerm returns the permission bits for something new in a directory: as with the usual umask,
+// unless a default ACL decides.
+func newPerm(dir *client.FileInfo, all fs.FileMode) fs.FileMode {
+	if dir.Attr.DefaultACL != "" {
+		return all
+	}
+	return all &^ 0o022
+}
+
+// mkdir makes the directory that the field name asks for.
+func (q *request) mkdir(p string) {
+	dir, ok := q.toChange(p)
+	if !ok {
+		return
+	}
+	q.r.Body = http.MaxBytesReader(q.w, q.r.Body, fieldBytes)
+	err := q.r.ParseForm()
+	name := q.r.PostForm.Get("name")
+	if err != nil {
+		err = badRequest("The form is too long, or not well-formed.")
+	} else if err = checkName(name); err == nil {
+		ctx, cancel := door.Quick(q.r.Context())
+		defer cancel()
+		err = q.FS.Mkdir(ctx, child(p, name), newPerm(dir, 0o777))
+	}
+	switch {
+	case door.Away(err):
+		q.unchanged(p, dir, "The directory may not have been made.", err)
+	case err != nil:
+		q.unchanged(p, dir, "The directory was not made.", err)
+	default:
+		q.redirect(q.link("/files", child(p, name)))
+	}
+}
+
+// upload stores the files of a form while they arrive, up to the first that fails. Fields count for
+// what follows them: replace allows to replace files, and name, escaped as in an address, is that
+// of the next file.
+func (q *request) upload(p string) {
+	dir, ok := q.toChange(p)
+	if !ok {
+		return
+	}
+	u := uploading{request: q, path: p, dir: dir}
+	form, err := q.r.MultipartReader()
+	if err != nil {
+		err = badRequest("The request is no form with files.")
+	} else if err = u.all(form); err == nil && u.stored == 0 {
+		err = badRequest("Choose a file first.")
+	}
+	if err == nil {
+		q.redirect(fmt.Sprintf("%s?stored=%d", q.link("/files", p), u.stored))
+		return
+	}
+	what := "Nothing was stored."
+	switch {
+	case u.name != "" && u.perhaps:
+		what = "“" + text(u.name) + "” may not have been stored."
+	case u.name != "":
+		what = "“" + text(u.name) + "” was not stored."
+	case u.stored > 0:
+		what = "The rest was not stored."
+	}
+	if u.stored > 0 {
+		what = "Stored " + count(u.stored, "file") + ". " + what
+	}
+	q.unchanged(p, dir, what, err)
+}
+
+// uploading is how far an upload has got.
+type uploading struct {
+	*request
+	path    string
+	dir     *client.FileInfo
+	replace bool
+	name    string // of the file that is next, or under way
+	perhaps bool   // the master has not said whether that one has got its name
+	stored  int64
+}
+
+func (u *uploading) all(form *multipart.Reader) error {
+	for {
+		part, err := form.NextRawPart()
+		if err == io.EOF { // and no error that wraps it: that is a form without its end
+			return nil
+		} else if err != nil {
+			return badRequest("The form has not arrived whole, or is not well-formed.")
+		}
+		if sent, isFile := fileName(part); isFile {
+			if u.name == "" {
+				u.name = sent
+			}
+			if u.name == "" { // a browser's word for no file
+				continue
+			}
+			if err := u.store(part); err != nil {
+				return err
+			}
+			u.name, u.stored = "", u.stored+1
+			continue
+		}
+		value, err := io.ReadAll(io.LimitReader(part, fieldBytes+1))
+		switch {
+		case err != nil || len(value) > fieldBytes:
+			return badRequest("A field of the form is too long, or has not arrived whole.")
+		case part.FormName() == "replace":
+			u.replace = string(value) == "yes"
+		case part.FormName() == "name":
+			if u.name, err = url.PathUnescape(string(value)); err != nil {
+				return badRequest("The name is not well-formed.")
+			}
+		}
+	}
+}
+
+// formEscapes undoes what browsers do to the name of a file (HTML, multipart/form-data encoding).
+var formEscapes = strings.NewReplacer("%22", `"`, "%0A", "\n", "%0D", "\r")
+
+// fileName returns the name of the file in a part of a form. Part.FileName would take a backslash
+// for an escape, which it is not with browsers, and would make a name of a path.
+func fileName(part *multipart.Part) (name string, isFile bool) {
+	_, rest, quoted := strings.Cut(part.Header.Get("Content-Disposition"), `; filename="`)
+	if end := strings.LastIndexByte(rest, '"'); quoted && end >= 0 {
+		return formEscapes.Replace(rest[:end]), true
+	}
+	return part.FileName(), part.FileName() != ""
+}
+
+var errTaken = mistake{http.StatusConflict, "The name is taken: choose “Replace files that are there” to store it all the same."}
+
+// store writes a file without a name, and gives it one when it is whole and on stable storage.
+func (u *uploading) store(content io.Reader) error {
+	if err := checkName(u.name); err != nil {
+		return err
+	}
+	target := child(u.path, u.name)
+	f, err := u.begin(u.r.Context(), target)
+	if err != nil {
+		return err
+	}
+	defer release(f)
+	if _, err := u.Receive(u.w, u.r, f, content); err != nil {
+		return err
+	}
+	var b client.Batch
+	if !u.replace {
+		b.If(client.Absent(target))
+	}
+	b.Publish(f, target)
+	err = u.FS.Commit(u.r.Context(), &b)
+	if errors.Is(err, client.ErrConflict) {
+		return errTaken
+	}
+	u.perhaps = door.Away(err) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
+	return err
+}
+
+// begin makes the file, unless it is clear before the bytes travel that it will not get its name.
+func (u *uploading) begin(ctx context.Context, target string) (*client.File, error) {
+	ctx, cancel := door.Quick(ctx)
+	defer cancel()
+	perm := newPerm(u.dir, 0o666)
+	switch old, err := u.FS.Peek(ctx, target, true); {
+	case errors.Is(err, client.ErrNotExist):
+	case err != nil:
+		return nil, err
+	case old.IsDir():
+		return nil, client.ErrIsDir
+	case !u.replace:
+		return nil, errTaken
+	case old.Attr.ACL != "": // its bits for the group are a mask, and the ACL does not stay
+		perm &= old.Mode().Perm() &^ 0o070
+	default: // what was private stays so
+		perm &= old.Mode().Perm()
+	}
+	return u.FS.CreateUnnamed(ctx, u.path, perm)
+}

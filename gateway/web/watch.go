@@ -1,0 +1,176 @@
+package web
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"dfs/client"
+	"dfs/gateway/door"
+	"dfs/internal/health"
+)
+
+const (
+	pollEvery = 5 * time.Second
+	// pollLate is after how long without an answer pages say that there is none, while the question
+	// is still open.
+	pollLate = 3 * time.Second
+	// remembered is how far the graphs go back.
+	remembered = time.Hour
+)
+
+// reporter is what a watch asks.
+type reporter interface {
+	ClusterReport(ctx context.Context) (*client.ClusterReport, error)
+	ListMasters(ctx context.Context) ([]client.MasterInfo, error)
+}
+
+// watch asks the master how the cluster stands, once for all browsers.
+type watch struct {
+	cluster reporter
+	log     hclog.Logger
+	began   time.Time
+	asked   chan struct{} // closed when the first question has had its outcome
+	last    atomic.Pointer[snapshot]
+}
+
+// snapshot is what is known of the cluster at one moment. Nobody changes it.
+type snapshot struct {
+	At      time.Time             // of the master's last answer
+	Report  *client.ClusterReport // nil: there has been none
+	Masters []client.MasterInfo
+	Verdict health.Verdict // Unknown: the rest is old
+	history []sample       // the oldest first
+}
+
+// Stale reports whether the master has not answered of late.
+func (s *snapshot) Stale() bool { return s.Verdict.Status == health.Unknown }
+
+// Age returns how old the report is.
+func (s *snapshot) Age() time.Duration { return time.Since(s.At) }
+
+// sample is the load at one moment.
+type sample struct {
+	at      time.Time
+	figures []figures // of the cluster, and of each chunkserver that tells its load
+}
+
+// figures is the load of a chunkserver or, with the id 0, of the cluster.
+type figures struct {
+	of     client.ServerID
+	values [measures]float32
+}
+
+// measure is something that a graph shows.
+type measure int
+
+const (
+	bytesRead measure = iota // per second, like the next four
+	bytesWritten
+	bytesCopied
+	looks
+	changes
+	writeMedian // nanoseconds; 0: there were no small writes
+	writeP99
+	measures
+)
+
+func figuresOf(id client.ServerID, l client.Load) figures {
+	return figures{id, [measures]float32{
+		bytesRead: float32(l.Read), bytesWritten: float32(l.Written), bytesCopied: float32(l.Copied),
+		writeMedian: float32(l.SmallWrite.Median), writeP99: float32(l.SmallWrite.P99),
+	}}
+}
+
+func sampleOf(r *client.ClusterReport, at time.Time) sample {
+	s := sample{at, make([]figures, 0, len(r.Servers)+1)}
+	if r.Load != nil {
+		all := figuresOf(0, r.Load.Load)
+		all.values[looks], all.values[changes] = float32(r.Load.Looks), float32(r.Load.Changes)
+		s.figures = append(s.figures, all)
+	}
+	for _, server := range r.Servers {
+		if server.Load != nil {
+			s.figures = append(s.figures, figuresOf(server.Server, *server.Load))
+		}
+	}
+	return s
+}
+
+func newWatch(cluster reporter, log hclog.Logger) *watch {
+	w := &watch{cluster: cluster, log: log, began: time.Now(), asked: make(chan struct{})}
+	w.last.Store(&snapshot{Verdict: health.Unanswered(noAnswer)})
+	return w
+}
+
+const noAnswer = "no master answers"
+
+func (w *watch) run(ctx context.Context) {
+	tick := time.NewTicker(pollEvery)
+	defer tick.Stop()
+	w.poll(ctx)
+	close(w.asked)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			w.poll(ctx)
+		}
+	}
+}
+
+// poll asks once.
+func (w *watch) poll(ctx context.Context) {
+	quick, cancel := door.Quick(ctx)
+	defer cancel()
+	var masters []client.MasterInfo
+	report, err := w.cluster.ClusterReport(quick)
+	if err == nil {
+		masters, err = w.cluster.ListMasters(quick)
+	}
+	s := *w.last.Load()
+	switch {
+	case ctx.Err() != nil:
+		return
+	case err == nil || report != nil && errors.Is(err, client.ErrUnsupported): // a master of an earlier release is alone
+		s.At, s.Report, s.Masters = time.Now(), report, masters
+		s.Verdict = health.Judge(report, masters, s.At)
+		// Older snapshots share the array, and do not look beyond their own end of it.
+		s.history = append(since(s.history, s.At.Add(-remembered)), sampleOf(report, s.At))
+	default:
+		if !s.Stale() {
+			w.log.Warn("the master does not say how the cluster stands", "error", err)
+		}
+		s.Verdict = health.Unanswered(noAnswer)
+		if !door.Away(err) {
+			s.Verdict = health.Unanswered("the master gives no report: " + err.Error())
+		}
+	}
+	w.last.Store(&s)
+}
+
+// since returns the samples from a moment on.
+func since(history []sample, from time.Time) []sample {
+	for len(history) > 0 && history[0].at.Before(from) {
+		history = history[1:]
+	}
+	return history
+}
+
+// latest returns what is known. It waits only in the gateway's first seconds.
+func (w *watch) latest(ctx context.Context) *snapshot {
+	select {
+	case <-w.asked:
+	case <-ctx.Done():
+	case <-time.After(time.Until(w.began.Add(pollLate))):
+	}
+	s := *w.last.Load()
+	if !s.Stale() && s.Age() > pollEvery+pollLate {
+		s.Verdict = health.Unanswered(noAnswer)
+	}
+	return &s
+}

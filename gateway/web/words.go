@@ -1,0 +1,153 @@
+package web
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+)
+
+// How figures and names are written.
+
+// none stands for a figure that there is not.
+const none = "–"
+
+// scaled writes a value with three digits at most before the point, in the unit that fits.
+func scaled(v, step float64, units ...string) string {
+	for len(units) > 1 && v >= 999.5 {
+		v, units = v/step, units[1:]
+	}
+	if v >= 99.95 {
+		return fmt.Sprintf("%.0f %s", v, units[0])
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%.1f", v), ".0") + " " + units[0]
+}
+
+func size(bytes int64) string {
+	return scaled(float64(bytes), 1024, "B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
+}
+
+func rate(bytesPerSecond float64) string { return size(int64(math.Round(bytesPerSecond))) + "/s" }
+
+func takes(d time.Duration) string { return scaled(float64(d.Microseconds()), 1000, "µs", "ms", "s") }
+
+// number writes a whole number that is not negative in groups of three.
+func number(n int64) string {
+	s := strconv.FormatInt(n, 10)
+	for i := len(s) - 3; i > 0; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+// often writes how often something happens in a second.
+func often(perSecond float64) string {
+	if perSecond < 9.95 {
+		return strings.TrimSuffix(fmt.Sprintf("%.1f", perSecond), ".0") + "/s"
+	}
+	return number(int64(math.Round(perSecond))) + "/s"
+}
+
+func count(n int64, thing string) string {
+	if n == 1 {
+		return "1 " + thing
+	}
+	return number(n) + " " + thing + "s"
+}
+
+// span writes a length of time as roughly as people say it.
+func span(d time.Duration) string {
+	const day = 24 * time.Hour
+	for _, u := range []struct {
+		name       string
+		long, from time.Duration
+	}{
+		{"year", 365 * day, 730 * day},
+		{"month", 730 * time.Hour, 182 * day},
+		{"week", 7 * day, 21 * day},
+		{"day", day, 2 * day},
+		{"hour", time.Hour, 90 * time.Minute},
+		{"minute", time.Minute, time.Minute},
+	} {
+		if d >= u.from {
+			return count(int64(d.Round(u.long)/u.long), u.name)
+		}
+	}
+	return count(int64(max(d, 0).Round(time.Second)/time.Second), "second")
+}
+
+func ago(d time.Duration) string {
+	if d < 2*time.Second {
+		return "just now"
+	}
+	return span(d) + " ago"
+}
+
+// date writes a moment in the gateway's time zone.
+func date(t time.Time) string { return t.Local().Format("2006-01-02 15:04 MST") }
+
+func capital(s string) string {
+	if r, n := utf8.DecodeRuneInString(s); unicode.IsLower(r) {
+		return string(unicode.ToUpper(r)) + s[n:]
+	}
+	return s
+}
+
+// sentence makes one of a message.
+func sentence(s string) string {
+	if s == "" {
+		return ""
+	}
+	return capital(text(strings.TrimSuffix(s, "."))) + "."
+}
+
+// piece is a part of a name.
+type piece struct {
+	Text    string
+	Escaped bool // Text stands for what cannot be shown
+}
+
+// pieces cuts a name, which is any bytes, into what can be shown and what is written by its number:
+// bytes that are not UTF-8, control characters, marks that turn the direction of writing, and what
+// has no shape, as a space at either end.
+func pieces(name string) (all []piece) {
+	plain := 0 // where the piece that can be shown begins
+	for i, n := 0, 0; i < len(name); i += n {
+		var r rune
+		r, n = utf8.DecodeRuneInString(name[i:])
+		inner := i > 0 && i+n < len(name)
+		var escaped string
+		switch {
+		case r == utf8.RuneError && n == 1, r < ' ', r == 0x7f, r == ' ' && !inner:
+			escaped = fmt.Sprintf(`\x%02x`, name[i])
+		case unicode.Is(unicode.Join_Control, r) && inner && name[i-1] >= utf8.RuneSelf: // Persian words and emoji have them
+			continue
+		case unicode.IsPrint(r) && !unicode.Is(unicode.Other_Default_Ignorable_Code_Point, r):
+			continue
+		case r > 0xffff:
+			escaped = fmt.Sprintf(`\U%08x`, r)
+		default:
+			escaped = fmt.Sprintf(`\u%04x`, r)
+		}
+		if plain < i {
+			all = append(all, piece{Text: name[plain:i]})
+		}
+		all, plain = append(all, piece{escaped, true}), i+n
+	}
+	if plain < len(name) {
+		all = append(all, piece{Text: name[plain:]})
+	}
+	return all
+}
+
+// text is pieces for where there is no markup.
+func text(s string) string {
+	var b strings.Builder
+	for _, p := range pieces(s) {
+		b.WriteString(p.Text)
+	}
+	return b.String()
+}

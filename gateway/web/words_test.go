@@ -1,0 +1,82 @@
+package web
+
+import (
+	"io/fs"
+	"net/http"
+	"testing"
+	"time"
+
+	"dfs/client"
+)
+
+func TestWords(t *testing.T) {
+	const day = 24 * time.Hour
+	for _, c := range [][2]string{
+		{size(0), "0 B"},
+		{size(999), "999 B"},
+		{size(1000), "1 KiB"},
+		{size(1536), "1.5 KiB"},
+		{size(149*mib + 5), "149 MiB"},
+		{size(1<<63 - 1), "8 EiB"},
+		{number(999), "999"},
+		{number(1_204_000), "1,204,000"},
+		{often(0.44), "0.4/s"},
+		{often(8120.3), "8,120/s"},
+		{takes(80 * time.Microsecond), "80 µs"},
+		{takes(3140 * time.Microsecond), "3.1 ms"},
+		{takes(2 * time.Second), "2 s"},
+		{span(-time.Hour), "0 seconds"},
+		{span(61 * time.Second), "1 minute"},
+		{span(26 * time.Hour), "26 hours"},
+		{span(105 * day), "15 weeks"},
+		{span(1100 * day), "3 years"},
+		{text("grüß 世界"), "grüß 世界"},
+		{text("a\n\x7f\xff\u0085"), `a\x0a\x7f\xff\u0085`},
+		{text("a\u202eb\U000e0041"), `a\u202eb\U000e0041`},
+		{text(" a "), `\x20a\x20`},
+		{text("\u3164"), `\u3164`},
+		{text("\ufffd"), "\ufffd"},
+		{text("می\u200cروم"), "می\u200cروم"},
+		{text("a\u200db"), `a\u200db`},
+		{operand("/a/b.txt"), "/a/b.txt"},
+		{operand("/it's $x"), `'/it'\''s $x'`},
+		{operand("/*[a]"), `'/\*\[a]'`},
+		{operand("/a\n\xff"), `$'/a\x0a\xff'`},
+		{attachment("a b.txt"), `attachment; filename="a b.txt"; filename*=UTF-8''a%20b.txt`},
+		{attachment("\"ü\r\n\xff;"), `attachment; filename="_____;"; filename*=UTF-8''%22%C3%BC___%3B`},
+		{permissions(&client.Attr{Mode: fs.ModeDir | fs.ModeSticky | fs.ModeSetgid | 0o767}), "rwxrwSrwt"},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("got %s, want %s", c[0], c[1])
+		}
+	}
+}
+
+func TestRanges(t *testing.T) {
+	const whole, part, beyond = http.StatusOK, http.StatusPartialContent, http.StatusRequestedRangeNotSatisfiable
+	for header, want := range map[string][3]int64{
+		"": {whole, 0, 10}, "bytes=2-4": {part, 2, 3}, "Bytes=2-": {part, 2, 8}, "bytes=-3": {part, 7, 3}, "bytes=-30": {part, 0, 10},
+		"bytes=9-99999999999999999999": {part, 9, 1}, "bytes=10-": {beyond}, "bytes=99999999999999999999-": {beyond}, "bytes=-0": {beyond},
+		"bytes=4-2": {whole, 0, 10}, "bytes=0-1,3-4": {whole, 0, 10}, "bytes=-": {whole, 0, 10}, "bytes=1--2": {whole, 0, 10}, "lines=1-2": {whole, 0, 10},
+	} {
+		if status, off, n := wanted(header, 10); [3]int64{int64(status), off, n} != want {
+			t.Errorf("%q: status %d, %d bytes from %d, want %v", header, status, n, off, want)
+		}
+	}
+}
+
+// TestGraph: where nothing is known there is a gap, and no line across it.
+func TestGraph(t *testing.T) {
+	from := time.Now()
+	p := past{from: from, to: from.Add(time.Minute), current: true}
+	for _, v := range [][2]float32{{0, 0}, {5, 1024}, {30, 2048}, {55, 1024}, {60, 0}} {
+		p.at, p.values = append(p.at, from.Add(time.Duration(v[0])*time.Second)), append(p.values, [measures]float32{bytesCopied: v[1]})
+	}
+	c := p.copies()
+	if l := c.Lines[0]; l.Path != "M0 100 60 50h0M360 0h0M660 50 720 100h0" || l.Area != "M0 100 0 100 60 50V100zM360 100 360 0V100zM660 100 660 50 720 100V100z" {
+		t.Errorf("the line is %s, the area %s", l.Path, l.Area)
+	}
+	if c.Top != "2 KiB/s" || c.Words != "Since 1 minute ago, arriving: between 0 B/s and 2 KiB/s" {
+		t.Errorf("up to %s: %s", c.Top, c.Words)
+	}
+}
