@@ -181,7 +181,8 @@ func (c *Client) inspectReplica(ctx context.Context, k *ChunkInfo, r *ReplicaInf
 	}
 }
 
-// ServerReport is one chunkserver in a ClusterReport.
+// ServerReport is one chunkserver in a ClusterReport. Its disks are in ClusterReport.Disks, so that
+// it can be compared with ==.
 type ServerReport struct {
 	Server               dfs.ServerID
 	Addr, Rack           string
@@ -193,11 +194,10 @@ type ServerReport struct {
 	ReadOnly             bool
 	FailedDisks          int
 	Draining             bool
-	ChunksLeft           int64        // of a draining one: chunks that still have a replica there; -1: not counted yet
-	BytesLeft            int64        // of a draining one: what those replicas hold, about
-	Load                 *Load        // nil: it is not live, or of a version that does not count
-	Disks                []DiskReport // as it has last told of them
-	CertificateEnds      time.Time    // zero: it has no certificate, or does not say
+	ChunksLeft           int64     // of a draining one: chunks that still have a replica there; -1: not counted yet
+	BytesLeft            int64     // of a draining one: what those replicas hold, about
+	Load                 *Load     // nil: it is not live, or of a version that does not count
+	CertificateEnds      time.Time // zero: it has no certificate, or does not say
 }
 
 // SlowDisk is a disk that takes much longer than the others in the cluster.
@@ -231,7 +231,8 @@ type ClusterReport struct {
 	AnyGroup                          []Member          // clients that were admitted for some users, and may name all groups
 	Load                              *ClusterLoad      // nil: the master is of a version that does not count
 	Moves                             Moves
-	UsedByDay                         []DayUsed // one for each of the last 400 days on which the cluster ran, the oldest first; see Growth
+	UsedByDay                         []DayUsed                     // one for each of the last 400 days on which the cluster ran, the oldest first; see Growth
+	Disks                             map[dfs.ServerID][]DiskReport // of each chunkserver, as it has last told of them
 }
 
 // BackupReport says how the master's backups stand.
@@ -277,7 +278,9 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 		}
 		out.AnyGroup = append(out.AnyGroup, Member{Role: "client", Name: m.GetName(), Users: users})
 	}
+	out.Disks = map[dfs.ServerID][]DiskReport{}
 	for _, s := range r.GetServers() {
+		out.Disks[dfs.ServerID(s.GetServer())] = disksOf(s.GetDisks())
 		for _, d := range s.GetSlowDisks() {
 			out.SlowDisks = append(out.SlowDisks, SlowDisk{Server: dfs.ServerID(s.GetServer()), Dir: d.GetDir(), Takes: time.Duration(d.GetTakesUs()) * time.Microsecond})
 		}
@@ -286,7 +289,7 @@ func (c *Client) ClusterReport(ctx context.Context) (*ClusterReport, error) {
 			Capacity: s.GetCapacityBytes(), Used: s.GetUsedBytes(), Free: s.GetFreeBytes(), Chunks: s.GetChunks(),
 			LastHeartbeat: time.Duration(s.GetLastHeartbeatMsAgo()) * time.Millisecond, Software: s.GetVersion(), ReadOnly: s.GetReadOnly(),
 			FailedDisks: int(s.GetFailedDisks()), Draining: s.GetDraining(), ChunksLeft: s.GetChunksLeft(),
-			BytesLeft: s.GetBytesLeft(), Load: serverLoadOf(s.GetLoad()), Disks: disksOf(s.GetDisks()), CertificateEnds: timeOrZero(s.GetCertificateEndsNs()),
+			BytesLeft: s.GetBytesLeft(), Load: serverLoadOf(s.GetLoad()), CertificateEnds: timeOrZero(s.GetCertificateEndsNs()),
 		})
 	}
 	return out, nil

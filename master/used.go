@@ -12,7 +12,7 @@ import (
 
 // usedEvery is how often the leader looks whether the state says how full the chunkservers are
 // today.
-const usedEvery = time.Minute
+const usedEvery = 20 * time.Second
 
 // usedLoop notes once a day how full the chunkservers are.
 func (l *leader) usedLoop(ctx context.Context) {

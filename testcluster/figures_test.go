@@ -28,7 +28,7 @@ func reportWhen(ctx context.Context, t *testing.T, c *client.Client, what string
 // TestFigures follows the report through what a cluster meets: load, a refusal, a restart of the
 // master, a new day, and a chunkserver's death.
 func TestFigures(t *testing.T) {
-	const size = 4 * dfs.MiB
+	const size = dfs.MiB
 	var ahead atomic.Int64 // of the master's clock
 	cfg := Config{Certificates: true, Master: func(c *master.Config) {
 		c.DeadAfter = 10 * time.Second
@@ -73,7 +73,7 @@ func TestFigures(t *testing.T) {
 		if len(l.Refused) != 1 || l.Refused[0].Reason != "no_access" || l.Refused[0].Total != 1 {
 			t.Errorf("refused: %+v", l.Refused)
 		}
-		if s := r.Servers[0]; len(s.Disks) != 1 || s.Disks[0].Capacity != s.Capacity || !s.CertificateEnds.After(time.Now()) {
+		if s := r.Servers[0]; len(r.Disks[s.Server]) != 1 || r.Disks[s.Server][0].Capacity != s.Capacity || !s.CertificateEnds.After(time.Now()) {
 			t.Errorf("a chunkserver: %+v", s)
 		}
 
