@@ -172,5 +172,11 @@ func (g *Gateway) serveHealth(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintln(w, "ok")
 }
 
+// Transfers returns how many downloads and uploads are under way.
+func (g *Gateway) Transfers() int {
+	n, _ := g.lanes.Transfers()
+	return n
+}
+
 // Serving reports whether a master has answered of late.
 func (g *Gateway) Serving() bool { return g.passes.heard() }

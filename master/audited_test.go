@@ -217,9 +217,10 @@ func TestEveryCallDecided(t *testing.T) {
 		"GetAttr": "stat", "ReadDir": "readdir", "GetXattr": "getxattr", "ListXattr": "listxattr", "Create": "create", "Remove": "remove", "Rename": "rename", "Link": "link",
 		"SetAttr": "chtimes", "Truncate": "truncate", "SetXattr": "setxattr", "RemoveXattr": "removexattr", "Open": "open", "Fsck": "fsck",
 		"ForgetServer": "forget", "DrainServer": "drain", "Rebalance": "rebalance", "Revert": "revert", "SetSettings": "settings", "RemoveMaster": "removemaster", "HandOver": "handover", "Backup": "backup", "MakeToken": "token", "RevokeToken": "revoke", "Expel": "expel",
+		"MakeKey": "makekey", "RemoveKey": "removekey",
 		"ChangeNames": "", "Batch": "", // a line for each change
 	}
-	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListSettings ListMasters") {
+	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListSettings ListMasters ListKeys CheckKey KeepKeys") {
 		ops[m] = "" // it carries bytes, leases or figures
 	}
 	methods := dfsv1.File_dfs_v1_master_proto.Services().ByName("Master").Methods()
@@ -344,6 +345,7 @@ func requests() map[string]proto.Message {
 		"CloseSession": &dfsv1.CloseSessionRequest{}, "KeepAlive": &dfsv1.KeepAliveRequest{}, "StatFs": &dfsv1.StatFsRequest{}, "Accessed": &dfsv1.AccessedRequest{},
 		"Close": &dfsv1.CloseRequest{}, "WriteInline": &dfsv1.WriteInlineRequest{}, "GetChunks": &dfsv1.GetChunksRequest{}, "AddChunk": &dfsv1.AddChunkRequest{},
 		"CommitLength": &dfsv1.CommitLengthRequest{}, "ReportFailure": &dfsv1.ReportFailureRequest{}, "Lock": &dfsv1.LockRequest{}, "AwaitLock": &dfsv1.AwaitLockRequest{},
+		"MakeKey": &dfsv1.MakeKeyRequest{}, "ListKeys": &dfsv1.ListKeysRequest{}, "RemoveKey": &dfsv1.RemoveKeyRequest{}, "CheckKey": &dfsv1.CheckKeyRequest{}, "KeepKeys": &dfsv1.KeepKeysRequest{},
 		"Batch": &dfsv1.BatchRequest{}, "Watch": &dfsv1.WatchRequest{},
 		"GetLock": &dfsv1.GetLockRequest{}, "ClusterReport": &dfsv1.ClusterReportRequest{}, "ListMembers": &dfsv1.ListMembersRequest{},
 		"ListTokens": &dfsv1.ListTokensRequest{}, "RevokeToken": &dfsv1.RevokeTokenRequest{},

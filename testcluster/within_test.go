@@ -208,7 +208,7 @@ func testEveryMethodWithin(g *guarded) {
 			}
 		},
 	}
-	for _, aboutNoFile := range []string{"OpenSession", "StatFs", "ClusterReport", "ListMasters"} {
+	for _, aboutNoFile := range []string{"OpenSession", "StatFs", "ClusterReport", "ListMasters", "MakeKey", "ListKeys", "RemoveKey"} {
 		rows[aboutNoFile] = func() {}
 	}
 	cc, err := pool.Get(g.Masters()[0])

@@ -130,7 +130,8 @@ func (g *gatewayServer) wait(ctx context.Context) error {
 // Close stops serving, and ends the session.
 func (g *gatewayServer) Close() error { return errors.Join(g.Gateway.Close(), g.cluster.Close()) }
 
-func (g *gatewayServer) figures(sheet) error {
+func (g *gatewayServer) figures(s sheet) error {
+	s.gauge("transfers", "Downloads and uploads under way", float64(g.Transfers()))
 	if !g.Serving() {
 		return errors.New("no master answers this gateway")
 	}

@@ -26,11 +26,11 @@ type piece = [pieceBytes]byte
 type Lanes struct {
 	pieces sync.Pool
 
-	mu    sync.Mutex
-	users map[uint32]*share // guarded by mu: those with transfers
-	all   int               // guarded by mu: transfers
-	wide  int               // guarded by mu: of them
-	freed chan struct{}     // guarded by mu: closed when a transfer ends
+	mu      sync.Mutex
+	users   map[uint32]*share // guarded by mu: those with transfers
+	all     int               // guarded by mu: transfers
+	wide    int               // guarded by mu: of them
+	changed chan struct{}     // guarded by mu: closed when a transfer begins or ends
 }
 
 // share is what one user has.
@@ -41,7 +41,7 @@ type share struct {
 
 // NewLanes returns the lanes of a gateway.
 func NewLanes() *Lanes {
-	return &Lanes{pieces: sync.Pool{New: func() any { return new(piece) }}, users: map[uint32]*share{}, freed: make(chan struct{})}
+	return &Lanes{pieces: sync.Pool{New: func() any { return new(piece) }}, users: map[uint32]*share{}, changed: make(chan struct{})}
 }
 
 // lane is the room of one transfer.
@@ -56,20 +56,20 @@ type lane struct {
 func (l *Lanes) enter(ctx context.Context, uid uint32) (*lane, error) {
 	for {
 		l.mu.Lock()
-		s, freed := l.users[uid], l.freed
+		s, changed := l.users[uid], l.changed
 		if s == nil {
 			s = &share{atCluster: make(chan struct{}, piecesOfUser)}
 			l.users[uid] = s
 		}
 		if s.transfers < fewTransfers || s.transfers < userTransfers && l.all < allTransfers {
 			s.transfers++
-			l.all++
+			l.countLocked(1)
 			l.mu.Unlock()
 			return &lane{Lanes: l, uid: uid, share: s}, nil
 		}
 		l.mu.Unlock()
 		select {
-		case <-freed:
+		case <-changed:
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
@@ -81,12 +81,23 @@ func (l *lane) leave() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.setWideLocked(false)
-	l.all--
+	l.countLocked(-1)
 	if l.share.transfers--; l.share.transfers == 0 {
 		delete(l.users, l.uid)
 	}
-	close(l.freed)
-	l.freed = make(chan struct{})
+}
+
+func (l *Lanes) countLocked(more int) {
+	l.all += more
+	close(l.changed)
+	l.changed = make(chan struct{})
+}
+
+// Transfers returns how many are under way, and a channel that is closed when that has changed.
+func (l *Lanes) Transfers() (n int, changed <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.all, l.changed
 }
 
 // widen reports whether the transfer may have many pieces under way now.

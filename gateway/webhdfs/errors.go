@@ -97,7 +97,7 @@ func (q *request) explain(err error) *exception {
 		return alreadyExists.saying("%s already exists", path)
 	case is(client.ErrNotEmpty):
 		return notEmpty.saying("`%s is non empty': Directory is not empty", path)
-	case is(client.ErrPermission, client.ErrNoAccess):
+	case is(client.ErrPermission, client.ErrNoAccess, client.ErrReadOnly):
 		return accessDenied.saying("Permission denied: user=%s, path=\"%s\"%s", q.userName(), path, q.limits())
 	case is(client.ErrWouldBlock):
 		return beingWritten.saying("Failed to %s %s because another program is writing it, or has locked it", q.op, q.path)

@@ -180,6 +180,7 @@ dfs.v1.Master  AwaitLock      admin client
 dfs.v1.Master  Backup         admin
 dfs.v1.Master  Batch          admin client
 dfs.v1.Master  ChangeNames    admin client
+dfs.v1.Master  CheckKey       admin client
 dfs.v1.Master  Close          admin client
 dfs.v1.Master  CloseSession   admin client
 dfs.v1.Master  ClusterReport  admin client monitor
@@ -195,19 +196,23 @@ dfs.v1.Master  GetLock        admin client
 dfs.v1.Master  GetXattr       admin client
 dfs.v1.Master  HandOver       admin
 dfs.v1.Master  KeepAlive      admin client
+dfs.v1.Master  KeepKeys       admin client
 dfs.v1.Master  Link           admin client
+dfs.v1.Master  ListKeys       admin client
 dfs.v1.Master  ListMasters    admin client monitor
 dfs.v1.Master  ListMembers    admin
 dfs.v1.Master  ListSettings   admin
 dfs.v1.Master  ListTokens     admin
 dfs.v1.Master  ListXattr      admin client
 dfs.v1.Master  Lock           admin client
+dfs.v1.Master  MakeKey        admin client
 dfs.v1.Master  MakeToken      admin
 dfs.v1.Master  Open           admin client
 dfs.v1.Master  OpenSession    admin client
 dfs.v1.Master  ReadDir        admin client
 dfs.v1.Master  Rebalance      admin
 dfs.v1.Master  Remove         admin client
+dfs.v1.Master  RemoveKey      admin client
 dfs.v1.Master  RemoveMaster   admin
 dfs.v1.Master  RemoveXattr    admin client
 dfs.v1.Master  Rename         admin client

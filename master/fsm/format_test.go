@@ -58,6 +58,9 @@ func TestFormatOnDisk(t *testing.T) {
 		{keyCluster, &dfsv1.ClusterRecord{ClusterId: 1, FormattedAtNs: 2}},
 		{keyCluster, &dfsv1.ClusterRecord{ClusterId: 1, FormattedAtNs: 2, Level: 3}},
 		{keyClock, &dfsv1.ClockRecord{TimeNs: 3}},
+		{keyKey(dfs.KeyID(1000, []byte("salted"))), &dfsv1.KeyRecord{
+			Kind: dfsv1.KeyKind_KEY_KIND_TOKEN, Salt: []byte("s"), SecretHash: []byte("h"), Uid: 1000, Gid: 1, Users: "1-2", Name: "n", MadeNs: 2, EndsNs: 3, Maker: "client/ws1", MakerAdmission: 4, Of: "o",
+		}},
 		{keyUsed, &dfsv1.UsedRecord{Days: []*dfsv1.DayUsed{{AtNs: 1, UsedBytes: 2}}}},
 		{keyCounters, counters{namespace.Totals{NextInode: 1, Inodes: 2, Directories: 3, Bytes: 4, Orphans: 5, Subtrees: 6}, chunks.Totals{NextChunk: 7, Chunks: 8, Garbage: 9}}},
 	}

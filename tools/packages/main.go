@@ -19,7 +19,7 @@ import (
 	_ "github.com/goreleaser/nfpm/v2/rpm"
 )
 
-const description = "Distributed file system: master, chunkserver, mount and shell in one binary"
+const description = "Distributed file system: master, chunkserver, gateway, mount and shell in one binary"
 
 func main() {
 	binary := flag.String("binary", "../bin/dfs", "the dfs binary")
@@ -82,6 +82,7 @@ func systemPackages(binary, version, out string) error {
 		{Source: binary, Destination: "/usr/bin/dfs", FileInfo: &files.ContentFileInfo{Mode: 0o755}},
 		{Source: "/usr/bin/dfs", Destination: "/usr/sbin/mount.dfs", Type: files.TypeSymlink},
 		{Source: "packages/files/dfs-master.service", Destination: "/usr/lib/systemd/system/dfs-master.service"},
+		{Source: "packages/files/dfs-gateway.service", Destination: "/usr/lib/systemd/system/dfs-gateway.service"},
 		{Source: "packages/files/dfs-chunkserver.service", Destination: "/usr/lib/systemd/system/dfs-chunkserver.service"},
 		{Source: "packages/files/sysusers.conf", Destination: "/usr/lib/sysusers.d/dfs.conf"},
 		{Destination: "/etc/dfs", Type: files.TypeDir},

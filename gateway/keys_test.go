@@ -1,0 +1,303 @@
+package gateway
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/auth"
+)
+
+// testLimits: a key, and a sign-in, allows what both it and its machine do.
+func testLimits(r *rig) {
+	ctx := r.Context()
+	for _, dir := range []string{"/limits", "/limits/in", "/limits/in/deep", "/limits/out"} {
+		r.must(r.admin.Mkdir(ctx, dir, 0o777))
+		r.must(r.admin.WriteFile(ctx, dir+"/f", []byte("x"), 0o644))
+	}
+	r.must(r.admin.Symlink(ctx, "../out/f", "/limits/in/link"))
+	r.must(r.admin.WriteFile(ctx, "/limits/in/crew", []byte("x"), 0o640))
+	r.must(r.admin.Chown(ctx, "/limits/in/crew", 0, crew))
+	r.must(r.admin.WriteFile(ctx, "/limits/in/bob", []byte("x"), 0o600))
+	r.must(r.admin.Chown(ctx, "/limits/in/bob", bob, bob))
+	all := auth.AllButRoot()
+	for i, c := range []struct {
+		machine auth.Users
+		key     client.KeyOptions
+		may     string
+	}{
+		{all, client.KeyOptions{}, "in/f in/link in/crew in/deep/f out/f +in +out"},
+		{all, client.KeyOptions{ReadOnly: true}, "in/f in/link in/crew in/deep/f out/f"},
+		{all, client.KeyOptions{Path: "/limits//in/"}, "in/f in/crew in/deep/f +in"},
+		{auth.Users{First: 1, Last: 9999, ReadOnly: true}, client.KeyOptions{}, "in/f in/link in/crew in/deep/f out/f"},
+		{auth.Users{Path: "/limits/in"}, client.KeyOptions{}, "in/f in/crew in/deep/f +in"},
+		{auth.Users{Path: "/limits/in"}, client.KeyOptions{Path: "/limits"}, "in/f in/crew in/deep/f +in"},
+		{auth.Users{Path: "/limits/in"}, client.KeyOptions{Path: "/limits/in/deep"}, "in/deep/f"},
+		{auth.Users{First: ann, Last: bob}, client.KeyOptions{}, "in/f in/link in/deep/f out/f +in +out"}, // crew is no group of it
+		{auth.Users{First: ann, Last: ann, Groups: []uint32{ann}}, client.KeyOptions{}, "in/f in/link in/deep/f out/f +in +out"},
+	} {
+		machine := r.on(fmt.Sprint("limits", i), c.machine, ann)
+		key := r.key(machine, c.key)
+		ways := map[string]with{"key": password(key), "sign-in by the key": header("Authorization", "Bearer "+r.signIn(keyForm(key)).Value)}
+		if c.key == (client.KeyOptions{}) {
+			code, err := machine.MakeCode(ctx)
+			r.must(err)
+			ways["sign-in by a link"] = header("Authorization", "Bearer "+r.signIn(url.Values{"code": {code}}).Value)
+		}
+		for way, proof := range ways {
+			var may []string
+			for _, file := range []string{"in/f", "in/link", "in/crew", "in/bob", "in/deep/f", "out/f"} {
+				if r.reads("/limits/"+file, proof) {
+					may = append(may, file)
+				}
+			}
+			for _, dir := range []string{"in", "out"} {
+				if r.writes(fmt.Sprintf("/limits/%s/%d%s", dir, i, url.PathEscape(way)), proof) {
+					may = append(may, "+"+dir)
+				}
+			}
+			if got := strings.Join(may, " "); got != c.may {
+				r.Errorf("%s with %+v on a machine for %q may: %s, want %s", way, c.key, c.machine, got, c.may)
+			}
+		}
+	}
+	if info, err := r.admin.Stat(ctx, "/limits/in/0key"); err != nil || info.Attr.UID != ann || info.Attr.GID != ann {
+		r.Errorf("what a key has made: %+v, %v", info, err)
+	}
+	if _, _, err := r.on("beside", auth.Users{Path: "/limits/in"}, ann).MakeKey(ctx, client.KeyOptions{Path: "/limits/out", Life: time.Hour}); !errors.Is(err, fs.ErrPermission) {
+		r.Errorf("a key beside its machine's directory: %v", err)
+	}
+	if _, _, err := r.on("squashed", auth.Users{First: ann, Last: bob}, 0).MakeKey(ctx, client.KeyOptions{Life: time.Hour}); !errors.Is(err, client.ErrNoAccess) {
+		r.Errorf("a key for root, who counts as nobody: %v", err)
+	}
+	if r.reads("/limits/f", password(r.key(r.admin, client.KeyOptions{}))) {
+		r.Error("root gets in at a gateway that may not ask for root")
+	}
+}
+
+func testWhoseKeys(r *rig) {
+	const carol, dave = 1700, 1701
+	ctx := r.Context()
+	home := r.on("home", auth.AllButRoot(), carol)
+	key := r.key(home, client.KeyOptions{Name: "nightly"})
+	for name, c := range map[string]struct {
+		*client.Client
+		sees, token bool
+	}{
+		"her machine":              {home, true, true},
+		"another user there":       {home.As(client.Caller{UID: dave, GID: dave}), false, false},
+		"another machine":          {r.on("away", auth.AllButRoot(), carol), true, false},
+		"one that only reads":      {r.on("reader", auth.Users{First: 1, Last: 9999, ReadOnly: true}, carol), false, false},
+		"one below a directory":    {r.on("below", auth.Users{Path: "/a"}, carol), false, false},
+		"root of a limited one":    {r.on("rooted", auth.Users{Path: "/a"}, 0), false, false},
+		"one that is not for hers": {r.on("others", auth.Users{First: dave, Last: dave}, carol), false, false},
+	} {
+		keys, err := c.Keys(ctx, false)
+		r.must(err)
+		if sees := len(keys) > 0 && keys[0].Name == "nightly"; sees != c.sees {
+			r.Errorf("%s lists %+v", name, keys)
+		}
+		if _, err := c.Keys(ctx, true); !errors.Is(err, client.ErrNoAccess) {
+			r.Errorf("%s lists all: %v", name, err)
+		}
+		if _, _, err := c.MakeKeyToken(ctx, key.ID, time.Hour); (err == nil) != c.token {
+			r.Errorf("%s makes a token: %v", name, err)
+		}
+		if !c.sees {
+			if _, err := c.RemoveKey(ctx, key.ID); !errors.Is(err, fs.ErrNotExist) {
+				r.Errorf("%s removes it: %v", name, err)
+			}
+		}
+	}
+	if all, err := r.admin.Keys(ctx, true); err != nil || !strings.Contains(fmt.Sprint(all), key.ID) {
+		r.Errorf("an administrator lists %+v, %v", all, err)
+	}
+	_, err := r.admin.RemoveKey(ctx, key.ID)
+	r.must(err)
+	if keys, err := home.Keys(ctx, false); err != nil || len(keys) > 0 {
+		r.Errorf("left: %+v, %v", keys, err)
+	}
+}
+
+// testOnlyGateways: other members check no keys, and ask by none; and a key makes no keys.
+func testOnlyGateways(r *rig) {
+	ctx := r.Context()
+	machine := r.on("plain", auth.AllButRoot(), ann)
+	proof := r.key(machine, client.KeyOptions{ReadOnly: true})
+	key, _, err := r.g.cfg.Cluster.Gateway().Check(ctx, proof)
+	r.must(err)
+	refused := func(what string, err error) {
+		if !errors.Is(err, client.ErrNoAccess) {
+			r.Errorf("%s: %v", what, err)
+		}
+	}
+	_, _, err = machine.Gateway().Check(ctx, proof)
+	refused("check", err)
+	_, _, err = machine.Gateway().MakeToken(ctx, proof, "", time.Hour)
+	refused("token", err)
+	_, err = machine.Gateway().Keep(ctx, "https://elsewhere.example", nil)
+	refused("keep", err)
+	if _, err = machine.Gateway().As(key, nil).Stat(ctx, "/"); !errors.Is(err, fs.ErrPermission) {
+		r.Errorf("stat: %v", err)
+	}
+	_, _, err = r.g.cfg.Cluster.Gateway().As(key, nil).MakeKey(ctx, client.KeyOptions{Life: time.Hour})
+	refused("a key by a key", err)
+	refused("removing a key by its secret", r.g.cfg.Cluster.Gateway().RemoveToken(ctx, proof))
+	g, err := New(Config{Cluster: machine, Listen: "127.0.0.1:0"})
+	r.must(err)
+	refused("start", g.Start(ctx))
+}
+
+func testTokens(r *rig) {
+	machine := r.on("hadoop", auth.AllButRoot(), ann)
+	r.must(machine.WriteFile(r.Context(), "/tokens", []byte("x"), 0o600))
+	key := r.key(machine, client.KeyOptions{})
+	grant := func(p client.Proof) with {
+		return form(url.Values{"grant_type": {"client_credentials"}, "client_id": {p.ID}, "client_secret": {p.Secret}})
+	}
+	bearer := func() string {
+		var got struct {
+			Token string `json:"access_token"`
+			In    int    `json:"expires_in"`
+		}
+		r.must(json.Unmarshal([]byte(r.want(http.StatusOK, "POST", "/token", grant(key), header("Content-Type", "application/json")).text), &got))
+		if !r.reads("/tokens", header("Authorization", "Bearer "+got.Token)) || got.In < 1800 || got.In > 3600 {
+			r.Errorf("the token does not read, or lasts %d s", got.In)
+		}
+		return got.Token
+	}
+	first := bearer()
+	if bearer() != first {
+		r.Error("each worker gets a token of its own")
+	}
+	r.want(http.StatusUnauthorized, "POST", "/token", grant(client.TokenProof(first)))
+	r.want(http.StatusUnauthorized, "POST", "/in", form(url.Values{"code": {first}})) // it would outlive itself
+	_, err := machine.RemoveKey(r.Context(), client.TokenProof(first).ID)
+	r.must(err)
+	if bearer() == first {
+		r.Error("a token that was removed is handed out")
+	}
+
+	var got struct{ Token struct{ URLString string } }
+	r.must(json.Unmarshal([]byte(r.want(http.StatusOK, "GET", "/webhdfs/v1/?op=GETDELEGATIONTOKEN", password(key)).text), &got))
+	delegation, cancel := query("delegation="+got.Token.URLString), "/webhdfs/v1/?op=CANCELDELEGATIONTOKEN&token="+got.Token.URLString
+	r.want(http.StatusForbidden, "GET", "/webhdfs/v1/?op=GETDELEGATIONTOKEN", delegation)
+	r.want(http.StatusForbidden, "PUT", cancel, password(r.key(machine.As(client.Caller{UID: bob, GID: bob}), client.KeyOptions{})))
+	if !r.reads("/tokens", delegation) {
+		r.Error("a delegation token does not read")
+	}
+	r.want(http.StatusOK, "PUT", cancel, delegation)
+	if r.reads("/tokens", delegation) || !r.reads("/tokens", password(key)) {
+		r.Error("a cancelled token reads, or its key does not")
+	}
+}
+
+// testEnds: whatever ends a key ends it at every door, and cuts its transfers.
+func testEnds(r *rig) {
+	ctx := r.Context()
+	r.must(r.admin.WriteFile(ctx, "/large", make([]byte, 24<<20), 0o644)) // more than sockets hold
+	for name, end := range map[string]func(key client.Proof) error{
+		"removed": func(key client.Proof) error {
+			_, err := r.admin.RemoveKey(ctx, key.ID)
+			return err
+		},
+		"expelled": func(client.Proof) error { return r.admin.Expel(ctx, "client", "expelled") },
+	} {
+		key := r.key(r.on(name, auth.AllButRoot(), ann), client.KeyOptions{})
+		signed := r.signIn(keyForm(key))
+		r.want(http.StatusOK, "GET", "/", cookie(signed))
+		method, address := read("/large")
+		download, err := r.send(ctx, method, address, password(key))
+		r.must(err)
+		from, to := io.Pipe()
+		uploaded := make(chan bool)
+		go func() {
+			method, address := write("/" + name)
+			a, err := r.send(ctx, method, address, password(key), body(from), header("Expect", "100-continue"))
+			uploaded <- err == nil && a.Body.Close() == nil && a.StatusCode < 300
+		}()
+		_, err = to.Write(make([]byte, 8<<20))
+		r.must(err)
+
+		r.must(end(key))
+		if r.reads("/large", password(key)) {
+			r.Errorf("%s: the master lets the key read", name)
+		}
+		r.confirm()
+		r.want(http.StatusUnauthorized, "GET", "/", cookie(signed))
+		r.want(http.StatusUnauthorized, method, address, password(key))
+		r.awaitIdle() // although neither of the two moves
+		if n, err := io.Copy(io.Discard, download.Body); err == nil {
+			r.Errorf("%s: the download has gone on: %d bytes", name, n)
+		}
+		r.must(errors.Join(download.Body.Close(), to.Close()))
+		if _, err := r.admin.Stat(ctx, "/"+name); <-uploaded || !errors.Is(err, fs.ErrNotExist) {
+			r.Errorf("%s: the upload has gone on: %v", name, err)
+		}
+	}
+}
+
+// awaitIdle returns when no transfer is under way.
+func (r *rig) awaitIdle() { r.awaitTransfers(0) }
+
+func (r *rig) awaitTransfers(n int) {
+	for {
+		under, changed := r.g.lanes.Transfers()
+		if under == n {
+			return
+		}
+		<-changed
+	}
+}
+
+// testNoSecrets looks through all that the master has written, and the audit log for the key.
+func testNoSecrets(r *rig) {
+	machine := r.on("audited", auth.AllButRoot(), ann)
+	key := r.key(machine, client.KeyOptions{})
+	token := r.signIn(keyForm(key)).Value
+	if !r.writes("/audited", header("Authorization", "Bearer "+token)) {
+		r.Fatal("no write")
+	}
+	files := 0
+	r.must(filepath.WalkDir(filepath.Dir(filepath.Dir(r.audit)), func(path string, e fs.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() || !strings.Contains(path, "/log/") {
+			return nil // files come and go
+		}
+		text, _ := os.ReadFile(path)
+		if bytes.Contains(text, []byte(key.ID)) {
+			files++
+		}
+		if bytes.Contains(text, []byte(key.Secret)) || bytes.Contains(text, []byte(client.TokenProof(token).Secret)) {
+			r.Errorf("%s has a secret", path)
+		}
+		return nil
+	}))
+	if files == 0 {
+		r.Error("the master's log was not found")
+	}
+	for tick := time.Tick(10 * time.Millisecond); ; <-tick { // the lines are written behind
+		text, err := os.ReadFile(r.audit)
+		r.must(err)
+		if strings.Contains(string(text), key.Secret) {
+			r.Fatal("the audit log has the secret")
+		}
+		for line := range strings.Lines(string(text)) {
+			if strings.Contains(line, "=/audited\t") && strings.Contains(line, "member=client/gw") {
+				if !strings.Contains(line, "\tugi=1000\t") || !strings.HasSuffix(line, "\tkey="+key.ID+"\n") {
+					r.Errorf("the line does not name user and key: %s", line)
+				}
+				return
+			}
+		}
+	}
+}
