@@ -165,7 +165,7 @@ func (q *request) chunkserver(id string) {
 		page.Certificate = "ended " + ago(time.Since(ends))
 	}
 	slow := health.SlowDisks(r, server.Server)
-	for _, d := range server.Disks {
+	for _, d := range r.Disks[server.Server] {
 		row := diskRow{d, tag{"ok", "works"}, gaugeOf(d.Used, d.Free)}
 		switch {
 		case d.Failed:
