@@ -167,12 +167,13 @@ func busyCluster(servers int) *fakeMaster {
 			Refused: []client.Refusal{{Reason: "no_space", PerSecond: 0.4, Total: 1312}},
 		},
 	}}
+	m.report.Disks = map[client.ServerID][]client.DiskReport{}
 	for i := range servers {
 		m.report.Servers = append(m.report.Servers, client.ServerReport{
 			Server: client.ServerID(i + 1), Addr: fmt.Sprintf("10.0.0.%d:7410", i+8), Rack: fmt.Sprint("r", i%3+1), State: "live", Software: "1.2.3",
 			Used: 7 * tib, Free: 3 * tib, Chunks: 142_310, Load: &client.Load{Read: 300 * mib, Written: 168 * mib}, CertificateEnds: now.Add(20*24*time.Hour + time.Hour),
-			Disks: []client.DiskReport{{Dir: "/var/lib/dfs/chunks", Used: 7 * tib, Free: 3 * tib, Takes: 2 * time.Millisecond}},
 		})
+		m.report.Disks[client.ServerID(i+1)] = []client.DiskReport{{Dir: "/var/lib/dfs/chunks", Used: 7 * tib, Free: 3 * tib, Takes: 2 * time.Millisecond}}
 	}
 	for i := range 3 {
 		m.masters = append(m.masters, client.MasterInfo{
