@@ -94,3 +94,12 @@ func TestLinksKeepTimes(t *testing.T) {
 		t.Errorf("the copy of a link is of %v, want %v: %v", info.Mtime, old, err)
 	}
 }
+
+// TestRefusalNamesTheLimit: what lies beyond the machine's directory is not explained by
+// permissions, which would allow it.
+func TestRefusalNamesTheLimit(t *testing.T) {
+	err := &fs.PathError{Op: "open", Path: "/etc", Err: dfserr.ForOS(dfserr.Errorf(dfserr.ErrOutside, "access is limited to /a"))}
+	if got := describe(refusals{}.explain(t.Context(), err, toRead, "/etc")); got != "Permission denied: access is limited to /a" {
+		t.Error(got)
+	}
+}

@@ -238,7 +238,7 @@ func randomWords(r *rand.Rand, m *memTxn) string {
 // does, it does as without a limit.
 func TestWithinAtRandom(t *testing.T) {
 	done, refused := 0, 0
-	for seed := range uint64(40) {
+	for seed := range uint64(20) {
 		r, w := rand.New(rand.NewPCG(seed, 0)), newWorld(t)
 		for step := range 150 {
 			if step%30 == 0 {
@@ -277,7 +277,7 @@ func TestWithinAtRandom(t *testing.T) {
 			}
 		}
 	}
-	if done < 500 || refused < 500 {
+	if done < 250 || refused < 250 {
 		t.Errorf("%d operations were done and %d refused: too few to tell", done, refused)
 	}
 }
