@@ -213,6 +213,31 @@ func testEveryMethodWithin(g *guarded) {
 	}
 	cc, err := pool.Get(g.Masters()[0])
 	g.must(err)
+	// Keys: its own stay below its directory, and it has nothing to do with those of other machines.
+	newKey := func(by dfsv1.MasterClient, path string) (*dfsv1.KeyInfo, error) {
+		seq++
+		r, err := by.MakeKey(ctx, &dfsv1.MakeKeyRequest{Caller: &dfsv1.Caller{}, Nonce: pattern(32, seq), Path: []byte(path), LifeMs: 3_600_000})
+		return r.GetKey(), err
+	}
+	_, elsewhere, _ := g.rawFor("wide", auth.Users{})
+	wide, err := newKey(elsewhere, "/etc")
+	g.must(err)
+	rows["MakeKey"] = func() {
+		for _, path := range []string{"", "/home", "/etc"} {
+			if k, err := newKey(m, path); err == nil && string(k.GetPath()) != "/home/own" || err != nil && path == "" {
+				t.Errorf("a key for %q: %v, %v", path, k, err)
+			}
+		}
+	}
+	rows["ListKeys"] = func() {
+		r, err := m.ListKeys(ctx, &dfsv1.ListKeysRequest{Caller: root})
+		if err != nil || slices.ContainsFunc(r.GetKeys(), func(k *dfsv1.KeyInfo) bool { return k.GetId() == wide.GetId() }) {
+			t.Errorf("keys: %v, %v", r, err)
+		}
+	}
+	rows["RemoveKey"] = func() {
+		is(second(m.RemoveKey(ctx, &dfsv1.RemoveKeyRequest{Caller: root, Id: wide.GetId()})), dfserr.ErrNotExist)
+	}
 	methods := dfsv1.File_dfs_v1_master_proto.Services().ByName("Master").Methods()
 	for i := range methods.Len() {
 		name := string(methods.Get(i).Name())
