@@ -11,6 +11,8 @@ SEEDS    ?= 200
 SIMS     ?= TestSimulation,TestLife
 SOAK     ?= 30m
 TRIALS   ?= 30
+AXE      := out/axe-core-4.14.1.js
+AXE_SUM  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
 # The long suites have targets of their own: the simulation (sim) and the ones that need real processes (demo).
 # The slowest packages come first. A test in virtual time uses one processor, so testcluster runs beside all others, and leaves those
 # of its tests that match LATER to follow them. Memory is cheaper there than collecting garbage (GOGC).
@@ -53,6 +55,9 @@ test: ## every test, with the race detector; simulation with a few seeds
 
 compat: ## what earlier releases have stored and offered, held against this build; make test has it, too
 	$(GO) test -count=1 ./internal/compat
+
+browser: build $(AXE) ## the web page in Chromium, with a check of accessibility; screenshots in out/browser (needs chromium and npm)
+	cd tools && $(GO) test -count=1 -timeout 5m ./browser -dfs $(CURDIR)/bin/dfs -axe $(CURDIR)/$(AXE) -out $(CURDIR)/out/browser
 
 hosts: ## clusters on several machines, in network namespaces: cut cables, power failures, bad lines, new addresses, renewal (needs root)
 	$(GO) test -count=1 -timeout 30m -run 'TestFirstDay|TestMachineReplaced|TestCablePulled|TestHalfSwitchedOff|TestNewAddresses|TestNames|TestNothingReadable|TestBadLine|TestRenewal' ./cmd/dfs -hosts-rounds $(or $(ROUNDS),1)
@@ -118,6 +123,10 @@ cover: ## coverage by package
 clean: ## remove what make built
 	rm -rf bin out
 
+out/axe-core-%.js:
+	mkdir -p out && cd out && npm pack --silent --ignore-scripts axe-core@$*
+	tar -xOzf out/axe-core-$*.tgz package/axe.min.js >$@.new
+	echo '$(AXE_SUM)  $@.new' | sha256sum --check --quiet && mv $@.new $@
 $(TOOLS)/gofumpt: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ mvdan.cc/gofumpt
 $(TOOLS)/staticcheck: tools/go.mod
@@ -127,4 +136,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test compat mixed hosts race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean
+.PHONY: help build install packages demo test compat browser mixed hosts race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean
