@@ -47,7 +47,7 @@ func TestTrouble(t *testing.T) {
 
 	m.report.Missing, m.masters[2].Silent, m.masters[2].Name = 3, time.Minute, "<i>\u202e"
 	v.d.watch.poll(t.Context())
-	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 2 more").lacks("All data can be read", "<i>", "\u202e")
+	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 2 more").lacks("All data can be read", "Complete again", "<i>", "\u202e")
 	for _, p := range health.Judge(&m.report, m.masters, time.Now()).Problems {
 		page.is(ok, "What to do next", capital(text(p.What)), p.Advice[0].Command)
 	}

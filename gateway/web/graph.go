@@ -116,7 +116,7 @@ func (p past) chart(title string, u unit, figure float32, of ...named) chart {
 	if !p.current {
 		c.Idle = "not known"
 	} else if c.Figure == none {
-		c.Idle = "none of late"
+		c.Idle = "none lately"
 	}
 	top, words := u.least, make([]string, len(of))
 	for i, m := range of {

@@ -100,7 +100,7 @@ func consequences(s *snapshot) string {
 	if v.Status <= health.Warning && !r.SafeMode && r.RepairsCounted {
 		more = "All data can be read, and new data is taken. " + more
 	}
-	if d, ok := r.TimeToCopy(r.Moves.Repair); ok && v.Short > 0 && r.Moves.Repair > 0 {
+	if d, ok := r.TimeToCopy(r.Moves.Repair); ok && v.Short > 0 && v.Missing == 0 && r.Moves.Repair > 0 {
 		more += " Complete again in " + about(d) + "."
 	}
 	return more

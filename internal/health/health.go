@@ -102,10 +102,13 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 // Unanswered is the verdict while no master answers; why is what asking has come to.
 func Unanswered(why string) Verdict {
 	var v Verdict
-	v.add(Unknown, why, "", Step{
-		"Look at the masters' machines, and start what does not run. Of three masters two have to work, and reach each other.", "systemctl status dfs-master",
-	})
+	v.add(Unknown, why, "", SeeMasters())
 	return v
+}
+
+// SeeMasters is the advice for when no master answers.
+func SeeMasters() Step {
+	return Step{"While no master answers, look at their machines, and start what does not run. Of three masters two have to work, and reach each other.", "systemctl status dfs-master"}
 }
 
 // Full returns the percentage of the room for data that is taken.

@@ -85,7 +85,7 @@ func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []St
 	start := Step{"Start it again, on " + host + ".", "systemctl restart dfs-chunkserver"}
 	see := func(text string) Step { return Step{text, "journalctl -u dfs-chunkserver -n 50"} }
 	if ip := net.ParseIP(host); ip != nil && ip.IsLoopback() { // no service of the packages listens there
-		start = Step{"Start it again. This starts what does not run of a local cluster; add its --dir.", "dfs local up"}
+		start = Step{"Start it again. In a local cluster this lists its log, and its name for 'dfs local start'; add the cluster's --dir.", "dfs local status"}
 		see = func(text string) Step { return Step{Text: text} }
 	}
 	forget := command("dfs admin forget", name)

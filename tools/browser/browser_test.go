@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/browser"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 )
@@ -70,6 +71,15 @@ func TestVisit(t *testing.T) {
 	onCall.sees("#problems", "dfs admin forget "+dead)
 	onCall.sees("#servers tbody tr", dead+"dead")
 	onCall.inspect("overview-trouble")
+	_, err := chromedp.CallBrowser(w.ctx, browser.SetPermission, browser.SetPermissionParams{
+		Permission: &browser.PermissionDescriptor{Name: "clipboard-read"}, Setting: browser.PermissionSettingGranted,
+	})
+	must(t, err)
+	onCall.do(chromedp.SendKeys(css(".command:last-child .copy"), "\r"))
+	onCall.sees("#said", "Copied")
+	if got := eval[string](onCall, `navigator.clipboard.readText()`); got != "dfs admin forget "+dead {
+		t.Errorf("the clipboard has %q", got)
+	}
 	w.do(chromedp.Navigate(c.Gateway))
 	w.press(w.find(dead), http.StatusOK)
 	w.inspect("chunkserver-dead")

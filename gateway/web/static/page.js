@@ -18,9 +18,11 @@ function notice(place, mood, text) {
 
 // Refreshing. Nodes stay and get new text, so that focus and a screen reader's place stay, too.
 
-// selected reports whether a node has something in it that the user has selected.
-function selected(node) {
+// keep reports whether text is to stay as it is, because the user has selected it. The verdict never
+// does.
+function keep(node) {
   const selection = getSelection();
+  if (node.parentElement.closest("#verdict, #away")) return false;
   return !selection.isCollapsed && selection.getRangeAt(0).intersectsNode(node);
 }
 
@@ -30,7 +32,7 @@ const ours = (node, name) => name === "open" || (name === "class" && node.matche
 // patch makes a node like a fresh one of the same kind.
 function patch(node, fresh) {
   if (node.nodeType !== Node.ELEMENT_NODE) {
-    if (node.data !== fresh.data && !selected(node)) node.data = fresh.data;
+    if (node.data !== fresh.data && !keep(node)) node.data = fresh.data;
     return;
   }
   for (const name of new Set([...node.getAttributeNames(), ...fresh.getAttributeNames()])) {
@@ -39,8 +41,8 @@ function patch(node, fresh) {
     if (value === null) node.removeAttribute(name);
     else node.setAttribute(name, value);
   }
-  // Each fresh child gets the first old one of its kind and id, if there is any.
-  const kind = (child) => `${child.nodeName} ${child.id ?? ""}`;
+  // Each fresh child gets the first old one of its kind and key, if there is any.
+  const kind = (child) => `${child.nodeName} ${child.id || child.dataset?.key}`;
   const old = new Map([...node.childNodes].map((child) => [kind(child), []]));
   for (const child of node.childNodes) old.get(kind(child)).push(child);
   const children = [...fresh.childNodes].map((child) => {
