@@ -213,7 +213,8 @@ func testEveryMethodWithin(g *guarded) {
 	}
 	cc, err := pool.Get(g.Masters()[0])
 	g.must(err)
-	// Keys: its own stay below its directory, and it has nothing to do with those of other machines.
+	// Keys: its own stay below its directory, and it has nothing to do with those of other
+	// machines.
 	newKey := func(by dfsv1.MasterClient, path string) (*dfsv1.KeyInfo, error) {
 		seq++
 		r, err := by.MakeKey(ctx, &dfsv1.MakeKeyRequest{Caller: &dfsv1.Caller{}, Nonce: pattern(32, seq), Path: []byte(path), LifeMs: 3_600_000})

@@ -8,9 +8,11 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"dfs/client"
+	"dfs/internal/dfserr"
 )
 
 // Visit is a request whose user is known.
@@ -66,6 +68,9 @@ func Quick(ctx context.Context) (context.Context, context.CancelFunc) {
 }
 
 // Away reports whether an error says that the cluster did not answer, so that a later try may work.
+// A call whose time is up fails with what it was waiting out.
 func Away(err error) bool {
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrSafeMode)
+	return slices.ContainsFunc([]error{
+		context.DeadlineExceeded, client.ErrUnavailable, client.ErrSafeMode, dfserr.ErrNotLeader, dfserr.ErrBusy, dfserr.ErrLeaseHeld, dfserr.ErrNamesHeld,
+	}, func(away error) bool { return errors.Is(err, away) })
 }

@@ -37,9 +37,9 @@ func (s site) must(err error) {
 	}
 }
 
-func startCluster(t *testing.T) (*testcluster.Cluster, *client.Client) {
+func startCluster(t *testing.T, masters int) (*testcluster.Cluster, *client.Client) {
 	c, err := testcluster.Start(t.Context(), testcluster.Config{
-		Dir: t.TempDir(), Chunkservers: 3, Client: func(c *client.Config) { c.LoginDir = t.TempDir() },
+		Dir: t.TempDir(), MasterCount: masters, Chunkservers: 3, Client: func(c *client.Config) { c.LoginDir = t.TempDir() },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -118,7 +118,7 @@ type meanwhile func()
 func (m meanwhile) Read([]byte) (int, error) { m(); return 0, io.EOF }
 
 func TestFiles(t *testing.T) {
-	_, root := startCluster(t)
+	_, root := startCluster(t, 1)
 	for name, test := range map[string]func(site){
 		"names": oddNames, "pages": pagesOfNames, "rights": rightsDecide, "limits": limitsOfKey, "download": downloads,
 		"chunks": pagesOfChunks, "upload": uploads, "cut": cutUploads, "mkdir": newDirectories, "usage": usage,
@@ -328,7 +328,7 @@ func usage(s site) {
 // TestServersAway: each page answers within ten seconds, and says what is wrong.
 func TestServersAway(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c, root := startCluster(t)
+		c, root := startCluster(t, 1)
 		s := newSite(t, root, "/d")
 		quickly := func(ask func() answer) answer {
 			t.Helper()
@@ -364,5 +364,18 @@ func TestServersAway(t *testing.T) {
 		s.must(errors.Join(c.PauseChunkserver(s.ctx, 1), c.KillChunkserver(s.ctx, 2)))
 		get("/files/d").is(ok, "a")
 		get("/files/d/a").is(ok, "unreachable", "no good replica")
+	})
+}
+
+// TestNoMajority: the last of three masters answers that it does not lead, which the page took for
+// a fault of its own.
+func TestNoMajority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, root := startCluster(t, 3)
+		s := newSite(t, root, "/d")
+		s.must(c.KillLeader(s.ctx))
+		s.must(root.Mkdir(s.ctx, "/d/e", 0o755)) // another one leads
+		s.must(c.KillLeader(s.ctx))
+		s.ann.get("/files/d").is(http.StatusServiceUnavailable, "No master answers")
 	})
 }
