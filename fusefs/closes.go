@@ -120,12 +120,8 @@ func (s *Server) findClosed(ctx context.Context, inode dfs.InodeID, handles map[
 	err := s.drain(ctx, inode)
 	if err == nil {
 		// Now all reads and writes are known that may hold one back.
-		for _, op := range s.transfers(handles) {
-			select {
-			case <-op.Done():
-			case <-ctx.Done():
-				return ctx.Err()
-			}
+		if err := s.awaitRunning(ctx, func(r any) bool { return transfersBy(r, handles) }); err != nil {
+			return err
 		}
 		err = s.drain(ctx, inode)
 	}
@@ -145,28 +141,36 @@ func (s *Server) findClosed(ctx context.Context, inode dfs.InodeID, handles map[
 	return nil
 }
 
-// transfers returns the contexts of the reads and writes under way through some handles.
-func (s *Server) transfers(of map[fuse.HandleID]int64) (list []context.Context) {
+// transfersBy reports whether a request reads or writes a file by one of the handles.
+func transfersBy(request any, handles map[fuse.HandleID]int64) (ok bool) {
+	switch r := request.(type) {
+	case *fuse.ReadRequest:
+		_, ok = handles[r.Handle]
+		return ok && !r.Dir
+	case *fuse.WriteRequest:
+		_, ok = handles[r.Handle]
+	}
+	return ok
+}
+
+// awaitRunning waits for those of the requests under way that match.
+func (s *Server) awaitRunning(ctx context.Context, match func(request any) bool) error {
+	var list []context.Context
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	for _, op := range s.running {
-		var handle fuse.HandleID
-		switch r := op.request.(type) {
-		case *fuse.ReadRequest:
-			if r.Dir {
-				continue
-			}
-			handle = r.Handle
-		case *fuse.WriteRequest:
-			handle = r.Handle
-		default:
-			continue
-		}
-		if _, ok := of[handle]; ok {
+		if match(op.request) {
 			list = append(list, op.ctx)
 		}
 	}
-	return list
+	s.mu.Unlock()
+	for _, op := range list {
+		select {
+		case <-op.Done():
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }
 
 // holder is told what the backend's attributes and names are not any more, and of questions about

@@ -74,7 +74,9 @@ func (s *Server) setFlags(ctx context.Context, r *ioctlRequest) error {
 	}
 	inode := s.inodeOf(r.Node)
 	if s.pages.mappable(inode) {
-		s.dropPages(r.Node, inode) // what was stored through a mapping is written while it may be
+		if err := s.awaitStores(ctx, inode); err != nil { // they are written while they may be
+			return err
+		}
 	}
 	_, err := s.backend.SetAttr(ctx, s.caller(&r.Header), inode, client.AttrChange{Flags: &flags})
 	return err

@@ -151,20 +151,8 @@ func (s *Server) awaitStores(ctx context.Context, inode dfs.InodeID) error {
 	if err := s.drain(ctx, inode); err != nil && !errors.Is(err, fuse.ErrNotCached) {
 		return err
 	}
-	var writes []context.Context
-	s.mu.Lock()
-	for _, op := range s.running {
-		if w, ok := op.request.(*fuse.WriteRequest); ok && w.Node == fuse.NodeID(inode) && w.Flags&fuse.WriteCache != 0 {
-			writes = append(writes, op.ctx)
-		}
-	}
-	s.mu.Unlock()
-	for _, w := range writes {
-		select {
-		case <-w.Done():
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return nil
+	return s.awaitRunning(ctx, func(r any) bool {
+		w, ok := r.(*fuse.WriteRequest)
+		return ok && w.Node == fuse.NodeID(inode) && w.Flags&fuse.WriteCache != 0
+	})
 }
