@@ -60,7 +60,7 @@ func (c *Client) SetDefaultACL(ctx context.Context, path string, entries []ACLEn
 func (c *Client) setACL(ctx context.Context, path, name string, entries []ACLEntry) error {
 	mask, needsMask := ACLEntry{Tag: ACLMask}, false
 	for _, e := range entries {
-		if e.Tag == ACLUser || e.Tag == ACLGroup || e.Tag == ACLOwnerGroup {
+		if e.Named() || e.Tag == ACLOwnerGroup {
 			mask.Perm, needsMask = mask.Perm|e.Perm, needsMask || e.Tag != ACLOwnerGroup
 		}
 	}

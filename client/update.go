@@ -35,7 +35,7 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) error {
 		switch {
 		case tx.broken == nil:
 			return err
-		case !errors.Is(tx.broken, ErrConflict) || len(tx.given) > 0 && tx.givenFail(ctx):
+		case !errors.Is(tx.broken, ErrConflict) || len(tx.given) > 0 && tx.check(tx.given) != nil: // running again does not help
 			return tx.broken
 		}
 		if err := pause.Wait(ctx); err != nil {
@@ -71,9 +71,9 @@ func (tx *Tx) If(conditions ...Condition) {
 	tx.batch.If(conditions...)
 }
 
-// givenFail reports whether a conflict is due to those conditions: running again does not help.
-func (tx *Tx) givenFail(ctx context.Context) bool {
-	return tx.c.Commit(ctx, &Batch{conditions: tx.given}) != nil
+// check returns an error unless all of the conditions hold at one moment.
+func (tx *Tx) check(conditions []Condition) error {
+	return tx.c.Commit(tx.ctx, &Batch{conditions: conditions})
 }
 
 // ReadFile returns the content of a small file.
@@ -143,7 +143,7 @@ func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) (*dfsv1.
 		seen = Unchanged(name, info)
 	} else if !errors.Is(err, ErrNotExist) && !errors.Is(err, ErrNotDir) {
 		if len(tx.batch.conditions) > 0 && errors.Is(err, fs.ErrPermission) { // it may be of a later moment than what was read before
-			tx.broken = tx.c.Commit(tx.ctx, &Batch{conditions: tx.batch.conditions})
+			tx.broken = tx.check(tx.batch.conditions)
 		}
 		return nil, cmp.Or(tx.broken, pathErr(op, name, err))
 	}
@@ -151,7 +151,7 @@ func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) (*dfsv1.
 		tx.batch.If(seen)
 	}
 	if len(tx.batch.conditions) > 1 || err == nil && !info.Attr.Inline { // else one answer is one moment
-		if tx.broken = tx.c.Commit(tx.ctx, &Batch{conditions: tx.batch.conditions}); tx.broken != nil {
+		if tx.broken = tx.check(tx.batch.conditions); tx.broken != nil {
 			return nil, tx.broken
 		}
 	}

@@ -100,7 +100,7 @@ func (c Change) result(a *client.Attr) (access, def []client.ACLEntry) {
 					list = baseEntries(access)
 				}
 			}
-			list = slices.DeleteFunc(list, func(old client.ACLEntry) bool { return old.Tag == e.Tag && (old.ID == e.ID || !namesSomebody(old)) })
+			list = slices.DeleteFunc(list, func(old client.ACLEntry) bool { return old.Tag == e.Tag && (old.ID == e.ID || !old.Named()) })
 			if e.ifRuns && (a.Mode.IsDir() || a.Mode&0o111 != 0) {
 				e.Perm |= 1
 			}
@@ -114,13 +114,9 @@ func (c Change) result(a *client.Attr) (access, def []client.ACLEntry) {
 	return access, change(def, true)
 }
 
-func namesSomebody(e client.ACLEntry) bool {
-	return e.Tag == client.ACLUser || e.Tag == client.ACLGroup
-}
-
 // baseEntries returns those of owner, group and others.
 func baseEntries(entries []client.ACLEntry) []client.ACLEntry {
-	return slices.DeleteFunc(slices.Clone(entries), func(e client.ACLEntry) bool { return namesSomebody(e) || e.Tag == client.ACLMask })
+	return slices.DeleteFunc(slices.Clone(entries), func(e client.ACLEntry) bool { return e.Named() || e.Tag == client.ACLMask })
 }
 
 // Parse reads [d[efault]:]{u[ser]|g[roup]|m[ask]|o[ther]}:[name][:permissions],… Entries may

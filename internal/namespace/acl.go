@@ -50,7 +50,8 @@ type ACLEntry struct {
 	Perm Access
 }
 
-func (e ACLEntry) named() bool { return e.Tag == ACLUser || e.Tag == ACLGroup }
+// Named reports whether the entry is for the user or group with its ID.
+func (e ACLEntry) Named() bool { return e.Tag == ACLUser || e.Tag == ACLGroup }
 
 // NewACL returns the ACL of some entries, in any order; of none, none. It needs one each for owner,
 // owning group and others, and a mask if it names anybody. Errors: ErrInvalid; ErrTooBig.
@@ -63,7 +64,7 @@ func NewACL(entries []ACLEntry) (ACL, error) {
 	}
 	entries = slices.Clone(entries)
 	for i := range entries {
-		if !entries[i].named() {
+		if !entries[i].Named() {
 			entries[i].ID = noID
 		}
 	}
@@ -72,7 +73,7 @@ func NewACL(entries []ACLEntry) (ACL, error) {
 	var has ACLTag
 	for i, e := range entries {
 		switch {
-		case e.Tag == 0 || e.Tag > ACLOther || e.Tag&(e.Tag-1) != 0 || e.Perm > Read|Write|Exec || e.named() && e.ID == noID:
+		case e.Tag == 0 || e.Tag > ACLOther || e.Tag&(e.Tag-1) != 0 || e.Perm > Read|Write|Exec || e.Named() && e.ID == noID:
 			return "", dfserr.Errorf(dfserr.ErrInvalid, "an ACL with the entry %+v", e)
 		case i > 0 && order(entries[i-1], e) == 0:
 			return "", dfserr.Errorf(dfserr.ErrInvalid, "an ACL with two entries for the same user or group")
