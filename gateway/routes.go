@@ -156,7 +156,8 @@ func (g *Gateway) fromWebsite(r *http.Request, to who) bool {
 	site := r.Header.Get("Sec-Fetch-Site")
 	switch {
 	case to == program:
-		return site != "" && site != "none" || r.Header.Get("Origin") != "" || r.Header.Get("Referer") != ""
+		from, err := url.Parse(r.Referer()) // Go's client names the address that has redirected it
+		return site != "" && site != "none" || r.Header.Get("Origin") != "" || err != nil || from.Host != "" && from.Host != g.baseOf(r).Host
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		return g.origins.Check(r) != nil
 	}

@@ -164,7 +164,7 @@ func TestLocalCluster(t *testing.T) {
 	}
 	w.ok("local", "up", "--dir", dir, "--chunkservers", "3")
 	first := w.cluster(dir)
-	if len(first) != 4 {
+	if len(first) != 5 {
 		t.Fatalf("cluster.json lists %d nodes", len(first))
 	}
 	for name, n := range first {
@@ -228,7 +228,7 @@ func TestLocalCluster(t *testing.T) {
 	if n := first["chunkserver2"]; n.alive() {
 		t.Error("chunkserver2 lives after kill")
 	}
-	if got := w.ok("local", "status", "--dir", dir, "--json"); strings.Count(got, `"state":"running"`) != 3 {
+	if got := w.ok("local", "status", "--dir", dir, "--json"); strings.Count(got, `"state":"running"`) != 4 {
 		t.Errorf("status printed %s", got)
 	}
 	w.ok("put", "tree/large", "/during")

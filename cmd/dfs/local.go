@@ -32,6 +32,7 @@ import (
 //	D/cluster.json        what runs where; replaced atomically
 //	D/lock                held while a command changes the cluster
 //	D/master1, D/chunkserverN   data
+//	D/gateway1            its login, and its certificate for HTTPS
 //	D/backups             of the master, one an hour
 //	D/tls/NAME            certificates, of an encrypted cluster
 //	D/logs/NAME.log       what the process printed
@@ -68,7 +69,7 @@ type localNode struct {
 	Name    string `json:"name"`
 	Address string `json:"address"` // "" for a mount
 	processID
-	DataDir string `json:"data_dir"` // for a mount, where it is; "" for a gateway
+	DataDir string `json:"data_dir"` // for a mount, where it is
 	LogFile string `json:"log_file"`
 }
 
@@ -137,15 +138,13 @@ func (c *localCluster) settleIn() {
 	copied := false
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
-		if n.Role == roleMount || n.LogFile == c.logFile(n.Name) {
+		if n.Role == roleMount || n.DataDir == c.path(n.Name) {
 			continue
 		}
-		if _, err := os.Stat(cmp.Or(n.DataDir, n.LogFile)); err == nil {
+		if _, err := os.Stat(n.DataDir); err == nil {
 			n.processID, copied = processID{}, true
 		}
-		if n.LogFile = c.logFile(n.Name); n.DataDir != "" {
-			n.DataDir = c.path(n.Name)
-		}
+		n.DataDir, n.LogFile = c.path(n.Name), c.logFile(n.Name)
 	}
 	if copied {
 		c.Nodes = slices.DeleteFunc(c.Nodes, func(n localNode) bool { return n.Role == roleMount })
@@ -211,7 +210,7 @@ func (c *localCluster) plan(masters, chunkservers int, gateway bool, mountDir st
 		add(roleChunkserver, name, c.path(name))
 	}
 	if gateway {
-		add(roleGateway, "gateway1", "")
+		add(roleGateway, "gateway1", c.path("gateway1"))
 	}
 	mounts := c.nodesOf(roleMount)
 	if mountDir != "" && !slices.ContainsFunc(mounts, func(n *localNode) bool { return n.DataDir == mountDir }) {
@@ -369,7 +368,7 @@ func (c *localCluster) arguments(n *localNode) []string {
 		}
 		return c.withTLS(n, args)
 	case roleGateway:
-		return c.withTLS(n, []string{"gateway", "--listen", n.Address, "--masters", strings.Join(c.Masters, ","), "--log-format", "json"})
+		return []string{"gateway", "--listen", n.Address, "--masters", strings.Join(c.Masters, ","), "--tls-dir", n.DataDir, "--log-format", "json"}
 	case roleMount:
 		return []string{"mount", strings.Join(c.Masters, ","), n.DataDir}
 	}
@@ -657,7 +656,7 @@ func (c *localCluster) printStatus(w io.Writer, asJSON bool) {
 		if n.alive() {
 			pid = fmt.Sprint(n.Pid)
 		}
-		t.add(n.Name, state(n), cmp.Or(n.Address, "-"), pid, cmp.Or(n.DataDir, "-"), n.LogFile)
+		t.add(n.Name, state(n), cmp.Or(n.Address, "-"), pid, n.DataDir, n.LogFile)
 	}
 	t.print(w)
 	fmt.Fprint(w, gateway)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
 	"time"
 
 	"dfs/client"
@@ -32,7 +33,7 @@ func (c *localCluster) describeGateway(fields map[string]any) (text string) {
 		fields["gateway"] = c.gatewayURL(n)
 		text = fmt.Sprintf("\nWeb page and WebHDFS: %s\n", c.gatewayURL(n))
 		if c.Encrypted {
-			certificate := gateway.OwnCertificate(c.tlsDir(n.Name))
+			certificate := gateway.OwnCertificate(n.DataDir)
 			fields["gateway_certificate"] = certificate
 			text += fmt.Sprintf("'dfs web' signs a browser in, and 'dfs key new' a program, which is to trust %s\n", certificate)
 		}
@@ -42,8 +43,10 @@ func (c *localCluster) describeGateway(fields map[string]any) (text string) {
 
 // admitGateway gives a gateway node its login, unless it has one.
 func (c *localCluster) admitGateway(ctx context.Context, n *localNode) error {
-	dir := c.tlsDir(n.Name)
-	if kept, err := join.Kept(dir, c.Masters); !c.Encrypted || err != nil || len(kept) > 0 {
+	if err := os.MkdirAll(n.DataDir, 0o700); err != nil {
+		return err
+	}
+	if kept, err := join.Kept(n.DataDir, c.Masters); !c.Encrypted || err != nil || len(kept) > 0 {
 		return err
 	}
 	fsys, err := c.env.dial(ctx, target{masters: c.Masters, source: c.path(clusterFileName)})
@@ -63,7 +66,7 @@ func (c *localCluster) admitGateway(ctx context.Context, n *localNode) error {
 	if err != nil {
 		return err
 	}
-	return member.Save(join.FileIn(dir, member))
+	return member.Save(join.FileIn(n.DataDir, member))
 }
 
 // waitListening returns when every gateway takes connections, or says which one has ended instead.

@@ -50,7 +50,7 @@ func TestRefusalsNameFlags(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.Dial(t.Context(), client.Config{Masters: masters})
+	c, err := client.Dial(t.Context(), client.Config{Masters: masters, LoginDir: r.env.loginDir()})
 	if err != nil {
 		t.Fatal(err)
 	}

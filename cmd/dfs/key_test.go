@@ -1,0 +1,85 @@
+package main
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestKeysAtALocalGateway types what docs/gateway.md says of keys.
+func TestKeysAtALocalGateway(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	dir := filepath.Join(w.dir, "cluster")
+	t.Cleanup(func() { w.dfs("local", "down", "--dir", dir) })
+	var said struct {
+		Gateway, ID, Secret, Until, URL string
+		Certificate                     string `json:"gateway_certificate"`
+	}
+	hear := func(args ...string) {
+		t.Helper()
+		if err := json.Unmarshal([]byte(w.ok(args...)), &said); err != nil {
+			t.Fatal(err)
+		}
+	}
+	hear("local", "up", "--encrypted", "--chunkservers", "1", "--dir", dir, "--json")
+	w.ok("mkdir", "/backups")
+	w.ok("put", w.file("f", "text"), "/backups/f")
+	day := time.Now().AddDate(0, 0, 3)
+	hear("--json", "key", "new", "--name", "night\x1bly", "--path", "/backups/", "--read-only", "--until", day.Format(time.DateOnly))
+	if until, err := time.Parse(time.RFC3339, said.Until); err != nil || !until.After(day) || until.Sub(day) > 25*time.Hour {
+		t.Errorf("until %s, %v", said.Until, err)
+	}
+	if list := w.ok("key", "list"); !strings.Contains(list, said.ID) || !strings.Contains(list, "only reads below /backups") || strings.ContainsAny(list, "\x1b") || strings.Contains(list, said.Secret) {
+		t.Errorf("key list printed\n%s", list)
+	}
+	certificate, err := os.ReadFile(said.Certificate)
+	if err != nil {
+		t.Fatal(err)
+	}
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: x509.NewCertPool()}, DisableKeepAlives: true}
+	transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(certificate)
+	token := strings.TrimSpace(w.ok("key", "token", strings.ToLower(said.ID)))
+	reads := func() bool {
+		t.Helper()
+		a, err := (&http.Client{Transport: transport}).Get(said.Gateway + "/webhdfs/v1/backups/f?op=OPEN&delegation=" + token)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer a.Body.Close()
+		text, err := io.ReadAll(a.Body)
+		return err == nil && string(text) == "text"
+	}
+	if !reads() {
+		t.Error("the token does not read")
+	}
+	if hear("web", "--json"); !strings.HasPrefix(said.URL, said.Gateway+"/in#DFS") {
+		t.Errorf("the link is %s", said.URL)
+	}
+	if w.ok("key", "remove", said.ID); reads() {
+		t.Error("the token of a removed key reads")
+	}
+
+	for _, c := range []struct{ line, says string }{
+		{"key remove " + said.ID, "no key " + said.ID},
+		{"key token " + said.ID + said.Secret, "no key " + said.ID + ":"},
+		{"key new --path backups", "from the root"},
+		{"key new --path /backups/f", "no directory"},
+		{"key new --path /absent", "No such file"},
+		{"key new --days 0", "number of days"},
+		{"key new --days 4000", "3660 days"},
+		{"key new --until 2001-01-01", "later day"},
+		{"gateway --listen 127.0.0.1:0", "--gateway"}, // this login is an administrator's
+	} {
+		if code, out, errOut := w.dfs(strings.Fields(c.line)...); code == 0 || out != "" || !strings.Contains(errOut, c.says) || strings.Contains(errOut, said.Secret) {
+			t.Errorf("%s: exit %d: %s%s", c.line, code, out, errOut)
+		}
+	}
+}
