@@ -112,7 +112,7 @@ type refusal struct {
 func refusalOf(status int, why string) refusal {
 	if status == http.StatusServiceUnavailable {
 		return refusal{Why: why, Advice: []health.Step{
-			{Text: "Try again in a moment, or see how the cluster stands.", Command: "dfs admin health"}, health.SeeMasters(),
+			{Text: "See how the cluster stands.", Command: "dfs admin health"}, health.SeeMasters(),
 		}}
 	}
 	return refusal{Why: why}
