@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -25,6 +26,8 @@ type Key struct {
 	Left     time.Duration // until then, when the master answered
 	MadeOn   string        // the member, as in "client ws1"; "" where there are no certificates
 	Of       string        // id of the key that a token stands for; "": of none, as a sign-in by a link
+
+	users string // whose groups count, as package auth writes it
 }
 
 // KeyKind tells keys from what is made of them.
@@ -53,7 +56,7 @@ func keyOf(k *dfsv1.KeyInfo) Key {
 	return Key{
 		ID: k.GetId(), Kind: KeyKind(k.GetKind()), Name: k.GetName(), UID: k.GetUid(), GID: k.GetGid(), Path: string(k.GetPath()), ReadOnly: k.GetReadOnly(),
 		Made: time.Unix(0, k.GetMadeNs()), Ends: time.Unix(0, k.GetEndsNs()), Left: time.Duration(k.GetLeftMs()) * time.Millisecond,
-		MadeOn: calledByPeople(k.GetMaker()), Of: k.GetOf(),
+		MadeOn: calledByPeople(k.GetMaker()), Of: k.GetOf(), users: k.GetUsers(),
 	}
 }
 
@@ -110,7 +113,8 @@ func (c *Client) RemoveKey(ctx context.Context, id string) (Key, error) {
 	return keyOf(r.GetKey()), noKeys(err)
 }
 
-// Gateways returns the addresses of the gateways that the leading master has heard from of late.
+// Gateways returns the addresses of the gateways that run and serve the client's user, the least
+// limited first.
 func (c *Client) Gateways(ctx context.Context) ([]string, error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.ListKeys, &dfsv1.ListKeysRequest{Caller: c.caller})
 	return r.GetGateways(), noKeys(err)
@@ -162,17 +166,21 @@ func (g Gateway) Check(ctx context.Context, p Proof) (_ Key, refusal string, _ e
 	return keyOf(r.GetKey()), r.GetRefusal(), noKeys(err)
 }
 
-// As returns a client that asks by a key that Check has returned, as Client.As does for a user: the
-// master holds each call to the key's limits. groups are those of the key's user, the primary one
-// first; none: the one that the key was made with.
-func (g Gateway) As(k Key, groups []uint32) *Client {
-	who := Caller{UID: k.UID, GID: k.GID}
-	if len(groups) > 0 {
-		who.GID, who.Groups = groups[0], groups[1:]
+// As returns a client that asks by a key that Check has returned, as Client.As does for a user, and
+// as whom it counts: the master holds each call to the key's limits. groups are those of the key's
+// user, the primary one first; none: the one that the key was made with.
+func (g Gateway) As(k Key, groups []uint32) (*Client, Caller) {
+	if len(groups) == 0 {
+		groups = []uint32{k.GID}
 	}
+	who := Caller{UID: k.UID, GID: auth.Nobody}
+	if may, err := auth.ParseUsers(k.users); err == nil { // else a newer master has limits that are not known here
+		who.GID, who.Groups = may.Among(groups[0], groups[1:])
+	}
+	who = g.c.CountsAs(who)
 	c := g.c.As(who)
 	c.caller.Key = k.ID
-	return c
+	return c, who
 }
 
 // MakeToken makes a token of a key, or of a code, which is used up by that.

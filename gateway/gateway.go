@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"os"
 	"strings"
@@ -24,9 +25,13 @@ import (
 	"dfs/internal/dfserr"
 )
 
+// Patience is for how long a transfer waits for a cluster that does not answer.
+const Patience = 5 * time.Minute
+
 // Config says how a gateway serves.
 type Config struct {
-	// Cluster is the gateway's own client, without CacheNames. It stays the caller's to close.
+	// Cluster is the gateway's own client, without CacheNames and with Patience as its OpTimeout.
+	// It stays the caller's to close.
 	Cluster *client.Client
 	// Listen is host:port. Only HTTPS for a cluster with certificates is served elsewhere than on
 	// loopback.
@@ -86,6 +91,9 @@ func New(cfg Config) (*Gateway, error) {
 	case cfg.HTTPS == nil:
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q: without HTTPS a gateway listens on loopback only, for a proxy on its machine", cfg.Listen)
 	}
+	if !g.open && cfg.HTTPS == nil && cfg.URL == "" {
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "without HTTPS the gateway is for a proxy: set url to the address at which people reach that")
+	}
 	if cfg.URL != "" {
 		if g.public, err = parseURL(cfg.URL); err != nil {
 			return nil, err
@@ -123,7 +131,8 @@ func parseURL(text string) (*url.URL, error) {
 
 // isLoopback reports whether a host is this machine, whatever a name server says.
 func isLoopback(host string) bool {
-	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
+	ip, _ := netip.ParseAddr(host)
+	return strings.EqualFold(host, "localhost") || ip.IsLoopback() && !ip.Is4In6() // of which browsers may not say where a request comes from
 }
 
 // Start listens, and serves until Close. It fails when the cluster does not take the client for a
@@ -194,7 +203,8 @@ func (g *Gateway) Failed() <-chan error { return g.failed }
 // grace is for how long requests under way may go on when a gateway stops.
 const grace = 5 * time.Second
 
-// Close stops serving, and returns when no request is under way any more.
+// Close stops serving. Requests under way get some seconds, and are then cut; one that waits for
+// the cluster ends when its client is closed.
 func (g *Gateway) Close() error {
 	if g.stop == nil {
 		return nil

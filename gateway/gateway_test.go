@@ -89,6 +89,19 @@ func testSlowConnections(r *rig) {
 			r.Errorf("read %d bytes, which are not those that were written", len(got))
 		}
 	}
+	r.must(machine.WriteFile(r.Context(), "/log", nil, 0o644))
+	from, to := io.Pipe()
+	appended := make(chan answer)
+	go func() { appended <- r.ask("POST", "/webhdfs/v1/log?op=APPEND&data=true", password(key), body(from)) }()
+	_, err := to.Write(data[:8<<10])
+	r.must(err)
+	for tick, got := time.Tick(50*time.Millisecond), []byte{}; !bytes.Equal(got, data[:8<<10]); <-tick { // readers see a log while it is being written
+		got, err = machine.ReadFile(r.Context(), "/log")
+		r.must(err)
+	}
+	if err := to.Close(); err != nil || (<-appended).StatusCode != http.StatusOK {
+		r.Errorf("the APPEND has failed: %v", err)
+	}
 	for _, to := range pipes {
 		r.must(errors.Join(to.Close(), <-results))
 	}

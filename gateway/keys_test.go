@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -60,6 +61,9 @@ func testLimits(r *rig) {
 				if r.reads("/limits/"+file, proof) {
 					may = append(may, file)
 				}
+			}
+			if access := r.ask("GET", "/webhdfs/v1/limits/in/crew?op=CHECKACCESS&fsaction=r--", proof); r.allowed(access) != slices.Contains(may, "in/crew") {
+				r.Errorf("%s on a machine for %q: CHECKACCESS says %d", way, c.machine, access.StatusCode)
 			}
 			for _, dir := range []string{"in", "out"} {
 				if r.writes(fmt.Sprintf("/limits/%s/%d%s", dir, i, url.PathEscape(way)), proof) {
@@ -147,13 +151,15 @@ func testOnlyGateways(r *rig) {
 	refused("token", err)
 	_, err = machine.Gateway().Keep(ctx, "https://elsewhere.example", nil)
 	refused("keep", err)
-	if _, err = machine.Gateway().As(key, nil).Stat(ctx, "/"); !errors.Is(err, fs.ErrPermission) {
+	byKey, _ := machine.Gateway().As(key, nil)
+	if _, err = byKey.Stat(ctx, "/"); !errors.Is(err, fs.ErrPermission) {
 		r.Errorf("stat: %v", err)
 	}
-	_, _, err = r.g.cfg.Cluster.Gateway().As(key, nil).MakeKey(ctx, client.KeyOptions{Life: time.Hour})
+	byKey, _ = r.g.cfg.Cluster.Gateway().As(key, nil)
+	_, _, err = byKey.MakeKey(ctx, client.KeyOptions{Life: time.Hour})
 	refused("a key by a key", err)
 	refused("removing a key by its secret", r.g.cfg.Cluster.Gateway().RemoveToken(ctx, proof))
-	g, err := New(Config{Cluster: machine, Listen: "127.0.0.1:0"})
+	g, err := New(Config{Cluster: machine, Listen: "127.0.0.1:0", URL: "https://elsewhere.example"})
 	r.must(err)
 	refused("start", g.Start(ctx))
 }

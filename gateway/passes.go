@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -37,7 +38,7 @@ var errKeyEnded = fmt.Errorf("the key was removed, or has ended: %w", client.Err
 type keeper interface {
 	Check(ctx context.Context, p client.Proof) (_ client.Key, refusal string, _ error)
 	Keep(ctx context.Context, address string, ids []string) (ended []string, _ error)
-	As(k client.Key, groups []uint32) *client.Client
+	As(k client.Key, groups []uint32) (*client.Client, client.Caller)
 }
 
 // passes are the proofs that a master has found good, so that not each request has to ask. All
@@ -46,6 +47,7 @@ type passes struct {
 	master keeper
 	names  *accounts.Names
 	checks chan struct{} // an element for each under way
+	away   atomic.Bool   // the last round has had no answer: nobody need wait for one
 
 	mu        sync.Mutex
 	all       map[[sha256.Size]byte]*pass // guarded by mu: by the hash of the proof
@@ -109,6 +111,9 @@ func (ps *passes) admit(ctx context.Context, proof client.Proof) (*pass, *refusa
 
 // check asks the master about a proof.
 func (ps *passes) check(ctx context.Context, proof client.Proof) (client.Key, *refusal) {
+	if ps.away.Load() {
+		return client.Key{}, refusalOf(client.ErrUnavailable)
+	}
 	ctx, cancel := door.Quick(ctx)
 	defer cancel()
 	select {
@@ -164,15 +169,12 @@ func (ps *passes) visitOf(p *pass) *door.Visit {
 	if v != nil {
 		return v
 	}
-	k, groups := p.key, ps.names.GroupsOf(p.key.UID) // may ask a server
+	k := p.key
 	v = &door.Visit{
-		FS: ps.master.As(k, groups), User: client.Caller{UID: k.UID, GID: k.GID}, Scope: fmt.Sprint(cmp.Or(k.Of, k.ID), groups),
-		Key: cmp.Or(k.Of, k.ID), Path: cmp.Or(k.Path, "/"), ReadOnly: k.ReadOnly,
-		Confirmed: func(ctx context.Context) error { return ps.await(ctx, p) },
+		Key: cmp.Or(k.Of, k.ID), Path: cmp.Or(k.Path, "/"), ReadOnly: k.ReadOnly, Confirmed: func(ctx context.Context) error { return ps.await(ctx, p) },
 	}
-	if len(groups) > 0 {
-		v.User.GID, v.User.Groups = groups[0], groups[1:]
-	}
+	v.FS, v.User = ps.master.As(k, ps.names.GroupsOf(k.UID)) // may ask a server
+	v.Scope = fmt.Sprint(v.Key, v.User.GID, v.User.Groups)
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	p.visit = v
@@ -183,13 +185,15 @@ func (ps *passes) visitOf(p *pass) *door.Visit {
 func (ps *passes) await(ctx context.Context, p *pass) error {
 	for {
 		ps.mu.Lock()
-		fresh, confirmed := time.Since(p.confirmedAt) < confirmedFor, ps.confirmed
+		age, confirmed := time.Since(p.confirmedAt), ps.confirmed
 		ps.mu.Unlock()
-		if fresh {
+		if age < confirmedFor {
 			return nil
 		}
 		select {
 		case <-confirmed:
+		case <-time.After(Patience - age):
+			return fmt.Errorf("no master has confirmed the key for %v: %w", Patience, client.ErrUnavailable)
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -210,6 +214,7 @@ func (ps *passes) confirm(ctx context.Context, address string) error {
 	ctx, cancel := door.Quick(ctx)
 	defer cancel()
 	ended, err := ps.master.Keep(ctx, address, ids)
+	ps.away.Store(door.Away(err))
 	if errors.Is(err, client.ErrNoAccess) { // the gateway was expelled
 		ended = ids
 	}

@@ -53,7 +53,7 @@ func (k *fakeKeeper) Keep(ctx context.Context, _ string, ids []string) ([]string
 	return ids, nil
 }
 
-func (*fakeKeeper) As(client.Key, []uint32) *client.Client { return nil }
+func (*fakeKeeper) As(client.Key, []uint32) (_ *client.Client, _ client.Caller) { return }
 
 // TestPasses: a key that is removed counts for less than 30 s, also for a gateway that cannot learn
 // of it. One that is not removed goes on when the master is back.
@@ -76,12 +76,12 @@ func TestPasses(t *testing.T) {
 			time.Sleep(29 * time.Second)
 			begun := time.Now()
 			_, no := ps.admit(t.Context(), proof)
-			if no == nil || (no.status == http.StatusServiceUnavailable) != c.away || time.Since(begun) > 10*time.Second || ps.heard() == c.away {
+			if no == nil || (no.status == http.StatusServiceUnavailable) != c.away || time.Since(begun) > 0 || ps.heard() == c.away {
 				t.Fatalf("%+v: %+v after %v", c, no, time.Since(begun))
 			}
 			transfer := make(chan error, 1)
 			go func() { transfer <- errors.Join(ps.await(p.alive, p), context.Cause(p.alive)) }()
-			time.Sleep(time.Hour)
+			time.Sleep(Patience / 2)
 			if c.away && len(transfer) > 0 {
 				t.Fatalf("%+v: the transfer does not pause: %v", c, <-transfer)
 			}

@@ -1,10 +1,10 @@
 package gateway
 
 import (
-	"fmt"
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -134,6 +134,7 @@ func TestWithoutCertificates(t *testing.T) {
 		{"a website on another port", []with{root, header("Sec-Fetch-Site", "same-site")}, nil},
 		{"a website whose name leads here", []with{root, host("elsewhere.example"), header("Sec-Fetch-Site", "same-origin")}, nil},
 		{"the same in an old browser", []with{root, host("127.0.0.1.elsewhere.example")}, nil},
+		{"a website that spells loopback oddly", []with{root, host("[::ffff:127.0.0.1]:7480")}, nil},
 		{"somebody through a proxy", []with{root, header("X-Forwarded-For", "192.0.2.1")}, nil},
 		{"a key through a proxy", []with{password(key), header("X-Forwarded-For", "192.0.2.1")}, []who{program}},
 	})
@@ -171,6 +172,9 @@ func testSignIn(r *rig) {
 	if a := r.want(http.StatusUnauthorized, "POST", "/in", form(link)); !strings.Contains(a.text, "was used") {
 		r.Errorf("a link a second time: %s", a.text)
 	}
+	bobs, err := machine.As(client.Caller{UID: bob, GID: bob}).MakeCode(r.Context())
+	r.must(err)
+	r.want(http.StatusConflict, "POST", "/in", form(url.Values{"code": {bobs}}), cookie(c))
 	r.want(http.StatusSeeOther, "POST", "/out", cookie(c))
 	r.want(http.StatusUnauthorized, "GET", "/", cookie(c))
 
@@ -203,7 +207,9 @@ func testProxy(r *rig) {
 		}
 		r.want(http.StatusOK, "GET", prefix+"/", cookie(a.Cookies()[0]))
 	}
-	if all, err := r.admin.Gateways(r.Context()); err != nil || !strings.Contains(fmt.Sprint(all), "https://proxy.example:8443/dfs") {
-		r.Errorf("the master knows gateways at %q, %v", all, err)
+	for uid, served := range map[uint32]bool{ann: true, 0: false} {
+		if all, err := r.admin.As(client.Caller{UID: uid}).Gateways(r.Context()); err != nil || slices.Contains(all, "https://proxy.example:8443/dfs") != served {
+			r.Errorf("user %d is told of gateways at %q, %v", uid, all, err)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"net/http"
@@ -27,9 +28,12 @@ const (
 func (g *Gateway) cookie(r *http.Request) *http.Cookie {
 	base := g.baseOf(r)
 	sum := sha256.Sum256([]byte(base.Host + base.Path))
-	c := &http.Cookie{Name: fmt.Sprintf("dfs-%x", sum[:4]), Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode}
-	if base.Scheme == "https" {
-		c.Name, c.Secure = "__Host-"+c.Name, true
+	c := &http.Cookie{Name: fmt.Sprintf("dfs-%x", sum[:4]), Path: cmp.Or(base.Path, "/"), Secure: base.Scheme == "https", HttpOnly: true, SameSite: http.SameSiteLaxMode}
+	switch {
+	case c.Secure && c.Path == "/":
+		c.Name = "__Host-" + c.Name
+	case c.Secure:
+		c.Name = "__Secure-" + c.Name
 	}
 	return c
 }
@@ -50,6 +54,9 @@ func (g *Gateway) serveSignIn(w http.ResponseWriter, r *http.Request) {
 		proof = client.TokenProof(link[strings.LastIndexByte(link, '#')+1:])
 	}
 	key, no := g.passes.check(r.Context(), proof)
+	if no == nil && link != "" {
+		no = g.otherUser(r, key)
+	}
 	var token string
 	if no == nil {
 		key, token, no = g.makeToken(r.Context(), proof, signInName, signInLife)
@@ -69,6 +76,19 @@ func (g *Gateway) serveSignIn(w http.ResponseWriter, r *http.Request) {
 	seeOther(w, base.Path+ownPath(r.PostForm.Get("next")))
 }
 
+// otherUser refuses a link in a browser that is signed in as somebody else: any website can send a
+// browser to a link, and what it then uploads would go to the link's maker.
+func (g *Gateway) otherUser(r *http.Request, link client.Key) *refusal {
+	shown, err := r.Cookie(g.cookie(r).Name)
+	if err != nil {
+		return nil
+	}
+	if now, no := g.passes.check(r.Context(), client.TokenProof(shown.Value)); no == nil && now.UID != link.UID {
+		return &refusal{http.StatusConflict, fmt.Sprintf("this link is for %s, and you are signed in as %s: sign out first", g.cfg.Names.User(link.UID), g.cfg.Names.User(now.UID))}
+	}
+	return nil
+}
+
 // ownPath returns where a browser is to go on to, if that is a path on this host, and else "/".
 func ownPath(next string) string {
 	if !strings.HasPrefix(next, "/") || strings.HasPrefix(next, "//") || strings.ContainsFunc(next, func(r rune) bool { return r == '\\' || r > unicode.MaxASCII || r <= ' ' }) {
@@ -86,8 +106,13 @@ func seeOther(w http.ResponseWriter, path string) {
 func (g *Gateway) serveSignOut(w http.ResponseWriter, r *http.Request) {
 	c := g.cookie(r)
 	if shown, err := r.Cookie(c.Name); err == nil {
-		if err := g.removeToken(r.Context(), client.TokenProof(shown.Value)); door.Away(err) {
-			g.cfg.Logger.Warn("a browser has signed out, and no master could be told: its token counts until it ends", "error", err)
+		token := client.TokenProof(shown.Value)
+		_, no := g.passes.check(r.Context(), token) // a stranger gets no further
+		if no == nil {
+			err = g.removeToken(r.Context(), token)
+		}
+		if door.Away(err) || no != nil && no.status == http.StatusServiceUnavailable {
+			g.cfg.Logger.Debug("a browser has signed out, and no master could be told: its token counts until it ends")
 		}
 	}
 	c.MaxAge = -1

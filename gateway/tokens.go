@@ -70,8 +70,9 @@ func (t tokens) Cancel(ctx context.Context, token string) error {
 // bearer is a token of /token. All who show a key get the same one while more than half of its life
 // is left: the thousand workers of a job do not leave a thousand records.
 type bearer struct {
-	token  string
-	endsAt time.Time
+	token   string
+	endsAt  time.Time
+	halfWay time.Time
 }
 
 // serveToken gives a token for a key, as the client credentials grant of OAuth 2 has it (RFC 6749
@@ -106,10 +107,10 @@ func (g *Gateway) serveToken(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	no.headers(w, program)
-	if no.status == http.StatusUnauthorized {
-		fail(no.status, "invalid_client", no.why)
-	} else {
+	if no.status == http.StatusServiceUnavailable {
 		fail(no.status, "temporarily_unavailable", no.why)
+	} else {
+		fail(no.status, "invalid_client", no.why)
 	}
 }
 
@@ -119,15 +120,17 @@ func (g *Gateway) bearerOf(r *http.Request, proof client.Proof) (bearer, *refusa
 		return bearer{}, no
 	}
 	defer g.passes.release(p)
+	ctx, cancel := door.Quick(r.Context()) // now, for those before it take no longer
+	defer cancel()
 	p.bearerMu.Lock()
 	defer p.bearerMu.Unlock()
-	if time.Until(p.bearer.endsAt) > bearerLife/2 {
-		if _, no := g.passes.check(r.Context(), client.TokenProof(p.bearer.token)); no == nil || no.status != http.StatusUnauthorized {
+	if time.Now().Before(p.bearer.halfWay) {
+		if _, no := g.passes.check(ctx, client.TokenProof(p.bearer.token)); no == nil || no.status != http.StatusUnauthorized {
 			return p.bearer, no
 		}
 	}
 	asked := time.Now()
-	key, token, no := g.makeToken(r.Context(), proof, "oauth2", bearerLife)
-	p.bearer = bearer{token, asked.Add(key.Left)}
+	key, token, no := g.makeToken(ctx, proof, "oauth2", bearerLife)
+	p.bearer = bearer{token, asked.Add(key.Left), asked.Add(key.Left / 2)}
 	return p.bearer, no
 }

@@ -33,6 +33,8 @@ func refusalOf(err error) *refusal {
 		return &refusal{http.StatusServiceUnavailable, "the cluster's masters do not answer; try again in a moment"}
 	case errors.Is(err, client.ErrNoAccess):
 		return unknown("%v", err)
+	case errors.Is(err, client.ErrTooBig):
+		return &refusal{http.StatusForbidden, err.Error()}
 	}
 	return &refusal{http.StatusServiceUnavailable, err.Error()}
 }
@@ -51,12 +53,13 @@ func (no *refusal) headers(w http.ResponseWriter, to who) {
 // of this machine, and the request is one's. A name that is not loopback's is that of a website
 // which has it lead here, or of a proxy.
 func (g *Gateway) trusts(r *http.Request) bool {
-	for _, passedOn := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip"} {
+	for _, passedOn := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"} {
 		if r.Header.Get(passedOn) != "" {
 			return false
 		}
 	}
-	return g.open && g.public == nil && isLoopback((&url.URL{Host: r.Host}).Hostname())
+	proxied := !r.ProtoAtLeast(1, 1) // as nginx speaks unless it is told otherwise
+	return g.open && g.public == nil && !proxied && isLoopback((&url.URL{Host: r.Host}).Hostname())
 }
 
 // onTrust returns the visit of somebody whose word counts.

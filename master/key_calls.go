@@ -5,9 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"maps"
 	"slices"
-	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -251,14 +249,9 @@ func (l *leader) listKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv1
 		return nil, err
 	}
 	defer v.Close()
-	reply, now := &dfsv1.ListKeysReply{Gateways: l.gateways.addresses()}, l.clock.now().UnixNano()
-	var ids []string
-	if err := v.Keys(whose, func(id string, k *dfsv1.KeyRecord) bool {
-		if !r.GetAll() || k.GetOf() == "" { // the tokens of all would not fit into a reply
-			ids = append(ids, id)
-		}
-		return true
-	}); err != nil {
+	reply, now := &dfsv1.ListKeysReply{Gateways: l.gateways.serving(u)}, l.clock.now().UnixNano()
+	ids, _, err := v.Keys(whose, now)
+	if err != nil {
 		return nil, err
 	}
 	for _, id := range ids {
@@ -266,7 +259,7 @@ func (l *leader) listKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv1
 		if err != nil {
 			return nil, err
 		}
-		if why == "" && u.sees(k) {
+		if why == "" && u.sees(k) && (!r.GetAll() || k.GetOf() == "") { // the tokens of all would not fit into a reply
 			reply.Keys = append(reply.Keys, k.info(now))
 		}
 	}
@@ -287,7 +280,7 @@ func (l *leader) removeKey(ctx context.Context, r *dfsv1.RemoveKeyRequest) (*dfs
 	}
 	v.Close()
 	if err == nil {
-		_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_RemoveKey{RemoveKey: &dfsv1.RemoveKeyCommand{Id: k.id}}})
+		_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_RemoveKey{RemoveKey: &dfsv1.RemoveKeyCommand{Ids: []string{k.id}}}})
 	}
 	if err != nil {
 		return nil, err
@@ -305,10 +298,9 @@ func (l *leader) checkKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (*dfsv1
 	if err != nil || refusal != "" {
 		return &dfsv1.CheckKeyReply{Refusal: refusal}, err
 	}
-	if gateway := visitor(ctx); gateway != nil { // what it is to tell its user
-		k.may.Path, _ = dfs.Narrower(k.may.Path, gateway.Users.Path)
-		k.may.ReadOnly = k.may.ReadOnly || gateway.Users.ReadOnly
-	}
+	gateway := mayOf(ctx) // it tells its user of both limits
+	k.may.Path, _ = dfs.Narrower(k.may.Path, gateway.Path)
+	k.may.ReadOnly = k.may.ReadOnly || gateway.ReadOnly
 	return &dfsv1.CheckKeyReply{Key: k.info(l.clock.now().UnixNano())}, nil
 }
 
@@ -321,51 +313,16 @@ func (l *leader) keepKeys(ctx context.Context, r *dfsv1.KeepKeysRequest) (*dfsv1
 		return nil, err
 	}
 	defer v.Close()
-	l.gateways.note(r.GetAddress())
+	l.gateways.note(r.GetAddress(), mayOf(ctx))
 	reply := &dfsv1.KeepKeysReply{}
 	for _, id := range r.GetIds() {
 		k, why, err := l.liveKey(v, id)
 		if err != nil {
 			return nil, err
 		}
-		if why != "" || beyondGateway(visitor(ctx), k) != "" {
+		if why != "" || beyondGateway(mayOf(ctx), k) != "" {
 			reply.Ended = append(reply.Ended, id)
 		}
 	}
 	return reply, nil
-}
-
-// gateways are the addresses of those that have called of late.
-type gateways struct {
-	mu    sync.Mutex
-	heard map[string]time.Time // guarded by mu
-}
-
-const (
-	gatewaySilent = 15 * time.Second
-	maxGateways   = 100
-	maxAddress    = 500 // bytes
-)
-
-func (g *gateways) note(address string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.heard == nil {
-		g.heard = map[string]time.Time{}
-	}
-	g.forgetLocked()
-	if address != "" && len(address) <= maxAddress && len(g.heard) < maxGateways {
-		g.heard[address] = time.Now()
-	}
-}
-
-func (g *gateways) addresses() []string {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.forgetLocked()
-	return slices.Sorted(maps.Keys(g.heard))
-}
-
-func (g *gateways) forgetLocked() {
-	maps.DeleteFunc(g.heard, func(_ string, at time.Time) bool { return time.Since(at) > gatewaySilent })
 }

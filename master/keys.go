@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"time"
 
 	"dfs/internal/auth"
 	"dfs/internal/claim"
@@ -32,7 +33,7 @@ func (k key) named() string { return cmp.Or(k.GetOf(), k.id) }
 func (k key) info(nowNs int64) *dfsv1.KeyInfo {
 	return &dfsv1.KeyInfo{
 		Id: k.id, Kind: k.GetKind(), Uid: k.GetUid(), Gid: k.GetGid(), Path: []byte(k.may.Path), ReadOnly: k.may.ReadOnly, Name: k.GetName(),
-		MadeNs: k.GetMadeNs(), EndsNs: k.GetEndsNs(), LeftMs: (k.GetEndsNs() - nowNs) / 1e6, Maker: k.GetMaker(), Of: k.GetOf(),
+		MadeNs: k.GetMadeNs(), EndsNs: k.GetEndsNs(), LeftMs: (k.GetEndsNs() - nowNs) / 1e6, Maker: k.GetMaker(), Of: k.GetOf(), Users: k.GetUsers(),
 	}
 }
 
@@ -41,6 +42,9 @@ func (l *leader) liveKey(v *fsm.View, id string) (k key, why string, err error) 
 	record, err := v.Key(id)
 	if err == nil {
 		why, err = v.KeyEnded(record, l.clock.now().UnixNano())
+	}
+	if why == "" && record.GetMaker() == "" && l.gate != nil && !l.cfg.Insecure {
+		why = "it was made without a certificate, and the cluster takes one now"
 	}
 	if err != nil || why != "" {
 		return key{}, why, err
@@ -63,7 +67,7 @@ func (l *leader) shownKey(ctx context.Context, v *fsm.View, id, secret string) (
 	if err != nil || why != "" {
 		return key{}, "the key does not count: " + why, err
 	}
-	return k, beyondGateway(visitor(ctx), k), nil
+	return k, beyondGateway(mayOf(ctx), k), nil
 }
 
 // isGateway returns an error unless the caller may check keys.
@@ -74,16 +78,21 @@ func isGateway(ctx context.Context) error {
 	return nil
 }
 
-// beyondGateway says why a gateway cannot ask by a key; "": it can.
-func beyondGateway(v *auth.Visitor, k key) string {
-	if v == nil {
-		return ""
+// mayOf returns for whom the sender of a call may ask, and for what.
+func mayOf(ctx context.Context) auth.Users {
+	if v := visitor(ctx); v != nil {
+		return v.Users
 	}
-	if !v.Users.Has(k.GetUid()) {
+	return auth.Users{}
+}
+
+// beyondGateway says why a gateway cannot ask by a key; "": it can.
+func beyondGateway(gateway auth.Users, k key) string {
+	if !gateway.Has(k.GetUid()) {
 		return fmt.Sprintf("this gateway may not ask for user %d: see 'dfs admin members'", k.GetUid())
 	}
-	if _, ok := dfs.Narrower(v.Users.Path, k.may.Path); !ok {
-		return fmt.Sprintf("this gateway stays below %q, and the key is for %q", v.Users.Path, k.may.Path)
+	if _, ok := dfs.Narrower(gateway.Path, k.may.Path); !ok {
+		return fmt.Sprintf("this gateway stays below %q, and the key is for %q", gateway.Path, k.may.Path)
 	}
 	return ""
 }
@@ -103,31 +112,73 @@ func (l *leader) holdToKey(ctx context.Context, req any, c *dfsv1.Caller) error 
 	if err := cmp.Or(isGateway(ctx), l.knowsKeys()); err != nil {
 		return err
 	}
+	if _, behind := req.(*dfsv1.ChangeNamesRequest); behind {
+		return dfserr.Errorf(dfserr.ErrUnsupported, "no names are changed behind by a key")
+	}
 	v, err := l.view()
 	if err != nil {
 		return err
 	}
 	defer v.Close()
 	k, why, err := l.liveKey(v, c.GetKey())
-	if open, _ := openedFor(req); why != "" && open != 0 && !renames(req) {
-		c.Key = ""
-		return err // the gateway ends the transfer, and must be able to close its file
+	if why != "" && closes(req) {
+		return err
 	}
 	if err == nil && why == "" {
-		why = beyondGateway(visitor(ctx), k)
+		why = beyondGateway(mayOf(ctx), k)
 	}
 	if err != nil || why != "" {
 		return cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "key %.40s does not count: %s", c.GetKey(), why))
 	}
 	c.Key, c.Uid, c.Capabilities, c.Within = k.named(), k.GetUid(), nil, []byte(k.may.Path)
-	if !k.may.HasGroup(c.GetGid()) {
-		c.Gid = auth.Nobody
-	}
-	c.Groups = slices.DeleteFunc(c.GetGroups(), func(g uint32) bool { return !k.may.HasGroup(g) })
+	c.Gid, c.Groups = k.may.Among(c.GetGid(), c.GetGroups())
 	if k.may.ReadOnly {
 		return refuseChange("key "+k.named(), req)
 	}
 	return nil
+}
+
+// closes reports whether a request is a part of closing a file, which a gateway must be able to do
+// when the key has ended.
+func closes(req any) bool {
+	switch r := req.(type) {
+	case *dfsv1.CommitLengthRequest:
+		return r.GetRename() == nil
+	case *dfsv1.LockRequest:
+		return r.GetUnlock()
+	}
+	return false
+}
+
+// keysLoop forgets the keys that have ended, of users who make no further ones.
+func (l *leader) keysLoop(ctx context.Context) {
+	tick := time.NewTicker(time.Hour)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		if err := l.forgetEndedKeys(ctx); err != nil && ctx.Err() == nil {
+			l.log.Debug("keys that have ended stay for another hour", "error", err)
+		}
+	}
+}
+
+func (l *leader) forgetEndedKeys(ctx context.Context) error {
+	v, err := l.view()
+	if err != nil {
+		return err
+	}
+	_, ended, err := v.Keys(nil, l.clock.now().UnixNano())
+	v.Close()
+	for ids := range slices.Chunk(ended, 1000) {
+		if err == nil {
+			_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_RemoveKey{RemoveKey: &dfsv1.RemoveKeyCommand{Ids: ids}}})
+		}
+	}
+	return err
 }
 
 // knowsKeys returns ErrUnsupported unless all masters do.

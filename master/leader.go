@@ -152,7 +152,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 // run works until the reign ends.
 func (l *leader) run() {
 	l.replicas.Start()
-	for _, loop := range []func(context.Context){l.outlastLeases, l.noteRecalled, l.outlastCuts, l.sessionLoop, l.lockLoop, l.settleLoop, l.reclaimLoop, l.intentsLoop, l.groupLoop, l.usedLoop} {
+	for _, loop := range []func(context.Context){l.outlastLeases, l.noteRecalled, l.outlastCuts, l.sessionLoop, l.lockLoop, l.settleLoop, l.reclaimLoop, l.intentsLoop, l.groupLoop, l.usedLoop, l.keysLoop} {
 		l.background(loop)
 	}
 	<-l.ctx.Done()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
@@ -77,9 +76,6 @@ type gatewayServer struct {
 	cluster *client.Client
 }
 
-// gatewayPatience is for how long a transfer waits for a cluster that does not answer.
-const gatewayPatience = 5 * time.Minute
-
 // newGateway connects to the cluster, and constructs its gateway.
 func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog.Logger) (*gatewayServer, error) {
 	opts := options{}
@@ -92,7 +88,7 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 	}
 	dir := cmp.Or(s.TLSDir, env.loginDir())
 	cluster, err := client.Dial(ctx, client.Config{
-		Masters: where.masters, LoginDir: dir, MachineDir: env.runDir, Name: "dfs gateway", OpTimeout: gatewayPatience, Logger: log.Named("client"),
+		Masters: where.masters, LoginDir: dir, MachineDir: env.runDir, Name: "dfs gateway", OpTimeout: gateway.Patience, Logger: log.Named("client"),
 	})
 	if err != nil {
 		return nil, env.unreachable(where, where.failed(err))

@@ -114,7 +114,7 @@ func runKeyNew(ctx context.Context, sh *shell, args []string) (err error) {
 	t.add("Key", k.ID)
 	t.add("Secret", secret)
 	if len(gateways) > 0 {
-		t.add("Gateway", printable(gateways[0]))
+		t.add("Gateway", gateways[0])
 	}
 	t.print(sh.out)
 	sh.printf("\nThe secret is shown this once. The key asks as %s, %s, until %s.\n", sh.keyUser(k), keyLimits(k), sh.keyEnd(k))
@@ -264,7 +264,7 @@ func (sh *shell) gateway(ctx context.Context) (string, error) {
 		select {
 		case <-tick.C:
 		case <-giveUp:
-			return "", errors.New("no gateway runs for this cluster: 'dfs gateway --help' says how one is started")
+			return "", errors.New("no gateway runs that serves you: 'dfs gateway --help' says how one is started")
 		case <-ctx.Done():
 			return "", ctx.Err()
 		}

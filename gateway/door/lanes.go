@@ -3,8 +3,10 @@ package door
 import (
 	"context"
 	"sync"
+	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 )
 
 // A transfer moves a file in pieces. It always has one piece of memory; only while its user has few
@@ -17,6 +19,8 @@ const (
 	fewTransfers  = 4   // a user with no more gets wide lanes, and never waits for room
 	userTransfers = 256 // further ones wait
 	allTransfers  = 512
+	userWaiting   = 1024 // further ones are refused
+	longestTurn   = time.Second
 )
 
 type piece = [pieceBytes]byte
@@ -35,8 +39,8 @@ type Lanes struct {
 
 // share is what one user has.
 type share struct {
-	transfers int           // guarded by Lanes.mu
-	atCluster chan struct{} // an element for each piece
+	transfers, waiting int           // guarded by Lanes.mu
+	atCluster          chan struct{} // an element for each piece
 }
 
 // NewLanes returns the lanes of a gateway.
@@ -54,25 +58,38 @@ type lane struct {
 
 // enter waits until there is room for a further transfer of a user.
 func (l *Lanes) enter(ctx context.Context, uid uint32) (*lane, error) {
-	for {
-		l.mu.Lock()
-		s, changed := l.users[uid], l.changed
-		if s == nil {
-			s = &share{atCluster: make(chan struct{}, piecesOfUser)}
-			l.users[uid] = s
-		}
-		if s.transfers < fewTransfers || s.transfers < userTransfers && l.all < allTransfers {
-			s.transfers++
-			l.countLocked(1)
-			l.mu.Unlock()
-			return &lane{Lanes: l, uid: uid, share: s}, nil
-		}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := l.users[uid]
+	if s == nil {
+		s = &share{atCluster: make(chan struct{}, piecesOfUser)}
+		l.users[uid] = s
+	}
+	if s.waiting >= userWaiting {
+		return nil, dfserr.Errorf(dfserr.ErrBusy, "user %d has %d transfers at this gateway, and %d that wait", uid, s.transfers, s.waiting)
+	}
+	s.waiting++
+	for s.transfers >= fewTransfers && (s.transfers >= userTransfers || l.all >= allTransfers) && ctx.Err() == nil {
+		changed := l.changed
 		l.mu.Unlock()
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, context.Cause(ctx)
 		}
+		l.mu.Lock()
+	}
+	if s.waiting--; ctx.Err() != nil {
+		l.forgetLocked(uid)
+		return nil, context.Cause(ctx)
+	}
+	s.transfers++
+	l.countLocked(1)
+	return &lane{Lanes: l, uid: uid, share: s}, nil
+}
+
+func (l *Lanes) forgetLocked(uid uint32) {
+	if s := l.users[uid]; s.transfers+s.waiting == 0 {
+		delete(l.users, uid)
 	}
 }
 
@@ -82,9 +99,8 @@ func (l *lane) leave() {
 	defer l.mu.Unlock()
 	l.setWideLocked(false)
 	l.countLocked(-1)
-	if l.share.transfers--; l.share.transfers == 0 {
-		delete(l.users, l.uid)
-	}
+	l.share.transfers--
+	l.forgetLocked(l.uid)
 }
 
 func (l *Lanes) countLocked(more int) {
@@ -119,13 +135,16 @@ func (l *lane) setWideLocked(wide bool) {
 }
 
 // atCluster runs a call that moves a piece from or to the cluster, when it is the user's turn. A
-// transfer that waits for its own user's slow line takes no turn away from the others.
+// transfer that waits for its own user's slow line takes no turn away from the others, and one that
+// waits for chunkservers that are away does not for long.
 func (l *lane) atCluster(ctx context.Context, move func() error) error {
 	select {
 	case l.share.atCluster <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	defer func() { <-l.share.atCluster }()
+	giveBack := sync.OnceFunc(func() { <-l.share.atCluster })
+	defer giveBack()
+	defer time.AfterFunc(longestTurn, giveBack).Stop()
 	return move()
 }

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // TestLanes: users with all the transfers that they can have leave room, a wide lane and turns at
@@ -36,6 +37,11 @@ func TestLanes(t *testing.T) {
 			if got := [2]int32{entered[uid].Load(), moving[uid].Load()}; got != want {
 				t.Errorf("user %d has %d transfers, and pieces at the cluster, want %d", uid, got, want)
 			}
+		}
+		time.Sleep(longestTurn + 1)
+		synctest.Wait()
+		if n := moving[0].Load(); n != 2*piecesOfUser {
+			t.Errorf("%d pieces have had their turn: those that hang keep theirs", n)
 		}
 		var late []*lane
 		for uid := range uint32(wideLanes + 1) {

@@ -122,8 +122,9 @@ func readPiece(ctx context.Context, f *client.File, p []byte, off int64, first b
 }
 
 // Receive writes a request's body, or a part of it, to a file: at its position, or at its end if it
-// was opened with O_APPEND. It neither syncs nor closes, and leaves the position where it is. An
-// error of the body wraps ErrBody; the file has what came before it.
+// was opened with O_APPEND. It neither syncs nor closes, and leaves the position where it is. What
+// has arrived is written within a second or two, however slow the rest is. An error of the body
+// wraps ErrBody; the file has what came before it.
 func (v *Visit) Receive(w http.ResponseWriter, r *http.Request, f *client.File, body io.Reader) (n int64, _ error) {
 	ctx := r.Context()
 	l, err := v.Lanes.enter(ctx, v.User.UID)
@@ -131,41 +132,87 @@ func (v *Visit) Receive(w http.ResponseWriter, r *http.Request, f *client.File, 
 		return 0, err
 	}
 	defer l.leave()
-	buf := l.pieces.Get().(*piece)
-	defer l.pieces.Put(buf)
 	defer func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(stalled)) }() // for the answer
-	out := f.WithContext(ctx).Buffered()
-	for {
-		got, ended := v.fill(ctx, w, buf[:], body)
-		err := l.atCluster(ctx, func() error {
-			if _, err := out.Write(buf[:got]); err != nil || ended == nil && l.widen() {
-				return err
-			}
-			return out.Flush(ctx)
-		})
-		n += int64(got)
-		switch {
-		case ended != nil && ended != io.EOF:
-			return n, fmt.Errorf("%w: %w", ErrBody, ended)
-		case err != nil || ended != nil:
-			return n, err
+	// A write that was given up could land later, behind those of the file's next writer.
+	lasting := context.WithoutCancel(ctx)
+	u := &upload{lane: l, ctx: lasting, out: f.WithContext(lasting).Buffered(), buf: l.pieces.Get().(*piece)}
+	u.mu.Lock()
+	u.lull = time.AfterFunc(lull, u.flushInLull)
+	u.mu.Unlock()
+	var ended error
+	for renewed := (time.Time{}); ended == nil && err == nil; {
+		got := 0
+		if time.Since(renewed) > time.Second {
+			ended, renewed = v.goOn(ctx, w, true), time.Now()
 		}
+		if ended == nil {
+			got, ended = body.Read(u.buf[u.filled:])
+		}
+		n += int64(got)
+		err = u.arrived(got, ended != nil)
+	}
+	switch {
+	case ended == nil || ended == io.EOF:
+		return n, err
+	case Away(ended) && ctx.Err() == nil:
+		return n, ended
+	}
+	return n, fmt.Errorf("%w: %w", ErrBody, ended)
+}
+
+// lull is for how long an upload's piece may stay short before what it has is written.
+const lull = time.Second
+
+// upload is the piece that Receive fills. Its timer writes the part that has arrived while a read
+// waits for the rest.
+type upload struct {
+	*lane
+	ctx context.Context
+	out *client.BufferedWriter
+	buf *piece
+
+	mu           sync.Mutex
+	lull         *time.Timer // guarded by mu; nil: the upload is over
+	sent, filled int         // guarded by mu, and only Receive changes filled: bytes of buf
+	err          error       // guarded by mu
+}
+
+// arrived takes n more bytes. After the last ones, or an error, the upload is over.
+func (u *upload) arrived(n int, last bool) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.filled += n; u.filled == pieceBytes || last {
+		u.sendLocked(last || !u.widen())
+		u.sent, u.filled = 0, 0
+		u.lull.Reset(lull)
+	}
+	if last || u.err != nil {
+		u.lull.Stop()
+		u.lull = nil
+		u.pieces.Put(u.buf)
+	}
+	return u.err
+}
+
+func (u *upload) flushInLull() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.lull != nil {
+		u.sendLocked(true)
+		u.lull.Reset(lull)
 	}
 }
 
-// fill reads until p is full. Unlike io.ReadFull it tells a body's end from its being cut short.
-func (v *Visit) fill(ctx context.Context, w http.ResponseWriter, p []byte, body io.Reader) (n int, err error) {
-	var renewed time.Time
-	for n < len(p) && err == nil {
-		if time.Since(renewed) > time.Second {
-			if err := v.goOn(ctx, w, true); err != nil {
-				return n, err
-			}
-			renewed = time.Now()
-		}
-		var got int
-		got, err = body.Read(p[n:])
-		n += got
+// sendLocked writes what has arrived; with flush it waits until the replicas have it.
+func (u *upload) sendLocked(flush bool) {
+	if u.err != nil {
+		return
 	}
-	return n, err
+	u.err = u.atCluster(u.ctx, func() error {
+		if _, err := u.out.Write(u.buf[u.sent:u.filled]); err != nil || !flush {
+			return err
+		}
+		return u.out.Flush(u.ctx)
+	})
+	u.sent = u.filled
 }

@@ -107,6 +107,13 @@ func (u Users) As(uid, gid uint32, groups []uint32) (asUID, asGID uint32, asGrou
 	case !u.Has(uid):
 		return Nobody, Nobody, nil
 	}
+	gid, groups = u.Among(gid, groups)
+	return uid, gid, groups
+}
+
+// Among returns those of somebody's groups that count; Nobody for a primary one that does not. The
+// result may share groups.
+func (u Users) Among(gid uint32, groups []uint32) (uint32, []uint32) {
 	if !u.HasGroup(gid) {
 		gid = Nobody
 	}
@@ -114,7 +121,7 @@ func (u Users) As(uid, gid uint32, groups []uint32) (asUID, asGID uint32, asGrou
 	if slices.ContainsFunc(groups, others) {
 		groups = slices.DeleteFunc(slices.Clone(groups), others)
 	}
-	return uid, gid, groups
+	return gid, groups
 }
 
 // What follows users in a text.

@@ -14,8 +14,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// maxKeys bounds the keys, tokens and codes of one user. Making one looks at them all.
-const maxKeys = 1000
+// maxKeys bounds the keys, tokens and codes of one user: making one looks at them all. Tokens of
+// keys leave room, so that a program cannot keep its user from signing in.
+const (
+	maxKeys      = 1000
+	maxKeyTokens = 900
+)
 
 // keysOf returns the prefix of a user's keys.
 func keysOf(uid uint32) []byte { return binary.BigEndian.AppendUint32(bytes.Clone(keyKeys), uid) }
@@ -64,15 +68,28 @@ func (r *reader) KeyEnded(k *dfsv1.KeyRecord, nowNs int64) (why string, err erro
 	return "", nil
 }
 
-// Keys calls fn with the records of a user, or of all if uid is nil, until it returns false.
-func (r *reader) Keys(uid *uint32, fn func(id string, k *dfsv1.KeyRecord) bool) error {
+// Keys returns the ids of the keys that count at a time, and of the others: those of a user, or of
+// all if uid is nil.
+func (r *reader) Keys(uid *uint32, nowNs int64) (live, ended []string, err error) {
 	prefix := keyKeys
 	if uid != nil {
 		prefix = keysOf(*uid)
 	}
-	return r.scan(prefix, nil, func(suffix []byte, v any) bool {
-		return fn(string(suffix[max(0, len(suffix)-dfs.KeyIDLen):]), v.(*dfsv1.KeyRecord))
+	var ids []string
+	var records []*dfsv1.KeyRecord
+	err = r.scan(prefix, nil, func(suffix []byte, v any) bool {
+		ids, records = append(ids, string(suffix[max(0, len(suffix)-dfs.KeyIDLen):])), append(records, v.(*dfsv1.KeyRecord))
+		return true
 	})
+	for i := 0; i < len(ids) && err == nil; i++ {
+		var why string
+		if why, err = r.KeyEnded(records[i], nowNs); why == "" {
+			live = append(live, ids[i])
+		} else {
+			ended = append(ended, ids[i])
+		}
+	}
+	return live, ended, err
 }
 
 // makeKey notes a key, and forgets those of its user that count no more. ErrNoAccess: what it
@@ -83,29 +100,17 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "key %.100q of user %d", k.GetName(), k.GetUid())
 	}
 	id := dfs.KeyID(k.GetUid(), k.GetSalt())
-	records := map[string]*dfsv1.KeyRecord{}
-	var ids []string
-	if err := o.t.Keys(&k.Uid, func(id string, k *dfsv1.KeyRecord) bool {
-		records[id], ids = k, append(ids, id)
-		return true
-	}); err != nil {
+	switch known, err := o.t.Key(id); {
+	case err != nil:
 		return nil, err
-	}
-	if known := records[id]; known != nil {
-		if !bytes.Equal(known.GetSalt(), k.GetSalt()) {
-			return nil, dfserr.Errorf(dfserr.ErrExist, "key %s", id)
-		}
+	case bytes.Equal(known.GetSalt(), k.GetSalt()):
 		return &dfsv1.Result{}, nil // the answer was lost on the way
+	case known != nil:
+		return nil, dfserr.Errorf(dfserr.ErrExist, "key %s", id)
 	}
-	var gone []string
-	for _, id := range ids {
-		why, err := o.t.KeyEnded(records[id], o.env.Now)
-		if err != nil {
-			return nil, err
-		}
-		if why != "" {
-			gone = append(gone, id)
-		}
+	live, gone, err := o.t.Keys(&k.Uid, o.env.Now)
+	if err != nil {
+		return nil, err
 	}
 	switch why, err := o.t.KeyEnded(k, o.env.Now); {
 	case err != nil:
@@ -113,14 +118,17 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 	case why != "":
 		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the key would not count: %s", why)
 	}
+	limit := maxKeys
 	if code := r.GetCode(); code != "" {
-		if records[code] == nil || slices.Contains(gone, code) {
+		if !slices.Contains(live, code) {
 			return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the link was used, or has ended")
 		}
-		gone = append(gone, code)
+		gone, limit = append(gone, code), maxKeys+1
+	} else if k.GetOf() != "" {
+		limit = maxKeyTokens
 	}
-	if len(ids)-len(gone) >= maxKeys {
-		return nil, dfserr.Errorf(dfserr.ErrTooBig, "user %d has %d keys and tokens, which is the limit: 'dfs key list --tokens' shows them, 'dfs key remove' takes them away", k.GetUid(), maxKeys)
+	if len(live) >= limit {
+		return nil, dfserr.Errorf(dfserr.ErrTooBig, "user %d has %d keys and tokens, which is the limit: 'dfs key list --tokens' shows them, 'dfs key remove' takes them away", k.GetUid(), limit)
 	}
 	for _, id := range gone {
 		o.t.dirty.set(keyKey(id), nil)
@@ -129,12 +137,14 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// removeKey forgets a key. The tokens that stand for it count no more, and go when their user makes
-// another.
+// removeKey forgets keys. The tokens that stand for them count no more.
 func (o op) removeKey(r *dfsv1.RemoveKeyCommand) (*dfsv1.Result, error) {
-	k, err := o.t.Key(r.GetId())
-	if k != nil {
-		o.t.dirty.set(keyKey(r.GetId()), nil)
+	for _, id := range r.GetIds() {
+		if k, err := o.t.Key(id); err != nil {
+			return nil, err
+		} else if k != nil {
+			o.t.dirty.set(keyKey(id), nil)
+		}
 	}
-	return &dfsv1.Result{}, err
+	return &dfsv1.Result{}, nil
 }

@@ -33,8 +33,8 @@ func TestKeys(t *testing.T) {
 		}
 		defer v.Close()
 		var names []string
-		verr = v.Keys(nil, func(_ string, k *dfsv1.KeyRecord) bool {
-			names = append(names, k.GetName())
+		verr = v.scan(keyKeys, nil, func(_ []byte, k any) bool {
+			names = append(names, k.(*dfsv1.KeyRecord).GetName())
 			return true
 		})
 		slices.Sort(names)
@@ -51,7 +51,7 @@ func TestKeys(t *testing.T) {
 	want(makeKey("first", time.Hour, by("code")), nil, "[first key token]")
 	want(makeKey("second", time.Hour, by("code")), dfserr.ErrNoAccess, "[first key token]")
 
-	m.must(&dfsv1.Command{Op: &dfsv1.Command_RemoveKey{RemoveKey: &dfsv1.RemoveKeyCommand{Id: id("key")}}})
+	m.must(&dfsv1.Command{Op: &dfsv1.Command_RemoveKey{RemoveKey: &dfsv1.RemoveKeyCommand{Ids: []string{id("key"), "no id"}}}})
 	m.restart()
 	want(makeKey("late", time.Hour, of("key")), dfserr.ErrNoAccess, "[first token]")
 	want(makeKey("member's", time.Hour, on), nil, "[first member's]")
@@ -64,6 +64,9 @@ func TestKeys(t *testing.T) {
 	for i := range maxKeys - 1 {
 		if reason := makeKey(fmt.Sprint(i), time.Hour, nil); reason != "" {
 			t.Fatal(i, reason)
+		}
+		if i == maxKeyTokens {
+			want(makeKey("token", time.Hour, of("0")), dfserr.ErrTooBig, "")
 		}
 	}
 	want(makeKey("too many", time.Hour, nil), dfserr.ErrTooBig, "")

@@ -260,7 +260,7 @@ func (x *KeyCommand) GetCode() string {
 
 type RemoveKeyCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Ids           []string               `protobuf:"bytes,1,rep,name=ids,proto3" json:"ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -295,11 +295,11 @@ func (*RemoveKeyCommand) Descriptor() ([]byte, []int) {
 	return file_dfs_v1_keys_proto_rawDescGZIP(), []int{2}
 }
 
-func (x *RemoveKeyCommand) GetId() string {
+func (x *RemoveKeyCommand) GetIds() []string {
 	if x != nil {
-		return x.Id
+		return x.Ids
 	}
-	return ""
+	return nil
 }
 
 type KeyInfo struct {
@@ -316,6 +316,7 @@ type KeyInfo struct {
 	LeftMs        int64                  `protobuf:"varint,10,opt,name=left_ms,json=leftMs,proto3" json:"left_ms,omitempty"` // until it ends, for those whose clock is wrong
 	Maker         string                 `protobuf:"bytes,11,opt,name=maker,proto3" json:"maker,omitempty"`
 	Of            string                 `protobuf:"bytes,12,opt,name=of,proto3" json:"of,omitempty"`
+	Users         string                 `protobuf:"bytes,13,opt,name=users,proto3" json:"users,omitempty"` // as in KeyRecord
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -430,6 +431,13 @@ func (x *KeyInfo) GetMaker() string {
 func (x *KeyInfo) GetOf() string {
 	if x != nil {
 		return x.Of
+	}
+	return ""
+}
+
+func (x *KeyInfo) GetUsers() string {
+	if x != nil {
+		return x.Users
 	}
 	return ""
 }
@@ -650,7 +658,7 @@ func (x *ListKeysRequest) GetAll() bool {
 type ListKeysReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keys          []*KeyInfo             `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
-	Gateways      []string               `protobuf:"bytes,2,rep,name=gateways,proto3" json:"gateways,omitempty"` // addresses of those that have called of late
+	Gateways      []string               `protobuf:"bytes,2,rep,name=gateways,proto3" json:"gateways,omitempty"` // addresses of those that have called of late and serve the caller, the least limited first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1027,9 +1035,9 @@ const file_dfs_v1_keys_proto_rawDesc = "" +
 	"\n" +
 	"KeyCommand\x12#\n" +
 	"\x03key\x18\x01 \x01(\v2\x11.dfs.v1.KeyRecordR\x03key\x12\x12\n" +
-	"\x04code\x18\x02 \x01(\tR\x04code\"\"\n" +
-	"\x10RemoveKeyCommand\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\x98\x02\n" +
+	"\x04code\x18\x02 \x01(\tR\x04code\"$\n" +
+	"\x10RemoveKeyCommand\x12\x10\n" +
+	"\x03ids\x18\x01 \x03(\tR\x03ids\"\xae\x02\n" +
 	"\aKeyInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12#\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x0f.dfs.v1.KeyKindR\x04kind\x12\x10\n" +
@@ -1043,7 +1051,8 @@ const file_dfs_v1_keys_proto_rawDesc = "" +
 	"\aleft_ms\x18\n" +
 	" \x01(\x03R\x06leftMs\x12\x14\n" +
 	"\x05maker\x18\v \x01(\tR\x05maker\x12\x0e\n" +
-	"\x02of\x18\f \x01(\tR\x02of\"\xf9\x01\n" +
+	"\x02of\x18\f \x01(\tR\x02of\x12\x14\n" +
+	"\x05users\x18\r \x01(\tR\x05users\"\xf9\x01\n" +
 	"\x0eMakeKeyRequest\x12&\n" +
 	"\x06caller\x18\x01 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12#\n" +

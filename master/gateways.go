@@ -1,0 +1,68 @@
+package master
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// gateways are those that have called of late, so that users can be told where one is.
+type gateways struct {
+	mu    sync.Mutex
+	heard map[string]heardGateway // guarded by mu: by address and limits
+}
+
+type heardGateway struct {
+	address string
+	may     auth.Users
+	at      time.Time
+}
+
+const (
+	gatewaySilent = 15 * time.Second
+	maxGateways   = 100
+	maxAddress    = 500 // bytes
+)
+
+func (g *gateways) note(address string, may auth.Users) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.heard == nil {
+		g.heard = map[string]heardGateway{}
+	}
+	maps.DeleteFunc(g.heard, func(_ string, h heardGateway) bool { return time.Since(h.at) > gatewaySilent })
+	plain := !strings.ContainsFunc(address, func(r rune) bool { return !unicode.IsGraphic(r) || unicode.IsSpace(r) })
+	if strings.HasPrefix(address, "http") && plain && len(address) <= maxAddress && len(g.heard) < maxGateways {
+		g.heard[address+" "+may.String()] = heardGateway{address, may, time.Now()}
+	}
+}
+
+// serving returns the addresses of the gateways that may ask for a user, first those that allow
+// most: a link goes to the first, and is worth all that its user may.
+func (g *gateways) serving(u keyUser) (addresses []string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	limits := func(h heardGateway) int {
+		if h.may.ReadOnly {
+			return dfs.PathMax + len(h.may.Path)
+		}
+		return len(h.may.Path)
+	}
+	for _, h := range slices.SortedFunc(maps.Values(g.heard), func(a, b heardGateway) int {
+		return cmp.Or(cmp.Compare(limits(a), limits(b)), cmp.Compare(a.address, b.address))
+	}) {
+		beyond := beyondGateway(h.may, key{KeyRecord: &dfsv1.KeyRecord{Uid: u.uid}, may: u.may})
+		if time.Since(h.at) <= gatewaySilent && beyond == "" && !slices.Contains(addresses, h.address) {
+			addresses = append(addresses, h.address)
+		}
+	}
+	return addresses
+}
