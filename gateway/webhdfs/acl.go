@@ -28,15 +28,6 @@ func (q *request) aclStatus(ctx context.Context) error {
 	}})
 }
 
-func addACLChanges(ops map[string]operation) {
-	for name, how := range map[string]aclspec.How{
-		"SETACL": aclspec.Set, "MODIFYACLENTRIES": aclspec.Modify, "REMOVEACLENTRIES": aclspec.Remove,
-		"REMOVEDEFAULTACL": aclspec.RemoveDefault, "REMOVEACL": aclspec.RemoveAll,
-	} {
-		ops["PUT "+name] = func(q *request, ctx context.Context) error { return q.changeACL(ctx, how) }
-	}
-}
-
 func (q *request) changeACL(ctx context.Context, how aclspec.How) (err error) {
 	change := aclspec.Change{How: how}
 	if how.TakesEntries() {

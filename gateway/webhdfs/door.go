@@ -8,7 +8,6 @@
 package webhdfs
 
 import (
-	"context"
 	"net/http"
 	"strings"
 
@@ -31,16 +30,12 @@ type Config struct {
 type Door struct {
 	names *accounts.Names
 	log   hclog.Logger
-	ops   map[string]operation // by method and name, as in "GET OPEN"
 	walks walks
 }
 
-// operation answers a request, or returns an error and has written nothing. ctx is of door.Quick.
-type operation func(q *request, ctx context.Context) error
-
 // New returns a Door.
 func New(cfg Config) *Door {
-	d := &Door{names: cfg.Names, log: cfg.Logger, ops: operations()}
+	d := &Door{names: cfg.Names, log: cfg.Logger}
 	if d.names == nil {
 		d.names = accounts.System()
 	}
@@ -50,77 +45,13 @@ func New(cfg Config) *Door {
 	return d
 }
 
-func operations() map[string]operation {
-	ops := map[string]operation{
-		"GET OPEN":                          (*request).open,
-		"GET GETFILESTATUS":                 (*request).fileStatus,
-		"GET GETFILELINKSTATUS":             (*request).linkStatus,
-		"GET GETLINKTARGET":                 (*request).linkTarget,
-		"GET LISTSTATUS":                    (*request).list,
-		"GET LISTSTATUS_BATCH":              (*request).listBatch,
-		"GET GETCONTENTSUMMARY":             (*request).contentSummary,
-		"GET GETQUOTAUSAGE":                 (*request).quotaUsage,
-		"GET GETFILECHECKSUM":               (*request).checksum,
-		"GET GETFILEBLOCKLOCATIONS":         (*request).blockLocations,
-		"GET GET_BLOCK_LOCATIONS":           (*request).locatedBlocks,
-		"GET GETHOMEDIRECTORY":              (*request).homeDirectory,
-		"GET GETTRASHROOT":                  (*request).trashRoot,
-		"GET GETSTATUS":                     (*request).space,
-		"GET GETSERVERDEFAULTS":             (*request).serverDefaults,
-		"GET CHECKACCESS":                   (*request).checkAccess,
-		"GET GETXATTRS":                     (*request).getXattrs,
-		"GET LISTXATTRS":                    (*request).listXattrs,
-		"GET GETACLSTATUS":                  (*request).aclStatus,
-		"GET GETDELEGATIONTOKEN":            (*request).newToken,
-		"GET GETSNAPSHOTTABLEDIRECTORYLIST": always(object{"SnapshottableDirectoryList": []any{}}),
-		"GET GETALLSTORAGEPOLICY":           always(object{"BlockStoragePolicies": object{"BlockStoragePolicy": []any{}}}),
-		"PUT CREATE":                        (*request).create,
-		"PUT MKDIRS":                        (*request).mkdirs,
-		"PUT CREATESYMLINK":                 (*request).symlink,
-		"PUT RENAME":                        (*request).rename,
-		"PUT SETREPLICATION":                (*request).setReplication,
-		"PUT SETOWNER":                      (*request).setOwner,
-		"PUT SETPERMISSION":                 (*request).setPermission,
-		"PUT SETTIMES":                      (*request).setTimes,
-		"PUT SETXATTR":                      (*request).setXattr,
-		"PUT REMOVEXATTR":                   (*request).removeXattr,
-		"PUT RENEWDELEGATIONTOKEN":          (*request).renewToken,
-		"PUT CANCELDELEGATIONTOKEN":         (*request).cancelToken,
-		"POST APPEND":                       (*request).append,
-		"POST TRUNCATE":                     (*request).truncate,
-		"DELETE DELETE":                     (*request).delete,
-	}
-	addACLChanges(ops)
-	for lacking, list := range map[string][]string{
-		"way to join files": {"POST CONCAT"},
-		"quotas":            {"PUT SETQUOTA", "PUT SETQUOTABYSTORAGETYPE"},
-		"storage policies":  {"GET GETSTORAGEPOLICY", "PUT SETSTORAGEPOLICY", "PUT SATISFYSTORAGEPOLICY", "POST UNSETSTORAGEPOLICY"},
-		"erasure coding": {
-			"GET GETECPOLICY", "GET GETECPOLICIES", "GET GETECCODECS", "PUT ENABLEECPOLICY", "PUT DISABLEECPOLICY", "PUT SETECPOLICY", "POST UNSETECPOLICY",
-		},
-		"snapshots": {
-			"GET GETSNAPSHOTDIFF", "GET GETSNAPSHOTDIFFLISTING", "GET GETSNAPSHOTLIST", "PUT ALLOWSNAPSHOT", "PUT DISALLOWSNAPSHOT",
-			"PUT CREATESNAPSHOT", "PUT RENAMESNAPSHOT", "DELETE DELETESNAPSHOT",
-		},
-	} {
-		for _, op := range list {
-			ops[op] = func(q *request, _ context.Context) error {
-				return unsupported.saying("op=%s is not supported: dfs has no %s", q.op, lacking)
-			}
-		}
-	}
-	return ops
-}
-
-// always makes an operation that lists what dfs has none of, for clients that ask in passing.
-func always(answer object) operation {
-	return func(q *request, _ context.Context) error { return q.reply(answer) }
-}
-
 // Serve answers a request whose user is known.
 func (d *Door) Serve(w http.ResponseWriter, r *http.Request, v *door.Visit) {
-	setHeaders(w)
 	q := &request{Visit: v, d: d, w: w, r: r}
+	if r.ContentLength != 0 && r.ProtoMajor == 1 {
+		w.Header().Set("Connection", "close") // unless the body is received
+		defer q.discardBody()
+	}
 	defer q.closeFile()
 	if err := q.run(); err != nil {
 		e := q.explain(err)
@@ -143,39 +74,31 @@ func (q *request) run() error {
 	if err := q.parse(); err != nil {
 		return err
 	}
-	op, ok := q.d.ops[method+" "+q.op]
+	op := q.operation(method + " " + q.op)
 	switch {
 	case q.op == "":
 		return unsupported.saying("op=NULL is not supported")
-	case !ok:
+	case op == nil:
 		return invalid("op", "%s is not a valid %s operation.", q.op, method)
 	}
 	ctx, cancel := door.Quick(q.r.Context())
 	defer cancel()
-	return op(q, ctx)
+	return op(ctx)
 }
 
 // Refuse answers a request that does not get in.
 func (d *Door) Refuse(w http.ResponseWriter, r *http.Request, status int, why string) {
-	setHeaders(w)
 	k := kind{status, "java.lang.SecurityException"}
 	switch {
 	case status == http.StatusServiceUnavailable:
 		k = retriable
-	case status != http.StatusUnauthorized:
-	case !isHadoop(r):
-		w.Header().Set("WWW-Authenticate", `Basic realm="dfs"`)
+	case status != http.StatusUnauthorized || !isHadoop(r):
 	case r.URL.Query().Get("delegation") != "": // by this Hadoop knows that it needs another token
 		k = invalidToken
 	default: // of a 401 Hadoop shows the status line alone
 		k = accessDenied
 	}
 	k.saying("%s", why).write(w)
-}
-
-func setHeaders(w http.ResponseWriter) {
-	w.Header().Set("Cache-Control", "no-cache")
-	w.Header().Set("X-Content-Type-Options", "nosniff")
 }
 
 // isHadoop knows Hadoop's own client, by a header that it sends with every request.

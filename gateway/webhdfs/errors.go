@@ -98,7 +98,7 @@ func (q *request) explain(err error) *exception {
 	case is(client.ErrNotEmpty):
 		return notEmpty.saying("`%s is non empty': Directory is not empty", path)
 	case is(client.ErrPermission, client.ErrNoAccess, client.ErrReadOnly):
-		return accessDenied.saying("Permission denied: user=%s, path=\"%s\"%s", q.userName(), path, q.limits())
+		return accessDenied.saying("Permission denied: user=%s, path=\"%s\"%s", q.userName(), path, q.limit(err))
 	case is(client.ErrWouldBlock):
 		return beingWritten.saying("Failed to %s %s because another program is writing it, or has locked it", q.op, q.path)
 	case is(client.ErrUnsupported):
@@ -113,15 +113,15 @@ func (q *request) explain(err error) *exception {
 
 func (q *request) userName() string { return q.d.names.User(q.User.UID) }
 
-// limits says what else than the rights of a file may have refused a request.
-func (q *request) limits() (text string) {
-	if q.ReadOnly {
-		text += "; this key may only read"
+// limit says what else than the rights of a file may have refused a request.
+func (q *request) limit(err error) string {
+	switch {
+	case errors.Is(err, client.ErrOutside) && q.confined():
+		return "; this key reaches " + q.Path + " alone"
+	case q.ReadOnly && q.r.Method != http.MethodGet:
+		return "; this key may only read"
 	}
-	if q.confined() {
-		text += "; this key reaches " + q.Path + " alone"
-	}
-	return text
+	return ""
 }
 
 func (q *request) confined() bool { return len(q.Path) > 1 }

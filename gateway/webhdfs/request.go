@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"io"
 	"io/fs"
 	"maps"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"dfs/client"
 	"dfs/gateway/door"
@@ -182,6 +184,30 @@ func (q *request) redirect() error {
 	q.replyEmpty(http.StatusTemporaryRedirect)
 	return nil
 }
+
+// receive writes the body to the file that the operation has opened.
+func (q *request) receive() (int64, error) {
+	n, err := q.Receive(q.w, q.r, q.file, q.r.Body)
+	if err == nil {
+		q.w.Header().Del("Connection")
+	}
+	return n, err
+}
+
+// discardBody reads for a while what is left of a body, behind the answer. Hadoop and Python look
+// at an answer only when they have sent all, and of a closed connection they report nothing else.
+// A client that waits for 100 Continue needs none of this.
+func (q *request) discardBody() {
+	conn := http.NewResponseController(q.w)
+	if q.w.Header().Get("Connection") == "" || q.r.Header.Get("Expect") != "" || conn.Flush() != nil {
+		return
+	}
+	if conn.SetReadDeadline(time.Now().Add(discardFor)) == nil {
+		_, _ = io.Copy(io.Discard, q.r.Body)
+	}
+}
+
+const discardFor = 10 * time.Second
 
 // closeFile closes what the operation has opened. The answer leaves first: while the masters are
 // away closing takes as long again. Nothing depends on its outcome, since what was acknowledged is

@@ -107,6 +107,8 @@ func (q *request) rename(ctx context.Context) error {
 		return q.move(ctx, path.Join(to, path.Base(q.path)))
 	case len(options) == 0:
 		return q.move(ctx, to)
+	case to == q.path && there != nil:
+		return alreadyExists.saying("The source %s and destination %s are the same", q.path, to)
 	case slices.Contains(options, "OVERWRITE"):
 		err = q.FS.Rename(ctx, q.path, to)
 	default:

@@ -51,7 +51,7 @@ func (q *request) create(ctx context.Context) error {
 	if err := q.begin(ctx, c); err != nil {
 		return err
 	}
-	if _, err := q.Receive(q.w, q.r, q.file, q.r.Body); err != nil {
+	if _, err := q.receive(); err != nil {
 		return q.about(err)
 	}
 	var b client.Batch
@@ -156,7 +156,7 @@ func (q *request) append(quick context.Context) error {
 	if err != nil {
 		return err
 	}
-	n, err := q.Receive(q.w, q.r, q.file, q.r.Body)
+	n, err := q.receive()
 	var info *client.FileInfo
 	if ctx := q.r.Context(); err == nil {
 		if err = cmp.Or(q.file.Sync(ctx), q.file.Record(ctx, func() time.Time { return time.Time{} })); err == nil {

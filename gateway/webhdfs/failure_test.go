@@ -1,0 +1,103 @@
+package webhdfs
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"dfs/internal/dfs"
+)
+
+// lie sends a request that announces more than its body has. It reads the answer when it has sent
+// all, and returns it when the door is done.
+func (g *rig) lie(t *testing.T, method, target, body string) answer {
+	conn, err := net.Dial("tcp", strings.TrimPrefix(g.url, "http://"))
+	must(t, err)
+	defer conn.Close()
+	_, err = fmt.Fprintf(conn, "%s %s%s&data=true&user.name=ann HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n%s", method, Prefix, target, len(body)+1, body)
+	must(t, err)
+	must(t, conn.(*net.TCPConn).CloseWrite())
+	all, err := io.ReadAll(conn)
+	must(t, err)
+	return read(http.ReadResponse(bufio.NewReader(strings.NewReader(string(all))), nil))
+}
+
+func testCreateStops(t *testing.T, g *rig, dir string) {
+	g.play(t, dir, send("PUT ./old?op=CREATE", "old", 201))
+	for _, body := range []string{"small", noise(dfs.MiB+1, 2)} {
+		g.lie(t, "PUT", dir+"/new?op=CREATE", body).want(t, "a short body", 400, "not arrived whole")
+		g.lie(t, "PUT", dir+"/old?op=CREATE&overwrite=true", body).want(t, "a short body", 400, "not arrived whole")
+	}
+	g.lie(t, "PUT", dir+"/old?op=CREATE", strings.Repeat("more than sockets hold", dfs.MiB)).want(t, "a body in vain", 403, "already exists")
+	u := g.begin(t, "PUT "+dir+"/old?op=CREATE&overwrite=true", "half", "X-Name", "cut")
+	g.play(t, dir, do("GET ./old?op=OPEN", 200, "=old"))
+	u.CloseWithError(io.ErrClosedPipe)
+	<-g.left
+	g.play(t, dir, do("GET ./old?op=OPEN", 200, "=old"), do("GET .?op=GETCONTENTSUMMARY", 200, `"fileCount":1`))
+}
+
+// Of two that want the same name one gets it, and a writer whose directory has gone makes none.
+func testCreateRaces(t *testing.T, g *rig, dir string) {
+	slow := g.begin(t, "PUT "+dir+"/f?op=CREATE", "slow")
+	aborted := g.begin(t, "PUT "+dir+"/attempt/part?op=CREATE", "part")
+	g.play(t, dir, send("PUT ./f?op=CREATE", "quick", 201), do("DELETE ./attempt?op=DELETE&recursive=true", 200, yes))
+	slow.end("").want(t, "the slower", 403, "FileAlreadyExistsException")
+	aborted.end("").want(t, "the aborted", 404)
+	g.play(t, dir, do("GET ./f?op=OPEN", 200, "=quick"), do("GET ./attempt?op=GETFILESTATUS", 404))
+}
+
+// What has arrived is written before the lock goes: no piece lands behind the next APPEND.
+func testAppendStops(t *testing.T, g *rig, dir string) {
+	body := noise(dfs.MiB+5000, 3)
+	g.play(t, dir, send("PUT ./f?op=CREATE", "old", 201))
+	g.lie(t, "POST", dir+"/f?op=APPEND", body).want(t, "a short body", 400, "had 3 bytes before")
+	g.play(t, dir, send("POST ./f?op=APPEND", "next", 200), do("GET ./f?op=OPEN", 200, "=old"+body+"next"))
+}
+
+func testAppendRaces(t *testing.T, g *rig, dir string) {
+	g.play(t, dir, send("PUT ./f?op=CREATE", "", 201), send("PUT ./g?op=CREATE", "", 201))
+	first := g.begin(t, "POST "+dir+"/f?op=APPEND", "one, ")
+	truncated := make(chan answer)
+	go func() { truncated <- g.ask("POST "+dir+"/f?op=TRUNCATE&newlength=0", "") }()
+	g.play(t, dir, send("POST ./f?op=APPEND", "no", 403, "AlreadyBeingCreatedException"))
+	(<-truncated).want(t, "TRUNCATE", 403, "AlreadyBeingCreatedException")
+	first.end("two").want(t, "the first", 200)
+	g.play(t, dir, send("POST ./f?op=APPEND", ", three", 200), do("GET ./f?op=OPEN", 200, "=one, two, three"))
+
+	// A program that takes no lock loses nothing, and the client hears of it.
+	u := g.begin(t, "POST "+dir+"/g?op=APPEND", "aa")
+	f, err := g.root.OpenFile(t.Context(), dir+"/g", os.O_WRONLY|os.O_APPEND, 0)
+	must(t, err)
+	_, err = f.WriteString("b")
+	must(t, err)
+	must(t, f.Close())
+	u.end("aa").want(t, "beside a writer without a lock", 403, "Another program")
+	g.play(t, dir, do("GET ./g?op=GETFILESTATUS", 200, `"length":5`), do("GET ./g?op=OPEN", 200, "b"))
+}
+
+// While the master is away each request is told so, and transfers go on when it is back.
+func TestMasterAway(t *testing.T) {
+	t.Parallel()
+	g := newRig(t)
+	must(t, g.root.Chmod(t.Context(), "/", 0o777))
+	content := noise(2*dfs.MiB, 4)
+	g.play(t, "/d", send("PUT ./log?op=CREATE", "old", 201))
+	created := g.begin(t, "PUT /d/new?op=CREATE", content[:dfs.MiB+1])
+	appended := g.begin(t, "POST /d/log?op=APPEND", ", first")
+	must(t, g.cluster.KillMaster(t.Context()))
+	for _, line := range []string{
+		"GET /d?op=GETFILESTATUS", "GET /d?op=LISTSTATUS", "GET /d?op=GETCONTENTSUMMARY", "GET /d/log?op=OPEN", "PUT /d/f?op=CREATE",
+		"POST /d/log?op=APPEND&data=true", "PUT /d?op=RENAME&destination=/e", "DELETE /d/none?op=DELETE",
+	} {
+		g.ask(line, "", "X-Patience", "50ms").want(t, line, 503, "org.apache.hadoop.ipc.RetriableException", "masters")
+	}
+	must(t, g.cluster.StartMaster(t.Context()))
+	created.end(content[dfs.MiB+1:]).want(t, "CREATE", 201)
+	appended.end(", last").want(t, "APPEND", 200)
+	g.play(t, "/d", do("GET ./new?op=OPEN", 200, "="+content), do("GET ./log?op=OPEN", 200, "=old, first, last"))
+}

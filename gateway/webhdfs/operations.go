@@ -1,0 +1,123 @@
+package webhdfs
+
+import (
+	"context"
+
+	"dfs/internal/aclspec"
+)
+
+// operation answers a request, or returns an error and has written nothing. ctx is of door.Quick.
+type operation func(ctx context.Context) error
+
+// operation returns that of a method and a name, as in "GET OPEN"; nil if there is none.
+func (q *request) operation(name string) operation {
+	switch name {
+	case "GET OPEN":
+		return q.open
+	case "GET GETFILESTATUS":
+		return q.fileStatus
+	case "GET GETFILELINKSTATUS":
+		return q.linkStatus
+	case "GET GETLINKTARGET":
+		return q.linkTarget
+	case "GET LISTSTATUS":
+		return q.list
+	case "GET LISTSTATUS_BATCH":
+		return q.listBatch
+	case "GET GETCONTENTSUMMARY":
+		return q.contentSummary
+	case "GET GETQUOTAUSAGE":
+		return q.quotaUsage
+	case "GET GETFILECHECKSUM":
+		return q.checksum
+	case "GET GETFILEBLOCKLOCATIONS":
+		return q.blockLocations
+	case "GET GET_BLOCK_LOCATIONS":
+		return q.locatedBlocks
+	case "GET GETHOMEDIRECTORY":
+		return q.homeDirectory
+	case "GET GETTRASHROOT":
+		return q.trashRoot
+	case "GET GETSTATUS":
+		return q.space
+	case "GET GETSERVERDEFAULTS":
+		return q.serverDefaults
+	case "GET CHECKACCESS":
+		return q.checkAccess
+	case "GET GETXATTRS":
+		return q.getXattrs
+	case "GET LISTXATTRS":
+		return q.listXattrs
+	case "GET GETACLSTATUS":
+		return q.aclStatus
+	case "GET GETDELEGATIONTOKEN":
+		return q.newToken
+	case "GET GETSNAPSHOTTABLEDIRECTORYLIST":
+		return q.always(object{"SnapshottableDirectoryList": []any{}})
+	case "GET GETALLSTORAGEPOLICY":
+		return q.always(object{"BlockStoragePolicies": object{"BlockStoragePolicy": []any{}}})
+	case "PUT CREATE":
+		return q.create
+	case "PUT MKDIRS":
+		return q.mkdirs
+	case "PUT CREATESYMLINK":
+		return q.symlink
+	case "PUT RENAME":
+		return q.rename
+	case "PUT SETREPLICATION":
+		return q.setReplication
+	case "PUT SETOWNER":
+		return q.setOwner
+	case "PUT SETPERMISSION":
+		return q.setPermission
+	case "PUT SETTIMES":
+		return q.setTimes
+	case "PUT SETXATTR":
+		return q.setXattr
+	case "PUT REMOVEXATTR":
+		return q.removeXattr
+	case "PUT RENEWDELEGATIONTOKEN":
+		return q.renewToken
+	case "PUT CANCELDELEGATIONTOKEN":
+		return q.cancelToken
+	case "POST APPEND":
+		return q.append
+	case "POST TRUNCATE":
+		return q.truncate
+	case "DELETE DELETE":
+		return q.delete
+	case "PUT SETACL":
+		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.Set) }
+	case "PUT MODIFYACLENTRIES":
+		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.Modify) }
+	case "PUT REMOVEACLENTRIES":
+		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.Remove) }
+	case "PUT REMOVEDEFAULTACL":
+		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.RemoveDefault) }
+	case "PUT REMOVEACL":
+		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.RemoveAll) }
+	case "POST CONCAT":
+		return q.lacks("way to join files")
+	case "PUT SETQUOTA", "PUT SETQUOTABYSTORAGETYPE":
+		return q.lacks("quotas")
+	case "GET GETSTORAGEPOLICY", "PUT SETSTORAGEPOLICY", "PUT SATISFYSTORAGEPOLICY", "POST UNSETSTORAGEPOLICY":
+		return q.lacks("storage policies")
+	case "GET GETECPOLICY", "GET GETECPOLICIES", "GET GETECCODECS", "PUT ENABLEECPOLICY", "PUT DISABLEECPOLICY", "PUT SETECPOLICY", "POST UNSETECPOLICY":
+		return q.lacks("erasure coding")
+	case "GET GETSNAPSHOTDIFF", "GET GETSNAPSHOTDIFFLISTING", "GET GETSNAPSHOTLIST", "PUT ALLOWSNAPSHOT", "PUT DISALLOWSNAPSHOT",
+		"PUT CREATESNAPSHOT", "PUT RENAMESNAPSHOT", "DELETE DELETESNAPSHOT":
+		return q.lacks("snapshots")
+	}
+	return nil
+}
+
+// always makes an operation that lists what dfs has none of, for clients that ask in passing.
+func (q *request) always(answer object) operation {
+	return func(context.Context) error { return q.reply(answer) }
+}
+
+func (q *request) lacks(what string) operation {
+	return func(context.Context) error {
+		return unsupported.saying("op=%s is not supported: dfs has no %s", q.op, what)
+	}
+}

@@ -1,0 +1,163 @@
+package webhdfs
+
+import (
+	"context"
+	"encoding/hex"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+	"unicode/utf8"
+
+	"dfs/client"
+	"dfs/gateway/door"
+)
+
+func FuzzNames(f *testing.F) {
+	for _, name := range []string{"plain é", "\xff", "\xee\xbe", "\uef80", "\xee\uefbe\x80", "\ufffd\xc3"} {
+		f.Add(name)
+	}
+	f.Fuzz(func(t *testing.T, name string) {
+		if s := shown(name); !utf8.ValidString(s) || stored(s) != name {
+			t.Errorf("%q is shown as %q, which stands for %q", name, s, stored(s))
+		}
+	})
+}
+
+func FuzzToken(f *testing.F) {
+	for _, text := range []string{"", "AAAAAA", "jv__", "j4A", "DFS7K2.1.abc"} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if got := Token(text); len(got) > len(text) {
+			t.Errorf("%q holds %q", text, got)
+		}
+	})
+}
+
+// tokens has one token, until it is cancelled.
+type tokens struct{ good string }
+
+func (k *tokens) New(context.Context) (string, time.Time, error) {
+	return k.good, time.UnixMilli(1234), nil
+}
+
+func (k *tokens) Ends(_ context.Context, token string) (time.Time, error) {
+	if token != k.good {
+		return time.Time{}, client.ErrPermission
+	}
+	return time.UnixMilli(1234), nil
+}
+
+func (k *tokens) Cancel(ctx context.Context, token string) error {
+	_, err := k.Ends(ctx, token)
+	if err == nil {
+		k.good = "none"
+	}
+	return err
+}
+
+// serve makes a request that needs no cluster.
+func serve(v *door.Visit, method, target string) answer {
+	w := httptest.NewRecorder()
+	New(Config{Names: testNames()}).Serve(w, httptest.NewRequest(method, Prefix+target, nil), v)
+	return read(w.Result(), nil)
+}
+
+func TestTokens(t *testing.T) {
+	for _, ours := range []string{"DFS7K2.short", strings.Repeat("a.", 100), strings.Repeat("b.", 200)} {
+		v := &door.Visit{Tokens: &tokens{ours}}
+		wrapped := decode[struct{ Token struct{ URLString string } }](t, serve(v, "GET", "/?op=GETDELEGATIONTOKEN&renewer=yarn")).Token.URLString
+		if wrapped == ours || Token(wrapped) != ours || Token(ours) != ours {
+			t.Errorf("%q is wrapped as %q, which holds %q", ours, wrapped, Token(wrapped))
+		}
+		serve(v, "PUT", "/?op=RENEWDELEGATIONTOKEN&token="+wrapped).want(t, "renew", 200, `={"long":1234}`)
+		serve(v, "PUT", "/?op=CANCELDELEGATIONTOKEN&token="+ours).want(t, "cancel", 200)
+		serve(v, "PUT", "/?op=RENEWDELEGATIONTOKEN&token="+wrapped).want(t, "renew again", 403, `"exception":"InvalidToken"`)
+	}
+	serve(&door.Visit{}, "PUT", "/?op=CANCELDELEGATIONTOKEN&token=x").want(t, "without keys", 403, "InvalidToken")
+}
+
+func TestRedirectBehindProxy(t *testing.T) {
+	v := &door.Visit{Base: url.URL{Scheme: "https", Host: "proxy:8443", Path: "/dfs"}}
+	got := serve(v, "PUT", "/a%20b%3F?op=CREATE&delegation=T&overwrite=true").header.Get("Location")
+	if want := "https://proxy:8443/dfs/webhdfs/v1/a%20b%3F?data=true&delegation=T&op=CREATE&overwrite=true"; got != want {
+		t.Errorf("Location: %s, want %s", got, want)
+	}
+}
+
+func TestHomeOfKey(t *testing.T) {
+	for path, want := range map[string]string{"/": "/user/ann", "/user": "/user/ann", "/user/an": "/user/an", "/backups": "/backups"} {
+		serve(&door.Visit{User: client.Caller{UID: 1000}, Path: path}, "GET", "/?op=GETHOMEDIRECTORY").want(t, path, 200, `={"Path":"`+want+`"}`)
+	}
+}
+
+func TestRefuse(t *testing.T) {
+	for _, c := range []struct {
+		given     int
+		hadoop    string
+		query     string
+		status    int
+		exception string
+	}{
+		{401, "", "", 401, "SecurityException"},
+		{401, "true", "", 403, "AccessControlException"},
+		{401, "true", "delegation=old", 403, "InvalidToken"},
+		{403, "", "", 403, "SecurityException"},
+		{503, "true", "", 503, "RetriableException"},
+	} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, Prefix+"/?"+c.query, nil)
+		r.Header.Set("X-Hadoop-Accept-EZ", c.hadoop)
+		New(Config{}).Refuse(w, r, c.given, "100% the reason")
+		read(w.Result(), nil).want(t, c.exception, c.status, `"exception":"`+c.exception+`"`, "100% the reason")
+	}
+}
+
+// The sums are what HDFS 3.4.2 gives for these bytes in blocks of 1 MiB.
+func TestMD5OfCRCs(t *testing.T) {
+	for size, want := range map[int64]string{
+		0:       "MD5-of-0MD5-of-0CRC32 00000000000000000000000070bc8f4b72a86921468bf8e8441dce51",
+		700:     "MD5-of-0MD5-of-512CRC32C 000002000000000000000000a7a671123286566487a336a4b67d7566",
+		1048576: "MD5-of-0MD5-of-512CRC32C 000002000000000000000000bb94150bdc80b8227851ae15f301da73",
+		1048577: "MD5-of-2048MD5-of-512CRC32C 0000020000000000000008008a447c9555ee4fc8efc1f5361c8d4607",
+		2097665: "MD5-of-2048MD5-of-512CRC32C 000002000000000000000800710769a2a1d7dd749b3cc496d1bbf1b7",
+	} {
+		algorithm, sum, err := md5OfCRCs(strings.NewReader(strings.Repeat("0123456", int(size))), size, 1<<20)
+		if got := algorithm + " " + hex.EncodeToString(sum); got != want || err != nil {
+			t.Errorf("%d bytes: %s (%v), want %s", size, got, err, want)
+		}
+	}
+}
+
+// Requests that come during a walk share the next one, and none gets that of another user.
+func TestWalksAreShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w walks
+		var all sync.WaitGroup
+		results := make(chan int64)
+		ask := func(scope string, want int64) {
+			all.Go(func() {
+				got, err := w.share(t.Context(), walkKey{scope, "/"}, func() (summary, error) { return summary{files: <-results}, nil })
+				if got.files != want || err != nil {
+					t.Errorf("%s gets %d (%v), want %d", scope, got.files, err, want)
+				}
+			})
+			synctest.Wait()
+		}
+		ask("ann", 1)
+		ask("dave", 2)
+		ask("ann", 3)
+		ask("ann", 3)
+		for i := range int64(3) {
+			results <- i + 1
+		}
+		all.Wait()
+		if len(w.trees) != 0 {
+			t.Errorf("%d trees are left", len(w.trees))
+		}
+	})
+}
