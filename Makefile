@@ -65,6 +65,9 @@ hosts: ## clusters on several machines, in network namespaces: cut cables, power
 mixed: ## this build and that of BASE=commit use each other's servers, as during an upgrade (needs root)
 	internal/compat/mixed $(or $(BASE),$(error say with which commit: BASE=commit))
 
+doors: build ## Hadoop's client, distcp, hdfs and fsspec do a day's work through WebHDFS; CLIENTS picks some
+	tools/doors/run $(CLIENTS)
+
 race: test ## the same as test: tests always run with the race detector
 
 sim: ## whole clusters in random minutes and in random weeks, SEEDS seeds or the one SEED, SIMS picks which; and random operations on one file
@@ -136,4 +139,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test compat browser mixed hosts race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean
+.PHONY: help build install packages demo test compat browser mixed hosts doors race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean
