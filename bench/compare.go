@@ -33,6 +33,8 @@ type sample struct {
 	// the row has it. 0: not known.
 	CPU   float64 `json:"cpu"`
 	Error string  `json:"error,omitempty"`
+	// NoGateway: the error is errNoGateway.
+	NoGateway bool `json:"no_gateway,omitempty"`
 }
 
 // serveRow measures a row once for each line that arrives, and prints what came of it.
@@ -46,7 +48,7 @@ func serveRow(ctx context.Context, e *env, r row, in io.Reader, out io.Writer) e
 			one.CPU = all[len(all)-1]
 		}
 		if err != nil {
-			one = sample{Error: err.Error()}
+			one = sample{Error: err.Error(), NoGateway: errors.Is(err, errNoGateway)}
 		}
 		if err := json.NewEncoder(out).Encode(one); err != nil {
 			return err
@@ -90,6 +92,10 @@ func compare(ctx context.Context, e *env, commit string, chosen []row, rounds in
 		runs, err := measureBoth(ctx, sides, r, rounds, flags)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
+		}
+		if errors.Is(err, errNoGateway) {
+			fmt.Fprintf(w, "%s\t\t\t\t\t\t\tskipped: %s\n", r.name, err)
+			continue
 		}
 		if err != nil {
 			failed++
@@ -203,7 +209,10 @@ func (m *measurer) once() (sample, error) {
 	if err == nil {
 		err = m.out.Decode(&one)
 	}
-	if err == nil && one.Error != "" {
+	switch {
+	case one.NoGateway:
+		err = errNoGateway
+	case one.Error != "":
 		err = errors.New(one.Error)
 	}
 	return one, err

@@ -35,7 +35,7 @@ func TestJudge(t *testing.T) {
 			t.Errorf("%s: %s, want %s (%+v)", c.name, got, c.want, got)
 		}
 	}
-	noisy := judge(row{}, []sample{{100, 10, ""}, {130, 15, ""}}, []sample{{100, 10, ""}, {130, 14, ""}})
+	noisy := judge(row{}, []sample{{Value: 100, CPU: 10}, {Value: 130, CPU: 15}}, []sample{{Value: 100, CPU: 10}, {Value: 130, CPU: 14}})
 	if !noisy.unclear || math.IsNaN(noisy.cpu.spread) {
 		t.Errorf("noise in both: %s (%+v)", noisy, noisy)
 	}

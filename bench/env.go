@@ -112,7 +112,7 @@ func (e *env) fresh(prefix string) string {
 // pids returns every process of the cluster, and this one.
 func (e *env) pids() []int {
 	pids := []int{os.Getpid()}
-	for _, role := range []string{"master", "chunkserver"} {
+	for _, role := range []string{"master", "chunkserver", "gateway"} {
 		for _, n := range e.cluster.Nodes(role) {
 			pids = append(pids, n.PID)
 		}

@@ -38,7 +38,7 @@ func rows() []row {
 		{name: "cold start, 20,000 files, until the first read", unit: "s", target: 2, lower: true, run: coldStart, rounds: 3},
 		{name: "chunkserver heap allocated per GiB streamed", unit: "MiB", target: 32, lower: true, run: heapPerGiB, rounds: 1},
 		{name: "master memory, 1 M files of one chunk", unit: "MiB", target: 600, lower: true, run: masterMemory, rounds: 1},
-	}, encryptedRows(), growthRows(), smallFileRows(), removalRows(), togetherRows(), mountRows())
+	}, encryptedRows(), growthRows(), smallFileRows(), removalRows(), togetherRows(), webhdfsRows(), mountRows())
 }
 
 const streamPath = "/bench-stream"
