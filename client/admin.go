@@ -79,6 +79,18 @@ const statsAtOnce = 32
 // Chunks returns the chunks of a file in order, holes left out, each with its replicas as their
 // chunkservers see them; primary first. A file whose bytes are in its inode has none.
 func (c *Client) Chunks(ctx context.Context, path string) ([]ChunkInfo, error) {
+	all, err := c.Locate(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	c.inspect(ctx, all)
+	return all, ctx.Err()
+}
+
+// Locate is Chunks as the master has them, for programs that place work near its data. No
+// chunkserver is asked about replicas: they have neither version nor length, and their state is
+// ReplicaValid or ReplicaUnreachable.
+func (c *Client) Locate(ctx context.Context, path string) ([]ChunkInfo, error) {
 	r, err := ref(ctx, path, false)
 	if err != nil {
 		return nil, pathErr("chunks", path, err)
@@ -90,7 +102,7 @@ func (c *Client) Chunks(ctx context.Context, path string) ([]ChunkInfo, error) {
 	if a.GetMode()&namespace.TypeMask == namespace.TypeDir {
 		return nil, pathErr("chunks", path, dfserr.ErrIsDir)
 	}
-	return c.chunks(ctx, path, dfs.InodeID(a.GetInode()), 0, a.GetChunks())
+	return c.locate(ctx, path, dfs.InodeID(a.GetInode()), 0, a.GetChunks())
 }
 
 // Chunks is Client.Chunks for the n indexes from first on.
@@ -98,11 +110,16 @@ func (f *File) Chunks(ctx context.Context, first int64, n int) ([]ChunkInfo, err
 	if err := f.useFor("chunks", false); err != nil {
 		return nil, err
 	}
-	return f.c.chunks(ctx, f.name, f.Inode(), first, first+int64(n))
+	all, err := f.c.locate(ctx, f.name, f.Inode(), first, first+int64(n))
+	if err != nil {
+		return nil, err
+	}
+	f.c.inspect(ctx, all)
+	return all, ctx.Err()
 }
 
-// chunks describes those with an index from first to before end.
-func (c *Client) chunks(ctx context.Context, path string, inode dfs.InodeID, first, end int64) ([]ChunkInfo, error) {
+// locate returns the chunks with an index from first to before end.
+func (c *Client) locate(ctx context.Context, path string, inode dfs.InodeID, first, end int64) ([]ChunkInfo, error) {
 	var all []ChunkInfo
 	for ; first < end; first += files.ChunksPage {
 		reply, err := c.files.Locate(ctx, inode, first, uint32(min(files.ChunksPage, end-first)), false)
@@ -112,13 +129,16 @@ func (c *Client) chunks(ctx context.Context, path string, inode dfs.InodeID, fir
 		for _, k := range reply.GetChunks() {
 			info := ChunkInfo{Index: k.GetIndex(), Chunk: dfs.ChunkID(k.GetChunk()), Version: dfs.Version(k.GetVersion()), Replication: int(k.GetReplication()), born: k.GetBorn()}
 			for _, s := range k.GetReplicas() {
-				info.Replicas = append(info.Replicas, ReplicaInfo{Server: dfs.ServerID(s.GetServer()), Addr: s.GetAddr(), Rack: s.GetRack(), permit: string(s.GetPermit())})
+				state := ReplicaUnreachable
+				if s.GetAlive() {
+					state = ReplicaValid
+				}
+				info.Replicas = append(info.Replicas, ReplicaInfo{Server: dfs.ServerID(s.GetServer()), Addr: s.GetAddr(), Rack: s.GetRack(), State: state, permit: string(s.GetPermit())})
 			}
 			all = append(all, info)
 		}
 	}
-	c.inspect(ctx, all)
-	return all, ctx.Err()
+	return all, nil
 }
 
 // inspect asks the chunkservers about every replica.

@@ -14,7 +14,7 @@ import (
 // block is a chunk of a file, or bytes that are in none: a hole, or a file that its inode holds.
 type block struct {
 	off, n int64
-	chunk  client.ChunkInfo // with the replicas that can be read
+	chunk  client.ChunkInfo // with the replicas whose chunkservers are there
 }
 
 func (b block) corrupt() bool { return b.chunk.Chunk != 0 && len(b.chunk.Replicas) == 0 }
@@ -30,7 +30,7 @@ func (q *request) blocks(ctx context.Context) (asked []block, last block, _ erro
 	if err != nil {
 		return nil, last, err
 	}
-	chunks, err := q.FS.Chunks(ctx, q.path)
+	chunks, err := q.FS.Locate(ctx, q.path)
 	if err != nil {
 		return nil, last, err
 	}
@@ -44,9 +44,7 @@ func (q *request) blocks(ctx context.Context) (asked []block, last block, _ erro
 		}
 	}
 	for _, k := range chunks {
-		k.Replicas = slices.DeleteFunc(k.Replicas, func(r client.ReplicaInfo) bool {
-			return r.State != client.ReplicaValid && r.State != client.ReplicaUnwritten
-		})
+		k.Replicas = slices.DeleteFunc(k.Replicas, func(r client.ReplicaInfo) bool { return r.State != client.ReplicaValid })
 		upTo(k.Index*a.ChunkSize, client.ChunkInfo{})
 		upTo((k.Index+1)*a.ChunkSize, k)
 	}

@@ -237,7 +237,7 @@ type listing struct {
 
 // Whatever a mount has made can be listed, and read under the name that is listed.
 func testOddNames(t *testing.T, g *rig, dir string) {
-	names := []string{"<script>&\"'", "a b+c%2F;?#=", "new\nline\x1b[0m\u202e", "\xff\xfe", "\xfe\xff", "\uefff\ueffe", "\ufffd", "12:00", "...", strings.Repeat("\xe9", 255)}
+	names := []string{"<script>&\"'", "a b+c%2F;?#=", "new\nline\x1b[0m\u202e", "\xff\xfe", "\xfe\xff", "\uefff\uef3a", "\ufffd", "12:00", "...", strings.Repeat("\xe9", 255)}
 	for _, name := range names {
 		must(t, g.root.WriteFile(t.Context(), dir+"/"+name, []byte(name), 0o666))
 	}
@@ -248,7 +248,10 @@ func testOddNames(t *testing.T, g *rig, dir string) {
 	if slices.Sort(names); !slices.Equal(got, names) {
 		t.Errorf("read %q, want %q", got, names)
 	}
+	g.ask("GET "+dir+"?op=LISTSTATUS", "", "X-Hadoop-Accept-EZ", "true").want(t, "Hadoop's listing", 200, "12\uef3a00", "!12:00")
 	g.play(t, dir,
+		send("PUT ./14%EE%BC%BA00?op=CREATE", "a copy", 201),
+		do("GET ./14:00?op=OPEN", 200, "=a copy"),
 		do("GET ./%FF%FE?op=OPEN", 200, "=\xff\xfe"),
 		do("GET .///...//?op=OPEN", 200, "=..."),
 		do("GET ./../names?op=LISTSTATUS", 400, "InvalidPathException"),

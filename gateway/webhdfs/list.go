@@ -59,7 +59,7 @@ func (q *request) entries(ctx context.Context, after string, each func(fileStatu
 		if nameOnly(i) {
 			return client.ErrPermission
 		}
-		return each(q.d.statusOf(i.Name(), &i.Attr))
+		return each(q.statusOf(i.Name(), &i.Attr))
 	})
 	if !errors.Is(err, client.ErrNotDir) {
 		return err
@@ -71,7 +71,7 @@ func (q *request) entries(ctx context.Context, after string, each func(fileStatu
 	case a.Mode.IsDir(): // it has taken the place of the file
 		return q.entries(ctx, after, each)
 	}
-	return each(q.d.statusOf("", a))
+	return each(q.statusOf("", a))
 }
 
 // list sends a directory of any size as it is read.

@@ -14,9 +14,19 @@ const (
 	standInBase  = 0xEF00 // plus the byte
 	firstStandIn = standInBase + 0x80
 	lastStandIn  = standInBase + 0xFF
+	colonStandIn = standInBase + ':'
 )
 
-func isStandIn(c rune) bool { return firstStandIn <= c && c <= lastStandIn }
+func isStandIn(c rune) bool { return firstStandIn <= c && c <= lastStandIn || c == colonStandIn }
+
+// listed is shown for a name that the client makes a path of. Hadoop's takes what stands before a
+// colon for a scheme, and then fails on the whole directory.
+func (q *request) listed(name string) string {
+	if isHadoop(q.r) {
+		return strings.ReplaceAll(shown(name), ":", string(colonStandIn))
+	}
+	return shown(name)
+}
 
 // shown returns a name or a path as clients get it.
 func shown(name string) string {
@@ -78,10 +88,10 @@ func clusterPath(given string) (string, error) {
 	return path, nil
 }
 
-// checkNew refuses a path whose part that is yet to be made has a colon, as HDFS does: Hadoop's
-// client cannot list a directory with such a name.
-func checkNew(path, newPart string) error {
-	if strings.Contains(newPart, ":") {
+// checkNew refuses a path whose part that is yet to be made has a colon, as HDFS does. One
+// that the client has written by its stand-in passes: it copies what it has listed.
+func (q *request) checkNew(path, newPart string) error {
+	if strings.Contains(newPart, ":") && strings.Contains(q.r.URL.Path+q.params.Get("destination"), ":") {
 		return invalidPath.saying("Invalid path name Invalid file name: %s", path)
 	}
 	return nil

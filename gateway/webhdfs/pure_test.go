@@ -62,9 +62,10 @@ func (k *tokens) Cancel(ctx context.Context, token string) error {
 }
 
 // serve makes a request that needs no cluster.
-func serve(v *door.Visit, method, target string) answer {
-	w := httptest.NewRecorder()
-	New(Config{Names: testNames()}).Serve(w, httptest.NewRequest(method, Prefix+target, nil), v)
+func serve(v *door.Visit, method, target string, authorization ...string) answer {
+	w, r := httptest.NewRecorder(), httptest.NewRequest(method, Prefix+target, nil)
+	r.Header["Authorization"] = authorization
+	New(Config{Names: testNames()}).Serve(w, r, v)
 	return read(w.Result(), nil)
 }
 
@@ -79,6 +80,7 @@ func TestTokens(t *testing.T) {
 		serve(v, "PUT", "/?op=CANCELDELEGATIONTOKEN&token="+ours).want(t, "cancel", 200)
 		serve(v, "PUT", "/?op=RENEWDELEGATIONTOKEN&token="+wrapped).want(t, "renew again", 403, `"exception":"InvalidToken"`)
 	}
+	serve(&door.Visit{Tokens: &tokens{}}, "GET", "/?op=GETDELEGATIONTOKEN", "Bearer x").want(t, "by OAuth 2", 200, `={"Token":null}`)
 	serve(&door.Visit{}, "PUT", "/?op=CANCELDELEGATIONTOKEN&token=x").want(t, "without keys", 403, "InvalidToken")
 }
 

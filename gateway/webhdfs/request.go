@@ -176,7 +176,7 @@ func (q *request) redirect() error {
 	params := maps.Clone(q.params)
 	params.Del("noredirect")
 	params.Set("data", "true")
-	to := url.URL{Scheme: q.Base.Scheme, Host: q.Base.Host, Path: q.Base.Path + Prefix + shown(q.path), RawQuery: params.Encode()}
+	to := url.URL{Scheme: q.Base.Scheme, Host: q.Base.Host, Path: q.Base.Path + q.r.URL.Path, RawQuery: params.Encode()}
 	if inBody {
 		return q.reply(object{"Location": to.String()})
 	}

@@ -32,17 +32,17 @@ type fileStatus struct {
 }
 
 // statusOf describes an inode under a name. A device, pipe or socket is an empty file.
-func (d *Door) statusOf(name string, a *client.Attr) fileStatus {
+func (q *request) statusOf(name string, a *client.Attr) fileStatus {
 	s := fileStatus{
 		AccessTime: a.Atime.UnixMilli(), ModificationTime: a.Mtime.UnixMilli(), ACLBit: a.ACL != "" || a.DefaultACL != "",
-		FileID: uint64(a.Inode), Owner: d.names.User(a.UID), Group: d.names.Group(a.GID),
-		PathSuffix: shown(name), Permission: octal(a.Mode), Type: "FILE",
+		FileID: uint64(a.Inode), Owner: q.d.names.User(a.UID), Group: q.d.names.Group(a.GID),
+		PathSuffix: q.listed(name), Permission: octal(a.Mode), Type: "FILE",
 	}
 	switch a.Mode.Type() {
 	case fs.ModeDir:
 		s.Type, s.ChildrenNum = "DIRECTORY", -1 // Hadoop's word for "not known"
 	case fs.ModeSymlink:
-		s.Type, s.Symlink = "SYMLINK", shown(a.Target)
+		s.Type, s.Symlink = "SYMLINK", q.listed(a.Target)
 	case 0:
 		s.Length, s.BlockSize, s.Replication = a.Size, a.ChunkSize, a.Replication
 	}
@@ -75,7 +75,7 @@ func (q *request) fileStatus(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return q.reply(object{"FileStatus": q.d.statusOf("", a)})
+	return q.reply(object{"FileStatus": q.statusOf("", a)})
 }
 
 func (q *request) linkStatus(ctx context.Context) error {
@@ -83,7 +83,7 @@ func (q *request) linkStatus(ctx context.Context) error {
 	if err != nil {
 		return q.found(err)
 	}
-	return q.reply(object{"FileStatus": q.d.statusOf("", &info.Attr)})
+	return q.reply(object{"FileStatus": q.statusOf("", &info.Attr)})
 }
 
 func (q *request) linkTarget(ctx context.Context) error {
@@ -94,7 +94,7 @@ func (q *request) linkTarget(ctx context.Context) error {
 	case info.Type() != fs.ModeSymlink:
 		return refused.saying("Path %s is not a symbolic link", q.path)
 	}
-	return q.reply(object{"Path": shown(info.Attr.Target)})
+	return q.reply(object{"Path": q.listed(info.Attr.Target)})
 }
 
 func (q *request) checkAccess(ctx context.Context) error {
@@ -112,8 +112,11 @@ func (q *request) checkAccess(ctx context.Context) error {
 		return q.bad
 	}
 	a, err := q.stat(ctx)
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case want&namespace.Write != 0 && q.confined() && strings.HasPrefix(q.Path, strings.TrimSuffix(q.path, "/")+"/"):
+		return client.ErrOutside // a key passes the directories above its own, and no more
 	}
 	return q.done(q.may(a, want))
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"math/bits"
+	"strings"
 	"time"
 
 	"dfs/client"
@@ -68,8 +69,10 @@ func cutPart(b []byte) (part, rest []byte, ok bool) {
 	return b[:n], b[n:], true
 }
 
+// newToken has none for a client that shows one of OAuth 2, as Hadoop's does with every request. It
+// asks if Kerberos is switched on, and takes this answer for "you need none".
 func (q *request) newToken(ctx context.Context) error {
-	if q.Tokens == nil {
+	if scheme, _, _ := strings.Cut(q.r.Header.Get("Authorization"), " "); q.Tokens == nil || strings.EqualFold(scheme, "Bearer") {
 		return q.reply(object{"Token": nil})
 	}
 	for _, name := range []string{"renewer", "kind", "service"} {
@@ -78,8 +81,11 @@ func (q *request) newToken(ctx context.Context) error {
 		}
 	}
 	token, ends, err := q.Tokens.New(ctx)
-	if err != nil {
-		return tokenError(err)
+	switch {
+	case errors.Is(err, client.ErrPermission):
+		return accessDenied.saying("%v", err)
+	case err != nil:
+		return err
 	}
 	kind := "WEBHDFS delegation"
 	if q.Base.Scheme == "https" {

@@ -49,7 +49,7 @@ func (q *request) parent(ctx context.Context, create bool) (*client.Attr, error)
 	case !create:
 		return nil, notFound.saying("Parent directory doesn't exist: %s", dir)
 	}
-	if err := checkNew(q.path, rest); err != nil {
+	if err := q.checkNew(q.path, rest); err != nil {
 		return nil, err
 	}
 	return there, q.FS.MkdirAll(ctx, dir, modes{0o755, 0o777}.in(there))
@@ -66,7 +66,7 @@ func (q *request) mkdirs(ctx context.Context) error {
 	case rest == "" && !there.Mode.IsDir():
 		err = alreadyExists.saying("Path is not a directory: %s", q.path)
 	case rest != "":
-		if err = checkNew(q.path, rest); err == nil {
+		if err = q.checkNew(q.path, rest); err == nil {
 			err = q.FS.MkdirAll(ctx, q.path, m.in(there))
 		}
 	}
@@ -78,7 +78,7 @@ func (q *request) mkdirs(ctx context.Context) error {
 
 func (q *request) symlink(ctx context.Context) error {
 	target, parents := stored(q.required("destination")), q.boolean("createparent", false)
-	q.refuse(checkNew(q.path, path.Base(q.path)))
+	q.refuse(q.checkNew(q.path, path.Base(q.path)))
 	if q.bad != nil {
 		return q.bad
 	}
@@ -98,7 +98,7 @@ func (q *request) rename(ctx context.Context) error {
 	}
 	there, err := q.FS.Stat(ctx, to)
 	if absent(err) {
-		err = checkNew(to, path.Base(to))
+		err = q.checkNew(to, path.Base(to))
 	}
 	switch {
 	case err != nil:

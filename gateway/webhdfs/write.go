@@ -81,7 +81,7 @@ func (q *request) begin(ctx context.Context, c creation) error {
 	old, err := q.FS.Lstat(ctx, q.path)
 	switch {
 	case errors.Is(err, client.ErrNotExist):
-		err = checkNew(q.path, path.Base(q.path))
+		err = q.checkNew(q.path, path.Base(q.path))
 	case err != nil:
 	case old.IsDir() || !c.overwrite:
 		err = q.taken(old.IsDir())

@@ -3,7 +3,7 @@
 // The script run says where, in the environment.
 
 import java.io.*;
-import java.net.URI;
+import java.net.*;
 import java.nio.file.Files;
 import java.util.*;
 import org.apache.hadoop.conf.Configuration;
@@ -70,6 +70,8 @@ public class HadoopDay {
     sh("-cp", "-p", "@/in/small", "@/in/deep/a b+%é");
     sh("-mv", "@/in/deep/a b+%é", "@/in");
     has(sh("-ls", "-R", "@"), "/in/a b+%é");
+    fs.create(at("/odd/12\uef3a00\uefff")).close(); // to a mount 12:00 and a byte that is not UTF-8
+    has(sh("-ls", "@/odd"), "/odd/12\uef3a00\uefff");
     has(sh("-find", "@", "-name", "b*"), "/in/big");
     fails("No such file", "-ls", "@/none");
     sh("-touchz", "@/in/deep/empty");
@@ -218,7 +220,13 @@ public class HadoopDay {
   }
 
   static void tokens() throws Exception {
-    Token<?> token = fs.getDelegationToken("yarn");
+    Configuration kerberized = new Configuration(conf);
+    kerberized.setBoolean("ipc.client.fallback-to-simple-auth-allowed", true);
+    check(FileSystem.newInstance(URI.create(DIR), kerberized).getDelegationToken("yarn") == null, "OAuth 2 needs no token");
+    URLConnection asking = new URL(System.getenv("URL") + "/webhdfs/v1/?op=GETDELEGATIONTOKEN&renewer=yarn").openConnection();
+    asking.setRequestProperty("Authorization", "Basic " + Base64.getEncoder().encodeToString((KEY + ":" + System.getenv("SECRET")).getBytes()));
+    Token<?> token = new Token<>();
+    token.decodeFromUrlString(new String(asking.getInputStream().readAllBytes()).split("\"")[5]);
     same(((AbstractDelegationTokenIdentifier) token.decodeIdentifier()).getRenewer().toString(), "yarn");
     check(((WebHdfsFileSystem) fs).renewDelegationToken(token) > System.currentTimeMillis(), "the token ends later");
     Configuration keyless = new Configuration(conf);
