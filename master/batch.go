@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"dfs/internal/claim"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/master/fsm"
@@ -57,6 +58,9 @@ func checkBatch(r *dfsv1.BatchRequest) error {
 
 // fitLevel makes a command one that all masters know, or returns ErrUnsupported.
 func (l *leader) fitLevel(cmd *dfsv1.Command) error {
+	if l.level < fsm.LevelGateway {
+		dropInnerLimits(cmd)
+	}
 	if l.level >= fsm.LevelPrograms {
 		return nil
 	}
@@ -75,4 +79,17 @@ func (l *leader) fitLevel(cmd *dfsv1.Command) error {
 		return dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know this: upgrade them")
 	}
 	return nil
+}
+
+// dropInnerLimits takes out of the requests inside a command what older masters would stop at.
+// Their headers count for nothing, and so nobody has refused it.
+func dropInnerLimits(cmd *dfsv1.Command) {
+	drop := func(c *dfsv1.Caller) { c.Within, c.Key = nil, "" }
+	for _, c := range cmd.GetBatch().GetChanges() {
+		claim.Callers(claim.Batched(c), drop)
+	}
+	for _, c := range cmd.GetChangeNames().GetChanges() {
+		claim.Callers(claim.Change(c), drop)
+		claim.Callers(c.GetCommit().GetRename(), drop)
+	}
 }

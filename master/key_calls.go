@@ -70,6 +70,7 @@ func keyUserOf(ctx context.Context, c *dfsv1.Caller) (keyUser, error) {
 		u.may, u.member, u.admission = v.Users, member(string(v.Admitted.Role), v.Admitted.Name), v.Identity.Admission
 		u.may.Gateway, u.admin = false, v.Identity.Role == auth.Admin || u.uid == 0 && !v.Limited()
 	}
+	u.may.Path = string(c.GetWithin()) // the machine's, or deeper
 	return u, nil
 }
 

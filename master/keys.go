@@ -130,12 +130,12 @@ func (l *leader) holdToKey(ctx context.Context, req any, c *dfsv1.Caller) error 
 	if err != nil || why != "" {
 		return cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "key %.40s does not count: %s", c.GetKey(), why))
 	}
-	c.Key, c.Uid, c.Capabilities, c.Within = k.named(), k.GetUid(), nil, []byte(k.may.Path)
+	c.Key, c.Uid, c.Capabilities = k.named(), k.GetUid(), nil
 	c.Gid, c.Groups = k.may.Among(c.GetGid(), c.GetGroups())
-	if k.may.ReadOnly {
-		return refuseChange("key "+k.named(), req)
+	if err := l.narrow(c, k.may.Path); err != nil || !k.may.ReadOnly {
+		return err
 	}
-	return nil
+	return refuseChange("key "+k.named(), req)
 }
 
 // closes reports whether a request is a part of closing a file, which a gateway must be able to do

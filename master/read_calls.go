@@ -299,10 +299,13 @@ func (l *leader) opened(ctx context.Context, r *dfsv1.OpenRequest, id dfs.InodeI
 		depsOf(ctx).inode(id)
 		// Counted: from here on the inode stays, if it is still there, and nobody else is granted
 		// the right to write it behind.
-		var err error
-		if n, err = l.inode(id); err != nil {
+		now, err := l.inode(id)
+		if err != nil {
 			l.sessions.endOpen(session, id, r.GetWrite(), r.GetHandle(), false)
 			return nil, err
+		}
+		if !n.IsDir() || len(r.GetCaller().GetWithin()) == 0 { // else it stays as this caller sees it
+			n = now
 		}
 	}
 	reply, err := l.openReply(ctx, id, &n, index)

@@ -56,6 +56,8 @@ func checkCreate(r *dfsv1.CreateRequest) error {
 	switch {
 	case r.GetUnnamed() && (len(r.GetName()) > 0 || !r.GetOpen() || r.GetTruncate()):
 		return dfserr.Errorf(dfserr.ErrInvalid, "a file without a name is made open, and has none")
+	case r.GetOpen() && r.GetMode()&namespace.TypeMask == namespace.TypeDir:
+		return dfserr.Errorf(dfserr.ErrInvalid, "directory %q is not opened for writing", r.GetName())
 	case len(r.GetData()) > dfs.InlineMax:
 		return dfserr.Errorf(dfserr.ErrFileTooLarge, "create %q with %d bytes of data, the limit is %d", r.GetName(), len(r.GetData()), dfs.InlineMax)
 	case len(r.GetSymlinkTarget()) > dfs.SymlinkMax:

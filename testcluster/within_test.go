@@ -168,6 +168,10 @@ func testEveryMethodWithin(g *guarded) {
 		"Open": func() {
 			outside(m.Open(ctx, &dfsv1.OpenRequest{Caller: root, Ref: out, Read: true}))
 			untold(m.Open(ctx, &dfsv1.OpenRequest{Caller: root, Ref: secret}))
+			if r, err := m.Open(ctx, &dfsv1.OpenRequest{Caller: root, Session: session, Ref: pathRef("/"), Read: true}); err != nil || r.GetAttr().GetNlink() != 3 {
+				t.Errorf("the root is opened with %d links, %v: it tells what is beside the way down", r.GetAttr().GetNlink(), err)
+			}
+			is(second(m.Create(ctx, &dfsv1.CreateRequest{Header: h(), Parent: pathRef("/"), Name: []byte("home"), Mode: 0o40755, MakeParents: true, Open: true})), dfserr.ErrInvalid)
 		},
 		"WriteInline": func() {
 			untold(m.WriteInline(ctx, &dfsv1.WriteInlineRequest{Header: h(), Inode: secret.Inode, Permit: secret.Permit}))

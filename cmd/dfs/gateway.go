@@ -35,7 +35,7 @@ type gatewaySettings struct {
 }
 
 func defaultGateway() *gatewaySettings {
-	return &gatewaySettings{HTTPS: "auto", MemoryLimit: 320 * dfs.MiB, logSettings: logSettings{LogLevel: "info", LogFormat: "auto"}}
+	return &gatewaySettings{HTTPS: "auto", MemoryLimit: 256 * dfs.MiB, logSettings: logSettings{LogLevel: "info", LogFormat: "auto"}}
 }
 
 func gatewayCommand(env *environ) *cobra.Command {
@@ -63,6 +63,7 @@ func gatewayCommand(env *environ) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			go shrinkAtRest(cmd.Context(), func() bool { return g.Transfers() == 0 })
 			return serveWith(cmd.Context(), g, log, profiles(settings.Pprof), figures(settings.HTTPListen, "dfs_gateway_", g))
 		},
 	}

@@ -51,6 +51,30 @@ func collectSeldom(env *environ) {
 	}
 }
 
+// restMemory is the heap that a process may keep from the system while it has nothing to do.
+const restMemory = 32 * dfs.MiB
+
+// shrinkAtRest gives memory back while idle says so, until ctx ends. The runtime by itself takes
+// many minutes for that when nothing is allocated.
+func shrinkAtRest(ctx context.Context, idle func() bool) {
+	tick := time.NewTicker(10 * time.Second)
+	defer tick.Stop()
+	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"}}
+	for wasIdle := false; ; {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		isIdle := idle()
+		if metrics.Read(heap); wasIdle && isIdle && heap[0].Value.Uint64()+heap[1].Value.Uint64() > restMemory {
+			runtime.GC() // pools let go at the second collection
+			debug.FreeOSMemory()
+		}
+		wasIdle = isIdle
+	}
+}
+
 // mountMemory is the heap size above which a mount collects garbage more often.
 const mountMemory = 256 * dfs.MiB
 
