@@ -70,8 +70,8 @@ func atHost(addr, other string) string {
 	return net.JoinHostPort("", port)
 }
 
-// raftPort is where masters that other machines can join listen for one another.
-const raftPort = "7401"
+// RaftPort is where masters that other machines can join listen for one another.
+const RaftPort = "7401"
 
 // raftListen returns where to listen for other masters: they look where this one was last time.
 func (m *Master) raftListen(ctx context.Context) (string, error) {
@@ -81,7 +81,7 @@ func (m *Master) raftListen(ctx context.Context) (string, error) {
 	}
 	ports := []string{"0"}
 	if m.cfg.KeyDir != "" {
-		ports = []string{raftPort, "0"}
+		ports = []string{RaftPort, "0"}
 	}
 	if _, last, err := net.SplitHostPort(m.addresses()[m.dir.ident.Node].GetRaftAddr()); err == nil {
 		ports = append([]string{last}, ports...)

@@ -29,7 +29,10 @@ func TestKeysAtALocalGateway(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	hear("local", "up", "--encrypted", "--chunkservers", "1", "--dir", dir, "--json")
+	hear("local", "up", "--encrypted", "--masters", "3", "--chunkservers", "1", "--dir", dir, "--json")
+	if second := w.cluster(dir)["master2"]; strings.HasSuffix(second.Address, ":7401") {
+		t.Errorf("master2 has %s, which master1 may take at any moment", second.Address)
+	}
 	w.ok("mkdir", "/backups")
 	w.ok("put", w.file("f", "text"), "/backups/f")
 	day := time.Now().AddDate(0, 0, 3)

@@ -25,6 +25,7 @@ import (
 	"dfs/internal/join"
 	"dfs/internal/quote"
 	"dfs/internal/vfs"
+	"dfs/master"
 )
 
 // A local cluster is real processes on this machine under one directory:
@@ -288,7 +289,9 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 		}
 		return c.save()
 	}
-	promised := map[string]bool{}
+	// The first master of an encrypted cluster takes that port for the others to reach it.
+	raft := "127.0.0.1:" + master.RaftPort
+	promised := map[string]bool{raft: c.Encrypted && n.Address != raft}
 	for _, other := range c.Nodes {
 		if other.Name != n.Name {
 			promised[other.Address] = true
@@ -393,12 +396,12 @@ func (c *localCluster) processors(n *localNode) []string {
 
 // warnOfFew warns when there are too few chunkservers to write to.
 func (c *localCluster) warnOfFew() {
-	master := defaultMaster()
-	if err := newLayered("master", master).loadEnv(c.env.lookup); err != nil {
+	s := defaultMaster()
+	if err := newLayered("master", s).loadEnv(c.env.lookup); err != nil {
 		return // the master has said it
 	}
-	if n := len(c.nodesOf(roleChunkserver)); n < master.MinReplicas {
-		c.say("warning: files over %s cannot be written: that takes %d chunkservers (min_replicas), not %d", humanSize(dfs.InlineMax), master.MinReplicas, n)
+	if n := len(c.nodesOf(roleChunkserver)); n < s.MinReplicas {
+		c.say("warning: files over %s cannot be written: that takes %d chunkservers (min_replicas), not %d", humanSize(dfs.InlineMax), s.MinReplicas, n)
 	}
 }
 
