@@ -23,6 +23,7 @@ import (
 	"dfs/client"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
+	"dfs/internal/wording"
 )
 
 // The demo shows what the system is for, on real processes: store many files and a large one, lose
@@ -193,7 +194,7 @@ func (d *demo) storeTree(ctx context.Context) error {
 	if err := d.countTree(); err != nil {
 		return err
 	}
-	d.say("storing %s: %d files, %s", d.tree, d.files, sizeWords(d.treeBytes))
+	d.say("storing %s: %d files, %s", d.tree, d.files, wording.Size(d.treeBytes))
 	begin := d.env.now()
 	args := []string{"put", "--masters", strings.Join(d.cluster.Masters, ","), d.tree, "/tree"}
 	quiet := *d.env
@@ -223,7 +224,7 @@ func (d *demo) storeBig(ctx context.Context) error {
 		return err
 	}
 	defer fsys.Close() //nolint:errcheck // what was written is checked by reading it
-	d.say("writing %s of random bytes to %s", sizeWords(d.big), bigPath)
+	d.say("writing %s of random bytes to %s", wording.Size(d.big), bigPath)
 	begin := d.env.now()
 	w, err := fsys.Create(ctx, bigPath, 0o644, true)
 	if err != nil {

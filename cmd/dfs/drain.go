@@ -8,6 +8,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // `dfs admin drain`, and what it shares with `dfs admin rebalance`.
@@ -70,7 +71,7 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 	}
 	sh.printf("Chunkserver %s at %s: %s to move.", s.Server, s.Addr, planText(plan))
 	if plan.Replicas > 0 {
-		sh.printf(" They fit on %s, which will be %d %% full at most.", count(int64(plan.Targets), "chunkserver"), plan.Fullest)
+		sh.printf(" They fit on %s, which will be %d %% full at most.", wording.Count(int64(plan.Targets), "chunkserver"), plan.Fullest)
 	}
 	fmt.Fprintln(w, "\nNo replica is given up before its successor is complete.")
 	if action == client.MovePreview {
@@ -83,7 +84,7 @@ func runDrain(ctx context.Context, sh *shell, args []string) error {
 
 // planText says how much is to move.
 func planText(p client.MovePlan) string {
-	return fmt.Sprintf("%s in %s", humanSize(p.Bytes), count(p.Replicas, "replica"))
+	return fmt.Sprintf("%s in %s", humanSize(p.Bytes), wording.Count(p.Replicas, "replica"))
 }
 
 func planJSON(p client.MovePlan) map[string]any {
@@ -96,7 +97,7 @@ func drainState(s client.ServerReport, scanned bool) string {
 	case s.ChunksLeft < 0:
 		return "its chunks are being counted"
 	case s.ChunksLeft > 0 || !scanned:
-		return count(s.ChunksLeft, "chunk") + " left"
+		return wording.Count(s.ChunksLeft, "chunk") + " left"
 	}
 	return "done. Stop it, and 'dfs admin forget' it when it is dead"
 }

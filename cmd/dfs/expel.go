@@ -8,6 +8,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/auth"
+	"dfs/internal/wording"
 )
 
 func runExpel(ctx context.Context, sh *shell, args []string) error {
@@ -59,7 +60,7 @@ func runExpel(ctx context.Context, sh *shell, args []string) error {
 	}
 	switch {
 	case role == "admin" && unknown > 0:
-		fmt.Fprintf(sh.out, "Of %s it is not known whose token let them in: 'dfs admin members' lists them\n", count(int64(unknown), "other member"))
+		fmt.Fprintf(sh.out, "Of %s it is not known whose token let them in: 'dfs admin members' lists them\n", wording.Count(int64(unknown), "other member"))
 	case role == "chunkserver":
 		fmt.Fprintln(sh.out, "Its replicas count as lost. They are made anew from others when it has been silent for dead_after; 'dfs admin health' counts what had no other.")
 		fmt.Fprintln(sh.out, "Tokens for chunkservers are for nobody in particular: whoever has one can join. 'dfs admin tokens' lists them.")

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"dfs/internal/wording"
 )
 
 // humanSize prints a byte count as `hdfs dfs -ls -h` does: below 1024 the number, an exact multiple
@@ -16,14 +18,6 @@ func humanSize(n int64) string { return binarySize(n, 1, "") }
 
 // byteDesc prints a byte count as `hdfs dfsadmin -report` does: two decimals and the unit B.
 func byteDesc(n int64) string { return binarySize(n, 2, "B") }
-
-// sizeWords prints a byte count for people, where there is no format of HDFS to keep.
-func sizeWords(n int64) string {
-	if n < 1024 {
-		return binarySize(n, 0, "B")
-	}
-	return binarySize(n, 1, "iB")
-}
 
 // binarySize is Hadoop's TraditionalBinaryPrefix.long2String.
 func binarySize(n int64, decimals int, unit string) string {
@@ -83,31 +77,7 @@ func modeText(m fs.FileMode) string {
 	case m&fs.ModeDevice != 0:
 		t = 'b'
 	}
-	return string(t) + permText(m)
-}
-
-// permText prints the nine permission letters, with setuid, setgid and sticky in their places.
-func permText(m fs.FileMode) string {
-	const rwx = "rwxrwxrwx"
-	b := []byte(rwx)
-	for i := range b {
-		if m.Perm()&(1<<(8-i)) == 0 {
-			b[i] = '-'
-		}
-	}
-	special := func(set bool, at int, letter byte) {
-		if !set {
-			return
-		}
-		if b[at] == '-' {
-			letter -= 'a' - 'A'
-		}
-		b[at] = letter
-	}
-	special(m&fs.ModeSetuid != 0, 2, 's')
-	special(m&fs.ModeSetgid != 0, 5, 's')
-	special(m&fs.ModeSticky != 0, 8, 't')
-	return string(b)
+	return string(t) + wording.Permissions(m)
 }
 
 // modeBits returns the twelve permission bits of chmod(1).
@@ -224,12 +194,4 @@ func percent(part, whole int64, decimals int) string {
 		v = float64(part) / float64(whole) * 100
 	}
 	return strconv.FormatFloat(v, 'f', decimals, 64)
-}
-
-// count prints a number of things.
-func count(n int64, thing string) string {
-	if n == 1 {
-		return "1 " + thing
-	}
-	return fmt.Sprintf("%d %ss", n, thing)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/wording"
 )
 
 // What `dfs admin report` says of load, moves and growth.
@@ -22,7 +23,7 @@ func (sh *shell) reportLoad(r *client.ClusterReport) {
 	sh.printf("Load: %s\nCalls to the master: %.1f looks and %.1f changes per second\n", loadWords(&l.Load), l.Looks, l.Changes)
 	var busiest, refused []string
 	for _, c := range l.Clients[:min(len(l.Clients), shownClients)] {
-		busiest = append(busiest, fmt.Sprintf("%s (%s, %.1f calls/s)", c.Name, rateWords(c.Read+c.Written), c.Calls))
+		busiest = append(busiest, fmt.Sprintf("%s (%s, %.1f calls/s)", c.Name, wording.Rate(c.Read+c.Written), c.Calls))
 	}
 	for _, f := range l.Refused {
 		if f.PerSecond > 0 {
@@ -40,17 +41,15 @@ func (sh *shell) reportLoad(r *client.ClusterReport) {
 		if d, ok := r.TimeToCopy(left); ok {
 			end = fmt.Sprintf(", in about %v", max(time.Second, d.Round(time.Second)))
 		}
-		sh.printf("Left to copy: %s%s\n", sizeWords(left), end)
+		sh.printf("Left to copy: %s%s\n", wording.Size(left), end)
 	}
 	if g, ok := r.Growth(); ok && g.FullIn > 0 {
-		sh.printf("Growth: %s a day, full in %s\n", sizeWords(g.PerDay), count(int64(math.Ceil(g.FullIn.Hours()/24)), "day"))
+		sh.printf("Growth: %s a day, full in %s\n", wording.Size(g.PerDay), wording.Count(int64(math.Ceil(g.FullIn.Hours()/24)), "day"))
 	}
 }
 
-func rateWords(bytes float64) string { return sizeWords(int64(bytes)) + "/s" }
-
 func loadWords(l *client.Load) string {
-	s := fmt.Sprintf("%s read, %s written, %s copied", rateWords(l.Read), rateWords(l.Written), rateWords(l.Copied))
+	s := fmt.Sprintf("%s read, %s written, %s copied", wording.Rate(l.Read), wording.Rate(l.Written), wording.Rate(l.Copied))
 	if w := l.SmallWrite; w.PerSecond > 0 {
 		s += fmt.Sprintf("; a small write takes %.1f ms, one in 100 %.1f ms", millis(w.Median), millis(w.P99))
 	}

@@ -9,11 +9,10 @@ import (
 	"io/fs"
 	"os"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"dfs/client"
 	"dfs/internal/dfserr"
+	"dfs/internal/wording"
 )
 
 // operandError is a failure that concerns one operand, in the form HDFS prints it:
@@ -84,7 +83,7 @@ func describe(err error) string {
 	case errors.As(err, &refused):
 		return refused.text
 	case errors.Is(err, dfserr.ErrNoAccess):
-		return capital(sentence(err))
+		return wording.Capital(sentence(err))
 	case errors.Is(err, client.ErrOutside):
 		return "Permission denied: " + cmp.Or(dfserr.Words(cause(err)), "access is limited to another directory")
 	case errors.Is(err, client.ErrNotPermitted):
@@ -115,7 +114,7 @@ func describe(err error) string {
 	case errors.Is(err, context.DeadlineExceeded):
 		return "Timed out: " + cause(err).Error()
 	}
-	return capital(sentence(cause(err)))
+	return wording.Capital(sentence(cause(err)))
 }
 
 // sentence returns the text of an error without what says nothing new at its end.
@@ -148,13 +147,4 @@ func cause(err error) error {
 			return err
 		}
 	}
-}
-
-// capital writes the first letter of s large.
-func capital(s string) string {
-	r, n := utf8.DecodeRuneInString(s)
-	if n == 0 || r == utf8.RuneError {
-		return s
-	}
-	return string(unicode.ToUpper(r)) + s[n:]
 }

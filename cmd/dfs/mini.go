@@ -17,6 +17,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/join"
 	"dfs/internal/vfs"
+	"dfs/internal/wording"
 )
 
 // miniServers is how many chunkservers `dfs mini` runs: as many as a file has replicas.
@@ -344,7 +345,7 @@ func (m *mini) banner(asJSON bool, took time.Duration) error {
     Data        %s   %s free
 %s  Try:   echo hello | dfs put -f - /hello && dfs cat /hello
   Ctrl-C stops everything; data is kept.  'dfs mini --reset' wipes it.
-`, b.Version, len(b.Chunkservers), b.Replication, took.Seconds(), b.Masters[0], b.Gateway, b.DataDir, sizeWords(b.FreeBytes), mounted)
+`, b.Version, len(b.Chunkservers), b.Replication, took.Seconds(), b.Masters[0], b.Gateway, b.DataDir, wording.Size(b.FreeBytes), mounted)
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/quote"
 )
 
 // operand is a path of the cluster as the user wrote it and as the cluster knows it.
@@ -49,7 +50,7 @@ func (o operand) sizeKnown() error {
 	if !o.info.SizeIsBound {
 		return nil
 	}
-	return failuref(o.shown, "Its exact length is not known now (at least %d): no chunkserver that holds its end answers; see dfs fsck %s", o.info.Size, shellWord(o.shown))
+	return failuref(o.shown, "Its exact length is not known now (at least %d): no chunkserver that holds its end answers; see dfs fsck %s", o.info.Size, quote.Operand(o.shown))
 }
 
 // child is the operand of an entry of the directory o.

@@ -14,6 +14,7 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/health"
+	"dfs/internal/wording"
 )
 
 // progress is how far a copy is, and its bar where standard error is a terminal. Safe for
@@ -61,7 +62,7 @@ func (c *copying) showProgress(ctx context.Context, sources []source) (stop func
 func (p *progress) text(verb string, current, total int64) string {
 	done := verb
 	if n := p.files.Load(); n > 0 {
-		done += " " + count(n, "file")
+		done += " " + wording.Count(n, "file")
 	}
 	done += fmt.Sprintf(" % .1f ", decor.SizeB1024(current))
 	if total <= 0 {
@@ -77,11 +78,11 @@ func (p *progress) stored() string {
 	case files+perhaps == 0:
 		return "nothing was stored"
 	case perhaps == 0:
-		return "stored: " + count(files, "file")
+		return "stored: " + wording.Count(files, "file")
 	case files == 0:
-		return "stored: perhaps " + count(perhaps, "file")
+		return "stored: perhaps " + wording.Count(perhaps, "file")
 	}
-	return fmt.Sprintf("stored: %s, and perhaps %d more", count(files, "file"), perhaps)
+	return fmt.Sprintf("stored: %s, and perhaps %d more", wording.Count(files, "file"), perhaps)
 }
 
 // hush is how long a copy may stand still before somebody is told why.

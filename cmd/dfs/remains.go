@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/quote"
 )
 
 // What is left of chunks that cannot be read, or not wholly, and what to do about them.
@@ -107,6 +108,6 @@ func (sh *shell) advise(found []finding) {
 		fmt.Fprintln(sh.out, "  To do: the rest of the file can be read. Bytes that no replica has good are lost; they are good again once they are written anew.")
 	}
 	if revertible {
-		sh.printf("  Only where nothing better will come back, have the file go on with the best that is left: dfs admin revert %s\n", shellWord(path))
+		sh.printf("  Only where nothing better will come back, have the file go on with the best that is left: dfs admin revert %s\n", quote.Operand(path))
 	}
 }

@@ -64,17 +64,6 @@ func TestFsckNamesWhatIsLeft(t *testing.T) {
 	}
 }
 
-func TestShellWord(t *testing.T) {
-	for path, want := range map[string]string{
-		"/a/b-1_2.txt": "/a/b-1_2.txt", "/it's": `'/it'\''s'`, "/a*": `'/a\*'`, "/größe": "'/größe'", "/$(x)": "'/$(x)'",
-		"/a\x1b[2J": `$'/a\x1b\\[2J'`, "/\xff'": `$'/\xff\''`, "/a\\b\n": `$'/a\\\\b\x0a'`,
-	} {
-		if got := shellWord(path); got != want {
-			t.Errorf("%q: %s, want %s", path, got, want)
-		}
-	}
-}
-
 func TestRevert(t *testing.T) {
 	r := newRig(t)
 	r.files()

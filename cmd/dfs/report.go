@@ -10,6 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/health"
+	"dfs/internal/wording"
 )
 
 func runReport(ctx context.Context, sh *shell, args []string) error {
@@ -50,7 +51,7 @@ func runReport(ctx context.Context, sh *shell, args []string) error {
 	sh.printf("\tPending deletion blocks: %d\n", r.PendingDeletion)
 	sh.printf("\tBlocks being re-replicated: %d\n", r.RepairsRunning)
 	if b := r.Rebalance; b != nil && b.Running {
-		sh.printf("Rebalancing: %s moved, about %d left\n", count(b.Moved, "replica"), b.Left)
+		sh.printf("Rebalancing: %s moved, about %d left\n", wording.Count(b.Moved, "replica"), b.Left)
 	}
 	sh.reportLoad(r)
 	for _, p := range health.Apart(r) {
@@ -96,7 +97,7 @@ func (sh *shell) reportServers(r *client.ClusterReport, state string, quiet bool
 		return
 	}
 	w := sh.out
-	sh.printf("%s datanodes (%d):\n\n", capital(state), len(some))
+	sh.printf("%s datanodes (%d):\n\n", wording.Capital(state), len(some))
 	for _, s := range some {
 		host, _, err := net.SplitHostPort(s.Addr)
 		if err != nil {

@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
+
+	"dfs/internal/quote"
 )
 
 // `dfs admin revert`: for chunks of which nothing better will come back (remains.go).
@@ -59,7 +61,7 @@ func runRevert(ctx context.Context, sh *shell, args []string) error {
 		case len(all) == 0:
 			sh.printf("%s: no chunk needs this\n", o.shown)
 		case plan && taken > 0:
-			sh.printf("What only others have would be lost. To do so: dfs admin revert %s\n", shellWord(o.path))
+			sh.printf("What only others have would be lost. To do so: dfs admin revert %s\n", quote.Operand(o.path))
 		}
 		return nil
 	})

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"dfs/internal/wording"
 )
 
 func runStat(ctx context.Context, sh *shell, args []string) error {
@@ -56,7 +58,7 @@ func (sh *shell) statText(format string, o operand) string {
 		case 'a':
 			fmt.Fprintf(&b, "%o", modeBits(info.Mode))
 		case 'A':
-			b.WriteString(permText(info.Mode))
+			b.WriteString(wording.Permissions(info.Mode))
 		case 'b', 's':
 			b.WriteString(strconv.FormatInt(size, 10))
 		case 'F':

@@ -5,8 +5,6 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
-
-	"dfs/internal/quote"
 )
 
 // Names, targets of links, racks, versions and messages are of users and of other machines: any
@@ -76,18 +74,4 @@ func shown(args []any, text func(string) string) []any {
 		all[i] = a
 	}
 	return all
-}
-
-// shellWord writes a path of the cluster so that a shell, and then this program, which knows
-// patterns, take it for what it is.
-func shellWord(path string) string {
-	const patterns = `\*?[]{}`
-	var b strings.Builder
-	for i := range len(path) {
-		if strings.IndexByte(patterns, path[i]) >= 0 {
-			b.WriteByte('\\')
-		}
-		b.WriteByte(path[i])
-	}
-	return quote.Shell(b.String())
 }

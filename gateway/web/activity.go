@@ -5,6 +5,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/health"
+	"dfs/internal/wording"
 )
 
 // activity is the page of what goes on.
@@ -66,7 +67,7 @@ func jobs(r *client.ClusterReport) (all []job) {
 	}
 	if r.UnderReplicated > 0 {
 		all = append(all, job{
-			"repair", "Making missing replicas anew", count(r.UnderReplicated, "chunk") + ", " + size(m.Repair) + " to copy", ends(m.Repair),
+			"repair", "Making missing replicas anew", count(r.UnderReplicated, "chunk") + ", " + wording.Size(m.Repair) + " to copy", ends(m.Repair),
 			health.Step{Text: "To see which files lack some:", Command: "dfs admin fsck /"},
 		})
 	}
@@ -78,13 +79,13 @@ func jobs(r *client.ClusterReport) (all []job) {
 		if drained(r, s) {
 			j.Left, j.Ends = "nothing is left", "done"
 		} else if s.ChunksLeft >= 0 {
-			j.Left = count(s.ChunksLeft, "chunk") + ", " + size(s.BytesLeft) + " to copy"
+			j.Left = count(s.ChunksLeft, "chunk") + ", " + wording.Size(s.BytesLeft) + " to copy"
 		}
 		all = append(all, j)
 	}
 	if b := r.Rebalance; b != nil && b.Running {
 		all = append(all, job{
-			"rebalance", "Evening out the chunkservers", count(b.Moved, "replica") + " moved, about " + number(b.Left) + " left, " + size(m.Rebalance) + " to copy",
+			"rebalance", "Evening out the chunkservers", count(b.Moved, "replica") + " moved, about " + number(b.Left) + " left, " + wording.Size(m.Rebalance) + " to copy",
 			ends(m.Repair + m.Drain + m.Rebalance),
 			health.Step{Text: "To move no more:", Command: "dfs admin rebalance --cancel"},
 		})

@@ -13,6 +13,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/health"
+	"dfs/internal/wording"
 )
 
 const ok = http.StatusOK
@@ -49,7 +50,7 @@ func TestTrouble(t *testing.T) {
 	v.d.watch.poll(t.Context())
 	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 2 more").lacks("All data can be read", "Complete again", "<i>", "\u202e")
 	for _, p := range health.Judge(&m.report, m.masters, time.Now()).Problems {
-		page.is(ok, "What to do next", capital(text(p.What)), p.Advice[0].Command)
+		page.is(ok, "What to do next", wording.Capital(text(p.What)), p.Advice[0].Command)
 	}
 }
 
@@ -130,7 +131,6 @@ func TestSignIn(t *testing.T) {
 	posted.PostForm = url.Values{"next": {"/servers"}}
 	for r, next := range map[*http.Request]string{
 		httptest.NewRequest(http.MethodGet, "/files/a%20b?after=c", nil): "/files/a%20b?after=c",
-		httptest.NewRequest(http.MethodGet, "//elsewhere/", nil):         "/",
 		httptest.NewRequest(http.MethodGet, "/in", nil):                  "/",
 		httptest.NewRequest(http.MethodPost, "/upload/a", nil):           "/",
 		posted: "/servers",

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/quote"
 )
 
 // chunksAtATime is how many chunks a file's page has: as many as can be asked about in the time of
@@ -48,7 +49,7 @@ type place struct {
 func (q *request) file(ctx context.Context, p string, info *client.FileInfo, unread string) {
 	page := file{
 		entry: q.entry(p, info), Crumbs: q.crumbs("/files", p), Rights: q.rights(&info.Attr), Unread: unread,
-		Get: "dfs get " + operand(p) + " .", Info: "dfs fileinfo " + operand(p),
+		Get: "dfs get " + quote.Operand(p) + " .", Info: "dfs fileinfo " + quote.Operand(p),
 	}
 	page.What = map[fs.FileMode]string{
 		fs.ModeSymlink: "a symbolic link", fs.ModeNamedPipe: "a named pipe", fs.ModeSocket: "a socket",

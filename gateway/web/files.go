@@ -11,6 +11,8 @@ import (
 	"dfs/client"
 	"dfs/gateway/door"
 	"dfs/internal/dfs"
+	"dfs/internal/quote"
+	"dfs/internal/wording"
 )
 
 // namesAtATime is how many names a page of a directory has.
@@ -67,7 +69,7 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 	query := q.r.URL.Query()
 	page := directory{
 		Crumbs: q.crumbs("/files", p), Self: q.link("/files", p), Rights: q.rights(&info.Attr),
-		From: query.Get("from"), Usage: q.link("/usage", p), Alert: alert, Command: "dfs ls " + operand(p),
+		From: query.Get("from"), Usage: q.link("/usage", p), Alert: alert, Command: "dfs ls " + quote.Operand(p),
 	}
 	if !q.ReadOnly {
 		page.Upload, page.Mkdir = q.link("/upload", p), q.link("/mkdir", p)
@@ -117,7 +119,10 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 
 func (q *request) entry(p string, info *client.FileInfo) entry {
 	a, names := info.Attr, q.d.cfg.Names
-	e := entry{crumb: crumb{info.Name(), q.link("/files", p)}, Attr: a, Kind: "other", Owner: names.User(a.UID), Group: names.Group(a.GID), Permissions: permissions(&a)}
+	e := entry{crumb: crumb{info.Name(), q.link("/files", p)}, Attr: a, Kind: "other", Owner: names.User(a.UID), Group: names.Group(a.GID), Permissions: wording.Permissions(a.Mode)}
+	if a.ACL != "" || a.DefaultACL != "" {
+		e.Permissions += "+"
+	}
 	switch a.Mode.Type() {
 	case 0:
 		e.Kind, e.Download = "file", q.link("/download", p)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/wording"
 )
 
 // The size of a graph in its own units; the browser stretches it.
@@ -38,9 +39,9 @@ type unit struct {
 }
 
 var (
-	inBytes = unit{format: rate, step: 1024, least: 1024}
+	inBytes = unit{format: wording.Rate, step: 1024, least: 1024}
 	inCalls = unit{format: often, step: 1000, least: 1}
-	inTime  = unit{format: func(ns float64) string { return takes(time.Duration(ns)) }, step: 1000, least: 1e6, sparse: true}
+	inTime  = unit{format: func(ns float64) string { return wording.Takes(time.Duration(ns)) }, step: 1000, least: 1e6, sparse: true}
 )
 
 // named is a measure with its word in the legend.

@@ -7,6 +7,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/health"
+	"dfs/internal/wording"
 )
 
 // overviewRows is how many chunkservers the overview lists.
@@ -54,7 +55,7 @@ func (q *request) overview(string) {
 	s := q.d.watch.latest(q.r.Context())
 	page := overview{Word: "OK", Sentence: "Everything is all right", More: consequences(s)}
 	if v := s.Verdict; v.Status != health.OK {
-		page.Word, page.Sentence = capital(strings.ToLower(v.Status.String())), summary(v.Problems)
+		page.Word, page.Sentence = wording.Capital(strings.ToLower(v.Status.String())), summary(v.Problems)
 	}
 	if r := s.Report; r != nil {
 		p, rows := q.pastOf(s, 0), q.serverRows(r)
@@ -84,7 +85,7 @@ func summary(problems []health.Problem) string {
 	if len(problems) > most {
 		what = append(what, fmt.Sprintf("and %d more", len(problems)-most))
 	}
-	return capital(strings.Join(what, "; "))
+	return wording.Capital(strings.Join(what, "; "))
 }
 
 // consequences says what a verdict means for users, and how long that lasts.
@@ -124,9 +125,9 @@ func (q *request) room(r *client.ClusterReport) room {
 	case g.PerDay == 0:
 		out.Growth = "It has not grown in the last " + span(g.Over) + "."
 	case g.PerDay < 0:
-		out.Growth = fmt.Sprintf("It has shrunk by %s a day in the last %s.", size(-g.PerDay), span(g.Over))
+		out.Growth = fmt.Sprintf("It has shrunk by %s a day in the last %s.", wording.Size(-g.PerDay), span(g.Over))
 	default:
-		out.Growth = fmt.Sprintf("It has grown by %s a day in the last %s.", size(g.PerDay), span(g.Over))
+		out.Growth = fmt.Sprintf("It has grown by %s a day in the last %s.", wording.Size(g.PerDay), span(g.Over))
 	}
 	if out.FullIn = span(g.FullIn); g.FullIn > 10*365*24*time.Hour {
 		out.FullIn = "more than 10 years"

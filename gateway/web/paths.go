@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"dfs/internal/dfs"
-	"dfs/internal/quote"
 )
 
 // Paths of the cluster in addresses and in commands. Each name is one segment of an address, and
@@ -88,9 +87,3 @@ func (q *request) crumbs(page, p string) []crumb {
 	all[len(all)-1].Link = ""
 	return all
 }
-
-// patternMarks protects what the shell of dfs would take for a pattern.
-var patternMarks = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `{`, `\{`)
-
-// operand writes a path for a command of dfs that is typed into a shell.
-func operand(p string) string { return quote.Shell(patternMarks.Replace(p)) }

@@ -17,6 +17,7 @@ import (
 	"dfs/gateway/door"
 	"dfs/internal/dfserr"
 	"dfs/internal/health"
+	"dfs/internal/wording"
 )
 
 //go:embed pages
@@ -25,8 +26,8 @@ var pageFiles embed.FS
 // parsePages returns the templates by name. Each has frame.html and parts.html with it.
 func parsePages() map[string]*template.Template {
 	common := template.Must(template.New("frame.html").Funcs(template.FuncMap{
-		"size": size, "rate": rate, "number": number, "often": often, "takes": takes, "span": span, "ago": ago, "count": count,
-		"text": text, "pieces": pieces, "capital": capital, "date": date, "mood": mood,
+		"size": wording.Size, "rate": wording.Rate, "number": number, "often": often, "takes": wording.Takes, "span": span, "ago": ago, "count": count,
+		"text": text, "pieces": pieces, "capital": wording.Capital, "date": date, "mood": mood,
 	}).ParseFS(pageFiles, "pages/frame.html", "pages/parts.html"))
 	pages := map[string]*template.Template{}
 	names, _ := fs.Glob(pageFiles, "pages/*.html") // the pattern is well-formed

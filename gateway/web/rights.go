@@ -77,21 +77,3 @@ func (q *request) grants(entries []client.ACLEntry, owner, group string, verbs [
 	}
 	return all
 }
-
-// permissions writes the permission bits as ls does, with a + for an ACL.
-func permissions(a *client.Attr) string {
-	s := []byte(a.Mode.Perm().String()[1:])
-	for i, bit := range []fs.FileMode{fs.ModeSetuid, fs.ModeSetgid, fs.ModeSticky} {
-		switch x := &s[3*i+2]; {
-		case a.Mode&bit == 0:
-		case *x == 'x':
-			*x = "sst"[i]
-		default:
-			*x = "SST"[i]
-		}
-	}
-	if a.ACL != "" || a.DefaultACL != "" {
-		s = append(s, '+')
-	}
-	return string(s)
-}

@@ -12,6 +12,7 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/door"
+	"dfs/internal/quote"
 )
 
 // "What takes it up?" The tree has no sums, so it is walked. The walk goes on for a moment with
@@ -224,7 +225,7 @@ func (q *request) count(ctx context.Context, p string) (usagePage, error) {
 	listed, rest := t.largest()
 	page := usagePage{
 		Crumbs: q.crumbs("/usage", p), Rest: rest, Total: rest, Done: len(t.pending) == 0, Age: time.Since(t.stepped), Closed: t.closed,
-		Self: q.link("/usage", p), Files: q.link("/files", p), Command: "dfs du -h " + operand(p),
+		Self: q.link("/usage", p), Files: q.link("/files", p), Command: "dfs du -h " + quote.Operand(p),
 	}
 	for _, s := range listed {
 		page.Total.add(*s)

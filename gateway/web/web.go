@@ -8,6 +8,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"html/template"
 	"net/http"
@@ -146,15 +147,12 @@ func (d *Door) Refuse(w http.ResponseWriter, r *http.Request, status int, why st
 }
 
 // SignIn answers with the page that asks for a key. Its forms post key, secret and next, or code
-// and next, to /in. next is a path with its query, escaped, without base's path. The script posts
-// the bare code; a person may paste the whole link.
+// and next, to /in. next is a path with its query, escaped, without base's path; /in checks it. The
+// script posts the bare code; a person may paste the whole link.
 func (d *Door) SignIn(w http.ResponseWriter, r *http.Request, base url.URL, status int, message string) {
 	next := r.PostForm.Get("next")
 	if r.Method == http.MethodGet && r.URL.Path != "/in" {
 		next = r.URL.RequestURI()
 	}
-	if !strings.HasPrefix(next, "/") || strings.HasPrefix(next, "//") || strings.Contains(next, `\`) {
-		next = "/"
-	}
-	d.render(w, status, "signin", d.frame(base, "Sign in", struct{ Message, Next string }{sentence(message), next}))
+	d.render(w, status, "signin", d.frame(base, "Sign in", struct{ Message, Next string }{sentence(message), cmp.Or(next, "/")}))
 }

@@ -8,31 +8,14 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"dfs/internal/wording"
 )
 
 // How figures and names are written.
 
 // none stands for a figure that there is not.
 const none = "–"
-
-// scaled writes a value with three digits at most before the point, in the unit that fits.
-func scaled(v, step float64, units ...string) string {
-	for len(units) > 1 && v >= 999.5 {
-		v, units = v/step, units[1:]
-	}
-	if v >= 99.95 {
-		return fmt.Sprintf("%.0f %s", v, units[0])
-	}
-	return strings.TrimSuffix(fmt.Sprintf("%.1f", v), ".0") + " " + units[0]
-}
-
-func size(bytes int64) string {
-	return scaled(float64(bytes), 1024, "B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
-}
-
-func rate(bytesPerSecond float64) string { return size(int64(math.Round(bytesPerSecond))) + "/s" }
-
-func takes(d time.Duration) string { return scaled(float64(d.Microseconds()), 1000, "µs", "ms", "s") }
 
 // number writes a whole number that is not negative in groups of three.
 func number(n int64) string {
@@ -51,12 +34,8 @@ func often(perSecond float64) string {
 	return number(int64(math.Round(perSecond))) + "/s"
 }
 
-func count(n int64, thing string) string {
-	if n == 1 {
-		return "1 " + thing
-	}
-	return number(n) + " " + thing + "s"
-}
+// count writes a number of things, in groups of three.
+func count(n int64, thing string) string { return number(n) + " " + wording.Plural(n, thing) }
 
 // span writes a length of time as roughly as people say it.
 func span(d time.Duration) string {
@@ -89,19 +68,12 @@ func ago(d time.Duration) string {
 // date writes a moment in the gateway's time zone.
 func date(t time.Time) string { return t.Local().Format("2006-01-02 15:04 MST") }
 
-func capital(s string) string {
-	if r, n := utf8.DecodeRuneInString(s); unicode.IsLower(r) {
-		return string(unicode.ToUpper(r)) + s[n:]
-	}
-	return s
-}
-
 // sentence makes one of a message.
 func sentence(s string) string {
 	if s == "" {
 		return ""
 	}
-	return capital(text(strings.TrimSuffix(s, "."))) + "."
+	return wording.Capital(text(strings.TrimSuffix(s, "."))) + "."
 }
 
 // piece is a part of a name.

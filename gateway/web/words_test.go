@@ -1,30 +1,18 @@
 package web
 
 import (
-	"io/fs"
 	"net/http"
 	"testing"
 	"time"
-
-	"dfs/client"
 )
 
 func TestWords(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, c := range [][2]string{
-		{size(0), "0 B"},
-		{size(999), "999 B"},
-		{size(1000), "1 KiB"},
-		{size(1536), "1.5 KiB"},
-		{size(149*mib + 5), "149 MiB"},
-		{size(1<<63 - 1), "8 EiB"},
 		{number(999), "999"},
 		{number(1_204_000), "1,204,000"},
 		{often(0.44), "0.4/s"},
 		{often(8120.3), "8,120/s"},
-		{takes(80 * time.Microsecond), "80 µs"},
-		{takes(3140 * time.Microsecond), "3.1 ms"},
-		{takes(2 * time.Second), "2 s"},
 		{span(-time.Hour), "0 seconds"},
 		{span(61 * time.Second), "1 minute"},
 		{span(26 * time.Hour), "26 hours"},
@@ -38,13 +26,8 @@ func TestWords(t *testing.T) {
 		{text("\ufffd"), "\ufffd"},
 		{text("می\u200cروم"), "می\u200cروم"},
 		{text("a\u200db"), `a\u200db`},
-		{operand("/a/b.txt"), "/a/b.txt"},
-		{operand("/it's $x"), `'/it'\''s $x'`},
-		{operand("/*[a]"), `'/\*\[a]'`},
-		{operand("/a\n\xff"), `$'/a\x0a\xff'`},
 		{attachment("a b.txt"), `attachment; filename="a b.txt"; filename*=UTF-8''a%20b.txt`},
 		{attachment("\"ü\r\n\xff;"), `attachment; filename="_____;"; filename*=UTF-8''%22%C3%BC___%3B`},
-		{permissions(&client.Attr{Mode: fs.ModeDir | fs.ModeSticky | fs.ModeSetgid | 0o767}), "rwxrwSrwt"},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("got %s, want %s", c[0], c[1])

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/wording"
 )
 
 // Status says how bad something is. Its number is the exit status of a monitoring plugin.
@@ -85,7 +86,7 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 		v.add(Warning, apart[0].What, apartHint, apart[0].Advice...)
 	}
 	if v.Missing > 0 {
-		v.add(Critical, count(v.Missing, "chunk")+" cannot be read", " ('dfs admin fsck /' names the files)",
+		v.add(Critical, wording.Count(v.Missing, "chunk")+" cannot be read", " ('dfs admin fsck /' names the files)",
 			Step{"See which files they belong to, and which chunkservers have to be started for them.", "dfs admin fsck /"})
 	}
 	v.servers(r)
@@ -144,11 +145,11 @@ func (v *Verdict) replicas(r *client.ClusterReport) {
 		})
 	}
 	if r.OneRack > 0 {
-		v.add(Warning, count(r.OneRack, "chunk")+" with all replicas in one rack", "",
+		v.add(Warning, wording.Count(r.OneRack, "chunk")+" with all replicas in one rack", "",
 			Step{"The cluster moves them by itself. If the number stays, the other racks have no live chunkserver with room.", "dfs admin servers"})
 	}
 	if r.Corrupt > 0 {
-		v.add(Warning, count(r.Corrupt, "chunk")+" with corrupt replicas", "",
+		v.add(Warning, wording.Count(r.Corrupt, "chunk")+" with corrupt replicas", "",
 			Step{"The cluster replaces them from good ones. Replace a disk on which that happens a second time. See which files they belong to.", "dfs admin fsck /"})
 	}
 }
@@ -164,14 +165,14 @@ func (v *Verdict) anyGroup(r *client.ClusterReport) {
 	}
 	first := r.AnyGroup[0]
 	uids := fmt.Sprintf("%d-%d", first.Users.First, first.Users.Last)
-	v.add(Warning, fmt.Sprintf("%s for some users may use the files of every group (%s)", count(len(names), "client"), some(names)),
+	v.add(Warning, fmt.Sprintf("%s for some users may use the files of every group (%s)", wording.Count(len(names), "client"), some(names)),
 		fmt.Sprintf(": 'dfs admin token client %s --uids %s', and 'dfs login' there, limits one to its users' groups (or others, by --gids)", first.Name, uids),
 		Step{"Limit one to its users' groups, or to others by --gids: type there what this prints.", command("dfs admin token client", first.Name, "--uids", uids)})
 }
 
 // Figures says in a few words how the cluster stands.
 func (v Verdict) Figures() string {
-	return fmt.Sprintf("%d of %s, %s short, %d %% full", v.Live, count(v.All, "chunkserver"), count(v.Short, "chunk"), v.Full)
+	return fmt.Sprintf("%d of %s, %s short, %d %% full", v.Live, wording.Count(v.All, "chunkserver"), wording.Count(v.Short, "chunk"), v.Full)
 }
 
 // String returns the line for a monitoring system: the status, what is wrong, how the cluster

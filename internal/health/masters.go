@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/wording"
 )
 
 const (
@@ -57,11 +58,11 @@ func (v *Verdict) masters(all []client.MasterInfo) {
 			Step{"If it is lost, have a new one join, and give it the old one's vote by 'dfs admin masters replace'.", "dfs admin token master"})
 	}
 	if len(behind) > 0 {
-		v.add(Warning, fmt.Sprintf("%s not up to date yet (%s)", count(len(behind), "master"), some(behind)), ": until then all others are needed",
+		v.add(Warning, fmt.Sprintf("%s not up to date yet (%s)", wording.Count(len(behind), "master"), some(behind)), ": until then all others are needed",
 			Step{"It catches up by itself. Stop no other master until it follows.", list})
 	}
 	if len(full) > 0 {
-		v.add(Warning, fmt.Sprintf("%s with a nearly full disk (%s)", count(len(full), "master"), some(full)), ": one whose disk is full stops", masterRoom())
+		v.add(Warning, fmt.Sprintf("%s with a nearly full disk (%s)", wording.Count(len(full), "master"), some(full)), ": one whose disk is full stops", masterRoom())
 	}
 	if len(differ) > 0 {
 		v.add(Critical, fmt.Sprintf("masters with different states (%s)", some(differ)),

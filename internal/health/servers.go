@@ -7,6 +7,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/wording"
 )
 
 // SlowDiskHint says what to do about a disk that takes much longer than the others.
@@ -31,7 +32,7 @@ func (v *Verdict) servers(r *client.ClusterReport) {
 	if text := RefusesData(r); text != "" {
 		v.add(Critical, text, "", Step{"See which chunkservers are dead, full or being drained.", "dfs admin servers"}, addServer("Or add one"))
 	} else if takers := takers(r); takers < dfs.DefaultReplication {
-		v.add(Warning, fmt.Sprintf("new files get %s, not %d: there are too few chunkservers", count(takers, "replica"), dfs.DefaultReplication), "",
+		v.add(Warning, fmt.Sprintf("new files get %s, not %d: there are too few chunkservers", wording.Count(takers, "replica"), dfs.DefaultReplication), "",
 			addServer("Add a chunkserver"))
 	}
 }
@@ -70,11 +71,11 @@ func (v *Verdict) troubles(r *client.ClusterReport, servers []client.ServerRepor
 	}
 	for _, what := range []string{dead, away, failedDisks, full} {
 		if at := addrs[what]; len(at) > 0 {
-			v.add(Warning, fmt.Sprintf("%s %s (%s)", count(len(at), "chunkserver"), what, some(at)), "", adviceFor(r, what, first[what])...)
+			v.add(Warning, fmt.Sprintf("%s %s (%s)", wording.Count(len(at), "chunkserver"), what, some(at)), "", adviceFor(r, what, first[what])...)
 		}
 	}
 	if len(slow) > 0 {
-		v.add(Warning, fmt.Sprintf("%s (%s)", count(len(slow), "slow disk"), some(slow)), ": "+SlowDiskHint,
+		v.add(Warning, fmt.Sprintf("%s (%s)", wording.Count(len(slow), "slow disk"), some(slow)), ": "+SlowDiskHint,
 			Step{"New files go elsewhere meanwhile. See on its machine what else uses the disk, and what the kernel says; replace a disk that is failing.", "journalctl -k -n 50"})
 	}
 }
@@ -141,7 +142,7 @@ func RefusesData(r *client.ClusterReport) string {
 	if takers(r) >= need {
 		return ""
 	}
-	return fmt.Sprintf("new data is refused: %s can take it, and it takes %d", count(takers(r), "chunkserver"), need)
+	return fmt.Sprintf("new data is refused: %s can take it, and it takes %d", wording.Count(takers(r), "chunkserver"), need)
 }
 
 // SlowDisks returns those of one chunkserver.

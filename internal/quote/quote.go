@@ -35,3 +35,17 @@ func Shell(word string) string {
 	}
 	return "$'" + b.String() + "'"
 }
+
+// Operand writes a path of the cluster so that a shell, and then dfs, which knows
+// patterns, take it for what it is.
+func Operand(path string) string {
+	const patterns = `\*?[]{}`
+	var b strings.Builder
+	for i := range len(path) {
+		if strings.IndexByte(patterns, path[i]) >= 0 {
+			b.WriteByte('\\')
+		}
+		b.WriteByte(path[i])
+	}
+	return Shell(b.String())
+}

@@ -11,3 +11,14 @@ func TestShell(t *testing.T) {
 		}
 	}
 }
+
+func TestOperand(t *testing.T) {
+	for path, want := range map[string]string{
+		"/a/b-1_2.txt": "/a/b-1_2.txt", "/it's": `'/it'\''s'`, "/a*": `'/a\*'`, "/größe": "'/größe'", "/$(x)": "'/$(x)'",
+		"/a\x1b[2J": `$'/a\x1b\\[2J'`, "/\xff'": `$'/\xff\''`, "/a\\b\n": `$'/a\\\\b\x0a'`,
+	} {
+		if got := Operand(path); got != want {
+			t.Errorf("%q: %s, want %s", path, got, want)
+		}
+	}
+}
