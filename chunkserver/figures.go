@@ -57,20 +57,15 @@ func (s *Server) Figures() Figures {
 // answered is told of each call before its answer leaves.
 func (s *Server) answered(_ context.Context, a rpc.Answered) { s.meter.Answered(a) }
 
-// countRead counts bytes that a caller has got, unless it is another server.
-func (s *Server) countRead(ctx context.Context, bytes int64) {
-	if who, ok := meter.Caller(ctx); ok && bytes > 0 {
-		s.meter.Count(who, meter.Use{Read: bytes})
-	}
-}
-
 // countPlan counts what a client reads from logs by itself: what it tells, or else all of the plan.
 func (s *Server) countPlan(ctx context.Context, req *dfsv1.ReadPlanRequest, reply *dfsv1.ReadPlanReply) {
 	bytes := reply.GetLength()
 	if req.ReadBytes != nil {
 		bytes = min(req.GetReadBytes(), maxToldRead)
 	}
-	s.countRead(ctx, bytes)
+	if who, ok := meter.Caller(ctx); ok && bytes > 0 {
+		s.meter.Count(who, meter.Use{Read: bytes})
+	}
 }
 
 // countStored counts a mutation that has gone into a log here.

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/meter"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -70,6 +71,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 		return err
 	}
 	defer s.chunks.release(c)
+	who, isClient := meter.Caller(stream.Context())
 	header := new(dfsv1.ReadHeader)
 	off, end := req.GetOffset(), req.GetOffset()+req.GetLength()
 	for {
@@ -94,7 +96,9 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 		if err != nil {
 			return err
 		}
-		s.countRead(stream.Context(), got)
+		if isClient && got > 0 {
+			s.meter.Count(who, meter.Use{Read: got})
+		}
 		off += got
 		if off >= end || got < n {
 			return nil

@@ -34,7 +34,8 @@ func (l *leader) usedLoop(ctx context.Context) {
 }
 
 // noteUsed commits how full the chunkservers are, unless the state has that for today. It leaves
-// that for later while one is away, whose bytes would be missing.
+// that for later while bytes would be missing: while one is away, and, until the day's last hour,
+// while the replicas of one that has gone are not made anew.
 func (l *leader) noteUsed(ctx context.Context) error {
 	v, err := l.view()
 	if err != nil {
@@ -45,14 +46,21 @@ func (l *leader) noteUsed(ctx context.Context) error {
 	if err != nil || len(days) > 0 && fsm.DayOf(days[len(days)-1].GetAtNs()) == fsm.DayOf(l.clock.now().UnixNano()) {
 		return err
 	}
-	used, live := int64(0), false
+	used, live, dead := int64(0), false, false
 	for _, s := range l.replicas.Servers() {
 		switch {
 		case s.State == cluster.Live && s.Ready():
 			used, live = used+s.Used, true
-		case s.State != cluster.Dead:
+		case s.State == cluster.Dead:
+			dead = true
+		default:
 			return nil
 		}
+	}
+	st, now := l.replicas.Standing(), l.clock.now()
+	lacking := dead && !st.Exact || st.Under > 0 && (dead || st.Running > 0)
+	if lacking && fsm.DayOf(now.Add(time.Hour).UnixNano()) == fsm.DayOf(now.UnixNano()) {
+		return nil
 	}
 	if live {
 		_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Used{Used: &dfsv1.UsedCommand{UsedBytes: used}}})

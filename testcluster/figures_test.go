@@ -100,6 +100,11 @@ func TestFigures(t *testing.T) {
 		if i := slices.IndexFunc(r.Servers, func(s client.ServerReport) bool { return (s.State == "live") != (s.Load != nil) }); i >= 0 {
 			t.Errorf("the load of %+v", r.Servers[i])
 		}
+		ahead.Add(int64(24 * time.Hour))
+		time.Sleep(time.Minute) // of the bubble
+		reportWhen(ctx, t, c, "no third day while replicas lack", func(r *client.ClusterReport) bool { return len(r.UsedByDay) == 2 })
+		ahead.Add(int64(time.Until(time.Now().Truncate(24 * time.Hour).Add(23 * time.Hour))))
+		reportWhen(ctx, t, c, "the third day at its end", func(r *client.ClusterReport) bool { return len(r.UsedByDay) == 3 })
 		cl.starts(ctx, t, 0)
 		r = reportWhen(ctx, t, c, "the repair", func(r *client.ClusterReport) bool {
 			return r.RepairsScanned && r.Moves.Repair == 0 && r.Load.Copied > 0

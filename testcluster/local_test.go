@@ -169,12 +169,22 @@ func TestLocalReads(t *testing.T) {
 	if first.Bytes < int64(2*len(l.data)) || first.Fallbacks != 0 || first.Opened != 1 || l.handed() != 1 {
 		t.Fatalf("%+v, %d logs handed out", first, l.handed())
 	}
+	f, err := l.c.Open(l.ctx, localPath)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	for range 2 { // a read tells of those before it, and of no more than they have found
+		if n, err := f.ReadAt(make([]byte, dfs.MiB), 9*dfs.MiB); n != 12345 {
+			t.Fatalf("%d bytes at the end: %v", n, err)
+		}
+	}
 	counted := int64(0)
 	for _, s := range l.cl.servers {
 		counted += s.Figures().Read
 	}
-	if counted < first.Bytes {
-		t.Errorf("the chunkservers know of %d bytes that were read, of %d", counted, first.Bytes)
+	if read := l.c.LocalReads().Bytes; counted < first.Bytes || counted > read {
+		t.Errorf("the chunkservers know of %d bytes that were read, of %d", counted, read)
 	}
 	// Overwrites that cut pieces, holes, and what is in no log.
 	for range 30 {

@@ -59,13 +59,26 @@ func TestRebalance(t *testing.T) {
 			}
 			return plan.Replicas
 		}
+		copiesSeen := 0
 		stands := func(is func(*client.RebalanceReport) bool) func() bool {
 			return func() bool {
 				r, err := c.ClusterReport(ctx)
 				if err == nil && r.RepairsRunning > 0 {
 					whole()
 				}
-				return err == nil && r.Rebalance != nil && is(r.Rebalance)
+				if err != nil || r.Rebalance == nil {
+					return false
+				}
+				for _, m := range r.Moves.Copies {
+					if copiesSeen++; m.Chunk == 0 || m.Source == 0 || m.Target == 0 || m.Target == m.Source || m.Bytes > dfs.MiB || m.Bytes < dfs.MiB-32 {
+						t.Errorf("under way: %+v", m)
+					}
+				}
+				// The two figures are not of the same moment.
+				if off := r.Moves.Rebalance - r.Rebalance.Left*dfs.MiB; max(off, -off) > 3*dfs.MiB {
+					t.Errorf("%d bytes are left, in %d replicas", r.Moves.Rebalance, r.Rebalance.Left)
+				}
+				return is(r.Rebalance)
 			}
 		}
 		told := func() bool { // what is on the disks
@@ -89,6 +102,9 @@ func TestRebalance(t *testing.T) {
 			t.Fatalf("%d replicas are to move, before the restart %d", second, first)
 		}
 		eventually(t, 30*time.Minute, "done", stands(func(r *client.RebalanceReport) bool { return !r.Running }))
+		if copiesSeen == 0 {
+			t.Error("no report has listed a copy")
+		}
 		if plan, fullest, emptiest, err := c.Rebalance(ctx, client.MovePreview); err != nil || plan.Replicas != 0 || fullest-emptiest > 6 {
 			t.Errorf("afterwards: %+v, %d to %d %%, %v", plan, emptiest, fullest, err)
 		}

@@ -152,13 +152,11 @@ func (q *localRead) planFor(ctx context.Context, off, n int64) (*plan, error) {
 			q.x.kept.keep(key, q.edition, p)
 		}
 		if p != nil && p.reaches(off) {
-			q.s.untold.Add(max(0, min(n, p.off+p.len-off)))
 			return p, nil
 		}
 	}
 	if q.small {
 		return nil, errNotLocal
 	}
-	q.s.untold.Add(min(n, dfs.MaxPlan))
 	return q.x.planner.get(ctx, q.l, q.r, q.s, off, n)
 }

@@ -126,6 +126,7 @@ func (x *IO) ReadLocal(ctx context.Context, l Location, edition uint64, off int6
 	case err == nil:
 		x.local.reads.Add(1)
 		x.local.bytes.Add(int64(info.Len))
+		q.s.untold.Add(int64(info.Len))
 		return info, true
 	case !errors.Is(err, errNotLocal):
 		x.local.fallbacks.Add(1)

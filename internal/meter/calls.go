@@ -10,6 +10,7 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // refusalReasons returns the errors by which a server declines what it could do for another caller,
@@ -39,8 +40,9 @@ func (m *Meter) Serves(services map[string]grpc.ServiceInfo) {
 	methods := map[string]*method{}
 	for service, info := range services {
 		for _, f := range info.Methods {
-			if !f.IsClientStream { // those last for as long as their clients do
-				methods["/"+service+"/"+f.Name] = &method{failed: map[string]*Histogram{}}
+			// The others last for as long as their clients do, or wait for what other clients do.
+			if name := "/" + service + "/" + f.Name; !f.IsClientStream && name != dfsv1.Master_Watch_FullMethodName && name != dfsv1.Master_AwaitLock_FullMethodName {
+				methods[name] = &method{failed: map[string]*Histogram{}}
 			}
 		}
 	}

@@ -116,7 +116,10 @@ func TestVeryManyClients(t *testing.T) {
 
 func serving() *Meter {
 	m := New(second(0))
-	m.Serves(map[string]grpc.ServiceInfo{"a.v1.S": {Methods: []grpc.MethodInfo{{Name: "Get"}, {Name: "Carry", IsClientStream: true}}}})
+	m.Serves(map[string]grpc.ServiceInfo{
+		"a.v1.S":        {Methods: []grpc.MethodInfo{{Name: "Get"}, {Name: "Carry", IsClientStream: true}}},
+		"dfs.v1.Master": {Methods: []grpc.MethodInfo{{Name: "Watch"}, {Name: "AwaitLock"}}},
+	})
 	return m
 }
 
@@ -127,6 +130,8 @@ func TestCalls(t *testing.T) {
 		{Method: "/a.v1.S/Get", Took: time.Second},
 		{Method: "/a.v1.S/Get", Err: dfserr.Errorf(dfserr.ErrNotExist, "/secret")},
 		{Method: "/a.v1.S/Carry", Err: dfserr.ErrNoAccess},
+		{Method: dfsv1.Master_Watch_FullMethodName, Took: time.Minute},
+		{Method: dfsv1.Master_AwaitLock_FullMethodName, Took: time.Minute},
 		{Method: "/made/up", Err: dfserr.ErrNoAccess},
 	} {
 		m.Answered(a)
