@@ -30,9 +30,10 @@ func buildHasty(t *testing.T) string {
 	}
 	overlay := map[string]string{}
 	for file, change := range map[string][]string{
-		"internal/auth/ca.go":   {"backdated = time.Hour", "backdated = time.Second"},
-		"internal/join/join.go": {"lookEvery = time.Hour", "lookEvery = time.Second", "lookSoon = time.Minute", "lookSoon = time.Second"},
-		"master/gate.go":        {"certificateLife = 90 * 24 * time.Hour", fmt.Sprintf("certificateLife = %d", hastyLife), "ownLookEvery = 10 * time.Second", "ownLookEvery = time.Second"},
+		"internal/auth/ca.go":        {"backdated = time.Hour", "backdated = time.Second"},
+		"internal/join/join.go":      {"lookEvery = time.Hour", "lookEvery = time.Second", "lookSoon = time.Minute", "lookSoon = time.Second"},
+		"internal/health/servers.go": {"certificateSoon = 14 * 24 * time.Hour", "certificateSoon = 0"},
+		"master/gate.go":             {"certificateLife = 90 * 24 * time.Hour", fmt.Sprintf("certificateLife = %d", hastyLife), "ownLookEvery = 10 * time.Second", "ownLookEvery = time.Second"},
 	} {
 		text, err := os.ReadFile(filepath.Join(root, file))
 		if err != nil {

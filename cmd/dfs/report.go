@@ -57,7 +57,7 @@ func runReport(ctx context.Context, sh *shell, args []string) error {
 	for _, p := range health.Apart(r) {
 		sh.printf("WARNING: %s\n", p.Text)
 	}
-	sh.reportBackup(r.Backup)
+	sh.reportBackup(r)
 	fmt.Fprintln(w, "\n-------------------------------------------------")
 	states := []string{"live", "away", "dead"}
 	all := !slices.ContainsFunc(states, sh.opts.on)
@@ -71,7 +71,8 @@ func runReport(ctx context.Context, sh *shell, args []string) error {
 
 // reportBackup says how old the master's newest backup is, and warns when that is nothing to rely
 // on.
-func (sh *shell) reportBackup(b *client.BackupReport) {
+func (sh *shell) reportBackup(r *client.ClusterReport) {
+	b := r.Backup
 	if b == nil {
 		return
 	}
@@ -81,7 +82,7 @@ func (sh *shell) reportBackup(b *client.BackupReport) {
 		minutes := int64(max(0, sh.env.now().Sub(b.Made)) / time.Minute)
 		sh.printf("Newest backup of the master: %s (%d h %d min ago)\n", b.Made.In(sh.env.zone).Format(time.DateTime), minutes/60, minutes%60)
 	}
-	if p, found := health.Backups(b, sh.env.now()); found {
+	if p, found := health.Backups(r, sh.env.now()); found {
 		sh.printf("WARNING: %s\n", p.Text)
 	}
 }

@@ -1,9 +1,12 @@
 package web
 
 import (
+	"cmp"
 	"strings"
+	"time"
 
 	"dfs/client"
+	"dfs/internal/dfs"
 	"dfs/internal/health"
 	"dfs/internal/wording"
 )
@@ -55,19 +58,35 @@ func (q *request) activity(string) {
 	q.live("activity", s, q.frame("activity", "Activity", page))
 }
 
+// timeToCopy returns how long it takes to copy some bytes, or why that is not known.
+func timeToCopy(r *client.ClusterReport, bytes int64) (d time.Duration, unknown string) {
+	d, copying := r.TimeToCopy(bytes)
+	switch {
+	case bytes == 0:
+		return 0, "nothing can be copied now"
+	case health.Takers(r) < dfs.DefaultReplication:
+		return 0, "too few chunkservers take data to say when it ends"
+	case !copying:
+		return 0, "nothing is being copied now"
+	}
+	return d, ""
+}
+
 // jobs lists what is being moved. The master repairs first, then drains, then evens out: each ends
 // when what comes before it is copied, too.
 func jobs(r *client.ClusterReport) (all []job) {
 	m := r.Moves
 	ends := func(bytes int64) string {
-		if d, ok := r.TimeToCopy(bytes); ok {
-			return "done in " + about(d)
-		}
-		return "nothing is being copied now"
+		d, unknown := timeToCopy(r, bytes)
+		return cmp.Or(unknown, "done in "+about(d))
 	}
 	if r.UnderReplicated > 0 {
+		left := count(r.UnderReplicated, "chunk")
+		if m.Repair > 0 { // chunks without a good replica add nothing
+			left += ", " + wording.Size(m.Repair) + " to copy"
+		}
 		all = append(all, job{
-			"repair", "Making missing replicas anew", count(r.UnderReplicated, "chunk") + ", " + wording.Size(m.Repair) + " to copy", ends(m.Repair),
+			"repair", "Making missing replicas anew", left, ends(m.Repair),
 			health.Step{Text: "To see which files lack some:", Command: "dfs admin fsck /"},
 		})
 	}
@@ -75,11 +94,11 @@ func jobs(r *client.ClusterReport) (all []job) {
 		if !s.Draining {
 			continue
 		}
-		j := job{"drain-" + s.Server.String(), "Draining " + text(s.Addr), "its chunks are being counted", ends(m.Repair + m.Drain), drainStep(r, s)}
+		j := job{"drain-" + s.Server.String(), "Draining " + text(s.Addr), "its chunks are being counted", "the end is not known yet", drainStep(r, s)}
 		if drained(r, s) {
 			j.Left, j.Ends = "nothing is left", "done"
 		} else if s.ChunksLeft >= 0 {
-			j.Left = count(s.ChunksLeft, "chunk") + ", " + wording.Size(s.BytesLeft) + " to copy"
+			j.Left, j.Ends = count(s.ChunksLeft, "chunk")+", "+wording.Size(s.BytesLeft)+" to copy", ends(m.Repair+m.Drain)
 		}
 		all = append(all, j)
 	}

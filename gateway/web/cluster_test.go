@@ -33,7 +33,7 @@ func TestAllRight(t *testing.T) {
 func TestTrouble(t *testing.T) {
 	m := busyCluster(5).inTrouble()
 	v := visit(t, watched(m), nil, 1000)
-	page := v.get("/").is(ok, "Warning 1 chunkserver dead (10.0.0.12:7410); replicas are missing", "All data can be read", "Complete again in about 6 minutes",
+	page := v.get("/").is(ok, "Warning 1 chunkserver dead (10.0.0.12:7410); 1 chunkserver nearly full (10.0.0.10:7410); and 1 more", "All data can be read", "Complete again in about 6 minutes",
 		"systemctl restart dfs-chunkserver", "dfs admin forget 10.0.0.12:7410",
 		"10.0.0.12:7410 dead, silent for 12 minutes", "10.0.0.10:7410 nearly full 88 %", "10.0.0.11:7410 draining: 41,208 left", "10.0.0.8:7410 live")
 	servers := page.links("/servers/")
@@ -48,10 +48,28 @@ func TestTrouble(t *testing.T) {
 
 	m.report.Missing, m.masters[2].Silent, m.masters[2].Name = 3, time.Minute, "<i>\u202e"
 	v.d.watch.poll(t.Context())
-	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 2 more").lacks("All data can be read", "Complete again", "<i>", "\u202e")
+	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 3 more").lacks("All data can be read", "Complete again", "<i>", "\u202e")
 	for _, p := range health.Judge(&m.report, m.masters, time.Now()).Problems {
 		page.is(ok, "What to do next", wording.Capital(text(p.What)), p.Advice[0].Command)
 	}
+}
+
+// TestNoPromise: pages say nothing good that the report does not bear out.
+func TestNoPromise(t *testing.T) {
+	m := busyCluster(5).inTrouble()
+	v := visit(t, watched(m), nil, 1000)
+	get := func(target string) answer { v.d.watch.poll(t.Context()); return v.get(target) }
+	m.report.RepairsScanned = false
+	get("/").is(ok, "Replicas are being counted").lacks("All data can be read")
+
+	m.report.RepairsScanned, m.report.Moves, m.report.Servers[3].ChunksLeft = true, client.Moves{}, -1
+	get("/activity").is(ok, "1,204 chunks: nothing can be copied now", "Draining").lacks("done in")
+	m.report.Moves.Repair, m.report.Servers[0].ReadOnly = gib, true
+	get("/activity").is(ok, "1 GiB to copy: too few chunkservers").lacks("done in")
+	get("/").is(ok).lacks("Complete again")
+
+	m.masters[1].Addr, m.masters[1].Silent = "127.0.0.1:7401", -1
+	get("/servers/master/"+m.masters[1].ID).is(ok, "dfs local status").lacks("journalctl")
 }
 
 // TestEarlierRelease: a master that has no figures, and a cluster without chunkservers.

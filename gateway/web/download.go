@@ -22,16 +22,18 @@ func (q *request) download(p string) {
 		return
 	}
 	defer release(f)
-	info, err := f.Info(ctx)
-	if err == nil && !info.Mode().IsRegular() {
+	a, written, err := q.FS.Inodes().GetAttrShared(ctx, f.Inode())
+	if err == nil && !a.Mode.IsRegular() {
 		err = badRequest("Only regular files can be downloaded.")
 	}
 	if err != nil {
 		q.fail(p, err)
 		return
 	}
-	a, h := info.Attr, q.w.Header()
-	version := fmt.Sprintf(`"%x-%x-%x"`, uint64(a.Inode), uint64(a.Version), a.Size)
+	h, version := q.w.Header(), ""
+	if !written { // a writer changes bytes before it changes any of these
+		version = fmt.Sprintf(`"%x-%x-%x"`, uint64(a.Inode), uint64(a.Version), a.Size)
+	}
 	status, off, n := http.StatusOK, int64(0), a.Size
 	if same := q.r.Header.Get("If-Range"); same == "" || same == version {
 		status, off, n = wanted(q.r.Header.Get("Range"), a.Size)
@@ -48,7 +50,9 @@ func (q *request) download(p string) {
 	h.Set("Content-Disposition", attachment(path.Base(p)))
 	h.Set("Cache-Control", "no-store")
 	h.Set("Accept-Ranges", "bytes")
-	h.Set("ETag", version)
+	if version != "" {
+		h.Set("ETag", version)
+	}
 	if err := q.Send(q.w, q.r, status, f, off, n); err != nil {
 		for _, name := range []string{"Content-Disposition", "Content-Range", "Accept-Ranges", "ETag"} {
 			h.Del(name)

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"dfs/client"
@@ -119,10 +120,16 @@ type meanwhile func()
 func (m meanwhile) Read([]byte) (int, error) { m(); return 0, io.EOF }
 
 func TestFiles(t *testing.T) {
-	_, root := startCluster(t, 1)
+	c, root := startCluster(t, 1)
+	other, err := c.Client(t.Context(), "other")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
 	for name, test := range map[string]func(site){
-		"names": oddNames, "pages": pagesOfNames, "rights": rightsDecide, "limits": limitsOfKey, "download": downloads,
-		"chunks": pagesOfChunks, "upload": uploads, "cut": cutUploads, "mkdir": newDirectories, "usage": usage,
+		"names": oddNames, "pages": pagesOfNames, "rights": rightsDecide, "limits": limitsOfKey, "replace": replaces,
+		"download": func(s site) { downloads(s, other.As(client.Caller{})) },
+		"chunks":   pagesOfChunks, "upload": uploads, "cut": cutUploads, "mkdir": newDirectories, "usage": usage,
 	} {
 		t.Run(name, func(t *testing.T) { test(newSite(t, root, "/"+name)) })
 	}
@@ -206,7 +213,7 @@ func limitsOfKey(s site) {
 	s.has(nil)
 }
 
-func downloads(s site) {
+func downloads(s site, other *client.Client) {
 	content, target := append([]byte("<html>"), random(mib)...), "/download"+s.dir+"/a.html"
 	s.must(s.root.WriteFile(s.ctx, s.dir+"/a.html", content, 0o644))
 	whole := s.ann.get(target)
@@ -220,9 +227,12 @@ func downloads(s site) {
 		s.Errorf("the rest: %d, %d bytes with %v", a.Code, a.Body.Len(), a.Header())
 	}
 	content[0]++
-	f, err := s.root.OpenFile(s.ctx, s.dir+"/a.html", os.O_WRONLY, 0)
+	f, err := other.OpenFile(s.ctx, s.dir+"/a.html", os.O_WRONLY, 0)
 	s.must(err)
 	_, err = f.Write(content[:1])
+	if a := rest(); a.Code != ok || a.Header().Get("ETag") != "" {
+		s.Errorf("the rest of a file that has a writer: %d with %v", a.Code, a.Header())
+	}
 	s.must(errors.Join(err, f.Close()))
 	if a := rest(); a.Code != ok || !bytes.Equal(a.Body.Bytes(), content) {
 		s.Errorf("the rest of a file that has changed: %d, %d bytes", a.Code, a.Body.Len())
@@ -261,7 +271,41 @@ func uploads(s site) {
 	}
 	s.ann.do(http.MethodPost, "/upload"+s.dir, strings.NewReader("x")).is(http.StatusBadRequest)
 	s.ann.send(s.dir+"/a", attached("x", nil)).is(http.StatusNotFound)
+	check := field("check", "yes")
+	s.ann.send(s.dir, check, attached("d", nil), attached("e", nil)).is(http.StatusNoContent)
+	s.ann.send(s.dir, check, field("replace", "yes"), attached("a", nil)).is(http.StatusNoContent)
+	s.ann.send(s.dir, check, attached("d", nil), attached("a", nil)).is(http.StatusConflict, "Nothing was stored, because of “a”. The name is taken")
+	s.bob.send(s.dir, check, attached("d", nil)).is(http.StatusForbidden)
 	s.has([]byte("new"), "a", `b"\`, "c")
+}
+
+// replaces: the new file is open to nobody to whom the old one was not.
+func replaces(s site) {
+	const crew, strangers, bob = 1001, 7, 1001
+	s.ann.User.Groups = []uint32{crew}
+	s.ann.FS = s.root.As(s.ann.User)
+	acl := func(group, other client.ACLPerm, named ...client.ACLEntry) []client.ACLEntry {
+		return append(named, client.ACLEntry{Tag: client.ACLOwner, Perm: 4}, client.ACLEntry{Tag: client.ACLOwnerGroup, Perm: group}, client.ACLEntry{Tag: client.ACLOther, Perm: other})
+	}
+	s.must(s.root.SetDefaultACL(s.ctx, s.dir, acl(7, 7, client.ACLEntry{Tag: client.ACLUser, ID: bob, Perm: 7})))
+	p, content := s.dir+"/f", random(100_000)
+	s.must(s.root.WriteFile(s.ctx, p, nil, 0o644))
+	for _, c := range []struct {
+		gid  int
+		acl  []client.ACLEntry
+		want string
+	}{
+		{crew, acl(6, 0), "ann (owner) read group crew read, write others nothing"},
+		{crew, acl(4, 4, client.ACLEntry{Tag: client.ACLUser, ID: bob}), "ann (owner) read bob nothing group crew read others read"},
+		{strangers, acl(6, 4), "ann (owner) read group staff read others read"},
+		{strangers, acl(0, 4), "ann (owner) read group staff nothing others nothing"},
+		{strangers, acl(4, 4, client.ACLEntry{Tag: client.ACLGroup, ID: crew}), "group staff nothing group crew nothing others nothing"},
+	} {
+		s.must(errors.Join(s.root.Chown(s.ctx, p, 0, c.gid), s.root.SetACL(s.ctx, p, c.acl)))
+		s.ann.send(s.dir, field("replace", "yes"), attached("f", content)).is(http.StatusSeeOther)
+		s.ann.get("/files"+p).is(ok, c.want)
+	}
+	s.has(content, "f")
 }
 
 // cutUploads: a file has no name until it is whole, and then takes none that another has got.
@@ -280,6 +324,13 @@ func cutUploads(s site) {
 	}), strings.NewReader(rest)).is(http.StatusConflict, "The name is taken")
 	s.ann.upload(s.dir, strings.NewReader(field("replace", "yes")+half)).is(http.StatusBadRequest)
 	s.has([]byte("first"), "a")
+
+	ctx, cancel := context.WithCancel(s.ctx)
+	s.ann.ctx = ctx
+	begin := strings.TrimSuffix(attached("b", []byte("whole")), "\r\n")
+	if a := s.ann.upload(s.dir, strings.NewReader(begin), meanwhile(cancel), strings.NewReader("\r\n"+formEnd)); !strings.Contains(a.words(), "“b” may not have been stored") {
+		s.Errorf("after a commit that was given up: %s", a.words())
+	}
 }
 
 func newDirectories(s site) {
@@ -318,12 +369,53 @@ func usage(s site) {
 	s.ann.get("/usage" + s.dir + "?anew").is(http.StatusSeeOther)
 	counted(s.ann).is(ok, "90 KiB on disks")
 	s.bob.get("/usage" + s.dir + "/private").is(http.StatusForbidden)
-	for i := range 2 * countsKept {
-		s.ann.d.counts.of(countKey{"", fmt.Sprint(i)})
+	kept := len(s.ann.d.counts.all)
+	s.bob.get("/usage" + s.dir + "/missing").is(http.StatusNotFound)
+	if n := len(s.ann.d.counts.all); n != kept || n != 2 {
+		s.Errorf("%d counts are kept, and were %d before one of a missing path", n, kept)
 	}
-	if n := len(s.ann.d.counts.all); n != countsKept {
-		s.Errorf("%d counts are kept", n)
+
+	// The names that a walk holds stay within its room, and it finds all the same.
+	for i := range 30 {
+		b = client.Batch{}
+		b.Mkdir(fmt.Sprint(s.dir, "/private/", i), 0o755)
+		b.WriteFile(fmt.Sprint(s.dir, "/private/", i, "/f"), nil, 0o644)
+		s.must(ann.Commit(s.ctx, &b))
 	}
+	var walk tally
+	for walk.push(listing{dir: &walkedDir{name: s.dir}}); len(walk.pending) > 0; {
+		if s.must(walk.step(s.ctx, ann, countPage, 10*perName)); len(walk.pending) > 10 {
+			s.Fatalf("%d listings wait", len(walk.pending))
+		}
+	}
+	if listed, _ := walk.largest(); listed[0].Files != 31 || walk.held != 0 {
+		s.Errorf("%+v, and %d bytes are held", listed[0], walk.held)
+	}
+}
+
+func TestCountsKept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCounts()
+		want := func(n int) {
+			t.Helper()
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if len(c.all) != n {
+				t.Errorf("%d counts are kept, want %d", len(c.all), n)
+			}
+		}
+		c.keep(countKey{uid: 1}, &tally{})
+		for i := range 2 * countsKept {
+			c.keep(countKey{uid: 2, path: fmt.Sprint(i)}, &tally{})
+		}
+		want(1 + countsOfUser)
+		for uid := range uint32(2 * countsKept) {
+			c.keep(countKey{uid: uid}, &tally{})
+		}
+		want(countsKept)
+		time.Sleep(countKeptFor + time.Second)
+		want(0)
+	})
 }
 
 // TestServersAway: each page answers within ten seconds, and says what is wrong.

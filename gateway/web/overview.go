@@ -98,10 +98,14 @@ func consequences(s *snapshot) string {
 		return "What this page shows is " + span(s.Age()) + " old."
 	}
 	more := v.Figures() + "."
-	if v.Status <= health.Warning && !r.SafeMode && r.RepairsCounted {
+	switch {
+	case v.Status > health.Warning || r.SafeMode || !r.RepairsCounted:
+	case r.RepairsScanned || v.Live == v.All:
 		more = "All data can be read, and new data is taken. " + more
+	default: // the counts may be from before a chunkserver went
+		more = "Replicas are being counted. " + more
 	}
-	if d, ok := r.TimeToCopy(r.Moves.Repair); ok && v.Short > 0 && v.Missing == 0 && r.Moves.Repair > 0 {
+	if d, unknown := timeToCopy(r, r.Moves.Repair); unknown == "" && v.Short > 0 && v.Missing == 0 {
 		more += " Complete again in " + about(d) + "."
 	}
 	return more

@@ -110,23 +110,23 @@ type refusal struct {
 	Crumbs []crumb // of the path that it is about
 }
 
-func refusalOf(status int, why string) refusal {
+func (d *Door) refusalOf(status int, why string) refusal {
 	if status == http.StatusServiceUnavailable {
 		return refusal{Why: why, Advice: []health.Step{
-			{Text: "See how the cluster stands.", Command: "dfs admin health"}, health.SeeMasters(),
+			{Text: "See how the cluster stands.", Command: "dfs admin health"}, health.SeeMasters(d.watch.cluster.Masters()),
 		}}
 	}
 	return refusal{Why: why}
 }
 
 func (q *request) refuse(status int, why string) {
-	q.d.render(q.w, status, "refusal", q.frame("", headline(status), refusalOf(status, why)))
+	q.d.render(q.w, status, "refusal", q.frame("", headline(status), q.d.refusalOf(status, why)))
 }
 
 // fail answers that something about a path has failed.
 func (q *request) fail(p string, err error) {
 	status, why := q.explain(err)
-	body := refusalOf(status, why)
+	body := q.d.refusalOf(status, why)
 	body.Crumbs = q.crumbs("/files", p)
 	q.d.render(q.w, status, "refusal", q.frame("files", headline(status), body))
 }

@@ -33,13 +33,14 @@ func newDoor(cluster reporter) *Door {
 
 // visitor makes requests as one user.
 type visitor struct {
-	t testing.TB
-	d *Door
+	t   testing.TB
+	d   *Door
+	ctx context.Context
 	door.Visit
 }
 
 func visit(t testing.TB, d *Door, tree *client.Client, uid uint32) *visitor {
-	v := &visitor{t, d, door.Visit{
+	v := &visitor{t, d, context.Background(), door.Visit{
 		User: client.Caller{UID: uid, GID: uid}, Scope: fmt.Sprint(uid), Key: "KEY", Path: "/", Base: url.URL{Scheme: "https", Host: "gw", Path: "/a b"}, Lanes: door.NewLanes(),
 	}}
 	if tree != nil {
@@ -56,7 +57,7 @@ type answer struct {
 
 // do makes a request; header has names and values in turns.
 func (v *visitor) do(method, target string, body io.Reader, header ...string) answer {
-	r := httptest.NewRequest(method, strings.TrimPrefix(target, prefix), body)
+	r := httptest.NewRequestWithContext(v.ctx, method, strings.TrimPrefix(target, prefix), body)
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
@@ -145,6 +146,8 @@ func (m *fakeMaster) ClusterReport(ctx context.Context) (*client.ClusterReport, 
 }
 
 func (m *fakeMaster) ListMasters(context.Context) ([]client.MasterInfo, error) { return m.masters, nil }
+
+func (m *fakeMaster) Masters() []string { return []string{"10.0.0.1:7400"} }
 
 const (
 	mib = 1 << 20

@@ -41,7 +41,8 @@ func (q *request) serverRow(r *client.ClusterReport, s client.ServerReport) serv
 	if row.Live {
 		note(s.FailedDisks > 0, 3, "bad", count(int64(s.FailedDisks), "failed disk"))
 		note(s.ReadOnly, 3, "bad", "full")
-		note(!s.ReadOnly && row.Gauge.Mood != "", 2, "warn", "nearly full")
+		note(health.NearlyFull(s), 2, "warn", "nearly full")
+		note(health.Unrenewed(s, time.Now()), 2, "warn", "certificate not renewed")
 		note(len(health.SlowDisks(r, s.Server)) > 0, 2, "warn", "slow disk")
 		note(slices.ContainsFunc(r.Apart, func(p [2]client.ServerID) bool { return slices.Contains(p[:], s.Server) }), 2, "warn", "does not reach all")
 	}
@@ -158,7 +159,7 @@ func (q *request) chunkserver(id string) {
 		DiskRows    []diskRow
 		Charts      charts
 		Commands    []health.Step
-	}{serverRow: q.serverRow(r, server), Problems: health.OfServer(r, server), Charts: q.charts(p.data(), p.copies(), p.smallWrite())}
+	}{serverRow: q.serverRow(r, server), Problems: health.OfServer(r, server, time.Now()), Charts: q.charts(p.data(), p.copies(), p.smallWrite())}
 	if ends := server.CertificateEnds; ends.After(time.Now()) {
 		page.Certificate = "ends in " + span(time.Until(ends))
 	} else if !ends.IsZero() {
@@ -220,7 +221,7 @@ func (q *request) master(id string) {
 	case well:
 		page.Commands = []health.Step{{Text: "To have it lead:", Command: "dfs admin masters lead " + quote.Shell(m.ID)}}
 	default:
-		page.Commands = []health.Step{{Text: "See what its log says, on its machine.", Command: "journalctl -u dfs-master -n 50"}}
+		page.Commands = []health.Step{health.MasterLog(m.Addr, "See what its log says, on its machine.")}
 	}
 	q.live("master", s, q.frame("servers", "Master "+text(m.Addr), page))
 }

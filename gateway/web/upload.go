@@ -13,6 +13,7 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/door"
+	"dfs/internal/namespace"
 )
 
 // fieldBytes bounds a form, or a field of one, that has no file in it.
@@ -39,7 +40,7 @@ func (q *request) toChange(p string) (*client.FileInfo, bool) {
 // unchanged answers that a change in a directory has failed. what is a sentence about the change.
 func (q *request) unchanged(p string, dir *client.FileInfo, what string, err error) {
 	status, why := q.explain(err)
-	if status == http.StatusServiceUnavailable { // there is no listing to be had
+	if status == http.StatusServiceUnavailable || q.r.Context().Err() != nil { // there is no listing to be had
 		q.fail(p, mistake{status, what + " " + why})
 		return
 	}
@@ -55,6 +56,11 @@ func newPerm(dir *client.FileInfo, all fs.FileMode) fs.FileMode {
 		return all
 	}
 	return all &^ 0o022
+}
+
+// undecided reports whether a change may have been made in spite of an error.
+func undecided(err error) bool {
+	return door.Away(err) || errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
 }
 
 // mkdir makes the directory that the field name asks for.
@@ -74,7 +80,7 @@ func (q *request) mkdir(p string) {
 		err = q.FS.Mkdir(ctx, child(p, name), newPerm(dir, 0o777))
 	}
 	switch {
-	case door.Away(err):
+	case undecided(err):
 		q.unchanged(p, dir, "The directory may not have been made.", err)
 	case err != nil:
 		q.unchanged(p, dir, "The directory was not made.", err)
@@ -85,7 +91,8 @@ func (q *request) mkdir(p string) {
 
 // upload stores the files of a form while they arrive, up to the first that fails. Fields count for
 // what follows them: replace allows to replace files, and name, escaped as in an address, is that
-// of the next file.
+// of the next file. With check nothing is stored, and 204 says that nothing stands in the way: a
+// browser that is still sending may lose a refusal, so the script asks first, without the bytes.
 func (q *request) upload(p string) {
 	dir, ok := q.toChange(p)
 	if !ok {
@@ -95,7 +102,10 @@ func (q *request) upload(p string) {
 	form, err := q.r.MultipartReader()
 	if err != nil {
 		err = badRequest("The request is no form with files.")
-	} else if err = u.all(form); err == nil && u.stored == 0 {
+	} else if err = u.all(form); err == nil && u.checked {
+		q.w.WriteHeader(http.StatusNoContent)
+		return
+	} else if err == nil && u.stored == 0 {
 		err = badRequest("Choose a file first.")
 	}
 	if err == nil {
@@ -104,6 +114,8 @@ func (q *request) upload(p string) {
 	}
 	what := "Nothing was stored."
 	switch {
+	case u.name != "" && u.check:
+		what = "Nothing was stored, because of “" + text(u.name) + "”."
 	case u.name != "" && u.perhaps:
 		what = "“" + text(u.name) + "” may not have been stored."
 	case u.name != "":
@@ -123,6 +135,8 @@ type uploading struct {
 	path    string
 	dir     *client.FileInfo
 	replace bool
+	check   bool   // nothing is to be stored
+	checked bool   // a file could be made
 	name    string // of the file that is next, or under way
 	perhaps bool   // the master has not said whether that one has got its name
 	stored  int64
@@ -146,7 +160,7 @@ func (u *uploading) all(form *multipart.Reader) error {
 			if err := u.store(part); err != nil {
 				return err
 			}
-			u.name, u.stored = "", u.stored+1
+			u.name = ""
 			continue
 		}
 		value, err := io.ReadAll(io.LimitReader(part, fieldBytes+1))
@@ -155,6 +169,8 @@ func (u *uploading) all(form *multipart.Reader) error {
 			return badRequest("A field of the form is too long, or has not arrived whole.")
 		case part.FormName() == "replace":
 			u.replace = string(value) == "yes"
+		case part.FormName() == "check":
+			u.check = true
 		case part.FormName() == "name":
 			if u.name, err = url.PathUnescape(string(value)); err != nil {
 				return badRequest("The name is not well-formed.")
@@ -184,44 +200,89 @@ func (u *uploading) store(content io.Reader) error {
 		return err
 	}
 	target := child(u.path, u.name)
-	f, err := u.begin(u.r.Context(), target)
+	ctx, cancel := door.Quick(u.r.Context())
+	defer cancel()
+	if _, err := u.inTheWay(ctx, target); err != nil || u.checked {
+		return err
+	}
+	f, err := u.FS.CreateUnnamed(ctx, u.path, newPerm(u.dir, 0o666))
 	if err != nil {
 		return err
 	}
 	defer release(f)
+	if u.checked = u.check; u.checked {
+		return nil
+	}
 	if _, err := u.Receive(u.w, u.r, f, content); err != nil {
 		return err
 	}
 	var b client.Batch
 	if !u.replace {
 		b.If(client.Absent(target))
+	} else if err := u.keepRights(f, target); err != nil {
+		return err
 	}
 	b.Publish(f, target)
 	err = u.FS.Commit(u.r.Context(), &b)
 	if errors.Is(err, client.ErrConflict) {
 		return errTaken
 	}
-	u.perhaps = door.Away(err) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
+	if u.perhaps = undecided(err); err == nil {
+		u.stored++
+	}
 	return err
 }
 
-// begin makes the file, unless it is clear before the bytes travel that it will not get its name.
-func (u *uploading) begin(ctx context.Context, target string) (*client.File, error) {
-	ctx, cancel := door.Quick(ctx)
-	defer cancel()
-	perm := newPerm(u.dir, 0o666)
-	switch old, err := u.FS.Peek(ctx, target, true); {
+// inTheWay returns the file that has a name and may be replaced; nil: there is none.
+func (u *uploading) inTheWay(ctx context.Context, target string) (*client.FileInfo, error) {
+	old, err := u.FS.Peek(ctx, target, true)
+	switch {
 	case errors.Is(err, client.ErrNotExist):
+		return nil, nil
 	case err != nil:
 		return nil, err
 	case old.IsDir():
 		return nil, client.ErrIsDir
 	case !u.replace:
 		return nil, errTaken
-	case old.Attr.ACL != "": // its bits for the group are a mask, and the ACL does not stay
-		perm &= old.Mode().Perm() &^ 0o070
-	default: // what was private stays so
-		perm &= old.Mode().Perm()
 	}
-	return u.FS.CreateUnnamed(ctx, u.path, perm)
+	return old, nil
+}
+
+// keepRights gives f the group, bits and ACL that the file at target has now.
+func (u *uploading) keepRights(f *client.File, target string) error {
+	ctx, cancel := door.Quick(u.r.Context())
+	defer cancel()
+	old, err := u.inTheWay(ctx, target)
+	if old == nil || old.Mode()&fs.ModeSymlink != 0 {
+		return err
+	}
+	entries := old.Attr.ACLEntries()
+	_, err = u.FS.Inodes().SetAttr(ctx, u.User, f.Inode(), client.AttrChange{GID: &old.Attr.GID})
+	if errors.Is(err, fs.ErrPermission) {
+		forAnotherGroup(entries)
+	} else if err != nil {
+		return err
+	}
+	acl, err := namespace.NewACL(entries)
+	if err != nil {
+		return err
+	}
+	return u.FS.Inodes().SetXattr(ctx, u.User, f.Inode(), namespace.AccessACLName, []byte(acl), client.XattrSet)
+}
+
+// forAnotherGroup narrows an ACL for a file that changes its group. Anybody may be in the new one,
+// and those of the old one become others: both get what all groups and the others have had.
+func forAnotherGroup(entries []client.ACLEntry) {
+	least := client.ACLPerm(7)
+	for _, e := range entries {
+		if e.Tag != client.ACLOwner && e.Tag != client.ACLUser {
+			least &= e.Perm
+		}
+	}
+	for i, e := range entries {
+		if e.Tag == client.ACLOwnerGroup || e.Tag == client.ACLOther {
+			entries[i].Perm = least
+		}
+	}
 }

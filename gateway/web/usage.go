@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -22,7 +24,9 @@ import (
 const (
 	countFor     = 2 * time.Second // with each request
 	countsAtOnce = 2               // that ask the master
-	countsKept   = 64
+	countsKept   = 32
+	countsOfUser = 4               // that are kept
+	countBytes   = 256 << 10       // of names that a walk holds, and two more for each level of the tree
 	countKeptFor = 5 * time.Minute // after its last step
 	countPage    = 5000            // names of a directory that are taken before those below them
 	largestShown = 50
@@ -37,7 +41,10 @@ type counts struct {
 	all map[countKey]*tally // at most countsKept
 }
 
-type countKey struct{ scope, path string }
+type countKey struct {
+	uid         uint32
+	scope, path string
+}
 
 func newCounts() *counts {
 	return &counts{page: countPage, turns: make(chan struct{}, countsAtOnce), all: map[countKey]*tally{}}
@@ -45,11 +52,13 @@ func newCounts() *counts {
 
 // tally is one walk.
 type tally struct {
-	used time.Time     // when it was asked for last; counts.mu guards it
-	turn chan struct{} // a request that has put an element here may use the rest
+	used   time.Time     // when it was asked for last; counts.mu guards it
+	expiry *time.Timer   // counts.mu guards it
+	turn   chan struct{} // a request that has put an element here may use the rest
 
 	stepped time.Time
 	pending []listing // the last comes next; empty: it is done
+	held    int       // bytes, that pending takes
 	shares  []*share  // the names in the directory
 	rest    share     // those that are too small to be listed
 	closed  int64     // directories that the user may not list
@@ -57,9 +66,34 @@ type tally struct {
 
 // listing is a directory, or the rest of one, that is still to be counted.
 type listing struct {
-	path, after string
-	share       *share // that it belongs to; nil: it is the top
+	dir   *walkedDir
+	after string
+	share *share // that it belongs to; nil: it is the top
 }
+
+// walkedDir is a directory of a walk. The top has no parent, and its path for a name.
+type walkedDir struct {
+	parent *walkedDir
+	name   string
+}
+
+func (p *walkedDir) path() string {
+	var names []string
+	for ; p.parent != nil; p = p.parent {
+		names = append(names, p.name)
+	}
+	if slices.Reverse(names); len(names) == 0 {
+		return p.name
+	}
+	return child(p.name, strings.Join(names, "/"))
+}
+
+// perName is about how many bytes a walk needs for a name, besides its own.
+const perName = 96
+
+func (l listing) bytes() int { return perName + len(l.dir.name) + len(l.after) }
+
+func (t *tally) push(l listing) { t.pending, t.held = append(t.pending, l), t.held+l.bytes() }
 
 // share is what a name and all below it take.
 type share struct {
@@ -73,35 +107,55 @@ func (s *share) add(o share) {
 	s.Bytes, s.Files, s.OnDisks = s.Bytes+o.Bytes, s.Files+o.Files, s.OnDisks+o.OnDisks
 }
 
-// of returns the walk for a key. The one that was not asked for the longest makes room for a new
-// one.
+// of returns the walk that is kept for a key, or else a new one that is not.
 func (c *counts) of(key countKey) *tally {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	t := c.all[key]
-	if t == nil {
-		if len(c.all) >= countsKept {
-			oldest := key
-			for k, t := range c.all {
-				if oldest == key || t.used.Before(c.all[oldest].used) {
-					oldest = k
-				}
-			}
-			delete(c.all, oldest)
-		}
-		t = &tally{turn: make(chan struct{}, 1)}
-		c.all[key] = t
-	}
-	t.used = time.Now()
-	return t
+	return cmp.Or(c.all[key], &tally{turn: make(chan struct{}, 1)})
 }
 
-// step counts the next listing. After an error nothing of it is counted.
-func (t *tally) step(ctx context.Context, tree *client.Client, page int) error {
-	l := t.pending[len(t.pending)-1]
+// keep keeps a walk for countKeptFor from now on. Where there are too many, of the user or in all,
+// that one goes which was not asked for the longest.
+func (c *counts) keep(key countKey, t *tally) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dropLocked(key)
+	all := slices.SortedFunc(maps.Keys(c.all), func(a, b countKey) int { return c.all[a].used.Compare(c.all[b].used) })
+	if own := slices.DeleteFunc(slices.Clone(all), func(k countKey) bool { return k.uid != key.uid }); len(own) >= countsOfUser {
+		c.dropLocked(own[0])
+	} else if len(all) >= countsKept {
+		c.dropLocked(all[0])
+	}
+	c.all[key], t.used = t, time.Now()
+	t.expiry = time.AfterFunc(countKeptFor, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.all[key] == t {
+			c.dropLocked(key)
+		}
+	})
+}
+
+func (c *counts) dropLocked(key countKey) {
+	if t := c.all[key]; t != nil {
+		t.expiry.Stop()
+		delete(c.all, key)
+	}
+}
+
+// step counts the next listing, as far as its names fit into half of the room that is left: those
+// below them need some, too. After an error nothing of it is counted.
+func (t *tally) step(ctx context.Context, tree *client.Client, page, bytes int) error {
+	last := len(t.pending) - 1
+	l, room, more := t.pending[last], (bytes-t.held)/2, false
 	var found []*client.FileInfo
-	err := tree.ReadDirFunc(ctx, l.path, l.after, func(info *client.FileInfo) error {
-		if found = append(found, info); len(found) == page {
+	err := tree.ReadDirFunc(ctx, l.dir.path(), l.after, func(info *client.FileInfo) error {
+		found = append(found, info)
+		if info.IsDir() || l.share == nil {
+			room -= perName + len(info.Name())
+			more = room <= 0
+		}
+		if more = more || len(found) == page; more {
 			return fs.SkipAll
 		}
 		return nil
@@ -115,9 +169,9 @@ func (t *tally) step(ctx context.Context, tree *client.Client, page int) error {
 	case !errors.Is(err, client.ErrNotExist) && !errors.Is(err, client.ErrNotDir) && !errors.Is(err, client.ErrStaleInode): // these have gone meanwhile
 		return err
 	}
-	t.pending, t.stepped = t.pending[:len(t.pending)-1], time.Now()
-	if len(found) == page {
-		t.pending = append(t.pending, listing{l.path, found[page-1].Name(), l.share})
+	t.pending, t.held, t.stepped = slices.Delete(t.pending, last, last+1), t.held-l.bytes(), time.Now()
+	if more {
+		t.push(listing{l.dir, strings.Clone(found[len(found)-1].Name()), l.share})
 	}
 	if l.share == nil { // all below the names so far is counted
 		t.shares, t.rest = t.largest()
@@ -125,12 +179,12 @@ func (t *tally) step(ctx context.Context, tree *client.Client, page int) error {
 	for _, info := range found {
 		s, a := l.share, &info.Attr
 		if s == nil {
-			s = &share{Name: info.Name(), IsDir: info.IsDir()}
+			s = &share{Name: strings.Clone(info.Name()), IsDir: info.IsDir()}
 			t.shares = append(t.shares, s)
 		}
 		switch {
 		case info.IsDir():
-			t.pending = append(t.pending, listing{path: child(l.path, info.Name()), share: s})
+			t.push(listing{dir: &walkedDir{l.dir, strings.Clone(info.Name())}, share: s})
 		case a.Mode.IsRegular() && !a.Inline:
 			s.add(share{Bytes: a.Size, Files: 1, OnDisks: a.Allocated() * int64(a.Replication)})
 		case a.Mode.IsRegular():
@@ -163,7 +217,7 @@ func (c *counts) advance(ctx context.Context, t *tally, tree *client.Client) err
 		return nil
 	}
 	for {
-		if err := t.step(ctx, tree, c.page); err != nil || len(t.pending) == 0 || time.Now().After(until) {
+		if err := t.step(ctx, tree, c.page, countBytes); err != nil || len(t.pending) == 0 || time.Now().After(until) {
 			return err
 		}
 	}
@@ -207,7 +261,8 @@ func (q *request) usage(p string) {
 
 // count goes on with the user's walk of a directory, and says how it stands.
 func (q *request) count(ctx context.Context, p string) (usagePage, error) {
-	t := q.d.counts.of(countKey{q.Scope, p})
+	key := countKey{q.User.UID, q.Scope, p}
+	t := q.d.counts.of(key)
 	select {
 	case t.turn <- struct{}{}:
 		defer func() { <-t.turn }()
@@ -215,12 +270,18 @@ func (q *request) count(ctx context.Context, p string) (usagePage, error) {
 		return usagePage{}, ctx.Err()
 	}
 	if time.Since(t.stepped) > countKeptFor || q.r.URL.Query().Has("anew") {
-		t.pending, t.shares, t.rest, t.closed = []listing{{path: p}}, nil, share{}, 0
+		t.pending, t.held, t.shares, t.rest, t.closed = nil, 0, nil, share{}, 0
+		t.push(listing{dir: &walkedDir{name: p}})
 	}
+	var err error
 	if len(t.pending) > 0 {
-		if err := q.d.counts.advance(ctx, t, q.FS); err != nil {
-			return usagePage{}, err
-		}
+		err = q.d.counts.advance(ctx, t, q.FS)
+	}
+	if !t.stepped.IsZero() { // the directory is there, and the user may list it
+		q.d.counts.keep(key, t)
+	}
+	if err != nil {
+		return usagePage{}, err
 	}
 	listed, rest := t.largest()
 	page := usagePage{

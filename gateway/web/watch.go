@@ -26,6 +26,7 @@ const (
 type reporter interface {
 	ClusterReport(ctx context.Context) (*client.ClusterReport, error)
 	ListMasters(ctx context.Context) ([]client.MasterInfo, error)
+	Masters() []string
 }
 
 // watch asks the master how the cluster stands, once for all browsers.
@@ -102,7 +103,7 @@ func sampleOf(r *client.ClusterReport, at time.Time) sample {
 
 func newWatch(cluster reporter, log hclog.Logger) *watch {
 	w := &watch{cluster: cluster, log: log, began: time.Now(), asked: make(chan struct{})}
-	w.last.Store(&snapshot{Verdict: health.Unanswered(noAnswer)})
+	w.last.Store(&snapshot{Verdict: health.Unanswered(noAnswer, nil)})
 	return w
 }
 
@@ -145,9 +146,9 @@ func (w *watch) poll(ctx context.Context) {
 		if !s.Stale() {
 			w.log.Warn("the master does not say how the cluster stands", "error", err)
 		}
-		s.Verdict = health.Unanswered(noAnswer)
+		s.Verdict = health.Unanswered(noAnswer, w.cluster.Masters())
 		if !door.Away(err) {
-			s.Verdict = health.Unanswered("the master gives no report: " + err.Error())
+			s.Verdict = health.Unanswered("the master gives no report: "+err.Error(), w.cluster.Masters())
 		}
 	}
 	w.last.Store(&s)
@@ -170,7 +171,7 @@ func (w *watch) latest(ctx context.Context) *snapshot {
 	}
 	s := *w.last.Load()
 	if !s.Stale() && s.Age() > pollEvery+pollLate {
-		s.Verdict = health.Unanswered(noAnswer)
+		s.Verdict = health.Unanswered(noAnswer, w.cluster.Masters())
 	}
 	return &s
 }

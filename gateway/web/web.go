@@ -143,7 +143,7 @@ func (d *Door) Refuse(w http.ResponseWriter, r *http.Request, status int, why st
 		d.SignIn(w, r, base, status, why)
 		return
 	}
-	d.render(w, status, "refusal", d.frame(base, headline(status), refusalOf(status, sentence(why))))
+	d.render(w, status, "refusal", d.frame(base, headline(status), d.refusalOf(status, sentence(why))))
 }
 
 // SignIn answers with the page that asks for a key. Its forms post key, secret and next, or code

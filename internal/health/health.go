@@ -80,7 +80,7 @@ func (v *Verdict) add(status Status, what, hint string, advice ...Step) {
 func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) Verdict {
 	v := Verdict{All: len(r.Servers), Short: r.UnderReplicated, Missing: r.Missing + r.Waiting, Full: Full(r.Totals.Used, r.Totals.Free)}
 	if r.Refuses != "" {
-		v.add(Critical, "the master takes no changes: "+r.Refuses, "", masterRoom())
+		v.add(Critical, "the master takes no changes: "+r.Refuses, "", masterRoom(r.Leader))
 	}
 	if apart := Apart(r); len(apart) > 0 {
 		v.add(Warning, apart[0].What, apartHint, apart[0].Advice...)
@@ -89,10 +89,10 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 		v.add(Critical, wording.Count(v.Missing, "chunk")+" cannot be read", " ('dfs admin fsck /' names the files)",
 			Step{"See which files they belong to, and which chunkservers have to be started for them.", "dfs admin fsck /"})
 	}
-	v.servers(r)
+	v.servers(r, now)
 	v.room()
 	v.replicas(r)
-	if p, ok := Backups(r.Backup, now); ok {
+	if p, ok := Backups(r, now); ok {
 		v.add(Warning, p.What, strings.TrimPrefix(p.Text, p.What), p.Advice...)
 	}
 	v.anyGroup(r)
@@ -100,16 +100,22 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	return v
 }
 
-// Unanswered is the verdict while no master answers; why is what asking has come to.
-func Unanswered(why string) Verdict {
+// Unanswered is the verdict while none of the masters at some addresses answers; why is what asking
+// has come to.
+func Unanswered(why string, masters []string) Verdict {
 	var v Verdict
-	v.add(Unknown, why, "", SeeMasters())
+	v.add(Unknown, why, "", SeeMasters(masters))
 	return v
 }
 
-// SeeMasters is the advice for when no master answers.
-func SeeMasters() Step {
-	return Step{"While no master answers, look at their machines, and start what does not run. Of three masters two have to work, and reach each other.", "systemctl status dfs-master"}
+// SeeMasters is the advice for when none of the masters at some addresses answers.
+func SeeMasters(masters []string) Step {
+	const why = "While no master answers, start those that do not run. Of three masters two have to work, and reach each other."
+	step := Step{why + " Look at their machines.", "systemctl status dfs-master"}
+	if len(masters) > 0 {
+		return orLocal(masters[0], step, why)
+	}
+	return step
 }
 
 // Full returns the percentage of the room for data that is taken.
@@ -164,10 +170,20 @@ func (v *Verdict) anyGroup(r *client.ClusterReport) {
 		names = append(names, c.Name)
 	}
 	first := r.AnyGroup[0]
-	uids := fmt.Sprintf("%d-%d", first.Users.First, first.Users.Last)
+	users := first.Users // a new token takes the place of all its limits
+	token := command("dfs admin token client", first.Name, "--uids", fmt.Sprintf("%d-%d", users.First, users.Last))
+	if users.ReadOnly {
+		token += " --read-only"
+	}
+	if users.Path != "" {
+		token = command(token, "--path", users.Path)
+	}
+	if users.Gateway {
+		token += " --gateway"
+	}
 	v.add(Warning, fmt.Sprintf("%s for some users may use the files of every group (%s)", wording.Count(len(names), "client"), some(names)),
-		fmt.Sprintf(": 'dfs admin token client %s --uids %s', and 'dfs login' there, limits one to its users' groups (or others, by --gids)", first.Name, uids),
-		Step{"Limit one to its users' groups, or to others by --gids: type there what this prints.", command("dfs admin token client", first.Name, "--uids", uids)})
+		fmt.Sprintf(": '%s', and 'dfs login' there, limits one to its users' groups (or others, by --gids)", token),
+		Step{"Limit one to its users' groups, or to others by --gids: type there what this prints.", token})
 }
 
 // Figures says in a few words how the cluster stands.

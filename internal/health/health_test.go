@@ -16,6 +16,7 @@ func TestCommands(t *testing.T) {
 		client.ClusterReport
 		masters []client.MasterInfo
 	}
+	today := time.Date(2027, 3, 1, 12, 0, 0, 0, time.UTC)
 	const restart, restartMaster = "systemctl restart dfs-chunkserver", "systemctl restart dfs-master"
 	for name, c := range map[string]struct {
 		change func(*cluster)
@@ -34,6 +35,33 @@ func TestCommands(t *testing.T) {
 		"a master is away":   {func(c *cluster) { c.masters[2].Silent = -1 }, Warning, []string{restartMaster, "dfs admin token master"}},
 		"a master is behind": {func(c *cluster) { c.masters[2].Behind = 1000 }, Warning, []string{"dfs admin masters"}},
 		"two masters":        {func(c *cluster) { c.masters = c.masters[:2] }, Warning, []string{"dfs admin token master"}},
+		"a local master is away": {
+			func(c *cluster) { c.masters[2].Silent, c.masters[2].Addr = -1, "127.0.0.1:7402" }, Warning, []string{"dfs local status", "dfs admin token master"},
+		},
+		"a local master differs, and is full": {
+			func(c *cluster) {
+				c.masters[1] = client.MasterInfo{Addr: "127.0.0.1:7401", Votes: true, Differs: true, Full: true}
+			}, Critical, []string{"dfs local status", "dfs local status"},
+		},
+		"a local master's backup is old": {
+			func(c *cluster) {
+				c.Leader, c.Backup = "127.0.0.1:7400", &client.BackupReport{Dir: "/b", Made: today.AddDate(0, 0, -1)}
+			}, Warning,
+			[]string{"dfs local status", "dfs admin backup dfs-2027-03-01.backup"},
+		},
+		"a certificate is due": {func(c *cluster) { c.Servers[0].CertificateEnds = today.AddDate(0, 0, 29) }, OK, nil},
+		"a certificate ends":   {func(c *cluster) { c.Servers[0].CertificateEnds = today.AddDate(0, 0, 3) }, Warning, []string{"journalctl -u dfs-chunkserver -n 50"}},
+		"one is nearly full":   {func(c *cluster) { c.Servers[0].Used, c.Servers[0].Free = 97, 3 }, Warning, []string{"dfs admin rebalance --plan", ""}},
+		"all are filling up": {
+			func(c *cluster) {
+				c.Servers[0].Used, c.Servers[0].Free, c.Totals = 90, 10, client.FSStats{Used: 90, Free: 10}
+			}, Warning, []string{"dfs du -h /", "dfs admin token chunkserver"},
+		},
+		"any group, within limits": {
+			func(c *cluster) {
+				c.AnyGroup = []client.Member{{Name: "ws", Users: client.Users{First: 5, Last: 9, ReadOnly: true, Path: "/a b", Gateway: true}}}
+			}, Warning, []string{"dfs admin token client ws --uids 5-9 --read-only --path '/a b' --gateway"},
+		},
 		"a backup has failed": {
 			func(c *cluster) { c.Backup = &client.BackupReport{Dir: "/my $backups", Failure: "no room"} }, Warning, []string{"df -h '/my $backups'", "dfs admin backup dfs-2027-03-01.backup"},
 		},
@@ -43,7 +71,7 @@ func TestCommands(t *testing.T) {
 			now.Servers = append(now.Servers, client.ServerReport{Server: client.ServerID(i + 1), Addr: host + ":7410", State: "live"})
 		}
 		c.change(&now)
-		v := Judge(&now.ClusterReport, now.masters, time.Date(2027, 3, 1, 12, 0, 0, 0, time.UTC))
+		v := Judge(&now.ClusterReport, now.masters, today)
 		var got []string
 		for _, p := range v.Problems {
 			for _, step := range p.Advice {

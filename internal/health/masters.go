@@ -23,7 +23,7 @@ func MasterState(m client.MasterInfo) (state string, well bool) {
 		return "leads", true
 	case m.Silent < 0:
 		return "away", false
-	case m.Silent > masterSilent:
+	case silent(m):
 		return fmt.Sprintf("away for %v", m.Silent.Round(time.Second)), false
 	case m.Behind > masterBehind:
 		return fmt.Sprintf("copies, %d changes behind", m.Behind), false
@@ -33,41 +33,46 @@ func MasterState(m client.MasterInfo) (state string, well bool) {
 	return "follows", true
 }
 
+// silent reports whether a master that does not lead is away.
+func silent(m client.MasterInfo) bool { return m.Silent < 0 || m.Silent > masterSilent }
+
 // masters looks at the masters, where there are several.
 func (v *Verdict) masters(all []client.MasterInfo) {
-	var away, behind, full, differ []string
+	var away, behind, full, differ []client.MasterInfo
 	for _, m := range all {
 		if m.Differs {
-			differ = append(differ, m.Name+" "+m.Addr)
+			differ = append(differ, m)
 		}
 		if m.Full {
-			full = append(full, m.Name+" "+m.Addr)
+			full = append(full, m)
 		}
-		switch {
-		case m.Leads:
-		case m.Silent < 0 || m.Silent > masterSilent:
-			away = append(away, m.Name+" "+m.Addr)
-		case m.Behind > masterBehind || !m.Votes && len(all) == 3:
-			behind = append(behind, m.Name+" "+m.Addr)
+		switch _, well := MasterState(m); {
+		case well:
+		case silent(m):
+			away = append(away, m)
+		case m.Behind > masterBehind || len(all) == 3: // of two, or four, one has no vote
+			behind = append(behind, m)
 		}
 	}
 	const list, restart = "dfs admin masters", "systemctl restart dfs-master"
 	if len(away) > 0 {
-		v.add(Warning, fmt.Sprintf("%d of %d masters away (%s)", len(away), len(all), some(away)), ": should another one fail, nothing can be changed",
-			Step{"Should another one fail, nothing can be changed. Start it again, on its machine.", restart},
+		const start = "Should another one fail, nothing can be changed. Start it again"
+		v.add(Warning, fmt.Sprintf("%d of %d masters away (%s)", len(away), len(all), someMasters(away)), ": should another one fail, nothing can be changed",
+			orLocal(away[0].Addr, Step{start + ", on its machine.", restart}, start+"."),
 			Step{"If it is lost, have a new one join, and give it the old one's vote by 'dfs admin masters replace'.", "dfs admin token master"})
 	}
 	if len(behind) > 0 {
-		v.add(Warning, fmt.Sprintf("%s not up to date yet (%s)", wording.Count(len(behind), "master"), some(behind)), ": until then all others are needed",
+		v.add(Warning, fmt.Sprintf("%s not up to date yet (%s)", wording.Count(len(behind), "master"), someMasters(behind)), ": until then all others are needed",
 			Step{"It catches up by itself. Stop no other master until it follows.", list})
 	}
 	if len(full) > 0 {
-		v.add(Warning, fmt.Sprintf("%s with a nearly full disk (%s)", wording.Count(len(full), "master"), some(full)), ": one whose disk is full stops", masterRoom())
+		v.add(Warning, fmt.Sprintf("%s with a nearly full disk (%s)", wording.Count(len(full), "master"), someMasters(full)), ": one whose disk is full stops", masterRoom(full[0].Addr))
 	}
 	if len(differ) > 0 {
-		v.add(Critical, fmt.Sprintf("masters with different states (%s)", some(differ)),
+		const each = "Restart them, one after the other: when two agree the third copies theirs. If this stays, remove the one that does not lead, and join it anew."
+		v.add(Critical, fmt.Sprintf("masters with different states (%s)", someMasters(differ)),
 			": a restart checks what each has on its disk, and when two agree the third copies theirs. If this stays, remove the one that does not lead, and join it anew",
-			Step{"Restart them, one after the other: when two agree the third copies theirs. If this stays, remove the one that does not lead, and join it anew.", restart})
+			orLocal(differ[0].Addr, Step{each, restart}, each))
 	}
 	for _, m := range all {
 		if len(m.Only) > 0 && len(all) > 1 {
@@ -84,9 +89,24 @@ func (v *Verdict) masters(all []client.MasterInfo) {
 	}
 }
 
-// masterRoom is the advice for a master whose disk is nearly full.
-func masterRoom() Step {
-	return Step{"A master needs 512 MiB free, and stops when its disk is full. Make room there.", "df -h /var/lib/dfs/master"}
+// someMasters names a few of many.
+func someMasters(all []client.MasterInfo) string {
+	var names []string
+	for _, m := range all {
+		names = append(names, m.Name+" "+m.Addr)
+	}
+	return some(names)
+}
+
+// masterRoom is the advice for the master at an address, whose disk is nearly full.
+func masterRoom(addr string) Step {
+	const text = "A master needs 512 MiB free, and stops when its disk is full. Make room there."
+	return orLocal(addr, Step{text, "df -h /var/lib/dfs/master"}, text)
+}
+
+// MasterLog is the advice to read the log of the master at an address.
+func MasterLog(addr, text string) Step {
+	return orLocal(addr, Step{text, "journalctl -u dfs-master -n 50"}, text)
 }
 
 const onlyKnownHint = ": upgrade dfs there, and restart them"
@@ -111,13 +131,14 @@ const (
 )
 
 // Backups says why the masters' backups are nothing to rely on, if that is so.
-func Backups(b *client.BackupReport, now time.Time) (_ Problem, found bool) {
+func Backups(r *client.ClusterReport, now time.Time) (_ Problem, found bool) {
+	b := r.Backup
 	if b == nil {
 		return Problem{}, false
 	}
 	var v Verdict
 	take := Step{"Take one now, and keep it on another machine.", "dfs admin backup " + now.UTC().Format("dfs-2006-01-02.backup")}
-	log := Step{"See what the leading master's log says.", "journalctl -u dfs-master -n 50"}
+	log := MasterLog(r.Leader, "See what the leading master's log says.")
 	old := now.Sub(b.Made) > oldBackup || b.Dir != "" && now.Sub(b.Made) > oldOwnBackup
 	switch {
 	case b.Failure != "":

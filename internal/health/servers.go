@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"time"
 
 	"dfs/client"
 	"dfs/internal/dfs"
@@ -19,34 +20,50 @@ const (
 	away        = "away"
 	failedDisks = "with failed disks"
 	full        = "full"
+	nearlyFull  = "nearly full"
+	unrenewed   = "with a certificate that is not renewed"
 )
 
+// certificateSoon is how long before its end a certificate is a problem. Its holder has been trying
+// to renew it since 30 days before, at the latest.
+const certificateSoon = 14 * 24 * time.Hour
+
+// Unrenewed reports whether a chunkserver's certificate ends soon, or has ended.
+func Unrenewed(s client.ServerReport, now time.Time) bool {
+	return !s.CertificateEnds.IsZero() && s.CertificateEnds.Sub(now) < certificateSoon
+}
+
+// NearlyFull reports whether a chunkserver that takes new data will not for long.
+func NearlyFull(s client.ServerReport) bool {
+	return !s.ReadOnly && !s.Draining && Full(s.Used, s.Free) >= FullWarning
+}
+
 // servers looks at the chunkservers, and whether there are enough for new data.
-func (v *Verdict) servers(r *client.ClusterReport) {
+func (v *Verdict) servers(r *client.ClusterReport, now time.Time) {
 	for _, s := range r.Servers {
 		if s.State == "live" {
 			v.Live++
 		}
 	}
-	v.troubles(r, r.Servers)
+	v.troubles(r, r.Servers, now)
 	if text := RefusesData(r); text != "" {
 		v.add(Critical, text, "", Step{"See which chunkservers are dead, full or being drained.", "dfs admin servers"}, addServer("Or add one"))
-	} else if takers := takers(r); takers < dfs.DefaultReplication {
+	} else if takers := Takers(r); takers < dfs.DefaultReplication {
 		v.add(Warning, fmt.Sprintf("new files get %s, not %d: there are too few chunkservers", wording.Count(takers, "replica"), dfs.DefaultReplication), "",
 			addServer("Add a chunkserver"))
 	}
 }
 
 // OfServer returns what is wrong with one chunkserver of a report.
-func OfServer(r *client.ClusterReport, s client.ServerReport) []Problem {
+func OfServer(r *client.ClusterReport, s client.ServerReport, now time.Time) []Problem {
 	var v Verdict
-	v.troubles(r, []client.ServerReport{s})
+	v.troubles(r, []client.ServerReport{s}, now)
 	return v.Problems
 }
 
 // troubles looks at some chunkservers. Where several have the same trouble, commands name the
 // first.
-func (v *Verdict) troubles(r *client.ClusterReport, servers []client.ServerReport) {
+func (v *Verdict) troubles(r *client.ClusterReport, servers []client.ServerReport, now time.Time) {
 	var slow []string
 	addrs, first := map[string][]string{}, map[string]client.ServerReport{} // by what is wrong
 	note := func(what string, s client.ServerReport) {
@@ -68,8 +85,14 @@ func (v *Verdict) troubles(r *client.ClusterReport, servers []client.ServerRepor
 		if s.ReadOnly {
 			note(full, s)
 		}
+		if NearlyFull(s) && v.Full < FullWarning { // or else that is said of the cluster
+			note(nearlyFull, s)
+		}
+		if Unrenewed(s, now) {
+			note(unrenewed, s)
+		}
 	}
-	for _, what := range []string{dead, away, failedDisks, full} {
+	for _, what := range []string{dead, away, failedDisks, full, nearlyFull, unrenewed} {
 		if at := addrs[what]; len(at) > 0 {
 			v.add(Warning, fmt.Sprintf("%s %s (%s)", wording.Count(len(at), "chunkserver"), what, some(at)), "", adviceFor(r, what, first[what])...)
 		}
@@ -83,11 +106,9 @@ func (v *Verdict) troubles(r *client.ClusterReport, servers []client.ServerRepor
 // adviceFor says what to do about a chunkserver.
 func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []Step {
 	host, name := hostOf(s.Addr), Operand(r, s)
-	start := Step{"Start it again, on " + host + ".", "systemctl restart dfs-chunkserver"}
-	see := func(text string) Step { return Step{text, "journalctl -u dfs-chunkserver -n 50"} }
-	if ip := net.ParseIP(host); ip != nil && ip.IsLoopback() { // no service of the packages listens there
-		start = Step{"Start it again. In a local cluster this lists its log, and its name for 'dfs local start'; add the cluster's --dir.", "dfs local status"}
-		see = func(text string) Step { return Step{Text: text} }
+	start := orLocal(s.Addr, Step{"Start it again, on " + host + ".", "systemctl restart dfs-chunkserver"}, "Start it again.")
+	see := func(text string) Step {
+		return orLocal(s.Addr, Step{text, "journalctl -u dfs-chunkserver -n 50"}, text)
 	}
 	forget := command("dfs admin forget", name)
 	switch {
@@ -99,6 +120,13 @@ func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []St
 		return []Step{see("One that restarts is back within a minute. Otherwise see what its log says, on " + host + ".")}
 	case what == failedDisks:
 		return []Step{see("The cluster copies what they held. The log on " + host + " names the disk: stop the chunkserver, put an empty disk in its place, and start it.")}
+	case what == unrenewed:
+		return []Step{see("It ends on " + s.CertificateEnds.UTC().Format(time.DateOnly) + ". The log on " + host + " says why it could not be renewed.")}
+	case what == nearlyFull:
+		return []Step{
+			{"See what evening out the chunkservers would move.", "dfs admin rebalance --plan"},
+			{Text: "That does not help among chunkservers that share a disk: make room on it, on " + host + "."},
+		}
 	}
 	return []Step{{"It takes no new data. See what evening out the chunkservers would move.", "dfs admin rebalance --plan"}}
 }
@@ -125,8 +153,8 @@ func addServer(begin string) Step {
 	return Step{begin + ": type on the new machine what this prints.", "dfs admin token chunkserver"}
 }
 
-// takers returns how many chunkservers take new data.
-func takers(r *client.ClusterReport) (n int) {
+// Takers returns how many chunkservers take new data.
+func Takers(r *client.ClusterReport) (n int) {
 	for _, s := range r.Servers {
 		if s.State == "live" && !s.ReadOnly && !s.Draining {
 			n++
@@ -139,10 +167,10 @@ func takers(r *client.ClusterReport) (n int) {
 // not.
 func RefusesData(r *client.ClusterReport) string {
 	need := dfs.MinReplicas(dfs.DefaultReplication, r.MinReplicas)
-	if takers(r) >= need {
+	if Takers(r) >= need {
 		return ""
 	}
-	return fmt.Sprintf("new data is refused: %s can take it, and it takes %d", wording.Count(takers(r), "chunkserver"), need)
+	return fmt.Sprintf("new data is refused: %s can take it, and it takes %d", wording.Count(Takers(r), "chunkserver"), need)
 }
 
 // SlowDisks returns those of one chunkserver.

@@ -157,9 +157,9 @@ func upload(w *window, c *cluster, content []byte) {
 	send(content)
 	w.press("#upload button", http.StatusOK)
 	w.sees("#outcome", "Stored 2 files")
-	send(bytes.Repeat(content, 8)) // the refusal comes while the browser is sending
+	send(bytes.Repeat(content, 8)) // the refusal comes before the browser sends them
 	w.do(chromedp.Click(css("#upload button")))
-	w.sees("#outcome", "The name is taken")
+	w.sees("#outcome", "Nothing was stored, because of “"+name+"”. The name is taken")
 	w.inspect("upload-refused")
 	if !bytes.Equal(c.dfs("cat", "/data/new/"+name), content) {
 		w.Error("the file is not the one that was uploaded first")

@@ -141,33 +141,39 @@ document.addEventListener("click", async ({ target }) => {
 
 // Uploading. Names go in fields of their own, because a form's way to write them loses some.
 
-byId("upload")?.addEventListener("submit", (event) => {
-  event.preventDefault();
-  const form = event.target;
-  const [bar, button] = form.querySelectorAll("progress, button");
+// post sends the chosen files, or only their names, and returns the request when it has ended.
+function post(form, bar, namesOnly) {
   const body = new FormData();
+  if (namesOnly) body.append("check", "yes");
   if (form.elements.replace.checked) body.append("replace", "yes");
   for (const file of form.elements.file.files) {
     body.append("name", encodeURIComponent(file.name));
-    body.append("file", file, "file");
+    body.append("file", namesOnly ? new Blob() : file, "file");
   }
-  const stay = (leaving) => leaving.preventDefault();
   const request = new XMLHttpRequest();
-  request.upload.onprogress = ({ loaded, total }) => (bar.value = loaded / total);
-  request.onloadend = () => {
-    removeEventListener("beforeunload", stay);
-    bar.hidden = true;
-    button.disabled = false;
-    if (request.responseURL.includes("?stored=")) return location.assign(request.responseURL);
-    const why = request.status === 401 ? "You are signed in no more." : parse(request.responseText).getElementById("outcome")?.textContent;
-    notice(byId("outcome"), "bad", why || "The upload was cut off. Files that have arrived whole may be stored, the others are not.");
-  };
+  request.upload.onprogress = ({ loaded, total }) => (bar.value = namesOnly ? 0 : loaded / total);
+  request.open("POST", form.action);
+  request.send(body);
+  return new Promise((resolve) => (request.onloadend = () => resolve(request)));
+}
+
+byId("upload")?.addEventListener("submit", async (event) => {
+  event.preventDefault();
+  const form = event.target;
+  const [bar, button] = form.querySelectorAll("progress, button");
+  const stay = (leaving) => leaving.preventDefault();
   notice(byId("outcome"), "", "");
   addEventListener("beforeunload", stay);
   bar.hidden = false;
   button.disabled = true;
-  request.open("POST", form.action);
-  request.send(body);
+  let request = await post(form, bar, true); // a refusal that comes while bytes are sent may get lost
+  if (request.status === 204) request = await post(form, bar, false);
+  removeEventListener("beforeunload", stay);
+  bar.hidden = true;
+  button.disabled = false;
+  if (request.responseURL.includes("?stored=")) return location.assign(request.responseURL);
+  const why = request.status === 401 ? "You are signed in no more." : parse(request.responseText).getElementById("outcome")?.textContent;
+  notice(byId("outcome"), "bad", why || "The upload was cut off. Files that have arrived whole may be stored, the others are not.");
 });
 
 // Signing in by /in#CODE. The code leaves the address first, and so the browser's history.
