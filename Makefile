@@ -65,7 +65,7 @@ hosts: ## clusters on several machines, in network namespaces: cut cables, power
 mixed: ## this build and that of BASE=commit use each other's servers, as during an upgrade (needs root)
 	internal/compat/mixed $(or $(BASE),$(error say with which commit: BASE=commit))
 
-doors: build ## Hadoop's client, distcp, hdfs and fsspec do a day's work through WebHDFS; CLIENTS picks some
+doors: build ## Hadoop's client, distcp, Spark, hdfs and fsspec do a day's work through WebHDFS; CLIENTS picks some
 	tools/doors/run $(CLIENTS)
 
 race: test ## the same as test: tests always run with the race detector

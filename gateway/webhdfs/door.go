@@ -58,7 +58,7 @@ func (d *Door) Serve(w http.ResponseWriter, r *http.Request, v *door.Visit) {
 		if e.status == http.StatusInternalServerError {
 			d.log.Warn("a WebHDFS request has failed", "op", q.op, "uid", v.User.UID, "error", err)
 		}
-		e.write(w)
+		e.write(w, r)
 	}
 }
 
@@ -98,7 +98,7 @@ func (d *Door) Refuse(w http.ResponseWriter, r *http.Request, status int, why st
 	default: // of a 401 Hadoop shows the status line alone
 		k = accessDenied
 	}
-	k.saying("%s", why).write(w)
+	k.saying("%s", why).write(w, r)
 }
 
 // isHadoop knows Hadoop's own client, by a header that it sends with every request.

@@ -95,6 +95,11 @@ func testRead(t *testing.T, g *rig, dir string) {
 			crc32.Checksum([]byte("0123456789"), crc32.MakeTable(crc32.Castagnoli)))),
 	)
 	g.ask("GET "+dir+"/empty?op=GETFILECHECKSUM", "", "X-Hadoop-Accept-EZ", "true").want(t, "Hadoop's checksum", 200, `"MD5-of-0MD5-of-0CRC32"`, `"length":28`)
+	for _, line := range []string{"?op=LISTSTATUS", "?op=GETFILESTATUS", "/none?op=GETFILESTATUS"} {
+		if a := g.ask("GET "+dir+line, "", "X-Hadoop-Accept-EZ", "true"); a.header.Get("Content-Type") != "" || a.body == "" {
+			t.Errorf("%s: Spark cannot read %+v", line, a)
+		}
+	}
 	// fsspec would take an error of the second step for the file.
 	read(http.DefaultTransport.RoundTrip(g.request("GET "+dir+"/f?op=OPEN&length=2", nil, "User-Agent", "python-requests/2.34.2"))).want(t, "fsspec", 200, "=01")
 }

@@ -50,12 +50,12 @@ func (k kind) saying(format string, args ...any) *exception {
 
 func (e *exception) Error() string { return e.message }
 
-func (e *exception) write(w http.ResponseWriter) {
+func (e *exception) write(w http.ResponseWriter, r *http.Request) {
 	if e.kind == retriable {
 		w.Header().Set("Retry-After", "1")
 	}
 	name := e.class[strings.LastIndexAny(e.class, ".$")+1:]
-	writeJSON(w, e.status, object{"RemoteException": object{"exception": name, "javaClassName": e.class, "message": shown(e.message)}})
+	writeJSON(w, r, e.status, object{"RemoteException": object{"exception": name, "javaClassName": e.class, "message": shown(e.message)}})
 }
 
 // invalid is what is wrong with the value of a parameter.

@@ -83,7 +83,7 @@ func (q *request) list(quick context.Context) error {
 	send := func() error {
 		dog.timer.Stop()
 		begun = true
-		q.w.Header().Set("Content-Type", "application/json")
+		typeJSON(q.w, q.r)
 		_ = control.SetWriteDeadline(time.Now().Add(slowReader)) // not every writer has one
 		_, err := out.WriteTo(q.w)
 		return err

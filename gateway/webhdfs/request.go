@@ -135,7 +135,7 @@ func (q *request) words(name string, known ...string) (list []string) {
 type object = map[string]any
 
 func (q *request) reply(answer object) error {
-	writeJSON(q.w, http.StatusOK, answer)
+	writeJSON(q.w, q.r, http.StatusOK, answer)
 	return nil
 }
 
@@ -155,9 +155,17 @@ func (q *request) replyEmpty(status int) {
 	q.w.WriteHeader(status)
 }
 
-func writeJSON(w http.ResponseWriter, status int, answer object) {
+// typeJSON says that the answer is JSON. Hadoop's client reads JSON if no type is named; the build
+// of it that comes with Spark lacks a class that it needs to look at one.
+func typeJSON(w http.ResponseWriter, r *http.Request) {
+	if w.Header().Set("Content-Type", "application/json"); isHadoop(r) {
+		w.Header()["Content-Type"] = nil // and none is guessed
+	}
+}
+
+func writeJSON(w http.ResponseWriter, r *http.Request, status int, answer object) {
 	body, _ := json.Marshal(answer) // of texts, numbers and lists
-	w.Header().Set("Content-Type", "application/json")
+	typeJSON(w, r)
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
 	_, _ = w.Write(body) // the client has gone
