@@ -101,3 +101,24 @@ func TestMasterAway(t *testing.T) {
 	appended.end(", last").want(t, "APPEND", 200)
 	g.play(t, "/d", do("GET ./new?op=OPEN", 200, "="+content), do("GET ./log?op=OPEN", 200, "=old, first, last"))
 }
+
+// What was acknowledged outlives a power failure of all chunkservers.
+func TestPowerFailure(t *testing.T) {
+	t.Parallel()
+	g := newRig(t)
+	must(t, g.root.Chmod(t.Context(), "/", 0o777))
+	content := noise(100*dfs.KiB, 5)
+	g.play(t, "/d", send("PUT ./log?op=CREATE", content, 201), send("POST ./log?op=APPEND", content, 200), send("PUT ./new?op=CREATE", content, 201))
+	for i := range g.disks {
+		must(t, g.cluster.KillChunkserver(t.Context(), i))
+	}
+	for i := range g.disks {
+		g.disks[i] = g.disks[i].CrashKeepNothing()
+		must(t, g.cluster.StartChunkserver(t.Context(), i))
+	}
+	for path, want := range map[string]string{"/d/new": content, "/d/log": content + content} {
+		if got, err := g.root.ReadFile(t.Context(), path); string(got) != want {
+			t.Errorf("the %d bytes of %s are not the %d that were written: %v", len(got), path, len(want), err)
+		}
+	}
+}

@@ -11,16 +11,19 @@ import (
 	"testing"
 	"time"
 
+	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/gateway/door"
 	"dfs/internal/accounts"
+	"dfs/internal/vfs"
 	"dfs/testcluster"
 )
 
 // rig is a cluster with a door before it, at which user.name counts.
 type rig struct {
 	cluster *testcluster.Cluster
-	root    *client.Client // of another session than the door's
+	disks   []*vfs.Crashable // with which the chunkservers start
+	root    *client.Client   // of another session than the door's
 	door    *Door
 	url     string
 	// left gets the X-Name of each request that has one, once the door is done with it.
@@ -36,9 +39,11 @@ func testNames() *accounts.Names {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
+	disks := []*vfs.Crashable{vfs.NewCrashable(), vfs.NewCrashable(), vfs.NewCrashable()}
 	cluster, err := testcluster.Start(t.Context(), testcluster.Config{
-		Chunkservers: 3, Dir: t.TempDir(),
-		Client: func(c *client.Config) { c.LoginDir = t.TempDir() }, // whatever this machine has logged in to
+		Chunkservers: len(disks), Dir: t.TempDir(),
+		Chunkserver: func(i int, c *chunkserver.Config) { c.Disks[0].FS = disks[i] },
+		Client:      func(c *client.Config) { c.LoginDir = t.TempDir() }, // whatever this machine has logged in to
 	})
 	must(t, err)
 	t.Cleanup(func() { _ = cluster.Close() })
@@ -49,7 +54,7 @@ func newRig(t *testing.T) *rig {
 		return c
 	}
 	names, c, lanes := testNames(), dial("gateway"), door.NewLanes()
-	g := &rig{cluster: cluster, root: dial("test").As(client.Caller{}), door: New(Config{Names: names}), left: make(chan string, 16)}
+	g := &rig{cluster: cluster, disks: disks, root: dial("test").As(client.Caller{}), door: New(Config{Names: names}), left: make(chan string, 16)}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if name := r.Header.Get("X-Name"); name != "" {
 			defer func() { g.left <- name }()
