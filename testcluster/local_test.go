@@ -174,17 +174,17 @@ func TestLocalReads(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	for range 2 { // a read tells of those before it, and of no more than they have found
+	counted := func() (bytes int64) { // after one more read, which tells of those before it
 		if n, err := f.ReadAt(make([]byte, dfs.MiB), 9*dfs.MiB); n != 12345 {
 			t.Fatalf("%d bytes at the end: %v", n, err)
 		}
+		for _, s := range l.cl.servers {
+			bytes += s.Figures().Read
+		}
+		return bytes
 	}
-	counted := int64(0)
-	for _, s := range l.cl.servers {
-		counted += s.Figures().Read
-	}
-	if read := l.c.LocalReads().Bytes; counted < first.Bytes || counted > read {
-		t.Errorf("the chunkservers know of %d bytes that were read, of %d", counted, read)
+	if before, after := counted(), counted(); before < first.Bytes || after-before != 12345 {
+		t.Errorf("the chunkservers know of %d bytes that were read, of %d, and count %d for the end", before, first.Bytes, after-before)
 	}
 	// Overwrites that cut pieces, holes, and what is in no log.
 	for range 30 {
