@@ -32,6 +32,7 @@ func testLimits(r *rig) {
 	r.must(r.admin.WriteFile(ctx, "/limits/in/bob", []byte("x"), 0o600))
 	r.must(r.admin.Chown(ctx, "/limits/in/bob", bob, bob))
 	all := auth.AllButRoot()
+	defer r.replacesWithin(r.key(r.on("replaces", all, ann), client.KeyOptions{Path: "/limits/in"}))
 	for i, c := range []struct {
 		machine auth.Users
 		key     client.KeyOptions
@@ -305,5 +306,16 @@ func testNoSecrets(r *rig) {
 				return
 			}
 		}
+	}
+}
+
+// replacesWithin: the page keeps the rights of a file, also by a key for one directory.
+func (r *rig) replacesWithin(key client.Proof) {
+	const upload = "--cut\r\nContent-Disposition: form-data; name=\"replace\"\r\n\r\nyes\r\n" +
+		"--cut\r\nContent-Disposition: form-data; name=\"file\"; filename=\"crew\"\r\n\r\nnew\r\n--cut--\r\n"
+	r.want(http.StatusSeeOther, "POST", "/upload/limits/in", cookie(r.signIn(keyForm(key))), body(strings.NewReader(upload)),
+		header("Content-Type", "multipart/form-data; boundary=cut"), header("Sec-Fetch-Site", "same-origin"))
+	if info, err := r.admin.Stat(r.Context(), "/limits/in/crew"); err != nil || info.Attr.UID != ann || info.Attr.GID != crew || info.Mode() != 0o640 {
+		r.Errorf("the new file: %+v, %v", info, err)
 	}
 }
