@@ -57,7 +57,39 @@ func (c *Client) SetDefaultACL(ctx context.Context, path string, entries []ACLEn
 	return c.setACL(ctx, path, namespace.DefaultACLName, entries)
 }
 
+// SetACL is Client.SetACL for an open file, which need not have a name.
+func (f *File) SetACL(ctx context.Context, entries []ACLEntry) error {
+	if err := f.use("setacl"); err != nil {
+		return err
+	}
+	acl, err := f.c.newACL(ctx, entries)
+	if err == nil {
+		req := &dfsv1.SetXattrRequest{Ref: f.ref(), Name: []byte(namespace.AccessACLName), Value: []byte(acl)}
+		err = mutate(ctx, f.c, dfsv1.MasterClient.SetXattr, req, &req.Header)
+	}
+	return pathErr("setacl", f.name, err)
+}
+
+// SetGroup gives an open file, which need not have a name, to a group. Its owner may, for a group
+// that the owner is in, and root.
+func (f *File) SetGroup(ctx context.Context, gid uint32) error {
+	if err := f.use("chown"); err != nil {
+		return err
+	}
+	req := &dfsv1.SetAttrRequest{Ref: f.ref(), Gid: &gid}
+	return pathErr("chown", f.name, mutate(ctx, f.c, dfsv1.MasterClient.SetAttr, req, &req.Header))
+}
+
 func (c *Client) setACL(ctx context.Context, path, name string, entries []ACLEntry) error {
+	acl, err := c.newACL(ctx, entries)
+	if err == nil {
+		err = bare(c.Setxattr(ctx, path, name, []byte(acl), XattrSet))
+	}
+	return pathErr("setacl", path, err)
+}
+
+// newACL returns the ACL of some entries, with a mask if they need one.
+func (c *Client) newACL(ctx context.Context, entries []ACLEntry) (ACL, error) {
 	mask, needsMask := ACLEntry{Tag: ACLMask}, false
 	for _, e := range entries {
 		if e.Named() || e.Tag == ACLOwnerGroup {
@@ -68,10 +100,7 @@ func (c *Client) setACL(ctx context.Context, path, name string, entries []ACLEnt
 		entries = append(slices.Clip(entries), mask)
 	}
 	acl, err := namespace.NewACL(entries)
-	if err = cmp.Or(err, c.need(ctx, "ACLs")); err == nil {
-		err = bare(c.Setxattr(ctx, path, name, []byte(acl), XattrSet))
-	}
-	return pathErr("setacl", path, err)
+	return acl, cmp.Or(err, c.need(ctx, "ACLs"))
 }
 
 // Flags are those of chattr(1) that regular files and directories have.

@@ -13,7 +13,6 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/door"
-	"dfs/internal/namespace"
 )
 
 // fieldBytes bounds a form, or a field of one, that has no file in it.
@@ -258,17 +257,12 @@ func (u *uploading) keepRights(f *client.File, target string) error {
 		return err
 	}
 	entries := old.Attr.ACLEntries()
-	_, err = u.FS.Inodes().SetAttr(ctx, u.User, f.Inode(), client.AttrChange{GID: &old.Attr.GID})
-	if errors.Is(err, fs.ErrPermission) {
+	if err := f.SetGroup(ctx, old.Attr.GID); errors.Is(err, fs.ErrPermission) {
 		forAnotherGroup(entries)
 	} else if err != nil {
 		return err
 	}
-	acl, err := namespace.NewACL(entries)
-	if err != nil {
-		return err
-	}
-	return u.FS.Inodes().SetXattr(ctx, u.User, f.Inode(), namespace.AccessACLName, []byte(acl), client.XattrSet)
+	return f.SetACL(ctx, entries)
 }
 
 // forAnotherGroup narrows an ACL for a file that changes its group. Anybody may be in the new one,
