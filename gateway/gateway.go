@@ -65,11 +65,12 @@ type Gateway struct {
 	passes  *passes
 	origins *http.CrossOriginProtection
 
-	server   *http.Server
-	listener net.Listener
-	failed   chan error
-	stop     context.CancelFunc
-	tasks    sync.WaitGroup
+	server       *http.Server
+	listener     net.Listener
+	certificates *certificates // nil without HTTPS
+	failed       chan error
+	stop         context.CancelFunc
+	tasks        sync.WaitGroup
 }
 
 // New returns a gateway that does not serve yet. Errors wrap ErrInvalid.
@@ -140,15 +141,14 @@ func isLoopback(host string) bool {
 func (g *Gateway) Start(ctx context.Context) (err error) {
 	var lc net.ListenConfig
 	if g.listener, err = lc.Listen(ctx, "tcp", g.cfg.Listen); err != nil {
-		return err
+		return fmt.Errorf("%w; the setting listen chooses another address", err)
 	}
 	l := g.listener
 	if h := g.cfg.HTTPS; h != nil {
-		certificates, err := h.open(g.names(), g.cfg.Logger)
-		if err != nil {
+		if g.certificates, err = h.open(g.names(), g.cfg.Logger); err != nil {
 			return errors.Join(err, l.Close())
 		}
-		l = tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: certificates.current})
+		l = tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: g.certificates.current})
 	}
 	if err := g.passes.confirm(ctx, g.URL()); err != nil {
 		return errors.Join(err, l.Close())
@@ -195,6 +195,16 @@ func (g *Gateway) names() (names []string) {
 		host = cmp.Or(machine, "localhost")
 	}
 	return append(names, host, "localhost", "127.0.0.1", "::1")
+}
+
+// CertificateEnds returns when the certificate ends that a started gateway shows; zero: it shows
+// none.
+func (g *Gateway) CertificateEnds() time.Time {
+	if g.certificates == nil {
+		return time.Time{}
+	}
+	shown, _ := g.certificates.current(nil) // never fails
+	return shown.Leaf.NotAfter
 }
 
 // Failed gets the error by which the gateway has stopped serving.

@@ -25,7 +25,7 @@ func testNewCertificate(r *rig) {
 		return c
 	}
 	files, next := own("old.example"), own("new.example")
-	c, err := (&HTTPS{CertFile: files.certFile, KeyFile: files.keyFile}).open(nil, hclog.NewNullLogger())
+	c, err := (&HTTPS{CertFile: files.certFile, KeyFile: files.keyFile}).open([]string{"new.example"}, hclog.NewNullLogger())
 	r.must(err)
 	for _, step := range []struct{ from, to, shown string }{{next.certFile, files.certFile, "old.example"}, {next.keyFile, files.keyFile, "new.example"}} {
 		r.must(os.Rename(step.from, step.to))
@@ -33,6 +33,11 @@ func testNewCertificate(r *rig) {
 		if shown, err := c.current(&tls.ClientHelloInfo{}); err != nil || shown.Leaf.DNSNames[0] != step.shown {
 			r.Errorf("after %s: %v, %v, want %s", step.to, shown.Leaf.DNSNames, err, step.shown)
 		}
+	}
+	r.must(files.signOwn([]string{"ended.example"}, -time.Hour))
+	c.lookedAt = time.Time{}
+	if shown, _ := c.current(nil); shown.Leaf.DNSNames[0] != "new.example" {
+		r.Error("a certificate that has ended takes the place of a good one")
 	}
 
 	// One of its own is kept, for clients have been given it, until it is for other names.

@@ -45,6 +45,7 @@ const (
 // certificates has the certificate that is in two files.
 type certificates struct {
 	certFile, keyFile string
+	name              string // that people are told
 	log               hclog.Logger
 
 	mu       sync.Mutex
@@ -54,7 +55,7 @@ type certificates struct {
 }
 
 func (h *HTTPS) open(names []string, log hclog.Logger) (*certificates, error) {
-	c := &certificates{certFile: h.CertFile, keyFile: h.KeyFile, log: log}
+	c := &certificates{certFile: h.CertFile, keyFile: h.KeyFile, name: names[0], log: log}
 	if (h.CertFile == "") != (h.KeyFile == "") {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "a certificate for HTTPS takes both cert and key")
 	}
@@ -62,13 +63,12 @@ func (h *HTTPS) open(names []string, log hclog.Logger) (*certificates, error) {
 		return c, c.loadLocked()
 	}
 	c.certFile, c.keyFile = OwnCertificate(h.Dir), filepath.Join(h.Dir, "gateway.key")
-	if c.loadLocked() == nil && fits(c.good.Leaf, names) {
-		return c, nil
+	log.Info("shows a certificate that it has signed itself: browsers warn of it, and programs are given a copy of the file; cert and key name one of your own", "file", c.certFile)
+	if kept, err := tls.LoadX509KeyPair(c.certFile, c.keyFile); err != nil || !fits(kept.Leaf, names) {
+		if err := c.signOwn(names, ownLife); err != nil {
+			return nil, fmt.Errorf("a certificate for HTTPS: %w", err)
+		}
 	}
-	if err := c.signOwn(names); err != nil {
-		return nil, fmt.Errorf("a certificate for HTTPS: %w", err)
-	}
-	log.Info("has made a certificate for HTTPS, of which browsers warn and which programs have to be given; cert and key name one of your own", "file", c.certFile)
 	return c, c.loadLocked()
 }
 
@@ -89,9 +89,20 @@ func (c *certificates) loadLocked() error {
 	if err := errors.Join(certErr, keyErr); err != nil {
 		return fmt.Errorf("the certificate for HTTPS: %w", err)
 	}
+	if bytes.Contains(key, []byte("ENCRYPTED")) {
+		return dfserr.Errorf(dfserr.ErrInvalid, "%s has a passphrase, which nobody is there to type: 'openssl pkey' writes the key without", c.keyFile)
+	}
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
 		return fmt.Errorf("the certificate for HTTPS, %s with %s: %w", c.certFile, c.keyFile, err)
+	}
+	switch now, ends := time.Now(), pair.Leaf.NotAfter; {
+	case now.After(ends) && c.good != nil && now.Before(c.good.Leaf.NotAfter):
+		return dfserr.Errorf(dfserr.ErrInvalid, "the certificate in %s has ended on %s", c.certFile, ends.Format(time.DateOnly))
+	case now.After(ends):
+		c.log.Warn("the certificate for HTTPS has ended: clients refuse it", "file", c.certFile, "on", ends)
+	case pair.Leaf.VerifyHostname(c.name) != nil:
+		c.log.Warn("the certificate for HTTPS is not for the name that people are told: url sets that", "name", c.name, "for", pair.Leaf.DNSNames)
 	}
 	c.good = &pair
 	return nil
@@ -116,14 +127,14 @@ func (c *certificates) current(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 
 // signOwn writes a certificate for names that can vouch for nothing else. After a crash in between
 // the files do not fit together, and the next start writes others.
-func (c *certificates) signOwn(names []string) error {
+func (c *certificates) signOwn(names []string, life time.Duration) error {
 	key, _, err := auth.NewKey()
 	if err != nil {
 		return err
 	}
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: "dfs gateway " + rand.Text()[:8]}, BasicConstraintsValid: true,
-		NotBefore: time.Now().Add(-24 * time.Hour), NotAfter: time.Now().Add(ownLife), // clocks differ
+		NotBefore: time.Now().Add(-24 * time.Hour), NotAfter: time.Now().Add(life), // clocks differ
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {

@@ -253,6 +253,8 @@ func (ps *passes) keep(ctx context.Context, address string, log hclog.Logger) {
 		err := ps.confirm(ctx, address)
 		switch {
 		case ctx.Err() != nil:
+		case errors.Is(err, client.ErrNoAccess) && !failing:
+			log.Error("the cluster does not let this gateway in: it takes a login with a new token that has --gateway, and the limits of before", "error", err)
 		case err != nil && !failing:
 			log.Warn("no master confirms keys: requests will be refused, and transfers pause", "error", err)
 		case err == nil && failing:

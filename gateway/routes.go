@@ -167,7 +167,7 @@ func (g *Gateway) fromWebsite(r *http.Request, to who) bool {
 // serveHealth answers whether requests can be served, for a load balancer.
 func (g *Gateway) serveHealth(w http.ResponseWriter, _ *http.Request) {
 	if !g.Serving() {
-		http.Error(w, "no master answers", http.StatusServiceUnavailable)
+		http.Error(w, "no master answers this gateway, or lets it in", http.StatusServiceUnavailable)
 		return
 	}
 	fmt.Fprintln(w, "ok")

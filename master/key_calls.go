@@ -134,7 +134,7 @@ func checkKeyRequest(r *dfsv1.MakeKeyRequest) error {
 	case len(r.GetNonce()) != 32, (r.GetKind() == dfsv1.KeyKind_KEY_KIND_TOKEN) != (r.GetOf() != ""):
 		return dfserr.Errorf(dfserr.ErrInvalid, "%s with a nonce of %d bytes, for %.40q", what, len(r.GetNonce()), r.GetOf())
 	case r.GetLifeMs() < 1000 || r.GetLifeMs() > longest.Milliseconds():
-		return dfserr.Errorf(dfserr.ErrInvalid, "a %s lasts from a second to %.0f days", what, longest.Hours()/24)
+		return dfserr.Errorf(dfserr.ErrInvalid, "a %s lasts a second at least, and %.0f days at most", what, longest.Hours()/24)
 	case len(r.GetName()) > maxKeyName || !utf8.ValidString(r.GetName()):
 		return dfserr.Errorf(dfserr.ErrInvalid, "the name of a key is text of up to %d bytes", maxKeyName)
 	}

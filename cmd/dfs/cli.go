@@ -295,6 +295,9 @@ func verbCommand(env *environ, v *verb, group string) *cobra.Command {
 			if called := cmd.CalledAs(); called != "" {
 				as = called
 			}
+			if v.under == "key" { // "new" and "list" alone say little
+				as = "key " + as
+			}
 			if code := runVerb(cmd.Context(), env, v, as, args); code != exitDone {
 				return &exitError{code}
 			}

@@ -98,7 +98,7 @@ func (l *layered) setTOML(s conf.Key, value any, path string) error {
 	case int64, float64:
 		text = fmt.Sprint(v)
 	case bool:
-		if s.Tag.Get("choice") != "on or off" {
+		if !strings.HasPrefix(s.Tag.Get("choice"), "on") {
 			return fmt.Errorf("%s: want %s", s.Name, s.Usage())
 		}
 		text = map[bool]string{true: "on", false: "off"}[v]

@@ -40,6 +40,8 @@ func (t target) failed(err error) error {
 	return fmt.Errorf("%s the cluster at %s (from %s): %w", what, strings.Join(t.masters, ","), t.source, err)
 }
 
+var errNoCluster = errors.New("no cluster is known: start one with 'dfs mini', get access to one with 'dfs login', or name its masters with --masters host:port or DFS_MASTERS")
+
 // findCluster decides which cluster a command line means: an address in an operand, -fs or
 // --masters, DFS_MASTERS, or the current cluster as mini or local noted it, in this order.
 func findCluster(env *environ, opts options, operands []string) (t target, err error) {
@@ -100,7 +102,7 @@ func findCluster(env *environ, opts options, operands []string) (t target, err e
 			list, source = here[0], env.runDir
 		}
 		if list == "" {
-			return t, errors.New("no cluster is known: start one with 'dfs mini', get access to one with 'dfs login', or name its masters with --masters host:port or DFS_MASTERS")
+			return t, errNoCluster
 		}
 	}
 	if t.masters, err = parseMasters(list); err != nil {

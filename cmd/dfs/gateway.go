@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/hashicorp/go-hclog"
@@ -13,18 +14,19 @@ import (
 	"dfs/gateway"
 	"dfs/internal/conf"
 	"dfs/internal/dfs"
+	"dfs/internal/join"
 )
 
 // Where gateways listen unless they are told: for a cluster without certificates, and with.
 const (
-	gatewayPort      = "7480"
+	gatewayPort      = "7440"
 	gatewayHTTPSPort = "7443"
 )
 
 // gatewaySettings configure `dfs gateway`.
 type gatewaySettings struct {
 	Masters     []string  `toml:"masters" address:"others" empty:"allowed" usage:"host:port of the masters; empty: those of the current cluster, as 'dfs login' has noted it"`
-	Listen      string    `toml:"listen" empty:"allowed" usage:"host:port to serve on; empty: port 7443 of all addresses for a cluster with certificates, else 127.0.0.1:7480"`
+	Listen      string    `toml:"listen" empty:"allowed" usage:"host:port to serve on; empty: port 7443 of all addresses for a cluster with certificates, else 127.0.0.1:7440"`
 	URL         string    `toml:"url" empty:"allowed" usage:"the address at which people reach it, as https://example.org/dfs; needed behind a proxy; empty: by listen and the machine's name"`
 	HTTPS       string    `toml:"https" choice:"on, off or auto" usage:"auto: on for a cluster with certificates, or with cert; off: loopback only, for a proxy on this machine"`
 	Cert        string    `toml:"cert" empty:"allowed" usage:"file with the certificate for HTTPS and its chain, in PEM, read anew when it changes; empty: the gateway signs one itself"`
@@ -49,9 +51,9 @@ func gatewayCommand(env *environ) *cobra.Command {
   dfs login ADDRESS -                    on the gateway's machine, with that token
   dfs gateway
 
-'dfs mini' and 'dfs local up' run one by themselves.`,
+It serves the users of that token: all but root, unless --uids or --root say otherwise. It reads /etc/dfs/gateway.toml if that exists. 'dfs mini' and 'dfs local up' run one by themselves.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := l.load(cmd.Flags(), env.lookup); err != nil {
+			if err := l.load(cmd.Flags(), l.asInstalled(env, cmd.Flags())); err != nil {
 				return err
 			}
 			log, err := env.logger("gateway", settings.logSettings)
@@ -84,13 +86,20 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 		opts["masters"] = strings.Join(s.Masters, ",")
 	}
 	where, err := findCluster(env, opts, nil)
+	dir := cmp.Or(s.TLSDir, env.loginDir())
+	noLogin := fmt.Errorf("the gateway has no login in %s: as the user who runs it, type 'dfs login' with a token from 'dfs admin token client NAME --gateway'", dir)
+	if errors.Is(err, errNoCluster) {
+		return nil, noLogin
+	}
 	if err != nil {
 		return nil, err
 	}
-	dir := cmp.Or(s.TLSDir, env.loginDir())
 	cluster, err := client.Dial(ctx, client.Config{
 		Masters: where.masters, LoginDir: dir, MachineDir: env.runDir, Name: "dfs gateway", OpTimeout: gateway.Patience, Logger: log.Named("client"),
 	})
+	if kept, _ := join.Kept(dir, where.masters); errors.Is(err, client.ErrNoAccess) && len(kept) == 0 {
+		return nil, noLogin
+	}
 	if err != nil {
 		return nil, env.unreachable(where, where.failed(err))
 	}
@@ -129,6 +138,9 @@ func (g *gatewayServer) Close() error { return errors.Join(g.Gateway.Close(), g.
 
 func (g *gatewayServer) figures(s sheet) error {
 	s.gauge("transfers", "Downloads and uploads under way", float64(g.Transfers()))
+	if ends := g.CertificateEnds(); !ends.IsZero() {
+		s.certificate("https", ends)
+	}
 	if !g.Serving() {
 		return errors.New("no master answers this gateway")
 	}

@@ -210,6 +210,9 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 			if who.Role == auth.Monitor {
 				next = "dfs admin health"
 			}
+			if member.Holder.Users().Gateway {
+				next = "dfs gateway, or systemctl enable --now dfs-gateway"
+			}
 			prose(env.out, "Logged in to cluster %s as %s %s. What comes next: %s\n", who.Cluster, who.Role, who.ID, next)
 			return nil
 		},

@@ -104,6 +104,9 @@ func runKeyNew(ctx context.Context, sh *shell, args []string) (err error) {
 		return err
 	}
 	gateways, _ := sh.fs.Gateways(ctx) // the key is made, and its secret must come out
+	if len(gateways) == 0 {
+		sh.note("The key is of no use yet: %v", sh.noGateway())
+	}
 	if sh.json {
 		line := sh.keyJSON(k)
 		line["secret"], line["gateways"] = secret, append([]string{}, gateways...)
@@ -207,6 +210,9 @@ func noSuchKey(id string, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	if !strings.HasPrefix(id, "DFS") {
+		return errors.New("a key is named by its id, which begins with DFS: 'dfs key list' shows them")
+	}
 	return fmt.Errorf("you have no key %s: 'dfs key list' shows them", id)
 }
 
@@ -249,6 +255,11 @@ func runKeyToken(ctx context.Context, sh *shell, args []string) error {
 // gatewayCalls is within what time a gateway that runs calls a master that has just begun to lead.
 const gatewayCalls = 6 * time.Second
 
+func (sh *shell) noGateway() error {
+	return fmt.Errorf("no gateway runs that serves %s. Each serves the users of its token ('dfs admin members'), and root only if that has --root; 'dfs gateway --help' says how one is started",
+		sh.env.names.User(sh.fs.CountsAs(sh.env.ids).uid))
+}
+
 // gateway returns the address of one.
 func (sh *shell) gateway(ctx context.Context) (string, error) {
 	tick := time.NewTicker(readyPoll * 5)
@@ -264,7 +275,7 @@ func (sh *shell) gateway(ctx context.Context) (string, error) {
 		select {
 		case <-tick.C:
 		case <-giveUp:
-			return "", errors.New("no gateway runs that serves you: 'dfs gateway --help' says how one is started")
+			return "", sh.noGateway()
 		case <-ctx.Done():
 			return "", ctx.Err()
 		}

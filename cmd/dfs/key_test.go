@@ -73,6 +73,8 @@ func TestKeysAtALocalGateway(t *testing.T) {
 	for _, c := range []struct{ line, says string }{
 		{"key remove " + said.ID, "no key " + said.ID},
 		{"key token " + said.ID + said.Secret, "no key " + said.ID + ":"},
+		{"key remove nightly", "by its id"},
+		{"gateway --tls-dir nowhere", "no login in nowhere"},
 		{"key new --path backups", "from the root"},
 		{"key new --path /backups/f", "no directory"},
 		{"key new --path /absent", "No such file"},

@@ -371,7 +371,7 @@ func (c *localCluster) arguments(n *localNode) []string {
 		}
 		return c.withTLS(n, args)
 	case roleGateway:
-		return []string{"gateway", "--listen", n.Address, "--masters", strings.Join(c.Masters, ","), "--tls-dir", n.DataDir, "--log-format", "json"}
+		return []string{"gateway", "--config", os.DevNull, "--listen", n.Address, "--masters", strings.Join(c.Masters, ","), "--tls-dir", n.DataDir, "--log-format", "json"}
 	case roleMount:
 		return []string{"mount", strings.Join(c.Masters, ","), n.DataDir}
 	}

@@ -43,6 +43,8 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 	}
 	role := args[0]
 	switch {
+	case role == "gateway":
+		return usagef("a gateway is a client: dfs admin token client NAME --gateway")
 	case !slices.Contains(auth.TokenRoles(), auth.Role(role)):
 		return usagef("token for %q: want client, monitor, admin, chunkserver or master", role)
 	case !auth.Role(role).Numbered() && len(args) < 2:
@@ -83,6 +85,14 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 	if holder >= 0 {
 		sh.note("%s %s has access since %s. When another machine logs in with this token, that access ends, with the mounts and programs that use it: choose another name to keep both",
 			role, name, members[holder].Since.In(sh.env.zone).Format(time.DateTime))
+	}
+	if users.Gateway {
+		sh.note("The login is for the user who runs the gateway: with the packages, put 'sudo -u dfs-gateway -H' in front")
+	}
+	if users.Path != "" {
+		if _, err := sh.fs.Lstat(ctx, users.Path); errors.Is(err, fs.ErrNotExist) {
+			sh.note("%s does not exist yet: until it is made, the client can use nothing", users.Path)
+		}
 	}
 	if !sh.env.screen {
 		fmt.Fprintln(sh.out, call+token)

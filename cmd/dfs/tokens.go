@@ -24,7 +24,11 @@ func runTokens(ctx context.Context, sh *shell, args []string) error {
 			sh.printJSON(tokenJSON(k))
 			continue
 		}
-		t.add(k.ID, strings.TrimSpace(k.Role+" "+k.Name), fmt.Sprintf("until %s, for %d, made by %s", k.Ends.In(sh.env.zone).Format(time.DateTime), k.Left, orUnknown(k.MadeBy)))
+		text := fmt.Sprintf("until %s, for %d, made by %s", k.Ends.In(sh.env.zone).Format(time.DateTime), k.Left, orUnknown(k.MadeBy))
+		if k.Role == "client" && k.Users != client.AllButRoot() {
+			text += "; " + k.Users.String()
+		}
+		t.add(k.ID, strings.TrimSpace(k.Role+" "+k.Name), text)
 	}
 	t.print(sh.out)
 	return nil
