@@ -105,12 +105,17 @@ func (c *Client) Locate(ctx context.Context, path string) ([]ChunkInfo, error) {
 	return c.locate(ctx, path, dfs.InodeID(a.GetInode()), 0, a.GetChunks())
 }
 
-// Chunks is Client.Chunks for the n indexes from first on.
-func (f *File) Chunks(ctx context.Context, first int64, n int) ([]ChunkInfo, error) {
+// Locate is Client.Locate for the n indexes from first on.
+func (f *File) Locate(ctx context.Context, first int64, n int) ([]ChunkInfo, error) {
 	if err := f.useFor("chunks", false); err != nil {
 		return nil, err
 	}
-	all, err := f.c.locate(ctx, f.name, f.Inode(), first, first+int64(n))
+	return f.c.locate(ctx, f.name, f.Inode(), first, first+int64(n))
+}
+
+// Chunks is Client.Chunks for the n indexes from first on.
+func (f *File) Chunks(ctx context.Context, first int64, n int) ([]ChunkInfo, error) {
+	all, err := f.Locate(ctx, first, n)
 	if err != nil {
 		return nil, err
 	}

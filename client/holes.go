@@ -38,9 +38,14 @@ func (c *Client) Checksum(ctx context.Context, path string) (uint32, error) {
 		return 0, err
 	}
 	defer func() { _ = f.WithContext(ctx).Close() }() // reads only
+	return f.Checksum(ctx)
+}
+
+// Checksum is Client.Checksum for an open file.
+func (f *File) Checksum(ctx context.Context) (uint32, error) {
 	if err := f.useFor("checksum", false); err != nil {
 		return 0, err
 	}
 	sum, err := f.open.Checksum(ctx)
-	return sum, pathErr("checksum", path, err)
+	return sum, pathErr("checksum", f.name, err)
 }

@@ -237,8 +237,8 @@ func testEnds(r *rig) {
 		r.must(err)
 
 		r.must(end(key))
-		if r.reads("/large", password(key)) {
-			r.Errorf("%s: the master lets the key read", name)
+		if a := r.ask(method, address, password(key)); r.allowed(a) || strings.Contains(a.text, "Permission denied") {
+			r.Errorf("%s: the master lets the key read, or the file's rights get the blame: %.200q", name, a.text)
 		}
 		r.confirm()
 		r.want(http.StatusUnauthorized, "GET", "/", cookie(signed))

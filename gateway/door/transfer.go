@@ -56,14 +56,32 @@ func (v *Visit) Send(w http.ResponseWriter, r *http.Request, status int, f *clie
 		begin()
 		return nil
 	}
-	l, err := v.Lanes.enter(r.Context(), v.User.UID)
+	begun := false
+	err := v.Read(r.Context(), w, f, off, n, func(p []byte) error {
+		if !begun {
+			begun = true
+			begin()
+		}
+		_, err := w.Write(p)
+		return err
+	})
+	if err != nil && begun {
+		panic(http.ErrAbortHandler)
+	}
+	return err
+}
+
+// Read gives n bytes of a file from off on to each, in order, as a transfer of the request that w
+// answers. Pieces are cut at multiples of 512 KiB in the file, and each does not keep them.
+func (v *Visit) Read(ctx context.Context, w http.ResponseWriter, f *client.File, off, n int64, each func([]byte) error) error {
+	l, err := v.Lanes.enter(ctx, v.User.UID)
 	if err != nil {
 		return err
 	}
 	defer l.leave()
 	var fetches sync.WaitGroup
 	defer fetches.Wait()
-	ctx, cancel := context.WithCancel(r.Context())
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	next, end := off, off+n
@@ -78,7 +96,7 @@ func (v *Visit) Send(w http.ResponseWriter, r *http.Request, status int, f *clie
 		return t
 	}
 	var ahead []*fetched
-	for begun := false; next < end || len(ahead) > 0; begun = true {
+	for next < end || len(ahead) > 0 {
 		for next < end && (len(ahead) == 0 || len(ahead) < piecesOfUser && l.widen()) {
 			ahead = append(ahead, fetch())
 		}
@@ -87,17 +105,11 @@ func (v *Visit) Send(w http.ResponseWriter, r *http.Request, status int, f *clie
 		if <-t.done; t.err == nil {
 			t.err = v.goOn(ctx, w, false)
 		}
-		if !begun && t.err != nil {
-			return t.err
-		}
-		if !begun {
-			begin()
-		}
 		if t.err == nil {
-			_, t.err = w.Write(t.buf[:t.n])
+			t.err = each(t.buf[:t.n])
 		}
 		if t.err != nil {
-			panic(http.ErrAbortHandler)
+			return t.err
 		}
 		l.pieces.Put(t.buf)
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"mime/multipart"
 	"net/http"
 	"net/url"
@@ -48,15 +47,6 @@ func (q *request) unchanged(p string, dir *client.FileInfo, what string, err err
 	q.directory(ctx, p, dir, status, what+" "+why)
 }
 
-// newPerm returns the permission bits for something new in a directory: as with the usual umask,
-// unless a default ACL decides.
-func newPerm(dir *client.FileInfo, all fs.FileMode) fs.FileMode {
-	if dir.Attr.DefaultACL != "" {
-		return all
-	}
-	return all &^ 0o022
-}
-
 // undecided reports whether a change may have been made in spite of an error.
 func undecided(err error) bool {
 	return door.Away(err) || errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
@@ -76,7 +66,7 @@ func (q *request) mkdir(p string) {
 	} else if err = checkName(name); err == nil {
 		ctx, cancel := door.Quick(q.r.Context())
 		defer cancel()
-		err = q.FS.Mkdir(ctx, child(p, name), newPerm(dir, 0o777))
+		err = q.FS.Mkdir(ctx, child(p, name), door.Usual(0o777).In(dir))
 	}
 	switch {
 	case undecided(err):
@@ -191,20 +181,26 @@ func fileName(part *multipart.Part) (name string, isFile bool) {
 	return part.FileName(), part.FileName() != ""
 }
 
-var errTaken = mistake{http.StatusConflict, "The name is taken: choose “Replace files that are there” to store it all the same."}
+// taken adds to the error of a name that a file has what the user can do.
+func taken(err error) error {
+	if errors.Is(err, client.ErrExist) {
+		return mistake{http.StatusConflict, "The name is taken: choose “Replace files that are there” to store it all the same."}
+	}
+	return err
+}
 
 // store writes a file without a name, and gives it one when it is whole and on stable storage.
 func (u *uploading) store(content io.Reader) error {
 	if err := checkName(u.name); err != nil {
 		return err
 	}
-	target := child(u.path, u.name)
+	d := door.Draft{FS: u.FS, Path: child(u.path, u.name), Modes: door.Usual(0o666), Replace: u.replace, KeepRights: true}
 	ctx, cancel := door.Quick(u.r.Context())
 	defer cancel()
-	if _, err := u.inTheWay(ctx, target); err != nil || u.checked {
-		return err
+	if _, err := d.InTheWay(ctx); err != nil || u.checked {
+		return taken(err)
 	}
-	f, err := u.FS.CreateUnnamed(ctx, u.path, newPerm(u.dir, 0o666))
+	f, err := d.Begin(ctx, u.dir)
 	if err != nil {
 		return err
 	}
@@ -215,68 +211,9 @@ func (u *uploading) store(content io.Reader) error {
 	if _, err := u.Receive(u.w, u.r, f, content); err != nil {
 		return err
 	}
-	var b client.Batch
-	if !u.replace {
-		b.If(client.Absent(target))
-	} else if err := u.keepRights(f, target); err != nil {
-		return err
-	}
-	b.Publish(f, target)
-	err = u.FS.Commit(u.r.Context(), &b)
-	if errors.Is(err, client.ErrConflict) {
-		return errTaken
-	}
+	err = d.Publish(u.r.Context())
 	if u.perhaps = undecided(err); err == nil {
 		u.stored++
 	}
-	return err
-}
-
-// inTheWay returns the file that has a name and may be replaced; nil: there is none.
-func (u *uploading) inTheWay(ctx context.Context, target string) (*client.FileInfo, error) {
-	old, err := u.FS.Peek(ctx, target, true)
-	switch {
-	case errors.Is(err, client.ErrNotExist):
-		return nil, nil
-	case err != nil:
-		return nil, err
-	case old.IsDir():
-		return nil, client.ErrIsDir
-	case !u.replace:
-		return nil, errTaken
-	}
-	return old, nil
-}
-
-// keepRights gives f the group, bits and ACL that the file at target has now.
-func (u *uploading) keepRights(f *client.File, target string) error {
-	ctx, cancel := door.Quick(u.r.Context())
-	defer cancel()
-	old, err := u.inTheWay(ctx, target)
-	if old == nil || old.Mode()&fs.ModeSymlink != 0 {
-		return err
-	}
-	entries := old.Attr.ACLEntries()
-	if err := f.SetGroup(ctx, old.Attr.GID); errors.Is(err, fs.ErrPermission) {
-		forAnotherGroup(entries)
-	} else if err != nil {
-		return err
-	}
-	return f.SetACL(ctx, entries)
-}
-
-// forAnotherGroup narrows an ACL for a file that changes its group. Anybody may be in the new one,
-// and those of the old one become others: both get what all groups and the others have had.
-func forAnotherGroup(entries []client.ACLEntry) {
-	least := client.ACLPerm(7)
-	for _, e := range entries {
-		if e.Tag != client.ACLOwner && e.Tag != client.ACLUser {
-			least &= e.Perm
-		}
-	}
-	for i, e := range entries {
-		if e.Tag == client.ACLOwnerGroup || e.Tag == client.ACLOther {
-			entries[i].Perm = least
-		}
-	}
+	return taken(err)
 }

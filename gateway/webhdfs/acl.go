@@ -9,7 +9,7 @@ import (
 )
 
 func (q *request) aclStatus(ctx context.Context) error {
-	a, err := q.stat(ctx)
+	a, err := q.peek(ctx)
 	if err != nil {
 		return err
 	}
@@ -38,12 +38,19 @@ func (q *request) changeACL(ctx context.Context, how aclspec.How) (err error) {
 	if q.bad != nil {
 		return q.bad
 	}
-	a, err := q.stat(ctx)
+	a, err := q.peek(ctx)
 	switch {
 	case err != nil:
 		return err
 	case !a.Mode.IsDir() && change.SetsDefault():
 		return badACL.saying("Invalid ACL: only directories may have a default ACL. Path: %s", q.path)
+	}
+	// The master does not hear of a change that alters nothing.
+	switch uid := q.FS.CountsAs(q.User).UID; {
+	case uid != 0 && uid != a.UID, q.cannotChange(a):
+		return client.ErrPermission
+	case q.aboveKey():
+		return client.ErrOutside
 	}
 	return q.done(change.Apply(ctx, q.FS, q.path, a))
 }

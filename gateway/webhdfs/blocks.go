@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,37 +20,44 @@ type block struct {
 
 func (b block) corrupt() bool { return b.chunk.Chunk != 0 && len(b.chunk.Replicas) == 0 }
 
-// blocks returns those of the request's file that touch the part asked for, and the last of all.
-// They leave no gaps, on which Hadoop's splitting of input relies.
-func (q *request) blocks(ctx context.Context) (asked []block, last block, _ error) {
+// askedBlocks opens the request's file, and returns the blocks of the part that is asked for.
+func (q *request) askedBlocks(ctx context.Context) (*client.Attr, []block, error) {
 	off, n := q.span()
 	if q.bad != nil {
-		return nil, last, q.bad
+		return nil, nil, q.bad
 	}
-	a, err := q.readable(ctx)
+	a, err := q.openFile(ctx, os.O_RDONLY)
 	if err != nil {
-		return nil, last, err
+		return nil, nil, err
 	}
-	chunks, err := q.FS.Locate(ctx, q.path)
+	asked, err := q.blocks(ctx, a, off, n)
+	return a, asked, err
+}
+
+// blocks returns those of the open file that touch n bytes from off on. They leave no gaps, on
+// which Hadoop's splitting of input relies.
+func (q *request) blocks(ctx context.Context, a *client.Attr, off, n int64) (list []block, _ error) {
+	if off >= a.Size {
+		return nil, nil
+	}
+	first, end := off/a.ChunkSize, (off+min(n, a.Size-off)+a.ChunkSize-1)/a.ChunkSize
+	chunks, err := q.file.Locate(ctx, first, int(max(0, min(end, a.Chunks)-first)))
 	if err != nil {
-		return nil, last, err
+		return nil, err
 	}
-	upTo := func(end int64, chunk client.ChunkInfo) {
-		from := last.off + last.n
-		if end = min(end, a.Size); end <= from {
-			return
-		}
-		if last = (block{from, end - from, chunk}); end > off && from-off < n {
-			asked = append(asked, last)
+	from := first * a.ChunkSize
+	upTo := func(index int64, chunk client.ChunkInfo) {
+		if to := min(index*a.ChunkSize, a.Size); to > from {
+			list, from = append(list, block{from, to - from, chunk}), to
 		}
 	}
 	for _, k := range chunks {
 		k.Replicas = slices.DeleteFunc(k.Replicas, func(r client.ReplicaInfo) bool { return r.State != client.ReplicaValid })
-		upTo(k.Index*a.ChunkSize, client.ChunkInfo{})
-		upTo((k.Index+1)*a.ChunkSize, k)
+		upTo(k.Index, client.ChunkInfo{})
+		upTo(k.Index+1, k)
 	}
-	upTo(a.Size, client.ChunkInfo{})
-	return asked, last, nil
+	upTo(end, client.ChunkInfo{})
+	return list, nil
 }
 
 // each returns something of each replica of a block.
@@ -73,7 +81,7 @@ func rackOf(r client.ReplicaInfo) string {
 func storageOf(client.ReplicaInfo) string { return "DISK" }
 
 func (q *request) blockLocations(ctx context.Context) error {
-	asked, _, err := q.blocks(ctx)
+	_, asked, err := q.askedBlocks(ctx)
 	if err != nil {
 		return err
 	}
@@ -91,17 +99,23 @@ func (q *request) blockLocations(ctx context.Context) error {
 
 // locatedBlocks is the form that Hadoop asks for before version 3.4.
 func (q *request) locatedBlocks(ctx context.Context) error {
-	asked, last, err := q.blocks(ctx)
+	a, asked, err := q.askedBlocks(ctx)
 	if err != nil {
 		return err
+	}
+	last := asked[max(0, len(asked)-1):]
+	if len(last) == 0 || last[0].off+last[0].n < a.Size {
+		if last, err = q.blocks(ctx, a, max(0, a.Size-1), 1); err != nil {
+			return err
+		}
 	}
 	list := make([]object, len(asked))
 	for i, b := range asked {
 		list[i] = located(b)
 	}
-	answer := object{"fileLength": last.off + last.n, "isLastBlockComplete": true, "isUnderConstruction": false, "locatedBlocks": list, "lastLocatedBlock": nil}
-	if last.n > 0 {
-		answer["lastLocatedBlock"] = located(last)
+	answer := object{"fileLength": a.Size, "isLastBlockComplete": true, "isUnderConstruction": false, "locatedBlocks": list, "lastLocatedBlock": nil}
+	if len(last) > 0 {
+		answer["lastLocatedBlock"] = located(last[0])
 	}
 	return q.reply(object{"LocatedBlocks": answer})
 }

@@ -6,9 +6,10 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"hash"
 	"hash/crc32"
-	"io"
 	"os"
+	"slices"
 )
 
 // bytesPerCRC is how many bytes HDFS checks by one CRC, unless it is told otherwise.
@@ -30,10 +31,12 @@ func (q *request) checksum(quick context.Context) error {
 	var algorithm string
 	var sum []byte
 	if isHadoop(q.r) { // its WebHDFS client can decode no other kind
-		algorithm, sum, err = md5OfCRCs(io.NewSectionReader(q.file.WithContext(ctx), 0, a.Size), a.Size, a.ChunkSize)
+		digest := newMD5OfCRCs(a.ChunkSize)
+		err = q.Read(ctx, q.w, q.file, 0, a.Size, digest.add)
+		algorithm, sum = digest.sum()
 	} else {
 		var crc uint32
-		crc, err = q.FS.Checksum(ctx, q.path)
+		crc, err = q.file.Checksum(ctx)
 		algorithm, sum = "COMPOSITE-CRC32C", binary.BigEndian.AppendUint32(nil, crc)
 	}
 	if err != nil {
@@ -42,25 +45,36 @@ func (q *request) checksum(quick context.Context) error {
 	return q.reply(object{"FileChecksum": object{"algorithm": algorithm, "bytes": hex.EncodeToString(sum), "length": len(sum)}})
 }
 
-// md5OfCRCs returns the checksum that HDFS has by default for the same bytes in blocks of the same
-// size: the MD5 of each block's MD5 of its CRCs. blockSize is a multiple of bytesPerCRC.
-func md5OfCRCs(r io.Reader, size, blockSize int64) (algorithm string, sum []byte, _ error) {
-	table, buf := crc32.MakeTable(crc32.Castagnoli), make([]byte, min(size, 1<<20))
-	var crcs, blocks []byte
-	for off := int64(0); off < size; off += blockSize {
-		block := md5.New()
-		for left := min(blockSize, size-off); left > 0; {
-			part := buf[:min(left, int64(len(buf)))]
-			if _, err := io.ReadFull(r, part); err != nil {
-				return "", nil, err
-			}
-			left, crcs = left-int64(len(part)), crcs[:0]
-			for i := 0; i < len(part); i += bytesPerCRC {
-				crcs = binary.BigEndian.AppendUint32(crcs, crc32.Checksum(part[i:min(i+bytesPerCRC, len(part))], table))
-			}
-			block.Write(crcs)
+// md5OfCRCs is the checksum that HDFS has by default for the same bytes in blocks of the same size:
+// the MD5 of each block's MD5 of its CRCs.
+type md5OfCRCs struct {
+	size, blockSize int64     // bytes; the second is a multiple of bytesPerCRC
+	block           hash.Hash // of the block that is not yet full
+	blocks          []byte    // the sums of those before
+}
+
+func newMD5OfCRCs(blockSize int64) *md5OfCRCs {
+	return &md5OfCRCs{blockSize: blockSize, block: md5.New()}
+}
+
+// add takes the next bytes: a multiple of bytesPerCRC, unless they are the last. It does not fail.
+func (m *md5OfCRCs) add(p []byte) error {
+	table, crc := crc32.MakeTable(crc32.Castagnoli), make([]byte, 4)
+	for part := range slices.Chunk(p, bytesPerCRC) {
+		binary.BigEndian.PutUint32(crc, crc32.Checksum(part, table))
+		m.block.Write(crc)
+		if m.size += int64(len(part)); m.size%m.blockSize == 0 {
+			m.blocks = m.block.Sum(m.blocks)
+			m.block.Reset()
 		}
-		blocks = block.Sum(blocks)
+	}
+	return nil
+}
+
+func (m *md5OfCRCs) sum() (algorithm string, sum []byte) {
+	blocks := m.blocks
+	if m.size%m.blockSize != 0 {
+		blocks = m.block.Sum(blocks)
 	}
 	// HDFS digests the whole of a buffer that begins with 32 bytes and grows by doubling.
 	room := 32
@@ -70,11 +84,11 @@ func md5OfCRCs(r io.Reader, size, blockSize int64) (algorithm string, sum []byte
 	digest := md5.Sum(append(blocks, make([]byte, room-len(blocks))...))
 	perCRC, perBlock, kind := uint32(bytesPerCRC), uint64(0), "CRC32C"
 	switch {
-	case size == 0:
+	case m.size == 0:
 		perCRC, kind = 0, "CRC32"
-	case size > blockSize:
-		perBlock = uint64(blockSize / bytesPerCRC)
+	case m.size > m.blockSize:
+		perBlock = uint64(m.blockSize / bytesPerCRC)
 	}
 	sum = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, perCRC), perBlock)
-	return fmt.Sprintf("MD5-of-%dMD5-of-%d%s", perBlock, perCRC, kind), append(sum, digest[:]...), nil
+	return fmt.Sprintf("MD5-of-%dMD5-of-%d%s", perBlock, perCRC, kind), append(sum, digest[:]...)
 }

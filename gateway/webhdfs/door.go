@@ -55,10 +55,15 @@ func (d *Door) Serve(w http.ResponseWriter, r *http.Request, v *door.Visit) {
 	defer q.closeFile()
 	if err := q.run(); err != nil {
 		e := q.explain(err)
-		if e.status == http.StatusInternalServerError {
-			d.log.Warn("a WebHDFS request has failed", "op", q.op, "uid", v.User.UID, "error", err)
-		}
+		q.logFailure(e, err)
 		e.write(w, r)
+	}
+}
+
+// logFailure logs an error that nothing explains.
+func (q *request) logFailure(e *exception, err error) {
+	if e.kind == failed {
+		q.d.log.Warn("a WebHDFS request has failed", "op", q.op, "uid", q.User.UID, "error", err)
 	}
 }
 
@@ -77,7 +82,7 @@ func (q *request) run() error {
 	op := q.operation(method + " " + q.op)
 	switch {
 	case q.op == "":
-		return unsupported.saying("op=NULL is not supported")
+		return unsupported.saying("op=NULL is not supported: name an operation, as in ?op=LISTSTATUS")
 	case op == nil:
 		return invalid("op", "%s is not a valid %s operation.", q.op, method)
 	}

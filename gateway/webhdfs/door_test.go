@@ -34,6 +34,7 @@ func TestDoor(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *rig, string){
 		"create": testCreate, "read": testRead, "tree": testTree, "attributes": testAttributes, "xattrs": testXattrs, "acls": testACLs,
 		"rights": testRights, "names": testOddNames, "listing": testListing, "layout": testLayout,
+		"links": testLinks, "overwrite": testOverwrite, "parents": testParents, "create-moves": testCreateMoves, "append-in-vain": testAppendInVain,
 		"create-stops": testCreateStops, "create-races": testCreateRaces, "append-stops": testAppendStops, "append-races": testAppendRaces,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -100,6 +101,7 @@ func testRead(t *testing.T, g *rig, dir string) {
 			t.Errorf("%s: Spark cannot read %+v", line, a)
 		}
 	}
+	g.ask("GET "+dir+"/f?op=GETFILECHECKSUM", "", "X-Hadoop-Accept-EZ", "true", "X-Key", "unconfirmed").want(t, "a checksum by a key in doubt", 503)
 	// fsspec would take an error of the second step for the file.
 	read(http.DefaultTransport.RoundTrip(g.request("GET "+dir+"/f?op=OPEN&length=2", nil, "User-Agent", "python-requests/2.34.2"))).want(t, "fsspec", 200, "=01")
 }
@@ -142,6 +144,53 @@ func testTree(t *testing.T, g *rig, dir string) {
 	)
 }
 
+func testLinks(t *testing.T, g *rig, dir string) {
+	g.play(t, dir,
+		send("PUT ./d/f?op=CREATE", "bytes", 201),
+		do("PUT ./to-f?op=CREATESYMLINK&destination=d/f", 200),
+		do("PUT ./to-link?op=CREATESYMLINK&destination=./to-f", 200),
+		do("PUT ./to-d?op=CREATESYMLINK&destination=d", 200),
+		do("GET ./to-f?op=GETCONTENTSUMMARY", 200, `"fileCount":1`, `"length":5`, `"spaceConsumed":15`),
+		do("GET ./to-d?op=GETCONTENTSUMMARY", 200, `"directoryCount":1`, `"fileCount":1`, `"length":5`),
+		do("PUT ./to-d?op=RENAME&destination=./to-d", 200, yes),
+		do("GET ./to-d?op=GETLINKTARGET", 200),
+		do("PUT ./to-link?op=RENAME&destination=./to-f&renameoptions=OVERWRITE", 403, "to its target"),
+		do("PUT ./to-link?op=RENAME&destination=./to-d/f&renameoptions=OVERWRITE", 403, "to its target"),
+		do("PUT ./to-f?op=RENAME&destination=./d/f&renameoptions=OVERWRITE", 403, "to its target"),
+		do("PUT ./to-link?op=RENAME&destination=./to-d", 200, yes),
+		do("PUT ./next?op=CREATESYMLINK&destination=d/f", 200),
+		do("PUT ./next?op=RENAME&destination=./to-f&renameoptions=OVERWRITE", 200),
+		do("GET ./d/to-link?op=OPEN", 200, "=bytes"),
+	)
+}
+
+func testOverwrite(t *testing.T, g *rig, dir string) {
+	g.play(t, dir,
+		send("PUT ./private?op=CREATE&permission=600", "one", 201),
+		send("PUT ./private?op=CREATE&overwrite=true", "two", 201),
+		do("GET ./private?op=GETFILESTATUS", 200, `"permission":"600"`),
+		send("PUT ./f?op=CREATE", "one", 201),
+		do("PUT ./f?op=MODIFYACLENTRIES&aclspec=user:dave:---", 200),
+		send("PUT ./f?op=CREATE&overwrite=true", "two", 201),
+		do("GET ./f?op=OPEN&user.name=dave", 403),
+		send("PUT ./f?op=CREATE&overwrite=true&permission=604", "three", 201),
+		do("GET ./f?op=GETFILESTATUS", 200, `"permission":"604"`, "!aclBit"),
+	)
+}
+
+func testParents(t *testing.T, g *rig, dir string) {
+	g.play(t, dir,
+		do("PUT .?op=SETPERMISSION&permission=1770", 200),
+		send("PUT ./a/b/f?op=CREATE", "", 201),
+		do("GET ./a?op=GETFILESTATUS", 200, `"permission":"770"`),
+		do("GET ./a/b?op=GETFILESTATUS", 200, `"permission":"770"`),
+		do("PUT ./a?op=SETPERMISSION&permission=550", 200),
+		do("PUT ./a/c/l?op=CREATESYMLINK&destination=f&createparent=true&user.name=root", 200),
+		do("GET ./a/c?op=GETFILESTATUS", 200, `"permission":"750"`),
+		do("DELETE ./a?op=DELETE&recursive=true", 403, "AccessControlException", "may have been removed"),
+	)
+}
+
 func testAttributes(t *testing.T, g *rig, dir string) {
 	g.play(t, dir,
 		send("PUT ./f?op=CREATE", "f", 201),
@@ -173,6 +222,7 @@ func testXattrs(t *testing.T, g *rig, dir string) {
 		do("PUT .?op=SETXATTR&xattr.name=USER.a&xattr.value=%22text%22", 200),
 		do("PUT .?op=SETXATTR&xattr.name=user.b&xattr.value=0s/+8=&flag=create,replace", 200),
 		do("PUT .?op=SETXATTR&xattr.name=user.c", 200),
+		do("PUT .?op=SETXATTR&xattr.name=user.%EE%BF%83%EE%BE%A9", 400, "stand for bytes"),
 		do("PUT .?op=SETXATTR&xattr.name=user.d&xattr.value=0xf", 400),
 		do("PUT .?op=SETXATTR&xattr.name=system.posix_acl_access&xattr.value=x", 400),
 		do("PUT .?op=SETXATTR&xattr.name=trusted.a&xattr.value=x", 403, "AccessControlException"),
@@ -229,11 +279,12 @@ func testRights(t *testing.T, g *rig, dir string) {
 		"POST ./f?op=APPEND&data=true", "POST ./f?op=TRUNCATE&newlength=0", "PUT ./f?op=RENAME&destination=./g", "DELETE ./f?op=DELETE",
 		"DELETE ./unsearchable?op=DELETE&recursive=true", "PUT ./f?op=SETPERMISSION&permission=777", "PUT ./f?op=SETREPLICATION&replication=1",
 		"PUT ./f?op=SETTIMES&modificationtime=1", "PUT ./f?op=MODIFYACLENTRIES&aclspec=user:dave:rwx", "PUT ./f?op=SETXATTR&xattr.name=user.a",
-		"PUT ./l?op=CREATESYMLINK&destination=f",
+		"PUT ./l?op=CREATESYMLINK&destination=f", "PUT ./f?op=REMOVEACL", "PUT .?op=REMOVEDEFAULTACL",
 	} {
 		g.play(t, dir, do(line+"&user.name=dave", 403, "AccessControlException", "user=dave"))
 	}
-	g.play(t, dir, do("GET ./f?op=OPEN", 200, "=secret"))
+	g.ask("PUT "+dir+"/f?op=REMOVEACL", "", "X-Key", "read-only").want(t, "what alters nothing", 403, "may only read")
+	g.play(t, dir, do("PUT ./f?op=REMOVEACL", 200), do("GET ./f?op=OPEN", 200, "=secret"))
 }
 
 type listing struct {
@@ -269,7 +320,9 @@ func testOddNames(t *testing.T, g *rig, dir string) {
 		do("PUT ."+strings.Repeat("/n", 2048)+"?op=MKDIRS", 400, "the limit is 4096"),
 		do("GET x?op=LISTSTATUS", 400, "slash"),
 		send("PUT ./12:00?op=CREATE&overwrite=true", "it was there", 201),
-		send("PUT ./13:00?op=CREATE", "", 400, "InvalidPathException"),
+		send("PUT ./13:00?op=CREATE", "", 400, "InvalidPathException", "colon"),
+		send("PUT ./%EE%BF%83%EE%BE%A9?op=CREATE", "", 400, "stand for bytes"),
+		do("PUT ./l?op=CREATESYMLINK&destination=%C3%EE%BE%A9", 400, "stand for bytes"),
 		send("PUT ./13:00/f?op=CREATE", "", 400, "InvalidPathException"),
 		do("PUT ./...?op=RENAME&destination=./13:00", 400, "InvalidPathException"),
 	)
@@ -317,6 +370,8 @@ func testLayout(t *testing.T, g *rig, dir string) {
 		do("GET ./f?op=OPEN", 200, "="+content),
 		do("GET ./f?op=OPEN&offset=1048000&length=1000", 200, "="+content[1048000:1049000]),
 		do("GET ./f?op=GET_BLOCK_LOCATIONS&offset=1048576", 200, `"fileLength":1049576`, `"numBytes":1000`, `"storageTypes":["DISK","DISK"]`, `"xferPort":`, `!"startOffset":0`),
+		do("GET ./f?op=GET_BLOCK_LOCATIONS&length=1", 200, `"fileLength":1049576`, `"numBytes":1048576`, `"startOffset":1048576`),
+		do("GET ./f?op=GETCONTENTSUMMARY", 200, `"spaceConsumed":2099152`),
 		send("PUT ./small?op=CREATE&blocksize=1536000", "small", 201),
 		do("GET ./small?op=GETFILESTATUS", 200, `"blockSize":67108864`),
 	)
@@ -324,6 +379,7 @@ func testLayout(t *testing.T, g *rig, dir string) {
 	for query, want := range map[string]string{
 		"/f?":                        "0+1048576×2 1048576+1048576×2 2097152+3145728×0",
 		"/f?offset=1048576&length=1": "1048576+1048576×2",
+		"/f?offset=3145729&length=1": "3145728+1048576×0",
 		"/f?offset=9999999":          "",
 		"/small?":                    "0+5×0",
 	} {

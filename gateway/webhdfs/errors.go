@@ -85,7 +85,7 @@ func (q *request) explain(err error) *exception {
 		return shortBody.saying("%s: %v", q.path, cause)
 	case is(context.Canceled): // the client has gone, or its key has ended
 		return refused.saying("The request was ended: %v", context.Cause(q.r.Context()))
-	case door.Away(err) || is(client.ErrUnknownSession):
+	case door.Away(err) || is(client.ErrUnknownSession, client.ErrNoReplica, client.ErrTooFewReplicas):
 		return retriable.saying("The cluster does not answer: its masters, or the chunkservers of this file, are away. Try again. (%v)", cause)
 	case is(client.ErrNotExist, client.ErrStaleInode):
 		return notFound.saying("File does not exist: %s", path)
@@ -97,6 +97,8 @@ func (q *request) explain(err error) *exception {
 		return alreadyExists.saying("%s already exists", path)
 	case is(client.ErrNotEmpty):
 		return notEmpty.saying("`%s is non empty': Directory is not empty", path)
+	case is(client.ErrPermission) && q.shutOut():
+		return accessDenied.saying("The key was removed or has ended, or the cluster no longer admits this gateway")
 	case is(client.ErrPermission, client.ErrNoAccess, client.ErrReadOnly):
 		return accessDenied.saying("Permission denied: user=%s, path=\"%s\"%s", q.userName(), path, q.limit(err))
 	case is(client.ErrWouldBlock):
@@ -109,6 +111,21 @@ func (q *request) explain(err error) *exception {
 		return refused.saying("%s: %v", path, cause)
 	}
 	return failed.saying("%s: %v", path, cause)
+}
+
+// shutOut reports whether the master refuses the key all, even a look at "/", which takes no
+// rights. The error of a path does not tell that from a lack of permission.
+func (q *request) shutOut() bool {
+	if q.Key == "" {
+		return false
+	}
+	if errors.Is(context.Cause(q.r.Context()), client.ErrNoAccess) {
+		return true
+	}
+	ctx, cancel := door.Quick(q.r.Context())
+	defer cancel()
+	_, err := q.FS.Peek(ctx, "/", true)
+	return errors.Is(err, client.ErrPermission) && !errors.Is(err, client.ErrOutside)
 }
 
 func (q *request) userName() string { return q.d.names.User(q.User.UID) }

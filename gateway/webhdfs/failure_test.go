@@ -2,12 +2,14 @@ package webhdfs
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 
 	"dfs/internal/dfs"
@@ -49,6 +51,27 @@ func testCreateRaces(t *testing.T, g *rig, dir string) {
 	slow.end("").want(t, "the slower", 403, "FileAlreadyExistsException")
 	aborted.end("").want(t, "the aborted", 404)
 	g.play(t, dir, do("GET ./f?op=OPEN", 200, "=quick"), do("GET ./attempt?op=GETFILESTATUS", 404))
+}
+
+// A file goes into the directory in which it was begun, whatever has happened to its name.
+func testCreateMoves(t *testing.T, g *rig, dir string) {
+	moved := g.begin(t, "PUT "+dir+"/a/f?op=CREATE", "moved")
+	orphan := g.begin(t, "PUT "+dir+"/c/f?op=CREATE", "orphan")
+	g.play(t, dir, do("PUT ./a?op=RENAME&destination=./b", 200, yes), do("DELETE ./c?op=DELETE", 200, yes), do("PUT ./c?op=MKDIRS", 200, yes))
+	moved.end("").want(t, "in a directory that was renamed", 201)
+	orphan.end("").want(t, "in one that was made anew", 404)
+	g.play(t, dir, do("GET ./b/f?op=OPEN", 200, "=moved"), do("GET ./c/f?op=GETFILESTATUS", 404))
+}
+
+// An APPEND that no reader will see is no success, and none that has begun invites a repetition.
+func testAppendInVain(t *testing.T, g *rig, dir string) {
+	for _, meanwhile := range []step{do("DELETE ./f?op=DELETE", 200, yes), send("PUT ./f?op=CREATE&overwrite=true", "new", 201)} {
+		g.play(t, dir, send("PUT ./f?op=CREATE", "old", 201))
+		u := g.begin(t, "POST "+dir+"/f?op=APPEND", "more")
+		g.play(t, dir, meanwhile)
+		u.end("").want(t, "during "+meanwhile.line, 404, "deleted or replaced")
+	}
+	g.ask("POST "+dir+"/f?op=APPEND", "more", "X-Key", "unconfirmed").want(t, "without a master", 403, `"exception":"IOException"`, "had 3 bytes before")
 }
 
 // What has arrived is written before the lock goes: no piece lands behind the next APPEND.
@@ -100,6 +123,36 @@ func TestMasterAway(t *testing.T) {
 	created.end(content[dfs.MiB+1:]).want(t, "CREATE", 201)
 	appended.end(", last").want(t, "APPEND", 200)
 	g.play(t, "/d", do("GET ./new?op=OPEN", 200, "="+content), do("GET ./log?op=OPEN", 200, "=old, first, last"))
+}
+
+// Only what tells the length of a file that is being written needs its chunkservers.
+func TestChunkserversAway(t *testing.T) {
+	t.Parallel()
+	g := newRig(t)
+	must(t, g.root.Mkdir(t.Context(), "/d", 0o755))
+	f, err := g.root.Create(t.Context(), "/d/f", 0o644)
+	must(t, err)
+	_, err = f.WriteString(noise(100*dfs.KiB, 6))
+	must(t, err)
+	must(t, g.root.WriteFile(t.Context(), "/other", nil, 0o644))
+	for i := range g.disks {
+		must(t, g.cluster.KillChunkserver(t.Context(), i))
+	}
+	var all sync.WaitGroup
+	for _, s := range []step{
+		do("GET /d/f?op=GETACLSTATUS", 200), do("GET /d/f?op=CHECKACCESS&fsaction=r--", 200), do("PUT /d/f?op=REMOVEACL", 200),
+		do("PUT /d/f?op=CREATE", 403, "already exists"), do("PUT /other?op=RENAME&destination=/d/f", 200, no),
+		do("GET /d?op=LISTSTATUS", 503), do("GET /d?op=LISTSTATUS_BATCH", 503), do("GET /d?op=GETCONTENTSUMMARY", 503),
+	} {
+		patience := map[bool]string{true: "3s"}[s.status == 503]
+		all.Go(func() {
+			g.ask(s.line+"&user.name=root", "", "X-Patience", patience).want(t, s.line, s.status, s.has...)
+		})
+	}
+	all.Wait()
+	ended, end := context.WithCancel(t.Context())
+	end()
+	_ = f.WithContext(ended).Close() // it would wait for the chunkservers
 }
 
 // What was acknowledged outlives a power failure of all chunkservers.

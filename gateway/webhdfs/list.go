@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io/fs"
 	"net/http"
+	"path"
 	"time"
 
 	"dfs/client"
@@ -43,7 +44,7 @@ func (w watchdog) feed() { w.timer.Reset(w.patience) }
 
 // withCause returns why a context has ended in place of the error that this has caused.
 func withCause(ctx context.Context, err error) error {
-	if err != nil && ctx.Err() != nil {
+	if _, explained := errors.AsType[*exception](err); err != nil && !explained && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	return err
@@ -59,7 +60,11 @@ func (q *request) entries(ctx context.Context, after string, each func(fileStatu
 		if nameOnly(i) {
 			return client.ErrPermission
 		}
-		return each(q.statusOf(i.Name(), &i.Attr))
+		a, err := q.exact(ctx, path.Join(q.path, i.Name()), i)
+		if err != nil {
+			return err
+		}
+		return each(q.statusOf(i.Name(), a))
 	})
 	if !errors.Is(err, client.ErrNotDir) {
 		return err

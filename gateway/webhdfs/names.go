@@ -60,6 +60,25 @@ func stored(name string) string {
 	return b.String()
 }
 
+// checkStandIns refuses a path that would be listed otherwise than it is given, since its stand-ins
+// are the bytes of a character: two names would lead to one file.
+func checkStandIns(given string) error {
+	var listed strings.Builder
+	for i, c := range given {
+		switch _, n := utf8.DecodeRuneInString(given[i:]); {
+		case c == colonStandIn:
+			c = ':'
+		case c == utf8.RuneError && n == 1:
+			c = standInBase + rune(given[i])
+		}
+		listed.WriteRune(c)
+	}
+	if shown(stored(given)) != listed.String() {
+		return invalidPath.saying("Invalid name %+q: U+EF80 to U+EFFF stand for bytes that are not UTF-8, and here they make up a character", given)
+	}
+	return nil
+}
+
 // clusterPath returns the path that a client means, without doubled slashes and one at its end.
 // What else would have to be cleaned is refused, as by HDFS: a proxy before the gateway may have
 // taken it for another path.
@@ -69,6 +88,9 @@ func clusterPath(given string) (string, error) {
 	}
 	if !strings.HasPrefix(given, "/") {
 		return refuse("it does not begin with a slash")
+	}
+	if err := checkStandIns(given); err != nil {
+		return "", err
 	}
 	names := strings.FieldsFunc(stored(given), func(c rune) bool { return c == '/' })
 	for _, name := range names {
@@ -92,7 +114,7 @@ func clusterPath(given string) (string, error) {
 // that the client has written by its stand-in passes: it copies what it has listed.
 func (q *request) checkNew(path, newPart string) error {
 	if strings.Contains(newPart, ":") && strings.Contains(q.r.URL.Path+q.params.Get("destination"), ":") {
-		return invalidPath.saying("Invalid path name Invalid file name: %s", path)
+		return invalidPath.saying("Invalid path name Invalid file name: %s: a new name cannot contain a colon", path)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -119,6 +120,14 @@ func TestRefuse(t *testing.T) {
 	}
 }
 
+func TestReplicasAway(t *testing.T) {
+	for _, err := range []error{client.ErrNoReplica, client.ErrTooFewReplicas} {
+		if e := new(request).explain(err); e.kind != retriable {
+			t.Errorf("%v is %v", err, e.kind)
+		}
+	}
+}
+
 // The sums are what HDFS 3.4.2 gives for these bytes in blocks of 1 MiB.
 func TestMD5OfCRCs(t *testing.T) {
 	for size, want := range map[int64]string{
@@ -128,38 +137,46 @@ func TestMD5OfCRCs(t *testing.T) {
 		1048577: "MD5-of-2048MD5-of-512CRC32C 0000020000000000000008008a447c9555ee4fc8efc1f5361c8d4607",
 		2097665: "MD5-of-2048MD5-of-512CRC32C 000002000000000000000800710769a2a1d7dd749b3cc496d1bbf1b7",
 	} {
-		algorithm, sum, err := md5OfCRCs(strings.NewReader(strings.Repeat("0123456", int(size))), size, 1<<20)
-		if got := algorithm + " " + hex.EncodeToString(sum); got != want || err != nil {
-			t.Errorf("%d bytes: %s (%v), want %s", size, got, err, want)
+		digest := newMD5OfCRCs(1 << 20)
+		for piece := range slices.Chunk([]byte(strings.Repeat("0123456", int(size))[:size]), 3*bytesPerCRC) {
+			must(t, digest.add(piece))
+		}
+		algorithm, sum := digest.sum()
+		if got := algorithm + " " + hex.EncodeToString(sum); got != want {
+			t.Errorf("%d bytes: %s, want %s", size, got, want)
 		}
 	}
 }
 
-// Requests that come during a walk share the next one, and none gets that of another user.
-func TestWalksAreShared(t *testing.T) {
+// A user's further walk waits for a while, and holds up no other user.
+func TestWalksAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w walks
 		var all sync.WaitGroup
-		results := make(chan int64)
-		ask := func(scope string, want int64) {
+		walk := func(uid uint32, patience time.Duration, gets bool) {
 			all.Go(func() {
-				got, err := w.share(t.Context(), walkKey{scope, "/"}, func() (summary, error) { return summary{files: <-results}, nil })
-				if got.files != want || err != nil {
-					t.Errorf("%s gets %d (%v), want %d", scope, got.files, err, want)
+				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				defer cancel()
+				leave, err := w.enter(ctx, uid)
+				if (err == nil) != gets {
+					t.Errorf("user %d, within %v: %v", uid, patience, err)
+				}
+				if err == nil {
+					time.Sleep(time.Minute)
+					leave()
 				}
 			})
 			synctest.Wait()
 		}
-		ask("ann", 1)
-		ask("dave", 2)
-		ask("ann", 3)
-		ask("ann", 3)
-		for i := range int64(3) {
-			results <- i + 1
+		for range walksOfUser {
+			walk(1, time.Second, true)
 		}
+		walk(1, time.Second, false)
+		walk(2, time.Second, true)
+		walk(1, time.Hour, true)
 		all.Wait()
-		if len(w.trees) != 0 {
-			t.Errorf("%d trees are left", len(w.trees))
+		if len(w.users) != 0 {
+			t.Errorf("%d users are left", len(w.users))
 		}
 	})
 }

@@ -24,7 +24,7 @@ func (q *request) redirects() bool {
 // readable describes a file that the user may read, so that the first step of a read fails as the
 // second would.
 func (q *request) readable(ctx context.Context) (*client.Attr, error) {
-	a, err := q.statFile(ctx)
+	a, err := q.peekFile(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (q *request) open(ctx context.Context) (err error) {
 	switch {
 	case err != nil:
 		return err
-	case off > a.Size:
+	case off > a.Size && !a.SizeIsBound:
 		return refused.saying("Offset=%d out of the range [0, %d); OPEN, path=%s", off, a.Size, q.path)
 	case q.redirects():
 		return q.redirect()

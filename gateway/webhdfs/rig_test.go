@@ -69,7 +69,12 @@ func newRig(t *testing.T) *rig {
 			uid = 65534
 		}
 		who := client.Caller{UID: uid, GID: uid}
-		g.door.Serve(w, r, &door.Visit{FS: c.As(who), User: who, Scope: names.User(uid), Path: "/", Base: url.URL{Scheme: "http", Host: r.Host}, Lanes: lanes})
+		v := &door.Visit{FS: c.As(who), User: who, Scope: names.User(uid), Path: "/", Base: url.URL{Scheme: "http", Host: r.Host}, Lanes: lanes}
+		v.ReadOnly = r.Header.Get("X-Key") == "read-only"
+		if r.Header.Get("X-Key") == "unconfirmed" {
+			v.Confirmed = func(context.Context) error { return client.ErrUnavailable }
+		}
+		g.door.Serve(w, r, v)
 	}))
 	t.Cleanup(server.Close)
 	g.url = server.URL

@@ -61,13 +61,37 @@ func (q *request) stat(ctx context.Context) (*client.Attr, error) {
 	return &info.Attr, nil
 }
 
-// statFile is stat for operations on the bytes of a file.
-func (q *request) statFile(ctx context.Context) (*client.Attr, error) {
-	a, err := q.stat(ctx)
+// peek is stat for operations that need no length, and so no chunkserver.
+func (q *request) peek(ctx context.Context) (*client.Attr, error) {
+	info, err := q.FS.Peek(ctx, q.path, false)
+	if err != nil {
+		return nil, q.found(err)
+	}
+	return &info.Attr, nil
+}
+
+// peekFile is peek for operations on the bytes of a file.
+func (q *request) peekFile(ctx context.Context) (*client.Attr, error) {
+	a, err := q.peek(ctx)
 	if err == nil && !a.Mode.IsRegular() {
 		return nil, client.ErrIsDir
 	}
 	return a, err
+}
+
+// exact returns the attributes of an entry of a listing with the true length. The protocol cannot
+// say "at least", and clients read no further than a listing says.
+func (q *request) exact(ctx context.Context, path string, entry *client.FileInfo) (*client.Attr, error) {
+	if !entry.Attr.SizeIsBound {
+		return &entry.Attr, nil
+	}
+	switch info, err := q.FS.Lstat(ctx, path); {
+	case err == nil:
+		return &info.Attr, nil
+	case absent(err): // removed meanwhile
+		return &entry.Attr, nil
+	}
+	return nil, retriable.saying("The length of %s is not known: it is being written, and its chunkservers do not answer. Try again.", path)
 }
 
 func (q *request) fileStatus(ctx context.Context) error {
@@ -87,7 +111,7 @@ func (q *request) linkStatus(ctx context.Context) error {
 }
 
 func (q *request) linkTarget(ctx context.Context) error {
-	info, err := q.FS.Lstat(ctx, q.path)
+	info, err := q.FS.Peek(ctx, q.path, true)
 	switch {
 	case err != nil:
 		return q.found(err)
@@ -111,21 +135,32 @@ func (q *request) checkAccess(ctx context.Context) error {
 	if q.bad != nil {
 		return q.bad
 	}
-	a, err := q.stat(ctx)
+	a, err := q.peek(ctx)
 	switch {
 	case err != nil:
 		return err
-	case want&namespace.Write != 0 && q.confined() && strings.HasPrefix(q.Path, strings.TrimSuffix(q.path, "/")+"/"):
-		return client.ErrOutside // a key passes the directories above its own, and no more
+	case want&namespace.Write != 0 && q.aboveKey():
+		return client.ErrOutside
 	}
 	return q.done(q.may(a, want))
+}
+
+// aboveKey reports whether the path is a directory above that of the key, which passes it and no
+// more.
+func (q *request) aboveKey() bool {
+	return q.confined() && strings.HasPrefix(q.Path, strings.TrimSuffix(q.path, "/")+"/")
+}
+
+// cannotChange reports whether something forbids changes whatever the user's rights are.
+func (q *request) cannotChange(a *client.Attr) bool {
+	return q.ReadOnly || q.FS.ReadOnly() || a.Flags&client.Immutable != 0
 }
 
 // may returns ErrPermission unless the user has some permissions, by the master's own rule.
 func (q *request) may(a *client.Attr, want namespace.Access) error {
 	who := q.FS.CountsAs(q.User)
 	n := namespace.Inode{Mode: client.StatMode(a.Mode), UID: a.UID, GID: a.GID, ACL: a.ACL}
-	if want&namespace.Write != 0 && (q.ReadOnly || q.FS.ReadOnly() || a.Flags&client.Immutable != 0) {
+	if want&namespace.Write != 0 && q.cannotChange(a) {
 		return client.ErrPermission
 	}
 	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, &n, want)

@@ -47,29 +47,44 @@ func (q *request) quotaUsage(ctx context.Context) error {
 	}})
 }
 
-func (q *request) summarize(quick context.Context) (summary, error) {
+// summarize counts what the request's path leads to. Below that it follows no symbolic link.
+func (q *request) summarize(quick context.Context) (s summary, _ error) {
+	top, err := q.FS.Stat(quick, q.path)
+	if err != nil {
+		return s, q.found(err)
+	}
+	if !top.IsDir() {
+		s.add(&top.Attr)
+		return s, nil
+	}
+	leave, err := q.d.walks.enter(quick, q.User.UID)
+	if err != nil {
+		return s, err
+	}
+	defer leave()
+	quick, cancelQuick := door.Quick(q.r.Context()) // the wait takes nothing from the walk
+	defer cancelQuick()
 	ctx, dog, stop := q.watch(quick)
 	defer stop()
 	ctx, cancel := q.long(ctx, "ask for its parts, or use dfs count")
 	defer cancel()
-	dog.timer.Stop() // a walk that this one waits for has its own
-	return q.d.walks.share(ctx, walkKey{q.Scope, q.path}, func() (s summary, _ error) {
+	err = q.FS.Walk(client.Below(ctx, q.path, top.Dir()), q.path, func(path string, entry fs.DirEntry, err error) error {
 		dog.feed()
-		err := q.FS.Walk(ctx, q.path, func(path string, entry fs.DirEntry, err error) error {
-			dog.feed()
-			switch {
-			case absent(err) && path != q.path: // removed meanwhile
-				return nil
-			case err != nil:
-				return q.found(err)
-			case nameOnly(entry.(*client.FileInfo)):
-				return &fs.PathError{Op: "stat", Path: path, Err: client.ErrPermission}
-			}
-			s.add(&entry.(*client.FileInfo).Attr)
+		switch {
+		case absent(err) && path != q.path: // removed meanwhile
 			return nil
-		})
-		return s, withCause(ctx, err)
+		case err != nil:
+			return q.found(err)
+		case nameOnly(entry.(*client.FileInfo)):
+			return &fs.PathError{Op: "stat", Path: path, Err: client.ErrPermission}
+		}
+		a, err := q.exact(ctx, path, entry.(*client.FileInfo))
+		if err == nil {
+			s.add(a)
+		}
+		return err
 	})
+	return s, withCause(ctx, err)
 }
 
 func (s *summary) add(a *client.Attr) {
@@ -80,78 +95,53 @@ func (s *summary) add(a *client.Attr) {
 	s.files++
 	if a.Mode.IsRegular() {
 		s.length += a.Size
-		s.used += (a.Size - a.Holes) * int64(a.Replication)
+		s.used += a.Allocated() * int64(a.Replication) // as in HDFS, also of a file that its inode holds
 	}
 }
 
-// walks lets requests for one tree share the work. No result is kept for later ones: the user may
-// have written through another gateway or a mount, of which this one hears nothing. So a request
-// takes only the result of a walk that began after it came, and a tree has one walk at a time.
+// walksOfUser is how many trees a gateway walks for one user at a time.
+const walksOfUser = 8
+
+// walks counts those that are under way. No result is kept for later requests: the user may have
+// written through another gateway or a mount, of which this one hears nothing.
 type walks struct {
 	mu    sync.Mutex
-	trees map[walkKey]*tree // under mu; those that a request is at
+	users map[uint32]*walker // under mu; those with a request here
 }
 
-type walkKey struct{ scope, path string }
-
-type tree struct {
-	requests, came int // under walks.mu: how many are here, and how many have come
-
-	turn    chan struct{} // holds something while a request is at the fields below
-	answers int           // the result is good for the first so many that came
-	result  summary
-	err     error
+type walker struct {
+	requests int           // under walks.mu: that walk or wait
+	walking  chan struct{} // an element for each that walks
 }
 
-// share returns the result of walk, or that of another request's.
-func (w *walks) share(ctx context.Context, key walkKey, walk func() (summary, error)) (summary, error) {
-	t, number := w.enter(key)
-	defer w.leave(key, t)
+// enter waits until a user may begin a further walk.
+func (w *walks) enter(ctx context.Context, uid uint32) (leave func(), _ error) {
+	u := w.count(uid, 1)
 	select {
-	case t.turn <- struct{}{}:
-		defer func() { <-t.turn }()
+	case u.walking <- struct{}{}:
+		return func() {
+			<-u.walking
+			w.count(uid, -1)
+		}, nil
 	case <-ctx.Done():
-		return summary{}, context.Cause(ctx)
+		w.count(uid, -1)
+		return nil, retriable.saying("This gateway is counting %d other trees for the user. Try again.", walksOfUser)
 	}
-	if number <= t.answers {
-		return t.result, t.err
-	}
-	before := w.came(t)
-	s, err := walk()
-	switch {
-	case err == nil:
-		t.answers, t.result, t.err = before, s, nil
-	case door.Away(err): // those that came meanwhile need not wait as long again
-		t.answers, t.result, t.err = w.came(t), summary{}, err
-	}
-	return s, err
 }
 
-func (w *walks) enter(key walkKey) (t *tree, number int) {
+func (w *walks) count(uid uint32, more int) *walker {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.trees == nil {
-		w.trees = map[walkKey]*tree{}
+	if w.users == nil {
+		w.users = map[uint32]*walker{}
 	}
-	if t = w.trees[key]; t == nil {
-		t = &tree{turn: make(chan struct{}, 1)}
-		w.trees[key] = t
+	u := w.users[uid]
+	if u == nil {
+		u = &walker{walking: make(chan struct{}, walksOfUser)}
+		w.users[uid] = u
 	}
-	t.requests++
-	t.came++
-	return t, t.came
-}
-
-func (w *walks) came(t *tree) int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return t.came
-}
-
-func (w *walks) leave(key walkKey, t *tree) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if t.requests--; t.requests == 0 {
-		delete(w.trees, key)
+	if u.requests += more; u.requests == 0 {
+		delete(w.users, uid)
 	}
+	return u
 }

@@ -8,29 +8,21 @@ import (
 	"slices"
 
 	"dfs/client"
+	"dfs/gateway/door"
 )
 
-// modes are the permission bits of something new, with and without the client's umask.
-type modes struct{ masked, unmasked fs.FileMode }
-
-func (q *request) modes(masked, unmasked fs.FileMode) modes {
-	return modes{q.mode("permission", masked), q.mode("unmaskedpermission", q.mode("permission", unmasked))}
-}
-
-// in returns the bits that count in a directory: a default ACL takes the place of the umask.
-func (m modes) in(dir *client.Attr) fs.FileMode {
-	if dir.DefaultACL != "" {
-		return m.unmasked
-	}
-	return m.masked
+// modes returns the bits that the request asks for, or else what the usual umask leaves of all.
+func (q *request) modes(all fs.FileMode) door.Modes {
+	m := door.Usual(all)
+	return door.Modes{Masked: q.mode("permission", m.Masked), Unmasked: q.mode("unmaskedpermission", q.mode("permission", m.Unmasked))}
 }
 
 // nearest returns what is there of a path, and the rest that is not.
-func (q *request) nearest(ctx context.Context, whole string) (there *client.Attr, rest string, _ error) {
+func (q *request) nearest(ctx context.Context, whole string) (there *client.FileInfo, rest string, _ error) {
 	for p := whole; ; p = path.Dir(p) {
-		info, err := q.FS.Stat(ctx, p)
+		info, err := q.FS.Peek(ctx, p, false)
 		if err == nil {
-			return &info.Attr, whole[len(p):], nil
+			return info, whole[len(p):], nil
 		}
 		if !errors.Is(err, client.ErrNotExist) || p == "/" {
 			return nil, "", err
@@ -38,9 +30,9 @@ func (q *request) nearest(ctx context.Context, whole string) (there *client.Attr
 	}
 }
 
-// parent returns the directory of the request's path. If it makes that, it returns the one from
-// which that has inherited.
-func (q *request) parent(ctx context.Context, create bool) (*client.Attr, error) {
+// parent returns the directory of the request's path. Those that it makes have the bits of the
+// nearest one that is there, and u+wx, as in HDFS.
+func (q *request) parent(ctx context.Context, create bool) (*client.FileInfo, error) {
 	dir := path.Dir(q.path)
 	there, rest, err := q.nearest(ctx, dir)
 	switch {
@@ -52,22 +44,26 @@ func (q *request) parent(ctx context.Context, create bool) (*client.Attr, error)
 	if err := q.checkNew(q.path, rest); err != nil {
 		return nil, err
 	}
-	return there, q.FS.MkdirAll(ctx, dir, modes{0o755, 0o777}.in(there))
+	m := door.Modes{Masked: there.Mode().Perm() | 0o300, Unmasked: 0o777}
+	if err := q.FS.MkdirAll(ctx, dir, m.In(there)); err != nil {
+		return nil, err
+	}
+	return q.FS.Peek(ctx, dir, false)
 }
 
 func (q *request) mkdirs(ctx context.Context) error {
-	m := q.modes(0o755, 0o777)
+	m := q.modes(0o777)
 	if q.bad != nil {
 		return q.bad
 	}
 	there, rest, err := q.nearest(ctx, q.path)
 	switch {
 	case err != nil:
-	case rest == "" && !there.Mode.IsDir():
+	case rest == "" && !there.IsDir():
 		err = alreadyExists.saying("Path is not a directory: %s", q.path)
 	case rest != "":
 		if err = q.checkNew(q.path, rest); err == nil {
-			err = q.FS.MkdirAll(ctx, q.path, m.in(there))
+			err = q.FS.MkdirAll(ctx, q.path, m.In(there))
 		}
 	}
 	if err != nil {
@@ -78,6 +74,7 @@ func (q *request) mkdirs(ctx context.Context) error {
 
 func (q *request) symlink(ctx context.Context) error {
 	target, parents := stored(q.required("destination")), q.boolean("createparent", false)
+	q.refuse(checkStandIns(q.params.Get("destination")))
 	q.refuse(q.checkNew(q.path, path.Base(q.path)))
 	if q.bad != nil {
 		return q.bad
@@ -96,21 +93,23 @@ func (q *request) rename(ctx context.Context) error {
 	if q.bad != nil {
 		return q.bad
 	}
-	there, err := q.FS.Stat(ctx, to)
+	there, err := q.FS.Peek(ctx, to, true)
 	if absent(err) {
 		err = q.checkNew(to, path.Base(to))
 	}
 	switch {
 	case err != nil:
 		return err
-	case len(options) == 0 && there != nil && there.IsDir():
-		return q.move(ctx, path.Join(to, path.Base(q.path)))
+	case len(options) == 0 && there != nil:
+		return q.moveOnto(ctx, to, there)
 	case len(options) == 0:
 		return q.move(ctx, to)
 	case to == q.path && there != nil:
 		return alreadyExists.saying("The source %s and destination %s are the same", q.path, to)
 	case slices.Contains(options, "OVERWRITE"):
-		err = q.FS.Rename(ctx, q.path, to)
+		if err = q.checkNotTarget(ctx, to, there); err == nil {
+			err = q.FS.Rename(ctx, q.path, to)
+		}
 	default:
 		err = q.FS.RenameNoReplace(ctx, q.path, to)
 	}
@@ -127,13 +126,64 @@ func (q *request) rename(ctx context.Context) error {
 	return q.done(err)
 }
 
+// checkNotTarget refuses to put a symbolic link in the place of what it leads to.
+func (q *request) checkNotTarget(ctx context.Context, to string, there *client.FileInfo) error {
+	if there == nil {
+		return nil
+	}
+	link, err := q.FS.Peek(ctx, q.path, true)
+	if err != nil || link.Type() != fs.ModeSymlink {
+		return err
+	}
+	next := link.Attr.Target
+	if !path.IsAbs(next) {
+		next = path.Dir(q.path) + "/" + next
+	}
+	for _, noFollow := range []bool{true, false} { // the first step of a chain of links, and its end
+		switch target, err := q.FS.Peek(ctx, next, noFollow); {
+		case err == nil && target.Attr.Inode == there.Attr.Inode:
+			return alreadyExists.saying("Cannot rename symlink %s to its target %s", q.path, to)
+		case err != nil && !leadsNowhere(err):
+			return err
+		}
+	}
+	return nil
+}
+
+// leadsNowhere reports whether an error says that the user cannot follow a symbolic link.
+func leadsNowhere(err error) bool {
+	return absent(err) || errors.Is(err, client.ErrLoop) || errors.Is(err, client.ErrPermission) || errors.Is(err, client.ErrNameTooLong)
+}
+
+// moveOnto is move for a name that is taken: if that leads to a directory, it moves into that.
+func (q *request) moveOnto(ctx context.Context, to string, there *client.FileInfo) error {
+	isDir := there.IsDir()
+	if there.Type() == fs.ModeSymlink {
+		switch source, err := q.FS.Peek(ctx, q.path, true); {
+		case err != nil && !absent(err):
+			return err
+		case err != nil || source.Attr.Inode == there.Attr.Inode:
+			return q.replyBool(err == nil)
+		}
+		target, err := q.FS.Peek(ctx, to, false)
+		if err != nil && !leadsNowhere(err) {
+			return err
+		}
+		isDir = err == nil && target.IsDir()
+	}
+	if isDir {
+		to = path.Join(to, path.Base(q.path))
+	}
+	return q.move(ctx, to)
+}
+
 // move replaces nothing, and answers false where that cannot be.
 func (q *request) move(ctx context.Context, to string) (err error) {
 	if q.path == "/" {
 		return q.replyBool(false)
 	}
 	if to == q.path {
-		_, err = q.FS.Lstat(ctx, q.path)
+		_, err = q.FS.Peek(ctx, q.path, true)
 	} else {
 		err = q.FS.RenameNoReplace(ctx, q.path, to)
 	}
@@ -153,9 +203,12 @@ func (q *request) delete(quick context.Context) error {
 	}
 	err := q.FS.Remove(quick, q.path)
 	if recursive && errors.Is(err, client.ErrNotEmpty) {
-		ctx, cancel := q.long(q.r.Context(), "a part is removed; ask again")
+		ctx, cancel := q.long(q.r.Context(), "ask again")
 		defer cancel()
-		err = withCause(ctx, q.FS.RemoveAll(ctx, q.path))
+		if err = withCause(ctx, q.FS.RemoveAll(ctx, q.path)); err != nil && !absent(err) {
+			e := q.explain(err)
+			return e.saying("%s. A part of the tree may have been removed", e.message)
+		}
 	}
 	if err != nil && !absent(err) {
 		return err

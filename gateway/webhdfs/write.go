@@ -14,27 +14,28 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/gateway/door"
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 )
 
 // creation is what CREATE asks for.
 type creation struct {
-	modes
-	layout             client.CreateOptions
-	overwrite, parents bool
+	door.Draft
+	parents bool
 }
 
-func (q *request) creation() creation {
+func (q *request) creation() *creation {
 	flags := q.words("createflag", "CREATE", "OVERWRITE", "SYNC_BLOCK", "LAZY_PERSIST", "NEW_BLOCK", "NO_LOCAL_WRITE", "NO_LOCAL_RACK", "SHOULD_REPLICATE", "IGNORE_CLIENT_LOCALITY")
-	c := creation{
-		modes:     q.modes(0o644, 0o666),
-		overwrite: q.boolean("overwrite", false) || slices.Contains(flags, "OVERWRITE"),
-		parents:   q.boolean("createparent", true),
-	}
-	c.layout.Replication = int(q.number("replication", 0, 1, dfs.MaxReplication))
+	given := func(name string) bool { return q.params.Has(name) && q.params.Get(name) != "null" }
+	c := &creation{parents: q.boolean("createparent", true), Draft: door.Draft{
+		FS: q.FS, Path: q.path, Modes: q.modes(0o666),
+		Replace:    q.boolean("overwrite", false) || slices.Contains(flags, "OVERWRITE"),
+		KeepRights: !given("permission") && !given("unmaskedpermission"),
+	}}
+	c.Layout.Replication = int(q.number("replication", 0, 1, dfs.MaxReplication))
 	if size := q.number("blocksize", 0, 1, math.MaxInt64); dfs.ValidChunkSize(size) {
-		c.layout.ChunkSize = size
+		c.Layout.ChunkSize = size
 	}
 	return c
 }
@@ -48,22 +49,18 @@ func (q *request) create(ctx context.Context) error {
 	case q.firstStep():
 		return q.redirect()
 	}
-	if err := q.begin(ctx, c); err != nil {
-		return err
+	err := q.begin(ctx, c)
+	if err == nil {
+		_, err = q.receive()
 	}
-	if _, err := q.receive(); err != nil {
-		return q.about(err)
+	if err == nil {
+		err = c.Publish(q.r.Context())
 	}
-	var b client.Batch
-	if !c.overwrite {
-		b.If(client.Absent(q.path))
-	}
-	b.Publish(q.file, q.path)
-	switch err := q.FS.Commit(q.r.Context(), &b); { // what has come so far is worth more patience
-	case errors.Is(err, client.ErrConflict):
-		return q.taken(false)
+	switch {
+	case errors.Is(err, client.ErrExist):
+		return alreadyExists.saying("%s already exists", q.path)
 	case errors.Is(err, client.ErrIsDir):
-		return q.taken(true)
+		return alreadyExists.saying("%s already exists as a directory", q.path)
 	case err != nil:
 		return q.about(err)
 	}
@@ -77,33 +74,21 @@ func (q *request) create(ctx context.Context) error {
 }
 
 // begin makes the file and its directory. It refuses what it can before the body is read.
-func (q *request) begin(ctx context.Context, c creation) error {
-	old, err := q.FS.Lstat(ctx, q.path)
-	switch {
-	case errors.Is(err, client.ErrNotExist):
-		err = q.checkNew(q.path, path.Base(q.path))
-	case err != nil:
-	case old.IsDir() || !c.overwrite:
-		err = q.taken(old.IsDir())
-	default:
+func (q *request) begin(ctx context.Context, c *creation) error {
+	old, err := c.InTheWay(ctx)
+	if old != nil {
 		err = q.may(&old.Attr, namespace.Write)
+	} else if err == nil {
+		err = q.checkNew(q.path, path.Base(q.path))
 	}
 	if err != nil {
 		return err
 	}
 	dir, err := q.parent(ctx, c.parents)
-	if err != nil {
-		return err
+	if err == nil {
+		q.file, err = c.Begin(ctx, dir)
 	}
-	q.file, err = q.FS.CreateUnnamedFile(ctx, path.Dir(q.path), c.in(dir), c.layout)
-	return q.about(err)
-}
-
-func (q *request) taken(byDir bool) error {
-	if byDir {
-		return alreadyExists.saying("%s already exists as a directory", q.path)
-	}
-	return alreadyExists.saying("%s already exists", q.path)
+	return err
 }
 
 // about makes an error of a file without a name, which speaks of its directory, one of the path.
@@ -143,7 +128,7 @@ func (q *request) openAlone(ctx context.Context, flag int) (size int64, err erro
 // readers may have seen it, and it may be hours of a log.
 func (q *request) append(quick context.Context) error {
 	if q.firstStep() {
-		a, err := q.statFile(quick)
+		a, err := q.peekFile(quick)
 		if err == nil {
 			err = q.may(a, namespace.Write)
 		}
@@ -166,10 +151,13 @@ func (q *request) append(quick context.Context) error {
 	switch {
 	case err != nil:
 		e := q.explain(err)
-		if e.kind == retriable { // a repetition would add the same bytes again
-			e = failed.saying("%s: the cluster has stopped answering (%v)", q.path, err)
+		if e.status >= http.StatusInternalServerError { // clients repeat those, and would add the same bytes again
+			q.logFailure(e, err)
+			e = refused.saying("%s: the APPEND has failed on its way (%v)", q.path, err)
 		}
 		return e.saying("%s. The file had %d bytes before, and may have a first part of the body behind them", e.message, before)
+	case info.Attr.Nlink == 0:
+		return notFound.saying("File does not exist: %s was deleted or replaced during this APPEND", q.path)
 	case n > 0 && info.Size() != before+n:
 		return refused.saying("Another program has written %s during this APPEND, without a lock: its bytes may lie between those of the body. The file had %d bytes before", q.path, before)
 	}

@@ -23,6 +23,7 @@ func isOffered(name string) bool {
 func (q *request) xattrName(given string) string {
 	prefix, rest, _ := strings.Cut(given, ".")
 	name := strings.ToLower(prefix) + "." + stored(rest)
+	q.refuse(checkStandIns(rest))
 	if !isOffered(name) || rest == "" {
 		q.refuse(invalid("xattr.name", "%q is not user.NAME or trusted.NAME", given))
 	}
