@@ -31,7 +31,8 @@ func (q *request) nearest(ctx context.Context, whole string) (there *client.File
 }
 
 // parent returns the directory of the request's path. Those that it makes have the bits of the
-// nearest one that is there, and u+wx, as in HDFS.
+// nearest one that is there, and u+wx, as in HDFS. But what everybody may write only because it is
+// sticky, as "/" is, passes that right on to nobody.
 func (q *request) parent(ctx context.Context, create bool) (*client.FileInfo, error) {
 	dir := path.Dir(q.path)
 	there, rest, err := q.nearest(ctx, dir)
@@ -45,6 +46,9 @@ func (q *request) parent(ctx context.Context, create bool) (*client.FileInfo, er
 		return nil, err
 	}
 	m := door.Modes{Masked: there.Mode().Perm() | 0o300, Unmasked: 0o777}
+	if there.Mode()&fs.ModeSticky != 0 {
+		m.Masked &^= 0o022
+	}
 	if err := q.FS.MkdirAll(ctx, dir, m.In(there)); err != nil {
 		return nil, err
 	}

@@ -304,7 +304,7 @@ func testDeb(t *testing.T, program string) {
 		t.Skip("systemd-analyze is missing")
 	}
 	units, err := filepath.Glob(filepath.Join(root, "usr/lib/systemd/system/*.service"))
-	if err != nil || len(units) != 2 {
+	if err != nil || len(units) != 3 {
 		t.Fatalf("units: %v, %v", units, err)
 	}
 	for _, unit := range units {
