@@ -180,7 +180,10 @@ func testOverwrite(t *testing.T, g *rig, dir string) {
 
 func testParents(t *testing.T, g *rig, dir string) {
 	g.play(t, dir,
-		do("PUT .?op=SETPERMISSION&permission=1770", 200),
+		do("PUT .?op=SETPERMISSION&permission=1777", 200),
+		send("PUT ./private/f?op=CREATE", "", 201),
+		do("GET ./private?op=GETFILESTATUS", 200, `"permission":"755"`),
+		do("PUT .?op=SETPERMISSION&permission=770", 200),
 		send("PUT ./a/b/f?op=CREATE", "", 201),
 		do("GET ./a?op=GETFILESTATUS", 200, `"permission":"770"`),
 		do("GET ./a/b?op=GETFILESTATUS", 200, `"permission":"770"`),
