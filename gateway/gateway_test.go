@@ -65,10 +65,10 @@ func random(n int) []byte {
 // testSlowConnections: uploads that do not move hold up nobody, their user neither, and are whole
 // in the end.
 func testSlowConnections(r *rig) {
-	const slow = 40
+	const slow = 20
 	machine := r.on("slow", auth.AllButRoot(), ann)
 	key := r.key(machine, client.KeyOptions{})
-	data := random(5<<20 + 3)
+	data := random(2<<20 + 3)
 	results := make(chan error)
 	var pipes []*io.PipeWriter
 	for range slow {

@@ -212,7 +212,7 @@ func testTokens(r *rig) {
 // testEnds: whatever ends a key ends it at every door, and cuts its transfers.
 func testEnds(r *rig) {
 	ctx := r.Context()
-	r.must(r.admin.WriteFile(ctx, "/large", make([]byte, 24<<20), 0o644)) // more than sockets hold
+	r.must(errors.Join(r.admin.WriteFile(ctx, "/large", nil, 0o644), r.admin.Truncate(ctx, "/large", 1<<30))) // more than sockets hold
 	for name, end := range map[string]func(key client.Proof) error{
 		"removed": func(key client.Proof) error {
 			_, err := r.admin.RemoveKey(ctx, key.ID)
@@ -230,11 +230,12 @@ func testEnds(r *rig) {
 		uploaded := make(chan bool)
 		go func() {
 			method, address := write("/" + name)
-			a, err := r.send(ctx, method, address, password(key), body(from), header("Expect", "100-continue"))
+			a, err := r.send(ctx, method, address, password(key), body(from))
 			uploaded <- err == nil && a.Body.Close() == nil && a.StatusCode < 300
 		}()
-		_, err = to.Write(make([]byte, 8<<20))
+		_, err = to.Write(make([]byte, 64<<10))
 		r.must(err)
+		r.awaitTransfers(2)
 
 		r.must(end(key))
 		if a := r.ask(method, address, password(key)); r.allowed(a) || strings.Contains(a.text, "Permission denied") {
@@ -243,7 +244,7 @@ func testEnds(r *rig) {
 		r.confirm()
 		r.want(http.StatusUnauthorized, "GET", "/", cookie(signed))
 		r.want(http.StatusUnauthorized, method, address, password(key))
-		r.awaitIdle() // although neither of the two moves
+		r.awaitTransfers(0) // although neither of the two moves
 		if n, err := io.Copy(io.Discard, download.Body); err == nil {
 			r.Errorf("%s: the download has gone on: %d bytes", name, n)
 		}
@@ -254,9 +255,7 @@ func testEnds(r *rig) {
 	}
 }
 
-// awaitIdle returns when no transfer is under way.
-func (r *rig) awaitIdle() { r.awaitTransfers(0) }
-
+// awaitTransfers returns when so many are under way.
 func (r *rig) awaitTransfers(n int) {
 	for {
 		under, changed := r.g.lanes.Transfers()

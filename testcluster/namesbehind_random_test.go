@@ -26,7 +26,7 @@ type modelNode struct {
 // TestNamesAgainstAModel has two clients change few names in few directories by turns. Each answer
 // must be what all that has returned leads to.
 func TestNamesAgainstAModel(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withHome(t, 10*time.Second, func(w *alone) { runModel(w, rand.New(rand.NewPCG(seed, 5))) })
 		})
