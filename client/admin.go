@@ -79,18 +79,6 @@ const statsAtOnce = 32
 // Chunks returns the chunks of a file in order, holes left out, each with its replicas as their
 // chunkservers see them; primary first. A file whose bytes are in its inode has none.
 func (c *Client) Chunks(ctx context.Context, path string) ([]ChunkInfo, error) {
-	all, err := c.Locate(ctx, path)
-	if err != nil {
-		return nil, err
-	}
-	c.inspect(ctx, all)
-	return all, ctx.Err()
-}
-
-// Locate is Chunks as the master has them, for programs that place work near its data. No
-// chunkserver is asked about replicas: they have neither version nor length, and their state is
-// ReplicaValid or ReplicaUnreachable.
-func (c *Client) Locate(ctx context.Context, path string) ([]ChunkInfo, error) {
 	r, err := ref(ctx, path, false)
 	if err != nil {
 		return nil, pathErr("chunks", path, err)
@@ -102,10 +90,17 @@ func (c *Client) Locate(ctx context.Context, path string) ([]ChunkInfo, error) {
 	if a.GetMode()&namespace.TypeMask == namespace.TypeDir {
 		return nil, pathErr("chunks", path, dfserr.ErrIsDir)
 	}
-	return c.locate(ctx, path, dfs.InodeID(a.GetInode()), 0, a.GetChunks())
+	all, err := c.locate(ctx, path, dfs.InodeID(a.GetInode()), 0, a.GetChunks())
+	if err != nil {
+		return nil, err
+	}
+	c.inspect(ctx, all)
+	return all, ctx.Err()
 }
 
-// Locate is Client.Locate for the n indexes from first on.
+// Locate is Chunks as the master has them, for programs that place work near its data. No
+// chunkserver is asked about replicas: they have neither version nor length, and their state is
+// ReplicaValid or ReplicaUnreachable.
 func (f *File) Locate(ctx context.Context, first int64, n int) ([]ChunkInfo, error) {
 	if err := f.useFor("chunks", false); err != nil {
 		return nil, err
