@@ -8,13 +8,13 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"os/user"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"dfs/client"
+	"dfs/internal/accounts"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 )
@@ -179,33 +179,32 @@ func idsFor(opts map[string]string) (users client.Users, said bool, err error) {
 		who, err := personCalled(name)
 		return client.Users{Only: &who}, true, err
 	case some:
-		first, last, _ := strings.Cut(ids, "-")
-		from, err1 := strconv.ParseUint(strings.TrimSpace(first), 10, 32)
-		to, err2 := strconv.ParseUint(strings.TrimSpace(last), 10, 32)
-		if err1 != nil || err2 != nil || from == 0 || from > to {
+		var ok bool
+		if users.First, users.Last, ok = uidRange(ids); !ok {
 			return users, false, usagef("--uids %s: want the ids of users as in 1000-1999; with root among them it is --root", ids)
 		}
-		return client.Users{First: uint32(from), Last: uint32(to)}, true, nil
+		return users, true, nil
 	}
 	return users, root, nil
 }
 
+// uidRange reads the ids of users as in "1000-1999". Root is in none.
+func uidRange(text string) (first, last uint32, ok bool) {
+	low, high, _ := strings.Cut(text, "-")
+	from, err1 := strconv.ParseUint(strings.TrimSpace(low), 10, 32)
+	to, err2 := strconv.ParseUint(strings.TrimSpace(high), 10, 32)
+	return uint32(from), uint32(to), err1 == nil && err2 == nil && from != 0 && from <= to
+}
+
 // personCalled returns the ids of a user, by name or number, as this machine knows them.
 func personCalled(name string) (client.Caller, error) {
-	u, err := user.Lookup(name)
-	if err != nil {
-		u, err = user.LookupId(name)
+	names := accounts.System()
+	if uid, ok := names.UID(name); ok {
+		if groups := names.GroupsOf(uid); len(groups) > 0 {
+			return client.Caller{UID: uid, GID: groups[0], Groups: groups[1:]}, nil
+		}
 	}
-	if err != nil {
-		return client.Caller{}, fmt.Errorf("--user %s: this machine knows no such user, by name or number", name)
-	}
-	uid, uidErr := strconv.ParseUint(u.Uid, 10, 32)
-	gid, gidErr := strconv.ParseUint(u.Gid, 10, 32)
-	groups, err := auth.GroupsOf(u, uint32(gid))
-	if err = errors.Join(uidErr, gidErr, err); err != nil {
-		return client.Caller{}, fmt.Errorf("--user %s: %w", name, err)
-	}
-	return client.Caller{UID: uint32(uid), GID: uint32(gid), Groups: groups[1:]}, nil
+	return client.Caller{}, fmt.Errorf("--user %s: this machine knows no such user, by name or number", name)
 }
 
 // readToken reads a token from standard input. A person ends it with the line: a token that was cut

@@ -37,9 +37,6 @@ func New(dir Directory) *Names {
 	return &Names{dir: dir, users: map[uint32]string{}, groups: map[uint32]string{}}
 }
 
-// System returns the names of this machine.
-func System() *Names { return New(system{}) }
-
 // User returns the name of a user, or the number where there is none.
 func (n *Names) User(uid uint32) string {
 	return n.name(n.users, uid, func(id string) string {
@@ -78,10 +75,19 @@ func (n *Names) name(known map[uint32]string, id uint32, find func(id string) st
 	return name
 }
 
-// UID returns the id of a user that is given by name or by number.
+// Account returns the id of the user with a name.
+func (n *Names) Account(name string) (uid uint32, ok bool) {
+	u, err := n.dir.UserByName(name)
+	if err != nil {
+		return 0, false
+	}
+	return parse(u.Uid)
+}
+
+// UID returns the id of a user who is given by name or by number.
 func (n *Names) UID(name string) (uid uint32, ok bool) {
-	if u, err := n.dir.UserByName(name); err == nil {
-		name = u.Uid
+	if uid, ok = n.Account(name); ok {
+		return uid, true
 	}
 	return parse(name)
 }
@@ -122,12 +128,3 @@ func parse(text string) (uint32, bool) {
 	id, err := strconv.ParseUint(text, 10, 32)
 	return uint32(id), err == nil && id != 1<<32-1
 }
-
-// system is the Directory of this machine.
-type system struct{}
-
-func (system) UserByID(id string) (*user.User, error)       { return user.LookupId(id) }
-func (system) UserByName(name string) (*user.User, error)   { return user.Lookup(name) }
-func (system) GroupByID(id string) (*user.Group, error)     { return user.LookupGroupId(id) }
-func (system) GroupByName(name string) (*user.Group, error) { return user.LookupGroup(name) }
-func (system) GroupsOf(u *user.User) ([]string, error)      { return u.GroupIds() }

@@ -3,7 +3,6 @@ package auth
 import (
 	"math"
 	"net/url"
-	"os/user"
 	"slices"
 	"strconv"
 	"strings"
@@ -52,23 +51,6 @@ func (u Users) WithOwnGroups() Users {
 		u.Within = []Range{{u.First, u.Last}}
 	}
 	return u
-}
-
-// GroupsOf returns the groups that this machine knows somebody to be in, as Users has them: primary
-// comes first.
-func GroupsOf(u *user.User, primary uint32) ([]uint32, error) {
-	groups := []uint32{primary}
-	ids, err := u.GroupIds()
-	for _, id := range ids {
-		g, parseErr := strconv.ParseUint(id, 10, 32)
-		if parseErr != nil {
-			return groups, parseErr
-		}
-		if uint32(g) != primary {
-			groups = append(groups, uint32(g))
-		}
-	}
-	return groups, err
 }
 
 // MaxGroups is in how many groups a user can be. The kernel allows 65,536; each change would take

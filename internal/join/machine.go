@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -17,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"dfs/internal/accounts"
 	"dfs/internal/auth"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
@@ -183,12 +183,8 @@ func peer(conn *net.UnixConn) (uid uint32, groups []uint32, err error) {
 	if err := raw.Control(func(fd uintptr) { cred, credErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); err != nil || credErr != nil {
 		return 0, nil, errors.Join(err, credErr)
 	}
-	u, err := user.LookupId(strconv.FormatUint(uint64(cred.Uid), 10))
-	if err != nil {
-		return cred.Uid, []uint32{cred.Gid}, nil // nobody here knows more
-	}
-	groups, err = auth.GroupsOf(u, cred.Gid)
-	return cred.Uid, groups, err
+	others := slices.DeleteFunc(accounts.System().GroupsOf(cred.Uid), func(g uint32) bool { return g == cred.Gid })
+	return cred.Uid, append([]uint32{cred.Gid}, others...), nil
 }
 
 // FromMachine returns a membership that this machine gives its user for a cluster, nil when it

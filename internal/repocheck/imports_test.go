@@ -34,7 +34,7 @@ func mayImport() map[string][]string {
 		"internal/wording":   {},
 		"internal/planted":   {},
 		"internal/meter":     {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
-		"internal/join":      {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
+		"internal/join":      {"proto/…", "internal/accounts", "internal/auth", "internal/dfserr", "internal/rpc"},
 
 		"master/kv":        {"internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":   {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},

@@ -1,0 +1,133 @@
+package accounts
+
+import (
+	"context"
+	"io/fs"
+	"os"
+	"os/exec"
+	"os/user"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+)
+
+// system is the Directory of this machine. In a static binary, as the packages have it, os/user
+// reads /etc/passwd and /etc/group only. Where a machine has accounts elsewhere, as in LDAP, its
+// programs getent and id are asked, too.
+type system struct {
+	// run returns the first line that a program prints; "": it has failed. Nil: the files are all.
+	run func(program string, args ...string) string
+
+	mu    sync.Mutex
+	since time.Time         // guarded by mu: when lines was empty
+	lines map[string]string // guarded by mu: by the command
+}
+
+// System returns the names of this machine.
+func System() *Names {
+	s := &system{}
+	if conf, _ := os.ReadFile("/etc/nsswitch.conf"); beyondFiles(string(conf)) { // without one there are the files
+		s.run = firstLine
+	}
+	return New(s)
+}
+
+// beyondFiles reports whether an nsswitch.conf has accounts come from a server. Most machines name
+// systemd, which is not worth a process for each unknown number.
+func beyondFiles(conf string) bool {
+	for line := range strings.Lines(conf) {
+		line, _, _ = strings.Cut(line, "#")
+		database, sources, _ := strings.Cut(line, ":")
+		if slices.Contains([]string{"passwd", "group"}, strings.TrimSpace(database)) && slices.ContainsFunc(strings.Fields(sources), func(source string) bool {
+			return source != "files" && source != "systemd" && !strings.ContainsAny(source, "[=]")
+		}) {
+			return true
+		}
+	}
+	return false
+}
+
+func firstLine(program string, args ...string) string {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, program, args...).Output()
+	if err != nil {
+		return ""
+	}
+	line, _, _ := strings.Cut(string(out), "\n")
+	return line
+}
+
+// ask is run, unless the same was asked of late.
+func (s *system) ask(program, what, key string) string {
+	if s.run == nil {
+		return ""
+	}
+	command := program + " " + what + " " + key
+	s.mu.Lock()
+	if time.Since(s.since) > fresh {
+		s.since, s.lines = time.Now(), map[string]string{}
+	}
+	line, ok := s.lines[command]
+	s.mu.Unlock()
+	if !ok {
+		line = s.run(program, what, "--", key)
+		s.mu.Lock()
+		s.lines[command] = line
+		s.mu.Unlock()
+	}
+	return line
+}
+
+// entry returns name, password, id and at least one more field of an account. getent takes a name
+// that is a number for an id, and may spell other names in its own way.
+func (s *system) entry(database, key string, byName bool) ([]string, error) {
+	fields := strings.Split(s.ask("getent", database, key), ":")
+	if len(fields) < 4 || byName && fields[0] != key && !strings.ContainsFunc(key, unicode.IsLetter) {
+		return nil, fs.ErrNotExist
+	}
+	return fields, nil
+}
+
+func (s *system) user(inFiles func(string) (*user.User, error), key string, byName bool) (*user.User, error) {
+	if u, err := inFiles(key); err == nil {
+		return u, nil
+	}
+	fields, err := s.entry("passwd", key, byName)
+	if err != nil {
+		return nil, err
+	}
+	return &user.User{Username: fields[0], Uid: fields[2], Gid: fields[3]}, nil
+}
+
+func (s *system) group(inFiles func(string) (*user.Group, error), key string, byName bool) (*user.Group, error) {
+	if g, err := inFiles(key); err == nil {
+		return g, nil
+	}
+	fields, err := s.entry("group", key, byName)
+	if err != nil {
+		return nil, err
+	}
+	return &user.Group{Name: fields[0], Gid: fields[2]}, nil
+}
+
+func (s *system) UserByID(id string) (*user.User, error) { return s.user(user.LookupId, id, false) }
+
+func (s *system) UserByName(name string) (*user.User, error) { return s.user(user.Lookup, name, true) }
+
+func (s *system) GroupByID(id string) (*user.Group, error) {
+	return s.group(user.LookupGroupId, id, false)
+}
+
+func (s *system) GroupByName(name string) (*user.Group, error) {
+	return s.group(user.LookupGroup, name, true)
+}
+
+func (s *system) GroupsOf(u *user.User) ([]string, error) {
+	if ids := strings.Fields(s.ask("id", "-G", u.Username)); len(ids) > 0 {
+		return ids, nil
+	}
+	return u.GroupIds()
+}

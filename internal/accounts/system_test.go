@@ -1,0 +1,52 @@
+package accounts
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestBeyondFiles(t *testing.T) {
+	for conf, want := range map[string]bool{
+		"": false,
+		"passwd: files systemd\ngroup: files [SUCCESS=merge] systemd\nhosts: files dns\n": false,
+		"passwd:files # sss\n#group: ldap\n":                                              false,
+		"passwd:\tfiles sss\r\n":                                                          true,
+		"passwd: files\n group : files [ NOTFOUND=return ] winbind":                       true,
+	} {
+		if got := beyondFiles(conf); got != want {
+			t.Errorf("%q: %v", conf, got)
+		}
+	}
+}
+
+// TestAccountsOnAServer: a static binary knew neither their names nor their groups.
+func TestAccountsOnAServer(t *testing.T) {
+	const ann, crew = "ann@corp:*:7100001:7100513:Ann:/home/ann:/bin/sh", "crew@corp:*:7100600:ann@corp"
+	asked := map[string]int{}
+	n := New(&system{run: func(program string, args ...string) string {
+		command := program + " " + strings.Join(args, " ")
+		asked[command]++
+		return map[string]string{
+			"getent passwd -- 7100001": ann, "getent passwd -- ANN@corp": ann,
+			"getent group -- 7100600": crew, "getent group -- crew@corp": crew,
+			"id -G -- ann@corp": "7100513 7100600",
+		}[command]
+	}})
+	for _, c := range []struct{ got, want string }{
+		{n.User(7100001), "ann@corp"},
+		{n.User(7100002), "7100002"},
+		{n.User(0), "root"},
+		{n.Group(7100600), "crew@corp"},
+		{fmt.Sprint(n.Account("ANN@corp")), "7100001 true"},
+		{fmt.Sprint(n.Account("7100001")), "0 false"},
+		{fmt.Sprint(n.UID("7100001")), "7100001 true"},
+		{fmt.Sprint(n.GID("crew@corp")), "7100600 true"},
+		{fmt.Sprint(n.GroupsOf(7100001)), "[7100513 7100600]"},
+		{fmt.Sprint(asked["getent passwd -- 7100001"], asked["getent passwd -- 0"]), "1 0"},
+	} {
+		if c.got != c.want {
+			t.Errorf("got %s, want %s", c.got, c.want)
+		}
+	}
+}
