@@ -23,6 +23,10 @@ func TestLimitsAwaitTheLevel(t *testing.T) {
 	if err := l.confine(nil, r); !errors.Is(err, dfserr.ErrUnsupported) {
 		t.Errorf("a request with a limit: %v", err)
 	}
+	batch := &dfsv1.BatchRequest{Changes: []*dfsv1.BatchChange{{Change: &dfsv1.BatchChange_Remove{Remove: r}}}}
+	if err := l.fitLevel(&dfsv1.Command{Op: &dfsv1.Command_Batch{Batch: batch}}); err != nil || r.GetHeader().GetCaller().GetWithin() != nil {
+		t.Errorf("a limit gets into the log in a part of a batch: %v, %v", batch, err)
+	}
 }
 
 // TestUsersInheritTheLimit: the users of a machine stay below its directory, and are no gateways.
