@@ -12,8 +12,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Key is a proof by which a program or a browser asks through a gateway as one user: all but its
-// secret. It never allows more than the machine on which it was made.
+// Key is a proof by which a program or a browser asks through a gateway: all but its secret. It
+// never allows more than the machine on which it was made.
 type Key struct {
 	ID       string
 	Kind     KeyKind
@@ -26,8 +26,22 @@ type Key struct {
 	Left     time.Duration // until then, when the master answered
 	MadeOn   string        // the member, as in "client ws1"; "" where there are no certificates
 	Of       string        // id of the key that a token stands for; "": of none, as a sign-in by a link
+	// FirstUID to LastUID are the users of a proxy key, which asks for whichever of them a request
+	// names, and not for UID, who has made it. 0: it is none.
+	FirstUID, LastUID uint32
+	// Gateways are the addresses of those that run and take the key. Only MakeKey tells them.
+	Gateways []string
 
 	users string // whose groups count, as package auth writes it
+}
+
+// Proxy reports whether a key asks for several users.
+func (k Key) Proxy() bool { return k.FirstUID != 0 }
+
+// For returns a proxy key as it asks for one of its users, for Gateway.As.
+func (k Key) For(uid uint32) (_ Key, ok bool) {
+	k.UID, k.GID = uid, auth.Nobody
+	return k, k.Proxy() && k.FirstUID <= uid && uid <= k.LastUID
 }
 
 // KeyKind tells keys from what is made of them.
@@ -50,14 +64,20 @@ type KeyOptions struct {
 	Path     string // the directory that it does not leave; "": none
 	ReadOnly bool
 	Life     time.Duration // up to ten years
+	// FirstUID and LastUID, unless 0, make it a proxy key (see Key). That takes an administrator.
+	FirstUID, LastUID uint32
 }
 
 func keyOf(k *dfsv1.KeyInfo) Key {
-	return Key{
+	key := Key{
 		ID: k.GetId(), Kind: KeyKind(k.GetKind()), Name: k.GetName(), UID: k.GetUid(), GID: k.GetGid(), Path: string(k.GetPath()), ReadOnly: k.GetReadOnly(),
 		Made: time.Unix(0, k.GetMadeNs()), Ends: time.Unix(0, k.GetEndsNs()), Left: time.Duration(k.GetLeftMs()) * time.Millisecond,
 		MadeOn: calledByPeople(k.GetMaker()), Of: k.GetOf(), users: k.GetUsers(),
 	}
+	if may, err := auth.ParseUsers(key.users); k.GetProxy() && err == nil {
+		key.FirstUID, key.LastUID = may.First, may.Last
+	}
+	return key
 }
 
 func (c *Client) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (Key, string, error) {
@@ -67,7 +87,9 @@ func (c *Client) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (Key, str
 	if err != nil {
 		return Key{}, "", noKeys(err)
 	}
-	return keyOf(reply.GetKey()), reply.GetSecret(), nil
+	k := keyOf(reply.GetKey())
+	k.Gateways = reply.GetGateways()
+	return k, reply.GetSecret(), nil
 }
 
 // noKeys says what it means that a master does not know a call about keys.
@@ -80,7 +102,9 @@ func noKeys(err error) error {
 
 // MakeKey makes a key for the client's user. Its secret cannot be had again.
 func (c *Client) MakeKey(ctx context.Context, o KeyOptions) (_ Key, secret string, _ error) {
-	return c.makeKey(ctx, &dfsv1.MakeKeyRequest{Caller: c.caller, Name: o.Name, Path: []byte(o.Path), ReadOnly: o.ReadOnly, LifeMs: o.Life.Milliseconds()})
+	return c.makeKey(ctx, &dfsv1.MakeKeyRequest{
+		Caller: c.caller, Name: o.Name, Path: []byte(o.Path), ReadOnly: o.ReadOnly, LifeMs: o.Life.Milliseconds(), FirstUid: o.FirstUID, LastUid: o.LastUID,
+	})
 }
 
 // MakeKeyToken makes a token for a key that the client's user has made on this machine. It ends

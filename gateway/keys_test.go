@@ -90,6 +90,97 @@ func testLimits(r *rig) {
 	}
 }
 
+// testProxyKeys: a program such as Hue asks for each user of a range, and for nobody else.
+func testProxyKeys(r *rig) {
+	ctx := r.Context()
+	r.must(r.admin.Mkdir(ctx, "/many", 0o777))
+	for name, owner := range map[string][2]int{"ann": {ann, ann}, "bob": {bob, bob}, "crew": {0, crew}, "root": {0, 0}} {
+		r.must(errors.Join(r.admin.WriteFile(ctx, "/many/"+name, []byte("x"), 0o640), r.admin.Chown(ctx, "/many/"+name, owner[0], owner[1])))
+	}
+	r.must(r.admin.WriteFile(ctx, "/many/all", []byte("x"), 0o644))
+	options := client.KeyOptions{Path: "/many", FirstUID: 500, LastUID: ann, Life: time.Hour} // the gateway's users begin with ann
+	key, wide := r.key(r.admin, options), r.key(r.admin, client.KeyOptions{FirstUID: 1, LastUID: 59999, ReadOnly: true})
+	_, token, err := r.admin.MakeKeyToken(ctx, key.ID, time.Hour)
+	r.must(err)
+	for _, c := range []struct {
+		proof   with
+		as, may string
+	}{
+		{password(key), "user.name=hue&doas=ann", "ann crew all +"},
+		{password(key), "user.name=ann", "ann crew all +"},
+		{query("delegation=" + token), "doAs=ann", "ann crew all +"},
+		{password(key), "user.name=ann&doas=bob", ""},
+		{query("delegation=" + token), "doas=bob", ""},
+		{password(key), "doas=1000", ""}, // a login, and not ann's
+		{password(key), "doas=daemon", ""},
+		{password(key), "doas=root", ""},
+		{password(key), "doas=stranger", ""},
+		{password(key), "", ""},
+		{password(wide), "doas=bob", "bob all"},
+		{password(wide), "doas=bob&DO%41S=ann", ""},
+	} {
+		var may []string
+		for _, name := range []string{"ann", "bob", "crew", "root", "all"} {
+			if r.reads("/many/"+name, c.proof, query(c.as)) {
+				may = append(may, name)
+			}
+		}
+		if r.writes("/many/new", c.proof, query(c.as)) {
+			may = append(may, "+")
+			if info, err := r.admin.Stat(ctx, "/many/new"); err != nil || info.Attr.UID != ann || info.Attr.GID != ann {
+				r.Errorf("%q has made %+v, %v", c.as, info, err)
+			}
+			r.must(r.admin.Remove(ctx, "/many/new"))
+		}
+		if got := strings.Join(may, " "); got != c.may {
+			r.Errorf("%q may: %s, want %s", c.as, got, c.may)
+		}
+	}
+	if r.writes("/beside", password(key), query("doas=ann")) {
+		r.Error("the key leaves its directory")
+	}
+	if a := r.want(http.StatusOK, "GET", "/webhdfs/v1/?op=GETDELEGATIONTOKEN&doas=ann", password(key)); !strings.Contains(a.text, `"Token":null`) {
+		r.Errorf("ann gets a token of the key: %s", a.text)
+	}
+	r.want(http.StatusUnauthorized, "POST", "/in", form(keyForm(key)))
+	r.want(http.StatusUnauthorized, "POST", "/in", form(url.Values{"code": {key.ID + key.Secret}}))
+	signed := r.signIn(keyForm(r.key(r.admin.As(client.Caller{UID: ann}), client.KeyOptions{})))
+	r.want(http.StatusUnauthorized, "GET", "/files?doas=ann", cookie(&http.Cookie{Name: signed.Name, Value: token}))
+
+	// The master holds a gateway to the range, too.
+	checked, _, err := r.g.cfg.Cluster.Gateway().Check(ctx, key)
+	r.must(err)
+	for _, uid := range []uint32{0, 999, bob} {
+		checked.UID = uid
+		other, _ := r.g.cfg.Cluster.Gateway().As(checked, nil)
+		if _, err := other.Stat(ctx, "/many/all"); !errors.Is(err, fs.ErrPermission) {
+			r.Errorf("the gateway asks for user %d: %v", uid, err)
+		}
+	}
+	for name, machine := range map[string]*client.Client{
+		"a user":                r.on("hue", auth.AllButRoot(), ann),
+		"a user beside root":    r.on("hue-too", auth.Users{}, ann),
+		"root of a limited one": r.on("hue-below", auth.Users{Path: "/many"}, 0),
+	} {
+		if _, _, err := machine.MakeKey(ctx, options); !errors.Is(err, client.ErrNoAccess) {
+			r.Errorf("%s makes one: %v", name, err)
+		}
+	}
+	made, _, err := r.admin.As(client.Caller{UID: bob, GID: bob}).MakeKey(ctx, options)
+	if r.must(err); !slices.Contains(made.Gateways, r.g.URL()) {
+		r.Errorf("gateways that take it: %q", made.Gateways)
+	}
+	if _, err := r.on("bobs", auth.AllButRoot(), bob).RemoveKey(ctx, made.ID); !errors.Is(err, fs.ErrNotExist) {
+		r.Errorf("its maker's number removes it, on an ordinary machine: %v", err)
+	}
+	for _, uids := range [][2]uint32{{0, ann}, {bob, ann}, {ann, 0}} {
+		if _, _, err := r.admin.MakeKey(ctx, client.KeyOptions{FirstUID: uids[0], LastUID: uids[1], Life: time.Hour}); !errors.Is(err, fs.ErrInvalid) {
+			r.Errorf("a key for %v: %v", uids, err)
+		}
+	}
+	r.want(http.StatusUnauthorized, "GET", "/webhdfs/v1/?op=GETHOMEDIRECTORY&doas=2000", password(r.key(r.admin, client.KeyOptions{FirstUID: 2000, LastUID: 2999})))
+}
+
 func testWhoseKeys(r *rig) {
 	const carol, dave = 1700, 1701
 	ctx := r.Context()

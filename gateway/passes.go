@@ -65,7 +65,7 @@ type pass struct {
 	confirmedAt time.Time // when the question was asked
 	usedAt      time.Time
 	requests    int
-	visit       *door.Visit // nil: to be made anew, with the groups of now
+	visits      map[uint32]door.Visit // by user; made anew after each round, with the groups of then
 
 	bearerMu sync.Mutex // held while the master is asked for one
 	bearer   bearer     // guarded by bearerMu
@@ -100,7 +100,7 @@ func (ps *passes) admit(ctx context.Context, proof client.Proof) (*pass, *refusa
 		if len(ps.all) >= maxPasses {
 			ps.dropUnusedLocked(0)
 		}
-		p = &pass{key: key}
+		p = &pass{key: key, visits: map[uint32]door.Visit{}}
 		p.alive, p.end = context.WithCancelCause(context.Background())
 		ps.all[hash] = p
 	}
@@ -161,24 +161,23 @@ func (ps *passes) dropUnusedLocked(after time.Duration) {
 	}
 }
 
-// visitOf returns what the visits by a pass have in common. It is shared.
-func (ps *passes) visitOf(p *pass) *door.Visit {
+// visitOf returns a visit by a pass. k is its key, as it asks for one user.
+func (ps *passes) visitOf(p *pass, k client.Key) *door.Visit {
 	ps.mu.Lock()
-	v := p.visit
+	v, known := p.visits[k.UID]
 	ps.mu.Unlock()
-	if v != nil {
-		return v
+	if known {
+		return &v
 	}
-	k := p.key
-	v = &door.Visit{
+	v = door.Visit{
 		Key: cmp.Or(k.Of, k.ID), Path: cmp.Or(k.Path, "/"), ReadOnly: k.ReadOnly, Confirmed: func(ctx context.Context) error { return ps.await(ctx, p) },
 	}
 	v.FS, v.User = ps.master.As(k, ps.names.GroupsOf(k.UID)) // may ask a server
-	v.Scope = fmt.Sprint(v.Key, v.User.GID, v.User.Groups)
+	v.Scope = fmt.Sprint(v.Key, v.User.UID, v.User.GID, v.User.Groups)
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	p.visit = v
-	return v
+	p.visits[k.UID] = v
+	return &v
 }
 
 // await returns when a master has confirmed a pass of late.
@@ -231,7 +230,8 @@ func (ps *passes) confirm(ctx context.Context, address string) error {
 	}
 	for _, hash := range hashes {
 		if p := ps.all[hash]; p != nil && asked.After(p.confirmedAt) {
-			p.confirmedAt, p.visit = asked, nil
+			p.confirmedAt = asked
+			clear(p.visits)
 		}
 	}
 	ps.heardAt = asked

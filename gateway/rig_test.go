@@ -29,7 +29,7 @@ const (
 
 func testNames() *accounts.Names {
 	return accounts.New(accounts.Table{
-		Users:   map[string]uint32{"root": 0, "ann": ann, "bob": bob},
+		Users:   map[string]uint32{"root": 0, "daemon": 999, "ann": ann, "bob": bob},
 		Groups:  map[string]uint32{"root": 0, "ann": ann, "bob": bob, "crew": crew},
 		Members: map[string][]string{"ann": {"ann", "crew"}},
 	})

@@ -21,6 +21,7 @@ func TestWithCertificates(t *testing.T) {
 		"sign-in":               testSignIn,
 		"tokens":                testTokens,
 		"limits of keys":        testLimits,
+		"proxy keys":            testProxyKeys,
 		"whose keys":            testWhoseKeys,
 		"only gateways":         testOnlyGateways,
 		"the end of a key":      testEnds,

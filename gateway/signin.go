@@ -54,7 +54,11 @@ func (g *Gateway) serveSignIn(w http.ResponseWriter, r *http.Request) {
 		proof = client.TokenProof(link[strings.LastIndexByte(link, '#')+1:])
 	}
 	key, no := g.passes.check(r.Context(), proof)
-	if no == nil && link != "" {
+	switch {
+	case no != nil:
+	case key.Proxy():
+		no = proxyInBrowser()
+	case link != "":
 		no = g.otherUser(r, key)
 	}
 	var token string

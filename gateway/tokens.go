@@ -115,7 +115,7 @@ func (g *Gateway) serveToken(w http.ResponseWriter, r *http.Request) {
 }
 
 func (g *Gateway) bearerOf(r *http.Request, proof client.Proof) (bearer, *refusal) {
-	_, p, no := g.byProof(r, proof, client.KindKey)
+	p, no := g.passOf(r, proof, client.KindKey)
 	if no != nil {
 		return bearer{}, no
 	}

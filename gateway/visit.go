@@ -76,41 +76,99 @@ func (g *Gateway) browserVisit(r *http.Request) (*door.Visit, *pass, *refusal) {
 		}
 		return nil, nil, unknown("")
 	}
-	v, p, no := g.byProof(r, client.TokenProof(cookie.Value), client.KindToken)
+	p, no := g.passOf(r, client.TokenProof(cookie.Value), client.KindToken)
 	switch {
-	case no == nil || no.status != http.StatusUnauthorized:
+	case no == nil && p.key.Proxy():
+		g.passes.release(p)
+		no = proxyInBrowser()
+	case no == nil:
+		return g.passes.visitOf(p, p.key), p, nil
+	case no.status != http.StatusUnauthorized:
 	case g.trusts(r):
 		return g.onTrust(g.cfg.Self), nil, nil
 	default:
 		no.why = "Your sign-in has ended."
 	}
-	return v, p, no
+	return nil, nil, no
 }
 
-// programVisit finds out who asks by WebHDFS. With a proof, user.name says nothing: Hadoop sends
-// the name of its local user along.
-func (g *Gateway) programVisit(r *http.Request) (v *door.Visit, p *pass, no *refusal) {
+func proxyInBrowser() *refusal {
+	return unknown("this key is for a program that asks for many users; 'dfs web' signs you in as yourself")
+}
+
+// programVisit finds out who asks by WebHDFS.
+func (g *Gateway) programVisit(r *http.Request) (*door.Visit, *pass, *refusal) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	id, secret, basic := r.BasicAuth()
+	proof, kind := client.TokenProof(token), client.KindToken
 	switch delegation := parameter(r, "delegation"); {
 	case basic:
-		v, p, no = g.byProof(r, client.KeyProof(id, secret), client.KindKey)
+		proof, kind = client.KeyProof(id, secret), client.KindKey
 	case strings.EqualFold(scheme, "Bearer"):
-		v, p, no = g.byProof(r, client.TokenProof(token), client.KindToken)
 	case delegation != "":
-		v, p, no = g.byProof(r, client.TokenProof(webhdfs.Token(delegation)), client.KindToken)
+		proof = client.TokenProof(webhdfs.Token(delegation))
 	case g.trusts(r):
-		v, no = g.named(cmp.Or(parameter(r, "doas"), parameter(r, "user.name")))
+		v, no := g.named(claimed(r))
+		return v, nil, no
 	default:
-		no = unknown("this takes a key ('dfs key new'), as user and password, or a token of one ('dfs key token'), as delegation; user.name proves nothing here")
+		return nil, nil, unknown("this takes a key ('dfs key new'), as user and password, or a token of one ('dfs key token'), as delegation; user.name proves nothing here")
 	}
-	if other := parameter(r, "doas"); p != nil && other != "" {
-		if uid, known := g.cfg.Names.UID(other); !known || uid != v.User.UID {
-			g.passes.release(p)
-			return nil, nil, &refusal{http.StatusForbidden, fmt.Sprintf("User: %s is not allowed to impersonate %.100q: a key asks as its own user", g.cfg.Names.User(v.User.UID), other)}
+	p, no := g.passOf(r, proof, kind)
+	if no != nil {
+		return nil, nil, no
+	}
+	var v *door.Visit
+	if p.key.Proxy() {
+		v, no = g.proxyVisit(p, r)
+	} else {
+		v, no = g.ownVisit(p, proof, parameter(r, "doas"))
+	}
+	if no != nil {
+		g.passes.release(p)
+		return nil, nil, no
+	}
+	return v, p, nil
+}
+
+// claimed returns the name of the user for whom a program says that it asks.
+func claimed(r *http.Request) string { return cmp.Or(parameter(r, "doas"), parameter(r, "user.name")) }
+
+// ownVisit returns the visit of a key's own user. user.name says nothing: Hadoop sends the name of
+// its local user along.
+func (g *Gateway) ownVisit(p *pass, proof client.Proof, doas string) (*door.Visit, *refusal) {
+	v := g.passes.visitOf(p, p.key)
+	if doas != "" {
+		if uid, known := g.cfg.Names.UID(doas); !known || uid != v.User.UID {
+			return nil, notFor(g.cfg.Names.User(v.User.UID), doas, "that takes a key that an administrator has made with --uids")
 		}
 	}
-	return v, p, no
+	v.Tokens = tokens{g, proof, p.key}
+	return v, nil
+}
+
+// proxyVisit returns the visit of one of a proxy key's users. It has no tokens: programs hand those
+// on to that user, and they would be good for all.
+func (g *Gateway) proxyVisit(p *pass, r *http.Request) (*door.Visit, *refusal) {
+	name := claimed(r)
+	if name == "" || len(parameters(r, "doas")) > 1 || len(parameters(r, "user.name")) > 1 {
+		return nil, unknown("this key asks for many users: name one of them, once, by doas or user.name")
+	}
+	uid, known := g.cfg.Names.Account(name) // a login that is a number is not the user with that id
+	k, ok := p.key.For(uid)
+	switch id := cmp.Or(k.Of, k.ID); {
+	case !known:
+		return nil, notFor(id, name, "the gateway's machine has no such user")
+	case !ok:
+		return nil, notFor(id, name, fmt.Sprintf("the key is for the users %d-%d", k.FirstUID, k.LastUID))
+	case g.cfg.Cluster.CountsAs(client.Caller{UID: uid}).UID != uid:
+		return nil, notFor(id, name, "this gateway does not serve that user")
+	}
+	return g.passes.visitOf(p, k), nil
+}
+
+// notFor refuses to ask for another user, in the words of HDFS.
+func notFor(asker, other, why string) *refusal {
+	return &refusal{http.StatusForbidden, fmt.Sprintf("User: %s is not allowed to impersonate %.100q: %s", asker, other, why)}
 }
 
 // named returns the visit of a program that only says who it is. One that says nothing is nobody,
@@ -129,31 +187,34 @@ func (g *Gateway) named(name string) (*door.Visit, *refusal) {
 	return g.onTrust(who), nil
 }
 
-// parameter returns the value of a parameter of the address, whose name counts in any case.
-func parameter(r *http.Request, name string) string {
+// parameters returns the values of a parameter of the address, whose name counts in any case.
+func parameters(r *http.Request, name string) (values []string) {
 	for pair := range strings.SplitSeq(r.URL.RawQuery, "&") {
-		if key, value, _ := strings.Cut(pair, "="); strings.EqualFold(key, name) && value != "" {
-			if text, err := url.QueryUnescape(value); err == nil {
-				return text
-			}
-			return value
+		key, value, _ := strings.Cut(pair, "=")
+		if strings.EqualFold(unescape(key), name) && value != "" {
+			values = append(values, unescape(value))
 		}
 	}
-	return ""
+	return values
 }
 
-// byProof returns the visit of somebody who shows a proof, which has to be of a kind. A key's own
-// secret counts nowhere but as a password, so that nobody puts it into an address.
-func (g *Gateway) byProof(r *http.Request, proof client.Proof, kind client.KeyKind) (*door.Visit, *pass, *refusal) {
+// parameter returns the first of the parameters; "": there is none.
+func parameter(r *http.Request, name string) string { return cmp.Or(parameters(r, name)...) }
+
+func unescape(text string) string {
+	if plain, err := url.QueryUnescape(text); err == nil {
+		return plain
+	}
+	return text
+}
+
+// passOf returns the pass of a proof, which has to be of a kind. A key's own secret counts nowhere
+// but as a password, so that nobody puts it into an address.
+func (g *Gateway) passOf(r *http.Request, proof client.Proof, kind client.KeyKind) (*pass, *refusal) {
 	p, no := g.passes.admit(r.Context(), proof)
-	if no != nil {
-		return nil, nil, no
-	}
-	if p.key.Kind != kind {
+	if no == nil && p.key.Kind != kind {
 		g.passes.release(p)
-		return nil, nil, unknown("a key goes as user and password, a token as delegation or Bearer, and the link of 'dfs web' into a browser")
+		return nil, unknown("a key goes as user and password, a token as delegation or Bearer, and the link of 'dfs web' into a browser")
 	}
-	v := *g.passes.visitOf(p)
-	v.Tokens = tokens{g, proof, p.key}
-	return &v, p, nil
+	return p, no
 }

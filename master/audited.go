@@ -236,6 +236,9 @@ func describeKey(e *audit.Event, op string, k *dfsv1.KeyInfo) {
 	if e.Op = op; k != nil {
 		e.User, e.Src, e.Dst, e.Key = strconv.FormatUint(uint64(k.GetUid()), 10), audit.Text(k.GetId()), audit.Text(string(k.GetPath())), k.GetOf()
 	}
+	if k.GetProxy() {
+		e.Perm, _, _ = strings.Cut(k.GetUsers(), ";")
+	}
 }
 
 // describeChange is describe for what changes the tree.

@@ -11,7 +11,6 @@ import (
 
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
-	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // gateways are those that have called of late, so that users can be told where one is.
@@ -45,9 +44,9 @@ func (g *gateways) note(address string, may auth.Users) {
 	}
 }
 
-// serving returns the addresses of the gateways that may ask for a user, first those that allow
+// serving returns the addresses of the gateways that may ask by a key, first those that allow
 // most: a link goes to the first, and is worth all that its user may.
-func (g *gateways) serving(u keyUser) (addresses []string) {
+func (g *gateways) serving(k key) (addresses []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	limits := func(h heardGateway) int {
@@ -59,8 +58,7 @@ func (g *gateways) serving(u keyUser) (addresses []string) {
 	for _, h := range slices.SortedFunc(maps.Values(g.heard), func(a, b heardGateway) int {
 		return cmp.Or(cmp.Compare(limits(a), limits(b)), cmp.Compare(a.address, b.address))
 	}) {
-		beyond := beyondGateway(h.may, key{KeyRecord: &dfsv1.KeyRecord{Uid: u.uid}, may: u.may})
-		if time.Since(h.at) <= gatewaySilent && beyond == "" && !slices.Contains(addresses, h.address) {
+		if time.Since(h.at) <= gatewaySilent && beyondGateway(h.may, k) == "" && !slices.Contains(addresses, h.address) {
 			addresses = append(addresses, h.address)
 		}
 	}

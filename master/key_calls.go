@@ -75,9 +75,10 @@ func keyUserOf(ctx context.Context, c *dfsv1.Caller) (keyUser, error) {
 }
 
 // sees reports whether a key is the user's to list and remove. A machine that may only read, or
-// stays below a directory, has no say over keys that were made elsewhere.
+// stays below a directory, has no say over keys that were made elsewhere. Proxy keys are the
+// administrators'.
 func (u keyUser) sees(k key) bool {
-	return u.admin || k.GetUid() == u.uid && (k.GetMaker() == u.member || !u.may.ReadOnly && u.may.Path == "")
+	return u.admin || !k.GetProxy() && k.GetUid() == u.uid && (k.GetMaker() == u.member || !u.may.ReadOnly && u.may.Path == "")
 }
 
 func (l *leader) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.MakeKeyReply, error) {
@@ -106,7 +107,7 @@ func (l *leader) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.M
 	if err != nil || why != "" {
 		return nil, cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "the new key does not count: %s", why))
 	}
-	return &dfsv1.MakeKeyReply{Key: k.info(l.clock.now().UnixNano()), Secret: secret}, nil
+	return &dfsv1.MakeKeyReply{Key: k.info(l.clock.now().UnixNano()), Secret: secret, Gateways: l.gateways.serving(k)}, nil
 }
 
 // keySecret derives a key's secret. Where there is an authority, masters can do so again, as
@@ -135,6 +136,8 @@ func checkKeyRequest(r *dfsv1.MakeKeyRequest) error {
 		return dfserr.Errorf(dfserr.ErrInvalid, "%s with a nonce of %d bytes, for %.40q", what, len(r.GetNonce()), r.GetOf())
 	case r.GetLifeMs() < 1000 || r.GetLifeMs() > longest.Milliseconds():
 		return dfserr.Errorf(dfserr.ErrInvalid, "a %s lasts a second at least, and %.0f days at most", what, longest.Hours()/24)
+	case r.GetLastUid() < r.GetFirstUid(), r.GetLastUid() != 0 && (r.GetFirstUid() == 0 || r.GetKind() != dfsv1.KeyKind_KEY_KIND_KEY):
+		return dfserr.Errorf(dfserr.ErrInvalid, "%s for the users %d-%d: a key can be for a range of them, without root", what, r.GetFirstUid(), r.GetLastUid())
 	case len(r.GetName()) > maxKeyName || !utf8.ValidString(r.GetName()):
 		return dfserr.Errorf(dfserr.ErrInvalid, "the name of a key is text of up to %d bytes", maxKeyName)
 	}
@@ -197,7 +200,14 @@ func (l *leader) newKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.Ke
 		return nil, dfserr.Errorf(dfserr.ErrPermission, "this machine stays below %q, and so do its keys", u.may.Path)
 	}
 	may.ReadOnly = may.ReadOnly || r.GetReadOnly()
-	return &dfsv1.KeyRecord{Uid: u.uid, Gid: u.gid, Users: may.String(), Maker: u.member, MakerAdmission: u.admission}, nil
+	proxy := r.GetFirstUid() != 0
+	if proxy {
+		if !u.admin || !u.may.Everybody() {
+			return nil, dfserr.Errorf(dfserr.ErrNoAccess, "a key that asks for other users is for administrators to make")
+		}
+		may.First, may.Last = r.GetFirstUid(), r.GetLastUid()
+	}
+	return &dfsv1.KeyRecord{Uid: u.uid, Gid: u.gid, Users: may.String(), Maker: u.member, MakerAdmission: u.admission, Proxy: proxy}, nil
 }
 
 // keyOfToken returns the key or code that a new token is to stand for. Without the secret it takes
@@ -250,7 +260,8 @@ func (l *leader) listKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv1
 		return nil, err
 	}
 	defer v.Close()
-	reply, now := &dfsv1.ListKeysReply{Gateways: l.gateways.serving(u)}, l.clock.now().UnixNano()
+	widest := key{KeyRecord: &dfsv1.KeyRecord{Uid: u.uid}, may: u.may}
+	reply, now := &dfsv1.ListKeysReply{Gateways: l.gateways.serving(widest)}, l.clock.now().UnixNano()
 	ids, _, err := v.Keys(whose, now)
 	if err != nil {
 		return nil, err

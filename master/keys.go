@@ -30,10 +30,18 @@ type key struct {
 // named returns the id by which people know a key: for a token, that of the key that it stands for.
 func (k key) named() string { return cmp.Or(k.GetOf(), k.id) }
 
+// uids returns the users for whom a key asks.
+func (k key) uids() auth.Range {
+	if k.GetProxy() {
+		return auth.Range{First: k.may.First, Last: k.may.Last}
+	}
+	return auth.Range{First: k.GetUid(), Last: k.GetUid()}
+}
+
 func (k key) info(nowNs int64) *dfsv1.KeyInfo {
 	return &dfsv1.KeyInfo{
 		Id: k.id, Kind: k.GetKind(), Uid: k.GetUid(), Gid: k.GetGid(), Path: []byte(k.may.Path), ReadOnly: k.may.ReadOnly, Name: k.GetName(),
-		MadeNs: k.GetMadeNs(), EndsNs: k.GetEndsNs(), LeftMs: (k.GetEndsNs() - nowNs) / 1e6, Maker: k.GetMaker(), Of: k.GetOf(), Users: k.GetUsers(),
+		MadeNs: k.GetMadeNs(), EndsNs: k.GetEndsNs(), LeftMs: (k.GetEndsNs() - nowNs) / 1e6, Maker: k.GetMaker(), Of: k.GetOf(), Users: k.GetUsers(), Proxy: k.GetProxy(),
 	}
 }
 
@@ -88,8 +96,9 @@ func mayOf(ctx context.Context) auth.Users {
 
 // beyondGateway says why a gateway cannot ask by a key; "": it can.
 func beyondGateway(gateway auth.Users, k key) string {
-	if !gateway.Has(k.GetUid()) {
-		return fmt.Sprintf("this gateway may not ask for user %d: see 'dfs admin members'", k.GetUid())
+	uids := k.uids()
+	if nearest := min(max(gateway.First, uids.First), uids.Last); !gateway.Has(nearest) {
+		return fmt.Sprintf("this gateway may not ask for user %d: see 'dfs admin members'", nearest)
 	}
 	if _, ok := dfs.Narrower(gateway.Path, k.may.Path); !ok {
 		return fmt.Sprintf("this gateway stays below %q, and the key is for %q", gateway.Path, k.may.Path)
@@ -98,7 +107,7 @@ func beyondGateway(gateway auth.Users, k key) string {
 }
 
 // holdToKeys has a request that names a key count as the key's user, and stay within its limits.
-// The limits of the gateway itself come on top.
+// The request says which of a proxy key's users that is. The limits of the gateway come on top.
 func (l *leader) holdToKeys(ctx context.Context, req any) (err error) {
 	claim.Callers(req, func(c *dfsv1.Caller) {
 		if c.GetKey() != "" && err == nil {
@@ -130,7 +139,12 @@ func (l *leader) holdToKey(ctx context.Context, req any, c *dfsv1.Caller) error 
 	if err != nil || why != "" {
 		return cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "key %.40s does not count: %s", c.GetKey(), why))
 	}
-	c.Key, c.Uid, c.Capabilities = k.named(), k.GetUid(), nil
+	if !k.GetProxy() {
+		c.Uid = k.GetUid()
+	} else if !k.may.Has(c.GetUid()) || !mayOf(ctx).Has(c.GetUid()) {
+		return dfserr.Errorf(dfserr.ErrNoAccess, "key %s does not ask for user %d at this gateway", k.named(), c.GetUid())
+	}
+	c.Key, c.Capabilities = k.named(), nil
 	c.Gid, c.Groups = k.may.Among(c.GetGid(), c.GetGroups())
 	if err := l.narrow(c, k.may.Path); err != nil || !k.may.ReadOnly {
 		return err

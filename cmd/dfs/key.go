@@ -21,7 +21,7 @@ const day = 24 * time.Hour
 func keyVerbs() []*verb {
 	return []*verb{
 		{
-			name: "new", under: "key", usage: "[--name <text>] [--path <dir>] [--read-only] [--days <n> | --until <day>]", short: "Make a key by which a program asks as you, through a gateway",
+			name: "new", under: "key", usage: "[--name <text>] [--path <dir>] [--read-only] [--days <n> | --until <day>] [--uids <first-last>]", short: "Make a key by which a program asks as you, through a gateway",
 			long: "The secret is shown once. A key never allows more than this machine may do, and ends when the machine is expelled or logs in anew.",
 			flags: []flagDef{
 				{name: "name", value: "text", help: "what it is for"},
@@ -29,6 +29,7 @@ func keyVerbs() []*verb {
 				{name: "read-only", help: "it can change nothing"},
 				{name: "days", value: "n", help: "for how many days it is good, up to 3660 (90)"},
 				{name: "until", value: "day", help: "the last day on which it is good, as in 2027-03-22"},
+				{name: "uids", value: "first-last", help: "for administrators: it asks not as you but for any of these users, as Hue does"},
 			},
 			max: noLimit, printsJSON: true, run: runKeyNew,
 		},
@@ -99,25 +100,30 @@ func runKeyNew(ctx context.Context, sh *shell, args []string) (err error) {
 			return err
 		}
 	}
+	if ids, given := sh.opts["uids"]; given {
+		var ok bool
+		if o.FirstUID, o.LastUID, ok = uidRange(ids); !ok {
+			return usagef("--uids %s: want the ids of users as in 1000-59999, without root", quote.Shell(ids))
+		}
+	}
 	k, secret, err := sh.fs.MakeKey(ctx, o)
 	if err != nil {
 		return err
 	}
-	gateways, _ := sh.fs.Gateways(ctx) // the key is made, and its secret must come out
-	if len(gateways) == 0 {
-		sh.note("The key is of no use yet: %v", sh.noGateway())
+	if len(k.Gateways) == 0 {
+		sh.note("The key is of no use yet: %v", noGateway("this key"))
 	}
 	if sh.json {
 		line := sh.keyJSON(k)
-		line["secret"], line["gateways"] = secret, append([]string{}, gateways...)
+		line["secret"], line["gateways"] = secret, append([]string{}, k.Gateways...)
 		sh.printJSON(line)
 		return nil
 	}
 	t := table{}
 	t.add("Key", k.ID)
 	t.add("Secret", secret)
-	if len(gateways) > 0 {
-		t.add("Gateway", gateways[0])
+	if len(k.Gateways) > 0 {
+		t.add("Gateway", k.Gateways[0])
 	}
 	t.print(sh.out)
 	sh.printf("\nThe secret is shown this once. The key asks as %s, %s, until %s.\n", sh.keyUser(k), keyLimits(k), sh.keyEnd(k))
@@ -140,6 +146,9 @@ func (sh *shell) keyPath(ctx context.Context, arg string) (string, error) {
 }
 
 func (sh *shell) keyUser(k client.Key) string {
+	if k.Proxy() {
+		return fmt.Sprintf("any of the users %d-%d", k.FirstUID, k.LastUID)
+	}
 	if name := sh.env.names.User(k.UID); name != fmt.Sprint(k.UID) {
 		return fmt.Sprintf("%s (%d)", name, k.UID)
 	}
@@ -166,9 +175,13 @@ func (sh *shell) keyJSON(k client.Key) map[string]any {
 	if k.Kind != client.KindKey {
 		kind = "token"
 	}
+	uids := ""
+	if k.Proxy() {
+		uids = fmt.Sprintf("%d-%d", k.FirstUID, k.LastUID)
+	}
 	return map[string]any{
 		"id": k.ID, "kind": kind, "name": k.Name, "user": sh.env.names.User(k.UID), "uid": k.UID, "path": cmp.Or(k.Path, "/"), "read_only": k.ReadOnly,
-		"made": k.Made.Format(time.RFC3339), "until": k.Ends.Format(time.RFC3339), "made_on": k.MadeOn, "of": k.Of,
+		"made": k.Made.Format(time.RFC3339), "until": k.Ends.Format(time.RFC3339), "made_on": k.MadeOn, "of": k.Of, "uids": uids,
 	}
 }
 
@@ -247,6 +260,9 @@ func runKeyToken(ctx context.Context, sh *shell, args []string) error {
 		line["token"] = token
 		sh.printJSON(line)
 	default:
+		if k.Proxy() {
+			sh.note("The token asks as %s, as its key does.", sh.keyUser(k))
+		}
 		sh.printf("%s\n", token)
 	}
 	return nil
@@ -255,9 +271,8 @@ func runKeyToken(ctx context.Context, sh *shell, args []string) error {
 // gatewayCalls is within what time a gateway that runs calls a master that has just begun to lead.
 const gatewayCalls = 6 * time.Second
 
-func (sh *shell) noGateway() error {
-	return fmt.Errorf("no gateway runs that serves %s. Each serves the users of its token ('dfs admin members'), and root only if that has --root; 'dfs gateway --help' says how one is started",
-		sh.env.names.User(sh.fs.CountsAs(sh.env.ids).uid))
+func noGateway(whom string) error {
+	return fmt.Errorf("no gateway runs that serves %s. Each serves the users of its token ('dfs admin members'), and root only if that has --root; 'dfs gateway --help' says how one is started", whom)
 }
 
 // gateway returns the address of one.
@@ -275,7 +290,7 @@ func (sh *shell) gateway(ctx context.Context) (string, error) {
 		select {
 		case <-tick.C:
 		case <-giveUp:
-			return "", sh.noGateway()
+			return "", noGateway(sh.env.names.User(sh.fs.CountsAs(sh.env.ids).uid))
 		case <-ctx.Done():
 			return "", ctx.Err()
 		}

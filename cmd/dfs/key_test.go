@@ -69,6 +69,9 @@ func TestKeysAtALocalGateway(t *testing.T) {
 	if w.ok("key", "remove", said.ID); reads() {
 		t.Error("the token of a removed key reads")
 	}
+	if out := w.ok("key", "new", "--uids", "1000-1999"); !strings.Contains(out, "any of the users 1000-1999") || !strings.Contains(out, said.Gateway) {
+		t.Errorf("key new --uids printed\n%s", out)
+	}
 
 	for _, c := range []struct{ line, says string }{
 		{"key remove " + said.ID, "no key " + said.ID},
@@ -78,6 +81,7 @@ func TestKeysAtALocalGateway(t *testing.T) {
 		{"key new --path backups", "from the root"},
 		{"key new --path /backups/f", "no directory"},
 		{"key new --path /absent", "No such file"},
+		{"key new --uids 0-1999", "without root"},
 		{"key new --days 0", "number of days"},
 		{"key new --days 4000", "3660 days"},
 		{"key new --until 2001-01-01", "later day"},

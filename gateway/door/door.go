@@ -31,7 +31,7 @@ type Visit struct {
 	// Base is the gateway's address as the user has it, which may be a proxy's: scheme, host, and a
 	// path without a slash at its end.
 	Base url.URL
-	// Tokens is nil without a Key.
+	// Tokens is nil unless a program has shown a key of one user, or a token of that.
 	Tokens Tokens
 	// Lanes carry the bytes of files.
 	Lanes *Lanes

@@ -123,7 +123,7 @@ func (q *request) cancelToken(ctx context.Context) error {
 func (q *request) tokenParam() string {
 	token := Token(q.required("token"))
 	if q.Tokens == nil {
-		q.refuse(invalidToken.saying("There are no tokens without a key"))
+		q.refuse(invalidToken.saying("There are no tokens without a key of one user"))
 	}
 	return token
 }

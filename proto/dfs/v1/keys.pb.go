@@ -86,7 +86,8 @@ type KeyRecord struct {
 	EndsNs         int64                  `protobuf:"varint,9,opt,name=ends_ns,json=endsNs,proto3" json:"ends_ns,omitempty"`
 	Maker          string                 `protobuf:"bytes,10,opt,name=maker,proto3" json:"maker,omitempty"` // role/name of the member; empty where there are no certificates
 	MakerAdmission uint64                 `protobuf:"varint,11,opt,name=maker_admission,json=makerAdmission,proto3" json:"maker_admission,omitempty"`
-	Of             string                 `protobuf:"bytes,12,opt,name=of,proto3" json:"of,omitempty"` // id of the key that a token stands for, and ends with
+	Of             string                 `protobuf:"bytes,12,opt,name=of,proto3" json:"of,omitempty"`        // id of the key that a token stands for, and ends with
+	Proxy          bool                   `protobuf:"varint,13,opt,name=proxy,proto3" json:"proxy,omitempty"` // it asks for any of users, and not for uid, who has made it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -205,6 +206,13 @@ func (x *KeyRecord) GetOf() string {
 	return ""
 }
 
+func (x *KeyRecord) GetProxy() bool {
+	if x != nil {
+		return x.Proxy
+	}
+	return false
+}
+
 // KeyCommand notes a key, and forgets those of its user that count no more.
 type KeyCommand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -317,6 +325,7 @@ type KeyInfo struct {
 	Maker         string                 `protobuf:"bytes,11,opt,name=maker,proto3" json:"maker,omitempty"`
 	Of            string                 `protobuf:"bytes,12,opt,name=of,proto3" json:"of,omitempty"`
 	Users         string                 `protobuf:"bytes,13,opt,name=users,proto3" json:"users,omitempty"` // as in KeyRecord
+	Proxy         bool                   `protobuf:"varint,14,opt,name=proxy,proto3" json:"proxy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -442,6 +451,13 @@ func (x *KeyInfo) GetUsers() string {
 	return ""
 }
 
+func (x *KeyInfo) GetProxy() bool {
+	if x != nil {
+		return x.Proxy
+	}
+	return false
+}
+
 type MakeKeyRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Caller   *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -452,8 +468,11 @@ type MakeKeyRequest struct {
 	ReadOnly bool                   `protobuf:"varint,6,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	LifeMs   int64                  `protobuf:"varint,7,opt,name=life_ms,json=lifeMs,proto3" json:"life_ms,omitempty"`
 	// Of a token: the caller's key that it stands for. A gateway has no caller, and shows the secret of a key or a code.
-	Of            string `protobuf:"bytes,8,opt,name=of,proto3" json:"of,omitempty"`
-	Secret        string `protobuf:"bytes,9,opt,name=secret,proto3" json:"secret,omitempty"`
+	Of     string `protobuf:"bytes,8,opt,name=of,proto3" json:"of,omitempty"`
+	Secret string `protobuf:"bytes,9,opt,name=secret,proto3" json:"secret,omitempty"`
+	// Of a proxy key, which administrators make: the users for whom it asks. 0: it is none.
+	FirstUid      uint32 `protobuf:"varint,10,opt,name=first_uid,json=firstUid,proto3" json:"first_uid,omitempty"`
+	LastUid       uint32 `protobuf:"varint,11,opt,name=last_uid,json=lastUid,proto3" json:"last_uid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -551,10 +570,25 @@ func (x *MakeKeyRequest) GetSecret() string {
 	return ""
 }
 
+func (x *MakeKeyRequest) GetFirstUid() uint32 {
+	if x != nil {
+		return x.FirstUid
+	}
+	return 0
+}
+
+func (x *MakeKeyRequest) GetLastUid() uint32 {
+	if x != nil {
+		return x.LastUid
+	}
+	return 0
+}
+
 type MakeKeyReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           *KeyInfo               `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Secret        string                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	Gateways      []string               `protobuf:"bytes,3,rep,name=gateways,proto3" json:"gateways,omitempty"` // as in ListKeysReply: those that take it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -601,6 +635,13 @@ func (x *MakeKeyReply) GetSecret() string {
 		return x.Secret
 	}
 	return ""
+}
+
+func (x *MakeKeyReply) GetGateways() []string {
+	if x != nil {
+		return x.Gateways
+	}
+	return nil
 }
 
 type ListKeysRequest struct {
@@ -1016,7 +1057,7 @@ var File_dfs_v1_keys_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_keys_proto_rawDesc = "" +
 	"\n" +
-	"\x11dfs/v1/keys.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xb4\x02\n" +
+	"\x11dfs/v1/keys.proto\x12\x06dfs.v1\x1a\x13dfs/v1/common.proto\"\xca\x02\n" +
 	"\tKeyRecord\x12#\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x0f.dfs.v1.KeyKindR\x04kind\x12\x12\n" +
 	"\x04salt\x18\x02 \x01(\fR\x04salt\x12\x1f\n" +
@@ -1031,13 +1072,14 @@ const file_dfs_v1_keys_proto_rawDesc = "" +
 	"\x05maker\x18\n" +
 	" \x01(\tR\x05maker\x12'\n" +
 	"\x0fmaker_admission\x18\v \x01(\x04R\x0emakerAdmission\x12\x0e\n" +
-	"\x02of\x18\f \x01(\tR\x02of\"E\n" +
+	"\x02of\x18\f \x01(\tR\x02of\x12\x14\n" +
+	"\x05proxy\x18\r \x01(\bR\x05proxy\"E\n" +
 	"\n" +
 	"KeyCommand\x12#\n" +
 	"\x03key\x18\x01 \x01(\v2\x11.dfs.v1.KeyRecordR\x03key\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\"$\n" +
 	"\x10RemoveKeyCommand\x12\x10\n" +
-	"\x03ids\x18\x01 \x03(\tR\x03ids\"\xae\x02\n" +
+	"\x03ids\x18\x01 \x03(\tR\x03ids\"\xc4\x02\n" +
 	"\aKeyInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12#\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x0f.dfs.v1.KeyKindR\x04kind\x12\x10\n" +
@@ -1052,7 +1094,8 @@ const file_dfs_v1_keys_proto_rawDesc = "" +
 	" \x01(\x03R\x06leftMs\x12\x14\n" +
 	"\x05maker\x18\v \x01(\tR\x05maker\x12\x0e\n" +
 	"\x02of\x18\f \x01(\tR\x02of\x12\x14\n" +
-	"\x05users\x18\r \x01(\tR\x05users\"\xf9\x01\n" +
+	"\x05users\x18\r \x01(\tR\x05users\x12\x14\n" +
+	"\x05proxy\x18\x0e \x01(\bR\x05proxy\"\xb1\x02\n" +
 	"\x0eMakeKeyRequest\x12&\n" +
 	"\x06caller\x18\x01 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12#\n" +
@@ -1062,10 +1105,14 @@ const file_dfs_v1_keys_proto_rawDesc = "" +
 	"\tread_only\x18\x06 \x01(\bR\breadOnly\x12\x17\n" +
 	"\alife_ms\x18\a \x01(\x03R\x06lifeMs\x12\x0e\n" +
 	"\x02of\x18\b \x01(\tR\x02of\x12\x16\n" +
-	"\x06secret\x18\t \x01(\tR\x06secret\"I\n" +
+	"\x06secret\x18\t \x01(\tR\x06secret\x12\x1b\n" +
+	"\tfirst_uid\x18\n" +
+	" \x01(\rR\bfirstUid\x12\x19\n" +
+	"\blast_uid\x18\v \x01(\rR\alastUid\"e\n" +
 	"\fMakeKeyReply\x12!\n" +
 	"\x03key\x18\x01 \x01(\v2\x0f.dfs.v1.KeyInfoR\x03key\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret\"K\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\x12\x1a\n" +
+	"\bgateways\x18\x03 \x03(\tR\bgateways\"K\n" +
 	"\x0fListKeysRequest\x12&\n" +
 	"\x06caller\x18\x01 \x01(\v2\x0e.dfs.v1.CallerR\x06caller\x12\x10\n" +
 	"\x03all\x18\x02 \x01(\bR\x03all\"P\n" +
