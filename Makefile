@@ -22,8 +22,9 @@ LONG_PKGS := dfs/testcluster dfs/master dfs/chunkserver/store dfs/master/fsm dfs
 LONG     := Revert Restore OldDisk NoRoomForRepairs OverwrittenThenRest RemovedWhileAsked CorruptReplicaOnFullDisk StaleReplicaOfBefore \
   TwoServersDoNotReach PowerLossThatNobody MasterAway CondemnedDisk VanishedAtAnyMoment SmallFilesComeAndGo MendingIsNotHeldUp \
   FullClusterAfterRebalance CopiesWithoutRoom LazyDisk LostBlock DiskReplaced DiskAddedToFull ThreeDisksInThreeWeeks ClusterGrows \
+  WholeFileAtAnyMoment TwoOfFourDie SettlingWaits Rebalance StateDiffers Unreadable MasterOnAFullDisk MastersDisksFill RackFlaps \
   FlippedBit CompactionDropsHistory EveryLostReplica RemovalOfATree BackupsOnTheMastersDisk StateStaysSmall PackedAtRandom \
-  CrashWhileMoving CrashInRoom OverwriteForEver EndOfASessionWithManyLocks
+  CrashWhileMoving CrashInRoom OverwriteForEver EndOfASessionWithManyLocks Keys DirectoriesMadeBehind ReclaimOfMany
 LONG_NAMES = $(if $(LONG),^Test($(subst $() ,|,$(LONG))),^$$)
 # make lint has vet. Memory is cheaper than collecting garbage (GOGC). Without GORACE each process that a test starts sleeps for a
 # second at its end.
