@@ -119,8 +119,8 @@ func compare(ctx context.Context, e *env, commit string, chosen []row, rounds in
 	return nil
 }
 
-// buildSide builds a commit's dfs and, with its SDK, this bench. A commit whose SDK lacks what this
-// bench uses has its own.
+// buildSide builds a commit's dfs and, with its SDK, this bench. Where the SDK lacks something, the
+// bench is built without its newer rows, or else the commit has its own.
 func buildSide(ctx context.Context, commit, dir string) (side, error) {
 	do := func(name string, args ...string) error {
 		cmd := gentle(exec.CommandContext(ctx, name, args...))
@@ -166,11 +166,13 @@ func buildSide(ctx context.Context, commit, dir string) (side, error) {
 	if err := do("go", "build", "-ldflags", "-X main.version="+commit, "-o", s.dfs, "./cmd/dfs"); err != nil {
 		return side{}, err
 	}
-	if err := do("go", "build", "-tags", "base", "-o", s.bench, "./"+today); err != nil && ctx.Err() == nil {
-		fmt.Fprintf(os.Stderr, "bench: %s is measured by its own bench: %v\n", commit, err)
-		return s, do("go", "build", "-o", s.bench, "./bench")
+	for _, tags := range []string{"", "base"} {
+		if err = do("go", "build", "-tags", tags, "-o", s.bench, "./"+today); err == nil || ctx.Err() != nil {
+			return s, ctx.Err()
+		}
 	}
-	return s, ctx.Err()
+	fmt.Fprintf(os.Stderr, "bench: %s is measured by its own bench: %v\n", commit, err)
+	return s, do("go", "build", "-o", s.bench, "./bench")
 }
 
 // gentle has a command end as Ctrl-C ends it: it removes what it has made.

@@ -7,7 +7,7 @@ import (
 	"errors"
 )
 
-// These are for this build alone: the SDK of a base may lack what they measure (compare.go).
+// These are left out for a base whose SDK lacks what they measure (compare.go).
 
 func encryptedRows() []row { return nil }
 func togetherRows() []row  { return nil }
