@@ -45,14 +45,28 @@ func newTurns() *turns {
 	return &turns{alone: make(chan struct{}, turnsAlone), members: map[string]*memberTurns{}}
 }
 
-// take waits for a turn; over ends it. Where nobody is told apart, nobody waits; nor do
-// chunkservers, for which clients wait, and calls that are made to wait.
+// take waits for a turn; over ends it.
 func (t *turns) take(ctx context.Context, method string) (over func(), err error) {
-	v := visitor(ctx)
-	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver || method == dfsv1.Master_AwaitLock_FullMethodName || method == dfsv1.Master_Watch_FullMethodName {
-		return func() {}, nil
+	if v := visitor(ctx); takesTurn(v, method) {
+		return t.takeAs(ctx, v.Member)
 	}
-	return t.takeAs(ctx, v.Member)
+	return func() {}, nil
+}
+
+// takesTurn reports whether a call does. Where nobody is told apart, nobody waits; nor do
+// chunkservers, for which clients wait, and calls that are made to wait. The calls that a gateway
+// at rest makes every few seconds would see to it that no member is ever alone.
+func takesTurn(v *auth.Visitor, method string) bool {
+	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver {
+		return false
+	}
+	switch method {
+	case dfsv1.Master_AwaitLock_FullMethodName, dfsv1.Master_Watch_FullMethodName:
+		return false
+	case dfsv1.Master_KeepKeys_FullMethodName, dfsv1.Master_ClusterReport_FullMethodName, dfsv1.Master_ListMasters_FullMethodName:
+		return !v.Users.Gateway
+	}
+	return true
 }
 
 func (t *turns) takeAs(ctx context.Context, member string) (over func(), err error) {

@@ -6,7 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"dfs/internal/auth"
 	"dfs/internal/bubble"
+	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // TestTurns: a member that makes very many calls at a time has most of them wait, and another's
@@ -83,4 +85,25 @@ func TestTurns(t *testing.T) {
 		synctest.Wait()
 		end(len(begun))
 	})
+}
+
+// TestGatewayAtRestTakesNoTurn: beside one, a cluster's only client made a third fewer directories.
+func TestGatewayAtRestTakesNoTurn(t *testing.T) {
+	gateway, other := &auth.Visitor{Users: auth.Users{Gateway: true}}, &auth.Visitor{}
+	for _, c := range []struct {
+		who    *auth.Visitor
+		method string
+		want   bool
+	}{
+		{gateway, dfsv1.Master_KeepKeys_FullMethodName, false},
+		{gateway, dfsv1.Master_ClusterReport_FullMethodName, false},
+		{gateway, dfsv1.Master_ListMasters_FullMethodName, false},
+		{gateway, dfsv1.Master_CheckKey_FullMethodName, true},
+		{gateway, dfsv1.Master_Create_FullMethodName, true},
+		{other, dfsv1.Master_KeepKeys_FullMethodName, true},
+	} {
+		if got := takesTurn(c.who, c.method); got != c.want {
+			t.Errorf("%s of %q: %v", c.method, c.who.Users, got)
+		}
+	}
 }
