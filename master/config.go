@@ -29,7 +29,7 @@ type Config struct {
 	// Listen is the address ("host:port", port 0 draws one) that clients and chunkservers dial.
 	Listen string
 	// RaftListen is the address that other masters dial. [Listen's host, the port of last time; at
-	// first 7401, or, where connections are plain, a free one]
+	// first 7401, or a free one where connections are plain or Listen draws its port]
 	RaftListen string
 	// Masters are addresses of other masters, which one that joins is to find. [none]
 	Masters []string

@@ -73,26 +73,21 @@ func atHost(addr, other string) string {
 // RaftPort is where masters that other machines can join listen for one another.
 const RaftPort = "7401"
 
-// raftListen returns where to listen for other masters: they look where this one was last time.
-func (m *Master) raftListen(ctx context.Context) (string, error) {
-	host, _, err := net.SplitHostPort(m.cfg.Listen)
-	if m.cfg.RaftListen != "" || err != nil {
-		return m.cfg.RaftListen, err
+// raftListen returns where to listen for other masters, best first: they look where this one was
+// last time.
+func (m *Master) raftListen() []string {
+	if m.cfg.RaftListen != "" {
+		return []string{m.cfg.RaftListen}
 	}
-	ports := []string{"0"}
-	if m.cfg.KeyDir != "" {
-		ports = []string{RaftPort, "0"}
-	}
+	host, own, _ := net.SplitHostPort(m.cfg.Listen) // Validate has checked it
+	var addrs []string
 	if _, last, err := net.SplitHostPort(m.addresses()[m.dir.ident.Node].GetRaftAddr()); err == nil {
-		ports = append([]string{last}, ports...)
+		addrs = append(addrs, net.JoinHostPort(host, last))
 	}
-	for _, port := range ports {
-		ln, err := m.cfg.Network.Listen(ctx, net.JoinHostPort(host, port))
-		if err == nil {
-			return net.JoinHostPort(host, port), ln.Close()
-		}
+	if m.cfg.KeyDir != "" && own != "0" {
+		addrs = append(addrs, net.JoinHostPort(host, RaftPort))
 	}
-	return net.JoinHostPort(host, "0"), nil
+	return append(addrs, net.JoinHostPort(host, "0"))
 }
 
 // masters returns the records of the masters that there are.

@@ -329,12 +329,8 @@ func (m *Master) openLog(ctx context.Context) error {
 				m.cfg.Dir, filepath.Join(m.cfg.Dir, logDir), stateDir)
 		}
 	}
-	listen, err := m.raftListen(ctx)
-	if err != nil {
-		return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
-	}
 	node, err := raftlog.Open(ctx, raftlog.Config{
-		FS: logFS, Dir: logDir, ID: masterID(m.dir.ident.Node), Cluster: m.dir.ident.Cluster.String(), Bind: listen, Network: m.gate.between(m.cfg.Network), Address: m.raftAddr, Had: m.had,
+		FS: logFS, Dir: logDir, ID: masterID(m.dir.ident.Node), Cluster: m.dir.ident.Cluster.String(), Bind: m.raftListen(), Network: m.gate.between(m.cfg.Network), Address: m.raftAddr, Had: m.had,
 		Bootstrap: !m.dir.ident.joining(), FSM: m.fsm, State: m.db, OnLead: m.reign, Room: m.space.Room, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
 	})
 	if err != nil {

@@ -48,8 +48,8 @@ type Config struct {
 	// new one. Cluster names the group. A connection says both, and is ended unless it has come to
 	// whom it was meant for.
 	ID, Cluster string
-	// Bind is where to listen for the other masters.
-	Bind string
+	// Bind is where to listen for the other masters: at the first address that can be had.
+	Bind []string
 	// Network makes the connections.
 	Network Network
 	// Address returns where another master listens, "" when that is not known. nil: at its ID.
@@ -99,8 +99,8 @@ func (c *Config) Validate() error {
 		return dfserr.Errorf(dfserr.ErrInvalid, "raftlog: no FS")
 	case c.ID == "":
 		return dfserr.Errorf(dfserr.ErrInvalid, "raftlog: no ID")
-	case c.Network == nil:
-		return dfserr.Errorf(dfserr.ErrInvalid, "raftlog: no Network")
+	case c.Network == nil || len(c.Bind) == 0:
+		return dfserr.Errorf(dfserr.ErrInvalid, "raftlog: no Network, or no address in it")
 	case c.FSM == nil || c.State == nil:
 		return dfserr.Errorf(dfserr.ErrInvalid, "raftlog: no state machine")
 	case c.SegmentBytes > maxSegment:

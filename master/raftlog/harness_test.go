@@ -367,7 +367,7 @@ func (l *pipeListener) Addr() net.Addr { return address(l.addr) }
 // config returns quick settings for a node called a.
 func config(fsys vfs.FS, state *listState, network Network) Config {
 	return Config{
-		FS: fsys, ID: "a", Bind: "a", Network: network, Bootstrap: true, FSM: state, State: state,
+		FS: fsys, ID: "a", Bind: []string{"a"}, Network: network, Bootstrap: true, FSM: state, State: state,
 		Heartbeat: 20 * time.Millisecond, SnapshotInterval: time.Hour, Logger: testLogger(),
 	}
 }

@@ -70,7 +70,7 @@ func must(t *testing.T, err error) {
 func start(t *testing.T, fsys vfs.FS, fsm *setter) *raftlog.Node {
 	t.Helper()
 	n, err := raftlog.Open(context.Background(), raftlog.Config{
-		FS: fsys, Dir: "raft", ID: "a", Bind: "127.0.0.1:0", Network: loopback{}, Bootstrap: true, FSM: fsm, State: fsm.db,
+		FS: fsys, Dir: "raft", ID: "a", Bind: []string{"127.0.0.1:0"}, Network: loopback{}, Bootstrap: true, FSM: fsm, State: fsm.db,
 		Heartbeat: 30 * time.Millisecond, SnapshotEntries: 1, TrailingEntries: 10, CheckpointBytes: 40 << 10, SegmentBytes: 8 << 10, SnapshotInterval: time.Hour,
 	})
 	must(t, err)

@@ -82,7 +82,7 @@ func TestEmptiedVoter(t *testing.T) {
 		g.stop(other)
 	}
 	cfg := config(vfs.NewMem(), newListState(), g.network.host(others[0]))
-	cfg.ID, cfg.Bind, cfg.Bootstrap, cfg.Heartbeat = "new", others[0], false, 150*time.Millisecond
+	cfg.ID, cfg.Bind, cfg.Bootstrap, cfg.Heartbeat = "new", others[:1], false, 150*time.Millisecond
 	emptied, err := Open(context.Background(), cfg)
 	must(t, err)
 	defer emptied.Close()

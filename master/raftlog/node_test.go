@@ -107,7 +107,7 @@ func TestLimits(t *testing.T) {
 		}
 	}
 	second := cfg
-	second.Bind = "b"
+	second.Bind = []string{"b"}
 	if _, err := Open(context.Background(), second); !errors.Is(err, dfserr.ErrInUse) {
 		t.Fatal(err)
 	}
@@ -160,7 +160,7 @@ func newGroup(t *testing.T, tune func(*Config)) *group {
 func (g *group) start(id string) {
 	g.t.Helper()
 	cfg := config(g.disks[id], g.states[id], g.network.host(id))
-	cfg.ID, cfg.Bind, cfg.Bootstrap, cfg.Heartbeat = id, id, id == "a", 150*time.Millisecond
+	cfg.ID, cfg.Bind, cfg.Bootstrap, cfg.Heartbeat = id, []string{id}, id == "a", 150*time.Millisecond
 	if g.tune != nil {
 		g.tune(&cfg)
 	}

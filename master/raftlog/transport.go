@@ -40,13 +40,18 @@ func (a address) String() string  { return string(a) }
 
 // listen makes the layer.
 func listen(ctx context.Context, cfg Config, l *latch) (*layer, error) {
-	ln, err := cfg.Network.Listen(ctx, cfg.Bind)
-	if err != nil {
-		return nil, fmt.Errorf("raft: listen on %q: %w", cfg.Bind, err)
+	var failed error
+	for _, addr := range cfg.Bind {
+		ln, err := cfg.Network.Listen(ctx, addr)
+		if err != nil {
+			failed = fmt.Errorf("raft: listen on %q: %w", addr, err)
+			continue
+		}
+		s := &layer{Listener: ln, cfg: cfg, latch: l, conns: make(map[*latchedConn]struct{})}
+		s.ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx))
+		return s, nil
 	}
-	s := &layer{Listener: ln, cfg: cfg, latch: l, conns: make(map[*latchedConn]struct{})}
-	s.ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx))
-	return s, nil
+	return nil, failed
 }
 
 // Addr returns what Raft takes for this node's address: its id. Where that is, Config.Address says,
