@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
@@ -100,30 +101,37 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	v.Base, v.Lanes = base, g.lanes
 	if p != nil {
 		defer g.passes.release(p)
-		ctx, cancel := context.WithCancelCause(r.Context())
-		defer cancel(nil)
-		defer whenEnded(p.alive, func() {
-			cancel(context.Cause(p.alive))
-			conn := http.NewResponseController(w) // a read or write that waits looks at no context
-			_, _ = conn.SetReadDeadline(time.Now()), conn.SetWriteDeadline(time.Now().Add(time.Second))
-		})()
-		r = r.WithContext(ctx)
+		var over func()
+		r, over = cutBy(p.alive, w, r)
+		defer over()
 	}
 	d.Serve(w, r, v)
 }
 
-// whenEnded is context.AfterFunc with a stop that waits for f.
-func whenEnded(ctx context.Context, f func()) (stop func()) {
-	done := make(chan struct{})
-	prevent := context.AfterFunc(ctx, func() {
-		defer close(done)
-		f()
+// cutBy returns a request that is cut when alive ends. Its handler calls over before it returns.
+func cutBy(alive context.Context, w http.ResponseWriter, r *http.Request) (_ *http.Request, over func()) {
+	ctx, cancel := context.WithCancelCause(r.Context())
+	cut := make(chan struct{})
+	prevent := context.AfterFunc(alive, func() {
+		defer close(cut)
+		cancel(context.Cause(alive))
+		conn := http.NewResponseController(w) // a read or write that waits looks at no context
+		_, _ = conn.SetReadDeadline(time.Now()), conn.SetWriteDeadline(time.Now().Add(time.Second))
 	})
-	return func() {
+	return r.WithContext(ctx), func() {
+		defer cancel(nil)
 		if !prevent() {
-			<-done
+			<-cut
+			lastOnConnection(w)
 		}
 	}
+}
+
+// lastOnConnection has the server close the connection behind an answer, also one that has begun. A
+// deadline that has passed ends the context of all further requests on it. Going beyond the limit
+// of a MaxBytesReader is the one way that net/http offers.
+func lastOnConnection(w http.ResponseWriter) {
+	_, _ = io.ReadAll(http.MaxBytesReader(w, io.NopCloser(strings.NewReader("x")), 0))
 }
 
 // baseOf returns the gateway's address as the sender of a request has it.

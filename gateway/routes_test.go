@@ -1,7 +1,12 @@
 package gateway
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"os"
 	"slices"
@@ -211,6 +216,32 @@ func testProxy(r *rig) {
 	for uid, served := range map[uint32]bool{ann: true, 0: false} {
 		if all, err := r.admin.As(client.Caller{UID: uid}).Gateways(r.Context()); err != nil || slices.Contains(all, "https://proxy.example:8443/dfs") != served {
 			r.Errorf("user %d is told of gateways at %q, %v", uid, all, err)
+		}
+	}
+}
+
+// TestRequestAfterOneThatWasCut: a proxy sends the requests of all users through the same
+// connections.
+func TestRequestAfterOneThatWasCut(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/cut" {
+			alive, end := context.WithCancel(t.Context())
+			_, over := cutBy(alive, w, r)
+			defer over()
+			end()
+			<-r.Context().Done() // the server has seen the deadline
+		}
+		fmt.Fprint(w, r.Context().Err())
+	}))
+	defer server.Close()
+	for _, c := range []struct{ path, want string }{{"/cut", "context canceled"}, {"/next", "<nil>"}} {
+		a, err := server.Client().Get(server.URL + c.path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, err := io.ReadAll(a.Body)
+		if err = errors.Join(err, a.Body.Close()); err != nil || string(text) != c.want {
+			t.Errorf("%s: %q, %v", c.path, text, err)
 		}
 	}
 }
