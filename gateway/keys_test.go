@@ -348,12 +348,17 @@ func testEnds(r *rig) {
 
 // awaitTransfers returns when so many are under way.
 func (r *rig) awaitTransfers(n int) {
-	for {
+	r.Helper()
+	for never := time.After(2 * time.Minute); ; {
 		under, changed := r.g.lanes.Transfers()
 		if under == n {
 			return
 		}
-		<-changed
+		select {
+		case <-changed:
+		case <-never:
+			r.Fatalf("%d transfers are under way, want %d", under, n)
+		}
 	}
 }
 

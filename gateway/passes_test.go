@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"dfs/client"
+	"dfs/internal/bubble"
 )
 
 // fakeKeeper is a master with one key, which may be away.
@@ -59,7 +60,7 @@ func (*fakeKeeper) As(client.Key, []uint32) (_ *client.Client, _ client.Caller) 
 // of it. One that is not removed goes on when the master is back.
 func TestPasses(t *testing.T) {
 	for _, c := range []struct{ away, removed bool }{{false, true}, {true, true}, {true, false}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			master, proof := &fakeKeeper{}, client.Proof{ID: "id", Secret: "right"}
 			ps := newPasses(master, testNames())
 			go ps.keep(t.Context(), "", hclog.NewNullLogger())

@@ -10,13 +10,14 @@ import (
 	"time"
 
 	"dfs/internal/auth"
+	"dfs/internal/bubble"
 	"dfs/internal/rpc"
 )
 
 // TestSilentStrangersKeepNoMasterOut: connections to the port for masters that say nothing are
 // few, end by themselves, and take the place of no master, not even of a slow one.
 func TestSilentStrangersKeepNoMasterOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		must := func(err error) {
 			t.Helper()
 			if err != nil {

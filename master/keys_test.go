@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"dfs/internal/bubble"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -22,7 +22,7 @@ func (w *world) makeKey(uid uint32, life time.Duration) string {
 
 // TestEndedKeysGo: the state keeps no key for ever whose user makes no further one.
 func TestEndedKeysGo(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.close()
 		short, long := w.makeKey(1000, time.Minute), w.makeKey(1001, 2*time.Hour)
@@ -42,7 +42,7 @@ func TestEndedKeysGo(t *testing.T) {
 
 // TestKeysOfAnOpenClusterEnd: anybody could make a key for root while no certificate was asked for.
 func TestKeysOfAnOpenClusterEnd(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(c *Config) { c.KeyDir, c.Insecure = t.TempDir(), true })
 		defer w.close()
 		id := w.makeKey(0, time.Hour)

@@ -269,7 +269,7 @@ func runKeyToken(ctx context.Context, sh *shell, args []string) error {
 }
 
 // gatewayCalls is within what time a gateway that runs calls a master that has just begun to lead.
-const gatewayCalls = 6 * time.Second
+const gatewayCalls = 8 * time.Second
 
 func noGateway(whom string) error {
 	return fmt.Errorf("no gateway runs that serves %s. Each serves the users of its token ('dfs admin members'), and root only if that has --root; 'dfs gateway --help' says how one is started", whom)

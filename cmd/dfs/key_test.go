@@ -69,7 +69,12 @@ func TestKeysAtALocalGateway(t *testing.T) {
 	if w.ok("key", "remove", said.ID); reads() {
 		t.Error("the token of a removed key reads")
 	}
-	if out := w.ok("key", "new", "--uids", "1000-1999"); !strings.Contains(out, "any of the users 1000-1999") || !strings.Contains(out, said.Gateway) {
+	out := ""
+	for try := 0; try < 3 && !strings.Contains(out, said.Gateway); try++ {
+		w.dfs("web") // waits until a master that has just begun to lead knows the gateway
+		out = w.ok("key", "new", "--uids", "1000-1999")
+	}
+	if !strings.Contains(out, "any of the users 1000-1999") || !strings.Contains(out, said.Gateway) {
 		t.Errorf("key new --uids printed\n%s", out)
 	}
 

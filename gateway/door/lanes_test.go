@@ -6,12 +6,14 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"dfs/internal/bubble"
 )
 
 // TestLanes: users with all the transfers that they can have leave room, a wide lane and turns at
 // the cluster to the next one.
 func TestLanes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		lanes := NewLanes()
 		ctx, cancel := context.WithCancel(t.Context())
 		var entered, moving [3]atomic.Int32

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/bubble"
 	"dfs/internal/health"
 	"dfs/internal/wording"
 )
@@ -81,7 +82,7 @@ func TestEarlierRelease(t *testing.T) {
 
 // TestWatch: browsers cost the master nothing, and wait for nothing while it is away.
 func TestWatch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := busyCluster(3)
 		silence := func(on bool) {
 			m.mu.Lock()

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
-	"testing/synctest"
 	"time"
 
 	"dfs/client"
@@ -394,7 +393,7 @@ func usage(s site) {
 }
 
 func TestCountsKept(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCounts()
 		want := func(n int) {
 			t.Helper()

@@ -5,7 +5,6 @@ import (
 	"hash/crc32"
 	"io/fs"
 	"math/rand/v2"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -103,7 +102,7 @@ func testRead(t *testing.T, g *rig, dir string) {
 	}
 	g.ask("GET "+dir+"/f?op=GETFILECHECKSUM", "", "X-Hadoop-Accept-EZ", "true", "X-Key", "unconfirmed").want(t, "a checksum by a key in doubt", 503)
 	// fsspec would take an error of the second step for the file.
-	read(http.DefaultTransport.RoundTrip(g.request("GET "+dir+"/f?op=OPEN&length=2", nil, "User-Agent", "python-requests/2.34.2"))).want(t, "fsspec", 200, "=01")
+	read(g.http.Transport.RoundTrip(g.request("GET "+dir+"/f?op=OPEN&length=2", nil, "User-Agent", "python-requests/2.34.2"))).want(t, "fsspec", 200, "=01")
 }
 
 func testTree(t *testing.T, g *rig, dir string) {

@@ -16,6 +16,7 @@ import (
 
 	"dfs/client"
 	"dfs/gateway/door"
+	"dfs/internal/bubble"
 )
 
 func FuzzNames(f *testing.F) {
@@ -150,7 +151,7 @@ func TestMD5OfCRCs(t *testing.T) {
 
 // A user's further walk waits for a while, and holds up no other user.
 func TestWalksAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var w walks
 		var all sync.WaitGroup
 		walk := func(uid uint32, patience time.Duration, gets bool) {

@@ -160,7 +160,7 @@ func TestRecordedExchanges(t *testing.T) {
 			r, err := http.NewRequest(e.method, address, strings.NewReader(body))
 			must(t, err)
 			r.Header = e.header
-			got := read(http.DefaultTransport.RoundTrip(r))
+			got := read(g.http.Transport.RoundTrip(r))
 			must(t, got.err)
 			if location = got.header.Get("Location"); strings.HasPrefix(got.body, `{"Location"`) {
 				location = decode[struct{ Location string }](t, got).Location

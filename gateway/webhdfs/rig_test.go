@@ -26,6 +26,7 @@ type rig struct {
 	root    *client.Client   // of another session than the door's
 	door    *Door
 	url     string
+	http    *http.Client
 	// left gets the X-Name of each request that has one, once the door is done with it.
 	left chan string
 }
@@ -77,7 +78,7 @@ func newRig(t *testing.T) *rig {
 		g.door.Serve(w, r, v)
 	}))
 	t.Cleanup(server.Close)
-	g.url = server.URL
+	g.url, g.http = server.URL, server.Client()
 	return g
 }
 
@@ -124,7 +125,7 @@ func read(resp *http.Response, err error) answer {
 
 // ask follows redirects.
 func (g *rig) ask(line, body string, headers ...string) answer {
-	return read(http.DefaultClient.Do(g.request(line, strings.NewReader(body), headers...)))
+	return read(g.http.Do(g.request(line, strings.NewReader(body), headers...)))
 }
 
 // step is a request, its body, and what is to come of it: a status and parts of the answer.

@@ -44,7 +44,6 @@ func TestVisit(t *testing.T) {
 		c.local("data/"+name, []byte(name))
 	}
 	c.dfs("put", "-r", "data", "/data")
-	c.dfs("admin", "settings", "set", "dead_after=1s")
 
 	signIn(w, c)
 	w.inspect("overview")
@@ -58,6 +57,7 @@ func TestVisit(t *testing.T) {
 		getSelection().selectAllChildren(document.querySelector(".glance dd"));
 		window.focused = document.activeElement;
 		String(getSelection())`)
+	c.dfs("admin", "settings", "set", "dead_after=5s")
 	c.dfs("local", "kill", c.Nodes[holder].Name)
 	meetNames(w, c)
 	upload(w, c, content)
@@ -75,8 +75,13 @@ func TestVisit(t *testing.T) {
 		Permission: &browser.PermissionDescriptor{Name: "clipboard-read"}, Setting: browser.PermissionSettingGranted,
 	})
 	must(t, err)
+	eval[bool](onCall, `window.told = new Promise((tell) => {
+		new MutationObserver((changes) => tell(changes[0].addedNodes[0]?.textContent)).observe(document.querySelector("#said"), {childList: true});
+	}); true`) // it is said for a moment only
 	onCall.do(chromedp.SendKeys(css(".command:last-child .copy"), "\r"))
-	onCall.sees("#said", "Copied")
+	if got := eval[string](onCall, `told`); got != "Copied." {
+		t.Errorf("the page says %q", got)
+	}
 	if got := eval[string](onCall, `navigator.clipboard.readText()`); got != "dfs admin forget "+dead {
 		t.Errorf("the clipboard has %q", got)
 	}

@@ -105,7 +105,7 @@ type window struct {
 // startBrowser returns the first window of a browser that reaches this machine's loopback only.
 func startBrowser(t *testing.T) *window {
 	ctx, cancel := chromedp.NewExecAllocator(context.Background(), append(chromedp.DefaultExecAllocatorOptions[:],
-		chromedp.DisableGPU, chromedp.IgnoreCertErrors, chromedp.Flag("no-sandbox", os.Getuid() == 0),
+		chromedp.WSURLReadTimeout(patience), chromedp.DisableGPU, chromedp.IgnoreCertErrors, chromedp.Flag("no-sandbox", os.Getuid() == 0),
 		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))...)
 	axe, err := os.ReadFile(*axePath)
 	must(t, err)
@@ -201,7 +201,7 @@ func (w *window) sees(selector, text string) {
 	w.Helper()
 	w.do(chromedp.WaitReady(chromedp.CSS(selector)))
 	run(w, chromedp.PollFunction[bool](`(selector, text) => document.querySelector(selector).textContent.includes(text)`,
-		chromedp.WithPollingArgs(selector, text), chromedp.WithPollingMutation()))
+		chromedp.WithPollingArgs(selector, text), chromedp.WithPollingMutation(), chromedp.WithPollingTimeout(patience)))
 }
 
 // download clicks a link, and returns the file that the browser has saved.
