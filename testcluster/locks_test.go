@@ -303,6 +303,62 @@ func TestLocksOutliveTheMaster(t *testing.T) {
 	})
 }
 
+// TestLockEndsWithItsFile: Close gives a lock up, however little time it has, and however long the
+// master is away.
+func TestLockEndsWithItsFile(t *testing.T) {
+	inMemory(t, Config{Chunkservers: 3, Client: func(c *client.Config) { c.OpTimeout = 5 * time.Second }}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		a, b := two(ctx, t, cl)
+		defer a.Close()
+		defer b.Close()
+		check(t, a.WriteFile(ctx, "/f", nil, 0o644))
+		fb := reopened(ctx, t, b, "/f")
+		ended, end := context.WithCancel(ctx)
+		end()
+		for i := range 20 {
+			fa := reopened(ctx, t, a, "/f")
+			_, err := fa.Lock(ctx, client.ExclusiveLock)
+			check(t, err)
+			if i > 0 {
+				_ = fa.WithContext(ended).Close() // it does not wait for the outcome
+			} else {
+				check(t, cl.KillMaster(ctx))
+				wantErr(t, "Close without a master", fa.Close(), dfserr.ErrUnavailable)
+				time.Sleep(10 * time.Second)
+				check(t, cl.StartMaster(ctx))
+			}
+			time.Sleep(5 * time.Second)
+			if _, err := fb.TryLock(ctx, client.ExclusiveLock); err != nil {
+				t.Fatalf("time %d: %v", i, err)
+			}
+			check(t, fb.Unlock(ctx))
+		}
+		check(t, fb.Close())
+	})
+}
+
+// TestAppendUnderALockOutlivesTheMaster: it has to ask for the file's end, and nothing of it is on
+// its way when the session comes into doubt.
+func TestAppendUnderALockOutlivesTheMaster(t *testing.T) {
+	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		a, b := two(ctx, t, cl)
+		defer a.Close()
+		defer b.Close()
+		before := pattern(2*dfs.InlineMax, 1)
+		f := chunked(ctx, t, a, "/f", before)
+		_, err := f.Lock(ctx, client.ExclusiveLock)
+		check(t, err)
+		check(t, cl.KillMaster(ctx))
+		time.Sleep(2 * time.Second)
+		back := make(chan error)
+		time.AfterFunc(time.Minute, func() { back <- cl.StartMaster(ctx) })
+		_, err = f.Append(ctx, []byte("new"))
+		check(t, errors.Join(err, <-back, f.Close()))
+		if got, err := b.ReadFile(ctx, "/f"); err != nil || string(got) != string(before)+"new" {
+			t.Errorf("%d bytes after %d, %v", len(got), len(before), err)
+		}
+	})
+}
+
 // section is what one client did while it had the lock.
 type section struct {
 	token     dfs.Index

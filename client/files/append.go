@@ -45,14 +45,22 @@ var errInInode = errors.New("file is in its inode")
 func (f *File) appendSome(ctx context.Context, p []byte, whole bool) (off int64, n int, err error) {
 	f.Changed()
 	defer f.Changed()
-	err = f.change(ctx, func(ctx context.Context) (err error) {
-		off, n, err = f.appendStep(ctx, p, whole)
-		return err
-	})
-	return off, n, f.Failed(ctx, err)
+	for {
+		unsent := false
+		err = f.change(ctx, func(ctx context.Context) (err error) {
+			off, n, err = f.appendStep(ctx, p, whole, &unsent)
+			return err
+		})
+		// Where the locks have only come into doubt, the next change waits until that is settled.
+		if !unsent || !errors.Is(err, dfserr.ErrLocksLost) {
+			return off, n, f.Failed(ctx, err)
+		}
+	}
 }
 
-func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int, error) {
+// appendStep is one change of appendSome. It sets unsent when it fails while it looks for the end
+// of the file, with nothing of p on its way.
+func (f *File) appendStep(ctx context.Context, p []byte, whole bool, unsent *bool) (int64, int, error) {
 	octx, cancel := f.t.Tasks.Op(ctx)
 	defer cancel()
 	moved := masters.NewBackoff()
@@ -73,6 +81,7 @@ func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int
 			continue
 		}
 		if err != nil {
+			*unsent = true
 			return 0, 0, err
 		}
 		n := len(p)

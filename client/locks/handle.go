@@ -118,23 +118,21 @@ type outcome struct {
 }
 
 // one makes one change of an owner's locks. Such changes come one after another, and each is
-// followed to its end even when ctx ends first: else a request that is late could undo the next
-// one. A lock that its caller has given up is given back when the owner had none before.
+// followed to its end, for as long as the client lives: else a request that is late could undo the
+// next one, or a lock stay for ever. An unlock is made even when ctx has ended. A lock that its
+// caller has given up is given back when the owner had none before.
 func (h Handle) one(ctx context.Context, r *dfsv1.LockRequest) outcome {
 	t, who := h.t, h.owner(r.GetLock())
-	release, err := t.await(ctx, who)
-	if err != nil {
-		return outcome{err: err}
-	}
 	var decided atomic.Bool // set by whoever is first: the end of the change, or the caller that gives it up
 	done := make(chan outcome, 1)
-	before, _ := t.count(who)
-	running := t.spawn(release, func() {
-		octx, cancel := t.tasks.Op(t.tasks.Life)
-		defer cancel()
-		o := h.change(octx, r)
+	running := t.inTurn(who, func() {
+		if !r.GetUnlock() && (decided.Load() || ctx.Err() != nil) {
+			return
+		}
+		before, _ := t.count(who)
+		o := h.change(t.tasks.Life, r)
 		if !decided.CompareAndSwap(false, true) && o.err == nil && !r.GetUnlock() && before == 0 {
-			if o := h.change(octx, &dfsv1.LockRequest{Lock: r.GetLock(), Unlock: true}); o.err != nil {
+			if o := h.change(t.tasks.Life, &dfsv1.LockRequest{Lock: r.GetLock(), Unlock: true}); o.err != nil {
 				t.log.Warn("a lock that nobody waits for any more was not given back", "inode", h.inode, "error", o.err)
 			}
 		}
@@ -143,13 +141,15 @@ func (h Handle) one(ctx context.Context, r *dfsv1.LockRequest) outcome {
 	if !running {
 		return outcome{err: dfserr.Errorf(dfserr.ErrClosed, "client")}
 	}
+	octx, cancel := t.tasks.Op(ctx)
+	defer cancel()
 	select {
 	case o := <-done:
 		return o
-	case <-ctx.Done():
+	case <-octx.Done():
 		t.giveUp(who)
 		if decided.CompareAndSwap(false, true) {
-			return outcome{err: ctx.Err()}
+			return outcome{err: t.unanswered(ctx)}
 		}
 		return <-done
 	}
@@ -248,12 +248,8 @@ func (h Handle) leave(p place) {
 		return
 	}
 	t, who := h.t, owner{inode: h.inode, number: p.wait, leaving: true}
-	release, err := t.await(t.tasks.Life, who)
-	if err != nil {
-		return
-	}
-	t.giveUp(who)
-	t.spawn(release, func() {
+	defer t.giveUp(who)
+	t.inTurn(who, func() {
 		ctx, cancel := context.WithTimeout(t.tasks.Life, leaveTime)
 		defer cancel()
 		r := &dfsv1.AwaitLockRequest{Session: p.session.ID, Wait: p.wait, Leave: true}

@@ -17,6 +17,7 @@ import (
 	"dfs/client/internal/task"
 	"dfs/client/masters"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 )
 
 // waitsMax bounds the waits that a client has at the master at a time; others wait for their turn
@@ -50,11 +51,10 @@ type owner struct {
 	posix, leaving bool
 }
 
-// turn lets changes of one owner's locks follow one another.
+// turn lets changes of one owner's locks follow one another. It is guarded by Table.mu.
 type turn struct {
-	users   int  // guarded by Table.mu
-	givenUp bool // guarded by Table.mu: a caller has returned before its change was over
-	held    chan struct{}
+	last    chan struct{} // closed when the latest change is over
+	givenUp bool          // a caller has returned before its change was over
 }
 
 // New returns a Table without locks. callTimeout bounds one attempt of a call.
@@ -65,22 +65,34 @@ func New(m *masters.Conn, tasks *task.Group, log hclog.Logger, callTimeout time.
 	}
 }
 
-// spawn runs f in a goroutine of the client, and then release. false: the client is closed, and
-// only release was run.
-func (t *Table) spawn(release, f func()) bool {
+// inTurn runs f in a goroutine of the client, when all changes of an owner's locks are over that
+// were begun before. false: the client is closed.
+func (t *Table) inTurn(o owner, f func()) bool {
 	t.mu.Lock()
-	closed := t.closed
-	if !closed {
-		t.tasks.Go(func() {
-			defer release()
-			f()
-		})
+	defer t.mu.Unlock()
+	if t.closed {
+		return false
 	}
-	t.mu.Unlock()
-	if closed {
-		release()
+	u := t.turns[o]
+	if u == nil {
+		u = &turn{}
+		t.turns[o] = u
 	}
-	return !closed
+	earlier, over := u.last, make(chan struct{})
+	u.last = over
+	t.tasks.Go(func() {
+		defer close(over)
+		if earlier != nil {
+			<-earlier
+		}
+		f()
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if u.last == over {
+			delete(t.turns, o)
+		}
+	})
+	return true
 }
 
 // Stop lets no new changes begin, and reports whether there are locks.
@@ -89,32 +101,6 @@ func (t *Table) Stop() (some bool) {
 	defer t.mu.Unlock()
 	t.closed = true
 	return len(t.held) > 0
-}
-
-// await waits until no other change of an owner's locks is under way.
-func (t *Table) await(ctx context.Context, o owner) (release func(), err error) {
-	t.mu.Lock()
-	u := t.turns[o]
-	if u == nil {
-		u = &turn{held: make(chan struct{}, 1)}
-		t.turns[o] = u
-	}
-	u.users++
-	t.mu.Unlock()
-	drop := func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		if u.users--; u.users == 0 {
-			delete(t.turns, o)
-		}
-	}
-	select {
-	case u.held <- struct{}{}:
-		return func() { <-u.held; drop() }, nil
-	case <-ctx.Done():
-		drop()
-		return nil, ctx.Err()
-	}
 }
 
 // giveUp notes that nobody waits for a change any more that is under way.
@@ -129,22 +115,35 @@ func (t *Table) giveUp(o owner) {
 // Settle returns when the changes of a file's locks are over for which nobody waits. Places in the
 // queue for a lock count as locks.
 func (t *Table) Settle(ctx context.Context, inode dfs.InodeID) error {
-	var owners []owner
+	var changes []chan struct{}
 	t.mu.Lock()
 	for o, u := range t.turns {
 		if o.inode == inode && u.givenUp {
-			owners = append(owners, o)
+			changes = append(changes, u.last)
 		}
 	}
 	t.mu.Unlock()
-	for _, o := range owners {
-		release, err := t.await(ctx, o)
-		if err != nil {
-			return err
+	if len(changes) == 0 {
+		return nil
+	}
+	octx, cancel := t.tasks.Op(ctx)
+	defer cancel()
+	for _, over := range changes {
+		select {
+		case <-over:
+		case <-octx.Done():
+			return t.unanswered(ctx)
 		}
-		release()
 	}
 	return nil
+}
+
+// unanswered is the error of a caller with ctx that waits for a change no longer.
+func (t *Table) unanswered(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return t.masters.GaveUp(context.DeadlineExceeded, dfserr.Errorf(dfserr.ErrUnavailable, "a change of locks has had no answer"))
 }
 
 // count returns how many locks an owner has, by the last answer, and whether a change is under way.
