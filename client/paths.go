@@ -306,7 +306,7 @@ type removal struct {
 // tree takes away a name and all below it, in one step if the master can tell that the caller may.
 // Else what is below goes first, found by inode, so that no link leads elsewhere.
 func (r removal) tree(ctx context.Context, parent *dfsv1.Ref, name []byte) error {
-	for {
+	for vanished := false; ; {
 		err := r.c.removeName(ctx, parent, name, dfsv1.RemoveRequest_TREE)
 		switch {
 		case errors.Is(err, dfserr.ErrNotExist):
@@ -315,10 +315,12 @@ func (r removal) tree(ctx context.Context, parent *dfsv1.Ref, name []byte) error
 			return err
 		}
 		some, inner := r.below(ctx, parent, name)
-		if inner != nil {
+		switch {
+		case !vanished && (errors.Is(inner, dfserr.ErrNotExist) || errors.Is(inner, dfserr.ErrStaleInode)):
+			vanished = true // somebody else was faster
+		case inner != nil:
 			return inner
-		}
-		if !some {
+		case !some:
 			return err
 		}
 	}

@@ -10,12 +10,15 @@ import (
 	"math/rand/v2"
 	"os"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/namespace"
+	"dfs/internal/rpc"
 )
 
 func TestAs(t *testing.T) {
@@ -289,5 +292,33 @@ func TestFlags(t *testing.T) {
 			}))
 		}
 		check(t, errors.Join(c.RemoveAll(ctx, "/large"), c.SetFlags(ctx, "/t/d/f", 0), c.RemoveAll(ctx, "/t")))
+	})
+}
+
+// TestRemoveAllBesideAnother: a part of a large tree that somebody else takes away meanwhile is one
+// that need not be removed.
+func TestRemoveAllBesideAnother(t *testing.T) {
+	var meanwhile atomic.Pointer[func()]
+	faults := func(_ context.Context, _, method string) rpc.Fault {
+		if strings.HasSuffix(method, "/GetAttr") {
+			if f := meanwhile.Swap(nil); f != nil {
+				(*f)()
+			}
+		}
+		return rpc.Fault{}
+	}
+	inMemory(t, Config{Chunkservers: 1, Faults: faults}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		a, b := two(ctx, t, cl)
+		defer a.Close()
+		defer b.Close()
+		check(t, a.Chmod(ctx, "/", 0o777))
+		user := a.As(client.Caller{UID: 1000, GID: 1000})
+		for i := range namespace.MaxTreeNames + 1 {
+			check(t, user.MkdirAll(ctx, fmt.Sprint("/large/", i), 0o755))
+		}
+		meanwhile.Store(new(func() { check(t, b.RemoveAll(ctx, "/large")) }))
+		if err := user.RemoveAll(ctx, "/large"); err != nil || meanwhile.Load() != nil {
+			t.Errorf("%v; the other has come between: %v", err, meanwhile.Load() == nil)
+		}
 	})
 }
