@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -225,25 +226,35 @@ func (m *measurer) stop() error { return errors.Join(m.in.Close(), m.cmd.Wait())
 
 // measureBoth measures a row in turn, each build rounds times.
 func measureBoth(ctx context.Context, sides [2]side, r row, rounds int, flags []string) (runs [2][]sample, err error) {
+	if r.rounds != 1 {
+		err = measureTurns(ctx, sides, r, flags, 0, 2*cmp.Or(r.rounds, rounds), &runs)
+		return runs, err
+	}
+	// One run does not tell how much two differ, and a process makes a shared run only once.
+	for first := 0; first < 4 && err == nil; first += 2 {
+		err = measureTurns(ctx, sides, r, flags, first, first+2, &runs)
+	}
+	return runs, err
+}
+
+// measureTurns adds the runs from first to before end, with one process for each build.
+func measureTurns(ctx context.Context, sides [2]side, r row, flags []string, first, end int, runs *[2][]sample) (err error) {
 	var both [2]*measurer
 	for i, s := range sides {
 		if both[i], err = startMeasurer(ctx, s, r, flags); err != nil {
-			return runs, errors.Join(err, stopAll(both[:i]))
+			return errors.Join(err, stopAll(both[:i]))
 		}
 	}
 	defer func() { err = errors.Join(err, stopAll(both[:])) }()
-	if r.rounds > 0 {
-		rounds = max(2, r.rounds) // one run does not tell how much two differ
-	}
-	for n := range 2 * rounds {
+	for n := first; n < end; n++ {
 		i := turn(n)
 		one, err := both[i].once()
 		if err != nil {
-			return runs, fmt.Errorf("%s: %w", [2]string{"base", "new"}[i], err)
+			return fmt.Errorf("%s: %w", [2]string{"base", "new"}[i], err)
 		}
 		runs[i] = append(runs[i], one)
 	}
-	return runs, nil
+	return nil
 }
 
 func stopAll(all []*measurer) error {
