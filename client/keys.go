@@ -131,7 +131,8 @@ func (c *Client) Keys(ctx context.Context, all bool) (keys []Key, _ error) {
 }
 
 // RemoveKey ends a key with its tokens, or one token, and returns it. Gateways end what is under
-// way by it within seconds. ErrNotExist: the user has no such key.
+// way by it within seconds. ErrNotExist: the user has no such key, perhaps since an attempt whose
+// answer was lost.
 func (c *Client) RemoveKey(ctx context.Context, id string) (Key, error) {
 	r, err := ask(ctx, c, dfsv1.MasterClient.RemoveKey, &dfsv1.RemoveKeyRequest{Caller: c.caller, Id: dfs.KeyText(id)})
 	return keyOf(r.GetKey()), noKeys(err)

@@ -32,8 +32,8 @@ import (
 // a linearizable register for cells that all share (History), in one file of which all also cut off
 // and lengthen, and as an exactly-once set for appended records. Mounts come and go, and programs
 // on them are killed while they write. Files are published, batches committed and locks guarded
-// (bank). Where a file is appended to while others make it longer (extension), each append must go
-// behind everything that was there when it began.
+// (bank). Keys are made, used and removed (keys). Where a file is appended to while others make it
+// longer (extension), each append must go behind everything that was there when it began.
 //
 // A seed fixes every client's operations and the whole schedule of faults in virtual time; built
 // and run by tools/replay (make sim), it fixes everything, so that a run can be repeated exactly.
@@ -108,6 +108,7 @@ type sim struct {
 	home     home
 	programs programs
 	bank     bank
+	keys     keys
 	masters  *simMasters // nil: there is one
 
 	getAttrs atomic.Int64 // calls of the masters that tell attributes
@@ -156,6 +157,7 @@ func simulate(t *testing.T, seed uint64) {
 		Client: func(c *client.Config) {
 			c.OpTimeout, c.DialTimeout = 10*time.Minute, 10*time.Minute // a client may be paused while it dials
 			c.CacheNames = strings.HasPrefix(c.Name, "cacher")
+			c.LoginDir = s.keys.logins[c.Name]
 		},
 	}
 	if seed%2 == 1 {
@@ -227,6 +229,7 @@ func (s *sim) run(ctx context.Context) {
 	}
 	s.names.setup(ctx, s, c)
 	s.bank.setup(ctx, s, c)
+	s.keys.setup(ctx, s, c)
 	s.behind.setup(ctx, s)
 	s.home.setup(ctx, s, s.behind.c)
 	var wg sync.WaitGroup
@@ -258,6 +261,7 @@ func (s *sim) run(ctx context.Context) {
 	for i := range simTellers {
 		hammers.Go(func() { s.bank.work(ctx, s, i, stop) })
 	}
+	hammers.Go(func() { s.keys.live(ctx, s, stop) })
 	var homes sync.WaitGroup
 	homes.Go(func() { s.home.live(ctx, s, s.behind.c, stop) })
 	hammers.Go(func() { s.behind.write(ctx, s, 0, stop); homes.Wait(); s.must(s.behind.c.Close()) })

@@ -1,0 +1,106 @@
+package testcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/auth"
+)
+
+// keys is the part of the simulation in which a user makes keys, a gateway asks by them, and the
+// user removes them. A key is made once, however often the call arrives; it stays in its directory;
+// and from when its removal has returned, no master honours it or its token. With certificates the
+// directory is a limit of the user's machine, and otherwise of the key.
+type keys struct {
+	logins  map[string]string // directories, by the names of clients
+	removed []string
+}
+
+const keyDir = "/keyed"
+
+func (k *keys) setup(ctx context.Context, s *sim, c *client.Client) {
+	s.must(c.Mkdir(ctx, keyDir, 0o777))
+	s.must(c.Symlink(ctx, "../bank", keyDir+"/out"))
+	if !s.cl.cfg.Certificates {
+		return
+	}
+	k.logins = map[string]string{}
+	login := func(name string, users auth.Users) {
+		dir, err := s.cl.Login(auth.Client, name, users)
+		s.must(err)
+		k.logins[name] = dir
+	}
+	login("key-user", auth.Users{First: s.who.UID, Last: s.who.UID, Path: keyDir})
+	login("gateway", auth.Users{First: s.who.UID, Last: s.who.UID, Gateway: true})
+}
+
+// live has one key after the other, until stop.
+func (k *keys) live(ctx context.Context, s *sim, stop <-chan struct{}) {
+	defer s.recoverFailed()
+	rng := s.rng(9500)
+	time.Sleep(time.Second) // the first clients of the simulation are those that its faults hit
+	machine, gateway := s.client(ctx, "key-user"), s.client(ctx, "gateway")
+	defer machine.Close()
+	defer gateway.Close()
+	for {
+		o := client.KeyOptions{Name: fmt.Sprint("key ", len(k.removed)), ReadOnly: rng.IntN(2) == 0, Life: 24 * time.Hour}
+		if k.logins == nil {
+			o.Path = keyDir
+		}
+		k.round(ctx, s, machine.As(s.who), gateway.Gateway(), o)
+		select {
+		case <-stop:
+			return
+		case <-time.After(time.Duration(rng.IntN(4000)) * time.Millisecond):
+		}
+	}
+}
+
+func (k *keys) round(ctx context.Context, s *sim, user *client.Client, g client.Gateway, o client.KeyOptions) {
+	made, secret, err := user.MakeKey(ctx, o)
+	s.must(err)
+	all, err := user.Keys(ctx, false)
+	s.must(err)
+	if len(all) != 1 || all[0].ID != made.ID {
+		s.t.Errorf("seed %d: the user has made %s, and has %+v", s.seed, made.ID, all)
+	}
+	_, token, err := g.MakeToken(ctx, client.KeyProof(made.ID, secret), "", time.Hour)
+	s.must(err)
+	key, refusal, err := g.Check(ctx, client.TokenProof(token))
+	s.must(err)
+	if refusal != "" {
+		s.must(fmt.Errorf("the token of %s: %s", o.Name, refusal))
+	}
+	by, _ := g.As(key, nil)
+	allowed := func(want bool, what string, err error) {
+		if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, client.ErrReadOnly) && !errors.Is(err, client.ErrNoAccess) {
+			s.must(err)
+		}
+		if (err == nil) != want {
+			s.t.Errorf("seed %d: %s, by %+v: %v", s.seed, what, key, err)
+		}
+	}
+	allowed(!o.ReadOnly, "mkdir", by.Mkdir(ctx, keyDir+"/"+o.Name, 0o755))
+	for _, path := range []string{keyDir, "/bank/a", keyDir + "/out/a"} {
+		_, err := by.Stat(ctx, path)
+		allowed(path == keyDir, "stat "+path, err)
+	}
+
+	if _, err = user.RemoveKey(ctx, made.ID); !errors.Is(err, fs.ErrNotExist) { // the call may be repeated
+		s.must(err)
+	}
+	k.removed = append(k.removed, made.ID, key.ID)
+	s.trace.note("removed %s", o.Name)
+	_, err = by.Stat(ctx, keyDir)
+	allowed(false, "stat after the removal", err)
+	ended, err := g.Keep(ctx, "", k.removed)
+	s.must(err)
+	if !slices.Equal(ended, k.removed) {
+		s.t.Errorf("seed %d: %q have been removed, and only %q have ended", s.seed, k.removed, ended)
+	}
+}
