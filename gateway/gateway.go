@@ -222,10 +222,10 @@ func (g *Gateway) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), grace)
 	defer cancel()
 	err := g.server.Shutdown(ctx)
-	g.stop()
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = g.server.Close()
 	}
+	g.stop() // only now: a change that is cut must not be answered as one that was refused
 	g.tasks.Wait()
 	return err
 }

@@ -121,6 +121,7 @@ func TestMastersAway(t *testing.T) {
 	r := newRig(t, true)
 	machine := r.on("machine", auth.AllButRoot(), ann)
 	used, unused := r.key(machine, client.KeyOptions{}), r.key(machine, client.KeyOptions{})
+	signed := r.signIn(keyForm(used))
 	data := random(3 << 20)
 	from, to := io.Pipe()
 	uploaded := make(chan answer)
@@ -139,6 +140,9 @@ func TestMastersAway(t *testing.T) {
 	answers := make(chan answer)
 	for _, key := range []client.Proof{used, unused} {
 		go func() { answers <- r.ask("GET", "/webhdfs/v1/?op=LISTSTATUS", password(key)) }()
+	}
+	if a := r.want(http.StatusServiceUnavailable, "POST", "/out", cookie(signed)); !strings.Contains(a.text, "no master could be told") || a.Cookies()[0].MaxAge >= 0 {
+		t.Errorf("signing out: %v %s", a.Cookies(), a.text)
 	}
 	for range 2 {
 		if a := <-answers; a.StatusCode != http.StatusServiceUnavailable || !strings.Contains(a.text, "masters") || !strings.Contains(a.text, "RetriableException") {

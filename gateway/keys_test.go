@@ -259,7 +259,7 @@ func testOnlyGateways(r *rig) {
 func testTokens(r *rig) {
 	machine := r.on("hadoop", auth.AllButRoot(), ann)
 	r.must(machine.WriteFile(r.Context(), "/tokens", []byte("x"), 0o600))
-	key := r.key(machine, client.KeyOptions{})
+	key := r.key(machine, client.KeyOptions{Life: 48 * time.Hour})
 	grant := func(p client.Proof) with {
 		return form(url.Values{"grant_type": {"client_credentials"}, "client_id": {p.ID}, "client_secret": {p.Secret}})
 	}
@@ -275,6 +275,9 @@ func testTokens(r *rig) {
 		return got.Token
 	}
 	first := bearer()
+	if k, _, err := r.g.cfg.Cluster.Gateway().Check(r.Context(), client.TokenProof(first)); err != nil || k.Left < 24*time.Hour {
+		r.Errorf("a stream of Hadoop ends after %v: %v", k.Left, err)
+	}
 	if bearer() != first {
 		r.Error("each worker gets a token of its own")
 	}

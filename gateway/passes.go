@@ -63,7 +63,7 @@ type pass struct {
 
 	// Guarded by passes.mu.
 	confirmedAt time.Time // when the question was asked
-	usedAt      time.Time
+	keptUntil   time.Time // although no request uses it
 	requests    int
 	visits      map[uint32]door.Visit // by user; made anew after each round, with the groups of then
 
@@ -98,7 +98,7 @@ func (ps *passes) admit(ctx context.Context, proof client.Proof) (*pass, *refusa
 	p := ps.all[hash]
 	if p == nil {
 		if len(ps.all) >= maxPasses {
-			ps.dropUnusedLocked(0)
+			ps.dropUnusedLocked(true)
 		}
 		p = &pass{key: key, visits: map[uint32]door.Visit{}}
 		p.alive, p.end = context.WithCancelCause(context.Background())
@@ -136,10 +136,19 @@ func (ps *passes) check(ctx context.Context, proof client.Proof) (client.Key, *r
 
 // release ends a request's use of a pass.
 func (ps *passes) release(p *pass) {
+	ps.keepUntil(p, time.Now().Add(passKept))
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	p.requests--
-	p.usedAt = time.Now()
+}
+
+// keepUntil keeps a pass for so long at least, unless its key ends or there are too many.
+func (ps *passes) keepUntil(p *pass, until time.Time) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if until.After(p.keptUntil) {
+		p.keptUntil = until
+	}
 }
 
 // forget ends the pass of a proof at once, when this gateway itself has ended the token.
@@ -153,9 +162,9 @@ func (ps *passes) forget(proof client.Proof) {
 	}
 }
 
-func (ps *passes) dropUnusedLocked(after time.Duration) {
+func (ps *passes) dropUnusedLocked(early bool) {
 	for hash, p := range ps.all {
-		if p.requests == 0 && time.Since(p.usedAt) >= after {
+		if p.requests == 0 && (early || time.Now().After(p.keptUntil)) {
 			delete(ps.all, hash)
 		}
 	}
@@ -203,7 +212,7 @@ func (ps *passes) await(ctx context.Context, p *pass) error {
 func (ps *passes) confirm(ctx context.Context, address string) error {
 	asked := time.Now()
 	ps.mu.Lock()
-	ps.dropUnusedLocked(passKept)
+	ps.dropUnusedLocked(false)
 	hashes, ids := map[string][sha256.Size]byte{}, make([]string, 0, len(ps.all))
 	for hash, p := range ps.all {
 		hashes[p.key.ID], ids = hash, append(ids, p.key.ID)

@@ -91,12 +91,15 @@ func TestPasses(t *testing.T) {
 				t.Errorf("%+v: the transfer goes on with %v", c, err)
 			}
 
+			ps.keepUntil(p, time.Now().Add(3*passKept))
 			ps.release(p)
 			ps.release(p)
-			time.Sleep(2 * passKept)
-			synctest.Wait()
-			if len(ps.all) > 0 {
-				t.Error("a pass is kept that nobody uses")
+			for _, want := range []bool{!c.removed, false} {
+				time.Sleep(2 * passKept)
+				synctest.Wait()
+				if kept := len(ps.all) > 0; kept != want {
+					t.Errorf("%+v: a pass that nobody uses is kept: %v", c, kept)
+				}
 			}
 		})
 	}

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -120,7 +121,7 @@ func (r *rig) on(machine string, users auth.Users, uid uint32) *client.Client {
 
 func (r *rig) key(by *client.Client, o client.KeyOptions) client.Proof {
 	r.Helper()
-	o.Life = time.Hour
+	o.Life = cmp.Or(o.Life, time.Hour)
 	k, secret, err := by.MakeKey(r.Context(), o)
 	r.must(err)
 	return client.Proof{ID: k.ID, Secret: secret}

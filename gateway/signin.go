@@ -109,6 +109,8 @@ func seeOther(w http.ResponseWriter, path string) {
 
 func (g *Gateway) serveSignOut(w http.ResponseWriter, r *http.Request) {
 	c := g.cookie(r)
+	c.MaxAge = -1
+	http.SetCookie(w, c)
 	if shown, err := r.Cookie(c.Name); err == nil {
 		token := client.TokenProof(shown.Value)
 		_, no := g.passes.check(r.Context(), token) // a stranger gets no further
@@ -116,10 +118,10 @@ func (g *Gateway) serveSignOut(w http.ResponseWriter, r *http.Request) {
 			err = g.removeToken(r.Context(), token)
 		}
 		if door.Away(err) || no != nil && no.status == http.StatusServiceUnavailable {
-			g.cfg.Logger.Debug("a browser has signed out, and no master could be told: its token counts until it ends")
+			g.pages.SignIn(w, r, g.baseOf(r), http.StatusServiceUnavailable,
+				"This browser has forgotten its sign-in, but no master could be told. A copy of it counts for up to 12 hours: 'dfs key list --tokens' shows it, and 'dfs key remove' ends it.")
+			return
 		}
 	}
-	c.MaxAge = -1
-	http.SetCookie(w, c)
 	seeOther(w, g.baseOf(r).Path+"/in")
 }

@@ -15,8 +15,10 @@ import (
 // The tokens that programs get for their keys.
 
 const (
-	delegationLife = 7 * 24 * time.Hour // the longest in HDFS
-	bearerLife     = time.Hour
+	tokenLife = 7 * 24 * time.Hour // the longest in HDFS
+	// bearerSaid is what /token says of the life of a token, at most. Hadoop asks for the next one
+	// only half a minute before that is over, and its streams end with the token they began with.
+	bearerSaid = time.Hour
 )
 
 func (g *Gateway) makeToken(ctx context.Context, of client.Proof, name string, life time.Duration) (client.Key, string, *refusal) {
@@ -46,7 +48,7 @@ type tokens struct {
 
 // New is for door.Tokens.
 func (t tokens) New(ctx context.Context) (string, time.Time, error) {
-	key, token, err := t.g.cfg.Cluster.Gateway().MakeToken(ctx, t.proof, "delegation", delegationLife)
+	key, token, err := t.g.cfg.Cluster.Gateway().MakeToken(ctx, t.proof, "delegation", tokenLife)
 	return token, key.Ends, err
 }
 
@@ -103,7 +105,7 @@ func (g *Gateway) serveToken(w http.ResponseWriter, r *http.Request) {
 	}
 	b, no := g.bearerOf(r, client.KeyProof(id, secret))
 	if no == nil {
-		answer(http.StatusOK, map[string]any{"access_token": b.token, "token_type": "Bearer", "expires_in": int(time.Until(b.endsAt).Seconds())})
+		answer(http.StatusOK, map[string]any{"access_token": b.token, "token_type": "Bearer", "expires_in": int(min(time.Until(b.endsAt), bearerSaid).Seconds())})
 		return
 	}
 	no.headers(w, program)
@@ -130,7 +132,8 @@ func (g *Gateway) bearerOf(r *http.Request, proof client.Proof) (bearer, *refusa
 		}
 	}
 	asked := time.Now()
-	key, token, no := g.makeToken(ctx, proof, "oauth2", bearerLife)
+	key, token, no := g.makeToken(ctx, proof, "oauth2", tokenLife)
 	p.bearer = bearer{token, asked.Add(key.Left), asked.Add(key.Left / 2)}
+	g.passes.keepUntil(p, p.bearer.halfWay)
 	return p.bearer, no
 }

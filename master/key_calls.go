@@ -185,7 +185,7 @@ func (l *leader) newKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.Ke
 	if err != nil {
 		return nil, err
 	}
-	if !u.may.Has(u.uid) {
+	if !u.may.Has(u.uid) || u.uid == auth.Nobody {
 		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "you count as nobody on this machine, and nobody has no keys: see 'dfs admin token --help'")
 	}
 	if err := l.room(); err != nil && r.GetKind() == dfsv1.KeyKind_KEY_KIND_KEY { // a sign-in is how one sees that

@@ -50,7 +50,6 @@ func (d *Door) Serve(w http.ResponseWriter, r *http.Request, v *door.Visit) {
 	q := &request{Visit: v, d: d, w: w, r: r}
 	if r.ContentLength != 0 && r.ProtoMajor == 1 {
 		w.Header().Set("Connection", "close") // unless the body is received
-		defer q.discardBody()
 	}
 	defer q.closeFile()
 	if err := q.run(); err != nil {
@@ -58,6 +57,11 @@ func (d *Door) Serve(w http.ResponseWriter, r *http.Request, v *door.Visit) {
 		q.logFailure(e, err)
 		e.write(w, r)
 	}
+	if q.file != nil { // the answer leaves first: while the masters are away closing takes as long again
+		_ = http.NewResponseController(w).Flush()
+		q.closeFile()
+	}
+	q.discardBody()
 }
 
 // logFailure logs an error that nothing explains.

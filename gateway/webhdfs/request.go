@@ -217,15 +217,14 @@ func (q *request) discardBody() {
 
 const discardFor = 10 * time.Second
 
-// closeFile closes what the operation has opened. The answer leaves first: while the masters are
-// away closing takes as long again. Nothing depends on its outcome, since what was acknowledged is
-// synced and recorded.
+// closeFile closes what the operation has opened. Nothing depends on its outcome, since what was
+// acknowledged is synced and recorded.
 func (q *request) closeFile() {
 	if q.file == nil {
 		return
 	}
-	_ = http.NewResponseController(q.w).Flush()
 	ctx, cancel := door.Quick(context.WithoutCancel(q.r.Context()))
 	defer cancel()
 	_ = q.file.WithContext(ctx).Close()
+	q.file = nil
 }

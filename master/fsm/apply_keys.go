@@ -15,7 +15,8 @@ import (
 )
 
 // maxKeys bounds the keys, tokens and codes of one user: making one looks at them all. Tokens of
-// keys leave room, so that a program cannot keep its user from signing in.
+// keys leave room, so that a program cannot keep its user from making a key, or from signing in by
+// a link.
 const (
 	maxKeys      = 1000
 	maxKeyTokens = 900
