@@ -16,8 +16,8 @@ import (
 
 // BufferedWriter writes a stream to a File without waiting for acknowledgements: it fills frames of
 // 1 MiB and keeps up to chunkio.WindowBytes of them in flight. Nothing is promised about what Write
-// or ReadFrom took until Flush, or the File's Sync or Close, succeeds. Safe for concurrent use,
-// though of concurrent Writes the order is open.
+// or ReadFrom took until Flush, or the File's Sync, Unlock or Close, succeeds. Safe for concurrent
+// use, though of concurrent Writes the order is open.
 //
 // On a File opened with O_APPEND each frame is appended, and acknowledged, before the next one is
 // sent.
@@ -51,8 +51,13 @@ func (f *File) bufferedAt(off int64) *BufferedWriter {
 	return w
 }
 
-// detach ends the File's interest in the writer.
+// detach ends the File's interest in the writer, and in what that still has on its way.
 func (w *BufferedWriter) detach() {
+	w.mu.Lock()
+	if w.stream.GiveUp() {
+		w.err = dfserr.Errorf(dfserr.ErrClosed, "before all was acknowledged")
+	}
+	w.mu.Unlock()
 	w.f.mu.Lock()
 	defer w.f.mu.Unlock()
 	if _, ok := w.f.buffers[w]; ok {
@@ -71,6 +76,21 @@ func (f *file) bufferedWriters() []*BufferedWriter {
 func (f *file) flushBuffers(ctx context.Context) (first error) {
 	for _, w := range f.bufferedWriters() {
 		first = cmp.Or(first, w.flush(ctx))
+	}
+	return first
+}
+
+// endBuffersUnderLock is flushBuffers before an unlock, after which nothing of theirs may arrive. A
+// writer that is in a call has no order with the unlock, and may wait for what follows that.
+func (f *file) endBuffersUnderLock(ctx context.Context) (first error) {
+	for _, w := range f.bufferedWriters() {
+		if !w.mu.TryLock() {
+			continue
+		}
+		if err := w.flushLocked(ctx); err != nil {
+			first = cmp.Or(first, w.failLocked(err))
+		}
+		w.mu.Unlock()
 	}
 	return first
 }
@@ -208,6 +228,7 @@ func (w *BufferedWriter) reapLocked(ctx context.Context, all bool) error {
 // takes after that cannot be written where it belongs.
 func (w *BufferedWriter) failLocked(err error) error {
 	w.err = err
+	w.stream.GiveUp()
 	return w.f.open.Failed(context.Background(), err)
 }
 
@@ -219,6 +240,10 @@ func (w *BufferedWriter) Flush(ctx context.Context) error {
 func (w *BufferedWriter) flush(ctx context.Context) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	return w.flushLocked(ctx)
+}
+
+func (w *BufferedWriter) flushLocked(ctx context.Context) error {
 	if w.err != nil {
 		return w.err
 	}

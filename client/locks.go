@@ -132,7 +132,7 @@ func (f *File) ClearLock(ctx context.Context, s LockSpec) error {
 	if err := f.use("unlock"); err != nil {
 		return err
 	}
-	landed := f.Land(ctx)
+	landed := cmp.Or(pathErr("write", f.name, f.endBuffersUnderLock(ctx)), f.Land(ctx))
 	err := pathErr("unlock", f.name, f.open.Locks.Clear(ctx, s.message())) // all the same: its next holder waits for what is on its way
 	return cmp.Or(landed, err)
 }

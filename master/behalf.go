@@ -281,7 +281,10 @@ func openedFor(req any) (dfs.InodeID, namespace.Access) {
 		}
 		return dfs.InodeID(r.GetInode()), anyhow
 	case *dfsv1.LockRequest:
-		if r.GetLock().GetGuard() && !r.GetUnlock() {
+		switch {
+		case r.GetUnlock() && !r.GetFence(): // it ends only what the session has, and may follow the close
+			return 0, 0
+		case r.GetLock().GetGuard() && !r.GetUnlock():
 			return dfs.InodeID(r.GetInode()), namespace.Write
 		}
 		return dfs.InodeID(r.GetInode()), anyhow

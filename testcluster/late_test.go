@@ -263,6 +263,52 @@ func TestLateCallOfAFormerSession(t *testing.T) {
 	}
 }
 
+// TestLateStreamOfAFormerHolder: what a BufferedWriter has taken under a lock is in the file before
+// another has the lock, or never.
+func TestLateStreamOfAFormerHolder(t *testing.T) {
+	passes := map[string]func(ctx, ended context.Context, cl *Cluster, f *client.File){
+		"unlocked":            func(ctx, _ context.Context, _ *Cluster, f *client.File) { _ = f.Unlock(ctx) },
+		"unlocked in a hurry": func(_, ended context.Context, _ *Cluster, f *client.File) { _ = f.Unlock(ended) },
+		"closed in a hurry":   func(_, ended context.Context, _ *Cluster, f *client.File) { _ = f.WithContext(ended).Close() },
+		"session expired": func(_, _ context.Context, cl *Cluster, _ *client.File) {
+			cl.Net.Cut(MasterHost, ClientHost(0))
+			time.AfterFunc(time.Minute, func() { cl.Net.Heal(MasterHost, ClientHost(0)) })
+		},
+	}
+	for name, pass := range passes {
+		t.Run(name, func(t *testing.T) {
+			patient := func(c *client.Config) { c.OpTimeout = 10 * time.Minute }
+			inMemory(t, Config{Chunkservers: 3, Client: patient}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+				l := &late{t: t, ctx: ctx, cl: cl, positions: []int64{0}}
+				l.a, l.b = two(ctx, t, cl)
+				l.fa = chunked(ctx, t, l.a, "/f", make([]byte, 2*dfs.FrameSize))
+				l.fb = reopened(ctx, t, l.b, "/f")
+				_, err := l.fa.Lock(ctx, client.ExclusiveLock)
+				check(t, err)
+				_, err = l.fa.WriteAt([]byte("A, in time "), 0)
+				check(t, err)
+				for i := range 3 {
+					cl.Net.CutOneWay(ClientHost(0), ChunkserverHost(i))
+					time.AfterFunc(time.Minute, func() { cl.Net.Heal(ClientHost(0), ChunkserverHost(i)) })
+				}
+				_, err = l.fa.Buffered().Write(pattern(dfs.FrameSize+1, 1)) // one frame leaves
+				check(t, err)
+				ended, end := context.WithCancel(ctx)
+				end()
+				pass(ctx, ended, cl, l.fa)
+				_, err = l.fb.Lock(ctx, client.ExclusiveLock)
+				check(t, err)
+				_, err = l.fb.WriteAt([]byte(ownText), 0)
+				check(t, err)
+				time.Sleep(2 * time.Minute)
+				l.wantOwn("in the end")
+				check(t, errors.Join(l.fb.Close(), l.b.Close()))
+				_ = l.a.Close() // its session may have ended
+			})
+		})
+	}
+}
+
 // TestLateChangeOfAFormerHolder: a program is killed while it changes the length of a file that it
 // has locked. Once another has the lock nothing changes any more.
 func TestLateChangeOfAFormerHolder(t *testing.T) {

@@ -1,11 +1,13 @@
 package testcluster
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"runtime"
@@ -16,8 +18,10 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
 )
 
 // reopened opens the file of another client once more.
@@ -336,27 +340,84 @@ func TestLockEndsWithItsFile(t *testing.T) {
 	})
 }
 
-// TestAppendUnderALockOutlivesTheMaster: it has to ask for the file's end, and nothing of it is on
-// its way when the session comes into doubt.
-func TestAppendUnderALockOutlivesTheMaster(t *testing.T) {
-	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
-		a, b := two(ctx, t, cl)
-		defer a.Close()
-		defer b.Close()
-		before := pattern(2*dfs.InlineMax, 1)
-		f := chunked(ctx, t, a, "/f", before)
-		_, err := f.Lock(ctx, client.ExclusiveLock)
+// TestUnlockNeedsNoPermission: it may follow the close, whatever the owner has done meanwhile.
+func TestUnlockNeedsNoPermission(t *testing.T) {
+	inMemory(t, Config{Chunkservers: 1, Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		dir, err := cl.Login(auth.Admin, "root", auth.Users{})
 		check(t, err)
-		check(t, cl.KillMaster(ctx))
-		time.Sleep(2 * time.Second)
-		back := make(chan error)
-		time.AfterFunc(time.Minute, func() { back <- cl.StartMaster(ctx) })
-		_, err = f.Append(ctx, []byte("new"))
-		check(t, errors.Join(err, <-back, f.Close()))
-		if got, err := b.ReadFile(ctx, "/f"); err != nil || string(got) != string(before)+"new" {
-			t.Errorf("%d bytes after %d, %v", len(got), len(before), err)
-		}
+		root, err := client.Dial(ctx, client.Config{Masters: cl.Masters(), Network: cl.Net.Host(ClientHost(9)), LoginDir: dir, Caller: &client.Caller{}})
+		check(t, err)
+		defer root.Close()
+		check(t, root.WriteFile(ctx, "/f", nil, 0o644))
+		f, err := cl.dial(ctx, t).OpenFile(ctx, "/f", os.O_RDONLY, 0)
+		check(t, err)
+		_, err = f.SetLock(ctx, client.LockSpec{Kind: client.WholeFile, Owner: 1, Mode: client.SharedLock}, false)
+		check(t, errors.Join(err, root.Chmod(ctx, "/f", 0o600), f.Close()))
+		time.Sleep(time.Second) // the master knows of the close
+		check(t, f.ReleaseLocks(ctx, client.WholeFile, 1))
 	})
+}
+
+// TestUnlockBehindChangesThatAreNotTold: it waits for those, also for longer than its caller.
+func TestUnlockBehindChangesThatAreNotTold(t *testing.T) {
+	withHome(t, 5*time.Second, func(w *alone) {
+		f := w.file(w.home, "pid")
+		_, err := f.Lock(w.ctx, client.ExclusiveLock)
+		w.must(err)
+		w.fault.Store(&fault{"ChangeNames", rpc.Fault{DropRequest: true}})
+		w.write(f, "17")
+		wantErr(t, "an unlock behind that", f.Unlock(w.ctx), dfserr.ErrUnavailable)
+		time.Sleep(5 * time.Second)
+		w.fault.Store(nil)
+		time.Sleep(time.Minute)
+		other := reopened(w.ctx, w.t, w.clientB, "/home/pid")
+		_, err = other.TryLock(w.ctx, client.ExclusiveLock)
+		w.must(errors.Join(err, other.Close(), f.Close()))
+	})
+}
+
+// TestWritesUnderALockOutliveTheMaster: they have to ask for a chunk, and nothing of them is on its
+// way when the session comes into doubt.
+func TestWritesUnderALockOutliveTheMaster(t *testing.T) {
+	more := pattern(2*dfs.InlineMax, 2)
+	appends := func(ctx context.Context, f *client.File) error {
+		_, err := f.Append(ctx, more)
+		return err
+	}
+	for name, c := range map[string]struct {
+		size  int
+		write func(context.Context, *client.File) error
+	}{
+		"append":                  {2 * dfs.InlineMax, appends},
+		"append beyond the inode": {3, appends},
+		"stream": {dfs.MinChunkSize, func(_ context.Context, f *client.File) error {
+			_, err := f.Seek(dfs.MinChunkSize, io.SeekStart)
+			if err == nil {
+				_, err = f.ReadFrom(bytes.NewReader(more))
+			}
+			return err
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+				a, b := two(ctx, t, cl)
+				defer a.Close()
+				defer b.Close()
+				before := pattern(c.size, 1)
+				f := chunked(ctx, t, a, "/f", before)
+				_, err := f.Lock(ctx, client.ExclusiveLock)
+				check(t, err)
+				check(t, cl.KillMaster(ctx))
+				time.Sleep(2 * time.Second)
+				back := make(chan error)
+				time.AfterFunc(time.Minute, func() { back <- cl.StartMaster(ctx) })
+				check(t, errors.Join(c.write(ctx, f), <-back, f.Close()))
+				if got, err := b.ReadFile(ctx, "/f"); err != nil || !bytes.Equal(got, slices.Concat(before, more)) {
+					t.Errorf("%d bytes after %d, %v", len(got), len(before), err)
+				}
+			})
+		})
+	}
 }
 
 // section is what one client did while it had the lock.

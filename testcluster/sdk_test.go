@@ -322,3 +322,21 @@ func TestRemoveAllBesideAnother(t *testing.T) {
 		}
 	})
 }
+
+// TestFailedAppendCountsNothing: a program that goes on behind what Write has counted loses no
+// bytes.
+func TestFailedAppendCountsNothing(t *testing.T) {
+	inMemory(t, Config{Chunkservers: 1}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		f, err := c.OpenFile(ctx, "/log", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+		check(t, err)
+		check(t, cl.KillMaster(ctx))
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		if n, err := f.WithContext(short).WriteString("line"); n != 0 || err == nil {
+			t.Errorf("%d bytes, %v", n, err)
+		}
+		check(t, cl.StartMaster(ctx))
+		_ = f.Close() // it may say the same again
+	})
+}

@@ -45,22 +45,14 @@ var errInInode = errors.New("file is in its inode")
 func (f *File) appendSome(ctx context.Context, p []byte, whole bool) (off int64, n int, err error) {
 	f.Changed()
 	defer f.Changed()
-	for {
-		unsent := false
-		err = f.change(ctx, func(ctx context.Context) (err error) {
-			off, n, err = f.appendStep(ctx, p, whole, &unsent)
-			return err
-		})
-		// Where the locks have only come into doubt, the next change waits until that is settled.
-		if !unsent || !errors.Is(err, dfserr.ErrLocksLost) {
-			return off, n, f.Failed(ctx, err)
-		}
-	}
+	err = f.changeOnceSure(ctx, func(ctx context.Context) (err error) {
+		off, n, err = f.appendStep(ctx, p, whole)
+		return err
+	})
+	return off, n, f.Failed(ctx, err)
 }
 
-// appendStep is one change of appendSome. It sets unsent when it fails while it looks for the end
-// of the file, with nothing of p on its way.
-func (f *File) appendStep(ctx context.Context, p []byte, whole bool, unsent *bool) (int64, int, error) {
+func (f *File) appendStep(ctx context.Context, p []byte, whole bool) (int64, int, error) {
 	octx, cancel := f.t.Tasks.Op(ctx)
 	defer cancel()
 	moved := masters.NewBackoff()
@@ -72,8 +64,11 @@ func (f *File) appendStep(ctx context.Context, p []byte, whole bool, unsent *boo
 			return 0, 0, dfserr.Errorf(dfserr.ErrBusy, "append: the file's end moves all the time")
 		}
 		off, done, err := f.appendInline(octx, p)
-		if done || err != nil {
-			return off, len(p), err
+		if err != nil {
+			return 0, 0, err
+		}
+		if done {
+			return off, len(p), nil
 		}
 		index, minOff, w, err := f.tailWriter(octx)
 		if errors.Is(err, errInInode) {
@@ -81,7 +76,6 @@ func (f *File) appendStep(ctx context.Context, p []byte, whole bool, unsent *boo
 			continue
 		}
 		if err != nil {
-			*unsent = true
 			return 0, 0, err
 		}
 		n := len(p)
@@ -120,7 +114,7 @@ func (f *File) appendInline(ctx context.Context, p []byte) (off int64, done bool
 	if len(p) <= dfs.InlineMax {
 		off, err := f.writeInline(ctx, p, 0, true)
 		if !leavesInode(err) {
-			return off, err == nil, err
+			return off, err == nil, afterSending(err)
 		}
 	}
 	if err := f.leaveInode(ctx); err != nil {
@@ -131,10 +125,11 @@ func (f *File) appendInline(ctx context.Context, p []byte) (off int64, done bool
 
 // appendFrame sends one APPEND and waits for it.
 func (f *File) appendFrame(ctx context.Context, w *chunkio.Writer, p []byte, minOff int64) (chunkio.Result, error) {
-	return f.perform(ctx, w, chunkio.Mutation{
+	res, err := f.perform(ctx, w, chunkio.Mutation{
 		Kind: dfsv1.MutationKind_APPEND, Len: int64(len(p)), Data: mem.BufferSlice{f.copied(p)}, CRC: dfs.CRC(p), MinOff: minOff,
 		Sync: f.toSync(),
 	})
+	return res, afterSending(err)
 }
 
 // appendFull deals with a chunk that has no room for p: a record leaves the rest of the chunk as

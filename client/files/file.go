@@ -3,6 +3,7 @@ package files
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync/atomic"
 
 	"dfs/client/internal/task"
@@ -12,6 +13,7 @@ import (
 	"dfs/client/pending"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -218,6 +220,37 @@ func (f *File) change(ctx context.Context, do func(context.Context) error) error
 		return err
 	}
 	return f.end(u, do(u.Ctx))
+}
+
+// changeOnceSure is change for a function that marks by afterSending the errors after which its
+// bytes may still arrive. Given up with another one, because the locks have come into doubt, it is
+// made again when they are confirmed.
+func (f *File) changeOnceSure(ctx context.Context, do func(context.Context) error) error {
+	for {
+		again := false
+		err := f.change(ctx, func(ctx context.Context) error {
+			err := do(ctx)
+			_, left := errors.AsType[sentError](err)
+			again = !left && !errors.Is(err, dfserr.ErrLocksLost)
+			return err
+		})
+		if !again || !errors.Is(err, dfserr.ErrLocksLost) {
+			return err
+		}
+	}
+}
+
+// sentError is that of a call that has carried a caller's bytes.
+type sentError struct{ error }
+
+func (e sentError) Unwrap() error { return e.error }
+
+// afterSending marks an error as a sentError; nil stays nil.
+func afterSending(err error) error {
+	if err == nil {
+		return nil
+	}
+	return sentError{err}
 }
 
 // Close ends a handle whose writes have been awaited; ok says that none has failed. In the same

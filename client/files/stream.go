@@ -28,33 +28,44 @@ func (f *File) Stream() *Stream {
 // End says that nothing more is sent.
 func (s *Stream) End() { s.f.streams.Add(-1) }
 
+// GiveUp ends the attempts to send the frames that Reap has not seen, and reports whether there
+// were any. As of any write that was given up, a fence keeps them from arriving after an unlock or
+// a close.
+func (s *Stream) GiveUp() (some bool) {
+	for _, fr := range s.sent {
+		_, _ = fr.p.Wait(never) // nobody counts on it any more
+		fr.data.Free()
+	}
+	some, s.sent = len(s.sent) > 0, nil
+	return some
+}
+
 // Send sends the bytes of a buffer of the pool, which it takes over, to off. They lie within one
 // frame.
 func (s *Stream) Send(ctx context.Context, buf *[]byte, off int64) error {
 	f, data := s.f, s.f.t.buffers.Own(buf)
 	defer data.Free()
-	// Only the beginning is under the locks: the frame is sent at once, and Reap sees its end.
-	if err := f.change(ctx, func(context.Context) error { return nil }); err != nil {
-		return err
-	}
-	f.Changed()
-	if done, err := f.writeInlineAt(ctx, *buf, off); done || err != nil {
+	// The change ends when the frame has left. Its Guard stays with it, and Reap sees its end.
+	return f.changeOnceSure(ctx, func(ctx context.Context) error {
 		f.Changed()
-		return err
-	}
-	w, err := f.writer(ctx, off/f.chunkSize)
-	if err != nil {
-		return err
-	}
-	fr := newFrame(w, off/f.chunkSize, off%f.chunkSize, *buf)
-	fr.m.Sync = f.toSync()
-	data.Ref()
-	if err := f.send(ctx, fr, data); err != nil {
-		return err
-	}
-	data.Ref() // ours, should it have to be sent to another chunk
-	s.sent = append(s.sent, sentFrame{fr, data})
-	return nil
+		if done, err := f.writeInlineAt(ctx, *buf, off); done || err != nil {
+			f.Changed()
+			return err
+		}
+		w, err := f.writer(ctx, off/f.chunkSize)
+		if err != nil {
+			return err
+		}
+		fr := newFrame(w, off/f.chunkSize, off%f.chunkSize, *buf)
+		fr.m.Sync = f.toSync()
+		data.Ref()
+		if err := f.send(ctx, fr, data); err != nil {
+			return err
+		}
+		data.Ref() // ours, should it have to be sent to another chunk
+		s.sent = append(s.sent, sentFrame{fr, data})
+		return nil
+	})
 }
 
 // Reap takes note of acknowledged frames. With all it waits for every one, and until the master has

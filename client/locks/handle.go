@@ -160,6 +160,9 @@ func (h Handle) one(ctx context.Context, r *dfsv1.LockRequest) outcome {
 func (h Handle) change(ctx context.Context, r *dfsv1.LockRequest) outcome {
 	conn := h.t.masters
 	ready, err := conn.Await(ctx, masters.Told, h.inode)
+	for errors.Is(err, dfserr.ErrUnavailable) && ctx.Err() == nil { // it has waited for as long as one operation may
+		ready, err = conn.Await(ctx, masters.Told, h.inode)
+	}
 	if err != nil {
 		return outcome{err: err}
 	}
