@@ -60,6 +60,8 @@ type Figures struct {
 	Capacity, Free                    int64 // of all live chunkservers
 	Live, Away, Dead                  int   // chunkservers
 	UnderReplicated, Missing, Corrupt int64 // chunks
+	Waiting                           int64 // chunks whose good replicas are all on servers that are away
+	Counted                           bool  // since it leads; if not, these four are not known
 	Repairs                           int   // copies under way
 	Sessions                          int
 	Lag                               map[string]int64 // entries of the log that each other master lacks, by its id
@@ -92,7 +94,7 @@ func (m *Master) Figures() (Figures, error) {
 	space, standing := l.replicas.Totals(), l.replicas.Standing()
 	f := Figures{
 		Leads: true, Applied: v.Index(), Inodes: stats.Inodes, Chunks: stats.Chunks, Bytes: stats.Bytes, Capacity: space.Capacity, Free: space.Free,
-		UnderReplicated: standing.Under, Missing: standing.Missing, Corrupt: standing.Corrupt, Repairs: standing.Running,
+		UnderReplicated: standing.Under, Missing: standing.Missing, Corrupt: standing.Corrupt, Waiting: standing.Waiting, Counted: standing.Counted, Repairs: standing.Running,
 		SafeMode: l.replicas.SafeMode().On, Backup: m.dir.newestBackup(),
 	}
 	f.Sessions, _ = l.sessions.counts()

@@ -114,3 +114,23 @@ func TestFigures(t *testing.T) {
 		}
 	})
 }
+
+// TestFiguresOfANewLeader: it never says that all chunks can be read while it does not know.
+func TestFiguresOfANewLeader(t *testing.T) {
+	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		check(t, cl.dial(ctx, t).WriteFile(ctx, "/f", pattern(100_000, 1), 0o644))
+		for i := range 3 {
+			check(t, cl.KillChunkserver(ctx, i))
+		}
+		check(t, errors.Join(cl.KillMaster(ctx), cl.StartMaster(ctx)))
+		for giveUp := time.Now().Add(20 * time.Minute); time.Now().Before(giveUp); time.Sleep(time.Second) {
+			if f, err := cl.masters[0].running.Figures(); err == nil && f.Counted {
+				if f.Missing+f.Waiting != 1 {
+					t.Errorf("%+v", f)
+				}
+				return
+			}
+		}
+		t.Error("the chunks are never counted")
+	})
+}

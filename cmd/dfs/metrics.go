@@ -121,9 +121,12 @@ func (m masterServer) figures(to sheet) error {
 	to.gauge("chunkservers", "Chunkservers by state", float64(f.Live), "state", "live")
 	to.gauge("chunkservers", "Chunkservers by state", float64(f.Away), "state", "away")
 	to.gauge("chunkservers", "Chunkservers by state", float64(f.Dead), "state", "dead")
-	to.gauge("chunks_under_replicated", "Chunks with fewer replicas than they should have", float64(f.UnderReplicated))
-	to.gauge("chunks_missing", "Chunks without a good replica", float64(f.Missing))
-	to.gauge("chunks_corrupt", "Chunks with a damaged replica", float64(f.Corrupt))
+	if f.Counted { // zero would end an alert
+		to.gauge("chunks_under_replicated", "Chunks with fewer replicas than they should have", float64(f.UnderReplicated))
+		to.gauge("chunks_missing", "Chunks without a good replica", float64(f.Missing))
+		to.gauge("chunks_corrupt", "Chunks with a damaged replica", float64(f.Corrupt))
+		to.gauge("chunks_waiting", "Chunks whose good replicas are all on chunkservers that are away", float64(f.Waiting))
+	}
 	to.gauge("repairs_running", "Replicas that are being copied", float64(f.Repairs))
 	to.gauge("safe_mode", "1 while the master waits for chunkservers after its start", oneIf(f.SafeMode))
 	to.gauge("sessions", "Sessions of clients", float64(f.Sessions))

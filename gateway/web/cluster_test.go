@@ -62,6 +62,9 @@ func TestNoPromise(t *testing.T) {
 	get := func(target string) answer { v.d.watch.poll(t.Context()); return v.get(target) }
 	m.report.RepairsScanned = false
 	get("/").is(ok, "Replicas are being counted").lacks("All data can be read")
+	failed := busyCluster(5)
+	failed.report.RepairsScanned, failed.report.Servers[0].FailedDisks = false, 1
+	visit(t, watched(failed), nil, 1000).get("/").is(ok, "Replicas are being counted")
 
 	m.report.RepairsScanned, m.report.Moves, m.report.Servers[3].ChunksLeft = true, client.Moves{}, -1
 	get("/activity").is(ok, "1,204 chunks: nothing can be copied now", "Draining").lacks("done in")

@@ -305,6 +305,13 @@ func replaces(s site) {
 		s.ann.get("/files"+p).is(ok, c.want)
 	}
 	s.has(content, "f")
+
+	replace := field("replace", "yes")
+	s.ann.send(s.dir, replace, field("check", "yes"), attached("f", nil), attached("f", nil)).is(http.StatusConflict, "Nothing was stored", "Two of the files")
+	s.ann.send(s.dir, replace, attached("f", content), attached("f", nil)).is(http.StatusConflict, "Stored 1 file", "Two of the files")
+	s.has(content, "f")
+	s.must(s.root.Symlink(s.ctx, "f", s.dir+"/link"))
+	s.ann.send(s.dir, replace, attached("link", nil)).is(http.StatusConflict, "symbolic link")
 }
 
 // cutUploads: a file has no name until it is whole, and then takes none that another has got.

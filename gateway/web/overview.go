@@ -2,6 +2,7 @@ package web
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -100,9 +101,9 @@ func consequences(s *snapshot) string {
 	more := v.Figures() + "."
 	switch {
 	case v.Status > health.Warning || r.SafeMode || !r.RepairsCounted:
-	case r.RepairsScanned || v.Live == v.All:
+	case r.RepairsScanned || v.Live == v.All && !slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return s.FailedDisks > 0 }):
 		more = "All data can be read, and new data is taken. " + more
-	default: // the counts may be from before a chunkserver went
+	default: // the counts may be from before a chunkserver or a disk went
 		more = "Replicas are being counted. " + more
 	}
 	if d, unknown := timeToCopy(r, r.Moves.Repair); unknown == "" && v.Short > 0 && v.Missing == 0 {
@@ -125,7 +126,7 @@ func (q *request) room(r *client.ClusterReport) room {
 	g, ok := r.Growth()
 	switch {
 	case !ok:
-		out.Growth = "After its first day the cluster tells how fast it fills up."
+		out.Growth = "Within two days the cluster tells how fast it fills up."
 	case g.PerDay == 0:
 		out.Growth = "It has not grown in the last " + span(g.Over) + "."
 	case g.PerDay < 0:

@@ -17,6 +17,9 @@ import (
 // fieldBytes bounds a form, or a field of one, that has no file in it.
 const fieldBytes = 4096
 
+// uploadFiles bounds the files of one upload, whose names are kept.
+const uploadFiles = 10_000
+
 // toChange returns the directory in which a request wants to make something, or answers why not.
 func (q *request) toChange(p string) (*client.FileInfo, bool) {
 	if q.ReadOnly {
@@ -87,7 +90,7 @@ func (q *request) upload(p string) {
 	if !ok {
 		return
 	}
-	u := uploading{request: q, path: p, dir: dir}
+	u := uploading{request: q, path: p, dir: dir, names: map[string]bool{}}
 	form, err := q.r.MultipartReader()
 	if err != nil {
 		err = badRequest("The request is no form with files.")
@@ -129,6 +132,7 @@ type uploading struct {
 	name    string // of the file that is next, or under way
 	perhaps bool   // the master has not said whether that one has got its name
 	stored  int64
+	names   map[string]bool // of the files so far
 }
 
 func (u *uploading) all(form *multipart.Reader) error {
@@ -194,10 +198,20 @@ func (u *uploading) store(content io.Reader) error {
 	if err := checkName(u.name); err != nil {
 		return err
 	}
+	switch {
+	case u.names[u.name]:
+		return mistake{http.StatusConflict, "Two of the files have this name."}
+	case len(u.names) == uploadFiles:
+		return badRequest("One upload takes up to %s.", count(uploadFiles, "file"))
+	}
+	u.names[u.name] = true
 	d := door.Draft{FS: u.FS, Path: child(u.path, u.name), Modes: door.Usual(0o666), Replace: u.replace, KeepRights: true}
 	ctx, cancel := door.Quick(u.r.Context())
 	defer cancel()
-	if _, err := d.InTheWay(ctx); err != nil || u.checked {
+	switch old, err := d.InTheWay(ctx); {
+	case old != nil && !old.Mode().IsRegular(): // the page of a link shows what it leads to
+		return mistake{http.StatusConflict, "The name is that of a symbolic link or a special file, which an upload does not replace."}
+	case err != nil || u.checked:
 		return taken(err)
 	}
 	f, err := d.Begin(ctx, u.dir)
