@@ -7,7 +7,7 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"sync"
+	"sync/atomic"
 
 	"dfs/client/files"
 	"dfs/internal/dfs"
@@ -22,15 +22,23 @@ import (
 // On a File opened with O_APPEND each frame is appended, and acknowledged, before the next one is
 // sent.
 type BufferedWriter struct {
-	f *File
+	f       *File
+	reading atomic.Int32 // calls of ReadFrom
 
-	mu     sync.Mutex
+	mu     longLock
 	off    int64         // guarded by mu: in the file, of the first byte in buf
 	buf    *[]byte       // guarded by mu: being filled; nil: none
 	n      int           // guarded by mu: bytes in buf
 	stream *files.Stream // guarded by mu
 	err    error         // guarded by mu: stays
+	ended  bool          // guarded by mu: the File has detached it
 }
+
+// longLock is a mutex that is held during calls. Virtual time goes on while somebody waits for it.
+type longLock chan struct{}
+
+func (l longLock) Lock()   { l <- struct{}{} }
+func (l longLock) Unlock() { <-l }
 
 // Buffered returns a writer that continues at the File's position. It does not move the position.
 // Writing the same range by other means before Flush has no defined outcome.
@@ -41,7 +49,7 @@ func (f *File) Buffered() *BufferedWriter {
 }
 
 func (f *File) bufferedAt(off int64) *BufferedWriter {
-	w := &BufferedWriter{f: f, off: off, stream: f.open.Stream()}
+	w := &BufferedWriter{f: f, mu: make(longLock, 1), off: off, stream: f.open.Stream()}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.buffers == nil {
@@ -54,7 +62,8 @@ func (f *File) bufferedAt(off int64) *BufferedWriter {
 // detach ends the File's interest in the writer, and in what that still has on its way.
 func (w *BufferedWriter) detach() {
 	w.mu.Lock()
-	if w.stream.GiveUp() {
+	w.ended = true
+	if w.stream.GiveUp() || w.n > 0 {
 		w.err = dfserr.Errorf(dfserr.ErrClosed, "before all was acknowledged")
 	}
 	w.mu.Unlock()
@@ -80,13 +89,17 @@ func (f *file) flushBuffers(ctx context.Context) (first error) {
 	return first
 }
 
-// endBuffersUnderLock is flushBuffers before an unlock, after which nothing of theirs may arrive. A
-// writer that is in a call has no order with the unlock, and may wait for what follows that.
-func (f *file) endBuffersUnderLock(ctx context.Context) (first error) {
+// endBuffers is flushBuffers before an owner's locks change, after which nothing of the buffers may
+// arrive. A writer that is in ReadFrom has no order with that, and may wait for what follows it.
+func (f *file) endBuffers(ctx context.Context, kind LockKind, owner uint64) (first error) {
+	if f.open.Locks.Idle(kind == ByteRange, owner) {
+		return nil
+	}
 	for _, w := range f.bufferedWriters() {
-		if !w.mu.TryLock() {
+		if w.reading.Load() > 0 {
 			continue
 		}
+		w.mu.Lock()
 		if err := w.flushLocked(ctx); err != nil {
 			first = cmp.Or(first, w.failLocked(err))
 		}
@@ -120,6 +133,8 @@ func (w *BufferedWriter) ReadFrom(r io.Reader) (int64, error) {
 	if err := w.f.useFor("write", true); err != nil {
 		return 0, err
 	}
+	w.reading.Add(1)
+	defer w.reading.Add(-1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	total := int64(0)
@@ -180,6 +195,9 @@ func (w *BufferedWriter) appends() bool { return w.f.flag&os.O_APPEND != 0 }
 func (w *BufferedWriter) roomLocked() ([]byte, error) {
 	if w.err != nil {
 		return nil, w.err
+	}
+	if w.ended {
+		return nil, dfserr.ErrClosed
 	}
 	if w.buf != nil && w.n == w.limit() {
 		if err := w.pushLocked(w.f.ctx); err != nil {

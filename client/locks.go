@@ -105,7 +105,7 @@ func (f *File) UnlockRange(ctx context.Context, first, last int64) error {
 
 // SetLock is Lock and LockRange, or without wait TryLock and TryLockRange, for an explicit owner.
 func (f *File) SetLock(ctx context.Context, s LockSpec, wait bool) (dfs.Index, error) {
-	if err := f.Land(ctx); err != nil {
+	if err := cmp.Or(pathErr("write", f.name, f.endBuffers(ctx, s.Kind, s.Owner)), f.Land(ctx)); err != nil {
 		return 0, err
 	}
 	token, err := f.setLock(ctx, s.message(), wait)
@@ -132,7 +132,7 @@ func (f *File) ClearLock(ctx context.Context, s LockSpec) error {
 	if err := f.use("unlock"); err != nil {
 		return err
 	}
-	landed := cmp.Or(pathErr("write", f.name, f.endBuffersUnderLock(ctx)), f.Land(ctx))
+	landed := cmp.Or(pathErr("write", f.name, f.endBuffers(ctx, s.Kind, s.Owner)), f.Land(ctx))
 	err := pathErr("unlock", f.name, f.open.Locks.Clear(ctx, s.message())) // all the same: its next holder waits for what is on its way
 	return cmp.Or(landed, err)
 }
@@ -148,7 +148,7 @@ func (f *file) releaseLocks(ctx context.Context, kind LockKind, owner uint64) er
 		return nil
 	}
 	s := LockSpec{Kind: kind, Owner: owner, Last: LastByte}
-	return cmp.Or(f.c.pending.Await(ctx, masters.Landed, f.open.ID()), f.open.Locks.Release(ctx, s.message()))
+	return cmp.Or(f.endBuffers(ctx, kind, owner), f.c.pending.Await(ctx, masters.Landed, f.open.ID()), f.open.Locks.Release(ctx, s.message()))
 }
 
 // unlocked gives up the locks of this File itself, after its close; the error of that comes first.
@@ -198,9 +198,18 @@ type LockHolder interface {
 }
 
 // MayChange returns nil when the file may be changed as far as locks go, ErrLocksLost when this
-// client has lost locks on it. What changes it through the File asks by itself; this is for changes
-// by other ways.
+// client has lost locks on it.
 func (f *File) MayChange(ctx context.Context) error {
+	return f.UnderLocks(ctx, func(context.Context) error { return nil })
+}
+
+// UnderLocks runs a change of the file that does not go through the File, as the File runs its own:
+// not after this client has lost locks on the file, and with a context that ends when it may have.
+// The error is ErrLocksLost then.
+func (f *File) UnderLocks(ctx context.Context, change func(context.Context) error) error {
 	u, err := f.open.Locks.Begin(ctx)
+	if err == nil {
+		err = change(u.Ctx)
+	}
 	return pathErr("write", f.name, u.End(err))
 }

@@ -126,9 +126,9 @@ type File interface {
 	// TestLock returns a lock of another owner that keeps l from being set, nil when there is none.
 	// PID is 0 when the owner is elsewhere.
 	TestLock(ctx context.Context, l client.LockSpec) (*client.LockSpec, error)
-	// MayChange returns nil when the file may be changed as far as locks go. WriteAt, Append and
-	// Zero ask by themselves.
-	MayChange(ctx context.Context) error
+	// UnderLocks runs a change of the file by other calls than the File's, for as long as locks
+	// allow it.
+	UnderLocks(ctx context.Context, change func(context.Context) error) error
 }
 
 // Attr is what stat(2) reports. Times are nanoseconds since the epoch; Mode is st_mode with type

@@ -97,7 +97,10 @@ func TestPasses(t *testing.T) {
 			for _, want := range []bool{!c.removed, false} {
 				time.Sleep(2 * passKept)
 				synctest.Wait()
-				if kept := len(ps.all) > 0; kept != want {
+				ps.mu.Lock()
+				kept := len(ps.all) > 0
+				ps.mu.Unlock()
+				if kept != want {
 					t.Errorf("%+v: a pass that nobody uses is kept: %v", c, kept)
 				}
 			}

@@ -243,7 +243,7 @@ func (l *leader) vouchFor(v *auth.Visitor, session dfs.SessionID, req any, who *
 		switch {
 		case err != nil && !missing:
 			return err
-		case !missing && !someone(v.Users, &n, want) && !l.sessions.allowed(session, id, want):
+		case !missing && !someone(v.Users, &n, want) && !l.sessions.allowed(session, id, want) && !l.endsOwnLock(session, req):
 			return dfserr.Errorf(dfserr.ErrPermission, "inode %d", id)
 		case who.GetUid() == 0 && (missing || v.Users.Has(n.UID)) && !renames(req):
 			return nil // root keeps setuid where it writes, as does a mount that tells of earlier writes. The owner could set it again
@@ -253,6 +253,22 @@ func (l *leader) vouchFor(v *auth.Visitor, session dfs.SessionID, req any, who *
 		who.Uid, who.Gid, who.Groups = v.Users.As(who.GetUid(), who.GetGid(), who.GetGroups())
 	}
 	return nil
+}
+
+// endsOwnLock reports whether a request is an unlock that concerns nobody but its session. That may
+// follow the close of the file, and so needs no permission. A fence concerns others.
+func (l *leader) endsOwnLock(session dfs.SessionID, req any) bool {
+	r, _ := req.(*dfsv1.LockRequest)
+	if !r.GetUnlock() || !r.GetFence() {
+		return r.GetUnlock()
+	}
+	v, err := l.view()
+	if err != nil {
+		return false
+	}
+	defer v.Close()
+	held, _, err := v.Locks(dfs.InodeID(r.GetInode()))
+	return err == nil && held.Has(session)
 }
 
 func renames(req any) bool {
@@ -281,10 +297,7 @@ func openedFor(req any) (dfs.InodeID, namespace.Access) {
 		}
 		return dfs.InodeID(r.GetInode()), anyhow
 	case *dfsv1.LockRequest:
-		switch {
-		case r.GetUnlock() && !r.GetFence(): // it ends only what the session has, and may follow the close
-			return 0, 0
-		case r.GetLock().GetGuard() && !r.GetUnlock():
+		if r.GetLock().GetGuard() && !r.GetUnlock() {
 			return dfs.InodeID(r.GetInode()), namespace.Write
 		}
 		return dfs.InodeID(r.GetInode()), anyhow

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"os"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/rpc"
 	"dfs/master"
 )
 
@@ -270,6 +272,18 @@ func TestLateStreamOfAFormerHolder(t *testing.T) {
 		"unlocked":            func(ctx, _ context.Context, _ *Cluster, f *client.File) { _ = f.Unlock(ctx) },
 		"unlocked in a hurry": func(_, ended context.Context, _ *Cluster, f *client.File) { _ = f.Unlock(ended) },
 		"closed in a hurry":   func(_, ended context.Context, _ *Cluster, f *client.File) { _ = f.WithContext(ended).Close() },
+		"unlocked beside a Sync": func(ctx, _ context.Context, _ *Cluster, f *client.File) {
+			go func() { _ = f.Sync(ctx) }()
+			time.Sleep(time.Second)
+			_ = f.Unlock(ctx)
+		},
+		"shared first": func(ctx, _ context.Context, _ *Cluster, f *client.File) {
+			begun := time.Now()
+			if _, err := f.Lock(ctx, client.SharedLock); err == nil && time.Since(begun) < time.Minute {
+				t.Error("others may read before the frame has arrived")
+			}
+			_ = f.Unlock(ctx)
+		},
 		"session expired": func(_, _ context.Context, cl *Cluster, _ *client.File) {
 			cl.Net.Cut(MasterHost, ClientHost(0))
 			time.AfterFunc(time.Minute, func() { cl.Net.Heal(MasterHost, ClientHost(0)) })
@@ -307,6 +321,77 @@ func TestLateStreamOfAFormerHolder(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestLateWriteThatNeverLeft: one that has waited behind a failed write is not sent once it was
+// given up, although the master names a configuration in the end.
+func TestLateWriteThatNeverLeft(t *testing.T) {
+	var answer chan struct{}
+	cfg := Config{Chunkservers: 3, Client: func(c *client.Config) { c.OpTimeout, c.CallTimeout = 10*time.Minute, 5*time.Minute }}
+	cfg.Faults = func(_ context.Context, _, method string) rpc.Fault {
+		if strings.HasSuffix(method, "/ReportFailure") {
+			<-answer
+		}
+		return rpc.Fault{}
+	}
+	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		answer = make(chan struct{}) // of the bubble
+		l := &late{t: t, ctx: ctx, cl: cl, positions: []int64{0, 50_000}}
+		l.a, l.b = two(ctx, t, cl)
+		l.fa = chunked(ctx, t, l.a, "/f", make([]byte, 100_000))
+		l.fb = reopened(ctx, t, l.b, "/f")
+		_, err := l.fa.Lock(ctx, client.ExclusiveLock)
+		check(t, err)
+		for i := range 3 {
+			check(t, cl.KillChunkserver(ctx, i))
+		}
+		doomed, cancel := context.WithCancel(ctx)
+		l.cancel = cancel
+		for _, at := range l.positions {
+			l.underWay.Go(func() { _, _ = l.fa.WithContext(doomed).WriteAt([]byte(lateText), at) })
+			time.Sleep(time.Second) // the first has failed by then
+		}
+		l.giveUp()
+		for i := range 3 {
+			check(t, cl.StartChunkserver(ctx, i))
+		}
+		check(t, l.fa.Unlock(ctx))
+		_, err = l.fb.Lock(ctx, client.ExclusiveLock)
+		check(t, err)
+		for _, at := range l.positions {
+			_, err = l.fb.WriteAt([]byte(ownText), at)
+			check(t, err)
+		}
+		close(answer)
+		time.Sleep(time.Minute)
+		l.wantOwn("in the end")
+		check(t, errors.Join(l.fb.Close(), l.b.Close()))
+		_ = l.a.Close() // it may tell of the writes again
+	})
+}
+
+// TestLateCutOfAFormerHolder: a cut by inode, as a mount makes it, is not made in the next session.
+func TestLateCutOfAFormerHolder(t *testing.T) {
+	patient := func(c *client.Config) { c.OpTimeout = 10 * time.Minute }
+	inMemory(t, Config{Chunkservers: 3, Client: patient}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		a, b := two(ctx, t, cl)
+		defer b.Close()
+		f := chunked(ctx, t, a, "/f", []byte("of a"))
+		_, err := f.Lock(ctx, client.ExclusiveLock)
+		check(t, err)
+		cl.Net.Cut(MasterHost, ClientHost(0))
+		time.AfterFunc(time.Minute, func() { cl.Net.Heal(MasterHost, ClientHost(0)) })
+		wantErr(t, "the cut", f.UnderLocks(ctx, func(ctx context.Context) error {
+			_ = f.Sync(ctx) // a call that finds out about the session
+			_, err := a.Inodes().Truncate(ctx, client.Caller{}, f.Inode(), 0, true)
+			return err
+		}), client.ErrLocksLost)
+		time.Sleep(2 * time.Minute)
+		if got, err := b.ReadFile(ctx, "/f"); err != nil || string(got) != "of a" {
+			t.Errorf("%q, %v", got, err)
+		}
+		_ = a.Close() // its session has ended
+	})
 }
 
 // TestLateChangeOfAFormerHolder: a program is killed while it changes the length of a file that it

@@ -342,7 +342,7 @@ func TestLockEndsWithItsFile(t *testing.T) {
 
 // TestUnlockNeedsNoPermission: it may follow the close, whatever the owner has done meanwhile.
 func TestUnlockNeedsNoPermission(t *testing.T) {
-	inMemory(t, Config{Chunkservers: 1, Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+	inMemory(t, Config{Chunkservers: 3, Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		dir, err := cl.Login(auth.Admin, "root", auth.Users{})
 		check(t, err)
 		root, err := client.Dial(ctx, client.Config{Masters: cl.Masters(), Network: cl.Net.Host(ClientHost(9)), LoginDir: dir, Caller: &client.Caller{}})
@@ -354,6 +354,21 @@ func TestUnlockNeedsNoPermission(t *testing.T) {
 		_, err = f.SetLock(ctx, client.LockSpec{Kind: client.WholeFile, Owner: 1, Mode: client.SharedLock}, false)
 		check(t, errors.Join(err, root.Chmod(ctx, "/f", 0o600), f.Close()))
 		time.Sleep(time.Second) // the master knows of the close
+		check(t, f.ReleaseLocks(ctx, client.WholeFile, 1))
+
+		// And one that asks for a fence, since a write was given up.
+		check(t, errors.Join(root.WriteFile(ctx, "/g", make([]byte, 100_000), 0o666), root.Chmod(ctx, "/g", 0o666)))
+		f = reopened(ctx, t, cl.dial(ctx, t), "/g")
+		_, err = f.SetLock(ctx, client.LockSpec{Kind: client.WholeFile, Owner: 1, Mode: client.ExclusiveLock}, false)
+		check(t, errors.Join(err, cl.PauseChunkserver(ctx, 0)))
+		short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+		defer cancel()
+		if _, err = f.WithContext(short).WriteAt([]byte("given up"), 0); err == nil {
+			t.Error("the script is wrong: the write has arrived")
+		}
+		check(t, errors.Join(cl.ResumeChunkserver(ctx, 0), root.Chmod(ctx, "/g", 0o600)))
+		_ = f.Close() // it may say the same again
+		time.Sleep(time.Second)
 		check(t, f.ReleaseLocks(ctx, client.WholeFile, 1))
 	})
 }

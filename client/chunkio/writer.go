@@ -424,6 +424,8 @@ func (w *Writer) recover() {
 				w.finishLocked(q, Result{}, err)
 			case q.failure != nil && (w.x.ctx.Err() != nil || q.abandoned || time.Now().After(q.deadline)):
 				w.failLocked(q, q.version, q.failure, 0)
+			case q.abandoned: // it has never left, and a fence that has counted it would not stop it
+				w.finishLocked(q, Result{}, context.Canceled)
 			case errors.Is(refused, dfserr.ErrBusy):
 				held = append(held, q)
 			case refused != nil:
