@@ -89,9 +89,10 @@ func (f *file) flushBuffers(ctx context.Context) (first error) {
 	return first
 }
 
-// endBuffers is flushBuffers before an owner's locks change, after which nothing of the buffers may
-// arrive. A writer that is in ReadFrom has no order with that, and may wait for what follows it.
-func (f *file) endBuffers(ctx context.Context, kind LockKind, owner uint64) (first error) {
+// flushUnderLocks is flushBuffers before an owner's locks change. With final they do so whatever
+// comes of it: what has not arrived then never will. A writer that is in ReadFrom has no order with
+// the change, and may wait for what follows it.
+func (f *file) flushUnderLocks(ctx context.Context, kind LockKind, owner uint64, final bool) (first error) {
 	if f.open.Locks.Idle(kind == ByteRange, owner) {
 		return nil
 	}
@@ -100,10 +101,12 @@ func (f *file) endBuffers(ctx context.Context, kind LockKind, owner uint64) (fir
 			continue
 		}
 		w.mu.Lock()
-		if err := w.flushLocked(ctx); err != nil {
-			first = cmp.Or(first, w.failLocked(err))
+		err := w.flushLocked(ctx)
+		if err != nil && final {
+			err = w.failLocked(err)
 		}
 		w.mu.Unlock()
+		first = cmp.Or(first, err)
 	}
 	return first
 }

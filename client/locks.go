@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"os"
 
 	"dfs/client/masters"
@@ -78,7 +79,8 @@ func (f *File) TryLock(ctx context.Context, mode LockMode) (dfs.Index, error) {
 }
 
 // Unlock gives up this File's lock on the whole file; none is success. What was written through
-// this File before is seen by who locks it next.
+// this File before is seen by who locks it next: it flushes BufferedWriters, and waits for a Write
+// or Flush of theirs that is under way.
 func (f *File) Unlock(ctx context.Context) error {
 	return f.ClearLock(ctx, LockSpec{Kind: WholeFile, Owner: f.owner})
 }
@@ -105,7 +107,12 @@ func (f *File) UnlockRange(ctx context.Context, first, last int64) error {
 
 // SetLock is Lock and LockRange, or without wait TryLock and TryLockRange, for an explicit owner.
 func (f *File) SetLock(ctx context.Context, s LockSpec, wait bool) (dfs.Index, error) {
-	if err := cmp.Or(pathErr("write", f.name, f.endBuffers(ctx, s.Kind, s.Owner)), f.Land(ctx)); err != nil {
+	if s.Kind == WholeFile || s.Mode == SharedLock { // it may take the place of one that keeps others out
+		if err := f.flushUnderLocks(ctx, s.Kind, s.Owner, false); err != nil {
+			return 0, pathErr("write", f.name, err)
+		}
+	}
+	if err := f.Land(ctx); err != nil {
 		return 0, err
 	}
 	token, err := f.setLock(ctx, s.message(), wait)
@@ -132,7 +139,7 @@ func (f *File) ClearLock(ctx context.Context, s LockSpec) error {
 	if err := f.use("unlock"); err != nil {
 		return err
 	}
-	landed := cmp.Or(pathErr("write", f.name, f.endBuffers(ctx, s.Kind, s.Owner)), f.Land(ctx))
+	landed := cmp.Or(pathErr("write", f.name, f.flushUnderLocks(ctx, s.Kind, s.Owner, true)), f.Land(ctx))
 	err := pathErr("unlock", f.name, f.open.Locks.Clear(ctx, s.message())) // all the same: its next holder waits for what is on its way
 	return cmp.Or(landed, err)
 }
@@ -148,7 +155,7 @@ func (f *file) releaseLocks(ctx context.Context, kind LockKind, owner uint64) er
 		return nil
 	}
 	s := LockSpec{Kind: kind, Owner: owner, Last: LastByte}
-	return cmp.Or(f.endBuffers(ctx, kind, owner), f.c.pending.Await(ctx, masters.Landed, f.open.ID()), f.open.Locks.Release(ctx, s.message()))
+	return cmp.Or(f.flushUnderLocks(ctx, kind, owner, true), f.c.pending.Await(ctx, masters.Landed, f.open.ID()), f.open.Locks.Release(ctx, s.message()))
 }
 
 // unlocked gives up the locks of this File itself, after its close; the error of that comes first.
@@ -203,13 +210,21 @@ func (f *File) MayChange(ctx context.Context) error {
 	return f.UnderLocks(ctx, func(context.Context) error { return nil })
 }
 
-// UnderLocks runs a change of the file that does not go through the File, as the File runs its own:
-// not after this client has lost locks on the file, and with a context that ends when it may have.
-// The error is ErrLocksLost then.
+// UnderLocks runs a change of the file that does not go through the File: ErrLocksLost once this
+// client has lost locks on the file. The change's context ends when it may have; if they are then
+// confirmed, the change runs again, after what it had under way has happened or never will.
 func (f *File) UnderLocks(ctx context.Context, change func(context.Context) error) error {
-	u, err := f.open.Locks.Begin(ctx)
-	if err == nil {
-		err = change(u.Ctx)
+	for {
+		u, err := f.open.Locks.Begin(ctx)
+		if err == nil {
+			err = change(u.Ctx)
+		}
+		lost := errors.Is(err, ErrLocksLost)
+		if err = u.End(err); lost || !errors.Is(err, ErrLocksLost) {
+			return pathErr("write", f.name, err)
+		}
+		if err := f.open.Locks.AwaitFence(ctx); err != nil {
+			return pathErr("write", f.name, err)
+		}
 	}
-	return pathErr("write", f.name, u.End(err))
 }

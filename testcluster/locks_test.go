@@ -435,6 +435,50 @@ func TestWritesUnderALockOutliveTheMaster(t *testing.T) {
 	}
 }
 
+// TestCutUnderALockOutlivesTheMaster: as a mount makes it, for a database that has the file locked.
+func TestCutUnderALockOutlivesTheMaster(t *testing.T) {
+	patient := func(c *client.Config) { c.OpTimeout = 10 * time.Minute }
+	inMemory(t, Config{Chunkservers: 3, Client: patient}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		f := chunked(ctx, t, c, "/f", []byte("long"))
+		_, err := f.Lock(ctx, client.ExclusiveLock)
+		check(t, errors.Join(err, cl.KillMaster(ctx)))
+		back := make(chan error)
+		time.AfterFunc(time.Minute, func() { back <- cl.StartMaster(ctx) })
+		err = f.UnderLocks(ctx, func(ctx context.Context) error {
+			_, err := c.Inodes().Truncate(ctx, client.Caller{}, f.Inode(), 1, true)
+			return err
+		})
+		check(t, errors.Join(err, <-back, f.Close()))
+		if got, err := c.ReadFile(ctx, "/f"); err != nil || string(got) != "l" {
+			t.Errorf("%q, %v", got, err)
+		}
+	})
+}
+
+// TestImpatientLockLosesNothing: a further lock that runs out of time leaves the File's buffers as
+// they are.
+func TestImpatientLockLosesNothing(t *testing.T) {
+	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		f, data := chunked(ctx, t, c, "/f", make([]byte, 100_000)), pattern(100_000, 1)
+		_, err := f.LockRange(ctx, client.ExclusiveLock, 0, 99_999)
+		check(t, err)
+		_, err = f.Buffered().Write(data)
+		check(t, errors.Join(err, cl.PauseChunkserver(ctx, 0)))
+		short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+		defer cancel()
+		_, err = f.LockRange(short, client.ExclusiveLock, 100_000, 100_001)
+		check(t, err)
+		_, err = f.LockRange(short, client.SharedLock, 0, 99_999)
+		wantErr(t, "a lock that lets others read", err, context.DeadlineExceeded)
+		check(t, errors.Join(cl.ResumeChunkserver(ctx, 0), f.Close()))
+		if got, err := c.ReadFile(ctx, "/f"); err != nil || !bytes.Equal(got, data) {
+			t.Errorf("%s, %v", difference(got, data), err)
+		}
+	})
+}
+
 // section is what one client did while it had the lock.
 type section struct {
 	token     dfs.Index
