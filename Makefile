@@ -24,7 +24,8 @@ LONG     := Revert Restore OldDisk NoRoomForRepairs OverwrittenThenRest RemovedW
   FullClusterAfterRebalance CopiesWithoutRoom LazyDisk LostBlock DiskReplaced DiskAddedToFull ThreeDisksInThreeWeeks ClusterGrows \
   WholeFileAtAnyMoment TwoOfFourDie SettlingWaits Rebalance StateDiffers Unreadable MasterOnAFullDisk MastersDisksFill RackFlaps \
   FlippedBit CompactionDropsHistory EveryLostReplica RemovalOfATree BackupsOnTheMastersDisk StateStaysSmall PackedAtRandom \
-  CrashWhileMoving CrashInRoom OverwriteForEver EndOfASessionWithManyLocks Keys DirectoriesMadeBehind ReclaimOfMany
+  CrashWhileMoving CrashInRoom OverwriteForEver EndOfASessionWithManyLocks Keys DirectoriesMadeBehind ReclaimOfMany \
+  OldImageOfAMaster ImageFromBefore SyncAfterPowerLoss DeletedWhilePack SlowCopy RemoveAllBeside
 LONG_NAMES = $(if $(LONG),^Test($(subst $() ,|,$(LONG))),^$$)
 # make lint has vet. Memory is cheaper than collecting garbage (GOGC). Without GORACE each process that a test starts sleeps for a
 # second at its end.
