@@ -21,6 +21,7 @@ func mayImport() map[string][]string {
 		"internal/vfs":       {},
 		"internal/repocheck": {},
 		"internal/bubble":    {},
+		"internal/suite":     {},
 		"internal/boottime":  {"internal/planted"},
 		"internal/rpc":       {"internal/dfs", "internal/dfserr"},
 		"internal/fdpass":    {"internal/vfs", "internal/dfs", "internal/dfserr"},
