@@ -2,6 +2,7 @@ package master
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -9,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"dfs/internal/dfserr"
+	"dfs/master/raftlog"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -137,22 +140,57 @@ func (s masterService) HandOver(ctx context.Context, r *dfsv1.HandOverRequest) (
 	return forwardAtOnce(ctx, s.Master, r, (*leader).handOver)
 }
 
+// handOver transfers the leadership. The only voter of a group first gives the target a vote, and
+// loses its own to the next leader's settleVotes.
 func (l *leader) handOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1.HandOverReply, error) {
+	unlock, err := l.lockGroup(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
 	id := ""
 	if r.GetMaster() != "" {
 		m, refusal, err := l.findMaster(ctx, r.GetMaster())
-		switch {
-		case err != nil || refusal != "":
+		if err != nil || refusal != "" || m.GetLeads() {
 			return &dfsv1.HandOverReply{Refusal: refusal}, err
-		case m.GetLeads():
-			return &dfsv1.HandOverReply{}, nil
-		case !m.GetVotes():
-			return &dfsv1.HandOverReply{Refusal: "it is not up to date yet, and has no vote"}, nil
 		}
 		id = masterID(m.GetId())
+		if refusal, err := l.prepareSuccessor(ctx, id); err != nil || refusal != "" {
+			return &dfsv1.HandOverReply{Refusal: refusal}, err
+		}
 	}
 	l.oneMaster.give(true)
-	err := l.node.HandOver(ctx, id)
+	err = l.node.HandOver(ctx, id)
 	l.oneMaster.give(err == nil || !l.node.IsLeader())
+	if errors.Is(err, dfserr.ErrBusy) {
+		return &dfsv1.HandOverReply{Refusal: dfserr.Words(err) + ". The leader stays the same; see 'dfs admin masters'"}, nil
+	}
 	return &dfsv1.HandOverReply{}, err
+}
+
+// prepareSuccessor returns why a master cannot become the leader, or gives it the vote that it
+// needs. The group is locked.
+func (l *leader) prepareSuccessor(ctx context.Context, id string) (refusal string, err error) {
+	var successor raftlog.Member
+	voters := 0
+	for _, m := range l.node.Members() {
+		if m.ID == id {
+			successor = m
+		}
+		if m.Voter {
+			voters++
+		}
+	}
+	switch {
+	case successor.Voter:
+		return "", nil
+	case voters > 1:
+		return "it has no vote. 'dfs admin masters replace OLD' gives it the vote of another master", nil
+	case !l.keepsUp(successor):
+		return "it does not answer, or is not up to date yet; see 'dfs admin masters'", nil
+	}
+	if err := l.endIntents(ctx); err != nil {
+		return "", err
+	}
+	return "", l.node.GiveVote(ctx, id)
 }

@@ -161,7 +161,7 @@ func (c Config) raftConfig(notify chan<- bool) *raft.Config {
 	r.NoSnapshotRestoreOnStart = true
 	r.NoLegacyTelemetry = true
 	r.NotifyCh = notify
-	r.Logger = c.Logger
+	r.Logger = libraryLogger{c.Logger}
 	return r
 }
 

@@ -54,6 +54,13 @@
 // voters it asks a majority; concurrent callers share one question. As the only voter a node needs
 // to ask nobody: see soleVoter.
 //
+// # Where the library is not trusted
+//
+// Only Raft's main loop changes the term: heartbeats are answered beside it without any effect
+// (inbound.go). A follower commits no further than a message proves its log to match. Leadership
+// transfer is our own (transfer.go), entries are not pipelined, a read barrier counts answers itself
+// (read.go), and the log survives a snapshot from the leader (cache.go).
+//
 // # Goroutines and locks
 //
 // Open starts Raft's own goroutines, the proposer, the completer, the barrier loop, the leadership

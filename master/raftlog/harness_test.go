@@ -239,11 +239,12 @@ type pipes struct {
 	listeners map[string]*pipeListener
 	cut       map[string]bool          // hosts that nobody reaches
 	held      map[string]chan struct{} // hosts that get no answers until it is closed
+	frozen    map[string]chan struct{} // hosts that read no requests until it is closed
 	conns     map[net.Conn][2]string
 }
 
 func newPipes() *pipes {
-	return &pipes{listeners: make(map[string]*pipeListener), cut: make(map[string]bool), held: make(map[string]chan struct{}), conns: make(map[net.Conn][2]string)}
+	return &pipes{listeners: make(map[string]*pipeListener), cut: make(map[string]bool), held: make(map[string]chan struct{}), frozen: make(map[string]chan struct{}), conns: make(map[net.Conn][2]string)}
 }
 
 // host returns the network as one host sees it.
@@ -278,6 +279,37 @@ func (p *pipes) hold(name string) (release func()) {
 		delete(p.cut, name)
 		close(held)
 	})
+}
+
+// freeze has a host accept connections but read no requests, like a stopped process.
+func (p *pipes) freeze(name string) (thaw func()) {
+	frozen := make(chan struct{})
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.frozen[name] = frozen
+	return func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.frozen, name)
+		close(frozen)
+	}
+}
+
+// accepted is the end of a connection at the host that was called.
+type accepted struct {
+	net.Conn
+	pipeHost
+}
+
+func (a accepted) Read(b []byte) (int, error) {
+	n, err := a.Conn.Read(b)
+	a.p.mu.Lock()
+	frozen := a.p.frozen[a.name]
+	a.p.mu.Unlock()
+	if frozen != nil {
+		<-frozen
+	}
+	return n, err
 }
 
 // dialled is the end of a connection at the host that made it.
@@ -323,7 +355,7 @@ func (h pipeHost) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	a, b := net.Pipe()
 	select {
-	case l.conns <- b:
+	case l.conns <- accepted{b, pipeHost{h.p, addr}}:
 		h.p.mu.Lock()
 		h.p.conns[a] = [2]string{h.name, addr}
 		h.p.conns[b] = [2]string{h.name, addr}

@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"context"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -52,19 +53,24 @@ func (n *Node) startOnLead() (end func()) {
 	}
 }
 
-// catchUp commits a barrier and waits until it has been applied. nil means that the lead was lost.
+// catchUp commits a barrier and waits until it has been applied. It tries for as long as Raft says
+// that this node leads: its heartbeats keep the others from electing another one. nil means that
+// the lead was lost.
 func (n *Node) catchUp() *leadership {
-	term := n.raft.CurrentTerm()
-	f := n.raft.Barrier(0)
-	if err := f.Error(); err != nil {
-		n.cfg.Logger.Warn("lost the lead before catching up", "error", err)
-		return nil
+	for term := n.raft.CurrentTerm(); n.raft.State() == raft.Leader && n.raft.CurrentTerm() == term; {
+		f := n.raft.Barrier(0)
+		err := f.Error()
+		if at, ok := f.(raft.IndexFuture); ok && err == nil && n.raft.CurrentTerm() == term {
+			return &leadership{term: term, barrier: dfs.Index(at.Index())}
+		}
+		n.cfg.Logger.Warn("the new leader could not commit its first entry", "error", err)
+		select {
+		case <-time.After(redialPause):
+		case <-n.ctx.Done():
+			return nil
+		}
 	}
-	at, ok := f.(raft.IndexFuture)
-	if !ok || n.raft.CurrentTerm() != term {
-		return nil
-	}
-	return &leadership{term: term, barrier: dfs.Index(at.Index())}
+	return nil
 }
 
 func (n *Node) setLeading(l *leadership) {

@@ -16,7 +16,7 @@ import (
 type Member struct {
 	ID    string
 	Voter bool
-	Last  dfs.Index // the newest entry that it has
+	Last  dfs.Index // up to where its log is known to equal the leader's
 	Heard time.Time // when it last answered in this term, the zero time: not yet
 }
 
@@ -28,7 +28,7 @@ func (n *Node) Members() []Member {
 		if m.ID == n.cfg.ID {
 			m.Last, m.Heard = n.Last(), time.Now()
 		} else if h := n.trans.lastHeard(s.ID); h.term == n.raft.CurrentTerm() {
-			m.Last, m.Heard = h.last, h.at
+			m.Last, m.Heard = h.matched, h.at
 		}
 		all = append(all, m)
 	}
@@ -65,14 +65,6 @@ func (n *Node) TakeVote(ctx context.Context, id string) error {
 // Remove ends a membership.
 func (n *Node) Remove(ctx context.Context, id string) error {
 	return n.change(ctx, n.raft.RemoveServer(raft.ServerID(id), 0, 0))
-}
-
-// HandOver makes another voter the leader; "" means any.
-func (n *Node) HandOver(ctx context.Context, id string) error {
-	if id == "" {
-		return n.change(ctx, n.raft.LeadershipTransfer())
-	}
-	return n.change(ctx, n.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(id)))
 }
 
 // change waits for a change of the group.

@@ -32,6 +32,7 @@ type Node struct {
 	lock   vfs.Unlocker
 
 	proposals chan *proposal
+	transfers chan *transfer
 	asks      chan chan error // for snapshots
 	inFlight  chan proposed
 	barrier   barrier
@@ -70,6 +71,7 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 		cfg:       cfg,
 		latch:     newLatch(cfg.Logger),
 		proposals: make(chan *proposal, maxAppendEntries),
+		transfers: make(chan *transfer),
 		asks:      make(chan chan error),
 		inFlight:  make(chan proposed, 4*maxAppendEntries),
 		leaderCh:  make(chan struct{}),
@@ -89,14 +91,17 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	n.layer.alone = n.alone
-	n.trans = &others{logger: cfg.Logger, closed: n.ctx.Done(), votes: n.mayVote, hangUp: n.layer.hangUp, rpcs: make(chan raft.RPC), news: make(chan struct{}, 1), heard: make(map[raft.ServerID]heard)}
+	n.trans = &others{
+		logger: cfg.Logger, closed: n.ctx.Done(), votes: n.mayVote, hangUp: n.layer.hangUp,
+		rpcs: make(chan raft.RPC), heartbeats: make(chan raft.RPC, 1), news: make(chan struct{}, 1), heard: make(map[raft.ServerID]heard),
+	}
 	n.log.watch = n.trans.watchAppend
 	n.trans.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  n.layer,
 		MaxPool:                 4,
 		MaxRPCsInFlight:         1, // Raft's pipeline can come to a stop for good (hashicorp/raft#612)
 		Timeout:                 10 * time.Second,
-		Logger:                  cfg.Logger,
+		Logger:                  libraryLogger{cfg.Logger},
 		MsgpackUseNewTimeFormat: true,
 	})
 	n.wg.Go(n.trans.pass)
@@ -151,9 +156,8 @@ func (n *Node) standAlone() error {
 		return nil
 	}
 	answer := make(chan raft.RPCResponse, 1)
-	now := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
 	select {
-	case n.trans.rpcs <- raft.RPC{Command: now, RespChan: answer}:
+	case n.trans.rpcs <- raft.RPC{Command: timeoutNow(), RespChan: answer}:
 		<-answer
 	case <-n.latch.ch:
 	}

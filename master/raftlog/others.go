@@ -22,22 +22,25 @@ type others struct {
 	logger hclog.Logger
 	raft   atomic.Pointer[raft.Raft] // nil until it has started
 	closed <-chan struct{}
-	votes  func() error // why this node must not vote now
-	hangUp func()       // ends the connections of others
-	rpcs   chan raft.RPC
-	news   chan struct{} // one token: somebody has answered
+	votes  func() error  // why this node must not vote now
+	hangUp func()        // ends the connections of others
+	news   chan struct{} // one token: a follower has answered
+
+	rpcs       chan raft.RPC // to the main loop
+	heartbeats chan raft.RPC // holds one answered heartbeat that the main loop has yet to see
 
 	mu    sync.Mutex
 	sent  uint64                  // messages so far. Guarded by mu.
 	heard map[raft.ServerID]heard // Guarded by mu.
 }
 
-// heard is the newest message that a follower has answered as one of its leader's, and what it
-// said.
+// heard is the newest message that a follower has answered as one of its leader's.
 type heard struct {
 	term, message uint64
 	at            time.Time
-	last          dfs.Index // its newest entry
+	// matched is up to where its log is known to equal the leader's. The length that it reports
+	// proves nothing: the tail may be a deposed leader's, and about to be truncated.
+	matched dfs.Index
 }
 
 const (
@@ -59,7 +62,14 @@ func (o *others) AppendEntries(id raft.ServerID, target raft.ServerAddress, args
 			if failed {
 				o.logger.Info("another master is reached again", "master", id, "addr", target)
 			}
-			o.answered(id, heard{args.Term, message, time.Now(), dfs.Index(resp.LastLog)}, resp.Term)
+			if resp.Term == args.Term { // else it is not this leader's follower
+				o.answered(id, args.Term, message, func(matched uint64) uint64 {
+					if resp.Success {
+						return max(matched, lastOf(args))
+					}
+					return min(matched, resp.LastLog)
+				})
+			}
 			return nil
 		}
 		if !failed {
@@ -76,47 +86,14 @@ func (o *others) AppendEntries(id raft.ServerID, target raft.ServerAddress, args
 	}
 }
 
-// Consumer returns the channel of requests. Votes are refused while this node must not give any.
-func (o *others) Consumer() <-chan raft.RPC { return o.rpcs }
-
-// pass passes requests on until the node ends.
-func (o *others) pass() {
-	for {
-		select {
-		case r := <-o.NetworkTransport.Consumer():
-			switch r.Command.(type) {
-			case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest:
-				if err := o.votes(); err != nil {
-					r.Respond(nil, err)
-					continue
-				}
-			case *raft.InstallSnapshotRequest:
-				r.Reader = impatient{r.Reader, o.hangUp}
-			}
-			select {
-			case o.rpcs <- r:
-			case <-o.closed:
-				return
-			}
-		case <-o.closed:
-			return
-		}
+// InstallSnapshot sends a snapshot.
+func (o *others) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	message := o.next()
+	err := o.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
+	if err == nil && resp.Success && resp.Term == args.Term {
+		o.answered(id, args.Term, message, func(uint64) uint64 { return args.LastLogIndex })
 	}
-}
-
-// copyPatience is for how long a copy of the state may stand still. Raft takes it on the goroutine
-// that votes, and would wait for a leader that has vanished until TCP gives up.
-const copyPatience = 3 * time.Second
-
-// impatient is the stream of a snapshot.
-type impatient struct {
-	io.Reader
-	giveUp func()
-}
-
-func (r impatient) Read(p []byte) (int, error) {
-	defer time.AfterFunc(copyPatience, r.giveUp).Stop()
-	return r.Reader.Read(p)
+	return err
 }
 
 // leads reports whether this node leads another one in a term.
@@ -146,13 +123,19 @@ func (o *others) next() uint64 {
 	return o.sent
 }
 
-// answered notes an answer. One that names another term is not a follower's.
-func (o *others) answered(id raft.ServerID, h heard, term uint64) {
+// answered records a follower's answer to a message; match updates how far its log matches.
+func (o *others) answered(id raft.ServerID, term, message uint64, match func(before uint64) uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if term == h.term && (h.term > o.heard[id].term || h.message > o.heard[id].message) {
-		o.heard[id] = h
+	h := o.heard[id]
+	switch {
+	case term < h.term:
+		return
+	case term > h.term:
+		h = heard{term: term}
 	}
+	h.message, h.at, h.matched = max(h.message, message), time.Now(), dfs.Index(match(uint64(h.matched)))
+	o.heard[id] = h
 	select {
 	case o.news <- struct{}{}:
 	default:

@@ -75,6 +75,8 @@ func (n *Node) propose() {
 		select {
 		case p := <-n.proposals:
 			n.inFlight <- proposed{p, n.raft.Apply(p.data, 0)}
+		case t := <-n.transfers:
+			t.done <- n.transfer(t)
 		case <-n.intake.Done():
 			return // what is still queued sees n.ctx end
 		}
@@ -107,7 +109,7 @@ func (n *Node) translate(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
+	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout):
 		return dfserr.Errorf(dfserr.ErrNotLeader, "master %s", n.cfg.ID)
 	case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrAbortedByRestore):
 		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s lost the lead before the outcome was known", n.cfg.ID)

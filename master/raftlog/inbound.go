@@ -1,0 +1,106 @@
+package raftlog
+
+import (
+	"io"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"dfs/internal/planted"
+)
+
+// Requests from other masters pass through here on their way to Raft's main loop, which is the only
+// goroutine that may change the term, the role or the log.
+
+// Consumer returns the channel from which Raft's main loop takes requests.
+func (o *others) Consumer() <-chan raft.RPC { return o.rpcs }
+
+// SetHeartbeatHandler ignores Raft's handler. It would change the term on the transport's
+// goroutine, and a deposed leader's main loop would then store commands under its successor's term
+// (hashicorp/raft#695).
+func (o *others) SetHeartbeatHandler(handler func(raft.RPC)) {
+	if !planted.Bug("heartbeats change the term beside the main loop") {
+		handler = o.heartbeat
+	}
+	o.NetworkTransport.SetHeartbeatHandler(handler)
+}
+
+// heartbeat answers a heartbeat of the current term at once, so that a follower with a slow disk
+// still counts for the leader's quorum. That changes nothing: the main loop gets a copy later, to
+// restart its election timer. Every other heartbeat waits for the main loop.
+func (o *others) heartbeat(rpc raft.RPC) {
+	req, isAppend := rpc.Command.(*raft.AppendEntriesRequest)
+	r := o.raft.Load()
+	if !isAppend || r == nil || r.State() != raft.Follower || r.CurrentTerm() != req.Term {
+		o.deliver(rpc)
+		return
+	}
+	rpc.Respond(&raft.AppendEntriesResponse{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax},
+		Term:      req.Term, LastLog: r.LastIndex(), Success: true,
+	}, nil)
+	select {
+	case o.heartbeats <- raft.RPC{Command: req, RespChan: make(chan raft.RPCResponse, 1)}:
+	default: // one is waiting already
+	}
+}
+
+// pass hands requests to the main loop until the node closes.
+func (o *others) pass() {
+	for {
+		select {
+		case rpc := <-o.heartbeats:
+			o.deliver(rpc)
+		case rpc := <-o.NetworkTransport.Consumer():
+			if err := o.inspect(&rpc); err != nil {
+				rpc.Respond(nil, err)
+			} else {
+				o.deliver(rpc)
+			}
+		case <-o.closed:
+			return
+		}
+	}
+}
+
+func (o *others) deliver(rpc raft.RPC) {
+	select {
+	case o.rpcs <- rpc:
+	case <-o.closed:
+	}
+}
+
+// inspect refuses a request that this node must not act on, and corrects one that Raft would
+// misread.
+func (o *others) inspect(rpc *raft.RPC) error {
+	switch req := rpc.Command.(type) {
+	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest, *raft.TimeoutNowRequest:
+		return o.votes()
+	case *raft.AppendEntriesRequest:
+		// Raft would commit up to the end of this log, whose tail may be a deposed leader's.
+		req.LeaderCommitIndex = min(req.LeaderCommitIndex, lastOf(req))
+	case *raft.InstallSnapshotRequest:
+		rpc.Reader = snapshotStream{rpc.Reader, o.hangUp}
+	}
+	return nil
+}
+
+// lastOf returns up to which index a follower that accepts a message has the leader's log.
+func lastOf(req *raft.AppendEntriesRequest) uint64 {
+	return req.PrevLogEntry + uint64(len(req.Entries))
+}
+
+// snapshotStall is how long the stream of a snapshot may stand still. Raft reads it on the
+// goroutine that votes, and would wait for a vanished leader until TCP gives up.
+const snapshotStall = 3 * time.Second
+
+// snapshotStream ends the connection when a read takes longer than snapshotStall.
+type snapshotStream struct {
+	io.Reader
+	giveUp func()
+}
+
+func (r snapshotStream) Read(p []byte) (int, error) {
+	defer time.AfterFunc(snapshotStall, r.giveUp).Stop()
+	return r.Reader.Read(p)
+}

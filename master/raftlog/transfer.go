@@ -1,0 +1,131 @@
+package raftlog
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+// Leadership transfer (section 3.10 of Ongaro's dissertation). Raft's own LeadershipTransfer is not
+// used: it waits for the target without a timeout while it refuses all proposals, and its flag can
+// outlive the term, so that the node never serves again (hashicorp/raft#696). Here a transfer has
+// no state in Raft at all: it delays the proposer, and sends one TimeoutNow message.
+
+const (
+	// catchUpTimeout is how long a target may take to answer and catch up. Proposals go on meanwhile.
+	catchUpTimeout = time.Second
+	// transferPoll is how often a transfer checks whether its next step is due.
+	transferPoll = 2 * time.Millisecond
+)
+
+// transfer is a request to the proposer.
+type transfer struct {
+	to   raft.ServerID
+	term uint64
+	done chan error // buffered
+}
+
+// HandOver makes another voter the leader; "" means the first one that is up to date. It returns
+// nil once this node follows another leader. ErrBusy means that the target did not take over in
+// time and this node still leads; ErrNotLeader that it does not lead.
+func (n *Node) HandOver(ctx context.Context, id string) error {
+	if !n.IsLeader() {
+		return n.notLeading()
+	}
+	t := &transfer{term: n.Term(), done: make(chan error, 1)}
+	candidates := slices.DeleteFunc(n.Members(), func(m Member) bool {
+		return !m.Voter || m.ID == n.cfg.ID || id != "" && m.ID != id
+	})
+	if len(candidates) == 0 {
+		return dfserr.Errorf(dfserr.ErrBusy, "no other master with a vote can take over")
+	}
+	question, last := n.trans.next(), n.Last()
+	ready := within(ctx, catchUpTimeout, func() bool {
+		return slices.ContainsFunc(candidates, func(m Member) bool {
+			t.to = raft.ServerID(m.ID)
+			h := n.trans.lastHeard(t.to)
+			return h.term == t.term && h.message > question && h.matched >= last
+		})
+	})
+	if !ready {
+		return n.transferFailed(ctx, t, "does not answer, or lags behind")
+	}
+	select {
+	case n.transfers <- t:
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-n.intake.Done():
+		return errClosed()
+	}
+	select {
+	case err := <-t.done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// transfer runs on the proposer's goroutine, so no proposal enters the log meanwhile. Afterwards
+// the waiting ones are committed here, or refused with ErrNotLeader.
+func (n *Node) transfer(t *transfer) error {
+	if err := n.raft.Barrier(0).Error(); err != nil { // it follows every proposal that Raft has taken
+		return n.notLeading()
+	}
+	hasAll := within(n.intake, n.cfg.Heartbeat, func() bool {
+		h := n.trans.lastHeard(t.to)
+		return h.term == t.term && h.matched >= dfs.Index(n.raft.LastIndex())
+	})
+	if !hasAll || n.Term() != t.term {
+		return n.transferFailed(n.intake, t, "does not store new entries")
+	}
+	go func() { // ends with the transport at the latest
+		if err := n.trans.TimeoutNow(t.to, raft.ServerAddress(t.to), timeoutNow(), &raft.TimeoutNowResponse{}); err != nil {
+			n.cfg.Logger.Debug("the target of a leadership transfer did not answer", "master", t.to, "error", err)
+		}
+	}()
+	succeeded := within(n.intake, 2*n.cfg.Heartbeat, func() bool {
+		_, leader := n.Leader()
+		return leader != "" && leader != n.cfg.ID
+	})
+	if !succeeded {
+		return n.transferFailed(n.intake, t, "has not won an election in time")
+	}
+	return nil
+}
+
+func (n *Node) transferFailed(ctx context.Context, t *transfer, why string) error {
+	switch {
+	case ctx.Err() != nil:
+		return dfserr.Errorf(ctx.Err(), "hand the lead to master %s", t.to)
+	case !n.IsLeader() || n.Term() != t.term:
+		return n.notLeading()
+	}
+	return dfserr.Errorf(dfserr.ErrBusy, "master %s %s", t.to, why)
+}
+
+// timeoutNow returns the message that makes a voter start an election at once.
+func timeoutNow() *raft.TimeoutNowRequest {
+	return &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
+}
+
+// within reports whether a condition comes true before a timeout or the end of ctx. Raft has no
+// notification for these conditions.
+func within(ctx context.Context, timeout time.Duration, holds func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	tick := time.NewTicker(transferPoll)
+	defer tick.Stop()
+	for !holds() {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return holds()
+		}
+	}
+	return true
+}
