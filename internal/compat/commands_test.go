@@ -366,8 +366,11 @@ func (p *program) oldKeys(was facts) {
 			continue
 		}
 		daemon, key, _ := strings.Cut(key, ".")
-		if value == `""` {
-			value = `"127.0.0.1:0"` // an empty variable says nothing
+		switch value { // an empty variable says nothing
+		case `""`:
+			value = `"127.0.0.1:0"`
+		case "null": // an empty list
+			value = `["127.0.0.1:7400"]`
 		}
 		variable := "DFS_" + strings.ToUpper(daemon+"_"+key)
 		own.env = append(own.env, variable+"="+strings.Trim(strings.ReplaceAll(value, `"`, ""), "[]"))

@@ -333,34 +333,21 @@ func TestStoredLog(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 			defer cancel()
-			dir := tempDir(t)
-			if err := unpack(r.archive, dir); err != nil {
-				t.Fatal(err)
+			kept, replayed := masterOf(t, r.archive), masterOf(t, r.archive)
+			state := openState(t, kept)
+			last := state.Applied()
+			if err := errors.Join(state.Close(), os.RemoveAll(filepath.Join(replayed, "state"))); err != nil || last < dfs.Index(r.records) {
+				t.Fatalf("the state of the release is of index %d: %v", last, err)
 			}
-			dir = filepath.Join(dir, "master1")
-			old := filepath.Join(dir, "..", "state")
-			if err := os.Rename(filepath.Join(dir, "state"), old); err != nil {
-				t.Fatal(err)
-			}
-			m, err := master.New(master.Config{Dir: dir, Listen: "127.0.0.1:0"})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := m.Start(ctx); err != nil {
-				t.Fatal(err)
-			}
-			if err := m.Close(); err != nil {
-				t.Fatal(err)
-			}
-			want, got := openState(t, old), openState(t, filepath.Join(dir, "state"))
-			last := want.Applied()
-			if last < dfs.Index(r.records) {
-				t.Fatalf("the state of the release is of index %d", last)
+			// The killed master may not have applied its last entries, and a replay applies them in one
+			// batch with earlier ones. So both states are brought to the end of the log first.
+			want, got := applyLog(ctx, t, kept), applyLog(ctx, t, replayed)
+			for index := last; index <= min(want.Applied(), got.Applied()); index++ {
+				if len(changedKeys(t, want, got, index)) == 0 {
+					return
+				}
 			}
 			keys := changedKeys(t, want, got, last)
-			if len(keys) == 0 {
-				return
-			}
 			same := last - 1 // entries are applied in batches: within one the state cannot be read
 			for same > want.Floor() && len(changedKeys(t, want, got, same)) > 0 {
 				same--
@@ -370,9 +357,32 @@ func TestStoredLog(t *testing.T) {
 	}
 }
 
-func openState(t *testing.T, dir string) *kv.DB {
+// masterOf unpacks an archive, and returns its master's directory.
+func masterOf(t *testing.T, archive string) string {
 	t.Helper()
-	db, err := kv.Open(dir, kv.Options{})
+	dir := tempDir(t)
+	if err := unpack(archive, dir); err != nil {
+		t.Fatal(err)
+	}
+	return filepath.Join(dir, "master1")
+}
+
+// applyLog starts and stops a master, and returns its state.
+func applyLog(ctx context.Context, t *testing.T, dir string) *kv.DB {
+	t.Helper()
+	m, err := master.New(master.Config{Dir: dir, Listen: "127.0.0.1:0"})
+	if err == nil {
+		err = errors.Join(m.Start(ctx), m.Close())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return openState(t, dir)
+}
+
+func openState(t *testing.T, masterDir string) *kv.DB {
+	t.Helper()
+	db, err := kv.Open(filepath.Join(masterDir, "state"), kv.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
