@@ -21,8 +21,10 @@ type Config struct {
 	Listen string
 	// Advertise is the address that others are told; empty: the one listened on.
 	Advertise string
-	// Masters are the addresses of all masters; at least one.
+	// Masters are addresses of masters; one is enough, because it names the others.
 	Masters []string
+	// Deployment is that of a relocated cluster; empty: the original one.
+	Deployment dfs.Deployment
 	// Network is what to listen and dial on; nil: TCP.
 	Network rpc.Network
 	// Identity encrypts connections and proves who this server is, under whose id its disks are

@@ -15,6 +15,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/join"
+	"dfs/internal/resolver"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -22,18 +23,16 @@ import (
 const (
 	// firstInterval is how often to send before the master has said.
 	firstInterval = 500 * time.Millisecond
-	// firstPause is the pause before a master is tried again; it doubles up to refusedPause while
-	// nobody listens there, which a process that starts with the cluster soon finds otherwise and
-	// which costs nobody anything, and up to lastPause after other failures.
-	firstPause   = 50 * time.Millisecond
-	refusedPause = 200 * time.Millisecond
-	lastPause    = time.Second
+	// longestPause bounds the pause between attempts while masters do not listen or do not lead.
+	// Such attempts are cheap, and the server should register as soon as there is a leader.
+	longestPause = 200 * time.Millisecond
+	// reportAfter is how long the server looks for a leader before it logs that it finds none.
+	reportAfter = 2 * time.Second
 	// remindAfter is how often it is said again that no master can be reached.
 	remindAfter = 10 * time.Minute
-	// silence is how long a master may leave heartbeats unanswered before another one is tried, and
-	// patience until the others are asked whether they lead.
-	silence  = 4 * time.Second
-	patience = time.Second
+	// silence is how long a master may leave heartbeats unanswered before another one is tried,
+	// even if none is known to lead.
+	silence = 4 * time.Second
 	// conflictPatience is for how long another process with this server's id may be seen before it
 	// is taken to be real: after a quick restart it is this one's predecessor.
 	conflictPatience = 20 * time.Second
@@ -55,28 +54,24 @@ type beat struct {
 
 // heartbeats keeps a stream to the leading master up until ctx ends. A fatal error is returned.
 func (s *Server) heartbeats(ctx context.Context) error {
-	var conflictSince, remindAt time.Time
-	reminded := "" // of what: another reason is told at once
-	wait := firstPause
-	next := "" // whom to try before the others
-	for try := 0; ctx.Err() == nil; {
-		all := s.masters.list()
-		addr := next
-		if addr == "" {
-			addr = all[try%len(all)]
-			try++
-		}
-		answered, leads, err := s.heartbeatStream(ctx, addr)
-		next = leads
+	var pause resolver.Backoff
+	var conflictSince time.Time
+	remindAt, reminded := time.Now().Add(reportAfter), "" // another reason than the last is logged at once
+	for ctx.Err() == nil {
+		chosen := s.masters.Choose()
+		answered, err := s.heartbeatStream(ctx, chosen)
 		if st := s.storeIfOpen(); st != nil {
 			st.DoubtGarbage() // the next master may be one that was restored
+		}
+		if answered {
+			conflictSince = time.Time{}
 		}
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, errFatal):
 			return err
-		case errors.Is(err, dfserr.ErrNoAccess):
+		case errors.Is(err, dfserr.ErrNoAccess) && !s.masters.Elsewhere(chosen, err):
 			s.serving.refuse(err)
 		case errors.Is(err, dfserr.ErrServerConflict):
 			if conflictSince.IsZero() {
@@ -84,33 +79,30 @@ func (s *Server) heartbeats(ctx context.Context) error {
 			} else if time.Since(conflictSince) > conflictPatience {
 				return err
 			}
-		default:
-			conflictSince = time.Time{}
 		}
+		// The leader's own refusal says more than the answers of its followers.
+		searching := errors.Is(err, dfserr.ErrNotLeader) || rpc.IsRefused(err)
+		s.masters.Failed(chosen, err)
+		s.log.Debug("no heartbeat with master", "master", chosen.Addr(), "error", err)
 		if answered {
-			s.log.Warn("lost the master", "master", addr, "error", err)
+			s.log.Warn("lost the master", "master", chosen.Addr(), "error", err)
 			s.alone = true
-			wait = firstPause
-			remindAt = time.Time{}
-			next = cmp.Or(leads, addr)
-		} else {
-			s.log.Debug("no heartbeat with master", "master", addr, "error", err)
-		}
-		if rpc.IsRefused(err) {
-			wait = min(wait, refusedPause)
-		}
-		if try%len(all) == 0 || answered {
-			if reason := dfserr.Reason(err); !answered && (time.Now().After(remindAt) || reason != reminded) {
-				s.log.Warn("cannot reach any master; going on trying", "masters", all, "error", s.explain(ctx, addr, err))
-				s.alone = true
-				remindAt, reminded = time.Now().Add(remindAfter), reason
+			pause.Reset()
+			remindAt, reminded = time.Now().Add(reportAfter), ""
+		} else if reason := dfserr.Reason(err); time.Now().After(remindAt) || !searching && reason != reminded {
+			if err = s.explain(ctx, chosen.Addr(), err); searching {
+				err = s.masters.NoLeader(err)
 			}
-			select {
-			case <-ctx.Done():
-			case <-time.After(wait):
-			}
-			wait = min(2*wait, lastPause)
+			s.log.Warn("cannot reach any master; going on trying", "masters", s.masters.Addrs(), "error", err)
+			s.alone = true
+			remindAt, reminded = time.Now().Add(remindAfter), reason
 		}
+		wait, cancel := ctx, func() {}
+		if searching {
+			wait, cancel = context.WithTimeout(ctx, longestPause)
+		}
+		_ = pause.Wait(wait) // the loop notices the end of ctx
+		cancel()
 	}
 	return nil
 }
@@ -130,23 +122,24 @@ func (s *Server) explain(ctx context.Context, addr string, err error) error {
 var errFatal = errors.New("this chunkserver cannot run")
 
 // heartbeatStream registers with one master and sends heartbeats until the stream ends. answered:
-// it replied at least once. leads is another master that was found to lead meanwhile, if any.
-func (s *Server) heartbeatStream(ctx context.Context, addr string) (answered bool, leads string, err error) {
+// it replied at least once.
+func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (answered bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	addr := chosen.Addr()
 	h := &heartbeat{srv: s, addr: addr, sent: make(map[uint64]beat), interval: make(chan time.Duration, 1)}
-	found := make(chan string, 1)
-	s.start(func() { found <- h.watch(ctx, cancel) })
-	defer func() {
-		cancel(nil)
-		leads = <-found
-	}()
+	giveUp := func() { cancel(dfserr.Errorf(dfserr.ErrUnavailable, "master %s does not answer heartbeats", addr)) }
+	var heardAt atomic.Pointer[time.Time]
+	waiting := func() bool { at := heardAt.Load(); return at == nil || time.Since(*at) >= resolver.Silence }
+	probe, timeout := s.masters.Watch(ctx, chosen, giveUp, waiting), time.AfterFunc(silence, giveUp)
+	defer probe.Stop()
+	defer timeout.Stop()
 	conn, err := s.control.GetUp(ctx, addr, 0)
 	if err != nil {
-		return false, "", err
+		return false, err
 	}
 	if h.stream, err = dfsv1.NewClusterClient(conn).Heartbeat(ctx); err != nil {
-		return false, "", err
+		return false, err
 	}
 	done := make(chan struct{})
 	s.start(func() {
@@ -158,11 +151,14 @@ func (s *Server) heartbeatStream(ctx context.Context, addr string) (answered boo
 		if reply, err = h.stream.Recv(); err != nil {
 			break
 		}
-		h.replies.Add(1)
+		heardAt.Store(new(time.Now()))
+		probe.Reset(resolver.Silence)
+		timeout.Reset(silence)
 		if err = h.take(ctx, reply); err != nil {
 			break
 		}
 		answered = true
+		s.masters.Answered(chosen)
 		if s.alone {
 			s.log.Info("the master answers", "master", addr)
 			s.alone = false
@@ -174,42 +170,7 @@ func (s *Server) heartbeatStream(ctx context.Context, addr string) (answered boo
 	cancel(nil)
 	<-done
 	h.keepReleases()
-	return answered, "", err
-}
-
-// watch gives the stream up when the master is silent: for another one that leads as soon as there
-// is one, which it returns.
-func (h *heartbeat) watch(ctx context.Context, cancel context.CancelCauseFunc) (leads string) {
-	tick := time.NewTicker(firstInterval)
-	defer tick.Stop()
-	id := dfs.ServerID(0)
-	if h.srv.cfg.Identity == nil {
-		id = dfs.ServerID(h.srv.clusterID())
-	}
-	replies, heard := h.replies.Load(), time.Now()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return ""
-		}
-		if n := h.replies.Load(); n != replies {
-			replies, heard = n, time.Now()
-		}
-		silent := time.Since(heard)
-		if silent < patience {
-			continue
-		}
-		others := slices.DeleteFunc(h.srv.masters.list(), func(addr string) bool { return addr == h.addr })
-		if leads = h.srv.control.FindServing(ctx, others, id); leads != "" {
-			cancel(dfserr.Errorf(dfserr.ErrUnavailable, "master %s does not answer heartbeats, and %s leads", h.addr, leads))
-			return leads
-		}
-		if silent >= silence {
-			cancel(dfserr.Errorf(dfserr.ErrUnavailable, "master %s does not answer heartbeats", h.addr))
-			return ""
-		}
-	}
+	return answered, err
 }
 
 // keepReleases has the leases that were given back in unanswered heartbeats told of again.
@@ -230,10 +191,10 @@ type heartbeat struct {
 	stream   grpc.BidiStreamingClient[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]
 	addr     string
 	interval chan time.Duration // tells send of a new interval
-	replies  atomic.Int64
-	unsynced []uint64 // chunks that the master is still to be told of; used by send alone
-	greeted  bool     // the master has said what it knows of the disks; used by take alone
-	granted  bool     // and has given a serving lease; used by take alone
+	switched atomic.Bool        // a reply has ended the serving period from before this stream
+	unsynced []uint64           // chunks that the master is still to be told of; used by send alone
+	greeted  bool               // the master has said what it knows of the disks; used by take alone
+	granted  bool               // and has given a serving lease; used by take alone
 
 	sent     map[uint64]beat // guarded by srv.beatMu: the last answered and the unanswered, by number
 	answered uint64          // guarded by srv.beatMu: number of the last answered
@@ -278,7 +239,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	}
 	now := h.unsynced[:min(len(h.unsynced), reportBatch)]
 	h.unsynced = h.unsynced[len(now):]
-	req := &dfsv1.HeartbeatRequest{Number: number, Settling: !s.settled.Load() || len(h.unsynced) > 0, Unsynced: now}
+	req := &dfsv1.HeartbeatRequest{Number: number, Settling: !s.settled.Load() || len(h.unsynced) > 0, Unsynced: now, Switched: h.switched.Load()}
 	if number == 1 {
 		req.Server, req.ClusterId, req.Addr, req.Rack = uint64(s.ID()), uint64(s.clusterID()), s.Addr(), s.cfg.Rack
 		req.Software, req.Incarnation, req.KeepsDeleted = s.cfg.Software, s.incarnation, true
@@ -367,7 +328,7 @@ func (h *heartbeat) take(ctx context.Context, reply *dfsv1.HeartbeatReply) error
 	if err := s.obey(h.addr, dfs.Index(reply.GetIndex())); err != nil {
 		return err
 	}
-	s.masters.learn(reply.GetMasters())
+	s.masters.Learn(reply.GetMasters())
 	if reply.GetSound() {
 		s.store().Sound()
 	}
@@ -391,6 +352,9 @@ func (h *heartbeat) take(ctx context.Context, reply *dfsv1.HeartbeatReply) error
 		h.granted = true
 	} else {
 		s.serving.end()
+	}
+	if !h.switched.Swap(true) {
+		s.beatNow() // a new leader holds up writes until it knows
 	}
 	write := time.Duration(reply.GetWriteLeaseMs()) * time.Millisecond
 	for _, c := range b.renewed {
@@ -494,7 +458,7 @@ func (s *Server) leading() (addr string, lead context.Context) {
 	s.beatMu.Lock()
 	defer s.beatMu.Unlock()
 	if s.leader == "" {
-		return s.masters.list()[0], s.ctx
+		return s.masters.Choose().Addr(), s.ctx
 	}
 	return s.leader, s.lead
 }

@@ -1,59 +1,66 @@
 package chunkserver
 
 import (
-	"slices"
 	"strings"
-	"sync"
 
-	"github.com/hashicorp/go-hclog"
-
-	"dfs/chunkserver/store"
 	"dfs/internal/dfs"
-	"dfs/internal/rpc"
+	"dfs/internal/resolver"
 	"dfs/internal/vfs"
 )
 
-// mastersFile has where the masters are, one in a line: those of the configuration are as of the
-// first day, and may all be gone.
-const mastersFile = "masters"
+// mastersFile lists the masters as the last leader named them, one per line: the configured
+// addresses are those of the first day, and may all be gone. After a relocation the first line
+// names the deployment for which the list holds.
+const (
+	mastersFile    = "masters"
+	deploymentLine = "deployment="
+)
 
-// masters knows where to look for the leading master.
-type masters struct {
-	configured []string
-	disk       store.Disk // that has mastersFile
-	log        hclog.Logger
-
-	mu      sync.Mutex
-	learned []string // guarded by mu; by the last word of a leader
+// newResolver returns the server's way to the leading master.
+func (s *Server) newResolver() *resolver.Resolver {
+	return resolver.New(resolver.Config{
+		Seeds: s.cfg.Masters, Saved: s.savedMasters(), Save: s.saveMasters, Pool: s.control,
+		Cluster: func() dfs.ServerID {
+			if s.cfg.Identity != nil {
+				return 0
+			}
+			return dfs.ServerID(s.clusterID())
+		},
+	})
 }
 
-func newMasters(configured []string, disk store.Disk, log hclog.Logger) *masters {
-	m := &masters{configured: configured, disk: disk, log: log}
-	if b, err := vfs.ReadFile(disk.FS, mastersFile, 4*dfs.KiB); err == nil {
-		m.learned = strings.Fields(string(b))
+// Masters returns the addresses at which the server looks for its masters; valid after Start.
+func (s *Server) Masters() []string { return s.masters.Addrs() }
+
+// savedMasters returns the list of the first disk that has one. A clone must not call the masters
+// of its original, so the list of another deployment does not count.
+func (s *Server) savedMasters() []string {
+	for _, disk := range s.cfg.Disks {
+		text, err := vfs.ReadFile(disk.FS, mastersFile, 4*dfs.KiB)
+		lines, deployment := strings.Fields(string(text)), ""
+		if err != nil || len(lines) == 0 {
+			continue
+		}
+		if name, ok := strings.CutPrefix(lines[0], deploymentLine); ok {
+			lines, deployment = lines[1:], name
+		}
+		if dfs.Deployment(deployment) == s.cfg.Deployment {
+			return lines
+		}
 	}
-	return m
+	return nil
 }
 
-// list returns all addresses, the newest first.
-func (m *masters) list() []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return rpc.Addresses(m.learned, m.configured)
-}
-
-// learn takes a leader's word.
-func (m *masters) learn(addrs []string) {
-	m.mu.Lock()
-	same := len(addrs) == 0 || slices.Equal(addrs, m.learned)
-	if !same {
-		m.learned = slices.Clone(addrs)
+// saveMasters writes the list to the first disk that takes it.
+func (s *Server) saveMasters(addrs []string) {
+	if s.cfg.Deployment != "" {
+		addrs = append([]string{deploymentLine + string(s.cfg.Deployment)}, addrs...)
 	}
-	m.mu.Unlock()
-	if same {
-		return
+	var err error
+	for _, disk := range s.cfg.Disks {
+		if err = vfs.WriteFile(disk.FS, mastersFile, []byte(strings.Join(addrs, "\n")+"\n"), 0o644); err == nil {
+			return
+		}
 	}
-	if err := vfs.WriteFile(m.disk.FS, mastersFile, []byte(strings.Join(addrs, "\n")+"\n"), 0o644); err != nil {
-		m.log.Warn("where the masters are cannot be noted: after the next start one of those in the configuration has to be there", "disk", m.disk.Name, "error", err)
-	}
+	s.log.Warn("cannot save the master addresses; after a restart a configured master must be reachable", "error", err)
 }

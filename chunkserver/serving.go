@@ -54,6 +54,9 @@ func (s *serving) grant(sentAt boottime.Instant, lease time.Duration, first bool
 	now, old := s.boot.Now(), s.state.Load()
 	next := servingState{period: old.period, until: sentAt.Add(lease - lease/16)}
 	if !now.Before(next.until) {
+		if first {
+			s.state.Store(&servingState{period: old.period})
+		}
 		return
 	}
 	if first || !now.Before(old.until) {

@@ -32,16 +32,20 @@ func (b *addressBook) lines() (text []byte) {
 }
 
 // readAddressBook returns as much of the file as can be read: the state is there for the rest.
-func readAddressBook(dir string) *addressBook {
-	b := &addressBook{masters: map[uint64]*dfsv1.MasterRecord{}}
+// The file of another deployment says nothing.
+func readAddressBook(dir string, deployment dfs.Deployment) *addressBook {
+	b, written := &addressBook{masters: map[uint64]*dfsv1.MasterRecord{}}, ""
 	text, _ := os.ReadFile(filepath.Join(dir, mastersFile))
 	for line := range strings.Lines(string(text)) {
 		id, r := uint64(0), &dfsv1.MasterRecord{}
 		if _, err := fmt.Sscanf(line, "%x %q %q", &id, &r.Addr, &r.RaftAddr); err == nil {
 			b.masters[id] = r
 		} else {
-			_, _ = fmt.Sscanf(line, "index %d", (*uint64)(&b.index))
+			_, _ = fmt.Sscanf(line, "index %d deployment %s", (*uint64)(&b.index), &written) // the original one is left out
 		}
+	}
+	if dfs.Deployment(written) != deployment {
+		return &addressBook{}
 	}
 	return b
 }
@@ -56,7 +60,24 @@ func (m *Master) addresses() map[uint64]*dfsv1.MasterRecord {
 	if err != nil {
 		return kept.masters
 	}
+	return located(all, m.cfg.Deployment)
+}
+
+// located empties the records whose addresses are of another deployment.
+func located(records map[uint64]*dfsv1.MasterRecord, deployment dfs.Deployment) map[uint64]*dfsv1.MasterRecord {
+	all := maps.Clone(records)
+	for id, r := range all {
+		if dfs.Deployment(r.GetDeployment()) != deployment {
+			all[id] = &dfsv1.MasterRecord{}
+		}
+	}
 	return all
+}
+
+// Addresses returns the addresses of the masters that a data directory has recorded for a
+// deployment. A single master records none.
+func Addresses(dir string, deployment dfs.Deployment) []string {
+	return addrs(readAddressBook(dir, deployment).masters, 0)
 }
 
 // keepAddresses brings the file up to date. It is called once at a time.
@@ -69,7 +90,11 @@ func (m *Master) keepAddresses() error {
 	if bytes.Equal(now.lines(), kept.lines()) || now.index < kept.index {
 		return nil
 	}
-	err := writeFileDurably(m.cfg.Dir, mastersFile, append(fmt.Appendf(nil, "index %d\n", now.index), now.lines()...))
+	head := fmt.Sprintf("index %d", now.index)
+	if m.cfg.Deployment != "" {
+		head += " deployment " + string(m.cfg.Deployment)
+	}
+	err := writeFileDurably(m.cfg.Dir, mastersFile, append([]byte(head+"\n"), now.lines()...))
 	if err == nil {
 		m.book.Store(now)
 	}

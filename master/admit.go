@@ -24,12 +24,24 @@ func (s clusterService) Announce(ctx context.Context, r *dfsv1.AnnounceRequest) 
 	case dfs.ClusterID(r.GetClusterId()) != s.ClusterID():
 		return nil, dfserr.Errorf(dfserr.ErrWrongCluster, "a master of cluster %s wants to join cluster %s", dfs.ClusterID(r.GetClusterId()), s.ClusterID())
 	}
+	if err := s.checkDeployment(ctx); err != nil {
+		return nil, err
+	}
 	r.Record.Addr, r.Record.RaftAddr = atHost(r.GetRecord().GetAddr(), caller(ctx)), atHost(r.GetRecord().GetRaftAddr(), caller(ctx))
 	reply, err := forwardAtOnce(ctx, s.Master, r, (*leader).admit)
 	if errors.Is(err, dfserr.ErrNotLeader) {
-		err = s.hearOf(masterID(r.GetMaster()), r.GetRecord().GetRaftAddr())
+		err = s.hearOf(masterID(r.GetMaster()), r.GetRecord())
 	}
 	return reply, err
+}
+
+// checkDeployment refuses a server that names no deployment, unless this one is the original: it is
+// of an earlier release, and may belong to the cluster of which this is a clone.
+func (m *Master) checkDeployment(ctx context.Context) error {
+	if caller, _ := rpc.CallerDeployment(ctx); caller != m.cfg.Deployment {
+		return rpc.WrongDeployment(caller, m.cfg.Deployment)
+	}
+	return nil
 }
 
 // admit takes a master in that has announced itself, or notes what has changed about it.
@@ -58,10 +70,8 @@ func (l *leader) admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.An
 			others++
 		}
 	}
-	for _, m := range l.node.Members() {
-		if m.ID == masterID(r.GetMaster()) && known != nil && l.raftAddr(m.ID) != r.GetRecord().GetRaftAddr() && time.Since(m.Heard) < upToDateWithin {
-			return nil, dfserr.Errorf(dfserr.ErrServerConflict, "master %s runs at %s (was its directory copied? To have this machine join, empty it)", m.ID, known.GetAddr())
-		}
+	if err := l.checkMove(masterID(r.GetMaster()), known, r.GetRecord()); err != nil {
+		return nil, err
 	}
 	switch {
 	case r.GetRecord().GetLevel() < level:
@@ -86,6 +96,24 @@ func (l *leader) admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.An
 	return &dfsv1.AnnounceReply{}, l.giveBack(ctx, masterID(r.GetMaster()))
 }
 
+// checkMove refuses a master at a new address while the old one answers, or before this leader has
+// had the time to find out.
+func (l *leader) checkMove(id string, known, announced *dfsv1.MasterRecord) error {
+	dialled := l.raftAddr(id)
+	if known == nil || dialled == "" || dialled == announced.GetRaftAddr() {
+		return nil
+	}
+	for _, m := range l.node.Members() {
+		if m.ID == id && time.Since(m.Heard) < upToDateWithin {
+			return dfserr.Errorf(dfserr.ErrServerConflict, "master %s runs at %s (was its directory copied? To have this machine join, empty it. To make a separate cluster of clones, see 'dfs relocate')", id, known.GetAddr())
+		}
+	}
+	if time.Since(l.started) < upToDateFor {
+		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s may still run at %s", id, known.GetAddr())
+	}
+	return nil
+}
+
 // giveBack hands the lead to a master that wants it, when it is up to date.
 func (l *leader) giveBack(ctx context.Context, id string) error {
 	for _, m := range l.node.Members() {
@@ -102,13 +130,28 @@ func caller(ctx context.Context) string {
 	return net.JoinHostPort(cmp.Or(rpc.CallerHost(ctx), "127.0.0.1"), "0")
 }
 
-// learnAddress notes where this master was called, if nobody has said yet where it is.
+// learnAddress records where another server has called this master, if its record has no host yet.
 func (l *leader) learnAddress(ctx context.Context, own *dfsv1.MasterRecord, dialled string) error {
-	now := proto.CloneOf(own)
-	now.Addr, now.RaftAddr = atHost(own.GetAddr(), dialled), atHost(own.GetRaftAddr(), dialled)
-	if proto.Equal(own, now) {
+	if !hostless(own.GetAddr()) || !l.listensAt(dialled) {
 		return nil
 	}
+	now := proto.CloneOf(own)
+	now.Addr, now.RaftAddr = atHost(own.GetAddr(), dialled), atHost(own.GetRaftAddr(), dialled)
 	_, err := l.propose(ctx, masterCommand(l.id, now))
 	return err
+}
+
+// learnFromChunkserver is learnAddress for a single master, which no other master calls. With its
+// address on record it notices when it has moved.
+func (l *leader) learnFromChunkserver(ctx context.Context, all map[uint64]*dfsv1.MasterRecord) error {
+	dialled := rpc.CalledAt(ctx)
+	if len(all) != 1 || !hostless(all[l.id].GetAddr()) || rpc.IsLoopback(dialled) {
+		return nil
+	}
+	unlock, err := l.lockGroup(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	return l.learnAddress(ctx, all[l.id], dialled)
 }

@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/resolver"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -23,6 +27,9 @@ const (
 	// refusalPatience is for how long a master is refused that then ends: its connections from
 	// before a restart may look like those of another one with its id.
 	refusalPatience = 10 * time.Second
+	// A master without a leader logs that after noLeaderAfter, and then every noLeaderEvery.
+	noLeaderAfter = 3 * time.Second
+	noLeaderEvery = time.Minute
 )
 
 // announceLoop has the leader know this master when another one leads.
@@ -30,6 +37,7 @@ func (m *Master) announceLoop() {
 	tick := time.NewTicker(announceEvery)
 	defer tick.Stop()
 	var refused time.Time
+	reported := time.Now().Add(noLeaderAfter - noLeaderEvery)
 	for told := false; ; {
 		if err := m.keepAddresses(); err != nil {
 			m.log.Debug("where the masters are is not kept", "error", err)
@@ -44,16 +52,33 @@ func (m *Master) announceLoop() {
 			}
 		case refused.IsZero():
 			refused = time.Now()
-			m.log.Warn("the leading master refuses this one", "error", err)
+			m.log.Warn("the other masters refuse this one", "error", err)
 		case time.Since(refused) > refusalPatience:
-			m.fail(err)
+			m.refuseForGood(err)
 			return
 		}
+		m.reportNoLeader(&reported, err)
 		select {
 		case <-tick.C:
 		case <-m.ctx.Done():
 			return
 		}
+	}
+}
+
+// reportNoLeader logs what a master without a leader waits for; why is the failure of its last
+// announcement.
+func (m *Master) reportNoLeader(reported *time.Time, why error) {
+	switch {
+	case m.Leads() || m.leaderKnown() || m.alone():
+		*reported = time.Now().Add(noLeaderAfter - noLeaderEvery)
+	case time.Since(*reported) < noLeaderEvery || m.ctx.Err() != nil:
+	case m.atHome():
+		*reported = time.Now()
+		m.log.Warn("no master leads: this one waits for a second master", "error", why)
+	default:
+		*reported = time.Now()
+		m.log.Warn("this master is at a new address, and waits for another one to accept that. If two or three masters have moved, see 'dfs relocate'", "error", why)
 	}
 }
 
@@ -87,16 +112,18 @@ func (m *Master) announce(ctx context.Context, told *bool) error {
 	}
 	others := maps.Clone(m.addresses())
 	delete(others, m.dir.ident.Node)
-	err = dfserr.Errorf(dfserr.ErrUnavailable, "no other master is known")
-	for _, addr := range rpc.Addresses(m.cfg.Masters, addrs(others, 0)) {
-		if err = m.announceTo(ctx, addr); err == nil {
-			*told = true
-			return nil
-		}
-		if isRefusal(err) {
-			return err
-		}
+	seeds := slices.DeleteFunc(rpc.Addresses(m.cfg.Masters, addrs(others, 0)), m.listensAt)
+	if len(seeds) == 0 {
+		return dfserr.Errorf(dfserr.ErrUnavailable, "no other master is known")
 	}
+	record := m.record(all[m.dir.ident.Node])
+	err = resolver.New(resolver.Config{Seeds: seeds, Pool: m.pool}).Try(ctx, func(ctx context.Context, addr string) error {
+		return m.announceTo(ctx, addr, record)
+	})
+	if err == nil || isRefusal(err) {
+		m.moves.refused.Store(err != nil)
+	}
+	*told = *told || err == nil
 	return err
 }
 
@@ -126,17 +153,24 @@ func (m *Master) follow() error {
 	return err
 }
 
-func (m *Master) announceTo(ctx context.Context, addr string) error {
+func (m *Master) announceTo(ctx context.Context, addr string, record *dfsv1.MasterRecord) error {
+	if m.listensAt(addr) { // a follower has named it
+		return dfserr.Errorf(dfserr.ErrNotLeader, "this master")
+	}
 	ctx, cancel := context.WithTimeout(ctx, announceTakes)
 	defer cancel()
 	conn, err := m.pool.Get(addr)
 	if err != nil {
 		return err
 	}
+	var other peer.Peer
 	_, err = dfsv1.NewClusterClient(conn).Announce(ctx, &dfsv1.AnnounceRequest{
-		ClusterId: uint64(m.ClusterID()), Master: m.dir.ident.Node, Record: m.record(nil), Dialled: addr, WantsLead: m.wantsLead(),
-	})
+		ClusterId: uint64(m.ClusterID()), Master: m.dir.ident.Node, Record: record, Dialled: addr, WantsLead: m.wantsLead(),
+	}, grpc.Peer(&other))
 	if err == nil || errors.Is(err, dfserr.ErrNotLeader) {
+		if other.LocalAddr != nil {
+			m.home.source.Store(new(other.LocalAddr.String()))
+		}
 		m.moves.welcome.Store(true)
 	}
 	return err

@@ -21,7 +21,18 @@ func (s clusterService) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.Heartbea
 	if err != nil {
 		return err
 	}
-	return l.sure(stream.Context(), l.replicas.Heartbeat(stream))
+	ctx := stream.Context()
+	if err := s.checkDeployment(ctx); err != nil {
+		return err
+	}
+	all, err := s.masters()
+	if err == nil {
+		err = l.learnFromChunkserver(ctx, all)
+	}
+	if err == nil {
+		err = l.replicas.Heartbeat(stream)
+	}
+	return l.sure(ctx, err)
 }
 
 func (s clusterService) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]) error {

@@ -33,6 +33,8 @@ type Config struct {
 	RaftListen string
 	// Masters are addresses of other masters, which one that joins is to find. [none]
 	Masters []string
+	// Deployment is that of a relocated cluster; all its servers must have the same. [the original]
+	Deployment dfs.Deployment
 	// Network makes connections. [TCP]
 	Network rpc.Network
 	// KeyDir holds the key of the cluster's CA. Connections are encrypted then, and the addresses

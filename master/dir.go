@@ -33,6 +33,7 @@ import (
 //	masters    where the masters are, if there are several
 //	restoring  the backup that the cluster is to go on from, until it does
 //	replaced   why nothing may start here any more
+//	refused    why the other masters have refused this one at a new address
 const (
 	identityFile = "identity"
 	lockFile     = "lock"

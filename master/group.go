@@ -46,13 +46,14 @@ func masterCommand(id uint64, record *dfsv1.MasterRecord) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Master{Master: &dfsv1.MasterCommand{Master: id, Record: record}}}
 }
 
-// record is what the others are to know of this master. One that listens on all addresses does not
-// know which the others use: that stays as it was known, or empty.
+// record is what the others are to know of this master. One that listens on all addresses has no
+// host until it has learned which the others use.
 func (m *Master) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 	name, _ := os.Hostname() // without one it is known by its address
 	summed, sum := m.fsm.Sum()
+	own := m.ownAddress(known)
 	return &dfsv1.MasterRecord{
-		Name: name, Addr: atHost(m.Addr(), known.GetAddr()), RaftAddr: atHost(m.node.Addr(), known.GetRaftAddr()), Level: fsm.Level, Software: m.cfg.Software,
+		Name: name, Addr: atHost(m.Addr(), own), RaftAddr: atHost(m.node.Addr(), own), Deployment: string(m.cfg.Deployment), Level: fsm.Level, Software: m.cfg.Software,
 		Noted: known.GetNoted(), Full: m.space.Check() != nil, BackupNs: m.dir.backups.report().GetMadeAtNs(),
 		Summed: uint64(summed), Sum: sum.Bytes(), Differs: m.differing(), Only: m.oneMaster.some(),
 	}
@@ -60,8 +61,8 @@ func (m *Master) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 
 // atHost returns an address with the host of another one, when it has none.
 func atHost(addr, other string) string {
-	host, port, err := net.SplitHostPort(addr)
-	if ip := net.ParseIP(host); err != nil || host != "" && !ip.IsUnspecified() {
+	_, port, err := net.SplitHostPort(addr)
+	if err != nil || !hostless(addr) {
 		return addr
 	}
 	if known, _, err := net.SplitHostPort(other); err == nil {
@@ -108,18 +109,28 @@ func (m *Master) masters() (map[uint64]*dfsv1.MasterRecord, error) {
 
 // notLeading is what callers are told while another master leads, or may.
 func (m *Master) notLeading() error {
+	return dfserr.Redirected(dfserr.Errorf(dfserr.ErrNotLeader, "master %s", masterID(m.dir.ident.Node)), m.redirect())
+}
+
+// redirect tells callers where the other masters are. A master that may be a clone tells nothing:
+// the addresses would be those of the original.
+func (m *Master) redirect() dfserr.Redirect {
 	all := m.addresses()
-	if len(all) == 1 && all[m.dir.ident.Node] != nil { // it may be a copy, and that address the original's
-		all = nil
+	if len(all) == 1 && all[m.dir.ident.Node] != nil || !m.atHome() {
+		return dfserr.Redirect{}
 	}
-	return dfserr.NotLeader(uint64(m.ClusterID()), addrs(all, 0), "master %s", masterID(m.dir.ident.Node))
+	to := dfserr.Redirect{Cluster: uint64(m.ClusterID()), Masters: addrs(all, 0)}
+	if _, id := m.node.Leader(); id != m.node.ID() {
+		to.Leader = byName(all)[id].GetAddr()
+	}
+	return to
 }
 
 // addrs returns where masters are that others can reach; the leading one first, if it is given.
 func addrs(records map[uint64]*dfsv1.MasterRecord, leads uint64) (all []string) {
 	for _, id := range slices.Sorted(maps.Keys(records)) {
 		r := records[id]
-		if host, _, err := net.SplitHostPort(r.GetAddr()); err != nil || host == "" || r.GetRemoved() {
+		if hostless(r.GetAddr()) || r.GetRemoved() {
 			continue
 		}
 		if id == leads {
@@ -193,7 +204,7 @@ func (l *leader) noteMasters() (map[string]*dfsv1.MasterRecord, error) {
 			members[masterID(id)] = r
 		}
 	}
-	all := addrs(records, l.id)
+	all := addrs(located(records, l.cfg.Deployment), l.id)
 	l.masters.Store(&all)
 	return members, nil
 }

@@ -1,11 +1,9 @@
 package master
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -46,6 +44,7 @@ type leader struct {
 	counters  *counters
 	made      func(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) // told of intents that were made
 	record    func(known *dfsv1.MasterRecord) *dfsv1.MasterRecord                 // of this master
+	listensAt func(addr string) bool                                              // this process
 	raftAddr  func(id string) string                                              // where another one is called
 
 	replicas  *replicas.Replicas
@@ -58,9 +57,10 @@ type leader struct {
 	reclaim   chan struct{} // one token: look for orphans
 	recalled  string        // path of recalledFile
 	former    dfs.Index     // what it said when the reign began
-	beganAt   dfs.Index     // the state's index when the reign began
-	level     uint32        // that commands are applied by; it rises only between reigns
-	cuts      []dfs.Index   // truncations that were not over then
+	started   time.Time
+	beganAt   dfs.Index   // the state's index when the reign began
+	level     uint32      // that commands are applied by; it rises only between reigns
+	cuts      []dfs.Index // truncations that were not over then
 	clock     clock
 
 	masters atomic.Pointer[[]string] // where they are; nil: there is one
@@ -82,7 +82,7 @@ type leader struct {
 // newLeader reads what the reign begins with.
 func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l := &leader{
-		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.ident.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm, node: m.node, space: m.space, intents: m.intents, backups: &m.dir.backups, oneMaster: &m.oneMaster, made: m.noteMade, record: m.record, raftAddr: m.raftAddr, gate: m.gate,
+		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.ident.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm, node: m.node, space: m.space, intents: m.intents, backups: &m.dir.backups, oneMaster: &m.oneMaster, made: m.noteMade, record: m.record, raftAddr: m.raftAddr, listensAt: m.listensAt, started: time.Now(), gate: m.gate,
 		meter: m.meter, counters: &m.counters,
 		reclaim: make(chan struct{}, 1), group: make(chan struct{}, 1), ctx: ctx, recalled: filepath.Join(m.cfg.Dir, recalledFile),
 	}
@@ -107,8 +107,11 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		return nil, err
 	}
 	l.sessions.load(members)
-	if known := m.addresses()[l.id].GetAddr(); !strings.HasPrefix(known, ":") { // it may listen on all addresses
-		l.addr = cmp.Or(known, l.addr)
+	if known := m.addresses()[l.id].GetAddr(); !hostless(known) { // it may listen on all addresses
+		l.addr = known
+	}
+	if _, err := l.noteMasters(); err != nil { // the first replies name the masters too
+		return nil, err
 	}
 	l.intents.Retain(l.sessions.alive)
 	l.beganAt = v.Index()

@@ -86,6 +86,7 @@ type Master struct {
 	turns     *turns
 	oneMaster oneMaster
 	moves     moves
+	home      home
 	book      atomic.Pointer[addressBook]
 
 	ctx    context.Context // ends with Close; the process's own, not a caller's
@@ -140,7 +141,7 @@ func (m *Master) start(ctx context.Context) error {
 		return err
 	}
 	m.log.Info("data directory", "dir", m.cfg.Dir, "cluster", m.dir.ident.Cluster.String(), "new", m.dir.fresh)
-	m.book.Store(readAddressBook(m.cfg.Dir))
+	m.book.Store(readAddressBook(m.cfg.Dir, m.cfg.Deployment))
 	if err := m.openGate(); err != nil {
 		return err
 	}
@@ -178,9 +179,12 @@ func (m *Master) start(ctx context.Context) error {
 			return err
 		}
 	}
-	m.pool = rpc.NewPool(m.cfg.Network, m.gate.dial(rpc.PoolOptions{Faults: m.cfg.Faults}))
+	m.pool = rpc.NewPool(m.cfg.Network, m.gate.dial(rpc.PoolOptions{Faults: m.cfg.Faults, Deployment: &m.cfg.Deployment}))
 	if m.lis, err = m.cfg.Network.Listen(ctx, m.cfg.Listen); err != nil {
 		return fmt.Errorf("master cannot listen on %s: %w", m.cfg.Listen, err)
+	}
+	if err := m.checkRefused(); err != nil {
+		return err
 	}
 	if err := m.openIntents(); err != nil { // before it leads
 		return err
@@ -330,7 +334,7 @@ func (m *Master) openLog(ctx context.Context) error {
 		}
 	}
 	node, err := raftlog.Open(ctx, raftlog.Config{
-		FS: logFS, Dir: logDir, ID: masterID(m.dir.ident.Node), Cluster: m.dir.ident.Cluster.String(), Bind: m.raftListen(), Network: m.gate.between(m.cfg.Network), Address: m.raftAddr, Had: m.had,
+		FS: logFS, Dir: logDir, ID: masterID(m.dir.ident.Node), Cluster: m.groupName(), Bind: m.raftListen(), Network: m.gate.between(m.cfg.Network), Address: m.raftAddr, Had: m.had,
 		Bootstrap: !m.dir.ident.joining(), FSM: m.fsm, State: m.db, OnLead: m.reign, Room: m.space.Room, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
 	})
 	if err != nil {
@@ -341,10 +345,19 @@ func (m *Master) openLog(ctx context.Context) error {
 	return nil
 }
 
+// groupName is what Raft connections must agree on. Earlier releases compare it too, so they refuse
+// a relocated clone.
+func (m *Master) groupName() string {
+	if m.cfg.Deployment == "" {
+		return m.ClusterID().String()
+	}
+	return m.ClusterID().String() + "/" + string(m.cfg.Deployment)
+}
+
 // serve starts answering calls.
 func (m *Master) serve() error {
 	id := func() dfs.ServerID { return dfs.ServerID(m.ClusterID()) } // clients may say of which cluster they want a master
-	options := m.gate.serve(rpc.ServerOptions{Logger: m.log, Turn: m.take, ID: id, Answered: m.answered})
+	options := m.gate.serve(rpc.ServerOptions{Logger: m.log, Turn: m.take, ID: id, Deployment: m.cfg.Deployment, Answered: m.answered})
 	m.server = rpc.NewServer(options)
 	forClients, forServers := masterService{Master: m}, clusterService{Master: m}
 	dfsv1.RegisterMasterServer(m.server, forClients)
@@ -379,6 +392,10 @@ func (m *Master) reign(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
+	if !m.moves.welcome.Load() && !m.atHome() && !m.alone() { // the only voter elects itself
+		m.fail(dfserr.Errorf(dfserr.ErrServerConflict, "this master has the only vote of its group, and is at a new address, as a clone would be. %s", relocateAdvice))
+		return
+	}
 	m.moves.welcome.Store(true)
 	m.moves.noteLeader(true)
 	m.oneMaster.give(false)
@@ -400,7 +417,7 @@ func (m *Master) reign(ctx context.Context) {
 
 // begin prepares the state for what this software does, and reads what the reign begins with.
 func (m *Master) begin(ctx context.Context) (*leader, error) {
-	for _, ensure := range []func(context.Context) error{m.ensureFormat, m.ensureLevel, m.ensureRecord, m.ensureSettings} {
+	for _, ensure := range []func(context.Context) error{m.ensureFormat, m.ensureLevel, m.forgetOldAddresses, m.ensureRecord, m.ensureSettings} {
 		if err := ensure(ctx); err != nil {
 			return nil, err
 		}

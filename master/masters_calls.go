@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
 	"dfs/master/raftlog"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -50,6 +51,7 @@ func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 			}
 			one.Leads, one.Votes, one.Behind = m.ID == l.node.ID(), m.Voter, last-uint64(m.Last)
 			if one.Leads {
+				one.Addr = atHost(one.GetAddr(), rpc.CalledAt(ctx))
 				one.Full, one.Only = l.space.Check() != nil, l.oneMaster.callers()
 			}
 			if !m.Heard.IsZero() {

@@ -36,7 +36,7 @@ func TestIsCalled(t *testing.T) {
 func TestSingleMasterNamesNoAddress(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.eventually("its record", time.Minute, func() bool { return len(addrs(w.m.addresses(), 0)) == 1 })
-		if _, named := dfserr.Masters(w.m.notLeading()); len(named) > 0 {
+		if named := dfserr.RedirectOf(w.m.notLeading()).Masters; len(named) > 0 {
 			t.Errorf("it names %q", named)
 		}
 	})

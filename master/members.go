@@ -104,7 +104,7 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 		reply.Rack = old.Rack
 	}
 	if err == nil {
-		reply.Masters = l.where()
+		reply.Masters, reply.Deployment = l.where(), string(l.cfg.Deployment)
 	}
 	if err == nil && role == auth.Master { // which makes certificates when it leads
 		reply.Authority, err = l.gate.ca.Marshal()

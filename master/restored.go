@@ -166,7 +166,7 @@ func goOn(ctx context.Context, cfg *Config, dir *dataDir, gate *gate) error {
 		}
 		gate.guard.Expel(members.least)
 	}
-	pool := rpc.NewPool(cfg.Network, gate.dial(rpc.PoolOptions{Faults: cfg.Faults}))
+	pool := rpc.NewPool(cfg.Network, gate.dial(rpc.PoolOptions{Faults: cfg.Faults, Deployment: &cfg.Deployment}))
 	defer pool.Close()
 	stock, err := restore.New(restore.Config{
 		Cluster: b.Cluster, Pool: pool, Log: log.Named("restore"), Backup: b.pairs(ctx), Index: b.Index, Without: dir.ident.Without,
@@ -242,7 +242,7 @@ func serveStock(ctx context.Context, cfg *Config, stock *restore.Stock, gate *ga
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on %s: %w", cfg.Listen, err)
 	}
-	options := gate.serve(rpc.ServerOptions{Logger: cfg.Logger})
+	options := gate.serve(rpc.ServerOptions{Logger: cfg.Logger, Deployment: cfg.Deployment})
 	server := rpc.NewServer(options)
 	later := laterDesc(func() error {
 		if missing := stock.Missing(); missing != "" {

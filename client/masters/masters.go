@@ -36,6 +36,7 @@ import (
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/join"
+	"dfs/internal/resolver"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -131,13 +132,11 @@ type Conn struct {
 
 	// Of calls (calls.go).
 	login   login
-	turn    atomic.Pointer[turn]    // which master to try first
-	cluster atomic.Uint64           // of the first master that has said so
-	looking atomic.Bool             // for another one that leads
-	found   atomic.Pointer[finding] // what that will come to
-	seen    atomic.Uint64           // the highest Raft index in any reply: what later reads must reflect
-	failed  atomic.Pointer[error]   // why the latest attempt of a call got no answer; nil: it got one
-	near    atomic.Pointer[near]    // nil before the first session
+	leader  *resolver.Resolver
+	cluster atomic.Uint64         // of the first master that has said so
+	seen    atomic.Uint64         // the highest Raft index in any reply: what later reads must reflect
+	failed  atomic.Pointer[error] // why the latest attempt of a call got no answer; nil: it got one
+	near    atomic.Pointer[near]  // nil before the first session
 
 	// Of sessions and streams (session.go, stream.go).
 	opening chan struct{}                    // held while a session is being opened
@@ -158,8 +157,7 @@ func New(cfg Config) *Conn {
 	m := &Conn{cfg: cfg, opening: make(chan struct{}, 1), busy: make(chan struct{}, 1), Clock: newClock()}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.login.m = m
-	m.turn.Store(&turn{addrs: cfg.Addrs})
-	m.found.Store(&finding{done: make(chan struct{})})
+	m.leader = resolver.New(resolver.Config{Seeds: cfg.Addrs, Save: m.saveMasters, Pool: cfg.Pool, Cluster: m.own})
 	m.Handles, m.Accesses, m.Permits = newHandles(m), newAccesses(m), newPermits(m)
 	return m
 }

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/resolver"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -46,7 +47,7 @@ func (m *Conn) DropCache() {
 
 // keepAlive renews a session until ctx ends or the session is lost.
 func (m *Conn) keepAlive(ctx context.Context, s *Session) {
-	p := newPauses()
+	p := &resolver.Backoff{}
 	for {
 		held := m.login.held()
 		err := m.renew(ctx, s, p)
@@ -62,7 +63,7 @@ func (m *Conn) keepAlive(ctx context.Context, s *Session) {
 			return
 		}
 		m.cfg.Logger.Debug("keepalive stream broke", "error", err)
-		if p.wait(ctx) != nil {
+		if p.Wait(ctx) != nil {
 			return
 		}
 	}
@@ -82,9 +83,9 @@ func (m *Conn) reopen() {
 
 // renew runs one stream: a message at a third of the TTL, each answered; more often while the cache
 // is in use. Recalls are carried out as they come.
-func (m *Conn) renew(ctx context.Context, s *Session, p *pauses) error {
+func (m *Conn) renew(ctx context.Context, s *Session, p *resolver.Backoff) error {
 	m.asks()
-	c, i, err := m.pick()
+	c, chosen, err := m.pick()
 	if err != nil {
 		return err
 	}
@@ -92,13 +93,17 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *pauses) error {
 	defer cancel()
 	conn, err := c.KeepAlive(ctx)
 	if err != nil {
-		m.blame(i)
+		m.blame(chosen, err)
 		return err
 	}
 	k := &stream{
 		m: m, s: s, conn: conn, cancel: cancel, sent: map[uint64]boottime.Instant{},
 		news: make(chan struct{}, 1), recalls: make(chan recall, recallsWaiting),
-		late: m.whenSilent(ctx, i, cancel, func() bool { return m.Silence() >= patience }), answered: p.reset,
+		late: m.leader.Watch(ctx, chosen, cancel, func() bool { return m.Silence() > 0 }),
+		answered: func() {
+			p.Reset()
+			m.leader.Answered(chosen)
+		},
 	}
 	defer k.late.Stop()
 	if m.cache != nil {
@@ -117,7 +122,7 @@ func (m *Conn) renew(ctx context.Context, s *Session, p *pauses) error {
 		err = sendErr
 	}
 	if !errors.Is(err, dfserr.ErrUnknownSession) {
-		m.blame(i)
+		m.blame(chosen, err)
 	}
 	return err
 }
@@ -222,7 +227,7 @@ func (k *stream) send(ctx context.Context) error {
 		k.names.moveTo(req)
 		k.mu.Unlock()
 		if k.m.asks() {
-			k.late.Reset(patience)
+			k.late.Reset(resolver.Silence)
 		}
 		var err error
 		if req.Opened, err = k.m.Handles.toTell(k.id, req.GetNumber()); err != nil { // after recalled: nothing is opened any more under the leases that it gives up

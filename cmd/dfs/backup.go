@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,11 +22,11 @@ import (
 )
 
 func runBackup(ctx context.Context, sh *shell, args []string) error {
-	member, err := join.Find(ctx, nil, sh.env.loginDir(), sh.at.masters)
+	member, err := join.Find(ctx, nil, cmp.Or(sh.at.loginDir, sh.env.loginDir()), sh.at.masters)
 	if err != nil {
 		return err
 	}
-	from := backup.From(nil, sh.at.masters, member.Dial())
+	from := backup.From(nil, member.Known(sh.at.masters), member.Dial())
 	defer from.Close()
 	size := int64(0)
 	counted := func(w io.Writer) error {

@@ -28,6 +28,7 @@ type target struct {
 	empty    string // which option or variable would have named another, and is empty; "": none
 	logLevel string
 	runDir   string      // as in environ
+	loginDir string      // "": the user's
 	umask    fs.FileMode // taken off the modes of what is made, unless a default ACL decides
 }
 
@@ -98,8 +99,8 @@ func findCluster(env *environ, opts options, operands []string) (t target, err e
 		source = env.currentFile()
 		if len(noted) > 0 {
 			list = noted[0]
-		} else if here := join.Here(env.runDir); len(here) == 1 {
-			list, source = here[0], env.runDir
+		} else if mounted := join.Mounted(env.runDir); len(mounted) == 1 {
+			list, source = strings.Join(mounted[0], ","), env.runDir
 		}
 		if list == "" {
 			return t, errNoCluster

@@ -31,7 +31,7 @@ import (
 
 // daemonCommands are the commands that run servers.
 func daemonCommands(env *environ) []*cobra.Command {
-	return []*cobra.Command{miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env), gatewayCommand(env)}
+	return []*cobra.Command{miniCommand(env), localCommand(env), demoCommand(env), initCommand(env), joinCommand(env), relocateCommand(env), loginCommand(env), logoutCommand(env), masterCommand(env), chunkserverCommand(env), gatewayCommand(env)}
 }
 
 // server is a master, a chunkserver or a gateway of this process.
@@ -84,6 +84,7 @@ func (s *chunkServer) Start(ctx context.Context) error {
 		return err
 	}
 	ctx, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	s.member.Through = s.Masters // those in the certificate's file are of the first day
 	s.renewal.Go(func() {
 		s.member.Keep(ctx, nil, rand.Float64(), func(err error) { s.log.Warn("the certificate could not be renewed", "error", err) })
 	})
@@ -195,8 +196,12 @@ func newMaster(env *environ, s *masterSettings, log hclog.Logger) (server, error
 			return nil, fmt.Errorf("masters: %w", err)
 		}
 	}
+	deployment, err := parseDeployment(s.Deployment)
+	if err != nil {
+		return nil, err
+	}
 	m, err := master.New(master.Config{
-		Masters: others, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster), Existing: s.existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir, Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.configured,
+		Masters: others, Deployment: deployment, Dir: s.Dir, ClusterID: dfs.ClusterID(cluster), Existing: s.existing || cluster != 0, Listen: s.Listen, Network: network, KeyDir: s.TLSDir, Insecure: s.Insecure == "on", AuditLog: s.AuditLog, Configured: s.configured,
 		CacheBytes: int64(s.CacheSize), UID: env.ids.uid, GID: env.ids.gid, Software: version, Logger: log,
 	})
 	if err != nil {
@@ -242,6 +247,10 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 	masters, err := parseMasters(strings.Join(s.Masters, ","))
 	if err != nil {
 		return nil, fmt.Errorf("masters: %w", err)
+	}
+	deployment, err := parseDeployment(s.Deployment)
+	if err != nil {
+		return nil, err
 	}
 	advertise, err := advertised(s.Advertise, s.Listen, masters[0])
 	if err != nil {
@@ -289,7 +298,7 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 		disks = append(disks, store.Disk{Name: dir, FS: d, Device: vfs.Device(dir)})
 	}
 	c, err := chunkserver.New(chunkserver.Config{
-		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity, Insecure: s.Insecure == "on", Masters: masters, Rack: s.Rack, Reserve: int64(s.Reserve),
+		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity, Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Reserve: int64(s.Reserve),
 		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: version, Logger: log,
 	})
 	if err != nil {

@@ -106,6 +106,7 @@ func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.
 		return "", fmt.Errorf("certificate: %w", err)
 	}
 	keys := [][2]any{{"dirs", []string{data}}, {"listen", listen}, {"masters", member.Masters}, {"tls_dir", j.tlsDir("chunkserver")}, {"http_listen", "127.0.0.1:7490"}}
+	keys = append(keys, deploymentKey(member)...)
 	if j.advertise != "" { // otherwise each start looks for the address anew: the machine may get another
 		keys = append(keys, [2]any{"advertise", advertise})
 	}

@@ -83,9 +83,9 @@ func (j *joining) master(ctx context.Context, masters []string, token auth.Token
 		err = j.give("dfs-master", data, tls, backups)
 	}
 	if err == nil { // last, for whoever repeats the command after a failure is refused because of this file
-		err = writeConfig(name, [][2]any{
+		err = writeConfig(name, append([][2]any{
 			{"dir", data}, {"cluster", cluster.String()}, {"listen", anyAddress(hostOf(masters[0]), defaultMasterPort)}, {"masters", member.Masters}, {"tls_dir", tls}, {"backup_dir", backups}, {"http_listen", "127.0.0.1:7480"},
-		})
+		}, deploymentKey(member)...))
 	}
 	if err == nil {
 		err = os.Remove(kept)

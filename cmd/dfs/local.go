@@ -79,6 +79,8 @@ type localCluster struct {
 	Masters   []string    `json:"masters"`
 	Nodes     []localNode `json:"nodes"`
 	Encrypted bool        `json:"encrypted,omitempty"` // and nobody gets in without a certificate
+	// Deployment changes when several masters have to move to other ports.
+	Deployment dfs.Deployment `json:"deployment,omitempty"`
 
 	dir string
 	env *environ
@@ -248,6 +250,9 @@ func (c *localCluster) up(ctx context.Context) error {
 		return err
 	}
 	defer release()
+	if err := c.relocate(ctx); err != nil {
+		return err
+	}
 	if err := start(roleMaster); err != nil {
 		return err
 	}
@@ -289,14 +294,7 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 		}
 		return c.save()
 	}
-	// The first master of an encrypted cluster takes that port for the others to reach it.
-	raft := "127.0.0.1:" + master.RaftPort
-	promised := map[string]bool{raft: c.Encrypted && n.Address != raft}
-	for _, other := range c.Nodes {
-		if other.Name != n.Name {
-			promised[other.Address] = true
-		}
-	}
+	promised := c.promised(n)
 	wanted := cmp.Or(n.Address, c.usualAddress(n.Role))
 	address, err := nextFreePort(ctx, wanted, promised)
 	if err != nil {
@@ -341,6 +339,19 @@ func (c *localCluster) start(ctx context.Context, n *localNode) error {
 	return c.save()
 }
 
+// promised returns the addresses that a node must leave to the others.
+func (c *localCluster) promised(n *localNode) map[string]bool {
+	// The first master of an encrypted cluster takes that port for the others to reach it.
+	raft := "127.0.0.1:" + master.RaftPort
+	promised := map[string]bool{raft: c.Encrypted && n.Address != raft}
+	for _, other := range c.Nodes {
+		if other.Name != n.Name {
+			promised[other.Address] = true
+		}
+	}
+	return promised
+}
+
 // usualAddress is from where on a free port is looked for.
 func (c *localCluster) usualAddress(role string) string {
 	switch {
@@ -369,16 +380,20 @@ func (c *localCluster) arguments(n *localNode) []string {
 		if _, ok := c.env.lookup("DFS_MASTER_BACKUP_DIR"); !ok {
 			args = append(args, "--backup-dir", c.path(backupsName))
 		}
-		return c.withTLS(n, args)
+		return c.asServer(n, args)
 	case roleGateway:
 		return []string{"gateway", "--config", os.DevNull, "--listen", n.Address, "--masters", strings.Join(c.Masters, ","), "--tls-dir", n.DataDir, "--log-format", "json"}
 	case roleMount:
 		return []string{"mount", strings.Join(c.Masters, ","), n.DataDir}
 	}
-	return c.withTLS(n, []string{"chunkserver", "--dirs", n.DataDir, "--listen", n.Address, "--masters", strings.Join(c.Masters, ","), "--log-format", "json"})
+	return c.asServer(n, []string{"chunkserver", "--dirs", n.DataDir, "--listen", n.Address, "--masters", strings.Join(c.Masters, ","), "--log-format", "json"})
 }
 
-func (c *localCluster) withTLS(n *localNode, args []string) []string {
+// asServer adds the options that masters and chunkservers share.
+func (c *localCluster) asServer(n *localNode, args []string) []string {
+	if c.Deployment != "" {
+		args = append(args, "--deployment", string(c.Deployment))
+	}
 	if !c.Encrypted {
 		return args
 	}

@@ -108,7 +108,7 @@ func (c *localCluster) ownLogin(authority string) *join.Membership {
 	}
 	kept, err := join.Kept(c.env.loginDir(), c.Masters)
 	i := slices.IndexFunc(kept, func(m *join.Membership) bool {
-		return m.Holder.Authority() == ca.KeyHash() && c.env.now().Before(m.Holder.Ends())
+		return m.Holder.Authority() == ca.KeyHash() && m.Deployment == c.Deployment && c.env.now().Before(m.Holder.Ends())
 	})
 	if err != nil || i < 0 {
 		return nil

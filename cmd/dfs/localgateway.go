@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"time"
 
 	"dfs/client"
@@ -46,7 +47,8 @@ func (c *localCluster) admitGateway(ctx context.Context, n *localNode) error {
 	if err := os.MkdirAll(n.DataDir, 0o700); err != nil {
 		return err
 	}
-	if kept, err := join.Kept(n.DataDir, c.Masters); !c.Encrypted || err != nil || len(kept) > 0 {
+	kept, err := join.Kept(n.DataDir, c.Masters)
+	if !c.Encrypted || err != nil || slices.ContainsFunc(kept, func(m *join.Membership) bool { return m.Deployment == c.Deployment }) {
 		return err
 	}
 	fsys, err := c.env.dial(ctx, target{masters: c.Masters, source: c.path(clusterFileName)})

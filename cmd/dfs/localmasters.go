@@ -53,6 +53,33 @@ func (c *localCluster) joinMaster(ctx context.Context, n *localNode) error {
 	return master.Join(n.DataDir, cluster, 0) // last: then nothing of this is done again
 }
 
+// relocate does what 'dfs relocate' does for a stopped cluster of several masters whose ports are
+// taken, as they are when it is a copy of one that runs.
+func (c *localCluster) relocate(ctx context.Context) error {
+	masters := c.nodesOf(roleMaster)
+	if len(masters) < 2 || c.anyAlive(roleMaster) || c.anyAlive(roleChunkserver) || slices.ContainsFunc(masters, func(n *localNode) bool { return n.Address == "" }) {
+		return nil
+	}
+	var addrs []string
+	moved := false
+	for _, n := range masters {
+		address, err := nextFreePort(ctx, n.Address, c.promised(n))
+		if err != nil {
+			return err
+		}
+		if address != n.Address {
+			c.say("%s: %s is taken, using %s", n.Name, n.Address, address)
+			n.Address, moved = address, true
+		}
+		addrs = append(addrs, address)
+	}
+	if !moved {
+		return nil
+	}
+	c.Masters, c.Deployment = addrs, dfs.DeploymentAt(addrs)
+	return c.save()
+}
+
 // founded returns the cluster that the first master has made, and the key of its authority, if
 // there is to be one.
 func (c *localCluster) founded(first *localNode) (cluster dfs.ClusterID, key []byte, err error) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -160,7 +161,7 @@ func runCurrent(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	env, at := sh.env, sh.at
-	m, err := join.Find(ctx, nil, env.loginDir(), at.masters)
+	m, err := join.Find(ctx, nil, cmp.Or(at.loginDir, env.loginDir()), at.masters)
 	if err != nil {
 		return err
 	}
@@ -173,6 +174,8 @@ func runCurrent(ctx context.Context, sh *shell, args []string) error {
 	open := join.StartedOpen(env.loginDir(), at.masters)
 	why := at.source + " names it"
 	switch {
+	case at.loginDir != "":
+		why = "this machine runs one of its masters"
 	case mounted:
 		why = "this machine has mounted it"
 	case at.source == env.currentFile() && m != nil:

@@ -24,7 +24,7 @@ const patience = 30 * time.Second
 
 // dialSDK connects to a cluster; a failure names the addresses and who gave them.
 func dialSDK(ctx context.Context, where target) (remote, error) {
-	cfg := client.Config{Masters: where.masters, MachineDir: where.runDir, OpTimeout: patience, Umask: uint32(where.umask)}
+	cfg := client.Config{Masters: where.masters, LoginDir: where.loginDir, MachineDir: where.runDir, OpTimeout: patience, Umask: uint32(where.umask)}
 	if where.logLevel != "" && where.logLevel != "off" {
 		cfg.Logger = hclog.New(&hclog.LoggerOptions{Name: "client", Level: hclog.LevelFromString(where.logLevel), Output: os.Stderr})
 	}

@@ -25,6 +25,7 @@ type masterSettings struct {
 	existing        bool         // as if Cluster were given, for any cluster
 	Listen          string       `toml:"listen" address:"own" usage:"host:port to serve on; loopback only, unless there is a tls_dir"`
 	Masters         []string     `toml:"masters" address:"others" empty:"allowed" usage:"host:port of other masters, one of which this one finds when it joins them"`
+	Deployment      string       `toml:"deployment" empty:"allowed" usage:"id that 'dfs relocate' has given the cluster, the same on all its servers; empty: it has not been relocated"`
 	TLSDir          string       `toml:"tls_dir" empty:"allowed" usage:"where the key of the cluster's CA is; empty: connections are not encrypted"`
 	Insecure        string       `toml:"insecure" choice:"on or off" usage:"on: programs that know no certificates get in, too; loopback only"`
 	BackupDir       string       `toml:"backup_dir" empty:"allowed" usage:"where a backup is made every hour, best on another disk; the last 24 stay, and one a day for four weeks; empty: none is made"`
@@ -43,7 +44,8 @@ type chunkserverSettings struct {
 	Advertise     string        `toml:"advertise" empty:"allowed" usage:"host, or host:port, that others dial; empty: listen's, or the address that leads to the master when that is 0.0.0.0 or [::]"`
 	TLSDir        string        `toml:"tls_dir" empty:"allowed" usage:"where this server's certificate is, as 'dfs join' has got it; empty: connections are not encrypted"`
 	Insecure      string        `toml:"insecure" choice:"on or off" usage:"on: programs that know no certificates get in, too; loopback only"`
-	Masters       []string      `toml:"masters" address:"others" usage:"host:port of every master"`
+	Masters       []string      `toml:"masters" address:"others" usage:"host:port of masters; one that runs is enough"`
+	Deployment    string        `toml:"deployment" empty:"allowed" usage:"id that 'dfs relocate' has given the cluster, the same on all its servers; empty: it has not been relocated"`
 	Rack          string        `toml:"rack" empty:"allowed" usage:"failure domain"`
 	LocalReads    string        `toml:"local_reads" choice:"on or off" usage:"on or off: clients on this machine that run as the same user, or root, read replicas from the disk directly"`
 	Reserve       conf.Size     `toml:"reserve" range:"0 to 1PiB" usage:"space kept free on each disk; 0: a twentieth of it, at most 1GiB"`

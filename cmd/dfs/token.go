@@ -17,6 +17,8 @@ import (
 	"dfs/internal/accounts"
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
+	"dfs/internal/quote"
+	"dfs/internal/rpc"
 )
 
 func runToken(ctx context.Context, sh *shell, args []string) error {
@@ -76,7 +78,7 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 	if auth.Role(role).Numbered() {
 		verb = "join"
 	}
-	call, until := fmt.Sprintf("dfs %s %s ", verb, shortAddress(sh.at.masters[0])), sh.env.now().Add(life)
+	call, until := fmt.Sprintf("dfs %s %s ", verb, sh.joinAddresses(ctx)), sh.env.now().Add(life)
 	holder := slices.IndexFunc(members, func(m client.Member) bool { return m.Role == role && m.Name == name && !m.Expelled })
 	if sh.json {
 		sh.printJSON(map[string]any{"token": token, "command": call + token, "until": until.Format(time.RFC3339), "name_in_use": holder >= 0})
@@ -101,6 +103,24 @@ func runToken(ctx context.Context, sh *shell, args []string) error {
 	fmt.Fprint(sh.out, wrapped(sh.env.out, fmt.Sprintf("Type this there, until %s:\n\n  %s-\n\nand, when it asks, paste the token:\n\n  %s\n\n"+
 		"So it gets into neither the shell's history nor 'ps'. Where that does not matter, type it in place of the \"-\".\n", until.In(sh.env.zone).Format(time.DateTime), call, token)))
 	return nil
+}
+
+// joinAddresses returns the addresses for a newcomer's command line: all masters, the leader first.
+// For a single master it is the address by which this machine knows it.
+func (sh *shell) joinAddresses(ctx context.Context) string {
+	masters, err := sh.fs.ListMasters(ctx)
+	if err != nil || len(masters) == 0 || len(masters) == 1 && len(sh.at.masters) == 1 && sh.at.loginDir == "" {
+		return shortAddress(sh.at.masters[0])
+	}
+	var addrs []string
+	for _, m := range masters {
+		if m.Leads {
+			addrs = slices.Insert(addrs, 0, shortAddress(m.Addr))
+		} else {
+			addrs = append(addrs, shortAddress(m.Addr))
+		}
+	}
+	return quote.Shell(strings.Join(rpc.Addresses(addrs), ","))
 }
 
 // parseLife reads how long a token is to be good, also in days.

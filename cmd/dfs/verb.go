@@ -321,8 +321,9 @@ func runVerb(ctx context.Context, env *environ, v *verb, as string, args []strin
 	if errors.As(err, &usage) {
 		return reportUsage(env, v, as, err)
 	}
+	err = env.asMachineAdmin(ctx, &where, err, v.under == "admin")
 	sh.at = where
-	if err == nil {
+	if err == nil && where.loginDir == "" {
 		env.sayWhich(ctx, where)
 	}
 	if err == nil && !v.aside {

@@ -20,27 +20,29 @@ func Errorf(sentinel error, format string, args ...any) error {
 	return &worded{text: fmt.Sprintf(format, args...) + ": " + sentinel.Error(), sentinel: sentinel}
 }
 
-// NotLeader is ErrNotLeader of a master that knows where all masters of its cluster are.
-func NotLeader(cluster uint64, masters []string, format string, args ...any) error {
-	return &elsewhere{Errorf(ErrNotLeader, format, args...), cluster, masters}
+// Redirect is what a master that does not lead knows about the others.
+type Redirect struct {
+	Cluster uint64
+	Masters []string // the addresses of all masters
+	Leader  string   // one of Masters, or "" when it is not known
 }
 
-// elsewhere is an error of a master that knows others.
-type elsewhere struct {
+// Redirected attaches a Redirect to an error. It travels with the error over the wire.
+func Redirected(err error, to Redirect) error { return &redirected{err, to} }
+
+type redirected struct {
 	error
-	cluster uint64
-	masters []string
+	to Redirect
 }
 
-func (e *elsewhere) Unwrap() error { return e.error }
+func (e *redirected) Unwrap() error { return e.error }
 
-// Masters returns where all masters of a cluster are, as one has said that does not lead; none for
-// other errors.
-func Masters(err error) (cluster uint64, addrs []string) {
-	if e := (*elsewhere)(nil); errors.As(err, &e) {
-		return e.cluster, e.masters
+// RedirectOf returns the Redirect of an error, or the zero value.
+func RedirectOf(err error) Redirect {
+	if e := (*redirected)(nil); errors.As(err, &e) {
+		return e.to
 	}
-	return 0, nil
+	return Redirect{}
 }
 
 // Words returns the text of err without that of its sentinel at the end, for messages that have

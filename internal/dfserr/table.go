@@ -59,7 +59,7 @@ var (
 	ErrTooFewReplicas = sentinel("too few replicas to accept writes", nil)
 	ErrUnknownSession = sentinel("unknown session", nil)
 	ErrWrongCluster   = sentinel("wrong cluster", nil)
-	ErrServerConflict = sentinel("another chunkserver has this id", nil)
+	ErrServerConflict = sentinel("conflict with another server", nil)
 	ErrInUse          = sentinel("in use by another process", nil)
 	ErrFormat         = sentinel("unknown on-disk format", nil)
 	ErrDiskFailed     = sentinel("disk failed", nil)
@@ -177,6 +177,7 @@ var table = []row{
 const (
 	clusterKey = "cluster"
 	mastersKey = "masters"
+	leaderKey  = "leader"
 )
 
 // ToStatus turns an error into what gRPC sends. nil stays nil; an error that already is a status
@@ -193,8 +194,8 @@ func ToStatus(err error) error {
 		return status.Error(codes.Internal, err.Error())
 	}
 	info := &errdetails.ErrorInfo{Reason: r.reason, Domain: domain}
-	if cluster, masters := Masters(err); len(masters) > 0 {
-		info.Metadata = map[string]string{clusterKey: strconv.FormatUint(cluster, 16), mastersKey: strings.Join(masters, ",")}
+	if to := RedirectOf(err); len(to.Masters) > 0 {
+		info.Metadata = map[string]string{clusterKey: strconv.FormatUint(to.Cluster, 16), mastersKey: strings.Join(to.Masters, ","), leaderKey: to.Leader}
 	}
 	st, detailErr := status.New(r.code, err.Error()).WithDetails(info)
 	if detailErr != nil {
@@ -223,7 +224,7 @@ func FromStatus(err error) error {
 			if table[i].reason == info.GetReason() {
 				out := &worded{text: st.Message(), sentinel: table[i].sentinel}
 				if cluster, err := strconv.ParseUint(info.GetMetadata()[clusterKey], 16, 64); err == nil {
-					return &elsewhere{out, cluster, strings.Split(info.GetMetadata()[mastersKey], ",")}
+					return Redirected(out, Redirect{cluster, strings.Split(info.GetMetadata()[mastersKey], ","), info.GetMetadata()[leaderKey]})
 				}
 				return out
 			}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"dfs/internal/auth"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 )
@@ -23,6 +24,11 @@ import (
 type Membership struct {
 	Masters []string // host:port
 	Holder  *auth.Holder
+	// Deployment is that of the masters; servers of another one refuse the member.
+	Deployment dfs.Deployment
+	// Through, if not nil, returns the addresses to dial in place of Masters. The member then names
+	// no deployment, and saves no addresses.
+	Through func() []string
 	// ClockBehind is by how much this machine's clock was behind the master's when it joined; below
 	// 0: ahead.
 	ClockBehind time.Duration
@@ -33,6 +39,7 @@ type Membership struct {
 	mu      sync.Mutex
 	learned []string // guarded by mu; besides Masters
 
+	left  []string                                   // addresses from before a relocation, where the original of a clone may run
 	path  string                                     // where it is kept; "": nowhere yet
 	renew func(context.Context) (*Membership, error) // of one that this machine has given; nil: by the master
 }
@@ -42,11 +49,19 @@ func (m *Membership) Dial() rpc.PoolOptions {
 	if m == nil {
 		return rpc.PoolOptions{}
 	}
-	return rpc.PoolOptions{TLS: m.Holder.Client, Held: m.Holder.Held}
+	o := rpc.PoolOptions{TLS: m.Holder.Client, Held: m.Holder.Held}
+	if m.Through == nil {
+		o.Deployment = &m.Deployment
+	}
+	return o
 }
 
-// mastersLine begins the line before the PEM blocks of a file.
-const mastersLine = "masters: "
+// The lines before the PEM blocks of a file. Only a relocated cluster has the last two.
+const (
+	mastersLine    = "masters: "
+	deploymentLine = "deployment: "
+	leftLine       = "left: "
+)
 
 // Save writes the membership to a file that only its owner may read; its directory is made. The
 // file has the old content or the new one, whatever happens.
@@ -55,8 +70,15 @@ func (m *Membership) Save(path string) error {
 	if err != nil {
 		return err
 	}
-	text = fmt.Appendf(nil, "%s%s\n%s", mastersLine, strings.Join(m.Known(nil), ","), text)
-	if err := writeDurably(path, text); err != nil {
+	masters := m.Masters
+	if m.Through == nil {
+		masters = m.Known(nil)
+	}
+	head := mastersLine + strings.Join(masters, ",") + "\n"
+	if m.Deployment != "" {
+		head += deploymentLine + string(m.Deployment) + "\n" + leftLine + strings.Join(m.left, ",") + "\n"
+	}
+	if err := writeDurably(path, append([]byte(head), text...)); err != nil {
 		return err
 	}
 	m.path = path
@@ -71,6 +93,9 @@ func (m *Membership) Known(addrs []string) []string {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.Through != nil {
+		return rpc.Addresses(m.learned, m.Through(), addrs)
+	}
 	return rpc.Addresses(m.learned, m.Masters, addrs)
 }
 
@@ -84,14 +109,30 @@ func (m *Membership) Learn(addrs []string) error {
 	m.mu.Lock()
 	m.learned = slices.Clone(addrs)
 	m.mu.Unlock()
-	if m.path == "" || slices.Equal(m.Known(nil), before) {
+	if m.path == "" || m.Through != nil || slices.Equal(m.Known(nil), before) {
 		return nil
 	}
 	info, err := os.Stat(m.path)
 	if err != nil {
 		return err
 	}
-	return errors.Join(m.Save(m.path), os.Chtimes(m.path, time.Time{}, info.ModTime()))
+	now, err := Load(m.path) // the user may have logged in again meanwhile
+	if err != nil {
+		return err
+	}
+	now.learned = addrs
+	return errors.Join(now.Save(m.path), os.Chtimes(m.path, time.Time{}, info.ModTime()))
+}
+
+// Relocate makes a kept login one for the deployment whose masters are at the given addresses.
+func (m *Membership) Relocate(masters []string) error {
+	old := m.path
+	m.left = slices.DeleteFunc(rpc.Addresses(m.Masters, m.left), func(addr string) bool { return slices.Contains(masters, addr) })
+	m.Masters, m.Deployment = masters, dfs.DeploymentAt(masters)
+	if err := m.Save(FileIn(filepath.Dir(old), m)); err != nil || m.path == old {
+		return err
+	}
+	return os.Remove(old)
 }
 
 // writeDurably replaces a file that only its owner may read.
@@ -141,29 +182,40 @@ func MakePublicDir(dir string) error {
 
 // Load reads what Save has written. Errors: fs.ErrNotExist, fs.ErrPermission, ErrCorrupt.
 func Load(path string) (*Membership, error) {
-	masters, text, err := read(path)
+	m, text, err := read(path)
 	if err != nil {
 		return nil, err
 	}
-	h, err := auth.ParseHolder(text)
-	if err != nil {
+	if m.Holder, err = auth.ParseHolder(text); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return &Membership{Masters: masters, Holder: h, path: path}, nil
+	return m, nil
 }
 
-// read returns the masters in a file, and what stands behind them.
-func read(path string) (masters []string, text []byte, err error) {
+// read returns a file's membership without its certificate, and the PEM blocks.
+func read(path string) (m *Membership, text []byte, err error) {
 	text, err = os.ReadFile(path)
 	if err != nil {
 		return nil, nil, err
 	}
-	first, text, _ := bytes.Cut(text, []byte("\n"))
-	list, ok := strings.CutPrefix(string(first), mastersLine)
+	take := func(prefix string) (value string, ok bool) {
+		line, rest, _ := bytes.Cut(text, []byte("\n"))
+		if value, ok = strings.CutPrefix(string(line), prefix); !ok {
+			return "", false
+		}
+		text = rest
+		return value, true
+	}
+	masters, ok := take(mastersLine)
 	if !ok {
 		return nil, nil, dfserr.Errorf(dfserr.ErrCorrupt, "%s does not begin with %q", path, mastersLine)
 	}
-	return strings.Split(list, ","), text, nil
+	deployment, _ := take(deploymentLine)
+	left, _ := take(leftLine)
+	return &Membership{
+		Masters: strings.Split(masters, ","), Deployment: dfs.Deployment(deployment),
+		left: strings.FieldsFunc(left, func(r rune) bool { return r == ',' }), path: path,
+	}, text, nil
 }
 
 // nowhere is where settings are of a user without a home directory: nothing can be made there, by
@@ -189,7 +241,11 @@ func DefaultDir() string { return filepath.Join(ConfigDir(), "login") }
 // suffix is that of the files in a directory of memberships.
 const suffix = ".pem"
 
-// FileIn returns where a directory of memberships keeps that of a cluster.
+// FileIn returns where a directory of memberships keeps that of a cluster's deployment.
 func FileIn(dir string, m *Membership) string {
-	return filepath.Join(dir, m.Holder.Identity().Cluster.String()+suffix)
+	name := m.Holder.Identity().Cluster.String()
+	if m.Deployment != "" {
+		name += "-" + string(m.Deployment)
+	}
+	return filepath.Join(dir, name+suffix)
 }

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -37,28 +38,27 @@ func For(ctx context.Context, network rpc.Network, loginDir, machineDir string, 
 	if err != nil {
 		return nil, err
 	}
-	if m == nil {
-		return FromMachine(ctx, machineDir, masters)
+	if m != nil {
+		return cmp.Or(m.Instead(ctx, network, machineDir, masters), m), nil
 	}
-	return cmp.Or(m.Instead(ctx, network, machineDir, masters), m), nil
+	if m, err = FromMachine(ctx, machineDir, masters); m != nil || err != nil {
+		return m, err
+	}
+	return fromAnyMount(ctx, network, machineDir, masters), nil
+}
+
+// overlap reports whether two lists have an address in common.
+func overlap(a, b []string) bool {
+	return slices.ContainsFunc(a, func(addr string) bool { return slices.Contains(b, addr) })
 }
 
 // Instead returns what this machine gives its user for the masters when another cluster than that
 // of m answers there by now, and the machine has mounted it; otherwise nil.
 func (m *Membership) Instead(ctx context.Context, network rpc.Network, machineDir string, masters []string) *Membership {
-	here := Here(machineDir)
-	if !slices.ContainsFunc(masters, func(a string) bool { return slices.Contains(here, a) }) {
+	if !overlap(masters, Here(machineDir)) {
 		return nil
 	}
-	another := false
-	for _, address := range masters {
-		err := m.meet(ctx, network, address)
-		if err == nil {
-			return nil
-		}
-		another = another || errors.Is(err, dfserr.ErrNoAccess)
-	}
-	if !another {
+	if found, foreign := answering(ctx, network, []*Membership{m}, m.Known(masters)); found != nil || !foreign {
 		return nil
 	}
 	given, err := FromMachine(ctx, machineDir, masters)
@@ -69,8 +69,8 @@ func (m *Membership) Instead(ctx context.Context, network rpc.Network, machineDi
 }
 
 // Find returns the membership in a directory for the cluster that answers at the address of one of
-// the masters. When none does, it is the newest of those that name one of them. It is nil when
-// there is no such membership, or the user has started a cluster without certificates there
+// the masters, whether or not it names that address. When none does, it is the newest of those
+// that name one of them. It is nil when there is no such membership, or the user has started a cluster without certificates there
 // (NoteOpen).
 func Find(ctx context.Context, network rpc.Network, dir string, masters []string) (*Membership, error) {
 	if StartedOpen(dir, masters) {
@@ -82,24 +82,74 @@ func Find(ctx context.Context, network rpc.Network, dir string, masters []string
 // find is Find where no cluster without certificates has been started.
 func find(ctx context.Context, network rpc.Network, dir string, masters []string) (*Membership, error) {
 	kept, err := Kept(dir, masters)
-	if len(kept) == 0 || err != nil {
+	switch {
+	case err != nil:
 		return nil, err
-	}
-	if len(kept) == 1 { // dialling finds out
+	case len(kept) == 1: // dialling finds out
 		return kept[0], nil
+	case len(kept) > 1:
+		found, _ := answering(ctx, network, kept, masters)
+		return cmp.Or(found, kept[0]), nil
 	}
-	for _, address := range masters {
-		for _, m := range kept {
-			err := m.meet(ctx, network, address)
-			if err == nil {
-				return m, nil
+	// A login belongs to a cluster, wherever that answers now. It may be a clone, so the login's own
+	// addresses are neither tried nor changed.
+	all, _ := Kept(dir, nil) // a damaged login for other addresses is no reason to fail
+	all = slices.DeleteFunc(all, func(m *Membership) bool { return overlap(m.left, masters) })
+	found, _ := answering(ctx, network, all, masters)
+	if found != nil {
+		found.Through = func() []string { return masters }
+	}
+	return found, nil
+}
+
+// meetStagger is how long one address has to itself before the next is tried as well.
+const meetStagger = 40 * time.Millisecond
+
+// answering returns the first of some memberships whose cluster answers at one of the addresses, or
+// nil. foreign reports that a server of some other cluster has answered. An address whose machine is
+// off delays the answer by meetStagger only.
+func answering(ctx context.Context, network rpc.Network, among []*Membership, addrs []string) (found *Membership, foreign bool) {
+	if len(among) == 0 {
+		return nil, false
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type outcome struct {
+		found   *Membership
+		foreign bool
+	}
+	outcomes := make(chan outcome, len(addrs))
+	for started, ended := 0, 0; ended < len(addrs); {
+		var stagger <-chan time.Time
+		if started < len(addrs) {
+			addr := addrs[started]
+			started, stagger = started+1, time.After(meetStagger)
+			wg.Go(func() {
+				var o outcome
+				for _, m := range among {
+					err := m.meet(ctx, network, addr)
+					if err == nil {
+						o.found = m
+					}
+					if o.foreign = errors.Is(err, dfserr.ErrNoAccess); !o.foreign {
+						break
+					}
+				}
+				outcomes <- o
+			})
+		}
+		select {
+		case o := <-outcomes:
+			if o.found != nil {
+				return o.found, foreign
 			}
-			if !errors.Is(err, dfserr.ErrNoAccess) { // nobody is there, or nobody who encrypts
-				break
-			}
+			ended, foreign = ended+1, foreign || o.foreign
+		case <-stagger:
 		}
 	}
-	return kept[0], nil
+	return nil, foreign
 }
 
 // Kept returns the memberships in a directory for clusters of one of the masters, or all if masters
@@ -122,7 +172,7 @@ func Kept(dir string, masters []string) ([]*Membership, error) {
 		}
 		path := filepath.Join(dir, e.Name())
 		of, _, err := read(path)
-		if err != nil || masters != nil && !slices.ContainsFunc(masters, func(a string) bool { return slices.Contains(of, a) }) {
+		if err != nil || masters != nil && !overlap(masters, of.Masters) {
 			continue
 		}
 		m, err := Load(path)
@@ -154,6 +204,10 @@ const meetTime = time.Second
 // meet returns nil when a master of the membership's cluster answers at an address, and ErrNoAccess
 // when it is somebody else who encrypts.
 func (m *Membership) meet(ctx context.Context, network rpc.Network, address string) error {
+	return meet(ctx, network, address, m.Holder.Authority())
+}
+
+func meet(ctx context.Context, network rpc.Network, address string, authority auth.KeyHash) error {
 	ctx, cancel := context.WithTimeout(ctx, meetTime)
 	defer cancel()
 	conn, err := cmp.Or(network, rpc.TCP()).Dial(ctx, address)
@@ -161,7 +215,7 @@ func (m *Membership) meet(ctx context.Context, network rpc.Network, address stri
 		return err
 	}
 	defer conn.Close()
-	config := auth.Newcomer(m.Holder.Authority())
+	config := auth.Newcomer(authority)
 	config.NextProtos = []string{"h2"} // as gRPC wants it
 	return tls.Client(conn, config).HandshakeContext(ctx)
 }
@@ -179,6 +233,8 @@ func (m *Membership) Explain(ctx context.Context, network rpc.Network, masters [
 		return err
 	}
 	cluster := m.Holder.Identity().Cluster
+	ctx, cancel := context.WithTimeout(ctx, meetTime) // for all addresses: the caller has waited long enough
+	defer cancel()
 	for _, address := range masters {
 		met := m.meet(ctx, network, address)
 		var open tls.RecordHeaderError

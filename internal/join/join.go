@@ -9,7 +9,9 @@ import (
 	"google.golang.org/grpc"
 
 	"dfs/internal/auth"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/resolver"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -66,7 +68,7 @@ func (k *Key) join(ctx context.Context, network rpc.Network, masters []string, t
 	if err != nil {
 		return nil, "", err
 	}
-	m := &Membership{Masters: masters, Holder: holder, Authority: reply.GetAuthority(), ClockBehind: time.Until(time.Unix(0, reply.GetTimeNs()))}
+	m := &Membership{Masters: masters, Deployment: dfs.Deployment(reply.GetDeployment()), Holder: holder, Authority: reply.GetAuthority(), ClockBehind: time.Until(time.Unix(0, reply.GetTimeNs()))}
 	m.Masters = (&Membership{Masters: reply.GetMasters()}).Known(masters)
 	return m, reply.GetRack(), nil
 }
@@ -107,8 +109,12 @@ func tokenByKey(ctx context.Context, network rpc.Network, masters []string, ca *
 	return auth.ParseToken(reply.GetToken())
 }
 
-// tries is how often each master is asked.
-const tries = 3
+const (
+	// searchTimeout is how long a leader is looked for while masters answer: longer than an election.
+	searchTimeout = 5 * time.Second
+	// tries is how often the masters are asked while none answers.
+	tries = 3
+)
 
 // ask makes a call about certificates.
 func ask(ctx context.Context, network rpc.Network, masters []string, o rpc.PoolOptions, call func(context.Context, dfsv1.MembersClient) (*dfsv1.JoinReply, error)) (*dfsv1.JoinReply, error) {
@@ -119,31 +125,23 @@ func ask(ctx context.Context, network rpc.Network, masters []string, o rpc.PoolO
 	})
 }
 
-// askLeader makes a call to the master that leads; masters may be others that know it.
-func askLeader[R any](ctx context.Context, pool *rpc.Pool, masters []string, call func(context.Context, *grpc.ClientConn) (*R, error)) (*R, error) {
-	pause := rpc.Backoff{First: 100 * time.Millisecond, Last: time.Second}
-	masters = rpc.Addresses(masters)
-	var errs []error
-	for range tries {
-		errs = errs[:0]
-		for i := 0; i < len(masters); i++ { // there may be more of them each time
-			cc, err := pool.Get(masters[i])
-			if err != nil {
-				return nil, err
+// askLeader makes a call to the leading master, which it finds through any of the addresses.
+func askLeader[R any](ctx context.Context, pool *rpc.Pool, masters []string, call func(context.Context, *grpc.ClientConn) (*R, error)) (reply *R, err error) {
+	leader := resolver.New(resolver.Config{Seeds: masters, Pool: pool})
+	pause, began := rpc.Backoff{First: 100 * time.Millisecond, Last: time.Second}, time.Now()
+	for try := 1; ; try++ {
+		err = leader.Try(ctx, func(ctx context.Context, addr string) error {
+			cc, err := pool.Get(addr)
+			if err == nil {
+				reply, err = call(ctx, cc)
 			}
-			reply, err := call(ctx, cc)
-			if err == nil || !errors.Is(err, dfserr.ErrUnavailable) && !errors.Is(err, dfserr.ErrNotLeader) {
-				return reply, err
-			}
-			errs = append(errs, err)
-			_, others := dfserr.Masters(err)
-			masters = rpc.Addresses(masters, others)
-		}
-		if err := pause.Wait(ctx); err != nil {
-			break
+			return err
+		})
+		again := errors.Is(err, dfserr.ErrNotLeader) && time.Since(began) < searchTimeout || errors.Is(err, dfserr.ErrUnavailable) && try < tries
+		if !again || pause.Wait(ctx) != nil {
+			return reply, err
 		}
 	}
-	return nil, errors.Join(errs...)
 }
 
 // Anew goes on with another certificate if this machine has one by now: it has logged in anew, or
@@ -189,7 +187,7 @@ func (m *Membership) Renew(ctx context.Context, network rpc.Network) error {
 	if err != nil {
 		return err
 	}
-	reply, err := ask(ctx, network, m.Known(nil), rpc.PoolOptions{TLS: m.Holder.Client}, func(ctx context.Context, c dfsv1.MembersClient) (*dfsv1.JoinReply, error) {
+	reply, err := ask(ctx, network, m.Known(nil), m.Dial(), func(ctx context.Context, c dfsv1.MembersClient) (*dfsv1.JoinReply, error) {
 		return c.Renew(ctx, &dfsv1.RenewRequest{PublicKey: public})
 	})
 	if err != nil {

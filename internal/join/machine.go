@@ -4,12 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -18,6 +18,7 @@ import (
 
 	"dfs/internal/accounts"
 	"dfs/internal/auth"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -46,10 +47,12 @@ type (
 		PublicKey []byte `json:"public_key"`
 	}
 	answered struct {
-		Masters     []string `json:"masters"`
-		Certificate []byte   `json:"certificate"`
-		CA          []byte   `json:"ca"`
-		Error       string   `json:"error"`
+		Masters []string `json:"masters"`
+		// Deployment is absent when the mount does not know it, or is of an earlier release.
+		Deployment  *dfs.Deployment `json:"deployment,omitempty"`
+		Certificate []byte          `json:"certificate"`
+		CA          []byte          `json:"ca"`
+		Error       string          `json:"error"`
 	}
 )
 
@@ -64,7 +67,7 @@ func LetUsersIn(ctx context.Context, network rpc.Network, dir, loginDir string, 
 		return func() {}, err
 	}
 	removeStale(dir)
-	path := filepath.Join(dir, m.Masters[0]+"."+strconv.Itoa(os.Getpid())+socketSuffix)
+	path := filepath.Join(dir, fmt.Sprintf("%s.%d-%s%s", m.Known(nil)[0], os.Getpid(), m.Holder.Identity().Cluster, socketSuffix))
 	lis, err := (&net.ListenConfig{}).Listen(ctx, "unix", path)
 	if err == nil {
 		err = os.Chmod(path, 0o666)
@@ -98,8 +101,9 @@ func LetUsersIn(ctx context.Context, network rpc.Network, dir, loginDir string, 
 	}, nil
 }
 
-// socket is where a mount lets users into the cluster that has a master.
-type socket struct{ path, master string }
+// socket is where a mount lets users into a cluster. Its name is MASTER.PID-CLUSTER.login; earlier
+// releases leave the cluster out.
+type socket struct{ path, master, cluster string }
 
 // socketsIn returns those in a directory; a killed process may have left some.
 func socketsIn(dir string) (found []socket) {
@@ -107,7 +111,8 @@ func socketsIn(dir string) (found []socket) {
 	for _, e := range entries {
 		address, ok := strings.CutSuffix(e.Name(), socketSuffix)
 		if i := strings.LastIndexByte(address, '.'); ok && i > 0 {
-			found = append(found, socket{filepath.Join(dir, e.Name()), address[:i]})
+			_, cluster, _ := strings.Cut(address[i:], "-")
+			found = append(found, socket{filepath.Join(dir, e.Name()), address[:i], cluster})
 		}
 	}
 	return found
@@ -142,7 +147,7 @@ func letIn(ctx context.Context, network rpc.Network, conn *net.UnixConn, loginDi
 	if err != nil {
 		a.Error = err.Error()
 	} else {
-		a = answered{Masters: m.Masters, Certificate: reply.GetCertificate(), CA: reply.GetCa()}
+		a = answered{Masters: m.Known(nil), Deployment: m.Dial().Deployment, Certificate: reply.GetCertificate(), CA: reply.GetCa()}
 	}
 	return errors.Join(err, json.NewEncoder(conn).Encode(a))
 }
@@ -207,6 +212,32 @@ func FromMachine(ctx context.Context, dir string, masters []string) (*Membership
 	return nil, errors.Join(errs...)
 }
 
+// fromAnyMount is FromMachine for addresses that no socket has in its name: it asks each mount, and
+// returns the membership whose cluster has one of the addresses or answers there.
+func fromAnyMount(ctx context.Context, network rpc.Network, dir string, masters []string) *Membership {
+	mounted := Mounted(dir)
+	mayEncrypt := func(addr string) bool { // only clusters on loopback addresses can be plain
+		return !rpc.IsLoopback(addr) || errors.Is(meet(ctx, network, addr, auth.KeyHash{}), dfserr.ErrNoAccess)
+	}
+	if len(mounted) == 0 || !slices.ContainsFunc(masters, mayEncrypt) {
+		return nil
+	}
+	for _, at := range mounted {
+		m, err := FromMachine(ctx, dir, at)
+		if m == nil || err != nil {
+			continue // it may be another cluster altogether
+		}
+		if overlap(m.Known(nil), masters) {
+			return m
+		}
+		if found, _ := answering(ctx, network, []*Membership{m}, masters); found != nil {
+			m.Through = func() []string { return masters }
+			return m
+		}
+	}
+	return nil
+}
+
 func fromSocket(ctx context.Context, path string) (*Membership, error) {
 	ctx, cancel := context.WithTimeout(ctx, socketTime)
 	defer cancel()
@@ -231,15 +262,30 @@ func fromSocket(ctx context.Context, path string) (*Membership, error) {
 		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "the mount on this machine says: %s", a.Error)
 	}
 	h, err := auth.NewHolder(key, a.Certificate, a.CA)
-	return &Membership{Masters: a.Masters, Holder: h}, err
+	m := &Membership{Masters: a.Masters, Holder: h}
+	if a.Deployment != nil {
+		m.Deployment = *a.Deployment
+	} else {
+		m.Through = func() []string { return a.Masters }
+	}
+	return m, err
 }
 
 // Here returns the addresses of the masters of clusters into which this machine may let its users.
-func Here(dir string) (masters []string) {
+func Here(dir string) []string { return rpc.Addresses(Mounted(dir)...) }
+
+// Mounted is Here with one list for each cluster: its mounts may have begun under different leaders.
+func Mounted(dir string) (clusters [][]string) {
+	var ids []string
 	for _, s := range socketsIn(dir) {
-		if !slices.Contains(masters, s.master) {
-			masters = append(masters, s.master)
+		i := slices.IndexFunc(clusters, func(at []string) bool { return slices.Contains(at, s.master) })
+		if i < 0 && s.cluster != "" {
+			i = slices.Index(ids, s.cluster)
 		}
+		if i < 0 {
+			i, ids, clusters = len(ids), append(ids, s.cluster), append(clusters, nil)
+		}
+		clusters[i] = rpc.Addresses(clusters[i], []string{s.master})
 	}
-	return masters
+	return clusters
 }

@@ -24,6 +24,7 @@ func mayImport() map[string][]string {
 		"internal/suite":     {},
 		"internal/boottime":  {"internal/planted"},
 		"internal/rpc":       {"internal/dfs", "internal/dfserr"},
+		"internal/resolver":  {"internal/dfs", "internal/dfserr", "internal/rpc"},
 		"internal/fdpass":    {"internal/vfs", "internal/dfs", "internal/dfserr"},
 		"internal/auth":      {"internal/dfs", "internal/dfserr", "internal/planted"},
 		"internal/claim":     {"proto/…"},
@@ -35,7 +36,7 @@ func mayImport() map[string][]string {
 		"internal/wording":   {},
 		"internal/planted":   {},
 		"internal/meter":     {"proto/…", "internal/auth", "internal/dfserr", "internal/rpc"},
-		"internal/join":      {"proto/…", "internal/accounts", "internal/auth", "internal/dfserr", "internal/rpc"},
+		"internal/join":      {"proto/…", "internal/accounts", "internal/auth", "internal/dfs", "internal/dfserr", "internal/resolver", "internal/rpc"},
 
 		"master/kv":        {"internal/vfs", "internal/dfs", "internal/dfserr"},
 		"master/raftlog":   {"internal/vfs", "internal/dfs", "internal/dfserr", "internal/planted"},
@@ -76,7 +77,7 @@ func mayImport() map[string][]string {
 			"proto/…", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/rpc",
 		},
 		"client/internal/task": {},
-		"client/masters":       {"proto/…", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/rpc"},
+		"client/masters":       {"proto/…", "internal/auth", "internal/boottime", "internal/claim", "internal/dfs", "internal/dfserr", "internal/join", "internal/resolver", "internal/rpc"},
 		"client":               {"client/…", "proto/…", "internal/…"},
 		// A master and chunkservers in memory, for the client's own tests.
 		"client/internal/fake": {"proto/…", "internal/…"},

@@ -23,7 +23,7 @@ type CallService struct {
 // s as well. Handlers see no difference.
 func RegisterCalls(s grpc.ServiceRegistrar, o ServerOptions, services ...CallService) {
 	o = o.withDefaults()
-	c := &callServer{edge: serverEdge{o.Logger, o.ID, o.Guard, o.Answered}, turn: o.Turn, buffers: o.Buffers, methods: make(map[string]callMethod)}
+	c := &callServer{edge: serverEdge{o.Logger, o.ID, o.Deployment, o.Guard, o.Answered}, turn: o.Turn, buffers: o.Buffers, methods: make(map[string]callMethod)}
 	for _, service := range services {
 		for _, m := range service.Desc.Methods {
 			c.methods["/"+service.Desc.ServiceName+"/"+m.MethodName] = callMethod{service.Impl, m.Handler}

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 )
 
@@ -56,39 +55,4 @@ func (h health) Watch(_ *grpc_health_v1.HealthCheckRequest, stream grpc.ServerSt
 			return dfserr.Errorf(stream.Context().Err(), "watch the health of a server")
 		}
 	}
-}
-
-// lookTakes is how long a server may take to say whether it works.
-const lookTakes = time.Second
-
-// FindServing returns the first of some servers that says it works, "" when none does. Of masters
-// the one that leads works. id is as for GetServer.
-func (p *Pool) FindServing(ctx context.Context, addrs []string, id dfs.ServerID) string {
-	ctx, cancel := context.WithTimeout(ctx, lookTakes)
-	defer cancel()
-	found := make(chan string, len(addrs))
-	for _, addr := range addrs {
-		go func() {
-			cc, err := p.GetServer(addr, id)
-			if err == nil {
-				var r *grpc_health_v1.HealthCheckResponse
-				r, err = grpc_health_v1.NewHealthClient(cc).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
-				if r.GetStatus() != grpc_health_v1.HealthCheckResponse_SERVING {
-					addr = ""
-				}
-			}
-			if err != nil {
-				addr = ""
-			}
-			found <- addr
-		}()
-	}
-	first := ""
-	for range addrs {
-		if addr := <-found; addr != "" && first == "" {
-			first = addr
-			cancel()
-		}
-	}
-	return first
 }

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"io"
-	"strings"
 	"time"
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/resolver"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -24,14 +24,15 @@ const (
 
 // Source takes backups from a running master.
 type Source struct {
-	pool    *rpc.Pool
-	masters []string
+	pool   *rpc.Pool
+	leader *resolver.Resolver
 }
 
-// From returns a source that asks the leading one of the masters at the given addresses, over a
-// network (nil: TCP). Close ends it.
+// From returns a source that asks the leading master, which it finds through any of the given
+// addresses, over a network (nil: TCP). Close ends it.
 func From(network rpc.Network, masters []string, o rpc.PoolOptions) *Source {
-	return &Source{pool: rpc.NewPool(network, o), masters: masters}
+	pool := rpc.NewPool(network, o)
+	return &Source{pool: pool, leader: resolver.New(resolver.Config{Seeds: masters, Pool: pool})}
 }
 
 // Close closes the connections.
@@ -53,35 +54,51 @@ func (s *Source) Stored(ctx context.Context, index dfs.Index) error {
 // ask makes one request at whichever master leads. Once something has been written it is not made
 // again.
 func (s *Source) ask(ctx context.Context, req *dfsv1.BackupRequest, w io.Writer) error {
-	patient, cancel := context.WithTimeout(ctx, answerPatience)
-	defer cancel()
-	pause, begunAt := rpc.Backoff{First: 50 * time.Millisecond, Last: time.Second}, time.Now()
-	for i := 0; ; i++ {
-		addr := s.masters[i%len(s.masters)]
-		begun, err := s.attempt(ctx, addr, req, w)
+	var pause resolver.Backoff
+	for began := time.Now(); ; {
+		var final error // ends the search
+		err := s.leader.Try(ctx, func(search context.Context, addr string) error {
+			// The search may give this master up, but not once its backup has begun.
+			attempt, cancel := context.WithCancel(ctx)
+			defer cancel()
+			keep := context.AfterFunc(search, cancel)
+			defer keep()
+			begun := false
+			err := s.attempt(attempt, addr, req, w, func() { begun = true; keep() })
+			switch {
+			case errors.Is(err, dfserr.ErrUnsupported):
+				final = dfserr.Errorf(dfserr.ErrUnsupported, "the master at %s is of a version that makes no backups", addr)
+			case !begun:
+				return err
+			case dfserr.ClassOf(err) == dfserr.Backoff || errors.Is(err, context.Canceled):
+				final = dfserr.Errorf(dfserr.ErrUnavailable, "the master at %s has stopped, or cannot be reached any more, in the middle of the backup; begin again (%v)", addr, err)
+			default:
+				final = err
+			}
+			return nil
+		})
+		waited := time.Since(began)
 		switch {
-		case err == nil || ctx.Err() != nil:
-			return err
-		case errors.Is(err, dfserr.ErrUnsupported):
-			return dfserr.Errorf(dfserr.ErrUnsupported, "the master at %s is of a version that makes no backups", addr)
-		case begun && dfserr.ClassOf(err) == dfserr.Backoff:
-			return dfserr.Errorf(dfserr.ErrUnavailable, "the master at %s has stopped, or cannot be reached any more, in the middle of the backup; begin again (%v)", addr, err)
-		case begun || dfserr.ClassOf(err) != dfserr.Backoff || rpc.IsRefused(err) && time.Since(begunAt) > refusedPatience:
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err == nil:
+			return final
+		case dfserr.ClassOf(err) != dfserr.Backoff, waited > answerPatience, rpc.IsRefused(err) && waited > refusedPatience:
 			return err
 		}
-		if pause.Wait(patient) != nil {
-			return dfserr.Errorf(dfserr.ErrUnavailable, "no leading master was found (tried %s): %v", strings.Join(s.masters, ", "), err)
+		if err := pause.Wait(ctx); err != nil {
+			return err
 		}
 	}
 }
 
-// attempt makes a request at one master. begun: something was written to w.
-func (s *Source) attempt(ctx context.Context, addr string, req *dfsv1.BackupRequest, w io.Writer) (begun bool, err error) {
+// attempt makes a request at one master, and calls begin before it writes to w.
+func (s *Source) attempt(ctx context.Context, addr string, req *dfsv1.BackupRequest, w io.Writer, begin func()) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	conn, err := s.pool.Get(addr)
 	if err != nil {
-		return false, err
+		return err
 	}
 	watch := time.AfterFunc(silence, func() {
 		cancel(dfserr.Errorf(dfserr.ErrUnavailable, "master %s has sent nothing for %v", addr, silence))
@@ -93,15 +110,15 @@ func (s *Source) attempt(ctx context.Context, addr string, req *dfsv1.BackupRequ
 		var part *dfsv1.BackupReply
 		if part, err = stream.Recv(); err == nil {
 			watch.Stop() // w may take its time
-			begun = true
+			begin()
 			_, err = w.Write(part.GetData())
 		}
 	}
 	if errors.Is(err, io.EOF) {
-		return begun, nil
+		return nil
 	}
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}
-	return begun, err
+	return err
 }

@@ -22,7 +22,7 @@
 // came, which is later; so with clocks that run at the same rate to within ClockMargin/ServingLease
 // the holder always stops first. The bookkeeping errs on the long side: an unheard-of server is
 // taken to have a lease from the leader before this one, which may have been of another release and
-// given longer ones.
+// given longer ones. That assumption ends early only by the server's own word (Switched).
 //
 // A refused connection means a dead process only where nobody but the host itself can refuse. A
 // firewall or a proxy between two hosts refuses for a living server, which goes on serving reads;
@@ -131,6 +131,7 @@ type State struct {
 	changes    uint64 // grows when Members would differ
 	known      int    // servers with counted
 	returned   int    // servers with counted and registered
+	switched   int    // servers with counted and switched
 	safeOver   bool   // safe mode does not come back
 
 	// asked are the full reports under way, and since when; at most MaxReports.
@@ -150,6 +151,8 @@ type server struct {
 	incarnation uint64
 	registered  bool // with this leader
 	counted     bool // Known was told of it: it counts for safe mode
+	moved       bool // it has registered at another address than Known was told
+	switched    bool // Switched
 	draining    bool // SetDraining
 	stream      StreamID
 	goneAt      time.Time // of the last ProcessGone; zero: a process has registered since
@@ -209,6 +212,9 @@ func (s *State) Forget(id dfs.ServerID) {
 		if sv.registered {
 			s.returned--
 		}
+		if sv.switched {
+			s.switched--
+		}
 	}
 	delete(s.streams, sv.stream)
 	delete(s.asked, id)
@@ -242,6 +248,7 @@ func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
 	if sv.counted && !sv.registered {
 		s.returned++
 	}
+	sv.moved = sv.moved || sv.counted && sv.addr != h.Addr
 	s.lastStream++
 	sv.reported = sv.reported && sv.incarnation == h.Incarnation
 	sv.addr, sv.local, sv.rack, sv.software, sv.incarnation = h.Addr, h.Local, h.Rack, h.Software, h.Incarnation
@@ -282,6 +289,34 @@ func (s *State) Grant(stream StreamID) time.Duration {
 	return s.cfg.ServingLease
 }
 
+// Switched notes that the server of a stream has given up the serving lease of earlier leaders, and
+// reports whether that is news. It does not count for a server that has moved, because its old
+// process may still serve at the old address.
+func (s *State) Switched(stream StreamID) bool {
+	sv := s.streams[stream]
+	if sv == nil || sv.switched || sv.moved {
+		return false
+	}
+	sv.switched = true
+	if sv.counted {
+		s.switched++
+	}
+	return true
+}
+
+// FormerFenceAt returns the instant from which no server serves under a lease from an earlier
+// leader. It is in the past once every known server has switched.
+func (s *State) FormerFenceAt() time.Time {
+	if s.switched == s.known {
+		return s.startedAt
+	}
+	return s.formerLeasesEnd()
+}
+
+func (s *State) formerLeasesEnd() time.Time {
+	return s.startedAt.Add(s.cfg.LeaderOverlap + s.cfg.FormerLease + s.cfg.FormerLease/20)
+}
+
 // StreamBroken notes the end of a stream. The end of one that was replaced changes nothing.
 func (s *State) StreamBroken(stream StreamID) {
 	sv := s.streams[stream]
@@ -308,7 +343,7 @@ func (s *State) ProcessGone(id dfs.ServerID, incarnation uint64, dialedAt time.T
 // getting heartbeats answered with a lease (Grant) the instant moves on. A server that was never
 // heard of may have a lease from the leader before this one.
 func (s *State) ReadFenceAt(id dfs.ServerID, now time.Time) time.Time {
-	inherited := s.startedAt.Add(s.cfg.LeaderOverlap + s.cfg.FormerLease + s.cfg.FormerLease/20)
+	inherited := s.formerLeasesEnd()
 	sv := s.servers[id]
 	switch {
 	case sv == nil:
@@ -316,6 +351,8 @@ func (s *State) ReadFenceAt(id dfs.ServerID, now time.Time) time.Time {
 	case s.believesRefusal(sv) && !sv.goneAt.IsZero() && !sv.goneAt.Before(s.startedAt.Add(s.cfg.LeaderOverlap)):
 		// Before that a new process could have got a lease from the leader before this one.
 		return now
+	case sv.switched:
+		return sv.leaseUntil
 	default:
 		return latest(sv.leaseUntil, inherited)
 	}

@@ -93,7 +93,7 @@ func (s *layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, er
 		addr = s.cfg.Address(string(id))
 	}
 	if addr == "" {
-		return nil, dfserr.Errorf(dfserr.ErrNotExist, "the address of master %s", id)
+		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "master %s has not been found yet", id)
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	defer cancel()

@@ -444,7 +444,7 @@ func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited boo
 			}
 		}
 		if inherited {
-			if at := f.state.ReadFenceAt(0, now); at.After(until) {
+			if at := f.state.FormerFenceAt(); at.After(until) {
 				until = at
 			}
 		}

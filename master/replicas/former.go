@@ -42,6 +42,16 @@ func (f *fleet) toldUnsynced(id dfs.ServerID) bool {
 	return silent
 }
 
+// switched notes that a server has given up the serving lease of earlier leaders, and has told of
+// the write leases that it holds.
+func (f *fleet) switched(s *seat) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.state.Switched(s.stream) {
+		f.announceLocked()
+	}
+}
+
 // hasFormer reports whether mayBeFormer must be asked about chunks that are not known to have
 // unsynced data.
 func (f *fleet) hasFormer() bool {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"slices"
 	"time"
 
@@ -204,11 +205,21 @@ func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *df
 // elsewhere: time enough for an upgrade.
 const copyPatience = 10 * time.Minute
 
-// checkCopy refuses a chunkserver with disks from the past, at another address than the one with
-// its id that was there a moment ago.
+// returnTime is how long a new leader keeps a chunkserver's place for the recorded machine.
+const returnTime = 5 * time.Second
+
+// checkCopy refuses a chunkserver that may be a clone of the one at the recorded address: its disks
+// are from the past, or the recorded one has had no time to register with this leader.
 func (rs *Replicas) checkCopy(h cluster.Hello, known *dfsv1.ServerRecord, obeyed dfs.Index) error {
 	before, ok := rs.fleet.lookup(h.Server)
-	if !ok || known.GetAddr() == "" || known.GetAddr() == h.Addr || obeyed >= dfs.Index(known.GetNoted()) || time.Since(before.HeardAt) > copyPatience {
+	oldHost, oldPort, err := net.SplitHostPort(known.GetAddr())
+	if !ok || err != nil || oldPort == "0" || known.GetAddr() == h.Addr { // port 0: the cluster has been relocated
+		return nil
+	}
+	if host, _, _ := net.SplitHostPort(h.Addr); host != oldHost && rs.fleet.returning([]dfs.ServerID{h.Server}, returnTime) {
+		return dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: it may still be running at %s", h.Server, h.Addr, known.GetAddr())
+	}
+	if obeyed >= dfs.Index(known.GetNoted()) || time.Since(before.HeardAt) > copyPatience {
 		return nil
 	}
 	return dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: its disks are an old copy of those at %s, which was heard %v ago. If that machine is gone for good, repeat this when it has been silent for %v; otherwise join this one anew with empty disks",
@@ -323,6 +334,9 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 			}
 			if err := rs.takeBeat(id, r.req); err != nil {
 				return err
+			}
+			if r.req.GetSwitched() && !r.req.GetSettling() {
+				rs.fleet.switched(st)
 			}
 			rs.notes.take(id, dfs.Index(r.req.GetNoted()))
 			st.noteLoad(r.req.GetLoad())

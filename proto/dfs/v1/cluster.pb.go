@@ -245,6 +245,7 @@ type HeartbeatRequest struct {
 	Unsynced          []uint64     `protobuf:"varint,19,rep,packed,name=unsynced,proto3" json:"unsynced,omitempty"` // chunks with data here that nobody has had synced, as far as another server is to order that; told once in a stream
 	Load              *Load        `protobuf:"bytes,20,opt,name=load,proto3" json:"load,omitempty"`
 	CertificateEndsNs int64        `protobuf:"varint,21,opt,name=certificate_ends_ns,json=certificateEndsNs,proto3" json:"certificate_ends_ns,omitempty"` // 0: it has none
+	Switched          bool         `protobuf:"varint,22,opt,name=switched,proto3" json:"switched,omitempty"`                                              // it has taken a reply of this stream, and with it given up the serving lease that it had before
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -424,6 +425,13 @@ func (x *HeartbeatRequest) GetCertificateEndsNs() int64 {
 		return x.CertificateEndsNs
 	}
 	return 0
+}
+
+func (x *HeartbeatRequest) GetSwitched() bool {
+	if x != nil {
+		return x.Switched
+	}
+	return false
 }
 
 // Admission says from which admission on the certificates of a name count.
@@ -1119,7 +1127,7 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\x12\x1d\n" +
 	"\n" +
 	"used_bytes\x18\x05 \x01(\x03R\tusedBytes\x12\x19\n" +
-	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\x9f\x05\n" +
+	"\btakes_us\x18\x1e \x01(\x03R\atakesUs\"\xbb\x05\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x1d\n" +
 	"\n" +
@@ -1143,7 +1151,8 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x05noted\x18\x12 \x01(\x04R\x05noted\x12\x1a\n" +
 	"\bunsynced\x18\x13 \x03(\x04R\bunsynced\x12 \n" +
 	"\x04load\x18\x14 \x01(\v2\f.dfs.v1.LoadR\x04load\x12.\n" +
-	"\x13certificate_ends_ns\x18\x15 \x01(\x03R\x11certificateEndsNs\"I\n" +
+	"\x13certificate_ends_ns\x18\x15 \x01(\x03R\x11certificateEndsNs\x12\x1a\n" +
+	"\bswitched\x18\x16 \x01(\bR\bswitched\"I\n" +
 	"\tAdmission\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

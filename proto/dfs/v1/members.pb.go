@@ -108,6 +108,7 @@ type JoinReply struct {
 	Rack          string                 `protobuf:"bytes,4,opt,name=rack,proto3" json:"rack,omitempty"`                    // of the chunkserver that is replaced
 	Authority     []byte                 `protobuf:"bytes,6,opt,name=authority,proto3" json:"authority,omitempty"`          // a master's: the key of the cluster's authority, in PEM
 	Masters       []string               `protobuf:"bytes,7,rep,name=masters,proto3" json:"masters,omitempty"`              // where all masters are; none: there is one
+	Deployment    string                 `protobuf:"bytes,8,opt,name=deployment,proto3" json:"deployment,omitempty"`        // of a relocated cluster
 	Refusal       string                 `protobuf:"bytes,5,opt,name=refusal,proto3" json:"refusal,omitempty"`              // why it cannot be replaced now, and what to do; there is no certificate then, and the token is as good as before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -185,6 +186,13 @@ func (x *JoinReply) GetMasters() []string {
 	return nil
 }
 
+func (x *JoinReply) GetDeployment() string {
+	if x != nil {
+		return x.Deployment
+	}
+	return ""
+}
+
 func (x *JoinReply) GetRefusal() string {
 	if x != nil {
 		return x.Refusal
@@ -256,14 +264,17 @@ const file_dfs_v1_members_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"public_key\x18\x04 \x01(\fR\tpublicKey\x12\x18\n" +
-	"\areplace\x18\x05 \x01(\tR\areplace\"\xbc\x01\n" +
+	"\areplace\x18\x05 \x01(\tR\areplace\"\xdc\x01\n" +
 	"\tJoinReply\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x17\n" +
 	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\x12\x12\n" +
 	"\x04rack\x18\x04 \x01(\tR\x04rack\x12\x1c\n" +
 	"\tauthority\x18\x06 \x01(\fR\tauthority\x12\x18\n" +
-	"\amasters\x18\a \x03(\tR\amasters\x12\x18\n" +
+	"\amasters\x18\a \x03(\tR\amasters\x12\x1e\n" +
+	"\n" +
+	"deployment\x18\b \x01(\tR\n" +
+	"deployment\x12\x18\n" +
 	"\arefusal\x18\x05 \x01(\tR\arefusal\"C\n" +
 	"\fRenewRequest\x12\x1d\n" +
 	"\n" +

@@ -1390,6 +1390,7 @@ type MasterRecord struct {
 	Sum           []byte                 `protobuf:"bytes,11,opt,name=sum,proto3" json:"sum,omitempty"`                           // that hash
 	Differs       []string               `protobuf:"bytes,12,rep,name=differs,proto3" json:"differs,omitempty"`                   // masters whose state had another hash at an index at which it knows its own
 	Only          []string               `protobuf:"bytes,13,rep,name=only,proto3" json:"only,omitempty"`                         // some of those who call it, and know no other master
+	Deployment    string                 `protobuf:"bytes,14,opt,name=deployment,proto3" json:"deployment,omitempty"`             // in which the addresses hold; empty: the original one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1513,6 +1514,13 @@ func (x *MasterRecord) GetOnly() []string {
 		return x.Only
 	}
 	return nil
+}
+
+func (x *MasterRecord) GetDeployment() string {
+	if x != nil {
+		return x.Deployment
+	}
+	return ""
 }
 
 // Counters is the value under z/counters: next ids and totals, kept in step with every command.
@@ -2142,7 +2150,7 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	"\x04rack\x18\x02 \x01(\tR\x04rack\x12\"\n" +
 	"\rfirst_seen_ns\x18\x03 \x01(\x03R\vfirstSeenNs\x12\x1a\n" +
 	"\bdraining\x18\x04 \x01(\bR\bdraining\x12\x14\n" +
-	"\x05noted\x18\x05 \x01(\x04R\x05noted\"\xbe\x02\n" +
+	"\x05noted\x18\x05 \x01(\x04R\x05noted\"\xde\x02\n" +
 	"\fMasterRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1b\n" +
@@ -2157,7 +2165,10 @@ const file_dfs_v1_state_proto_rawDesc = "" +
 	" \x01(\x04R\x06summed\x12\x10\n" +
 	"\x03sum\x18\v \x01(\fR\x03sum\x12\x18\n" +
 	"\adiffers\x18\f \x03(\tR\adiffers\x12\x12\n" +
-	"\x04only\x18\r \x03(\tR\x04only\"\xb2\x02\n" +
+	"\x04only\x18\r \x03(\tR\x04only\x12\x1e\n" +
+	"\n" +
+	"deployment\x18\x0e \x01(\tR\n" +
+	"deployment\"\xb2\x02\n" +
 	"\bCounters\x12\x1d\n" +
 	"\n" +
 	"next_inode\x18\x01 \x01(\x04R\tnextInode\x12\x1d\n" +

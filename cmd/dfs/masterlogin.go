@@ -1,0 +1,104 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/join"
+	"dfs/master"
+)
+
+// A user who can read a master's key of the cluster's CA, as root on each master's machine can, may
+// administer the cluster without logging in. The shell gets a certificate with that key on first use.
+// It keeps it apart from the user's logins, so that mounts and programs gain no rights by it.
+
+// machineMaster is the master on this machine.
+type machineMaster struct {
+	ca         *auth.CA
+	masters    []string
+	deployment dfs.Deployment
+	file       string // its configuration
+}
+
+// machineMaster returns nil if this machine has no master whose key the user can read.
+func (env *environ) machineMaster() *machineMaster {
+	if env.daemonDir == "" {
+		return nil
+	}
+	m := &machineMaster{file: filepath.Join(env.daemonDir, "master.toml")}
+	settings, err := masterSettingsIn(m.file)
+	if err != nil || settings.TLSDir == "" {
+		return nil
+	}
+	key, err := os.ReadFile(filepath.Join(settings.TLSDir, authorityFile))
+	if err == nil {
+		m.ca, err = auth.ParseCA(key)
+	}
+	if err != nil {
+		return nil
+	}
+	m.deployment, _ = dfs.ParseDeployment(settings.Deployment)
+	m.masters = master.Addresses(settings.Dir, m.deployment)
+	// Without this machine the list is of a single master, or of the original of a clone.
+	if !slices.ContainsFunc(m.masters, func(addr string) bool { return net.ParseIP(hostOf(addr)) != nil && isHere(addr) }) {
+		m.masters = []string{settings.Listen}
+		if host, port, _ := net.SplitHostPort(settings.Listen); host == "" || net.ParseIP(host).IsUnspecified() {
+			m.masters[0] = net.JoinHostPort("localhost", port)
+		}
+	}
+	return m
+}
+
+// asMachineAdmin changes a target so that the command runs as this machine's administrator, if the
+// user needs and may have that. found is the error of findCluster, and is returned otherwise.
+func (env *environ) asMachineAdmin(ctx context.Context, t *target, found error, admin bool) error {
+	unknown := errors.Is(found, errNoCluster)
+	if !unknown && (found != nil || !admin) {
+		return found
+	}
+	m := env.machineMaster()
+	if m == nil || !unknown && !m.standsIn(ctx, env, t) {
+		return found
+	}
+	dir := filepath.Join(env.configDir, "master-login")
+	logins, err := join.Kept(dir, nil)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(logins, func(l *join.Membership) bool {
+		return l.Holder.Authority() == m.ca.KeyHash() && l.Deployment == m.deployment && env.now().Before(l.Holder.Ends())
+	})
+	if i < 0 {
+		login, err := join.JoinByKey(ctx, nil, m.masters, m.ca, fmt.Sprintf("root-%08x", rand.Uint32()))
+		if err == nil {
+			err = login.Save(join.FileIn(dir, login))
+		}
+		if err != nil {
+			return fmt.Errorf("logging in with the key of this machine's master: %w", noMaster(m.masters, err))
+		}
+		logins, i = []*join.Membership{login}, 0
+	}
+	t.masters, t.source, t.loginDir = logins[i].Masters, m.file, dir
+	return nil
+}
+
+// standsIn reports whether a target is this master's cluster, for which the user has no
+// administrator's login.
+func (m *machineMaster) standsIn(ctx context.Context, env *environ, t *target) bool {
+	login, err := join.Find(ctx, nil, env.loginDir(), t.masters)
+	if err != nil || join.StartedOpen(env.loginDir(), t.masters) {
+		return false
+	}
+	if login == nil {
+		return slices.ContainsFunc(t.masters, func(a string) bool { return slices.Contains(m.masters, a) })
+	}
+	return login.Holder.Authority() == m.ca.KeyHash() && login.Deployment == m.deployment && login.Holder.Identity().Role != auth.Admin
+}

@@ -1,0 +1,190 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"dfs/internal/conf"
+	"dfs/internal/dfs"
+	"dfs/internal/join"
+	"dfs/internal/rpc"
+	"dfs/master"
+)
+
+func relocateCommand(env *environ) *cobra.Command {
+	r := relocation{env: env}
+	var asJSON bool
+	c := &cobra.Command{
+		Use: "relocate ADDRESSES", Short: "Point this machine at masters that have moved, or make clones a separate cluster", Args: cobra.MinimumNArgs(1),
+		Long: `Tell this machine the new addresses of all masters, after two or three of them have moved or the cluster's machines have been cloned. Stop the servers, and run the command with the same addresses on every machine: as root on masters and chunkservers, and elsewhere as each user who has logged in. Then start the servers.
+
+The addresses give the cluster a new deployment id. Servers of different deployments refuse each other, so relocated clones cannot touch the original. Never run this on a machine that is to stay with the original.
+
+The command changes 'masters' and 'deployment' in the configuration files, and your login. It uses no network. One master of three, or a single master, moves without it.`,
+		RunE: func(_ *cobra.Command, args []string) error {
+			masters, err := parseMasters(strings.Join(args, ","))
+			if err != nil {
+				return &usageError{text: fmt.Sprintf("addresses: %v", err)}
+			}
+			r.masters, r.deployment = rpc.Addresses(masters), dfs.DeploymentAt(masters)
+			if err := r.run(); err != nil {
+				return err
+			}
+			if asJSON {
+				encodeJSON(env.out, map[string]any{"deployment": r.deployment, "masters": r.masters, "changed": r.changed}, "")
+				return nil
+			}
+			prose(env.out, "This machine now belongs to deployment %s, with masters at %s. Changed:\n\n  %s\n\n"+
+				"Every machine must show the same deployment. Correct the addresses in /etc/fstab and gateway.toml, and 'advertise' in chunkserver.toml, where you have them.\n",
+				r.deployment, strings.Join(r.masters, ","), strings.Join(r.changed, "\n  "))
+			return nil
+		},
+	}
+	c.Flags().StringVar(&r.config, "config-dir", env.daemonDir, "where the configuration files are")
+	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	return c
+}
+
+// relocation changes the files of one machine. Repeating it after a failure is safe.
+type relocation struct {
+	site
+	env        *environ
+	masters    []string
+	deployment dfs.Deployment
+	changed    []string // files
+}
+
+func (r *relocation) run() error {
+	cluster, err := r.checkMaster()
+	if err != nil {
+		return err
+	}
+	// A user who cannot write the servers' files has only a login to relocate.
+	if _, err := os.Stat(r.config); err == nil && tryDir(r.config) == nil {
+		for _, section := range []string{"master", "chunkserver"} {
+			if err := r.rewrite(r.file(section)); err != nil {
+				return err
+			}
+		}
+	}
+	if err := r.moveLogin(cluster); err != nil {
+		return err
+	}
+	if len(r.changed) == 0 {
+		return fmt.Errorf("there is nothing to relocate: you have no login, and %s has no server's configuration that you can change", r.config)
+	}
+	return nil
+}
+
+// checkMaster returns the cluster of this machine's master, 0 if it has none. It refuses a list that
+// cannot be all of that cluster's masters.
+func (r *relocation) checkMaster() (dfs.ClusterID, error) {
+	settings, err := masterSettingsIn(r.file("master"))
+	if err != nil {
+		return 0, ignoreAbsent(err)
+	}
+	cluster, err := master.ClusterIn(settings.Dir)
+	if err != nil {
+		return 0, ignoreAbsent(err)
+	}
+	if known := master.Addresses(settings.Dir, dfs.Deployment(settings.Deployment)); len(known) > 2 && len(r.masters) < 2 {
+		return 0, fmt.Errorf("the cluster has %d masters, and at least two must run: name the new addresses of all, with commas in between", len(known))
+	}
+	return cluster, nil
+}
+
+// parseDeployment reads the key of a server's configuration.
+func parseDeployment(text string) (dfs.Deployment, error) {
+	d, ok := dfs.ParseDeployment(text)
+	if !ok {
+		return "", fmt.Errorf("deployment is %q: want the id that 'dfs relocate' prints", text)
+	}
+	return d, nil
+}
+
+// deploymentKey returns what a new server's configuration needs in a relocated cluster.
+func deploymentKey(member *join.Membership) [][2]any {
+	if member.Deployment == "" {
+		return nil
+	}
+	return [][2]any{{"deployment", string(member.Deployment)}}
+}
+
+// ignoreAbsent drops the error of a file that is missing or belongs to another user.
+func ignoreAbsent(err error) error {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	return err
+}
+
+// masterSettingsIn reads a master's configuration file.
+func masterSettingsIn(path string) (*masterSettings, error) {
+	settings := defaultMaster()
+	return settings, newLayered("master", settings).loadFile(path)
+}
+
+// rewrite sets the two keys in a configuration file, if that exists, and keeps everything else.
+func (r *relocation) rewrite(path string) error {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		data, err = plainText(data)
+	}
+	if err == nil {
+		data = setTOMLKey(setTOMLKey(data, "masters", r.masters), "deployment", string(r.deployment))
+		err = writeFileAtomic(path, data)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	r.changed = append(r.changed, path)
+	return nil
+}
+
+// setTOMLKey removes a key's assignment, which may be a list on several lines, and appends a new one.
+// Our configuration files have no tables.
+func setTOMLKey(text []byte, key string, value any) []byte {
+	list := `\[(?:"[^"]*"|'[^']*'|#.*|[^\]"'#])*\]`
+	old := regexp.MustCompile(`(?mi)^[ \t]*["']?` + key + `["']?[ \t]*=[ \t]*(?:` + list + `)?.*\n?`)
+	text = old.ReplaceAll(text, nil)
+	if len(text) > 0 && text[len(text)-1] != '\n' {
+		text = append(text, '\n')
+	}
+	return fmt.Appendf(text, "%s = %s\n", key, tomlText(conf.Key{Value: reflect.ValueOf(value)}))
+}
+
+// moveLogin relocates the user's newest login for a cluster; for the current one if cluster is 0.
+func (r *relocation) moveLogin(cluster dfs.ClusterID) error {
+	var current []string
+	if cluster == 0 {
+		where, err := findCluster(r.env, options{}, nil)
+		if err != nil {
+			return nil // no cluster is current, so the user has no login
+		}
+		current = where.masters
+	}
+	logins, err := join.Kept(r.env.loginDir(), current)
+	i := slices.IndexFunc(logins, func(m *join.Membership) bool { return cluster == 0 || m.Holder.Identity().Cluster == cluster })
+	if err != nil || i < 0 {
+		return err
+	}
+	if err := r.env.setCurrent(r.masters); err != nil {
+		return err
+	}
+	if err := logins[i].Relocate(r.masters); err != nil {
+		return err
+	}
+	r.changed = append(r.changed, logins[i].Path())
+	return nil
+}
