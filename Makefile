@@ -13,23 +13,11 @@ SOAK     ?= 30m
 TRIALS   ?= 30
 AXE      := out/axe-core-4.14.1.js
 AXE_SUM  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
-# The long suites have targets of their own: the simulation (sim) and the ones that need real processes (demo).
-# The slowest packages come first. A test in virtual time uses one processor, so testcluster runs beside all others.
-PKGS     ?= ./fusefs ./cmd/dfs ./...
-# Tests of LONG_PKGS that spend their time on hours of virtual time, or on thousands of cases. The race detector makes that four
-# times as slow, so make test runs them without it. Each word is the beginning of names, without "Test".
-LONG_PKGS := dfs/testcluster dfs/master dfs/chunkserver/store dfs/master/fsm dfs/master/kv
-LONG     := Revert Restore OldDisk NoRoomForRepairs OverwrittenThenRest RemovedWhileAsked CorruptReplicaOnFullDisk StaleReplicaOfBefore \
-  TwoServersDoNotReach PowerLossThatNobody MasterAway CondemnedDisk VanishedAtAnyMoment SmallFilesComeAndGo MendingIsNotHeldUp \
-  FullClusterAfterRebalance CopiesWithoutRoom LazyDisk LostBlock DiskReplaced DiskAddedToFull ThreeDisksInThreeWeeks ClusterGrows \
-  WholeFileAtAnyMoment TwoOfFourDie SettlingWaits Rebalance StateDiffers Unreadable MasterOnAFullDisk MastersDisksFill RackFlaps \
-  FlippedBit CompactionDropsHistory EveryLostReplica RemovalOfATree BackupsOnTheMastersDisk StateStaysSmall PackedAtRandom \
-  CrashWhileMoving CrashInRoom OverwriteForEver EndOfASessionWithManyLocks Keys DirectoriesMadeBehind ReclaimOfMany \
-  OldImageOfAMaster ImageFromBefore SyncAfterPowerLoss DeletedWhilePack SlowCopy RemoveAllBeside
-LONG_NAMES = $(if $(LONG),^Test($(subst $() ,|,$(LONG))),^$$)
+# The slowest packages come first, so that the others run beside them.
+PKGS     ?= ./testcluster ./fusefs ./internal/compat ./cmd/dfs ./master ./...
 # make lint has vet. Memory is cheaper than collecting garbage (GOGC). Without GORACE each process that a test starts sleeps for a
 # second at its end.
-TEST     := GOGC=400 GORACE=atexit_sleep_ms=0 $(GO) test -vet=off -timeout 40m
+TEST     := GOGC=400 GORACE=atexit_sleep_ms=0 $(GO) run ./internal/suite/report -vet=off -timeout 40m
 
 .DEFAULT_GOAL := help
 
@@ -54,17 +42,15 @@ packages: build ## a deb and an rpm, with systemd units, and a container image, 
 demo: build ## a real cluster: store, kill a chunkserver and the leading master mid-write, heal, read everything back
 	bin/dfs demo
 
-test: ## every test, all but the longest with the race detector; simulation with a few seeds
-	$(GO) test ./internal/repocheck
-	cd tools && $(GO) test ./packages ./wrap
-	$(GO) build -race ./testcluster
-	$(TEST) -race -skip '$(LONG_NAMES)' dfs/testcluster & beside=$$!; failed=0; \
-	  $(TEST) -race $(filter-out $(LONG_PKGS),$(shell $(GO) list $(PKGS))) || failed=1; \
-	  $(TEST) -race -skip '$(LONG_NAMES)' $(filter-out dfs/testcluster,$(LONG_PKGS)) || failed=1; \
-	  $(TEST) -run '$(LONG_NAMES)' $(LONG_PKGS) || failed=1; \
-	  wait $$beside && exit $$failed
+test: ## the short tier: all tests but those that call suite.Long
+	$(TEST) -short $(PKGS)
 
-compat: ## what earlier releases have stored and offered, held against this build; make test has it, too
+test-all: ## all tests, then the short tier with the race detector, then the tests of the tools
+	$(TEST) $(PKGS)
+	$(TEST) -race -short $(PKGS)
+	cd tools && $(GO) test ./packages ./wrap
+
+compat: ## what earlier releases have stored and offered, held against this build; make test-all has it, too
 	$(GO) test -count=1 ./internal/compat
 
 browser: build $(AXE) ## the web page in Chromium, with a check of accessibility; screenshots in out/browser (needs chromium and npm)
@@ -79,8 +65,8 @@ mixed: ## this build and that of BASE=commit use each other's servers, as during
 doors: build ## Hadoop's client, distcp, Spark, hdfs and fsspec do a day's work through WebHDFS; CLIENTS picks some
 	tools/doors/run $(CLIENTS)
 
-race: ## the same as test, and the longest with the race detector, too
-	$(MAKE) test LONG=
+race: ## all tests with the race detector, also the long ones
+	$(TEST) -race -timeout 2h $(PKGS)
 
 sim: ## whole clusters in random minutes and in random weeks, SEEDS seeds or the one SEED, SIMS picks which; and random operations on one file
 	cd tools && $(GO) run ./replay -tests $(SIMS) $(if $(SEED),-first $(SEED) -seeds 1 -twice 1,-seeds $(SEEDS))
@@ -151,4 +137,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test compat browser mixed hosts doors race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean
+.PHONY: help build install packages demo test test-all compat browser mixed hosts doors race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean

@@ -12,6 +12,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -68,6 +69,7 @@ func (w *world) retry(off int64, data []byte, writer, request uint64) *dfsv1.Wri
 // disk operations of a run of writes, and checks that the survivors are the same, that they have
 // everything acknowledged, and that writing goes on.
 func TestKillEachPosition(t *testing.T) {
+	suite.Long(t)
 	for _, way := range []struct {
 		name   string
 		spread int64

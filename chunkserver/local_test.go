@@ -12,6 +12,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/fdpass"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -160,6 +161,7 @@ func TestPlanNeedsRight(t *testing.T) {
 // TestSocketIsTold: without a socket the call says that there are no plans, and with one it names
 // it to those who do not know it.
 func TestSocketIsTold(t *testing.T) {
+	suite.Long(t)
 	w := newWorld(t, 1, func(c *Config) {
 		onRealDisks(t)(c)
 		c.LocalSocket = filepath.Join(t.TempDir(), "s")

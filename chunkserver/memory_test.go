@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -106,6 +107,7 @@ func TestMemoryIsBounded(t *testing.T) {
 // TestManyClients has far more clients write than there is memory for, to chunks of which one in
 // three gets nowhere for a while: what is inside a server never exceeds the limit.
 func TestManyClients(t *testing.T) {
+	suite.Long(t)
 	const limit, clients = 16 * dfs.MiB, 60
 	inBubble(t, 3, func(c *Config) { c.FrameMemory = limit }, func(w *world) {
 		most := make([]int64, len(w.nodes))

@@ -25,10 +25,14 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	suite.Isolate()
+	goleak.VerifyTestMain(m)
+}
 
 // run runs f in a bubble with a fake cluster of three chunkservers and a client.
 func run(t *testing.T, f func(t *testing.T, b *fake.Cluster, c *client.Client), change ...func(*client.Config)) {

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -100,6 +102,7 @@ func TestWriteBehindWaits(t *testing.T) {
 // returned. Another mount overwrites what they wrote. When the process goes on nothing of them gets
 // in, and its programs are told.
 func TestWriteBehindStopped(t *testing.T) {
+	suite.Long(t)
 	for name, ttl := range map[string]string{"its session lives": "60s", "its session ends": "2s"} {
 		t.Run(name, func(t *testing.T) {
 			m, cluster := ownCluster(t, ttl, nil)

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -104,6 +106,7 @@ func openDir(t *testing.T) string {
 }
 
 func TestChangedPrograms(t *testing.T) {
+	suite.Long(t)
 	mount, _ := mountCluster(t)
 	t.Run("local", func(t *testing.T) { changedPrograms(t, openDir(t)) })
 	t.Run("mount", func(t *testing.T) { changedPrograms(t, freshDir(t, mount)) })
@@ -237,6 +240,7 @@ func namespaceCases(t *testing.T, dir string) {
 
 // TestCapabilities holds a mount against a local file system.
 func TestCapabilities(t *testing.T) {
+	suite.Long(t)
 	mount, _ := mountCluster(t)
 	for name, dir := range map[string]string{"local": openDir(t), "mount": freshDir(t, mount)} {
 		t.Run(name, func(t *testing.T) {

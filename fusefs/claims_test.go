@@ -8,12 +8,15 @@ import (
 	"sync"
 	"testing"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
 // Whoever moves a file from one directory to another has it, also when two mounts move it to the
 // same name at once.
 func TestRenameHasOneWinner(t *testing.T) {
+	suite.Long(t)
 	const jobs = 300
 	one, _ := mountCluster(t)
 	two, _ := mountCluster(t)

@@ -8,12 +8,15 @@ import (
 	"path/filepath"
 	"testing"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
 // TestLockAfterTheLastClose locks a file on two mounts in turn, without waiting, each time after
 // the last close of the one before has returned. It must never be refused.
 func TestLockAfterTheLastClose(t *testing.T) {
+	suite.Long(t)
 	m := masters(t)
 	a, _ := mountOf(t, m)
 	b, _ := mountOf(t, m)

@@ -11,6 +11,8 @@ import (
 	"runtime/debug"
 	"testing"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -355,6 +357,7 @@ func (e *exerciser) finish() {
 }
 
 func TestExercise(t *testing.T) {
+	suite.Long(t)
 	needFuse(t)
 	if *exerciseOps == 0 {
 		*exerciseOps = 10_000

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -16,6 +18,7 @@ import (
 // TestChunkserverDies kills a chunkserver of a file's three under a running write, read and
 // mapping.
 func TestChunkserverDies(t *testing.T) {
+	suite.Long(t)
 	m, cluster := ownCluster(t, "30s", nil)
 	dir, _ := mountOf(t, m)
 	other, _ := mountOf(t, m)
@@ -89,6 +92,7 @@ func TestChunkserverDies(t *testing.T) {
 // on it and a write under way. When it goes on, it shows what others have done meanwhile, and
 // works.
 func TestMountStopped(t *testing.T) {
+	suite.Long(t)
 	m, _ := ownCluster(t, "2s", nil)
 	a, stopped := mountOf(t, m)
 	b, _ := mountOf(t, m)
@@ -177,6 +181,7 @@ func threadsStopped(pid int) error {
 // TestClusterFull fills chunkservers whose disks are small. Writing says so, what is there stays
 // right, and deleting helps.
 func TestClusterFull(t *testing.T) {
+	suite.Long(t)
 	const disk = 48 << 20
 	m, _ := ownCluster(t, "30s", func(dir string) {
 		for i := range 4 {
@@ -262,6 +267,7 @@ func eventually(t *testing.T, what string, f func() error) {
 // TestManyOpenFiles has as many files open as a process may, and then meets EMFILE; the mount
 // itself needs no descriptor for an open file, and serves on.
 func TestManyOpenFiles(t *testing.T) {
+	suite.Long(t)
 	dir, p := mountCluster(t)
 	var old unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &old); err != nil {

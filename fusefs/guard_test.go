@@ -20,6 +20,7 @@ import (
 	"dfs/fusefs"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 var kills = flag.Int("kills", 2, "how many mounts TestKilledWhileItNotifies kills in each way")
@@ -113,6 +114,7 @@ func waitsForLock(pid int) error {
 // TestKilledWhileItNotifies kills a mount at the worst moment. One program has a directory's lock
 // and waits for the mount, others stand in line for it, and the notification behind them.
 func TestKilledWhileItNotifies(t *testing.T) {
+	suite.Long(t)
 	needFuse(t)
 	for _, guardFirst := range []bool{false, true} {
 		t.Run(fmt.Sprint("its first guard was killed=", guardFirst), func(t *testing.T) {

@@ -20,6 +20,8 @@ import (
 	"time"
 	"unsafe"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -661,6 +663,7 @@ var processLockCases = []struct {
 }
 
 func TestLocks(t *testing.T) {
+	suite.Long(t)
 	t.Run("local", func(t *testing.T) {
 		dir := t.TempDir()
 		runLockCases(t, "local", dir, dir)
@@ -741,6 +744,7 @@ func playCounter(path, how, times string) error {
 // TestCounterUnderLocks has many processes on two mounts count in one file: no step is lost. Some
 // files are small, others have chunks.
 func TestCounterUnderLocks(t *testing.T) {
+	suite.Long(t)
 	a, _ := mountCluster(t)
 	b, _ := mountCluster(t)
 	const processes, times = 6, 10
@@ -782,6 +786,7 @@ const ttl = 3 * time.Second
 // TestLocksOfAMountThatIsGone kills a mount, unmounts one, and stops one for so long that its
 // session ends. Then its locks are free, and who had them hears it.
 func TestLocksOfAMountThatIsGone(t *testing.T) {
+	suite.Long(t)
 	needFuse(t)
 	cluster, err := start(roleCluster, t.TempDir(), ttl.String())
 	if err != nil {

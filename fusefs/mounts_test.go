@@ -14,11 +14,14 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
 // TestTwoMounts checks that what one mount has done another sees at once.
 func TestTwoMounts(t *testing.T) {
+	suite.Long(t)
 	a, _ := mountCluster(t)
 	b, _ := mountCluster(t)
 	dir := freshDir(t, a)
@@ -280,6 +283,7 @@ func TestTwoMounts(t *testing.T) {
 // TestAccessTimes reads on one mount: the other sees it soon, and a mount with noatime leaves the
 // time alone.
 func TestAccessTimes(t *testing.T) {
+	suite.Long(t)
 	a, _ := mountCluster(t)
 	b, _ := mountCluster(t)
 	still, _ := mountOf(t, masters(t), "noatime")
@@ -406,6 +410,7 @@ func TestHugeDirectory(t *testing.T) {
 
 // TestDeadMount kills a mount's process and mounts again in its place.
 func TestDeadMount(t *testing.T) {
+	suite.Long(t)
 	m, dir := masters(t), mountPoint(t)
 	p, err := start(roleMount, dir, m)
 	if err != nil {
@@ -544,6 +549,7 @@ func TestLocksBetweenProcesses(t *testing.T) {
 // A mount that is frozen delays what others change by 3 s at most, and when it goes on it shows
 // nothing of before.
 func TestFrozenMount(t *testing.T) {
+	suite.Long(t)
 	a, frozen := mountCluster(t)
 	b, _ := mountCluster(t)
 	dir := freshDir(t, b)

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -115,6 +117,7 @@ func oldNames(t *testing.T, changes int, options ...string) (old int, parts [2]*
 }
 
 func TestNoOldName(t *testing.T) {
+	suite.Long(t)
 	old, mounts := oldNames(t, *nameChanges)
 	if old > 0 {
 		t.Errorf("%d old names were seen", old)
@@ -207,6 +210,7 @@ func TestMountBelowStays(t *testing.T) {
 
 // A mount is stopped while another renames a directory whose name its kernel has.
 func TestRenamedWhileStopped(t *testing.T) {
+	suite.Long(t)
 	m, _ := ownCluster(t, "30s", nil)
 	a, stopped := mountOf(t, m)
 	b, _ := mountOf(t, m)
@@ -291,6 +295,7 @@ func TestDatedAfterWrite(t *testing.T) {
 // Two mounts move a directory into each other's at the same moment. Each holds the lock for which
 // the other's question waits, until the names are over.
 func TestRenamesIntoEachOther(t *testing.T) {
+	suite.Long(t)
 	a, _ := mountCluster(t)
 	b, _ := mountCluster(t)
 	base := filepath.Base(freshDir(t, a))

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/internal/namespace"
+	"dfs/internal/suite"
 )
 
 // aclOf returns the attribute for entries such as "u::6 u:70001:4 g::4 m::4 o::0".
@@ -141,6 +142,7 @@ func aclCases() []posixCase {
 // An ACL that another mount sets holds at once. A mount without the option shows none, and the
 // master goes by them all the same.
 func TestACLsOfAnotherMount(t *testing.T) {
+	suite.Long(t)
 	a, _ := mountOf(t, masters(t), "acl")
 	b, _ := mountOf(t, masters(t), "acl")
 	c, _ := mountCluster(t)

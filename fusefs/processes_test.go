@@ -13,6 +13,8 @@ import (
 	"time"
 	"unsafe"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -71,6 +73,7 @@ func disturb(every time.Duration) error {
 
 // TestMountInAContainer uses a mount whose process cannot see those that use it.
 func TestMountInAContainer(t *testing.T) {
+	suite.Long(t)
 	m := masters(t)
 	dir, _ := mountAs(t, container, m)
 	other, _ := mountOf(t, m)

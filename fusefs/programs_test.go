@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/internal/suite"
 )
 
 var programsLong = flag.Bool("programs-long", false, "run the databases and builds at full length")
@@ -127,6 +129,7 @@ diff -r $SOURCE/internal internal && diff -r $SOURCE/internal $OTHER/src/interna
 }
 
 func TestPrograms(t *testing.T) {
+	suite.Long(t)
 	if raceEnabled {
 		t.Skip("make programs runs them, without the race detector")
 	}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/suite"
 	"dfs/testcluster"
 )
 
@@ -95,6 +96,7 @@ const hang = 5 * time.Second
 // and restarted all the time. No byte may be wrong, no call may hang, and the mounts' processes may
 // not grow.
 func TestSoak(t *testing.T) {
+	suite.Long(t)
 	const files = 4
 	s := soakTarget(t)
 	begin := time.Now()

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"testing"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -228,6 +230,7 @@ func (w *stressWorker) release() error {
 }
 
 func TestDirectoryStress(t *testing.T) {
+	suite.Long(t)
 	if *stressOps == 0 {
 		*stressOps = 100
 		if raceEnabled {

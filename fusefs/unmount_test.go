@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -16,6 +18,7 @@ import (
 // df(1) and umount(8) end all the same, and the mount's process stays until the cluster has the new
 // name.
 func TestUnmountWaits(t *testing.T) {
+	suite.Long(t)
 	masters, cluster := ownCluster(t, "30s", nil)
 	t.Cleanup(func() { cluster.cmd.Process.Signal(syscall.SIGCONT) })
 	other, _ := mountOf(t, masters)
@@ -77,6 +80,7 @@ func TestUnmountWaits(t *testing.T) {
 // TestShutdownBusy ends a mount that programs go on using. Whatever they were told is done, until
 // they got errors, is done.
 func TestShutdownBusy(t *testing.T) {
+	suite.Long(t)
 	dir, mount := mountCluster(t)
 	other, _ := mountCluster(t)
 	own := freshDir(t, dir)

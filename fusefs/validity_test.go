@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -59,6 +61,7 @@ const looks = 10
 // while another mount changes it: what the change was shows as soon as the call has returned that
 // made it.
 func TestKernelForgets(t *testing.T) {
+	suite.Long(t)
 	a, _ := mountCluster(t)
 	b, _ := mountCluster(t)
 	dir := filepath.Base(freshDir(t, b))

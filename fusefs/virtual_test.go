@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/suite"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -94,6 +96,7 @@ func TestVirtualDirectory(t *testing.T) {
 
 // TestAccessLog reads the log of what is done meanwhile, and unmounts under a reader.
 func TestAccessLog(t *testing.T) {
+	suite.Long(t)
 	dir, p := mountCluster(t)
 	log, err := os.Open(filepath.Join(dir, ".dfs", "accesslog"))
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/auth"
+	"dfs/internal/suite"
 )
 
 func testNewCertificate(r *rig) {
@@ -117,6 +118,7 @@ func testSlowConnections(r *rig) {
 
 // TestMastersAway: new requests are told so, and an upload goes on afterwards.
 func TestMastersAway(t *testing.T) {
+	suite.Long(t)
 	t.Parallel()
 	r := newRig(t, true)
 	machine := r.on("machine", auth.AllButRoot(), ann)

@@ -16,9 +16,11 @@ import (
 
 	"dfs/client"
 	"dfs/internal/auth"
+	"dfs/internal/suite"
 )
 
 func TestWithCertificates(t *testing.T) {
+	suite.Long(t)
 	t.Parallel()
 	r := newRig(t, true)
 	for name, test := range map[string]func(*rig){

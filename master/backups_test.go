@@ -12,6 +12,7 @@ import (
 
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/master/backup"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -116,6 +117,7 @@ func TestBackupWithoutAMaster(t *testing.T) {
 // TestBackupsOnTheMastersDisk: those are lost together with what they are of, unless somebody takes
 // one elsewhere each day.
 func TestBackupsOnTheMastersDisk(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		dir := t.TempDir()
 		warned := func() bool { return w.report().GetBackup().GetBeside() }

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"dfs/internal/suite"
 )
 
 // TestStartMakesRoomFirst: the disk ran full during a checkpoint and a renewal. What they have left
@@ -46,6 +48,7 @@ func TestStartMakesRoomFirst(t *testing.T) {
 
 // TestStateStaysSmall makes and removes the same few files again and again.
 func TestStateStaysSmall(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		for range 700 {
 			w.mkdir("a")

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dfs/internal/bubble"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -22,6 +23,7 @@ func (w *world) makeKey(uid uint32, life time.Duration) string {
 
 // TestEndedKeysGo: the state keeps no key for ever whose user makes no further one.
 func TestEndedKeysGo(t *testing.T) {
+	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.close()

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/suite"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -150,6 +151,7 @@ func TestRemovalWithoutCommands(t *testing.T) {
 // TestLookAhead: what the next command may take out of a directory has been read before, in
 // whatever steps it is emptied.
 func TestLookAhead(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		l, err := w.m.lead()
 		if err != nil {
@@ -214,6 +216,7 @@ func TestPace(t *testing.T) {
 // TestRemovalOfATree removes a wide and deep tree while a file in it is open, another has a name
 // elsewhere, and the master is killed halfway.
 func TestRemovalOfATree(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		w.mkdir("top")

@@ -12,6 +12,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -80,6 +81,7 @@ func TestRestoreRefusals(t *testing.T) {
 // TestRestoreDies: a master that dies at an operation on its log while it goes on from a backup
 // does so at the next start.
 func TestRestoreDies(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		w.mkdir("kept")
 		file := w.backupFile()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -15,6 +16,7 @@ import (
 // the master dies. A repetition ends it; and who comes back with more before the last step still
 // counts.
 func TestRevertGoesOn(t *testing.T) {
+	suite.Long(t)
 	for done := range 4 {
 		for _, test := range []string{"repeated", "master restarted", "newer one is back"} {
 			t.Run(fmt.Sprintf("%d steps, %s", done, test), func(t *testing.T) {

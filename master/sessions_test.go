@@ -15,6 +15,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -365,6 +366,7 @@ func TestSessionNear(t *testing.T) {
 // TestWhatIsOpenCanBeAnnounced: a session that could open files can say so to the next master; else
 // its mount loses its locks, and what it has open, when the master starts anew.
 func TestWhatIsOpenCanBeAnnounced(t *testing.T) {
+	suite.Long(t)
 	s := newSessionTable(time.Minute, func(_, _ []dfs.InodeID) {})
 	s.add(1, "")
 	var list []uint64

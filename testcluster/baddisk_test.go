@@ -15,6 +15,7 @@ import (
 	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -126,6 +127,7 @@ func TestUnreadableRemainder(t *testing.T) {
 // TestCondemnedDiskIsReplaced: a write to a disk fails. What it has is made anew elsewhere, also of
 // files that nobody uses, and of those that have one replica as long as it can be read.
 func TestCondemnedDiskIsReplaced(t *testing.T) {
+	suite.Long(t)
 	for _, kind := range []string{"writes fail", "all fails", "writes fail, restarted", "all fails, restarted"} {
 		t.Run(kind, func(t *testing.T) {
 			bad := vfs.NewInject(vfs.NewMem())
@@ -208,6 +210,7 @@ func TestWholeOnesComeBack(t *testing.T) {
 // make whole. Another file has three replicas, each damaged at another place: that one is made
 // whole.
 func TestMendingIsNotHeldUp(t *testing.T) {
+	suite.Long(t)
 	cfg := Config{Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) { c.ScrubInterval, c.PackAfter = 5*time.Minute, -1 }}
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

@@ -21,6 +21,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/master"
 	"dfs/master/settings"
@@ -955,6 +956,7 @@ func TestPausedForAMinute(t *testing.T) {
 // TestRestartStorm: everybody restarts again and again while clients work; nothing acknowledged is
 // lost, and work goes on after it.
 func TestRestartStorm(t *testing.T) {
+	suite.Long(t)
 	cfg := Config{Client: func(c *client.Config) { c.OpTimeout = 5 * time.Minute }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		stop := make(chan struct{})

@@ -11,6 +11,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // Write-behind: docs/adr/0022-write-behind.md.
@@ -78,6 +79,7 @@ func (w *cached) wantBytes(in client.Inodes, value byte, off int64, n int) {
 
 // A write returns before the replicas have it, and whatever depends on it waits.
 func TestWriteBehind(t *testing.T) {
+	suite.Long(t)
 	const late = 2 * time.Second
 	for name, wait := range map[string]func(w *cached, f *client.File){
 		"sync":     func(w *cached, f *client.File) { w.must(f.Sync(w.ctx)) },

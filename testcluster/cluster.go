@@ -12,6 +12,7 @@
 package testcluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -313,9 +314,14 @@ func (c *Cluster) clientAndHost(ctx context.Context, name string) (made *client.
 			cfg.Caller = &client.Caller{UID: 1000, GID: 1000}
 		}
 	}
+	cfg.LoginDir = cmp.Or(cfg.LoginDir, filepath.Join(c.cfg.Dir, "no-logins"))
+	cfg.MachineDir = cmp.Or(cfg.MachineDir, c.machineDir())
 	made, err = client.Dial(ctx, cfg)
 	return made, host, err
 }
+
+// machineDir keeps the cluster's clients away from the mounts of the machine that runs the test.
+func (c *Cluster) machineDir() string { return filepath.Join(c.cfg.Dir, "no-mounts") }
 
 // Close implements Nodes.
 func (c *Cluster) Close() error {

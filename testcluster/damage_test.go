@@ -25,6 +25,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/master"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -107,9 +108,7 @@ func namespaceOf(ctx context.Context, c *client.Client) ([]string, error) {
 // TestFlippedBitInMasterFiles: with one bit flipped in any of its files a master either refuses to
 // start or has everything as it was.
 func TestFlippedBitInMasterFiles(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a master for every flipped bit")
-	}
+	suite.Long(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
@@ -271,6 +270,7 @@ func hostile(rng *rand.Rand) []noise {
 // TestMalformedFrames throws rubbish at every method of a master and a chunkserver, and at their
 // bare ports. Nothing falls over, nothing large is allocated, and the cluster works on.
 func TestMalformedFrames(t *testing.T) {
+	suite.Long(t)
 	onLoopback(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		want := pattern(dfs.MiB, 1)

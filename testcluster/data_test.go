@@ -10,6 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // dataBlocks returns the blocks of a file that EachData names in [off, end), and fails the test
@@ -90,6 +91,7 @@ func TestEachData(t *testing.T) {
 // TestSkip writes a file with holes as a stream, and one of ten TiB with a block in it. Both take
 // the space of what was written.
 func TestSkip(t *testing.T) {
+	suite.Long(t)
 	l := startLocal(t, 1, nil)
 	ctx := l.ctx
 	data := bytes.Repeat([]byte("data"), dfs.BlockSize/4)

@@ -11,6 +11,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -382,6 +383,7 @@ func powered() (cfg Config, fail func(context.Context, *testing.T, *Cluster)) {
 // syncs, and then the power fails everywhere. Also when the writer's primary has died in between,
 // and when the master was restarted.
 func TestSyncCoversWhatOthersWrote(t *testing.T) {
+	suite.Long(t)
 	for _, between := range []string{
 		"nothing", "the primary of a chunk dies", "the master restarts", "the master restarts and does not reach the primary", "the master and the primary restart",
 	} {

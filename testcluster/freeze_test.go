@@ -16,6 +16,7 @@ import (
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -138,6 +139,7 @@ func formatSize(n int) string { return fmt.Sprintf("%d KiB at a time", n/dfs.KiB
 // TestFrozenChunkserver: one that stops without a word holds writers up for three seconds at most,
 // wherever it stands in the chain, and hardly anybody who reads what is committed.
 func TestFrozenChunkserver(t *testing.T) {
+	suite.Long(t)
 	for _, size := range []int{4 * dfs.KiB, 256 * dfs.KiB} { // to all at once, and along the chain
 		inMemory(t, Config{Client: likeMounts}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 			stallScenario(ctx, t, cl, size, dfs.WriterStall, dfs.ReaderStall,

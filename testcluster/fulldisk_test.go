@@ -14,6 +14,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/master"
 )
 
@@ -22,6 +23,7 @@ import (
 // master takes nothing new long before, and at last no change at all, goes on reading, and can be
 // stopped. It does not start on a disk without any room.
 func TestMasterOnAFullDisk(t *testing.T) {
+	suite.Long(t)
 	disk := t.TempDir()
 	err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size=1200m")
 	if errors.Is(err, unix.EPERM) {

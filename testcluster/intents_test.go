@@ -8,6 +8,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 )
 
 // TestClosedFilesOutliveTheClient cuts a client off at the moment at which it is told that a file
@@ -164,6 +165,7 @@ func (w *alone) whole(name string, n int) *client.File {
 // TestWholeFileAtAnyMoment ends a client at each moment of the way of a small file from its close
 // to its chunk.
 func TestWholeFileAtAnyMoment(t *testing.T) {
+	suite.Long(t)
 	for restarts, step := range map[bool]time.Duration{false: time.Millisecond, true: 2300 * time.Microsecond} {
 		t.Run(fmt.Sprintf("the master restarts %v", restarts), func(t *testing.T) {
 			for after := time.Duration(0); after < 12*time.Millisecond; after += step {

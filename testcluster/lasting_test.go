@@ -17,6 +17,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/master"
 )
@@ -195,6 +196,7 @@ func TestOneClientBehindAFirewall(t *testing.T) {
 // TestFullClusterAfterRebalance: all disks are full, a chunkserver is added, and the cluster is
 // rebalanced. Files that are there already can be written on.
 func TestFullClusterAfterRebalance(t *testing.T) {
+	suite.Long(t)
 	var small [5]*vfs.Mem
 	for i := range small {
 		small[i] = vfs.NewMem()
@@ -242,6 +244,7 @@ func TestFullClusterAfterRebalance(t *testing.T) {
 // TestSmallFilesComeAndGo makes and removes small files again and again, of which a few stay. The
 // room of the others is free again, also of those that were in packs.
 func TestSmallFilesComeAndGo(t *testing.T) {
+	suite.Long(t)
 	const rounds, files, size = 6, 50, 40_000
 	cfg := Config{
 		Chunkservers: 3,

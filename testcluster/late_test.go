@@ -12,6 +12,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/master"
 )
 
@@ -268,6 +269,7 @@ func TestLateCallOfAFormerSession(t *testing.T) {
 // TestLateStreamOfAFormerHolder: what a BufferedWriter has taken under a lock is in the file before
 // another has the lock, or never.
 func TestLateStreamOfAFormerHolder(t *testing.T) {
+	suite.Long(t)
 	passes := map[string]func(ctx, ended context.Context, cl *Cluster, f *client.File){
 		"unlocked":            func(ctx, _ context.Context, _ *Cluster, f *client.File) { _ = f.Unlock(ctx) },
 		"unlocked in a hurry": func(_, ended context.Context, _ *Cluster, f *client.File) { _ = f.Unlock(ended) },

@@ -20,6 +20,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/master"
 )
@@ -59,6 +60,7 @@ const (
 )
 
 func TestLife(t *testing.T) {
+	suite.Long(t)
 	first, n, length := 2, 1, lifeLength/6
 	if v, err := strconv.Atoi(os.Getenv("DFS_SIM_SEEDS")); err == nil {
 		n, length = v, lifeLength

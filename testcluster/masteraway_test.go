@@ -9,11 +9,13 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // TestMasterAway has programs write and read open files while the master is restarted, or another
 // one takes over. They notice next to nothing.
 func TestMasterAway(t *testing.T) {
+	suite.Long(t)
 	for _, masters := range []int{1, 3} {
 		for _, away := range []time.Duration{0, time.Second} {
 			t.Run(fmt.Sprintf("%d masters, away for %v", masters, away), func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/master"
 )
 
@@ -130,6 +131,7 @@ func TestAllStatesLost(t *testing.T) {
 // first one, right after the program has ended without a word. What was closed is there, also when
 // that was before the others could go on alone.
 func TestClusterGrows(t *testing.T) {
+	suite.Long(t)
 	growing := func(i int64) []byte {
 		if i%50 == 49 {
 			return pattern(dfs.MiB, uint64(i))

@@ -55,7 +55,7 @@ func (c *Cluster) openRoot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	admin, err := client.Dial(ctx, client.Config{Masters: c.Masters(), Network: c.network(ClientHost(0)), LoginDir: dir, Caller: &client.Caller{}})
+	admin, err := client.Dial(ctx, client.Config{Masters: c.Masters(), Network: c.network(ClientHost(0)), MachineDir: c.machineDir(), LoginDir: dir, Caller: &client.Caller{}})
 	if err != nil {
 		return err
 	}

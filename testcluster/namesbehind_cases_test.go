@@ -14,6 +14,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 )
 
 // alone is a cluster in which client a has "/home" for itself. Calls of the master take a
@@ -107,6 +108,7 @@ func (w *alone) read(c client.Inodes, inode dfs.InodeID) string {
 // Cases in which changes made behind were once lost, held up others, or showed what was not true
 // any more.
 func TestNamesBehindCases(t *testing.T) {
+	suite.Long(t)
 	for name, run := range map[string]func(w *alone){
 		"two handles on one file": func(w *alone) {
 			f := w.file(w.home, "x")

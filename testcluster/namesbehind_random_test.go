@@ -10,6 +10,7 @@ import (
 	"dfs/client"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // modelNode is a file or directory as it must look.
@@ -26,6 +27,7 @@ type modelNode struct {
 // TestNamesAgainstAModel has two clients change few names in few directories by turns. Each answer
 // must be what all that has returned leads to.
 func TestNamesAgainstAModel(t *testing.T) {
+	suite.Long(t)
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withHome(t, 10*time.Second, func(w *alone) { runModel(w, rand.New(rand.NewPCG(seed, 5))) })

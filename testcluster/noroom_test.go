@@ -11,6 +11,7 @@ import (
 
 	"dfs/chunkserver"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -19,6 +20,7 @@ import (
 // room. When the two are back, what they have is taken back in, all are about equally full, and new
 // files find room.
 func TestNoRoomForRepairs(t *testing.T) {
+	suite.Long(t)
 	cfg := Config{Chunkservers: 5, Chunkserver: func(i int, c *chunkserver.Config) { c.Disks[0].FS.(*vfs.Mem).SetCapacity(64 * dfs.MiB) }}
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		const size = 2 * dfs.MiB

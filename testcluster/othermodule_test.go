@@ -6,15 +6,14 @@ import (
 	"path/filepath"
 	"testing"
 
+	"dfs/internal/suite"
 	"dfs/testcluster"
 )
 
 // TestOtherModule builds a program in a module of its own, which reaches package client by a
 // replace line, and runs it on a cluster.
 func TestOtherModule(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds a program")
-	}
+	suite.Long(t)
 	root, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)

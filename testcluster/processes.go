@@ -65,7 +65,7 @@ func (p *Processes) AddMasters(ctx context.Context) error {
 func (p *Processes) local(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, p.bin, append(append([]string{"local"}, args...), "--dir", p.dir)...)
 	// What `local` notes as the current cluster is the test's own business.
-	cmd.Env = append(os.Environ(), "XDG_CONFIG_HOME="+filepath.Join(p.dir, "config"))
+	cmd.Env = append(os.Environ(), "XDG_CONFIG_HOME="+filepath.Join(p.dir, "config"), "DFS_RUN_DIR="+filepath.Join(p.dir, "run"))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("dfs local %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(out))
 	}
@@ -117,7 +117,7 @@ func (p *Processes) master() (Node, error) {
 
 // Client implements Nodes.
 func (p *Processes) Client(ctx context.Context, name string) (*client.Client, error) {
-	return client.Dial(ctx, client.Config{Masters: p.Masters(), Name: name, LoginDir: filepath.Join(p.dir, "config", "dfs", "login")})
+	return client.Dial(ctx, client.Config{Masters: p.Masters(), Name: name, MachineDir: filepath.Join(p.dir, "run"), LoginDir: filepath.Join(p.dir, "config", "dfs", "login")})
 }
 
 // Masters implements Nodes.

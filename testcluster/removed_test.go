@@ -11,11 +11,13 @@ import (
 
 	"dfs/client"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 )
 
 // TestRemovedWhileAsked removes a file while the master asks how long it is, for its writer has
 // gone without a word. Who uses the name finds what is there by then, or nothing.
 func TestRemovedWhileAsked(t *testing.T) {
+	suite.Long(t)
 	var silent atomic.Bool // chunkservers do not say how long chunks are
 	cfg := Config{Faults: func(_ context.Context, _, method string) rpc.Fault {
 		return rpc.Fault{DropRequest: silent.Load() && method == "/dfs.v1.Chunk/Stat"}

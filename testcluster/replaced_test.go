@@ -10,6 +10,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -32,6 +33,7 @@ func inParts(f *client.File, text []byte, backwards bool) (err error) {
 // TestDiskReplaced: every chunk of a file gets its third replica again, in whatever way a program
 // has written it, and whether the disk is replaced at once or later.
 func TestDiskReplaced(t *testing.T) {
+	suite.Long(t)
 	const small = 2*dfs.MinChunkSize - 5000
 	for name, how := range map[string]struct {
 		size, chunkSize int
@@ -103,6 +105,7 @@ func TestThreeDisksInThreeWeeks(t *testing.T) {
 // TestTwoOfFourDie: two of four machines are on the power strip that fails, and were last heard at
 // different moments. Each of the two others has everything then.
 func TestTwoOfFourDie(t *testing.T) {
+	suite.Long(t)
 	for _, gap := range []time.Duration{300 * time.Millisecond, 5 * time.Second} {
 		t.Run(gap.String(), func(t *testing.T) {
 			forWeeks(t, Config{Chunkservers: 4}, func(ctx context.Context, t *testing.T, cl *Cluster) {

@@ -18,6 +18,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/master"
 	"dfs/master/backup"
@@ -65,6 +66,7 @@ func (r *restored) expected() []byte {
 // kind, loses the master, and compares the restored one file by file. A client that was there all
 // the time goes on with it.
 func TestRestore(t *testing.T) {
+	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		dir := t.TempDir()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -54,6 +55,7 @@ func broken(ctx context.Context, t *testing.T, c *client.Client) (found []client
 // TestRevert: the two others never come back. Old bytes are served once that was ordered, and not
 // before.
 func TestRevert(t *testing.T) {
+	suite.Long(t)
 	for _, onRecord := range []bool{true, false} {
 		t.Run(fmt.Sprint("on record: ", onRecord), func(t *testing.T) {
 			disks, on := disksOf(3, vfs.NewMem)
@@ -107,6 +109,7 @@ func TestRevert(t *testing.T) {
 // back just then. The file has the old bytes or the new ones, on all chunkservers, and the order
 // can be repeated.
 func TestRevertInterrupted(t *testing.T) {
+	suite.Long(t)
 	for _, after := range []time.Duration{0, 3 * time.Millisecond} {
 		for _, back := range []bool{false, true} {
 			t.Run(fmt.Sprint(after, " back: ", back), func(t *testing.T) {

@@ -13,12 +13,14 @@ import (
 	"dfs/chunkserver/store"
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
 // TestOverwrittenThenRest: files are overwritten in place again and again, on disks that are 62 and
 // 80 % full. That goes on for ever: what was overwritten takes no room for good.
 func TestOverwrittenThenRest(t *testing.T) {
+	suite.Long(t)
 	const capacity, size = 64 * dfs.MiB, 2 * dfs.MiB
 	for _, n := range []int{20, 26} {
 		t.Run(fmt.Sprintf("%d %%", n*size*100/capacity), func(t *testing.T) {
@@ -105,6 +107,7 @@ func withAddedDisks(t *testing.T, also func(c *chunkserver.Config), then func(ct
 // TestDiskAddedToFullServers: all disks are full, and each chunkserver gets another one. Files that
 // are there already can be written on.
 func TestDiskAddedToFullServers(t *testing.T) {
+	suite.Long(t)
 	withAddedDisks(t, func(*chunkserver.Config) {}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, _ [3]*vfs.Mem, n int) {
 		r := atRest(t, c, 10*time.Minute)
 		t.Logf("%d files; %d of %d MiB are free", n, r.Totals.Free/dfs.MiB, r.Totals.Capacity/dfs.MiB)
@@ -141,6 +144,7 @@ func TestDiskAddedToFullServers(t *testing.T) {
 // TestCorruptReplicaOnFullDisk: a chunkserver with a full disk has got another one. A replica on
 // the full disk goes bad. It is replaced.
 func TestCorruptReplicaOnFullDisk(t *testing.T) {
+	suite.Long(t)
 	scrub := func(c *chunkserver.Config) { c.ScrubInterval = 10 * time.Minute }
 	withAddedDisks(t, scrub, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, full [3]*vfs.Mem, _ int) {
 		k, err := c.Chunks(ctx, "/f3")
@@ -159,6 +163,7 @@ func TestCorruptReplicaOnFullDisk(t *testing.T) {
 // TestCopiesWithoutRoom: a chunkserver is away, and the others have no room for what was on it.
 // They do not send each other copies that are thrown away.
 func TestCopiesWithoutRoom(t *testing.T) {
+	suite.Long(t)
 	cfg := Config{Chunkservers: 4, Chunkserver: func(_ int, c *chunkserver.Config) {
 		c.Disks[0].FS.(*vfs.Mem).SetCapacity(63 * dfs.MiB)
 	}}

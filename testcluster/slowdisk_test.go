@@ -12,6 +12,7 @@ import (
 
 	"dfs/chunkserver"
 	"dfs/client"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -60,6 +61,7 @@ func (f *lazyFile) Sync() error { f.d.wait(); return f.File.Sync() }
 // TestLazyDisk: a disk goes bad slowly: it does everything, and takes long each time. After a
 // minute no new file waits for it, and the report names it, until it is fast again.
 func TestLazyDisk(t *testing.T) {
+	suite.Long(t)
 	for _, takes := range []time.Duration{2 * time.Second, 20 * time.Second, 3 * time.Minute} {
 		t.Run(takes.String(), func(t *testing.T) {
 			bad := &lazy{FS: vfs.NewMem()}

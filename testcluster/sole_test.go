@@ -13,6 +13,7 @@ import (
 	"dfs/fusefs"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // Sole writers: docs/adr/0016-sole-writer.md.
@@ -234,6 +235,7 @@ func TestWriteWhileSettling(t *testing.T) {
 // when the tail is settled, and neither is what follows it. Which of them the client hears of first
 // is chance.
 func TestSettlingWaitsForWrites(t *testing.T) {
+	suite.Long(t)
 	withCaches(t, func(w *cached) {
 		for range 150 {
 			f := w.behind()

@@ -11,12 +11,14 @@ import (
 	"time"
 
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 )
 
 // TestTwoServersDoNotReachEachOther: two of the chunkservers do not reach each other for long;
 // everybody else reaches both. Copies are not made again and again, writes go on, new files wait
 // for nothing, and the report names the two.
 func TestTwoServersDoNotReachEachOther(t *testing.T) {
+	suite.Long(t)
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			var copies atomic.Int64

@@ -11,12 +11,14 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // TestVanishedAtAnyMoment has a client make, write, move and remove files and directories of its
 // own at random, and vanish. Others must find what there was at one moment, not before the last
 // close. That stays, also when the client comes back.
 func TestVanishedAtAnyMoment(t *testing.T) {
+	suite.Long(t)
 	for seed := range uint64(30) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withHome(t, time.Minute, func(w *alone) {

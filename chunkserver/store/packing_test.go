@@ -14,6 +14,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -140,6 +141,7 @@ func TestPackIdle(t *testing.T) {
 // TestPackedAtRandom does anything to three replicas that go into packs and out of them; then the
 // process is killed, and the power goes.
 func TestPackedAtRandom(t *testing.T) {
+	suite.Long(t)
 	for seed := range uint64(300) {
 		fsys := formattedDisk(t)
 		w, _ := newWorkload(t, fsys)

@@ -10,6 +10,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -438,6 +439,7 @@ func TestZeroedSectorInPack(t *testing.T) {
 
 // Deletions that race with the naming of a pack are durable when they return.
 func TestDeletedWhilePackIsNamed(t *testing.T) {
+	suite.Long(t)
 	for range 300 {
 		disk := formattedDisk(t)
 		fsys := &hooked{FS: disk}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -141,6 +142,7 @@ func TestNoSpaceForRoom(t *testing.T) {
 // times over. What was synced is there, what is there is right, and both ends that such a log can
 // have are met: zeros, and a record in them that did not arrive whole.
 func TestCrashInRoom(t *testing.T) {
+	suite.Long(t)
 	blank, torn := 0, 0
 	for seed := range uint64(200) {
 		rng := rand.New(rand.NewPCG(seed, 5))

@@ -47,7 +47,7 @@ func processEnviron() *environ {
 	mask := syscall.Umask(0)
 	syscall.Umask(mask)
 	env.umask = os.FileMode(mask) & 0o777
-	env.configDir, env.runDir, env.daemonDir = join.ConfigDir(), cmp.Or(os.Getenv("DFS_RUN_DIR"), join.RunDir), defaultConfigDir
+	env.configDir, env.runDir, env.daemonDir = join.ConfigDir(), join.RunDir(), cmp.Or(os.Getenv("DFS_CONFIG_DIR"), defaultConfigDir)
 	return env
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // bytesOf is n bytes that depend on n.
@@ -233,6 +234,7 @@ func TestSourceChanges(t *testing.T) {
 // TestInterrupt interrupts copies at every operation in turn: no half file may be under a final
 // name, no temporary name may stay.
 func TestInterrupt(t *testing.T) {
+	suite.Long(t)
 	prepare := func(r *rig) {
 		r.local("tree/big", bytesOf(2*copyBuffer+9))
 		r.local("tree/small", "small")

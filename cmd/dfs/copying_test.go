@@ -19,6 +19,7 @@ import (
 
 	"dfs/chunkserver"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/testcluster"
 
 	"golang.org/x/sys/unix"
@@ -520,6 +521,7 @@ func (p *terminal) fills() []int {
 // TestProgressNeverGoesBack copies a tree in which ever larger files are found, and waits for the
 // bar to be drawn before each is written.
 func TestProgressNeverGoesBack(t *testing.T) {
+	suite.Long(t)
 	r := newRig(t)
 	for i := range 4 {
 		r.local(fmt.Sprintf("tree/%d/f", i), bytesOf((i+1)*copyBuffer))

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -31,6 +32,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+	suite.Isolate()
 	os.Exit(m.Run())
 }
 
@@ -42,16 +44,14 @@ type world struct {
 }
 
 func newWorld(t *testing.T) *world {
-	if testing.Short() {
-		t.Skip("starts processes")
-	}
+	suite.Long(t)
 	w := &world{t: t, dir: t.TempDir()}
 	for _, v := range os.Environ() {
 		if !strings.HasPrefix(v, "DFS_") {
 			w.env = append(w.env, v)
 		}
 	}
-	w.env = append(w.env, actAsCommand+"=1", "XDG_CONFIG_HOME="+filepath.Join(w.dir, "config"), "DFS_RUN_DIR="+filepath.Join(w.dir, "run"), "USER=tester")
+	w.env = append(w.env, actAsCommand+"=1", "XDG_CONFIG_HOME="+filepath.Join(w.dir, "config"), "DFS_RUN_DIR="+filepath.Join(w.dir, "run"), "DFS_CONFIG_DIR="+filepath.Join(w.dir, "etc"), "USER=tester")
 	return w
 }
 

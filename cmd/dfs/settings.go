@@ -44,7 +44,7 @@ type chunkserverSettings struct {
 	Advertise     string        `toml:"advertise" empty:"allowed" usage:"host, or host:port, that others dial; empty: listen's, or the address that leads to the master when that is 0.0.0.0 or [::]"`
 	TLSDir        string        `toml:"tls_dir" empty:"allowed" usage:"where this server's certificate is, as 'dfs join' has got it; empty: connections are not encrypted"`
 	Insecure      string        `toml:"insecure" choice:"on or off" usage:"on: programs that know no certificates get in, too; loopback only"`
-	Masters       []string      `toml:"masters" address:"others" usage:"host:port of masters; one that runs is enough"`
+	Masters       []string      `toml:"masters" address:"others" usage:"host:port of every master"`
 	Deployment    string        `toml:"deployment" empty:"allowed" usage:"id that 'dfs relocate' has given the cluster, the same on all its servers; empty: it has not been relocated"`
 	Rack          string        `toml:"rack" empty:"allowed" usage:"failure domain"`
 	LocalReads    string        `toml:"local_reads" choice:"on or off" usage:"on or off: clients on this machine that run as the same user, or root, read replicas from the disk directly"`

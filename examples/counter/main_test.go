@@ -8,10 +8,12 @@ import (
 
 	"dfs/client"
 	"dfs/examples/internal/ordeal"
+	"dfs/internal/suite"
 )
 
 // The value is never less than what has been added, and never more than what was tried.
 func TestEachAdditionCountsOnce(t *testing.T) {
+	suite.Long(t)
 	var tried, added atomic.Int64
 	look := func(ctx context.Context, k *counter) error {
 		least := added.Load()
@@ -47,4 +49,9 @@ func TestEachAdditionCountsOnce(t *testing.T) {
 			t.Fatal(err, none)
 		}
 	})
+}
+
+func TestMain(m *testing.M) {
+	suite.Isolate()
+	m.Run()
 }

@@ -9,10 +9,12 @@ import (
 
 	"dfs/client"
 	"dfs/examples/internal/ordeal"
+	"dfs/internal/suite"
 )
 
 // Each number is given once, and stays with the writer that was told it.
 func TestNumbersAreGivenOnce(t *testing.T) {
+	suite.Long(t)
 	var mu sync.Mutex
 	given, failed := map[string]int64{}, 0
 	ordeal.Run(t, func(ctx context.Context, w *ordeal.Writer) error {
@@ -41,4 +43,9 @@ func TestNumbersAreGivenOnce(t *testing.T) {
 			t.Errorf("%d writers have got a number, %d an error; the file has %d", len(given), failed, len(lines))
 		}
 	})
+}
+
+func TestMain(m *testing.M) {
+	suite.Isolate()
+	m.Run()
 }

@@ -8,11 +8,13 @@ import (
 
 	"dfs/client"
 	"dfs/examples/internal/ordeal"
+	"dfs/internal/suite"
 )
 
 // Each writer puts three messages in, and takes two out; of a message it makes a directory. That
 // fails for one that is consumed twice.
 func TestEachMessageTakesEffectOnce(t *testing.T) {
+	suite.Long(t)
 	var put sync.Map
 	consume := func(b *client.Batch, message string) { b.Mkdir("/jobs/"+message, 0o755) }
 	ordeal.Run(t, func(ctx context.Context, w *ordeal.Writer) error {
@@ -49,4 +51,9 @@ func TestEachMessageTakesEffectOnce(t *testing.T) {
 			t.Errorf("%d messages were put in", count)
 		}
 	})
+}
+
+func TestMain(m *testing.M) {
+	suite.Isolate()
+	m.Run()
 }

@@ -11,11 +11,13 @@ import (
 
 	"dfs/client"
 	"dfs/examples/internal/ordeal"
+	"dfs/internal/suite"
 )
 
 // Whoever adds the accounts up, at whatever moment, finds what they were opened with; and each has
 // what the transfers that were made come to.
 func TestMoneyIsKept(t *testing.T) {
+	suite.Long(t)
 	const accounts = 8
 	var least, most [accounts]atomic.Int64 // by how much each has changed
 	audit := func(ctx context.Context, c *client.Client) (map[string]int, error) {
@@ -62,4 +64,9 @@ func TestMoneyIsKept(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestMain(m *testing.M) {
+	suite.Isolate()
+	m.Run()
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // lie sends a request that announces more than its body has. It reads the answer when it has sent
@@ -127,6 +128,7 @@ func TestMasterAway(t *testing.T) {
 
 // Only what tells the length of a file that is being written needs its chunkservers.
 func TestChunkserversAway(t *testing.T) {
+	suite.Long(t)
 	t.Parallel()
 	g := newRig(t)
 	must(t, g.root.Mkdir(t.Context(), "/d", 0o755))

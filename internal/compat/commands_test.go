@@ -55,7 +55,7 @@ func newProgram(t *testing.T) *program {
 			p.env = append(p.env, v)
 		}
 	}
-	p.env = append(p.env, "XDG_CONFIG_HOME="+filepath.Join(p.dir, "config"), "USER=tester")
+	p.env = append(p.env, "XDG_CONFIG_HOME="+filepath.Join(p.dir, "config"), "DFS_RUN_DIR="+filepath.Join(p.dir, "run"), "DFS_CONFIG_DIR="+filepath.Join(p.dir, "etc"), "USER=tester")
 	return p
 }
 
@@ -107,6 +107,7 @@ func TestCommands(t *testing.T) {
 	t.Parallel()
 	for name, was := range kept(t, ".commands") {
 		t.Run(name, func(t *testing.T) {
+			longUnlessNewest(t, name)
 			p := newProgram(t)
 			p.up("testdata/" + name + ".tar.gz")
 			now := facts{}

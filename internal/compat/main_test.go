@@ -12,6 +12,24 @@
 // The script mixed has two builds work together.
 package compat
 
-import "flag"
+import (
+	"flag"
+	"testing"
+
+	"dfs/internal/suite"
+)
 
 var dfsProgram = flag.String("dfs", "", "the dfs binary to test; empty: it is built")
+
+func TestMain(m *testing.M) {
+	suite.Isolate()
+	m.Run()
+}
+
+// longUnlessNewest leaves the older releases to the long tier.
+func longUnlessNewest(t *testing.T, release string) {
+	t.Helper()
+	if release == "f26a609" || release == "55c22de" {
+		suite.Long(t)
+	}
+}

@@ -132,6 +132,7 @@ func TestStored(t *testing.T) {
 	t.Parallel() // they wait for disks most of the time
 	for _, r := range releases(t) {
 		t.Run(r.name, func(t *testing.T) {
+			longUnlessNewest(t, r.name)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
 			o := &opened{t: t, ctx: ctx, release: r, dir: tempDir(t)}

@@ -16,6 +16,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -237,6 +238,7 @@ func descriptors(t *testing.T) int {
 // TestOutOfDescriptors: a process that can open no more files is told so by ErrBusy, whether the
 // connection or the descriptor is what finds no room.
 func TestOutOfDescriptors(t *testing.T) {
+	suite.Long(t)
 	path := filepath.Join(t.TempDir(), "s")
 	s := serve(t, path, "log")
 	wantContent(t, path, s.Process(), "log") // what the runtime opens once is open now

@@ -1,6 +1,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -28,8 +29,8 @@ import (
 // answers on a socket in a directory that only root can write to. Who asks there gets a certificate
 // for a day, by which he can ask on his own behalf; the kernel says who he is.
 
-// RunDir is where the sockets are, unless somebody says otherwise.
-const RunDir = "/run/dfs"
+// RunDir returns where the sockets are: /run/dfs, unless DFS_RUN_DIR names another directory.
+func RunDir() string { return cmp.Or(os.Getenv("DFS_RUN_DIR"), "/run/dfs") }
 
 // socketSuffix ends the names of sockets.
 const socketSuffix = ".login"

@@ -20,6 +20,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -466,6 +467,7 @@ func TestTCPRefused(t *testing.T) {
 
 // TestStreamAllocations moves payload both ways over TCP and checks what it costs the heap.
 func TestStreamAllocations(t *testing.T) {
+	suite.Long(t)
 	const total = 256 << 20
 	svc := &chunkService{}
 	addr, stop := serve(t, rpc.TCP(), "127.0.0.1:0", svc)

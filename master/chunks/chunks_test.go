@@ -13,6 +13,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // memTxn is a Txn over Go maps.
@@ -483,6 +484,7 @@ func TestReclaimAndGarbage(t *testing.T) {
 }
 
 func TestSetReplication(t *testing.T) {
+	suite.Long(t)
 	x := newFixture(t)
 	for i := range int64(MaxPerCommand + 1) {
 		x.add(i, 0)

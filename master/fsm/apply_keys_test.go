@@ -8,10 +8,12 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 func TestKeys(t *testing.T) {
+	suite.Long(t)
 	m := newMachine(t)
 	const uid = 1000
 	id := func(name string) string { return dfs.KeyID(uid, hash(name)) }

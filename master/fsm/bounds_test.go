@@ -8,6 +8,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/suite"
 	"dfs/master/chunks"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -19,6 +20,7 @@ func root() *dfsv1.MutationHeader { return &dfsv1.MutationHeader{Caller: &dfsv1.
 // wrote small files leave them: every command must fit into a transaction, and all of it must be
 // gone in the end.
 func TestReclaimOfManyInlineFiles(t *testing.T) {
+	suite.Long(t)
 	m := newMachine(t)
 	const dirs, files = 16, 150
 	data := make([]byte, dfs.InlineMax)
@@ -71,6 +73,7 @@ func TestReclaimOfManyInlineFiles(t *testing.T) {
 // TestTooBigACommandIsRefused has a command whose changes this DB's transactions cannot hold, which
 // a DB of the usual size could: it is refused, its refusal is remembered, and the replica goes on.
 func TestTooBigACommandIsRefused(t *testing.T) {
+	suite.Long(t)
 	m := newMachine(t)
 	if err := m.db.Close(); err != nil {
 		t.Fatal(err)

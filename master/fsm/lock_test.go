@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/master/locks"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -73,6 +74,7 @@ func TestLockIsExactlyOnce(t *testing.T) {
 // TestEndOfASessionWithManyLocks ends a session that has more locks than one command may take away.
 // From the first piece on its own commands are refused.
 func TestEndOfASessionWithManyLocks(t *testing.T) {
+	suite.Long(t)
 	m := newMachine(t)
 	a, b := m.session(1), m.session(2)
 	const files = 3000

@@ -10,6 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
+	"dfs/internal/suite"
 	"dfs/master/chunks"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -62,6 +63,7 @@ func restorationOf(t *testing.T, m *machine) *Restoration {
 // TestRestoredState has random states go on, with whatever chunkservers may say: everything that
 // holds of a state must hold, and commands must work.
 func TestRestoredState(t *testing.T) {
+	suite.Long(t)
 	for seed := range uint64(6) {
 		m := newMachine(t)
 		for _, l := range randomLog(m, seed, 1500) {

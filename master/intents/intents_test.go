@@ -10,6 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -35,6 +36,7 @@ func open(t *testing.T, fsys vfs.FS) *Log {
 // TestLogIsKept has sessions leave and tell much more than the file holds, and opens it again and
 // again as another process finds it.
 func TestLogIsKept(t *testing.T) {
+	suite.Long(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	disk := vfs.NewMem()
 	l := open(t, disk)

@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // TestReadAhead: what others have read for the writer is right, however old their views are and
 // whatever the writer has forgotten since; the state hash would tell.
 func TestReadAhead(t *testing.T) {
+	suite.Long(t)
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()
 	rng := rand.New(rand.NewPCG(1, 2))

@@ -161,7 +161,7 @@ func load(b testing.TB, db *DB, keys uint64) {
 // TestMemory makes a state like that of a million files and reports what the process holds. It runs
 // on request: go test -run TestMemory -memory.
 func TestMemory(t *testing.T) {
-	if testing.Short() || !*memoryTest {
+	if !*memoryTest {
 		t.Skip("needs -memory")
 	}
 	db := mustOpen(t, t.TempDir(), Options{})

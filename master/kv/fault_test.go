@@ -18,6 +18,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 func badgerIteratorOptions() badger.IteratorOptions { return badger.IteratorOptions{} }
@@ -50,6 +51,7 @@ func files(t testing.TB, dir, pattern string) []string {
 }
 
 func TestKilledProcessComesBackWithEverything(t *testing.T) {
+	suite.Long(t)
 	dir := t.TempDir()
 	db := mustOpen(t, dir, small)
 	defer db.Close()
@@ -209,6 +211,7 @@ func TestHoleBetweenMemtablesIsFound(t *testing.T) {
 // TestFlippedBits flips one bit at many places of every file of a killed and of a closed DB. The DB
 // must refuse to open, or come back with a state that once was, verified by its hash.
 func TestFlippedBits(t *testing.T) {
+	suite.Long(t)
 	for _, clean := range []bool{true, false} {
 		t.Run(fmt.Sprintf("clean=%v", clean), func(t *testing.T) {
 			dir := t.TempDir()

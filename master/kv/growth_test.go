@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dfs/internal/suite"
 )
 
 // TestNotRenewedWhileShrinking: a large removal, which pauses now and then, has nothing copied that
@@ -64,6 +66,7 @@ func TestNotRenewedWhileShrinking(t *testing.T) {
 // TestRenewalGivenUpWhileShrinking: a renewal that has begun when a large removal does ends without
 // a copy, unless history has become too much by then.
 func TestRenewalGivenUpWhileShrinking(t *testing.T) {
+	suite.Long(t)
 	const keys, step = 8 << 10, 128
 	// change gives keys up to n a value, or deletes them.
 	change := func(db *DB, n int, value string) {

@@ -18,6 +18,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 func TestMain(m *testing.M) {
@@ -291,6 +292,7 @@ func TestHashDoesNotDependOnTheWay(t *testing.T) {
 // TestCompactionDropsHistoryBelowTheFloorOnly fills tables with versions of the same keys, lets the
 // floor rise, and counts what Badger still has.
 func TestCompactionDropsHistoryBelowTheFloorOnly(t *testing.T) {
+	suite.Long(t)
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()
 	value := func(i, k int) string { return fmt.Sprintf("%d-%d-%s", i, k, strings.Repeat("x", 5000)) }

@@ -19,6 +19,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // held counts all versions in the current generation, markers too.
@@ -254,6 +255,7 @@ func TestRenewalFindsDamage(t *testing.T) {
 // TestTidyKeepsTheDiskSmall writes the same few keys for long, after others have gone that are part
 // of a pinned state.
 func TestTidyKeepsTheDiskSmall(t *testing.T) {
+	suite.Long(t)
 	db := mustOpen(t, t.TempDir(), small)
 	db.tidyAfter = 0
 	const others = 100
@@ -297,6 +299,7 @@ const killedEnv = "DFS_KV_KILLED_DIR"
 // TestKilledWhileRenewing kills a process that writes, syncs and renews without a pause, at any
 // moment, and opens what it left.
 func TestKilledWhileRenewing(t *testing.T) {
+	suite.Long(t)
 	if dir := os.Getenv(killedEnv); dir != "" {
 		writeUntilKilled(t, dir)
 		return

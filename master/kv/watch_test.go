@@ -12,11 +12,13 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 )
 
 // TestKeyGoneBadWhileRunning flips a bit of a key in a table under a running DB. The key then looks
 // as if it did not exist, until Watch has come by.
 func TestKeyGoneBadWhileRunning(t *testing.T) {
+	suite.Long(t)
 	failed := make(chan error, 1)
 	opts := Options{CacheBytes: 1 << 20, MemtableBytes: minMemtable, OnFail: func(err error) { failed <- err }}
 	dir := t.TempDir()

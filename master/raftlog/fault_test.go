@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -132,10 +133,7 @@ func TestFailEveryOperation(t *testing.T) {
 // none and random parts of what was not synced.
 func TestCrashAfterEveryOperation(t *testing.T) {
 	crashes := 0
-	step := 1
-	if testing.Short() {
-		step = 7
-	}
+	step := suite.Scale(7, 1)
 	for i := 0; ; i += step {
 		disk := vfs.NewCrashable()
 		inject := vfs.NewInject(disk)

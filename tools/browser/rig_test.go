@@ -50,7 +50,7 @@ type node struct{ Name, Role, Address string }
 
 func startCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, dir: t.TempDir()}
-	c.env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + c.dir, "DFS_RUN_DIR=" + filepath.Join(c.dir, "run")}
+	c.env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + c.dir, "DFS_RUN_DIR=" + filepath.Join(c.dir, "run"), "DFS_CONFIG_DIR=" + filepath.Join(c.dir, "etc")}
 	t.Cleanup(func() { c.dfs("local", "down") })
 	must(t, json.Unmarshal(c.dfs("local", "up", "--encrypted", "--json"), c))
 	c.env = append(c.env, "DFS_MASTERS="+strings.Join(c.Masters, ","))
