@@ -48,7 +48,7 @@ func TestFsckTellsOfFoundData(t *testing.T) {
 	r := newRig(t)
 	r.ok("mkdir", "/lost+found-20261221T074339Z")
 	r.ok("touchz", "/lost+found-20261221T074339Z/0000000000000001", "/lost+found-20261221T074339Z/0000000000000002")
-	if out := r.ok("fsck", "/"); !strings.Contains(out, "\n/lost+found-20261221T074339Z: 2 chunks that the restored master did not know") {
+	if out := r.ok("fsck", "/"); !strings.Contains(out, "\n/lost+found-20261221T074339Z: 2 files with data that had no name in the restored backup") {
 		t.Errorf("fsck says %s", out)
 	}
 	if out := r.ok("fsck", "/", "--json"); !strings.Contains(out, `"found":{"/lost+found-20261221T074339Z":2}`) {

@@ -122,7 +122,7 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 		}
 		sh.fsckFindings(found)
 		for _, dir := range slices.Sorted(maps.Keys(strange)) {
-			sh.printf("\n%s: %d chunks that the restored master did not know; remove the directory when nobody needs them\n", dir, strange[dir])
+			sh.printf("\n%s: %d files with data that had no name in the restored backup; remove the directory when they are no longer needed\n", dir, strange[dir])
 		}
 		sh.printf("\nStatus: %s\n", verdict)
 		if err := sh.fsckTotals(ctx, totals); err != nil {
@@ -138,8 +138,8 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 	return nil
 }
 
-// foundData returns the directories below the root in which a restored master has put chunks that
-// its backup did not know, and how many.
+// foundData returns the directories below the root in which a restored master has put data that had
+// no name in its backup, and the number of files in each.
 func (sh *shell) foundData(ctx context.Context, o operand) (map[string]int, error) {
 	found := map[string]int{}
 	if o.path != "/" {

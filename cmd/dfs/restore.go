@@ -28,7 +28,8 @@ func restoreCommand(env *environ) *cobra.Command {
 		Long: `Put a backup into the empty directory of a master that does not run. Options, variables and configuration file are those of 'dfs master'.
 
 Then start the master. It waits until all chunkservers have said what they have, which may be newer than the backup, and goes on from there. Names, attributes and
-files of up to 4 KiB are as of the backup, what is in chunks as of the last write. Data of files made since is put into a directory lost+found-<time>.
+files of up to 4 KiB are as of the backup, what is in chunks as of the last write. The master puts uploads that were in progress during the backup, and chunks
+created since, into a directory lost+found-<time>.
 Until then nothing has changed anywhere: the restore can be repeated, or given up by emptying the directory.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -51,7 +51,8 @@ type Restoration struct {
 	Strange []StrangeChunk
 	Servers []Server
 
-	uid, gid uint32 // of the root directory, who gets what is found
+	uid, gid uint32                 // of the root directory, who gets what is found
+	uploads  map[dfs.InodeID]upload // by their inode numbers in the backup
 }
 
 // StrangeChunk is a chunk that a backup does not know.
@@ -165,6 +166,7 @@ type restorer struct {
 	*Restoration
 	cuts    map[dfs.InodeID]*cutFile
 	extra   []pair // to be merged in, in order of key
+	moved   []pair // of uploads, under their new inode numbers; merged in like extra
 	emit    func(key, value []byte) error
 	dropped int64 // chunks
 	shrunk  int64 // bytes that lengths have become less
@@ -178,7 +180,10 @@ func (r *Restoration) State(backup Pairs) (Pairs, error) {
 	if err != nil {
 		return nil, err
 	}
-	extra, err := r.found(backup)
+	if r.uploads, err = r.findUploads(backup); err != nil {
+		return nil, err
+	}
+	extra, err := r.found()
 	if err != nil {
 		return nil, err
 	}
@@ -231,14 +236,20 @@ func (r *Restoration) findCuts(backup Pairs) (map[dfs.InodeID]*cutFile, error) {
 	return cuts, err
 }
 
-// foundName names the directory for chunks that the backup does not know.
+// timeInNames is the layout of a time in the names of lost+found and of its files.
+const timeInNames = "20060102T150405Z"
+
+// foundName names the lost+found directory.
 func (r *Restoration) foundName() string {
-	return "lost+found-" + r.Now.UTC().Format("20060102T150405Z")
+	return "lost+found-" + r.Now.UTC().Format(timeInNames)
 }
 
-// found makes the pairs that the backup does not have: a directory with a file for each strange
-// chunk, and servers.
-func (r *Restoration) found(backup Pairs) ([]pair, error) {
+// foundFiles returns the number of files in lost+found. Without any there is no such directory.
+func (r *Restoration) foundFiles() int64 { return int64(len(r.uploads) + len(r.Strange)) }
+
+// found makes the pairs that the backup does not have: servers, and lost+found with a name for each
+// upload and a file for each strange chunk.
+func (r *Restoration) found() ([]pair, error) {
 	var list []pair
 	var err error
 	add := func(key []byte, value any) {
@@ -251,14 +262,17 @@ func (r *Restoration) found(backup Pairs) ([]pair, error) {
 	for _, s := range r.Servers {
 		add(appendServerKey(nil, s.ID), &dfsv1.ServerRecord{Addr: s.Addr, Rack: s.Rack, FirstSeenNs: r.Now.UnixNano()})
 	}
-	if len(r.Strange) > 0 {
+	if r.foundFiles() > 0 {
 		now, dir := r.Now.UnixNano(), r.NextInode
 		add(appendDentryKey(nil, dfs.RootInode, []byte(r.foundName())), namespace.Dentry{Inode: dir, Type: namespace.TypeDir})
 		add(appendInodeKey(nil, dir), &namespace.Inode{
-			Mode: namespace.TypeDir | 0o700, UID: r.uid, GID: r.gid, Nlink: 2, Atime: now, Mtime: now, Ctime: now, Btime: now, Parent: dfs.RootInode, Entries: int64(len(r.Strange)), Version: r.Index,
+			Mode: namespace.TypeDir | 0o700, UID: r.uid, GID: r.gid, Nlink: 2, Atime: now, Mtime: now, Ctime: now, Btime: now, Parent: dfs.RootInode, Entries: r.foundFiles(), Version: r.Index,
 		})
+		for _, u := range r.uploads {
+			add(appendDentryKey(nil, dir, []byte(u.name)), namespace.Dentry{Inode: u.inode, Type: namespace.TypeRegular})
+		}
 		for i, c := range r.Strange {
-			inode := dir + 1 + dfs.InodeID(i)
+			inode := dir + 1 + dfs.InodeID(len(r.uploads)+i)
 			size := uint32(max(bits.Len64(uint64(dfs.DefaultChunkSize))-1, bits.Len64(uint64(max(1, c.Length)-1))))
 			add(appendDentryKey(nil, dir, []byte(c.ID.String())), namespace.Dentry{Inode: inode, Type: namespace.TypeRegular})
 			add(appendInodeKey(nil, inode), &namespace.Inode{
@@ -300,14 +314,22 @@ func (r *Restoration) confirm(rec *chunks.Record, f Found) {
 
 // flush emits what is to be merged in before a key; nil is the end.
 func (p *restorer) flush(before []byte) error {
-	for len(p.extra) > 0 && (before == nil || bytes.Compare(p.extra[0].key, before) < 0) {
-		if err := p.emit(p.extra[0].key, p.extra[0].value); err != nil {
+	for len(p.extra)+len(p.moved) > 0 {
+		queue := &p.extra
+		if len(p.extra) == 0 || len(p.moved) > 0 && bytes.Compare(p.moved[0].key, p.extra[0].key) < 0 {
+			queue = &p.moved
+		}
+		next := (*queue)[0]
+		if bytes.Equal(next.key, before) {
+			return dfserr.Errorf(dfserr.ErrCorrupt, "the backup has key %q, which is not given out yet", before)
+		}
+		if before != nil && bytes.Compare(next.key, before) > 0 {
+			return nil
+		}
+		if err := p.emit(next.key, next.value); err != nil {
 			return err
 		}
-		p.extra = p.extra[1:]
-	}
-	if len(p.extra) > 0 && bytes.Equal(p.extra[0].key, before) {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "the backup has key %q, which is not given out yet", before)
+		*queue = (*queue)[1:]
 	}
 	return nil
 }
@@ -351,13 +373,13 @@ func (p *restorer) pair(key, value []byte) error {
 		}
 	}
 	if changed == nil {
-		return p.emit(key, value)
+		return p.put(key, value)
 	}
 	b, err := encode(changed)
 	if err != nil {
 		return err
 	}
-	return p.emit(key, b)
+	return p.put(key, b)
 }
 
 // inode ends rights to change it behind, and opens the tails of files: who knows how long they are
@@ -365,7 +387,10 @@ func (p *restorer) pair(key, value []byte) error {
 func (p *restorer) inode(id dfs.InodeID, n *namespace.Inode) {
 	n.BehindBy, n.BehindAt = 0, 0
 	n.TailOpen = n.Chunks > 0
-	if id == dfs.RootInode && len(p.Strange) > 0 {
+	if _, ok := p.uploads[id]; ok {
+		p.linkUpload(n)
+	}
+	if id == dfs.RootInode && p.foundFiles() > 0 {
 		n.Entries, n.Subdirs, n.Nlink, n.Version = n.Entries+1, n.Subdirs+1, n.Nlink+1, p.Index
 		n.Mtime, n.Ctime = p.Now.UnixNano(), p.Now.UnixNano()
 	}
@@ -403,6 +428,9 @@ func (p *restorer) chunk(id dfs.ChunkID, rec *chunks.Record) bool {
 		}
 		rec.Holes = 0
 	}
+	if u, ok := p.uploads[rec.Inode]; ok {
+		rec.Inode = u.inode
+	}
 	if found, ok := p.Find(id); ok {
 		p.confirm(rec, found)
 	} else {
@@ -415,11 +443,13 @@ func (p *restorer) counters(c counters) counters {
 	c.NextInode, c.chunk.NextChunk = p.NextInode, p.NextChunk
 	c.chunk.Chunks -= p.dropped
 	c.Bytes -= p.shrunk
-	if n := int64(len(p.Strange)); n > 0 {
+	if n := p.foundFiles(); n > 0 {
+		strange := int64(len(p.Strange))
 		c.NextInode += dfs.InodeID(n) + 1
-		c.Inodes += n + 1
+		c.Inodes += strange + 1
 		c.Directories++
-		c.chunk.Chunks += n
+		c.Orphans -= int64(len(p.uploads))
+		c.chunk.Chunks += strange
 	}
 	return c
 }
@@ -461,5 +491,6 @@ func Newest(states []*dfsv1.ReplicaState) Found {
 
 // String is for logs.
 func (r *Restoration) String() string {
-	return fmt.Sprintf("from index %d to %d, next inode %d, next chunk %s, %d chunks unknown", r.Backup, r.Index, r.NextInode, r.NextChunk, len(r.Strange))
+	return fmt.Sprintf("from index %d to %d, next inode %d, next chunk %s, %d chunks unknown, %d uploads kept",
+		r.Backup, r.Index, r.NextInode, r.NextChunk, len(r.Strange), len(r.uploads))
 }
