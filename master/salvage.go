@@ -8,9 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"time"
 
-	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/vfs"
 	"dfs/master/backup"
@@ -22,7 +20,7 @@ import (
 // Salvage writes a backup of what is whole in the data directory of a master that does not start
 // any more: the materialised state or, where that is damaged, the last checkpoint, and then all
 // entries of the log, committed or not. These are applied to a copy, which lies in scratch
-// meanwhile. lacks says why the backup may be older than the master's last moment. The directory
+// meanwhile. The backup is dated at the last change that it has. lacks says why the backup may be older than the master's last moment. The directory
 // keeps what it holds. Errors name it and what to do.
 func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (lacks, err error) {
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
@@ -46,8 +44,8 @@ func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (l
 		return nil, fmt.Errorf("master data directory %s: %w", dir, err)
 	}
 	defer func() { err = errors.Join(err, done()) }()
-	h := backup.Header{Time: time.Now(), Software: software, Index: db.Applied()}
-	if h.Cluster, err = clusterOf(db); err != nil {
+	h, err := salvagedHeader(db, software)
+	if err != nil {
 		return nil, fmt.Errorf("master data directory %s: nothing in it can be used, restore the latest backup: %w", dir, errors.Join(err, lacks))
 	}
 	return lacks, backup.Write(w, h, func(w io.Writer) error { return db.WriteSnapshot(ctx, h.Index, w) })
@@ -109,16 +107,20 @@ func copyState(ctx context.Context, dir string, to *fsm.FSM) error {
 	return errors.Join(err, db.Close())
 }
 
-// clusterOf returns whose state it is.
-func clusterOf(db *kv.DB) (dfs.ClusterID, error) {
+// salvagedHeader returns the header for a backup of a salvaged state.
+func salvagedHeader(db *kv.DB, software string) (backup.Header, error) {
+	h := backup.Header{Software: software, Index: db.Applied()}
 	v, err := fsm.New(db, fsm.Config{}).View()
 	if err != nil {
-		return 0, err
+		return h, err
 	}
 	defer v.Close()
-	id, err := v.Cluster()
-	if err == nil && id == 0 {
-		err = dfserr.Errorf(dfserr.ErrCorrupt, "the state at index %d has no cluster", v.Index())
+	if h.Cluster, err = v.Cluster(); err != nil {
+		return h, err
 	}
-	return id, err
+	if h.Cluster == 0 {
+		return h, dfserr.Errorf(dfserr.ErrCorrupt, "the state at index %d has no cluster", v.Index())
+	}
+	h.Time, err = v.LastChange()
+	return h, err
 }

@@ -91,7 +91,7 @@ is better if it is newer.`,
 			if lacks != nil {
 				prose(env.err, "dfs: the backup may be older than the master's last moment: %v\n", lacks)
 			}
-			prose(env.out, "%s: cluster %s as of index %d\n", name, h.Cluster, h.Index)
+			prose(env.out, "%s: cluster %s as of index %d; its last change was made at %s\n", name, h.Cluster, h.Index, h.Time.In(env.zone).Format(time.DateTime))
 			return nil
 		},
 	}

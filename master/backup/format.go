@@ -18,7 +18,7 @@ const format = 1
 type Header struct {
 	Cluster  dfs.ClusterID
 	Index    dfs.Index // that the state is as of
-	Time     time.Time // when it was made, to the second
+	Time     time.Time // that the state is as of, to the second; of a salvaged state, its last change
 	Software string    // that made it, one word
 }
 

@@ -157,6 +157,20 @@ func (v *View) Clock() (time.Time, error) {
 	return time.Time{}, err
 }
 
+// LastChange returns when the newest change in the state was made. A state at level 0 does not
+// record that, so there it scans all inodes for the latest change time.
+func (v *View) LastChange() (time.Time, error) {
+	if at, err := v.Clock(); err != nil || !at.IsZero() {
+		return at, err
+	}
+	var latest int64
+	err := v.Inodes(0, func(_ dfs.InodeID, n *namespace.Inode) bool {
+		latest = max(latest, n.Ctime)
+		return true
+	})
+	return time.Unix(0, latest), err
+}
+
 // cluster returns the cluster's record, nil before FormatCommand. It is shared.
 func (r *reader) cluster() (*dfsv1.ClusterRecord, error) {
 	v, err := r.load(keyCluster)
