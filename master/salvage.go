@@ -20,8 +20,9 @@ import (
 // Salvage writes a backup of what is whole in the data directory of a master that does not start
 // any more: the materialised state or, where that is damaged, the last checkpoint, and then all
 // entries of the log, committed or not. These are applied to a copy, which lies in scratch
-// meanwhile. The backup is dated at the last change that it has. lacks says why the backup may be older than the master's last moment. The directory
-// keeps what it holds. Errors name it and what to do.
+// meanwhile. The backup is dated at the last change that it has. lacks says why the backup may be
+// older than the master's last moment. The directory keeps what it holds. Errors name it and what
+// to do.
 func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (lacks, err error) {
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "master data directory %s", dir)

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"dfs/client"
+	"dfs/internal/wording"
 )
 
 // javaFloat prints a float32 as Java does: shortest form, at least one decimal.
@@ -122,7 +123,7 @@ func runFsck(ctx context.Context, sh *shell, args []string) error {
 		}
 		sh.fsckFindings(found)
 		for _, dir := range slices.Sorted(maps.Keys(strange)) {
-			sh.printf("\n%s: %d files with data that had no name in the restored backup; remove the directory when they are no longer needed\n", dir, strange[dir])
+			sh.printf("\n%s: %s with data that had no name in the restored backup; remove the directory when the data is no longer needed\n", dir, wording.Count(strange[dir], "file"))
 		}
 		sh.printf("\nStatus: %s\n", verdict)
 		if err := sh.fsckTotals(ctx, totals); err != nil {

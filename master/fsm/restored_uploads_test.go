@@ -83,8 +83,11 @@ func TestRestoredUploadIsPrivate(t *testing.T) {
 	m := newMachine(t)
 	id := m.mkunnamed("secret")
 	acl, err := namespace.NewACL([]namespace.ACLEntry{
-		{Tag: namespace.ACLOwner, Perm: 6}, {Tag: namespace.ACLUser, ID: 2000, Perm: 4},
-		{Tag: namespace.ACLOwnerGroup, Perm: 4}, {Tag: namespace.ACLMask, Perm: 4}, {Tag: namespace.ACLOther, Perm: 4},
+		{Tag: namespace.ACLOwner, Perm: 6},
+		{Tag: namespace.ACLUser, ID: 2000, Perm: 4},
+		{Tag: namespace.ACLOwnerGroup, Perm: 4},
+		{Tag: namespace.ACLMask, Perm: 4},
+		{Tag: namespace.ACLOther, Perm: 4},
 	})
 	if err != nil {
 		t.Fatal(err)
