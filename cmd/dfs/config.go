@@ -128,7 +128,7 @@ func (l *layered) check() error {
 		encrypted = encrypted || s.Name == "tls_dir" && s.Value.String() != ""
 	}
 	for _, s := range l.settings() {
-		want, err := checkKey(s, listenRule(encrypted && s.Name == "listen"))
+		want, err := checkKey(s, listenRule(s.Name, encrypted))
 		switch {
 		case err != nil:
 			return err
@@ -183,9 +183,10 @@ func unshelled(k conf.Key) string {
 	return ""
 }
 
-// listenRule returns the check of an address to listen on.
-func listenRule(encrypted bool) func(addr string) error {
-	if encrypted {
+// listenRule returns the check of the address that a key tells a daemon to listen on. Only
+// http_listen, and listen when connections are encrypted, may face the network.
+func listenRule(key string, encrypted bool) func(addr string) error {
+	if key == "http_listen" || key == "listen" && encrypted {
 		return rpc.CheckListenAddrForTLS
 	}
 	return rpc.CheckListenAddr

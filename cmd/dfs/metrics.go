@@ -7,13 +7,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"dfs/internal/dfserr"
 	"dfs/internal/meter"
 )
 
 // watched is a server with figures for Prometheus.
 type watched interface {
 	// figures puts each figure of now on a sheet, and returns an error when the server does not
-	// serve.
+	// serve. Unauthenticated callers see the labels, and /healthz shows the error's text, so
+	// neither may name files, users or clients.
 	figures(to sheet) error
 }
 
@@ -105,8 +107,11 @@ func (m masterServer) figures(to sheet) error {
 		to.certificate("master", c.CertificateEnds)
 	}
 	f, err := m.Figures()
-	if err != nil {
-		return err
+	if errors.Is(err, dfserr.ErrNotLeader) {
+		return errors.New("this master knows no leader")
+	}
+	if err != nil { // The cause of a failure can quote metadata, so only the log has it.
+		return errors.New("this master is starting or has failed")
 	}
 	to.gauge("applied_index", "Number of the newest change", float64(f.Applied))
 	to.gauge("leads", "1 on the master that leads, which alone has the figures of the cluster", oneIf(f.Leads))

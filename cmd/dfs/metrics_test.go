@@ -32,7 +32,7 @@ func TestFigures(t *testing.T) {
 		serving string
 		health  int
 	}{{gauges{}, "dfs_x_serving 1", http.StatusOK}, {gauges{errors.New("no master hears it")}, "dfs_x_serving 0", http.StatusServiceUnavailable}} {
-		s := httptest.NewServer(figures("", "dfs_x_", c.of).handler)
+		s := httptest.NewServer(figures("", "dfs_x_", c.of).server.Handler)
 		defer s.Close()
 		get := func(path string) (int, string) {
 			r, err := http.Get(s.URL + path)

@@ -7,34 +7,32 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-
-	"dfs/internal/rpc"
 )
 
-// page is an HTTP server on a loopback address beside a daemon.
+// page is an HTTP server beside a daemon.
 type page struct {
 	key     string // that has its address
 	address string // "": there is none
-	handler http.Handler
+	server  *http.Server
 }
 
-// profiles has Go's profiles.
+// profiles has Go's profiles. They expose the daemon's memory and can load it heavily, so they are
+// served on loopback only.
 func profiles(address string) page {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	return page{"pprof", address, mux}
+	return page{"pprof", address, &http.Server{Handler: mux, ReadHeaderTimeout: httpReadTimeout}}
 }
 
 // figures has what Prometheus asks for, and /healthz, which answers 503 while the server does not
-// serve.
+// serve. Its address may face the network without authentication: add no other route here.
 func figures(address, prefix string, of watched) page {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector{of, prefix}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -47,7 +45,7 @@ func figures(address, prefix string, of watched) page {
 		}
 		fmt.Fprintln(w, "ok")
 	})
-	return page{"http_listen", address, mux}
+	return page{"http_listen", address, limitedServer(mux)}
 }
 
 // announced is a server that says where its pages are, once it has started: what keeps it from that
@@ -74,7 +72,7 @@ func serveWith(ctx context.Context, s server, log hclog.Logger, pages ...page) e
 		if p.address == "" {
 			continue
 		}
-		if err := rpc.CheckListenAddr(p.address); err != nil {
+		if err := listenRule(p.key, false)(p.address); err != nil {
 			return fmt.Errorf("%s: %w", p.key, err)
 		}
 		var lc net.ListenConfig
@@ -82,7 +80,7 @@ func serveWith(ctx context.Context, s server, log hclog.Logger, pages ...page) e
 		if err != nil {
 			return fmt.Errorf("%s: cannot listen on %s: %w", p.key, p.address, opCause(err))
 		}
-		h := &http.Server{Handler: p.handler, ReadHeaderTimeout: 10 * time.Second}
+		h := p.server
 		told.say = append(told.say, func() { log.Info("serving HTTP", "for", p.key, "address", l.Addr().String()) })
 		done := make(chan error, 1)
 		go func() { done <- h.Serve(l) }()

@@ -14,7 +14,7 @@ import (
 type logSettings struct {
 	LogLevel   string `toml:"log_level" choice:"off, error, warn, info, debug or trace" usage:"off, error, warn, info, debug or trace"`
 	LogFormat  string `toml:"log_format" choice:"text, json or auto" usage:"text, json, or auto: json when standard error is not a terminal"`
-	HTTPListen string `toml:"http_listen" address:"own" empty:"allowed" usage:"host:port to serve figures for Prometheus on (/metrics), and /healthz; loopback only; empty: none"`
+	HTTPListen string `toml:"http_listen" address:"own" empty:"allowed" usage:"host:port to serve /metrics for Prometheus and /healthz on, without encryption or authentication; any address; they reveal version, load, capacity and disk paths, but no file names, users or data; empty: none"`
 	Pprof      string `toml:"pprof" address:"own" empty:"allowed" usage:"host:port to serve Go profiles on (/debug/pprof/); loopback only; empty: none"`
 }
 
