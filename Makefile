@@ -11,6 +11,9 @@ SEEDS    ?= 200
 SIMS     ?= TestSimulation,TestLife
 SOAK     ?= 30m
 TRIALS   ?= 30
+CHAOS    ?= 5m
+FREEZES  ?= 100
+HOST_TESTS := FirstDay|ThreeMachines|MachineReplaced|CablePulled|HalfSwitchedOff|NewAddresses|Names|NothingReadable|BadLine|Renewal
 AXE      := out/axe-core-4.14.1.js
 AXE_SUM  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
 # The slowest packages come first, so that the others run beside them.
@@ -56,8 +59,12 @@ compat: ## what earlier releases have stored and offered, held against this buil
 browser: build $(AXE) ## the web page in Chromium, with a check of accessibility; screenshots in out/browser (needs chromium and npm)
 	cd tools && $(GO) test -count=1 -timeout 5m ./browser -dfs $(CURDIR)/bin/dfs -axe $(CURDIR)/$(AXE) -out $(CURDIR)/out/browser
 
-hosts: ## clusters on several machines, in network namespaces: cut cables, power failures, bad lines, new addresses, renewal (needs root)
-	$(GO) test -count=1 -timeout 30m -run 'TestFirstDay|TestMachineReplaced|TestCablePulled|TestHalfSwitchedOff|TestNewAddresses|TestNames|TestNothingReadable|TestBadLine|TestRenewal' ./cmd/dfs -hosts-rounds $(or $(ROUNDS),1)
+hosts: ## real clusters in network namespaces: the manual's procedures, CHAOS of faults, FREEZES of the leader, bad lines (needs root)
+	$(TEST) -count=1 -timeout 0 -parallel 3 -run '^Test(Runbook|Chaos|LeaderFrozen|$(HOST_TESTS))$$' ./cmd/dfs \
+	  -runbook all -chaos $(CHAOS) -freezes $(FREEZES) -hosts-rounds $(or $(ROUNDS),1)
+
+hosts-share: ## the part of hosts that CI runs (needs root)
+	$(TEST) -count=1 -parallel 4 -run '^Test(Runbook|Chaos|LeaderFrozen)$$' ./cmd/dfs -runbook share -chaos 45s -freezes 10
 
 mixed: ## this build and that of BASE=commit use each other's servers, as during an upgrade (needs root)
 	internal/compat/mixed $(or $(BASE),$(error say with which commit: BASE=commit))
@@ -137,4 +144,4 @@ $(TOOLS)/protoc-gen-go: tools/go.mod
 $(TOOLS)/protoc-gen-go-grpc: tools/go.mod
 	cd tools && $(GO) build -o ../$(TOOLS)/ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 
-.PHONY: help build install packages demo test test-all compat browser mixed hosts doors race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean
+.PHONY: help build install packages demo test test-all compat browser mixed hosts hosts-share doors race sim planted programs posix soak crash fuzz bench stalls lint fmt fmt-check gen gen-check cover clean

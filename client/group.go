@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"encoding/hex"
 	"time"
 
 	"dfs/internal/dfs"
@@ -26,6 +27,12 @@ type MasterInfo struct {
 	// Only are members and machines whose programs know no other master, because they are of an
 	// earlier build. They wait while another one leads.
 	Only []string
+	// StateHash is the hash of its metadata at StateIndex, in hexadecimal; it is the same on every
+	// master at the same index. Masters hash their metadata every 250 changes.
+	StateIndex uint64
+	StateHash  string
+	// Last: it is the only master left of a cluster that has had several.
+	Last bool
 }
 
 // ListMasters returns the masters of the cluster.
@@ -35,6 +42,8 @@ func (c *Client) ListMasters(ctx context.Context) (all []MasterInfo, err error) 
 		all = append(all, MasterInfo{
 			ID: dfs.ServerID(m.GetId()).String(), Name: m.GetName(), Addr: m.GetAddr(), Software: m.GetSoftware(), Leads: m.GetLeads(), Votes: m.GetVotes(),
 			Behind: int64(m.GetBehind()), Silent: time.Duration(m.GetSilentMs()) * time.Millisecond, Full: m.GetFull(), Differs: m.GetDiffers(), Only: m.GetOnly(),
+			StateIndex: m.GetStateIndex(), StateHash: hex.EncodeToString(m.GetStateHash()),
+			Last: len(r.GetMasters()) == 1 && r.GetRemoved() > 1,
 		})
 	}
 	return all, err

@@ -16,12 +16,12 @@ type clusterService struct {
 }
 
 func (s clusterService) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]) error {
-	s.oneMaster.note(stream.Context())
+	ctx := stream.Context()
+	defer s.oneMaster.note(ctx)()
 	l, err := s.lead()
 	if err != nil {
 		return err
 	}
-	ctx := stream.Context()
 	if err := s.checkDeployment(ctx); err != nil {
 		return err
 	}

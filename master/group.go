@@ -52,11 +52,15 @@ func (m *Master) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 	name, _ := os.Hostname() // without one it is known by its address
 	summed, sum := m.fsm.Sum()
 	own := m.ownAddress(known)
-	return &dfsv1.MasterRecord{
+	r := &dfsv1.MasterRecord{
 		Name: name, Addr: atHost(m.Addr(), own), RaftAddr: atHost(m.node.Addr(), own), Deployment: string(m.cfg.Deployment), Level: fsm.Level, Software: m.cfg.Software,
 		Noted: known.GetNoted(), Full: m.space.Check() != nil, BackupNs: m.dir.backups.report().GetMadeAtNs(),
-		Summed: uint64(summed), Sum: sum.Bytes(), Differs: m.differing(), Only: m.oneMaster.some(),
+		Summed: uint64(summed), Sum: sum.Bytes(), Differs: m.differing(),
 	}
+	if !m.alone() {
+		r.Only = m.oneMaster.some()
+	}
+	return r
 }
 
 // atHost returns an address with the host of another one, when it has none.

@@ -23,7 +23,7 @@ import (
 type home struct {
 	// source is the local address of the last connection on which another master answered.
 	source atomic.Pointer[string]
-	own    sync.Map // hosts that were found to be this machine's
+	own    sync.Map // addresses that were found to be this process's
 }
 
 // lookupTimeout bounds the question for the addresses of a host name.
@@ -37,21 +37,24 @@ func hostless(addr string) bool {
 
 // listensAt reports whether callers who dial an address reach this process.
 func (m *Master) listensAt(addr string) bool {
-	if !hostless(m.Addr()) {
-		return addr == m.Addr()
-	}
-	host, port, err := net.SplitHostPort(addr)
-	if _, own, _ := net.SplitHostPort(m.Addr()); err != nil || port != own || hostless(addr) {
-		return false
-	}
-	if _, known := m.home.own.Load(host); known {
+	if _, known := m.home.own.Load(addr); known {
 		return true
 	}
-	own := isOwnHost(m.ctx, host)
+	own := reaches(m.ctx, addr, m.Addr())
 	if own {
-		m.home.own.Store(host, nil)
+		m.home.own.Store(addr, nil)
 	}
 	return own
+}
+
+// reaches reports whether an address leads to a listener of this machine.
+func reaches(ctx context.Context, addr, listener string) bool {
+	if !hostless(listener) {
+		return addr == listener
+	}
+	host, port, _ := net.SplitHostPort(addr)
+	_, own, _ := net.SplitHostPort(listener)
+	return !hostless(addr) && port == own && isOwnHost(ctx, host)
 }
 
 // isOwnHost reports whether a name or an IP address is this machine's. A name that cannot be

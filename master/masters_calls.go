@@ -42,9 +42,11 @@ func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 	for _, id := range slices.Sorted(maps.Keys(records)) {
 		r := records[id]
 		if r.GetRemoved() {
+			reply.Removed++
 			continue
 		}
 		one := &dfsv1.ListMastersReply_Master{Id: id, Name: r.GetName(), Addr: r.GetAddr(), Software: r.GetSoftware(), Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[masterID(id)], Only: r.GetOnly()}
+		one.StateIndex, one.StateHash = r.GetSummed(), r.GetSum()
 		for _, m := range all {
 			if m.ID != masterID(id) {
 				continue
@@ -52,7 +54,10 @@ func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 			one.Leads, one.Votes, one.Behind = m.ID == l.node.ID(), m.Voter, last-uint64(m.Last)
 			if one.Leads {
 				one.Addr = atHost(one.GetAddr(), rpc.CalledAt(ctx))
-				one.Full, one.Only = l.space.Check() != nil, l.oneMaster.callers()
+				one.Full = l.space.Check() != nil
+				if len(all) > 1 {
+					one.Only = l.oneMaster.callers()
+				}
 			}
 			if !m.Heard.IsZero() {
 				one.SilentMs = time.Since(m.Heard).Milliseconds()

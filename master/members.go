@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -407,8 +408,18 @@ func (l *leader) listMembers(ctx context.Context, _ *dfsv1.ListMembersRequest) (
 		return nil, err
 	}
 	defer v.Close()
-	reply := &dfsv1.ListMembersReply{}
+	records, err := v.Masters()
+	if err != nil {
+		return nil, err
+	}
+	reply, masters := &dfsv1.ListMembersReply{}, byName(records)
 	err = v.Members(func(role, name string, m *dfsv1.MemberRecord) bool {
+		if role == string(auth.Master) {
+			removed := masters[name].GetRemoved()
+			if delete(masters, name); removed {
+				return true
+			}
+		}
 		users, _ := auth.ParseUsers(m.GetUsers()) // as makeToken wrote it
 		reply.Members = append(reply.Members, &dfsv1.ListMembersReply_Member{
 			Role: role, Name: name, SinceNs: m.GetSinceNs(), Expelled: m.GetExpelled(), Users: users.Plain().String(), May: m.GetUsers(),
@@ -416,6 +427,11 @@ func (l *leader) listMembers(ctx context.Context, _ *dfsv1.ListMembersRequest) (
 		})
 		return true
 	})
+	for _, name := range slices.Sorted(maps.Keys(masters)) {
+		if l.gate != nil && !masters[name].GetRemoved() { // it has founded or restored the cluster, and never joined
+			reply.Members = append(reply.Members, &dfsv1.ListMembersReply_Member{Role: string(auth.Master), Name: name})
+		}
+	}
 	return reply, err
 }
 

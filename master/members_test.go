@@ -499,7 +499,9 @@ func TestWhoseToken(t *testing.T) {
 	}
 	let := map[string]string{}
 	for _, m := range members.GetMembers() {
-		let[m.GetName()] = m.GetAdmittedBy()
+		if m.GetRole() != string(auth.Master) { // it has founded the cluster
+			let[m.GetName()] = m.GetAdmittedBy()
+		}
 	}
 	if want := map[string]string{"boss": "master", "eve": "master", "ws1": "admin/eve"}; !maps.Equal(let, want) {
 		t.Errorf("let in by %v, want %v", let, want)

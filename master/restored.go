@@ -9,8 +9,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"dfs/internal/auth"
 	"dfs/internal/dfs"
@@ -168,7 +170,12 @@ func goOn(ctx context.Context, cfg *Config, dir *dataDir, gate *gate) error {
 	}
 	pool := rpc.NewPool(cfg.Network, gate.dial(rpc.PoolOptions{Faults: cfg.Faults, Deployment: &cfg.Deployment}))
 	defer pool.Close()
+	former, err := fsm.BackupMasters(b.pairs(ctx))
+	if err != nil {
+		return err
+	}
 	stock, err := restore.New(restore.Config{
+		Rivals:  func(ctx context.Context) []string { return rivals(ctx, pool, cfg.Listen, former) },
 		Cluster: b.Cluster, Pool: pool, Log: log.Named("restore"), Backup: b.pairs(ctx), Index: b.Index, Without: dir.ident.Without,
 		Speaks: speaksFor, Admissions: members.list,
 	})
@@ -214,6 +221,21 @@ func goOn(ctx context.Context, cfg *Config, dir *dataDir, gate *gate) error {
 	}
 	log.Info("the master is restored", "unknown_chunks", len(how.Strange))
 	return nil
+}
+
+// rivals returns those of some addresses at which another master answers, also one that is being
+// restored and so has no health service.
+func rivals(ctx context.Context, pool *rpc.Pool, listen string, addrs []string) []string {
+	return slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool {
+		conn, err := pool.Get(addr)
+		if err != nil || hostless(addr) || reaches(ctx, addr, listen) {
+			return true
+		}
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err = grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
+		return err != nil && !errors.Is(err, dfserr.ErrUnsupported)
+	})
 }
 
 // removeTree removes a file or directory with everything in it; that there is none is success.

@@ -29,10 +29,17 @@ func runHealth(ctx context.Context, sh *shell, args []string) error {
 	}
 	v := health.Judge(r, masters, sh.env.now())
 	if sh.json {
-		sh.printJSON(map[string]any{
+		line := map[string]any{
 			"status": v.Status, "problems": append([]health.Problem{}, v.Problems...),
 			"chunkservers": v.All, "live": v.Live, "short": v.Short, "missing": v.Missing, "full_percent": v.Full,
-		})
+		}
+		if v.Uncounted {
+			line["uncounted"] = true
+		}
+		if v.Note != "" {
+			line["note"] = v.Note
+		}
+		sh.printJSON(line)
 	} else {
 		sh.printf("%s\n", v.String())
 	}

@@ -54,10 +54,40 @@ type labourer struct {
 // largeFiles is how many there are.
 const largeFiles = 4
 
+func newLabour(m *mounting) *labour {
+	return &labour{mount: m, local: openDir(m.host.t), all: map[string]*labourer{}}
+}
+
+// start runs a program that repeats a script, with $n counting from 1.
+func (l *labour) start(what, script string) {
+	t := l.mount.host.t
+	t.Helper()
+	w := &labourer{
+		cmd:  program(l.mount.dir, "n=0; while [ ! -e "+l.local+"/stop ]; do n=$((n+1)); "+script+"; echo $n; done"),
+		said: filepath.Join(l.local, what),
+	}
+	out, err := os.Create(w.said)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.cmd.Stdout, w.cmd.Stderr = out, out
+	if err := w.cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	out.Close() //nolint:errcheck // the program has it
+	l.all[what] = w
+	t.Cleanup(func() {
+		if w.cmd.ProcessState == nil { // the test has failed before stop
+			_ = syscall.Kill(-w.cmd.Process.Pid, syscall.SIGKILL)
+		}
+	})
+}
+
 func beginLabour(m *mounting) *labour {
 	t := m.host.t
 	t.Helper()
-	l := &labour{mount: m, local: openDir(t), block: make([]byte, 8<<20), all: map[string]*labourer{}}
+	l := newLabour(m)
+	l.block = make([]byte, 8<<20)
 	_, _ = rand.NewChaCha8([32]byte{2}).Read(l.block) // never fails
 	if err := os.WriteFile(filepath.Join(l.local, "block"), l.block, 0o644); err != nil {
 		t.Fatal(err)
@@ -67,20 +97,7 @@ func beginLabour(m *mounting) *labour {
 		"lines":  "echo $n >> lines; sync lines",
 		"blocks": fmt.Sprintf("dd if=%s/block of=block$((n%%%d)) bs=64k status=none", l.local, largeFiles),
 	} {
-		w := &labourer{
-			cmd:  program(m.dir, "n=0; while [ ! -e "+l.local+"/stop ]; do n=$((n+1)); "+script+"; echo $n; done"),
-			said: filepath.Join(l.local, what),
-		}
-		out, err := os.Create(w.said)
-		if err != nil {
-			t.Fatal(err)
-		}
-		w.cmd.Stdout, w.cmd.Stderr = out, out
-		if err := w.cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
-		out.Close() //nolint:errcheck // the program has it
-		l.all[what] = w
+		l.start(what, script)
 	}
 	return l
 }
@@ -115,9 +132,8 @@ func (l *labour) goesOn() {
 	}
 }
 
-// end has the programs end, and looks at what they have left behind with a new mount, which
-// remembers nothing.
-func (l *labour) end() {
+// stop has the programs end; none may have failed.
+func (l *labour) stop() {
 	t := l.mount.host.t
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(l.local, "stop"), nil, 0o644); err != nil {
@@ -130,6 +146,14 @@ func (l *labour) end() {
 		}
 		late.Stop()
 	}
+}
+
+// end stops the programs of beginLabour, and looks at what they have left behind with a new mount,
+// which remembers nothing.
+func (l *labour) end() {
+	t := l.mount.host.t
+	t.Helper()
+	l.stop()
 	l.mount.remount()
 	read := func(name string) string {
 		text, err := os.ReadFile(filepath.Join(l.mount.dir, name))

@@ -12,9 +12,12 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
+
+	"dfs/internal/suite"
 
 	"golang.org/x/sys/unix"
 )
@@ -56,13 +59,17 @@ func ip(t *testing.T, args ...string) {
 	}
 }
 
+// networks counts those that newHosts has made, so that tests can run side by side.
+var networks atomic.Int32
+
 // newHosts makes n hosts on a bridge that leads nowhere else, with the first addresses of a
 // network.
 func newHosts(t *testing.T, n int, network string) []*host {
+	suite.Long(t)
 	if os.Geteuid() != 0 {
 		t.Skip("network namespaces take root")
 	}
-	name := fmt.Sprintf("dfs-%d-", os.Getpid())
+	name := fmt.Sprintf("dfs-%d-%d-", os.Getpid(), networks.Add(1))
 	add := func(ns string) string {
 		ip(t, "netns", "add", ns)
 		t.Cleanup(func() { ip(t, "netns", "del", ns) })
@@ -228,7 +235,8 @@ func (d *daemon) end(with syscall.Signal) error {
 	if d.cmd == nil {
 		return nil
 	}
-	_ = d.cmd.Process.Signal(with) // it may have ended
+	_ = d.cmd.Process.Signal(with)            // it may have ended
+	_ = d.cmd.Process.Signal(syscall.SIGCONT) // or be frozen
 	err := d.cmd.Wait()
 	d.cmd = nil
 	return err
@@ -260,7 +268,9 @@ func powerOn(hosts ...*host) {
 	for _, h := range hosts {
 		h.plug()
 		for _, d := range h.servers {
-			d.start()
+			if d.cmd == nil {
+				d.start()
+			}
 		}
 	}
 }

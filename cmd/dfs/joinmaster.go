@@ -20,8 +20,8 @@ import (
 
 // asMaster makes this machine a master and, unless it is one or shall not be one, a chunkserver.
 func (j *joining) asMaster(ctx context.Context, masters []string, token auth.Token, asJSON bool) error {
-	if j.replace != "" {
-		return &usageError{text: "--replace is for chunkservers. To replace a master, join without it, and then type 'dfs admin masters replace OLD'"}
+	if _, err := os.Stat(j.file("chunkserver")); j.replace != "" && (j.masterOnly || err == nil) {
+		return &usageError{text: "--replace is for a machine that becomes a chunkserver. To replace a master, join without it, and then type 'dfs admin masters replace OLD'"}
 	}
 	ca, command, err := j.master(ctx, masters, token)
 	if err != nil {

@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
 	"dfs/client"
 	"dfs/internal/health"
@@ -48,10 +50,25 @@ func runMasters(ctx context.Context, sh *shell, args []string) error {
 	if refused != "" {
 		return &refusal{text: refused}
 	}
-	if err == nil {
+	switch {
+	case err != nil:
+	case args[0] == "lead":
+		sh.warnOfOldPrograms(ctx, before)
+	default:
 		sh.printOnly(before)
 	}
 	return err
+}
+
+// warnOfOldPrograms says who is left without a master after the lead has moved, and how to undo that.
+func (sh *shell) warnOfOldPrograms(ctx context.Context, before []client.MasterInfo) {
+	now, _ := sh.fs.ListMasters(ctx) // without it the warning is given anyway
+	for _, m := range before {
+		if len(m.Only) > 0 && !slices.ContainsFunc(now, func(n client.MasterInfo) bool { return n.Leads && n.ID == m.ID }) {
+			sh.note("Warning: these programs are of an earlier build, and know only the master at %s: %s. They hang now, and soon fail with I/O errors. "+
+				"Upgrade and restart them, or give the lead back at once: dfs admin masters lead %[1]s", m.Addr, strings.Join(m.Only, ", "))
+		}
+	}
 }
 
 func (sh *shell) printMasters(all []client.MasterInfo) {
@@ -60,6 +77,7 @@ func (sh *shell) printMasters(all []client.MasterInfo) {
 		if sh.json {
 			sh.printJSON(map[string]any{
 				"id": m.ID, "name": m.Name, "address": m.Addr, "software": m.Software, "leads": m.Leads, "votes": m.Votes, "behind": m.Behind, "silent_seconds": m.Silent.Seconds(), "full": m.Full, "differs": m.Differs, "only_known_by": m.Only,
+				"state_index": m.StateIndex, "state_hash": m.StateHash,
 			})
 			continue
 		}

@@ -42,6 +42,9 @@ func runMembers(ctx context.Context, sh *shell, args []string) error {
 		switch {
 		case m.Expelled:
 			state = "expelled"
+		case m.Role == "master" && m.Since.UnixNano() <= 0:
+			t.add(m.Role, m.Name, "founded or restored the cluster")
+			continue
 		case m.Role == "client":
 			state += ", for " + m.Users.String()
 		}

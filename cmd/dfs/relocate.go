@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -29,11 +30,15 @@ func relocateCommand(env *environ) *cobra.Command {
 The addresses give the cluster a new deployment id. Servers of different deployments refuse each other, so relocated clones cannot touch the original. Never run this on a machine that is to stay with the original.
 
 The command changes 'masters' and 'deployment' in the configuration files, and your login. It uses no network. One master of three, or a single master, moves without it.`,
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
 			masters, err := parseMasters(strings.Join(args, ","))
 			if err != nil {
 				return &usageError{text: fmt.Sprintf("addresses: %v", err)}
 			}
+			if r.config == "" && cmd.Flags().Changed("config-dir") {
+				return &usageError{text: "--config-dir is empty: want a directory"}
+			}
+			r.config = cmp.Or(r.config, env.daemonDir)
 			r.masters, r.deployment = rpc.Addresses(masters), dfs.DeploymentAt(masters)
 			if err := r.run(); err != nil {
 				return err
@@ -48,7 +53,7 @@ The command changes 'masters' and 'deployment' in the configuration files, and y
 			return nil
 		},
 	}
-	c.Flags().StringVar(&r.config, "config-dir", env.daemonDir, "where the configuration files are")
+	c.Flags().StringVar(&r.config, "config-dir", "", "where the configuration files are [DFS_CONFIG_DIR, or "+defaultConfigDir+"]")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }

@@ -27,6 +27,8 @@ func restoreCommand(env *environ) *cobra.Command {
 		Use: "restore FILE", Short: "Put a backup into the empty directory of a master that does not run",
 		Long: `Put a backup into the empty directory of a master that does not run. Options, variables and configuration file are those of 'dfs master'.
 
+Restore on one master only, also when the cluster had three: the others join again afterwards, with empty directories.
+
 Then start the master. It waits until all chunkservers have said what they have, which may be newer than the backup, and goes on from there. Names, attributes and
 files of up to 4 KiB are as of the backup, what is in chunks as of the last write. The master puts uploads that were in progress during the backup, and chunks
 created since, into a directory lost+found-<time>.
@@ -49,7 +51,8 @@ Until then nothing has changed anywhere: the restore can be repeated, or given u
 					"dir": settings.Dir, "cluster_id": h.Cluster.String(), "index": uint64(h.Index), "time": h.Time.Format(time.RFC3339),
 				})
 			}
-			prose(env.out, "%s holds cluster %s as of %s. Start the master now; it waits for all chunkservers.\n", settings.Dir, h.Cluster, h.Time.In(env.zone).Format(time.DateTime))
+			prose(env.out, "%s holds cluster %s as of %s. Start the master now; it waits for all chunkservers. "+
+				"If the cluster had other masters, do not restore or start them: they join again later.\n", settings.Dir, h.Cluster, h.Time.In(env.zone).Format(time.DateTime))
 			return nil
 		},
 	}

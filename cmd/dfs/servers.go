@@ -29,7 +29,18 @@ func runServers(ctx context.Context, sh *shell, args []string) error {
 		return err
 	}
 	t := table{right: []bool{2: true, 3: true, 6: true}}
-	t.add("Address", "State", "Room", "Replicas", "Rack", "Version", "Heard")
+	// An address that two chunkservers have had names neither of them.
+	addrs := map[string]bool{}
+	for _, s := range r.Servers {
+		addrs[s.Addr] = true
+	}
+	add := func(id string, cells ...string) {
+		if len(addrs) < len(r.Servers) {
+			cells = append(cells, id)
+		}
+		t.add(cells...)
+	}
+	add("Id", "Address", "State", "Room", "Replicas", "Rack", "Version", "Heard")
 	for _, s := range r.Servers {
 		if sh.json {
 			sh.printJSON(serverJSON(r, s))
@@ -43,7 +54,7 @@ func runServers(ctx context.Context, sh *shell, args []string) error {
 		case s.ReadOnly:
 			state = "full"
 		}
-		t.add(printable(s.Addr), state, humanSize(s.Free), fmt.Sprint(s.Chunks), printable(s.Rack), printable(s.Software), agoText(s.LastHeartbeat))
+		add(s.Server.String(), printable(s.Addr), state, humanSize(s.Free), fmt.Sprint(s.Chunks), printable(s.Rack), printable(s.Software), agoText(s.LastHeartbeat))
 	}
 	if !sh.json {
 		t.print(sh.out)

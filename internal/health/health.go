@@ -63,6 +63,10 @@ type Verdict struct {
 	Short    int64     // chunks that lack replicas
 	Missing  int64     // chunks that cannot be read
 	Full     int64     // percent
+	// Uncounted: the leader has just started, so Short and Missing are not known yet.
+	Uncounted bool
+	// Note is worth knowing, and no problem.
+	Note string
 }
 
 // add notes a problem; those of a status stay in order. hint goes behind what in the line.
@@ -79,6 +83,7 @@ func (v *Verdict) add(status Status, what, hint string, advice ...Step) {
 // not list them.
 func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) Verdict {
 	v := Verdict{All: len(r.Servers), Short: r.UnderReplicated, Missing: r.Missing + r.Waiting, Full: Full(r.Totals.Used, r.Totals.Free)}
+	v.Uncounted = r.SafeMode || !r.RepairsCounted
 	if r.Refuses != "" {
 		v.add(Critical, "the master takes no changes: "+r.Refuses, "", masterRoom(r.Leader))
 	}
@@ -188,7 +193,11 @@ func (v *Verdict) anyGroup(r *client.ClusterReport) {
 
 // Figures says in a few words how the cluster stands.
 func (v Verdict) Figures() string {
-	return fmt.Sprintf("%d of %s, %s short, %d %% full", v.Live, wording.Count(v.All, "chunkserver"), wording.Count(v.Short, "chunk"), v.Full)
+	short := wording.Count(v.Short, "chunk") + " short"
+	if v.Uncounted {
+		short = "replicas not counted yet"
+	}
+	return fmt.Sprintf("%d of %s, %s, %d %% full", v.Live, wording.Count(v.All, "chunkserver"), short, v.Full)
 }
 
 // String returns the line for a monitoring system: the status, what is wrong, how the cluster
@@ -200,6 +209,13 @@ func (v Verdict) String() string {
 		line, _, _ := strings.Cut(p.Text, "\n")
 		b.WriteString(strings.ReplaceAll(line, "|", "/") + "; ")
 	}
-	fmt.Fprintf(&b, "%s | chunkservers=%d short=%d missing=%d full=%d%%;%d;%d", v.Figures(), v.Live, v.Short, v.Missing, v.Full, FullWarning, FullCritical)
+	if v.Note != "" {
+		b.WriteString(v.Note + "; ")
+	}
+	counts := fmt.Sprintf("short=%d missing=%d", v.Short, v.Missing)
+	if v.Uncounted && v.Short+v.Missing == 0 {
+		counts = "short=U missing=U" // unknown, in the format of monitoring plugins
+	}
+	fmt.Fprintf(&b, "%s | chunkservers=%d %s full=%d%%;%d;%d", v.Figures(), v.Live, counts, v.Full, FullWarning, FullCritical)
 	return b.String()
 }

@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"dfs/client"
@@ -76,12 +77,15 @@ func (v *Verdict) masters(all []client.MasterInfo) {
 	}
 	for _, m := range all {
 		if len(m.Only) > 0 && len(all) > 1 {
-			v.add(Warning, onlyKnown(m), onlyKnownHint, Step{"Upgrade dfs there, and restart them. This names them all.", list})
+			v.add(Warning, onlyKnown(m, some(m.Only)), onlyKnownHint, Step{"Upgrade dfs there, and restart them. This names them all.", list})
 		}
 	}
 	if len(all) > 3 {
 		v.add(Warning, "there is a fourth master, which has no vote", ": give it that of another one ('dfs admin masters replace')",
 			Step{"Choose the one that is to go, and give the fourth its vote by 'dfs admin masters replace'.", list})
+	}
+	if len(all) == 1 && all[0].Last {
+		v.Note = "only one master is left ('dfs admin token master --joins 2' adds two)"
 	}
 	if len(all) == 2 {
 		v.add(Warning, "there are two masters, of which one is needed", ": join a third ('dfs admin token master'), or remove one ('dfs admin masters remove')",
@@ -116,11 +120,11 @@ func OnlyKnown(m client.MasterInfo) string {
 	if len(m.Only) == 0 {
 		return ""
 	}
-	return onlyKnown(m) + onlyKnownHint
+	return onlyKnown(m, strings.Join(m.Only, ", ")) + onlyKnownHint
 }
 
-func onlyKnown(m client.MasterInfo) string {
-	return fmt.Sprintf("programs of an earlier build know no master but %s %s, and wait while another one leads (%s)", m.Name, m.Addr, some(m.Only))
+func onlyKnown(m client.MasterInfo, who string) string {
+	return fmt.Sprintf("programs of an earlier build know no master but %s %s, and wait while another one leads (%s)", m.Name, m.Addr, who)
 }
 
 // From when on a backup is called old: twice as long as lies between two, where the master makes

@@ -140,6 +140,21 @@ func BackupMembers(backup Pairs, fn func(role, name string, m *dfsv1.MemberRecor
 	})
 }
 
+// BackupMasters returns the addresses of the masters that a backup knows.
+func BackupMasters(backup Pairs) (addrs []string, err error) {
+	err = backup(func(key, value []byte) error {
+		if !bytes.HasPrefix(key, keyMasters) {
+			return nil
+		}
+		v, err := decode(key, value)
+		if m, ok := v.(*dfsv1.MasterRecord); ok && !m.GetRemoved() {
+			addrs = append(addrs, m.GetAddr())
+		}
+		return err
+	})
+	return addrs, err
+}
+
 // BackupChunks calls fn with the ids of the chunks that a backup knows, ascending.
 func BackupChunks(backup Pairs, fn func(id dfs.ChunkID) error) error {
 	return backup(func(key, _ []byte) error {

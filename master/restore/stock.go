@@ -29,7 +29,7 @@ const (
 	maxText   = 1024
 )
 
-// Config configures a Stock. All fields but Without and Admissions are required.
+// Config configures a Stock. All fields but Without, Admissions and Rivals are required.
 type Config struct {
 	Cluster dfs.ClusterID
 	Pool    *rpc.Pool
@@ -44,6 +44,8 @@ type Config struct {
 	Speaks func(ctx context.Context, id dfs.ServerID) error
 	// Admissions is what chunkservers are told of whose certificates count.
 	Admissions []*dfsv1.Admission
+	// Rivals returns the addresses at which other masters of the cluster answer. Nil: none do.
+	Rivals func(ctx context.Context) []string
 }
 
 // Stock is what chunkservers have. Its methods are safe for concurrent use.
@@ -234,6 +236,19 @@ func (s *Stock) missingLocked() string {
 	return strings.Join(names, ", ")
 }
 
+// remind logs what the restore waits for, and what to do if that does not come.
+func (s *Stock) remind(ctx context.Context, missing string) {
+	if s.cfg.Rivals != nil {
+		if rivals := s.cfg.Rivals(ctx); len(rivals) > 0 {
+			s.cfg.Log.Warn("this master is being restored and waits for chunkservers, which may be with another master that runs. "+
+				"A restore is for one master only: stop the others, and have them join again later", "missing", missing, "others", rivals)
+			return
+		}
+	}
+	s.cfg.Log.Warn("this master is being restored and waits for chunkservers: what they have may be newer than the backup. "+
+		"If one is gone for good, stop this master and repeat 'dfs admin restore' with --without and its id", "missing", missing)
+}
+
 // await returns what all chunkservers have listed, when all are there.
 func (s *Stock) await(ctx context.Context) (*merge, error) {
 	settled := time.NewTimer(settleFor)
@@ -254,8 +269,7 @@ func (s *Stock) await(ctx context.Context) (*merge, error) {
 		case <-settled.C:
 			early = false
 		case <-tell.C:
-			s.cfg.Log.Warn("this master is being restored and waits for chunkservers: what they have may be newer than the backup. "+
-				"If one is gone for good, stop this master and repeat 'dfs admin restore' with --without and its id", "missing", missing)
+			s.remind(ctx, missing)
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

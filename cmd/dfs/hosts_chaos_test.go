@@ -1,0 +1,176 @@
+package main
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+)
+
+var (
+	chaosFor  = flag.Duration("chaos", 0, "how long TestChaos injects faults")
+	chaosSeed = flag.Uint64("chaos-seed", 0, "picks the faults of TestChaos; 0: at random")
+	freezes   = flag.Int("freezes", 0, "how often TestLeaderFrozen freezes the leader")
+)
+
+// lasts keeps a fault in place. It waits for no event: its length is the fault's size.
+func lasts(d time.Duration) { <-time.After(d) }
+
+// TestChaos freezes, kills and cuts off one machine after the other, while two mounts share an
+// SQLite database, a log and a locked counter. No call may fail, and nothing may be lost or doubled.
+func TestChaos(t *testing.T) {
+	if *chaosFor == 0 {
+		t.Skip("make hosts runs it")
+	}
+	if _, err := exec.LookPath("sqlite3"); err != nil {
+		t.Fatal("the test needs sqlite3")
+	}
+	t.Parallel()
+	seed := cmp.Or(*chaosSeed, rand.Uint64())
+	t.Logf("-chaos-seed %d", seed)
+	rng := rand.New(rand.NewPCG(seed, 0))
+	c := newTrio(t, 1)
+	c.spares[0].login(c.h2)
+	mounts := []*mounting{c.mount, c.spares[0].mount()}
+	runs(t, c.mount.dir, `echo 0 > counter; : > lines; sqlite3 db 'CREATE TABLE log(who, n); CREATE TABLE total(n); INSERT INTO total VALUES(0)'`)
+	var loads []*labour
+	for who, m := range mounts {
+		l := newLabour(m)
+		l.start("rows", fmt.Sprintf(`sqlite3 -cmd '.timeout 170000' db "BEGIN IMMEDIATE; INSERT INTO log VALUES(%d, $n); UPDATE total SET n = n + 1; COMMIT"; sleep 0.05`, who))
+		l.start("lines", fmt.Sprintf(`echo %d $n >> lines; sleep 0.02`, who))
+		l.start("counter", `flock counter sh -euc 'read -r c < counter; echo $((c+1)) 1<> counter'; sleep 0.02`)
+		loads = append(loads, l)
+	}
+
+	faults := 0
+	for began := time.Now(); time.Since(began) < *chaosFor; faults++ {
+		victim := c.machines()[rng.IntN(3)]
+		if rng.IntN(2) == 0 {
+			victim = c.h2.leaderAmong(c.machines()...)
+		}
+		t.Logf("%s: %s", victim.addr, c.inject(victim, rng))
+		c.h2.awaitMasters(c.machines()...)
+		c.h2.awaitChunkservers(3)
+		for _, l := range loads {
+			l.goesOn()
+		}
+	}
+
+	for _, l := range loads {
+		l.stop()
+	}
+	c.mount.remount()
+	rows, counted, lines := 0, 0, strings.Split(runs(t, c.mount.dir, "cat lines"), "\n")
+	for who, l := range loads {
+		rows, counted = rows+len(l.all["rows"].done()), counted+len(l.all["counter"].done())
+		stored := strings.Fields(runs(t, c.mount.dir, fmt.Sprintf("sqlite3 db 'SELECT n FROM log WHERE who = %d ORDER BY rowid'", who)))
+		if want := l.all["rows"].done(); !slices.Equal(stored, want) {
+			t.Errorf("mount %d has committed %d rows, and the database has %d", who, len(want), len(stored))
+		}
+		var appended []string
+		for _, line := range lines {
+			if n, ok := strings.CutPrefix(line, fmt.Sprint(who, " ")); ok {
+				appended = append(appended, n)
+			}
+		}
+		if want := l.all["lines"].done(); !slices.Equal(appended, want) {
+			t.Errorf("mount %d has appended %d lines, and the file has %d", who, len(want), len(appended))
+		}
+	}
+	if got, want := runs(t, c.mount.dir, "sqlite3 db 'PRAGMA integrity_check; SELECT n FROM total'; cat counter"), fmt.Sprintf("ok\n%d\n%d\n", rows, counted); got != want {
+		t.Errorf("integrity, total and counter are %q, want %q", got, want)
+	}
+	t.Logf("%d faults, %d transactions, %d lines, %d locked increments", faults, rows, len(lines)-1, counted)
+	c.h2.awaitReplicas()
+	c.sameState()
+}
+
+// inject does one random thing to a machine, undoes it, and says what it was.
+func (c *trio) inject(h *host, rng *rand.Rand) string {
+	d := time.Duration(300+rng.IntN(5000)) * time.Millisecond
+	switch rng.IntN(6) {
+	case 0:
+		h.signal(syscall.SIGSTOP)
+		lasts(d)
+		h.signal(syscall.SIGCONT)
+		return fmt.Sprint("frozen for ", d)
+	case 1:
+		h.unplug()
+		lasts(d)
+		h.plug()
+		return fmt.Sprint("cut off for ", d)
+	case 2:
+		powerOff(h)
+		lasts(d)
+		powerOn(h)
+		return fmt.Sprint("switched off for ", d)
+	case 3:
+		other := slices.DeleteFunc(c.machines(), func(o *host) bool { return o == h })[rng.IntN(2)]
+		ip(c.t, "-n", h.ns, "route", "add", "blackhole", other.addr)
+		lasts(d)
+		ip(c.t, "-n", h.ns, "route", "del", "blackhole", other.addr)
+		return fmt.Sprintf("cut off from %s for %v", other.addr, d)
+	case 4:
+		_, err := c.h2.typed("dfs admin masters lead " + h.addr) // it may be refused
+		return fmt.Sprint("given the lead: ", err)
+	}
+	server := h.servers[rng.IntN(len(h.servers))]
+	_ = server.end(syscall.SIGKILL) // that is what it ends of
+	lasts(d)
+	server.start()
+	return fmt.Sprintf("%s killed for %v", strings.Fields(server.line)[1], d)
+}
+
+// TestLeaderFrozen freezes the leader for longer than an election takes, while commands wait in it.
+// A resumed leader used to store them under its successor's term.
+func TestLeaderFrozen(t *testing.T) {
+	if *freezes == 0 {
+		t.Skip("make hosts runs it")
+	}
+	t.Parallel()
+	c := newTrio(t, 0)
+	var stop atomic.Bool
+	var changes atomic.Int64
+	var wg sync.WaitGroup
+	for i := range 16 {
+		name := filepath.Join(c.mount.dir, fmt.Sprint("changed", i))
+		if err := os.WriteFile(name, nil, 0o644); err != nil {
+			t.Fatal(err)
+		}
+		wg.Go(func() {
+			for mode := os.FileMode(0); !stop.Load(); mode++ {
+				if err := os.Chmod(name, 0o600|mode&0o77); err != nil {
+					t.Error(err)
+					return
+				}
+				changes.Add(1)
+			}
+		})
+	}
+	end := sync.OnceFunc(func() { stop.Store(true); wg.Wait() })
+	defer end()
+	for range *freezes {
+		c.h2.awaitMasters(c.machines()...)
+		leader := c.h2.leaderAmong(c.machines()...).server("master").cmd.Process
+		if err := leader.Signal(syscall.SIGSTOP); err != nil {
+			t.Fatal(err)
+		}
+		lasts(1500 * time.Millisecond)
+		if err := leader.Signal(syscall.SIGCONT); err != nil {
+			t.Fatal(err)
+		}
+	}
+	end()
+	t.Logf("%d freezes under %d changes", *freezes, changes.Load())
+	c.sameState()
+}
