@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"time"
 
 	"dfs/testcluster"
 )
@@ -30,10 +31,28 @@ func stalls(ctx context.Context, e *env, match string, trials int) error {
 				return err
 			}
 		}
-		if err := errors.Join(e.cluster.AddMasters(ctx), e.ensureMount(ctx)); err != nil {
-			return err
-		}
-		rows, err := testcluster.MeasureFailovers(ctx, e.cluster, e.mount, trials)
-		return errors.Join(err, testcluster.PrintFailovers(os.Stdout, rows))
+		_, err := encrypted(func(ctx context.Context, e *env) (float64, error) { return 0, failovers(ctx, e, trials) })(ctx, e)
+		return err
 	})
+}
+
+// failovers measures the recommended cluster: three masters, with TLS.
+func failovers(ctx context.Context, e *env, trials int) error {
+	if err := errors.Join(e.cluster.AddMasters(ctx), e.ensureMount(ctx)); err != nil {
+		return err
+	}
+	rows, err := testcluster.MeasureFailovers(ctx, e.cluster, e.mount, trials)
+	if err := errors.Join(err, testcluster.PrintFailovers(os.Stdout, rows)); err != nil {
+		return err
+	}
+	leading, frozen, err := testcluster.MeasureShell(ctx, e.cluster, trials+1)
+	if err != nil {
+		return err
+	}
+	median := func(list []time.Duration) time.Duration {
+		return testcluster.Quantile(list, 0.5).Round(time.Millisecond)
+	}
+	fmt.Printf("\ndfs ls, median: %v while the first master leads, %v while it is off (the first time %v)\n",
+		median(leading), median(frozen[1:]), median(frozen[:1]))
+	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/vfs"
 )
 
 // Config describes a chunkserver process. Sizes are bytes.
@@ -23,6 +24,9 @@ type Config struct {
 	Advertise string
 	// Masters are addresses of masters; one is enough, because it names the others.
 	Masters []string
+	// Spare, if not nil, is a directory apart from the disks. It keeps a second copy of the masters'
+	// addresses, so that a server with new disks finds them although the configured ones are gone.
+	Spare vfs.FS
 	// Deployment is that of a relocated cluster; empty: the original one.
 	Deployment dfs.Deployment
 	// Network is what to listen and dial on; nil: TCP.

@@ -32,11 +32,19 @@ func (s *Server) newResolver() *resolver.Resolver {
 // Masters returns the addresses at which the server looks for its masters; valid after Start.
 func (s *Server) Masters() []string { return s.masters.Addrs() }
 
-// savedMasters returns the list of the first disk that has one. A clone must not call the masters
+// mastersPlaces returns the directories that keep mastersFile.
+func (s *Server) mastersPlaces() []vfs.FS {
+	if s.cfg.Spare == nil {
+		return []vfs.FS{s.cfg.Disks[0].FS}
+	}
+	return []vfs.FS{s.cfg.Spare, s.cfg.Disks[0].FS}
+}
+
+// savedMasters returns the first list that can be read. A clone must not call the masters
 // of its original, so the list of another deployment does not count.
 func (s *Server) savedMasters() []string {
-	for _, disk := range s.cfg.Disks {
-		text, err := vfs.ReadFile(disk.FS, mastersFile, 4*dfs.KiB)
+	for _, dir := range s.mastersPlaces() {
+		text, err := vfs.ReadFile(dir, mastersFile, 4*dfs.KiB)
 		lines, deployment := strings.Fields(string(text)), ""
 		if err != nil || len(lines) == 0 {
 			continue
@@ -51,16 +59,14 @@ func (s *Server) savedMasters() []string {
 	return nil
 }
 
-// saveMasters writes the list to the first disk that takes it.
+// saveMasters writes the list.
 func (s *Server) saveMasters(addrs []string) {
 	if s.cfg.Deployment != "" {
 		addrs = append([]string{deploymentLine + string(s.cfg.Deployment)}, addrs...)
 	}
-	var err error
-	for _, disk := range s.cfg.Disks {
-		if err = vfs.WriteFile(disk.FS, mastersFile, []byte(strings.Join(addrs, "\n")+"\n"), 0o644); err == nil {
-			return
+	for _, dir := range s.mastersPlaces() {
+		if err := vfs.WriteFile(dir, mastersFile, []byte(strings.Join(addrs, "\n")+"\n"), 0o644); err != nil {
+			s.log.Warn("cannot save the master addresses; after a restart a configured master may have to be reachable", "error", err)
 		}
 	}
-	s.log.Warn("cannot save the master addresses; after a restart a configured master must be reachable", "error", err)
 }

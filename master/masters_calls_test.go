@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"dfs/internal/bubble"
 	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -38,6 +39,23 @@ func TestSingleMasterNamesNoAddress(t *testing.T) {
 		w.eventually("its record", time.Minute, func() bool { return len(addrs(w.m.addresses(), 0)) == 1 })
 		if named := dfserr.RedirectOf(w.m.notLeading()).Masters; len(named) > 0 {
 			t.Errorf("it names %q", named)
+		}
+	})
+}
+
+// A program of an earlier build is listed while it keeps a stream open, and not long after.
+func TestOldCallersAreForgotten(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var o oneMaster
+		end := o.note(t.Context())
+		time.Sleep(time.Hour)
+		if got := o.callers(); len(got) != 1 {
+			t.Errorf("an idle mount is not listed: %v", got)
+		}
+		end()
+		time.Sleep(15 * time.Second)
+		if got := o.callers(); len(got) != 0 {
+			t.Errorf("a restarted one is still listed: %v", got)
 		}
 	})
 }

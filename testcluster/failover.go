@@ -21,8 +21,12 @@ import (
 // How long programs on a mount are held up when another master has to lead: MeasureFailovers has
 // that happen to real processes again and again.
 
-// HandedOver is the blow by which an administrator has another master lead.
-const HandedOver Blow = "handed over"
+const (
+	// HandedOver is the blow by which an administrator has another master lead.
+	HandedOver Blow = "handed over"
+	// Vanished freezes the leader together with a chunkserver, as when their machine loses power.
+	Vanished Blow = "machine vanished"
+)
 
 // Failovers is what programs on a mount noticed of one kind of blow to the leading master.
 type Failovers struct {
@@ -31,6 +35,9 @@ type Failovers struct {
 	Changes []time.Duration
 	// Writes has the slowest write of a program that writes 4 KiB after 4 KiB to an open file.
 	Writes []time.Duration
+	// Synced has the slowest overwrite and fsync of a file whose chunk no longer has its first
+	// version, and Small the slowest create, write and close of a file of 5 KB.
+	Synced, Small []time.Duration
 	// Disturbed counts the trials that are not in these, because the machine itself was late.
 	Disturbed int
 }
@@ -53,10 +60,10 @@ func MeasureFailovers(ctx context.Context, p *Processes, dir string, trials int)
 		return nil, err
 	}
 	defer c.Close()
-	rows := []Failovers{{Blow: Killed}, {Blow: Frozen}, {Blow: HandedOver}}
+	rows := []Failovers{{Blow: Killed}, {Blow: Frozen}, {Blow: HandedOver}, {Blow: Vanished}}
 	for trial := range trials {
 		for i := range rows {
-			f := &failover{p: p, c: c, row: &rows[i], dir: filepath.Join(dir, fmt.Sprintf("failover-%d-%d", trial, i))}
+			f := &failover{p: p, c: c, row: &rows[i], server: trial % p.Chunkservers(), dir: filepath.Join(dir, fmt.Sprintf("failover-%d-%d", trial, i))}
 			if err := f.run(ctx); err != nil {
 				return rows, fmt.Errorf("trial %d, leader %s: %w", trial, rows[i].Blow, err)
 			}
@@ -67,10 +74,11 @@ func MeasureFailovers(ctx context.Context, p *Processes, dir string, trials int)
 
 // failover is one blow.
 type failover struct {
-	p   *Processes
-	c   *client.Client
-	row *Failovers
-	dir string
+	p      *Processes
+	c      *client.Client
+	row    *Failovers
+	dir    string
+	server int // the chunkserver on the leader's machine
 }
 
 func (f *failover) run(ctx context.Context) error {
@@ -86,18 +94,24 @@ func (f *failover) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	older, err := f.olderFile()
+	if err != nil {
+		return errors.Join(err, file.Close())
+	}
 	var wg sync.WaitGroup
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	written, clock := newPace(), newPace()
-	var writeErr error
+	written, synced, small, clock := newPace(), newPace(), newPace(), newPace()
+	var writeErr, syncErr, smallErr error
 	wg.Go(func() { writeErr = writePieces(running, file, written) })
+	wg.Go(func() { syncErr = writePieces(running, syncing{older}, synced) })
+	wg.Go(func() { smallErr = writePieces(running, smallFiles(f.dir), small) })
 	wg.Go(func() { watchClock(running, clock) })
-	changed, err := f.strike(ctx, victim, written)
+	changed, err := f.strike(ctx, victim, written, synced, small)
 	stop()
 	err = errors.Join(err, f.undo(ctx, victim))
 	wg.Wait()
-	if err := errors.Join(err, writeErr, file.Close(), os.RemoveAll(f.dir)); err != nil {
+	if err := errors.Join(err, writeErr, syncErr, smallErr, file.Close(), older.Close(), os.RemoveAll(f.dir)); err != nil {
 		return err
 	}
 	if clock.slowest > time.Millisecond+mostLate {
@@ -105,7 +119,36 @@ func (f *failover) run(ctx context.Context) error {
 		return nil
 	}
 	f.row.Changes, f.row.Writes = append(f.row.Changes, changed), append(f.row.Writes, written.slowest)
+	f.row.Synced, f.row.Small = append(f.row.Synced, synced.slowest), append(f.row.Small, small.slowest)
 	return nil
+}
+
+// olderFile returns an open file whose chunk has had its version raised, by a truncation.
+func (f *failover) olderFile() (*os.File, error) {
+	file, err := os.Create(filepath.Join(f.dir, "older"))
+	if err != nil {
+		return nil, err
+	}
+	_, err = file.Write(make([]byte, 2*stallFile))
+	if err = errors.Join(err, file.Sync(), file.Truncate(stallFile), file.Sync()); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// syncing is a file that is synced after each write.
+type syncing struct{ file *os.File }
+
+func (s syncing) WriteAt(p []byte, off int64) (int, error) {
+	n, err := s.file.WriteAt(p, off)
+	return n, errors.Join(err, s.file.Sync())
+}
+
+// smallFiles is a directory in which each write makes a new file, just too large for its inode.
+type smallFiles string
+
+func (dir smallFiles) WriteAt(p []byte, _ int64) (int, error) {
+	return len(p), os.WriteFile(filepath.Join(string(dir), fmt.Sprint("small", rand.Uint64())), make([]byte, 5000), 0o644)
 }
 
 // leader returns the master that leads, once both others have a vote and are up to date.
@@ -140,7 +183,7 @@ func (f *failover) change(name string) error {
 
 // strike deals the blow, and returns how long after it a name had been changed, once writes are
 // quick again.
-func (f *failover) strike(ctx context.Context, victim Node, written *pace) (changed time.Duration, err error) {
+func (f *failover) strike(ctx context.Context, victim Node, programs ...*pace) (changed time.Duration, err error) {
 	if err := pause(ctx, 200*time.Millisecond+rand.N(600*time.Millisecond)); err != nil { // heartbeats come every half second
 		return 0, err
 	}
@@ -150,6 +193,8 @@ func (f *failover) strike(ctx context.Context, victim Node, written *pace) (chan
 		err = syscall.Kill(victim.PID, syscall.SIGKILL)
 	case Frozen:
 		err = syscall.Kill(victim.PID, syscall.SIGSTOP)
+	case Vanished:
+		err = errors.Join(syscall.Kill(victim.PID, syscall.SIGSTOP), f.p.signal(f.server, syscall.SIGSTOP, true))
 	default:
 		var refusal string
 		if refusal, err = f.c.HandOver(ctx, ""); refusal != "" {
@@ -161,7 +206,7 @@ func (f *failover) strike(ctx context.Context, victim Node, written *pace) (chan
 	}
 	changed = time.Since(blownAt)
 	// A chunkserver that has not found the new leader stops when its lease ends, two seconds later.
-	for err == nil && written.calmFor(blownAt.Add(time.Second)) < stallCalm {
+	for err == nil && slices.ContainsFunc(programs, func(p *pace) bool { return p.calmFor(blownAt.Add(time.Second)) < stallCalm }) {
 		err = pause(ctx, 20*time.Millisecond)
 	}
 	return changed, err
@@ -174,6 +219,8 @@ func (f *failover) undo(ctx context.Context, victim Node) error {
 		return f.p.local(ctx, "start", victim.Name)
 	case Frozen:
 		return syscall.Kill(victim.PID, syscall.SIGCONT)
+	case Vanished:
+		return errors.Join(syscall.Kill(victim.PID, syscall.SIGCONT), f.p.signal(f.server, syscall.SIGCONT, false), pause(ctx, 2*time.Second))
 	}
 	return nil
 }
@@ -187,19 +234,47 @@ func watchClock(ctx context.Context, p *pace) {
 	}
 }
 
+// MeasureShell returns how long 'dfs ls /' takes while the first master leads, and then while it is
+// frozen, so many times each. The cluster must be encrypted: the login remembers the leader.
+func MeasureShell(ctx context.Context, p *Processes, times int) (leading, frozen []time.Duration, err error) {
+	first := p.Nodes("master")[0]
+	timed := func() (took []time.Duration, err error) {
+		for i := 0; i < times && err == nil; i++ {
+			began := time.Now()
+			err = p.run(ctx, "ls", "/")
+			took = append(took, time.Since(began))
+		}
+		return took, err
+	}
+	if err = p.run(ctx, "admin", "masters", "lead", first.Address); err == nil {
+		leading, err = timed()
+	}
+	if err == nil {
+		err = syscall.Kill(first.PID, syscall.SIGSTOP)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	frozen, err = timed()
+	return leading, frozen, errors.Join(err, syscall.Kill(first.PID, syscall.SIGCONT))
+}
+
 // PrintFailovers writes a table of the distributions.
 func PrintFailovers(w io.Writer, rows []Failovers) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "leading master\ttrials\tdisturbed\tnext change: median\tworst but one\tworst\tslowest write: median\tworst but one\tworst")
+	fmt.Fprintln(t, "leading master\ttrials\tdisturbed\tslowest\tmedian\tworst but one\tworst")
 	for _, r := range rows {
-		fmt.Fprintf(t, "%s\t%d\t%d", r.Blow, len(r.Changes), r.Disturbed)
-		for _, list := range [][]time.Duration{r.Changes, r.Writes} {
+		head := fmt.Sprintf("%s\t%d\t%d", r.Blow, len(r.Changes), r.Disturbed)
+		names := []string{"next change", "write", "overwrite and fsync of an older file", "create, write and close of 5 KB"}
+		for i, list := range [][]time.Duration{r.Changes, r.Writes, r.Synced, r.Small} {
+			fmt.Fprintf(t, "%s\t%s", head, names[i])
 			butOne := slices.Sorted(slices.Values(list))[:max(0, len(list)-1)]
 			for _, d := range []time.Duration{Quantile(list, 0.5), Quantile(butOne, 1), Quantile(list, 1)} {
 				fmt.Fprintf(t, "\t%v", d.Round(time.Millisecond))
 			}
+			fmt.Fprintln(t)
+			head = "\t\t"
 		}
-		fmt.Fprintln(t)
 	}
 	return t.Flush()
 }

@@ -28,7 +28,7 @@ func wantEnd(t *testing.T, m *master.Master, words string) {
 	t.Helper()
 	select {
 	case <-m.Failed():
-		if !strings.Contains(m.Err().Error(), words) {
+		if text := m.Err().Error(); !strings.Contains(text, words) || strings.Contains(text, "another chunkserver") {
 			t.Errorf("it ends with %q, want %q", m.Err(), words)
 		}
 	case <-time.After(time.Minute):

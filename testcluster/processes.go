@@ -61,13 +61,21 @@ func (p *Processes) AddMasters(ctx context.Context) error {
 	return p.local(ctx, "up", "--masters", "3")
 }
 
-// local runs one `dfs local` command and reads the state of the cluster anew.
-func (p *Processes) local(ctx context.Context, args ...string) error {
-	cmd := exec.CommandContext(ctx, p.bin, append(append([]string{"local"}, args...), "--dir", p.dir)...)
+// run runs one dfs command.
+func (p *Processes) run(ctx context.Context, args ...string) error {
+	cmd := exec.CommandContext(ctx, p.bin, args...)
 	// What `local` notes as the current cluster is the test's own business.
 	cmd.Env = append(os.Environ(), "XDG_CONFIG_HOME="+filepath.Join(p.dir, "config"), "DFS_RUN_DIR="+filepath.Join(p.dir, "run"))
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("dfs local %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(out))
+		return fmt.Errorf("dfs %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(out))
+	}
+	return nil
+}
+
+// local runs one `dfs local` command and reads the state of the cluster anew.
+func (p *Processes) local(ctx context.Context, args ...string) error {
+	if err := p.run(ctx, append(append([]string{"local"}, args...), "--dir", p.dir)...); err != nil {
+		return err
 	}
 	b, err := os.ReadFile(filepath.Join(p.dir, "cluster.json"))
 	if os.IsNotExist(err) && args[0] == "down" {

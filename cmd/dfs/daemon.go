@@ -297,7 +297,16 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 		opened = append(opened, d)
 		disks = append(disks, store.Disk{Name: dir, FS: d, Device: vfs.Device(dir)})
 	}
+	var spare vfs.FS
+	if s.TLSDir != "" {
+		d, err := vfs.OS(s.TLSDir)
+		if err != nil {
+			return giveUp(fmt.Errorf("tls_dir: %w", err))
+		}
+		opened, spare = append(opened, d), d
+	}
 	c, err := chunkserver.New(chunkserver.Config{
+		Spare: spare,
 		Disks: disks, Listen: s.Listen, Advertise: advertise, Network: network, Identity: identity, Insecure: s.Insecure == "on", Masters: masters, Deployment: deployment, Rack: s.Rack, Reserve: int64(s.Reserve),
 		LocalSocket: socket, ScrubInterval: s.ScrubInterval, ScrubRate: int64(s.ScrubRate), PackAfter: cmp.Or(s.PackAfter, -1), Software: version, Logger: log,
 	})

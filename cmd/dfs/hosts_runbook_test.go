@@ -318,9 +318,16 @@ func (r *runbook) moveAll() {
 // clone starts clones beside the original: first by mistake, then as the manual says.
 func (r *runbook) clone() {
 	clones := r.spares
+	for _, h := range r.machines() { // snapshots of virtual machines, all of one moment
+		h.signal(syscall.SIGSTOP)
+	}
 	for i, h := range r.machines() {
 		clones[i].cloneOf(h)
 	}
+	for _, h := range r.machines() {
+		h.signal(syscall.SIGCONT)
+	}
+	r.h2.awaitChunkservers(r.running())
 	for _, h := range clones {
 		for _, file := range []string{h.path("etc/master.toml"), h.path("etc/chunkserver.toml")} {
 			text, err := os.ReadFile(file)
@@ -358,7 +365,7 @@ func (r *runbook) clone() {
 	for i, h := range clones {
 		h.must(fmt.Sprint("dfs mkdir /clone", i))
 	}
-	clones[2].must("dfs appendToFile " + clones[2].file("more", content(0)) + " /file1")
+	clones[2].must("dfs appendToFile " + clones[2].file("more", content(0)) + " /check1")
 	r.user.awaitOutput("dfs ls --masters "+clones[1].addr+" /", "/clone2")
 	if names := r.user.must("dfs ls /"); strings.Contains(names, "clone") {
 		r.t.Errorf("the original has the clone's names:\n%s", names)
@@ -416,8 +423,12 @@ func (r *runbook) salvage() {
 	powerOff(r.h1, r.h3)
 	last := r.h2.server("master")
 	last.awaitLog("waits for a second master")
+	logged := strings.Count(last.said(), "\n")
 	r.user.refused("dfs ls /", "Answering, but not leading: "+r.h2.addr, "Not answering: ", r.h1.addr, "start a missing one")
 	r.h2.refused("dfs admin health", "UNKNOWN", "Not answering: ", r.h3.addr)
+	if more := strings.Count(last.said(), "\n") - logged; more > 10 {
+		r.t.Errorf("the last master has logged %d lines while it waited", more)
+	}
 
 	last.stop()
 	config, backup := " --config "+r.h2.path("etc/master.toml")+" ", r.h2.path("salvaged")

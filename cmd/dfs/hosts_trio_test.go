@@ -54,7 +54,7 @@ func content(n int) string { return strings.Repeat(fmt.Sprintf("file %04d\n", n)
 func (c *trio) check() {
 	c.t.Helper()
 	c.files++
-	path := filepath.Join(c.mount.dir, fmt.Sprint("file", c.files))
+	path := filepath.Join(c.mount.dir, fmt.Sprint("check", c.files))
 	f, err := os.Create(path)
 	if err == nil {
 		_, err = f.WriteString(content(c.files))
@@ -72,8 +72,8 @@ func (c *trio) check() {
 func (h *host) hasFiles(n int) {
 	h.t.Helper()
 	for i := 1; i <= n; i++ {
-		if got := h.must(fmt.Sprint("dfs cat /file", i)); got != content(i) {
-			h.t.Errorf("/file%d has %d bytes, and not what was written", i, len(got))
+		if got := h.must(fmt.Sprint("dfs cat /check", i)); got != content(i) {
+			h.t.Errorf("/check%d has %d bytes, and not what was written", i, len(got))
 		}
 	}
 }
@@ -278,13 +278,11 @@ func higherAddress(addr string) netip.Prefix {
 // renumber moves the host to its higherAddress.
 func (h *host) renumber() { h.moves(netip.MustParsePrefix(h.addr+"/24"), higherAddress(h.addr)) }
 
-// cloneOf gives this host the disk of another, as a snapshot of a virtual machine would.
+// cloneOf gives this host the disk of another, which is frozen or off.
 func (h *host) cloneOf(original *host) {
 	h.t.Helper()
-	original.signal(syscall.SIGSTOP)
 	const script = `cp -a --sparse=always "$0"/etc "$0"/var "$1" && sed -i "s|$0|$1|g" "$1"/etc/*.toml && { [ ! -e "$0"/config ] || cp -a "$0"/config "$1"; }`
 	out, err := exec.Command("sh", "-c", script, original.dir, h.dir).CombinedOutput()
-	original.signal(syscall.SIGCONT)
 	if err != nil {
 		h.t.Fatalf("cloning: %v %s", err, out)
 	}
