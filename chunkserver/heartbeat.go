@@ -516,7 +516,7 @@ func upTo(ids []dfs.ChunkID, last dfs.ChunkID) (numbers []uint64, rest []dfs.Chu
 }
 
 func (s *Server) chunkReport(part []dfs.ChunkID) *dfsv1.ChunkReport {
-	r := &dfsv1.ChunkReport{Server: uint64(s.ID()), Incarnation: s.incarnation}
+	r := &dfsv1.ChunkReport{Server: uint64(s.ID()), Incarnation: s.incarnation, RunningSince: s.runningSince.Load()}
 	for _, id := range part {
 		r.Chunks = append(r.Chunks, uint64(id))
 	}

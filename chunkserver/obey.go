@@ -57,6 +57,7 @@ func (s *Server) obey(addr string, index dfs.Index) error {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "the master at %s is at index %d, and a master at index %d was obeyed here: it is an old copy, or was replaced by a restored one; stop it", addr, index, known)
 	}
 	o.index = index
+	s.runningSince.CompareAndSwap(0, uint64(index))
 	jump, noted := index-o.noted > obeyedJump, o.noted
 	due := index > noted && time.Since(o.notedAt) >= obeyedEvery
 	if jump || due {

@@ -3,8 +3,10 @@ package testcluster
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"os"
+	"sync"
 	"testing"
 	"time"
 
@@ -93,6 +95,38 @@ func TestWritesAfterAHandOver(t *testing.T) {
 		time.Sleep(200 * time.Millisecond)
 		if took := overwrite(ctx, t, f); took < dfs.ServingLease {
 			t.Errorf("a write took %v, while a chunkserver may still serve a replica that the former leader has dropped", took)
+		}
+	})
+}
+
+// The leader's machine vanishes with its chunkserver, just after chunks were placed there. The other
+// servers have no replica of those yet, which used to look like a loss: the chunks waited for the
+// vanished server for ever.
+func TestNewChunksWhenTheLeadersMachineVanishes(t *testing.T) {
+	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		f := olderFile(ctx, t, cl, c)
+		defer f.Close()
+		time.Sleep(10 * time.Second)
+		primary, leader := member(ctx, t, cl, "/f", 0), masterHost(cl.leader())
+		check(t, cl.PauseChunkserver(ctx, primary))
+		defer func() { check(t, cl.ResumeChunkserver(ctx, primary)) }()
+		began := time.Now()
+		var wg sync.WaitGroup
+		for i := range 12 {
+			wg.Go(func() {
+				if err := c.WriteFile(ctx, fmt.Sprint("/new", i), pattern(5000, 1), 0o644); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(100 * time.Millisecond)
+		cl.Net.Pause(leader)
+		defer cl.Net.Resume(leader)
+		overwrite(ctx, t, f)
+		wg.Wait()
+		if took := time.Since(began); took > 5*time.Second {
+			t.Errorf("the writes took %v", took)
 		}
 	})
 }

@@ -50,7 +50,7 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 	if _, err := rs.meta.ReadBarrier(ctx); err != nil {
 		return err
 	}
-	j := &reportJoin{rs: rs, server: id, complete: rs.fleet.complete(id), found: map[dfs.ChunkID]doubt{}}
+	j := &reportJoin{rs: rs, server: id, complete: rs.fleet.complete(id), since: dfs.Index(first.GetRunningSince()), found: map[dfs.ChunkID]doubt{}}
 	err = j.run(ctx, stream, first)
 	if err != nil {
 		rs.fleet.reportFailed(id, seat)
@@ -67,7 +67,8 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 type reportJoin struct {
 	rs       *Replicas
 	server   dfs.ServerID
-	complete bool // whatever was written there is there
+	complete bool      // whatever was written there is there
+	since    dfs.Index // the process has been running since then; 0: not known
 
 	last    dfs.ChunkID   // ids up to this one have been compared
 	started bool          // last is an id of the report
@@ -212,6 +213,9 @@ func (j *reportJoin) judge(id dfs.ChunkID, r *chunks.Record, held bool) doubt {
 	case r.Born || unsynced && !j.complete:
 		return lost
 	case alone:
+		return 0
+	case j.complete && j.since != 0 && r.Birth > j.since:
+		// It has never had the replica. An acknowledgement needs every replica, so it lacks nothing.
 		return 0
 	}
 	return old // there may never have been one: the others tell

@@ -740,9 +740,10 @@ type ChunkReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Server        uint64                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Chunks        []uint64               `protobuf:"varint,3,rep,packed,name=chunks,proto3" json:"chunks,omitempty"` // ascending
-	Old           []uint64               `protobuf:"varint,4,rep,packed,name=old,proto3" json:"old,omitempty"`       // those of them on disks that have missed something
-	Stuck         []uint64               `protobuf:"varint,5,rep,packed,name=stuck,proto3" json:"stuck,omitempty"`   // those of them on disks that take no writes any more
+	Chunks        []uint64               `protobuf:"varint,3,rep,packed,name=chunks,proto3" json:"chunks,omitempty"`                          // ascending
+	Old           []uint64               `protobuf:"varint,4,rep,packed,name=old,proto3" json:"old,omitempty"`                                // those of them on disks that have missed something
+	Stuck         []uint64               `protobuf:"varint,5,rep,packed,name=stuck,proto3" json:"stuck,omitempty"`                            // those of them on disks that take no writes any more
+	RunningSince  uint64                 `protobuf:"varint,6,opt,name=running_since,json=runningSince,proto3" json:"running_since,omitempty"` // the first index that a master has told this process; 0: not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -810,6 +811,13 @@ func (x *ChunkReport) GetStuck() []uint64 {
 		return x.Stuck
 	}
 	return nil
+}
+
+func (x *ChunkReport) GetRunningSince() uint64 {
+	if x != nil {
+		return x.RunningSince
+	}
+	return 0
 }
 
 type ChunkReportReply struct {
@@ -1185,13 +1193,14 @@ const file_dfs_v1_cluster_proto_rawDesc = "" +
 	"\x06device\x18\x10 \x01(\tR\x06device\x12\x12\n" +
 	"\x04room\x18\x11 \x01(\x03R\x04room\x12\x18\n" +
 	"\amasters\x18\x12 \x03(\tR\amasters\x12\x17\n" +
-	"\atime_ns\x18\x13 \x01(\x03R\x06timeNs\"\x87\x01\n" +
+	"\atime_ns\x18\x13 \x01(\x03R\x06timeNs\"\xac\x01\n" +
 	"\vChunkReport\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x16\n" +
 	"\x06chunks\x18\x03 \x03(\x04R\x06chunks\x12\x10\n" +
 	"\x03old\x18\x04 \x03(\x04R\x03old\x12\x14\n" +
-	"\x05stuck\x18\x05 \x03(\x04R\x05stuck\"\x12\n" +
+	"\x05stuck\x18\x05 \x03(\x04R\x05stuck\x12#\n" +
+	"\rrunning_since\x18\x06 \x01(\x04R\frunningSince\"\x12\n" +
 	"\x10ChunkReportReply\"C\n" +
 	"\x13AcquireLeaseRequest\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\x04R\x06server\x12\x14\n" +
