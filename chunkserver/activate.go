@@ -52,6 +52,9 @@ func (c *chunk) fly(f *flight) {
 			if errors.Is(err, dfserr.ErrNotExist) || errors.Is(err, dfserr.ErrNoReplica) {
 				outcome = err
 			}
+			if errors.Is(err, errOnlyReplicaFull) { // a writer would retry in vain
+				outcome = dfserr.Errorf(dfserr.ErrNoSpace, "%v", err)
+			}
 			if !c.ready {
 				c.dropWaitersLocked(0, outcome)
 			}
@@ -135,6 +138,7 @@ func (c *chunk) activate(ctx context.Context) error {
 			c.srv.log.Warn("replica cannot be brought into step", "chunk", c.id, "version", grant.cfg.version, "server", peer.server, "error", peer.err)
 			c.mu.Lock()
 			c.fault = &failure{server: peer.server, version: grant.cfg.version, reason: peer.err.Error(), corrupt: errors.Is(peer.err, dfserr.ErrCorrupt)}
+			c.fault.noSpace = errors.Is(peer.err, dfserr.ErrNoSpace)
 			c.mu.Unlock()
 		default:
 			return err
@@ -146,12 +150,18 @@ func (c *chunk) activate(ctx context.Context) error {
 	return dfserr.Errorf(dfserr.ErrUnavailable, "activate chunk %s: given up after %d configurations", c.id, maxAttempts)
 }
 
+// errOnlyReplicaFull says that a chunk cannot be activated because its only replica has no space.
+var errOnlyReplicaFull = dfserr.Errorf(dfserr.ErrNoReplica, "the disk of the only replica is full")
+
 // giveUp ends the role after this server's own replica was reported lost; cfg is what the master
 // goes on with.
 func (c *chunk) giveUp(f *failure, cfg *chunkConfig) error {
 	sentinel := dfserr.ErrNotPrimary
 	if cfg.primary() == c.srv.ID() { // there is no other
 		sentinel = dfserr.ErrNoReplica
+	}
+	if f.noSpace && cfg.primary() == c.srv.ID() && len(cfg.replicas) == 1 {
+		sentinel = errOnlyReplicaFull
 	}
 	out := dfserr.Errorf(sentinel, "chunk %s version %d: the replica on this server is lost: %s", c.id, cfg.version, f.reason)
 	c.mu.Lock()

@@ -69,6 +69,7 @@ type failure struct {
 	reason  string
 	corrupt bool
 	full    bool // the replica is whole, and has no room to grow
+	noSpace bool // the replica could not be created or prepared because its disk is full
 }
 
 // reportFailure tells the master of a replica that cannot be used and returns the configuration to

@@ -112,14 +112,11 @@ func (f *File) SetAttrNow(ctx context.Context, who Caller, change AttrChange, da
 	return attrOf(a), ok
 }
 
-// Leave is Record for the close of a descriptor, which is followed by that of the last one. Of a
-// small file that is on its way it leaves a copy with the master the first time, which outlives
-// this client, and does not wait.
+// Leave does the same as Record.
+//
+// Deprecated: Use Record.
 func (f *File) Leave(ctx context.Context, modifiedAt func() time.Time) error {
-	if err := f.use("close"); err != nil {
-		return err
-	}
-	return pathErr("close", f.name, f.open.Leave(ctx, modifiedAt))
+	return f.Record(ctx, modifiedAt)
 }
 
 // Record tells the master how long the file is and when it was last modified, if there is something

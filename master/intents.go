@@ -30,8 +30,8 @@ const (
 	// intentsPatience is after how long they are made although nothing has happened to the session.
 	// A loss of power takes those that are younger.
 	intentsPatience = 500 * time.Millisecond
-	// contentPatience is the same for what files are to hold, which the client sends again and
-	// again while it lives.
+	// contentPatience is the same for the bytes of a file, which only masters of earlier releases
+	// have stored as intents. Their client keeps sending them to the chunk while it lives.
 	contentPatience = time.Minute
 )
 
@@ -44,8 +44,7 @@ func (m *Master) openIntents() error {
 	return err
 }
 
-// leaveIntents keeps what a session is about to tell, if that would be accepted now, and what is on
-// its way to chunks.
+// leaveIntents keeps what a session is about to tell, if that would be accepted now.
 func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*dfsv1.ChangeNamesReply, error) {
 	session := dfs.SessionID(r.GetHeader().GetSession())
 	if err := checkChanges(r); err != nil {
@@ -54,7 +53,13 @@ func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*
 	if err := l.room(); err != nil {
 		return nil, err
 	}
-	number, contents := uint64(0), r.GetContents()
+	if len(r.GetContents()) > 0 {
+		// Clients of earlier releases offer the bytes of files that need a chunk. The master cannot
+		// promise that a chunkserver will have space for them. After this refusal the client waits
+		// for the replicas; after ErrInvalid it would send no intents at all.
+		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "the master keeps no file data on its way to a chunk")
+	}
+	number := uint64(0)
 	for _, c := range r.GetChanges() {
 		if c.GetNumber() <= number {
 			return nil, dfserr.Errorf(dfserr.ErrInvalid, "change %d of names after %d", c.GetNumber(), number)
@@ -62,15 +67,10 @@ func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*
 		number = c.GetNumber()
 	}
 	own := func(dfs.InodeID) bool { return false }
-	if len(contents) > 0 || slices.ContainsFunc(r.GetRights(), (*dfsv1.BehindRight).GetUntold) {
+	if slices.ContainsFunc(r.GetRights(), (*dfsv1.BehindRight).GetUntold) {
 		var err error
 		if own, err = l.reserved(session); err != nil {
 			return nil, err
-		}
-	}
-	for _, c := range contents {
-		if id := dfs.InodeID(c.GetInode()); !own(id) || len(c.GetData()) > dfs.SmallMax {
-			return nil, dfserr.Errorf(dfserr.ErrInvalid, "%d bytes for inode %d", len(c.GetData()), id)
 		}
 	}
 	// As the intents are added, so that who ends the session or a right from there on finds them.
@@ -96,15 +96,11 @@ func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*
 	}
 	var list []intents.Intent
 	if number > 0 {
-		r.Contents = nil
 		b, err := proto.Marshal(r)
 		if err != nil {
 			return nil, dfserr.Errorf(dfserr.ErrInvalid, "intents: %v", err)
 		}
 		list = append(list, intents.Intent{Session: session, Number: number, Data: b})
-	}
-	for _, c := range contents {
-		list = append(list, intents.Intent{Session: session, Inode: dfs.InodeID(c.GetInode()), Data: c.GetData()})
 	}
 	if err := l.intents.Add(check, list...); err != nil {
 		return nil, err

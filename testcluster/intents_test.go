@@ -53,7 +53,7 @@ func TestClosedFilesOutliveTheClient(t *testing.T) {
 					t.Errorf("closing a file in new directories takes %v, in an old one %v", d, took)
 				}
 				whole := w.whole("whole", 20_000)
-				w.must(whole.Leave(w.ctx, time.Now))
+				w.must(whole.Record(w.ctx, time.Now))
 				w.cl.Net.Pause(w.hostA)
 				then(w)
 				w.wantFile("whole1", pattern(20_000, 3))
@@ -95,7 +95,7 @@ func TestClosedFilesOutliveClientAndLeader(t *testing.T) {
 				f := w.file(w.home, "file")
 				_, err := f.WriteBehindAt(pattern(size, 3), 0)
 				w.must(err)
-				w.must(f.Leave(w.ctx, time.Now))
+				w.must(f.Record(w.ctx, time.Now))
 				w.cl.killMaster(w.cl.leader())
 				w.cl.Net.Pause(w.hostA)
 				w.wantFile("file", pattern(size, 3))
@@ -161,8 +161,8 @@ func (w *alone) whole(name string, n int) *client.File {
 	return nil
 }
 
-// TestWholeFileAtAnyMoment ends a client at each moment of the way of a small file from its close
-// to its chunk.
+// TestWholeFileAtAnyMoment ends a client at each moment between the close of a small file and the
+// commit of its length.
 func TestWholeFileAtAnyMoment(t *testing.T) {
 	for restarts, step := range map[bool]time.Duration{false: time.Millisecond, true: 2300 * time.Microsecond} {
 		t.Run(fmt.Sprintf("the master restarts %v", restarts), func(t *testing.T) {
@@ -170,7 +170,7 @@ func TestWholeFileAtAnyMoment(t *testing.T) {
 				withHome(t, 10*time.Second, func(w *alone) {
 					w.links(func(cs string) { w.cl.Net.SetDelay(w.hostA, cs, 300*time.Microsecond) })
 					f := w.whole("x", 30_000)
-					w.must(f.Leave(w.ctx, time.Now))
+					w.must(f.Record(w.ctx, time.Now))
 					time.Sleep(after)
 					w.cl.Net.Pause(w.hostA)
 					if restarts {
@@ -190,14 +190,13 @@ func TestWholeFileAtAnyMoment(t *testing.T) {
 	}
 }
 
-// TestWholeFileWithoutChunkservers closes a small file just before all chunkservers stop for a
+// TestWholeFileWithoutChunkservers writes a small file just before all chunkservers stop for a
 // while. The client lives on.
 func TestWholeFileWithoutChunkservers(t *testing.T) {
 	for _, away := range []time.Duration{time.Second, 3 * time.Minute} {
 		t.Run(away.String(), func(t *testing.T) {
 			withHome(t, 20*time.Minute, func(w *alone) {
 				f := w.whole("x", 30_000)
-				w.must(f.Leave(w.ctx, time.Now))
 				for i := range w.cl.Chunkservers() {
 					w.must(w.cl.KillChunkserver(w.ctx, i))
 				}

@@ -165,7 +165,7 @@ func TestClusterGrows(t *testing.T) {
 						if _, err := f.WriteBehindAt(growing(int64(i)), 0); err != nil {
 							return
 						}
-						if f.Leave(ctx, time.Now) != nil {
+						if f.Record(ctx, time.Now) != nil {
 							return
 						}
 						made.Store(int64(i + 1))

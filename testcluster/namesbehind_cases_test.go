@@ -36,9 +36,14 @@ func withHome(t *testing.T, opTimeout time.Duration, f func(w *alone)) {
 
 // withHomeAt is withHome on a cluster of so many masters.
 func withHomeAt(t *testing.T, masters int, opTimeout time.Duration, f func(w *alone)) {
+	withHomeIn(t, Config{MasterCount: masters}, opTimeout, f)
+}
+
+// withHomeIn is withHome on a cluster with the given masters and chunkservers.
+func withHomeIn(t *testing.T, base Config, opTimeout time.Duration, f func(w *alone)) {
 	w := &alone{}
 	cfg := Config{
-		MasterCount: masters,
+		MasterCount: base.MasterCount, Master: base.Master, Chunkservers: base.Chunkservers, Chunkserver: base.Chunkserver,
 		Faults: func(_ context.Context, _, method string) rpc.Fault {
 			if f := w.fault.Load(); f != nil && method == "/dfs.v1.Master/"+f.method {
 				return f.Fault

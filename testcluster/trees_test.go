@@ -139,12 +139,11 @@ func TestDatedOnItsWay(t *testing.T) {
 						t.Errorf("%v is taken, which no record can keep", at)
 					}
 				}
-				w.must(f.Leave(w.ctx, func() time.Time { return dated }))
+				w.must(f.Record(w.ctx, func() time.Time { return dated }))
 				if vanishes {
 					w.cl.Net.Pause(w.hostA)
 					defer w.cl.Net.Resume(w.hostA)
 				} else {
-					w.must(f.Leave(w.ctx, func() time.Time { return dated }))
 					w.must(f.Close())
 				}
 				w.wantFile("file1", data)

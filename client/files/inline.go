@@ -3,7 +3,6 @@ package files
 import (
 	"context"
 	"errors"
-	"time"
 
 	"google.golang.org/grpc/mem"
 
@@ -129,15 +128,14 @@ func (f *File) move(m *pending.Move, moved func()) {
 	f.finish(fr, m.Held)
 }
 
-// Small files that are written at once (docs/adr/0044-intents.md). The write returns while the file
-// is still being made, together with its chunk, and its bytes are carried there by themselves. If
-// the file is closed before they have arrived, the master gets a copy of them as an intent.
+// Small files that are written at once (docs/adr/0022-write-behind.md). The write returns while the
+// file is still being created, together with its chunk, and the client sends the bytes afterwards.
+// Close waits until the replicas have them, as it does for any write-back.
 
 // wholeFile is a new file whose bytes are on their way; inode.mu guards it.
 type wholeFile struct {
 	*pending.Move
 	changes uint64 // inode.changes when nothing else has been written
-	left    bool   // the master has a copy
 }
 
 // writeWhole takes a write by which a new file outgrows its inode, or that follows such a one, and
@@ -185,25 +183,4 @@ func (f *File) extendWhole(p []byte, off int64) bool {
 	defer f.mu.Unlock()
 	w.changes += 2
 	return true
-}
-
-// Leave is Record for the close of a descriptor, which is followed by that of the last one. Of a
-// small file that is on its way it leaves a copy with the master the first time, which outlives
-// this client, and does not wait.
-func (f *File) Leave(ctx context.Context, modifiedAt func() time.Time) error {
-	f.mu.Lock()
-	w := f.whole
-	before := w != nil && w.left
-	leaves := w != nil && !w.left && w.changes == f.changes && f.err == nil
-	if leaves {
-		w.left = true // or about to be: only one close in a row is answered by that
-	}
-	f.mu.Unlock()
-	if leaves && w.Leave(ctx) {
-		return nil
-	}
-	if before { // nobody waits, so it may be told of together with others
-		_ = w.Flight.Outcome(ctx) // Record tells
-	}
-	return f.Record(ctx, modifiedAt)
 }

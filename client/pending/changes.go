@@ -31,6 +31,8 @@ const (
 	changesMax = 8 * batchChanges
 	// changesNotice is after how long the log says that no master takes changes.
 	changesNotice = 10 * time.Second
+	// fullMasterPause is the pause before changes are sent again to a master whose disk is full.
+	fullMasterPause = 250 * time.Millisecond
 )
 
 // change is one change of which the master does not know.
@@ -137,7 +139,7 @@ func (l *Log) send() {
 		var reply *dfsv1.ChangeNamesReply
 		var err error
 		if len(told) > 0 || req.GetReserve() {
-			reply, err = l.call(s, req)
+			reply, err = l.call(s, req, told)
 		}
 		l.takeAnswer(told, reply, err)
 		l.endBatch(s, batch, reply, err)
@@ -209,8 +211,9 @@ func (l *Log) nameRightsLocked(req *dfsv1.ChangeNamesRequest, rights []*right) {
 }
 
 // call sends a batch, and repeats that for as long as the client lives: what has returned is not
-// given up because no master answers.
-func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest) (reply *dfsv1.ChangeNamesReply, err error) {
+// given up because no master answers. Nor is a closed file given up because the master's disk has
+// filled since the master accepted it as an intent.
+func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest, told []*change) (reply *dfsv1.ChangeNamesReply, err error) {
 	if s == nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnknownSession, "the session was lost")
 	}
@@ -220,11 +223,21 @@ func (l *Log) call(s *masters.Session, req *dfsv1.ChangeNamesRequest) (reply *df
 	})
 	defer notice.Stop()
 	stream := m.Stream()
-	err = s.ChangeNames(l.cfg.Tasks.Life, func(ctx context.Context, c dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
-		h.Cache, req.Header = stream, h
-		reply, err = c.ChangeNames(ctx, req)
-		return err
-	})
+	for {
+		err = s.ChangeNames(l.cfg.Tasks.Life, func(ctx context.Context, c dfsv1.MasterClient, h *dfsv1.MutationHeader) (err error) {
+			h.Cache, req.Header = stream, h
+			reply, err = c.ChangeNames(ctx, req)
+			return err
+		})
+		if !errors.Is(err, dfserr.ErrNoSpace) || len(told) == 0 || !l.mayBeIntent(told[0]) {
+			break
+		}
+		select {
+		case <-time.After(fullMasterPause):
+		case <-l.cfg.Tasks.Life.Done():
+			return nil, err
+		}
+	}
 	switch {
 	case errors.Is(err, dfserr.ErrUnknownSession):
 		m.Lose(s)

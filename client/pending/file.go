@@ -28,6 +28,7 @@ type File struct {
 	held      inodeBytes
 	moving    bool    // they are about to go to the first chunk
 	written   uint64  // number of the latest change that has written to the inode
+	awaited   uint64  // number of the latest such change that a call has begun to wait for
 	maker     *change // has made the file behind; nil: another way was taken
 	recording *change // the latest that records the length; nil: none has
 }

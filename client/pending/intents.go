@@ -53,15 +53,22 @@ func (l *Log) leave(ctx context.Context, seq uint64) error {
 	}
 }
 
-// sendIntents reports whether the master has got a change, those before it, and what files are to
-// hold that they make.
-func (l *Log) sendIntents(ctx context.Context, seq uint64, contents ...*dfsv1.FileContent) bool {
+// mayBeIntent reports whether the master has accepted a change as an intent, or may be doing so
+// now. A close may then have succeeded that depends on the change.
+func (l *Log) mayBeIntent(ch *change) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return ch.seq <= l.intents.left || l.intents.leaving != nil
+}
+
+// sendIntents reports whether the master has got a change and those before it.
+func (l *Log) sendIntents(ctx context.Context, seq uint64) bool {
 	s := l.cfg.Masters.Session()
 	req, upTo := l.intentsFor(s, seq)
 	if req == nil {
 		return false
 	}
-	req.Header, req.Contents = &dfsv1.MutationHeader{Session: s.ID}, contents
+	req.Header = &dfsv1.MutationHeader{Session: s.ID}
 	err := l.cfg.Masters.AtOnce().Once(ctx, func(ctx context.Context, m dfsv1.MasterClient) error {
 		_, err := m.ChangeNames(ctx, req)
 		return err

@@ -30,6 +30,7 @@ package pending
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -123,6 +124,9 @@ func (l *Log) newsLocked() {
 // any named, of everything. That something was lost instead is told elsewhere:
 // to the Users of files, and by SyncDir.
 func (l *Log) Await(ctx context.Context, p masters.Promise, inodes ...dfs.InodeID) error {
+	if p != masters.Landed && p.Includes(masters.Landed) && l.untold.Load() > 0 {
+		l.pinWrites(inodes)
+	}
 	if p.Includes(masters.Landed) && l.flights.Load() > 0 {
 		if err := l.land(ctx, l.flightsOf(inodes)); err != nil {
 			return err
@@ -148,6 +152,18 @@ func (l *Log) Await(ctx context.Context, p masters.Promise, inodes ...dfs.InodeI
 		return l.tell(ctx, seq, true)
 	}
 	return l.leave(ctx, seq)
+}
+
+// pinWrites keeps the queued writes to some inodes, or to all if none is named, in the queue. Move
+// could otherwise turn them into a flight after Await has waited for the flights.
+func (l *Log) pinWrites(inodes []dfs.InodeID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, ch := range l.queue {
+		if f := ch.file; f != nil && (len(inodes) == 0 || slices.Contains(inodes, f.inode)) {
+			f.awaited = f.written
+		}
+	}
 }
 
 // Status is what the cluster does not have.

@@ -219,7 +219,7 @@ func TestMoveBesideChanges(t *testing.T) {
 			t.Error("the file is not made together with a chunk")
 			break
 		}
-		m.Leave(t.Context()) // there is no session, so nothing is sent
+		b.sendIntents(t.Context(), f.maker.seq) // there is no session, so nothing is sent
 	}
 	wg.Wait()
 }

@@ -103,13 +103,13 @@ type Move struct {
 	asked func(number uint64)
 }
 
-// wholeRoom is for how long the chunkservers are taken to have room after the master has said so:
-// nobody would hear of it that they had none.
+// wholeRoom is how long the client assumes that the chunkservers have free space after the master
+// has said so. If the assumption is wrong, ENOSPC comes from close instead of the write.
 const wholeRoom = 2 * time.Second
 
 // Move begins one, and Chunk follows; nil: the chunk has to be asked for. behind says that the
 // right to write the file behind is wanted. p, if there is any, counts as written at off from then
-// on (docs/adr/0044-intents.md).
+// on (docs/adr/0022-write-behind.md).
 func (f *File) Move(behind bool, p []byte, off int64) *Move {
 	l := f.l
 	l.mu.Lock()
@@ -121,8 +121,10 @@ func (f *File) Move(behind bool, p []byte, off int64) *Move {
 	var writes []*change
 	for _, ch := range l.queue {
 		if !ch.void && ch.file == f && ch.msg.GetWrite() != nil {
-			if ch.seq <= l.intents.sent {
-				return nil // the master may make it, whatever has become of the file by then; and if the file has been closed since, the master alone answers for it
+			// The master may apply a write that it has as an intent, whatever has become of the
+			// file by then. A write that a close or an fsync waits for must reach the master too.
+			if ch.seq <= max(l.intents.sent, f.awaited) {
+				return nil
 			}
 			writes = append(writes, ch)
 		}
@@ -216,13 +218,4 @@ func (m *Move) Board() bool {
 	l.releaseLocked(fl.rights...)
 	fl.rights = []*right{r}
 	return true
-}
-
-// Leave reports whether the master has got a copy of Held, as an intent.
-func (m *Move) Leave(ctx context.Context) bool {
-	l := m.f.l
-	l.mu.Lock()
-	m.grows = false
-	l.mu.Unlock()
-	return l.sendIntents(ctx, m.f.maker.seq, &dfsv1.FileContent{Inode: uint64(m.f.inode), Data: m.Held})
 }

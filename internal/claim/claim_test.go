@@ -126,7 +126,7 @@ var byNumber = map[string]string{
 	"BehindRight.inode":            "counts only for the session that has the right",
 	"KeepAliveRequest.open_inodes": "its permit is in open_permits",
 	"NameChange.inode":             "reserved for the session",
-	"FileContent.inode":            "reserved for the session",
+	"FileContent.inode":            "the master refuses every request that has one",
 	"NameChange.home":              "counts only with a right",
 	"MutationHeader.covers":        "what the sender has cached itself",
 	"TruncateRequest.handle_inode": "has that of ref",
