@@ -111,7 +111,7 @@ func (c *chunk) describe() (*dfsv1.ReplicaState, error) {
 		Chunk: uint64(c.id), Server: uint64(c.srv.ID()), Version: uint64(state.Version), Seq: uint64(state.LastSeq),
 		CommittedSeq: uint64(state.Committed), Length: state.Length, DiskBytes: state.DiskBytes, State: "valid",
 		LastVersion: uint64(endOf(state).lastVersion()), CutVersion: uint64(state.CutVersion), Discarded: rep.Discarded(),
-		Old: rep.Old(), Unusable: err != nil || state.Structural,
+		Old: rep.Old(), Unusable: err != nil || state.Structural, DiskFailed: rep.OnFailedDisk(),
 	}
 	// What is committed only the primary knows: the others are told with the next mutation. Their
 	// length is that of what they hold.

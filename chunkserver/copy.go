@@ -202,7 +202,8 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 	}
 }
 
-// source returns the replica to copy from, if it has the given version or was prepared for it.
+// source returns the replica to copy from, if it has the given version or was prepared for it. A
+// replica on a failed disk cannot store a new version, so it serves with the one that it has.
 func (c *chunk) source(version dfs.Version) (*store.Replica, error) {
 	rep, err := c.open()
 	if err != nil {
@@ -211,6 +212,9 @@ func (c *chunk) source(version dfs.Version) (*store.Replica, error) {
 	state, err := rep.State()
 	if err != nil {
 		return nil, c.noticeDamage(err)
+	}
+	if state.Version < version && rep.OnFailedDisk() {
+		return rep, nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -478,6 +478,7 @@ func (s *Server) noteCorrupt(id dfs.ChunkID, err error) {
 	s.beatMu.Unlock()
 	if !known {
 		s.log.Error("replica is corrupt", "chunk", id, "error", err)
+		s.store().TimeDisks() // the whole disk may have failed
 		s.beatNow()
 	}
 }
@@ -499,13 +500,12 @@ func (s *Server) leading() (addr string, lead context.Context) {
 	return s.leader, s.lead
 }
 
-// reportChunks sends the list of all replicas held, unless a report is on its way.
+// reportChunks sends the list of all replicas held, after any report that is on its way: that one
+// may predate the failure of a disk.
 func (s *Server) reportChunks(ctx context.Context, addr string) {
-	if !s.reporting.CompareAndSwap(false, true) {
-		return
-	}
 	s.start(func() {
-		defer s.reporting.Store(false)
+		s.reporting <- struct{}{}
+		defer func() { <-s.reporting }()
 		if err := s.sendReport(ctx, addr); err != nil && ctx.Err() == nil {
 			s.log.Warn("chunk report failed", "master", addr, "error", err)
 		}

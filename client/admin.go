@@ -52,6 +52,7 @@ const (
 	ReplicaValid       = "valid"       // at the configuration's version
 	ReplicaStale       = "stale"       // at an older version, or on a disk that has missed something
 	ReplicaCorrupt     = "corrupt"     // has bad bytes, which its server does not serve
+	ReplicaFailed      = "failed"      // on a failed disk: it does not count, and repair replaces it
 	ReplicaMissing     = "missing"     // the server does not have it
 	ReplicaUnwritten   = "unwritten"   // nobody has written to the chunk yet: no server has it
 	ReplicaUnreachable = "unreachable" // the server does not answer
@@ -159,7 +160,7 @@ func (c *Client) inspect(ctx context.Context, all []ChunkInfo) {
 		k := &all[i]
 		unwritten := !k.born
 		for _, r := range k.Replicas {
-			if r.State == ReplicaValid || r.State == ReplicaCorrupt {
+			if r.State == ReplicaValid || r.State == ReplicaCorrupt || r.State == ReplicaFailed {
 				k.Length = max(k.Length, r.Length)
 			}
 			unwritten = unwritten && r.State == ReplicaMissing
@@ -189,6 +190,8 @@ func (c *Client) inspectReplica(ctx context.Context, k *ChunkInfo, r *ReplicaInf
 		r.State = ReplicaMissing
 	case errors.Is(err, dfserr.ErrCorrupt):
 		r.State = ReplicaCorrupt
+	case errors.Is(err, dfserr.ErrDiskFailed):
+		r.State = ReplicaFailed
 	case err == nil:
 		s := reply.GetReplica()
 		r.Version, r.Length, r.DiskBytes, r.State = dfs.Version(s.GetVersion()), s.GetLength(), s.GetDiskBytes(), s.GetState()
@@ -197,6 +200,9 @@ func (c *Client) inspectReplica(ctx context.Context, k *ChunkInfo, r *ReplicaInf
 		}
 		if r.State == ReplicaValid && (r.Version < k.Version || s.GetOld()) {
 			r.State = ReplicaStale
+		}
+		if s.GetDiskFailed() {
+			r.State = ReplicaFailed
 		}
 	}
 }

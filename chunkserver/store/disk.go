@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -74,6 +75,22 @@ func (d *disk) failed() error {
 		return *p
 	}
 	return nil
+}
+
+// HasFailedDisk reports whether a disk is condemned or could not be opened. It takes no lock.
+func (s *Store) HasFailedDisk() bool {
+	return len(s.unopened) > 0 || slices.ContainsFunc(s.disks, func(d *disk) bool { return d.failed() != nil })
+}
+
+// OnFailedDisk reports whether the replica's disk is condemned.
+func (r *Replica) OnFailedDisk() bool { return r.onDisk().failed() != nil }
+
+// abandon takes the place of removing a replica from a condemned disk, which takes no writes. The
+// store forgets the replica and leaves its log alone. The next start lists it again.
+func (r *Replica) abandon() {
+	r.s.forget(r)
+	_ = r.close(false) // nothing is written
+	r.setBytes(0)
 }
 
 // condemn records the first failed write or sync. A second try might succeed without the data being

@@ -655,12 +655,15 @@ func TestFailedDiskStaysCondemned(t *testing.T) {
 	wantErr(t, r.SetVersion(2), dfserr.ErrDiskFailed)
 	_, err = s.Create(77, 1)
 	wantErr(t, err, dfserr.ErrDiskFailed)
-	wantErr(t, s.Delete(testChunk, 9), dfserr.ErrDiskFailed)
 	_, err = s.Receive(testChunk, ReceiveOptions{Whole: true})
 	wantErr(t, err, dfserr.ErrDiskFailed)
 	if got := readAll(t, r); !bytes.Equal(got, fill(1, 1000)) {
 		t.Error("a condemned disk reads wrong bytes")
 	}
+	wantErr(t, s.Delete(testChunk, 0), dfserr.ErrStaleVersion)
+	must(t, s.Delete(testChunk, 9)) // the store only forgets the replica until the restart
+	_, err = s.Replica(testChunk)
+	wantErr(t, err, dfserr.ErrNotExist)
 	must(t, s.Close())
 	if log := in.LogText(); log != "" {
 		t.Errorf("a condemned disk was written:\n%s", log)

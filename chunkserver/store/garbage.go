@@ -47,6 +47,10 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 		return nil
 	}
 	st, err := r.pin()
+	if errors.Is(err, dfserr.ErrDiskFailed) && r.OnFailedDisk() {
+		r.abandon()
+		return nil
+	}
 	if err != nil {
 		return err
 	}

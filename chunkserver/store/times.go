@@ -8,6 +8,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/meter"
+	"dfs/internal/vfs"
 )
 
 // How long disks take. What clients write says little of that: it is more on one disk than on the
@@ -60,8 +61,8 @@ func (t *times) end() {
 	t.begunAt = time.Time{}
 }
 
-// TimeDisks has each disk make a little durable, and does not wait for it. It is to be called at
-// regular intervals.
+// TimeDisks has each disk write, sync and read back one block, and does not wait for it. A disk that
+// fails at that is condemned. It is to be called at regular intervals.
 func (s *Store) TimeDisks() {
 	for _, d := range s.disks {
 		if d.failed() != nil || !d.times.begin() {
@@ -80,17 +81,23 @@ func (s *Store) TimeDisks() {
 	}
 }
 
-// writeTimed overwrites timedFile, durably.
+// writeTimed overwrites timedFile durably, and reads it back. A read error in a replica may be one
+// bad sector, but a disk that cannot return what it has just stored has failed.
 func (d *disk) writeTimed() error {
 	f, err := d.FS.OpenFile(timedFile, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
-		_, err = f.WriteAt(make([]byte, dfs.BlockSize), 0)
+		block := make([]byte, dfs.BlockSize)
+		_, err = f.WriteAt(block, 0)
 		if err == nil {
 			err = f.Sync()
 		}
+		if err == nil {
+			vfs.DropCache(f)
+			_, err = f.ReadAt(block, 0)
+		}
 		err = errors.Join(err, f.Close())
 	}
-	return d.judge("write "+timedFile, err)
+	return d.judge("write and read "+timedFile, err)
 }
 
 // SyncTimes returns how long the syncs of logs have taken since the store was opened, by disk.

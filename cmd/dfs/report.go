@@ -113,6 +113,9 @@ func (sh *shell) reportServers(r *client.ClusterReport, state string, quiet bool
 		if s.ReadOnly {
 			fmt.Fprintln(w, "Read only: yes")
 		}
+		if s.FailedDisks > 0 {
+			sh.printf("Failed disks: %d\n", s.FailedDisks)
+		}
 		for _, d := range health.SlowDisks(r, s.Server) {
 			sh.printf("Slow disk: %s takes %.1f s for a small write; %s\n", d.Dir, d.Takes.Seconds(), health.SlowDiskHint)
 		}

@@ -40,6 +40,8 @@ func runServers(ctx context.Context, sh *shell, args []string) error {
 		case s.State != "live":
 		case s.Draining:
 			state = "draining"
+		case s.FailedDisks > 0:
+			state = "failed disk"
 		case s.ReadOnly:
 			state = "full"
 		}

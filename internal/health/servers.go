@@ -33,6 +33,12 @@ func Unrenewed(s client.ServerReport, now time.Time) bool {
 	return !s.CertificateEnds.IsZero() && s.CertificateEnds.Sub(now) < certificateSoon
 }
 
+// OutOfSpace reports whether a chunkserver takes no new data because its working disks are full.
+// One whose disks have all failed takes none either, but is not full.
+func OutOfSpace(s client.ServerReport) bool {
+	return s.ReadOnly && (s.FailedDisks == 0 || s.Capacity > 0)
+}
+
 // NearlyFull reports whether a chunkserver that takes new data will not for long.
 func NearlyFull(s client.ServerReport) bool {
 	return !s.ReadOnly && !s.Draining && Full(s.Used, s.Free) >= FullWarning
@@ -47,7 +53,7 @@ func (v *Verdict) servers(r *client.ClusterReport, now time.Time) {
 	}
 	v.troubles(r, r.Servers, now)
 	if text := RefusesData(r); text != "" {
-		v.add(Critical, text, "", Step{"See which chunkservers are dead, full or being drained.", "dfs admin servers"}, addServer("Or add one"))
+		v.add(Critical, text, "", Step{"See which chunkservers are dead, full or being drained, or have failed disks.", "dfs admin servers"}, addServer("Or add one"))
 	} else if takers := Takers(r); takers < dfs.DefaultReplication {
 		v.add(Warning, fmt.Sprintf("new files get %s, not %d: there are too few chunkservers", wording.Count(takers, "replica"), dfs.DefaultReplication), "",
 			addServer("Add a chunkserver"))
@@ -82,7 +88,7 @@ func (v *Verdict) troubles(r *client.ClusterReport, servers []client.ServerRepor
 		for _, d := range SlowDisks(r, s.Server) {
 			slow = append(slow, s.Addr+" "+d.Dir)
 		}
-		if s.ReadOnly {
+		if OutOfSpace(s) {
 			note(full, s)
 		}
 		if NearlyFull(s) && v.Full < FullWarning { // or else that is said of the cluster

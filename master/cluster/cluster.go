@@ -160,6 +160,7 @@ type server struct {
 	// leaseUntil is when the last serving lease given out by this leader ends, margin included.
 	leaseUntil time.Time
 	reportDue  bool // a full chunk report is wanted
+	reportLate bool // the one under way may predate what WantReport was called for
 	reported   bool // one of this incarnation has come in whole
 }
 
@@ -385,13 +386,14 @@ func (s *State) AskReport(stream StreamID, now time.Time) bool {
 			return false
 		}
 	}
-	s.asked[sv.id] = now
+	s.asked[sv.id], sv.reportLate = now, false
 	return true
 }
 
-// WantReport makes the server owe a full chunk report again.
+// WantReport makes the server owe a full chunk report again. One that is under way does not count.
 func (s *State) WantReport(id dfs.ServerID) {
 	if sv := s.servers[id]; sv != nil {
+		_, sv.reportLate = s.asked[id]
 		sv.reportDue = true
 	}
 }
@@ -415,7 +417,7 @@ func (s *State) ReportFailed(id dfs.ServerID) {
 // Reported notes that a full report by the given incarnation has come in whole.
 func (s *State) Reported(id dfs.ServerID, incarnation uint64) {
 	if sv := s.servers[id]; sv != nil && sv.incarnation == incarnation {
-		sv.reportDue, sv.reported = false, true
+		sv.reportDue, sv.reported, sv.reportLate = sv.reportLate, true, false
 		delete(s.asked, id)
 	}
 }

@@ -73,6 +73,9 @@ func (s Server) Slow() bool {
 // for the first time.
 func (s Server) Ready() bool { return len(s.Disks) > 0 }
 
+// AllDisksFailed reports whether the server has disks, and none that works.
+func (s Server) AllDisksFailed() bool { return s.FailedDisks > 0 && s.FailedDisks == len(s.Disks) }
+
 // Room returns how many bytes the disk has free that has the most.
 func (s Server) Room() (most int64) {
 	for _, d := range s.Disks {

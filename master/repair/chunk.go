@@ -25,6 +25,9 @@ const (
 	Dead
 	// Corrupt replicas are known to be bad or missing, on a live server.
 	Corrupt
+	// Failed replicas are on a failed disk of a live server. They count as missing, and serve as
+	// the source of a copy only when no good replica does.
+	Failed
 )
 
 // String returns the word used in findings and scripts.
@@ -36,7 +39,7 @@ func (h Health) String() string {
 }
 
 // healthNames are the words of String.
-var healthNames = [...]string{Good: "good", Draining: "draining", Away: "away", Dead: "dead", Corrupt: "corrupt"}
+var healthNames = [...]string{Good: "good", Draining: "draining", Away: "away", Dead: "dead", Corrupt: "corrupt", Failed: "failed"}
 
 // Replica is one member of a chunk's configuration.
 type Replica struct {
@@ -203,7 +206,7 @@ func (c *Chunk) servers(of ...Health) []dfs.ServerID {
 }
 
 // all returns every member.
-func (c *Chunk) all() []dfs.ServerID { return c.servers(Good, Draining, Away, Dead, Corrupt) }
+func (c *Chunk) all() []dfs.ServerID { return c.servers(Good, Draining, Away, Dead, Corrupt, Failed) }
 
 // member reports whether the server is in the configuration.
 func (c *Chunk) member(id dfs.ServerID) bool {
@@ -212,11 +215,15 @@ func (c *Chunk) member(id dfs.ServerID) bool {
 
 // Joined returns the configuration to commit once a copy on target is complete: the members as the
 // chunk now has them, a good one first, then target. Dead and corrupt members are left out, because
-// a target joins only when every member takes part. It returns nil when no member is good or target
-// is one already.
+// a target joins only when every member takes part. So are those on failed disks, unless no member
+// is good. It returns nil when no member can have been the source, or target is a member already.
 func Joined(c Chunk, target dfs.ServerID) []dfs.ServerID {
-	if len(c.servers(Good, Draining)) == 0 || c.member(target) {
+	if len(c.servers(Good, Draining, Failed)) == 0 || c.member(target) {
 		return nil
 	}
-	return append(c.without(c.servers(Dead, Corrupt)), target)
+	drop := c.servers(Dead, Corrupt)
+	if len(c.servers(Good, Draining)) > 0 {
+		drop = append(drop, c.servers(Failed)...)
+	}
+	return append(c.without(drop), target)
 }

@@ -90,13 +90,16 @@ func (p *Planner) fits(id dfs.ServerID, parts int) bool {
 }
 
 // failure is a copy that failed. Tasks of that class for the chunk wait, and stand behind the
-// others of their class. After the wait another target is preferred for a while.
+// others of their class. After the wait another source and another target are preferred for a
+// while: the planner is not told which of the two was at fault.
 type failure struct {
 	class  class
 	waits  bool // RetryAfter is not over
 	rested bool // RetryLast is over
 	at     time.Time
 	target dfs.ServerID
+	// sources are those of the chunk's failed copies, each once, the most recent last.
+	sources []dfs.ServerID
 
 	again   int    // failures in a row before
 	returns uint64 // the placer's
@@ -209,6 +212,16 @@ func (p *Planner) withoutRoom(t *task, a *Assessment) *task {
 	if t.class == classMove {
 		return nil
 	}
+	// A server with a failed disk can take the copy on another disk, once it has left the
+	// configuration. Otherwise its replica stays: it may yet be needed.
+	failed := slices.DeleteFunc(t.chunk.servers(Failed), func(id dfs.ServerID) bool {
+		n, ok := p.placer.Node(id)
+		return !ok || !t.chunk.mayGoTo(&n)
+	})
+	if len(failed) > 0 && t.good > 0 {
+		t.class, t.replicas = classDropBad, t.chunk.without(failed)
+		return t
+	}
 	if t.class != classOneRack {
 		a.Findings = append(a.Findings, Finding{t.chunk.ID, NoTarget, t.reason})
 		return nil
@@ -279,7 +292,7 @@ func (p *Planner) Done(chunk dfs.ChunkID, target dfs.ServerID, failedCopy bool, 
 	}
 	p.end(chunk, r)
 	if failedCopy {
-		p.fail(chunk, r.class, target, now)
+		p.fail(chunk, r, now)
 	} else if _, ok := p.failed[chunk]; ok {
 		p.fails = slices.DeleteFunc(p.fails, func(c dfs.ChunkID) bool { return c == chunk })
 		delete(p.failed, chunk)
@@ -307,8 +320,9 @@ func (p *Planner) hasFailed(t *task) bool {
 }
 
 // fail remembers a failure; when there are too many, the oldest is forgotten.
-func (p *Planner) fail(chunk dfs.ChunkID, of class, target dfs.ServerID, now time.Time) {
-	f := failure{class: of, waits: true, at: now, target: target, returns: p.placer.Returns()}
+func (p *Planner) fail(chunk dfs.ChunkID, r running, now time.Time) {
+	f := failure{class: r.class, waits: true, at: now, target: r.target, returns: p.placer.Returns()}
+	f.sources = append(slices.DeleteFunc(p.failed[chunk].sources, func(s dfs.ServerID) bool { return s == r.source }), r.source)
 	if before, ok := p.failed[chunk]; ok {
 		if before.returns == f.returns {
 			f.again = before.again + 1
@@ -327,7 +341,7 @@ func (p *Planner) expire(now time.Time) {
 	for _, chunk := range slices.Sorted(maps.Keys(p.running)) {
 		if r := p.running[chunk]; !now.Before(r.until) {
 			p.end(chunk, r)
-			p.fail(chunk, r.class, r.target, now)
+			p.fail(chunk, r, now)
 		}
 	}
 	p.fails = slices.DeleteFunc(p.fails, func(c dfs.ChunkID) bool {
@@ -408,30 +422,33 @@ func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep boo
 	}}, false
 }
 
-// source returns the good replica whose server has the fewest copies under way, secondaries before
-// the primary; false: all are at their limit.
+// source returns the replica to copy from. It considers the good ones that have not been the source
+// of a failed copy; without any, the untried ones on failed disks; and then the one whose failure
+// is the oldest. Of those it takes the one whose server has the fewest copies under way,
+// secondaries before the primary; false: all are at their limit.
 func (p *Planner) source(c *Chunk, parts int) (dfs.ServerID, bool) {
-	type candidate struct {
-		busy, primary int
-		id            dfs.ServerID
+	tried := p.failed[c.ID].sources
+	untried := func(of ...Health) []dfs.ServerID {
+		return slices.DeleteFunc(c.servers(of...), func(id dfs.ServerID) bool { return slices.Contains(tried, id) })
 	}
-	var best *candidate
-	for i, m := range c.Members {
-		if (m.Health != Good && m.Health != Draining) || !p.fits(m.Server, parts) {
-			continue
-		}
-		this := &candidate{busy: p.perNode[m.Server], id: m.Server}
-		if i == 0 {
-			this.primary = 1
-		}
-		if best == nil || cmp.Or(cmp.Compare(this.busy, best.busy), cmp.Compare(this.primary, best.primary), cmp.Compare(this.id, best.id)) < 0 {
-			best = this
+	candidates := untried(Good, Draining)
+	if len(candidates) == 0 {
+		candidates = untried(Failed)
+	}
+	if len(candidates) == 0 {
+		usable := c.servers(Good, Draining, Failed)
+		if i := slices.IndexFunc(tried, func(id dfs.ServerID) bool { return slices.Contains(usable, id) }); i >= 0 {
+			candidates = []dfs.ServerID{tried[i]}
 		}
 	}
-	if best == nil {
+	candidates = slices.DeleteFunc(candidates, func(id dfs.ServerID) bool { return !p.fits(id, parts) })
+	if len(candidates) == 0 {
 		return 0, false
 	}
-	return best.id, true
+	primary := c.Members[0].Server
+	return slices.MinFunc(candidates, func(a, b dfs.ServerID) int {
+		return cmp.Or(cmp.Compare(p.perNode[a], p.perNode[b]), cmp.Compare(btoi(a == primary), btoi(b == primary)), cmp.Compare(a, b))
+	}), true
 }
 
 // freeTarget returns where the task's copy should go now, or 0. The target of a copy that failed of
@@ -459,7 +476,7 @@ func (p *Planner) target(t *task, busy []dfs.ServerID) dfs.ServerID {
 		return c.Target
 	}
 	stay := c.servers(Good, Away)
-	exclude := slices.Concat(c.servers(Draining, Dead, Corrupt), busy)
+	exclude := slices.Concat(c.servers(Draining, Dead, Corrupt, Failed), busy)
 	lacking := max(1, t.want()-len(stay))
 	choice := p.placer.Choose(placement.Request{Chunk: c.ID, Replicas: lacking, Existing: stay, Exclude: exclude, Room: c.room()})
 	if t.class == classOneRack && choice.OneRack {
@@ -494,7 +511,7 @@ func (p *Planner) racks(ids []dfs.ServerID) int {
 // describe says how a chunk stands, for reasons and findings.
 func describe(c *Chunk) string {
 	text := ""
-	for h := Good; h <= Corrupt; h++ {
+	for h := Good; h <= Failed; h++ {
 		if n := len(c.servers(h)); n > 0 {
 			text += fmt.Sprintf("%d %s, ", n, h)
 		}

@@ -166,7 +166,7 @@ func (s *script) chunk(args map[string]string) Chunk {
 		id, health, _ := strings.Cut(m, ":")
 		h := Good
 		for h.String() != health {
-			if h++; h > Corrupt {
+			if h++; h > Failed {
 				s.t.Fatalf("unknown health in %q", m)
 			}
 		}

@@ -27,7 +27,7 @@ const (
 type task struct {
 	class    class
 	failed   bool           // a copy failed of late: others first
-	good     int            // replicas that can be copied from
+	good     int            // good and draining replicas
 	chunk    Chunk          // Members and Strays are the task's own
 	replicas []dfs.ServerID // classDropBad, classTrim: the new configuration
 	strays   []Stray        // classDelete: to be deleted; copies: may become members again
@@ -42,8 +42,8 @@ func (t *task) copies() bool {
 	return t.class == classCopy || t.class == classDrain || t.class == classOneRack || t.class == classMove
 }
 
-// last reports whether the chunk should have more replicas and has one good one.
-func (t *task) last() bool { return t.good == 1 && t.want() > 1 }
+// last reports whether the chunk should have more replicas and has at most one good one.
+func (t *task) last() bool { return t.good <= 1 && t.good < t.want() }
 
 // compareTasks orders by class, then those that have not just failed, then fewest good replicas,
 // then most lacking, then chunk id.
@@ -85,6 +85,9 @@ func (p *Planner) assess(c Chunk) (*task, Assessment) {
 			problem = Missing
 		}
 		a.Findings = append(a.Findings, Finding{c.ID, problem, fmt.Sprintf("%s, %d older replicas elsewhere", describe(&c), len(usable))})
+		if len(c.servers(Failed)) > 0 && len(away) < want {
+			return &task{class: classCopy, chunk: c, strays: usable, reason: describe(&c)}, a
+		}
 		if len(bad) == 0 || len(usable) == 0 {
 			return nil, a
 		}
@@ -166,7 +169,7 @@ func (c *Chunk) without(drop []dfs.ServerID) []dfs.ServerID {
 	}
 	first := slices.IndexFunc(kept, func(m Replica) bool { return m.Health == Good })
 	if first < 0 {
-		first = slices.IndexFunc(kept, func(m Replica) bool { return m.Health == Draining })
+		first = max(0, slices.IndexFunc(kept, func(m Replica) bool { return m.Health == Draining }))
 	}
 	ids := []dfs.ServerID{kept[first].Server}
 	for i, m := range kept {

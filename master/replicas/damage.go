@@ -30,7 +30,7 @@ func (r *repairs) spares(ctx context.Context, c repair.Command) error {
 	}
 	err = dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s", c.Chunk)
 	for _, s := range c.Replicas {
-		if !seasoned(s, &rec) || !r.rs.fleet.alive(s) {
+		if !seasoned(s, &rec) || !r.rs.fleet.alive(s) || r.doubt(c.Chunk, s)&stuck != 0 {
 			continue
 		}
 		state, verifyErr := r.rs.verifiedState(ctx, s, c.Chunk, false)

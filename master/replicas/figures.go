@@ -43,9 +43,9 @@ type toCopy struct {
 	drain  map[dfs.ServerID]int64
 }
 
-// count adds a chunk. One without a good replica cannot be copied.
+// count adds a chunk. One without a good replica cannot be copied, unless a failed disk has one.
 func (t *toCopy) count(c *repair.Chunk, a repair.Assessment, states serverStates) {
-	if a.Under && a.Good > 0 {
+	if a.Under && (a.Good > 0 || slices.ContainsFunc(c.Members, func(m repair.Replica) bool { return m.Health == repair.Failed })) {
 		t.repair += int64(max(0, c.Want-a.Good)) * c.Size
 	}
 	for _, m := range c.Members {

@@ -559,13 +559,14 @@ func (f *fleet) busy() bool {
 	return f.gapLocked() >= recentFor/2
 }
 
-// roomy reports whether all chunkservers that are alive have room for so many bytes more.
+// roomy reports whether all chunkservers that are alive have room for so many bytes more. One
+// whose disks have all failed gets no writes, and does not matter.
 func (f *fleet) roomy(bytes int64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
 	for _, s := range f.state.Snapshot(now) {
-		if aliveNow(s, now) && s.Ready() && s.Full(bytes) {
+		if aliveNow(s, now) && s.Ready() && !s.AllDisksFailed() && s.Full(bytes) {
 			return false
 		}
 	}

@@ -27,7 +27,7 @@ func (rs *Replicas) Place(replication uint32, near uint64, chunkSize int64) ([]u
 	case c.live == 0:
 		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "place a chunk: none of %d known chunkservers is alive, %d replicas are needed", c.known, need)
 	case c.full > 0:
-		return nil, dfserr.Errorf(dfserr.ErrNoSpace, "place a chunk: %d of %d live chunkservers are full, %d replicas are needed", c.full, c.live, need)
+		return nil, dfserr.Errorf(dfserr.ErrNoSpace, "place a chunk: %d of %d live chunkservers are full or have failed disks, %d replicas are needed", c.full, c.live, need)
 	}
 	return nil, dfserr.Errorf(dfserr.ErrTooFewReplicas, "place a chunk: %d of %d known chunkservers can be reached, and it takes %d", c.live, c.known, need)
 }
@@ -48,7 +48,7 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 		room = 2 * c.GetChunkSize() // less has been tried; a log is longer than its chunk
 	}
 	if others := rs.fleet.others(members, room); others.full > 0 && have+others.live-others.full < need {
-		return dfserr.Errorf(dfserr.ErrNoSpace, "write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full",
+		return dfserr.Errorf(dfserr.ErrNoSpace, "write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full or have failed disks",
 			dfs.ChunkID(c.GetChunk()), have, need, others.full, others.live)
 	}
 	return nil

@@ -111,9 +111,7 @@ func (rs *Replicas) Remains(id dfs.ChunkID, r *chunks.Record) (all []Remnant, re
 func (rs *Replicas) Count(id dfs.ChunkID, r *chunks.Record, states map[dfs.ServerID]cluster.Server) (good, corrupt int) {
 	rs.repairs.mu.Lock()
 	defer rs.repairs.mu.Unlock()
-	c := repair.Chunk{ID: id, Members: rs.repairs.membersLocked(id, r, states)}
-	rs.repairs.moveStuckLocked(&c)
-	for _, m := range c.Members {
+	for _, m := range rs.repairs.membersLocked(id, r, states) {
 		good += btoi(m.Health == repair.Good || m.Health == repair.Draining)
 		corrupt += btoi(m.Health == repair.Corrupt)
 	}

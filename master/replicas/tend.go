@@ -13,7 +13,6 @@ import (
 	"dfs/master/chunks"
 	"dfs/master/cluster"
 	"dfs/master/fsm"
-	"dfs/master/repair"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -176,7 +175,11 @@ func rest(ctx context.Context, pause time.Duration) error {
 	}
 }
 
+// settle brings the replicas of a chunk into step.
 func (rs *Replicas) settle(ctx context.Context, id dfs.ChunkID) error {
+	if r, err := rs.chunkRecord(id); err == nil && len(r.Joining) > 0 && rs.onFailedDisks(id, &r) {
+		return rs.adoptCopies(ctx, id)
+	}
 	_, _, err := rs.activateChunk(ctx, id)
 	return err
 }
@@ -228,32 +231,4 @@ func (rs *Replicas) bear(ctx context.Context, id dfs.ChunkID, r *chunks.Record) 
 	}
 	_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(id), Born: true}}})
 	return err
-}
-
-// moveStuckLocked says what is to become of replicas on disks that take no writes any more. They
-// can be copied from, and make way once there are enough others; where no other server can take a
-// copy, they make way first.
-func (r *repairs) moveStuckLocked(c *repair.Chunk) {
-	var members, moving []dfs.ServerID
-	good := false
-	for _, m := range c.Members {
-		members = append(members, m.Server)
-		if r.doubtLocked(c.ID, m.Server)&stuck != 0 {
-			moving = append(moving, m.Server)
-		} else {
-			good = good || m.Health == repair.Good
-		}
-	}
-	if len(moving) == 0 {
-		return
-	}
-	as := repair.Draining
-	if good && !r.placer.Room(members, false, max(c.Size, dfs.MinChunkSize)) {
-		as = repair.Corrupt
-	}
-	for i, m := range c.Members {
-		if m.Health == repair.Good && slices.Contains(moving, m.Server) {
-			c.Members[i].Health = as
-		}
-	}
 }

@@ -94,7 +94,7 @@ func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members [
 	}
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
-	type answer struct{ accuser, accused bool }
+	type answer struct{ given, accuser, accused bool }
 	answers := make(chan answer, len(witnesses))
 	for _, w := range witnesses {
 		go func() {
@@ -108,15 +108,19 @@ func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members [
 				answers <- answer{}
 				return
 			}
-			answers <- answer{accuser, accused}
+			answers <- answer{true, accuser, accused}
 		}()
 	}
-	accuser, accused := 0, 0
+	given, accuser, accused := 0, 0, 0
 	for range witnesses {
 		a := <-answers
-		accuser, accused = accuser+btoi(a.accuser), accused+btoi(a.accused)
+		given, accuser, accused = given+btoi(a.given), accuser+btoi(a.accuser), accused+btoi(a.accused)
 	}
-	rs.cfg.Log.Info("one chunkserver does not reach another", "accuser", pair.accuser.String(), "accused", pair.accused.String(),
-		"witnesses", len(witnesses), "reach accuser", accuser, "reach accused", accused)
+	// A complaint may also be about a failed or full disk. If only the link between the two is
+	// broken, keepApart logs that.
+	if accuser < given || accused < given {
+		rs.cfg.Log.Info("one chunkserver does not reach another", "accuser", pair.accuser.String(), "accused", pair.accused.String(),
+			"witnesses", len(witnesses), "reach accuser", accuser, "reach accused", accused)
+	}
 	return accuser < accused
 }

@@ -163,10 +163,15 @@ func (rs *Replicas) maySucceed(id dfs.ChunkID, r *chunks.Record, left []dfs.Serv
 		return false
 	}
 	for i, s := range r.Replicas {
+		server, _ := rs.fleet.lookup(s)
+		// A failed disk may hold the only readable copy when the others are damaged or on failed
+		// disks too. Repair copies it, or finds it damaged.
+		if best >= damaged && worth[i] == stuck && !counts[i] && rs.repairs.doubtLocked(id, s)&damaged == 0 && server.State != cluster.Dead {
+			return false
+		}
 		if counts[i] || worth[i] >= best {
 			continue
 		}
-		server, _ := rs.fleet.lookup(s)
 		switch dead := server.State == cluster.Dead; {
 		case best == short && shorts > 1: // what was not synced is not promised any more
 		case best == short && dead && time.Since(server.HeardAt) > shortPatience:

@@ -764,6 +764,7 @@ type ReplicaState struct {
 	Discarded     bool                   `protobuf:"varint,11,opt,name=discarded,proto3" json:"discarded,omitempty"`                       // the chunk was deleted; the replica stays until the room is needed
 	Old           bool                   `protobuf:"varint,20,opt,name=old,proto3" json:"old,omitempty"`                                   // its disk has missed something, and it was not compared with the others since
 	Unusable      bool                   `protobuf:"varint,21,opt,name=unusable,proto3" json:"unusable,omitempty"`                         // of a corrupt one: it cannot be told any more what is in it
+	DiskFailed    bool                   `protobuf:"varint,22,opt,name=disk_failed,json=diskFailed,proto3" json:"disk_failed,omitempty"`   // its disk is condemned: it does not count, whatever its state
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -889,6 +890,13 @@ func (x *ReplicaState) GetUnusable() bool {
 	return false
 }
 
+func (x *ReplicaState) GetDiskFailed() bool {
+	if x != nil {
+		return x.DiskFailed
+	}
+	return false
+}
+
 var File_dfs_v1_common_proto protoreflect.FileDescriptor
 
 const file_dfs_v1_common_proto_rawDesc = "" +
@@ -965,7 +973,7 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"cut_length\x18\n" +
 	" \x01(\x03R\tcutLength\x12\x1f\n" +
 	"\vcut_version\x18\v \x01(\x04R\n" +
-	"cutVersion\"\xea\x02\n" +
+	"cutVersion\"\x8b\x03\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x16\n" +
 	"\x06server\x18\x02 \x01(\x04R\x06server\x12\x18\n" +
@@ -982,7 +990,9 @@ const file_dfs_v1_common_proto_rawDesc = "" +
 	"cutVersion\x12\x1c\n" +
 	"\tdiscarded\x18\v \x01(\bR\tdiscarded\x12\x10\n" +
 	"\x03old\x18\x14 \x01(\bR\x03old\x12\x1a\n" +
-	"\bunusable\x18\x15 \x01(\bR\bunusableB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
+	"\bunusable\x18\x15 \x01(\bR\bunusable\x12\x1f\n" +
+	"\vdisk_failed\x18\x16 \x01(\bR\n" +
+	"diskFailedB\x18Z\x16dfs/proto/dfs/v1;dfsv1b\x06proto3"
 
 var (
 	file_dfs_v1_common_proto_rawDescOnce sync.Once

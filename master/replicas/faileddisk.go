@@ -1,0 +1,90 @@
+package replicas
+
+import (
+	"context"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/chunks"
+)
+
+// A new copy normally gets the last writes from its primary, in an activation. A replica on a
+// failed disk cannot take part in one. So when a chunk has only such replicas left, the master
+// compares the logs itself.
+
+// onFailedDisks reports whether every replica that has all acknowledged writes is on a failed disk,
+// apart from those on dead servers. There must be at least one.
+func (rs *Replicas) onFailedDisks(id dfs.ChunkID, r *chunks.Record) bool {
+	some := false
+	for _, s := range r.Replicas {
+		switch {
+		case !seasoned(s, r) || rs.dead(s):
+		case rs.worth(id, s, r) == stuck:
+			some = true
+		default:
+			return false
+		}
+	}
+	return some
+}
+
+// adoptCopies takes the place of an activation for a chunk that is onFailedDisks. It commits that a
+// joining copy has everything if its log ends where that of a replica on a failed disk does, and
+// takes any other copy out again: that one was made before the last writes. It needs no memory of
+// the copy, so a new leader can finish what the previous one began.
+func (rs *Replicas) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
+	unlock, err := rs.locks.Lock(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	r, err := rs.chunkRecord(id)
+	if err != nil || len(r.Joining) == 0 || !rs.onFailedDisks(id, &r) {
+		return err
+	}
+	keep, err := rs.completeReplicas(ctx, id, &r)
+	if err != nil {
+		return err
+	}
+	if len(keep) < len(r.Replicas) {
+		if !rs.maySucceed(id, &r, keep) {
+			return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: a server that may come back has more than the failed disk", id)
+		}
+		if r, err = rs.reconfigure(ctx, id, r, keep, "its last replica is on a failed disk"); err != nil {
+			return err
+		}
+	}
+	err = rs.noteInStep(ctx, id, &r)
+	rs.repairs.changed(id)
+	return err
+}
+
+// completeReplicas returns the members of a chunk that is onFailedDisks which have all acknowledged
+// writes: those on the failed disks, and the copies whose logs end at the same mutation.
+func (rs *Replicas) completeReplicas(ctx context.Context, id dfs.ChunkID, r *chunks.Record) ([]dfs.ServerID, error) {
+	type logEnd struct{ version, seq uint64 }
+	var complete []dfs.ServerID
+	var ends []logEnd
+	for _, s := range seasonedFirst(r.Replicas, r) {
+		if rs.dead(s) {
+			continue
+		}
+		state, err := rs.replicaState(ctx, s, id)
+		end := logEnd{state.GetLastVersion(), state.GetSeq()}
+		switch {
+		case seasoned(s, r):
+			complete = append(complete, s)
+			if err == nil && !state.GetUnusable() {
+				ends = append(ends, end)
+			}
+		case len(ends) == 0:
+			return nil, dfserr.Errorf(dfserr.ErrDiskFailed, "chunk %s: no replica can be compared with the copy", id)
+		case err != nil && !isGone(err):
+			return nil, err
+		case err == nil && !state.GetUnusable() && slices.Contains(ends, end):
+			complete = append(complete, s)
+		}
+	}
+	return complete, nil
+}
