@@ -61,8 +61,8 @@ func (t *times) end() {
 	t.begunAt = time.Time{}
 }
 
-// TimeDisks has each disk write, sync and read back one block, and does not wait for it. A disk that
-// fails at that is condemned. It is to be called at regular intervals.
+// TimeDisks has each disk write, sync and read back one block, and does not wait for it. A disk
+// that fails at that is condemned. It is to be called at regular intervals.
 func (s *Store) TimeDisks() {
 	for _, d := range s.disks {
 		if d.failed() != nil || !d.times.begin() {

@@ -39,7 +39,7 @@ func (r remnant) waited() bool { return (r.State == "away" || r.State == "dead")
 // worthTexts say what replicas are worth.
 var worthTexts = map[string]string{
 	"whole": "has everything", "short": "may lack the last writes that were not synced", "damaged": "some bytes cannot be read",
-	"stuck": "on a disk that takes no writes", "old": "of an earlier day, or not known of which", "lost": "lost",
+	"stuck": "on a failed disk", "old": "of an earlier day, or not known of which", "lost": "lost",
 }
 
 // worthText says what the replica is worth, as far as is known.
@@ -74,6 +74,7 @@ func (sh *shell) printLeft(left []remnant) {
 // replica.
 func (sh *shell) advise(found []finding) {
 	var waited []string
+	onFailedDisk := false
 	path, all, rest, unclear, revertible := found[len(found)-1].Path, 0, 0, 0, false
 	for _, f := range slices.Backward(found) {
 		if f.Path != path {
@@ -88,6 +89,7 @@ func (sh *shell) advise(found []finding) {
 			if r.State == "returning" || r.Worth == "old" || r.Worth == "short" {
 				unclear++
 			}
+			onFailedDisk = onFailedDisk || r.Worth == "stuck" && r.State == "live"
 			if r.waited() {
 				waited = append(waited, r.name())
 			}
@@ -102,6 +104,8 @@ func (sh *shell) advise(found []finding) {
 		fmt.Fprintln(sh.out, "  To do: take the file from a copy elsewhere, or remove it. Nothing is left, and nobody is waited for.")
 	case len(waited) > 0:
 		sh.printf("  To do: start %s again, with the disks.\n", strings.Join(waited, ", "))
+	case onFailedDisk:
+		fmt.Fprintln(sh.out, "  To do: leave the failed disk in place. Repair copies what it can read from it, if another chunkserver has free space.")
 	case unclear > 0:
 		fmt.Fprintln(sh.out, "  To do: look again in a minute. What is there is being compared.")
 	default:

@@ -94,8 +94,8 @@ const (
 	MaxChunkSize     = 1 * GiB
 	DefaultChunkSize = 64 * MiB
 
-	// SmallMax is the largest new file whose writes may return before it has a chunk. It also bounds
-	// the file data in intents that masters of earlier releases have stored.
+	// SmallMax is the largest new file whose writes may return before it has a chunk. It also
+	// bounds the file data in intents that masters of earlier releases have stored.
 	SmallMax = 64 * KiB
 	// InlineMax is the largest file whose bytes live in its inode.
 	InlineMax = 4 * KiB

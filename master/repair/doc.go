@@ -18,8 +18,8 @@
 //
 // Invariants, which the tests check against a model:
 //
-//   - a configuration is never left without a good replica that had one, and nothing is taken from a
-//     chunk that has no good replica: its other replicas may be the last hope;
+//   - a configuration is never left without a good replica that had one, and nothing is taken from
+//     a chunk that has no good replica: its other replicas may be the last hope;
 //   - a replica on a failed disk never counts as good, and is dropped only when a good one remains;
 //   - a replica that is good, draining, away or dead is dropped only when as many good ones as
 //     wanted remain;
