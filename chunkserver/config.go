@@ -24,8 +24,9 @@ type Config struct {
 	Advertise string
 	// Masters are addresses of masters; one is enough, because it names the others.
 	Masters []string
-	// Spare, if not nil, is a directory apart from the disks. It keeps a second copy of the masters'
-	// addresses, so that a server with new disks finds them although the configured ones are gone.
+	// Spare, if not nil, is a directory apart from the disks. It keeps a second copy of the
+	// masters' addresses, so that a server with new disks finds them although the configured ones
+	// are gone.
 	Spare vfs.FS
 	// Deployment is that of a relocated cluster; empty: the original one.
 	Deployment dfs.Deployment

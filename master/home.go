@@ -78,8 +78,8 @@ func (m *Master) atHome() bool {
 	return hostless(recorded) || m.listensAt(recorded)
 }
 
-// ownAddress returns an address with this machine's host: the recorded one while that holds, or else
-// the one from which other masters were reached. It has no host when neither is known.
+// ownAddress returns an address with this machine's host: the recorded one while that holds, or
+// else the one from which other masters were reached. It has no host when neither is known.
 func (m *Master) ownAddress(known *dfsv1.MasterRecord) string {
 	if m.inDeployment(known) && m.listensAt(known.GetAddr()) {
 		return known.GetAddr()
@@ -95,10 +95,10 @@ func (m *Master) inDeployment(r *dfsv1.MasterRecord) bool {
 	return dfs.Deployment(r.GetDeployment()) == m.cfg.Deployment
 }
 
-// forgetOldAddresses makes the first leader after a relocation, or a single master at a new address,
-// forget where the chunkservers were. It may be a clone, whose clients must not be sent to the
-// chunkservers of the original. Each gets port 0 until it registers. This comes before the master's
-// own record changes, so that it is repeated after a crash.
+// forgetOldAddresses makes the first leader after a relocation, or a single master at a new
+// address, forget where the chunkservers were. It may be a clone, whose clients must not be sent to
+// the chunkservers of the original. Each gets port 0 until it registers. This comes before the
+// master's own record changes, so that it is repeated after a crash.
 func (m *Master) forgetOldAddresses(ctx context.Context) error {
 	all, err := m.masters()
 	if err != nil || len(all) == 0 {

@@ -9,9 +9,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A master that runs at another address than its record names has either moved, or is a clone of one
-// that may still run (docs/adr/0055-deployments.md). It takes no part in Raft until another master
-// has welcomed it:
+// A master that runs at another address than its record names has either moved, or is a clone of
+// one that may still run (docs/adr/0055-deployments.md). It takes no part in Raft until another
+// master has welcomed it:
 //
 //   - A leader welcomes it if the old address is silent (admit.go).
 //   - Without a leader, a master that is itself at its recorded address welcomes one such master,
@@ -73,8 +73,8 @@ func (v *moves) at(id, recorded string) string {
 	return recorded
 }
 
-// consider notes an announced move, and decides about it. second names another master that has moved
-// too.
+// consider notes an announced move, and decides about it. second names another master that has
+// moved too.
 func (v *moves) consider(id string, m move) (accepted bool, second string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

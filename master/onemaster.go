@@ -18,8 +18,8 @@ import (
 // one leads, so it takes the lead back as long as they call it.
 
 const (
-	// callerMemory is for how long such a caller is remembered after its last call or stream. One that
-	// waits for this master calls every second.
+	// callerMemory is for how long such a caller is remembered after its last call or stream. One
+	// that waits for this master calls every second.
 	callerMemory = 10 * time.Second
 	// maxCallers bounds how many are.
 	maxCallers = 1000

@@ -99,9 +99,9 @@ func TestWritesAfterAHandOver(t *testing.T) {
 	})
 }
 
-// The leader's machine vanishes with its chunkserver, just after chunks were placed there. The other
-// servers have no replica of those yet, which used to look like a loss: the chunks waited for the
-// vanished server for ever.
+// The leader's machine vanishes with its chunkserver, just after chunks were placed there. The
+// other servers have no replica of those yet, which used to look like a loss: the chunks waited for
+// the vanished server for ever.
 func TestNewChunksWhenTheLeadersMachineVanishes(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

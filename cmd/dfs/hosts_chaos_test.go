@@ -27,7 +27,8 @@ var (
 func lasts(d time.Duration) { <-time.After(d) }
 
 // TestChaos freezes, kills and cuts off one machine after the other, while two mounts share an
-// SQLite database, a log and a locked counter. No call may fail, and nothing may be lost or doubled.
+// SQLite database, a log and a locked counter. No call may fail, and nothing may be lost or
+// doubled.
 func TestChaos(t *testing.T) {
 	if *chaosFor == 0 {
 		t.Skip("make hosts runs it")

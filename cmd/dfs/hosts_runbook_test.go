@@ -25,8 +25,8 @@ const (
 	off       firstMaster = "off"
 )
 
-// runbook is one procedure on a new cluster. Its commands are typed on h2 unless they say otherwise,
-// where root has never logged in.
+// runbook is one procedure on a new cluster. Its commands are typed on h2 unless they say
+// otherwise, where root has never logged in.
 type runbook struct {
 	*trio
 	first firstMaster
@@ -278,7 +278,8 @@ func (r *runbook) shrinkAndGrow() {
 	keep.awaitMasters(r.machines()...)
 }
 
-// moveOne needs no command: neither with a leader, nor when the first master is off and there is none.
+// moveOne needs no command: neither with a leader, nor when the first master is off and there is
+// none.
 func (r *runbook) moveOne() {
 	moving := r.h3
 	if r.first == leading {

@@ -122,7 +122,8 @@ func awaitRows[R any](h *host, line string, wanted func([]R) bool) (all []R) {
 	return all
 }
 
-// awaitMasters waits until the cluster has masters on exactly these hosts, all voting and up to date.
+// awaitMasters waits until the cluster has masters on exactly these hosts, all voting and up to
+// date.
 func (h *host) awaitMasters(at ...*host) []masterRow {
 	h.t.Helper()
 	return awaitRows(h, "dfs admin masters", func(all []masterRow) bool {

@@ -17,8 +17,8 @@ import (
 )
 
 // A user who can read a master's key of the cluster's CA, as root on each master's machine can, may
-// administer the cluster without logging in. The shell gets a certificate with that key on first use.
-// It keeps it apart from the user's logins, so that mounts and programs gain no rights by it.
+// administer the cluster without logging in. The shell gets a certificate with that key on first
+// use. It keeps it apart from the user's logins, so that mounts and programs gain no rights by it.
 
 // machineMaster is the master on this machine.
 type machineMaster struct {

@@ -60,7 +60,8 @@ func runMasters(ctx context.Context, sh *shell, args []string) error {
 	return err
 }
 
-// warnOfOldPrograms says who is left without a master after the lead has moved, and how to undo that.
+// warnOfOldPrograms says who is left without a master after the lead has moved, and how to undo
+// that.
 func (sh *shell) warnOfOldPrograms(ctx context.Context, before []client.MasterInfo) {
 	now, _ := sh.fs.ListMasters(ctx) // without it the warning is given anyway
 	for _, m := range before {

@@ -89,8 +89,8 @@ func (r *relocation) run() error {
 	return nil
 }
 
-// checkMaster returns the cluster of this machine's master, 0 if it has none. It refuses a list that
-// cannot be all of that cluster's masters.
+// checkMaster returns the cluster of this machine's master, 0 if it has none. It refuses a list
+// that cannot be all of that cluster's masters.
 func (r *relocation) checkMaster() (dfs.ClusterID, error) {
 	settings, err := masterSettingsIn(r.file("master"))
 	if err != nil {
@@ -157,8 +157,8 @@ func (r *relocation) rewrite(path string) error {
 	return nil
 }
 
-// setTOMLKey removes a key's assignment, which may be a list on several lines, and appends a new one.
-// Our configuration files have no tables.
+// setTOMLKey removes a key's assignment, which may be a list on several lines, and appends a new
+// one. Our configuration files have no tables.
 func setTOMLKey(text []byte, key string, value any) []byte {
 	list := `\[(?:"[^"]*"|'[^']*'|#.*|[^\]"'#])*\]`
 	old := regexp.MustCompile(`(?mi)^[ \t]*["']?` + key + `["']?[ \t]*=[ \t]*(?:` + list + `)?.*\n?`)

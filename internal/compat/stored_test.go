@@ -340,8 +340,8 @@ func TestStoredLog(t *testing.T) {
 			if err := errors.Join(state.Close(), os.RemoveAll(filepath.Join(replayed, "state"))); err != nil || last < dfs.Index(r.records) {
 				t.Fatalf("the state of the release is of index %d: %v", last, err)
 			}
-			// The killed master may not have applied its last entries, and a replay applies them in one
-			// batch with earlier ones. So both states are brought to the end of the log first.
+			// The killed master may not have applied its last entries, and a replay applies them in
+			// one batch with earlier ones. So both states are brought to the end of the log first.
 			want, got := applyLog(ctx, t, kept), applyLog(ctx, t, replayed)
 			for index := last; index <= min(want.Applied(), got.Applied()); index++ {
 				if len(changedKeys(t, want, got, index)) == 0 {

@@ -69,9 +69,9 @@ func (m *Membership) Instead(ctx context.Context, network rpc.Network, machineDi
 }
 
 // Find returns the membership in a directory for the cluster that answers at the address of one of
-// the masters, whether or not it names that address. When none does, it is the newest of those
-// that name one of them. It is nil when there is no such membership, or the user has started a cluster without certificates there
-// (NoteOpen).
+// the masters, whether or not it names that address. When none does, it is the newest of those that
+// name one of them. It is nil when there is no such membership, or the user has started a cluster
+// without certificates there (NoteOpen).
 func Find(ctx context.Context, network rpc.Network, dir string, masters []string) (*Membership, error) {
 	if StartedOpen(dir, masters) {
 		return nil, nil
@@ -91,8 +91,8 @@ func find(ctx context.Context, network rpc.Network, dir string, masters []string
 		found, _ := answering(ctx, network, kept, masters)
 		return cmp.Or(found, kept[0]), nil
 	}
-	// A login belongs to a cluster, wherever that answers now. It may be a clone, so the login's own
-	// addresses are neither tried nor changed.
+	// A login belongs to a cluster, wherever that answers now. It may be a clone, so the login's
+	// own addresses are neither tried nor changed.
 	all, _ := Kept(dir, nil) // a damaged login for other addresses is no reason to fail
 	all = slices.DeleteFunc(all, func(m *Membership) bool { return overlap(m.left, masters) })
 	found, _ := answering(ctx, network, all, masters)
@@ -106,8 +106,8 @@ func find(ctx context.Context, network rpc.Network, dir string, masters []string
 const meetStagger = 40 * time.Millisecond
 
 // answering returns the first of some memberships whose cluster answers at one of the addresses, or
-// nil. foreign reports that a server of some other cluster has answered. An address whose machine is
-// off delays the answer by meetStagger only.
+// nil. foreign reports that a server of some other cluster has answered. An address whose machine
+// is off delays the answer by meetStagger only.
 func answering(ctx context.Context, network rpc.Network, among []*Membership, addrs []string) (found *Membership, foreign bool) {
 	if len(among) == 0 {
 		return nil, false

@@ -110,7 +110,8 @@ func tokenByKey(ctx context.Context, network rpc.Network, masters []string, ca *
 }
 
 const (
-	// searchTimeout is how long a leader is looked for while masters answer: longer than an election.
+	// searchTimeout is how long a leader is looked for while masters answer: longer than an
+	// election.
 	searchTimeout = 5 * time.Second
 	// tries is how often the masters are asked while none answers.
 	tries = 3

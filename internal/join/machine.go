@@ -275,7 +275,8 @@ func fromSocket(ctx context.Context, path string) (*Membership, error) {
 // Here returns the addresses of the masters of clusters into which this machine may let its users.
 func Here(dir string) []string { return rpc.Addresses(Mounted(dir)...) }
 
-// Mounted is Here with one list for each cluster: its mounts may have begun under different leaders.
+// Mounted is Here with one list for each cluster: its mounts may have begun under different
+// leaders.
 func Mounted(dir string) (clusters [][]string) {
 	var ids []string
 	for _, s := range socketsIn(dir) {

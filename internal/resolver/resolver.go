@@ -54,8 +54,8 @@ type Resolver struct {
 type Choice struct {
 	addr  string
 	addrs []string
-	// cursor is the position in addrs from which the search goes on. A redirect does not move it, so
-	// that a follower with stale news cannot keep callers away from the other masters.
+	// cursor is the position in addrs from which the search goes on. A redirect does not move it,
+	// so that a follower with stale news cannot keep callers away from the other masters.
 	cursor   int
 	answered atomic.Bool
 }

@@ -58,8 +58,8 @@
 //
 // Only Raft's main loop changes the term: heartbeats are answered beside it without any effect
 // (inbound.go). A follower commits no further than a message proves its log to match. Leadership
-// transfer is our own (transfer.go), entries are not pipelined, a read barrier counts answers itself
-// (read.go), and the log survives a snapshot from the leader (cache.go).
+// transfer is our own (transfer.go), entries are not pipelined, a read barrier counts answers
+// itself (read.go), and the log survives a snapshot from the leader (cache.go).
 //
 // # Goroutines and locks
 //

@@ -17,7 +17,8 @@ import (
 // no state in Raft at all: it delays the proposer, and sends one TimeoutNow message.
 
 const (
-	// catchUpTimeout is how long a target may take to answer and catch up. Proposals go on meanwhile.
+	// catchUpTimeout is how long a target may take to answer and catch up. Proposals go on
+	// meanwhile.
 	catchUpTimeout = time.Second
 	// transferPoll is how often a transfer checks whether its next step is due.
 	transferPoll = 2 * time.Millisecond

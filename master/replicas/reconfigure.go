@@ -263,8 +263,8 @@ func (rs *Replicas) believe(c complaint, r *chunks.Record) bool {
 // servers that are not alive, if those who are left may take their place. The caller holds the
 // chunk's lock.
 func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Record) (chunks.Record, error) {
-	// Under a new leader, servers that have not come back yet are not dropped with the one complained
-	// of. That one has had its time once its serving lease is over.
+	// Under a new leader, servers that have not come back yet are not dropped with the one
+	// complained of. That one has had its time once its serving lease is over.
 	awaited := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server && rs.fleet.lapsed(s) })
 	if rs.fleet.returning(awaited, 3*rs.cfg.ServingLease) {
 		return r, nil

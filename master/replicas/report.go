@@ -215,7 +215,8 @@ func (j *reportJoin) judge(id dfs.ChunkID, r *chunks.Record, held bool) doubt {
 	case alone:
 		return 0
 	case j.complete && j.since != 0 && r.Birth > j.since:
-		// It has never had the replica. An acknowledgement needs every replica, so it lacks nothing.
+		// It has never had the replica. An acknowledgement needs every replica, so it lacks
+		// nothing.
 		return 0
 	}
 	return old // there may never have been one: the others tell
