@@ -39,6 +39,8 @@ type connection struct {
 	fd    int      // its descriptor
 	dev   *os.File // our own duplicate of that
 	flags uint32   // of those that bazil does not know, which the kernel has agreed to
+
+	device uint64 // st_dev of the file system; 0: not known
 }
 
 // connect mounts.
@@ -62,7 +64,16 @@ func connect(dir string, opts Options) (c connection, err error) {
 		return c, errors.Join(fmt.Errorf("/dev/fuse: %w", err), Unmount(dir, true), c.conn.Close())
 	}
 	c.dev = os.NewFile(uintptr(dup), "/dev/fuse")
+	c.device, _ = deviceOf(unix.AT_FDCWD, dir) // Only tuning needs it.
 	return c, nil
+}
+
+// deviceOf returns st_dev of a path relative to a descriptor, or with "" of the descriptor. It
+// sends the mount no request: a process that is killed while it waits for itself never exits.
+func deviceOf(at int, path string) (uint64, error) {
+	var st unix.Statx_t
+	err := unix.Statx(at, path, unix.AT_STATX_DONT_SYNC|unix.AT_EMPTY_PATH, 0, &st)
+	return unix.Mkdev(st.Dev_major, st.Dev_minor), err
 }
 
 // wantedFlags returns those of the first 32 that a mount asks for.

@@ -1,11 +1,10 @@
 package fusefs
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"sync"
 	"syscall"
@@ -14,13 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 )
 
-// The notification by which the kernel forgets a name waits for the directory's lock, in a way that
-// SIGKILL does not end. A program may hold that lock and wait for the mount. A mount that was
-// killed in that wait could never end, and neither could the program. So another process notifies:
-// the guard (docs/adr/0052-names-in-the-kernel.md).
+// Some notifications wait in the kernel in a way that SIGKILL does not end: invalidating a name
+// waits for the directory's lock, and invalidating pages waits for their reads and writes. These in
+// turn wait for the mount. A mount that was killed in such a wait could never exit, and neither
+// could its programs. So another process, the guard, makes every call that can wait for the mount
+// (docs/adr/0052-names-in-the-kernel.md). This file is that process; notifier.go is the mount's end.
 
 // GuardName is the name under which a mount starts this binary to play the Guard.
 const GuardName = "dfs-guard"
@@ -28,122 +27,98 @@ const GuardName = "dfs-guard"
 // The descriptors that a guard is started with.
 const (
 	guardDevice = 3 + iota // the mount's /dev/fuse
-	guardLine              // a socket on which the mount sends notifications, and gets an errno for each
+	guardLine              // a socket on which the mount sends jobs, and the guard answers them
 )
 
-// notifier is the mount's end of a guard, which is started when it is first needed.
-type notifier struct {
-	dev  *os.File
-	turn sync.Mutex // held for one notification
-	wg   sync.WaitGroup
+// A job is one message: an id of 8 bytes, one of these kinds, and a body. Its answer is the id and
+// an errno of 4 bytes. The guard's first answer has the id 0, and says whether it could start.
+const (
+	jobNotify      = iota // The body is a notification for /dev/fuse.
+	jobEvictUnused        // The body is a device number of 8 bytes and a mount point.
 
-	mu     sync.Mutex
-	line   *os.File // guarded by mu; nil: there is no guard
-	closed bool     // guarded by mu
+	jobHeaderSize = 9
+	maxJobSize    = 8 * dfs.KiB // enough for a path, or for pruneBatch inodes
+	answerSize    = 12
+)
+
+// guardAnswer is the answer to a job.
+type guardAnswer struct {
+	id     uint64
+	result error // nil or a syscall.Errno
 }
 
-// notifyInvalEntry is FUSE_NOTIFY_INVAL_ENTRY.
-const notifyInvalEntry = 3
-
-// forget returns once the kernel has forgotten a name. A guard that has died is replaced.
-func (n *notifier) forget(p place) (err error) {
-	out := newReply(16 + len(p.name) + 1)
-	out.u64(uint64(p.parent))
-	out.u32(uint32(len(p.name)))
-	out.u32(0) // flags
-	out.b = append(append(out.b, p.name...), 0)
-	binary.NativeEndian.PutUint32(out.b[0:], uint32(len(out.b)))
-	binary.NativeEndian.PutUint32(out.b[4:], notifyInvalEntry)
-	n.turn.Lock()
-	defer n.turn.Unlock()
-	for range 3 {
-		var line *os.File
-		if line, err = n.guard(); err != nil {
-			return err
-		}
-		var answer [4]byte
-		if _, err = line.Write(out.b); err == nil {
-			_, err = line.Read(answer[:])
-		}
-		if err != nil {
-			n.dismiss(false)
-			continue
-		}
-		if errno := syscall.Errno(binary.NativeEndian.Uint32(answer[:])); errno != 0 && !notCached(errno) {
-			return errno
-		}
-		return nil
-	}
-	return fmt.Errorf("%s keeps ending: %w", GuardName, err)
+func writeAnswer(line *os.File, a guardAnswer) {
+	errno, _ := errors.AsType[syscall.Errno](a.result)
+	// An error means that the mount has ended, which the next read shows.
+	_, _ = line.Write(binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint64(nil, a.id), uint32(errno)))
 }
 
-// guard returns the line to a guard, which it starts if there is none.
-func (n *notifier) guard() (*os.File, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.closed {
-		return nil, dfserr.ErrClosed
+func readAnswer(line *os.File) (a guardAnswer, err error) {
+	var b [answerSize]byte
+	if _, err := line.Read(b[:]); err != nil {
+		return a, err
 	}
-	if n.line != nil {
-		return n.line, nil
+	a.id = binary.NativeEndian.Uint64(b[:])
+	if errno := syscall.Errno(binary.NativeEndian.Uint32(b[8:])); errno != 0 {
+		a.result = errno
 	}
-	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
-	if err != nil {
-		return nil, err
-	}
-	ours, its := os.NewFile(uintptr(ends[0]), GuardName), os.NewFile(uintptr(ends[1]), GuardName)
-	defer its.Close()
-	// In a session of its own: what kills the mount's group of processes spares it.
-	cmd := &exec.Cmd{Path: "/proc/self/exe", Args: []string{GuardName}, Dir: "/", ExtraFiles: []*os.File{n.dev, its}, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
-	if err := cmd.Start(); err != nil {
-		return nil, errors.Join(err, ours.Close())
-	}
-	n.wg.Go(func() { _ = cmd.Wait() }) // its end shows on the line
-	n.line = ours
-	return ours, nil
+	return a, nil
 }
 
-// dismiss has the guard end, as the death of the mount would: with forGood no other is started.
-func (n *notifier) dismiss(forGood bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.line != nil {
-		n.line.Close()
-	}
-	n.line, n.closed = nil, n.closed || forGood
-}
-
-// Guard passes a mount's notifications on to the kernel, until the mount has ended. If one waits
-// for a lock then, it refuses requests in the mount's place: programs give the lock up by that.
+// Guard does a mount's jobs, each in a thread of its own, until the mount has ended. While jobs
+// still wait then, it refuses requests in the mount's place, which releases what they wait for. A
+// program that mounts must call it when it is started under the name GuardName.
 func Guard() error {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
 	_ = os.WriteFile("/proc/self/comm", []byte(GuardName), 0) // else ps shows "exe"
-	dev, cloneErr := cloneDevice(guardDevice)
 	line := os.NewFile(guardLine, "mount")
-	notifications := make(chan []byte)
-	go func() {
-		for {
-			b := make([]byte, 64+dfs.NameMax)
-			n, err := line.Read(b)
-			if err != nil {
-				close(notifications)
-				refuseRequests(dev)
-				return
-			}
-			notifications <- b[:n]
-		}
-	}()
-	for b := range notifications {
-		err := cloneErr
-		if err == nil {
-			_, err = unix.Write(dev, b)
-		}
-		errno, _ := err.(syscall.Errno)
-		if _, err := line.Write(binary.NativeEndian.AppendUint32(nil, uint32(errno))); err != nil {
-			break // the mount has ended
-		}
+	dev, err := cloneDevice(guardDevice)
+	if writeAnswer(line, guardAnswer{result: err}); err != nil {
+		return err
 	}
-	return cloneErr
+	var jobs sync.WaitGroup
+	for buf := make([]byte, maxJobSize); ; {
+		n, err := line.Read(buf)
+		if err != nil {
+			break
+		}
+		id, kind, body := binary.NativeEndian.Uint64(buf), buf[8], bytes.Clone(buf[jobHeaderSize:n])
+		jobs.Go(func() { writeAnswer(line, guardAnswer{id, doJob(dev, kind, body)}) })
+	}
+	go refuseRequests(dev) // It ends with the process.
+	jobs.Wait()
+	return nil
+}
+
+func doJob(dev int, kind byte, body []byte) error {
+	if kind == jobEvictUnused {
+		return reconfigure(string(body[8:]), binary.NativeEndian.Uint64(body))
+	}
+	_, err := unix.Write(dev, body)
+	return err
+}
+
+// reconfigure remounts the file system on dir without changing an option, if it has this device
+// number. The kernel then evicts all its unused inodes, and waits for the write-back of its pages.
+func reconfigure(dir string, device uint64) error {
+	root, err := unix.Open(dir, unix.O_PATH|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	config := -1
+	found, err := deviceOf(root, "")
+	if err == nil && found != device {
+		err = notMounted
+	}
+	if err == nil {
+		config, err = unix.Fspick(root, "", unix.FSPICK_EMPTY_PATH|unix.FSPICK_CLOEXEC)
+	}
+	unix.Close(root) // It would keep the mount busy.
+	if err != nil {
+		return err
+	}
+	defer unix.Close(config)
+	return unix.FsconfigReconfigure(config)
 }
 
 // cloneDevice exchanges a descriptor of /dev/fuse for another to the same connection. When the last

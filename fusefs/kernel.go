@@ -39,6 +39,14 @@ func nobodyWaits(err error) bool { return errors.Is(err, syscall.ENOENT) }
 // notCached reports whether a notification was about something that the kernel has not got.
 func notCached(err error) bool { return errors.Is(err, syscall.ENOENT) }
 
+// unknownNotification reports whether the kernel is too old for a notification.
+func unknownNotification(err error) bool { return errors.Is(err, syscall.EINVAL) }
+
+// peerGone reports whether writing to a socket failed because the other end is closed.
+func peerGone(err error) bool {
+	return errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET)
+}
+
 // IsDead reports whether a mount point's file system has lost its process.
 func IsDead(err error) bool { return errors.Is(err, dead) }
 

@@ -235,9 +235,16 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 }
 
 // dropPages makes the kernel forget what it caches of a file; what was stored through a mapping is
-// written first.
+// written first. It waits for the file's READ and WRITE requests.
 func (s *Server) dropPages(node fuse.NodeID, inode dfs.InodeID) {
-	if err := s.conn.InvalidateNode(node, 0, 0); err != nil && !errors.Is(err, fuse.ErrNotCached) {
+	err := s.notifier.dropPages(node)
+	if errors.Is(err, errNoGuard) { // Stale pages would be worse than the risk.
+		s.unguarded.Do(func() {
+			s.log.Warn("the mount invalidates cached pages itself; if it is killed meanwhile, programs hang until umount -f", "error", err)
+		})
+		err = s.conn.InvalidateNode(node, 0, 0)
+	}
+	if err != nil && !errors.Is(err, fuse.ErrNotCached) {
 		s.log.Debug("dropping cached pages", "inode", inode, "error", err)
 	}
 }

@@ -139,13 +139,13 @@ func aclCases() []posixCase {
 	}
 }
 
-// An ACL that another mount sets holds at once. A mount without the option shows none, and the
+// An ACL that another mount sets holds at once. A mount with noacl shows none, and the
 // master goes by them all the same.
 func TestACLsOfAnotherMount(t *testing.T) {
 	suite.Long(t)
-	a, _ := mountOf(t, masters(t), "acl")
-	b, _ := mountOf(t, masters(t), "acl")
-	c, _ := mountCluster(t)
+	a, _ := mountCluster(t)
+	b, _ := mountCluster(t)
+	c, _ := mountOf(t, masters(t), "noacl")
 	dir := filepath.Base(freshDir(t, a))
 	on := func(mount string) *posix { return &posix{TB: t, dir: filepath.Join(mount, dir), mount: true} }
 	setter, other, plain := on(a), on(b), on(c)

@@ -1,0 +1,260 @@
+package fusefs
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"sync"
+	"syscall"
+	"time"
+
+	"bazil.org/fuse"
+	"golang.org/x/sys/unix"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+// Codes of the kernel's notifications (enum fuse_notify_code).
+const (
+	notifyInvalInode = 2
+	notifyInvalEntry = 3
+	notifyPrune      = 9 // Linux 6.18
+)
+
+const (
+	// maxGuardJobs bounds the jobs that run at a time. Each one that blocks occupies a thread of
+	// the guard.
+	maxGuardJobs = 1024
+	// guardStartTimeout bounds the wait for a new guard's first answer.
+	guardStartTimeout = 10 * time.Second
+	// guardRetryDelay is how long the mount does without a guard after one has failed to start.
+	guardRetryDelay = time.Minute
+	// pruneBatch is the number of inodes in one FUSE_NOTIFY_PRUNE.
+	pruneBatch = 512
+)
+
+// errNoGuard means that the guard cannot be started, or keeps ending.
+var errNoGuard = errors.New(GuardName + " does not run")
+
+// notifier is the mount's end of the guard (guard.go). It starts the guard on first use, and
+// replaces one that has died. Its methods are safe for concurrent use, and do not wait for one
+// another. They return dfserr.ErrClosed after close, errNoGuard, or the kernel's error.
+type notifier struct {
+	dev   *os.File
+	slots chan struct{}
+	wg    sync.WaitGroup
+
+	mu      sync.Mutex
+	guard   *guardConn // guarded by mu; nil: none has been started
+	failure error      // guarded by mu: why the last guard did not start
+	retryAt time.Time  // guarded by mu: no guard is started before
+	closed  bool       // guarded by mu
+}
+
+func newNotifier(dev *os.File) *notifier {
+	return &notifier{dev: dev, slots: make(chan struct{}, maxGuardJobs)}
+}
+
+// forget returns once the kernel has forgotten a name.
+func (n *notifier) forget(p place) error {
+	out := newReply(16 + len(p.name) + 1)
+	out.u64(uint64(p.parent))
+	out.u32(uint32(len(p.name)))
+	out.u32(0) // flags
+	out.b = append(append(out.b, p.name...), 0)
+	return n.notify(notifyInvalEntry, out)
+}
+
+// dropPages returns once the kernel has written back and dropped the cached pages of a file.
+func (n *notifier) dropPages(node fuse.NodeID) error {
+	out := newReply(24)
+	out.u64(uint64(node))
+	out.u64(0) // from the start
+	out.u64(0) // to the end
+	return n.notify(notifyInvalInode, out)
+}
+
+// prune makes the kernel evict those of the inodes that are not in use. An older kernel answers
+// with an error for which unknownNotification holds.
+func (n *notifier) prune(inodes []dfs.InodeID) error {
+	for len(inodes) > 0 {
+		count := min(len(inodes), pruneBatch)
+		out := newReply(16 + 8*count)
+		out.u32(uint32(count))
+		out.u32(0) // padding
+		out.u64(0) // spare
+		for _, inode := range inodes[:count] {
+			out.u64(uint64(inode))
+		}
+		if err := n.notify(notifyPrune, out); err != nil {
+			return err
+		}
+		inodes = inodes[count:]
+	}
+	return nil
+}
+
+// evictUnused makes the kernel evict all unused inodes of the file system with a device number,
+// which must still be mounted on dir. It needs root.
+func (n *notifier) evictUnused(dir string, device uint64) error {
+	return n.run(jobEvictUnused, append(binary.NativeEndian.AppendUint64(nil, device), dir...))
+}
+
+// notify sends a notification. It is no error if the kernel does not have what it names.
+func (n *notifier) notify(code uint32, out *reply) error {
+	binary.NativeEndian.PutUint32(out.b[0:], uint32(len(out.b)))
+	binary.NativeEndian.PutUint32(out.b[4:], code)
+	if err := n.run(jobNotify, out.b); !notCached(err) {
+		return err
+	}
+	return nil
+}
+
+// run has the guard do a job. All jobs may be repeated.
+func (n *notifier) run(kind byte, body []byte) error {
+	n.slots <- struct{}{}
+	defer func() { <-n.slots }()
+	for range 3 {
+		g, err := n.connect()
+		if err != nil {
+			return err
+		}
+		if answered, err := g.call(kind, body); answered {
+			return err
+		}
+	}
+	return fmt.Errorf("%w: it keeps ending", errNoGuard)
+}
+
+// connect returns the connection to a guard, and starts one if none runs.
+func (n *notifier) connect() (*guardConn, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	switch {
+	case n.closed:
+		return nil, dfserr.ErrClosed
+	case n.guard != nil && !n.guard.hasEnded():
+		return n.guard, nil
+	case time.Now().Before(n.retryAt):
+		return nil, n.failure
+	}
+	line, err := n.start()
+	if err != nil {
+		// The cause is not wrapped, so that callers do not mistake it for the kernel's answer.
+		n.failure, n.retryAt = fmt.Errorf("%w: %v", errNoGuard, err), time.Now().Add(guardRetryDelay)
+		return nil, n.failure
+	}
+	n.guard = &guardConn{line: line, ended: make(chan struct{}), waiting: map[uint64]chan<- error{}}
+	n.wg.Go(n.guard.receive)
+	return n.guard, nil
+}
+
+// start starts a guard, and returns the socket to it once it is ready.
+func (n *notifier) start() (*os.File, error) {
+	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	ours, its := os.NewFile(uintptr(ends[0]), GuardName), os.NewFile(uintptr(ends[1]), GuardName)
+	// The guard gets a session of its own, so that a signal to the mount's process group spares it.
+	cmd := &exec.Cmd{Path: "/proc/self/exe", Args: []string{GuardName}, Dir: "/", ExtraFiles: []*os.File{n.dev, its}, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
+	err = cmd.Start()
+	its.Close()
+	if err != nil {
+		return nil, errors.Join(err, ours.Close())
+	}
+	n.wg.Go(func() { _ = cmd.Wait() }) // The socket shows that it has ended.
+	if err := awaitGuard(ours); err != nil {
+		_ = cmd.Process.Kill() // It may have ended already.
+		return nil, errors.Join(err, ours.Close())
+	}
+	return ours, nil
+}
+
+// awaitGuard reads a guard's first answer, which says whether it can work.
+func awaitGuard(line *os.File) error {
+	if err := line.SetReadDeadline(time.Now().Add(guardStartTimeout)); err != nil {
+		return err
+	}
+	a, err := readAnswer(line)
+	if err != nil {
+		return err
+	}
+	return errors.Join(a.result, line.SetReadDeadline(time.Time{}))
+}
+
+// close ends the guard as the death of the mount would, and starts no other.
+func (n *notifier) close() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.closed = true
+	if n.guard != nil {
+		n.guard.line.Close()
+	}
+}
+
+// guardConn is the connection to one guard. A guard takes a closed socket for the death of the
+// mount and starts to refuse requests, so a failed call must not close it.
+type guardConn struct {
+	line  *os.File
+	ended chan struct{} // closed when no more answers come
+
+	mu      sync.Mutex
+	last    uint64                  // guarded by mu: the id of the latest job
+	waiting map[uint64]chan<- error // guarded by mu
+}
+
+// call sends a job and waits for its result. answered is false if the guard has ended first.
+func (g *guardConn) call(kind byte, body []byte) (answered bool, _ error) {
+	result := make(chan error, 1)
+	g.mu.Lock()
+	g.last++
+	id := g.last
+	g.waiting[id] = result
+	g.mu.Unlock()
+	defer func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		delete(g.waiting, id)
+	}()
+	job := append(binary.NativeEndian.AppendUint64(make([]byte, 0, jobHeaderSize+len(body)), id), kind)
+	if _, err := g.line.Write(append(job, body...)); err != nil && !peerGone(err) && !errors.Is(err, os.ErrClosed) {
+		return true, fmt.Errorf("%w: %v", errNoGuard, err)
+	}
+	select {
+	case err := <-result:
+		return true, err
+	case <-g.ended:
+		return false, nil
+	}
+}
+
+// receive hands answers to the calls that wait for them, until the guard or the mount ends.
+func (g *guardConn) receive() {
+	defer close(g.ended)
+	defer g.line.Close()
+	for {
+		a, err := readAnswer(g.line)
+		if err != nil {
+			return
+		}
+		g.mu.Lock()
+		if result := g.waiting[a.id]; result != nil {
+			result <- a.result
+			delete(g.waiting, a.id)
+		}
+		g.mu.Unlock()
+	}
+}
+
+func (g *guardConn) hasEnded() bool {
+	select {
+	case <-g.ended:
+		return true
+	default:
+		return false
+	}
+}
