@@ -227,7 +227,10 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	// Reads through a handle would find out by themselves that the pages are old; those through a
 	// mapping do not ask.
 	a, shared, err := s.backend.GetAttrShared(ctx, h.inode)
-	if err != nil || !s.pages.good(&a, shared, s.backend.Lease(h.inode)) {
+	lease := s.backend.Lease(h.inode)
+	// With attr_timeout the kernel may have a length from before the open, which must go, too.
+	unchanged := s.attrValid == 0 && !shared && s.pages.unchanged(h.inode, lease)
+	if err != nil || !unchanged && !s.pages.good(&a, shared, lease) {
 		s.dropPages(r.Node, h.inode)
 	}
 	r.Respond()

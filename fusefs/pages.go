@@ -20,7 +20,8 @@ import (
 // cluster has changed mean new pages once.
 //
 // A file is remembered after its last handle was closed: if the lease on it is the same when it is
-// opened again, nobody else has had it open for writing, and its pages are kept.
+// opened again, nobody else has had it open for writing, and its pages are kept. The kernel need not
+// ask before a read, so a READ request counts as a read, too (filling).
 type pages struct {
 	mu    sync.Mutex
 	files map[dfs.InodeID]*pageFile // guarded by mu: those with handles, and at most idleFiles others
@@ -40,6 +41,7 @@ type pageFile struct {
 	cutAt   int64  // that one
 	version uint64 // of the attributes at the last read
 	read    bool   // there was one: version is set
+	filled  bool   // a READ has arrived, so the first open has finished dropping older pages
 	shared  bool   // others could write at the last read
 	lease   uint64 // as of the last read; before the first, as of the opening
 	around  bool   // bytes were written around the pages since the file was first opened
@@ -58,13 +60,42 @@ func (p *pages) opened(inode dfs.InodeID, lease uint64) (keep bool) {
 	if f != nil && f.handles == 0 {
 		p.idle--
 	}
-	keep = f != nil && f.read && !f.shared && !f.around && f.lease != 0 && f.lease == lease
+	keep = f != nil && f.keepable() && f.lease == lease
 	if f == nil || f.handles == 0 && !keep {
 		f = &pageFile{lease: lease}
 		p.files[inode] = f
 	}
 	f.handles++
 	return keep
+}
+
+// unchangedUnder reports whether every page that was cached since the first open is still good,
+// given the present lease.
+func (f *pageFile) unchangedUnder(lease uint64) bool {
+	return lease != 0 && f.lease == lease && !f.shared && !f.around
+}
+
+// keepable reports whether the next open may keep the pages if the lease is still the same. Before
+// the first read it may not: the kernel drops older pages only after the reply to the first open,
+// and a second open could overtake that.
+func (f *pageFile) keepable() bool { return (f.read || f.filled) && f.unchangedUnder(f.lease) }
+
+// filling notes that a READ is about to be served.
+func (p *pages) filling(inode dfs.InodeID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if f := p.files[inode]; f != nil {
+		f.filled = true
+	}
+}
+
+// unchanged reports whether an open file has been under this lease since its pages were last known
+// to be good.
+func (p *pages) unchanged(inode dfs.InodeID, lease uint64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f := p.files[inode]
+	return f != nil && f.unchangedUnder(lease)
 }
 
 // count counts a handle n times more among those that reads and seeks have to mind.
@@ -106,7 +137,7 @@ func (p *pages) closed(inode dfs.InodeID) {
 // forgetIdleLocked forgets a file without handles if its pages cannot be kept, and others when
 // there are too many.
 func (p *pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
-	if !f.read || f.shared || f.around || f.lease == 0 {
+	if !f.keepable() {
 		delete(p.files, inode)
 		p.idle--
 	}
@@ -172,9 +203,9 @@ func (p *pages) beforeRead(a *Attr, shared bool, lease uint64) {
 	switch first := !f.read; {
 	case f.goodLocked(a, shared, lease):
 		a.MtimeNS = f.told
-	case first && !shared && (f.lease == 0 || f.lease == lease):
-		// Opening has dropped the pages of earlier opens, and what may have been read since without
-		// a question is under the lease.
+	case first && !shared && (f.unchangedUnder(lease) || !f.filled && (f.lease == 0 || f.lease == lease)):
+		// The first open has dropped older pages. Since then nothing was read without a question,
+		// or it was read under this lease.
 	default:
 		p.last = max(p.last+1, time.Now().UnixNano())
 		a.MtimeNS = p.last
