@@ -61,6 +61,10 @@ func (t Inodes) MastersAway() bool {
 	return t.c.masters.Silence() >= dfs.CacheTrust
 }
 
+// ReachesAll reports whether the client may name any inode by its number alone. A client that is
+// limited to some users, to one directory or to reading has to look an inode up first.
+func (t Inodes) ReachesAll() bool { return !t.c.masters.Users().Limited() }
+
 // Keep says that somebody may ask about an inode at any time from now on, as does a kernel that
 // knows it, until Drop has been called as often as Keep. Other inodes can be asked about for as
 // long as nothing else is, and then have to be looked up again (ErrStaleInode), by clients that may

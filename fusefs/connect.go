@@ -79,7 +79,7 @@ func deviceOf(at int, path string) (uint64, error) {
 // wantedFlags returns those of the first 32 that a mount asks for.
 func wantedFlags(opts *Options) fuse.InitFlags {
 	flags := fuse.InitAsyncRead | fuse.InitHandleKillPrivV2 | fuse.InitAtomicTrunc | fuse.InitAutoInvalData | fuse.InitDontMask |
-		fuse.InitAsyncDIO | fuse.InitSetxattrExt | fuse.InitBigWrites | fuse.InitParallelDirOps
+		fuse.InitAsyncDIO | fuse.InitSetxattrExt | fuse.InitBigWrites | fuse.InitParallelDirOps | fuse.InitExportSupport
 	if opts.ACL {
 		flags |= fuse.InitPosixACL
 	}
