@@ -50,6 +50,9 @@ func (s *Server) getACL(ctx context.Context, r *fuse.GetxattrRequest) error {
 	} else {
 		a, err = ask(ctx)
 	}
+	if removed, ok := s.holding.instead(err, s.inodeOf(r.Node)); ok {
+		a, err = removed, nil
+	}
 	if err != nil {
 		return err
 	}
@@ -71,7 +74,7 @@ func (s *Server) setACL(ctx context.Context, h *fuse.Header, name string, value 
 	}
 	if !s.acl {
 		if acl.Extended() {
-			s.aclHint.Do(func() { s.log.Warn("a program wants to set an ACL: mount with -o acl") })
+			s.aclHint.Do(func() { s.log.Warn("a program cannot set an ACL, because the mount has the option noacl") })
 		}
 		return dfserr.ErrUnsupported
 	}

@@ -20,7 +20,7 @@ func aclVerbs() []*verb {
 		{
 			name: "setfacl", usage: "[-R] {-b | -k | -m <acl_spec> | -x <acl_spec> | --set <acl_spec>} <path> ...", short: "Change access control lists",
 			long: "<acl_spec> is a list such as user:ann:rw-,group:ops:r-x,default:other::---. An ACL has at most 32 entries.\n" +
-				"Mounts go by ACLs from their next start on, or with -o acl.",
+				"On a mount, getfacl(1) and setfacl(1) work too, unless it has the option noacl.",
 			flags: []flagDef{
 				recursive,
 				{name: "b", long: "remove-all", help: "remove all entries but those of owner, group and others"},

@@ -41,7 +41,7 @@ var mountOptionHelp = []struct{ name, usage string }{
 	{"bg", "if no master answers mount all the same, and go on trying: programs that use the mount wait for the cluster. For /etc/fstab"},
 	{"subdir=PATH", "mount this directory of the cluster instead of its root"},
 	{"noatime", "reading does not change access times (the default is relatime)"},
-	{"acl, noacl", "programs can read and set POSIX ACLs, and the kernel goes by them; calls of users other than root and the owner take longer. The default is acl if the cluster has had one"},
+	{"acl, noacl", "with acl, the default, programs can read and set POSIX ACLs, and the kernel enforces them. noacl makes access to other users' files and directories faster; the masters still enforce ACLs"},
 	{"local_locks", "file locks of this mount alone, kept by the kernel: other mounts do not see them"},
 	{"no_local_reads", "read all bytes through sockets, also those of chunkservers on this machine"},
 	{"rack=NAME", "the rack of this machine, if it has no chunkserver: those in the rack are read from and written to first"},
@@ -64,7 +64,6 @@ type mountArgs struct {
 	dir        string
 	background bool
 	patient    bool // bg
-	noACL      bool
 	sloppy     bool // unknown options are passed over
 	opts       fusefs.Options
 	allSockets bool // no local reads
@@ -75,7 +74,7 @@ type mountArgs struct {
 }
 
 func newMountArgs() *mountArgs {
-	return &mountArgs{logLevel: "warn", opts: fusefs.Options{AllowOther: os.Geteuid() == 0}}
+	return &mountArgs{logLevel: "warn", opts: fusefs.Options{AllowOther: os.Geteuid() == 0, ACL: true}}
 }
 
 // makeMountPoint makes dir, unless a killed mount is on it, and returns its absolute name.
@@ -142,7 +141,7 @@ func (m *mountArgs) setOption(name, value string, hasValue bool) (err error) {
 	case "noatime":
 		m.opts.NoAtime = true
 	case "acl", "noacl":
-		m.opts.ACL, m.noACL = name == "acl", name == "noacl"
+		m.opts.ACL = name == "acl"
 	case "local_locks":
 		m.opts.LocalLocks = true
 	case "no_local_reads":
@@ -471,13 +470,6 @@ func (m *mountArgs) attach(ctx context.Context, where target) (*attached, error)
 		return nil, err
 	}
 	m.opts.ReadOnly = m.opts.ReadOnly || c != nil && c.ReadOnly() // else the master refuses each change
-	if c != nil && !m.opts.ACL && !m.noACL {
-		stats, err := c.StatFS(ctx)
-		if err != nil {
-			return nil, errors.Join(where.failed(err), c.Close())
-		}
-		m.opts.ACL = stats.ACLs
-	}
 	a := &attached{missing: err, close: func() {}}
 	m.opts.Source, m.opts.Status = mountSource(where.masters, m.subdir), a.status
 	if a.mount, err = fusefs.Hold(ctx, m.dir, m.opts); err != nil {
