@@ -27,6 +27,7 @@ type Pending struct {
 	Files   int   // whose bytes are on their way to chunkservers
 	Err     error // why no master has answered the latest call; nil: one has, or is being asked
 	Lost    int   // directories in which changes came to nothing after they had returned, unless Inodes.SyncDir has said so
+	Bytes   int64 // that are on their way to chunkservers
 }
 
 // None reports whether nothing is on its way.
@@ -62,7 +63,7 @@ func count(n int, what string) string {
 // on its way without being asked for.
 func (c *Client) Pending() Pending {
 	s := c.pending.Status()
-	return Pending{Changes: s.Changes, Files: len(s.Files), Err: c.masters.Trouble(), Lost: len(s.Lost)}
+	return Pending{Changes: s.Changes, Files: len(s.Files), Err: c.masters.Trouble(), Lost: len(s.Lost), Bytes: s.Bytes}
 }
 
 // Flush returns when all that the calls of a client with Config.CacheNames have done is on stable

@@ -170,6 +170,7 @@ func (l *Log) pinWrites(inodes []dfs.InodeID) {
 type Status struct {
 	Changes int                   // of names and small files
 	Files   []dfs.InodeID         // whose bytes are on their way
+	Bytes   int64                 // of those
 	Lost    map[dfs.InodeID]error // directories in which changes came to nothing, unless SyncDir has said so
 }
 
@@ -178,7 +179,7 @@ func (l *Log) Status() Status {
 	files := l.Written()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return Status{Changes: int(l.untold.Load()), Files: files, Lost: maps.Clone(l.lost)}
+	return Status{Changes: int(l.untold.Load()), Files: files, Bytes: l.bytes, Lost: maps.Clone(l.lost)}
 }
 
 // Written returns the files whose bytes are on their way.

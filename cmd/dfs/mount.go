@@ -49,6 +49,8 @@ var mountOptionHelp = []struct{ name, usage string }{
 	{"dirsync", "names are made, changed and removed for good when the call returns (the default is a few milliseconds later, or at fsync)"},
 	{"attr_timeout=TIME", "use attributes and names for so long without asking [0]; others' changes are seen that much later"},
 	{"max_readahead=SIZE", "how far the kernel reads ahead [16m]"},
+	{"max_inodes=N", "have the kernel evict unused inodes when it caches more than N, which bounds the mount's memory [500000]"},
+	{"http_listen=HOST:PORT", "serve /metrics and /healthz there, without authentication"},
 	{"uid=N, gid=N", "show everything as owned by N"},
 	{"umask=MODE", "show permissions without these bits"},
 	{"idmap", "directories can be mounted elsewhere with other owners, as runtimes do for containers with user namespaces. The kernel alone checks permissions then, and the mount asks the cluster as root: for root of a machine that may (--root), with Linux 6.12"},
@@ -69,6 +71,7 @@ type mountArgs struct {
 	allSockets bool // no local reads
 	syncNames  bool // dirsync
 	rack       string
+	httpListen string
 	logLevel   string
 	logFile    string
 }
@@ -100,6 +103,9 @@ var ignoredMountOptions = []string{
 	"atime", "diratime", "nodiratime", "relatime", "norelatime", "strictatime", "nostrictatime", "lazytime", "nolazytime", "nofail",
 	"default_permissions", "comment", "big_writes", "intr",
 }
+
+// minInodes is the lowest max_inodes.
+const minInodes = 1000
 
 // errUnknownOption marks an option that nobody knows, which mount -s lets pass.
 var errUnknownOption = errors.New("unknown option")
@@ -191,6 +197,12 @@ func (m *mountArgs) setOption(name, value string, hasValue bool) (err error) {
 			return fmt.Errorf("%q: want 4k to 1g", value)
 		}
 		m.opts.MaxReadahead = uint32(size)
+	case "max_inodes":
+		if m.opts.MaxInodes, err = strconv.Atoi(value); err != nil || m.opts.MaxInodes < minInodes {
+			return fmt.Errorf("%q: want a number of at least %d", value, minInodes)
+		}
+	case "http_listen":
+		m.httpListen, err = value, listenRule(name, false)(value)
 	default:
 		if slices.Contains(ignoredMountOptions, name) || strings.HasPrefix(name, "x-") {
 			return nil
@@ -429,10 +441,20 @@ func (m *mountArgs) serve(ctx context.Context, env *environ, logTo io.Writer, re
 	if err != nil {
 		return err
 	}
+	var watched watchedMount
+	if m.httpListen != "" {
+		address, stop, err := figures(m.httpListen, mountPrefix, &watched).start(ctx, m.opts.Logger)
+		if err != nil {
+			return err
+		}
+		defer stop()
+		m.opts.Logger.Info("serving HTTP", "for", "http_listen", "address", address)
+	}
 	a, err := m.attach(ctx, where)
 	if err != nil {
 		return err
 	}
+	watched.mount.Store(a.mount)
 	news := ""
 	if a.missing != nil {
 		news = fmt.Sprintf("%v; programs that use %s wait for the cluster\n", a.missing, m.dir)

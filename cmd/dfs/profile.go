@@ -65,6 +65,28 @@ func (a *announced) Start(ctx context.Context) error {
 	return err
 }
 
+// start serves a page until stop is called, and returns the address on which it listens.
+func (p page) start(ctx context.Context, log hclog.Logger) (address string, stop func(), err error) {
+	if err := listenRule(p.key, false)(p.address); err != nil {
+		return "", nil, fmt.Errorf("%s: %w", p.key, err)
+	}
+	var lc net.ListenConfig
+	l, err := lc.Listen(ctx, "tcp", p.address)
+	if err != nil {
+		return "", nil, fmt.Errorf("%s: cannot listen on %s: %w", p.key, p.address, opCause(err))
+	}
+	done := make(chan error, 1)
+	go func() { done <- p.server.Serve(l) }()
+	return l.Addr().String(), func() {
+		if err := p.server.Close(); err != nil {
+			log.Debug("closing HTTP", "error", err)
+		}
+		if err := <-done; !errors.Is(err, http.ErrServerClosed) {
+			log.Warn("HTTP has ended", "for", p.key, "error", err)
+		}
+	}, nil
+}
+
 // serveWith is serve with pages beside it.
 func serveWith(ctx context.Context, s server, log hclog.Logger, pages ...page) error {
 	told := &announced{server: s}
@@ -72,26 +94,12 @@ func serveWith(ctx context.Context, s server, log hclog.Logger, pages ...page) e
 		if p.address == "" {
 			continue
 		}
-		if err := listenRule(p.key, false)(p.address); err != nil {
-			return fmt.Errorf("%s: %w", p.key, err)
-		}
-		var lc net.ListenConfig
-		l, err := lc.Listen(ctx, "tcp", p.address)
+		address, stop, err := p.start(ctx, log)
 		if err != nil {
-			return fmt.Errorf("%s: cannot listen on %s: %w", p.key, p.address, opCause(err))
+			return err
 		}
-		h := p.server
-		told.say = append(told.say, func() { log.Info("serving HTTP", "for", p.key, "address", l.Addr().String()) })
-		done := make(chan error, 1)
-		go func() { done <- h.Serve(l) }()
-		defer func() {
-			if err := h.Close(); err != nil {
-				log.Debug("closing HTTP", "error", err)
-			}
-			if err := <-done; !errors.Is(err, http.ErrServerClosed) {
-				log.Warn("HTTP has ended", "for", p.key, "error", err)
-			}
-		}()
+		defer stop()
+		told.say = append(told.say, func() { log.Info("serving HTTP", "for", p.key, "address", address) })
 	}
 	return serve(ctx, told, log)
 }

@@ -1,0 +1,16 @@
+package client
+
+import "time"
+
+// Contact describes a client's connection to its masters.
+type Contact struct {
+	// Silence is how long the oldest unanswered keep-alive message has been waiting; 0: none is.
+	Silence time.Duration
+	// LostSessions counts the sessions that expired at the masters, together with their locks.
+	LostSessions int64
+}
+
+// Contact returns the present state. It never waits, and is safe for concurrent use.
+func (c *Client) Contact() Contact {
+	return Contact{Silence: c.masters.Silence(), LostSessions: c.lostSessions.Load()}
+}

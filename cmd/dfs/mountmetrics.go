@@ -1,0 +1,43 @@
+package main
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"dfs/fusefs"
+)
+
+// mountPrefix begins the names of a mount's metrics.
+const mountPrefix = "dfs_fuse_"
+
+// watchedMount is a mount for -o http_listen. The port is opened first, so that nothing gets
+// mounted if it is taken.
+type watchedMount struct {
+	mount atomic.Pointer[fusefs.Mount] // nil: not mounted yet
+}
+
+func (w *watchedMount) figures(to sheet) error {
+	mount := w.mount.Load()
+	if mount == nil {
+		return errors.New("this mount is starting")
+	}
+	to.prefix = "" // The names are complete.
+	for _, m := range mount.Metrics() {
+		var labels []string
+		if m.Op != "" {
+			labels = []string{"op", m.Op}
+		}
+		desc, values := to.describe(m.Name, m.Help, labels)
+		switch m.Kind {
+		case fusefs.Counter:
+			to.put(prometheus.MustNewConstMetric(desc, prometheus.CounterValue, m.Value, values...))
+		case fusefs.Gauge:
+			to.put(prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, m.Value, values...))
+		case fusefs.Histogram:
+			to.put(prometheus.MustNewConstHistogram(desc, m.Count, m.Value, m.Buckets, values...))
+		}
+	}
+	return mount.Health()
+}

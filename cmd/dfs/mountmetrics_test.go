@@ -1,0 +1,103 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	tree "dfs/internal/namespace"
+)
+
+func TestMountLimitOptions(t *testing.T) {
+	m := newMountArgs()
+	if !m.opts.ACL {
+		t.Error("acl is not the default")
+	}
+	if err := m.setOptions("noacl,max_inodes=2000,http_listen=:7470"); err != nil || m.opts.ACL || m.opts.MaxInodes != 2000 || m.httpListen != ":7470" {
+		t.Errorf("%+v, %v", m, err)
+	}
+	for _, option := range []string{"max_inodes", "max_inodes=999", "max_inodes=-1", "max_inodes=many", "http_listen", "http_listen=7470"} {
+		if err := m.setOptions(option); err == nil {
+			t.Errorf("-o %s is accepted", option)
+		}
+	}
+}
+
+// TestMountMetricsAndFirstACL mounts with bg before the master starts.
+func TestMountMetricsAndFirstACL(t *testing.T) {
+	needMount(t)
+	w := newWorld(t)
+	mnt := w.mountPoint()
+	listen := func() net.Listener {
+		return must((&net.ListenConfig{}).Listen(context.Background(), "tcp", "127.0.0.1:0"))
+	}
+	masterPort, httpPort := listen(), listen()
+	masters, address := masterPort.Addr().String(), httpPort.Addr().String()
+	mount := []string{"mount", "-d", "-o", "bg,http_listen=" + address, masters, mnt}
+	if code, _, errOut := w.dfs(mount...); code != 1 || !strings.Contains(errOut, "cannot listen on "+address) || mounted(mnt) {
+		t.Fatalf("with a port that is taken: exit %d %s", code, errOut)
+	}
+	if err := errors.Join(masterPort.Close(), httpPort.Close()); err != nil {
+		t.Fatal(err)
+	}
+	w.ok(mount...)
+	get := func(path string, status int, want ...string) {
+		t.Helper()
+		r := must(http.Get("http://" + address + path))
+		defer r.Body.Close()
+		text := string(must(io.ReadAll(r.Body)))
+		for _, line := range want {
+			if r.StatusCode != status || !strings.Contains(text, line) {
+				t.Errorf("%s: status %d, want %d and %q in\n%s", path, r.StatusCode, status, line, text)
+			}
+		}
+	}
+	get("/healthz", http.StatusServiceUnavailable, "has not reached its cluster")
+	get("/metrics", http.StatusOK, "\ndfs_fuse_serving 0\n")
+
+	master := w.command(context.Background(), "master", "--dir", filepath.Join(w.dir, "master"), "--listen", masters)
+	if err := master.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := errors.Join(master.Process.Signal(syscall.SIGTERM), master.Wait()); err != nil {
+			t.Error(err)
+		}
+	})
+	dir := filepath.Join(mnt, "d")
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	acl := must(tree.NewACL([]tree.ACLEntry{
+		{Tag: tree.ACLOwner, Perm: 7}, {Tag: tree.ACLUser, ID: 70001, Perm: 5}, {Tag: tree.ACLOwnerGroup}, {Tag: tree.ACLMask, Perm: 5}, {Tag: tree.ACLOther},
+	}))
+	if err := unix.Setxattr(dir, tree.AccessACLName, []byte(acl), 0); err != nil {
+		t.Errorf("setting the cluster's first ACL: %v", err)
+	}
+	if got := w.ok("--masters", masters, "getfacl", "/d"); !strings.Contains(got, "user:70001:r-x") {
+		t.Errorf("getfacl printed\n%s", got)
+	}
+
+	shared := []string{
+		"\ndfs_fuse_ops_total{op=\"mkdir\"} 1\n", "\ndfs_fuse_op_duration_seconds_bucket{op=\"mkdir\",le=\"+Inf\"} 1\n", "\ndfs_fuse_op_duration_seconds_count{op=\"mkdir\"} 1\n",
+		"\ndfs_fuse_max_inodes 500000\n", "\ndfs_fuse_pending_bytes 0\n", "\ndfs_fuse_pending_changes 0\n", "\ndfs_fuse_sessions_lost_total 0\n", "\ndfs_fuse_master_silence_seconds ",
+	}
+	get("/healthz", http.StatusOK, "ok")
+	get("/metrics", http.StatusOK, append(shared, "\ndfs_fuse_serving 1\n", "\ndfs_fuse_inodes 1\n", "\nprocess_resident_memory_bytes ")...)
+	stats := string(must(os.ReadFile(filepath.Join(mnt, ".dfs", "stats"))))
+	for _, line := range shared {
+		if !strings.Contains(stats, line) {
+			t.Errorf(".dfs/stats lacks %q:\n%s", line, stats)
+		}
+	}
+	w.ok("umount", mnt)
+}

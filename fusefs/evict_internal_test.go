@@ -1,0 +1,110 @@
+package fusefs
+
+import (
+	"slices"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"dfs/internal/bubble"
+	"dfs/internal/dfs"
+)
+
+// PretendOldKernel replaces FUSE_NOTIFY_PRUNE by a notification that no kernel knows.
+func (m *Mount) PretendOldKernel() {
+	m.server.evictor.prune = func([]dfs.InodeID) error { return m.server.notifier.notify(1000, newReply(0)) }
+}
+
+// modelKernel caches inodes for an evictor with a limit of 1000.
+type modelKernel struct {
+	*evictor
+
+	rounds, wipes int
+}
+
+// newModelKernel returns one in which pruning does not evict the pinned inodes.
+func newModelKernel(t *testing.T, pinned func(dfs.InodeID) bool) *modelKernel {
+	k := &modelKernel{evictor: &evictor{limit: 1000, pages: newPages(), log: hclog.NewNullLogger(), wake: make(chan struct{}, 1)}}
+	k.holding = newHolding(1, nil, func(dfs.InodeID, bool) { k.check() })
+	k.prune = func(inodes []dfs.InodeID) error {
+		k.rounds++
+		for _, inode := range slices.DeleteFunc(inodes, pinned) {
+			k.holding.unrefer(inode, 1<<30)
+		}
+		return nil
+	}
+	k.evictUnused = func() error {
+		k.wipes++
+		return syscall.EPERM
+	}
+	go k.run()
+	t.Cleanup(func() { close(k.holding.over) })
+	return k
+}
+
+func (k *modelKernel) lookUp(inode dfs.InodeID) {
+	k.holding.refer(inode)
+	synctest.Wait()
+}
+
+func TestEvictorKeepsWhatIsUsed(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const hot, cached, lastPinned = 400, 401, 300
+		k := newModelKernel(t, func(inode dfs.InodeID) bool { return inode <= lastPinned })
+		k.pages.opened(cached, 5)
+		k.pages.filling(cached)
+		k.pages.closed(cached)
+		for inode := dfs.InodeID(2); inode < 5000; inode++ {
+			if k.lookUp(inode); inode > hot {
+				if !k.holding.referred(hot) {
+					t.Fatal("an inode that is looked up all the time was evicted")
+				}
+				k.lookUp(hot)
+			}
+			if n := k.holding.count.Load(); n > 1300 {
+				t.Fatalf("%d inodes are cached, because the oldest cannot be evicted", n)
+			}
+		}
+		if !k.holding.referred(cached) {
+			t.Error("a file with cached pages was evicted before others")
+		}
+		if k.wipes > 0 {
+			t.Error("all inodes were evicted, although pruning works")
+		}
+	})
+}
+
+func TestEvictorWhenNothingCanBePruned(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		k := newModelKernel(t, func(dfs.InodeID) bool { return true })
+		for inode := range dfs.InodeID(10_000) {
+			k.lookUp(inode + 2)
+		}
+		if k.wipes == 0 || k.rounds > 30 {
+			t.Errorf("%d rounds, %d of which evicted all unused inodes; want at most 30, and some", k.rounds, k.wipes)
+		}
+	})
+}
+
+// ForgetAll made a system call for each inode that ever had validity, and delayed every failover.
+func TestForgetAllSkipsExpiredValidity(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const old, recent = 2, 2 + holdingShards
+		var notified []dfs.InodeID
+		h := settledHolding(t, func(inode dfs.InodeID) error {
+			notified = append(notified, inode)
+			return nil
+		}, old, recent, 3)
+		h.tell(old, 7, false)
+		h.tell(3, 7, false)
+		time.Sleep(time.Second)
+		h.tell(recent, 7, false)
+		time.Sleep(time.Second)
+		if h.ForgetAll(); !slices.Equal(notified, []dfs.InodeID{recent}) {
+			t.Errorf("notified of %v, want only %d", notified, recent)
+		}
+	})
+}

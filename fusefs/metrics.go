@@ -1,0 +1,143 @@
+package fusefs
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"dfs/client"
+)
+
+// MetricKind is the type of a Metric, by its name in Prometheus.
+type MetricKind string
+
+// The kinds of metrics.
+const (
+	Counter   MetricKind = "counter"
+	Gauge     MetricKind = "gauge"
+	Histogram MetricKind = "histogram"
+)
+
+// Metric is one series of a mount, as docs/monitoring.md lists them. None names a file or a user.
+type Metric struct {
+	Name, Help string
+	Kind       MetricKind
+	Op         string  // the value of the label "op"; empty: there is no label
+	Value      float64 // of a histogram, the sum in seconds
+
+	// Of a histogram: the number of events, and the cumulative numbers by upper bound in seconds.
+	Count   uint64
+	Buckets map[float64]uint64
+}
+
+// Metrics returns the mount's metrics; the series of one name are adjacent. It never waits for the
+// cluster, and is safe for concurrent use.
+func (m *Mount) Metrics() []Metric { return m.server.metrics() }
+
+// Health returns an error while the mount has not reached its cluster, or no master answers.
+// The text names no address. It never waits, and is safe for concurrent use.
+func (m *Mount) Health() error {
+	switch {
+	case !m.server.hasBegun():
+		return errors.New("this mount has not reached its cluster yet")
+	case m.server.backend.Away():
+		return errors.New("no master answers this mount")
+	}
+	return nil
+}
+
+// monitored is a Backend that reports on its connection to the cluster without waiting for it.
+type monitored interface {
+	Pending() client.Pending
+	Contact() client.Contact
+}
+
+func (s *Server) metrics() []Metric {
+	var counts, failures, seconds, latencies []Metric
+	for kind, name := range opNames {
+		op := &s.stats.ops[kind]
+		t := op.latency.Times()
+		n, sum := t.Count(), t.Sum.Seconds()
+		if n == 0 {
+			continue
+		}
+		counts = append(counts, Metric{Name: "dfs_fuse_ops_total", Help: "Requests of the kernel that were answered.", Kind: Counter, Op: name, Value: float64(n)})
+		failures = append(failures, Metric{Name: "dfs_fuse_op_errors_total", Help: "Requests that were answered with an error.", Kind: Counter, Op: name, Value: float64(op.failed.Load())})
+		seconds = append(seconds, Metric{Name: "dfs_fuse_op_seconds_total", Help: "Time until the answers, together.", Kind: Counter, Op: name, Value: sum})
+		latencies = append(latencies, Metric{Name: "dfs_fuse_op_duration_seconds", Help: "Latency of requests.", Kind: Histogram, Op: name, Value: sum, Count: uint64(n), Buckets: t.UpTo()})
+	}
+	all := slices.Concat(counts, failures, seconds, latencies)
+	add := func(name string, kind MetricKind, help string, value float64) {
+		all = append(all, Metric{Name: "dfs_fuse_" + name, Help: help, Kind: kind, Value: value})
+	}
+	s.mu.Lock()
+	files, dirs, inFlight := len(s.files), len(s.dirs), len(s.running)
+	s.mu.Unlock()
+	uptime := time.Since(s.stats.begun)
+	pending, contact := client.Pending{}, client.Contact{Silence: uptime}
+	if s.hasBegun() {
+		contact.Silence = 0
+		if b, ok := s.backend.(monitored); ok {
+			pending, contact = b.Pending(), b.Contact()
+		}
+	}
+	add("read_bytes_total", Counter, "Bytes read from files.", float64(s.stats.readBytes.Load()))
+	add("written_bytes_total", Counter, "Bytes written to files.", float64(s.stats.writtenBytes.Load()))
+	add("requests_in_flight", Gauge, "Requests being answered.", float64(inFlight))
+	add("open_files", Gauge, "Open files.", float64(files))
+	add("open_directories", Gauge, "Open directories.", float64(dirs))
+	add("uptime_seconds", Gauge, "Time since mounting.", uptime.Seconds())
+	add("inodes", Gauge, "Inodes that the kernel caches.", float64(s.holding.count.Load()))
+	add("max_inodes", Gauge, "The number of cached inodes above which the mount has some evicted.", float64(s.evictor.limit))
+	add("pending_bytes", Gauge, "Written bytes that the chunkservers have not acknowledged yet.", float64(pending.Bytes))
+	add("pending_changes", Gauge, "Changes of names and small files that the masters have not committed yet.", float64(pending.Changes))
+	add("master_silence_seconds", Gauge, "Time for which the mount has been waiting for an answer from a master.", contact.Silence.Seconds())
+	add("sessions_lost_total", Counter, "Sessions that expired at the masters, together with their locks.", float64(contact.LostSessions))
+	return all
+}
+
+// processMetrics are the few that /.dfs/stats has about the process.
+func processMetrics() []Metric {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	all := []Metric{
+		{Name: "go_goroutines", Help: "Goroutines of the mount's process.", Kind: Gauge, Value: float64(runtime.NumGoroutine())},
+		{Name: "go_memstats_heap_inuse_bytes", Help: "Heap in use.", Kind: Gauge, Value: float64(m.HeapInuse)},
+	}
+	if fds, err := os.ReadDir("/proc/self/fd"); err == nil {
+		all = append(all, Metric{Name: "process_open_fds", Help: "Open file descriptors of the mount's process.", Kind: Gauge, Value: float64(len(fds))})
+	}
+	return all
+}
+
+// statsText is the content of /.dfs/stats, in Prometheus' text format.
+func (s *Server) statsText() string {
+	var b strings.Builder
+	last := ""
+	for _, m := range append(s.metrics(), processMetrics()...) {
+		if m.Name != last {
+			last = m.Name
+			fmt.Fprintf(&b, "# HELP %s %s\n# TYPE %s %s\n", m.Name, m.Help, m.Name, m.Kind)
+		}
+		labels, value := "", strconv.FormatFloat(m.Value, 'f', -1, 64)
+		if m.Op != "" {
+			labels = fmt.Sprintf("{op=%q}", m.Op)
+		}
+		if m.Kind != Histogram {
+			fmt.Fprintf(&b, "%s%s %s\n", m.Name, labels, value)
+			continue
+		}
+		for _, bound := range slices.Sorted(maps.Keys(m.Buckets)) {
+			fmt.Fprintf(&b, "%s_bucket{op=%q,le=\"%v\"} %d\n", m.Name, m.Op, bound, m.Buckets[bound])
+		}
+		fmt.Fprintf(&b, "%s_bucket{op=%q,le=\"+Inf\"} %d\n", m.Name, m.Op, m.Count)
+		fmt.Fprintf(&b, "%s_sum%s %s\n%s_count%s %d\n", m.Name, labels, value, m.Name, labels, m.Count)
+	}
+	return b.String()
+}
