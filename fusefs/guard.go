@@ -19,7 +19,8 @@ import (
 // waits for the directory's lock, and invalidating pages waits for their reads and writes. These in
 // turn wait for the mount. A mount that was killed in such a wait could never exit, and neither
 // could its programs. So another process, the guard, makes every call that can wait for the mount
-// (docs/adr/0052-names-in-the-kernel.md). This file is that process; notifier.go is the mount's end.
+// (docs/adr/0052-names-in-the-kernel.md). This file is that process; notifier.go is the mount's
+// end.
 
 // GuardName is the name under which a mount starts this binary to play the Guard.
 const GuardName = "dfs-guard"

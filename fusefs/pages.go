@@ -20,8 +20,8 @@ import (
 // cluster has changed mean new pages once.
 //
 // A file is remembered after its last handle was closed: if the lease on it is the same when it is
-// opened again, nobody else has had it open for writing, and its pages are kept. The kernel need not
-// ask before a read, so a READ request counts as a read, too (filling).
+// opened again, nobody else has had it open for writing, and its pages are kept. The kernel need
+// not ask before a read, so a READ request counts as a read, too (filling).
 type pages struct {
 	mu    sync.Mutex
 	files map[dfs.InodeID]*pageFile // guarded by mu: those with handles, and at most idleFiles others
