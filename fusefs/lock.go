@@ -240,7 +240,12 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 // dropPages makes the kernel forget what it caches of a file; what was stored through a mapping is
 // written first. It waits for the file's READ and WRITE requests.
 func (s *Server) dropPages(node fuse.NodeID, inode dfs.InodeID) {
-	err := s.notifier.dropPages(node)
+	var err error
+	if s.pages.unreachable(inode) { // as of a log that several mounts append to
+		err = s.notifyForget(inode)
+	} else {
+		err = s.notifier.dropPages(node)
+	}
 	if errors.Is(err, errNoGuard) { // Stale pages would be worse than the risk.
 		s.unguarded.Do(func() {
 			s.log.Warn("the mount invalidates cached pages itself; if it is killed meanwhile, programs hang until umount -f", "error", err)

@@ -49,7 +49,7 @@ func keeps(t *testing.T, mount, path string, lookups int) {
 		identity(t, path)
 		before := answered(t, mount, "lookup")
 		identity(t, path)
-		if n := answered(t, mount, "lookup") - before - 2; n > lookups { // two are the count's own
+		if n := answered(t, mount, "lookup") - before; n > lookups {
 			return fmt.Errorf("%d LOOKUPs", n)
 		}
 		return nil
@@ -244,7 +244,7 @@ func TestNoFlushWithLocalLocks(t *testing.T) {
 				_, err := os.ReadFile(file)
 				must(t, err)
 			}
-			if n := answered(t, mount, "flush") - before - 1; n != 10*want { // one is the count's own
+			if n := answered(t, mount, "flush") - before; n != 10*want {
 				return fmt.Errorf("with %q: %d FLUSHes for 10 files", options, n)
 			}
 			return nil

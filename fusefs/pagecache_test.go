@@ -2,6 +2,7 @@ package fusefs_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -58,4 +59,44 @@ func TestPageCacheSurvivesOpens(t *testing.T) {
 		must(t, os.Chtimes(name(writer, i), info.ModTime(), info.ModTime()))
 	}
 	readAll(content("b"), false)
+}
+
+// An append that lands beyond another mount's invalidates the file's pages. A round trip to the
+// guard for each would double the cost of a shared log, so it is made only while there are readers.
+func TestSharedAppendsSpareTheGuard(t *testing.T) {
+	suite.Long(t)
+	a, process := mountOf(t, masters(t), "noatime")
+	b, _ := mountCluster(t)
+	name := filepath.Join(filepath.Base(freshDir(t, a)), "log")
+	var logs [2]int
+	for i, mount := range []string{a, b} {
+		fd, err := unix.Open(filepath.Join(mount, name), unix.O_CREAT|unix.O_WRONLY|unix.O_APPEND|unix.O_CLOEXEC, 0o644)
+		must(t, err)
+		defer unix.Close(fd)
+		logs[i] = fd
+	}
+	var want []byte
+	appendInTurn := func() {
+		for i := range 10 {
+			line := fmt.Appendln(nil, len(want))
+			_, err := unix.Write(logs[(i+1)%2], line)
+			must(t, err)
+			want = append(want, line...)
+		}
+	}
+	if appendInTurn(); guardOf(process) != 0 {
+		t.Error("appends without a reader have started the guard")
+	}
+	reader, err := unix.Open(filepath.Join(a, name), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	must(t, err)
+	defer unix.Close(reader)
+	wantAt(t, reader, 0, 1000, want)
+	appendInTurn()
+	eventually(t, "the appends invalidate the reader's pages", func() error {
+		if guardOf(process) == 0 {
+			return errors.New("no guard runs")
+		}
+		return nil
+	})
+	wantAt(t, reader, 0, 1000, want)
 }

@@ -45,6 +45,7 @@ type pageFile struct {
 	shared  bool   // others could write at the last read
 	lease   uint64 // as of the last read; before the first, as of the opening
 	around  bool   // bytes were written around the pages since the file was first opened
+	readers int    // handles that can read or map it
 	mapping int    // handles whose mappings can change it
 	noting  int    // handles whose reads change the access time
 }
@@ -100,12 +101,15 @@ func (p *pages) unchanged(inode dfs.InodeID, lease uint64) bool {
 
 // count counts a handle n times more among those that reads and seeks have to mind.
 func (p *pages) count(h *fileHandle, n int) {
-	if !h.atime && !h.mapping {
+	if h.writes && !h.mapping { // It is write-only.
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[h.inode]
+	if f != nil {
+		f.readers += n
+	}
 	if f != nil && h.atime {
 		f.noting += n
 	}
@@ -121,6 +125,15 @@ func (p *pages) bypassed(inode dfs.InodeID) {
 	if f := p.files[inode]; f != nil {
 		f.around = true
 	}
+}
+
+// unreachable reports whether no program can see the pages that the kernel has of a file now: no
+// handle can read them, and the next open drops them.
+func (p *pages) unreachable(inode dfs.InodeID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f := p.files[inode]
+	return f != nil && f.around && f.readers == 0
 }
 
 func (p *pages) closed(inode dfs.InodeID) {
