@@ -26,7 +26,8 @@ const (
 	// longestPause bounds the pause between attempts while masters do not listen or do not lead.
 	// Such attempts are cheap, and the server should register as soon as there is a leader.
 	longestPause = 200 * time.Millisecond
-	// reportAfter is how long the server looks for a leader before it logs that it finds none.
+	// reportAfter is how long the server looks for a leader before it logs that it finds none:
+	// longer than an election. At its start it waits a quarter of that.
 	reportAfter = 2 * time.Second
 	// remindAfter is how often it is said again that no master can be reached.
 	remindAfter = 10 * time.Minute
@@ -56,7 +57,7 @@ type beat struct {
 func (s *Server) heartbeats(ctx context.Context) error {
 	var pause resolver.Backoff
 	var conflictSince time.Time
-	remindAt, reminded := time.Now().Add(reportAfter), "" // another reason than the last is logged at once
+	remindAt, reminded := time.Now().Add(reportAfter/4), "" // another reason than the last is logged at once
 	for ctx.Err() == nil {
 		chosen := s.masters.Choose()
 		answered, err := s.heartbeatStream(ctx, chosen)

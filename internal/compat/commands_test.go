@@ -108,6 +108,7 @@ func TestCommands(t *testing.T) {
 	for name, was := range kept(t, ".commands") {
 		t.Run(name, func(t *testing.T) {
 			longUnlessNewest(t, name)
+			onlyCopy(t, name)
 			p := newProgram(t)
 			p.up("testdata/" + name + ".tar.gz")
 			now := facts{}

@@ -14,6 +14,7 @@ package compat
 
 import (
 	"flag"
+	"sync"
 	"testing"
 
 	"dfs/internal/suite"
@@ -32,4 +33,15 @@ func longUnlessNewest(t *testing.T, release string) {
 	if release == "f26a609" || release == "55c22de" {
 		suite.Long(t)
 	}
+}
+
+// running has a mutex for each release.
+var running sync.Map
+
+// onlyCopy keeps other tests from running the same release's cluster meanwhile. Copies have the same
+// ids and listen on the same Raft port, so one would be called in place of the other.
+func onlyCopy(t *testing.T, release string) {
+	mu, _ := running.LoadOrStore(release, &sync.Mutex{})
+	mu.(*sync.Mutex).Lock()
+	t.Cleanup(mu.(*sync.Mutex).Unlock)
 }

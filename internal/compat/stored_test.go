@@ -133,6 +133,7 @@ func TestStored(t *testing.T) {
 	for _, r := range releases(t) {
 		t.Run(r.name, func(t *testing.T) {
 			longUnlessNewest(t, r.name)
+			onlyCopy(t, r.name)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
 			o := &opened{t: t, ctx: ctx, release: r, dir: tempDir(t)}
@@ -332,6 +333,7 @@ func TestStoredLog(t *testing.T) {
 	t.Parallel()
 	for _, r := range releases(t) {
 		t.Run(r.name, func(t *testing.T) {
+			onlyCopy(t, r.name)
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 			defer cancel()
 			kept, replayed := masterOf(t, r.archive), masterOf(t, r.archive)
