@@ -40,23 +40,32 @@ func (s *Server) mastersPlaces() []vfs.FS {
 	return []vfs.FS{s.cfg.Spare, s.cfg.Disks[0].FS}
 }
 
-// savedMasters returns the first list that can be read. A clone must not call the masters
-// of its original, so the list of another deployment does not count.
+// savedMasters returns the first list that can be read.
 func (s *Server) savedMasters() []string {
 	for _, dir := range s.mastersPlaces() {
-		text, err := vfs.ReadFile(dir, mastersFile, 4*dfs.KiB)
-		lines, deployment := strings.Fields(string(text)), ""
-		if err != nil || len(lines) == 0 {
-			continue
-		}
-		if name, ok := strings.CutPrefix(lines[0], deploymentLine); ok {
-			lines, deployment = lines[1:], name
-		}
-		if dfs.Deployment(deployment) == s.cfg.Deployment {
-			return lines
+		if addrs := SavedMasters(dir, s.cfg.Deployment); len(addrs) > 0 {
+			return addrs
 		}
 	}
 	return nil
+}
+
+// SavedMasters returns the addresses that a server has saved in its Spare directory or on its first
+// disk. A clone must not call the masters of its original, so the list of another deployment does
+// not count.
+func SavedMasters(dir vfs.FS, deployment dfs.Deployment) []string {
+	text, err := vfs.ReadFile(dir, mastersFile, 4*dfs.KiB)
+	lines, saved := strings.Fields(string(text)), ""
+	if err != nil || len(lines) == 0 {
+		return nil
+	}
+	if name, ok := strings.CutPrefix(lines[0], deploymentLine); ok {
+		lines, saved = lines[1:], name
+	}
+	if dfs.Deployment(saved) != deployment {
+		return nil
+	}
+	return lines
 }
 
 // saveMasters writes the list.

@@ -8,10 +8,9 @@ import (
 	"strings"
 )
 
-// advertised returns the host:port that others are to dial, "" for the address listened on. master
-// is where the way out of this machine is looked for when nobody says which of its addresses others
-// reach.
-func advertised(said, listen, master string) (string, error) {
+// advertised returns the host:port that others are to dial, "" for the address listened on. Unless
+// one is configured, it is this machine's address on the route to the first master that has one.
+func advertised(said, listen string, masters ...string) (string, error) {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
 		return "", fmt.Errorf("listen address %q: want host:port", listen)
@@ -32,7 +31,12 @@ func advertised(said, listen, master string) (string, error) {
 	case said != "":
 		return "", fmt.Errorf("advertise is %q: want the address by which others reach this machine", said)
 	default:
-		if host, err = wayTo(master); err != nil {
+		for _, master := range masters { // the name of one may be gone
+			if host, err = wayTo(master); err == nil {
+				break
+			}
+		}
+		if err != nil {
 			return "", err
 		}
 	}

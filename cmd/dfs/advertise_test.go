@@ -22,7 +22,7 @@ func TestAdvertised(t *testing.T) {
 		{"10.1.2.3", "0.0.0.0:0", "", true},
 		{"", "nonsense", "", true},
 	} {
-		got, err := advertised(c.said, c.listen, "127.0.0.1:7400")
+		got, err := advertised(c.said, c.listen, "a master whose name is gone", "127.0.0.1:7400")
 		if got != c.want || (err != nil) != c.wrong {
 			t.Errorf("%q, listening on %q: %q, %v", c.said, c.listen, got, err)
 		}

@@ -252,13 +252,6 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 	if err != nil {
 		return nil, err
 	}
-	advertise, err := advertised(s.Advertise, s.Listen, masters[0])
-	if err != nil {
-		return nil, err
-	}
-	if !isHere(advertise) {
-		log.Warn("others are told an address that this machine does not have, and may not reach it: correct advertise", "advertise", advertise)
-	}
 	var member *join.Membership
 	var identity *auth.Holder
 	if s.TLSDir != "" {
@@ -298,12 +291,21 @@ func newChunkserver(s *chunkserverSettings, log hclog.Logger) (server, error) {
 		disks = append(disks, store.Disk{Name: dir, FS: d, Device: vfs.Device(dir)})
 	}
 	var spare vfs.FS
+	known := masters
 	if s.TLSDir != "" {
 		d, err := vfs.OS(s.TLSDir)
 		if err != nil {
 			return giveUp(fmt.Errorf("tls_dir: %w", err))
 		}
 		opened, spare = append(opened, d), d
+		known = rpc.Addresses(masters, chunkserver.SavedMasters(d, deployment))
+	}
+	advertise, err := advertised(s.Advertise, s.Listen, known...)
+	if err != nil {
+		return giveUp(err)
+	}
+	if !isHere(advertise) {
+		log.Warn("others are told an address that this machine does not have, and may not reach it: correct advertise", "advertise", advertise)
 	}
 	c, err := chunkserver.New(chunkserver.Config{
 		Spare: spare,

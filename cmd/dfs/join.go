@@ -90,7 +90,7 @@ func (j *joining) chunkserver(ctx context.Context, masters []string, token auth.
 			"To have it join another one, empty that directory, too: the data are given up then", name, data, known.Cluster)
 	}
 	listen := anyAddress(hostOf(masters[0]), chunkserverPort)
-	advertise, err := advertised(j.advertise, listen, masters[0])
+	advertise, err := advertised(j.advertise, listen, masters...)
 	if err != nil {
 		return "", err
 	}
