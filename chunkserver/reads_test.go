@@ -15,6 +15,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -251,6 +252,7 @@ func TestSupersededPrimaryCannotAck(t *testing.T) {
 // that was written no later than the read ended, and none older than what was acknowledged, or
 // read, before it began.
 func TestHistoryUnderFaults(t *testing.T) {
+	suite.Long(t)
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inBubble(t, 4, nil, func(w *world) { runHistory(w, seed) })

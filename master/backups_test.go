@@ -72,6 +72,7 @@ type writerFunc func(p []byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func TestBackupCutShort(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		w.fill(10 << 20) // more than is sent ahead
 		for _, c := range []struct {

@@ -12,6 +12,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -381,6 +382,7 @@ func TestSaidToBeCorrupt(t *testing.T) {
 
 // TestWhoIsCutOff: a primary accuses a live secondary. Others decide which of the two goes.
 func TestWhoIsCutOff(t *testing.T) {
+	suite.Long(t)
 	for _, x := range []struct {
 		name          string
 		servers       int
@@ -1088,6 +1090,7 @@ func TestSettleBesideUnreachableFiles(t *testing.T) {
 // A new master does not know which chunks have data that is not on stable storage until their
 // primaries have told. Until then it names all that may.
 func TestUnsyncedAfterRestart(t *testing.T) {
+	suite.Long(t)
 	for _, returns := range []bool{true, false} {
 		t.Run(fmt.Sprintf("the primary returns: %t", returns), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *world) {
@@ -1155,6 +1158,8 @@ func TestUnsyncedAfterRestart(t *testing.T) {
 func TestTruncationWhileATailIsSettled(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
+		w.restart(false) // settling waits for the former leader's serving leases, which leaves time to cut
+		w.eventually("the chunkservers are back", time.Second, func() bool { return !w.report().GetSafeMode() })
 		ino, c := w.newChunk("f", 5000)
 		if err := w.commit(ino, c, 5000, false); err != nil {
 			t.Fatal(err)

@@ -44,6 +44,7 @@ func TestEndedKeysGo(t *testing.T) {
 
 // TestKeysOfAnOpenClusterEnd: anybody could make a key for root while no certificate was asked for.
 func TestKeysOfAnOpenClusterEnd(t *testing.T) {
+	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(c *Config) { c.KeyDir, c.Insecure = t.TempDir(), true })
 		defer w.close()

@@ -16,6 +16,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/join"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/master/backup"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -442,6 +443,7 @@ func TestNamesOfTwoRoles(t *testing.T) {
 // TestExpelledStaysOut: a token that was made for a member before it was expelled, and has not been
 // used, lets nobody in.
 func TestExpelledStaysOut(t *testing.T) {
+	suite.Long(t)
 	g := newGated(t)
 	g.member(auth.Client, "ws1", auth.AllButRoot())
 	spare := g.token(auth.Client, "ws1", auth.AllButRoot())

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -38,6 +39,7 @@ const atOnce = 100 * time.Millisecond
 
 // A mount that has died keeps a new master only from telling of changes.
 func TestAnswersAfterARestart(t *testing.T) {
+	suite.Long(t)
 	for name, kill := range map[string]bool{"closed": false, "killed": true} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *world) {

@@ -10,6 +10,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -344,6 +345,7 @@ func TestCopyFails(t *testing.T) {
 // copy is not made again and again: there is a pause, and then another server is tried, until there
 // is none.
 func TestCopyThatDoesNotJoin(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(5)
 		stop := w.keepAlive(w.session)
@@ -601,6 +603,7 @@ func TestComplaintRightAfterRestart(t *testing.T) {
 
 // However many chunks get a new version at once, their replicas are soon in step.
 func TestManyChunksAreSettled(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		ino, _ := w.newChunk("f", 1000)

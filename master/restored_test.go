@@ -153,6 +153,7 @@ func (w *world) restore(file string, without ...dfs.ServerID) {
 // TestRestoreWaitsForNobodyWhoIsGone: a forgotten server is not waited for, and one that was said
 // to be gone may come after all.
 func TestRestoreWaitsForNobodyWhoIsGone(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
 		w.servers[3].kill()
@@ -213,6 +214,7 @@ func TestRestoreDuringATruncation(t *testing.T) {
 // TestLateServerIsRefused: a server that joined after the backup, and was away during the restore,
 // keeps what it has until somebody decides.
 func TestLateServerIsRefused(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		w.restore(w.backupFile())

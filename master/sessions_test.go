@@ -204,6 +204,7 @@ func TestTreeRemoval(t *testing.T) {
 // TestGarbageWaitsForServers deletes a file while one of its servers is away for a moment, and
 // another while one is dead.
 func TestGarbageWaitsForServers(t *testing.T) {
+	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		stop := w.keepAlive(w.session)

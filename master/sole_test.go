@@ -7,6 +7,7 @@ import (
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -272,6 +273,7 @@ func TestActivationOfTheLastReign(t *testing.T) {
 // A writer that has vanished can write nothing any more once the tail is settled, whichever chunk
 // it was told of, and whoever has that chunk's lease by then, if anybody.
 func TestSettlingFencesEveryChunk(t *testing.T) {
+	suite.Long(t)
 	for name, between := range map[string]func(w *world, c *dfsv1.ChunkConfig){
 		"its lease goes on":      func(*world, *dfsv1.ChunkConfig) {},
 		"its lease was returned": func(w *world, c *dfsv1.ChunkConfig) { w.server(ids(c)[0]).release(c.GetChunk()) },

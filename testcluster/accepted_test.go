@@ -15,6 +15,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -124,6 +125,7 @@ func TestSyncThroughAReader(t *testing.T) {
 // What was written through a descriptor that is closed, and not synced, is made durable through
 // another: one that was open all the time, or one that is opened later.
 func TestSyncAfterAClose(t *testing.T) {
+	suite.Long(t)
 	for _, c := range []struct {
 		name           string
 		before, writes bool

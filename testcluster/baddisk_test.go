@@ -24,6 +24,7 @@ import (
 // TestUnreadableSectorIsMended: a disk does not return some bytes of a replica any more. The
 // scrubber finds that, and the replica is made anew.
 func TestUnreadableSectorIsMended(t *testing.T) {
+	suite.Long(t)
 	for _, servers := range []int{3, 4} {
 		t.Run(fmt.Sprint(servers), func(t *testing.T) {
 			bad := vfs.NewInject(vfs.NewMem())
@@ -78,6 +79,7 @@ func TestUnreadableSectorIsMended(t *testing.T) {
 // nobody needs any more and that its disk does not return. That holds up nothing, and the replica
 // is deleted.
 func TestUnreadableRemainder(t *testing.T) {
+	suite.Long(t)
 	bad := vfs.NewInject(vfs.NewMem())
 	cfg := Config{Chunkservers: 4, Chunkserver: func(i int, c *chunkserver.Config) {
 		c.PackAfter = -1

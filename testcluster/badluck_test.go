@@ -509,6 +509,7 @@ func TestAddressOfAnotherCluster(t *testing.T) {
 // TestFullChunkserverDisks: the cluster stops taking bytes well before its disks are full, goes on
 // reading and deleting, and takes bytes again when deleted ones are gone.
 func TestFullChunkserverDisks(t *testing.T) {
+	suite.Long(t)
 	const capacity, reserve = 24 * dfs.MiB, 4 * dfs.MiB
 	cfg := Config{
 		Chunkservers: 3,
@@ -572,6 +573,7 @@ func TestFullChunkserverDisks(t *testing.T) {
 // TestDeletedFilesCountAsFree: what is removed is free at once, in the numbers and for others,
 // although it stays on the disks while there is room.
 func TestDeletedFilesCountAsFree(t *testing.T) {
+	suite.Long(t)
 	const capacity, files = 32 * dfs.MiB, 18
 	cfg := Config{Chunkserver: func(_ int, c *chunkserver.Config) { c.Reserve = 4 * dfs.MiB }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -838,6 +840,7 @@ func TestCorruptReplica(t *testing.T) {
 // TestEverythingKilledDuringWrites: what was synced or closed is there after every process died at
 // once.
 func TestEverythingKilledDuringWrites(t *testing.T) {
+	suite.Long(t)
 	cfg := Config{Client: func(c *client.Config) { c.OpTimeout = 10 * time.Second }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		for i := range 4 { // so that there are moments in the middle of things
@@ -898,6 +901,7 @@ func TestEverythingKilledDuringWrites(t *testing.T) {
 // TestPausedForAMinute: writes go on within seconds without a server that hangs, which does not
 // serve old bytes when it wakes.
 func TestPausedForAMinute(t *testing.T) {
+	suite.Long(t)
 	inMemory(t, Config{}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		want := pattern(dfs.MiB, 0)

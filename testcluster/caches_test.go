@@ -16,6 +16,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 )
 
 // cached is a cluster with two clients that cache what is in "/d", and a count of the calls for
@@ -393,6 +394,7 @@ func TestOpenCalls(t *testing.T) {
 // A file that is open stays readable when it loses its last name, also if the master was not told
 // that it was opened, and goes when it is closed.
 func TestUntoldOpens(t *testing.T) {
+	suite.Long(t)
 	name := []byte("f")
 	for i, c := range []struct {
 		name string
@@ -468,6 +470,7 @@ func TestUntoldOpens(t *testing.T) {
 // A client that has not used its cache for five minutes speaks to the master only now and then, but
 // trusts the cache for a moment longer. What it opens then is told at once.
 func TestUntoldOpenAfterARest(t *testing.T) {
+	suite.Long(t)
 	hits := 0
 	for step := range 4 {
 		rest := 5*time.Minute + time.Duration(step-1)*750*time.Millisecond

@@ -17,6 +17,7 @@ import (
 
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // testLogger logs to stderr when DFS_TEST_LOG names a level.
@@ -129,6 +130,7 @@ func TestWriteAndReadBack(t *testing.T) {
 }
 
 func TestChunkserverKilledDuringWrite(t *testing.T) {
+	suite.Long(t)
 	everywhere(t, Config{}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c, err := cl.Client(ctx, "test")
 		if err != nil {

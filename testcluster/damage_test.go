@@ -379,6 +379,7 @@ func statesOf(ctx context.Context, t *testing.T, c *client.Client, path string) 
 // TestEveryReplicaDamagedElsewhere: as long as every block is good on one of the replicas, the file
 // is read, and its replicas become whole again.
 func TestEveryReplicaDamagedElsewhere(t *testing.T) {
+	suite.Long(t)
 	for name, offs := range map[string][]int{
 		"in one frame":  {100 * dfs.BlockSize, 101 * dfs.BlockSize, 190 * dfs.BlockSize},
 		"far apart":     {dfs.MiB / 2, 2 * dfs.MiB, 3*dfs.MiB + dfs.BlockSize},
@@ -419,6 +420,7 @@ func TestEveryReplicaDamagedElsewhere(t *testing.T) {
 // TestLostBlock: a block that is bad on every replica is refused, by name, and costs nobody
 // anything else of the chunk, however long it lasts.
 func TestLostBlock(t *testing.T) {
+	suite.Long(t)
 	for _, replicas := range []int{1, 3} {
 		t.Run(fmt.Sprint(replicas), func(t *testing.T) {
 			inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {

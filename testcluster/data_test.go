@@ -38,6 +38,7 @@ func dataBlocks(ctx context.Context, t *testing.T, c *client.Client, path string
 // TestEachData writes and punches blocks of a file at random. The blocks named as holding data must
 // be those that were written and not punched since, also the ones with nothing but zeros.
 func TestEachData(t *testing.T) {
+	suite.Long(t)
 	l := startLocal(t, 1, nil)
 	ctx := l.ctx
 	const blocks = 5 * dfs.MinChunkSize / dfs.BlockSize

@@ -12,6 +12,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/master"
 )
 
@@ -19,6 +20,7 @@ import (
 // master is killed and comes back, and one of the chunkservers that take the replicas dies. Nothing
 // is lost, and the server ends up with nothing.
 func TestDrainUnderFaults(t *testing.T) {
+	suite.Long(t)
 	cfg := Config{Chunkservers: 6, Master: func(c *master.Config) { c.DeadAfter = 10 * time.Second }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

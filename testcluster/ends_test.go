@@ -52,6 +52,7 @@ func chunked(ctx context.Context, t *testing.T, c *client.Client, path string, c
 // before and knows the chunks of: from the moment the cut returns it reads none of them, however it
 // was made, and also when the master cannot reach a server that the reader can.
 func TestCutOffBytesAreGoneForEveryone(t *testing.T) {
+	suite.Long(t)
 	cuts := []struct {
 		name string
 		cut  func(ctx context.Context, c *client.Client, f *client.File) error

@@ -150,6 +150,7 @@ func TestFrozenChunkserver(t *testing.T) {
 
 // TestKilledChunkserver: one whose process is gone holds nobody up.
 func TestKilledChunkserver(t *testing.T) {
+	suite.Long(t)
 	for _, size := range []int{4 * dfs.KiB, 256 * dfs.KiB} {
 		inMemory(t, Config{Client: likeMounts}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 			stallScenario(ctx, t, cl, size, 50*time.Millisecond, 50*time.Millisecond,

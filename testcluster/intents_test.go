@@ -15,6 +15,7 @@ import (
 // is closed, and before the master is told of it. Whatever happens then, others find what was
 // closed.
 func TestClosedFilesOutliveTheClient(t *testing.T) {
+	suite.Long(t)
 	for what, then := range map[string]func(w *alone){
 		"another looks at once":                     func(*alone) {},
 		"its session ends":                          func(*alone) { time.Sleep(2 * time.Minute) },
@@ -89,6 +90,7 @@ func TestClosedFilesOutliveTheClient(t *testing.T) {
 // TestClosedFilesOutliveClientAndLeader: of three masters the one that leads ends together with the
 // client, right after a close has returned. Nothing is missing at the others.
 func TestClosedFilesOutliveClientAndLeader(t *testing.T) {
+	suite.Long(t)
 	for _, size := range []int{1, 4 * dfs.KiB, 20_000, dfs.MiB} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			withHomeAt(t, 3, time.Minute, func(w *alone) {

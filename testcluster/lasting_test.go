@@ -96,6 +96,7 @@ func TestOutageWhileAReplicaJoins(t *testing.T) {
 // TestRackFlaps: the switch of one of two racks fails for two minutes, again and again. In the end
 // everything is in order, in both racks.
 func TestRackFlaps(t *testing.T) {
+	suite.Long(t)
 	cfg := Config{Chunkservers: 6, Chunkserver: func(i int, c *chunkserver.Config) { c.Rack = fmt.Sprint("rack-", i%2) }}
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -157,6 +158,7 @@ func TestRackFlaps(t *testing.T) {
 // TestOneClientBehindAFirewall: one client of many does not reach one chunkserver. That must not
 // cost the others' files replicas again and again.
 func TestOneClientBehindAFirewall(t *testing.T) {
+	suite.Long(t)
 	var copies atomic.Int64
 	cfg := Config{Chunkservers: 4, Faults: func(_ context.Context, _, method string) rpc.Fault {
 		if strings.HasSuffix(method, "/CopyReplica") {

@@ -16,6 +16,7 @@ import (
 	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/master"
 )
 
@@ -82,6 +83,7 @@ func TestSlowClientLink(t *testing.T) {
 // TestSlowChunkserverLink: a chunkserver behind 5 Mbit/s keeps its replicas, and is sent hardly
 // anything twice, while many clients write through it.
 func TestSlowChunkserverLink(t *testing.T) {
+	suite.Long(t)
 	const uploads, size = 24, 2 * dfs.MiB
 	seen := &logLines{texts: []string{"successor failed", "replica refused", "cannot be brought into step", "chunk reconfigured"}}
 	log := hclog.New(&hclog.LoggerOptions{Level: hclog.Info, Output: seen})

@@ -19,6 +19,7 @@ import (
 	"dfs/chunkserver"
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 // Reads past the socket, on real directories: every fault leaves the reader with the right bytes.
@@ -292,6 +293,7 @@ func TestLocalCompaction(t *testing.T) {
 // TestLocalCorruption flips a bit of the log that is read from: the reader gets the right bytes,
 // and the replica is made anew.
 func TestLocalCorruption(t *testing.T) {
+	suite.Long(t)
 	for name, damage := range map[string]func(*os.File) error{
 		"flipped bit": func(f *os.File) error {
 			b := make([]byte, 1)
@@ -361,6 +363,7 @@ func TestLocalCorruption(t *testing.T) {
 
 // TestLocalKill kills chunkservers under a reader, one after the other.
 func TestLocalKill(t *testing.T) {
+	suite.Long(t)
 	l := startLocal(t, 6*dfs.MiB, nil)
 	done := make(chan struct{})
 	failed := make(chan error, 1)
@@ -447,6 +450,7 @@ func TestLocalDescriptorLimit(t *testing.T) {
 // TestLocalReadersSeeWrites: readers that share plans never get bytes older than a write that was
 // acknowledged before they asked.
 func TestLocalReadersSeeWrites(t *testing.T) {
+	suite.Long(t)
 	const blocks, size = 256, 256 * dfs.BlockSize
 	l := startLocal(t, size, nil)
 	var acked, begun atomic.Uint64

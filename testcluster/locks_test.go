@@ -22,6 +22,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 )
 
 // reopened opens the file of another client once more.
@@ -224,6 +225,7 @@ func TestOrderMakesNoDeadlock(t *testing.T) {
 // TestLocksThatNobodyHasAnyMore gives up locking, and waiting for a lock, at any moment. Once that
 // has returned, the file is free for others who do not wait.
 func TestLocksThatNobodyHasAnyMore(t *testing.T) {
+	suite.Long(t)
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
 		defer a.Close()

@@ -61,6 +61,7 @@ func leaderDies(t *testing.T, cfg Config) {
 // TestLeaderAndChunkserverDie: the leader ends together with a chunkserver that stays away. The
 // next leader has what was there made anew, and nothing else.
 func TestLeaderAndChunkserverDie(t *testing.T) {
+	suite.Long(t)
 	threeMasters(t, Config{Chunkservers: 5}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		for i := range 20 {
@@ -278,6 +279,7 @@ func TestRemovedMasterEnds(t *testing.T) {
 // TestRestoredFromThree: one master goes on from a backup of three. The others do not count any
 // more, and two new ones join.
 func TestRestoredFromThree(t *testing.T) {
+	suite.Long(t)
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		mustWriteFile(ctx, t, c, "/f", now)
@@ -308,6 +310,7 @@ func TestRestoredFromThree(t *testing.T) {
 // TestMastersRestarted restarts newcomers while they copy, then all three masters one right after
 // the other, as a script does, and at last one at another address.
 func TestMastersRestarted(t *testing.T) {
+	suite.Long(t)
 	cfg := Config{Chunkservers: 3, alone: true}
 	threeMasters(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -351,6 +354,7 @@ func TestMastersRestarted(t *testing.T) {
 // TestOldImageOfAMaster: the disk of one master is put back from an image that is a minute older.
 // It catches up, and what was acknowledged since is there also when the leader dies then.
 func TestOldImageOfAMaster(t *testing.T) {
+	suite.Long(t)
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		mustWriteFile(ctx, t, c, "/before", now)
@@ -385,6 +389,7 @@ func TestOldImageOfAMaster(t *testing.T) {
 // TestForeignMaster: without certificates a master of another cluster may have the address of
 // one that is off. Programs that were told of that address do not take it for theirs.
 func TestForeignMaster(t *testing.T) {
+	suite.Long(t)
 	cfg := Config{Chunkservers: 3, Client: func(c *client.Config) { c.Masters = c.Masters[1:2] }}
 	threeMasters(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

@@ -17,6 +17,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/master"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -168,6 +169,7 @@ func TestCopiedMaster(t *testing.T) {
 // voter, and would lead alone. Nobody follows it, and it ends as soon as another one calls, for
 // good.
 func TestImageFromBeforeTheOthers(t *testing.T) {
+	suite.Long(t)
 	for _, masters := range []int{1, 2} {
 		t.Run(fmt.Sprint(masters, " in the image"), func(t *testing.T) { imageFromBefore(t, masters) })
 	}

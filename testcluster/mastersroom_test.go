@@ -11,6 +11,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/master"
 )
@@ -19,6 +20,7 @@ import (
 // refused until a majority has no room, and then only what would take more. At last a follower's
 // disk is quite full, and it ends.
 func TestMastersDisksFill(t *testing.T) {
+	suite.Long(t)
 	const tib = 1 << 40
 	free := map[string]*atomic.Int64{} // by directory
 	for _, dir := range []string{"master", "master-1", "master-2"} {

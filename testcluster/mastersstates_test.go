@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/master/fsm"
 	"dfs/master/kv"
 	dfsv1 "dfs/proto/dfs/v1"
@@ -18,6 +19,7 @@ import (
 // TestStateDiffers has the state of the master that leads become another than that of the two
 // others. It hands the lead over, ends, and copies theirs when it starts again.
 func TestStateDiffers(t *testing.T) {
+	suite.Long(t)
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		mustWriteFile(ctx, t, c, "/f", now)

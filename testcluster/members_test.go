@@ -20,6 +20,7 @@ import (
 	"dfs/internal/dfserr"
 	"dfs/internal/join"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -121,6 +122,7 @@ func TestOnBehalf(t *testing.T) {
 // TestMountedOnBehalf: a program that keeps inodes, as a mount does, works on behalf of several
 // users, also from memory.
 func TestMountedOnBehalf(t *testing.T) {
+	suite.Long(t)
 	g := newGuarded(t)
 	mount := g.as("ws1", auth.AllButRoot(), client.Caller{}, true)
 	tree := mount.Inodes()
@@ -567,6 +569,7 @@ func TestRangeMeansItsUsers(t *testing.T) {
 // TestLoginAnew: who changes what a machine may do, by a new token and 'dfs login', ends nothing
 // that runs there: programs go on at once, with the files that they have open, and their locks.
 func TestLoginAnew(t *testing.T) {
+	suite.Long(t)
 	g := newGuarded(t)
 	admin, err := g.Login(auth.Admin, "boss", auth.Users{})
 	g.must(err)

@@ -16,6 +16,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 )
 
 var (
@@ -268,6 +269,7 @@ func (w *changing) advance() {
 // another one, go by kept plans, and never return bytes older than a change that was acknowledged
 // before them.
 func TestNoOldBytes(t *testing.T) {
+	suite.Long(t)
 	seed, ops := *oldBytesSeed, *oldBytesOps
 	if seed == 0 {
 		seed = rand.Uint64()

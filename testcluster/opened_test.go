@@ -9,11 +9,13 @@ import (
 
 	"dfs/client"
 	"dfs/internal/auth"
+	"dfs/internal/suite"
 )
 
 // TestOpenFilesOfOthers: a file of another's that is open stays so, whatever becomes of its mode,
 // its name and the directory; and who may only write may do that.
 func TestOpenFilesOfOthers(t *testing.T) {
+	suite.Long(t)
 	for _, c := range []struct {
 		name   string
 		mode   os.FileMode

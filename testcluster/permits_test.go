@@ -16,6 +16,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/join"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 	"dfs/master"
 	dfsv1 "dfs/proto/dfs/v1"
 )
@@ -23,6 +24,7 @@ import (
 // TestForgottenInodes: a mount uses a file that it has made behind also after its kernel has
 // forgotten it, and many others were made since.
 func TestForgottenInodes(t *testing.T) {
+	suite.Long(t)
 	inMemory(t, Config{Certificates: true, Client: func(c *client.Config) { c.CacheNames = true }}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		mount, err := cl.Client(ctx, "mount")
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -59,6 +60,7 @@ func TestOneLosesPower(t *testing.T) {
 // master that knew of the unsynced data is gone. The others, which have the data, cannot tell the
 // next one, or only by a lease.
 func TestPowerLossThatNobodyTellsOf(t *testing.T) {
+	suite.Long(t)
 	for name, test := range map[string]struct {
 		servers, replica int
 		// meanwhile is what happens once the master and the victim are off.
@@ -191,6 +193,7 @@ func TestOneStaysAwayAfterAPowerCut(t *testing.T) {
 // TestNewReplicasLostWithThePower: the names of a new file's replicas, or only their bytes, were
 // not on the disk yet when the power failed.
 func TestNewReplicasLostWithThePower(t *testing.T) {
+	suite.Long(t)
 	for name, test := range map[string]struct{ long, names bool }{"the names": {}, "the names, made long first": {long: true}, "the bytes": {names: true}} {
 		t.Run(name, func(t *testing.T) {
 			disks, on := disksOf(3, vfs.NewCrashable)
@@ -221,6 +224,7 @@ func TestNewReplicasLostWithThePower(t *testing.T) {
 // TestFewerReplicasAfterPowerLoss: a file's primary loses power after the close, and is back. Later
 // the file is to have fewer replicas: one of those that have everything must stay.
 func TestFewerReplicasAfterPowerLoss(t *testing.T) {
+	suite.Long(t)
 	for _, want := range []int{1, 2} {
 		t.Run(fmt.Sprint(want), func(t *testing.T) {
 			disks, on := disksOf(3, vfs.NewCrashable)

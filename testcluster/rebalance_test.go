@@ -8,6 +8,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 	"dfs/master"
 )
@@ -16,6 +17,7 @@ import (
 // meanwhile, and the command repeated. No chunk ever has fewer than three replicas, and in the end
 // all are about equally full.
 func TestRebalance(t *testing.T) {
+	suite.Long(t)
 	small := func(int) vfs.FS {
 		disk := vfs.NewMem()
 		disk.SetCapacity(60 * dfs.MiB)

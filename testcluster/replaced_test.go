@@ -78,6 +78,7 @@ func TestDiskReplaced(t *testing.T) {
 // TestThreeDisksInThreeWeeks: disks are replaced with empty ones, one after the other, each time
 // after the report has said that all is well.
 func TestThreeDisksInThreeWeeks(t *testing.T) {
+	suite.Long(t)
 	disks, on := disksOf(3, vfs.NewMem)
 	forWeeks(t, Config{Chunkservers: 3, Certificates: true, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

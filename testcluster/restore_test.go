@@ -230,6 +230,7 @@ func differ(a, b []byte) int {
 // TestRestoreWithAnOldDisk: a master is restored without two chunkservers, and the third was set
 // back to an image. Its bytes do not pass for the file's, and the two count if they come back.
 func TestRestoreWithAnOldDisk(t *testing.T) {
+	suite.Long(t)
 	disks, on := disksOf(3, vfs.NewMem)
 	forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		victim, image := imageOfBefore(ctx, t, cl, disks)
@@ -305,6 +306,7 @@ func TestRestoreTwice(t *testing.T) {
 // TestRestoredThenFull: removed files come back by a restore, and count as what they are: what the
 // report calls free can be written, and they stay.
 func TestRestoredThenFull(t *testing.T) {
+	suite.Long(t)
 	const size = 2 * dfs.MiB
 	cfg := Config{
 		Chunkservers: 3,

@@ -19,6 +19,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/namespace"
 	"dfs/internal/rpc"
+	"dfs/internal/suite"
 )
 
 func TestAs(t *testing.T) {
@@ -298,6 +299,7 @@ func TestFlags(t *testing.T) {
 // TestRemoveAllBesideAnother: a part of a large tree that somebody else takes away meanwhile is one
 // that need not be removed.
 func TestRemoveAllBesideAnother(t *testing.T) {
+	suite.Long(t)
 	var meanwhile atomic.Pointer[func()]
 	faults := func(_ context.Context, _, method string) rpc.Fault {
 		if strings.HasSuffix(method, "/GetAttr") {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -17,6 +18,7 @@ import (
 // promised bytes that had gone: it vouched for what the replicas had left, and not for what they
 // had had.
 func TestSyncAfterPowerLoss(t *testing.T) {
+	suite.Long(t)
 	const at = 100_000 // where the program writes
 	data := pattern(100_000, 1)
 	writes := func(ctx context.Context, t *testing.T, f *client.File, off int64) {

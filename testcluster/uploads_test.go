@@ -13,6 +13,7 @@ import (
 
 	"dfs/chunkserver"
 	"dfs/internal/dfs"
+	"dfs/internal/suite"
 	"dfs/master"
 )
 
@@ -38,6 +39,7 @@ func (l *logLines) Write(p []byte) (int, error) {
 // each other in all directions, with little room for it: none of them may be taken for dead, and no
 // chunk needs another configuration.
 func TestParallelUploads(t *testing.T) {
+	suite.Long(t)
 	const uploads, size = 100, dfs.MiB
 	seen := &logLines{texts: []string{"successor failed", "replica refused", "cannot be brought into step", "chunk reconfigured"}}
 	log := hclog.New(&hclog.LoggerOptions{Level: hclog.Info, Output: seen})

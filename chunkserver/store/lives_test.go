@@ -11,12 +11,14 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
 // TestLives lets processes follow one another on a disk, each of which does anything until an
 // operation fails, or it is killed, or the power goes. Some find the disk full for a moment.
 func TestLives(t *testing.T) {
+	suite.Long(t)
 	for seed := range uint64(100) {
 		fsys := formattedDisk(t)
 		w, _ := newWorkload(t, fsys)

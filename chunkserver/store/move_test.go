@@ -13,6 +13,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -85,6 +86,7 @@ var moves = map[string]struct {
 // synced, and whatever is written to it then is there after the next start, in whichever order the
 // disks are listed.
 func TestCrashWhileMoving(t *testing.T) {
+	suite.Long(t)
 	source := openStore(t, formatted(t, vfs.NewMem()), testOptions())
 	from, err := source.Create(testChunk, 1)
 	must(t, err)

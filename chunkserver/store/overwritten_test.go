@@ -9,6 +9,7 @@ import (
 	"dfs/internal/bubble"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	"dfs/internal/vfs"
 )
 
@@ -69,6 +70,7 @@ func (o *overwriter) check(t *testing.T) {
 // TestOverwriteForEver changes replicas in place that take 80 % of the disk, as fast as that goes.
 // There is always room, and compactions write a few times as much as was overwritten.
 func TestOverwriteForEver(t *testing.T) {
+	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
 		fsys.SetCapacity(50_000_000)

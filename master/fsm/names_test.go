@@ -11,6 +11,7 @@ import (
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
 	"dfs/internal/namespace"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -550,6 +551,7 @@ func TestDirectoriesMadeBehind(t *testing.T) {
 // TestDirectoriesMadeBehindAreNotTooDeep: nobody can refuse them, so that the right is not given
 // where they could be.
 func TestDirectoriesMadeBehindAreNotTooDeep(t *testing.T) {
+	suite.Long(t)
 	m := newMachine(t)
 	s, up := m.sender(), uint64(dfs.RootInode)
 	for depth := 1; depth < maxDepth; depth++ {

@@ -488,6 +488,9 @@ func TestModel(t *testing.T) {
 			}
 		}
 	})
+	if testing.Short() {
+		return // rapid runs too few cases to meet everything
+	}
 	for _, what := range []string{"answers", "leases", "covered changes", "rights", "waits for a right", "silent holders", "streams", "reigns", "early answers"} {
 		if saw[what] == 0 {
 			t.Errorf("the model saw no %s", what)
