@@ -129,7 +129,7 @@ func testTree(t *testing.T, g *rig, dir string) {
 		do("GET ./l/link?op=GETLINKTARGET", 200, `={"Path":"`+dir+`/g"}`),
 		do("GET ./g?op=GETLINKTARGET", 403, "not a symbolic link"),
 		do("GET ./l/link?op=GETFILELINKSTATUS", 200, `"type":"SYMLINK"`, `"symlink":"`+dir+`/g"`),
-		do("GET ./l?op=LISTSTATUS", 200, `"type":"SYMLINK"`),
+		do("GET ./l?op=LISTSTATUS", 200, "!SYMLINK"),
 		do("GET ./l/link?op=GETFILESTATUS", 200, `"type":"FILE"`),
 		do("DELETE ./l/link?op=DELETE&recursive=true", 200, yes),
 		do("GET ./g?op=OPEN", 200, "=f"),

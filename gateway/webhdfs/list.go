@@ -7,10 +7,7 @@ import (
 	"errors"
 	"io/fs"
 	"net/http"
-	"path"
 	"time"
-
-	"dfs/client"
 )
 
 const (
@@ -48,35 +45,6 @@ func withCause(ctx context.Context, err error) error {
 		return context.Cause(ctx)
 	}
 	return err
-}
-
-// nameOnly reports whether an entry comes without attributes, as from a directory that the user may
-// read and not search.
-func nameOnly(i *client.FileInfo) bool { return i.Attr.Nlink == 0 }
-
-// entries calls each for the entries of a directory that follow a name, or for a file itself.
-func (q *request) entries(ctx context.Context, after string, each func(fileStatus) error) error {
-	err := q.FS.ReadDirFunc(ctx, q.path, after, func(i *client.FileInfo) error {
-		if nameOnly(i) {
-			return client.ErrPermission
-		}
-		a, err := q.exact(ctx, path.Join(q.path, i.Name()), i)
-		if err != nil {
-			return err
-		}
-		return each(q.statusOf(i.Name(), a))
-	})
-	if !errors.Is(err, client.ErrNotDir) {
-		return err
-	}
-	a, err := q.stat(ctx)
-	switch {
-	case err != nil:
-		return err
-	case a.Mode.IsDir(): // it has taken the place of the file
-		return q.entries(ctx, after, each)
-	}
-	return each(q.statusOf("", a))
 }
 
 // list sends a directory of any size as it is read.
