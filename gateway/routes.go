@@ -33,6 +33,14 @@ type route struct {
 	serve           http.HandlerFunc // for anybody; others go to their door
 }
 
+// features returns the kinds of headers that a route of the pages obeys.
+func (row route) features() door.Features {
+	if row.pattern == "/download/*" || row.pattern == "/static/*" {
+		return door.FileReads
+	}
+	return 0
+}
+
 // allRoutes is the table of who may ask for what. The first row that fits counts; what fits none is
 // for the pages to call missing, to those who are signed in.
 func (g *Gateway) allRoutes() []route {
@@ -77,7 +85,8 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cache-Control", "no-store")
 	base := g.baseOf(r)
 	r = web.WithBase(r, base) // a copy
-	r.URL = withoutPrefix(r.URL, base.Path)
+	r.URL = new(*withoutPrefix(r.URL, base.Path))
+	r.URL.RawQuery = door.EscapeSemicolons(r.URL.RawQuery) // for the pages, which use URL.Query
 
 	row := g.routeOf(r)
 	d, identify := door.Handler(g.pages), g.browserVisit
@@ -87,6 +96,12 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if g.fromWebsite(r, row.who) {
 		d.Refuse(w, r, http.StatusForbidden, "this request comes from a website, and websites have no access to dfs")
 		return
+	}
+	if row.who != program { // Which headers WebHDFS obeys depends on the operation.
+		if _, err := door.ParseHeaders(r, row.features()); err != nil {
+			d.Refuse(w, r, door.Status(err), err.Error())
+			return
+		}
 	}
 	if row.who == anybody {
 		row.serve(w, r)

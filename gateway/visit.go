@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"unicode"
 
 	"dfs/client"
 	"dfs/gateway/door"
@@ -98,17 +99,24 @@ func proxyInBrowser() *refusal {
 
 // programVisit finds out who asks by WebHDFS.
 func (g *Gateway) programVisit(r *http.Request) (*door.Visit, *pass, *refusal) {
+	params, err := door.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, nil, &refusal{http.StatusBadRequest, fmt.Sprintf("The parameters cannot be read: %v", err)}
+	}
+	if name := params.Get("user.name"); strings.ContainsFunc(name, notInUserName) {
+		return nil, nil, &refusal{http.StatusBadRequest, fmt.Sprintf(`Invalid value for webhdfs parameter "user.name": %.100q is not a user name`, name)}
+	}
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	id, secret, basic := r.BasicAuth()
 	proof, kind := client.TokenProof(token), client.KindToken
-	switch delegation := parameter(r, "delegation"); {
+	switch delegation := params.Get("delegation"); {
 	case basic:
 		proof, kind = client.KeyProof(id, secret), client.KindKey
 	case strings.EqualFold(scheme, "Bearer"):
 	case delegation != "":
 		proof = client.TokenProof(webhdfs.Token(delegation))
 	case g.trusts(r):
-		v, no := g.named(claimed(r))
+		v, no := g.named(claimed(params))
 		return v, nil, no
 	default:
 		return nil, nil, unknown("this takes a key ('dfs key new'), as user and password, or a token of one ('dfs key token'), as delegation; user.name proves nothing here")
@@ -119,9 +127,9 @@ func (g *Gateway) programVisit(r *http.Request) (*door.Visit, *pass, *refusal) {
 	}
 	var v *door.Visit
 	if p.key.Proxy() {
-		v, no = g.proxyVisit(p, r)
+		v, no = g.proxyVisit(p, params)
 	} else {
-		v, no = g.ownVisit(p, proof, parameter(r, "doas"))
+		v, no = g.ownVisit(p, proof, params.Get("doas"))
 	}
 	if no != nil {
 		g.passes.release(p)
@@ -131,7 +139,13 @@ func (g *Gateway) programVisit(r *http.Request) (*door.Visit, *pass, *refusal) {
 }
 
 // claimed returns the name of the user for whom a program says that it asks.
-func claimed(r *http.Request) string { return cmp.Or(parameter(r, "doas"), parameter(r, "user.name")) }
+func claimed(params url.Values) string { return cmp.Or(params.Get("doas"), params.Get("user.name")) }
+
+// notInUserName reports whether a character makes user.name malformed. Besides the names that HDFS
+// accepts, the gateway takes numbers and the names of directory services, such as ann@example.org.
+func notInUserName(c rune) bool {
+	return !unicode.IsLetter(c) && !unicode.IsDigit(c) && !strings.ContainsRune(`._-$@\+`, c)
+}
 
 // ownVisit returns the visit of a key's own user. user.name says nothing: Hadoop sends the name of
 // its local user along.
@@ -148,9 +162,9 @@ func (g *Gateway) ownVisit(p *pass, proof client.Proof, doas string) (*door.Visi
 
 // proxyVisit returns the visit of one of a proxy key's users. It has no tokens: programs hand those
 // on to that user, and they would be good for all.
-func (g *Gateway) proxyVisit(p *pass, r *http.Request) (*door.Visit, *refusal) {
-	name := claimed(r)
-	if name == "" || len(parameters(r, "doas")) > 1 || len(parameters(r, "user.name")) > 1 {
+func (g *Gateway) proxyVisit(p *pass, params url.Values) (*door.Visit, *refusal) {
+	name := claimed(params)
+	if name == "" || len(params["doas"]) > 1 || len(params["user.name"]) > 1 {
 		return nil, unknown("this key asks for many users: name one of them, once, by doas or user.name")
 	}
 	uid, known := g.cfg.Names.Account(name) // a login that is a number is not the user with that id
@@ -185,27 +199,6 @@ func (g *Gateway) named(name string) (*door.Visit, *refusal) {
 		}
 	}
 	return g.onTrust(who), nil
-}
-
-// parameters returns the values of a parameter of the address, whose name counts in any case.
-func parameters(r *http.Request, name string) (values []string) {
-	for pair := range strings.SplitSeq(r.URL.RawQuery, "&") {
-		key, value, _ := strings.Cut(pair, "=")
-		if strings.EqualFold(unescape(key), name) && value != "" {
-			values = append(values, unescape(value))
-		}
-	}
-	return values
-}
-
-// parameter returns the first of the parameters; "": there is none.
-func parameter(r *http.Request, name string) string { return cmp.Or(parameters(r, name)...) }
-
-func unescape(text string) string {
-	if plain, err := url.QueryUnescape(text); err == nil {
-		return plain
-	}
-	return text
 }
 
 // passOf returns the pass of a proof, which has to be of a kind. A key's own secret counts nowhere

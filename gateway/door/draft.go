@@ -1,6 +1,7 @@
 package door
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -33,6 +34,8 @@ type Draft struct {
 	// Replace lets it take the place of a file, and KeepRights gives it the group, bits and ACL of
 	// that one.
 	Replace, KeepRights bool
+	// If must hold at the moment when the file gets its name.
+	If Conditions
 
 	dirPath string
 	dir     *client.FileInfo // nil before Begin
@@ -48,20 +51,29 @@ func (d *Draft) inDir(ctx context.Context) context.Context {
 }
 
 // InTheWay returns the file that has the name and is to be replaced; nil: there is none. ErrIsDir:
-// a directory has it. ErrExist: a file has it, and is to stay.
+// a directory has it. ErrExist: a file has it, and is to stay. It also evaluates If, so that the
+// door can refuse a request before it reads the body.
 func (d *Draft) InTheWay(ctx context.Context) (*client.FileInfo, error) {
 	old, err := d.FS.Peek(d.inDir(ctx), d.Path, true)
-	switch {
-	case errors.Is(err, client.ErrNotExist):
-		return nil, nil
-	case err != nil:
+	if err != nil && !errors.Is(err, client.ErrNotExist) {
 		return nil, err
-	case old.IsDir():
-		return nil, client.ErrIsDir
-	case !d.Replace:
-		return nil, client.ErrExist
+	}
+	if err := cmp.Or(d.If.allowChange(old), d.mayReplace(old)); err != nil {
+		return nil, err
 	}
 	return old, nil
+}
+
+func (d *Draft) mayReplace(old *client.FileInfo) error {
+	switch {
+	case old == nil:
+		return nil
+	case old.IsDir():
+		return client.ErrIsDir
+	case !d.Replace:
+		return client.ErrExist
+	}
+	return nil
 }
 
 // Begin makes the file, without a name; the caller closes it. dir describes the directory of Path.
@@ -75,14 +87,24 @@ func (d *Draft) Begin(ctx context.Context, dir *client.FileInfo) (_ *client.File
 	return d.file, err
 }
 
-// Publish gives the file its name. Errors are those of InTheWay and of Client.Commit. ctx is not of
-// Quick: what has come so far is worth more patience.
+// Publish gives the file its name. Errors are those of InTheWay, Conditions.Commit and
+// Client.Commit. ctx is not of Quick: what has come so far is worth more patience.
 func (d *Draft) Publish(ctx context.Context) error {
+	if d.If.Any() {
+		return d.If.Commit(d.inDir(ctx), d.FS, d.Path, func(b *client.Batch, old *client.FileInfo) error {
+			b.Publish(d.file, d.Path)
+			if err := d.mayReplace(old); err != nil || !d.KeepRights {
+				return err
+			}
+			return d.keepRights(ctx, old)
+		})
+	}
 	var b client.Batch
 	if !d.Replace {
 		b.If(client.Absent(d.Path))
 	} else if d.KeepRights {
-		if err := d.keepRights(ctx); err != nil {
+		old, err := d.InTheWay(ctx)
+		if err = cmp.Or(err, d.keepRights(ctx, old)); err != nil {
 			return err
 		}
 	}
@@ -94,11 +116,10 @@ func (d *Draft) Publish(ctx context.Context) error {
 	return err
 }
 
-// keepRights gives the file the group, bits and ACL of the one that has the name now.
-func (d *Draft) keepRights(ctx context.Context) error {
-	old, err := d.InTheWay(ctx)
+// keepRights gives the file the group, bits and ACL of the one that it replaces, if there is one.
+func (d *Draft) keepRights(ctx context.Context, old *client.FileInfo) error {
 	if old == nil || old.Mode()&fs.ModeSymlink != 0 {
-		return err
+		return nil
 	}
 	entries := old.Attr.ACLEntries()
 	if err := d.file.SetGroup(ctx, old.Attr.GID); errors.Is(err, fs.ErrPermission) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strconv"
 	"sync"
 	"time"
 
@@ -42,33 +41,6 @@ type fetched struct {
 	n    int
 	err  error
 	done chan struct{}
-}
-
-// Send answers with n bytes of a file from off on; the caller has set all headers but the length.
-// After an error nothing has been sent, and the caller answers. A read that fails later cuts the
-// connection, by a panic with http.ErrAbortHandler, so that nobody takes a part for the whole.
-func (v *Visit) Send(w http.ResponseWriter, r *http.Request, status int, f *client.File, off, n int64) error {
-	begin := func() {
-		w.Header().Set("Content-Length", strconv.FormatInt(n, 10))
-		w.WriteHeader(status)
-	}
-	if r.Method == http.MethodHead || n == 0 {
-		begin()
-		return nil
-	}
-	begun := false
-	err := v.Read(r.Context(), w, f, off, n, func(p []byte) error {
-		if !begun {
-			begun = true
-			begin()
-		}
-		_, err := w.Write(p)
-		return err
-	})
-	if err != nil && begun {
-		panic(http.ErrAbortHandler)
-	}
-	return err
 }
 
 // Read gives n bytes of a file from off on to each, in order, as a transfer of the request that w
@@ -166,7 +138,7 @@ func (v *Visit) Receive(w http.ResponseWriter, r *http.Request, f *client.File, 
 	switch {
 	case ended == nil || ended == io.EOF:
 		return n, err
-	case Away(ended) && ctx.Err() == nil:
+	case Status(ended) != 0, Away(ended) && ctx.Err() == nil:
 		return n, ended
 	}
 	return n, fmt.Errorf("%w: %w", ErrBody, ended)

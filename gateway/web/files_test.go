@@ -229,7 +229,7 @@ func downloads(s site, other *client.Client) {
 	f, err := other.OpenFile(s.ctx, s.dir+"/a.html", os.O_WRONLY, 0)
 	s.must(err)
 	_, err = f.Write(content[:1])
-	if a := rest(); a.Code != ok || a.Header().Get("ETag") != "" {
+	if a := rest(); a.Code != ok || !strings.HasPrefix(a.Header().Get("ETag"), "W/") {
 		s.Errorf("the rest of a file that has a writer: %d with %v", a.Code, a.Header())
 	}
 	s.must(errors.Join(err, f.Close()))

@@ -160,6 +160,9 @@ func (q *request) explain(err error) (status int, why string) {
 	if m, ok := errors.AsType[mistake](err); ok {
 		return m.status, m.why
 	}
+	if status := door.Status(err); status != 0 {
+		return status, sentence(err.Error())
+	}
 	for _, known := range []struct {
 		err    error
 		status int

@@ -41,6 +41,9 @@ func (q *request) toChange(p string) (*client.FileInfo, bool) {
 // unchanged answers that a change in a directory has failed. what is a sentence about the change.
 func (q *request) unchanged(p string, dir *client.FileInfo, what string, err error) {
 	status, why := q.explain(err)
+	if door.KeyEnded(q.r.Context()) {
+		status, why = http.StatusForbidden, "Your sign-in, or its key, was removed or has ended."
+	}
 	if status == http.StatusServiceUnavailable || q.r.Context().Err() != nil { // there is no listing to be had
 		q.fail(p, mistake{status, what + " " + why})
 		return

@@ -1,7 +1,6 @@
 package web
 
 import (
-	"net/http"
 	"testing"
 	"time"
 )
@@ -31,19 +30,6 @@ func TestWords(t *testing.T) {
 	} {
 		if c[0] != c[1] {
 			t.Errorf("got %s, want %s", c[0], c[1])
-		}
-	}
-}
-
-func TestRanges(t *testing.T) {
-	const whole, part, beyond = http.StatusOK, http.StatusPartialContent, http.StatusRequestedRangeNotSatisfiable
-	for header, want := range map[string][3]int64{
-		"": {whole, 0, 10}, "bytes=2-4": {part, 2, 3}, "Bytes=2-": {part, 2, 8}, "bytes=-3": {part, 7, 3}, "bytes=-30": {part, 0, 10},
-		"bytes=9-99999999999999999999": {part, 9, 1}, "bytes=10-": {beyond}, "bytes=99999999999999999999-": {beyond}, "bytes=-0": {beyond},
-		"bytes=4-2": {whole, 0, 10}, "bytes=0-1,3-4": {whole, 0, 10}, "bytes=-": {whole, 0, 10}, "bytes=1--2": {whole, 0, 10}, "lines=1-2": {whole, 0, 10},
-	} {
-		if status, off, n := wanted(header, 10); [3]int64{int64(status), off, n} != want {
-			t.Errorf("%q: status %d, %d bytes from %d, want %v", header, status, n, off, want)
 		}
 	}
 }

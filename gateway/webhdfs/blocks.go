@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,7 +25,7 @@ func (q *request) askedBlocks(ctx context.Context) (*client.Attr, []block, error
 	if q.bad != nil {
 		return nil, nil, q.bad
 	}
-	a, err := q.openFile(ctx, os.O_RDONLY)
+	_, a, err := q.openFile(ctx)
 	if err != nil {
 		return nil, nil, err
 	}

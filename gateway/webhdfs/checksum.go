@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"hash"
 	"hash/crc32"
-	"os"
 	"slices"
 )
 
@@ -22,7 +21,7 @@ func (q *request) checksum(quick context.Context) error {
 		}
 		return q.redirect()
 	}
-	a, err := q.openFile(quick, os.O_RDONLY)
+	_, a, err := q.openFile(quick)
 	if err != nil {
 		return err
 	}

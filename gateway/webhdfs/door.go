@@ -90,6 +90,9 @@ func (q *request) run() error {
 	case op == nil:
 		return invalid("op", "%s is not a valid %s operation.", q.op, method)
 	}
+	if err := q.parseHeaders(); err != nil {
+		return err
+	}
 	ctx, cancel := door.Quick(q.r.Context())
 	defer cancel()
 	return op(ctx)
@@ -98,11 +101,14 @@ func (q *request) run() error {
 // Refuse answers a request that does not get in.
 func (d *Door) Refuse(w http.ResponseWriter, r *http.Request, status int, why string) {
 	k := kind{status, "java.lang.SecurityException"}
+	params, _ := door.ParseQuery(r.URL.RawQuery) // A malformed query is refused with 400.
 	switch {
+	case status == http.StatusBadRequest:
+		k = illegalArgument
 	case status == http.StatusServiceUnavailable:
 		k = retriable
 	case status != http.StatusUnauthorized || !isHadoop(r):
-	case r.URL.Query().Get("delegation") != "": // by this Hadoop knows that it needs another token
+	case params.Has("delegation"): // by this Hadoop knows that it needs another token
 		k = invalidToken
 	default: // of a 401 Hadoop shows the status line alone
 		k = accessDenied

@@ -80,10 +80,18 @@ func (q *request) explain(err error) *exception {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		path, cause = e.Path, e.Err
 	}
-	switch {
+	switch status := door.Status(err); {
+	case door.KeyEnded(q.r.Context()), is(client.ErrPermission) && q.shutOut():
+		return accessDenied.saying("The key was removed or has ended, or the cluster no longer admits this gateway")
+	case status == http.StatusBadRequest:
+		return illegalArgument.saying("%s: %v", q.path, err)
+	case status == http.StatusServiceUnavailable:
+		return retriable.saying("%s: %v. Try again.", q.path, err)
+	case status != 0:
+		return kind{status, refused.class}.saying("%s: %v", q.path, err)
 	case is(door.ErrBody):
 		return shortBody.saying("%s: %v", q.path, cause)
-	case is(context.Canceled): // the client has gone, or its key has ended
+	case is(context.Canceled): // the client has gone
 		return refused.saying("The request was ended: %v", context.Cause(q.r.Context()))
 	case door.Away(err) || is(client.ErrUnknownSession, client.ErrNoReplica, client.ErrTooFewReplicas):
 		return retriable.saying("The cluster does not answer: its masters, or the chunkservers of this file, are away. Try again. (%v)", cause)
@@ -97,8 +105,6 @@ func (q *request) explain(err error) *exception {
 		return alreadyExists.saying("%s already exists", path)
 	case is(client.ErrNotEmpty):
 		return notEmpty.saying("`%s is non empty': Directory is not empty", path)
-	case is(client.ErrPermission) && q.shutOut():
-		return accessDenied.saying("The key was removed or has ended, or the cluster no longer admits this gateway")
 	case is(client.ErrPermission, client.ErrNoAccess, client.ErrReadOnly):
 		return accessDenied.saying("Permission denied: user=%s, path=\"%s\"%s", q.userName(), path, q.limit(err))
 	case is(client.ErrWouldBlock):
@@ -119,7 +125,7 @@ func (q *request) shutOut() bool {
 	if q.Key == "" {
 		return false
 	}
-	if errors.Is(context.Cause(q.r.Context()), client.ErrNoAccess) {
+	if door.KeyEnded(q.r.Context()) {
 		return true
 	}
 	ctx, cancel := door.Quick(q.r.Context())

@@ -3,6 +3,7 @@ package webhdfs
 import (
 	"context"
 
+	"dfs/gateway/door"
 	"dfs/internal/aclspec"
 )
 
@@ -109,6 +110,20 @@ func (q *request) operation(name string) operation {
 		return q.lacks("snapshots")
 	}
 	return nil
+}
+
+// features returns the kinds of headers that an operation obeys. APPEND takes no digest, because
+// readers see its bytes before the body is complete.
+func features(op string) door.Features {
+	switch op {
+	case "OPEN":
+		return door.FileReads
+	case "CREATE":
+		return door.Preconditions | door.Digests
+	case "APPEND", "TRUNCATE", "DELETE":
+		return door.Preconditions
+	}
+	return 0
 }
 
 // always makes an operation that lists what dfs has none of, for clients that ask in passing.

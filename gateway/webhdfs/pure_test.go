@@ -123,7 +123,7 @@ func TestRefuse(t *testing.T) {
 
 func TestReplicasAway(t *testing.T) {
 	for _, err := range []error{client.ErrNoReplica, client.ErrTooFewReplicas} {
-		if e := new(request).explain(err); e.kind != retriable {
+		if e := (&request{r: new(http.Request)}).explain(err); e.kind != retriable {
 			t.Errorf("%v is %v", err, e.kind)
 		}
 	}

@@ -3,10 +3,9 @@ package webhdfs
 import (
 	"context"
 	"math"
-	"net/http"
-	"os"
 
 	"dfs/client"
+	"dfs/gateway/door"
 	"dfs/internal/namespace"
 )
 
@@ -31,19 +30,15 @@ func (q *request) readable(ctx context.Context) (*client.Attr, error) {
 	return a, q.may(a, namespace.Read)
 }
 
-// openFile opens the request's file until the answer has left.
-func (q *request) openFile(ctx context.Context, flag int) (_ *client.Attr, err error) {
-	if q.file, err = q.FS.OpenFile(ctx, q.path, flag, 0); err != nil {
-		return nil, q.found(err)
+// openFile opens the request's file for reading until the answer has left.
+func (q *request) openFile(ctx context.Context) (c door.Content, a *client.Attr, err error) {
+	if q.file, err = q.FS.Open(ctx, q.path); err != nil {
+		return c, nil, q.found(err)
 	}
-	info, err := q.file.Info(ctx)
-	switch {
-	case err != nil:
-		return nil, err
-	case !info.Mode().IsRegular():
-		return nil, client.ErrIsDir
+	if c, a, err = q.Describe(ctx, q.file); err == nil && !a.Mode.IsRegular() {
+		err = client.ErrIsDir
 	}
-	return &info.Attr, nil
+	return c, a, err
 }
 
 func (q *request) open(ctx context.Context) (err error) {
@@ -52,10 +47,11 @@ func (q *request) open(ctx context.Context) (err error) {
 		return q.bad
 	}
 	var a *client.Attr
+	var content door.Content
 	if q.redirects() {
 		a, err = q.readable(ctx)
 	} else {
-		a, err = q.openFile(ctx, os.O_RDONLY)
+		content, a, err = q.openFile(ctx)
 	}
 	switch {
 	case err != nil:
@@ -65,7 +61,6 @@ func (q *request) open(ctx context.Context) (err error) {
 	case q.redirects():
 		return q.redirect()
 	}
-	q.w.Header().Set("Content-Type", "application/octet-stream")
-	q.w.Header().Set("Content-Disposition", "attachment")
-	return q.Send(q.w, q.r, http.StatusOK, q.file, off, min(n, a.Size-off))
+	content.Off, content.Size = off, min(n, a.Size-off)
+	return q.ServeFile(q.w, q.r, q.headers, content)
 }

@@ -25,27 +25,19 @@ type request struct {
 	w http.ResponseWriter
 	r *http.Request
 
-	op     string     // in upper case
-	path   string     // in the cluster
-	params url.Values // by name in lower case, without empty values
+	op      string     // in upper case
+	path    string     // in the cluster
+	params  url.Values // by name in lower case, without empty values
+	headers door.Headers
 	// bad is what was wrong with the first parameter that could not be read. An operation reads all
 	// that it takes, and then looks here.
 	bad  error
 	file *client.File // that the operation has opened; it is closed after the answer
 }
 
-func (q *request) parse() error {
-	given, err := url.ParseQuery(q.r.URL.RawQuery)
-	if err != nil {
+func (q *request) parse() (err error) {
+	if q.params, err = door.ParseQuery(q.r.URL.RawQuery); err != nil {
 		return illegalArgument.saying("The parameters cannot be read: %v", err)
-	}
-	q.params = url.Values{}
-	for _, name := range slices.Sorted(maps.Keys(given)) {
-		for _, value := range given[name] {
-			if value != "" {
-				q.params.Add(strings.ToLower(name), value)
-			}
-		}
 	}
 	q.op = strings.ToUpper(q.params.Get("op"))
 	if strings.Contains(strings.ToUpper(q.r.URL.RawPath), "%2F") {
@@ -53,6 +45,23 @@ func (q *request) parse() error {
 	}
 	q.path, err = clusterPath(cmp.Or(strings.TrimPrefix(q.r.URL.Path, Prefix), "/"))
 	return err
+}
+
+// headersParam is the parameter by which the redirect of a change names the preconditions and digests
+// of its first step. A client that follows the redirect without them would lose their protection.
+const headersParam = "requiredheaders"
+
+// parseHeaders reads the headers that the operation obeys, and refuses the others.
+func (q *request) parseHeaders() (err error) {
+	if q.headers, err = door.ParseHeaders(q.r, features(q.op)); err != nil {
+		return err
+	}
+	for _, name := range q.params[headersParam] {
+		if !slices.Contains(q.headers.Given, name) {
+			return illegalArgument.saying("The first step of this request had the header %.40s: send it with the data too", name)
+		}
+	}
+	return nil
 }
 
 func (q *request) refuse(err error) {
@@ -184,6 +193,9 @@ func (q *request) redirect() error {
 	params := maps.Clone(q.params)
 	params.Del("noredirect")
 	params.Set("data", "true")
+	if q.r.Method == http.MethodPut || q.r.Method == http.MethodPost {
+		params[headersParam] = q.headers.Given
+	}
 	to := url.URL{Scheme: q.Base.Scheme, Host: q.Base.Host, Path: q.Base.Path + q.r.URL.Path, RawQuery: params.Encode()}
 	if inBody {
 		return q.reply(object{"Location": to.String()})
@@ -195,7 +207,7 @@ func (q *request) redirect() error {
 
 // receive writes the body to the file that the operation has opened.
 func (q *request) receive() (int64, error) {
-	n, err := q.Receive(q.w, q.r, q.file, q.r.Body)
+	n, err := q.Receive(q.w, q.r, q.file, q.headers.Verified(q.r.Body))
 	if err == nil {
 		q.w.Header().Del("Connection")
 	}
@@ -218,7 +230,8 @@ func (q *request) discardBody() {
 const discardFor = 10 * time.Second
 
 // closeFile closes what the operation has opened. Nothing depends on its outcome, since what was
-// acknowledged is synced and recorded.
+// acknowledged is synced and recorded. A successful change closes its file before it answers,
+// because closing changes the ETag that the client may ask for next.
 func (q *request) closeFile() {
 	if q.file == nil {
 		return

@@ -197,6 +197,17 @@ func (q *request) move(ctx context.Context, to string) (err error) {
 	return q.replyBool(err == nil)
 }
 
+// remove deletes a file or an empty directory, if the request's preconditions hold.
+func (q *request) remove(ctx context.Context) error {
+	if !q.headers.Conditions.Any() {
+		return q.FS.Remove(ctx, q.path)
+	}
+	return q.headers.Conditions.Commit(ctx, q.FS, q.path, func(b *client.Batch, _ *client.FileInfo) error {
+		b.Remove(q.path)
+		return nil
+	})
+}
+
 func (q *request) delete(quick context.Context) error {
 	recursive := q.boolean("recursive", false)
 	if q.bad != nil {
@@ -205,8 +216,11 @@ func (q *request) delete(quick context.Context) error {
 	if q.path == "/" {
 		return q.replyBool(false)
 	}
-	err := q.FS.Remove(quick, q.path)
+	err := q.remove(quick)
 	if recursive && errors.Is(err, client.ErrNotEmpty) {
+		if q.headers.Conditions.Any() {
+			return illegalArgument.saying("A recursive DELETE takes several steps, and cannot be conditional")
+		}
 		ctx, cancel := q.long(q.r.Context(), "ask again")
 		defer cancel()
 		if err = withCause(ctx, q.FS.RemoveAll(ctx, q.path)); err != nil && !absent(err) {

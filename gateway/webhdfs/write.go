@@ -29,7 +29,7 @@ func (q *request) creation() *creation {
 	flags := q.words("createflag", "CREATE", "OVERWRITE", "SYNC_BLOCK", "LAZY_PERSIST", "NEW_BLOCK", "NO_LOCAL_WRITE", "NO_LOCAL_RACK", "SHOULD_REPLICATE", "IGNORE_CLIENT_LOCALITY")
 	given := func(name string) bool { return q.params.Has(name) && q.params.Get(name) != "null" }
 	c := &creation{parents: q.boolean("createparent", true), Draft: door.Draft{
-		FS: q.FS, Path: q.path, Modes: q.modes(0o666),
+		FS: q.FS, Path: q.path, Modes: q.modes(0o666), If: q.headers.Conditions,
 		Replace:    q.boolean("overwrite", false) || slices.Contains(flags, "OVERWRITE"),
 		KeepRights: !given("permission") && !given("unmaskedpermission"),
 	}}
@@ -64,6 +64,7 @@ func (q *request) create(ctx context.Context) error {
 	case err != nil:
 		return q.about(err)
 	}
+	q.closeFile()
 	scheme := "webhdfs"
 	if q.Base.Scheme == "https" {
 		scheme = "swebhdfs"
@@ -103,7 +104,8 @@ func (q *request) about(err error) error {
 const writerWait = 3 * time.Second
 
 // openAlone opens the request's file for writing, and locks it against other requests at all
-// gateways, and against programs that ask by flock. It returns the length at that time.
+// gateways, and against programs that ask by flock. It evaluates the preconditions under that
+// lock, and returns the length at that time.
 func (q *request) openAlone(ctx context.Context, flag int) (size int64, err error) {
 	if q.file, err = q.FS.OpenFile(ctx, q.path, os.O_WRONLY|flag, 0); err != nil {
 		return 0, q.found(err)
@@ -121,7 +123,7 @@ func (q *request) openAlone(ctx context.Context, flag int) (size int64, err erro
 	if err != nil {
 		return 0, err
 	}
-	return info.Size(), nil
+	return info.Size(), q.headers.Conditions.Check(ctx, q.FS, q.path, info)
 }
 
 // append adds the body to a file. Of a body that stops, what has been written stays, as in HDFS:
@@ -161,6 +163,7 @@ func (q *request) append(quick context.Context) error {
 	case n > 0 && info.Size() != before+n:
 		return refused.saying("Another program has written %s during this APPEND, without a lock: its bytes may lie between those of the body. The file had %d bytes before", q.path, before)
 	}
+	q.closeFile()
 	return q.done(nil)
 }
 
@@ -183,5 +186,13 @@ func (q *request) truncate(ctx context.Context) error {
 	if err := q.file.Sync(ctx); err != nil {
 		return err
 	}
+	if q.headers.Conditions.Any() { // A CREATE with the same condition takes no lock, and may have won.
+		if info, err := q.file.Info(ctx); err != nil {
+			return err
+		} else if info.Attr.Nlink == 0 {
+			return notFound.saying("File does not exist: %s was deleted or replaced during this TRUNCATE", q.path)
+		}
+	}
+	q.closeFile()
 	return q.replyBool(true)
 }

@@ -1,0 +1,50 @@
+package door
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"dfs/client"
+)
+
+// The errors for which HTTP itself has a status code. Each door reports them in its own format.
+var (
+	// ErrHeader is a header that is malformed, or that the operation cannot obey.
+	ErrHeader = errors.New("invalid header")
+	// ErrEncoding is a body with a Content-Encoding.
+	ErrEncoding = errors.New("the gateway does not decode a Content-Encoding: send the file's own bytes")
+	// ErrDigest is a body that does not match a digest in the request's headers.
+	ErrDigest = errors.New("the body does not match its digest")
+	// ErrPrecondition is a conditional request whose condition is false.
+	ErrPrecondition = errors.New("precondition failed")
+	// ErrUndecidable is a condition that the gateway cannot evaluate in the file's present state.
+	ErrUndecidable = errors.New("the precondition cannot be evaluated")
+	// ErrRange is a Range header that the gateway cannot satisfy.
+	ErrRange = errors.New("range not satisfiable")
+	// ErrOverloaded is a request that has waited too long for its turn. It has changed nothing.
+	ErrOverloaded = errors.New("the gateway is overloaded")
+)
+
+// Status returns the status code for one of the errors above, and 0 for any other error.
+func Status(err error) int {
+	switch {
+	case errors.Is(err, ErrHeader), errors.Is(err, ErrDigest):
+		return http.StatusBadRequest
+	case errors.Is(err, ErrEncoding):
+		return http.StatusUnsupportedMediaType
+	case errors.Is(err, ErrPrecondition):
+		return http.StatusPreconditionFailed
+	case errors.Is(err, ErrUndecidable):
+		return http.StatusConflict
+	case errors.Is(err, ErrRange):
+		return http.StatusRequestedRangeNotSatisfiable
+	case errors.Is(err, ErrOverloaded):
+		return http.StatusServiceUnavailable
+	}
+	return 0
+}
+
+// KeyEnded reports whether the gateway has cancelled a request's context because its key has ended.
+// Any error of the request, such as a timeout of its connection, is then only a consequence.
+func KeyEnded(ctx context.Context) bool { return errors.Is(context.Cause(ctx), client.ErrNoAccess) }
