@@ -22,7 +22,7 @@ var (
 	ErrUndecidable = errors.New("the precondition cannot be evaluated")
 	// ErrRange is a Range header that the gateway cannot satisfy.
 	ErrRange = errors.New("range not satisfiable")
-	// ErrOverloaded is a request that has waited too long for its turn. It has changed nothing.
+	// ErrOverloaded is a request that has waited too long for its turn.
 	ErrOverloaded = errors.New("the gateway is overloaded")
 )
 

@@ -2,25 +2,41 @@ package door
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 )
 
-// A transfer moves a file in pieces. It always has one piece of memory; only while its user has few
-// transfers does it get a wide lane, with many pieces under way. Each user has the same number of
-// pieces at the cluster at a time, so that many transfers get no more of it than one.
+// A transfer moves a file in pieces. It needs a place to hold a piece in memory, and gives up both
+// while its connection is idle. Only while its user has few places does it get a wide lane, with
+// many pieces under way. Each user has the same number of pieces at the cluster at a time, so that
+// many transfers get no more of it than one.
 const (
 	pieceBytes    = 512 * dfs.KiB
-	piecesOfUser  = 16  // at the cluster at a time, and under way in a wide lane
-	wideLanes     = 12  // of a gateway
-	fewTransfers  = 4   // a user with no more gets wide lanes, and never waits for room
-	userTransfers = 256 // further ones wait
-	allTransfers  = 512
-	userWaiting   = 1024 // further ones are refused
+	piecesOfUser  = 16   // at the cluster at a time, and under way in a wide lane
+	wideLanes     = 12   // of a gateway
+	fewTransfers  = 4    // a user with no more places gets wide lanes, and never waits for a place
+	userTransfers = 256  // places of a user's streams
+	allTransfers  = 512  // places of all streams
+	userSmall     = 64   // places of a user's transfers of at most one piece
+	allSmall      = 128  // places of all such transfers
+	userOpen      = 2048 // of a user in a class, with the idle and waiting ones; further ones are refused
 	longestTurn   = time.Second
+
+	// idleAfter is how long a connection may move nothing before its transfer loses its place.
+	idleAfter = 2 * time.Second
+	// resumeWait bounds the wait for a place in mid-transfer, when giving up would lose work. A new
+	// transfer waits as long as a question to the master does.
+	resumeWait = 5 * time.Minute
+
+	// A call that is blocked on a connection keeps its buffer, and cannot be interrupted without
+	// breaking TLS. So only directLanes transfers of a class hand their pieces to the connection. The
+	// others copy through a buffer of relayBytes, which is all that they hold while they are idle.
+	directLanes = 32
+	relayBytes  = 32 * dfs.KiB
 )
 
 type piece = [pieceBytes]byte
@@ -30,106 +46,218 @@ type piece = [pieceBytes]byte
 type Lanes struct {
 	pieces sync.Pool
 
-	mu      sync.Mutex
-	users   map[uint32]*share // guarded by mu: those with transfers
-	all     int               // guarded by mu: transfers
-	wide    int               // guarded by mu: of them
-	changed chan struct{}     // guarded by mu: closed when a transfer begins or ends
+	mu sync.Mutex
+	// Transfers of at most one piece share no limit with streams, and so never queue behind them.
+	small, streams class         // guarded by mu
+	changed        chan struct{} // guarded by mu: closed when a transfer gets or gives up a place, or ends
 }
 
-// share is what one user has.
+// class is the transfers that compete for one set of places. No waiting transfer fits into a free
+// place: each change ends with dispatchLocked.
+type class struct {
+	userPlaces, allPlaces      int // limits
+	users                      map[uint32]*share
+	open, places, wide, direct int
+	resuming, arriving         []*lane // wait for a place, which they get in this order
+}
+
+// share is what one user has in a class.
 type share struct {
-	transfers, waiting int           // guarded by Lanes.mu
-	atCluster          chan struct{} // an element for each piece
+	open, places int           // guarded by Lanes.mu
+	atCluster    chan struct{} // an element for each piece
 }
 
 // NewLanes returns the lanes of a gateway.
 func NewLanes() *Lanes {
-	return &Lanes{pieces: sync.Pool{New: func() any { return new(piece) }}, users: map[uint32]*share{}, changed: make(chan struct{})}
+	return &Lanes{
+		pieces:  sync.Pool{New: func() any { return new(piece) }},
+		small:   class{userPlaces: userSmall, allPlaces: allSmall, users: map[uint32]*share{}},
+		streams: class{userPlaces: userTransfers, allPlaces: allTransfers, users: map[uint32]*share{}},
+		changed: make(chan struct{}),
+	}
 }
 
-// lane is the room of one transfer.
+// lane is one transfer's claim on the Lanes. Its methods but atCluster are called one at a time.
 type lane struct {
 	*Lanes
-	uid    uint32
-	share  *share
-	isWide bool
+	uid   uint32
+	class *class
+	share *share
+
+	isDirect bool
+	// narrowFor is for how many more pieces it gets no wide lane, because it was idle. A slow reader
+	// would otherwise have a full read-ahead fetched and dropped again and again.
+	narrowFor int
+
+	hasPlace, isWide bool          // guarded by mu
+	granted          chan struct{} // guarded by mu: closed when it gets the place that it waits for
 }
 
-// enter waits until there is room for a further transfer of a user.
-func (l *Lanes) enter(ctx context.Context, uid uint32) (*lane, error) {
+// enter waits for a place for a new transfer of size bytes; -1: the size is unknown. It returns
+// ErrOverloaded if none becomes free in time.
+func (l *Lanes) enter(ctx context.Context, uid uint32, size int64) (*lane, error) {
+	c := &l.streams
+	if 0 <= size && size <= pieceBytes {
+		c = &l.small
+	}
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	s := l.users[uid]
+	s := c.users[uid]
 	if s == nil {
 		s = &share{atCluster: make(chan struct{}, piecesOfUser)}
-		l.users[uid] = s
+		c.users[uid] = s
 	}
-	if s.waiting >= userWaiting {
-		return nil, dfserr.Errorf(dfserr.ErrBusy, "user %d has %d transfers at this gateway, and %d that wait", uid, s.transfers, s.waiting)
-	}
-	s.waiting++
-	for s.transfers >= fewTransfers && (s.transfers >= userTransfers || l.all >= allTransfers) && ctx.Err() == nil {
-		changed := l.changed
+	if s.open >= userOpen {
 		l.mu.Unlock()
+		return nil, fmt.Errorf("%w: user %d already has %d transfers open", ErrOverloaded, uid, userOpen)
+	}
+	s.open++
+	c.open++
+	t := &lane{Lanes: l, uid: uid, class: c, share: s}
+	t.queueLocked(&c.arriving)
+	l.mu.Unlock()
+	if err := t.await(ctx, &c.arriving, patience); err != nil {
+		t.leave()
+		return nil, err
+	}
+	return t, nil
+}
+
+// keepPlace returns when the transfer has a place for its next piece. If other transfers wait to
+// resume, it queues behind them, so that all transfers that have begun make progress.
+func (l *lane) keepPlace(ctx context.Context) error {
+	l.narrowFor = max(0, l.narrowFor-1)
+	l.mu.Lock()
+	if !l.hasPlace || len(l.class.resuming) > 0 {
+		l.releaseLocked()
+		l.queueLocked(&l.class.resuming)
+	}
+	l.mu.Unlock()
+	return l.await(ctx, &l.class.resuming, resumeWait)
+}
+
+func (l *lane) queueLocked(queue *[]*lane) {
+	l.granted = make(chan struct{})
+	*queue = append(*queue, l)
+	l.dispatchLocked()
+}
+
+// await returns when the transfer has a place. After an error it has left the queue.
+func (l *lane) await(ctx context.Context, queue *[]*lane, limit time.Duration) error {
+	select {
+	case <-l.granted:
+	default:
 		select {
-		case <-changed:
+		case <-l.granted:
+		case <-time.After(limit):
 		case <-ctx.Done():
 		}
-		l.mu.Lock()
 	}
-	if s.waiting--; ctx.Err() != nil {
-		l.forgetLocked(uid)
-		return nil, context.Cause(ctx)
-	}
-	s.transfers++
-	l.countLocked(1)
-	return &lane{Lanes: l, uid: uid, share: s}, nil
-}
-
-func (l *Lanes) forgetLocked(uid uint32) {
-	if s := l.users[uid]; s.transfers+s.waiting == 0 {
-		delete(l.users, uid)
-	}
-}
-
-// leave gives the room back.
-func (l *lane) leave() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.setWideLocked(false)
-	l.countLocked(-1)
-	l.share.transfers--
-	l.forgetLocked(l.uid)
+	if l.hasPlace {
+		if !l.isDirect && l.class.direct < directLanes {
+			l.isDirect = true
+			l.class.direct++
+		}
+		return nil
+	}
+	*queue = slices.DeleteFunc(*queue, func(t *lane) bool { return t == l })
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return fmt.Errorf("%w: the request has waited %v behind %d active transfers, of which %d are those of user %d",
+		ErrOverloaded, limit, l.class.places, l.share.places, l.uid)
 }
 
-func (l *Lanes) countLocked(more int) {
-	l.all += more
+// dispatchLocked gives the free places of the class to the transfers that wait for them.
+func (l *lane) dispatchLocked() {
+	c := l.class
+	for _, queue := range []*[]*lane{&c.resuming, &c.arriving} {
+		for _, t := range *queue {
+			if s := t.share; s.places < fewTransfers || s.places < c.userPlaces && c.places < c.allPlaces {
+				s.places++
+				c.places++
+				t.hasPlace = true
+				close(t.granted)
+			}
+		}
+		*queue = slices.DeleteFunc(*queue, func(t *lane) bool { return t.hasPlace })
+	}
 	close(l.changed)
 	l.changed = make(chan struct{})
 }
 
-// Transfers returns how many are under way, and a channel that is closed when that has changed.
+func (l *lane) releaseLocked() {
+	l.setWideLocked(false)
+	if l.hasPlace {
+		l.hasPlace = false
+		l.share.places--
+		l.class.places--
+	}
+}
+
+// idle gives up the place until the next keepPlace. The caller has dropped its pieces.
+func (l *lane) idle() {
+	l.narrowFor = piecesOfUser
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.releaseLocked()
+	l.dispatchLocked()
+}
+
+// leave ends the transfer.
+func (l *lane) leave() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.releaseLocked()
+	if l.isDirect {
+		l.class.direct--
+	}
+	l.class.open--
+	if l.share.open--; l.share.open == 0 {
+		delete(l.class.users, l.uid)
+	}
+	l.dispatchLocked()
+}
+
+// TransferCounts counts the transfers of a gateway by their state.
+type TransferCounts struct {
+	Active  int // have a place
+	Idle    int // have given up their place, because their connection moves nothing
+	Waiting int // for a place
+}
+
+// Counts returns the numbers of transfers.
+func (l *Lanes) Counts() TransferCounts {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	active := l.small.places + l.streams.places
+	waiting := len(l.small.resuming) + len(l.small.arriving) + len(l.streams.resuming) + len(l.streams.arriving)
+	return TransferCounts{Active: active, Waiting: waiting, Idle: l.small.open + l.streams.open - active - waiting}
+}
+
+// Transfers returns how many have begun and not ended, and a channel that is closed when that may
+// have changed.
 func (l *Lanes) Transfers() (n int, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.all, l.changed
+	return l.small.open - len(l.small.arriving) + l.streams.open - len(l.streams.arriving), l.changed
 }
 
 // widen reports whether the transfer may have many pieces under way now.
 func (l *lane) widen() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.setWideLocked(l.share.transfers <= fewTransfers && (l.isWide || l.wide < wideLanes))
+	l.setWideLocked(l.narrowFor == 0 && l.share.places <= fewTransfers && (l.isWide || l.class.wide < wideLanes))
 	return l.isWide
 }
 
 func (l *lane) setWideLocked(wide bool) {
 	switch {
 	case wide && !l.isWide:
-		l.wide++
+		l.class.wide++
 	case !wide && l.isWide:
-		l.wide--
+		l.class.wide--
 	}
 	l.isWide = wide
 }

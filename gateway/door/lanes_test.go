@@ -20,7 +20,7 @@ func TestLanes(t *testing.T) {
 		for uid := range uint32(3) {
 			for range userTransfers + 10 {
 				go func() {
-					l, err := lanes.enter(ctx, uid)
+					l, err := lanes.enter(ctx, uid, -1)
 					if err != nil {
 						return
 					}
@@ -47,27 +47,25 @@ func TestLanes(t *testing.T) {
 		}
 		var late []*lane
 		for uid := range uint32(wideLanes + 1) {
-			l, err := lanes.enter(ctx, 100+uid)
+			l, err := lanes.enter(ctx, 100+uid, -1)
 			if err != nil || l.atCluster(ctx, func() error { return nil }) != nil || l.widen() != (uid < wideLanes) {
 				t.Fatalf("latecomer %d: %v, wide: %v", uid, err, l.isWide)
 			}
 			late = append(late, l)
 		}
 		for range fewTransfers - 1 {
-			l, _ := lanes.enter(ctx, 100)
+			l, _ := lanes.enter(ctx, 100, -1)
 			late = append(late, l)
 		}
 		cancel()
 		synctest.Wait()
-		l, _ := lanes.enter(t.Context(), 100)
+		l, _ := lanes.enter(t.Context(), 100, -1)
 		if late[0].widen() || !late[wideLanes].widen() {
 			t.Error("a user with many transfers keeps a wide lane")
 		}
 		for _, l := range append(late, l) {
 			l.leave()
 		}
-		if lanes.all != 0 || lanes.wide != 0 || len(lanes.users) != 0 {
-			t.Errorf("left: %d transfers, %d wide, %d users", lanes.all, lanes.wide, len(lanes.users))
-		}
+		wantEmpty(t, lanes)
 	})
 }

@@ -151,6 +151,8 @@ func (q *request) append(quick context.Context) error {
 		}
 	}
 	switch {
+	case n == 0 && errors.Is(err, door.ErrOverloaded): // Nothing was written, so the client may repeat it.
+		return err
 	case err != nil:
 		e := q.explain(err)
 		if e.status >= http.StatusInternalServerError { // clients repeat those, and would add the same bytes again

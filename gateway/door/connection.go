@@ -1,0 +1,27 @@
+package door
+
+import (
+	"context"
+	"net/http"
+	"time"
+)
+
+// stalled is for how long a connection may carry nothing during a transfer. Programs keep a log
+// open, and write to it now and then.
+const stalled = 10 * time.Minute
+
+// goOn returns when the transfer may move another piece, and gives its connection more time.
+func (v *Visit) goOn(ctx context.Context, w http.ResponseWriter, reads bool) error {
+	if v.Confirmed != nil {
+		if err := v.Confirmed(ctx); err != nil {
+			return err
+		}
+	}
+	// A writer without deadlines has no connection that could stall.
+	conn, until := http.NewResponseController(w), time.Now().Add(stalled)
+	_ = conn.SetWriteDeadline(until)
+	if reads {
+		_ = conn.SetReadDeadline(until)
+	}
+	return context.Cause(ctx) // only now: what ends the context moves the deadlines, too
+}

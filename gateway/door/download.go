@@ -1,0 +1,140 @@
+package door
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"dfs/client"
+)
+
+// Read gives n bytes of a file from off on to each, in order, as a transfer of the request that w
+// answers. It cuts them only at multiples of 32 KiB in the file, and each must not keep them.
+// ErrOverloaded: the transfer has got no place.
+func (v *Visit) Read(ctx context.Context, w http.ResponseWriter, f *client.File, off, n int64, each func([]byte) error) error {
+	l, err := v.Lanes.enter(ctx, v.User.UID, n)
+	if err != nil {
+		return err
+	}
+	defer l.leave()
+	d := &download{
+		lane: l, off: off, end: off + n, goOn: func(ctx context.Context) error { return v.goOn(ctx, w, false) },
+		read: func(ctx context.Context, p []byte, at int64) error { return readPiece(ctx, f, p, at, at == off) },
+	}
+	return d.run(ctx, each)
+}
+
+// readPiece fills p. The first piece decides what the answer is, and so has little time.
+func readPiece(ctx context.Context, f *client.File, p []byte, off int64, first bool) error {
+	if first {
+		var cancel context.CancelFunc
+		ctx, cancel = Quick(ctx)
+		defer cancel()
+	}
+	n, err := f.WithContext(ctx).ReadAt(p, off)
+	switch {
+	case n == len(p):
+		return nil
+	case err == io.EOF:
+		return fmt.Errorf("%s has become shorter while it was read: %w", f.Name(), io.ErrUnexpectedEOF)
+	}
+	return err
+}
+
+// download is the state of one Read. While the client is being served, it belongs to the timer that
+// notices an idle connection.
+type download struct {
+	*lane
+	read func(ctx context.Context, p []byte, off int64) error
+	goOn func(context.Context) error
+
+	off, end int64      // in the file: the bytes that the client has yet to get
+	ahead    []*fetched // consecutive pieces, of which the first contains off
+	fetches  sync.WaitGroup
+	relay    []byte
+}
+
+// fetched is a piece that is being read. buf and err may be used once done is closed.
+type fetched struct {
+	from, to int64 // in the file
+	buf      *piece
+	err      error
+	done     chan struct{}
+}
+
+func (d *download) run(ctx context.Context, each func([]byte) error) error {
+	defer d.fetches.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	dropped := make(chan struct{}, 1)
+	idle := time.AfterFunc(stalled, func() {
+		d.fetches.Wait()
+		d.ahead = nil
+		d.idle()
+		dropped <- struct{}{}
+	})
+	idle.Stop()
+	for d.off < d.end {
+		p, err := d.next(ctx)
+		if err != nil {
+			return err
+		}
+		d.off += int64(len(p))
+		idle.Reset(idleAfter)
+		if err = each(p); err != nil {
+			cancel() // The timer may be waiting for fetches.
+		}
+		if !idle.Stop() {
+			<-dropped
+		} else if d.off == d.ahead[0].to {
+			d.pieces.Put(d.ahead[0].buf)
+			d.ahead = slices.Delete(d.ahead, 0, 1)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// next returns the bytes that the client gets next.
+func (d *download) next(ctx context.Context) ([]byte, error) {
+	if len(d.ahead) == 0 {
+		if err := d.keepPlace(ctx); err != nil {
+			return nil, err
+		}
+		d.fetch(ctx, d.off)
+	}
+	t := d.ahead[0]
+	if d.off == t.from {
+		for len(d.ahead) < piecesOfUser && d.ahead[len(d.ahead)-1].to < d.end && d.widen() {
+			d.fetch(ctx, d.ahead[len(d.ahead)-1].to)
+		}
+		if <-t.done; t.err != nil {
+			return nil, t.err
+		}
+		if err := d.goOn(ctx); err != nil {
+			return nil, err
+		}
+	}
+	p := t.buf[d.off-t.from : t.to-t.from]
+	if d.isDirect {
+		return p, nil
+	}
+	d.relay = append(d.relay[:0], p[:min(int64(len(p)), relayBytes-d.off%relayBytes)]...)
+	return d.relay, nil
+}
+
+// fetch begins to read the piece that starts at from.
+func (d *download) fetch(ctx context.Context, from int64) {
+	t := &fetched{from: from, to: from + min(pieceBytes-from%pieceBytes, d.end-from), buf: d.pieces.Get().(*piece), done: make(chan struct{})}
+	d.ahead = append(d.ahead, t)
+	d.fetches.Go(func() {
+		defer close(t.done)
+		t.err = d.atCluster(ctx, func() error { return d.read(ctx, t.buf[:t.to-t.from], t.from) })
+	})
+}

@@ -1,0 +1,253 @@
+package door
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dfs/internal/bubble"
+)
+
+func wantEmpty(t *testing.T, lanes *Lanes) {
+	t.Helper()
+	for _, c := range []*class{&lanes.small, &lanes.streams} {
+		if c.open+c.places+c.wide+c.direct+len(c.users)+len(c.resuming)+len(c.arriving) != 0 {
+			t.Errorf("left over: %+v", *c)
+		}
+	}
+}
+
+func wantCounts(t *testing.T, lanes *Lanes, want TransferCounts) {
+	t.Helper()
+	synctest.Wait()
+	if got := lanes.Counts(); got != want {
+		t.Errorf("the transfers are %+v, want %+v", got, want)
+	}
+}
+
+// fewPlaces returns lanes in which a user's streams have the smallest possible number of places.
+func fewPlaces() *Lanes {
+	lanes := NewLanes()
+	lanes.streams.userPlaces = fewTransfers
+	return lanes
+}
+
+// occupy takes n places for streams of user 1 that never become idle.
+func occupy(t *testing.T, lanes *Lanes, n int) (leave func()) {
+	t.Helper()
+	var all []*lane
+	for range n {
+		l, err := lanes.enter(t.Context(), 1, -1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, l)
+	}
+	return func() {
+		for _, l := range all {
+			l.leave()
+		}
+	}
+}
+
+// A user's 257th transfer waited without a limit, even if it was a read of three bytes.
+func TestWaitingIsBounded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		lanes, began := NewLanes(), time.Now()
+		leave := occupy(t, lanes, userTransfers)
+		for range piecesOfUser { // The streams also have all of the user's turns at the cluster.
+			lanes.streams.users[1].atCluster <- struct{}{}
+		}
+		var waiters sync.WaitGroup
+		for range userOpen - userTransfers {
+			waiters.Go(func() {
+				if _, err := lanes.enter(t.Context(), 1, pieceBytes+1); !errors.Is(err, ErrOverloaded) || time.Since(began) != 8*time.Second {
+					t.Errorf("after %v: %v", time.Since(began), err)
+				}
+			})
+		}
+		wantCounts(t, lanes, TransferCounts{Active: userTransfers, Waiting: userOpen - userTransfers})
+		if _, err := lanes.enter(t.Context(), 1, -1); !errors.Is(err, ErrOverloaded) {
+			t.Errorf("one stream too many: %v", err)
+		}
+		small, err := lanes.enter(t.Context(), 1, pieceBytes)
+		if err != nil || small.atCluster(t.Context(), func() error { return nil }) != nil || time.Since(began) != 0 {
+			t.Fatalf("a small transfer has waited %v: %v", time.Since(began), err)
+		}
+		small.leave()
+		waiters.Wait()
+		leave()
+		wantEmpty(t, lanes)
+	})
+}
+
+// content is the file of the transfers below.
+func content(n int) []byte {
+	b := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // It never fails.
+	return b
+}
+
+// newDownload returns a download by user 1 that adds the bytes that it fetches to a counter.
+func newDownload(t *testing.T, lanes *Lanes, file []byte, off int64, fetched *atomic.Int64) *download {
+	l, err := lanes.enter(t.Context(), 1, -1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &download{lane: l, off: off, end: int64(len(file)), goOn: context.Cause, read: func(_ context.Context, p []byte, off int64) error {
+		fetched.Add(int64(copy(p, file[off:])))
+		return nil
+	}}
+}
+
+// eachMode runs a test with transfers that hand their pieces to the connection, and with transfers
+// that copy through a relay buffer.
+func eachMode(t *testing.T, test func(t *testing.T, lanes *Lanes, direct bool)) {
+	for name, taken := range map[string]int{"direct": 0, "relayed": directLanes} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				lanes := fewPlaces()
+				lanes.streams.direct += taken
+				test(t, lanes, taken == 0)
+				lanes.streams.direct -= taken
+				wantEmpty(t, lanes)
+			})
+		})
+	}
+}
+
+func TestIdleDownload(t *testing.T) {
+	const off = 70001
+	file := content(3*pieceBytes + 5)
+	eachMode(t, func(t *testing.T, lanes *Lanes, direct bool) {
+		d := newDownload(t, lanes, file, off, new(atomic.Int64))
+		from, to := io.Pipe()
+		go func() {
+			defer d.leave()
+			to.CloseWithError(d.run(t.Context(), func(p []byte) error {
+				if !direct && cap(p) > 2*relayBytes {
+					t.Errorf("the connection holds a buffer of %d bytes", cap(p))
+				}
+				_, err := to.Write(p)
+				return err
+			}))
+		}()
+		got := make([]byte, 100_000)
+		_, _ = io.ReadFull(from, got) // The comparison below notices an error.
+		wantCounts(t, lanes, TransferCounts{Active: 1})
+		leave := occupy(t, lanes, fewTransfers) // The last of them gets the place of the download.
+		if wantCounts(t, lanes, TransferCounts{Active: fewTransfers, Idle: 1}); d.ahead != nil {
+			t.Errorf("the idle download keeps %d pieces", len(d.ahead))
+		}
+		time.AfterFunc(time.Minute, func() {
+			wantCounts(t, lanes, TransferCounts{Active: fewTransfers, Waiting: 1})
+			leave()
+		})
+		rest, err := io.ReadAll(from)
+		if got = append(got, rest...); err != nil || !bytes.Equal(got, file[off:]) {
+			t.Errorf("the %d bytes are not those of the file: %v", len(got), err)
+		}
+		synctest.Wait()
+	})
+}
+
+// A client that pauses after each piece must not have the read-ahead fetched each time.
+func TestSlowDownloadStaysNarrow(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var fetched atomic.Int64
+		file := make([]byte, 2*piecesOfUser*pieceBytes)
+		d := newDownload(t, NewLanes(), file, 0, &fetched)
+		err := d.run(t.Context(), func([]byte) error {
+			time.Sleep(2 * idleAfter)
+			return nil
+		})
+		if err != nil || fetched.Load() > 2*int64(len(file)) {
+			t.Errorf("fetched %d bytes to send %d: %v", fetched.Load(), len(file), err)
+		}
+	})
+}
+
+// A stream that resumes takes turns with those that never pause, and gives up if none ends its turn.
+func TestResumingTakesTurns(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		lanes := fewPlaces()
+		paused, _ := lanes.enter(t.Context(), 1, -1)
+		paused.idle()
+		busy, _ := lanes.enter(t.Context(), 1, -1)
+		leave := occupy(t, lanes, fewTransfers-1)
+		resumed := make(chan error)
+		go func() { resumed <- paused.keepPlace(t.Context()) }()
+		wantCounts(t, lanes, TransferCounts{Active: fewTransfers, Waiting: 1})
+		began := time.Now()
+		if err := busy.keepPlace(t.Context()); !errors.Is(err, ErrOverloaded) || time.Since(began) != resumeWait || <-resumed != nil {
+			t.Fatalf("after %v: %v", time.Since(began), err)
+		}
+		busy.leave()
+		paused.leave()
+		leave()
+		wantEmpty(t, lanes)
+	})
+}
+
+// flushed is a file that shows only what was flushed.
+type flushed struct {
+	mu            sync.Mutex
+	taken, stored []byte
+}
+
+func (f *flushed) Write(p []byte) (int, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.taken = append(f.taken, p...)
+	return len(p), nil
+}
+
+func (f *flushed) Flush(context.Context) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.stored = f.taken
+	return nil
+}
+
+func (f *flushed) has(want []byte) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return bytes.Equal(f.stored, want)
+}
+
+func TestIdleUpload(t *testing.T) {
+	body := content(3*pieceBytes + 5)
+	eachMode(t, func(t *testing.T, lanes *Lanes, direct bool) {
+		l, _ := lanes.enter(t.Context(), 1, -1)
+		var file flushed
+		u := &upload{lane: l, lasting: t.Context(), out: &file}
+		from, to := io.Pipe()
+		done := make(chan error)
+		go func() {
+			_, err := u.run(t.Context(), from, func() error { return nil })
+			l.leave()
+			done <- err
+		}()
+		sent := 0
+		for _, upTo := range []int{0, 100, pieceBytes, 2*pieceBytes + 70001, len(body)} {
+			_, _ = to.Write(body[sent:upTo]) // The comparison below notices an error.
+			sent = upTo
+			leave := occupy(t, lanes, fewTransfers) // The last of them gets the place of the upload.
+			wantCounts(t, lanes, TransferCounts{Active: fewTransfers, Idle: 1})
+			if !file.has(body[:sent]) || !direct && u.buf != nil {
+				t.Errorf("idle after %d bytes: they are not stored, or the upload keeps its piece", sent)
+			}
+			leave()
+		}
+		if err := errors.Join(to.Close(), <-done); err != nil || !file.has(body) {
+			t.Errorf("the file is not the body: %v", err)
+		}
+	})
+}

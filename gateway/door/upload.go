@@ -1,0 +1,184 @@
+package door
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"dfs/client"
+)
+
+// ErrBody is a body that is shorter than announced, or has stopped.
+var ErrBody = errors.New("the request's body has not arrived whole")
+
+// Receive writes a request's body, or a part of it, to a file: at its position, or at its end if it
+// was opened with O_APPEND. It neither syncs nor closes, and leaves the position where it is. What
+// has arrived is written within a second or two, however slow the rest is. An error of the body
+// is ErrDigest or wraps ErrBody; the file has what came before it. ErrOverloaded: the transfer has
+// got no place.
+func (v *Visit) Receive(w http.ResponseWriter, r *http.Request, f *client.File, body io.Reader) (n int64, _ error) {
+	ctx := r.Context()
+	l, err := v.Lanes.enter(ctx, v.User.UID, r.ContentLength)
+	if err != nil {
+		return 0, err
+	}
+	defer l.leave()
+	defer func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(stalled)) }() // for the answer
+	// A write that was given up could land later, behind those of the file's next writer.
+	lasting := context.WithoutCancel(ctx)
+	u := &upload{lane: l, lasting: lasting, out: f.WithContext(lasting).Buffered()}
+	return u.run(ctx, body, func() error { return v.goOn(ctx, w, true) })
+}
+
+// lull is for how long an upload's piece may stay short before what it has is written. An upload
+// that gets nothing for a whole further lull is idle.
+const lull = idleAfter / 2
+
+// upload is the piece that Receive fills. Its timer writes the part that has arrived while a read
+// waits for the rest.
+type upload struct {
+	*lane   // guarded by mu
+	lasting context.Context
+	out     interface {
+		io.Writer
+		Flush(context.Context) error
+	}
+	relay []byte
+
+	mu           sync.Mutex
+	lull         *time.Timer // guarded by mu; nil: the upload is over
+	lullEndsAt   time.Time   // guarded by mu
+	buf          *piece      // guarded by mu; nil: it has none
+	sent, filled int         // guarded by mu: bytes of buf
+	isIdle       bool        // guarded by mu
+	err          error       // guarded by mu
+}
+
+func (u *upload) run(ctx context.Context, body io.Reader, goOn func() error) (n int64, err error) {
+	u.mu.Lock()
+	u.lull = time.AfterFunc(lull, u.flushInLull)
+	u.mu.Unlock()
+	var ended error
+	for renewed := (time.Time{}); ended == nil && err == nil; {
+		got := 0
+		if time.Since(renewed) > time.Second {
+			ended, renewed = goOn(), time.Now()
+		}
+		p, relayed := u.target()
+		if ended == nil {
+			got, ended = body.Read(p)
+		}
+		n += int64(got)
+		err = u.arrived(ctx, p[:got], relayed, ended != nil)
+	}
+	switch {
+	case ended == nil || ended == io.EOF:
+		return n, err
+	case Status(ended) != 0, Away(ended) && ctx.Err() == nil:
+		return n, ended
+	}
+	return n, fmt.Errorf("%w: %w", ErrBody, ended)
+}
+
+// target returns the buffer for the next read: the rest of the piece, or else the relay buffer.
+func (u *upload) target() (_ []byte, relayed bool) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.isDirect {
+		return u.restLocked(), false
+	}
+	if u.relay == nil {
+		u.relay = make([]byte, relayBytes)
+	}
+	return u.relay[:min(relayBytes, pieceBytes-u.filled)], true
+}
+
+// restLocked returns the part of the piece that is not filled yet.
+func (u *upload) restLocked() []byte {
+	if u.buf == nil {
+		u.buf = u.pieces.Get().(*piece)
+	}
+	return u.buf[u.filled:]
+}
+
+// arrived takes the bytes that were read into target. After the last ones, or an error, the upload
+// is over.
+func (u *upload) arrived(ctx context.Context, p []byte, relayed, last bool) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if len(p) > 0 && u.err == nil && (u.isIdle || u.filled == 0) {
+		u.err, u.isIdle = u.keepPlace(ctx), false
+		u.restartLullLocked()
+	}
+	if len(p) > 0 && u.err == nil {
+		if relayed {
+			copy(u.restLocked(), p)
+		}
+		u.filled += len(p)
+	}
+	if u.filled == pieceBytes || last {
+		u.sendLocked(last || !u.widen())
+		u.restartLullLocked()
+	}
+	over := last || u.err != nil
+	if over {
+		u.lull.Stop()
+		u.lull = nil
+	}
+	if over || u.filled == pieceBytes {
+		u.dropPieceLocked()
+	}
+	return u.err
+}
+
+func (u *upload) dropPieceLocked() {
+	if u.buf != nil {
+		u.pieces.Put(u.buf)
+	}
+	u.buf, u.sent, u.filled = nil, 0, 0
+}
+
+func (u *upload) restartLullLocked() {
+	u.lullEndsAt = time.Now().Add(lull)
+	u.lull.Reset(lull)
+}
+
+func (u *upload) flushInLull() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	// The timer may have fired during a slow write to the cluster, which is no lull of the client.
+	if u.lull == nil || time.Now().Before(u.lullEndsAt) {
+		return
+	}
+	nothingNew := u.sent == u.filled
+	if u.sendLocked(true); !nothingNew {
+		u.restartLullLocked()
+		return
+	}
+	if !u.isDirect { // Otherwise the blocked read has the piece.
+		u.dropPieceLocked()
+	}
+	u.isIdle = true
+	u.idle()
+}
+
+// sendLocked writes what has arrived; with flush it waits until the replicas have it.
+func (u *upload) sendLocked(flush bool) {
+	if u.err != nil {
+		return
+	}
+	u.err = u.atCluster(u.lasting, func() (err error) {
+		if u.sent < u.filled {
+			_, err = u.out.Write(u.buf[u.sent:u.filled])
+		}
+		if err != nil || !flush {
+			return err
+		}
+		return u.out.Flush(u.lasting)
+	})
+	u.sent = u.filled
+}
