@@ -31,6 +31,7 @@ func mayImport() map[string][]string {
 		"internal/claim":        {"proto/…"},
 		"internal/conf":         {},
 		"internal/quote":        {},
+		"internal/logfile":      {},
 		"internal/accounts":     {},
 		"internal/aclspec":      {"client", "internal/accounts"},
 		"internal/health":       {"client", "internal/dfs", "internal/quote", "internal/wording"},
@@ -52,7 +53,7 @@ func mayImport() map[string][]string {
 		"master/repair":    {"internal/dfs", "master/placement"},
 		"master/keyed":     {},
 		"master/intents":   {"internal/vfs", "internal/dfs", "internal/dfserr"},
-		"master/audit":     {"internal/dfs"}, // it knows neither calls nor the state
+		"master/audit":     {"internal/dfs", "internal/logfile"}, // it knows neither calls nor the state
 		// It sees files only as owners of chunks, and neither sessions nor locks.
 		"master/replicas": {
 			"master/fsm", "internal/namespace", "master/chunks", "master/cluster", "master/lease", "master/placement", "master/repair", "master/keyed", "master/settings",

@@ -30,6 +30,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"dfs/internal/logfile"
 )
 
 // Config configures a Log. All fields are required.
@@ -58,7 +60,7 @@ type Log struct {
 	wg    sync.WaitGroup
 
 	// Of the goroutine.
-	out   *output
+	out   *logfile.File
 	paths resolver
 	lines []byte // not written yet
 	count int64  // of lines
@@ -66,7 +68,7 @@ type Log struct {
 
 // Open opens the file and begins to write.
 func Open(c Config) (*Log, error) {
-	out, err := openOutput(c.File, c.Logger)
+	out, err := logfile.Open("audit log", c.File, c.Logger)
 	if err != nil {
 		return nil, fmt.Errorf("audit log: %w", err)
 	}
@@ -84,7 +86,7 @@ func (l *Log) Add(events ...Event) { l.queue.add(events) }
 func (l *Log) Close() error {
 	l.queue.end()
 	l.wg.Wait()
-	return l.out.close()
+	return l.out.Close()
 }
 
 func (l *Log) run() {
@@ -127,13 +129,13 @@ func (l *Log) write(b batch) {
 	if b.lost > 0 {
 		l.paths.forgetAll() // a rename may be among them
 	}
-	l.out.lost(b.lost)
-	l.out.calm(now)
+	l.out.Lost(b.lost)
+	l.out.Calm(now)
 }
 
 func (l *Log) flush() {
 	if l.count > 0 {
-		l.out.write(l.lines, l.count)
+		l.out.Write(l.lines, l.count)
 		l.lines, l.count = l.lines[:0], 0
 	}
 }

@@ -1,12 +1,11 @@
 package audit
 
 import (
-	"bytes"
 	"strconv"
 	"time"
-	"unicode/utf8"
 
 	"dfs/internal/dfs"
+	"dfs/internal/logfile"
 )
 
 // Event is a call that was answered. What its strings and slices say may come from users: any
@@ -94,72 +93,22 @@ func (e *Event) size() int {
 	return eventBytes + len(e.Src.Below) + len(e.Src.Name) + len(e.Dst.Below) + len(e.Dst.Name)
 }
 
-// timeFormat sorts as text.
-const timeFormat = "2006-01-02T15:04:05.000000Z"
-
 // appendLine appends the event's line, and lets paths know of its effect.
 func (e *Event) appendLine(b []byte, paths *resolver) []byte {
-	b = appendTime(b, e.At)
+	b = logfile.AppendTime(b, e.At)
 	b = append(b, "\tallowed="...)
 	b = strconv.AppendBool(b, !e.Refused)
-	b = appendField(b, "ugi", []byte(e.User))
-	b = appendField(b, "ip", []byte(e.Addr))
-	b = appendField(b, "cmd", []byte(e.Op))
-	b = appendField(b, "src", paths.find(&e.Src))
-	b = appendField(b, "dst", paths.find(&e.Dst))
-	b = appendField(b, "perm", []byte(e.Perm))
-	b = appendField(b, "member", []byte(e.Member))
-	b = appendField(b, "error", []byte(e.Error))
+	b = logfile.AppendField(b, "ugi", []byte(e.User))
+	b = logfile.AppendField(b, "ip", []byte(e.Addr))
+	b = logfile.AppendField(b, "cmd", []byte(e.Op))
+	b = logfile.AppendField(b, "src", paths.find(&e.Src))
+	b = logfile.AppendField(b, "dst", paths.find(&e.Dst))
+	b = logfile.AppendField(b, "perm", []byte(e.Perm))
+	b = logfile.AppendField(b, "member", []byte(e.Member))
+	b = logfile.AppendField(b, "error", []byte(e.Error))
 	if e.Key != "" {
-		b = appendField(b, "key", []byte(e.Key))
+		b = logfile.AppendField(b, "key", []byte(e.Key))
 	}
 	paths.learn(e)
 	return append(b, '\n')
-}
-
-func appendTime(b []byte, at time.Time) []byte {
-	return at.UTC().AppendFormat(append(b, "time="...), timeFormat)
-}
-
-// appendField appends a tab, a key, and a value of which every reader of key=value finds the end,
-// whatever is in it. null stands for an empty one.
-func appendField(b []byte, key string, value []byte) []byte {
-	b = append(append(append(b, '\t'), key...), '=')
-	if len(value) == 0 {
-		return append(b, "null"...)
-	}
-	quoted := bytes.ContainsAny(value, " ='") || string(value) == "null"
-	if quoted {
-		b = append(b, '"')
-	}
-	for len(value) > 0 {
-		n, same := nextRune(value)
-		if same {
-			b = append(b, value[:n]...)
-		} else {
-			for _, c := range value[:n] {
-				b = appendByte(b, c)
-			}
-		}
-		value = value[n:]
-	}
-	if quoted {
-		b = append(b, '"')
-	}
-	return b
-}
-
-// nextRune returns how many bytes the first character has, and whether it is written as it is.
-func nextRune(value []byte) (n int, same bool) {
-	if c := value[0]; c < utf8.RuneSelf {
-		return 1, c >= ' ' && c != '"' && c != '%' && c != '\\' && c != 0x7f
-	}
-	r, n := utf8.DecodeRune(value)
-	return n, n > 1 && strconv.IsPrint(r)
-}
-
-// appendByte appends a byte as URLs have it.
-func appendByte(b []byte, c byte) []byte {
-	const digits = "0123456789ABCDEF"
-	return append(b, '%', digits[c>>4], digits[c&15])
 }

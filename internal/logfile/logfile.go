@@ -1,4 +1,7 @@
-package audit
+// Package logfile appends lines of key=value fields to a file, for the master's audit log and the
+// gateway's access log. It notices when logrotate renames the file, writes whole lines only, and
+// says in the file how many lines it could not write. It does not sync, and starts no goroutines.
+package logfile
 
 import (
 	"bytes"
@@ -12,8 +15,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// output appends lines to a file, whatever becomes of it.
-type output struct {
+// File appends lines to a file, whatever becomes of it. One goroutine uses it at a time.
+type File struct {
+	what string // such as "audit log"
 	path string
 	log  hclog.Logger
 
@@ -29,7 +33,7 @@ type output struct {
 // that is full now and then there is room for a line or two.
 const calmAfter = time.Minute
 
-// file is what output needs of an *os.File.
+// file is what File needs of an *os.File.
 type file interface {
 	io.WriteCloser
 	Stat() (fs.FileInfo, error)
@@ -40,26 +44,27 @@ func openToAppend(path string) (file, error) {
 	return os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 }
 
-// openOutput fails when the file cannot be opened: whoever has named it is there to hear of it.
-func openOutput(path string, log hclog.Logger) (*output, error) {
-	o := &output{path: path, log: log, openFile: openToAppend}
+// Open opens or creates the file, with mode 0600. what names the log in messages to log.
+func Open(what, path string, log hclog.Logger) (*File, error) {
+	o := &File{what: what, path: path, log: log, openFile: openToAppend}
 	return o, o.open()
 }
 
 // open opens the file anew.
-func (o *output) open() error {
+func (o *File) open() error {
 	f, err := o.openFile(o.path)
 	if err != nil {
 		return err
 	}
 	o.file = f
 	if o.is, err = f.Stat(); err != nil {
-		return errors.Join(err, o.close())
+		return errors.Join(err, o.Close())
 	}
 	return nil
 }
 
-func (o *output) close() error {
+// Close closes the file.
+func (o *File) Close() error {
 	if o.file == nil {
 		return nil
 	}
@@ -70,32 +75,32 @@ func (o *output) close() error {
 
 // follow opens the file that has the name now, if that is another one than before: logrotate
 // renames it.
-func (o *output) follow() error {
+func (o *File) follow() error {
 	if o.file != nil {
 		now, err := os.Stat(o.path)
 		if err == nil && os.SameFile(now, o.is) {
 			return nil
 		}
-		if err := o.close(); err != nil {
-			o.log.Warn("closing the old audit log", "file", o.path, "error", err)
+		if err := o.Close(); err != nil {
+			o.log.Warn("closing the old "+o.what, "file", o.path, "error", err)
 		}
 	}
 	return o.open()
 }
 
-// lost counts lines that were never made, and says in the file how many are missing, if any are.
-func (o *output) lost(count int64) {
+// Lost counts lines that were never made, and says in the file how many are missing, if any are.
+func (o *File) Lost(count int64) {
 	if o.missing += count; o.missing > 0 {
-		o.write(nil, 0)
+		o.Write(nil, 0)
 	}
 }
 
-// write appends whole lines, after one that says how many are missing before them. What cannot be
+// Write appends whole lines, after one that says how many are missing before them. What cannot be
 // written is counted.
-func (o *output) write(lines []byte, count int64) {
+func (o *File) Write(lines []byte, count int64) {
 	said := o.missing > 0
 	if said {
-		first := strconv.AppendInt(append(appendTime(nil, time.Now()), "\tmissing="...), o.missing, 10)
+		first := strconv.AppendInt(append(AppendTime(nil, time.Now()), "\tmissing="...), o.missing, 10)
 		lines = append(append(first, '\n'), lines...)
 	}
 	written, err := 0, o.follow()
@@ -117,29 +122,29 @@ func (o *output) write(lines []byte, count int64) {
 }
 
 // failed notes that lines could not be written.
-func (o *output) failed(err error) {
+func (o *File) failed(err error) {
 	if o.failedAt.IsZero() {
-		o.log.Error("the audit log cannot be written: its lines are counted, and left out, until it can", "file", o.path, "error", err)
+		o.log.Error("the "+o.what+" cannot be written: its lines are counted, and left out, until it can", "file", o.path, "error", err)
 	}
 	o.failedAt = time.Now()
 }
 
-// calm says when a failure is over.
-func (o *output) calm(now time.Time) {
+// Calm says when a failure is over.
+func (o *File) Calm(now time.Time) {
 	if !o.failedAt.IsZero() && o.missing == 0 && now.Sub(o.failedAt) >= calmAfter {
-		o.log.Info("the audit log is written again, and says how many lines are missing", "file", o.path)
+		o.log.Info("the "+o.what+" is written again, and says how many lines are missing", "file", o.path)
 		o.failedAt = time.Time{}
 	}
 }
 
 // takeBack removes the beginning of a line for which there was no room, so that the next one stands
 // by itself.
-func (o *output) takeBack(size int64) {
+func (o *File) takeBack(size int64) {
 	is, err := o.file.Stat()
 	if err == nil {
 		err = o.file.Truncate(is.Size() - size)
 	}
 	if err != nil {
-		o.log.Debug("half a line stays in the audit log", "file", o.path, "error", err)
+		o.log.Debug("half a line stays in the "+o.what, "file", o.path, "error", err)
 	}
 }
