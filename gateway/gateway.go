@@ -47,6 +47,8 @@ type Config struct {
 	Names *accounts.Names
 	// Version is shown on the pages.
 	Version string
+	// AccessLog is the file that gets a line for each request; "": there is none.
+	AccessLog string
 	// Logger may be nil.
 	Logger hclog.Logger
 }
@@ -64,6 +66,10 @@ type Gateway struct {
 	lanes   *door.Lanes
 	passes  *passes
 	origins *http.CrossOriginProtection
+
+	traffic *traffic
+	signIns failedSignIns
+	access  *accessLog // nil without Config.AccessLog
 
 	server       *http.Server
 	listener     net.Listener
@@ -103,7 +109,8 @@ func New(cfg Config) (*Gateway, error) {
 			return nil, dfserr.Errorf(dfserr.ErrInvalid, "url: %v", err)
 		}
 	}
-	g.pages = web.New(web.Config{Cluster: cfg.Cluster, Names: cfg.Names, Version: cfg.Version, Logger: cfg.Logger.Named("web")})
+	g.traffic, g.signIns.log = newTraffic(time.Now()), cfg.Logger
+	g.pages = web.New(web.Config{Cluster: cfg.Cluster, Names: cfg.Names, Version: cfg.Version, Load: g.load, Logger: cfg.Logger.Named("web")})
 	g.hadoop = webhdfs.New(webhdfs.Config{Names: cfg.Names, Logger: cfg.Logger.Named("webhdfs")})
 	g.passes = newPasses(cfg.Cluster.Gateway(), cfg.Names)
 	g.routes = g.allRoutes()
@@ -153,7 +160,16 @@ func (g *Gateway) Start(ctx context.Context) (err error) {
 	if err := g.passes.confirm(ctx, g.URL()); err != nil {
 		return errors.Join(err, l.Close())
 	}
+	if g.cfg.AccessLog != "" {
+		if g.access, err = openAccessLog(g.cfg.AccessLog, g.cfg.Logger); err != nil {
+			return errors.Join(err, l.Close())
+		}
+	}
 	ctx, g.stop = context.WithCancel(context.WithoutCancel(ctx))
+	if g.access != nil {
+		g.tasks.Go(func() { g.access.run(ctx) })
+	}
+	g.tasks.Go(func() { g.sampleTraffic(ctx) })
 	g.server.BaseContext = func(net.Listener) context.Context { return ctx }
 	g.tasks.Go(func() { g.pages.Run(ctx) })
 	g.tasks.Go(func() { g.passes.keep(ctx, g.URL(), g.cfg.Logger) })

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 
 	"dfs/gateway/door"
 	"dfs/gateway/web"
+	"dfs/gateway/webhdfs"
 )
 
 // who says to whom a route answers.
@@ -75,8 +77,8 @@ func (g *Gateway) routeOf(r *http.Request) route {
 // page itself.
 const policy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
 
-// ServeHTTP answers a request.
-func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// serve answers a request.
+func (g *Gateway) serve(w *exchange, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", policy)
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -90,9 +92,12 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	row := g.routeOf(r)
 	d, identify := door.Handler(g.pages), g.browserVisit
+	w.op, w.path = row.pattern, r.URL.Path
 	if row.who == program {
 		d, identify = g.hadoop, g.programVisit
+		w.op, w.path, w.dst = webhdfs.Describe(r)
 	}
+	w.op = cmp.Or(w.op, "unknown")
 	if g.fromWebsite(r, row.who) {
 		d.Refuse(w, r, http.StatusForbidden, "this request comes from a website, and websites have no access to dfs")
 		return
@@ -113,11 +118,12 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		d.Refuse(w, r, no.status, no.why)
 		return
 	}
+	g.noteVisit(w, v)
 	v.Base, v.Lanes = base, g.lanes
 	if p != nil {
 		defer g.passes.release(p)
 		var over func()
-		r, over = cutBy(p.alive, w, r)
+		r, over = cutBy(p.alive, w.ResponseWriter, r)
 		defer over()
 	}
 	d.Serve(w, r, v)

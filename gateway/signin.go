@@ -54,6 +54,7 @@ func (g *Gateway) serveSignIn(w http.ResponseWriter, r *http.Request) {
 		proof = client.TokenProof(link[strings.LastIndexByte(link, '#')+1:])
 	}
 	key, no := g.passes.check(r.Context(), proof)
+	g.noteProof(r, proof, key, no)
 	switch {
 	case no != nil:
 	case key.Proxy():
@@ -66,11 +67,9 @@ func (g *Gateway) serveSignIn(w http.ResponseWriter, r *http.Request) {
 		key, token, no = g.makeToken(r.Context(), proof, signInName, signInLife)
 	}
 	if no != nil {
-		g.cfg.Logger.Debug("a sign-in is refused", "from", r.RemoteAddr, "why", no.why)
 		if link != "" && no.status == http.StatusUnauthorized && !strings.Contains(no.why, "gateway") {
 			no.why = "this link was used, or is older than a minute; 'dfs web' makes another"
 		}
-		no.headers(w, signedIn)
 		g.pages.SignIn(w, r, base, no.status, strings.ToUpper(no.why[:1])+no.why[1:]+".")
 		return
 	}

@@ -42,10 +42,7 @@ func refusalOf(err error) *refusal {
 
 // headers sets what clients read besides the status.
 func (no *refusal) headers(w http.ResponseWriter, to who) {
-	switch {
-	case no.status == http.StatusServiceUnavailable:
-		w.Header().Set("Retry-After", "5")
-	case no.status == http.StatusUnauthorized && to == program:
+	if no.status == http.StatusUnauthorized && to == program {
 		w.Header().Set("WWW-Authenticate", `Basic realm="dfs", charset="UTF-8"`)
 	}
 }
@@ -205,9 +202,13 @@ func (g *Gateway) named(name string) (*door.Visit, *refusal) {
 // but as a password, so that nobody puts it into an address.
 func (g *Gateway) passOf(r *http.Request, proof client.Proof, kind client.KeyKind) (*pass, *refusal) {
 	p, no := g.passes.admit(r.Context(), proof)
-	if no == nil && p.key.Kind != kind {
-		g.passes.release(p)
-		return nil, unknown("a key goes as user and password, a token as delegation or Bearer, and the link of 'dfs web' into a browser")
+	var key client.Key
+	if no == nil {
+		if key = p.key; key.Kind != kind {
+			g.passes.release(p)
+			p, no = nil, unknown("a key goes as user and password, a token as delegation or Bearer, and the link of 'dfs web' into a browser")
+		}
 	}
+	g.noteProof(r, proof, key, no)
 	return p, no
 }

@@ -32,6 +32,8 @@ type gatewaySettings struct {
 	Cert        string    `toml:"cert" empty:"allowed" usage:"file with the certificate for HTTPS and its chain, in PEM, read anew when it changes; empty: the gateway signs one itself"`
 	Key         string    `toml:"key" empty:"allowed" usage:"file with the private key of cert"`
 	TLSDir      string    `toml:"tls_dir" empty:"allowed" usage:"where the gateway's login is, and the certificate that it has signed; empty: where 'dfs login' keeps this user's"`
+	AccessLog   string    `toml:"access_log" empty:"allowed" usage:"file that gets a line for each request: time, address, user, key id, operation, path, status, bytes and duration; empty: none"`
+	UserMetrics bool      `toml:"user_metrics" usage:"add requests and bytes by user name and key id to /metrics, which has no authentication"`
 	MemoryLimit conf.Size `toml:"memory_limit" range:"0 to 1PiB" usage:"heap size above which garbage is collected more often; not a hard limit; 0: none"`
 	logSettings
 }
@@ -76,7 +78,8 @@ It serves the users of that token: all but root, unless --uids or --root say oth
 // gatewayServer owns its client.
 type gatewayServer struct {
 	*gateway.Gateway
-	cluster *client.Client
+	cluster     *client.Client
+	userMetrics bool
 }
 
 // newGateway connects to the cluster, and constructs its gateway.
@@ -104,7 +107,7 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 		return nil, env.unreachable(where, where.failed(err))
 	}
 	cfg := gateway.Config{
-		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+gatewayPort), URL: s.URL, Names: env.names, Version: version, Logger: log,
+		Cluster: cluster, Listen: cmp.Or(s.Listen, "127.0.0.1:"+gatewayPort), URL: s.URL, Names: env.names, Version: version, Logger: log, AccessLog: s.AccessLog,
 		Self: client.Caller{UID: env.ids.uid, GID: env.ids.gid, Groups: env.ids.groups},
 	}
 	encrypted := cluster.Member() != ""
@@ -118,7 +121,7 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 	if err != nil {
 		return nil, errors.Join(err, cluster.Close())
 	}
-	return &gatewayServer{g, cluster}, nil
+	return &gatewayServer{g, cluster, s.UserMetrics}, nil
 }
 
 // Addr is what the log says that it serves.
@@ -138,6 +141,22 @@ func (g *gatewayServer) Close() error { return errors.Join(g.Gateway.Close(), g.
 
 func (g *gatewayServer) figures(s sheet) error {
 	s.gauge("transfers", "Downloads and uploads under way", float64(g.Transfers()))
+	m := g.Metrics()
+	s.gauge("transfers_idle", "Transfers that have given up their buffer because their connection moves nothing", float64(m.IdleTransfers))
+	s.gauge("requests_waiting", "Requests that wait for a place to transfer a file", float64(m.WaitingRequests))
+	s.counter("failed_sign_ins_total", "Requests with a key or token that is wrong or has ended", m.FailedSignIns)
+	s.counter("sent_bytes_total", "Bodies of responses to known users", m.Total.Sent)
+	s.counter("received_bytes_total", "Bodies of requests of known users", m.Total.Received)
+	for _, r := range m.Requests {
+		s.histogram("request_duration_seconds", "HTTP requests, until their response has ended", r.Times, "op", r.Op, "code", r.Code)
+	}
+	if g.userMetrics { // Only the operator can decide that the scrapers may learn these names.
+		for _, u := range m.Users {
+			s.counter("user_requests_total", "Requests by user and key", u.Requests, "user", u.User, "key", u.Key)
+			s.counter("user_sent_bytes_total", "Bodies of responses by user and key", u.Sent, "user", u.User, "key", u.Key)
+			s.counter("user_received_bytes_total", "Bodies of requests by user and key", u.Received, "user", u.User, "key", u.Key)
+		}
+	}
 	if ends := g.CertificateEnds(); !ends.IsZero() {
 		s.certificate("https", ends)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/gateway/door"
 	"dfs/internal/dfs"
 	"dfs/internal/health"
 	"dfs/internal/wording"
@@ -18,6 +19,7 @@ type activity struct {
 	Clients []client.ClientLoad
 	Refused []client.Refusal
 	Charts  charts
+	Gateway *door.Load
 }
 
 // job is a reason for which replicas are being moved.
@@ -36,7 +38,7 @@ type copyRow struct {
 
 func (q *request) activity(string) {
 	s := q.d.watch.latest(q.r.Context())
-	var page activity
+	page := activity{Gateway: q.gatewayLoad()}
 	if r := s.Report; r != nil {
 		p := q.pastOf(s, 0)
 		page.Jobs, page.Charts = jobs(r), q.charts(p.data(), p.calls(), p.copies())

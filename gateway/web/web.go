@@ -29,6 +29,8 @@ type Config struct {
 	Names   *accounts.Names
 	Version string       // of the gateway
 	Logger  hclog.Logger // nil: silent
+	// Load returns what this gateway does now; nil: the pages do not show it.
+	Load func() door.Load
 }
 
 // Door serves the pages. It is safe for concurrent use.

@@ -8,6 +8,7 @@
 package webhdfs
 
 import (
+	"cmp"
 	"net/http"
 	"strings"
 
@@ -72,23 +73,19 @@ func (q *request) logFailure(e *exception, err error) {
 }
 
 func (q *request) run() error {
-	method := q.r.Method
-	switch method {
-	case http.MethodOptions:
+	if q.r.Method == http.MethodOptions {
 		q.w.Header().Set("Allow", "OPTIONS,HEAD,DELETE,POST,GET,PUT")
 		return q.done(nil)
-	case http.MethodHead:
-		method = http.MethodGet
 	}
 	if err := q.parse(); err != nil {
 		return err
 	}
-	op := q.operation(method + " " + q.op)
+	op := q.operation(q.method() + " " + q.op)
 	switch {
 	case q.op == "":
 		return unsupported.saying("op=NULL is not supported: name an operation, as in ?op=LISTSTATUS")
 	case op == nil:
-		return invalid("op", "%s is not a valid %s operation.", q.op, method)
+		return invalid("op", "%s is not a valid %s operation.", q.op, q.method())
 	}
 	if err := q.parseHeaders(); err != nil {
 		return err
@@ -96,6 +93,25 @@ func (q *request) run() error {
 	ctx, cancel := door.Quick(q.r.Context())
 	defer cancel()
 	return op(ctx)
+}
+
+// method returns the request's method, which for HEAD is GET.
+func (q *request) method() string {
+	if q.r.Method == http.MethodHead {
+		return http.MethodGet
+	}
+	return q.r.Method
+}
+
+// Describe says what a request asks for, for logs and metrics. op is empty unless it is a known
+// operation, and dst unless the operation has a second path.
+func Describe(r *http.Request) (op, path, dst string) {
+	q := request{r: r}
+	params, _ := door.ParseQuery(r.URL.RawQuery) // A malformed query is logged as far as it can be read.
+	if op = strings.ToUpper(params.Get("op")); q.operation(q.method()+" "+op) == nil {
+		op = ""
+	}
+	return op, cmp.Or(strings.TrimPrefix(r.URL.Path, Prefix), "/"), params.Get("destination")
 }
 
 // Refuse answers a request that does not get in.

@@ -1,0 +1,190 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"dfs/gateway/door"
+	"dfs/internal/meter"
+)
+
+const (
+	// sampleEvery is the interval over which rates are computed.
+	sampleEvery = 5 * time.Second
+	// maxAccounts bounds the pairs of user and key that are counted separately.
+	maxAccounts = 1024
+	// otherUsers is the user of the account that counts the rest.
+	otherUsers = "(others)"
+	// requestBytes is how many bytes weigh as much as a request when accounts are ranked.
+	requestBytes = 64 << 10
+)
+
+// traffic counts requests by operation and status, and by user and key. It is safe for concurrent use.
+type traffic struct {
+	mu        sync.Mutex
+	durations map[outcome]*meter.Histogram // guarded by mu
+	accounts  map[accountName]*account     // guarded by mu
+	retired   Usage                        // guarded by mu: the sum of the accounts that were dropped
+	sampledAt time.Time                    // guarded by mu
+	rates     []door.UserLoad              // guarded by mu; replaced, never changed
+}
+
+type outcome struct {
+	op     string
+	status int // 0: aborted
+}
+
+type accountName struct{ user, key string }
+
+// account counts bytes while they move, so that a long transfer shows before it ends.
+type account struct {
+	sent, received atomic.Int64
+	requests, open int64 // guarded by traffic.mu
+	sampled        Usage // guarded by traffic.mu
+}
+
+func (a *account) usageLocked() Usage { return Usage{a.requests, a.sent.Load(), a.received.Load()} }
+
+func newTraffic(now time.Time) *traffic {
+	return &traffic{durations: map[outcome]*meter.Histogram{}, accounts: map[accountName]*account{}, sampledAt: now}
+}
+
+// charge counts a request, and returns the account for its bytes, which finish gives back.
+func (t *traffic) charge(user, key string) *account {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	name := accountName{user, key}
+	if t.accounts[name] == nil && len(t.accounts) >= maxAccounts {
+		name = accountName{user: otherUsers}
+	}
+	a := t.accounts[name]
+	if a == nil {
+		a = new(account)
+		t.accounts[name] = a
+	}
+	a.requests++
+	a.open++
+	return a
+}
+
+// finish counts a request that has ended.
+func (t *traffic) finish(x *exchange, took time.Duration) {
+	o := outcome{x.op, x.status}
+	if x.aborted {
+		o.status = 0
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.durations[o] == nil {
+		t.durations[o] = new(meter.Histogram)
+	}
+	t.durations[o].Observe(took)
+	if x.account != nil {
+		x.account.open--
+	}
+}
+
+// sample computes the rates since the last call. It drops idle accounts only when the table is half
+// full, so that the counters of a small site never restart.
+func (t *traffic) sample(now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	seconds := now.Sub(t.sampledAt).Seconds()
+	t.sampledAt, t.rates = now, nil
+	for name, a := range t.accounts {
+		is, was := a.usageLocked(), a.sampled
+		if a.sampled = is; is != was {
+			t.rates = append(t.rates, door.UserLoad{
+				User: name.user, Key: name.key, Requests: float64(is.Requests-was.Requests) / seconds,
+				Sent: float64(is.Sent-was.Sent) / seconds, Received: float64(is.Received-was.Received) / seconds,
+			})
+		} else if a.open == 0 && len(t.accounts) > maxAccounts/2 {
+			t.retired.add(is)
+			delete(t.accounts, name)
+		}
+	}
+	weight := func(u door.UserLoad) float64 { return u.Requests*requestBytes + u.Sent + u.Received }
+	slices.SortFunc(t.rates, func(a, b door.UserLoad) int {
+		return cmp.Or(cmp.Compare(weight(b), weight(a)), cmp.Compare(a.User, b.User), cmp.Compare(a.Key, b.Key))
+	})
+}
+
+// sampleTraffic updates the rates, and reports the last failed sign-ins, until ctx ends.
+func (g *Gateway) sampleTraffic(ctx context.Context) {
+	tick := time.NewTicker(sampleEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			g.traffic.sample(time.Now())
+			g.signIns.warn(time.Now())
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// load returns what the Activity page shows of this gateway.
+func (g *Gateway) load() door.Load {
+	counts := g.lanes.Counts()
+	g.traffic.mu.Lock()
+	defer g.traffic.mu.Unlock()
+	return door.Load{TransferCounts: counts, Users: g.traffic.rates}
+}
+
+// Usage counts the requests of known users, and the bytes of their bodies.
+type Usage struct{ Requests, Sent, Received int64 }
+
+func (u *Usage) add(more Usage) {
+	u.Requests, u.Sent, u.Received = u.Requests+more.Requests, u.Sent+more.Sent, u.Received+more.Received
+}
+
+// UserUsage is the Usage of one user by one key.
+type UserUsage struct {
+	User, Key string
+	Usage
+}
+
+// RequestTimes has the durations of the requests with one operation and outcome.
+type RequestTimes struct {
+	Op   string // of WebHDFS, or the route of a page; "unknown" for all others
+	Code string // the status code, or "aborted" for a response that was cut
+	meter.Times
+}
+
+// Metrics is what a gateway has counted since its start, and what it does now.
+type Metrics struct {
+	Requests      []RequestTimes
+	Total         Usage
+	Users         []UserUsage // of a bounded number; one that was dropped starts again at zero
+	FailedSignIns int64
+	// IdleTransfers have given up their place; WaitingRequests wait for one.
+	IdleTransfers, WaitingRequests int
+}
+
+// Metrics returns the present values. The lists are in no order.
+func (g *Gateway) Metrics() Metrics {
+	counts, t := g.lanes.Counts(), g.traffic
+	m := Metrics{FailedSignIns: g.signIns.count(), IdleTransfers: counts.Idle, WaitingRequests: counts.Waiting}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for o, h := range t.durations {
+		code := strconv.Itoa(o.status)
+		if o.status == 0 {
+			code = "aborted"
+		}
+		m.Requests = append(m.Requests, RequestTimes{o.op, code, h.Times()})
+	}
+	m.Total = t.retired
+	for name, a := range t.accounts {
+		u := UserUsage{name.user, name.key, a.usageLocked()}
+		m.Total.add(u.Usage)
+		m.Users = append(m.Users, u)
+	}
+	return m
+}
