@@ -69,7 +69,7 @@ hosts-share: ## the part of hosts that CI runs (needs root)
 mixed: ## this build and that of BASE=commit use each other's servers, as during an upgrade (needs root)
 	internal/compat/mixed $(or $(BASE),$(error say with which commit: BASE=commit))
 
-doors: build ## Hadoop's client, distcp, Spark, hdfs and fsspec do a day's work through WebHDFS; CLIENTS picks some
+doors: build ## Hadoop's client, distcp, Spark and Python's data tools do a day's work through WebHDFS; CLIENTS picks some
 	tools/doors/run $(CLIENTS)
 
 race: ## all tests with the race detector, also the long ones

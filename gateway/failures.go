@@ -10,7 +10,8 @@ import (
 // warnEvery is the shortest time between two warnings about failed sign-ins.
 const warnEvery = time.Minute
 
-// signInFailure is a request whose key or token was wrong. key is empty unless it has the form of an id.
+// signInFailure is a request whose key or token was wrong. key is empty unless it has the form of
+// an id.
 type signInFailure struct{ from, key, why string }
 
 // failedSignIns warns of wrong keys and tokens, at a rate that strangers cannot raise.

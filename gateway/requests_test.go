@@ -40,8 +40,11 @@ func testHeadersOnEveryRoute(r *rig) {
 			name, value   string
 			file, another int
 		}{
-			{"If-Match", `"other"`, 412, 400}, {"Range", "bytes=1-2", 206, 400}, {"Content-Range", "bytes 1-2/3", 400, 400},
-			{"Content-MD5", "1B2M2Y8AsgTpgAmY7PhCfg==", 400, 400}, {"Content-Encoding", "gzip", 415, 415},
+			{"If-Match", `"other"`, 412, 400},
+			{"Range", "bytes=1-2", 206, 400},
+			{"Content-Range", "bytes 1-2/3", 400, 400},
+			{"Content-MD5", "1B2M2Y8AsgTpgAmY7PhCfg==", 400, 400},
+			{"Content-Encoding", "gzip", 415, 415},
 		} {
 			want := c.another
 			if row.pattern == "/static/*" || row.pattern == "/download/*" {

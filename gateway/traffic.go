@@ -24,7 +24,8 @@ const (
 	requestBytes = 64 << 10
 )
 
-// traffic counts requests by operation and status, and by user and key. It is safe for concurrent use.
+// traffic counts requests by operation and status, and by user and key. It is safe for concurrent
+// use.
 type traffic struct {
 	mu        sync.Mutex
 	durations map[outcome]*meter.Histogram // guarded by mu

@@ -33,13 +33,13 @@ type gatewaySettings struct {
 	Key         string    `toml:"key" empty:"allowed" usage:"file with the private key of cert"`
 	TLSDir      string    `toml:"tls_dir" empty:"allowed" usage:"where the gateway's login is, and the certificate that it has signed; empty: where 'dfs login' keeps this user's"`
 	AccessLog   string    `toml:"access_log" empty:"allowed" usage:"file that gets a line for each request: time, address, user, key id, operation, path, status, bytes and duration; empty: none"`
-	UserMetrics bool      `toml:"user_metrics" usage:"add requests and bytes by user name and key id to /metrics, which has no authentication"`
+	UserMetrics string    `toml:"user_metrics" choice:"on or off" usage:"on: add requests and bytes by user name and key id to /metrics, which has no authentication"`
 	MemoryLimit conf.Size `toml:"memory_limit" range:"0 to 1PiB" usage:"heap size above which garbage is collected more often; not a hard limit; 0: none"`
 	logSettings
 }
 
 func defaultGateway() *gatewaySettings {
-	return &gatewaySettings{HTTPS: "auto", MemoryLimit: 256 * dfs.MiB, logSettings: logSettings{LogLevel: "info", LogFormat: "auto"}}
+	return &gatewaySettings{HTTPS: "auto", UserMetrics: "off", MemoryLimit: 256 * dfs.MiB, logSettings: logSettings{LogLevel: "info", LogFormat: "auto"}}
 }
 
 func gatewayCommand(env *environ) *cobra.Command {
@@ -121,7 +121,7 @@ func newGateway(ctx context.Context, env *environ, s *gatewaySettings, log hclog
 	if err != nil {
 		return nil, errors.Join(err, cluster.Close())
 	}
-	return &gatewayServer{g, cluster, s.UserMetrics}, nil
+	return &gatewayServer{g, cluster, s.UserMetrics == "on"}, nil
 }
 
 // Addr is what the log says that it serves.

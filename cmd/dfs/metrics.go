@@ -15,7 +15,7 @@ import (
 type watched interface {
 	// figures puts each figure of now on a sheet, and returns an error when the server does not
 	// serve. Unauthenticated callers see the labels, and /healthz shows the error's text, so
-	// neither may name files, users or clients.
+	// neither may name files, users or clients, unless a setting asks for it.
 	figures(to sheet) error
 }
 

@@ -121,7 +121,8 @@ func (c Conditions) allowChange(old *client.FileInfo) error {
 	var v *Validators
 	if old != nil {
 		v = new(ValidatorsOf(&old.Attr))
-		// The client has the validators of the link's target, but the change would replace the link.
+		// The client has the validators of the link's target, but the change would replace the
+		// link.
 		isTag := func(tag string) bool { return tag != "*" }
 		if old.Type() == fs.ModeSymlink && (c.unmodifiedSince != nil || slices.ContainsFunc(slices.Concat(c.match, c.noneMatch), isTag)) {
 			return fmt.Errorf("%w: the path is a symbolic link; send the request to its target", ErrUndecidable)

@@ -54,8 +54,8 @@ type Tokens interface {
 type Handler interface {
 	Serve(w http.ResponseWriter, r *http.Request, v *Visit)
 	// Refuse answers a request that does not get in, in the door's own form. status is 400 for a
-	// malformed request, 401 for no proof or a bad one, 403 for what may not come from there, 503 while
-	// the masters are away.
+	// malformed request, 401 for no proof or a bad one, 403 for what may not come from there, 503
+	// while the masters are away.
 	Refuse(w http.ResponseWriter, r *http.Request, status int, why string)
 }
 

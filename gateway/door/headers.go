@@ -41,9 +41,17 @@ func ParseHeaders(r *http.Request, obeyed Features) (h Headers, err error) {
 		name    string
 		feature Features
 	}{
-		{"If-Match", Preconditions}, {"If-None-Match", Preconditions}, {"If-Unmodified-Since", Preconditions}, {"If-Modified-Since", Preconditions},
-		{"Range", Ranges}, {"If-Range", Ranges}, {"Content-Range", 0},
-		{"Content-MD5", Digests}, {"Content-Digest", Digests}, {"Repr-Digest", Digests}, {"Digest", Digests},
+		{"If-Match", Preconditions},
+		{"If-None-Match", Preconditions},
+		{"If-Unmodified-Since", Preconditions},
+		{"If-Modified-Since", Preconditions},
+		{"Range", Ranges},
+		{"If-Range", Ranges},
+		{"Content-Range", 0},
+		{"Content-MD5", Digests},
+		{"Content-Digest", Digests},
+		{"Repr-Digest", Digests},
+		{"Digest", Digests},
 	} {
 		name := known.name
 		if _, announced := r.Trailer[http.CanonicalHeaderKey(name)]; announced {

@@ -174,7 +174,8 @@ func TestSlowDownloadStaysNarrow(t *testing.T) {
 	})
 }
 
-// A stream that resumes takes turns with those that never pause, and gives up if none ends its turn.
+// A stream that resumes takes turns with those that never pause, and gives up if none ends its
+// turn.
 func TestResumingTakesTurns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lanes := fewPlaces()

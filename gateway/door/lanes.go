@@ -33,8 +33,9 @@ const (
 	resumeWait = 5 * time.Minute
 
 	// A call that is blocked on a connection keeps its buffer, and cannot be interrupted without
-	// breaking TLS. So only directLanes transfers of a class hand their pieces to the connection. The
-	// others copy through a buffer of relayBytes, which is all that they hold while they are idle.
+	// breaking TLS. So only directLanes transfers of a class hand their pieces to the connection.
+	// The others copy through a buffer of relayBytes, which is all that they hold while they are
+	// idle.
 	directLanes = 32
 	relayBytes  = 32 * dfs.KiB
 )
@@ -85,8 +86,8 @@ type lane struct {
 	share *share
 
 	isDirect bool
-	// narrowFor is for how many more pieces it gets no wide lane, because it was idle. A slow reader
-	// would otherwise have a full read-ahead fetched and dropped again and again.
+	// narrowFor is for how many more pieces it gets no wide lane, because it was idle. A slow
+	// reader would otherwise have a full read-ahead fetched and dropped again and again.
 	narrowFor int
 
 	hasPlace, isWide bool          // guarded by mu

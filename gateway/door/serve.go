@@ -30,9 +30,9 @@ func (v *Visit) Describe(ctx context.Context, f *client.File) (Content, *client.
 	return c, &a, err
 }
 
-// ServeFile answers a GET or HEAD with content, and obeys the FileReads in h. After an error nothing
-// has been sent, and the caller answers. A read that fails later cuts the connection, by a panic
-// with http.ErrAbortHandler, so that the client cannot take a part for the whole.
+// ServeFile answers a GET or HEAD with content, and obeys the FileReads in h. After an error
+// nothing has been sent, and the caller answers. A read that fails later cuts the connection, by a
+// panic with http.ErrAbortHandler, so that the client cannot take a part for the whole.
 func (v *Visit) ServeFile(w http.ResponseWriter, r *http.Request, h Headers, c Content) error {
 	current, err := h.Conditions.evaluate(&c.Validators)
 	if err != nil {
@@ -45,8 +45,8 @@ func (v *Visit) ServeFile(w http.ResponseWriter, r *http.Request, h Headers, c C
 		return nil
 	}
 	status, off, n := http.StatusOK, int64(0), c.Size
-	// A date in If-Range never matches: the file may have changed twice within that second (RFC 9110
-	// §13.1.5).
+	// A date in If-Range never matches: the file may have changed twice within that second (RFC
+	// 9110 §13.1.5).
 	if h.byteRange != "" && (h.ifRange == "" || h.ifRange != "*" && c.Validators.matches(h.ifRange)) {
 		if off, n, err = parseRange(h.byteRange, c.Size); err != nil {
 			w.Header().Set("Content-Range", fmt.Sprintf("bytes */%d", c.Size))

@@ -9,8 +9,8 @@ import (
 // usersShown bounds the rows of the gateway's load.
 const usersShown = 20
 
-// gatewayLoad returns the load of this gateway, or nil if it is not known. A sign-in that is limited
-// to a directory learns nothing about other users, as it cannot see their files either.
+// gatewayLoad returns the load of this gateway, or nil if it is not known. A sign-in that is
+// limited to a directory learns nothing about other users, as it cannot see their files either.
 func (q *request) gatewayLoad() *door.Load {
 	if q.d.cfg.Load == nil {
 		return nil

@@ -13,8 +13,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// A listing describes the target of a symbolic link, as GETFILESTATUS does. HDFS has links disabled,
-// so its clients silently skip an entry of type SYMLINK.
+// A listing describes the target of a symbolic link, as GETFILESTATUS does. HDFS has links
+// disabled, so its clients silently skip an entry of type SYMLINK.
 
 const (
 	groupEntries = 64 // entries whose links are resolved before any of them is sent

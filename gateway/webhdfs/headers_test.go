@@ -4,12 +4,15 @@ import (
 	"crypto/md5"
 	"crypto/sha256"
 	"encoding/base64"
+	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"dfs/gateway/door"
 	"dfs/internal/dfs"
 )
 
@@ -151,7 +154,8 @@ func testConditionalWrites(t *testing.T, g *rig, dir string) {
 	g.check(t, dir, send("PUT ./link?op=CREATE&overwrite=true", "no", 409, "symbolic link"), "If-Match", g.etag(t, dir+"/link"))
 	g.check(t, dir, do("DELETE .?op=DELETE&recursive=true", 400, "cannot be conditional"), "If-Unmodified-Since", time.Now().Add(time.Hour).UTC().Format(http.TimeFormat))
 
-	// Each change needs the current ETag, and outdates it. The ETag is stable once a change is answered.
+	// Each change needs the current ETag, and outdates it. The ETag is stable once a change is
+	// answered.
 	large, stale := noise(100*dfs.KiB, 8), `"other"`
 	for _, s := range []step{
 		send(overwrite, "small", 201), send("POST ./f?op=APPEND", "more", 200), send(overwrite, large, 201), send("POST ./f?op=APPEND", "more", 200),
@@ -206,4 +210,13 @@ func testHeadersInBothSteps(t *testing.T, g *rig, dir string) {
 
 func testSemicolon(t *testing.T, g *rig, dir string) {
 	g.play(t, dir, do("PUT ./f?op=RENAME&destination=./a;b", 200, yes), do("GET ./a;b?op=OPEN", 200, "=0123456789"), do("GET ./a;b?op=OPEN&x=%zz", 400))
+}
+
+func TestOverloadIsRetriable(t *testing.T) {
+	q, w := &request{r: httptest.NewRequest("GET", "/", nil)}, httptest.NewRecorder()
+	q.explain(fmt.Errorf("%w: the reason", door.ErrOverloaded)).write(w, q.r)
+	read(w.Result(), nil).want(t, "an overloaded gateway", 503, "RetriableException", "overloaded: the reason")
+	if w.Header().Get("Retry-After") == "" {
+		t.Error("the response has no Retry-After")
+	}
 }

@@ -47,8 +47,9 @@ func (q *request) parse() (err error) {
 	return err
 }
 
-// headersParam is the parameter by which the redirect of a change names the preconditions and digests
-// of its first step. A client that follows the redirect without them would lose their protection.
+// headersParam is the parameter by which the redirect of a change names the preconditions and
+// digests of its first step. A client that follows the redirect without them would lose their
+// protection.
 const headersParam = "requiredheaders"
 
 // parseHeaders reads the headers that the operation obeys, and refuses the others.
