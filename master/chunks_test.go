@@ -1158,7 +1158,13 @@ func TestUnsyncedAfterRestart(t *testing.T) {
 func TestTruncationWhileATailIsSettled(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
-		w.restart(false) // settling waits for the former leader's serving leases, which leaves time to cut
+		// After a restart, settling waits for the former leader's serving leases: that is the time to cut.
+		if _, err := w.client.CloseSession(w.ctx(), &dfsv1.CloseSessionRequest{Session: w.session}); err != nil {
+			t.Fatal(err)
+		}
+		w.restart(false)
+		w.eventually("the master answers", time.Second, func() bool { _, err := w.stat("/"); return err == nil })
+		w.open()
 		w.eventually("the chunkservers are back", time.Second, func() bool { return !w.report().GetSafeMode() })
 		ino, c := w.newChunk("f", 5000)
 		if err := w.commit(ino, c, 5000, false); err != nil {
