@@ -23,6 +23,12 @@ type FSStats struct {
 	ACLs                 bool  // some file or directory has had one
 }
 
+// Usable returns the capacity and the free space in bytes of files with the default number of
+// replicas, as df shows them on a mount. Space that other programs use on the disks is in neither.
+func (s FSStats) Usable() (capacity, free int64) {
+	return (s.Used + s.Free) / dfs.DefaultReplication, s.Free / dfs.DefaultReplication
+}
+
 func statsOf(r *dfsv1.StatFsReply) FSStats {
 	return FSStats{
 		Capacity: r.GetCapacityBytes(), Free: r.GetFreeBytes(), Used: r.GetUsedBytes(),

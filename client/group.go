@@ -3,9 +3,11 @@ package client
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"time"
 
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -47,6 +49,15 @@ func (c *Client) ListMasters(ctx context.Context) (all []MasterInfo, err error) 
 		})
 	}
 	return all, err
+}
+
+// ProbeMaster asks the master at an address whether it is the leader. It works without a quorum, and
+// does not retry: an error means that no master of this cluster answered there before ctx ended.
+func (c *Client) ProbeMaster(ctx context.Context, addr string) (leads bool, err error) {
+	if err = c.masters.Probe(ctx, addr); errors.Is(err, dfserr.ErrNotLeader) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // RemoveMaster ends the membership of a master for good; it is named by name, id or address.

@@ -199,6 +199,9 @@ func (m *Conn) Trouble() error {
 	return nil
 }
 
+// Probe sends a health probe to the master at an address, as resolver.Resolver.Probe does.
+func (m *Conn) Probe(ctx context.Context, addr string) error { return m.leader.Probe(ctx, addr) }
+
 // GaveUp says why something ended without an answer, by the end of its context and the last failure
 // before that. When time ran out it is the failure that counts.
 func (m *Conn) GaveUp(ctxErr, last error) error {

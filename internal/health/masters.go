@@ -24,7 +24,7 @@ func MasterState(m client.MasterInfo) (state string, well bool) {
 		return "leads", true
 	case m.Silent < 0:
 		return "away", false
-	case silent(m):
+	case MasterAway(m):
 		return fmt.Sprintf("away for %v", m.Silent.Round(time.Second)), false
 	case m.Behind > masterBehind:
 		return fmt.Sprintf("copies, %d changes behind", m.Behind), false
@@ -34,8 +34,10 @@ func MasterState(m client.MasterInfo) (state string, well bool) {
 	return "follows", true
 }
 
-// silent reports whether a master that does not lead is away.
-func silent(m client.MasterInfo) bool { return m.Silent < 0 || m.Silent > masterSilent }
+// MasterAway reports whether the leader cannot reach a master.
+func MasterAway(m client.MasterInfo) bool {
+	return !m.Leads && (m.Silent < 0 || m.Silent > masterSilent)
+}
 
 // masters looks at the masters, where there are several.
 func (v *Verdict) masters(all []client.MasterInfo) {
@@ -49,7 +51,7 @@ func (v *Verdict) masters(all []client.MasterInfo) {
 		}
 		switch _, well := MasterState(m); {
 		case well:
-		case silent(m):
+		case MasterAway(m):
 			away = append(away, m)
 		case m.Behind > masterBehind || len(all) == 3: // of two, or four, one has no vote
 			behind = append(behind, m)

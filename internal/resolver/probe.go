@@ -80,7 +80,7 @@ func (r *Resolver) probeAll(ctx context.Context, silent *Choice) {
 	addrs := r.Choose().addrs
 	outcomes := make(chan probed, len(addrs))
 	for _, addr := range addrs {
-		go func() { outcomes <- probed{addr, r.probe(ctx, addr)} }()
+		go func() { outcomes <- probed{addr, r.Probe(ctx, addr)} }()
 	}
 	better, follower, absent := "", "", false
 	for i := 0; i < len(addrs) && better == ""; i++ {
@@ -117,8 +117,9 @@ func (r *Resolver) noteProbe(p probed) bool {
 	return true
 }
 
-// probe asks a master whether it leads.
-func (r *Resolver) probe(ctx context.Context, addr string) error {
+// Probe asks a master whether it leads. It returns nil for the leader, and ErrNotLeader for another
+// master that answers. It does not change the choice.
+func (r *Resolver) Probe(ctx context.Context, addr string) error {
 	cluster := dfs.ServerID(0)
 	if r.cfg.Cluster != nil {
 		cluster = r.cfg.Cluster()
