@@ -8,5 +8,6 @@
 //
 // A Gateway has two goroutines besides those of its connections: one watches the cluster for the
 // pages, and one asks every few seconds which of the keys in use have ended. While no master
-// confirms a key, requests by it are refused, and its transfers pause.
+// confirms a key, requests by it are refused, and its transfers pause. A browser that was signed in
+// keeps the pages about the cluster (unconfirmed.go).
 package gateway

@@ -16,6 +16,7 @@ import (
 	"dfs/client"
 	"dfs/gateway/door"
 	"dfs/internal/accounts"
+	"dfs/internal/boottime"
 )
 
 const (
@@ -46,6 +47,7 @@ type keeper interface {
 type passes struct {
 	master keeper
 	names  *accounts.Names
+	clock  *boottime.Clock
 	checks chan struct{} // an element for each under way
 	away   atomic.Bool   // the last round has had no answer: nobody need wait for one
 
@@ -57,9 +59,10 @@ type passes struct {
 
 // pass is a proof that is good.
 type pass struct {
-	key   client.Key
-	alive context.Context // ends when the key does
-	end   context.CancelCauseFunc
+	key    client.Key
+	endsAt boottime.Instant // when the key expires, at the earliest
+	alive  context.Context  // ends when the key does
+	end    context.CancelCauseFunc
 
 	// Guarded by passes.mu.
 	confirmedAt time.Time // when the question was asked
@@ -72,7 +75,7 @@ type pass struct {
 }
 
 func newPasses(master keeper, names *accounts.Names) *passes {
-	return &passes{master: master, names: names, checks: make(chan struct{}, checksAtOnce), all: map[[sha256.Size]byte]*pass{}, confirmed: make(chan struct{})}
+	return &passes{master: master, names: names, clock: boottime.New(nil), checks: make(chan struct{}, checksAtOnce), all: map[[sha256.Size]byte]*pass{}, confirmed: make(chan struct{})}
 }
 
 func hashOf(p client.Proof) [sha256.Size]byte { return sha256.Sum256([]byte(p.ID + "\x00" + p.Secret)) }
@@ -88,9 +91,12 @@ func (ps *passes) admit(ctx context.Context, proof client.Proof) (*pass, *refusa
 	}
 	ps.mu.Unlock()
 
-	asked := time.Now()
+	asked, askedAt := time.Now(), ps.clock.Now()
 	key, no := ps.check(ctx, proof)
 	if no != nil {
+		if no.status == http.StatusUnauthorized {
+			ps.forget(proof) // a later outage must not revive it
+		}
 		return nil, no
 	}
 	ps.mu.Lock()
@@ -100,7 +106,7 @@ func (ps *passes) admit(ctx context.Context, proof client.Proof) (*pass, *refusa
 		if len(ps.all) >= maxPasses {
 			ps.dropUnusedLocked(true)
 		}
-		p = &pass{key: key, visits: map[uint32]door.Visit{}}
+		p = &pass{key: key, endsAt: askedAt.Add(key.Left), visits: map[uint32]door.Visit{}}
 		p.alive, p.end = context.WithCancelCause(context.Background())
 		ps.all[hash] = p
 	}
@@ -151,7 +157,7 @@ func (ps *passes) keepUntil(p *pass, until time.Time) {
 	}
 }
 
-// forget ends the pass of a proof at once, when this gateway itself has ended the token.
+// forget ends the pass of a proof at once, when this gateway knows that the token has ended.
 func (ps *passes) forget(proof client.Proof) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

@@ -116,6 +116,8 @@ func (g *Gateway) serveSignOut(w http.ResponseWriter, r *http.Request) {
 		_, no := g.passes.check(r.Context(), token) // a stranger gets no further
 		if no == nil {
 			err = g.removeToken(r.Context(), token)
+		} else {
+			g.passes.forget(token) // a copy of the cookie must not keep the last report
 		}
 		if door.Away(err) || no != nil && no.status == http.StatusServiceUnavailable {
 			g.pages.SignIn(w, r, g.baseOf(r), http.StatusServiceUnavailable,

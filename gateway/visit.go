@@ -77,11 +77,19 @@ func (g *Gateway) browserVisit(r *http.Request) (*door.Visit, *pass, *refusal) {
 		return nil, nil, unknown("")
 	}
 	p, no := g.passOf(r, client.TokenProof(cookie.Value), client.KindToken)
+	if no != nil && no.status == http.StatusServiceUnavailable {
+		v, expired := g.passes.unconfirmedVisit(client.TokenProof(cookie.Value))
+		if v != nil {
+			return v, nil, nil
+		}
+		no = cmp.Or(expired, no)
+	}
 	switch {
 	case no == nil && p.key.Proxy():
 		g.passes.release(p)
 		no = proxyInBrowser()
 	case no == nil:
+		g.passes.keepSignIn(p)
 		return g.passes.visitOf(p, p.key), p, nil
 	case no.status != http.StatusUnauthorized:
 	case g.trusts(r):

@@ -23,6 +23,7 @@ type file struct {
 	entry
 	Crumbs         []crumb
 	What           string // of what is no regular file
+	Preview        string // its address
 	Rights         rights
 	Unread         string // why its content is not to be had
 	Rows           []chunkRow
@@ -48,8 +49,8 @@ type place struct {
 // file answers with the page of one. unread is why a symbolic link cannot be followed.
 func (q *request) file(ctx context.Context, p string, info *client.FileInfo, unread string) {
 	page := file{
-		entry: q.entry(p, info), Crumbs: q.crumbs("/files", p), Rights: q.rights(&info.Attr), Unread: unread,
-		Get: "dfs get " + quote.Operand(p) + " .", Info: "dfs fileinfo " + quote.Operand(p),
+		entry: q.entry(p, info.Name(), info.Attr), Crumbs: q.crumbs("/files", p), Rights: q.rights(&info.Attr), Unread: unread,
+		Preview: q.link("/preview", p), Get: "dfs get " + quote.Operand(p) + " .", Info: "dfs fileinfo " + quote.Operand(p),
 	}
 	page.What = map[fs.FileMode]string{
 		fs.ModeSymlink: "a symbolic link", fs.ModeNamedPipe: "a named pipe", fs.ModeSocket: "a socket",

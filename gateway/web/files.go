@@ -5,18 +5,13 @@ import (
 	"errors"
 	"io/fs"
 	"net/http"
-	"net/url"
 	"strconv"
 
 	"dfs/client"
 	"dfs/gateway/door"
-	"dfs/internal/dfs"
 	"dfs/internal/quote"
 	"dfs/internal/wording"
 )
-
-// namesAtATime is how many names a page of a directory has.
-const namesAtATime = 200
 
 // browse answers with the page of whatever has a path.
 func (q *request) browse(p string) {
@@ -42,16 +37,20 @@ func (q *request) browse(p string) {
 
 // directory is the page of one.
 type directory struct {
+	view
 	Crumbs               []crumb
 	Entries              []entry
 	Rights               rights
 	Self                 string // its address
 	First, Next          string // addresses of other pages; empty: there is none
-	From                 string // the name at which the user wants to begin
+	Searched             int64  // names after which the search for matches has paused; 0: it has not
 	Upload, Mkdir, Usage string // addresses; the first two are empty for a user who only reads
 	Done, Alert          string // what has come of a change
 	Unlisted             string // why there are no entries
 	Command              string
+
+	Orders                             []orderChoice
+	NameHeader, SizeHeader, TimeHeader columnHeader
 }
 
 // entry is a name in a directory.
@@ -67,9 +66,15 @@ type entry struct {
 // directory answers with a page of a directory's names. alert says why a change has failed.
 func (q *request) directory(ctx context.Context, p string, info *client.FileInfo, status int, alert string) {
 	query := q.r.URL.Query()
+	v, err := parseView(query)
+	if err != nil {
+		q.fail(p, err)
+		return
+	}
+	self := q.link("/files", p)
 	page := directory{
-		Crumbs: q.crumbs("/files", p), Self: q.link("/files", p), Rights: q.rights(&info.Attr),
-		From: query.Get("from"), Usage: q.link("/usage", p), Alert: alert, Command: "dfs ls " + quote.Operand(p),
+		view: v, Crumbs: q.crumbs("/files", p), Self: self, Rights: q.rights(&info.Attr), Usage: q.link("/usage", p), Alert: alert, Command: "dfs ls " + quote.Operand(p),
+		Orders: orderChoices(), NameHeader: v.header(self, "Name", byName), SizeHeader: v.header(self, "Size", "-size"), TimeHeader: v.header(self, "Changed", "-time"),
 	}
 	if !q.ReadOnly {
 		page.Upload, page.Mkdir = q.link("/upload", p), q.link("/mkdir", p)
@@ -77,49 +82,37 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 	if n, _ := strconv.ParseInt(query.Get("stored"), 10, 64); n > 0 {
 		page.Done = "Stored " + count(n, "file") + "."
 	}
-	after := query.Get("after")
-	var found []*client.FileInfo
-	if checkName(page.From) == nil {
-		if info, err := q.FS.Peek(ctx, child(p, page.From), true); err == nil {
-			found = append(found, info)
+	found, err := q.d.lister.list(ctx, q.FS, p, v)
+	switch refused, overLimit := errors.AsType[mistake](err); {
+	case err == nil:
+		for _, e := range found.entries {
+			page.Entries = append(page.Entries, q.entry(child(p, e.name), e.name, e.attr))
 		}
-	}
-	if page.From != "" {
-		after = page.From
-	}
-	err := q.FS.ReadDirFunc(ctx, p, after[:min(len(after), dfs.NameMax)], func(info *client.FileInfo) error {
-		if len(found) == namesAtATime {
-			page.Next = q.link("/files", p) + "?after=" + url.QueryEscape(found[len(found)-1].Name())
-			return fs.SkipAll
+		if page.Searched = found.searched; found.next.name != "" {
+			page.Next = v.link(self, found.next)
 		}
-		found = append(found, info)
-		return nil
-	})
-	switch {
 	case errors.Is(err, client.ErrPermission): // its rights say why, and it may take uploads all the same
-		found, page.Unlisted = nil, "You do not have the permission to list this directory."
+		page.Unlisted = "You do not have the permission to list this directory."
 		if alert == "" && page.Done == "" {
 			status = http.StatusForbidden
 		}
-	case err != nil && alert == "":
+	case alert != "":
+		_, page.Unlisted = q.explain(err)
+	case overLimit: // the page's form offers another order
+		status, page.Unlisted = refused.status, refused.why
+	default:
 		q.fail(p, err)
 		return
-	case err != nil:
-		_, page.Unlisted = q.explain(err)
-		found = nil
 	}
-	if after != "" {
-		page.First = q.link("/files", p)
-	}
-	for _, info := range found {
-		page.Entries = append(page.Entries, q.entry(child(p, info.Name()), info))
+	if v.after.name != "" {
+		page.First = v.link(self, sortKey{})
 	}
 	q.d.render(q.w, status, "directory", q.frame("files", text(p), page))
 }
 
-func (q *request) entry(p string, info *client.FileInfo) entry {
-	a, names := info.Attr, q.d.cfg.Names
-	e := entry{crumb: crumb{info.Name(), q.link("/files", p)}, Attr: a, Kind: "other", Owner: names.User(a.UID), Group: names.Group(a.GID), Permissions: wording.Permissions(a.Mode)}
+func (q *request) entry(p, name string, a client.Attr) entry {
+	names := q.d.cfg.Names
+	e := entry{crumb: crumb{name, q.link("/files", p)}, Attr: a, Kind: "other", Owner: names.User(a.UID), Group: names.Group(a.GID), Permissions: wording.Permissions(a.Mode)}
 	if a.ACL != "" || a.DefaultACL != "" {
 		e.Permissions += "+"
 	}

@@ -7,12 +7,16 @@ import (
 	"time"
 
 	"dfs/client"
+	"dfs/internal/dfs"
 	"dfs/internal/health"
 	"dfs/internal/wording"
 )
 
-// overviewRows is how many chunkservers the overview lists.
-const overviewRows = 10
+// The overview lists this many chunkservers and events.
+const (
+	overviewRows   = 10
+	overviewEvents = 5
+)
 
 // overview is the page that says whether everything is all right.
 type overview struct {
@@ -24,15 +28,18 @@ type overview struct {
 	Backup         string
 	Charts         charts
 	Servers        []serverRow
+	Events         []event
 }
 
 // room says how full the cluster is, and when it will be.
 type room struct {
-	Free, All int64 // bytes
-	Gauge     gauge
-	Growth    string
-	FullIn    string // empty: not in sight
-	Usage     string // the address of what takes it up
+	Free, All             int64 // bytes on the disks
+	UsableFree, UsableAll int64 // bytes of files with Replicas replicas
+	Replicas              int
+	Gauge                 gauge
+	Growth                string
+	FullIn                string // empty: not in sight
+	Usage                 string // the address of what takes it up
 }
 
 // gauge is a bar that says how full something is.
@@ -54,7 +61,7 @@ func gaugeOf(usedBytes, freeBytes int64) gauge {
 
 func (q *request) overview(string) {
 	s := q.d.watch.latest(q.r.Context())
-	page := overview{Word: "OK", Sentence: "Everything is all right", More: consequences(s)}
+	page := overview{Word: "OK", Sentence: "Everything is all right", More: consequences(s), Events: s.Events[:min(len(s.Events), overviewEvents)]}
 	if v := s.Verdict; v.Status != health.OK {
 		page.Word, page.Sentence = wording.Capital(strings.ToLower(v.Status.String())), summary(v.Problems)
 	}
@@ -122,17 +129,18 @@ func about(d time.Duration) string {
 
 func (q *request) room(r *client.ClusterReport) room {
 	t := r.Totals
-	out := room{Free: t.Free, All: t.Used + t.Free, Gauge: gaugeOf(t.Used, t.Free), Usage: q.link("/usage", q.Path)}
+	out := room{Free: t.Free, All: t.Used + t.Free, Replicas: dfs.DefaultReplication, Gauge: gaugeOf(t.Used, t.Free), Usage: q.link("/usage", q.Path)}
+	out.UsableAll, out.UsableFree = t.Usable()
 	g, ok := r.Growth()
 	switch {
 	case !ok:
 		out.Growth = "Within two days the cluster tells how fast it fills up."
 	case g.PerDay == 0:
-		out.Growth = "It has not grown in the last " + span(g.Over) + "."
+		out.Growth = "Raw usage has not grown in the last " + span(g.Over) + "."
 	case g.PerDay < 0:
-		out.Growth = fmt.Sprintf("It has shrunk by %s a day in the last %s.", wording.Size(-g.PerDay), span(g.Over))
+		out.Growth = fmt.Sprintf("Raw usage has shrunk by %s a day in the last %s.", wording.Size(-g.PerDay), span(g.Over))
 	default:
-		out.Growth = fmt.Sprintf("It has grown by %s a day in the last %s.", wording.Size(g.PerDay), span(g.Over))
+		out.Growth = fmt.Sprintf("Raw usage has grown by %s a day in the last %s.", wording.Size(g.PerDay), span(g.Over))
 	}
 	if out.FullIn = span(g.FullIn); g.FullIn > 10*365*24*time.Hour {
 		out.FullIn = "more than 10 years"

@@ -27,7 +27,7 @@ var pageFiles embed.FS
 func parsePages() map[string]*template.Template {
 	common := template.Must(template.New("frame.html").Funcs(template.FuncMap{
 		"size": wording.Size, "rate": wording.Rate, "number": number, "often": often, "takes": wording.Takes, "span": span, "ago": ago, "count": count,
-		"text": text, "pieces": pieces, "capital": wording.Capital, "date": date, "mood": mood,
+		"text": text, "pieces": pieces, "capital": wording.Capital, "date": date, "timestamp": timestamp, "mood": mood,
 	}).ParseFS(pageFiles, "pages/frame.html", "pages/parts.html"))
 	pages := map[string]*template.Template{}
 	names, _ := fs.Glob(pageFiles, "pages/*.html") // the pattern is well-formed

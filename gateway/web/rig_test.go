@@ -131,6 +131,7 @@ type fakeMaster struct {
 	masters []client.MasterInfo
 	silent  bool
 	asked   int
+	probed  map[string]bool // by address, the masters that answer a probe: whether each leads
 }
 
 func (m *fakeMaster) ClusterReport(ctx context.Context) (*client.ClusterReport, error) {
@@ -146,6 +147,16 @@ func (m *fakeMaster) ClusterReport(ctx context.Context) (*client.ClusterReport, 
 }
 
 func (m *fakeMaster) ListMasters(context.Context) ([]client.MasterInfo, error) { return m.masters, nil }
+
+func (m *fakeMaster) ProbeMaster(ctx context.Context, addr string) (bool, error) {
+	m.mu.Lock()
+	leads, answers := m.probed[addr]
+	m.mu.Unlock()
+	if !answers {
+		<-ctx.Done()
+	}
+	return leads, ctx.Err()
+}
 
 func (m *fakeMaster) Masters() []string { return []string{"10.0.0.1:7400"} }
 

@@ -77,11 +77,14 @@ type masterRow struct {
 	Tags []tag
 }
 
-func (q *request) masterRow(m client.MasterInfo) masterRow {
+func (q *request) masterRow(m client.MasterInfo, probes []probe) masterRow {
 	state, well := health.MasterState(m)
 	row := masterRow{m, q.Base.EscapedPath() + "/servers/master/" + url.PathEscape(m.ID), []tag{{"ok", state}}}
 	if !well {
 		row.Tags[0].Mood = "warn"
+	}
+	if i := slices.IndexFunc(probes, func(p probe) bool { return p.Master.ID == m.ID }); i >= 0 { // newer than the report
+		row.Tags[0] = probes[i].Tag()
 	}
 	if m.Full {
 		row.Tags = append(row.Tags, tag{"warn", "its disk is nearly full"})
@@ -104,7 +107,7 @@ func (q *request) servers(string) {
 		Advice  []health.Step
 	}
 	for _, m := range s.Masters {
-		page.Masters = append(page.Masters, q.masterRow(m))
+		page.Masters = append(page.Masters, q.masterRow(m, s.Probes))
 	}
 	if r := s.Report; r != nil {
 		page.Servers = q.serverRows(r)
@@ -212,8 +215,10 @@ func (q *request) master(id string) {
 		Backup   string
 		Calls    chart
 		Commands []health.Step
-	}{masterRow: q.masterRow(m), Backup: backupAge(s.Report.Backup), Calls: q.pastOf(s, 0).calls()}
+	}{masterRow: q.masterRow(m, s.Probes), Backup: backupAge(s.Report.Backup), Calls: q.pastOf(s, 0).calls()}
 	switch _, well := health.MasterState(m); {
+	case s.Probes != nil:
+		page.Commands = []health.Step{health.MasterLog(m.Addr, "Read its log, on its machine.")}
 	case m.Leads && len(s.Masters) > 1:
 		page.Commands = []health.Step{{Text: "Hand the lead to another one before you stop its machine.", Command: "dfs admin masters lead"}}
 	case m.Leads:

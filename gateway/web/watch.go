@@ -18,6 +18,8 @@ const (
 	// pollLate is after how long without an answer pages say that there is none, while the question
 	// is still open.
 	pollLate = 3 * time.Second
+	// probeEvery is how often the masters are probed while a report is overdue.
+	probeEvery = 2 * time.Second
 	// remembered is how far the graphs go back.
 	remembered = time.Hour
 )
@@ -26,6 +28,7 @@ const (
 type reporter interface {
 	ClusterReport(ctx context.Context) (*client.ClusterReport, error)
 	ListMasters(ctx context.Context) ([]client.MasterInfo, error)
+	ProbeMaster(ctx context.Context, addr string) (leads bool, err error)
 	Masters() []string
 }
 
@@ -36,6 +39,7 @@ type watch struct {
 	began   time.Time
 	asked   chan struct{} // closed when the first question has had its outcome
 	last    atomic.Pointer[snapshot]
+	events  *eventLog
 }
 
 // snapshot is what is known of the cluster at one moment. Nobody changes it.
@@ -44,6 +48,8 @@ type snapshot struct {
 	Report  *client.ClusterReport // nil: there has been none
 	Masters []client.MasterInfo
 	Verdict health.Verdict // Unknown: the rest is old
+	Probes  []probe        // of now, if the rest is old because no leader answers
+	Events  []event        // the newest first
 	history []sample       // the oldest first
 }
 
@@ -103,7 +109,8 @@ func sampleOf(r *client.ClusterReport, at time.Time) sample {
 
 func newWatch(cluster reporter, log hclog.Logger) *watch {
 	w := &watch{cluster: cluster, log: log, began: time.Now(), asked: make(chan struct{})}
-	w.last.Store(&snapshot{Verdict: health.Unanswered(noAnswer, nil)})
+	w.events = newEventLog(w.began)
+	w.last.Store(&snapshot{Verdict: health.Unanswered(noAnswer, nil), Events: w.events.events})
 	return w
 }
 
@@ -124,33 +131,62 @@ func (w *watch) run(ctx context.Context) {
 	}
 }
 
-// poll asks once.
+// poll asks for one report. While it is overdue, poll probes the masters, so that the pages need not
+// wait for the timeout to say which are down.
 func (w *watch) poll(ctx context.Context) {
-	quick, cancel := door.Quick(ctx)
-	defer cancel()
+	var report *client.ClusterReport
 	var masters []client.MasterInfo
-	report, err := w.cluster.ClusterReport(quick)
-	if err == nil {
-		masters, err = w.cluster.ListMasters(quick)
+	answered := make(chan error, 1)
+	go func() {
+		quick, cancel := door.Quick(ctx)
+		defer cancel()
+		var err error
+		if report, err = w.cluster.ClusterReport(quick); err == nil {
+			masters, err = w.cluster.ListMasters(quick)
+		}
+		answered <- err
+	}()
+	for {
+		select {
+		case <-time.After(probeEvery):
+			// A slow leader is no outage, and neither is one that was elected during the probes.
+			if probes := w.probeMasters(ctx); ctx.Err() == nil && !anyLeads(probes) && len(answered) == 0 {
+				w.publishOutage(probes, diagnose(probes))
+			}
+		case err := <-answered:
+			switch {
+			case ctx.Err() != nil:
+			case err == nil || report != nil && errors.Is(err, client.ErrUnsupported): // a master of an earlier release is alone
+				w.publishReport(report, masters)
+			case door.Away(err):
+				probes := w.probeMasters(ctx)
+				w.publishOutage(probes, diagnose(probes))
+			default:
+				w.publishOutage(nil, health.Unanswered("the master gives no report: "+err.Error(), w.cluster.Masters()))
+			}
+			return
+		}
 	}
-	s := *w.last.Load()
-	switch {
-	case ctx.Err() != nil:
-		return
-	case err == nil || report != nil && errors.Is(err, client.ErrUnsupported): // a master of an earlier release is alone
-		s.At, s.Report, s.Masters = time.Now(), report, masters
-		s.Verdict = health.Judge(report, masters, s.At)
+}
+
+func (w *watch) publishReport(report *client.ClusterReport, masters []client.MasterInfo) {
+	now := time.Now()
+	w.events.recordReport(now, report, masters)
+	w.last.Store(&snapshot{
+		At: now, Report: report, Masters: masters, Verdict: health.Judge(report, masters, now), Events: w.events.events,
 		// Older snapshots share the array, and do not look beyond their own end of it.
-		s.history = append(since(s.history, s.At.Add(-remembered)), sampleOf(report, s.At))
-	default:
-		if !s.Stale() {
-			w.log.Warn("the master does not say how the cluster stands", "error", err)
-		}
-		s.Verdict = health.Unanswered(noAnswer, w.cluster.Masters())
-		if !door.Away(err) {
-			s.Verdict = health.Unanswered("the master gives no report: "+err.Error(), w.cluster.Masters())
-		}
+		history: append(since(w.last.Load().history, now.Add(-remembered)), sampleOf(report, now)),
+	})
+}
+
+// publishOutage keeps the last report, and says why there is no newer one.
+func (w *watch) publishOutage(probes []probe, verdict health.Verdict) {
+	s, why := *w.last.Load(), verdict.Problems[0].What
+	if !s.Stale() {
+		w.log.Warn("the gateway gets no cluster report", "reason", why)
 	}
+	w.events.recordProbes(time.Now(), probes, why)
+	s.Verdict, s.Probes, s.Events = verdict, probes, w.events.events
 	w.last.Store(&s)
 }
 

@@ -41,6 +41,7 @@ type Door struct {
 	pages  map[string]*template.Template
 	watch  *watch
 	counts *counts
+	lister *lister
 }
 
 var _ door.Handler = (*Door)(nil)
@@ -51,7 +52,7 @@ func New(cfg Config) *Door {
 		cfg.Logger = hclog.NewNullLogger()
 	}
 	assets := newAssets()
-	return &Door{Assets: assets, cfg: cfg, stamp: assets.stamp, pages: parsePages(), watch: newWatch(cfg.Cluster, cfg.Logger), counts: newCounts()}
+	return &Door{Assets: assets, cfg: cfg, stamp: assets.stamp, pages: parsePages(), watch: newWatch(cfg.Cluster, cfg.Logger), counts: newCounts(), lister: newLister()}
 }
 
 // Run watches the cluster until ctx ends. It is called once.
@@ -67,6 +68,11 @@ type route struct {
 	serve func(q *request, rest string)
 }
 
+// aboutCluster reports whether a route's page is made from the watch alone, without the user's client.
+func (r Route) aboutCluster() bool {
+	return slices.Contains([]string{"/", "/servers", "/servers/master/*", "/servers/*", "/activity", "/events"}, r.Pattern)
+}
+
 // routes is the table by which Serve dispatches: the first row that fits counts.
 func routes() []route {
 	const get, post = http.MethodGet, http.MethodPost
@@ -76,9 +82,11 @@ func routes() []route {
 		{Route{get, "/servers/master/*"}, (*request).master},
 		{Route{get, "/servers/*"}, (*request).chunkserver},
 		{Route{get, "/activity"}, (*request).activity},
+		{Route{get, "/events"}, (*request).events},
 		{Route{get, "/files"}, func(q *request, _ string) { q.redirect(q.link("/files", q.Path)) }},
 		{Route{get, "/files/*"}, atPath((*request).browse)},
 		{Route{get, "/download/*"}, atPath((*request).download)},
+		{Route{get, "/preview/*"}, atPath((*request).preview)},
 		{Route{get, "/usage/*"}, atPath((*request).usage)},
 		{Route{post, "/upload/*"}, atPath((*request).upload)},
 		{Route{post, "/mkdir/*"}, atPath((*request).mkdir)},
@@ -114,6 +122,10 @@ func (d *Door) Serve(w http.ResponseWriter, r *http.Request, v *door.Visit) {
 		rest, fits := strings.CutPrefix(r.URL.EscapedPath(), begin)
 		switch {
 		case !fits || !open && rest != "":
+		case v.Unconfirmed && !route.aboutCluster():
+			w.Header().Set("Retry-After", "5")
+			q.refuse(http.StatusServiceUnavailable, "Files are unavailable until the masters answer again. The overview shows which of them are down.")
+			return
 		case route.Method == method:
 			route.serve(q, rest)
 			return

@@ -68,6 +68,9 @@ func ago(d time.Duration) string {
 // date writes a moment in the gateway's time zone.
 func date(t time.Time) string { return t.Local().Format("2006-01-02 15:04 MST") }
 
+// timestamp is date with seconds.
+func timestamp(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") }
+
 // sentence makes one of a message.
 func sentence(s string) string {
 	if s == "" {

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/chromedp/cdproto/browser"
-	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 )
 
@@ -43,6 +42,7 @@ func TestVisit(t *testing.T) {
 	for name := range oddNames {
 		c.local("data/"+name, []byte(name))
 	}
+	c.local("data/notes.txt", []byte(notes+strings.Repeat("2026-01-02 15:04:05 INFO a line of a log that is too long for a telephone\n", 1000)+"the end"))
 	c.dfs("put", "-r", "data", "/data")
 
 	signIn(w, c)
@@ -61,6 +61,7 @@ func TestVisit(t *testing.T) {
 	c.dfs("local", "kill", c.Nodes[holder].Name)
 	meetNames(w, c)
 	upload(w, c, content)
+	sortAndPreview(w, c)
 	otherPages(w, c)
 
 	dead := c.Nodes[holder].Address
@@ -89,7 +90,11 @@ func TestVisit(t *testing.T) {
 	w.press(w.find(dead), http.StatusOK)
 	w.inspect("chunkserver-dead")
 
+	w.press(`nav a[href="/events"]`, http.StatusOK)
+	w.sees("#events", "Chunkserver "+dead+" is dead")
+
 	withoutScript(w, c)
+	withoutQuorum(w, c)
 	c.dfs("local", "kill", c.Nodes[slices.IndexFunc(c.Nodes, func(n node) bool { return n.Role == "gateway" })].Name)
 	eval[bool](onCall, `refresh().then(() => true)`)
 	onCall.sees("#trouble", "The gateway does not answer")
@@ -193,8 +198,7 @@ func otherPages(w *window, c *cluster) {
 
 // withoutScript signs out, and in by a pasted link and by a key, and uploads.
 func withoutScript(w *window, c *cluster) {
-	_, err := chromedp.Call(w.ctx, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true})
-	must(w.T, err)
+	w.setScript(false)
 	signOut := func() {
 		w.press("header button", http.StatusOK)
 		w.do(chromedp.Navigate(c.Gateway + "/files/data/new"))

@@ -52,7 +52,7 @@ func startCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, dir: t.TempDir()}
 	c.env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + c.dir, "DFS_RUN_DIR=" + filepath.Join(c.dir, "run"), "DFS_CONFIG_DIR=" + filepath.Join(c.dir, "etc")}
 	t.Cleanup(func() { c.dfs("local", "down") })
-	must(t, json.Unmarshal(c.dfs("local", "up", "--encrypted", "--json"), c))
+	must(t, json.Unmarshal(c.dfs("local", "up", "--encrypted", "--masters", "3", "--json"), c))
 	c.env = append(c.env, "DFS_MASTERS="+strings.Join(c.Masters, ","))
 	return c
 }
@@ -176,6 +176,12 @@ func eval[T any](w *window, format string, args ...any) T {
 		args[i] = text
 	}
 	return run(w, chromedp.Evaluate[T](fmt.Sprintf(format, args...), chromedp.EvalAwaitPromise))
+}
+
+// setScript allows or forbids the pages' script.
+func (w *window) setScript(allowed bool) {
+	_, err := chromedp.Call(w.ctx, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: !allowed})
+	must(w.T, err)
 }
 
 // press clicks something that leads to another page, and wants that to have a status.

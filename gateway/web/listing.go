@@ -1,0 +1,273 @@
+package web
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"dfs/client"
+	"dfs/internal/dfs"
+)
+
+// Sorted and filtered listings. The master lists a directory by name only. For any other order the
+// gateway reads the whole directory for each page, and keeps only that page's entries. A page begins
+// after the sort key of the previous page's last entry, so changes in the directory do not shift it.
+
+const (
+	// namesAtATime is how many names a page of a directory has.
+	namesAtATime = 200
+	// scanEntries and scanTime bound the work for one page.
+	scanEntries = 500_000
+	scanTime    = 5 * time.Second
+	// scansAtOnce bounds the load on the master. Further requests wait for scanWait at most.
+	scansAtOnce = 4
+	scanWait    = 2 * time.Second
+)
+
+// sortOrder is a column, with a minus sign in front if it is descending.
+type sortOrder string
+
+// byName is the order in which the master lists a directory.
+const byName sortOrder = "name"
+
+// orderChoice is a sortOrder with its label.
+type orderChoice struct {
+	Order sortOrder
+	Label string
+}
+
+func orderChoices() []orderChoice {
+	return []orderChoice{
+		{byName, "Name, A to Z"}, {"-name", "Name, Z to A"}, {"-size", "Largest first"}, {"size", "Smallest first"}, {"-time", "Newest first"}, {"time", "Oldest first"},
+	}
+}
+
+// Column returns "name", "size" or "time".
+func (o sortOrder) Column() string { return strings.TrimPrefix(string(o), "-") }
+
+func (o sortOrder) descending() bool { return strings.HasPrefix(string(o), "-") }
+
+// sortKey is the place of an entry in an order. Names break ties.
+type sortKey struct {
+	value int64 // the size in bytes, the time in nanoseconds, or 0
+	name  string
+}
+
+func (o sortOrder) keyOf(name string, a *client.Attr) sortKey {
+	switch o.Column() {
+	case "time":
+		return sortKey{a.Mtime.UnixNano(), name}
+	case "size":
+		if !a.Mode.IsRegular() { // the page shows no size
+			return sortKey{-1, name}
+		}
+		return sortKey{a.Size, name}
+	}
+	return sortKey{0, name}
+}
+
+func (o sortOrder) compare(a, b sortKey) int {
+	if o.descending() {
+		a, b = b, a
+	}
+	return cmp.Or(cmp.Compare(a.value, b.value), strings.Compare(a.name, b.name))
+}
+
+// nameFilter returns a test for names that ignores case. A pattern with * must match the whole name,
+// and any other pattern a part of it.
+func nameFilter(pattern string) func(name string) bool {
+	pattern = strings.ToLower(pattern)
+	first, last := strings.Index(pattern, "*"), strings.LastIndex(pattern, "*")
+	if first < 0 {
+		return func(name string) bool { return pattern == "" || strings.Contains(strings.ToLower(name), pattern) }
+	}
+	parts := strings.FieldsFunc(pattern[first:last], func(r rune) bool { return r == '*' })
+	return func(name string) bool {
+		rest, ok := strings.CutPrefix(strings.ToLower(name), pattern[:first])
+		for i := 0; ok && i < len(parts); i++ {
+			_, rest, ok = strings.Cut(rest, parts[i])
+		}
+		return ok && strings.HasSuffix(rest, pattern[last+1:])
+	}
+}
+
+// view says which page of a directory a request asks for.
+type view struct {
+	Order  sortOrder
+	Filter string
+	From   string  // the name at which the user wants to begin; only in the order byName
+	after  sortKey // the page begins after it; without a name: at the beginning
+}
+
+func parseView(query url.Values) (view, error) {
+	v := view{Order: cmp.Or(sortOrder(query.Get("sort")), byName), Filter: query.Get("filter"), after: sortKey{name: query.Get("after")}}
+	if !slices.ContainsFunc(orderChoices(), func(c orderChoice) bool { return c.Order == v.Order }) {
+		return v, badRequest("The parameter sort must be name, size or time, with a minus sign in front for descending order.")
+	}
+	if v.Order == byName {
+		v.From = query.Get("from")
+		v.after.name = cmp.Or(v.From, v.after.name)
+	}
+	if v.after.name != "" && v.Order.Column() != "name" {
+		var err error
+		if v.after.value, err = strconv.ParseInt(query.Get("key"), 10, 64); err != nil {
+			return v, badRequest("The address of this page is incomplete. Begin at the first page.")
+		}
+	}
+	return v, nil
+}
+
+// link returns the address of the page that begins after a key; dir is the directory's address.
+func (v view) link(dir string, after sortKey) string {
+	query := url.Values{}
+	if v.Order != byName {
+		query.Set("sort", string(v.Order))
+	}
+	if v.Filter != "" {
+		query.Set("filter", v.Filter)
+	}
+	if after.name != "" {
+		query.Set("after", after.name)
+		if v.Order.Column() != "name" {
+			query.Set("key", strconv.FormatInt(after.value, 10))
+		}
+	}
+	return strings.TrimSuffix(dir+"?"+query.Encode(), "?")
+}
+
+// listed is an entry of a page. It is a copy, because a FileInfo keeps its neighbours in memory.
+type listed struct {
+	sortKey
+	attr client.Attr
+}
+
+// listPage is a page of a directory.
+type listPage struct {
+	entries []listed
+	next    sortKey // the next page begins after it; without a name: there is none
+	// searched, unless 0, is the number of names after which the search for matches has paused.
+	searched int64
+}
+
+// tree is the part of client.Client that lists directories.
+type tree interface {
+	Peek(ctx context.Context, path string, noFollow bool) (*client.FileInfo, error)
+	ReadDirFunc(ctx context.Context, path, after string, each func(*client.FileInfo) error) error
+}
+
+// lister makes the pages of directories for all users. It is safe for concurrent use.
+type lister struct {
+	maxEntries int64         // scanEntries, except in tests
+	scans      chan struct{} // has an element for each scan under way
+}
+
+func newLister() *lister {
+	return &lister{maxEntries: scanEntries, scans: make(chan struct{}, scansAtOnce)}
+}
+
+// list returns a page of a directory. It never returns a page that is sorted over only a part of it.
+func (l *lister) list(ctx context.Context, t tree, dir string, v view) (listPage, error) {
+	if v.Order != byName || v.Filter != "" {
+		select {
+		case l.scans <- struct{}{}:
+			defer func() { <-l.scans }()
+		case <-time.After(scanWait):
+			return listPage{}, mistake{http.StatusTooManyRequests, "The gateway is busy sorting or filtering other directories. Try again in a moment."}
+		case <-ctx.Done():
+			return listPage{}, ctx.Err()
+		}
+	}
+	if v.Order == byName {
+		return l.inNameOrder(ctx, t, dir, v)
+	}
+	return l.sorted(ctx, t, dir, v)
+}
+
+// inNameOrder reads until the page is full. If a filter finds too few matches within the limits,
+// the next page continues the search.
+func (l *lister) inNameOrder(ctx context.Context, t tree, dir string, v view) (page listPage, _ error) {
+	matches, deadline := nameFilter(v.Filter), time.Now().Add(scanTime)
+	if checkName(v.From) == nil && matches(v.From) {
+		if info, err := t.Peek(ctx, child(dir, v.From), true); err == nil {
+			page.entries = append(page.entries, listed{sortKey{name: v.From}, info.Attr})
+		}
+	}
+	var previous sortKey
+	var scanned int64
+	err := t.ReadDirFunc(ctx, dir, v.after.name[:min(len(v.after.name), dfs.NameMax)], func(info *client.FileInfo) error {
+		switch match := matches(info.Name()); {
+		case match && len(page.entries) == namesAtATime:
+			page.next = previous
+			return fs.SkipAll
+		case match:
+			page.entries = append(page.entries, listed{sortKey{name: strings.Clone(info.Name())}, info.Attr})
+		case scanned >= l.maxEntries || scanned > 0 && time.Now().After(deadline):
+			page.next, page.searched = previous, scanned
+			return fs.SkipAll
+		}
+		previous.name = info.Name()
+		scanned++
+		return nil
+	})
+	return page, err
+}
+
+// sorted reads the whole directory, and holds at most two pages of entries while it does.
+func (l *lister) sorted(ctx context.Context, t tree, dir string, v view) (page listPage, _ error) {
+	const instead = " Listing and filtering by name from A to Z work at any size, and 'dfs ls' sorts with -S and -t."
+	matches, deadline := nameFilter(v.Filter), time.Now().Add(scanTime)
+	trim := func() {
+		slices.SortFunc(page.entries, func(a, b listed) int { return v.Order.compare(a.sortKey, b.sortKey) })
+		if len(page.entries) > namesAtATime {
+			page.entries = page.entries[:namesAtATime]
+			page.next = page.entries[namesAtATime-1].sortKey
+		}
+	}
+	var scanned int64
+	err := t.ReadDirFunc(ctx, dir, "", func(info *client.FileInfo) error {
+		key := v.Order.keyOf(info.Name(), &info.Attr)
+		switch scanned++; {
+		case scanned > l.maxEntries:
+			return mistake{http.StatusUnprocessableEntity, "This directory is too large to sort: the limit is " + number(l.maxEntries) + " entries." + instead}
+		case time.Now().After(deadline):
+			return mistake{http.StatusUnprocessableEntity, "This directory cannot be sorted now: reading it takes longer than " + span(scanTime) + "." + instead}
+		case v.after.name != "" && v.Order.compare(key, v.after) <= 0: // on an earlier page
+		case page.next.name != "" && v.Order.compare(key, page.next) > 0: // on a later page
+		case matches(key.name):
+			key.name = strings.Clone(key.name)
+			if page.entries = append(page.entries, listed{key, info.Attr}); len(page.entries) == 2*namesAtATime {
+				trim()
+			}
+		}
+		return nil
+	})
+	trim()
+	return page, err
+}
+
+// columnHeader is the head of a column by which a listing can be sorted.
+type columnHeader struct {
+	Label, Link string
+	Sorted      string // the value of aria-sort; empty: the listing is sorted by another column
+}
+
+// header returns the head of a column. Its link chooses the order first, or reverses the listing if
+// that is sorted by the column already.
+func (v view) header(dir, label string, first sortOrder) columnHeader {
+	h, other := columnHeader{Label: label}, view{Order: first, Filter: v.Filter}
+	switch {
+	case v.Order.Column() != first.Column():
+	case v.Order.descending():
+		h.Sorted, other.Order = "descending", sortOrder(first.Column())
+	default:
+		h.Sorted, other.Order = "ascending", "-"+v.Order
+	}
+	h.Link = other.link(dir, sortKey{})
+	return h
+}
