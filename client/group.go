@@ -51,8 +51,9 @@ func (c *Client) ListMasters(ctx context.Context) (all []MasterInfo, err error) 
 	return all, err
 }
 
-// ProbeMaster asks the master at an address whether it is the leader. It works without a quorum, and
-// does not retry: an error means that no master of this cluster answered there before ctx ended.
+// ProbeMaster asks the master at an address whether it is the leader. It works without a quorum,
+// and does not retry: an error means that no master of this cluster answered there before ctx
+// ended.
 func (c *Client) ProbeMaster(ctx context.Context, addr string) (leads bool, err error) {
 	if err = c.masters.Probe(ctx, addr); errors.Is(err, dfserr.ErrNotLeader) {
 		return false, nil

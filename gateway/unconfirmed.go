@@ -9,8 +9,8 @@ import (
 )
 
 // While the cluster has no leader, no master can confirm a sign-in, yet that is when operators need
-// the pages about the cluster. A sign-in that was valid when a master last answered keeps them, until
-// it expires. It gets no client, and so no access to files.
+// the pages about the cluster. A sign-in that was valid when a master last answered keeps them,
+// until it expires. It gets no client, and so no access to files.
 
 // keepSignIn keeps the pass of a browser after its last request. The rounds of confirm go on asking
 // about it, so the gateway knows at the start of an outage whether the sign-in has ended.

@@ -28,8 +28,8 @@ type Visit struct {
 	Key      string
 	Path     string // the user gets at this directory and what is below it; "/": no limit
 	ReadOnly bool
-	// Unconfirmed marks a browser whose sign-in was valid when a master last answered. FS is nil: it
-	// may see only what the gateway already knows about the cluster.
+	// Unconfirmed marks a browser whose sign-in was valid when a master last answered. FS is nil:
+	// it may see only what the gateway already knows about the cluster.
 	Unconfirmed bool
 	// Base is the gateway's address as the user has it, which may be a proxy's: scheme, host, and a
 	// path without a slash at its end.

@@ -17,8 +17,8 @@ const (
 	// minSilence is how long a chunkserver must be silent to count as unreachable. A new leader
 	// reports every chunkserver as away until it has reconnected.
 	minSilence = 3 * time.Second
-	// newLeaderFor is how long a leader's counts of chunks may stem from before all chunkservers had
-	// reconnected to it.
+	// newLeaderFor is how long a leader's counts of chunks may stem from before all chunkservers
+	// had reconnected to it.
 	newLeaderFor = time.Minute
 	// copyRateLag is how long the reported copy rate stays above zero after the last copy.
 	copyRateLag = 15 * time.Second
@@ -258,7 +258,8 @@ func (l *eventLog) recordRebalance(b *client.RebalanceReport) {
 
 // recordChunks records the counts of damaged chunks, and their repair.
 func (l *eventLog) recordChunks(r *client.ClusterReport) {
-	provisional := l.now.Sub(l.leaderSince) < newLeaderFor && (!r.RepairsScanned || slices.ContainsFunc(r.Servers, reconnecting))
+	// Waiting for a chunkserver that has just gone also puts its event before those that it causes.
+	provisional := slices.ContainsFunc(r.Servers, reconnecting) || l.now.Sub(l.leaderSince) < newLeaderFor && !r.RepairsScanned
 	trackCount := func(name string, n int64, s severity, ended string) {
 		if n == 0 || !provisional {
 			l.track(l.cluster, name, n > 0, s, "The cluster has "+count(n, name+" chunk"), ended)

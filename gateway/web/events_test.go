@@ -30,6 +30,7 @@ func TestEvents(t *testing.T) {
 		want   []string
 	}{
 		{"first report", func() { m.masters[2].Full = true }, []string{"Master 10.0.0.3:7400 is running out of disk space (already in the gateway's first report)"}},
+		{"just gone", func() { now, a.State, r.UnderReplicated = now.Add(time.Hour), "away", 29 }, nil},
 		{"silent", func() { a.State, a.LastHeartbeat, r.UnderReplicated = "away", 4*time.Second, 29 }, []string{
 			"Chunkserver 10.0.0.8:7410 is unreachable", "The cluster has 29 under-replicated chunks",
 		}},

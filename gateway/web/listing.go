@@ -16,8 +16,9 @@ import (
 )
 
 // Sorted and filtered listings. The master lists a directory by name only. For any other order the
-// gateway reads the whole directory for each page, and keeps only that page's entries. A page begins
-// after the sort key of the previous page's last entry, so changes in the directory do not shift it.
+// gateway reads the whole directory for each page, and keeps only that page's entries. A page
+// begins after the sort key of the previous page's last entry, so changes in the directory do not
+// shift it.
 
 const (
 	// namesAtATime is how many names a page of a directory has.
@@ -79,8 +80,8 @@ func (o sortOrder) compare(a, b sortKey) int {
 	return cmp.Or(cmp.Compare(a.value, b.value), strings.Compare(a.name, b.name))
 }
 
-// nameFilter returns a test for names that ignores case. A pattern with * must match the whole name,
-// and any other pattern a part of it.
+// nameFilter returns a test for names that ignores case. A pattern with * must match the whole
+// name, and any other pattern a part of it.
 func nameFilter(pattern string) func(name string) bool {
 	pattern = strings.ToLower(pattern)
 	first, last := strings.Index(pattern, "*"), strings.LastIndex(pattern, "*")
@@ -171,7 +172,8 @@ func newLister() *lister {
 	return &lister{maxEntries: scanEntries, scans: make(chan struct{}, scansAtOnce)}
 }
 
-// list returns a page of a directory. It never returns a page that is sorted over only a part of it.
+// list returns a page of a directory. It never returns a page that is sorted over only a part of
+// it.
 func (l *lister) list(ctx context.Context, t tree, dir string, v view) (listPage, error) {
 	if v.Order != byName || v.Filter != "" {
 		select {

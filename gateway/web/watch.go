@@ -131,8 +131,8 @@ func (w *watch) run(ctx context.Context) {
 	}
 }
 
-// poll asks for one report. While it is overdue, poll probes the masters, so that the pages need not
-// wait for the timeout to say which are down.
+// poll asks for one report. While it is overdue, poll probes the masters, so that the pages need
+// not wait for the timeout to say which are down.
 func (w *watch) poll(ctx context.Context) {
 	var report *client.ClusterReport
 	var masters []client.MasterInfo

@@ -68,7 +68,8 @@ type route struct {
 	serve func(q *request, rest string)
 }
 
-// aboutCluster reports whether a route's page is made from the watch alone, without the user's client.
+// aboutCluster reports whether a route's page is made from the watch alone, without the user's
+// client.
 func (r Route) aboutCluster() bool {
 	return slices.Contains([]string{"/", "/servers", "/servers/master/*", "/servers/*", "/activity", "/events"}, r.Pattern)
 }
