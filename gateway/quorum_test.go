@@ -14,12 +14,14 @@ import (
 	"dfs/client"
 	"dfs/gateway/web"
 	"dfs/internal/bubble"
+	"dfs/internal/suite"
 	"dfs/testcluster"
 )
 
 // TestSignInWithoutQuorum: 25 seconds after the quorum was lost, a browser that was signed in got
 // only a 503 page, when its user needed the overview most.
 func TestSignInWithoutQuorum(t *testing.T) {
+	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {
 		r, ctx := &rig{T: t}, t.Context()
 		cluster, err := testcluster.Start(ctx, testcluster.Config{

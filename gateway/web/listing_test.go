@@ -14,6 +14,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/bubble"
+	"dfs/internal/suite"
 )
 
 func TestNameFilter(t *testing.T) {
@@ -48,6 +49,7 @@ func (v *visitor) allPages(target string, between func()) (names []string, pages
 }
 
 func TestSortedListings(t *testing.T) {
+	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {
 		_, root := startCluster(t, 1)
 		s := newSite(t, root, "/d")
