@@ -28,6 +28,9 @@ type Visit struct {
 	Key      string
 	Path     string // the user gets at this directory and what is below it; "/": no limit
 	ReadOnly bool
+	// Unconfirmed marks a browser whose sign-in was valid when a master last answered. FS is nil:
+	// it may see only what the gateway already knows about the cluster.
+	Unconfirmed bool
 	// Base is the gateway's address as the user has it, which may be a proxy's: scheme, host, and a
 	// path without a slash at its end.
 	Base url.URL
@@ -53,8 +56,9 @@ type Tokens interface {
 // Handler serves requests whose user is known. The request's context ends when the key does.
 type Handler interface {
 	Serve(w http.ResponseWriter, r *http.Request, v *Visit)
-	// Refuse answers a request that does not get in, in the door's own form. status is 401 for no
-	// proof or a bad one, 403 for what may not come from there, 503 while the masters are away.
+	// Refuse answers a request that does not get in, in the door's own form. status is 400 for a
+	// malformed request, 401 for no proof or a bad one, 403 for what may not come from there, 503
+	// while the masters are away.
 	Refuse(w http.ResponseWriter, r *http.Request, status int, why string)
 }
 
