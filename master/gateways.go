@@ -2,6 +2,7 @@ package master
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -63,4 +64,24 @@ func (g *gateways) serving(k key) (addresses []string) {
 		}
 	}
 	return addresses
+}
+
+// gatewaysReturn is how long gateways take to call a new leader: they do so every five seconds.
+const gatewaysReturn = 6 * time.Second
+
+// awaitGateways keeps a leader that has just taken over from saying that no gateway runs.
+func (l *leader) awaitGateways(ctx context.Context) {
+	for l.shared.Load() && time.Since(l.started) < gatewaysReturn && !l.gateways.any() {
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (g *gateways) any() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.heard) > 0
 }

@@ -85,6 +85,7 @@ func (l *leader) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.M
 	if err := cmp.Or(l.knowsKeys(), checkKeyRequest(r)); err != nil {
 		return nil, err
 	}
+	l.awaitGateways(ctx)
 	salt := sha256.Sum256(r.GetNonce())
 	id, cmd, err := l.planKey(ctx, r, salt[:])
 	if err != nil {
@@ -245,6 +246,7 @@ func (l *leader) ownKey(ctx context.Context, v *fsm.View, c *dfsv1.Caller, id st
 }
 
 func (l *leader) listKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv1.ListKeysReply, error) {
+	l.awaitGateways(ctx)
 	u, err := keyUserOf(ctx, r.GetCaller())
 	if err != nil {
 		return nil, err

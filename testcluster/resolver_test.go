@@ -130,3 +130,22 @@ func TestNewChunksWhenTheLeadersMachineVanishes(t *testing.T) {
 		}
 	})
 }
+
+// A new leader used to say that no gateway runs, because none had called it yet.
+func TestGatewaysAfterAHandOver(t *testing.T) {
+	threeMasters(t, Config{Chunkservers: 1}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+		c := cl.dial(ctx, t)
+		leadFrom(ctx, t, cl, c, (cl.leader()+1)%3)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() {
+			time.Sleep(4 * time.Second)
+			if _, err := c.Gateway().Keep(ctx, "http://gateway:7440", nil); err != nil {
+				t.Error(err)
+			}
+		})
+		if found, err := c.Gateways(ctx); err != nil || len(found) != 1 {
+			t.Errorf("gateways %v, error %v", found, err)
+		}
+	})
+}
