@@ -13,7 +13,7 @@ SOAK     ?= 30m
 TRIALS   ?= 30
 CHAOS    ?= 5m
 FREEZES  ?= 100
-HOST_TESTS := FirstDay|ThreeMachines|MachineReplaced|CablePulled|HalfSwitchedOff|NewAddresses|Names|NothingReadable|BadLine|Renewal
+HOST_TESTS := FirstDay|ThreeMachines|MachineReplaced|CablePulled|HalfSwitchedOff|NewAddresses|Names|NothingReadable|BadLine|Renewal|LocksInAnOutage
 AXE      := out/axe-core-4.14.1.js
 AXE_SUM  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
 # The slowest packages come first, so that the others run beside them.

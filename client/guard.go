@@ -80,16 +80,15 @@ func (l *Lock) take(ctx context.Context, wait bool) (_ context.Context, err erro
 	if err != nil {
 		return nil, bare(err)
 	}
-	held, cancel := context.WithCancelCause(ctx)
-	sure, err := f.open.Locks.Begin(held)
+	certain, err := f.open.Locks.Certain(ctx)
 	if err != nil {
-		cancel(err)
 		return nil, err
 	}
-	context.AfterFunc(sure.Ctx, func() { cancel(ErrLocksLost) })
+	held, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(certain, func() { cancel(ErrLocksLost) })
 	l.end = func() {
+		stop()
 		cancel(nil)
-		_ = sure.End(nil)
 	}
 	return held, nil
 }

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"os"
 
 	"dfs/client/masters"
@@ -210,21 +209,10 @@ func (f *File) MayChange(ctx context.Context) error {
 	return f.UnderLocks(ctx, func(context.Context) error { return nil })
 }
 
-// UnderLocks runs a change of the file that does not go through the File: ErrLocksLost once this
-// client has lost locks on the file. The change's context ends when it may have; if they are then
-// confirmed, the change runs again, after what it had under way has happened or never will.
+// UnderLocks runs a change of the file that this client makes by other calls than the File's, such
+// as Inodes.Truncate. Like a write, the change waits while the masters are down, and takes no effect
+// once this client's locks on the file have passed on. If they are lost, its context ends and the
+// error is ErrLocksLost.
 func (f *File) UnderLocks(ctx context.Context, change func(context.Context) error) error {
-	for {
-		u, err := f.open.Locks.Begin(ctx)
-		if err == nil {
-			err = change(u.Ctx)
-		}
-		lost := errors.Is(err, ErrLocksLost)
-		if err = u.End(err); lost || !errors.Is(err, ErrLocksLost) {
-			return pathErr("write", f.name, err)
-		}
-		if err := f.open.Locks.AwaitFence(ctx); err != nil {
-			return pathErr("write", f.name, err)
-		}
-	}
+	return pathErr("write", f.name, f.open.Locks.Change(ctx, change))
 }

@@ -414,7 +414,7 @@ func TestWritesUnderALockOutliveTheMaster(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+			inMemory(t, Config{Chunkservers: 3, Client: likeMounts}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				a, b := two(ctx, t, cl)
 				defer a.Close()
 				defer b.Close()
@@ -485,12 +485,15 @@ type section struct {
 	read      uint64
 	wrote     bool // the write of read+1 was acknowledged
 	attempted bool
+	appended  bool // the append of the token was acknowledged
 }
 
-// TestLockSimulation has clients count in files, each step under a lock, while the master restarts,
-// chunkservers die and stop, and clients are cut off, also for so long that they lose their locks:
-// then they open the file anew. No two may have been in a file at the same time: in the order of
-// the locks' tokens the numbers only grow, by what was acknowledged.
+// TestLockSimulation has clients count in files, each step under a lock, while masters restart or
+// stay down, chunkservers die and stop, frames arrive late, and clients are cut off, also for so
+// long that they lose their locks: then they open the file again. A step appends its token and
+// writes the number, by a write or a stream that it may give up. No two clients may have been in a
+// file at the same time: in the order of the locks' tokens the numbers only grow, by what was
+// acknowledged, and the tokens are in the file in that order, each at most once.
 func TestLockSimulation(t *testing.T) {
 	first, n := uint64(1), 2
 	if s := os.Getenv("DFS_SIM_SEEDS"); s != "" {
@@ -505,7 +508,9 @@ func TestLockSimulation(t *testing.T) {
 	}
 	for seed := first; seed < first+uint64(n); seed++ {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
-			cfg := Config{Chunkservers: 4, MasterCount: 1 + 2*int(seed%2), Client: func(c *client.Config) { c.OpTimeout = 10 * time.Minute }}
+			cfg := Config{Chunkservers: 4, MasterCount: 1 + 2*int(seed%2), Client: func(c *client.Config) {
+				c.OpTimeout, c.CacheNames = 10*time.Minute, c.Name == "client-0" || c.Name == "client-1" // two are like mounts
+			}}
 			inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) { simulateLocks(ctx, t, cl, seed) })
 		})
 	}
@@ -514,6 +519,7 @@ func TestLockSimulation(t *testing.T) {
 const (
 	lockSimClients = 4
 	lockSimSteps   = 15
+	lockSimTokens  = 100_000 // where the tokens begin in a file
 )
 
 // counted is a file in which clients count.
@@ -531,7 +537,7 @@ func simulateLocks(ctx context.Context, t *testing.T, cl *Cluster, seed uint64) 
 	check(t, err)
 	defer setup.Close()
 	for _, f := range files {
-		check(t, chunked(ctx, t, setup, f.path, make([]byte, 100_000)).Close())
+		check(t, chunked(ctx, t, setup, f.path, make([]byte, lockSimTokens)).Close())
 	}
 	stop := make(chan struct{})
 	var faults, workers sync.WaitGroup
@@ -559,6 +565,7 @@ func simulateLocks(ctx context.Context, t *testing.T, cl *Cluster, seed uint64) 
 		b, err := setup.ReadFile(ctx, f.path)
 		check(t, err)
 		f.check(t, seed, binary.BigEndian.Uint64(b))
+		f.checkTokens(t, seed, b[lockSimTokens:])
 	}
 	t.Logf("seed %d: faults %v, lost locks %v", seed, fired, lost)
 }
@@ -609,12 +616,35 @@ func (f *counted) step(ctx context.Context, file *client.File, rng *rand.Rand) (
 	}
 	s.read = binary.BigEndian.Uint64(b)
 	time.Sleep(time.Duration(rng.IntN(4000)) * time.Millisecond)
-	binary.BigEndian.PutUint64(b, s.read+1)
-	s.attempted = true
-	if _, err := file.WriteAt(b, 0); err != nil {
+	if _, err := file.ReadAt(b, 0); err != nil {
 		return false, err
 	}
-	s.wrote = true
+	reread := binary.BigEndian.Uint64(b)
+	// Either change may be given up, as a killed program's is.
+	limit := func() (context.Context, context.CancelFunc) {
+		if rng.IntN(4) > 0 {
+			return context.WithCancel(ctx)
+		}
+		return context.WithTimeout(ctx, time.Duration(rng.IntN(2000))*time.Microsecond)
+	}
+	actx, cancel := limit()
+	defer cancel()
+	_, err = file.Append(actx, binary.BigEndian.AppendUint64(nil, uint64(s.token)))
+	if s.appended = err == nil; err != nil && actx.Err() == nil {
+		return false, err
+	}
+	if s.appended && reread != s.read { // the lock was still held after the second read
+		return false, fmt.Errorf("the number has changed from %d to %d under the lock with token %d", s.read, reread, s.token)
+	}
+	if s.appended {
+		wctx, cancel := limit()
+		defer cancel()
+		s.attempted = true
+		err = writeNumber(file.WithContext(wctx), s.read+1, rng)
+		if s.wrote = err == nil; err != nil && wctx.Err() == nil {
+			return false, err
+		}
+	}
 	// A lock that is lost after the write was acknowledged makes no difference to the step.
 	if f.bytes {
 		err = file.UnlockRange(ctx, 0, client.LastByte)
@@ -622,6 +652,35 @@ func (f *counted) step(ctx context.Context, file *client.File, rng *rand.Rand) (
 		err = file.Unlock(ctx)
 	}
 	return true, err
+}
+
+// writeNumber writes the number at the start of a file that has just been opened.
+func writeNumber(file *client.File, n uint64, rng *rand.Rand) (err error) {
+	b := binary.BigEndian.AppendUint64(nil, n)
+	if rng.IntN(2) == 0 {
+		_, err = file.WriteAt(b, 0)
+	} else {
+		_, err = file.ReadFrom(bytes.NewReader(b))
+	}
+	return err
+}
+
+// checkTokens wants each acknowledged append in the file, and no append twice or late.
+func (f *counted) checkTokens(t *testing.T, seed uint64, data []byte) {
+	t.Helper()
+	var tokens []dfs.Index
+	for b := range slices.Chunk(data, 8) {
+		token := dfs.Index(binary.BigEndian.Uint64(b))
+		if n := len(tokens); n > 0 && token <= tokens[n-1] {
+			t.Errorf("seed %d: %s: token %d was appended after token %d", seed, f.path, token, tokens[n-1])
+		}
+		tokens = append(tokens, token)
+	}
+	for _, s := range f.sections {
+		if s.appended && !slices.Contains(tokens, s.token) {
+			t.Errorf("seed %d: %s: the append of token %d is lost", seed, f.path, s.token)
+		}
+	}
 }
 
 // check wants no step to be lost, and none to be made by two.
@@ -668,7 +727,7 @@ func lockFaults(ctx context.Context, t *testing.T, cl *Cluster, rng *rand.Rand, 
 	for wait(500, 8000) {
 		server, host := rng.IntN(cl.Chunkservers()), ClientHost(1+rng.IntN(lockSimClients))
 		leads := max(0, cl.leader())
-		switch kind := rng.IntN(8); {
+		switch kind := rng.IntN(11); {
 		case kind < 2:
 			fired["kill chunkserver"]++
 			must(cl.KillChunkserver(ctx, server))
@@ -689,6 +748,32 @@ func lockFaults(ctx context.Context, t *testing.T, cl *Cluster, rng *rand.Rand, 
 			cl.Net.Cut(masterHost(leads), host)
 			wait(1000, 70_000)
 			cl.Net.Heal(masterHost(leads), host)
+		case kind < 8:
+			fired["no quorum"]++
+			down := []int{leads}
+			if len(cl.Masters()) > 1 {
+				down = append(down, (leads+1)%3)
+			}
+			for _, i := range down {
+				cl.killMaster(i)
+			}
+			wait(20_000, 70_000)
+			var started sync.WaitGroup
+			for _, i := range down {
+				started.Go(func() { must(cl.startMaster(ctx, i)) })
+			}
+			started.Wait()
+		case kind < 10:
+			fired["delay frames"]++
+			delay := time.Duration(100+rng.IntN(2000)) * time.Millisecond
+			for _, d := range []time.Duration{delay, 0} {
+				for i := range cl.Chunkservers() {
+					for j := range lockSimClients {
+						cl.Net.SetDelay(ClientHost(1+j), ChunkserverHost(i), d)
+					}
+				}
+				wait(1000, 1001+int(20*d/time.Millisecond))
+			}
 		default:
 			fired["cut client from all"]++
 			hosts := []string{masterHost(0), masterHost(1), masterHost(2)}

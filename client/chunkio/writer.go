@@ -80,8 +80,8 @@ type Writer struct {
 // Guard decides whether a mutation may be sent, or sent again. It is asked after the configuration
 // has been learnt under which that would be, must not block, and must not call the Writer.
 type Guard interface {
-	// MaySend returns nil when it may; ErrBusy when that is not known until news is closed; any
-	// other error ends the mutation.
+	// MaySend returns nil when it may; ErrBusy when that is not known yet; any other error ends the
+	// mutation. After ErrBusy it is asked again every guardPoll, and when news, unless nil, is closed.
 	MaySend() (news <-chan struct{}, err error)
 }
 
@@ -138,15 +138,17 @@ func (w *Writer) Do(ctx context.Context, m Mutation) (Result, error) {
 	return p.Wait(ctx)
 }
 
-// Start sends a mutation once there is room in the window and nothing outstanding overlaps it; ctx
-// bounds that wait. From then on it is retried until it is acknowledged, refused, or the
+// Start sends a mutation once there is room in the window, nothing outstanding overlaps it and its
+// Guard agrees; ctx bounds that wait, and OpTimeout the wait for the Guard. From then on it is retried until it is acknowledged, refused, or the
 // operation's time is up, whether anyone waits or not. Data is freed when that is known, or when
 // Start fails.
 func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
+	var heldAt time.Time // when the Guard first held the mutation back
 	w.mu.Lock()
 	for {
 		changed, chunk := (<-chan struct{})(w.changed), w.loc.Chunk
 		var kept *stream // what is in the way may be
+		var poll <-chan time.Time
 		if w.roomLocked(&m) {
 			if m.Guard == nil {
 				break
@@ -155,12 +157,15 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 			if err == nil {
 				break
 			}
-			if !errors.Is(err, dfserr.ErrBusy) {
+			if heldAt.IsZero() {
+				heldAt = time.Now()
+			}
+			if !errors.Is(err, dfserr.ErrBusy) || time.Since(heldAt) > w.x.cfg.OpTimeout {
 				w.mu.Unlock()
 				m.Data.Free()
 				return nil, err
 			}
-			changed = news
+			changed, poll = news, time.After(guardPoll)
 		} else {
 			kept = w.queue[len(w.queue)-1].stream
 		}
@@ -170,6 +175,7 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 		}
 		select {
 		case <-changed:
+		case <-poll:
 		case <-ctx.Done():
 			m.Data.Free()
 			return nil, dfserr.Errorf(ctx.Err(), "write to chunk %s", chunk)
@@ -426,7 +432,7 @@ func (w *Writer) recover() {
 				w.failLocked(q, q.version, q.failure, 0)
 			case q.abandoned: // it has never left, and a fence that has counted it would not stop it
 				w.finishLocked(q, Result{}, context.Canceled)
-			case errors.Is(refused, dfserr.ErrBusy):
+			case errors.Is(refused, dfserr.ErrBusy) && !time.Now().After(q.deadline):
 				held = append(held, q)
 			case refused != nil:
 				w.finishLocked(q, Result{}, refused)

@@ -45,7 +45,7 @@ var errInInode = errors.New("file is in its inode")
 func (f *File) appendSome(ctx context.Context, p []byte, whole bool) (off int64, n int, err error) {
 	f.Changed()
 	defer f.Changed()
-	err = f.changeOnceSure(ctx, func(ctx context.Context) (err error) {
+	err = f.change(ctx, func(ctx context.Context) (err error) {
 		off, n, err = f.appendStep(ctx, p, whole)
 		return err
 	})
@@ -114,7 +114,7 @@ func (f *File) appendInline(ctx context.Context, p []byte) (off int64, done bool
 	if len(p) <= dfs.InlineMax {
 		off, err := f.writeInline(ctx, p, 0, true)
 		if !leavesInode(err) {
-			return off, err == nil, afterSending(err)
+			return off, err == nil, err
 		}
 	}
 	if err := f.leaveInode(ctx); err != nil {
@@ -125,11 +125,10 @@ func (f *File) appendInline(ctx context.Context, p []byte) (off int64, done bool
 
 // appendFrame sends one APPEND and waits for it.
 func (f *File) appendFrame(ctx context.Context, w *chunkio.Writer, p []byte, minOff int64) (chunkio.Result, error) {
-	res, err := f.perform(ctx, w, chunkio.Mutation{
+	return f.perform(ctx, w, chunkio.Mutation{
 		Kind: dfsv1.MutationKind_APPEND, Len: int64(len(p)), Data: mem.BufferSlice{f.copied(p)}, CRC: dfs.CRC(p), MinOff: minOff,
 		Sync: f.toSync(),
 	})
-	return res, afterSending(err)
 }
 
 // appendFull deals with a chunk that has no room for p: a record leaves the rest of the chunk as

@@ -3,7 +3,6 @@ package files
 import (
 	"cmp"
 	"context"
-	"errors"
 	"sync/atomic"
 
 	"dfs/client/internal/task"
@@ -13,7 +12,6 @@ import (
 	"dfs/client/pending"
 	"dfs/internal/boottime"
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -196,61 +194,11 @@ func (f *File) Await(ctx context.Context, p masters.Promise) error {
 	return f.Failure()
 }
 
-// begin begins a change of the bytes, under the locks that the client may have on the file. end
-// follows, unless there is an error.
-func (f *File) begin(ctx context.Context) (locks.Change, error) {
-	f.changing.Add(1)
-	u, err := f.Locks.Begin(ctx)
-	if err != nil {
-		f.changing.Add(-1)
-	}
-	return u, err
-}
-
-// end ends the change and returns its error.
-func (f *File) end(u locks.Change, err error) error {
-	f.changing.Add(-1)
-	return u.End(err)
-}
-
-// change is begin and end around a function.
+// change runs a change of the bytes, under the locks that the client may have on the file.
 func (f *File) change(ctx context.Context, do func(context.Context) error) error {
-	u, err := f.begin(ctx)
-	if err != nil {
-		return err
-	}
-	return f.end(u, do(u.Ctx))
-}
-
-// changeOnceSure is change for a function that marks by afterSending the errors after which its
-// bytes may still arrive. Given up with another one, because the locks have come into doubt, it is
-// made again when they are confirmed.
-func (f *File) changeOnceSure(ctx context.Context, do func(context.Context) error) error {
-	for {
-		again := false
-		err := f.change(ctx, func(ctx context.Context) error {
-			err := do(ctx)
-			_, left := errors.AsType[sentError](err)
-			again = !left && !errors.Is(err, dfserr.ErrLocksLost)
-			return err
-		})
-		if !again || !errors.Is(err, dfserr.ErrLocksLost) {
-			return err
-		}
-	}
-}
-
-// sentError is that of a call that has carried a caller's bytes.
-type sentError struct{ error }
-
-func (e sentError) Unwrap() error { return e.error }
-
-// afterSending marks an error as a sentError; nil stays nil.
-func afterSending(err error) error {
-	if err == nil {
-		return nil
-	}
-	return sentError{err}
+	f.changing.Add(1)
+	defer f.changing.Add(-1)
+	return f.Locks.Change(ctx, do)
 }
 
 // Close ends a handle whose writes have been awaited; ok says that none has failed. In the same

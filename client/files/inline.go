@@ -22,7 +22,7 @@ func (f *File) writeInlineAt(ctx context.Context, p []byte, off int64) (done boo
 	}
 	if off+int64(len(p)) <= dfs.InlineMax {
 		if _, err := f.writeInline(ctx, p, off, false); !leavesInode(err) {
-			return err == nil, afterSending(err)
+			return err == nil, err
 		}
 	}
 	return false, f.leaveInode(ctx)

@@ -46,7 +46,7 @@ func (s *Stream) Send(ctx context.Context, buf *[]byte, off int64) error {
 	f, data := s.f, s.f.t.buffers.Own(buf)
 	defer data.Free()
 	// The change ends when the frame has left. Its Guard stays with it, and Reap sees its end.
-	return f.changeOnceSure(ctx, func(ctx context.Context) error {
+	return f.change(ctx, func(ctx context.Context) error {
 		f.Changed()
 		if done, err := f.writeInlineAt(ctx, *buf, off); done || err != nil {
 			f.Changed()

@@ -3,6 +3,7 @@ package files
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"math"
 
@@ -10,6 +11,7 @@ import (
 	"dfs/client/metacache"
 	"dfs/client/pending"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -32,15 +34,17 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 		return err
 	}
 	defer release()
-	u, err := f.begin(ctx)
-	if err != nil {
+	err = f.change(ctx, func(ctx context.Context) error {
+		f.Changed()
+		defer f.Changed()
+		done := f.cutting(size)
+		err := f.t.TruncatePath(f.t.changing(ctx, f.id), f.Caller, masters.Told, &dfsv1.TruncateRequest{Ref: f.ref(), Length: size, HandleInode: uint64(f.id)})
+		done(err)
+		return err
+	})
+	if errors.Is(err, dfserr.ErrLocksLost) {
 		return f.Failed(ctx, err)
 	}
-	f.Changed()
-	defer f.Changed()
-	done := f.cutting(size)
-	err = f.end(u, f.t.TruncatePath(f.t.changing(u.Ctx, f.id), f.Caller, masters.Told, &dfsv1.TruncateRequest{Ref: f.ref(), Length: size, HandleInode: uint64(f.id)}))
-	done(err)
 	return err
 }
 

@@ -40,29 +40,34 @@ func (f *File) write(ctx context.Context, p []byte, off int64, behind bool) (n i
 	if len(p) == 0 {
 		return 0, nil
 	}
-	u, err := f.begin(ctx)
-	if err != nil {
-		return 0, f.Failed(ctx, err)
-	}
+	err = f.change(ctx, func(ctx context.Context) (err error) {
+		n, err = f.writeSpan(ctx, p, off, behind)
+		return err
+	})
+	return n, f.Failed(ctx, err)
+}
+
+// writeSpan writes to the inode or to chunks, wherever the bytes belong.
+func (f *File) writeSpan(ctx context.Context, p []byte, off int64, behind bool) (n int, err error) {
 	f.outdated()
 	defer f.outdated()
 	f.t.Contents.Writing(f.id, f, off)
-	done := behind && f.writeWhole(u.Ctx, p, off)
+	done := behind && f.writeWhole(ctx, p, off)
 	if !done {
-		done, err = f.writeInlineAt(u.Ctx, p, off)
+		done, err = f.writeInlineAt(ctx, p, off)
 	}
 	switch {
 	case done:
 		n = len(p)
 	case err != nil:
 	case behind:
-		n, err = f.writeChunksBehind(u.Ctx, p, off)
+		n, err = f.writeChunksBehind(ctx, p, off)
 	default:
-		n, err = f.writeChunks(u.Ctx, p, off)
+		n, err = f.writeChunks(ctx, p, off)
 	}
-	if err = f.end(u, err); err != nil {
+	if err != nil {
 		f.t.Contents.Drop(f.id)
-		return n, f.Failed(ctx, err)
+		return n, err
 	}
 	f.t.Contents.Wrote(f.id, f, off, p)
 	return n, nil
@@ -189,12 +194,9 @@ func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.C
 	if !f.t.Caches || !f.writes || inline && end > dfs.InlineMax || !inline && (w == nil || (end-1)/f.chunkSize != index || f.pending.DueToAsk()) {
 		return false, nil
 	}
-	u, err := f.begin(never)
-	if err != nil {
-		return false, nil
-	}
-	defer f.end(u, nil)
-	if locks.Guard(u.Ctx) != nil { // a write under locks has to end with the session
+	f.changing.Add(1)
+	defer f.changing.Add(-1)
+	if !f.Locks.None() { // a write under locks has to end with the session
 		return false, nil
 	}
 	f.wantsBehind.Store(true)

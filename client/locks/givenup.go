@@ -94,10 +94,7 @@ func (h Handle) Fence(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.t.callTimeout) // without a master others wait, too, and this goes on
 	defer cancel()
-	if err := h.AwaitFence(ctx); err != nil {
+	if err := h.Release(ctx, nothing()); err != nil {
 		h.t.log.Warn("a change of a file that was given up may still take effect", "inode", h.inode, "error", err)
 	}
 }
-
-// AwaitFence is Fence with the patience of any call.
-func (h Handle) AwaitFence(ctx context.Context) error { return h.Release(ctx, nothing()) }

@@ -2,27 +2,61 @@ package locks
 
 import (
 	"context"
+	"errors"
 
 	"dfs/client/chunkio"
+	"dfs/client/masters"
 	"dfs/internal/dfserr"
 )
 
-// Change is a change of a file's bytes by a client that may have locks on it.
-type Change struct {
-	Ctx context.Context // for the change; below alive, whose end it does not outlive by a moment
-
-	alive  context.Context // ends when the locks may be gone; nil: there are none
-	cancel context.CancelFunc
-	detach func() bool // from the caller's context
+// Change runs a change of the file's bytes: a write, an append, a truncation, a punched hole. If
+// the client has locks on the file, Change binds it to the session that holds them.
+//
+// While the masters do not confirm that session, the change waits, before it starts or wherever it
+// has got to. Its requests are repeated by the retry loops that serve all requests, under their
+// first numbers, so each takes effect once. Chunkservers know no sessions, so a mutation of a chunk
+// is sent only while the session is certain to live (Guard). The masters refuse the calls of a
+// session that has ended, and the context of do ends before the client opens the next one.
+//
+// ErrLocksLost: the session has ended, and the locks with it.
+func (h Handle) Change(ctx context.Context, do func(context.Context) error) error {
+	s, _, err := h.confirmed(ctx)
+	if err != nil {
+		return err
+	}
+	if s == nil {
+		return do(ctx)
+	}
+	life := s.Life()
+	bound, cancel := context.WithCancel(context.WithValue(life, guardKey{}, s))
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	switch err := do(bound); {
+	case err != nil && life.Err() != nil:
+		return dfserr.Errorf(dfserr.ErrLocksLost, "the session ended while the file was being written (%v)", err)
+	case errors.Is(err, context.Canceled) && ctx.Err() != nil:
+		return ctx.Err() // it may be a deadline, which bound does not have
+	default:
+		return err
+	}
 }
 
-// Begin begins one; End ends it. A client that has locks on the file must be sure that it still has
-// them: when it has not heard from a master for so long that its session may have ended, it waits
-// until it has; and a change that is still under way by then is given up. ErrLocksLost when they
-// are gone.
-func (h Handle) Begin(ctx context.Context) (Change, error) {
+// Certain returns a context that ends as soon as the client's locks on the file may have passed to
+// another client. ErrLocksLost: it has none.
+func (h Handle) Certain(ctx context.Context) (context.Context, error) {
+	s, certain, err := h.confirmed(ctx)
+	if s == nil && err == nil {
+		err = dfserr.Errorf(dfserr.ErrLocksLost, "inode %d", h.inode)
+	}
+	return certain, err
+}
+
+// confirmed returns the session that holds the client's locks on the file, nil if there are none.
+// If that session may have ended, it first waits until a master has confirmed it. certain is as of
+// Session.Sure.
+func (h Handle) confirmed(ctx context.Context) (_ *masters.Session, certain context.Context, _ error) {
 	if h.t.noted.Load() == 0 {
-		return Change{Ctx: ctx}, nil
+		return nil, nil, nil
 	}
 	conn := h.t.masters
 	octx, cancel := h.t.tasks.Op(ctx)
@@ -30,40 +64,24 @@ func (h Handle) Begin(ctx context.Context) (Change, error) {
 	for {
 		s := conn.Session() // before the locks are looked at: one that ends in between takes them along
 		if locked, err := h.standing(); !locked {
-			return Change{Ctx: ctx}, err
+			return nil, nil, err
 		}
 		if s == nil { // they are of one that has begun since, unless the client is closed
 			if _, err := conn.OpenSession(octx); err != nil {
-				return Change{}, err
+				return nil, nil, err
 			}
 			continue
 		}
-		alive, news := s.Sure()
-		if alive != nil {
-			c := Change{alive: alive}
-			c.Ctx, c.cancel = context.WithCancel(context.WithValue(alive, guardKey{}, s))
-			c.detach = context.AfterFunc(ctx, c.cancel)
-			return c, nil
+		certain, news := s.Sure()
+		if certain != nil {
+			return s, certain, nil
 		}
 		select {
 		case <-news:
 		case <-octx.Done():
-			return Change{}, conn.GaveUp(octx.Err(), dfserr.Errorf(dfserr.ErrUnavailable, "no master has confirmed the session that holds locks on the file"))
+			return nil, nil, conn.GaveUp(octx.Err(), dfserr.Errorf(dfserr.ErrUnavailable, "no master has confirmed the session that holds locks on the file"))
 		}
 	}
-}
-
-// End ends the change and returns its error.
-func (c Change) End(err error) error {
-	if c.alive == nil {
-		return err
-	}
-	if err != nil && c.alive.Err() != nil {
-		err = dfserr.Errorf(dfserr.ErrLocksLost, "the session may have ended while the file was being written (%v)", err)
-	}
-	c.detach()
-	c.cancel()
-	return err
 }
 
 // guardKey is the key of the Guard in the context of a Change.

@@ -1,6 +1,7 @@
 package locks
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"testing"
@@ -43,32 +44,33 @@ func TestWriteWhileLocksAreLost(t *testing.T) {
 			t.Fatal(err)
 		}
 		table.note(s, owner{inode: 1}, 1)
-		last, begun := Change{}, make(chan struct{})
+		begun := make(chan struct{})
+		begin := sync.OnceFunc(func() { close(begun) })
 		var wg sync.WaitGroup
 		wg.Go(func() {
+			defer begin()
 			for {
-				u, err := h.Begin(t.Context())
-				if err != nil && errors.Is(err, dfserr.ErrLocksLost) {
+				err := h.Change(t.Context(), func(ctx context.Context) error {
+					begin()
+					if g := Guard(ctx); g != s {
+						t.Errorf("after %d losses a write goes on with guard %v", i, g)
+						return dfserr.ErrLocksLost
+					}
+					return nil
+				})
+				if err != nil {
+					if !errors.Is(err, dfserr.ErrLocksLost) {
+						t.Errorf("after %d losses a write goes on: %v", i, err)
+					}
 					return
 				}
-				if err != nil || u.alive == nil {
-					t.Errorf("after %d losses a write goes on with guard %v, error %v", i, u.alive, err)
-					return
-				}
-				if last.alive == nil {
-					close(begun)
-				} else {
-					_ = last.End(nil)
-				}
-				last = u
 			}
 		})
 		<-begun
 		conn.Lose(s)
 		wg.Wait()
-		if last.Ctx.Err() == nil {
-			t.Fatalf("after %d losses a write goes on", i)
+		if _, err := s.MaySend(); !errors.Is(err, dfserr.ErrLocksLost) || s.Life().Err() == nil {
+			t.Fatalf("after %d losses a write goes on: %v", i, err)
 		}
-		_ = last.End(nil)
 	}
 }

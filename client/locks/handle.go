@@ -52,6 +52,15 @@ func (h Handle) Lost() error {
 	return err
 }
 
+// None reports whether the client neither has locks on the file nor has lost any.
+func (h Handle) None() bool {
+	if h.t.noted.Load() == 0 {
+		return true
+	}
+	locked, err := h.standing()
+	return !locked && err == nil
+}
+
 // Set takes a lock, and with wait waits for it as long as ctx lives. It returns the fencing token.
 func (h Handle) Set(ctx context.Context, l *dfsv1.LockSpec, wait bool) (dfs.Index, error) {
 	number, at := task.ID(), place{}

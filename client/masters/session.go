@@ -19,7 +19,8 @@ type Session struct {
 	TTL time.Duration // how long it lives at the masters after their last word of the client
 
 	m       *Conn
-	cancel  context.CancelFunc // stops its stream
+	life    context.Context    // ends when it is lost or closed
+	cancel  context.CancelFunc // ends life, and so its stream
 	lost    chan struct{}      // closed when the masters no longer know it
 	numbers numbers
 
@@ -86,7 +87,7 @@ func (m *Conn) open(ctx context.Context) (*Session, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Session{
 		ID: reply.GetSession(), TTL: max(time.Second, time.Duration(reply.GetTtlMs())*time.Millisecond),
-		m: m, cancel: cancel, lost: make(chan struct{}), news: make(chan struct{}), numbers: newNumbers(),
+		m: m, life: ctx, cancel: cancel, lost: make(chan struct{}), news: make(chan struct{}), numbers: newNumbers(),
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -133,9 +134,8 @@ func (m *Conn) End(ctx context.Context) {
 	if s == nil {
 		return
 	}
-	s.cancel()
+	s.cancel() // what is written under its locks is not sent again (MaySend)
 	m.mu.Lock()
-	s.until.Store(new(boottime.Instant)) // what is written under its locks is not sent again (MaySend)
 	s.stopLocked()
 	m.mu.Unlock()
 	err := m.AtOnce().Call(ctx, func(ctx context.Context, c dfsv1.MasterClient) error {
@@ -155,6 +155,10 @@ func (s *Session) stopLocked() {
 
 // Lost is closed when the masters no longer know the session.
 func (s *Session) Lost() <-chan struct{} { return s.lost }
+
+// Life returns a context that ends when the session is lost or closed, before the client opens
+// another. No call under it is therefore made in a later session.
+func (s *Session) Life() context.Context { return s.life }
 
 // Sure returns a context that lives for as long as the session is sure to live on at the masters;
 // nil when it is not sure: then news is closed when there is something new to know.
@@ -176,18 +180,17 @@ func (s *Session) beSureLocked() { s.sure, s.unsure = context.WithCancel(context
 // lives reports whether the session is sure to live on at the masters.
 func (s *Session) lives() bool { return s.m.cfg.Boot.Now().Before(*s.until.Load()) }
 
-// MaySend implements chunkio.Guard for changes under locks, which the session has. That their
-// context ends with it is not enough: the timer that ends it stands still while the machine is
-// suspended.
+// MaySend implements chunkio.Guard for changes under the session's locks. While the session may
+// have ended, it holds them back until a master confirms it or says that it is lost.
 func (s *Session) MaySend() (news <-chan struct{}, err error) {
-	select {
-	case <-s.lost:
-	default:
-		if s.lives() {
-			return nil, nil
-		}
+	switch {
+	case s.life.Err() != nil:
+		return nil, dfserr.Errorf(dfserr.ErrLocksLost, "the session ended while the file was being written")
+	case s.lives():
+		return nil, nil
 	}
-	return nil, dfserr.Errorf(dfserr.ErrLocksLost, "the session may have ended while the file was being written")
+	s.m.Wake() // so that the masters are asked now
+	return nil, dfserr.Errorf(dfserr.ErrBusy, "no master has confirmed the session that holds locks on the file")
 }
 
 // livesUntil is when a session ends at the earliest that was renewed by a message sent at a time. A

@@ -32,6 +32,13 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+	if name := os.Getenv(actAsLockHolder); name != "" {
+		if err := runLockHolder(name, os.Args[1]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
 	suite.Isolate()
 	os.Exit(m.Run())
 }
