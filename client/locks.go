@@ -210,9 +210,9 @@ func (f *File) MayChange(ctx context.Context) error {
 }
 
 // UnderLocks runs a change of the file that this client makes by other calls than the File's, such
-// as Inodes.Truncate. Like a write, the change waits while the masters are down, and takes no effect
-// once this client's locks on the file have passed on. If they are lost, its context ends and the
-// error is ErrLocksLost.
+// as Inodes.Truncate. Like a write, the change waits while the masters are down, and takes no
+// effect once this client's locks on the file have passed on. If they are lost, its context ends
+// and the error is ErrLocksLost.
 func (f *File) UnderLocks(ctx context.Context, change func(context.Context) error) error {
 	return pathErr("write", f.name, f.open.Locks.Change(ctx, change))
 }

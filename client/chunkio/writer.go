@@ -81,7 +81,8 @@ type Writer struct {
 // has been learnt under which that would be, must not block, and must not call the Writer.
 type Guard interface {
 	// MaySend returns nil when it may; ErrBusy when that is not known yet; any other error ends the
-	// mutation. After ErrBusy it is asked again every guardPoll, and when news, unless nil, is closed.
+	// mutation. After ErrBusy it is asked again every guardPoll, and when news, unless nil, is
+	// closed.
 	MaySend() (news <-chan struct{}, err error)
 }
 
@@ -139,9 +140,9 @@ func (w *Writer) Do(ctx context.Context, m Mutation) (Result, error) {
 }
 
 // Start sends a mutation once there is room in the window, nothing outstanding overlaps it and its
-// Guard agrees; ctx bounds that wait, and OpTimeout the wait for the Guard. From then on it is retried until it is acknowledged, refused, or the
-// operation's time is up, whether anyone waits or not. Data is freed when that is known, or when
-// Start fails.
+// Guard agrees; ctx bounds that wait, and OpTimeout the wait for the Guard. From then on it is
+// retried until it is acknowledged, refused, or the operation's time is up, whether anyone waits or
+// not. Data is freed when that is known, or when Start fails.
 func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 	var heldAt time.Time // when the Guard first held the mutation back
 	w.mu.Lock()
