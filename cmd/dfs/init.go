@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -50,7 +49,8 @@ It writes the configuration of both, makes the cluster's own certificate authori
 				return err
 			}
 			if asJSON {
-				return json.NewEncoder(env.out).Encode(made)
+				encodeJSON(env.out, made, "")
+				return nil
 			}
 			made.print(env)
 			return nil

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -47,7 +46,8 @@ which 'dfs admin drain' empties first, and while it has data that no other chunk
 				return err
 			}
 			if asJSON {
-				return json.NewEncoder(env.out).Encode(map[string]any{"server": j.id.String(), "command": command})
+				encodeJSON(env.out, map[string]any{"server": j.id.String(), "command": command}, "")
+				return nil
 			}
 			prose(env.out, "Joined as chunkserver %s. Start it:\n\n  %s\n", j.id, command)
 			return nil
@@ -205,7 +205,8 @@ When there is no administrator any more, 'dfs login --ca-key FILE ADDRESS NAME' 
 			who := member.Holder.Identity()
 			_, until := member.Holder.Validity()
 			if asJSON {
-				return json.NewEncoder(env.out).Encode(map[string]any{"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "until": until.Format(time.RFC3339)})
+				encodeJSON(env.out, map[string]any{"cluster_id": who.Cluster.String(), "role": who.Role, "name": who.ID, "until": until.Format(time.RFC3339)}, "")
+				return nil
 			}
 			next := "dfs ls /, or dfs mount -d DIRECTORY"
 			if who.Role == auth.Monitor {

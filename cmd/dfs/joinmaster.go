@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -39,7 +38,8 @@ func (j *joining) asMaster(ctx context.Context, masters []string, token auth.Tok
 		commands = append(commands, command)
 	}
 	if asJSON {
-		return json.NewEncoder(j.env.out).Encode(map[string]any{"master": j.masterID, "commands": commands})
+		encodeJSON(j.env.out, map[string]any{"master": j.masterID, "commands": commands}, "")
+		return nil
 	}
 	prose(j.env.out, "Joined as master %s. Start it:\n\n  %s\n\nIt copies the names, and counts once there are three masters: 'dfs admin masters' tells. It also names chunkservers and mounts of an earlier build, which know the first master only: upgrade and restart those.\n", j.masterID, strings.Join(commands, "\n  "))
 	return nil

@@ -1,18 +1,14 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 	"unicode/utf8"
 )
 
@@ -229,31 +225,4 @@ func (sh *shell) infoJSON(o operand) infoRow {
 		row.Length, row.LengthBound, row.Replication, row.ChunkSize = i.Size, i.SizeIsBound, i.Replication, i.ChunkSize
 	}
 	return row
-}
-
-// printJSON writes v as one line on standard output.
-func (sh *shell) printJSON(v any) {
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	encodeJSON(sh.out, v, "")
-}
-
-// encodeJSON writes v without HTML escapes. The types printed here always encode.
-func encodeJSON(w io.Writer, v any, indent string) {
-	var b bytes.Buffer
-	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false)
-	e.SetIndent("", indent)
-	if err := e.Encode(v); err != nil {
-		fmt.Fprintf(w, "{\"error\":%q}\n", err.Error())
-		return
-	}
-	text := b.String()
-	late := func(r rune) bool { return r >= 0x7f && unicode.IsControl(r) } // the encoder has escaped those below
-	for i := strings.IndexFunc(text, late); i >= 0; i = strings.IndexFunc(text, late) {
-		r, n := utf8.DecodeRuneInString(text[i:])
-		fmt.Fprintf(w, `%s\u%04x`, text[:i], r)
-		text = text[i+n:]
-	}
-	io.WriteString(w, text) //nolint:errcheck // w says so at its end
 }

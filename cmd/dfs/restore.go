@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
 	"io"
 	"path/filepath"
@@ -47,9 +46,10 @@ Until then nothing has changed anywhere: the restore can be repeated, or given u
 				return err
 			}
 			if asJSON {
-				return json.NewEncoder(env.out).Encode(map[string]any{
+				encodeJSON(env.out, map[string]any{
 					"dir": settings.Dir, "cluster_id": h.Cluster.String(), "index": uint64(h.Index), "time": h.Time.Format(time.RFC3339),
-				})
+				}, "")
+				return nil
 			}
 			prose(env.out, "%s holds cluster %s as of %s. Start the master now; it waits for all chunkservers. "+
 				"If the cluster had other masters, do not restore or start them: they join again later.\n", settings.Dir, h.Cluster, h.Time.In(env.zone).Format(time.DateTime))

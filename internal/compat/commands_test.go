@@ -370,7 +370,7 @@ func (p *program) oldKeys(was facts) {
 		switch value { // an empty variable says nothing
 		case `""`:
 			value = `"127.0.0.1:0"`
-		case "null": // an empty list
+		case "[]", "null": // an empty list
 			value = `["127.0.0.1:7400"]`
 		}
 		variable := "DFS_" + strings.ToUpper(daemon+"_"+key)
