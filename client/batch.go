@@ -40,6 +40,7 @@ type Condition struct {
 	noFollow bool
 	inode    dfs.InodeID
 	version  dfs.Index
+	reason   string // of the error that resolving the path has given; of AS_READ only
 }
 
 // Absent holds while nothing has a path, not even a symbolic link that leads nowhere.
@@ -51,7 +52,9 @@ func Absent(path string) Condition {
 // content have changed since; of a directory, nor the names in it. Reading changes nothing. Of a
 // file of more than MaxSmallFile bytes that is being written nobody can tell: ErrInvalid.
 func Unchanged(path string, since *FileInfo) Condition {
-	return Condition{dfsv1.Condition_UNCHANGED, path, since.Mode()&fs.ModeSymlink != 0, since.Attr.Inode, since.Attr.Version}
+	return Condition{
+		kind: dfsv1.Condition_UNCHANGED, path: path, noFollow: since.Mode()&fs.ModeSymlink != 0, inode: since.Attr.Inode, version: since.Attr.Version,
+	}
 }
 
 // If adds conditions. All are looked at before the first change.
@@ -78,7 +81,7 @@ func (b *Batch) create(op, path string, mode uint32, fill func(*dfsv1.BatchChang
 
 // WriteFile gives a file a content of at most MaxSmallFile bytes, and makes it with the permission
 // bits of perm if it is not there. A larger file that is there has to be removed first
-// (ErrFileTooLarge).
+// (ErrFileTooLarge). A fifo, a socket or a device takes no content (ErrInvalid).
 func (b *Batch) WriteFile(path string, data []byte, perm fs.FileMode) {
 	data = bytes.Clone(data)
 	b.create("write", path, namespace.TypeRegular|permBits(perm), func(c *dfsv1.BatchChange) error {
@@ -161,7 +164,7 @@ func (c *Client) Commit(ctx context.Context, b *Batch) (err error) {
 		if err != nil {
 			return pathErr("if", want.path, err)
 		}
-		r.Conditions[i] = &dfsv1.Condition{Kind: want.kind, Ref: at, Inode: uint64(want.inode), Version: uint64(want.version)}
+		r.Conditions[i] = &dfsv1.Condition{Kind: want.kind, Ref: at, Inode: uint64(want.inode), Version: uint64(want.version), ErrorReason: want.reason}
 	}
 	for i, change := range b.changes {
 		if r.Changes[i], err = change(ctx, c); err != nil {

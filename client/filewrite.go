@@ -147,7 +147,8 @@ func (f *File) ReadFrom(r io.Reader) (int64, error) {
 }
 
 // WriteFile writes data to path, making it with the permission bits of perm or replacing its
-// content. Up to InlineMax bytes take a single, atomic operation.
+// content. Up to InlineMax bytes take a single, atomic operation. A fifo, a socket or a device
+// takes no content (ErrInvalid).
 func (c *Client) WriteFile(ctx context.Context, path string, data []byte, perm fs.FileMode) error {
 	if len(data) <= dfs.InlineMax {
 		reply, err := c.create(ctx, path, namespace.TypeRegular|permBits(perm), func(r *dfsv1.CreateRequest) {
@@ -155,6 +156,9 @@ func (c *Client) WriteFile(ctx context.Context, path string, data []byte, perm f
 		})
 		if err == nil {
 			c.files.Forget(dfs.InodeID(reply.GetAttr().GetInode()))
+			if reply.GetAttr().GetMode()&namespace.TypeMask != namespace.TypeRegular { // below dfs.LevelReads the master ignores the data
+				err = errNotRegular()
+			}
 		}
 		if !errors.Is(err, dfserr.ErrExist) { // else a symbolic link: what it names is written
 			return pathErr("open", path, err)
@@ -162,6 +166,9 @@ func (c *Client) WriteFile(ctx context.Context, path string, data []byte, perm f
 	}
 	return c.writeOpened(ctx, path, os.O_TRUNC, data, perm)
 }
+
+// errNotRegular is the error of a write to a fifo, a socket or a device.
+func errNotRegular() error { return dfserr.Errorf(dfserr.ErrInvalid, "not a regular file") }
 
 // WriteNewFile is WriteFile for a name that must be free: it gives ErrExist when path is there
 // already. Up to InlineMax bytes take a single, atomic operation; more may be seen growing.

@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -12,30 +11,38 @@ import (
 	"time"
 
 	"dfs/client/files"
+	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	"dfs/internal/rpc"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
 // Update runs a function that reads and changes small files and names as one step. All that it
-// reads through tx is as of one moment, and its changes are made together when it returns nil, if
-// what it has read is still so. Otherwise it runs again, for as long as ctx lives: so it does
-// nothing else that it cannot repeat. If it returns an error, or panics, nothing changes.
+// reads through tx is as of one moment, errors such as ErrNotExist and ErrPermission included. Its
+// changes are made together when it returns nil, if all that it has read is still so. Otherwise it
+// runs again, whatever it has returned, for as long as ctx lives: so it does nothing else that it
+// cannot repeat. If it returns an error, or panics, nothing changes.
 //
-// Nothing is locked: of programs that want the same files one wins each time. Other errors are as
-// of Commit.
+// Nothing is locked: of programs that want the same files one wins each time. A read that gets no
+// answer ends the Update with its error, even if the function goes on. Other errors are as of
+// Commit.
 func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) error {
+	asRead, err := c.hasLevel(ctx, dfs.LevelReads)
+	if err != nil {
+		return err
+	}
 	pause := rpc.Backoff{First: time.Millisecond, Last: 250 * time.Millisecond}
 	for {
-		tx := &Tx{c: c, ctx: ctx}
+		tx := &Tx{c: c, ctx: ctx, asRead: asRead}
 		err := fn(tx)
 		if err == nil && tx.broken == nil && len(tx.batch.changes)+len(tx.given) > 0 {
-			tx.broken = c.Commit(ctx, &tx.batch)
+			tx.broken = tx.commit()
 		}
-		switch {
-		case tx.broken == nil:
+		if tx.broken == nil {
 			return err
-		case !errors.Is(tx.broken, ErrConflict) || len(tx.given) > 0 && tx.check(tx.given) != nil: // running again does not help
+		}
+		if !tx.outdated() {
 			return tx.broken
 		}
 		if err := pause.Wait(ctx); err != nil {
@@ -52,10 +59,14 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) error {
 type Tx struct {
 	c      *Client
 	ctx    context.Context
-	batch  Batch
+	asRead bool  // the cluster knows the condition AS_READ
+	batch  Batch // the changes
 	own    []ownChange
+	reads  []Condition // one for each path that was read
 	given  []Condition // to If
 	broken error       // why what was read cannot be relied on
+
+	unchecked string // a path whose read has no condition, because the masters are too old
 }
 
 // ownChange is a path that a Tx is going to change.
@@ -66,14 +77,30 @@ type ownChange struct {
 }
 
 // If adds conditions, such as Lock.Held. When one does not hold, Update ends with its error.
-func (tx *Tx) If(conditions ...Condition) {
-	tx.given = append(tx.given, conditions...)
-	tx.batch.If(conditions...)
+func (tx *Tx) If(conditions ...Condition) { tx.given = append(tx.given, conditions...) }
+
+// commit makes the changes. The reads are checked first: any other error is then one of the state
+// that the function has seen.
+func (tx *Tx) commit() error {
+	if tx.unchecked != "" {
+		return dfserr.Errorf(dfserr.ErrUnsupported, "a transaction that goes on after the failed read of %q needs a newer dfs on every master", tx.unchecked)
+	}
+	tx.batch.conditions = slices.Concat(tx.reads, tx.given)
+	return tx.c.Commit(tx.ctx, &tx.batch)
 }
 
 // check returns an error unless all of the conditions hold at one moment.
 func (tx *Tx) check(conditions []Condition) error {
 	return tx.c.Commit(tx.ctx, &Batch{conditions: conditions})
+}
+
+// outdated reports whether the run has failed because something changed that it had read. A
+// condition of If may have been chosen on such a read.
+func (tx *Tx) outdated() bool {
+	if !errors.Is(tx.broken, ErrConflict) {
+		return false
+	}
+	return len(tx.given) == 0 || tx.check(tx.given) == nil || errors.Is(tx.check(tx.reads), ErrConflict)
 }
 
 // ReadFile returns the content of a small file.
@@ -82,10 +109,21 @@ func (tx *Tx) ReadFile(name string) ([]byte, error) {
 		return bytes.Clone(own.data), nil
 	}
 	var data []byte
-	info, err := tx.look("read", name, false, func(r *dfsv1.Ref) (*dfsv1.Attr, error) {
+	open := func(r *dfsv1.Ref) (*dfsv1.Attr, error) {
 		reply, err := ask(tx.ctx, tx.c, dfsv1.MasterClient.Open, &dfsv1.OpenRequest{Caller: tx.c.caller, Ref: r, Read: true, MinIndex: tx.c.masters.Seen()})
 		data = reply.GetInlineData()
 		return reply.GetAttr(), err
+	}
+	info, err := tx.look("read", name, false, func(r *dfsv1.Ref) reading {
+		a, err := open(r)
+		if !errors.Is(err, dfserr.ErrPermission) && !errors.Is(err, dfserr.ErrLoop) {
+			return reading{attr: a, err: err}
+		}
+		// These may be errors of the path or of the file.
+		return tx.byInode(r, func(inode *dfsv1.Ref) error {
+			_, err := open(inode)
+			return err
+		})
 	})
 	switch {
 	case err != nil:
@@ -102,30 +140,52 @@ func (tx *Tx) ReadFile(name string) ([]byte, error) {
 
 // Stat describes a path, following a last symbolic link.
 func (tx *Tx) Stat(name string) (*FileInfo, error) {
-	return tx.look("stat", name, true, func(r *dfsv1.Ref) (*dfsv1.Attr, error) { return tx.c.getAttr(tx.ctx, r) })
+	return tx.look("stat", name, true, func(r *dfsv1.Ref) reading {
+		a, err := tx.c.getAttr(tx.ctx, r)
+		return reading{attr: a, err: err}
+	})
 }
 
 // ReadDirNames returns the names in a directory, in byte order.
 func (tx *Tx) ReadDirNames(dir string) (names []string, err error) {
-	_, err = tx.look("readdir", dir, true, func(r *dfsv1.Ref) (*dfsv1.Attr, error) {
-		a, err := tx.c.getAttr(tx.ctx, r)
-		if err != nil {
-			return nil, err
+	list := func(inode *dfsv1.Ref) error {
+		for p := range tx.c.readPages(tx.ctx, inode, nil) {
+			for _, i := range p.entries {
+				names = append(names, i.Name())
+			}
+			if p.err != nil || p.last {
+				return p.err
+			}
 		}
-		return a, bare(tx.c.ReadDirFunc(tx.ctx, dir, "", func(i *FileInfo) error {
-			names = append(names, i.Name())
-			return nil
-		}))
-	})
-	if err != nil {
+		return tx.ctx.Err()
+	}
+	if _, err := tx.look("readdir", dir, true, func(r *dfsv1.Ref) reading { return tx.byInode(r, list) }); err != nil {
 		return nil, err
 	}
 	return names, nil
 }
 
-// look reads something, and returns it if all that was read so far is still so afterwards. entries
-// says that the names in it matter.
-func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) (*dfsv1.Attr, error)) (info *FileInfo, err error) {
+// reading is the outcome of one read. It depends on nothing but where the path leads and the
+// version of that inode, or else on why the path leads nowhere.
+type reading struct {
+	attr  *dfsv1.Attr // of the inode; nil: err is that of resolving the path
+	err   error
+	steps bool // it took several requests
+}
+
+// byInode resolves a path once, and reads the inode that it has found. If that still has its
+// version afterwards, the read was of that version, wherever the path has led in between.
+func (tx *Tx) byInode(r *dfsv1.Ref, read func(inode *dfsv1.Ref) error) reading {
+	a, err := tx.c.getAttr(tx.ctx, r)
+	if err != nil {
+		return reading{err: err}
+	}
+	return reading{attr: a, err: read(&dfsv1.Ref{Inode: a.GetInode(), Permit: a.GetPermit()}), steps: true}
+}
+
+// look reads something and makes the outcome a condition. It returns the outcome if all that was
+// read so far is still so afterwards. entries says that the names in it matter.
+func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) reading) (*FileInfo, error) {
 	r, err := ref(tx.ctx, name, false)
 	if own := tx.concerned(name, entries); own != nil {
 		err = dfserr.Errorf(dfserr.ErrInvalid, "the transaction changes %q: read first", own.path)
@@ -136,26 +196,44 @@ func (tx *Tx) look(op, name string, entries bool, read func(*dfsv1.Ref) (*dfsv1.
 	if tx.broken != nil {
 		return nil, tx.broken
 	}
-	a, err := read(r)
-	seen := Condition{kind: dfsv1.Condition_ABSENT, path: name}
-	if err == nil {
-		info = infoOf(name, a)
-		seen = Unchanged(name, info)
-	} else if !errors.Is(err, ErrNotExist) && !errors.Is(err, ErrNotDir) {
-		if len(tx.batch.conditions) > 0 && errors.Is(err, fs.ErrPermission) { // it may be of a later moment than what was read before
-			tx.broken = tx.check(tx.batch.conditions)
-		}
-		return nil, cmp.Or(tx.broken, pathErr(op, name, err))
+	got := read(r)
+	if got.err != nil && !namespace.IsPathError(got.err) { // it says nothing about the tree
+		tx.broken = pathErr(op, name, got.err)
+		return nil, tx.broken
 	}
-	if !slices.Contains(tx.batch.conditions, seen) {
-		tx.batch.If(seen)
+	earlier := len(tx.reads) + len(tx.given)
+	if seen, ok := got.condition(name, tx.asRead); !ok {
+		tx.unchecked = name
+	} else if !slices.Contains(tx.reads, seen) {
+		tx.reads = append(tx.reads, seen)
 	}
-	if len(tx.batch.conditions) > 1 || err == nil && !info.Attr.Inline { // else one answer is one moment
-		if tx.broken = tx.check(tx.batch.conditions); tx.broken != nil {
+	if earlier > 0 || got.steps || got.attr != nil && !got.attr.GetInline() { // else one answer is one moment
+		if tx.broken = tx.check(slices.Concat(tx.reads, tx.given)); tx.broken != nil {
 			return nil, tx.broken
 		}
 	}
-	return info, pathErr(op, name, err)
+	if got.err != nil {
+		return nil, pathErr(op, name, got.err)
+	}
+	return infoOf(name, got.attr), nil
+}
+
+// condition returns what holds while a read of a path has this outcome. Without asRead it uses the
+// conditions that older masters know; false: they have none for it.
+func (r reading) condition(name string, asRead bool) (Condition, bool) {
+	c := Condition{kind: dfsv1.Condition_AS_READ, path: name, inode: dfs.InodeID(r.attr.GetInode()), version: dfs.Index(r.attr.GetVersion())}
+	switch {
+	case asRead && r.attr == nil:
+		c.reason = dfserr.Reason(r.err)
+	case asRead:
+	case r.attr != nil:
+		c.kind = dfsv1.Condition_UNCHANGED
+	case errors.Is(r.err, dfserr.ErrNotExist), errors.Is(r.err, dfserr.ErrNotDir):
+		c.kind = dfsv1.Condition_ABSENT
+	default:
+		return c, false
+	}
+	return c, true
 }
 
 // concerned returns the latest change of a path or of a directory above it, and with entries also

@@ -2,6 +2,7 @@ package master
 
 import (
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -60,6 +61,12 @@ func checkBatch(r *dfsv1.BatchRequest) error {
 func (l *leader) fitLevel(cmd *dfsv1.Command) error {
 	if l.level < fsm.LevelGateway {
 		dropInnerLimits(cmd)
+	}
+	asRead := func(c *dfsv1.Condition) bool {
+		return c.GetKind() == dfsv1.Condition_AS_READ || c.GetErrorReason() != ""
+	}
+	if l.level < fsm.LevelReads && slices.ContainsFunc(cmd.GetBatch().GetConditions(), asRead) {
+		return dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know this: upgrade them")
 	}
 	if l.level >= fsm.LevelPrograms {
 		return nil

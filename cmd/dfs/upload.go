@@ -419,6 +419,9 @@ func (c *copying) uploadLarge(ctx context.Context, src source, f sourceFile, beg
 		if err := c.sh.fill(ctx, &now, false); err != nil {
 			return err
 		}
+		if now.exists() && now.info.Mode&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 && c.force {
+			return failuref(target.shown, "is a fifo, a socket or a device, which a copy does not replace")
+		}
 		if now.isDir() && c.force {
 			return failure(target.shown, dfserr.ErrIsDir)
 		}

@@ -35,6 +35,7 @@ func TestDoor(t *testing.T) {
 		"rights": testRights, "names": testOddNames, "listing": testListing, "layout": testLayout,
 		"links": testLinks, "overwrite": testOverwrite, "parents": testParents, "create-moves": testCreateMoves, "append-in-vain": testAppendInVain,
 		"create-stops": testCreateStops, "create-races": testCreateRaces, "append-stops": testAppendStops, "append-races": testAppendRaces,
+		"special-file": testSpecialFile,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -76,7 +76,9 @@ func (q *request) create(ctx context.Context) error {
 // begin makes the file and its directory. It refuses what it can before the body is read.
 func (q *request) begin(ctx context.Context, c *creation) error {
 	old, err := c.InTheWay(ctx)
-	if old != nil {
+	if old != nil && old.Mode()&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 {
+		err = alreadyExists.saying("%s already exists as a fifo, a socket or a device", q.path)
+	} else if old != nil {
 		err = q.may(&old.Attr, namespace.Write)
 	} else if err == nil {
 		err = q.checkNew(q.path, path.Base(q.path))

@@ -246,3 +246,7 @@ const LevelPrograms = 9
 // LevelGateway is the level that has brought keys, callers that stay below a directory, and the
 // room that was used on each day.
 const LevelGateway = 10
+
+// LevelReads is the level that has brought conditions on whatever a transaction has read, errors
+// included, and that refuses a file's content for a fifo, a socket or a device.
+const LevelReads = 11

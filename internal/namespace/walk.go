@@ -51,6 +51,16 @@ func Resolve(r Reader, c Caller, ref Ref) (dfs.InodeID, Inode, error) {
 	return id, *w.limit.Shown(id, &n), err
 }
 
+// IsPathError reports whether err is one by which Resolve says that a path leads nowhere for its
+// caller. Such an error is a fact about the tree, unlike a failure to read it.
+func IsPathError(err error) bool {
+	switch dfserr.Sentinel(err) {
+	case dfserr.ErrNotExist, dfserr.ErrNotDir, dfserr.ErrPermission, dfserr.ErrOutside, dfserr.ErrLoop, dfserr.ErrNameTooLong, dfserr.ErrStaleInode:
+		return true
+	}
+	return false
+}
+
 // ResolveToUse is Resolve for a caller that wants more than to look: a directory above its own is
 // ErrOutside.
 func ResolveToUse(r Reader, c Caller, ref Ref) (dfs.InodeID, Inode, error) {

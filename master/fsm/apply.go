@@ -389,6 +389,9 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 	}
 	res := &dfsv1.Result{Created: c.Created}
 	n := c.Inode
+	if o.t.rules.regular && r.GetTruncate() && !r.GetOpen() && !n.IsRegular() { // as open(2), an open ignores O_TRUNC there
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "%q is not a regular file", r.GetName())
+	}
 	if n.IsRegular() && (c.Cut || c.Created && r.GetWantChunk()) {
 		f := fileOf(c.ID, &n)
 		if c.Cut {

@@ -20,7 +20,7 @@ func (o op) batch(r *dfsv1.BatchRequest) (*dfsv1.Result, error) {
 	if n := max(len(r.GetChanges()), len(r.GetConditions())); n > dfs.BatchMax {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "a batch of %d changes or conditions, the limit is %d", n, dfs.BatchMax)
 	}
-	if err := o.t.check(o.env.Caller, o.env.Session, r.GetConditions()); err != nil && !planted.Bug("a batch has no conditions") {
+	if err := o.t.check(o.env.Caller, o.env.Session, r.GetConditions(), o.t.rules.asRead); err != nil && !planted.Bug("a batch has no conditions") {
 		return nil, err
 	}
 	totals, err := o.t.Totals()
@@ -81,19 +81,30 @@ func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error)
 // lock.
 func (v *View) Check(r *dfsv1.BatchRequest) error {
 	h := r.GetHeader()
-	return v.known(v.check(CallerOf(h.GetCaller()), dfs.SessionID(h.GetSession()), r.GetConditions()))
+	return v.known(v.check(CallerOf(h.GetCaller()), dfs.SessionID(h.GetSession()), r.GetConditions(), true))
 }
 
-func (r *reader) check(c namespace.Caller, session dfs.SessionID, conditions []*dfsv1.Condition) error {
+// check returns the error of the first condition that does not hold. knowsAsRead is that of the
+// rules.
+func (r *reader) check(c namespace.Caller, session dfs.SessionID, conditions []*dfsv1.Condition, knowsAsRead bool) error {
 	for _, want := range conditions {
-		ref := want.GetRef()
+		ref, kind := want.GetRef(), want.GetKind()
 		id, n, err := namespace.Resolve(r, c, RefOf(ref))
+		if kind == dfsv1.Condition_AS_READ && knowsAsRead && (err == nil || namespace.IsPathError(err)) {
+			if dfserr.Reason(err) != want.GetErrorReason() {
+				return dfserr.Errorf(dfserr.ErrConflict, "%q has changed", ref.GetPath())
+			}
+			if err != nil {
+				continue
+			}
+			kind = dfsv1.Condition_UNCHANGED
+		}
 		absent := errors.Is(err, dfserr.ErrNotExist) || errors.Is(err, dfserr.ErrNotDir) || errors.Is(err, dfserr.ErrStaleInode)
 		if err != nil && !absent {
 			return err
 		}
 		same := uint64(id) == want.GetInode()
-		switch want.GetKind() {
+		switch kind {
 		case dfsv1.Condition_ABSENT:
 			if !absent {
 				return dfserr.Errorf(dfserr.ErrConflict, "%q exists", ref.GetPath())

@@ -33,8 +33,10 @@ const (
 	// LevelGateway has brought keys, callers that stay below a directory, and the room that was
 	// used on each day.
 	LevelGateway = dfs.LevelGateway
+	// LevelReads has brought the condition AS_READ, and refuses content for special files.
+	LevelReads = dfs.LevelReads
 	// Level is the highest that this software knows.
-	Level = LevelGateway
+	Level = LevelReads
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
@@ -53,6 +55,8 @@ type rules struct {
 	noFollow  bool // who makes a file can have a symbolic link of that name left alone
 	ends      bool // the tokens of an expelled member end
 	acls      bool // they may be set
+	asRead    bool // a batch may have the condition AS_READ
+	regular   bool // a create that stores content fails on a fifo, a socket or a device
 	guards    namespace.Guards
 
 	manyGroups bool // a token may be for a user in more groups than fit into MaxClientText
@@ -65,6 +69,7 @@ func rulesOf(level uint32) rules {
 	r := rules{
 		strict: true, positions: true, maxDepth: maxDepth, clock: true, awaits: level >= level3, dirs: level >= level3, both: level >= level4,
 		noFollow: level >= level6, ends: level >= level6, manyGroups: level >= level6, acls: level >= LevelPrograms,
+		asRead: level >= LevelReads, regular: level >= LevelReads,
 	}
 	if level >= level6 {
 		r.guards = namespace.AllGuards()

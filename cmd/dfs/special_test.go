@@ -1,0 +1,21 @@
+package main
+
+import (
+	"io/fs"
+	"strings"
+	"testing"
+)
+
+// A copy with -f used to put a regular file in the place of a fifo.
+func TestCopyOntoAFifo(t *testing.T) {
+	r := newRig(t)
+	r.files()
+	r.fs.root.children["p"] = r.fs.node(fs.ModeNamedPipe | 0o666)
+	for _, args := range [][]string{
+		{"put", "-f", r.local("small", "x"), "/p"}, {"put", "-f", r.local("large", seqText(5000)), "/p"}, {"cp", "-f", "/g/a.txt", "/p"},
+	} {
+		if code, _, said := r.run(args...); code == 0 || !strings.Contains(said, "is a fifo") {
+			t.Errorf("dfs %q: exit %d, %s", args, code, said)
+		}
+	}
+}
