@@ -549,8 +549,13 @@ func simulateLocks(ctx context.Context, t *testing.T, cl *Cluster, seed uint64) 
 		check(t, err)
 		workers.Go(func() {
 			rng := rand.New(rand.NewPCG(seed, uint64(i)))
+			delay := func(d time.Duration) {
+				for j := range cl.Chunkservers() {
+					cl.Net.SetDelay(ClientHost(1+i), ChunkserverHost(j), d)
+				}
+			}
 			for range lockSimSteps {
-				lost[i] += countOnce(ctx, t, c, rng, files[rng.IntN(len(files))])
+				lost[i] += countOnce(ctx, t, c, rng, files[rng.IntN(len(files))], delay)
 				time.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
 			}
 			if err := c.Close(); err != nil {
@@ -571,14 +576,18 @@ func simulateLocks(ctx context.Context, t *testing.T, cl *Cluster, seed uint64) 
 }
 
 // countOnce takes one step in a file, and returns how often the client lost its lock on the way.
-func countOnce(ctx context.Context, t *testing.T, c *client.Client, rng *rand.Rand, f *counted) (lost int) {
+// delay sets how long its frames take to reach the chunkservers.
+func countOnce(ctx context.Context, t *testing.T, c *client.Client, rng *rand.Rand, f *counted, delay func(time.Duration)) (lost int) {
 	for {
 		file, err := c.OpenFile(ctx, f.path, os.O_RDWR, 0)
 		if err != nil {
 			t.Error(err)
 			return lost
 		}
-		done, err := f.step(ctx, file, rng)
+		done, err := f.step(ctx, file, rng, delay)
+		if errors.Is(err, dfserr.ErrLocksLost) && file.MayChange(ctx) == nil {
+			t.Errorf("%s: the lock is still held after: %v", f.path, err)
+		}
 		if cerr := file.Close(); err == nil && !done {
 			err = cerr
 		}
@@ -594,7 +603,7 @@ func countOnce(ctx context.Context, t *testing.T, c *client.Client, rng *rand.Ra
 	}
 }
 
-func (f *counted) step(ctx context.Context, file *client.File, rng *rand.Rand) (bool, error) {
+func (f *counted) step(ctx context.Context, file *client.File, rng *rand.Rand, delay func(time.Duration)) (bool, error) {
 	var s section
 	var err error
 	if f.bytes {
@@ -620,30 +629,32 @@ func (f *counted) step(ctx context.Context, file *client.File, rng *rand.Rand) (
 		return false, err
 	}
 	reread := binary.BigEndian.Uint64(b)
-	// Either change may be given up, as a killed program's is.
-	limit := func() (context.Context, context.CancelFunc) {
-		if rng.IntN(4) > 0 {
-			return context.WithCancel(ctx)
+	// Either change may be given up, as a killed program's is, while its frame is on a slow path.
+	attempt := func(change func(context.Context) error) (acked bool, _ error) {
+		if rng.IntN(5) > 0 {
+			err := change(ctx)
+			return err == nil, err
 		}
-		return context.WithTimeout(ctx, time.Duration(rng.IntN(2000))*time.Microsecond)
+		delay(time.Duration(rng.IntN(6000)) * time.Millisecond)
+		defer delay(0)
+		short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+		defer cancel()
+		if err := change(short); err == nil || short.Err() == nil {
+			return err == nil, err
+		}
+		return false, nil
 	}
-	actx, cancel := limit()
-	defer cancel()
-	_, err = file.Append(actx, binary.BigEndian.AppendUint64(nil, uint64(s.token)))
-	if s.appended = err == nil; err != nil && actx.Err() == nil {
-		return false, err
-	}
+	s.appended, err = attempt(func(ctx context.Context) error {
+		return second(file.Append(ctx, binary.BigEndian.AppendUint64(nil, uint64(s.token))))
+	})
 	if s.appended && reread != s.read { // the lock was still held after the second read
 		return false, fmt.Errorf("the number has changed from %d to %d under the lock with token %d", s.read, reread, s.token)
 	}
-	if s.appended {
-		wctx, cancel := limit()
-		defer cancel()
-		s.attempted = true
-		err = writeNumber(file.WithContext(wctx), s.read+1, rng)
-		if s.wrote = err == nil; err != nil && wctx.Err() == nil {
-			return false, err
-		}
+	if s.attempted = s.appended; s.attempted {
+		s.wrote, err = attempt(func(ctx context.Context) error { return writeNumber(file.WithContext(ctx), s.read+1, rng) })
+	}
+	if err != nil {
+		return false, err
 	}
 	// A lock that is lost after the write was acknowledged makes no difference to the step.
 	if f.bytes {
@@ -727,7 +738,7 @@ func lockFaults(ctx context.Context, t *testing.T, cl *Cluster, rng *rand.Rand, 
 	for wait(500, 8000) {
 		server, host := rng.IntN(cl.Chunkservers()), ClientHost(1+rng.IntN(lockSimClients))
 		leads := max(0, cl.leader())
-		switch kind := rng.IntN(11); {
+		switch kind := rng.IntN(9); {
 		case kind < 2:
 			fired["kill chunkserver"]++
 			must(cl.KillChunkserver(ctx, server))
@@ -763,17 +774,6 @@ func lockFaults(ctx context.Context, t *testing.T, cl *Cluster, rng *rand.Rand, 
 				started.Go(func() { must(cl.startMaster(ctx, i)) })
 			}
 			started.Wait()
-		case kind < 10:
-			fired["delay frames"]++
-			delay := time.Duration(100+rng.IntN(2000)) * time.Millisecond
-			for _, d := range []time.Duration{delay, 0} {
-				for i := range cl.Chunkservers() {
-					for j := range lockSimClients {
-						cl.Net.SetDelay(ClientHost(1+j), ChunkserverHost(i), d)
-					}
-				}
-				wait(1000, 1001+int(20*d/time.Millisecond))
-			}
 		default:
 			fired["cut client from all"]++
 			hosts := []string{masterHost(0), masterHost(1), masterHost(2)}
