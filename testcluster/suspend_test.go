@@ -54,7 +54,7 @@ func TestSuspendedWithLocks(t *testing.T) {
 }
 
 // TestSuspendedWhileWriting suspends the machine in the middle of a long write under a lock: what
-// has not been sent by then is not sent any more.
+// has not been sent by then is not sent while no master confirms the session, and times out.
 func TestSuspendedWhileWriting(t *testing.T) {
 	const size = 12 * dfs.MiB // more than may be under way
 	var suspended atomic.Int64
@@ -82,7 +82,7 @@ func TestSuspendedWhileWriting(t *testing.T) {
 		for i := range 3 {
 			cl.Net.Resume(ChunkserverHost(i))
 		}
-		wantErr(t, "the write", <-wrote, dfserr.ErrLocksLost)
+		wantErr(t, "the write", <-wrote, dfserr.ErrUnavailable)
 		cl.Net.Heal(MasterHost, ClientHost(0))
 		last := make([]byte, 1)
 		_, err = f.ReadAt(last, size-1)
@@ -90,7 +90,7 @@ func TestSuspendedWhileWriting(t *testing.T) {
 		if last[0] != 0 {
 			t.Error("the end of the write was sent after the machine had woken up")
 		}
-		if err := f.Close(); !errors.Is(err, dfserr.ErrLocksLost) { // the write error it has had
+		if err := f.Close(); !errors.Is(err, dfserr.ErrUnavailable) { // the write error it has had
 			t.Error(err)
 		}
 	})

@@ -164,7 +164,7 @@ func (w *Writer) Start(ctx context.Context, m Mutation) (*Pending, error) {
 			if !errors.Is(err, dfserr.ErrBusy) || time.Since(heldAt) > w.x.cfg.OpTimeout {
 				w.mu.Unlock()
 				m.Data.Free()
-				return nil, err
+				return nil, finalRefusal(err)
 			}
 			changed, poll = news, time.After(guardPoll)
 		} else {
@@ -436,7 +436,7 @@ func (w *Writer) recover() {
 			case errors.Is(refused, dfserr.ErrBusy) && !time.Now().After(q.deadline):
 				held = append(held, q)
 			case refused != nil:
-				w.finishLocked(q, Result{}, refused)
+				w.finishLocked(q, Result{}, finalRefusal(refused))
 			default:
 				if sent := w.sendLocked(q); sent != nil {
 					st = sent // another than before only when that one died
@@ -452,6 +452,15 @@ func (w *Writer) recover() {
 			w.await(news)
 		}
 	}
+}
+
+// finalRefusal returns the error of a mutation that ends with a Guard's answer. One that was held
+// back until its time ran out is ErrUnavailable, since ErrBusy would tell programs to try again.
+func finalRefusal(err error) error {
+	if errors.Is(err, dfserr.ErrBusy) {
+		return dfserr.Errorf(dfserr.ErrUnavailable, "gave up a write that was held back (%v)", err)
+	}
+	return err
 }
 
 // guardPoll bounds how long a mutation is held back before its Guard is asked again and its
