@@ -32,7 +32,7 @@ func statsOf(r *dfsv1.StatFsReply) FSStats {
 
 // StatFS returns the cluster's totals.
 func (c *Client) StatFS(ctx context.Context) (FSStats, error) {
-	reply, err := ask(ctx, c, dfsv1.MasterClient.StatFs, &dfsv1.StatFsRequest{})
+	reply, err := ask(ctx, c, dfsv1.MasterClient.StatFs, &dfsv1.StatFsRequest{AwaitChunkservers: true})
 	return statsOf(reply), err
 }
 

@@ -233,7 +233,12 @@ func (l *leader) listXattr(ctx context.Context, r *dfsv1.ListXattrRequest) (*dfs
 	return &dfsv1.ListXattrReply{Names: names, Index: uint64(v.Index())}, nil
 }
 
-func (l *leader) statFs(ctx context.Context, _ *dfsv1.StatFsRequest) (*dfsv1.StatFsReply, error) {
+func (l *leader) statFs(ctx context.Context, r *dfsv1.StatFsRequest) (*dfsv1.StatFsReply, error) {
+	if r.GetAwaitChunkservers() { // clients also use this call to find out whether a master answers
+		if err := l.replicas.AwaitRegistrations(ctx); err != nil {
+			return nil, err
+		}
+	}
 	v, err := l.read(ctx, 0)
 	if err != nil {
 		return nil, err
