@@ -155,6 +155,16 @@ func maySetAttr(c Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
 // with SetFile. old is as it is in the state. Errors: of Resolve; ErrPermission; ErrIsDir;
 // ErrInvalid; ErrFileTooLarge.
 func ForTruncate(tx Txn, env Env, ref Ref, handle dfs.InodeID, length int64) (id dfs.InodeID, old, n Inode, err error) {
+	return forResize(tx, env, ref, handle, length, protecting)
+}
+
+// ForGrow is ForTruncate for fallocate(2), which never shortens a file: through a handle it is
+// allowed for one that is AppendOnly.
+func ForGrow(tx Txn, env Env, ref Ref, handle dfs.InodeID, length int64) (id dfs.InodeID, old, n Inode, err error) {
+	return forResize(tx, env, ref, handle, length, Immutable)
+}
+
+func forResize(tx Txn, env Env, ref Ref, handle dfs.InodeID, length int64, against Flags) (id dfs.InodeID, old, n Inode, err error) {
 	if handle != 0 {
 		id = handle
 		old, err = Get(tx, handle)
@@ -170,7 +180,7 @@ func ForTruncate(tx Txn, env Env, ref Ref, handle dfs.InodeID, length int64) (id
 	if handle == 0 {
 		err = CheckOpen(env.Caller, id, &old, Write, false)
 	} else {
-		err = CheckFlags(id, &old, protecting)
+		err = CheckFlags(id, &old, against)
 	}
 	switch {
 	case err != nil:

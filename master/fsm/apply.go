@@ -549,7 +549,11 @@ func (o op) setAttr(r *dfsv1.SetAttrRequest) (*dfsv1.Result, error) {
 }
 
 func (o op) truncate(r *dfsv1.TruncateRequest) (*dfsv1.Result, error) {
-	id, old, n, err := namespace.ForTruncate(o.t, o.env, RefOf(r.GetRef()), dfs.InodeID(r.GetHandleInode()), r.GetLength())
+	check := namespace.ForTruncate
+	if r.GetGrow() && o.t.rules.growsAppendOnly {
+		check = namespace.ForGrow
+	}
+	id, old, n, err := check(o.t, o.env, RefOf(r.GetRef()), dfs.InodeID(r.GetHandleInode()), r.GetLength())
 	if err == nil {
 		err = o.t.MayWrite(o.env.Session, id, &n)
 	}

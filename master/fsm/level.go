@@ -33,8 +33,10 @@ const (
 	// LevelGateway has brought keys, callers that stay below a directory, and the room that was
 	// used on each day.
 	LevelGateway = dfs.LevelGateway
+	// level11 lets fallocate grow an append-only file.
+	level11 = 11
 	// Level is the highest that this software knows.
-	Level = LevelGateway
+	Level = level11
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
@@ -56,6 +58,8 @@ type rules struct {
 	guards    namespace.Guards
 
 	manyGroups bool // a token may be for a user in more groups than fit into MaxClientText
+
+	growsAppendOnly bool // a truncation that only grows a file is allowed when the file is append-only
 }
 
 func rulesOf(level uint32) rules {
@@ -65,6 +69,7 @@ func rulesOf(level uint32) rules {
 	r := rules{
 		strict: true, positions: true, maxDepth: maxDepth, clock: true, awaits: level >= level3, dirs: level >= level3, both: level >= level4,
 		noFollow: level >= level6, ends: level >= level6, manyGroups: level >= level6, acls: level >= LevelPrograms,
+		growsAppendOnly: level >= level11,
 	}
 	if level >= level6 {
 		r.guards = namespace.AllGuards()
