@@ -36,6 +36,9 @@ func (f *File) writeAt(p []byte, off int64, write func(context.Context, []byte, 
 	if err := f.mayWriteAt(off, len(p)); err != nil {
 		return 0, err
 	}
+	if err := f.mayOverwrite(); err != nil {
+		return 0, pathErr("write", f.name, err)
+	}
 	n, err := write(f.ctx, p, off)
 	return n, pathErr("write", f.name, err)
 }
@@ -50,10 +53,21 @@ func (f *file) mayWriteAt(off int64, n int) error {
 
 // mayChange says what keeps n bytes at off from being changed.
 func (f *file) mayChange(op string, off, n int64) error {
-	if f.appendOnly {
-		return cmp.Or(f.useFor(op, true), pathErr(op, f.name, dfserr.Errorf(dfserr.ErrNotPermitted, "the file is append-only")))
-	}
 	return cmp.Or(f.useFor(op, true), pathErr(op, f.name, checkSpan(off, n)))
+}
+
+// mayOverwrite refuses a write at an offset through a handle for appending, if the file is
+// AppendOnly now. Other handles were opened before it got the flag, and may write anywhere, as on
+// Linux.
+func (f *File) mayOverwrite() error {
+	if !f.appends {
+		return nil
+	}
+	a, err := f.c.Inodes().GetAttr(f.ctx, f.Inode())
+	if err == nil && a.Flags&AppendOnly != 0 {
+		err = dfserr.Errorf(dfserr.ErrNotPermitted, "the file is append-only")
+	}
+	return err
 }
 
 // WriteNow is WriteBehindAt for a write that waits for nobody: its bytes go into the inode of a
@@ -62,7 +76,7 @@ func (f *file) mayChange(op string, off, n int64) error {
 // been sent and may not be left to itself after all: outcome waits until it is made, and returns
 // what WriteBehindAt would.
 func (f *File) WriteNow(p []byte, off int64) (taken bool, outcome func(context.Context) error) {
-	if len(p) == 0 || len(p) > dfs.FrameSize || f.mayWriteAt(off, len(p)) != nil {
+	if len(p) == 0 || len(p) > dfs.FrameSize || f.appends || f.mayWriteAt(off, len(p)) != nil {
 		return false, nil
 	}
 	taken, made := f.open.WriteNow(p, off)

@@ -7,6 +7,7 @@ import (
 	"dfs/client/chunkio"
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -14,14 +15,23 @@ import (
 func (f *File) Zero(ctx context.Context, off, n int64) error {
 	f.Changed()
 	defer f.Changed()
-	return f.Failed(ctx, f.change(ctx, func(ctx context.Context) error { return f.zero(ctx, off, n) }))
+	err := f.change(ctx, func(ctx context.Context) error { return f.zero(ctx, off, n) })
+	if errors.Is(err, errAppendOnly) {
+		return err // nothing has changed, and the handle may still append
+	}
+	return f.Failed(ctx, err)
 }
+
+var errAppendOnly = dfserr.Errorf(dfserr.ErrNotPermitted, "the file is append-only")
 
 func (f *File) zero(ctx context.Context, off, n int64) error {
 	for range vanishedTries {
 		a, err := f.t.Stat(ctx, &dfsv1.GetAttrRequest{Ref: f.ref()})
 		if err != nil {
 			return err
+		}
+		if namespace.Flags(a.GetFlags())&namespace.AppendOnly != 0 {
+			return errAppendOnly
 		}
 		end := min(off+n, a.GetLength())
 		if off >= end {
