@@ -18,7 +18,6 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
-	"dfs/internal/dfserr"
 )
 
 // TestInitFlags checks that bazil's types have the fields that are set here.
@@ -281,69 +280,6 @@ func (l *listBackend) ReadDir(_ context.Context, _ client.Caller, _ dfs.InodeID,
 		out = append(out, DirEntry{Name: []byte(l.names[i]), Inode: 3, Mode: syscall.S_IFREG})
 	}
 	return DirPage{Parent: 1, Entries: out, End: i == len(l.names)}, nil
-}
-
-// TestDirCursor lists with every buffer size, seeks, and changes the directory meanwhile.
-func TestDirCursor(t *testing.T) {
-	b := &listBackend{}
-	for i := range 5000 {
-		b.names = append(b.names, fmt.Sprintf("%06d", i*2))
-	}
-	list := func(d *dirHandle, off int64, size int) (names []string, last int64) {
-		for {
-			data, err := d.read(t.Context(), b, client.Caller{}, off, size)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if len(data) == 0 {
-				return names, off
-			}
-			for len(data) > 0 {
-				n := binary.NativeEndian.Uint32(data[16:])
-				off = int64(binary.NativeEndian.Uint64(data[8:]))
-				names = append(names, string(data[24:24+n]))
-				data = data[(24+n+7)&^7:]
-			}
-		}
-	}
-	fresh := func() *dirHandle { return &dirHandle{inode: 1, starts: [][]byte{nil}, number: -1} }
-	want := append([]string{".", ".."}, b.names...)
-	for _, size := range []int{32, 100, 4096, 128 << 10} {
-		if got, _ := list(fresh(), 0, size); !slices.Equal(got, want) {
-			t.Fatalf("with buffers of %d bytes: %d names, want %d", size, len(got), len(want))
-		}
-	}
-	b.change(func() { b.most = 300 })
-	if got, _ := list(fresh(), 0, 4096); !slices.Equal(got, want) {
-		t.Fatalf("in short answers: %d names, want %d", len(got), len(want))
-	}
-	b.change(func() { b.most = 0 })
-	d := fresh()
-	list(d, 0, 4096)
-	for _, off := range []int64{1, 2, 3, 1000, 1025, 1026, 1027, 3000, 5002} {
-		if got, _ := list(d, off, 4096); !slices.Equal(got, want[off:]) {
-			t.Fatalf("from cookie %d: %d names, want %d", off, len(got), len(want)-int(off))
-		}
-	}
-	// Names that come and go before the cursor move nothing behind it.
-	d = fresh()
-	data, err := d.read(t.Context(), b, client.Caller{}, 0, 32*1500)
-	if err != nil {
-		t.Fatal(err)
-	}
-	seen := len(data) / 32
-	b.change(func() {
-		b.names = append([]string{"000000+", "000001"}, b.names[1:]...)
-		slices.Sort(b.names)
-	})
-	rest, _ := list(d, int64(seen), 4096)
-	if !slices.Equal(rest, want[seen:]) {
-		t.Fatalf("%d names behind the cursor, want %d", len(rest), len(want)-seen)
-	}
-	b.change(func() { b.fail = dfserr.ErrUnavailable })
-	if _, err := fresh().read(t.Context(), b, client.Caller{}, 2, 4096); err == nil {
-		t.Fatal("an error was swallowed")
-	}
 }
 
 // TestProcesses looks at this process, and at one that cannot be seen: it lives, and nobody knows

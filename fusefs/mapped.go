@@ -30,5 +30,8 @@ func (s *Server) give(ctx context.Context, h *fuse.Header, a Attr) (Attr, error)
 	if dir.Mode&syscall.S_ISGID != 0 {
 		change.GID = nil // it has that of the directory
 	}
+	if a.Mode&(syscall.S_ISUID|syscall.S_ISGID) != 0 {
+		change.Mode = new(a.Mode & 0o7777) // or the change of owner would clear both bits
+	}
 	return s.backend.SetAttr(ctx, client.Caller{}, a.Inode, change)
 }

@@ -51,8 +51,8 @@ func mountWithOwners(t *testing.T, dir string) string {
 	return to
 }
 
-// TestMapped mounts a directory for a container: its users get what is theirs, and nothing else.
-func TestMapped(t *testing.T) {
+func needIDMap(t *testing.T) {
+	t.Helper()
 	var kernel unix.Utsname
 	var major, minor int
 	if err := unix.Uname(&kernel); err != nil {
@@ -61,6 +61,30 @@ func TestMapped(t *testing.T) {
 	if _, err := fmt.Sscanf(unix.ByteSliceToString(kernel.Release[:]), "%d.%d", &major, &minor); err != nil || major < 6 || major == 6 && minor < 12 {
 		t.Skipf("Linux %d.%d cannot map the owners of a FUSE mount (%v)", major, minor, err)
 	}
+}
+
+// The mount sets a new file's owner in a second step, which must not cost it setuid and setgid. A
+// truncation drops them as on any mount.
+func TestMappedKeepsTheMode(t *testing.T) {
+	needIDMap(t)
+	mount, _ := mountOf(t, masters(t), "idmap")
+	p := &posix{TB: t, dir: freshDir(t, mount), mount: true}
+	for uid, truncated := range map[int]uint32{0: 0o6755, 1000: 0o755} {
+		p.as(uid, uid, nil, func() {
+			opened, made := fmt.Sprint("open", uid), fmt.Sprint("mknod", uid)
+			p.open(opened, unix.O_CREAT|unix.O_WRONLY, 0o6755)
+			p.must(unix.Mknod(p.p(made), unix.S_IFREG|0o6755, 0))
+			p.equal([2]uint32{p.perm(opened), p.perm(made)}, [2]uint32{0o6755, 0o6755})
+			p.open(opened, unix.O_TRUNC|unix.O_WRONLY, 0)
+			p.must(unix.Truncate(p.p(made), 1))
+			p.equal([2]uint32{p.perm(opened), p.perm(made)}, [2]uint32{truncated, truncated})
+		})
+	}
+}
+
+// TestMapped mounts a directory for a container: its users get what is theirs, and nothing else.
+func TestMapped(t *testing.T) {
+	needIDMap(t)
 	mount, _ := mountOf(t, masters(t), "idmap")
 	dir := freshDir(t, mount)
 	if err := os.Chown(dir, 1000, 1000); err != nil {

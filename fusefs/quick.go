@@ -36,7 +36,7 @@ func (s *Server) quick(ctx context.Context, r fuse.Request) bool {
 			return false
 		}
 		a, absent, ok := s.backend.LookupKnown(r.Uid, s.inodeOf(r.Node), []byte(r.Name))
-		if !ok || s.moved.elsewhere(r, &a) {
+		if !ok || s.moved.elsewhere(r, &a) || s.dentries.elsewhere(r, &a) {
 			return false
 		}
 		kind = opLookup
@@ -69,7 +69,7 @@ func (s *Server) quick(ctx context.Context, r fuse.Request) bool {
 		r.RespondError(errno(err))
 	case *fuse.WriteRequest:
 		h, err := s.file(r.Handle)
-		if err != nil || len(r.Data) > quickWrite || r.Flags&writeKillPriv != 0 || !s.mayBeBehind(h, r) {
+		if err != nil || len(r.Data) > quickWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack {
 			return false
 		}
 		taken, outcome := h.file.WriteNow(r.Data, r.Offset)
@@ -98,6 +98,7 @@ func (s *Server) finishWrite(ctx context.Context, r *fuse.WriteRequest, begun ti
 		if err == nil {
 			s.wrote(r)
 		} else {
+			s.discardWritten(r)
 			r.RespondError(errno(err))
 		}
 		s.stats.count(opWrite, time.Since(begun), err)

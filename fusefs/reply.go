@@ -72,7 +72,12 @@ func (r *reply) attr(a *Attr, blksize uint32) {
 // entry appends struct fuse_entry_out. name and valid are for how long the kernel may use the name,
 // and the attributes.
 func (r *reply) entry(a *Attr, name, valid time.Duration, blksize uint32) {
-	r.u64(uint64(a.Inode))
+	r.entryAs(fuse.NodeID(a.Inode), a, name, valid, blksize)
+}
+
+// entryAs is entry with a node id that need not be the inode number.
+func (r *reply) entryAs(node fuse.NodeID, a *Attr, name, valid time.Duration, blksize uint32) {
+	r.u64(uint64(node))
 	r.u64(0) // generation: inode numbers are never reused
 	r.u64(uint64(name / time.Second))
 	r.u64(uint64(valid / time.Second))

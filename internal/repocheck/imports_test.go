@@ -88,7 +88,7 @@ func mayImport() map[string][]string {
 		"gateway/webhdfs": {"gateway/door", "client", "internal/…"},
 		"gateway":         {"gateway/…", "client", "internal/…"},
 
-		"fusefs":      {"client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/quote"},
+		"fusefs":      {"client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/namespace", "internal/planted", "internal/quote"},
 		"testcluster": {"…"},
 		// Of the processes' parts only those whose types their Config has.
 		"cmd/dfs": {"master", "master/backup", "master/settings", "chunkserver", "chunkserver/store", "client", "fusefs", "gateway", "testcluster", "internal/…"},

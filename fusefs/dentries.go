@@ -1,0 +1,196 @@
+package fusefs
+
+import (
+	"sync"
+	"syscall"
+	"time"
+
+	"bazil.org/fuse"
+
+	"dfs/internal/dfs"
+)
+
+// A directory has one dentry in the kernel, which outlives the validity of its name. When a LOOKUP
+// finds the directory under another parent, because another mount has moved it, the kernel has to
+// move that dentry. It fails with ESTALE if any rename between two directories is under way
+// (__d_unalias in fs/dcache.c). The mount avoids that in two ways
+// (docs/adr/0052-names-in-the-kernel.md):
+//
+//   - A thread that is itself in rename(2) gets a stand-in: a new node id for the same inode, of
+//     which the kernel has no dentry. The next LOOKUP of the name replaces it.
+//   - For any other thread the mount invalidates the old dentry before it replies.
+
+// dentries records where the kernel was last told that each directory is. The record is only a
+// hint: a wrong one costs an invalidation, or leaves the move to the kernel.
+type dentries struct {
+	mu       sync.Mutex
+	places   map[dfs.InodeID]place       // guarded by mu: of the directories that the kernel refers to
+	hashed   map[place]dfs.InodeID       // guarded by mu: those of them that the kernel can still find by name
+	dropping map[dfs.InodeID]int         // guarded by mu: invalidations under way, during which the old place stays on record
+	standIns map[fuse.NodeID]dfs.InodeID // guarded by mu: until the kernel forgets them
+	made     fuse.NodeID                 // guarded by mu: how many stand-ins there have been
+}
+
+// firstStandIn is above the cluster's inode numbers and below those of the virtual directory.
+const firstStandIn fuse.NodeID = 1 << 63
+
+func newDentries() *dentries {
+	return &dentries{places: map[dfs.InodeID]place{}, hashed: map[place]dfs.InodeID{}, dropping: map[dfs.InodeID]int{}, standIns: map[fuse.NodeID]dfs.InodeID{}}
+}
+
+// found notes an entry that the kernel is about to be given.
+func (d *dentries) found(p place, a *Attr) {
+	if a.Mode&syscall.S_IFMT == syscall.S_IFDIR {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if d.dropping[a.Inode] == 0 {
+			d.setLocked(a.Inode, p)
+		}
+	}
+}
+
+func (d *dentries) setLocked(dir dfs.InodeID, p place) {
+	d.unhashLocked(dir, d.places[dir])
+	d.places[dir], d.hashed[p] = p, dir
+}
+
+func (d *dentries) unhashLocked(dir dfs.InodeID, p place) {
+	if d.hashed[p] == dir {
+		delete(d.hashed, p)
+	}
+}
+
+// beginDrop returns the name by which the kernel finds a directory, and the function to call once
+// that name is invalidated; nil if there is no such name. The kernel keeps a dentry without a name
+// while a program uses it.
+func (d *dentries) beginDrop(dir dfs.InodeID) (old place, end func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if old = d.places[dir]; d.hashed[old] != dir {
+		return old, nil
+	}
+	d.dropping[dir]++
+	return old, func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.unhashLocked(dir, old)
+		if d.dropping[dir]--; d.dropping[dir] == 0 {
+			delete(d.dropping, dir)
+		}
+	}
+}
+
+// renamed notes a rename through this mount, or an exchange.
+func (d *dentries) renamed(from, to place, exchange bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	moved, other := d.hashed[from], d.hashed[to]
+	delete(d.hashed, to)
+	if moved != 0 {
+		d.setLocked(moved, to)
+	}
+	if exchange && other != 0 {
+		d.setLocked(other, from)
+	}
+}
+
+// gone notes that the kernel does not refer to an inode any more, unless it does again.
+func (d *dentries) gone(inode dfs.InodeID, unless func() bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if p, ok := d.places[inode]; ok && !unless() {
+		d.unhashLocked(inode, p)
+		delete(d.places, inode)
+	}
+}
+
+// elsewhere reports whether a LOOKUP finds a directory whose dentry has another parent.
+func (d *dentries) elsewhere(r *fuse.LookupRequest, a *Attr) bool {
+	if a.Mode&syscall.S_IFMT != syscall.S_IFDIR {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	old, ok := d.places[a.Inode]
+	return ok && old.parent != r.Node
+}
+
+// newStandIn returns a node id for one reply, which is about to replace what the kernel has at p.
+func (d *dentries) newStandIn(p place, dir dfs.InodeID) fuse.NodeID {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	node := firstStandIn + d.made
+	d.made++
+	d.standIns[node] = dir
+	delete(d.hashed, p)
+	return node
+}
+
+// standsFor returns the directory of a stand-in; ok is false for every other node.
+func (d *dentries) standsFor(node fuse.NodeID) (dir dfs.InodeID, ok bool) {
+	if node < firstStandIn {
+		return 0, false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	dir, ok = d.standIns[node]
+	return dir, ok
+}
+
+// forgetNode takes back references that the kernel had to a node.
+func (s *Server) forgetNode(node fuse.NodeID, n uint64) {
+	if _, ok := s.dentries.standsFor(node); !ok {
+		s.holding.unrefer(s.inodeOf(node), n)
+		return
+	}
+	s.dentries.mu.Lock()
+	defer s.dentries.mu.Unlock()
+	delete(s.dentries.standIns, node)
+}
+
+// invalidationTimeout bounds the wait for the old parent's lock. The thread of the LOOKUP holds the
+// new parent's, and a rename between the two may hold the old one's and wait for that. After the
+// timeout the kernel repeats the call if it cannot move the dentry.
+const invalidationTimeout = 250 * time.Millisecond
+
+// sendMovedDir replies to a LOOKUP that finds a directory whose dentry has another parent.
+func (s *Server) sendMovedDir(r *fuse.LookupRequest, a *Attr) {
+	if renames, known := s.processes.renames(r.Pid); renames && known {
+		s.sendStandIn(r, a)
+		return
+	}
+	if old, end := s.dentries.beginDrop(a.Inode); end != nil {
+		done := make(chan struct{})
+		s.wg.Go(func() {
+			defer close(done)
+			defer end()
+			_ = s.notifyName(old) // it logs a failure, and the kernel then tries to move the dentry
+		})
+		select {
+		case <-done:
+		case <-time.After(invalidationTimeout):
+		}
+	}
+	s.sendFound(r, a)
+}
+
+// sendStandIn replies without validity, so the kernel keeps nothing that would need invalidating.
+func (s *Server) sendStandIn(r *fuse.LookupRequest, a *Attr) {
+	s.moved.absent(r)
+	s.show.apply(a)
+	node, out := s.dentries.newStandIn(place{r.Node, r.Name}, a.Inode), newReply(entrySize)
+	out.entryAs(node, a, 0, 0, blksize)
+	if !s.send(&r.Header, out) {
+		s.forgetNode(node, 1)
+	}
+}
+
+// renamedBelowStandIn is told of the names of a rename. If a parent was a stand-in, the kernel has
+// not updated the name that it may keep below the real node.
+func (s *Server) renamedBelowStandIn(places ...place) {
+	for _, p := range places {
+		if dir, ok := s.dentries.standsFor(p.parent); ok {
+			s.wg.Go(func() { s.names.doubt(place{fuse.NodeID(dir), p.name}) })
+		}
+	}
+}

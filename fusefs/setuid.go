@@ -1,0 +1,60 @@
+package fusefs
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+	"syscall"
+
+	"bazil.org/fuse"
+	"golang.org/x/sys/unix"
+
+	"dfs/client"
+	"dfs/internal/dfs"
+)
+
+// A process without CAP_FSETID that changes a file's content clears its setuid and setgid bits. The
+// kernel leaves that to the mount (FUSE_HANDLE_KILLPRIV_V2), and marks such requests with these
+// flags. FALLOCATE has no such flag.
+const (
+	writeKillPriv   fuse.WriteFlags   = 1 << 2  // FUSE_WRITE_KILL_SUIDGID
+	setattrKillPriv fuse.SetattrValid = 1 << 11 // FATTR_KILL_SUIDGID
+	openKillPriv                      = 1 << 0  // FUSE_OPEN_KILL_SUIDGID
+)
+
+// openKillsPriv reports whether an OPEN has openKillPriv, in a field that bazil does not decode.
+func openKillsPriv(r *fuse.OpenRequest) bool {
+	return binary.NativeEndian.Uint32(bodyOf(&r.Header)[4:])&openKillPriv != 0
+}
+
+// killPriv clears the bits for such a request.
+func (s *Server) killPriv(ctx context.Context, h *fuse.Header, inode dfs.InodeID) error {
+	a, err := s.backend.GetAttr(ctx, inode)
+	if err != nil || !s.losesPriv(h, &a) {
+		return err
+	}
+	return s.backend.DropPrivileges(ctx, s.caller(h), inode)
+}
+
+// losesPriv reports whether a file has a bit to clear. Setgid without group execution stays for
+// members of the group, and on a mapped mount, whose requests do not show their groups.
+func (s *Server) losesPriv(h *fuse.Header, a *Attr) bool {
+	switch {
+	case a.Mode&syscall.S_ISUID != 0:
+		return true
+	case a.Mode&syscall.S_ISGID == 0:
+		return false
+	case a.Mode&syscall.S_IXGRP != 0:
+		return true
+	}
+	return !s.mapped && h.Gid != a.GID && !slices.Contains(s.caller(h).Groups, a.GID)
+}
+
+// keepsPriv reports whether the process of a request has CAP_FSETID. Where /proc does not tell,
+// only root is taken to have it.
+func (s *Server) keepsPriv(h *fuse.Header) bool {
+	if c := s.processes.capabilities(h.Pid, h.Uid, h.Gid); c != nil {
+		return c.Set&(1<<unix.CAP_FSETID) != 0 && slices.Equal(c.Users, client.AllIDs())
+	}
+	return h.Uid == 0 && !s.mapped
+}

@@ -1,0 +1,135 @@
+package fusefs
+
+import (
+	"context"
+	"syscall"
+
+	"bazil.org/fuse"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/planted"
+)
+
+// writeRules says how one WRITE is carried out. The rules come from the flags that the kernel sends
+// with each request, not from those of the open: fcntl(2) and pwritev2(2) change them later.
+type writeRules struct {
+	// append: the bytes go to the current end of the file. The kernel's offset may be out of date.
+	append bool
+	// direct: the bytes bypass the page cache.
+	direct bool
+	// sync: the mount must make the bytes durable, because the kernel may send no FSYNC. It sends
+	// one after every synchronous write through the page cache, and never for a handle with
+	// FOPEN_DIRECT_IO. For O_DIRECT on another handle it sends one unless the write is asynchronous
+	// I/O, which the request does not show. That FSYNC then finds the replicas synced.
+	sync bool
+	// writeBack: the reply need not wait for the replicas.
+	writeBack bool
+}
+
+func (s *Server) rulesFor(h *fileHandle, r *fuse.WriteRequest) writeRules {
+	if r.Flags&fuse.WriteCache != 0 {
+		// A page of a mapping belongs where it was mapped. The reply waits, because its program
+		// learns of an error from msync alone.
+		return writeRules{}
+	}
+	flags := uint32(r.FileFlags)
+	w := writeRules{append: flags&syscall.O_APPEND != 0, direct: h.directIO || flags&syscall.O_DIRECT != 0}
+	if planted.Bug("O_APPEND from fcntl is ignored") {
+		w.append = w.append && h.directIO
+	}
+	synchronous := flags&syscall.O_DSYNC != 0 // O_SYNC includes this bit
+	w.sync = synchronous && w.direct
+	w.writeBack = !s.sync && !synchronous && !w.append && !w.direct
+	return w
+}
+
+// writeFile answers WRITE. The data is bazil's until the reply, so the backend must be done with it
+// by then: it is, because WriteAt and Append return after the replicas' acks, or have made a copy.
+func (s *Server) writeFile(ctx context.Context, r *fuse.WriteRequest) error {
+	h, err := s.file(r.Handle)
+	if err != nil {
+		return err
+	}
+	at, err := s.write(ctx, h, r)
+	if err != nil || at != r.Offset {
+		s.discardWritten(r)
+	}
+	if err == nil {
+		s.wrote(r)
+	}
+	return err
+}
+
+// write carries out a WRITE and returns the offset at which the bytes went.
+func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest) (at int64, err error) {
+	if !dfs.CheckRange(r.Offset, int64(len(r.Data)), dfs.MaxFileLength) {
+		return 0, dfserr.Errorf(dfserr.ErrFileTooLarge, "write of %d bytes at %d", len(r.Data), r.Offset)
+	}
+	if r.Flags&writeKillPriv != 0 {
+		if err := s.killPriv(ctx, &r.Header, h.inode); err != nil {
+			return 0, err
+		}
+	}
+	w := s.rulesFor(h, r)
+	if w.append || w.direct {
+		s.pages.bypassed(h.inode)
+	}
+	if w.append && w.direct {
+		if err := s.awaitEarlierParts(ctx, r); err != nil {
+			return 0, err
+		}
+	}
+	if at = r.Offset; w.append {
+		at, err = h.file.Append(ctx, r.Data)
+	} else {
+		err = h.file.WriteAt(ctx, r.Data, at, w.writeBack)
+	}
+	if err == nil && w.sync {
+		err = h.file.Sync(ctx)
+	}
+	if err == nil && r.Flags&fuse.WriteCache != 0 {
+		// After a write-back the kernel still accepts attribute replies that were sent before it.
+		s.holding.forget(h.inode)
+	}
+	return at, err
+}
+
+// awaitEarlierParts keeps the parts of a long direct append in order. The kernel may send them all
+// at once, with rising offsets, while it holds the inode's lock.
+func (s *Server) awaitEarlierParts(ctx context.Context, r *fuse.WriteRequest) error {
+	s.owners.reading.Lock() // every request that was read before this one is in s.running now
+	handle, offset := r.Handle, r.Offset
+	s.owners.reading.Unlock()
+	return s.awaitRunning(ctx, func(request any) bool {
+		other, ok := request.(*fuse.WriteRequest)
+		return ok && other.Handle == handle && other.Offset < offset
+	})
+}
+
+// wrote answers a write that has been made.
+func (s *Server) wrote(r *fuse.WriteRequest) {
+	s.stats.writtenBytes.Add(int64(len(r.Data)))
+	r.Respond(&fuse.WriteResponse{Size: len(r.Data)})
+}
+
+// discardWritten is called before the reply to a write that has failed, or whose bytes went to
+// another offset. The kernel has already copied them into its pages. It may keep those locked until
+// it has the reply, so they are dropped in the background, and at the latest before the next read.
+func (s *Server) discardWritten(r *fuse.WriteRequest) {
+	if planted.Bug("a refused write stays in the page cache") {
+		return
+	}
+	node, inode := r.Node, s.inodeOf(r.Node)
+	s.pages.distrust(inode)
+	s.wg.Go(func() { s.dropPages(node, inode) })
+}
+
+// distrust makes the next open or read of a file drop its pages, as after another mount's write.
+func (p *pages) distrust(inode dfs.InodeID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if f := p.files[inode]; f != nil {
+		f.read, f.shared = true, true
+	}
+}
