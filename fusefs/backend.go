@@ -144,6 +144,7 @@ type Attr struct {
 	Target                    []byte // of a symbolic link
 	ACL, DefaultACL           client.ACL
 	Flags                     client.Flags
+	Xattrs                    int    // how many extended attributes it has, besides ACLs
 	Version                   uint64 // changes with every change of the attributes that the backend was told of
 }
 

@@ -3,6 +3,7 @@ package fusefs
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"slices"
 	"syscall"
 
@@ -11,6 +12,7 @@ import (
 
 	"dfs/client"
 	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
 )
 
 // A process without CAP_FSETID that changes a file's content clears its setuid and setgid bits. The
@@ -57,4 +59,21 @@ func (s *Server) keepsPriv(h *fuse.Header) bool {
 		return c.Set&(1<<unix.CAP_FSETID) != 0 && slices.Equal(c.Users, client.AllIDs())
 	}
 	return h.Uid == 0 && !s.mapped
+}
+
+// killCapabilities removes a file's capabilities before the first write through a handle with
+// FOPEN_DIRECT_IO. The kernel does that only for other handles, and the master only when the file
+// is flushed. Asking before every write would cost a request to the master each.
+func (s *Server) killCapabilities(ctx context.Context, r *fuse.Header, h *fileHandle) error {
+	const name = "security.capability"
+	who := s.caller(r)
+	_, err := s.backend.GetXattr(ctx, who, h.inode, name)
+	if err == nil {
+		err = s.backend.RemoveXattr(ctx, who, h.inode, name)
+	}
+	if err != nil && !errors.Is(err, dfserr.ErrNoAttr) {
+		return err
+	}
+	h.hadXattrs.Store(false)
+	return nil
 }

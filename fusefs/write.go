@@ -71,6 +71,11 @@ func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest)
 			return 0, err
 		}
 	}
+	if h.directIO && h.hadXattrs.Load() && r.Flags&fuse.WriteCache == 0 {
+		if err := s.killCapabilities(ctx, &r.Header, h); err != nil {
+			return 0, err
+		}
+	}
 	w := s.rulesFor(h, r)
 	if w.append || w.direct {
 		s.pages.bypassed(h.inode)

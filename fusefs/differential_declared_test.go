@@ -1,0 +1,192 @@
+package fusefs_test
+
+import (
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// stage is when the differential test consults a declared difference.
+type stage int
+
+const (
+	beforeCall   stage = iota // the call is left out
+	afterRefusal              // ext4 has refused the call, and a mount would not: it is left out there
+	onDifference              // the results differ; the states must still be equal
+	afterCall                 // the rule may change both sides, to keep them equal
+)
+
+// event is a call with what is known of it at a stage.
+type event struct {
+	*call
+	local, mounted *side
+	want, got      result
+}
+
+// declaredDifference is one that the differential test tolerates.
+type declaredDifference struct {
+	words   string // of docs/semantics.md
+	stage   stage
+	applies func(e *event) bool
+}
+
+const setID = unix.S_ISUID | unix.S_ISGID
+
+func declaredDifferences() []declaredDifference {
+	return []declaredDifference{
+		{"`access(W_OK)` succeeds on an immutable file", onDifference, func(e *event) bool {
+			return e.is("access") && e.want.errno == unix.EPERM && e.got.errno == 0
+		}},
+		{"So does removing the default ACL of a regular file", onDifference, func(e *event) bool {
+			return e.is("removexattr") && e.text == defaultACL && e.stat().Mode&unix.S_IFMT == unix.S_IFREG && e.involves(immutable|appendOnly) && e.got.errno == 0
+		}},
+		{"another error may come before EPERM", onDifference, func(e *event) bool {
+			return e.want.errno == unix.EPERM && e.involves(immutable|appendOnly) && slices.Contains([]unix.Errno{unix.EACCES, unix.EISDIR, unix.ENOTDIR}, e.got.errno)
+		}},
+		{"`fcntl` can clear O_APPEND on an append-only file", afterRefusal, func(e *event) bool {
+			return e.is("F_SETFL") && e.want.errno == unix.EPERM && e.involves(appendOnly)
+		}},
+		{"A shared writable mapping of an append-only or immutable file", beforeCall, func(e *event) bool {
+			return e.is("store to a mapping", "load from a mapping") && e.involves(immutable|appendOnly)
+		}},
+		{"leaves its descriptor failing", afterCall, func(e *event) bool {
+			if !e.is("pwritev2") || e.got.errno != unix.EPERM {
+				return false
+			}
+			e.local.close(e.slot)
+			e.mounted.close(e.slot)
+			return true
+		}},
+		{"An append to an append-only file clears setuid", afterRefusal, func(e *event) bool {
+			return e.is("pwritev2", "fallocate") && e.want.errno == unix.EPERM && e.involves(appendOnly) && !e.involves(immutable) && e.privileged()
+		}},
+		{"A store through a mapping drops capabilities", beforeCall, func(e *event) bool {
+			return e.is("store to a mapping") && e.hasCapabilities()
+		}},
+		{"it has no alignment rules", beforeCall, func(e *event) bool {
+			const both = unix.O_DIRECT | unix.O_APPEND // other direct writes are aligned by transfer
+			if !e.is("pwritev2") {
+				return false
+			}
+			flags, _ := unix.FcntlInt(uintptr(e.local.files[e.slot].fd), unix.F_GETFL, 0)
+			return flags&both == both && e.stat().Size%4096 != 0
+		}},
+		{"chown(-1, -1) changes nothing", beforeCall, func(e *event) bool {
+			return e.is("lchown", "fchown") && e.uid == -1 && e.gid == -1 && e.privileged()
+		}},
+		{"fallocate that neither grows a file nor clears bytes does not change its times", beforeCall, func(e *event) bool {
+			if !e.is("fallocate") {
+				return false
+			}
+			st, zeroes := e.stat(), e.flags&^unix.FALLOC_FL_KEEP_SIZE != 0
+			grows := e.flags&unix.FALLOC_FL_KEEP_SIZE == 0 && int64(e.off+e.size) > st.Size
+			data, err := unix.Seek(e.local.files[e.slot].fd, int64(e.off), unix.SEEK_DATA)
+			clears := zeroes && err == nil && data < int64(e.off+e.size)
+			return st.Mtim.Sec < setTimesBefore.Unix() && !grows && !clears
+		}},
+		{"**Modification time** of a file that another mount is writing", beforeCall, func(e *event) bool {
+			if e.is("pwritev2", "fallocate", "store to a mapping") {
+				e.local.files[e.slot].written = true // see writtenElsewhere
+			}
+			return false
+		}},
+		{"also if another mount has set them since the write", beforeCall, func(e *event) bool {
+			sets := e.is("utimensat") && e.off != 0 || e.is("setxattr") && e.text == capabilityAttribute ||
+				e.is("chmod", "fchmod") && e.mode&setID != 0 || e.is("lchown", "fchown") && e.privileged()
+			return sets && e.local.writtenElsewhere(e.target(), e.mount)
+		}},
+		{"the user who opened the descriptor", beforeCall, func(e *event) bool {
+			return e.is("pwritev2", "fallocate", "store to a mapping") && e.stat().Mode&setID != 0 && e.local.hasOpen(e.target(), func(f *openFile) bool {
+				return f.mount == e.mount && f.flags&unix.O_ACCMODE != unix.O_RDONLY && f.user != 0 && (f.user != e.user || e.is("store to a mapping"))
+			})
+		}},
+		{"Capabilities that a file gets while it is open", beforeCall, func(e *event) bool {
+			return e.is("setxattr") && e.text == capabilityAttribute && e.local.hasOpen(e.target(), func(f *openFile) bool {
+				return f.flags&(unix.O_DIRECT|unix.O_APPEND) != 0 && f.flags&unix.O_ACCMODE != unix.O_RDONLY
+			})
+		}},
+	}
+}
+
+// declared reports whether a declared difference applies to a call at a stage.
+func (d *differential) declared(e *event, at stage) (any bool) {
+	for _, rule := range declaredDifferences() {
+		if rule.stage == at && rule.applies(e) {
+			d.tolerated[rule.words]++
+			any = true
+		}
+	}
+	return any
+}
+
+func (e *event) is(kinds ...string) bool { return slices.Contains(kinds, e.kind.name) }
+
+// target returns the local path of the file that the call is about.
+func (e *event) target() string {
+	if e.kind.onFile {
+		return e.local.files[e.slot].procPath()
+	}
+	return e.local.path(0, e.path)
+}
+
+// involves reports whether a file of the call, or a directory that it changes, has one of some flags.
+func (e *event) involves(flags uint64) bool {
+	paths := []string{e.target()}
+	for _, name := range []string{e.path, e.path2} {
+		if name != "" && e.kind.changesNames {
+			paths = append(paths, e.local.path(0, name), e.local.path(0, path.Dir(name)))
+		}
+	}
+	return slices.ContainsFunc(paths, func(p string) bool {
+		var x unix.Statx_t // its attributes have the values of the flags
+		return unix.Statx(unix.AT_FDCWD, p, 0, 0, &x) == nil && x.Attributes&flags != 0
+	})
+}
+
+func (e *event) hasCapabilities() bool {
+	_, err := unix.Getxattr(e.target(), capabilityAttribute, nil)
+	return err == nil
+}
+
+// privileged reports whether the call's file is setuid or setgid, or has capabilities.
+func (e *event) privileged() bool {
+	return e.stat().Mode&setID != 0 || e.hasCapabilities()
+}
+
+func (e *event) stat() (st unix.Stat_t) {
+	unix.Stat(e.target(), &st) // it stays empty if there is no such file
+	return st
+}
+
+// writtenElsewhere reports whether a file has been written through a descriptor that is still open,
+// on another mount than the one given.
+func (s *side) writtenElsewhere(path string, mount int) bool {
+	return s.hasOpen(path, func(f *openFile) bool { return f.written && f.mount != mount })
+}
+
+// hasOpen reports whether a file is open through a descriptor that matches.
+func (s *side) hasOpen(path string, match func(*openFile) bool) bool {
+	file, err := os.Stat(path)
+	return err == nil && slices.ContainsFunc(s.files[:], func(f *openFile) bool {
+		if f == nil || !match(f) {
+			return false
+		}
+		open, err := os.Stat(f.procPath())
+		return err == nil && os.SameFile(file, open)
+	})
+}
+
+func TestToleratedDifferencesAreDeclared(t *testing.T) {
+	page, err := os.ReadFile("../docs/semantics.md")
+	must(t, err)
+	text := strings.Join(strings.Fields(string(page)), " ")
+	for _, rule := range declaredDifferences() {
+		if !strings.Contains(text, rule.words) {
+			t.Errorf("docs/semantics.md does not say %q", rule.words)
+		}
+	}
+}
