@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 
 	"dfs/gateway/door"
 	"dfs/gateway/web"
+	"dfs/gateway/webhdfs"
 )
 
 // who says to whom a route answers.
@@ -31,6 +33,14 @@ type route struct {
 	method, pattern string
 	who             who
 	serve           http.HandlerFunc // for anybody; others go to their door
+}
+
+// features returns the kinds of headers that a route of the pages obeys.
+func (row route) features() door.Features {
+	if row.pattern == "/download/*" || row.pattern == "/static/*" {
+		return door.FileReads
+	}
+	return 0
 }
 
 // allRoutes is the table of who may ask for what. The first row that fits counts; what fits none is
@@ -67,8 +77,8 @@ func (g *Gateway) routeOf(r *http.Request) route {
 // page itself.
 const policy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
 
-// ServeHTTP answers a request.
-func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// serve answers a request.
+func (g *Gateway) serve(w *exchange, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", policy)
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -77,16 +87,26 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cache-Control", "no-store")
 	base := g.baseOf(r)
 	r = web.WithBase(r, base) // a copy
-	r.URL = withoutPrefix(r.URL, base.Path)
+	r.URL = new(*withoutPrefix(r.URL, base.Path))
+	r.URL.RawQuery = door.EscapeSemicolons(r.URL.RawQuery) // for the pages, which use URL.Query
 
 	row := g.routeOf(r)
 	d, identify := door.Handler(g.pages), g.browserVisit
+	w.op, w.path = row.pattern, r.URL.Path
 	if row.who == program {
 		d, identify = g.hadoop, g.programVisit
+		w.op, w.path, w.dst = webhdfs.Describe(r)
 	}
+	w.op = cmp.Or(w.op, "unknown")
 	if g.fromWebsite(r, row.who) {
 		d.Refuse(w, r, http.StatusForbidden, "this request comes from a website, and websites have no access to dfs")
 		return
+	}
+	if row.who != program { // Which headers WebHDFS obeys depends on the operation.
+		if _, err := door.ParseHeaders(r, row.features()); err != nil {
+			d.Refuse(w, r, door.Status(err), err.Error())
+			return
+		}
 	}
 	if row.who == anybody {
 		row.serve(w, r)
@@ -98,11 +118,12 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		d.Refuse(w, r, no.status, no.why)
 		return
 	}
+	g.noteVisit(w, v)
 	v.Base, v.Lanes = base, g.lanes
 	if p != nil {
 		defer g.passes.release(p)
 		var over func()
-		r, over = cutBy(p.alive, w, r)
+		r, over = cutBy(p.alive, w.ResponseWriter, r)
 		defer over()
 	}
 	d.Serve(w, r, v)

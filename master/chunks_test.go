@@ -12,6 +12,7 @@ import (
 
 	"dfs/internal/dfs"
 	"dfs/internal/dfserr"
+	"dfs/internal/suite"
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
@@ -381,6 +382,7 @@ func TestSaidToBeCorrupt(t *testing.T) {
 
 // TestWhoIsCutOff: a primary accuses a live secondary. Others decide which of the two goes.
 func TestWhoIsCutOff(t *testing.T) {
+	suite.Long(t)
 	for _, x := range []struct {
 		name          string
 		servers       int
@@ -1088,6 +1090,7 @@ func TestSettleBesideUnreachableFiles(t *testing.T) {
 // A new master does not know which chunks have data that is not on stable storage until their
 // primaries have told. Until then it names all that may.
 func TestUnsyncedAfterRestart(t *testing.T) {
+	suite.Long(t)
 	for _, returns := range []bool{true, false} {
 		t.Run(fmt.Sprintf("the primary returns: %t", returns), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *world) {
@@ -1155,6 +1158,14 @@ func TestUnsyncedAfterRestart(t *testing.T) {
 func TestTruncationWhileATailIsSettled(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
+		// After a restart, settling waits for the former leader's serving leases: that is the time to cut.
+		if _, err := w.client.CloseSession(w.ctx(), &dfsv1.CloseSessionRequest{Session: w.session}); err != nil {
+			t.Fatal(err)
+		}
+		w.restart(false)
+		w.eventually("the master answers", time.Second, func() bool { _, err := w.stat("/"); return err == nil })
+		w.open()
+		w.eventually("the chunkservers are back", time.Second, func() bool { return !w.report().GetSafeMode() })
 		ino, c := w.newChunk("f", 5000)
 		if err := w.commit(ino, c, 5000, false); err != nil {
 			t.Fatal(err)
