@@ -82,8 +82,8 @@ sim: ## whole clusters in random minutes and in random weeks, SEEDS seeds or the
 programs: ## real programs on a mount, a database and a build of this project among them (needs root)
 	$(GO) test -timeout 20m -run TestPrograms ./fusefs
 
-posix: ## the POSIX cases, the random exerciser and real programs on a mount, at full length (needs root)
-	$(GO) test -timeout 120m -run 'TestPosix|TestExercise|TestPrograms|TestDirectoryStress' ./fusefs -exercise-ops 1000000 -programs-long -stress-ops 1000
+posix: ## the POSIX cases, the random exerciser, the differential test and real programs on a mount, at full length (needs root)
+	$(GO) test -timeout 240m -run 'TestPosix|TestExercise|TestDifferential|TestPrograms|TestDirectoryStress' ./fusefs -exercise-ops 1000000 -differential-calls 200000 -differential-seed 0 -programs-long -stress-ops 1000
 
 soak: build ## the random exerciser on two mounts for SOAK while chunkservers are killed and restarted (needs root)
 	$(GO) test -timeout 0 -run 'TestSoak' -v ./fusefs -soak $(SOAK) -soak-dfs $(CURDIR)/bin/dfs

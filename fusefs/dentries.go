@@ -17,25 +17,37 @@ import (
 // (docs/adr/0052-names-in-the-kernel.md):
 //
 //   - A thread that is itself in rename(2) gets a stand-in: a new node id for the same inode, of
-//     which the kernel has no dentry. The next LOOKUP of the name replaces it.
+//     which the kernel has no dentry. The next LOOKUP by another call replaces it.
 //   - For any other thread the mount invalidates the old dentry before it replies.
 
 // dentries records where the kernel was last told that each directory is. The record is only a
 // hint: a wrong one costs an invalidation, or leaves the move to the kernel.
 type dentries struct {
-	mu       sync.Mutex
-	places   map[dfs.InodeID]place       // guarded by mu: of the directories that the kernel refers to
-	hashed   map[place]dfs.InodeID       // guarded by mu: those of them that the kernel can still find by name
-	dropping map[dfs.InodeID]int         // guarded by mu: invalidations under way, during which the old place stays on record
-	standIns map[fuse.NodeID]dfs.InodeID // guarded by mu: until the kernel forgets them
-	made     fuse.NodeID                 // guarded by mu: how many stand-ins there have been
+	mu        sync.Mutex
+	places    map[dfs.InodeID]place    // guarded by mu: of the directories that the kernel refers to
+	hashed    map[place]dfs.InodeID    // guarded by mu: those of them that the kernel can still find by name
+	dropping  map[dfs.InodeID]int      // guarded by mu: invalidations under way, during which the old place stays on record
+	standIns  map[fuse.NodeID]*standIn // guarded by mu: until the kernel forgets them
+	standInAt map[place]*standIn       // guarded by mu: those that the next LOOKUP of a rename may get again
+	made      fuse.NodeID              // guarded by mu: how many stand-ins there have been
+}
+
+// standIn is a second node of a directory.
+type standIn struct {
+	node    fuse.NodeID
+	dir     dfs.InodeID
+	at      place // where the kernel was given it
+	lookups uint64
 }
 
 // firstStandIn is above the cluster's inode numbers and below those of the virtual directory.
 const firstStandIn fuse.NodeID = 1 << 63
 
 func newDentries() *dentries {
-	return &dentries{places: map[dfs.InodeID]place{}, hashed: map[place]dfs.InodeID{}, dropping: map[dfs.InodeID]int{}, standIns: map[fuse.NodeID]dfs.InodeID{}}
+	return &dentries{
+		places: map[dfs.InodeID]place{}, hashed: map[place]dfs.InodeID{}, dropping: map[dfs.InodeID]int{},
+		standIns: map[fuse.NodeID]*standIn{}, standInAt: map[place]*standIn{},
+	}
 }
 
 // found notes an entry that the kernel is about to be given.
@@ -86,6 +98,8 @@ func (d *dentries) renamed(from, to place, exchange bool) {
 	defer d.mu.Unlock()
 	moved, other := d.hashed[from], d.hashed[to]
 	delete(d.hashed, to)
+	delete(d.standInAt, from)
+	delete(d.standInAt, to)
 	if moved != 0 {
 		d.setLocked(moved, to)
 	}
@@ -115,15 +129,39 @@ func (d *dentries) elsewhere(r *fuse.LookupRequest, a *Attr) bool {
 	return ok && old.parent != r.Node
 }
 
-// newStandIn returns a node id for one reply, which is about to replace what the kernel has at p.
-func (d *dentries) newStandIn(p place, dir dfs.InodeID) fuse.NodeID {
+// referToStandIn returns a stand-in that is about to replace what the kernel has at p. Both paths of
+// a rename must get the same one, or the kernel would take them for different directories.
+func (d *dentries) referToStandIn(p place, dir dfs.InodeID) fuse.NodeID {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	node := firstStandIn + d.made
-	d.made++
-	d.standIns[node] = dir
+	in := d.standInAt[p]
+	if in == nil || in.dir != dir {
+		in = &standIn{node: firstStandIn + d.made, dir: dir, at: p}
+		d.made++
+		d.standIns[in.node], d.standInAt[p] = in, in
+	}
+	in.lookups++
 	delete(d.hashed, p)
-	return node
+	return in.node
+}
+
+// unreferStandIn takes n references back, and reports whether the node is a stand-in.
+func (d *dentries) unreferStandIn(node fuse.NodeID, n uint64) bool {
+	if node < firstStandIn {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	in := d.standIns[node]
+	if in == nil {
+		return false
+	}
+	if in.lookups -= min(n, in.lookups); in.lookups == 0 {
+		if delete(d.standIns, node); d.standInAt[in.at] == in {
+			delete(d.standInAt, in.at)
+		}
+	}
+	return true
 }
 
 // standsFor returns the directory of a stand-in; ok is false for every other node.
@@ -133,19 +171,17 @@ func (d *dentries) standsFor(node fuse.NodeID) (dir dfs.InodeID, ok bool) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	dir, ok = d.standIns[node]
-	return dir, ok
+	if in := d.standIns[node]; in != nil {
+		return in.dir, true
+	}
+	return 0, false
 }
 
 // forgetNode takes back references that the kernel had to a node.
 func (s *Server) forgetNode(node fuse.NodeID, n uint64) {
-	if _, ok := s.dentries.standsFor(node); !ok {
+	if !s.dentries.unreferStandIn(node, n) {
 		s.holding.unrefer(s.inodeOf(node), n)
-		return
 	}
-	s.dentries.mu.Lock()
-	defer s.dentries.mu.Unlock()
-	delete(s.dentries.standIns, node)
 }
 
 // invalidationTimeout bounds the wait for the old parent's lock. The thread of the LOOKUP holds the
@@ -178,7 +214,7 @@ func (s *Server) sendMovedDir(r *fuse.LookupRequest, a *Attr) {
 func (s *Server) sendStandIn(r *fuse.LookupRequest, a *Attr) {
 	s.moved.absent(r)
 	s.show.apply(a)
-	node, out := s.dentries.newStandIn(place{r.Node, r.Name}, a.Inode), newReply(entrySize)
+	node, out := s.dentries.referToStandIn(place{r.Node, r.Name}, a.Inode), newReply(entrySize)
 	out.entryAs(node, a, 0, 0, blksize)
 	if !s.send(&r.Header, out) {
 		s.forgetNode(node, 1)

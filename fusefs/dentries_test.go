@@ -41,10 +41,12 @@ func TestRenameWhatAnotherMountMoved(t *testing.T) {
 				{"onwards", "run/%s", "done/%s", false},
 				{"back", "run/%s", "new/%s", false},
 				{"while it is open", "run/%s", "done/%s", true},
+				{"onto itself", "run/%s/file", "run/%s/file", true},
 				{"a directory out of it", "run/%s/sub", "done/%s", true},
 			} {
 				job := fmt.Sprint("/job", i)
 				must(t, os.MkdirAll(here+"/new"+job+"/sub", 0o755))
+				must(t, os.WriteFile(here+"/new"+job+"/file", nil, 0o644))
 				from, to := here+"/"+fmt.Sprintf(c.from, job[1:]), here+"/"+fmt.Sprintf(c.to, job[1:])
 				want := identity(t, here+"/new"+from[len(here+"/run"):])
 				var held *os.File
@@ -59,7 +61,7 @@ func TestRenameWhatAnotherMountMoved(t *testing.T) {
 					t.Errorf("%s: %v", c.name, err)
 					continue
 				}
-				if got := identity(t, to); got != want || identity(t, from) != 0 {
+				if got := identity(t, to); got != want || from != to && identity(t, from) != 0 {
 					t.Errorf("%s: the new name is inode %d, want %d; the old one is %d", c.name, got, want, identity(t, from))
 				}
 				if c.open {

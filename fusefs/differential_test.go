@@ -23,13 +23,14 @@ import (
 // the state, and differential_declared_test.go the differences that are tolerated.
 
 var (
-	differentialCalls = flag.Int("differential-calls", 0, "calls of TestDifferential; 0: 3,000, with the race detector 750")
+	differentialCalls = flag.Int("differential-calls", 0, "calls of TestDifferential; 0: 1,000, with the race detector 250")
 	shrinkRuns        = flag.Int("differential-shrink", 400, "how often TestDifferential replays a failing sequence, at most, to shorten it")
 	differentialSeed  = flag.Uint64("differential-seed", 1, "seed of the first sequence of TestDifferential; 0: draw one")
 )
 
 const (
 	sequenceCalls = 250 // a sequence begins in an empty directory, and has its own seed
+	maxFailures   = 3   // sequences
 	treeEvery     = 100 // calls between comparisons of the whole tree
 )
 
@@ -59,7 +60,7 @@ func TestDifferential(t *testing.T) {
 	d := newDifferential(t)
 	calls, seed := *differentialCalls, *differentialSeed
 	if calls == 0 {
-		if calls = 3000; raceEnabled {
+		if calls = 1000; raceEnabled {
 			calls /= 4
 		}
 	}
@@ -67,7 +68,7 @@ func TestDifferential(t *testing.T) {
 		seed = rand.Uint64() >> 1
 	}
 	t.Logf("-differential-seed=%d", seed)
-	for done, failures := 0, 0; done < calls && failures < 25; done, seed = done+sequenceCalls, seed+1 {
+	for done, failures := 0, 0; done < calls && failures < maxFailures; done, seed = done+sequenceCalls, seed+1 {
 		if made, difference := d.run(newGenerator(t, seed).next); difference != "" {
 			failures++
 			made, difference = shrink(made, difference, func(calls []call) ([]call, string) { return d.run(replay(calls)) })
