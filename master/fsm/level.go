@@ -33,7 +33,8 @@ const (
 	// LevelGateway has brought keys, callers that stay below a directory, and the room that was
 	// used on each day.
 	LevelGateway = dfs.LevelGateway
-	// LevelReads has brought the condition AS_READ, and refuses content for special files.
+	// LevelReads has brought the condition AS_READ, refuses content for special files, and lets
+	// fallocate grow an append-only file.
 	LevelReads = dfs.LevelReads
 	// Level is the highest that this software knows.
 	Level = LevelReads
@@ -60,6 +61,8 @@ type rules struct {
 	guards    namespace.Guards
 
 	manyGroups bool // a token may be for a user in more groups than fit into MaxClientText
+
+	growsAppendOnly bool // a truncation that only grows a file is allowed when the file is append-only
 }
 
 func rulesOf(level uint32) rules {
@@ -69,7 +72,7 @@ func rulesOf(level uint32) rules {
 	r := rules{
 		strict: true, positions: true, maxDepth: maxDepth, clock: true, awaits: level >= level3, dirs: level >= level3, both: level >= level4,
 		noFollow: level >= level6, ends: level >= level6, manyGroups: level >= level6, acls: level >= LevelPrograms,
-		asRead: level >= LevelReads, regular: level >= LevelReads,
+		asRead: level >= LevelReads, regular: level >= LevelReads, growsAppendOnly: level >= LevelReads,
 	}
 	if level >= level6 {
 		r.guards = namespace.AllGuards()
