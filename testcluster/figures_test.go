@@ -17,6 +17,11 @@ import (
 
 func reportWhen(ctx context.Context, t *testing.T, c *client.Client, what string, holds func(*client.ClusterReport) bool) (r *client.ClusterReport) {
 	t.Helper()
+	defer func() {
+		if t.Failed() {
+			t.Logf("the last report: %+v", r)
+		}
+	}()
 	eventually(t, 3*time.Minute, what, func() bool {
 		var err error
 		r, err = c.ClusterReport(ctx)
@@ -105,6 +110,8 @@ func TestFigures(t *testing.T) {
 		reportWhen(ctx, t, c, "no third day while replicas lack", func(r *client.ClusterReport) bool { return len(r.UsedByDay) == 2 })
 		ahead.Add(int64(time.Until(time.Now().Truncate(24 * time.Hour).Add(23 * time.Hour))))
 		reportWhen(ctx, t, c, "the third day at its end", func(r *client.ClusterReport) bool { return len(r.UsedByDay) == 3 })
+		// Server 0 may return with a current replica of each older chunk. It needs a copy of this one.
+		mustWriteFile(ctx, t, c, "/late", data)
 		cl.starts(ctx, t, 0)
 		r = reportWhen(ctx, t, c, "the repair", func(r *client.ClusterReport) bool {
 			return r.RepairsScanned && r.Moves.Repair == 0 && r.Load.Copied > 0
