@@ -84,8 +84,10 @@ func declaredDifferences() []declaredDifference {
 			}
 			st, zeroes := e.stat(), e.flags&^unix.FALLOC_FL_KEEP_SIZE != 0
 			grows := e.flags&unix.FALLOC_FL_KEEP_SIZE == 0 && int64(e.off+e.size) > st.Size
-			data, err := unix.Seek(e.local.files[e.slot].fd, int64(e.off), unix.SEEK_DATA)
-			clears := zeroes && err == nil && data < int64(e.off+e.size)
+			// SEEK_DATA would not do: ext4 counts the cached pages of an unwritten extent as data.
+			data, _ := os.ReadFile(e.target())
+			data = data[min(e.off, len(data)):min(e.off+e.size, len(data))]
+			clears := zeroes && slices.ContainsFunc(data, func(b byte) bool { return b != 0 })
 			return st.Mtim.Sec < setTimesBefore.Unix() && !grows && !clears
 		}},
 		{"**Modification time** of a file that another mount is writing", beforeCall, func(e *event) bool {
