@@ -113,9 +113,8 @@ func TestFigures(t *testing.T) {
 		// Server 0 may return with a current replica of each older chunk. It needs a copy of this one.
 		mustWriteFile(ctx, t, c, "/late", data)
 		cl.starts(ctx, t, 0)
-		r = reportWhen(ctx, t, c, "the repair", func(r *client.ClusterReport) bool {
-			return r.RepairsScanned && r.Moves.Repair == 0 && r.Load.Copied > 0
-		})
+		reportWhen(ctx, t, c, "the copy", func(r *client.ClusterReport) bool { return r.Load.Copied > 0 })
+		r = reportWhen(ctx, t, c, "the repair", func(r *client.ClusterReport) bool { return r.RepairsScanned && r.Moves.Repair == 0 })
 		if n := cl.masters[0].running.Counts().Repaired; n == 0 || len(r.Moves.Copies) > 0 {
 			t.Errorf("%d bytes were repaired: %+v", n, r.Moves)
 		}
