@@ -45,7 +45,9 @@ func declaredDifferences() []declaredDifference {
 			return e.is("removexattr") && e.text == defaultACL && e.stat().Mode&unix.S_IFMT == unix.S_IFREG && e.involves(immutable|appendOnly) && e.got.errno == 0
 		}},
 		{"another error may come before EPERM", onDifference, func(e *event) bool {
-			return e.want.errno == unix.EPERM && e.involves(immutable|appendOnly) && slices.Contains([]unix.Errno{unix.EACCES, unix.EISDIR, unix.ENOTDIR}, e.got.errno)
+			earlier := slices.Contains([]unix.Errno{unix.EACCES, unix.EISDIR, unix.ENOTDIR}, e.got.errno) ||
+				e.is("linkat") && e.got.errno == unix.ENOENT && e.stat().Nlink == 0
+			return e.want.errno == unix.EPERM && e.involves(immutable|appendOnly) && earlier
 		}},
 		{"`fcntl` can clear O_APPEND on an append-only file", afterRefusal, func(e *event) bool {
 			return e.is("F_SETFL") && e.want.errno == unix.EPERM && e.involves(appendOnly)
