@@ -24,7 +24,7 @@ import (
 func leadFrom(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, i int) {
 	t.Helper()
 	wantDone(t)(c.HandOver(ctx, cl.Masters()[i]))
-	_, err := c.StatFS(ctx)
+	_, err := c.Stat(ctx, "/") // StatFS would wait for the chunkservers
 	check(t, err)
 }
 
