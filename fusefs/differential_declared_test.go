@@ -49,6 +49,13 @@ func declaredDifferences() []declaredDifference {
 				e.is("linkat") && e.got.errno == unix.ENOENT && e.stat().Nlink == 0
 			return e.want.errno == unix.EPERM && e.involves(immutable|appendOnly) && earlier
 		}},
+		{"by the sticky bit and the owner that the kernel saw last", beforeCall, func(e *event) bool {
+			if !e.is("setxattr", "removexattr") || !strings.HasPrefix(e.text, "user.") || e.stat().Mode&unix.S_IFMT != unix.S_IFDIR {
+				return false
+			}
+			_, _ = os.Stat(e.mounted.path(e.mount, e.path)) // shows the kernel the present ones
+			return false
+		}},
 		{"`fcntl` can clear O_APPEND on an append-only file", afterRefusal, func(e *event) bool {
 			return e.is("F_SETFL") && e.want.errno == unix.EPERM && e.involves(appendOnly)
 		}},
