@@ -60,11 +60,11 @@ func (m *Master) addresses() map[uint64]*dfsv1.MasterRecord {
 	if err != nil {
 		return kept.masters
 	}
-	return located(all, m.cfg.Deployment)
+	return inDeploymentOnly(all, m.cfg.Deployment)
 }
 
-// located empties the records whose addresses are of another deployment.
-func located(records map[uint64]*dfsv1.MasterRecord, deployment dfs.Deployment) map[uint64]*dfsv1.MasterRecord {
+// inDeploymentOnly empties the records whose addresses are of another deployment.
+func inDeploymentOnly(records map[uint64]*dfsv1.MasterRecord, deployment dfs.Deployment) map[uint64]*dfsv1.MasterRecord {
 	all := maps.Clone(records)
 	for id, r := range all {
 		if dfs.Deployment(r.GetDeployment()) != deployment {
@@ -80,10 +80,10 @@ func Addresses(dir string, deployment dfs.Deployment) []string {
 	return addrs(readAddressBook(dir, deployment).masters, 0)
 }
 
-// keepAddresses brings the file up to date. It is called once at a time.
-func (m *Master) keepAddresses() error {
+// saveAddresses brings the file up to date. It is called once at a time.
+func (m *Master) saveAddresses() error {
 	kept := m.book.Load()
-	if len(kept.masters) == 0 && m.alone() {
+	if len(kept.masters) == 0 && m.isSingleMaster() {
 		return nil
 	}
 	now := &addressBook{masters: m.addresses(), index: m.db.Applied()}

@@ -40,7 +40,7 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 		Leader: l.addr, RepairsRunning: int64(st.Running), RepairsScanned: st.Exact, RepairsCounted: st.Counted, Waiting: st.Waiting,
 		MinReplicas: uint32(l.replicas.Settings().MinReplicas),
 	}
-	if full := l.room(); full != nil {
+	if full := l.checkSpace(); full != nil {
 		reply.Refuses = full.Error()
 	}
 	if b := l.replicas.Balance(); b.Begun {
@@ -90,7 +90,7 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 
 // ForgetServer takes a chunkserver that is gone for good off the list of those that are known.
 func (s masterService) ForgetServer(ctx context.Context, r *dfsv1.ForgetServerRequest) (*dfsv1.ForgetServerReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).forgetServer)
+	return forwardDirect(ctx, s.Master, r, (*leader).forgetServer)
 }
 
 func (l *leader) forgetServer(ctx context.Context, r *dfsv1.ForgetServerRequest) (*dfsv1.ForgetServerReply, error) {
@@ -100,7 +100,7 @@ func (l *leader) forgetServer(ctx context.Context, r *dfsv1.ForgetServerRequest)
 
 // DrainServer has every replica moved off a chunkserver, and places no new ones there.
 func (s masterService) DrainServer(ctx context.Context, r *dfsv1.DrainServerRequest) (*dfsv1.DrainServerReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).drainServer)
+	return forwardDirect(ctx, s.Master, r, (*leader).drainServer)
 }
 
 func (l *leader) drainServer(ctx context.Context, r *dfsv1.DrainServerRequest) (*dfsv1.DrainServerReply, error) {
@@ -110,7 +110,7 @@ func (l *leader) drainServer(ctx context.Context, r *dfsv1.DrainServerRequest) (
 
 // Rebalance has replicas moved until the chunkservers are about equally full.
 func (s masterService) Rebalance(ctx context.Context, r *dfsv1.RebalanceRequest) (*dfsv1.RebalanceReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).rebalance)
+	return forwardDirect(ctx, s.Master, r, (*leader).rebalance)
 }
 
 func (l *leader) rebalance(ctx context.Context, r *dfsv1.RebalanceRequest) (*dfsv1.RebalanceReply, error) {

@@ -22,11 +22,11 @@ import (
 const (
 	// announceEvery is how often a master looks whether the leader knows it.
 	announceEvery = time.Second
-	// announceTakes is how long it waits for one master's answer.
-	announceTakes = 2 * time.Second
-	// refusalPatience is for how long a master is refused that then ends: its connections from
+	// announceTimeout is how long it waits for one master's answer.
+	announceTimeout = 2 * time.Second
+	// refusalTimeout is for how long a master is refused that then ends: its connections from
 	// before a restart may look like those of another one with its id.
-	refusalPatience = 10 * time.Second
+	refusalTimeout = 10 * time.Second
 	// A master without a leader logs that after noLeaderAfter, and then every noLeaderEvery.
 	noLeaderAfter = 3 * time.Second
 	noLeaderEvery = time.Minute
@@ -38,11 +38,11 @@ func (m *Master) announceLoop() {
 	defer tick.Stop()
 	var refused time.Time
 	reported := time.Now().Add(noLeaderAfter - noLeaderEvery)
-	for told := false; ; {
-		if err := m.keepAddresses(); err != nil {
+	for announced := false; ; {
+		if err := m.saveAddresses(); err != nil {
 			m.log.Debug("where the masters are is not kept", "error", err)
 		}
-		err := m.announce(m.ctx, &told)
+		err := m.announce(m.ctx, &announced)
 		switch {
 		case m.ctx.Err() != nil:
 		case !isRefusal(err):
@@ -53,8 +53,8 @@ func (m *Master) announceLoop() {
 		case refused.IsZero():
 			refused = time.Now()
 			m.log.Warn("the other masters refuse this one", "error", err)
-		case time.Since(refused) > refusalPatience:
-			m.refuseForGood(err)
+		case time.Since(refused) > refusalTimeout:
+			m.stopRefused(err)
 			return
 		}
 		m.reportNoLeader(&reported, err)
@@ -70,10 +70,10 @@ func (m *Master) announceLoop() {
 // announcement.
 func (m *Master) reportNoLeader(reported *time.Time, why error) {
 	switch {
-	case m.Leads() || m.leaderKnown() || m.alone():
+	case m.Leads() || m.leaderKnown() || m.isSingleMaster():
 		*reported = time.Now().Add(noLeaderAfter - noLeaderEvery)
 	case time.Since(*reported) < noLeaderEvery || m.ctx.Err() != nil:
-	case m.atHome():
+	case m.atRecordedAddress():
 		*reported = time.Now()
 		m.log.Warn("no master leads: this one waits for a second master", "error", why)
 	default:
@@ -85,28 +85,28 @@ func (m *Master) reportNoLeader(reported *time.Time, why error) {
 // announce does so unless the leader knows all; told is that it has been told since this process
 // began: the machine may have another address. A master that is a group of its own knows others
 // only from before it was restored, and must not join them.
-func (m *Master) announce(ctx context.Context, told *bool) error {
-	if m.leader.Load() != nil || m.alone() {
+func (m *Master) announce(ctx context.Context, announced *bool) error {
+	if m.leader.Load() != nil || m.isSingleMaster() {
 		return nil
 	}
 	m.checkOwnDisk()
-	m.moves.noteLeader(m.leaderKnown())
-	if err := m.follow(); err != nil {
+	m.moves.setLeaderKnown(m.leaderKnown())
+	if err := m.refreshExpelled(); err != nil {
 		return err
 	}
 	all, err := m.masters()
 	if err != nil {
 		return err
 	}
-	if oddOne(byName(all)) == m.node.ID() && !m.Votes() {
-		return m.copyAnew()
+	if divergedMaster(byName(all)) == m.node.ID() && !m.Votes() {
+		return m.stopForResync()
 	}
 	if own := all[m.dir.ident.Node]; own != nil {
 		if err := m.dir.markFormatted(); err != nil {
 			m.fail(err)
 			return err
 		}
-		if *told && m.leaderKnown() && proto.Equal(own, m.record(own)) && !m.wantsLead() {
+		if *announced && m.leaderKnown() && proto.Equal(own, m.record(own)) && !m.wantsLead() {
 			return nil
 		}
 	}
@@ -123,7 +123,7 @@ func (m *Master) announce(ctx context.Context, told *bool) error {
 	if err == nil || isRefusal(err) {
 		m.moves.refused.Store(err != nil)
 	}
-	*told = *told || err == nil
+	*announced = *announced || err == nil
 	return err
 }
 
@@ -132,16 +132,16 @@ func isRefusal(err error) bool {
 	return errors.Is(err, dfserr.ErrServerConflict) || errors.Is(err, dfserr.ErrFormat)
 }
 
-// alone reports whether this master is a group of its own.
-func (m *Master) alone() bool {
+// isSingleMaster reports whether this master is a group of its own.
+func (m *Master) isSingleMaster() bool {
 	all := m.node.Members()
 	return len(all) == 1 && all[0].ID == m.node.ID()
 }
 
-// follow does what a master does whose state grows by another one's word: it refuses who was
+// refreshExpelled does what a master does whose state grows by another one's word: it refuses who was
 // expelled.
-func (m *Master) follow() error {
-	if m.gate == nil {
+func (m *Master) refreshExpelled() error {
+	if m.authority == nil {
 		return nil
 	}
 	v, err := m.fsm.View()
@@ -149,7 +149,7 @@ func (m *Master) follow() error {
 		return err
 	}
 	defer v.Close()
-	_, err = m.gate.expelOld(v)
+	_, err = m.authority.applyExpulsions(v)
 	return err
 }
 
@@ -157,7 +157,7 @@ func (m *Master) announceTo(ctx context.Context, addr string, record *dfsv1.Mast
 	if m.listensAt(addr) { // a follower has named it
 		return dfserr.Errorf(dfserr.ErrNotLeader, "this master")
 	}
-	ctx, cancel := context.WithTimeout(ctx, announceTakes)
+	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
 	conn, err := m.pool.Get(addr)
 	if err != nil {
@@ -169,7 +169,7 @@ func (m *Master) announceTo(ctx context.Context, addr string, record *dfsv1.Mast
 	}, grpc.Peer(&other))
 	if err == nil || errors.Is(err, dfserr.ErrNotLeader) {
 		if other.LocalAddr != nil {
-			m.home.source.Store(new(other.LocalAddr.String()))
+			m.ownAddrs.source.Store(new(other.LocalAddr.String()))
 		}
 		m.moves.welcome.Store(true)
 	}

@@ -23,9 +23,9 @@ import (
 
 const (
 	backupPart = 256 << 10 // bytes of a backup in one message
-	// backupPatience is how long who asked for a backup may take none of it. Meanwhile the store
+	// backupSendTimeout is how long who asked for a backup may take none of it. Meanwhile the store
 	// keeps what has changed since.
-	backupPatience = time.Minute
+	backupSendTimeout = time.Minute
 )
 
 // Backup sends the state as of now.
@@ -36,7 +36,7 @@ func (s masterService) Backup(r *dfsv1.BackupRequest, stream grpc.ServerStreamin
 	}
 	if r.GetStored() != 0 {
 		now := time.Now()
-		return s.dir.noteBackup(backup.Kept{Index: dfs.Index(r.GetStored()), Time: now}, now)
+		return s.dir.recordBackup(backup.Kept{Index: dfs.Index(r.GetStored()), Time: now}, now)
 	}
 	return l.sendBackup(stream)
 }
@@ -46,16 +46,16 @@ func (l *leader) sendBackup(stream grpc.ServerStreamingServer[dfsv1.BackupReply]
 	defer cancel()
 	taken, done := make(chan struct{}, 1), make(chan error, 1)
 	l.background(func(context.Context) { done <- l.writeBackup(ctx, backupSender{stream, taken}) })
-	patience := time.NewTimer(backupPatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(backupSendTimeout)
+	defer timeout.Stop()
 	for {
 		select {
 		case err := <-done:
 			return err
 		case <-taken:
-			patience.Reset(backupPatience)
-		case <-patience.C:
-			return dfserr.Errorf(dfserr.ErrUnavailable, "backup: nothing of it was taken for %v", backupPatience)
+			timeout.Reset(backupSendTimeout)
+		case <-timeout.C:
+			return dfserr.Errorf(dfserr.ErrUnavailable, "backup: nothing of it was taken for %v", backupSendTimeout)
 		case <-l.ctx.Done():
 			return dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", l.addr)
 		}
@@ -65,7 +65,7 @@ func (l *leader) sendBackup(stream grpc.ServerStreamingServer[dfsv1.BackupReply]
 // backupSender sends what is written to it.
 type backupSender struct {
 	stream grpc.ServerStreamingServer[dfsv1.BackupReply]
-	taken  chan struct{} // gets a token with every message
+	sent   chan struct{} // gets a token with every message
 }
 
 func (s backupSender) Write(p []byte) (int, error) {
@@ -75,7 +75,7 @@ func (s backupSender) Write(p []byte) (int, error) {
 			return at, err
 		}
 		at += len(part)
-		poke(s.taken)
+		poke(s.sent)
 	}
 	return len(p), nil
 }
@@ -109,26 +109,26 @@ const (
 	// backupDays is for how many days before those one backup a day stays: what is missed on a
 	// Monday may have been removed weeks ago.
 	backupDays = 28
-	// backupLook is how often a master looks whether a backup is due, and backupRetry how long
+	// backupCheckEvery is how often a master looks whether a backup is due, and backupRetry how long
 	// after a failure the next is tried.
-	backupLook  = time.Minute
-	backupRetry = 10 * time.Minute
-	// backupFar is for how long one counts that somebody has taken elsewhere, as a program does
+	backupCheckEvery = time.Minute
+	backupRetry      = 10 * time.Minute
+	// remoteBackupValid is for how long one counts that somebody has taken elsewhere, as a program does
 	// every night.
-	backupFar = 26 * time.Hour
-	// notedBackup is a file in the data directory that says when the latest backup was made that
+	remoteBackupValid = 26 * time.Hour
+	// lastBackupFile is a file in the data directory that says when the latest backup was made that
 	// was taken from this master.
-	notedBackup = "last-backup"
+	lastBackupFile = "last-backup"
 )
 
 // backups knows how old the latest backup is.
 type backups struct {
-	mu      sync.Mutex
-	latest  backup.Kept // guarded by mu; zero: none is known
-	far     time.Time   // guarded by mu: when somebody has last taken one to a place of his own
-	dir     string      // guarded by mu: where one is made every hour, "" for nowhere
-	beside  bool        // guarded by mu: that is on the master's own disk, and other machines rely on it
-	failure error       // guarded by mu: of the last attempt at that
+	mu         sync.Mutex
+	latest     backup.Kept // guarded by mu; zero: none is known
+	remoteAt   time.Time   // guarded by mu: when somebody has last taken one to a place of his own
+	dir        string      // guarded by mu: where one is made every hour, "" for nowhere
+	onDataDisk bool        // guarded by mu: that is on the master's own disk, and other machines rely on it
+	failure    error       // guarded by mu: of the last attempt at that
 }
 
 // KeepBackups has a backup made in a directory every hour, until Close; the last 24 stay, and one a
@@ -139,19 +139,19 @@ func (m *Master) KeepBackups(dir string) {
 	m.dir.backups.dir = dir
 	m.dir.backups.mu.Unlock()
 	m.wg.Go(func() {
-		wait := time.NewTimer(backupLook)
+		wait := time.NewTimer(backupCheckEvery)
 		defer wait.Stop()
 		for {
-			beside := !rpc.IsLoopback(m.cfg.Listen) && sameDisk(m.cfg.Dir, dir) // it waits for the disk
+			onDataDisk := !rpc.IsLoopback(m.cfg.Listen) && sameDisk(m.cfg.Dir, dir) // it waits for the disk
 			m.dir.backups.mu.Lock()
-			m.dir.backups.beside = beside
+			m.dir.backups.onDataDisk = onDataDisk
 			m.dir.backups.mu.Unlock()
 			select {
 			case <-wait.C:
 			case <-m.ctx.Done():
 				return
 			}
-			next, err := m.keepBackup(m.ctx, dir)
+			next, err := m.backupIfDue(m.ctx, dir)
 			if m.ctx.Err() != nil {
 				return
 			}
@@ -166,12 +166,12 @@ func (m *Master) KeepBackups(dir string) {
 	})
 }
 
-// keepBackup makes a backup, unless the last one is younger than an hour, and returns after what
+// backupIfDue makes a backup, unless the last one is younger than an hour, and returns after what
 // time to look again.
-func (m *Master) keepBackup(ctx context.Context, dir string) (next time.Duration, err error) {
+func (m *Master) backupIfDue(ctx context.Context, dir string) (next time.Duration, err error) {
 	l, err := m.lead()
 	if errors.Is(err, dfserr.ErrNotLeader) {
-		return backupLook, nil // the one that leads makes them
+		return backupCheckEvery, nil // the one that leads makes them
 	}
 	if err != nil {
 		return backupRetry, err
@@ -191,7 +191,7 @@ func (m *Master) keepBackup(ctx context.Context, dir string) (next time.Duration
 	}
 	if n := len(list); n > 0 {
 		if age := time.Since(list[n-1].Time); age >= 0 && age < backupEvery {
-			return min(backupLook, backupEvery-age), nil
+			return min(backupCheckEvery, backupEvery-age), nil
 		}
 	}
 	index, err := l.pinState(ctx)
@@ -199,31 +199,31 @@ func (m *Master) keepBackup(ctx context.Context, dir string) (next time.Duration
 		return backupRetry, err
 	}
 	defer l.db.Unpin(index)
-	room := func() error { return nil }
+	checkSpace := func() error { return nil }
 	if sameDisk(m.cfg.Dir, dir) {
-		room = m.space.Check // a backup must not stop the master
+		checkSpace = m.space.Check // a backup must not stop the master
 	}
 	made, err := keeper.Add(l.backupHeader(index), func(w io.Writer) error {
-		return l.db.WriteSnapshot(ctx, index, checkingWriter{w, room})
+		return l.db.WriteSnapshot(ctx, index, checkingWriter{w, checkSpace})
 	})
 	if made.Name != "" {
 		m.log.Info("backup made", "file", filepath.Join(dir, made.Name))
-		err = errors.Join(err, m.dir.noteBackup(made, m.dir.farBackup()))
+		err = errors.Join(err, m.dir.recordBackup(made, m.dir.remoteBackupAt()))
 	}
 	if err != nil {
 		return backupRetry, err
 	}
-	return backupLook, nil
+	return backupCheckEvery, nil
 }
 
 // checkingWriter asks before each write whether there is room.
 type checkingWriter struct {
-	w    io.Writer
-	room func() error
+	w          io.Writer
+	checkSpace func() error
 }
 
 func (c checkingWriter) Write(p []byte) (int, error) {
-	if err := c.room(); err != nil {
+	if err := c.checkSpace(); err != nil {
 		return 0, err
 	}
 	return c.w.Write(p)
@@ -235,27 +235,27 @@ func sameDisk(a, b string) bool {
 	return unix.Stat(a, &x) == nil && unix.Stat(b, &y) == nil && x.Dev == y.Dev
 }
 
-// noteBackup remembers that there is a backup, and when the last one was taken elsewhere, also for
+// recordBackup remembers that there is a backup, and when the last one was taken elsewhere, also for
 // the next process.
-func (d *dataDir) noteBackup(k backup.Kept, far time.Time) error {
+func (d *dataDir) recordBackup(k backup.Kept, remoteAt time.Time) error {
 	d.backups.mu.Lock()
 	defer d.backups.mu.Unlock()
-	d.backups.latest, d.backups.far = k, far
-	return writeFileDurably(d.path, notedBackup, fmt.Appendf(nil, "%d %d\n%d\n", k.Time.Unix(), k.Index, far.Unix()))
+	d.backups.latest, d.backups.remoteAt = k, remoteAt
+	return writeFileDurably(d.path, lastBackupFile, fmt.Appendf(nil, "%d %d\n%d\n", k.Time.Unix(), k.Index, remoteAt.Unix()))
 }
 
 // loadBackup reads what was noted. A damaged note is none; in one of an earlier release the second
 // line is missing.
 func (d *dataDir) loadBackup() {
-	text, err := os.ReadFile(filepath.Join(d.path, notedBackup))
+	text, err := os.ReadFile(filepath.Join(d.path, lastBackupFile))
 	if err != nil {
 		return
 	}
-	var at, far int64
+	var at, remoteAt int64
 	var k backup.Kept
-	if n, _ := fmt.Sscanf(string(text), "%d %d\n%d\n", &at, &k.Index, &far); n >= 2 {
+	if n, _ := fmt.Sscanf(string(text), "%d %d\n%d\n", &at, &k.Index, &remoteAt); n >= 2 {
 		k.Time = time.Unix(at, 0)
-		d.backups.latest, d.backups.far = k, time.Unix(far, 0)
+		d.backups.latest, d.backups.remoteAt = k, time.Unix(remoteAt, 0)
 	}
 }
 
@@ -267,18 +267,18 @@ func (d *dataDir) newestBackup() time.Time {
 	return d.backups.latest.Time
 }
 
-// farBackup returns when somebody has last taken a backup elsewhere.
-func (d *dataDir) farBackup() time.Time {
+// remoteBackupAt returns when somebody has last taken a backup elsewhere.
+func (d *dataDir) remoteBackupAt() time.Time {
 	d.backups.mu.Lock()
 	defer d.backups.mu.Unlock()
-	return d.backups.far
+	return d.backups.remoteAt
 }
 
 // report says how the backups stand.
 func (b *backups) report() *dfsv1.BackupReport {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r := &dfsv1.BackupReport{Dir: b.dir, Beside: b.beside && time.Since(b.far) > backupFar}
+	r := &dfsv1.BackupReport{Dir: b.dir, Beside: b.onDataDisk && time.Since(b.remoteAt) > remoteBackupValid}
 	if b.latest.Index > 0 {
 		r.MadeAtNs = b.latest.Time.UnixNano()
 	}

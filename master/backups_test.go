@@ -81,7 +81,7 @@ func TestBackupCutShort(t *testing.T) {
 			want string
 		}{
 			// Who does not take what it has asked for keeps the store from forgetting history.
-			{"nobody takes it", func() { time.Sleep(2 * backupPatience) }, "nothing of it was taken"},
+			{"nobody takes it", func() { time.Sleep(2 * backupSendTimeout) }, "nothing of it was taken"},
 			{"the connection breaks", func() { w.net.Kill("operator") }, "in the middle of the backup"},
 			{"the master is restarted", func() { w.restart(true) }, "in the middle of the backup"},
 		} {
@@ -123,7 +123,7 @@ func TestBackupsOnTheMastersDisk(t *testing.T) {
 		dir := t.TempDir()
 		warned := func() bool { return w.report().GetBackup().GetBeside() }
 		w.m.KeepBackups(dir)
-		w.eventually("backup", 2*backupLook, func() bool { return w.report().GetBackup().GetMadeAtNs() > 0 })
+		w.eventually("backup", 2*backupCheckEvery, func() bool { return w.report().GetBackup().GetMadeAtNs() > 0 })
 		if !warned() {
 			t.Error("nobody is told")
 		}
@@ -138,12 +138,12 @@ func TestBackupsOnTheMastersDisk(t *testing.T) {
 		}
 		w.restart(false)
 		w.m.KeepBackups(dir)
-		time.Sleep(backupLook)
+		time.Sleep(backupCheckEvery)
 		if warned() {
 			t.Error("the backup that was taken elsewhere does not count after a restart")
 		}
 		w.m.dir.backups.mu.Lock()
-		w.m.dir.backups.far = time.Now().Add(-2 * backupFar)
+		w.m.dir.backups.remoteAt = time.Now().Add(-2 * remoteBackupValid)
 		w.m.dir.backups.mu.Unlock()
 		if !warned() {
 			t.Error("a backup that was taken elsewhere counts for ever")

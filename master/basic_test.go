@@ -40,7 +40,7 @@ func wantErr(t *testing.T, what string, err, want error) {
 
 // A call that began in one reign of a node and ends in the next is not answered: what the next one
 // has granted was not called back for it.
-func TestAnswerOfAnEarlierReign(t *testing.T) {
+func TestAnswerOfAnEarlierTerm(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		s := w.addServers(3)
 		_, c := w.newChunk("f", 10)
@@ -59,7 +59,7 @@ func TestAnswerOfAnEarlierReign(t *testing.T) {
 		w.m.leader.Store(reign)
 		away := w.server(ids(c)[2])
 		away.setBroken(dfserr.Errorf(dfserr.ErrUnavailable, "broken by the test"))
-		w.complain(c, away.id, away.id, false) // the lease waits until it has fenced its replica
+		w.reportFailure(c, away.id, away.id, false) // the lease waits until it has fenced its replica
 		asked := make(chan error)
 		go func() {
 			_, err := s[ids(c)[0]-1].acquire(c.GetChunk())

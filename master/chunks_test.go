@@ -16,8 +16,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// complain reports a failure and returns the configuration to use next.
-func (w *world) complain(c *dfsv1.ChunkConfig, server, reporter uint64, corrupt bool) *dfsv1.ChunkConfig {
+// reportFailure reports a failure and returns the configuration to use next.
+func (w *world) reportFailure(c *dfsv1.ChunkConfig, server, reporter uint64, corrupt bool) *dfsv1.ChunkConfig {
 	w.t.Helper()
 	r, err := w.client.ReportFailure(w.ctx(), &dfsv1.ReportFailureRequest{
 		Chunk: c.GetChunk(), Version: c.GetVersion(), Server: server, Reporter: reporter, Reason: "test", Corrupt: corrupt,
@@ -126,7 +126,7 @@ func TestFenceWaitsForTheServingLease(t *testing.T) {
 		_, c := w.newChunk("f", 5)
 		victim := w.server(ids(c)[2])
 		w.net.Pause(victim.host)
-		now := w.complain(c, victim.id, ids(c)[0], false)
+		now := w.reportFailure(c, victim.id, ids(c)[0], false)
 		if len(now.GetReplicas()) != 2 || now.GetVersion() <= c.GetVersion() {
 			t.Fatalf("configuration after the report: %v", now)
 		}
@@ -143,15 +143,15 @@ func TestFenceWaitsForTheServingLease(t *testing.T) {
 	})
 }
 
-// TestNoRoomToGrow lets a chunk down to one replica: who wants to write to it waits for another, or
+// TestNoSpaceToGrow lets a chunk down to one replica: who wants to write to it waits for another, or
 // is told that the servers are full.
-func TestNoRoomToGrow(t *testing.T) {
+func TestNoSpaceToGrow(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		servers := w.addServers(3)
 		w.noCopies()
 		f, c := w.newChunk("f", 5)
-		c = w.complain(c, ids(c)[2], ids(c)[0], false)
-		if c = w.complain(c, ids(c)[1], ids(c)[0], false); len(c.GetReplicas()) != 1 {
+		c = w.reportFailure(c, ids(c)[2], ids(c)[0], false)
+		if c = w.reportFailure(c, ids(c)[1], ids(c)[0], false); len(c.GetReplicas()) != 1 {
 			t.Fatalf("configuration after two reports: %v", c)
 		}
 		if now := w.config(f, 0); now.GetVersion() != c.GetVersion() {
@@ -215,7 +215,7 @@ func TestFenceByOrder(t *testing.T) {
 		_, c := w.newChunk("f", 5)
 		victim := w.server(ids(c)[2])
 		began := time.Now()
-		now := w.complain(c, victim.id, ids(c)[0], false)
+		now := w.reportFailure(c, victim.id, ids(c)[0], false)
 		if _, err := w.server(ids(now)[0]).acquire(c.GetChunk()); err != nil {
 			t.Fatalf("lease: %v", err)
 		}
@@ -244,7 +244,7 @@ func TestFenceWithheld(t *testing.T) {
 		victim.mu.Lock()
 		victim.failCalls = dfserr.Errorf(dfserr.ErrDiskFailed, "test")
 		victim.mu.Unlock()
-		now := w.complain(c, victim.id, ids(c)[0], false)
+		now := w.reportFailure(c, victim.id, ids(c)[0], false)
 		began := time.Now()
 		if _, err := w.server(ids(now)[0]).acquire(c.GetChunk()); err != nil {
 			t.Fatalf("lease: %v", err)
@@ -272,7 +272,7 @@ func TestFenceRefusedConnection(t *testing.T) {
 				began := time.Now()
 				var now *dfsv1.ChunkConfig
 				w.eventually("new configuration", 10*time.Second, func() bool {
-					now = w.complain(c, ids(c)[0], 0, false)
+					now = w.reportFailure(c, ids(c)[0], 0, false)
 					return now.GetVersion() > c.GetVersion()
 				})
 				if _, err := w.server(ids(now)[0]).acquire(c.GetChunk()); err != nil {
@@ -290,26 +290,26 @@ func TestFenceRefusedConnection(t *testing.T) {
 	}
 }
 
-func TestComplaints(t *testing.T) {
+func TestFailureReports(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
 		w.noCopies()
 		_, c := w.newChunk("f", 5)
 		p := ids(c)
-		if now := w.complain(c, 0, p[1], false); now.GetVersion() != c.GetVersion() || len(now.GetReplicas()) != 3 {
+		if now := w.reportFailure(c, 0, p[1], false); now.GetVersion() != c.GetVersion() || len(now.GetReplicas()) != 3 {
 			t.Fatalf("a look-up changed something: %v", now)
 		}
-		if now := w.complain(c, p[1], 0, false); now.GetVersion() != c.GetVersion() {
+		if now := w.reportFailure(c, p[1], 0, false); now.GetVersion() != c.GetVersion() {
 			t.Fatal("a client's word cost a secondary its place")
 		}
-		if now := w.complain(c, p[0], 0, false); now.GetVersion() != c.GetVersion() {
+		if now := w.reportFailure(c, p[0], 0, false); now.GetVersion() != c.GetVersion() {
 			t.Fatal("a client's first word cost a healthy primary its place")
 		}
-		if now := w.complain(c, p[0], p[2], false); now.GetVersion() != c.GetVersion() {
+		if now := w.reportFailure(c, p[0], p[2], false); now.GetVersion() != c.GetVersion() {
 			t.Fatal("a secondary's first word cost a healthy primary its place")
 		}
 		now := c
-		for begun := time.Now(); time.Since(begun) < 10*time.Second; now = w.complain(c, p[0], 0, false) {
+		for begun := time.Now(); time.Since(begun) < 10*time.Second; now = w.reportFailure(c, p[0], 0, false) {
 			if now.GetVersion() != c.GetVersion() {
 				t.Fatalf("clients were believed after %v", time.Since(begun))
 			}
@@ -318,7 +318,7 @@ func TestComplaints(t *testing.T) {
 		if now.GetVersion() == c.GetVersion() || ids(now)[0] == p[0] || len(ids(now)) != 2 {
 			t.Fatalf("a complaint repeated for long was not believed: %v", now)
 		}
-		if again := w.complain(c, p[1], p[0], false); again.GetVersion() != now.GetVersion() {
+		if again := w.reportFailure(c, p[1], p[0], false); again.GetVersion() != now.GetVersion() {
 			t.Fatal("a report about an old configuration changed the new one")
 		}
 		_, err := w.client.ReportFailure(w.ctx(), &dfsv1.ReportFailureRequest{Chunk: 4711, Server: 1})
@@ -326,10 +326,10 @@ func TestComplaints(t *testing.T) {
 	})
 }
 
-// TestSaidToBeCorrupt: a reader whose memory is bad, or that means harm, says of every replica that
+// TestReportedCorrupt: a reader whose memory is bad, or that means harm, says of every replica that
 // it is corrupt. Each is verified by its own server, once in a while, and nothing else happens. Of
 // a replica that is corrupt indeed the same word is enough.
-func TestSaidToBeCorrupt(t *testing.T) {
+func TestReportedCorrupt(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
 		stop := w.keepAlive(w.session)
@@ -341,7 +341,7 @@ func TestSaidToBeCorrupt(t *testing.T) {
 		w.eventually("first walk", 5*time.Second, w.healed)
 		for range 30 {
 			for _, id := range ids(c) {
-				if now := w.complain(c, id, 0, true); now.GetVersion() != c.GetVersion() {
+				if now := w.reportFailure(c, id, 0, true); now.GetVersion() != c.GetVersion() {
 					t.Fatalf("a reader's word cost server %d its place", id)
 				}
 			}
@@ -361,7 +361,7 @@ func TestSaidToBeCorrupt(t *testing.T) {
 		}
 		for _, s := range w.servers {
 			if !slices.Contains(ids(c), s.id) {
-				w.complain(c, s.id, 0, true)
+				w.reportFailure(c, s.id, 0, true)
 				time.Sleep(time.Second)
 				if len(s.verified) != 0 {
 					t.Fatal("a server was made to verify a replica that the chunk does not have")
@@ -373,7 +373,7 @@ func TestSaidToBeCorrupt(t *testing.T) {
 		bad.mu.Lock()
 		bad.rotten = map[uint64]bool{c.GetChunk(): true}
 		bad.mu.Unlock()
-		w.complain(c, bad.id, 0, true)
+		w.reportFailure(c, bad.id, 0, true)
 		w.eventually("removal of the corrupt replica", 10*time.Second, func() bool { return w.config(ino, 0).GetVersion() > c.GetVersion() })
 		w.eventually("healing", 30*time.Second, w.healed)
 		w.checkReplicas(w.config(ino, 0), 3, 5)
@@ -421,10 +421,10 @@ func TestWhoIsCutOff(t *testing.T) {
 				if x.accuser != 0 {
 					accused = chain[0]
 				}
-				now := w.complain(c, accused, chain[x.accuser], false)
+				now := w.reportFailure(c, accused, chain[x.accuser], false)
 				for end := time.Now().Add(5 * time.Second); x.accuser != 0 && now.GetVersion() == c.GetVersion() && time.Now().Before(end); {
 					time.Sleep(500 * time.Millisecond)
-					now = w.complain(c, accused, chain[x.accuser], false)
+					now = w.reportFailure(c, accused, chain[x.accuser], false)
 				}
 				want := slices.DeleteFunc(slices.Clone(ids(c)), func(id uint64) bool { return id == chain[x.goes] })
 				if !slices.Equal(ids(now), want) {
@@ -447,7 +447,7 @@ func TestCutOffPrimaryStaysWhenItIsTheLast(t *testing.T) {
 		ino, c := w.newChunk("f", 5)
 		primary := w.server(ids(c)[0])
 		for _, id := range ids(c)[1:] {
-			w.complain(w.config(ino, 0), id, primary.id, false)
+			w.reportFailure(w.config(ino, 0), id, primary.id, false)
 		}
 		if alone := w.config(ino, 0); len(ids(alone)) != 1 {
 			t.Fatalf("replicas: %v", ids(alone))
@@ -462,7 +462,7 @@ func TestCutOffPrimaryStaysWhenItIsTheLast(t *testing.T) {
 		}
 		w.eventually("copies join", 2*time.Minute, func() bool { return len(ids(w.config(ino, 0))) == 3 })
 		joined := w.config(ino, 0)
-		now := w.complain(joined, ids(joined)[1], primary.id, false)
+		now := w.reportFailure(joined, ids(joined)[1], primary.id, false)
 		if !slices.Equal(ids(now), []uint64{primary.id, ids(joined)[2]}) {
 			t.Fatalf("configuration %v after %v", ids(now), ids(joined))
 		}
@@ -488,7 +488,7 @@ func TestAllCorrupt(t *testing.T) {
 			s.rotten = map[uint64]bool{c.GetChunk(): true}
 			s.mu.Unlock()
 		}
-		w.complain(c, ids(c)[1], 0, true) // of the others nobody knows yet
+		w.reportFailure(c, ids(c)[1], 0, true) // of the others nobody knows yet
 		w.eventually("what is corrupt is found", 10*time.Second, func() bool { return !w.healed() })
 		w.eventually("mending", 30*time.Second, w.healed)
 		if now := w.config(ino, 0); now.GetVersion() != c.GetVersion() {
@@ -511,7 +511,7 @@ func TestUnreachablePrimary(t *testing.T) {
 		began := time.Now()
 		var now *dfsv1.ChunkConfig
 		w.eventually("new configuration", 20*time.Second, func() bool {
-			now = w.complain(c, primary.id, 0, false)
+			now = w.reportFailure(c, primary.id, 0, false)
 			return now.GetVersion() > c.GetVersion()
 		})
 		if d := time.Since(began); d > 5*time.Second {
@@ -530,20 +530,20 @@ func TestLastReplicaStays(t *testing.T) {
 			w.server(id).kill()
 		}
 		time.Sleep(2 * time.Second)
-		now := w.complain(c, ids(c)[1], ids(c)[0], false)
+		now := w.reportFailure(c, ids(c)[1], ids(c)[0], false)
 		if len(ids(now)) != 1 || ids(now)[0] != ids(c)[0] {
 			t.Fatalf("configuration: %v", now)
 		}
 		for _, corrupt := range []bool{false, true} {
-			if last := w.complain(now, ids(c)[0], ids(c)[0], corrupt); last.GetVersion() != now.GetVersion() {
+			if last := w.reportFailure(now, ids(c)[0], ids(c)[0], corrupt); last.GetVersion() != now.GetVersion() {
 				t.Fatalf("the last replica was excluded: %v", last)
 			}
 		}
 	})
 }
 
-// TestComplaintsCoalesce reports one failure many times at once.
-func TestComplaintsCoalesce(t *testing.T) {
+// TestFailureReportsCoalesce reports one failure many times at once.
+func TestFailureReportsCoalesce(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		w.noCopies()
@@ -551,7 +551,7 @@ func TestComplaintsCoalesce(t *testing.T) {
 		var wg sync.WaitGroup
 		versions := make([]uint64, 20)
 		for i := range versions {
-			wg.Go(func() { versions[i] = w.complain(c, ids(c)[1], ids(c)[0], false).GetVersion() })
+			wg.Go(func() { versions[i] = w.reportFailure(c, ids(c)[1], ids(c)[0], false).GetVersion() })
 		}
 		wg.Wait()
 		for _, v := range versions {
@@ -700,7 +700,7 @@ func TestLengthWithDeadPrimary(t *testing.T) {
 		if err != nil || !reply.GetAttr().GetLengthIsBound() || reply.GetAttr().GetLength() > 99 {
 			t.Fatalf("stat that is content with a lower bound: %v, %v", reply, err)
 		}
-		if took := time.Since(begun); took > 3*boundPatience {
+		if took := time.Since(begun); took > 3*exactLengthTimeout {
 			t.Fatalf("they took %v", took)
 		}
 	})
@@ -876,9 +876,9 @@ func TestTruncateBeforeRestart(t *testing.T) {
 	})
 }
 
-// TestTruncatePendingCut sends the request again after the cut could not be made: the repeat
+// TestTruncatePending sends the request again after the cut could not be made: the repeat
 // completes it.
-func TestTruncatePendingCut(t *testing.T) {
+func TestTruncatePending(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		stop := w.keepAlive(w.session)
@@ -1022,9 +1022,9 @@ func TestLengthFarBeforeTheEnd(t *testing.T) {
 	})
 }
 
-// TestSettleBesideUnreachableFiles: files whose chunkserver is away or does not answer do not keep
+// TestFinalizeBesideUnreachableFiles: files whose chunkserver is away or does not answer do not keep
 // the tails of others from being settled, nor their own next writers waiting for long.
-func TestSettleBesideUnreachableFiles(t *testing.T) {
+func TestFinalizeBesideUnreachableFiles(t *testing.T) {
 	for name, c := range map[string]struct {
 		cut   func(w *world, yes bool)
 		files int
@@ -1036,12 +1036,12 @@ func TestSettleBesideUnreachableFiles(t *testing.T) {
 			} else {
 				w.net.Heal("master", w.server(1).host)
 			}
-		}, 3 * settleParallel, time.Second},
+		}, 3 * finalizeParallel, time.Second},
 		"stuck": {func(w *world, yes bool) {
 			w.server(1).mu.Lock()
 			defer w.server(1).mu.Unlock()
 			w.server(1).stuck = yes
-		}, settleParallel / 2, settlePatience + time.Second},
+		}, finalizeParallel / 2, finalizeTimeout + time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *world) {
@@ -1069,11 +1069,11 @@ func TestSettleBesideUnreachableFiles(t *testing.T) {
 				for _, ino := range far {
 					w.closeFile(ino, true)
 				}
-				time.Sleep(2 * settleEvery) // they are being tried
+				time.Sleep(2 * finalizeEvery) // they are being tried
 				w.closeFile(near, true)
 				begun := time.Now()
 				w.eventually("the tail is settled", time.Minute, func() bool { return !w.mustStat("/near").GetTailOpen() })
-				if took := time.Since(begun); took > 3*settleEvery {
+				if took := time.Since(begun); took > 3*finalizeEvery {
 					t.Errorf("settling the tail of a file that can be reached took %v", took)
 				}
 				begun = time.Now()
@@ -1153,9 +1153,9 @@ func TestUnsyncedAfterRestart(t *testing.T) {
 	}
 }
 
-// TestTruncationWhileATailIsSettled: the length that is recorded for a file that nobody writes any
+// TestTruncationWhileATailIsFinalized: the length that is recorded for a file that nobody writes any
 // more is not one from before it was cut.
-func TestTruncationWhileATailIsSettled(t *testing.T) {
+func TestTruncationWhileATailIsFinalized(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		// After a restart, settling waits for the former leader's serving leases: that is the time to cut.
@@ -1175,7 +1175,7 @@ func TestTruncationWhileATailIsSettled(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.eventually("the tail is being settled", 2*settleEvery, func() bool {
+		w.eventually("the tail is being settled", 2*finalizeEvery, func() bool {
 			l.sessions.mu.Lock()
 			defer l.sessions.mu.Unlock()
 			return l.sessions.closing[dfs.InodeID(ino)] != nil
@@ -1190,9 +1190,9 @@ func TestTruncationWhileATailIsSettled(t *testing.T) {
 	})
 }
 
-// TestNoTailIsSettledDuringATruncation: until that is over the last chunk may have what is to be
+// TestNoTailIsFinalizedDuringATruncation: until that is over the last chunk may have what is to be
 // cut off.
-func TestNoTailIsSettledDuringATruncation(t *testing.T) {
+func TestNoTailIsFinalizedDuringATruncation(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		ino, c := w.newChunk("f", 5000)
@@ -1208,7 +1208,7 @@ func TestNoTailIsSettledDuringATruncation(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.closeFile(ino, true)
-		time.Sleep(2*settleEvery + settlePatience)
+		time.Sleep(2*finalizeEvery + finalizeTimeout)
 		if !w.mustStat("/f").GetTailOpen() {
 			t.Error("the tail was settled meanwhile")
 		}

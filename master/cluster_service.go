@@ -17,7 +17,7 @@ type clusterService struct {
 
 func (s clusterService) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]) error {
 	ctx := stream.Context()
-	defer s.oneMaster.note(ctx)()
+	defer s.legacy.track(ctx)()
 	l, err := s.lead()
 	if err != nil {
 		return err
@@ -32,7 +32,7 @@ func (s clusterService) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.Heartbea
 	if err == nil {
 		err = l.replicas.Heartbeat(stream)
 	}
-	return l.sure(ctx, err)
+	return l.confirmRefusal(ctx, err)
 }
 
 func (s clusterService) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]) error {
@@ -40,7 +40,7 @@ func (s clusterService) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.Chu
 	if err != nil {
 		return err
 	}
-	return l.sure(stream.Context(), l.replicas.ReportChunks(stream))
+	return l.confirmRefusal(stream.Context(), l.replicas.ReportChunks(stream))
 }
 
 func (s clusterService) ReplicaCopied(ctx context.Context, r *dfsv1.ReplicaCopiedRequest) (*dfsv1.ReplicaCopiedReply, error) {
@@ -49,7 +49,7 @@ func (s clusterService) ReplicaCopied(ctx context.Context, r *dfsv1.ReplicaCopie
 		return nil, err
 	}
 	reply, err := l.replicas.ReplicaCopied(ctx, r)
-	return reply, l.sure(ctx, err)
+	return reply, l.confirmRefusal(ctx, err)
 }
 
 func (s clusterService) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseRequest) (*dfsv1.AcquireLeaseReply, error) {
@@ -59,7 +59,7 @@ func (s clusterService) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseR
 	}
 	reply, record, err := l.replicas.AcquireLease(ctx, r)
 	if err != nil {
-		return nil, l.sure(ctx, err)
+		return nil, l.confirmRefusal(ctx, err)
 	}
 	if reply.AppendFrom, reply.NoAppend, err = l.appendsAt(&record); err != nil {
 		return nil, err

@@ -72,8 +72,8 @@ func (d *deps) view(v *fsm.View, track bool) {
 	d.mu.Unlock()
 }
 
-// held notes rights of others because of which a command was refused.
-func (d *deps) held(rights []*dfsv1.BehindRight) {
+// addConflicts notes rights of others because of which a command was refused.
+func (d *deps) addConflicts(rights []*dfsv1.BehindRight) {
 	if d != nil && len(rights) > 0 {
 		d.mu.Lock()
 		d.refused = append(d.refused, rights...)
@@ -81,8 +81,8 @@ func (d *deps) held(rights []*dfsv1.BehindRight) {
 	}
 }
 
-// names returns the rights of others to change names behind that the call has met.
-func (d *deps) names() []*dfsv1.BehindRight {
+// conflicts returns the rights of others to change names behind that the call has met.
+func (d *deps) conflicts() []*dfsv1.BehindRight {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	rights := d.refused
@@ -99,8 +99,8 @@ func (d *deps) commands() []dfs.Index {
 	return d.indexes
 }
 
-// looked returns the inodes.
-func (d *deps) looked() []dfs.InodeID {
+// inodesRead returns the inodes.
+func (d *deps) inodesRead() []dfs.InodeID {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	inodes := slices.Clone(d.inodes)
@@ -110,15 +110,15 @@ func (d *deps) looked() []dfs.InodeID {
 	return inodes
 }
 
-// await returns when nobody may contradict an answer from memory any more.
-func (l *leader) await(ctx context.Context, d *deps) error {
-	if err := l.awaitFormer(ctx, d); err != nil {
+// awaitDeps returns when nobody may contradict an answer from memory any more.
+func (l *leader) awaitDeps(ctx context.Context, d *deps) error {
+	if err := l.awaitOldLeases(ctx, d); err != nil {
 		return err
 	}
 	if l.rights.Quiet() {
 		return nil
 	}
-	return l.awaitRecalls(ctx, d.commands(), d.looked())
+	return l.awaitRecalls(ctx, d.commands(), d.inodesRead())
 }
 
 // awaitRecalls returns when the recalls and truncations are over that concern some commands, by
@@ -177,8 +177,8 @@ func (l *leader) changed(c fsm.Change) {
 	l.watchers.changed(c.Touched)
 }
 
-// outlastLeases waits until the leases of earlier reigns have lapsed.
-func (l *leader) outlastLeases(ctx context.Context) {
+// waitOutOldLeases waits until the leases of earlier reigns have lapsed.
+func (l *leader) waitOutOldLeases(ctx context.Context) {
 	if over, err := waitFor(ctx, l.rights.Ready(), dfs.CacheWait); !over && err == nil {
 		l.rights.Outlasted()
 	}

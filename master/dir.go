@@ -158,10 +158,10 @@ func (d *dataDir) replaced(why error) error {
 		"without one, of what 'dfs admin salvage' makes of this directory", dfserr.Words(why)))
 }
 
-// misfounded is replaced for the directory of a cluster that should not have been founded. By the
+// foundedByMistake is replaced for the directory of a cluster that should not have been founded. By the
 // time that somebody does what it says, a disk may be mounted there: a directory that is moved away
 // is still there.
-func (d *dataDir) misfounded(why error) error {
+func (d *dataDir) foundedByMistake(why error) error {
 	return d.retire(fmt.Sprintf("had nothing in it, and %s\nIs its disk not mounted? Mount it, and start again. If the data of that cluster's master are lost: move the directory away, "+
 		"and 'dfs admin restore' the latest backup. If this is to be another cluster's master: correct the address of the master for that chunkserver, and begin in another directory", dfserr.Words(why)))
 }
@@ -268,9 +268,9 @@ func (d *dataDir) markFormatted() error {
 	return nil
 }
 
-// copyAnew has the next start remove what is here, and copy it from other masters. It has another
+// markResync has the next start remove what is here, and copy it from other masters. It has another
 // id then: the first entries that it gets may name the old one as the only voter.
-func (d *dataDir) copyAnew() error {
+func (d *dataDir) markResync() error {
 	next := identity{Format: joiningFormat, Cluster: d.ident.Cluster, Node: randomID(), Anew: true}
 	return writeFileDurably(d.path, identityFile, next.encode())
 }

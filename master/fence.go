@@ -35,12 +35,12 @@ func (l *leader) fenceLocked(ctx context.Context, session dfs.SessionID) error {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(settleParallel)
+	g.SetLimit(finalizeParallel)
 	for _, id := range files {
 		g.Go(func() error {
-			patient, cancel := context.WithTimeout(ctx, settlePatience)
+			limited, cancel := context.WithTimeout(ctx, finalizeTimeout)
 			defer cancel()
-			return l.fenceWrites(patient, id)
+			return l.fenceWrites(limited, id)
 		})
 	}
 	return g.Wait()
@@ -77,7 +77,7 @@ func (l *leader) retireFenced(ctx context.Context, id dfs.InodeID) error {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(settleParallel)
+	g.SetLimit(finalizeParallel)
 	for _, c := range l.replicas.Unsynced(id) {
 		g.Go(func() error {
 			if err := l.replicas.Retire(ctx, c); err != nil && !isGone(err) {

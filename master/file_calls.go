@@ -47,7 +47,7 @@ func (l *leader) getChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfs
 	}
 	// Also when the caller wants no length: it may use for a while what it is told here.
 	if n, err := l.inode(id); err == nil {
-		if err := l.endBehind(ctx, id, &n); err != nil {
+		if err := l.recallWrite(ctx, id, &n); err != nil {
 			return nil, err
 		}
 	}
@@ -82,9 +82,9 @@ func (l *leader) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksRequest
 	if err != nil {
 		return nil, err
 	}
-	grant := behindGrant{}
+	grant := writeGrant{}
 	if len(reply.GetChunks()) > 0 {
-		grant = l.beginBehind(id, session, r.GetBehind())
+		grant = l.beginWriteGrant(id, session, r.GetBehind())
 		defer grant.end(false)
 	}
 	if !opened || grant.asked() {
@@ -140,9 +140,9 @@ func (l *leader) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (rep
 
 // openTail commits that the file's length lives with its last chunk's primary, and with behind that
 // a session has the right to write it behind.
-func (l *leader) openTail(ctx context.Context, id dfs.InodeID, behind bool, session dfs.SessionID) error {
+func (l *leader) openTail(ctx context.Context, id dfs.InodeID, delegate bool, session dfs.SessionID) error {
 	cmd := &dfsv1.OpenTailCommand{Inode: uint64(id)}
-	if behind {
+	if delegate {
 		cmd.Behind = uint64(session)
 	}
 	_, err := l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_OpenTail{OpenTail: cmd}})
@@ -172,11 +172,11 @@ func (l *leader) addChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv1
 	if err != nil {
 		return nil, err
 	}
-	if err := l.endBehind(ctx, id, &n); err != nil {
+	if err := l.recallWrite(ctx, id, &n); err != nil {
 		return nil, err
 	}
 	session := dfs.SessionID(r.GetHeader().GetSession())
-	grant := l.beginBehind(id, session, r.GetBehind())
+	grant := l.beginWriteGrant(id, session, r.GetBehind())
 	defer grant.end(false)
 	if r.Behind = 0; grant.asked() && !exists {
 		r.Behind = uint64(session)
@@ -198,7 +198,7 @@ func (l *leader) addChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv1
 		}
 		defer done()
 		var release func()
-		ctx, release = l.lasting(ctx)
+		ctx, release = l.termContext(ctx)
 		defer release()
 		if n, err = l.inode(id); err != nil {
 			return nil, err
@@ -255,7 +255,7 @@ func (l *leader) commitLength(ctx context.Context, r *dfsv1.CommitLengthRequest)
 			// Also when the caller gives up: the command may settle the tail all the same, and
 			// until it has nobody else may be told where to write.
 			var release func()
-			ctx, release = l.lasting(ctx)
+			ctx, release = l.termContext(ctx)
 			defer release()
 			defer done()
 		} else {

@@ -34,8 +34,8 @@ const (
 	upToDateFor    = 2 * time.Second
 	// progressEvery is how often it is noted what each has on its disk, while there are changes.
 	progressEvery = time.Second
-	// mostMasters is how many there may be.
-	mostMasters = 4
+	// maxMasters is how many there may be.
+	maxMasters = 4
 )
 
 // masterID writes a master's id as the log and people know it.
@@ -57,8 +57,8 @@ func (m *Master) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 		Noted: known.GetNoted(), Full: m.space.Check() != nil, BackupNs: m.dir.backups.report().GetMadeAtNs(),
 		Summed: uint64(summed), Sum: sum.Bytes(), Differs: m.differing(),
 	}
-	if !m.alone() {
-		r.Only = m.oneMaster.some()
+	if !m.isSingleMaster() {
+		r.Only = m.legacy.summary()
 	}
 	return r
 }
@@ -120,7 +120,7 @@ func (m *Master) notLeading() error {
 // the addresses would be those of the original.
 func (m *Master) redirect() dfserr.Redirect {
 	all := m.addresses()
-	if len(all) == 1 && all[m.dir.ident.Node] != nil || !m.atHome() {
+	if len(all) == 1 && all[m.dir.ident.Node] != nil || !m.atRecordedAddress() {
 		return dfserr.Redirect{}
 	}
 	to := dfserr.Redirect{Cluster: uint64(m.ClusterID()), Masters: addrs(all, 0)}
@@ -152,8 +152,8 @@ func (m *Master) leaderKnown() bool {
 	return id != "" && id != m.node.ID()
 }
 
-// had returns up to where another master is known to have had the log.
-func (m *Master) had(id string) dfs.Index {
+// recordedIndex returns up to where another master is known to have had the log.
+func (m *Master) recordedIndex(id string) dfs.Index {
 	all, _ := m.masters() // the store's failure is noticed where it matters
 	return dfs.Index(byName(all)[id].GetNoted())
 }
@@ -183,16 +183,16 @@ func (m *Master) ensureRecord(ctx context.Context) error {
 	return m.proposeFirst(ctx, masterCommand(m.dir.ident.Node, now))
 }
 
-// where returns the addresses of all masters, nil where there is one.
-func (l *leader) where() []string {
+// masterAddrs returns the addresses of all masters, nil where there is one.
+func (l *leader) masterAddrs() []string {
 	if all := l.masters.Load(); all != nil {
 		return *all
 	}
 	return nil
 }
 
-// noteMasters keeps where up to date, and returns the records by member.
-func (l *leader) noteMasters() (map[string]*dfsv1.MasterRecord, error) {
+// refreshMasters keeps where up to date, and returns the records by member.
+func (l *leader) refreshMasters() (map[string]*dfsv1.MasterRecord, error) {
 	v, err := l.view()
 	if err != nil {
 		return nil, err
@@ -208,7 +208,7 @@ func (l *leader) noteMasters() (map[string]*dfsv1.MasterRecord, error) {
 			members[masterID(id)] = r
 		}
 	}
-	all := addrs(located(records, l.cfg.Deployment), l.id)
+	all := addrs(inDeploymentOnly(records, l.cfg.Deployment), l.id)
 	l.masters.Store(&all)
 	return members, nil
 }
@@ -221,8 +221,8 @@ func (l *leader) keepsUp(m raftlog.Member) bool {
 	return time.Since(m.Heard) < upToDateWithin && m.Last+upToDateLag >= l.node.Last()
 }
 
-// look returns those without a vote that could get one.
-func (u upToDate) look(all []raftlog.Member, keepsUp func(raftlog.Member) bool) (ready []string) {
+// update returns those without a vote that could get one.
+func (u upToDate) update(all []raftlog.Member, keepsUp func(raftlog.Member) bool) (ready []string) {
 	now := time.Now()
 	for _, m := range all {
 		if m.Voter || !keepsUp(m) {
@@ -263,10 +263,10 @@ func (l *leader) groupLoop(ctx context.Context) {
 		if err != nil {
 			return
 		}
-		if err := l.settleVotes(ctx, seen); err != nil && ctx.Err() == nil {
+		if err := l.adjustVoters(ctx, seen); err != nil && ctx.Err() == nil {
 			l.log.Warn("the votes of the masters are not settled", "error", err)
 		}
-		if err := l.noteProgress(ctx, &noted); err != nil && ctx.Err() == nil {
+		if err := l.recordProgress(ctx, &noted); err != nil && ctx.Err() == nil {
 			l.log.Debug("how far the masters have come is not noted", "error", err)
 		}
 		unlock()
@@ -280,10 +280,10 @@ type progress struct {
 	changed dfs.Index // up to here the log had other entries than those, which need no note themselves
 }
 
-// noteProgress has the state know what each master has on its disk, so that one is recognised that
+// recordProgress has the state know what each master has on its disk, so that one is recognised that
 // comes back with less.
-func (l *leader) noteProgress(ctx context.Context, p *progress) error {
-	if !l.shared.Load() && l.crowd.Load() == nil || time.Since(p.at) < progressEvery {
+func (l *leader) recordProgress(ctx context.Context, p *progress) error {
+	if !l.multiMaster.Load() && l.disks.Load() == nil || time.Since(p.at) < progressEvery {
 		return nil
 	}
 	all, committed := l.node.Members(), l.node.Committed()
@@ -349,28 +349,28 @@ func displaced(records map[string]*dfsv1.MasterRecord, all []raftlog.Member, rea
 	return ""
 }
 
-func (l *leader) settleVotes(ctx context.Context, seen upToDate) error {
+func (l *leader) adjustVoters(ctx context.Context, seen upToDate) error {
 	all := l.node.Members()
-	if len(all) == 1 && l.crowd.Load() == nil && !l.shared.Load() {
+	if len(all) == 1 && l.disks.Load() == nil && !l.multiMaster.Load() {
 		return nil
 	}
-	records, err := l.noteMasters()
+	records, err := l.refreshMasters()
 	if err != nil {
 		return err
 	}
 	if len(all) == 1 { // from now on
-		l.crowd.Store(nil)
-		l.shared.Store(false)
+		l.disks.Store(nil)
+		l.multiMaster.Store(false)
 		return nil
 	}
-	if err := l.lookAtDisks(ctx, records, all); err != nil {
+	if err := l.checkDisks(ctx, records, all); err != nil {
 		return err
 	}
-	odd, err := l.lookAtStates(ctx, records, all)
+	odd, err := l.checkStates(ctx, records, all)
 	if err != nil {
 		return err
 	}
-	ready := slices.DeleteFunc(seen.look(all, l.keepsUp), func(id string) bool { return id == odd })
+	ready := slices.DeleteFunc(seen.update(all, l.keepsUp), func(id string) bool { return id == odd })
 	if old := displaced(records, all, ready); old != "" {
 		l.log.Info("a master has joined at the address of a silent one, and takes its place", "silent", old, "addr", records[old].GetAddr())
 		return l.dismiss(ctx, old)
@@ -403,9 +403,9 @@ func (l *leader) settleVotes(ctx context.Context, seen upToDate) error {
 // endIntents takes no more intents, and makes all that there are: another leader would not know
 // them.
 func (l *leader) endIntents(ctx context.Context) error {
-	l.shared.Store(true)
+	l.multiMaster.Store(true)
 	for _, session := range l.intents.Older(time.Now().Add(time.Hour)) {
-		open, err := l.makeIntents(ctx, session)
+		open, err := l.commitIntents(ctx, session)
 		if err != nil {
 			return err
 		}

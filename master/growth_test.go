@@ -10,9 +10,9 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestStartMakesRoomFirst: the disk ran full during a checkpoint and a renewal. What they have left
+// TestStartFreesSpaceFirst: the disk ran full during a checkpoint and a renewal. What they have left
 // goes before the next start asks how much room there is.
-func TestStartMakesRoomFirst(t *testing.T) {
+func TestStartFreesSpaceFirst(t *testing.T) {
 	var dir atomic.Pointer[string]
 	leftovers := []string{"log/snap/ckpt-00000000000000000900.tmp", "state/gen-00000000000000ff/000001.sst"}
 	inBubble(t, func(t *testing.T, w *world) {

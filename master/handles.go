@@ -125,7 +125,7 @@ func (t *sessionTable) endOpen(id dfs.SessionID, ino dfs.InodeID, write bool, na
 		delete(s.named.byName, name)
 	}
 	t.mu.Unlock()
-	t.tellLeft(writersGone, gone)
+	t.notifyClosed(writersGone, gone)
 }
 
 // closeNamed is close for a handle with a number. A number that is not known is that of a handle
@@ -163,7 +163,7 @@ func (t *sessionTable) closeNamed(id dfs.SessionID, ino dfs.InodeID, write bool,
 		s.named.ended = s.named.ended[1:]
 	}
 	t.mu.Unlock()
-	t.tellLeft(writersGone, gone)
+	t.notifyClosed(writersGone, gone)
 }
 
 // dropNamedLocked takes back all that is counted for a handle.

@@ -27,12 +27,12 @@ import (
 const (
 	// intentsFile is in the data directory.
 	intentsFile = "intents"
-	// intentsPatience is after how long they are made although nothing has happened to the session.
+	// intentsTimeout is after how long they are made although nothing has happened to the session.
 	// A loss of power takes those that are younger.
-	intentsPatience = 500 * time.Millisecond
-	// contentPatience is the same for the bytes of a file, which only masters of earlier releases
+	intentsTimeout = 500 * time.Millisecond
+	// contentTimeout is the same for the bytes of a file, which only masters of earlier releases
 	// have stored as intents. Their client keeps sending them to the chunk while it lives.
-	contentPatience = time.Minute
+	contentTimeout = time.Minute
 )
 
 // openIntents finds what sessions have left with an earlier process.
@@ -44,13 +44,13 @@ func (m *Master) openIntents() error {
 	return err
 }
 
-// leaveIntents keeps what a session is about to tell, if that would be accepted now.
-func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*dfsv1.ChangeNamesReply, error) {
+// logIntents keeps what a session is about to tell, if that would be accepted now.
+func (l *leader) logIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*dfsv1.ChangeNamesReply, error) {
 	session := dfs.SessionID(r.GetHeader().GetSession())
 	if err := checkChanges(r); err != nil {
 		return nil, err
 	}
-	if err := l.room(); err != nil {
+	if err := l.checkSpace(); err != nil {
 		return nil, err
 	}
 	if len(r.GetContents()) > 0 {
@@ -77,7 +77,7 @@ func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*
 	// One that came later would be refused when it is made, and the client, which may tell of the
 	// changes only after that, would take them for made.
 	check := func() error {
-		if l.shared.Load() && !planted.Bug("intents are taken beside other masters") { // the client waits for the commit
+		if l.multiMaster.Load() && !planted.Bug("intents are taken beside other masters") { // the client waits for the commit
 			return dfserr.Errorf(dfserr.ErrInvalid, "there are several masters, and intents are with one")
 		}
 		if !l.sessions.alive(session) {
@@ -108,33 +108,33 @@ func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*
 	return &dfsv1.ChangeNamesReply{}, nil
 }
 
-// makeIntents makes what a session has left and not told, and gives files what they should hold by
+// commitIntents makes what a session has left and not told, and gives files what they should hold by
 // now: it is about to lose what it needs for that. It can leave no more until open is called.
-func (l *leader) makeIntents(ctx context.Context, session dfs.SessionID) (open func(), err error) {
-	list, open := l.intents.Close(session)
-	err = l.makeChanges(ctx, list)
+func (l *leader) commitIntents(ctx context.Context, session dfs.SessionID) (reopen func(), err error) {
+	list, reopen := l.intents.Close(session)
+	err = l.commitChanges(ctx, list)
 	for _, in := range list { // now that the files are there
 		if in.Inode == 0 || err != nil {
 			continue
 		}
-		if err = l.giveContent(ctx, in); err == nil {
+		if err = l.commitContent(ctx, in); err == nil {
 			l.intents.Landed(session, in.Inode)
 		}
 	}
 	if err != nil {
-		open()
+		reopen()
 		return nil, err
 	}
-	return open, nil
+	return reopen, nil
 }
 
-// makeChanges makes those of a session's intents that are changes of names.
-func (l *leader) makeChanges(ctx context.Context, list []intents.Intent) error {
+// commitChanges makes those of a session's intents that are changes of names.
+func (l *leader) commitChanges(ctx context.Context, list []intents.Intent) error {
 	for _, in := range list {
 		if in.Inode != 0 {
 			continue
 		}
-		if err := l.makeIntent(ctx, in); err != nil {
+		if err := l.commitIntent(ctx, in); err != nil {
 			return err
 		}
 		l.intents.Told(in.Session, in.Number)
@@ -142,8 +142,8 @@ func (l *leader) makeChanges(ctx context.Context, list []intents.Intent) error {
 	return nil
 }
 
-// awaited reports whether a file still waits for its first bytes.
-func (l *leader) awaited(id dfs.InodeID) (n namespace.Inode, ok bool, err error) {
+// awaitsContent reports whether a file still waits for its first bytes.
+func (l *leader) awaitsContent(id dfs.InodeID) (n namespace.Inode, ok bool, err error) {
 	n, err = l.inode(id)
 	if errors.Is(err, dfserr.ErrStaleInode) {
 		return n, false, nil
@@ -151,11 +151,11 @@ func (l *leader) awaited(id dfs.InodeID) (n namespace.Inode, ok bool, err error)
 	return n, n.Awaits && n.Length == 0, err
 }
 
-// giveContent sees to it that a file holds what a session has left for it, unless the bytes have
+// commitContent sees to it that a file holds what a session has left for it, unless the bytes have
 // arrived, or something else has become of them.
-func (l *leader) giveContent(ctx context.Context, in intents.Intent) error {
+func (l *leader) commitContent(ctx context.Context, in intents.Intent) error {
 	for {
-		n, ok, err := l.awaited(in.Inode)
+		n, ok, err := l.awaitsContent(in.Inode)
 		if err != nil || !ok || n.Chunks > 1 {
 			return err
 		}
@@ -178,14 +178,14 @@ func (l *leader) giveContent(ctx context.Context, in intents.Intent) error {
 				Inode: uint64(in.Inode), Data: in.Data, Chunk: uint64(chunk), Version: uint64(version),
 			}}}
 		})
-		l.endCuts(d, err != nil)
+		l.endTruncations(d, err != nil)
 		if err != nil && !isGone(err) {
 			return err
 		}
 	}
 }
 
-func (l *leader) makeIntent(ctx context.Context, in intents.Intent) error {
+func (l *leader) commitIntent(ctx context.Context, in intents.Intent) error {
 	r := &dfsv1.ChangeNamesRequest{}
 	if err := proto.Unmarshal(in.Data, r); err != nil {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "intents of session %d: %v", in.Session, err)
@@ -204,7 +204,7 @@ func (l *leader) makeIntent(ctx context.Context, in intents.Intent) error {
 	if res == nil || errors.Is(err, dfserr.ErrNamesHeld) { // later, perhaps
 		return err
 	}
-	l.made(l.sessions.memberOf(in.Session), r, res)
+	l.auditIntents(l.sessions.memberOf(in.Session), r, res)
 	const lost = "changes of names came to nothing that a client had made and not told"
 	if refused := res.GetRefused(); err != nil {
 		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(r.GetChanges()), "error", err)
@@ -239,7 +239,7 @@ func nameOf(c *dfsv1.NameChange) (kind string, inode uint64, name string) {
 
 // intentsLoop makes what sessions are slow to tell, and forgets what has arrived.
 func (l *leader) intentsLoop(ctx context.Context) {
-	tick := time.NewTicker(intentsPatience / 2)
+	tick := time.NewTicker(intentsTimeout / 2)
 	defer tick.Stop()
 	for {
 		select {
@@ -247,19 +247,19 @@ func (l *leader) intentsLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for _, session := range l.intents.Older(time.Now().Add(-intentsPatience)) {
-			list, open := l.intents.Close(session)
-			if err := l.makeChanges(ctx, list); err != nil && ctx.Err() == nil {
+		for _, session := range l.intents.Older(time.Now().Add(-intentsTimeout)) {
+			list, reopen := l.intents.Close(session)
+			if err := l.commitChanges(ctx, list); err != nil && ctx.Err() == nil {
 				l.log.Warn("changes that a client has made and not told are not made yet", "session", uint64(session), "error", err)
 			}
-			open()
+			reopen()
 			for _, in := range list {
 				if in.Inode == 0 {
 					continue
 				}
-				_, ok, err := l.awaited(in.Inode)
-				if ok && time.Since(in.At) > contentPatience {
-					ok, err = false, l.giveContent(ctx, in)
+				_, ok, err := l.awaitsContent(in.Inode)
+				if ok && time.Since(in.At) > contentTimeout {
+					ok, err = false, l.commitContent(ctx, in)
 				}
 				if err == nil && !ok {
 					l.intents.Landed(session, in.Inode)

@@ -29,27 +29,27 @@ const (
 
 // MakeKey makes a key, a token or a code.
 func (s masterService) MakeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.MakeKeyReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).makeKey)
+	return forwardDirect(ctx, s.Master, r, (*leader).makeKey)
 }
 
 // ListKeys returns the keys that count, and where gateways are.
 func (s masterService) ListKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv1.ListKeysReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).listKeys)
+	return forwardDirect(ctx, s.Master, r, (*leader).listKeys)
 }
 
 // RemoveKey ends a key and its tokens.
 func (s masterService) RemoveKey(ctx context.Context, r *dfsv1.RemoveKeyRequest) (*dfsv1.RemoveKeyReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).removeKey)
+	return forwardDirect(ctx, s.Master, r, (*leader).removeKey)
 }
 
 // CheckKey tells a gateway whose key it was shown.
 func (s masterService) CheckKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (*dfsv1.CheckKeyReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).checkKey)
+	return forwardDirect(ctx, s.Master, r, (*leader).checkKey)
 }
 
 // KeepKeys tells a gateway which of its keys have ended.
 func (s masterService) KeepKeys(ctx context.Context, r *dfsv1.KeepKeysRequest) (*dfsv1.KeepKeysReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).keepKeys)
+	return forwardDirect(ctx, s.Master, r, (*leader).keepKeys)
 }
 
 // keyUser is who makes a call about keys, from which machine.
@@ -66,7 +66,7 @@ func keyUserOf(ctx context.Context, c *dfsv1.Caller) (keyUser, error) {
 		return keyUser{}, dfserr.Errorf(dfserr.ErrNoAccess, "keys are for their user to make, list and remove, and not for another key")
 	}
 	u := keyUser{uid: c.GetUid(), gid: c.GetGid(), admin: true} // vouch has said as whom they count
-	if v := visitor(ctx); v != nil && !v.Plain {
+	if v := peerOf(ctx); v != nil && !v.Plain {
 		u.may, u.member, u.admission = v.Users, member(string(v.Admitted.Role), v.Admitted.Name), v.Identity.Admission
 		u.may.Gateway, u.admin = false, v.Identity.Role == auth.Admin || u.uid == 0 && !v.Limited()
 	}
@@ -114,8 +114,8 @@ func (l *leader) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.M
 // keySecret derives a key's secret. Where there is an authority, masters can do so again, as
 // signatures will need that are made with the secret and do not show it.
 func (l *leader) keySecret(nonce, salt []byte) string {
-	if l.gate != nil {
-		return dfs.KeySecret(l.gate.permits.KeySecret(salt))
+	if l.authority != nil {
+		return dfs.KeySecret(l.authority.permits.KeySecret(salt))
 	}
 	sum := sha256.Sum256(append([]byte("secret "), nonce...))
 	return dfs.KeySecret(sum[:])
@@ -189,7 +189,7 @@ func (l *leader) newKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.Ke
 	if !u.may.Has(u.uid) || u.uid == auth.Nobody {
 		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "you count as nobody on this machine, and nobody has no keys: see 'dfs admin token --help'")
 	}
-	if err := l.room(); err != nil && r.GetKind() == dfsv1.KeyKind_KEY_KIND_KEY { // a sign-in is how one sees that
+	if err := l.checkSpace(); err != nil && r.GetKind() == dfsv1.KeyKind_KEY_KIND_KEY { // a sign-in is how one sees that
 		return nil, err
 	}
 	path, err := dfs.CleanLimit(string(r.GetPath()))
@@ -216,7 +216,7 @@ func (l *leader) newKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.Ke
 func (l *leader) keyOfToken(ctx context.Context, v *fsm.View, r *dfsv1.MakeKeyRequest) (k key, err error) {
 	refusal := ""
 	if r.GetSecret() != "" {
-		k, refusal, err = l.shownKey(ctx, v, r.GetOf(), r.GetSecret())
+		k, refusal, err = l.verifyKey(ctx, v, r.GetOf(), r.GetSecret())
 	} else {
 		var u keyUser
 		if u, k, err = l.ownKey(ctx, v, r.GetCaller(), r.GetOf()); err == nil && (k.GetUid() != u.uid || k.GetMaker() != u.member) {
@@ -289,7 +289,7 @@ func (l *leader) removeKey(ctx context.Context, r *dfsv1.RemoveKeyRequest) (*dfs
 	var k key
 	if refusal := ""; r.GetSecret() == "" {
 		_, k, err = l.ownKey(ctx, v, r.GetCaller(), r.GetId())
-	} else if k, refusal, err = l.shownKey(ctx, v, r.GetId(), r.GetSecret()); err == nil && (refusal != "" || k.GetKind() != dfsv1.KeyKind_KEY_KIND_TOKEN) {
+	} else if k, refusal, err = l.verifyKey(ctx, v, r.GetId(), r.GetSecret()); err == nil && (refusal != "" || k.GetKind() != dfsv1.KeyKind_KEY_KIND_TOKEN) {
 		err = dfserr.Errorf(dfserr.ErrNoAccess, "%s", cmp.Or(refusal, "a key is removed by 'dfs key remove'"))
 	}
 	v.Close()
@@ -308,11 +308,11 @@ func (l *leader) checkKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (*dfsv1
 		return nil, err
 	}
 	defer v.Close()
-	k, refusal, err := l.shownKey(ctx, v, r.GetId(), r.GetSecret())
+	k, refusal, err := l.verifyKey(ctx, v, r.GetId(), r.GetSecret())
 	if err != nil || refusal != "" {
 		return &dfsv1.CheckKeyReply{Refusal: refusal}, err
 	}
-	gateway := mayOf(ctx) // it tells its user of both limits
+	gateway := peerUsers(ctx) // it tells its user of both limits
 	k.may.Path, _ = dfs.Narrower(k.may.Path, gateway.Path)
 	k.may.ReadOnly = k.may.ReadOnly || gateway.ReadOnly
 	return &dfsv1.CheckKeyReply{Key: k.info(l.clock.now().UnixNano())}, nil
@@ -327,14 +327,14 @@ func (l *leader) keepKeys(ctx context.Context, r *dfsv1.KeepKeysRequest) (*dfsv1
 		return nil, err
 	}
 	defer v.Close()
-	l.gateways.note(r.GetAddress(), mayOf(ctx))
+	l.gateways.record(r.GetAddress(), peerUsers(ctx))
 	reply := &dfsv1.KeepKeysReply{}
 	for _, id := range r.GetIds() {
 		k, why, err := l.liveKey(v, id)
 		if err != nil {
 			return nil, err
 		}
-		if why != "" || beyondGateway(mayOf(ctx), k) != "" {
+		if why != "" || gatewayRefusal(peerUsers(ctx), k) != "" {
 			reply.Ended = append(reply.Ended, id)
 		}
 	}

@@ -51,7 +51,7 @@ func (l *leader) liveKey(v *fsm.View, id string) (k key, why string, err error) 
 	if err == nil {
 		why, err = v.KeyEnded(record, l.clock.now().UnixNano())
 	}
-	if why == "" && record.GetMaker() == "" && l.gate != nil && !l.cfg.Insecure {
+	if why == "" && record.GetMaker() == "" && l.authority != nil && !l.cfg.Insecure {
 		why = "it was made without a certificate, and the cluster takes one now"
 	}
 	if err != nil || why != "" {
@@ -61,9 +61,9 @@ func (l *leader) liveKey(v *fsm.View, id string) (k key, why string, err error) 
 	return key{id, record, may}, "", err
 }
 
-// shownKey returns the key whose secret a gateway shows, or a sentence for the one who has shown
+// verifyKey returns the key whose secret a gateway shows, or a sentence for the one who has shown
 // it. Without the secret nobody learns whether a key exists.
-func (l *leader) shownKey(ctx context.Context, v *fsm.View, id, secret string) (k key, refusal string, err error) {
+func (l *leader) verifyKey(ctx context.Context, v *fsm.View, id, secret string) (k key, refusal string, err error) {
 	if err := isGateway(ctx); err != nil {
 		return key{}, "", err
 	}
@@ -75,27 +75,27 @@ func (l *leader) shownKey(ctx context.Context, v *fsm.View, id, secret string) (
 	if err != nil || why != "" {
 		return key{}, "the key does not count: " + why, err
 	}
-	return k, beyondGateway(mayOf(ctx), k), nil
+	return k, gatewayRefusal(peerUsers(ctx), k), nil
 }
 
 // isGateway returns an error unless the caller may check keys.
 func isGateway(ctx context.Context) error {
-	if v := visitor(ctx); v != nil && !v.Plain && !v.Users.Gateway {
+	if v := peerOf(ctx); v != nil && !v.Plain && !v.Users.Gateway {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s is no gateway: that takes a login with a token from 'dfs admin token client NAME --gateway'", v.Identity.Role, v.Identity.ID)
 	}
 	return nil
 }
 
-// mayOf returns for whom the sender of a call may ask, and for what.
-func mayOf(ctx context.Context) auth.Users {
-	if v := visitor(ctx); v != nil {
+// peerUsers returns for whom the sender of a call may ask, and for what.
+func peerUsers(ctx context.Context) auth.Users {
+	if v := peerOf(ctx); v != nil {
 		return v.Users
 	}
 	return auth.Users{}
 }
 
-// beyondGateway says why a gateway cannot ask by a key; "": it can.
-func beyondGateway(gateway auth.Users, k key) string {
+// gatewayRefusal says why a gateway cannot ask by a key; "": it can.
+func gatewayRefusal(gateway auth.Users, k key) string {
 	uids := k.uids()
 	if nearest := min(max(gateway.First, uids.First), uids.Last); !gateway.Has(nearest) {
 		return fmt.Sprintf("this gateway may not ask for user %d: see 'dfs admin members'", nearest)
@@ -106,18 +106,18 @@ func beyondGateway(gateway auth.Users, k key) string {
 	return ""
 }
 
-// holdToKeys has a request that names a key count as the key's user, and stay within its limits.
+// applyKeyLimits has a request that names a key count as the key's user, and stay within its limits.
 // The request says which of a proxy key's users that is. The limits of the gateway come on top.
-func (l *leader) holdToKeys(ctx context.Context, req any) (err error) {
+func (l *leader) applyKeyLimits(ctx context.Context, req any) (err error) {
 	claim.Callers(req, func(c *dfsv1.Caller) {
 		if c.GetKey() != "" && err == nil {
-			err = l.holdToKey(ctx, req, c)
+			err = l.applyKeyLimit(ctx, req, c)
 		}
 	})
 	return err
 }
 
-func (l *leader) holdToKey(ctx context.Context, req any, c *dfsv1.Caller) error {
+func (l *leader) applyKeyLimit(ctx context.Context, req any, c *dfsv1.Caller) error {
 	if err := cmp.Or(isGateway(ctx), l.knowsKeys()); err != nil {
 		return err
 	}
@@ -134,14 +134,14 @@ func (l *leader) holdToKey(ctx context.Context, req any, c *dfsv1.Caller) error 
 		return err
 	}
 	if err == nil && why == "" {
-		why = beyondGateway(mayOf(ctx), k)
+		why = gatewayRefusal(peerUsers(ctx), k)
 	}
 	if err != nil || why != "" {
 		return cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "key %.40s does not count: %s", c.GetKey(), why))
 	}
 	if !k.GetProxy() {
 		c.Uid = k.GetUid()
-	} else if !k.may.Has(c.GetUid()) || !mayOf(ctx).Has(c.GetUid()) {
+	} else if !k.may.Has(c.GetUid()) || !peerUsers(ctx).Has(c.GetUid()) {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "key %s does not ask for user %d at this gateway", k.named(), c.GetUid())
 	}
 	c.Key, c.Capabilities = k.named(), nil

@@ -28,48 +28,48 @@ import (
 
 // leader is the soft state of one reign and what works on it. See the package comment.
 type leader struct {
-	cfg       Config
-	log       hclog.Logger
-	addr      string
-	id        uint64 // of this master
-	cluster   dfs.ClusterID
-	db        *kv.DB
-	fsm       *fsm.FSM
-	node      *raftlog.Node
-	space     *kv.Space
-	intents   *intents.Log
-	backups   *backups
-	oneMaster *oneMaster
-	meter     *meter.Meter
-	counters  *counters
-	made      func(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) // told of intents that were made
-	record    func(known *dfsv1.MasterRecord) *dfsv1.MasterRecord                 // of this master
-	listensAt func(addr string) bool                                              // this process
-	raftAddr  func(id string) string                                              // where another one is called
+	cfg          Config
+	log          hclog.Logger
+	addr         string
+	id           uint64 // of this master
+	cluster      dfs.ClusterID
+	db           *kv.DB
+	fsm          *fsm.FSM
+	node         *raftlog.Node
+	space        *kv.Space
+	intents      *intents.Log
+	backups      *backups
+	legacy       *legacyCallers
+	meter        *meter.Meter
+	counters     *counters
+	auditIntents func(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) // told of intents that were made
+	record       func(known *dfsv1.MasterRecord) *dfsv1.MasterRecord                 // of this master
+	listensAt    func(addr string) bool                                              // this process
+	raftAddr     func(id string) string                                              // where another one is called
 
-	replicas  *replicas.Replicas
-	sessions  *sessionTable
-	rights    *rights.Table
-	locks     *lockQueues
-	unsettled unsettled
-	ends      fileEnds
-	watchers  watchers
-	reclaim   chan struct{} // one token: look for orphans
-	recalled  string        // path of recalledFile
-	former    dfs.Index     // what it said when the reign began
-	started   time.Time
-	beganAt   dfs.Index   // the state's index when the reign began
-	level     uint32      // that commands are applied by; it rises only between reigns
-	cuts      []dfs.Index // truncations that were not over then
-	clock     clock
+	replicas         *replicas.Replicas
+	sessions         *sessionTable
+	rights           *rights.Table
+	locks            *lockQueues
+	openTails        openTails
+	ends             fileEnds
+	watchers         watchers
+	reclaim          chan struct{} // one token: look for orphans
+	recalled         string        // path of recalledFile
+	formerRecalledAt dfs.Index     // what it said when the reign began
+	started          time.Time
+	beganAt          dfs.Index   // the state's index when the reign began
+	level            uint32      // that commands are applied by; it rises only between reigns
+	truncations      []dfs.Index // truncations that were not over then
+	clock            clock
 
-	masters atomic.Pointer[[]string] // where they are; nil: there is one
-	crowd   atomic.Pointer[crowd]    // nil: there is one master, or nobody has looked yet
-	shared  atomic.Bool              // others could lead as well: no intents are taken
-	group   chan struct{}            // has a token while masters' records and votes are changed, also across proposals
-	setting sync.Mutex               // held while settings of the cluster are changed, also across proposals
+	masters     atomic.Pointer[[]string]   // where they are; nil: there is one
+	disks       atomic.Pointer[diskStatus] // nil: there is one master, or nobody has looked yet
+	multiMaster atomic.Bool                // others could lead as well: no intents are taken
+	group       chan struct{}              // has a token while masters' records and votes are changed, also across proposals
+	setting     sync.Mutex                 // held while settings of the cluster are changed, also across proposals
 
-	gate       *gate                              // nil: connections are plain
+	authority  *authority                         // nil: connections are plain
 	admissions atomic.Pointer[[]*dfsv1.Admission] // whose certificates count
 	gateways   gateways
 
@@ -82,13 +82,13 @@ type leader struct {
 // newLeader reads what the reign begins with.
 func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l := &leader{
-		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.ident.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm, node: m.node, space: m.space, intents: m.intents, backups: &m.dir.backups, oneMaster: &m.oneMaster, made: m.noteMade, record: m.record, raftAddr: m.raftAddr, listensAt: m.listensAt, started: time.Now(), gate: m.gate,
+		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.ident.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm, node: m.node, space: m.space, intents: m.intents, backups: &m.dir.backups, legacy: &m.legacy, auditIntents: m.auditIntents, record: m.record, raftAddr: m.raftAddr, listensAt: m.listensAt, started: time.Now(), authority: m.authority,
 		meter: m.meter, counters: &m.counters,
 		reclaim: make(chan struct{}, 1), group: make(chan struct{}, 1), ctx: ctx, recalled: filepath.Join(m.cfg.Dir, recalledFile),
 	}
-	l.shared.Store(len(m.node.Members()) > 1)
+	l.multiMaster.Store(len(m.node.Members()) > 1)
 	l.sessions = newSessionTable(m.cfg.SessionTTL, l.handlesGone)
-	l.locks = newLockQueues(l.lookLocks)
+	l.locks = newLockQueues(l.readLocks)
 	v, err := l.view()
 	if err != nil {
 		return nil, err
@@ -110,7 +110,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if known := m.addresses()[l.id].GetAddr(); !hostless(known) { // it may listen on all addresses
 		l.addr = known
 	}
-	if _, err := l.noteMasters(); err != nil { // the first replies name the masters too
+	if _, err := l.refreshMasters(); err != nil { // the first replies name the masters too
 		return nil, err
 	}
 	l.intents.Retain(l.sessions.alive)
@@ -123,15 +123,15 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 		return nil, err
 	}
 	l.clock = clock{host: m.cfg.Clock, last: latest}
-	l.former = l.formerRecalled(l.beganAt)
+	l.formerRecalledAt = l.formerRecalled(l.beganAt)
 	values, err := l.settingsIn(v)
 	if err != nil {
 		return nil, err
 	}
-	l.rights = rights.New(rights.Former{Sessions: caching, Last: l.beganAt, Recalled: l.former}, time.Now())
+	l.rights = rights.New(rights.Former{Sessions: caching, Last: l.beganAt, Recalled: l.formerRecalledAt}, time.Now())
 	err = v.Truncations(func(index dfs.Index, inode dfs.InodeID) bool {
 		l.rights.Changed(rights.Change{Index: index, Cut: inode}, time.Now())
-		l.cuts = append(l.cuts, index)
+		l.truncations = append(l.truncations, index)
 		return true
 	})
 	if err != nil {
@@ -140,7 +140,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	if l.replicas, err = replicas.New(ctx, l.replicasConfig(m, values), metadata{l}); err != nil {
 		return nil, err
 	}
-	if err := l.expelOld(); err != nil {
+	if err := l.applyExpulsions(); err != nil {
 		return nil, err
 	}
 	l.fsm.Watch(func(c fsm.Change) {
@@ -155,17 +155,17 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 // run works until the reign ends.
 func (l *leader) run() {
 	l.replicas.Start()
-	for _, loop := range []func(context.Context){l.outlastLeases, l.noteRecalled, l.outlastCuts, l.sessionLoop, l.lockLoop, l.settleLoop, l.reclaimLoop, l.intentsLoop, l.groupLoop, l.usedLoop, l.keysLoop} {
+	for _, loop := range []func(context.Context){l.waitOutOldLeases, l.recordRecalledLoop, l.waitOutOldTruncations, l.sessionLoop, l.lockLoop, l.finalizeLoop, l.reclaimLoop, l.intentsLoop, l.groupLoop, l.usedLoop, l.keysLoop} {
 		l.background(loop)
 	}
 	<-l.ctx.Done()
 }
 
-// outlastCuts ends the truncations that the leader before this one has not seen the end of: once no
+// waitOutOldTruncations ends the truncations that the leader before this one has not seen the end of: once no
 // chunkserver serves under a lease from that one, each asks before it serves what was cut off.
-func (l *leader) outlastCuts(ctx context.Context) {
+func (l *leader) waitOutOldTruncations(ctx context.Context) {
 	if l.replicas.OutlastFormer(ctx) == nil {
-		l.rights.CutsOver(l.cuts, false)
+		l.rights.CutsOver(l.truncations, false)
 	}
 }
 
@@ -189,9 +189,9 @@ func (l *leader) background(f func(ctx context.Context)) {
 	l.wg.Go(func() { f(l.ctx) })
 }
 
-// lasting returns a context for a call that must not stop halfway when its caller goes: it ends
+// termContext returns a context for a call that must not stop halfway when its caller goes: it ends
 // with the reign. release frees it.
-func (l *leader) lasting(ctx context.Context) (lasting context.Context, release func()) {
+func (l *leader) termContext(ctx context.Context) (lasting context.Context, release func()) {
 	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(l.ctx, cancel)
 	return lasting, func() { stop(); cancel() }
@@ -217,8 +217,8 @@ func (m metadata) ReadBarrier(ctx context.Context) (dfs.Index, error) {
 func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Config {
 	c := &l.cfg
 	var permits replicas.Permits
-	if l.gate != nil {
-		permits = proofs{l}
+	if l.authority != nil {
+		permits = permitIssuer{l}
 	}
 	return replicas.Config{
 		Config: cluster.Config{
@@ -228,7 +228,7 @@ func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Conf
 			LeaderOverlap: time.Nanosecond,
 		},
 		ClusterID: l.cluster, Addr: l.addr, Pool: m.pool, Log: l.log, Settings: values, WriteLease: c.WriteLease,
-		HeartbeatInterval: c.HeartbeatInterval, Device: vfs.Device(c.Dir), Room: m.space.Needs(), Admissions: l.admissions.Load, Masters: l.where, Permits: permits, Speaks: speaksFor, Superseded: m.superseded, Mistaken: m.mistaken,
+		HeartbeatInterval: c.HeartbeatInterval, Device: vfs.Device(c.Dir), Room: m.space.Needs(), Admissions: l.admissions.Load, Masters: l.masterAddrs, Permits: permits, Speaks: checkServerIdentity, Superseded: m.superseded, Mistaken: m.mistaken,
 		Repaired: &m.counters.repaired,
 	}
 }
@@ -277,7 +277,7 @@ func (l *leader) propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result
 	switch r := answer.(type) {
 	case *dfsv1.Result:
 		depsOf(ctx).command(dfs.Index(r.GetIndex()))
-		depsOf(ctx).held(r.GetHeld())
+		depsOf(ctx).addConflicts(r.GetHeld())
 		return r, fsm.ResultError(r)
 	case error:
 		return nil, r
@@ -287,7 +287,7 @@ func (l *leader) propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result
 
 // sessionLoop ends sessions whose time is up.
 func (l *leader) sessionLoop(ctx context.Context) {
-	tick := time.NewTicker(l.sessions.lookEvery())
+	tick := time.NewTicker(l.sessions.checkEvery())
 	defer tick.Stop()
 	stray := time.NewTicker(l.cfg.SessionTTL)
 	defer stray.Stop()
@@ -344,7 +344,7 @@ func (l *leader) adoptSessions() {
 // had open. Its locks go with it: what it has sent to files that it had locked takes no effect
 // after that.
 func (l *leader) endSession(ctx context.Context, id dfs.SessionID) (dfs.Index, error) {
-	open, err := l.makeIntents(ctx, id)
+	open, err := l.commitIntents(ctx, id)
 	if err != nil {
 		return 0, err
 	}
@@ -369,7 +369,7 @@ func (l *leader) forgetSession(id dfs.SessionID) {
 
 // handlesGone is told which inodes have lost their last writer or their last handle.
 func (l *leader) handlesGone(writersGone, gone []dfs.InodeID) {
-	l.unsettled.note(writersGone...)
+	l.openTails.add(writersGone...)
 	if len(gone) > 0 {
 		poke(l.reclaim)
 	}

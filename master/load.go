@@ -30,7 +30,7 @@ func (m *Master) answered(ctx context.Context, a rpc.Answered) {
 		}
 	}
 	if m.audit != nil {
-		m.note(ctx, a)
+		m.auditCall(ctx, a)
 	}
 }
 
@@ -106,7 +106,7 @@ func (m *Master) sampleLoop() {
 // reportLoad adds to a report what the master and the chunkservers do, and what is being moved.
 // servers are those of the report, in its order.
 func (l *leader) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.Server, now time.Time) {
-	told, moving := l.replicas.Loads(), l.replicas.Moving(reportedCopies)
+	loads, moving := l.replicas.Loads(), l.replicas.Moving(reportedCopies)
 	all := []*dfsv1.Load{l.meter.Load(now, 0)}
 	reply.Moves = &dfsv1.Moves{RepairBytes: moving.Repair, RebalanceBytes: moving.Rebalance}
 	for i, s := range servers {
@@ -121,7 +121,7 @@ func (l *leader) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.S
 				Dir: d.Dir, CapacityBytes: d.Capacity, UsedBytes: d.Used, FreeBytes: d.Free, Failed: d.Failed, TakesUs: d.Takes.Microseconds(),
 			})
 		}
-		if t := told[s.ID]; t != nil && s.State == cluster.Live {
+		if t := loads[s.ID]; t != nil && s.State == cluster.Live {
 			all = append(all, t)
 			r.Load = &dfsv1.Load{
 				Read: t.GetRead(), Written: t.GetWritten(), Stored: t.GetStored(), Copied: t.GetCopied(),

@@ -15,8 +15,8 @@ import (
 // Calls about locks. A lock is set by a command, in one try; who has to wait asks awaitLock when it
 // is worth trying again.
 
-// lookLocks returns the locks on a file by the newest applied state.
-func (l *leader) lookLocks(inode dfs.InodeID) (locks.Record, error) {
+// readLocks returns the locks on a file by the newest applied state.
+func (l *leader) readLocks(inode dfs.InodeID) (locks.Record, error) {
 	v, err := l.view()
 	if err != nil {
 		return locks.Record{}, err
@@ -46,11 +46,11 @@ func (l *leader) lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockRep
 	if !r.GetUnlock() {
 		var err error
 		if try {
-			if asked, err = l.locks.settle(ctx, place, inode, kind, &want); err != nil {
+			if asked, err = l.locks.queryHolders(ctx, place, inode, kind, &want); err != nil {
 				return nil, err
 			}
 		}
-		if c.Promised, err = l.locks.promised(place, inode, kind, want, r.GetPatient()); err != nil {
+		if c.Promised, err = l.locks.isReserved(place, inode, kind, want, r.GetPatient()); err != nil {
 			return nil, err
 		}
 	}
@@ -134,7 +134,7 @@ func (l *leader) awaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*dfs
 func (l *leader) getLock(ctx context.Context, r *dfsv1.GetLockRequest) (*dfsv1.GetLockReply, error) {
 	session := dfs.SessionID(r.GetSession())
 	kind, want := fsm.LockOf(session, r.GetLock())
-	if _, err := l.locks.settle(ctx, lockPlace{}, dfs.InodeID(r.GetInode()), kind, &want); err != nil {
+	if _, err := l.locks.queryHolders(ctx, lockPlace{}, dfs.InodeID(r.GetInode()), kind, &want); err != nil {
 		return nil, err
 	}
 	v, err := l.read(ctx, r.GetMinIndex())

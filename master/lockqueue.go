@@ -29,10 +29,10 @@ import (
 // is looked at, so that what one waiter sees is not older than what the last one saw: of two owners
 // that begin to wait for one another, the second finds the deadlock.
 type lockQueues struct {
-	// look returns the locks held on a file by the newest applied state.
-	look func(inode dfs.InodeID) (locks.Record, error)
+	// readLocks returns the locks held on a file by the newest applied state.
+	readLocks func(inode dfs.InodeID) (locks.Record, error)
 
-	asks lockQuestions
+	queries lockQueries
 
 	mu     sync.Mutex
 	files  map[dfs.InodeID][]*lockWaiter // guarded by mu; none is empty
@@ -47,16 +47,16 @@ type lockPlace struct {
 
 // lockWaiter is one who waits. Its fields, except the first four, are guarded by lockQueues.mu.
 type lockWaiter struct {
-	place   lockPlace
-	inode   dfs.InodeID
-	kind    locks.Kind
-	want    locks.Lock
-	arrived time.Time
-	seen    time.Time     // when the last call that asked for it ended
-	calls   int           // that are asking for it now
-	called  bool          // it may try
-	over    bool          // its session has ended
-	news    chan struct{} // closed when called or over becomes true
+	place        lockPlace
+	inode        dfs.InodeID
+	kind         locks.Kind
+	want         locks.Lock
+	arrived      time.Time
+	seen         time.Time     // when the last call that asked for it ended
+	calls        int           // that are asking for it now
+	woken        bool          // it may try
+	sessionEnded bool          // its session has ended
+	news         chan struct{} // closed when called or over becomes true
 }
 
 // Times and bounds of waiting.
@@ -71,7 +71,7 @@ const (
 
 func newLockQueues(look func(dfs.InodeID) (locks.Record, error)) *lockQueues {
 	return &lockQueues{
-		look: look, asks: lockQuestions{sessions: map[dfs.SessionID]*askedSession{}},
+		readLocks: look, queries: lockQueries{sessions: map[dfs.SessionID]*queriedSession{}},
 		files: map[dfs.InodeID][]*lockWaiter{}, places: map[lockPlace]*lockWaiter{},
 	}
 }
@@ -117,7 +117,7 @@ func (q *lockQueues) part(w *lockWaiter) (called, over bool) {
 	defer q.mu.Unlock()
 	w.calls--
 	w.seen = time.Now()
-	return w.called, w.over
+	return w.woken, w.sessionEnded
 }
 
 // leave gives a place up; one that is not there is ignored.
@@ -143,8 +143,8 @@ func (q *lockQueues) tried(place lockPlace, granted bool) {
 		q.removeLocked(w)
 		return
 	}
-	if w.called && !w.over {
-		w.called, w.news = false, make(chan struct{})
+	if w.woken && !w.sessionEnded {
+		w.woken, w.news = false, make(chan struct{})
 	}
 }
 
@@ -157,14 +157,14 @@ func (q *lockQueues) changed(inode dfs.InodeID) {
 
 // endSession drops a session's waiters; what it held has gone from the state.
 func (q *lockQueues) endSession(id dfs.SessionID) {
-	q.asks.endSession(id)
+	q.queries.endSession(id)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, w := range q.places {
 		if w.place.session == id {
 			q.removeLocked(w)
-			w.over = true
-			if !w.called {
+			w.sessionEnded = true
+			if !w.woken {
 				close(w.news)
 			}
 		}
@@ -209,13 +209,13 @@ func (q *lockQueues) advanceLocked(inode dfs.InodeID) error {
 	if len(queue) == 0 {
 		return nil
 	}
-	r, err := q.look(inode)
+	r, err := q.readLocks(inode)
 	if err != nil {
 		return err
 	}
 	now := time.Now()
 	for i, w := range queue {
-		if w.called || r.Conflict(w.kind, &w.want) != nil {
+		if w.woken || r.Conflict(w.kind, &w.want) != nil {
 			continue
 		}
 		held, err := q.heldBackLocked(w, queue[:i], now)
@@ -223,17 +223,17 @@ func (q *lockQueues) advanceLocked(inode dfs.InodeID) error {
 			return err
 		}
 		if !held {
-			w.called = true
+			w.woken = true
 			close(w.news)
 		}
 	}
 	return nil
 }
 
-// promised reports whether a lock may not be tried although nothing held stands in its way: it is
+// isReserved reports whether a lock may not be tried although nothing held stands in its way: it is
 // promised to one who was called, or, for one who is prepared to wait, it is wanted by one who came
 // first.
-func (q *lockQueues) promised(place lockPlace, inode dfs.InodeID, k locks.Kind, want locks.Lock, patient bool) (bool, error) {
+func (q *lockQueues) isReserved(place lockPlace, inode dfs.InodeID, k locks.Kind, want locks.Lock, patient bool) (bool, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	queue := q.files[inode]
@@ -245,7 +245,7 @@ func (q *lockQueues) promised(place lockPlace, inode dfs.InodeID, k locks.Kind, 
 	if w == nil || w.inode != inode {
 		w = &lockWaiter{place: place, inode: inode, kind: k, want: want, arrived: now}
 	}
-	if w.called {
+	if w.woken {
 		return false, nil
 	}
 	var before []*lockWaiter
@@ -262,12 +262,12 @@ func (q *lockQueues) promised(place lockPlace, inode dfs.InodeID, k locks.Kind, 
 // those before it.
 func (q *lockQueues) heldBackLocked(w *lockWaiter, before []*lockWaiter, now time.Time) (bool, error) {
 	for _, o := range q.files[w.inode] {
-		if o.called && o != w && o.kind == w.kind && o.want.Conflicts(&w.want) {
+		if o.woken && o != w && o.kind == w.kind && o.want.Conflicts(&w.want) {
 			return true, nil
 		}
 	}
 	for _, o := range before {
-		if o.called || o.kind != w.kind || !o.want.Conflicts(&w.want) {
+		if o.woken || o.kind != w.kind || !o.want.Conflicts(&w.want) {
 			continue
 		}
 		pass, err := q.mayPassLocked(w, o, now)
@@ -325,7 +325,7 @@ func (q *lockQueues) reachesLocked(from *lockWaiter, is func(locks.Kind, *locks.
 			}
 			for _, next := range q.places {
 				owns := next.kind == w.kind && next.want.Owner == b.Owner || wide && same(&next.want, b)
-				if owns && !next.called && !seen[next] && (wide || next.kind == locks.Posix) {
+				if owns && !next.woken && !seen[next] && (wide || next.kind == locks.Posix) {
 					seen[next] = true
 					todo = append(todo, next)
 				}
@@ -338,7 +338,7 @@ func (q *lockQueues) reachesLocked(from *lockWaiter, is func(locks.Kind, *locks.
 // blockersLocked returns the locks, held or promised, that a waiter waits for, with wide also those
 // wanted by others who came first.
 func (q *lockQueues) blockersLocked(w *lockWaiter, wide bool) ([]locks.Lock, error) {
-	r, err := q.look(w.inode)
+	r, err := q.readLocks(w.inode)
 	if err != nil {
 		return nil, err
 	}
@@ -354,27 +354,27 @@ func (q *lockQueues) blockersLocked(w *lockWaiter, wide bool) ([]locks.Lock, err
 			first = false
 			continue
 		}
-		if o.kind == w.kind && o.want.Conflicts(&w.want) && (o.called || wide && first) {
+		if o.kind == w.kind && o.want.Conflicts(&w.want) && (o.woken || wide && first) {
 			out = append(out, o.want)
 		}
 	}
 	return out, nil
 }
 
-// settle returns when every session that stands in the way of a lock has given up what nobody there
+// queryHolders returns when every session that stands in the way of a lock has given up what nobody there
 // has any more. It is for those who do not wait: who has seen the last close of a file return finds
 // it free. Waiters hear of it anyway. asked is what was in the way.
-func (q *lockQueues) settle(ctx context.Context, place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (asked []locks.Lock, err error) {
-	asked, err = q.inTheWay(place, inode, k, want)
+func (q *lockQueues) queryHolders(ctx context.Context, place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (asked []locks.Lock, err error) {
+	asked, err = q.conflicts(place, inode, k, want)
 	if err != nil || len(asked) == 0 {
 		return nil, err
 	}
-	patience := time.NewTimer(lockAnswer)
-	defer patience.Stop()
-	for _, over := range q.asks.ask(inode, asked) {
+	timeout := time.NewTimer(lockQueryTimeout)
+	defer timeout.Stop()
+	for _, over := range q.queries.ask(inode, asked) {
 		select {
 		case <-over:
-		case <-patience.C:
+		case <-timeout.C:
 			return asked, nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -383,11 +383,11 @@ func (q *lockQueues) settle(ctx context.Context, place lockPlace, inode dfs.Inod
 	return asked, nil
 }
 
-// inTheWay returns the locks, held or promised, because of which another would be refused now.
-func (q *lockQueues) inTheWay(place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (list []locks.Lock, err error) {
+// conflicts returns the locks, held or promised, because of which another would be refused now.
+func (q *lockQueues) conflicts(place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (list []locks.Lock, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	r, err := q.look(inode)
+	r, err := q.readLocks(inode)
 	if err != nil {
 		return nil, err
 	}
@@ -397,7 +397,7 @@ func (q *lockQueues) inTheWay(place lockPlace, inode dfs.InodeID, k locks.Kind, 
 		}
 	}
 	for _, o := range q.files[inode] {
-		if o.called && o.kind == k && o.place != place && o.want.Conflicts(want) {
+		if o.woken && o.kind == k && o.place != place && o.want.Conflicts(want) {
 			list = append(list, o.want)
 		}
 	}
@@ -408,6 +408,6 @@ func (q *lockQueues) inTheWay(place lockPlace, inode dfs.InodeID, k locks.Kind, 
 // about. Else what refused it has come up since, and may be nobody's any more, as when a request is
 // late whose process has been killed.
 func (q *lockQueues) refused(asked []locks.Lock, place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (bool, error) {
-	now, err := q.inTheWay(place, inode, k, want)
+	now, err := q.conflicts(place, inode, k, want)
 	return slices.ContainsFunc(now, func(l locks.Lock) bool { return slices.Contains(asked, l) }), err
 }

@@ -67,27 +67,27 @@ type Master struct {
 	cfg Config
 	log hclog.Logger
 
-	dir     *dataDir
-	space   *kv.Space
-	db      *kv.DB
-	fsm     *fsm.FSM
-	node    *raftlog.Node
-	intents *intents.Log
-	pool    *rpc.Pool
-	server  *rpc.Server
-	lis     net.Listener
-	gate    *gate      // nil: connections are plain
-	audit   *audit.Log // nil: there is none
+	dir       *dataDir
+	space     *kv.Space
+	db        *kv.DB
+	fsm       *fsm.FSM
+	node      *raftlog.Node
+	intents   *intents.Log
+	pool      *rpc.Pool
+	server    *rpc.Server
+	lis       net.Listener
+	authority *authority // nil: connections are plain
+	audit     *audit.Log // nil: there is none
 
 	meter    *meter.Meter
 	counters counters
 
-	strangers strangersNoted
-	turns     *turns
-	oneMaster oneMaster
-	moves     moves
-	home      home
-	book      atomic.Pointer[addressBook]
+	unauthenticated unauthenticatedCalls
+	limiter         *limiter
+	legacy          legacyCallers
+	moves           moves
+	ownAddrs        ownAddresses
+	book            atomic.Pointer[addressBook]
 
 	ctx    context.Context // ends with Close; the process's own, not a caller's
 	cancel context.CancelFunc
@@ -112,7 +112,7 @@ func New(cfg Config) (*Master, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	return &Master{cfg: cfg, log: cfg.Logger, turns: newTurns(), meter: meter.New(time.Now()), opened: make(chan struct{}), led: make(chan struct{}), failed: make(chan struct{})}, nil
+	return &Master{cfg: cfg, log: cfg.Logger, limiter: newLimiter(), meter: meter.New(time.Now()), opened: make(chan struct{}), led: make(chan struct{}), failed: make(chan struct{})}, nil
 }
 
 // Start opens the data directory, making a new cluster in an empty one and finishing a Restore,
@@ -142,18 +142,18 @@ func (m *Master) start(ctx context.Context) error {
 	}
 	m.log.Info("data directory", "dir", m.cfg.Dir, "cluster", m.dir.ident.Cluster.String(), "new", m.dir.fresh)
 	m.book.Store(readAddressBook(m.cfg.Dir, m.cfg.Deployment))
-	if err := m.openGate(); err != nil {
+	if err := m.openAuthority(); err != nil {
 		return err
 	}
 	if m.dir.ident.restoring() {
-		if m.cfg.KeyDir != "" && m.gate == nil { // chunkservers know the old CA only, and it must not listen without one
+		if m.cfg.KeyDir != "" && m.authority == nil { // chunkservers know the old CA only, and it must not listen without one
 			return m.noKey()
 		}
-		if err := goOn(ctx, &m.cfg, m.dir, m.gate); err != nil {
+		if err := finishRestore(ctx, &m.cfg, m.dir, m.authority); err != nil {
 			return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
 		}
 	}
-	if err := m.beginAnew(); err != nil {
+	if err := m.discardForResync(); err != nil {
 		return err
 	}
 	if err := m.removeUnfinished(); err != nil {
@@ -174,12 +174,12 @@ func (m *Master) start(ctx context.Context) error {
 	if err := m.fsm.CheckLevel(); err != nil {
 		return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
 	}
-	if m.cfg.KeyDir != "" && m.gate == nil {
+	if m.cfg.KeyDir != "" && m.authority == nil {
 		if err := m.makeCA(); err != nil {
 			return err
 		}
 	}
-	m.pool = rpc.NewPool(m.cfg.Network, m.gate.dial(rpc.PoolOptions{Faults: m.cfg.Faults, Deployment: &m.cfg.Deployment}))
+	m.pool = rpc.NewPool(m.cfg.Network, m.authority.dial(rpc.PoolOptions{Faults: m.cfg.Faults, Deployment: &m.cfg.Deployment}))
 	if m.lis, err = m.cfg.Network.Listen(ctx, m.cfg.Listen); err != nil {
 		return fmt.Errorf("master cannot listen on %s: %w", m.cfg.Listen, err)
 	}
@@ -195,8 +195,8 @@ func (m *Master) start(ctx context.Context) error {
 	if err := m.serve(); err != nil {
 		return err
 	}
-	if m.gate != nil {
-		m.wg.Go(m.renewOwn)
+	if m.authority != nil {
+		m.wg.Go(m.renewCertificateLoop)
 	}
 	m.wg.Go(func() {
 		m.db.Tidy(m.ctx, func(ctx context.Context) {
@@ -219,7 +219,7 @@ func (m *Master) start(ctx context.Context) error {
 	})
 	m.wg.Go(m.announceLoop)
 	m.wg.Go(m.sampleLoop)
-	if !m.alone() {
+	if !m.isSingleMaster() {
 		return nil // it may take others for one to lead, which may wait for this one
 	}
 	select {
@@ -253,8 +253,8 @@ func (m *Master) openState(ctx context.Context) error {
 		}
 	}}
 	db, err := kv.Open(m.dir.statePath(), opts)
-	beside := err == nil && (db.Clean() || db.Keys() > verifyAtOnce)
-	if err == nil && !beside {
+	background := err == nil && (db.Clean() || db.Keys() > verifyAtOnce)
+	if err == nil && !background {
 		if err = db.VerifyHash(ctx); err != nil {
 			err = errors.Join(err, db.Close())
 		}
@@ -271,15 +271,15 @@ func (m *Master) openState(ctx context.Context) error {
 	}
 	inUse.Store(true)
 	m.db = db
-	if beside {
-		m.wg.Go(m.verifyBeside)
+	if background {
+		m.wg.Go(m.verifyInBackground)
 	}
 	return nil
 }
 
-// verifyBeside recomputes the state hash while the master works; a difference stops it, and has the
+// verifyInBackground recomputes the state hash while the master works; a difference stops it, and has the
 // next start rebuild the state.
-func (m *Master) verifyBeside() {
+func (m *Master) verifyInBackground() {
 	if m.db.Clean() {
 		wait := time.NewTimer(verifyCleanAfter)
 		defer wait.Stop()
@@ -334,8 +334,8 @@ func (m *Master) openLog(ctx context.Context) error {
 		}
 	}
 	node, err := raftlog.Open(ctx, raftlog.Config{
-		FS: logFS, Dir: logDir, ID: masterID(m.dir.ident.Node), Cluster: m.groupName(), Bind: m.raftListen(), Network: m.gate.between(m.cfg.Network), Address: m.raftAddr, Had: m.had,
-		Bootstrap: !m.dir.ident.joining(), FSM: m.fsm, State: m.db, OnLead: m.reign, Room: m.space.Room, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
+		FS: logFS, Dir: logDir, ID: masterID(m.dir.ident.Node), Cluster: m.groupName(), Bind: m.raftListen(), Network: m.authority.raftNetwork(m.cfg.Network), Address: m.raftAddr, Had: m.recordedIndex,
+		Bootstrap: !m.dir.ident.joining(), FSM: m.fsm, State: m.db, OnLead: m.runTerm, Room: m.space.Room, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
 	})
 	if err != nil {
 		return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
@@ -357,7 +357,7 @@ func (m *Master) groupName() string {
 // serve starts answering calls.
 func (m *Master) serve() error {
 	id := func() dfs.ServerID { return dfs.ServerID(m.ClusterID()) } // clients may say of which cluster they want a master
-	options := m.gate.serve(rpc.ServerOptions{Logger: m.log, Turn: m.take, ID: id, Deployment: m.cfg.Deployment, Answered: m.answered})
+	options := m.authority.serve(rpc.ServerOptions{Logger: m.log, Turn: m.acquireSlot, ID: id, Deployment: m.cfg.Deployment, Answered: m.answered})
 	m.server = rpc.NewServer(options)
 	forClients, forServers := masterService{Master: m}, clusterService{Master: m}
 	dfsv1.RegisterMasterServer(m.server, forClients)
@@ -370,7 +370,7 @@ func (m *Master) serve() error {
 	rpc.RegisterCalls(m.server, options,
 		rpc.CallService{Desc: &dfsv1.Master_ServiceDesc, Impl: forClients}, rpc.CallService{Desc: &dfsv1.Cluster_ServiceDesc, Impl: forServers})
 	m.meter.Serves(m.server.GetServiceInfo())
-	if err := m.gate.covers(m.server); err != nil {
+	if err := m.authority.covers(m.server); err != nil {
 		return err
 	}
 	m.wg.Go(func() {
@@ -381,8 +381,8 @@ func (m *Master) serve() error {
 	return nil
 }
 
-// reign is this node's lead, from when it has caught up until ctx ends.
-func (m *Master) reign(ctx context.Context) {
+// runTerm is this node's lead, from when it has caught up until ctx ends.
+func (m *Master) runTerm(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stop := context.AfterFunc(m.ctx, cancel)
@@ -392,14 +392,14 @@ func (m *Master) reign(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	if !m.moves.welcome.Load() && !m.atHome() && !m.alone() { // the only voter elects itself
+	if !m.moves.welcome.Load() && !m.atRecordedAddress() && !m.isSingleMaster() { // the only voter elects itself
 		m.fail(dfserr.Errorf(dfserr.ErrServerConflict, "this master has the only vote of its group, and is at a new address, as a clone would be. %s", relocateAdvice))
 		return
 	}
 	m.moves.welcome.Store(true)
-	m.moves.noteLeader(true)
-	m.oneMaster.give(false)
-	l, err := m.begin(ctx)
+	m.moves.setLeaderKnown(true)
+	m.legacy.setHandedOver(false)
+	l, err := m.beginTerm(ctx)
 	if err != nil {
 		// A proposal fails with the lead, before ctx ends.
 		if ctx.Err() == nil && !errors.Is(err, dfserr.ErrNotLeader) && m.node.IsLeader() {
@@ -408,15 +408,15 @@ func (m *Master) reign(ctx context.Context) {
 		return
 	}
 	m.leader.Store(l)
-	m.counters.reigns.Add(1)
+	m.counters.terms.Add(1)
 	m.ledFor.Do(func() { close(m.led) })
 	l.run()
 	m.leader.Store(nil)
 	l.close()
 }
 
-// begin prepares the state for what this software does, and reads what the reign begins with.
-func (m *Master) begin(ctx context.Context) (*leader, error) {
+// beginTerm prepares the state for what this software does, and reads what the reign begins with.
+func (m *Master) beginTerm(ctx context.Context) (*leader, error) {
 	for _, ensure := range []func(context.Context) error{m.ensureFormat, m.ensureLevel, m.forgetOldAddresses, m.ensureRecord, m.ensureSettings} {
 		if err := ensure(ctx); err != nil {
 			return nil, err
@@ -527,8 +527,8 @@ func (m *Master) Close() error {
 	return m.closeErr
 }
 
-// handOverPatience is how long an end waits for another leader.
-const handOverPatience = 2 * time.Second
+// handOverTimeout is how long an end waits for another leader.
+const handOverTimeout = 2 * time.Second
 
 // handOver has another master lead, if there is one that can: nobody has to notice then that this
 // one has gone.
@@ -536,7 +536,7 @@ func (m *Master) handOver() {
 	if m.leader.Load() == nil || len(m.node.Members()) == 1 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(m.ctx, handOverPatience)
+	ctx, cancel := context.WithTimeout(m.ctx, handOverTimeout)
 	defer cancel()
 	if err := m.node.HandOver(ctx, ""); err != nil {
 		m.log.Warn("no other master has taken the lead over", "error", err)

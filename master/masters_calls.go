@@ -19,7 +19,7 @@ import (
 // What administrators ask of the masters as a group.
 
 func (s masterService) ListMasters(ctx context.Context, r *dfsv1.ListMastersRequest) (*dfsv1.ListMastersReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).listMasters)
+	return forwardDirect(ctx, s.Master, r, (*leader).listMasters)
 }
 
 func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (*dfsv1.ListMastersReply, error) {
@@ -56,7 +56,7 @@ func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 				one.Addr = atHost(one.GetAddr(), rpc.CalledAt(ctx))
 				one.Full = l.space.Check() != nil
 				if len(all) > 1 {
-					one.Only = l.oneMaster.callers()
+					one.Only = l.legacy.callers()
 				}
 			}
 			if !m.Heard.IsZero() {
@@ -69,7 +69,7 @@ func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 }
 
 func (s masterService) RemoveMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest) (*dfsv1.RemoveMasterReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).removeMaster)
+	return forwardDirect(ctx, s.Master, r, (*leader).removeMaster)
 }
 
 // findMaster finds the one that is meant by name, id or address.
@@ -135,7 +135,7 @@ func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 		return &dfsv1.RemoveMasterReply{Refusal: "no master without a vote is up to date, which could take its place. " +
 			"Have one join ('dfs admin token master'), and wait until 'dfs admin masters' shows it so"}, nil
 	}
-	ctx, release := l.lasting(ctx)
+	ctx, release := l.termContext(ctx)
 	defer release()
 	if err = l.dismiss(ctx, id); err == nil && left == 2 && spare != "" {
 		err = l.node.GiveVote(ctx, spare)
@@ -144,7 +144,7 @@ func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 }
 
 func (s masterService) HandOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1.HandOverReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).handOver)
+	return forwardDirect(ctx, s.Master, r, (*leader).handOver)
 }
 
 // handOver transfers the leadership. The only voter of a group first gives the target a vote, and
@@ -166,9 +166,9 @@ func (l *leader) handOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1
 			return &dfsv1.HandOverReply{Refusal: refusal}, err
 		}
 	}
-	l.oneMaster.give(true)
+	l.legacy.setHandedOver(true)
 	err = l.node.HandOver(ctx, id)
-	l.oneMaster.give(err == nil || !l.node.IsLeader())
+	l.legacy.setHandedOver(err == nil || !l.node.IsLeader())
 	if errors.Is(err, dfserr.ErrBusy) {
 		return &dfsv1.HandOverReply{Refusal: dfserr.Words(err) + ". The leader stays the same; see 'dfs admin masters'"}, nil
 	}

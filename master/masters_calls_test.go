@@ -46,8 +46,8 @@ func TestSingleMasterNamesNoAddress(t *testing.T) {
 // A program of an earlier build is listed while it keeps a stream open, and not long after.
 func TestOldCallersAreForgotten(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var o oneMaster
-		end := o.note(t.Context())
+		var o legacyCallers
+		end := o.track(t.Context())
 		time.Sleep(time.Hour)
 		if got := o.callers(); len(got) != 1 {
 			t.Errorf("an idle mount is not listed: %v", got)

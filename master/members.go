@@ -27,16 +27,16 @@ type membersService struct {
 	*Master
 }
 
-// entered returns the leader, when the cluster has a CA.
-func (s membersService) entered() (*leader, error) {
-	if s.gate == nil {
+// leadWithCA returns the leader, when the cluster has a CA.
+func (s membersService) leadWithCA() (*leader, error) {
+	if s.authority == nil {
 		return nil, errNoCA()
 	}
 	return s.lead()
 }
 
 func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
-	l, err := s.entered()
+	l, err := s.leadWithCA()
 	if err != nil {
 		return nil, err
 	}
@@ -79,12 +79,12 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 	taken := false
 	if replaces {
 		var refusal string
-		if old, refusal, err = l.succeed(ctx, r.GetReplace(), secret[:], key[:]); err != nil || refusal != "" {
+		if old, refusal, err = l.replaceServer(ctx, r.GetReplace(), secret[:], key[:]); err != nil || refusal != "" {
 			return &dfsv1.JoinReply{Refusal: refusal}, err
 		}
 		defer func() { old.Over(taken) }()
 		var release func()
-		ctx, release = l.lasting(ctx) // whether the old one can come back must be known
+		ctx, release = l.termContext(ctx) // whether the old one can come back must be known
 		defer release()
 		join.Name = old.ID.String()
 	}
@@ -93,22 +93,22 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 		return nil, err
 	}
 	if res.GetAdmission() > 1 {
-		if err := l.expelOld(); err != nil {
+		if err := l.applyExpulsions(); err != nil {
 			return nil, err
 		}
 	}
 	taken = true
 	who := auth.Identity{Cluster: l.cluster, Role: role, ID: res.GetName(), Admission: res.GetAdmission(), Users: res.GetUsers()}
 	l.log.Info("a member has joined", "member", who.String(), "replaces", r.GetReplace())
-	reply, err := l.gate.issue(who, r.GetPublicKey())
+	reply, err := l.authority.issue(who, r.GetPublicKey())
 	if err == nil && old != nil {
 		reply.Rack = old.Rack
 	}
 	if err == nil {
-		reply.Masters, reply.Deployment = l.where(), string(l.cfg.Deployment)
+		reply.Masters, reply.Deployment = l.masterAddrs(), string(l.cfg.Deployment)
 	}
 	if err == nil && role == auth.Master { // which makes certificates when it leads
-		reply.Authority, err = l.gate.ca.Marshal()
+		reply.Authority, err = l.authority.ca.Marshal()
 	}
 	return reply, err
 }
@@ -124,9 +124,9 @@ func (l *leader) checkJoin(ctx context.Context, r *dfsv1.JoinCommand) error {
 	return v.CheckJoin(r, l.clock.now())
 }
 
-// succeed frees the id of a dead chunkserver for who has a token. Whoever has none is told only
+// replaceServer frees the id of a dead chunkserver for who has a token. Whoever has none is told only
 // that.
-func (l *leader) succeed(ctx context.Context, node string, secret, key []byte) (*replicas.Succession, string, error) {
+func (l *leader) replaceServer(ctx context.Context, node string, secret, key []byte) (*replicas.Succession, string, error) {
 	v, err := l.view()
 	if err != nil {
 		return nil, "", err
@@ -143,12 +143,12 @@ func (l *leader) succeed(ctx context.Context, node string, secret, key []byte) (
 }
 
 // issue makes a member's certificate.
-func (g *gate) issue(who auth.Identity, public []byte) (*dfsv1.JoinReply, error) {
+func (g *authority) issue(who auth.Identity, public []byte) (*dfsv1.JoinReply, error) {
 	return g.reply(g.ca.Issue(who, public, time.Now(), certificateLife))
 }
 
 // reply passes on a new certificate.
-func (g *gate) reply(cert []byte, err error) (*dfsv1.JoinReply, error) {
+func (g *authority) reply(cert []byte, err error) (*dfsv1.JoinReply, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -156,26 +156,26 @@ func (g *gate) reply(cert []byte, err error) (*dfsv1.JoinReply, error) {
 }
 
 func (s membersService) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {
-	l, err := s.entered()
+	l, err := s.leadWithCA()
 	if err != nil {
 		return nil, err
 	}
-	who, err := l.gate.guard.Renews(rpc.Caller(ctx))
+	who, err := l.authority.guard.Renews(rpc.Caller(ctx))
 	if err != nil {
 		return nil, err
 	}
 	if r.GetUsers() == "" {
-		return l.gate.issue(who, r.GetPublicKey())
+		return l.authority.issue(who, r.GetPublicKey())
 	}
-	user, err := oneOf(who, r.GetUsers())
+	user, err := userIdentity(who, r.GetUsers())
 	if err != nil {
 		return nil, err
 	}
-	return l.gate.reply(l.gate.ca.IssueUser(user, who.Role, r.GetPublicKey(), time.Now()))
+	return l.authority.reply(l.authority.ca.IssueUser(user, who.Role, r.GetPublicKey(), time.Now()))
 }
 
-// oneOf returns who one of the users is on whose behalf a machine may ask.
-func oneOf(machine auth.Identity, users string) (auth.Identity, error) {
+// userIdentity returns who one of the users is on whose behalf a machine may ask.
+func userIdentity(machine auth.Identity, users string) (auth.Identity, error) {
 	own, err := auth.ParseUsers(machine.Users)
 	if err != nil {
 		return machine, err
@@ -202,18 +202,18 @@ func oneOf(machine auth.Identity, users string) (auth.Identity, error) {
 	return machine, dfserr.Errorf(dfserr.ErrNoAccess, "%s %s gives no certificate for users %.100q", machine.Role, machine.ID, users)
 }
 
-// waitingMembers serves dfs.v1.Members while a master is being restored: chunkservers whose
+// restoringMembers serves dfs.v1.Members while a master is being restored: chunkservers whose
 // certificates ended while there was no master are waited for.
-type waitingMembers struct {
+type restoringMembers struct {
 	dfsv1.UnimplementedMembersServer
-	*gate
+	*authority
 }
 
-func (s waitingMembers) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
+func (s restoringMembers) Join(context.Context, *dfsv1.JoinRequest) (*dfsv1.JoinReply, error) {
 	return nil, dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup: nobody can join until that is done")
 }
 
-func (s waitingMembers) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {
+func (s restoringMembers) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinReply, error) {
 	who, err := s.guard.Renews(rpc.Caller(ctx))
 	if err != nil {
 		return nil, err
@@ -264,7 +264,7 @@ func (l *leader) makeToken(ctx context.Context, o TokenOptions) (auth.Token, err
 		return auth.Token{}, dfserr.Errorf(dfserr.ErrInvalid, format, args...)
 	}
 	switch {
-	case l.gate == nil:
+	case l.authority == nil:
 		return auth.Token{}, errNoCA()
 	case !slices.Contains(auth.TokenRoles(), role):
 		return bad("token for a %q: want one of %s", role, auth.TokenRoles())
@@ -288,10 +288,10 @@ func (l *leader) makeToken(ctx context.Context, o TokenOptions) (auth.Token, err
 			return auth.Token{}, err
 		}
 	}
-	token := auth.NewToken(role, l.gate.ca.KeyHash(), l.clock.now().Add(life))
+	token := auth.NewToken(role, l.authority.ca.KeyHash(), l.clock.now().Add(life))
 	hash := token.SecretHash()
 	record := &dfsv1.TokenRecord{Role: string(role), Name: name, EndsNs: token.Ends.UnixNano(), Joins: uint32(joins), Users: o.Users.WithOwnGroups().String(), Maker: byMaster}
-	switch v := visitor(ctx); {
+	switch v := peerOf(ctx); {
 	case v == nil || v.Plain:
 	case v.Identity.HasKey():
 		record.Maker = byKey
@@ -328,7 +328,7 @@ func (s masterService) MakeToken(ctx context.Context, r *dfsv1.MakeTokenRequest)
 
 // ListTokens returns by which tokens somebody can still join.
 func (s masterService) ListTokens(ctx context.Context, r *dfsv1.ListTokensRequest) (*dfsv1.ListTokensReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).listTokens)
+	return forwardDirect(ctx, s.Master, r, (*leader).listTokens)
 }
 
 func (l *leader) listTokens(ctx context.Context, _ *dfsv1.ListTokensRequest) (*dfsv1.ListTokensReply, error) {
@@ -363,7 +363,7 @@ func tokenInfo(hash []byte, t *dfsv1.TokenRecord) *dfsv1.TokenInfo {
 
 // RevokeToken ends a token. Who has joined by it stays.
 func (s masterService) RevokeToken(ctx context.Context, r *dfsv1.RevokeTokenRequest) (*dfsv1.RevokeTokenReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).revokeToken)
+	return forwardDirect(ctx, s.Master, r, (*leader).revokeToken)
 }
 
 func (l *leader) revokeToken(ctx context.Context, r *dfsv1.RevokeTokenRequest) (*dfsv1.RevokeTokenReply, error) {
@@ -399,7 +399,7 @@ func (l *leader) findToken(ctx context.Context, id string) (hash []byte, info *d
 
 // ListMembers returns who has, or had, a certificate.
 func (s masterService) ListMembers(ctx context.Context, r *dfsv1.ListMembersRequest) (*dfsv1.ListMembersReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).listMembers)
+	return forwardDirect(ctx, s.Master, r, (*leader).listMembers)
 }
 
 func (l *leader) listMembers(ctx context.Context, _ *dfsv1.ListMembersRequest) (*dfsv1.ListMembersReply, error) {
@@ -428,7 +428,7 @@ func (l *leader) listMembers(ctx context.Context, _ *dfsv1.ListMembersRequest) (
 		return true
 	})
 	for _, name := range slices.Sorted(maps.Keys(masters)) {
-		if l.gate != nil && !masters[name].GetRemoved() { // it has founded or restored the cluster, and never joined
+		if l.authority != nil && !masters[name].GetRemoved() { // it has founded or restored the cluster, and never joined
 			reply.Members = append(reply.Members, &dfsv1.ListMembersReply_Member{Role: string(auth.Master), Name: name})
 		}
 	}
@@ -448,13 +448,13 @@ func anyGroup(v *fsm.View) (list []*dfsv1.AnyGroup, err error) {
 
 // Expel makes a member's certificates worthless.
 func (s masterService) Expel(ctx context.Context, r *dfsv1.ExpelRequest) (*dfsv1.ExpelReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).expel)
+	return forwardDirect(ctx, s.Master, r, (*leader).expel)
 }
 
 func (l *leader) expel(ctx context.Context, r *dfsv1.ExpelRequest) (*dfsv1.ExpelReply, error) {
 	_, err := l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Expel{Expel: &dfsv1.ExpelCommand{Role: r.GetRole(), Name: r.GetName()}}})
 	if err == nil {
-		err = l.expelOld()
+		err = l.applyExpulsions()
 	}
 	return &dfsv1.ExpelReply{}, err
 }

@@ -265,13 +265,13 @@ func TestNoCertificates(t *testing.T) {
 	})
 }
 
-// gated is a master with certificates.
-type gated struct {
+// secureWorld is a master with certificates.
+type secureWorld struct {
 	*Master
 	t *testing.T
 }
 
-func newGated(t *testing.T) *gated {
+func newSecureWorld(t *testing.T) *secureWorld {
 	t.Helper()
 	cfg := Config{
 		Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t),
@@ -284,11 +284,11 @@ func newGated(t *testing.T) *gated {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = m.Close() })
-	return &gated{m, t}
+	return &secureWorld{m, t}
 }
 
 // token makes one for a member.
-func (g *gated) token(role auth.Role, name string, users auth.Users) auth.Token {
+func (g *secureWorld) token(role auth.Role, name string, users auth.Users) auth.Token {
 	g.t.Helper()
 	token, err := g.MakeToken(g.t.Context(), TokenOptions{Role: role, Name: name, Life: time.Hour, Joins: 1, Users: users})
 	if err != nil {
@@ -297,11 +297,11 @@ func (g *gated) token(role auth.Role, name string, users auth.Users) auth.Token 
 	return token
 }
 
-func (g *gated) enter(token auth.Token) (*join.Membership, error) {
+func (g *secureWorld) enter(token auth.Token) (*join.Membership, error) {
 	return join.Join(g.t.Context(), nil, []string{g.Addr()}, token, "")
 }
 
-func (g *gated) member(role auth.Role, name string, users auth.Users) *join.Membership {
+func (g *secureWorld) member(role auth.Role, name string, users auth.Users) *join.Membership {
 	g.t.Helper()
 	m, err := g.enter(g.token(role, name, users))
 	if err != nil {
@@ -311,7 +311,7 @@ func (g *gated) member(role auth.Role, name string, users auth.Users) *join.Memb
 }
 
 // renew gets a certificate for users, with that of a member.
-func (g *gated) renew(as *join.Membership, users string) (*join.Membership, error) {
+func (g *secureWorld) renew(as *join.Membership, users string) (*join.Membership, error) {
 	g.t.Helper()
 	key, public, err := auth.NewKey()
 	if err != nil {
@@ -332,7 +332,7 @@ func (g *gated) renew(as *join.Membership, users string) (*join.Membership, erro
 }
 
 // master returns the service as a member sees it.
-func (g *gated) master(as *join.Membership) dfsv1.MasterClient {
+func (g *secureWorld) master(as *join.Membership) dfsv1.MasterClient {
 	g.t.Helper()
 	pool := rpc.NewPool(nil, as.Dial())
 	g.t.Cleanup(pool.Close)
@@ -346,7 +346,7 @@ func (g *gated) master(as *join.Membership) dfsv1.MasterClient {
 // TestUserAsksTheMachineAgain: a machine's user has access for a day, and then asks the machine
 // again, which may not know him any more. (RenewRequest.users: "only the caller can get another".)
 func TestUserAsksTheMachineAgain(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	machine := g.member(auth.Client, "ws1", auth.AllButRoot())
 	ann, err := g.renew(machine, "1000:1000,27")
 	if err != nil {
@@ -370,7 +370,7 @@ func TestUserAsksTheMachineAgain(t *testing.T) {
 // TestEndedAccess: a certificate of a client that ended long ago, as on the disk of a laptop that
 // was given away, lets nobody in. A chunkserver comes back however long it was away: it has data.
 func TestEndedAccess(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	token, err := g.MakeToken(t.Context(), TokenOptions{Role: auth.Chunkserver, Life: time.Hour, Joins: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -386,7 +386,7 @@ func TestEndedAccess(t *testing.T) {
 		renews  bool
 	}{{laptop, 85, true}, {laptop, 95, false}, {server, 730, true}} {
 		made := time.Now().AddDate(0, 0, -c.daysAgo).Add(-certificateLife)
-		old, err := g.gate.ca.Admit(c.who.Holder.Identity(), made, certificateLife)
+		old, err := g.authority.ca.Admit(c.who.Holder.Identity(), made, certificateLife)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -399,7 +399,7 @@ func TestEndedAccess(t *testing.T) {
 // TestExpelledWithUsers: when an administrator is expelled whose mount has let users in, they are
 // out as well.
 func TestExpelledWithUsers(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	boss, other := g.member(auth.Admin, "boss", auth.Users{}), g.member(auth.Admin, "other", auth.Users{})
 	client := g.member(auth.Client, "ws1", auth.AllButRoot())
 	for _, machine := range []*join.Membership{client, boss} {
@@ -426,7 +426,7 @@ func TestExpelledWithUsers(t *testing.T) {
 // TestNamesOfTwoRoles: users whom an administrator's mount has let in are not turned away because a
 // client has the same name as that.
 func TestNamesOfTwoRoles(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	boss := g.member(auth.Admin, "host1", auth.Users{})
 	ann, err := g.renew(boss, "1000:1000")
 	if err != nil {
@@ -444,7 +444,7 @@ func TestNamesOfTwoRoles(t *testing.T) {
 // used, lets nobody in.
 func TestExpelledStaysOut(t *testing.T) {
 	suite.Long(t)
-	g := newGated(t)
+	g := newSecureWorld(t)
 	g.member(auth.Client, "ws1", auth.AllButRoot())
 	spare := g.token(auth.Client, "ws1", auth.AllButRoot())
 	if _, err := g.master(g.member(auth.Admin, "boss", auth.Users{})).Expel(t.Context(), &dfsv1.ExpelRequest{Role: string(auth.Client), Name: "ws1"}); err != nil {
@@ -458,7 +458,7 @@ func TestExpelledStaysOut(t *testing.T) {
 // TestExpelledAdministratorsTokens: what an administrator has made to let people in ends with his
 // access.
 func TestExpelledAdministratorsTokens(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	eve, boss := g.member(auth.Admin, "eve", auth.Users{}), g.member(auth.Admin, "boss", auth.Users{})
 	made, err := g.master(eve).MakeToken(t.Context(), &dfsv1.MakeTokenRequest{Role: string(auth.Admin), Name: "backdoor", LifeMs: maxTokenLife.Milliseconds(), Joins: 1})
 	if err != nil {
@@ -478,7 +478,7 @@ func TestExpelledAdministratorsTokens(t *testing.T) {
 
 // TestWhoseToken: members note whose token let them in, and a token can be taken back.
 func TestWhoseToken(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	eve, boss := g.member(auth.Admin, "eve", auth.Users{}), g.master(g.member(auth.Admin, "boss", auth.Users{}))
 	var tokens []auth.Token
 	for _, name := range []string{"ws1", "ws2"} {
@@ -529,7 +529,7 @@ func TestWhoseToken(t *testing.T) {
 
 // TestMonitor: a token makes a member that sees figures, and no file.
 func TestMonitor(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	m := g.master(g.member(auth.Monitor, "nagios", auth.Users{}))
 	if _, err := m.ClusterReport(t.Context(), &dfsv1.ClusterReportRequest{}); err != nil {
 		t.Error(err)
@@ -542,7 +542,7 @@ func TestMonitor(t *testing.T) {
 // TestManyGroups: a machine's user is let in with all of his groups, where a directory of users has
 // grown for years, and with more than dfs can take he reads how many those are.
 func TestManyGroups(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	in := func(groups uint32) auth.Users {
 		u := auth.Users{First: 1000, Last: 1000}
 		for i := range groups {
@@ -569,13 +569,13 @@ func TestManyGroups(t *testing.T) {
 // TestGroupsOfARange: a machine for some users has their groups, or those that are named. One that
 // was admitted by an earlier master has all, until it logs in anew, and the report names it.
 func TestGroupsOfARange(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	l, err := g.lead()
 	if err != nil {
 		t.Fatal(err)
 	}
 	some := auth.Users{First: 1000, Last: 1999}
-	old := auth.NewToken(auth.Client, g.gate.ca.KeyHash(), time.Now().Add(time.Hour))
+	old := auth.NewToken(auth.Client, g.authority.ca.KeyHash(), time.Now().Add(time.Hour))
 	hash := old.SecretHash()
 	if _, err := l.propose(t.Context(), &dfsv1.Command{Op: &dfsv1.Command_Token{Token: &dfsv1.TokenCommand{
 		SecretHash: hash[:], Token: &dfsv1.TokenRecord{Role: "client", Name: "ws1", EndsNs: old.Ends.UnixNano(), Joins: 1, Users: some.String()},

@@ -17,10 +17,10 @@ import (
 
 // Calls that read the namespace.
 
-// found answers a call that has found an inode by its name. When the inode is removed before the
+// retryIfGone answers a call that has found an inode by its name. When the inode is removed before the
 // answer is complete, the name is another's by then, or nobody's: gone says so, and the call begins
 // anew.
-func found[R any](ctx context.Context, r *dfsv1.Ref, answer func() (reply R, gone bool, err error)) (R, error) {
+func retryIfGone[R any](ctx context.Context, r *dfsv1.Ref, answer func() (reply R, gone bool, err error)) (R, error) {
 	p := rpc.Backoff{First: time.Millisecond, Last: 100 * time.Millisecond}
 	for {
 		reply, gone, err := answer()
@@ -31,7 +31,7 @@ func found[R any](ctx context.Context, r *dfsv1.Ref, answer func() (reply R, gon
 }
 
 func (l *leader) getAttr(ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.AttrReply, error) {
-	return found(ctx, r.GetRef(), func() (*dfsv1.AttrReply, bool, error) { return l.getAttrOnce(ctx, r) })
+	return retryIfGone(ctx, r.GetRef(), func() (*dfsv1.AttrReply, bool, error) { return l.getAttrOnce(ctx, r) })
 }
 
 func (l *leader) getAttrOnce(ctx context.Context, r *dfsv1.GetAttrRequest) (reply *dfsv1.AttrReply, gone bool, err error) {
@@ -50,7 +50,7 @@ func (l *leader) getAttrOnce(ctx context.Context, r *dfsv1.GetAttrRequest) (repl
 		return nil, false, err
 	}
 	if a.GetTailOpen() && r.GetBoundOk() {
-		ctx, cancel := context.WithTimeout(ctx, boundPatience)
+		ctx, cancel := context.WithTimeout(ctx, exactLengthTimeout)
 		defer cancel()
 		a, err = l.completeOrBound(ctx, a)
 	} else if a.GetTailOpen() {
@@ -93,7 +93,7 @@ func (l *leader) lease(session dfs.SessionID, id dfs.InodeID, index dfs.Index) b
 		}
 	}
 	// In this order: either the removal of the inode sees the lease, or this sees the removal.
-	return l.rights.Lease(session, id, index, time.Now()) && !l.sessions.goes(id)
+	return l.rights.Lease(session, id, index, time.Now()) && !l.sessions.isReaping(id)
 }
 
 // grantDir grants a lease on the directory that a request has looked in.
@@ -155,9 +155,9 @@ func (l *leader) grantEntries(session dfs.SessionID, page *fsm.Page, reply *dfsv
 	}
 }
 
-// boundPatience bounds how long a call that may answer with a lower bound asks for exact lengths:
+// exactLengthTimeout bounds how long a call that may answer with a lower bound asks for exact lengths:
 // one file whose chunkservers are all gone must not keep a directory from being listed.
-const boundPatience = 2 * time.Second
+const exactLengthTimeout = 2 * time.Second
 
 // completeOrBound is completeAttr, except that a length that cannot be learnt now becomes a lower
 // bound.
@@ -179,7 +179,7 @@ func (l *leader) completeEntries(ctx context.Context, page *fsm.Page) error {
 	if len(page.Open) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, boundPatience)
+	ctx, cancel := context.WithTimeout(ctx, exactLengthTimeout)
 	defer cancel()
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(tailParallel)
@@ -254,7 +254,7 @@ func (l *leader) totals(v *fsm.View) (*dfsv1.StatFsReply, error) {
 	}
 	t := l.replicas.Totals()
 	return &dfsv1.StatFsReply{
-		CapacityBytes: t.Capacity, FreeBytes: t.Free, UsedBytes: t.Used, Inodes: stats.Inodes, Chunks: stats.Chunks, DataBytes: stats.Bytes, Masters: l.where(), ClusterId: uint64(l.cluster),
+		CapacityBytes: t.Capacity, FreeBytes: t.Free, UsedBytes: t.Used, Inodes: stats.Inodes, Chunks: stats.Chunks, DataBytes: stats.Bytes, Masters: l.masterAddrs(), ClusterId: uint64(l.cluster),
 		Level: l.level, Acls: stats.ACLs,
 	}, nil
 }
@@ -263,7 +263,7 @@ func (l *leader) totals(v *fsm.View) (*dfsv1.StatFsReply, error) {
 const openChunks = 4
 
 func (l *leader) open(ctx context.Context, r *dfsv1.OpenRequest) (*dfsv1.OpenReply, error) {
-	return found(ctx, r.GetRef(), func() (*dfsv1.OpenReply, bool, error) { return l.openOnce(ctx, r) })
+	return retryIfGone(ctx, r.GetRef(), func() (*dfsv1.OpenReply, bool, error) { return l.openOnce(ctx, r) })
 }
 
 func (l *leader) openOnce(ctx context.Context, r *dfsv1.OpenRequest) (reply *dfsv1.OpenReply, gone bool, err error) {

@@ -19,28 +19,28 @@ const (
 	reclaimEvery = 5 * time.Second
 	// reclaimTime is how long one command may keep others waiting. How many keys it may change
 	// follows from how long the last ones took.
-	reclaimTime  = 3 * time.Millisecond
-	reclaimFirst = 256
-	reclaimLeast = 32
-	reclaimMost  = 4096
-	// restMost is how long the removal rests after a command at most. Otherwise it rests for as
+	reclaimTime      = 3 * time.Millisecond
+	reclaimFirstKeys = 256
+	reclaimMinKeys   = 32
+	reclaimMaxKeys   = 4096
+	// maxReclaimIdle is how long the removal rests after a command at most. Otherwise it rests for as
 	// long as that took.
-	restMost = 50 * time.Millisecond
-	// stretch is how many names are read ahead at once. Inodes lie in the order of their numbers,
+	maxReclaimIdle = 50 * time.Millisecond
+	// lookaheadNames is how many names are read ahead at once. Inodes lie in the order of their numbers,
 	// which is not that of names: the more are looked for at once, the fewer others lie between
 	// them.
-	stretch = 2048
+	lookaheadNames = 2048
 )
 
-// removal is the background removal of what has no name any more.
-type removal struct {
+// reclaimer is the background removal of what has no name any more.
+type reclaimer struct {
 	*leader
-	todo   []dfs.InodeID            // orphans to look at in this round; trees that are not gone yet come again at the end
-	later  []dfs.InodeID            // in use when they were looked at
-	mine   map[dfs.InodeID]struct{} // claimed, and not gone yet
-	limit  int                      // keys that the next command may change
-	perKey time.Duration            // that commands take
-	ahead  lookahead
+	todo    []dfs.InodeID            // orphans to look at in this round; trees that are not gone yet come again at the end
+	later   []dfs.InodeID            // in use when they were looked at
+	claimed map[dfs.InodeID]struct{} // claimed, and not gone yet
+	limit   int                      // keys that the next command may change
+	perKey  time.Duration            // that commands take
+	ahead   lookahead
 }
 
 // lookahead is what has been read of a directory before commands ask for it.
@@ -52,18 +52,18 @@ type lookahead struct {
 
 // reclaimLoop removes what has no name any more and nobody has open: it looks when poked, a little
 // later so that removals gather, and now and then.
-func (m *leader) reclaimLoop(ctx context.Context) {
-	m.fsm.FollowOrphans(time.Now)
-	defer m.fsm.FollowOrphans(nil)
-	r := &removal{leader: m, mine: map[dfs.InodeID]struct{}{}, limit: reclaimFirst}
-	defer r.giveBack()
+func (l *leader) reclaimLoop(ctx context.Context) {
+	l.fsm.FollowOrphans(time.Now)
+	defer l.fsm.FollowOrphans(nil)
+	r := &reclaimer{leader: l, claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
+	defer r.releaseAll()
 	defer r.ahead.end()
 	found := false
 	every := time.NewTicker(reclaimEvery)
 	defer every.Stop()
 	for {
 		select {
-		case <-m.reclaim:
+		case <-l.reclaim:
 		case <-every.C:
 		case <-ctx.Done():
 			return
@@ -81,9 +81,9 @@ func (m *leader) reclaimLoop(ctx context.Context) {
 				again, err = r.round(ctx)
 			}
 			if err != nil {
-				r.giveBack()
+				r.releaseAll()
 				if ctx.Err() == nil {
-					m.log.Warn("removing unlinked inodes failed", "error", err)
+					l.log.Warn("removing unlinked inodes failed", "error", err)
 				}
 				break
 			}
@@ -92,7 +92,7 @@ func (m *leader) reclaimLoop(ctx context.Context) {
 }
 
 // find looks for the orphans that there were before they were followed.
-func (r *removal) find() error {
+func (r *reclaimer) find() error {
 	v, err := r.view()
 	if err != nil {
 		return err
@@ -111,15 +111,15 @@ func (r *removal) find() error {
 
 // round looks at every orphan until it is gone, or in use. It reports whether another round will
 // find work soon.
-func (r *removal) round(ctx context.Context) (again bool, err error) {
-	if !r.sessions.settled() {
+func (r *reclaimer) round(ctx context.Context) (again bool, err error) {
+	if !r.sessions.allAnnounced() {
 		return false, nil
 	}
 	r.rights.Expire(time.Now()) // recalls of which nobody waits for the end
 	r.todo, r.later = append(r.todo, r.later...), nil
 	for {
 		for _, id := range r.fsm.NewOrphans() {
-			if _, ok := r.mine[id]; !ok { // those are known
+			if _, ok := r.claimed[id]; !ok { // those are known
 				r.todo = append(r.todo, id)
 			}
 		}
@@ -132,7 +132,7 @@ func (r *removal) round(ctx context.Context) (again bool, err error) {
 		soon, err := r.step(ctx, batch)
 		if err != nil {
 			for _, id := range batch {
-				if _, ok := r.mine[id]; !ok { // those are given back
+				if _, ok := r.claimed[id]; !ok { // those are given back
 					r.later = append(r.later, id)
 				}
 			}
@@ -140,7 +140,7 @@ func (r *removal) round(ctx context.Context) (again bool, err error) {
 		}
 		again = again || soon
 		// Others have as much of the processors as the removal.
-		if _, err := waitFor(ctx, nil, min(time.Since(began), restMost)); err != nil {
+		if _, err := waitFor(ctx, nil, min(time.Since(began), maxReclaimIdle)); err != nil {
 			return false, err
 		}
 	}
@@ -148,7 +148,7 @@ func (r *removal) round(ctx context.Context) (again bool, err error) {
 
 // step deletes orphans, or a part of them, by one command. It reports whether some that are in use
 // may soon not be.
-func (r *removal) step(ctx context.Context, batch []dfs.InodeID) (soon bool, err error) {
+func (r *reclaimer) step(ctx context.Context, batch []dfs.InodeID) (soon bool, err error) {
 	v, err := r.view()
 	if err != nil {
 		return false, err
@@ -160,7 +160,7 @@ func (r *removal) step(ctx context.Context, batch []dfs.InodeID) (soon bool, err
 	}()
 	var orphans, fresh []dfs.InodeID
 	for _, id := range batch {
-		_, claimed := r.mine[id]
+		_, claimed := r.claimed[id]
 		if _, ok, err := v.Orphan(id); err != nil {
 			return false, err
 		} else if !ok {
@@ -182,10 +182,10 @@ func (r *removal) step(ctx context.Context, batch []dfs.InodeID) (soon bool, err
 	claimed, wait := r.sessions.claim(fresh)
 	soon = soon || wait
 	for _, id := range claimed {
-		r.mine[id] = struct{}{}
+		r.claimed[id] = struct{}{}
 	}
 	for _, id := range fresh {
-		if _, ok := r.mine[id]; !ok {
+		if _, ok := r.claimed[id]; !ok {
 			r.later = append(r.later, id)
 		}
 	}
@@ -219,7 +219,7 @@ func (r *removal) step(ctx context.Context, batch []dfs.InodeID) (soon bool, err
 
 // below returns what lies below removed directories, as much as the next command may take, and
 // nobody has open or a lease on. Nobody can open it until it is released.
-func (r *removal) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, error) {
+func (r *reclaimer) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, error) {
 	var found, dirs []dfs.InodeID
 	large := false // the first
 	for _, id := range orphans {
@@ -273,7 +273,7 @@ func (r *removal) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, erro
 
 // lookAhead returns when all that the next command may take out of a directory, whose names up to
 // one are gone, is in memory. What follows is read while commands work on that.
-func (r *removal) lookAhead(dir dfs.InodeID, gone []byte) {
+func (r *reclaimer) lookAhead(dir dfs.InodeID, gone []byte) {
 	a := &r.ahead
 	if a.dir != dir {
 		a.end()
@@ -288,20 +288,20 @@ func (r *removal) lookAhead(dir dfs.InodeID, gone []byte) {
 	for len(a.names) < r.batch() && a.coming != nil {
 		more := <-a.coming
 		a.names, a.coming = append(a.names, more...), nil
-		if len(more) == stretch {
-			r.read(more[stretch-1])
+		if len(more) == lookaheadNames {
+			r.read(more[lookaheadNames-1])
 		}
 	}
 }
 
 // read begins to read the stretch of names after one.
-func (r *removal) read(after []byte) {
+func (r *reclaimer) read(after []byte) {
 	dir, coming := r.ahead.dir, make(chan [][]byte, 1)
 	r.ahead.coming = coming
 	go func() {
 		var names [][]byte
 		if v, err := r.view(); err == nil { // the store's failure is noticed where it matters
-			names, _ = v.ReadAhead(dir, after, stretch)
+			names, _ = v.ReadAhead(dir, after, lookaheadNames)
 			v.Close()
 		}
 		coming <- names
@@ -317,29 +317,29 @@ func (a *lookahead) end() {
 }
 
 // batch is how many inodes the next command can delete: each takes two keys or more.
-func (r *removal) batch() int { return r.limit/2 + 1 }
+func (r *reclaimer) batch() int { return r.limit/2 + 1 }
 
 // pace sets how much the next command may do by how long the last ones took. One that was fast
 // counts at once, slow ones bit by bit: mostly it was not they that took the time, but others on a
 // busy machine, whom smaller steps would only burden more.
-func (r *removal) pace(took time.Duration) {
+func (r *reclaimer) pace(took time.Duration) {
 	perKey := took / time.Duration(r.limit)
 	if r.perKey == 0 || perKey < r.perKey {
 		r.perKey = perKey
 	} else {
 		r.perKey += (perKey - r.perKey) / 16
 	}
-	r.limit = min(max(int(reclaimTime/max(r.perKey, 1)), reclaimLeast), reclaimMost, 2*r.limit)
+	r.limit = min(max(int(reclaimTime/max(r.perKey, 1)), reclaimMinKeys), reclaimMaxKeys, 2*r.limit)
 }
 
-func (r *removal) release(id dfs.InodeID) {
-	delete(r.mine, id)
+func (r *reclaimer) release(id dfs.InodeID) {
+	delete(r.claimed, id)
 	r.sessions.release([]dfs.InodeID{id})
 }
 
-// giveBack lets go of everything that was claimed, and has the next round look for it again.
-func (r *removal) giveBack() {
-	for id := range r.mine {
+// releaseAll lets go of everything that was claimed, and has the next round look for it again.
+func (r *reclaimer) releaseAll() {
+	for id := range r.claimed {
 		r.later = append(r.later, id)
 		r.release(id)
 	}

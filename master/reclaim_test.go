@@ -63,9 +63,9 @@ func TestFileThatIsBeingRemoved(t *testing.T) {
 	})
 }
 
-// TestNoLeaseOnWhatGoes: what the next command deletes below a removed directory is not leased
+// TestNoLeaseOnReclaimedInode: what the next command deletes below a removed directory is not leased
 // meanwhile, for a mount may open by itself what it has a lease on.
-func TestNoLeaseOnWhatGoes(t *testing.T) {
+func TestNoLeaseOnReclaimedInode(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		dir := w.mkdir("d").GetAttr().GetInode()
 		w.create("f", func(r *dfsv1.CreateRequest) { r.Parent = path("/d"); r.Open = false; r.Data = []byte("data") })
@@ -79,7 +79,7 @@ func TestNoLeaseOnWhatGoes(t *testing.T) {
 		if _, _, err := l.rights.Attach(dfs.SessionID(w.session), 1, nil, time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		r := &removal{leader: l, mine: map[dfs.InodeID]struct{}{}, limit: reclaimFirst}
+		r := &reclaimer{leader: l, claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
 		v, err := l.view()
 		if err != nil {
 			t.Fatal(err)
@@ -129,7 +129,7 @@ func TestRemovalWithoutCommands(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		r := &removal{leader: l, mine: map[dfs.InodeID]struct{}{}, limit: reclaimFirst}
+		r := &reclaimer{leader: l, claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
 		if err := r.find(); err != nil {
 			t.Fatal(err)
 		}
@@ -139,7 +139,7 @@ func TestRemovalWithoutCommands(t *testing.T) {
 			if _, err := r.round(w.ctx()); err == nil {
 				t.Fatal("a command was committed")
 			}
-			r.giveBack()
+			r.releaseAll()
 			if n := len(r.todo) + len(r.later); n != files {
 				t.Errorf("after round %d it remembers %d orphans of %d", round, n, files)
 			}
@@ -157,7 +157,7 @@ func TestLookAhead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		const files = 2*stretch + 10
+		const files = 2*lookaheadNames + 10
 		dir := w.mkdir("d").GetAttr().GetInode()
 		var made sync.WaitGroup
 		for first := range 16 {
@@ -172,7 +172,7 @@ func TestLookAhead(t *testing.T) {
 			})
 		}
 		made.Wait()
-		r := &removal{leader: l, limit: reclaimFirst}
+		r := &reclaimer{leader: l, limit: reclaimFirstKeys}
 		defer r.ahead.end()
 		var gone []byte
 		for taken := 0; taken < files; {
@@ -187,7 +187,7 @@ func TestLookAhead(t *testing.T) {
 			}
 			taken = min(files, taken+1+taken%r.batch())
 			gone = fmt.Appendf(nil, "%05d", taken-1)
-			r.limit = min(reclaimMost, r.limit+taken%100)
+			r.limit = min(reclaimMaxKeys, r.limit+taken%100)
 		}
 	})
 }
@@ -199,7 +199,7 @@ func TestPace(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := &removal{leader: l, mine: map[dfs.InodeID]struct{}{}, limit: reclaimFirst}
+		r := &reclaimer{leader: l, claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
 		w.create("f", func(r *dfsv1.CreateRequest) { r.Open = false })
 		if err := w.remove("f"); err != nil {
 			t.Fatal(err)
@@ -207,7 +207,7 @@ func TestPace(t *testing.T) {
 		if err := r.find(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.round(w.ctx()); err != nil || r.limit != reclaimFirst {
+		if _, err := r.round(w.ctx()); err != nil || r.limit != reclaimFirstKeys {
 			t.Errorf("after one small file the next command may change %d keys, %v", r.limit, err)
 		}
 	})

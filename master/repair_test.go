@@ -163,7 +163,7 @@ func TestStaleReplicaReturns(t *testing.T) {
 		victim := w.server(ids(c)[1])
 		victim.kill()
 		time.Sleep(time.Second)
-		now := w.complain(c, victim.id, ids(c)[0], false)
+		now := w.reportFailure(c, victim.id, ids(c)[0], false)
 		w.write(now, 2000)
 		victim.back()
 		w.eventually("healing", 30*time.Second, w.healed)
@@ -379,7 +379,7 @@ func TestCopyThatDoesNotJoin(t *testing.T) {
 			time.Sleep(5 * time.Second) // heartbeats
 		}
 		room(0)
-		w.complain(c, lost.id, primary.id, false)
+		w.reportFailure(c, lost.id, primary.id, false)
 		w.eventually("first copy", 10*time.Second, func() bool { return copies() == 1 && len(ids(w.config(ino, 0))) == 2 })
 		room(1 << 40)
 		time.Sleep(15 * time.Second)
@@ -464,7 +464,7 @@ func TestSafeModeAfterRestart(t *testing.T) {
 		}
 		// A reconfigured chunk's lease waits for serving leases that the leader before may have
 		// granted.
-		now := w.complain(c, ids(c)[1], ids(c)[0], false)
+		now := w.reportFailure(c, ids(c)[1], ids(c)[0], false)
 		if _, err := w.server(ids(now)[0]).acquire(c.GetChunk()); err != nil {
 			t.Fatal(err)
 		}
@@ -579,9 +579,9 @@ func TestMalformedReports(t *testing.T) {
 	})
 }
 
-// TestComplaintRightAfterRestart: servers that have not come back yet are not dropped along with
+// TestFailureReportRightAfterRestart: servers that have not come back yet are not dropped along with
 // the one complained of.
-func TestComplaintRightAfterRestart(t *testing.T) {
+func TestFailureReportRightAfterRestart(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		w.noCopies()
@@ -590,12 +590,12 @@ func TestComplaintRightAfterRestart(t *testing.T) {
 		w.net.Pause(away.host)
 		w.restart(true)
 		w.eventually("registration", 5*time.Second, func() bool { return w.servers[0].serving() || w.servers[1].serving() })
-		if now := w.complain(c, ids(c)[1], ids(c)[0], false); now.GetVersion() != c.GetVersion() {
+		if now := w.reportFailure(c, ids(c)[1], ids(c)[0], false); now.GetVersion() != c.GetVersion() {
 			t.Fatalf("configuration changed before every server had its time to register: %v", now)
 		}
 		w.net.Resume(away.host)
 		w.eventually("new configuration", 20*time.Second, func() bool {
-			now := w.complain(c, ids(c)[1], ids(c)[0], false)
+			now := w.reportFailure(c, ids(c)[1], ids(c)[0], false)
 			return now.GetVersion() > c.GetVersion() && len(ids(now)) == 2
 		})
 	})

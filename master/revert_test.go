@@ -29,7 +29,7 @@ func TestRevertGoesOn(t *testing.T) {
 					}
 					newer, other, older := ids(c)[0], ids(c)[1], ids(c)[2]
 					w.server(older).kill()
-					c = w.complain(c, older, newer, false)
+					c = w.reportFailure(c, older, newer, false)
 					w.write(c, 20)
 					w.server(newer).kill()
 					w.server(other).kill()

@@ -28,7 +28,7 @@ func (l *leader) openSession(ctx context.Context, r *dfsv1.OpenSessionRequest) (
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "client text of %d bytes, the limit is %d", len(r.GetClient()), fsm.MaxClientText)
 	}
 	member := ""
-	if v := visitor(ctx); v != nil {
+	if v := peerOf(ctx); v != nil {
 		member = v.Holder()
 	}
 	if err := l.sessions.mayBegin(member); err != nil {
@@ -45,7 +45,7 @@ func (l *leader) openSession(ctx context.Context, r *dfsv1.OpenSessionRequest) (
 	near := cmp.Or(dfs.ServerID(r.GetNearServer()), l.replicas.On(rpc.CallerHost(ctx)))
 	reply := &dfsv1.OpenSessionReply{
 		Session: res.GetSession(), TtlMs: l.cfg.SessionTTL.Milliseconds(), ClusterId: uint64(l.cluster), Index: res.GetIndex(),
-		NearServer: uint64(near), NearRack: l.replicas.Rack(near), Masters: l.where(),
+		NearServer: uint64(near), NearRack: l.replicas.Rack(near), Masters: l.masterAddrs(),
 	}
 	if near == 0 && r.GetRack() != "" {
 		if reply.RackServers = l.replicas.InRack(r.GetRack()); len(reply.GetRackServers()) > 0 {
@@ -56,7 +56,7 @@ func (l *leader) openSession(ctx context.Context, r *dfsv1.OpenSessionRequest) (
 }
 
 func (l *leader) closeSession(ctx context.Context, r *dfsv1.CloseSessionRequest) (*dfsv1.CloseSessionReply, error) {
-	ctx, release := l.lasting(ctx) // with very many locks it takes longer than a call
+	ctx, release := l.termContext(ctx) // with very many locks it takes longer than a call
 	defer release()
 	index, err := l.endSession(ctx, dfs.SessionID(r.GetSession()))
 	if err != nil {
@@ -114,7 +114,7 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 			}
 			l.handleClosed(id, inode, r.GetWrite(), r.GetHandle())
 		}
-		l.rights.Returned(id, rightIDs(req.GetEndedBehind()), time.Now())
+		l.rights.Returned(id, delegationIDs(req.GetEndedBehind()), time.Now())
 		if out.cache != 0 {
 			answer, err := l.rights.Heard(id, out.cache, req.GetRecalled(), req.GetNumber() != 0, time.Now())
 			if err != nil {
@@ -133,7 +133,7 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 			out.run()
 		}
 		reply := &dfsv1.KeepAliveReply{TtlMs: l.cfg.SessionTTL.Milliseconds(), Number: req.GetNumber(), Refused: refused, TimeNs: l.clock.now().UnixNano(), AsksNames: l.asksNames()}
-		if now := l.where(); !slices.Equal(now, masters) {
+		if now := l.masterAddrs(); !slices.Equal(now, masters) {
 			reply.Masters, masters = now, now
 		}
 		if err := out.answer(reply); err != nil {
@@ -151,7 +151,7 @@ func (l *leader) announced(id dfs.SessionID, list []uint64, opened []*dfsv1.Open
 	if err := l.sessions.announce(id, dfs.Recast[dfs.InodeID](list), opened); err != nil {
 		return err
 	}
-	if l.sessions.settled() {
+	if l.sessions.allAnnounced() {
 		poke(l.reclaim)
 	}
 	return nil
@@ -212,7 +212,7 @@ func (k *keepAliveSender) sendRecalls() {
 			replies = append(replies, r)
 		}
 		if len(news.Ends) > 0 {
-			replies = append(replies, &dfsv1.KeepAliveReply{EndBehind: behindRights(news.Ends)})
+			replies = append(replies, &dfsv1.KeepAliveReply{EndBehind: delegationsToProto(news.Ends)})
 		}
 		if len(news.Names) > 0 {
 			replies = append(replies, &dfsv1.KeepAliveReply{ForgetNames: dfs.Recast[uint64](news.Names)})

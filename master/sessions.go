@@ -22,28 +22,28 @@ type sessionTable struct {
 	ttl        time.Duration
 	memberOpen int // maxMemberOpen, but in tests
 
-	mu       sync.Mutex
-	sessions map[dfs.SessionID]*session            // guarded by mu
-	inodes   map[dfs.InodeID]*handles              // guarded by mu; totals over sessions, never zero
-	reaping  map[dfs.InodeID]struct{}              // guarded by mu; being reclaimed, may not be opened
-	closing  map[dfs.InodeID]chan struct{}         // guarded by mu; a tail is being settled, closed when over
-	using    map[dfs.InodeID]int                   // guarded by mu; calls under way that tell where to write
-	sole     map[dfs.InodeID]*soleClaim            // guarded by mu; at most maxSole; see sole.go
-	told     toldRing                              // guarded by mu
-	silent   map[dfs.SessionID]struct{}            // guarded by mu; loaded from the state and not heard from yet
-	creates  map[uint64]struct{}                   // guarded by mu; tickets of creates that will open what they make
-	ticket   uint64                                // guarded by mu; last ticket given out
-	orphans  map[dfs.InodeID]uint64                // guarded by mu; first seen when this ticket was the last given out
-	members  map[string]*holdings                  // guarded by mu; of each member that has a session
-	lookedAt time.Time                             // guarded by mu; of the last call of expired
-	left     func(writersGone, gone []dfs.InodeID) // called without mu: inodes whose last writer or last handle has gone
+	mu            sync.Mutex
+	sessions      map[dfs.SessionID]*session            // guarded by mu
+	inodes        map[dfs.InodeID]*handles              // guarded by mu; totals over sessions, never zero
+	reaping       map[dfs.InodeID]struct{}              // guarded by mu; being reclaimed, may not be opened
+	closing       map[dfs.InodeID]chan struct{}         // guarded by mu; a tail is being settled, closed when over
+	using         map[dfs.InodeID]int                   // guarded by mu; calls under way that tell where to write
+	sole          map[dfs.InodeID]*soleClaim            // guarded by mu; at most maxSole; see sole.go
+	recentWriters writerRing                            // guarded by mu
+	unannounced   map[dfs.SessionID]struct{}            // guarded by mu; loaded from the state and not heard from yet
+	creates       map[uint64]struct{}                   // guarded by mu; tickets of creates that will open what they make
+	ticket        uint64                                // guarded by mu; last ticket given out
+	orphans       map[dfs.InodeID]uint64                // guarded by mu; first seen when this ticket was the last given out
+	members       map[string]*memberUsage               // guarded by mu; of each member that has a session
+	checkedAt     time.Time                             // guarded by mu; of the last call of expired
+	onClosed      func(writersGone, gone []dfs.InodeID) // called without mu: inodes whose last writer or last handle has gone
 }
 
 // session is one client's presence.
 type session struct {
 	id       dfs.SessionID
-	member   string    // whose it is; empty: anybody's
-	all      *holdings // the member's
+	member   string       // whose it is; empty: anybody's
+	all      *memberUsage // the member's
 	deadline time.Time
 	ending   bool // its end has been proposed
 	acls     bool // its client knows ACLs and flags
@@ -52,8 +52,8 @@ type session struct {
 	named    namedHandles
 }
 
-// holdings counts a member's sessions, and the handles in all of them.
-type holdings struct{ sessions, handles int }
+// memberUsage counts a member's sessions, and the handles in all of them.
+type memberUsage struct{ sessions, handles int }
 
 // What a member may have at a time.
 const (
@@ -78,19 +78,19 @@ const staleOpenAfter = time.Minute
 
 func newSessionTable(ttl time.Duration, left func(writersGone, gone []dfs.InodeID)) *sessionTable {
 	return &sessionTable{
-		ttl:        ttl,
-		memberOpen: maxMemberOpen,
-		sessions:   map[dfs.SessionID]*session{},
-		inodes:     map[dfs.InodeID]*handles{},
-		reaping:    map[dfs.InodeID]struct{}{},
-		closing:    map[dfs.InodeID]chan struct{}{},
-		using:      map[dfs.InodeID]int{},
-		sole:       map[dfs.InodeID]*soleClaim{},
-		silent:     map[dfs.SessionID]struct{}{},
-		creates:    map[uint64]struct{}{},
-		members:    map[string]*holdings{},
-		orphans:    map[dfs.InodeID]uint64{},
-		left:       left,
+		ttl:         ttl,
+		memberOpen:  maxMemberOpen,
+		sessions:    map[dfs.SessionID]*session{},
+		inodes:      map[dfs.InodeID]*handles{},
+		reaping:     map[dfs.InodeID]struct{}{},
+		closing:     map[dfs.InodeID]chan struct{}{},
+		using:       map[dfs.InodeID]int{},
+		sole:        map[dfs.InodeID]*soleClaim{},
+		unannounced: map[dfs.SessionID]struct{}{},
+		creates:     map[uint64]struct{}{},
+		members:     map[string]*memberUsage{},
+		orphans:     map[dfs.InodeID]uint64{},
+		onClosed:    left,
 	}
 }
 
@@ -102,7 +102,7 @@ func (t *sessionTable) load(members map[dfs.SessionID]string) {
 	now := time.Now()
 	for id, member := range members {
 		t.beginLocked(id, member).deadline = now.Add(t.ttl)
-		t.silent[id] = struct{}{}
+		t.unannounced[id] = struct{}{}
 	}
 }
 
@@ -119,7 +119,7 @@ func (t *sessionTable) add(id dfs.SessionID, member string) {
 
 func (t *sessionTable) beginLocked(id dfs.SessionID, member string) *session {
 	if t.members[member] == nil {
-		t.members[member] = &holdings{}
+		t.members[member] = &memberUsage{}
 	}
 	s := &session{id: id, member: member, all: t.members[member], opens: map[dfs.InodeID]*handles{}}
 	s.all.sessions++
@@ -256,7 +256,7 @@ func (t *sessionTable) announce(id dfs.SessionID, inodes []dfs.InodeID, opened [
 			t.dropLocked(s, ino)
 		}
 	}
-	delete(t.silent, id)
+	delete(t.unannounced, id)
 	return nil
 }
 
@@ -291,7 +291,7 @@ func (t *sessionTable) countLocked(s *session, ino dfs.InodeID, write bool, now 
 	s.count++
 	s.all.handles++
 	if write {
-		t.toldLocked(ino, s.id)
+		t.recordWriterLocked(ino, s.id)
 		h.writers++
 		total.writers++
 	} else {
@@ -328,7 +328,7 @@ func (t *sessionTable) close(id dfs.SessionID, ino dfs.InodeID, write bool) {
 	}
 	writersGone, gone := t.uncountLocked(s, ino, write)
 	t.mu.Unlock()
-	t.tellLeft(writersGone, gone)
+	t.notifyClosed(writersGone, gone)
 }
 
 // uncountLocked takes back one of a session's handles on an inode, which has one. It returns the
@@ -360,10 +360,10 @@ func (t *sessionTable) uncountLocked(s *session, ino dfs.InodeID, write bool) (w
 	return writersGone, gone
 }
 
-// tellLeft passes on which inodes have lost their last writer or handle. It is called without mu.
-func (t *sessionTable) tellLeft(writersGone, gone []dfs.InodeID) {
+// notifyClosed passes on which inodes have lost their last writer or handle. It is called without mu.
+func (t *sessionTable) notifyClosed(writersGone, gone []dfs.InodeID) {
 	if writersGone != nil || gone != nil {
-		t.left(writersGone, gone)
+		t.onClosed(writersGone, gone)
 	}
 }
 
@@ -399,20 +399,20 @@ func (t *sessionTable) end(id dfs.SessionID) {
 			gone = append(gone, ino)
 		}
 	}
-	t.spoilAllLocked(id)
+	t.dropSoleClaimsLocked(id)
 	delete(t.sessions, id)
-	delete(t.silent, id)
+	delete(t.unannounced, id)
 	if s.all.sessions--; s.all.sessions == 0 {
 		delete(t.members, s.member)
 	}
 	t.mu.Unlock()
 	if writersGone != nil || gone != nil {
-		t.left(writersGone, gone)
+		t.onClosed(writersGone, gone)
 	}
 }
 
-// lookEvery is how often expired is to be called.
-func (t *sessionTable) lookEvery() time.Duration { return max(time.Millisecond, t.ttl/16) }
+// checkEvery is how often expired is to be called.
+func (t *sessionTable) checkEvery() time.Duration { return max(time.Millisecond, t.ttl/16) }
 
 // expired marks the sessions whose time is up as ending and returns them; the caller, who calls it
 // every lookEvery, proposes their ends and then calls end, or revive when that failed.
@@ -423,12 +423,12 @@ func (t *sessionTable) lookEvery() time.Duration { return max(time.Millisecond, 
 func (t *sessionTable) expired(now time.Time) []dfs.SessionID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if late := now.Sub(t.lookedAt) - t.lookEvery(); !t.lookedAt.IsZero() && late > t.lookEvery() {
+	if late := now.Sub(t.checkedAt) - t.checkEvery(); !t.checkedAt.IsZero() && late > t.checkEvery() {
 		for _, s := range t.sessions {
 			s.deadline = s.deadline.Add(late)
 		}
 	}
-	t.lookedAt = now
+	t.checkedAt = now
 	var ids []dfs.SessionID
 	for id, s := range t.sessions {
 		if !s.ending && now.After(s.deadline) {
@@ -448,11 +448,11 @@ func (t *sessionTable) revive(id dfs.SessionID) {
 	}
 }
 
-// settled reports whether every session that outlived a restart has announced its opens or ended.
-func (t *sessionTable) settled() bool {
+// allAnnounced reports whether every session that outlived a restart has announced its opens or ended.
+func (t *sessionTable) allAnnounced() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.silent) == 0
+	return len(t.unannounced) == 0
 }
 
 // beginCreate announces a create that will open the inode it makes; nothing orphaned meanwhile is
@@ -509,8 +509,8 @@ func (t *sessionTable) adopted(ino dfs.InodeID) {
 	delete(t.orphans, ino)
 }
 
-// goes reports whether an inode is being reclaimed.
-func (t *sessionTable) goes(ino dfs.InodeID) bool {
+// isReaping reports whether an inode is being reclaimed.
+func (t *sessionTable) isReaping(ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	_, dying := t.reaping[ino]
@@ -550,7 +550,7 @@ func (t *sessionTable) onlyOpener(id dfs.SessionID, ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s, total := t.sessions[id], t.inodes[ino]
-	if len(t.silent) > 0 || s == nil || s.ending || s.opens[ino] == nil {
+	if len(t.unannounced) > 0 || s == nil || s.ending || s.opens[ino] == nil {
 		return false
 	}
 	own := s.opens[ino]
@@ -569,7 +569,7 @@ func (t *sessionTable) othersWrite(id dfs.SessionID, ino dfs.InodeID) bool {
 func (t *sessionTable) othersOpen(id dfs.SessionID, ino dfs.InodeID) (others handles, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.silent) > 0 {
+	if len(t.unannounced) > 0 {
 		return handles{}, false
 	}
 	if total := t.inodes[ino]; total != nil {
@@ -604,7 +604,7 @@ func (t *sessionTable) beginClosingBy(id dfs.SessionID, ino dfs.InodeID) (done f
 func (t *sessionTable) claimClosing(ino dfs.InodeID, alone func(total *handles) bool) (done func(), ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.silent) > 0 || !alone(t.inodes[ino]) {
+	if len(t.unannounced) > 0 || !alone(t.inodes[ino]) {
 		return nil, false
 	}
 	return t.stopUseLocked(ino)

@@ -270,7 +270,7 @@ func TestSessionTableAnnounce(t *testing.T) {
 		var gone []dfs.InodeID
 		st := newSessionTable(time.Minute, func(_, g []dfs.InodeID) { gone = append(gone, g...) })
 		st.load(map[dfs.SessionID]string{1: "", 2: ""})
-		if st.settled() {
+		if st.allAnnounced() {
 			t.Fatal("settled before anyone announced")
 		}
 		if err := st.announce(1, []dfs.InodeID{5, 5, 6}, nil); err != nil {
@@ -280,7 +280,7 @@ func TestSessionTableAnnounce(t *testing.T) {
 			t.Fatal("a tail may be settled before everyone has announced")
 		}
 		st.end(2)
-		if !st.settled() {
+		if !st.allAnnounced() {
 			t.Fatal("not settled although the other session has ended")
 		}
 		st.close(1, 5, false)
@@ -320,7 +320,7 @@ func TestHeldUpMasterEndsNoSession(t *testing.T) {
 	now := time.Now()
 	st.add(7, "")
 	for range 10 {
-		now = now.Add(st.lookEvery())
+		now = now.Add(st.checkEvery())
 		if ended := st.expired(now); len(ended) != 0 {
 			t.Fatalf("ended %v within the TTL", ended)
 		}
@@ -330,7 +330,7 @@ func TestHeldUpMasterEndsNoSession(t *testing.T) {
 		t.Fatalf("ended %v after the master was held up", ended)
 	}
 	for deadline := now.Add(30 * time.Second); now.Before(deadline); {
-		now = now.Add(st.lookEvery())
+		now = now.Add(st.checkEvery())
 		if len(st.expired(now)) == 1 {
 			return
 		}

@@ -78,7 +78,7 @@ func (l *leader) settingsIn(v *fsm.View) (settings.Values, error) {
 
 // ListSettings returns the settings of the cluster.
 func (s masterService) ListSettings(ctx context.Context, r *dfsv1.ListSettingsRequest) (*dfsv1.ListSettingsReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).listSettings)
+	return forwardDirect(ctx, s.Master, r, (*leader).listSettings)
 }
 
 func (l *leader) listSettings(ctx context.Context, _ *dfsv1.ListSettingsRequest) (*dfsv1.ListSettingsReply, error) {
@@ -110,12 +110,12 @@ func (l *leader) listSettings(ctx context.Context, _ *dfsv1.ListSettingsRequest)
 
 // SetSettings changes settings of the cluster.
 func (s masterService) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) (*dfsv1.SetSettingsReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).setSettings)
+	return forwardDirect(ctx, s.Master, r, (*leader).setSettings)
 }
 
 func (l *leader) setSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) (*dfsv1.SetSettingsReply, error) {
 	by := rpc.CallerAddr(ctx)
-	if v := visitor(ctx); v != nil && v.Identity.Role != "" {
+	if v := peerOf(ctx); v != nil && v.Identity.Role != "" {
 		by = member(string(v.Identity.Role), v.Identity.ID)
 	}
 	given := make([]conf.Given, len(r.GetValues()))
@@ -123,7 +123,7 @@ func (l *leader) setSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) (
 		given[i] = conf.Given{Name: v.GetName(), Value: v.GetValue()}
 	}
 	// What is in the log takes effect, also when nobody waits for the answer any more.
-	ctx, release := l.lasting(ctx)
+	ctx, release := l.termContext(ctx)
 	defer release()
 	l.setting.Lock()
 	defer l.setting.Unlock()

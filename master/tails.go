@@ -23,38 +23,38 @@ const (
 	// tailParallel bounds the questions that one directory listing has under way.
 	tailParallel = 32
 
-	settleEvery    = time.Second
-	settleRetry    = 10 * time.Second
-	maxUnsettled   = 100_000
-	settleParallel = 8
-	// settlePatience bounds one attempt, during which nobody else is told where to write to the
+	finalizeEvery    = time.Second
+	finalizeRetry    = 10 * time.Second
+	maxOpenTails     = 100_000
+	finalizeParallel = 8
+	// finalizeTimeout bounds one attempt, during which nobody else is told where to write to the
 	// file. It is longer than what package replicas gives a chunk to be fenced.
-	settlePatience = 20 * time.Second
+	finalizeTimeout = 20 * time.Second
 )
 
-// unsettled remembers files whose tails were seen open, so that those nobody writes any more get
+// openTails remembers files whose tails were seen open, so that those nobody writes any more get
 // their length recorded. One that is forgotten, because there are too many or the master restarted,
 // is noticed when its length is next asked for.
-type unsettled struct {
+type openTails struct {
 	mu    sync.Mutex
 	files map[dfs.InodeID]time.Time // guarded by mu; not to be tried before, zero: is being tried
 }
 
-func (u *unsettled) note(ids ...dfs.InodeID) {
+func (u *openTails) add(ids ...dfs.InodeID) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.files == nil {
 		u.files = map[dfs.InodeID]time.Time{}
 	}
 	for _, id := range ids {
-		if _, ok := u.files[id]; !ok && len(u.files) < maxUnsettled {
+		if _, ok := u.files[id]; !ok && len(u.files) < maxOpenTails {
 			u.files[id] = time.Now()
 		}
 	}
 }
 
 // due returns the files to be tried now. For each the caller calls forget or later.
-func (u *unsettled) due() []dfs.InodeID {
+func (u *openTails) due() []dfs.InodeID {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	now := time.Now()
@@ -68,16 +68,16 @@ func (u *unsettled) due() []dfs.InodeID {
 	return ids
 }
 
-func (u *unsettled) forget(id dfs.InodeID) {
+func (u *openTails) forget(id dfs.InodeID) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	delete(u.files, id)
 }
 
-func (u *unsettled) later(id dfs.InodeID) {
+func (u *openTails) later(id dfs.InodeID) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.files[id] = time.Now().Add(settleRetry)
+	u.files[id] = time.Now().Add(finalizeRetry)
 }
 
 // exactLength returns the length of a file that was read as n, asking chunkservers when its tail is
@@ -85,14 +85,14 @@ func (u *unsettled) later(id dfs.InodeID) {
 // behind meanwhile, ErrStaleVersion tells the caller to read the inode again. Otherwise errors are
 // of the kind that the client retries. With hold the primary of the last chunk takes no appends
 // after that instant before it has asked where the file ends (AcquireLease).
-func (m *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.Inode, hold bool) (int64, error) {
+func (l *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.Inode, hold bool) (int64, error) {
 	if !hold {
-		if waited, err := m.awaitBehind(ctx, id, n); err != nil {
+		if waited, err := l.awaitWriteRecall(ctx, id, n); err != nil {
 			return 0, err
 		} else if waited {
 			return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: writes behind have ended since it was read", id)
 		}
-	} else if m.beginEndBehind(ctx, id, n) != nil {
+	} else if l.beginWriteRecall(ctx, id, n) != nil {
 		// What is on its way may need a new chunk, and the caller keeps the file's end from moving:
 		// it must not wait.
 		return 0, dfserr.Errorf(dfserr.ErrBusy, "inode %d is written behind again", id)
@@ -100,29 +100,29 @@ func (m *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.I
 	if !n.TailOpen || n.Chunks == 0 {
 		return n.Length, nil
 	}
-	m.unsettled.note(id)
+	l.openTails.add(id)
 	if !hold && n.Chunks*n.ChunkSize() <= n.Length {
 		return n.Length, nil
 	}
-	last, ok, err := m.fileChunk(id, n.Chunks-1)
+	last, ok, err := l.fileChunk(id, n.Chunks-1)
 	if err != nil {
 		return 0, err
 	}
 	if !ok {
 		return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: its last chunk has gone", id)
 	}
-	length, err := m.lengthUpTo(ctx, n, n.Chunks-1, last, hold)
+	length, err := l.lengthUpTo(ctx, n, n.Chunks-1, last, hold)
 	if err != nil || length > 0 {
 		return length, err
 	}
 	// It is empty: who made it has not written yet, or never will. What was written last may be far
 	// before it.
-	before, err := m.chunksBetween(id, n.Length/n.ChunkSize(), n.Chunks-1)
+	before, err := l.chunksBetween(id, n.Length/n.ChunkSize(), n.Chunks-1)
 	if err != nil {
 		return 0, err
 	}
 	for _, c := range slices.Backward(before) {
-		if length, err = m.lengthUpTo(ctx, n, c.index, c.id, false); err != nil || length > 0 {
+		if length, err = l.lengthUpTo(ctx, n, c.index, c.id, false); err != nil || length > 0 {
 			return length, err
 		}
 	}
@@ -131,8 +131,8 @@ func (m *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.I
 
 // lengthUpTo returns the length of a file that has nothing after one of its chunks, 0 when that is
 // empty, too.
-func (m *leader) lengthUpTo(ctx context.Context, n *namespace.Inode, index int64, chunk dfs.ChunkID, hold bool) (int64, error) {
-	length, err := m.replicas.Length(ctx, chunk, hold)
+func (l *leader) lengthUpTo(ctx context.Context, n *namespace.Inode, index int64, chunk dfs.ChunkID, hold bool) (int64, error) {
+	length, err := l.replicas.Length(ctx, chunk, hold)
 	switch {
 	case isGone(err):
 		return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s, the file's %d., has gone", chunk, index)
@@ -149,8 +149,8 @@ type fileChunk struct {
 }
 
 // chunksBetween returns the chunks of a file from an index on and before another, as of now.
-func (m *leader) chunksBetween(id dfs.InodeID, first, end int64) ([]fileChunk, error) {
-	v, err := m.view()
+func (l *leader) chunksBetween(id dfs.InodeID, first, end int64) ([]fileChunk, error) {
+	v, err := l.view()
 	if err != nil {
 		return nil, err
 	}
@@ -167,8 +167,8 @@ func (m *leader) chunksBetween(id dfs.InodeID, first, end int64) ([]fileChunk, e
 }
 
 // firstChunk returns the least index at which a file has a chunk, as of now.
-func (m *leader) firstChunk(id dfs.InodeID) (first int64, ok bool, err error) {
-	v, err := m.view()
+func (l *leader) firstChunk(id dfs.InodeID) (first int64, ok bool, err error) {
+	v, err := l.view()
 	if err != nil {
 		return 0, false, err
 	}
@@ -181,8 +181,8 @@ func (m *leader) firstChunk(id dfs.InodeID) (first int64, ok bool, err error) {
 }
 
 // fileChunk returns the chunk at an index of a file, as of now.
-func (m *leader) fileChunk(id dfs.InodeID, index int64) (dfs.ChunkID, bool, error) {
-	v, err := m.view()
+func (l *leader) fileChunk(id dfs.InodeID, index int64) (dfs.ChunkID, bool, error) {
+	v, err := l.view()
 	if err != nil {
 		return 0, false, err
 	}
@@ -193,10 +193,10 @@ func (m *leader) fileChunk(id dfs.InodeID, index int64) (dfs.ChunkID, bool, erro
 // attr turns an inode into what clients see, with an exact length. When the file was cut while its
 // primary was asked, it is read again, so the reply may reflect a later index than the one n was
 // read at.
-func (m *leader) attr(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (*dfsv1.Attr, error) {
+func (l *leader) attr(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (*dfsv1.Attr, error) {
 	depsOf(ctx).inode(id)
 	for range 16 {
-		length, err := m.exactLength(ctx, id, n, false)
+		length, err := l.exactLength(ctx, id, n, false)
 		if err == nil {
 			a := fsm.AttrOf(id, n)
 			a.Length = length
@@ -205,7 +205,7 @@ func (m *leader) attr(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (
 		if !errors.Is(err, dfserr.ErrStaleVersion) {
 			return nil, err
 		}
-		again, err := m.inode(id)
+		again, err := l.inode(id)
 		if err != nil {
 			return nil, err
 		}
@@ -215,8 +215,8 @@ func (m *leader) attr(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (
 }
 
 // inode reads an inode as of now; ErrStaleInode when it has gone.
-func (m *leader) inode(id dfs.InodeID) (namespace.Inode, error) {
-	v, err := m.view()
+func (l *leader) inode(id dfs.InodeID) (namespace.Inode, error) {
+	v, err := l.view()
 	if err != nil {
 		return namespace.Inode{}, err
 	}
@@ -233,55 +233,55 @@ func (m *leader) inode(id dfs.InodeID) (namespace.Inode, error) {
 
 // completeAttr makes the length in attributes exact; see attr. ErrStaleInode: the file has been
 // removed since they were read.
-func (m *leader) completeAttr(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, error) {
+func (l *leader) completeAttr(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, error) {
 	if a == nil || !a.GetTailOpen() {
 		return a, nil
 	}
 	id := dfs.InodeID(a.GetInode())
-	n, err := m.inode(id)
+	n, err := l.inode(id)
 	if err != nil {
 		return nil, err
 	}
-	return m.attr(ctx, id, &n)
+	return l.attr(ctx, id, &n)
 }
 
 // completeResult is completeAttr for what a command has returned, which is as good as it gets when
 // the file has been removed since.
-func (m *leader) completeResult(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, error) {
-	exact, err := m.completeAttr(ctx, a)
+func (l *leader) completeResult(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, error) {
+	exact, err := l.completeAttr(ctx, a)
 	if errors.Is(err, dfserr.ErrStaleInode) {
 		return a, nil
 	}
 	return exact, err
 }
 
-// settleLoop closes the tails of files that nobody has open for writing.
-func (m *leader) settleLoop(ctx context.Context) {
-	tick := time.NewTicker(settleEvery)
+// finalizeLoop closes the tails of files that nobody has open for writing.
+func (l *leader) finalizeLoop(ctx context.Context) {
+	tick := time.NewTicker(finalizeEvery)
 	defer tick.Stop()
 	var g errgroup.Group
 	defer func() { _ = g.Wait() }() // its functions return no errors
-	g.SetLimit(settleParallel)
+	g.SetLimit(finalizeParallel)
 	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
-		if !m.sessions.settled() || m.replicas.SafeMode().On {
+		if !l.sessions.allAnnounced() || l.replicas.SafeMode().On {
 			continue
 		}
-		for _, id := range m.unsettled.due() {
-			if m.sessions.writers(id) > 0 {
-				m.unsettled.forget(id) // its last writer's leaving notes it again
+		for _, id := range l.openTails.due() {
+			if l.sessions.writers(id) > 0 {
+				l.openTails.forget(id) // its last writer's leaving notes it again
 				continue
 			}
 			g.Go(func() error {
-				if err := m.settleTail(ctx, id); err != nil {
-					m.log.Debug("tail not settled yet", "inode", uint64(id), "error", err)
-					m.unsettled.later(id)
+				if err := l.finalizeTail(ctx, id); err != nil {
+					l.log.Debug("tail not settled yet", "inode", uint64(id), "error", err)
+					l.openTails.later(id)
 				} else {
-					m.unsettled.forget(id)
+					l.openTails.forget(id)
 				}
 				return nil
 			})
@@ -289,82 +289,82 @@ func (m *leader) settleLoop(ctx context.Context) {
 	}
 }
 
-// settleTail records the length of a file whose writers have gone. They may have gone without a
+// finalizeTail records the length of a file whose writers have gone. They may have gone without a
 // word and still be writing, so first it is fenced: what is acknowledged after that has asked the
 // master where to write, and with that opened the tail again.
-func (m *leader) settleTail(ctx context.Context, id dfs.InodeID) error {
-	patient, cancel := context.WithTimeout(ctx, settlePatience)
+func (l *leader) finalizeTail(ctx context.Context, id dfs.InodeID) error {
+	limited, cancel := context.WithTimeout(ctx, finalizeTimeout)
 	defer cancel()
-	n, err := m.inode(id)
+	n, err := l.inode(id)
 	if err == nil {
-		err = m.fenceable(id, &n)
+		err = l.fenceable(id, &n)
 	}
 	if err == nil || errors.Is(err, dfserr.ErrStaleInode) {
 		// It may have been written behind, to any chunk. Its writer needs answers to come to an
 		// end. Also if it has gone meanwhile: the right does not go by itself.
-		err = m.endBehind(patient, id, &n)
+		err = l.recallWrite(limited, id, &n)
 	}
 	if err != nil {
 		return err
 	}
 	// A truncation that is under way has the chunk cut after it has told the length: until then the
 	// chunk has what is to go.
-	moved, err := m.ends.move(patient, id)
+	moved, err := l.ends.move(limited, id)
 	if err != nil {
 		return err
 	}
 	defer moved()
-	done, ok := m.sessions.beginClosing(id)
+	done, ok := l.sessions.beginClosing(id)
 	if !ok {
-		if m.sessions.writers(id) > 0 {
+		if l.sessions.writers(id) > 0 {
 			return nil
 		}
 		return dfserr.Errorf(dfserr.ErrBusy, "inode %d: somebody is told where to write", id)
 	}
 	defer done()
-	n, err = m.inode(id)
+	n, err = l.inode(id)
 	if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
 		return err
 	}
 	if err != nil || !n.TailOpen || n.Chunks == 0 {
-		m.sessions.forgetSole(id)
+		l.sessions.forgetSole(id)
 		return nil
 	}
-	end, err := m.fenceFile(patient, id)
+	end, err := l.fenceFile(limited, id)
 	if err != nil {
 		return err
 	}
 	// As of now: it may have been cut while it was being fenced. If it is from here on, the last
 	// chunk has not the version any more that the command names.
-	if n, err = m.inode(id); err != nil {
+	if n, err = l.inode(id); err != nil {
 		return err
 	}
 	// Chunks that were not in use, before an empty last one, hold what was written last.
-	length, err := m.exactLength(patient, id, &n, false)
+	length, err := l.exactLength(limited, id, &n, false)
 	if err != nil && !errors.Is(err, dfserr.ErrStaleVersion) {
 		return err
 	}
 	end.Length = max(end.GetLength(), length)
 	// Without a limit: until the outcome is known nobody may be told where to write.
-	_, err = m.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_SettleTail{SettleTail: end}})
+	_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_SettleTail{SettleTail: end}})
 	if err == nil {
-		m.sessions.forgetSole(id)
+		l.sessions.forgetSole(id)
 	}
 	return err
 }
 
 // fenceable says what keeps a file with an open tail from being fenced for the time being: a chunk
 // in use without a replica on a server that is alive.
-func (m *leader) fenceable(id dfs.InodeID, n *namespace.Inode) error {
+func (l *leader) fenceable(id dfs.InodeID, n *namespace.Inode) error {
 	if !n.TailOpen {
 		return nil
 	}
-	list, _, err := m.chunksInUse(id, n)
+	list, _, err := l.chunksInUse(id, n)
 	if err != nil {
 		return err
 	}
 	for _, c := range list {
-		if !m.replicas.Reachable(c) {
+		if !l.replicas.Reachable(c) {
 			return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s of inode %d", c, id)
 		}
 	}
@@ -373,9 +373,9 @@ func (m *leader) fenceable(id dfs.InodeID, n *namespace.Inode) error {
 
 // chunksInUse returns the chunks of a file whose primaries may take writes without asking, and the
 // last one, 0 when there is none.
-func (m *leader) chunksInUse(id dfs.InodeID, n *namespace.Inode) (list []dfs.ChunkID, last dfs.ChunkID, err error) {
-	list = m.replicas.Unsynced(id)
-	last, ok, err := m.fileChunk(id, n.Chunks-1)
+func (l *leader) chunksInUse(id dfs.InodeID, n *namespace.Inode) (list []dfs.ChunkID, last dfs.ChunkID, err error) {
+	list = l.replicas.Unsynced(id)
+	last, ok, err := l.fileChunk(id, n.Chunks-1)
 	if err == nil && ok && !slices.Contains(list, last) {
 		list = append(list, last)
 	}
@@ -387,35 +387,35 @@ func (m *leader) chunksInUse(id dfs.InodeID, n *namespace.Inode) (list []dfs.Chu
 // get new versions that are made effective; the others get theirs with their next leases
 // (AcquireLease). The result names the last chunk, if it is still there, and says where the file
 // ends at least.
-func (m *leader) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleTailCommand, error) {
+func (l *leader) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleTailCommand, error) {
 	end := &dfsv1.SettleTailCommand{Inode: uint64(id)}
-	n, err := m.inode(id)
+	n, err := l.inode(id)
 	if errors.Is(err, dfserr.ErrStaleInode) || err == nil && n.Chunks == 0 {
 		return end, nil
 	}
 	if err == nil && n.Chunks > 1 {
-		_, err = m.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_FenceFile{FenceFile: &dfsv1.FenceFileCommand{Inode: uint64(id)}}})
+		_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_FenceFile{FenceFile: &dfsv1.FenceFileCommand{Inode: uint64(id)}}})
 	}
 	if err == nil {
-		err = m.replicas.OutlastFormer(ctx) // until then primaries may go on
+		err = l.replicas.OutlastFormer(ctx) // until then primaries may go on
 	}
 	if err != nil {
 		return nil, err
 	}
-	list, last, err := m.chunksInUse(id, &n)
+	list, last, err := l.chunksInUse(id, &n)
 	if err != nil {
 		return nil, err
 	}
 	var mu sync.Mutex // guards end
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(settleParallel)
+	g.SetLimit(finalizeParallel)
 	for _, c := range list {
 		g.Go(func() error {
-			r, length, err := m.replicas.Fence(ctx, c)
+			r, length, err := l.replicas.Fence(ctx, c)
 			if isGone(err) {
 				return nil
 			}
-			if err != nil && !m.replicas.LostByAll(ctx, c, &r, err) {
+			if err != nil && !l.replicas.LostByAll(ctx, c, &r, err) {
 				return err
 			}
 			mu.Lock()

@@ -77,9 +77,9 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 	cmd := &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Create{Create: r}}
 	if r.GetTruncate() {
 		var release func()
-		ctx, release = l.lasting(ctx)
+		ctx, release = l.termContext(ctx)
 		defer release()
-		if _, err := l.endBehindOf(ctx, cmd); err != nil {
+		if _, err := l.recallWriteByName(ctx, cmd); err != nil {
 			return nil, err
 		}
 	}
@@ -109,14 +109,14 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 	}
 	if r.GetMode()&namespace.TypeMask != namespace.TypeDir {
 		var done func()
-		ctx, done = l.offerNames(ctx, r.GetHeader(), dfs.InodeID(r.GetParent().GetInode()))
+		ctx, done = l.offerDirDelegation(ctx, r.GetHeader(), dfs.InodeID(r.GetParent().GetInode()))
 		defer done()
 	} // else the right is on the new directory, of which nobody knows
-	since, before := l.sessions.toldSoFar(), l.db.Applied()
+	since, before := l.sessions.writerMark(), l.db.Applied()
 	res, err := l.proposeAll(ctx, cmd)
 	for errors.Is(err, dfserr.ErrBusy) {
 		// Another file has got the name meanwhile.
-		found, ferr := l.endBehindOf(ctx, cmd)
+		found, ferr := l.recallWriteByName(ctx, cmd)
 		if ferr != nil || !found {
 			return nil, cmp.Or(ferr, err)
 		}
@@ -131,7 +131,7 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 		if err := l.sessions.openNamed(session, id, true, r.GetHandle()); err != nil {
 			return nil, err
 		}
-		if err := l.endBehind(ctx, id, nil); err != nil {
+		if err := l.recallWrite(ctx, id, nil); err != nil {
 			l.sessions.endOpen(session, id, true, r.GetHandle(), false)
 			return nil, err
 		}
@@ -151,10 +151,10 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 	return reply, err
 }
 
-// endBehindOf returns when nobody writes the file behind that a create is about to cut, and says so
+// recallWriteByName returns when nobody writes the file behind that a create is about to cut, and says so
 // in its command: what has been written before must not come after the cut. found is false when
 // nothing is found under the name.
-func (l *leader) endBehindOf(ctx context.Context, cmd *dfsv1.Command) (found bool, err error) {
+func (l *leader) recallWriteByName(ctx context.Context, cmd *dfsv1.Command) (found bool, err error) {
 	v, err := l.read(ctx, 0)
 	if err != nil {
 		return false, err
@@ -170,7 +170,7 @@ func (l *leader) endBehindOf(ctx context.Context, cmd *dfsv1.Command) (found boo
 		return false, nil // the command itself finds out why
 	}
 	cmd.BehindEnded = uint64(n.BehindAt)
-	return true, l.endAllBehind(ctx, id, &n)
+	return true, l.recallAllWrites(ctx, id, &n)
 }
 
 func (l *leader) createReply(ctx context.Context, session dfs.SessionID, res *dfsv1.Result) (*dfsv1.OpenReply, error) {
@@ -235,7 +235,7 @@ func (l *leader) remove(ctx context.Context, r *dfsv1.RemoveRequest) (*dfsv1.Rem
 	}
 	files, removed := r.GetFiles(), r.GetRemoved()
 	r.Files, r.Removed = nil, nil // they do not go into the log
-	ctx, done := l.offerNames(ctx, r.GetHeader(), dfs.InodeID(r.GetParent().GetInode()))
+	ctx, done := l.offerDirDelegation(ctx, r.GetHeader(), dfs.InodeID(r.GetParent().GetInode()))
 	defer done()
 	cmd := &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Remove{Remove: r}}
 	defer l.offerTree(cmd, removed)()
@@ -280,11 +280,11 @@ func (l *leader) setAttr(ctx context.Context, r *dfsv1.SetAttrRequest) (*dfsv1.A
 	freezes := namespace.Flags(r.GetFlags())&namespace.Immutable != 0
 	if freezes {
 		var release func()
-		ctx, release = l.lasting(ctx) // or writers would go on under the flag
+		ctx, release = l.termContext(ctx) // or writers would go on under the flag
 		defer release()
 		// What has been acknowledged lands first.
 		if id, n, err := l.resolve(ctx, r.GetHeader(), r.GetRef()); err == nil && n.IsRegular() {
-			if err := l.endAllBehind(ctx, id, &n); err != nil {
+			if err := l.recallAllWrites(ctx, id, &n); err != nil {
 				return nil, err
 			}
 		}
@@ -314,7 +314,7 @@ func checkXattr(h *dfsv1.MutationHeader, ref *dfsv1.Ref, name []byte) error {
 
 // accessed records access times. On a disk that is nearly full they are let go.
 func (l *leader) accessed(ctx context.Context, r *dfsv1.AccessedRequest) (*dfsv1.AccessedReply, error) {
-	if len(r.GetAccesses()) == 0 || l.room() != nil {
+	if len(r.GetAccesses()) == 0 || l.checkSpace() != nil {
 		return &dfsv1.AccessedReply{Index: uint64(l.db.Applied())}, nil
 	}
 	if len(r.GetAccesses()) > fsm.MaxAccesses {
@@ -365,7 +365,7 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 	if r.GetLength() > dfs.MaxFileLength {
 		return nil, dfserr.Errorf(dfserr.ErrFileTooLarge, "truncate to %d, the limit is %d", r.GetLength(), dfs.MaxFileLength)
 	}
-	ctx, release := l.lasting(ctx)
+	ctx, release := l.termContext(ctx)
 	defer release()
 	ref := r.GetRef()
 	if r.GetHandleInode() != 0 {
@@ -377,11 +377,11 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 	}
 	if resolveErr == nil {
 		// Before the end moves, which the writes of another may have to wait for.
-		end := l.endBehind
+		end := l.recallWrite
 		if first, ok, err := l.firstChunk(id); err != nil {
 			return nil, err
 		} else if !ok || first*n.ChunkSize() >= r.GetLength() {
-			end = l.endAllBehind
+			end = l.recallAllWrites
 		}
 		if err := end(ctx, id, &n); err != nil {
 			return nil, err
@@ -414,7 +414,7 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 		if !errors.Is(err, dfserr.ErrBusy) {
 			break
 		}
-		if err := l.makeCut(ctx, id, r.GetLength()); err != nil {
+		if err := l.applyTruncation(ctx, id, r.GetLength()); err != nil {
 			return nil, err
 		}
 		if n, err = l.inode(id); err != nil {
@@ -426,7 +426,7 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 	}
 	id = dfs.InodeID(res.GetAttr().GetInode())
 	if res.GetAttr().GetChunks() > 0 {
-		if err := l.makeCut(ctx, id, r.GetLength()); err != nil {
+		if err := l.applyTruncation(ctx, id, r.GetLength()); err != nil {
 			return nil, err
 		}
 	}
@@ -447,8 +447,8 @@ func (l *leader) resolve(ctx context.Context, h *dfsv1.MutationHeader, ref *dfsv
 	return v.Resolve(fsm.CallerOf(h.GetCaller()), fsm.RefOf(ref))
 }
 
-// makeCut has the cut made that is pending on the chunk in which length falls, if any.
-func (l *leader) makeCut(ctx context.Context, id dfs.InodeID, length int64) error {
+// applyTruncation has the cut made that is pending on the chunk in which length falls, if any.
+func (l *leader) applyTruncation(ctx context.Context, id dfs.InodeID, length int64) error {
 	n, err := l.inode(id)
 	if errors.Is(err, dfserr.ErrStaleInode) {
 		return nil

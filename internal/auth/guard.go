@@ -18,15 +18,15 @@ import (
 
 // Visitor is who is at the other end of a connection.
 type Visitor struct {
-	Identity Identity  // zero: unknown
-	Member   string    // the identity as text
-	Users    Users     // on whose behalf it may ask, and for what
-	Admitted Admission // the member whose admission lets it in; of a machine's user the machine
-	Plain    bool      // the connection is not encrypted
-	guest    bool      // a machine has let it in, for a day
-	refusal  error     // why the certificate proves nothing; nil: it counts between the two instants
-	from     time.Time
-	until    time.Time
+	Identity    Identity  // zero: unknown
+	Member      string    // the identity as text
+	Users       Users     // on whose behalf it may ask, and for what
+	Admitted    Admission // the member whose admission lets it in; of a machine's user the machine
+	Plain       bool      // the connection is not encrypted
+	machineUser bool      // a machine has let it in, for a day
+	refusal     error     // why the certificate proves nothing; nil: it counts between the two instants
+	from        time.Time
+	until       time.Time
 }
 
 // Limited reports whether the visitor may ask on behalf of some users only, only read, or only
@@ -60,8 +60,8 @@ type Guard struct {
 	plain bool
 	least atomic.Pointer[map[Admission]uint64]
 
-	mu   sync.Mutex
-	here map[*Visitor]func() // guarded by mu: who was a member when he connected, and what closes the connection
+	mu    sync.Mutex
+	conns map[*Visitor]func() // guarded by mu: who was a member when he connected, and what closes the connection
 }
 
 // Admission is a name that is given out again and again.
@@ -73,7 +73,7 @@ type Admission struct {
 // NewGuard returns the Guard of a holder's server. With plain, connections that are not encrypted
 // may call everything.
 func NewGuard(h *Holder, plain bool) *Guard {
-	return &Guard{holder: h, plain: plain, here: map[*Visitor]func(){}}
+	return &Guard{holder: h, plain: plain, conns: map[*Visitor]func(){}}
 }
 
 // Expel refuses certificates of the names in least from now on when their admission is lower than
@@ -83,7 +83,7 @@ func (g *Guard) Expel(least map[Admission]uint64) {
 	g.least.Store(&least)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for v, end := range g.here {
+	for v, end := range g.conns {
 		if g.admitted(v) != nil {
 			end()
 		}
@@ -92,11 +92,11 @@ func (g *Guard) Expel(least map[Admission]uint64) {
 
 // Greet finds out who connects; it returns a *Visitor.
 func (g *Guard) Greet(state *tls.ConnectionState, end func()) any {
-	v := g.visitor(state)
+	v := g.identify(state)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.admitted(v) == nil { // others have no call to end, only an answer to read
-		g.here[v] = end
+		g.conns[v] = end
 	}
 	return v
 }
@@ -105,10 +105,10 @@ func (g *Guard) Greet(state *tls.ConnectionState, end func()) any {
 func (g *Guard) Left(who any) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	delete(g.here, who.(*Visitor))
+	delete(g.conns, who.(*Visitor))
 }
 
-func (g *Guard) visitor(state *tls.ConnectionState) *Visitor {
+func (g *Guard) identify(state *tls.ConnectionState) *Visitor {
 	v := &Visitor{}
 	switch {
 	case state == nil:
@@ -118,14 +118,14 @@ func (g *Guard) visitor(state *tls.ConnectionState) *Visitor {
 		v.refusal = dfserr.Errorf(dfserr.ErrNoAccess, "cluster %s takes a certificate: 'dfs login' gets one for a token from 'dfs admin token client NAME'", g.holder.Identity().Cluster)
 	default:
 		cert := state.PeerCertificates[0]
-		if v.refusal = checkMade(g.holder.now.Load().ca, cert, x509.ExtKeyUsageClientAuth); v.refusal == nil {
+		if v.refusal = checkIssued(g.holder.current.Load().ca, cert, x509.ExtKeyUsageClientAuth); v.refusal == nil {
 			v.Identity, v.refusal = IdentityOf(cert)
 		}
 		if v.refusal == nil {
 			v.Member = v.Identity.String()
 			v.Users, v.refusal = ParseUsers(v.Identity.Users)
 			v.Admitted = admittedBy(cert, v.Identity)
-			v.guest = v.Users.Groups != nil && cert.NotAfter.Sub(cert.NotBefore) <= backdated+userLife
+			v.machineUser = v.Users.Groups != nil && cert.NotAfter.Sub(cert.NotBefore) <= backdated+userLife
 		}
 		v.from, v.until = cert.NotBefore, cert.NotAfter
 	}
@@ -135,7 +135,7 @@ func (g *Guard) visitor(state *tls.ConnectionState) *Visitor {
 // Master returns nil when a connection comes from another master of the cluster. Errors wrap
 // ErrNoAccess.
 func (g *Guard) Master(state *tls.ConnectionState) error {
-	v := g.visitor(state)
+	v := g.identify(state)
 	if err := cmp.Or(v.known(time.Now()), g.admitted(v)); err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (v *Visitor) known(now time.Time) error {
 	switch i := v.Identity; {
 	case v.refusal != nil:
 		return v.refusal
-	case now.After(v.until) && v.guest:
+	case now.After(v.until) && v.machineUser:
 		return dfserr.Errorf(dfserr.ErrNoAccess, "the access of a user of %s %s ended on %s: %s", v.Admitted.Role, v.Admitted.Name, v.until.Format(time.DateTime), askMachine)
 	case now.After(v.until):
 		return dfserr.Errorf(dfserr.ErrNoAccess, "the access of %s %s ended on %s: %s",
@@ -233,9 +233,9 @@ func (g *Guard) Covers(services map[string]grpc.ServiceInfo) error {
 // askMachine says how a machine's user gets another certificate.
 const askMachine = "a mount on that machine gives another, to whom the machine still knows"
 
-// renewable is for how long after its end a certificate can be renewed. What lies on a disk that
+// renewalGrace is for how long after its end a certificate can be renewed. What lies on a disk that
 // was given away must not let anybody in for ever. A chunkserver's always can: it has data.
-const renewable = 90 * 24 * time.Hour
+const renewalGrace = 90 * 24 * time.Hour
 
 // Renews returns whose certificate a Visitor may have renewed: its own, also for a while after its
 // end, or when it is not valid yet because a clock was wrong. A machine's user asks the machine.
@@ -246,9 +246,9 @@ func (g *Guard) Renews(who any) (Identity, error) {
 		return Identity{}, dfserr.Errorf(dfserr.ErrNoAccess, "a certificate is renewed for who has one")
 	case v.refusal != nil:
 		return Identity{}, v.refusal
-	case v.guest:
+	case v.machineUser:
 		return Identity{}, dfserr.Errorf(dfserr.ErrNoAccess, "a user of %s %s renews no certificate: %s", v.Admitted.Role, v.Admitted.Name, askMachine)
-	case v.Identity.Role != Chunkserver && now.After(v.until.Add(renewable)):
+	case v.Identity.Role != Chunkserver && now.After(v.until.Add(renewalGrace)):
 		return Identity{}, v.known(now)
 	}
 	return v.Identity, g.admitted(v)

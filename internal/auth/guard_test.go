@@ -460,8 +460,8 @@ func TestOldCluster(t *testing.T) {
 	}
 }
 
-// TestMastersAlone: what masters say to one another is for nobody else.
-func TestMastersAlone(t *testing.T) {
+// TestMastersOnly: what masters say to one another is for nobody else.
+func TestMastersOnly(t *testing.T) {
 	now := time.Now()
 	other, err := auth.NewCA(1, now)
 	if err != nil {

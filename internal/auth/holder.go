@@ -30,7 +30,7 @@ type credential struct {
 
 // Holder has one identity and proves it. Its certificate can be replaced while connections are made
 // with it: every listener and dialler asks for the newest. Safe for concurrent use.
-type Holder struct{ now atomic.Pointer[credential] }
+type Holder struct{ current atomic.Pointer[credential] }
 
 // NewHolder returns the holder of a certificate (in DER), which belongs to key and was made by ca
 // (in DER). Errors wrap ErrInvalid.
@@ -64,45 +64,47 @@ func newHolder(key *ecdsa.PrivateKey, leaf, root *x509.Certificate) (*Holder, er
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "the certificate of %s is not one of its cluster's CA: %v", identity, err)
 	}
 	h := &Holder{}
-	h.now.Store(c)
+	h.current.Store(c)
 	return h, nil
 }
 
 // Replace goes on with what o holds: a renewed certificate, or, of who only dials, that of another
 // admission to the same cluster. Errors wrap ErrInvalid.
 func (h *Holder) Replace(o *Holder) error {
-	next, before := o.now.Load(), h.now.Load()
+	next, before := o.current.Load(), h.current.Load()
 	dials := !next.identity.Role.serves() && !before.identity.Role.serves()
 	if next.identity != before.identity && !(dials && next.identity.Cluster == before.identity.Cluster) {
 		return dfserr.Errorf(dfserr.ErrInvalid, "certificate of %s in place of %s", next.identity, before.identity)
 	}
-	h.now.Store(next)
+	h.current.Store(next)
 	return nil
 }
 
 // Same reports whether both have the same certificate.
-func (h *Holder) Same(o *Holder) bool { return h.now.Load().cert.Equal(o.now.Load().cert) }
+func (h *Holder) Same(o *Holder) bool { return h.current.Load().cert.Equal(o.current.Load().cert) }
 
 // Held tells the certificate that the holder has now from any other that it has had, or will have.
-func (h *Holder) Held() any { return h.now.Load() }
+func (h *Holder) Held() any { return h.current.Load() }
 
 // Identity returns who the holder is.
-func (h *Holder) Identity() Identity { return h.now.Load().identity }
+func (h *Holder) Identity() Identity { return h.current.Load().identity }
 
 // Users returns on whose behalf the holder may ask, and for what. It is shared.
-func (h *Holder) Users() Users { return h.now.Load().users }
+func (h *Holder) Users() Users { return h.current.Load().users }
 
 // Validity returns from when until when the certificate counts.
 func (h *Holder) Validity() (from, until time.Time) {
-	c := h.now.Load()
+	c := h.current.Load()
 	return c.cert.NotBefore, c.cert.NotAfter
 }
 
 // Ends returns when the certificate ends.
-func (h *Holder) Ends() time.Time { return h.now.Load().cert.NotAfter }
+func (h *Holder) Ends() time.Time { return h.current.Load().cert.NotAfter }
 
 // Authority returns the hash of the key of the CA that has made the certificate.
-func (h *Holder) Authority() KeyHash { return sha256.Sum256(h.now.Load().ca.RawSubjectPublicKeyInfo) }
+func (h *Holder) Authority() KeyHash {
+	return sha256.Sum256(h.current.Load().ca.RawSubjectPublicKeyInfo)
+}
 
 // Due reports whether the certificate is to be renewed: once between half and two thirds of its
 // life have passed, share, from 0 to 1, says when in between, so that not everybody comes at once;
@@ -116,7 +118,7 @@ func (h *Holder) Due(now time.Time, share float64) bool {
 // Marshal returns key, certificate and the CA's certificate, in PEM. One text has all of it, so
 // that a file with it can be replaced whole.
 func (h *Holder) Marshal() ([]byte, error) {
-	c := h.now.Load()
+	c := h.current.Load()
 	key, err := x509.MarshalPKCS8PrivateKey(c.key)
 	if err != nil {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "write the key of %s: %v", c.identity, err)

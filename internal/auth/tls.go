@@ -20,22 +20,22 @@ func (h *Holder) Server() *tls.Config {
 		MinVersion:             tls.VersionTLS13,
 		ClientAuth:             tls.RequestClientCert,
 		SessionTicketsDisabled: true, // connections last
-		GetCertificate:         func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return h.now.Load().certificate(), nil },
+		GetCertificate:         func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return h.current.Load().certificate(), nil },
 	}
 }
 
 // Client returns what is needed to dial once the server that has a name: MasterName, or a
 // chunkserver's "ID.chunkserver".
 func (h *Holder) Client(name string) *tls.Config {
-	c := h.now.Load()
+	c := h.current.Load()
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: name, RootCAs: c.roots,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return c.certificate(), nil },
 	}
 }
 
-// checkMade returns an error unless the CA has made the certificate for a use, whenever it counts.
-func checkMade(ca, cert *x509.Certificate, use x509.ExtKeyUsage) error {
+// checkIssued returns an error unless the CA has made the certificate for a use, whenever it counts.
+func checkIssued(ca, cert *x509.Certificate, use x509.ExtKeyUsage) error {
 	if err := cert.CheckSignatureFrom(ca); err != nil {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of %q is of another cluster: %v", cert.Subject.CommonName, err)
 	}
@@ -61,7 +61,7 @@ func checkMaster(certs []*x509.Certificate, ca KeyHash) error {
 	if len(certs) != 2 || sha256.Sum256(certs[1].RawSubjectPublicKeyInfo) != ca {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "whoever answers is not of the cluster that made the token: check the address")
 	}
-	if err := checkMade(certs[1], certs[0], x509.ExtKeyUsageServerAuth); err != nil {
+	if err := checkIssued(certs[1], certs[0], x509.ExtKeyUsageServerAuth); err != nil {
 		return err
 	}
 	if err := certs[0].VerifyHostname(MasterName); err != nil {

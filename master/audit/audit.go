@@ -45,13 +45,13 @@ type Config struct {
 }
 
 const (
-	// gatherFor is how long events are gathered before they are written together.
-	gatherFor = 100 * time.Millisecond
-	// tryEvery is how often a file that could not be written is tried again while there are no
+	// batchDelay is how long events are gathered before they are written together.
+	batchDelay = 100 * time.Millisecond
+	// retryEvery is how often a file that could not be written is tried again while there are no
 	// events.
-	tryEvery = time.Second
-	// writeAtOnce is how many bytes of lines are written in one go.
-	writeAtOnce = 64 << 10
+	retryEvery = time.Second
+	// flushBytes is how many bytes of lines are written in one go.
+	flushBytes = 64 << 10
 )
 
 // Log is an audit log. Its methods are safe for concurrent use.
@@ -98,13 +98,13 @@ func (l *Log) run() {
 		if batch.last {
 			return
 		}
-		wait.Reset(tryEvery)
+		wait.Reset(retryEvery)
 		select {
-		case <-l.queue.some:
+		case <-l.queue.nonEmpty:
 		case <-wait.C:
 			continue
 		}
-		wait.Reset(gatherFor)
+		wait.Reset(batchDelay)
 		select {
 		case <-l.queue.urgent:
 		case <-wait.C:
@@ -120,7 +120,7 @@ func (l *Log) write(b batch) {
 		for i := range block {
 			l.lines = block[i].appendLine(l.lines, &l.paths)
 			l.count++
-			if len(l.lines) >= writeAtOnce {
+			if len(l.lines) >= flushBytes {
 				l.flush()
 			}
 		}

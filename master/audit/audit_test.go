@@ -63,16 +63,16 @@ func TestCloseWritesAll(t *testing.T) {
 	}
 }
 
-// TestNobodyWaits: while the log hangs, events are taken until the queue is full, and then counted;
+// TestAddNeverBlocks: while the log hangs, events are taken until the queue is full, and then counted;
 // the file says how many are missing, and where.
-func TestNobodyWaits(t *testing.T) {
+func TestAddNeverBlocks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := newTree()
 		tree.block = make(chan struct{})
 		l, name := open(t, tree)
 		l.queue.limit = 1 << 20
 		l.Add(Event{Src: inode(5)})
-		time.Sleep(gatherFor)
+		time.Sleep(batchDelay)
 		synctest.Wait() // the log waits for the tree now
 		const added = 1000
 		long := strings.Repeat("x", 4000)
@@ -81,7 +81,7 @@ func TestNobodyWaits(t *testing.T) {
 		}
 		l.Add(Event{Op: "small"}) // it would fit, and hide where others are missing
 		close(tree.block)
-		time.Sleep(gatherFor)
+		time.Sleep(batchDelay)
 		synctest.Wait()
 		l.Add(Event{Op: "after", Src: path("/")})
 		if err := l.Close(); err != nil {
@@ -109,7 +109,7 @@ func TestWrittenSoon(t *testing.T) {
 		synctest.Wait()
 		for i := range int64(3) {
 			l.Add(Event{Op: "stat"})
-			time.Sleep(gatherFor)
+			time.Sleep(batchDelay)
 			synctest.Wait()
 			if there, _ := count(t, name); there != i+1 {
 				t.Errorf("%d lines after %d events", there, i+1)
@@ -119,12 +119,12 @@ func TestWrittenSoon(t *testing.T) {
 			t.Fatal(err)
 		}
 		l.Add(Event{Op: "stat"})
-		time.Sleep(gatherFor)
+		time.Sleep(batchDelay)
 		synctest.Wait()
 		if err := os.Remove(name); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(tryEvery)
+		time.Sleep(retryEvery)
 		synctest.Wait()
 		if there, missing := count(t, name); there != 0 || missing != 1 {
 			t.Errorf("%d lines and %d missing once the file can be written again", there, missing)

@@ -28,7 +28,7 @@ func BenchmarkAdd(b *testing.B) {
 func BenchmarkLine(b *testing.B) {
 	r := newResolver(newTree())
 	for i, name := range []string{"user", "ann", "data", "2027", "03"} {
-		r.put(dfs.InodeID(i+2), place{dfs.InodeID(i + 1), name})
+		r.put(dfs.InodeID(i+2), dentry{dfs.InodeID(i + 1), name})
 	}
 	e := ordinary(named(6, "report.txt"))
 	var line []byte
@@ -46,6 +46,6 @@ func BenchmarkList(b *testing.B) {
 	b.ReportAllocs()
 	for id := dfs.InodeID(2); b.Loop(); id++ {
 		binary.LittleEndian.PutUint64(name[7:], uint64(id))
-		r.put(id, place{1, string(name)})
+		r.put(id, dentry{1, string(name)})
 	}
 }

@@ -49,19 +49,19 @@ type Path struct {
 // Text returns a Path that is written as it is.
 func Text(s string) Path { return Path{Below: []byte(s)} }
 
-// place returns the name in a directory that a path is, if it is just that.
-func (p *Path) place() (place, bool) {
+// dentry returns the name in a directory that a path is, if it is just that.
+func (p *Path) dentry() (dentry, bool) {
 	name := p.Name
 	if len(p.Below) > 0 {
 		if len(name) > 0 {
-			return place{}, false
+			return dentry{}, false
 		}
 		name = p.Below
 	}
 	if p.Inode == 0 || dfs.CheckName(name) != nil {
-		return place{}, false
+		return dentry{}, false
 	}
-	return place{p.Inode, string(name)}, true
+	return dentry{p.Inode, string(name)}, true
 }
 
 // Effect is what has become of the names of a call.

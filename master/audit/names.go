@@ -2,8 +2,8 @@ package audit
 
 import "dfs/internal/dfs"
 
-// place is a name in a directory.
-type place struct {
+// dentry is a name in a directory.
+type dentry struct {
 	dir  dfs.InodeID
 	name string
 }
@@ -16,8 +16,8 @@ type names struct {
 }
 
 type generation struct {
-	places map[dfs.InodeID]place
-	inodes map[place]dfs.InodeID
+	dentries map[dfs.InodeID]dentry
+	inodes   map[dentry]dfs.InodeID
 }
 
 func newNames(limit int) names {
@@ -25,28 +25,28 @@ func newNames(limit int) names {
 }
 
 func newGeneration() generation {
-	return generation{places: map[dfs.InodeID]place{}, inodes: map[place]dfs.InodeID{}}
+	return generation{dentries: map[dfs.InodeID]dentry{}, inodes: map[dentry]dfs.InodeID{}}
 }
 
 // clear keeps the memory: to grow again would cost as much as all else.
 func (g generation) clear() {
-	clear(g.places)
+	clear(g.dentries)
 	clear(g.inodes)
 }
 
 func (g generation) drop(id dfs.InodeID) {
-	if p, ok := g.places[id]; ok {
-		delete(g.places, id)
+	if p, ok := g.dentries[id]; ok {
+		delete(g.dentries, id)
 		delete(g.inodes, p)
 	}
 }
 
 // at returns the name of an inode.
-func (n *names) at(id dfs.InodeID) (place, bool) {
-	if p, ok := n.young.places[id]; ok {
+func (n *names) at(id dfs.InodeID) (dentry, bool) {
+	if p, ok := n.young.dentries[id]; ok {
 		return p, true
 	}
-	p, ok := n.old.places[id]
+	p, ok := n.old.dentries[id]
 	if ok {
 		n.put(id, p)
 	}
@@ -54,7 +54,7 @@ func (n *names) at(id dfs.InodeID) (place, bool) {
 }
 
 // in returns the inode that a name stands for, 0 when that is not known.
-func (n *names) in(p place) dfs.InodeID {
+func (n *names) in(p dentry) dfs.InodeID {
 	if id, ok := n.young.inodes[p]; ok {
 		return id
 	}
@@ -62,19 +62,19 @@ func (n *names) in(p place) dfs.InodeID {
 }
 
 // put notes that a name stands for an inode.
-func (n *names) put(id dfs.InodeID, p place) {
-	if n.young.places[id] == p {
+func (n *names) put(id dfs.InodeID, p dentry) {
+	if n.young.dentries[id] == p {
 		return
 	}
 	n.drop(id)
 	if other := n.in(p); other != 0 {
 		n.drop(other)
 	}
-	if len(n.young.places) >= n.half {
+	if len(n.young.dentries) >= n.half {
 		n.old, n.young = n.young, n.old
 		n.young.clear()
 	}
-	n.young.places[id], n.young.inodes[p] = p, id
+	n.young.dentries[id], n.young.inodes[p] = p, id
 }
 
 // drop forgets an inode.

@@ -19,28 +19,28 @@ type Tree interface {
 const (
 	// namesKept is how many names are remembered. They take some 25 MB.
 	namesKept = 1 << 17
-	// looksPerDir bounds how many names are looked at to find a directory, and looksPerSecond all
+	// scanPerDir bounds how many names are looked at to find a directory, and looksPerSecond all
 	// that in a second: the master has better things to do.
-	looksPerDir    = 10_000
-	looksPerSecond = 50_000
+	scanPerDir    = 10_000
+	scanPerSecond = 50_000
 	// pathBytes is how long a path may get that begins at the root. What is above is left out.
 	pathBytes = 2 * dfs.PathMax
 )
 
 // resolver finds paths.
 type resolver struct {
-	tree   Tree
-	names  names
-	lost   map[dfs.InodeID]struct{} // inodes that were looked for in vain; at most namesKept
-	second int64                    // in which looked counts
-	looked int
+	tree     Tree
+	names    names
+	notFound map[dfs.InodeID]struct{} // inodes that were looked for in vain; at most namesKept
+	second   int64                    // in which looked counts
+	looked   int
 
 	above []string // scratch: names from an inode up
 	text  []byte   // scratch: what find returns
 }
 
 func newResolver(t Tree) resolver {
-	return resolver{tree: t, names: newNames(namesKept), lost: map[dfs.InodeID]struct{}{}}
+	return resolver{tree: t, names: newNames(namesKept), notFound: map[dfs.InodeID]struct{}{}}
 }
 
 // begin tells the time.
@@ -89,76 +89,76 @@ func (r *resolver) appendDir(id dfs.InodeID) {
 }
 
 // where returns the name of an inode, from memory or from the tree.
-func (r *resolver) where(id dfs.InodeID) (place, bool) {
+func (r *resolver) where(id dfs.InodeID) (dentry, bool) {
 	if p, ok := r.names.at(id); ok {
 		return p, true
 	}
-	if _, ok := r.lost[id]; ok {
-		return place{}, false
+	if _, ok := r.notFound[id]; ok {
+		return dentry{}, false
 	}
-	limit := min(looksPerDir, looksPerSecond-r.looked)
+	limit := min(scanPerDir, scanPerSecond-r.looked)
 	if limit <= 0 {
-		return place{}, false
+		return dentry{}, false
 	}
 	parent, name, looked, ok := r.tree.NameOf(id, limit)
 	r.looked += looked + 1
 	if ok {
-		p := place{parent, name}
+		p := dentry{parent, name}
 		r.names.put(id, p)
 		return p, true
 	}
-	if limit == looksPerDir {
+	if limit == scanPerDir {
 		r.giveUp(id)
 	}
-	return place{}, false
+	return dentry{}, false
 }
 
 // giveUp has an inode looked for no more, until an event tells where it is.
 func (r *resolver) giveUp(id dfs.InodeID) {
-	if len(r.lost) >= namesKept {
-		clear(r.lost)
+	if len(r.notFound) >= namesKept {
+		clear(r.notFound)
 	}
-	r.lost[id] = struct{}{}
+	r.notFound[id] = struct{}{}
 }
 
 // put notes where an inode is.
-func (r *resolver) put(id dfs.InodeID, p place) {
+func (r *resolver) put(id dfs.InodeID, p dentry) {
 	if id == 0 || id == dfs.RootInode {
 		return
 	}
-	delete(r.lost, id)
+	delete(r.notFound, id)
 	r.names.put(id, p)
 }
 
 // forget notes that an inode is not where it was.
 func (r *resolver) forget(id dfs.InodeID) {
-	delete(r.lost, id)
+	delete(r.notFound, id)
 	r.names.drop(id)
 }
 
 func (r *resolver) forgetAll() {
 	r.names.clear()
-	clear(r.lost)
+	clear(r.notFound)
 }
 
 // learn follows an event.
 func (r *resolver) learn(e *Event) {
 	switch e.Effect {
 	case Found:
-		if p, ok := e.Src.place(); ok {
+		if p, ok := e.Src.dentry(); ok {
 			r.put(e.Inode, p)
 		}
 	case Moved:
 		id := e.Inode
-		if p, ok := e.Src.place(); ok && id == 0 {
+		if p, ok := e.Src.dentry(); ok && id == 0 {
 			id = r.names.in(p)
 		}
 		r.forget(id)
-		if p, ok := e.Dst.place(); ok {
+		if p, ok := e.Dst.dentry(); ok {
 			r.put(id, p)
 		}
 	case Removed:
-		if p, ok := e.Src.place(); ok {
+		if p, ok := e.Src.dentry(); ok {
 			r.forget(r.names.in(p))
 		}
 	case Unsure:
@@ -166,6 +166,6 @@ func (r *resolver) learn(e *Event) {
 	case Nothing:
 	}
 	if e.List != nil {
-		e.List.Each(func(name []byte, id dfs.InodeID) { r.put(id, place{e.List.Dir, string(name)}) })
+		e.List.Each(func(name []byte, id dfs.InodeID) { r.put(id, dentry{e.List.Dir, string(name)}) })
 	}
 }

@@ -14,14 +14,14 @@ import (
 
 // fakeTree is a tree as the master has it now.
 type fakeTree struct {
-	at     map[dfs.InodeID]place
+	at     map[dfs.InodeID]dentry
 	files  map[dfs.InodeID]bool
 	looked int           // names, by NameOf
 	block  chan struct{} // not nil: an answer waits for it
 }
 
 func newTree() *fakeTree {
-	return &fakeTree{at: map[dfs.InodeID]place{}, files: map[dfs.InodeID]bool{}}
+	return &fakeTree{at: map[dfs.InodeID]dentry{}, files: map[dfs.InodeID]bool{}}
 }
 
 func (f *fakeTree) NameOf(dir dfs.InodeID, limit int) (parent dfs.InodeID, name string, looked int, ok bool) {
@@ -53,7 +53,7 @@ func (f *fakeTree) path(id dfs.InodeID) string {
 }
 
 // in returns the inode that a name stands for.
-func (f *fakeTree) in(p place) dfs.InodeID {
+func (f *fakeTree) in(p dentry) dfs.InodeID {
 	for id, at := range f.at {
 		if at == p {
 			return id
@@ -75,7 +75,7 @@ func src(t testing.TB, r *resolver, e Event) string {
 // TestPaths follows one story: what mounts name by inodes has the path that it had at the time.
 func TestPaths(t *testing.T) {
 	tree := newTree()
-	tree.at[10] = place{1, "old"}
+	tree.at[10] = dentry{1, "old"}
 	r := newResolver(tree)
 	list := &List{Dir: 20, Each: func(fn func([]byte, dfs.InodeID)) {
 		fn([]byte("x"), 30)
@@ -131,20 +131,20 @@ func TestPaths(t *testing.T) {
 // TestSearchIsBounded: a huge directory is not searched again and again, nor many of them at once.
 func TestSearchIsBounded(t *testing.T) {
 	tree := newTree()
-	for i := range 2 * looksPerDir {
-		tree.at[dfs.InodeID(100+i)] = place{1, fmt.Sprintf("%08d", i)}
+	for i := range 2 * scanPerDir {
+		tree.at[dfs.InodeID(100+i)] = dentry{1, fmt.Sprintf("%08d", i)}
 	}
 	r := newResolver(tree)
 	now := time.Now()
 	r.begin(now)
-	last := dfs.InodeID(100 + 2*looksPerDir - 1)
+	last := dfs.InodeID(100 + 2*scanPerDir - 1)
 	for range 10 {
 		if got := src(t, &r, Event{Src: named(last, "f")}); got != fmt.Sprintf("inode:%d/f", last) {
 			t.Fatalf("the last directory of many is found: %s", got)
 		}
 	}
-	if tree.looked != looksPerDir {
-		t.Errorf("looked at %d names for one directory, the limit is %d", tree.looked, looksPerDir)
+	if tree.looked != scanPerDir {
+		t.Errorf("looked at %d names for one directory, the limit is %d", tree.looked, scanPerDir)
 	}
 	if got := src(t, &r, Event{Src: inode(100)}); got != "/00000000" {
 		t.Errorf("the first directory of many: %s", got)
@@ -152,8 +152,8 @@ func TestSearchIsBounded(t *testing.T) {
 	for id := last - 1; id > last-20; id-- {
 		src(t, &r, Event{Src: inode(id)})
 	}
-	if tree.looked > looksPerSecond {
-		t.Errorf("looked at %d names in a second, the limit is %d", tree.looked, looksPerSecond)
+	if tree.looked > scanPerSecond {
+		t.Errorf("looked at %d names in a second, the limit is %d", tree.looked, scanPerSecond)
 	}
 	if got := src(t, &r, Event{Src: inode(101)}); got != "inode:101" {
 		t.Errorf("found with nothing left to look: %s", got)
@@ -168,13 +168,13 @@ func TestSearchIsBounded(t *testing.T) {
 func TestDeep(t *testing.T) {
 	r := newResolver(newTree())
 	for id := dfs.InodeID(2); id < 10_000; id++ {
-		r.put(id, place{id - 1, "d"})
+		r.put(id, dentry{id - 1, "d"})
 	}
 	if got := src(t, &r, Event{Src: inode(9_999)}); len(got) > pathBytes+20 || !strings.HasPrefix(got, "inode:") || !strings.HasSuffix(got, "/d/d") {
 		t.Errorf("%d bytes of path: %.40s…", len(got), got)
 	}
-	r.put(2, place{3, "x"})
-	r.put(3, place{2, "y"})
+	r.put(2, dentry{3, "x"})
+	r.put(3, dentry{2, "y"})
 	if got := src(t, &r, Event{Src: inode(2)}); !strings.HasPrefix(got, "inode:") {
 		t.Errorf("a circle: %.40s…", got)
 	}
@@ -183,7 +183,7 @@ func TestDeep(t *testing.T) {
 // TestForgets: the memory is bounded, and what is left is true.
 func TestForgets(t *testing.T) {
 	n := newNames(128)
-	numbered := func(i int) (dfs.InodeID, place) { return dfs.InodeID(10 + i), place{9, fmt.Sprint(i)} }
+	numbered := func(i int) (dfs.InodeID, dentry) { return dfs.InodeID(10 + i), dentry{9, fmt.Sprint(i)} }
 	for i := range 1000 {
 		id, p := numbered(i)
 		n.put(id, p)
@@ -211,10 +211,10 @@ func TestForgets(t *testing.T) {
 // works.
 func TestKeepsWhatIsUsed(t *testing.T) {
 	n := newNames(8)
-	n.put(1, place{9, "kept"})
-	n.put(2, place{9, "left"})
+	n.put(1, dentry{9, "kept"})
+	n.put(2, dentry{9, "left"})
 	for i := range 100 {
-		n.put(dfs.InodeID(10+i), place{9, fmt.Sprint(i)})
+		n.put(dfs.InodeID(10+i), dentry{9, fmt.Sprint(i)})
 		if _, ok := n.at(1); !ok {
 			t.Fatalf("gone after %d others", i)
 		}
@@ -242,7 +242,7 @@ func TestModel(t *testing.T) {
 			return all[rnd.IntN(len(all))]
 		}
 		for step := range 300 {
-			p := place{pick(false), string(rune('a' + rnd.IntN(4)))}
+			p := dentry{pick(false), string(rune('a' + rnd.IntN(4)))}
 			r.begin(time.Unix(int64(step), 0))
 			e, there := Event{Src: named(p.dir, p.name)}, tree.in(p)
 			want := tree.path(p.dir) + "/" + p.name
@@ -254,11 +254,11 @@ func TestModel(t *testing.T) {
 				e.Effect, e.Inode = Found, next
 				tree.at[next], tree.files[next] = p, what > 1
 				next++
-			case there != 0 && what == 0 && (tree.files[there] || !slices.ContainsFunc(slices.Collect(maps.Values(tree.at)), func(c place) bool { return c.dir == there })):
+			case there != 0 && what == 0 && (tree.files[there] || !slices.ContainsFunc(slices.Collect(maps.Values(tree.at)), func(c dentry) bool { return c.dir == there })):
 				e.Effect = Removed
 				delete(tree.at, there)
 			case there != 0:
-				to := place{pick(false), string(rune('e' + rnd.IntN(4)))}
+				to := dentry{pick(false), string(rune('e' + rnd.IntN(4)))}
 				if tree.in(to) != 0 || strings.HasPrefix(tree.path(to.dir)+"/", want+"/") {
 					continue
 				}

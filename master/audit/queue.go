@@ -15,8 +15,8 @@ const (
 // queue has the events that wait to be written. Whoever adds never waits for whoever takes.
 type queue struct {
 	limit int
-	// some has a token when there is something to take, urgent when it is a lot, or the end.
-	some, urgent chan struct{}
+	// nonEmpty has a token when there is something to take, urgent when it is a lot, or the end.
+	nonEmpty, urgent chan struct{}
 
 	mu    sync.Mutex
 	next  batch // guarded by mu
@@ -39,7 +39,7 @@ func (b *batch) add(e *Event) {
 }
 
 func newQueue(limit int) *queue {
-	return &queue{limit: limit, some: make(chan struct{}, 1), urgent: make(chan struct{}, 1)}
+	return &queue{limit: limit, nonEmpty: make(chan struct{}, 1), urgent: make(chan struct{}, 1)}
 }
 
 // add appends events, or counts them.
@@ -66,7 +66,7 @@ func (q *queue) add(events []Event) {
 		q.next.add(e)
 		q.bytes += size
 	}
-	poke(q.some)
+	poke(q.nonEmpty)
 	if q.bytes > q.limit/2 {
 		poke(q.urgent)
 	}
@@ -77,7 +77,7 @@ func (q *queue) end() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.next.last = true
-	poke(q.some)
+	poke(q.nonEmpty)
 	poke(q.urgent)
 }
 

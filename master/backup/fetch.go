@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	// answerPatience is for how long a leading master is looked for.
-	answerPatience = 30 * time.Second
-	// refusedPatience is that where nobody listens: long enough for a master to be started again.
-	refusedPatience = 5 * time.Second
-	// silence is how long a master may send nothing in the middle of a backup.
-	silence = time.Minute
+	// findLeaderTimeout is for how long a leading master is looked for.
+	findLeaderTimeout = 30 * time.Second
+	// refusedTimeout is that where nobody listens: long enough for a master to be started again.
+	refusedTimeout = 5 * time.Second
+	// stallTimeout is how long a master may send nothing in the middle of a backup.
+	stallTimeout = time.Minute
 )
 
 // Source takes backups from a running master.
@@ -83,7 +83,7 @@ func (s *Source) ask(ctx context.Context, req *dfsv1.BackupRequest, w io.Writer)
 			return ctx.Err()
 		case err == nil:
 			return final
-		case dfserr.ClassOf(err) != dfserr.Backoff, waited > answerPatience, rpc.IsRefused(err) && waited > refusedPatience:
+		case dfserr.ClassOf(err) != dfserr.Backoff, waited > findLeaderTimeout, rpc.IsRefused(err) && waited > refusedTimeout:
 			return err
 		}
 		if err := pause.Wait(ctx); err != nil {
@@ -100,13 +100,13 @@ func (s *Source) attempt(ctx context.Context, addr string, req *dfsv1.BackupRequ
 	if err != nil {
 		return err
 	}
-	watch := time.AfterFunc(silence, func() {
-		cancel(dfserr.Errorf(dfserr.ErrUnavailable, "master %s has sent nothing for %v", addr, silence))
+	watch := time.AfterFunc(stallTimeout, func() {
+		cancel(dfserr.Errorf(dfserr.ErrUnavailable, "master %s has sent nothing for %v", addr, stallTimeout))
 	})
 	defer watch.Stop()
 	stream, err := dfsv1.NewMasterClient(conn).Backup(ctx, req)
 	for err == nil {
-		watch.Reset(silence)
+		watch.Reset(stallTimeout)
 		var part *dfsv1.BackupReply
 		if part, err = stream.Recv(); err == nil {
 			watch.Stop() // w may take its time

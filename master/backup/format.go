@@ -44,7 +44,7 @@ func parseHeader(b []byte) (h Header, err error) {
 		return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "its header is damaged (%v)", err)
 	}
 	if !bytes.HasPrefix(b, []byte(magic)) {
-		return Header{}, dfserr.Errorf(dfserr.ErrFormat, "it is no backup of a dfs master%s", packed(b))
+		return Header{}, dfserr.Errorf(dfserr.ErrFormat, "it is no backup of a dfs master%s", compressionHint(b))
 	}
 	var version int
 	if _, err := fmt.Sscanf(string(b[len(magic):]), "format %d\n", &version); err != nil {
@@ -76,8 +76,8 @@ func parseHeader(b []byte) (h Header, err error) {
 	return h, nil
 }
 
-// packed says how a file is compressed, when that is what keeps it from being read.
-func packed(b []byte) string {
+// compressionHint says how a file is compressed, when that is what keeps it from being read.
+func compressionHint(b []byte) string {
 	for mark, name := range map[string]string{"\x1f\x8b": "gzip", "\x28\xb5\x2f\xfd": "zstd", "\xfd7zXZ": "xz", "BZh": "bzip2"} {
 		if strings.HasPrefix(string(b), mark) {
 			return " but compressed with " + name + ": unpack it first"
@@ -97,13 +97,13 @@ func (t *total) add(p []byte) {
 	t.crc = dfs.UpdateCRC(t.crc, p)
 }
 
-// summing passes bytes on and sums them up.
-type summing struct {
+// checksumWriter passes bytes on and sums them up.
+type checksumWriter struct {
 	w io.Writer
 	total
 }
 
-func (s *summing) Write(p []byte) (int, error) {
+func (s *checksumWriter) Write(p []byte) (int, error) {
 	n, err := s.w.Write(p)
 	s.add(p[:n])
 	return n, err
@@ -111,7 +111,7 @@ func (s *summing) Write(p []byte) (int, error) {
 
 // Write writes a backup. state writes the stream of package kv.
 func Write(w io.Writer, h Header, state func(w io.Writer) error) error {
-	s := &summing{w: w}
+	s := &checksumWriter{w: w}
 	if _, err := s.Write(h.encode()); err != nil {
 		return err
 	}

@@ -24,9 +24,9 @@ type Keeper struct {
 	Days    int // and of those before them one a day, for so many days
 }
 
-// aDay is how far apart those at least are that stay for a day each. The next backup after 24 hours
+// dailyGap is how far apart those at least are that stay for a day each. The next backup after 24 hours
 // may be an hour late.
-const aDay = 23*time.Hour + 30*time.Minute
+const dailyGap = 23*time.Hour + 30*time.Minute
 
 // Kept is a backup in the directory, as its name tells.
 type Kept struct {
@@ -81,7 +81,7 @@ func (k *Keeper) List() ([]Kept, error) {
 func (k *Keeper) surplus(list []Kept) (extra []Kept) {
 	var days []Kept
 	for _, one := range list[:max(0, len(list)-k.Keep)] {
-		if n := len(days); n > 0 && one.Time.Sub(days[n-1].Time).Abs() < aDay {
+		if n := len(days); n > 0 && one.Time.Sub(days[n-1].Time).Abs() < dailyGap {
 			extra = append(extra, one)
 		} else {
 			days = append(days, one)
@@ -100,14 +100,14 @@ func (k *Keeper) Add(h Header, state func(w io.Writer) error) (Kept, error) {
 		if err == nil {
 			return made, k.prune()
 		}
-		if !errors.Is(err, dfserr.ErrNoSpace) || !k.giveWay() {
+		if !errors.Is(err, dfserr.ErrNoSpace) || !k.removeOldest() {
 			return Kept{}, err
 		}
 	}
 }
 
-// giveWay removes the oldest backup for a new one, but never the last.
-func (k *Keeper) giveWay() bool {
+// removeOldest removes the oldest backup for a new one, but never the last.
+func (k *Keeper) removeOldest() bool {
 	list, err := k.List()
 	return err == nil && len(list) > 1 && k.FS.Remove(list[0].Name) == nil
 }

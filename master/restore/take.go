@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	askAtOnce   = 256 // replicas asked about at a time
-	askBatch    = 4096
-	askPatience = 10 * time.Second // for one answer
+	statParallel = 256 // replicas asked about at a time
+	statBatch    = 4096
+	statTimeout  = 10 * time.Second // for one answer
 )
 
 // Take waits for all chunkservers, asks about each replica, and returns how the cluster goes on.
-func (s *Stock) Take(ctx context.Context) (*fsm.Restoration, error) {
+func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 	it, err := s.await(ctx)
 	if err != nil {
 		return nil, err
@@ -36,12 +36,12 @@ func (s *Stock) Take(ctx context.Context) (*fsm.Restoration, error) {
 		return nil, err
 	}
 	r := &fsm.Restoration{}
-	r.Above(max(s.cfg.Index, it.obeyed), s.nextInode, max(s.nextChunk, it.last()+1), time.Now())
+	r.Above(max(s.cfg.Index, it.highestIndex), s.nextInode, max(s.nextChunk, it.last()+1), time.Now())
 	r.Backup = s.cfg.Index
 	found := table{sets: map[string]uint32{}}
 	saidAt := time.Now()
-	for batch := it.next(askBatch); len(batch) > 0; batch = it.next(askBatch) {
-		batch = slices.DeleteFunc(batch, func(h held) bool {
+	for batch := it.next(statBatch); len(batch) > 0; batch = it.next(statBatch) {
+		batch = slices.DeleteFunc(batch, func(h chunkHolders) bool {
 			_, ok := slices.BinarySearch(known, h.chunk)
 			return !ok && h.chunk < s.nextChunk // it was deleted before the backup was made
 		})
@@ -59,7 +59,7 @@ func (s *Stock) Take(ctx context.Context) (*fsm.Restoration, error) {
 				r.Strange = append(r.Strange, fsm.StrangeChunk{ID: h.chunk, Found: fsm.Newest(states[i])})
 			}
 		}
-		if time.Since(saidAt) > remind {
+		if time.Since(saidAt) > remindEvery {
 			saidAt = time.Now()
 			s.cfg.Log.Info("comparing replicas with the backup", "chunks", len(found.ids), "of", len(known))
 		}
@@ -76,17 +76,17 @@ func (s *Stock) Take(ctx context.Context) (*fsm.Restoration, error) {
 	return r, nil
 }
 
-// held is a chunk and who has a replica.
-type held struct {
+// chunkHolders is a chunk and who has a replica.
+type chunkHolders struct {
 	chunk   dfs.ChunkID
 	servers []dfs.ServerID
 }
 
 // merge goes through the lists of all servers at once.
 type merge struct {
-	servers []dfs.ServerID
-	lists   [][]dfs.ChunkID
-	obeyed  dfs.Index // by any of the servers
+	servers      []dfs.ServerID
+	lists        [][]dfs.ChunkID
+	highestIndex dfs.Index // by any of the servers
 }
 
 // last returns the greatest id in any list.
@@ -99,8 +99,8 @@ func (m *merge) last() (last dfs.ChunkID) {
 	return last
 }
 
-func (s *Stock) listsLocked() *merge {
-	m := &merge{obeyed: s.obeyed}
+func (s *Inventory) listsLocked() *merge {
+	m := &merge{highestIndex: s.highestIndex}
 	for id, sv := range s.servers {
 		m.servers, m.lists = append(m.servers, id), append(m.lists, sv.chunks)
 	}
@@ -108,7 +108,7 @@ func (s *Stock) listsLocked() *merge {
 }
 
 // next returns up to n chunks, in ascending order.
-func (m *merge) next(n int) (batch []held) {
+func (m *merge) next(n int) (batch []chunkHolders) {
 	for len(batch) < n {
 		least, any := dfs.ChunkID(0), false
 		for _, l := range m.lists {
@@ -119,7 +119,7 @@ func (m *merge) next(n int) (batch []held) {
 		if !any {
 			return batch
 		}
-		h := held{chunk: least}
+		h := chunkHolders{chunk: least}
 		for i, l := range m.lists {
 			if len(l) > 0 && l[0] == least {
 				h.servers = append(h.servers, m.servers[i])
@@ -133,10 +133,10 @@ func (m *merge) next(n int) (batch []held) {
 }
 
 // ask returns the states of all replicas of some chunks. It waits for servers that do not answer.
-func (s *Stock) ask(ctx context.Context, batch []held) ([][]*dfsv1.ReplicaState, error) {
+func (s *Inventory) ask(ctx context.Context, batch []chunkHolders) ([][]*dfsv1.ReplicaState, error) {
 	states := make([][]*dfsv1.ReplicaState, len(batch))
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(askAtOnce)
+	g.SetLimit(statParallel)
 	for i, h := range batch {
 		states[i] = make([]*dfsv1.ReplicaState, len(h.servers))
 		for j, server := range h.servers {
@@ -157,9 +157,9 @@ func (s *Stock) ask(ctx context.Context, batch []held) ([][]*dfsv1.ReplicaState,
 }
 
 // state asks a server about its replica until it answers. nil: it has none.
-func (s *Stock) state(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
+func (s *Inventory) state(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
 	pause := rpc.Backoff{First: 50 * time.Millisecond, Last: time.Second}
-	tellAt := time.Now().Add(remind)
+	tellAt := time.Now().Add(remindEvery)
 	for {
 		reply, err := s.stat(ctx, id, chunk)
 		switch {
@@ -171,7 +171,7 @@ func (s *Stock) state(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkID) (
 			return nil, nil
 		}
 		if time.Now().After(tellAt) {
-			tellAt = time.Now().Add(remind)
+			tellAt = time.Now().Add(remindEvery)
 			s.cfg.Log.Warn("this master is being restored and waits for a chunkserver that has a replica", "server", id.String(), "chunk", chunk.String(), "error", err)
 		}
 		if err := pause.Wait(ctx); err != nil {
@@ -180,7 +180,7 @@ func (s *Stock) state(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkID) (
 	}
 }
 
-func (s *Stock) stat(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ChunkStatReply, error) {
+func (s *Inventory) stat(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ChunkStatReply, error) {
 	s.mu.Lock()
 	addr := s.servers[id].Addr
 	s.mu.Unlock()
@@ -188,7 +188,7 @@ func (s *Stock) stat(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkID) (*
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, statTimeout)
 	defer cancel()
 	return dfsv1.NewChunkClient(conn).Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk)})
 }
@@ -203,11 +203,11 @@ type table struct {
 }
 
 type row struct {
-	length  int64
-	cut     dfs.Version
-	set     uint32
-	written bool
-	old     bool
+	length     int64
+	truncation dfs.Version
+	set        uint32
+	written    bool
+	old        bool
 }
 
 func (t *table) add(id dfs.ChunkID, f fsm.Found) {
@@ -228,6 +228,6 @@ func (t *table) find(id dfs.ChunkID) (fsm.Found, bool) {
 	}
 	f := t.list[t.rows[i].set]
 	r := t.rows[i]
-	f.Length, f.Cut, f.Written, f.Old = r.length, r.cut, r.written, r.old
+	f.Length, f.Cut, f.Written, f.Old = r.length, r.truncation, r.written, r.old
 	return f, true
 }

@@ -1,0 +1,483 @@
+package master
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"dfs/internal/auth"
+	"dfs/internal/claim"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	"dfs/internal/rpc"
+	"dfs/master/audit"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// What the audit log says of calls (docs/adr/0041-audit-log.md). The server tells of each that was
+// answered, or turned away, before the answer leaves (rpc.ServerOptions.Answered).
+
+// openAudit begins the audit log, if there is to be one.
+func (m *Master) openAudit() (err error) {
+	if m.cfg.AuditLog != "" {
+		m.audit, err = audit.Open(audit.Config{File: m.cfg.AuditLog, Tree: directories{m}, Logger: m.log.Named("audit")})
+	}
+	return err
+}
+
+// directories tells the audit log where directories are.
+type directories struct{ m *Master }
+
+// NameOf is for audit.Tree.
+func (d directories) NameOf(dir dfs.InodeID, limit int) (parent dfs.InodeID, name string, looked int, ok bool) {
+	v, err := d.m.fsm.View()
+	if err != nil {
+		return 0, "", 0, false
+	}
+	defer v.Close()
+	n, ok, err := v.Inode(dir)
+	if err != nil || !ok || !n.IsDir() || n.Nlink == 0 {
+		return 0, "", 0, false
+	}
+	ok = false
+	err = v.Dentries(n.Parent, nil, func(candidate []byte, e namespace.Dentry) bool {
+		if looked++; e.Inode == dir {
+			name, ok = string(candidate), true
+		}
+		return !ok && looked < limit
+	})
+	return n.Parent, name, looked, ok && err == nil
+}
+
+// auditCall adds what a call has asked, and what came of it, to the audit log.
+func (m *Master) auditCall(ctx context.Context, a rpc.Answered) {
+	refused := errors.Is(a.Err, fs.ErrPermission)
+	if !refused && dfserr.ClassOf(a.Err) == dfserr.Backoff {
+		return // the client makes it again
+	}
+	e := audit.Event{At: time.Now(), Addr: rpc.CallerAddr(ctx)}
+	v := peerOf(ctx)
+	if v != nil && v.Identity.Role != "" {
+		e.Member = string(v.Identity.Role) + "/" + v.Identity.ID
+	}
+	claim.Callers(a.Request, func(c *dfsv1.Caller) { e.Key = c.GetKey()[:min(len(c.GetKey()), dfs.KeyIDLen)] })
+	if v != nil && a.Err != nil && !m.authority.guard.Knows(v) {
+		if _, joins := a.Request.(*dfsv1.JoinRequest); joins || refused {
+			setOutcome(&e, a.Err)
+			m.unauthenticated.record(m.audit, e)
+		}
+		return
+	}
+	if r, ok := a.Request.(*dfsv1.ChangeNamesRequest); ok {
+		if r.GetIntents() {
+			return // they have their lines when they are made
+		}
+		if changes := writeBackEvents(e, r, a); len(changes) > 0 {
+			m.audit.Add(changes...)
+			return
+		}
+	}
+	if r, ok := a.Request.(*dfsv1.BatchRequest); ok && len(r.GetChanges()) > 0 {
+		m.audit.Add(batchEvents(e, r, a.Err)...)
+		return
+	}
+	if describe(&e, a.Request, a.Reply); e.Op == "" && refused {
+		describeOther(&e, a)
+	}
+	if e.Op != "" {
+		setOutcome(&e, a.Err)
+		m.audit.Add(e)
+	}
+}
+
+// auditIntents adds what a member's session has left and not told, and what came of it.
+func (m *Master) auditIntents(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) {
+	if m.audit != nil {
+		m.audit.Add(writeBackEvents(audit.Event{At: time.Now(), Member: member}, r, rpc.Answered{Reply: &dfsv1.ChangeNamesReply{Refused: res.GetRefused()}, Err: fsm.ResultError(res)})...)
+	}
+}
+
+// setOutcome says in an event how the call has ended.
+func setOutcome(e *audit.Event, err error) {
+	if err == nil {
+		return
+	}
+	e.Refused, e.Error = errors.Is(err, fs.ErrPermission), dfserr.Reason(err)
+	moves := e.Effect == audit.Moved || e.Effect == audit.Unsure
+	if e.Effect = audit.Nothing; moves && (errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)) {
+		e.Effect = audit.Unsure // it may be done all the same
+	}
+}
+
+// writeBackEvents returns the events of changes that a mount has made by itself, each with its own
+// user, time and outcome. from has what they have in common.
+func writeBackEvents(from audit.Event, r *dfsv1.ChangeNamesRequest, a rpc.Answered) []audit.Event {
+	reply, _ := a.Reply.(*dfsv1.ChangeNamesReply)
+	refused, changes := reply.GetRefused(), r.GetChanges()
+	changes = changes[:min(len(changes), fsm.MaxNameChanges)] // else the request was refused
+	events := make([]audit.Event, 0, len(changes))
+	for i, c := range changes {
+		err := a.Err
+		if len(refused) > 0 && int(refused[0].GetAt()) == i {
+			err = dfserr.FromReason(refused[0].GetErrorReason(), refused[0].GetErrorText())
+			refused = refused[1:]
+		}
+		e := from
+		describe(&e, claim.Change(c), nil)
+		if e.Op == "" {
+			continue
+		}
+		e.User = userOf(c.GetCaller())
+		if at := time.Unix(0, c.GetTimeNs()); at.Before(e.At) {
+			e.At = at
+		}
+		if made := c.GetCreate(); made != nil {
+			e.Effect, e.Inode = audit.Found, dfs.InodeID(c.GetInode())
+			uid, gid := c.GetCaller().GetUid(), c.GetCaller().GetGid()
+			e.Perm = permOf(&uid, &gid, &made.Mode)
+		}
+		setOutcome(&e, err)
+		events = append(events, e)
+	}
+	return events
+}
+
+// batchEvents returns the events of a batch, which have all ended alike.
+func batchEvents(from audit.Event, r *dfsv1.BatchRequest, err error) (events []audit.Event) {
+	from.User = userOf(r.GetHeader().GetCaller())
+	for _, c := range r.GetChanges()[:min(len(r.GetChanges()), dfs.BatchMax)] {
+		e := from
+		if describeChange(&e, claim.Batched(c), nil); e.Op != "" {
+			setOutcome(&e, err)
+			events = append(events, e)
+		}
+	}
+	return events
+}
+
+// describe says in an event what a request asks, unless it is one that has no line. reply may be
+// nil.
+func describe(e *audit.Event, request, reply any) {
+	switch r := request.(type) {
+	case interface{ GetHeader() *dfsv1.MutationHeader }:
+		e.User = userOf(r.GetHeader().GetCaller())
+		describeChange(e, request, reply)
+	case interface{ GetCaller() *dfsv1.Caller }:
+		e.User = userOf(r.GetCaller())
+		describeRead(e, request, reply)
+	default:
+		describeAdmin(e, request, reply)
+	}
+}
+
+// describeRead is describe for what changes nothing in the tree.
+func describeRead(e *audit.Event, request, reply any) {
+	switch r := request.(type) {
+	case *dfsv1.GetAttrRequest:
+		if len(r.GetRef().GetPath()) == 0 {
+			return // who knows the number has asked for the name before
+		}
+		e.Op, e.Src = "stat", pathOf(r.GetRef(), nil)
+		found, _ := reply.(*dfsv1.AttrReply)
+		if found.GetAbsent() {
+			e.Error = dfserr.Reason(dfserr.ErrNotExist)
+		}
+		if r.GetRef().GetNoFollow() {
+			e.Effect, e.Inode = audit.Found, dfs.InodeID(found.GetAttr().GetInode())
+		}
+	case *dfsv1.ReadDirRequest:
+		e.Op, e.Src = "readdir", pathOf(r.GetRef(), nil)
+		if page, _ := reply.(*dfsv1.ReadDirReply); r.GetSession() != 0 { // a mount, which will name what is in it by inodes
+			e.List = listOf(page)
+		}
+	case *dfsv1.OpenRequest:
+		e.Op, e.Src = "open", pathOf(r.GetRef(), nil)
+		if r.GetWrite() {
+			e.Op = "openwrite"
+		}
+	case *dfsv1.GetXattrRequest:
+		if name := r.GetName(); bytes.HasPrefix(name, []byte("security.")) || bytes.HasPrefix(name, []byte("system.")) {
+			return // asked by kernels and ls of every file they meet
+		}
+		e.Op, e.Src = "getxattr", pathOf(r.GetRef(), nil)
+	case *dfsv1.ListXattrRequest:
+		e.Op, e.Src = "listxattr", pathOf(r.GetRef(), nil)
+	case *dfsv1.MakeKeyRequest:
+		made, _ := reply.(*dfsv1.MakeKeyReply)
+		describeKey(e, "makekey", made.GetKey())
+	case *dfsv1.RemoveKeyRequest:
+		removed, _ := reply.(*dfsv1.RemoveKeyReply)
+		describeKey(e, "removekey", removed.GetKey())
+	case *dfsv1.FsckRequest:
+		e.Op, e.Src = "fsck", pathOf(r.GetRef(), nil)
+	case *dfsv1.RevertRequest:
+		if !r.GetPlan() && r.GetFirst() == 0 { // one line for all calls about a file
+			e.Op, e.Src = "revert", pathOf(r.GetRef(), nil)
+			done, _ := reply.(*dfsv1.RevertReply)
+			if slices.ContainsFunc(done.GetChunks(), func(c *dfsv1.RevertReply_Chunk) bool { return c.GetRefusal() != "" }) {
+				e.Error = notDone
+			}
+		}
+	}
+}
+
+// describeKey says what has become of a key or token; k is nil where nothing has.
+func describeKey(e *audit.Event, op string, k *dfsv1.KeyInfo) {
+	if e.Op = op; k != nil {
+		e.User, e.Src, e.Dst, e.Key = strconv.FormatUint(uint64(k.GetUid()), 10), audit.Text(k.GetId()), audit.Text(string(k.GetPath())), k.GetOf()
+	}
+	if k.GetProxy() {
+		e.Perm, _, _ = strings.Cut(k.GetUsers(), ";")
+	}
+}
+
+// describeChange is describe for what changes the tree.
+func describeChange(e *audit.Event, request, reply any) {
+	var left *dfsv1.Attr
+	if r, ok := reply.(interface{ GetAttr() *dfsv1.Attr }); ok {
+		left = r.GetAttr()
+	}
+	switch r := request.(type) {
+	case *dfsv1.CreateRequest:
+		e.Op, e.Src = createOp(r, reply), pathOf(r.GetParent(), r.GetName())
+		if target := r.GetSymlinkTarget(); len(target) > 0 {
+			e.Dst = audit.Path{Below: target}
+		}
+		if made, _ := reply.(*dfsv1.OpenReply); made.GetCreated() && !r.GetUnnamed() {
+			e.Effect, e.Inode = audit.Found, dfs.InodeID(left.GetInode())
+		}
+	case *dfsv1.RemoveRequest:
+		e.Op, e.Src, e.Effect = "remove", pathOf(r.GetParent(), r.GetName()), audit.Removed
+		switch r.GetWhat() {
+		case dfsv1.RemoveRequest_DIRECTORY:
+			e.Op = "rmdir"
+		case dfsv1.RemoveRequest_TREE:
+			e.Op = "removeall"
+		}
+	case *dfsv1.RenameRequest:
+		e.Op, e.Effect, e.Inode = "rename", audit.Moved, dfs.InodeID(left.GetInode())
+		e.Src, e.Dst = pathOf(r.GetOldParent(), r.GetOldName()), pathOf(r.GetNewParent(), r.GetNewName())
+		if r.GetExchange() {
+			e.Op, e.Effect = "exchange", audit.Unsure
+		}
+	case *dfsv1.CommitLengthRequest:
+		if r.GetRename() == nil {
+			return
+		}
+		describeChange(e, r.GetRename(), nil)
+		e.Inode = dfs.InodeID(r.GetInode())
+	case *dfsv1.LinkRequest:
+		e.Op, e.Src, e.Dst = "link", pathOf(r.GetTarget(), nil), pathOf(r.GetParent(), r.GetName())
+	case *dfsv1.SetAttrRequest:
+		e.Op, e.Src = setAttrOp(r), pathOf(r.GetRef(), nil)
+		e.Perm = permOf(r.Uid, r.Gid, r.Mode) // what was wanted, where no reply says what there is now
+	case *dfsv1.TruncateRequest:
+		e.Op, e.Src = "truncate", pathOf(r.GetRef(), nil)
+	case *dfsv1.SetXattrRequest:
+		e.Op, e.Src = "setxattr", pathOf(r.GetRef(), nil)
+	case *dfsv1.RemoveXattrRequest:
+		e.Op, e.Src = "removexattr", pathOf(r.GetRef(), nil)
+	default:
+		return
+	}
+	if left != nil {
+		e.Perm = permOf(&left.Uid, &left.Gid, &left.Mode)
+	}
+}
+
+// createOp names what a create was.
+func createOp(r *dfsv1.CreateRequest, reply any) string {
+	switch r.GetMode() & namespace.TypeMask {
+	case namespace.TypeDir:
+		return "mkdir"
+	case namespace.TypeSymlink:
+		return "symlink"
+	case namespace.TypeRegular:
+		if r.GetUnnamed() {
+			return "tmpfile"
+		}
+		if found, _ := reply.(*dfsv1.OpenReply); found != nil && !found.GetCreated() && !r.GetTruncate() {
+			return "openwrite" // there was one, which stays as it is
+		}
+		return "create"
+	}
+	return "mknod"
+}
+
+// setAttrOp names the first thing that a request changes.
+func setAttrOp(r *dfsv1.SetAttrRequest) string {
+	switch {
+	case r.Uid != nil || r.Gid != nil:
+		return "chown"
+	case r.Mode != nil:
+		return "chmod"
+	case r.Flags != nil:
+		return "chattr"
+	case r.Replication != nil:
+		return "setrep"
+	}
+	return "chtimes"
+}
+
+// notDone stands for a refusal that is no error of the call.
+const notDone = "NOT_DONE"
+
+// describeAdmin is describe for what concerns the cluster. What only tells has no line.
+func describeAdmin(e *audit.Event, request, reply any) {
+	refusal := ""
+	switch r := request.(type) {
+	case *dfsv1.BackupRequest:
+		if r.GetStored() == 0 {
+			e.Op = "backup"
+		}
+	case *dfsv1.MakeTokenRequest:
+		e.Op, e.Src, e.Dst = "token", audit.Text(member(r.GetRole(), r.GetName())), audit.Text(r.GetUsers())
+	case *dfsv1.RevokeTokenRequest:
+		e.Op, e.Src = "revoke", audit.Text(r.GetId())
+	case *dfsv1.ExpelRequest:
+		e.Op, e.Src = "expel", audit.Text(member(r.GetRole(), r.GetName()))
+	case *dfsv1.JoinRequest:
+		e.Op, e.Src = "join", audit.Text(joined(r, reply))
+	case *dfsv1.ForgetServerRequest:
+		if r.GetPlan() {
+			return
+		}
+		e.Op, e.Src = "forget", audit.Text(chunkserver(r.GetServer()))
+		done, _ := reply.(*dfsv1.ForgetServerReply)
+		refusal = done.GetRefusal()
+	case *dfsv1.DrainServerRequest:
+		e.Op, e.Src = moveOp("drain", r), audit.Text(chunkserver(r.GetServer()))
+		done, _ := reply.(*dfsv1.DrainServerReply)
+		refusal = done.GetRefusal()
+	case *dfsv1.RebalanceRequest:
+		e.Op = moveOp("rebalance", r)
+	case *dfsv1.RemoveMasterRequest:
+		e.Op, e.Src = "removemaster", audit.Text(r.GetMaster())
+		done, _ := reply.(*dfsv1.RemoveMasterReply)
+		refusal = done.GetRefusal()
+	case *dfsv1.HandOverRequest:
+		e.Op, e.Src = "handover", audit.Text(r.GetMaster())
+		done, _ := reply.(*dfsv1.HandOverReply)
+		refusal = done.GetRefusal()
+	case *dfsv1.SetSettingsRequest:
+		var values []string
+		for _, v := range r.GetValues() {
+			values = append(values, v.GetName()+"="+v.GetValue())
+		}
+		e.Op, e.Src = "settings", audit.Text(strings.Join(values, " "))
+		done, _ := reply.(*dfsv1.SetSettingsReply)
+		refusal = done.GetRefusal()
+	}
+	if refusal != "" {
+		e.Error = notDone
+	}
+}
+
+// moveOp names an order to move replicas; "" when it is only a question.
+func moveOp(op string, r interface {
+	GetPlan() bool
+	GetCancel() bool
+},
+) string {
+	switch {
+	case r.GetCancel():
+		return op + "-cancel"
+	case r.GetPlan():
+		return ""
+	}
+	return op
+}
+
+// member names a member as it is shown; a token for chunkservers has no name.
+func member(role, name string) string {
+	if name == "" {
+		return role
+	}
+	return role + "/" + name
+}
+
+func chunkserver(id uint64) string {
+	return member(string(auth.Chunkserver), dfs.ServerID(id).String())
+}
+
+// joined returns who has joined: the name may be the token's, and is in the certificate.
+func joined(r *dfsv1.JoinRequest, reply any) string {
+	if made, _ := reply.(*dfsv1.JoinReply); made != nil {
+		if cert, err := x509.ParseCertificate(made.GetCertificate()); err == nil {
+			if who, err := auth.IdentityOf(cert); err == nil {
+				return member(string(who.Role), who.ID)
+			}
+		}
+	}
+	return member(r.GetRole(), r.GetName())
+}
+
+// describeOther is for calls that have a line only when they are refused.
+func describeOther(e *audit.Event, a rpc.Answered) {
+	service, method, _ := strings.Cut(strings.TrimPrefix(a.Method, "/"), "/")
+	if service == dfsv1.Cluster_ServiceDesc.ServiceName {
+		return // chunkservers go on trying
+	}
+	e.Op = strings.ToLower(method)
+	switch r := a.Request.(type) {
+	case interface{ GetRef() *dfsv1.Ref }:
+		e.Src = pathOf(r.GetRef(), nil)
+	case interface{ GetInode() uint64 }:
+		e.Src = audit.Path{Inode: dfs.InodeID(r.GetInode())}
+	}
+}
+
+// pathOf returns the path that a reference names, or a name in it.
+func pathOf(r *dfsv1.Ref, name []byte) audit.Path {
+	return audit.Path{Inode: cmp.Or(dfs.InodeID(r.GetInode()), dfs.RootInode), Below: r.GetPath(), Name: name}
+}
+
+// userOf returns for whom a request was carried out, who need not be whom the client has named
+// (leader.vouchFor).
+func userOf(c *dfsv1.Caller) string { return strconv.FormatUint(uint64(fsm.CallerOf(c).UID), 10) }
+
+// permOf is as "1000:100:0644". What is nil is left out; "" when all is.
+func permOf(uid, gid, mode *uint32) string {
+	if uid == nil && gid == nil && mode == nil {
+		return ""
+	}
+	var b []byte
+	for _, id := range []*uint32{uid, gid} {
+		if id != nil {
+			b = strconv.AppendUint(b, uint64(*id), 10)
+		}
+		b = append(b, ':')
+	}
+	if mode != nil {
+		b = fmt.Appendf(b, "%04o", *mode&namespace.PermMask)
+	}
+	return string(b)
+}
+
+// listOf returns the names in a page of a directory.
+func listOf(page *dfsv1.ReadDirReply) *audit.List {
+	entries := page.GetEntries()
+	if len(entries.GetInode()) == 0 {
+		return nil
+	}
+	return &audit.List{
+		Dir: dfs.InodeID(page.GetDir().GetInode()), Bytes: len(entries.GetNames()) + 128*len(entries.GetInode()),
+		Each: func(fn func(name []byte, inode dfs.InodeID)) {
+			names := entries.GetNames()
+			for i, size := range entries.GetNameBytes() {
+				fn(names[:size], dfs.InodeID(entries.GetInode()[i]))
+				names = names[size:]
+			}
+		},
+	}
+}

@@ -1,0 +1,415 @@
+package master
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"dfs/internal/auth"
+	"dfs/internal/claim"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	"dfs/internal/rpc"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// On whose behalf members ask (docs/adr/0040-users-and-permits.md). A request is looked at before
+// its handler sees it, and what is told of inodes and chunks afterwards: handlers know nothing of
+// this.
+
+// peerOf returns who makes a call; nil where there are no certificates.
+func peerOf(ctx context.Context) *auth.Visitor {
+	v, _ := rpc.Caller(ctx).(*auth.Visitor)
+	return v
+}
+
+// checkSessionOwner returns an error when a call names the session of another member.
+func (l *leader) checkSessionOwner(ctx context.Context, id dfs.SessionID) error {
+	if v := peerOf(ctx); id != 0 && v != nil && !v.Plain && !l.sessions.belongs(id, v.Holder()) {
+		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d is not one of %s", id, v.Member)
+	}
+	return nil
+}
+
+// authorize makes sure that a request claims only what its sender may: its own session, users on whose
+// behalf it may ask (others count as nobody), and inodes of which it has been told.
+func (l *leader) authorize(ctx context.Context, req any) error {
+	session := sessionOf(req)
+	if err := l.checkSessionOwner(ctx, session); err != nil {
+		return err
+	}
+	v := peerOf(ctx)
+	if r, ok := req.(*dfsv1.ReportFailureRequest); ok && v != nil && v.Identity.Role == auth.Chunkserver && r.GetReporter() == 0 {
+		return dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s reports as a client", v.Identity.ID)
+	}
+	if err := l.applyKeyLimits(ctx, req); err != nil {
+		return err
+	}
+	if err := l.confine(v, req); err != nil {
+		return err
+	}
+	if !v.Limited() {
+		return l.checkLock(v, req)
+	}
+	if v.Users.ReadOnly {
+		if err := refuseChange("this machine, client "+v.Identity.ID+",", req); err != nil {
+			return err
+		}
+	}
+	if r, ok := req.(*dfsv1.AccessedRequest); ok { // each by itself
+		r.Accesses = slices.DeleteFunc(r.GetAccesses(), func(a *dfsv1.Access) bool { return !l.mayAccess(v, a) })
+		return nil
+	}
+	checkPermits := l.inodePermitChecker(v, session)
+	if r, ok := req.(*dfsv1.ChangeNamesRequest); ok {
+		for _, c := range r.GetChanges() {
+			change := claim.Change(c)
+			err := checkPermits(change)
+			if err == nil && v.Users.ReadOnly { // which it was not when it made them
+				err = dfserr.Errorf(dfserr.ErrPermission, "client %s may only read", v.Identity.ID)
+			}
+			if err == nil {
+				err = l.authorizeCaller(v, session, change, c.GetCaller())
+			}
+			if link := c.GetLink(); link != nil && err == nil {
+				// Who may link what is not asked when it is applied. A mount links only files
+				// behind that its users have made.
+				if n, gone := l.inode(dfs.InodeID(link.GetTarget().GetInode())); gone == nil && !anyUserMay(v.Users, &n, namespace.Read|namespace.Write) {
+					err = dfserr.Errorf(dfserr.ErrPermission, "hard link to inode %d", link.GetTarget().GetInode())
+				}
+			}
+			switch {
+			case errors.Is(err, dfserr.ErrStaleInode), errors.Is(err, dfserr.ErrPermission):
+				claim.Refuse(c) // and not the others, which have returned
+			case err != nil:
+				return err
+			}
+		}
+		return nil
+	}
+	if err := checkPermits(req); err != nil {
+		return err
+	}
+	if r, ok := req.(*dfsv1.ReportFailureRequest); ok {
+		return l.checkPermit(v, r, false)
+	}
+	if err := l.checkLock(v, req); err != nil {
+		return err
+	}
+	var who *dfsv1.Caller
+	claim.Callers(req, func(c *dfsv1.Caller) { who = c })
+	return l.authorizeCaller(v, session, req, who)
+}
+
+// checkPermit returns an error unless who complains of a replica may use the chunk there.
+func (l *leader) checkPermit(v *auth.Visitor, r *dfsv1.ReportFailureRequest, write bool) error {
+	keys := l.authority.permits.ChunkKeys(dfs.ServerID(r.GetServer()), l.clock.now())
+	return auth.CheckChunk(keys, r.GetPermit(), v.Member, dfs.ChunkID(r.GetChunk()), write)
+}
+
+// onlyReads reports whether somebody complains of a replica who has only shown that he may read the
+// chunk.
+func (l *leader) onlyReads(ctx context.Context, r *dfsv1.ReportFailureRequest) bool {
+	v := peerOf(ctx)
+	return v.Limited() && l.checkPermit(v, r, true) != nil
+}
+
+// refuseChange returns an error unless a request may come from a machine that may only read. It may
+// lock as a client of an NFS export may that is read-only: what it has open for reading, and so not
+// exclusively.
+func refuseChange(who string, req any) error {
+	writes, exclusive := true, false
+	switch r := req.(type) {
+	case *dfsv1.OpenSessionRequest, *dfsv1.CloseSessionRequest, *dfsv1.CloseRequest, *dfsv1.GetAttrRequest, *dfsv1.ReadDirRequest, *dfsv1.GetXattrRequest, *dfsv1.ListXattrRequest,
+		*dfsv1.GetLockRequest, *dfsv1.StatFsRequest, *dfsv1.ClusterReportRequest, *dfsv1.FsckRequest, *dfsv1.ReportFailureRequest, *dfsv1.WatchRequest:
+		return nil
+	case *dfsv1.MakeKeyRequest, *dfsv1.ListKeysRequest, *dfsv1.RemoveKeyRequest, *dfsv1.CheckKeyRequest, *dfsv1.KeepKeysRequest:
+		return nil // its keys only read, too
+	case *dfsv1.AccessedRequest:
+		r.Accesses = nil // nobody waits for it
+		return nil
+	case *dfsv1.ChangeNamesRequest:
+		return nil // each change is refused by itself
+	case *dfsv1.BatchRequest:
+		writes = len(r.GetChanges()) > 0
+	case *dfsv1.OpenRequest:
+		writes = r.GetWrite()
+	case *dfsv1.GetChunksRequest:
+		writes = r.GetForWrite()
+	case *dfsv1.LockRequest:
+		writes, exclusive = false, r.GetLock().GetExclusive() && !r.GetUnlock()
+	case *dfsv1.AwaitLockRequest:
+		writes, exclusive = false, r.GetLock().GetExclusive() && !r.GetLeave()
+	}
+	switch {
+	case exclusive:
+		return dfserr.Errorf(dfserr.ErrBadHandle, "exclusive lock: %s may only read", who)
+	case writes:
+		return dfserr.Errorf(dfserr.ErrReadOnly, "%s may only read", who)
+	}
+	return nil
+}
+
+// inodePermitChecker returns what gives an error unless a member has been told of every inode that a request
+// begins from. Permits end there: they do not get into the log.
+func (l *leader) inodePermitChecker(v *auth.Visitor, session dfs.SessionID) func(req any) error {
+	permits := l.authority.permits.Inodes(v.Holder())
+	before := sync.OnceValue(func() auth.InodePermits { return l.authority.permits.InodesOfAdmission(v.Holder()) })
+	reserved := sync.OnceValues(func() (func(dfs.InodeID) bool, error) { return l.reserved(session) })
+	return func(req any) error {
+		var unknown []dfs.InodeID
+		claim.Inodes(req, func(inode uint64, permit *uint64) {
+			if id := dfs.InodeID(inode); id != dfs.RootInode && *permit != permits.Of(id) && *permit != before().Of(id) {
+				unknown = append(unknown, id)
+			}
+		})
+		claim.Inodes(req, func(_ uint64, permit *uint64) { *permit = 0 })
+		if len(unknown) == 0 {
+			return nil
+		}
+		own, err := reserved()
+		if err != nil {
+			return err
+		}
+		for _, id := range unknown {
+			if !own(id) {
+				return dfserr.Errorf(dfserr.ErrStaleInode, "inode %d, of which %s has not been told", id, v.Member)
+			}
+		}
+		return nil
+	}
+}
+
+// reserved tells the inode numbers that a session may give to new files. It has no permits for
+// those that it has used just now.
+func (l *leader) reserved(session dfs.SessionID) (own func(dfs.InodeID) bool, err error) {
+	view, err := l.view()
+	if err != nil {
+		return nil, err
+	}
+	defer view.Close()
+	s, err := view.Session(session)
+	if errors.Is(err, dfserr.ErrUnknownSession) {
+		s, err = nil, nil
+	}
+	return func(id dfs.InodeID) bool {
+		return slices.ContainsFunc(s.GetReserved(), func(first uint64) bool { return uint64(id)-first < dfs.InodeSpan })
+	}, err
+}
+
+// authorizeHandles takes out of a keep-alive message the handles that its sender cannot have: on inodes of
+// which it shows no permit, and which nobody for whom it may ask can open. Clients of earlier
+// releases show none, and do not stay below a directory.
+func (l *leader) authorizeHandles(ctx context.Context, r *dfsv1.KeepAliveRequest) error {
+	v := peerOf(ctx)
+	if !v.Limited() || len(r.GetOpenInodes())+len(r.GetOpened()) == 0 {
+		return nil
+	}
+	session, permits := dfs.SessionID(r.GetSession()), l.authority.permits.Inodes(v.Holder())
+	own, err := l.reserved(session)
+	if err != nil {
+		return err
+	}
+	has := func(inode, permit uint64) bool {
+		id := dfs.InodeID(inode)
+		return permit == permits.Of(id) || own(id) || l.sessions.allowed(session, id, anyAccess) || v.Path() == "" && l.peerMay(v, id, anyAccess)
+	}
+	open := make([]uint64, 0, len(r.GetOpenInodes()))
+	for i, inode := range r.GetOpenInodes() {
+		permit := uint64(0)
+		if i < len(r.GetOpenPermits()) {
+			permit = r.GetOpenPermits()[i]
+		}
+		if has(inode, permit) {
+			open = append(open, inode)
+		}
+	}
+	r.OpenInodes = open
+	r.Opened = slices.DeleteFunc(r.GetOpened(), func(o *dfsv1.OpenedHandle) bool { return !has(o.GetInode(), o.GetPermit()) })
+	return nil
+}
+
+// authorizeCaller has the caller of a request count as whom the member may speak for. A request about the
+// bytes of a file that is open names only the inode: then somebody for whom the member may speak
+// must be allowed to open it so, or have been when it was opened. Who that was is not told, and
+// need not be: the member could name anybody among them.
+func (l *leader) authorizeCaller(v *auth.Visitor, session dfs.SessionID, req any, who *dfsv1.Caller) error {
+	limitCapabilities(v.Users, who)
+	if id, want := openedFor(req); id != 0 {
+		n, err := l.inode(id)
+		missing := errors.Is(err, dfserr.ErrStaleInode) // or an earlier change of the same request makes it, and it is the member's
+		switch {
+		case err != nil && !missing:
+			return err
+		case !missing && !anyUserMay(v.Users, &n, want) && !l.sessions.allowed(session, id, want) && !l.endsOwnLock(session, req):
+			return dfserr.Errorf(dfserr.ErrPermission, "inode %d", id)
+		case who.GetUid() == 0 && (missing || v.Users.Has(n.UID)) && !renames(req):
+			return nil // root keeps setuid where it writes, as does a mount that tells of earlier writes. The owner could set it again
+		}
+	}
+	if who != nil {
+		who.Uid, who.Gid, who.Groups = v.Users.As(who.GetUid(), who.GetGid(), who.GetGroups())
+	}
+	return nil
+}
+
+// endsOwnLock reports whether a request is an unlock that concerns nobody but its session. That may
+// follow the close of the file, and so needs no permission. A fence concerns others.
+func (l *leader) endsOwnLock(session dfs.SessionID, req any) bool {
+	r, _ := req.(*dfsv1.LockRequest)
+	if !r.GetUnlock() || !r.GetFence() {
+		return r.GetUnlock()
+	}
+	v, err := l.view()
+	if err != nil {
+		return false
+	}
+	defer v.Close()
+	held, _, err := v.Locks(dfs.InodeID(r.GetInode()))
+	return err == nil && held.Has(session)
+}
+
+func renames(req any) bool {
+	r, ok := req.(*dfsv1.CommitLengthRequest)
+	return ok && r.GetRename() != nil
+}
+
+// anyAccess is in any way to open a file. Whoever may write it, or run it, has his machine read it.
+const anyAccess = namespace.Read | namespace.Write | namespace.Exec
+
+// openedFor returns the file that a request is about whose sender has it open, and for what; 0: it
+// says on whose behalf it is.
+func openedFor(req any) (dfs.InodeID, namespace.Access) {
+	switch r := req.(type) {
+	case *dfsv1.WriteInlineRequest:
+		return dfs.InodeID(r.GetInode()), namespace.Write
+	case *dfsv1.AddChunkRequest:
+		return dfs.InodeID(r.GetInode()), namespace.Write
+	case *dfsv1.CommitLengthRequest:
+		return dfs.InodeID(r.GetInode()), namespace.Write
+	case *dfsv1.TruncateRequest:
+		return dfs.InodeID(r.GetHandleInode()), namespace.Write
+	case *dfsv1.GetChunksRequest:
+		if r.GetForWrite() {
+			return dfs.InodeID(r.GetInode()), namespace.Write
+		}
+		return dfs.InodeID(r.GetInode()), anyAccess
+	case *dfsv1.LockRequest:
+		if r.GetLock().GetGuard() && !r.GetUnlock() {
+			return dfs.InodeID(r.GetInode()), namespace.Write
+		}
+		return dfs.InodeID(r.GetInode()), anyAccess
+	case *dfsv1.AwaitLockRequest:
+		return dfs.InodeID(r.GetInode()), anyAccess
+	case *dfsv1.GetLockRequest:
+		return dfs.InodeID(r.GetInode()), anyAccess
+	}
+	return 0, 0
+}
+
+// anyUserMay reports whether anybody among users may open an inode so, or in some way if want is
+// anyhow. An owner counts, who can change the mode, and may have had the file open before.
+func anyUserMay(users auth.Users, n *namespace.Inode, want namespace.Access) bool {
+	if want == anyAccess {
+		return anyUserMay(users, n, namespace.Read) || anyUserMay(users, n, namespace.Write) || anyUserMay(users, n, namespace.Exec)
+	}
+	if users.Has(n.UID) || users.Groups == nil && n.UID == auth.Nobody {
+		return true
+	}
+	may := func(who namespace.Caller) bool { return namespace.Check(who, 0, n, want) == nil }
+	if users.Groups != nil {
+		return may(namespace.Caller{UID: users.First, GID: users.Groups[0], Groups: users.Groups[1:]})
+	}
+	// Each user and group that the inode names, and one that it does not.
+	uids, gids := []uint32{users.First}, []uint32{n.GID}
+	for _, e := range n.ACL.Entries() {
+		switch e.Tag {
+		case namespace.ACLUser:
+			uids = append(uids, e.ID, e.ID+1)
+		case namespace.ACLGroup:
+			gids = append(gids, e.ID)
+		}
+	}
+	otherGID := n.GID
+	for slices.Contains(gids, otherGID) {
+		otherGID++
+	}
+	return slices.ContainsFunc(uids, func(uid uint32) bool {
+		return (uid == users.First || users.Has(uid)) && (may(namespace.Caller{UID: uid, GID: otherGID}) ||
+			slices.ContainsFunc(gids, func(gid uint32) bool { return users.HasGroup(gid) && may(namespace.Caller{UID: uid, GID: gid}) }))
+	})
+}
+
+// peerMay is someone for an inode by its number.
+func (l *leader) peerMay(v *auth.Visitor, id dfs.InodeID, want namespace.Access) bool {
+	n, err := l.inode(id)
+	return err == nil && anyUserMay(v.Users, &n, want)
+}
+
+// addPermits adds to a reply the permits for the inodes and chunks that it tells of.
+func (l *leader) addPermits(ctx context.Context, req, reply any) {
+	v := peerOf(ctx)
+	if !v.Limited() {
+		return
+	}
+	inodes := l.authority.permits.Inodes(v.Holder())
+	claim.Attrs(reply, func(a *dfsv1.Attr) { a.Permit = inodes.Of(dfs.InodeID(a.GetInode())) })
+	write := true
+	var chunks []*dfsv1.ChunkConfig
+	switch r := reply.(type) {
+	case *dfsv1.ReadDirReply:
+		list := r.GetEntries()
+		if len(list.GetNlink()) == 0 {
+			break // names only: the caller may not pass the directory, or did not ask
+		}
+		list.Permit = make([]uint64, len(list.GetInode()))
+		for i, inode := range list.GetInode() {
+			list.Permit[i] = inodes.Of(dfs.InodeID(inode))
+		}
+	case *dfsv1.GetChunksReply:
+		chunks, write = r.GetChunks(), req.(*dfsv1.GetChunksRequest).GetForWrite()
+	case *dfsv1.OpenReply:
+		id, checked := dfs.InodeID(r.GetAttr().GetInode()), r.GetCreated()
+		if open, ok := req.(*dfsv1.OpenRequest); ok {
+			write, checked = open.GetWrite(), open.GetRead() || open.GetWrite()
+		}
+		want, as := anyAccess, namespace.Read
+		if write {
+			want, as = namespace.Write, namespace.Write
+		}
+		if !checked && !l.peerMay(v, id, want) {
+			r.InlineData = nil // it is opened to be run, or a create has found it: nobody has looked whether the caller may read it
+			break
+		}
+		chunks = r.GetChunks()
+		l.sessions.allow(sessionOf(req), id, as)
+	case *dfsv1.AddChunkReply:
+		chunks = []*dfsv1.ChunkConfig{r.GetChunk()}
+	case *dfsv1.ChangeNamesReply:
+		own, err := l.reserved(sessionOf(req))
+		for _, c := range req.(*dfsv1.ChangeNamesRequest).GetChanges() {
+			if c.GetCreate() == nil {
+				continue
+			}
+			id, permit := dfs.InodeID(c.GetInode()), uint64(0)
+			if err == nil && own(id) { // others were refused, whatever a repeated request says
+				permit = inodes.Of(id)
+			}
+			r.Permits = append(r.Permits, permit)
+		}
+		for _, made := range r.GetChunks() {
+			chunks = append(chunks, made.GetChunk())
+		}
+	case *dfsv1.ReportFailureReply:
+		r.GetConfig().Seed = nil // bytes of the file
+	}
+	write = write && !v.Users.ReadOnly
+	now := l.clock.now()
+	for _, c := range chunks {
+		for _, r := range c.GetReplicas() {
+			r.Permit = l.authority.permits.ChunkKey(dfs.ServerID(r.GetServer()), now).ChunkPermit(v.Member, dfs.ChunkID(c.GetChunk()), write)
+		}
+	}
+}

@@ -1,0 +1,266 @@
+package master
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	"dfs/master/fsm"
+	"dfs/master/rights"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Names changed behind (docs/adr/0027-names-behind.md). A session that alone uses a directory may
+// have the right to make files in it, and to rename, link and remove them, by itself, and tell the
+// master afterwards. The right is in the directory's inode. Whatever of another session comes
+// across it there, reading or changing, is refused by the state machine, waits here until the
+// holder has told everything and given the right back, and begins anew. A holder that is silent for
+// as long as its cache is trusted loses it: once the right is out of the state, what it tells later
+// is refused.
+
+// offerDirDelegation decides whether a command may grant the right on a directory that it asks for: not
+// while others take an interest in the directory, or space is short. Others get no lease on it, and
+// so not its name, until the command is applied: that is proposed with the context returned, and
+// then done is called.
+func (l *leader) offerDirDelegation(ctx context.Context, h *dfsv1.MutationHeader, dir dfs.InodeID) (_ context.Context, done func()) {
+	id, now := dfs.SessionID(h.GetSession()), time.Now()
+	if !h.GetNames() {
+		return ctx, func() {}
+	}
+	release := l.rights.Withhold([]dfs.InodeID{dir}, id)
+	if l.checkSpace() != nil || !l.rights.OnStream(id, h.GetCache(), now) || !l.onlyUser(id, dir, now) {
+		h.Names = false
+		release()
+		return ctx, func() {}
+	}
+	ctx, cancel := l.termContext(ctx)
+	return ctx, func() { cancel(); release() }
+}
+
+// onlyUser reports whether no session but one takes an interest in a directory.
+func (l *leader) onlyUser(id dfs.SessionID, dir dfs.InodeID, now time.Time) bool {
+	return !l.rights.OthersKnow(dir, id, now) && !l.rights.OthersWant(dir, id, now)
+}
+
+// checkFiles bounds the files of which a session wants to know whether others use them.
+func checkFiles(files []uint64) error {
+	if len(files) > dfs.FilesAsked {
+		return dfserr.Errorf(dfserr.ErrTooBig, "a question about %d files, the limit is %d", len(files), dfs.FilesAsked)
+	}
+	return nil
+}
+
+// unused returns those files that no other session has open, or can answer for from memory. While
+// the session that asks has the right to change names in their directory, nobody else comes to know
+// one that has no other name.
+func (l *leader) unused(session dfs.SessionID, files []uint64) (list []uint64) {
+	now := time.Now()
+	for _, f := range files {
+		// In this order: who has opened a file under a lease tells of that before the lease has
+		// ended.
+		if id := dfs.InodeID(f); l.rights.Unshared(id, session, now) {
+			if others, known := l.sessions.othersOpen(session, id); known && others.zero() {
+				list = append(list, f)
+			}
+		}
+	}
+	return list
+}
+
+// recallDirDelegations returns when the rights have ended that a call has met.
+func (l *leader) recallDirDelegations(ctx context.Context, d *deps) error {
+	ending := map[dfs.InodeID]*rights.Right{}
+	var over []*dfsv1.BehindRight
+	for _, b := range d.conflicts() {
+		id := dfs.InodeID(b.GetInode())
+		if ending[id] != nil {
+			continue
+		}
+		n, err := l.inode(id)
+		if err != nil || uint64(n.BehindAt) != b.GetNumber() {
+			continue // it has ended
+		}
+		r := l.rights.Ask(id, d.session, time.Now())
+		if r == nil {
+			r = l.rights.Inherit(rights.ID{Inode: id, Number: n.BehindAt}, n.BehindBy)
+		}
+		ending[id] = r
+		over = append(over, b)
+	}
+	for _, r := range ending {
+		if err := l.awaitDelegationEnd(ctx, r); err != nil {
+			return err
+		}
+	}
+	for part := range slices.Chunk(over, delegationsPerCommand) { // a listing may have met thousands
+		if _, err := l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_EndNames{EndNames: &dfsv1.EndNamesCommand{Rights: part}}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// delegationsPerCommand is how many rights one command ends.
+const delegationsPerCommand = 1024
+
+// checkNameChanges bounds what goes into the log.
+func checkNameChanges(r *dfsv1.ChangeNamesRequest) error {
+	if err := checkHeader(r.GetHeader()); err != nil {
+		return err
+	}
+	return checkChanges(r)
+}
+
+// maxChange bounds one change of names, in bytes: all that it may hold, and room for more.
+const maxChange = 64 * dfs.KiB
+
+func checkChanges(r *dfsv1.ChangeNamesRequest) error {
+	if n := max(len(r.GetChanges()), len(r.GetRights())); n > fsm.MaxNameChanges {
+		return dfserr.Errorf(dfserr.ErrTooBig, "%d changes of names, the limit is %d", n, fsm.MaxNameChanges)
+	}
+	if err := checkFiles(r.GetFiles()); err != nil {
+		return err
+	}
+	for _, c := range r.GetChanges() {
+		if err := checkCaller(c.GetCaller()); err != nil {
+			return err
+		}
+		if n := proto.Size(c); n > maxChange {
+			return dfserr.Errorf(dfserr.ErrTooBig, "a change of names of %d bytes, the limit is %d", n, maxChange)
+		}
+		if made := c.GetCreate(); made.GetMode()&namespace.TypeMask == namespace.TypeDir && (made.GetOpen() || made.GetWantChunk()) {
+			return dfserr.Errorf(dfserr.ErrInvalid, "directory %.32q is to be made as a file is", made.GetName())
+		}
+		for _, ref := range []*dfsv1.Ref{
+			c.GetCreate().GetParent(), c.GetRemove().GetParent(), c.GetRename().GetOldParent(), c.GetRename().GetNewParent(), c.GetLink().GetTarget(), c.GetLink().GetParent(), c.GetSetAttr().GetRef(),
+		} {
+			if len(ref.GetPath()) > 0 {
+				return dfserr.Errorf(dfserr.ErrInvalid, "a change of names behind with the path %.32q", ref.GetPath())
+			}
+		}
+	}
+	return nil
+}
+
+// changeNames takes what a session has changed by itself. Also on a disk that is nearly full: its
+// programs have been told that it is done.
+func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (*dfsv1.ChangeNamesReply, error) {
+	if err := checkNameChanges(r); err != nil {
+		return nil, err
+	}
+	files := r.GetFiles()
+	r.Files = nil // they do not go into the log
+	ticket := l.sessions.beginCreate()
+	defer l.sessions.endCreate(ticket)
+	session := dfs.SessionID(r.GetHeader().GetSession())
+	for _, c := range r.GetChanges() {
+		l.placeCreated(c)
+		if commit := c.GetCommit(); commit.GetClosing() {
+			done, ok := l.sessions.beginClosingBy(session, dfs.InodeID(commit.GetInode()))
+			if commit.Closing = ok; ok {
+				// As in commitLength.
+				defer done()
+				var release func()
+				ctx, release = l.termContext(ctx)
+				defer release()
+			}
+		}
+	}
+	since, before := l.sessions.writerMark(), l.db.Applied()
+	res, err := l.propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_ChangeNames{ChangeNames: r}})
+	if err != nil {
+		return nil, err
+	}
+	if n := len(r.GetChanges()); n > 0 {
+		l.intents.Told(session, r.GetChanges()[n-1].GetNumber())
+	}
+	index := dfs.Index(res.GetIndex())
+	reply := &dfsv1.ChangeNamesReply{Index: res.GetIndex(), Refused: res.GetRefused(), Reserved: res.GetReserved(), Tails: res.GetTails(), Enough: l.checkSpace() != nil, Dirs: true, OldDirs: true, Unused: l.unused(session, files)}
+	refused, made := res.GetRefused(), res.GetChunks()
+	for i, c := range r.GetChanges() {
+		if len(refused) > 0 && int(refused[0].GetAt()) == i {
+			refused = refused[1:]
+			continue
+		}
+		if commit := c.GetCommit(); commit != nil {
+			l.intents.Landed(session, dfs.InodeID(commit.GetInode()))
+		}
+		if commit := c.GetCommit(); commit.GetClosing() {
+			if n, err := l.inode(dfs.InodeID(commit.GetInode())); err == nil {
+				l.rights.Untold(dfs.InodeID(commit.GetInode()), session, n.BehindAt, time.Now())
+			}
+		}
+		if c.GetCreate() == nil {
+			continue
+		}
+		id := dfs.InodeID(c.GetInode())
+		if c.GetCreate().GetOpen() {
+			if err := l.openCreated(ctx, session, id, c.GetCreate().GetHandle(), index > before, since); err != nil {
+				return nil, err
+			}
+		}
+		if len(made) > 0 && made[0].GetInode() == c.GetInode() {
+			reply.Chunks = append(reply.Chunks, l.createdChunk(ctx, session, id, made[0], c.GetBehind()))
+			made = made[1:]
+		}
+		if !l.lease(session, id, index) {
+			reply.Unleased = append(reply.Unleased, c.GetInode())
+			if c.GetCreate().GetMode()&namespace.TypeMask == namespace.TypeDir { // no recall will tell of its name
+				l.rights.Keeps(session, id, time.Now())
+			}
+		}
+	}
+	poke(l.reclaim)
+	return reply, nil
+}
+
+// placeCreated chooses the places of the first chunk of a file that is to have one. Without
+// chunkservers the file is made all the same; the client finds out when it asks for the chunk.
+func (l *leader) placeCreated(c *dfsv1.NameChange) {
+	r := c.GetCreate()
+	c.Placement = nil
+	if !r.GetWantChunk() {
+		return
+	}
+	if placed, err := l.replicas.Place(dfs.DefaultReplication, r.GetNearServer(), dfs.DefaultChunkSize); err == nil {
+		c.Placement = placed
+		c.Behind = c.GetBehind() && l.replicas.Roomy(writeBackMinFree)
+	}
+}
+
+// createdChunk completes what a session is told of the first chunk of a file that it has made, and has
+// open.
+func (l *leader) createdChunk(ctx context.Context, session dfs.SessionID, id dfs.InodeID, config *dfsv1.ChunkConfig, delegate bool) *dfsv1.MadeChunk {
+	made := &dfsv1.MadeChunk{Chunk: config}
+	if delegate && l.sessions.soleWriter(id) == session {
+		grant := writeGrant{l: l, id: id, session: session}
+		grant.delegation, grant.number = l.rights.Offer(id, session, time.Now())
+		made.Behind = uint64(grant.end(true))
+	}
+	l.letWrite(ctx, session, id)
+	l.replicas.Fill(config)
+	if len(config.GetReplicas()) < int(config.GetReplication()) {
+		l.replicas.Check()
+	}
+	return made
+}
+
+// openCreated counts the handle for writing with which a file was made, and which may have been
+// closed, and the file removed, since.
+func (l *leader) openCreated(ctx context.Context, session dfs.SessionID, id dfs.InodeID, handle uint64, made bool, since uint64) error {
+	err := l.sessions.openNamed(session, id, true, handle)
+	if err == nil {
+		err = l.openedToWrite(ctx, session, id, made, since)
+		l.sessions.endOpen(session, id, true, handle, err == nil)
+	}
+	if errors.Is(err, dfserr.ErrStaleInode) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,100 @@
+package master
+
+import (
+	"context"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/planted"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Kernels keep the names of directories (docs/adr/0052-names-in-the-kernel.md). They are made to
+// forget one before it changes, not after: that takes the parent's lock, which a program may hold
+// while it waits for an answer, and no answer is held back before a change.
+
+// forgetNameTimeout is how long a session is given to have a name forgotten. It has no lease any more,
+// so the name is over by then.
+const forgetNameTimeout = dfs.NameValid * 3 / 2
+
+// asksNames reports whether all masters do so, whichever leads next.
+func (l *leader) asksNames() bool { return l.level >= fsm.LevelNames }
+
+// mayUnname reports whether a command may take the name of a directory away.
+func mayUnname(cmd *dfsv1.Command) bool {
+	if r := cmd.GetRemove(); r != nil {
+		return r.GetWhat() != dfsv1.RemoveRequest_FILE
+	}
+	return cmd.GetRename() != nil || cmd.GetBatch() != nil || cmd.GetCommitLength().GetRename() != nil
+}
+
+// proposeUnnaming is propose for a command that may remove or rename.
+func (l *leader) proposeUnnaming(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error) {
+	if !l.asksNames() || !mayUnname(cmd) {
+		return l.propose(ctx, cmd)
+	}
+	cmd.Unnamed = &dfsv1.Directories{}
+	var dirs []uint64
+	// Renames and other removals are mostly of files, for which a trial would be a sixth of the
+	// work.
+	if what := cmd.GetRemove().GetWhat(); what == dfsv1.RemoveRequest_DIRECTORY || what == dfsv1.RemoveRequest_TREE {
+		v, err := l.view()
+		if err != nil {
+			return nil, err
+		}
+		dirs, err = v.Unnames(cmd)
+		if v.Close(); err != nil {
+			return nil, err
+		}
+	}
+	for {
+		res, err := l.proposeUnnamed(ctx, cmd, dirs)
+		if dirs = res.GetUnnames(); len(dirs) == 0 {
+			return res, err
+		}
+	}
+}
+
+// proposeUnnamed proposes a command once no kernel but the caller's has the names of directories.
+func (l *leader) proposeUnnamed(ctx context.Context, cmd *dfsv1.Command, dirs []uint64) (*dfsv1.Result, error) {
+	if cmd.Unnamed.Inodes = dirs; len(dirs) == 0 {
+		return l.propose(ctx, cmd)
+	}
+	ids, caller := dfs.Recast[dfs.InodeID](dirs), dfs.SessionID(cmd.GetHeader().GetSession())
+	if !l.rights.OnStream(caller, cmd.GetHeader().GetCache(), time.Now()) {
+		caller = 0 // it may have given the call up
+	}
+	defer l.rights.Withhold(ids, 0)()
+	if err := l.forgetNames(ctx, ids, caller); err != nil {
+		return nil, err
+	}
+	ctx, release := l.termContext(ctx) // leases are withheld until it is applied
+	defer release()
+	return l.propose(ctx, cmd)
+}
+
+// forgetNames returns when no kernel but that of one session has the names of some directories.
+func (l *leader) forgetNames(ctx context.Context, dirs []dfs.InodeID, but dfs.SessionID) error {
+	select {
+	case <-l.rights.Ready(): // sessions say what they have from earlier reigns when they come
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	for _, dir := range dirs {
+		l.rights.Recall(dir, but, time.Now())
+	}
+	if err := l.awaitRecalls(ctx, nil, dirs); err != nil {
+		return err
+	}
+	if planted.Bug("nobody is asked for names") {
+		return nil
+	}
+	asked := time.Now()
+	for _, gone := range l.rights.AskNames(dirs, but, asked) {
+		if _, err := waitFor(ctx, gone, time.Until(asked.Add(forgetNameTimeout))); err != nil {
+			return err
+		}
+	}
+	return nil
+}

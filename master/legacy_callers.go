@@ -1,0 +1,120 @@
+package master
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"dfs/internal/auth"
+	"dfs/internal/rpc"
+)
+
+// Programs and chunkservers of earlier builds know one master, the first. They wait while another
+// one leads, so it takes the lead back as long as they call it.
+
+const (
+	// callerMemory is for how long such a caller is remembered after its last call or stream. One
+	// that waits for this master calls every second.
+	callerMemory = 10 * time.Second
+	// maxCallers bounds how many are.
+	maxCallers = 1000
+)
+
+// legacyCallers knows who has called this master of late, and knows no other one.
+type legacyCallers struct {
+	mu         sync.Mutex
+	heard      map[string]*legacyCaller // guarded by mu
+	handedOver bool                     // guarded by mu: an administrator has handed the lead over from here
+}
+
+// legacyCaller is a member or machine with such programs.
+type legacyCaller struct {
+	streams int // that are open
+	at      time.Time
+}
+
+// track looks at a call or a stream. The caller is remembered until callerMemory after end.
+func (o *legacyCallers) track(ctx context.Context) (end func()) {
+	if rpc.FindsMasters(ctx) {
+		return func() {}
+	}
+	who := cmp.Or(rpc.CallerHost(ctx), "this machine")
+	if v := peerOf(ctx); v != nil && v.Member != "" {
+		who = v.Member + " at " + who
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.heard == nil {
+		o.heard = map[string]*legacyCaller{}
+	}
+	c := cmp.Or(o.heard[who], &legacyCaller{})
+	if len(o.heard) < maxCallers {
+		o.heard[who] = c
+	}
+	c.streams++
+	return func() {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		c.streams, c.at = c.streams-1, time.Now()
+	}
+}
+
+// callers returns who that is. Chunkservers come last, because 'dfs admin servers' shows their
+// versions too.
+func (o *legacyCallers) callers() []string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	maps.DeleteFunc(o.heard, func(_ string, c *legacyCaller) bool { return c.streams == 0 && time.Since(c.at) > callerMemory })
+	var clients, servers []string
+	for _, who := range slices.Sorted(maps.Keys(o.heard)) {
+		if strings.HasPrefix(who, string(auth.Chunkserver)) {
+			servers = append(servers, who)
+		} else {
+			clients = append(clients, who)
+		}
+	}
+	return append(clients, servers...)
+}
+
+// summary returns as many callers as fit into a master's record, and the number of the others.
+func (o *legacyCallers) summary() []string {
+	all, size := o.callers(), 0
+	for i, who := range all {
+		if size += len(who); size > 280 {
+			return append(all[:i], fmt.Sprintf("and %d more", len(all)-i))
+		}
+	}
+	return all
+}
+
+// setHandedOver notes that an administrator wants another master to lead, until this one leads again.
+func (o *legacyCallers) setHandedOver(given bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.handedOver = given
+}
+
+// wantsLead reports whether this master should lead because some know no other one.
+func (m *Master) wantsLead() bool {
+	all := m.node.Members()
+	if len(all) == 0 || all[0].ID != m.node.ID() || !all[0].Voter || m.space.Check() != nil {
+		return false
+	}
+	m.legacy.mu.Lock()
+	given := m.legacy.handedOver
+	m.legacy.mu.Unlock()
+	return !given && len(m.legacy.callers()) > 0
+}
+
+// acquireSlot waits for a turn of a caller.
+func (m *Master) acquireSlot(ctx context.Context, method string) (over func(), err error) {
+	if l := m.leader.Load(); l == nil || l.multiMaster.Load() {
+		m.legacy.track(ctx)()
+	}
+	return m.limiter.acquire(ctx, method)
+}

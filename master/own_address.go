@@ -1,0 +1,161 @@
+package master
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Whether this process runs where the metadata say that its master is, and what it does if not.
+
+// ownAddresses is what a master that listens on all addresses knows about its own.
+type ownAddresses struct {
+	// source is the local address of the last connection on which another master answered.
+	source atomic.Pointer[string]
+	own    sync.Map // addresses that were found to be this process's
+}
+
+// lookupTimeout bounds the question for the addresses of a host name.
+const lookupTimeout = time.Second
+
+// hostless reports whether an address names no machine: it is empty, or means all interfaces.
+func hostless(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	return err != nil || host == "" || net.ParseIP(host).IsUnspecified()
+}
+
+// listensAt reports whether callers who dial an address reach this process.
+func (m *Master) listensAt(addr string) bool {
+	if _, known := m.ownAddrs.own.Load(addr); known {
+		return true
+	}
+	own := reaches(m.ctx, addr, m.Addr())
+	if own {
+		m.ownAddrs.own.Store(addr, nil)
+	}
+	return own
+}
+
+// reaches reports whether an address leads to a listener of this machine.
+func reaches(ctx context.Context, addr, listener string) bool {
+	if !hostless(listener) {
+		return addr == listener
+	}
+	host, port, _ := net.SplitHostPort(addr)
+	_, own, _ := net.SplitHostPort(listener)
+	return !hostless(addr) && port == own && isOwnHost(ctx, host)
+}
+
+// isOwnHost reports whether a name or an IP address is this machine's. A name that cannot be
+// resolved counts as its own: a DNS outage is no move.
+func isOwnHost(ctx context.Context, host string) bool {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
+	local, localErr := net.InterfaceAddrs()
+	return err != nil || localErr != nil || slices.ContainsFunc(ips, func(ip net.IP) bool {
+		return ip.IsLoopback() || slices.ContainsFunc(local, func(a net.Addr) bool {
+			n, ok := a.(*net.IPNet)
+			return ok && n.IP.Equal(ip)
+		})
+	})
+}
+
+// atRecordedAddress reports whether this master runs at its recorded address, or has none yet.
+func (m *Master) atRecordedAddress() bool {
+	recorded := m.addresses()[m.dir.ident.Node].GetAddr()
+	return hostless(recorded) || m.listensAt(recorded)
+}
+
+// ownAddress returns an address with this machine's host: the recorded one while that holds, or
+// else the one from which other masters were reached. It has no host when neither is known.
+func (m *Master) ownAddress(known *dfsv1.MasterRecord) string {
+	if m.inDeployment(known) && m.listensAt(known.GetAddr()) {
+		return known.GetAddr()
+	}
+	if source := m.ownAddrs.source.Load(); source != nil {
+		return *source
+	}
+	return ""
+}
+
+// inDeployment reports whether a record's addresses hold in this master's deployment.
+func (m *Master) inDeployment(r *dfsv1.MasterRecord) bool {
+	return dfs.Deployment(r.GetDeployment()) == m.cfg.Deployment
+}
+
+// forgetOldAddresses makes the first leader after a relocation, or a single master at a new
+// address, forget where the chunkservers were. It may be a clone, whose clients must not be sent to
+// the chunkservers of the original. Each gets port 0 until it registers. This comes before the
+// master's own record changes, so that it is repeated after a crash.
+func (m *Master) forgetOldAddresses(ctx context.Context) error {
+	all, err := m.masters()
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	for _, r := range all {
+		if m.inDeployment(r) && (len(all) > 1 || m.atRecordedAddress()) {
+			return nil
+		}
+	}
+	v, err := m.fsm.View()
+	if err != nil {
+		return err
+	}
+	var commands []*dfsv1.ServerCommand
+	err = v.Servers(func(id dfs.ServerID, s *dfsv1.ServerRecord) bool {
+		if host, port, err := net.SplitHostPort(s.GetAddr()); err == nil && port != "0" {
+			commands = append(commands, &dfsv1.ServerCommand{Server: uint64(id), Addr: net.JoinHostPort(host, "0"), Rack: s.GetRack()})
+		}
+		return true
+	})
+	v.Close()
+	for _, c := range commands {
+		if err == nil {
+			err = m.proposeFirst(ctx, &dfsv1.Command{Op: &dfsv1.Command_Server{Server: c}})
+		}
+	}
+	return err
+}
+
+// refusedFile records that the other masters have refused this directory at a new address. Its
+// first line is the deployment, the rest is the refusal. Without it a service manager would restart
+// a clone until the original happens to be down, and the clone would then take its place.
+const refusedFile = "refused"
+
+// stopRefused ends a master that the others have refused.
+func (m *Master) stopRefused(refusal error) {
+	why := dfserr.Words(refusal)
+	if !m.atRecordedAddress() {
+		if err := writeFileDurably(m.cfg.Dir, refusedFile, fmt.Appendf(nil, "%s\n%s\n", m.cfg.Deployment, why)); err != nil {
+			m.log.Warn("cannot record the refusal", "error", err)
+		}
+	}
+	m.fail(refusal)
+}
+
+// checkRefused returns an error if this master was refused at a new address, and has neither gone
+// back nor been relocated since.
+func (m *Master) checkRefused() error {
+	path := filepath.Join(m.cfg.Dir, refusedFile)
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil // as a rule there is none
+	}
+	deployment, why, _ := strings.Cut(string(text), "\n")
+	if dfs.Deployment(deployment) != m.cfg.Deployment || m.atRecordedAddress() {
+		return os.Remove(path)
+	}
+	return dfserr.Errorf(dfserr.ErrServerConflict, "the other masters have refused this one: %s. To try again, remove %s", strings.TrimSpace(why), path)
+}

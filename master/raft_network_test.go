@@ -1,0 +1,81 @@
+package master
+
+import (
+	"crypto/tls"
+	"io"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dfs/internal/auth"
+	"dfs/internal/bubble"
+	"dfs/internal/rpc"
+)
+
+// TestSilentPeersKeepNoMasterOut: connections to the port for masters that say nothing are
+// few, end by themselves, and take the place of no master, not even of a slow one.
+func TestSilentPeersKeepNoMasterOut(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		must := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		ca, err := auth.NewCA(1, time.Now())
+		must(err)
+		holder, err := ca.Admit(auth.Identity{Cluster: 1, Role: auth.Master, ID: "0000000000000001", Admission: 1}, time.Now(), time.Hour)
+		must(err)
+		var turnedAway atomic.Int64
+		g := &authority{holder: holder, guard: auth.NewGuard(holder, false), onRejected: func(string) { turnedAway.Add(1) }}
+		mem := rpc.NewMem()
+		ln, err := g.raftNetwork(mem.Host("m1")).Listen(t.Context(), "m1:7401")
+		must(err)
+		defer ln.Close()
+		dial := func(from string) net.Conn {
+			conn, err := mem.Host(from).Dial(t.Context(), "m1:7401")
+			must(err)
+			t.Cleanup(func() { conn.Close() })
+			synctest.Wait()
+			return conn
+		}
+
+		slow := tls.Client(dial("m2"), holder.Client(auth.MasterName))
+		for range 2 * maxHandshakes {
+			dial("stranger")
+		}
+		if n := turnedAway.Load(); n != maxHandshakes+1 {
+			t.Errorf("%d of %d strangers are turned away at once", n, 2*maxHandshakes)
+		}
+		var masters, served []net.Conn
+		for _, conn := range []*tls.Conn{tls.Client(dial("m3"), holder.Client(auth.MasterName)), slow} {
+			must(conn.Handshake())
+			other, err := ln.Accept()
+			must(err)
+			defer other.Close()
+			masters, served = append(masters, conn), append(served, other)
+		}
+
+		time.Sleep(rpc.HandshakeTime)
+		synctest.Wait()
+		if n := turnedAway.Load(); n != 2*maxHandshakes {
+			t.Errorf("%d of %d strangers are turned away when their time is over", n, 2*maxHandshakes)
+		}
+		for i := range masters { // they have no deadline any more
+			must(second(masters[i].Write([]byte{1})))
+			must(second(served[i].Read(make([]byte, 1))))
+		}
+
+		// Close waits neither for a stranger nor for somebody to accept a master.
+		last, begun := dial("stranger"), time.Now()
+		must(tls.Client(dial("m2"), holder.Client(auth.MasterName)).Handshake())
+		synctest.Wait()
+		must(ln.Close())
+		_, _ = io.Copy(io.Discard, last) // until it is ended
+		if took := time.Since(begun); took != 0 {
+			t.Errorf("closing takes %v", took)
+		}
+	})
+}

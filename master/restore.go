@@ -1,0 +1,316 @@
+package master
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"dfs/internal/auth"
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/rpc"
+	"dfs/internal/vfs"
+	"dfs/master/backup"
+	"dfs/master/fsm"
+	"dfs/master/kv"
+	"dfs/master/raftlog"
+	"dfs/master/restore"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// RestoreConfig says what a master is to go on from.
+type RestoreConfig struct {
+	// Dir is its data directory, which must hold nothing, or a restore that is not finished: that
+	// begins anew.
+	Dir string
+	// File is the backup.
+	File string
+	// Without are chunkservers that are gone for good; all others that the backup knows must be
+	// there before the master goes on.
+	Without []dfs.ServerID
+}
+
+// Restore puts a backup into the data directory of a master that does not run. Its next Start waits
+// for the chunkservers and learns from them what has happened since. Until it does, nothing has
+// changed anywhere, and the directory may be emptied again. Errors name the file or the directory
+// and what to do: ErrNotEmpty, ErrInUse, ErrFormat, ErrCorrupt, ErrNoSpace.
+func Restore(ctx context.Context, cfg RestoreConfig) (h backup.Header, err error) {
+	in, err := openBackup(ctx, cfg.File)
+	if err != nil {
+		return h, err
+	}
+	defer func() { err = errors.Join(err, in.file.Close()) }()
+	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
+		return h, fmt.Errorf("master data directory %s cannot be created: %w; choose another directory, or fix its permissions", cfg.Dir, err)
+	}
+	if err := checkRestorable(cfg.Dir); err != nil {
+		return h, err
+	}
+	disk, err := vfs.OS(cfg.Dir)
+	if err != nil {
+		return h, fmt.Errorf("master data directory %s: %w", cfg.Dir, err)
+	}
+	defer func() { err = errors.Join(err, disk.Close()) }()
+	lock, err := disk.Lock(lockFile)
+	if errors.Is(err, vfs.ErrLocked) {
+		return h, dfserr.Errorf(dfserr.ErrInUse, "master data directory %s is used by a running master (stop that one, or choose another directory)", cfg.Dir)
+	}
+	if err != nil {
+		return h, fmt.Errorf("master data directory %s is not writable: %w", cfg.Dir, err)
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	if err := checkRestorable(cfg.Dir); err != nil { // once more, now that nobody else changes it
+		return h, err
+	}
+	_, err = backup.Put(disk, backupFile, true, func(w io.Writer) error {
+		_, err := io.Copy(w, io.NewSectionReader(in.file, 0, in.size))
+		return err
+	})
+	if err != nil {
+		return h, fmt.Errorf("master data directory %s: %w", cfg.Dir, err)
+	}
+	ident := identity{Format: restoringFormat, Cluster: in.Cluster, Node: randomID(), Without: cfg.Without}
+	if err := writeFileDurably(cfg.Dir, identityFile, ident.encode()); err != nil {
+		return h, fmt.Errorf("master data directory %s: %w", cfg.Dir, err)
+	}
+	return in.Header, nil
+}
+
+// checkRestorable refuses a directory that holds anything but a restore that is not finished.
+func checkRestorable(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return fmt.Errorf("master data directory %s: %w", dir, err)
+	}
+	if text, err := os.ReadFile(filepath.Join(dir, identityFile)); err == nil {
+		if i, err := parseIdentity(text); err == nil && i.restoring() {
+			return nil
+		}
+		return dfserr.Errorf(dfserr.ErrNotEmpty, "directory %s is a master's: move it away and keep it, for a restore needs an empty one (or name another with --dir)", dir)
+	}
+	for _, e := range entries {
+		if !slices.Contains([]string{newDisk, lockFile, identityFile + ".tmp", backupFile, backupFile + backup.PartSuffix}, e.Name()) {
+			return dfserr.Errorf(dfserr.ErrNotEmpty, "directory %s holds %q: a restore needs an empty one", dir, e.Name())
+		}
+	}
+	return nil
+}
+
+// openedBackup is a backup file that has been proved, down to its pairs.
+type openedBackup struct {
+	*backup.File
+	file *os.File
+	size int64
+}
+
+func openBackup(ctx context.Context, name string) (_ *openedBackup, err error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, fmt.Errorf("backup: %w", err)
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, f.Close())
+		}
+	}()
+	info, err := f.Stat()
+	if err != nil {
+		return nil, fmt.Errorf("backup: %w", err)
+	}
+	if !info.Mode().IsRegular() {
+		return nil, dfserr.Errorf(dfserr.ErrInvalid, "backup %s: want a file", name)
+	}
+	b := &openedBackup{file: f, size: info.Size()}
+	if b.File, err = backup.Open(f, b.size); err != nil {
+		return nil, dfserr.Errorf(dfserr.Sentinel(err), "backup %s: %s", name, dfserr.Words(err))
+	}
+	if _, _, _, err := fsm.BackupCounters(b.pairs(ctx)); err != nil {
+		return nil, fmt.Errorf("backup %s: %w", name, err)
+	}
+	return b, nil
+}
+
+// pairs returns what is in the backup. Going through it verifies it.
+func (b *openedBackup) pairs(ctx context.Context) fsm.Pairs {
+	return func(fn func(key, value []byte) error) error {
+		_, err := kv.ReadSnapshot(ctx, b.State(), func(_ kv.SnapshotInfo, key, value []byte) error { return fn(key, value) })
+		return err
+	}
+}
+
+// finishRestore makes the log that the master begins with, in a directory that holds a backup (Restore),
+// once all chunkservers have said what has happened since the backup was made; meanwhile it listens
+// in the master's place. It can be repeated after an error or the end of ctx.
+func finishRestore(ctx context.Context, cfg *Config, dir *dataDir, authority *authority) error {
+	log := cfg.Logger
+	b, err := openBackup(ctx, filepath.Join(cfg.Dir, backupFile))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = b.file.Close() }() // nothing was written
+	if b.Cluster != dir.ident.Cluster {
+		return dfserr.Errorf(dfserr.ErrWrongCluster, "%s is of cluster %s, the directory of %s", backupFile, b.Cluster, dir.ident.Cluster)
+	}
+	log.Info("going on from a backup", "cluster", b.Cluster.String(), "made", b.Time, "index", uint64(b.Index))
+	members := admissions{least: map[auth.Admission]uint64{}}
+	if authority != nil {
+		if err := fsm.BackupMembers(b.pairs(ctx), members.add); err != nil {
+			return err
+		}
+		authority.guard.Expel(members.least)
+	}
+	pool := rpc.NewPool(cfg.Network, authority.dial(rpc.PoolOptions{Faults: cfg.Faults, Deployment: &cfg.Deployment}))
+	defer pool.Close()
+	former, err := fsm.BackupMasters(b.pairs(ctx))
+	if err != nil {
+		return err
+	}
+	inventory, err := restore.New(restore.Config{
+		OtherMasters: func(ctx context.Context) []string { return otherMasters(ctx, pool, cfg.Listen, former) },
+		Cluster:      b.Cluster, Pool: pool, Log: log.Named("restore"), Backup: b.pairs(ctx), Index: b.Index, Without: dir.ident.Without,
+		CheckIdentity: checkServerIdentity, Admissions: members.list,
+	})
+	if err != nil {
+		return err
+	}
+	stop, err := serveInventory(ctx, cfg, inventory, authority)
+	if err != nil {
+		return err
+	}
+	defer stop()
+	how, err := inventory.Take(ctx)
+	if err != nil {
+		return err
+	}
+	state, err := how.State(b.pairs(ctx))
+	if err != nil {
+		return err
+	}
+	log.Info("making the state to go on from", "how", how.String())
+	logFS := cfg.LogFS
+	if logFS == nil {
+		disk, err := vfs.OS(cfg.Dir)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = disk.Close() }() // what was written is synced
+		logFS = disk
+	}
+	// What is there is of an attempt that was cut short.
+	if err := errors.Join(removeTree(logFS, logDir), os.RemoveAll(dir.statePath())); err != nil {
+		return err
+	}
+	err = raftlog.Begin(ctx, logFS, logDir, fmt.Sprintf("%016x", dir.ident.Node), how.Index, func(w io.Writer) error {
+		_, err := kv.EncodeSnapshot(w, b.Cluster, how.Index, state)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if err := dir.restored(); err != nil {
+		return err
+	}
+	log.Info("the master is restored", "unknown_chunks", len(how.Strange))
+	return nil
+}
+
+// otherMasters returns those of some addresses at which another master answers, also one that is being
+// restored and so has no health service.
+func otherMasters(ctx context.Context, pool *rpc.Pool, listen string, addrs []string) []string {
+	return slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool {
+		conn, err := pool.Get(addr)
+		if err != nil || hostless(addr) || reaches(ctx, addr, listen) {
+			return true
+		}
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err = grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
+		return err != nil && !errors.Is(err, dfserr.ErrUnsupported)
+	})
+}
+
+// removeTree removes a file or directory with everything in it; that there is none is success.
+func removeTree(fsys vfs.FS, name string) error {
+	info, err := fsys.Stat(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil && info.IsDir() {
+		entries, err := fsys.ReadDir(name)
+		if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			if err := removeTree(fsys, name+"/"+e.Name()); err != nil {
+				return err
+			}
+		}
+	}
+	return errors.Join(err, fsys.Remove(name))
+}
+
+// serveInventory answers chunkservers in the master's place, and has clients wait.
+func serveInventory(ctx context.Context, cfg *Config, inventory *restore.Inventory, authority *authority) (stop func(), err error) {
+	lis, err := cfg.Network.Listen(ctx, cfg.Listen)
+	if err != nil {
+		return nil, fmt.Errorf("cannot listen on %s: %w", cfg.Listen, err)
+	}
+	options := authority.serve(rpc.ServerOptions{Logger: cfg.Logger, Deployment: cfg.Deployment})
+	server := rpc.NewServer(options)
+	later := refusingDesc(func() error {
+		if missing := inventory.Missing(); missing != "" {
+			return dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup and waits for chunkservers %s", missing)
+		}
+		return dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup and compares it with what chunkservers have")
+	})
+	server.RegisterService(later, nil)
+	dfsv1.RegisterClusterServer(server, inventory)
+	if authority != nil {
+		dfsv1.RegisterMembersServer(server, restoringMembers{authority: authority})
+	}
+	rpc.RegisterCalls(server, options, rpc.CallService{Desc: later})
+	served := make(chan error, 1)
+	go func() { served <- server.Serve(lis) }()
+	return func() {
+		server.Stop()
+		<-served // it ends because it was stopped
+	}, nil
+}
+
+// refusingDesc is the service for clients with every call refused.
+func refusingDesc(why func() error) *grpc.ServiceDesc {
+	desc := dfsv1.Master_ServiceDesc
+	desc.HandlerType = nil
+	desc.Methods = slices.Clone(desc.Methods)
+	for i := range desc.Methods {
+		desc.Methods[i].Handler = func(any, context.Context, func(any) error, grpc.UnaryServerInterceptor) (any, error) {
+			return nil, dfserr.ToStatus(why())
+		}
+	}
+	desc.Streams = slices.Clone(desc.Streams)
+	for i := range desc.Streams {
+		desc.Streams[i].Handler = func(any, grpc.ServerStream) error { return why() } // the interceptor makes a status of it
+	}
+	return &desc
+}
+
+// superseded stops a master whose chunkservers have obeyed a later one, and keeps it from starting
+// again.
+func (m *Master) superseded(why error) {
+	m.dir.replaceOnce.Do(func() { m.fail(m.dir.replaced(why)) })
+}
+
+// mistaken stops a master that has just founded a cluster where chunkservers have data of another,
+// and keeps it from starting again.
+func (m *Master) mistaken(why error) {
+	m.dir.replaceOnce.Do(func() { m.fail(m.dir.foundedByMistake(why)) })
+}

@@ -1,0 +1,131 @@
+package master
+
+import (
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/namespace"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// A program that removes a tree needs the right on each directory, and would wait for a commit for
+// each. So with one of them it gets those that it is likely to come to next
+// (docs/adr/0027-names-behind.md). That is a guess: whatever goes wrong here gives fewer rights.
+
+const (
+	// treeEntries bounds the names that are looked at for one command.
+	treeEntries = 4096
+	// treeClimb is how far above the present directory the last one may have been removed.
+	treeClimb = 64
+)
+
+// offerTree adds to a remove that is to grant a right the directories that follow the one removed
+// last. Others get no leases on them until done is called.
+func (l *leader) offerTree(cmd *dfsv1.Command, last *dfsv1.Removed) (done func()) {
+	h := cmd.GetHeader()
+	if last == nil || !h.GetNames() || l.level < fsm.LevelNames {
+		return func() {}
+	}
+	v, err := l.view()
+	if err != nil {
+		return func() {}
+	}
+	session, here := dfs.SessionID(h.GetSession()), dfs.InodeID(cmd.GetRemove().GetParent().GetInode())
+	w := treeWalk{l: l, v: v, session: session, caller: fsm.CallerOf(h.GetCaller()), left: treeEntries}
+	if top := dfs.InodeID(last.GetParent()); w.isAbove(top, here) {
+		w.visit(top, last.GetName())
+	}
+	v.Close()
+	done = l.rights.Withhold(w.dirs, session)
+	now := time.Now()
+	for _, dir := range w.dirs {
+		if dir != here && l.onlyUser(session, dir, now) {
+			cmd.Grants = append(cmd.Grants, uint64(dir))
+		}
+	}
+	return done
+}
+
+// treeWalk collects directories in the order in which rm -r comes to them.
+type treeWalk struct {
+	l       *leader
+	v       *fsm.View
+	session dfs.SessionID
+	caller  namespace.Caller
+	left    int64 // names that may be looked at yet
+	dirs    []dfs.InodeID
+}
+
+// isAbove reports whether a directory is another, or the caller gets there from it by a few "..".
+func (w *treeWalk) isAbove(top, dir dfs.InodeID) bool {
+	for range treeClimb {
+		n, err := w.v.GetInode(dir)
+		if dir == top || err != nil {
+			return err == nil
+		}
+		if namespace.Check(w.caller, dir, &n, namespace.Exec) != nil {
+			return false
+		}
+		dir = n.Parent
+	}
+	return false
+}
+
+// visit takes a directory that the caller may empty, and those in it whose names follow one.
+func (w *treeWalk) visit(dir dfs.InodeID, after []byte) {
+	n, err := w.v.GetInode(dir)
+	if err != nil || namespace.Check(w.caller, dir, &n, namespace.Read|namespace.Write|namespace.Exec) != nil {
+		return
+	}
+	if n.BehindBy != w.session {
+		if n.BehindBy != 0 && w.l.sessions.alive(n.BehindBy) {
+			return
+		}
+		w.dirs, w.left = append(w.dirs, dir), w.left-n.Entries
+	}
+	if n.Subdirs == 0 {
+		return
+	}
+	var below []dfs.InodeID
+	looked := 0
+	_ = w.v.Dentries(dir, after, func(_ []byte, d namespace.Dentry) bool {
+		if d.Type == namespace.TypeDir {
+			below = append(below, d.Inode)
+		}
+		looked++
+		return len(below) < fsm.MaxGrants && looked < treeEntries/4
+	})
+	w.left -= int64(looked)
+	for _, id := range below {
+		if w.left > 0 && len(w.dirs) < fsm.MaxGrants {
+			w.visit(id, nil)
+		}
+	}
+}
+
+// grantedDirs tells a session of the directories on which it has got rights, and of the files there
+// that nobody else uses.
+func (l *leader) grantedDirs(session dfs.SessionID, dirs []uint64) (list []*dfsv1.GrantedDir) {
+	if len(dirs) == 0 {
+		return nil
+	}
+	v, err := l.view()
+	if err != nil {
+		return nil
+	}
+	defer v.Close()
+	left := treeEntries
+	for _, dir := range dirs {
+		var files []uint64
+		_ = v.Dentries(dfs.InodeID(dir), nil, func(_ []byte, d namespace.Dentry) bool {
+			if d.Type != namespace.TypeDir {
+				files = append(files, uint64(d.Inode))
+			}
+			left--
+			return left > 0
+		})
+		list = append(list, &dfsv1.GrantedDir{Inode: dir, Unused: l.unused(session, files)})
+	}
+	return list
+}
