@@ -26,8 +26,8 @@ func newCA(t *testing.T, cluster dfs.ClusterID) *CA {
 	return ca
 }
 
-// holder makes a member of the CA's cluster whose certificate was made at an instant and counts for
-// life.
+// holder returns a member of the CA's cluster whose certificate was issued at an instant and is
+// valid for life.
 func holder(t *testing.T, ca *CA, i Identity, at time.Time, life time.Duration) *Holder {
 	t.Helper()
 	h, err := ca.Admit(i, at, life)
@@ -147,7 +147,7 @@ func handshake(t *testing.T, server, client *tls.Config) (tls.ConnectionState, e
 		done <- err
 	}()
 	c := tls.Client(b, client)
-	_, err := c.Read(make([]byte, 1)) // the server's word on the client's certificate comes after the handshake
+	_, err := c.Read(make([]byte, 1)) // the server's verdict on the client's certificate comes after the handshake
 	if err != nil {
 		b.Close()
 	}
@@ -210,7 +210,7 @@ func TestHandshakes(t *testing.T) {
 	}
 }
 
-// TestReplace: a listener that is there already proves itself by the renewed certificate.
+// TestReplace: an existing listener presents the renewed certificate.
 func TestReplace(t *testing.T) {
 	ca, now := newCA(t, 1), time.Now()
 	master := holder(t, ca, Identity{1, Master, "m1", 1, ""}, now.Add(-48*time.Hour), time.Hour)

@@ -20,23 +20,24 @@ import (
 )
 
 const (
-	// caLife is how long the CA's own certificate counts, before its making and after. Nobody could
-	// connect any more when it ended, or when a clock was ahead that day.
+	// caLife is how long the CA's own certificate is valid, both before and after its creation. No
+	// member could connect once it expired, or if a clock was ahead on the day of its creation.
 	caLife = 100 * 365 * 24 * time.Hour
-	// backdated is how long before its making a certificate begins to count: clocks differ.
+	// backdated is how long before its creation a certificate becomes valid, to allow for clock
+	// skew.
 	backdated = time.Hour
 )
 
-// clusterName begins the common name of a CA; the cluster's id follows.
+// clusterName is the prefix of a CA's common name. The cluster's id follows it.
 const clusterName = "dfs cluster "
 
-// CA makes certificates. It is safe for concurrent use.
+// CA issues certificates. It is safe for concurrent use.
 type CA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-// NewCA makes the authority of a new cluster.
+// NewCA creates the certificate authority of a new cluster.
 func NewCA(cluster dfs.ClusterID, now time.Time) (*CA, error) {
 	key, _, err := NewKey()
 	if err != nil {
@@ -54,7 +55,7 @@ func NewCA(cluster dfs.ClusterID, now time.Time) (*CA, error) {
 	return &CA{cert, key}, nil
 }
 
-// NewKey draws a private key for a certificate, and returns the public one with it, in PKIX form.
+// NewKey generates a private key for a certificate. It also returns the public key, in PKIX form.
 func NewKey() (key *ecdsa.PrivateKey, public []byte, err error) {
 	key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err == nil {
@@ -66,7 +67,7 @@ func NewKey() (key *ecdsa.PrivateKey, public []byte, err error) {
 	return key, public, nil
 }
 
-// serial draws a serial number: 20 bytes at most, and positive.
+// serial returns a random serial number. X.509 requires it to be positive and at most 20 bytes.
 func serial() *big.Int {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // never fails (crypto/rand)
@@ -88,8 +89,8 @@ func sign(template, parent *x509.Certificate, public crypto.PublicKey, key *ecds
 // Certificate returns the authority's own certificate, in DER.
 func (ca *CA) Certificate() []byte { return ca.cert.Raw }
 
-// CheckKey returns nil when a certificate can be made for a public key (in PKIX form). Errors wrap
-// ErrInvalid.
+// CheckKey returns nil if the CA can issue a certificate for the public key (in PKIX form). Errors
+// wrap ErrInvalid.
 func CheckKey(public []byte) error {
 	_, err := parseKey(public)
 	return err
@@ -107,23 +108,23 @@ func parseKey(public []byte) (*ecdsa.PublicKey, error) {
 	return p, nil
 }
 
-// Issue makes a certificate, in DER, for the holder of a public key (in PKIX form) that counts for
-// life from now on. Errors wrap ErrInvalid.
+// Issue returns a certificate, in DER, for a public key in PKIX form. It is valid until now plus
+// life. Errors wrap ErrInvalid.
 func (ca *CA) Issue(i Identity, public []byte, now time.Time, life time.Duration) ([]byte, error) {
 	return ca.issue(i, i.Role, public, now, life)
 }
 
-// userLife is how long the certificate counts that a machine gets for one of its users.
+// userLife is the lifetime of a certificate that a machine obtains for one of its users.
 const userLife = 24 * time.Hour
 
-// IssueUser is Issue for a machine's user, who is a client whatever the machine is. The certificate
-// counts for a day, and as long as the machine's admission does.
+// IssueUser is Issue for a user of a machine. The user is a client, whatever the machine's role.
+// The certificate is valid for a day, and only while the machine's admission is.
 func (ca *CA) IssueUser(user Identity, machine Role, public []byte, now time.Time) ([]byte, error) {
 	return ca.issue(user, machine, public, now, userLife)
 }
 
-// issue names the member whose admission counts as the subject: the rest is read by chunkservers of
-// earlier releases, which know of no users of an administrator's machine.
+// issue puts the admitted member into the subject. It cannot go into the other fields, because
+// chunkservers of earlier releases read those and do not know users of an administrator's machine.
 func (ca *CA) issue(i Identity, admitted Role, public []byte, now time.Time, life time.Duration) ([]byte, error) {
 	if _, err := ParseIdentity(i.String()); err != nil {
 		return nil, err
@@ -152,7 +153,7 @@ func (ca *CA) issue(i Identity, admitted Role, public []byte, now time.Time, lif
 	return cert.Raw, nil
 }
 
-// admittedBy returns the member whose admission a certificate rests on.
+// admittedBy returns the member on whose admission a certificate depends.
 func admittedBy(cert *x509.Certificate, i Identity) Admission {
 	if cert.Subject.CommonName == string(Admin)+" "+i.ID {
 		return Admission{Admin, i.ID}
@@ -160,8 +161,8 @@ func admittedBy(cert *x509.Certificate, i Identity) Admission {
 	return Admission{i.Role, i.ID}
 }
 
-// Admit makes a key and a certificate for it, for who has the CA's key at hand. Errors are as of
-// Issue.
+// Admit generates a key and issues a certificate for it, for a caller that has the CA's key. It
+// returns the errors of Issue.
 func (ca *CA) Admit(i Identity, now time.Time, life time.Duration) (*Holder, error) {
 	key, public, err := NewKey()
 	if err != nil {
@@ -174,11 +175,11 @@ func (ca *CA) Admit(i Identity, now time.Time, life time.Duration) (*Holder, err
 	return NewHolder(key, cert, ca.Certificate())
 }
 
-// keyHolderLife is for how long the certificate of Administrator counts: for one call.
+// keyHolderLife is the lifetime of a certificate from Administrator, which serves one call.
 const keyHolderLife = 5 * time.Minute
 
-// Administrator returns a certificate for who has the authority's key, and makes itself an
-// administrator's token with it. It counts also when somebody of the name was expelled.
+// Administrator returns a certificate with which a holder of the CA's key can create an
+// administrator's token. It is valid even if a member of that name was expelled.
 func (ca *CA) Administrator(name string, now time.Time) (*Holder, error) {
 	if err := CheckName(name); err != nil {
 		return nil, err
@@ -190,13 +191,13 @@ func (ca *CA) Administrator(name string, now time.Time) (*Holder, error) {
 	return ca.Admit(Identity{Cluster: dfs.ClusterID(cluster), Role: Admin, ID: name, Admission: byKey}, now, keyHolderLife)
 }
 
-// byKey is the admission of who has the authority's key.
+// byKey is the admission number of a holder of the CA's key.
 const byKey = math.MaxUint64
 
-// HasKey reports whether the identity is one of Administrator.
+// HasKey reports whether the identity comes from CA.Administrator.
 func (i Identity) HasKey() bool { return i.Admission == byKey }
 
-// KeyHash is the SHA-256 of a CA's public key, which outlives a renewed certificate.
+// KeyHash is the SHA-256 of a CA's public key. Renewing the certificate does not change it.
 type KeyHash [sha256.Size]byte
 
 // KeyHash returns the hash by which tokens name the authority.

@@ -16,25 +16,25 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Visitor is who is at the other end of a connection.
+// Visitor describes the peer at the other end of a connection.
 type Visitor struct {
 	Identity    Identity  // zero: unknown
 	Member      string    // the identity as text
-	Users       Users     // on whose behalf it may ask, and for what
-	Admitted    Admission // the member whose admission lets it in; of a machine's user the machine
+	Users       Users     // the users for which the peer may act, and its limits
+	Admitted    Admission // the admitted member; for a machine's user, the machine
 	Plain       bool      // the connection is not encrypted
-	machineUser bool      // a machine has let it in, for a day
-	refusal     error     // why the certificate proves nothing; nil: it counts between the two instants
+	machineUser bool      // the certificate is a one-day one that a machine obtained for a user
+	refusal     error     // why the certificate is invalid; nil: it is valid between from and until
 	from        time.Time
 	until       time.Time
 }
 
-// Limited reports whether the visitor may ask on behalf of some users only, only read, or only
-// below a directory. Then it takes permits to use what has a number. A nil Visitor is anybody,
-// where there are no certificates.
+// Limited reports whether the peer is restricted to some users, to reading, or to a subtree. Such a
+// peer needs a permit to name an inode or chunk by number. A nil Visitor, as in a cluster without
+// certificates, is not limited.
 func (v *Visitor) Limited() bool { return v != nil && v.Users.Limited() }
 
-// Path returns the directory that the visitor may not leave, as Users has it.
+// Path returns the subtree to which the peer is confined (Users.Path).
 func (v *Visitor) Path() string {
 	if v == nil {
 		return ""
@@ -42,8 +42,8 @@ func (v *Visitor) Path() string {
 	return v.Users.Path
 }
 
-// Holder returns whose the visitor's sessions and permits for inodes are: Member, and behind it the
-// directory that it may not leave. So none of them counts under another limit.
+// Holder returns the owner name of the peer's sessions and inode permits: Member, followed by the
+// peer's subtree. Sessions and permits are therefore not valid under a different subtree limit.
 func (v *Visitor) Holder() string {
 	if v.Users.Path == "" {
 		return v.Member
@@ -51,34 +51,34 @@ func (v *Visitor) Holder() string {
 	return v.Member + "#" + url.PathEscape(v.Users.Path)
 }
 
-// Guard admits calls by the table of methods; it is the rpc.Guard of a server that has a Holder.
-// Safe for concurrent use.
+// Guard authorizes calls by the table of methods. It is the rpc.Guard of a server that has a
+// Holder, and is safe for concurrent use.
 type Guard struct {
 	holder *Holder
-	// plain says that whoever connects without encryption may call everything, as in releases that
-	// knew no certificates. Only loopback addresses can be listened on then.
+	// plain lets unencrypted connections call every method, as in releases without certificates.
+	// The server can then listen on loopback addresses only.
 	plain bool
 	least atomic.Pointer[map[Admission]uint64]
 
 	mu    sync.Mutex
-	conns map[*Visitor]func() // guarded by mu: who was a member when he connected, and what closes the connection
+	conns map[*Visitor]func() // guarded by mu: peers admitted when they connected, with their close functions
 }
 
-// Admission is a name that is given out again and again.
+// Admission names a member. The same name can be admitted repeatedly (Identity.Admission).
 type Admission struct {
 	Role Role
 	Name string
 }
 
-// NewGuard returns the Guard of a holder's server. With plain, connections that are not encrypted
-// may call everything.
+// NewGuard returns the Guard for a holder's server. With plain, unencrypted connections may call
+// every method.
 func NewGuard(h *Holder, plain bool) *Guard {
 	return &Guard{holder: h, plain: plain, conns: map[*Visitor]func(){}}
 }
 
-// Expel refuses certificates of the names in least from now on when their admission is lower than
-// it says. Connections that were made with them are closed, so that no call that was admitted goes
-// on: who dials again reads why. The map belongs to the Guard then.
+// Expel rejects from now on each certificate whose admission number is lower than its member's
+// entry in least. It closes the connections that use such certificates, so that calls in progress
+// end. A peer that reconnects gets the reason. The Guard takes ownership of the map.
 func (g *Guard) Expel(least map[Admission]uint64) {
 	g.least.Store(&least)
 	g.mu.Lock()
@@ -90,12 +90,12 @@ func (g *Guard) Expel(least map[Admission]uint64) {
 	}
 }
 
-// Greet finds out who connects; it returns a *Visitor.
+// Greet identifies the peer of a new connection. It returns a *Visitor.
 func (g *Guard) Greet(state *tls.ConnectionState, end func()) any {
 	v := g.identify(state)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.admitted(v) == nil { // others have no call to end, only an answer to read
+	if g.admitted(v) == nil { // an expelled peer has no call to abort, and must read the error
 		g.conns[v] = end
 	}
 	return v
@@ -145,7 +145,7 @@ func (g *Guard) Master(state *tls.ConnectionState) error {
 	return nil
 }
 
-// Admit returns nil when a Visitor may call a method ("/package.Service/Method") now. Errors wrap
+// Admit returns nil if the peer may call a method ("/package.Service/Method") now. Errors wrap
 // ErrNoAccess and say what to do.
 func (g *Guard) Admit(who any, method string) error {
 	v, _ := who.(*Visitor)
@@ -171,19 +171,19 @@ func (g *Guard) Admit(who any, method string) error {
 	return nil
 }
 
-// Knows reports whether a Visitor counts as a member now, or may call everything without being one.
+// Knows reports whether the peer is a member now, or may call every method without being one.
 func (g *Guard) Knows(who any) bool {
 	v := who.(*Visitor)
 	return v.Plain && g.plain || v.known(time.Now()) == nil && g.admitted(v) == nil
 }
 
-// Open reports whether newcomers may call a method.
+// Open reports whether an unauthenticated peer may call a method.
 func (g *Guard) Open(method string) bool {
 	roles := methods()[method]
 	return slices.Contains(roles, Anybody) || slices.Contains(roles, Newcomers)
 }
 
-// admitted returns an error when the admission behind a certificate does not count any more.
+// admitted returns an error if the certificate's admission was revoked or superseded.
 func (g *Guard) admitted(v *Visitor) error {
 	if least := g.least.Load(); least != nil && v.Identity.Admission < (*least)[v.Admitted] {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s was expelled, or has joined anew with another certificate: %s",
@@ -192,16 +192,16 @@ func (g *Guard) admitted(v *Visitor) error {
 	return nil
 }
 
-// newToken says how somebody who has been a member becomes one again.
+// newToken returns advice on how a former member can join again.
 func (a Admission) newToken() string {
 	command := "dfs admin token " + string(a.Role)
-	if a.Role != Chunkserver { // whose tokens have no name
+	if a.Role != Chunkserver { // chunkserver tokens have no name
 		command += " " + a.Name
 	}
 	return fmt.Sprintf("an administrator gives it a new token by '%s'", command)
 }
 
-// known returns an error unless the visitor has proved who it is.
+// known returns an error unless the peer has shown a certificate that is valid at now.
 func (v *Visitor) known(now time.Time) error {
 	switch i := v.Identity; {
 	case v.refusal != nil:
@@ -230,15 +230,16 @@ func (g *Guard) Covers(services map[string]grpc.ServiceInfo) error {
 	return nil
 }
 
-// askMachine says how a machine's user gets another certificate.
+// askMachine is advice on how a machine's user gets a new certificate.
 const askMachine = "a mount on that machine gives another, to whom the machine still knows"
 
-// renewalGrace is for how long after its end a certificate can be renewed. What lies on a disk that
-// was given away must not let anybody in for ever. A chunkserver's always can: it has data.
+// renewalGrace is how long after its expiry a certificate can be renewed, so that one on a
+// discarded disk does not grant access forever. Chunkservers are exempt, because they hold data.
 const renewalGrace = 90 * 24 * time.Hour
 
-// Renews returns whose certificate a Visitor may have renewed: its own, also for a while after its
-// end, or when it is not valid yet because a clock was wrong. A machine's user asks the machine.
+// Renews returns the identity whose certificate the peer may renew, which is its own. Renewal also
+// works for a while after expiry, and for a certificate that is not yet valid because a clock was
+// wrong. A machine's user cannot renew and must ask the machine.
 func (g *Guard) Renews(who any) (Identity, error) {
 	v, _ := who.(*Visitor)
 	switch now := time.Now(); {

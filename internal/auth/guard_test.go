@@ -62,8 +62,8 @@ func member(t *testing.T, ca *auth.CA, role auth.Role, name string, made time.Ti
 	return h
 }
 
-// serve starts a server with both services, which proves to be who and lets in whom the table
-// allows.
+// serve starts a server with both services, which presents the certificate of who and authorizes
+// calls by the table.
 func serve(t *testing.T, who *auth.Holder, plain bool) string {
 	t.Helper()
 	guard := auth.NewGuard(who, plain)
@@ -95,7 +95,7 @@ func listen(t *testing.T, s *rpc.Server) string {
 	return lis.Addr().String()
 }
 
-// call makes any call of one message each way, or begins one of a stream, to whoever listens.
+// call makes a unary call, or starts a stream, to the server at addr.
 func call(t *testing.T, tls func(string) *tls.Config, addr, method string) error {
 	t.Helper()
 	return callServer(t, tls, addr, 0, method)
@@ -116,14 +116,14 @@ func callServer(t *testing.T, tls func(string) *tls.Config, addr string, id dfs.
 	if err != nil {
 		return err
 	}
-	// A server may answer before it has read the question: the answer says why.
+	// A server may reply before it has read the request. The reply has the reason.
 	_ = stream.SendMsg(&dfsv1.StatFsRequest{})
 	_ = stream.CloseSend()
 	return stream.RecvMsg(&dfsv1.StatFsReply{})
 }
 
-// TestMethods tries every method of every service as everybody, and compares with the table as it
-// was thought out.
+// TestMethods calls every method of every service in every role, and compares the results with the
+// intended table.
 func TestMethods(t *testing.T) {
 	addr := serve(t, member(t, authority, auth.Master, "m1", time.Now()), false)
 	s := rpc.NewServer(rpc.ServerOptions{})
@@ -135,7 +135,7 @@ func TestMethods(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The CA that the master is known by is right in each case: only who calls differs.
+	// Every caller trusts the right CA. Only the caller's identity differs.
 	calls := map[string]func(string) *tls.Config{"plain": nil, "unknown": func(string) *tls.Config { return auth.Newcomer(authority.KeyHash()) }}
 	for name, h := range map[string]*auth.Holder{
 		"expired": member(t, authority, auth.Admin, "old", time.Now().Add(-9*time.Hour)), "foreign": member(t, foreign, auth.Admin, "spy", time.Now()),
@@ -247,7 +247,7 @@ dfs.v1.Chunk   Sync           admin client
 dfs.v1.Chunk   Write          admin client
 `
 
-// TestRefusals: who is turned away reads why, and what to do.
+// TestRefusals: a rejected peer gets the reason, and advice.
 func TestRefusals(t *testing.T) {
 	m, now := member(t, authority, auth.Master, "m1", time.Now()), time.Now()
 	addr := serve(t, m, false)
@@ -269,8 +269,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestAnotherServer: a certificate proves which chunkserver answers; one that has the address of
-// another is told apart.
+// TestAnotherServer: a certificate proves which chunkserver answers, so one at another's address is
+// detected.
 func TestAnotherServer(t *testing.T) {
 	addr := serve(t, member(t, authority, auth.Chunkserver, dfs.ServerID(0xaa).String(), time.Now()), false)
 	ws1 := member(t, authority, auth.Client, "ws1", time.Now())
@@ -284,7 +284,8 @@ func TestAnotherServer(t *testing.T) {
 	}
 }
 
-// TestCallStream: calls that share a stream are admitted one by one, and handlers know who calls.
+// TestCallStream: calls that share a stream are authorized one by one, and handlers know the
+// caller.
 func TestCallStream(t *testing.T) {
 	addr := serve(t, member(t, authority, auth.Master, "m1", time.Now()), false)
 	ws1 := member(t, authority, auth.Client, "ws1", time.Now())
@@ -303,8 +304,8 @@ func TestCallStream(t *testing.T) {
 	}
 }
 
-// TestExpel: the connection of a member ends when it is expelled, and not before; one that it makes
-// later is left alone, so that it can read why.
+// TestExpel: a member's connection is closed when it is expelled, and not before. A later
+// connection stays open, so that the member can read the reason.
 func TestExpel(t *testing.T) {
 	guard := auth.NewGuard(member(t, authority, auth.Master, "m1", time.Now()), false)
 	state := tls.ConnectionState{}
@@ -378,8 +379,8 @@ func TestExpelDuringACall(t *testing.T) {
 	}
 }
 
-// TestPlainAllowed: where that is said, programs that know no certificates go on working beside
-// those that do.
+// TestPlainAllowed: with that option, programs without certificates keep working alongside those
+// with one.
 func TestPlainAllowed(t *testing.T) {
 	addr := serve(t, member(t, authority, auth.Master, "m1", time.Now()), true)
 	for name, tls := range map[string]func(string) *tls.Config{"plain": nil, "with a certificate": member(t, authority, auth.Client, "ws1", time.Now()).Client} {
@@ -389,8 +390,8 @@ func TestPlainAllowed(t *testing.T) {
 	}
 }
 
-// TestRenewed: who has renewed its certificate goes on after the old one's end, also where a
-// connection that was made with the old one is in use all the time.
+// TestRenewed: a member that has renewed its certificate keeps working after the old one expires,
+// even if a connection that was made with the old one is in constant use.
 func TestRenewed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ca, err := auth.NewCA(1, time.Now())
@@ -439,8 +440,8 @@ func TestRenewed(t *testing.T) {
 	})
 }
 
-// TestOldCluster: an authority cannot be replaced, so it does not end, nor begin: not even when it
-// was made by a clock that was ahead.
+// TestOldCluster: a CA cannot be replaced, so it must always be valid, even if it was created by a
+// clock that was ahead.
 func TestOldCluster(t *testing.T) {
 	for _, years := range []int{-20, 60} {
 		now := time.Now().AddDate(years, 0, 0)
@@ -460,7 +461,7 @@ func TestOldCluster(t *testing.T) {
 	}
 }
 
-// TestMastersOnly: what masters say to one another is for nobody else.
+// TestMastersOnly: only masters may use the connections between masters.
 func TestMastersOnly(t *testing.T) {
 	now := time.Now()
 	other, err := auth.NewCA(1, now)

@@ -18,22 +18,22 @@ const (
 	certificateBlock = "CERTIFICATE"
 )
 
-// credential is a certificate with its key and the CA that made it.
+// credential is a certificate with its key and the CA that issued it.
 type credential struct {
 	identity Identity
 	users    Users // of the identity
 	key      *ecdsa.PrivateKey
 	cert     *x509.Certificate
 	ca       *x509.Certificate
-	roots    *x509.CertPool // the CA alone
+	roots    *x509.CertPool // contains only the CA
 }
 
-// Holder has one identity and proves it. Its certificate can be replaced while connections are made
-// with it: every listener and dialler asks for the newest. Safe for concurrent use.
+// Holder holds a member's certificate and key. The certificate can be replaced while it is in use,
+// because every handshake fetches the current one. A Holder is safe for concurrent use.
 type Holder struct{ current atomic.Pointer[credential] }
 
-// NewHolder returns the holder of a certificate (in DER), which belongs to key and was made by ca
-// (in DER). Errors wrap ErrInvalid.
+// NewHolder returns the Holder of a certificate that belongs to key and was issued by ca. Both
+// certificates are in DER. Errors wrap ErrInvalid.
 func NewHolder(key *ecdsa.PrivateKey, cert, ca []byte) (*Holder, error) {
 	leaf, err := x509.ParseCertificate(cert)
 	if err != nil {
@@ -68,8 +68,8 @@ func newHolder(key *ecdsa.PrivateKey, leaf, root *x509.Certificate) (*Holder, er
 	return h, nil
 }
 
-// Replace goes on with what o holds: a renewed certificate, or, of who only dials, that of another
-// admission to the same cluster. Errors wrap ErrInvalid.
+// Replace switches to o's certificate. That must be a renewed one or, for a holder that only dials,
+// one from another admission to the same cluster. Errors wrap ErrInvalid.
 func (h *Holder) Replace(o *Holder) error {
 	next, before := o.current.Load(), h.current.Load()
 	dials := !next.identity.Role.serves() && !before.identity.Role.serves()
@@ -83,40 +83,40 @@ func (h *Holder) Replace(o *Holder) error {
 // Same reports whether both have the same certificate.
 func (h *Holder) Same(o *Holder) bool { return h.current.Load().cert.Equal(o.current.Load().cert) }
 
-// Held tells the certificate that the holder has now from any other that it has had, or will have.
+// Held returns a comparable value that changes whenever the certificate is replaced.
 func (h *Holder) Held() any { return h.current.Load() }
 
-// Identity returns who the holder is.
+// Identity returns the identity in the certificate.
 func (h *Holder) Identity() Identity { return h.current.Load().identity }
 
-// Users returns on whose behalf the holder may ask, and for what. It is shared.
+// Users returns the users for which the holder may act, and its limits. The result is shared.
 func (h *Holder) Users() Users { return h.current.Load().users }
 
-// Validity returns from when until when the certificate counts.
+// Validity returns the certificate's validity period.
 func (h *Holder) Validity() (from, until time.Time) {
 	c := h.current.Load()
 	return c.cert.NotBefore, c.cert.NotAfter
 }
 
-// Ends returns when the certificate ends.
+// Ends returns when the certificate expires.
 func (h *Holder) Ends() time.Time { return h.current.Load().cert.NotAfter }
 
-// Authority returns the hash of the key of the CA that has made the certificate.
+// Authority returns the hash of the issuing CA's key.
 func (h *Holder) Authority() KeyHash {
 	return sha256.Sum256(h.current.Load().ca.RawSubjectPublicKeyInfo)
 }
 
-// Due reports whether the certificate is to be renewed: once between half and two thirds of its
-// life have passed, share, from 0 to 1, says when in between, so that not everybody comes at once;
-// and while it does not count yet, which comes of a clock that was wrong when it was made.
+// Due reports whether the certificate should be renewed. It is due between half and two thirds of
+// its lifetime; share, from 0 to 1, picks the point, so that members do not all renew at once. It
+// is also due while it is not yet valid, which means that a clock was wrong when it was issued.
 func (h *Holder) Due(now time.Time, share float64) bool {
 	from, until := h.Validity()
 	life := until.Sub(from)
 	return now.Before(from) || !now.Before(from.Add(life/2+time.Duration(float64(life/6)*share)))
 }
 
-// Marshal returns key, certificate and the CA's certificate, in PEM. One text has all of it, so
-// that a file with it can be replaced whole.
+// Marshal returns the key, the certificate and the CA's certificate as one PEM text, so that a file
+// with them can be replaced atomically.
 func (h *Holder) Marshal() ([]byte, error) {
 	c := h.current.Load()
 	key, err := x509.MarshalPKCS8PrivateKey(c.key)
@@ -146,7 +146,7 @@ func ParseHolder(text []byte) (*Holder, error) {
 	return h, nil
 }
 
-// parsePEM reads one private key and the certificates behind it.
+// parsePEM parses one private key and any number of certificates.
 func parsePEM(text []byte) (key *ecdsa.PrivateKey, certs []*x509.Certificate, err error) {
 	for {
 		var b *pem.Block

@@ -13,47 +13,47 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Role is what somebody does in a cluster.
+// Role is the function of a member in the cluster.
 type Role string
 
-// The roles. A master and a chunkserver serve and dial, the others only dial.
+// The roles. Masters and chunkservers both serve and dial; the others only dial.
 const (
 	Master      Role = "master"
 	Chunkserver Role = "chunkserver"
 	Client      Role = "client"  // mounts, the shell, programs
 	Admin       Role = "admin"   // a client that may also change the cluster
-	Monitor     Role = "monitor" // sees figures only
+	Monitor     Role = "monitor" // may only read metrics
 )
 
-// Roles are all roles.
+// Roles returns all roles.
 func Roles() []Role { return []Role{Master, Chunkserver, Client, Admin, Monitor} }
 
-// Numbered reports whether members with a role are known by ids of their own, and not by names that
-// their tokens give them.
+// Numbered reports whether members with this role have their own ids, as opposed to names that
+// their tokens assign.
 func (r Role) Numbered() bool { return r.serves() }
 
 func (r Role) serves() bool { return r == Master || r == Chunkserver }
 
-// Identity says who somebody is.
+// Identity identifies the holder of a certificate.
 type Identity struct {
 	Cluster dfs.ClusterID
 	Role    Role
-	// ID is the name in this role: of a chunkserver its ServerID, of others a word (CheckName).
+	// ID is the name within the role: a chunkserver's ServerID, otherwise a word (CheckName).
 	ID string
-	// Admission counts how often the name has been given out. Older certificates of the same name
-	// are refused; a renewed one keeps the number.
+	// Admission counts how often the name has been admitted. Certificates with a lower number are
+	// rejected. Renewal keeps the number.
 	Admission uint64
-	// Users says on whose behalf a client may ask, and for what, as ParseUsers reads it. It belongs
-	// to the admission: who is to speak for others gets a new one.
+	// Users lists the users for which a client may act, and its limits, in the format of
+	// ParseUsers. It is fixed for an admission: changing it takes a new one.
 	Users string
 }
 
-// SamePerson reports whether two identities, as text, are of one machine, or of one user of it,
-// whatever their admissions: who has logged in anew stays the same, and so does a user who is in
-// other groups since. Holders (Visitor.Holder) must also stay below the same directory.
+// SamePerson reports whether two identity strings name the same machine, or the same user of one
+// machine, regardless of admission. Logging in again, or a change of a user's groups, makes no
+// difference. Strings from Visitor.Holder must also have the same subtree.
 func SamePerson(a, b string) bool { return a == b || person(a) == person(b) }
 
-// person returns the part of an identity, as text, that outlives an admission.
+// person returns the part of an identity string that stays the same across admissions.
 func person(identity string) string {
 	identity, path, below := strings.Cut(identity, "#")
 	who, users, _ := strings.Cut(identity, "?"+usersQuery)
@@ -69,8 +69,8 @@ func person(identity string) string {
 	return who
 }
 
-// String returns the identity as the URI of a certificate has it, which chunkservers compare:
-// without what Users.Plain leaves out.
+// String returns the identity in the form of a certificate's URI, which chunkservers compare. It
+// omits what Users.Plain omits.
 func (i Identity) String() string { return i.url().String() }
 
 func (i Identity) url() *url.URL {
@@ -91,8 +91,8 @@ const usersQuery = "users="
 // maxName is the longest name, in bytes: with a role it has to fit into a label of a DNS name.
 const maxName = 48
 
-// CheckName returns nil when name can be the ID of an identity: up to 48 small letters, digits and
-// "-", as in the names of hosts. Errors wrap ErrInvalid.
+// CheckName returns nil if name can be the ID of an identity: up to 48 lower-case letters, digits
+// and "-", as in a host name. Errors wrap ErrInvalid.
 func CheckName(name string) error {
 	allowed := func(r rune) bool { return r == '-' || r >= 'a' && r <= 'z' || r >= '0' && r <= '9' }
 	if name == "" || len(name) > maxName || strings.ContainsFunc(name, func(r rune) bool { return !allowed(r) }) || strings.Trim(name, "-") != name {
@@ -120,7 +120,7 @@ func ParseIdentity(text string) (Identity, error) {
 	return Identity{}, dfserr.Errorf(dfserr.ErrInvalid, "identity %.200q: want dfs://CLUSTER/ROLE/ID/ADMISSION, perhaps with ?users=", text)
 }
 
-// IdentityOf returns whom a certificate names.
+// IdentityOf returns the identity in a certificate.
 func IdentityOf(cert *x509.Certificate) (Identity, error) {
 	if len(cert.URIs) != 1 {
 		return Identity{}, dfserr.Errorf(dfserr.ErrInvalid, "the certificate of %q is not one of dfs", cert.Subject)
@@ -147,11 +147,11 @@ func IdentityOf(cert *x509.Certificate) (Identity, error) {
 	return i, nil
 }
 
-// usersExtension marks the part of a certificate that has Users where its URI does not say it all.
-// Chunkservers of older releases pass over it.
+// usersExtension is the OID of the extension that holds the full Users when the URI has only a
+// part. Chunkservers of older releases ignore it.
 func usersExtension() asn1.ObjectIdentifier { return asn1.ObjectIdentifier{2, 25, 0x64667331} }
 
-// extensions returns what a certificate has beside the URI.
+// extensions returns the extensions that the identity needs in addition to the URI.
 func (i Identity) extensions() ([]pkix.Extension, error) {
 	may, err := ParseUsers(i.Users)
 	text := may.String()
@@ -162,10 +162,10 @@ func (i Identity) extensions() ([]pkix.Extension, error) {
 	return []pkix.Extension{{Id: usersExtension(), Value: value}}, err
 }
 
-// MasterName is the name by which masters are asked for in a handshake.
+// MasterName is the TLS server name of every master.
 const MasterName = "master"
 
-// serverNames are the DNS names of who serves.
+// serverNames returns the DNS names for a server's certificate.
 func (i Identity) serverNames() []string {
 	switch i.Role {
 	case Master:

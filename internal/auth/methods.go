@@ -2,21 +2,21 @@ package auth
 
 import "sync"
 
-// In the place of a role: Newcomers are all who connect with encryption, with or without a
-// certificate. Anybody also connects without.
+// Pseudo-roles for the table of methods. Newcomers matches every encrypted connection, with or
+// without a certificate. Anybody also matches unencrypted ones.
 const (
 	Newcomers Role = "newcomers"
 	Anybody   Role = "anybody"
 )
 
-// methods says who may call what. What else has to hold, such as that a chunkserver speaks for
-// itself only, is up to the handlers.
+// methods maps each method to the roles that may call it. Handlers check everything else, for
+// example that a chunkserver acts only in its own name.
 var methods = sync.OnceValue(func() map[string][]Role {
 	clients := []Role{Client, Admin}
 	table := map[string][]Role{
-		"/dfs.rpc.Calls/Carry": Roles(), // each call inside is looked up by itself
+		"/dfs.rpc.Calls/Carry": Roles(), // each call on the stream is checked separately
 
-		"/grpc.health.v1.Health/Check": {Anybody}, // whether it works, and nothing else
+		"/grpc.health.v1.Health/Check": {Anybody}, // reveals only whether the server works
 		"/grpc.health.v1.Health/List":  {Anybody},
 		"/grpc.health.v1.Health/Watch": {Anybody},
 
@@ -45,8 +45,8 @@ var methods = sync.OnceValue(func() map[string][]Role {
 		"/dfs.v1.Cluster/ReplicaCopied": {Chunkserver},
 		"/dfs.v1.Cluster/Announce":      {Master},
 
-		"/dfs.v1.Members/Join":  {Newcomers}, // who has a token
-		"/dfs.v1.Members/Renew": {Newcomers}, // who has a certificate, be it expired
+		"/dfs.v1.Members/Join":  {Newcomers}, // needs a token
+		"/dfs.v1.Members/Renew": {Newcomers}, // needs a certificate, which may have expired
 
 		"/dfs.v1.Chunk/Read":           {Client, Admin, Chunkserver},
 		"/dfs.v1.Chunk/Stat":           {Client, Admin, Chunkserver, Master},

@@ -14,16 +14,16 @@ import (
 	"dfs/internal/planted"
 )
 
-// Numbers of inodes and chunks can be guessed, so a number opens nothing by itself to a member that
-// is limited to some users (Visitor.Limited). Whatever a master tells it of comes with a permit,
-// which only that member can use: 8 bytes for an inode, which it gives back to the master, and 16
-// for a chunk at one chunkserver.
+// Inode and chunk numbers can be guessed, so a number alone gives a limited member
+// (Visitor.Limited) no access. The master attaches a permit to each inode and chunk that it
+// returns, and only that member can use it. An inode permit has 8 bytes and goes back to the
+// master. A chunk permit has 16 bytes and is valid at one chunkserver.
 
-// Permits makes permits. Its key comes from the CA's, so all masters make the same ones, also after
-// a restart.
+// Permits issues permits. Its key is derived from the CA's, so all masters issue the same permits,
+// even after a restart.
 type Permits struct{ secret []byte }
 
-// Permits returns what makes the permits of the authority's cluster.
+// Permits returns the permit issuer of the CA's cluster.
 func (ca *CA) Permits() (*Permits, error) {
 	key, err := ca.key.Bytes()
 	if err == nil {
@@ -48,12 +48,12 @@ func (p *Permits) derive(purpose string, about ...uint64) []byte {
 // InodePermits are one member's permits for inodes. Safe for concurrent use.
 type InodePermits struct{ block cipher.Block }
 
-// Inodes returns the permits for inodes of a member (Visitor.Holder). They outlive its admission
+// Inodes returns the inode permits of a member (Visitor.Holder). They stay valid across admissions
 // (SamePerson).
 func (p *Permits) Inodes(member string) InodePermits { return p.InodesOfAdmission(person(member)) }
 
-// InodesOfAdmission returns the permits for inodes of a member as masters gave them that had others
-// for each admission: mounts of that time still show them.
+// InodesOfAdmission returns a member's inode permits as earlier masters issued them, with a
+// different key for each admission. Mounts from that time still present them.
 func (p *Permits) InodesOfAdmission(member string) InodePermits {
 	block, err := aes.NewCipher(p.derive("inodes " + member)[:16])
 	if err != nil {
@@ -70,8 +70,8 @@ func (p InodePermits) Of(inode dfs.InodeID) uint64 {
 	return max(1, binary.BigEndian.Uint64(b[:]))
 }
 
-// permitPeriod is how long the permits for chunks last that are made with one key, and half of how
-// long they can be used at most. Who has them renews them by asking the master where the chunk is.
+// permitPeriod is how long one key is used to issue chunk permits. A permit is valid for at most
+// two periods. A client renews it by asking the master for the chunk's location.
 const permitPeriod = time.Hour
 
 // ChunkKey is a chunkserver's key for the permits of a period.
@@ -86,19 +86,20 @@ func (p *Permits) chunkKey(server dfs.ServerID, period uint64) ChunkKey {
 
 func periodAt(now time.Time) uint64 { return uint64(now.Unix()) / uint64(permitPeriod/time.Second) }
 
-// ChunkKey returns the key with which permits for a chunkserver are made now.
+// ChunkKey returns the current key for issuing permits for a chunkserver.
 func (p *Permits) ChunkKey(server dfs.ServerID, now time.Time) ChunkKey {
 	return p.chunkKey(server, periodAt(now))
 }
 
-// ChunkKeys returns the keys by which a chunkserver checks permits now: of this period, the last,
-// and the next, which may begin before it hears from a master again.
+// ChunkKeys returns the keys with which a chunkserver checks permits now: those of the current,
+// previous and next period. The next one may begin before it hears from a master again.
 func (p *Permits) ChunkKeys(server dfs.ServerID, now time.Time) []ChunkKey {
 	period := periodAt(now)
 	return []ChunkKey{p.chunkKey(server, period), p.chunkKey(server, period-1), p.chunkKey(server, period+1)}
 }
 
-// ChunkPermit lets a member read a chunk at the chunkserver that has the key, or also write it.
+// ChunkPermit returns a permit for a member to read, or also write, a chunk at the key's
+// chunkserver.
 func (k ChunkKey) ChunkPermit(member string, chunk dfs.ChunkID, write bool) []byte {
 	h := hmac.New(sha256.New, k.Key)
 	kind := byte(k.Period) << 1
@@ -113,25 +114,25 @@ func (k ChunkKey) ChunkPermit(member string, chunk dfs.ChunkID, write bool) []by
 	return append([]byte{kind}, h.Sum(nil)[:15]...)
 }
 
-// SealKey is a chunkserver's key for Seal. It never changes: what is sealed is told from what came
-// after by its own number.
+// SealKey returns a chunkserver's key for Seal. It never changes, because sealed content has its
+// own version number, which distinguishes it from later content.
 func (p *Permits) SealKey(server dfs.ServerID) []byte { return p.derive("seals", uint64(server)) }
 
-// KeySecret returns the secret of the key, of those that gateways check, that has a salt.
+// KeySecret derives the secret of a gateway key from its salt.
 func (p *Permits) KeySecret(salt []byte) []byte { return p.derive("key " + string(salt)) }
 
-// Seal returns the proof that a master has made some text, for who has the key.
+// Seal returns a MAC that proves to a holder of key that a master produced text.
 func Seal(key, text []byte) []byte {
 	h := hmac.New(sha256.New, key)
 	h.Write(text)
 	return h.Sum(nil)[:16]
 }
 
-// Sealed reports whether a seal is that of a text.
+// Sealed reports whether seal is the MAC of text.
 func Sealed(key, text, seal []byte) bool { return hmac.Equal(Seal(key, text), seal) }
 
-// CheckChunk returns nil when a permit lets a member use a chunk. Errors wrap ErrNoPermit: the
-// master gives another to who may have it.
+// CheckChunk returns nil if a permit lets a member use a chunk. Errors wrap ErrNoPermit; an
+// authorized client can then get a new permit from the master.
 func CheckChunk(keys []ChunkKey, permit []byte, member string, chunk dfs.ChunkID, write bool) error {
 	if len(permit) > 0 && (!write || permit[0]&1 == 1) {
 		for _, k := range keys {

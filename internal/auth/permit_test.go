@@ -18,8 +18,8 @@ func permits(t *testing.T, ca *auth.CA) *auth.Permits {
 	return p
 }
 
-// TestInodePermits: a permit is of one member, one inode and one cluster, and the same after the
-// master has started anew.
+// TestInodePermits: a permit is specific to one member, inode and cluster, and survives a restart
+// of the master.
 func TestInodePermits(t *testing.T) {
 	text, err := authority.Marshal()
 	if err != nil {

@@ -13,19 +13,19 @@ func (c *credential) certificate() *tls.Certificate {
 	return &tls.Certificate{Certificate: [][]byte{c.cert.Raw, c.ca.Raw}, PrivateKey: c.key, Leaf: c.cert}
 }
 
-// Server returns what a listener needs. The handshake turns nobody away, so that the answer to a
-// call can say what is wrong: see Guard.
+// Server returns the TLS configuration for a listener. The handshake rejects no peer, so that the
+// reply to a call can explain what is wrong (see Guard).
 func (h *Holder) Server() *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		ClientAuth:             tls.RequestClientCert,
-		SessionTicketsDisabled: true, // connections last
+		SessionTicketsDisabled: true, // connections are long-lived
 		GetCertificate:         func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return h.current.Load().certificate(), nil },
 	}
 }
 
-// Client returns what is needed to dial once the server that has a name: MasterName, or a
-// chunkserver's "ID.chunkserver".
+// Client returns the TLS configuration for one connection to the named server: MasterName, or
+// "ID.chunkserver".
 func (h *Holder) Client(name string) *tls.Config {
 	c := h.current.Load()
 	return &tls.Config{
@@ -34,7 +34,8 @@ func (h *Holder) Client(name string) *tls.Config {
 	}
 }
 
-// checkIssued returns an error unless the CA has made the certificate for a use, whenever it counts.
+// checkIssued returns an error unless the CA issued the certificate for a use. It ignores the
+// validity period.
 func checkIssued(ca, cert *x509.Certificate, use x509.ExtKeyUsage) error {
 	if err := cert.CheckSignatureFrom(ca); err != nil {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "the certificate of %q is of another cluster: %v", cert.Subject.CommonName, err)
@@ -45,8 +46,8 @@ func checkIssued(ca, cert *x509.Certificate, use x509.ExtKeyUsage) error {
 	return nil
 }
 
-// Newcomer returns what is needed to dial a master before one has a certificate. The master must be
-// of the cluster whose CA has the hash: its chain, which it sends with the handshake, ends there.
+// Newcomer returns the TLS configuration for dialing a master without a certificate. The chain that
+// the master sends in the handshake must end at the CA with the given hash.
 func Newcomer(ca KeyHash) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: MasterName,
@@ -55,8 +56,8 @@ func Newcomer(ca KeyHash) *tls.Config {
 	}
 }
 
-// checkMaster returns an error unless certs is the chain of a master, whenever it counts: a
-// newcomer's clock may be wrong.
+// checkMaster returns an error unless certs is a master's chain. It ignores the validity period,
+// because a joining machine's clock may be wrong.
 func checkMaster(certs []*x509.Certificate, ca KeyHash) error {
 	if len(certs) != 2 || sha256.Sum256(certs[1].RawSubjectPublicKeyInfo) != ca {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "whoever answers is not of the cluster that made the token: check the address")

@@ -14,8 +14,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Token makes its bearer a member of a cluster: it says which one, and has a secret that masters
-// know the hash of.
+// Token lets its bearer join a cluster. It identifies the cluster and contains a secret whose hash
+// the masters store.
 type Token struct {
 	Role   Role // one of TokenRoles
 	CA     KeyHash
@@ -29,25 +29,25 @@ const (
 	tokenBytes  = 1 + sha256.Size + 5 + 16 + 4 // format, CA, end, secret, CRC32C of them and the role
 )
 
-// TokenRoles are what one can become by a token.
+// TokenRoles returns the roles that a token can grant.
 func TokenRoles() []Role { return []Role{Client, Monitor, Admin, Chunkserver, Master} }
 
-// letters is how the bytes of a token are written.
+// letters returns the encoding of a token's bytes.
 func letters() *base32.Encoding { return base32.StdEncoding.WithPadding(base32.NoPadding) }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// NewToken draws a token of a CA's cluster.
+// NewToken generates a token for a CA's cluster.
 func NewToken(role Role, ca KeyHash, ends time.Time) Token {
 	t := Token{Role: role, CA: ca, Ends: ends.Truncate(time.Second)}
 	_, _ = rand.Read(t.Secret[:]) // never fails (crypto/rand)
 	return t
 }
 
-// SecretHash is what masters keep of the secret.
+// SecretHash returns the hash that the masters store in place of the secret.
 func (t Token) SecretHash() [sha256.Size]byte { return sha256.Sum256(t.Secret[:]) }
 
-// String returns the token as people pass it on: dfs1-ROLE- and 93 letters and digits.
+// String returns the token's text form: dfs1-ROLE- and 93 letters and digits.
 func (t Token) String() string {
 	b := append(make([]byte, 0, tokenBytes), tokenFormat)
 	b = append(b, t.CA[:]...)
@@ -63,8 +63,8 @@ func tokenSum(role Role, b []byte) uint32 {
 	return crc32.Update(crc32.Checksum([]byte(role), castagnoli), castagnoli, b)
 }
 
-// ParseToken reads a token as people paste it: with blanks or line ends in it, in quotes, in
-// capitals. Errors wrap ErrInvalid and do not have the token in them.
+// ParseToken parses a pasted token, ignoring white space, quotes and case. Errors wrap ErrInvalid
+// and do not contain the token.
 func ParseToken(text string) (Token, error) {
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsSpace(r) || strings.ContainsRune("\"'`\ufeff", r) {

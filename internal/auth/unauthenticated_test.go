@@ -85,8 +85,8 @@ func (c *h2) heard() {
 	}
 }
 
-// TestUnfinishedRequests: somebody without a certificate begins many large requests and finishes
-// none, as on a line that has stalled. The server keeps little of them, whatever is called.
+// TestUnfinishedRequests: a peer without a certificate starts many large requests and finishes
+// none, as on a stalled link. The server buffers little of them, whatever the method.
 func TestUnfinishedRequests(t *testing.T) {
 	addr := serve(t, member(t, authority, auth.Master, "m1", time.Now()), false)
 	heap := func() int64 {
@@ -129,8 +129,8 @@ func TestUnfinishedRequests(t *testing.T) {
 	}
 }
 
-// TestUnauthenticatedPeersGetReason: who has no certificate reads what to do, also when its request is larger
-// than what is taken in from strangers.
+// TestUnauthenticatedPeersGetReason: a peer without a certificate gets advice, even if its request
+// exceeds the size limit for unauthenticated peers.
 func TestUnauthenticatedPeersGetReason(t *testing.T) {
 	addr := serve(t, member(t, authority, auth.Master, "m1", time.Now()), false)
 	for name, o := range map[string]struct {
@@ -161,7 +161,7 @@ func TestUnauthenticatedPeersGetReason(t *testing.T) {
 	}
 }
 
-// inMemory serves on a network in memory, for who has a certificate in the time of a bubble.
+// inMemory serves on an in-memory network, for members whose certificates use a bubble's time.
 func inMemory(t *testing.T, ca *auth.CA) (network *rpc.Mem, stop func()) {
 	t.Helper()
 	m := member(t, ca, auth.Master, "m1", time.Now())
@@ -182,8 +182,9 @@ func inMemory(t *testing.T, ca *auth.CA) (network *rpc.Mem, stop func()) {
 	}
 }
 
-// TestClockSetRight: a member whose certificate does not count yet, because a clock is wrong, is
-// turned away. Once the clock is right it gets in by itself, and is nobody's stranger any more.
+// TestClockSetRight: a member whose certificate is not yet valid, because a clock is wrong, is
+// rejected. Once the clock is right it gets in without intervention, and no longer counts as
+// unauthenticated.
 func TestClockSetRight(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ca, err := auth.NewCA(1, time.Now())
@@ -192,7 +193,7 @@ func TestClockSetRight(t *testing.T) {
 		}
 		network, stop := inMemory(t, ca)
 		defer stop()
-		ws1 := member(t, ca, auth.Client, "ws1", time.Now().Add(90*time.Minute)) // it counts from an hour earlier on
+		ws1 := member(t, ca, auth.Client, "ws1", time.Now().Add(90*time.Minute)) // it is backdated by an hour
 		pool := rpc.NewPool(network.Host("ws1"), rpc.PoolOptions{TLS: ws1.Client})
 		defer pool.Close()
 		cc, err := pool.GetCalls("m1:1", 0)
@@ -222,8 +223,8 @@ func TestClockSetRight(t *testing.T) {
 	})
 }
 
-// TestSilentPeers: who connects and says nothing is cut off, though two servers look after the
-// connection.
+// TestSilentPeers: a peer that connects and sends nothing is disconnected, although two servers
+// handle the connection.
 func TestSilentPeers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ca, err := auth.NewCA(1, time.Now())

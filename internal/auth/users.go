@@ -11,41 +11,40 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Nobody is the user, and the group, that stands for whoever a member may not speak for.
+// Nobody is the uid and gid that replace those for which a member may not act, as in NFS squashing.
 const Nobody = 65534
 
-// Users says on whose behalf a client may ask, and for what. Root among them may do everything, so
-// that is everybody; the zero value is.
+// Users describes the users for which a client may act, and its limits. Root may do everything, so
+// a range that includes root means all users. The zero value is such a range.
 type Users struct {
-	First, Last uint32 // the users with these ids, and those between them
-	// Groups, unless nil, are those of the one user there is, First, the primary one first: whoever
-	// asks counts as that user.
+	First, Last uint32 // an inclusive range of uids
+	// Groups, if not nil, are the groups of the single user First, primary group first. Every
+	// caller is then mapped to that user.
 	Groups []uint32
-	// Within are the groups that count of those that a request names. Nil: all but root's, as for
-	// clients that joined before there was a choice (AnyGroup).
+	// Within are the gids that a request may name; others are ignored. Nil allows all but root's,
+	// as for clients that joined before groups could be limited (AnyGroup).
 	Within   []Range
-	ReadOnly bool // it may change nothing
-	// Path is the directory that it may not leave, as dfs.CleanLimit returns it; "": none.
+	ReadOnly bool // the client may change nothing
+	// Path is the subtree to which the client is confined, as dfs.CleanLimit returns it, or "".
 	Path    string
-	Gateway bool // it may check keys
+	Gateway bool // the client may check keys
 }
 
-// Range is of ids, both inclusive.
+// Range is an inclusive range of ids.
 type Range struct{ First, Last uint32 }
 
 func (r Range) has(id uint32) bool { return r.First <= id && id <= r.Last }
 
-// AllButRoot is what a client may do unless somebody has decided otherwise.
+// AllButRoot returns the default for a client: it may act for every user except root.
 func AllButRoot() Users { return Users{First: 1, Last: math.MaxUint32} }
 
-// AnyGroup reports whether a client that may ask for some users only may name all groups, and so
-// gets at what belongs to the groups of others.
+// AnyGroup reports whether a client that is limited to some users may name any group, and can
+// therefore access the files of other users' groups.
 func (u Users) AnyGroup() bool {
 	return !u.Everybody() && u.Groups == nil && u.Within == nil && (u.First != 1 || u.Last != math.MaxUint32)
 }
 
-// WithOwnGroups returns users whose groups are in the same range as they are, unless others have
-// been named.
+// WithOwnGroups returns u with its gids limited to its range of uids, unless u names groups.
 func (u Users) WithOwnGroups() Users {
 	if u.AnyGroup() {
 		u.Within = []Range{{u.First, u.Last}}
@@ -53,20 +52,20 @@ func (u Users) WithOwnGroups() Users {
 	return u
 }
 
-// MaxGroups is in how many groups a user can be. The kernel allows 65,536; each change would take
-// them all into the master's log.
+// MaxGroups is the most groups that a user can be in. The kernel allows 65,536, but each mutation
+// would write them all to the master's log.
 const MaxGroups = 4096
 
-// Everybody reports whether a client may ask on behalf of everybody.
+// Everybody reports whether a client may act for all users.
 func (u Users) Everybody() bool { return u.First == 0 }
 
-// Limited reports whether a client needs permits: it may not do everything.
+// Limited reports whether a client has any restriction, and therefore needs permits.
 func (u Users) Limited() bool { return u.ReadOnly || u.Path != "" || !u.Everybody() }
 
-// Has reports whether a client may ask on behalf of a user.
+// Has reports whether a client may act for a user.
 func (u Users) Has(uid uint32) bool { return u.First == 0 || u.First <= uid && uid <= u.Last }
 
-// HasGroup reports whether a group counts that a request names.
+// HasGroup reports whether a request may name a group.
 func (u Users) HasGroup(gid uint32) bool {
 	switch {
 	case u.Everybody() || gid == Nobody:
@@ -79,7 +78,8 @@ func (u Users) HasGroup(gid uint32) bool {
 	return gid != 0
 }
 
-// As returns as whom somebody counts. The result may share groups with u.
+// As maps a caller's credentials to those that the client may use. The result may share groups with
+// u.
 func (u Users) As(uid, gid uint32, groups []uint32) (asUID, asGID uint32, asGroups []uint32) {
 	switch {
 	case u.Everybody():
@@ -93,8 +93,8 @@ func (u Users) As(uid, gid uint32, groups []uint32) (asUID, asGID uint32, asGrou
 	return uid, gid, groups
 }
 
-// Among returns those of somebody's groups that count; Nobody for a primary one that does not. The
-// result may share groups.
+// Among drops the groups that a request may not name, and replaces such a primary group with
+// Nobody. The result may share groups.
 func (u Users) Among(gid uint32, groups []uint32) (uint32, []uint32) {
 	if !u.HasGroup(gid) {
 		gid = Nobody
@@ -106,7 +106,7 @@ func (u Users) Among(gid uint32, groups []uint32) (uint32, []uint32) {
 	return gid, groups
 }
 
-// What follows users in a text.
+// Options that follow the ids in the text form of Users.
 const (
 	groupsOption   = "groups="
 	readOnlyOption = "read-only"
@@ -114,10 +114,9 @@ const (
 	gatewayOption  = "gateway"
 )
 
-// String returns what ParseUsers reads: "" for everybody, "1000-1999" for users in a range,
-// "1000:1000,27" for one user with her groups. ";groups=1000-1999,100" says behind it which groups
-// count, ";read-only" that the client may change nothing, ";path=/a%20b" below which directory it
-// stays, escaped as in a URL, and ";gateway" that it may check keys.
+// String returns what ParseUsers reads: "" for all users, "1000-1999" for a range, or
+// "1000:1000,27" for one user and its groups. Options follow: ";groups=1000-1999,100" (Within),
+// ";read-only", ";path=/a%20b" (escaped as in a URL) and ";gateway".
 func (u Users) String() string {
 	text := ""
 	switch {
@@ -146,14 +145,14 @@ func (u Users) String() string {
 	return text
 }
 
-// String returns a range as people write it: "1000-1999".
+// String formats a range as "1000-1999".
 func (r Range) String() string {
 	return strconv.FormatUint(uint64(r.First), 10) + "-" + strconv.FormatUint(uint64(r.Last), 10)
 }
 
-// Plain returns users as dfs knew them that knew none of the options, for chunkservers and
-// programs of that time. They go by whether it is everybody: a client that may only read, or stays
-// below a directory, never is, so that it has to show permits.
+// Plain returns u without options, for chunkservers and programs of releases that have none. Those
+// require permits only from a client that cannot act for all users, so Plain excludes root for a
+// client that is read-only or confined to a subtree.
 func (u Users) Plain() Users {
 	const maxGroups = 64
 	if u.Limited() && u.Everybody() {
@@ -195,7 +194,7 @@ func ParseUsers(text string) (Users, error) {
 	return u, nil
 }
 
-// parsePath reads the directory that a client may not leave.
+// parsePath parses the value of the path option.
 func parsePath(escaped string) (string, error) {
 	path, err := url.PathUnescape(escaped)
 	if err != nil || path == "" {
@@ -204,7 +203,7 @@ func parsePath(escaped string) (string, error) {
 	return dfs.CleanLimit(path)
 }
 
-// parseIDs reads the part of users that says who they are.
+// parseIDs parses the ids that precede the options.
 func parseIDs(text string) (Users, error) {
 	if text == "" {
 		return Users{}, nil
@@ -257,8 +256,8 @@ func parseRange(s string) (Range, bool) {
 // maxRanges bounds how many ranges of groups a client can have.
 const maxRanges = 64
 
-// ParseRanges reads groups as people write them: "1000-1999,100", without root's. Errors wrap
-// ErrInvalid.
+// ParseRanges parses a list of groups such as "1000-1999,100", which must not include root's.
+// Errors wrap ErrInvalid.
 func ParseRanges(text string) (ranges []Range, err error) {
 	for s := range strings.SplitSeq(text, ",") {
 		if s = strings.TrimSpace(s); !strings.Contains(s, "-") {

@@ -60,8 +60,8 @@ func TestUsers(t *testing.T) {
 	}
 }
 
-// TestIdentityOfUsers: a certificate names on whose behalf its holder may ask; where that is
-// everybody, it is as it always was.
+// TestIdentityOfUsers: a certificate names the users for which its holder may act. For all users,
+// its form is unchanged.
 func TestIdentityOfUsers(t *testing.T) {
 	for users, want := range map[string]string{
 		"":             "dfs://0000000000000001/client/ws1/3",
@@ -86,9 +86,8 @@ func TestIdentityOfUsers(t *testing.T) {
 	}
 }
 
-// TestUsersInCertificates: a certificate says all that its holder may do, and its URI no more than
-// chunkservers of earlier releases read: for them whoever is limited in any way is limited to some
-// users.
+// TestUsersInCertificates: a certificate has all of its holder's limits, and its URI only what
+// chunkservers of earlier releases parse. To them, any limited holder is limited to some users.
 func TestUsersInCertificates(t *testing.T) {
 	ca, err := auth.NewCA(1, time.Now())
 	if err != nil {
@@ -121,8 +120,8 @@ func TestUsersInCertificates(t *testing.T) {
 	}
 }
 
-// TestSamePerson: a machine stays the same when it logs in anew, and so does each of its users,
-// whatever groups he is in.
+// TestSamePerson: a machine stays the same when it logs in again, and so does each of its users,
+// whatever the user's groups.
 func TestSamePerson(t *testing.T) {
 	as := func(role auth.Role, name string, admission uint64, users string) string {
 		return auth.Identity{Cluster: 1, Role: role, ID: name, Admission: admission, Users: users}.String()
