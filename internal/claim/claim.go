@@ -1,7 +1,7 @@
-// Package claim finds in a request to a master what its sender claims: on whose behalf it asks, and
-// from which inodes it begins by their numbers. The client completes it there, and the master
-// checks it, so that neither can overlook a field. It also says what a configuration of a chunk
-// claims.
+// Package claim finds the claims in a request to a master: the users for which the sender acts, and
+// the inodes that it names by number. The client fills in these fields and the master checks them
+// through the same functions, so that neither can overlook one. The package also encodes chunk
+// configurations for sealing. It has no state, is implementation and may change.
 package claim
 
 import (
@@ -13,7 +13,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Callers calls fn with everybody on whose behalf a request is made; fn may change them.
+// Callers calls fn with each caller in a request. fn may modify them.
 func Callers(req any, fn func(*dfsv1.Caller)) {
 	found := func(c *dfsv1.Caller) {
 		if c != nil {
@@ -33,7 +33,7 @@ func Callers(req any, fn func(*dfsv1.Caller)) {
 	}
 }
 
-// NameCaller has a request that could say on whose behalf it is made, and does not, name who.
+// NameCaller sets the caller to who in a request that has a caller field and leaves it empty.
 func NameCaller(req any, who *dfsv1.Caller) {
 	if r, ok := req.(interface{ GetHeader() *dfsv1.MutationHeader }); ok && r.GetHeader() != nil {
 		req = r.GetHeader()
@@ -47,8 +47,8 @@ func NameCaller(req any, who *dfsv1.Caller) {
 	}
 }
 
-// Inodes calls fn with every inode that a request begins from, and where its permit stands. A path
-// from the root begins from none; the root's own number needs no permit.
+// Inodes calls fn with each inode that a request names by number, and a pointer to its permit. A
+// path from the root names no inode, and the root's own number needs no permit.
 func Inodes(req any, fn func(inode uint64, permit *uint64)) {
 	refs := func(list ...*dfsv1.Ref) {
 		for _, r := range list {
@@ -116,7 +116,7 @@ func Inodes(req any, fn func(inode uint64, permit *uint64)) {
 	}
 }
 
-// Change returns the request that a change of names carries; nil: none.
+// Change returns the request inside a write-back change, or nil.
 func Change(c *dfsv1.NameChange) any {
 	switch c := c.GetChange().(type) {
 	case *dfsv1.NameChange_Create:
@@ -137,7 +137,7 @@ func Change(c *dfsv1.NameChange) any {
 	return nil
 }
 
-// Batched returns the request that a change of a batch carries; nil: none.
+// Batched returns the request inside a change of a batch, or nil.
 func Batched(c *dfsv1.BatchChange) any {
 	switch c := c.GetChange().(type) {
 	case *dfsv1.BatchChange_Create:
@@ -154,8 +154,8 @@ func Batched(c *dfsv1.BatchChange) any {
 	return nil
 }
 
-// Refuse takes the directory out of a change of names, so that it alone of its request is refused,
-// as without a right.
+// Refuse clears the directory of a write-back change. The state machine then rejects that change,
+// as if it had no delegation, and leaves the others in the request alone.
 func Refuse(c *dfsv1.NameChange) {
 	c.Home = 0
 	switch r := Change(c).(type) {
@@ -170,7 +170,7 @@ func Refuse(c *dfsv1.NameChange) {
 	}
 }
 
-// Attrs calls fn with the attributes of every inode that a reply tells of.
+// Attrs calls fn with the attributes of each inode in a reply.
 func Attrs(reply any, fn func(*dfsv1.Attr)) {
 	found := func(list ...*dfsv1.Attr) {
 		for _, a := range list {
@@ -190,8 +190,8 @@ func Attrs(reply any, fn func(*dfsv1.Attr)) {
 	}
 }
 
-// Config returns all that a configuration says, but for where its replicas can be reached, in a
-// form that is the same for the same and different for others.
+// Config returns a canonical encoding of a chunk configuration, without the replicas' addresses.
+// Two encodings are equal exactly if the configurations are.
 func Config(c *dfsv1.ChunkConfig) []byte {
 	born := uint64(0)
 	if c.GetBorn() {

@@ -14,8 +14,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// messages returns every request, or reply, of the service for clients, filled in, with the parts
-// that only one of can be there each in a message of its own.
+// messages returns every request, or reply, of the client service, filled in, with one message for
+// each alternative of a oneof.
 func messages(t *testing.T, of func(protoreflect.MethodDescriptor) protoreflect.MessageDescriptor) []proto.Message {
 	t.Helper()
 	var list []proto.Message
@@ -77,8 +77,8 @@ func visit(m protoreflect.Message, path string, fn func(path string, m protorefl
 	})
 }
 
-// TestNothingIsOverlooked: whatever a request says of whom it is for, and every number that it
-// begins from and that has a permit, is found; so is every inode of which a reply has attributes.
+// TestNothingIsOverlooked: the package finds every caller in a request, every inode number that has
+// a permit, and every inode whose attributes are in a reply.
 func TestNothingIsOverlooked(t *testing.T) {
 	seen := 0
 	for _, req := range messages(t, protoreflect.MethodDescriptor.Input) {
@@ -155,7 +155,7 @@ func TestNumbersHavePermits(t *testing.T) {
 	}
 }
 
-// TestConfig: whatever changes in a configuration changes what is sealed, but for addresses and the
+// TestConfig: any change of a configuration changes the sealed text, except for addresses and the
 // seals themselves.
 func TestConfig(t *testing.T) {
 	m := (&dfsv1.ChunkConfig{}).ProtoReflect()
