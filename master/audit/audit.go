@@ -1,27 +1,26 @@
-// Package audit writes who has asked the master for what: a line for each call about the tree
-// (docs/adr/0041-audit-log.md).
+// Package audit writes the master's audit log, which has one line for each namespace call
+// (docs/adr/0041-audit-log.md). It is implementation and may change.
 //
-// Calls are not delayed. Add puts an event into a queue of bounded size and returns; what does not
-// fit is counted. One goroutine takes the queue ten times a second, finds the paths, and appends
-// lines to the file. A file that cannot be written stops nobody: the log goes on trying, and says
-// in a line of its own how many others are missing.
+// Logging never delays a call. Add puts an event into a bounded queue and returns; events that do
+// not fit are counted. One goroutine drains the queue ten times a second, resolves the paths, and
+// appends lines to the file. If the file cannot be written, the log keeps retrying and then writes
+// a line with the number of lost lines.
 //
 // # Paths
 //
-// A mount names a directory by its inode, and a file that it has looked up before by its inode
-// alone. The log remembers under which names it has met inodes last (names), in the order of the
-// events, so that a line has the path as it was at the time. A directory that it does not know is
-// looked for in its parent (Tree), with bounded effort. What is not found is written as
-// inode:NUMBER.
+// A mount names directories, and files that it has looked up before, by inode. The log therefore
+// caches the last known name of each inode (names). It updates the cache in event order, so that a
+// line shows the path at the time of the call. On a miss it searches a directory's parent (Tree),
+// with bounded effort. An inode that it cannot resolve appears as inode:NUMBER.
 //
 // # What it does not do
 //
-// It does not sync: a loss of power takes the last lines, as of any log. It does not rotate: it
-// notices that the file was renamed or removed, and begins a new one.
+// The log does not fsync, so a power loss drops the last lines. It does not rotate the file either,
+// but starts a new one when it notices that the file was renamed or removed.
 //
 // # Locks and goroutines
 //
-// queue.mu is a leaf. All else belongs to the one goroutine, which Close joins.
+// queue.mu is a leaf. Everything else belongs to the one goroutine, which Close joins.
 package audit
 
 import (
@@ -36,21 +35,20 @@ import (
 
 // Config configures a Log. All fields are required.
 type Config struct {
-	// File is appended to. It is made, with mode 0600, when it does not exist.
+	// File is the path to append to. Open creates it with mode 0600 if necessary.
 	File string
-	// Tree is asked about directories that no event has named yet.
+	// Tree resolves directories that no event has named yet.
 	Tree Tree
-	// Logger is told when the file cannot be written, and when it can again.
+	// Logger gets a message when writing the file fails, and when it works again.
 	Logger hclog.Logger
 }
 
 const (
-	// batchDelay is how long events are gathered before they are written together.
+	// batchDelay is how long events accumulate before they are written.
 	batchDelay = 100 * time.Millisecond
-	// retryEvery is how often a file that could not be written is tried again while there are no
-	// events.
+	// retryEvery is how often an unwritable file is retried while there are no events.
 	retryEvery = time.Second
-	// flushBytes is how many bytes of lines are written in one go.
+	// flushBytes is the amount of buffered lines that triggers a write.
 	flushBytes = 64 << 10
 )
 
@@ -59,14 +57,14 @@ type Log struct {
 	queue *queue
 	wg    sync.WaitGroup
 
-	// Of the goroutine.
+	// The writing goroutine owns these fields.
 	out   *logfile.File
 	paths resolver
 	lines []byte // not written yet
 	count int64  // of lines
 }
 
-// Open opens the file and begins to write.
+// Open opens the file and starts the writing goroutine.
 func Open(c Config) (*Log, error) {
 	out, err := logfile.Open("audit log", c.File, c.Logger)
 	if err != nil {
@@ -77,11 +75,11 @@ func Open(c Config) (*Log, error) {
 	return l, nil
 }
 
-// Add takes events, in this order, and returns at once. What their fields point to must not be
-// changed any more.
+// Add queues events in order and does not block. The caller must not modify the data that their
+// fields point to afterwards.
 func (l *Log) Add(events ...Event) { l.queue.add(events) }
 
-// Close writes what has been added, and closes the file. It is called once; events that are added
+// Close writes the queued events and closes the file. It must be called once. Events that are added
 // afterwards are dropped.
 func (l *Log) Close() error {
 	l.queue.end()
@@ -127,7 +125,7 @@ func (l *Log) write(b batch) {
 	}
 	l.flush()
 	if b.lost > 0 {
-		l.paths.forgetAll() // a rename may be among them
+		l.paths.forgetAll() // the lost events may include a rename
 	}
 	l.out.Lost(b.lost)
 	l.out.Calm(now)

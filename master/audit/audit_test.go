@@ -79,7 +79,7 @@ func TestAddNeverBlocks(t *testing.T) {
 		for range added {
 			l.Add(Event{Op: "stat", Src: path("/" + long)})
 		}
-		l.Add(Event{Op: "small"}) // it would fit, and hide where others are missing
+		l.Add(Event{Op: "small"}) // it would fit, but would hide the position of the gap
 		close(tree.block)
 		time.Sleep(batchDelay)
 		synctest.Wait()
@@ -115,7 +115,7 @@ func TestWrittenSoon(t *testing.T) {
 				t.Errorf("%d lines after %d events", there, i+1)
 			}
 		}
-		if err := errors.Join(os.Remove(name), os.Mkdir(name, 0o700)); err != nil { // nobody can write there
+		if err := errors.Join(os.Remove(name), os.Mkdir(name, 0o700)); err != nil { // the path is not writable now
 			t.Fatal(err)
 		}
 		l.Add(Event{Op: "stat"})

@@ -24,7 +24,7 @@ func BenchmarkAdd(b *testing.B) {
 	}
 }
 
-// BenchmarkLine is what it costs beside the calls, five directories below the root.
+// BenchmarkLine is the background cost of a line, five directories below the root.
 func BenchmarkLine(b *testing.B) {
 	r := newResolver(newTree())
 	for i, name := range []string{"user", "ann", "data", "2027", "03"} {
@@ -38,8 +38,7 @@ func BenchmarkLine(b *testing.B) {
 	}
 }
 
-// BenchmarkList is what it costs to remember a name that a mount was told of, while ever new ones
-// come.
+// BenchmarkList is the cost of caching a listed name, while new ones keep arriving.
 func BenchmarkList(b *testing.B) {
 	r := newResolver(newTree())
 	name := []byte("report-00000000.txt")

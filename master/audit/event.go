@@ -8,48 +8,48 @@ import (
 	"dfs/internal/logfile"
 )
 
-// Event is a call that was answered. What its strings and slices say may come from users: any
+// Event describes an answered call. Its strings and slices may come from users and contain any
 // bytes.
 type Event struct {
 	At time.Time
-	// Refused: for want of permission.
+	// Refused is set if the call failed for lack of permission.
 	Refused bool
-	// Error is why it has failed, as package dfserr names reasons; "": it has not.
+	// Error is the dfserr reason of a failed call, or "".
 	Error string
-	// User is for whom it was made, Addr the IP address that it came from, and Member whose
-	// certificate it came with; "": not known.
+	// User is the effective user, Addr the source IP address, and Member the holder of the
+	// connection's certificate. Each is "" if unknown.
 	User, Addr, Member string
-	// Key is the id of the key by which a gateway has asked; "": none.
+	// Key is the id of the key that a gateway used for the call, or "".
 	Key string
-	// Op is what was asked.
+	// Op is the operation.
 	Op string
-	// Src is about what, Dst the other path of calls that name two.
+	// Src is the operation's path, and Dst the second path of operations that have two.
 	Src, Dst Path
-	// Perm is the owner, group and mode that the call has left; "": it has changed none.
+	// Perm is the resulting owner, group and mode, or "" if the call changed none.
 	Perm string
 
-	// The rest tells the log where inodes are. It is for calls that have succeeded.
+	// The remaining fields update the cache of names. They apply to successful calls.
 
-	// Effect is what has become of the names.
+	// Effect is how the call changed or revealed names.
 	Effect Effect
-	// Inode is the inode that Effect is about, 0 when it is not known.
+	// Inode is the inode that Effect concerns, or 0 if unknown.
 	Inode dfs.InodeID
-	// List are names that the call has told of; nil: none.
+	// List has the directory entries that the call returned, or is nil.
 	List *List
 }
 
-// Path is how a call names a path: Below, and then Name, from an inode on. With Inode 0 it is the
-// text Below. The zero Path is none.
+// Path is a path as a call names it: Below and then Name, relative to Inode. If Inode is 0, Below
+// is literal text. The zero Path means no path.
 type Path struct {
 	Inode dfs.InodeID
 	Below []byte
 	Name  []byte
 }
 
-// Text returns a Path that is written as it is.
+// Text returns a Path that is logged literally.
 func Text(s string) Path { return Path{Below: []byte(s)} }
 
-// dentry returns the name in a directory that a path is, if it is just that.
+// dentry returns the directory and name of a path that has exactly one component.
 func (p *Path) dentry() (dentry, bool) {
 	name := p.Name
 	if len(p.Below) > 0 {
@@ -64,36 +64,36 @@ func (p *Path) dentry() (dentry, bool) {
 	return dentry{p.Inode, string(name)}, true
 }
 
-// Effect is what has become of the names of a call.
+// Effect says how a call changed or revealed names.
 type Effect int
 
 // The effects.
 const (
 	Nothing Effect = iota
-	// Found: Src stands for Inode.
+	// Found means that Src names Inode.
 	Found
-	// Moved: Dst stands for what Src did, which is Inode.
+	// Moved means that Inode was renamed from Src to Dst.
 	Moved
-	// Removed: Src stands for nothing any more.
+	// Removed means that Src no longer exists.
 	Removed
-	// Unsure: names may have been moved.
+	// Unsure means that any names may have moved.
 	Unsure
 )
 
-// List are names in a directory.
+// List is a set of entries of one directory.
 type List struct {
 	Dir   dfs.InodeID
-	Bytes int // what Each holds in memory
-	// Each calls fn with the names; it is called once, later. fn does not keep name.
+	Bytes int // memory that Each retains
+	// Each calls fn with each entry. The log calls it once, later. fn does not retain name.
 	Each func(fn func(name []byte, inode dfs.InodeID))
 }
 
-// size is about how many bytes an event takes, its List aside.
+// size estimates the bytes that an event occupies, without its List.
 func (e *Event) size() int {
 	return eventBytes + len(e.Src.Below) + len(e.Src.Name) + len(e.Dst.Below) + len(e.Dst.Name)
 }
 
-// appendLine appends the event's line, and lets paths know of its effect.
+// appendLine appends the event's line, and applies its effect to paths.
 func (e *Event) appendLine(b []byte, paths *resolver) []byte {
 	b = logfile.AppendTime(b, e.At)
 	b = append(b, "\tallowed="...)

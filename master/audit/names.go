@@ -8,11 +8,10 @@ type dentry struct {
 	name string
 }
 
-// names remembers under which name each inode was met last. An inode has at most one place here,
-// and a place at most one inode.
+// names caches the last known name of each inode. The mapping is one-to-one.
 type names struct {
-	half       int        // how many a generation holds
-	young, old generation // what is asked for moves to young; old goes when that is full
+	half       int        // capacity of a generation
+	young, old generation // a hit moves an entry to young; when young is full, old is dropped
 }
 
 type generation struct {
@@ -28,7 +27,7 @@ func newGeneration() generation {
 	return generation{dentries: map[dfs.InodeID]dentry{}, inodes: map[dentry]dfs.InodeID{}}
 }
 
-// clear keeps the memory: to grow again would cost as much as all else.
+// clear keeps the maps' memory, because regrowing them would cost as much as all other work.
 func (g generation) clear() {
 	clear(g.dentries)
 	clear(g.inodes)
@@ -53,7 +52,7 @@ func (n *names) at(id dfs.InodeID) (dentry, bool) {
 	return p, ok
 }
 
-// in returns the inode that a name stands for, 0 when that is not known.
+// in returns the inode that a name points to, or 0 if unknown.
 func (n *names) in(p dentry) dfs.InodeID {
 	if id, ok := n.young.inodes[p]; ok {
 		return id
@@ -61,7 +60,7 @@ func (n *names) in(p dentry) dfs.InodeID {
 	return n.old.inodes[p]
 }
 
-// put notes that a name stands for an inode.
+// put records that a name points to an inode.
 func (n *names) put(id dfs.InodeID, p dentry) {
 	if n.young.dentries[id] == p {
 		return

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// count returns how many lines a log has of events, and how many it says are missing. Each line has
-// to be whole.
+// count returns the number of event lines in a log, and the number that it reports as lost. Each
+// line must be complete.
 func count(t *testing.T, name string) (there, missing int64) {
 	t.Helper()
 	text, err := os.ReadFile(name)

@@ -8,22 +8,21 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Tree knows where directories are now.
+// Tree looks up the current names of directories.
 type Tree interface {
-	// NameOf returns in which directory a directory is, and under which name. It looks at no more
-	// than limit names there, and returns at how many it has. ok is false when it has not found the
-	// name.
+	// NameOf returns the parent and the name of a directory. It scans at most limit entries of the
+	// parent, and returns the number that it scanned. ok is false if it did not find the name.
 	NameOf(dir dfs.InodeID, limit int) (parent dfs.InodeID, name string, looked int, ok bool)
 }
 
 const (
-	// namesKept is how many names are remembered. They take some 25 MB.
+	// namesKept is the capacity of the cache of names, about 25 MB.
 	namesKept = 1 << 17
-	// scanPerDir bounds how many names are looked at to find a directory, and looksPerSecond all
-	// that in a second: the master has better things to do.
+	// scanPerDir bounds the entries scanned to find one directory, and scanPerSecond those scanned
+	// in a second, to limit the load on the master.
 	scanPerDir    = 10_000
 	scanPerSecond = 50_000
-	// pathBytes is how long a path may get that begins at the root. What is above is left out.
+	// pathBytes bounds the length of a resolved path. Components nearer the root are omitted.
 	pathBytes = 2 * dfs.PathMax
 )
 
@@ -31,8 +30,8 @@ const (
 type resolver struct {
 	tree     Tree
 	names    names
-	notFound map[dfs.InodeID]struct{} // inodes that were looked for in vain; at most namesKept
-	second   int64                    // in which looked counts
+	notFound map[dfs.InodeID]struct{} // inodes whose search failed; at most namesKept
+	second   int64                    // the Unix second to which looked applies
 	looked   int
 
 	above []string // scratch: names from an inode up
@@ -43,14 +42,14 @@ func newResolver(t Tree) resolver {
 	return resolver{tree: t, names: newNames(namesKept), notFound: map[dfs.InodeID]struct{}{}}
 }
 
-// begin tells the time.
+// begin resets the scan budget if a new second has begun.
 func (r *resolver) begin(now time.Time) {
 	if s := now.Unix(); s != r.second {
 		r.second, r.looked = s, 0
 	}
 }
 
-// find returns the text of a path, which is valid until the next call; of none it is empty.
+// find returns the text of a path, valid until the next call. It is empty for the zero Path.
 func (r *resolver) find(p *Path) []byte {
 	r.text = r.text[:0]
 	if p.Inode != 0 {
@@ -113,7 +112,7 @@ func (r *resolver) where(id dfs.InodeID) (dentry, bool) {
 	return dentry{}, false
 }
 
-// giveUp has an inode looked for no more, until an event tells where it is.
+// giveUp stops searches for an inode until an event reveals its name.
 func (r *resolver) giveUp(id dfs.InodeID) {
 	if len(r.notFound) >= namesKept {
 		clear(r.notFound)
@@ -121,7 +120,7 @@ func (r *resolver) giveUp(id dfs.InodeID) {
 	r.notFound[id] = struct{}{}
 }
 
-// put notes where an inode is.
+// put records the name of an inode.
 func (r *resolver) put(id dfs.InodeID, p dentry) {
 	if id == 0 || id == dfs.RootInode {
 		return
@@ -130,7 +129,7 @@ func (r *resolver) put(id dfs.InodeID, p dentry) {
 	r.names.put(id, p)
 }
 
-// forget notes that an inode is not where it was.
+// forget drops the cached name of an inode.
 func (r *resolver) forget(id dfs.InodeID) {
 	delete(r.notFound, id)
 	r.names.drop(id)
@@ -141,7 +140,7 @@ func (r *resolver) forgetAll() {
 	clear(r.notFound)
 }
 
-// learn follows an event.
+// learn updates the cache from an event.
 func (r *resolver) learn(e *Event) {
 	switch e.Effect {
 	case Found:

@@ -52,7 +52,7 @@ func (f *fakeTree) path(id dfs.InodeID) string {
 	return f.path(f.at[id].dir) + "/" + f.at[id].name
 }
 
-// in returns the inode that a name stands for.
+// in returns the inode that a name points to.
 func (f *fakeTree) in(p dentry) dfs.InodeID {
 	for id, at := range f.at {
 		if at == p {
@@ -72,7 +72,7 @@ func src(t testing.TB, r *resolver, e Event) string {
 	return fields(t, string(e.appendLine(nil, r)))["src"]
 }
 
-// TestPaths follows one story: what mounts name by inodes has the path that it had at the time.
+// TestPaths follows one scenario: an inode is logged with the path that it had at the time.
 func TestPaths(t *testing.T) {
 	tree := newTree()
 	tree.at[10] = dentry{1, "old"}
@@ -93,19 +93,19 @@ func TestPaths(t *testing.T) {
 		{Event{Src: named(1, "new"), Effect: Found, Inode: 20}, "/new"},
 		{Event{Src: named(20, "f"), Effect: Found, Inode: 21}, "/new/f"},
 		{Event{Src: inode(21)}, "/new/f"},
-		{Event{Src: inode(22)}, "inode:22"}, // a file of which nobody has told
+		{Event{Src: inode(22)}, "inode:22"}, // a file that no event has named
 		{Event{Src: named(22, "g")}, "inode:22/g"},
 		// A directory moves, and what is in it with it.
 		{Event{Src: named(1, "new"), Dst: named(10, "moved"), Effect: Moved, Inode: 20}, "/new"},
 		{Event{Src: inode(21)}, "/old/moved/f"},
-		// A file moves, of which only the names are told.
+		// A file moves, and the event has only the names.
 		{Event{Src: named(20, "f"), Dst: named(20, "g"), Effect: Moved}, "/old/moved/f"},
 		{Event{Src: inode(21)}, "/old/moved/g"},
 		{Event{Src: named(20, "f"), Effect: Found, Inode: 23}, "/old/moved/f"},
 		{Event{Src: inode(21)}, "/old/moved/g"},
 		{Event{Src: named(20, "g"), Effect: Removed}, "/old/moved/g"},
 		{Event{Src: inode(21)}, "inode:21"},
-		// Another file has got the name, of which a program that names paths had removed the first.
+		// Another file has the name now, after a program removed the first one by path.
 		{Event{Src: inode(23)}, "/old/moved/f"},
 		{Event{Src: named(20, "f"), Effect: Found, Inode: 24}, "/old/moved/f"},
 		{Event{Src: inode(23)}, "inode:23"},
@@ -113,12 +113,12 @@ func TestPaths(t *testing.T) {
 		// What is listed is known.
 		{Event{Src: inode(20), List: list}, "/old/moved"},
 		{Event{Src: inode(31)}, "/old/moved/y"},
-		// A directory is moved by a program that names paths: the tree tells where it is now.
+		// A program moves a directory by path: the tree shows where it is now.
 		{Event{Src: path("/old/moved"), Dst: path("/a/b"), Effect: Moved, Inode: 20}, "/old/moved"},
 		{Event{Src: inode(31)}, "inode:20/y"},
 		{Event{Src: named(1, "b"), Effect: Found, Inode: 20}, "/b"},
 		{Event{Src: inode(31)}, "/b/y"},
-		// Nobody knows whether this was done.
+		// The outcome of this rename is unknown.
 		{Event{Src: named(1, "b"), Dst: named(1, "c"), Effect: Unsure}, "/b"},
 		{Event{Src: inode(31)}, "inode:31"},
 	} {
@@ -164,7 +164,7 @@ func TestSearchIsBounded(t *testing.T) {
 	}
 }
 
-// TestDeep: neither a very deep directory nor a memory that is wrong keeps the log busy for ever.
+// TestDeep: neither a very deep directory nor a wrong cache keeps the log busy forever.
 func TestDeep(t *testing.T) {
 	r := newResolver(newTree())
 	for id := dfs.InodeID(2); id < 10_000; id++ {
@@ -180,7 +180,7 @@ func TestDeep(t *testing.T) {
 	}
 }
 
-// TestForgets: the memory is bounded, and what is left is true.
+// TestForgets: the cache is bounded, and what remains is correct.
 func TestForgets(t *testing.T) {
 	n := newNames(128)
 	numbered := func(i int) (dfs.InodeID, dentry) { return dfs.InodeID(10 + i), dentry{9, fmt.Sprint(i)} }
@@ -207,8 +207,7 @@ func TestForgets(t *testing.T) {
 	}
 }
 
-// TestKeepsWhatIsUsed: the names of a large listing do not push out the directory in which somebody
-// works.
+// TestKeepsWhatIsUsed: the names of a large listing do not evict a directory that is in use.
 func TestKeepsWhatIsUsed(t *testing.T) {
 	n := newNames(8)
 	n.put(1, dentry{9, "kept"})
@@ -224,8 +223,8 @@ func TestKeepsWhatIsUsed(t *testing.T) {
 	}
 }
 
-// TestModel makes random changes in a tree, told as mounts and as programs that name paths tell
-// them, and compares the paths of all inodes.
+// TestModel makes random changes in a tree, reported by inode and by path, and compares the paths
+// of all inodes.
 func TestModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 0))

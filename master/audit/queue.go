@@ -3,19 +3,19 @@ package audit
 import "sync"
 
 const (
-	// queueBytes bounds what events that wait take, in bytes: some 50,000 with names of ordinary
-	// length, which is what comes in five seconds of full load.
+	// queueBytes bounds the memory of queued events. It holds about 50,000 events with typical
+	// names, which is five seconds of full load.
 	queueBytes = 16 << 20
-	// eventBytes is about what an event takes besides its names.
+	// eventBytes is the approximate size of an event without its names.
 	eventBytes = 320
 	// blockEvents is how many events are allocated at a time.
 	blockEvents = 64
 )
 
-// queue has the events that wait to be written. Whoever adds never waits for whoever takes.
+// queue holds the events that wait to be written. Producers never wait for the consumer's I/O.
 type queue struct {
 	limit int
-	// nonEmpty has a token when there is something to take, urgent when it is a lot, or the end.
+	// nonEmpty signals that there are events; urgent, that the queue is half full or has ended.
 	nonEmpty, urgent chan struct{}
 
 	mu    sync.Mutex
@@ -25,9 +25,9 @@ type queue struct {
 
 // batch is what was added between two takes.
 type batch struct {
-	blocks [][]Event // in pieces, so that nothing that grows is copied while others wait
+	blocks [][]Event // fixed-size blocks, so that no growing slice is copied under the lock
 	lost   int64     // events that came after these and did not fit
-	last   bool      // nothing comes after it
+	last   bool      // the queue has ended
 }
 
 func (b *batch) add(e *Event) {
@@ -42,7 +42,7 @@ func newQueue(limit int) *queue {
 	return &queue{limit: limit, nonEmpty: make(chan struct{}, 1), urgent: make(chan struct{}, 1)}
 }
 
-// add appends events, or counts them.
+// add appends events, and counts those that do not fit.
 func (q *queue) add(events []Event) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -58,7 +58,7 @@ func (q *queue) add(events []Event) {
 		if e.List != nil {
 			size += e.List.Bytes
 		}
-		// Once one is lost the others of the batch are, too: so it is known where they are missing.
+		// After one loss the rest of the batch is dropped too, so that the gap has one position.
 		if q.next.lost > 0 || q.bytes+size > q.limit {
 			q.next.lost++
 			continue
@@ -72,7 +72,7 @@ func (q *queue) add(events []Event) {
 	}
 }
 
-// end refuses what is added from now on.
+// end makes add drop all further events.
 func (q *queue) end() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -81,7 +81,7 @@ func (q *queue) end() {
 	poke(q.urgent)
 }
 
-// take returns what there is.
+// take removes and returns all queued events.
 func (q *queue) take() batch {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -90,7 +90,7 @@ func (q *queue) take() batch {
 	return b
 }
 
-// poke puts the one token into a channel.
+// poke signals a channel of capacity one without blocking.
 func poke(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
