@@ -240,8 +240,8 @@ func TestKeeper(t *testing.T) {
 	}
 }
 
-// TestKeeperKeepsDays has a backup every hour for two months, in which the clock is wrong by a year
-// for some weeks: whoever notices something late finds one of each of the last days.
+// TestKeeperKeepsDays takes a backup every hour for two months, with the clock wrong by a year for
+// some weeks. One backup of each of the last days must remain.
 func TestKeeperKeepsDays(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	k := &Keeper{Cluster: header(1).Cluster, Keep: 24, Days: 28}
@@ -264,7 +264,7 @@ func TestKeeperKeepsDays(t *testing.T) {
 						t.Fatalf("after %d hours the backup of %d hours ago is not there: %v", hour, age, list)
 					}
 				}
-				for day := dfs.Index(1); day <= min(hour/24, 26); day++ { // each turn of the clock takes a place
+				for day := dfs.Index(1); day <= min(hour/24, 26); day++ { // each clock jump costs one daily backup
 					if !has(day*24-24, day*24+24) {
 						t.Fatalf("after %d hours there is none of %d days ago: %v", hour, day, list)
 					}
@@ -304,8 +304,8 @@ func (a afterOpen) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, 
 	return f, err
 }
 
-// TestPutJustAfterAnother: a backup that begins as another of the same name ends does not write
-// over that.
+// TestPutJustAfterAnother: a backup that begins as another of the same name ends does not overwrite
+// it.
 func TestPutJustAfterAnother(t *testing.T) {
 	disk := vfs.NewMem()
 	writing, goOn, first := make(chan struct{}), make(chan struct{}), make(chan error, 1)

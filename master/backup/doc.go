@@ -1,7 +1,8 @@
-// Package backup keeps a master's state in a file of its own (docs/format/backup.md): Write makes
-// one, Open proves one, Put gives one its name when it is whole and durable, and a Keeper makes one
-// now and then and removes the oldest.
+// Package backup stores a master's state in a single file (docs/format/backup.md). Write produces a
+// backup and Open verifies one. Put gives a backup its final name only when it is complete and
+// durable. A Keeper manages a directory of periodic backups, and a Source fetches one from a
+// running master.
 //
-// What is in a state, and how a cluster goes on from one, is not known here: a state is the stream
-// that package kv writes.
+// The package treats the state as an opaque stream that package kv writes, and does not restore it.
+// It is implementation and may change.
 package backup

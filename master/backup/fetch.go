@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// findLeaderTimeout is for how long a leading master is looked for.
+	// findLeaderTimeout bounds the search for a leader.
 	findLeaderTimeout = 30 * time.Second
-	// refusedTimeout is that where nobody listens: long enough for a master to be started again.
+	// refusedTimeout replaces it while connections are refused. It allows for a master's restart.
 	refusedTimeout = 5 * time.Second
-	// stallTimeout is how long a master may send nothing in the middle of a backup.
+	// stallTimeout is how long a master may send nothing during a backup.
 	stallTimeout = time.Minute
 )
 
@@ -28,8 +28,8 @@ type Source struct {
 	leader *resolver.Resolver
 }
 
-// From returns a source that asks the leading master, which it finds through any of the given
-// addresses, over a network (nil: TCP). Close ends it.
+// From returns a Source that finds the leader through any of the given addresses. A nil network
+// means TCP. The caller must close the Source.
 func From(network rpc.Network, masters []string, o rpc.PoolOptions) *Source {
 	pool := rpc.NewPool(network, o)
 	return &Source{pool: pool, leader: resolver.New(resolver.Config{Seeds: masters, Pool: pool})}
@@ -38,27 +38,26 @@ func From(network rpc.Network, masters []string, o rpc.PoolOptions) *Source {
 // Close closes the connections.
 func (s *Source) Close() { s.pool.Close() }
 
-// Take writes a backup of the state as of now to w. What it has written when it fails is none:
-// Checker and Open tell. Errors: those of w; ErrUnavailable, whose text says what became of the
-// master; ErrUnsupported from a master that is too old.
+// Take writes a backup of the current state to w. After a failure the output is not a valid backup,
+// which Checker and Open detect. It returns the errors of w, ErrUnavailable with a text that says
+// what happened to the master, or ErrUnsupported if the master is too old.
 func (s *Source) Take(ctx context.Context, w io.Writer) error {
 	return s.ask(ctx, &dfsv1.BackupRequest{}, w)
 }
 
-// Stored tells the master that the backup of an index is where it is to stay, so that reports can
-// say how old the newest is.
+// Stored notifies the master that the backup of an index has reached its destination, so that
+// reports can show the age of the newest backup.
 func (s *Source) Stored(ctx context.Context, index dfs.Index) error {
 	return s.ask(ctx, &dfsv1.BackupRequest{Stored: uint64(index)}, io.Discard)
 }
 
-// ask makes one request at whichever master leads. Once something has been written it is not made
-// again.
+// ask sends a request to the leader. It does not retry once it has written to w.
 func (s *Source) ask(ctx context.Context, req *dfsv1.BackupRequest, w io.Writer) error {
 	var pause resolver.Backoff
 	for began := time.Now(); ; {
 		var final error // ends the search
 		err := s.leader.Try(ctx, func(search context.Context, addr string) error {
-			// The search may give this master up, but not once its backup has begun.
+			// The resolver may abandon this master, but only until the backup has begun.
 			attempt, cancel := context.WithCancel(ctx)
 			defer cancel()
 			keep := context.AfterFunc(search, cancel)
@@ -109,7 +108,7 @@ func (s *Source) attempt(ctx context.Context, addr string, req *dfsv1.BackupRequ
 		watch.Reset(stallTimeout)
 		var part *dfsv1.BackupReply
 		if part, err = stream.Recv(); err == nil {
-			watch.Stop() // w may take its time
+			watch.Stop() // a slow w is not a stalled master
 			begin()
 			_, err = w.Write(part.GetData())
 		}

@@ -14,12 +14,12 @@ import (
 // format is the version of the file's layout.
 const format = 1
 
-// Header says what a backup is of.
+// Header describes a backup.
 type Header struct {
 	Cluster  dfs.ClusterID
-	Index    dfs.Index // that the state is as of
-	Time     time.Time // that the state is as of, to the second; of a salvaged state, its last change
-	Software string    // that made it, one word
+	Index    dfs.Index // of the state
+	Time     time.Time // of the state, to the second; for a salvaged state, its last change
+	Software string    // version that wrote the backup, one word
 }
 
 const (
@@ -29,7 +29,7 @@ const (
 	maxHeader = 4 << 10
 )
 
-// encode returns the header's text; its last line is the CRC of what stands above it.
+// encode returns the header's text. Its last line is the CRC of the preceding lines.
 func (h Header) encode() []byte {
 	software := strings.Join(strings.Fields(h.Software), "-")
 	b := fmt.Appendf(nil, magic+"format %d\ncluster %s\nindex %d\ntime %s\nsoftware %s\n",
@@ -37,8 +37,8 @@ func (h Header) encode() []byte {
 	return fmt.Appendf(b, "crc %08x\n", dfs.CRC(b))
 }
 
-// parseHeader reads what encode wrote at the beginning of b. The format is judged first, so that a
-// newer one is named as such.
+// parseHeader parses the header at the start of b. It checks the format version first, so that a
+// newer format is not reported as corruption.
 func parseHeader(b []byte) (h Header, err error) {
 	bad := func(err error) (Header, error) {
 		return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "its header is damaged (%v)", err)
@@ -76,7 +76,7 @@ func parseHeader(b []byte) (h Header, err error) {
 	return h, nil
 }
 
-// compressionHint says how a file is compressed, when that is what keeps it from being read.
+// compressionHint returns advice for an error message if b starts like a compressed file.
 func compressionHint(b []byte) string {
 	for mark, name := range map[string]string{"\x1f\x8b": "gzip", "\x28\xb5\x2f\xfd": "zstd", "\xfd7zXZ": "xz", "BZh": "bzip2"} {
 		if strings.HasPrefix(string(b), mark) {
@@ -86,7 +86,7 @@ func compressionHint(b []byte) string {
 	return ""
 }
 
-// total is how many bytes have passed, and their CRC32C.
+// total is a running byte count and CRC32C.
 type total struct {
 	bytes int64
 	crc   uint32
@@ -97,7 +97,7 @@ func (t *total) add(p []byte) {
 	t.crc = dfs.UpdateCRC(t.crc, p)
 }
 
-// checksumWriter passes bytes on and sums them up.
+// checksumWriter counts and checksums the bytes that it forwards to w.
 type checksumWriter struct {
 	w io.Writer
 	total
@@ -122,15 +122,14 @@ func Write(w io.Writer, h Header, state func(w io.Writer) error) error {
 	return err
 }
 
-// Checker is a Writer that takes a backup in and can tell whether it was whole. The zero value is
-// ready.
+// Checker is a Writer that verifies a backup as it streams in. The zero value is ready for use.
 type Checker struct {
 	head   []byte // the first bytes, at most maxHeader
 	before total
 	tail   []byte // the last bytes, at most endBytes: they may be the end mark
 }
 
-// Write takes a part in; it never fails.
+// Write consumes the next part of the backup. It never fails.
 func (c *Checker) Write(p []byte) (int, error) {
 	c.head = append(c.head, p[:min(len(p), maxHeader-len(c.head))]...)
 	c.tail = append(c.tail, p...)
@@ -141,7 +140,7 @@ func (c *Checker) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Close returns what the backup is of, when all that was written is a whole one. Errors are as of
+// Close returns the header if the bytes written form a complete backup. Its errors are those of
 // Open.
 func (c *Checker) Close() (Header, error) {
 	if len(c.head) == 0 {
@@ -161,16 +160,16 @@ func (c *Checker) Close() (Header, error) {
 	return Header{}, dfserr.Errorf(dfserr.ErrCorrupt, "it is cut off, or something follows its end: there are %d bytes", c.before.bytes+int64(len(c.tail)))
 }
 
-// File is a backup that has been read whole and proved.
+// File is a backup that has been read completely and verified.
 type File struct {
 	Header
 	r          io.ReaderAt
 	begin, end int64 // of the state
 }
 
-// Open reads a backup of so many bytes whole and proves it. Errors wrap ErrFormat for a file of
-// another kind or a newer format, and ErrCorrupt for one that is cut off or changed; they say what
-// is wrong with "it". r is used until the File is not needed any more.
+// Open reads and verifies a backup of size bytes. Errors wrap ErrFormat for another kind of file or
+// a newer format, and ErrCorrupt for a truncated or modified one. Their texts call the file "it". r
+// must stay readable while the File is in use.
 func Open(r io.ReaderAt, size int64) (*File, error) {
 	var c Checker
 	if _, err := io.CopyBuffer(&c, io.NewSectionReader(r, 0, size), make([]byte, min(size, 1<<20)+1)); err != nil {

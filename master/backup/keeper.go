@@ -15,20 +15,20 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Keeper keeps the latest backups of one cluster in a directory, which others may use, too: it
-// removes only what it has made. It belongs to one goroutine.
+// Keeper retains the latest backups of one cluster in a directory. The directory may be shared,
+// because Keeper removes only its own files. It is not safe for concurrent use.
 type Keeper struct {
-	FS      vfs.FS // whose root is the directory
+	FS      vfs.FS // rooted at the directory
 	Cluster dfs.ClusterID
-	Keep    int // so many stay
-	Days    int // and of those before them one a day, for so many days
+	Keep    int // number of newest backups to retain
+	Days    int // number of older, daily backups to retain
 }
 
-// dailyGap is how far apart those at least are that stay for a day each. The next backup after 24 hours
-// may be an hour late.
+// dailyGap is the minimum time between two daily backups. It is less than a day, because the next
+// backup after 24 hours may be an hour late.
 const dailyGap = 23*time.Hour + 30*time.Minute
 
-// Kept is a backup in the directory, as its name tells.
+// Kept describes a backup in the directory, as parsed from its name.
 type Kept struct {
 	Name  string
 	Index dfs.Index
@@ -70,14 +70,13 @@ func (k *Keeper) List() ([]Kept, error) {
 			list = append(list, one)
 		}
 	}
-	// The index tells what is newer, whatever the clock has done.
+	// Sort by index first, because the clock may have jumped.
 	slices.SortFunc(list, func(a, b Kept) int { return cmp.Or(cmp.Compare(a.Index, b.Index), a.Time.Compare(b.Time)) })
 	return list, nil
 }
 
-// surplus returns those of a list, oldest first, that are not to stay. Only how far the times of
-// two neighbours are apart counts: a clock that is set, by however much, costs the place of one
-// day.
+// surplus returns the backups to remove from a list that is sorted oldest first. It uses only the
+// time between neighbors, so a clock jump of any size costs at most one daily backup.
 func (k *Keeper) surplus(list []Kept) (extra []Kept) {
 	var days []Kept
 	for _, one := range list[:max(0, len(list)-k.Keep)] {
@@ -90,8 +89,8 @@ func (k *Keeper) surplus(list []Kept) (extra []Kept) {
 	return append(extra, days[:max(0, len(days)-k.Days)]...)
 }
 
-// Add makes a backup and then removes the oldest that are not to stay. state writes the stream of
-// package kv. With an error that wraps nothing but the removal's, the backup is there all the same.
+// Add writes a backup and then removes the surplus ones. state writes the stream of package kv. If
+// only the removal fails, Add returns the new backup together with the error.
 func (k *Keeper) Add(h Header, state func(w io.Writer) error) (Kept, error) {
 	h.Time = h.Time.UTC().Truncate(time.Second)
 	made := Kept{nameOf(h.Cluster, h.Index, h.Time), h.Index, h.Time}
@@ -106,13 +105,13 @@ func (k *Keeper) Add(h Header, state func(w io.Writer) error) (Kept, error) {
 	}
 }
 
-// removeOldest removes the oldest backup for a new one, but never the last.
+// removeOldest frees space for a new backup. It never removes the only one.
 func (k *Keeper) removeOldest() bool {
 	list, err := k.List()
 	return err == nil && len(list) > 1 && k.FS.Remove(list[0].Name) == nil
 }
 
-// prune removes the oldest backups, and what was left of attempts that were cut short.
+// prune removes surplus backups and the partial files of interrupted attempts.
 func (k *Keeper) prune() error {
 	list, err := k.List()
 	if err != nil {

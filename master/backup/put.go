@@ -12,20 +12,20 @@ import (
 	"dfs/internal/vfs"
 )
 
-// PartSuffix ends the name that a backup has until it is whole.
+// PartSuffix ends the name of a backup until it is complete.
 const PartSuffix = ".part"
 
-// Put makes file name of the backup that write writes. The name exists once the backup is whole,
-// proved and durable, and not before; after a crash there may be a file with PartSuffix, which the
-// next attempt takes over. An existing file is replaced or, without replace, kept: ErrExist. Errors
-// of write pass; others wrap ErrInUse when the same name is being written, ErrNoSpace, or the
-// disk's.
+// Put stores the backup that write produces as the file name. The name appears only once the backup
+// is complete, verified and durable. A crash may leave a file with PartSuffix, which the next
+// attempt reuses. Without replace, an existing file causes ErrExist. Errors of write are returned
+// unchanged. Others wrap ErrInUse (another process is writing that name), ErrNoSpace, or the disk's
+// error.
 func Put(fsys vfs.FS, name string, replace bool, write func(w io.Writer) error) (h Header, err error) {
 	if err := vacant(fsys, name, replace); err != nil {
 		return h, err
 	}
 	part := name + PartSuffix
-	lock, err := fsys.Lock(part) // before it is opened: by then it may be whole, and have its name
+	lock, err := fsys.Lock(part) // before opening: its holder may complete and rename the file
 	if errors.Is(err, vfs.ErrLocked) {
 		return h, dfserr.Errorf(dfserr.ErrInUse, "%s is being written by another process", part)
 	}
@@ -40,7 +40,7 @@ func Put(fsys vfs.FS, name string, replace bool, write func(w io.Writer) error) 
 		}
 		err = errors.Join(err, lock.Close())
 	}()
-	f, err := fsys.OpenFile(part, os.O_RDWR|os.O_CREATE, 0o600) // it has the names of all files in it
+	f, err := fsys.OpenFile(part, os.O_RDWR|os.O_CREATE, 0o600) // a backup contains all file names
 	if err != nil {
 		return h, diskError(name, err)
 	}
@@ -71,7 +71,7 @@ func vacant(fsys vfs.FS, name string, replace bool) error {
 	return nil
 }
 
-// fill writes the backup, makes it durable, and proves what was written.
+// fill writes the backup, syncs it, and verifies what was written.
 func fill(f vfs.File, name string, write func(w io.Writer) error) (Header, error) {
 	if err := f.Truncate(0); err != nil {
 		return Header{}, diskError(name, err)
@@ -82,7 +82,7 @@ func fill(f vfs.File, name string, write func(w io.Writer) error) (Header, error
 	if err == nil {
 		err = buf.Flush()
 	}
-	if out.err != nil { // it is the cause, however write has put it
+	if out.err != nil { // the disk error is the cause, however write reported it
 		return Header{}, diskError(name, out.err)
 	}
 	if err != nil {
