@@ -1,6 +1,8 @@
-// Package restore takes stock: it lets all chunkservers of a cluster say what they have, and makes
-// of a backup of the master the state to go on from (docs/adr/0037-backup-and-restore.md).
+// Package restore takes the inventory for a restored master. It collects the replicas of all
+// chunkservers and compares them with a backup (docs/adr/0037-backup-and-restore.md). Package fsm
+// builds the new state from the result. The package is implementation and may change.
 //
-// A Stock speaks to chunkservers as a master does, but grants nothing and changes nothing: until
-// the state is made, the restore can be given up. What the new state is, package fsm decides.
+// An Inventory talks to chunkservers as a master does, but grants and changes nothing, so a restore
+// can be abandoned until the new state is written. Inventory.mu is the only lock. Take joins the
+// goroutines that it starts.
 package restore

@@ -21,59 +21,59 @@ import (
 )
 
 const (
-	// reconnectTime is how long a chunkserver takes at most to notice that it has lost its master and
-	// to find this one. One that the backup does not know is not waited for longer.
+	// reconnectTime is the longest that a chunkserver takes to notice the loss of its master and
+	// find this one. It is all the time that a chunkserver unknown to the backup gets.
 	reconnectTime     = 6 * time.Second
-	heartbeatInterval = 500 * time.Millisecond // of heartbeats
-	remindEvery       = 15 * time.Second       // how often it is said who is missing
+	heartbeatInterval = 500 * time.Millisecond
+	remindEvery       = 15 * time.Second // how often missing chunkservers are logged
 	maxText           = 1024
 )
 
-// Config configures a Stock. All fields but Without, Admissions and Rivals are required.
+// Config configures an Inventory. All fields but Without, Admissions and OtherMasters are required.
 type Config struct {
 	Cluster dfs.ClusterID
 	Pool    *rpc.Pool
 	Log     hclog.Logger
 	Backup  fsm.Pairs
-	// Index is that of the backup.
+	// Index is the backup's index.
 	Index dfs.Index
-	// Without are chunkservers that are gone for good.
+	// Without lists chunkservers that are permanently lost.
 	Without []dfs.ServerID
-	// CheckIdentity returns an error when the chunkserver that makes a call has proved to be another one
-	// than it says.
+	// CheckIdentity returns an error if the caller's certificate is not that of chunkserver id.
 	CheckIdentity func(ctx context.Context, id dfs.ServerID) error
-	// Admissions is what chunkservers are told of whose certificates count.
+	// Admissions tells chunkservers which certificates are still valid.
 	Admissions []*dfsv1.Admission
-	// OtherMasters returns the addresses at which other masters of the cluster answer. Nil: none do.
+	// OtherMasters returns the addresses at which other masters of the cluster answer. It may be
+	// nil.
 	OtherMasters func(ctx context.Context) []string
 }
 
-// Inventory is what chunkservers have. Its methods are safe for concurrent use.
+// Inventory collects the chunkservers' replicas. Its methods are safe for concurrent use.
 type Inventory struct {
 	dfsv1.UnimplementedClusterServer
 	cfg       Config
 	nextInode dfs.InodeID
 	nextChunk dfs.ChunkID
-	inBackup  map[dfs.ServerID]bool      // that the backup has a record of, also of those who are not waited for
-	diskIndex map[dfs.ServerID]dfs.Index // on their disks: by that they know which have missed something
+	inBackup  map[dfs.ServerID]bool      // all servers in the backup, including those that are not awaited
+	diskIndex map[dfs.ServerID]dfs.Index // index recorded on each server's disks; a lower one marks a stale disk
 
 	mu           sync.Mutex
-	servers      map[dfs.ServerID]*server // guarded by mu: all that are waited for, or have come
-	highestIndex dfs.Index                // guarded by mu: the greatest that any of them has been told by a master
-	changed      chan struct{}            // guarded by mu: closed and replaced when something about them changes
+	servers      map[dfs.ServerID]*server // guarded by mu: all that are awaited or have registered
+	highestIndex dfs.Index                // guarded by mu: highest master index that any of them has seen
+	changed      chan struct{}            // guarded by mu: closed and replaced when servers changes
 }
 
-// server is a chunkserver. Stock.mu guards it.
+// server is a chunkserver. Inventory.mu guards it.
 type server struct {
 	fsm.Server
 	incarnation uint64
-	streams     int // that are open
+	streams     int // open heartbeat streams
 	reported    bool
 	chunks      []dfs.ChunkID // ascending
 }
 
-// New reads from the backup who is to be waited for. Errors wrap ErrFormat for a backup of a newer
-// software, ErrCorrupt for a damaged one.
+// New reads from the backup which chunkservers to wait for. Errors wrap ErrFormat for a backup of a
+// newer release, and ErrCorrupt for a damaged one.
 func New(cfg Config) (*Inventory, error) {
 	s := &Inventory{cfg: cfg, inBackup: map[dfs.ServerID]bool{}, diskIndex: map[dfs.ServerID]dfs.Index{}, servers: map[dfs.ServerID]*server{}, changed: make(chan struct{})}
 	nextInode, nextChunk, servers, err := fsm.BackupCounters(cfg.Backup)
@@ -83,20 +83,21 @@ func New(cfg Config) (*Inventory, error) {
 	s.nextInode, s.nextChunk = nextInode, nextChunk
 	for _, known := range servers {
 		s.inBackup[known.ID], s.diskIndex[known.ID] = true, known.Noted
-		if known.Addr != "" && !slices.Contains(cfg.Without, known.ID) { // without an address it was forgotten
+		if known.Addr != "" && !slices.Contains(cfg.Without, known.ID) { // a forgotten server has no address
 			s.servers[known.ID] = &server{Server: known}
 		}
 	}
 	return s, nil
 }
 
-// notifyLocked wakes who waits for a change.
+// notifyLocked wakes the goroutines that wait on changed.
 func (s *Inventory) notifyLocked() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
-// Heartbeat seats a chunkserver for as long as the stream lives, and asks for its list of replicas.
+// Heartbeat counts a chunkserver as present while the stream is open, and requests its chunk
+// report.
 func (s *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]) error {
 	req, err := stream.Recv()
 	if err != nil {
@@ -121,7 +122,7 @@ func (s *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		reported := sv.reported
 		s.mu.Unlock()
 		reply := &dfsv1.HeartbeatReply{ClusterId: uint64(s.cfg.Cluster), Number: req.GetNumber(), ReportChunks: !reported, IntervalMs: heartbeatInterval.Milliseconds(), Admissions: s.cfg.Admissions}
-		// Only a master can find out that nothing is missing after a loss of power.
+		// Replicas stay unsynced: only a running master can verify them after a power loss.
 		reply.Noted, reply.Short = uint64(noted), true
 		if err := stream.Send(reply); err != nil {
 			return err
@@ -134,7 +135,7 @@ func (s *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	}
 }
 
-// register notes a chunkserver, and those that it has been told of.
+// register records a chunkserver, and the other chunkservers that it knows from its last master.
 func (s *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 	id := dfs.ServerID(req.GetServer())
 	if c := dfs.ClusterID(req.GetClusterId()); c != 0 && c != s.cfg.Cluster {
@@ -153,7 +154,7 @@ func (s *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 		}
 	}
 	sv := s.servers[id]
-	if sv == nil { // also one that was said to be gone
+	if sv == nil { // even one that Without lists as lost
 		sv = &server{}
 		s.servers[id] = sv
 	}
@@ -167,7 +168,7 @@ func (s *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 	return sv, nil
 }
 
-// ReportChunks takes a chunkserver's list of replicas.
+// ReportChunks receives a chunk report.
 func (s *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]) error {
 	var list []dfs.ChunkID
 	var id dfs.ServerID
@@ -203,22 +204,22 @@ func (s *Inventory) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
 }
 
-// errRestoring has chunkservers come back with what only a master can do.
+// errRestoring makes a chunkserver retry a call that only a running master can handle.
 func errRestoring() error {
 	return dfserr.Errorf(dfserr.ErrSafeMode, "the master is being restored from a backup")
 }
 
-// AcquireLease grants nothing.
+// AcquireLease always fails with ErrSafeMode.
 func (s *Inventory) AcquireLease(context.Context, *dfsv1.AcquireLeaseRequest) (*dfsv1.AcquireLeaseReply, error) {
 	return nil, errRestoring()
 }
 
-// ReplicaCopied takes no copies into account.
+// ReplicaCopied always fails with ErrSafeMode.
 func (s *Inventory) ReplicaCopied(context.Context, *dfsv1.ReplicaCopiedRequest) (*dfsv1.ReplicaCopiedReply, error) {
 	return nil, errRestoring()
 }
 
-// Missing says who is waited for, "" when all are there.
+// Missing lists the chunkservers that have yet to report, or returns "" if there are none.
 func (s *Inventory) Missing() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -236,7 +237,7 @@ func (s *Inventory) missingLocked() string {
 	return strings.Join(names, ", ")
 }
 
-// remind logs what the restore waits for, and what to do if that does not come.
+// remind logs which chunkservers the restore waits for, and what to do if they do not return.
 func (s *Inventory) remind(ctx context.Context, missing string) {
 	if s.cfg.OtherMasters != nil {
 		if others := s.cfg.OtherMasters(ctx); len(others) > 0 {
@@ -249,7 +250,7 @@ func (s *Inventory) remind(ctx context.Context, missing string) {
 		"If one is gone for good, stop this master and repeat 'dfs admin restore' with --without and its id", "missing", missing)
 }
 
-// await returns what all chunkservers have listed, when all are there.
+// await waits until all chunkservers have reported, and returns their reports.
 func (s *Inventory) await(ctx context.Context) (*merge, error) {
 	settled := time.NewTimer(reconnectTime)
 	defer settled.Stop()

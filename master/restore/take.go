@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	statParallel = 256 // replicas asked about at a time
+	statParallel = 256 // concurrent Stat calls
 	statBatch    = 4096
-	statTimeout  = 10 * time.Second // for one answer
+	statTimeout  = 10 * time.Second // for one call
 )
 
-// Take waits for all chunkservers, asks about each replica, and returns how the cluster goes on.
+// Take waits for all chunkservers, queries each replica, and returns the plan for the new state.
 func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 	it, err := s.await(ctx)
 	if err != nil {
@@ -55,7 +55,7 @@ func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 			}
 			if h.chunk < s.nextChunk {
 				found.add(h.chunk, fsm.Newest(states[i]))
-			} else if !slices.ContainsFunc(states[i], (*dfsv1.ReplicaState).GetDiscarded) { // else it was deleted after
+			} else if !slices.ContainsFunc(states[i], (*dfsv1.ReplicaState).GetDiscarded) { // otherwise it was deleted after the backup
 				r.Strange = append(r.Strange, fsm.StrangeChunk{ID: h.chunk, Found: fsm.Newest(states[i])})
 			}
 		}
@@ -76,17 +76,17 @@ func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 	return r, nil
 }
 
-// chunkHolders is a chunk and who has a replica.
+// chunkHolders is a chunk and the servers that have a replica of it.
 type chunkHolders struct {
 	chunk   dfs.ChunkID
 	servers []dfs.ServerID
 }
 
-// merge goes through the lists of all servers at once.
+// merge merges the sorted chunk reports of all servers.
 type merge struct {
 	servers      []dfs.ServerID
 	lists        [][]dfs.ChunkID
-	highestIndex dfs.Index // by any of the servers
+	highestIndex dfs.Index // highest master index that any of the servers has seen
 }
 
 // last returns the greatest id in any list.
@@ -150,13 +150,14 @@ func (s *Inventory) ask(ctx context.Context, batch []chunkHolders) ([][]*dfsv1.R
 		return nil, err
 	}
 	for i := range states {
-		// Version 0 has one that is damaged as a whole.
+		// Version 0 marks a replica that is entirely corrupt.
 		states[i] = slices.DeleteFunc(states[i], func(r *dfsv1.ReplicaState) bool { return r.GetVersion() == 0 })
 	}
 	return states, nil
 }
 
-// state asks a server about its replica until it answers. nil: it has none.
+// state queries a server for its replica until it answers. It returns nil if there is no usable
+// one.
 func (s *Inventory) state(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
 	pause := rpc.Backoff{First: 50 * time.Millisecond, Last: time.Second}
 	tellAt := time.Now().Add(remindEvery)
@@ -193,13 +194,12 @@ func (s *Inventory) stat(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkID
 	return dfsv1.NewChunkClient(conn).Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk)})
 }
 
-// table keeps what was found of many chunks in little memory: most have one of a few sets of
-// servers.
+// table stores the findings for many chunks compactly, by sharing the few distinct sets of servers.
 type table struct {
 	ids  []dfs.ChunkID // ascending
 	rows []row
 	sets map[string]uint32
-	list []fsm.Found // of each set, only the servers
+	list []fsm.Found // by set; only the server fields are filled
 }
 
 type row struct {
