@@ -10,12 +10,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Records are what the state has of settings, by name. Nothing here changes them: what is to change
-// is returned.
+// Records are the settings in the replicated state, by name. The methods do not modify the
+// receiver; they return the changes.
 type Records map[string]*dfsv1.SettingRecord
 
-// Values returns the settings in force: base where nothing is recorded. A value that is not allowed
-// any more, in a newer version, is left out and named in the error.
+// Values returns the effective settings, taken from base where nothing is recorded. A recorded
+// value that this release no longer allows is skipped and named in the error.
 func (r Records) Values(base Values) (Values, error) {
 	var errs []error
 	for _, k := range conf.Keys(&base) {
@@ -31,7 +31,8 @@ func (r Records) Values(base Values) (Values, error) {
 	return base, errors.Join(errs...)
 }
 
-// assign gives a key a value, if that is allowed. The error names both, and what is wanted.
+// assign sets a key if the value is allowed. The error names the key, the value and the valid
+// range.
 func assign(k conf.Key, value string) error {
 	if err := k.Set(value); err != nil {
 		return fmt.Errorf("%s: %w", k.Name, err)
@@ -43,10 +44,10 @@ func assign(k conf.Key, value string) error {
 	return err
 }
 
-// Configure returns the records that change because the master has started with the settings given
-// in its configuration. Only what is there differently than at the last start changes anything; so
-// it does not undo what was set by a call. A setting that was taken out of the configuration gets
-// its default again, unless it was set by a call since.
+// Configure returns the records that change because the master has started with the given settings
+// in its configuration. Only a value that differs from the last start has an effect, so a restart
+// does not undo what an administrator has set. A setting that was removed from the configuration
+// returns to its default, unless an administrator has set it since.
 func (r Records) Configure(given []conf.Given, now time.Time) Records {
 	changes := Records{}
 	for _, k := range conf.Keys(&Values{}) {
@@ -69,8 +70,8 @@ func (r Records) Configure(given []conf.Given, now time.Time) Records {
 	return changes
 }
 
-// Set returns the records that change because somebody sets settings by a call. An empty value
-// means the default. Errors are for who did so: they name what is wrong, and say what is wanted.
+// Set returns the records that change when an administrator sets values. An empty value means the
+// default. Errors are meant for the administrator: they say what is wrong and what is expected.
 func (r Records) Set(values []conf.Given, by string, now time.Time) (Records, error) {
 	changes := Records{}
 	var scratch Values
@@ -102,13 +103,13 @@ func (r Records) Set(values []conf.Given, by string, now time.Time) (Records, er
 	return changes, nil
 }
 
-// Command returns the command that makes the changes, nil when there are none.
+// Command returns the command that commits the changes, or nil if there are none.
 func (r Records) Command() *dfsv1.Command {
 	c := &dfsv1.SettingsCommand{}
 	for _, k := range conf.Keys(&Values{}) {
 		if next := r[k.Name]; next != nil {
 			if next.GetValue() == "" && next.GetConfigured() == "" {
-				next = nil // as if nobody had ever said anything
+				next = nil // delete the record, as if it had never been set
 			}
 			c.Changes = append(c.Changes, &dfsv1.SettingsCommand_Change{Name: k.Name, Record: next})
 		}

@@ -1,7 +1,7 @@
-// Package settings has the settings of the cluster: what holds whichever master leads, and
-// therefore stands in the replicated state (docs/adr/0043-settings-of-the-cluster.md). Values is
-// the table of them. What concerns one process only, such as its directory, is in that process's
-// configuration alone.
+// Package settings defines the cluster-wide settings. They apply whichever master leads, so they
+// are stored in the replicated state (docs/adr/0043-settings-of-the-cluster.md). Options of a
+// single process, such as its directory, exist only in that process's configuration. The package is
+// implementation and may change, except for Values, which master.Config embeds.
 package settings
 
 import (
@@ -11,9 +11,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Values are the settings. Each field is a row of the table: name, what is allowed, what it means;
-// Default has the defaults. Who uses a value asks for it again each time, or is told of changes
-// (replicas.Replicas.Adopt).
+// Values are the settings. Each field's tags give its name, allowed values and description, and
+// Default has the defaults. Code that uses a value must read it each time, or be notified of
+// changes (replicas.Replicas.Adopt).
 type Values struct {
 	MinReplicas           int           `toml:"min_replicas" range:"1 to 16" usage:"fewest replicas that may acknowledge a write; all of them, where a file has fewer"`
 	Fence                 string        `toml:"fence" choice:"auto, process or lease" usage:"when an excluded replica is known to be silent: process (its address refuses connections, else wait), lease (always wait) or auto: process for chunkservers on the master's host, lease for others, for which a firewall may refuse"`
@@ -25,14 +25,14 @@ type Values struct {
 	RepairRate            conf.Size     `toml:"repair_rate" range:"0 to 1TiB" usage:"bytes copied per second in the cluster; 0: no limit"`
 }
 
-// Default returns what holds while nobody has said anything.
+// Default returns the values that apply unless a setting is configured or set.
 func Default() Values {
 	return Values{
 		MinReplicas: dfs.DefaultMinReplicas, Fence: "auto", DeadAfter: time.Minute, GarbageGrace: 24 * time.Hour, SafeModeTimeout: 30 * time.Second, RepairCopies: 32, RepairCopiesPerServer: 2,
 	}
 }
 
-// OrDefault returns v with the defaults in the place of zeros.
+// OrDefault returns v with zero fields replaced by their defaults.
 func (v Values) OrDefault() Values {
 	defaults := Default()
 	standard := conf.Keys(&defaults)

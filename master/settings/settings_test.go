@@ -9,7 +9,7 @@ import (
 	"dfs/internal/conf"
 )
 
-// TestTable has every setting with a meaning, a rule, and a default that is allowed.
+// TestTable checks that every setting has a description, a constraint and a valid default.
 func TestTable(t *testing.T) {
 	values := Default()
 	for _, k := range conf.Keys(&values) {
@@ -22,9 +22,9 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestRecords plays starts of a master, each with what its configuration has, and calls that set
-// settings. The promise to who runs one: what is changed in the configuration counts, and what is
-// not changed there undoes nothing.
+// TestRecords simulates starts of a master with different configurations, and calls that set
+// settings. A change in the configuration takes effect, and an unchanged configuration undoes
+// nothing.
 func TestRecords(t *testing.T) {
 	for name, script := range map[string]string{
 		"nobody says anything": `
@@ -130,7 +130,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestNotAllowedAnyMore opens the state of a version that allowed more.
+// TestNotAllowedAnyMore opens the state of a release that allowed more values.
 func TestNotAllowedAnyMore(t *testing.T) {
 	r, err := (Records{}).Set([]conf.Given{{Name: "min_replicas", Value: "3"}, {Name: "dead_after", Value: "2m"}}, "ann", time.Now())
 	if err != nil {
