@@ -1,5 +1,5 @@
-// Package keyed has locks by key, for what is changed one at a time while many others of its kind
-// are changed, too.
+// Package keyed provides one mutex per key, to serialize changes to one object without blocking
+// changes to others. It is implementation and may change.
 package keyed
 
 import (
@@ -18,7 +18,7 @@ type lock struct {
 	refs int           // guarded by Locks.mu: holder and waiters
 }
 
-// Lock waits for the key's lock until ctx ends, and returns what releases it.
+// Lock waits for the key's lock until ctx ends, and returns the function that releases it.
 func (l *Locks[K]) Lock(ctx context.Context, key K) (unlock func(), err error) {
 	k := l.ref(key)
 	select {
