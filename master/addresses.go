@@ -13,17 +13,17 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Where the masters are stands in the state. But a state that is rebuilt from the log, as after a
-// loss of power, gets there only once a leader has been elected, and that takes the addresses. So
-// each master of several also keeps them in a file.
+// The replicated state holds the masters' addresses. But a state that is rebuilt from the log, as
+// after a power loss, has them only once a leader is elected, and an election needs the addresses.
+// Each master of a group therefore also keeps them in a file.
 
-// addressBook is what that file says.
+// addressBook is the content of that file.
 type addressBook struct {
 	index   dfs.Index                      // of the state that it was taken from
-	masters map[uint64]*dfsv1.MasterRecord // with addresses alone
+	masters map[uint64]*dfsv1.MasterRecord // only the addresses are set
 }
 
-// lines returns the file's text but for its first line.
+// lines returns the file's text without its first line.
 func (b *addressBook) lines() (text []byte) {
 	for _, id := range slices.Sorted(maps.Keys(b.masters)) {
 		text = fmt.Appendf(text, "%016x %q %q\n", id, b.masters[id].GetAddr(), b.masters[id].GetRaftAddr())
@@ -31,8 +31,8 @@ func (b *addressBook) lines() (text []byte) {
 	return text
 }
 
-// readAddressBook returns as much of the file as can be read: the state is there for the rest.
-// The file of another deployment says nothing.
+// readAddressBook returns as much of the file as it can parse; the state supplies the rest. It
+// ignores a file from another deployment.
 func readAddressBook(dir string, deployment dfs.Deployment) *addressBook {
 	b, written := &addressBook{masters: map[uint64]*dfsv1.MasterRecord{}}, ""
 	text, _ := os.ReadFile(filepath.Join(dir, mastersFile))
@@ -41,7 +41,7 @@ func readAddressBook(dir string, deployment dfs.Deployment) *addressBook {
 		if _, err := fmt.Sscanf(line, "%x %q %q", &id, &r.Addr, &r.RaftAddr); err == nil {
 			b.masters[id] = r
 		} else {
-			_, _ = fmt.Sscanf(line, "index %d deployment %s", (*uint64)(&b.index), &written) // the original one is left out
+			_, _ = fmt.Sscanf(line, "index %d deployment %s", (*uint64)(&b.index), &written) // the original deployment has no name
 		}
 	}
 	if dfs.Deployment(written) != deployment {
@@ -50,7 +50,7 @@ func readAddressBook(dir string, deployment dfs.Deployment) *addressBook {
 	return b
 }
 
-// addresses returns where the masters are, by the state or by the file, whichever is newer.
+// addresses returns the masters' addresses from the state or the file, whichever is newer.
 func (m *Master) addresses() map[uint64]*dfsv1.MasterRecord {
 	kept := m.book.Load()
 	if m.db.Applied() < kept.index {
@@ -63,7 +63,7 @@ func (m *Master) addresses() map[uint64]*dfsv1.MasterRecord {
 	return inDeploymentOnly(all, m.cfg.Deployment)
 }
 
-// inDeploymentOnly empties the records whose addresses are of another deployment.
+// inDeploymentOnly returns a copy of records in which those of other deployments are empty.
 func inDeploymentOnly(records map[uint64]*dfsv1.MasterRecord, deployment dfs.Deployment) map[uint64]*dfsv1.MasterRecord {
 	all := maps.Clone(records)
 	for id, r := range all {
@@ -80,7 +80,7 @@ func Addresses(dir string, deployment dfs.Deployment) []string {
 	return addrs(readAddressBook(dir, deployment).masters, 0)
 }
 
-// saveAddresses brings the file up to date. It is called once at a time.
+// saveAddresses updates the file. Calls must not be concurrent.
 func (m *Master) saveAddresses() error {
 	kept := m.book.Load()
 	if len(kept.masters) == 0 && m.isSingleMaster() {

@@ -57,7 +57,7 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 		return nil, err
 	}
 	reply.Backup = l.backups.report()
-	for _, m := range masters { // another one may have made the latest
+	for _, m := range masters { // another master may have made the latest backup
 		reply.Backup.MadeAtNs = max(reply.Backup.MadeAtNs, m.GetBackupNs())
 	}
 	if reply.UsedByDay, err = l.usedByDay(v); err != nil {
@@ -65,7 +65,7 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 	}
 	now, servers := time.Now(), l.replicas.Servers()
 	for _, s := range servers {
-		state := "away" // not heard, and not given up yet
+		state := "away" // heartbeats are overdue, but it is not dead yet
 		switch s.State {
 		case cluster.Live:
 			state = "live"
@@ -88,7 +88,7 @@ func (l *leader) clusterReport(ctx context.Context, _ *dfsv1.ClusterReportReques
 	return reply, nil
 }
 
-// ForgetServer takes a chunkserver that is gone for good off the list of those that are known.
+// ForgetServer removes a permanently lost chunkserver from the cluster.
 func (s masterService) ForgetServer(ctx context.Context, r *dfsv1.ForgetServerRequest) (*dfsv1.ForgetServerReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).forgetServer)
 }
@@ -98,7 +98,7 @@ func (l *leader) forgetServer(ctx context.Context, r *dfsv1.ForgetServerRequest)
 	return &dfsv1.ForgetServerReply{Refusal: refusal}, err
 }
 
-// DrainServer has every replica moved off a chunkserver, and places no new ones there.
+// DrainServer moves every replica off a chunkserver, and places no new ones there.
 func (s masterService) DrainServer(ctx context.Context, r *dfsv1.DrainServerRequest) (*dfsv1.DrainServerReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).drainServer)
 }
@@ -108,7 +108,7 @@ func (l *leader) drainServer(ctx context.Context, r *dfsv1.DrainServerRequest) (
 	return &dfsv1.DrainServerReply{Refusal: refusal, Plan: movePlan(plan)}, err
 }
 
-// Rebalance has replicas moved until the chunkservers are about equally full.
+// Rebalance moves replicas until the chunkservers are about equally full.
 func (s masterService) Rebalance(ctx context.Context, r *dfsv1.RebalanceRequest) (*dfsv1.RebalanceReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).rebalance)
 }
@@ -143,7 +143,7 @@ func movePlan(s *repair.Sketch) *dfsv1.MovePlan {
 	}
 }
 
-// fsck walks a tree and sends what is wrong with the chunks of its files, and then the totals. It
+// fsck walks a tree and streams a finding for each defective chunk, followed by the totals. It
 // changes nothing.
 func (l *leader) fsck(r *dfsv1.FsckRequest, stream grpc.ServerStreamingServer[dfsv1.FsckReply]) error {
 	ctx := stream.Context()
@@ -222,8 +222,8 @@ func (c *checker) file(path []byte, id dfs.InodeID, n *namespace.Inode) error {
 	return err
 }
 
-// chunk judges one chunk by what is known of its replicas' servers, and reports whether it is
-// missing.
+// chunk checks one chunk against the states of its replicas' servers, and reports whether the chunk
+// is missing.
 func (c *checker) chunk(path []byte, id dfs.InodeID, n *namespace.Inode, index int64, chunk dfs.ChunkID) (missing bool, err error) {
 	r, ok, err := c.view.Chunk(chunk)
 	if err != nil {
@@ -257,7 +257,7 @@ func (c *checker) chunk(path []byte, id dfs.InodeID, n *namespace.Inode, index i
 	if live == 0 {
 		t.MissingChunks++
 		t.MissingBytes += length
-		if corrupt == 0 { // else a part of it can be read
+		if corrupt == 0 { // a corrupt replica is still partly readable
 			problem = "missing"
 		}
 	}

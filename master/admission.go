@@ -10,42 +10,43 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Each member has a number of turns, and a call takes one until it is answered: one that makes a
-// thousand calls at a time has most of them wait at its own connection, and not before those of
-// others. A call that takes very long waits for something, perhaps for another call: it goes on
-// without its turn.
+// Admission control. Each member has a number of slots, and a call occupies one until it is
+// answered. The excess calls of a busy member wait on its own connection, so it cannot starve the
+// others. A call that takes very long is waiting for something, possibly another call, so it gives
+// up its slot and continues.
 const (
-	// slotsPerMember are few, because another's call waits for as many: beside 1,000 callers of mkdir(2)
-	// one takes 3 times as long as alone, with 32 turns 8 times.
+	// slotsPerMember is small, because another member's call waits behind that many. Next to 1,000
+	// callers of mkdir(2), a call takes 3 times as long as on an idle master; with 32 slots, 8
+	// times.
 	slotsPerMember = 8
 	maxSlotTime    = 100 * time.Millisecond
-	// burstSlots are more turns, for a member besides whom nobody has called for aloneAfter: more
-	// calls share each sync of the log.
+	// burstSlots are additional slots for a member that has been the only caller for burstAfter.
+	// They let more calls share each sync of the log.
 	burstSlots = 248
 	burstAfter = 5 * time.Second
 )
 
-// limiter has the turns of all members.
+// limiter holds the admission slots of all members.
 type limiter struct {
-	burst chan struct{} // has a token for each of turnsAlone that is taken
+	burst chan struct{} // semaphore of the burstSlots
 
 	mu      sync.Mutex
-	members map[string]*memberSlots // guarded by mu: those that have calls under way
-	latest  string                  // guarded by mu: who has called last
-	called  time.Time               // guarded by mu: when that was
-	others  time.Time               // guarded by mu: when anybody else has
+	members map[string]*memberSlots // guarded by mu: members with calls in progress
+	latest  string                  // guarded by mu: the member that called last
+	called  time.Time               // guarded by mu: when it called
+	others  time.Time               // guarded by mu: when any other member last called
 }
 
 type memberSlots struct {
-	taken chan struct{} // has a token for each
-	calls int           // guarded by turns.mu: that have a turn, or wait for one
+	taken chan struct{} // semaphore of the member's slots
+	calls int           // guarded by limiter.mu: calls that hold or await a slot
 }
 
 func newLimiter() *limiter {
 	return &limiter{burst: make(chan struct{}, burstSlots), members: map[string]*memberSlots{}}
 }
 
-// acquire waits for a turn; over ends it.
+// acquire waits for a slot. over releases it.
 func (t *limiter) acquire(ctx context.Context, method string) (over func(), err error) {
 	if v := peerOf(ctx); needsSlot(v, method) {
 		return t.acquireAs(ctx, v.Member)
@@ -53,9 +54,9 @@ func (t *limiter) acquire(ctx context.Context, method string) (over func(), err 
 	return func() {}, nil
 }
 
-// needsSlot reports whether a call does. Where nobody is told apart, nobody waits; nor do
-// chunkservers, for which clients wait, and calls that are made to wait. The calls that a gateway
-// at rest makes every few seconds would see to it that no member is ever alone.
+// needsSlot reports whether a call is subject to admission control. Exempt are peers without an
+// identity, chunkservers (clients wait for them) and long polls. So are the periodic calls of an
+// idle gateway, which would otherwise keep any member from getting burstSlots.
 func needsSlot(v *auth.Visitor, method string) bool {
 	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver {
 		return false
@@ -91,7 +92,7 @@ func (t *limiter) acquireAs(ctx context.Context, member string) (over func(), er
 	}, nil
 }
 
-// join returns a member's turns, and those that it may take besides; nil: none.
+// join returns a member's slots, and the burst slots if it may use them.
 func (t *limiter) join(member string) (m *memberSlots, more chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

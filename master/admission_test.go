@@ -11,8 +11,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestLimiter: a member that makes very many calls at a time has most of them wait, and another's
-// begin at once. Calls that take long hold up nobody.
+// TestLimiter: most calls of a very busy member wait, while another member's start immediately.
+// Slow calls block no others.
 func TestLimiter(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		turns := newLimiter()
@@ -87,7 +87,8 @@ func TestLimiter(t *testing.T) {
 	})
 }
 
-// TestIdleGatewayTakesNoSlot: beside one, a cluster's only client made a third fewer directories.
+// TestIdleGatewayTakesNoSlot: an idle gateway used to cost a cluster's only client a third of its
+// mkdir throughput.
 func TestIdleGatewayTakesNoSlot(t *testing.T) {
 	gateway, other := &auth.Visitor{Users: auth.Users{Gateway: true}}, &auth.Visitor{}
 	for _, c := range []struct {

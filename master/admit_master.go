@@ -15,7 +15,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What masters do with the announcement of another one.
+// How a master handles another master's announcement (announce.go).
 
 func (s clusterService) Announce(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.AnnounceReply, error) {
 	switch {
@@ -35,8 +35,9 @@ func (s clusterService) Announce(ctx context.Context, r *dfsv1.AnnounceRequest) 
 	return reply, err
 }
 
-// checkDeployment refuses a server that names no deployment, unless this one is the original: it is
-// of an earlier release, and may belong to the cluster of which this is a clone.
+// checkDeployment rejects a server of another deployment. A server of an earlier release names
+// none, so only the original accepts it: it may belong to the cluster from which this one was
+// cloned.
 func (m *Master) checkDeployment(ctx context.Context) error {
 	if caller, _ := rpc.CallerDeployment(ctx); caller != m.cfg.Deployment {
 		return rpc.WrongDeployment(caller, m.cfg.Deployment)
@@ -44,7 +45,7 @@ func (m *Master) checkDeployment(ctx context.Context) error {
 	return nil
 }
 
-// admit takes a master in that has announced itself, or notes what has changed about it.
+// admit adds an announcing master to the Raft group, or updates its record.
 func (l *leader) admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.AnnounceReply, error) {
 	unlock, err := l.lockGroup(ctx)
 	if err != nil {
@@ -96,8 +97,8 @@ func (l *leader) admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.An
 	return &dfsv1.AnnounceReply{}, l.returnLeadership(ctx, masterID(r.GetMaster()))
 }
 
-// checkMove refuses a master at a new address while the old one answers, or before this leader has
-// had the time to find out.
+// checkMove rejects a master at a new address while its old address still answers, or until this
+// leader has been in office long enough to know.
 func (l *leader) checkMove(id string, known, announced *dfsv1.MasterRecord) error {
 	dialled := l.raftAddr(id)
 	if known == nil || dialled == "" || dialled == announced.GetRaftAddr() {
@@ -114,7 +115,8 @@ func (l *leader) checkMove(id string, known, announced *dfsv1.MasterRecord) erro
 	return nil
 }
 
-// returnLeadership hands the lead to a master that wants it, when it is up to date.
+// returnLeadership transfers the leadership to a master that asks for it, if that one is an
+// up-to-date voter (legacy_callers.go).
 func (l *leader) returnLeadership(ctx context.Context, id string) error {
 	for _, m := range l.node.Members() {
 		if m.ID == id && m.Voter && l.keepsUp(m) {
@@ -125,12 +127,13 @@ func (l *leader) returnLeadership(ctx context.Context, id string) error {
 	return nil
 }
 
-// caller is the address from which a call comes, for atHost.
+// caller returns the source address of a call, for atHost.
 func caller(ctx context.Context) string {
 	return net.JoinHostPort(cmp.Or(rpc.CallerHost(ctx), "127.0.0.1"), "0")
 }
 
-// learnAddress records where another server has called this master, if its record has no host yet.
+// learnAddress records the address at which another server dialed this master, if the master's
+// record has no host yet.
 func (l *leader) learnAddress(ctx context.Context, own *dfsv1.MasterRecord, dialled string) error {
 	if !hostless(own.GetAddr()) || !l.listensAt(dialled) {
 		return nil
@@ -141,8 +144,8 @@ func (l *leader) learnAddress(ctx context.Context, own *dfsv1.MasterRecord, dial
 	return err
 }
 
-// learnFromChunkserver is learnAddress for a single master, which no other master calls. With its
-// address on record it notices when it has moved.
+// learnFromChunkserver is learnAddress for a single master, which no other master dials. The
+// recorded address lets it detect later that it has moved.
 func (l *leader) learnFromChunkserver(ctx context.Context, all map[uint64]*dfsv1.MasterRecord) error {
 	dialled := rpc.CalledAt(ctx)
 	if len(all) != 1 || !hostless(all[l.id].GetAddr()) || rpc.IsLoopback(dialled) {

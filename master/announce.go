@@ -17,22 +17,22 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// How a master becomes, and stays, known to the one that leads.
+// Each follower announces itself to the leader, to join the group and to keep its record current.
 
 const (
-	// announceEvery is how often a master looks whether the leader knows it.
+	// announceEvery is how often a master checks whether the leader's record of it is current.
 	announceEvery = time.Second
-	// announceTimeout is how long it waits for one master's answer.
+	// announceTimeout bounds one Announce call.
 	announceTimeout = 2 * time.Second
-	// refusalTimeout is for how long a master is refused that then ends: its connections from
-	// before a restart may look like those of another one with its id.
+	// refusalTimeout is how long a master is refused before it stops. A first refusal is not final,
+	// because its own connections from before a restart may look like another master with its id.
 	refusalTimeout = 10 * time.Second
 	// A master without a leader logs that after noLeaderAfter, and then every noLeaderEvery.
 	noLeaderAfter = 3 * time.Second
 	noLeaderEvery = time.Minute
 )
 
-// announceLoop has the leader know this master when another one leads.
+// announceLoop announces this master while it is a follower.
 func (m *Master) announceLoop() {
 	tick := time.NewTicker(announceEvery)
 	defer tick.Stop()
@@ -66,7 +66,7 @@ func (m *Master) announceLoop() {
 	}
 }
 
-// reportNoLeader logs what a master without a leader waits for; why is the failure of its last
+// reportNoLeader logs what a master without a leader is waiting for. why is the error of its last
 // announcement.
 func (m *Master) reportNoLeader(reported *time.Time, why error) {
 	switch {
@@ -82,9 +82,9 @@ func (m *Master) reportNoLeader(reported *time.Time, why error) {
 	}
 }
 
-// announce does so unless the leader knows all; told is that it has been told since this process
-// began: the machine may have another address. A master that is a group of its own knows others
-// only from before it was restored, and must not join them.
+// announce sends this master's record unless the leader has it already. announced says whether this
+// process has announced itself yet; it must do so once, because the machine's address may have
+// changed. A single master knows other masters only from before a restore, and must not join them.
 func (m *Master) announce(ctx context.Context, announced *bool) error {
 	if m.leader.Load() != nil || m.isSingleMaster() {
 		return nil
@@ -127,19 +127,18 @@ func (m *Master) announce(ctx context.Context, announced *bool) error {
 	return err
 }
 
-// isRefusal reports whether the leader's answer to an announcement needs a person.
+// isRefusal reports whether the leader's reply to an announcement needs an operator's action.
 func isRefusal(err error) bool {
 	return errors.Is(err, dfserr.ErrServerConflict) || errors.Is(err, dfserr.ErrFormat)
 }
 
-// isSingleMaster reports whether this master is a group of its own.
+// isSingleMaster reports whether this master is the only member of its Raft group.
 func (m *Master) isSingleMaster() bool {
 	all := m.node.Members()
 	return len(all) == 1 && all[0].ID == m.node.ID()
 }
 
-// refreshExpelled does what a master does whose state grows by another one's word: it refuses who was
-// expelled.
+// refreshExpelled makes a follower reject the members that its replicated state lists as expelled.
 func (m *Master) refreshExpelled() error {
 	if m.authority == nil {
 		return nil
@@ -154,7 +153,7 @@ func (m *Master) refreshExpelled() error {
 }
 
 func (m *Master) announceTo(ctx context.Context, addr string, record *dfsv1.MasterRecord) error {
-	if m.listensAt(addr) { // a follower has named it
+	if m.listensAt(addr) { // a follower redirected the call here
 		return dfserr.Errorf(dfserr.ErrNotLeader, "this master")
 	}
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)

@@ -24,10 +24,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What the audit log says of calls (docs/adr/0041-audit-log.md). The server tells of each that was
-// answered, or turned away, before the answer leaves (rpc.ServerOptions.Answered).
+// Calls become audit events here (docs/adr/0041-audit-log.md). The RPC server reports each answered
+// or rejected call before it sends the reply (rpc.ServerOptions.Answered).
 
-// openAudit begins the audit log, if there is to be one.
+// openAudit opens the audit log, if one is configured.
 func (m *Master) openAudit() (err error) {
 	if m.cfg.AuditLog != "" {
 		m.audit, err = audit.Open(audit.Config{File: m.cfg.AuditLog, Tree: directories{m}, Logger: m.log.Named("audit")})
@@ -35,10 +35,10 @@ func (m *Master) openAudit() (err error) {
 	return err
 }
 
-// directories tells the audit log where directories are.
+// directories looks up the names of directories for the audit log.
 type directories struct{ m *Master }
 
-// NameOf is for audit.Tree.
+// NameOf implements audit.Tree.
 func (d directories) NameOf(dir dfs.InodeID, limit int) (parent dfs.InodeID, name string, looked int, ok bool) {
 	v, err := d.m.fsm.View()
 	if err != nil {
@@ -59,11 +59,11 @@ func (d directories) NameOf(dir dfs.InodeID, limit int) (parent dfs.InodeID, nam
 	return n.Parent, name, looked, ok && err == nil
 }
 
-// auditCall adds what a call has asked, and what came of it, to the audit log.
+// auditCall adds a call and its outcome to the audit log.
 func (m *Master) auditCall(ctx context.Context, a rpc.Answered) {
 	refused := errors.Is(a.Err, fs.ErrPermission)
 	if !refused && dfserr.ClassOf(a.Err) == dfserr.Backoff {
-		return // the client makes it again
+		return // the client will retry
 	}
 	e := audit.Event{At: time.Now(), Addr: rpc.CallerAddr(ctx)}
 	v := peerOf(ctx)
@@ -80,7 +80,7 @@ func (m *Master) auditCall(ctx context.Context, a rpc.Answered) {
 	}
 	if r, ok := a.Request.(*dfsv1.ChangeNamesRequest); ok {
 		if r.GetIntents() {
-			return // they have their lines when they are made
+			return // intents are logged when they are committed
 		}
 		if changes := writeBackEvents(e, r, a); len(changes) > 0 {
 			m.audit.Add(changes...)
@@ -100,14 +100,15 @@ func (m *Master) auditCall(ctx context.Context, a rpc.Answered) {
 	}
 }
 
-// auditIntents adds what a member's session has left and not told, and what came of it.
+// auditIntents logs the intents that the leader committed for a member's session, with their
+// outcomes.
 func (m *Master) auditIntents(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) {
 	if m.audit != nil {
 		m.audit.Add(writeBackEvents(audit.Event{At: time.Now(), Member: member}, r, rpc.Answered{Reply: &dfsv1.ChangeNamesReply{Refused: res.GetRefused()}, Err: fsm.ResultError(res)})...)
 	}
 }
 
-// setOutcome says in an event how the call has ended.
+// setOutcome records a call's error in its event.
 func setOutcome(e *audit.Event, err error) {
 	if err == nil {
 		return
@@ -115,16 +116,16 @@ func setOutcome(e *audit.Event, err error) {
 	e.Refused, e.Error = errors.Is(err, fs.ErrPermission), dfserr.Reason(err)
 	moves := e.Effect == audit.Moved || e.Effect == audit.Unsure
 	if e.Effect = audit.Nothing; moves && (errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)) {
-		e.Effect = audit.Unsure // it may be done all the same
+		e.Effect = audit.Unsure // the rename may have happened anyway
 	}
 }
 
-// writeBackEvents returns the events of changes that a mount has made by itself, each with its own
-// user, time and outcome. from has what they have in common.
+// writeBackEvents returns an event for each write-back change of a mount, with its own user, time
+// and outcome. from holds the common fields.
 func writeBackEvents(from audit.Event, r *dfsv1.ChangeNamesRequest, a rpc.Answered) []audit.Event {
 	reply, _ := a.Reply.(*dfsv1.ChangeNamesReply)
 	refused, changes := reply.GetRefused(), r.GetChanges()
-	changes = changes[:min(len(changes), fsm.MaxNameChanges)] // else the request was refused
+	changes = changes[:min(len(changes), fsm.MaxNameChanges)] // a longer request was rejected
 	events := make([]audit.Event, 0, len(changes))
 	for i, c := range changes {
 		err := a.Err
@@ -152,7 +153,7 @@ func writeBackEvents(from audit.Event, r *dfsv1.ChangeNamesRequest, a rpc.Answer
 	return events
 }
 
-// batchEvents returns the events of a batch, which have all ended alike.
+// batchEvents returns the events of a batch, which all have the same outcome.
 func batchEvents(from audit.Event, r *dfsv1.BatchRequest, err error) (events []audit.Event) {
 	from.User = userOf(r.GetHeader().GetCaller())
 	for _, c := range r.GetChanges()[:min(len(r.GetChanges()), dfs.BatchMax)] {
@@ -165,8 +166,8 @@ func batchEvents(from audit.Event, r *dfsv1.BatchRequest, err error) (events []a
 	return events
 }
 
-// describe says in an event what a request asks, unless it is one that has no line. reply may be
-// nil.
+// describe fills in an event from a request. It leaves Op empty for a request that is not audited.
+// reply may be nil.
 func describe(e *audit.Event, request, reply any) {
 	switch r := request.(type) {
 	case interface{ GetHeader() *dfsv1.MutationHeader }:
@@ -180,12 +181,12 @@ func describe(e *audit.Event, request, reply any) {
 	}
 }
 
-// describeRead is describe for what changes nothing in the tree.
+// describeRead is describe for calls that do not change the namespace.
 func describeRead(e *audit.Event, request, reply any) {
 	switch r := request.(type) {
 	case *dfsv1.GetAttrRequest:
 		if len(r.GetRef().GetPath()) == 0 {
-			return // who knows the number has asked for the name before
+			return // a client that knows the inode has looked up its name before
 		}
 		e.Op, e.Src = "stat", pathOf(r.GetRef(), nil)
 		found, _ := reply.(*dfsv1.AttrReply)
@@ -197,7 +198,7 @@ func describeRead(e *audit.Event, request, reply any) {
 		}
 	case *dfsv1.ReadDirRequest:
 		e.Op, e.Src = "readdir", pathOf(r.GetRef(), nil)
-		if page, _ := reply.(*dfsv1.ReadDirReply); r.GetSession() != 0 { // a mount, which will name what is in it by inodes
+		if page, _ := reply.(*dfsv1.ReadDirReply); r.GetSession() != 0 { // a mount, which will name the entries by inode
 			e.List = listOf(page)
 		}
 	case *dfsv1.OpenRequest:
@@ -207,7 +208,7 @@ func describeRead(e *audit.Event, request, reply any) {
 		}
 	case *dfsv1.GetXattrRequest:
 		if name := r.GetName(); bytes.HasPrefix(name, []byte("security.")) || bytes.HasPrefix(name, []byte("system.")) {
-			return // asked by kernels and ls of every file they meet
+			return // kernels and ls request these for every file
 		}
 		e.Op, e.Src = "getxattr", pathOf(r.GetRef(), nil)
 	case *dfsv1.ListXattrRequest:
@@ -231,7 +232,7 @@ func describeRead(e *audit.Event, request, reply any) {
 	}
 }
 
-// describeKey says what has become of a key or token; k is nil where nothing has.
+// describeKey describes an operation on a key or token. k is nil if the operation failed.
 func describeKey(e *audit.Event, op string, k *dfsv1.KeyInfo) {
 	if e.Op = op; k != nil {
 		e.User, e.Src, e.Dst, e.Key = strconv.FormatUint(uint64(k.GetUid()), 10), audit.Text(k.GetId()), audit.Text(string(k.GetPath())), k.GetOf()
@@ -241,7 +242,7 @@ func describeKey(e *audit.Event, op string, k *dfsv1.KeyInfo) {
 	}
 }
 
-// describeChange is describe for what changes the tree.
+// describeChange is describe for calls that change the namespace.
 func describeChange(e *audit.Event, request, reply any) {
 	var left *dfsv1.Attr
 	if r, ok := reply.(interface{ GetAttr() *dfsv1.Attr }); ok {
@@ -280,7 +281,7 @@ func describeChange(e *audit.Event, request, reply any) {
 		e.Op, e.Src, e.Dst = "link", pathOf(r.GetTarget(), nil), pathOf(r.GetParent(), r.GetName())
 	case *dfsv1.SetAttrRequest:
 		e.Op, e.Src = setAttrOp(r), pathOf(r.GetRef(), nil)
-		e.Perm = permOf(r.Uid, r.Gid, r.Mode) // what was wanted, where no reply says what there is now
+		e.Perm = permOf(r.Uid, r.Gid, r.Mode) // the requested values, unless the reply has the result
 	case *dfsv1.TruncateRequest:
 		e.Op, e.Src = "truncate", pathOf(r.GetRef(), nil)
 	case *dfsv1.SetXattrRequest:
@@ -295,7 +296,7 @@ func describeChange(e *audit.Event, request, reply any) {
 	}
 }
 
-// createOp names what a create was.
+// createOp returns the operation name for a create request.
 func createOp(r *dfsv1.CreateRequest, reply any) string {
 	switch r.GetMode() & namespace.TypeMask {
 	case namespace.TypeDir:
@@ -307,7 +308,7 @@ func createOp(r *dfsv1.CreateRequest, reply any) string {
 			return "tmpfile"
 		}
 		if found, _ := reply.(*dfsv1.OpenReply); found != nil && !found.GetCreated() && !r.GetTruncate() {
-			return "openwrite" // there was one, which stays as it is
+			return "openwrite" // the file existed and is unchanged
 		}
 		return "create"
 	}
@@ -329,10 +330,10 @@ func setAttrOp(r *dfsv1.SetAttrRequest) string {
 	return "chtimes"
 }
 
-// notDone stands for a refusal that is no error of the call.
+// notDone is logged for a refusal that the reply carries in place of an error.
 const notDone = "NOT_DONE"
 
-// describeAdmin is describe for what concerns the cluster. What only tells has no line.
+// describeAdmin is describe for calls that administer the cluster. Queries are not audited.
 func describeAdmin(e *audit.Event, request, reply any) {
 	refusal := ""
 	switch r := request.(type) {
@@ -383,7 +384,7 @@ func describeAdmin(e *audit.Event, request, reply any) {
 	}
 }
 
-// moveOp names an order to move replicas; "" when it is only a question.
+// moveOp returns the operation name for a drain or rebalance, or "" for a dry run.
 func moveOp(op string, r interface {
 	GetPlan() bool
 	GetCancel() bool
@@ -398,7 +399,7 @@ func moveOp(op string, r interface {
 	return op
 }
 
-// member names a member as it is shown; a token for chunkservers has no name.
+// member returns a member's display name. A token for chunkservers has no name.
 func member(role, name string) string {
 	if name == "" {
 		return role
@@ -410,7 +411,8 @@ func chunkserver(id uint64) string {
 	return member(string(auth.Chunkserver), dfs.ServerID(id).String())
 }
 
-// joined returns who has joined: the name may be the token's, and is in the certificate.
+// joined returns the member that has joined. It prefers the name in the new certificate, because
+// the token may have assigned it.
 func joined(r *dfsv1.JoinRequest, reply any) string {
 	if made, _ := reply.(*dfsv1.JoinReply); made != nil {
 		if cert, err := x509.ParseCertificate(made.GetCertificate()); err == nil {
@@ -422,11 +424,11 @@ func joined(r *dfsv1.JoinRequest, reply any) string {
 	return member(r.GetRole(), r.GetName())
 }
 
-// describeOther is for calls that have a line only when they are refused.
+// describeOther describes calls that are audited only when they are refused.
 func describeOther(e *audit.Event, a rpc.Answered) {
 	service, method, _ := strings.Cut(strings.TrimPrefix(a.Method, "/"), "/")
 	if service == dfsv1.Cluster_ServiceDesc.ServiceName {
-		return // chunkservers go on trying
+		return // chunkservers retry indefinitely
 	}
 	e.Op = strings.ToLower(method)
 	switch r := a.Request.(type) {
@@ -437,16 +439,16 @@ func describeOther(e *audit.Event, a rpc.Answered) {
 	}
 }
 
-// pathOf returns the path that a reference names, or a name in it.
+// pathOf returns the path of a reference, extended by name if that is not empty.
 func pathOf(r *dfsv1.Ref, name []byte) audit.Path {
 	return audit.Path{Inode: cmp.Or(dfs.InodeID(r.GetInode()), dfs.RootInode), Below: r.GetPath(), Name: name}
 }
 
-// userOf returns for whom a request was carried out, who need not be whom the client has named
-// (leader.vouchFor).
+// userOf returns the effective user of a request, which may differ from the one that the client
+// named (leader.authorizeCaller).
 func userOf(c *dfsv1.Caller) string { return strconv.FormatUint(uint64(fsm.CallerOf(c).UID), 10) }
 
-// permOf is as "1000:100:0644". What is nil is left out; "" when all is.
+// permOf formats as "1000:100:0644". It omits nil parts, and returns "" if all are nil.
 func permOf(uid, gid, mode *uint32) string {
 	if uid == nil && gid == nil && mode == nil {
 		return ""

@@ -21,7 +21,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// audited returns what a log says of calls but for when and from where: user, operation, paths,
+// audited returns the lines of an audit log without time and address: user, operation, paths,
 // permissions and outcome.
 func audited(t *testing.T, file string) (lines []string) {
 	t.Helper()
@@ -56,7 +56,7 @@ func compareLines(t *testing.T, got, want []string) {
 	}
 }
 
-// TestAuditLog makes calls as mounts and as programs that name paths do.
+// TestAuditLog makes calls by inode, as mounts do, and by path, as programs do.
 func TestAuditLog(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "audit.log")
 	inBubble(t, func(t *testing.T, w *world) {
@@ -87,7 +87,7 @@ func TestAuditLog(t *testing.T) {
 		expect(err, false, "0 openwrite /d/f null 0:0:0644 true null null")
 		made, err = w.client.Create(ctx, &dfsv1.CreateRequest{Header: header(root), Parent: path("/d"), Name: []byte("sub"), Mode: 0o040755})
 		expect(err, false, "0 mkdir /d/sub null 0:0:0755 true null null")
-		sub := made.GetAttr().GetInode() // where that is, only the tree tells
+		sub := made.GetAttr().GetInode() // its path can be found only in the tree
 		_, err = w.client.Create(ctx, &dfsv1.CreateRequest{Header: header(root), Parent: inode(sub), Name: []byte("n"), Mode: 0o010644})
 		expect(err, false, "0 mknod /d/sub/n null 0:0:0644 true null null")
 		made, err = w.client.Create(ctx, &dfsv1.CreateRequest{Header: header(root), Parent: path("/d/sub"), Name: []byte("p"), Mode: 0o100644})
@@ -95,8 +95,8 @@ func TestAuditLog(t *testing.T) {
 		_, err = w.client.ReadDir(ctx, &dfsv1.ReadDirRequest{Caller: ann, Ref: inode(sub), Session: w.session})
 		expect(err, false, "1000 readdir /d/sub null null true null null")
 		_, err = w.client.Open(ctx, &dfsv1.OpenRequest{Caller: ann, Ref: inode(made.GetAttr().GetInode()), Read: true})
-		expect(err, false, "1000 open /d/sub/p null null true null null") // the list has told
-		time.Sleep(time.Second)                                           // the log looks into the tree as it is when it writes
+		expect(err, false, "1000 open /d/sub/p null null true null null") // known from the listing
+		time.Sleep(time.Second)                                           // the log reads the tree at the time when it writes
 		_, err = w.client.Create(ctx, &dfsv1.CreateRequest{Header: header(ann), Parent: inode(d), Name: []byte("g"), Mode: 0o100644})
 		expect(err, true, "1000 create /d/g null null false PERMISSION null")
 		_, err = w.client.Create(ctx, &dfsv1.CreateRequest{Header: header(root), Parent: path("/"), Name: []byte("l"), Mode: 0o120777, SymlinkTarget: []byte("../x y")})
@@ -121,7 +121,7 @@ func TestAuditLog(t *testing.T) {
 		expect(err, false, "0 rename /d /e 0:0:0755 true null null")
 		_, err = w.client.Truncate(ctx, &dfsv1.TruncateRequest{Header: header(ann), Ref: inode(f), Length: 5, HandleInode: f})
 		expect(err, false, "1000 truncate /e/f null 1000:0:0644 true null null")
-		// What only carries bytes has no line, but for the name that it gives.
+		// A call that only carries data has no line, unless it also renames.
 		_, err = w.client.WriteInline(ctx, &dfsv1.WriteInlineRequest{Header: header(ann), Inode: f, Data: []byte("x")})
 		if err != nil {
 			t.Error(err)
@@ -163,8 +163,7 @@ func TestAuditLog(t *testing.T) {
 	}, func(c *Config) { c.AuditLog = file })
 }
 
-// TestAuditChanges: changes that a mount has made by itself have a line each, with their own user,
-// time and outcome.
+// TestAuditChanges: each write-back change has a line with its own user, time and outcome.
 func TestAuditChanges(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "audit.log")
 	inBubble(t, func(t *testing.T, w *world) {
@@ -186,7 +185,7 @@ func TestAuditChanges(t *testing.T) {
 		w.m.auditCall(w.ctx(), rpc.Answered{Request: r, Reply: &dfsv1.ChangeNamesReply{Refused: []*dfsv1.RefusedChange{
 			{At: 4, ErrorReason: dfserr.Reason(dfserr.ErrBehindLost)}, {At: 5, ErrorReason: dfserr.Reason(dfserr.ErrPermission)},
 		}}})
-		w.m.auditCall(w.ctx(), rpc.Answered{Request: r, Err: dfserr.ErrNotLeader}) // it is told again
+		w.m.auditCall(w.ctx(), rpc.Answered{Request: r, Err: dfserr.ErrNotLeader}) // the client will resend it
 		if err := w.m.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -203,7 +202,7 @@ func TestAuditChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 		lines := strings.Split(string(text), "\n")
-		for line, at := range map[int]time.Time{1: now.Add(-time.Second), 2: now, 5: now} { // nobody changes anything tomorrow
+		for line, at := range map[int]time.Time{1: now.Add(-time.Second), 2: now, 5: now} { // a time in the future is capped
 			if want := "time=" + at.UTC().Format("2006-01-02T15:04:05.000000Z"); !strings.HasPrefix(lines[line], want) {
 				t.Errorf("want %s of %s", want, lines[line])
 			}
@@ -211,7 +210,7 @@ func TestAuditChanges(t *testing.T) {
 	}, func(c *Config) { c.AuditLog = file })
 }
 
-// TestEveryCallDecided: whoever adds a call says here whether it has a line in the audit log.
+// TestEveryCallDecided: each new RPC must be listed here, with or without an audit line.
 func TestEveryCallDecided(t *testing.T) {
 	ops := map[string]string{
 		"GetAttr": "stat", "ReadDir": "readdir", "GetXattr": "getxattr", "ListXattr": "listxattr", "Create": "create", "Remove": "remove", "Rename": "rename", "Link": "link",
@@ -221,7 +220,7 @@ func TestEveryCallDecided(t *testing.T) {
 		"ChangeNames": "", "Batch": "", // a line for each change
 	}
 	for _, m := range strings.Fields("OpenSession CloseSession KeepAlive StatFs Accessed Close WriteInline GetChunks AddChunk CommitLength ReportFailure Lock AwaitLock GetLock Watch ClusterReport ListMembers ListTokens ListSettings ListMasters ListKeys CheckKey KeepKeys") {
-		ops[m] = "" // it carries bytes, leases or figures
+		ops[m] = "" // it carries data, leases or metrics
 	}
 	methods := dfsv1.File_dfs_v1_master_proto.Services().ByName("Master").Methods()
 	for i := range methods.Len() {
@@ -262,8 +261,8 @@ func TestEveryCallDecided(t *testing.T) {
 	}
 }
 
-// TestAuditMembers: whoever has a certificate is named by it, and what is refused before it reaches
-// a handler has a line, too.
+// TestAuditMembers: a member is logged by the name in its certificate, and a call that is refused
+// before its handler has a line too.
 func TestAuditMembers(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "audit.log")
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), AuditLog: file, Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
@@ -318,7 +317,7 @@ func TestAuditMembers(t *testing.T) {
 		"null join client/bob null null true null null",
 		"null join chunkserver/0000000000000001 null null true null null",
 		"5 stat / null null true null client/bob",
-		"65534 stat / null null true null client/bob", // bob may not ask for root
+		"65534 stat / null null true null client/bob", // bob may not act for root
 		"null expel admin/ann null null false NO_ACCESS client/bob",
 		"null backup null null null false NO_ACCESS client/bob",
 		"null token client/eve 1000-1999 null true null admin/ann",

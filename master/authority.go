@@ -17,26 +17,26 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The cluster's authority, and who is let in.
+// The cluster's certificate authority, and the expulsion of members.
 
 const (
 	// caFile holds the CA's certificate and its key.
 	caFile = "ca.pem"
-	// certificateLife is how long a certificate counts. Its holder renews it at half of that.
+	// certificateLife is how long a certificate is valid. Its holder renews it at half of that.
 	certificateLife = 90 * 24 * time.Hour
 )
 
-// authority is what a master has when connections are encrypted.
+// authority holds the CA and what depends on it. It is nil if connections are unencrypted.
 type authority struct {
 	ca      *auth.CA
 	holder  *auth.Holder // the master's own
 	guard   *auth.Guard
 	permits *auth.Permits
-	// onRejected is told the host of each connection that the port for masters has refused.
+	// onRejected is called with the host of each connection that the Raft port rejects.
 	onRejected func(host string)
 }
 
-// dial and serve add to options what encryption takes; a nil gate adds nothing.
+// dial and serve add the TLS settings to options. A nil authority adds nothing.
 func (g *authority) dial(o rpc.PoolOptions) rpc.PoolOptions {
 	if g != nil {
 		o.TLS, o.Held = g.holder.Client, g.holder.Held
@@ -51,7 +51,7 @@ func (g *authority) serve(o rpc.ServerOptions) rpc.ServerOptions {
 	return o
 }
 
-// covers returns an error unless it is said of every method who may call it.
+// covers returns an error unless every method of the server is in the table of package auth.
 func (g *authority) covers(s *rpc.Server) error {
 	if g == nil {
 		return nil
@@ -59,7 +59,7 @@ func (g *authority) covers(s *rpc.Server) error {
 	return g.guard.Covers(s.GetServiceInfo())
 }
 
-// openAuthority reads the CA's key, if there is one.
+// openAuthority loads the CA's key, if there is one.
 func (m *Master) openAuthority() error {
 	if m.cfg.KeyDir == "" {
 		return nil
@@ -79,7 +79,8 @@ func (m *Master) openAuthority() error {
 	return m.useCA(ca)
 }
 
-// makeCA founds the CA of a cluster that has had none; another would know nobody.
+// makeCA creates the CA. It fails if the cluster has members, whose certificates a new CA would not
+// accept.
 func (m *Master) makeCA() error {
 	v, err := m.fsm.View()
 	if err != nil {
@@ -113,7 +114,7 @@ func (m *Master) makeCA() error {
 	return m.useCA(ca)
 }
 
-// noKey says that the CA's key is not where it was.
+// noKey returns the error for a missing CA key.
 func (m *Master) noKey() error {
 	return dfserr.Errorf(dfserr.ErrNotExist, "the key of the cluster's CA, %s, is missing, and machines have certificates that it made: put the file back from a copy", filepath.Join(m.cfg.KeyDir, caFile))
 }
@@ -131,18 +132,18 @@ func (m *Master) useCA(ca *auth.CA) error {
 	return nil
 }
 
-// ownCertificate makes one for this master, who has the CA's key.
+// ownCertificate issues a certificate for this master.
 func (m *Master) ownCertificate(ca *auth.CA) (*auth.Holder, error) {
 	who := auth.Identity{Cluster: m.dir.ident.Cluster, Role: auth.Master, ID: fmt.Sprintf("%016x", m.dir.ident.Node), Admission: 1}
 	return ca.Admit(who, time.Now(), certificateLife)
 }
 
-// certificateCheckEvery is how often a master looks whether its certificate still counts. That takes no
-// call; a timer for the day itself would be late on a machine that has slept, and know nothing of a
-// clock that was set: many small machines start with a wrong one.
+// certificateCheckEvery is how often a master checks whether its certificate is due for renewal.
+// The check needs no RPC. A single timer would fire late after a suspend and miss a change of the
+// clock, and many small machines boot with a wrong clock.
 const certificateCheckEvery = 10 * time.Second
 
-// renewCertificateLoop keeps the master's certificate young.
+// renewCertificateLoop renews the master's own certificate when it is due.
 func (m *Master) renewCertificateLoop() {
 	tick := time.NewTicker(certificateCheckEvery)
 	defer tick.Stop()
@@ -165,8 +166,8 @@ func (m *Master) renewCertificateLoop() {
 	}
 }
 
-// admissions say, of names that were given anew or taken away, from which admission on certificates
-// count.
+// admissions holds the lowest valid admission number of each member that was expelled or has joined
+// again.
 type admissions struct {
 	list  []*dfsv1.Admission // for chunkservers
 	least map[auth.Admission]uint64
@@ -179,8 +180,8 @@ func (a *admissions) add(role, name string, m *dfsv1.MemberRecord) {
 	}
 }
 
-// applyExpulsions tells the guard whose certificates do not count any more by a state, and returns them
-// for chunkservers.
+// applyExpulsions makes the guard reject the certificates that a state has revoked. It returns the
+// same list for chunkservers.
 func (g *authority) applyExpulsions(v *fsm.View) ([]*dfsv1.Admission, error) {
 	a := admissions{least: map[auth.Admission]uint64{}}
 	err := v.Members(func(role, name string, m *dfsv1.MemberRecord) bool {
@@ -193,7 +194,8 @@ func (g *authority) applyExpulsions(v *fsm.View) ([]*dfsv1.Admission, error) {
 	return a.list, err
 }
 
-// applyExpulsions does so by the state as of now, and has chunkservers told with their next heartbeats.
+// applyExpulsions applies the current state's expulsions. Chunkservers get them with their next
+// heartbeats.
 func (l *leader) applyExpulsions() error {
 	if l.authority == nil {
 		return nil
@@ -210,7 +212,7 @@ func (l *leader) applyExpulsions() error {
 	return err
 }
 
-// checkServerIdentity returns an error when somebody calls in the name of a chunkserver that is another.
+// checkServerIdentity returns an error if the caller uses the id of a chunkserver that it is not.
 func checkServerIdentity(ctx context.Context, id dfs.ServerID) error {
 	v := peerOf(ctx)
 	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver && v.Identity.ID == id.String() {

@@ -15,17 +15,17 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// On whose behalf members ask (docs/adr/0040-users-and-permits.md). A request is looked at before
-// its handler sees it, and what is told of inodes and chunks afterwards: handlers know nothing of
-// this.
+// Authorization of members (docs/adr/0040-users-and-permits.md). authorize checks a request before
+// its handler runs, and addPermits adds permits to the reply afterwards, so handlers need to know
+// neither. Package namespace checks the POSIX permissions of the resulting user.
 
-// peerOf returns who makes a call; nil where there are no certificates.
+// peerOf returns the sender of a call, or nil in a cluster without certificates.
 func peerOf(ctx context.Context) *auth.Visitor {
 	v, _ := rpc.Caller(ctx).(*auth.Visitor)
 	return v
 }
 
-// checkSessionOwner returns an error when a call names the session of another member.
+// checkSessionOwner returns an error if a call names another member's session.
 func (l *leader) checkSessionOwner(ctx context.Context, id dfs.SessionID) error {
 	if v := peerOf(ctx); id != 0 && v != nil && !v.Plain && !l.sessions.belongs(id, v.Holder()) {
 		return dfserr.Errorf(dfserr.ErrUnknownSession, "session %d is not one of %s", id, v.Member)
@@ -33,8 +33,9 @@ func (l *leader) checkSessionOwner(ctx context.Context, id dfs.SessionID) error 
 	return nil
 }
 
-// authorize makes sure that a request claims only what its sender may: its own session, users on whose
-// behalf it may ask (others count as nobody), and inodes of which it has been told.
+// authorize ensures that a request claims only what its sender is entitled to: its own session, the
+// users for which it may act (others are mapped to auth.Nobody), and inodes for which it has
+// permits.
 func (l *leader) authorize(ctx context.Context, req any) error {
 	session := sessionOf(req)
 	if err := l.checkSessionOwner(ctx, session); err != nil {
@@ -58,7 +59,7 @@ func (l *leader) authorize(ctx context.Context, req any) error {
 			return err
 		}
 	}
-	if r, ok := req.(*dfsv1.AccessedRequest); ok { // each by itself
+	if r, ok := req.(*dfsv1.AccessedRequest); ok { // each access is checked separately
 		r.Accesses = slices.DeleteFunc(r.GetAccesses(), func(a *dfsv1.Access) bool { return !l.mayAccess(v, a) })
 		return nil
 	}
@@ -67,22 +68,22 @@ func (l *leader) authorize(ctx context.Context, req any) error {
 		for _, c := range r.GetChanges() {
 			change := claim.Change(c)
 			err := checkPermits(change)
-			if err == nil && v.Users.ReadOnly { // which it was not when it made them
+			if err == nil && v.Users.ReadOnly { // it became read-only after it made the changes
 				err = dfserr.Errorf(dfserr.ErrPermission, "client %s may only read", v.Identity.ID)
 			}
 			if err == nil {
 				err = l.authorizeCaller(v, session, change, c.GetCaller())
 			}
 			if link := c.GetLink(); link != nil && err == nil {
-				// Who may link what is not asked when it is applied. A mount links only files
-				// behind that its users have made.
+				// The state machine does not check the permission to link here. A mount uses
+				// write-back only for links to files that its users have created.
 				if n, gone := l.inode(dfs.InodeID(link.GetTarget().GetInode())); gone == nil && !anyUserMay(v.Users, &n, namespace.Read|namespace.Write) {
 					err = dfserr.Errorf(dfserr.ErrPermission, "hard link to inode %d", link.GetTarget().GetInode())
 				}
 			}
 			switch {
 			case errors.Is(err, dfserr.ErrStaleInode), errors.Is(err, dfserr.ErrPermission):
-				claim.Refuse(c) // and not the others, which have returned
+				claim.Refuse(c) // only this change: the others have already returned to programs
 			case err != nil:
 				return err
 			}
@@ -103,22 +104,21 @@ func (l *leader) authorize(ctx context.Context, req any) error {
 	return l.authorizeCaller(v, session, req, who)
 }
 
-// checkPermit returns an error unless who complains of a replica may use the chunk there.
+// checkPermit returns an error unless the reporter of a failed replica has a permit for the chunk
+// at that server.
 func (l *leader) checkPermit(v *auth.Visitor, r *dfsv1.ReportFailureRequest, write bool) error {
 	keys := l.authority.permits.ChunkKeys(dfs.ServerID(r.GetServer()), l.clock.now())
 	return auth.CheckChunk(keys, r.GetPermit(), v.Member, dfs.ChunkID(r.GetChunk()), write)
 }
 
-// onlyReads reports whether somebody complains of a replica who has only shown that he may read the
-// chunk.
+// onlyReads reports whether the reporter of a failed replica has shown only a read permit.
 func (l *leader) onlyReads(ctx context.Context, r *dfsv1.ReportFailureRequest) bool {
 	v := peerOf(ctx)
 	return v.Limited() && l.checkPermit(v, r, true) != nil
 }
 
-// refuseChange returns an error unless a request may come from a machine that may only read. It may
-// lock as a client of an NFS export may that is read-only: what it has open for reading, and so not
-// exclusively.
+// refuseChange returns an error unless a read-only client may send the request. Like the client of
+// a read-only NFS export, it may lock the files that it has open for reading, but not exclusively.
 func refuseChange(who string, req any) error {
 	writes, exclusive := true, false
 	switch r := req.(type) {
@@ -126,12 +126,12 @@ func refuseChange(who string, req any) error {
 		*dfsv1.GetLockRequest, *dfsv1.StatFsRequest, *dfsv1.ClusterReportRequest, *dfsv1.FsckRequest, *dfsv1.ReportFailureRequest, *dfsv1.WatchRequest:
 		return nil
 	case *dfsv1.MakeKeyRequest, *dfsv1.ListKeysRequest, *dfsv1.RemoveKeyRequest, *dfsv1.CheckKeyRequest, *dfsv1.KeepKeysRequest:
-		return nil // its keys only read, too
+		return nil // its keys are read-only too
 	case *dfsv1.AccessedRequest:
-		r.Accesses = nil // nobody waits for it
+		r.Accesses = nil // dropped silently: no program waits for them
 		return nil
 	case *dfsv1.ChangeNamesRequest:
-		return nil // each change is refused by itself
+		return nil // each change is refused separately
 	case *dfsv1.BatchRequest:
 		writes = len(r.GetChanges()) > 0
 	case *dfsv1.OpenRequest:
@@ -152,8 +152,8 @@ func refuseChange(who string, req any) error {
 	return nil
 }
 
-// inodePermitChecker returns what gives an error unless a member has been told of every inode that a request
-// begins from. Permits end there: they do not get into the log.
+// inodePermitChecker returns a function that fails unless the member has a permit for each inode
+// that a request names. The function clears the permits, to keep them out of the log.
 func (l *leader) inodePermitChecker(v *auth.Visitor, session dfs.SessionID) func(req any) error {
 	permits := l.authority.permits.Inodes(v.Holder())
 	before := sync.OnceValue(func() auth.InodePermits { return l.authority.permits.InodesOfAdmission(v.Holder()) })
@@ -182,8 +182,8 @@ func (l *leader) inodePermitChecker(v *auth.Visitor, session dfs.SessionID) func
 	}
 }
 
-// reserved tells the inode numbers that a session may give to new files. It has no permits for
-// those that it has used just now.
+// reserved returns a test for the inode numbers that a session may assign to new files. The session
+// has no permits yet for those that it has just used.
 func (l *leader) reserved(session dfs.SessionID) (own func(dfs.InodeID) bool, err error) {
 	view, err := l.view()
 	if err != nil {
@@ -199,9 +199,9 @@ func (l *leader) reserved(session dfs.SessionID) (own func(dfs.InodeID) bool, er
 	}, err
 }
 
-// authorizeHandles takes out of a keep-alive message the handles that its sender cannot have: on inodes of
-// which it shows no permit, and which nobody for whom it may ask can open. Clients of earlier
-// releases show none, and do not stay below a directory.
+// authorizeHandles removes from a keep-alive message the handles that its sender cannot hold: those
+// without a permit, on inodes that none of its users can open. Clients of earlier releases send no
+// permits, and are never confined to a subtree.
 func (l *leader) authorizeHandles(ctx context.Context, r *dfsv1.KeepAliveRequest) error {
 	v := peerOf(ctx)
 	if !v.Limited() || len(r.GetOpenInodes())+len(r.GetOpened()) == 0 {
@@ -231,22 +231,22 @@ func (l *leader) authorizeHandles(ctx context.Context, r *dfsv1.KeepAliveRequest
 	return nil
 }
 
-// authorizeCaller has the caller of a request count as whom the member may speak for. A request about the
-// bytes of a file that is open names only the inode: then somebody for whom the member may speak
-// must be allowed to open it so, or have been when it was opened. Who that was is not told, and
-// need not be: the member could name anybody among them.
+// authorizeCaller maps a request's caller to a user for which the member may act. A request about
+// the data of an open file names only the inode. In that case one of the member's users must be
+// allowed that access, or must have been when the file was opened. It does not matter which user,
+// because the member could name any of them.
 func (l *leader) authorizeCaller(v *auth.Visitor, session dfs.SessionID, req any, who *dfsv1.Caller) error {
 	limitCapabilities(v.Users, who)
 	if id, want := openedFor(req); id != 0 {
 		n, err := l.inode(id)
-		missing := errors.Is(err, dfserr.ErrStaleInode) // or an earlier change of the same request makes it, and it is the member's
+		missing := errors.Is(err, dfserr.ErrStaleInode) // or an earlier change in the same request creates it, for this member
 		switch {
 		case err != nil && !missing:
 			return err
 		case !missing && !anyUserMay(v.Users, &n, want) && !l.sessions.allowed(session, id, want) && !l.endsOwnLock(session, req):
 			return dfserr.Errorf(dfserr.ErrPermission, "inode %d", id)
 		case who.GetUid() == 0 && (missing || v.Users.Has(n.UID)) && !renames(req):
-			return nil // root keeps setuid where it writes, as does a mount that tells of earlier writes. The owner could set it again
+			return nil // writes by root, and a mount's write-back, keep setuid; the owner could set it again anyway
 		}
 	}
 	if who != nil {
@@ -255,8 +255,9 @@ func (l *leader) authorizeCaller(v *auth.Visitor, session dfs.SessionID, req any
 	return nil
 }
 
-// endsOwnLock reports whether a request is an unlock that concerns nobody but its session. That may
-// follow the close of the file, and so needs no permission. A fence concerns others.
+// endsOwnLock reports whether a request is an unlock that affects only its own session. An unlock
+// may follow the file's close, so it needs no permission. A fence affects other sessions, so the
+// session must hold a lock on the file.
 func (l *leader) endsOwnLock(session dfs.SessionID, req any) bool {
 	r, _ := req.(*dfsv1.LockRequest)
 	if !r.GetUnlock() || !r.GetFence() {
@@ -276,11 +277,12 @@ func renames(req any) bool {
 	return ok && r.GetRename() != nil
 }
 
-// anyAccess is in any way to open a file. Whoever may write it, or run it, has his machine read it.
+// anyAccess matches any way of opening a file. A machine must read a file that its user may write
+// or execute.
 const anyAccess = namespace.Read | namespace.Write | namespace.Exec
 
-// openedFor returns the file that a request is about whose sender has it open, and for what; 0: it
-// says on whose behalf it is.
+// openedFor returns the open file that a request concerns, and the access that it needs. It returns
+// 0 for a request that is checked against its caller instead.
 func openedFor(req any) (dfs.InodeID, namespace.Access) {
 	switch r := req.(type) {
 	case *dfsv1.WriteInlineRequest:
@@ -309,8 +311,9 @@ func openedFor(req any) (dfs.InodeID, namespace.Access) {
 	return 0, 0
 }
 
-// anyUserMay reports whether anybody among users may open an inode so, or in some way if want is
-// anyhow. An owner counts, who can change the mode, and may have had the file open before.
+// anyUserMay reports whether any of users may open an inode with the access want, or in any way if
+// want is anyAccess. The owner always may: it can change the mode, and may have opened the file
+// earlier.
 func anyUserMay(users auth.Users, n *namespace.Inode, want namespace.Access) bool {
 	if want == anyAccess {
 		return anyUserMay(users, n, namespace.Read) || anyUserMay(users, n, namespace.Write) || anyUserMay(users, n, namespace.Exec)
@@ -322,7 +325,7 @@ func anyUserMay(users auth.Users, n *namespace.Inode, want namespace.Access) boo
 	if users.Groups != nil {
 		return may(namespace.Caller{UID: users.First, GID: users.Groups[0], Groups: users.Groups[1:]})
 	}
-	// Each user and group that the inode names, and one that it does not.
+	// Try each user and group that the inode names, and one that it does not.
 	uids, gids := []uint32{users.First}, []uint32{n.GID}
 	for _, e := range n.ACL.Entries() {
 		switch e.Tag {
@@ -342,13 +345,13 @@ func anyUserMay(users auth.Users, n *namespace.Inode, want namespace.Access) boo
 	})
 }
 
-// peerMay is someone for an inode by its number.
+// peerMay is anyUserMay for a peer and an inode number.
 func (l *leader) peerMay(v *auth.Visitor, id dfs.InodeID, want namespace.Access) bool {
 	n, err := l.inode(id)
 	return err == nil && anyUserMay(v.Users, &n, want)
 }
 
-// addPermits adds to a reply the permits for the inodes and chunks that it tells of.
+// addPermits adds to a reply the permits for the inodes and chunks in it.
 func (l *leader) addPermits(ctx context.Context, req, reply any) {
 	v := peerOf(ctx)
 	if !v.Limited() {
@@ -362,7 +365,7 @@ func (l *leader) addPermits(ctx context.Context, req, reply any) {
 	case *dfsv1.ReadDirReply:
 		list := r.GetEntries()
 		if len(list.GetNlink()) == 0 {
-			break // names only: the caller may not pass the directory, or did not ask
+			break // names only: the caller may not search the directory, or did not ask for more
 		}
 		list.Permit = make([]uint64, len(list.GetInode()))
 		for i, inode := range list.GetInode() {
@@ -380,7 +383,7 @@ func (l *leader) addPermits(ctx context.Context, req, reply any) {
 			want, as = namespace.Write, namespace.Write
 		}
 		if !checked && !l.peerMay(v, id, want) {
-			r.InlineData = nil // it is opened to be run, or a create has found it: nobody has looked whether the caller may read it
+			r.InlineData = nil // opened for execution, or found by a create: read permission was not checked
 			break
 		}
 		chunks = r.GetChunks()
@@ -394,7 +397,7 @@ func (l *leader) addPermits(ctx context.Context, req, reply any) {
 				continue
 			}
 			id, permit := dfs.InodeID(c.GetInode()), uint64(0)
-			if err == nil && own(id) { // others were refused, whatever a repeated request says
+			if err == nil && own(id) { // others were rejected, whatever a retried request says
 				permit = inodes.Of(id)
 			}
 			r.Permits = append(r.Permits, permit)
@@ -403,7 +406,7 @@ func (l *leader) addPermits(ctx context.Context, req, reply any) {
 			chunks = append(chunks, made.GetChunk())
 		}
 	case *dfsv1.ReportFailureReply:
-		r.GetConfig().Seed = nil // bytes of the file
+		r.GetConfig().Seed = nil // it contains file data
 	}
 	write = write && !v.Users.ReadOnly
 	now := l.clock.now()

@@ -23,12 +23,12 @@ import (
 
 const (
 	backupPart = 256 << 10 // bytes of a backup in one message
-	// backupSendTimeout is how long who asked for a backup may take none of it. Meanwhile the store
-	// keeps what has changed since.
+	// backupSendTimeout is how long the receiver of a backup may stall. During a backup the store
+	// must retain the old versions of everything that changes.
 	backupSendTimeout = time.Minute
 )
 
-// Backup sends the state as of now.
+// Backup streams a backup of the current state, or records that the caller has stored one.
 func (s masterService) Backup(r *dfsv1.BackupRequest, stream grpc.ServerStreamingServer[dfsv1.BackupReply]) error {
 	l, err := s.lead()
 	if err != nil {
@@ -62,10 +62,10 @@ func (l *leader) sendBackup(stream grpc.ServerStreamingServer[dfsv1.BackupReply]
 	}
 }
 
-// backupSender sends what is written to it.
+// backupSender is a Writer that sends to a Backup stream.
 type backupSender struct {
 	stream grpc.ServerStreamingServer[dfsv1.BackupReply]
-	sent   chan struct{} // gets a token with every message
+	sent   chan struct{} // signaled after each message
 }
 
 func (s backupSender) Write(p []byte) (int, error) {
@@ -80,8 +80,8 @@ func (s backupSender) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// writeBackup writes a backup of everything that was acknowledged before the call, while the master
-// goes on.
+// writeBackup writes a backup of everything that was acknowledged before the call. The master keeps
+// serving meanwhile.
 func (l *leader) writeBackup(ctx context.Context, w io.Writer) error {
 	index, err := l.pinState(ctx)
 	if err != nil {
@@ -106,34 +106,34 @@ func (l *leader) backupHeader(index dfs.Index) backup.Header {
 const (
 	backupEvery = time.Hour
 	backupsKept = 24
-	// backupDays is for how many days before those one backup a day stays: what is missed on a
-	// Monday may have been removed weeks ago.
+	// backupDays is the number of older, daily backups to retain. A user may notice a deletion only
+	// weeks later.
 	backupDays = 28
-	// backupCheckEvery is how often a master looks whether a backup is due, and backupRetry how long
-	// after a failure the next is tried.
+	// backupCheckEvery is how often a master checks whether a backup is due, and backupRetry how
+	// long it waits after a failure.
 	backupCheckEvery = time.Minute
 	backupRetry      = 10 * time.Minute
-	// remoteBackupValid is for how long one counts that somebody has taken elsewhere, as a program does
-	// every night.
+	// remoteBackupValid is how long a backup that was fetched to another place counts as recent. It
+	// allows for a nightly job.
 	remoteBackupValid = 26 * time.Hour
-	// lastBackupFile is a file in the data directory that says when the latest backup was made that
-	// was taken from this master.
+	// lastBackupFile, in the data directory, records when the latest backup was taken from this
+	// master.
 	lastBackupFile = "last-backup"
 )
 
-// backups knows how old the latest backup is.
+// backups is the status of this master's backups.
 type backups struct {
 	mu         sync.Mutex
 	latest     backup.Kept // guarded by mu; zero: none is known
-	remoteAt   time.Time   // guarded by mu: when somebody has last taken one to a place of his own
-	dir        string      // guarded by mu: where one is made every hour, "" for nowhere
-	onDataDisk bool        // guarded by mu: that is on the master's own disk, and other machines rely on it
-	failure    error       // guarded by mu: of the last attempt at that
+	remoteAt   time.Time   // guarded by mu: when a caller last stored a backup elsewhere
+	dir        string      // guarded by mu: directory for hourly backups, or ""
+	onDataDisk bool        // guarded by mu: dir is on the master's data disk, and the master serves other machines
+	failure    error       // guarded by mu: of the last hourly backup
 }
 
-// KeepBackups has a backup made in a directory every hour, until Close; the last 24 stay, and one a
-// day for four weeks. Only files that were made so are ever removed. It is called after Start.
-// Failures are logged and reported.
+// KeepBackups writes a backup to dir every hour until Close. It retains the last 24, and one a day
+// for four weeks, and removes only files that it created. Call it after Start. Failures are logged
+// and appear in the cluster report.
 func (m *Master) KeepBackups(dir string) {
 	m.dir.backups.mu.Lock()
 	m.dir.backups.dir = dir
@@ -142,7 +142,7 @@ func (m *Master) KeepBackups(dir string) {
 		wait := time.NewTimer(backupCheckEvery)
 		defer wait.Stop()
 		for {
-			onDataDisk := !rpc.IsLoopback(m.cfg.Listen) && sameDisk(m.cfg.Dir, dir) // it waits for the disk
+			onDataDisk := !rpc.IsLoopback(m.cfg.Listen) && sameDisk(m.cfg.Dir, dir) // may block on the disk
 			m.dir.backups.mu.Lock()
 			m.dir.backups.onDataDisk = onDataDisk
 			m.dir.backups.mu.Unlock()
@@ -166,12 +166,12 @@ func (m *Master) KeepBackups(dir string) {
 	})
 }
 
-// backupIfDue makes a backup, unless the last one is younger than an hour, and returns after what
-// time to look again.
+// backupIfDue writes a backup unless the last one is less than an hour old. It returns how long to
+// wait before the next check.
 func (m *Master) backupIfDue(ctx context.Context, dir string) (next time.Duration, err error) {
 	l, err := m.lead()
 	if errors.Is(err, dfserr.ErrNotLeader) {
-		return backupCheckEvery, nil // the one that leads makes them
+		return backupCheckEvery, nil // only the leader writes backups
 	}
 	if err != nil {
 		return backupRetry, err
@@ -201,7 +201,7 @@ func (m *Master) backupIfDue(ctx context.Context, dir string) (next time.Duratio
 	defer l.db.Unpin(index)
 	checkSpace := func() error { return nil }
 	if sameDisk(m.cfg.Dir, dir) {
-		checkSpace = m.space.Check // a backup must not stop the master
+		checkSpace = m.space.Check // a backup must not fill the master's disk
 	}
 	made, err := keeper.Add(l.backupHeader(index), func(w io.Writer) error {
 		return l.db.WriteSnapshot(ctx, index, checkingWriter{w, checkSpace})
@@ -216,7 +216,7 @@ func (m *Master) backupIfDue(ctx context.Context, dir string) (next time.Duratio
 	return backupCheckEvery, nil
 }
 
-// checkingWriter asks before each write whether there is room.
+// checkingWriter checks for free space before each write.
 type checkingWriter struct {
 	w          io.Writer
 	checkSpace func() error
@@ -235,8 +235,7 @@ func sameDisk(a, b string) bool {
 	return unix.Stat(a, &x) == nil && unix.Stat(b, &y) == nil && x.Dev == y.Dev
 }
 
-// recordBackup remembers that there is a backup, and when the last one was taken elsewhere, also for
-// the next process.
+// recordBackup persists the latest backup and the time when one was last stored elsewhere.
 func (d *dataDir) recordBackup(k backup.Kept, remoteAt time.Time) error {
 	d.backups.mu.Lock()
 	defer d.backups.mu.Unlock()
@@ -244,8 +243,8 @@ func (d *dataDir) recordBackup(k backup.Kept, remoteAt time.Time) error {
 	return writeFileDurably(d.path, lastBackupFile, fmt.Appendf(nil, "%d %d\n%d\n", k.Time.Unix(), k.Index, remoteAt.Unix()))
 }
 
-// loadBackup reads what was noted. A damaged note is none; in one of an earlier release the second
-// line is missing.
+// loadBackup reads lastBackupFile, and ignores a damaged one. Earlier releases did not write the
+// second line.
 func (d *dataDir) loadBackup() {
 	text, err := os.ReadFile(filepath.Join(d.path, lastBackupFile))
 	if err != nil {
@@ -259,22 +258,21 @@ func (d *dataDir) loadBackup() {
 	}
 }
 
-// newestBackup returns when the latest backup was made that is known, the zero time when there is
-// none.
+// newestBackup returns the time of the latest known backup, or the zero time.
 func (d *dataDir) newestBackup() time.Time {
 	d.backups.mu.Lock()
 	defer d.backups.mu.Unlock()
 	return d.backups.latest.Time
 }
 
-// remoteBackupAt returns when somebody has last taken a backup elsewhere.
+// remoteBackupAt returns when a caller last stored a backup elsewhere.
 func (d *dataDir) remoteBackupAt() time.Time {
 	d.backups.mu.Lock()
 	defer d.backups.mu.Unlock()
 	return d.backups.remoteAt
 }
 
-// report says how the backups stand.
+// report returns the backup status for the cluster report.
 func (b *backups) report() *dfsv1.BackupReport {
 	b.mu.Lock()
 	defer b.mu.Unlock()

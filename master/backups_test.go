@@ -26,7 +26,7 @@ func (w *world) takeBackup(out io.Writer) error {
 	return from.Take(w.t.Context(), out)
 }
 
-// fill makes the state so many bytes larger.
+// fill grows the state by size bytes.
 func (w *world) fill(size int) {
 	w.t.Helper()
 	const value = 60_000
@@ -74,13 +74,13 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 func TestBackupCutShort(t *testing.T) {
 	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
-		w.fill(10 << 20) // more than is sent ahead
+		w.fill(10 << 20) // more than the stream buffers
 		for _, c := range []struct {
 			what string
 			do   func()
 			want string
 		}{
-			// Who does not take what it has asked for keeps the store from forgetting history.
+			// A stalled receiver keeps the store from dropping its history.
 			{"nobody takes it", func() { time.Sleep(2 * backupSendTimeout) }, "nothing of it was taken"},
 			{"the connection breaks", func() { w.net.Kill("operator") }, "in the middle of the backup"},
 			{"the master is restarted", func() { w.restart(true) }, "in the middle of the backup"},
@@ -115,8 +115,8 @@ func TestBackupWithoutAMaster(t *testing.T) {
 	})
 }
 
-// TestBackupsOnTheMastersDisk: those are lost together with what they are of, unless somebody takes
-// one elsewhere each day.
+// TestBackupsOnTheMastersDisk: such backups are lost together with the state, unless one is fetched
+// to another place each day.
 func TestBackupsOnTheMastersDisk(t *testing.T) {
 	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {

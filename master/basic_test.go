@@ -38,8 +38,8 @@ func wantErr(t *testing.T, what string, err, want error) {
 	}
 }
 
-// A call that began in one reign of a node and ends in the next is not answered: what the next one
-// has granted was not called back for it.
+// A call that begins in one term of a node and ends in the next is not answered, because the next
+// term's leases were not recalled for it.
 func TestAnswerOfAnEarlierTerm(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		s := w.addServers(3)
@@ -497,7 +497,7 @@ func TestFullDisk(t *testing.T) {
 		if err := w.remove("f"); err != nil {
 			t.Fatalf("remove on a full disk: %v", err)
 		}
-		free.Store(1 << 20) // now even a deletion might be written to a page that the disk has no room for
+		free.Store(1 << 20) // now even a deletion might need a page that the disk has no space for
 		time.Sleep(time.Millisecond)
 		err = w.remove("f2")
 		wantErr(t, "remove on a disk without any room", err, dfserr.ErrNoSpace)
@@ -535,7 +535,7 @@ func TestWrongCluster(t *testing.T) {
 			_, err = stream.Recv()
 			return err
 		}
-		w.mkdir("d") // without anything the cluster would count as founded by mistake
+		w.mkdir("d") // an empty cluster would count as created by mistake
 		wantErr(t, "server of another cluster", hello(&dfsv1.HeartbeatRequest{Server: 9, Incarnation: 1, Addr: "stranger:1", ClusterId: 4711}), dfserr.ErrWrongCluster)
 		wantErr(t, "server without an id", hello(&dfsv1.HeartbeatRequest{Incarnation: 1, Addr: "stranger:1"}), dfserr.ErrInvalid)
 		wantErr(t, "server without an address", hello(&dfsv1.HeartbeatRequest{Server: 9, Incarnation: 1}), dfserr.ErrInvalid)

@@ -13,8 +13,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// batch makes changes as one (docs/adr/0053-batches.md). Without any it only looks whether the
-// conditions hold, and writes nothing.
+// batch applies changes atomically (docs/adr/0053-batches.md). Without changes it only checks the
+// conditions, and writes nothing.
 func (l *leader) batch(ctx context.Context, r *dfsv1.BatchRequest) (*dfsv1.BatchReply, error) {
 	if err := checkBatch(r); err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func (l *leader) batch(ctx context.Context, r *dfsv1.BatchRequest) (*dfsv1.Batch
 	return &dfsv1.BatchReply{Index: res.GetIndex()}, nil
 }
 
-// checkBatch bounds what goes into the log, and refuses what needs more than a command.
+// checkBatch bounds what goes into the log, and rejects changes that need more than one command.
 func checkBatch(r *dfsv1.BatchRequest) error {
 	h := r.GetHeader()
 	if err := checkHeader(h); err != nil {
@@ -57,7 +57,7 @@ func checkBatch(r *dfsv1.BatchRequest) error {
 	return nil
 }
 
-// fitLevel makes a command one that all masters know, or returns ErrUnsupported.
+// fitLevel adapts a command to the current apply level, or returns ErrUnsupported.
 func (l *leader) fitLevel(cmd *dfsv1.Command) error {
 	if l.level < fsm.LevelGateway {
 		dropInnerLimits(cmd)
@@ -74,7 +74,7 @@ func (l *leader) fitLevel(cmd *dfsv1.Command) error {
 	newer := cmd.GetBatch() != nil || cmd.GetLock().GetRequest().GetLock().GetGuard()
 	look := func(create *dfsv1.CreateRequest, set *dfsv1.SetAttrRequest) {
 		if create != nil {
-			create.Masked = 0 // there are no ACLs
+			create.Masked = 0 // this level has no ACLs
 		}
 		newer = newer || create.GetUnnamed() || set != nil && set.Flags != nil
 	}
@@ -88,8 +88,8 @@ func (l *leader) fitLevel(cmd *dfsv1.Command) error {
 	return nil
 }
 
-// dropInnerLimits takes out of the requests inside a command what older masters would stop at.
-// Their headers count for nothing, and so nobody has refused it.
+// dropInnerLimits clears Within and Key in the requests nested in a command, because older masters
+// would stop on those fields. Nested headers are ignored, so no earlier check has rejected them.
 func dropInnerLimits(cmd *dfsv1.Command) {
 	drop := func(c *dfsv1.Caller) { c.Within, c.Key = nil, "" }
 	for _, c := range cmd.GetBatch().GetChanges() {

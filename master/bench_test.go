@@ -43,8 +43,8 @@ func benchMaster(b *testing.B) (dfsv1.MasterClient, uint64, *atomic.Uint64) {
 	return c, s.GetSession(), new(atomic.Uint64)
 }
 
-// cpuTime returns the processor time that this process, clients and master, has used: what a busy
-// machine does not change much.
+// cpuTime returns the CPU time of this process, clients and master. Other load on the machine
+// hardly changes it.
 func cpuTime(b *testing.B) time.Duration {
 	b.Helper()
 	var r unix.Rusage

@@ -8,13 +8,13 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// limitCapabilities has the capabilities of a process count for as much as its machine may do
-// anyway (docs/adr/0050-capabilities.md): over what belongs to users for whom it may ask.
+// limitCapabilities restricts a process's capabilities to the ids for which its machine may act
+// anyway (docs/adr/0050-capabilities.md).
 func limitCapabilities(u auth.Users, who *dfsv1.Caller) {
 	c := who.GetCapabilities()
 	switch {
 	case c == nil, u.Everybody():
-	case u.Groups != nil: // whoever asks counts as one user
+	case u.Groups != nil: // every caller is mapped to one user
 		who.Capabilities = nil
 	default:
 		groups := u.Within
@@ -25,7 +25,7 @@ func limitCapabilities(u auth.Users, who *dfsv1.Caller) {
 	}
 }
 
-// overlap returns what ranges have in common with others.
+// overlap returns the intersection of two lists of ranges.
 func overlap(list []*dfsv1.IDRange, others ...auth.Range) (out []*dfsv1.IDRange) {
 	for _, r := range list {
 		for _, o := range others {

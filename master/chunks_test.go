@@ -91,8 +91,8 @@ func TestLeaseGoesToThePrimary(t *testing.T) {
 	})
 }
 
-// TestFirstLease: only the first lease on a chunk of this reign comes with the word that nobody has
-// written to it.
+// TestFirstLease: only the first lease on a chunk that was created in this term says that the chunk
+// is unwritten.
 func TestFirstLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -143,8 +143,8 @@ func TestFenceWaitsForTheServingLease(t *testing.T) {
 	})
 }
 
-// TestNoSpaceToGrow lets a chunk down to one replica: who wants to write to it waits for another, or
-// is told that the servers are full.
+// TestNoSpaceToGrow reduces a chunk to one replica. A writer waits for another replica, or learns
+// that the servers are full.
 func TestNoSpaceToGrow(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		servers := w.addServers(3)
@@ -163,7 +163,7 @@ func TestNoSpaceToGrow(t *testing.T) {
 			s.diskFree = free
 		}
 		write := func() error {
-			time.Sleep(2 * time.Second) // servers tell of their disks each second
+			time.Sleep(2 * time.Second) // servers report their disk usage each second
 			_, err := w.client.GetChunks(w.ctx(), &dfsv1.GetChunksRequest{Inode: f, Count: 1, ForWrite: true, Session: w.session})
 			return err
 		}
@@ -185,7 +185,7 @@ func TestNoSpaceToGrow(t *testing.T) {
 			t.Fatalf("with room on one of them again: %v", err)
 		}
 
-		// Room for a chunk, but not for this one.
+		// Space for a chunk, but not for this one.
 		one.mu.Lock()
 		one.diskFree, one.copyReason = dfs.MinChunkSize*3/2, dfserr.Reason(dfserr.ErrNoSpace)
 		tried := one.copies
@@ -207,7 +207,7 @@ func TestNoSpaceToGrow(t *testing.T) {
 	})
 }
 
-// TestFenceByOrder excludes a server that is well: it is told, and the lease is granted at once.
+// TestFenceByOrder excludes a healthy server: it is notified, and the lease is granted immediately.
 func TestFenceByOrder(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -232,12 +232,12 @@ func TestFenceByOrder(t *testing.T) {
 	})
 }
 
-// TestFenceWithheld excludes a server that sends heartbeats and cannot be told: it gets no serving
-// lease until the one it had is over, and then serves again.
+// TestFenceWithheld excludes a server that sends heartbeats but cannot be called. It gets no new
+// serving lease until its current one has expired, and then serves again.
 func TestFenceWithheld(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
-		time.Sleep(6 * time.Second) // leases of a leader before this one are over
+		time.Sleep(6 * time.Second) // the previous leader's leases have expired
 		w.noCopies()
 		_, c := w.newChunk("f", 5)
 		victim := w.server(ids(c)[2])
@@ -259,14 +259,14 @@ func TestFenceWithheld(t *testing.T) {
 	})
 }
 
-// TestFenceRefusedConnection kills the primary: only if a refused connection is believed does it
-// shorten the wait. By default it is not, for the servers of these tests are on other hosts.
+// TestFenceRefusedConnection kills the primary. A refused connection shortens the wait only if the
+// master trusts it. By default it does not, because the servers of these tests are on other hosts.
 func TestFenceRefusedConnection(t *testing.T) {
 	for _, fence := range []string{"auto", "process", "lease"} {
 		t.Run(fence, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *world) {
 				w.addServers(4)
-				time.Sleep(6 * time.Second) // leases of a leader before this one are over
+				time.Sleep(6 * time.Second) // the previous leader's leases have expired
 				_, c := w.newChunk("f", 5)
 				w.server(ids(c)[0]).kill()
 				began := time.Now()
@@ -326,9 +326,9 @@ func TestFailureReports(t *testing.T) {
 	})
 }
 
-// TestReportedCorrupt: a reader whose memory is bad, or that means harm, says of every replica that
-// it is corrupt. Each is verified by its own server, once in a while, and nothing else happens. Of
-// a replica that is corrupt indeed the same word is enough.
+// TestReportedCorrupt: a faulty or malicious reader reports every replica as corrupt. Each server
+// verifies its replica, at a limited rate, and nothing else happens. For a replica that really is
+// corrupt, the same report is enough.
 func TestReportedCorrupt(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -380,7 +380,8 @@ func TestReportedCorrupt(t *testing.T) {
 	})
 }
 
-// TestWhoIsCutOff: a primary accuses a live secondary. Others decide which of the two goes.
+// TestWhoIsCutOff: a primary reports a live secondary. Other servers decide which of the two is
+// excluded.
 func TestWhoIsCutOff(t *testing.T) {
 	suite.Long(t)
 	for _, x := range []struct {
@@ -438,8 +439,8 @@ func TestWhoIsCutOff(t *testing.T) {
 	}
 }
 
-// TestCutOffPrimaryStaysWhenItIsTheLast: the replica that it accuses has only just joined, and need
-// not have everything.
+// TestCutOffPrimaryStaysWhenItIsTheLast: the replica that it reports has only just joined, and may
+// be incomplete.
 func TestCutOffPrimaryStaysWhenItIsTheLast(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -453,7 +454,7 @@ func TestCutOffPrimaryStaysWhenItIsTheLast(t *testing.T) {
 			t.Fatalf("replicas: %v", ids(alone))
 		}
 		primary.mu.Lock()
-		primary.cutOff, primary.failCalls = true, dfserr.Errorf(dfserr.ErrUnavailable, "refused by the test") // nothing is brought into step
+		primary.cutOff, primary.failCalls = true, dfserr.Errorf(dfserr.ErrUnavailable, "refused by the test") // no replica catches up
 		primary.mu.Unlock()
 		for _, s := range w.servers {
 			s.mu.Lock()
@@ -469,9 +470,8 @@ func TestCutOffPrimaryStaysWhenItIsTheLast(t *testing.T) {
 	})
 }
 
-// TestUnreachablePrimary cuts the primary off from the master and the clients, without killing it.
-// TestAllCorrupt: a corrupt replica is given up only when one that stays is whole; when none is,
-// all are mended where they are.
+// TestAllCorrupt: a corrupt replica is dropped only if a whole one remains. If none is whole, all
+// are repaired in place.
 func TestAllCorrupt(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -488,7 +488,7 @@ func TestAllCorrupt(t *testing.T) {
 			s.rotten = map[uint64]bool{c.GetChunk(): true}
 			s.mu.Unlock()
 		}
-		w.reportFailure(c, ids(c)[1], 0, true) // of the others nobody knows yet
+		w.reportFailure(c, ids(c)[1], 0, true) // the state of the others is not known yet
 		w.eventually("what is corrupt is found", 10*time.Second, func() bool { return !w.healed() })
 		w.eventually("mending", 30*time.Second, w.healed)
 		if now := w.config(ino, 0); now.GetVersion() != c.GetVersion() {
@@ -502,6 +502,8 @@ func TestAllCorrupt(t *testing.T) {
 	})
 }
 
+// TestUnreachablePrimary partitions the primary from the master and the clients, without killing
+// it.
 func TestUnreachablePrimary(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -594,7 +596,7 @@ func TestExactLength(t *testing.T) {
 		if n := w.mustStat("/f").GetLength(); n != dfs.MinChunkSize+7 {
 			t.Fatalf("length %d with two chunks", n)
 		}
-		// Settled by the close of the only writer: from now on nobody is asked.
+		// The only writer's close finalizes the tail, so no chunkserver is asked from now on.
 		if err := w.commit(ino, next.GetChunk(), dfs.MinChunkSize+7, true); err != nil {
 			t.Fatal(err)
 		}
@@ -618,7 +620,7 @@ func (s *fakeServer) statCount() int {
 	return s.stats
 }
 
-// TestClosingWithOtherWriters: only the last writer's close settles the tail.
+// TestClosingWithOtherWriters: only the last writer's close finalizes the tail.
 func TestClosingWithOtherWriters(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -654,7 +656,7 @@ func TestWriterDies(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		ino, c := w.newChunk("f", 4321)
-		w.open() // the old session is renewed no more
+		w.open() // the old session is no longer renewed
 		stop := w.keepAlive(w.session)
 		defer stop()
 		time.Sleep(50 * time.Second)
@@ -689,7 +691,7 @@ func TestLengthWithDeadPrimary(t *testing.T) {
 		if dfserr.ClassOf(err) != dfserr.Backoff {
 			t.Fatalf("%v is not of the kind that clients retry", err)
 		}
-		// A listing goes on, and says that this length is a lower bound; so does a stat that allows
+		// A listing succeeds, and marks this length as a lower bound. So does a stat that allows
 		// it.
 		begun := time.Now()
 		list, err := w.client.ReadDir(w.ctx(), &dfsv1.ReadDirRequest{Caller: &dfsv1.Caller{}, Ref: path("/")})
@@ -758,9 +760,9 @@ func TestTruncate(t *testing.T) {
 	})
 }
 
-// TestTruncateIsAtomic has a server not confirm that it has given up a chunk which was cut off: it
-// may serve the old bytes until its serving lease is over, and nobody may learn of the new length
-// before, be it that the caller has gone.
+// TestTruncateIsAtomic has a server not confirm that it has dropped a truncated chunk. It may serve
+// the old bytes until its serving lease expires, and no client may learn the new length before
+// then, even if the caller has gone.
 func TestTruncateIsAtomic(t *testing.T) {
 	cut := map[string]func(ctx context.Context, w *world, ino uint64) error{
 		"truncate": func(ctx context.Context, w *world, ino uint64) error {
@@ -814,9 +816,9 @@ func TestTruncateIsAtomic(t *testing.T) {
 	}
 }
 
-// TestTruncateAcrossRestart has the master die while a truncation waits for a server that is cut
-// off, and may serve the old bytes until its serving lease is over: the next master tells nobody of
-// the new length before.
+// TestTruncateAcrossRestart kills the master while a truncation waits for a partitioned server,
+// which may serve the old bytes until its serving lease expires. The next master must not reveal
+// the new length before then.
 func TestTruncateAcrossRestart(t *testing.T) {
 	for name, length := range map[string]int64{"a chunk goes": dfs.MinChunkSize, "a chunk is cut": dfs.MinChunkSize + 100} {
 		t.Run(name, func(t *testing.T) {
@@ -830,7 +832,7 @@ func TestTruncateAcrossRestart(t *testing.T) {
 				}
 				primary, deaf := w.server(ids(c1)[0]), w.server(ids(c1)[2])
 				primary.mu.Lock()
-				primary.inert = map[uint64]int{c1.GetChunk(): 1000} // it does not make the cut
+				primary.inert = map[uint64]int{c1.GetChunk(): 1000} // it does not apply the truncation
 				primary.mu.Unlock()
 				w.net.Cut("master", deaf.host)
 				ctx, cancel := context.WithCancel(w.ctx())
@@ -856,7 +858,7 @@ func TestTruncateAcrossRestart(t *testing.T) {
 	}
 }
 
-// TestTruncateBeforeRestart: a truncation that was over does not concern the next master.
+// TestTruncateBeforeRestart: a finished truncation does not delay the next master.
 func TestTruncateBeforeRestart(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -867,7 +869,7 @@ func TestTruncateBeforeRestart(t *testing.T) {
 		if _, err := w.client.Truncate(w.ctx(), &dfsv1.TruncateRequest{Header: w.header(), Ref: inode(ino), Length: 100}); err != nil {
 			t.Fatal(err)
 		}
-		w.mkdir("d") // tells the state of it
+		w.mkdir("d") // this command records that it has finished
 		w.restart(true)
 		begun := time.Now()
 		if w.mustStat("/f"); time.Since(begun) > time.Second {
@@ -876,7 +878,7 @@ func TestTruncateBeforeRestart(t *testing.T) {
 	})
 }
 
-// TestTruncatePending sends the request again after the cut could not be made: the repeat
+// TestTruncatePending resends the request after the truncation could not be applied. The retry
 // completes it.
 func TestTruncatePending(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
@@ -920,9 +922,8 @@ func TestTruncatePending(t *testing.T) {
 	})
 }
 
-// TestTruncateFails: a cut that cannot be made leaves old bytes with servers that go on serving.
-// Nobody learns the new length while others may still read them, because they know the chunk from
-// before.
+// TestTruncateFails: a failed truncation leaves the old bytes on servers that keep serving. No
+// client learns the new length while others may still read those bytes through cached locations.
 func TestTruncateFails(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -1001,8 +1002,9 @@ func TestTruncateByName(t *testing.T) {
 	})
 }
 
-// The last chunk may be empty, because who made it has not written yet or never will, and what was
-// written last be far before it. It counts, also when the writers are gone.
+// The last chunk may be empty, because the client that created it has not written yet or has died,
+// and the last written byte may be far before it. That byte counts, even after the writers are
+// gone.
 func TestLengthFarBeforeTheEnd(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -1014,7 +1016,7 @@ func TestLengthFarBeforeTheEnd(t *testing.T) {
 			t.Errorf("the file is %d bytes long, want %d", a.GetLength(), want)
 		}
 		w.restart(true) // the next master does not know which chunks are in use
-		w.open()        // the session that wrote is renewed no more
+		w.open()        // the writing session is no longer renewed
 		w.eventually("the tail is settled", 3*time.Minute, func() bool { return !w.mustStat("/f").GetTailOpen() })
 		if a := w.mustStat("/f"); a.GetLength() != want {
 			t.Errorf("the file is %d bytes long for good, want %d", a.GetLength(), want)
@@ -1022,8 +1024,8 @@ func TestLengthFarBeforeTheEnd(t *testing.T) {
 	})
 }
 
-// TestFinalizeBesideUnreachableFiles: files whose chunkserver is away or does not answer do not keep
-// the tails of others from being settled, nor their own next writers waiting for long.
+// TestFinalizeBesideUnreachableFiles: files whose chunkserver is away or unresponsive neither block
+// the finalizing of other tails nor delay their own next writers for long.
 func TestFinalizeBesideUnreachableFiles(t *testing.T) {
 	for name, c := range map[string]struct {
 		cut   func(w *world, yes bool)
@@ -1087,8 +1089,8 @@ func TestFinalizeBesideUnreachableFiles(t *testing.T) {
 	}
 }
 
-// A new master does not know which chunks have data that is not on stable storage until their
-// primaries have told. Until then it names all that may.
+// A new master does not know which chunks have unsynced data until their primaries have reported.
+// Until then it lists all that might.
 func TestUnsyncedAfterRestart(t *testing.T) {
 	suite.Long(t)
 	for _, returns := range []bool{true, false} {
@@ -1153,12 +1155,12 @@ func TestUnsyncedAfterRestart(t *testing.T) {
 	}
 }
 
-// TestTruncationWhileATailIsFinalized: the length that is recorded for a file that nobody writes any
-// more is not one from before it was cut.
+// TestTruncationWhileATailIsFinalized: the finalized length is never one from before a truncation.
 func TestTruncationWhileATailIsFinalized(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
-		// After a restart, settling waits for the former leader's serving leases: that is the time to cut.
+		// After a restart, finalizing waits for the former leader's serving leases. Truncate during
+		// that wait.
 		if _, err := w.client.CloseSession(w.ctx(), &dfsv1.CloseSessionRequest{Session: w.session}); err != nil {
 			t.Fatal(err)
 		}
@@ -1190,8 +1192,8 @@ func TestTruncationWhileATailIsFinalized(t *testing.T) {
 	})
 }
 
-// TestNoTailIsFinalizedDuringATruncation: until that is over the last chunk may have what is to be
-// cut off.
+// TestNoTailIsFinalizedDuringATruncation: until the truncation ends, the last chunk may still have
+// the truncated bytes.
 func TestNoTailIsFinalizedDuringATruncation(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)

@@ -7,19 +7,20 @@ import (
 	"dfs/internal/dfs"
 )
 
-// clock dates commands: none before one that has been applied, also when this machine's clock is
-// set back, or a former leader's was a little ahead. One that was far ahead is not followed.
+// clock timestamps commands. It never returns a time before that of an applied command, even if
+// this machine's clock is set back or a former leader's was slightly ahead. It does not follow a
+// clock that was far ahead.
 type clock struct {
 	host func() time.Time
 
 	mu   sync.Mutex
-	last time.Time // guarded by mu: what was told last
+	last time.Time // guarded by mu: the last time returned
 }
 
 func (c *clock) now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := c.host().Round(0) // by the wall clock: files are compared with those of others
+	now := c.host().Round(0) // wall-clock time only, because file times are compared across machines
 	if ahead := c.last.Sub(now); ahead <= 0 || ahead >= dfs.ClocksApart {
 		c.last = now
 	}

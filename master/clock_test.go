@@ -9,11 +9,11 @@ import (
 // TestClock sets the host's clock back and forth.
 func TestClock(t *testing.T) {
 	host := time.Unix(1_000_000, 0)
-	c := clock{host: func() time.Time { return host }, last: host.Add(50 * time.Millisecond)} // as the leader before dated
+	c := clock{host: func() time.Time { return host }, last: host.Add(50 * time.Millisecond)} // the previous leader's last timestamp
 	year := 365 * 24 * time.Hour
 	for _, step := range []struct {
 		set  time.Duration // of the host's clock
-		want time.Duration // passes by the cluster's
+		want time.Duration // advance of the cluster's clock
 	}{
 		{0, 0},
 		{time.Second, 950 * time.Millisecond},
@@ -34,8 +34,7 @@ func TestClock(t *testing.T) {
 	}
 }
 
-// TestDatesGoOn: a master whose clock is behind that of the one before dates nothing before what
-// that one has done.
+// TestDatesGoOn: timestamps do not go backwards when a master's clock is behind its predecessor's.
 func TestDatesGoOn(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		l, err := w.m.lead()

@@ -8,8 +8,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// clusterService serves dfs.v1.Cluster, for chunkservers and other masters. Package replicas
-// answers, but for where files end, and who the masters are.
+// clusterService serves dfs.v1.Cluster to chunkservers and other masters. Package replicas handles
+// the calls, except for what concerns file ends and the group of masters.
 type clusterService struct {
 	dfsv1.UnimplementedClusterServer
 	*Master
@@ -67,5 +67,5 @@ func (s clusterService) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseR
 	if _, err := l.node.ReadBarrier(ctx); err != nil {
 		return nil, l.unlessFailed(err)
 	}
-	return reply, s.leads(l) // another reign would not know of the lease
+	return reply, s.leads(l) // a later term would not know of the lease
 }

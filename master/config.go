@@ -21,46 +21,45 @@ import (
 type Config struct {
 	// Dir is the data directory. It is created when it does not exist.
 	Dir string
-	// Existing refuses to begin a new cluster: a Dir without data is then taken for a disk that is
-	// not mounted.
+	// Existing forbids creating a new cluster. An empty Dir is then treated as an unmounted disk.
 	Existing bool
-	// LogFS, when not nil, holds the Raft log instead of Dir; tests crash it.
+	// LogFS, if not nil, holds the Raft log instead of Dir. Tests use it to simulate crashes.
 	LogFS vfs.FS
-	// Listen is the address ("host:port", port 0 draws one) that clients and chunkservers dial.
+	// Listen is the address ("host:port"; port 0 picks one) that clients and chunkservers dial.
 	Listen string
-	// RaftListen is the address that other masters dial. [Listen's host, the port of last time; at
-	// first 7401, or a free one where connections are plain or Listen draws its port]
+	// RaftListen is the address that other masters dial. [Listen's host and the previous port; at
+	// first 7401, or a free port if connections are unencrypted or Listen has port 0]
 	RaftListen string
-	// Masters are addresses of other masters, which one that joins is to find. [none]
+	// Masters are the addresses of other masters, for a master that joins a group. [none]
 	Masters []string
-	// Deployment is that of a relocated cluster; all its servers must have the same. [the original]
+	// Deployment names a relocated cluster. All its servers must use the same one. [the original]
 	Deployment dfs.Deployment
 	// Network makes connections. [TCP]
 	Network rpc.Network
-	// KeyDir holds the key of the cluster's CA. Connections are encrypted then, and the addresses
-	// need not be loopback ones. [none: connections are plain]
+	// KeyDir holds the key of the cluster's CA. If it is set, connections are encrypted and the
+	// addresses need not be loopback ones. [none: connections are unencrypted]
 	KeyDir string
-	// Insecure lets plain connections in besides, which may call everything.
+	// Insecure also accepts unencrypted connections, which may call every method.
 	Insecure bool
 
-	// AuditLog is a file that gets a line for each call about the tree
-	// (docs/adr/0041-audit-log.md). The master does not start when it cannot be opened. [none]
+	// AuditLog is a file that gets a line for each namespace call (docs/adr/0041-audit-log.md). The
+	// master does not start if it cannot open the file. [none]
 	AuditLog string
 
-	// ClusterID is the cluster that the data must belong to, or the id of the new one. [any, or
-	// drawn at random]
+	// ClusterID is the cluster that the data must belong to, or the id for a new cluster. [any, or
+	// a random one]
 	ClusterID dfs.ClusterID
 	// UID and GID own the root directory of a new cluster.
 	UID, GID uint32
 
-	// Values are the cluster's settings while nobody has set them. A zero field means the default.
-	// [settings.Default]
+	// Values are the cluster's settings unless they have been set explicitly. A zero field means
+	// the default. [settings.Default]
 	settings.Values
-	// Configured are those that this process's configuration has. One that it did not have so at
-	// the last start is set, as if by an administrator.
+	// Configured lists the settings in this process's configuration. Each one that has changed
+	// since the last start is set as if by an administrator.
 	Configured []conf.Given
 
-	// SessionTTL is how long a session lives after its last word. [30 s]
+	// SessionTTL is how long a session lives after its last keep-alive message. [30 s]
 	SessionTTL time.Duration
 	// WriteLease is how long a chunk's primary may order writes without renewal. [30 s]
 	WriteLease time.Duration
@@ -69,8 +68,8 @@ type Config struct {
 	ServingLease time.Duration
 	// HeartbeatInterval is how often chunkservers are to send heartbeats. [ServingLease/4]
 	HeartbeatInterval time.Duration
-	// Heartbeat is how long another master waits for a word of the leader before it stands for
-	// election. [300 ms]
+	// Heartbeat is how long a follower waits to hear from the leader before it starts an election.
+	// [300 ms]
 	Heartbeat time.Duration
 
 	// MinFree is the free space of Dir's disk, in bytes, below which only reads and deletions are
@@ -79,14 +78,14 @@ type Config struct {
 	// Ballast is the size in bytes of a file in Dir that an operator may delete on a full disk;
 	// negative: none. [64 MiB]
 	Ballast int64
-	// DiskUsage replaces the question to Dir's disk, in tests.
+	// DiskUsage replaces the query for the usage of Dir's disk, in tests.
 	DiskUsage func() (capacity, free int64, err error)
 	// CacheBytes bounds the metadata caches together. [128 MiB]
 	CacheBytes int64
 
 	// Clock replaces the machine's date and time, in tests.
 	Clock func() time.Time
-	// Faults, in tests, decides the fate of calls to chunkservers.
+	// Faults injects faults into calls to chunkservers, in tests.
 	Faults rpc.FaultFunc
 	// Software is the version shown to others.
 	Software string
@@ -94,7 +93,7 @@ type Config struct {
 	Logger hclog.Logger
 }
 
-// Validate says what is wrong with the configuration. Errors wrap ErrInvalid and name the field.
+// Validate checks the configuration. Errors wrap ErrInvalid and name the field.
 func (c *Config) Validate() error {
 	var errs []error
 	bad := func(format string, args ...any) {

@@ -14,32 +14,34 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Write-behind (docs/adr/0022-write-behind.md). A session that alone has a file open may have the
-// right to return from writes before the replicas have them. Then nobody else may be told where the
-// file's chunks are, how long it is, or anything else that such a write changes, before the right
-// has ended:
-//   - its holder has given it back, with nothing under way; or
-//   - its holder is silent, cannot trust its cache any more, and the file is fenced, so that what
-//     it has sent or will send takes no effect (fenceBehind).
+// Write delegations (docs/adr/0022-write-behind.md). A session that is the only one to have a file
+// open may get a delegation (BehindRight), which lets it return from writes before the replicas
+// have them. The leader must not give another session the file's chunks, its length, or anything
+// else that such writes change, until the delegation has ended in one of two ways:
+//   - The holder returns it, with no writes in flight.
+//   - The holder is unresponsive and can no longer trust its cache. The leader fences the file, so
+//     that nothing the holder has sent or will send takes effect (revokeDelegation).
 //
-// That a right was granted is in the state (Inode.BehindBy, BehindAt), committed before the holder
-// is told. So the reign after this one knows of it too: a holder tells, in the first message of a
-// stream, the rights under which it has writes under way (resume), and who does not come is silent.
+// The grant is committed to the inode (BehindBy, BehindAt) before the holder learns of it, so the
+// next leader knows of it too. In the first message of a keep-alive stream, a holder lists the
+// delegations under which it has writes in flight (resume). A holder that does not reconnect counts
+// as unresponsive.
 
-// writeBackMinFree is the space that every chunkserver must have before writes may be behind: an error
-// for want of space comes from the write itself then.
+// writeBackMinFree is the free space that every chunkserver must have for write-back. With less,
+// writes are synchronous, so that the write call itself reports a lack of space.
 const writeBackMinFree = 256 * dfs.MiB
 
-// recallWrite returns when nobody but the caller writes a file behind, and nobody gets the right to
-// for a while. Who answers anything about a file that such writes change calls it first. n is the
-// inode as of a moment at which the caller was not yet waiting for anything.
+// recallWrite waits until no other session holds a write delegation on the file, and suspends new
+// grants for a while. A handler must call it before it returns anything that write-back changes,
+// such as the file's length or chunks. n is the inode as read before the caller began to wait for
+// anything.
 func (l *leader) recallWrite(ctx context.Context, id dfs.InodeID, n *namespace.Inode) error {
 	_, err := l.awaitWriteRecall(ctx, id, n)
 	return err
 }
 
-// awaitWriteRecall is endBehind, and tells whether there was somebody to wait for: then the file may
-// have got chunks since n was read.
+// awaitWriteRecall is recallWrite, and also reports whether it had to wait. If so, the file may
+// have gained chunks since n was read.
 func (l *leader) awaitWriteRecall(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (waited bool, err error) {
 	r := l.beginWriteRecall(ctx, id, n)
 	if r == nil {
@@ -48,8 +50,8 @@ func (l *leader) awaitWriteRecall(ctx context.Context, id dfs.InodeID, n *namesp
 	return true, l.awaitDelegationEnd(ctx, r)
 }
 
-// awaitDelegationEnd returns when a right is over that is ending. A holder that is silent for too long is
-// given up.
+// awaitDelegationEnd waits until a recalled delegation has ended. It revokes the delegation if the
+// holder is unresponsive for too long.
 func (l *leader) awaitDelegationEnd(ctx context.Context, r *rights.Right) error {
 	return awaitOver(ctx, r.Over(), func(now time.Time) time.Duration {
 		again, silent := l.rights.Press(r, now)
@@ -60,8 +62,8 @@ func (l *leader) awaitDelegationEnd(ctx context.Context, r *rights.Right) error 
 	})
 }
 
-// recallAllWrites is endBehind for who is about to take away all chunks of a file: the right to write
-// it behind goes with them, so it ends before that also when it is the caller's own.
+// recallAllWrites is recallWrite for a caller that is about to drop all chunks of a file. The
+// delegation disappears with them, so it is recalled first even if the caller's session holds it.
 func (l *leader) recallAllWrites(ctx context.Context, id dfs.InodeID, n *namespace.Inode) error {
 	if err := l.recallWrite(ctx, id, n); err != nil {
 		return err
@@ -69,8 +71,8 @@ func (l *leader) recallAllWrites(ctx context.Context, id dfs.InodeID, n *namespa
 	return l.recallWrite(context.WithValue(ctx, depsKey{}, nil), id, n)
 }
 
-// beginWriteRecall is endBehind without the wait: it returns the right that is about to end, nil when
-// there is none.
+// beginWriteRecall is recallWrite without the wait. It returns the delegation that is being
+// recalled, or nil.
 func (l *leader) beginWriteRecall(ctx context.Context, id dfs.InodeID, n *namespace.Inode) *rights.Right {
 	d := depsOf(ctx)
 	var r *rights.Right
@@ -85,8 +87,8 @@ func (l *leader) beginWriteRecall(ctx context.Context, id dfs.InodeID, n *namesp
 	return l.rights.Inherit(rights.ID{Inode: id, Number: n.BehindAt}, n.BehindBy)
 }
 
-// revokeDelegation makes worthless what a silent holder has not finished and ends its right, however
-// long that takes.
+// revokeDelegation fences an unresponsive holder's unfinished changes and ends its delegation. It
+// retries until it succeeds or ctx ends.
 func (l *leader) revokeDelegation(ctx context.Context, r *rights.Right) {
 	l.log.Warn("a client that makes changes behind is silent: what it has not finished takes no effect", "inode", uint64(r.Inode), "session", uint64(r.Holder))
 	p := rpc.Backoff{First: 10 * time.Millisecond, Last: 500 * time.Millisecond}
@@ -108,7 +110,7 @@ func (l *leader) fenceDelegation(ctx context.Context, delegation *rights.Right) 
 	if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
 		return err
 	}
-	if n.IsDir() { // the state machine looks at the right
+	if n.IsDir() { // no fencing is needed: the state machine checks the delegation
 		open, err := l.commitIntents(ctx, delegation.Holder)
 		if err != nil {
 			return err
@@ -125,24 +127,25 @@ func (l *leader) fenceDelegation(ctx context.Context, delegation *rights.Right) 
 	return err
 }
 
-// writeGrant is a right that a call is about to grant.
+// writeGrant is a write delegation that a call is about to grant.
 type writeGrant struct {
 	l          *leader
 	id         dfs.InodeID
 	session    dfs.SessionID
-	delegation *rights.Right // nil: none, or one that there was already
-	number     dfs.Index     // of that
+	delegation *rights.Right // the new delegation; nil if there is none, or the session has one already
+	number     dfs.Index     // of the one that it has already
 }
 
-// beginWriteGrant begins to grant a session the right to write a file behind that it has open alone, if
-// it asked for that: stream is the number of its keep-alive stream. end follows.
+// beginWriteGrant starts to grant a write delegation to a session that has asked for one and is the
+// only one to have the file open. stream is the number of its keep-alive stream, or 0 if it has not
+// asked. The caller must call end on the result.
 func (l *leader) beginWriteGrant(id dfs.InodeID, session dfs.SessionID, stream uint64) writeGrant {
 	g := writeGrant{l: l, id: id, session: session}
 	if stream == 0 || session == 0 || l.sessions.soleWriter(id) != session || !l.replicas.Roomy(writeBackMinFree) {
 		return g
 	}
 	g.delegation, g.number = l.rights.Offer(id, session, time.Now())
-	// After that: who opens the file from here on finds the right.
+	// Check after the offer: a session that opens the file from now on finds the delegation.
 	if g.delegation != nil && (!l.sessions.onlyOpener(session, id) || !l.rights.OnStream(session, stream, time.Now())) {
 		l.rights.Granted(g.delegation, 0, time.Now())
 		g.delegation = nil
@@ -150,20 +153,21 @@ func (l *leader) beginWriteGrant(id dfs.InodeID, session dfs.SessionID, stream u
 	return g
 }
 
-// asked reports whether a command is to grant the right.
+// asked reports whether the caller must commit the grant with a command.
 func (g *writeGrant) asked() bool { return g.delegation != nil }
 
-// end returns the number of the right, 0 when there is none. ok is false when the call has failed.
+// end completes the grant and returns the delegation's number, or 0. ok is false if the call
+// failed.
 func (g *writeGrant) end(ok bool) dfs.Index {
 	number := dfs.Index(0)
 	if ok && (g.delegation != nil || g.number != 0) {
-		// What the state does not tell, the next reign would not know.
+		// Grant only what is in the state, or the next leader would not know of it.
 		if n, err := g.l.inode(g.id); err == nil && n.BehindBy == g.session {
 			number = n.BehindAt
 		}
 	}
 	if g.delegation == nil && number != g.number {
-		if ok { // its holder has emptied the file: it gets another once this one is over
+		if ok { // the holder has emptied the file; it gets a new delegation once this one has ended
 			g.l.rights.EndUntold(rights.ID{Inode: g.id, Number: g.number}, g.session)
 		}
 		return 0
@@ -179,14 +183,14 @@ func (g *writeGrant) end(ok bool) dfs.Index {
 	return number
 }
 
-// resume begins a keep-alive stream of a session that caches. dirty are the rights under which it
-// has changes under way, refused those of them that do not stand any more.
+// resume starts the keep-alive stream of a caching session. dirty lists the delegations under which
+// it has changes in flight, and refused those of them that are no longer valid.
 func (l *leader) resume(ctx context.Context, id dfs.SessionID, stream uint64, dirty []*dfsv1.BehindRight) (wake <-chan struct{}, refused []*dfsv1.BehindRight, err error) {
 	if len(dirty) > rights.MaxRights {
 		return nil, nil, dfserr.Errorf(dfserr.ErrTooBig, "session %d names %d files that it writes behind, the limit is %d", id, len(dirty), rights.MaxRights)
 	}
 	if len(dirty) > 0 {
-		// What the state says of them must be what a leader says.
+		// Confirm the leadership, so that the state is current.
 		if _, err := l.node.ReadBarrier(ctx); err != nil {
 			return nil, nil, err
 		}
@@ -199,8 +203,8 @@ func (l *leader) resume(ctx context.Context, id dfs.SessionID, stream uint64, di
 	if err != nil {
 		return nil, nil, err
 	}
-	// One may have been taken out of the state after that was read, and before the table knew that
-	// its holder is back.
+	// Check again: a delegation may have left the state after the first check, but before the table
+	// knew that its holder is back.
 	valid = slices.DeleteFunc(valid, func(r rights.ID) bool { return slices.Contains(others, r) })
 	_, late, err := l.validDelegations(id, valid)
 	if err != nil {
@@ -210,7 +214,8 @@ func (l *leader) resume(ctx context.Context, id dfs.SessionID, stream uint64, di
 	return wake, delegationsToProto(slices.Concat(gone, others, late)), nil
 }
 
-// validDelegations tells the rights that the state tells of, and a session has, from the others.
+// validDelegations splits list into the delegations that the state records for a session, and the
+// rest.
 func (l *leader) validDelegations(id dfs.SessionID, list []rights.ID) (valid, gone []rights.ID, err error) {
 	for _, r := range list {
 		n, err := l.inode(r.Inode)
@@ -242,12 +247,13 @@ func delegationsToProto(ids []rights.ID) []*dfsv1.BehindRight {
 	return list
 }
 
-// handleClosed takes back a handle, and with a session's last one for writing its right to write
-// behind.
+// handleClosed releases a handle. Closing a session's last write handle also ends its write
+// delegation.
 func (l *leader) handleClosed(session dfs.SessionID, id dfs.InodeID, write bool, name uint64) {
 	l.sessions.closeNamed(session, id, write, name)
 	for write {
-		// A session that opens the file again meanwhile, and is told of the right, keeps it.
+		// The session keeps the delegation if it reopens the file meanwhile and is granted it
+		// again.
 		told := l.rights.Told(id, session)
 		if told == 0 || l.sessions.writes(session, id) || l.rights.Closed(id, session, told, time.Now()) {
 			return

@@ -17,7 +17,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// delegationWorld has a file that the session w.session has the right to write behind.
+// delegationWorld has a file on which w.session holds a write delegation.
 type delegationWorld struct {
 	*world
 	l      *leader
@@ -45,7 +45,7 @@ func inDelegationBubble(t *testing.T, f func(t *testing.T, w *delegationWorld)) 
 	})
 }
 
-// grant asks for the right, and returns its number.
+// grant requests the delegation, and returns its number.
 func (w *delegationWorld) grant(stream uint64) uint64 {
 	w.t.Helper()
 	r, err := w.client.GetChunks(w.ctx(), &dfsv1.GetChunksRequest{Inode: w.ino, Count: 1, ForWrite: true, Session: uint64(w.holder), Behind: stream})
@@ -55,7 +55,7 @@ func (w *delegationWorld) grant(stream uint64) uint64 {
 	return r.GetBehind()
 }
 
-// resume begins a stream of the holder that names the rights.
+// resume starts a stream of the holder that lists the given delegations.
 func (w *delegationWorld) resume(stream uint64, named ...*dfsv1.BehindRight) (wake <-chan struct{}) {
 	w.t.Helper()
 	wake, refused, err := w.l.resume(w.ctx(), w.holder, stream, named)
@@ -65,12 +65,12 @@ func (w *delegationWorld) resume(stream uint64, named ...*dfsv1.BehindRight) (wa
 	return wake
 }
 
-// giveBack is the holder's word that nothing is under way.
+// giveBack returns the delegation, with nothing in flight.
 func (w *delegationWorld) giveBack() {
 	w.l.rights.Returned(w.holder, delegationIDs([]*dfsv1.BehindRight{w.right}), time.Now())
 }
 
-// heard is a word of the holder.
+// heard records a keep-alive message from the holder.
 func (w *delegationWorld) heard() {
 	w.t.Helper()
 	if _, err := w.l.rights.Heard(w.holder, 1, 0, true, time.Now()); err != nil {
@@ -78,7 +78,7 @@ func (w *delegationWorld) heard() {
 	}
 }
 
-// look has another look at the file, and returns a channel that is closed when he has his answer.
+// look has another session look at the file. The channel is closed when it has its reply.
 func (w *delegationWorld) look() <-chan struct{} {
 	seen := make(chan struct{})
 	go func() {
@@ -100,8 +100,8 @@ func over(ch <-chan struct{}) bool {
 	}
 }
 
-// A holder that comes back after a silence, and is told that its right stands, is not given up at
-// that moment: others wait for what it has on its way.
+// A holder that returns after a silence, and learns that its delegation is valid, is not fenced at
+// that moment: other sessions wait for its writes in flight.
 func TestDelegationHolderReturns(t *testing.T) {
 	inDelegationBubble(t, func(t *testing.T, w *delegationWorld) {
 		time.Sleep(dfs.CacheWait + time.Second)
@@ -118,7 +118,7 @@ func TestDelegationHolderReturns(t *testing.T) {
 	})
 }
 
-// A session that opens a file again while its close is taken in keeps the right that it is told of
+// A session that reopens a file while its close is processed keeps the delegation that it gets
 // then.
 func TestDelegationAcrossAReopening(t *testing.T) {
 	const session, ino = 1, 7
@@ -144,13 +144,13 @@ func TestDelegationAcrossAReopening(t *testing.T) {
 	}
 }
 
-// The right of a client that has died goes with the file, also when that had no name any more.
+// The delegation of a dead client ends with the file, even if the file was unlinked.
 func TestDelegationOfARemovedFile(t *testing.T) {
 	inDelegationBubble(t, func(t *testing.T, w *delegationWorld) {
 		if err := w.remove("f"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Minute) // its session is renewed no more
+		time.Sleep(time.Minute) // its session is no longer renewed
 		if w.exists(w.ino) {
 			t.Fatal("the file is still there")
 		}
@@ -160,7 +160,7 @@ func TestDelegationOfARemovedFile(t *testing.T) {
 	})
 }
 
-// sentOn notes what is sent on a stream.
+// sentOn records what is sent on a stream.
 type sentOn struct {
 	grpc.BidiStreamingServer[dfsv1.KeepAliveRequest, dfsv1.KeepAliveReply]
 	ends atomic.Int64
@@ -171,8 +171,7 @@ func (s *sentOn) Send(r *dfsv1.KeepAliveReply) error {
 	return nil
 }
 
-// That a right ends is told on the present stream of its holder, and not on one that it has given
-// up.
+// A recall goes to the holder's current stream, not to one that it has abandoned.
 func TestDelegationRecallUsesCurrentStream(t *testing.T) {
 	inDelegationBubble(t, func(t *testing.T, w *delegationWorld) {
 		var streams [2]sentOn
@@ -182,7 +181,7 @@ func TestDelegationRecallUsesCurrentStream(t *testing.T) {
 			wake := w.resume(stream)
 			senders[i].start(&streams[i], w.l, w.holder, stream)
 			senders[i].wake = wake
-			if i == 0 { // it finds a token, of something that has become void
+			if i == 0 { // it finds a stale wake-up signal
 				w.l.lease(w.holder, 1000, w.l.fsm.Applied())
 				w.l.rights.Recall(1000, 0, time.Now())
 			}
@@ -190,7 +189,7 @@ func TestDelegationRecallUsesCurrentStream(t *testing.T) {
 		w.right.Number = w.grant(3)
 		seen := w.look()
 		synctest.Wait()
-		for i := range senders { // the one of the older stream finds its token late
+		for i := range senders { // the older stream's sender finds its signal late
 			senders[i].run()
 			synctest.Wait()
 		}
@@ -205,8 +204,8 @@ func TestDelegationRecallUsesCurrentStream(t *testing.T) {
 	})
 }
 
-// Nobody gets the right for a while after another has asked about the file, also when that one has
-// waited for long.
+// No delegation is granted for a while after another session has asked about the file, even if that
+// session had to wait long.
 func TestDelegationPauseAfterAWait(t *testing.T) {
 	inDelegationBubble(t, func(t *testing.T, w *delegationWorld) {
 		seen := w.look()
@@ -232,8 +231,7 @@ func TestDelegationPauseAfterAWait(t *testing.T) {
 	})
 }
 
-// A holder that empties the file gives the right back before that, and may write the file behind
-// again at once.
+// A holder that empties the file returns its delegation first, and can get a new one immediately.
 func TestDelegationAfterOwnTruncation(t *testing.T) {
 	inDelegationBubble(t, func(t *testing.T, w *delegationWorld) {
 		emptied := make(chan struct{})
@@ -258,8 +256,8 @@ func TestDelegationAfterOwnTruncation(t *testing.T) {
 	})
 }
 
-// Who waits for what another has on its way does not keep that one from making a chunk, which it
-// may need when the file has been cut meanwhile.
+// A call that waits for the holder's writes does not keep the holder from adding a chunk, which it
+// may need if the file was truncated meanwhile.
 func TestDelegationNeedsAChunk(t *testing.T) {
 	inDelegationBubble(t, func(t *testing.T, w *delegationWorld) {
 		moved, err := w.l.ends.move(w.ctx(), dfs.InodeID(w.ino)) // a truncation that takes long
@@ -303,7 +301,7 @@ func TestDelegationNeedsAChunk(t *testing.T) {
 	})
 }
 
-// A stream whose first message comes after that of a later one takes nothing away.
+// A stream whose first message arrives after that of a later stream ends no delegation.
 func TestDelegationOutlivesALateStream(t *testing.T) {
 	inDelegationBubble(t, func(t *testing.T, w *delegationWorld) {
 		begin := func(number uint64) error {

@@ -12,22 +12,22 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// deps is what the answer to a call depends on. Safe for concurrent use.
+// deps records the commands and inodes that a call's reply depends on. The leader holds the reply
+// until no client's cache can contradict them. It is safe for concurrent use.
 type deps struct {
-	session dfs.SessionID // that makes the call; 0: not known
+	session dfs.SessionID // the caller's session; 0 if unknown
 
 	mu      sync.Mutex
 	indexes []dfs.Index   // guarded by mu: of commands
 	inodes  []dfs.InodeID // guarded by mu
 	views   []*fsm.View   // guarded by mu: closed when the call is over
 
-	refused []*dfsv1.BehindRight // guarded by mu: rights because of which commands were refused
+	refused []*dfsv1.BehindRight // guarded by mu: delegations that caused commands to be rejected
 }
 
 type depsKey struct{}
 
-// depsOf returns where a call notes what its answer depends on, nil when nobody waits for an
-// answer.
+// depsOf returns the deps of a call, or nil if no reply depends on the work.
 func depsOf(ctx context.Context) *deps {
 	d, _ := ctx.Value(depsKey{}).(*deps)
 	return d
@@ -57,8 +57,8 @@ func (d *deps) inode(id dfs.InodeID) {
 	}
 }
 
-// view notes what a view is asked: for rights to change names behind, and with track for leases
-// that may contradict the answer.
+// view registers a view. The view detects other sessions' directory delegations and, with track,
+// records the inodes that it reads, whose cache leases may contradict the reply.
 func (d *deps) view(v *fsm.View, track bool) {
 	if d == nil {
 		return
@@ -72,7 +72,7 @@ func (d *deps) view(v *fsm.View, track bool) {
 	d.mu.Unlock()
 }
 
-// addConflicts notes rights of others because of which a command was refused.
+// addConflicts records other sessions' delegations that caused a command to be rejected.
 func (d *deps) addConflicts(rights []*dfsv1.BehindRight) {
 	if d != nil && len(rights) > 0 {
 		d.mu.Lock()
@@ -81,7 +81,7 @@ func (d *deps) addConflicts(rights []*dfsv1.BehindRight) {
 	}
 }
 
-// conflicts returns the rights of others to change names behind that the call has met.
+// conflicts returns the directory delegations of other sessions that the call ran into.
 func (d *deps) conflicts() []*dfsv1.BehindRight {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -92,14 +92,14 @@ func (d *deps) conflicts() []*dfsv1.BehindRight {
 	return rights
 }
 
-// commands returns the commands.
+// commands returns the indexes of the commands that the call committed.
 func (d *deps) commands() []dfs.Index {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.indexes
 }
 
-// inodesRead returns the inodes.
+// inodesRead returns the inodes that the reply depends on.
 func (d *deps) inodesRead() []dfs.InodeID {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -110,7 +110,7 @@ func (d *deps) inodesRead() []dfs.InodeID {
 	return inodes
 }
 
-// awaitDeps returns when nobody may contradict an answer from memory any more.
+// awaitDeps waits until no client can contradict the reply from its cache.
 func (l *leader) awaitDeps(ctx context.Context, d *deps) error {
 	if err := l.awaitOldLeases(ctx, d); err != nil {
 		return err
@@ -121,8 +121,7 @@ func (l *leader) awaitDeps(ctx context.Context, d *deps) error {
 	return l.awaitRecalls(ctx, d.commands(), d.inodesRead())
 }
 
-// awaitRecalls returns when the recalls and truncations are over that concern some commands, by
-// index, and some inodes.
+// awaitRecalls waits for the recalls and truncations that concern the given commands and inodes.
 func (l *leader) awaitRecalls(ctx context.Context, commands []dfs.Index, inodes []dfs.InodeID) error {
 	for _, w := range l.rights.Waits(commands, inodes) {
 		if err := awaitOver(ctx, w.Over(), l.rights.Expire); err != nil {
@@ -132,8 +131,8 @@ func (l *leader) awaitRecalls(ctx context.Context, commands []dfs.Index, inodes 
 	return nil
 }
 
-// awaitOver returns when something is over. Meanwhile look is called, first at once and then each
-// time after as long as it says: it notices what time brings.
+// awaitOver waits until over is closed. Meanwhile it calls look to handle timeouts: once
+// immediately, and again after each delay that look returns.
 func awaitOver(ctx context.Context, over <-chan struct{}, look func(now time.Time) (again time.Duration)) error {
 	for {
 		if is, err := waitFor(ctx, over, look(time.Now())); is || err != nil {
@@ -142,7 +141,7 @@ func awaitOver(ctx context.Context, over <-chan struct{}, look func(now time.Tim
 	}
 }
 
-// waitFor waits until something is over, for at most d, and reports whether it is.
+// waitFor waits at most d for a channel, and reports whether it became ready.
 func waitFor(ctx context.Context, what <-chan struct{}, d time.Duration) (over bool, err error) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -156,8 +155,8 @@ func waitFor(ctx context.Context, what <-chan struct{}, d time.Duration) (over b
 	}
 }
 
-// changed tells the table of rights what a command has done. Raft's goroutine calls it before the
-// effect can be seen.
+// changed reports a command's effects to the rights table and the watchers. Raft's apply goroutine
+// calls it before the effects become visible.
 func (l *leader) changed(c fsm.Change) {
 	h := c.Header
 	change := rights.Change{
@@ -177,7 +176,7 @@ func (l *leader) changed(c fsm.Change) {
 	l.watchers.changed(c.Touched)
 }
 
-// waitOutOldLeases waits until the leases of earlier reigns have lapsed.
+// waitOutOldLeases waits until the cache leases of earlier terms have expired.
 func (l *leader) waitOutOldLeases(ctx context.Context) {
 	if over, err := waitFor(ctx, l.rights.Ready(), dfs.CacheWait); !over && err == nil {
 		l.rights.Outlasted()

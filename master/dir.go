@@ -30,9 +30,9 @@ import (
 //	lock       held while a process uses the directory
 //	log/       the Raft log and its snapshots
 //	state/     the materialised state, rebuilt from log/ when it is lost
-//	masters    where the masters are, if there are several
-//	restoring  the backup that the cluster is to go on from, until it does
-//	replaced   why nothing may start here any more
+//	masters    the addresses of the masters, if there are several
+//	restoring  the backup to restore, until the restore is finished
+//	replaced   why no master may start here again
 //	refused    why the other masters have refused this one at a new address
 const (
 	identityFile = "identity"
@@ -44,36 +44,35 @@ const (
 	replacedFile = "replaced"
 )
 
-// newDisk is what a file system may have at its root when it is new.
+// newDisk is the entry that a new file system may have at its root.
 const newDisk = "lost+found"
 
-// Versions of the layout above. A directory of the second one holds a backup that a cluster is to
-// go on from, and one of the third is to get a copy of another master's; each is of the first again
-// when that is done.
+// Versions of the layout above. A directory in restoringFormat holds a backup to restore, and one
+// in joiningFormat has yet to copy another master's data. Both return to dirFormat when that is
+// done.
 const (
 	dirFormat       = 1
 	restoringFormat = 2
 	joiningFormat   = 3
 )
 
-// identity says whose data a directory holds.
+// identity says which cluster and master a directory belongs to.
 type identity struct {
 	Format  int
 	Cluster dfs.ClusterID
 	Node    uint64
-	// Formatted says that a log with the cluster in it has been made, so that it must be there from
-	// now on.
+	// Formatted is set once the log holds the cluster. From then on a missing log is an error.
 	Formatted bool
-	// Anew says that the log and the state are to be removed, and copied from other masters.
+	// Anew means that the log and the state must be discarded and copied from other masters.
 	Anew bool
-	// Without are chunkservers that a restore is not to wait for.
+	// Without lists the chunkservers that a restore does not wait for.
 	Without []dfs.ServerID
 }
 
-// restoring reports whether the directory holds a backup that the cluster has yet to go on from.
+// restoring reports whether the directory holds a backup whose restore is not finished.
 func (i identity) restoring() bool { return i.Format == restoringFormat }
 
-// joining reports whether the directory has yet to get what other masters have.
+// joining reports whether the directory has yet to copy the other masters' data.
 func (i identity) joining() bool { return i.Format == joiningFormat }
 
 // dataDir is a locked data directory.
@@ -81,7 +80,7 @@ type dataDir struct {
 	path  string
 	lock  *os.File
 	ident identity
-	fresh bool // the identity was made by this call
+	fresh bool // openDir has just created the identity
 
 	marking     sync.Mutex // held by markFormatted
 	replaceOnce sync.Once  // for replaced
@@ -110,7 +109,7 @@ func openDir(path string, want dfs.ClusterID) (*dataDir, error) {
 	if err := d.loadIdentity(want); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
-	if !d.ident.restoring() { // a crash has left it, just when it was not needed any more
+	if !d.ident.restoring() { // a crash just after a restore may have left the backup
 		if err := os.Remove(filepath.Join(path, backupFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, errors.Join(fmt.Errorf("master data directory %s: %w", path, err), lock.Close())
 		}
@@ -152,21 +151,21 @@ func (d *dataDir) loadIdentity(want dfs.ClusterID) error {
 	return nil
 }
 
-// replaced notes why this directory must not be used any more, and says it with the way out.
+// replaced retires a directory that a later master has superseded. The error includes advice.
 func (d *dataDir) replaced(why error) error {
 	return d.retire(fmt.Sprintf("is an old copy, or a later master has taken its place: %s\nUse the later one. If that is lost: 'dfs admin restore' of its latest backup; "+
 		"without one, of what 'dfs admin salvage' makes of this directory", dfserr.Words(why)))
 }
 
-// foundedByMistake is replaced for the directory of a cluster that should not have been founded. By the
-// time that somebody does what it says, a disk may be mounted there: a directory that is moved away
-// is still there.
+// foundedByMistake retires the directory of a cluster that should not have been created. Its advice
+// is to move the directory, not to delete it: by the time an operator follows it, the real disk may
+// be mounted there.
 func (d *dataDir) foundedByMistake(why error) error {
 	return d.retire(fmt.Sprintf("had nothing in it, and %s\nIs its disk not mounted? Mount it, and start again. If the data of that cluster's master are lost: move the directory away, "+
 		"and 'dfs admin restore' the latest backup. If this is to be another cluster's master: correct the address of the master for that chunkserver, and begin in another directory", dfserr.Words(why)))
 }
 
-// retire notes why no master may start here any more, and returns it as an error.
+// retire records why no master may start in this directory again, and returns that as an error.
 func (d *dataDir) retire(why string) error {
 	return errors.Join(d.refuseRetired(why), writeFileDurably(d.path, replacedFile, []byte(why+"\n")))
 }
@@ -175,15 +174,15 @@ func (d *dataDir) refuseRetired(why string) error {
 	return fmt.Errorf("master data directory %s %s", d.path, strings.TrimSpace(why))
 }
 
-// checkExisting refuses a directory without a master's data, and makes nothing there.
+// checkExisting rejects a directory without a master's data. It creates nothing there.
 func checkExisting(path string) error {
 	_, err := os.Stat(filepath.Join(path, identityFile))
-	if errors.Is(err, fs.ErrPermission) { // as a mount point that root has made with a strict umask
+	if errors.Is(err, fs.ErrPermission) { // for example, a mount point that root created with a strict umask
 		return fmt.Errorf("the disk with the master's data is not mounted, as it seems: %s cannot be read by the master's user. Mount it, and start again. "+
 			"If it is mounted, give the directory to that user, with chown", path)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		return nil // what else is wrong is said by who opens it
+		return nil // openDir reports any other problem
 	}
 	if err := checkEmpty(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -192,8 +191,8 @@ func checkExisting(path string) error {
 		"Only if that disk is lost: where other masters work, 'dfs admin masters remove' this one, and have it join anew; else 'dfs admin restore' puts the latest backup there", path)
 }
 
-// checkEmpty refuses, before anything is made in it, a directory without an identity file that
-// holds something.
+// checkEmpty rejects a directory that has content but no identity file. It runs before anything is
+// created there.
 func checkEmpty(path string) error {
 	entries, err := os.ReadDir(path)
 	if err != nil {
@@ -225,8 +224,8 @@ func (d *dataDir) makeIdentity(want dfs.ClusterID) error {
 	return nil
 }
 
-// ClusterIn returns the cluster whose data a master's directory has, an error that wraps
-// fs.ErrNotExist when it has none.
+// ClusterIn returns the cluster that a master's data directory belongs to. The error wraps
+// fs.ErrNotExist if the directory has no data.
 func ClusterIn(path string) (dfs.ClusterID, error) {
 	text, err := os.ReadFile(filepath.Join(path, identityFile))
 	if err != nil {
@@ -236,14 +235,15 @@ func ClusterIn(path string) (dfs.ClusterID, error) {
 	return i.Cluster, err
 }
 
-// Join lays out an empty directory for another master of a cluster, with an id of its own; 0: any.
+// Join prepares an empty directory for an additional master of a cluster. An id of 0 picks a random
+// one.
 func Join(path string, cluster dfs.ClusterID, id uint64) error {
 	d, err := openDir(path, cluster)
 	if err != nil {
 		return err
 	}
 	if !d.fresh {
-		if d.ident.joining() && d.ident.Node == id { // it has been done before
+		if d.ident.joining() && d.ident.Node == id { // a repeated call
 			return d.close()
 		}
 		return errors.Join(dfserr.Errorf(dfserr.ErrNotEmpty, "master data directory %s", path), d.close())
@@ -252,7 +252,7 @@ func Join(path string, cluster dfs.ClusterID, id uint64) error {
 	return errors.Join(writeFileDurably(path, identityFile, d.ident.encode()), d.close())
 }
 
-// markFormatted notes in the identity file that the log holds the cluster.
+// markFormatted records in the identity file that the log holds the cluster.
 func (d *dataDir) markFormatted() error {
 	d.marking.Lock()
 	defer d.marking.Unlock()
@@ -264,18 +264,18 @@ func (d *dataDir) markFormatted() error {
 	if err := writeFileDurably(d.path, identityFile, next.encode()); err != nil {
 		return fmt.Errorf("master data directory %s: %w", d.path, err)
 	}
-	d.ident.Format, d.ident.Formatted = next.Format, true // and nothing else: calls read the rest meanwhile
+	d.ident.Format, d.ident.Formatted = next.Format, true // only these fields: calls read the others concurrently
 	return nil
 }
 
-// markResync has the next start remove what is here, and copy it from other masters. It has another
-// id then: the first entries that it gets may name the old one as the only voter.
+// markResync makes the next start discard the data and copy it from other masters. The master gets
+// a new id, because the first entries that it receives may name the old id as the only voter.
 func (d *dataDir) markResync() error {
 	next := identity{Format: joiningFormat, Cluster: d.ident.Cluster, Node: randomID(), Anew: true}
 	return writeFileDurably(d.path, identityFile, next.encode())
 }
 
-// emptied notes that nothing is here any more.
+// emptied records that the data has been discarded.
 func (d *dataDir) emptied() error {
 	next := d.ident
 	next.Anew = false
@@ -286,7 +286,7 @@ func (d *dataDir) emptied() error {
 	return nil
 }
 
-// restored notes that the log begins with what the backup has become, and removes the backup.
+// restored records that the log now starts with the restored state, and removes the backup.
 func (d *dataDir) restored() error {
 	next := identity{Format: dirFormat, Cluster: d.ident.Cluster, Node: d.ident.Node, Formatted: true}
 	if err := writeFileDurably(d.path, identityFile, next.encode()); err != nil {
@@ -304,7 +304,7 @@ const maxIdentity = 4096
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// encode returns the file's text; its last line is the CRC of what stands above it.
+// encode returns the file's text. Its last line is the CRC of the preceding lines.
 func (i identity) encode() []byte {
 	body := fmt.Sprintf("dfs master\nformat %d\ncluster %s\nnode %016x\nformatted %t\n", i.Format, i.Cluster, i.Node, i.Formatted)
 	if i.Anew {
@@ -316,8 +316,8 @@ func (i identity) encode() []byte {
 	return fmt.Appendf([]byte(body), "crc %08x\n", crc32.Checksum([]byte(body), castagnoli))
 }
 
-// parseIdentity reads what encode wrote. The format is judged before the rest, so that a newer
-// layout is named as such.
+// parseIdentity parses the output of encode. It reports a newer layout as ErrFormat, not as
+// corruption.
 func parseIdentity(text []byte) (identity, error) {
 	var i identity
 	if len(text) > maxIdentity {
@@ -361,7 +361,7 @@ func parseIdentity(text []byte) (identity, error) {
 	return i, nil
 }
 
-// writeFileDurably replaces dir/name as a whole: after a crash it holds the old or the new bytes.
+// writeFileDurably replaces dir/name atomically: after a crash it holds the old or the new bytes.
 func writeFileDurably(dir, name string, data []byte) error {
 	tmp := filepath.Join(dir, name+".tmp")
 	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -385,7 +385,7 @@ func writeFileDurably(dir, name string, data []byte) error {
 	return errors.Join(parent.Sync(), parent.Close())
 }
 
-// randomID draws a non-zero 64-bit number.
+// randomID returns a random non-zero number.
 func randomID() uint64 {
 	for {
 		var b [8]byte

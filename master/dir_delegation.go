@@ -16,18 +16,18 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Names changed behind (docs/adr/0027-names-behind.md). A session that alone uses a directory may
-// have the right to make files in it, and to rename, link and remove them, by itself, and tell the
-// master afterwards. The right is in the directory's inode. Whatever of another session comes
-// across it there, reading or changing, is refused by the state machine, waits here until the
-// holder has told everything and given the right back, and begins anew. A holder that is silent for
-// as long as its cache is trusted loses it: once the right is out of the state, what it tells later
-// is refused.
+// Directory delegations (docs/adr/0027-names-behind.md). A session that is the only user of a
+// directory may get a delegation on it. It then creates, renames, links and removes files there
+// locally, and sends the changes to the master later. The delegation is stored in the directory's
+// inode. The state machine rejects another session's read or change that runs into it. That call
+// waits here until the holder has committed its changes and returned the delegation, and then
+// starts again. A holder that stays unresponsive for as long as it may trust its cache loses the
+// delegation. Once the delegation is out of the state, the holder's later changes are rejected.
 
-// offerDirDelegation decides whether a command may grant the right on a directory that it asks for: not
-// while others take an interest in the directory, or space is short. Others get no lease on it, and
-// so not its name, until the command is applied: that is proposed with the context returned, and
-// then done is called.
+// offerDirDelegation decides whether a command may grant the directory delegation that it requests.
+// It may not while other sessions use the directory or space is short. Until the command is
+// applied, other sessions get no lease on the directory and so cannot cache its name. The caller
+// proposes the command with the returned context and then calls done.
 func (l *leader) offerDirDelegation(ctx context.Context, h *dfsv1.MutationHeader, dir dfs.InodeID) (_ context.Context, done func()) {
 	id, now := dfs.SessionID(h.GetSession()), time.Now()
 	if !h.GetNames() {
@@ -43,12 +43,12 @@ func (l *leader) offerDirDelegation(ctx context.Context, h *dfsv1.MutationHeader
 	return ctx, func() { cancel(); release() }
 }
 
-// onlyUser reports whether no session but one takes an interest in a directory.
+// onlyUser reports whether no other session uses or wants a directory.
 func (l *leader) onlyUser(id dfs.SessionID, dir dfs.InodeID, now time.Time) bool {
 	return !l.rights.OthersKnow(dir, id, now) && !l.rights.OthersWant(dir, id, now)
 }
 
-// checkFiles bounds the files of which a session wants to know whether others use them.
+// checkFiles bounds the list of files whose use by other sessions a session asks about.
 func checkFiles(files []uint64) error {
 	if len(files) > dfs.FilesAsked {
 		return dfserr.Errorf(dfserr.ErrTooBig, "a question about %d files, the limit is %d", len(files), dfs.FilesAsked)
@@ -56,14 +56,14 @@ func checkFiles(files []uint64) error {
 	return nil
 }
 
-// unused returns those files that no other session has open, or can answer for from memory. While
-// the session that asks has the right to change names in their directory, nobody else comes to know
-// one that has no other name.
+// unused returns the files that no other session has open or cached. While the asking session holds
+// the delegation on their directory, no other session can reach such a file unless it has another
+// name.
 func (l *leader) unused(session dfs.SessionID, files []uint64) (list []uint64) {
 	now := time.Now()
 	for _, f := range files {
-		// In this order: who has opened a file under a lease tells of that before the lease has
-		// ended.
+		// The order matters: a session that opened a file under a lease reports the handle before
+		// the lease ends.
 		if id := dfs.InodeID(f); l.rights.Unshared(id, session, now) {
 			if others, known := l.sessions.othersOpen(session, id); known && others.zero() {
 				list = append(list, f)
@@ -73,7 +73,8 @@ func (l *leader) unused(session dfs.SessionID, files []uint64) (list []uint64) {
 	return list
 }
 
-// recallDirDelegations returns when the rights have ended that a call has met.
+// recallDirDelegations recalls the delegations that a call ran into, and waits until they have
+// ended.
 func (l *leader) recallDirDelegations(ctx context.Context, d *deps) error {
 	ending := map[dfs.InodeID]*rights.Right{}
 	var over []*dfsv1.BehindRight
@@ -98,7 +99,7 @@ func (l *leader) recallDirDelegations(ctx context.Context, d *deps) error {
 			return err
 		}
 	}
-	for part := range slices.Chunk(over, delegationsPerCommand) { // a listing may have met thousands
+	for part := range slices.Chunk(over, delegationsPerCommand) { // a listing may have run into thousands
 		if _, err := l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_EndNames{EndNames: &dfsv1.EndNamesCommand{Rights: part}}}); err != nil {
 			return err
 		}
@@ -106,7 +107,7 @@ func (l *leader) recallDirDelegations(ctx context.Context, d *deps) error {
 	return nil
 }
 
-// delegationsPerCommand is how many rights one command ends.
+// delegationsPerCommand is the most delegations that one command ends.
 const delegationsPerCommand = 1024
 
 // checkNameChanges bounds what goes into the log.
@@ -117,7 +118,7 @@ func checkNameChanges(r *dfsv1.ChangeNamesRequest) error {
 	return checkChanges(r)
 }
 
-// maxChange bounds one change of names, in bytes: all that it may hold, and room for more.
+// maxChange bounds one write-back change, in bytes. It exceeds the largest valid one.
 const maxChange = 64 * dfs.KiB
 
 func checkChanges(r *dfsv1.ChangeNamesRequest) error {
@@ -148,8 +149,8 @@ func checkChanges(r *dfsv1.ChangeNamesRequest) error {
 	return nil
 }
 
-// changeNames takes what a session has changed by itself. Also on a disk that is nearly full: its
-// programs have been told that it is done.
+// changeNames commits a session's write-back changes. It does so even on a nearly full disk,
+// because the client has already reported success to its programs.
 func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (*dfsv1.ChangeNamesReply, error) {
 	if err := checkNameChanges(r); err != nil {
 		return nil, err
@@ -211,7 +212,7 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 		}
 		if !l.lease(session, id, index) {
 			reply.Unleased = append(reply.Unleased, c.GetInode())
-			if c.GetCreate().GetMode()&namespace.TypeMask == namespace.TypeDir { // no recall will tell of its name
+			if c.GetCreate().GetMode()&namespace.TypeMask == namespace.TypeDir { // no recall will reveal that the session caches its name
 				l.rights.Keeps(session, id, time.Now())
 			}
 		}
@@ -220,8 +221,8 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 	return reply, nil
 }
 
-// placeCreated chooses the places of the first chunk of a file that is to have one. Without
-// chunkservers the file is made all the same; the client finds out when it asks for the chunk.
+// placeCreated chooses the replicas for the first chunk of a new file that wants one. Without
+// chunkservers the file is still created, and the client gets the error when it asks for the chunk.
 func (l *leader) placeCreated(c *dfsv1.NameChange) {
 	r := c.GetCreate()
 	c.Placement = nil
@@ -234,7 +235,7 @@ func (l *leader) placeCreated(c *dfsv1.NameChange) {
 	}
 }
 
-// createdChunk completes what a session is told of the first chunk of a file that it has made, and has
+// createdChunk builds the reply about the first chunk of a file that a session has created and has
 // open.
 func (l *leader) createdChunk(ctx context.Context, session dfs.SessionID, id dfs.InodeID, config *dfsv1.ChunkConfig, delegate bool) *dfsv1.MadeChunk {
 	made := &dfsv1.MadeChunk{Chunk: config}
@@ -251,8 +252,8 @@ func (l *leader) createdChunk(ctx context.Context, session dfs.SessionID, id dfs
 	return made
 }
 
-// openCreated counts the handle for writing with which a file was made, and which may have been
-// closed, and the file removed, since.
+// openCreated counts the write handle with which a file was created. The client may since have
+// closed the handle and removed the file.
 func (l *leader) openCreated(ctx context.Context, session dfs.SessionID, id dfs.InodeID, handle uint64, made bool, since uint64) error {
 	err := l.sessions.openNamed(session, id, true, handle)
 	if err == nil {

@@ -27,7 +27,7 @@ func (s *fakeServer) count() int64 {
 	return int64(len(s.replicas))
 }
 
-// holdCopies has copies to the server wait for a channel to be closed; nil: they do not.
+// holdCopies blocks copies to the server until a channel is closed. Nil unblocks them.
 func (s *fakeServer) holdCopies(until chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -62,7 +62,7 @@ func (w *world) whole(inodes []uint64, length int64) {
 	}
 }
 
-// files makes so many files of one chunk.
+// files creates n files of one chunk.
 func (w *world) files(n int, length int64) (inodes []uint64) {
 	w.t.Helper()
 	for range n {

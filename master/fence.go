@@ -12,11 +12,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What a client has sent to chunkservers under a lock may arrive when another has the lock. So the
-// master fences the file before it lets the lock go (docs/adr/0015-locks.md).
+// A write that a client sent under a lock may reach a chunkserver after another client has the
+// lock. The master therefore fences the file before it releases the lock (docs/adr/0015-locks.md).
 
-// fenceLocked sees to it that nothing takes effect any more that a session has sent to files that
-// it has locks on, unless it asks the master again.
+// fenceLocked fences every file on which a session holds locks. The session's writes to them have
+// no effect afterwards, unless it asks the master again.
 func (l *leader) fenceLocked(ctx context.Context, session dfs.SessionID) error {
 	if planted.Bug("a lock passes on unfenced") {
 		return nil
@@ -46,16 +46,15 @@ func (l *leader) fenceLocked(ctx context.Context, session dfs.SessionID) error {
 	return g.Wait()
 }
 
-// fenceWrites sees to it that no write to a file takes effect any more that was sent under what
-// anybody knows of its chunks now. Unlike fenceFile it does not wait for chunkservers that are
-// away.
+// fenceWrites ensures that no write takes effect that was sent under the current versions of a
+// file's chunks. Unlike fenceFile, it does not wait for chunkservers that are away.
 func (l *leader) fenceWrites(ctx context.Context, id dfs.InodeID) error {
 	n, err := l.inode(id)
 	if errors.Is(err, dfserr.ErrStaleInode) || err == nil && n.Chunks == 0 {
-		return nil // what is in the inode is written by commands of a session
+		return nil // inline data is written by commands, which need a live session
 	}
 	if err == nil {
-		// For the chunks that are not in use, whose primaries ask before they take a write.
+		// This covers the idle chunks, whose primaries ask the master before they accept a write.
 		_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_FenceFile{FenceFile: &dfsv1.FenceFileCommand{Inode: uint64(id)}}})
 	}
 	if errors.Is(err, dfserr.ErrStaleInode) {
@@ -67,13 +66,13 @@ func (l *leader) fenceWrites(ctx context.Context, id dfs.InodeID) error {
 	return l.retireFenced(ctx, id)
 }
 
-// retireFenced is the second half of fenceWrites, for a file that a command has just fenced: the
-// chunks that are in use get new versions.
+// retireFenced is the second half of fenceWrites, for a file that a command has just fenced. It
+// gives new versions to the chunks that are in use.
 func (l *leader) retireFenced(ctx context.Context, id dfs.InodeID) error {
 	if n, err := l.inode(id); errors.Is(err, dfserr.ErrStaleInode) || err == nil && n.Chunks == 0 {
 		return nil
 	}
-	if err := l.replicas.OutlastFormer(ctx); err != nil { // until then it is not known which are in use
+	if err := l.replicas.OutlastFormer(ctx); err != nil { // until then the chunks in use are not known
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)

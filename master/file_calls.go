@@ -12,8 +12,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Calls about a file's bytes: where they are, and how many. They name the inode; permission was
-// checked when it was opened.
+// Calls about the location and length of a file's data. They name the inode; permissions were
+// checked when the file was opened.
 
 func (l *leader) closeHandle(_ context.Context, r *dfsv1.CloseRequest) (*dfsv1.CloseReply, error) {
 	l.handleClosed(dfs.SessionID(r.GetSession()), dfs.InodeID(r.GetInode()), r.GetWrite(), r.GetHandle())
@@ -45,7 +45,7 @@ func (l *leader) getChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfs
 	if r.GetFirst() < 0 || r.GetFirst() > dfs.MaxFileLength/dfs.MinChunkSize {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunks of inode %d from %d", id, r.GetFirst())
 	}
-	// Also when the caller wants no length: it may use for a while what it is told here.
+	// Recall even if the caller wants no length, because it may cache the locations for a while.
 	if n, err := l.inode(id); err == nil {
 		if err := l.recallWrite(ctx, id, &n); err != nil {
 			return nil, err
@@ -61,7 +61,7 @@ func (l *leader) getChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfs
 		}
 		return reply, err
 	}
-	if r.GetLast() { // to append there
+	if r.GetLast() { // the caller wants to append
 		if err := l.trimTail(ctx, id); err != nil {
 			return nil, err
 		}
@@ -74,8 +74,8 @@ func (l *leader) getChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (*dfs
 	return l.getChunksToWrite(ctx, r, id)
 }
 
-// getChunksToWrite is getChunks for a caller that is going to write, while nobody settles the tail.
-// It needs no exact length, and asking the primary for it would delay every write.
+// getChunksToWrite is getChunks for a writer. The caller has blocked the finalizing of the tail
+// (beginUse). A writer needs no exact length, and asking the primary would delay every write.
 func (l *leader) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksRequest, id dfs.InodeID) (*dfsv1.GetChunksReply, error) {
 	session := dfs.SessionID(r.GetSession())
 	reply, opened, err := l.readChunks(ctx, r)
@@ -88,7 +88,8 @@ func (l *leader) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksRequest
 		defer grant.end(false)
 	}
 	if !opened || grant.asked() {
-		// The answer must not be used before the tail is open, and may have changed by then.
+		// The tail must be open before the client uses the reply, and the chunks may change until
+		// then.
 		if err = l.openTail(ctx, id, grant.asked(), session); err == nil {
 			reply, _, err = l.readChunks(ctx, r)
 		}
@@ -107,8 +108,8 @@ func (l *leader) getChunksToWrite(ctx context.Context, r *dfsv1.GetChunksRequest
 	return reply, nil
 }
 
-// readChunks reads what getChunks answers, but for addresses and an exact length. opened is false
-// when the tail must be opened first.
+// readChunks builds the reply of getChunks, without addresses and the exact length. opened is false
+// if the tail must be opened first.
 func (l *leader) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (reply *dfsv1.GetChunksReply, opened bool, err error) {
 	v, err := l.read(ctx, r.GetMinIndex())
 	if err != nil {
@@ -133,13 +134,13 @@ func (l *leader) readChunks(ctx context.Context, r *dfsv1.GetChunksRequest) (rep
 		return reply, true, err
 	}
 	reply.Chunks, err = v.FileConfigs(id, first, int(count))
-	// Also for a chunk in the middle: that the tail is not open means that nobody may write to the
-	// file.
+	// This applies to any chunk, not only the last: while the tail is not open, no client may write
+	// to the file.
 	return reply, n.TailOpen || !r.GetForWrite() || len(reply.GetChunks()) == 0, err
 }
 
-// openTail commits that the file's length lives with its last chunk's primary, and with behind that
-// a session has the right to write it behind.
+// openTail commits that the primary of the last chunk now knows the file's length. With delegate it
+// also commits a write delegation for the session.
 func (l *leader) openTail(ctx context.Context, id dfs.InodeID, delegate bool, session dfs.SessionID) error {
 	cmd := &dfsv1.OpenTailCommand{Inode: uint64(id)}
 	if delegate {
@@ -191,7 +192,7 @@ func (l *leader) addChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv1
 		}
 	}
 	if !exists && r.GetIndex() >= n.Chunks {
-		// The file will end elsewhere, perhaps also when the caller gives up.
+		// The file's end is about to move, even if the caller gives up.
 		done, err := l.ends.move(ctx, id)
 		if err != nil {
 			return nil, err
@@ -217,7 +218,7 @@ func (l *leader) addChunk(ctx context.Context, r *dfsv1.AddChunkRequest) (*dfsv1
 		return nil, dfserr.Errorf(dfserr.ErrStaleInode, "chunk %d of inode %d", r.GetIndex(), id)
 	}
 	if !res.GetAttr().GetTailOpen() || grant.asked() && r.GetBehind() == 0 {
-		// It was there already, or is in the middle, and the length had been settled.
+		// The length was finalized, and the chunk existed already or is not the last one.
 		if err := l.openTail(ctx, id, grant.asked(), session); err != nil {
 			return nil, err
 		}
@@ -252,14 +253,14 @@ func (l *leader) commitLength(ctx context.Context, r *dfsv1.CommitLengthRequest)
 	if r.GetClosing() {
 		done, ok := l.sessions.beginClosingBy(session, id)
 		if ok {
-			// Also when the caller gives up: the command may settle the tail all the same, and
-			// until it has nobody else may be told where to write.
+			// Continue even if the caller gives up: the command may still finalize the tail, and no
+			// other session may get write locations until it has.
 			var release func()
 			ctx, release = l.termContext(ctx)
 			defer release()
 			defer done()
 		} else {
-			r.Closing = false // others write on, and the last of them settles the tail
+			r.Closing = false // other writers remain, and the last of them finalizes the tail
 		}
 	}
 	res, err := l.proposeUnnaming(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_CommitLength{CommitLength: r}})
@@ -277,8 +278,8 @@ func (l *leader) commitLength(ctx context.Context, r *dfsv1.CommitLengthRequest)
 	if r.GetRelease() {
 		l.handleClosed(session, id, true, r.GetHandle())
 	}
-	// The caller knows how much it has written; an exact length would cost a question to the
-	// primary per fsync.
+	// The caller knows how much it has written. An exact length would cost a call to the primary
+	// per fsync.
 	return &dfsv1.AttrReply{Attr: res.GetAttr(), Index: res.GetIndex()}, nil
 }
 

@@ -14,12 +14,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Where files end, as far as chunkservers must be told: appends go there, and what lies beyond is
-// not read.
+// Chunkservers must know where a file ends, because appends go there and bytes beyond it are not
+// read.
 
-// fileEnds knows whose end is about to move to where the primary of the last chunk cannot see it:
-// beyond that chunk, or in it without a write. Meanwhile no primary gets leave to append to the
-// file.
+// fileEnds tracks the files whose end is about to move in a way that the primary of the last chunk
+// cannot see: beyond that chunk, or within it without a write. Meanwhile no primary is allowed to
+// append to the file.
 type fileEnds struct {
 	locks keyed.Locks[dfs.InodeID]
 
@@ -27,8 +27,8 @@ type fileEnds struct {
 	moving map[dfs.InodeID]struct{} // guarded by mu
 }
 
-// move begins to move the end of a file, once nobody else does; done ends that. The caller reads
-// the inode in between, has the primary of the last chunk hold its appends (holdTail), and commits.
+// move takes the file's lock and marks its end as moving until done is called. In between, the
+// caller reads the inode, stops appends at the last chunk's primary (holdTail), and commits.
 func (e *fileEnds) move(ctx context.Context, id dfs.InodeID) (done func(), err error) {
 	unlock, err := e.locks.Lock(ctx, id)
 	if err != nil {
@@ -55,8 +55,8 @@ func (e *fileEnds) moves(id dfs.InodeID) bool {
 	return ok
 }
 
-// holdTail returns the exact length of a file, 0 when its tail is not open, and sees to it that no
-// append is taken before the primary has asked again.
+// holdTail returns the exact length of a file, or 0 if its tail is not open. It ensures that the
+// primary accepts no append before it has asked the master again.
 func (l *leader) holdTail(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (int64, error) {
 	for range 16 {
 		length, err := int64(0), error(nil)
@@ -77,8 +77,9 @@ func (l *leader) holdTail(ctx context.Context, id dfs.InodeID, n *namespace.Inod
 	return 0, dfserr.Errorf(dfserr.ErrBusy, "inode %d keeps changing", id)
 }
 
-// holdClosedTail is holdTail for a file whose tail is not open, but may be any moment: a primary
-// that still has the lease, from before the last writer closed, takes appends at once.
+// holdClosedTail is holdTail for a file whose tail is not open but may open at any moment. A
+// primary that still has its lease from before the last writer closed would accept appends
+// immediately.
 func (l *leader) holdClosedTail(ctx context.Context, id dfs.InodeID, n *namespace.Inode) error {
 	if n.Chunks == 0 {
 		return nil
@@ -97,13 +98,14 @@ func (l *leader) holdClosedTail(ctx context.Context, id dfs.InodeID, n *namespac
 	return err
 }
 
-// trimDelay is how long an append waits for the first write to a chunk further on. Without it a
-// writer with a slow network could find its chunks gone again and again.
+// trimDelay is how long an append waits for the first write to an empty last chunk. Without it, a
+// writer on a slow network could lose its new chunks repeatedly.
 const trimDelay = 200 * time.Millisecond
 
-// trimTail deletes the last chunks of a file as long as they are empty and the file does not reach
-// them: who made them has not written yet, or never will. Others are to append to where the file
-// ends. Who writes there after all finds the chunk gone, as after a truncation, and makes it again.
+// trimTail deletes trailing chunks that are empty and beyond the file's length, so that other
+// clients append at the real end. The client that created such a chunk has not written to it yet,
+// or has died. If it writes later, it finds the chunk gone, as after a truncation, and re-creates
+// it.
 func (l *leader) trimTail(ctx context.Context, id dfs.InodeID) error {
 	begunAt := time.Now()
 	for {
@@ -138,9 +140,9 @@ func (l *leader) dropEmpty(ctx context.Context, id dfs.InodeID, chunk dfs.ChunkI
 	})
 }
 
-// ifEmpty commits what is to become of a file's last chunk if that is empty; chunk 0: it has none.
-// From before that is found out until nobody can read the chunk any more, nobody is told where to
-// write.
+// ifEmpty commits the command from then if the file's last chunk is empty. Chunk 0 means that the
+// file has none. No client gets write locations from before the check until the chunk can no longer
+// be read.
 func (l *leader) ifEmpty(ctx context.Context, id dfs.InodeID, chunk dfs.ChunkID, then func(version dfs.Version) *dfsv1.Command) error {
 	moved, err := l.ends.move(ctx, id)
 	if err != nil {
@@ -166,11 +168,11 @@ func (l *leader) ifEmpty(ctx context.Context, id dfs.InodeID, chunk dfs.ChunkID,
 	return err
 }
 
-// appendsAt returns the least offset at which an append may go in a chunk, or that none may go
-// there because the file does not end in it. Below 0 the file is not known to reach the chunk, and
-// none may go there while that is empty.
+// appendsAt returns the lowest offset in a chunk at which an append may go, or none if the file
+// does not end in that chunk. A negative offset means that the file is not known to reach the
+// chunk, and forbids appends while the chunk is empty.
 func (l *leader) appendsAt(r *chunks.Record) (from int64, none bool, err error) {
-	// In this order: an end that has moved by the time of the first look shows in the second.
+	// The order matters: a move that has finished before this check is visible in the inode.
 	if l.ends.moves(r.Inode) {
 		return 0, true, nil
 	}

@@ -18,8 +18,8 @@ func (w *world) forget(s *fakeServer) string {
 	return r.GetRefusal()
 }
 
-// After chunkservers were replaced, a master that starts waits for those that are gone for good,
-// unless it was told to forget them.
+// After chunkservers were replaced, a starting master waits for the lost ones unless they have been
+// forgotten.
 func TestForgottenServersAreNotWaitedFor(t *testing.T) {
 	for _, forget := range []bool{false, true} {
 		t.Run(fmt.Sprintf("forgotten: %t", forget), func(t *testing.T) {

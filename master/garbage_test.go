@@ -8,8 +8,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A deletion that a wrong clock has dated a year ahead is carried out like any other, and holds up
-// none.
+// A deletion that a wrong clock has dated a year ahead is executed like any other, and delays no
+// other.
 func TestDeletionDatedAhead(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -44,7 +44,8 @@ func TestDeletionDatedAhead(t *testing.T) {
 	}, func(c *Config) { c.GarbageGrace = time.Minute })
 }
 
-// While a server is away, the others are not asked again and again to delete what it has, too.
+// While a server is away, the others are not asked repeatedly to delete the chunks that it also
+// has.
 func TestDeletionsWaitForOneServer(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)

@@ -14,7 +14,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// gateways are those that have called of late, so that users can be told where one is.
+// gateways tracks the gateways that have called recently, so that users can be given their
+// addresses.
 type gateways struct {
 	mu   sync.Mutex
 	seen map[string]seenGateway // guarded by mu: by address and limits
@@ -45,8 +46,8 @@ func (g *gateways) record(address string, may auth.Users) {
 	}
 }
 
-// serving returns the addresses of the gateways that may ask by a key, first those that allow
-// most: a link goes to the first, and is worth all that its user may.
+// serving returns the addresses of the gateways that can serve a key, least restricted first. A
+// sign-in link points to the first one, and should allow as much as its user may do.
 func (g *gateways) serving(k key) (addresses []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -66,10 +67,12 @@ func (g *gateways) serving(k key) (addresses []string) {
 	return addresses
 }
 
-// gatewayReconnectTime is how long gateways take to call a new leader: they do so every five seconds.
+// gatewayReconnectTime is how long gateways take to call a new leader. They call every five
+// seconds.
 const gatewayReconnectTime = 6 * time.Second
 
-// awaitGateways keeps a leader that has just taken over from saying that no gateway runs.
+// awaitGateways delays a new leader's reply, so that it does not wrongly report that no gateway
+// runs.
 func (l *leader) awaitGateways(ctx context.Context) {
 	for l.multiMaster.Load() && time.Since(l.started) < gatewayReconnectTime && !l.gateways.any() {
 		select {

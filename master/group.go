@@ -19,37 +19,37 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The group of masters: one, or three of which any one may fail. Each announces itself to the
-// leader, which takes it in as one that copies everything, and gives the second and the third their
-// votes together: of two, both would be needed. A fourth is a spare, until it gets the vote of one
-// that goes.
+// The group of masters has one voter, or three of which any one may fail. Each master announces
+// itself to the leader, which adds it as a non-voter. The second and third master get their votes
+// together, because a quorum of two voters would need both. A fourth is a spare that gets the vote
+// of a master that is removed.
 
 const (
-	// groupEvery is how often the leader looks at the others.
+	// groupEvery is how often the leader checks the other masters.
 	groupEvery = 200 * time.Millisecond
-	// A master is up to date when it has been heard within upToDateWithin, and has lacked at most
-	// upToDateLag entries, for upToDateFor.
+	// A master is up to date if, for upToDateFor, it has always been heard within upToDateWithin
+	// and has lagged by at most upToDateLag entries.
 	upToDateWithin = time.Second
 	upToDateLag    = 250
 	upToDateFor    = 2 * time.Second
-	// progressEvery is how often it is noted what each has on its disk, while there are changes.
+	// progressEvery is how often the leader records each master's log position while the log grows.
 	progressEvery = time.Second
-	// maxMasters is how many there may be.
-	maxMasters = 4
+	maxMasters    = 4
 )
 
-// masterID writes a master's id as the log and people know it.
+// masterID formats a master's id as Raft and operators know it.
 func masterID(id uint64) string { return fmt.Sprintf("%016x", id) }
 
-// masterCommand notes what is known of a master; nil removes it for good.
+// masterCommand returns a command that stores a master's record. A nil record removes the master
+// permanently.
 func masterCommand(id uint64, record *dfsv1.MasterRecord) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Master{Master: &dfsv1.MasterCommand{Master: id, Record: record}}}
 }
 
-// record is what the others are to know of this master. One that listens on all addresses has no
-// host until it has learned which the others use.
+// record returns this master's current record. A master that listens on all addresses has no host
+// in it until it learns which one the others use.
 func (m *Master) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
-	name, _ := os.Hostname() // without one it is known by its address
+	name, _ := os.Hostname() // without a name, its address identifies it
 	summed, sum := m.fsm.Sum()
 	own := m.ownAddress(known)
 	r := &dfsv1.MasterRecord{
@@ -63,7 +63,7 @@ func (m *Master) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 	return r
 }
 
-// atHost returns an address with the host of another one, when it has none.
+// atHost returns addr, with the host of other if addr has none.
 func atHost(addr, other string) string {
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil || !hostless(addr) {
@@ -75,11 +75,11 @@ func atHost(addr, other string) string {
 	return net.JoinHostPort("", port)
 }
 
-// RaftPort is where masters that other machines can join listen for one another.
+// RaftPort is the default port for Raft traffic of masters that other machines can join.
 const RaftPort = "7401"
 
-// raftListen returns where to listen for other masters, best first: they look where this one was
-// last time.
+// raftListen returns the candidate Raft addresses, best first. The previous port comes first,
+// because the other masters dial it.
 func (m *Master) raftListen() []string {
 	if m.cfg.RaftListen != "" {
 		return []string{m.cfg.RaftListen}
@@ -95,7 +95,7 @@ func (m *Master) raftListen() []string {
 	return append(addrs, net.JoinHostPort(host, "0"))
 }
 
-// masters returns the records of the masters that there are.
+// masters returns the records of all masters that have not been removed.
 func (m *Master) masters() (map[uint64]*dfsv1.MasterRecord, error) {
 	v, err := m.fsm.View()
 	if err != nil {
@@ -111,13 +111,13 @@ func (m *Master) masters() (map[uint64]*dfsv1.MasterRecord, error) {
 	return all, err
 }
 
-// notLeading is what callers are told while another master leads, or may.
+// notLeading returns the ErrNotLeader with which a follower redirects callers.
 func (m *Master) notLeading() error {
 	return dfserr.Redirected(dfserr.Errorf(dfserr.ErrNotLeader, "master %s", masterID(m.dir.ident.Node)), m.redirect())
 }
 
-// redirect tells callers where the other masters are. A master that may be a clone tells nothing:
-// the addresses would be those of the original.
+// redirect returns the masters' addresses for callers. A master that may be a clone returns none,
+// because they would be the addresses of the original.
 func (m *Master) redirect() dfserr.Redirect {
 	all := m.addresses()
 	if len(all) == 1 && all[m.dir.ident.Node] != nil || !m.atRecordedAddress() {
@@ -130,7 +130,7 @@ func (m *Master) redirect() dfserr.Redirect {
 	return to
 }
 
-// addrs returns where masters are that others can reach; the leading one first, if it is given.
+// addrs returns the masters' reachable addresses, with that of leads first.
 func addrs(records map[uint64]*dfsv1.MasterRecord, leads uint64) (all []string) {
 	for _, id := range slices.Sorted(maps.Keys(records)) {
 		r := records[id]
@@ -146,19 +146,19 @@ func addrs(records map[uint64]*dfsv1.MasterRecord, leads uint64) (all []string) 
 	return all
 }
 
-// leaderKnown reports whether this master hears one that leads.
+// leaderKnown reports whether this master knows another master as the leader.
 func (m *Master) leaderKnown() bool {
 	_, id := m.node.Leader()
 	return id != "" && id != m.node.ID()
 }
 
-// recordedIndex returns up to where another master is known to have had the log.
+// recordedIndex returns the index up to which another master is known to have had the log.
 func (m *Master) recordedIndex(id string) dfs.Index {
-	all, _ := m.masters() // the store's failure is noticed where it matters
+	all, _ := m.masters() // a failure of the store is handled elsewhere
 	return dfs.Index(byName(all)[id].GetNoted())
 }
 
-// ensureRecord has the state know this master, which leads.
+// ensureRecord commits the new leader's own record, and removes masters that have left the group.
 func (m *Master) ensureRecord(ctx context.Context) error {
 	all, err := m.masters()
 	if err != nil {
@@ -166,7 +166,7 @@ func (m *Master) ensureRecord(ctx context.Context) error {
 	}
 	members := m.node.Members()
 	for id, r := range all {
-		// One that has never had the log is about to join.
+		// A master that has never had the log is about to join.
 		if r.GetNoted() == 0 || slices.ContainsFunc(members, func(n raftlog.Member) bool { return n.ID == masterID(id) }) || id == m.dir.ident.Node {
 			continue
 		}
@@ -183,7 +183,7 @@ func (m *Master) ensureRecord(ctx context.Context) error {
 	return m.proposeFirst(ctx, masterCommand(m.dir.ident.Node, now))
 }
 
-// masterAddrs returns the addresses of all masters, nil where there is one.
+// masterAddrs returns the addresses of all masters, or nil for a single master.
 func (l *leader) masterAddrs() []string {
 	if all := l.masters.Load(); all != nil {
 		return *all
@@ -191,7 +191,7 @@ func (l *leader) masterAddrs() []string {
 	return nil
 }
 
-// refreshMasters keeps where up to date, and returns the records by member.
+// refreshMasters updates masterAddrs, and returns the records by Raft member id.
 func (l *leader) refreshMasters() (map[string]*dfsv1.MasterRecord, error) {
 	v, err := l.view()
 	if err != nil {
@@ -213,15 +213,15 @@ func (l *leader) refreshMasters() (map[string]*dfsv1.MasterRecord, error) {
 	return members, nil
 }
 
-// upToDate keeps since when masters have been up to date.
+// upToDate maps each non-voter to the time since which it has kept up.
 type upToDate map[string]time.Time
 
-// keepsUp reports whether a member is heard, and lacks little of what the leader has.
+// keepsUp reports whether a member responds and lags only slightly behind the leader.
 func (l *leader) keepsUp(m raftlog.Member) bool {
 	return time.Since(m.Heard) < upToDateWithin && m.Last+upToDateLag >= l.node.Last()
 }
 
-// update returns those without a vote that could get one.
+// update refreshes u and returns the non-voters that are ready for a vote.
 func (u upToDate) update(all []raftlog.Member, keepsUp func(raftlog.Member) bool) (ready []string) {
 	now := time.Now()
 	for _, m := range all {
@@ -238,7 +238,7 @@ func (u upToDate) update(all []raftlog.Member, keepsUp func(raftlog.Member) bool
 	return ready
 }
 
-// lockGroup makes the caller the one that changes the masters' records and votes.
+// lockGroup takes the lock that serializes changes to the masters' records and votes.
 func (l *leader) lockGroup(ctx context.Context) (unlock func(), err error) {
 	select {
 	case l.group <- struct{}{}:
@@ -248,7 +248,7 @@ func (l *leader) lockGroup(ctx context.Context) (unlock func(), err error) {
 	}
 }
 
-// groupLoop gives votes, so that their number is odd, and notes how far each master has come.
+// groupLoop keeps the number of voters odd, and records each master's log position.
 func (l *leader) groupLoop(ctx context.Context) {
 	tick := time.NewTicker(groupEvery)
 	defer tick.Stop()
@@ -273,15 +273,15 @@ func (l *leader) groupLoop(ctx context.Context) {
 	}
 }
 
-// progress is what noteProgress remembers.
+// progress is the state of recordProgress between calls.
 type progress struct {
-	at      time.Time // when it has looked last
-	own     dfs.Index // its latest entry
-	changed dfs.Index // up to here the log had other entries than those, which need no note themselves
+	at      time.Time // of the last check
+	own     dfs.Index // index of its own latest entry
+	changed dfs.Index // last index of any other entry; its own entries need not be recorded in turn
 }
 
-// recordProgress has the state know what each master has on its disk, so that one is recognised that
-// comes back with less.
+// recordProgress commits how much of the log each master has on disk, so that a master that returns
+// with less can be detected.
 func (l *leader) recordProgress(ctx context.Context, p *progress) error {
 	if !l.multiMaster.Load() && l.disks.Load() == nil || time.Since(p.at) < progressEvery {
 		return nil
@@ -319,26 +319,26 @@ func (l *leader) recordProgress(ctx context.Context, p *progress) error {
 		if err != nil {
 			return err
 		}
-		if committed++; dfs.Index(res.GetIndex()) == committed { // nothing has come in between
+		if committed++; dfs.Index(res.GetIndex()) == committed { // no other entry came in between
 			p.own = committed
 		}
 	}
 	return nil
 }
 
-// dismiss ends a membership for good. The group is locked.
+// dismiss removes a master permanently. The caller holds the group lock.
 func (l *leader) dismiss(ctx context.Context, member string) error {
 	id, err := strconv.ParseUint(member, 16, 64)
 	if err == nil {
 		err = l.node.Remove(ctx, member)
 	}
-	if err == nil { // or else by the next leader, see ensureRecord
+	if err == nil { // if this fails, the next leader does it in ensureRecord
 		_, err = l.propose(ctx, masterCommand(id, nil))
 	}
 	return err
 }
 
-// displaced returns a master that is silent, and at whose address a newcomer is ready; "": none.
+// displaced returns an unresponsive master at whose address a new master is ready, or "".
 func displaced(records map[string]*dfsv1.MasterRecord, all []raftlog.Member, ready []string) string {
 	for _, m := range all {
 		same := func(id string) bool { return id != m.ID && records[id].GetAddr() == records[m.ID].GetAddr() }
@@ -358,7 +358,7 @@ func (l *leader) adjustVoters(ctx context.Context, seen upToDate) error {
 	if err != nil {
 		return err
 	}
-	if len(all) == 1 { // from now on
+	if len(all) == 1 { // the group has shrunk to a single master
 		l.disks.Store(nil)
 		l.multiMaster.Store(false)
 		return nil
@@ -375,7 +375,7 @@ func (l *leader) adjustVoters(ctx context.Context, seen upToDate) error {
 		l.log.Info("a master has joined at the address of a silent one, and takes its place", "silent", old, "addr", records[old].GetAddr())
 		return l.dismiss(ctx, old)
 	}
-	var voters []string // other ones
+	var voters []string // other than the leader
 	for _, m := range all {
 		if m.Voter && m.ID != l.node.ID() {
 			voters = append(voters, m.ID)
@@ -400,8 +400,8 @@ func (l *leader) adjustVoters(ctx context.Context, seen upToDate) error {
 	return nil
 }
 
-// endIntents takes no more intents, and makes all that there are: another leader would not know
-// them.
+// endIntents stops accepting intents and commits the pending ones, because another leader would not
+// have them.
 func (l *leader) endIntents(ctx context.Context) error {
 	l.multiMaster.Store(true)
 	for _, session := range l.intents.Older(time.Now().Add(time.Hour)) {

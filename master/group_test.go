@@ -11,7 +11,7 @@ import (
 	"dfs/internal/rpc"
 )
 
-// contested is a network in which another program takes each port that is let go of.
+// contested is a network in which another program takes each port that is released.
 type contested struct {
 	rpc.Network
 	taken sync.Map
@@ -24,8 +24,8 @@ func (n *contested) Listen(ctx context.Context, addr string) (net.Listener, erro
 	return n.Network.Listen(ctx, addr)
 }
 
-// TestPortForMasters: a master keeps the port that it has found free, and one that may draw its own
-// port leaves RaftPort to others.
+// TestPortForMasters: a master keeps the port that it has found free, and one that listens on port
+// 0 leaves RaftPort to others.
 func TestPortForMasters(t *testing.T) {
 	for _, c := range []struct {
 		name, listen string

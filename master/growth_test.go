@@ -10,8 +10,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestStartFreesSpaceFirst: the disk ran full during a checkpoint and a renewal. What they have left
-// goes before the next start asks how much room there is.
+// TestStartFreesSpaceFirst: the disk filled up during a checkpoint and a renewal. The next start
+// removes their leftovers before it measures the free space.
 func TestStartFreesSpaceFirst(t *testing.T) {
 	var dir atomic.Pointer[string]
 	leftovers := []string{"log/snap/ckpt-00000000000000000900.tmp", "state/gen-00000000000000ff/000001.sst"}

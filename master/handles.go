@@ -9,10 +9,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A client draws a number for each handle it opens (OpenRequest.handle), so that an open whose
-// reply was lost counts once however often it is sent, and so does its close. Handles without a
-// number are only counted. After a restart of the master numbers are not known any more; the
-// handles that are announced again are only counted too.
+// A client picks a number for each handle that it opens (OpenRequest.handle), so that a retried
+// open or close counts only once. Handles without a number are only counted. A restarted master has
+// lost the numbers, so it also only counts the handles that sessions announce again.
 
 // namedHandles are a session's handles by number.
 type namedHandles struct {
@@ -20,13 +19,13 @@ type namedHandles struct {
 	ended  []uint64 // closed ones that are still remembered, oldest first
 }
 
-// endedKept is how many closed handles a session remembers, for late copies of their opens and
-// closes.
+// endedKept is how many closed handles a session remembers, to recognize late duplicates of their
+// opens and closes.
 const endedKept = 16 * 1024
 
 // namedHandle is one handle.
 type namedHandle struct {
-	opens   []openAs // what is counted for it: more than one when the name that was opened stood for another inode the second time
+	opens   []openAs // the counted opens; several if a retry found another inode under the name
 	pending int      // opens under way
 	done    bool     // an open has succeeded
 	ended   bool
@@ -37,7 +36,7 @@ type openAs struct {
 	write bool
 }
 
-// openNamed is open for a handle with a number; endOpen follows it.
+// openNamed is open for a handle with a number. The caller must call endOpen afterwards.
 func (t *sessionTable) openNamed(id dfs.SessionID, ino dfs.InodeID, write bool, name uint64) error {
 	if name == 0 {
 		return t.open(id, ino, write)
@@ -53,7 +52,7 @@ func (t *sessionTable) openNamed(id dfs.SessionID, ino dfs.InodeID, write bool, 
 	}
 	h := s.named.get(name)
 	if h.ended {
-		return nil // its client has closed it: this is a late copy, whose reply nobody waits for
+		return nil // the client has closed the handle; this is a late duplicate, and its reply is ignored
 	}
 	h.pending++
 	if as := (openAs{ino, write}); !slices.Contains(h.opens, as) {
@@ -63,8 +62,8 @@ func (t *sessionTable) openNamed(id dfs.SessionID, ino dfs.InodeID, write bool, 
 	return nil
 }
 
-// openedBefore counts handles for reading that a session has opened without a call, under leases
-// that it still has.
+// openedBefore counts the read handles that a session has opened locally, under cache leases that
+// it still holds.
 func (t *sessionTable) openedBefore(id dfs.SessionID, opened []*dfsv1.OpenedHandle) {
 	if len(opened) == 0 {
 		return
@@ -88,7 +87,7 @@ func (t *sessionTable) openedBeforeLocked(s *session, opened []*dfsv1.OpenedHand
 	}
 }
 
-// get returns the handle with a number, made when it is not known.
+// get returns the handle with a number, and creates it if necessary.
 func (n *namedHandles) get(name uint64) *namedHandle {
 	h := n.byName[name]
 	if h == nil {
@@ -101,8 +100,8 @@ func (n *namedHandles) get(name uint64) *namedHandle {
 	return h
 }
 
-// endOpen ends an open that was counted. One that failed is not counted any more, unless another
-// copy of it has succeeded or is under way.
+// endOpen completes a counted open. It uncounts a failed open, unless a duplicate of it has
+// succeeded or is in progress.
 func (t *sessionTable) endOpen(id dfs.SessionID, ino dfs.InodeID, write bool, name uint64, ok bool) {
 	if name == 0 {
 		if !ok {
@@ -128,9 +127,9 @@ func (t *sessionTable) endOpen(id dfs.SessionID, ino dfs.InodeID, write bool, na
 	t.notifyClosed(writersGone, gone)
 }
 
-// closeNamed is close for a handle with a number. A number that is not known is that of a handle
-// announced after a restart, or of one that was never opened (then ino is 0); in any case a
-// repetition does nothing.
+// closeNamed is close for a handle with a number. An unknown number belongs to a handle that was
+// announced after a restart, or to one that was never opened (then ino is 0). A repeated close does
+// nothing.
 func (t *sessionTable) closeNamed(id dfs.SessionID, ino dfs.InodeID, write bool, name uint64) {
 	if name == 0 {
 		t.close(id, ino, write)
@@ -166,7 +165,7 @@ func (t *sessionTable) closeNamed(id dfs.SessionID, ino dfs.InodeID, write bool,
 	t.notifyClosed(writersGone, gone)
 }
 
-// dropNamedLocked takes back all that is counted for a handle.
+// dropNamedLocked uncounts all opens of a handle.
 func (t *sessionTable) dropNamedLocked(s *session, h *namedHandle) (writersGone, gone []dfs.InodeID) {
 	for _, as := range h.opens {
 		if s.opens[as.inode] == nil {

@@ -7,9 +7,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestRepeatedOpensCountOnce sends opens, creates and closes several times, as a client does whose
-// replies are lost and a network does that is slow: each handle counts once while it is open, and
-// not at all afterwards.
+// TestRepeatedOpensCountOnce duplicates opens, creates and closes, as lost replies and a slow
+// network do. Each handle counts once while it is open, and not at all afterwards.
 func TestRepeatedOpensCountOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		l, err := w.m.lead()
@@ -55,7 +54,7 @@ func TestRepeatedOpensCountOnce(t *testing.T) {
 			}
 		}
 		wantOpen("released", ino, 0, false)
-		// Late copies.
+		// Late duplicates.
 		if _, err := w.client.Open(w.ctx(), open); err != nil {
 			t.Fatal(err)
 		}
@@ -90,8 +89,7 @@ func TestRepeatedOpensCountOnce(t *testing.T) {
 	})
 }
 
-// TestOpenThatFailsCountsNothing: a failed copy of an open takes its count back, unless another has
-// succeeded.
+// TestOpenThatFailsCountsNothing: a failed open is uncounted, unless a duplicate has succeeded.
 func TestOpenThatFailsCountsNothing(t *testing.T) {
 	st := newSessionTable(1<<40, func(_, _ []dfs.InodeID) {})
 	st.add(1, "")

@@ -232,33 +232,33 @@ type fakeServer struct {
 	reports    int
 	hbErr      error
 	corrupt    []uint64
-	released   []uint64 // leases to be given back
+	released   []uint64 // leases to return
 	unsynced   []uint64 // chunks that it is primary of, with data to be synced
 	silent     bool     // it does not reach the master
-	tidy       bool     // it syncs what is not used any more, and gives the leases back
+	tidy       bool     // it syncs idle chunks, and returns their leases
 	diskFree   int64    // negative: the disk is not open yet
 	failCalls  error    // what the master's calls get instead of an answer
 	copyErr    string
 	copyReason string        // with it
-	copyMute   bool          // nobody is told of copies
+	copyMute   bool          // copies are not reported
 	copyHold   chan struct{} // copies wait for it
 	copies     int
 	copying    int             // of them, under way
 	cutOff     bool            // no other chunkserver reaches it, nor it them
 	rotten     map[uint64]bool // what verifying a chunk's replica finds
 	verified   []uint64
-	cannot     uint64 // a server whose replica this one, as primary, cannot bring into step
+	cannot     uint64 // a server whose replica this one, as primary, cannot catch up
 	activated  []uint64
 	inert      map[uint64]int // by chunk: how many times it is not activated, the call being lost
 	stuck      bool           // it does not answer when it is to activate a chunk
 	deleted    []uint64
 	gone       map[uint64]uint64 // by chunk: the version up to which its replica was deleted
-	deletions  int               // replicas that it was to delete, there or not
+	deletions  int               // replicas that it was asked to delete, present or not
 	fences     int
-	fenceTime  time.Duration // that a call to delete or fence takes; set while it is killed
+	fenceTime  time.Duration // duration of a delete or fence call; set while it is killed
 	stats      int
 	leases     map[uint64]time.Time
-	member     uint64 // whose data it says it has
+	member     uint64 // the cluster whose data it claims to have
 }
 
 func (w *world) addServer(n int) *fakeServer {
@@ -529,7 +529,7 @@ func (s *fakeServer) acquire(chunk uint64) (*dfsv1.AcquireLeaseReply, error) {
 	return r, err
 }
 
-// release gives the write lease on a chunk back.
+// release returns the write lease on a chunk.
 func (s *fakeServer) release(chunk uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -637,7 +637,7 @@ func (s *fakeServer) leaseOf(chunk uint64) time.Time {
 	return s.leases[chunk]
 }
 
-// adopt brings the replicas of a configuration to its version: seed, cut, and equal lengths.
+// adopt brings the replicas of a configuration to its version: seed, truncation, and equal lengths.
 func (s *fakeServer) adopt(c *dfsv1.ChunkConfig) {
 	own, ok := s.get(c.GetChunk())
 	if !ok {
@@ -683,7 +683,7 @@ func (s *fakeServer) Activate(ctx context.Context, r *dfsv1.ActivateRequest) (*d
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "request lost by the test")
 	}
 	if cannot != 0 && slices.Contains(ids(c), cannot) {
-		// As a real one: it tells the master, and goes on with what the master says.
+		// Like a real one, it reports to the master and continues with the master's reply.
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		reply, err := s.w.client.ReportFailure(ctx, &dfsv1.ReportFailureRequest{

@@ -18,24 +18,24 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Intents (docs/adr/0044-intents.md). What a session has changed behind it tells within
-// milliseconds (names.go). Before a file's close returns it leaves the changes here, which costs no
-// commit; should it end before it has told them, they are made in its place. So they are before it
-// loses what it needs for them: a right on a directory, or the session. That each is made once the
-// state machine sees to, by their numbers.
+// Intents (docs/adr/0044-intents.md). A session commits its write-back changes within milliseconds
+// (dir_delegation.go). Before a file's close returns, the session logs them here as intents, which
+// needs no Raft commit. The leader commits the intents itself before the session ends or loses a
+// directory delegation that they need. The state machine uses their numbers to apply each change
+// only once.
 
 const (
 	// intentsFile is in the data directory.
 	intentsFile = "intents"
-	// intentsTimeout is after how long they are made although nothing has happened to the session.
-	// A loss of power takes those that are younger.
+	// intentsTimeout is the age at which the leader commits intents even though their session is
+	// alive. A power loss drops younger ones.
 	intentsTimeout = 500 * time.Millisecond
-	// contentTimeout is the same for the bytes of a file, which only masters of earlier releases
-	// have stored as intents. Their client keeps sending them to the chunk while it lives.
+	// contentTimeout is the same for file data, which only masters of earlier releases stored as
+	// intents. While the client lives, it keeps sending the data to the chunk itself.
 	contentTimeout = time.Minute
 )
 
-// openIntents finds what sessions have left with an earlier process.
+// openIntents opens the intent log, which may hold intents from before a restart.
 func (m *Master) openIntents() error {
 	disk, err := m.logFS()
 	if err == nil {
@@ -44,7 +44,7 @@ func (m *Master) openIntents() error {
 	return err
 }
 
-// logIntents keeps what a session is about to tell, if that would be accepted now.
+// logIntents logs the changes that a session is about to commit, if they would be accepted now.
 func (l *leader) logIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*dfsv1.ChangeNamesReply, error) {
 	session := dfs.SessionID(r.GetHeader().GetSession())
 	if err := checkChanges(r); err != nil {
@@ -54,8 +54,8 @@ func (l *leader) logIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*df
 		return nil, err
 	}
 	if len(r.GetContents()) > 0 {
-		// Clients of earlier releases offer the bytes of files that need a chunk. The master cannot
-		// promise that a chunkserver will have space for them. After this refusal the client waits
+		// Clients of earlier releases offer the data of files that need a chunk. The master cannot
+		// guarantee that a chunkserver will have space for it. After this error the client waits
 		// for the replicas; after ErrInvalid it would send no intents at all.
 		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "the master keeps no file data on its way to a chunk")
 	}
@@ -73,11 +73,11 @@ func (l *leader) logIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*df
 			return nil, err
 		}
 	}
-	// As the intents are added, so that who ends the session or a right from there on finds them.
-	// One that came later would be refused when it is made, and the client, which may tell of the
-	// changes only after that, would take them for made.
+	// The check runs atomically with adding the intents, so that whatever ends the session or a
+	// delegation afterwards finds them. An intent added later would be rejected at commit, while
+	// the client, which may send the changes only after that, would believe them committed.
 	check := func() error {
-		if l.multiMaster.Load() && !planted.Bug("intents are taken beside other masters") { // the client waits for the commit
+		if l.multiMaster.Load() && !planted.Bug("intents are taken beside other masters") { // the client then waits for the commit
 			return dfserr.Errorf(dfserr.ErrInvalid, "there are several masters, and intents are with one")
 		}
 		if !l.sessions.alive(session) {
@@ -86,7 +86,7 @@ func (l *leader) logIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*df
 		for _, b := range r.GetRights() {
 			n, err := l.inode(dfs.InodeID(b.GetInode()))
 			if b.GetUntold() && errors.Is(err, dfserr.ErrStaleInode) && own(dfs.InodeID(b.GetInode())) {
-				continue // it is made by then, as the right on its parent stands
+				continue // it will exist by then, because the delegation on its parent is valid
 			}
 			if err != nil || n.BehindBy != session || uint64(n.BehindAt) != b.GetNumber() {
 				return dfserr.Errorf(dfserr.ErrBehindLost, "directory %d", b.GetInode())
@@ -108,12 +108,12 @@ func (l *leader) logIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*df
 	return &dfsv1.ChangeNamesReply{}, nil
 }
 
-// commitIntents makes what a session has left and not told, and gives files what they should hold by
-// now: it is about to lose what it needs for that. It can leave no more until open is called.
+// commitIntents commits the pending changes and file data of a session that is about to end or lose
+// a delegation. The session can log no more intents until the caller calls reopen.
 func (l *leader) commitIntents(ctx context.Context, session dfs.SessionID) (reopen func(), err error) {
 	list, reopen := l.intents.Close(session)
 	err = l.commitChanges(ctx, list)
-	for _, in := range list { // now that the files are there
+	for _, in := range list { // now that the files exist
 		if in.Inode == 0 || err != nil {
 			continue
 		}
@@ -128,7 +128,7 @@ func (l *leader) commitIntents(ctx context.Context, session dfs.SessionID) (reop
 	return reopen, nil
 }
 
-// commitChanges makes those of a session's intents that are changes of names.
+// commitChanges commits the namespace changes among a session's intents.
 func (l *leader) commitChanges(ctx context.Context, list []intents.Intent) error {
 	for _, in := range list {
 		if in.Inode != 0 {
@@ -151,8 +151,8 @@ func (l *leader) awaitsContent(id dfs.InodeID) (n namespace.Inode, ok bool, err 
 	return n, n.Awaits && n.Length == 0, err
 }
 
-// commitContent sees to it that a file holds what a session has left for it, unless the bytes have
-// arrived, or something else has become of them.
+// commitContent gives a file the data of an intent, unless the data has arrived or the file has
+// changed otherwise.
 func (l *leader) commitContent(ctx context.Context, in intents.Intent) error {
 	for {
 		n, ok, err := l.awaitsContent(in.Inode)
@@ -190,7 +190,7 @@ func (l *leader) commitIntent(ctx context.Context, in intents.Intent) error {
 	if err := proto.Unmarshal(in.Data, r); err != nil {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "intents of session %d: %v", in.Session, err)
 	}
-	for _, c := range r.GetChanges() { // what only the session could go on with is left out
+	for _, c := range r.GetChanges() { // drop the parts that only a live session could use
 		if c := c.GetCreate(); c != nil {
 			c.Open, c.Handle, c.WantChunk = false, 0, false
 		}
@@ -201,22 +201,22 @@ func (l *leader) commitIntent(ctx context.Context, in intents.Intent) error {
 	}
 	r.Header = nil
 	res, err := l.propose(ctx, &dfsv1.Command{Header: &dfsv1.MutationHeader{Session: uint64(in.Session)}, Op: &dfsv1.Command_ChangeNames{ChangeNames: r}})
-	if res == nil || errors.Is(err, dfserr.ErrNamesHeld) { // later, perhaps
+	if res == nil || errors.Is(err, dfserr.ErrNamesHeld) { // the caller may retry later
 		return err
 	}
 	l.auditIntents(l.sessions.memberOf(in.Session), r, res)
 	const lost = "changes of names came to nothing that a client had made and not told"
 	if refused := res.GetRefused(); err != nil {
 		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(r.GetChanges()), "error", err)
-	} else if len(refused) > 0 { // the audit log has each one
+	} else if len(refused) > 0 { // the audit log lists each one
 		kind, inode, name := nameOf(r.GetChanges()[refused[0].GetAt()])
 		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(refused), "first", kind, "inode", inode, "name", name, "error", refused[0].GetErrorText())
 	}
 	return nil
 }
 
-// nameOf says which change of names it is, and nothing of what the file holds: logs go where files
-// may not.
+// nameOf describes a change for the log. It omits the file's content, because logs are less
+// protected than files.
 func nameOf(c *dfsv1.NameChange) (kind string, inode uint64, name string) {
 	inode = c.GetInode()
 	var b []byte
@@ -237,7 +237,8 @@ func nameOf(c *dfsv1.NameChange) (kind string, inode uint64, name string) {
 	return kind, inode, fmt.Sprintf("%q", b)
 }
 
-// intentsLoop makes what sessions are slow to tell, and forgets what has arrived.
+// intentsLoop commits the intents that sessions are slow to commit, and drops those whose data has
+// arrived.
 func (l *leader) intentsLoop(ctx context.Context) {
 	tick := time.NewTicker(intentsTimeout / 2)
 	defer tick.Stop()

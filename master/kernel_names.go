@@ -10,18 +10,18 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Kernels keep the names of directories (docs/adr/0052-names-in-the-kernel.md). They are made to
-// forget one before it changes, not after: that takes the parent's lock, which a program may hold
-// while it waits for an answer, and no answer is held back before a change.
+// Kernels cache the names of directories (docs/adr/0052-names-in-the-kernel.md). The leader has
+// them forget a name before it changes, not after. Forgetting takes the parent's lock, which a
+// program may hold while it waits for a reply, and before the change no reply is being held back.
 
-// forgetNameTimeout is how long a session is given to have a name forgotten. It has no lease any more,
-// so the name is over by then.
+// forgetNameTimeout is how long a session gets to make its kernel forget a name. Its lease is gone,
+// so by then the name has expired anyway.
 const forgetNameTimeout = dfs.NameValid * 3 / 2
 
-// asksNames reports whether all masters do so, whichever leads next.
+// asksNames reports whether all masters, and so any future leader, follow this protocol.
 func (l *leader) asksNames() bool { return l.level >= fsm.LevelNames }
 
-// mayUnname reports whether a command may take the name of a directory away.
+// mayUnname reports whether a command may remove or rename a directory.
 func mayUnname(cmd *dfsv1.Command) bool {
 	if r := cmd.GetRemove(); r != nil {
 		return r.GetWhat() != dfsv1.RemoveRequest_FILE
@@ -36,7 +36,7 @@ func (l *leader) proposeUnnaming(ctx context.Context, cmd *dfsv1.Command) (*dfsv
 	}
 	cmd.Unnamed = &dfsv1.Directories{}
 	var dirs []uint64
-	// Renames and other removals are mostly of files, for which a trial would be a sixth of the
+	// Renames and other removals mostly concern files, for which a dry run would be a sixth of the
 	// work.
 	if what := cmd.GetRemove().GetWhat(); what == dfsv1.RemoveRequest_DIRECTORY || what == dfsv1.RemoveRequest_TREE {
 		v, err := l.view()
@@ -56,14 +56,14 @@ func (l *leader) proposeUnnaming(ctx context.Context, cmd *dfsv1.Command) (*dfsv
 	}
 }
 
-// proposeUnnamed proposes a command once no kernel but the caller's has the names of directories.
+// proposeUnnamed proposes a command once no kernel but the caller's caches the names of dirs.
 func (l *leader) proposeUnnamed(ctx context.Context, cmd *dfsv1.Command, dirs []uint64) (*dfsv1.Result, error) {
 	if cmd.Unnamed.Inodes = dirs; len(dirs) == 0 {
 		return l.propose(ctx, cmd)
 	}
 	ids, caller := dfs.Recast[dfs.InodeID](dirs), dfs.SessionID(cmd.GetHeader().GetSession())
 	if !l.rights.OnStream(caller, cmd.GetHeader().GetCache(), time.Now()) {
-		caller = 0 // it may have given the call up
+		caller = 0 // it may have abandoned the call
 	}
 	defer l.rights.Withhold(ids, 0)()
 	if err := l.forgetNames(ctx, ids, caller); err != nil {
@@ -74,10 +74,10 @@ func (l *leader) proposeUnnamed(ctx context.Context, cmd *dfsv1.Command, dirs []
 	return l.propose(ctx, cmd)
 }
 
-// forgetNames returns when no kernel but that of one session has the names of some directories.
+// forgetNames waits until no kernel caches the names of dirs, except that of the session but.
 func (l *leader) forgetNames(ctx context.Context, dirs []dfs.InodeID, but dfs.SessionID) error {
 	select {
-	case <-l.rights.Ready(): // sessions say what they have from earlier reigns when they come
+	case <-l.rights.Ready(): // sessions report names cached in earlier terms when they reconnect
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -18,7 +18,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The calls by which users make, list and remove their keys, and gateways check them.
+// Calls with which users create, list and remove their keys, and gateways check them.
 
 const (
 	maxKeyLife      = 3660 * 24 * time.Hour
@@ -27,36 +27,36 @@ const (
 	maxKeyName      = 100 // bytes
 )
 
-// MakeKey makes a key, a token or a code.
+// MakeKey creates a key, a token or a sign-in code.
 func (s masterService) MakeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.MakeKeyReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).makeKey)
 }
 
-// ListKeys returns the keys that count, and where gateways are.
+// ListKeys returns the valid keys, and the addresses of gateways.
 func (s masterService) ListKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv1.ListKeysReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).listKeys)
 }
 
-// RemoveKey ends a key and its tokens.
+// RemoveKey revokes a key and its tokens.
 func (s masterService) RemoveKey(ctx context.Context, r *dfsv1.RemoveKeyRequest) (*dfsv1.RemoveKeyReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).removeKey)
 }
 
-// CheckKey tells a gateway whose key it was shown.
+// CheckKey verifies a key's secret for a gateway, and returns the key's user and limits.
 func (s masterService) CheckKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (*dfsv1.CheckKeyReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).checkKey)
 }
 
-// KeepKeys tells a gateway which of its keys have ended.
+// KeepKeys tells a gateway which of its cached keys are no longer valid.
 func (s masterService) KeepKeys(ctx context.Context, r *dfsv1.KeepKeysRequest) (*dfsv1.KeepKeysReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).keepKeys)
 }
 
-// keyUser is who makes a call about keys, from which machine.
+// keyUser is the user and machine that make a call about keys.
 type keyUser struct {
 	uid, gid  uint32
 	may       auth.Users // of the machine
-	member    string     // role/name; "": there are no certificates
+	member    string     // role/name; "" without certificates
 	admission uint64
 	admin     bool
 }
@@ -65,7 +65,7 @@ func keyUserOf(ctx context.Context, c *dfsv1.Caller) (keyUser, error) {
 	if c == nil || c.GetKey() != "" {
 		return keyUser{}, dfserr.Errorf(dfserr.ErrNoAccess, "keys are for their user to make, list and remove, and not for another key")
 	}
-	u := keyUser{uid: c.GetUid(), gid: c.GetGid(), admin: true} // vouch has said as whom they count
+	u := keyUser{uid: c.GetUid(), gid: c.GetGid(), admin: true} // authorize has already mapped the caller
 	if v := peerOf(ctx); v != nil && !v.Plain {
 		u.may, u.member, u.admission = v.Users, member(string(v.Admitted.Role), v.Admitted.Name), v.Identity.Admission
 		u.may.Gateway, u.admin = false, v.Identity.Role == auth.Admin || u.uid == 0 && !v.Limited()
@@ -74,9 +74,9 @@ func keyUserOf(ctx context.Context, c *dfsv1.Caller) (keyUser, error) {
 	return u, nil
 }
 
-// sees reports whether a key is the user's to list and remove. A machine that may only read, or
-// stays below a directory, has no say over keys that were made elsewhere. Proxy keys are the
-// administrators'.
+// sees reports whether the user may list and remove a key. A machine that is read-only or confined
+// to a subtree has no access to keys that were created elsewhere. Only administrators see proxy
+// keys.
 func (u keyUser) sees(k key) bool {
 	return u.admin || !k.GetProxy() && k.GetUid() == u.uid && (k.GetMaker() == u.member || !u.may.ReadOnly && u.may.Path == "")
 }
@@ -111,8 +111,8 @@ func (l *leader) makeKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.M
 	return &dfsv1.MakeKeyReply{Key: k.info(l.clock.now().UnixNano()), Secret: secret, Gateways: l.gateways.serving(k)}, nil
 }
 
-// keySecret derives a key's secret. Where there is an authority, masters can do so again, as
-// signatures will need that are made with the secret and do not show it.
+// keySecret derives a key's secret. With a CA the masters can derive it again, which they will need
+// to verify signatures that are made with the secret and do not reveal it.
 func (l *leader) keySecret(nonce, salt []byte) string {
 	if l.authority != nil {
 		return dfs.KeySecret(l.authority.permits.KeySecret(salt))
@@ -145,8 +145,8 @@ func checkKeyRequest(r *dfsv1.MakeKeyRequest) error {
 	return nil
 }
 
-// planKey returns the command that makes what a request asks for, without its salt and hash; nil
-// when an earlier try of the request has made it.
+// planKey returns the command that creates the requested key, without its salt and hash. The
+// command is nil if an earlier attempt of the request has created the key.
 func (l *leader) planKey(ctx context.Context, r *dfsv1.MakeKeyRequest, salt []byte) (id string, _ *dfsv1.KeyCommand, err error) {
 	v, err := l.read(ctx, 0)
 	if err != nil {
@@ -180,7 +180,8 @@ func (l *leader) planKey(ctx context.Context, r *dfsv1.MakeKeyRequest, salt []by
 	return id, cmd, nil
 }
 
-// newKey returns the user and the limits of a key or code: never more than its maker's machine has.
+// newKey returns the user and the limits of a key or code. They never exceed those of the creating
+// machine.
 func (l *leader) newKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.KeyRecord, error) {
 	u, err := keyUserOf(ctx, r.GetCaller())
 	if err != nil {
@@ -189,7 +190,7 @@ func (l *leader) newKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.Ke
 	if !u.may.Has(u.uid) || u.uid == auth.Nobody {
 		return nil, dfserr.Errorf(dfserr.ErrNoAccess, "you count as nobody on this machine, and nobody has no keys: see 'dfs admin token --help'")
 	}
-	if err := l.checkSpace(); err != nil && r.GetKind() == dfsv1.KeyKind_KEY_KIND_KEY { // a sign-in is how one sees that
+	if err := l.checkSpace(); err != nil && r.GetKind() == dfsv1.KeyKind_KEY_KIND_KEY { // sign-in must still work, so that users can see that the disk is full
 		return nil, err
 	}
 	path, err := dfs.CleanLimit(string(r.GetPath()))
@@ -211,8 +212,9 @@ func (l *leader) newKey(ctx context.Context, r *dfsv1.MakeKeyRequest) (*dfsv1.Ke
 	return &dfsv1.KeyRecord{Uid: u.uid, Gid: u.gid, Users: may.String(), Maker: u.member, MakerAdmission: u.admission, Proxy: proxy}, nil
 }
 
-// keyOfToken returns the key or code that a new token is to stand for. Without the secret it takes
-// the key's user on the machine that has made it: another one may be allowed less than the key.
+// keyOfToken returns the key or code that a new token will stand for. Without the secret, the
+// caller must be the key's user on the machine that created the key, because another machine may
+// have fewer permissions than the key.
 func (l *leader) keyOfToken(ctx context.Context, v *fsm.View, r *dfsv1.MakeKeyRequest) (k key, err error) {
 	refusal := ""
 	if r.GetSecret() != "" {
@@ -273,7 +275,7 @@ func (l *leader) listKeys(ctx context.Context, r *dfsv1.ListKeysRequest) (*dfsv1
 		if err != nil {
 			return nil, err
 		}
-		if why == "" && u.sees(k) && (!r.GetAll() || k.GetOf() == "") { // the tokens of all would not fit into a reply
+		if why == "" && u.sees(k) && (!r.GetAll() || k.GetOf() == "") { // the tokens of all users would not fit into a reply
 			reply.Keys = append(reply.Keys, k.info(now))
 		}
 	}
@@ -312,7 +314,7 @@ func (l *leader) checkKey(ctx context.Context, r *dfsv1.CheckKeyRequest) (*dfsv1
 	if err != nil || refusal != "" {
 		return &dfsv1.CheckKeyReply{Refusal: refusal}, err
 	}
-	gateway := peerUsers(ctx) // it tells its user of both limits
+	gateway := peerUsers(ctx) // the gateway shows its user the combined limits
 	k.may.Path, _ = dfs.Narrower(k.may.Path, gateway.Path)
 	k.may.ReadOnly = k.may.ReadOnly || gateway.ReadOnly
 	return &dfsv1.CheckKeyReply{Key: k.info(l.clock.now().UnixNano())}, nil

@@ -17,20 +17,20 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What keys allow (docs/adr/0054-gateway.md). A gateway checks the secret once, and then names the
-// key in each request: the master holds that request to the key's record.
+// Enforcement of keys (docs/adr/0054-gateway.md). A gateway verifies the secret once, and then
+// names the key in each request. The master applies the limits in the key's record to that request.
 
-// key is a key, token or code that counts.
+// key is a valid key, token or code.
 type key struct {
 	id string
 	*dfsv1.KeyRecord
 	may auth.Users
 }
 
-// named returns the id by which people know a key: for a token, that of the key that it stands for.
+// named returns the id that users know: for a token, that of the key that it stands for.
 func (k key) named() string { return cmp.Or(k.GetOf(), k.id) }
 
-// uids returns the users for whom a key asks.
+// uids returns the users for which a key may act.
 func (k key) uids() auth.Range {
 	if k.GetProxy() {
 		return auth.Range{First: k.may.First, Last: k.may.Last}
@@ -45,7 +45,7 @@ func (k key) info(nowNs int64) *dfsv1.KeyInfo {
 	}
 }
 
-// liveKey returns the key with an id, or why it does not count.
+// liveKey returns the key with an id, or the reason why it is not valid.
 func (l *leader) liveKey(v *fsm.View, id string) (k key, why string, err error) {
 	record, err := v.Key(id)
 	if err == nil {
@@ -61,8 +61,8 @@ func (l *leader) liveKey(v *fsm.View, id string) (k key, why string, err error) 
 	return key{id, record, may}, "", err
 }
 
-// verifyKey returns the key whose secret a gateway shows, or a sentence for the one who has shown
-// it. Without the secret nobody learns whether a key exists.
+// verifyKey returns the key whose secret a gateway presents, or a refusal for the gateway's user.
+// The refusal does not reveal whether a key exists unless the secret is right.
 func (l *leader) verifyKey(ctx context.Context, v *fsm.View, id, secret string) (k key, refusal string, err error) {
 	if err := isGateway(ctx); err != nil {
 		return key{}, "", err
@@ -86,7 +86,7 @@ func isGateway(ctx context.Context) error {
 	return nil
 }
 
-// peerUsers returns for whom the sender of a call may ask, and for what.
+// peerUsers returns the users for which the sender of a call may act, and its limits.
 func peerUsers(ctx context.Context) auth.Users {
 	if v := peerOf(ctx); v != nil {
 		return v.Users
@@ -94,7 +94,7 @@ func peerUsers(ctx context.Context) auth.Users {
 	return auth.Users{}
 }
 
-// gatewayRefusal says why a gateway cannot ask by a key; "": it can.
+// gatewayRefusal returns why a gateway cannot use a key, or "" if it can.
 func gatewayRefusal(gateway auth.Users, k key) string {
 	uids := k.uids()
 	if nearest := min(max(gateway.First, uids.First), uids.Last); !gateway.Has(nearest) {
@@ -106,8 +106,8 @@ func gatewayRefusal(gateway auth.Users, k key) string {
 	return ""
 }
 
-// applyKeyLimits has a request that names a key count as the key's user, and stay within its limits.
-// The request says which of a proxy key's users that is. The limits of the gateway come on top.
+// applyKeyLimits maps a request that names a key to the key's user, and enforces the key's limits.
+// For a proxy key, the request names the user. The gateway's own limits apply in addition.
 func (l *leader) applyKeyLimits(ctx context.Context, req any) (err error) {
 	claim.Callers(req, func(c *dfsv1.Caller) {
 		if c.GetKey() != "" && err == nil {
@@ -152,8 +152,8 @@ func (l *leader) applyKeyLimit(ctx context.Context, req any, c *dfsv1.Caller) er
 	return refuseChange("key "+k.named(), req)
 }
 
-// closes reports whether a request is a part of closing a file, which a gateway must be able to do
-// when the key has ended.
+// closes reports whether a request is part of closing a file, which a gateway must be able to do
+// even after the key has expired.
 func closes(req any) bool {
 	switch r := req.(type) {
 	case *dfsv1.CommitLengthRequest:
@@ -164,7 +164,7 @@ func closes(req any) bool {
 	return false
 }
 
-// keysLoop forgets the keys that have ended, of users who make no further ones.
+// keysLoop deletes expired keys, which would otherwise stay until their user creates another key.
 func (l *leader) keysLoop(ctx context.Context) {
 	tick := time.NewTicker(time.Hour)
 	defer tick.Stop()
@@ -195,7 +195,7 @@ func (l *leader) forgetEndedKeys(ctx context.Context) error {
 	return err
 }
 
-// knowsKeys returns ErrUnsupported unless all masters do.
+// knowsKeys returns ErrUnsupported unless all masters support keys.
 func (l *leader) knowsKeys() error {
 	if l.level < fsm.LevelGateway {
 		return dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know keys: upgrade them")

@@ -21,7 +21,7 @@ func (w *world) makeKey(uid uint32, life time.Duration) string {
 	return r.GetKey().GetId()
 }
 
-// TestEndedKeysGo: the state keeps no key for ever whose user makes no further one.
+// TestEndedKeysGo: an expired key is deleted even if its user creates no other.
 func TestEndedKeysGo(t *testing.T) {
 	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {
@@ -42,7 +42,8 @@ func TestEndedKeysGo(t *testing.T) {
 	})
 }
 
-// TestKeysOfAnOpenClusterEnd: anybody could make a key for root while no certificate was asked for.
+// TestKeysOfAnOpenClusterEnd: while no certificate was required, any peer could create a key for
+// root.
 func TestKeysOfAnOpenClusterEnd(t *testing.T) {
 	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {

@@ -26,7 +26,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// leader is the soft state of one reign and what works on it. See the package comment.
+// leader holds the soft state and the services of one term. See the package comment.
 type leader struct {
 	cfg          Config
 	log          hclog.Logger
@@ -42,10 +42,10 @@ type leader struct {
 	legacy       *legacyCallers
 	meter        *meter.Meter
 	counters     *counters
-	auditIntents func(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) // told of intents that were made
-	record       func(known *dfsv1.MasterRecord) *dfsv1.MasterRecord                 // of this master
-	listensAt    func(addr string) bool                                              // this process
-	raftAddr     func(id string) string                                              // where another one is called
+	auditIntents func(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) // called for committed intents
+	record       func(known *dfsv1.MasterRecord) *dfsv1.MasterRecord                 // returns this master's record
+	listensAt    func(addr string) bool                                              // reports whether addr is this process
+	raftAddr     func(id string) string                                              // returns another master's Raft address
 
 	replicas         *replicas.Replicas
 	sessions         *sessionTable
@@ -54,32 +54,32 @@ type leader struct {
 	openTails        openTails
 	ends             fileEnds
 	watchers         watchers
-	reclaim          chan struct{} // one token: look for orphans
+	reclaim          chan struct{} // signals reclaimLoop to look for orphans
 	recalled         string        // path of recalledFile
-	formerRecalledAt dfs.Index     // what it said when the reign began
+	formerRecalledAt dfs.Index     // the index in that file when the term began
 	started          time.Time
-	beganAt          dfs.Index   // the state's index when the reign began
-	level            uint32      // that commands are applied by; it rises only between reigns
-	truncations      []dfs.Index // truncations that were not over then
+	beganAt          dfs.Index   // the state's index when the term began
+	level            uint32      // the apply level; it rises only between terms
+	truncations      []dfs.Index // those unfinished when the term began
 	clock            clock
 
-	masters     atomic.Pointer[[]string]   // where they are; nil: there is one
-	disks       atomic.Pointer[diskStatus] // nil: there is one master, or nobody has looked yet
-	multiMaster atomic.Bool                // others could lead as well: no intents are taken
-	group       chan struct{}              // has a token while masters' records and votes are changed, also across proposals
-	setting     sync.Mutex                 // held while settings of the cluster are changed, also across proposals
+	masters     atomic.Pointer[[]string]   // their addresses; nil for a single master
+	disks       atomic.Pointer[diskStatus] // nil for a single master, or before the first check
+	multiMaster atomic.Bool                // another master could become leader, so intents are refused
+	group       chan struct{}              // the group lock (lockGroup); held across proposals
+	setting     sync.Mutex                 // serializes changes of settings; held across proposals
 
-	authority  *authority                         // nil: connections are plain
-	admissions atomic.Pointer[[]*dfsv1.Admission] // whose certificates count
+	authority  *authority                         // nil if connections are unencrypted
+	admissions atomic.Pointer[[]*dfsv1.Admission] // revoked certificates, for chunkservers
 	gateways   gateways
 
-	ctx context.Context // of the reign
+	ctx context.Context // ends with the term
 	wg  sync.WaitGroup
 	mu  sync.Mutex
 	end bool // guarded by mu; no new goroutines
 }
 
-// newLeader reads what the reign begins with.
+// newLeader loads the soft state that a term starts with.
 func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l := &leader{
 		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.ident.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm, node: m.node, space: m.space, intents: m.intents, backups: &m.dir.backups, legacy: &m.legacy, auditIntents: m.auditIntents, record: m.record, raftAddr: m.raftAddr, listensAt: m.listensAt, started: time.Now(), authority: m.authority,
@@ -152,7 +152,7 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	return l, nil
 }
 
-// run works until the reign ends.
+// run starts the background loops and waits until the term ends.
 func (l *leader) run() {
 	l.replicas.Start()
 	for _, loop := range []func(context.Context){l.waitOutOldLeases, l.recordRecalledLoop, l.waitOutOldTruncations, l.sessionLoop, l.lockLoop, l.finalizeLoop, l.reclaimLoop, l.intentsLoop, l.groupLoop, l.usedLoop, l.keysLoop} {
@@ -161,15 +161,15 @@ func (l *leader) run() {
 	<-l.ctx.Done()
 }
 
-// waitOutOldTruncations ends the truncations that the leader before this one has not seen the end of: once no
-// chunkserver serves under a lease from that one, each asks before it serves what was cut off.
+// waitOutOldTruncations ends the truncations that the previous leader left unfinished. Once that
+// leader's serving leases have expired, each chunkserver asks before it serves truncated bytes.
 func (l *leader) waitOutOldTruncations(ctx context.Context) {
 	if l.replicas.OutlastFormer(ctx) == nil {
 		l.rights.CutsOver(l.truncations, false)
 	}
 }
 
-// close waits for everything that was started.
+// close waits for the term's goroutines.
 func (l *leader) close() {
 	l.mu.Lock()
 	l.end = true
@@ -179,7 +179,7 @@ func (l *leader) close() {
 	l.fsm.Watch(nil)
 }
 
-// background runs f in a goroutine of the reign's; it does nothing once the reign has ended.
+// background runs f in a goroutine that close joins. It does nothing once the term has ended.
 func (l *leader) background(f func(ctx context.Context)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -189,16 +189,16 @@ func (l *leader) background(f func(ctx context.Context)) {
 	l.wg.Go(func() { f(l.ctx) })
 }
 
-// termContext returns a context for a call that must not stop halfway when its caller goes: it ends
-// with the reign. release frees it.
+// termContext returns a context for work that must not stop halfway when its caller disconnects.
+// The context ends with the term. The caller must call release.
 func (l *leader) termContext(ctx context.Context) (lasting context.Context, release func()) {
 	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(l.ctx, cancel)
 	return lasting, func() { stop(); cancel() }
 }
 
-// view returns the applied state as of now. On a leader that is everything it has acknowledged;
-// whether it still leads is not checked, so what a client is told goes through read.
+// view returns the applied state, which on a leader includes everything that it has acknowledged.
+// It does not confirm the leadership, so a reply to a client must use read instead.
 func (l *leader) view() (*fsm.View, error) { return l.fsm.View() }
 
 // metadata is what package replicas sees of the leader.
@@ -213,7 +213,7 @@ func (m metadata) ReadBarrier(ctx context.Context) (dfs.Index, error) {
 	return m.l.node.ReadBarrier(ctx)
 }
 
-// replicasConfig is what package replicas needs of the configuration.
+// replicasConfig returns the configuration for package replicas.
 func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Config {
 	c := &l.cfg
 	var permits replicas.Permits
@@ -223,8 +223,9 @@ func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Conf
 	return replicas.Config{
 		Config: cluster.Config{
 			ServingLease: c.ServingLease,
-			// A leader gives serving leases only once a majority has confirmed it since the
-			// heartbeat came, so before the next one was elected; zero means a default.
+			// A leader grants a serving lease only after a quorum has confirmed it since the
+			// heartbeat arrived, and hence before the next leader was elected. Zero would select a
+			// default.
 			LeaderOverlap: time.Nanosecond,
 		},
 		ClusterID: l.cluster, Addr: l.addr, Pool: m.pool, Log: l.log, Settings: values, WriteLease: c.WriteLease,
@@ -233,9 +234,9 @@ func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Conf
 	}
 }
 
-// read returns the state after a read barrier: it reflects everything acknowledged before the call
-// by whatever master, and at least minIndex, an index the caller has been told. The view must be
-// closed.
+// read returns the state after a read barrier. The view reflects everything that any master
+// acknowledged before the call, and at least minIndex, an index that the client has seen. The
+// caller must close it.
 func (l *leader) read(ctx context.Context, minIndex uint64) (*fsm.View, error) {
 	if _, err := l.node.ReadBarrier(ctx); err != nil {
 		return nil, err
@@ -253,9 +254,9 @@ func (l *leader) read(ctx context.Context, minIndex uint64) (*fsm.View, error) {
 	return v, nil
 }
 
-// propose commits a command and returns its result. The error is the command's own when it was
-// refused; then the result is there too. Other errors leave open whether the command will be
-// applied.
+// propose commits a command and returns its result. If the state machine rejects the command, it
+// returns both the result and the command's error. After any other error the command may or may not
+// be applied.
 func (l *leader) propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	if err := l.space.CheckAny(); err != nil {
 		return nil, dfserr.Errorf(err, "master in %s takes no changes until there is room, not even deletions or new sessions", l.cfg.Dir)
@@ -285,7 +286,7 @@ func (l *leader) propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result
 	return nil, fmt.Errorf("master: a command was answered with %T", answer)
 }
 
-// sessionLoop ends sessions whose time is up.
+// sessionLoop ends expired sessions.
 func (l *leader) sessionLoop(ctx context.Context) {
 	tick := time.NewTicker(l.sessions.checkEvery())
 	defer tick.Stop()
@@ -303,18 +304,19 @@ func (l *leader) sessionLoop(ctx context.Context) {
 			return
 		}
 		for _, id := range l.sessions.expired(time.Now()) {
-			// Side by side: one whose files cannot be fenced holds up no other.
+			// End them concurrently, so that a session whose files cannot be fenced delays no
+			// other.
 			if !g.TryGo(func() error { l.endExpired(ctx, id); return nil }) {
-				l.sessions.revive(id) // to be found again by the next look
+				l.sessions.revive(id) // the next check finds it again
 			}
 		}
 	}
 }
 
-// endParallel is how many sessions are ended at a time because their time is up.
+// endParallel is how many expired sessions are ended concurrently.
 const endParallel = 64
 
-// endExpired ends a session whose time is up. When that fails, the session may go on.
+// endExpired ends an expired session. If that fails, the session may continue.
 func (l *leader) endExpired(ctx context.Context, id dfs.SessionID) {
 	if _, err := l.endSession(ctx, id); err != nil {
 		l.sessions.revive(id)
@@ -326,12 +328,12 @@ func (l *leader) endExpired(ctx context.Context, id dfs.SessionID) {
 	l.log.Info("session expired", "session", uint64(id))
 }
 
-// adoptSessions finds sessions whose opening was committed although the call that opened them had
-// given up: if nobody comes for them they expire like others.
+// adoptSessions adds the sessions that were committed after their OpenSession call had given up, so
+// that they expire like any other if no client uses them.
 func (l *leader) adoptSessions() {
 	v, err := l.view()
 	if err != nil {
-		return // the store's failure is noticed where it matters
+		return // a failure of the store is handled elsewhere
 	}
 	defer v.Close()
 	_ = v.Sessions(func(id dfs.SessionID, s *dfsv1.SessionRecord) bool {
@@ -340,9 +342,8 @@ func (l *leader) adoptSessions() {
 	})
 }
 
-// endSession commits the end of a session, after what it has left to be made, and forgets what it
-// had open. Its locks go with it: what it has sent to files that it had locked takes no effect
-// after that.
+// endSession commits a session's intents and then its end, and forgets its handles. Ending a
+// session releases its locks, so the files that it had locked are fenced first.
 func (l *leader) endSession(ctx context.Context, id dfs.SessionID) (dfs.Index, error) {
 	open, err := l.commitIntents(ctx, id)
 	if err != nil {
@@ -367,7 +368,7 @@ func (l *leader) forgetSession(id dfs.SessionID) {
 	l.locks.endSession(id)
 }
 
-// handlesGone is told which inodes have lost their last writer or their last handle.
+// handlesGone is called with the inodes that have lost their last writer or their last handle.
 func (l *leader) handlesGone(writersGone, gone []dfs.InodeID) {
 	l.openTails.add(writersGone...)
 	if len(gone) > 0 {
@@ -375,7 +376,7 @@ func (l *leader) handlesGone(writersGone, gone []dfs.InodeID) {
 	}
 }
 
-// poke puts the one token into a channel.
+// poke signals a channel of capacity one without blocking.
 func poke(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:

@@ -14,31 +14,32 @@ import (
 	"dfs/internal/rpc"
 )
 
-// Programs and chunkservers of earlier builds know one master, the first. They wait while another
-// one leads, so it takes the lead back as long as they call it.
+// Programs and chunkservers of earlier builds know only the first master. They are blocked while
+// another master leads, so the first one takes the leadership back as long as they call it.
 
 const (
-	// callerMemory is for how long such a caller is remembered after its last call or stream. One
-	// that waits for this master calls every second.
+	// callerMemory is how long such a caller is remembered after its last call or stream. One that
+	// is waiting for this master calls every second.
 	callerMemory = 10 * time.Second
-	// maxCallers bounds how many are.
+	// maxCallers bounds the remembered callers.
 	maxCallers = 1000
 )
 
-// legacyCallers knows who has called this master of late, and knows no other one.
+// legacyCallers tracks the recent callers that know only this master.
 type legacyCallers struct {
 	mu         sync.Mutex
 	heard      map[string]*legacyCaller // guarded by mu
-	handedOver bool                     // guarded by mu: an administrator has handed the lead over from here
+	handedOver bool                     // guarded by mu: an administrator has moved the leadership away from this master
 }
 
-// legacyCaller is a member or machine with such programs.
+// legacyCaller is a member or machine that runs such programs.
 type legacyCaller struct {
-	streams int // that are open
+	streams int // open streams
 	at      time.Time
 }
 
-// track looks at a call or a stream. The caller is remembered until callerMemory after end.
+// track records the sender of a call or stream if it is a legacy caller, until callerMemory after
+// end.
 func (o *legacyCallers) track(ctx context.Context) (end func()) {
 	if rpc.FindsMasters(ctx) {
 		return func() {}
@@ -64,7 +65,7 @@ func (o *legacyCallers) track(ctx context.Context) (end func()) {
 	}
 }
 
-// callers returns who that is. Chunkservers come last, because 'dfs admin servers' shows their
+// callers lists the legacy callers. Chunkservers come last, because 'dfs admin servers' shows their
 // versions too.
 func (o *legacyCallers) callers() []string {
 	o.mu.Lock()
@@ -92,14 +93,15 @@ func (o *legacyCallers) summary() []string {
 	return all
 }
 
-// setHandedOver notes that an administrator wants another master to lead, until this one leads again.
+// setHandedOver records that an administrator wants another master to lead. That holds until this
+// one leads again.
 func (o *legacyCallers) setHandedOver(given bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.handedOver = given
 }
 
-// wantsLead reports whether this master should lead because some know no other one.
+// wantsLead reports whether this master should lead for the sake of legacy callers.
 func (m *Master) wantsLead() bool {
 	all := m.node.Members()
 	if len(all) == 0 || all[0].ID != m.node.ID() || !all[0].Voter || m.space.Check() != nil {
@@ -111,7 +113,7 @@ func (m *Master) wantsLead() bool {
 	return !given && len(m.legacy.callers()) > 0
 }
 
-// acquireSlot waits for a turn of a caller.
+// acquireSlot tracks legacy callers, and waits for an admission slot.
 func (m *Master) acquireSlot(ctx context.Context, method string) (over func(), err error) {
 	if l := m.leader.Load(); l == nil || l.multiMaster.Load() {
 		m.legacy.track(ctx)()

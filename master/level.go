@@ -9,9 +9,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// ensureLevel raises the level that commands are applied by to the highest that the software of all
-// masters knows (docs/adr/0035-apply-level.md). A new reign does so before it changes anything
-// else.
+// ensureLevel raises the apply level to the highest that all masters support
+// (docs/adr/0035-apply-level.md). A new leader does this before it changes anything else.
 func (m *Master) ensureLevel(ctx context.Context) error {
 	v, err := m.fsm.View()
 	if err != nil {
@@ -37,8 +36,9 @@ func (m *Master) ensureLevel(ctx context.Context) error {
 	return nil
 }
 
-// commonLevel returns the highest level that all masters know: one that is off comes back as it
-// was. That of this one may have changed since its record was made.
+// commonLevel returns the highest level that all masters support, including those that are down,
+// because they return with the same software. It ignores this master's record, which may be
+// outdated.
 func commonLevel(all map[uint64]*dfsv1.MasterRecord, self uint64) uint32 {
 	highest := uint32(fsm.Level)
 	for id, r := range all {
@@ -49,7 +49,7 @@ func commonLevel(all map[uint64]*dfsv1.MasterRecord, self uint64) uint32 {
 	return highest
 }
 
-// proposeFirst commits a command before the reign has a leader.
+// proposeFirst commits a command at the start of a term, before the leader value exists.
 func (m *Master) proposeFirst(ctx context.Context, cmd *dfsv1.Command) error {
 	v, err := m.fsm.View()
 	if err != nil {

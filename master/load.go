@@ -13,7 +13,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What the master counts of calls, and what the report says of the load.
+// Metering of calls, and the load section of the cluster report.
 
 // How many clients and copies a report lists.
 const (
@@ -21,7 +21,7 @@ const (
 	reportedCopies  = 50
 )
 
-// answered is told of each call before its answer leaves.
+// answered is called for each call before its reply is sent.
 func (m *Master) answered(ctx context.Context, a rpc.Answered) {
 	m.meter.Answered(a)
 	if isClients(a) {
@@ -34,15 +34,15 @@ func (m *Master) answered(ctx context.Context, a rpc.Answered) {
 	}
 }
 
-// isClients reports whether a call is of those that clients make, and has reached the leader.
+// isClients reports whether a call is a client call that has reached the leader.
 func isClients(a rpc.Answered) bool {
 	if r, ok := a.Request.(*dfsv1.ReportFailureRequest); ok && r.GetReporter() != 0 {
-		return false // a chunkserver's, which without certificates nothing else tells
+		return false // from a chunkserver; without certificates only this field shows that
 	}
 	return a.Request != nil && strings.HasPrefix(a.Method, "/dfs.v1.Master/") && !errors.Is(a.Err, dfserr.ErrNotLeader)
 }
 
-// useOf says what a call comes to. Its bytes are those of files that live in their inodes.
+// useOf returns the usage to meter for a call. Its byte counts are those of inline data.
 func useOf(a rpc.Answered) meter.Use {
 	u := meter.Use{Looks: 1}
 	if changes(a.Request) {
@@ -54,7 +54,7 @@ func useOf(a rpc.Answered) meter.Use {
 	switch r := a.Request.(type) {
 	case *dfsv1.CreateRequest:
 		u.Written = int64(len(r.GetData()))
-		return u // the reply repeats them
+		return u // the reply echoes the data
 	case *dfsv1.WriteInlineRequest:
 		u.Written = int64(len(r.GetData()))
 	case *dfsv1.BatchRequest:
@@ -62,7 +62,7 @@ func useOf(a rpc.Answered) meter.Use {
 			u.Written += int64(len(c.GetCreate().GetData()))
 		}
 	case *dfsv1.ChangeNamesRequest:
-		if r.GetIntents() { // they come again
+		if r.GetIntents() { // they are counted when the client commits them
 			return u
 		}
 		for _, c := range r.GetChanges() {
@@ -75,8 +75,8 @@ func useOf(a rpc.Answered) meter.Use {
 	return u
 }
 
-// changes reports whether a request is to change files, locks or sessions. The few by which
-// administrators change the cluster count as looks.
+// changes reports whether a request changes files, locks or sessions. The few calls with which
+// administrators change the cluster count as reads.
 func changes(request any) bool {
 	switch r := request.(type) {
 	case *dfsv1.BatchRequest:
@@ -89,7 +89,7 @@ func changes(request any) bool {
 	return false
 }
 
-// sampleLoop lets the meter know rates.
+// sampleLoop samples the meter, which computes rates from the samples.
 func (m *Master) sampleLoop() {
 	tick := time.NewTicker(meter.Every)
 	defer tick.Stop()
@@ -103,8 +103,8 @@ func (m *Master) sampleLoop() {
 	}
 }
 
-// reportLoad adds to a report what the master and the chunkservers do, and what is being moved.
-// servers are those of the report, in its order.
+// reportLoad adds the load of the master and the chunkservers, and the replica moves, to a report.
+// servers must be in the order of reply.Servers.
 func (l *leader) reportLoad(reply *dfsv1.ClusterReportReply, servers []cluster.Server, now time.Time) {
 	loads, moving := l.replicas.Loads(), l.replicas.Moving(reportedCopies)
 	all := []*dfsv1.Load{l.meter.Load(now, 0)}

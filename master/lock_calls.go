@@ -12,10 +12,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Calls about locks. A lock is set by a command, in one try; who has to wait asks awaitLock when it
-// is worth trying again.
+// Calls about locks. A command grants a lock or fails immediately. A client that wants to wait
+// calls AwaitLock to learn when to try again.
 
-// readLocks returns the locks on a file by the newest applied state.
+// readLocks returns the locks on a file in the latest applied state.
 func (l *leader) readLocks(inode dfs.InodeID) (locks.Record, error) {
 	v, err := l.view()
 	if err != nil {
@@ -26,7 +26,7 @@ func (l *leader) readLocks(inode dfs.InodeID) (locks.Record, error) {
 	return r, err
 }
 
-// lock sets a lock that is free, or takes locks away.
+// lock grants a lock if it is free, or releases locks.
 func (l *leader) lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockReply, error) {
 	if err := checkHeader(r.GetHeader()); err != nil {
 		return nil, err
@@ -56,8 +56,7 @@ func (l *leader) lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockRep
 	}
 	res, err := l.propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_Lock{Lock: c}})
 	l.locks.tried(place, err == nil)
-	// Also a grant can make room for others: it may have replaced an exclusive lock by a shared
-	// one.
+	// A grant can also unblock waiters, because it may have downgraded an exclusive lock.
 	l.locks.changed(inode)
 	if try && r.GetRepeats() && errors.Is(err, dfserr.ErrWouldBlock) {
 		refused, lerr := l.locks.refused(asked, place, inode, kind, &want)
@@ -74,11 +73,11 @@ func (l *leader) lock(ctx context.Context, r *dfsv1.LockRequest) (*dfsv1.LockRep
 	return &dfsv1.LockReply{Index: res.GetIndex(), Held: res.GetLocksHeld()}, nil
 }
 
-// answerTime is how long before the caller's deadline a wait is answered; a caller in a greater
-// hurry hears of its deadline.
+// answerTime is how long before the caller's deadline a long poll returns. A caller with a very
+// short deadline gets a timeout instead.
 const answerTime = 500 * time.Millisecond
 
-// holdFor returns for how long a call that waits may be left without an answer.
+// holdFor returns how long a long poll may block.
 func holdFor(ctx context.Context, most time.Duration) time.Duration {
 	if end, ok := ctx.Deadline(); ok && time.Until(end) > 2*answerTime {
 		return min(most, time.Until(end)-answerTime)
@@ -86,7 +85,7 @@ func holdFor(ctx context.Context, most time.Duration) time.Duration {
 	return most
 }
 
-// awaitLock waits until a lock is worth trying, for a bounded time.
+// awaitLock waits, for a bounded time, until the client should try a lock again.
 func (l *leader) awaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*dfsv1.AwaitLockReply, error) {
 	session := dfs.SessionID(r.GetSession())
 	place := lockPlace{session, r.GetWait()}
@@ -103,8 +102,7 @@ func (l *leader) awaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*dfs
 	if err != nil {
 		return nil, err
 	}
-	// After it has joined, so that an end of the session that this does not see yet finds the
-	// waiter.
+	// Check after joining the queue, so that a concurrent end of the session finds the waiter.
 	if !l.sessions.alive(session) {
 		l.locks.part(w)
 		l.locks.leave(place)
@@ -130,7 +128,7 @@ func (l *leader) awaitLock(ctx context.Context, r *dfsv1.AwaitLockRequest) (*dfs
 	return &dfsv1.AwaitLockReply{Ready: called}, nil
 }
 
-// getLock tells what stands in the way of a lock.
+// getLock returns a lock that conflicts with the requested one, like F_GETLK.
 func (l *leader) getLock(ctx context.Context, r *dfsv1.GetLockRequest) (*dfsv1.GetLockReply, error) {
 	session := dfs.SessionID(r.GetSession())
 	kind, want := fsm.LockOf(session, r.GetLock())
@@ -156,7 +154,7 @@ func (l *leader) getLock(ctx context.Context, r *dfsv1.GetLockRequest) (*dfsv1.G
 	return reply, nil
 }
 
-// lockLoop keeps the queues of waiters in order.
+// lockLoop periodically sweeps the queues of waiters.
 func (l *leader) lockLoop(ctx context.Context) {
 	tick := time.NewTicker(lockSweepTime)
 	defer tick.Stop()

@@ -13,37 +13,37 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// lockQueryTimeout is how long a session may take to say that it still has its locks on a file. One that
-// has not said so by then is not waited for any more on account of that file.
+// lockQueryTimeout is how long a session may take to confirm its locks on a file. After that, the
+// leader no longer waits for this session on that file.
 const lockQueryTimeout = 2 * time.Second
 
-// lockQueries is what sessions are asked about their locks, on their keep-alive streams
-// (docs/adr/0030-locks-of-closed-files.md). A question that has been sent says nothing of what came
-// after it, so who comes later asks again; those who come before it is sent share it. There are as
-// many as calls that wait for an answer.
+// lockQueries asks sessions, on their keep-alive streams, whether they still hold their locks
+// (docs/adr/0030-locks-of-closed-files.md). The answer to a query does not cover what happens after
+// it was sent, so later callers need a new query. Callers that arrive before it is sent share it.
+// The number of queries is bounded by the calls that wait for an answer.
 type lockQueries struct {
 	mu       sync.Mutex
-	sessions map[dfs.SessionID]*queriedSession // guarded by mu: those that answer
+	sessions map[dfs.SessionID]*queriedSession // guarded by mu: the sessions that support queries
 }
 
-// queriedSession is a session that answers. Its fields are guarded by lockQuestions.mu.
+// queriedSession is a session that supports queries. lockQueries.mu guards its fields.
 type queriedSession struct {
-	last uint64        // number of the last question
-	news chan struct{} // of the present stream: has a token when there is something to send
-	next []*lockQuery  // not sent yet; one for a file
+	last uint64        // number of the last query
+	news chan struct{} // signals the current stream that there is something to send
+	next []*lockQuery  // not sent yet; one per file
 	sent []*lockQuery  // not answered yet, in order
 }
 
-// lockQuery is whether the locks are still had that a session has on a file.
+// lockQuery asks whether a session still holds its locks on a file.
 type lockQuery struct {
 	number uint64
 	inode  dfs.InodeID
-	at     time.Time     // when it was asked first
-	over   chan struct{} // closed with the answer, or the session
+	at     time.Time     // when it was created
+	over   chan struct{} // closed when it is answered or the session ends
 }
 
-// attach is told of a new stream of a session that answers. What is not answered is asked again on
-// it. news has a token when there is something to take.
+// attach registers a new stream of a session, on which unanswered queries are sent again. news
+// signals that take has something to return.
 func (t *lockQueries) attach(id dfs.SessionID) (news <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -59,18 +59,18 @@ func (t *lockQueries) attach(id dfs.SessionID) (news <-chan struct{}) {
 	return s.news
 }
 
-// queryStream is a keep-alive stream on which questions are put, if the client answers any.
+// queryStream is a keep-alive stream that also carries lock queries, if the client supports them.
 type queryStream struct {
 	grpc.BidiStreamingServer[dfsv1.KeepAliveRequest, dfsv1.KeepAliveReply]
 	l     *leader
-	begun bool // used by Recv: there was a message
+	begun bool // used by Recv: a message has arrived
 	stop  chan struct{}
 	wg    sync.WaitGroup
 
 	mu sync.Mutex // held while sending
 }
 
-// keepAliveWithQueries is keepAlive with questions about locks.
+// keepAliveWithQueries is keepAlive with lock queries.
 func (l *leader) keepAliveWithQueries(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRequest, dfsv1.KeepAliveReply]) error {
 	s := &queryStream{BidiStreamingServer: stream, l: l, stop: make(chan struct{})}
 	defer s.wg.Wait()
@@ -100,8 +100,8 @@ func (s *queryStream) Recv() (*dfsv1.KeepAliveRequest, error) {
 	return r, nil
 }
 
-// next waits for a message, but not beyond the reign if another master may have the next one: that
-// waits for the client.
+// next waits for a message. With several masters it returns when the term ends, because the next
+// leader waits for the client to reconnect.
 func (s *queryStream) next() (*dfsv1.KeepAliveRequest, error) {
 	if !s.l.multiMaster.Load() {
 		return s.BidiStreamingServer.Recv()
@@ -127,7 +127,7 @@ func (s *queryStream) Send(r *dfsv1.KeepAliveReply) error {
 	return s.BidiStreamingServer.Send(r)
 }
 
-// ask sends questions as they come up.
+// ask sends queries as they arise.
 func (s *queryStream) ask(id dfs.SessionID, news <-chan struct{}) {
 	for {
 		select {
@@ -141,7 +141,7 @@ func (s *queryStream) ask(id dfs.SessionID, news <-chan struct{}) {
 	}
 }
 
-// take returns the questions to be sent on the stream with this channel.
+// take returns the queries to send, if news belongs to the session's current stream.
 func (t *lockQueries) take(id dfs.SessionID, news <-chan struct{}) (list []*dfsv1.LockQuestion) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -156,7 +156,7 @@ func (t *lockQueries) take(id dfs.SessionID, news <-chan struct{}) (list []*dfsv
 	return list
 }
 
-// answered takes the answers of a session.
+// answered completes the queries that a session has answered.
 func (t *lockQueries) answered(id dfs.SessionID, numbers []uint64) {
 	if len(numbers) == 0 {
 		return
@@ -176,8 +176,8 @@ func (t *lockQueries) answered(id dfs.SessionID, numbers []uint64) {
 	})
 }
 
-// ask asks the sessions that have some locks about all theirs on the file, those that answer. Each
-// channel returned is closed with an answer.
+// ask queries each session that owns one of held, and supports queries, about all its locks on the
+// file. Each returned channel is closed when its answer arrives.
 func (t *lockQueries) ask(inode dfs.InodeID, held []locks.Lock) (answers []<-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -208,7 +208,7 @@ func (t *lockQueries) ask(inode dfs.InodeID, held []locks.Lock) (answers []<-cha
 	return answers
 }
 
-// endSession is told that a session has ended, and its locks with it.
+// endSession completes the queries of a session that has ended and thereby lost its locks.
 func (t *lockQueries) endSession(id dfs.SessionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -11,25 +11,24 @@ import (
 	"dfs/master/locks"
 )
 
-// lockQueues is the leader's memory of who waits for locks. Held locks are in the Raft state; who
-// waits for them is not: after a change of leaders the waiters come again by themselves.
+// lockQueues holds the waiters for locks. Held locks are in the Raft state, but waiters are soft
+// state: after a change of leaders the clients queue up again.
 //
-// A file's waiters stand in order of arrival. A waiter is called when nothing that is held, or
-// promised to one called before, stands in its way, and nobody who came before it wants what it
-// wants; it then tries the lock, by a command in the log like any other. Until it has, the range is
-// promised to it. So nobody starves, and grants have one path: the command.
+// A file's waiters are in order of arrival. A waiter is woken when its request conflicts with no
+// held lock, no reservation and no earlier waiter. It then tries the lock with an ordinary command,
+// and until then the range is reserved for it. So no waiter starves, and only commands grant locks.
 //
-// Nobody waits for the sake of order alone when that could be for ever: a waiter passes one that
-// waits, directly or not, for itself (mayPass). That is judged by owners and processes. Of a
-// process that its client does not know, as a mount in a container does not, nothing is ruled out:
-// after passUnseen it counts as any other such process of that client. Even so not everything is
-// seen (a descriptor passed to another process), so after passAfter a waiter passes all the same.
+// Queue order must not cause a deadlock, so a waiter passes an earlier one that waits for it,
+// directly or indirectly (mayPassLocked). That is decided by lock owners and processes. A client
+// may not know the process, for example as a mount in a container. After passUnseen, all unknown
+// processes of one client count as the same. Some dependencies stay invisible (a descriptor passed
+// to another process), so after passAfter a waiter passes regardless.
 //
-// Memory: one waiter per call that waits, bounded per file. lockQueues.mu is held while the state
-// is looked at, so that what one waiter sees is not older than what the last one saw: of two owners
-// that begin to wait for one another, the second finds the deadlock.
+// There is one waiter per waiting call, bounded per file. lockQueues.mu is held while the state is
+// read, so each waiter sees a state at least as new as the previous waiter did. Of two owners that
+// start to wait for each other, the second therefore detects the deadlock.
 type lockQueues struct {
-	// readLocks returns the locks held on a file by the newest applied state.
+	// readLocks returns the locks held on a file in the latest applied state.
 	readLocks func(inode dfs.InodeID) (locks.Record, error)
 
 	queries lockQueries
@@ -39,32 +38,32 @@ type lockQueues struct {
 	places map[lockPlace]*lockWaiter     // guarded by mu
 }
 
-// lockPlace names a place in a queue: a session's number for one wait.
+// lockPlace identifies a place in a queue by a session and its number for the wait.
 type lockPlace struct {
 	session dfs.SessionID
 	wait    uint64
 }
 
-// lockWaiter is one who waits. Its fields, except the first four, are guarded by lockQueues.mu.
+// lockWaiter is a queued lock request. lockQueues.mu guards all fields but the first four.
 type lockWaiter struct {
 	place        lockPlace
 	inode        dfs.InodeID
 	kind         locks.Kind
 	want         locks.Lock
 	arrived      time.Time
-	seen         time.Time     // when the last call that asked for it ended
-	calls        int           // that are asking for it now
-	woken        bool          // it may try
-	sessionEnded bool          // its session has ended
-	news         chan struct{} // closed when called or over becomes true
+	seen         time.Time // when its last AwaitLock call ended
+	calls        int       // AwaitLock calls in progress
+	woken        bool      // it may try the lock, which is reserved for it
+	sessionEnded bool
+	news         chan struct{} // closed when woken or sessionEnded becomes true
 }
 
 // Times and bounds of waiting.
 const (
 	lockHold      = 8 * time.Second  // how long one call waits
 	lockGrace     = 3 * time.Second  // how long a place is kept between calls
-	passUnseen    = time.Second      // after which a process that nobody knows may be any other such
-	passAfter     = 30 * time.Second // after which order is not kept for the sake of those who came first
+	passUnseen    = time.Second      // after this wait, a client's unknown processes count as one
+	passAfter     = 30 * time.Second // after this wait, a waiter may pass earlier ones
 	maxLockQueue  = 4096             // waiters on one file
 	lockSweepTime = time.Second
 )
@@ -76,9 +75,9 @@ func newLockQueues(look func(dfs.InodeID) (locks.Record, error)) *lockQueues {
 	}
 }
 
-// join takes a place in the queue, or finds the one taken before, for one call, which part ends.
-// news is closed when there is something to hear. ErrDeadlock: its owner would wait for itself.
-// ErrNoLocks: too many wait.
+// join queues a waiter, or finds its existing place, for one call. The call must end with part.
+// news is closed when the waiter is woken or its session ends. join returns ErrDeadlock if the
+// owner would wait for itself, and ErrNoLocks if the queue is full.
 func (q *lockQueues) join(place lockPlace, inode dfs.InodeID, k locks.Kind, want locks.Lock) (w *lockWaiter, news <-chan struct{}, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -120,7 +119,7 @@ func (q *lockQueues) part(w *lockWaiter) (called, over bool) {
 	return w.woken, w.sessionEnded
 }
 
-// leave gives a place up; one that is not there is ignored.
+// leave gives up a place. It ignores an unknown one.
 func (q *lockQueues) leave(place lockPlace) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -130,8 +129,8 @@ func (q *lockQueues) leave(place lockPlace) {
 	}
 }
 
-// tried is told how the try of one who was called went: with the lock its place is gone, else it
-// waits again.
+// tried records the outcome of a woken waiter's attempt. On success the waiter leaves the queue;
+// otherwise it waits again.
 func (q *lockQueues) tried(place lockPlace, granted bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -148,14 +147,14 @@ func (q *lockQueues) tried(place lockPlace, granted bool) {
 	}
 }
 
-// changed is told that locks on a file were taken away or weakened.
+// changed wakes waiters after locks on a file were released or downgraded.
 func (q *lockQueues) changed(inode dfs.InodeID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.tryAdvanceLocked(inode)
 }
 
-// endSession drops a session's waiters; what it held has gone from the state.
+// endSession drops a session's waiters. Its locks are already gone from the state.
 func (q *lockQueues) endSession(id dfs.SessionID) {
 	q.queries.endSession(id)
 	q.mu.Lock()
@@ -174,8 +173,8 @@ func (q *lockQueues) endSession(id dfs.SessionID) {
 	}
 }
 
-// sweep drops the places that nobody has asked for lately, and lets those pass who have waited long
-// enough.
+// sweep drops the places that no call has used recently, and lets waiters pass that have waited
+// long enough.
 func (q *lockQueues) sweep(now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -199,11 +198,11 @@ func (q *lockQueues) removeLocked(w *lockWaiter) {
 	q.files[w.inode] = rest
 }
 
-// tryAdvanceLocked is advanceLocked where a state that cannot be read only means that those who
-// wait go on waiting: the failure stops the process elsewhere.
+// tryAdvanceLocked is advanceLocked without the error. If the state cannot be read the waiters keep
+// waiting, and the failure stops the process elsewhere.
 func (q *lockQueues) tryAdvanceLocked(inode dfs.InodeID) { _ = q.advanceLocked(inode) }
 
-// advanceLocked calls the waiters of a file whose turn has come.
+// advanceLocked wakes the waiters of a file that may now try their locks.
 func (q *lockQueues) advanceLocked(inode dfs.InodeID) error {
 	queue := q.files[inode]
 	if len(queue) == 0 {
@@ -230,9 +229,9 @@ func (q *lockQueues) advanceLocked(inode dfs.InodeID) error {
 	return nil
 }
 
-// isReserved reports whether a lock may not be tried although nothing held stands in its way: it is
-// promised to one who was called, or, for one who is prepared to wait, it is wanted by one who came
-// first.
+// isReserved reports whether a lock must be refused even if no held lock conflicts with it. That is
+// so if it is reserved for a woken waiter or, for a caller that is prepared to wait, if an earlier
+// waiter wants it.
 func (q *lockQueues) isReserved(place lockPlace, inode dfs.InodeID, k locks.Kind, want locks.Lock, patient bool) (bool, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -258,8 +257,7 @@ func (q *lockQueues) isReserved(place lockPlace, inode dfs.InodeID, k locks.Kind
 	return q.heldBackLocked(w, before, now)
 }
 
-// heldBackLocked reports whether a waiter must let others go first: those who were called, and
-// those before it.
+// heldBackLocked reports whether w must yield to a woken waiter or to one in before.
 func (q *lockQueues) heldBackLocked(w *lockWaiter, before []*lockWaiter, now time.Time) (bool, error) {
 	for _, o := range q.files[w.inode] {
 		if o.woken && o != w && o.kind == w.kind && o.want.Conflicts(&w.want) {
@@ -278,15 +276,15 @@ func (q *lockQueues) heldBackLocked(w *lockWaiter, before []*lockWaiter, now tim
 	return false, nil
 }
 
-// mayPassLocked reports whether w need not wait for o, who came first: o waits for w's owner or
-// process, directly or through others, so that w's waiting for o would be for ever; or w has waited
-// long enough.
+// mayPassLocked reports whether w may pass the earlier waiter o. It may if it has waited long
+// enough, or if o waits directly or indirectly for w's owner or process, so that waiting would
+// deadlock.
 func (q *lockQueues) mayPassLocked(w, o *lockWaiter, now time.Time) (bool, error) {
 	waited := now.Sub(w.arrived)
 	if waited > passAfter {
 		return true, nil
 	}
-	// same reports whether two locks are of one process, as far as is known.
+	// same reports whether two locks belong to one process, as far as is known.
 	same := func(a, b *locks.Lock) bool {
 		return a.PID == b.PID && a.Owner.Session == b.Owner.Session && (a.PID != 0 || waited > passUnseen)
 	}
@@ -295,8 +293,8 @@ func (q *lockQueues) mayPassLocked(w, o *lockWaiter, now time.Time) (bool, error
 	}, same)
 }
 
-// deadlockLocked reports whether a waiter waits for itself: its lock conflicts with one held by an
-// owner that waits in its turn, and so on back to it. Only POSIX locks have this, as fcntl(2) says.
+// deadlockLocked reports whether a waiter is on a cycle in the wait-for graph of lock owners. As in
+// fcntl(2), only POSIX locks have deadlock detection.
 func (q *lockQueues) deadlockLocked(w *lockWaiter) (bool, error) {
 	if w.kind != locks.Posix {
 		return false, nil
@@ -304,10 +302,10 @@ func (q *lockQueues) deadlockLocked(w *lockWaiter) (bool, error) {
 	return q.reachesLocked(w, func(k locks.Kind, l *locks.Lock) bool { return k == locks.Posix && l.Owner == w.want.Owner }, nil)
 }
 
-// reachesLocked follows who waits for whom from a waiter on, and reports whether it comes to a lock
-// that is: one that is held, or promised to one who was called. With same, which tells locks of one
-// process, owners of both kinds count, all of a process are taken together, and so does waiting for
-// those who came first.
+// reachesLocked walks the wait-for graph from a waiter, and reports whether it reaches a held or
+// reserved lock that satisfies is. If same is not nil, it identifies the locks of one process. The
+// walk then covers both kinds of locks, treats all owners of a process as one, and also follows
+// waits for earlier waiters.
 func (q *lockQueues) reachesLocked(from *lockWaiter, is func(locks.Kind, *locks.Lock) bool, same func(a, b *locks.Lock) bool) (bool, error) {
 	wide := same != nil
 	seen := map[*lockWaiter]bool{from: true}
@@ -335,8 +333,8 @@ func (q *lockQueues) reachesLocked(from *lockWaiter, is func(locks.Kind, *locks.
 	return false, nil
 }
 
-// blockersLocked returns the locks, held or promised, that a waiter waits for, with wide also those
-// wanted by others who came first.
+// blockersLocked returns the held or reserved locks that a waiter waits for. With wide it adds the
+// requests of earlier waiters.
 func (q *lockQueues) blockersLocked(w *lockWaiter, wide bool) ([]locks.Lock, error) {
 	r, err := q.readLocks(w.inode)
 	if err != nil {
@@ -361,9 +359,10 @@ func (q *lockQueues) blockersLocked(w *lockWaiter, wide bool) ([]locks.Lock, err
 	return out, nil
 }
 
-// queryHolders returns when every session that stands in the way of a lock has given up what nobody there
-// has any more. It is for those who do not wait: who has seen the last close of a file return finds
-// it free. Waiters hear of it anyway. asked is what was in the way.
+// queryHolders waits until each session with a conflicting lock has released the locks that none of
+// its programs holds any more. A non-blocking attempt needs this, so that a program that has seen a
+// file's last close return finds the file unlocked. Waiters are woken anyway. asked lists the locks
+// that conflicted.
 func (q *lockQueues) queryHolders(ctx context.Context, place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (asked []locks.Lock, err error) {
 	asked, err = q.conflicts(place, inode, k, want)
 	if err != nil || len(asked) == 0 {
@@ -383,7 +382,7 @@ func (q *lockQueues) queryHolders(ctx context.Context, place lockPlace, inode df
 	return asked, nil
 }
 
-// conflicts returns the locks, held or promised, because of which another would be refused now.
+// conflicts returns the held or reserved locks that would block a request now.
 func (q *lockQueues) conflicts(place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (list []locks.Lock, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -404,9 +403,9 @@ func (q *lockQueues) conflicts(place lockPlace, inode dfs.InodeID, k locks.Kind,
 	return list, nil
 }
 
-// refused reports whether a lock that was refused had to be: something is in its way that was asked
-// about. Else what refused it has come up since, and may be nobody's any more, as when a request is
-// late whose process has been killed.
+// refused reports whether a refusal is final, because one of the queried locks still conflicts.
+// Otherwise the conflicting lock appeared after the query and may have no holder, for example after
+// a late request from a killed process.
 func (q *lockQueues) refused(asked []locks.Lock, place lockPlace, inode dfs.InodeID, k locks.Kind, want *locks.Lock) (bool, error) {
 	now, err := q.conflicts(place, inode, k, want)
 	return slices.ContainsFunc(now, func(l locks.Lock) bool { return slices.Contains(asked, l) }), err

@@ -60,7 +60,7 @@ func (k *locker) unlock(ino uint64, l *dfsv1.LockSpec) {
 	}
 }
 
-// waiting is a lock that somebody waits for.
+// waiting is a pending lock request.
 type waiting struct {
 	k    *locker
 	got  chan error // one result
@@ -104,7 +104,7 @@ func (k *locker) await(ctx context.Context, ino uint64, l *dfsv1.LockSpec, wait 
 	}
 }
 
-// still wants the lock not to have been granted.
+// still asserts that the lock has not been granted.
 func (w *waiting) still() {
 	w.k.w.t.Helper()
 	synctest.Wait()
@@ -115,7 +115,7 @@ func (w *waiting) still() {
 	}
 }
 
-// done wants an end of the waiting, within a second unless within says otherwise.
+// done asserts that the wait ends within a second, or the given time.
 func (w *waiting) done(want error, within ...time.Duration) {
 	w.k.w.t.Helper()
 	limit := time.Second
@@ -162,8 +162,8 @@ func TestLockWaitersAreServedInOrder(t *testing.T) {
 	})
 }
 
-// TestReadersDoNotStarveAWriter has readers follow one another without a gap while a writer waits:
-// those who are prepared to wait come behind it.
+// TestReadersDoNotStarveAWriter has readers overlap while a writer waits. Readers that are prepared
+// to wait queue behind the writer.
 func TestReadersDoNotStarveAWriter(t *testing.T) {
 	inLockBubble(t, func(w *world, a, b, c *locker, ino uint64) {
 		a.must(ino, posix(1, 0, 9, false))
@@ -210,8 +210,8 @@ func TestOrderMakesNoDeadlock(t *testing.T) {
 	})
 }
 
-// TestOrderMakesNoDeadlockAmongUnseenProcesses: the same where owners do not tell that a process
-// waits for itself, because its client does not know who it is. Others wait in order.
+// TestOrderMakesNoDeadlockAmongUnseenProcesses: the same when the client does not know the process,
+// so that the owners do not show the cycle. Other requests wait in order.
 func TestOrderMakesNoDeadlockAmongUnseenProcesses(t *testing.T) {
 	inLockBubble(t, func(w *world, a, b, c *locker, ino uint64) {
 		a.must(ino, flock(1, false))
@@ -255,7 +255,7 @@ func TestDeadlock(t *testing.T) {
 		c.unlock(other, posix(1, 0, 30, false))
 		wa.done(nil)
 
-		// Two who share and both want more: the second hears it.
+		// Two holders of a shared lock both upgrade: the second gets the error.
 		third := w.create("h").GetAttr().GetInode()
 		a.must(third, posix(1, 0, 9, false))
 		b.must(third, posix(1, 0, 9, false))
@@ -264,7 +264,7 @@ func TestDeadlock(t *testing.T) {
 		b.unlock(third, posix(1, 0, 9, false))
 		wa.done(nil)
 
-		// flock has no such thing: they wait, until somebody gives up.
+		// flock has no deadlock detection: both wait until one gives up.
 		f1, f2 := w.create("i").GetAttr().GetInode(), w.create("j").GetAttr().GetInode()
 		a.must(f1, flock(1, true))
 		b.must(f2, flock(1, true))
@@ -280,8 +280,8 @@ func TestDeadlock(t *testing.T) {
 	})
 }
 
-// TestLostWaiterHoldsNobodyUp: a waiter that does not come back loses its place, one that gives up
-// at once.
+// TestLostWaiterHoldsNobodyUp: a waiter that does not return loses its place, and one that gives up
+// loses it immediately.
 func TestLostWaiterHoldsNobodyUp(t *testing.T) {
 	inLockBubble(t, func(w *world, a, b, c *locker, ino uint64) {
 		a.must(ino, flock(1, false))
@@ -292,7 +292,7 @@ func TestLostWaiterHoldsNobodyUp(t *testing.T) {
 		lost.done(context.Canceled)
 		reader.done(nil, lockGrace+2*lockSweepTime)
 
-		// One that was called and does not try. Nothing is promised to it after a while.
+		// A woken waiter that does not try loses its reservation after a while.
 		c.unlock(ino, flock(1, false))
 		r, err := w.client.AwaitLock(w.ctx(), &dfsv1.AwaitLockRequest{Session: b.session, Inode: ino, Lock: flock(1, false), Wait: 77})
 		if err != nil || !r.GetReady() {
@@ -342,7 +342,7 @@ func TestSessionsEndGivesLocksAndPlacesUp(t *testing.T) {
 	})
 }
 
-// TestLocksOutliveTheMaster kills the master: what was held still is, and who waited comes back.
+// TestLocksOutliveTheMaster kills the master: held locks survive, and waiters queue up again.
 func TestLocksOutliveTheMaster(t *testing.T) {
 	inLockBubble(t, func(w *world, a, b, c *locker, ino uint64) {
 		a.must(ino, flock(1, true))

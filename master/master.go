@@ -1,39 +1,40 @@
-// Package master is the master process: it serves dfs.v1.Master to clients and dfs.v1.Cluster to
-// chunkservers over a replicated state machine, and runs what has to happen in the background.
+// Package master is the metadata server. It serves dfs.v1.Master to clients and dfs.v1.Cluster to
+// chunkservers on top of a replicated state machine, and runs the background work.
 //
-// Metadata is changed only by commands in the Raft log (packages raftlog, fsm, kv) and read,
-// linearizably, from the state they make. A handler decodes, checks limits, proposes a command or
-// takes a read barrier, and encodes. What is not in the log is the leader's soft state:
-// chunkservers and what they have (package replicas), sessions' deadlines and opens (sessions.go),
-// what they may do without asking (package rights), who waits for locks (lockqueue.go). It begins
-// empty with each reign and is filled by heartbeats and re-announcements.
+// Only commands in the Raft log change the metadata (packages raftlog, fsm, kv), and reads are
+// linearizable. A call is authorized (authorize.go), and its handler checks limits and then
+// proposes a command or takes a read barrier. The reply is held until no client's cache can
+// contradict it (service.go, deps.go). Everything outside the log is the leader's soft state:
+// chunkservers and their replicas (package replicas), session deadlines and open handles
+// (sessions.go), cache leases and the recall of delegations (package rights, delegation.go), and
+// lock waiters (lockqueue.go). It starts empty in each term and is rebuilt from heartbeats and from
+// what clients announce again.
 //
-// What it does not do: file bytes never pass through it, except those of files small enough to live
-// in their inode.
+// File data does not pass through the master, except for inline files.
 //
-// # Reigns
+// # Terms
 //
-// While this node leads, one *leader exists; losing the lead ends its context, joins its goroutines
-// and drops it. Without one, every call is refused with ErrNotLeader.
+// One *leader exists while this node leads. Losing the leadership cancels its context, joins its
+// goroutines and drops it. Without a leader, every call fails with ErrNotLeader.
 //
 // # Failure model
 //
-// A disk error, a checksum mismatch or a state hash that differs stops the process: Failed is
-// closed, and no call is answered any more. A state that was found damaged when it was opened is
-// set aside and rebuilt from the log. When the disk is nearly full, what would grow the metadata is
-// refused with ErrNoSpace; reads, deletions and repairs go on.
+// A disk error, a checksum mismatch or a wrong state hash stops the process: Failed is closed, and
+// no further call is answered. A state that is found damaged at startup is set aside and rebuilt
+// from the log. When the disk is nearly full, calls that would grow the metadata fail with
+// ErrNoSpace, while reads, deletions and repairs continue.
 //
 // # Locks
 //
-// A file's lock (fileEnds.locks) is held across proposals and calls to chunkservers by whoever
-// moves its end. Below it, and never held across anything that blocks: sessionTable.mu,
-// unsettled.mu, deps.mu, all of them leaves. Packages replicas and rights have locks of their own,
-// and know none of these.
+// A call that moves a file's end holds the file's lock (fileEnds.locks) across proposals and calls
+// to chunkservers. sessionTable.mu, openTails.mu and deps.mu come below it; they are leaves and are
+// never held while blocking. leader.group and leader.setting are also held across proposals.
+// Packages replicas and rights have their own locks and take none of these.
 //
 // # Goroutines
 //
-// gRPC's (joined by Server.Stop), Raft's and Badger's (joined by their Close), and those started
-// through Master.wg, leader.background and in package replicas, which Close joins.
+// Server.Stop joins gRPC's goroutines, and Raft and Badger join theirs when they are closed. Close
+// joins those started through Master.wg, leader.background and in package replicas.
 package master
 
 import (
@@ -76,8 +77,8 @@ type Master struct {
 	pool      *rpc.Pool
 	server    *rpc.Server
 	lis       net.Listener
-	authority *authority // nil: connections are plain
-	audit     *audit.Log // nil: there is none
+	authority *authority // nil if connections are unencrypted
+	audit     *audit.Log // nil if none is configured
 
 	meter    *meter.Meter
 	counters counters
@@ -93,9 +94,9 @@ type Master struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	opened chan struct{} // closed when node is set: the first reign may begin before Open has returned it
+	opened chan struct{} // closed when node is set; the first term may begin before raftlog.Open returns
 	leader atomic.Pointer[leader]
-	led    chan struct{} // closed when the first reign has begun
+	led    chan struct{} // closed when this master first leads
 	ledFor sync.Once
 
 	failOnce sync.Once
@@ -106,7 +107,7 @@ type Master struct {
 	closeErr  error
 }
 
-// New returns a master that has touched nothing yet. The error wraps ErrInvalid.
+// New returns a master that has not been started. The error wraps ErrInvalid.
 func New(cfg Config) (*Master, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -115,10 +116,11 @@ func New(cfg Config) (*Master, error) {
 	return &Master{cfg: cfg, log: cfg.Logger, limiter: newLimiter(), meter: meter.New(time.Now()), opened: make(chan struct{}), led: make(chan struct{}), failed: make(chan struct{})}, nil
 }
 
-// Start opens the data directory, making a new cluster in an empty one and finishing a Restore,
-// listens, and returns when this master answers calls. On an error everything is closed again.
-// Errors name the directory or address and the way out; they wrap ErrInUse, ErrWrongCluster,
-// ErrFormat, ErrCorrupt, ErrInvalid, fs.ErrPermission or ctx's error. Start is called once.
+// Start opens the data directory, listens, and returns when this master answers calls. It creates a
+// new cluster in an empty directory, and finishes a pending Restore. On an error it closes
+// everything again. Errors name the directory or address and give advice; they wrap ErrInUse,
+// ErrWrongCluster, ErrFormat, ErrCorrupt, ErrInvalid, fs.ErrPermission or ctx's error. Start must
+// be called only once.
 func (m *Master) Start(ctx context.Context) error {
 	m.ctx, m.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	if err := m.start(ctx); err != nil {
@@ -128,7 +130,7 @@ func (m *Master) Start(ctx context.Context) error {
 }
 
 func (m *Master) start(ctx context.Context) error {
-	if m.cfg.Existing || len(m.cfg.Masters) > 0 { // before anything else misses its disk, or makes something in its place
+	if m.cfg.Existing || len(m.cfg.Masters) > 0 { // first, before another step fails on the unmounted disk or creates files there
 		if err := checkExisting(m.cfg.Dir); err != nil {
 			return err
 		}
@@ -146,7 +148,7 @@ func (m *Master) start(ctx context.Context) error {
 		return err
 	}
 	if m.dir.ident.restoring() {
-		if m.cfg.KeyDir != "" && m.authority == nil { // chunkservers know the old CA only, and it must not listen without one
+		if m.cfg.KeyDir != "" && m.authority == nil { // chunkservers trust only the old CA, and the master must not listen without one
 			return m.noKey()
 		}
 		if err := finishRestore(ctx, &m.cfg, m.dir, m.authority); err != nil {
@@ -186,7 +188,7 @@ func (m *Master) start(ctx context.Context) error {
 	if err := m.checkRefused(); err != nil {
 		return err
 	}
-	if err := m.openIntents(); err != nil { // before it leads
+	if err := m.openIntents(); err != nil { // before this master can lead
 		return err
 	}
 	if err := m.openLog(ctx); err != nil {
@@ -220,7 +222,7 @@ func (m *Master) start(ctx context.Context) error {
 	m.wg.Go(m.announceLoop)
 	m.wg.Go(m.sampleLoop)
 	if !m.isSingleMaster() {
-		return nil // it may take others for one to lead, which may wait for this one
+		return nil // an election may need other masters, whose start may wait for this one
 	}
 	select {
 	case <-m.led:
@@ -233,18 +235,18 @@ func (m *Master) start(ctx context.Context) error {
 }
 
 const (
-	// verifyAtOnce is up to how many keys of a state that was not closed the state hash is
-	// recomputed before anything is served; otherwise it is done beside.
+	// verifyAtOnce is the most keys for which the state hash is verified before serving, after an
+	// unclean shutdown. A larger state is verified in the background.
 	verifyAtOnce = 100_000
-	// verifyCleanAfter is when it is recomputed of a state that was closed: when the cluster has
-	// come back, which needs the processors.
+	// verifyCleanAfter delays the verification after a clean shutdown until the cluster has come
+	// back up, which needs the CPU.
 	verifyCleanAfter = 10 * time.Second
 )
 
 // openState opens the materialised state, or sets a damaged one aside so that it is rebuilt from
 // the log.
 func (m *Master) openState(ctx context.Context) error {
-	// What is found wrong before it is used can be mended, and does not count as the failure of the
+	// Damage that is found before the state is in use can be repaired, so it does not fail the
 	// process.
 	var inUse atomic.Bool
 	opts := kv.Options{CacheBytes: m.cfg.CacheBytes / 2, Cluster: m.dir.ident.Cluster, Room: m.space.Room, Logger: m.log.Named("kv"), OnFail: func(err error) {
@@ -277,8 +279,8 @@ func (m *Master) openState(ctx context.Context) error {
 	return nil
 }
 
-// verifyInBackground recomputes the state hash while the master works; a difference stops it, and has the
-// next start rebuild the state.
+// verifyInBackground recomputes the state hash while the master serves. A mismatch stops the
+// master, and the next start rebuilds the state.
 func (m *Master) verifyInBackground() {
 	if m.db.Clean() {
 		wait := time.NewTimer(verifyCleanAfter)
@@ -306,8 +308,8 @@ func (m *Master) logFS() (vfs.FS, error) {
 	return disk, nil
 }
 
-// removeUnfinished makes room before it is measured: a disk that ran full may hold what was being
-// written then.
+// removeUnfinished removes the partial files that a full disk may have left, before free space is
+// measured.
 func (m *Master) removeUnfinished() error {
 	logFS, err := m.logFS()
 	if err != nil {
@@ -326,8 +328,8 @@ func (m *Master) openLog(ctx context.Context) error {
 		return err
 	}
 	if m.dir.ident.Formatted {
-		// A directory that has held a log never gets a new, empty one: that would be a silent loss
-		// of everything.
+		// Never create an empty log in a directory that has had one: that would silently lose all
+		// metadata.
 		if entries, err := logFS.ReadDir(logDir); err != nil || len(entries) == 0 {
 			return dfserr.Errorf(dfserr.ErrCorrupt, "master data directory %s: its Raft log in %s is missing (have 'dfs admin salvage' make a backup of what is in %s, and 'dfs admin restore' that, or a newer one, into an empty directory; at worst what was changed since is lost)",
 				m.cfg.Dir, filepath.Join(m.cfg.Dir, logDir), stateDir)
@@ -356,7 +358,7 @@ func (m *Master) groupName() string {
 
 // serve starts answering calls.
 func (m *Master) serve() error {
-	id := func() dfs.ServerID { return dfs.ServerID(m.ClusterID()) } // clients may say of which cluster they want a master
+	id := func() dfs.ServerID { return dfs.ServerID(m.ClusterID()) } // lets a client ask for a master of a specific cluster
 	options := m.authority.serve(rpc.ServerOptions{Logger: m.log, Turn: m.acquireSlot, ID: id, Deployment: m.cfg.Deployment, Answered: m.answered})
 	m.server = rpc.NewServer(options)
 	forClients, forServers := masterService{Master: m}, clusterService{Master: m}
@@ -381,7 +383,7 @@ func (m *Master) serve() error {
 	return nil
 }
 
-// runTerm is this node's lead, from when it has caught up until ctx ends.
+// runTerm runs one term as the leader, from when this node has caught up until ctx ends.
 func (m *Master) runTerm(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -401,7 +403,7 @@ func (m *Master) runTerm(ctx context.Context) {
 	m.legacy.setHandedOver(false)
 	l, err := m.beginTerm(ctx)
 	if err != nil {
-		// A proposal fails with the lead, before ctx ends.
+		// A loss of leadership can fail a proposal before ctx ends.
 		if ctx.Err() == nil && !errors.Is(err, dfserr.ErrNotLeader) && m.node.IsLeader() {
 			m.fail(err)
 		}
@@ -415,7 +417,7 @@ func (m *Master) runTerm(ctx context.Context) {
 	l.close()
 }
 
-// beginTerm prepares the state for what this software does, and reads what the reign begins with.
+// beginTerm commits what this release needs in the state, and creates the term's leader.
 func (m *Master) beginTerm(ctx context.Context) (*leader, error) {
 	for _, ensure := range []func(context.Context) error{m.ensureFormat, m.ensureLevel, m.forgetOldAddresses, m.ensureRecord, m.ensureSettings} {
 		if err := ensure(ctx); err != nil {
@@ -425,8 +427,8 @@ func (m *Master) beginTerm(ctx context.Context) (*leader, error) {
 	return newLeader(ctx, m)
 }
 
-// ensureFormat makes the cluster when the log is empty, and otherwise checks that it is the one in
-// the identity file.
+// ensureFormat creates the cluster if the log is empty, and otherwise checks that the log's cluster
+// matches the identity file.
 func (m *Master) ensureFormat(ctx context.Context) error {
 	v, err := m.fsm.View()
 	if err != nil {
@@ -459,7 +461,7 @@ func (m *Master) ensureFormat(ctx context.Context) error {
 	return m.dir.markFormatted()
 }
 
-// lead returns the soft state of the reign, or ErrNotLeader, or why the process has failed.
+// lead returns the current term's leader, or ErrNotLeader, or the failure of the process.
 func (m *Master) lead() (*leader, error) {
 	if p := m.failure.Load(); p != nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "master has failed and must be restarted (%v)", *p)
@@ -471,17 +473,17 @@ func (m *Master) lead() (*leader, error) {
 	return l, nil
 }
 
-// leads returns nil if this node has led without a break since a reign began, else ErrNotLeader.
-// Before an answer leaves that a later reign could disagree with, it is asked.
+// leads returns nil if l's term is still current, and otherwise ErrNotLeader. A handler must call
+// it before it sends a reply that a later term could contradict.
 func (m *Master) leads(l *leader) error {
-	// In this order: the node leads again only after m.leader has changed.
+	// The order matters: the node can lead again only after m.leader has changed.
 	if !m.node.IsLeader() || m.leader.Load() != l {
 		return dfserr.Errorf(dfserr.ErrNotLeader, "master %016x has lost the lead meanwhile", m.dir.ident.Node)
 	}
 	return nil
 }
 
-// fail notes the first error after which the process must stop.
+// fail records the first fatal error.
 func (m *Master) fail(err error) {
 	m.failOnce.Do(func() {
 		m.failure.Store(&err)
@@ -490,8 +492,8 @@ func (m *Master) fail(err error) {
 	})
 }
 
-// Failed is closed when the master has failed for good: a disk error or damaged state. The process
-// must then stop; Err says why.
+// Failed is closed when the master has failed permanently, by a disk error or a damaged state. The
+// process must then stop; Err returns the reason.
 func (m *Master) Failed() <-chan struct{} { return m.failed }
 
 // Err returns why the master failed, nil while it has not.
@@ -505,10 +507,10 @@ func (m *Master) Err() error {
 // Addr returns the address that clients and chunkservers dial; valid after Start.
 func (m *Master) Addr() string { return m.lis.Addr().String() }
 
-// Leads reports whether this master leads, and Votes whether its vote counts.
+// Leads reports whether this master is the leader.
 func (m *Master) Leads() bool { return m.leader.Load() != nil }
 
-// Votes is described with Leads.
+// Votes reports whether this master is a voter.
 func (m *Master) Votes() bool {
 	return slices.ContainsFunc(m.node.Members(), func(n raftlog.Member) bool { return n.Voter && n.ID == m.node.ID() })
 }
@@ -527,11 +529,11 @@ func (m *Master) Close() error {
 	return m.closeErr
 }
 
-// handOverTimeout is how long an end waits for another leader.
+// handOverTimeout is how long Close waits for another master to become the leader.
 const handOverTimeout = 2 * time.Second
 
-// handOver has another master lead, if there is one that can: nobody has to notice then that this
-// one has gone.
+// handOver transfers the leadership if another master can take it, so that the others need not
+// detect this master's absence first.
 func (m *Master) handOver() {
 	if m.leader.Load() == nil || len(m.node.Members()) == 1 {
 		return
@@ -543,11 +545,11 @@ func (m *Master) handOver() {
 	}
 }
 
-// Kill ends the process as if it had died: nobody is told, nothing is flushed that a killed process
-// would not have flushed by itself, and its connections are gone. All goroutines are joined.
+// Kill stops the master as if its process had died: it notifies no peer, flushes nothing that a
+// killed process would not, and drops its connections. All goroutines are joined.
 func (m *Master) Kill() {
 	m.closeOnce.Do(func() {
-		// From here on fail has been called: the failures that follow are not the disk's.
+		// Use up failOnce, so that the errors that follow are not reported as disk failures.
 		m.failOnce.Do(func() {
 			err := dfserr.Errorf(dfserr.ErrClosed, "master was killed")
 			m.failure.Store(&err)
@@ -559,7 +561,7 @@ func (m *Master) Kill() {
 		if m.db != nil {
 			m.db.Abandon()
 		}
-		_ = m.shut() // a dead process tells nobody
+		_ = m.shut() // a dead process reports no errors
 	})
 }
 
@@ -576,7 +578,7 @@ func (m *Master) shut() error {
 	case m.lis != nil:
 		errs = append(errs, m.lis.Close())
 	}
-	if m.audit != nil { // while the state can be read
+	if m.audit != nil { // while the state is still readable
 		errs = append(errs, m.audit.Close())
 	}
 	if m.node != nil {

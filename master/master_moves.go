@@ -13,7 +13,7 @@ import (
 // one that may still run (docs/adr/0055-deployments.md). It takes no part in Raft until another
 // master has welcomed it:
 //
-//   - A leader welcomes it if the old address is silent (admit.go).
+//   - A leader welcomes it if the old address is silent (admit_master.go).
 //   - Without a leader, a master that is itself at its recorded address welcomes one such master,
 //     after it has given the original time to elect a leader.
 //
@@ -28,10 +28,10 @@ const (
 
 // moves is what a master knows about addresses beyond the records.
 type moves struct {
-	// welcome: another master takes this process for the master that it says it is, or it leads.
-	// Until then it dials no other master's Raft port.
+	// welcome is set once another master has accepted this process under its id, or it leads. Until
+	// then it dials no other master's Raft port.
 	welcome atomic.Bool
-	// refused: the last leader that answered has refused this master, so it accepts no move.
+	// refused is set if the last leader that answered refused this master. It then accepts no move.
 	refused atomic.Bool
 
 	mu         sync.Mutex
@@ -39,7 +39,7 @@ type moves struct {
 	announced  map[string]*move // guarded by mu; by master
 }
 
-// move is an announced change of address. It holds while the master's record has the old one.
+// move is an announced change of address. It applies while the master's record has the old address.
 type move struct {
 	from, to    string // Raft addresses
 	elsewhere   bool   // the address for clients differs too; otherwise it is only another Raft port
@@ -47,7 +47,7 @@ type move struct {
 	accepted    bool
 }
 
-// setLeaderKnown notes whether a leader is known.
+// setLeaderKnown records whether a leader is known.
 func (v *moves) setLeaderKnown(known bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -58,7 +58,7 @@ func (v *moves) setLeaderKnown(known bool) {
 	}
 }
 
-// at returns the Raft address of a master whose record has the given one.
+// at returns a master's Raft address: the target of an accepted move, or else the recorded one.
 func (v *moves) at(id, recorded string) string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -73,8 +73,8 @@ func (v *moves) at(id, recorded string) string {
 	return recorded
 }
 
-// consider notes an announced move, and decides about it. second names another master that has
-// moved too.
+// consider records an announced move and decides whether to accept it. second names another master
+// that has moved too.
 func (v *moves) consider(id string, m move) (accepted bool, second string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -97,7 +97,7 @@ func (v *moves) consider(id string, m move) (accepted bool, second string) {
 	return m.accepted, ""
 }
 
-// raftAddr returns where to call another master, "" when that is not known, or not to be done yet.
+// raftAddr returns another master's Raft address, or "" if it is unknown or must not be dialed yet.
 func (m *Master) raftAddr(id string) string {
 	if !m.moves.welcome.Load() {
 		return ""
@@ -105,7 +105,7 @@ func (m *Master) raftAddr(id string) string {
 	return m.moves.at(id, byName(m.addresses())[id].GetRaftAddr())
 }
 
-// answerAnnouncement answers an announcement while this master does not lead. ErrNotLeader welcomes the caller.
+// answerAnnouncement handles an announcement on a follower. ErrNotLeader welcomes the caller.
 func (m *Master) answerAnnouncement(id string, announced *dfsv1.MasterRecord) error {
 	recorded := byName(m.addresses())[id]
 	if m.moves.at(id, recorded.GetRaftAddr()) == announced.GetRaftAddr() {
@@ -137,7 +137,7 @@ func (m *Master) answerAnnouncement(id string, announced *dfsv1.MasterRecord) er
 	return m.notLeading()
 }
 
-// relocateAdvice ends the refusal of masters that cannot move by themselves.
+// relocateAdvice ends the error message for masters that cannot move automatically.
 const relocateAdvice = "Stop the servers, and run 'dfs relocate ADDRESS,ADDRESS,ADDRESS' with the masters' addresses on each machine. " +
 	"If these machines are clones, run it on the clones only"
 

@@ -16,7 +16,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What administrators ask of the masters as a group.
+// Calls with which administrators manage the group of masters.
 
 func (s masterService) ListMasters(ctx context.Context, r *dfsv1.ListMastersRequest) (*dfsv1.ListMastersReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).listMasters)
@@ -72,7 +72,7 @@ func (s masterService) RemoveMaster(ctx context.Context, r *dfsv1.RemoveMasterRe
 	return forwardDirect(ctx, s.Master, r, (*leader).removeMaster)
 }
 
-// findMaster finds the one that is meant by name, id or address.
+// findMaster finds a master by name, id or address.
 func (l *leader) findMaster(ctx context.Context, name string) (found *dfsv1.ListMastersReply_Master, refusal string, err error) {
 	list, err := l.listMasters(ctx, nil)
 	if err != nil {
@@ -95,7 +95,7 @@ func (l *leader) findMaster(ctx context.Context, name string) (found *dfsv1.List
 	return nil, fmt.Sprintf("%d masters are %q: name one by its id ('dfs admin masters' lists them)", n, name), nil
 }
 
-// isCalled reports whether a person may mean a master by a name.
+// isCalled reports whether name is a master's id, host name, address or host.
 func isCalled(m *dfsv1.ListMastersReply_Master, name string) bool {
 	host, _, err := net.SplitHostPort(m.GetAddr())
 	return strings.EqualFold(name, masterID(m.GetId())) || name == m.GetName() || name == m.GetAddr() || err == nil && host != "" && strings.Trim(name, "[]") == host
@@ -115,7 +115,7 @@ func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 		return &dfsv1.RemoveMasterReply{Refusal: "it leads. Hand the lead over first: 'dfs admin masters lead OTHER'"}, nil
 	}
 	id, spare := masterID(m.GetId()), ""
-	left, answer := 0, 0 // voters that would be left, and those of them that answer
+	left, answer := 0, 0 // remaining voters, and how many of them respond
 	for _, other := range l.node.Members() {
 		switch {
 		case other.ID == id:
@@ -148,7 +148,7 @@ func (s masterService) HandOver(ctx context.Context, r *dfsv1.HandOverRequest) (
 }
 
 // handOver transfers the leadership. The only voter of a group first gives the target a vote, and
-// loses its own to the next leader's settleVotes.
+// then loses its own in the next leader's adjustVoters.
 func (l *leader) handOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1.HandOverReply, error) {
 	unlock, err := l.lockGroup(ctx)
 	if err != nil {
@@ -176,7 +176,7 @@ func (l *leader) handOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1
 }
 
 // prepareSuccessor returns why a master cannot become the leader, or gives it the vote that it
-// needs. The group is locked.
+// needs. The caller holds the group lock.
 func (l *leader) prepareSuccessor(ctx context.Context, id string) (refusal string, err error) {
 	var successor raftlog.Member
 	voters := 0

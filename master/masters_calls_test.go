@@ -32,8 +32,8 @@ func TestIsCalled(t *testing.T) {
 	}
 }
 
-// A master that is alone sends nobody elsewhere while it starts. It may be a copy, and at the
-// address in its state the original goes on.
+// A single master redirects no caller while it starts. It may be a clone, and the original may
+// still run at the address in its state.
 func TestSingleMasterNamesNoAddress(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.eventually("its record", time.Minute, func() bool { return len(addrs(w.m.addresses(), 0)) == 1 })

@@ -19,7 +19,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The cluster's members: how one gets a certificate, keeps it, and loses it.
+// Membership: how a machine obtains, renews and loses its certificate.
 
 // membersService serves dfs.v1.Members.
 type membersService struct {
@@ -27,7 +27,7 @@ type membersService struct {
 	*Master
 }
 
-// leadWithCA returns the leader, when the cluster has a CA.
+// leadWithCA returns the leader, or an error if the cluster has no CA.
 func (s membersService) leadWithCA() (*leader, error) {
 	if s.authority == nil {
 		return nil, errNoCA()
@@ -42,7 +42,7 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 	}
 	role, name, id := auth.Role(r.GetRole()), r.GetName(), dfs.ServerID(0)
 	replaces := role == auth.Chunkserver && r.GetReplace() != ""
-	// What no certificate can be made for must not use the token up.
+	// Validate first, so that a request for an impossible certificate does not use up the token.
 	switch {
 	case !slices.Contains(auth.Roles(), role):
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "nobody joins as a %.20q", role)
@@ -65,7 +65,7 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 	}
 	secret, key := sha256.Sum256(r.GetSecret()), sha256.Sum256(r.GetPublicKey())
 	join := &dfsv1.JoinCommand{SecretHash: secret[:], Role: string(role), Name: name, KeyHash: key[:]}
-	if !replaces { // else succeed looks at the token
+	if !replaces { // otherwise replaceServer checks the token
 		if err := l.checkJoin(ctx, join); err != nil {
 			return nil, err
 		}
@@ -84,7 +84,7 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 		}
 		defer func() { old.Over(taken) }()
 		var release func()
-		ctx, release = l.termContext(ctx) // whether the old one can come back must be known
+		ctx, release = l.termContext(ctx) // the outcome decides whether the old server may return
 		defer release()
 		join.Name = old.ID.String()
 	}
@@ -107,14 +107,14 @@ func (s membersService) Join(ctx context.Context, r *dfsv1.JoinRequest) (*dfsv1.
 	if err == nil {
 		reply.Masters, reply.Deployment = l.masterAddrs(), string(l.cfg.Deployment)
 	}
-	if err == nil && role == auth.Master { // which makes certificates when it leads
+	if err == nil && role == auth.Master { // a master issues certificates when it leads
 		reply.Authority, err = l.authority.ca.Marshal()
 	}
 	return reply, err
 }
 
-// checkJoin returns an error unless a token lets somebody in: who has none leaves nothing in the
-// log.
+// checkJoin returns an error unless the token is valid, so that a peer without one cannot write to
+// the log.
 func (l *leader) checkJoin(ctx context.Context, r *dfsv1.JoinCommand) error {
 	v, err := l.read(ctx, 0)
 	if err != nil {
@@ -124,8 +124,8 @@ func (l *leader) checkJoin(ctx context.Context, r *dfsv1.JoinCommand) error {
 	return v.CheckJoin(r, l.clock.now())
 }
 
-// replaceServer frees the id of a dead chunkserver for who has a token. Whoever has none is told only
-// that.
+// replaceServer frees the id of a dead chunkserver for the bearer of a token. A peer without a
+// valid token learns only that its token is invalid.
 func (l *leader) replaceServer(ctx context.Context, node string, secret, key []byte) (*replicas.Succession, string, error) {
 	v, err := l.view()
 	if err != nil {
@@ -142,12 +142,12 @@ func (l *leader) replaceServer(ctx context.Context, node string, secret, key []b
 	return l.replicas.Succeed(ctx, node)
 }
 
-// issue makes a member's certificate.
+// issue issues a member's certificate.
 func (g *authority) issue(who auth.Identity, public []byte) (*dfsv1.JoinReply, error) {
 	return g.reply(g.ca.Issue(who, public, time.Now(), certificateLife))
 }
 
-// reply passes on a new certificate.
+// reply wraps a new certificate in a JoinReply.
 func (g *authority) reply(cert []byte, err error) (*dfsv1.JoinReply, error) {
 	if err != nil {
 		return nil, err
@@ -174,7 +174,7 @@ func (s membersService) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv
 	return l.authority.reply(l.authority.ca.IssueUser(user, who.Role, r.GetPublicKey(), time.Now()))
 }
 
-// userIdentity returns who one of the users is on whose behalf a machine may ask.
+// userIdentity returns the identity for one of the users for which a machine may act.
 func userIdentity(machine auth.Identity, users string) (auth.Identity, error) {
 	own, err := auth.ParseUsers(machine.Users)
 	if err != nil {
@@ -190,8 +190,8 @@ func userIdentity(machine auth.Identity, users string) (auth.Identity, error) {
 			return auth.Users{First: uid, Last: uid, Groups: append([]uint32{gid}, groups...)}
 		}
 		user := as(own)
-		// An older mount does not know which groups count: who is in others, too, is let in without
-		// them.
+		// An older mount does not know which groups are allowed. A user who is in other groups too
+		// is admitted without them.
 		known := user.String() == users || as(own.Plain()).String() == users
 		if known && (machine.Role == auth.Client || machine.Role == auth.Admin) {
 			user.ReadOnly, user.Path = own.ReadOnly, own.Path
@@ -202,8 +202,8 @@ func userIdentity(machine auth.Identity, users string) (auth.Identity, error) {
 	return machine, dfserr.Errorf(dfserr.ErrNoAccess, "%s %s gives no certificate for users %.100q", machine.Role, machine.ID, users)
 }
 
-// restoringMembers serves dfs.v1.Members while a master is being restored: chunkservers whose
-// certificates ended while there was no master are waited for.
+// restoringMembers serves dfs.v1.Members during a restore. The restore waits for all chunkservers,
+// so those whose certificates expired while there was no master must be able to renew them.
 type restoringMembers struct {
 	dfsv1.UnimplementedMembersServer
 	*authority
@@ -230,26 +230,26 @@ const (
 	maxTokenJoins = 1000
 )
 
-// TokenOptions say who can become a member by a token.
+// TokenOptions describe the members that a token admits.
 type TokenOptions struct {
 	Role  auth.Role
-	Name  string // that its bearer gets; a chunkserver has its own
+	Name  string // assigned to the bearer; a chunkserver has its own
 	Life  time.Duration
 	Joins int // how many can join
-	// Users are on whose behalf a client may ask, and for what. The zero value: everybody's. A
-	// range has its own groups unless others are named.
+	// Users are the users for which a client may act, and its limits. The zero value means all
+	// users. A range of uids gets the same range of gids unless groups are named.
 	Users auth.Users
 }
 
-// Makers of tokens that are no members: a process that has the master in it, as 'dfs init', and
-// whoever has the key of the cluster's authority.
+// Creators of tokens that are not members: a process that embeds the master, such as 'dfs init',
+// and a holder of the CA's key.
 const (
 	byMaster = string(auth.Master)
 	byKey    = "ca-key"
 )
 
-// MakeToken returns a token by which newcomers can become members. It is for the process that the
-// master is part of; others ask by the call.
+// MakeToken returns a token with which new machines can join. It is for the process that embeds the
+// master; other processes use the RPC.
 func (m *Master) MakeToken(ctx context.Context, o TokenOptions) (auth.Token, error) {
 	l, err := m.lead()
 	if err != nil {
@@ -309,7 +309,7 @@ func errNoCA() error {
 
 // Calls for administrators.
 
-// MakeToken is Master.MakeToken for others.
+// MakeToken is the RPC for Master.MakeToken.
 func (s masterService) MakeToken(ctx context.Context, r *dfsv1.MakeTokenRequest) (*dfsv1.MakeTokenReply, error) {
 	o := TokenOptions{Role: auth.Role(r.GetRole()), Name: r.GetName(), Life: time.Duration(r.GetLifeMs()) * time.Millisecond, Joins: int(r.GetJoins())}
 	var err error
@@ -326,7 +326,7 @@ func (s masterService) MakeToken(ctx context.Context, r *dfsv1.MakeTokenRequest)
 	return &dfsv1.MakeTokenReply{Token: token.String()}, nil
 }
 
-// ListTokens returns by which tokens somebody can still join.
+// ListTokens returns the tokens that can still be used.
 func (s masterService) ListTokens(ctx context.Context, r *dfsv1.ListTokensRequest) (*dfsv1.ListTokensReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).listTokens)
 }
@@ -348,7 +348,7 @@ func (l *leader) listTokens(ctx context.Context, _ *dfsv1.ListTokensRequest) (*d
 	return reply, err
 }
 
-// tokenID is how people name a token: it says nothing of the secret.
+// tokenID returns a token's display id, which reveals nothing of the secret.
 func tokenID(hash []byte) string { return fmt.Sprintf("%x", hash[:6]) }
 
 func tokenInfo(hash []byte, t *dfsv1.TokenRecord) *dfsv1.TokenInfo {
@@ -361,7 +361,7 @@ func tokenInfo(hash []byte, t *dfsv1.TokenRecord) *dfsv1.TokenInfo {
 	return info
 }
 
-// RevokeToken ends a token. Who has joined by it stays.
+// RevokeToken invalidates a token. Members that have joined with it stay.
 func (s masterService) RevokeToken(ctx context.Context, r *dfsv1.RevokeTokenRequest) (*dfsv1.RevokeTokenReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).revokeToken)
 }
@@ -374,7 +374,7 @@ func (l *leader) revokeToken(ctx context.Context, r *dfsv1.RevokeTokenRequest) (
 	if _, err := l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Revoke{Revoke: &dfsv1.RevokeCommand{SecretHash: hash}}}); err != nil {
 		return nil, err
 	}
-	_, info, err := l.findToken(ctx, r.GetId()) // again: somebody may have joined just before
+	_, info, err := l.findToken(ctx, r.GetId()) // read again: a member may have joined just before
 	return &dfsv1.RevokeTokenReply{Token: info}, err
 }
 
@@ -397,7 +397,7 @@ func (l *leader) findToken(ctx context.Context, id string) (hash []byte, info *d
 	return hash, info, err
 }
 
-// ListMembers returns who has, or had, a certificate.
+// ListMembers returns the current and expelled members.
 func (s masterService) ListMembers(ctx context.Context, r *dfsv1.ListMembersRequest) (*dfsv1.ListMembersReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).listMembers)
 }
@@ -428,7 +428,7 @@ func (l *leader) listMembers(ctx context.Context, _ *dfsv1.ListMembersRequest) (
 		return true
 	})
 	for _, name := range slices.Sorted(maps.Keys(masters)) {
-		if l.authority != nil && !masters[name].GetRemoved() { // it has founded or restored the cluster, and never joined
+		if l.authority != nil && !masters[name].GetRemoved() { // it created or restored the cluster, and so never joined
 			reply.Members = append(reply.Members, &dfsv1.ListMembersReply_Member{Role: string(auth.Master), Name: name})
 		}
 	}
@@ -446,7 +446,7 @@ func anyGroup(v *fsm.View) (list []*dfsv1.AnyGroup, err error) {
 	return list, err
 }
 
-// Expel makes a member's certificates worthless.
+// Expel revokes a member's certificates.
 func (s masterService) Expel(ctx context.Context, r *dfsv1.ExpelRequest) (*dfsv1.ExpelReply, error) {
 	return forwardDirect(ctx, s.Master, r, (*leader).expel)
 }

@@ -21,9 +21,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestMembers: who has joined renews its certificate after the master has started anew; without the
-// CA's key no master starts, neither in its directory nor in one that a backup was put into, and
-// none listens meanwhile.
+// TestMembers: a member renews its certificate after the master has restarted. Without the CA's key
+// a master neither starts nor listens, in its own directory or in a restored one.
 func TestMembers(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
 	start := func(cfg Config) (*Master, error) {
@@ -101,8 +100,8 @@ func TestMembers(t *testing.T) {
 	}
 }
 
-// TestRestoreAdmits: while a master that is being restored waits for chunkservers, they can renew
-// certificates, speak for themselves only, and who was expelled stays out.
+// TestRestoreAdmits: while a restoring master waits for chunkservers, they can renew certificates
+// and act only in their own names, and expelled members stay out.
 func TestRestoreAdmits(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
 	m, err := New(cfg)
@@ -180,8 +179,8 @@ func TestRestoreAdmits(t *testing.T) {
 	}
 }
 
-// TestUsersOfMachines: a machine gets certificates for users on whose behalf it may ask, each for
-// himself and for a day, and these give no others.
+// TestUsersOfMachines: a machine gets one-day certificates for the single users for which it may
+// act, and these cannot obtain others.
 func TestUsersOfMachines(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
 	m, err := New(cfg)
@@ -343,8 +342,9 @@ func (g *secureWorld) master(as *join.Membership) dfsv1.MasterClient {
 	return dfsv1.NewMasterClient(cc)
 }
 
-// TestUserAsksTheMachineAgain: a machine's user has access for a day, and then asks the machine
-// again, which may not know him any more. (RenewRequest.users: "only the caller can get another".)
+// TestUserAsksTheMachineAgain: a machine's user has access for a day, and must then ask the machine
+// again, which may no longer know the user. (RenewRequest.users: "only the caller can get
+// another".)
 func TestUserAsksTheMachineAgain(t *testing.T) {
 	g := newSecureWorld(t)
 	machine := g.member(auth.Client, "ws1", auth.AllButRoot())
@@ -355,7 +355,7 @@ func TestUserAsksTheMachineAgain(t *testing.T) {
 	if again, err := g.renew(ann, "1000:1000,27"); err == nil {
 		t.Errorf("%s gets himself another certificate, until %v, and so on for ever", ann.Holder.Identity(), again.Holder.Ends())
 	}
-	// A machine for one user has the same identity as he.
+	// A machine for one user has the same identity as that user.
 	if machine, err = g.renew(g.member(auth.Client, "ws2", auth.Users{First: 1000, Last: 1000, Groups: []uint32{1000}}), ""); err != nil {
 		t.Fatal(err)
 	}
@@ -367,8 +367,8 @@ func TestUserAsksTheMachineAgain(t *testing.T) {
 	}
 }
 
-// TestEndedAccess: a certificate of a client that ended long ago, as on the disk of a laptop that
-// was given away, lets nobody in. A chunkserver comes back however long it was away: it has data.
+// TestEndedAccess: a client certificate that expired long ago, as on a discarded laptop, grants no
+// access. A chunkserver can return however long it was away, because it holds data.
 func TestEndedAccess(t *testing.T) {
 	g := newSecureWorld(t)
 	token, err := g.MakeToken(t.Context(), TokenOptions{Role: auth.Chunkserver, Life: time.Hour, Joins: 1})
@@ -396,8 +396,8 @@ func TestEndedAccess(t *testing.T) {
 	}
 }
 
-// TestExpelledWithUsers: when an administrator is expelled whose mount has let users in, they are
-// out as well.
+// TestExpelledWithUsers: expelling an administrator also expels the users that its mount has
+// admitted.
 func TestExpelledWithUsers(t *testing.T) {
 	g := newSecureWorld(t)
 	boss, other := g.member(auth.Admin, "boss", auth.Users{}), g.member(auth.Admin, "other", auth.Users{})
@@ -423,8 +423,8 @@ func TestExpelledWithUsers(t *testing.T) {
 	}
 }
 
-// TestNamesOfTwoRoles: users whom an administrator's mount has let in are not turned away because a
-// client has the same name as that.
+// TestNamesOfTwoRoles: users that an administrator's mount has admitted are not rejected because a
+// client has the administrator's name.
 func TestNamesOfTwoRoles(t *testing.T) {
 	g := newSecureWorld(t)
 	boss := g.member(auth.Admin, "host1", auth.Users{})
@@ -440,8 +440,8 @@ func TestNamesOfTwoRoles(t *testing.T) {
 	}
 }
 
-// TestExpelledStaysOut: a token that was made for a member before it was expelled, and has not been
-// used, lets nobody in.
+// TestExpelledStaysOut: an unused token that was created for a member before its expulsion is
+// invalid.
 func TestExpelledStaysOut(t *testing.T) {
 	suite.Long(t)
 	g := newSecureWorld(t)
@@ -455,8 +455,7 @@ func TestExpelledStaysOut(t *testing.T) {
 	}
 }
 
-// TestExpelledAdministratorsTokens: what an administrator has made to let people in ends with his
-// access.
+// TestExpelledAdministratorsTokens: an administrator's tokens end with its access.
 func TestExpelledAdministratorsTokens(t *testing.T) {
 	g := newSecureWorld(t)
 	eve, boss := g.member(auth.Admin, "eve", auth.Users{}), g.member(auth.Admin, "boss", auth.Users{})
@@ -476,7 +475,7 @@ func TestExpelledAdministratorsTokens(t *testing.T) {
 	}
 }
 
-// TestWhoseToken: members note whose token let them in, and a token can be taken back.
+// TestWhoseToken: a member's record names the creator of its token, and a token can be revoked.
 func TestWhoseToken(t *testing.T) {
 	g := newSecureWorld(t)
 	eve, boss := g.member(auth.Admin, "eve", auth.Users{}), g.master(g.member(auth.Admin, "boss", auth.Users{}))
@@ -527,7 +526,7 @@ func TestWhoseToken(t *testing.T) {
 	}
 }
 
-// TestMonitor: a token makes a member that sees figures, and no file.
+// TestMonitor: a monitor can read metrics, but no file.
 func TestMonitor(t *testing.T) {
 	g := newSecureWorld(t)
 	m := g.master(g.member(auth.Monitor, "nagios", auth.Users{}))
@@ -539,8 +538,8 @@ func TestMonitor(t *testing.T) {
 	}
 }
 
-// TestManyGroups: a machine's user is let in with all of his groups, where a directory of users has
-// grown for years, and with more than dfs can take he reads how many those are.
+// TestManyGroups: a machine's user is admitted with all groups, even with as many as a user
+// directory accumulates over years. Above the limit, the error gives the number.
 func TestManyGroups(t *testing.T) {
 	g := newSecureWorld(t)
 	in := func(groups uint32) auth.Users {
@@ -566,8 +565,9 @@ func TestManyGroups(t *testing.T) {
 	}
 }
 
-// TestGroupsOfARange: a machine for some users has their groups, or those that are named. One that
-// was admitted by an earlier master has all, until it logs in anew, and the report names it.
+// TestGroupsOfARange: a machine for a range of users gets the same range of groups, or those that
+// are named. One that an earlier master admitted has all groups until it logs in again, and the
+// report lists it.
 func TestGroupsOfARange(t *testing.T) {
 	g := newSecureWorld(t)
 	l, err := g.lead()
@@ -593,7 +593,7 @@ func TestGroupsOfARange(t *testing.T) {
 		machine *join.Membership
 		want    string
 	}{{first, "1000:1000,27,4"}, {g.member(auth.Client, "ws2", some), "1000:1000"}, {g.member(auth.Client, "ws3", named), "1000:65534,27"}} {
-		// As a mount asks that does not know which groups count.
+		// The request of a mount that does not know which groups are allowed.
 		ann, err := g.renew(c.machine, "1000:1000,27,4")
 		if err != nil || ann.Holder.Identity().Users != c.want {
 			t.Errorf("%s gives %v, %v, want %s", c.machine.Holder.Identity(), ann.Holder.Identity().Users, err, c.want)

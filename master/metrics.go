@@ -11,25 +11,25 @@ import (
 	"dfs/master/cluster"
 )
 
-// counters are those of the process that only Figures gives.
+// counters are the process's metrics that the meter does not cover.
 type counters struct {
 	terms    atomic.Int64
 	repaired atomic.Int64 // bytes
 	commits  meter.Histogram
 }
 
-// Counts say what a master has done since its start, and how its disk is.
+// Counts are a master's own metrics: its activity since the start, and its disk usage.
 type Counts struct {
 	meter.Totals
-	Reigns          int64       // how often it has begun to lead
-	Repaired        int64       // bytes of the copies that it has had made, an estimate
+	Reigns          int64       // number of terms in which it has led
+	Repaired        int64       // estimated bytes of the replica copies that it has ordered
 	Commits         meter.Times // from a command's proposal until it is applied
-	Open            bool        // if not, nothing is known of what follows
+	Open            bool        // the state is open; if false, the following fields are unset
 	State, DiskFree int64       // bytes
 	CertificateEnds time.Time   // zero: it has none
 }
 
-// Counts returns what is known now, whether or not any master leads.
+// Counts returns this master's metrics, whether or not there is a leader.
 func (m *Master) Counts() Counts {
 	c := Counts{Totals: m.meter.Totals(), Reigns: m.counters.terms.Load(), Repaired: m.counters.repaired.Load(), Commits: m.counters.commits.Times()}
 	if c.Open = m.isOpen(); c.Open {
@@ -51,9 +51,9 @@ func (m *Master) isOpen() bool {
 	}
 }
 
-// Figures say how the cluster is, for who watches it.
+// Figures are the cluster's metrics, for monitoring.
 type Figures struct {
-	Leads                             bool // if not, only Applied is known here
+	Leads                             bool // if false, only Applied is set
 	Applied                           dfs.Index
 	Inodes, Chunks                    int64
 	Bytes                             int64 // of all files
@@ -61,16 +61,16 @@ type Figures struct {
 	Live, Away, Dead                  int   // chunkservers
 	UnderReplicated, Missing, Corrupt int64 // chunks
 	Waiting                           int64 // chunks whose good replicas are all on servers that are away
-	Counted                           bool  // since it leads; if not, these four are not known
+	Counted                           bool  // in this term; if false, the four counts above are unknown
 	Repairs                           int   // copies under way
 	Sessions                          int
-	Lag                               map[string]int64 // entries of the log that each other master lacks, by its id
+	Lag                               map[string]int64 // log entries that each other master lacks, by its id
 	SafeMode                          bool
 	Backup                            time.Time // of the newest that is known; zero: none
 }
 
-// Figures returns what is known now. ErrNotLeader: no master leads, as far as this one knows.
-// ErrUnavailable: it is starting, or has failed.
+// Figures returns the cluster's current metrics. It returns ErrNotLeader if this master knows no
+// leader, and ErrUnavailable if it is starting or has failed.
 func (m *Master) Figures() (Figures, error) {
 	if !m.isOpen() {
 		return Figures{}, dfserr.Errorf(dfserr.ErrUnavailable, "the master is starting")
@@ -108,7 +108,7 @@ func (m *Master) Figures() (Figures, error) {
 	if err != nil {
 		return Figures{}, err
 	}
-	for _, r := range masters { // another one may have made the latest
+	for _, r := range masters { // another master may have made the latest backup
 		if at := time.Unix(0, r.GetBackupNs()); r.GetBackupNs() != 0 && at.After(f.Backup) {
 			f.Backup = at
 		}

@@ -17,16 +17,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Whether this process runs where the metadata say that its master is, and what it does if not.
+// A master checks here whether it runs at its recorded address (docs/adr/0055-deployments.md).
 
-// ownAddresses is what a master that listens on all addresses knows about its own.
+// ownAddresses is what a master that listens on all interfaces has learned about its own addresses.
 type ownAddresses struct {
 	// source is the local address of the last connection on which another master answered.
 	source atomic.Pointer[string]
-	own    sync.Map // addresses that were found to be this process's
+	own    sync.Map // addresses that are known to reach this process
 }
 
-// lookupTimeout bounds the question for the addresses of a host name.
+// lookupTimeout bounds a DNS lookup.
 const lookupTimeout = time.Second
 
 // hostless reports whether an address names no machine: it is empty, or means all interfaces.
@@ -35,7 +35,7 @@ func hostless(addr string) bool {
 	return err != nil || host == "" || net.ParseIP(host).IsUnspecified()
 }
 
-// listensAt reports whether callers who dial an address reach this process.
+// listensAt reports whether dialing an address reaches this process.
 func (m *Master) listensAt(addr string) bool {
 	if _, known := m.ownAddrs.own.Load(addr); known {
 		return true
@@ -57,8 +57,8 @@ func reaches(ctx context.Context, addr, listener string) bool {
 	return !hostless(addr) && port == own && isOwnHost(ctx, host)
 }
 
-// isOwnHost reports whether a name or an IP address is this machine's. A name that cannot be
-// resolved counts as its own: a DNS outage is no move.
+// isOwnHost reports whether a name or an IP address belongs to this machine. An unresolvable name
+// counts as its own, so that a DNS outage is not mistaken for a move.
 func isOwnHost(ctx context.Context, host string) bool {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -78,8 +78,8 @@ func (m *Master) atRecordedAddress() bool {
 	return hostless(recorded) || m.listensAt(recorded)
 }
 
-// ownAddress returns an address with this machine's host: the recorded one while that holds, or
-// else the one from which other masters were reached. It has no host when neither is known.
+// ownAddress returns an address with this machine's host: the recorded one if it is still valid,
+// otherwise the source address of calls to other masters. It returns "" if neither is known.
 func (m *Master) ownAddress(known *dfsv1.MasterRecord) string {
 	if m.inDeployment(known) && m.listensAt(known.GetAddr()) {
 		return known.GetAddr()
@@ -90,7 +90,7 @@ func (m *Master) ownAddress(known *dfsv1.MasterRecord) string {
 	return ""
 }
 
-// inDeployment reports whether a record's addresses hold in this master's deployment.
+// inDeployment reports whether a record's addresses belong to this master's deployment.
 func (m *Master) inDeployment(r *dfsv1.MasterRecord) bool {
 	return dfs.Deployment(r.GetDeployment()) == m.cfg.Deployment
 }
@@ -130,11 +130,11 @@ func (m *Master) forgetOldAddresses(ctx context.Context) error {
 }
 
 // refusedFile records that the other masters have refused this directory at a new address. Its
-// first line is the deployment, the rest is the refusal. Without it a service manager would restart
-// a clone until the original happens to be down, and the clone would then take its place.
+// first line is the deployment, and the rest is the refusal. Without it a service manager would
+// restart a clone until the original happens to be down, and the clone would then take its place.
 const refusedFile = "refused"
 
-// stopRefused ends a master that the others have refused.
+// stopRefused stops a master that the others have refused.
 func (m *Master) stopRefused(refusal error) {
 	why := dfserr.Words(refusal)
 	if !m.atRecordedAddress() {
@@ -151,7 +151,7 @@ func (m *Master) checkRefused() error {
 	path := filepath.Join(m.cfg.Dir, refusedFile)
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return nil // as a rule there is none
+		return nil // normally the file does not exist
 	}
 	deployment, why, _ := strings.Cut(string(text), "\n")
 	if dfs.Deployment(deployment) != m.cfg.Deployment || m.atRecordedAddress() {

@@ -7,8 +7,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// permitIssuer is what chunkservers are given to check what clients and other chunkservers say that a
-// master has said (docs/adr/0040-users-and-permits.md).
+// permitIssuer issues the keys and seals with which a chunkserver verifies that what clients and
+// other chunkservers relay came from a master (docs/adr/0040-users-and-permits.md).
 type permitIssuer struct{ l *leader }
 
 // Keys implements replicas.Permits.

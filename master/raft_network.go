@@ -14,8 +14,8 @@ import (
 	"dfs/master/raftlog"
 )
 
-// raftNetwork is the network between masters: encrypted where there are certificates, and for masters
-// alone.
+// raftNetwork returns the network for Raft traffic. In a cluster with certificates it is encrypted
+// and accepts only masters.
 func (g *authority) raftNetwork(n rpc.Network) raftlog.Network {
 	if g == nil {
 		return n
@@ -52,11 +52,11 @@ func (s tlsNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return conn, nil
 }
 
-// maxHandshakes bounds the connections to the port for masters that have not shown whose they are.
+// maxHandshakes bounds the unauthenticated connections to the Raft port.
 const maxHandshakes = 64
 
-// raftListener is a listener whose connections have shown a master's certificate. Raft gets no
-// others: it takes much memory for each, and logs each that fails.
+// raftListener accepts only connections that have shown a master's certificate. Raft must not see
+// others, because it allocates much memory for each connection and logs each failure.
 type raftListener struct {
 	net.Listener
 	config     *tls.Config
@@ -75,18 +75,18 @@ type accepted struct {
 	err  error
 }
 
-// handshake is a connection that has not shown whose it is.
+// handshake is a connection that is not authenticated yet.
 type handshake struct {
 	plain net.Conn
 	host  string
 }
 
-// run begins a handshake on each connection, until Close.
+// run starts a handshake on each new connection, until Close.
 func (l *raftListener) run() {
 	for {
 		plain, err := l.Listener.Accept()
 		if err != nil {
-			if !l.deliver(accepted{err: err}) { // Raft waits a while before it takes the next one
+			if !l.deliver(accepted{err: err}) { // Raft backs off before it accepts again
 				return
 			}
 			continue
@@ -101,8 +101,9 @@ func (l *raftListener) run() {
 	}
 }
 
-// begin makes room for a handshake; false: the listener is closed. Were new ones to wait for room,
-// strangers who say nothing would keep masters out. So the host that has most loses its oldest.
+// begin registers a handshake, or returns false if the listener is closed. At the limit it drops
+// the oldest handshake of the host that has most. If new connections had to wait instead, silent
+// unauthenticated peers could keep masters out.
 func (l *raftListener) begin(h *handshake) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,14 +117,14 @@ func (l *raftListener) begin(h *handshake) bool {
 			most = max(most, of[o.host])
 		}
 		i := slices.IndexFunc(l.handshakes, func(o *handshake) bool { return of[o.host] == most })
-		_ = l.handshakes[i].plain.Close() // shake sees that
+		_ = l.handshakes[i].plain.Close() // runHandshake notices the close
 		l.handshakes = slices.Delete(l.handshakes, i, i+1)
 	}
 	l.handshakes = append(l.handshakes, h)
 	return true
 }
 
-// end gives back the room of a handshake; false: it has lost it before.
+// end unregisters a handshake. It returns false if begin has dropped it.
 func (l *raftListener) end(h *handshake) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -134,7 +135,7 @@ func (l *raftListener) end(h *handshake) bool {
 	return i >= 0
 }
 
-// runHandshake hands on the connection of a master, and ends any other.
+// runHandshake delivers a master's connection to Accept, and closes any other.
 func (l *raftListener) runHandshake(h *handshake) {
 	conn := tls.Server(h.plain, l.config)
 	err := errors.Join(conn.SetDeadline(time.Now().Add(rpc.HandshakeTime)), conn.Handshake(), conn.SetDeadline(time.Time{}))
@@ -147,7 +148,7 @@ func (l *raftListener) runHandshake(h *handshake) {
 	_ = h.plain.Close()
 }
 
-// deliver waits until Accept has taken a; false: the listener is closed.
+// deliver waits until Accept has taken a. It returns false if the listener is closed.
 func (l *raftListener) deliver(a accepted) bool {
 	select {
 	case l.next <- a:
@@ -183,7 +184,7 @@ func (l *raftListener) Close() error {
 		close(l.closed)
 	}
 	for _, h := range l.handshakes {
-		_ = h.plain.Close() // shake sees that
+		_ = h.plain.Close() // runHandshake notices the close
 	}
 	l.mu.Unlock()
 	err := l.Listener.Close()

@@ -14,8 +14,8 @@ import (
 	"dfs/internal/rpc"
 )
 
-// TestSilentPeersKeepNoMasterOut: connections to the port for masters that say nothing are
-// few, end by themselves, and take the place of no master, not even of a slow one.
+// TestSilentPeersKeepNoMasterOut: silent connections to the Raft port are bounded, time out, and
+// displace no master, not even a slow one.
 func TestSilentPeersKeepNoMasterOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		must := func(err error) {
@@ -68,7 +68,7 @@ func TestSilentPeersKeepNoMasterOut(t *testing.T) {
 			must(second(served[i].Read(make([]byte, 1))))
 		}
 
-		// Close waits neither for a stranger nor for somebody to accept a master.
+		// Close waits neither for an unauthenticated peer nor for Accept to take a master.
 		last, begun := dial("stranger"), time.Now()
 		must(tls.Client(dial("m2"), holder.Client(auth.MasterName)).Handshake())
 		synctest.Wait()

@@ -17,9 +17,9 @@ import (
 
 // Calls that read the namespace.
 
-// retryIfGone answers a call that has found an inode by its name. When the inode is removed before the
-// answer is complete, the name is another's by then, or nobody's: gone says so, and the call begins
-// anew.
+// retryIfGone runs answer, which looks up an inode by name, and retries while it reports gone. That
+// means that the inode was removed before the reply was complete, so the name now points to another
+// inode or to none.
 func retryIfGone[R any](ctx context.Context, r *dfsv1.Ref, answer func() (reply R, gone bool, err error)) (R, error) {
 	p := rpc.Backoff{First: time.Millisecond, Last: 100 * time.Millisecond}
 	for {
@@ -66,7 +66,7 @@ func (l *leader) getAttrOnce(ctx context.Context, r *dfsv1.GetAttrRequest) (repl
 		reply.DirLeased = plainName(r.GetRef()) && l.grantDir(r, index)
 	}
 	if session != 0 {
-		// After the grant: who opens the file for writing from here on recalls it.
+		// Check after the grant: a later open for writing recalls the lease.
 		reply.OtherWriters = l.sessions.othersWrite(session, dfs.InodeID(a.GetInode()))
 		reply.Leased = reply.GetLeased() && !reply.GetOtherWriters()
 	}
@@ -78,21 +78,21 @@ func plainName(r *dfsv1.Ref) bool {
 	return r.GetInode() != 0 && r.GetNoFollow() && dfs.CheckName(r.GetPath()) == nil
 }
 
-// dirExists reports whether a directory is there: what is missing in one that has gone is not the
-// name.
+// dirExists reports whether a directory exists. If it does not, ErrNotExist concerns the directory
+// and not the name.
 func dirExists(v *fsm.View, id dfs.InodeID) bool {
 	_, ok, err := v.Inode(id)
 	return ok && err == nil
 }
 
-// lease gives a session a lease on an inode as of an index, or does not.
+// lease tries to grant a session a cache lease on an inode as of an index.
 func (l *leader) lease(session dfs.SessionID, id dfs.InodeID, index dfs.Index) bool {
-	if !l.sessions.knowsACLs(session) { // it would go by the mode alone
+	if !l.sessions.knowsACLs(session) { // the client would check only the mode bits
 		if n, err := l.inode(id); err != nil || n.ACL != "" || n.DefaultACL != "" || n.Flags != 0 {
 			return false
 		}
 	}
-	// In this order: either the removal of the inode sees the lease, or this sees the removal.
+	// The order matters: either the reclaimer sees the lease, or this call sees its claim.
 	return l.rights.Lease(session, id, index, time.Now()) && !l.sessions.isReaping(id)
 }
 
@@ -101,14 +101,14 @@ func (l *leader) grantDir(r *dfsv1.GetAttrRequest, index dfs.Index) bool {
 	return l.lease(dfs.SessionID(r.GetSession()), dfs.InodeID(r.GetRef().GetInode()), index)
 }
 
-// grantAttr grants a lease on attributes as of an index. Those of a file whose tail is open change
-// without a command: only its sole writer knows when.
+// grantAttr grants a lease on attributes as of an index. The attributes of a file with an open tail
+// change without a command, so only its sole writer may cache them.
 func (l *leader) grantAttr(session dfs.SessionID, a *dfsv1.Attr, index dfs.Index) bool {
 	id := dfs.InodeID(a.GetInode())
 	if a.GetLengthIsBound() || a.GetTailOpen() && l.sessions.soleWriter(id) != session || !l.lease(session, id, index) {
 		return false
 	}
-	// After the grant: who ends this from here on recalls it.
+	// Check again after the grant: a writer that comes later recalls the lease.
 	return !a.GetTailOpen() || l.sessions.soleWriter(id) == session
 }
 
@@ -141,7 +141,7 @@ func (l *leader) grantEntries(session dfs.SessionID, page *fsm.Page, reply *dfsv
 	}
 	entries := page.Entries
 	if len(entries.GetNlink()) == 0 {
-		return // not the attributes: the caller may not search the directory
+		return // no attributes: the caller may not search the directory
 	}
 	open := page.Open
 	for i, inode := range entries.GetInode() {
@@ -155,12 +155,11 @@ func (l *leader) grantEntries(session dfs.SessionID, page *fsm.Page, reply *dfsv
 	}
 }
 
-// exactLengthTimeout bounds how long a call that may answer with a lower bound asks for exact lengths:
-// one file whose chunkservers are all gone must not keep a directory from being listed.
+// exactLengthTimeout bounds the queries for exact lengths in a call that may return lower bounds.
+// One file whose chunkservers are all down must not block the listing of its directory.
 const exactLengthTimeout = 2 * time.Second
 
-// completeOrBound is completeAttr, except that a length that cannot be learnt now becomes a lower
-// bound.
+// completeOrBound is completeAttr, but returns a lower bound if the exact length is unavailable.
 func (l *leader) completeOrBound(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, error) {
 	exact, err := l.completeAttr(ctx, a)
 	switch {
@@ -173,8 +172,7 @@ func (l *leader) completeOrBound(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Att
 	return nil, err
 }
 
-// completeEntries makes the lengths of files that are being written exact, as far as boundPatience
-// allows.
+// completeEntries fills in the exact lengths of files with open tails, within exactLengthTimeout.
 func (l *leader) completeEntries(ctx context.Context, page *fsm.Page) error {
 	if len(page.Open) == 0 {
 		return nil
@@ -284,8 +282,8 @@ func (l *leader) openOnce(ctx context.Context, r *dfsv1.OpenRequest) (reply *dfs
 	return reply, errors.Is(err, dfserr.ErrStaleInode), err
 }
 
-// opened answers who opens a file that was found as of an index. ErrStaleInode: it has been removed
-// since.
+// opened completes the open of a file that was found as of an index. It returns ErrStaleInode if
+// the file has been removed since.
 func (l *leader) opened(ctx context.Context, r *dfsv1.OpenRequest, id dfs.InodeID, n namespace.Inode, index dfs.Index) (*dfsv1.OpenReply, error) {
 	session := dfs.SessionID(r.GetSession())
 	if session != 0 {
@@ -302,14 +300,14 @@ func (l *leader) opened(ctx context.Context, r *dfsv1.OpenRequest, id dfs.InodeI
 			}
 		}
 		depsOf(ctx).inode(id)
-		// Counted: from here on the inode stays, if it is still there, and nobody else is granted
-		// the right to write it behind.
+		// The handle is counted now. If the inode still exists it will not be reclaimed, and no
+		// other session gets a write delegation on it.
 		now, err := l.inode(id)
 		if err != nil {
 			l.sessions.endOpen(session, id, r.GetWrite(), r.GetHandle(), false)
 			return nil, err
 		}
-		if !n.IsDir() || len(r.GetCaller().GetWithin()) == 0 { // else it stays as this caller sees it
+		if !n.IsDir() || len(r.GetCaller().GetWithin()) == 0 { // otherwise keep the directory as this confined caller sees it
 			n = now
 		}
 	}

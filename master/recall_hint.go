@@ -13,16 +13,17 @@ import (
 	"dfs/master/fsm"
 )
 
-// A new reign knows nothing of the leases that an earlier one has granted. Only about what was
-// changed late in that one, or is changed now, can they contradict an answer (package rights). How
-// far the leases had been called back is noted in a file of this master's. It is a hint: without
-// it, or after another master has led, more answers wait for the 2.8 s in which such leases lapse.
+// A new leader does not know the cache leases of earlier terms. They can contradict a reply only
+// about what changed late in the previous term or changes now (package rights). The leader
+// therefore saves in a local file the index up to which all recalls were complete. The file is a
+// hint: without it, or after another master has led, more replies wait out the 2.8 s in which old
+// leases expire.
 
 // recalledFile has one line: an index (rights.Table.Recalled), and a checksum of that and the
 // cluster's id.
 const recalledFile = "recalled"
 
-// recalledEvery is how often it is written while that changes.
+// recalledEvery is how often the file is written while the index changes.
 const recalledEvery = 200 * time.Millisecond
 
 func recalledLine(cluster dfs.ClusterID, index dfs.Index) string {
@@ -30,7 +31,7 @@ func recalledLine(cluster dfs.ClusterID, index dfs.Index) string {
 	return fmt.Sprintf("%s %08x\n", number, crc32.Checksum([]byte(cluster.String()+number), crc32.MakeTable(crc32.Castagnoli)))
 }
 
-// readRecalled returns what was noted last, 0 when that cannot be known.
+// readRecalled returns the saved index, or 0 if there is no valid one.
 func readRecalled(path string, cluster dfs.ClusterID) (dfs.Index, error) {
 	line, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -41,13 +42,13 @@ func readRecalled(path string, cluster dfs.ClusterID) (dfs.Index, error) {
 	}
 	var index uint64
 	if _, err := fmt.Sscanf(string(line), "%x", &index); err != nil || string(line) != recalledLine(cluster, dfs.Index(index)) {
-		return 0, nil // torn by a loss of power, or of another cluster
+		return 0, nil // torn by a power loss, or from another cluster
 	}
 	return dfs.Index(index), nil
 }
 
-// writeRecalled writes over the old line, which takes no room on a disk that is full. Nothing is
-// synced: an older line is as true.
+// writeRecalled overwrites the line in place, which works on a full disk. It does not sync, because
+// an older index is still correct.
 func writeRecalled(path string, cluster dfs.ClusterID, index dfs.Index) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
@@ -57,11 +58,11 @@ func writeRecalled(path string, cluster dfs.ClusterID, index dfs.Index) error {
 	return errors.Join(err, f.Close())
 }
 
-// formerRecalled returns up to which command of the state as of last the leases were called back
-// when it was noted.
+// formerRecalled returns the saved index if it is valid for a state whose last index is last, and
+// otherwise 0.
 func (l *leader) formerRecalled(last dfs.Index) dfs.Index {
 	index, err := readRecalled(l.recalled, l.cluster)
-	if err == nil && index > last { // of a state that was replaced by an older one: it must not come true later
+	if err == nil && index > last { // the state was replaced by an older one; remove the hint before the log reaches it
 		err = os.Remove(l.recalled)
 		index = 0
 	}
@@ -81,7 +82,7 @@ func (l *leader) recordRecalledLoop(ctx context.Context) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			over = true // once more
+			over = true // write one last time
 		}
 		index := l.rights.Recalled()
 		if index == noted {
@@ -97,8 +98,8 @@ func (l *leader) recordRecalledLoop(ctx context.Context) {
 	}
 }
 
-// awaitCaller returns when a session that may have leases of an earlier reign has come. What it had
-// open and under way is known from then on.
+// awaitCaller waits until a session that may hold leases of an earlier term has reconnected. From
+// then on the leader knows its handles and its changes in flight.
 func (l *leader) awaitCaller(ctx context.Context, id dfs.SessionID) error {
 	if l.ready() {
 		return nil
@@ -115,7 +116,7 @@ func (l *leader) awaitCaller(ctx context.Context, id dfs.SessionID) error {
 	}
 }
 
-// awaitOldLeases returns when no lease of an earlier reign can contradict an answer.
+// awaitOldLeases waits until no lease of an earlier term can contradict a reply.
 func (l *leader) awaitOldLeases(ctx context.Context, d *deps) error {
 	if l.ready() {
 		return nil
@@ -140,7 +141,7 @@ func (l *leader) awaitOldLeases(ctx context.Context, d *deps) error {
 	}
 }
 
-// ready reports whether no lease of an earlier reign can be trusted.
+// ready reports whether all leases of earlier terms have ended.
 func (l *leader) ready() bool {
 	select {
 	case <-l.rights.Ready():
@@ -150,8 +151,7 @@ func (l *leader) ready() bool {
 	}
 }
 
-// changedSince reports whether one of some inodes has changed after a command, or is gone, for all
-// that is known.
+// changedSince reports whether any of the inodes changed after index, is gone or cannot be read.
 func changedSince(v *fsm.View, inodes []dfs.InodeID, index dfs.Index) bool {
 	for _, id := range inodes {
 		if n, ok, err := v.Inode(id); err != nil || !ok || n.Version > index {

@@ -24,7 +24,7 @@ func (w *world) chmod(name string, mode uint32) error {
 	return err
 }
 
-// openCaching opens a session of a client that caches, and is never heard of again.
+// openCaching opens a session of a caching client that then falls silent.
 func (w *world) openCaching() dfs.SessionID {
 	w.t.Helper()
 	r, err := w.client.OpenSession(w.ctx(), &dfsv1.OpenSessionRequest{Client: "mount", Nonce: 1000, Caches: true})
@@ -34,10 +34,10 @@ func (w *world) openCaching() dfs.SessionID {
 	return dfs.SessionID(r.GetSession())
 }
 
-// atOnce is far less than the time in which leases of an earlier reign lapse.
+// atOnce is far less than the time in which leases of an earlier term expire.
 const atOnce = 100 * time.Millisecond
 
-// A mount that has died keeps a new master only from telling of changes.
+// A dead mount delays only those replies of a new master that reveal changes.
 func TestAnswersAfterARestart(t *testing.T) {
 	suite.Long(t)
 	for name, kill := range map[string]bool{"closed": false, "killed": true} {
@@ -69,8 +69,8 @@ func TestAnswersAfterARestart(t *testing.T) {
 	}
 }
 
-// What an earlier reign had not told anybody when it ended is not told before nobody can contradict
-// it: neither who looks, nor who repeats the call.
+// A change that the previous term had not revealed yet stays hidden until no cache can contradict
+// it, both from readers and from a retry of the call.
 func TestLateChangeAfterARestart(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		id := dfs.InodeID(w.create("f").GetAttr().GetInode())

@@ -13,45 +13,44 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Bounds of the background removal.
+// Pacing of the reclaimer.
 const (
-	reclaimPause = 50 * time.Millisecond // before a round, so that removals gather
+	reclaimPause = 50 * time.Millisecond // before a round, so that removals accumulate
 	reclaimEvery = 5 * time.Second
-	// reclaimTime is how long one command may keep others waiting. How many keys it may change
-	// follows from how long the last ones took.
+	// reclaimTime is how long one command may block others. The number of keys that it may change
+	// is derived from the duration of recent commands.
 	reclaimTime      = 3 * time.Millisecond
 	reclaimFirstKeys = 256
 	reclaimMinKeys   = 32
 	reclaimMaxKeys   = 4096
-	// maxReclaimIdle is how long the removal rests after a command at most. Otherwise it rests for as
-	// long as that took.
+	// maxReclaimIdle caps the pause after a command, which otherwise lasts as long as the command
+	// took.
 	maxReclaimIdle = 50 * time.Millisecond
-	// lookaheadNames is how many names are read ahead at once. Inodes lie in the order of their numbers,
-	// which is not that of names: the more are looked for at once, the fewer others lie between
-	// them.
+	// lookaheadNames is how many names are read ahead at once. Inodes are stored by number, not by
+	// name, so a larger batch has fewer unrelated inodes between its own.
 	lookaheadNames = 2048
 )
 
-// reclaimer is the background removal of what has no name any more.
+// reclaimer frees deleted files and trees (orphans) in the background.
 type reclaimer struct {
 	*leader
-	todo    []dfs.InodeID            // orphans to look at in this round; trees that are not gone yet come again at the end
-	later   []dfs.InodeID            // in use when they were looked at
-	claimed map[dfs.InodeID]struct{} // claimed, and not gone yet
+	todo    []dfs.InodeID            // orphans to check in this round; unfinished trees are appended again
+	later   []dfs.InodeID            // in use when they were checked
+	claimed map[dfs.InodeID]struct{} // marked in the session table, and not freed yet
 	limit   int                      // keys that the next command may change
-	perKey  time.Duration            // that commands take
+	perKey  time.Duration            // estimated time of a command per key
 	ahead   lookahead
 }
 
-// lookahead is what has been read of a directory before commands ask for it.
+// lookahead prefetches a directory's entries before commands need them.
 type lookahead struct {
 	dir    dfs.InodeID
-	names  [][]byte      // those that are left
-	coming chan [][]byte // gives the next ones; nil: there are none
+	names  [][]byte      // prefetched and not yet removed
+	coming chan [][]byte // delivers the next batch; nil if there is none
 }
 
-// reclaimLoop removes what has no name any more and nobody has open: it looks when poked, a little
-// later so that removals gather, and now and then.
+// reclaimLoop frees the orphans that no session has open. It runs a round shortly after each
+// signal, and periodically.
 func (l *leader) reclaimLoop(ctx context.Context) {
 	l.fsm.FollowOrphans(time.Now)
 	defer l.fsm.FollowOrphans(nil)
@@ -91,7 +90,7 @@ func (l *leader) reclaimLoop(ctx context.Context) {
 	}
 }
 
-// find looks for the orphans that there were before they were followed.
+// find collects the orphans that existed before FollowOrphans was called.
 func (r *reclaimer) find() error {
 	v, err := r.view()
 	if err != nil {
@@ -109,17 +108,17 @@ func (r *reclaimer) find() error {
 	})
 }
 
-// round looks at every orphan until it is gone, or in use. It reports whether another round will
-// find work soon.
+// round processes each orphan until it is freed or found in use. It reports whether another round
+// will soon find work.
 func (r *reclaimer) round(ctx context.Context) (again bool, err error) {
 	if !r.sessions.allAnnounced() {
 		return false, nil
 	}
-	r.rights.Expire(time.Now()) // recalls of which nobody waits for the end
+	r.rights.Expire(time.Now()) // time out the recalls that no call is waiting for
 	r.todo, r.later = append(r.todo, r.later...), nil
 	for {
 		for _, id := range r.fsm.NewOrphans() {
-			if _, ok := r.claimed[id]; !ok { // those are known
+			if _, ok := r.claimed[id]; !ok { // claimed ones are already queued
 				r.todo = append(r.todo, id)
 			}
 		}
@@ -132,22 +131,22 @@ func (r *reclaimer) round(ctx context.Context) (again bool, err error) {
 		soon, err := r.step(ctx, batch)
 		if err != nil {
 			for _, id := range batch {
-				if _, ok := r.claimed[id]; !ok { // those are given back
+				if _, ok := r.claimed[id]; !ok { // releaseAll requeues the claimed ones
 					r.later = append(r.later, id)
 				}
 			}
 			return false, err
 		}
 		again = again || soon
-		// Others have as much of the processors as the removal.
+		// Leave other work at least as much CPU time as the reclaimer takes.
 		if _, err := waitFor(ctx, nil, min(time.Since(began), maxReclaimIdle)); err != nil {
 			return false, err
 		}
 	}
 }
 
-// step deletes orphans, or a part of them, by one command. It reports whether some that are in use
-// may soon not be.
+// step deletes orphans, or a part of them, with one command. It reports whether some that are in
+// use may soon be free.
 func (r *reclaimer) step(ctx context.Context, batch []dfs.InodeID) (soon bool, err error) {
 	v, err := r.view()
 	if err != nil {
@@ -173,7 +172,7 @@ func (r *reclaimer) step(ctx context.Context, batch []dfs.InodeID) (soon bool, e
 		switch {
 		case claimed:
 			orphans = append(orphans, id)
-		case r.rights.Recalling(id): // who gives up a lease on it may have it open
+		case r.rights.Recalling(id): // the lease holder may yet report an open handle
 			r.later, soon = append(r.later, id), true
 		default:
 			fresh = append(fresh, id)
@@ -207,8 +206,8 @@ func (r *reclaimer) step(ctx context.Context, batch []dfs.InodeID) (soon bool, e
 		return false, err
 	}
 	if res.GetMore() {
-		r.pace(r.fsm.ReclaimTook())         // it has done as much as it may
-		r.todo = append(r.todo, orphans...) // those that are gone are found out
+		r.pace(r.fsm.ReclaimTook())         // the command has used its full limit
+		r.todo = append(r.todo, orphans...) // the next step skips those that are gone
 		return soon, nil
 	}
 	for _, id := range orphans {
@@ -217,11 +216,11 @@ func (r *reclaimer) step(ctx context.Context, batch []dfs.InodeID) (soon bool, e
 	return soon, nil
 }
 
-// below returns what lies below removed directories, as much as the next command may take, and
-// nobody has open or a lease on. Nobody can open it until it is released.
+// below claims inodes under removed directories that no session has open or leased, as many as the
+// next command can delete. They cannot be opened until the caller releases them.
 func (r *reclaimer) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, error) {
 	var found, dirs []dfs.InodeID
-	large := false // the first
+	large := false // whether the first directory exceeds a batch
 	for _, id := range orphans {
 		n, err := v.GetInode(id)
 		if err != nil {
@@ -249,7 +248,7 @@ func (r *reclaimer) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, er
 				return names < r.batch()
 			}
 			var n namespace.Inode
-			if n, inner = v.GetInode(d.Inode); inner == nil && n.Nlink == 1 { // by another name others may open it now
+			if n, inner = v.GetInode(d.Inode); inner == nil && n.Nlink == 1 { // a file with another name can still be opened
 				found = append(found, d.Inode)
 			}
 			return inner == nil && names < r.batch()
@@ -260,8 +259,8 @@ func (r *reclaimer) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, er
 	}
 	leased := r.rights.Leased
 	free, _ := r.sessions.claim(slices.DeleteFunc(found, leased))
-	// Once more: from the claim on no lease is granted (leader.lease), but one may have been just
-	// before.
+	// Check again: no lease is granted after the claim (leader.lease), but one may have been
+	// granted just before.
 	return slices.DeleteFunc(free, func(id dfs.InodeID) bool {
 		late := leased(id)
 		if late {
@@ -271,8 +270,9 @@ func (r *reclaimer) below(v *fsm.View, orphans []dfs.InodeID) ([]dfs.InodeID, er
 	}), nil
 }
 
-// lookAhead returns when all that the next command may take out of a directory, whose names up to
-// one are gone, is in memory. What follows is read while commands work on that.
+// lookAhead waits until the entries that the next command can delete from a directory are in
+// memory. The names up to gone are already deleted. Later entries are prefetched while commands
+// run.
 func (r *reclaimer) lookAhead(dir dfs.InodeID, gone []byte) {
 	a := &r.ahead
 	if a.dir != dir {
@@ -294,13 +294,13 @@ func (r *reclaimer) lookAhead(dir dfs.InodeID, gone []byte) {
 	}
 }
 
-// read begins to read the stretch of names after one.
+// read starts to prefetch the names that follow after.
 func (r *reclaimer) read(after []byte) {
 	dir, coming := r.ahead.dir, make(chan [][]byte, 1)
 	r.ahead.coming = coming
 	go func() {
 		var names [][]byte
-		if v, err := r.view(); err == nil { // the store's failure is noticed where it matters
+		if v, err := r.view(); err == nil { // a failure of the store is handled elsewhere
 			names, _ = v.ReadAhead(dir, after, lookaheadNames)
 			v.Close()
 		}
@@ -308,7 +308,7 @@ func (r *reclaimer) read(after []byte) {
 	}()
 }
 
-// end waits for what is being read.
+// end waits for a prefetch in progress.
 func (a *lookahead) end() {
 	if a.coming != nil {
 		<-a.coming
@@ -319,9 +319,9 @@ func (a *lookahead) end() {
 // batch is how many inodes the next command can delete: each takes two keys or more.
 func (r *reclaimer) batch() int { return r.limit/2 + 1 }
 
-// pace sets how much the next command may do by how long the last ones took. One that was fast
-// counts at once, slow ones bit by bit: mostly it was not they that took the time, but others on a
-// busy machine, whom smaller steps would only burden more.
+// pace sets the next command's limit from the duration of recent ones. A fast command counts
+// immediately, and slow ones only gradually. A slow command usually means that the machine is busy
+// with other work, and smaller steps would only add to the load.
 func (r *reclaimer) pace(took time.Duration) {
 	perKey := took / time.Duration(r.limit)
 	if r.perKey == 0 || perKey < r.perKey {
@@ -337,7 +337,7 @@ func (r *reclaimer) release(id dfs.InodeID) {
 	r.sessions.release([]dfs.InodeID{id})
 }
 
-// releaseAll lets go of everything that was claimed, and has the next round look for it again.
+// releaseAll releases all claims, and queues those inodes for the next round.
 func (r *reclaimer) releaseAll() {
 	for id := range r.claimed {
 		r.later = append(r.later, id)

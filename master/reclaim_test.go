@@ -19,8 +19,8 @@ func reclaimCommand(limit uint32, orphans, below []dfs.InodeID) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: dfs.Recast[uint64](orphans), Limit: limit, Below: dfs.Recast[uint64](below)}}}
 }
 
-// TestFileThatIsBeingRemoved: once a part of a file has gone the rest is not taken for the file, by
-// whoever still knows its inode, and nothing is added to it.
+// TestFileThatIsBeingRemoved: once part of a file is freed, a client that still knows its inode can
+// neither take the rest for the file nor add to it.
 func TestFileThatIsBeingRemoved(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -63,8 +63,8 @@ func TestFileThatIsBeingRemoved(t *testing.T) {
 	})
 }
 
-// TestNoLeaseOnReclaimedInode: what the next command deletes below a removed directory is not leased
-// meanwhile, for a mount may open by itself what it has a lease on.
+// TestNoLeaseOnReclaimedInode: an inode that the next command deletes below a removed directory is
+// not leased meanwhile, because a mount may open a leased inode locally.
 func TestNoLeaseOnReclaimedInode(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		dir := w.mkdir("d").GetAttr().GetInode()
@@ -108,7 +108,7 @@ func TestNoLeaseOnReclaimedInode(t *testing.T) {
 	})
 }
 
-// TestRemovalWithoutCommands: while nothing can be committed the removal remembers each orphan
+// TestRemovalWithoutCommands: while nothing can be committed, the reclaimer queues each orphan
 // once.
 func TestRemovalWithoutCommands(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
@@ -148,8 +148,8 @@ func TestRemovalWithoutCommands(t *testing.T) {
 	})
 }
 
-// TestLookAhead: what the next command may take out of a directory has been read before, in
-// whatever steps it is emptied.
+// TestLookAhead: the entries that the next command may delete have been prefetched, whatever the
+// step size.
 func TestLookAhead(t *testing.T) {
 	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
@@ -273,7 +273,7 @@ func TestRemovalOfATree(t *testing.T) {
 	})
 }
 
-// A client that does not know ACLs would go by the mode of what it caches.
+// A client that does not know ACLs would check only the mode bits of what it caches.
 func TestNoLeaseOnACLsForOlderClients(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.mkdir("d")

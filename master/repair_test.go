@@ -14,14 +14,15 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// healed reports that every chunk has its replicas, by a walk that saw the last change.
+// healed reports whether every chunk has its replicas, according to a scan that saw the last
+// change.
 func (w *world) healed() bool {
 	r := w.report()
 	return r.GetRepairsScanned() && r.GetUnderReplicated() == 0 && r.GetMissing() == 0 && r.GetCorrupt() == 0 && r.GetRepairsRunning() == 0
 }
 
-// TestReportStates: a server that is not heard is away, and dead once it has been given up; after a
-// change of masters it is away again.
+// TestReportStates: a silent server is first away and then dead. After a change of masters it is
+// away again.
 func TestReportStates(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		s := w.addServers(3)[0]
@@ -132,8 +133,8 @@ func TestRepairAfterDeath(t *testing.T) {
 	}, func(c *Config) { c.DeadAfter = 10 * time.Second })
 }
 
-// TestReturnBeforeDeath: a server that is away for less than DeadAfter, and whose chunks nobody
-// wrote meanwhile, is simply good again.
+// TestReturnBeforeDeath: a server that is away for less than DeadAfter, and whose chunks were not
+// written meanwhile, needs no repair.
 func TestReturnBeforeDeath(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -287,8 +288,8 @@ func TestSetReplication(t *testing.T) {
 	})
 }
 
-// TestCopyFails: the target says no; another try comes later, and a target that dies is given up at
-// once.
+// TestCopyFails: a copy that the target refuses is retried later, and a target that dies is
+// abandoned immediately.
 func TestCopyFails(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(5)
@@ -367,7 +368,7 @@ func TestCopyThatDoesNotJoin(t *testing.T) {
 		primary.mu.Lock()
 		primary.cannot = lost.id
 		primary.mu.Unlock()
-		// The others have no room at first, so the first choice is fixed.
+		// The others are full at first, so the first choice is fixed.
 		room := func(free int64) {
 			for _, s := range w.servers {
 				if !slices.Contains(ids(c), s.id) {
@@ -429,8 +430,8 @@ func TestUnaskedCopy(t *testing.T) {
 	})
 }
 
-// TestSafeModeAfterRestart: until enough servers are back nothing is placed or leased anew, and
-// nothing is copied.
+// TestSafeModeAfterRestart: until enough servers are back nothing is placed, newly leased or
+// copied.
 func TestSafeModeAfterRestart(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -462,7 +463,7 @@ func TestSafeModeAfterRestart(t *testing.T) {
 				t.Fatal("something was copied although every server came back")
 			}
 		}
-		// A reconfigured chunk's lease waits for serving leases that the leader before may have
+		// A reconfigured chunk's lease waits for serving leases that the previous leader may have
 		// granted.
 		now := w.reportFailure(c, ids(c)[1], ids(c)[0], false)
 		if _, err := w.server(ids(now)[0]).acquire(c.GetChunk()); err != nil {
@@ -526,7 +527,7 @@ func TestFsck(t *testing.T) {
 	})
 }
 
-// TestCopyReportLost: the target's word that the copy is complete never arrives; the master asks.
+// TestCopyReportLost: the target's report of a complete copy never arrives, so the master asks.
 func TestCopyReportLost(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -579,8 +580,8 @@ func TestMalformedReports(t *testing.T) {
 	})
 }
 
-// TestFailureReportRightAfterRestart: servers that have not come back yet are not dropped along with
-// the one complained of.
+// TestFailureReportRightAfterRestart: servers that have not come back yet are not dropped along
+// with the reported one.
 func TestFailureReportRightAfterRestart(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -601,14 +602,14 @@ func TestFailureReportRightAfterRestart(t *testing.T) {
 	})
 }
 
-// However many chunks get a new version at once, their replicas are soon in step.
+// However many chunks get a new version at once, their replicas soon catch up.
 func TestManyChunksAreSettled(t *testing.T) {
 	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		ino, _ := w.newChunk("f", 1000)
 		defer w.keepAlive(w.session, ino)()
-		const n = 256 + 64 // more than one walk over the records settles
+		const n = 256 + 64 // more than one scan of the records handles
 		for i := int64(1); i < n; i++ {
 			w.write(w.addChunk(ino, i).GetChunk(), 1000)
 		}

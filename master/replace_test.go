@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestReplace has an empty machine take the place of one of three chunkservers. It is refused while
-// the old one is alive, or has what no other has; no chunk counts on the id when it registers.
+// TestReplace has an empty machine replace one of three chunkservers. It is refused while the old
+// one is alive or has the only copy of something. No chunk depends on the id when it registers.
 func TestReplace(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)

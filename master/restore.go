@@ -27,22 +27,22 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// RestoreConfig says what a master is to go on from.
+// RestoreConfig configures Restore.
 type RestoreConfig struct {
-	// Dir is its data directory, which must hold nothing, or a restore that is not finished: that
-	// begins anew.
+	// Dir is the master's data directory. It must be empty or hold an unfinished restore, which
+	// then starts again.
 	Dir string
 	// File is the backup.
 	File string
-	// Without are chunkservers that are gone for good; all others that the backup knows must be
-	// there before the master goes on.
+	// Without lists chunkservers that are permanently lost. The master waits for all others in the
+	// backup before it serves.
 	Without []dfs.ServerID
 }
 
-// Restore puts a backup into the data directory of a master that does not run. Its next Start waits
-// for the chunkservers and learns from them what has happened since. Until it does, nothing has
-// changed anywhere, and the directory may be emptied again. Errors name the file or the directory
-// and what to do: ErrNotEmpty, ErrInUse, ErrFormat, ErrCorrupt, ErrNoSpace.
+// Restore puts a backup into the data directory of a stopped master. The next Start waits for the
+// chunkservers and learns from them what has happened since the backup. Until then nothing else has
+// changed, and emptying the directory abandons the restore. Errors name the file or the directory
+// and give advice; they wrap ErrNotEmpty, ErrInUse, ErrFormat, ErrCorrupt or ErrNoSpace.
 func Restore(ctx context.Context, cfg RestoreConfig) (h backup.Header, err error) {
 	in, err := openBackup(ctx, cfg.File)
 	if err != nil {
@@ -68,7 +68,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (h backup.Header, err error
 		return h, fmt.Errorf("master data directory %s is not writable: %w", cfg.Dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	if err := checkRestorable(cfg.Dir); err != nil { // once more, now that nobody else changes it
+	if err := checkRestorable(cfg.Dir); err != nil { // again, now under the lock
 		return h, err
 	}
 	_, err = backup.Put(disk, backupFile, true, func(w io.Writer) error {
@@ -105,7 +105,7 @@ func checkRestorable(dir string) error {
 	return nil
 }
 
-// openedBackup is a backup file that has been proved, down to its pairs.
+// openedBackup is a backup file that has been verified, including its key-value pairs.
 type openedBackup struct {
 	*backup.File
 	file *os.File
@@ -139,7 +139,7 @@ func openBackup(ctx context.Context, name string) (_ *openedBackup, err error) {
 	return b, nil
 }
 
-// pairs returns what is in the backup. Going through it verifies it.
+// pairs returns the backup's key-value pairs. Iterating verifies them.
 func (b *openedBackup) pairs(ctx context.Context) fsm.Pairs {
 	return func(fn func(key, value []byte) error) error {
 		_, err := kv.ReadSnapshot(ctx, b.State(), func(_ kv.SnapshotInfo, key, value []byte) error { return fn(key, value) })
@@ -147,9 +147,9 @@ func (b *openedBackup) pairs(ctx context.Context) fsm.Pairs {
 	}
 }
 
-// finishRestore makes the log that the master begins with, in a directory that holds a backup (Restore),
-// once all chunkservers have said what has happened since the backup was made; meanwhile it listens
-// in the master's place. It can be repeated after an error or the end of ctx.
+// finishRestore creates the initial Raft log in a directory that Restore has prepared. It first
+// takes the inventory of all chunkservers, and listens on the master's address meanwhile. It can be
+// repeated after an error or a cancellation.
 func finishRestore(ctx context.Context, cfg *Config, dir *dataDir, authority *authority) error {
 	log := cfg.Logger
 	b, err := openBackup(ctx, filepath.Join(cfg.Dir, backupFile))
@@ -205,7 +205,7 @@ func finishRestore(ctx context.Context, cfg *Config, dir *dataDir, authority *au
 		defer func() { _ = disk.Close() }() // what was written is synced
 		logFS = disk
 	}
-	// What is there is of an attempt that was cut short.
+	// Remove what an interrupted attempt has left.
 	if err := errors.Join(removeTree(logFS, logDir), os.RemoveAll(dir.statePath())); err != nil {
 		return err
 	}
@@ -223,8 +223,8 @@ func finishRestore(ctx context.Context, cfg *Config, dir *dataDir, authority *au
 	return nil
 }
 
-// otherMasters returns those of some addresses at which another master answers, also one that is being
-// restored and so has no health service.
+// otherMasters returns the addresses among addrs at which another master answers. That includes a
+// master that is being restored and therefore has no health service.
 func otherMasters(ctx context.Context, pool *rpc.Pool, listen string, addrs []string) []string {
 	return slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool {
 		conn, err := pool.Get(addr)
@@ -238,7 +238,7 @@ func otherMasters(ctx context.Context, pool *rpc.Pool, listen string, addrs []st
 	})
 }
 
-// removeTree removes a file or directory with everything in it; that there is none is success.
+// removeTree removes a file or directory recursively. A missing one is not an error.
 func removeTree(fsys vfs.FS, name string) error {
 	info, err := fsys.Stat(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -258,7 +258,7 @@ func removeTree(fsys vfs.FS, name string) error {
 	return errors.Join(err, fsys.Remove(name))
 }
 
-// serveInventory answers chunkservers in the master's place, and has clients wait.
+// serveInventory serves chunkservers on the master's address, and tells clients to retry later.
 func serveInventory(ctx context.Context, cfg *Config, inventory *restore.Inventory, authority *authority) (stop func(), err error) {
 	lis, err := cfg.Network.Listen(ctx, cfg.Listen)
 	if err != nil {
@@ -286,7 +286,7 @@ func serveInventory(ctx context.Context, cfg *Config, inventory *restore.Invento
 	}, nil
 }
 
-// refusingDesc is the service for clients with every call refused.
+// refusingDesc returns a client service that fails every call with the error from why.
 func refusingDesc(why func() error) *grpc.ServiceDesc {
 	desc := dfsv1.Master_ServiceDesc
 	desc.HandlerType = nil
@@ -298,19 +298,18 @@ func refusingDesc(why func() error) *grpc.ServiceDesc {
 	}
 	desc.Streams = slices.Clone(desc.Streams)
 	for i := range desc.Streams {
-		desc.Streams[i].Handler = func(any, grpc.ServerStream) error { return why() } // the interceptor makes a status of it
+		desc.Streams[i].Handler = func(any, grpc.ServerStream) error { return why() } // the interceptor converts it to a status
 	}
 	return &desc
 }
 
-// superseded stops a master whose chunkservers have obeyed a later one, and keeps it from starting
-// again.
+// superseded stops a master whose chunkservers have seen a later master, and prevents its restart.
 func (m *Master) superseded(why error) {
 	m.dir.replaceOnce.Do(func() { m.fail(m.dir.replaced(why)) })
 }
 
-// mistaken stops a master that has just founded a cluster where chunkservers have data of another,
-// and keeps it from starting again.
+// mistaken stops a master that has just created a cluster although its chunkservers hold another
+// cluster's data, and prevents its restart.
 func (m *Master) mistaken(why error) {
 	m.dir.replaceOnce.Do(func() { m.fail(m.dir.foundedByMistake(why)) })
 }

@@ -54,7 +54,7 @@ func TestRestoreRefusals(t *testing.T) {
 			t.Errorf("a refused restore has left something: %v", err)
 		}
 		dir := filepath.Join(tmp, "b")
-		for range 2 { // it can be repeated as long as no master has gone on from it
+		for range 2 { // it can be repeated until a master has finished the restore
 			if _, err := Restore(t.Context(), RestoreConfig{Dir: dir, File: good}); err != nil {
 				t.Fatal(err)
 			}
@@ -78,8 +78,8 @@ func TestRestoreRefusals(t *testing.T) {
 	})
 }
 
-// TestRestoreDies: a master that dies at an operation on its log while it goes on from a backup
-// does so at the next start.
+// TestRestoreDies: a master that dies at any log operation during a restore finishes the restore at
+// its next start.
 func TestRestoreDies(t *testing.T) {
 	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
@@ -150,8 +150,8 @@ func (w *world) restore(file string, without ...dfs.ServerID) {
 	w.open()
 }
 
-// TestRestoreSkipsLostServers: a forgotten server is not waited for, and one that was said
-// to be gone may come after all.
+// TestRestoreSkipsLostServers: a forgotten server is not waited for, and one that was declared lost
+// may still return.
 func TestRestoreSkipsLostServers(t *testing.T) {
 	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
@@ -170,8 +170,8 @@ func TestRestoreSkipsLostServers(t *testing.T) {
 	})
 }
 
-// TestRestoreDuringATruncation takes the backup while a truncation is known, and not yet made. The
-// restored master makes it, once.
+// TestRestoreDuringATruncation takes the backup while a truncation is committed but not applied.
+// The restored master applies it, once.
 func TestRestoreDuringATruncation(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -212,7 +212,7 @@ func TestRestoreDuringATruncation(t *testing.T) {
 }
 
 // TestLateServerIsRefused: a server that joined after the backup, and was away during the restore,
-// keeps what it has until somebody decides.
+// keeps its data until an operator decides.
 func TestLateServerIsRefused(t *testing.T) {
 	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {

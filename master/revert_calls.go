@@ -10,13 +10,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Revert has a file's chunks go on with the best that is left of them, where nothing better comes
-// back.
+// Revert accepts data loss: it rolls a file's chunks back to their best surviving replicas, where
+// no better one will return.
 func (s masterService) Revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.RevertReply, error) {
 	return forward(ctx, s.Master, r, (*leader).revert)
 }
 
-// revertFor is after what time a call tells what it has done, and leaves the rest to another.
+// revertFor is how long one call works before it returns its results and leaves the rest to the
+// next.
 const revertFor = 5 * time.Second
 
 func (l *leader) revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.RevertReply, error) {
@@ -51,7 +52,7 @@ func (l *leader) revert(ctx context.Context, r *dfsv1.RevertRequest) (*dfsv1.Rev
 			break
 		}
 		taken, refusal, err := l.replicas.Revert(ctx, p.chunk, r.GetPlan())
-		if err != nil && len(reply.GetChunks()) > 0 { // what is done is told first
+		if err != nil && len(reply.GetChunks()) > 0 { // report the finished chunks first
 			reply.Next = p.index
 			break
 		}

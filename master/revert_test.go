@@ -12,9 +12,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestRevertGoesOn: an order to go on with an old replica has ended after any of its steps, as when
-// the master dies. A repetition ends it; and who comes back with more before the last step still
-// counts.
+// TestRevertGoesOn interrupts a revert after each of its steps, as when the master dies. A retry
+// finishes it, and a server that returns with newer data before the last step still counts.
 func TestRevertGoesOn(t *testing.T) {
 	suite.Long(t)
 	for done := range 4 {

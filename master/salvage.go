@@ -17,12 +17,11 @@ import (
 	"dfs/master/raftlog"
 )
 
-// Salvage writes a backup of what is whole in the data directory of a master that does not start
-// any more: the materialised state or, where that is damaged, the last checkpoint, and then all
-// entries of the log, committed or not. These are applied to a copy, which lies in scratch
-// meanwhile. The backup is dated at the last change that it has. lacks says why the backup may be
-// older than the master's last moment. The directory keeps what it holds. Errors name it and what
-// to do.
+// Salvage writes a backup of what is intact in the data directory of a master that no longer
+// starts. It copies the materialised state into scratch, or the last checkpoint if the state is
+// damaged, and applies all log entries to the copy, committed or not. The backup is dated at its
+// last change. lacks explains why the backup may miss the master's latest changes. The directory's
+// content is preserved. Errors name the directory and give advice.
 func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (lacks, err error) {
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "master data directory %s", dir)
@@ -52,8 +51,8 @@ func Salvage(ctx context.Context, dir, scratch, software string, w io.Writer) (l
 	return lacks, backup.Write(w, h, func(w io.Writer) error { return db.WriteSnapshot(ctx, h.Index, w) })
 }
 
-// salvageState returns the latest state that a directory leads to, which may be empty; done ends
-// its use.
+// salvageState returns the latest state that can be recovered from a directory, which may be empty.
+// done releases it.
 func salvageState(ctx context.Context, disk *vfs.Disk, scratch string) (db *kv.DB, done func() error, lacks, err error) {
 	tmp, err := os.MkdirTemp(scratch, "salvage-")
 	if err != nil {
@@ -82,16 +81,16 @@ func salvageState(ctx context.Context, disk *vfs.Disk, scratch string) (db *kv.D
 	}
 	if logErr != nil {
 		lacks = errors.Join(stateErr, fmt.Errorf("what follows index %d in the log cannot be used: %w", db.Applied(), logErr))
-	} else if db.Applied() == from { // nothing shows that the log ends here
+	} else if db.Applied() == from { // nothing proves that the log ends here
 		lacks = stateErr
 	}
 	return db, done, lacks, nil
 }
 
-// copyState gives a state machine the materialised state in a directory, if that proves to be
-// whole.
+// copyState loads the materialised state in a directory into a state machine, if its hash is
+// correct.
 func copyState(ctx context.Context, dir string, to *fsm.FSM) error {
-	if entries, err := os.ReadDir(dir); err != nil || len(entries) == 0 { // opening it would make a new one
+	if entries, err := os.ReadDir(dir); err != nil || len(entries) == 0 { // opening it would create a new one
 		return dfserr.Errorf(dfserr.ErrNotExist, "the state in %s", dir)
 	}
 	db, err := kv.Open(dir, kv.Options{})

@@ -34,7 +34,7 @@ func (l *leader) openSession(ctx context.Context, r *dfsv1.OpenSessionRequest) (
 	if err := l.sessions.mayBegin(member); err != nil {
 		return nil, err
 	}
-	// Also on a nearly full disk: without a session nothing can be deleted.
+	// This works even on a nearly full disk, because a client needs a session to delete files.
 	res, err := l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_OpenSession{OpenSession: &dfsv1.OpenSessionCommand{
 		Client: r.GetClient(), Nonce: r.GetNonce(), TtlNs: l.cfg.SessionTTL.Nanoseconds(), Caches: r.GetCaches(), Member: member,
 	}}})
@@ -56,7 +56,7 @@ func (l *leader) openSession(ctx context.Context, r *dfsv1.OpenSessionRequest) (
 }
 
 func (l *leader) closeSession(ctx context.Context, r *dfsv1.CloseSessionRequest) (*dfsv1.CloseSessionReply, error) {
-	ctx, release := l.termContext(ctx) // with very many locks it takes longer than a call
+	ctx, release := l.termContext(ctx) // with very many locks, this outlasts the call's deadline
 	defer release()
 	index, err := l.endSession(ctx, dfs.SessionID(r.GetSession()))
 	if err != nil {
@@ -68,12 +68,12 @@ func (l *leader) closeSession(ctx context.Context, r *dfsv1.CloseSessionRequest)
 // maxAnnounced bounds the handles that one session may announce: more than it may open.
 const maxAnnounced = 2 * dfs.MaxOpen
 
-// keepAlive renews a session with every message of the stream. The first one lists the session's
-// handles. On the stream of a client that caches, recalls go out as they come up.
+// keepAlive renews a session with each message of the stream. The first message lists the session's
+// handles. For a caching client the stream also carries recalls.
 func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveRequest, dfsv1.KeepAliveReply]) error {
 	var out keepAliveSender
 	var refused []*dfsv1.BehindRight
-	var masters []string // that the client knows
+	var masters []string // the addresses last sent to the client
 	defer out.join()
 	for first := true; ; first = false {
 		req, err := stream.Recv()
@@ -105,12 +105,12 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 				}
 			}
 		} else {
-			l.sessions.openedBefore(id, req.GetOpened()) // before their leases are given up, by what follows
+			l.sessions.openedBefore(id, req.GetOpened()) // before the code below releases their leases
 		}
 		for _, r := range req.GetCloses() {
 			inode := dfs.InodeID(r.GetInode())
 			if r.GetUnannounced() {
-				inode = 0 // if its number is not known, it is not counted either
+				inode = 0 // a handle with an unknown number was never counted
 			}
 			l.handleClosed(id, inode, r.GetWrite(), r.GetHandle())
 		}
@@ -124,8 +124,8 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 				continue
 			}
 		}
-		// The answer lengthens the session, and the trust in what is cached, so it must come from a
-		// leader: another one's reign begins after this.
+		// The reply extends the session and the client's trust in its cache, so the leadership must
+		// be confirmed: any later term then begins after this point.
 		if _, err := l.node.ReadBarrier(stream.Context()); err != nil {
 			return err
 		}
@@ -143,7 +143,7 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 	}
 }
 
-// announced takes the list of a session's handles, and of those that it has opened without a call.
+// announced records a session's handles, including those that it has opened locally.
 func (l *leader) announced(id dfs.SessionID, list []uint64, opened []*dfsv1.OpenedHandle) error {
 	if n := len(list) + len(opened); n > maxAnnounced {
 		return dfserr.Errorf(dfserr.ErrTooBig, "session %d announces %d handles, the limit is %d", id, n, maxAnnounced)
@@ -157,7 +157,7 @@ func (l *leader) announced(id dfs.SessionID, list []uint64, opened []*dfsv1.Open
 	return nil
 }
 
-// keepAliveSender sends on one stream: answers, and for a client that caches also recalls.
+// keepAliveSender sends the replies on one stream and, for a caching client, the recalls.
 type keepAliveSender struct {
 	stream grpc.BidiStreamingServer[dfsv1.KeepAliveRequest, dfsv1.KeepAliveReply]
 	l      *leader
@@ -174,14 +174,14 @@ func (k *keepAliveSender) start(stream grpc.BidiStreamingServer[dfsv1.KeepAliveR
 	k.stream, k.l, k.id, k.cache, k.stop = stream, l, id, cache, make(chan struct{})
 }
 
-// run begins to send recalls.
+// run starts sending recalls.
 func (k *keepAliveSender) run() {
 	if k.cache != 0 {
 		k.wg.Go(k.sendRecalls)
 	}
 }
 
-// join ends sending.
+// join stops sending and waits for the goroutine.
 func (k *keepAliveSender) join() {
 	if k.stop != nil {
 		close(k.stop)
@@ -222,7 +222,7 @@ func (k *keepAliveSender) sendRecalls() {
 		}
 		for _, r := range replies {
 			if k.answer(r) != nil {
-				return // the stream is at its end, and with it what it had cached
+				return // the stream has ended, and with it the client's cache
 			}
 		}
 	}

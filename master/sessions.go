@@ -12,50 +12,49 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// sessionTable is the leader's memory of sessions: when each one lapses, and which inodes it has
-// open. None of it is in the Raft state. After a restart every session gets a full TTL and
-// announces its opens again; until all have done so, or their time is up, settled is false and
-// nobody may conclude that an inode is not open.
+// sessionTable is the leader's soft state about sessions: their deadlines and their open inodes. At
+// the start of a term every session gets a full TTL and announces its handles again. Until all have
+// done so or expired, allAnnounced is false and no code may conclude that an inode is not open.
 //
 // Memory: one entry per session and one per inode open in it.
 type sessionTable struct {
 	ttl        time.Duration
-	memberOpen int // maxMemberOpen, but in tests
+	memberOpen int // maxMemberOpen, except in tests
 
 	mu            sync.Mutex
 	sessions      map[dfs.SessionID]*session            // guarded by mu
 	inodes        map[dfs.InodeID]*handles              // guarded by mu; totals over sessions, never zero
 	reaping       map[dfs.InodeID]struct{}              // guarded by mu; being reclaimed, may not be opened
-	closing       map[dfs.InodeID]chan struct{}         // guarded by mu; a tail is being settled, closed when over
-	using         map[dfs.InodeID]int                   // guarded by mu; calls under way that tell where to write
-	sole          map[dfs.InodeID]*soleClaim            // guarded by mu; at most maxSole; see sole.go
+	closing       map[dfs.InodeID]chan struct{}         // guarded by mu; tails being finalized; closed when done
+	using         map[dfs.InodeID]int                   // guarded by mu; calls in progress that return write locations
+	sole          map[dfs.InodeID]*soleClaim            // guarded by mu; at most maxSole; see sole_writer.go
 	recentWriters writerRing                            // guarded by mu
 	unannounced   map[dfs.SessionID]struct{}            // guarded by mu; loaded from the state and not heard from yet
-	creates       map[uint64]struct{}                   // guarded by mu; tickets of creates that will open what they make
-	ticket        uint64                                // guarded by mu; last ticket given out
-	orphans       map[dfs.InodeID]uint64                // guarded by mu; first seen when this ticket was the last given out
+	creates       map[uint64]struct{}                   // guarded by mu; tickets of creates that will open their file
+	ticket        uint64                                // guarded by mu; last ticket issued
+	orphans       map[dfs.InodeID]uint64                // guarded by mu; last ticket issued when each was first seen
 	members       map[string]*memberUsage               // guarded by mu; of each member that has a session
 	checkedAt     time.Time                             // guarded by mu; of the last call of expired
 	onClosed      func(writersGone, gone []dfs.InodeID) // called without mu: inodes whose last writer or last handle has gone
 }
 
-// session is one client's presence.
+// session is the soft state of one session.
 type session struct {
 	id       dfs.SessionID
-	member   string       // whose it is; empty: anybody's
+	member   string       // its owner; "" if any member may use it
 	all      *memberUsage // the member's
 	deadline time.Time
 	ending   bool // its end has been proposed
 	acls     bool // its client knows ACLs and flags
 	opens    map[dfs.InodeID]*handles
-	count    int // of handles, in opens
+	count    int // number of handles in opens
 	named    namedHandles
 }
 
 // memberUsage counts a member's sessions, and the handles in all of them.
 type memberUsage struct{ sessions, handles int }
 
-// What a member may have at a time.
+// Limits per member.
 const (
 	maxSessions   = 10_000
 	maxMemberOpen = 4 * dfs.MaxOpen
@@ -65,15 +64,15 @@ const (
 type handles struct {
 	readers, writers int
 	at               time.Time // of the last open or close
-	// allowed is for what a session has it open by calls that were checked, and not only by its
-	// word (announce).
+	// allowed is the access that was checked when the session opened the inode. Handles that it
+	// merely announced add nothing.
 	allowed namespace.Access
 }
 
 func (h *handles) zero() bool { return h.readers == 0 && h.writers == 0 }
 
-// staleOpenAfter is how long an open that its session no longer announces is kept: longer than any
-// request that opened it can still be on its way back.
+// staleOpenAfter is how long a handle is kept that its session no longer announces. It is longer
+// than the reply to an open can be in flight.
 const staleOpenAfter = time.Minute
 
 func newSessionTable(ttl time.Duration, left func(writersGone, gone []dfs.InodeID)) *sessionTable {
@@ -94,8 +93,8 @@ func newSessionTable(ttl time.Duration, left func(writersGone, gone []dfs.InodeI
 	}
 }
 
-// load takes the sessions found in the state at start, with whose they are: each gets a full TTL
-// from now.
+// load adds the sessions from the state, with their owners, at the start of a term. Each gets a
+// full TTL.
 func (t *sessionTable) load(members map[dfs.SessionID]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -106,7 +105,7 @@ func (t *sessionTable) load(members map[dfs.SessionID]string) {
 	}
 }
 
-// add begins a member's session that was opened just now; one that exists is renewed.
+// add registers a session that has just been opened, or renews an existing one.
 func (t *sessionTable) add(id dfs.SessionID, member string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -127,8 +126,8 @@ func (t *sessionTable) beginLocked(id dfs.SessionID, member string) *session {
 	return s
 }
 
-// mayBegin returns ErrTooManyOpen when a member has as many sessions as it may. Where nobody is
-// told apart, everybody may begin one.
+// mayBegin returns ErrTooManyOpen if a member has reached its limit of sessions. Without
+// certificates there is no limit.
 func (t *sessionTable) mayBegin(member string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -138,8 +137,8 @@ func (t *sessionTable) mayBegin(member string) error {
 	return nil
 }
 
-// mayOpen returns ErrTooManyOpen when a session, or its member, has as many handles as it may.
-// Those that it has opened without asking are counted all the same, and are not refused.
+// mayOpen returns ErrTooManyOpen if a session or its member has reached its limit of handles.
+// Handles that the client opened locally count towards the limit, but are never refused.
 func (t *sessionTable) mayOpen(id dfs.SessionID) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -153,7 +152,7 @@ func (t *sessionTable) mayOpen(id dfs.SessionID) error {
 	return nil
 }
 
-// adopt is add for a session that may be known already, which is then left alone.
+// adopt is add, but does not renew a known session.
 func (t *sessionTable) adopt(id dfs.SessionID, member string) {
 	t.mu.Lock()
 	known := t.sessions[id] != nil
@@ -175,8 +174,8 @@ func (t *sessionTable) renew(id dfs.SessionID) error {
 	return nil
 }
 
-// belongs reports whether a session is not known to be that of another member. Who has logged in
-// anew goes on with what was his.
+// belongs reports false only if a session is known to belong to another member. A member that has
+// logged in again keeps its sessions.
 func (t *sessionTable) belongs(id dfs.SessionID, member string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -184,7 +183,7 @@ func (t *sessionTable) belongs(id dfs.SessionID, member string) bool {
 	return s == nil || s.member == "" || auth.SamePerson(s.member, member)
 }
 
-// memberOf returns whose a session is; empty: anybody's, or not known.
+// memberOf returns a session's owner, or "" if it has none or is unknown.
 func (t *sessionTable) memberOf(id dfs.SessionID) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -202,7 +201,7 @@ func (t *sessionTable) alive(id dfs.SessionID) bool {
 	return s != nil && !s.ending
 }
 
-// setKnowsACLs notes whether a session's client goes by ACLs and flags.
+// setKnowsACLs records whether a session's client enforces ACLs and flags.
 func (t *sessionTable) setKnowsACLs(id dfs.SessionID, knows bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -218,10 +217,10 @@ func (t *sessionTable) knowsACLs(id dfs.SessionID) bool {
 	return s != nil && s.acls
 }
 
-// announce takes the full list of handles a session has open; an inode that is listed n times has n
-// handles. Announced handles that were not known count as writers, because the list does not tell.
-// Known ones that are not announced are dropped unless they are too young to be in the list. opened
-// are others, for reading, that it has opened without a call.
+// announce takes the full list of a session's handles; an inode that is listed n times has n
+// handles. New handles count as writers, because the list has no modes. Known handles that are not
+// listed are dropped, unless they are too recent to be in the list. opened lists further read
+// handles that the client has opened locally.
 func (t *sessionTable) announce(id dfs.SessionID, inodes []dfs.InodeID, opened []*dfsv1.OpenedHandle) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -300,7 +299,7 @@ func (t *sessionTable) countLocked(s *session, ino dfs.InodeID, write bool, now 
 	}
 }
 
-// allow notes that a session that has an inode open was allowed to open it so.
+// allow records the access that was checked when a session opened an inode.
 func (t *sessionTable) allow(id dfs.SessionID, ino dfs.InodeID, want namespace.Access) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -309,7 +308,7 @@ func (t *sessionTable) allow(id dfs.SessionID, ino dfs.InodeID, want namespace.A
 	}
 }
 
-// allowed reports whether a session still has an inode open that it was allowed to open so.
+// allowed reports whether a session still has an inode open with a checked access in want.
 func (t *sessionTable) allowed(id dfs.SessionID, ino dfs.InodeID, want namespace.Access) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -317,8 +316,8 @@ func (t *sessionTable) allowed(id dfs.SessionID, ino dfs.InodeID, want namespace
 	return s != nil && s.opens[ino] != nil && s.opens[ino].allowed&want != 0
 }
 
-// close takes back one handle; one that is not counted is ignored, so a repeated close does no
-// harm.
+// close uncounts one handle. It ignores a handle that is not counted, so a repeated close is
+// harmless.
 func (t *sessionTable) close(id dfs.SessionID, ino dfs.InodeID, write bool) {
 	t.mu.Lock()
 	s := t.sessions[id]
@@ -331,8 +330,8 @@ func (t *sessionTable) close(id dfs.SessionID, ino dfs.InodeID, write bool) {
 	t.notifyClosed(writersGone, gone)
 }
 
-// uncountLocked takes back one of a session's handles on an inode, which has one. It returns the
-// inode as one whose last writer, and whose last handle, has gone.
+// uncountLocked uncounts one of a session's handles on an inode, which must have one. It returns
+// the inode in writersGone if that was its last writer, and in gone if it was its last handle.
 func (t *sessionTable) uncountLocked(s *session, ino dfs.InodeID, write bool) (writersGone, gone []dfs.InodeID) {
 	h, total := s.opens[ino], t.inodes[ino]
 	h.at = time.Now()
@@ -360,7 +359,7 @@ func (t *sessionTable) uncountLocked(s *session, ino dfs.InodeID, write bool) (w
 	return writersGone, gone
 }
 
-// notifyClosed passes on which inodes have lost their last writer or handle. It is called without mu.
+// notifyClosed reports the inodes that have lost their last writer or handle. mu must not be held.
 func (t *sessionTable) notifyClosed(writersGone, gone []dfs.InodeID) {
 	if writersGone != nil || gone != nil {
 		t.onClosed(writersGone, gone)
@@ -411,15 +410,14 @@ func (t *sessionTable) end(id dfs.SessionID) {
 	}
 }
 
-// checkEvery is how often expired is to be called.
+// checkEvery returns how often expired must be called.
 func (t *sessionTable) checkEvery() time.Duration { return max(time.Millisecond, t.ttl/16) }
 
-// expired marks the sessions whose time is up as ending and returns them; the caller, who calls it
-// every lookEvery, proposes their ends and then calls end, or revive when that failed.
+// expired marks the expired sessions as ending and returns them. The caller proposes their ends,
+// and then calls end, or revive if that failed.
 //
-// Time in which this process did not run does not count: while it was held up, by a busy disk or a
-// suspended machine, nobody could renew. So a call that comes late moves every deadline by as much
-// as it is late.
+// Time in which this process did not run does not count, because no client could renew while a busy
+// disk or a suspend stalled it. A late call therefore extends every deadline by the delay.
 func (t *sessionTable) expired(now time.Time) []dfs.SessionID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -448,15 +446,16 @@ func (t *sessionTable) revive(id dfs.SessionID) {
 	}
 }
 
-// allAnnounced reports whether every session that outlived a restart has announced its opens or ended.
+// allAnnounced reports whether every session from an earlier term has announced its handles or
+// ended.
 func (t *sessionTable) allAnnounced() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.unannounced) == 0
 }
 
-// beginCreate announces a create that will open the inode it makes; nothing orphaned meanwhile is
-// reaped before endCreate.
+// beginCreate registers a create that will open its new inode. No inode that is orphaned meanwhile
+// is reclaimed before endCreate.
 func (t *sessionTable) beginCreate() uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -471,9 +470,9 @@ func (t *sessionTable) endCreate(ticket uint64) {
 	delete(t.creates, ticket)
 }
 
-// claim returns those of the orphans that nobody has open and nobody can be about to open, and
-// marks them so that open refuses them. An orphan is claimed once every create that was under way
-// when it was first seen is over. again reports that some must wait for that.
+// claim returns the orphans that no session has open or can be about to open, and marks them so
+// that open rejects them. An orphan is claimed only after all creates have finished that were in
+// progress when it was first seen. again reports that some orphans must wait for that.
 func (t *sessionTable) claim(orphans []dfs.InodeID) (claimed []dfs.InodeID, again bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -502,7 +501,7 @@ func (t *sessionTable) claim(orphans []dfs.InodeID) (claimed []dfs.InodeID, agai
 	return claimed, again
 }
 
-// adopted forgets that an inode was seen as an orphan: it has got a name, or has gone.
+// adopted forgets that an inode was seen as an orphan, because it has been linked or freed.
 func (t *sessionTable) adopted(ino dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -517,7 +516,7 @@ func (t *sessionTable) isReaping(ino dfs.InodeID) bool {
 	return dying
 }
 
-// release takes back claim's marks, after the inodes have gone or when they could not be reclaimed.
+// release removes claim's marks, after the inodes were freed or could not be.
 func (t *sessionTable) release(inodes []dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -544,8 +543,8 @@ func (t *sessionTable) writes(id dfs.SessionID, ino dfs.InodeID) bool {
 	return s != nil && s.opens[ino] != nil && s.opens[ino].writers > 0
 }
 
-// onlyOpener reports whether a session has the inode open for writing, and nobody else has it open
-// at all.
+// onlyOpener reports whether a session has the inode open for writing, and no other session has it
+// open at all.
 func (t *sessionTable) onlyOpener(id dfs.SessionID, ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -582,17 +581,15 @@ func (t *sessionTable) othersOpen(id dfs.SessionID, ino dfs.InodeID) (others han
 	return others, true
 }
 
-// beginClosing claims the right to settle the tail of an inode that nobody has open for writing.
-// While it is held, beginUse blocks those who would start to use the tail. done must be called
-// once.
+// beginClosing reserves the finalizing of the tail of an inode that no session has open for
+// writing. Until the caller calls done, once, beginUse blocks.
 func (t *sessionTable) beginClosing(ino dfs.InodeID) (done func(), ok bool) {
 	return t.claimClosing(ino, func(total *handles) bool { return total == nil || total.writers == 0 })
 }
 
-// beginClosingBy is beginClosing for a session that is about to close its handle, which must be the
-// only one for writing. Nobody else may have written since the tail was settled last: a session
-// that has ended may have left without a word, and only settleTail makes sure that its writes come
-// too late.
+// beginClosingBy is beginClosing for a session that is about to close the only write handle. No
+// other session may have written since the tail was last finalized: a session that has ended may
+// still have writes in flight, and only finalizeTail fences them.
 func (t *sessionTable) beginClosingBy(id dfs.SessionID, ino dfs.InodeID) (done func(), ok bool) {
 	return t.claimClosing(ino, func(total *handles) bool {
 		s := t.sessions[id]
@@ -610,15 +607,15 @@ func (t *sessionTable) claimClosing(ino dfs.InodeID, alone func(total *handles) 
 	return t.stopUseLocked(ino)
 }
 
-// beginTrimming is beginClosing for who removes a chunk, whoever has the file open.
+// beginTrimming is beginClosing for a caller that removes a chunk, regardless of open handles.
 func (t *sessionTable) beginTrimming(ino dfs.InodeID) (done func(), ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.stopUseLocked(ino)
 }
 
-// stopUseLocked blocks beginUse until done is called, unless somebody is using the tail or has done
-// the same.
+// stopUseLocked blocks beginUse until done is called. It fails if the tail is in use or already
+// blocked.
 func (t *sessionTable) stopUseLocked(ino dfs.InodeID) (done func(), ok bool) {
 	if t.closing[ino] != nil || t.using[ino] > 0 {
 		return nil, false
@@ -633,8 +630,8 @@ func (t *sessionTable) stopUseLocked(ino dfs.InodeID) (done func(), ok bool) {
 	}, true
 }
 
-// beginUse waits until nobody is settling the inode's tail, and keeps everybody from it until done
-// is called: so that what a writer is told of the file's chunks holds when it is told.
+// beginUse waits until the inode's tail is not being finalized, and prevents that until done is
+// called. So the write locations in a reply are still valid when it is sent.
 func (t *sessionTable) beginUse(ctx context.Context, ino dfs.InodeID) (done func(), err error) {
 	for {
 		t.mu.Lock()

@@ -313,8 +313,8 @@ func TestSessionTableAnnounce(t *testing.T) {
 	})
 }
 
-// TestHeldUpMasterEndsNoSession: time in which the master did not run is not time in which its
-// clients were silent.
+// TestHeldUpMasterEndsNoSession: time in which the master did not run does not count against
+// sessions.
 func TestHeldUpMasterEndsNoSession(t *testing.T) {
 	st := newSessionTable(30*time.Second, func(_, _ []dfs.InodeID) {})
 	now := time.Now()
@@ -364,8 +364,8 @@ func TestSessionNear(t *testing.T) {
 	})
 }
 
-// TestWhatIsOpenCanBeAnnounced: a session that could open files can say so to the next master; else
-// its mount loses its locks, and what it has open, when the master starts anew.
+// TestWhatIsOpenCanBeAnnounced: a session can announce all the handles that it may open. Otherwise
+// its mount would lose its locks and handles when the master restarts.
 func TestWhatIsOpenCanBeAnnounced(t *testing.T) {
 	suite.Long(t)
 	s := newSessionTable(time.Minute, func(_, _ []dfs.InodeID) {})
@@ -398,8 +398,7 @@ func TestWhatIsOpenCanBeAnnounced(t *testing.T) {
 	}
 }
 
-// TestSessionsOfAMember: a member that begins sessions and ends none gets no more from some number
-// on, and others do.
+// TestSessionsOfAMember: a member that leaks sessions hits a limit, which does not affect others.
 func TestSessionsOfAMember(t *testing.T) {
 	s := newSessionTable(time.Minute, func(_, _ []dfs.InodeID) {})
 	for i := range maxSessions {
@@ -440,7 +439,7 @@ func TestHandlesOfAMember(t *testing.T) {
 		}
 	}
 	open(1, 1, 2, 2)
-	open(4, 5, 5, 5, 6, 6, 6) // another member, and sessions that are nobody's
+	open(4, 5, 5, 5, 6, 6, 6) // another member, and sessions without an owner
 	s.close(1, 7, false)
 	open(3)
 	s.end(2)

@@ -14,8 +14,9 @@ import (
 
 // The settings of the cluster: docs/adr/0043-settings-of-the-cluster.md.
 
-// ensureSettings has the state take over what this master's configuration says differently than at
-// the last start. Several would undo one another's: there, administrators set them.
+// ensureSettings commits the settings that have changed in this master's configuration since the
+// last start. Several masters would undo each other's changes, so in a group only administrators
+// set them.
 func (m *Master) ensureSettings(ctx context.Context) error {
 	v, err := m.fsm.View()
 	if err != nil {
@@ -55,7 +56,7 @@ func (m *Master) ensureSettings(ctx context.Context) error {
 	return nil
 }
 
-// orDefault is the value of a setting, for logs.
+// orDefault formats a setting's value for the log.
 func orDefault(value string) string {
 	if value == "" {
 		return "the default"
@@ -63,7 +64,7 @@ func orDefault(value string) string {
 	return value
 }
 
-// settingsIn returns the settings that hold by a state.
+// settingsIn returns the effective settings in a state.
 func (l *leader) settingsIn(v *fsm.View) (settings.Values, error) {
 	records, err := v.Settings()
 	if err != nil {
@@ -122,7 +123,7 @@ func (l *leader) setSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) (
 	for i, v := range r.GetValues() {
 		given[i] = conf.Given{Name: v.GetName(), Value: v.GetValue()}
 	}
-	// What is in the log takes effect, also when nobody waits for the answer any more.
+	// A committed change must take effect even if the caller has given up.
 	ctx, release := l.termContext(ctx)
 	defer release()
 	l.setting.Lock()

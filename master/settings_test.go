@@ -10,7 +10,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// set sets settings by a call, and returns why not.
+// set calls SetSettings, and returns the refusal.
 func (w *world) set(pairs ...string) string {
 	w.t.Helper()
 	r := &dfsv1.SetSettingsRequest{}
@@ -25,7 +25,7 @@ func (w *world) set(pairs ...string) string {
 	return reply.GetRefusal()
 }
 
-// setting returns what is listed of one.
+// setting returns one entry of ListSettings.
 func (w *world) setting(name string) *dfsv1.ListSettingsReply_Setting {
 	w.t.Helper()
 	reply, err := w.client.ListSettings(w.ctx(), &dfsv1.ListSettingsRequest{})

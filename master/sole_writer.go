@@ -7,34 +7,33 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Sole writers. While a file's tail is open its length changes without a command, so nobody may
-// cache it, except the one who makes all the changes: the session that alone has had the file open
-// for writing since its tail was last settled. It keeps the length itself
-// (docs/adr/0016-sole-writer.md).
+// Sole writers (docs/adr/0016-sole-writer.md). While a file's tail is open, its length changes
+// without a command, so no client may cache it. The exception is the sole writer: the only session
+// that has had the file open for writing since the tail was last finalized. It tracks the length
+// itself.
 //
-// That a tail is not open means that nobody can write to the file's chunks: either its only writer
-// has closed it in order (beginClosingBy), or settleTail has fenced it after the writers had gone.
-// So who has the file open for writing when its tail is not open, and finds no other writer, is
-// alone. It stays so until
-//   - another session opens the file for writing, or is told by any other way where its chunks are,
-//     to write to them: letWrite;
-//   - it ends, whereupon its late writes may come at any time until the tail is settled.
-// After a restart of the master nobody is alone before a tail has been settled.
+// While a tail is not open, no client can write to the file's chunks: either the only writer closed
+// it cleanly (beginClosingBy), or finalizeTail fenced it after the writers had gone. A session that
+// has such a file open for writing, and finds no other writer, is therefore the sole writer until
+//   - another session opens the file for writing, or gets write locations in any other way
+//     (letWrite), or
+//   - the session ends, after which its late writes may arrive until the tail is finalized.
+//
+// After a restart of the master, a file has no sole writer until its tail has been finalized.
 
-// maxSole bounds the files whose only writer is remembered, those without writers included, of
-// which the tails are not settled yet.
+// maxSole bounds the files whose sole writer is remembered, including closed files whose tails are
+// not finalized yet.
 const maxSole = 1 << 17
 
 // soleClaim is a session's claim to be the only writer of a file.
 type soleClaim struct {
 	session dfs.SessionID
-	proven  bool // the tail was seen not to be open after the claim had been made
+	proven  bool // the tail was seen closed after the claim was made
 }
 
-// claimSole claims for a session that it is the only writer of an inode, which it has open for
-// writing; nil when it is not, or the claim has been made before. The caller looks at the tail
-// after that, and proves the claim or takes it back: whoever was told of the file's chunks before
-// the claim has opened the tail.
+// claimSole claims that a session is the only writer of an inode that it has open for writing. It
+// returns nil if that is not so, or a claim exists. The caller then checks the tail and calls
+// proveSole: any session that got write locations before the claim has opened the tail.
 func (t *sessionTable) claimSole(id dfs.SessionID, ino dfs.InodeID) *soleClaim {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -53,12 +52,12 @@ func (t *sessionTable) claimSole(id dfs.SessionID, ino dfs.InodeID) *soleClaim {
 	return c
 }
 
-// proveSole ends the examination of a claim.
+// proveSole confirms or withdraws a claim.
 func (t *sessionTable) proveSole(ino dfs.InodeID, c *soleClaim, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
-	case t.sole[ino] != c: // spoilt meanwhile
+	case t.sole[ino] != c: // invalidated meanwhile
 	case ok:
 		c.proven = true
 	default:
@@ -66,7 +65,7 @@ func (t *sessionTable) proveSole(ino dfs.InodeID, c *soleClaim, ok bool) {
 	}
 }
 
-// forgetIdleSoleLocked forgets the only writers of files that nobody has open for writing.
+// forgetIdleSoleLocked drops the claims on files that no session has open for writing.
 func (t *sessionTable) forgetIdleSoleLocked() {
 	for ino := range t.sole {
 		if total := t.inodes[ino]; total == nil || total.writers == 0 {
@@ -75,8 +74,8 @@ func (t *sessionTable) forgetIdleSoleLocked() {
 	}
 }
 
-// soleWriter returns the session that alone has written an inode since its tail was settled, 0 when
-// that is not known.
+// soleWriter returns the only session that has written an inode since its tail was finalized, or 0
+// if none is known.
 func (t *sessionTable) soleWriter(ino dfs.InodeID) dfs.SessionID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -90,8 +89,8 @@ func (t *sessionTable) soleWriterLocked(ino dfs.InodeID) dfs.SessionID {
 	return 0
 }
 
-// recordWriter notes that a session is told where a file's chunks are, to write to them: nobody else
-// is its only writer any more. It reports whether the session is.
+// recordWriter records that a session gets write locations for a file, which ends any other
+// session's claim. It reports whether this session is the sole writer.
 func (t *sessionTable) recordWriter(ino dfs.InodeID, id dfs.SessionID) (sole bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -106,7 +105,7 @@ func (t *sessionTable) recordWriterLocked(ino dfs.InodeID, id dfs.SessionID) {
 	}
 }
 
-// writerRing remembers who may have been told last where to write.
+// writerRing remembers the sessions that may have got write locations most recently.
 type writerRing struct {
 	next uint64 // number of the next entry
 	last [1024]struct {
@@ -121,8 +120,8 @@ func (r *writerRing) record(ino dfs.InodeID, id dfs.SessionID) {
 	r.next++
 }
 
-// others reports whether another session may have been told of an inode since entry number since
-// was the next.
+// others reports whether a session other than id may have been recorded for an inode from entry
+// number since on.
 func (r *writerRing) others(ino dfs.InodeID, id dfs.SessionID, since uint64) bool {
 	if r.next-since > uint64(len(r.last)) {
 		return true
@@ -135,22 +134,22 @@ func (r *writerRing) others(ino dfs.InodeID, id dfs.SessionID, since uint64) boo
 	return false
 }
 
-// writerMark returns a moment, for toldOthers.
+// writerMark returns the current position in the ring, for otherWriterSince.
 func (t *sessionTable) writerMark() uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.recentWriters.next
 }
 
-// otherWriterSince reports whether a session other than the one named may have been told since a moment
-// where to write to an inode.
+// otherWriterSince reports whether a session other than id may have got write locations for an
+// inode since a writerMark.
 func (t *sessionTable) otherWriterSince(ino dfs.InodeID, id dfs.SessionID, since uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.recentWriters.others(ino, id, since)
 }
 
-// dropSoleClaimsLocked ends all claims of a session.
+// dropSoleClaimsLocked drops all claims of a session.
 func (t *sessionTable) dropSoleClaimsLocked(id dfs.SessionID) {
 	for ino, c := range t.sole {
 		if c.session == id {
@@ -159,8 +158,8 @@ func (t *sessionTable) dropSoleClaimsLocked(id dfs.SessionID) {
 	}
 }
 
-// forgetSole forgets who wrote an inode, whose tail is settled, unless it has been opened for
-// writing again.
+// forgetSole drops the claim on an inode whose tail is finalized, unless it is open for writing
+// again.
 func (t *sessionTable) forgetSole(ino dfs.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -169,9 +168,9 @@ func (t *sessionTable) forgetSole(ino dfs.InodeID) {
 	}
 }
 
-// openedToWrite is called when a session has a file open for writing, and is counted: others hold
-// no lease on it when the answer leaves, and if there are none the session is its sole writer. made
-// says that this call has made the file, after the moment since.
+// openedToWrite runs after a session's write handle has been counted. It recalls other sessions'
+// leases before the reply is sent, and makes the session the sole writer if there is no other. made
+// means that this call created the file, after the writerMark since.
 func (l *leader) openedToWrite(ctx context.Context, session dfs.SessionID, id dfs.InodeID, made bool, since uint64) error {
 	l.rights.Recall(id, session, time.Now())
 	depsOf(ctx).inode(id)
@@ -180,7 +179,7 @@ func (l *leader) openedToWrite(ctx context.Context, session dfs.SessionID, id df
 		return nil
 	}
 	if made && !l.sessions.otherWriterSince(id, session, since) {
-		l.sessions.proveSole(id, claim, true) // it has a chunk, perhaps, of which nobody knows
+		l.sessions.proveSole(id, claim, true) // it may have a chunk, but no other session knows of it
 		return nil
 	}
 	n, err := l.inode(id)
@@ -188,13 +187,13 @@ func (l *leader) openedToWrite(ctx context.Context, session dfs.SessionID, id df
 	return err
 }
 
-// letWrite is called when it has been found out where a file's chunks are, and before a session is
-// told, to write to them. From when the answer leaves it may do so, handle or not. Until the call
-// is over nobody settles the tail (beginUse).
+// letWrite runs after a file's chunks have been looked up and before a session gets them for
+// writing. Once the reply is sent the session can write, even without a handle. The tail is not
+// finalized until the call ends (beginUse).
 func (l *leader) letWrite(ctx context.Context, session dfs.SessionID, id dfs.InodeID) {
 	keep := session
 	if !l.sessions.recordWriter(id, session) {
-		keep = 0 // it does not keep the length itself
+		keep = 0 // it is not the sole writer, so its own lease is recalled too
 	}
 	l.rights.Recall(id, keep, time.Now())
 	depsOf(ctx).inode(id)

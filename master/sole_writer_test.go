@@ -114,7 +114,7 @@ func (t *sessionTable) fill(tt *testing.T, id dfs.SessionID) {
 	}
 }
 
-// Files that nobody has open for writing any more make room for others.
+// Claims on files that are no longer open for writing are dropped to admit others.
 func TestSoleWriterLimit(t *testing.T) {
 	st := soleWorld()
 	st.fill(t, 1)
@@ -140,7 +140,7 @@ func TestOtherWriterSince(t *testing.T) {
 	}
 }
 
-// Nobody settles a tail while somebody is told where to write, nor the other way round.
+// Finalizing a tail and handing out write locations exclude each other.
 func TestUseAndClosing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		st := soleWorld()
@@ -177,13 +177,13 @@ func TestUseAndClosing(t *testing.T) {
 	})
 }
 
-// A close settles the tail only when nobody else may have written: else the master makes sure of
-// that first.
+// A close finalizes the tail only if no other session may have written. Otherwise the master fences
+// the file first.
 func TestClosingAfterAGhost(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		ino, c := w.newChunk("f", 10)
-		w.open() // the session that made it is renewed no more
+		w.open() // the creating session is no longer renewed
 		stop := w.keepAlive(w.session)
 		defer stop()
 		if _, err := w.openFile(path("/f"), true); err != nil {
@@ -205,8 +205,8 @@ func TestClosingAfterAGhost(t *testing.T) {
 	})
 }
 
-// A tail is settled only when every chunk that its writers could write to is active under its new
-// version: also those whose activation has failed before.
+// A tail is finalized only when every chunk that its writers could write to is active under its new
+// version, including those whose activation has failed before.
 func TestFinalizeAfterALostActivation(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -221,7 +221,7 @@ func TestFinalizeAfterALostActivation(t *testing.T) {
 		primary.mu.Lock()
 		primary.inert = map[uint64]int{c.GetChunk(): lost}
 		primary.mu.Unlock()
-		w.open() // the session that made it is renewed no more
+		w.open() // the creating session is no longer renewed
 		w.eventually("an activation is lost", time.Minute, func() bool {
 			primary.mu.Lock()
 			left := primary.inert[c.GetChunk()]
@@ -248,8 +248,8 @@ func TestFinalizeAfterALostActivation(t *testing.T) {
 	})
 }
 
-// A master that ends between giving a chunk a new version and having that reach the replicas leaves
-// it to the next one.
+// If a master stops after giving a chunk a new version but before activating it, the next master
+// activates it.
 func TestActivationOfTheLastTerm(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -262,7 +262,7 @@ func TestActivationOfTheLastTerm(t *testing.T) {
 			primary.inert = map[uint64]int{c.GetChunk(): n}
 		}
 		loseActivations(1 << 30)
-		w.open() // the session that made it is renewed no more
+		w.open() // the creating session is no longer renewed
 		w.eventually("the first chunk is fenced", time.Minute, func() bool { return w.config(ino, 0).GetVersion() != c.GetVersion() })
 		w.restart(true)
 		loseActivations(0)
@@ -270,8 +270,8 @@ func TestActivationOfTheLastTerm(t *testing.T) {
 	})
 }
 
-// A writer that has vanished can write nothing any more once the tail is settled, whichever chunk
-// it was told of, and whoever has that chunk's lease by then, if anybody.
+// A vanished writer cannot write once the tail is finalized, whichever chunk it knew, and whichever
+// server has that chunk's lease by then, if any.
 func TestFinalizeFencesEveryChunk(t *testing.T) {
 	suite.Long(t)
 	for name, between := range map[string]func(w *world, c *dfsv1.ChunkConfig){
@@ -286,7 +286,7 @@ func TestFinalizeFencesEveryChunk(t *testing.T) {
 				last := w.addChunk(ino, 1).GetChunk()
 				w.write(last, 10)
 				between(w, first)
-				w.open() // the session that made it is renewed no more
+				w.open() // the creating session is no longer renewed
 				w.eventually("the tail is settled", 3*time.Minute, func() bool { return !w.mustStat("/f").GetTailOpen() })
 				w.restart(true) // the next master knows, too
 				w.refused(first)
@@ -310,7 +310,7 @@ func (w *world) refused(c *dfsv1.ChunkConfig) {
 	}
 }
 
-// Who writes to a chunk in the middle only is a writer like others.
+// A client that writes only to a middle chunk is a writer like any other.
 func TestFinalizeAfterAWriterOfTheMiddle(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -326,7 +326,7 @@ func TestFinalizeAfterAWriterOfTheMiddle(t *testing.T) {
 		}
 		first := w.config(ino, 0)
 		w.write(first, dfs.MinChunkSize)
-		w.open() // the session is renewed no more
+		w.open() // the session is no longer renewed
 		stop := w.keepAlive(w.session)
 		defer stop()
 		time.Sleep(time.Minute)
@@ -337,8 +337,8 @@ func TestFinalizeAfterAWriterOfTheMiddle(t *testing.T) {
 	})
 }
 
-// A chunkserver that gives a lease back may get it anew before the master hears of that: then it
-// has it.
+// A chunkserver that returns a lease may acquire it again before the master sees the return. It
+// then keeps the lease.
 func TestLeaseReturnedLate(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)

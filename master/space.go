@@ -11,17 +11,17 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Room for the metadata, on the disks of all masters. One whose disk is nearly full leads only
-// while no other can, and ends before the disk is full. The others go on. With a majority nearly
-// full, nothing may grow.
+// Free space for the metadata on the masters' disks. A master whose disk is nearly full leads only
+// while no other can, and stops before the disk is full. The others continue. If a majority is
+// nearly full, the metadata may not grow.
 
-// diskStatus is what the masters' disks were like when the leader last looked.
+// diskStatus is the result of the leader's last check of the masters' disks.
 type diskStatus struct {
-	successor string // another master that could lead instead of this one, and has room
-	full      error  // why nothing may grow, although there is room here
+	successor string // another master that has free space and could lead
+	full      error  // why the metadata may not grow even if this disk has space
 }
 
-// checkSpace returns nil when the metadata may grow.
+// checkSpace returns nil if the metadata may grow.
 func (l *leader) checkSpace() error {
 	c := l.disks.Load()
 	err := l.space.Check()
@@ -36,7 +36,7 @@ func (l *leader) checkSpace() error {
 	return err
 }
 
-// checkDisks looks at all masters' disks, and hands the lead over when this one's is nearly full.
+// checkDisks checks all masters' disks, and transfers the leadership if this one's is nearly full.
 func (l *leader) checkDisks(ctx context.Context, records map[string]*dfsv1.MasterRecord, all []raftlog.Member) error {
 	var full []string
 	var now diskStatus
@@ -65,8 +65,8 @@ func (l *leader) checkDisks(ctx context.Context, records map[string]*dfsv1.Maste
 	return l.node.HandOver(ctx, now.successor)
 }
 
-// checkOwnDisk ends a master that does not lead before its disk is full: what the leader sends must
-// be written, and Badger would end the process in the middle.
+// checkOwnDisk stops a follower before its disk is full. A follower must write whatever the leader
+// sends, and Badger would kill the process in the middle of a write.
 func (m *Master) checkOwnDisk() {
 	if err := m.space.CheckAny(); err != nil && len(m.node.Members()) > 1 {
 		m.fail(fmt.Errorf("this master cannot follow the others: %w", err))

@@ -14,7 +14,7 @@ import (
 // stallingFS is a disk whose syncs wait while it is stalled.
 type stallingFS struct {
 	vfs.FS
-	free chan struct{} // has a token, but while a sync is under way or the disk is stalled
+	free chan struct{} // has a token unless a sync is in progress or the disk is stalled
 }
 
 type stallingFile struct {
@@ -39,7 +39,7 @@ func (f stallingFile) Sync() error {
 	return f.File.Sync()
 }
 
-// inStallingBubble is inBubble with a master whose log is on a disk that stalls when it is told to.
+// inStallingBubble is inBubble with the master's log on a disk that the test can stall.
 func inStallingBubble(t *testing.T, f func(t *testing.T, w *world, disk *stallingFS)) {
 	disk := &stallingFS{}
 	inBubble(t, func(t *testing.T, w *world) { f(t, w, disk) }, func(c *Config) {
@@ -54,9 +54,9 @@ func inStallingBubble(t *testing.T, f func(t *testing.T, w *world, disk *stallin
 	})
 }
 
-// A close whose caller gives up while it is on its way into the log may settle the tail all the
-// same. Until that is decided nobody else is told where to write: what he wrote would be lost, for
-// of a file whose tail is settled nobody asks how long it is.
+// A close whose caller gives up while it is being committed may still finalize the tail. Until that
+// is decided no other session gets write locations. Its writes would be lost, because the master
+// does not ask chunkservers for the length of a finalized file.
 func TestCloseGivenUp(t *testing.T) {
 	inStallingBubble(t, func(t *testing.T, w *world, disk *stallingFS) {
 		w.addServers(3)
@@ -76,15 +76,15 @@ func TestCloseGivenUp(t *testing.T) {
 		synctest.Wait()
 		disk.resume()
 		w.write(<-told, 20)
-		w.mkdir("after") // by now the close has come to its end
+		w.mkdir("after") // by now the close has finished
 		if a := w.mustStat("/f"); a.GetLength() != 20 || !a.GetTailOpen() {
 			t.Fatalf("of 20 bytes written the file has %d; its tail is open: %v", a.GetLength(), a.GetTailOpen())
 		}
 	})
 }
 
-// Likewise a new last chunk may still come to be: until that is decided nothing is appended to the
-// one before.
+// Likewise a new last chunk may still be committed. Until that is decided nothing is appended to
+// the previous one.
 func TestAddChunkGivenUp(t *testing.T) {
 	inStallingBubble(t, func(t *testing.T, w *world, disk *stallingFS) {
 		w.addServers(3)

@@ -12,16 +12,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// All masters apply the same log, and must come to the same state. Each tells the others what hash
-// its state had at some index, and whose was another one. When two agree that the third differs,
-// that one loses its vote, removes what it has, and joins anew. Where only two can be compared
-// nobody knows which is right, and a person is told.
+// All masters apply the same log and must reach the same state. Each publishes its state hash at
+// some index, and the masters whose hashes differed from its own. If two agree that the third has
+// diverged, that one loses its vote, discards its data and joins again. If only two can be
+// compared, it is unknown which is right, and the difference is reported to the operator.
 
-// differing returns the masters that are known to have had another state than this one.
+// differing returns the masters whose state is known to differ from this one's.
 func (m *Master) differing() (others []string) {
 	all, err := m.masters()
 	if err != nil {
-		return nil // it is enough to say so the next time
+		return nil // the next record will report it
 	}
 	for id, r := range all {
 		if id != m.dir.ident.Node && m.fsm.Differs(dfs.Index(r.GetSummed()), r.GetSum()) {
@@ -32,7 +32,7 @@ func (m *Master) differing() (others []string) {
 	return others
 }
 
-// byName has the records by the masters' names in the log.
+// byName indexes the records by Raft member id.
 func byName(records map[uint64]*dfsv1.MasterRecord) map[string]*dfsv1.MasterRecord {
 	all := make(map[string]*dfsv1.MasterRecord, len(records))
 	for id, r := range records {
@@ -41,7 +41,7 @@ func byName(records map[uint64]*dfsv1.MasterRecord) map[string]*dfsv1.MasterReco
 	return all
 }
 
-// differing returns which masters' states differ from that of another.
+// differing returns the masters whose state differs from that of any other.
 func differing(records map[string]*dfsv1.MasterRecord) map[string]bool {
 	all := map[string]bool{}
 	for id, r := range records {
@@ -52,7 +52,7 @@ func differing(records map[string]*dfsv1.MasterRecord) map[string]bool {
 	return all
 }
 
-// divergedMaster returns the master whose state differs from those of two others, which agree; "": none.
+// divergedMaster returns the master whose state differs from those of two others that agree, or "".
 func divergedMaster(records map[string]*dfsv1.MasterRecord) string {
 	for id := range records {
 		against := 0
@@ -68,8 +68,8 @@ func divergedMaster(records map[string]*dfsv1.MasterRecord) string {
 	return ""
 }
 
-// checkStates takes its vote from a master whose state is not that of the others, and returns it.
-// This one hands the lead over first.
+// checkStates takes the vote from a diverged master and returns its id. If the leader itself has
+// diverged, it transfers the leadership first.
 func (l *leader) checkStates(ctx context.Context, records map[string]*dfsv1.MasterRecord, all []raftlog.Member) (odd string, err error) {
 	if odd = divergedMaster(records); odd == "" {
 		return "", nil
@@ -85,7 +85,8 @@ func (l *leader) checkStates(ctx context.Context, records map[string]*dfsv1.Mast
 	return odd, nil
 }
 
-// stopForResync ends this master, whose state is not that of the others. The next start copies theirs.
+// stopForResync stops this master, whose state has diverged. The next start copies the others'
+// state.
 func (m *Master) stopForResync() error {
 	err := m.dir.markResync()
 	if err == nil {
@@ -95,8 +96,8 @@ func (m *Master) stopForResync() error {
 	return err
 }
 
-// discardForResync removes what is to be copied from other masters. The state stays aside while there is
-// room.
+// discardForResync discards the log and the state if they must be copied from other masters. The
+// old state is kept aside while there is free space.
 func (m *Master) discardForResync() error {
 	if !m.dir.ident.Anew {
 		return nil

@@ -13,15 +13,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Callers that stay below one directory (docs/adr/0040-users-and-permits.md). The walk of package
-// namespace keeps them there. Here a request is given its limit, and those that name an inode and
-// make no walk are held to it.
+// Callers that are confined to a subtree (docs/adr/0040-users-and-permits.md). The path walk of
+// package namespace enforces the limit. This file sets the limit in a request, and enforces it for
+// requests that name an inode and walk no path.
 
-// confine has each caller of a request say below which directory it stays: the deeper of its own
-// and its member's.
+// confine sets the subtree of each caller in a request to the deeper of its own and its member's.
 //
-// Such a caller gets no right to change names behind. Those changes are acknowledged before a
-// master sees them, and by then somebody may have moved their directory out.
+// A confined caller gets no directory delegation. Write-back changes are acknowledged before a
+// master sees them, and by then another client may have moved their directory out of the subtree.
 func (l *leader) confine(v *auth.Visitor, req any) (err error) {
 	limit := v.Path()
 	if limit != "" {
@@ -41,7 +40,7 @@ func (l *leader) confine(v *auth.Visitor, req any) (err error) {
 	return err
 }
 
-// narrow keeps a caller within a limit, besides its own.
+// narrow confines a caller to limit, in addition to its own limit.
 func (l *leader) narrow(c *dfsv1.Caller, limit string) error {
 	own, err := dfs.CleanLimit(string(c.GetWithin()))
 	if err != nil {
@@ -58,8 +57,8 @@ func (l *leader) narrow(c *dfsv1.Caller, limit string) error {
 	return nil
 }
 
-// checkWithin returns an error unless a caller with a limit may use an inode that it names: a
-// directory must be within the limit, or, if passing is enough, above it.
+// checkWithin returns an error unless a confined caller may use an inode that it names. A directory
+// must be inside the subtree or, with passing, on the path to it.
 func (l *leader) checkWithin(limit string, id dfs.InodeID, passing bool) error {
 	if limit == "" {
 		return nil
@@ -77,8 +76,8 @@ func (l *leader) checkWithin(limit string, id dfs.InodeID, passing bool) error {
 	return err
 }
 
-// checkLock returns an error when a request is about the locks on a directory that is not within
-// its sender's limit. What it holds or waits for there it can always give up.
+// checkLock returns an error if a request concerns locks on a directory outside the sender's
+// subtree. Unlocking and leaving a queue are always allowed.
 func (l *leader) checkLock(v *auth.Visitor, req any) error {
 	switch r := req.(type) {
 	case *dfsv1.LockRequest:
@@ -95,8 +94,8 @@ func (l *leader) checkLock(v *auth.Visitor, req any) error {
 	return nil
 }
 
-// mayAccess reports whether a limited member may say that an inode was read. Clients of earlier
-// releases show no permit for that, and do not stay below a directory.
+// mayAccess reports whether a limited member may update an inode's access time. Clients of earlier
+// releases send no permit for that, and are never confined to a subtree.
 func (l *leader) mayAccess(v *auth.Visitor, a *dfsv1.Access) bool {
 	id := dfs.InodeID(a.GetInode())
 	if v.Path() != "" && (a.GetPermit() != l.authority.permits.Inodes(v.Holder()).Of(id) || l.checkWithin(v.Path(), id, false) != nil) {
@@ -105,8 +104,8 @@ func (l *leader) mayAccess(v *auth.Visitor, a *dfsv1.Access) bool {
 	return l.peerMay(v, id, namespace.Read)
 }
 
-// authorizeNames takes out of a keep-alive message the directories whose names its sender cannot have:
-// it would be told when they are renamed, and be waited for.
+// authorizeNames removes from a keep-alive message the directories whose names its sender cannot
+// have cached. Otherwise the sender would learn when they are renamed, and could delay the rename.
 func (l *leader) authorizeNames(ctx context.Context, r *dfsv1.KeepAliveRequest) {
 	limit := peerOf(ctx).Path()
 	if limit == "" {

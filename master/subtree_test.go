@@ -10,8 +10,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestLimitsAwaitTheLevel: an older master would stop at a command with a limit, and would let a
-// client with one go everywhere.
+// TestLimitsAwaitTheLevel: an older master would stop on a command with a subtree limit, and would
+// not confine a client that has one.
 func TestLimitsAwaitTheLevel(t *testing.T) {
 	l := &leader{authority: &authority{}, level: fsm.LevelGateway - 1}
 	for _, users := range []auth.Users{{Path: "/a"}, {Gateway: true}} {
@@ -29,7 +29,7 @@ func TestLimitsAwaitTheLevel(t *testing.T) {
 	}
 }
 
-// TestUsersInheritTheLimit: the users of a machine stay below its directory, and are no gateways.
+// TestUsersInheritTheLimit: a machine's users are confined to its subtree, and are not gateways.
 func TestUsersInheritTheLimit(t *testing.T) {
 	machine := auth.Identity{Role: auth.Client, ID: "ws1", Users: ";path=/a;gateway"}
 	if user, err := userIdentity(machine, "1000:1000"); err != nil || user.Users != "1000:1000;path=/a" {

@@ -20,24 +20,24 @@ import (
 // of the last chunk knows the exact one.
 
 const (
-	// tailParallel bounds the questions that one directory listing has under way.
+	// tailParallel bounds the concurrent length queries of one directory listing.
 	tailParallel = 32
 
 	finalizeEvery    = time.Second
 	finalizeRetry    = 10 * time.Second
 	maxOpenTails     = 100_000
 	finalizeParallel = 8
-	// finalizeTimeout bounds one attempt, during which nobody else is told where to write to the
-	// file. It is longer than what package replicas gives a chunk to be fenced.
+	// finalizeTimeout bounds one attempt, during which no client gets write locations for the file.
+	// It is longer than the timeout of package replicas for fencing a chunk.
 	finalizeTimeout = 20 * time.Second
 )
 
-// openTails remembers files whose tails were seen open, so that those nobody writes any more get
-// their length recorded. One that is forgotten, because there are too many or the master restarted,
-// is noticed when its length is next asked for.
+// openTails remembers the files whose tails were seen open, so that they are finalized once their
+// writers are gone. A file that is dropped, at the limit or by a restart, is added again when a
+// client next asks for its length.
 type openTails struct {
 	mu    sync.Mutex
-	files map[dfs.InodeID]time.Time // guarded by mu; not to be tried before, zero: is being tried
+	files map[dfs.InodeID]time.Time // guarded by mu; earliest next attempt; zero during an attempt
 }
 
 func (u *openTails) add(ids ...dfs.InodeID) {
@@ -80,11 +80,11 @@ func (u *openTails) later(id dfs.InodeID) {
 	u.files[id] = time.Now().Add(finalizeRetry)
 }
 
-// exactLength returns the length of a file that was read as n, asking chunkservers when its tail is
-// open. The answer is exact at some instant after n was read, or, when the file was cut or written
-// behind meanwhile, ErrStaleVersion tells the caller to read the inode again. Otherwise errors are
-// of the kind that the client retries. With hold the primary of the last chunk takes no appends
-// after that instant before it has asked where the file ends (AcquireLease).
+// exactLength returns the length of the file whose inode was read as n, and asks chunkservers if
+// the tail is open. The result is exact at some instant after n was read. If a truncation or
+// write-back changed the file meanwhile, ErrStaleVersion tells the caller to read the inode again.
+// The client retries other errors. With hold, the primary of the last chunk accepts no append after
+// that instant until it has asked where the file ends (AcquireLease).
 func (l *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.Inode, hold bool) (int64, error) {
 	if !hold {
 		if waited, err := l.awaitWriteRecall(ctx, id, n); err != nil {
@@ -93,8 +93,8 @@ func (l *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.I
 			return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "inode %d: writes behind have ended since it was read", id)
 		}
 	} else if l.beginWriteRecall(ctx, id, n) != nil {
-		// What is on its way may need a new chunk, and the caller keeps the file's end from moving:
-		// it must not wait.
+		// The writes in flight may need a new chunk, and the caller keeps the file's end from
+		// moving, so waiting for them could deadlock.
 		return 0, dfserr.Errorf(dfserr.ErrBusy, "inode %d is written behind again", id)
 	}
 	if !n.TailOpen || n.Chunks == 0 {
@@ -115,8 +115,8 @@ func (l *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.I
 	if err != nil || length > 0 {
 		return length, err
 	}
-	// It is empty: who made it has not written yet, or never will. What was written last may be far
-	// before it.
+	// The last chunk is empty: the client that created it has not written to it yet, or has died.
+	// The last written byte may be in a much earlier chunk.
 	before, err := l.chunksBetween(id, n.Length/n.ChunkSize(), n.Chunks-1)
 	if err != nil {
 		return 0, err
@@ -129,8 +129,8 @@ func (l *leader) exactLength(ctx context.Context, id dfs.InodeID, n *namespace.I
 	return n.Length, nil
 }
 
-// lengthUpTo returns the length of a file that has nothing after one of its chunks, 0 when that is
-// empty, too.
+// lengthUpTo returns the length of a file that has no data after the given chunk, or 0 if that
+// chunk is empty too.
 func (l *leader) lengthUpTo(ctx context.Context, n *namespace.Inode, index int64, chunk dfs.ChunkID, hold bool) (int64, error) {
 	length, err := l.replicas.Length(ctx, chunk, hold)
 	switch {
@@ -142,13 +142,13 @@ func (l *leader) lengthUpTo(ctx context.Context, n *namespace.Inode, index int64
 	return max(n.Length, index*n.ChunkSize()+length), nil
 }
 
-// fileChunk is a chunk and its place in its file.
+// fileChunk is a chunk and its index in the file.
 type fileChunk struct {
 	index int64
 	id    dfs.ChunkID
 }
 
-// chunksBetween returns the chunks of a file from an index on and before another, as of now.
+// chunksBetween returns a file's current chunks with indexes in [first, end).
 func (l *leader) chunksBetween(id dfs.InodeID, first, end int64) ([]fileChunk, error) {
 	v, err := l.view()
 	if err != nil {
@@ -166,7 +166,7 @@ func (l *leader) chunksBetween(id dfs.InodeID, first, end int64) ([]fileChunk, e
 	return list, err
 }
 
-// firstChunk returns the least index at which a file has a chunk, as of now.
+// firstChunk returns the lowest index at which a file currently has a chunk.
 func (l *leader) firstChunk(id dfs.InodeID) (first int64, ok bool, err error) {
 	v, err := l.view()
 	if err != nil {
@@ -180,7 +180,7 @@ func (l *leader) firstChunk(id dfs.InodeID) (first int64, ok bool, err error) {
 	return first, ok, err
 }
 
-// fileChunk returns the chunk at an index of a file, as of now.
+// fileChunk returns the current chunk at an index of a file.
 func (l *leader) fileChunk(id dfs.InodeID, index int64) (dfs.ChunkID, bool, error) {
 	v, err := l.view()
 	if err != nil {
@@ -190,9 +190,8 @@ func (l *leader) fileChunk(id dfs.InodeID, index int64) (dfs.ChunkID, bool, erro
 	return v.FileChunk(id, index)
 }
 
-// attr turns an inode into what clients see, with an exact length. When the file was cut while its
-// primary was asked, it is read again, so the reply may reflect a later index than the one n was
-// read at.
+// attr converts an inode to attributes with an exact length. If the file was truncated while its
+// primary was asked, attr reads the inode again, so the result may reflect a later index than n.
 func (l *leader) attr(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (*dfsv1.Attr, error) {
 	depsOf(ctx).inode(id)
 	for range 16 {
@@ -214,7 +213,7 @@ func (l *leader) attr(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (
 	return nil, dfserr.Errorf(dfserr.ErrBusy, "inode %d keeps changing", id)
 }
 
-// inode reads an inode as of now; ErrStaleInode when it has gone.
+// inode reads an inode from the applied state. It returns ErrStaleInode if the inode is gone.
 func (l *leader) inode(id dfs.InodeID) (namespace.Inode, error) {
 	v, err := l.view()
 	if err != nil {
@@ -245,8 +244,8 @@ func (l *leader) completeAttr(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, 
 	return l.attr(ctx, id, &n)
 }
 
-// completeResult is completeAttr for what a command has returned, which is as good as it gets when
-// the file has been removed since.
+// completeResult is completeAttr for the result of a command. If the file has been removed since,
+// it returns the attributes unchanged.
 func (l *leader) completeResult(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr, error) {
 	exact, err := l.completeAttr(ctx, a)
 	if errors.Is(err, dfserr.ErrStaleInode) {
@@ -255,7 +254,7 @@ func (l *leader) completeResult(ctx context.Context, a *dfsv1.Attr) (*dfsv1.Attr
 	return exact, err
 }
 
-// finalizeLoop closes the tails of files that nobody has open for writing.
+// finalizeLoop finalizes the tails of files that no session has open for writing.
 func (l *leader) finalizeLoop(ctx context.Context) {
 	tick := time.NewTicker(finalizeEvery)
 	defer tick.Stop()
@@ -273,7 +272,7 @@ func (l *leader) finalizeLoop(ctx context.Context) {
 		}
 		for _, id := range l.openTails.due() {
 			if l.sessions.writers(id) > 0 {
-				l.openTails.forget(id) // its last writer's leaving notes it again
+				l.openTails.forget(id) // it is added again when its last writer closes
 				continue
 			}
 			g.Go(func() error {
@@ -289,9 +288,9 @@ func (l *leader) finalizeLoop(ctx context.Context) {
 	}
 }
 
-// finalizeTail records the length of a file whose writers have gone. They may have gone without a
-// word and still be writing, so first it is fenced: what is acknowledged after that has asked the
-// master where to write, and with that opened the tail again.
+// finalizeTail records the length of a file whose writers have gone. They may have vanished without
+// closing and still be writing, so it fences the file first. A write that is acknowledged after
+// that has asked the master for locations, which opens the tail again.
 func (l *leader) finalizeTail(ctx context.Context, id dfs.InodeID) error {
 	limited, cancel := context.WithTimeout(ctx, finalizeTimeout)
 	defer cancel()
@@ -300,15 +299,16 @@ func (l *leader) finalizeTail(ctx context.Context, id dfs.InodeID) error {
 		err = l.fenceable(id, &n)
 	}
 	if err == nil || errors.Is(err, dfserr.ErrStaleInode) {
-		// It may have been written behind, to any chunk. Its writer needs answers to come to an
-		// end. Also if it has gone meanwhile: the right does not go by itself.
+		// Write-back may be in flight to any chunk, and the holder needs replies to finish it, so
+		// recall before blocking them. Recall even if the file is gone, because the delegation does
+		// not end by itself.
 		err = l.recallWrite(limited, id, &n)
 	}
 	if err != nil {
 		return err
 	}
-	// A truncation that is under way has the chunk cut after it has told the length: until then the
-	// chunk has what is to go.
+	// Wait for a truncation in progress. It commits the length before it truncates the chunk, and
+	// until then the chunk still has the old bytes.
 	moved, err := l.ends.move(limited, id)
 	if err != nil {
 		return err
@@ -334,18 +334,18 @@ func (l *leader) finalizeTail(ctx context.Context, id dfs.InodeID) error {
 	if err != nil {
 		return err
 	}
-	// As of now: it may have been cut while it was being fenced. If it is from here on, the last
-	// chunk has not the version any more that the command names.
+	// Read again, because the file may have been truncated during the fence. A later truncation
+	// changes the last chunk's version, which then no longer matches the command.
 	if n, err = l.inode(id); err != nil {
 		return err
 	}
-	// Chunks that were not in use, before an empty last one, hold what was written last.
+	// If the last chunk is empty, the last written byte may be in an earlier, idle chunk.
 	length, err := l.exactLength(limited, id, &n, false)
 	if err != nil && !errors.Is(err, dfserr.ErrStaleVersion) {
 		return err
 	}
 	end.Length = max(end.GetLength(), length)
-	// Without a limit: until the outcome is known nobody may be told where to write.
+	// No timeout here: until the outcome is known, no client may get write locations.
 	_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_SettleTail{SettleTail: end}})
 	if err == nil {
 		l.sessions.forgetSole(id)
@@ -353,8 +353,8 @@ func (l *leader) finalizeTail(ctx context.Context, id dfs.InodeID) error {
 	return err
 }
 
-// fenceable says what keeps a file with an open tail from being fenced for the time being: a chunk
-// in use without a replica on a server that is alive.
+// fenceable returns an error if a file with an open tail cannot be fenced now, because a chunk in
+// use has no replica on a live server.
 func (l *leader) fenceable(id dfs.InodeID, n *namespace.Inode) error {
 	if !n.TailOpen {
 		return nil
@@ -371,8 +371,8 @@ func (l *leader) fenceable(id dfs.InodeID, n *namespace.Inode) error {
 	return nil
 }
 
-// chunksInUse returns the chunks of a file whose primaries may take writes without asking, and the
-// last one, 0 when there is none.
+// chunksInUse returns the chunks of a file whose primaries may accept writes without asking the
+// master. It also returns the last chunk, or 0 if there is none.
 func (l *leader) chunksInUse(id dfs.InodeID, n *namespace.Inode) (list []dfs.ChunkID, last dfs.ChunkID, err error) {
 	list = l.replicas.Unsynced(id)
 	last, ok, err := l.fileChunk(id, n.Chunks-1)
@@ -382,11 +382,10 @@ func (l *leader) chunksInUse(id dfs.InodeID, n *namespace.Inode) (list []dfs.Chu
 	return list, last, err
 }
 
-// fenceFile sees to it that no write takes effect any more that was sent under what anybody knows
-// of the file's chunks now. The last one, and those whose primaries may take writes without asking,
-// get new versions that are made effective; the others get theirs with their next leases
-// (AcquireLease). The result names the last chunk, if it is still there, and says where the file
-// ends at least.
+// fenceFile ensures that no write takes effect that was sent under the current versions of a file's
+// chunks. The last chunk and the chunks in use get new versions, which are activated now. The
+// others get theirs with their next leases (AcquireLease). The result names the last chunk, if it
+// still exists, and has a lower bound for the file's length.
 func (l *leader) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleTailCommand, error) {
 	end := &dfsv1.SettleTailCommand{Inode: uint64(id)}
 	n, err := l.inode(id)
@@ -397,7 +396,7 @@ func (l *leader) fenceFile(ctx context.Context, id dfs.InodeID) (*dfsv1.SettleTa
 		_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_FenceFile{FenceFile: &dfsv1.FenceFileCommand{Inode: uint64(id)}}})
 	}
 	if err == nil {
-		err = l.replicas.OutlastFormer(ctx) // until then primaries may go on
+		err = l.replicas.OutlastFormer(ctx) // until then primaries may use the previous leader's leases
 	}
 	if err != nil {
 		return nil, err

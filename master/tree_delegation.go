@@ -9,19 +9,20 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A program that removes a tree needs the right on each directory, and would wait for a commit for
-// each. So with one of them it gets those that it is likely to come to next
-// (docs/adr/0027-names-behind.md). That is a guess: whatever goes wrong here gives fewer rights.
+// A program that removes a tree needs a delegation on each directory, and would wait for one commit
+// for each. So the leader grants the directories that it is likely to visit next along with the
+// current one (docs/adr/0027-names-behind.md). This is a heuristic: any failure here only means
+// fewer delegations.
 
 const (
-	// treeEntries bounds the names that are looked at for one command.
+	// treeEntries bounds the entries that are scanned for one command.
 	treeEntries = 4096
-	// treeClimb is how far above the present directory the last one may have been removed.
+	// treeClimb is how many levels above the current directory the last removal may have been.
 	treeClimb = 64
 )
 
-// offerTree adds to a remove that is to grant a right the directories that follow the one removed
-// last. Others get no leases on them until done is called.
+// offerTree extends a remove command that grants a delegation to the directories that follow the
+// last removed one. Other sessions get no leases on them until done is called.
 func (l *leader) offerTree(cmd *dfsv1.Command, last *dfsv1.Removed) (done func()) {
 	h := cmd.GetHeader()
 	if last == nil || !h.GetNames() || l.level < fsm.LevelNames {
@@ -47,17 +48,18 @@ func (l *leader) offerTree(cmd *dfsv1.Command, last *dfsv1.Removed) (done func()
 	return done
 }
 
-// treeWalk collects directories in the order in which rm -r comes to them.
+// treeWalk collects directories in the order in which rm -r visits them.
 type treeWalk struct {
 	l       *leader
 	v       *fsm.View
 	session dfs.SessionID
 	caller  namespace.Caller
-	left    int64 // names that may be looked at yet
+	left    int64 // remaining budget of entries
 	dirs    []dfs.InodeID
 }
 
-// isAbove reports whether a directory is another, or the caller gets there from it by a few "..".
+// isAbove reports whether top is dir, or an ancestor that the caller can reach within treeClimb
+// levels.
 func (w *treeWalk) isAbove(top, dir dfs.InodeID) bool {
 	for range treeClimb {
 		n, err := w.v.GetInode(dir)
@@ -72,7 +74,8 @@ func (w *treeWalk) isAbove(top, dir dfs.InodeID) bool {
 	return false
 }
 
-// visit takes a directory that the caller may empty, and those in it whose names follow one.
+// visit collects a directory that the caller may empty, and its subdirectories whose names follow
+// after.
 func (w *treeWalk) visit(dir dfs.InodeID, after []byte) {
 	n, err := w.v.GetInode(dir)
 	if err != nil || namespace.Check(w.caller, dir, &n, namespace.Read|namespace.Write|namespace.Exec) != nil {
@@ -104,8 +107,8 @@ func (w *treeWalk) visit(dir dfs.InodeID, after []byte) {
 	}
 }
 
-// grantedDirs tells a session of the directories on which it has got rights, and of the files there
-// that nobody else uses.
+// grantedDirs builds the reply about newly delegated directories, with the files in them that no
+// other session uses.
 func (l *leader) grantedDirs(session dfs.SessionID, dirs []uint64) (list []*dfsv1.GrantedDir) {
 	if len(dirs) == 0 {
 		return nil

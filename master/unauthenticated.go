@@ -9,10 +9,10 @@ import (
 	"dfs/master/audit"
 )
 
-// unauthenticatedLogEvery is how often the audit log has a line about strangers, at most.
+// unauthenticatedLogEvery is the minimum time between audit lines about unauthenticated peers.
 const unauthenticatedLogEvery = time.Minute
 
-// auditRejectedConn counts a connection to the port for masters as a call that was refused.
+// auditRejectedConn counts a rejected connection to the Raft port as a refused call.
 func (m *Master) auditRejectedConn(host string) {
 	if m.audit != nil {
 		e := audit.Event{At: time.Now(), Addr: host}
@@ -21,14 +21,14 @@ func (m *Master) auditRejectedConn(host string) {
 	}
 }
 
-// unauthenticatedCalls counts the calls that were refused to those who have shown no certificate that
-// counts. Anybody can make any number of them, so they share a line: the first has one at once, and
-// those that follow one a minute later.
+// unauthenticatedCalls counts the refused calls of peers without a valid certificate. Any host can
+// make any number of them, so they share audit lines: the first is logged immediately, and those
+// that follow are summed up a minute later.
 type unauthenticatedCalls struct {
 	mu    sync.Mutex
-	calls int         // guarded by mu: without a line yet
+	calls int         // guarded by mu: not logged yet
 	last  audit.Event // guarded by mu: the last one of them
-	timer *time.Timer // guarded by mu: until the next line; nil: the next call has one
+	timer *time.Timer // guarded by mu: until the next line; nil: the next call is logged immediately
 }
 
 func (s *unauthenticatedCalls) record(log *audit.Log, e audit.Event) {
@@ -40,7 +40,7 @@ func (s *unauthenticatedCalls) record(log *audit.Log, e audit.Event) {
 	}
 }
 
-// flushLocked adds the line, if there is anything to tell.
+// flushLocked logs the counted calls, if there are any.
 func (s *unauthenticatedCalls) flushLocked(log *audit.Log) {
 	if s.timer = nil; s.calls == 0 {
 		return

@@ -19,8 +19,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestUnauthenticatedPeersWriteNothing: who has no token and no certificate has the master write nothing but
-// one line of its audit log, whatever is called, and how often, also at the port for masters.
+// TestUnauthenticatedPeersWriteNothing: a peer without a token or certificate makes the master
+// write only one audit line, whatever it calls and however often, also on the Raft port.
 func TestUnauthenticatedPeersWriteNothing(t *testing.T) {
 	var log bytes.Buffer // the logger locks it
 	file := filepath.Join(t.TempDir(), "audit.log")

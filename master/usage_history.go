@@ -10,11 +10,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// usedEvery is how often the leader looks whether the state says how full the chunkservers are
-// today.
+// usedEvery is how often the leader checks whether today's disk usage is recorded.
 const usedEvery = 20 * time.Second
 
-// usedLoop notes once a day how full the chunkservers are.
+// usedLoop records the chunkservers' disk usage once a day.
 func (l *leader) usedLoop(ctx context.Context) {
 	if l.level < fsm.LevelGateway {
 		return
@@ -33,9 +32,9 @@ func (l *leader) usedLoop(ctx context.Context) {
 	}
 }
 
-// recordUsed commits how full the chunkservers are, unless the state has that for today. It leaves
-// that for later while bytes would be missing: while one is away, and, until the day's last hour,
-// while the replicas of one that has gone are not made anew.
+// recordUsed commits the chunkservers' disk usage, unless today's is recorded. It postpones that
+// while the sum would be too low: while a server is away and, until the day's last hour, while a
+// lost server's replicas are being repaired.
 func (l *leader) recordUsed(ctx context.Context) error {
 	v, err := l.view()
 	if err != nil {
@@ -68,8 +67,8 @@ func (l *leader) recordUsed(ctx context.Context) error {
 	return err
 }
 
-// usedByDay returns how full the chunkservers were, without days to come, which a wrong clock has
-// left. The result is shared.
+// usedByDay returns the history of disk usage, without future days that a wrong clock has left. The
+// result is shared.
 func (l *leader) usedByDay(v *fsm.View) ([]*dfsv1.DayUsed, error) {
 	days, err := v.UsedByDay()
 	today := fsm.DayOf(l.clock.now().UnixNano())

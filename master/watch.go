@@ -13,25 +13,26 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A client that watches a directory asks, and is answered when something there has changed. It
-// holds no lease, so nobody who changes anything waits for it, however slow it is.
+// A client watches a directory with a long poll, which returns when something there has changed.
+// The watcher holds no lease, so a slow one never delays a change.
 
 const (
-	// watchHold is after how long a watcher is answered although nothing has changed.
+	// watchHold is how long a poll waits before it returns without a change.
 	watchHold = 8 * time.Second
-	// maxWatched bounds the inodes that all watchers wait for. Beyond that they look once a second.
+	// maxWatched bounds the inodes of all watchers together. Beyond it, watchers poll once a
+	// second.
 	maxWatched = 1 << 20
 )
 
-// watchers are those who wait for inodes to change. Safe for concurrent use.
+// watchers tracks the calls that wait for inodes to change. It is safe for concurrent use.
 type watchers struct {
 	mu    sync.Mutex
 	of    map[dfs.InodeID][]chan struct{} // guarded by mu
-	count int                             // guarded by mu: of all elements in that
+	count int                             // guarded by mu: total number of channels in of
 }
 
-// add has a token put into changed when a command changes one of some inodes, until remove is
-// called. nil: there is no room.
+// add signals changed whenever a command changes one of the inodes, until remove is called. It
+// returns nil if maxWatched is reached.
 func (w *watchers) add(inodes []dfs.InodeID, changed chan struct{}) (remove func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -56,7 +57,7 @@ func (w *watchers) add(inodes []dfs.InodeID, changed chan struct{}) (remove func
 	}
 }
 
-// changed is told what a command has changed.
+// changed signals the watchers of the inodes that a command has changed.
 func (w *watchers) changed(inodes []dfs.InodeID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -67,8 +68,8 @@ func (w *watchers) changed(inodes []dfs.InodeID) {
 	}
 }
 
-// watch answers when a directory, or what is in it, may have changed after an index, or a while has
-// passed.
+// watch returns when a directory or one of its entries may have changed after an index, or after a
+// timeout.
 func (l *leader) watch(ctx context.Context, r *dfsv1.WatchRequest) (*dfsv1.WatchReply, error) {
 	inodes, err := l.watched(ctx, r)
 	if err != nil {
@@ -80,13 +81,13 @@ func (l *leader) watch(ctx context.Context, r *dfsv1.WatchRequest) (*dfsv1.Watch
 	} else {
 		hold = min(hold, time.Second)
 	}
-	v, err := l.read(ctx, r.GetAfter()) // from here on no change passes unseen
+	v, err := l.read(ctx, r.GetAfter()) // read after registering, so that no change is missed
 	if err != nil {
 		return nil, err
 	}
-	// Who may change names behind in the directory does so without a command.
+	// Resolving recalls a delegation on the directory, whose holder changes it without a command.
 	if _, _, err = v.Resolve(fsm.CallerOf(r.GetCaller()), fsm.RefOf(r.GetRef())); err == nil && slices.ContainsFunc(inodes, func(id dfs.InodeID) bool {
-		n, ok, _ := v.Inode(id) // the listing that follows meets an error again
+		n, ok, _ := v.Inode(id) // the client's next listing will hit the same error
 		return !ok || uint64(n.Version) > r.GetAfter()
 	}) {
 		poke(changed)
@@ -108,7 +109,7 @@ func (l *leader) watched(ctx context.Context, r *dfsv1.WatchRequest) ([]dfs.Inod
 	defer v.Close()
 	caller := fsm.CallerOf(r.GetCaller())
 	id, dir, err := v.Resolve(caller, fsm.RefOf(r.GetRef()))
-	if err == nil && caller.Within != "" { // or it would tell when something changes beside the way down
+	if err == nil && caller.Within != "" { // otherwise it would reveal changes outside the caller's subtree
 		_, _, err = namespace.ResolveToUse(v, caller, namespace.Ref{Inode: id})
 	}
 	if err == nil {

@@ -15,15 +15,15 @@ import (
 
 // Calls that change the namespace.
 
-// proposeAll proposes a command until no part of it is left: one that deletes or changes very many
-// records does so in bounded pieces, under one request number. Chunks that were cut off are fenced
-// when it returns.
+// proposeAll proposes a command repeatedly until it is complete. A command that deletes or changes
+// very many records works in bounded steps, under one request number. When proposeAll returns, the
+// dropped chunks are fenced.
 func (l *leader) proposeAll(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	for {
 		res, err := l.propose(ctx, cmd)
 		if err == nil && res.GetDropped() > 0 {
-			// With an older session it may be a repeat, of which the leader before this one has
-			// done a part.
+			// For a session from an earlier term this may be a retry, which the previous leader has
+			// partly executed.
 			err = l.replicas.FenceDropped(ctx, dfs.Index(res.GetIndex()), dfs.Index(cmd.GetHeader().GetSession()) <= l.beganAt)
 		}
 		if err != nil || !res.GetMore() {
@@ -32,7 +32,7 @@ func (l *leader) proposeAll(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Res
 	}
 }
 
-// attrReply is the end of most mutations.
+// attrReply turns a mutation's result into a reply with the exact length.
 func (l *leader) attrReply(ctx context.Context, res *dfsv1.Result, err error) (*dfsv1.AttrReply, error) {
 	if err != nil {
 		return nil, err
@@ -92,8 +92,8 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 		if size == 0 {
 			size = dfs.DefaultChunkSize
 		}
-		// Without servers the file is made all the same; the client finds out when it asks for the
-		// chunk.
+		// Without chunkservers the file is still created, and the client gets the error when it
+		// asks for the chunk.
 		if placed, err := l.replicas.Place(replication, r.GetNearServer(), size); err == nil {
 			cmd.Placement = placed
 		} else {
@@ -111,11 +111,11 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 		var done func()
 		ctx, done = l.offerDirDelegation(ctx, r.GetHeader(), dfs.InodeID(r.GetParent().GetInode()))
 		defer done()
-	} // else the right is on the new directory, of which nobody knows
+	} // otherwise the delegation is on the new directory, which no other session knows
 	since, before := l.sessions.writerMark(), l.db.Applied()
 	res, err := l.proposeAll(ctx, cmd)
 	for errors.Is(err, dfserr.ErrBusy) {
-		// Another file has got the name meanwhile.
+		// The name points to another file by now.
 		found, ferr := l.recallWriteByName(ctx, cmd)
 		if ferr != nil || !found {
 			return nil, cmp.Or(ferr, err)
@@ -135,7 +135,7 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 			l.sessions.endOpen(session, id, true, r.GetHandle(), false)
 			return nil, err
 		}
-		made := res.GetCreated() && dfs.Index(res.GetIndex()) > before // and not by an earlier copy of the request
+		made := res.GetCreated() && dfs.Index(res.GetIndex()) > before // and not by an earlier attempt of the request
 		if err := l.openedToWrite(ctx, session, id, made, since); err != nil {
 			l.sessions.endOpen(session, id, true, r.GetHandle(), false)
 			return nil, err
@@ -151,9 +151,9 @@ func (l *leader) create(ctx context.Context, r *dfsv1.CreateRequest) (*dfsv1.Ope
 	return reply, err
 }
 
-// recallWriteByName returns when nobody writes the file behind that a create is about to cut, and says so
-// in its command: what has been written before must not come after the cut. found is false when
-// nothing is found under the name.
+// recallWriteByName recalls the write delegation on the file that a create is about to truncate,
+// and records that in the command. Earlier writes must not arrive after the truncation. found is
+// false if the name does not resolve.
 func (l *leader) recallWriteByName(ctx context.Context, cmd *dfsv1.Command) (found bool, err error) {
 	v, err := l.read(ctx, 0)
 	if err != nil {
@@ -167,14 +167,14 @@ func (l *leader) recallWriteByName(ctx context.Context, cmd *dfsv1.Command) (fou
 	id, n, err := v.Resolve(fsm.CallerOf(r.GetHeader().GetCaller()), fsm.RefOf(&dfsv1.Ref{Inode: r.GetParent().GetInode(), Path: path}))
 	v.Close()
 	if err != nil {
-		return false, nil // the command itself finds out why
+		return false, nil // the command reports the error
 	}
 	cmd.BehindEnded = uint64(n.BehindAt)
 	return true, l.recallAllWrites(ctx, id, &n)
 }
 
 func (l *leader) createReply(ctx context.Context, session dfs.SessionID, res *dfsv1.Result) (*dfsv1.OpenReply, error) {
-	if a := res.GetAttr(); a.GetNlink() == 0 { // it has gone if this is a repeat, and the first answer was lost with a master
+	if a := res.GetAttr(); a.GetNlink() == 0 { // it may be gone if this is a retry whose first reply was lost in a failover
 		if _, err := l.inode(dfs.InodeID(a.GetInode())); err != nil {
 			return nil, err
 		}
@@ -204,7 +204,7 @@ func (l *leader) createReply(ctx context.Context, session dfs.SessionID, res *df
 	}, nil
 }
 
-// openReply describes a file to someone who opens it.
+// openReply builds the reply to an open.
 func (l *leader) openReply(ctx context.Context, id dfs.InodeID, n *namespace.Inode, index dfs.Index) (*dfsv1.OpenReply, error) {
 	attr, err := l.attr(ctx, id, n)
 	if err != nil {
@@ -280,9 +280,9 @@ func (l *leader) setAttr(ctx context.Context, r *dfsv1.SetAttrRequest) (*dfsv1.A
 	freezes := namespace.Flags(r.GetFlags())&namespace.Immutable != 0
 	if freezes {
 		var release func()
-		ctx, release = l.termContext(ctx) // or writers would go on under the flag
+		ctx, release = l.termContext(ctx) // if it stopped halfway, writers could continue on an immutable file
 		defer release()
-		// What has been acknowledged lands first.
+		// Acknowledged write-back must reach the replicas first.
 		if id, n, err := l.resolve(ctx, r.GetHeader(), r.GetRef()); err == nil && n.IsRegular() {
 			if err := l.recallAllWrites(ctx, id, &n); err != nil {
 				return nil, err
@@ -312,7 +312,7 @@ func checkXattr(h *dfsv1.MutationHeader, ref *dfsv1.Ref, name []byte) error {
 	return nil
 }
 
-// accessed records access times. On a disk that is nearly full they are let go.
+// accessed records access times. It drops them if the disk is nearly full.
 func (l *leader) accessed(ctx context.Context, r *dfsv1.AccessedRequest) (*dfsv1.AccessedReply, error) {
 	if len(r.GetAccesses()) == 0 || l.checkSpace() != nil {
 		return &dfsv1.AccessedReply{Index: uint64(l.db.Applied())}, nil
@@ -322,7 +322,7 @@ func (l *leader) accessed(ctx context.Context, r *dfsv1.AccessedRequest) (*dfsv1
 	}
 	now := l.clock.now().UnixNano()
 	for _, a := range r.GetAccesses() {
-		a.AtNs = min(a.GetAtNs(), now) // whoever may read a file says when
+		a.AtNs = min(a.GetAtNs(), now) // any reader supplies the time, so it must not be in the future
 		a.Permit = 0                   // it does not go into the log
 	}
 	res, err := l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Accessed{Accessed: r}})
@@ -351,10 +351,10 @@ func (l *leader) removeXattr(ctx context.Context, r *dfsv1.RemoveXattrRequest) (
 	return l.attrReply(ctx, res, err)
 }
 
-// truncate sets a file's length. When it returns, bytes that were cut off are gone for good: no
-// replica of what was dropped takes writes or answers reads any more, and the cut inside the last
-// chunk has been made. And no append goes anywhere but to the new end. Until then nobody is told of
-// the new length (rights.Table.CutsOver).
+// truncate sets a file's length. When it returns, the truncated bytes are gone permanently: no
+// replica of a dropped chunk accepts writes or answers reads, and the last chunk has been
+// shortened. Appends go only to the new end. Until then no client learns the new length
+// (rights.Table.CutsOver).
 func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1.AttrReply, error) {
 	if err := checkRequest(r.GetHeader(), []*dfsv1.Ref{r.GetRef()}); err != nil {
 		return nil, err
@@ -376,7 +376,7 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 		return nil, resolveErr
 	}
 	if resolveErr == nil {
-		// Before the end moves, which the writes of another may have to wait for.
+		// Recall before taking the file's lock, because the holder's writes may need that lock.
 		end := l.recallWrite
 		if first, ok, err := l.firstChunk(id); err != nil {
 			return nil, err
@@ -393,9 +393,9 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 		defer done()
 		n, resolveErr = l.inode(id)
 	}
-	// From here on the file is named by its inode: what is learnt of its length must not be applied
-	// to another that gets its name. The command goes into the log even when the name is gone: it
-	// may be a repeat whose reply is known.
+	// From here on the file is named by inode, so that its length is not applied to another file
+	// that takes its name. The command is proposed even if the name is gone, because it may be a
+	// retry whose reply is remembered.
 	byInode := &dfsv1.TruncateRequest{Header: r.GetHeader(), Ref: &dfsv1.Ref{Inode: uint64(id)}, Length: r.GetLength(), HandleInode: r.GetHandleInode(), Grow: r.GetGrow()}
 	if resolveErr != nil {
 		byInode.Ref.Inode = noInode
@@ -436,8 +436,8 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 // noInode is an inode that never exists.
 const noInode = 1<<64 - 1
 
-// resolve finds what a change is about. That the caller may change it is checked when the command
-// is applied.
+// resolve looks up the target of a mutation. The permission to change it is checked when the
+// command is applied.
 func (l *leader) resolve(ctx context.Context, h *dfsv1.MutationHeader, ref *dfsv1.Ref) (dfs.InodeID, namespace.Inode, error) {
 	v, err := l.read(ctx, 0)
 	if err != nil {
@@ -447,7 +447,8 @@ func (l *leader) resolve(ctx context.Context, h *dfsv1.MutationHeader, ref *dfsv
 	return v.Resolve(fsm.CallerOf(h.GetCaller()), fsm.RefOf(ref))
 }
 
-// applyTruncation has the cut made that is pending on the chunk in which length falls, if any.
+// applyTruncation has the primary apply the pending truncation, if any, of the chunk that contains
+// length.
 func (l *leader) applyTruncation(ctx context.Context, id dfs.InodeID, length int64) error {
 	n, err := l.inode(id)
 	if errors.Is(err, dfserr.ErrStaleInode) {
