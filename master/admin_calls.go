@@ -152,7 +152,10 @@ func (l *leader) fsck(r *dfsv1.FsckRequest, stream grpc.ServerStreamingServer[df
 		return err
 	}
 	defer v.Close()
-	c := &checker{l: l, view: v, states: map[dfs.ServerID]cluster.Server{}, stream: stream, totals: &dfsv1.FsckReply_Totals{DefaultReplication: dfs.DefaultReplication}}
+	c := &checker{
+		l: l, view: v, states: map[dfs.ServerID]cluster.Server{}, stream: stream,
+		totals: &dfsv1.FsckReply_Totals{DefaultReplication: dfs.DefaultReplication},
+	}
 	for _, s := range l.replicas.Servers() {
 		c.states[s.ID] = s
 		if s.State == cluster.Live {

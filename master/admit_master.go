@@ -76,9 +76,11 @@ func (l *leader) admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.An
 	}
 	switch {
 	case r.GetRecord().GetLevel() < level:
-		return nil, dfserr.Errorf(dfserr.ErrFormat, "the metadata are of level %d, and the software of master %s knows levels up to %d: use a newer dfs", level, r.GetRecord().GetName(), r.GetRecord().GetLevel())
+		return nil, dfserr.Errorf(dfserr.ErrFormat, "the metadata are of level %d, and the software of master %s knows levels up to %d: use a newer dfs",
+			level, r.GetRecord().GetName(), r.GetRecord().GetLevel())
 	case known.GetRemoved():
-		return nil, dfserr.Errorf(dfserr.ErrServerConflict, "master %s was removed from this cluster: join it anew with an empty directory", masterID(r.GetMaster()))
+		return nil, dfserr.Errorf(dfserr.ErrServerConflict,
+			"master %s was removed from this cluster: join it anew with an empty directory", masterID(r.GetMaster()))
 	case known == nil && others >= maxMasters:
 		return nil, dfserr.Errorf(dfserr.ErrServerConflict, "there are %d masters already: remove one first ('dfs admin masters')", others)
 	}
@@ -89,7 +91,8 @@ func (l *leader) admit(ctx context.Context, r *dfsv1.AnnounceRequest) (*dfsv1.An
 		}
 	}
 	if known.GetRaftAddr() != r.GetRecord().GetRaftAddr() || known.GetSoftware() != r.GetRecord().GetSoftware() {
-		l.log.Info("a master has come", "master", masterID(r.GetMaster()), "name", r.GetRecord().GetName(), "addr", r.GetRecord().GetAddr(), "new", known == nil)
+		l.log.Info("a master has come", "master", masterID(r.GetMaster()),
+			"name", r.GetRecord().GetName(), "addr", r.GetRecord().GetAddr(), "new", known == nil)
 	}
 	if err := l.node.Add(ctx, masterID(r.GetMaster())); err != nil || !r.GetWantsLead() {
 		return &dfsv1.AnnounceReply{}, err
@@ -106,7 +109,9 @@ func (l *leader) checkMove(id string, known, announced *dfsv1.MasterRecord) erro
 	}
 	for _, m := range l.node.Members() {
 		if m.ID == id && time.Since(m.Heard) < upToDateWithin {
-			return dfserr.Errorf(dfserr.ErrServerConflict, "master %s runs at %s (was its directory copied? To have this machine join, empty it. To make a separate cluster of clones, see 'dfs relocate')", id, known.GetAddr())
+			return dfserr.Errorf(dfserr.ErrServerConflict,
+				"master %s runs at %s (was its directory copied? To have this machine join, empty it. To make a separate cluster of clones, see 'dfs relocate')",
+				id, known.GetAddr())
 		}
 	}
 	if time.Since(l.started) < upToDateFor {

@@ -78,7 +78,8 @@ func (m *Master) reportNoLeader(reported *time.Time, why error) {
 		m.log.Warn("no master leads: this one waits for a second master", "error", why)
 	default:
 		*reported = time.Now()
-		m.log.Warn("this master is at a new address, and waits for another one to accept that. If two or three masters have moved, see 'dfs relocate'", "error", why)
+		m.log.Warn("this master is at a new address, and waits for another one to accept that. If two or three masters have moved, see 'dfs relocate'",
+			"error", why)
 	}
 }
 

@@ -104,7 +104,8 @@ func (m *Master) auditCall(ctx context.Context, a rpc.Answered) {
 // outcomes.
 func (m *Master) auditIntents(member string, r *dfsv1.ChangeNamesRequest, res *dfsv1.Result) {
 	if m.audit != nil {
-		m.audit.Add(writeBackEvents(audit.Event{At: time.Now(), Member: member}, r, rpc.Answered{Reply: &dfsv1.ChangeNamesReply{Refused: res.GetRefused()}, Err: fsm.ResultError(res)})...)
+		m.audit.Add(writeBackEvents(audit.Event{At: time.Now(), Member: member}, r,
+			rpc.Answered{Reply: &dfsv1.ChangeNamesReply{Refused: res.GetRefused()}, Err: fsm.ResultError(res)})...)
 	}
 }
 

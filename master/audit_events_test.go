@@ -99,7 +99,10 @@ func TestAuditLog(t *testing.T) {
 		time.Sleep(time.Second)                                           // the log reads the tree at the time when it writes
 		_, err = w.client.Create(ctx, &dfsv1.CreateRequest{Header: header(ann), Parent: inode(d), Name: []byte("g"), Mode: 0o100644})
 		expect(err, true, "1000 create /d/g null null false PERMISSION null")
-		_, err = w.client.Create(ctx, &dfsv1.CreateRequest{Header: header(root), Parent: path("/"), Name: []byte("l"), Mode: 0o120777, SymlinkTarget: []byte("../x y")})
+		_, err = w.client.Create(ctx, &dfsv1.CreateRequest{
+			Header: header(root), Parent: path("/"),
+			Name: []byte("l"), Mode: 0o120777, SymlinkTarget: []byte("../x y"),
+		})
 		expect(err, false, `0 symlink /l "../x y" 0:0:0777 true null null`)
 
 		_, err = w.client.GetAttr(ctx, &dfsv1.GetAttrRequest{Caller: ann, Ref: ref(d, "f")})
@@ -117,7 +120,10 @@ func TestAuditLog(t *testing.T) {
 		_, err = w.client.SetAttr(ctx, &dfsv1.SetAttrRequest{Header: header(ann), Ref: inode(f), MtimeNow: true})
 		expect(err, false, "1000 chtimes /d/f null 1000:0:0644 true null null")
 
-		_, err = w.client.Rename(ctx, &dfsv1.RenameRequest{Header: header(root), OldParent: inode(1), OldName: []byte("d"), NewParent: inode(1), NewName: []byte("e")})
+		_, err = w.client.Rename(ctx, &dfsv1.RenameRequest{
+			Header: header(root), OldParent: inode(1),
+			OldName: []byte("d"), NewParent: inode(1), NewName: []byte("e"),
+		})
 		expect(err, false, "0 rename /d /e 0:0:0755 true null null")
 		_, err = w.client.Truncate(ctx, &dfsv1.TruncateRequest{Header: header(ann), Ref: inode(f), Length: 5, HandleInode: f})
 		expect(err, false, "1000 truncate /e/f null 1000:0:0644 true null null")
@@ -174,11 +180,20 @@ func TestAuditChanges(t *testing.T) {
 			return c
 		}
 		r := &dfsv1.ChangeNamesRequest{Changes: []*dfsv1.NameChange{
-			change(-time.Second, &dfsv1.NameChange{Inode: 77, Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{Parent: inode(d), Name: []byte("a"), Mode: 0o100640}}}),
+			change(-time.Second, &dfsv1.NameChange{
+				Inode:  77,
+				Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{Parent: inode(d), Name: []byte("a"), Mode: 0o100640}},
+			}),
 			change(0, &dfsv1.NameChange{Change: &dfsv1.NameChange_Write{Write: &dfsv1.WriteInlineRequest{Inode: 77, Data: []byte("x")}}}),
-			change(0, &dfsv1.NameChange{Change: &dfsv1.NameChange_Rename{Rename: &dfsv1.RenameRequest{OldParent: inode(d), OldName: []byte("a"), NewParent: inode(d), NewName: []byte("b")}}}),
+			change(0, &dfsv1.NameChange{Change: &dfsv1.NameChange_Rename{Rename: &dfsv1.RenameRequest{
+				OldParent: inode(d),
+				OldName:   []byte("a"), NewParent: inode(d), NewName: []byte("b"),
+			}}}),
 			change(0, &dfsv1.NameChange{Change: &dfsv1.NameChange_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: inode(77), Mode: &mode}}}),
-			change(0, &dfsv1.NameChange{Change: &dfsv1.NameChange_Rename{Rename: &dfsv1.RenameRequest{OldParent: inode(d), OldName: []byte("b"), NewParent: inode(d), NewName: []byte("c")}}}),
+			change(0, &dfsv1.NameChange{Change: &dfsv1.NameChange_Rename{Rename: &dfsv1.RenameRequest{
+				OldParent: inode(d),
+				OldName:   []byte("b"), NewParent: inode(d), NewName: []byte("c"),
+			}}}),
 			change(time.Hour, &dfsv1.NameChange{Change: &dfsv1.NameChange_Remove{Remove: &dfsv1.RemoveRequest{Parent: inode(d), Name: []byte("b")}}}),
 		}}
 		now := time.Now()
@@ -213,9 +228,12 @@ func TestAuditChanges(t *testing.T) {
 // TestEveryCallDecided: each new RPC must be listed here, with or without an audit line.
 func TestEveryCallDecided(t *testing.T) {
 	ops := map[string]string{
-		"GetAttr": "stat", "ReadDir": "readdir", "GetXattr": "getxattr", "ListXattr": "listxattr", "Create": "create", "Remove": "remove", "Rename": "rename", "Link": "link",
+		"GetAttr": "stat", "ReadDir": "readdir", "GetXattr": "getxattr", "ListXattr": "listxattr",
+		"Create": "create", "Remove": "remove", "Rename": "rename", "Link": "link",
 		"SetAttr": "chtimes", "Truncate": "truncate", "SetXattr": "setxattr", "RemoveXattr": "removexattr", "Open": "open", "Fsck": "fsck",
-		"ForgetServer": "forget", "DrainServer": "drain", "Rebalance": "rebalance", "Revert": "revert", "SetSettings": "settings", "RemoveMaster": "removemaster", "HandOver": "handover", "Backup": "backup", "MakeToken": "token", "RevokeToken": "revoke", "Expel": "expel",
+		"ForgetServer": "forget", "DrainServer": "drain", "Rebalance": "rebalance",
+		"Revert": "revert", "SetSettings": "settings", "RemoveMaster": "removemaster",
+		"HandOver": "handover", "Backup": "backup", "MakeToken": "token", "RevokeToken": "revoke", "Expel": "expel",
 		"MakeKey": "makekey", "RemoveKey": "removekey",
 		"ChangeNames": "", "Batch": "", // a line for each change
 	}
@@ -265,7 +283,10 @@ func TestEveryCallDecided(t *testing.T) {
 // before its handler has a line too.
 func TestAuditMembers(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "audit.log")
-	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), AuditLog: file, Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
+	cfg := Config{
+		Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0",
+		KeyDir: t.TempDir(), AuditLog: file, Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t),
+	}
 	m, err := New(cfg)
 	must := func(err error) {
 		t.Helper()
@@ -335,20 +356,31 @@ func TestAuditMembers(t *testing.T) {
 func requests() map[string]proto.Message {
 	ref := &dfsv1.Ref{Path: []byte("/a")}
 	return map[string]proto.Message{
-		"GetAttr": &dfsv1.GetAttrRequest{Ref: ref}, "ReadDir": &dfsv1.ReadDirRequest{Ref: ref}, "GetXattr": &dfsv1.GetXattrRequest{Ref: ref, Name: []byte("user.a")},
-		"ListXattr": &dfsv1.ListXattrRequest{Ref: ref}, "Create": &dfsv1.CreateRequest{Parent: ref, Name: []byte("b"), Mode: 0o100644}, "Remove": &dfsv1.RemoveRequest{Parent: ref},
-		"Rename": &dfsv1.RenameRequest{}, "Link": &dfsv1.LinkRequest{}, "SetAttr": &dfsv1.SetAttrRequest{Ref: ref}, "Truncate": &dfsv1.TruncateRequest{Ref: ref},
-		"SetXattr": &dfsv1.SetXattrRequest{Ref: ref}, "RemoveXattr": &dfsv1.RemoveXattrRequest{Ref: ref}, "Open": &dfsv1.OpenRequest{Ref: ref}, "Fsck": &dfsv1.FsckRequest{Ref: ref},
-		"ForgetServer": &dfsv1.ForgetServerRequest{}, "DrainServer": &dfsv1.DrainServerRequest{}, "Rebalance": &dfsv1.RebalanceRequest{}, "Backup": &dfsv1.BackupRequest{}, "Revert": &dfsv1.RevertRequest{Ref: ref},
-		"MakeToken": &dfsv1.MakeTokenRequest{}, "Expel": &dfsv1.ExpelRequest{}, "ChangeNames": &dfsv1.ChangeNamesRequest{}, "OpenSession": &dfsv1.OpenSessionRequest{},
-		"CloseSession": &dfsv1.CloseSessionRequest{}, "KeepAlive": &dfsv1.KeepAliveRequest{}, "StatFs": &dfsv1.StatFsRequest{}, "Accessed": &dfsv1.AccessedRequest{},
-		"Close": &dfsv1.CloseRequest{}, "WriteInline": &dfsv1.WriteInlineRequest{}, "GetChunks": &dfsv1.GetChunksRequest{}, "AddChunk": &dfsv1.AddChunkRequest{},
-		"CommitLength": &dfsv1.CommitLengthRequest{}, "ReportFailure": &dfsv1.ReportFailureRequest{}, "Lock": &dfsv1.LockRequest{}, "AwaitLock": &dfsv1.AwaitLockRequest{},
-		"MakeKey": &dfsv1.MakeKeyRequest{}, "ListKeys": &dfsv1.ListKeysRequest{}, "RemoveKey": &dfsv1.RemoveKeyRequest{}, "CheckKey": &dfsv1.CheckKeyRequest{}, "KeepKeys": &dfsv1.KeepKeysRequest{},
+		"GetAttr": &dfsv1.GetAttrRequest{Ref: ref}, "ReadDir": &dfsv1.ReadDirRequest{Ref: ref},
+		"GetXattr":  &dfsv1.GetXattrRequest{Ref: ref, Name: []byte("user.a")},
+		"ListXattr": &dfsv1.ListXattrRequest{Ref: ref},
+		"Create":    &dfsv1.CreateRequest{Parent: ref, Name: []byte("b"), Mode: 0o100644}, "Remove": &dfsv1.RemoveRequest{Parent: ref},
+		"Rename": &dfsv1.RenameRequest{}, "Link": &dfsv1.LinkRequest{},
+		"SetAttr": &dfsv1.SetAttrRequest{Ref: ref}, "Truncate": &dfsv1.TruncateRequest{Ref: ref},
+		"SetXattr": &dfsv1.SetXattrRequest{Ref: ref}, "RemoveXattr": &dfsv1.RemoveXattrRequest{Ref: ref},
+		"Open": &dfsv1.OpenRequest{Ref: ref}, "Fsck": &dfsv1.FsckRequest{Ref: ref},
+		"ForgetServer": &dfsv1.ForgetServerRequest{}, "DrainServer": &dfsv1.DrainServerRequest{},
+		"Rebalance": &dfsv1.RebalanceRequest{}, "Backup": &dfsv1.BackupRequest{}, "Revert": &dfsv1.RevertRequest{Ref: ref},
+		"MakeToken": &dfsv1.MakeTokenRequest{}, "Expel": &dfsv1.ExpelRequest{},
+		"ChangeNames": &dfsv1.ChangeNamesRequest{}, "OpenSession": &dfsv1.OpenSessionRequest{},
+		"CloseSession": &dfsv1.CloseSessionRequest{}, "KeepAlive": &dfsv1.KeepAliveRequest{},
+		"StatFs": &dfsv1.StatFsRequest{}, "Accessed": &dfsv1.AccessedRequest{},
+		"Close": &dfsv1.CloseRequest{}, "WriteInline": &dfsv1.WriteInlineRequest{},
+		"GetChunks": &dfsv1.GetChunksRequest{}, "AddChunk": &dfsv1.AddChunkRequest{},
+		"CommitLength": &dfsv1.CommitLengthRequest{}, "ReportFailure": &dfsv1.ReportFailureRequest{},
+		"Lock": &dfsv1.LockRequest{}, "AwaitLock": &dfsv1.AwaitLockRequest{},
+		"MakeKey": &dfsv1.MakeKeyRequest{}, "ListKeys": &dfsv1.ListKeysRequest{},
+		"RemoveKey": &dfsv1.RemoveKeyRequest{}, "CheckKey": &dfsv1.CheckKeyRequest{}, "KeepKeys": &dfsv1.KeepKeysRequest{},
 		"Batch": &dfsv1.BatchRequest{}, "Watch": &dfsv1.WatchRequest{},
 		"GetLock": &dfsv1.GetLockRequest{}, "ClusterReport": &dfsv1.ClusterReportRequest{}, "ListMembers": &dfsv1.ListMembersRequest{},
 		"ListTokens": &dfsv1.ListTokensRequest{}, "RevokeToken": &dfsv1.RevokeTokenRequest{},
 		"ListMasters": &dfsv1.ListMastersRequest{}, "RemoveMaster": &dfsv1.RemoveMasterRequest{Master: "node2"}, "HandOver": &dfsv1.HandOverRequest{},
-		"ListSettings": &dfsv1.ListSettingsRequest{}, "SetSettings": &dfsv1.SetSettingsRequest{Values: []*dfsv1.SetSettingsRequest_Value{{Name: "fence", Value: "auto"}}},
+		"ListSettings": &dfsv1.ListSettingsRequest{},
+		"SetSettings":  &dfsv1.SetSettingsRequest{Values: []*dfsv1.SetSettingsRequest_Value{{Name: "fence", Value: "auto"}}},
 	}
 }

@@ -116,7 +116,9 @@ func (m *Master) makeCA() error {
 
 // noKey returns the error for a missing CA key.
 func (m *Master) noKey() error {
-	return dfserr.Errorf(dfserr.ErrNotExist, "the key of the cluster's CA, %s, is missing, and machines have certificates that it made: put the file back from a copy", filepath.Join(m.cfg.KeyDir, caFile))
+	return dfserr.Errorf(dfserr.ErrNotExist,
+		"the key of the cluster's CA, %s, is missing, and machines have certificates that it made: put the file back from a copy",
+		filepath.Join(m.cfg.KeyDir, caFile))
 }
 
 func (m *Master) useCA(ca *auth.CA) error {

@@ -122,7 +122,8 @@ func (l *leader) onlyReads(ctx context.Context, r *dfsv1.ReportFailureRequest) b
 func refuseChange(who string, req any) error {
 	writes, exclusive := true, false
 	switch r := req.(type) {
-	case *dfsv1.OpenSessionRequest, *dfsv1.CloseSessionRequest, *dfsv1.CloseRequest, *dfsv1.GetAttrRequest, *dfsv1.ReadDirRequest, *dfsv1.GetXattrRequest, *dfsv1.ListXattrRequest,
+	case *dfsv1.OpenSessionRequest, *dfsv1.CloseSessionRequest, *dfsv1.CloseRequest,
+		*dfsv1.GetAttrRequest, *dfsv1.ReadDirRequest, *dfsv1.GetXattrRequest, *dfsv1.ListXattrRequest,
 		*dfsv1.GetLockRequest, *dfsv1.StatFsRequest, *dfsv1.ClusterReportRequest, *dfsv1.FsckRequest, *dfsv1.ReportFailureRequest, *dfsv1.WatchRequest:
 		return nil
 	case *dfsv1.MakeKeyRequest, *dfsv1.ListKeysRequest, *dfsv1.RemoveKeyRequest, *dfsv1.CheckKeyRequest, *dfsv1.KeepKeysRequest:

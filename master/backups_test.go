@@ -32,7 +32,8 @@ func (w *world) fill(size int) {
 	const value = 60_000
 	for i := range size / value {
 		file := w.create(fmt.Sprintf("fill-%d", i)).GetAttr().GetInode()
-		_, err := w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{Header: w.header(), Ref: inode(file), Name: []byte("user.fill"), Value: make([]byte, value)})
+		_, err := w.client.SetXattr(w.ctx(),
+			&dfsv1.SetXattrRequest{Header: w.header(), Ref: inode(file), Name: []byte("user.fill"), Value: make([]byte, value)})
 		if err != nil {
 			w.t.Fatal(err)
 		}

@@ -49,11 +49,12 @@ func TestAnswerOfAnEarlierTerm(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer w.m.leader.Store(reign)
-		_, err = forward(w.ctx(), w.m, &dfsv1.GetAttrRequest{Ref: path("/f"), Caller: &dfsv1.Caller{}}, func(l *leader, ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.AttrReply, error) {
-			reply, err := l.getAttr(ctx, r)
-			w.m.leader.Store(&leader{})
-			return reply, err
-		})
+		_, err = forward(w.ctx(), w.m, &dfsv1.GetAttrRequest{Ref: path("/f"), Caller: &dfsv1.Caller{}},
+			func(l *leader, ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.AttrReply, error) {
+				reply, err := l.getAttr(ctx, r)
+				w.m.leader.Store(&leader{})
+				return reply, err
+			})
 		wantErr(t, "stat across reigns", err, dfserr.ErrUnavailable)
 
 		w.m.leader.Store(reign)
@@ -89,7 +90,10 @@ func TestNamespaceCalls(t *testing.T) {
 		if err != nil || link.GetAttr().GetNlink() != 2 {
 			t.Fatalf("link: %v %v", link, err)
 		}
-		moved, err := w.client.Rename(w.ctx(), &dfsv1.RenameRequest{Header: w.header(), OldParent: path("/d"), OldName: []byte("f"), NewParent: path("/"), NewName: []byte("g")})
+		moved, err := w.client.Rename(w.ctx(), &dfsv1.RenameRequest{
+			Header: w.header(), OldParent: path("/d"),
+			OldName: []byte("f"), NewParent: path("/"), NewName: []byte("g"),
+		})
 		if err != nil || moved.GetAttr().GetInode() != f.GetAttr().GetInode() {
 			t.Fatalf("rename: %v %v", moved, err)
 		}
@@ -98,7 +102,8 @@ func TestNamespaceCalls(t *testing.T) {
 		if err != nil || set.GetAttr().GetMode() != 0o100600 {
 			t.Fatalf("setattr: %v %v", set, err)
 		}
-		if _, err := w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{Header: w.header(), Ref: path("/g"), Name: []byte("user.a"), Value: []byte("v")}); err != nil {
+		if _, err := w.client.SetXattr(w.ctx(),
+			&dfsv1.SetXattrRequest{Header: w.header(), Ref: path("/g"), Name: []byte("user.a"), Value: []byte("v")}); err != nil {
 			t.Fatal(err)
 		}
 		x, err := w.client.GetXattr(w.ctx(), &dfsv1.GetXattrRequest{Caller: &dfsv1.Caller{}, Ref: path("/g"), Name: []byte("user.a")})
@@ -200,7 +205,8 @@ func TestLimits(t *testing.T) {
 				t.Fatalf("truncate to %d was accepted", length)
 			}
 		}
-		_, err := w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{Header: w.header(), Ref: path("/f"), Name: []byte("user.a"), Value: make([]byte, dfs.XattrValueMax+1)})
+		_, err := w.client.SetXattr(w.ctx(),
+			&dfsv1.SetXattrRequest{Header: w.header(), Ref: path("/f"), Name: []byte("user.a"), Value: make([]byte, dfs.XattrValueMax+1)})
 		wantErr(t, "large attribute", err, dfserr.ErrTooBig)
 		_, err = w.client.WriteInline(w.ctx(), &dfsv1.WriteInlineRequest{Header: w.header(), Inode: f, Data: []byte("x"), Offset: -1})
 		wantErr(t, "negative offset", err, dfserr.ErrInvalid)
@@ -536,7 +542,8 @@ func TestWrongCluster(t *testing.T) {
 			return err
 		}
 		w.mkdir("d") // an empty cluster would count as created by mistake
-		wantErr(t, "server of another cluster", hello(&dfsv1.HeartbeatRequest{Server: 9, Incarnation: 1, Addr: "stranger:1", ClusterId: 4711}), dfserr.ErrWrongCluster)
+		wantErr(t, "server of another cluster",
+			hello(&dfsv1.HeartbeatRequest{Server: 9, Incarnation: 1, Addr: "stranger:1", ClusterId: 4711}), dfserr.ErrWrongCluster)
 		wantErr(t, "server without an id", hello(&dfsv1.HeartbeatRequest{Incarnation: 1, Addr: "stranger:1"}), dfserr.ErrInvalid)
 		wantErr(t, "server without an address", hello(&dfsv1.HeartbeatRequest{Server: 9, Incarnation: 1}), dfserr.ErrInvalid)
 		w.addServers(1)
@@ -568,7 +575,8 @@ func TestFoundedByMistake(t *testing.T) {
 		}
 		wantErr(t, "the chunkserver", err, dfserr.ErrWrongCluster)
 		<-w.m.Failed()
-		if err := w.m.Err(); err == nil || !strings.Contains(err.Error(), "dfs admin restore") || !strings.Contains(err.Error(), "disk not mounted") || strings.Contains(err.Error(), "empty the") {
+		if err := w.m.Err(); err == nil || !strings.Contains(err.Error(), "dfs admin restore") ||
+			!strings.Contains(err.Error(), "disk not mounted") || strings.Contains(err.Error(), "empty the") {
 			t.Fatalf("the master goes on, or its advice is dangerous: %v", err)
 		}
 	})

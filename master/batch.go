@@ -50,7 +50,8 @@ func checkBatch(r *dfsv1.BatchRequest) error {
 	}
 	for _, c := range r.GetChanges() {
 		create, set := c.GetCreate(), c.GetSetAttr()
-		if create.GetOpen() || create.GetWantChunk() || create.GetUnnamed() || create.GetMakeParents() || set != nil && (set.Replication != nil || set.Flags != nil) {
+		if create.GetOpen() || create.GetWantChunk() || create.GetUnnamed() ||
+			create.GetMakeParents() || set != nil && (set.Replication != nil || set.Flags != nil) {
 			return dfserr.Errorf(dfserr.ErrInvalid, "a batch opens no files, makes no parents, and sets neither replication nor flags")
 		}
 	}

@@ -102,7 +102,8 @@ func BenchmarkStat(b *testing.B) {
 	ctx := context.Background()
 	for i := range 1000 {
 		_, err := c.Create(ctx, &dfsv1.CreateRequest{
-			Header: &dfsv1.MutationHeader{Session: session, Seq: seq.Add(1), Caller: &dfsv1.Caller{}}, Parent: &dfsv1.Ref{Path: []byte("/a/b/c")}, MakeParents: true,
+			Header: &dfsv1.MutationHeader{Session: session, Seq: seq.Add(1), Caller: &dfsv1.Caller{}},
+			Parent: &dfsv1.Ref{Path: []byte("/a/b/c")}, MakeParents: true,
 			Name: fmt.Appendf(nil, "f%d", i), Mode: 0o100644,
 		})
 		if err != nil {
@@ -134,7 +135,8 @@ func BenchmarkRename(b *testing.B) {
 	ctx := context.Background()
 	for i := range 64 {
 		_, err := c.Create(ctx, &dfsv1.CreateRequest{
-			Header: &dfsv1.MutationHeader{Session: session, Seq: seq.Add(1), Caller: &dfsv1.Caller{}}, Parent: &dfsv1.Ref{Path: []byte("/")}, Name: fmt.Appendf(nil, "d%d", i), Mode: 0o040755,
+			Header: &dfsv1.MutationHeader{Session: session, Seq: seq.Add(1), Caller: &dfsv1.Caller{}},
+			Parent: &dfsv1.Ref{Path: []byte("/")}, Name: fmt.Appendf(nil, "d%d", i), Mode: 0o040755,
 		})
 		if err != nil {
 			b.Fatal(err)
@@ -167,7 +169,8 @@ func BenchmarkReadDir(b *testing.B) {
 		go func() {
 			for i := g; i < files; i += 64 {
 				_, err := c.Create(ctx, &dfsv1.CreateRequest{
-					Header: &dfsv1.MutationHeader{Session: session, Seq: seq.Add(1), Caller: &dfsv1.Caller{}}, Parent: &dfsv1.Ref{Path: []byte("/")}, Name: fmt.Appendf(nil, "n%d", i), Mode: 0o100644,
+					Header: &dfsv1.MutationHeader{Session: session, Seq: seq.Add(1), Caller: &dfsv1.Caller{}},
+					Parent: &dfsv1.Ref{Path: []byte("/")}, Name: fmt.Appendf(nil, "n%d", i), Mode: 0o100644,
 				})
 				if err != nil {
 					done <- err

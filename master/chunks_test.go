@@ -770,7 +770,10 @@ func TestTruncateIsAtomic(t *testing.T) {
 			return err
 		},
 		"create": func(ctx context.Context, w *world, _ uint64) error {
-			_, err := w.client.Create(ctx, &dfsv1.CreateRequest{Header: w.header(), Parent: path("/"), Name: []byte("f"), Mode: 0o100644, Truncate: true, Data: make([]byte, 10)})
+			_, err := w.client.Create(ctx, &dfsv1.CreateRequest{
+				Header: w.header(), Parent: path("/"),
+				Name: []byte("f"), Mode: 0o100644, Truncate: true, Data: make([]byte, 10),
+			})
 			return err
 		},
 	}
@@ -803,7 +806,8 @@ func TestTruncateIsAtomic(t *testing.T) {
 						t.Fatal(err)
 					}
 					if served := w.m.cfg.ServingLease / 2; time.Since(begun) < served || attr.GetAttr().GetLength() > dfs.MinChunkSize {
-						t.Fatalf("after %v the length is said to be %d, and server %d may serve more for at least %v", time.Since(begun), attr.GetAttr().GetLength(), ids(c1)[2], served)
+						t.Fatalf("after %v the length is said to be %d, and server %d may serve more for at least %v",
+							time.Since(begun), attr.GetAttr().GetLength(), ids(c1)[2], served)
 					}
 					if !leaves {
 						if err := <-done; err != nil {

@@ -123,7 +123,10 @@ func (l *leader) fenceDelegation(ctx context.Context, delegation *rights.Right) 
 	if _, err := l.fenceFile(ctx, delegation.Inode); err != nil {
 		return err
 	}
-	_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_EndBehind{EndBehind: &dfsv1.EndBehindCommand{Inode: uint64(delegation.Inode), Number: uint64(delegation.Number)}}})
+	_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_EndBehind{EndBehind: &dfsv1.EndBehindCommand{
+		Inode:  uint64(delegation.Inode),
+		Number: uint64(delegation.Number),
+	}}})
 	return err
 }
 
@@ -185,7 +188,9 @@ func (g *writeGrant) end(ok bool) dfs.Index {
 
 // resume starts the keep-alive stream of a caching session. dirty lists the delegations under which
 // it has changes in flight, and refused those of them that are no longer valid.
-func (l *leader) resume(ctx context.Context, id dfs.SessionID, stream uint64, dirty []*dfsv1.BehindRight) (wake <-chan struct{}, refused []*dfsv1.BehindRight, err error) {
+func (l *leader) resume(
+	ctx context.Context, id dfs.SessionID, stream uint64, dirty []*dfsv1.BehindRight,
+) (wake <-chan struct{}, refused []*dfsv1.BehindRight, err error) {
 	if len(dirty) > rights.MaxRights {
 		return nil, nil, dfserr.Errorf(dfserr.ErrTooBig, "session %d names %d files that it writes behind, the limit is %d", id, len(dirty), rights.MaxRights)
 	}

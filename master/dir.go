@@ -205,7 +205,8 @@ func checkEmpty(path string) error {
 		if n := e.Name(); n == backupFile || n == backupFile+backup.PartSuffix {
 			return dfserr.Errorf(dfserr.ErrFormat, "master data directory %s holds a restore that was cut short (repeat 'dfs admin restore')", path)
 		} else if n != lockFile && n != identityFile+".tmp" && n != newDisk {
-			return dfserr.Errorf(dfserr.ErrFormat, "master data directory %s has no %s file but holds %q. If it was a master's: 'dfs admin salvage', then 'dfs admin restore'; else choose an empty directory",
+			return dfserr.Errorf(dfserr.ErrFormat,
+				"master data directory %s has no %s file but holds %q. If it was a master's: 'dfs admin salvage', then 'dfs admin restore'; else choose an empty directory",
 				path, identityFile, n)
 		}
 	}
@@ -328,7 +329,9 @@ func parseIdentity(text []byte) (identity, error) {
 		return i, dfserr.Errorf(dfserr.ErrFormat, "file %s is not a dfs master's", identityFile)
 	}
 	if want := fmt.Sprintf("crc %08x\n", crc32.Checksum(text[:at], castagnoli)); string(text[at:]) != want {
-		return i, dfserr.Errorf(dfserr.ErrCorrupt, "file %s fails its checksum. Nothing else need be lost: 'dfs admin salvage' takes it out, 'dfs admin restore' puts it into an empty directory", identityFile)
+		return i, dfserr.Errorf(dfserr.ErrCorrupt,
+			"file %s fails its checksum. Nothing else need be lost: 'dfs admin salvage' takes it out, 'dfs admin restore' puts it into an empty directory",
+			identityFile)
 	}
 	for line := range strings.Lines(string(text[:at])) {
 		var err error

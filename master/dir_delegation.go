@@ -139,7 +139,8 @@ func checkChanges(r *dfsv1.ChangeNamesRequest) error {
 			return dfserr.Errorf(dfserr.ErrInvalid, "directory %.32q is to be made as a file is", made.GetName())
 		}
 		for _, ref := range []*dfsv1.Ref{
-			c.GetCreate().GetParent(), c.GetRemove().GetParent(), c.GetRename().GetOldParent(), c.GetRename().GetNewParent(), c.GetLink().GetTarget(), c.GetLink().GetParent(), c.GetSetAttr().GetRef(),
+			c.GetCreate().GetParent(), c.GetRemove().GetParent(), c.GetRename().GetOldParent(),
+			c.GetRename().GetNewParent(), c.GetLink().GetTarget(), c.GetLink().GetParent(), c.GetSetAttr().GetRef(),
 		} {
 			if len(ref.GetPath()) > 0 {
 				return dfserr.Errorf(dfserr.ErrInvalid, "a change of names behind with the path %.32q", ref.GetPath())
@@ -182,7 +183,10 @@ func (l *leader) changeNames(ctx context.Context, r *dfsv1.ChangeNamesRequest) (
 		l.intents.Told(session, r.GetChanges()[n-1].GetNumber())
 	}
 	index := dfs.Index(res.GetIndex())
-	reply := &dfsv1.ChangeNamesReply{Index: res.GetIndex(), Refused: res.GetRefused(), Reserved: res.GetReserved(), Tails: res.GetTails(), Enough: l.checkSpace() != nil, Dirs: true, OldDirs: true, Unused: l.unused(session, files)}
+	reply := &dfsv1.ChangeNamesReply{
+		Index: res.GetIndex(), Refused: res.GetRefused(), Reserved: res.GetReserved(),
+		Tails: res.GetTails(), Enough: l.checkSpace() != nil, Dirs: true, OldDirs: true, Unused: l.unused(session, files),
+	}
 	refused, made := res.GetRefused(), res.GetChunks()
 	for i, c := range r.GetChanges() {
 		if len(refused) > 0 && int(refused[0].GetAt()) == i {

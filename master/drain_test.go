@@ -85,7 +85,8 @@ func TestDrain(t *testing.T) {
 		w.eventually("first walk", 5*time.Second, w.healed)
 		victim := w.servers[slices.IndexFunc(w.servers, func(s *fakeServer) bool { return s.count() > 2 })]
 		held := victim.count()
-		if r := w.drain(&dfsv1.DrainServerRequest{Server: victim.id, Plan: true}); r.GetRefusal() != "" || r.GetPlan().GetReplicas() != held || r.GetPlan().GetBytes() != held*1000 {
+		if r := w.drain(&dfsv1.DrainServerRequest{Server: victim.id, Plan: true}); r.GetRefusal() != "" ||
+			r.GetPlan().GetReplicas() != held || r.GetPlan().GetBytes() != held*1000 {
 			t.Fatalf("the plan for %d replicas is %v", held, r)
 		}
 		if w.reportOf(victim).GetDraining() {

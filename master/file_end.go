@@ -136,7 +136,10 @@ func (l *leader) trimTail(ctx context.Context, id dfs.InodeID) error {
 // dropEmpty deletes a file's last chunk if it is empty.
 func (l *leader) dropEmpty(ctx context.Context, id dfs.InodeID, chunk dfs.ChunkID) error {
 	return l.ifEmpty(ctx, id, chunk, func(version dfs.Version) *dfsv1.Command {
-		return &dfsv1.Command{Op: &dfsv1.Command_DropEmpty{DropEmpty: &dfsv1.DropEmptyCommand{Inode: uint64(id), Chunk: uint64(chunk), Version: uint64(version)}}}
+		return &dfsv1.Command{Op: &dfsv1.Command_DropEmpty{DropEmpty: &dfsv1.DropEmptyCommand{
+			Inode: uint64(id),
+			Chunk: uint64(chunk), Version: uint64(version),
+		}}}
 	})
 }
 

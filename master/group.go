@@ -53,7 +53,8 @@ func (m *Master) record(known *dfsv1.MasterRecord) *dfsv1.MasterRecord {
 	summed, sum := m.fsm.Sum()
 	own := m.ownAddress(known)
 	r := &dfsv1.MasterRecord{
-		Name: name, Addr: atHost(m.Addr(), own), RaftAddr: atHost(m.node.Addr(), own), Deployment: string(m.cfg.Deployment), Level: fsm.Level, Software: m.cfg.Software,
+		Name: name, Addr: atHost(m.Addr(), own), RaftAddr: atHost(m.node.Addr(), own),
+		Deployment: string(m.cfg.Deployment), Level: fsm.Level, Software: m.cfg.Software,
 		Noted: known.GetNoted(), Full: m.space.Check() != nil, BackupNs: m.dir.backups.report().GetMadeAtNs(),
 		Summed: uint64(summed), Sum: sum.Bytes(), Differs: m.differing(),
 	}
@@ -170,7 +171,8 @@ func (m *Master) ensureRecord(ctx context.Context) error {
 		if r.GetNoted() == 0 || slices.ContainsFunc(members, func(n raftlog.Member) bool { return n.ID == masterID(id) }) || id == m.dir.ident.Node {
 			continue
 		}
-		m.log.Warn("a master is not in the group any more, which may have been restored without it: it must not start again", "master", masterID(id), "name", r.GetName(), "addr", r.GetAddr())
+		m.log.Warn("a master is not in the group any more, which may have been restored without it: it must not start again",
+			"master", masterID(id), "name", r.GetName(), "addr", r.GetAddr())
 		if err := m.proposeFirst(ctx, masterCommand(id, nil)); err != nil {
 			return err
 		}

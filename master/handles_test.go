@@ -66,12 +66,14 @@ func TestRepeatedOpensCountOnce(t *testing.T) {
 		if _, err := w.client.Close(w.ctx(), &dfsv1.CloseRequest{Session: w.session, Handle: 13}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.client.Open(w.ctx(), &dfsv1.OpenRequest{Caller: &dfsv1.Caller{}, Ref: path("/f"), Session: w.session, Read: true, Handle: 13}); err != nil {
+		if _, err := w.client.Open(w.ctx(),
+			&dfsv1.OpenRequest{Caller: &dfsv1.Caller{}, Ref: path("/f"), Session: w.session, Read: true, Handle: 13}); err != nil {
 			t.Fatal(err)
 		}
 		wantOpen("given up", ino, 0, false)
 		// The same path, another file.
-		if _, err := w.client.Open(w.ctx(), &dfsv1.OpenRequest{Caller: &dfsv1.Caller{}, Ref: path("/f"), Session: w.session, Read: true, Handle: 14}); err != nil {
+		if _, err := w.client.Open(w.ctx(),
+			&dfsv1.OpenRequest{Caller: &dfsv1.Caller{}, Ref: path("/f"), Session: w.session, Read: true, Handle: 14}); err != nil {
 			t.Fatal(err)
 		}
 		if err := w.remove("f"); err != nil {

@@ -210,7 +210,8 @@ func (l *leader) commitIntent(ctx context.Context, in intents.Intent) error {
 		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(r.GetChanges()), "error", err)
 	} else if len(refused) > 0 { // the audit log lists each one
 		kind, inode, name := nameOf(r.GetChanges()[refused[0].GetAt()])
-		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(refused), "first", kind, "inode", inode, "name", name, "error", refused[0].GetErrorText())
+		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(refused),
+			"first", kind, "inode", inode, "name", name, "error", refused[0].GetErrorText())
 	}
 	return nil
 }

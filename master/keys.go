@@ -41,7 +41,8 @@ func (k key) uids() auth.Range {
 func (k key) info(nowNs int64) *dfsv1.KeyInfo {
 	return &dfsv1.KeyInfo{
 		Id: k.id, Kind: k.GetKind(), Uid: k.GetUid(), Gid: k.GetGid(), Path: []byte(k.may.Path), ReadOnly: k.may.ReadOnly, Name: k.GetName(),
-		MadeNs: k.GetMadeNs(), EndsNs: k.GetEndsNs(), LeftMs: (k.GetEndsNs() - nowNs) / 1e6, Maker: k.GetMaker(), Of: k.GetOf(), Users: k.GetUsers(), Proxy: k.GetProxy(),
+		MadeNs: k.GetMadeNs(), EndsNs: k.GetEndsNs(), LeftMs: (k.GetEndsNs() - nowNs) / 1e6,
+		Maker: k.GetMaker(), Of: k.GetOf(), Users: k.GetUsers(), Proxy: k.GetProxy(),
 	}
 }
 
@@ -81,7 +82,8 @@ func (l *leader) verifyKey(ctx context.Context, v *fsm.View, id, secret string) 
 // isGateway returns an error unless the caller may check keys.
 func isGateway(ctx context.Context) error {
 	if v := peerOf(ctx); v != nil && !v.Plain && !v.Users.Gateway {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s is no gateway: that takes a login with a token from 'dfs admin token client NAME --gateway'", v.Identity.Role, v.Identity.ID)
+		return dfserr.Errorf(dfserr.ErrNoAccess,
+			"%s %s is no gateway: that takes a login with a token from 'dfs admin token client NAME --gateway'", v.Identity.Role, v.Identity.ID)
 	}
 	return nil
 }

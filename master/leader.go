@@ -82,7 +82,9 @@ type leader struct {
 // newLeader loads the soft state that a term starts with.
 func newLeader(ctx context.Context, m *Master) (*leader, error) {
 	l := &leader{
-		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.ident.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm, node: m.node, space: m.space, intents: m.intents, backups: &m.dir.backups, legacy: &m.legacy, auditIntents: m.auditIntents, record: m.record, raftAddr: m.raftAddr, listensAt: m.listensAt, started: time.Now(), authority: m.authority,
+		cfg: m.cfg, log: m.log, addr: m.Addr(), id: m.dir.ident.Node, cluster: m.ClusterID(), db: m.db, fsm: m.fsm,
+		node: m.node, space: m.space, intents: m.intents, backups: &m.dir.backups, legacy: &m.legacy, auditIntents: m.auditIntents,
+		record: m.record, raftAddr: m.raftAddr, listensAt: m.listensAt, started: time.Now(), authority: m.authority,
 		meter: m.meter, counters: &m.counters,
 		reclaim: make(chan struct{}, 1), group: make(chan struct{}, 1), ctx: ctx, recalled: filepath.Join(m.cfg.Dir, recalledFile),
 	}
@@ -155,7 +157,10 @@ func newLeader(ctx context.Context, m *Master) (*leader, error) {
 // run starts the background loops and waits until the term ends.
 func (l *leader) run() {
 	l.replicas.Start()
-	for _, loop := range []func(context.Context){l.waitOutOldLeases, l.recordRecalledLoop, l.waitOutOldTruncations, l.sessionLoop, l.lockLoop, l.finalizeLoop, l.reclaimLoop, l.intentsLoop, l.groupLoop, l.usedLoop, l.keysLoop} {
+	for _, loop := range []func(context.Context){
+		l.waitOutOldLeases, l.recordRecalledLoop, l.waitOutOldTruncations,
+		l.sessionLoop, l.lockLoop, l.finalizeLoop, l.reclaimLoop, l.intentsLoop, l.groupLoop, l.usedLoop, l.keysLoop,
+	} {
 		l.background(loop)
 	}
 	<-l.ctx.Done()
@@ -229,7 +234,8 @@ func (l *leader) replicasConfig(m *Master, values settings.Values) replicas.Conf
 			LeaderOverlap: time.Nanosecond,
 		},
 		ClusterID: l.cluster, Addr: l.addr, Pool: m.pool, Log: l.log, Settings: values, WriteLease: c.WriteLease,
-		HeartbeatInterval: c.HeartbeatInterval, Device: vfs.Device(c.Dir), Room: m.space.Needs(), Admissions: l.admissions.Load, Masters: l.masterAddrs, Permits: permits, Speaks: checkServerIdentity, Superseded: m.superseded, Mistaken: m.mistaken,
+		HeartbeatInterval: c.HeartbeatInterval, Device: vfs.Device(c.Dir), Room: m.space.Needs(), Admissions: l.admissions.Load,
+		Masters: l.masterAddrs, Permits: permits, Speaks: checkServerIdentity, Superseded: m.superseded, Mistaken: m.mistaken,
 		Repaired: &m.counters.repaired,
 	}
 }

@@ -113,7 +113,10 @@ func New(cfg Config) (*Master, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	return &Master{cfg: cfg, log: cfg.Logger, limiter: newLimiter(), meter: meter.New(time.Now()), opened: make(chan struct{}), led: make(chan struct{}), failed: make(chan struct{})}, nil
+	return &Master{
+		cfg: cfg, log: cfg.Logger, limiter: newLimiter(), meter: meter.New(time.Now()),
+		opened: make(chan struct{}), led: make(chan struct{}), failed: make(chan struct{}),
+	}, nil
 }
 
 // Start opens the data directory, listens, and returns when this master answers calls. It creates a
@@ -331,13 +334,16 @@ func (m *Master) openLog(ctx context.Context) error {
 		// Never create an empty log in a directory that has had one: that would silently lose all
 		// metadata.
 		if entries, err := logFS.ReadDir(logDir); err != nil || len(entries) == 0 {
-			return dfserr.Errorf(dfserr.ErrCorrupt, "master data directory %s: its Raft log in %s is missing (have 'dfs admin salvage' make a backup of what is in %s, and 'dfs admin restore' that, or a newer one, into an empty directory; at worst what was changed since is lost)",
+			return dfserr.Errorf(dfserr.ErrCorrupt,
+				"master data directory %s: its Raft log in %s is missing (have 'dfs admin salvage' make a backup of what is in %s, and 'dfs admin restore' that, or a newer one, into an empty directory; at worst what was changed since is lost)",
 				m.cfg.Dir, filepath.Join(m.cfg.Dir, logDir), stateDir)
 		}
 	}
 	node, err := raftlog.Open(ctx, raftlog.Config{
-		FS: logFS, Dir: logDir, ID: masterID(m.dir.ident.Node), Cluster: m.groupName(), Bind: m.raftListen(), Network: m.authority.raftNetwork(m.cfg.Network), Address: m.raftAddr, Had: m.recordedIndex,
-		Bootstrap: !m.dir.ident.joining(), FSM: m.fsm, State: m.db, OnLead: m.runTerm, Room: m.space.Room, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
+		FS: logFS, Dir: logDir, ID: masterID(m.dir.ident.Node), Cluster: m.groupName(), Bind: m.raftListen(),
+		Network: m.authority.raftNetwork(m.cfg.Network), Address: m.raftAddr, Had: m.recordedIndex,
+		Bootstrap: !m.dir.ident.joining(), FSM: m.fsm, State: m.db, OnLead: m.runTerm,
+		Room: m.space.Room, Heartbeat: m.cfg.Heartbeat, Logger: m.log.Named("raft"),
 	})
 	if err != nil {
 		return fmt.Errorf("master data directory %s: %w", m.cfg.Dir, err)
@@ -395,7 +401,8 @@ func (m *Master) runTerm(ctx context.Context) {
 		return
 	}
 	if !m.moves.welcome.Load() && !m.atRecordedAddress() && !m.isSingleMaster() { // the only voter elects itself
-		m.fail(dfserr.Errorf(dfserr.ErrServerConflict, "this master has the only vote of its group, and is at a new address, as a clone would be. %s", relocateAdvice))
+		m.fail(dfserr.Errorf(dfserr.ErrServerConflict,
+			"this master has the only vote of its group, and is at a new address, as a clone would be. %s", relocateAdvice))
 		return
 	}
 	m.moves.welcome.Store(true)
@@ -456,7 +463,8 @@ func (m *Master) ensureFormat(ctx context.Context) error {
 		id = m.dir.ident.Cluster
 	}
 	if id != m.dir.ident.Cluster {
-		return dfserr.Errorf(dfserr.ErrWrongCluster, "master data directory %s: its log is of cluster %s, its identity file says %s", m.cfg.Dir, id, m.dir.ident.Cluster)
+		return dfserr.Errorf(dfserr.ErrWrongCluster,
+			"master data directory %s: its log is of cluster %s, its identity file says %s", m.cfg.Dir, id, m.dir.ident.Cluster)
 	}
 	return m.dir.markFormatted()
 }

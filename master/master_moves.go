@@ -113,7 +113,8 @@ func (m *Master) answerAnnouncement(id string, announced *dfsv1.MasterRecord) er
 	}
 	next := move{from: recorded.GetRaftAddr(), to: announced.GetRaftAddr()}
 	next.elsewhere = next.from != "" && recorded.GetAddr() != announced.GetAddr()
-	notYet := dfserr.Redirected(dfserr.Errorf(dfserr.ErrUnavailable, "master %s is known at %s, not at %s", id, recorded.GetAddr(), announced.GetAddr()), m.redirect())
+	notYet := dfserr.Redirected(dfserr.Errorf(dfserr.ErrUnavailable,
+		"master %s is known at %s, not at %s", id, recorded.GetAddr(), announced.GetAddr()), m.redirect())
 	switch {
 	case m.leaderKnown() && next.from == "":
 		return m.notLeading()

@@ -45,7 +45,10 @@ func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 			reply.Removed++
 			continue
 		}
-		one := &dfsv1.ListMastersReply_Master{Id: id, Name: r.GetName(), Addr: r.GetAddr(), Software: r.GetSoftware(), Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[masterID(id)], Only: r.GetOnly()}
+		one := &dfsv1.ListMastersReply_Master{
+			Id: id, Name: r.GetName(), Addr: r.GetAddr(), Software: r.GetSoftware(),
+			Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[masterID(id)], Only: r.GetOnly(),
+		}
 		one.StateIndex, one.StateHash = r.GetSummed(), r.GetSum()
 		for _, m := range all {
 			if m.ID != masterID(id) {
@@ -98,7 +101,8 @@ func (l *leader) findMaster(ctx context.Context, name string) (found *dfsv1.List
 // isCalled reports whether name is a master's id, host name, address or host.
 func isCalled(m *dfsv1.ListMastersReply_Master, name string) bool {
 	host, _, err := net.SplitHostPort(m.GetAddr())
-	return strings.EqualFold(name, masterID(m.GetId())) || name == m.GetName() || name == m.GetAddr() || err == nil && host != "" && strings.Trim(name, "[]") == host
+	return strings.EqualFold(name, masterID(m.GetId())) || name == m.GetName() ||
+		name == m.GetAddr() || err == nil && host != "" && strings.Trim(name, "[]") == host
 }
 
 func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest) (*dfsv1.RemoveMasterReply, error) {

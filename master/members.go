@@ -290,7 +290,10 @@ func (l *leader) makeToken(ctx context.Context, o TokenOptions) (auth.Token, err
 	}
 	token := auth.NewToken(role, l.authority.ca.KeyHash(), l.clock.now().Add(life))
 	hash := token.SecretHash()
-	record := &dfsv1.TokenRecord{Role: string(role), Name: name, EndsNs: token.Ends.UnixNano(), Joins: uint32(joins), Users: o.Users.WithOwnGroups().String(), Maker: byMaster}
+	record := &dfsv1.TokenRecord{
+		Role: string(role), Name: name, EndsNs: token.Ends.UnixNano(),
+		Joins: uint32(joins), Users: o.Users.WithOwnGroups().String(), Maker: byMaster,
+	}
 	switch v := peerOf(ctx); {
 	case v == nil || v.Plain:
 	case v.Identity.HasKey():
@@ -353,7 +356,8 @@ func tokenID(hash []byte) string { return fmt.Sprintf("%x", hash[:6]) }
 
 func tokenInfo(hash []byte, t *dfsv1.TokenRecord) *dfsv1.TokenInfo {
 	info := &dfsv1.TokenInfo{
-		Id: tokenID(hash), Role: t.GetRole(), Name: t.GetName(), Users: t.GetUsers(), EndsNs: t.GetEndsNs(), Maker: t.GetMaker(), Left: t.GetJoins() - uint32(len(t.GetJoined())),
+		Id: tokenID(hash), Role: t.GetRole(), Name: t.GetName(), Users: t.GetUsers(),
+		EndsNs: t.GetEndsNs(), Maker: t.GetMaker(), Left: t.GetJoins() - uint32(len(t.GetJoined())),
 	}
 	for _, j := range t.GetJoined() {
 		info.Joined = append(info.Joined, j.GetName())

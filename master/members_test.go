@@ -41,7 +41,8 @@ func TestMembers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (membersService{Master: m}).Join(t.Context(), &dfsv1.JoinRequest{Secret: token.Secret[:], Role: string(auth.Admin), PublicKey: []byte("?")}); !errors.Is(err, dfserr.ErrInvalid) {
+	if _, err := (membersService{Master: m}).Join(t.Context(),
+		&dfsv1.JoinRequest{Secret: token.Secret[:], Role: string(auth.Admin), PublicKey: []byte("?")}); !errors.Is(err, dfserr.ErrInvalid) {
 		t.Errorf("with a key that is none: %v", err)
 	}
 	ann, err := join.Join(t.Context(), nil, []string{m.Addr()}, token, "")
@@ -53,7 +54,14 @@ func TestMembers(t *testing.T) {
 		name  string
 		life  time.Duration
 		joins int
-	}{{auth.Master, "m", time.Hour, 1}, {auth.Client, "Ann!", time.Hour, 1}, {auth.Client, "ann", 0, 1}, {auth.Client, "ann", time.Hour, 0}, {auth.Client, "ann", time.Hour, 2}, {auth.Chunkserver, "c1", time.Hour, 1}} {
+	}{
+		{auth.Master, "m", time.Hour, 1},
+		{auth.Client, "Ann!", time.Hour, 1},
+		{auth.Client, "ann", 0, 1},
+		{auth.Client, "ann", time.Hour, 0},
+		{auth.Client, "ann", time.Hour, 2},
+		{auth.Chunkserver, "c1", time.Hour, 1},
+	} {
 		if _, err := m.MakeToken(t.Context(), TokenOptions{Role: c.role, Name: c.name, Life: c.life, Joins: c.joins}); !errors.Is(err, dfserr.ErrInvalid) {
 			t.Errorf("a token for %+v: %v", c, err)
 		}
@@ -258,7 +266,8 @@ func TestUsersOfMachines(t *testing.T) {
 // TestNoCertificates: a cluster without an authority says what it is.
 func TestNoCertificates(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
-		if _, err := w.m.MakeToken(t.Context(), TokenOptions{Role: auth.Client, Name: "ws1", Life: time.Hour, Joins: 1}); !errors.Is(err, dfserr.ErrUnsupported) || !strings.Contains(err.Error(), "dfs init") {
+		if _, err := w.m.MakeToken(t.Context(), TokenOptions{Role: auth.Client, Name: "ws1", Life: time.Hour, Joins: 1}); !errors.Is(err, dfserr.ErrUnsupported) ||
+			!strings.Contains(err.Error(), "dfs init") {
 			t.Errorf("%v", err)
 		}
 	})
@@ -390,7 +399,8 @@ func TestEndedAccess(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := g.renew(&join.Membership{Holder: old}, ""); (err == nil) != c.renews || err != nil && !strings.Contains(err.Error(), "dfs admin token client laptop") {
+		if _, err := g.renew(&join.Membership{Holder: old}, ""); (err == nil) != c.renews ||
+			err != nil && !strings.Contains(err.Error(), "dfs admin token client laptop") {
 			t.Errorf("%s, %d days after its end: %v", old.Identity(), c.daysAgo, err)
 		}
 	}
@@ -414,7 +424,8 @@ func TestExpelledWithUsers(t *testing.T) {
 		if _, err := g.master(machine).StatFs(t.Context(), &dfsv1.StatFsRequest{}); !errors.Is(err, dfserr.ErrNoAccess) {
 			t.Errorf("%s %s after it was expelled: %v", who.Role, who.ID, err)
 		}
-		if _, err := g.master(ann).GetAttr(t.Context(), &dfsv1.GetAttrRequest{Caller: &dfsv1.Caller{Uid: 1000}, Ref: &dfsv1.Ref{}}); !errors.Is(err, dfserr.ErrNoAccess) {
+		if _, err := g.master(ann).GetAttr(t.Context(),
+			&dfsv1.GetAttrRequest{Caller: &dfsv1.Caller{Uid: 1000}, Ref: &dfsv1.Ref{}}); !errors.Is(err, dfserr.ErrNoAccess) {
 			t.Errorf("a user of %s %s after that was expelled: %v", who.Role, who.ID, err)
 		}
 		if _, err := g.renew(ann, "1000:1000"); !errors.Is(err, dfserr.ErrNoAccess) {
@@ -447,7 +458,8 @@ func TestExpelledStaysOut(t *testing.T) {
 	g := newSecureWorld(t)
 	g.member(auth.Client, "ws1", auth.AllButRoot())
 	spare := g.token(auth.Client, "ws1", auth.AllButRoot())
-	if _, err := g.master(g.member(auth.Admin, "boss", auth.Users{})).Expel(t.Context(), &dfsv1.ExpelRequest{Role: string(auth.Client), Name: "ws1"}); err != nil {
+	if _, err := g.master(g.member(auth.Admin, "boss", auth.Users{})).Expel(t.Context(),
+		&dfsv1.ExpelRequest{Role: string(auth.Client), Name: "ws1"}); err != nil {
 		t.Fatal(err)
 	}
 	if m, err := g.enter(spare); err == nil {
@@ -459,7 +471,8 @@ func TestExpelledStaysOut(t *testing.T) {
 func TestExpelledAdministratorsTokens(t *testing.T) {
 	g := newSecureWorld(t)
 	eve, boss := g.member(auth.Admin, "eve", auth.Users{}), g.member(auth.Admin, "boss", auth.Users{})
-	made, err := g.master(eve).MakeToken(t.Context(), &dfsv1.MakeTokenRequest{Role: string(auth.Admin), Name: "backdoor", LifeMs: maxTokenLife.Milliseconds(), Joins: 1})
+	made, err := g.master(eve).MakeToken(t.Context(),
+		&dfsv1.MakeTokenRequest{Role: string(auth.Admin), Name: "backdoor", LifeMs: maxTokenLife.Milliseconds(), Joins: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -481,7 +494,8 @@ func TestWhoseToken(t *testing.T) {
 	eve, boss := g.member(auth.Admin, "eve", auth.Users{}), g.master(g.member(auth.Admin, "boss", auth.Users{}))
 	var tokens []auth.Token
 	for _, name := range []string{"ws1", "ws2"} {
-		made, err := g.master(eve).MakeToken(t.Context(), &dfsv1.MakeTokenRequest{Role: string(auth.Client), Name: name, LifeMs: time.Hour.Milliseconds(), Joins: 1})
+		made, err := g.master(eve).MakeToken(t.Context(),
+			&dfsv1.MakeTokenRequest{Role: string(auth.Client), Name: name, LifeMs: time.Hour.Milliseconds(), Joins: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -560,7 +574,8 @@ func TestManyGroups(t *testing.T) {
 			t.Errorf("%s: the user asks: %v", name, err)
 		}
 	}
-	if _, err := g.renew(g.member(auth.Client, "ws2", auth.AllButRoot()), in(auth.MaxGroups+1).String()); err == nil || !strings.Contains(err.Error(), "4097 groups") {
+	if _, err := g.renew(g.member(auth.Client, "ws2", auth.AllButRoot()), in(auth.MaxGroups+1).String()); err == nil ||
+		!strings.Contains(err.Error(), "4097 groups") {
 		t.Errorf("a user in %d groups: %v", auth.MaxGroups+1, err)
 	}
 }

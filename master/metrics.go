@@ -94,7 +94,8 @@ func (m *Master) Figures() (Figures, error) {
 	space, standing := l.replicas.Totals(), l.replicas.Standing()
 	f := Figures{
 		Leads: true, Applied: v.Index(), Inodes: stats.Inodes, Chunks: stats.Chunks, Bytes: stats.Bytes, Capacity: space.Capacity, Free: space.Free,
-		UnderReplicated: standing.Under, Missing: standing.Missing, Corrupt: standing.Corrupt, Waiting: standing.Waiting, Counted: standing.Counted, Repairs: standing.Running,
+		UnderReplicated: standing.Under, Missing: standing.Missing, Corrupt: standing.Corrupt,
+		Waiting: standing.Waiting, Counted: standing.Counted, Repairs: standing.Running,
 		SafeMode: l.replicas.SafeMode().On, Backup: m.dir.newestBackup(),
 	}
 	f.Sessions, _ = l.sessions.counts()

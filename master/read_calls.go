@@ -252,7 +252,8 @@ func (l *leader) totals(v *fsm.View) (*dfsv1.StatFsReply, error) {
 	}
 	t := l.replicas.Totals()
 	return &dfsv1.StatFsReply{
-		CapacityBytes: t.Capacity, FreeBytes: t.Free, UsedBytes: t.Used, Inodes: stats.Inodes, Chunks: stats.Chunks, DataBytes: stats.Bytes, Masters: l.masterAddrs(), ClusterId: uint64(l.cluster),
+		CapacityBytes: t.Capacity, FreeBytes: t.Free, UsedBytes: t.Used, Inodes: stats.Inodes,
+		Chunks: stats.Chunks, DataBytes: stats.Bytes, Masters: l.masterAddrs(), ClusterId: uint64(l.cluster),
 		Level: l.level, Acls: stats.ACLs,
 	}, nil
 }

@@ -90,7 +90,8 @@ func (l *leader) recordRecalledLoop(ctx context.Context) {
 		}
 		err := writeRecalled(l.recalled, l.cluster, index)
 		if err != nil && !failed {
-			l.log.Warn("how far cache leases are called back cannot be noted: after the next start the first answers take up to 3 s", "file", l.recalled, "error", err)
+			l.log.Warn("how far cache leases are called back cannot be noted: after the next start the first answers take up to 3 s",
+				"file", l.recalled, "error", err)
 		}
 		if failed = err != nil; !failed {
 			noted = index

@@ -16,7 +16,10 @@ import (
 )
 
 func reclaimCommand(limit uint32, orphans, below []dfs.InodeID) *dfsv1.Command {
-	return &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: dfs.Recast[uint64](orphans), Limit: limit, Below: dfs.Recast[uint64](below)}}}
+	return &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{
+		Inodes: dfs.Recast[uint64](orphans),
+		Limit:  limit, Below: dfs.Recast[uint64](below),
+	}}}
 }
 
 // TestFileThatIsBeingRemoved: once part of a file is freed, a client that still knows its inode can
@@ -69,7 +72,8 @@ func TestNoLeaseOnReclaimedInode(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		dir := w.mkdir("d").GetAttr().GetInode()
 		w.create("f", func(r *dfsv1.CreateRequest) { r.Parent = path("/d"); r.Open = false; r.Data = []byte("data") })
-		if _, err := w.client.Remove(w.ctx(), &dfsv1.RemoveRequest{Header: w.header(), Parent: path("/"), Name: []byte("d"), What: dfsv1.RemoveRequest_TREE}); err != nil {
+		if _, err := w.client.Remove(w.ctx(),
+			&dfsv1.RemoveRequest{Header: w.header(), Parent: path("/"), Name: []byte("d"), What: dfsv1.RemoveRequest_TREE}); err != nil {
 			t.Fatal(err)
 		}
 		l, err := w.m.lead()
@@ -164,7 +168,10 @@ func TestLookAhead(t *testing.T) {
 			made.Go(func() {
 				for i := first; i < files; i += 16 {
 					create := &dfsv1.CreateRequest{Parent: inode(dir), Name: fmt.Appendf(nil, "%05d", i), Mode: 0o100644}
-					if _, err := l.propose(w.ctx(), &dfsv1.Command{Header: &dfsv1.MutationHeader{Caller: &dfsv1.Caller{}}, Op: &dfsv1.Command_Create{Create: create}}); err != nil {
+					if _, err := l.propose(w.ctx(), &dfsv1.Command{
+						Header: &dfsv1.MutationHeader{Caller: &dfsv1.Caller{}},
+						Op:     &dfsv1.Command_Create{Create: create},
+					}); err != nil {
 						t.Error(err)
 						return
 					}
@@ -224,7 +231,10 @@ func TestRemovalOfATree(t *testing.T) {
 			return func(r *dfsv1.CreateRequest) { r.Parent = path(dir); r.Data = []byte("data") }
 		}
 		for i := range 2 {
-			if _, err := w.client.Create(w.ctx(), &dfsv1.CreateRequest{Header: w.header(), Parent: path("/top"), Name: fmt.Appendf(nil, "wide%d", i), Mode: 0o040755}); err != nil {
+			if _, err := w.client.Create(w.ctx(), &dfsv1.CreateRequest{
+				Header: w.header(), Parent: path("/top"),
+				Name: fmt.Appendf(nil, "wide%d", i), Mode: 0o040755,
+			}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -242,7 +252,8 @@ func TestRemovalOfATree(t *testing.T) {
 		w.addChunk(w.create("chunked", func(r *dfsv1.CreateRequest) { r.Parent = path(deep) }).GetAttr().GetInode(), 0)
 		held := w.create("held", func(r *dfsv1.CreateRequest) { r.Parent = path(deep); r.Open = true }).GetAttr().GetInode()
 		linked := w.create("linked", in("/top")).GetAttr().GetInode()
-		if _, err := w.client.Link(w.ctx(), &dfsv1.LinkRequest{Header: w.header(), Target: inode(linked), Parent: path("/"), Name: []byte("linked")}); err != nil {
+		if _, err := w.client.Link(w.ctx(),
+			&dfsv1.LinkRequest{Header: w.header(), Target: inode(linked), Parent: path("/"), Name: []byte("linked")}); err != nil {
 			t.Fatal(err)
 		}
 		inodes := func() int64 {
@@ -253,7 +264,8 @@ func TestRemovalOfATree(t *testing.T) {
 			return s.GetInodes()
 		}
 		all := inodes()
-		if _, err := w.client.Remove(w.ctx(), &dfsv1.RemoveRequest{Header: w.header(), Parent: path("/"), Name: []byte("top"), What: dfsv1.RemoveRequest_TREE}); err != nil {
+		if _, err := w.client.Remove(w.ctx(),
+			&dfsv1.RemoveRequest{Header: w.header(), Parent: path("/"), Name: []byte("top"), What: dfsv1.RemoveRequest_TREE}); err != nil {
 			t.Fatal(err)
 		}
 		w.eventually("a part is gone", 10*time.Second, func() bool { return inodes() < all })
@@ -283,7 +295,10 @@ func TestNoLeaseOnACLsForOlderClients(t *testing.T) {
 		}
 		session := dfs.SessionID(w.session)
 		acl, _ := namespace.NewACL([]namespace.ACLEntry{{Tag: namespace.ACLOwner}, {Tag: namespace.ACLOwnerGroup}, {Tag: namespace.ACLOther}})
-		if _, err = w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{Header: w.header(), Ref: path("/d"), Name: []byte(namespace.DefaultACLName), Value: []byte(acl)}); err == nil {
+		if _, err = w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{
+			Header: w.header(), Ref: path("/d"),
+			Name: []byte(namespace.DefaultACLName), Value: []byte(acl),
+		}); err == nil {
 			_, _, err = l.rights.Attach(session, 1, nil, time.Now())
 		}
 		if err != nil {

@@ -481,7 +481,10 @@ func TestFsck(t *testing.T) {
 		if err := w.commit(ino, c, 1000, true); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.client.Create(w.ctx(), &dfsv1.CreateRequest{Header: w.header(), Parent: path("/d"), Name: []byte("l"), Mode: 0o120777, SymlinkTarget: []byte("x")}); err != nil {
+		if _, err := w.client.Create(w.ctx(), &dfsv1.CreateRequest{
+			Header: w.header(), Parent: path("/d"),
+			Name: []byte("l"), Mode: 0o120777, SymlinkTarget: []byte("x"),
+		}); err != nil {
 			t.Fatal(err)
 		}
 		run := func() (findings []*dfsv1.FsckReply_Finding, totals *dfsv1.FsckReply_Totals) {
@@ -506,7 +509,8 @@ func TestFsck(t *testing.T) {
 			}
 		}
 		f, tot := run()
-		if len(f) != 0 || tot.GetFiles() != 1 || tot.GetDirectories() != 2 || tot.GetSymlinks() != 1 || tot.GetChunks() != 1 || tot.GetReplicas() != 3 || tot.GetBytes() != 1000 {
+		if len(f) != 0 || tot.GetFiles() != 1 || tot.GetDirectories() != 2 ||
+			tot.GetSymlinks() != 1 || tot.GetChunks() != 1 || tot.GetReplicas() != 3 || tot.GetBytes() != 1000 {
 			t.Fatalf("healthy: %v %v", f, tot)
 		}
 		w.server(ids(c)[0]).kill()

@@ -95,7 +95,8 @@ func checkRestorable(dir string) error {
 		if i, err := parseIdentity(text); err == nil && i.restoring() {
 			return nil
 		}
-		return dfserr.Errorf(dfserr.ErrNotEmpty, "directory %s is a master's: move it away and keep it, for a restore needs an empty one (or name another with --dir)", dir)
+		return dfserr.Errorf(dfserr.ErrNotEmpty,
+			"directory %s is a master's: move it away and keep it, for a restore needs an empty one (or name another with --dir)", dir)
 	}
 	for _, e := range entries {
 		if !slices.Contains([]string{newDisk, lockFile, identityFile + ".tmp", backupFile, backupFile + backup.PartSuffix}, e.Name()) {

@@ -41,7 +41,10 @@ func TestRevertGoesOn(t *testing.T) {
 					}
 					for _, servers := range [][]uint64{{newer, other, older}, nil, {older}}[:done] {
 						now := w.config(ino, 0)
-						cmd := &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: &dfsv1.ReconfigureCommand{Chunk: now.GetChunk(), ExpectVersion: now.GetVersion(), Replicas: servers}}}
+						cmd := &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: &dfsv1.ReconfigureCommand{
+							Chunk:         now.GetChunk(),
+							ExpectVersion: now.GetVersion(), Replicas: servers,
+						}}}
 						if servers == nil {
 							cmd.Op = &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: now.GetChunk(), InStepVersion: now.GetVersion()}}
 						}

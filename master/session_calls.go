@@ -132,7 +132,10 @@ func (l *leader) keepAlive(stream grpc.BidiStreamingServer[dfsv1.KeepAliveReques
 		if first {
 			out.run()
 		}
-		reply := &dfsv1.KeepAliveReply{TtlMs: l.cfg.SessionTTL.Milliseconds(), Number: req.GetNumber(), Refused: refused, TimeNs: l.clock.now().UnixNano(), AsksNames: l.asksNames()}
+		reply := &dfsv1.KeepAliveReply{
+			TtlMs:  l.cfg.SessionTTL.Milliseconds(),
+			Number: req.GetNumber(), Refused: refused, TimeNs: l.clock.now().UnixNano(), AsksNames: l.asksNames(),
+		}
 		if now := l.masterAddrs(); !slices.Equal(now, masters) {
 			reply.Masters, masters = now, now
 		}

@@ -479,13 +479,15 @@ func TestRefusedBeforeTheLog(t *testing.T) {
 				return second(w.client.Create(w.ctx(), &dfsv1.CreateRequest{Header: h, Parent: path("/"), Name: name, Mode: 0o100644}))
 			},
 			"a path with a million names": func(h *dfsv1.MutationHeader) error {
-				return second(w.client.Create(w.ctx(), &dfsv1.CreateRequest{Header: h, Parent: &dfsv1.Ref{Path: deep}, Name: []byte("x"), Mode: 0o040755, MakeParents: true}))
+				return second(w.client.Create(w.ctx(),
+					&dfsv1.CreateRequest{Header: h, Parent: &dfsv1.Ref{Path: deep}, Name: []byte("x"), Mode: 0o040755, MakeParents: true}))
 			},
 			"an attribute of 900 KB": func(h *dfsv1.MutationHeader) error {
 				return second(w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{Header: h, Ref: path("/f"), Name: []byte("user.x"), Value: []byte(long)}))
 			},
 			"a link to 900 KB": func(h *dfsv1.MutationHeader) error {
-				return second(w.client.Create(w.ctx(), &dfsv1.CreateRequest{Header: h, Parent: path("/"), Name: []byte("l"), Mode: 0o120777, SymlinkTarget: []byte(long)}))
+				return second(w.client.Create(w.ctx(),
+					&dfsv1.CreateRequest{Header: h, Parent: path("/"), Name: []byte("l"), Mode: 0o120777, SymlinkTarget: []byte(long)}))
 			},
 			"100,000 groups": func(h *dfsv1.MutationHeader) error {
 				h.Caller.Groups = make([]uint32, 100_000)

@@ -48,7 +48,8 @@ func (m *Master) ensureSettings(ctx context.Context) error {
 			m.log.Warn("a setting of the cluster is not as the configuration has it: it was changed since by 'dfs admin settings'",
 				"name", k.Name, "value", orDefault(now.GetValue()), "from", from, "configured", now.GetConfigured(), "in", now.GetConfiguredIn())
 		case was.GetValue() != now.GetValue():
-			m.log.Info("a setting of the cluster follows the configuration, which has changed", "name", k.Name, "value", orDefault(now.GetValue()), "from", from, "was", orDefault(was.GetValue()))
+			m.log.Info("a setting of the cluster follows the configuration, which has changed",
+				"name", k.Name, "value", orDefault(now.GetValue()), "from", from, "was", orDefault(was.GetValue()))
 		case now.GetValue() != "":
 			m.log.Info("a setting of the cluster", "name", k.Name, "value", now.GetValue(), "from", from)
 		}
@@ -158,7 +159,8 @@ func (l *leader) setSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) (
 	}
 	l.replicas.Adopt(values)
 	for name, next := range changes {
-		l.log.Info("a setting of the cluster is changed", "name", name, "value", orDefault(next.GetValue()), "was", orDefault(records[name].GetValue()), "by", by)
+		l.log.Info("a setting of the cluster is changed", "name", name,
+			"value", orDefault(next.GetValue()), "was", orDefault(records[name].GetValue()), "by", by)
 	}
 	return &dfsv1.SetSettingsReply{}, nil
 }

@@ -38,7 +38,8 @@ func (t *sessionTable) claimSole(id dfs.SessionID, ino dfs.InodeID) *soleClaim {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s, total := t.sessions[id], t.inodes[ino]
-	if len(t.unannounced) > 0 || s == nil || s.ending || s.opens[ino] == nil || s.opens[ino].writers != total.writers || total.writers == 0 || t.sole[ino] != nil {
+	if len(t.unannounced) > 0 || s == nil || s.ending || s.opens[ino] == nil ||
+		s.opens[ino].writers != total.writers || total.writers == 0 || t.sole[ino] != nil {
 		return nil
 	}
 	if len(t.sole) >= maxSole {

@@ -55,7 +55,8 @@ func (l *leader) checkDisks(ctx context.Context, records map[string]*dfsv1.Maste
 		}
 	}
 	if len(full) > voters/2 {
-		now.full = dfserr.Errorf(dfserr.ErrNoSpace, "the disks of %d of %d masters are nearly full (%s): make room there", len(full), voters, strings.Join(full, ", "))
+		now.full = dfserr.Errorf(dfserr.ErrNoSpace,
+			"the disks of %d of %d masters are nearly full (%s): make room there", len(full), voters, strings.Join(full, ", "))
 	}
 	l.disks.Store(&now)
 	if now.successor == "" || l.space.Check() == nil {

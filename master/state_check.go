@@ -102,7 +102,8 @@ func (m *Master) discardForResync() error {
 	if !m.dir.ident.Anew {
 		return nil
 	}
-	m.log.Warn("the state differs from that of the other masters: it is set aside, and theirs is copied", "aside", filepath.Join(m.dir.statePath(), kv.SetAside))
+	m.log.Warn("the state differs from that of the other masters: it is set aside, and theirs is copied",
+		"aside", filepath.Join(m.dir.statePath(), kv.SetAside))
 	logFS, err := m.logFS()
 	if err != nil {
 		return err

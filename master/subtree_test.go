@@ -15,7 +15,10 @@ import (
 func TestLimitsAwaitTheLevel(t *testing.T) {
 	l := &leader{authority: &authority{}, level: fsm.LevelGateway - 1}
 	for _, users := range []auth.Users{{Path: "/a"}, {Gateway: true}} {
-		if _, err := l.makeToken(t.Context(), TokenOptions{Role: auth.Client, Name: "ws1", Life: maxTokenLife, Joins: 1, Users: users}); !errors.Is(err, dfserr.ErrUnsupported) {
+		if _, err := l.makeToken(t.Context(), TokenOptions{
+			Role: auth.Client, Name: "ws1", Life: maxTokenLife,
+			Joins: 1, Users: users,
+		}); !errors.Is(err, dfserr.ErrUnsupported) {
 			t.Errorf("a token for %v: %v", users, err)
 		}
 	}

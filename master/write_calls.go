@@ -61,7 +61,8 @@ func checkCreate(r *dfsv1.CreateRequest) error {
 	case len(r.GetData()) > dfs.InlineMax:
 		return dfserr.Errorf(dfserr.ErrFileTooLarge, "create %q with %d bytes of data, the limit is %d", r.GetName(), len(r.GetData()), dfs.InlineMax)
 	case len(r.GetSymlinkTarget()) > dfs.SymlinkMax:
-		return dfserr.Errorf(dfserr.ErrNameTooLong, "link target of %q is %d bytes long, the limit is %d", r.GetName(), len(r.GetSymlinkTarget()), dfs.SymlinkMax)
+		return dfserr.Errorf(dfserr.ErrNameTooLong, "link target of %q is %d bytes long, the limit is %d",
+			r.GetName(), len(r.GetSymlinkTarget()), dfs.SymlinkMax)
 	case r.GetChunkSize() != 0 && !dfs.ValidChunkSize(r.GetChunkSize()):
 		return dfserr.Errorf(dfserr.ErrInvalid, "chunk size %d: want a power of two from %d to %d", r.GetChunkSize(), dfs.MinChunkSize, dfs.MaxChunkSize)
 	case r.GetReplication() > dfs.MaxReplication:
@@ -337,7 +338,8 @@ func (l *leader) setXattr(ctx context.Context, r *dfsv1.SetXattrRequest) (*dfsv1
 		return nil, err
 	}
 	if len(r.GetValue()) > dfs.XattrValueMax {
-		return nil, dfserr.Errorf(dfserr.ErrTooBig, "value of attribute %q is %d bytes long, the limit is %d", r.GetName(), len(r.GetValue()), dfs.XattrValueMax)
+		return nil, dfserr.Errorf(dfserr.ErrTooBig,
+			"value of attribute %q is %d bytes long, the limit is %d", r.GetName(), len(r.GetValue()), dfs.XattrValueMax)
 	}
 	res, err := l.propose(ctx, &dfsv1.Command{Header: r.GetHeader(), Op: &dfsv1.Command_SetXattr{SetXattr: r}})
 	return l.attrReply(ctx, res, err)
@@ -396,7 +398,10 @@ func (l *leader) truncate(ctx context.Context, r *dfsv1.TruncateRequest) (*dfsv1
 	// From here on the file is named by inode, so that its length is not applied to another file
 	// that takes its name. The command is proposed even if the name is gone, because it may be a
 	// retry whose reply is remembered.
-	byInode := &dfsv1.TruncateRequest{Header: r.GetHeader(), Ref: &dfsv1.Ref{Inode: uint64(id)}, Length: r.GetLength(), HandleInode: r.GetHandleInode(), Grow: r.GetGrow()}
+	byInode := &dfsv1.TruncateRequest{
+		Header: r.GetHeader(), Ref: &dfsv1.Ref{Inode: uint64(id)},
+		Length: r.GetLength(), HandleInode: r.GetHandleInode(), Grow: r.GetGrow(),
+	}
 	if resolveErr != nil {
 		byInode.Ref.Inode = noInode
 	}

@@ -115,7 +115,8 @@ func TestFiles(t *testing.T) {
 	must(t, err)
 	cut := strings.Index(string(saved), "-----END CERTIFICATE")
 	for name, bad := range map[string][]byte{
-		"empty": nil, "cut": saved[:cut], "a CA": text, "another's key": append(foreign[:strings.Index(string(foreign), "-----BEGIN CERT")], saved[strings.Index(string(saved), "-----BEGIN CERT"):]...),
+		"empty": nil, "cut": saved[:cut], "a CA": text, "another's key": append(foreign[:strings.Index(string(foreign), "-----BEGIN CERT")],
+			saved[strings.Index(string(saved), "-----BEGIN CERT"):]...),
 	} {
 		if _, err := ParseHolder(bad); !errors.Is(err, dfserr.ErrCorrupt) {
 			t.Errorf("%s: %v", name, err)
@@ -181,15 +182,25 @@ func TestHandshakes(t *testing.T) {
 		{name: "a chunkserver as master", server: server.Server(), client: client.Client(MasterName), refused: true},
 		{name: "a client as master", server: client.Server(), client: server.Client(MasterName), refused: true},
 		{name: "a foreign client", server: master.Server(), client: stranger.Client(MasterName), refused: true}, // it does not know the master
-		{name: "a foreign certificate", server: master.Server(), client: &tls.Config{InsecureSkipVerify: true, GetClientCertificate: stranger.Client("").GetClientCertificate}, says: "another cluster"},
+		{
+			name: "a foreign certificate", server: master.Server(),
+			client: &tls.Config{InsecureSkipVerify: true, GetClientCertificate: stranger.Client("").GetClientCertificate},
+			says:   "another cluster",
+		},
 		{name: "a foreign master", server: holder(t, foreign, master.Identity(), now, life).Server(), client: client.Client(MasterName), refused: true},
-		{name: "an expired master", server: holder(t, ca, master.Identity(), now.Add(-48*time.Hour), life).Server(), client: client.Client(MasterName), refused: true},
+		{
+			name: "an expired master", server: holder(t, ca, master.Identity(), now.Add(-48*time.Hour), life).Server(),
+			client: client.Client(MasterName), refused: true,
+		},
 		{name: "an old protocol", server: master.Server(), client: old, refused: true},
 		{name: "no certificate", server: master.Server(), client: plain, says: "dfs login"},
 		{name: "an expired client", server: master.Server(), client: expired.Client(MasterName), peer: expired.Identity(), says: "dfs admin token client old"},
 		{name: "a clock ahead", server: master.Server(), client: early.Client(MasterName), peer: early.Identity(), says: "clocks"},
 		{name: "a newcomer", server: master.Server(), client: Newcomer(ca.KeyHash()), says: "dfs login"},
-		{name: "a newcomer, by an expired master", server: holder(t, ca, master.Identity(), now.Add(-48*time.Hour), life).Server(), client: Newcomer(ca.KeyHash()), says: "dfs login"},
+		{
+			name: "a newcomer, by an expired master", server: holder(t, ca, master.Identity(), now.Add(-48*time.Hour), life).Server(),
+			client: Newcomer(ca.KeyHash()), says: "dfs login",
+		},
 		{name: "a newcomer at another cluster", server: master.Server(), client: Newcomer(foreign.KeyHash()), refused: true},
 		{name: "a newcomer at a chunkserver", server: server.Server(), client: Newcomer(ca.KeyHash()), refused: true},
 	} {
@@ -203,7 +214,8 @@ func TestHandshakes(t *testing.T) {
 			}
 			v := NewGuard(master, false).Greet(&state, nil).(*Visitor)
 			peer, err := v.Identity, v.known(now)
-			if peer != c.peer || (err != nil) != (c.says != "") || err != nil && (!errors.Is(err, dfserr.ErrNoAccess) || !strings.Contains(err.Error(), c.says)) {
+			if peer != c.peer || (err != nil) != (c.says != "") ||
+				err != nil && (!errors.Is(err, dfserr.ErrNoAccess) || !strings.Contains(err.Error(), c.says)) {
 				t.Errorf("peer %v, %v", peer, err)
 			}
 		})

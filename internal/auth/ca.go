@@ -209,7 +209,8 @@ func (ca *CA) Marshal() ([]byte, error) {
 	if err != nil {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "write the CA's key: %v", err)
 	}
-	return append(pem.EncodeToMemory(&pem.Block{Type: keyBlock, Bytes: key}), pem.EncodeToMemory(&pem.Block{Type: certificateBlock, Bytes: ca.cert.Raw})...), nil
+	return append(pem.EncodeToMemory(&pem.Block{Type: keyBlock, Bytes: key}),
+		pem.EncodeToMemory(&pem.Block{Type: certificateBlock, Bytes: ca.cert.Raw})...), nil
 }
 
 // ParseCA reads what Marshal returns. Errors wrap ErrCorrupt.

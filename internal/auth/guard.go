@@ -113,9 +113,11 @@ func (g *Guard) identify(state *tls.ConnectionState) *Visitor {
 	switch {
 	case state == nil:
 		v.Plain = true
-		v.refusal = dfserr.Errorf(dfserr.ErrNoAccess, "cluster %s takes encrypted connections only, and this one is not: use a dfs that can, and 'dfs login'", g.holder.Identity().Cluster)
+		v.refusal = dfserr.Errorf(dfserr.ErrNoAccess,
+			"cluster %s takes encrypted connections only, and this one is not: use a dfs that can, and 'dfs login'", g.holder.Identity().Cluster)
 	case len(state.PeerCertificates) == 0:
-		v.refusal = dfserr.Errorf(dfserr.ErrNoAccess, "cluster %s takes a certificate: 'dfs login' gets one for a token from 'dfs admin token client NAME'", g.holder.Identity().Cluster)
+		v.refusal = dfserr.Errorf(dfserr.ErrNoAccess,
+			"cluster %s takes a certificate: 'dfs login' gets one for a token from 'dfs admin token client NAME'", g.holder.Identity().Cluster)
 	default:
 		cert := state.PeerCertificates[0]
 		if v.refusal = checkIssued(g.holder.current.Load().ca, cert, x509.ExtKeyUsageClientAuth); v.refusal == nil {
@@ -164,7 +166,8 @@ func (g *Guard) Admit(who any, method string) error {
 	}
 	if !slices.Contains(roles, v.Identity.Role) {
 		if slices.Equal(roles, []Role{Admin}) {
-			return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s may not call %s: that takes an administrator, who is made by 'dfs admin token admin NAME'", v.Identity.Role, v.Identity.ID, method)
+			return dfserr.Errorf(dfserr.ErrNoAccess,
+				"%s %s may not call %s: that takes an administrator, who is made by 'dfs admin token admin NAME'", v.Identity.Role, v.Identity.ID, method)
 		}
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s may not call %s", v.Identity.Role, v.Identity.ID, method)
 	}
@@ -207,7 +210,8 @@ func (v *Visitor) known(now time.Time) error {
 	case v.refusal != nil:
 		return v.refusal
 	case now.After(v.until) && v.machineUser:
-		return dfserr.Errorf(dfserr.ErrNoAccess, "the access of a user of %s %s ended on %s: %s", v.Admitted.Role, v.Admitted.Name, v.until.Format(time.DateTime), askMachine)
+		return dfserr.Errorf(dfserr.ErrNoAccess, "the access of a user of %s %s ended on %s: %s",
+			v.Admitted.Role, v.Admitted.Name, v.until.Format(time.DateTime), askMachine)
 	case now.After(v.until):
 		return dfserr.Errorf(dfserr.ErrNoAccess, "the access of %s %s ended on %s: %s",
 			i.Role, i.ID, v.until.Format(time.DateOnly), v.Admitted.newToken())

@@ -278,7 +278,8 @@ func TestAnotherServer(t *testing.T) {
 		t.Errorf("the right one: %v", err)
 	}
 	for _, id := range []dfs.ServerID{0, 0xbb} {
-		if err := callServer(t, ws1.Client, addr, id, "/dfs.v1.Chunk/Sync"); !errors.Is(err, dfserr.ErrNoAccess) || !strings.Contains(err.Error(), "is not the") {
+		if err := callServer(t, ws1.Client, addr, id, "/dfs.v1.Chunk/Sync"); !errors.Is(err, dfserr.ErrNoAccess) ||
+			!strings.Contains(err.Error(), "is not the") {
 			t.Errorf("asked for %s: %v", id, err)
 		}
 	}
@@ -383,7 +384,10 @@ func TestExpelDuringACall(t *testing.T) {
 // with one.
 func TestPlainAllowed(t *testing.T) {
 	addr := serve(t, member(t, authority, auth.Master, "m1", time.Now()), true)
-	for name, tls := range map[string]func(string) *tls.Config{"plain": nil, "with a certificate": member(t, authority, auth.Client, "ws1", time.Now()).Client} {
+	for name, tls := range map[string]func(string) *tls.Config{
+		"plain":              nil,
+		"with a certificate": member(t, authority, auth.Client, "ws1", time.Now()).Client,
+	} {
 		if err := call(t, tls, addr, "/dfs.v1.Master/StatFs"); !errors.Is(err, dfserr.ErrExist) {
 			t.Errorf("%s: %v", name, err)
 		}

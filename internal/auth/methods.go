@@ -62,7 +62,8 @@ var methods = sync.OnceValue(func() map[string][]Role {
 	}
 	for _, m := range []string{
 		"OpenSession", "CloseSession", "KeepAlive", "GetAttr", "ReadDir", "GetXattr", "ListXattr", "Create", "Remove", "Rename", "Link", "SetAttr", "Truncate",
-		"SetXattr", "RemoveXattr", "ChangeNames", "Accessed", "Open", "Close", "WriteInline", "GetChunks", "AddChunk", "CommitLength", "Lock", "AwaitLock", "GetLock", "Fsck",
+		"SetXattr", "RemoveXattr", "ChangeNames", "Accessed", "Open", "Close", "WriteInline",
+		"GetChunks", "AddChunk", "CommitLength", "Lock", "AwaitLock", "GetLock", "Fsck",
 		"Batch", "Watch", "MakeKey", "ListKeys", "RemoveKey", "CheckKey", "KeepKeys",
 	} {
 		table["/dfs.v1.Master/"+m] = clients

@@ -38,7 +38,8 @@ func TestInodePermits(t *testing.T) {
 		t.Errorf("%x after a restart, %x before", got, ws1)
 	}
 	for name, got := range map[string]uint64{
-		"another inode": permits(t, authority).Inodes("ws1").Of(8), "another member": permits(t, authority).Inodes("ws2").Of(7), "another cluster": permits(t, other).Inodes("ws1").Of(7),
+		"another inode":  permits(t, authority).Inodes("ws1").Of(8),
+		"another member": permits(t, authority).Inodes("ws2").Of(7), "another cluster": permits(t, other).Inodes("ws1").Of(7),
 	} {
 		if got == ws1 {
 			t.Errorf("%s has the same permit", name)
@@ -64,7 +65,10 @@ func TestChunkPermits(t *testing.T) {
 		{"another chunk", 0, read, func(k []auth.ChunkKey, p []byte) error { return auth.CheckChunk(k, p, "ws1", 8, false) }, false},
 		{"another member", 0, read, func(k []auth.ChunkKey, p []byte) error { return auth.CheckChunk(k, p, "ws2", 7, false) }, false},
 		{"none", 0, nil, func(k []auth.ChunkKey, p []byte) error { return auth.CheckChunk(k, p, "ws1", 7, false) }, false},
-		{"a reader's made a writer's", 0, append([]byte{read[0] | 1}, read[1:]...), func(k []auth.ChunkKey, p []byte) error { return auth.CheckChunk(k, p, "ws1", 7, true) }, false},
+		{
+			"a reader's made a writer's", 0, append([]byte{read[0] | 1}, read[1:]...),
+			func(k []auth.ChunkKey, p []byte) error { return auth.CheckChunk(k, p, "ws1", 7, true) }, false,
+		},
 		{"an hour later", time.Hour, read, func(k []auth.ChunkKey, p []byte) error { return auth.CheckChunk(k, p, "ws1", 7, false) }, true},
 		{"made an hour ahead", -time.Hour, read, func(k []auth.ChunkKey, p []byte) error { return auth.CheckChunk(k, p, "ws1", 7, false) }, true},
 		{"two hours later", 2 * time.Hour, read, func(k []auth.ChunkKey, p []byte) error { return auth.CheckChunk(k, p, "ws1", 7, false) }, false},

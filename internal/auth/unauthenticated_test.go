@@ -70,7 +70,14 @@ func (c *h2) next() {
 // begin begins a call.
 func (c *h2) begin(stream uint32, method string) {
 	var block []byte
-	for _, h := range [][2]string{{":method", "POST"}, {":scheme", "https"}, {":path", method}, {":authority", "master"}, {"content-type", "application/grpc"}, {"te", "trailers"}} {
+	for _, h := range [][2]string{
+		{":method", "POST"},
+		{":scheme", "https"},
+		{":path", method},
+		{":authority", "master"},
+		{"content-type", "application/grpc"},
+		{"te", "trailers"},
+	} {
 		block = append(block, 0, byte(len(h[0])))
 		block = append(append(append(block, h[0]...), byte(len(h[1]))), h[1]...)
 	}
@@ -95,7 +102,10 @@ func TestUnfinishedRequests(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
-	for _, method := range []string{"/dfs.v1.Master/StatFs", "/dfs.v1.Members/Join", "/dfs.v1.Members/Renew", "/dfs.rpc.Calls/Carry", "/grpc.health.v1.Health/Check"} {
+	for _, method := range []string{
+		"/dfs.v1.Master/StatFs", "/dfs.v1.Members/Join",
+		"/dfs.v1.Members/Renew", "/dfs.rpc.Calls/Carry", "/grpc.health.v1.Health/Check",
+	} {
 		config := auth.Newcomer(authority.KeyHash())
 		config.NextProtos = []string{"h2"}
 		conn, err := tls.Dial("tcp", addr, config)

@@ -53,7 +53,12 @@ func TestUsers(t *testing.T) {
 			t.Errorf("%q: %v %v", text, u, err)
 		}
 	}
-	for _, bad := range []string{"ann", "5", "5-", "7-5", "5:", "5:x", "-5", "5-4294967296", "5:" + strings.Repeat("1,", auth.MaxGroups) + "1", "1-5;groups=", "1-5;groups=0", "1-5;groups=9-7", "1-5;write-only", ";path=", ";path=a", ";path=/a/..", ";path=/%zz", ";path=/%00"} {
+	for _, bad := range []string{
+		"ann", "5", "5-", "7-5", "5:", "5:x", "-5", "5-4294967296",
+		"5:" + strings.Repeat("1,", auth.MaxGroups) + "1",
+		"1-5;groups=", "1-5;groups=0", "1-5;groups=9-7", "1-5;write-only",
+		";path=", ";path=a", ";path=/a/..", ";path=/%zz", ";path=/%00",
+	} {
 		if u, err := auth.ParseUsers(bad); !errors.Is(err, dfserr.ErrInvalid) {
 			t.Errorf("%.40q is read as %v, %v", bad, u, err)
 		}
@@ -76,7 +81,10 @@ func TestIdentityOfUsers(t *testing.T) {
 			t.Errorf("%s is read as %v, %v", want, back, err)
 		}
 	}
-	for _, bad := range []string{"dfs://0000000000000001/client/ws1/3?users=0-5", "dfs://0000000000000001/client/ws1/3?x=1", "dfs://0000000000000001/client/ws1/3?users=01-5"} {
+	for _, bad := range []string{
+		"dfs://0000000000000001/client/ws1/3?users=0-5",
+		"dfs://0000000000000001/client/ws1/3?x=1", "dfs://0000000000000001/client/ws1/3?users=01-5",
+	} {
 		if i, err := auth.ParseIdentity(bad); !errors.Is(err, dfserr.ErrInvalid) {
 			t.Errorf("%s is read as %v", bad, i)
 		}

@@ -199,7 +199,8 @@ func Config(c *dfsv1.ChunkConfig) []byte {
 	}
 	var b []byte
 	for _, n := range []uint64{
-		c.GetChunk(), c.GetVersion(), uint64(c.GetChunkSize()), uint64(c.GetReplication()), uint64(c.GetIndex()), c.GetInode(), born, uint64(c.GetCutLength()), c.GetCutVersion(), uint64(len(c.GetSeed())),
+		c.GetChunk(), c.GetVersion(), uint64(c.GetChunkSize()), uint64(c.GetReplication()),
+		uint64(c.GetIndex()), c.GetInode(), born, uint64(c.GetCutLength()), c.GetCutVersion(), uint64(len(c.GetSeed())),
 	} {
 		b = binary.AppendUvarint(b, n)
 	}

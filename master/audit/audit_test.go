@@ -33,7 +33,8 @@ func TestCloseWritesAll(t *testing.T) {
 	for _, who := range []string{"a", "b", "c", "d"} {
 		wg.Go(func() {
 			for i := range 300 {
-				l.Add(Event{User: who, Op: "stat", Src: path("/" + strings.Repeat("x", i))}, Event{User: who, Op: "open", Src: path("/" + strings.Repeat("x", i))})
+				l.Add(Event{User: who, Op: "stat", Src: path("/" + strings.Repeat("x", i))},
+					Event{User: who, Op: "open", Src: path("/" + strings.Repeat("x", i))})
 			}
 		})
 	}
@@ -95,7 +96,8 @@ func TestAddNeverBlocks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if all := strings.Split(string(text), "\n"); strings.Contains(string(text), "cmd=small") || !strings.Contains(all[len(all)-3], "\tmissing=") || !strings.Contains(all[len(all)-2], "cmd=after") {
+		if all := strings.Split(string(text), "\n"); strings.Contains(string(text), "cmd=small") ||
+			!strings.Contains(all[len(all)-3], "\tmissing=") || !strings.Contains(all[len(all)-2], "cmd=after") {
 			t.Error("the file does not say where lines are missing")
 		}
 	})

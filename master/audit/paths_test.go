@@ -253,7 +253,8 @@ func TestModel(t *testing.T) {
 				e.Effect, e.Inode = Found, next
 				tree.at[next], tree.files[next] = p, what > 1
 				next++
-			case there != 0 && what == 0 && (tree.files[there] || !slices.ContainsFunc(slices.Collect(maps.Values(tree.at)), func(c dentry) bool { return c.dir == there })):
+			case there != 0 && what == 0 && (tree.files[there] ||
+				!slices.ContainsFunc(slices.Collect(maps.Values(tree.at)), func(c dentry) bool { return c.dir == there })):
 				e.Effect = Removed
 				delete(tree.at, there)
 			case there != 0:

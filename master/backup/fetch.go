@@ -70,7 +70,8 @@ func (s *Source) ask(ctx context.Context, req *dfsv1.BackupRequest, w io.Writer)
 			case !begun:
 				return err
 			case dfserr.ClassOf(err) == dfserr.Backoff || errors.Is(err, context.Canceled):
-				final = dfserr.Errorf(dfserr.ErrUnavailable, "the master at %s has stopped, or cannot be reached any more, in the middle of the backup; begin again (%v)", addr, err)
+				final = dfserr.Errorf(dfserr.ErrUnavailable,
+					"the master at %s has stopped, or cannot be reached any more, in the middle of the backup; begin again (%v)", addr, err)
 			default:
 				final = err
 			}

@@ -51,7 +51,8 @@ func parseHeader(b []byte) (h Header, err error) {
 		return bad(err)
 	}
 	if version != format {
-		return Header{}, dfserr.Errorf(dfserr.ErrFormat, "it has format %d, this program knows %d (use the version of dfs that made it, or a later one)", version, format)
+		return Header{}, dfserr.Errorf(dfserr.ErrFormat,
+			"it has format %d, this program knows %d (use the version of dfs that made it, or a later one)", version, format)
 	}
 	text, _, _ := bytes.Cut(b, []byte("\ncrc "))
 	for line := range strings.Lines(string(text) + "\n") {

@@ -75,7 +75,10 @@ type server struct {
 // New reads from the backup which chunkservers to wait for. Errors wrap ErrFormat for a backup of a
 // newer release, and ErrCorrupt for a damaged one.
 func New(cfg Config) (*Inventory, error) {
-	s := &Inventory{cfg: cfg, inBackup: map[dfs.ServerID]bool{}, diskIndex: map[dfs.ServerID]dfs.Index{}, servers: map[dfs.ServerID]*server{}, changed: make(chan struct{})}
+	s := &Inventory{
+		cfg: cfg, inBackup: map[dfs.ServerID]bool{}, diskIndex: map[dfs.ServerID]dfs.Index{},
+		servers: map[dfs.ServerID]*server{}, changed: make(chan struct{}),
+	}
 	nextInode, nextChunk, servers, err := fsm.BackupCounters(cfg.Backup)
 	if err != nil {
 		return nil, err
@@ -121,7 +124,10 @@ func (s *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		s.mu.Lock()
 		reported := sv.reported
 		s.mu.Unlock()
-		reply := &dfsv1.HeartbeatReply{ClusterId: uint64(s.cfg.Cluster), Number: req.GetNumber(), ReportChunks: !reported, IntervalMs: heartbeatInterval.Milliseconds(), Admissions: s.cfg.Admissions}
+		reply := &dfsv1.HeartbeatReply{
+			ClusterId: uint64(s.cfg.Cluster), Number: req.GetNumber(),
+			ReportChunks: !reported, IntervalMs: heartbeatInterval.Milliseconds(), Admissions: s.cfg.Admissions,
+		}
 		// Replicas stay unsynced: only a running master can verify them after a power loss.
 		reply.Noted, reply.Short = uint64(noted), true
 		if err := stream.Send(reply); err != nil {
@@ -139,7 +145,8 @@ func (s *Inventory) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 func (s *Inventory) register(req *dfsv1.HeartbeatRequest) (*server, error) {
 	id := dfs.ServerID(req.GetServer())
 	if c := dfs.ClusterID(req.GetClusterId()); c != 0 && c != s.cfg.Cluster {
-		return nil, dfserr.Errorf(dfserr.ErrWrongCluster, "chunkserver %s at %s belongs to cluster %s, the backup is of %s", id, req.GetAddr(), c, s.cfg.Cluster)
+		return nil, dfserr.Errorf(dfserr.ErrWrongCluster,
+			"chunkserver %s at %s belongs to cluster %s, the backup is of %s", id, req.GetAddr(), c, s.cfg.Cluster)
 	}
 	if id == 0 || req.GetIncarnation() == 0 || req.GetAddr() == "" || len(req.GetAddr())+len(req.GetRack()) > maxText || len(req.GetMembers()) > 1<<16 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %.100q", id, req.GetAddr())

@@ -72,7 +72,8 @@ func (s *Inventory) Take(ctx context.Context) (*fsm.Restoration, error) {
 		}
 	}
 	s.mu.Unlock()
-	s.cfg.Log.Info("chunkservers have been heard", "chunks_in_backup", len(known), "without_replicas", len(known)-len(found.ids), "not_in_backup", len(r.Strange))
+	s.cfg.Log.Info("chunkservers have been heard", "chunks_in_backup", len(known),
+		"without_replicas", len(known)-len(found.ids), "not_in_backup", len(r.Strange))
 	return r, nil
 }
 
@@ -173,7 +174,8 @@ func (s *Inventory) state(ctx context.Context, id dfs.ServerID, chunk dfs.ChunkI
 		}
 		if time.Now().After(tellAt) {
 			tellAt = time.Now().Add(remindEvery)
-			s.cfg.Log.Warn("this master is being restored and waits for a chunkserver that has a replica", "server", id.String(), "chunk", chunk.String(), "error", err)
+			s.cfg.Log.Warn("this master is being restored and waits for a chunkserver that has a replica",
+				"server", id.String(), "chunk", chunk.String(), "error", err)
 		}
 		if err := pause.Wait(ctx); err != nil {
 			return nil, err

@@ -98,7 +98,10 @@ func (r Records) Set(values []conf.Given, by string, now time.Time) (Records, er
 			value = k.Text()
 		}
 		was := r[k.Name]
-		changes[k.Name] = &dfsv1.SettingRecord{Value: value, SetBy: by, SinceNs: now.UnixNano(), Configured: was.GetConfigured(), ConfiguredIn: was.GetConfiguredIn()}
+		changes[k.Name] = &dfsv1.SettingRecord{
+			Value: value, SetBy: by,
+			SinceNs: now.UnixNano(), Configured: was.GetConfigured(), ConfiguredIn: was.GetConfiguredIn(),
+		}
 	}
 	return changes, nil
 }

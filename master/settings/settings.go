@@ -28,7 +28,8 @@ type Values struct {
 // Default returns the values that apply unless a setting is configured or set.
 func Default() Values {
 	return Values{
-		MinReplicas: dfs.DefaultMinReplicas, Fence: "auto", DeadAfter: time.Minute, GarbageGrace: 24 * time.Hour, SafeModeTimeout: 30 * time.Second, RepairCopies: 32, RepairCopiesPerServer: 2,
+		MinReplicas: dfs.DefaultMinReplicas, Fence: "auto", DeadAfter: time.Minute,
+		GarbageGrace: 24 * time.Hour, SafeModeTimeout: 30 * time.Second, RepairCopies: 32, RepairCopiesPerServer: 2,
 	}
 }
 

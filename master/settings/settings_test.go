@@ -93,7 +93,8 @@ func TestRecords(t *testing.T) {
 				if got := fmt.Sprint(values.DeadAfter, " ", from); got != strings.TrimSpace(want) || err != nil {
 					t.Fatalf("%s: %s, %v", strings.TrimSpace(line), got, err)
 				}
-				if again := records.Configure([]conf.Given{{Name: "dead_after", Value: r.GetConfigured(), Origin: r.GetConfiguredIn()}}, time.Now()); r.GetConfigured() != "" && again.Command() != nil {
+				if again := records.Configure([]conf.Given{{Name: "dead_after", Value: r.GetConfigured(), Origin: r.GetConfiguredIn()}},
+					time.Now()); r.GetConfigured() != "" && again.Command() != nil {
 					t.Fatalf("%s: the same configuration again changes %v", strings.TrimSpace(line), again)
 				}
 			}
