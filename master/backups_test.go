@@ -26,13 +26,14 @@ func (w *world) takeBackup(out io.Writer) error {
 	return from.Take(w.t.Context(), out)
 }
 
-// fill makes the state so many bytes larger.
+// fill grows the state by size bytes.
 func (w *world) fill(size int) {
 	w.t.Helper()
 	const value = 60_000
 	for i := range size / value {
 		file := w.create(fmt.Sprintf("fill-%d", i)).GetAttr().GetInode()
-		_, err := w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{Header: w.header(), Ref: inode(file), Name: []byte("user.fill"), Value: make([]byte, value)})
+		_, err := w.client.SetXattr(w.ctx(),
+			&dfsv1.SetXattrRequest{Header: w.header(), Ref: inode(file), Name: []byte("user.fill"), Value: make([]byte, value)})
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -74,14 +75,14 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 func TestBackupCutShort(t *testing.T) {
 	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
-		w.fill(10 << 20) // more than is sent ahead
+		w.fill(10 << 20) // more than the stream buffers
 		for _, c := range []struct {
 			what string
 			do   func()
 			want string
 		}{
-			// Who does not take what it has asked for keeps the store from forgetting history.
-			{"nobody takes it", func() { time.Sleep(2 * backupPatience) }, "nothing of it was taken"},
+			// A stalled receiver keeps the store from dropping its history.
+			{"nobody takes it", func() { time.Sleep(2 * backupSendTimeout) }, "nothing of it was taken"},
 			{"the connection breaks", func() { w.net.Kill("operator") }, "in the middle of the backup"},
 			{"the master is restarted", func() { w.restart(true) }, "in the middle of the backup"},
 		} {
@@ -115,15 +116,15 @@ func TestBackupWithoutAMaster(t *testing.T) {
 	})
 }
 
-// TestBackupsOnTheMastersDisk: those are lost together with what they are of, unless somebody takes
-// one elsewhere each day.
+// TestBackupsOnTheMastersDisk: such backups are lost together with the state, unless one is fetched
+// to another place each day.
 func TestBackupsOnTheMastersDisk(t *testing.T) {
 	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
 		dir := t.TempDir()
 		warned := func() bool { return w.report().GetBackup().GetBeside() }
 		w.m.KeepBackups(dir)
-		w.eventually("backup", 2*backupLook, func() bool { return w.report().GetBackup().GetMadeAtNs() > 0 })
+		w.eventually("backup", 2*backupCheckEvery, func() bool { return w.report().GetBackup().GetMadeAtNs() > 0 })
 		if !warned() {
 			t.Error("nobody is told")
 		}
@@ -138,12 +139,12 @@ func TestBackupsOnTheMastersDisk(t *testing.T) {
 		}
 		w.restart(false)
 		w.m.KeepBackups(dir)
-		time.Sleep(backupLook)
+		time.Sleep(backupCheckEvery)
 		if warned() {
 			t.Error("the backup that was taken elsewhere does not count after a restart")
 		}
 		w.m.dir.backups.mu.Lock()
-		w.m.dir.backups.far = time.Now().Add(-2 * backupFar)
+		w.m.dir.backups.remoteAt = time.Now().Add(-2 * remoteBackupValid)
 		w.m.dir.backups.mu.Unlock()
 		if !warned() {
 			t.Error("a backup that was taken elsewhere counts for ever")

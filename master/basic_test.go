@@ -38,9 +38,9 @@ func wantErr(t *testing.T, what string, err, want error) {
 	}
 }
 
-// A call that began in one reign of a node and ends in the next is not answered: what the next one
-// has granted was not called back for it.
-func TestAnswerOfAnEarlierReign(t *testing.T) {
+// A call that begins in one term of a node and ends in the next is not answered, because the next
+// term's leases were not recalled for it.
+func TestAnswerOfAnEarlierTerm(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		s := w.addServers(3)
 		_, c := w.newChunk("f", 10)
@@ -49,17 +49,18 @@ func TestAnswerOfAnEarlierReign(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer w.m.leader.Store(reign)
-		_, err = forward(w.ctx(), w.m, &dfsv1.GetAttrRequest{Ref: path("/f"), Caller: &dfsv1.Caller{}}, func(l *leader, ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.AttrReply, error) {
-			reply, err := l.getAttr(ctx, r)
-			w.m.leader.Store(&leader{})
-			return reply, err
-		})
+		_, err = forward(w.ctx(), w.m, &dfsv1.GetAttrRequest{Ref: path("/f"), Caller: &dfsv1.Caller{}},
+			func(l *leader, ctx context.Context, r *dfsv1.GetAttrRequest) (*dfsv1.AttrReply, error) {
+				reply, err := l.getAttr(ctx, r)
+				w.m.leader.Store(&leader{})
+				return reply, err
+			})
 		wantErr(t, "stat across reigns", err, dfserr.ErrUnavailable)
 
 		w.m.leader.Store(reign)
 		away := w.server(ids(c)[2])
 		away.setBroken(dfserr.Errorf(dfserr.ErrUnavailable, "broken by the test"))
-		w.complain(c, away.id, away.id, false) // the lease waits until it has fenced its replica
+		w.reportFailure(c, away.id, away.id, false) // the lease waits until it has fenced its replica
 		asked := make(chan error)
 		go func() {
 			_, err := s[ids(c)[0]-1].acquire(c.GetChunk())
@@ -89,7 +90,10 @@ func TestNamespaceCalls(t *testing.T) {
 		if err != nil || link.GetAttr().GetNlink() != 2 {
 			t.Fatalf("link: %v %v", link, err)
 		}
-		moved, err := w.client.Rename(w.ctx(), &dfsv1.RenameRequest{Header: w.header(), OldParent: path("/d"), OldName: []byte("f"), NewParent: path("/"), NewName: []byte("g")})
+		moved, err := w.client.Rename(w.ctx(), &dfsv1.RenameRequest{
+			Header: w.header(), OldParent: path("/d"),
+			OldName: []byte("f"), NewParent: path("/"), NewName: []byte("g"),
+		})
 		if err != nil || moved.GetAttr().GetInode() != f.GetAttr().GetInode() {
 			t.Fatalf("rename: %v %v", moved, err)
 		}
@@ -98,7 +102,8 @@ func TestNamespaceCalls(t *testing.T) {
 		if err != nil || set.GetAttr().GetMode() != 0o100600 {
 			t.Fatalf("setattr: %v %v", set, err)
 		}
-		if _, err := w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{Header: w.header(), Ref: path("/g"), Name: []byte("user.a"), Value: []byte("v")}); err != nil {
+		if _, err := w.client.SetXattr(w.ctx(),
+			&dfsv1.SetXattrRequest{Header: w.header(), Ref: path("/g"), Name: []byte("user.a"), Value: []byte("v")}); err != nil {
 			t.Fatal(err)
 		}
 		x, err := w.client.GetXattr(w.ctx(), &dfsv1.GetXattrRequest{Caller: &dfsv1.Caller{}, Ref: path("/g"), Name: []byte("user.a")})
@@ -200,7 +205,8 @@ func TestLimits(t *testing.T) {
 				t.Fatalf("truncate to %d was accepted", length)
 			}
 		}
-		_, err := w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{Header: w.header(), Ref: path("/f"), Name: []byte("user.a"), Value: make([]byte, dfs.XattrValueMax+1)})
+		_, err := w.client.SetXattr(w.ctx(),
+			&dfsv1.SetXattrRequest{Header: w.header(), Ref: path("/f"), Name: []byte("user.a"), Value: make([]byte, dfs.XattrValueMax+1)})
 		wantErr(t, "large attribute", err, dfserr.ErrTooBig)
 		_, err = w.client.WriteInline(w.ctx(), &dfsv1.WriteInlineRequest{Header: w.header(), Inode: f, Data: []byte("x"), Offset: -1})
 		wantErr(t, "negative offset", err, dfserr.ErrInvalid)
@@ -497,7 +503,7 @@ func TestFullDisk(t *testing.T) {
 		if err := w.remove("f"); err != nil {
 			t.Fatalf("remove on a full disk: %v", err)
 		}
-		free.Store(1 << 20) // now even a deletion might be written to a page that the disk has no room for
+		free.Store(1 << 20) // now even a deletion might need a page that the disk has no space for
 		time.Sleep(time.Millisecond)
 		err = w.remove("f2")
 		wantErr(t, "remove on a disk without any room", err, dfserr.ErrNoSpace)
@@ -535,8 +541,9 @@ func TestWrongCluster(t *testing.T) {
 			_, err = stream.Recv()
 			return err
 		}
-		w.mkdir("d") // without anything the cluster would count as founded by mistake
-		wantErr(t, "server of another cluster", hello(&dfsv1.HeartbeatRequest{Server: 9, Incarnation: 1, Addr: "stranger:1", ClusterId: 4711}), dfserr.ErrWrongCluster)
+		w.mkdir("d") // an empty cluster would count as created by mistake
+		wantErr(t, "server of another cluster",
+			hello(&dfsv1.HeartbeatRequest{Server: 9, Incarnation: 1, Addr: "stranger:1", ClusterId: 4711}), dfserr.ErrWrongCluster)
 		wantErr(t, "server without an id", hello(&dfsv1.HeartbeatRequest{Incarnation: 1, Addr: "stranger:1"}), dfserr.ErrInvalid)
 		wantErr(t, "server without an address", hello(&dfsv1.HeartbeatRequest{Server: 9, Incarnation: 1}), dfserr.ErrInvalid)
 		w.addServers(1)
@@ -568,7 +575,8 @@ func TestFoundedByMistake(t *testing.T) {
 		}
 		wantErr(t, "the chunkserver", err, dfserr.ErrWrongCluster)
 		<-w.m.Failed()
-		if err := w.m.Err(); err == nil || !strings.Contains(err.Error(), "dfs admin restore") || !strings.Contains(err.Error(), "disk not mounted") || strings.Contains(err.Error(), "empty the") {
+		if err := w.m.Err(); err == nil || !strings.Contains(err.Error(), "dfs admin restore") ||
+			!strings.Contains(err.Error(), "disk not mounted") || strings.Contains(err.Error(), "empty the") {
 			t.Fatalf("the master goes on, or its advice is dangerous: %v", err)
 		}
 	})

@@ -16,8 +16,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// complain reports a failure and returns the configuration to use next.
-func (w *world) complain(c *dfsv1.ChunkConfig, server, reporter uint64, corrupt bool) *dfsv1.ChunkConfig {
+// reportFailure reports a failure and returns the configuration to use next.
+func (w *world) reportFailure(c *dfsv1.ChunkConfig, server, reporter uint64, corrupt bool) *dfsv1.ChunkConfig {
 	w.t.Helper()
 	r, err := w.client.ReportFailure(w.ctx(), &dfsv1.ReportFailureRequest{
 		Chunk: c.GetChunk(), Version: c.GetVersion(), Server: server, Reporter: reporter, Reason: "test", Corrupt: corrupt,
@@ -91,8 +91,8 @@ func TestLeaseGoesToThePrimary(t *testing.T) {
 	})
 }
 
-// TestFirstLease: only the first lease on a chunk of this reign comes with the word that nobody has
-// written to it.
+// TestFirstLease: only the first lease on a chunk that was created in this term says that the chunk
+// is unwritten.
 func TestFirstLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -126,7 +126,7 @@ func TestFenceWaitsForTheServingLease(t *testing.T) {
 		_, c := w.newChunk("f", 5)
 		victim := w.server(ids(c)[2])
 		w.net.Pause(victim.host)
-		now := w.complain(c, victim.id, ids(c)[0], false)
+		now := w.reportFailure(c, victim.id, ids(c)[0], false)
 		if len(now.GetReplicas()) != 2 || now.GetVersion() <= c.GetVersion() {
 			t.Fatalf("configuration after the report: %v", now)
 		}
@@ -143,15 +143,15 @@ func TestFenceWaitsForTheServingLease(t *testing.T) {
 	})
 }
 
-// TestNoRoomToGrow lets a chunk down to one replica: who wants to write to it waits for another, or
-// is told that the servers are full.
-func TestNoRoomToGrow(t *testing.T) {
+// TestNoSpaceToGrow reduces a chunk to one replica. A writer waits for another replica, or learns
+// that the servers are full.
+func TestNoSpaceToGrow(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		servers := w.addServers(3)
 		w.noCopies()
 		f, c := w.newChunk("f", 5)
-		c = w.complain(c, ids(c)[2], ids(c)[0], false)
-		if c = w.complain(c, ids(c)[1], ids(c)[0], false); len(c.GetReplicas()) != 1 {
+		c = w.reportFailure(c, ids(c)[2], ids(c)[0], false)
+		if c = w.reportFailure(c, ids(c)[1], ids(c)[0], false); len(c.GetReplicas()) != 1 {
 			t.Fatalf("configuration after two reports: %v", c)
 		}
 		if now := w.config(f, 0); now.GetVersion() != c.GetVersion() {
@@ -163,7 +163,7 @@ func TestNoRoomToGrow(t *testing.T) {
 			s.diskFree = free
 		}
 		write := func() error {
-			time.Sleep(2 * time.Second) // servers tell of their disks each second
+			time.Sleep(2 * time.Second) // servers report their disk usage each second
 			_, err := w.client.GetChunks(w.ctx(), &dfsv1.GetChunksRequest{Inode: f, Count: 1, ForWrite: true, Session: w.session})
 			return err
 		}
@@ -185,7 +185,7 @@ func TestNoRoomToGrow(t *testing.T) {
 			t.Fatalf("with room on one of them again: %v", err)
 		}
 
-		// Room for a chunk, but not for this one.
+		// Space for a chunk, but not for this one.
 		one.mu.Lock()
 		one.diskFree, one.copyReason = dfs.MinChunkSize*3/2, dfserr.Reason(dfserr.ErrNoSpace)
 		tried := one.copies
@@ -207,7 +207,7 @@ func TestNoRoomToGrow(t *testing.T) {
 	})
 }
 
-// TestFenceByOrder excludes a server that is well: it is told, and the lease is granted at once.
+// TestFenceByOrder excludes a healthy server: it is notified, and the lease is granted immediately.
 func TestFenceByOrder(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -215,7 +215,7 @@ func TestFenceByOrder(t *testing.T) {
 		_, c := w.newChunk("f", 5)
 		victim := w.server(ids(c)[2])
 		began := time.Now()
-		now := w.complain(c, victim.id, ids(c)[0], false)
+		now := w.reportFailure(c, victim.id, ids(c)[0], false)
 		if _, err := w.server(ids(now)[0]).acquire(c.GetChunk()); err != nil {
 			t.Fatalf("lease: %v", err)
 		}
@@ -232,19 +232,19 @@ func TestFenceByOrder(t *testing.T) {
 	})
 }
 
-// TestFenceWithheld excludes a server that sends heartbeats and cannot be told: it gets no serving
-// lease until the one it had is over, and then serves again.
+// TestFenceWithheld excludes a server that sends heartbeats but cannot be called. It gets no new
+// serving lease until its current one has expired, and then serves again.
 func TestFenceWithheld(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
-		time.Sleep(6 * time.Second) // leases of a leader before this one are over
+		time.Sleep(6 * time.Second) // the previous leader's leases have expired
 		w.noCopies()
 		_, c := w.newChunk("f", 5)
 		victim := w.server(ids(c)[2])
 		victim.mu.Lock()
 		victim.failCalls = dfserr.Errorf(dfserr.ErrDiskFailed, "test")
 		victim.mu.Unlock()
-		now := w.complain(c, victim.id, ids(c)[0], false)
+		now := w.reportFailure(c, victim.id, ids(c)[0], false)
 		began := time.Now()
 		if _, err := w.server(ids(now)[0]).acquire(c.GetChunk()); err != nil {
 			t.Fatalf("lease: %v", err)
@@ -259,20 +259,20 @@ func TestFenceWithheld(t *testing.T) {
 	})
 }
 
-// TestFenceRefusedConnection kills the primary: only if a refused connection is believed does it
-// shorten the wait. By default it is not, for the servers of these tests are on other hosts.
+// TestFenceRefusedConnection kills the primary. A refused connection shortens the wait only if the
+// master trusts it. By default it does not, because the servers of these tests are on other hosts.
 func TestFenceRefusedConnection(t *testing.T) {
 	for _, fence := range []string{"auto", "process", "lease"} {
 		t.Run(fence, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *world) {
 				w.addServers(4)
-				time.Sleep(6 * time.Second) // leases of a leader before this one are over
+				time.Sleep(6 * time.Second) // the previous leader's leases have expired
 				_, c := w.newChunk("f", 5)
 				w.server(ids(c)[0]).kill()
 				began := time.Now()
 				var now *dfsv1.ChunkConfig
 				w.eventually("new configuration", 10*time.Second, func() bool {
-					now = w.complain(c, ids(c)[0], 0, false)
+					now = w.reportFailure(c, ids(c)[0], 0, false)
 					return now.GetVersion() > c.GetVersion()
 				})
 				if _, err := w.server(ids(now)[0]).acquire(c.GetChunk()); err != nil {
@@ -290,26 +290,26 @@ func TestFenceRefusedConnection(t *testing.T) {
 	}
 }
 
-func TestComplaints(t *testing.T) {
+func TestFailureReports(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
 		w.noCopies()
 		_, c := w.newChunk("f", 5)
 		p := ids(c)
-		if now := w.complain(c, 0, p[1], false); now.GetVersion() != c.GetVersion() || len(now.GetReplicas()) != 3 {
+		if now := w.reportFailure(c, 0, p[1], false); now.GetVersion() != c.GetVersion() || len(now.GetReplicas()) != 3 {
 			t.Fatalf("a look-up changed something: %v", now)
 		}
-		if now := w.complain(c, p[1], 0, false); now.GetVersion() != c.GetVersion() {
+		if now := w.reportFailure(c, p[1], 0, false); now.GetVersion() != c.GetVersion() {
 			t.Fatal("a client's word cost a secondary its place")
 		}
-		if now := w.complain(c, p[0], 0, false); now.GetVersion() != c.GetVersion() {
+		if now := w.reportFailure(c, p[0], 0, false); now.GetVersion() != c.GetVersion() {
 			t.Fatal("a client's first word cost a healthy primary its place")
 		}
-		if now := w.complain(c, p[0], p[2], false); now.GetVersion() != c.GetVersion() {
+		if now := w.reportFailure(c, p[0], p[2], false); now.GetVersion() != c.GetVersion() {
 			t.Fatal("a secondary's first word cost a healthy primary its place")
 		}
 		now := c
-		for begun := time.Now(); time.Since(begun) < 10*time.Second; now = w.complain(c, p[0], 0, false) {
+		for begun := time.Now(); time.Since(begun) < 10*time.Second; now = w.reportFailure(c, p[0], 0, false) {
 			if now.GetVersion() != c.GetVersion() {
 				t.Fatalf("clients were believed after %v", time.Since(begun))
 			}
@@ -318,7 +318,7 @@ func TestComplaints(t *testing.T) {
 		if now.GetVersion() == c.GetVersion() || ids(now)[0] == p[0] || len(ids(now)) != 2 {
 			t.Fatalf("a complaint repeated for long was not believed: %v", now)
 		}
-		if again := w.complain(c, p[1], p[0], false); again.GetVersion() != now.GetVersion() {
+		if again := w.reportFailure(c, p[1], p[0], false); again.GetVersion() != now.GetVersion() {
 			t.Fatal("a report about an old configuration changed the new one")
 		}
 		_, err := w.client.ReportFailure(w.ctx(), &dfsv1.ReportFailureRequest{Chunk: 4711, Server: 1})
@@ -326,10 +326,10 @@ func TestComplaints(t *testing.T) {
 	})
 }
 
-// TestSaidToBeCorrupt: a reader whose memory is bad, or that means harm, says of every replica that
-// it is corrupt. Each is verified by its own server, once in a while, and nothing else happens. Of
-// a replica that is corrupt indeed the same word is enough.
-func TestSaidToBeCorrupt(t *testing.T) {
+// TestReportedCorrupt: a faulty or malicious reader reports every replica as corrupt. Each server
+// verifies its replica, at a limited rate, and nothing else happens. For a replica that really is
+// corrupt, the same report is enough.
+func TestReportedCorrupt(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
 		stop := w.keepAlive(w.session)
@@ -341,7 +341,7 @@ func TestSaidToBeCorrupt(t *testing.T) {
 		w.eventually("first walk", 5*time.Second, w.healed)
 		for range 30 {
 			for _, id := range ids(c) {
-				if now := w.complain(c, id, 0, true); now.GetVersion() != c.GetVersion() {
+				if now := w.reportFailure(c, id, 0, true); now.GetVersion() != c.GetVersion() {
 					t.Fatalf("a reader's word cost server %d its place", id)
 				}
 			}
@@ -361,7 +361,7 @@ func TestSaidToBeCorrupt(t *testing.T) {
 		}
 		for _, s := range w.servers {
 			if !slices.Contains(ids(c), s.id) {
-				w.complain(c, s.id, 0, true)
+				w.reportFailure(c, s.id, 0, true)
 				time.Sleep(time.Second)
 				if len(s.verified) != 0 {
 					t.Fatal("a server was made to verify a replica that the chunk does not have")
@@ -373,14 +373,15 @@ func TestSaidToBeCorrupt(t *testing.T) {
 		bad.mu.Lock()
 		bad.rotten = map[uint64]bool{c.GetChunk(): true}
 		bad.mu.Unlock()
-		w.complain(c, bad.id, 0, true)
+		w.reportFailure(c, bad.id, 0, true)
 		w.eventually("removal of the corrupt replica", 10*time.Second, func() bool { return w.config(ino, 0).GetVersion() > c.GetVersion() })
 		w.eventually("healing", 30*time.Second, w.healed)
 		w.checkReplicas(w.config(ino, 0), 3, 5)
 	})
 }
 
-// TestWhoIsCutOff: a primary accuses a live secondary. Others decide which of the two goes.
+// TestWhoIsCutOff: a primary reports a live secondary. Other servers decide which of the two is
+// excluded.
 func TestWhoIsCutOff(t *testing.T) {
 	suite.Long(t)
 	for _, x := range []struct {
@@ -421,10 +422,10 @@ func TestWhoIsCutOff(t *testing.T) {
 				if x.accuser != 0 {
 					accused = chain[0]
 				}
-				now := w.complain(c, accused, chain[x.accuser], false)
+				now := w.reportFailure(c, accused, chain[x.accuser], false)
 				for end := time.Now().Add(5 * time.Second); x.accuser != 0 && now.GetVersion() == c.GetVersion() && time.Now().Before(end); {
 					time.Sleep(500 * time.Millisecond)
-					now = w.complain(c, accused, chain[x.accuser], false)
+					now = w.reportFailure(c, accused, chain[x.accuser], false)
 				}
 				want := slices.DeleteFunc(slices.Clone(ids(c)), func(id uint64) bool { return id == chain[x.goes] })
 				if !slices.Equal(ids(now), want) {
@@ -438,8 +439,8 @@ func TestWhoIsCutOff(t *testing.T) {
 	}
 }
 
-// TestCutOffPrimaryStaysWhenItIsTheLast: the replica that it accuses has only just joined, and need
-// not have everything.
+// TestCutOffPrimaryStaysWhenItIsTheLast: the replica that it reports has only just joined, and may
+// be incomplete.
 func TestCutOffPrimaryStaysWhenItIsTheLast(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -447,13 +448,13 @@ func TestCutOffPrimaryStaysWhenItIsTheLast(t *testing.T) {
 		ino, c := w.newChunk("f", 5)
 		primary := w.server(ids(c)[0])
 		for _, id := range ids(c)[1:] {
-			w.complain(w.config(ino, 0), id, primary.id, false)
+			w.reportFailure(w.config(ino, 0), id, primary.id, false)
 		}
 		if alone := w.config(ino, 0); len(ids(alone)) != 1 {
 			t.Fatalf("replicas: %v", ids(alone))
 		}
 		primary.mu.Lock()
-		primary.cutOff, primary.failCalls = true, dfserr.Errorf(dfserr.ErrUnavailable, "refused by the test") // nothing is brought into step
+		primary.cutOff, primary.failCalls = true, dfserr.Errorf(dfserr.ErrUnavailable, "refused by the test") // no replica catches up
 		primary.mu.Unlock()
 		for _, s := range w.servers {
 			s.mu.Lock()
@@ -462,16 +463,15 @@ func TestCutOffPrimaryStaysWhenItIsTheLast(t *testing.T) {
 		}
 		w.eventually("copies join", 2*time.Minute, func() bool { return len(ids(w.config(ino, 0))) == 3 })
 		joined := w.config(ino, 0)
-		now := w.complain(joined, ids(joined)[1], primary.id, false)
+		now := w.reportFailure(joined, ids(joined)[1], primary.id, false)
 		if !slices.Equal(ids(now), []uint64{primary.id, ids(joined)[2]}) {
 			t.Fatalf("configuration %v after %v", ids(now), ids(joined))
 		}
 	})
 }
 
-// TestUnreachablePrimary cuts the primary off from the master and the clients, without killing it.
-// TestAllCorrupt: a corrupt replica is given up only when one that stays is whole; when none is,
-// all are mended where they are.
+// TestAllCorrupt: a corrupt replica is dropped only if a whole one remains. If none is whole, all
+// are repaired in place.
 func TestAllCorrupt(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(4)
@@ -488,7 +488,7 @@ func TestAllCorrupt(t *testing.T) {
 			s.rotten = map[uint64]bool{c.GetChunk(): true}
 			s.mu.Unlock()
 		}
-		w.complain(c, ids(c)[1], 0, true) // of the others nobody knows yet
+		w.reportFailure(c, ids(c)[1], 0, true) // the state of the others is not known yet
 		w.eventually("what is corrupt is found", 10*time.Second, func() bool { return !w.healed() })
 		w.eventually("mending", 30*time.Second, w.healed)
 		if now := w.config(ino, 0); now.GetVersion() != c.GetVersion() {
@@ -502,6 +502,8 @@ func TestAllCorrupt(t *testing.T) {
 	})
 }
 
+// TestUnreachablePrimary partitions the primary from the master and the clients, without killing
+// it.
 func TestUnreachablePrimary(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -511,7 +513,7 @@ func TestUnreachablePrimary(t *testing.T) {
 		began := time.Now()
 		var now *dfsv1.ChunkConfig
 		w.eventually("new configuration", 20*time.Second, func() bool {
-			now = w.complain(c, primary.id, 0, false)
+			now = w.reportFailure(c, primary.id, 0, false)
 			return now.GetVersion() > c.GetVersion()
 		})
 		if d := time.Since(began); d > 5*time.Second {
@@ -530,20 +532,20 @@ func TestLastReplicaStays(t *testing.T) {
 			w.server(id).kill()
 		}
 		time.Sleep(2 * time.Second)
-		now := w.complain(c, ids(c)[1], ids(c)[0], false)
+		now := w.reportFailure(c, ids(c)[1], ids(c)[0], false)
 		if len(ids(now)) != 1 || ids(now)[0] != ids(c)[0] {
 			t.Fatalf("configuration: %v", now)
 		}
 		for _, corrupt := range []bool{false, true} {
-			if last := w.complain(now, ids(c)[0], ids(c)[0], corrupt); last.GetVersion() != now.GetVersion() {
+			if last := w.reportFailure(now, ids(c)[0], ids(c)[0], corrupt); last.GetVersion() != now.GetVersion() {
 				t.Fatalf("the last replica was excluded: %v", last)
 			}
 		}
 	})
 }
 
-// TestComplaintsCoalesce reports one failure many times at once.
-func TestComplaintsCoalesce(t *testing.T) {
+// TestFailureReportsCoalesce reports one failure many times at once.
+func TestFailureReportsCoalesce(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		w.noCopies()
@@ -551,7 +553,7 @@ func TestComplaintsCoalesce(t *testing.T) {
 		var wg sync.WaitGroup
 		versions := make([]uint64, 20)
 		for i := range versions {
-			wg.Go(func() { versions[i] = w.complain(c, ids(c)[1], ids(c)[0], false).GetVersion() })
+			wg.Go(func() { versions[i] = w.reportFailure(c, ids(c)[1], ids(c)[0], false).GetVersion() })
 		}
 		wg.Wait()
 		for _, v := range versions {
@@ -594,7 +596,7 @@ func TestExactLength(t *testing.T) {
 		if n := w.mustStat("/f").GetLength(); n != dfs.MinChunkSize+7 {
 			t.Fatalf("length %d with two chunks", n)
 		}
-		// Settled by the close of the only writer: from now on nobody is asked.
+		// The only writer's close finalizes the tail, so no chunkserver is asked from now on.
 		if err := w.commit(ino, next.GetChunk(), dfs.MinChunkSize+7, true); err != nil {
 			t.Fatal(err)
 		}
@@ -618,7 +620,7 @@ func (s *fakeServer) statCount() int {
 	return s.stats
 }
 
-// TestClosingWithOtherWriters: only the last writer's close settles the tail.
+// TestClosingWithOtherWriters: only the last writer's close finalizes the tail.
 func TestClosingWithOtherWriters(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -654,7 +656,7 @@ func TestWriterDies(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		ino, c := w.newChunk("f", 4321)
-		w.open() // the old session is renewed no more
+		w.open() // the old session is no longer renewed
 		stop := w.keepAlive(w.session)
 		defer stop()
 		time.Sleep(50 * time.Second)
@@ -689,7 +691,7 @@ func TestLengthWithDeadPrimary(t *testing.T) {
 		if dfserr.ClassOf(err) != dfserr.Backoff {
 			t.Fatalf("%v is not of the kind that clients retry", err)
 		}
-		// A listing goes on, and says that this length is a lower bound; so does a stat that allows
+		// A listing succeeds, and marks this length as a lower bound. So does a stat that allows
 		// it.
 		begun := time.Now()
 		list, err := w.client.ReadDir(w.ctx(), &dfsv1.ReadDirRequest{Caller: &dfsv1.Caller{}, Ref: path("/")})
@@ -700,7 +702,7 @@ func TestLengthWithDeadPrimary(t *testing.T) {
 		if err != nil || !reply.GetAttr().GetLengthIsBound() || reply.GetAttr().GetLength() > 99 {
 			t.Fatalf("stat that is content with a lower bound: %v, %v", reply, err)
 		}
-		if took := time.Since(begun); took > 3*boundPatience {
+		if took := time.Since(begun); took > 3*exactLengthTimeout {
 			t.Fatalf("they took %v", took)
 		}
 	})
@@ -758,9 +760,9 @@ func TestTruncate(t *testing.T) {
 	})
 }
 
-// TestTruncateIsAtomic has a server not confirm that it has given up a chunk which was cut off: it
-// may serve the old bytes until its serving lease is over, and nobody may learn of the new length
-// before, be it that the caller has gone.
+// TestTruncateIsAtomic has a server not confirm that it has dropped a truncated chunk. It may serve
+// the old bytes until its serving lease expires, and no client may learn the new length before
+// then, even if the caller has gone.
 func TestTruncateIsAtomic(t *testing.T) {
 	cut := map[string]func(ctx context.Context, w *world, ino uint64) error{
 		"truncate": func(ctx context.Context, w *world, ino uint64) error {
@@ -768,7 +770,10 @@ func TestTruncateIsAtomic(t *testing.T) {
 			return err
 		},
 		"create": func(ctx context.Context, w *world, _ uint64) error {
-			_, err := w.client.Create(ctx, &dfsv1.CreateRequest{Header: w.header(), Parent: path("/"), Name: []byte("f"), Mode: 0o100644, Truncate: true, Data: make([]byte, 10)})
+			_, err := w.client.Create(ctx, &dfsv1.CreateRequest{
+				Header: w.header(), Parent: path("/"),
+				Name: []byte("f"), Mode: 0o100644, Truncate: true, Data: make([]byte, 10),
+			})
 			return err
 		},
 	}
@@ -801,7 +806,8 @@ func TestTruncateIsAtomic(t *testing.T) {
 						t.Fatal(err)
 					}
 					if served := w.m.cfg.ServingLease / 2; time.Since(begun) < served || attr.GetAttr().GetLength() > dfs.MinChunkSize {
-						t.Fatalf("after %v the length is said to be %d, and server %d may serve more for at least %v", time.Since(begun), attr.GetAttr().GetLength(), ids(c1)[2], served)
+						t.Fatalf("after %v the length is said to be %d, and server %d may serve more for at least %v",
+							time.Since(begun), attr.GetAttr().GetLength(), ids(c1)[2], served)
 					}
 					if !leaves {
 						if err := <-done; err != nil {
@@ -814,9 +820,9 @@ func TestTruncateIsAtomic(t *testing.T) {
 	}
 }
 
-// TestTruncateAcrossRestart has the master die while a truncation waits for a server that is cut
-// off, and may serve the old bytes until its serving lease is over: the next master tells nobody of
-// the new length before.
+// TestTruncateAcrossRestart kills the master while a truncation waits for a partitioned server,
+// which may serve the old bytes until its serving lease expires. The next master must not reveal
+// the new length before then.
 func TestTruncateAcrossRestart(t *testing.T) {
 	for name, length := range map[string]int64{"a chunk goes": dfs.MinChunkSize, "a chunk is cut": dfs.MinChunkSize + 100} {
 		t.Run(name, func(t *testing.T) {
@@ -830,7 +836,7 @@ func TestTruncateAcrossRestart(t *testing.T) {
 				}
 				primary, deaf := w.server(ids(c1)[0]), w.server(ids(c1)[2])
 				primary.mu.Lock()
-				primary.inert = map[uint64]int{c1.GetChunk(): 1000} // it does not make the cut
+				primary.inert = map[uint64]int{c1.GetChunk(): 1000} // it does not apply the truncation
 				primary.mu.Unlock()
 				w.net.Cut("master", deaf.host)
 				ctx, cancel := context.WithCancel(w.ctx())
@@ -856,7 +862,7 @@ func TestTruncateAcrossRestart(t *testing.T) {
 	}
 }
 
-// TestTruncateBeforeRestart: a truncation that was over does not concern the next master.
+// TestTruncateBeforeRestart: a finished truncation does not delay the next master.
 func TestTruncateBeforeRestart(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -867,7 +873,7 @@ func TestTruncateBeforeRestart(t *testing.T) {
 		if _, err := w.client.Truncate(w.ctx(), &dfsv1.TruncateRequest{Header: w.header(), Ref: inode(ino), Length: 100}); err != nil {
 			t.Fatal(err)
 		}
-		w.mkdir("d") // tells the state of it
+		w.mkdir("d") // this command records that it has finished
 		w.restart(true)
 		begun := time.Now()
 		if w.mustStat("/f"); time.Since(begun) > time.Second {
@@ -876,9 +882,9 @@ func TestTruncateBeforeRestart(t *testing.T) {
 	})
 }
 
-// TestTruncatePendingCut sends the request again after the cut could not be made: the repeat
+// TestTruncatePending resends the request after the truncation could not be applied. The retry
 // completes it.
-func TestTruncatePendingCut(t *testing.T) {
+func TestTruncatePending(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		stop := w.keepAlive(w.session)
@@ -920,9 +926,8 @@ func TestTruncatePendingCut(t *testing.T) {
 	})
 }
 
-// TestTruncateFails: a cut that cannot be made leaves old bytes with servers that go on serving.
-// Nobody learns the new length while others may still read them, because they know the chunk from
-// before.
+// TestTruncateFails: a failed truncation leaves the old bytes on servers that keep serving. No
+// client learns the new length while others may still read those bytes through cached locations.
 func TestTruncateFails(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -1001,8 +1006,9 @@ func TestTruncateByName(t *testing.T) {
 	})
 }
 
-// The last chunk may be empty, because who made it has not written yet or never will, and what was
-// written last be far before it. It counts, also when the writers are gone.
+// The last chunk may be empty, because the client that created it has not written yet or has died,
+// and the last written byte may be far before it. That byte counts, even after the writers are
+// gone.
 func TestLengthFarBeforeTheEnd(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -1014,7 +1020,7 @@ func TestLengthFarBeforeTheEnd(t *testing.T) {
 			t.Errorf("the file is %d bytes long, want %d", a.GetLength(), want)
 		}
 		w.restart(true) // the next master does not know which chunks are in use
-		w.open()        // the session that wrote is renewed no more
+		w.open()        // the writing session is no longer renewed
 		w.eventually("the tail is settled", 3*time.Minute, func() bool { return !w.mustStat("/f").GetTailOpen() })
 		if a := w.mustStat("/f"); a.GetLength() != want {
 			t.Errorf("the file is %d bytes long for good, want %d", a.GetLength(), want)
@@ -1022,9 +1028,9 @@ func TestLengthFarBeforeTheEnd(t *testing.T) {
 	})
 }
 
-// TestSettleBesideUnreachableFiles: files whose chunkserver is away or does not answer do not keep
-// the tails of others from being settled, nor their own next writers waiting for long.
-func TestSettleBesideUnreachableFiles(t *testing.T) {
+// TestFinalizeBesideUnreachableFiles: files whose chunkserver is away or unresponsive neither block
+// the finalizing of other tails nor delay their own next writers for long.
+func TestFinalizeBesideUnreachableFiles(t *testing.T) {
 	for name, c := range map[string]struct {
 		cut   func(w *world, yes bool)
 		files int
@@ -1036,12 +1042,12 @@ func TestSettleBesideUnreachableFiles(t *testing.T) {
 			} else {
 				w.net.Heal("master", w.server(1).host)
 			}
-		}, 3 * settleParallel, time.Second},
+		}, 3 * finalizeParallel, time.Second},
 		"stuck": {func(w *world, yes bool) {
 			w.server(1).mu.Lock()
 			defer w.server(1).mu.Unlock()
 			w.server(1).stuck = yes
-		}, settleParallel / 2, settlePatience + time.Second},
+		}, finalizeParallel / 2, finalizeTimeout + time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *world) {
@@ -1069,11 +1075,11 @@ func TestSettleBesideUnreachableFiles(t *testing.T) {
 				for _, ino := range far {
 					w.closeFile(ino, true)
 				}
-				time.Sleep(2 * settleEvery) // they are being tried
+				time.Sleep(2 * finalizeEvery) // they are being tried
 				w.closeFile(near, true)
 				begun := time.Now()
 				w.eventually("the tail is settled", time.Minute, func() bool { return !w.mustStat("/near").GetTailOpen() })
-				if took := time.Since(begun); took > 3*settleEvery {
+				if took := time.Since(begun); took > 3*finalizeEvery {
 					t.Errorf("settling the tail of a file that can be reached took %v", took)
 				}
 				begun = time.Now()
@@ -1087,8 +1093,8 @@ func TestSettleBesideUnreachableFiles(t *testing.T) {
 	}
 }
 
-// A new master does not know which chunks have data that is not on stable storage until their
-// primaries have told. Until then it names all that may.
+// A new master does not know which chunks have unsynced data until their primaries have reported.
+// Until then it lists all that might.
 func TestUnsyncedAfterRestart(t *testing.T) {
 	suite.Long(t)
 	for _, returns := range []bool{true, false} {
@@ -1153,12 +1159,12 @@ func TestUnsyncedAfterRestart(t *testing.T) {
 	}
 }
 
-// TestTruncationWhileATailIsSettled: the length that is recorded for a file that nobody writes any
-// more is not one from before it was cut.
-func TestTruncationWhileATailIsSettled(t *testing.T) {
+// TestTruncationWhileATailIsFinalized: the finalized length is never one from before a truncation.
+func TestTruncationWhileATailIsFinalized(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
-		// After a restart, settling waits for the former leader's serving leases: that is the time to cut.
+		// After a restart, finalizing waits for the former leader's serving leases. Truncate during
+		// that wait.
 		if _, err := w.client.CloseSession(w.ctx(), &dfsv1.CloseSessionRequest{Session: w.session}); err != nil {
 			t.Fatal(err)
 		}
@@ -1175,7 +1181,7 @@ func TestTruncationWhileATailIsSettled(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.eventually("the tail is being settled", 2*settleEvery, func() bool {
+		w.eventually("the tail is being settled", 2*finalizeEvery, func() bool {
 			l.sessions.mu.Lock()
 			defer l.sessions.mu.Unlock()
 			return l.sessions.closing[dfs.InodeID(ino)] != nil
@@ -1190,9 +1196,9 @@ func TestTruncationWhileATailIsSettled(t *testing.T) {
 	})
 }
 
-// TestNoTailIsSettledDuringATruncation: until that is over the last chunk may have what is to be
-// cut off.
-func TestNoTailIsSettledDuringATruncation(t *testing.T) {
+// TestNoTailIsFinalizedDuringATruncation: until the truncation ends, the last chunk may still have
+// the truncated bytes.
+func TestNoTailIsFinalizedDuringATruncation(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
 		ino, c := w.newChunk("f", 5000)
@@ -1208,7 +1214,7 @@ func TestNoTailIsSettledDuringATruncation(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.closeFile(ino, true)
-		time.Sleep(2*settleEvery + settlePatience)
+		time.Sleep(2*finalizeEvery + finalizeTimeout)
 		if !w.mustStat("/f").GetTailOpen() {
 			t.Error("the tail was settled meanwhile")
 		}

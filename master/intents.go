@@ -18,24 +18,24 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Intents (docs/adr/0044-intents.md). What a session has changed behind it tells within
-// milliseconds (names.go). Before a file's close returns it leaves the changes here, which costs no
-// commit; should it end before it has told them, they are made in its place. So they are before it
-// loses what it needs for them: a right on a directory, or the session. That each is made once the
-// state machine sees to, by their numbers.
+// Intents (docs/adr/0044-intents.md). A session commits its write-back changes within milliseconds
+// (dir_delegation.go). Before a file's close returns, the session logs them here as intents, which
+// needs no Raft commit. The leader commits the intents itself before the session ends or loses a
+// directory delegation that they need. The state machine uses their numbers to apply each change
+// only once.
 
 const (
 	// intentsFile is in the data directory.
 	intentsFile = "intents"
-	// intentsPatience is after how long they are made although nothing has happened to the session.
-	// A loss of power takes those that are younger.
-	intentsPatience = 500 * time.Millisecond
-	// contentPatience is the same for the bytes of a file, which only masters of earlier releases
-	// have stored as intents. Their client keeps sending them to the chunk while it lives.
-	contentPatience = time.Minute
+	// intentsTimeout is the age at which the leader commits intents even though their session is
+	// alive. A power loss drops younger ones.
+	intentsTimeout = 500 * time.Millisecond
+	// contentTimeout is the same for file data, which only masters of earlier releases stored as
+	// intents. While the client lives, it keeps sending the data to the chunk itself.
+	contentTimeout = time.Minute
 )
 
-// openIntents finds what sessions have left with an earlier process.
+// openIntents opens the intent log, which may hold intents from before a restart.
 func (m *Master) openIntents() error {
 	disk, err := m.logFS()
 	if err == nil {
@@ -44,18 +44,18 @@ func (m *Master) openIntents() error {
 	return err
 }
 
-// leaveIntents keeps what a session is about to tell, if that would be accepted now.
-func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*dfsv1.ChangeNamesReply, error) {
+// logIntents logs the changes that a session is about to commit, if they would be accepted now.
+func (l *leader) logIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*dfsv1.ChangeNamesReply, error) {
 	session := dfs.SessionID(r.GetHeader().GetSession())
 	if err := checkChanges(r); err != nil {
 		return nil, err
 	}
-	if err := l.room(); err != nil {
+	if err := l.checkSpace(); err != nil {
 		return nil, err
 	}
 	if len(r.GetContents()) > 0 {
-		// Clients of earlier releases offer the bytes of files that need a chunk. The master cannot
-		// promise that a chunkserver will have space for them. After this refusal the client waits
+		// Clients of earlier releases offer the data of files that need a chunk. The master cannot
+		// guarantee that a chunkserver will have space for it. After this error the client waits
 		// for the replicas; after ErrInvalid it would send no intents at all.
 		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "the master keeps no file data on its way to a chunk")
 	}
@@ -73,11 +73,11 @@ func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*
 			return nil, err
 		}
 	}
-	// As the intents are added, so that who ends the session or a right from there on finds them.
-	// One that came later would be refused when it is made, and the client, which may tell of the
-	// changes only after that, would take them for made.
+	// The check runs atomically with adding the intents, so that whatever ends the session or a
+	// delegation afterwards finds them. An intent added later would be rejected at commit, while
+	// the client, which may send the changes only after that, would believe them committed.
 	check := func() error {
-		if l.shared.Load() && !planted.Bug("intents are taken beside other masters") { // the client waits for the commit
+		if l.multiMaster.Load() && !planted.Bug("intents are taken beside other masters") { // the client then waits for the commit
 			return dfserr.Errorf(dfserr.ErrInvalid, "there are several masters, and intents are with one")
 		}
 		if !l.sessions.alive(session) {
@@ -86,7 +86,7 @@ func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*
 		for _, b := range r.GetRights() {
 			n, err := l.inode(dfs.InodeID(b.GetInode()))
 			if b.GetUntold() && errors.Is(err, dfserr.ErrStaleInode) && own(dfs.InodeID(b.GetInode())) {
-				continue // it is made by then, as the right on its parent stands
+				continue // it will exist by then, because the delegation on its parent is valid
 			}
 			if err != nil || n.BehindBy != session || uint64(n.BehindAt) != b.GetNumber() {
 				return dfserr.Errorf(dfserr.ErrBehindLost, "directory %d", b.GetInode())
@@ -108,33 +108,33 @@ func (l *leader) leaveIntents(_ context.Context, r *dfsv1.ChangeNamesRequest) (*
 	return &dfsv1.ChangeNamesReply{}, nil
 }
 
-// makeIntents makes what a session has left and not told, and gives files what they should hold by
-// now: it is about to lose what it needs for that. It can leave no more until open is called.
-func (l *leader) makeIntents(ctx context.Context, session dfs.SessionID) (open func(), err error) {
-	list, open := l.intents.Close(session)
-	err = l.makeChanges(ctx, list)
-	for _, in := range list { // now that the files are there
+// commitIntents commits the pending changes and file data of a session that is about to end or lose
+// a delegation. The session can log no more intents until the caller calls reopen.
+func (l *leader) commitIntents(ctx context.Context, session dfs.SessionID) (reopen func(), err error) {
+	list, reopen := l.intents.Close(session)
+	err = l.commitChanges(ctx, list)
+	for _, in := range list { // now that the files exist
 		if in.Inode == 0 || err != nil {
 			continue
 		}
-		if err = l.giveContent(ctx, in); err == nil {
+		if err = l.commitContent(ctx, in); err == nil {
 			l.intents.Landed(session, in.Inode)
 		}
 	}
 	if err != nil {
-		open()
+		reopen()
 		return nil, err
 	}
-	return open, nil
+	return reopen, nil
 }
 
-// makeChanges makes those of a session's intents that are changes of names.
-func (l *leader) makeChanges(ctx context.Context, list []intents.Intent) error {
+// commitChanges commits the namespace changes among a session's intents.
+func (l *leader) commitChanges(ctx context.Context, list []intents.Intent) error {
 	for _, in := range list {
 		if in.Inode != 0 {
 			continue
 		}
-		if err := l.makeIntent(ctx, in); err != nil {
+		if err := l.commitIntent(ctx, in); err != nil {
 			return err
 		}
 		l.intents.Told(in.Session, in.Number)
@@ -142,8 +142,8 @@ func (l *leader) makeChanges(ctx context.Context, list []intents.Intent) error {
 	return nil
 }
 
-// awaited reports whether a file still waits for its first bytes.
-func (l *leader) awaited(id dfs.InodeID) (n namespace.Inode, ok bool, err error) {
+// awaitsContent reports whether a file still waits for its first bytes.
+func (l *leader) awaitsContent(id dfs.InodeID) (n namespace.Inode, ok bool, err error) {
 	n, err = l.inode(id)
 	if errors.Is(err, dfserr.ErrStaleInode) {
 		return n, false, nil
@@ -151,11 +151,11 @@ func (l *leader) awaited(id dfs.InodeID) (n namespace.Inode, ok bool, err error)
 	return n, n.Awaits && n.Length == 0, err
 }
 
-// giveContent sees to it that a file holds what a session has left for it, unless the bytes have
-// arrived, or something else has become of them.
-func (l *leader) giveContent(ctx context.Context, in intents.Intent) error {
+// commitContent gives a file the data of an intent, unless the data has arrived or the file has
+// changed otherwise.
+func (l *leader) commitContent(ctx context.Context, in intents.Intent) error {
 	for {
-		n, ok, err := l.awaited(in.Inode)
+		n, ok, err := l.awaitsContent(in.Inode)
 		if err != nil || !ok || n.Chunks > 1 {
 			return err
 		}
@@ -178,19 +178,19 @@ func (l *leader) giveContent(ctx context.Context, in intents.Intent) error {
 				Inode: uint64(in.Inode), Data: in.Data, Chunk: uint64(chunk), Version: uint64(version),
 			}}}
 		})
-		l.endCuts(d, err != nil)
+		l.endTruncations(d, err != nil)
 		if err != nil && !isGone(err) {
 			return err
 		}
 	}
 }
 
-func (l *leader) makeIntent(ctx context.Context, in intents.Intent) error {
+func (l *leader) commitIntent(ctx context.Context, in intents.Intent) error {
 	r := &dfsv1.ChangeNamesRequest{}
 	if err := proto.Unmarshal(in.Data, r); err != nil {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "intents of session %d: %v", in.Session, err)
 	}
-	for _, c := range r.GetChanges() { // what only the session could go on with is left out
+	for _, c := range r.GetChanges() { // drop the parts that only a live session could use
 		if c := c.GetCreate(); c != nil {
 			c.Open, c.Handle, c.WantChunk = false, 0, false
 		}
@@ -201,22 +201,23 @@ func (l *leader) makeIntent(ctx context.Context, in intents.Intent) error {
 	}
 	r.Header = nil
 	res, err := l.propose(ctx, &dfsv1.Command{Header: &dfsv1.MutationHeader{Session: uint64(in.Session)}, Op: &dfsv1.Command_ChangeNames{ChangeNames: r}})
-	if res == nil || errors.Is(err, dfserr.ErrNamesHeld) { // later, perhaps
+	if res == nil || errors.Is(err, dfserr.ErrNamesHeld) { // the caller may retry later
 		return err
 	}
-	l.made(l.sessions.memberOf(in.Session), r, res)
+	l.auditIntents(l.sessions.memberOf(in.Session), r, res)
 	const lost = "changes of names came to nothing that a client had made and not told"
 	if refused := res.GetRefused(); err != nil {
 		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(r.GetChanges()), "error", err)
-	} else if len(refused) > 0 { // the audit log has each one
+	} else if len(refused) > 0 { // the audit log lists each one
 		kind, inode, name := nameOf(r.GetChanges()[refused[0].GetAt()])
-		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(refused), "first", kind, "inode", inode, "name", name, "error", refused[0].GetErrorText())
+		l.log.Warn(lost, "session", uint64(in.Session), "changes", len(refused),
+			"first", kind, "inode", inode, "name", name, "error", refused[0].GetErrorText())
 	}
 	return nil
 }
 
-// nameOf says which change of names it is, and nothing of what the file holds: logs go where files
-// may not.
+// nameOf describes a change for the log. It omits the file's content, because logs are less
+// protected than files.
 func nameOf(c *dfsv1.NameChange) (kind string, inode uint64, name string) {
 	inode = c.GetInode()
 	var b []byte
@@ -237,9 +238,10 @@ func nameOf(c *dfsv1.NameChange) (kind string, inode uint64, name string) {
 	return kind, inode, fmt.Sprintf("%q", b)
 }
 
-// intentsLoop makes what sessions are slow to tell, and forgets what has arrived.
+// intentsLoop commits the intents that sessions are slow to commit, and drops those whose data has
+// arrived.
 func (l *leader) intentsLoop(ctx context.Context) {
-	tick := time.NewTicker(intentsPatience / 2)
+	tick := time.NewTicker(intentsTimeout / 2)
 	defer tick.Stop()
 	for {
 		select {
@@ -247,19 +249,19 @@ func (l *leader) intentsLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for _, session := range l.intents.Older(time.Now().Add(-intentsPatience)) {
-			list, open := l.intents.Close(session)
-			if err := l.makeChanges(ctx, list); err != nil && ctx.Err() == nil {
+		for _, session := range l.intents.Older(time.Now().Add(-intentsTimeout)) {
+			list, reopen := l.intents.Close(session)
+			if err := l.commitChanges(ctx, list); err != nil && ctx.Err() == nil {
 				l.log.Warn("changes that a client has made and not told are not made yet", "session", uint64(session), "error", err)
 			}
-			open()
+			reopen()
 			for _, in := range list {
 				if in.Inode == 0 {
 					continue
 				}
-				_, ok, err := l.awaited(in.Inode)
-				if ok && time.Since(in.At) > contentPatience {
-					ok, err = false, l.giveContent(ctx, in)
+				_, ok, err := l.awaitsContent(in.Inode)
+				if ok && time.Since(in.At) > contentTimeout {
+					ok, err = false, l.commitContent(ctx, in)
 				}
 				if err == nil && !ok {
 					l.intents.Landed(session, in.Inode)

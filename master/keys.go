@@ -17,20 +17,20 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What keys allow (docs/adr/0054-gateway.md). A gateway checks the secret once, and then names the
-// key in each request: the master holds that request to the key's record.
+// Enforcement of keys (docs/adr/0054-gateway.md). A gateway verifies the secret once, and then
+// names the key in each request. The master applies the limits in the key's record to that request.
 
-// key is a key, token or code that counts.
+// key is a valid key, token or code.
 type key struct {
 	id string
 	*dfsv1.KeyRecord
 	may auth.Users
 }
 
-// named returns the id by which people know a key: for a token, that of the key that it stands for.
+// named returns the id that users know: for a token, that of the key that it stands for.
 func (k key) named() string { return cmp.Or(k.GetOf(), k.id) }
 
-// uids returns the users for whom a key asks.
+// uids returns the users for which a key may act.
 func (k key) uids() auth.Range {
 	if k.GetProxy() {
 		return auth.Range{First: k.may.First, Last: k.may.Last}
@@ -41,17 +41,18 @@ func (k key) uids() auth.Range {
 func (k key) info(nowNs int64) *dfsv1.KeyInfo {
 	return &dfsv1.KeyInfo{
 		Id: k.id, Kind: k.GetKind(), Uid: k.GetUid(), Gid: k.GetGid(), Path: []byte(k.may.Path), ReadOnly: k.may.ReadOnly, Name: k.GetName(),
-		MadeNs: k.GetMadeNs(), EndsNs: k.GetEndsNs(), LeftMs: (k.GetEndsNs() - nowNs) / 1e6, Maker: k.GetMaker(), Of: k.GetOf(), Users: k.GetUsers(), Proxy: k.GetProxy(),
+		MadeNs: k.GetMadeNs(), EndsNs: k.GetEndsNs(), LeftMs: (k.GetEndsNs() - nowNs) / 1e6,
+		Maker: k.GetMaker(), Of: k.GetOf(), Users: k.GetUsers(), Proxy: k.GetProxy(),
 	}
 }
 
-// liveKey returns the key with an id, or why it does not count.
+// liveKey returns the key with an id, or the reason why it is not valid.
 func (l *leader) liveKey(v *fsm.View, id string) (k key, why string, err error) {
 	record, err := v.Key(id)
 	if err == nil {
 		why, err = v.KeyEnded(record, l.clock.now().UnixNano())
 	}
-	if why == "" && record.GetMaker() == "" && l.gate != nil && !l.cfg.Insecure {
+	if why == "" && record.GetMaker() == "" && l.authority != nil && !l.cfg.Insecure {
 		why = "it was made without a certificate, and the cluster takes one now"
 	}
 	if err != nil || why != "" {
@@ -61,9 +62,9 @@ func (l *leader) liveKey(v *fsm.View, id string) (k key, why string, err error) 
 	return key{id, record, may}, "", err
 }
 
-// shownKey returns the key whose secret a gateway shows, or a sentence for the one who has shown
-// it. Without the secret nobody learns whether a key exists.
-func (l *leader) shownKey(ctx context.Context, v *fsm.View, id, secret string) (k key, refusal string, err error) {
+// verifyKey returns the key whose secret a gateway presents, or a refusal for the gateway's user.
+// The refusal does not reveal whether a key exists unless the secret is right.
+func (l *leader) verifyKey(ctx context.Context, v *fsm.View, id, secret string) (k key, refusal string, err error) {
 	if err := isGateway(ctx); err != nil {
 		return key{}, "", err
 	}
@@ -75,27 +76,28 @@ func (l *leader) shownKey(ctx context.Context, v *fsm.View, id, secret string) (
 	if err != nil || why != "" {
 		return key{}, "the key does not count: " + why, err
 	}
-	return k, beyondGateway(mayOf(ctx), k), nil
+	return k, gatewayRefusal(peerUsers(ctx), k), nil
 }
 
 // isGateway returns an error unless the caller may check keys.
 func isGateway(ctx context.Context) error {
-	if v := visitor(ctx); v != nil && !v.Plain && !v.Users.Gateway {
-		return dfserr.Errorf(dfserr.ErrNoAccess, "%s %s is no gateway: that takes a login with a token from 'dfs admin token client NAME --gateway'", v.Identity.Role, v.Identity.ID)
+	if v := peerOf(ctx); v != nil && !v.Plain && !v.Users.Gateway {
+		return dfserr.Errorf(dfserr.ErrNoAccess,
+			"%s %s is no gateway: that takes a login with a token from 'dfs admin token client NAME --gateway'", v.Identity.Role, v.Identity.ID)
 	}
 	return nil
 }
 
-// mayOf returns for whom the sender of a call may ask, and for what.
-func mayOf(ctx context.Context) auth.Users {
-	if v := visitor(ctx); v != nil {
+// peerUsers returns the users for which the sender of a call may act, and its limits.
+func peerUsers(ctx context.Context) auth.Users {
+	if v := peerOf(ctx); v != nil {
 		return v.Users
 	}
 	return auth.Users{}
 }
 
-// beyondGateway says why a gateway cannot ask by a key; "": it can.
-func beyondGateway(gateway auth.Users, k key) string {
+// gatewayRefusal returns why a gateway cannot use a key, or "" if it can.
+func gatewayRefusal(gateway auth.Users, k key) string {
 	uids := k.uids()
 	if nearest := min(max(gateway.First, uids.First), uids.Last); !gateway.Has(nearest) {
 		return fmt.Sprintf("this gateway may not ask for user %d: see 'dfs admin members'", nearest)
@@ -106,18 +108,18 @@ func beyondGateway(gateway auth.Users, k key) string {
 	return ""
 }
 
-// holdToKeys has a request that names a key count as the key's user, and stay within its limits.
-// The request says which of a proxy key's users that is. The limits of the gateway come on top.
-func (l *leader) holdToKeys(ctx context.Context, req any) (err error) {
+// applyKeyLimits maps a request that names a key to the key's user, and enforces the key's limits.
+// For a proxy key, the request names the user. The gateway's own limits apply in addition.
+func (l *leader) applyKeyLimits(ctx context.Context, req any) (err error) {
 	claim.Callers(req, func(c *dfsv1.Caller) {
 		if c.GetKey() != "" && err == nil {
-			err = l.holdToKey(ctx, req, c)
+			err = l.applyKeyLimit(ctx, req, c)
 		}
 	})
 	return err
 }
 
-func (l *leader) holdToKey(ctx context.Context, req any, c *dfsv1.Caller) error {
+func (l *leader) applyKeyLimit(ctx context.Context, req any, c *dfsv1.Caller) error {
 	if err := cmp.Or(isGateway(ctx), l.knowsKeys()); err != nil {
 		return err
 	}
@@ -134,14 +136,14 @@ func (l *leader) holdToKey(ctx context.Context, req any, c *dfsv1.Caller) error 
 		return err
 	}
 	if err == nil && why == "" {
-		why = beyondGateway(mayOf(ctx), k)
+		why = gatewayRefusal(peerUsers(ctx), k)
 	}
 	if err != nil || why != "" {
 		return cmp.Or(err, dfserr.Errorf(dfserr.ErrNoAccess, "key %.40s does not count: %s", c.GetKey(), why))
 	}
 	if !k.GetProxy() {
 		c.Uid = k.GetUid()
-	} else if !k.may.Has(c.GetUid()) || !mayOf(ctx).Has(c.GetUid()) {
+	} else if !k.may.Has(c.GetUid()) || !peerUsers(ctx).Has(c.GetUid()) {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "key %s does not ask for user %d at this gateway", k.named(), c.GetUid())
 	}
 	c.Key, c.Capabilities = k.named(), nil
@@ -152,8 +154,8 @@ func (l *leader) holdToKey(ctx context.Context, req any, c *dfsv1.Caller) error 
 	return refuseChange("key "+k.named(), req)
 }
 
-// closes reports whether a request is a part of closing a file, which a gateway must be able to do
-// when the key has ended.
+// closes reports whether a request is part of closing a file, which a gateway must be able to do
+// even after the key has expired.
 func closes(req any) bool {
 	switch r := req.(type) {
 	case *dfsv1.CommitLengthRequest:
@@ -164,7 +166,7 @@ func closes(req any) bool {
 	return false
 }
 
-// keysLoop forgets the keys that have ended, of users who make no further ones.
+// keysLoop deletes expired keys, which would otherwise stay until their user creates another key.
 func (l *leader) keysLoop(ctx context.Context) {
 	tick := time.NewTicker(time.Hour)
 	defer tick.Stop()
@@ -195,7 +197,7 @@ func (l *leader) forgetEndedKeys(ctx context.Context) error {
 	return err
 }
 
-// knowsKeys returns ErrUnsupported unless all masters do.
+// knowsKeys returns ErrUnsupported unless all masters support keys.
 func (l *leader) knowsKeys() error {
 	if l.level < fsm.LevelGateway {
 		return dfserr.Errorf(dfserr.ErrUnsupported, "not all masters know keys: upgrade them")

@@ -16,10 +16,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What administrators ask of the masters as a group.
+// Calls with which administrators manage the group of masters.
 
 func (s masterService) ListMasters(ctx context.Context, r *dfsv1.ListMastersRequest) (*dfsv1.ListMastersReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).listMasters)
+	return forwardDirect(ctx, s.Master, r, (*leader).listMasters)
 }
 
 func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (*dfsv1.ListMastersReply, error) {
@@ -45,7 +45,10 @@ func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 			reply.Removed++
 			continue
 		}
-		one := &dfsv1.ListMastersReply_Master{Id: id, Name: r.GetName(), Addr: r.GetAddr(), Software: r.GetSoftware(), Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[masterID(id)], Only: r.GetOnly()}
+		one := &dfsv1.ListMastersReply_Master{
+			Id: id, Name: r.GetName(), Addr: r.GetAddr(), Software: r.GetSoftware(),
+			Behind: last, SilentMs: -1, Full: r.GetFull(), Differs: differ[masterID(id)], Only: r.GetOnly(),
+		}
 		one.StateIndex, one.StateHash = r.GetSummed(), r.GetSum()
 		for _, m := range all {
 			if m.ID != masterID(id) {
@@ -56,7 +59,7 @@ func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 				one.Addr = atHost(one.GetAddr(), rpc.CalledAt(ctx))
 				one.Full = l.space.Check() != nil
 				if len(all) > 1 {
-					one.Only = l.oneMaster.callers()
+					one.Only = l.legacy.callers()
 				}
 			}
 			if !m.Heard.IsZero() {
@@ -69,10 +72,10 @@ func (l *leader) listMasters(ctx context.Context, _ *dfsv1.ListMastersRequest) (
 }
 
 func (s masterService) RemoveMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest) (*dfsv1.RemoveMasterReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).removeMaster)
+	return forwardDirect(ctx, s.Master, r, (*leader).removeMaster)
 }
 
-// findMaster finds the one that is meant by name, id or address.
+// findMaster finds a master by name, id or address.
 func (l *leader) findMaster(ctx context.Context, name string) (found *dfsv1.ListMastersReply_Master, refusal string, err error) {
 	list, err := l.listMasters(ctx, nil)
 	if err != nil {
@@ -95,10 +98,11 @@ func (l *leader) findMaster(ctx context.Context, name string) (found *dfsv1.List
 	return nil, fmt.Sprintf("%d masters are %q: name one by its id ('dfs admin masters' lists them)", n, name), nil
 }
 
-// isCalled reports whether a person may mean a master by a name.
+// isCalled reports whether name is a master's id, host name, address or host.
 func isCalled(m *dfsv1.ListMastersReply_Master, name string) bool {
 	host, _, err := net.SplitHostPort(m.GetAddr())
-	return strings.EqualFold(name, masterID(m.GetId())) || name == m.GetName() || name == m.GetAddr() || err == nil && host != "" && strings.Trim(name, "[]") == host
+	return strings.EqualFold(name, masterID(m.GetId())) || name == m.GetName() ||
+		name == m.GetAddr() || err == nil && host != "" && strings.Trim(name, "[]") == host
 }
 
 func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest) (*dfsv1.RemoveMasterReply, error) {
@@ -115,7 +119,7 @@ func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 		return &dfsv1.RemoveMasterReply{Refusal: "it leads. Hand the lead over first: 'dfs admin masters lead OTHER'"}, nil
 	}
 	id, spare := masterID(m.GetId()), ""
-	left, answer := 0, 0 // voters that would be left, and those of them that answer
+	left, answer := 0, 0 // remaining voters, and how many of them respond
 	for _, other := range l.node.Members() {
 		switch {
 		case other.ID == id:
@@ -135,7 +139,7 @@ func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 		return &dfsv1.RemoveMasterReply{Refusal: "no master without a vote is up to date, which could take its place. " +
 			"Have one join ('dfs admin token master'), and wait until 'dfs admin masters' shows it so"}, nil
 	}
-	ctx, release := l.lasting(ctx)
+	ctx, release := l.termContext(ctx)
 	defer release()
 	if err = l.dismiss(ctx, id); err == nil && left == 2 && spare != "" {
 		err = l.node.GiveVote(ctx, spare)
@@ -144,11 +148,11 @@ func (l *leader) removeMaster(ctx context.Context, r *dfsv1.RemoveMasterRequest)
 }
 
 func (s masterService) HandOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1.HandOverReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).handOver)
+	return forwardDirect(ctx, s.Master, r, (*leader).handOver)
 }
 
 // handOver transfers the leadership. The only voter of a group first gives the target a vote, and
-// loses its own to the next leader's settleVotes.
+// then loses its own in the next leader's adjustVoters.
 func (l *leader) handOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1.HandOverReply, error) {
 	unlock, err := l.lockGroup(ctx)
 	if err != nil {
@@ -166,9 +170,9 @@ func (l *leader) handOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1
 			return &dfsv1.HandOverReply{Refusal: refusal}, err
 		}
 	}
-	l.oneMaster.give(true)
+	l.legacy.setHandedOver(true)
 	err = l.node.HandOver(ctx, id)
-	l.oneMaster.give(err == nil || !l.node.IsLeader())
+	l.legacy.setHandedOver(err == nil || !l.node.IsLeader())
 	if errors.Is(err, dfserr.ErrBusy) {
 		return &dfsv1.HandOverReply{Refusal: dfserr.Words(err) + ". The leader stays the same; see 'dfs admin masters'"}, nil
 	}
@@ -176,7 +180,7 @@ func (l *leader) handOver(ctx context.Context, r *dfsv1.HandOverRequest) (*dfsv1
 }
 
 // prepareSuccessor returns why a master cannot become the leader, or gives it the vote that it
-// needs. The group is locked.
+// needs. The caller holds the group lock.
 func (l *leader) prepareSuccessor(ctx context.Context, id string) (refusal string, err error) {
 	var successor raftlog.Member
 	voters := 0

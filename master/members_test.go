@@ -21,9 +21,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestMembers: who has joined renews its certificate after the master has started anew; without the
-// CA's key no master starts, neither in its directory nor in one that a backup was put into, and
-// none listens meanwhile.
+// TestMembers: a member renews its certificate after the master has restarted. Without the CA's key
+// a master neither starts nor listens, in its own directory or in a restored one.
 func TestMembers(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
 	start := func(cfg Config) (*Master, error) {
@@ -42,7 +41,8 @@ func TestMembers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (membersService{Master: m}).Join(t.Context(), &dfsv1.JoinRequest{Secret: token.Secret[:], Role: string(auth.Admin), PublicKey: []byte("?")}); !errors.Is(err, dfserr.ErrInvalid) {
+	if _, err := (membersService{Master: m}).Join(t.Context(),
+		&dfsv1.JoinRequest{Secret: token.Secret[:], Role: string(auth.Admin), PublicKey: []byte("?")}); !errors.Is(err, dfserr.ErrInvalid) {
 		t.Errorf("with a key that is none: %v", err)
 	}
 	ann, err := join.Join(t.Context(), nil, []string{m.Addr()}, token, "")
@@ -54,7 +54,14 @@ func TestMembers(t *testing.T) {
 		name  string
 		life  time.Duration
 		joins int
-	}{{auth.Master, "m", time.Hour, 1}, {auth.Client, "Ann!", time.Hour, 1}, {auth.Client, "ann", 0, 1}, {auth.Client, "ann", time.Hour, 0}, {auth.Client, "ann", time.Hour, 2}, {auth.Chunkserver, "c1", time.Hour, 1}} {
+	}{
+		{auth.Master, "m", time.Hour, 1},
+		{auth.Client, "Ann!", time.Hour, 1},
+		{auth.Client, "ann", 0, 1},
+		{auth.Client, "ann", time.Hour, 0},
+		{auth.Client, "ann", time.Hour, 2},
+		{auth.Chunkserver, "c1", time.Hour, 1},
+	} {
 		if _, err := m.MakeToken(t.Context(), TokenOptions{Role: c.role, Name: c.name, Life: c.life, Joins: c.joins}); !errors.Is(err, dfserr.ErrInvalid) {
 			t.Errorf("a token for %+v: %v", c, err)
 		}
@@ -101,8 +108,8 @@ func TestMembers(t *testing.T) {
 	}
 }
 
-// TestRestoreAdmits: while a master that is being restored waits for chunkservers, they can renew
-// certificates, speak for themselves only, and who was expelled stays out.
+// TestRestoreAdmits: while a restoring master waits for chunkservers, they can renew certificates
+// and act only in their own names, and expelled members stay out.
 func TestRestoreAdmits(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
 	m, err := New(cfg)
@@ -180,8 +187,8 @@ func TestRestoreAdmits(t *testing.T) {
 	}
 }
 
-// TestUsersOfMachines: a machine gets certificates for users on whose behalf it may ask, each for
-// himself and for a day, and these give no others.
+// TestUsersOfMachines: a machine gets one-day certificates for the single users for which it may
+// act, and these cannot obtain others.
 func TestUsersOfMachines(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t)}
 	m, err := New(cfg)
@@ -259,19 +266,20 @@ func TestUsersOfMachines(t *testing.T) {
 // TestNoCertificates: a cluster without an authority says what it is.
 func TestNoCertificates(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
-		if _, err := w.m.MakeToken(t.Context(), TokenOptions{Role: auth.Client, Name: "ws1", Life: time.Hour, Joins: 1}); !errors.Is(err, dfserr.ErrUnsupported) || !strings.Contains(err.Error(), "dfs init") {
+		if _, err := w.m.MakeToken(t.Context(), TokenOptions{Role: auth.Client, Name: "ws1", Life: time.Hour, Joins: 1}); !errors.Is(err, dfserr.ErrUnsupported) ||
+			!strings.Contains(err.Error(), "dfs init") {
 			t.Errorf("%v", err)
 		}
 	})
 }
 
-// gated is a master with certificates.
-type gated struct {
+// secureWorld is a master with certificates.
+type secureWorld struct {
 	*Master
 	t *testing.T
 }
 
-func newGated(t *testing.T) *gated {
+func newSecureWorld(t *testing.T) *secureWorld {
 	t.Helper()
 	cfg := Config{
 		Dir: filepath.Join(t.TempDir(), "m"), Listen: "127.0.0.1:0", KeyDir: t.TempDir(), Ballast: -1, MinFree: 1 << 20, Logger: testLogger(t),
@@ -284,11 +292,11 @@ func newGated(t *testing.T) *gated {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = m.Close() })
-	return &gated{m, t}
+	return &secureWorld{m, t}
 }
 
 // token makes one for a member.
-func (g *gated) token(role auth.Role, name string, users auth.Users) auth.Token {
+func (g *secureWorld) token(role auth.Role, name string, users auth.Users) auth.Token {
 	g.t.Helper()
 	token, err := g.MakeToken(g.t.Context(), TokenOptions{Role: role, Name: name, Life: time.Hour, Joins: 1, Users: users})
 	if err != nil {
@@ -297,11 +305,11 @@ func (g *gated) token(role auth.Role, name string, users auth.Users) auth.Token 
 	return token
 }
 
-func (g *gated) enter(token auth.Token) (*join.Membership, error) {
+func (g *secureWorld) enter(token auth.Token) (*join.Membership, error) {
 	return join.Join(g.t.Context(), nil, []string{g.Addr()}, token, "")
 }
 
-func (g *gated) member(role auth.Role, name string, users auth.Users) *join.Membership {
+func (g *secureWorld) member(role auth.Role, name string, users auth.Users) *join.Membership {
 	g.t.Helper()
 	m, err := g.enter(g.token(role, name, users))
 	if err != nil {
@@ -311,7 +319,7 @@ func (g *gated) member(role auth.Role, name string, users auth.Users) *join.Memb
 }
 
 // renew gets a certificate for users, with that of a member.
-func (g *gated) renew(as *join.Membership, users string) (*join.Membership, error) {
+func (g *secureWorld) renew(as *join.Membership, users string) (*join.Membership, error) {
 	g.t.Helper()
 	key, public, err := auth.NewKey()
 	if err != nil {
@@ -332,7 +340,7 @@ func (g *gated) renew(as *join.Membership, users string) (*join.Membership, erro
 }
 
 // master returns the service as a member sees it.
-func (g *gated) master(as *join.Membership) dfsv1.MasterClient {
+func (g *secureWorld) master(as *join.Membership) dfsv1.MasterClient {
 	g.t.Helper()
 	pool := rpc.NewPool(nil, as.Dial())
 	g.t.Cleanup(pool.Close)
@@ -343,10 +351,11 @@ func (g *gated) master(as *join.Membership) dfsv1.MasterClient {
 	return dfsv1.NewMasterClient(cc)
 }
 
-// TestUserAsksTheMachineAgain: a machine's user has access for a day, and then asks the machine
-// again, which may not know him any more. (RenewRequest.users: "only the caller can get another".)
+// TestUserAsksTheMachineAgain: a machine's user has access for a day, and must then ask the machine
+// again, which may no longer know the user. (RenewRequest.users: "only the caller can get
+// another".)
 func TestUserAsksTheMachineAgain(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	machine := g.member(auth.Client, "ws1", auth.AllButRoot())
 	ann, err := g.renew(machine, "1000:1000,27")
 	if err != nil {
@@ -355,7 +364,7 @@ func TestUserAsksTheMachineAgain(t *testing.T) {
 	if again, err := g.renew(ann, "1000:1000,27"); err == nil {
 		t.Errorf("%s gets himself another certificate, until %v, and so on for ever", ann.Holder.Identity(), again.Holder.Ends())
 	}
-	// A machine for one user has the same identity as he.
+	// A machine for one user has the same identity as that user.
 	if machine, err = g.renew(g.member(auth.Client, "ws2", auth.Users{First: 1000, Last: 1000, Groups: []uint32{1000}}), ""); err != nil {
 		t.Fatal(err)
 	}
@@ -367,10 +376,10 @@ func TestUserAsksTheMachineAgain(t *testing.T) {
 	}
 }
 
-// TestEndedAccess: a certificate of a client that ended long ago, as on the disk of a laptop that
-// was given away, lets nobody in. A chunkserver comes back however long it was away: it has data.
+// TestEndedAccess: a client certificate that expired long ago, as on a discarded laptop, grants no
+// access. A chunkserver can return however long it was away, because it holds data.
 func TestEndedAccess(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	token, err := g.MakeToken(t.Context(), TokenOptions{Role: auth.Chunkserver, Life: time.Hour, Joins: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -386,20 +395,21 @@ func TestEndedAccess(t *testing.T) {
 		renews  bool
 	}{{laptop, 85, true}, {laptop, 95, false}, {server, 730, true}} {
 		made := time.Now().AddDate(0, 0, -c.daysAgo).Add(-certificateLife)
-		old, err := g.gate.ca.Admit(c.who.Holder.Identity(), made, certificateLife)
+		old, err := g.authority.ca.Admit(c.who.Holder.Identity(), made, certificateLife)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := g.renew(&join.Membership{Holder: old}, ""); (err == nil) != c.renews || err != nil && !strings.Contains(err.Error(), "dfs admin token client laptop") {
+		if _, err := g.renew(&join.Membership{Holder: old}, ""); (err == nil) != c.renews ||
+			err != nil && !strings.Contains(err.Error(), "dfs admin token client laptop") {
 			t.Errorf("%s, %d days after its end: %v", old.Identity(), c.daysAgo, err)
 		}
 	}
 }
 
-// TestExpelledWithUsers: when an administrator is expelled whose mount has let users in, they are
-// out as well.
+// TestExpelledWithUsers: expelling an administrator also expels the users that its mount has
+// admitted.
 func TestExpelledWithUsers(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	boss, other := g.member(auth.Admin, "boss", auth.Users{}), g.member(auth.Admin, "other", auth.Users{})
 	client := g.member(auth.Client, "ws1", auth.AllButRoot())
 	for _, machine := range []*join.Membership{client, boss} {
@@ -414,7 +424,8 @@ func TestExpelledWithUsers(t *testing.T) {
 		if _, err := g.master(machine).StatFs(t.Context(), &dfsv1.StatFsRequest{}); !errors.Is(err, dfserr.ErrNoAccess) {
 			t.Errorf("%s %s after it was expelled: %v", who.Role, who.ID, err)
 		}
-		if _, err := g.master(ann).GetAttr(t.Context(), &dfsv1.GetAttrRequest{Caller: &dfsv1.Caller{Uid: 1000}, Ref: &dfsv1.Ref{}}); !errors.Is(err, dfserr.ErrNoAccess) {
+		if _, err := g.master(ann).GetAttr(t.Context(),
+			&dfsv1.GetAttrRequest{Caller: &dfsv1.Caller{Uid: 1000}, Ref: &dfsv1.Ref{}}); !errors.Is(err, dfserr.ErrNoAccess) {
 			t.Errorf("a user of %s %s after that was expelled: %v", who.Role, who.ID, err)
 		}
 		if _, err := g.renew(ann, "1000:1000"); !errors.Is(err, dfserr.ErrNoAccess) {
@@ -423,10 +434,10 @@ func TestExpelledWithUsers(t *testing.T) {
 	}
 }
 
-// TestNamesOfTwoRoles: users whom an administrator's mount has let in are not turned away because a
-// client has the same name as that.
+// TestNamesOfTwoRoles: users that an administrator's mount has admitted are not rejected because a
+// client has the administrator's name.
 func TestNamesOfTwoRoles(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	boss := g.member(auth.Admin, "host1", auth.Users{})
 	ann, err := g.renew(boss, "1000:1000")
 	if err != nil {
@@ -440,14 +451,15 @@ func TestNamesOfTwoRoles(t *testing.T) {
 	}
 }
 
-// TestExpelledStaysOut: a token that was made for a member before it was expelled, and has not been
-// used, lets nobody in.
+// TestExpelledStaysOut: an unused token that was created for a member before its expulsion is
+// invalid.
 func TestExpelledStaysOut(t *testing.T) {
 	suite.Long(t)
-	g := newGated(t)
+	g := newSecureWorld(t)
 	g.member(auth.Client, "ws1", auth.AllButRoot())
 	spare := g.token(auth.Client, "ws1", auth.AllButRoot())
-	if _, err := g.master(g.member(auth.Admin, "boss", auth.Users{})).Expel(t.Context(), &dfsv1.ExpelRequest{Role: string(auth.Client), Name: "ws1"}); err != nil {
+	if _, err := g.master(g.member(auth.Admin, "boss", auth.Users{})).Expel(t.Context(),
+		&dfsv1.ExpelRequest{Role: string(auth.Client), Name: "ws1"}); err != nil {
 		t.Fatal(err)
 	}
 	if m, err := g.enter(spare); err == nil {
@@ -455,12 +467,12 @@ func TestExpelledStaysOut(t *testing.T) {
 	}
 }
 
-// TestExpelledAdministratorsTokens: what an administrator has made to let people in ends with his
-// access.
+// TestExpelledAdministratorsTokens: an administrator's tokens end with its access.
 func TestExpelledAdministratorsTokens(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	eve, boss := g.member(auth.Admin, "eve", auth.Users{}), g.member(auth.Admin, "boss", auth.Users{})
-	made, err := g.master(eve).MakeToken(t.Context(), &dfsv1.MakeTokenRequest{Role: string(auth.Admin), Name: "backdoor", LifeMs: maxTokenLife.Milliseconds(), Joins: 1})
+	made, err := g.master(eve).MakeToken(t.Context(),
+		&dfsv1.MakeTokenRequest{Role: string(auth.Admin), Name: "backdoor", LifeMs: maxTokenLife.Milliseconds(), Joins: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -476,13 +488,14 @@ func TestExpelledAdministratorsTokens(t *testing.T) {
 	}
 }
 
-// TestWhoseToken: members note whose token let them in, and a token can be taken back.
+// TestWhoseToken: a member's record names the creator of its token, and a token can be revoked.
 func TestWhoseToken(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	eve, boss := g.member(auth.Admin, "eve", auth.Users{}), g.master(g.member(auth.Admin, "boss", auth.Users{}))
 	var tokens []auth.Token
 	for _, name := range []string{"ws1", "ws2"} {
-		made, err := g.master(eve).MakeToken(t.Context(), &dfsv1.MakeTokenRequest{Role: string(auth.Client), Name: name, LifeMs: time.Hour.Milliseconds(), Joins: 1})
+		made, err := g.master(eve).MakeToken(t.Context(),
+			&dfsv1.MakeTokenRequest{Role: string(auth.Client), Name: name, LifeMs: time.Hour.Milliseconds(), Joins: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -527,9 +540,9 @@ func TestWhoseToken(t *testing.T) {
 	}
 }
 
-// TestMonitor: a token makes a member that sees figures, and no file.
+// TestMonitor: a monitor can read metrics, but no file.
 func TestMonitor(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	m := g.master(g.member(auth.Monitor, "nagios", auth.Users{}))
 	if _, err := m.ClusterReport(t.Context(), &dfsv1.ClusterReportRequest{}); err != nil {
 		t.Error(err)
@@ -539,10 +552,10 @@ func TestMonitor(t *testing.T) {
 	}
 }
 
-// TestManyGroups: a machine's user is let in with all of his groups, where a directory of users has
-// grown for years, and with more than dfs can take he reads how many those are.
+// TestManyGroups: a machine's user is admitted with all groups, even with as many as a user
+// directory accumulates over years. Above the limit, the error gives the number.
 func TestManyGroups(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	in := func(groups uint32) auth.Users {
 		u := auth.Users{First: 1000, Last: 1000}
 		for i := range groups {
@@ -561,21 +574,23 @@ func TestManyGroups(t *testing.T) {
 			t.Errorf("%s: the user asks: %v", name, err)
 		}
 	}
-	if _, err := g.renew(g.member(auth.Client, "ws2", auth.AllButRoot()), in(auth.MaxGroups+1).String()); err == nil || !strings.Contains(err.Error(), "4097 groups") {
+	if _, err := g.renew(g.member(auth.Client, "ws2", auth.AllButRoot()), in(auth.MaxGroups+1).String()); err == nil ||
+		!strings.Contains(err.Error(), "4097 groups") {
 		t.Errorf("a user in %d groups: %v", auth.MaxGroups+1, err)
 	}
 }
 
-// TestGroupsOfARange: a machine for some users has their groups, or those that are named. One that
-// was admitted by an earlier master has all, until it logs in anew, and the report names it.
+// TestGroupsOfARange: a machine for a range of users gets the same range of groups, or those that
+// are named. One that an earlier master admitted has all groups until it logs in again, and the
+// report lists it.
 func TestGroupsOfARange(t *testing.T) {
-	g := newGated(t)
+	g := newSecureWorld(t)
 	l, err := g.lead()
 	if err != nil {
 		t.Fatal(err)
 	}
 	some := auth.Users{First: 1000, Last: 1999}
-	old := auth.NewToken(auth.Client, g.gate.ca.KeyHash(), time.Now().Add(time.Hour))
+	old := auth.NewToken(auth.Client, g.authority.ca.KeyHash(), time.Now().Add(time.Hour))
 	hash := old.SecretHash()
 	if _, err := l.propose(t.Context(), &dfsv1.Command{Op: &dfsv1.Command_Token{Token: &dfsv1.TokenCommand{
 		SecretHash: hash[:], Token: &dfsv1.TokenRecord{Role: "client", Name: "ws1", EndsNs: old.Ends.UnixNano(), Joins: 1, Users: some.String()},
@@ -593,7 +608,7 @@ func TestGroupsOfARange(t *testing.T) {
 		machine *join.Membership
 		want    string
 	}{{first, "1000:1000,27,4"}, {g.member(auth.Client, "ws2", some), "1000:1000"}, {g.member(auth.Client, "ws3", named), "1000:65534,27"}} {
-		// As a mount asks that does not know which groups count.
+		// The request of a mount that does not know which groups are allowed.
 		ann, err := g.renew(c.machine, "1000:1000,27,4")
 		if err != nil || ann.Holder.Identity().Users != c.want {
 			t.Errorf("%s gives %v, %v, want %s", c.machine.Holder.Identity(), ann.Holder.Identity().Users, err, c.want)

@@ -16,11 +16,14 @@ import (
 )
 
 func reclaimCommand(limit uint32, orphans, below []dfs.InodeID) *dfsv1.Command {
-	return &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: dfs.Recast[uint64](orphans), Limit: limit, Below: dfs.Recast[uint64](below)}}}
+	return &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{
+		Inodes: dfs.Recast[uint64](orphans),
+		Limit:  limit, Below: dfs.Recast[uint64](below),
+	}}}
 }
 
-// TestFileThatIsBeingRemoved: once a part of a file has gone the rest is not taken for the file, by
-// whoever still knows its inode, and nothing is added to it.
+// TestFileThatIsBeingRemoved: once part of a file is freed, a client that still knows its inode can
+// neither take the rest for the file nor add to it.
 func TestFileThatIsBeingRemoved(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.addServers(3)
@@ -63,13 +66,14 @@ func TestFileThatIsBeingRemoved(t *testing.T) {
 	})
 }
 
-// TestNoLeaseOnWhatGoes: what the next command deletes below a removed directory is not leased
-// meanwhile, for a mount may open by itself what it has a lease on.
-func TestNoLeaseOnWhatGoes(t *testing.T) {
+// TestNoLeaseOnReclaimedInode: an inode that the next command deletes below a removed directory is
+// not leased meanwhile, because a mount may open a leased inode locally.
+func TestNoLeaseOnReclaimedInode(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		dir := w.mkdir("d").GetAttr().GetInode()
 		w.create("f", func(r *dfsv1.CreateRequest) { r.Parent = path("/d"); r.Open = false; r.Data = []byte("data") })
-		if _, err := w.client.Remove(w.ctx(), &dfsv1.RemoveRequest{Header: w.header(), Parent: path("/"), Name: []byte("d"), What: dfsv1.RemoveRequest_TREE}); err != nil {
+		if _, err := w.client.Remove(w.ctx(),
+			&dfsv1.RemoveRequest{Header: w.header(), Parent: path("/"), Name: []byte("d"), What: dfsv1.RemoveRequest_TREE}); err != nil {
 			t.Fatal(err)
 		}
 		l, err := w.m.lead()
@@ -79,7 +83,7 @@ func TestNoLeaseOnWhatGoes(t *testing.T) {
 		if _, _, err := l.rights.Attach(dfs.SessionID(w.session), 1, nil, time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		r := &removal{leader: l, mine: map[dfs.InodeID]struct{}{}, limit: reclaimFirst}
+		r := &reclaimer{leader: l, claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
 		v, err := l.view()
 		if err != nil {
 			t.Fatal(err)
@@ -108,7 +112,7 @@ func TestNoLeaseOnWhatGoes(t *testing.T) {
 	})
 }
 
-// TestRemovalWithoutCommands: while nothing can be committed the removal remembers each orphan
+// TestRemovalWithoutCommands: while nothing can be committed, the reclaimer queues each orphan
 // once.
 func TestRemovalWithoutCommands(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
@@ -129,7 +133,7 @@ func TestRemovalWithoutCommands(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		r := &removal{leader: l, mine: map[dfs.InodeID]struct{}{}, limit: reclaimFirst}
+		r := &reclaimer{leader: l, claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
 		if err := r.find(); err != nil {
 			t.Fatal(err)
 		}
@@ -139,7 +143,7 @@ func TestRemovalWithoutCommands(t *testing.T) {
 			if _, err := r.round(w.ctx()); err == nil {
 				t.Fatal("a command was committed")
 			}
-			r.giveBack()
+			r.releaseAll()
 			if n := len(r.todo) + len(r.later); n != files {
 				t.Errorf("after round %d it remembers %d orphans of %d", round, n, files)
 			}
@@ -148,8 +152,8 @@ func TestRemovalWithoutCommands(t *testing.T) {
 	})
 }
 
-// TestLookAhead: what the next command may take out of a directory has been read before, in
-// whatever steps it is emptied.
+// TestLookAhead: the entries that the next command may delete have been prefetched, whatever the
+// step size.
 func TestLookAhead(t *testing.T) {
 	suite.Long(t)
 	inBubble(t, func(t *testing.T, w *world) {
@@ -157,14 +161,17 @@ func TestLookAhead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		const files = 2*stretch + 10
+		const files = 2*lookaheadNames + 10
 		dir := w.mkdir("d").GetAttr().GetInode()
 		var made sync.WaitGroup
 		for first := range 16 {
 			made.Go(func() {
 				for i := first; i < files; i += 16 {
 					create := &dfsv1.CreateRequest{Parent: inode(dir), Name: fmt.Appendf(nil, "%05d", i), Mode: 0o100644}
-					if _, err := l.propose(w.ctx(), &dfsv1.Command{Header: &dfsv1.MutationHeader{Caller: &dfsv1.Caller{}}, Op: &dfsv1.Command_Create{Create: create}}); err != nil {
+					if _, err := l.propose(w.ctx(), &dfsv1.Command{
+						Header: &dfsv1.MutationHeader{Caller: &dfsv1.Caller{}},
+						Op:     &dfsv1.Command_Create{Create: create},
+					}); err != nil {
 						t.Error(err)
 						return
 					}
@@ -172,7 +179,7 @@ func TestLookAhead(t *testing.T) {
 			})
 		}
 		made.Wait()
-		r := &removal{leader: l, limit: reclaimFirst}
+		r := &reclaimer{leader: l, limit: reclaimFirstKeys}
 		defer r.ahead.end()
 		var gone []byte
 		for taken := 0; taken < files; {
@@ -187,7 +194,7 @@ func TestLookAhead(t *testing.T) {
 			}
 			taken = min(files, taken+1+taken%r.batch())
 			gone = fmt.Appendf(nil, "%05d", taken-1)
-			r.limit = min(reclaimMost, r.limit+taken%100)
+			r.limit = min(reclaimMaxKeys, r.limit+taken%100)
 		}
 	})
 }
@@ -199,7 +206,7 @@ func TestPace(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := &removal{leader: l, mine: map[dfs.InodeID]struct{}{}, limit: reclaimFirst}
+		r := &reclaimer{leader: l, claimed: map[dfs.InodeID]struct{}{}, limit: reclaimFirstKeys}
 		w.create("f", func(r *dfsv1.CreateRequest) { r.Open = false })
 		if err := w.remove("f"); err != nil {
 			t.Fatal(err)
@@ -207,7 +214,7 @@ func TestPace(t *testing.T) {
 		if err := r.find(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.round(w.ctx()); err != nil || r.limit != reclaimFirst {
+		if _, err := r.round(w.ctx()); err != nil || r.limit != reclaimFirstKeys {
 			t.Errorf("after one small file the next command may change %d keys, %v", r.limit, err)
 		}
 	})
@@ -224,7 +231,10 @@ func TestRemovalOfATree(t *testing.T) {
 			return func(r *dfsv1.CreateRequest) { r.Parent = path(dir); r.Data = []byte("data") }
 		}
 		for i := range 2 {
-			if _, err := w.client.Create(w.ctx(), &dfsv1.CreateRequest{Header: w.header(), Parent: path("/top"), Name: fmt.Appendf(nil, "wide%d", i), Mode: 0o040755}); err != nil {
+			if _, err := w.client.Create(w.ctx(), &dfsv1.CreateRequest{
+				Header: w.header(), Parent: path("/top"),
+				Name: fmt.Appendf(nil, "wide%d", i), Mode: 0o040755,
+			}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -242,7 +252,8 @@ func TestRemovalOfATree(t *testing.T) {
 		w.addChunk(w.create("chunked", func(r *dfsv1.CreateRequest) { r.Parent = path(deep) }).GetAttr().GetInode(), 0)
 		held := w.create("held", func(r *dfsv1.CreateRequest) { r.Parent = path(deep); r.Open = true }).GetAttr().GetInode()
 		linked := w.create("linked", in("/top")).GetAttr().GetInode()
-		if _, err := w.client.Link(w.ctx(), &dfsv1.LinkRequest{Header: w.header(), Target: inode(linked), Parent: path("/"), Name: []byte("linked")}); err != nil {
+		if _, err := w.client.Link(w.ctx(),
+			&dfsv1.LinkRequest{Header: w.header(), Target: inode(linked), Parent: path("/"), Name: []byte("linked")}); err != nil {
 			t.Fatal(err)
 		}
 		inodes := func() int64 {
@@ -253,7 +264,8 @@ func TestRemovalOfATree(t *testing.T) {
 			return s.GetInodes()
 		}
 		all := inodes()
-		if _, err := w.client.Remove(w.ctx(), &dfsv1.RemoveRequest{Header: w.header(), Parent: path("/"), Name: []byte("top"), What: dfsv1.RemoveRequest_TREE}); err != nil {
+		if _, err := w.client.Remove(w.ctx(),
+			&dfsv1.RemoveRequest{Header: w.header(), Parent: path("/"), Name: []byte("top"), What: dfsv1.RemoveRequest_TREE}); err != nil {
 			t.Fatal(err)
 		}
 		w.eventually("a part is gone", 10*time.Second, func() bool { return inodes() < all })
@@ -273,7 +285,7 @@ func TestRemovalOfATree(t *testing.T) {
 	})
 }
 
-// A client that does not know ACLs would go by the mode of what it caches.
+// A client that does not know ACLs would check only the mode bits of what it caches.
 func TestNoLeaseOnACLsForOlderClients(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		w.mkdir("d")
@@ -283,7 +295,10 @@ func TestNoLeaseOnACLsForOlderClients(t *testing.T) {
 		}
 		session := dfs.SessionID(w.session)
 		acl, _ := namespace.NewACL([]namespace.ACLEntry{{Tag: namespace.ACLOwner}, {Tag: namespace.ACLOwnerGroup}, {Tag: namespace.ACLOther}})
-		if _, err = w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{Header: w.header(), Ref: path("/d"), Name: []byte(namespace.DefaultACLName), Value: []byte(acl)}); err == nil {
+		if _, err = w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{
+			Header: w.header(), Ref: path("/d"),
+			Name: []byte(namespace.DefaultACLName), Value: []byte(acl),
+		}); err == nil {
 			_, _, err = l.rights.Attach(session, 1, nil, time.Now())
 		}
 		if err != nil {

@@ -12,9 +12,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestRevertGoesOn: an order to go on with an old replica has ended after any of its steps, as when
-// the master dies. A repetition ends it; and who comes back with more before the last step still
-// counts.
+// TestRevertGoesOn interrupts a revert after each of its steps, as when the master dies. A retry
+// finishes it, and a server that returns with newer data before the last step still counts.
 func TestRevertGoesOn(t *testing.T) {
 	suite.Long(t)
 	for done := range 4 {
@@ -29,7 +28,7 @@ func TestRevertGoesOn(t *testing.T) {
 					}
 					newer, other, older := ids(c)[0], ids(c)[1], ids(c)[2]
 					w.server(older).kill()
-					c = w.complain(c, older, newer, false)
+					c = w.reportFailure(c, older, newer, false)
 					w.write(c, 20)
 					w.server(newer).kill()
 					w.server(other).kill()
@@ -42,7 +41,10 @@ func TestRevertGoesOn(t *testing.T) {
 					}
 					for _, servers := range [][]uint64{{newer, other, older}, nil, {older}}[:done] {
 						now := w.config(ino, 0)
-						cmd := &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: &dfsv1.ReconfigureCommand{Chunk: now.GetChunk(), ExpectVersion: now.GetVersion(), Replicas: servers}}}
+						cmd := &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: &dfsv1.ReconfigureCommand{
+							Chunk:         now.GetChunk(),
+							ExpectVersion: now.GetVersion(), Replicas: servers,
+						}}}
 						if servers == nil {
 							cmd.Op = &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: now.GetChunk(), InStepVersion: now.GetVersion()}}
 						}

@@ -270,7 +270,7 @@ func TestSessionTableAnnounce(t *testing.T) {
 		var gone []dfs.InodeID
 		st := newSessionTable(time.Minute, func(_, g []dfs.InodeID) { gone = append(gone, g...) })
 		st.load(map[dfs.SessionID]string{1: "", 2: ""})
-		if st.settled() {
+		if st.allAnnounced() {
 			t.Fatal("settled before anyone announced")
 		}
 		if err := st.announce(1, []dfs.InodeID{5, 5, 6}, nil); err != nil {
@@ -280,7 +280,7 @@ func TestSessionTableAnnounce(t *testing.T) {
 			t.Fatal("a tail may be settled before everyone has announced")
 		}
 		st.end(2)
-		if !st.settled() {
+		if !st.allAnnounced() {
 			t.Fatal("not settled although the other session has ended")
 		}
 		st.close(1, 5, false)
@@ -313,14 +313,14 @@ func TestSessionTableAnnounce(t *testing.T) {
 	})
 }
 
-// TestHeldUpMasterEndsNoSession: time in which the master did not run is not time in which its
-// clients were silent.
+// TestHeldUpMasterEndsNoSession: time in which the master did not run does not count against
+// sessions.
 func TestHeldUpMasterEndsNoSession(t *testing.T) {
 	st := newSessionTable(30*time.Second, func(_, _ []dfs.InodeID) {})
 	now := time.Now()
 	st.add(7, "")
 	for range 10 {
-		now = now.Add(st.lookEvery())
+		now = now.Add(st.checkEvery())
 		if ended := st.expired(now); len(ended) != 0 {
 			t.Fatalf("ended %v within the TTL", ended)
 		}
@@ -330,7 +330,7 @@ func TestHeldUpMasterEndsNoSession(t *testing.T) {
 		t.Fatalf("ended %v after the master was held up", ended)
 	}
 	for deadline := now.Add(30 * time.Second); now.Before(deadline); {
-		now = now.Add(st.lookEvery())
+		now = now.Add(st.checkEvery())
 		if len(st.expired(now)) == 1 {
 			return
 		}
@@ -364,8 +364,8 @@ func TestSessionNear(t *testing.T) {
 	})
 }
 
-// TestWhatIsOpenCanBeAnnounced: a session that could open files can say so to the next master; else
-// its mount loses its locks, and what it has open, when the master starts anew.
+// TestWhatIsOpenCanBeAnnounced: a session can announce all the handles that it may open. Otherwise
+// its mount would lose its locks and handles when the master restarts.
 func TestWhatIsOpenCanBeAnnounced(t *testing.T) {
 	suite.Long(t)
 	s := newSessionTable(time.Minute, func(_, _ []dfs.InodeID) {})
@@ -398,8 +398,7 @@ func TestWhatIsOpenCanBeAnnounced(t *testing.T) {
 	}
 }
 
-// TestSessionsOfAMember: a member that begins sessions and ends none gets no more from some number
-// on, and others do.
+// TestSessionsOfAMember: a member that leaks sessions hits a limit, which does not affect others.
 func TestSessionsOfAMember(t *testing.T) {
 	s := newSessionTable(time.Minute, func(_, _ []dfs.InodeID) {})
 	for i := range maxSessions {
@@ -440,7 +439,7 @@ func TestHandlesOfAMember(t *testing.T) {
 		}
 	}
 	open(1, 1, 2, 2)
-	open(4, 5, 5, 5, 6, 6, 6) // another member, and sessions that are nobody's
+	open(4, 5, 5, 5, 6, 6, 6) // another member, and sessions without an owner
 	s.close(1, 7, false)
 	open(3)
 	s.end(2)
@@ -480,13 +479,15 @@ func TestRefusedBeforeTheLog(t *testing.T) {
 				return second(w.client.Create(w.ctx(), &dfsv1.CreateRequest{Header: h, Parent: path("/"), Name: name, Mode: 0o100644}))
 			},
 			"a path with a million names": func(h *dfsv1.MutationHeader) error {
-				return second(w.client.Create(w.ctx(), &dfsv1.CreateRequest{Header: h, Parent: &dfsv1.Ref{Path: deep}, Name: []byte("x"), Mode: 0o040755, MakeParents: true}))
+				return second(w.client.Create(w.ctx(),
+					&dfsv1.CreateRequest{Header: h, Parent: &dfsv1.Ref{Path: deep}, Name: []byte("x"), Mode: 0o040755, MakeParents: true}))
 			},
 			"an attribute of 900 KB": func(h *dfsv1.MutationHeader) error {
 				return second(w.client.SetXattr(w.ctx(), &dfsv1.SetXattrRequest{Header: h, Ref: path("/f"), Name: []byte("user.x"), Value: []byte(long)}))
 			},
 			"a link to 900 KB": func(h *dfsv1.MutationHeader) error {
-				return second(w.client.Create(w.ctx(), &dfsv1.CreateRequest{Header: h, Parent: path("/"), Name: []byte("l"), Mode: 0o120777, SymlinkTarget: []byte(long)}))
+				return second(w.client.Create(w.ctx(),
+					&dfsv1.CreateRequest{Header: h, Parent: path("/"), Name: []byte("l"), Mode: 0o120777, SymlinkTarget: []byte(long)}))
 			},
 			"100,000 groups": func(h *dfsv1.MutationHeader) error {
 				h.Caller.Groups = make([]uint32, 100_000)

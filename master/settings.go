@@ -14,8 +14,9 @@ import (
 
 // The settings of the cluster: docs/adr/0043-settings-of-the-cluster.md.
 
-// ensureSettings has the state take over what this master's configuration says differently than at
-// the last start. Several would undo one another's: there, administrators set them.
+// ensureSettings commits the settings that have changed in this master's configuration since the
+// last start. Several masters would undo each other's changes, so in a group only administrators
+// set them.
 func (m *Master) ensureSettings(ctx context.Context) error {
 	v, err := m.fsm.View()
 	if err != nil {
@@ -47,7 +48,8 @@ func (m *Master) ensureSettings(ctx context.Context) error {
 			m.log.Warn("a setting of the cluster is not as the configuration has it: it was changed since by 'dfs admin settings'",
 				"name", k.Name, "value", orDefault(now.GetValue()), "from", from, "configured", now.GetConfigured(), "in", now.GetConfiguredIn())
 		case was.GetValue() != now.GetValue():
-			m.log.Info("a setting of the cluster follows the configuration, which has changed", "name", k.Name, "value", orDefault(now.GetValue()), "from", from, "was", orDefault(was.GetValue()))
+			m.log.Info("a setting of the cluster follows the configuration, which has changed",
+				"name", k.Name, "value", orDefault(now.GetValue()), "from", from, "was", orDefault(was.GetValue()))
 		case now.GetValue() != "":
 			m.log.Info("a setting of the cluster", "name", k.Name, "value", now.GetValue(), "from", from)
 		}
@@ -55,7 +57,7 @@ func (m *Master) ensureSettings(ctx context.Context) error {
 	return nil
 }
 
-// orDefault is the value of a setting, for logs.
+// orDefault formats a setting's value for the log.
 func orDefault(value string) string {
 	if value == "" {
 		return "the default"
@@ -63,7 +65,7 @@ func orDefault(value string) string {
 	return value
 }
 
-// settingsIn returns the settings that hold by a state.
+// settingsIn returns the effective settings in a state.
 func (l *leader) settingsIn(v *fsm.View) (settings.Values, error) {
 	records, err := v.Settings()
 	if err != nil {
@@ -78,7 +80,7 @@ func (l *leader) settingsIn(v *fsm.View) (settings.Values, error) {
 
 // ListSettings returns the settings of the cluster.
 func (s masterService) ListSettings(ctx context.Context, r *dfsv1.ListSettingsRequest) (*dfsv1.ListSettingsReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).listSettings)
+	return forwardDirect(ctx, s.Master, r, (*leader).listSettings)
 }
 
 func (l *leader) listSettings(ctx context.Context, _ *dfsv1.ListSettingsRequest) (*dfsv1.ListSettingsReply, error) {
@@ -110,20 +112,20 @@ func (l *leader) listSettings(ctx context.Context, _ *dfsv1.ListSettingsRequest)
 
 // SetSettings changes settings of the cluster.
 func (s masterService) SetSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) (*dfsv1.SetSettingsReply, error) {
-	return forwardAtOnce(ctx, s.Master, r, (*leader).setSettings)
+	return forwardDirect(ctx, s.Master, r, (*leader).setSettings)
 }
 
 func (l *leader) setSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) (*dfsv1.SetSettingsReply, error) {
 	by := rpc.CallerAddr(ctx)
-	if v := visitor(ctx); v != nil && v.Identity.Role != "" {
+	if v := peerOf(ctx); v != nil && v.Identity.Role != "" {
 		by = member(string(v.Identity.Role), v.Identity.ID)
 	}
 	given := make([]conf.Given, len(r.GetValues()))
 	for i, v := range r.GetValues() {
 		given[i] = conf.Given{Name: v.GetName(), Value: v.GetValue()}
 	}
-	// What is in the log takes effect, also when nobody waits for the answer any more.
-	ctx, release := l.lasting(ctx)
+	// A committed change must take effect even if the caller has given up.
+	ctx, release := l.termContext(ctx)
 	defer release()
 	l.setting.Lock()
 	defer l.setting.Unlock()
@@ -157,7 +159,8 @@ func (l *leader) setSettings(ctx context.Context, r *dfsv1.SetSettingsRequest) (
 	}
 	l.replicas.Adopt(values)
 	for name, next := range changes {
-		l.log.Info("a setting of the cluster is changed", "name", name, "value", orDefault(next.GetValue()), "was", orDefault(records[name].GetValue()), "by", by)
+		l.log.Info("a setting of the cluster is changed", "name", name,
+			"value", orDefault(next.GetValue()), "was", orDefault(records[name].GetValue()), "by", by)
 	}
 	return &dfsv1.SetSettingsReply{}, nil
 }

@@ -26,8 +26,8 @@ func newCA(t *testing.T, cluster dfs.ClusterID) *CA {
 	return ca
 }
 
-// holder makes a member of the CA's cluster whose certificate was made at an instant and counts for
-// life.
+// holder returns a member of the CA's cluster whose certificate was issued at an instant and is
+// valid for life.
 func holder(t *testing.T, ca *CA, i Identity, at time.Time, life time.Duration) *Holder {
 	t.Helper()
 	h, err := ca.Admit(i, at, life)
@@ -115,7 +115,8 @@ func TestFiles(t *testing.T) {
 	must(t, err)
 	cut := strings.Index(string(saved), "-----END CERTIFICATE")
 	for name, bad := range map[string][]byte{
-		"empty": nil, "cut": saved[:cut], "a CA": text, "another's key": append(foreign[:strings.Index(string(foreign), "-----BEGIN CERT")], saved[strings.Index(string(saved), "-----BEGIN CERT"):]...),
+		"empty": nil, "cut": saved[:cut], "a CA": text, "another's key": append(foreign[:strings.Index(string(foreign), "-----BEGIN CERT")],
+			saved[strings.Index(string(saved), "-----BEGIN CERT"):]...),
 	} {
 		if _, err := ParseHolder(bad); !errors.Is(err, dfserr.ErrCorrupt) {
 			t.Errorf("%s: %v", name, err)
@@ -147,7 +148,7 @@ func handshake(t *testing.T, server, client *tls.Config) (tls.ConnectionState, e
 		done <- err
 	}()
 	c := tls.Client(b, client)
-	_, err := c.Read(make([]byte, 1)) // the server's word on the client's certificate comes after the handshake
+	_, err := c.Read(make([]byte, 1)) // the server's verdict on the client's certificate comes after the handshake
 	if err != nil {
 		b.Close()
 	}
@@ -181,15 +182,25 @@ func TestHandshakes(t *testing.T) {
 		{name: "a chunkserver as master", server: server.Server(), client: client.Client(MasterName), refused: true},
 		{name: "a client as master", server: client.Server(), client: server.Client(MasterName), refused: true},
 		{name: "a foreign client", server: master.Server(), client: stranger.Client(MasterName), refused: true}, // it does not know the master
-		{name: "a foreign certificate", server: master.Server(), client: &tls.Config{InsecureSkipVerify: true, GetClientCertificate: stranger.Client("").GetClientCertificate}, says: "another cluster"},
+		{
+			name: "a foreign certificate", server: master.Server(),
+			client: &tls.Config{InsecureSkipVerify: true, GetClientCertificate: stranger.Client("").GetClientCertificate},
+			says:   "another cluster",
+		},
 		{name: "a foreign master", server: holder(t, foreign, master.Identity(), now, life).Server(), client: client.Client(MasterName), refused: true},
-		{name: "an expired master", server: holder(t, ca, master.Identity(), now.Add(-48*time.Hour), life).Server(), client: client.Client(MasterName), refused: true},
+		{
+			name: "an expired master", server: holder(t, ca, master.Identity(), now.Add(-48*time.Hour), life).Server(),
+			client: client.Client(MasterName), refused: true,
+		},
 		{name: "an old protocol", server: master.Server(), client: old, refused: true},
 		{name: "no certificate", server: master.Server(), client: plain, says: "dfs login"},
 		{name: "an expired client", server: master.Server(), client: expired.Client(MasterName), peer: expired.Identity(), says: "dfs admin token client old"},
 		{name: "a clock ahead", server: master.Server(), client: early.Client(MasterName), peer: early.Identity(), says: "clocks"},
 		{name: "a newcomer", server: master.Server(), client: Newcomer(ca.KeyHash()), says: "dfs login"},
-		{name: "a newcomer, by an expired master", server: holder(t, ca, master.Identity(), now.Add(-48*time.Hour), life).Server(), client: Newcomer(ca.KeyHash()), says: "dfs login"},
+		{
+			name: "a newcomer, by an expired master", server: holder(t, ca, master.Identity(), now.Add(-48*time.Hour), life).Server(),
+			client: Newcomer(ca.KeyHash()), says: "dfs login",
+		},
 		{name: "a newcomer at another cluster", server: master.Server(), client: Newcomer(foreign.KeyHash()), refused: true},
 		{name: "a newcomer at a chunkserver", server: server.Server(), client: Newcomer(ca.KeyHash()), refused: true},
 	} {
@@ -203,14 +214,15 @@ func TestHandshakes(t *testing.T) {
 			}
 			v := NewGuard(master, false).Greet(&state, nil).(*Visitor)
 			peer, err := v.Identity, v.known(now)
-			if peer != c.peer || (err != nil) != (c.says != "") || err != nil && (!errors.Is(err, dfserr.ErrNoAccess) || !strings.Contains(err.Error(), c.says)) {
+			if peer != c.peer || (err != nil) != (c.says != "") ||
+				err != nil && (!errors.Is(err, dfserr.ErrNoAccess) || !strings.Contains(err.Error(), c.says)) {
 				t.Errorf("peer %v, %v", peer, err)
 			}
 		})
 	}
 }
 
-// TestReplace: a listener that is there already proves itself by the renewed certificate.
+// TestReplace: an existing listener presents the renewed certificate.
 func TestReplace(t *testing.T) {
 	ca, now := newCA(t, 1), time.Now()
 	master := holder(t, ca, Identity{1, Master, "m1", 1, ""}, now.Add(-48*time.Hour), time.Hour)

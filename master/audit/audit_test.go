@@ -33,7 +33,8 @@ func TestCloseWritesAll(t *testing.T) {
 	for _, who := range []string{"a", "b", "c", "d"} {
 		wg.Go(func() {
 			for i := range 300 {
-				l.Add(Event{User: who, Op: "stat", Src: path("/" + strings.Repeat("x", i))}, Event{User: who, Op: "open", Src: path("/" + strings.Repeat("x", i))})
+				l.Add(Event{User: who, Op: "stat", Src: path("/" + strings.Repeat("x", i))},
+					Event{User: who, Op: "open", Src: path("/" + strings.Repeat("x", i))})
 			}
 		})
 	}
@@ -63,25 +64,25 @@ func TestCloseWritesAll(t *testing.T) {
 	}
 }
 
-// TestNobodyWaits: while the log hangs, events are taken until the queue is full, and then counted;
+// TestAddNeverBlocks: while the log hangs, events are taken until the queue is full, and then counted;
 // the file says how many are missing, and where.
-func TestNobodyWaits(t *testing.T) {
+func TestAddNeverBlocks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tree := newTree()
 		tree.block = make(chan struct{})
 		l, name := open(t, tree)
 		l.queue.limit = 1 << 20
 		l.Add(Event{Src: inode(5)})
-		time.Sleep(gatherFor)
+		time.Sleep(batchDelay)
 		synctest.Wait() // the log waits for the tree now
 		const added = 1000
 		long := strings.Repeat("x", 4000)
 		for range added {
 			l.Add(Event{Op: "stat", Src: path("/" + long)})
 		}
-		l.Add(Event{Op: "small"}) // it would fit, and hide where others are missing
+		l.Add(Event{Op: "small"}) // it would fit, but would hide the position of the gap
 		close(tree.block)
-		time.Sleep(gatherFor)
+		time.Sleep(batchDelay)
 		synctest.Wait()
 		l.Add(Event{Op: "after", Src: path("/")})
 		if err := l.Close(); err != nil {
@@ -95,7 +96,8 @@ func TestNobodyWaits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if all := strings.Split(string(text), "\n"); strings.Contains(string(text), "cmd=small") || !strings.Contains(all[len(all)-3], "\tmissing=") || !strings.Contains(all[len(all)-2], "cmd=after") {
+		if all := strings.Split(string(text), "\n"); strings.Contains(string(text), "cmd=small") ||
+			!strings.Contains(all[len(all)-3], "\tmissing=") || !strings.Contains(all[len(all)-2], "cmd=after") {
 			t.Error("the file does not say where lines are missing")
 		}
 	})
@@ -109,22 +111,22 @@ func TestWrittenSoon(t *testing.T) {
 		synctest.Wait()
 		for i := range int64(3) {
 			l.Add(Event{Op: "stat"})
-			time.Sleep(gatherFor)
+			time.Sleep(batchDelay)
 			synctest.Wait()
 			if there, _ := count(t, name); there != i+1 {
 				t.Errorf("%d lines after %d events", there, i+1)
 			}
 		}
-		if err := errors.Join(os.Remove(name), os.Mkdir(name, 0o700)); err != nil { // nobody can write there
+		if err := errors.Join(os.Remove(name), os.Mkdir(name, 0o700)); err != nil { // the path is not writable now
 			t.Fatal(err)
 		}
 		l.Add(Event{Op: "stat"})
-		time.Sleep(gatherFor)
+		time.Sleep(batchDelay)
 		synctest.Wait()
 		if err := os.Remove(name); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(tryEvery)
+		time.Sleep(retryEvery)
 		synctest.Wait()
 		if there, missing := count(t, name); there != 0 || missing != 1 {
 			t.Errorf("%d lines and %d missing once the file can be written again", there, missing)

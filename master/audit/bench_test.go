@@ -24,11 +24,11 @@ func BenchmarkAdd(b *testing.B) {
 	}
 }
 
-// BenchmarkLine is what it costs beside the calls, five directories below the root.
+// BenchmarkLine is the background cost of a line, five directories below the root.
 func BenchmarkLine(b *testing.B) {
 	r := newResolver(newTree())
 	for i, name := range []string{"user", "ann", "data", "2027", "03"} {
-		r.put(dfs.InodeID(i+2), place{dfs.InodeID(i + 1), name})
+		r.put(dfs.InodeID(i+2), dentry{dfs.InodeID(i + 1), name})
 	}
 	e := ordinary(named(6, "report.txt"))
 	var line []byte
@@ -38,14 +38,13 @@ func BenchmarkLine(b *testing.B) {
 	}
 }
 
-// BenchmarkList is what it costs to remember a name that a mount was told of, while ever new ones
-// come.
+// BenchmarkList is the cost of caching a listed name, while new ones keep arriving.
 func BenchmarkList(b *testing.B) {
 	r := newResolver(newTree())
 	name := []byte("report-00000000.txt")
 	b.ReportAllocs()
 	for id := dfs.InodeID(2); b.Loop(); id++ {
 		binary.LittleEndian.PutUint64(name[7:], uint64(id))
-		r.put(id, place{1, string(name)})
+		r.put(id, dentry{1, string(name)})
 	}
 }

@@ -8,49 +8,48 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Tree knows where directories are now.
+// Tree looks up the current names of directories.
 type Tree interface {
-	// NameOf returns in which directory a directory is, and under which name. It looks at no more
-	// than limit names there, and returns at how many it has. ok is false when it has not found the
-	// name.
+	// NameOf returns the parent and the name of a directory. It scans at most limit entries of the
+	// parent, and returns the number that it scanned. ok is false if it did not find the name.
 	NameOf(dir dfs.InodeID, limit int) (parent dfs.InodeID, name string, looked int, ok bool)
 }
 
 const (
-	// namesKept is how many names are remembered. They take some 25 MB.
+	// namesKept is the capacity of the cache of names, about 25 MB.
 	namesKept = 1 << 17
-	// looksPerDir bounds how many names are looked at to find a directory, and looksPerSecond all
-	// that in a second: the master has better things to do.
-	looksPerDir    = 10_000
-	looksPerSecond = 50_000
-	// pathBytes is how long a path may get that begins at the root. What is above is left out.
+	// scanPerDir bounds the entries scanned to find one directory, and scanPerSecond those scanned
+	// in a second, to limit the load on the master.
+	scanPerDir    = 10_000
+	scanPerSecond = 50_000
+	// pathBytes bounds the length of a resolved path. Components nearer the root are omitted.
 	pathBytes = 2 * dfs.PathMax
 )
 
 // resolver finds paths.
 type resolver struct {
-	tree   Tree
-	names  names
-	lost   map[dfs.InodeID]struct{} // inodes that were looked for in vain; at most namesKept
-	second int64                    // in which looked counts
-	looked int
+	tree     Tree
+	names    names
+	notFound map[dfs.InodeID]struct{} // inodes whose search failed; at most namesKept
+	second   int64                    // the Unix second to which looked applies
+	looked   int
 
 	above []string // scratch: names from an inode up
 	text  []byte   // scratch: what find returns
 }
 
 func newResolver(t Tree) resolver {
-	return resolver{tree: t, names: newNames(namesKept), lost: map[dfs.InodeID]struct{}{}}
+	return resolver{tree: t, names: newNames(namesKept), notFound: map[dfs.InodeID]struct{}{}}
 }
 
-// begin tells the time.
+// begin resets the scan budget if a new second has begun.
 func (r *resolver) begin(now time.Time) {
 	if s := now.Unix(); s != r.second {
 		r.second, r.looked = s, 0
 	}
 }
 
-// find returns the text of a path, which is valid until the next call; of none it is empty.
+// find returns the text of a path, valid until the next call. It is empty for the zero Path.
 func (r *resolver) find(p *Path) []byte {
 	r.text = r.text[:0]
 	if p.Inode != 0 {
@@ -89,76 +88,76 @@ func (r *resolver) appendDir(id dfs.InodeID) {
 }
 
 // where returns the name of an inode, from memory or from the tree.
-func (r *resolver) where(id dfs.InodeID) (place, bool) {
+func (r *resolver) where(id dfs.InodeID) (dentry, bool) {
 	if p, ok := r.names.at(id); ok {
 		return p, true
 	}
-	if _, ok := r.lost[id]; ok {
-		return place{}, false
+	if _, ok := r.notFound[id]; ok {
+		return dentry{}, false
 	}
-	limit := min(looksPerDir, looksPerSecond-r.looked)
+	limit := min(scanPerDir, scanPerSecond-r.looked)
 	if limit <= 0 {
-		return place{}, false
+		return dentry{}, false
 	}
 	parent, name, looked, ok := r.tree.NameOf(id, limit)
 	r.looked += looked + 1
 	if ok {
-		p := place{parent, name}
+		p := dentry{parent, name}
 		r.names.put(id, p)
 		return p, true
 	}
-	if limit == looksPerDir {
+	if limit == scanPerDir {
 		r.giveUp(id)
 	}
-	return place{}, false
+	return dentry{}, false
 }
 
-// giveUp has an inode looked for no more, until an event tells where it is.
+// giveUp stops searches for an inode until an event reveals its name.
 func (r *resolver) giveUp(id dfs.InodeID) {
-	if len(r.lost) >= namesKept {
-		clear(r.lost)
+	if len(r.notFound) >= namesKept {
+		clear(r.notFound)
 	}
-	r.lost[id] = struct{}{}
+	r.notFound[id] = struct{}{}
 }
 
-// put notes where an inode is.
-func (r *resolver) put(id dfs.InodeID, p place) {
+// put records the name of an inode.
+func (r *resolver) put(id dfs.InodeID, p dentry) {
 	if id == 0 || id == dfs.RootInode {
 		return
 	}
-	delete(r.lost, id)
+	delete(r.notFound, id)
 	r.names.put(id, p)
 }
 
-// forget notes that an inode is not where it was.
+// forget drops the cached name of an inode.
 func (r *resolver) forget(id dfs.InodeID) {
-	delete(r.lost, id)
+	delete(r.notFound, id)
 	r.names.drop(id)
 }
 
 func (r *resolver) forgetAll() {
 	r.names.clear()
-	clear(r.lost)
+	clear(r.notFound)
 }
 
-// learn follows an event.
+// learn updates the cache from an event.
 func (r *resolver) learn(e *Event) {
 	switch e.Effect {
 	case Found:
-		if p, ok := e.Src.place(); ok {
+		if p, ok := e.Src.dentry(); ok {
 			r.put(e.Inode, p)
 		}
 	case Moved:
 		id := e.Inode
-		if p, ok := e.Src.place(); ok && id == 0 {
+		if p, ok := e.Src.dentry(); ok && id == 0 {
 			id = r.names.in(p)
 		}
 		r.forget(id)
-		if p, ok := e.Dst.place(); ok {
+		if p, ok := e.Dst.dentry(); ok {
 			r.put(id, p)
 		}
 	case Removed:
-		if p, ok := e.Src.place(); ok {
+		if p, ok := e.Src.dentry(); ok {
 			r.forget(r.names.in(p))
 		}
 	case Unsure:
@@ -166,6 +165,6 @@ func (r *resolver) learn(e *Event) {
 	case Nothing:
 	}
 	if e.List != nil {
-		e.List.Each(func(name []byte, id dfs.InodeID) { r.put(id, place{e.List.Dir, string(name)}) })
+		e.List.Each(func(name []byte, id dfs.InodeID) { r.put(id, dentry{e.List.Dir, string(name)}) })
 	}
 }

@@ -14,14 +14,14 @@ import (
 
 // fakeTree is a tree as the master has it now.
 type fakeTree struct {
-	at     map[dfs.InodeID]place
+	at     map[dfs.InodeID]dentry
 	files  map[dfs.InodeID]bool
 	looked int           // names, by NameOf
 	block  chan struct{} // not nil: an answer waits for it
 }
 
 func newTree() *fakeTree {
-	return &fakeTree{at: map[dfs.InodeID]place{}, files: map[dfs.InodeID]bool{}}
+	return &fakeTree{at: map[dfs.InodeID]dentry{}, files: map[dfs.InodeID]bool{}}
 }
 
 func (f *fakeTree) NameOf(dir dfs.InodeID, limit int) (parent dfs.InodeID, name string, looked int, ok bool) {
@@ -52,8 +52,8 @@ func (f *fakeTree) path(id dfs.InodeID) string {
 	return f.path(f.at[id].dir) + "/" + f.at[id].name
 }
 
-// in returns the inode that a name stands for.
-func (f *fakeTree) in(p place) dfs.InodeID {
+// in returns the inode that a name points to.
+func (f *fakeTree) in(p dentry) dfs.InodeID {
 	for id, at := range f.at {
 		if at == p {
 			return id
@@ -72,10 +72,10 @@ func src(t testing.TB, r *resolver, e Event) string {
 	return fields(t, string(e.appendLine(nil, r)))["src"]
 }
 
-// TestPaths follows one story: what mounts name by inodes has the path that it had at the time.
+// TestPaths follows one scenario: an inode is logged with the path that it had at the time.
 func TestPaths(t *testing.T) {
 	tree := newTree()
-	tree.at[10] = place{1, "old"}
+	tree.at[10] = dentry{1, "old"}
 	r := newResolver(tree)
 	list := &List{Dir: 20, Each: func(fn func([]byte, dfs.InodeID)) {
 		fn([]byte("x"), 30)
@@ -93,19 +93,19 @@ func TestPaths(t *testing.T) {
 		{Event{Src: named(1, "new"), Effect: Found, Inode: 20}, "/new"},
 		{Event{Src: named(20, "f"), Effect: Found, Inode: 21}, "/new/f"},
 		{Event{Src: inode(21)}, "/new/f"},
-		{Event{Src: inode(22)}, "inode:22"}, // a file of which nobody has told
+		{Event{Src: inode(22)}, "inode:22"}, // a file that no event has named
 		{Event{Src: named(22, "g")}, "inode:22/g"},
 		// A directory moves, and what is in it with it.
 		{Event{Src: named(1, "new"), Dst: named(10, "moved"), Effect: Moved, Inode: 20}, "/new"},
 		{Event{Src: inode(21)}, "/old/moved/f"},
-		// A file moves, of which only the names are told.
+		// A file moves, and the event has only the names.
 		{Event{Src: named(20, "f"), Dst: named(20, "g"), Effect: Moved}, "/old/moved/f"},
 		{Event{Src: inode(21)}, "/old/moved/g"},
 		{Event{Src: named(20, "f"), Effect: Found, Inode: 23}, "/old/moved/f"},
 		{Event{Src: inode(21)}, "/old/moved/g"},
 		{Event{Src: named(20, "g"), Effect: Removed}, "/old/moved/g"},
 		{Event{Src: inode(21)}, "inode:21"},
-		// Another file has got the name, of which a program that names paths had removed the first.
+		// Another file has the name now, after a program removed the first one by path.
 		{Event{Src: inode(23)}, "/old/moved/f"},
 		{Event{Src: named(20, "f"), Effect: Found, Inode: 24}, "/old/moved/f"},
 		{Event{Src: inode(23)}, "inode:23"},
@@ -113,12 +113,12 @@ func TestPaths(t *testing.T) {
 		// What is listed is known.
 		{Event{Src: inode(20), List: list}, "/old/moved"},
 		{Event{Src: inode(31)}, "/old/moved/y"},
-		// A directory is moved by a program that names paths: the tree tells where it is now.
+		// A program moves a directory by path: the tree shows where it is now.
 		{Event{Src: path("/old/moved"), Dst: path("/a/b"), Effect: Moved, Inode: 20}, "/old/moved"},
 		{Event{Src: inode(31)}, "inode:20/y"},
 		{Event{Src: named(1, "b"), Effect: Found, Inode: 20}, "/b"},
 		{Event{Src: inode(31)}, "/b/y"},
-		// Nobody knows whether this was done.
+		// The outcome of this rename is unknown.
 		{Event{Src: named(1, "b"), Dst: named(1, "c"), Effect: Unsure}, "/b"},
 		{Event{Src: inode(31)}, "inode:31"},
 	} {
@@ -131,20 +131,20 @@ func TestPaths(t *testing.T) {
 // TestSearchIsBounded: a huge directory is not searched again and again, nor many of them at once.
 func TestSearchIsBounded(t *testing.T) {
 	tree := newTree()
-	for i := range 2 * looksPerDir {
-		tree.at[dfs.InodeID(100+i)] = place{1, fmt.Sprintf("%08d", i)}
+	for i := range 2 * scanPerDir {
+		tree.at[dfs.InodeID(100+i)] = dentry{1, fmt.Sprintf("%08d", i)}
 	}
 	r := newResolver(tree)
 	now := time.Now()
 	r.begin(now)
-	last := dfs.InodeID(100 + 2*looksPerDir - 1)
+	last := dfs.InodeID(100 + 2*scanPerDir - 1)
 	for range 10 {
 		if got := src(t, &r, Event{Src: named(last, "f")}); got != fmt.Sprintf("inode:%d/f", last) {
 			t.Fatalf("the last directory of many is found: %s", got)
 		}
 	}
-	if tree.looked != looksPerDir {
-		t.Errorf("looked at %d names for one directory, the limit is %d", tree.looked, looksPerDir)
+	if tree.looked != scanPerDir {
+		t.Errorf("looked at %d names for one directory, the limit is %d", tree.looked, scanPerDir)
 	}
 	if got := src(t, &r, Event{Src: inode(100)}); got != "/00000000" {
 		t.Errorf("the first directory of many: %s", got)
@@ -152,8 +152,8 @@ func TestSearchIsBounded(t *testing.T) {
 	for id := last - 1; id > last-20; id-- {
 		src(t, &r, Event{Src: inode(id)})
 	}
-	if tree.looked > looksPerSecond {
-		t.Errorf("looked at %d names in a second, the limit is %d", tree.looked, looksPerSecond)
+	if tree.looked > scanPerSecond {
+		t.Errorf("looked at %d names in a second, the limit is %d", tree.looked, scanPerSecond)
 	}
 	if got := src(t, &r, Event{Src: inode(101)}); got != "inode:101" {
 		t.Errorf("found with nothing left to look: %s", got)
@@ -164,26 +164,26 @@ func TestSearchIsBounded(t *testing.T) {
 	}
 }
 
-// TestDeep: neither a very deep directory nor a memory that is wrong keeps the log busy for ever.
+// TestDeep: neither a very deep directory nor a wrong cache keeps the log busy forever.
 func TestDeep(t *testing.T) {
 	r := newResolver(newTree())
 	for id := dfs.InodeID(2); id < 10_000; id++ {
-		r.put(id, place{id - 1, "d"})
+		r.put(id, dentry{id - 1, "d"})
 	}
 	if got := src(t, &r, Event{Src: inode(9_999)}); len(got) > pathBytes+20 || !strings.HasPrefix(got, "inode:") || !strings.HasSuffix(got, "/d/d") {
 		t.Errorf("%d bytes of path: %.40s…", len(got), got)
 	}
-	r.put(2, place{3, "x"})
-	r.put(3, place{2, "y"})
+	r.put(2, dentry{3, "x"})
+	r.put(3, dentry{2, "y"})
 	if got := src(t, &r, Event{Src: inode(2)}); !strings.HasPrefix(got, "inode:") {
 		t.Errorf("a circle: %.40s…", got)
 	}
 }
 
-// TestForgets: the memory is bounded, and what is left is true.
+// TestForgets: the cache is bounded, and what remains is correct.
 func TestForgets(t *testing.T) {
 	n := newNames(128)
-	numbered := func(i int) (dfs.InodeID, place) { return dfs.InodeID(10 + i), place{9, fmt.Sprint(i)} }
+	numbered := func(i int) (dfs.InodeID, dentry) { return dfs.InodeID(10 + i), dentry{9, fmt.Sprint(i)} }
 	for i := range 1000 {
 		id, p := numbered(i)
 		n.put(id, p)
@@ -207,14 +207,13 @@ func TestForgets(t *testing.T) {
 	}
 }
 
-// TestKeepsWhatIsUsed: the names of a large listing do not push out the directory in which somebody
-// works.
+// TestKeepsWhatIsUsed: the names of a large listing do not evict a directory that is in use.
 func TestKeepsWhatIsUsed(t *testing.T) {
 	n := newNames(8)
-	n.put(1, place{9, "kept"})
-	n.put(2, place{9, "left"})
+	n.put(1, dentry{9, "kept"})
+	n.put(2, dentry{9, "left"})
 	for i := range 100 {
-		n.put(dfs.InodeID(10+i), place{9, fmt.Sprint(i)})
+		n.put(dfs.InodeID(10+i), dentry{9, fmt.Sprint(i)})
 		if _, ok := n.at(1); !ok {
 			t.Fatalf("gone after %d others", i)
 		}
@@ -224,8 +223,8 @@ func TestKeepsWhatIsUsed(t *testing.T) {
 	}
 }
 
-// TestModel makes random changes in a tree, told as mounts and as programs that name paths tell
-// them, and compares the paths of all inodes.
+// TestModel makes random changes in a tree, reported by inode and by path, and compares the paths
+// of all inodes.
 func TestModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
@@ -242,7 +241,7 @@ func TestModel(t *testing.T) {
 			return all[rnd.IntN(len(all))]
 		}
 		for step := range 300 {
-			p := place{pick(false), string(rune('a' + rnd.IntN(4)))}
+			p := dentry{pick(false), string(rune('a' + rnd.IntN(4)))}
 			r.begin(time.Unix(int64(step), 0))
 			e, there := Event{Src: named(p.dir, p.name)}, tree.in(p)
 			want := tree.path(p.dir) + "/" + p.name
@@ -254,11 +253,12 @@ func TestModel(t *testing.T) {
 				e.Effect, e.Inode = Found, next
 				tree.at[next], tree.files[next] = p, what > 1
 				next++
-			case there != 0 && what == 0 && (tree.files[there] || !slices.ContainsFunc(slices.Collect(maps.Values(tree.at)), func(c place) bool { return c.dir == there })):
+			case there != 0 && what == 0 && (tree.files[there] ||
+				!slices.ContainsFunc(slices.Collect(maps.Values(tree.at)), func(c dentry) bool { return c.dir == there })):
 				e.Effect = Removed
 				delete(tree.at, there)
 			case there != 0:
-				to := place{pick(false), string(rune('e' + rnd.IntN(4)))}
+				to := dentry{pick(false), string(rune('e' + rnd.IntN(4)))}
 				if tree.in(to) != 0 || strings.HasPrefix(tree.path(to.dir)+"/", want+"/") {
 					continue
 				}

@@ -1,0 +1,120 @@
+package master
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"dfs/internal/auth"
+	"dfs/internal/dfserr"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Admission control. Each member has a number of slots, and a call occupies one until it is
+// answered. The excess calls of a busy member wait on its own connection, so it cannot starve the
+// others. A call that takes very long is waiting for something, possibly another call, so it gives
+// up its slot and continues.
+const (
+	// slotsPerMember is small, because another member's call waits behind that many. Next to 1,000
+	// callers of mkdir(2), a call takes 3 times as long as on an idle master; with 32 slots, 8
+	// times.
+	slotsPerMember = 8
+	maxSlotTime    = 100 * time.Millisecond
+	// burstSlots are additional slots for a member that has been the only caller for burstAfter.
+	// They let more calls share each sync of the log.
+	burstSlots = 248
+	burstAfter = 5 * time.Second
+)
+
+// limiter holds the admission slots of all members.
+type limiter struct {
+	burst chan struct{} // semaphore of the burstSlots
+
+	mu      sync.Mutex
+	members map[string]*memberSlots // guarded by mu: members with calls in progress
+	latest  string                  // guarded by mu: the member that called last
+	called  time.Time               // guarded by mu: when it called
+	others  time.Time               // guarded by mu: when any other member last called
+}
+
+type memberSlots struct {
+	taken chan struct{} // semaphore of the member's slots
+	calls int           // guarded by limiter.mu: calls that hold or await a slot
+}
+
+func newLimiter() *limiter {
+	return &limiter{burst: make(chan struct{}, burstSlots), members: map[string]*memberSlots{}}
+}
+
+// acquire waits for a slot. over releases it.
+func (t *limiter) acquire(ctx context.Context, method string) (over func(), err error) {
+	if v := peerOf(ctx); needsSlot(v, method) {
+		return t.acquireAs(ctx, v.Member)
+	}
+	return func() {}, nil
+}
+
+// needsSlot reports whether a call is subject to admission control. Exempt are peers without an
+// identity, chunkservers (clients wait for them) and long polls. So are the periodic calls of an
+// idle gateway, which would otherwise keep any member from getting burstSlots.
+func needsSlot(v *auth.Visitor, method string) bool {
+	if v == nil || v.Plain || v.Identity.Role == auth.Chunkserver {
+		return false
+	}
+	switch method {
+	case dfsv1.Master_AwaitLock_FullMethodName, dfsv1.Master_Watch_FullMethodName:
+		return false
+	case dfsv1.Master_KeepKeys_FullMethodName, dfsv1.Master_ClusterReport_FullMethodName, dfsv1.Master_ListMasters_FullMethodName:
+		return !v.Users.Gateway
+	}
+	return true
+}
+
+func (t *limiter) acquireAs(ctx context.Context, member string) (over func(), err error) {
+	m, more := t.join(member)
+	taken := m.taken
+	select {
+	case m.taken <- struct{}{}:
+	case more <- struct{}{}:
+		taken = more
+	case <-ctx.Done():
+		t.leave(member, m)
+		return nil, dfserr.Errorf(ctx.Err(), "wait for a turn")
+	}
+	end := sync.OnceFunc(func() {
+		<-taken
+		t.leave(member, m)
+	})
+	late := time.AfterFunc(maxSlotTime, end)
+	return func() {
+		late.Stop()
+		end()
+	}, nil
+}
+
+// join returns a member's slots, and the burst slots if it may use them.
+func (t *limiter) join(member string) (m *memberSlots, more chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if m = t.members[member]; m == nil {
+		m = &memberSlots{taken: make(chan struct{}, slotsPerMember)}
+		t.members[member] = m
+	}
+	m.calls++
+	if t.latest != member {
+		t.latest, t.others = member, t.called
+	}
+	t.called = time.Now()
+	if t.called.Sub(t.others) > burstAfter {
+		more = t.burst
+	}
+	return m, more
+}
+
+func (t *limiter) leave(member string, m *memberSlots) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if m.calls--; m.calls == 0 {
+		delete(t.members, member)
+	}
+}

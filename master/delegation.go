@@ -1,0 +1,267 @@
+package master
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/namespace"
+	"dfs/internal/rpc"
+	"dfs/master/rights"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Write delegations (docs/adr/0022-write-behind.md). A session that is the only one to have a file
+// open may get a delegation (BehindRight), which lets it return from writes before the replicas
+// have them. The leader must not give another session the file's chunks, its length, or anything
+// else that such writes change, until the delegation has ended in one of two ways:
+//   - The holder returns it, with no writes in flight.
+//   - The holder is unresponsive and can no longer trust its cache. The leader fences the file, so
+//     that nothing the holder has sent or will send takes effect (revokeDelegation).
+//
+// The grant is committed to the inode (BehindBy, BehindAt) before the holder learns of it, so the
+// next leader knows of it too. In the first message of a keep-alive stream, a holder lists the
+// delegations under which it has writes in flight (resume). A holder that does not reconnect counts
+// as unresponsive.
+
+// writeBackMinFree is the free space that every chunkserver must have for write-back. With less,
+// writes are synchronous, so that the write call itself reports a lack of space.
+const writeBackMinFree = 256 * dfs.MiB
+
+// recallWrite waits until no other session holds a write delegation on the file, and suspends new
+// grants for a while. A handler must call it before it returns anything that write-back changes,
+// such as the file's length or chunks. n is the inode as read before the caller began to wait for
+// anything.
+func (l *leader) recallWrite(ctx context.Context, id dfs.InodeID, n *namespace.Inode) error {
+	_, err := l.awaitWriteRecall(ctx, id, n)
+	return err
+}
+
+// awaitWriteRecall is recallWrite, and also reports whether it had to wait. If so, the file may
+// have gained chunks since n was read.
+func (l *leader) awaitWriteRecall(ctx context.Context, id dfs.InodeID, n *namespace.Inode) (waited bool, err error) {
+	r := l.beginWriteRecall(ctx, id, n)
+	if r == nil {
+		return false, nil
+	}
+	return true, l.awaitDelegationEnd(ctx, r)
+}
+
+// awaitDelegationEnd waits until a recalled delegation has ended. It revokes the delegation if the
+// holder is unresponsive for too long.
+func (l *leader) awaitDelegationEnd(ctx context.Context, r *rights.Right) error {
+	return awaitOver(ctx, r.Over(), func(now time.Time) time.Duration {
+		again, silent := l.rights.Press(r, now)
+		if silent {
+			l.background(func(ctx context.Context) { l.revokeDelegation(ctx, r) })
+		}
+		return again
+	})
+}
+
+// recallAllWrites is recallWrite for a caller that is about to drop all chunks of a file. The
+// delegation disappears with them, so it is recalled first even if the caller's session holds it.
+func (l *leader) recallAllWrites(ctx context.Context, id dfs.InodeID, n *namespace.Inode) error {
+	if err := l.recallWrite(ctx, id, n); err != nil {
+		return err
+	}
+	return l.recallWrite(context.WithValue(ctx, depsKey{}, nil), id, n)
+}
+
+// beginWriteRecall is recallWrite without the wait. It returns the delegation that is being
+// recalled, or nil.
+func (l *leader) beginWriteRecall(ctx context.Context, id dfs.InodeID, n *namespace.Inode) *rights.Right {
+	d := depsOf(ctx)
+	var r *rights.Right
+	if d == nil {
+		r = l.rights.Stop(id)
+	} else {
+		r = l.rights.Ask(id, d.session, time.Now())
+	}
+	if r != nil || n == nil || n.BehindBy == 0 || n.BehindBy == d.caller() || l.rights.HeardOf(n.BehindBy) {
+		return r
+	}
+	return l.rights.Inherit(rights.ID{Inode: id, Number: n.BehindAt}, n.BehindBy)
+}
+
+// revokeDelegation fences an unresponsive holder's unfinished changes and ends its delegation. It
+// retries until it succeeds or ctx ends.
+func (l *leader) revokeDelegation(ctx context.Context, r *rights.Right) {
+	l.log.Warn("a client that makes changes behind is silent: what it has not finished takes no effect", "inode", uint64(r.Inode), "session", uint64(r.Holder))
+	p := rpc.Backoff{First: 10 * time.Millisecond, Last: 500 * time.Millisecond}
+	for {
+		err := l.fenceDelegation(ctx, r)
+		if err == nil {
+			l.rights.Fenced(r, time.Now())
+			return
+		}
+		l.log.Debug("the writes of a silent client are not fenced yet", "inode", uint64(r.Inode), "error", err)
+		if p.Wait(ctx) != nil {
+			return
+		}
+	}
+}
+
+func (l *leader) fenceDelegation(ctx context.Context, delegation *rights.Right) error {
+	n, err := l.inode(delegation.Inode)
+	if err != nil && !errors.Is(err, dfserr.ErrStaleInode) {
+		return err
+	}
+	if n.IsDir() { // no fencing is needed: the state machine checks the delegation
+		open, err := l.commitIntents(ctx, delegation.Holder)
+		if err != nil {
+			return err
+		}
+		defer open()
+		list := delegationsToProto([]rights.ID{delegation.ID})
+		_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_EndNames{EndNames: &dfsv1.EndNamesCommand{Rights: list}}})
+		return err
+	}
+	if _, err := l.fenceFile(ctx, delegation.Inode); err != nil {
+		return err
+	}
+	_, err = l.propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_EndBehind{EndBehind: &dfsv1.EndBehindCommand{
+		Inode:  uint64(delegation.Inode),
+		Number: uint64(delegation.Number),
+	}}})
+	return err
+}
+
+// writeGrant is a write delegation that a call is about to grant.
+type writeGrant struct {
+	l          *leader
+	id         dfs.InodeID
+	session    dfs.SessionID
+	delegation *rights.Right // the new delegation; nil if there is none, or the session has one already
+	number     dfs.Index     // of the one that it has already
+}
+
+// beginWriteGrant starts to grant a write delegation to a session that has asked for one and is the
+// only one to have the file open. stream is the number of its keep-alive stream, or 0 if it has not
+// asked. The caller must call end on the result.
+func (l *leader) beginWriteGrant(id dfs.InodeID, session dfs.SessionID, stream uint64) writeGrant {
+	g := writeGrant{l: l, id: id, session: session}
+	if stream == 0 || session == 0 || l.sessions.soleWriter(id) != session || !l.replicas.Roomy(writeBackMinFree) {
+		return g
+	}
+	g.delegation, g.number = l.rights.Offer(id, session, time.Now())
+	// Check after the offer: a session that opens the file from now on finds the delegation.
+	if g.delegation != nil && (!l.sessions.onlyOpener(session, id) || !l.rights.OnStream(session, stream, time.Now())) {
+		l.rights.Granted(g.delegation, 0, time.Now())
+		g.delegation = nil
+	}
+	return g
+}
+
+// asked reports whether the caller must commit the grant with a command.
+func (g *writeGrant) asked() bool { return g.delegation != nil }
+
+// end completes the grant and returns the delegation's number, or 0. ok is false if the call
+// failed.
+func (g *writeGrant) end(ok bool) dfs.Index {
+	number := dfs.Index(0)
+	if ok && (g.delegation != nil || g.number != 0) {
+		// Grant only what is in the state, or the next leader would not know of it.
+		if n, err := g.l.inode(g.id); err == nil && n.BehindBy == g.session {
+			number = n.BehindAt
+		}
+	}
+	if g.delegation == nil && number != g.number {
+		if ok { // the holder has emptied the file; it gets a new delegation once this one has ended
+			g.l.rights.EndUntold(rights.ID{Inode: g.id, Number: g.number}, g.session)
+		}
+		return 0
+	}
+	if g.delegation == nil {
+		return number
+	}
+	r := g.delegation
+	g.delegation = nil
+	if !g.l.rights.Granted(r, number, time.Now()) {
+		return 0
+	}
+	return number
+}
+
+// resume starts the keep-alive stream of a caching session. dirty lists the delegations under which
+// it has changes in flight, and refused those of them that are no longer valid.
+func (l *leader) resume(
+	ctx context.Context, id dfs.SessionID, stream uint64, dirty []*dfsv1.BehindRight,
+) (wake <-chan struct{}, refused []*dfsv1.BehindRight, err error) {
+	if len(dirty) > rights.MaxRights {
+		return nil, nil, dfserr.Errorf(dfserr.ErrTooBig, "session %d names %d files that it writes behind, the limit is %d", id, len(dirty), rights.MaxRights)
+	}
+	if len(dirty) > 0 {
+		// Confirm the leadership, so that the state is current.
+		if _, err := l.node.ReadBarrier(ctx); err != nil {
+			return nil, nil, err
+		}
+	}
+	valid, gone, err := l.validDelegations(id, delegationIDs(dirty))
+	if err != nil {
+		return nil, nil, err
+	}
+	wake, others, err := l.rights.Attach(id, stream, valid, time.Now())
+	if err != nil {
+		return nil, nil, err
+	}
+	// Check again: a delegation may have left the state after the first check, but before the table
+	// knew that its holder is back.
+	valid = slices.DeleteFunc(valid, func(r rights.ID) bool { return slices.Contains(others, r) })
+	_, late, err := l.validDelegations(id, valid)
+	if err != nil {
+		return nil, nil, err
+	}
+	l.rights.Returned(id, late, time.Now())
+	return wake, delegationsToProto(slices.Concat(gone, others, late)), nil
+}
+
+// validDelegations splits list into the delegations that the state records for a session, and the
+// rest.
+func (l *leader) validDelegations(id dfs.SessionID, list []rights.ID) (valid, gone []rights.ID, err error) {
+	for _, r := range list {
+		n, err := l.inode(r.Inode)
+		switch {
+		case err != nil && !errors.Is(err, dfserr.ErrStaleInode):
+			return nil, nil, err
+		case err == nil && n.BehindBy == id && n.BehindAt == r.Number:
+			valid = append(valid, r)
+		default:
+			gone = append(gone, r)
+		}
+	}
+	return valid, gone, nil
+}
+
+func delegationIDs(list []*dfsv1.BehindRight) []rights.ID {
+	ids := make([]rights.ID, len(list))
+	for i, r := range list {
+		ids[i] = rights.ID{Inode: dfs.InodeID(r.GetInode()), Number: dfs.Index(r.GetNumber())}
+	}
+	return ids
+}
+
+func delegationsToProto(ids []rights.ID) []*dfsv1.BehindRight {
+	list := make([]*dfsv1.BehindRight, len(ids))
+	for i, r := range ids {
+		list[i] = &dfsv1.BehindRight{Inode: uint64(r.Inode), Number: uint64(r.Number)}
+	}
+	return list
+}
+
+// handleClosed releases a handle. Closing a session's last write handle also ends its write
+// delegation.
+func (l *leader) handleClosed(session dfs.SessionID, id dfs.InodeID, write bool, name uint64) {
+	l.sessions.closeNamed(session, id, write, name)
+	for write {
+		// The session keeps the delegation if it reopens the file meanwhile and is granted it
+		// again.
+		told := l.rights.Told(id, session)
+		if told == 0 || l.sessions.writes(session, id) || l.rights.Closed(id, session, told, time.Now()) {
+			return
+		}
+	}
+}
