@@ -85,16 +85,16 @@ func SetAttr(tx Txn, env Env, ref Ref, a AttrChange) (dfs.InodeID, Inode, error)
 // chmod sets the permission bits, without setgid for a stranger to the group.
 func (n *Inode) chmod(c *Caller, mode uint32) {
 	n.Mode = n.Type() | mode&PermMask
-	if !c.InGroup(n.GID) && !c.mayGive(capFsetid, n, n.GID) {
+	if !c.InGroup(n.GID) && !c.mayAssignGroup(capFsetid, n, n.GID) {
 		n.Mode &^= SetGID
 	}
 }
 
-// against returns the flags that forbid a change.
-func (a *AttrChange) against() Flags {
+// forbiddenBy returns the flags that forbid a change.
+func (a *AttrChange) forbiddenBy() Flags {
 	switch {
 	case a.Mode != nil || a.UID != nil || a.GID != nil || a.Atime != nil || a.Mtime != nil:
-		return protecting
+		return protectionFlags
 	case a.AtimeNow || a.MtimeNow:
 		return Immutable
 	}
@@ -102,7 +102,7 @@ func (a *AttrChange) against() Flags {
 }
 
 func maySetAttr(c Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
-	if err := CheckFlags(id, n, a.against()); err != nil {
+	if err := CheckFlags(id, n, a.forbiddenBy()); err != nil {
 		return err
 	}
 	if a.Flags != nil {
@@ -111,10 +111,10 @@ func maySetAttr(c Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
 		}
 	}
 	owner := c.UID == n.UID || c.capable(capFowner, n)
-	if a.UID != nil && (c.UID != n.UID || *a.UID != n.UID) && !c.mayGiveAway(n, *a.UID) {
+	if a.UID != nil && (c.UID != n.UID || *a.UID != n.UID) && !c.mayAssignOwner(n, *a.UID) {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "change owner of inode %d", id)
 	}
-	if a.GID != nil && (c.UID != n.UID || *a.GID != n.GID && !c.InGroup(*a.GID)) && !c.mayGive(capChown, n, *a.GID) {
+	if a.GID != nil && (c.UID != n.UID || *a.GID != n.GID && !c.InGroup(*a.GID)) && !c.mayAssignGroup(capChown, n, *a.GID) {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "change group of inode %d", id)
 	}
 	if a.Mode != nil {
@@ -155,7 +155,7 @@ func maySetAttr(c Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
 // with SetFile. old is as it is in the state. Errors: of Resolve; ErrPermission; ErrIsDir;
 // ErrInvalid; ErrFileTooLarge.
 func ForTruncate(tx Txn, env Env, ref Ref, handle dfs.InodeID, length int64) (id dfs.InodeID, old, n Inode, err error) {
-	return forResize(tx, env, ref, handle, length, protecting)
+	return forResize(tx, env, ref, handle, length, protectionFlags)
 }
 
 // ForGrow is ForTruncate for fallocate(2), which never shortens a file: through a handle it is

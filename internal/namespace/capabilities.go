@@ -50,14 +50,14 @@ func (c *Caller) mayAsRoot(capability int) bool {
 	return c.IsRoot() || c.has(capability) && among(c.Capabilities.Users, 0)
 }
 
-// mayGive reports whether the caller may have an inode belong to a group, or work for it with
+// mayAssignGroup reports whether the caller may have an inode belong to a group, or work for it with
 // setgid.
-func (c *Caller) mayGive(capability int, n *Inode, gid uint32) bool {
+func (c *Caller) mayAssignGroup(capability int, n *Inode, gid uint32) bool {
 	return c.IsRoot() || c.capable(capability, n) && among(c.Capabilities.Given, gid)
 }
 
-// mayGiveAway reports whether the caller may make somebody else the owner of an inode.
-func (c *Caller) mayGiveAway(n *Inode, uid uint32) bool {
+// mayAssignOwner reports whether the caller may make somebody else the owner of an inode.
+func (c *Caller) mayAssignOwner(n *Inode, uid uint32) bool {
 	return c.IsRoot() || c.capable(capChown, n) && among(c.Capabilities.Users, uid)
 }
 

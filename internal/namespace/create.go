@@ -81,7 +81,7 @@ func Create(tx Txn, env Env, a CreateArgs) (Created, error) {
 	}
 	if p.Child != 0 {
 		if env.MaxDepth > 0 && a.Writing {
-			if err := checkKept(tx, env, p.Dir); err != nil {
+			if err := checkAttached(tx, env, p.Dir); err != nil {
 				return Created{}, err
 			}
 		}
@@ -196,9 +196,9 @@ func (w *walker) chase(p Place) (Place, error) {
 	return p, nil
 }
 
-// checkKept returns ErrNotExist of what is in a detached subtree: it may go at any moment, and only
+// checkAttached returns ErrNotExist of what is in a detached subtree: it may go at any moment, and only
 // who opened it before can count on it.
-func checkKept(tx Txn, env Env, dir dfs.InodeID) error {
+func checkAttached(tx Txn, env Env, dir dfs.InodeID) error {
 	t, err := tx.Totals()
 	if err != nil || t.Subtrees == 0 {
 		return err
@@ -322,7 +322,7 @@ func newInode(env Env, mode, masked uint32, parent *Inode) Inode {
 		switch {
 		case mode&TypeMask == TypeDir:
 			n.Mode |= SetGID
-		case (mode|n.Mode)&(SetGID|0o010) == SetGID|0o010 && !env.Caller.InGroup(n.GID) && !env.Caller.mayGive(capFsetid, parent, n.GID):
+		case (mode|n.Mode)&(SetGID|0o010) == SetGID|0o010 && !env.Caller.InGroup(n.GID) && !env.Caller.mayAssignGroup(capFsetid, parent, n.GID):
 			n.Mode &^= SetGID
 		}
 	}
@@ -431,8 +431,8 @@ func Link(tx Txn, env Env, target, parent Ref, name []byte) (dfs.InodeID, Inode,
 	switch {
 	case n.IsDir():
 		return 0, Inode{}, dfserr.Errorf(dfserr.ErrNotPermitted, "hard link to directory %d", id)
-	case n.Flags&protecting != 0:
-		return 0, Inode{}, CheckFlags(id, &n, protecting)
+	case n.Flags&protectionFlags != 0:
+		return 0, Inode{}, CheckFlags(id, &n, protectionFlags)
 	case n.Nlink == 0:
 		if err := adopt(tx, env, id); err != nil {
 			return 0, Inode{}, err

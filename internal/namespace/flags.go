@@ -19,8 +19,8 @@ const (
 	// NoAtime: reading does not change the access time.
 	NoAtime Flags = 0x80
 
-	protecting = Immutable | AppendOnly // bind root, too, who alone sets them
-	inherited  = NoDump | NoAtime
+	protectionFlags = Immutable | AppendOnly // bind root, too, who alone sets them
+	inherited       = NoDump | NoAtime
 )
 
 // CheckFlags returns ErrNotPermitted if an inode has one of some flags.
@@ -51,9 +51,9 @@ func CheckOpen(c Caller, id dfs.InodeID, n *Inode, want Access, appends bool) er
 
 func maySetFlags(c Caller, id dfs.InodeID, n *Inode, flags Flags) error {
 	switch {
-	case flags&^(protecting|inherited) != 0, !n.IsRegular() && !n.IsDir():
+	case flags&^(protectionFlags|inherited) != 0, !n.IsRegular() && !n.IsDir():
 		return dfserr.Errorf(dfserr.ErrUnsupported, "flags %#x for inode %d: regular files and directories have i, a, d and A", flags, id)
-	case c.UID != n.UID && !c.capable(capFowner, n), (flags^n.Flags)&protecting != 0 && !c.mayAsRoot(capImmutable),
+	case c.UID != n.UID && !c.capable(capFowner, n), (flags^n.Flags)&protectionFlags != 0 && !c.mayAsRoot(capImmutable),
 		flags != n.Flags && flags&n.Flags&Immutable != 0:
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "change flags of inode %d", id)
 	}
@@ -62,7 +62,7 @@ func maySetFlags(c Caller, id dfs.InodeID, n *Inode, flags Flags) error {
 
 // protected is what an inode counts for in Totals.Protected.
 func (f Flags) protected() int64 {
-	if f&protecting != 0 {
+	if f&protectionFlags != 0 {
 		return 1
 	}
 	return 0

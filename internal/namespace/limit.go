@@ -16,9 +16,9 @@ import (
 type Limit struct {
 	path  string
 	names [][]byte // of path
-	// way has the root, and the directory for each of names as far as there is one. A symbolic link
+	// dirs has the root, and the directory for each of names as far as there is one. A symbolic link
 	// is none.
-	way []dfs.InodeID
+	dirs []dfs.InodeID
 }
 
 // LimitOf finds the directory that a caller may not leave, which need not exist. Errors: of
@@ -31,24 +31,24 @@ func LimitOf(r Reader, c Caller) (Limit, error) {
 	if err != nil {
 		return Limit{}, err
 	}
-	l := Limit{path: c.Within, names: names, way: append(make([]dfs.InodeID, 0, len(names)+1), dfs.RootInode)}
+	l := Limit{path: c.Within, names: names, dirs: append(make([]dfs.InodeID, 0, len(names)+1), dfs.RootInode)}
 	for i, name := range names {
-		d, ok, err := r.Dentry(l.way[i], name)
+		d, ok, err := r.Dentry(l.dirs[i], name)
 		if err != nil || !ok || d.Type != TypeDir {
 			return l, err
 		}
-		l.way = append(l.way, d.Inode)
+		l.dirs = append(l.dirs, d.Inode)
 	}
 	return l, nil
 }
 
 // exists reports whether the caller's directory is there.
-func (l *Limit) exists() bool { return len(l.way) > len(l.names) }
+func (l *Limit) exists() bool { return len(l.dirs) > len(l.names) }
 
 // level returns how far below the root a directory is that is above the caller's, and of all else
 // -1.
 func (l *Limit) level(id dfs.InodeID) int {
-	return slices.Index(l.way[:min(len(l.way), len(l.names))], id)
+	return slices.Index(l.dirs[:min(len(l.dirs), len(l.names))], id)
 }
 
 // Above reports whether a directory is above the caller's: the caller only passes through it.
@@ -74,7 +74,7 @@ func (l *Limit) CheckUse(id dfs.InodeID) error {
 // checkName returns ErrOutside unless the caller may look for a name in a directory that a walk has
 // come to.
 func (l *Limit) checkName(dir dfs.InodeID, name []byte) error {
-	if i := l.level(dir); i >= 0 && (i+1 == len(l.way) || string(name) != string(l.names[i])) {
+	if i := l.level(dir); i >= 0 && (i+1 == len(l.dirs) || string(name) != string(l.names[i])) {
 		return l.refusal()
 	}
 	return nil
@@ -84,7 +84,7 @@ func (l *Limit) checkName(dir dfs.InodeID, name []byte) error {
 // limit now, or above it. One that has been removed is where it was, and ErrStaleInode once that
 // place has gone. Other inodes have no one place: who names them must have a permit.
 func (l *Limit) checkStart(r Reader, id dfs.InodeID, n *Inode) error {
-	if len(l.names) == 0 || !n.IsDir() || slices.Contains(l.way, id) {
+	if len(l.names) == 0 || !n.IsDir() || slices.Contains(l.dirs, id) {
 		return nil
 	}
 	at := n.Parent
@@ -94,7 +94,7 @@ func (l *Limit) checkStart(r Reader, id dfs.InodeID, n *Inode) error {
 			return dfserr.Errorf(dfserr.ErrStaleInode, "directory %d has been removed", id)
 		case l.Above(at):
 			return l.refusal()
-		case at == l.way[len(l.way)-1]:
+		case at == l.dirs[len(l.dirs)-1]:
 			return nil
 		}
 		var err error
@@ -113,7 +113,7 @@ func (l *Limit) Shown(id dfs.InodeID, n *Inode) *Inode {
 		return n
 	}
 	shown := *n
-	shown.Entries = int64(min(1, len(l.way)-i-1))
+	shown.Entries = int64(min(1, len(l.dirs)-i-1))
 	shown.Subdirs, shown.Nlink, shown.Xattrs, shown.XattrBytes = shown.Entries, uint32(shown.Entries)+2, 0, 0
 	return &shown
 }
@@ -125,8 +125,8 @@ func (l *Limit) Dentries(r Reader, dir dfs.InodeID, after []byte, fn func(name [
 	if i < 0 {
 		return r.Dentries(dir, after, fn)
 	}
-	if i+1 < len(l.way) && string(l.names[i]) > string(after) {
-		fn(l.names[i], Dentry{Inode: l.way[i+1], Type: TypeDir})
+	if i+1 < len(l.dirs) && string(l.names[i]) > string(after) {
+		fn(l.names[i], Dentry{Inode: l.dirs[i+1], Type: TypeDir})
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 
 // act does what words say, as in "mv /a/b 7:c": a path begins at the root, or at the inode before
 // its colon. It returns the inodes that it tells of, and all else that it tells.
-func act(tx Txn, env Env, words string) (told []dfs.InodeID, text string, err error) {
+func act(tx Txn, env Env, words string) (revealed []dfs.InodeID, text string, err error) {
 	w := strings.Fields(words)
 	whole := func(p string) (ref Ref) {
 		if number, rest, ok := strings.Cut(p, ":"); ok {
@@ -57,10 +57,10 @@ func act(tx Txn, env Env, words string) (told []dfs.InodeID, text string, err er
 		}
 		l, err := LimitOf(tx, env.Caller)
 		err = errors.Join(err, l.Dentries(tx, id, nil, func(name []byte, d Dentry) bool {
-			told, text = append(told, d.Inode), text+string(name)+" "
+			revealed, text = append(revealed, d.Inode), text+string(name)+" "
 			return true
 		}))
-		return told, text, err
+		return revealed, text, err
 	case "mkdir", "mkdir-p":
 		return create(CreateArgs{Parent: dir, Name: name, Mode: TypeDir | 0o755, MakeParents: w[0] == "mkdir-p"})
 	case "create":
@@ -98,13 +98,13 @@ func act(tx Txn, env Env, words string) (told []dfs.InodeID, text string, err er
 }
 
 // as runs act for root within a directory.
-func (w *world) as(within, words string) (told []dfs.InodeID, text string, err error) {
+func (w *world) as(within, words string) (revealed []dfs.InodeID, text string, err error) {
 	w.env.Caller = Caller{Within: within}
 	err = w.run(func(tx Txn, env Env) (err error) {
-		told, text, err = act(tx, env, words)
+		revealed, text, err = act(tx, env, words)
 		return err
 	})
-	return told, text, err
+	return revealed, text, err
 }
 
 func TestWithin(t *testing.T) {
@@ -253,9 +253,9 @@ func TestWithinAtRandom(t *testing.T) {
 			above, inside := before.regions()
 			free, alone := *w, *w
 			alone.m = before.without(above, inside)
-			told, text, err := w.as("/a/b", words)
-			if toldAlone, textAlone, errAlone := alone.as("/a/b", words); !slices.Equal(told, toldAlone) || text != textAlone || fmt.Sprint(err) != fmt.Sprint(errAlone) {
-				fail("%v %s %v, and with nothing outside %v %s %v", told, text, err, toldAlone, textAlone, errAlone)
+			revealed, text, err := w.as("/a/b", words)
+			if toldAlone, textAlone, errAlone := alone.as("/a/b", words); !slices.Equal(revealed, toldAlone) || text != textAlone || fmt.Sprint(err) != fmt.Sprint(errAlone) {
+				fail("%v %s %v, and with nothing outside %v %s %v", revealed, text, err, toldAlone, textAlone, errAlone)
 			}
 			if errors.Is(err, dfserr.ErrOutside) {
 				refused++
@@ -268,7 +268,7 @@ func TestWithinAtRandom(t *testing.T) {
 				if !inside[id] && !(reflect.DeepEqual(n, w.m.inodes[id]) && maps.Equal(before.dentries[id], w.m.dentries[id]) && maps.Equal(before.xattrs[id], w.m.xattrs[id])) {
 					fail("inode %d has changed", id)
 				}
-				if !inside[id] && !above[id] && slices.Contains(told, id) {
+				if !inside[id] && !above[id] && slices.Contains(revealed, id) {
 					fail("it tells of inode %d", id)
 				}
 			}

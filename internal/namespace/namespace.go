@@ -347,7 +347,7 @@ func Modified(tx Txn, env Env, id dfs.InodeID, n *Inode) error {
 // execution marks mandatory locking and stays, unless the caller is a stranger to the group.
 func dropPrivileges(c Caller, n *Inode) {
 	n.Mode &^= SetUID
-	if n.Mode&0o010 != 0 || !c.InGroup(n.GID) && !c.mayGive(capFsetid, n, n.GID) {
+	if n.Mode&0o010 != 0 || !c.InGroup(n.GID) && !c.mayAssignGroup(capFsetid, n, n.GID) {
 		n.Mode &^= SetGID
 	}
 }

@@ -402,7 +402,7 @@ func mayDelete(c Caller, dir dfs.InodeID, parent, n *Inode) error {
 	if parent.Mode&Sticky != 0 && c.UID != n.UID && c.UID != parent.UID && !c.capable(capFowner, n) {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "directory %d is sticky", dir)
 	}
-	if n.Flags&protecting != 0 {
+	if n.Flags&protectionFlags != 0 {
 		return dfserr.Errorf(dfserr.ErrNotPermitted, "what is to lose its name in directory %d is immutable or append-only", dir)
 	}
 	return CheckFlags(dir, parent, AppendOnly)

@@ -229,7 +229,7 @@ func forXattr(r Reader, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, erro
 	}
 	space, err := checkXattrName(name)
 	if err == nil {
-		err = CheckFlags(id, &n, protecting)
+		err = CheckFlags(id, &n, protectionFlags)
 	}
 	if err != nil {
 		return 0, Inode{}, err
