@@ -218,15 +218,15 @@ func discard(tx Txn, env Env, inode dfs.InodeID, index int64, id dfs.ChunkID) (h
 	return r.Holes, nil
 }
 
-// learn marks a chunk born when a length shows that it has replicas: one beyond what was known,
+// markBornByLength marks a chunk born when a length shows that it has replicas: one beyond what was known,
 // that reaches into the chunk. A length that was known shows nothing: a file may have been made
 // longer than its chunks. It reports whether it changed r.
-func learn(f *File, r *Record, length int64) bool {
-	return length > f.Length && length > r.Index<<r.ChunkSizeLog2 && bear(r)
+func markBornByLength(f *File, r *Record, length int64) bool {
+	return length > f.Length && length > r.Index<<r.ChunkSizeLog2 && markBorn(r)
 }
 
-// bear marks a chunk born, and reports whether it was not.
-func bear(r *Record) bool {
+// markBorn marks a chunk born, and reports whether it was not.
+func markBorn(r *Record) bool {
 	if r.Born {
 		return false
 	}
@@ -296,7 +296,7 @@ func closeTail(tx Txn, f *File, length int64) error {
 	if err != nil {
 		return err
 	}
-	if ok && learn(f, &r, length) {
+	if ok && markBornByLength(f, &r, length) {
 		tx.SetChunk(id, r)
 	}
 	f.Length = max(f.Length, min(length, f.Chunks<<f.ChunkSizeLog2))

@@ -322,7 +322,7 @@ func TestSettleTail(t *testing.T) {
 	}
 }
 
-func TestTruncateCuts(t *testing.T) {
+func TestTruncateInsideChunk(t *testing.T) {
 	x := newFixture(t)
 	for i := range int64(4) {
 		x.add(i, i*chunkSize)

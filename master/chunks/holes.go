@@ -88,10 +88,10 @@ func shrinkTail(tx Txn, f *File) error {
 	return nil
 }
 
-// cutHoles counts the holes of a chunk that a file of length current is cut in. Where in the chunk
+// truncateHoles counts the holes of a chunk that a file of length current is cut in. Where in the chunk
 // they are is not known: they are taken for the last of it, as after a truncation that made the
 // file longer. Counts from before the cut are not taken any more.
-func cutHoles(env Env, f *File, r *Record, length, current int64) {
+func truncateHoles(env Env, f *File, r *Record, length, current int64) {
 	gone := min(current, (r.Index+1)<<r.ChunkSizeLog2) - length
 	f.setHoles(r, min(max(0, r.Holes-gone), length-r.Index<<r.ChunkSizeLog2))
 	r.Counted = Mutation{Version: dfs.Version(env.Index)}

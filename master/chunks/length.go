@@ -29,7 +29,7 @@ func Truncate(tx Txn, env Env, f *File, length, tailLength int64) (more bool, er
 	}
 	current := f.exact(tailLength)
 	if length < current {
-		if err := checkCut(tx, f, length); err != nil {
+		if err := checkNoPendingTruncation(tx, f, length); err != nil {
 			return false, err
 		}
 	}
@@ -47,7 +47,7 @@ func Truncate(tx Txn, env Env, f *File, length, tailLength int64) (more bool, er
 		}
 	}
 	if length < current {
-		err = cut(tx, env, f, length, current)
+		err = orderTruncation(tx, env, f, length, current)
 	} else {
 		err = stretchTail(tx, f, current, length)
 	}
@@ -173,34 +173,34 @@ func Refill(tx Txn, env Env, f *File, id dfs.ChunkID, version dfs.Version, repli
 	return Add(tx, env, f, 0, replicas, 0)
 }
 
-// toCut returns the chunk that a new, shorter length falls into; ok is false when it falls on a
+// chunkToTruncate returns the chunk that a new, shorter length falls into; ok is false when it falls on a
 // boundary or into a hole.
-func toCut(tx Txn, f *File, length int64) (id dfs.ChunkID, r Record, ok bool, err error) {
+func chunkToTruncate(tx Txn, f *File, length int64) (id dfs.ChunkID, r Record, ok bool, err error) {
 	if length&(f.ChunkSize()-1) == 0 {
 		return 0, Record{}, false, nil
 	}
 	return at(tx, f.Inode, length>>f.ChunkSizeLog2)
 }
 
-// checkCut returns ErrBusy when the chunk that is to be cut has a cut pending.
-func checkCut(tx Txn, f *File, length int64) error {
-	id, r, ok, err := toCut(tx, f, length)
+// checkNoPendingTruncation returns ErrBusy when the chunk that is to be cut has a cut pending.
+func checkNoPendingTruncation(tx Txn, f *File, length int64) error {
+	id, r, ok, err := chunkToTruncate(tx, f, length)
 	if err != nil || !ok || r.CutVersion == 0 {
 		return err
 	}
 	return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is to be cut to %d first", id, r.CutLength)
 }
 
-// cut orders the truncation of the chunk that a new, shorter length falls into. The file was of
+// orderTruncation orders the truncation of the chunk that a new, shorter length falls into. The file was of
 // length current.
-func cut(tx Txn, env Env, f *File, length, current int64) error {
-	id, r, ok, err := toCut(tx, f, length)
+func orderTruncation(tx Txn, env Env, f *File, length, current int64) error {
+	id, r, ok, err := chunkToTruncate(tx, f, length)
 	if err != nil || !ok {
 		return err
 	}
 	r.Version, r.Unsettled = dfs.Version(env.Index), true
 	r.CutLength, r.CutVersion = length&(f.ChunkSize()-1), r.Version
-	cutHoles(env, f, &r, length, current)
+	truncateHoles(env, f, &r, length, current)
 	tx.SetChunk(id, r)
 	return nil
 }
@@ -268,7 +268,7 @@ func CommitLength(tx Txn, f *File, c Commit) error {
 		return dfserr.Errorf(dfserr.ErrInvalid, "length %d of inode %d does not end in its chunk %d", c.Length, f.Inode, r.Index)
 	}
 	// What was acknowledged under the chunk's own version is on its replicas.
-	if (!covered || c.Modified && len(r.Seed) == 0) && c.Length > r.Index<<r.ChunkSizeLog2 && bear(&r) {
+	if (!covered || c.Modified && len(r.Seed) == 0) && c.Length > r.Index<<r.ChunkSizeLog2 && markBorn(&r) {
 		tx.SetChunk(c.Chunk, r)
 	}
 	f.Length = max(f.Length, c.Length)
@@ -308,7 +308,7 @@ func SettleTail(tx Txn, f *File, length int64, id dfs.ChunkID, version dfs.Versi
 	if length > f.Chunks<<f.ChunkSizeLog2 {
 		length = f.Chunks << f.ChunkSizeLog2
 	}
-	if learn(f, r, length) {
+	if markBornByLength(f, r, length) {
 		tx.SetChunk(id, *r)
 	}
 	f.Length = max(f.Length, length)
