@@ -137,8 +137,8 @@ type State struct {
 	// asked are the full reports under way, and since when; at most MaxReports.
 	asked map[dfs.ServerID]time.Time
 
-	// usual is how long disks take, as of the last Tick.
-	usual time.Duration
+	// typicalLatency is how long disks take, as of the last Tick.
+	typicalLatency time.Duration
 }
 
 // server is one chunkserver. stream is 0 while it has no heartbeat stream.
@@ -349,7 +349,7 @@ func (s *State) ReadFenceAt(id dfs.ServerID, now time.Time) time.Time {
 	switch {
 	case sv == nil:
 		return inherited
-	case s.believesRefusal(sv) && !sv.goneAt.IsZero() && !sv.goneAt.Before(s.startedAt.Add(s.cfg.LeaderOverlap)):
+	case s.trustsRefusal(sv) && !sv.goneAt.IsZero() && !sv.goneAt.Before(s.startedAt.Add(s.cfg.LeaderOverlap)):
 		// Before that a new process could have got a lease from the leader before this one.
 		return now
 	case sv.switched:
@@ -359,8 +359,8 @@ func (s *State) ReadFenceAt(id dfs.ServerID, now time.Time) time.Time {
 	}
 }
 
-// believesRefusal reports whether a server has no process when its address refuses connections.
-func (s *State) believesRefusal(sv *server) bool {
+// trustsRefusal reports whether a server has no process when its address refuses connections.
+func (s *State) trustsRefusal(sv *server) bool {
 	return s.cfg.Fence == FenceProcess || s.cfg.Fence == FenceAuto && sv.local
 }
 
@@ -380,12 +380,12 @@ func (s *State) Tick(now time.Time) []dfs.ServerID {
 		dead = append(dead, id)
 	}
 	slices.Sort(dead)
-	s.usual = s.usualTime()
+	s.typicalLatency = s.measureTypicalLatency()
 	return dead
 }
 
-// usualTime returns how long the disks of servers with a stream usually take.
-func (s *State) usualTime() time.Duration {
+// measureTypicalLatency returns how long the disks of servers with a stream usually take.
+func (s *State) measureTypicalLatency() time.Duration {
 	var all []time.Duration
 	slow := false
 	for _, sv := range s.streams {
@@ -435,8 +435,8 @@ func (s *State) WantReport(id dfs.ServerID) {
 	}
 }
 
-// VoidReport makes the server one that has not reported, and owes a report.
-func (s *State) VoidReport(id dfs.ServerID) {
+// InvalidateReport makes the server one that has not reported, and owes a report.
+func (s *State) InvalidateReport(id dfs.ServerID) {
 	if sv := s.servers[id]; sv != nil {
 		sv.reportDue, sv.reported = true, false
 	}

@@ -76,8 +76,8 @@ func (s Server) Ready() bool { return len(s.Disks) > 0 }
 // AllDisksFailed reports whether the server has disks, and none that works.
 func (s Server) AllDisksFailed() bool { return s.FailedDisks > 0 && s.FailedDisks == len(s.Disks) }
 
-// Room returns how many bytes the disk has free that has the most.
-func (s Server) Room() (most int64) {
+// MaxDiskFree returns how many bytes the disk has free that has the most.
+func (s Server) MaxDiskFree() (most int64) {
 	for _, d := range s.Disks {
 		if !d.Failed {
 			most = max(most, d.Free)
@@ -114,7 +114,7 @@ func (s *State) view(sv *server, now time.Time) Server {
 		v.Capacity += d.Capacity
 		v.Free += d.Free
 		v.Used += d.Used
-		if dfs.SlowDisk(d.Takes, s.usual) {
+		if dfs.SlowDisk(d.Takes, s.typicalLatency) {
 			v.SlowDisks = append(v.SlowDisks, d)
 		}
 	}

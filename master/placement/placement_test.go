@@ -323,9 +323,9 @@ func TestUpdate(t *testing.T) {
 	p.AddLoad(nodes[0].ID, 1)
 }
 
-// TestRoom: there is room when Choose finds a server, and room in another rack when it need not
+// TestHasTarget: there is room when Choose finds a server, and room in another rack when it need not
 // leave all in one.
-func TestRoom(t *testing.T) {
+func TestHasTarget(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		nodes := genNodes(t, 1, 6)
 		p := NewPlacer(nodes, Options{})
@@ -336,11 +336,11 @@ func TestRoom(t *testing.T) {
 			}
 		}
 		choice := p.Choose(Request{Chunk: 1, Replicas: 1, Existing: holders})
-		if got, want := p.Room(holders, false, 0), choice.Short == 0; got != want {
+		if got, want := p.HasTarget(holders, false, 0), choice.Short == 0; got != want {
 			t.Fatalf("room %v, but chosen: %+v", got, choice)
 		}
-		if p.ring.Racks() > 1 && p.racks(holders) == 1 && p.Room(holders, true, 0) != (choice.Short == 0 && !choice.OneRack) {
-			t.Fatalf("room in another rack %v, but chosen: %+v", p.Room(holders, true, 0), choice)
+		if p.ring.Racks() > 1 && p.racks(holders) == 1 && p.HasTarget(holders, true, 0) != (choice.Short == 0 && !choice.OneRack) {
+			t.Fatalf("room in another rack %v, but chosen: %+v", p.HasTarget(holders, true, 0), choice)
 		}
 	})
 }

@@ -19,8 +19,8 @@ type Placer struct {
 	nodes []Node // ascending by ID, parallel to ring.nodes, with current load and flags
 
 	// Over the nodes that may take replicas: not full, not draining, of positive weight.
-	openLoad, openWeight float64
-	changes, returns     uint64
+	openLoad, openWeight   float64
+	changes, memberChanges uint64
 }
 
 // NewPlacer returns a placer over the nodes.
@@ -41,8 +41,8 @@ func (p *Placer) Update(nodes []Node) (rebuilt bool) {
 	}
 	if !slices.EqualFunc(sorted, p.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Rack == b.Rack && a.Open() == b.Open() }) {
 		p.changes++
-		p.returns++
-	} else if !slices.EqualFunc(sorted, p.nodes, func(a, b Node) bool { return !a.roomier(&b) }) {
+		p.memberChanges++
+	} else if !slices.EqualFunc(sorted, p.nodes, func(a, b Node) bool { return !a.gainedSpace(&b) }) {
 		p.changes++
 	}
 	p.adopt(sorted)
@@ -70,26 +70,26 @@ func (p *Placer) count(i int, sign float64) {
 func (n *Node) Open() bool { return n.Weight > 0 && !n.Full && !n.Draining }
 
 // Fits reports whether the node has room for a replica of so many bytes.
-func (n *Node) Fits(bytes int64) bool { return n.Room == 0 || n.Room >= bytes }
+func (n *Node) Fits(bytes int64) bool { return n.FreeBytes == 0 || n.FreeBytes >= bytes }
 
-// roomier reports whether a replica may find room now that found none before. Beyond the largest
+// gainedSpace reports whether a replica may find room now that found none before. Beyond the largest
 // chunk, and within a power of two, more room makes no difference.
-func (n *Node) roomier(before *Node) bool {
-	step := func(n *Node) int { return bits.Len64(uint64(min(n.Room, dfs.MaxChunkSize))) }
-	return n.Room > 0 && before.Room > 0 && step(n) > step(before)
+func (n *Node) gainedSpace(before *Node) bool {
+	step := func(n *Node) int { return bits.Len64(uint64(min(n.FreeBytes, dfs.MaxChunkSize))) }
+	return n.FreeBytes > 0 && before.FreeBytes > 0 && step(n) > step(before)
 }
 
 // Changes returns a counter that grows with every Update after which other servers than before may
 // take replicas: what could not be placed may find a place now.
 func (p *Placer) Changes() uint64 { return p.changes }
 
-// Returns is Changes without those by which a server has only got more room, as one does after a
+// MemberChanges is Changes without those by which a server has only got more room, as one does after a
 // copy that did not fit.
-func (p *Placer) Returns() uint64 { return p.returns }
+func (p *Placer) MemberChanges() uint64 { return p.memberChanges }
 
-// Room reports whether another server than the holders may take a replica of so many bytes; with
+// HasTarget reports whether another server than the holders may take a replica of so many bytes; with
 // otherRack, one in a rack where no holder is.
-func (p *Placer) Room(holders []dfs.ServerID, otherRack bool, bytes int64) bool {
+func (p *Placer) HasTarget(holders []dfs.ServerID, otherRack bool, bytes int64) bool {
 	return slices.ContainsFunc(p.nodes, func(n Node) bool {
 		return n.Open() && n.Fits(bytes) && !slices.ContainsFunc(holders, func(id dfs.ServerID) bool {
 			if id == n.ID || !otherRack {
@@ -128,10 +128,10 @@ func (p *Placer) SetLoad(id dfs.ServerID, load int64, full, draining bool) {
 	p.count(i, 1)
 }
 
-// SetRoom records how much room a server has left. An unknown server is ignored.
-func (p *Placer) SetRoom(id dfs.ServerID, room int64, fill float64) {
+// SetFreeSpace records how much room a server has left. An unknown server is ignored.
+func (p *Placer) SetFreeSpace(id dfs.ServerID, freeBytes int64, fill float64) {
 	if i, ok := p.ring.index(id); ok {
-		p.nodes[i].Room, p.nodes[i].Fill = room, fill
+		p.nodes[i].FreeBytes, p.nodes[i].Fill = freeBytes, fill
 	}
 }
 
@@ -159,10 +159,10 @@ type Request struct {
 	Exclude []dfs.ServerID
 	// Size is the load that one replica adds, in the unit of Node.Load. Zero: 1.
 	Size int64
-	// Room is how many bytes a server must have room for.
-	Room int64
-	// Anyhow allows servers that do not reach one another.
-	Anyhow bool
+	// NeedBytes is how many bytes a server must have room for.
+	NeedBytes int64
+	// IgnorePartitions allows servers that do not reach one another.
+	IgnorePartitions bool
 }
 
 // Choice is the answer to a Request.
@@ -285,10 +285,10 @@ func (c *chooser) bestOf(fits func(i int) bool) int {
 // allowed reports whether rule 1 permits node i.
 func (c *chooser) allowed(i int) bool {
 	n := &c.p.nodes[i]
-	if len(n.Apart) > 0 && !c.req.Anyhow && slices.ContainsFunc(n.Apart, c.holds) {
+	if len(n.Unreachable) > 0 && !c.req.IgnorePartitions && slices.ContainsFunc(n.Unreachable, c.holds) {
 		return false
 	}
-	return n.Open() && n.Fits(c.req.Room) && !slices.Contains(c.picked, i) &&
+	return n.Open() && n.Fits(c.req.NeedBytes) && !slices.Contains(c.picked, i) &&
 		!slices.Contains(c.req.Existing, n.ID) && !slices.Contains(c.req.Exclude, n.ID)
 }
 

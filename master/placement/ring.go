@@ -24,13 +24,13 @@ type Node struct {
 	// Full servers have no room; Draining ones are being emptied. Both keep their place on the
 	// ring.
 	Full, Draining bool
-	// Room is the largest replica, in bytes, that the server can take. 0: it is not known, and any
+	// FreeBytes is the largest replica, in bytes, that the server can take. 0: it is not known, and any
 	// fits.
-	Room int64
+	FreeBytes int64
 	// Fill is how much of the server's room for data is taken, from 0 to 1.
 	Fill float64
-	// Apart are the servers that this one does not reach: they have no replicas of the same chunk.
-	Apart []dfs.ServerID
+	// Unreachable are the servers that this one does not reach: they have no replicas of the same chunk.
+	Unreachable []dfs.ServerID
 	// Slow servers take replicas only where no other can.
 	Slow bool
 }

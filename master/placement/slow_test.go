@@ -30,11 +30,11 @@ func TestSlow(t *testing.T) {
 	}
 }
 
-// TestApart: servers that do not reach each other get no replicas of the same chunk, unless that is
+// TestUnreachable: servers that do not reach each other get no replicas of the same chunk, unless that is
 // asked for.
-func TestApart(t *testing.T) {
+func TestUnreachable(t *testing.T) {
 	nodes := cluster(4, 2, equal)
-	nodes[0].Apart, nodes[1].Apart = []dfs.ServerID{nodes[1].ID}, []dfs.ServerID{nodes[0].ID}
+	nodes[0].Unreachable, nodes[1].Unreachable = []dfs.ServerID{nodes[1].ID}, []dfs.ServerID{nodes[0].ID}
 	p := NewPlacer(nodes, Options{})
 	both := func(c Choice, existing ...dfs.ServerID) bool {
 		all := append(existing, c.Replicas...)
@@ -48,7 +48,7 @@ func TestApart(t *testing.T) {
 		if got := p.Choose(Request{Chunk: id, Replicas: 2, Existing: []dfs.ServerID{nodes[0].ID}}); got.Short > 0 || both(got, nodes[0].ID) {
 			t.Fatalf("chunk %d of %s gets %v", i, nodes[0].ID, got.Replicas)
 		}
-		if got := p.Choose(Request{Chunk: id, Replicas: 4, Anyhow: true}); got.Short > 0 {
+		if got := p.Choose(Request{Chunk: id, Replicas: 4, IgnorePartitions: true}); got.Short > 0 {
 			t.Fatalf("chunk %d is on %v", i, got.Replicas)
 		}
 	}

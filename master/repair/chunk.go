@@ -186,12 +186,12 @@ func (c Command) String() string {
 	return "unknown command"
 }
 
-// room returns how many bytes a server must have free to get a replica. Chunks grow.
-func (c *Chunk) room() int64 { return max(c.Size, dfs.MinChunkSize) }
+// spaceNeeded returns how many bytes a server must have free to get a replica. Chunks grow.
+func (c *Chunk) spaceNeeded() int64 { return max(c.Size, dfs.MinChunkSize) }
 
 // mayGoTo reports whether a server can take a replica, and reaches the others.
 func (c *Chunk) mayGoTo(n *placement.Node) bool {
-	return n.Open() && n.Fits(c.room()) && !slices.ContainsFunc(n.Apart, c.member)
+	return n.Open() && n.Fits(c.spaceNeeded()) && !slices.ContainsFunc(n.Unreachable, c.member)
 }
 
 // servers returns the members whose health is one of those given, in order.

@@ -36,9 +36,9 @@ func TestSmallCopies(t *testing.T) {
 	}
 }
 
-// TestOtherLimits changes the rate while copies are due: what was copied without a limit is no debt
+// TestSetLimits changes the rate while copies are due: what was copied without a limit is no debt
 // under one.
-func TestOtherLimits(t *testing.T) {
+func TestSetLimits(t *testing.T) {
 	placer := placement.NewPlacer(nil, placement.Options{})
 	placer.Update([]placement.Node{{ID: 1, Weight: 1, Rack: "a"}, {ID: 2, Weight: 1, Rack: "a"}})
 	now := time.Unix(0, 0)

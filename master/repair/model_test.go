@@ -98,13 +98,13 @@ func (m *model) plan() (commands int) {
 	m.now = m.now.Add(time.Minute)
 	todo := m.planner.Next(m.now)
 	for _, cmd := range todo {
-		m.carryOut(cmd)
+		m.execute(cmd)
 	}
 	return len(todo)
 }
 
-// carryOut checks a command against the package's invariants and does it.
-func (m *model) carryOut(cmd Command) {
+// execute checks a command against the package's invariants and does it.
+func (m *model) execute(cmd Command) {
 	c := m.chunks[cmd.Chunk-1]
 	v := m.view(c)
 	switch cmd.Kind {
@@ -265,7 +265,7 @@ func TestModel(t *testing.T) {
 				quiet = 0
 			}
 		}
-		m.checkRest()
+		m.checkConverged()
 		copied, reconfigured, deleted = copied+m.copied, reconfigured+m.reconfigured, deleted+m.deleted
 	})
 	if copied == 0 || reconfigured == 0 || deleted == 0 {
@@ -274,8 +274,8 @@ func TestModel(t *testing.T) {
 	t.Logf("%d copies, %d reconfigurations, %d deletions", copied, reconfigured, deleted)
 }
 
-// checkRest checks the state in which the planner has nothing more to do.
-func (m *model) checkRest() {
+// checkConverged checks the state in which the planner has nothing more to do.
+func (m *model) checkConverged() {
 	usable, racks := 0, map[string]bool{}
 	for _, s := range m.servers {
 		if s.state == Good {

@@ -20,7 +20,7 @@ type Limits struct {
 	CopyTimeout     time.Duration // [15 min] after which a copy of up to dfs.DefaultChunkSize that has not been heard of counts as failed; a larger one has as much for each further one
 	RetryAfter      time.Duration // [30 s] before a chunk whose copy failed is tried again
 	RetryLast       time.Duration // [1 s] the same for a chunk with one good replica left: writers may be waiting for a second
-	RetryMost       time.Duration // [10 min] what RetryAfter grows to, twofold with each failure in a row, while no server comes back. RetryLast grows to RetryAfter
+	RetryMax        time.Duration // [10 min] what RetryAfter grows to, twofold with each failure in a row, while no server comes back. RetryLast grows to RetryAfter
 	Queue           int           // [4096] tasks remembered of each class of urgency, and failed copies
 	Commands        int           // [256] per call of Next
 }
@@ -32,7 +32,7 @@ func (l Limits) withDefaults() Limits {
 	l.CopyTimeout = cmp.Or(l.CopyTimeout, 15*time.Minute)
 	l.RetryAfter = cmp.Or(l.RetryAfter, 30*time.Second)
 	l.RetryLast = cmp.Or(l.RetryLast, time.Second)
-	l.RetryMost = cmp.Or(l.RetryMost, 10*time.Minute)
+	l.RetryMax = cmp.Or(l.RetryMax, 10*time.Minute)
 	l.Queue = cmp.Or(l.Queue, 4096)
 	l.Commands = cmp.Or(l.Commands, 256)
 	return l
@@ -52,12 +52,12 @@ type Planner struct {
 	byChunk map[dfs.ChunkID]*task // the tasks in queues
 	dropped int64                 // tasks that found no place since TakeDropped
 
-	running map[dfs.ChunkID]running // at most partsPerCopy*limits.Copies
-	used    int                     // parts of copies under way
-	perNode map[dfs.ServerID]int    // those by server, as source or target
-	coming  map[dfs.ServerID]int64  // bytes of copies under way, by target
-	failed  map[dfs.ChunkID]failure // at most limits.Queue
-	fails   []dfs.ChunkID           // keys of failed, the oldest first
+	running  map[dfs.ChunkID]running // at most partsPerCopy*limits.Copies
+	used     int                     // parts of copies under way
+	perNode  map[dfs.ServerID]int    // those by server, as source or target
+	incoming map[dfs.ServerID]int64  // bytes of copies under way, by target
+	failed   map[dfs.ChunkID]failure // at most limits.Queue
+	fails    []dfs.ChunkID           // keys of failed, the oldest first
 
 	tokens   float64 // bytes that may begin now; may be negative
 	tokensAt time.Time
@@ -67,7 +67,7 @@ type Planner struct {
 type running struct {
 	source, target dfs.ServerID
 	class          class
-	until          time.Time // it counts as failed then
+	deadline       time.Time // it counts as failed then
 	parts          int
 	size           int64
 }
@@ -93,21 +93,21 @@ func (p *Planner) fits(id dfs.ServerID, parts int) bool {
 // others of their class. After the wait another source and another target are preferred for a
 // while: the planner is not told which of the two was at fault.
 type failure struct {
-	class  class
-	waits  bool // RetryAfter is not over
-	rested bool // RetryLast is over
-	at     time.Time
-	target dfs.ServerID
+	class        class
+	waits        bool // RetryAfter is not over
+	lastRetryDue bool // RetryLast is over
+	at           time.Time
+	target       dfs.ServerID
 	// sources are those of the chunk's failed copies, each once, the most recent last.
 	sources []dfs.ServerID
 
-	again   int    // failures in a row before
-	returns uint64 // the placer's
+	consecutive   int    // failures in a row before
+	memberChanges uint64 // the placer's
 }
 
-// pause returns how long a pause has become that begins with first.
-func (f *failure) pause(first, most time.Duration) time.Duration {
-	for range f.again {
+// backoff returns how long a pause has become that begins with first.
+func (f *failure) backoff(first, most time.Duration) time.Duration {
+	for range f.consecutive {
 		if first *= 2; first >= most {
 			return most
 		}
@@ -122,13 +122,13 @@ const avoidFactor = 10
 // that can take replicas now, and is only read, by Observe and Next.
 func New(placer *placement.Placer, limits Limits) *Planner {
 	return &Planner{
-		limits:  limits.withDefaults(),
-		placer:  placer,
-		byChunk: make(map[dfs.ChunkID]*task),
-		running: make(map[dfs.ChunkID]running),
-		perNode: make(map[dfs.ServerID]int),
-		coming:  make(map[dfs.ServerID]int64),
-		failed:  make(map[dfs.ChunkID]failure),
+		limits:   limits.withDefaults(),
+		placer:   placer,
+		byChunk:  make(map[dfs.ChunkID]*task),
+		running:  make(map[dfs.ChunkID]running),
+		perNode:  make(map[dfs.ServerID]int),
+		incoming: make(map[dfs.ServerID]int64),
+		failed:   make(map[dfs.ChunkID]failure),
 	}
 }
 
@@ -173,8 +173,8 @@ func (p *Planner) TakeDropped() int64 {
 func (p *Planner) Observe(c Chunk) Assessment {
 	p.Forget(c.ID)
 	t, a := p.assess(c)
-	if t != nil && t.copies() && !p.hasRoom(t) {
-		t = p.withoutRoom(t, &a)
+	if t != nil && t.copies() && !p.hasTarget(t) {
+		t = p.withoutTarget(t, &a)
 	}
 	if t == nil {
 		return a
@@ -198,17 +198,17 @@ func (p *Planner) Observe(c Chunk) Assessment {
 	return a
 }
 
-// hasRoom reports whether there is a server that may take the task's copy, busy or not.
-func (p *Planner) hasRoom(t *task) bool {
+// hasTarget reports whether there is a server that may take the task's copy, busy or not.
+func (p *Planner) hasTarget(t *task) bool {
 	if t.class == classMove {
 		return p.target(t, nil) != 0
 	}
-	return p.placer.Room(t.chunk.all(), t.class == classOneRack, t.chunk.room())
+	return p.placer.HasTarget(t.chunk.all(), t.class == classOneRack, t.chunk.spaceNeeded())
 }
 
-// withoutRoom returns what can be done for a chunk although no server can take another replica. A
+// withoutTarget returns what can be done for a chunk although no server can take another replica. A
 // task that waited for one would keep others out of the queue.
-func (p *Planner) withoutRoom(t *task, a *Assessment) *task {
+func (p *Planner) withoutTarget(t *task, a *Assessment) *task {
 	if t.class == classMove {
 		return nil
 	}
@@ -308,24 +308,24 @@ func (p *Planner) end(chunk dfs.ChunkID, r running) {
 			delete(p.perNode, id)
 		}
 	}
-	if p.coming[r.target] -= r.size; p.coming[r.target] <= 0 {
-		delete(p.coming, r.target)
+	if p.incoming[r.target] -= r.size; p.incoming[r.target] <= 0 {
+		delete(p.incoming, r.target)
 	}
 }
 
 // hasFailed reports whether the task is one that failed of late.
 func (p *Planner) hasFailed(t *task) bool {
 	f := p.failed[t.chunk.ID]
-	return f.waits && f.class == t.class && !(f.rested && t.last())
+	return f.waits && f.class == t.class && !(f.lastRetryDue && t.last())
 }
 
 // fail remembers a failure; when there are too many, the oldest is forgotten.
 func (p *Planner) fail(chunk dfs.ChunkID, r running, now time.Time) {
-	f := failure{class: r.class, waits: true, at: now, target: r.target, returns: p.placer.Returns()}
+	f := failure{class: r.class, waits: true, at: now, target: r.target, memberChanges: p.placer.MemberChanges()}
 	f.sources = append(slices.DeleteFunc(p.failed[chunk].sources, func(s dfs.ServerID) bool { return s == r.source }), r.source)
 	if before, ok := p.failed[chunk]; ok {
-		if before.returns == f.returns {
-			f.again = before.again + 1
+		if before.memberChanges == f.memberChanges {
+			f.consecutive = before.consecutive + 1
 		}
 		p.fails = slices.DeleteFunc(p.fails, func(c dfs.ChunkID) bool { return c == chunk })
 	} else if len(p.failed) >= p.limits.Queue {
@@ -339,18 +339,18 @@ func (p *Planner) fail(chunk dfs.ChunkID, r running, now time.Time) {
 // expire ends copies and failures whose time is over.
 func (p *Planner) expire(now time.Time) {
 	for _, chunk := range slices.Sorted(maps.Keys(p.running)) {
-		if r := p.running[chunk]; !now.Before(r.until) {
+		if r := p.running[chunk]; !now.Before(r.deadline) {
 			p.end(chunk, r)
 			p.fail(chunk, r, now)
 		}
 	}
 	p.fails = slices.DeleteFunc(p.fails, func(c dfs.ChunkID) bool {
 		f := p.failed[c]
-		if f.returns != p.placer.Returns() {
-			f.again = 0
+		if f.memberChanges != p.placer.MemberChanges() {
+			f.consecutive = 0
 		}
-		since, pause := now.Sub(f.at), f.pause(p.limits.RetryAfter, p.limits.RetryMost)
-		f.waits, f.rested = since < pause, since >= f.pause(p.limits.RetryLast, p.limits.RetryAfter)
+		since, pause := now.Sub(f.at), f.backoff(p.limits.RetryAfter, p.limits.RetryMax)
+		f.waits, f.lastRetryDue = since < pause, since >= f.backoff(p.limits.RetryLast, p.limits.RetryAfter)
 		if since >= avoidFactor*pause {
 			delete(p.failed, c)
 			return true
@@ -403,7 +403,7 @@ func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep boo
 	var busy []dfs.ServerID
 	for id := range p.perNode {
 		n, _ := p.placer.Node(id)
-		if !p.fits(id, parts) || !n.Fits(t.chunk.room()+p.coming[id]) {
+		if !p.fits(id, parts) || !n.Fits(t.chunk.spaceNeeded()+p.incoming[id]) {
 			busy = append(busy, id)
 		}
 	}
@@ -415,7 +415,7 @@ func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep boo
 	p.used += parts
 	p.perNode[source] += parts
 	p.perNode[target] += parts
-	p.coming[target] += t.chunk.Size
+	p.incoming[target] += t.chunk.Size
 	p.tokens -= float64(t.chunk.Size)
 	return []Command{{
 		Kind: Copy, Chunk: t.chunk.ID, Version: t.chunk.Version, Source: source, Target: target, Size: t.chunk.Size, Reason: t.reason,
@@ -478,7 +478,7 @@ func (p *Planner) target(t *task, busy []dfs.ServerID) dfs.ServerID {
 	stay := c.servers(Good, Away)
 	exclude := slices.Concat(c.servers(Draining, Dead, Corrupt, Failed), busy)
 	lacking := max(1, t.want()-len(stay))
-	choice := p.placer.Choose(placement.Request{Chunk: c.ID, Replicas: lacking, Existing: stay, Exclude: exclude, Room: c.room()})
+	choice := p.placer.Choose(placement.Request{Chunk: c.ID, Replicas: lacking, Existing: stay, Exclude: exclude, NeedBytes: c.spaceNeeded()})
 	if t.class == classOneRack && choice.OneRack {
 		return 0
 	}

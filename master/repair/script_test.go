@@ -96,7 +96,7 @@ func (s *script) run(lines []string) string {
 			nodes = append(nodes, placement.Node{
 				ID: dfs.ServerID(s.int(f[0])), Rack: f[1], Load: s.int(f[2]), Weight: 1000,
 				Full: strings.Contains(line, "full"), Draining: strings.Contains(line, "draining"),
-				Fill: float64(s.int(s.args(line)["fill"])) / 100, Room: s.int(s.args(line)["room"]),
+				Fill: float64(s.int(s.args(line)["fill"])) / 100, FreeBytes: s.int(s.args(line)["room"]),
 			})
 		}
 		s.placer.Update(nodes)

@@ -32,8 +32,8 @@ type Lack uint8
 const (
 	// LackNothing: they have one.
 	LackNothing Lack = iota
-	// LackRoom: there are enough servers, and too little room on them.
-	LackRoom
+	// LackSpace: there are enough servers, and too little room on them.
+	LackSpace
 	// LackRacks: all replicas would be in one rack, although they are in several now.
 	LackRacks
 	// LackServers: there are fewer servers than a chunk is to have replicas.
@@ -77,8 +77,8 @@ func (s *Sketch) Replace(c *Chunk) {
 	stay, all := c.servers(Good, Away), c.servers(Good, Draining, Away)
 	spread := s.racks(all) > 1
 	for lacking := max(1, c.Want) - len(stay); lacking > 0; lacking-- {
-		apart := spread && lacking == 1 && s.racks(stay) < 2 && len(stay) > 0
-		to, lack := s.emptiest(all, stay, apart, c.Size)
+		otherRack := spread && lacking == 1 && s.racks(stay) < 2 && len(stay) > 0
+		to, lack := s.emptiest(all, stay, otherRack, c.Size)
 		if lack > s.Lack {
 			s.Lack, s.Want = lack, max(1, c.Want)
 		}
@@ -100,19 +100,19 @@ func (s *Sketch) put(to *Space, size int64) {
 
 // emptiest returns the emptiest server that can take a replica beside the holders, and with apart,
 // in another rack than those that stay; or nil and why there is none.
-func (s *Sketch) emptiest(holders, stay []dfs.ServerID, apart bool, size int64) (best *Space, lack Lack) {
+func (s *Sketch) emptiest(holders, stay []dfs.ServerID, otherRack bool, size int64) (best *Space, lack Lack) {
 	lack = LackServers
 	for i := range s.spaces {
 		sp := &s.spaces[i]
 		if !sp.Open || slices.Contains(holders, sp.Server) {
 			continue
 		}
-		if apart && s.racks(append(slices.Clip(stay), sp.Server)) < 2 {
+		if otherRack && s.racks(append(slices.Clip(stay), sp.Server)) < 2 {
 			lack = min(lack, LackRacks)
 			continue
 		}
 		if !sp.fits(size) {
-			lack = min(lack, LackRoom)
+			lack = min(lack, LackSpace)
 			continue
 		}
 		if best == nil || sp.fill() < best.fill() {

@@ -20,7 +20,7 @@ func TestReplace(t *testing.T) {
 	}{
 		{"to the emptiest", []Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 200), space(5, "a", 800)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackNothing, 1},
 		{"no other server", []Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackServers, 0},
-		{"a full one", []Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 149)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackRoom, 0},
+		{"a full one", []Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 149)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackSpace, 0},
 		{"just enough", []Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 150)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackNothing, 1},
 		{"the last of its rack", []Space{space(1, "b", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 500)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackRacks, 0},
 		{"not the last of its rack", []Space{space(1, "b", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 900), space(5, "b", 500)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackNothing, 1},

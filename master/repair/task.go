@@ -120,7 +120,7 @@ func (p *Planner) assess(c Chunk) (*task, Assessment) {
 	case len(good) >= want && len(usable) > 0:
 		t.class = classDelete
 		for _, s := range usable {
-			if !s.Bad && p.TakesBack(&t.chunk, s.Server) {
+			if !s.Bad && p.ReusesStray(&t.chunk, s.Server) {
 				t.class, t.chunk.Target = classMove, s.Server
 				break
 			}
@@ -188,7 +188,7 @@ func (p *Planner) trimmed(c *Chunk, want int) []dfs.ServerID {
 	for len(good) > want {
 		worst := 0
 		for i := 1; i < len(good); i++ {
-			if p.removeRather(c, good, i, worst) {
+			if p.betterToRemove(c, good, i, worst) {
 				worst = i
 			}
 		}
@@ -203,8 +203,8 @@ func (p *Planner) trimmed(c *Chunk, want int) []dfs.ServerID {
 	return c.without(drop)
 }
 
-// removeRather reports whether removing good[i] is better than removing good[j].
-func (p *Planner) removeRather(c *Chunk, good []dfs.ServerID, i, j int) bool {
+// betterToRemove reports whether removing good[i] is better than removing good[j].
+func (p *Planner) betterToRemove(c *Chunk, good []dfs.ServerID, i, j int) bool {
 	racksWithout := func(i int) int { return min(2, p.racks(slices.Delete(slices.Clone(good), i, i+1))) }
 	isPrimary := func(i int) int { return btoi(good[i] == c.Members[0].Server) }
 	return cmp.Or(
@@ -222,10 +222,10 @@ func (p *Planner) fill(id dfs.ServerID) float64 {
 	return n.Fill
 }
 
-// TakesBack reports whether a server outside the configuration is to have a replica again in place
+// ReusesStray reports whether a server outside the configuration is to have a replica again in place
 // of a much fuller one. It has an old replica, most often because it was away while others were
 // made. That one counts in how full it is, so it is no fuller afterwards.
-func (p *Planner) TakesBack(c *Chunk, id dfs.ServerID) bool {
+func (p *Planner) ReusesStray(c *Chunk, id dfs.ServerID) bool {
 	n, ok := p.placer.Node(id)
 	if f := p.failed[c.ID]; !ok || !c.mayGoTo(&n) || n.Slow || c.member(id) || f.class == classMove && f.target == id {
 		return false
@@ -233,7 +233,7 @@ func (p *Planner) TakesBack(c *Chunk, id dfs.ServerID) bool {
 	good := c.servers(Good)
 	return slices.ContainsFunc(good, func(full dfs.ServerID) bool {
 		after := append(slices.DeleteFunc(slices.Clone(good), func(g dfs.ServerID) bool { return g == full }), id)
-		return p.fill(full) > n.Fill+2*Slack && p.racks(after) >= min(2, p.racks(good))
+		return p.fill(full) > n.Fill+2*Tolerance && p.racks(after) >= min(2, p.racks(good))
 	})
 }
 

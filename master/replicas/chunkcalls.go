@@ -31,7 +31,7 @@ func (rs *Replicas) chunkClient(id dfs.ServerID) (dfsv1.ChunkClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	return dfsv1.NewChunkClient(rs.vigil.Over(conn, id)), nil
+	return dfsv1.NewChunkClient(rs.detector.Over(conn, id)), nil
 }
 
 func (rs *Replicas) chunkConn(id dfs.ServerID) (*rpc.CallConn, error) {
@@ -52,23 +52,23 @@ func (rs *Replicas) probe(ctx context.Context, id dfs.ServerID, addr string) err
 	if err != nil {
 		return err
 	}
-	if err := greet(ctx, conn); rpc.IsRefused(err) {
+	if err := ping(ctx, conn); rpc.IsRefused(err) {
 		return err
 	}
 	return nil // whatever else it says, somebody is there
 }
 
-// greet asks a chunkserver whether it is there: about no chunk, which needs neither disk nor locks.
+// ping asks a chunkserver whether it is there: about no chunk, which needs neither disk nor locks.
 // Any answer is one (rpc.Answers).
-func greet(ctx context.Context, conn grpc.ClientConnInterface) error {
+func ping(ctx context.Context, conn grpc.ClientConnInterface) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	_, err := dfsv1.NewChunkClient(conn).Stat(ctx, &dfsv1.ChunkStatRequest{})
 	return err
 }
 
-// replicaState asks a server about its own replica.
-func (rs *Replicas) replicaState(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
+// statReplica asks a server about its own replica.
+func (rs *Replicas) statReplica(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
 	c, err := rs.chunkClient(server)
 	if err != nil {
 		return nil, err
@@ -82,16 +82,16 @@ func (rs *Replicas) replicaState(ctx context.Context, server dfs.ServerID, chunk
 	return reply.GetReplica(), nil
 }
 
-// verifiedState has a server read its replica and verify it, and mend it if that is asked for, and
+// statVerified has a server read its replica and verify it, and mend it if that is asked for, and
 // returns what it then says about it.
-func (rs *Replicas) verifiedState(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, mend bool) (*dfsv1.ReplicaState, error) {
+func (rs *Replicas) statVerified(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, repairInPlace bool) (*dfsv1.ReplicaState, error) {
 	c, err := rs.chunkClient(server)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk), Verify: true, Mend: mend})
+	reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk), Verify: true, Mend: repairInPlace})
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func (rs *Replicas) verifiedState(ctx context.Context, server dfs.ServerID, chun
 
 // activate has the primary of a configuration bring all its replicas into step, those that are
 // doubtful in any case.
-func (rs *Replicas) activate(ctx context.Context, config *dfsv1.ChunkConfig, doubtful []process) (*dfsv1.ReplicaState, error) {
+func (rs *Replicas) activate(ctx context.Context, config *dfsv1.ChunkConfig, suspects []process) (*dfsv1.ReplicaState, error) {
 	if len(config.GetReplicas()) == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "activate chunk %s", dfs.ChunkID(config.GetChunk()))
 	}
@@ -111,7 +111,7 @@ func (rs *Replicas) activate(ctx context.Context, config *dfsv1.ChunkConfig, dou
 	ctx, cancel := context.WithTimeout(ctx, activateTimeout)
 	defer cancel()
 	req := &dfsv1.ActivateRequest{Config: rs.sealed(config)}
-	for _, p := range doubtful {
+	for _, p := range suspects {
 		req.Restarted = append(req.Restarted, uint64(p.server))
 	}
 	reply, err := c.Activate(ctx, req)
@@ -147,9 +147,9 @@ type replicaItem struct {
 type removal uint8
 
 const (
-	atOnce          removal = iota
-	whenRoomIsShort         // or when the setting garbage_grace is over; they count as free
-	fenceOnly               // they are not served, and stay
+	deleteNow    removal = iota
+	deleteLazily         // or when the setting garbage_grace is over; they count as free
+	fenceOnly            // they are not served, and stay
 )
 
 // deleteReplicas has a server delete replicas, or what else how says, and returns those that it
@@ -169,7 +169,7 @@ func (rs *Replicas) deleteReplicas(ctx context.Context, server dfs.ServerID, ite
 	for i, it := range items {
 		req.Items[i] = &dfsv1.DeleteReplicasRequest_Item{Chunk: uint64(it.chunk), Version: uint64(it.version)}
 	}
-	if how == whenRoomIsShort {
+	if how == deleteLazily {
 		req.KeepMs = rs.Settings().GarbageGrace.Milliseconds()
 	}
 	reply, err := c.DeleteReplicas(ctx, req)

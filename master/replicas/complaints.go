@@ -30,18 +30,18 @@ type complaintTimes struct {
 }
 
 const (
-	maxComplaints   = 10_000
-	complaintMemory = 10 * time.Second
+	maxComplaints = 10_000
+	complaintTTL  = 10 * time.Second
 )
 
 // repeated notes a complaint and reports whether the same one has been made for so long already.
-func (c *complaints) repeated(chunk dfs.ChunkID, server dfs.ServerID, version dfs.Version, patience time.Duration) bool {
+func (c *complaints) repeated(chunk dfs.ChunkID, server dfs.ServerID, version dfs.Version, timeout time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
 	k := complaintKey{chunk, server}
 	t, ok := c.open[k]
-	if !ok || t.version != version || now.Sub(t.last) > complaintMemory {
+	if !ok || t.version != version || now.Sub(t.last) > complaintTTL {
 		if c.open == nil {
 			c.open = map[complaintKey]complaintTimes{}
 		}
@@ -55,29 +55,29 @@ func (c *complaints) repeated(chunk dfs.ChunkID, server dfs.ServerID, version df
 	}
 	t.last = now
 	c.open[k] = t
-	return now.Sub(t.first) >= patience
+	return now.Sub(t.first) >= timeout
 }
 
-// recently remembers for which replicas something was begun of late: at most maxComplaints, each
+// throttle remembers for which replicas something was begun of late: at most maxComplaints, each
 // for recentPause.
-type recently struct {
+type throttle struct {
 	mu    sync.Mutex
 	begun map[complaintKey]time.Time // guarded by mu
 }
 
-// recentPause is for how long it is not begun again, whatever is said of the replica.
-const recentPause = 10 * time.Second
+// throttleInterval is for how long it is not begun again, whatever is said of the replica.
+const throttleInterval = 10 * time.Second
 
-// begin reports whether it is to be begun now.
-func (v *recently) begin(chunk dfs.ChunkID, server dfs.ServerID) bool {
+// allow reports whether it is to be begun now.
+func (v *throttle) allow(chunk dfs.ChunkID, server dfs.ServerID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	now, k := time.Now(), complaintKey{chunk, server}
-	if at, ok := v.begun[k]; ok && now.Sub(at) < recentPause {
+	if at, ok := v.begun[k]; ok && now.Sub(at) < throttleInterval {
 		return false
 	}
 	if len(v.begun) >= maxComplaints {
-		maps.DeleteFunc(v.begun, func(_ complaintKey, at time.Time) bool { return now.Sub(at) >= recentPause })
+		maps.DeleteFunc(v.begun, func(_ complaintKey, at time.Time) bool { return now.Sub(at) >= throttleInterval })
 	}
 	if len(v.begun) >= maxComplaints {
 		return false
@@ -94,11 +94,11 @@ func (v *recently) begin(chunk dfs.ChunkID, server dfs.ServerID) bool {
 // intentions. What the server finds is as if its scrubber had found it.
 func (rs *Replicas) verifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason string) {
 	r, err := rs.chunkRecord(chunk)
-	if err != nil || !slices.Contains(r.Replicas, server) || rs.repairs.isCorrupt(chunk, server) || !rs.verifying.begin(chunk, server) {
+	if err != nil || !slices.Contains(r.Replicas, server) || rs.repairs.isCorrupt(chunk, server) || !rs.verifyThrottle.allow(chunk, server) {
 		return
 	}
 	rs.background(func(ctx context.Context) {
-		state, err := rs.verifiedState(ctx, server, chunk, false)
+		state, err := rs.statVerified(ctx, server, chunk, false)
 		if err != nil {
 			rs.cfg.Log.Warn("a replica said to be corrupt could not be verified", "chunk", chunk.String(), "server", server.String(), "reason", reason, "error", err)
 			return
@@ -123,7 +123,7 @@ func (c *complaints) forget(chunk dfs.ChunkID) {
 
 func (c *complaints) expireLocked(now time.Time) {
 	for k, t := range c.open {
-		if now.Sub(t.last) > complaintMemory {
+		if now.Sub(t.last) > complaintTTL {
 			delete(c.open, k)
 		}
 	}
@@ -156,7 +156,7 @@ func (rs *Replicas) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureReq
 			return rs.failureReply(id, reporter)
 		}
 	}
-	_, err := rs.takeComplaint(ctx, complaint{
+	_, err := rs.handleComplaint(ctx, complaint{
 		chunk: id, version: dfs.Version(r.GetVersion()), server: dfs.ServerID(r.GetServer()), reporter: reporter, reader: reader, full: r.GetFull(), reason: reason,
 	})
 	if err != nil {

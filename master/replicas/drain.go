@@ -68,7 +68,7 @@ func (rs *Replicas) Drain(ctx context.Context, id dfs.ServerID, change Change) (
 func (rs *Replicas) setDraining(ctx context.Context, id dfs.ServerID, draining bool) error {
 	// The outcome matters more than the caller's patience: what is in the state must be what is
 	// done.
-	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigurePatience)
+	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigureTimeout)
 	defer cancel()
 	_, err := rs.meta.Propose(pctx, &dfsv1.Command{Op: &dfsv1.Command_Drain{Drain: &dfsv1.DrainCommand{Server: uint64(id), Draining: draining}}})
 	if err != nil {
@@ -150,7 +150,7 @@ func (rs *Replicas) refuseDrain(plan *repair.Sketch, id dfs.ServerID) string {
 		return fmt.Sprintf("there are too few other chunkservers that take replicas: %d, and it takes %d. Start another one first", others, need)
 	case plan.Lack == repair.LackRacks:
 		return "replicas would be in one rack only, and are in two now. Start another chunkserver in a second rack first"
-	case plan.Lack == repair.LackRoom:
+	case plan.Lack == repair.LackSpace:
 		return "the other chunkservers have no room for what it has. Add one, or a disk, or remove files"
 	}
 	return ""

@@ -19,8 +19,8 @@ func (rs *Replicas) onFailedDisks(id dfs.ChunkID, r *chunks.Record) bool {
 	some := false
 	for _, s := range r.Replicas {
 		switch {
-		case !seasoned(s, r) || rs.dead(s):
-		case rs.worth(id, s, r) == stuck:
+		case !upToDate(s, r) || rs.dead(s):
+		case rs.stateOf(id, s, r) == defectReadOnly:
 			some = true
 		default:
 			return false
@@ -48,14 +48,14 @@ func (rs *Replicas) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
 		return err
 	}
 	if len(keep) < len(r.Replicas) {
-		if !rs.maySucceed(id, &r, keep) {
+		if !rs.mayReduceTo(id, &r, keep) {
 			return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: a server that may come back has more than the failed disk", id)
 		}
 		if r, err = rs.reconfigure(ctx, id, r, keep, "its last replica is on a failed disk"); err != nil {
 			return err
 		}
 	}
-	err = rs.noteInStep(ctx, id, &r)
+	err = rs.commitActivated(ctx, id, &r)
 	rs.repairs.changed(id)
 	return err
 }
@@ -66,14 +66,14 @@ func (rs *Replicas) completeReplicas(ctx context.Context, id dfs.ChunkID, r *chu
 	type logEnd struct{ version, seq uint64 }
 	var complete []dfs.ServerID
 	var ends []logEnd
-	for _, s := range seasonedFirst(r.Replicas, r) {
+	for _, s := range upToDateFirst(r.Replicas, r) {
 		if rs.dead(s) {
 			continue
 		}
-		state, err := rs.replicaState(ctx, s, id)
+		state, err := rs.statReplica(ctx, s, id)
 		end := logEnd{state.GetLastVersion(), state.GetSeq()}
 		switch {
-		case seasoned(s, r):
+		case upToDate(s, r):
 			complete = append(complete, s)
 			if err == nil && !state.GetUnusable() {
 				ends = append(ends, end)

@@ -46,7 +46,7 @@ func (rs *Replicas) Retire(ctx context.Context, id dfs.ChunkID) error {
 	pause := rpc.Backoff{First: 10 * time.Millisecond, Last: 500 * time.Millisecond}
 	for {
 		r, _, err := rs.activateChunk(ctx, id)
-		if err == nil || isGone(err) || rs.idle(ctx, id, &r) {
+		if err == nil || isGone(err) || rs.oldVersionsFenced(ctx, id, &r) {
 			return nil
 		}
 		if pause.Wait(ctx) != nil {
@@ -55,11 +55,11 @@ func (rs *Replicas) Retire(ctx context.Context, id dfs.ChunkID) error {
 	}
 }
 
-// idle reports whether no replica of a chunk is in use under a version before that of r: each
+// oldVersionsFenced reports whether no replica of a chunk is in use under a version before that of r: each
 // server says so, or has no serving lease.
-func (rs *Replicas) idle(ctx context.Context, id dfs.ChunkID, r *chunks.Record) bool {
+func (rs *Replicas) oldVersionsFenced(ctx context.Context, id dfs.ChunkID, r *chunks.Record) bool {
 	return !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-		if rs.fleet.lapsed(s) {
+		if rs.fleet.servingLeaseExpired(s) {
 			return false
 		}
 		done, err := rs.deleteReplicas(ctx, s, []replicaItem{{id, r.Version - 1}}, fenceOnly)
@@ -67,9 +67,9 @@ func (rs *Replicas) idle(ctx context.Context, id dfs.ChunkID, r *chunks.Record) 
 	})
 }
 
-// lapsed reports whether a server has no serving lease. It asks the master before it uses a replica
+// servingLeaseExpired reports whether a server has no serving lease. It asks the master before it uses a replica
 // again.
-func (f *fleet) lapsed(id dfs.ServerID) bool {
+func (f *fleet) servingLeaseExpired(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()

@@ -30,42 +30,42 @@ import (
 //
 // No disk, network or callback runs under mu.
 type fleet struct {
-	mu       sync.Mutex
-	state    *cluster.State                            // guarded by mu
-	leases   *lease.Table                              // guarded by mu
-	placer   *placement.Placer                         // guarded by mu
-	recent   map[dfs.ServerID]int64                    // guarded by mu; chunks placed since the server's last heartbeat
-	growth   map[dfs.ServerID]*growth                  // guarded by mu
-	placed   uint64                                    // guarded by mu; cluster change counter the placer was made from
-	unsynced unsynced                                  // guarded by mu
-	former   former                                    // guarded by mu
-	fresh    map[dfs.ChunkID]struct{}                  // guarded by mu; chunks of this reign on which nobody has had a lease: at most maxFresh
-	seats    map[dfs.ServerID]*seat                    // guarded by mu
-	out      map[dfs.ServerID]map[dfs.ChunkID]excluded // guarded by mu; exclusions
-	changed  chan struct{}                             // guarded by mu; closed and replaced when an exclusion or a presence changes
-	leaving  map[dfs.ServerID]bool                     // guarded by mu; servers that are being forgotten, and, with false, those that have been and did not try to register since
-	startAt  time.Time
-	apart    apart
+	mu            sync.Mutex
+	state         *cluster.State                                  // guarded by mu
+	leases        *lease.Table                                    // guarded by mu
+	placer        *placement.Placer                               // guarded by mu
+	recent        map[dfs.ServerID]int64                          // guarded by mu; chunks placed since the server's last heartbeat
+	growth        map[dfs.ServerID]*growth                        // guarded by mu
+	placed        uint64                                          // guarded by mu; cluster change counter the placer was made from
+	unsynced      unsynced                                        // guarded by mu
+	inherited     inheritedState                                  // guarded by mu
+	fresh         map[dfs.ChunkID]struct{}                        // guarded by mu; chunks of this reign on which nobody has had a lease: at most maxFresh
+	registrations map[dfs.ServerID]*registration                  // guarded by mu
+	excluded      map[dfs.ServerID]map[dfs.ChunkID]exclusionState // guarded by mu; exclusions
+	changed       chan struct{}                                   // guarded by mu; closed and replaced when an exclusion or a presence changes
+	leaving       map[dfs.ServerID]bool                           // guarded by mu; servers that are being forgotten, and, with false, those that have been and did not try to register since
+	startAt       time.Time
+	partitions    partitions
 
 	minReplicas int // guarded by mu; the setting
 }
 
-// seat is a server's heartbeat stream.
-type seat struct {
+// registration is a server's heartbeat stream.
+type registration struct {
 	stream      cluster.StreamID
 	incarnation uint64
 	// keepsDeleted: it keeps replicas of deleted chunks while there is room; one of an earlier
 	// release removes them at once.
-	keepsDeleted bool
-	host         string    // from where it calls; "": this machine
-	rebooted     bool      // its machine lost power, and something may still be missing there
-	hadMaster    bool      // the process has been with a master before
-	noted        dfs.Index // what it had noted before it registered, as far as was known
-	missed       bool      // a disk of it had noted less, or is new, or its machine had lost power
+	keepsDeleted  bool
+	host          string    // from where it calls; "": this machine
+	rebooted      bool      // its machine lost power, and something may still be missing there
+	hadMaster     bool      // the process has been with a master before
+	diskIndex     dfs.Index // what it had noted before it registered, as far as was known
+	mayLackWrites bool      // a disk of it had noted less, or is new, or its machine had lost power
 
 	reportAfter time.Time     // no report is asked for before
 	heardAt     time.Time     // when the last heartbeat came
-	beforeAt    time.Time     // and the one before
+	prevHeardAt time.Time     // and the one before
 	gap         time.Duration // the longest between two of late, slowly forgotten
 	kick        chan struct{} // one token: a reply is wanted now
 	end         chan struct{} // closed: the stream must end
@@ -77,19 +77,19 @@ func newFleet(cfg Config, now time.Time) *fleet {
 	return &fleet{
 		// What is seen from this very instant on is seen after the overlap with the leader before,
 		// of which there is none (LeaderOverlap).
-		state:    cluster.New(presence(cfg.Config, &cfg.Settings), now.Add(-cfg.LeaderOverlap)),
-		leases:   lease.New(lease.Config{Duration: cfg.WriteLease}),
-		placer:   placement.NewPlacer(nil, placement.Options{}),
-		recent:   map[dfs.ServerID]int64{},
-		growth:   map[dfs.ServerID]*growth{},
-		unsynced: unsynced{files: map[dfs.InodeID]map[dfs.ChunkID]struct{}{}, chunks: map[dfs.ChunkID]unsyncedChunk{}},
-		former:   former{silent: map[dfs.ServerID]struct{}{}, open: true, came: map[dfs.ServerID]arrival{}, doubted: map[dfs.ServerID]marking{}},
-		fresh:    map[dfs.ChunkID]struct{}{},
-		seats:    map[dfs.ServerID]*seat{},
-		out:      map[dfs.ServerID]map[dfs.ChunkID]excluded{},
-		changed:  make(chan struct{}),
-		leaving:  map[dfs.ServerID]bool{},
-		startAt:  now,
+		state:         cluster.New(clusterConfig(cfg.Config, &cfg.Settings), now.Add(-cfg.LeaderOverlap)),
+		leases:        lease.New(lease.Config{Duration: cfg.WriteLease}),
+		placer:        placement.NewPlacer(nil, placement.Options{}),
+		recent:        map[dfs.ServerID]int64{},
+		growth:        map[dfs.ServerID]*growth{},
+		unsynced:      unsynced{files: map[dfs.InodeID]map[dfs.ChunkID]struct{}{}, chunks: map[dfs.ChunkID]unsyncedChunk{}},
+		inherited:     inheritedState{unreported: map[dfs.ServerID]struct{}{}, incomplete: true, arrivals: map[dfs.ServerID]arrival{}, marks: map[dfs.ServerID]marking{}},
+		fresh:         map[dfs.ChunkID]struct{}{},
+		registrations: map[dfs.ServerID]*registration{},
+		excluded:      map[dfs.ServerID]map[dfs.ChunkID]exclusionState{},
+		changed:       make(chan struct{}),
+		leaving:       map[dfs.ServerID]bool{},
+		startAt:       now,
 
 		minReplicas: cfg.Settings.MinReplicas,
 	}
@@ -104,7 +104,7 @@ func (f *fleet) known(id dfs.ServerID, s *dfsv1.ServerRecord) {
 	defer f.mu.Unlock()
 	f.state.Known(id, s.GetAddr(), s.GetRack())
 	f.state.SetDraining(id, s.GetDraining())
-	f.former.silent[id] = struct{}{}
+	f.inherited.unreported[id] = struct{}{}
 }
 
 // announceLocked wakes everyone who waits for an exclusion or a presence.
@@ -114,7 +114,7 @@ func (f *fleet) announceLocked() {
 }
 
 // register seats a server; the seat's end channel is closed when another stream takes it over.
-func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *seat) error {
+func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *registration) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err := f.forgottenLocked(h.Server); err != nil {
@@ -124,31 +124,31 @@ func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *seat) error {
 	if err != nil {
 		return err
 	}
-	if old := f.seats[h.Server]; old != nil {
+	if old := f.registrations[h.Server]; old != nil {
 		close(old.end)
 	}
 	s.stream, s.incarnation, s.kick, s.end = id, h.Incarnation, make(chan struct{}, 1), make(chan struct{})
 	s.heardAt = time.Now()
-	s.beforeAt = s.heardAt
-	f.seats[h.Server] = s
+	s.prevHeardAt = s.heardAt
+	f.registrations[h.Server] = s
 	f.arrivedLocked(h.Server, s)
 	f.announceLocked()
-	if len(f.seats) <= kickAllBelow {
-		for id := range f.seats {
+	if len(f.registrations) <= kickAllBelow {
+		for id := range f.registrations {
 			f.kickLocked(id)
 		}
 	}
 	return nil
 }
 
-// on returns the chunkserver that calls from a host, 0 for none.
-func (f *fleet) on(host string) (found dfs.ServerID) {
+// serverOn returns the chunkserver that calls from a host, 0 for none.
+func (f *fleet) serverOn(host string) (found dfs.ServerID) {
 	if host == "" {
 		return 0
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for id, s := range f.seats {
+	for id, s := range f.registrations {
 		if s.host == host && (found == 0 || id < found) {
 			found = id
 		}
@@ -172,13 +172,13 @@ func (f *fleet) conflict(h cluster.Hello) error {
 }
 
 // beat notes a heartbeat.
-func (f *fleet) beat(id dfs.ServerID, s *seat, b cluster.Beat) error {
+func (f *fleet) beat(id dfs.ServerID, s *registration, b cluster.Beat) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.recent, id)
-	s.heardAt, s.beforeAt = time.Now(), s.heardAt
+	s.heardAt, s.prevHeardAt = time.Now(), s.heardAt
 	s.gap -= s.gap / 32
-	if gap := s.heardAt.Sub(s.beforeAt); gap < frozenGap {
+	if gap := s.heardAt.Sub(s.prevHeardAt); gap < frozenGap {
 		s.gap = max(s.gap, gap)
 	}
 	if before, ok := f.state.Lookup(id, time.Now()); ok {
@@ -196,7 +196,7 @@ func (f *fleet) beat(id dfs.ServerID, s *seat, b cluster.Beat) error {
 }
 
 // grant returns the serving lease to send now and whether to ask for a report.
-func (f *fleet) grant(id dfs.ServerID, s *seat) (serving time.Duration, report bool) {
+func (f *fleet) grant(id dfs.ServerID, s *registration) (serving time.Duration, report bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
@@ -208,14 +208,14 @@ func (f *fleet) grant(id dfs.ServerID, s *seat) (serving time.Duration, report b
 	return serving, report
 }
 
-// leave ends a seat and reports whether it was the server's current one.
-func (f *fleet) leave(id dfs.ServerID, s *seat) bool {
+// unregister ends a seat and reports whether it was the server's current one.
+func (f *fleet) unregister(id dfs.ServerID, s *registration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.seats[id] != s {
+	if f.registrations[id] != s {
 		return false
 	}
-	delete(f.seats, id)
+	delete(f.registrations, id)
 	f.state.StreamBroken(s.stream)
 	f.announceLocked()
 	return true
@@ -229,20 +229,20 @@ func (f *fleet) gone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	f.announceLocked()
 }
 
-// excluded is one exclusion.
-type excluded struct {
+// exclusionState is one exclusion.
+type exclusionState struct {
 	since     time.Time
 	committed bool // false: about to be
 }
 
-// tellPatience is for how long a server goes on getting serving leases while it is being told of an
+// exclusionGrace is for how long a server goes on getting serving leases while it is being told of an
 // exclusion.
-const tellPatience = 500 * time.Millisecond
+const exclusionGrace = 500 * time.Millisecond
 
 // withheldLocked reports whether the server must not get a serving lease.
 func (f *fleet) withheldLocked(id dfs.ServerID, now time.Time) bool {
-	for _, e := range f.out[id] {
-		if now.Sub(e.since) >= tellPatience {
+	for _, e := range f.excluded[id] {
+		if now.Sub(e.since) >= exclusionGrace {
 			return true
 		}
 	}
@@ -253,16 +253,16 @@ func (f *fleet) withheldLocked(id dfs.ServerID, now time.Time) bool {
 // are only about to be committed: between the two a server may be granted a lease and look the old
 // configuration up.
 func (f *fleet) pruneLocked(id dfs.ServerID, now time.Time) {
-	if len(f.out[id]) == 0 || now.Before(f.state.ReadFenceAt(id, now)) {
+	if len(f.excluded[id]) == 0 || now.Before(f.state.ReadFenceAt(id, now)) {
 		return
 	}
-	for c, e := range f.out[id] {
+	for c, e := range f.excluded[id] {
 		if e.committed {
-			delete(f.out[id], c)
+			delete(f.excluded[id], c)
 		}
 	}
-	if len(f.out[id]) == 0 {
-		delete(f.out, id)
+	if len(f.excluded[id]) == 0 {
+		delete(f.excluded, id)
 	}
 	f.announceLocked()
 }
@@ -275,12 +275,12 @@ func (f *fleet) tick() (dead []dfs.ServerID) {
 	now := time.Now()
 	dead = f.state.Tick(now)
 	for _, id := range dead {
-		if s := f.seats[id]; s != nil {
-			delete(f.seats, id)
+		if s := f.registrations[id]; s != nil {
+			delete(f.registrations, id)
 			close(s.end)
 		}
 	}
-	for id := range f.out {
+	for id := range f.excluded {
 		f.pruneLocked(id, now)
 	}
 	const batch = 1024
@@ -302,13 +302,13 @@ func (f *fleet) reported(id dfs.ServerID, incarnation uint64) {
 	f.state.Reported(id, incarnation)
 }
 
-// voidReport takes back reported, and endMarking: the doubts about a server are forgotten.
-func (f *fleet) voidReport(id dfs.ServerID) {
+// invalidateReport takes back reported, and endMarking: the doubts about a server are forgotten.
+func (f *fleet) invalidateReport(id dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.state.VoidReport(id)
-	if _, ok := f.former.doubted[id]; ok {
-		f.former.doubted[id] = unmarked
+	f.state.InvalidateReport(id)
+	if _, ok := f.inherited.marks[id]; ok {
+		f.inherited.marks[id] = unmarked
 	}
 }
 
@@ -324,7 +324,7 @@ func (f *fleet) wantReport(id dfs.ServerID) {
 func (f *fleet) reportBegins(id dfs.ServerID, incarnation uint64) (cluster.StreamID, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s := f.seats[id]
+	s := f.registrations[id]
 	if s == nil || s.incarnation != incarnation {
 		return 0, dfserr.Errorf(dfserr.ErrUnavailable, "chunk report of server %s without a heartbeat stream", id)
 	}
@@ -333,7 +333,7 @@ func (f *fleet) reportBegins(id dfs.ServerID, incarnation uint64) (cluster.Strea
 
 // kickLocked makes the server's stream send a reply soon.
 func (f *fleet) kickLocked(id dfs.ServerID) {
-	if s := f.seats[id]; s != nil {
+	if s := f.registrations[id]; s != nil {
 		select {
 		case s.kick <- struct{}{}:
 		default:
@@ -345,8 +345,8 @@ func (f *fleet) kickLocked(id dfs.ServerID) {
 func (f *fleet) endAll() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for id, s := range f.seats {
-		delete(f.seats, id)
+	for id, s := range f.registrations {
+		delete(f.registrations, id)
 		f.state.StreamBroken(s.stream)
 		close(s.end)
 	}
@@ -358,12 +358,12 @@ func (f *fleet) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	defer f.mu.Unlock()
 	now := time.Now()
 	for _, id := range servers {
-		m := f.out[id]
+		m := f.excluded[id]
 		if m == nil {
-			m = map[dfs.ChunkID]excluded{}
-			f.out[id] = m
+			m = map[dfs.ChunkID]exclusionState{}
+			f.excluded[id] = m
 		}
-		e := excluded{since: now}
+		e := exclusionState{since: now}
 		if earlier, ok := m[chunk]; ok {
 			e.since = earlier.since
 		}
@@ -378,9 +378,9 @@ func (f *fleet) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	defer f.mu.Unlock()
 	now := time.Now()
 	for _, id := range servers {
-		if e, ok := f.out[id][chunk]; ok {
+		if e, ok := f.excluded[id][chunk]; ok {
 			e.committed = true
-			f.out[id][chunk] = e
+			f.excluded[id][chunk] = e
 			f.pruneLocked(id, now)
 		}
 	}
@@ -391,13 +391,13 @@ func (f *fleet) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
 func (f *fleet) fenced(chunk dfs.ChunkID, id dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	m := f.out[id]
+	m := f.excluded[id]
 	if _, ok := m[chunk]; !ok {
 		return
 	}
 	delete(m, chunk)
 	if len(m) == 0 {
-		delete(f.out, id)
+		delete(f.excluded, id)
 		f.kickLocked(id)
 	}
 	f.announceLocked()
@@ -416,7 +416,7 @@ func (f *fleet) exclusions(limit int) []exclusion {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var list []exclusion
-	for id, chunks := range f.out {
+	for id, chunks := range f.excluded {
 		for c, e := range chunks {
 			if len(list) == limit {
 				return list
@@ -435,7 +435,7 @@ func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited boo
 	for {
 		f.mu.Lock()
 		now, until := time.Now(), time.Time{}
-		for id, chunks := range f.out {
+		for id, chunks := range f.excluded {
 			if _, ok := chunks[chunk]; !ok {
 				continue
 			}
@@ -530,7 +530,7 @@ func (f *fleet) safeMode() cluster.SafeMode {
 func (f *fleet) allKeepDeleted() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, s := range f.seats {
+	for _, s := range f.registrations {
 		if !s.keepsDeleted {
 			return false
 		}
@@ -546,7 +546,7 @@ const frozenGap = 3 * time.Second
 // all are late, and silence means less.
 func (f *fleet) gapLocked() time.Duration {
 	gap := time.Duration(0)
-	for _, s := range f.seats {
+	for _, s := range f.registrations {
 		gap = max(gap, s.gap)
 	}
 	return gap
@@ -559,9 +559,9 @@ func (f *fleet) busy() bool {
 	return f.gapLocked() >= recentFor/2
 }
 
-// roomy reports whether all chunkservers that are alive have room for so many bytes more. One
+// hasFreeSpace reports whether all chunkservers that are alive have room for so many bytes more. One
 // whose disks have all failed gets no writes, and does not matter.
-func (f *fleet) roomy(bytes int64) bool {
+func (f *fleet) hasFreeSpace(bytes int64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()

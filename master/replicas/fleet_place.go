@@ -63,18 +63,18 @@ func (f *fleet) place(chunk dfs.ChunkID, n int, near dfs.ServerID, chunkSize int
 			late = append(late, s.ID)
 		}
 	}
-	req := placement.Request{Chunk: chunk, Replicas: n, Near: near, Exclude: slices.Concat(exclude, late), Room: chunkSize}
+	req := placement.Request{Chunk: chunk, Replicas: n, Near: near, Exclude: slices.Concat(exclude, late), NeedBytes: chunkSize}
 	got := f.placer.Choose(req)
-	for got.Short > 0 && req.Room > 0 {
-		if req.Room /= 2; req.Room < dfs.MinChunkSize {
-			req.Room, req.Exclude = 0, exclude
+	for got.Short > 0 && req.NeedBytes > 0 {
+		if req.NeedBytes /= 2; req.NeedBytes < dfs.MinChunkSize {
+			req.NeedBytes, req.Exclude = 0, exclude
 		}
 		if more := f.placer.Choose(req); more.Short < got.Short {
 			got = more
 		}
 	}
 	if len(got.Replicas) < dfs.MinReplicas(n, f.minReplicas) {
-		req.Anyhow = true // they may reach one another again
+		req.IgnorePartitions = true // they may reach one another again
 		got = f.placer.Choose(req)
 	}
 	for _, id := range got.Replicas {
@@ -100,8 +100,8 @@ func (f *fleet) growthLocked(id dfs.ServerID) *growth {
 
 // count adds a server, which is full with less than so much room. One that is being emptied takes
 // nothing, and does not count.
-func (c *choice) count(s cluster.Server, room int64, now time.Time) {
-	full := s.Ready() && s.Full(room)
+func (c *choice) count(s cluster.Server, freeBytes int64, now time.Time) {
+	full := s.Ready() && s.Full(freeBytes)
 	switch {
 	case s.Draining:
 	case aliveNow(s, now) && s.Ready():
@@ -114,7 +114,7 @@ func (c *choice) count(s cluster.Server, room int64, now time.Time) {
 
 // others counts the servers beside those of a chunk; one with less room than that is full, and one
 // that is away for a moment counts as alive.
-func (f *fleet) others(members []dfs.ServerID, room int64) choice {
+func (f *fleet) others(members []dfs.ServerID, freeBytes int64) choice {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
@@ -124,7 +124,7 @@ func (f *fleet) others(members []dfs.ServerID, room int64) choice {
 			continue
 		}
 		c.known++
-		c.count(s, room, now)
+		c.count(s, freeBytes, now)
 	}
 	c.live += c.coming
 	return c
@@ -140,12 +140,12 @@ func (f *fleet) refreshPlacerLocked(now time.Time) []cluster.Server {
 		return all
 	}
 	for _, n := range nodes {
-		if have, ok := f.placer.Node(n.ID); !ok || have.Weight != n.Weight || have.Slow != n.Slow || !slices.Equal(have.Apart, n.Apart) {
+		if have, ok := f.placer.Node(n.ID); !ok || have.Weight != n.Weight || have.Slow != n.Slow || !slices.Equal(have.Unreachable, n.Unreachable) {
 			f.placer.Update(nodes)
 			return all
 		}
 		f.placer.SetLoad(n.ID, n.Load, n.Full, n.Draining)
-		f.placer.SetRoom(n.ID, n.Room, n.Fill)
+		f.placer.SetFreeSpace(n.ID, n.FreeBytes, n.Fill)
 	}
 	return all
 }
@@ -157,7 +157,7 @@ func (f *fleet) nodesLocked(all []cluster.Server, now time.Time) []placement.Nod
 	for _, s := range all {
 		nodes = append(nodes, placement.Node{
 			ID: s.ID, Weight: s.Capacity, Rack: s.Rack, Load: s.Chunks + f.recent[s.ID], Full: s.Full(dfs.MinChunkSize), Draining: s.Draining, Slow: s.Slow(),
-			Room: max(1, s.Room()-f.growthLocked(s.ID).at(now, 0)), Fill: s.Fill(), Apart: f.apart.of(s.ID),
+			FreeBytes: max(1, s.MaxDiskFree()-f.growthLocked(s.ID).at(now, 0)), Fill: s.Fill(), Unreachable: f.partitions.of(s.ID),
 		})
 	}
 	return nodes
@@ -173,7 +173,7 @@ func (f *fleet) placementNodes() []placement.Node {
 	for i, s := range all {
 		// What was placed there of late is small for long. Full says that the server takes nothing,
 		// whatever room it has.
-		nodes[i].Room, nodes[i].Full = max(1, s.Room()), !aliveNow(s, now) || !s.Ready()
+		nodes[i].FreeBytes, nodes[i].Full = max(1, s.MaxDiskFree()), !aliveNow(s, now) || !s.Ready()
 	}
 	return nodes
 }

@@ -64,7 +64,7 @@ func (rs *Replicas) chunksOf(ctx context.Context, id dfs.ServerID) (listed, last
 		}
 		listed++
 		if !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-			return s != id && states[s].State != cluster.Dead && rs.repairs.doubt(c, s)&lost == 0
+			return s != id && states[s].State != cluster.Dead && rs.repairs.defectsOf(c, s)&defectMissing == 0
 		}) {
 			last++
 		}
@@ -93,9 +93,9 @@ func (f *fleet) endForget(id dfs.ServerID, forgotten bool) {
 		return
 	}
 	f.state.Forget(id)
-	delete(f.former.silent, id)
-	delete(f.former.came, id)
-	delete(f.former.doubted, id)
+	delete(f.inherited.unreported, id)
+	delete(f.inherited.arrivals, id)
+	delete(f.inherited.marks, id)
 	delete(f.recent, id)
 	f.announceLocked()
 }

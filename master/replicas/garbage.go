@@ -33,11 +33,11 @@ const (
 // garbageWalk is how far the deleted chunks have been handed over. None passes the same ones again
 // and again: the store has marks of all that were ever deleted.
 type garbageWalk struct {
-	next    fsm.GarbageID // those up to here have been offered to their servers
-	stuck   bool          // some of them were not taken over
-	left    fsm.GarbageID // and come after this
-	retryAt time.Time     // when they are offered again
-	heads   []stateHead   // one every garbageEvery since removedAfter ago
+	next       fsm.GarbageID // those up to here have been offered to their servers
+	hasRetries bool          // some of them were not taken over
+	retryFrom  fsm.GarbageID // and come after this
+	retryAt    time.Time     // when they are offered again
+	heads      []stateHead   // one every garbageEvery since removedAfter ago
 }
 
 // stateHead is the index that the state had at an instant.
@@ -46,8 +46,8 @@ type stateHead struct {
 	index dfs.Index
 }
 
-// settled returns the index that the state had reached a while ago, 0 when that is not known.
-func (w *garbageWalk) settled(now time.Time, index dfs.Index, age time.Duration) dfs.Index {
+// indexAgo returns the index that the state had reached a while ago, 0 when that is not known.
+func (w *garbageWalk) indexAgo(now time.Time, index dfs.Index, age time.Duration) dfs.Index {
 	w.heads = append(w.heads, stateHead{now, index})
 	for len(w.heads) > 1 && now.Sub(w.heads[1].at) >= age {
 		w.heads = w.heads[1:]
@@ -103,16 +103,16 @@ func (rs *Replicas) handOver(ctx context.Context, w *garbageWalk) error {
 	if !rs.fleet.allKeepDeleted() {
 		wait = min(removedAfter, rs.Settings().GarbageGrace)
 	}
-	upTo := w.settled(began, index, wait)
+	upTo := w.indexAgo(began, index, wait)
 	if stats.Garbage == 0 {
-		w.next, w.stuck = fsm.GarbageID{Index: index, Chunk: math.MaxUint64}, false
+		w.next, w.hasRetries = fsm.GarbageID{Index: index, Chunk: math.MaxUint64}, false
 		return nil
 	}
 	from := w.next
-	if w.stuck && !began.Before(w.retryAt) {
-		from, w.stuck = w.left, false
+	if w.hasRetries && !began.Before(w.retryAt) {
+		from, w.hasRetries = w.retryFrom, false
 	}
-	if !w.stuck {
+	if !w.hasRetries {
 		defer func() { w.retryAt = time.Now().Add(max(garbageRetry, garbageRetryFactor*time.Since(began))) }()
 	}
 	for {
@@ -121,8 +121,8 @@ func (rs *Replicas) handOver(ctx context.Context, w *garbageWalk) error {
 		if err == nil && len(page) > 0 {
 			gone, err = rs.discard(ctx, page)
 		}
-		if !w.stuck && (err != nil || gone < len(page)) {
-			w.stuck, w.left = true, from
+		if !w.hasRetries && (err != nil || gone < len(page)) {
+			w.hasRetries, w.retryFrom = true, from
 		}
 		if err != nil || len(page) == 0 {
 			return err
@@ -186,7 +186,7 @@ func (rs *Replicas) discard(ctx context.Context, page []garbageItem) (gone int, 
 			for i, n := range indexes {
 				items[i] = replicaItem{page[n].id.Chunk, page[n].Version}
 			}
-			done, err := rs.deleteReplicas(ctx, server, items, whenRoomIsShort)
+			done, err := rs.deleteReplicas(ctx, server, items, deleteLazily)
 			if err != nil {
 				rs.cfg.Log.Debug("deleting replicas failed", "server", server.String(), "error", err)
 				return nil

@@ -36,7 +36,7 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	}
 	hello, err := rs.checkHello(first)
 	if errors.Is(err, dfserr.ErrWrongCluster) {
-		return errors.Join(err, rs.checkFounding(hello, dfs.ClusterID(first.GetClusterId())))
+		return errors.Join(err, rs.checkAccidentalBootstrap(hello, dfs.ClusterID(first.GetClusterId())))
 	}
 	if err != nil {
 		return err
@@ -44,14 +44,14 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	if err := errors.Join(checkBeat(first), rs.cfg.Speaks(ctx, hello.Server)); err != nil {
 		return err
 	}
-	if err := rs.reach(ctx, hello); err != nil {
+	if err := rs.checkReachable(ctx, hello); err != nil {
 		return err
 	}
 	known, err := rs.recordServer(ctx, hello, first)
 	if err != nil {
 		return err
 	}
-	if err := rs.checkObeyed(hello, dfs.Index(first.GetObeyed())); err != nil {
+	if err := rs.checkHighestIndex(hello, dfs.Index(first.GetObeyed())); err != nil {
 		return err
 	}
 	if before, _ := rs.fleet.lookup(hello.Server); before.Incarnation != hello.Incarnation {
@@ -62,27 +62,27 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	}
 	rebooted := !first.GetSameRun() && !planted.Bug("a loss of power is taken for a restart")
 	if rebooted {
-		rs.lostPower(hello.Server)
+		rs.recordPowerLoss(hello.Server)
 	}
-	st := &seat{keepsDeleted: first.GetKeepsDeleted(), host: rpc.CallerHost(ctx), rebooted: rebooted, noted: dfs.Index(known.GetNoted())}
-	st.hadMaster = len(first.GetMembers()) > 0 // a process knows the others from a master only
-	st.missed = st.rebooted || first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
-	if err := rs.fleet.register(hello, beatOf(first), st); err != nil {
+	reg := &registration{keepsDeleted: first.GetKeepsDeleted(), host: rpc.CallerHost(ctx), rebooted: rebooted, diskIndex: dfs.Index(known.GetNoted())}
+	reg.hadMaster = len(first.GetMembers()) > 0 // a process knows the others from a master only
+	reg.mayLackWrites = reg.rebooted || first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
+	if err := rs.fleet.register(hello, beatOf(first), reg); err != nil {
 		return err
 	}
 	rs.cfg.Log.Info("chunkserver registered", "server", hello.Server.String(), "addr", hello.Addr, "rack", hello.Rack)
 	rs.repairs.wake()
-	err = rs.heartbeats(stream, hello, st, first)
-	if rs.fleet.leave(hello.Server, st) {
+	err = rs.heartbeats(stream, hello, reg, first)
+	if rs.fleet.unregister(hello.Server, reg) {
 		rs.cfg.Log.Warn("chunkserver's heartbeat stream ended", "server", hello.Server.String(), "addr", hello.Addr, "error", err)
 		rs.background(func(ctx context.Context) { rs.watchProcess(ctx, hello) })
 	}
 	return err
 }
 
-// reach makes sure that a server on another machine can be reached where it says: a closed port, or
+// checkReachable makes sure that a server on another machine can be reached where it says: a closed port, or
 // a wrong address, would have it count as alive and hold up everybody who is sent there.
-func (rs *Replicas) reach(ctx context.Context, h cluster.Hello) error {
+func (rs *Replicas) checkReachable(ctx context.Context, h cluster.Hello) error {
 	if rpc.CallerHost(ctx) == "" {
 		return nil
 	}
@@ -100,9 +100,9 @@ const (
 	reachTries = 3
 )
 
-// unreached returns when a server cannot be reached any more although it is heard: a port was
+// awaitUnreachable returns when a server cannot be reached any more although it is heard: a port was
 // closed, say. It is nil when ctx ends.
-func unreached(ctx context.Context, reach func(context.Context) error) error {
+func awaitUnreachable(ctx context.Context, reach func(context.Context) error) error {
 	tick := time.NewTicker(reachEvery)
 	defer tick.Stop()
 	for failed := 0; ; {
@@ -121,9 +121,9 @@ func unreached(ctx context.Context, reach func(context.Context) error) error {
 	}
 }
 
-// checkFounding stops this master when a chunkserver has data of another cluster while this one has
+// checkAccidentalBootstrap stops this master when a chunkserver has data of another cluster while this one has
 // nothing that could be lost.
-func (rs *Replicas) checkFounding(h cluster.Hello, other dfs.ClusterID) error {
+func (rs *Replicas) checkAccidentalBootstrap(h cluster.Hello, other dfs.ClusterID) error {
 	v, err := rs.meta.View()
 	if err != nil {
 		return err
@@ -144,14 +144,14 @@ func (rs *Replicas) checkFounding(h cluster.Hello, other dfs.ClusterID) error {
 	return nil
 }
 
-// checkObeyed stops this master when a chunkserver has obeyed one that was further: this is an old
+// checkHighestIndex stops this master when a chunkserver has obeyed one that was further: this is an old
 // copy, or was replaced.
-func (rs *Replicas) checkObeyed(h cluster.Hello, obeyed dfs.Index) error {
+func (rs *Replicas) checkHighestIndex(h cluster.Hello, highestIndex dfs.Index) error {
 	at, err := rs.index()
-	if err != nil || obeyed <= at {
+	if err != nil || highestIndex <= at {
 		return err
 	}
-	err = dfserr.Errorf(dfserr.ErrUnavailable, "the master at %s is at index %d, and chunkserver %s at %s has obeyed one at index %d", rs.cfg.Addr, at, h.Server, h.Addr, obeyed)
+	err = dfserr.Errorf(dfserr.ErrUnavailable, "the master at %s is at index %d, and chunkserver %s at %s has obeyed one at index %d", rs.cfg.Addr, at, h.Server, h.Addr, highestIndex)
 	rs.cfg.Log.Error("this master is an old copy, or another has taken its place: stop it", "error", err)
 	if rs.cfg.Superseded != nil {
 		rs.cfg.Superseded(err)
@@ -192,7 +192,7 @@ func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *df
 		rs.cfg.Log.Error("a chunkserver is refused", "error", err)
 		return nil, err
 	}
-	if err := cmp.Or(rs.fleet.conflict(h), rs.checkCopy(h, known, dfs.Index(first.GetObeyed()))); err != nil {
+	if err := cmp.Or(rs.fleet.conflict(h), rs.checkClone(h, known, dfs.Index(first.GetObeyed()))); err != nil {
 		return nil, err
 	}
 	_, err = rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Server{Server: &dfsv1.ServerCommand{
@@ -201,29 +201,29 @@ func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *df
 	return known, err
 }
 
-// copyPatience is for how long the place of a chunkserver is kept from copies of it that call from
+// cloneTimeout is for how long the place of a chunkserver is kept from copies of it that call from
 // elsewhere: time enough for an upgrade.
-const copyPatience = 10 * time.Minute
+const cloneTimeout = 10 * time.Minute
 
-// returnTime is how long a new leader keeps a chunkserver's place for the recorded machine.
-const returnTime = 5 * time.Second
+// reregisterGrace is how long a new leader keeps a chunkserver's place for the recorded machine.
+const reregisterGrace = 5 * time.Second
 
-// checkCopy refuses a chunkserver that may be a clone of the one at the recorded address: its disks
+// checkClone refuses a chunkserver that may be a clone of the one at the recorded address: its disks
 // are from the past, or the recorded one has had no time to register with this leader.
-func (rs *Replicas) checkCopy(h cluster.Hello, known *dfsv1.ServerRecord, obeyed dfs.Index) error {
+func (rs *Replicas) checkClone(h cluster.Hello, known *dfsv1.ServerRecord, highestIndex dfs.Index) error {
 	before, ok := rs.fleet.lookup(h.Server)
 	oldHost, oldPort, err := net.SplitHostPort(known.GetAddr())
 	if !ok || err != nil || oldPort == "0" || known.GetAddr() == h.Addr { // port 0: the cluster has been relocated
 		return nil
 	}
-	if host, _, _ := net.SplitHostPort(h.Addr); host != oldHost && rs.fleet.returning([]dfs.ServerID{h.Server}, returnTime) {
+	if host, _, _ := net.SplitHostPort(h.Addr); host != oldHost && rs.fleet.returning([]dfs.ServerID{h.Server}, reregisterGrace) {
 		return dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: it may still be running at %s", h.Server, h.Addr, known.GetAddr())
 	}
-	if obeyed >= dfs.Index(known.GetNoted()) || time.Since(before.HeardAt) > copyPatience {
+	if highestIndex >= dfs.Index(known.GetNoted()) || time.Since(before.HeardAt) > cloneTimeout {
 		return nil
 	}
 	return dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: its disks are an old copy of those at %s, which was heard %v ago. If that machine is gone for good, repeat this when it has been silent for %v; otherwise join this one anew with empty disks",
-		h.Server, h.Addr, known.GetAddr(), time.Since(before.HeardAt).Round(time.Second), copyPatience)
+		h.Server, h.Addr, known.GetAddr(), time.Since(before.HeardAt).Round(time.Second), cloneTimeout)
 }
 
 // checkHello checks what a server says when it registers.
@@ -275,7 +275,7 @@ func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
 }
 
 // heartbeats answers a seated stream until it breaks or the seat is taken away.
-func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply], h cluster.Hello, st *seat, first *dfsv1.HeartbeatRequest) error {
+func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply], h cluster.Hello, reg *registration, first *dfsv1.HeartbeatRequest) error {
 	id, ctx := h.Server, stream.Context()
 	type received struct {
 		req *dfsv1.HeartbeatRequest
@@ -297,14 +297,14 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 	})
 	lost := make(chan error, 1)
 	rs.background(func(context.Context) {
-		if err := unreached(ctx, func(ctx context.Context) error { return rs.reach(ctx, h) }); err != nil {
+		if err := awaitUnreachable(ctx, func(ctx context.Context) error { return rs.checkReachable(ctx, h) }); err != nil {
 			lost <- err
 		}
 	})
 	var membersAt uint64
 	number := first.GetNumber()
-	st.noteLoad(first.GetLoad())
-	if err := rs.takeBeat(id, first); err != nil {
+	reg.setLoad(first.GetLoad())
+	if err := rs.processHeartbeat(id, first); err != nil {
 		return err
 	}
 	for {
@@ -315,7 +315,7 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 				return err
 			}
 		}
-		if err := stream.Send(rs.heartbeatReply(id, st, number, &membersAt)); err != nil {
+		if err := stream.Send(rs.heartbeatReply(id, reg, number, &membersAt)); err != nil {
 			return err
 		}
 		select {
@@ -329,23 +329,23 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 			if err := checkBeat(r.req); err != nil {
 				return err
 			}
-			if err := rs.fleet.beat(id, st, beatOf(r.req)); err != nil {
+			if err := rs.fleet.beat(id, reg, beatOf(r.req)); err != nil {
 				return err
 			}
-			if err := rs.takeBeat(id, r.req); err != nil {
+			if err := rs.processHeartbeat(id, r.req); err != nil {
 				return err
 			}
 			if r.req.GetSwitched() && !r.req.GetSettling() {
-				rs.fleet.switched(st)
+				rs.fleet.switched(reg)
 			}
-			rs.notes.take(id, dfs.Index(r.req.GetNoted()))
-			st.noteLoad(r.req.GetLoad())
+			rs.diskIndexes.record(id, dfs.Index(r.req.GetNoted()))
+			reg.setLoad(r.req.GetLoad())
 			number = r.req.GetNumber()
-		case <-st.kick:
+		case <-reg.kick:
 			// Something changed that the server should hear of before its next heartbeat is due.
 		case err := <-lost:
 			return err
-		case <-st.end:
+		case <-reg.end:
 			return dfserr.Errorf(dfserr.ErrUnavailable, "heartbeat stream of chunkserver %s was replaced or timed out", id)
 		case <-rs.ctx.Done():
 			return dfserr.Errorf(dfserr.ErrNotLeader, "master at %s", rs.cfg.Addr)
@@ -355,8 +355,8 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 	}
 }
 
-// takeBeat acts on the lists of a heartbeat.
-func (rs *Replicas) takeBeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error {
+// processHeartbeat acts on the lists of a heartbeat.
+func (rs *Replicas) processHeartbeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error {
 	for _, c := range rs.fleet.renewLeases(id, req.GetRenewLeases(), req.GetReleaseLeases()) {
 		// A lease that is no longer the server's is not renewed; it finds out when it uses the old
 		// version.
@@ -364,15 +364,15 @@ func (rs *Replicas) takeBeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error
 		if err != nil || r.Replicas[0] != id {
 			continue
 		}
-		rs.tellUnsynced(c, id) // whether or not there can be a lease
+		rs.recordReportedUnsynced(c, id) // whether or not there can be a lease
 		if _, _, err := rs.fleet.grantLease(c, r.Inode, r.Version, id); err != nil {
 			rs.cfg.Log.Debug("a lease that a heartbeat tells of is not granted", "chunk", c.String(), "server", id.String(), "error", err)
 		}
 	}
 	for _, c := range req.GetUnsynced() {
-		rs.tellUnsynced(dfs.ChunkID(c), id)
+		rs.recordReportedUnsynced(dfs.ChunkID(c), id)
 	}
-	if !req.GetSettling() && rs.fleet.toldUnsynced(id) {
+	if !req.GetSettling() && rs.fleet.unsyncedReported(id) {
 		rs.repairs.wake() // perhaps there is nothing left that is not known
 	}
 	for _, c := range req.GetCorruptChunks() {
@@ -383,8 +383,8 @@ func (rs *Replicas) takeBeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error
 
 // heartbeatReply makes the answer to request `number`. The serving lease counts, at the server,
 // from when it sent that request, which is before the instant that grant takes down here.
-func (rs *Replicas) heartbeatReply(id dfs.ServerID, st *seat, number uint64, membersAt *uint64) *dfsv1.HeartbeatReply {
-	serving, report := rs.fleet.grant(id, st)
+func (rs *Replicas) heartbeatReply(id dfs.ServerID, reg *registration, number uint64, membersAt *uint64) *dfsv1.HeartbeatReply {
+	serving, report := rs.fleet.grant(id, reg)
 	reply := &dfsv1.HeartbeatReply{
 		ClusterId:      uint64(rs.cfg.ClusterID),
 		Number:         number,
@@ -393,13 +393,13 @@ func (rs *Replicas) heartbeatReply(id dfs.ServerID, st *seat, number uint64, mem
 		ReportChunks:   report,
 		IntervalMs:     rs.cfg.HeartbeatInterval.Milliseconds(),
 		MinReplicas:    uint32(rs.Settings().MinReplicas),
-		Noted:          uint64(st.noted),
+		Noted:          uint64(reg.diskIndex),
 		Device:         rs.cfg.Device,
 		Room:           rs.cfg.Room,
 		Masters:        rs.cfg.Masters(),
 		TimeNs:         time.Now().UnixNano(),
 	}
-	reply.Sound, reply.Short = rs.vouched(id, st)
+	reply.Sound, reply.Short = rs.recoveryStatus(id, reg)
 	if index, err := rs.index(); err == nil { // else the store's failure is noticed where it matters
 		reply.Index = uint64(index)
 	}

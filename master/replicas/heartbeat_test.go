@@ -9,13 +9,13 @@ import (
 	"dfs/internal/bubble"
 )
 
-// TestUnreached: a server that is heard and cannot be reached does not count any more, unless it
+// TestAwaitUnreachable: a server that is heard and cannot be reached does not count any more, unless it
 // was a moment's trouble.
-func TestUnreached(t *testing.T) {
+func TestAwaitUnreachable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		closed, begun := errors.New("closed port"), time.Now()
 		// Failures for half a minute, and then for good.
-		err := unreached(t.Context(), func(context.Context) error {
+		err := awaitUnreachable(t.Context(), func(context.Context) error {
 			if since := time.Since(begun); since < 30*time.Second || since > 10*time.Minute {
 				return closed
 			}
@@ -26,7 +26,7 @@ func TestUnreached(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		if err := unreached(ctx, func(context.Context) error { return nil }); err != nil {
+		if err := awaitUnreachable(ctx, func(context.Context) error { return nil }); err != nil {
 			t.Error(err)
 		}
 	})

@@ -112,13 +112,13 @@ func (rs *Replicas) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace.In
 			ids = append(ids, last)
 		}
 	}
-	if rs.fleet.hasFormer() {
+	if rs.fleet.hasInherited() {
 		var inner error
 		left := count
 		err := v.FileChunks(id, first, func(_ int64, c dfs.ChunkID) bool {
 			var r chunks.Record
 			var ok bool
-			if r, ok, inner = v.Chunk(c); ok && rs.mayBeFormer(&r) && !slices.Contains(ids, c) {
+			if r, ok, inner = v.Chunk(c); ok && rs.mayInheritUnsynced(&r) && !slices.Contains(ids, c) {
 				ids = append(ids, c)
 				left--
 			}

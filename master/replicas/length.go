@@ -15,9 +15,9 @@ import (
 // How long a chunk is, which its primary knows.
 
 const (
-	// lengthPatience bounds how long a call tries to learn a length before it tells the client to
+	// lengthTimeout bounds how long a call tries to learn a length before it tells the client to
 	// come back.
-	lengthPatience = 15 * time.Second
+	lengthTimeout  = 15 * time.Second
 	lengthRetryMin = 10 * time.Millisecond
 	lengthRetryMax = 500 * time.Millisecond
 )
@@ -27,7 +27,7 @@ const (
 // before it has asked where the file ends. A chunk that all of its replicas have lost is 0 bytes
 // long. ErrNotExist: the chunk has gone.
 func (rs *Replicas) Length(ctx context.Context, id dfs.ChunkID, hold bool) (int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, lengthPatience)
+	ctx, cancel := context.WithTimeout(ctx, lengthTimeout)
 	defer cancel()
 	wait := lengthRetryMin
 	for {
@@ -83,7 +83,7 @@ func (rs *Replicas) exactLength(ctx context.Context, server dfs.ServerID, chunk 
 // chunk was: what was recorded of the file's length stands.
 func (rs *Replicas) LostByAll(ctx context.Context, id dfs.ChunkID, r *chunks.Record, err error) bool {
 	return errors.Is(err, dfserr.ErrNoReplica) && !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-		_, err := rs.replicaState(ctx, s, id)
+		_, err := rs.statReplica(ctx, s, id)
 		return !errors.Is(err, dfserr.ErrNotExist)
 	})
 }

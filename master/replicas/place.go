@@ -43,11 +43,11 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 	for i, r := range c.GetReplicas() {
 		members[i] = dfs.ServerID(r.GetServer())
 	}
-	room := int64(dfs.MinChunkSize)
-	if rs.repairs.isCramped(dfs.ChunkID(c.GetChunk())) {
-		room = 2 * c.GetChunkSize() // less has been tried; a log is longer than its chunk
+	freeBytes := int64(dfs.MinChunkSize)
+	if rs.repairs.hadNoSpace(dfs.ChunkID(c.GetChunk())) {
+		freeBytes = 2 * c.GetChunkSize() // less has been tried; a log is longer than its chunk
 	}
-	if others := rs.fleet.others(members, room); others.full > 0 && have+others.live-others.full < need {
+	if others := rs.fleet.others(members, freeBytes); others.full > 0 && have+others.live-others.full < need {
 		return dfserr.Errorf(dfserr.ErrNoSpace, "write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full or have failed disks",
 			dfs.ChunkID(c.GetChunk()), have, need, others.full, others.live)
 	}
@@ -55,7 +55,7 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 }
 
 // Roomy reports whether all chunkservers that are alive have room for so many bytes more.
-func (rs *Replicas) Roomy(bytes int64) bool { return rs.fleet.roomy(bytes) }
+func (rs *Replicas) Roomy(bytes int64) bool { return rs.fleet.hasFreeSpace(bytes) }
 
 // placementHint guesses the id of the next chunk, which the ring hashes.
 type placementHint struct {

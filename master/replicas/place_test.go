@@ -16,7 +16,7 @@ func fleetOf(t *testing.T, free ...int64) *fleet {
 	f := newFleet(Config{Settings: settings.Default()}, time.Now())
 	for i, n := range free {
 		id := dfs.ServerID(i + 1)
-		err := f.register(cluster.Hello{Server: id, Incarnation: 1, Addr: id.String()}, cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: n}}}, &seat{keepsDeleted: true})
+		err := f.register(cluster.Hello{Server: id, Incarnation: 1, Addr: id.String()}, cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: n}}}, &registration{keepsDeleted: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -26,10 +26,10 @@ func fleetOf(t *testing.T, free ...int64) *fleet {
 
 // A chunk takes its room bit by bit, and heartbeats tell of it later still. Servers that may be
 // full by then are the last to get another one.
-func TestPlaceLeavesRoomForWhatWasPlaced(t *testing.T) {
-	const room = 100 * dfs.MiB
+func TestPlaceReservesSpaceForRecentChunks(t *testing.T) {
+	const freeBytes = 100 * dfs.MiB
 	for chunk := range dfs.ChunkID(50) {
-		f := fleetOf(t, room, room, room, room, room, room)
+		f := fleetOf(t, freeBytes, freeBytes, freeBytes, freeBytes, freeBytes, freeBytes)
 		first := f.place(2*chunk+1, 3, 0, dfs.DefaultChunkSize).servers
 		second := f.place(2*chunk+2, 3, 0, dfs.DefaultChunkSize).servers
 		if len(first) != 3 || len(second) != 3 || slices.ContainsFunc(second, func(s dfs.ServerID) bool { return slices.Contains(first, s) }) {

@@ -56,12 +56,12 @@ func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Re
 			dropped = append(dropped, s)
 		}
 	}
-	replicas = seasonedFirst(replicas, &r)
+	replicas = upToDateFirst(replicas, &r)
 	rs.fleet.exclude(id, dropped)
-	rs.fleet.keepFormer(id, &r)
+	rs.fleet.keepInherited(id, &r)
 	cmd := &dfsv1.ReconfigureCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version), Replicas: dfs.Recast[uint64](replicas)}
 	// The outcome matters more than the caller's patience.
-	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigurePatience)
+	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigureTimeout)
 	_, err := rs.meta.Propose(pctx, &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: cmd}})
 	cancel()
 	if err != nil {
@@ -77,8 +77,8 @@ func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Re
 	rs.fleet.revokeLease(id)
 	for _, s := range dropped {
 		// A stuck one cannot be deleted, and would keep its server's other disks in doubt for ever.
-		if rs.repairs.doubt(id, s)&stuck != 0 {
-			rs.repairs.note(id, s, 0, short|old)
+		if rs.repairs.defectsOf(id, s)&defectReadOnly != 0 {
+			rs.repairs.updateDefects(id, s, 0, defectUnsynced|defectStale)
 		}
 	}
 	now, err := rs.chunkRecord(id)
@@ -91,23 +91,23 @@ func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Re
 	return now, nil
 }
 
-// seasoned reports whether a server's replica is known to have everything acknowledged so far.
-func seasoned(s dfs.ServerID, r *chunks.Record) bool {
+// upToDate reports whether a server's replica is known to have everything acknowledged so far.
+func upToDate(s dfs.ServerID, r *chunks.Record) bool {
 	return slices.Contains(r.Replicas, s) && !slices.Contains(r.Joining, s)
 }
 
-// seasonedFirst orders the servers of a configuration that follows r: the primary is one that has
+// upToDateFirst orders the servers of a configuration that follows r: the primary is one that has
 // everything.
-func seasonedFirst(replicas []dfs.ServerID, r *chunks.Record) []dfs.ServerID {
+func upToDateFirst(replicas []dfs.ServerID, r *chunks.Record) []dfs.ServerID {
 	ordered := slices.Clone(replicas)
 	slices.SortStableFunc(ordered, func(a, b dfs.ServerID) int {
-		return cmp.Compare(btoi(seasoned(b, r)), btoi(seasoned(a, r)))
+		return cmp.Compare(btoi(upToDate(b, r)), btoi(upToDate(a, r)))
 	})
 	return ordered
 }
 
-// reconfigurePatience bounds waiting for a configuration to be committed.
-const reconfigurePatience = 30 * time.Second
+// reconfigureTimeout bounds waiting for a configuration to be committed.
+const reconfigureTimeout = 30 * time.Second
 
 // resolveSoon has exclusions resolved without waiting for it.
 func (rs *Replicas) resolveSoon(id dfs.ChunkID, dropped []dfs.ServerID) {
@@ -152,7 +152,7 @@ func (rs *Replicas) resolveExclusion(ctx context.Context, e exclusion) {
 	}
 	if done[e.chunk] {
 		rs.fleet.fenced(e.chunk, e.server)
-		rs.repairs.noteStray(e.chunk, repair.Stray{Server: e.server, Version: item.version})
+		rs.repairs.recordStray(e.chunk, repair.Stray{Server: e.server, Version: item.version})
 	}
 }
 
@@ -191,19 +191,19 @@ const (
 	clientRepeatFor = 10 * time.Second
 )
 
-// takeComplaint decides about a complaint and returns the chunk's record as it then is, changed or
+// handleComplaint decides about a complaint and returns the chunk's record as it then is, changed or
 // not.
-func (rs *Replicas) takeComplaint(ctx context.Context, c complaint) (chunks.Record, error) {
+func (rs *Replicas) handleComplaint(ctx context.Context, c complaint) (chunks.Record, error) {
 	r, err := rs.chunkRecord(c.chunk)
 	if err != nil || !c.about(&r) {
 		return r, err
 	}
 	// Without the lock: it may take until the server's serving lease is over.
-	where := present
+	outcome := responsive
 	if c.reporter != c.server {
-		where = rs.seek(ctx, c.server)
+		outcome = rs.checkLiveness(ctx, c.server)
 	}
-	if where == returned { // who complains may try again
+	if outcome == resumed { // who complains may try again
 		return rs.chunkRecord(c.chunk)
 	}
 	unlock, err := rs.locks.Lock(ctx, c.chunk)
@@ -214,14 +214,14 @@ func (rs *Replicas) takeComplaint(ctx context.Context, c complaint) (chunks.Reco
 	if r, err = rs.chunkRecord(c.chunk); err != nil || !c.about(&r) {
 		return r, err
 	}
-	if where != stopped && !rs.believe(c, &r) {
+	if outcome != stopped && !rs.acceptComplaint(c, &r) {
 		rs.repairs.observe(c.chunk)
 		return r, nil
 	}
-	if where == present && c.reporter != 0 && c.reporter != c.server && rs.fleet.busy() && !rs.complaints.repeated(c.chunk, c.server, c.version, repeatFor) {
+	if outcome == responsive && c.reporter != 0 && c.reporter != c.server && rs.fleet.busy() && !rs.complaints.repeated(c.chunk, c.server, c.version, repeatFor) {
 		return r, nil // who complains may have heard too little
 	}
-	if where != stopped && c.server != c.reporter && slices.Contains(r.Replicas, c.reporter) && rs.accuserCutOff(ctx, c.reporter, c.server, r.Replicas) {
+	if outcome != stopped && c.server != c.reporter && slices.Contains(r.Replicas, c.reporter) && rs.accuserCutOff(ctx, c.reporter, c.server, r.Replicas) {
 		other := c
 		other.server, other.reason = c.reporter, "cut off: others reach "+c.server.String()+", of which it says: "+c.reason
 		now, err := rs.excludeReplica(ctx, other, r)
@@ -232,7 +232,7 @@ func (rs *Replicas) takeComplaint(ctx context.Context, c complaint) (chunks.Reco
 	return rs.excludeReplica(ctx, c, r)
 }
 
-// believe decides whether a complaint about a server that has not stopped costs the replica its
+// acceptComplaint decides whether a complaint about a server that has not stopped costs the replica its
 // place in the configuration.
 //
 // A complaint by a member of the chain about another, or about itself, is believed: those two must
@@ -241,7 +241,7 @@ func (rs *Replicas) takeComplaint(ctx context.Context, c complaint) (chunks.Reco
 // primary; when a secondary does not answer it, it reads elsewhere, and a replica that merely
 // cannot be read by someone keeps its place. What it says of the primary counts when it may write,
 // and has been saying so for a while: both may just be very busy.
-func (rs *Replicas) believe(c complaint, r *chunks.Record) bool {
+func (rs *Replicas) acceptComplaint(c complaint, r *chunks.Record) bool {
 	switch {
 	case c.full:
 		return c.reporter == c.server && rs.repairs.growsWithout(r, c.server)
@@ -252,11 +252,11 @@ func (rs *Replicas) believe(c complaint, r *chunks.Record) bool {
 	case c.server != r.Replicas[0], c.reader:
 		return false
 	}
-	patience := repeatFor
+	timeout := repeatFor
 	if c.reporter == 0 {
-		patience = clientRepeatFor
+		timeout = clientRepeatFor
 	}
-	return rs.complaints.repeated(c.chunk, c.server, c.version, patience)
+	return rs.complaints.repeated(c.chunk, c.server, c.version, timeout)
 }
 
 // excludeReplica commits a configuration without the replica complained of and without those on
@@ -265,13 +265,13 @@ func (rs *Replicas) believe(c complaint, r *chunks.Record) bool {
 func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Record) (chunks.Record, error) {
 	// Under a new leader, servers that have not come back yet are not dropped with the one
 	// complained of. That one has had its time once its serving lease is over.
-	awaited := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server && rs.fleet.lapsed(s) })
+	awaited := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server && rs.fleet.servingLeaseExpired(s) })
 	if rs.fleet.returning(awaited, 3*rs.cfg.ServingLease) {
 		return r, nil
 	}
 	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !rs.fleet.alive(s) })
-	if !rs.maySucceed(c.chunk, &r, left) {
-		if rs.staying.begin(c.chunk, c.server) {
+	if !rs.mayReduceTo(c.chunk, &r, left) {
+		if rs.keptLogThrottle.allow(c.chunk, c.server) {
 			rs.cfg.Log.Warn("replica complained of stays: no other that is there has as much", "chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)
 		}
 		rs.repairs.observe(c.chunk)
@@ -297,10 +297,10 @@ func (rs *Replicas) activateChunk(ctx context.Context, id dfs.ChunkID) (chunks.R
 		if err := rs.awaitFence(ctx, id, &r); err != nil {
 			return r, 0, err
 		}
-		doubtful := rs.doubtful(id, &r)
-		state, err := rs.activate(ctx, rs.config(id, &r), doubtful)
+		suspects := rs.suspects(id, &r)
+		state, err := rs.activate(ctx, rs.config(id, &r), suspects)
 		if err == nil {
-			rs.inStep(id, doubtful)
+			rs.clearCompared(id, suspects)
 			return rs.activated(ctx, id, r, state)
 		}
 		if ctx.Err() != nil {
@@ -323,7 +323,7 @@ func (rs *Replicas) recoverFrom(ctx context.Context, id dfs.ChunkID, r chunks.Re
 	if !unreachable {
 		return r, false
 	}
-	now, err := rs.takeComplaint(ctx, complaint{chunk: id, version: r.Version, server: r.Replicas[0], reason: "master: " + cause.Error()})
+	now, err := rs.handleComplaint(ctx, complaint{chunk: id, version: r.Version, server: r.Replicas[0], reason: "master: " + cause.Error()})
 	return now, err == nil && now.Version != r.Version
 }
 

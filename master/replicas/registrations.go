@@ -12,7 +12,7 @@ import (
 func (rs *Replicas) AwaitRegistrations(ctx context.Context) error {
 	f := rs.fleet
 	for {
-		left := time.Until(f.startAt.Add(returnTime))
+		left := time.Until(f.startAt.Add(reregisterGrace))
 		if left <= 0 {
 			return nil
 		}
@@ -23,7 +23,7 @@ func (rs *Replicas) AwaitRegistrations(ctx context.Context) error {
 		for _, s := range f.snapshot() {
 			ids = append(ids, s.ID)
 		}
-		if !f.returning(ids, returnTime) {
+		if !f.returning(ids, reregisterGrace) {
 			return nil
 		}
 		select {

@@ -87,8 +87,8 @@ func (rs *Replicas) MayJoin(id dfs.ServerID, host string) error {
 	f := rs.fleet
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	seat := f.seats[id]
-	if seat == nil || seat.host == host || seat.host == "" || host == "" {
+	reg := f.registrations[id]
+	if reg == nil || reg.host == host || reg.host == "" || host == "" {
 		return nil
 	}
 	s, _ := f.state.Lookup(id, time.Now())
@@ -129,7 +129,7 @@ func find(all []cluster.Server, node string) (found cluster.Server, refusal stri
 // could. It returns how many keep it, because nobody else that is alive has as much.
 func (rs *Replicas) release(ctx context.Context, server dfs.ServerID, change Change) (only int64, err error) {
 	var kept atomic.Int64
-	_, failed := rs.tend(ctx, releaseAtOnce, func(_ dfs.ChunkID, r *chunks.Record, _ serverStates) bool {
+	_, failed := rs.maintain(ctx, releaseParallelism, func(_ dfs.ChunkID, r *chunks.Record, _ serverStates) bool {
 		return slices.Contains(r.Replicas, server)
 	}, func(ctx context.Context, id dfs.ChunkID) error {
 		gone, err := rs.releaseChunk(ctx, id, server, change, "another machine takes the place of chunkserver "+server.String())
@@ -160,7 +160,7 @@ func (rs *Replicas) releaseChunk(ctx context.Context, id dfs.ChunkID, server dfs
 		return err == nil, err
 	}
 	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == server })
-	if !rs.maySucceed(id, &r, left) {
+	if !rs.mayReduceTo(id, &r, left) {
 		return false, nil
 	}
 	if change == Plan {

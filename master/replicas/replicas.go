@@ -109,18 +109,18 @@ type Replicas struct {
 	meta     Metadata
 	settings atomic.Pointer[settings.Values] // in force
 
-	fleet      *fleet
-	repairs    *repairs
-	complaints complaints
-	verdicts   verdicts
-	silences   silences
-	vigil      *rpc.Vigil // of chunkservers that are called
-	verifying  recently   // replicas that servers were asked to read
-	staying    recently   // replicas of which the log has said that they stay
-	locks      keyed.Locks[dfs.ChunkID]
-	nextChunk  placementHint
-	notes      notes
-	beganAt    dfs.Index // the state's index when the reign began
+	fleet           *fleet
+	repairs         *repairs
+	complaints      complaints
+	verdicts        verdicts
+	livenessChecks  livenessChecks
+	detector        *rpc.Vigil // of chunkservers that are called
+	verifyThrottle  throttle   // replicas that servers were asked to read
+	keptLogThrottle throttle   // replicas of which the log has said that they stay
+	locks           keyed.Locks[dfs.ChunkID]
+	nextChunk       placementHint
+	diskIndexes     diskIndexes
+	beganAt         dfs.Index // the state's index when the reign began
 
 	ctx context.Context // of the reign
 	wg  sync.WaitGroup
@@ -148,14 +148,14 @@ func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
 		return nil, err
 	}
 	rs.beganAt = v.Index()
-	rs.vigil = rpc.NewVigil(rs.greet)
+	rs.detector = rpc.NewVigil(rs.ping)
 	poke(rs.repairs.trigger)
 	return rs, nil
 }
 
 // Start begins what is done without being asked.
 func (rs *Replicas) Start() {
-	for _, loop := range []func(context.Context){rs.tickLoop, rs.garbageLoop, rs.repairs.scanLoop, rs.repairs.actLoop, rs.dutyLoop, rs.noteLoop} {
+	for _, loop := range []func(context.Context){rs.tickLoop, rs.garbageLoop, rs.repairs.scanLoop, rs.repairs.executeLoop, rs.unsyncedLoop, rs.diskIndexLoop} {
 		rs.background(loop)
 	}
 }
@@ -168,7 +168,7 @@ func (rs *Replicas) Close() {
 	rs.mu.Unlock()
 	rs.fleet.endAll()
 	rs.wg.Wait()
-	rs.vigil.Close()
+	rs.detector.Close()
 }
 
 // background runs f in a goroutine of the reign's; it does nothing once the reign has ended.
@@ -231,7 +231,7 @@ func (rs *Replicas) Servers() []cluster.Server { return rs.fleet.snapshot() }
 func (rs *Replicas) Totals() cluster.Totals { return rs.fleet.totals() }
 
 // On returns the chunkserver on the machine with an address, 0 for none.
-func (rs *Replicas) On(host string) dfs.ServerID { return rs.fleet.on(host) }
+func (rs *Replicas) On(host string) dfs.ServerID { return rs.fleet.serverOn(host) }
 
 // Rack returns the rack of a chunkserver, "" when that is not known.
 func (rs *Replicas) Rack(id dfs.ServerID) string {
@@ -251,7 +251,7 @@ func (rs *Replicas) InRack(rack string) []uint64 {
 }
 
 // Standing returns what is known of chunks that lack replicas.
-func (rs *Replicas) Standing() Standing { return rs.repairs.standing() }
+func (rs *Replicas) Standing() Standing { return rs.repairs.status() }
 
 // Reachable reports whether a chunk has a replica on a server that is alive. One that has gone
 // needs none.

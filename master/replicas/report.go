@@ -42,7 +42,7 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 	if err := rs.cfg.Speaks(ctx, id); err != nil {
 		return err
 	}
-	seat, err := rs.fleet.reportBegins(id, first.GetIncarnation())
+	streamID, err := rs.fleet.reportBegins(id, first.GetIncarnation())
 	if err != nil {
 		return err
 	}
@@ -50,10 +50,10 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 	if _, err := rs.meta.ReadBarrier(ctx); err != nil {
 		return err
 	}
-	j := &reportJoin{rs: rs, server: id, complete: rs.fleet.complete(id), since: dfs.Index(first.GetRunningSince()), found: map[dfs.ChunkID]doubt{}}
+	j := &reportJoin{rs: rs, server: id, complete: rs.fleet.complete(id), since: dfs.Index(first.GetRunningSince()), found: map[dfs.ChunkID]defect{}}
 	err = j.run(ctx, stream, first)
 	if err != nil {
-		rs.fleet.reportFailed(id, seat)
+		rs.fleet.reportFailed(id, streamID)
 		rs.cfg.Log.Warn("chunk report failed", "server", id.String(), "chunks", j.seen, "error", err)
 		return err
 	}
@@ -77,14 +77,14 @@ type reportJoin struct {
 	newer   int64         // of those, ones newer than their records
 	pending []replicaItem // strays not yet seen to
 
-	old, stuck []uint64              // of the message at hand, ascending
-	found      map[dfs.ChunkID]doubt // about replicas that records list here
+	stale, readOnly []uint64               // of the message at hand, ascending
+	found           map[dfs.ChunkID]defect // about replicas that records list here
 }
 
 func (j *reportJoin) run(ctx context.Context, stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply], msg *dfsv1.ChunkReport) error {
 	for {
 		ids := msg.GetChunks()
-		j.old, j.stuck = msg.GetOld(), msg.GetStuck()
+		j.stale, j.readOnly = msg.GetOld(), msg.GetStuck()
 		for len(ids) > 0 {
 			n := min(len(ids), reportPage)
 			if err := j.page(ctx, ids[:n]); err != nil {
@@ -184,26 +184,26 @@ func (j *reportJoin) compare(id dfs.ChunkID, r *chunks.Record, held bool) {
 		}
 		return
 	}
-	if d := j.judge(id, r, held); d != 0 {
+	if d := j.defectsOf(id, r, held); d != 0 {
 		j.found[id] = d
 	}
 }
 
-// judge says what is to be thought of a replica that a record lists. Where nobody else has one,
+// defectsOf says what is to be thought of a replica that a record lists. Where nobody else has one,
 // nobody can have more.
-func (j *reportJoin) judge(id dfs.ChunkID, r *chunks.Record, held bool) doubt {
+func (j *reportJoin) defectsOf(id dfs.ChunkID, r *chunks.Record, held bool) defect {
 	in := func(list []uint64) bool {
 		_, found := slices.BinarySearch(list, uint64(id))
 		return found
 	}
-	alone := len(r.Replicas) == 1
+	onlyReplica := len(r.Replicas) == 1
 	if held {
-		var d doubt
-		if in(j.stuck) && !planted.Bug("a condemned disk counts") {
-			d |= stuck
+		var d defect
+		if in(j.readOnly) && !planted.Bug("a condemned disk counts") {
+			d |= defectReadOnly
 		}
-		if in(j.old) && !alone {
-			d |= old
+		if in(j.stale) && !onlyReplica {
+			d |= defectStale
 		}
 		return d
 	}
@@ -211,15 +211,15 @@ func (j *reportJoin) judge(id dfs.ChunkID, r *chunks.Record, held bool) doubt {
 	case fresh:
 		return 0
 	case r.Born || unsynced && !j.complete:
-		return lost
-	case alone:
+		return defectMissing
+	case onlyReplica:
 		return 0
 	case j.complete && j.since != 0 && r.Birth > j.since:
 		// It has never had the replica. An acknowledgement needs every replica, so it lacks
 		// nothing.
 		return 0
 	}
-	return old // there may never have been one: the others tell
+	return defectStale // there may never have been one: the others tell
 }
 
 func (j *reportJoin) unknown(id dfs.ChunkID, index dfs.Index) {
@@ -268,7 +268,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 		case err != nil:
 			return err
 		case slices.Contains(r.Replicas, server) || rs.repairs.copying(it.chunk, server):
-		case rs.wholeReplicas(it.chunk, &r) < int(r.Replication), rs.repairs.takesBack(it.chunk, server, &r):
+		case rs.wholeReplicas(it.chunk, &r) < int(r.Replication), rs.repairs.reusesStray(it.chunk, server, &r):
 			keep = append(keep, replicaItem{it.chunk, r.Version})
 		default:
 			gone = append(gone, replicaItem{it.chunk, r.Version})
@@ -277,7 +277,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 	for _, part := range []struct {
 		items []replicaItem
 		how   removal
-	}{{deleted, whenRoomIsShort}, {gone, atOnce}, {keep, fenceOnly}} {
+	}{{deleted, deleteLazily}, {gone, deleteNow}, {keep, fenceOnly}} {
 		if len(part.items) == 0 {
 			continue
 		}
@@ -287,7 +287,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 		}
 		for _, it := range part.items {
 			if done[it.chunk] {
-				if part.how != whenRoomIsShort { // else it is served for a while
+				if part.how != deleteLazily { // else it is served for a while
 					rs.fleet.fenced(it.chunk, server)
 				}
 				if part.how != fenceOnly {
@@ -304,7 +304,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 		}
 	}
 	for _, it := range keep {
-		rs.repairs.noteStray(it.chunk, repair.Stray{Server: server, Version: it.version})
+		rs.repairs.recordStray(it.chunk, repair.Stray{Server: server, Version: it.version})
 	}
 	return nil
 }
@@ -313,7 +313,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 // record means that this master has lost committed state, or that the server belongs elsewhere: it
 // is left alone and reported loudly.
 func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it replicaItem, newer *int64) error {
-	state, err := rs.replicaState(ctx, server, it.chunk)
+	state, err := rs.statReplica(ctx, server, it.chunk)
 	if errors.Is(err, dfserr.ErrNotExist) {
 		return nil
 	}
@@ -334,15 +334,15 @@ func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it rep
 func (f *fleet) complete(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s := f.seats[id]
-	return s != nil && !s.missed
+	s := f.registrations[id]
+	return s != nil && !s.mayLackWrites
 }
 
 // reportFailed lets a report be asked for again, after a pause.
 func (f *fleet) reportFailed(id dfs.ServerID, stream cluster.StreamID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if s := f.seats[id]; s != nil && s.stream == stream {
+	if s := f.registrations[id]; s != nil && s.stream == stream {
 		s.reportAfter = time.Now().Add(reportRetry)
 		f.state.ReportFailed(id)
 	}

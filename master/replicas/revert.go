@@ -30,7 +30,7 @@ func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	}
 	if r, err := rs.chunkRecord(id); err == nil {
 		all := rs.remnants(id, &r)
-		if rs.undecided(id, &r, all) && !slices.ContainsFunc(all, func(m Remnant) bool { return !m.there() }) {
+		if rs.needsRevert(id, &r, all) && !slices.ContainsFunc(all, func(m Remnant) bool { return !m.available() }) {
 			_, _, _ = rs.activateChunk(ctx, id) // nobody is missing: they are compared first, and what has come of it is seen next
 		}
 	}
@@ -52,17 +52,17 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 		return nil, "", err
 	}
 	all := rs.remnants(id, &r)
-	if rs.goesOn(id, &r, all) {
+	if rs.canContinue(id, &r, all) {
 		return nil, "", nil
 	}
-	if refusal := rs.expected(all); refusal != "" {
+	if refusal := rs.awaitedServer(all); refusal != "" {
 		return nil, refusal, nil
 	}
 	best, refusal := rs.bestOf(ctx, id, all)
 	if refusal != "" || plan {
 		return best, refusal, nil
 	}
-	if !seasoned(best.ID, &r) {
+	if !upToDate(best.ID, &r) {
 		if r, err = rs.enroll(ctx, id, r, best.ID); err != nil {
 			return nil, "", err
 		}
@@ -75,7 +75,7 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if _, err = rs.reconfigure(ctx, id, r, []dfs.ServerID{best.ID}, revertReason); err != nil {
 		return nil, "", err
 	}
-	rs.repairs.note(id, best.ID, 0, short|old|lost) // nobody has more any more
+	rs.repairs.updateDefects(id, best.ID, 0, defectUnsynced|defectStale|defectMissing) // nobody has more any more
 	rs.repairs.changed(id)
 	return best, "", nil
 }
@@ -85,12 +85,12 @@ const revertReason = "an administrator has it go on with the best that is left"
 // enroll puts a replica on record as one that is in step. No configuration is taken of which nobody
 // was so before: it joins the others first, which are left out next.
 func (rs *Replicas) enroll(ctx context.Context, id dfs.ChunkID, r chunks.Record, server dfs.ServerID) (chunks.Record, error) {
-	members := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return !seasoned(s, &r) })
+	members := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return !upToDate(s, &r) })
 	members = append(members[:min(len(members), dfs.MaxReplication-1)], server)
 	r, err := rs.reconfigure(ctx, id, r, members, revertReason)
 	if err == nil {
-		rs.repairs.note(id, server, old, 0) // should this be the last step: then it is compared first
-		err = rs.noteInStep(ctx, id, &r)
+		rs.repairs.updateDefects(id, server, defectStale, 0) // should this be the last step: then it is compared first
+		err = rs.commitActivated(ctx, id, &r)
 	}
 	if err != nil {
 		return r, err
@@ -98,11 +98,11 @@ func (rs *Replicas) enroll(ctx context.Context, id dfs.ChunkID, r chunks.Record,
 	return rs.chunkRecord(id)
 }
 
-// expected says which chunkserver may still come back, or tell, by itself; empty: none.
-func (rs *Replicas) expected(all []Remnant) (refusal string) {
+// awaitedServer says which chunkserver may still come back, or tell, by itself; empty: none.
+func (rs *Replicas) awaitedServer(all []Remnant) (refusal string) {
 	for _, m := range all {
 		switch {
-		case m.there() || m.State == cluster.Dead || m.worth == lost:
+		case m.available() || m.State == cluster.Dead || m.defect == defectMissing:
 		case m.State == cluster.Live:
 			return fmt.Sprintf("chunkserver %s at %s is back, and has not told yet what it has. Repeat this in a minute, should it still be necessary", m.ID, m.Addr)
 		default:
@@ -119,18 +119,18 @@ func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (
 	var end *dfsv1.ReplicaState
 	var dead []string
 	for _, m := range all {
-		if !m.there() {
+		if !m.available() {
 			dead = append(dead, m.Addr)
 			continue
 		}
-		state, err := rs.replicaState(ctx, m.ID, id)
+		state, err := rs.statReplica(ctx, m.ID, id)
 		switch {
 		case isGone(err), errors.Is(err, dfserr.ErrCorrupt), state.GetUnusable():
 			continue
 		case err != nil:
 			return nil, fmt.Sprintf("chunkserver %s at %s does not say what it has: %s. Repeat this", m.ID, m.Addr, dfserr.Words(err))
 		}
-		if best == nil || cmp.Or(cmp.Compare(best.worth, m.worth), cmp.Compare(state.GetLastVersion(), end.GetLastVersion()), cmp.Compare(state.GetSeq(), end.GetSeq())) > 0 {
+		if best == nil || cmp.Or(cmp.Compare(best.defect, m.defect), cmp.Compare(state.GetLastVersion(), end.GetLastVersion()), cmp.Compare(state.GetSeq(), end.GetSeq())) > 0 {
 			best, end = &m, state
 		}
 	}

@@ -17,7 +17,7 @@ func (rs *Replicas) Settings() *settings.Values { return rs.settings.Load() }
 // Adopt has other settings hold from now on.
 func (rs *Replicas) Adopt(v settings.Values) {
 	rs.settings.Store(&v)
-	rs.fleet.adopt(presence(rs.cfg.Config, &v), v.MinReplicas)
+	rs.fleet.adopt(clusterConfig(rs.cfg.Config, &v), v.MinReplicas)
 	rs.repairs.adopt(limits(&v))
 }
 
@@ -36,10 +36,10 @@ func (r *repairs) adopt(l repair.Limits) {
 	poke(r.act)
 }
 
-// presence is what package cluster is to go by.
-func presence(c cluster.Config, v *settings.Values) cluster.Config {
-	atOnce := func(d time.Duration) time.Duration { return max(1, d) } // zero means a default there
-	c.DeadAfter, c.SafeModeTimeout = atOnce(v.DeadAfter), atOnce(v.SafeModeTimeout)
+// clusterConfig is what package cluster is to go by.
+func clusterConfig(c cluster.Config, v *settings.Values) cluster.Config {
+	nonZero := func(d time.Duration) time.Duration { return max(1, d) } // zero means a default there
+	c.DeadAfter, c.SafeModeTimeout = nonZero(v.DeadAfter), nonZero(v.SafeModeTimeout)
 	c.Fence = map[string]cluster.Fence{"process": cluster.FenceProcess, "lease": cluster.FenceLease}[v.Fence] // else FenceAuto
 	return c
 }

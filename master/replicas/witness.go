@@ -16,7 +16,7 @@ import (
 const (
 	maxWitnesses   = 3
 	witnessTimeout = 2 * time.Second // more than a chunkserver takes to find out
-	verdictMemory  = 2 * time.Second // many chunks have the same two servers
+	verdictTTL     = 2 * time.Second // many chunks have the same two servers
 	maxVerdicts    = 4096
 )
 
@@ -39,7 +39,7 @@ type verdict struct {
 func (v *verdict) expired(now time.Time) bool {
 	select {
 	case <-v.done:
-		return now.Sub(v.at) >= verdictMemory
+		return now.Sub(v.at) >= verdictTTL
 	default:
 		return false
 	}
@@ -68,7 +68,7 @@ func (rs *Replicas) accuserCutOff(ctx context.Context, accuser, accused dfs.Serv
 		}
 		v = &verdict{done: make(chan struct{})}
 		rs.verdicts.m[pair] = v
-		rs.background(func(ctx context.Context) { rs.keepApart(ctx, pair) })
+		rs.background(func(ctx context.Context) { rs.watchPartition(ctx, pair) })
 		rs.background(func(ctx context.Context) {
 			v.accuserCutOff, v.at = rs.askWitnesses(ctx, pair, members), time.Now()
 			close(v.done)

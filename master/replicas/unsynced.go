@@ -16,60 +16,60 @@ import (
 // them.
 
 const (
-	dutyEvery = time.Second
-	// vacantFor is how long a chunk with unsynced data may have no primary, how long it waits for
+	unsyncedInterval = time.Second
+	// noPrimaryTimeout is how long a chunk with unsynced data may have no primary, how long it waits for
 	// members that are away, as the next one may lose power, and how long after a try there is
 	// another.
-	vacantFor = 10 * time.Second
+	noPrimaryTimeout = 10 * time.Second
 )
 
-// lostPower notes that a server's machine was started anew: what was written there and not synced
+// recordPowerLoss notes that a server's machine was started anew: what was written there and not synced
 // may be missing. That is so also of chunks that nobody has told of yet (tellUnsynced).
-func (rs *Replicas) lostPower(server dfs.ServerID) {
+func (rs *Replicas) recordPowerLoss(server dfs.ServerID) {
 	n := 0
 	for _, id := range rs.fleet.unsyncedChunks() {
 		if r, err := rs.chunkRecord(id); err == nil && len(r.Replicas) > 1 && slices.Contains(r.Replicas, server) {
-			n += btoi(rs.repairs.note(id, server, short, 0))
+			n += btoi(rs.repairs.updateDefects(id, server, defectUnsynced, 0))
 		}
 	}
 	rs.cfg.Log.Info("a chunkserver's machine was started anew", "server", server.String(), "chunks that were not synced", n)
 }
 
-// tellUnsynced takes a server's word that a chunk was not synced. It may be from before the reign,
+// recordReportedUnsynced takes a server's word that a chunk was not synced. It may be from before the reign,
 // and its primary may have lost power since, with the master.
-func (rs *Replicas) tellUnsynced(id dfs.ChunkID, server dfs.ServerID) {
+func (rs *Replicas) recordReportedUnsynced(id dfs.ChunkID, server dfs.ServerID) {
 	r, err := rs.chunkRecord(id)
 	if err != nil || !slices.Contains(r.Replicas, server) {
 		return
 	}
-	rs.fleet.noteUnsynced(id, r.Inode, r.Replicas[0])
+	rs.fleet.recordUnsynced(id, r.Inode, r.Replicas[0])
 	for _, s := range rs.fleet.rebooted(r.Replicas) {
-		rs.repairs.note(id, s, short, 0)
+		rs.repairs.updateDefects(id, s, defectUnsynced, 0)
 	}
 }
 
-// vouched reports whether nothing on a server's disks is in doubt that was there when they came
+// recoveryStatus reports whether nothing on a server's disks is in doubt that was there when they came
 // back, and whether its replicas may still lack what it lost with the power.
-func (rs *Replicas) vouched(id dfs.ServerID, s *seat) (sound, mayBeShort bool) {
+func (rs *Replicas) recoveryStatus(id dfs.ServerID, s *registration) (sound, mayBeUnsynced bool) {
 	rs.repairs.mu.Lock()
 	defer rs.repairs.mu.Unlock()
-	noneOld, noneShort := rs.repairs.soundLocked(id)
+	noneStale, noneUnsynced := rs.repairs.recoveredLocked(id)
 	f := rs.fleet
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
 	server, _ := f.state.Lookup(id, now)
-	if s.rebooted && noneShort && f.former.doubted[id] == marked && !f.awaitsWordLocked(now) {
+	if s.rebooted && noneUnsynced && f.inherited.marks[id] == marked && !f.awaitsUnsyncedLocked(now) {
 		s.rebooted = false
-		delete(f.former.doubted, id)
+		delete(f.inherited.marks, id)
 	}
-	return server.Reported && noneOld, s.rebooted
+	return server.Reported && noneStale, s.rebooted
 }
 
-// dutyLoop has those chunks brought into step that have unsynced data and no primary, or a replica
+// unsyncedLoop has those chunks brought into step that have unsynced data and no primary, or a replica
 // that may be short.
-func (rs *Replicas) dutyLoop(ctx context.Context) {
-	tick := time.NewTicker(dutyEvery)
+func (rs *Replicas) unsyncedLoop(ctx context.Context) {
+	tick := time.NewTicker(unsyncedInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -82,13 +82,13 @@ func (rs *Replicas) dutyLoop(ctx context.Context) {
 		}
 		states := rs.servers()
 		var g errgroup.Group
-		g.SetLimit(settleAtOnce)
-		for _, id := range slices.Concat(rs.fleet.vacant(), rs.repairs.shorts()) {
-			if r, err := rs.chunkRecord(id); err != nil || !nobodyAway(&r, states, vacantFor) {
+		g.SetLimit(activateParallelism)
+		for _, id := range slices.Concat(rs.fleet.withoutPrimary(), rs.repairs.powerLossChunks()) {
+			if r, err := rs.chunkRecord(id); err != nil || !noMemberAway(&r, states, noPrimaryTimeout) {
 				continue
 			}
 			g.Go(func() error {
-				if err := rs.settle(ctx, id); err != nil && !isGone(err) {
+				if err := rs.synchronize(ctx, id); err != nil && !isGone(err) {
 					rs.cfg.Log.Debug("unsynced data of a chunk are not in step yet", "chunk", id.String(), "error", err)
 				}
 				return ctx.Err()
@@ -98,17 +98,17 @@ func (rs *Replicas) dutyLoop(ctx context.Context) {
 	}
 }
 
-// shorts returns the chunks that are known to have unsynced data, and have a replica that may be
+// powerLossChunks returns the chunks that are known to have unsynced data, and have a replica that may be
 // short. The untold ones may be all of a server's, and are left to settleChunks.
-func (r *repairs) shorts() (ids []dfs.ChunkID) {
+func (r *repairs) powerLossChunks() (ids []dfs.ChunkID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, d := range r.doubts {
-		if d.short == 0 {
+	for _, d := range r.defects {
+		if d.unsynced == 0 {
 			continue
 		}
 		for _, id := range r.rs.fleet.unsyncedChunks() {
-			if d.about[id]&short != 0 {
+			if d.byChunk[id]&defectUnsynced != 0 {
 				ids = append(ids, id)
 			}
 		}
@@ -129,20 +129,20 @@ func (f *fleet) rebooted(servers []dfs.ServerID) (list []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, id := range servers {
-		if s := f.seats[id]; s != nil && s.rebooted && len(servers) > 1 {
+		if s := f.registrations[id]; s != nil && s.rebooted && len(servers) > 1 {
 			list = append(list, id)
 		}
 	}
 	return list
 }
 
-// vacant returns the chunks with unsynced data that have had no primary for a while.
-func (f *fleet) vacant() (ids []dfs.ChunkID) {
+// withoutPrimary returns the chunks with unsynced data that have had no primary for a while.
+func (f *fleet) withoutPrimary() (ids []dfs.ChunkID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
 	for id, u := range f.unsynced.chunks {
-		if _, held := f.leases.Holder(id, now); held || now.Sub(u.at) < vacantFor || now.Sub(u.triedAt) < vacantFor {
+		if _, held := f.leases.Holder(id, now); held || now.Sub(u.at) < noPrimaryTimeout || now.Sub(u.triedAt) < noPrimaryTimeout {
 			continue
 		}
 		u.triedAt = now

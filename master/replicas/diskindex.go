@@ -16,42 +16,42 @@ import (
 // of these commands makes the index grow, and so there is something to note also where programs
 // only overwrite and sync.
 
-// notesEvery is how often what chunkservers have noted is committed, and notesAtOnce for how many
+// diskIndexInterval is how often what chunkservers have noted is committed, and notesAtOnce for how many
 // by one command.
 const (
-	notesEvery  = 20 * time.Second
-	notesAtOnce = 1024
+	diskIndexInterval = 20 * time.Second
+	diskIndexBatch    = 1024
 )
 
-// notes is what chunkservers have noted since it was last committed.
-type notes struct {
-	mu    sync.Mutex
-	taken map[dfs.ServerID]dfs.Index // guarded by mu
+// diskIndexes is what chunkservers have noted since it was last committed.
+type diskIndexes struct {
+	mu      sync.Mutex
+	pending map[dfs.ServerID]dfs.Index // guarded by mu
 }
 
-func (n *notes) take(server dfs.ServerID, index dfs.Index) {
+func (n *diskIndexes) record(server dfs.ServerID, index dfs.Index) {
 	if index == 0 || planted.Bug("what disks have noted is not committed") {
 		return
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.taken == nil {
-		n.taken = map[dfs.ServerID]dfs.Index{}
+	if n.pending == nil {
+		n.pending = map[dfs.ServerID]dfs.Index{}
 	}
-	n.taken[server] = index
+	n.pending[server] = index
 }
 
 // command returns some of the notes as a command, nil when there are none.
-func (n *notes) command() *dfsv1.NotedCommand {
+func (n *diskIndexes) command() *dfsv1.NotedCommand {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	cmd := &dfsv1.NotedCommand{}
-	for id, index := range n.taken {
-		if len(cmd.Notes) == notesAtOnce {
+	for id, index := range n.pending {
+		if len(cmd.Notes) == diskIndexBatch {
 			break
 		}
 		cmd.Notes = append(cmd.Notes, &dfsv1.NotedCommand_Note{Server: uint64(id), Index: uint64(index)})
-		delete(n.taken, id)
+		delete(n.pending, id)
 	}
 	if len(cmd.Notes) == 0 {
 		return nil
@@ -59,8 +59,8 @@ func (n *notes) command() *dfsv1.NotedCommand {
 	return cmd
 }
 
-func (rs *Replicas) noteLoop(ctx context.Context) {
-	tick := time.NewTicker(notesEvery)
+func (rs *Replicas) diskIndexLoop(ctx context.Context) {
+	tick := time.NewTicker(diskIndexInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -68,7 +68,7 @@ func (rs *Replicas) noteLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for cmd := rs.notes.command(); cmd != nil; cmd = rs.notes.command() {
+		for cmd := rs.diskIndexes.command(); cmd != nil; cmd = rs.diskIndexes.command() {
 			if _, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_Noted{Noted: cmd}}); err != nil {
 				rs.cfg.Log.Debug("what chunkservers have noted is not committed", "error", err)
 				break

@@ -9,9 +9,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestLevel: whatever the cluster, moves end, make no server fuller than the fullest was, keep
+// TestRebalance: whatever the cluster, moves end, make no server fuller than the fullest was, keep
 // racks, and leave nothing to do for a second run.
-func TestLevel(t *testing.T) {
+func TestRebalance(t *testing.T) {
 	evened := 0
 	rapid.Check(t, func(t *rapid.T) {
 		const size = 10
@@ -39,7 +39,7 @@ func TestLevel(t *testing.T) {
 			for i := range chunks {
 				c := &chunks[i]
 				before := s.racks(c.servers(Good))
-				m, ok := s.Level(c)
+				m, ok := s.Rebalance(c)
 				if !ok {
 					continue
 				}

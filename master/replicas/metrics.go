@@ -15,13 +15,13 @@ import (
 // What chunkservers do and what is still to be copied, for people to look at. Nothing is decided by
 // it.
 
-// noteLoad keeps what a heartbeat says of the load. Figures that make no sense are left out, and
+// setLoad keeps what a heartbeat says of the load. Figures that make no sense are left out, and
 // cost no server its seat.
-func (st *seat) noteLoad(l *dfsv1.Load) {
+func (reg *registration) setLoad(l *dfsv1.Load) {
 	if !meter.Sound(l) {
 		l = nil
 	}
-	st.load.Store(l)
+	reg.load.Store(l)
 }
 
 // Loads returns what each chunkserver with a heartbeat stream has last told of its load: nil if
@@ -30,9 +30,9 @@ func (rs *Replicas) Loads() map[dfs.ServerID]*dfsv1.Load {
 	f := rs.fleet
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	loads := make(map[dfs.ServerID]*dfsv1.Load, len(f.seats))
-	for id, st := range f.seats {
-		loads[id] = st.load.Load()
+	loads := make(map[dfs.ServerID]*dfsv1.Load, len(f.registrations))
+	for id, reg := range f.registrations {
+		loads[id] = reg.load.Load()
 	}
 	return loads
 }

@@ -12,7 +12,7 @@ import (
 // A replica that a move has just taken off a server is not taken back there, although that server
 // has become the emptiest since the move was planned: it would leave again at once, again and
 // again.
-func TestMovedReplicaStaysAway(t *testing.T) {
+func TestMovedReplicaIsNotReused(t *testing.T) {
 	for from, want := range map[dfs.ServerID]repair.Kind{4: repair.Delete, 5: repair.Copy} {
 		placer := placement.NewPlacer(nil, placement.Options{})
 		placer.Update([]placement.Node{{ID: 1, Weight: 1, Fill: 0.9}, {ID: 2, Weight: 1, Fill: 0.9}, {ID: 3, Weight: 1, Fill: 0.9}, {ID: 4, Weight: 1}})

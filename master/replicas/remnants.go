@@ -14,18 +14,18 @@ import (
 
 // Remnant is a replica, or a chunkserver that may have one.
 type Remnant struct {
-	cluster.Server       // as it stands now
-	worth          doubt // the worst that is known against the replica; of a server that is not there: that was known
+	cluster.Server        // as it stands now
+	defect         defect // the worst that is known against the replica; of a server that is not there: that was known
 }
 
-// there reports whether the server is heard and has told what it has.
-func (m Remnant) there() bool { return m.State == cluster.Live && m.Reported }
+// available reports whether the server is heard and has told what it has.
+func (m Remnant) available() bool { return m.State == cluster.Live && m.Reported }
 
 // Presence says how the server stands: "live", "returning" (it has not told yet what it has),
 // "away" or "dead".
 func (m Remnant) Presence() string {
 	switch {
-	case m.there():
+	case m.available():
 		return "live"
 	case m.State == cluster.Live:
 		return "returning"
@@ -38,16 +38,16 @@ func (m Remnant) Presence() string {
 // Worth returns the word for what the replica is worth: "whole", "short", "damaged", "stuck", "old"
 // or "lost".
 func (m Remnant) Worth() string {
-	switch m.worth {
+	switch m.defect {
 	case 0:
 		return "whole"
-	case short:
+	case defectUnsynced:
 		return "short"
-	case damaged:
+	case defectCorrupt:
 		return "damaged"
-	case stuck:
+	case defectReadOnly:
 		return "stuck"
-	case old:
+	case defectStale:
 		return "old"
 	}
 	return "lost"
@@ -69,31 +69,31 @@ func (rs *Replicas) remnants(id dfs.ChunkID, r *chunks.Record) (all []Remnant) {
 		if !known {
 			server = cluster.Server{ID: s, State: cluster.Dead}
 		}
-		all = append(all, Remnant{server, rs.worth(id, s, r)})
+		all = append(all, Remnant{server, rs.stateOf(id, s, r)})
 	}
 	return all
 }
 
-// goesOn reports whether a chunk has a whole replica, or needs nobody's decision to go on with what
+// canContinue reports whether a chunk has a whole replica, or needs nobody's decision to go on with what
 // there is.
-func (rs *Replicas) goesOn(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
+func (rs *Replicas) canContinue(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
 	var members []dfs.ServerID
 	for _, m := range all {
-		if !m.there() {
+		if !m.available() {
 			continue
 		}
-		if m.worth == 0 {
+		if m.defect == 0 {
 			return true
 		}
 		members = append(members, m.ID)
 	}
-	return rs.maySucceed(id, r, members)
+	return rs.mayReduceTo(id, r, members)
 }
 
-// undecided reports whether a chunk waits for better replicas than there are, although there are
+// needsRevert reports whether a chunk waits for better replicas than there are, although there are
 // some.
-func (rs *Replicas) undecided(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
-	return slices.ContainsFunc(all, func(m Remnant) bool { return m.there() && m.worth < lost }) && !rs.goesOn(id, r, all)
+func (rs *Replicas) needsRevert(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
+	return slices.ContainsFunc(all, func(m Remnant) bool { return m.available() && m.defect < defectMissing }) && !rs.canContinue(id, r, all)
 }
 
 // Remains returns what is left of a chunk that has no good replica, the best first. revertible:
@@ -101,9 +101,9 @@ func (rs *Replicas) undecided(id dfs.ChunkID, r *chunks.Record, all []Remnant) b
 func (rs *Replicas) Remains(id dfs.ChunkID, r *chunks.Record) (all []Remnant, revertible bool) {
 	all = rs.remnants(id, r)
 	slices.SortStableFunc(all, func(a, b Remnant) int {
-		return cmp.Or(cmp.Compare(btoi(b.there()), btoi(a.there())), cmp.Compare(a.worth, b.worth))
+		return cmp.Or(cmp.Compare(btoi(b.available()), btoi(a.available())), cmp.Compare(a.defect, b.defect))
 	})
-	return all, rs.undecided(id, r, all)
+	return all, rs.needsRevert(id, r, all)
 }
 
 // Count returns how many members of a chunk's configuration are good, and how many corrupt, by the

@@ -14,8 +14,8 @@ import (
 
 // Carrying out what the repair planner says.
 
-// actLoop carries out what the planner says.
-func (r *repairs) actLoop(ctx context.Context) {
+// executeLoop carries out what the planner says.
+func (r *repairs) executeLoop(ctx context.Context) {
 	tick := time.NewTicker(repairTick)
 	defer tick.Stop()
 	for {
@@ -28,7 +28,7 @@ func (r *repairs) actLoop(ctx context.Context) {
 		if r.rs.fleet.safeMode().On {
 			continue
 		}
-		r.askCopies()
+		r.pollCopies()
 		r.mu.Lock()
 		r.updatePlacerLocked()
 		if r.planner.Queued() == 0 && r.planner.Running() == 0 {
@@ -42,28 +42,28 @@ func (r *repairs) actLoop(ctx context.Context) {
 		commands := slices.DeleteFunc(r.planner.Next(time.Now()), func(c repair.Command) bool { return !r.beginLocked(c) })
 		r.mu.Unlock()
 		for _, c := range commands {
-			r.rs.background(func(ctx context.Context) { r.carryOut(ctx, c) })
+			r.rs.background(func(ctx context.Context) { r.execute(ctx, c) })
 		}
 	}
 }
 
-// askCopyAfter is how long after its order, and after the last question, a target is asked what
+// copyPollInterval is how long after its order, and after the last question, a target is asked what
 // became of a copy: its word that it is done may have been lost.
-const askCopyAfter = 10 * time.Second
+const copyPollInterval = 10 * time.Second
 
-// askCopies asks the targets of copies that have not been heard of for a while.
-func (r *repairs) askCopies() {
+// pollCopies asks the targets of copies that have not been heard of for a while.
+func (r *repairs) pollCopies() {
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, c := range r.inFlight {
-		if now.Before(c.askAt) {
+		if now.Before(c.pollAt) {
 			continue
 		}
-		c.askAt = now.Add(askCopyAfter)
+		c.pollAt = now.Add(copyPollInterval)
 		r.inFlight[id] = c
 		r.rs.background(func(ctx context.Context) {
-			state, err := r.rs.replicaState(ctx, c.target, id)
+			state, err := r.rs.statReplica(ctx, c.target, id)
 			if err != nil || dfs.Version(state.GetVersion()) < c.version || state.GetState() != "valid" {
 				return // still being made, or failed: then the planner's time-out ends it
 			}
@@ -74,8 +74,8 @@ func (r *repairs) askCopies() {
 	}
 }
 
-// stepPause is how long after a step has failed its chunk is looked at again.
-const stepPause = time.Second
+// stepRetryDelay is how long after a step has failed its chunk is looked at again.
+const stepRetryDelay = time.Second
 
 // step is a command of the planner other than a copy. The planner keeps no books of those.
 type step struct {
@@ -92,7 +92,7 @@ func stepOf(c repair.Command) step { return step{c.Kind, c.Chunk, c.Version, c.T
 func (r *repairs) beginLocked(c repair.Command) bool {
 	if c.Kind == repair.Copy {
 		now := time.Now()
-		r.inFlight[c.Chunk] = copyOrder{source: c.Source, target: c.Target, version: c.Version, askAt: now.Add(askCopyAfter), beganAt: now, size: c.Size}
+		r.inFlight[c.Chunk] = copyOrder{source: c.Source, target: c.Target, version: c.Version, pollAt: now.Add(copyPollInterval), beganAt: now, size: c.Size}
 		return true
 	}
 	_, begun := r.steps[stepOf(c)]
@@ -100,8 +100,8 @@ func (r *repairs) beginLocked(c repair.Command) bool {
 	return !begun
 }
 
-// carryOut executes one command of the planner.
-func (r *repairs) carryOut(ctx context.Context, c repair.Command) {
+// execute executes one command of the planner.
+func (r *repairs) execute(ctx context.Context, c repair.Command) {
 	var err error
 	var kept bool
 	switch c.Kind {
@@ -123,7 +123,7 @@ func (r *repairs) carryOut(ctx context.Context, c repair.Command) {
 	}
 	if err != nil || kept { // else two strays that are kept would have each other tried again at once
 		select {
-		case <-time.After(stepPause):
+		case <-time.After(stepRetryDelay):
 		case <-ctx.Done():
 		}
 	}
@@ -152,7 +152,7 @@ func (r *repairs) orderCopy(ctx context.Context, c repair.Command) error {
 	if rec.Version != c.Version {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "copy chunk %s", c.Chunk)
 	}
-	if r.hasAll(ctx, c) {
+	if r.strayIsCurrent(ctx, c) {
 		return r.rs.copied(ctx, c.Chunk, c.Target)
 	}
 	return r.rs.copyReplica(ctx, c.Target, r.rs.config(c.Chunk, &rec), c.Source)
@@ -161,10 +161,10 @@ func (r *repairs) orderCopy(ctx context.Context, c repair.Command) error {
 // trim commits a smaller configuration. A chunk that is being written is left alone while its tail
 // is warm, except to take out bad replicas.
 func (r *repairs) trim(ctx context.Context, c repair.Command) error {
-	if err := r.spares(ctx, c); err != nil {
+	if err := r.verifyBeforeTrim(ctx, c); err != nil {
 		return err
 	}
-	if err := r.succeeded(ctx, c); err != nil {
+	if err := r.activateBeforeTrim(ctx, c); err != nil {
 		return err
 	}
 	unlock, err := r.rs.locks.Lock(ctx, c.Chunk)
@@ -183,21 +183,21 @@ func (r *repairs) trim(ctx context.Context, c repair.Command) error {
 	return err
 }
 
-// succeeded makes sure, before a configuration without a replica that may be good is committed,
+// activateBeforeTrim makes sure, before a configuration without a replica that may be good is committed,
 // that those which stay have everything: one that was copied, or that lost power, may lack the last
 // writes.
-func (r *repairs) succeeded(ctx context.Context, c repair.Command) error {
+func (r *repairs) activateBeforeTrim(ctx context.Context, c repair.Command) error {
 	rec, err := r.rs.chunkRecord(c.Chunk)
 	if err != nil {
 		return err
 	}
-	late := func(s dfs.ServerID) bool { return slices.Contains(rec.Joining, s) }
-	givenUp := func(s dfs.ServerID) bool { return !slices.Contains(c.Replicas, s) && !r.isCorrupt(c.Chunk, s) }
-	if !slices.ContainsFunc(rec.Replicas, givenUp) {
+	joining := func(s dfs.ServerID) bool { return slices.Contains(rec.Joining, s) }
+	dropped := func(s dfs.ServerID) bool { return !slices.Contains(c.Replicas, s) && !r.isCorrupt(c.Chunk, s) }
+	if !slices.ContainsFunc(rec.Replicas, dropped) {
 		return nil
 	}
 	rec, _, err = r.rs.activateChunk(ctx, c.Chunk)
-	if err == nil && slices.ContainsFunc(c.Replicas, late) {
+	if err == nil && slices.ContainsFunc(c.Replicas, joining) {
 		err = dfserr.Errorf(dfserr.ErrBusy, "chunk %s: its replicas are not in step yet", c.Chunk)
 	}
 	return err
@@ -213,7 +213,7 @@ func (rs *Replicas) ReplicaCopied(ctx context.Context, req *dfsv1.ReplicaCopiedR
 	if req.GetError() != "" {
 		rs.cfg.Log.Warn("copying a replica failed", "chunk", id.String(), "target", target.String(), "error", req.GetError())
 		if req.GetErrorReason() == dfserr.Reason(dfserr.ErrNoSpace) {
-			rs.repairs.noteCramped(id)
+			rs.repairs.recordNoSpace(id)
 		}
 		rs.repairs.endCopy(id, target, true)
 		return &dfsv1.ReplicaCopiedReply{}, nil
@@ -237,8 +237,8 @@ func (rs *Replicas) copied(ctx context.Context, id dfs.ChunkID, target dfs.Serve
 	rs.background(func(ctx context.Context) {
 		// A member that is away would lose its place; then the next use activates it.
 		r, err := rs.chunkRecord(id)
-		if err == nil && nobodyAway(&r, rs.servers(), untilDead) {
-			if err := rs.settle(ctx, id); err != nil && ctx.Err() == nil {
+		if err == nil && noMemberAway(&r, rs.servers(), untilDead) {
+			if err := rs.synchronize(ctx, id); err != nil && ctx.Err() == nil {
 				rs.cfg.Log.Debug("new configuration is not active yet", "chunk", id.String(), "error", err)
 			}
 			r, err = rs.chunkRecord(id)
@@ -251,8 +251,8 @@ func (rs *Replicas) copied(ctx context.Context, id dfs.ChunkID, target dfs.Serve
 	return nil
 }
 
-// noteInStep commits that the replicas of a chunk have everything.
-func (rs *Replicas) noteInStep(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
+// commitActivated commits that the replicas of a chunk have everything.
+func (rs *Replicas) commitActivated(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
 	_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(id), InStepVersion: uint64(r.Version)}}})
 	return err
 }
@@ -292,7 +292,7 @@ func (rs *Replicas) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs
 			left = append(left, m.Server)
 		}
 	}
-	if len(left) < len(r.Replicas) && !rs.maySucceed(id, &r, left) {
+	if len(left) < len(r.Replicas) && !rs.mayReduceTo(id, &r, left) {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: a server that may come back has more than the source of the copy", id)
 	}
 	if _, err = rs.reconfigure(ctx, id, r, replicas, "replica copied"); err == nil {

@@ -50,24 +50,24 @@ func (rs *Replicas) walk(ctx context.Context, each func(v *fsm.View, id dfs.Chun
 	return nil
 }
 
-// tend does something for every chunk that wants it, some at a time, and returns of how many that
+// maintain does something for every chunk that wants it, some at a time, and returns of how many that
 // has worked and failed. The walk's own errors count for nothing: there will be another.
-func (rs *Replicas) tend(ctx context.Context, atOnce int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool, do func(ctx context.Context, id dfs.ChunkID) error) (done, failed int64) {
+func (rs *Replicas) maintain(ctx context.Context, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool, do func(ctx context.Context, id dfs.ChunkID) error) (done, failed int64) {
 	var page []dfs.ChunkID
-	var well, ill atomic.Int64
+	var successes, failures atomic.Int64
 	err := rs.walk(ctx, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates) {
 		if wants(id, r, states) {
 			page = append(page, id)
 		}
 	}, func() {
 		var g errgroup.Group
-		g.SetLimit(atOnce)
+		g.SetLimit(parallelism)
 		for _, id := range page {
 			g.Go(func() error {
 				if err := do(ctx, id); err == nil || isGone(err) {
-					well.Add(1)
+					successes.Add(1)
 				} else {
-					ill.Add(1)
+					failures.Add(1)
 					rs.cfg.Log.Debug("a chunk is not as it should be yet", "chunk", id.String(), "error", err)
 				}
 				return ctx.Err()
@@ -79,34 +79,34 @@ func (rs *Replicas) tend(ctx context.Context, atOnce int, wants func(id dfs.Chun
 	if err != nil && ctx.Err() == nil {
 		rs.cfg.Log.Warn("walk over the chunk records failed", "error", err)
 	}
-	return well.Load(), ill.Load()
+	return successes.Load(), failures.Load()
 }
 
 // How many chunks are tended at a time. Changes of configurations share the log's fsyncs.
 const (
-	settleAtOnce  = 16
-	releaseAtOnce = 64
+	activateParallelism = 16
+	releaseParallelism  = 64
 )
 
-// unsettledLocked reports whether having a chunk's replicas brought into step now would teach its
+// needsActivationLocked reports whether having a chunk's replicas brought into step now would teach its
 // record something: that the replicas exist and hold the seed, that a new version has reached them,
 // or what a replica lacks that is in doubt. But for a seed that waits until no member is away: it
 // would cost that one its place.
-func (r *repairs) unsettledLocked(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+func (r *repairs) needsActivationLocked(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 	if rec.Born && len(rec.Seed) > 0 {
 		return true
 	}
-	doubtful := func(s dfs.ServerID) bool { return r.doubtLocked(id, s)&(old|short) != 0 }
+	suspects := func(s dfs.ServerID) bool { return r.defectsOfLocked(id, s)&(defectStale|defectUnsynced) != 0 }
 	unborn := !rec.Born && !r.rs.fleet.inUse(id)
-	return (rec.Unsettled || unborn || slices.ContainsFunc(rec.Replicas, doubtful)) && nobodyAway(rec, states, untilDead)
+	return (rec.Unsettled || unborn || slices.ContainsFunc(rec.Replicas, suspects)) && noMemberAway(rec, states, untilDead)
 }
 
 // untilDead is the patience that has members waited for until they are given up.
 const untilDead time.Duration = math.MaxInt64
 
-// nobodyAway reports whether a member is alive, and all others are, or are dead, or were silent for
+// noMemberAway reports whether a member is alive, and all others are, or are dead, or were silent for
 // longer than they are waited for: then an activation costs nobody a place who may come back soon.
-func nobodyAway(rec *chunks.Record, states serverStates, patience time.Duration) bool {
+func noMemberAway(rec *chunks.Record, states serverStates, timeout time.Duration) bool {
 	live := 0
 	for _, s := range rec.Replicas {
 		switch states[s].State {
@@ -114,7 +114,7 @@ func nobodyAway(rec *chunks.Record, states serverStates, patience time.Duration)
 			live++
 		case cluster.Dead:
 		default:
-			if time.Since(states[s].HeardAt) < patience {
+			if time.Since(states[s].HeardAt) < timeout {
 				return false
 			}
 		}
@@ -122,15 +122,15 @@ func nobodyAway(rec *chunks.Record, states serverStates, patience time.Duration)
 	return live > 0
 }
 
-// chore is one kind of work that walks over the records find.
-type chore struct {
+// job is one kind of work that walks over the records find.
+type job struct {
 	busy   atomic.Bool
 	failed atomic.Int64 // so many could not be helped, and rest
 }
 
-// begin does a chore in the background when there is more of it than what rests: nothing new waits
+// startJob does a chore in the background when there is more of it than what rests: nothing new waits
 // for what cannot be helped now.
-func (r *repairs) begin(c *chore, wanted int, do func(ctx context.Context) (failed int64)) {
+func (r *repairs) startJob(c *job, wanted int, do func(ctx context.Context) (failed int64)) {
 	if int64(wanted) <= c.failed.Load() || !c.busy.CompareAndSwap(false, true) {
 		return
 	}
@@ -139,32 +139,32 @@ func (r *repairs) begin(c *chore, wanted int, do func(ctx context.Context) (fail
 		failed := do(ctx)
 		c.failed.Store(failed)
 		c.busy.Store(false)
-		if failed > 0 && rest(ctx, max(tendPause, tendPauseFactor*time.Since(began))) == nil {
+		if failed > 0 && sleep(ctx, max(jobRetryDelay, jobRetryFactor*time.Since(began))) == nil {
 			c.failed.Store(0)
 		}
 		poke(r.trigger) // also for what was found meanwhile
 	})
 }
 
-// settleChunks has primaries bring the replicas of chunks into step.
-func (r *repairs) settleChunks(ctx context.Context) (failed int64) {
-	_, failed = r.rs.tend(ctx, settleAtOnce, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+// activateChunks has primaries bring the replicas of chunks into step.
+func (r *repairs) activateChunks(ctx context.Context) (failed int64) {
+	_, failed = r.rs.maintain(ctx, activateParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.unsettledLocked(id, rec, states)
-	}, r.rs.settle)
+		return r.needsActivationLocked(id, rec, states)
+	}, r.rs.synchronize)
 	return failed
 }
 
-// tendPause is the least time before what has failed is tried again. It is never less than
+// jobRetryDelay is the least time before what has failed is tried again. It is never less than
 // tendPauseFactor times what trying takes: some chunks cannot be helped for weeks.
 const (
-	tendPause       = time.Minute
-	tendPauseFactor = 10
+	jobRetryDelay  = time.Minute
+	jobRetryFactor = 10
 )
 
-// rest returns after a pause, or with the error of a context that has ended.
-func rest(ctx context.Context, pause time.Duration) error {
+// sleep returns after a pause, or with the error of a context that has ended.
+func sleep(ctx context.Context, pause time.Duration) error {
 	t := time.NewTimer(pause)
 	defer t.Stop()
 	select {
@@ -175,8 +175,8 @@ func rest(ctx context.Context, pause time.Duration) error {
 	}
 }
 
-// settle brings the replicas of a chunk into step.
-func (rs *Replicas) settle(ctx context.Context, id dfs.ChunkID) error {
+// synchronize brings the replicas of a chunk into step.
+func (rs *Replicas) synchronize(ctx context.Context, id dfs.ChunkID) error {
 	if r, err := rs.chunkRecord(id); err == nil && len(r.Joining) > 0 && rs.onFailedDisks(id, &r) {
 		return rs.adoptCopies(ctx, id)
 	}
@@ -184,35 +184,35 @@ func (rs *Replicas) settle(ctx context.Context, id dfs.ChunkID) error {
 	return err
 }
 
-// lostLocked reports whether a member of a chunk has no replica.
-func (r *repairs) lostLocked(id dfs.ChunkID, rec *chunks.Record) bool {
-	return slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return r.doubtLocked(id, s)&lost != 0 })
+// hasMissingLocked reports whether a member of a chunk has no replica.
+func (r *repairs) hasMissingLocked(id dfs.ChunkID, rec *chunks.Record) bool {
+	return slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return r.defectsOfLocked(id, s)&defectMissing != 0 })
 }
 
-// dropLost takes servers that have lost their replicas out of the configurations. Each is asked
+// dropMissing takes servers that have lost their replicas out of the configurations. Each is asked
 // once more: a replica may have been made since it told of all that it had.
-func (r *repairs) dropLost(ctx context.Context) (failed int64) {
+func (r *repairs) dropMissing(ctx context.Context) (failed int64) {
 	rs := r.rs
-	_, failed = rs.tend(ctx, releaseAtOnce, func(id dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
+	_, failed = rs.maintain(ctx, releaseParallelism, func(id dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.lostLocked(id, rec)
+		return r.hasMissingLocked(id, rec)
 	}, func(ctx context.Context, id dfs.ChunkID) error {
 		rec, err := rs.chunkRecord(id)
 		if err != nil {
 			return err
 		}
 		for _, s := range rec.Replicas {
-			if r.doubt(id, s)&lost == 0 {
+			if r.defectsOf(id, s)&defectMissing == 0 {
 				continue
 			}
-			if _, err := rs.replicaState(ctx, s, id); err == nil {
-				r.note(id, s, 0, lost)
+			if _, err := rs.statReplica(ctx, s, id); err == nil {
+				r.updateDefects(id, s, 0, defectMissing)
 				continue
 			} else if !isGone(err) {
 				return err
 			}
-			if err := rs.bear(ctx, id, &rec); err != nil {
+			if err := rs.markBorn(ctx, id, &rec); err != nil {
 				return err
 			}
 			if _, err := rs.releaseChunk(ctx, id, s, Begin, "its server has lost its replica"); err != nil {
@@ -224,8 +224,8 @@ func (r *repairs) dropLost(ctx context.Context) (failed int64) {
 	return failed
 }
 
-// bear notes that a chunk has had replicas: none is made of nothing again.
-func (rs *Replicas) bear(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
+// markBorn notes that a chunk has had replicas: none is made of nothing again.
+func (rs *Replicas) markBorn(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
 	if r.Born {
 		return nil
 	}

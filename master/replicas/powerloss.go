@@ -19,9 +19,9 @@ import (
 type arrival uint8
 
 const (
-	restarted arrival = iota // as a new process, or not at all: it tells nothing
-	running                  // as a process that had a master before: a witness, once it has told
-	powerless                // after a loss of power that no master has seen made up for
+	restarted      arrival = iota // as a new process, or not at all: it tells nothing
+	running                       // as a process that had a master before: a witness, once it has told
+	afterPowerLoss                // after a loss of power that no master has seen made up for
 )
 
 // marking is how far the doubts about a powerless server have been noted.
@@ -34,45 +34,45 @@ const (
 )
 
 // arrivedLocked notes how a server has registered.
-func (f *fleet) arrivedLocked(id dfs.ServerID, s *seat) {
-	if _, silent := f.former.silent[id]; !silent {
+func (f *fleet) arrivedLocked(id dfs.ServerID, s *registration) {
+	if _, unreported := f.inherited.unreported[id]; !unreported {
 		return
 	}
-	switch before, again := f.former.came[id]; {
+	switch before, again := f.inherited.arrivals[id]; {
 	case s.rebooted:
-		f.former.came[id], f.former.doubted[id] = powerless, unmarked
+		f.inherited.arrivals[id], f.inherited.marks[id] = afterPowerLoss, unmarked
 	case s.hadMaster && (!again || before == running): // else that master was this one
-		f.former.came[id] = running
+		f.inherited.arrivals[id] = running
 	default:
-		f.former.came[id] = restarted
+		f.inherited.arrivals[id] = restarted
 	}
 }
 
-// untold reports whether a server's replica may be short although no doubt says so yet. Where
+// mayLackUnsynced reports whether a server's replica may be short although no doubt says so yet. Where
 // another of the chunk's machines has lost power, too, only synced data is promised.
-func (f *fleet) untold(server dfs.ServerID, r *chunks.Record) bool {
+func (f *fleet) mayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.former.doubted[server] == marked || len(r.Replicas) == 1 {
+	if f.inherited.marks[server] == marked || len(r.Replicas) == 1 {
 		return false
 	}
 	return !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
-		_, silent := f.former.silent[s]
-		came := f.former.came[s]
-		return s != server && (came == powerless || came == running && !silent && seasoned(s, r))
+		_, unreported := f.inherited.unreported[s]
+		arrived := f.inherited.arrivals[s]
+		return s != server && (arrived == afterPowerLoss || arrived == running && !unreported && upToDate(s, r))
 	})
 }
 
-// markUntold notes a doubt about each replica that is untold, once no more witnesses are expected.
-func (rs *Replicas) markUntold(ctx context.Context) error {
+// markPowerLoss notes a doubt about each replica that is untold, once no more witnesses are expected.
+func (rs *Replicas) markPowerLoss(ctx context.Context) error {
 	servers := rs.fleet.beginMarking()
 	if len(servers) == 0 {
 		return nil
 	}
 	err := rs.walk(ctx, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
 		for _, s := range r.Replicas {
-			if slices.Contains(servers, s) && rs.fleet.untold(s, r) {
-				rs.repairs.note(id, s, short, 0)
+			if slices.Contains(servers, s) && rs.fleet.mayLackUnsynced(s, r) {
+				rs.repairs.updateDefects(id, s, defectUnsynced, 0)
 			}
 		}
 	}, func() {})
@@ -86,12 +86,12 @@ func (rs *Replicas) markUntold(ctx context.Context) error {
 func (f *fleet) beginMarking() (servers []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.awaitsWordLocked(time.Now()) {
+	if f.awaitsUnsyncedLocked(time.Now()) {
 		return nil
 	}
-	for id, m := range f.former.doubted {
-		if m != marked && f.seats[id] != nil {
-			f.former.doubted[id] = beingMarked
+	for id, m := range f.inherited.marks {
+		if m != marked && f.registrations[id] != nil {
+			f.inherited.marks[id] = beingMarked
 			servers = append(servers, id)
 		}
 	}
@@ -103,8 +103,8 @@ func (f *fleet) endMarking(servers []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, id := range servers {
-		if f.former.doubted[id] == beingMarked {
-			f.former.doubted[id] = marked
+		if f.inherited.marks[id] == beingMarked {
+			f.inherited.marks[id] = marked
 		}
 	}
 }

@@ -22,18 +22,18 @@ const (
 	moveRate = 32 << 20
 	// maxMoves is how many moves are planned at a time, maxMoving how many are under way, and
 	// maxLooked how many are looked at per tick whether they may begin.
-	maxMoves  = 65_536
-	maxMoving = 256
-	maxLooked = 4096
-	// writtenFor is how long chunks that are being written are waited for: twice as long as a write
+	maxMoves          = 65_536
+	maxMoving         = 256
+	maxCheckedPerTick = 4096
+	// activeWriteWait is how long chunks that are being written are waited for: twice as long as a write
 	// lease lasts.
-	writtenFor = time.Minute
-	// movePatience is how long a move, or others that must come first, may take before a run gives
+	activeWriteWait = time.Minute
+	// moveTimeout is how long a move, or others that must come first, may take before a run gives
 	// up.
-	movePatience = 15 * time.Minute
-	// settleFor is how long it takes after the last move until heartbeats tell how full the servers
+	moveTimeout = 15 * time.Minute
+	// usageReportDelay is how long it takes after the last move until heartbeats tell how full the servers
 	// are.
-	settleFor = 10 * time.Second
+	usageReportDelay = 10 * time.Second
 )
 
 // balance is a run. Its fields are guarded by repairs.mu.
@@ -100,7 +100,7 @@ func (rs *Replicas) Rebalance(ctx context.Context, change Change) (now, plan *re
 		r.balance = balance{running: true, run: r.balance.run + 1, left: plan.Replicas, leftBytes: plan.Bytes, moving: map[dfs.ChunkID]repair.Move{}}
 		run := r.balance.run
 		rs.background(func(ctx context.Context) {
-			r.level(ctx, run, plan, moves)
+			r.runRebalance(ctx, run, plan, moves)
 			r.endBalance(run)
 		})
 	}
@@ -113,7 +113,7 @@ func (rs *Replicas) sketchBalance(ctx context.Context) (*repair.Sketch, []repair
 	sketch := repair.NewSketch(rs.spaces())
 	var moves []repair.Move
 	err := rs.eachChunk(ctx, func(c *repair.Chunk) {
-		if m, ok := sketch.Level(c); ok && len(moves) < maxMoves {
+		if m, ok := sketch.Rebalance(c); ok && len(moves) < maxMoves {
 			moves = append(moves, m)
 		}
 	}, rs.servers())
@@ -139,12 +139,12 @@ func (r *repairs) endBalance(run uint64) {
 	r.rs.cfg.Log.Info("rebalancing has ended", "moved", moved)
 }
 
-// level makes moves, round by round.
-func (r *repairs) level(ctx context.Context, run uint64, plan *repair.Sketch, moves []repair.Move) {
+// runRebalance makes moves, round by round.
+func (r *repairs) runRebalance(ctx context.Context, run uint64, plan *repair.Sketch, moves []repair.Move) {
 	r.rs.cfg.Log.Info("rebalancing begins", "replicas", plan.Replicas, "bytes", plan.Bytes)
 	for {
 		moved, ok := r.makeMoves(ctx, run, moves)
-		if !ok || !r.settled(ctx, run) {
+		if !ok || !r.awaitIdle(ctx, run) {
 			return
 		}
 		next, more, err := r.rs.sketchBalance(ctx)
@@ -154,7 +154,7 @@ func (r *repairs) level(ctx context.Context, run uint64, plan *repair.Sketch, mo
 			return
 		}
 		r.mu.Lock()
-		if r.levelsLocked(run) {
+		if r.rebalancingLocked(run) {
 			r.balance.left, r.balance.leftBytes = next.Replicas, next.Bytes
 		}
 		r.mu.Unlock()
@@ -162,27 +162,29 @@ func (r *repairs) level(ctx context.Context, run uint64, plan *repair.Sketch, mo
 	}
 }
 
-// levelsLocked reports whether a run goes on.
-func (r *repairs) levelsLocked(run uint64) bool { return r.balance.running && r.balance.run == run }
+// rebalancingLocked reports whether a run goes on.
+func (r *repairs) rebalancingLocked(run uint64) bool {
+	return r.balance.running && r.balance.run == run
+}
 
-// settled waits until the planner has nothing to do, and then for heartbeats. False: the run was
+// awaitIdle waits until the planner has nothing to do, and then for heartbeats. False: the run was
 // cancelled, or has given up.
-func (r *repairs) settled(ctx context.Context, run uint64) bool {
+func (r *repairs) awaitIdle(ctx context.Context, run uint64) bool {
 	tick := time.NewTicker(repairTick)
 	defer tick.Stop()
-	quietAt, end := time.Time{}, time.Now().Add(movePatience)
+	quietAt, end := time.Time{}, time.Now().Add(moveTimeout)
 	for now := time.Now(); now.Before(end); now = time.Now() {
 		r.mu.Lock()
-		busy, levels := r.planner.Queued() > 0 || r.planner.Running() > 0, r.levelsLocked(run)
+		busy, rebalancing := r.planner.Queued() > 0 || r.planner.Running() > 0, r.rebalancingLocked(run)
 		r.mu.Unlock()
 		switch {
-		case !levels:
+		case !rebalancing:
 			return false
 		case busy:
 			quietAt = time.Time{}
 		case quietAt.IsZero():
 			quietAt = now
-		case now.Sub(quietAt) >= settleFor:
+		case now.Sub(quietAt) >= usageReportDelay:
 			return true
 		}
 		select {
@@ -202,18 +204,18 @@ func (r *repairs) makeMoves(ctx context.Context, run uint64, moves []repair.Move
 	pace := pace{}
 	progressAt, begunAt := time.Now(), time.Now()
 	for {
-		done, under, running := r.finishMoves(run)
+		done, inFlight, running := r.finishMoves(run)
 		if !running {
 			return moved, false
 		}
 		if moved += done; done > 0 {
 			progressAt = time.Now()
 		}
-		if under == 0 && (len(moves) == 0 || time.Since(begunAt) >= writtenFor) {
+		if inFlight == 0 && (len(moves) == 0 || time.Since(begunAt) >= activeWriteWait) {
 			return moved, true
 		}
-		if time.Since(progressAt) >= movePatience {
-			r.rs.cfg.Log.Warn("rebalancing gives up: nothing was moved for a long time", "for", movePatience)
+		if time.Since(progressAt) >= moveTimeout {
+			r.rs.cfg.Log.Warn("rebalancing gives up: nothing was moved for a long time", "for", moveTimeout)
 			return moved, false
 		}
 		if r.urgent() {
@@ -222,15 +224,15 @@ func (r *repairs) makeMoves(ctx context.Context, run uint64, moves []repair.Move
 			looked := 0
 			moves = slices.DeleteFunc(moves, func(m repair.Move) bool {
 				now := time.Now()
-				if under >= maxMoving || looked >= maxLooked || !pace.allows(m, now) {
+				if inFlight >= maxMoving || looked >= maxCheckedPerTick || !pace.allows(m, now) {
 					return false
 				}
 				looked++
 				begun, later := r.beginMove(run, m)
 				if begun {
-					under++
+					inFlight++
 					begunAt = now
-					pace.note(m, now)
+					pace.record(m, now)
 				}
 				return !later
 			})
@@ -252,7 +254,7 @@ func (p pace) allows(m repair.Move, now time.Time) bool {
 	return p[m.From].Before(soon) && p[m.To].Before(soon)
 }
 
-func (p pace) note(m repair.Move, now time.Time) {
+func (p pace) record(m repair.Move, now time.Time) {
 	takes := time.Duration(float64(m.Size) / moveRate * float64(time.Second))
 	for _, id := range []dfs.ServerID{m.From, m.To} {
 		if p[id].Before(now) {
@@ -280,7 +282,7 @@ func (r *repairs) beginMove(run uint64, m repair.Move) (begun, later bool) {
 		return false, true
 	}
 	r.mu.Lock()
-	if !r.levelsLocked(run) {
+	if !r.rebalancingLocked(run) {
 		r.mu.Unlock()
 		return false, false
 	}
@@ -294,7 +296,7 @@ func (r *repairs) beginMove(run uint64, m repair.Move) (begun, later bool) {
 // bytes of the first and how many are left.
 func (r *repairs) finishMoves(run uint64) (done int64, left int, running bool) {
 	r.mu.Lock()
-	running = r.levelsLocked(run)
+	running = r.rebalancingLocked(run)
 	var moving []repair.Move
 	for _, m := range r.balance.moving {
 		moving = append(moving, m)

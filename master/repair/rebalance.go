@@ -13,15 +13,15 @@ type Move struct {
 	Size     int64 // bytes, an estimate
 }
 
-// Slack is how far from the mean a chunkserver may be when the others are levelled: a part of its
+// Tolerance is how far from the mean a chunkserver may be when the others are levelled: a part of its
 // room for data.
-const Slack = 0.02
+const Tolerance = 0.02
 
-// Level returns the move of a replica of the chunk that makes chunkservers more equally full, and
+// Rebalance returns the move of a replica of the chunk that makes chunkservers more equally full, and
 // notes it; false: none does, or the chunk is not as it should be. Each move takes from a server
 // that is fuller than the mean, gives to one that is emptier, and leaves the first fuller than the
 // second, so that it never pays to move anything back.
-func (s *Sketch) Level(c *Chunk) (Move, bool) {
+func (s *Sketch) Rebalance(c *Chunk) (Move, bool) {
 	good := c.servers(Good)
 	if len(good) != len(c.Members) || len(good) != max(1, c.Want) || len(c.Strays) > 0 || c.Size <= 0 {
 		return Move{}, false
@@ -50,7 +50,7 @@ func (s *Sketch) Level(c *Chunk) (Move, bool) {
 			to = sp
 		}
 	}
-	if to == nil || from.fill() <= mean+Slack && to.fill() >= mean-Slack {
+	if to == nil || from.fill() <= mean+Tolerance && to.fill() >= mean-Tolerance {
 		return Move{}, false
 	}
 	after := func(sp *Space, more int64) float64 { return float64(sp.Used+more) / float64(max(1, sp.Used+sp.Free)) }

@@ -16,10 +16,10 @@ import (
 // completed and taken back in that are also on much fuller servers, and what is too many then goes
 // from the fullest.
 
-// takesBack reports whether a server outside a chunk's configuration is to have its replica
+// reusesStray reports whether a server outside a chunk's configuration is to have its replica
 // completed although there are enough that are alive. Otherwise the replica is to be deleted, and
 // the next is asked about as if it were: its server tells only later how much emptier it is.
-func (r *repairs) takesBack(id dfs.ChunkID, server dfs.ServerID, rec *chunks.Record) bool {
+func (r *repairs) reusesStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.Record) bool {
 	c := repair.Chunk{ID: id, Want: int(rec.Replication), Size: r.sizeOf(rec)}
 	for _, s := range rec.Replicas {
 		c.Members = append(c.Members, repair.Replica{Server: s, Health: repair.Good})
@@ -29,15 +29,15 @@ func (r *repairs) takesBack(id dfs.ChunkID, server dfs.ServerID, rec *chunks.Rec
 	if n, _ := r.placer.Node(server); !n.Open() { // it has come back just now
 		r.updatePlacerLocked()
 	}
-	if r.doubtLocked(id, server) == 0 && r.strayN < maxStrays && r.planner.TakesBack(&c, server) {
+	if r.defectsOfLocked(id, server) == 0 && r.strayN < maxStrays && r.planner.ReusesStray(&c, server) {
 		return true
 	}
-	if r.shrunk[server] == nil {
-		r.shrunk[server] = &growth{}
+	if r.freed[server] == nil {
+		r.freed[server] = &growth{}
 	}
-	r.shrunk[server].at(time.Now(), c.Size)
+	r.freed[server].at(time.Now(), c.Size)
 	if n, ok := r.placer.Node(server); ok {
-		r.placer.SetRoom(server, n.Room+c.Size, n.Fill-shareOf(c.Size, &n))
+		r.placer.SetFreeSpace(server, n.FreeBytes+c.Size, n.Fill-shareOf(c.Size, &n))
 	}
 	return false
 }
@@ -52,7 +52,7 @@ func shareOf(bytes int64, n *placement.Node) float64 {
 func (r *repairs) placementNodesLocked() []placement.Node {
 	nodes := r.rs.fleet.placementNodes()
 	for i := range nodes {
-		if g := r.shrunk[nodes[i].ID]; g != nil {
+		if g := r.freed[nodes[i].ID]; g != nil {
 			nodes[i].Fill -= shareOf(g.at(time.Now(), 0), &nodes[i])
 		}
 	}
@@ -69,20 +69,20 @@ func (r *repairs) sizeOf(rec *chunks.Record) int64 {
 	return bytesOf(v, rec)
 }
 
-// hasAll reports whether the target of a copy has an old replica whose log is the same as the
+// strayIsCurrent reports whether the target of a copy has an old replica whose log is the same as the
 // source's: nobody has written since it was put out. Such a replica can join as if it had just been
 // copied.
-func (r *repairs) hasAll(ctx context.Context, c repair.Command) bool {
+func (r *repairs) strayIsCurrent(ctx context.Context, c repair.Command) bool {
 	r.mu.Lock()
 	old := slices.ContainsFunc(r.strays[c.Chunk], func(s repair.Stray) bool { return s.Server == c.Target && !s.Bad })
 	r.mu.Unlock()
 	if !old {
 		return false
 	}
-	there, err := r.rs.replicaState(ctx, c.Target, c.Chunk)
+	there, err := r.rs.statReplica(ctx, c.Target, c.Chunk)
 	if err != nil || there.GetState() == "corrupt" || there.GetDiscarded() || there.GetLastVersion() == 0 {
 		return false
 	}
-	source, err := r.rs.replicaState(ctx, c.Source, c.Chunk)
+	source, err := r.rs.statReplica(ctx, c.Source, c.Chunk)
 	return err == nil && source.GetState() != "corrupt" && source.GetLastVersion() == there.GetLastVersion() && source.GetSeq() == there.GetSeq()
 }

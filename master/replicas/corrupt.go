@@ -14,10 +14,10 @@ import (
 // may be the only one that has that; so it is replaced by a copy of one that is whole, and when
 // there is none, it is mended.
 
-// spares returns nil when the chunk can do without the replicas that a command takes out. Corrupt
+// verifyBeforeTrim returns nil when the chunk can do without the replicas that a command takes out. Corrupt
 // ones may have bytes that are bad in those that stay, which nobody may have read for long: so one
 // of these is verified first.
-func (r *repairs) spares(ctx context.Context, c repair.Command) error {
+func (r *repairs) verifyBeforeTrim(ctx context.Context, c repair.Command) error {
 	rec, err := r.rs.chunkRecord(c.Chunk)
 	if err != nil {
 		return err
@@ -30,10 +30,10 @@ func (r *repairs) spares(ctx context.Context, c repair.Command) error {
 	}
 	err = dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s", c.Chunk)
 	for _, s := range c.Replicas {
-		if !seasoned(s, &rec) || !r.rs.fleet.alive(s) || r.doubt(c.Chunk, s)&stuck != 0 {
+		if !upToDate(s, &rec) || !r.rs.fleet.alive(s) || r.defectsOf(c.Chunk, s)&defectReadOnly != 0 {
 			continue
 		}
-		state, verifyErr := r.rs.verifiedState(ctx, s, c.Chunk, false)
+		state, verifyErr := r.rs.statVerified(ctx, s, c.Chunk, false)
 		switch {
 		case verifyErr != nil:
 			err = verifyErr
@@ -42,19 +42,19 @@ func (r *repairs) spares(ctx context.Context, c repair.Command) error {
 		case state.GetState() == "valid":
 			return nil
 		case state.GetState() == "corrupt":
-			r.note(c.Chunk, s, damaged, 0)
+			r.updateDefects(c.Chunk, s, defectCorrupt, 0)
 		}
 	}
 	return err
 }
 
-// mendAtOnce is how many chunks are mended at a time.
-const mendAtOnce = 2
+// inPlaceParallelism is how many chunks are mended at a time.
+const inPlaceParallelism = 2
 
-// mendChunks has the corrupt replicas of chunks without a good one made whole, each with what the
+// repairCorruptChunks has the corrupt replicas of chunks without a good one made whole, each with what the
 // others have good.
-func (r *repairs) mendChunks(ctx context.Context) (failed int64) {
-	_, failed = r.rs.tend(ctx, mendAtOnce, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+func (r *repairs) repairCorruptChunks(ctx context.Context) (failed int64) {
+	_, failed = r.rs.maintain(ctx, inPlaceParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		some := false
@@ -67,22 +67,22 @@ func (r *repairs) mendChunks(ctx context.Context) (failed int64) {
 			}
 		}
 		return some
-	}, r.mend)
+	}, r.repairInPlace)
 	return failed
 }
 
-// mend has the corrupt replicas of one chunk made whole.
-func (r *repairs) mend(ctx context.Context, id dfs.ChunkID) error {
+// repairInPlace has the corrupt replicas of one chunk made whole.
+func (r *repairs) repairInPlace(ctx context.Context, id dfs.ChunkID) error {
 	rec, err := r.rs.chunkRecord(id)
 	if err != nil {
 		return err
 	}
 	var whole []dfs.ServerID
 	for _, s := range rec.Replicas {
-		if r.doubt(id, s)&damaged == 0 || !r.rs.fleet.alive(s) {
+		if r.defectsOf(id, s)&defectCorrupt == 0 || !r.rs.fleet.alive(s) {
 			continue
 		}
-		state, verifyErr := r.rs.verifiedState(ctx, s, id, true)
+		state, verifyErr := r.rs.statVerified(ctx, s, id, true)
 		switch {
 		case verifyErr != nil:
 			err = verifyErr
@@ -94,7 +94,7 @@ func (r *repairs) mend(ctx context.Context, id dfs.ChunkID) error {
 	}
 	r.mu.Lock()
 	for _, s := range whole { // all at once, or the planner would have the last ones replaced
-		r.noteLocked(id, s, 0, damaged)
+		r.updateDefectsLocked(id, s, 0, defectCorrupt)
 	}
 	r.mu.Unlock()
 	r.changed(id)

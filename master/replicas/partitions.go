@@ -17,28 +17,28 @@ import (
 // copies again and again, each put out as soon as it is there. So none is placed beside the other
 // until one of them says that they reach each other again.
 
-// apart is which chunkservers do not reach each other. The zero value is ready for use.
-type apart struct {
+// partitions is which chunkservers do not reach each other. The zero value is ready for use.
+type partitions struct {
 	mu   sync.Mutex                      // leaf
 	from map[dfs.ServerID][]dfs.ServerID // guarded by mu; both ways; the lists are ascending and not changed
 	n    int                             // guarded by mu; pairs, at most maxApart
 }
 
 const (
-	maxApart = 1024
-	// apartEvery is how often two that do not reach each other are asked again.
-	apartEvery = 10 * time.Second
+	maxPartitions = 1024
+	// partitionProbeInterval is how often two that do not reach each other are asked again.
+	partitionProbeInterval = 10 * time.Second
 )
 
 // of returns the servers that one does not reach, or that do not reach it.
-func (a *apart) of(id dfs.ServerID) []dfs.ServerID {
+func (a *partitions) of(id dfs.ServerID) []dfs.ServerID {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.from[id]
 }
 
 // pairs returns all, in order.
-func (a *apart) pairs() (list [][2]dfs.ServerID) {
+func (a *partitions) pairs() (list [][2]dfs.ServerID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, x := range slices.Sorted(maps.Keys(a.from)) {
@@ -52,13 +52,13 @@ func (a *apart) pairs() (list [][2]dfs.ServerID) {
 }
 
 // Apart returns the chunkservers that work and do not reach each other, two by two.
-func (rs *Replicas) Apart() [][2]dfs.ServerID { return rs.fleet.apart.pairs() }
+func (rs *Replicas) Apart() [][2]dfs.ServerID { return rs.fleet.partitions.pairs() }
 
-// begin notes two servers, and reports whether that is news.
-func (a *apart) begin(x, y dfs.ServerID) bool {
+// add notes two servers, and reports whether that is news.
+func (a *partitions) add(x, y dfs.ServerID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if slices.Contains(a.from[x], y) || a.n >= maxApart {
+	if slices.Contains(a.from[x], y) || a.n >= maxPartitions {
 		return false
 	}
 	if a.from == nil {
@@ -73,8 +73,8 @@ func (a *apart) begin(x, y dfs.ServerID) bool {
 	return true
 }
 
-// end takes two servers off the list.
-func (a *apart) end(x, y dfs.ServerID) {
+// remove takes two servers off the list.
+func (a *partitions) remove(x, y dfs.ServerID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.n--
@@ -86,15 +86,15 @@ func (a *apart) end(x, y dfs.ServerID) {
 	}
 }
 
-// keepApart asks a server that complains whether it reaches the other one. If not, the two are kept
+// watchPartition asks a server that complains whether it reaches the other one. If not, the two are kept
 // apart until they do, or one of them is dead.
-func (rs *Replicas) keepApart(ctx context.Context, pair serverPair) {
-	if reached, err := rs.reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !rs.fleet.apart.begin(pair.accuser, pair.accused) {
+func (rs *Replicas) watchPartition(ctx context.Context, pair serverPair) {
+	if reached, err := rs.reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !rs.fleet.partitions.add(pair.accuser, pair.accused) {
 		return
 	}
 	rs.cfg.Log.Warn("two chunkservers do not reach each other, and get no replicas of the same chunks", "one", pair.accuser.String(), "other", pair.accused.String())
 	rs.background(func(ctx context.Context) {
-		tick := time.NewTicker(apartEvery)
+		tick := time.NewTicker(partitionProbeInterval)
 		defer tick.Stop()
 		for {
 			select {
@@ -105,7 +105,7 @@ func (rs *Replicas) keepApart(ctx context.Context, pair serverPair) {
 			one, err := rs.reaches(ctx, pair.accuser, pair.accused)
 			other, otherErr := rs.reaches(ctx, pair.accused, pair.accuser)
 			if err == nil && one && otherErr == nil && other || rs.dead(pair.accuser) || rs.dead(pair.accused) {
-				rs.fleet.apart.end(pair.accuser, pair.accused)
+				rs.fleet.partitions.remove(pair.accuser, pair.accused)
 				rs.repairs.wake()
 				return
 			}
