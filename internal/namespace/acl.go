@@ -9,28 +9,28 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// POSIX ACLs, as acl(5) and Linux have them. They are read and set as two extended attributes, and
-// kept in the inode, so that a decision reads nothing else.
+// The extended attributes through which POSIX ACLs are read and set, as in acl(5) and Linux. The
+// ACLs themselves are stored in the inode, so that a permission check reads nothing else.
 const (
 	AccessACLName  = "system.posix_acl_access"
 	DefaultACLName = "system.posix_acl_default"
 )
 
-// MaxACLEntries is how many entries one ACL may have, as in HDFS.
+// MaxACLEntries is the maximum number of entries in one ACL, as in HDFS.
 const MaxACLEntries = 32
 
-// ACL is the value of one of those attributes: a version, and eight bytes for each entry. The empty
-// string is none.
+// ACL is the value of an ACL attribute: a version followed by eight bytes for each entry. The empty
+// string means no ACL.
 type ACL string
 
 const (
 	aclVersion = 2
 	aclHeader  = 4
 	aclEntry   = 8
-	noID       = 1<<32 - 1 // of entries that name nobody
+	noID       = 1<<32 - 1 // the ID of entries that name no user or group
 )
 
-// ACLTag says whom an entry is for. Entries stand in the order of their tags.
+// ACLTag is the kind of an ACL entry. Entries are sorted by tag.
 type ACLTag uint16
 
 // The tags, with the values of linux/posix_acl.h.
@@ -39,22 +39,23 @@ const (
 	ACLUser       ACLTag = 0x02
 	ACLOwnerGroup ACLTag = 0x04
 	ACLGroup      ACLTag = 0x08
-	ACLMask       ACLTag = 0x10 // the most that ACLUser, ACLOwnerGroup and ACLGroup give
+	ACLMask       ACLTag = 0x10 // the upper bound on what ACLUser, ACLOwnerGroup and ACLGroup grant
 	ACLOther      ACLTag = 0x20
 )
 
-// ACLEntry gives somebody permissions.
+// ACLEntry grants permissions to one user, group or class of users.
 type ACLEntry struct {
 	Tag  ACLTag
-	ID   uint32 // of an ACLUser or an ACLGroup
+	ID   uint32 // the user or group, for ACLUser and ACLGroup
 	Perm Access
 }
 
-// Named reports whether the entry is for the user or group with its ID.
+// Named reports whether the entry applies to the user or group given by its ID.
 func (e ACLEntry) Named() bool { return e.Tag == ACLUser || e.Tag == ACLGroup }
 
-// NewACL returns the ACL of some entries, in any order; of none, none. It needs one each for owner,
-// owning group and others, and a mask if it names anybody. Errors: ErrInvalid; ErrTooBig.
+// NewACL builds an ACL from entries in any order; no entries give the empty ACL. An ACL needs one
+// entry each for the owner, the owning group and others, and a mask if it has named entries.
+// Errors: ErrInvalid; ErrTooBig.
 func NewACL(entries []ACLEntry) (ACL, error) {
 	if len(entries) == 0 {
 		return "", nil
@@ -96,7 +97,7 @@ func encodeACL(entries []ACLEntry) ACL {
 	return ACL(b)
 }
 
-// ParseACL checks the value of an attribute. Errors as of NewACL.
+// ParseACL validates the value of an ACL attribute. It returns the same errors as NewACL.
 func ParseACL(value []byte) (ACL, error) {
 	if len(value) > 0 && (len(value)%aclEntry != aclHeader || binary.LittleEndian.Uint32(value) != aclVersion) {
 		return "", dfserr.Errorf(dfserr.ErrInvalid, "%d bytes that are no ACL", len(value))
@@ -111,7 +112,7 @@ func (a ACL) entry(i int) ACLEntry {
 	return ACLEntry{Tag: ACLTag(le.Uint16(b)), Perm: Access(le.Uint16(b[2:])), ID: le.Uint32(b[4:])}
 }
 
-// Entries returns them in their order.
+// Entries returns the ACL's entries in their stored order.
 func (a ACL) Entries() (entries []ACLEntry) {
 	for i := range a.len() {
 		entries = append(entries, a.entry(i))
@@ -119,18 +120,18 @@ func (a ACL) Entries() (entries []ACLEntry) {
 	return entries
 }
 
-// Extended reports whether it says more than permission bits can: it has a mask.
+// Extended reports whether the ACL has a mask, and so says more than permission bits can.
 func (a ACL) Extended() bool { return a.len() > 3 }
 
-// Mode returns the permission bits that stand for an ACL: those of the group are its mask, if it
-// has one. That is the last entry but one in either case.
+// Mode returns the permission bits that correspond to the ACL. The group bits come from the mask if
+// there is one, else from the owning group. Either way that is the second to last entry.
 func (a ACL) Mode() uint32 {
 	n := a.len()
 	return uint32(a.entry(0).Perm<<6 | a.entry(n-2).Perm<<3 | a.entry(n-1).Perm)
 }
 
-// AccessACL returns the ACL that decides about an inode, or none. What its mode says is not taken
-// from the field, so that chmod need not know of ACLs.
+// AccessACL returns the inode's effective access ACL, or the empty ACL. The owner, mask and other
+// entries come from the mode, not from the stored ACL, so that chmod can ignore ACLs.
 func (n *Inode) AccessACL() ACL {
 	e := n.ACL.Entries()
 	if len(e) == 0 {
@@ -140,7 +141,7 @@ func (n *Inode) AccessACL() ACL {
 	return encodeACL(e)
 }
 
-// grants reports whether an inode's ACL gives permissions to somebody who is not its owner.
+// grants reports whether the inode's ACL grants the permissions to a caller other than the owner.
 func (n *Inode) grants(c *Caller, want Access) bool {
 	mask, inGroup := Access(n.Mode>>3), false
 	for i := range n.ACL.len() {
@@ -156,7 +157,8 @@ func (n *Inode) grants(c *Caller, want Access) bool {
 	return !inGroup && Access(n.Mode)&want == want
 }
 
-// inherit gives a new inode what its directory's default ACL says, in place of what the umask has.
+// inherit applies the parent's default ACL to a new inode. The default ACL replaces the umask, so
+// the bits in masked are restored first.
 func (n *Inode) inherit(def ACL, masked uint32) {
 	if def == "" || n.IsSymlink() {
 		return
@@ -170,10 +172,10 @@ func (n *Inode) inherit(def ACL, masked uint32) {
 	}
 }
 
-// IsACLName reports whether an extended attribute is one of the two.
+// IsACLName reports whether name is AccessACLName or DefaultACLName.
 func IsACLName(name string) bool { return name == AccessACLName || name == DefaultACLName }
 
-// ACLNamed returns the ACL that one of the two attributes stands for.
+// ACLNamed returns the access ACL or the default ACL, by attribute name.
 func (n *Inode) ACLNamed(name string) ACL {
 	if name == DefaultACLName {
 		return n.DefaultACL
@@ -181,8 +183,8 @@ func (n *Inode) ACLNamed(name string) ACL {
 	return n.AccessACL()
 }
 
-// setACL sets one of the two, and with an empty value removes it, which the owner and root may. The
-// access ACL sets the permission bits.
+// setACL sets the access or default ACL, or removes it if value is empty. Only the owner and root
+// may do so. Setting the access ACL also sets the permission bits.
 func setACL(tx Txn, env Env, ref Ref, name string, value []byte) (dfs.InodeID, Inode, error) {
 	id, n, err := resolve(tx, env, ref)
 	if err != nil {

@@ -5,7 +5,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// AttrChange says which attributes SetAttr changes; nil and false leave them.
+// AttrChange lists the attributes that SetAttr changes. Fields that are nil or false change
+// nothing.
 type AttrChange struct {
 	Mode        *uint32 // permission bits with setuid, setgid and sticky; type bits are ignored
 	UID, GID    *uint32
@@ -13,22 +14,24 @@ type AttrChange struct {
 	Mtime       *int64
 	AtimeNow    bool
 	MtimeNow    bool
-	Replication *uint32 // of a regular file
+	Replication *uint32 // regular files only
 	Flags       *Flags
 }
 
-// SetAttr changes attributes, all of them or none.
+// SetAttr changes attributes atomically and sets ctime to the command's time. A caller with the
+// relevant capability counts as root in these rules:
 //
-// Mode: the owner and root; setgid is dropped when the caller is neither root nor in the file's
-// group. UID: root. GID: root, and the owner to a group of its own. (Who has the capability for it
-// counts as root here.) A change of owner or group of anything but a directory drops capabilities,
-// and setuid and setgid unless Mode is given too. Times: the owner and root, and for the present
-// time whoever may write. Replication: whoever may write; the caller of this function changes the
-// chunk records. Flags: the owner, and those that protect root alone; these keep all but flags and
-// replication as they are. ctime becomes the command's time.
+//   - Mode: the owner or root. Setgid is dropped unless the caller is root or in the file's group.
+//   - UID: root. GID: root, or the owner if it is a member of the new group. Except on a directory,
+//     either change drops file capabilities, and setuid and setgid unless Mode is also given.
+//   - Times: the owner or root. Write permission suffices to set them to the current time.
+//   - Replication: the owner or a caller with write permission. The calling code must update the
+//     chunk records.
+//   - Flags: the owner, but only root may change Immutable and AppendOnly. These two flags forbid
+//     changes of mode, ownership and times, except that AppendOnly allows the current time.
 //
-// Errors: of Resolve; ErrNotPermitted; ErrPermission; ErrUnsupported for the mode of a symbolic
-// link; ErrIsDir, ErrInvalid for the replication.
+// Errors: those of Resolve; ErrNotPermitted; ErrPermission; ErrUnsupported for the mode of a
+// symbolic link; ErrIsDir or ErrInvalid for the replication.
 func SetAttr(tx Txn, env Env, ref Ref, a AttrChange) (dfs.InodeID, Inode, error) {
 	id, n, err := resolve(tx, env, ref)
 	if err != nil {
@@ -82,7 +85,8 @@ func SetAttr(tx Txn, env Env, ref Ref, a AttrChange) (dfs.InodeID, Inode, error)
 	return id, n, nil
 }
 
-// chmod sets the permission bits, without setgid for a stranger to the group.
+// chmod sets the permission bits. It drops setgid if the caller is not in the inode's group and
+// lacks the privilege to keep it.
 func (n *Inode) chmod(c *Caller, mode uint32) {
 	n.Mode = n.Type() | mode&PermMask
 	if !c.InGroup(n.GID) && !c.mayAssignGroup(capFsetid, n, n.GID) {
@@ -90,7 +94,7 @@ func (n *Inode) chmod(c *Caller, mode uint32) {
 	}
 }
 
-// forbiddenBy returns the flags that forbid a change.
+// forbiddenBy returns the inode flags that forbid the change.
 func (a *AttrChange) forbiddenBy() Flags {
 	switch {
 	case a.Mode != nil || a.UID != nil || a.GID != nil || a.Atime != nil || a.Mtime != nil:
@@ -149,17 +153,16 @@ func maySetAttr(c Caller, id dfs.InodeID, n *Inode, a AttrChange) error {
 	return nil
 }
 
-// ForTruncate finds the file that a truncation to length names, and checks it: through a handle (an
-// inode id; write permission was checked at open) or, when that is 0, through a reference. The
-// inode returned has its times set and privileges dropped; the caller sets its length and stores it
-// with SetFile. old is as it is in the state. Errors: of Resolve; ErrPermission; ErrIsDir;
-// ErrInvalid; ErrFileTooLarge.
+// ForTruncate finds the file to truncate and checks the request. It uses handle, an inode id whose
+// write permission was checked at open, or ref if handle is 0. old is the stored inode. n is a copy
+// with its times updated and its privileges dropped; the caller sets its length and stores it with
+// SetFile. Errors: those of Resolve; ErrPermission; ErrIsDir; ErrInvalid; ErrFileTooLarge.
 func ForTruncate(tx Txn, env Env, ref Ref, handle dfs.InodeID, length int64) (id dfs.InodeID, old, n Inode, err error) {
 	return forResize(tx, env, ref, handle, length, protectionFlags)
 }
 
-// ForGrow is ForTruncate for fallocate(2), which never shortens a file: through a handle it is
-// allowed for one that is AppendOnly.
+// ForGrow is ForTruncate for fallocate(2). That call never shortens a file, so it is allowed on an
+// AppendOnly file through a handle.
 func ForGrow(tx Txn, env Env, ref Ref, handle dfs.InodeID, length int64) (id dfs.InodeID, old, n Inode, err error) {
 	return forResize(tx, env, ref, handle, length, Immutable)
 }

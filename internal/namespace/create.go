@@ -7,50 +7,52 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// CreateArgs describes what Create makes. Layout and Data are of regular files.
+// CreateArgs describes the inode that Create makes. Data, ChunkSize and Replication apply to
+// regular files only.
 type CreateArgs struct {
-	ID          dfs.InodeID // of the new inode, a number that was reserved (Reserve); 0: the next one
+	ID          dfs.InodeID // an id obtained from Reserve, or 0 for the next free id
 	Parent      Ref
 	Name        []byte
-	Mode        uint32 // type (none: regular) and permission bits, umask applied
-	Masked      uint32 // permission bits that the umask has taken out of Mode
-	Unnamed     bool   // a regular file without a name, as if in Parent; Env.Session may Link it
-	Rdev        uint32 // of a device
-	Target      []byte // of a symlink
-	Exclusive   bool   // a name that exists is ErrExist; implied for everything but regular files
-	MakeParents bool   // make missing directories of Parent.Path; an existing directory is success
-	Truncate    bool   // cut an existing regular file to length 0
-	Writing     bool   // an existing regular file is opened for writing
+	Mode        uint32 // type (regular if absent) and permission bits, after the umask
+	Masked      uint32 // permission bits that the umask removed from Mode
+	Unnamed     bool   // create a nameless regular file, as if in Parent; Env.Session may Link it later
+	Rdev        uint32 // for a device
+	Target      []byte // for a symlink
+	Exclusive   bool   // fail with ErrExist if the name exists; implied except for regular files
+	MakeParents bool   // create missing directories of Parent.Path; an existing directory is no error
+	Truncate    bool   // truncate an existing regular file to length 0
+	Writing     bool   // an existing regular file is being opened for writing
 	Data        []byte // inline content, at most dfs.InlineMax
-	Awaits      bool   // as in Inode, of a new file
-	NoFollow    bool   // a symbolic link that has the name is ErrLoop
+	Awaits      bool   // sets Inode.Awaits of a new file
+	NoFollow    bool   // fail with ErrLoop if the name is a symbolic link
 
-	ChunkSize      int64 // 0: default
+	ChunkSize      int64 // 0 means the default
 	Replication    uint32
-	ReplicationSet bool // Replication is meant even when 0
+	ReplicationSet bool // use Replication even if it is 0
 }
 
-// Created is what Create did.
+// Created is the result of Create.
 type Created struct {
 	ID      dfs.InodeID
 	Inode   Inode
-	Created bool // a new inode; otherwise the name existed
-	// Cut asks the caller to cut the existing file to length 0, with its chunks, and to store Data
-	// after that. The inode's times are set already.
+	Created bool // false if the name already existed
+	// Cut tells the caller to truncate the existing file and its chunks to length 0, and then to
+	// store Data. The inode's times are already updated.
 	Cut bool
 }
 
-// Create makes an inode and its name. Without Exclusive, a regular file that exists is returned (a
-// last symbolic link is followed, and what a dangling one names is made); that needs write
-// permission when Truncate or Writing. Data is not written to a file that exists unless Truncate.
+// Create makes an inode and its dentry. Without Exclusive it returns an existing regular file,
+// which needs write permission if Truncate or Writing is set. It follows a final symbolic link, and
+// creates the target of a dangling one. Data is not written to an existing file unless Truncate is
+// set.
 //
-// With MakeParents, missing directories get the owner and group they would get from mkdir, and the
-// permission bits of Mode with search where there is read permission, and u+wx.
+// With MakeParents, missing directories get the owner and group that mkdir would give them. Their
+// permissions are those of Mode, plus search wherever Mode has read, plus u+wx.
 //
-// Errors: of Resolve; ErrExist; ErrLoop; ErrIsDir when a regular file is asked for and a directory
-// exists; ErrPermission; ErrNotPermitted for a device and not root; ErrNotExist in a removed
-// directory; ErrInvalid for a mode, chunk size, replication or link target that cannot be;
-// ErrFileTooLarge for too much data.
+// Errors: those of Resolve; ErrExist; ErrLoop; ErrIsDir if a regular file is requested and a
+// directory exists; ErrPermission; ErrNotPermitted if an unprivileged caller creates a device;
+// ErrNotExist in a removed directory; ErrInvalid for an invalid mode, chunk size, replication or
+// link target; ErrFileTooLarge for too much data.
 func Create(tx Txn, env Env, a CreateArgs) (Created, error) {
 	log2, err := a.check()
 	if err != nil {
@@ -87,7 +89,7 @@ func Create(tx Txn, env Env, a CreateArgs) (Created, error) {
 		}
 		return existing(tx, env, &w, a, p)
 	}
-	if err := w.limit.CheckUse(p.Dir); err != nil { // only a file without a name comes so far
+	if err := w.limit.CheckUse(p.Dir); err != nil { // can fail only for an unnamed file
 		return Created{}, err
 	}
 	if err := mayAdd(tx, env, p.Dir, &p.Parent); err != nil {
@@ -111,7 +113,7 @@ func Create(tx Txn, env Env, a CreateArgs) (Created, error) {
 
 func (a *CreateArgs) regular() bool { return a.Mode&TypeMask == TypeRegular }
 
-// check completes and validates the arguments and returns the logarithm of the chunk size.
+// check fills in defaults, validates the arguments and returns log2 of the chunk size.
 func (a *CreateArgs) check() (uint32, error) {
 	if a.Mode&TypeMask == 0 {
 		a.Mode |= TypeRegular
@@ -129,7 +131,8 @@ func (a *CreateArgs) check() (uint32, error) {
 		case len(a.Target) == 0:
 			return 0, dfserr.Errorf(dfserr.ErrNotExist, "create %q: a symbolic link to nothing", a.Name)
 		case len(a.Target) > dfs.SymlinkMax:
-			return 0, dfserr.Errorf(dfserr.ErrNameTooLong, "create %q: the link's target is %d bytes long, the limit is %d", a.Name, len(a.Target), dfs.SymlinkMax)
+			return 0, dfserr.Errorf(dfserr.ErrNameTooLong, "create %q: the link's target is %d bytes long, the limit is %d",
+				a.Name, len(a.Target), dfs.SymlinkMax)
 		}
 		for _, c := range a.Target {
 			if c == 0 {
@@ -163,7 +166,7 @@ func (a *CreateArgs) check() (uint32, error) {
 	return uint32(bits.TrailingZeros64(uint64(a.ChunkSize))), nil
 }
 
-// chase follows a symbolic link at a place to where a regular file is, or may be made.
+// chase follows the symbolic links at p until it reaches a name that is free or is not a link.
 func (w *walker) chase(p Place) (Place, error) {
 	for p.Child != 0 && p.Inode.IsSymlink() {
 		if err := w.mayFollow(p.Dir, &p.Parent, &p.Inode, true); err != nil {
@@ -196,8 +199,8 @@ func (w *walker) chase(p Place) (Place, error) {
 	return p, nil
 }
 
-// checkAttached returns ErrNotExist of what is in a detached subtree: it may go at any moment, and only
-// who opened it before can count on it.
+// checkAttached returns ErrNotExist if dir is in a detached subtree. Such a subtree may be
+// reclaimed at any moment, so only files that were already open remain usable.
 func checkAttached(tx Txn, env Env, dir dfs.InodeID) error {
 	t, err := tx.Totals()
 	if err != nil || t.Subtrees == 0 {
@@ -210,7 +213,7 @@ func checkAttached(tx Txn, env Env, dir dfs.InodeID) error {
 	return err
 }
 
-// existing answers a Create whose name exists.
+// existing handles a Create whose name already exists.
 func existing(tx Txn, env Env, w *walker, a CreateArgs, p Place) (Created, error) {
 	if a.MakeParents && a.Mode&TypeMask == TypeDir && p.Inode.IsSymlink() {
 		w.links = 0
@@ -241,7 +244,8 @@ func existing(tx Txn, env Env, w *walker, a CreateArgs, p Place) (Created, error
 	return c, nil
 }
 
-// makeParents walks to the place, making the directories that are missing.
+// makeParents walks to the parent directory, creates the missing directories on the way, and looks
+// up the new name.
 func makeParents(tx Txn, env Env, w *walker, a CreateArgs) (Place, error) {
 	if err := dfs.CheckName(a.Name); err != nil {
 		return Place{}, err
@@ -256,7 +260,7 @@ func makeParents(tx Txn, env Env, w *walker, a CreateArgs) (Place, error) {
 	}
 	perm := a.Mode & 0o777
 	mode := TypeDir | perm | perm&0o444>>2 | 0o300
-	depth := -1 // of at; not known. A long path must not walk to the root for each of its names.
+	depth := -1 // depth of at, or -1 if unknown; tracked so that a long path does not climb to the root for every name
 	for _, name := range names {
 		if string(name) != ".." {
 			_, ok, err := w.lookup(at, &n, name)
@@ -283,15 +287,15 @@ func makeParents(tx Txn, env Env, w *walker, a CreateArgs) (Place, error) {
 			depth = max(depth-1, 0)
 		case n.Parent == from:
 			depth++
-		default: // by a symbolic link
+		default: // the walk followed a symbolic link
 			depth = -1
 		}
 	}
 	return w.placeIn(at, n, a.Name)
 }
 
-// mayDeepen is mayAdd for a directory whose depth may be known (else negative). It returns that of
-// what is added.
+// mayDeepen is mayAdd for a directory at the given depth, which is negative if unknown. It returns
+// the depth of the new entry.
 func mayDeepen(tx Txn, env Env, dir dfs.InodeID, n *Inode, depth int) (int, error) {
 	switch {
 	case env.MaxDepth == 0:
@@ -329,8 +333,8 @@ func newInode(env Env, mode, masked uint32, parent *Inode) Inode {
 	return n
 }
 
-// Reserve takes the next count inode numbers out of use, for inodes that are made later with
-// CreateArgs.ID, and returns the first.
+// Reserve sets aside the next count inode ids for later use in CreateArgs.ID, and returns the
+// first.
 func Reserve(tx Txn, count int) (dfs.InodeID, error) {
 	t, err := tx.Totals()
 	if err != nil {
@@ -342,8 +346,8 @@ func Reserve(tx Txn, count int) (dfs.InodeID, error) {
 	return first, nil
 }
 
-// add gives a new inode an id, unless it has one, and a name. Without a name it is an orphan.
-// parent is the directory as it is in the state.
+// add stores a new inode and its dentry, and allocates an id if id is 0. An inode without a name
+// becomes an orphan. parent is the stored inode of dir.
 func add(tx Txn, env Env, id, dir dfs.InodeID, parent Inode, name []byte, n Inode) (dfs.InodeID, Inode, error) {
 	t, err := tx.Totals()
 	if err != nil {
@@ -374,7 +378,7 @@ func add(tx Txn, env Env, id, dir dfs.InodeID, parent Inode, name []byte, n Inod
 	return id, n, nil
 }
 
-// fileBytes is what an inode counts for in Totals.Bytes.
+// fileBytes returns the inode's contribution to Totals.Bytes.
 func fileBytes(n *Inode) int64 {
 	if n.IsRegular() {
 		return n.Length
@@ -382,7 +386,7 @@ func fileBytes(n *Inode) int64 {
 	return 0
 }
 
-// linkIn adds a dentry and counts it in the directory, which the caller stores.
+// linkIn adds a dentry and updates the counts and times of parent, which the caller must store.
 func linkIn(tx Txn, env Env, dir dfs.InodeID, parent *Inode, name []byte, id dfs.InodeID, typ uint32) {
 	tx.SetDentry(dir, name, Dentry{Inode: id, Type: typ})
 	parent.Entries++
@@ -393,23 +397,23 @@ func linkIn(tx Txn, env Env, dir dfs.InodeID, parent *Inode, name []byte, id dfs
 	parent.Mtime, parent.Ctime, parent.Version = env.Now, env.Now, env.Index
 }
 
-// linkOut removes a dentry and counts it out of the directory, which the caller stores.
+// linkOut removes a dentry and updates the counts and times of parent, which the caller must store.
 func linkOut(tx Txn, env Env, dir dfs.InodeID, parent *Inode, name []byte, typ uint32) {
 	tx.DeleteDentry(dir, name)
 	parent.Entries--
 	if typ == TypeDir {
 		parent.Subdirs--
-		if parent.Nlink > 0 { // 0: a detached subtree
+		if parent.Nlink > 0 { // 0 in the root of a detached subtree
 			parent.Nlink--
 		}
 	}
 	parent.Mtime, parent.Ctime, parent.Version = env.Now, env.Now, env.Index
 }
 
-// Link makes a further name for an inode that is not a directory. A last symbolic link in target is
-// followed unless target.NoFollow, as link(2) does not. Errors: of Resolve; ErrExist;
-// ErrPermission; ErrNotPermitted for a directory; ErrNotExist for an inode that has no name, unless
-// the session has made it so; ErrTooManyLinks; ErrNotPermitted by Guards.Hardlinks.
+// Link creates a hard link to an inode that is not a directory. Unlike link(2), it follows a final
+// symbolic link in target unless target.NoFollow is set. Errors: those of Resolve; ErrExist;
+// ErrPermission; ErrNotPermitted for a directory or under Guards.Hardlinks; ErrNotExist for an
+// orphan, unless this session created it unnamed; ErrTooManyLinks.
 func Link(tx Txn, env Env, target, parent Ref, name []byte) (dfs.InodeID, Inode, error) {
 	id, n, err := resolve(tx, env, target)
 	if err != nil {
@@ -448,7 +452,7 @@ func Link(tx Txn, env Env, target, parent Ref, name []byte) (dfs.InodeID, Inode,
 	return id, n, nil
 }
 
-// adopt makes a file an orphan no longer that is about to get its first name.
+// adopt removes the orphan record of an unnamed file that is about to get its first name.
 func adopt(tx Txn, env Env, id dfs.InodeID) error {
 	o, _, err := tx.Orphan(id)
 	if err != nil {
@@ -467,9 +471,9 @@ func adopt(tx Txn, env Env, id dfs.InodeID) error {
 	return nil
 }
 
-// MayLink reports whether the caller may give an inode a further name by Guards.Hardlinks: who
-// changes the owner of all that is in a directory, or removes a file to take away a privileged
-// program, counts on it.
+// MayLink reports whether Guards.Hardlinks lets the caller create a hard link to the inode.
+// Administrators rely on this rule when they change the owner of everything in a directory, or
+// remove a privileged program by removing its name.
 func MayLink(c Caller, n *Inode) bool {
 	if c.UID == n.UID || c.capable(capFowner, n) {
 		return true

@@ -10,7 +10,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// nest makes a chain of directories below one, and returns them, the one given first.
+// nest creates a chain of directories below top and returns them, starting with top.
 func (w *world) nest(top dfs.InodeID, levels int) []dfs.InodeID {
 	w.t.Helper()
 	chain := []dfs.InodeID{top}
@@ -38,11 +38,11 @@ func renameTo(a RenameArgs) func(tx Txn, env Env) error {
 	}
 }
 
-// TestMaxDepth goes to the greatest depth of new names, and uses a tree that is deeper.
+// TestMaxDepth creates names up to the maximum depth, and uses an existing tree that is deeper.
 func TestMaxDepth(t *testing.T) {
 	const most = 10
 	w := newWorld(t)
-	old := w.nest(dfs.RootInode, 30) // before there was a greatest depth
+	old := w.nest(dfs.RootInode, 30) // created before there was a maximum depth
 	w.env.MaxDepth = most
 	w.must(w.run(renameTo(RenameArgs{OldName: []byte("d"), NewName: []byte("old")})))
 	chain := w.nest(dfs.RootInode, most)
@@ -67,7 +67,10 @@ func TestMaxDepth(t *testing.T) {
 		"exchange down":         renameTo(RenameArgs{OldName: []byte("e"), NewParent: Ref{Inode: old[25]}, NewName: []byte("d"), Exchange: true}),
 		"exchange up":           renameTo(RenameArgs{OldParent: Ref{Inode: old[25]}, OldName: []byte("d"), NewName: []byte("e"), Exchange: true}),
 		"make parents": func(tx Txn, env Env) error {
-			_, err := Create(tx, env, CreateArgs{Parent: Ref{Path: bytes.Repeat([]byte("p/"), most)}, Name: []byte("x"), Mode: TypeDir | 0o755, MakeParents: true})
+			_, err := Create(tx, env, CreateArgs{
+				Parent: Ref{Path: bytes.Repeat([]byte("p/"), most)},
+				Name:   []byte("x"), Mode: TypeDir | 0o755, MakeParents: true,
+			})
 			return err
 		},
 		"make parents there and back": func(tx Txn, env Env) error {
@@ -80,7 +83,7 @@ func TestMaxDepth(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// Up, within a directory, and out of the way.
+	// Renames upwards, within a directory and out of the deep tree.
 	w.must(w.run(renameTo(RenameArgs{OldParent: Ref{Inode: old[25]}, OldName: []byte("d"), NewParent: Ref{Inode: old[25]}, NewName: []byte("same")})))
 	w.must(w.run(renameTo(RenameArgs{OldParent: Ref{Inode: old[25]}, OldName: []byte("same"), NewParent: top, NewName: []byte("up")})))
 	w.must(w.run(renameTo(RenameArgs{OldParent: Ref{Inode: old[24]}, OldName: []byte("d"), NewParent: top, NewName: []byte("e")}))) // which is empty
@@ -92,7 +95,7 @@ func TestMaxDepth(t *testing.T) {
 			return err
 		}))
 	}
-	// A tree may be moved as deep as a name, and takes along what is below it. Nothing stops there.
+	// A tree may be moved as deep as a name can be, with its contents, which stay usable.
 	w.must(w.run(renameTo(RenameArgs{OldName: []byte("old"), NewParent: Ref{Inode: last}, NewName: []byte("old")})))
 	if err := w.run(renameTo(RenameArgs{OldName: []byte("d"), NewParent: Ref{Inode: old[20]}, NewName: []byte("x")})); !errors.Is(err, dfserr.ErrNameTooLong) {
 		t.Errorf("a directory into what is far below it: %v", err)
@@ -111,8 +114,8 @@ func TestMaxDepth(t *testing.T) {
 	w.must(w.reclaimAll(3))
 }
 
-// TestEndlessWalk: without a greatest depth, what cannot reach the root in any reasonable number of
-// steps is refused, and is no damage that stops a master.
+// TestEndlessWalk checks that without a maximum depth, a walk that cannot reach the root in a
+// reasonable number of steps is refused, and is not treated as corruption that stops a master.
 func TestEndlessWalk(t *testing.T) {
 	w := newWorld(t)
 	chain := w.nest(dfs.RootInode, 3)

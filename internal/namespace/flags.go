@@ -5,25 +5,26 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Flags are those of chattr(1) that are kept, of regular files and directories.
+// Flags are the chattr(1) flags that dfs stores for regular files and directories.
 type Flags uint32
 
 // The flags, with the values of linux/fs.h.
 const (
-	// Immutable: nothing of the inode changes, nor its names, nor the names in it.
+	// Immutable forbids changes to the inode, to its names and to the entries of a directory.
 	Immutable Flags = 0x10
-	// AppendOnly: the same, but that a file grows at its end and a directory gets new names.
+	// AppendOnly is like Immutable, except that a file may be appended to and a directory may get
+	// new entries.
 	AppendOnly Flags = 0x20
-	// NoDump is for programs that make backups.
+	// NoDump is a hint for backup programs.
 	NoDump Flags = 0x40
-	// NoAtime: reading does not change the access time.
+	// NoAtime means that reads do not update the access time.
 	NoAtime Flags = 0x80
 
-	protectionFlags = Immutable | AppendOnly // bind root, too, who alone sets them
+	protectionFlags = Immutable | AppendOnly // only root may set these, and they restrict root too
 	inherited       = NoDump | NoAtime
 )
 
-// CheckFlags returns ErrNotPermitted if an inode has one of some flags.
+// CheckFlags returns ErrNotPermitted if the inode has any of the flags in against.
 func CheckFlags(id dfs.InodeID, n *Inode, against Flags) error {
 	switch found := n.Flags & against; {
 	case found&Immutable != 0:
@@ -34,8 +35,8 @@ func CheckFlags(id dfs.InodeID, n *Inode, against Flags) error {
 	return nil
 }
 
-// CheckOpen returns why the caller may not open an inode for some access, and with appends for
-// writing at its end alone.
+// CheckOpen returns an error unless the caller may open the inode for the wanted access. appends
+// means that the caller only writes at the end of the file.
 func CheckOpen(c Caller, id dfs.InodeID, n *Inode, want Access, appends bool) error {
 	if want&Write == 0 {
 		return Check(c, id, n, want)
@@ -60,7 +61,7 @@ func maySetFlags(c Caller, id dfs.InodeID, n *Inode, flags Flags) error {
 	return nil
 }
 
-// protected is what an inode counts for in Totals.Protected.
+// protected returns the contribution of an inode with these flags to Totals.Protected.
 func (f Flags) protected() int64 {
 	if f&protectionFlags != 0 {
 		return 1
@@ -68,7 +69,7 @@ func (f Flags) protected() int64 {
 	return 0
 }
 
-// setFlags changes those of n, which the caller stores.
+// setFlags changes the flags of n and updates the totals. The caller must store n.
 func setFlags(tx Txn, n *Inode, flags Flags) error {
 	t, err := tx.Totals()
 	if err != nil {

@@ -23,11 +23,11 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// The kernel test runs random operations, by several users, on a tree of ours and on a real
-// directory, and wants the same errors and the same trees. One thread is locked to the goroutine
-// for good: it has its own root directory and file-system uid.
+// The kernel test runs random operations by several users on this package's tree and on a real
+// directory, and expects the same errors and the same trees. The goroutine is permanently locked to
+// one thread, which has its own root directory and file-system uid.
 
-// kernel executes operations through system calls, as the user that became was called with.
+// kernel executes operations through system calls, as the user last passed to become.
 type kernel struct{}
 
 func (kernel) become(c Caller) error {
@@ -205,7 +205,8 @@ func (w *world) do(s step) error {
 			_, _, err := resolve(tx, env, at)
 			return err
 		case "setxattr":
-			_, _, err := SetXattr(tx, env, at, []byte("user."+s.b), []byte("v"), XattrFlags{Create: s.flag == unix.XATTR_CREATE, Replace: s.flag == unix.XATTR_REPLACE})
+			_, _, err := SetXattr(tx, env, at, []byte("user."+s.b), []byte("v"),
+				XattrFlags{Create: s.flag == unix.XATTR_CREATE, Replace: s.flag == unix.XATTR_REPLACE})
 			return err
 		case "rmxattr":
 			_, _, err := RemoveXattr(tx, env, at, []byte("user."+s.b))
@@ -229,7 +230,7 @@ var netRaw = []byte{1, 0, 0, 2, 0, 0x20, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 
 
 var users = []Caller{{}, {}, {UID: 101, GID: 201}, {UID: 102, GID: 202, Groups: []uint32{201, 203}}, {UID: 103, GID: 203}}
 
-// randomStep draws a step over few names, so that they meet.
+// randomStep draws a step from a small set of names, so that steps collide.
 func randomStep(r *rand.Rand) step {
 	names := []string{"a", "b", "c", "d"}
 	path := func() string {
@@ -271,7 +272,7 @@ func randomStep(r *rand.Rand) step {
 		}
 	}
 	if s.uid < 0 && s.gid < 0 {
-		s.gid = 203 // a chown of neither still drops setuid, which nobody can ask of us
+		s.gid = 203 // a chown that changes neither id still drops setuid, and this package cannot express that request
 	}
 	if strings.HasSuffix(s.kind, "xattr") {
 		s.b = names[r.IntN(2)]
@@ -322,16 +323,15 @@ func (m *memTxn) tree(dir dfs.InodeID, path string) []string {
 	return out
 }
 
-// protects reports whether the machine has one of the rules switched on that Linux has beside
-// POSIX.
+// protects reports whether one of Linux's fs.protected_* rules is enabled on this machine.
 func protects(what string) bool {
 	b, err := os.ReadFile("/proc/sys/fs/protected_" + what)
 	return err == nil && string(bytes.TrimSpace(b)) != "0"
 }
 
-// deviceInSticky reports whether a step opens somebody's device in a sticky directory with O_CREAT,
-// which the kernel refuses besides what POSIX says (may_create_in_sticky, for everything but what
-// fs.protected_regular and fs.protected_fifos govern).
+// deviceInSticky reports whether a step opens another user's device in a sticky directory with
+// O_CREAT. Beyond POSIX, the kernel refuses that (may_create_in_sticky, for every type that
+// fs.protected_regular and fs.protected_fifos do not govern).
 func deviceInSticky(w *world, s step) bool {
 	dir, name := split(s.a)
 	p, err := LookupPlace(w.m, w.env.Caller, dir, name)
@@ -373,7 +373,7 @@ func testKernel(t *testing.T, seed uint64, steps int) {
 }
 
 func compareWithKernel(t *testing.T, dir string, seed uint64, steps int) error {
-	symlinks, hardlinks := protects("symlinks"), protects("hardlinks") // before /proc is out of sight
+	symlinks, hardlinks := protects("symlinks"), protects("hardlinks") // read these while /proc is still visible
 	if _, _, e := unix.RawSyscall(unix.SYS_UNSHARE, unix.CLONE_FS, 0, 0); e != 0 {
 		return fmt.Errorf("unshare: %w", e)
 	}
@@ -412,7 +412,8 @@ func compareWithKernel(t *testing.T, dir string, seed uint64, steps int) error {
 			continue
 		}
 		if got != want {
-			return fmt.Errorf("step %d, seed %d, caller %v: %v\nkernel says %v, we say %v (%v); tree before or after:\n%s", i, seed, w.env.Caller, s, want, got, err,
+			return fmt.Errorf("step %d, seed %d, caller %v: %v\nkernel says %v, we say %v (%v); tree before or after:\n%s",
+				i, seed, w.env.Caller, s, want, got, err,
 				strings.Join(w.m.tree(dfs.RootInode, "/"), "\n"))
 		}
 		if err := w.m.invariants(); err != nil {
@@ -430,7 +431,8 @@ func compareWithKernel(t *testing.T, dir string, seed uint64, steps int) error {
 		}
 		ours := w.m.tree(dfs.RootInode, "/")
 		if !slices.Equal(real, ours) {
-			return fmt.Errorf("step %d, seed %d, caller %v: %v\nkernel:\n%s\nours:\n%s", i, seed, w.env.Caller, s, strings.Join(real, "\n"), strings.Join(ours, "\n"))
+			return fmt.Errorf("step %d, seed %d, caller %v: %v\nkernel:\n%s\nours:\n%s",
+				i, seed, w.env.Caller, s, strings.Join(real, "\n"), strings.Join(ours, "\n"))
 		}
 		if i%500 == 0 {
 			if err := w.reclaimAll(2); err != nil {
@@ -439,7 +441,8 @@ func compareWithKernel(t *testing.T, dir string, seed uint64, steps int) error {
 		}
 	}
 	for _, e := range []syscall.Errno{
-		0, syscall.ENOENT, syscall.EEXIST, syscall.ENOTDIR, syscall.EISDIR, syscall.ENOTEMPTY, syscall.EINVAL, syscall.EACCES, syscall.EPERM, syscall.ELOOP, syscall.ENODATA,
+		0, syscall.ENOENT, syscall.EEXIST, syscall.ENOTDIR, syscall.EISDIR, syscall.ENOTEMPTY,
+		syscall.EINVAL, syscall.EACCES, syscall.EPERM, syscall.ELOOP, syscall.ENODATA,
 	} {
 		if outcomes[e] == 0 {
 			return fmt.Errorf("no step ended with %v: %v", e, outcomes)

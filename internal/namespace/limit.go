@@ -7,22 +7,23 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A caller may be kept within one directory (Caller.Within; docs/adr/0040-users-and-permits.md).
-// The walk holds it there by two rules: it begins inside or on the way down from the root, and in a
-// directory on that way it finds no name but the next. Neither ".." nor a symbolic link needs a
-// rule of its own, as both lead only to such places.
+// A caller can be confined to one directory (Caller.Within; docs/adr/0040-users-and-permits.md).
+// The path walk enforces this with two rules. A walk must start inside that directory or at one of
+// its ancestors, and in an ancestor it can look up only the next name on the path to the directory.
+// ".." and symbolic links need no extra rule, because they can only lead to such places.
 
-// Limit is where a caller may go in one state of the tree. The zero value lets it go everywhere.
+// Limit is a caller's confinement, resolved against one state of the tree. The zero value allows
+// everything.
 type Limit struct {
 	path  string
-	names [][]byte // of path
-	// dirs has the root, and the directory for each of names as far as there is one. A symbolic link
-	// is none.
+	names [][]byte // the components of path
+	// dirs holds the root, followed by the directory for each of names as far as those exist. A
+	// symbolic link does not count as a directory.
 	dirs []dfs.InodeID
 }
 
-// LimitOf finds the directory that a caller may not leave, which need not exist. Errors: of
-// dfs.SplitPath.
+// LimitOf resolves the directory that the caller is confined to, which need not exist. Errors:
+// those of dfs.SplitPath.
 func LimitOf(r Reader, c Caller) (Limit, error) {
 	if c.Within == "" {
 		return Limit{}, nil
@@ -42,19 +43,20 @@ func LimitOf(r Reader, c Caller) (Limit, error) {
 	return l, nil
 }
 
-// exists reports whether the caller's directory is there.
+// exists reports whether the caller's directory exists.
 func (l *Limit) exists() bool { return len(l.dirs) > len(l.names) }
 
-// level returns how far below the root a directory is that is above the caller's, and of all else
-// -1.
+// level returns the depth of id if it is an ancestor of the caller's directory, and -1 otherwise.
 func (l *Limit) level(id dfs.InodeID) int {
 	return slices.Index(l.dirs[:min(len(l.dirs), len(l.names))], id)
 }
 
-// Above reports whether a directory is above the caller's: the caller only passes through it.
+// Above reports whether id is an ancestor of the caller's directory, which the caller may only pass
+// through.
 func (l *Limit) Above(id dfs.InodeID) bool { return l.level(id) >= 0 }
 
-// refusal is the same for all that is outside, so that it tells nothing of it.
+// refusal returns the same error for everything outside the limit, so that it reveals nothing about
+// what is there.
 func (l *Limit) refusal() error {
 	if !l.exists() {
 		return dfserr.Errorf(dfserr.ErrOutside, "access is limited to %q, and there is no such directory: an administrator has to make it", l.path)
@@ -62,8 +64,8 @@ func (l *Limit) refusal() error {
 	return dfserr.Errorf(dfserr.ErrOutside, "access is limited to what is in %q", l.path)
 }
 
-// CheckUse returns ErrOutside of a directory above the caller's. It is for inodes that a walk has
-// come to.
+// CheckUse returns ErrOutside for an ancestor of the caller's directory. It is only valid for an
+// inode that a walk has reached.
 func (l *Limit) CheckUse(id dfs.InodeID) error {
 	if l.Above(id) {
 		return l.refusal()
@@ -71,8 +73,7 @@ func (l *Limit) CheckUse(id dfs.InodeID) error {
 	return nil
 }
 
-// checkName returns ErrOutside unless the caller may look for a name in a directory that a walk has
-// come to.
+// checkName returns ErrOutside unless the caller may look up name in dir, which a walk has reached.
 func (l *Limit) checkName(dir dfs.InodeID, name []byte) error {
 	if i := l.level(dir); i >= 0 && (i+1 == len(l.dirs) || string(name) != string(l.names[i])) {
 		return l.refusal()
@@ -80,9 +81,10 @@ func (l *Limit) checkName(dir dfs.InodeID, name []byte) error {
 	return nil
 }
 
-// checkStart returns ErrOutside unless a walk may begin at an inode: a directory must be within the
-// limit now, or above it. One that has been removed is where it was, and ErrStaleInode once that
-// place has gone. Other inodes have no one place: who names them must have a permit.
+// checkStart returns ErrOutside unless a walk may start at the inode. A directory must currently be
+// inside the limit or an ancestor of it. A removed directory is judged by its last location, and
+// gives ErrStaleInode once that is gone. Other inodes have no unique location, so a caller needs a
+// permit to name them.
 func (l *Limit) checkStart(r Reader, id dfs.InodeID, n *Inode) error {
 	if len(l.names) == 0 || !n.IsDir() || slices.Contains(l.dirs, id) {
 		return nil
@@ -105,8 +107,8 @@ func (l *Limit) checkStart(r Reader, id dfs.InodeID, n *Inode) error {
 	return l.refusal()
 }
 
-// Shown returns an inode as the caller sees it: a directory above its own has nothing in it but the
-// way down, and no extended attributes.
+// Shown returns the inode as the caller sees it. An ancestor of the caller's directory appears to
+// have no extended attributes, and only the entry that leads to that directory.
 func (l *Limit) Shown(id dfs.InodeID, n *Inode) *Inode {
 	i := l.level(id)
 	if i < 0 {
@@ -118,8 +120,8 @@ func (l *Limit) Shown(id dfs.InodeID, n *Inode) *Inode {
 	return &shown
 }
 
-// Dentries is Reader.Dentries for the names that the caller sees in a directory that a walk has
-// come to.
+// Dentries is Reader.Dentries restricted to the entries that the caller can see. A walk must have
+// reached dir.
 func (l *Limit) Dentries(r Reader, dir dfs.InodeID, after []byte, fn func(name []byte, d Dentry) bool) error {
 	i := l.level(dir)
 	if i < 0 {

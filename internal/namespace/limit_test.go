@@ -15,8 +15,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// act does what words say, as in "mv /a/b 7:c": a path begins at the root, or at the inode before
-// its colon. It returns the inodes that it tells of, and all else that it tells.
+// act runs a command such as "mv /a/b 7:c". A path starts at the root, or at the inode before its
+// colon. act returns the inodes that the result reveals, and the rest of the result as text.
 func act(tx Txn, env Env, words string) (revealed []dfs.InodeID, text string, err error) {
 	w := strings.Fields(words)
 	whole := func(p string) (ref Ref) {
@@ -112,7 +112,8 @@ func TestWithin(t *testing.T) {
 	for _, words := range []string{
 		"mkdir /a", "mkdir /a/own", "mkdir /a/own/d", "mkdir /a/other", "mkdir /a/own/left", "mkdir /a/own/gone", // inodes 2 to 7
 		"mv /a/own/left /a/left", "rm-r /a/own/gone", "create /a/own/f", "create /a/secret", "setxattr /a", "symlink /a/in own", "symlink /l a",
-		"symlink /a/own/abs /a/secret", "symlink /a/own/rel ../secret", "symlink /a/own/dangling ../new", "symlink /a/own/up ..", "symlink /a/own/round /a/own/f",
+		"symlink /a/own/abs /a/secret", "symlink /a/own/rel ../secret", "symlink /a/own/dangling ../new",
+		"symlink /a/own/up ..", "symlink /a/own/round /a/own/f",
 	} {
 		if _, _, err := tree.as("", words); err != nil {
 			t.Fatal(words, err)
@@ -122,17 +123,22 @@ func TestWithin(t *testing.T) {
 	for within, cases := range map[string]outcomes{
 		"/a/own": {
 			nil: {
-				"stat /", "stat /a", "stat /a/own/../../a/own/f", "stat /a/own/round", "stat /a/own/up/own/f", "lstat /a/own/abs", "stat 2:own/f", "stat 4:../f", "stat 7:",
+				"stat /", "stat /a", "stat /a/own/../../a/own/f", "stat /a/own/round", "stat /a/own/up/own/f",
+				"lstat /a/own/abs", "stat 2:own/f", "stat 4:../f", "stat 7:",
 				"mkdir-p /a", "mkdir-p /a/own", "mkdir-p /a/own/x/y", "create /a/own/new", "unnamed /a/own", "symlink /a/own/s /a/secret", "link /a/own/f 4:g",
-				"mv /a/own/f /a/own/d/f", "exchange /a/own/f /a/own/d", "rm-r /a/own/d", "rm-r /a/own/abs", "chmod /a/own", "setxattr /a/own", "truncate /a/own/round",
+				"mv /a/own/f /a/own/d/f", "exchange /a/own/f /a/own/d", "rm-r /a/own/d", "rm-r /a/own/abs",
+				"chmod /a/own", "setxattr /a/own", "truncate /a/own/round",
 			},
 			dfserr.ErrOutside: {
 				"stat /a/secret", "stat /a/absent", "stat /absent", "lstat /a/in", "stat /l/own", "stat /a/other/../own", "stat /a/own/abs", "stat /a/own/rel",
 				"stat /a/own/up/secret", "stat 5:", "stat 6:", "stat 6:../own", "ls 5:", "stat 2:secret",
-				"create /a/new", "create /a/secret", "create /a/own/abs", "create /a/own/dangling", "create 6:new", "unnamed /a", "unnamed /a/own/up", "mkdir /a/other",
+				"create /a/new", "create /a/secret", "create /a/own/abs", "create /a/own/dangling",
+				"create 6:new", "unnamed /a", "unnamed /a/own/up", "mkdir /a/other",
 				"mkdir-p /a/new/x", "mkdir-p /a/own/../new/x", "link /a/secret /a/own/g", "link /a/own/abs /a/own/g", "link /a/own/f /a/g",
-				"mv /a/own/f /a/f", "mv /a/secret /a/own/g", "mv /a/own /a/moved", "mv /a/own/d /a/own", "exchange /a/own/d /a/own", "exchange /a/own/f /a/secret",
-				"rm-r /a/own", "rm-r /a", "rm-r /a/other", "chmod /a", "chmod 1:", "chmod /a/own/up", "truncate /a/own/rel", "setxattr /a", "rmxattr /a", "setacl /a", "getxattr /a/other",
+				"mv /a/own/f /a/f", "mv /a/secret /a/own/g", "mv /a/own /a/moved", "mv /a/own/d /a/own",
+				"exchange /a/own/d /a/own", "exchange /a/own/f /a/secret",
+				"rm-r /a/own", "rm-r /a", "rm-r /a/other", "chmod /a", "chmod 1:", "chmod /a/own/up",
+				"truncate /a/own/rel", "setxattr /a", "rmxattr /a", "setacl /a", "getxattr /a/other",
 			},
 			dfserr.ErrExist:    {"mkdir /a", "mkdir /a/own"},
 			dfserr.ErrNotExist: {"stat /a/own/absent", "create 7:new"},
@@ -149,14 +155,19 @@ func TestWithin(t *testing.T) {
 				if !errors.Is(err, want) {
 					t.Errorf("within %s, %s: %v, want %v", within, words, err, want)
 				}
-				if errors.Is(err, dfserr.ErrOutside) && (!strings.Contains(err.Error(), within) || strings.Contains(err.Error(), "no such directory") == (within == "/a/own")) {
+				if errors.Is(err, dfserr.ErrOutside) &&
+					(!strings.Contains(err.Error(), within) || strings.Contains(err.Error(), "no such directory") == (within == "/a/own")) {
 					t.Errorf("within %s, %s is refused with %q", within, words, err)
 				}
 			}
 		}
 	}
 	for _, c := range []struct{ within, words, want string }{
-		{"/a/own", "ls /", "a "}, {"/a/own", "ls /a", "own "}, {"/a/own", "ls /a/own", "abs d dangling f rel round up "}, {"/a/own", "listxattr /a", "[]"}, {"/a/absent", "ls /a", ""},
+		{"/a/own", "ls /", "a "},
+		{"/a/own", "ls /a", "own "},
+		{"/a/own", "ls /a/own", "abs d dangling f rel round up "},
+		{"/a/own", "listxattr /a", "[]"},
+		{"/a/absent", "ls /a", ""},
 	} {
 		if _, got, err := tree.as(c.within, c.words); got != c.want || err != nil {
 			t.Errorf("within %s, %s: %q, %v, want %q", c.within, c.words, got, err, c.want)
@@ -164,7 +175,7 @@ func TestWithin(t *testing.T) {
 	}
 }
 
-// regions returns the directories on the way to /a/b, and what is in that, also without a name.
+// regions returns the ancestors of /a/b, and the inodes inside it, including orphans.
 func (m *memTxn) regions() (above, inside map[dfs.InodeID]bool) {
 	above, inside = map[dfs.InodeID]bool{}, map[dfs.InodeID]bool{}
 	at := dfs.RootInode
@@ -207,8 +218,8 @@ func (m *memTxn) without(above, inside map[dfs.InodeID]bool) *memTxn {
 	return c
 }
 
-// randomWords returns something for act. Of inodes it names directories only: the others take a
-// permit.
+// randomWords returns a random command for act. It names only directories by inode, because other
+// inodes need a permit.
 func randomWords(r *rand.Rand, m *memTxn) string {
 	pick := func(list ...string) string { return list[r.IntN(len(list))] }
 	names := func() string {
@@ -225,7 +236,8 @@ func randomWords(r *rand.Rand, m *memTxn) string {
 		}
 		return pick("/", "/a/", "/a/b/", "/a/b/", "/a/b/") + names()
 	}
-	op := pick("stat", "lstat", "ls", "mkdir", "mkdir-p", "mkdir-p", "create", "unnamed", "symlink", "symlink", "link", "mv", "mv", "exchange", "rm-r", "chmod", "truncate",
+	op := pick("stat", "lstat", "ls", "mkdir", "mkdir-p", "mkdir-p", "create", "unnamed", "symlink",
+		"symlink", "link", "mv", "mv", "exchange", "rm-r", "chmod", "truncate",
 		"setxattr", "rmxattr", "setacl", "getxattr", "listxattr")
 	if op == "symlink" {
 		return op + " " + place() + " " + pick("..", "/", names(), "../"+names(), "/"+names(), "/a/b/"+names())
@@ -233,9 +245,9 @@ func randomWords(r *rand.Rand, m *memTxn) string {
 	return op + " " + place() + " " + place()
 }
 
-// TestWithinAtRandom: root stays within /a/b while another caller changes the tree anywhere. It
-// changes nothing outside, and what it is told is the same if there is nothing outside. What it
-// does, it does as without a limit.
+// TestWithinAtRandom confines root to /a/b while another caller changes the tree anywhere. Root
+// must change nothing outside, and must get the same results as if nothing existed outside. Its
+// operations must have the same effect as without a limit.
 func TestWithinAtRandom(t *testing.T) {
 	done, refused := 0, 0
 	for seed := range uint64(20) {
@@ -254,8 +266,9 @@ func TestWithinAtRandom(t *testing.T) {
 			free, alone := *w, *w
 			alone.m = before.without(above, inside)
 			revealed, text, err := w.as("/a/b", words)
-			if toldAlone, textAlone, errAlone := alone.as("/a/b", words); !slices.Equal(revealed, toldAlone) || text != textAlone || fmt.Sprint(err) != fmt.Sprint(errAlone) {
-				fail("%v %s %v, and with nothing outside %v %s %v", revealed, text, err, toldAlone, textAlone, errAlone)
+			if revealedAlone, textAlone, errAlone := alone.as("/a/b", words); !slices.Equal(revealed, revealedAlone) ||
+				text != textAlone || fmt.Sprint(err) != fmt.Sprint(errAlone) {
+				fail("%v %s %v, and with nothing outside %v %s %v", revealed, text, err, revealedAlone, textAlone, errAlone)
 			}
 			if errors.Is(err, dfserr.ErrOutside) {
 				refused++
@@ -265,7 +278,8 @@ func TestWithinAtRandom(t *testing.T) {
 			}
 			done++
 			for id, n := range before.inodes {
-				if !inside[id] && !(reflect.DeepEqual(n, w.m.inodes[id]) && maps.Equal(before.dentries[id], w.m.dentries[id]) && maps.Equal(before.xattrs[id], w.m.xattrs[id])) {
+				if !inside[id] && !(reflect.DeepEqual(n, w.m.inodes[id]) &&
+					maps.Equal(before.dentries[id], w.m.dentries[id]) && maps.Equal(before.xattrs[id], w.m.xattrs[id])) {
 					fail("inode %d has changed", id)
 				}
 				if !inside[id] && !above[id] && slices.Contains(revealed, id) {

@@ -36,8 +36,8 @@ func target(mode uint32) []byte {
 	return nil
 }
 
-// TestDetachedTree: whoever still holds an inode of a removed tree can look around in it, but adds
-// nothing that would vanish.
+// TestDetachedTree checks that a client that still holds an inode of a removed tree can browse it,
+// but cannot add anything that would then vanish.
 func TestDetachedTree(t *testing.T) {
 	w := newWorld(t)
 	top, err := w.create("/top", TypeDir|0o755)
@@ -85,7 +85,7 @@ func TestDetachedTree(t *testing.T) {
 			}
 		}
 	}
-	// Taking something out is fine: it is saved.
+	// Moving something out of the tree is allowed, and preserves it.
 	w.must(w.run(func(tx Txn, env Env) error {
 		_, _, err := Rename(tx, env, RenameArgs{OldParent: Ref{Inode: top}, OldName: []byte("inner"), NewName: []byte("saved")})
 		return err
@@ -95,7 +95,7 @@ func TestDetachedTree(t *testing.T) {
 	if id, _, err := Resolve(w.m, Root(), Ref{Path: []byte("/saved/f")}); err != nil {
 		t.Error(id, err)
 	}
-	// With no detached tree left, and in one that is back, names can be added again.
+	// Names can be added again once no detached tree is left, and in a tree that was moved back.
 	if _, err := w.create("/saved/g", TypeRegular); err != nil {
 		t.Error(err)
 	}
@@ -172,7 +172,7 @@ func TestLinkMax(t *testing.T) {
 	if err := link("b"); !errors.Is(err, dfserr.ErrTooManyLinks) {
 		t.Error(err)
 	}
-	// An open file without a name gets none.
+	// An open file that has lost its last name cannot be linked.
 	w = newWorld(t)
 	id, err = w.create("/f", TypeRegular|0o644)
 	w.must(err)
@@ -220,7 +220,8 @@ func TestXattrLimits(t *testing.T) {
 	}
 }
 
-// TestTreeNames: a removal looks at so many names, in directories where they matter.
+// TestTreeNames checks that a removal examines at most MaxTreeNames entries, and only in
+// directories where they matter.
 func TestTreeNames(t *testing.T) {
 	w := newWorld(t)
 	make := func(name string, mode uint32) {

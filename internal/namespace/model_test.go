@@ -19,7 +19,7 @@ type modelNode struct {
 	nlink    int
 }
 
-// model is the tree as plainly as it can be written down, for root, without links, modes and times.
+// model is a minimal tree for the root user, without symbolic links, modes or times.
 type model struct{ root *modelNode }
 
 func (m *model) find(p string) (*modelNode, error) {
@@ -185,7 +185,7 @@ func (m *memTxn) modelLines(id dfs.InodeID, p string) []string {
 	return out
 }
 
-// TestModel runs random operations on a tree and on the model and wants the same errors and the
+// TestModel runs random operations on a tree and on the model, and expects the same errors and the
 // same trees.
 func TestModel(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 3))
@@ -233,7 +233,10 @@ func TestModel(t *testing.T) {
 		case 6, 7:
 			what, want = fmt.Sprint("rename ", flag), m.rename(a, b, flag == 1, flag == 2)
 			got = w.run(func(tx Txn, env Env) error {
-				_, _, err := Rename(tx, env, RenameArgs{OldParent: dirA, OldName: nameA, NewParent: dirB, NewName: nameB, NoReplace: flag == 1, Exchange: flag == 2})
+				_, _, err := Rename(tx, env, RenameArgs{
+					OldParent: dirA, OldName: nameA, NewParent: dirB,
+					NewName: nameB, NoReplace: flag == 1, Exchange: flag == 2,
+				})
 				return err
 			})
 		}
@@ -247,7 +250,7 @@ func TestModel(t *testing.T) {
 		if err := w.m.invariants(); err != nil {
 			t.Fatalf("step %d: %s %s %s: %v", i, what, a, b, err)
 		}
-		// Reclaiming is what lets the link counts of files in removed trees sink.
+		// Only reclaiming lowers the link counts of files in removed trees.
 		if err := w.reclaimAll(3); err != nil {
 			t.Fatalf("step %d: %v", i, err)
 		}

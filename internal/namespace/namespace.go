@@ -1,31 +1,33 @@
-// Package namespace is the POSIX tree: inodes, dentries, symbolic and hard links, extended
-// attributes, permissions.
+// Package namespace implements the POSIX directory tree: inodes, dentries, symbolic and hard links,
+// extended attributes and permissions. It is implementation and may change.
 //
-// Every operation is a function of a Txn (the state), an Env (who asks, when, at which Raft index)
-// and its arguments. It is deterministic: no clock, no disk, no randomness, no iteration over Go
-// maps. An operation that returns an error may have used its Txn already (Create with MakeParents
-// does): the caller discards it.
+// Every operation is a function of a Txn (the state), an Env (the caller, the time and the Raft
+// index) and its arguments. Operations are deterministic: they use no clock, disk or randomness,
+// and never iterate over a Go map. The package has no locks and no goroutines. An operation that
+// fails may already have modified its Txn, as Create with MakeParents does, so the caller must
+// discard the Txn.
 //
-// What it does not do: chunks. It knows that a regular file has a number of them and that its bytes
-// may be inline, and leaves what that means to package chunks; Create and Reclaim tell their caller
-// when there is something to do there. It knows no sessions either: an inode whose last name has
-// gone becomes an orphan (o/<inode>), and the caller decides when to reclaim it.
+// The package does not manage chunks. It records how many chunks a regular file has and its inline
+// bytes, and leaves the rest to package chunks; Create and ReclaimEntries tell their caller when
+// chunks need work. Nor does it track sessions. An inode that loses its last name becomes an orphan
+// (key o/<inode>), and the caller decides when to reclaim it.
 //
 // # Rules
 //
-// The order in which errors are found is Linux's (search permission, existence, write permission,
-// sticky bit, type, emptiness), because programs depend on it. Uid 0 is root: it passes every
-// check, except that executing a file needs one x bit. Times are those of the command, taken as
-// given: they may go backwards.
+// Errors are detected in the same order as in Linux (search permission, existence, write
+// permission, sticky bit, type, emptiness), because programs depend on that order. Uid 0 is root
+// and passes every permission check, except that executing a file needs at least one x bit. Times
+// are taken from the command as given, and may go backwards.
 //
 // # Invariants
 //
-// A directory's Entries is the number of its dentries, Subdirs that of its directories among them,
-// Nlink is Subdirs + 2, or 0 once it has no name. Any other inode's Nlink is the number of dentries
-// that name it. An inode with Nlink 0 has an orphan record, and one with an orphan record has Nlink 0.
-// A directory has exactly one dentry, in Parent; the parents form no cycle. The one exception is a
-// detached subtree (Remove with Tree): its root is an orphan, what lies below is as it was until it
-// is reclaimed, and no name can be added anywhere in it.
+//   - In a directory, Entries is the number of dentries and Subdirs the number of those that are
+//     directories. Nlink is Subdirs + 2, or 0 once the directory has no name.
+//   - Any other inode's Nlink is the number of dentries that point to it.
+//   - An inode has an orphan record if and only if its Nlink is 0.
+//   - A directory has exactly one dentry, which is in Parent, and the parents form no cycle. The
+//     one exception is a detached subtree (Remove with Tree). Its root is an orphan, its contents
+//     stay as they were until they are reclaimed, and no name can be added anywhere in it.
 package namespace
 
 import (
@@ -33,9 +35,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Level is the latest level (docs/adr/0035-apply-level.md) that has changed a rule of this package
-// for inodes without ACLs and flags: clients that do not know those get no leases on the others.
-// A client changes names by itself only where the master's is not higher than its own.
+// Level is the latest apply level (docs/adr/0035-apply-level.md) that changed a rule of this
+// package for inodes without ACLs and flags. Other inodes do not matter, because clients that
+// predate ACLs and flags get no leases on them. A client uses write-back for directory operations
+// only if the master's Level is not higher than its own.
 const Level = 6
 
 // Mode bits, as in stat(2).
@@ -55,23 +58,23 @@ const (
 	PermMask = 0o7777 // permission bits with setuid, setgid and sticky
 )
 
-// Access is a set of permissions asked for.
+// Access is a set of requested permissions.
 type Access uint32
 
 // The permissions, with the values of access(2).
 const (
-	Exec  Access = 1 // of a directory: search
+	Exec  Access = 1 // search, for a directory
 	Write Access = 2
 	Read  Access = 4
 )
 
-// Caller is on whose behalf an operation runs.
+// Caller is the identity on whose behalf an operation runs.
 type Caller struct {
 	UID, GID     uint32
 	Groups       []uint32      // supplementary
-	Capabilities *Capabilities // nil: none
-	// Within is the path of the directory that the caller may not leave, root neither (Limit); "":
-	// none. Whatever takes a Ref can then fail with ErrOutside.
+	Capabilities *Capabilities // nil if it has none
+	// Within is the path of the directory that the caller is confined to, even as root (see Limit),
+	// or "". If it is set, any function that takes a Ref can fail with ErrOutside.
 	Within string
 }
 
@@ -94,31 +97,31 @@ func (c Caller) InGroup(gid uint32) bool {
 	return false
 }
 
-// Env is what an operation knows besides the state and its arguments.
+// Env is the context of an operation, besides the state and the arguments.
 type Env struct {
 	Caller Caller
 	Now    int64     // the command's time, nanoseconds since the Unix epoch
-	Index  dfs.Index // of the command; the new version of every inode it changes
-	// MaxDepth is how many levels below the root a new name may be. 0: as many as a walk to the
-	// root can pass.
+	Index  dfs.Index // the command's index, which becomes the version of every inode that it changes
+	// MaxDepth is the maximum depth of a new name below the root. With 0, only maxParents bounds
+	// it.
 	MaxDepth int
-	// Deep lets names be added below MaxDepth all the same.
+	// Deep allows new names beyond MaxDepth.
 	Deep    bool
-	Session dfs.SessionID // that asks; 0: not known
-	ACLs    bool          // may be set
+	Session dfs.SessionID // the requesting session, or 0 if unknown
+	ACLs    bool          // whether ACLs may be set
 	Guards  Guards
 }
 
-// Guards are the rules that Linux has beside POSIX, and that commands of older logs do not know.
-// They bind root, too.
+// Guards are rules beyond POSIX, as in Linux, that did not apply to commands in older logs. They
+// restrict root too.
 type Guards struct {
-	Symlinks     bool // in a sticky directory that everybody may write to, a link at the end of a path is followed only if it is the caller's own or the directory owner's (fs.protected_symlinks)
-	Hardlinks    bool // nobody but its owner and root makes a hard link to what he may not write (fs.protected_hardlinks)
-	Trees        bool // Remove with Tree takes away only what its caller could take away name by name
-	Capabilities bool // a write, a truncation or a change of owner takes security.capability away
+	Symlinks     bool // fs.protected_symlinks: in a sticky world-writable directory, follow a final link only if the caller or the directory's owner owns it
+	Hardlinks    bool // fs.protected_hardlinks: only the owner and root may link to a file that they cannot write
+	Trees        bool // Remove with Tree requires that the caller could remove every name individually
+	Capabilities bool // a write, a truncation or a change of owner removes security.capability
 }
 
-// AllGuards returns the rules for everything that is asked today.
+// AllGuards returns the guards that apply to all new requests.
 func AllGuards() Guards {
 	return Guards{Symlinks: true, Hardlinks: true, Trees: true, Capabilities: true}
 }
@@ -130,41 +133,41 @@ type Inode struct {
 	UID   uint32
 	GID   uint32
 	Nlink uint32
-	Rdev  uint32 // of a device
+	Rdev  uint32 // for a device
 
 	Flags      Flags
-	ACL        ACL // none, or Extended; read it by AccessACL
-	DefaultACL ACL // of a directory: what is made in it inherits
+	ACL        ACL // empty or Extended; use AccessACL to read it
+	DefaultACL ACL // for a directory: the ACL that new entries inherit
 
-	Length int64 // bytes, committed; of a file, a lower bound while TailOpen; of a symlink, of its target; of a directory 0
-	Atime  int64 // nanoseconds since the Unix epoch, as all times here
+	Length int64 // committed bytes of a file (a lower bound while TailOpen), a symlink's target length, or 0 for a directory
+	Atime  int64 // all times are nanoseconds since the Unix epoch
 	Mtime  int64
 	Ctime  int64
 	Btime  int64
 
-	Target []byte // of a symlink
+	Target []byte // for a symlink
 
-	ChunkSizeLog2 uint32 // of a regular file
-	Replication   uint32 // wanted replicas per chunk, of a regular file
-	Inline        []byte // at most dfs.InlineMax; bytes from here up to Length read as zero; empty when Chunks > 0
-	TailOpen      bool   // the last chunk's primary knows the length better; false when Chunks is 0
+	ChunkSizeLog2 uint32 // for a regular file
+	Replication   uint32 // for a regular file: wanted replicas per chunk
+	Inline        []byte // at most dfs.InlineMax bytes; the rest up to Length reads as zeros; empty if Chunks > 0
+	TailOpen      bool   // the last chunk's primary knows the exact length; false if Chunks is 0
 	Chunks        int64  // index of the last chunk + 1; 0 means that the file is inline
-	Holes         int64  // of a file with chunks: bytes below its length that are known to hold nothing
+	Holes         int64  // for a file with chunks: bytes below Length that are known to be holes
 
-	BehindBy dfs.SessionID // while TailOpen: who was granted the right to write the file behind last; of a directory: who may change names in it behind; 0: nobody
-	BehindAt dfs.Index     // number of that right: index of the command that granted it, or that on the parent of a directory made behind
-	FencedAt dfs.Index     // of a file with chunks: one with a lower version gets a new one before anybody writes to it; a writer that has vanished may know the old
+	BehindBy dfs.SessionID // the session last granted a write-back delegation on the directory or, while TailOpen, the file; 0 if none
+	BehindAt dfs.Index     // that delegation's number: the index of the granting command; a directory created by write-back has its parent's
+	FencedAt dfs.Index     // a chunk with a lower version needs a new one before any write, because a vanished writer may know the old
 
-	Awaits  bool // of a file that a session has made behind: nothing was written to it yet, as far as is known here
-	Guarded bool // a lock on the file may be a guard (package locks)
+	Awaits  bool // the file was created by write-back, and no write to it is known yet
+	Guarded bool // the file may have a guarded lock (package locks)
 
-	Parent  dfs.InodeID // of a directory; the root's is itself
-	Entries int64       // of a directory: dentries
-	Subdirs int64       // of a directory: dentries that are directories
+	Parent  dfs.InodeID // for a directory; the root is its own parent
+	Entries int64       // for a directory: number of dentries
+	Subdirs int64       // for a directory: number of dentries that are directories
 
 	Xattrs     uint32    // number of extended attributes
-	XattrBytes int64     // sum of the lengths of their names and values, and 32 for each
-	Version    dfs.Index // of the last command that changed this value
+	XattrBytes int64     // total length of their names and values, plus 32 for each
+	Version    dfs.Index // index of the last command that changed the inode
 }
 
 // Type returns the type bits.
@@ -179,7 +182,7 @@ func (n *Inode) IsRegular() bool { return n.Type() == TypeRegular }
 // IsSymlink reports whether n is a symbolic link.
 func (n *Inode) IsSymlink() bool { return n.Type() == TypeSymlink }
 
-// ChunkSize returns the chunk size of a regular file in bytes, 0 of anything else.
+// ChunkSize returns the chunk size of a regular file in bytes, and 0 for any other inode.
 func (n *Inode) ChunkSize() int64 {
 	if n.ChunkSizeLog2 == 0 {
 		return 0
@@ -187,55 +190,54 @@ func (n *Inode) ChunkSize() int64 {
 	return 1 << n.ChunkSizeLog2
 }
 
-// Dentry is what a name in a directory stands for.
+// Dentry is the target of a name in a directory.
 type Dentry struct {
 	Inode dfs.InodeID
 	Type  uint32 // type bits of the inode's mode
 }
 
-// Orphan says that an inode has no name left.
+// Orphan is the record of an inode that has no name.
 type Orphan struct {
 	UnlinkedAt int64
 	Subtree    bool          // a directory that was detached with its contents
-	NamesGone  string        // of a directory: its removal has come as far as this name
-	ChunksGone int64         // of a file: and as far as this chunk; above 0 the file is no file any more (CheckWhole)
-	Linkable   dfs.SessionID // of a file that was made without a name: who may give it one
+	NamesGone  string        // for a directory: entries up to this name have been reclaimed
+	ChunksGone int64         // for a file: chunks below this index have been reclaimed; above 0 the file is unusable (CheckWhole)
+	Linkable   dfs.SessionID // for a file created without a name: the session that may link it
 }
 
-// Totals are the counts this package keeps, besides the next inode id.
+// Totals holds this package's counters and the next inode id.
 type Totals struct {
 	NextInode   dfs.InodeID
-	Inodes      int64 // all, also orphans
+	Inodes      int64 // including orphans
 	Directories int64
 	Bytes       int64 // sum of the Length of regular files
 	Orphans     int64
 	Subtrees    int64 // orphans that are detached subtrees
 	Protected   int64 // inodes that are Immutable or AppendOnly
-	ACLs        bool  // some inode has had one
+	ACLs        bool  // whether any inode has ever had an ACL
 }
 
-// Reader is the state as lookups need it. The bool of a getter says whether there is such a value;
-// an error means that the state could not be read, and the operation must fail with it.
+// Reader gives read access to the state. A getter's bool reports whether the value exists. An error
+// means that the state could not be read, and the operation must fail with it.
 type Reader interface {
 	Inode(id dfs.InodeID) (Inode, bool, error)
 	Dentry(dir dfs.InodeID, name []byte) (Dentry, bool, error)
-	// Dentries calls fn for the entries of dir with names strictly above after, in byte order,
-	// until it returns false. fn must not keep name. Changes of the running command need not be
-	// seen.
+	// Dentries calls fn for the entries of dir whose names sort strictly after the name after, in
+	// byte order, until fn returns false. fn must not retain name. Changes made by the running
+	// command may not be visible.
 	Dentries(dir dfs.InodeID, after []byte, fn func(name []byte, d Dentry) bool) error
 	Xattr(id dfs.InodeID, name []byte) ([]byte, bool, error)
-	// XattrNames calls fn for each attribute name in byte order until it returns false; as
-	// Dentries.
+	// XattrNames calls fn for each attribute name in byte order, under the same rules as Dentries.
 	XattrNames(id dfs.InodeID, fn func(name []byte) bool) error
 	Orphan(id dfs.InodeID) (Orphan, bool, error)
-	// Parent returns where a directory is, 0 if it is gone, and whether it has a name. The answer
-	// depends on moves and removals of directories alone, so that it does not count as a look at
-	// it.
+	// Parent returns a directory's parent, or 0 if the directory is gone, and whether it has a
+	// name. The result changes only when a directory is moved or removed, so the call does not
+	// count as a read of the directory.
 	Parent(dir dfs.InodeID) (parent dfs.InodeID, named bool, err error)
 }
 
-// Txn is the state as operations need it: reads see the changes of the running command. Setters
-// cannot fail; what they take is theirs to keep.
+// Txn gives read and write access to the state. Reads see the changes of the running command.
+// Setters cannot fail, and may retain their arguments.
 type Txn interface {
 	Reader
 	SetInode(id dfs.InodeID, n Inode)
@@ -250,8 +252,8 @@ type Txn interface {
 	SetTotals(Totals)
 }
 
-// Format makes the root directory, owned by uid and gid with mode 0755. It returns ErrExist when
-// there is one.
+// Format creates the root directory, owned by uid and gid with mode 0755. It returns ErrExist if
+// the root already exists.
 func Format(tx Txn, env Env, uid, gid uint32) error {
 	if _, ok, err := tx.Inode(dfs.RootInode); err != nil {
 		return err
@@ -266,8 +268,7 @@ func Format(tx Txn, env Env, uid, gid uint32) error {
 	return nil
 }
 
-// Get returns an inode that a caller names by its id. One that does not exist (any more) is
-// ErrStaleInode.
+// Get returns the inode with the given id, or ErrStaleInode if it does not exist.
 func Get(r Reader, id dfs.InodeID) (Inode, error) {
 	n, ok, err := r.Inode(id)
 	if err != nil {
@@ -279,8 +280,8 @@ func Get(r Reader, id dfs.InodeID) (Inode, error) {
 	return n, nil
 }
 
-// GetFile returns a regular file that a caller names by its id: ErrStaleInode when it does not
-// exist, ErrIsDir of a directory, ErrInvalid of anything else that is not a regular file.
+// GetFile returns the regular file with the given id. Errors: ErrStaleInode if it does not exist;
+// ErrIsDir for a directory; ErrInvalid for any other type.
 func GetFile(r Reader, id dfs.InodeID) (Inode, error) {
 	n, err := Get(r, id)
 	if err != nil {
@@ -292,8 +293,8 @@ func GetFile(r Reader, id dfs.InodeID) (Inode, error) {
 	return n, CheckWhole(r, id, &n)
 }
 
-// CheckWhole returns ErrStaleInode of a file whose removal has begun: what is left of it must not
-// be taken for the file.
+// CheckWhole returns ErrStaleInode for a file whose chunks are partly reclaimed, so that the
+// remainder is never mistaken for the file.
 func CheckWhole(r Reader, id dfs.InodeID, n *Inode) error {
 	if n.Nlink > 0 || !n.IsRegular() {
 		return nil
@@ -315,8 +316,8 @@ func checkRegular(id dfs.InodeID, n *Inode) error {
 	return nil
 }
 
-// SetFile stores a regular file whose length or layout has changed from old to n and keeps the
-// totals right.
+// SetFile stores a regular file whose length or layout has changed from old to n, and updates the
+// totals.
 func SetFile(tx Txn, env Env, id dfs.InodeID, old, n Inode) error {
 	n.Version = env.Index
 	tx.SetInode(id, n)
@@ -332,9 +333,9 @@ func SetFile(tx Txn, env Env, id dfs.InodeID, old, n Inode) error {
 	return nil
 }
 
-// Modified marks file contents as changed now by the caller: mtime and ctime, that nothing more is
-// awaited, and, as write(2) does, capabilities are dropped and, unless the caller is root, setuid
-// and setgid. The caller of this function stores n.
+// Modified records that the caller changed the file's contents. It sets mtime and ctime and clears
+// Awaits. Like write(2), it drops file capabilities and, unless the caller is root, setuid and
+// setgid. The calling code must store n.
 func Modified(tx Txn, env Env, id dfs.InodeID, n *Inode) error {
 	n.Mtime, n.Ctime, n.Awaits = env.Now, env.Now, false
 	if !env.Caller.IsRoot() {
@@ -343,8 +344,8 @@ func Modified(tx Txn, env Env, id dfs.InodeID, n *Inode) error {
 	return DropCapabilities(tx, env, id, n)
 }
 
-// dropPrivileges clears setuid, and setgid of what the group may execute. Setgid without group
-// execution marks mandatory locking and stays, unless the caller is a stranger to the group.
+// dropPrivileges clears setuid, and setgid if the file is group-executable. Setgid without group
+// execute marks mandatory locking, and stays unless the caller is outside the file's group.
 func dropPrivileges(c Caller, n *Inode) {
 	n.Mode &^= SetUID
 	if n.Mode&0o010 != 0 || !c.InGroup(n.GID) && !c.mayAssignGroup(capFsetid, n, n.GID) {

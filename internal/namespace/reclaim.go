@@ -5,27 +5,27 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Reclaim says how much of an orphaned directory ReclaimEntries takes, and what becomes of what was
-// in it.
+// Reclaim controls how many entries ReclaimEntries removes from an orphaned directory, and what
+// happens to their inodes.
 type Reclaim struct {
-	After string // names up to it are gone
-	Limit int    // names
-	// Full is told of the inode of the next name, and returns true when that is too much for this
-	// command. The first is taken in any case. nil: never.
+	After string // names up to this one are already removed
+	Limit int    // maximum number of names
+	// Full, if not nil, is called with the inode of the next entry and returns true if that would
+	// be too much work for this command. The first entry is always removed.
 	Full func(n *Inode) bool
-	// Drop deletes an inode that has lost its last name, or returns false: then it becomes an
-	// orphan. nil: all do.
+	// Drop deletes an inode that has lost its last name. If Drop is nil or returns false, the inode
+	// becomes an orphan instead.
 	Drop func(id dfs.InodeID, n *Inode) (bool, error)
 }
 
-// Reclaimed is what ReclaimEntries has done.
+// Reclaimed is the result of ReclaimEntries.
 type Reclaimed struct {
 	Names int
-	Last  string // of them
-	Empty bool   // no name is left
+	Last  string // the last name removed
+	Empty bool   // the directory is now empty
 }
 
-// ReclaimEntries takes names out of an orphaned directory, in byte order.
+// ReclaimEntries removes entries from an orphaned directory, in byte order.
 func ReclaimEntries(tx Txn, env Env, dir dfs.InodeID, r Reclaim) (Reclaimed, error) {
 	n, err := Get(tx, dir)
 	if err != nil {
@@ -74,8 +74,9 @@ func ReclaimEntries(tx Txn, env Env, dir dfs.InodeID, r Reclaim) (Reclaimed, err
 	return done, nil
 }
 
-// Drop deletes an orphan for good: the inode, its extended attributes and its orphan record. The
-// caller has seen to its chunks; a directory must be empty. It returns how many values it deleted.
+// Drop permanently deletes an orphan: the inode, its extended attributes and its orphan record. The
+// caller must have deleted a file's chunks, and a directory must be empty. Drop returns the number
+// of values deleted.
 func Drop(tx Txn, id dfs.InodeID) (int, error) {
 	n, err := Get(tx, id)
 	if err != nil {
@@ -105,8 +106,7 @@ func Drop(tx Txn, id dfs.InodeID) (int, error) {
 	return dropped + 2, Delete(tx, id, &n)
 }
 
-// Delete deletes an inode that has nothing any more: no name, entries, chunks or extended
-// attributes, and no orphan record.
+// Delete deletes an inode that has no name, entries, chunks, extended attributes or orphan record.
 func Delete(tx Txn, id dfs.InodeID, n *Inode) error {
 	tx.DeleteInode(id)
 	t, err := tx.Totals()
@@ -123,8 +123,8 @@ func Delete(tx Txn, id dfs.InodeID, n *Inode) error {
 	return nil
 }
 
-// DropXattrs deletes up to limit extended attributes, and counts them out of n, which the caller
-// stores or deletes. It returns how many, and whether none is left.
+// DropXattrs deletes up to limit extended attributes and updates the counts in n, which the caller
+// must store or delete. It returns the number deleted, and whether none remain.
 func DropXattrs(tx Txn, id dfs.InodeID, n *Inode, limit int) (int, bool, error) {
 	if n.Xattrs == 0 {
 		return 0, true, nil

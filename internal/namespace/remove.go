@@ -5,7 +5,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// What says which kinds of thing Remove takes away.
+// What selects the kinds of inode that Remove accepts.
 type What int
 
 // The kinds.
@@ -13,19 +13,20 @@ const (
 	Any       What = iota // a file or an empty directory
 	File                  // anything but a directory, as unlink(2)
 	Directory             // an empty directory, as rmdir(2)
-	Tree                  // anything; a directory with all that is in it
+	Tree                  // anything, including a directory with its contents
 )
 
-// Remove takes away a name. An inode that has no other becomes an orphan: it keeps its contents,
-// for those who have it open, until Reclaim.
+// Remove removes a name. An inode that loses its last name becomes an orphan, and keeps its
+// contents for clients that have it open until it is reclaimed.
 //
-// Tree detaches a directory in one step, however much is in it: what is below is reclaimed later,
-// in bounded pieces. A caller other than root needs what rmdir needs for the name, and what rm -r
-// needs below (mayEmpty). (Without Guards.Trees only read, write and search permission on the
-// directory itself, unless it is empty.)
+// Tree detaches a directory of any size in one step; its contents are reclaimed later in bounded
+// batches. A caller other than root needs the permissions of rmdir for the name, and those of rm -r
+// for the contents (mayEmpty). Without Guards.Trees, a non-empty directory needs only read, write
+// and search permission on itself.
 //
-// Errors: of Resolve; ErrNotExist; ErrPermission; ErrNotPermitted by a sticky directory; ErrIsDir,
-// ErrNotDir by kind; ErrNotEmpty; ErrTooBig of a tree that is to be removed in parts.
+// Errors: those of Resolve; ErrNotExist; ErrPermission; ErrNotPermitted in a sticky directory;
+// ErrIsDir or ErrNotDir for the wrong kind; ErrNotEmpty; ErrTooBig for a tree that must be removed
+// in parts.
 func Remove(tx Txn, env Env, parent Ref, name []byte, what What) error {
 	p, err := LookupPlace(tx, env.Caller, parent, name)
 	if err != nil {
@@ -59,13 +60,14 @@ func Remove(tx Txn, env Env, parent Ref, name []byte, what What) error {
 	return unlinked(tx, env, p.Child, n)
 }
 
-// MaxTreeNames is how many names a removal looks at: others wait meanwhile.
+// MaxTreeNames bounds the entries that one removal examines, because other commands wait for it.
 const MaxTreeNames = 1024
 
-// mayEmpty returns an error unless the caller may take away, name by name, all that is in a
-// directory. Where neither directories are in one, nor the sticky bit tells owners apart, the
-// directory itself says so, and its names are not looked at. For root none are. All are, for
-// everybody, while there are protected inodes anywhere.
+// mayEmpty returns an error unless the caller could remove everything in a directory name by name.
+// It skips the entries of a directory that has no subdirectories and whose sticky bit does not
+// restrict the caller, because the directory's own permissions then decide. For root it examines
+// nothing. While any immutable or append-only inode exists, however, it examines every entry for
+// every caller.
 func mayEmpty(tx Txn, c Caller, dir dfs.InodeID, n Inode) error {
 	t, err := tx.Totals()
 	if err != nil || c.IsRoot() && t.Protected == 0 {
@@ -87,7 +89,8 @@ func mayEmpty(tx Txn, c Caller, dir dfs.InodeID, n Inode) error {
 			continue
 		}
 		if looked += at.n.Entries; looked > MaxTreeNames {
-			return dfserr.Errorf(dfserr.ErrTooBig, "too much is in the directory to tell in one step whether all of it may be removed: remove what is in it first, or use a newer dfs")
+			return dfserr.Errorf(dfserr.ErrTooBig,
+				"too much is in the directory to tell in one step whether all of it may be removed: remove what is in it first, or use a newer dfs")
 		}
 		var entries []Dentry
 		err := tx.Dentries(at.id, nil, func(_ []byte, d Dentry) bool {
@@ -115,8 +118,8 @@ func mayEmpty(tx Txn, c Caller, dir dfs.InodeID, n Inode) error {
 	return nil
 }
 
-// unlinked counts a name out of an inode, whose dentry is gone, and makes it an orphan when that
-// was the last one.
+// unlinked decrements the link count of an inode whose dentry was removed, and makes it an orphan
+// if that was its last name.
 func unlinked(tx Txn, env Env, id dfs.InodeID, n Inode) error {
 	n.Ctime, n.Version = env.Now, env.Index
 	if !n.IsDir() && n.Nlink > 1 {

@@ -5,26 +5,25 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// RenameArgs names the two ends of a rename. At most one of the flags is set.
+// RenameArgs gives the source and the destination of a rename. At most one of the flags may be set.
 type RenameArgs struct {
 	OldParent Ref
 	OldName   []byte
 	NewParent Ref
 	NewName   []byte
-	NoReplace bool // a new name that exists is ErrExist
-	Exchange  bool // the two names swap what they stand for
+	NoReplace bool // fail with ErrExist if the new name exists
+	Exchange  bool // swap the inodes of the two names
 }
 
-// Rename moves a name, replacing what the new name stands for (which becomes an orphan when that
-// was its last name), as renameat2(2). Two names of one inode are left alone. It returns the inode
-// moved.
+// Rename moves a name like renameat2(2) and returns the moved inode. It replaces an existing
+// destination, which becomes an orphan if that was its last name. If both names refer to the same
+// inode, nothing changes.
 //
-// A directory takes along what is below it, which may then be deeper than a new name could be: how
-// deep it goes is not known.
+// The depth of a moved directory's contents is unknown, so they may end up beyond Env.MaxDepth.
 //
-// Errors: of Resolve; ErrNotExist; ErrExist; ErrNameTooLong for a place that is too deep;
-// ErrInvalid for a directory into itself or below, or both flags; ErrNotEmpty; ErrIsDir, ErrNotDir
-// when kinds do not fit; ErrPermission; ErrNotPermitted by a sticky directory.
+// Errors: those of Resolve; ErrNotExist; ErrExist; ErrNameTooLong if the destination is too deep;
+// ErrInvalid for moving a directory into its own subtree, or for both flags; ErrNotEmpty; ErrIsDir
+// or ErrNotDir if the types do not match; ErrPermission; ErrNotPermitted in a sticky directory.
 func Rename(tx Txn, env Env, a RenameArgs) (dfs.InodeID, Inode, error) {
 	if a.NoReplace && a.Exchange {
 		return 0, Inode{}, dfserr.Errorf(dfserr.ErrInvalid, "rename %q: both no-replace and exchange", a.OldName)
@@ -51,7 +50,7 @@ func Rename(tx Txn, env Env, a RenameArgs) (dfs.InodeID, Inode, error) {
 	if moved.IsDir() {
 		moved.Parent = to.Dir
 	}
-	// The two directories may be one: both ends then change the same value.
+	// If both names are in one directory, both updates must go to the same copy of its inode.
 	oldDir, newDir := &from.Parent, &to.Parent
 	if from.Dir == to.Dir {
 		newDir = oldDir
@@ -83,7 +82,7 @@ func Rename(tx Txn, env Env, a RenameArgs) (dfs.InodeID, Inode, error) {
 	return from.Child, moved, nil
 }
 
-// checkEnds finds what is wrong with the two ends whoever asks.
+// checkEnds makes the checks of source and destination that do not depend on the caller.
 func checkEnds(tx Txn, env Env, a RenameArgs, from, to *Place) error {
 	switch {
 	case from.Child == 0:
@@ -107,7 +106,7 @@ func checkEnds(tx Txn, env Env, a RenameArgs, from, to *Place) error {
 			return errTooDeep(env, to.Dir)
 		}
 	}
-	if to.Child == 0 || !to.Inode.IsDir() || env.MaxDepth > 0 && to.Inode.Entries == 0 { // nothing is below an empty one
+	if to.Child == 0 || !to.Inode.IsDir() || env.MaxDepth > 0 && to.Inode.Entries == 0 { // an empty directory cannot contain the source
 		return nil
 	}
 	at, _, err := climb(tx, env, from.Dir, to.Child)
@@ -118,16 +117,16 @@ func checkEnds(tx Txn, env Env, a RenameArgs, from, to *Place) error {
 		return errTooDeep(env, from.Dir)
 	case at == atTop && a.Exchange:
 		return dfserr.Errorf(dfserr.ErrInvalid, "move directory %q into itself", a.NewName)
-	case at == atTop, at == tooDeep: // perhaps; it is not empty
+	case at == atTop, at == tooDeep: // tooDeep: it may contain the source, and is not empty in any case
 		return dfserr.Errorf(dfserr.ErrNotEmpty, "%q", a.NewName)
 	}
 	return nil
 }
 
-// mayRename checks permissions and kinds, in the order of Linux.
+// mayRename checks permissions and types, in the same order as Linux.
 func mayRename(tx Txn, env Env, a RenameArgs, from, to *Place) error {
 	c := env.Caller
-	env.Deep = env.Deep || from.Dir == to.Dir // nothing gets any deeper
+	env.Deep = env.Deep || from.Dir == to.Dir // a rename within a directory makes nothing deeper
 	if err := mayDelete(c, from.Dir, &from.Parent, &from.Inode); err != nil {
 		return err
 	}
@@ -157,7 +156,7 @@ func mayRename(tx Txn, env Env, a RenameArgs, from, to *Place) error {
 		}
 	}
 	if from.Dir != to.Dir {
-		// A directory that changes its parent has its ".." written.
+		// Moving a directory to another parent rewrites its "..", which needs write permission.
 		if from.Inode.IsDir() && !allowed(c, &from.Inode, Write) {
 			return dfserr.Errorf(dfserr.ErrPermission, "move directory %q", a.OldName)
 		}

@@ -5,16 +5,16 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Ref names an inode: the one reached from Inode (0 means the root) along Path. Slashes at the
-// front of Path mean nothing. A trailing slash, "." or ".." demands a directory. The last symbolic
-// link is followed unless NoFollow.
+// Ref names the inode that Path leads to from Inode, where 0 means the root. Leading slashes in
+// Path are ignored. A trailing slash, "." or ".." requires a directory. A final symbolic link is
+// followed unless NoFollow is set.
 type Ref struct {
 	Inode    dfs.InodeID
 	Path     []byte
 	NoFollow bool
 }
 
-// maxParents bounds walks towards the root where there is no greatest depth.
+// maxParents bounds walks towards the root when Env.MaxDepth is 0.
 const maxParents = 1 << 20
 
 // Check returns ErrPermission unless the caller has all the wanted permissions on n.
@@ -33,7 +33,7 @@ func allowed(c Caller, n *Inode, want Access) bool {
 	switch {
 	case c.UID == n.UID:
 		bits >>= 6
-	case n.ACL != "" && bits&0o070 != 0: // with a mask of nothing Linux does not look at the ACL
+	case n.ACL != "" && bits&0o070 != 0: // Linux ignores the ACL if the mask is empty
 		return n.grants(&c, want) || c.overrides(n, want)
 	case c.InGroup(n.GID):
 		bits >>= 3
@@ -41,18 +41,18 @@ func allowed(c Caller, n *Inode, want Access) bool {
 	return Access(bits)&want == want || c.overrides(n, want)
 }
 
-// Resolve walks a reference and returns the inode it names. Each directory on the way needs search
-// permission. Errors: ErrNotExist, ErrNotDir, ErrPermission, ErrLoop after dfs.SymlinkDepth links,
-// ErrInvalid and ErrNameTooLong of a malformed path, ErrStaleInode when ref.Inode is gone;
-// ErrOutside. The inode is as the caller sees it (Limit.Shown).
+// Resolve walks a reference and returns the inode that it names, as the caller sees it
+// (Limit.Shown). Each directory on the path needs search permission. Errors: ErrNotExist;
+// ErrNotDir; ErrPermission; ErrLoop after dfs.SymlinkDepth links; ErrInvalid or ErrNameTooLong for
+// a malformed path; ErrStaleInode if ref.Inode is gone; ErrOutside.
 func Resolve(r Reader, c Caller, ref Ref) (dfs.InodeID, Inode, error) {
 	w := newWalker(r, Env{Caller: c, Guards: AllGuards()})
 	id, n, err := w.resolve(ref, true)
 	return id, *w.limit.Shown(id, &n), err
 }
 
-// IsPathError reports whether err is one by which Resolve says that a path leads nowhere for its
-// caller. Such an error is a fact about the tree, unlike a failure to read it.
+// IsPathError reports whether err is an error with which Resolve says that the caller cannot
+// resolve a path. Such an error is a fact about the tree, unlike a failure to read the state.
 func IsPathError(err error) bool {
 	switch dfserr.Sentinel(err) {
 	case dfserr.ErrNotExist, dfserr.ErrNotDir, dfserr.ErrPermission, dfserr.ErrOutside, dfserr.ErrLoop, dfserr.ErrNameTooLong, dfserr.ErrStaleInode:
@@ -61,13 +61,13 @@ func IsPathError(err error) bool {
 	return false
 }
 
-// ResolveToUse is Resolve for a caller that wants more than to look: a directory above its own is
-// ErrOutside.
+// ResolveToUse is Resolve for operations that do more than look at the inode. It returns ErrOutside
+// for an ancestor of the directory that the caller is confined to.
 func ResolveToUse(r Reader, c Caller, ref Ref) (dfs.InodeID, Inode, error) {
 	return resolve(r, Env{Caller: c, Guards: AllGuards()}, ref)
 }
 
-// resolve is ResolveToUse by the guards of a command.
+// resolve is ResolveToUse with the guards of a command.
 func resolve(r Reader, env Env, ref Ref) (dfs.InodeID, Inode, error) {
 	w := newWalker(r, env)
 	id, n, err := w.resolve(ref, true)
@@ -77,19 +77,19 @@ func resolve(r Reader, env Env, ref Ref) (dfs.InodeID, Inode, error) {
 	return id, n, err
 }
 
-// Place is a name in a directory, and what it stands for now. The name itself may be free.
+// Place is a name in a directory, together with its current inode if the name exists.
 type Place struct {
 	Dir    dfs.InodeID
 	Parent Inode
 	Name   []byte
-	Child  dfs.InodeID // 0: the name is free
-	Inode  Inode       // of Child
+	Child  dfs.InodeID // 0 if the name does not exist
+	Inode  Inode       // the inode of Child
 }
 
-// LookupPlace resolves a directory and looks up a name in it that is to change, following no link
-// there. A name that is free is no error. Errors as of ResolveToUse, and of dfs.CheckName.
+// LookupPlace resolves dir and looks up a name in it that is about to change, without following a
+// link at that name. The name need not exist. Errors: those of ResolveToUse and dfs.CheckName.
 func LookupPlace(r Reader, c Caller, dir Ref, name []byte) (Place, error) {
-	w := newWalker(r, Env{Caller: c}) // no link is at the end
+	w := newWalker(r, Env{Caller: c}) // no guards are needed, because no final link is followed
 	p, err := w.place(dir, name)
 	if err == nil {
 		err = w.limit.CheckUse(p.Dir)
@@ -97,27 +97,27 @@ func LookupPlace(r Reader, c Caller, dir Ref, name []byte) (Place, error) {
 	return p, err
 }
 
-// walker is one walk: its count of symbolic links is shared by everything the walk passes through.
+// walker holds the state of one path walk, including the count of all symbolic links followed.
 type walker struct {
 	r       Reader
 	caller  Caller
 	guarded bool // Guards.Symlinks
 	links   int
-	limit   Limit // found by resolve, with which each walk begins
+	limit   Limit // set by resolve, which starts every walk
 }
 
 func newWalker(r Reader, env Env) walker {
 	return walker{r: r, caller: env.Caller, guarded: env.Guards.Symlinks}
 }
 
-// need is what the last name of a path may be.
+// need holds the requirements on the last component of a path.
 type need struct {
 	dir      bool // a directory, or a link to one
 	noFollow bool
-	end      bool // it is the last that the caller has named, or where a link at that place leads
+	end      bool // the component ends the caller's whole path, directly or as the target of a final link
 }
 
-// resolve walks a reference. end says that the path does not go on with another name.
+// resolve walks a reference. end is false if another name follows the path.
 func (w *walker) resolve(ref Ref, end bool) (dfs.InodeID, Inode, error) {
 	start := ref.Inode
 	if start == 0 {
@@ -138,7 +138,7 @@ func (w *walker) resolve(ref Ref, end bool) (dfs.InodeID, Inode, error) {
 	return w.walk(start, n, ref.Path, need{noFollow: ref.NoFollow, end: end})
 }
 
-// place resolves a directory and looks one name up in it.
+// place resolves a directory and looks up one name in it.
 func (w *walker) place(dir Ref, name []byte) (Place, error) {
 	if err := dfs.CheckName(name); err != nil {
 		return Place{}, err
@@ -161,7 +161,7 @@ func (w *walker) placeIn(dir dfs.InodeID, n Inode, name []byte) (Place, error) {
 	return p, err
 }
 
-// lookup finds one name in a directory, with search permission.
+// lookup looks up one name in a directory, which needs search permission.
 func (w *walker) lookup(dir dfs.InodeID, n *Inode, name []byte) (Dentry, bool, error) {
 	if !n.IsDir() {
 		return Dentry{}, false, dfserr.Errorf(dfserr.ErrNotDir, "inode %d", dir)
@@ -175,7 +175,7 @@ func (w *walker) lookup(dir dfs.InodeID, n *Inode, name []byte) (Dentry, bool, e
 	return w.r.Dentry(dir, name)
 }
 
-// child reads the inode of a dentry; that it exists is an invariant.
+// child reads the inode of a dentry. A missing inode violates an invariant, and gives ErrCorrupt.
 func child(r Reader, d Dentry) (Inode, error) {
 	n, ok, err := r.Inode(d.Inode)
 	if err == nil && !ok {
@@ -184,7 +184,7 @@ func child(r Reader, d Dentry) (Inode, error) {
 	return n, err
 }
 
-// trailing reports whether a path ends in a way that demands a directory.
+// trailing reports whether a path ends in a slash, "." or "..", and so requires a directory.
 func trailing(path []byte) bool {
 	end := len(path)
 	start := end
@@ -249,8 +249,8 @@ func (w *walker) walkNames(at dfs.InodeID, n Inode, names [][]byte, last need) (
 	return at, n, nil
 }
 
-// follow walks a symbolic link's target from the directory that holds the link. end says that the
-// link is at the end of a path.
+// follow walks a symbolic link's target from the directory that holds the link. end is true if the
+// link is the last component of the path.
 func (w *walker) follow(dir dfs.InodeID, n Inode, link *Inode, end bool) (dfs.InodeID, Inode, error) {
 	if err := w.mayFollow(dir, &n, link, end); err != nil {
 		return 0, Inode{}, err
@@ -262,8 +262,8 @@ func (w *walker) follow(dir dfs.InodeID, n Inode, link *Inode, end bool) (dfs.In
 	return w.walk(dir, n, link.Target, need{end: end})
 }
 
-// mayFollow counts a link, and checks whether the caller may be led where it says. In a directory
-// like /tmp anybody can leave a link under a name that others are about to use.
+// mayFollow counts a link and checks that the caller may follow it. In a directory like /tmp, any
+// user can plant a link under a name that another user is about to use.
 func (w *walker) mayFollow(dir dfs.InodeID, n, link *Inode, end bool) error {
 	if err := w.countLink(); err != nil {
 		return err
@@ -275,7 +275,7 @@ func (w *walker) mayFollow(dir dfs.InodeID, n, link *Inode, end bool) error {
 	return nil
 }
 
-// base returns where a link's target starts: an absolute one at the root.
+// base returns the directory where a link's target starts: the root if it is absolute, else dir.
 func (w *walker) base(dir dfs.InodeID, n Inode, target []byte) (dfs.InodeID, Inode, error) {
 	if len(target) == 0 || target[0] != '/' {
 		return dir, n, nil
@@ -292,18 +292,18 @@ func (w *walker) countLink() error {
 	return nil
 }
 
-// end is where a walk towards the root has come to.
+// end is the reason why a walk towards the root stopped.
 type end int
 
 const (
 	atRoot   end = iota
-	atTop        // the directory that was looked for
-	atOrphan     // a directory that has been removed
-	tooDeep      // no further: the walk began too far down
+	atTop        // it reached the directory that it was looking for
+	atOrphan     // it reached a removed directory
+	tooDeep      // it hit the depth limit
 )
 
-// climb walks from a directory towards the root until it finds top (0: nothing is looked for). It
-// returns how many levels it has gone.
+// climb walks from dir towards the root and stops early at top, unless top is 0. It returns why it
+// stopped and how many levels it climbed.
 func climb(tx Txn, env Env, dir, top dfs.InodeID) (at end, levels int, err error) {
 	limit := env.MaxDepth
 	if limit == 0 {
@@ -335,7 +335,7 @@ func parentOf(tx Txn, env Env, dir dfs.InodeID) (parent dfs.InodeID, named bool,
 			return parent, named, err
 		}
 	}
-	n, ok, err := tx.Inode(dir) // that it has been removed is something that the command has seen
+	n, ok, err := tx.Inode(dir) // unlike Parent, this counts as a read: the command has seen the removal
 	return n.Parent, ok && n.Nlink != 0, err
 }
 
@@ -343,18 +343,19 @@ func errTooDeep(env Env, dir dfs.InodeID) error {
 	if env.MaxDepth == 0 {
 		return dfserr.Errorf(dfserr.ErrNameTooLong, "directory %d is more than %d levels below the root", dir, maxParents)
 	}
-	return dfserr.Errorf(dfserr.ErrNameTooLong, "directory %d is %d levels below the root or more, and new names may be %d below it at most", dir, env.MaxDepth, env.MaxDepth)
+	return dfserr.Errorf(dfserr.ErrNameTooLong, "directory %d is %d levels below the root or more, and new names may be %d below it at most",
+		dir, env.MaxDepth, env.MaxDepth)
 }
 
-// CheckPlace returns why no name can be added in a directory: ErrNotExist when it has been removed,
-// or is part of a detached subtree, ErrNameTooLong when it is too far below the root.
+// CheckPlace returns an error if no name can be added to a directory: ErrNotExist if it has been
+// removed or is in a detached subtree, and ErrNameTooLong if it is too deep.
 func CheckPlace(tx Txn, env Env, dir dfs.InodeID, n *Inode) error {
 	_, err := depthOf(tx, env, dir, n)
 	return err
 }
 
-// depthOf is CheckPlace, and returns how far the directory is below the root, if there is a
-// greatest depth.
+// depthOf is CheckPlace that also returns the directory's depth, which is only valid if
+// Env.MaxDepth is set.
 func depthOf(tx Txn, env Env, dir dfs.InodeID, n *Inode) (int, error) {
 	if n.Nlink == 0 {
 		return 0, dfserr.Errorf(dfserr.ErrNotExist, "directory %d has been removed", dir)
@@ -394,7 +395,7 @@ func mayChange(c Caller, dir dfs.InodeID, n *Inode) error {
 	return nil
 }
 
-// mayDelete checks that the caller may take the name of n out of a directory.
+// mayDelete checks that the caller may remove the name of n from a directory.
 func mayDelete(c Caller, dir dfs.InodeID, parent, n *Inode) error {
 	if err := mayChange(c, dir, parent); err != nil {
 		return err

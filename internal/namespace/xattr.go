@@ -9,18 +9,18 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// XattrFlags are those of setxattr(2).
+// XattrFlags are the flags of setxattr(2).
 type XattrFlags struct {
-	Create  bool // the attribute must not exist: ErrExist
-	Replace bool // it must exist: ErrNoAttr
+	Create  bool // fail with ErrExist if the attribute exists
+	Replace bool // fail with ErrNoAttr if it does not
 }
 
-// xattrOverhead is what an attribute counts for besides its name and value, so that their number is
-// bounded too.
+// xattrOverhead is charged for each attribute in addition to its name and value, so that the size
+// limit also bounds the number of attributes.
 const xattrOverhead = 32
 
-// checkXattrName tells the namespace of an attribute's name, "user", "trusted" or "security".
-// Of system attributes only ACLs are kept, and elsewhere.
+// checkXattrName validates an attribute name and returns its namespace: "user", "trusted" or
+// "security". The only system attributes are ACLs, which are handled separately.
 func checkXattrName(name []byte) (string, error) {
 	if len(name) == 0 || len(name) > dfs.XattrNameMax {
 		return "", dfserr.Errorf(dfserr.ErrRange, "attribute name of %d bytes", len(name))
@@ -38,10 +38,11 @@ func checkXattrName(name []byte) (string, error) {
 	return space, nil
 }
 
-// capability is the attribute that gives rights of root to whoever runs a program.
+// capability is the attribute that gives root privileges to any user who runs the program.
 const capability = "security.capability"
 
-// DropCapabilities takes them off a file that is being changed. The caller stores n.
+// DropCapabilities removes the file capabilities of a file that is being changed. The caller must
+// store n.
 func DropCapabilities(tx Txn, env Env, id dfs.InodeID, n *Inode) error {
 	if n.Xattrs == 0 || !env.Guards.Capabilities {
 		return nil
@@ -53,16 +54,18 @@ func DropCapabilities(tx Txn, env Env, id dfs.InodeID, n *Inode) error {
 	return err
 }
 
-// dropXattr deletes an attribute, and counts it out of n, which the caller stores or deletes.
+// dropXattr deletes an attribute and updates the counts in n, which the caller must store or
+// delete.
 func dropXattr(tx Txn, id dfs.InodeID, n *Inode, name, value []byte) {
 	n.Xattrs--
 	n.XattrBytes -= int64(len(name)+len(value)) + xattrOverhead
 	tx.DeleteXattr(id, name)
 }
 
-// mayXattr checks the rules of xattr(7): user attributes need the file's own permission, and are
-// for regular files and directories (of a sticky one only the owner's); trusted ones are root's;
-// security ones are read by all and written by root. Who may write capabilities it does not say.
+// mayXattr checks the rules of xattr(7). User attributes exist only on regular files and
+// directories and follow the inode's permissions; on a sticky directory only the owner may write
+// them. Trusted attributes are for root only. Security attributes are readable by all and writable
+// by root, except that SetXattr and RemoveXattr check writes to security.capability themselves.
 func mayXattr(c Caller, id dfs.InodeID, n *Inode, space string, name []byte, want Access) error {
 	denied := dfserr.ErrNotPermitted
 	if want == Read {
@@ -93,10 +96,10 @@ func errSecurity(id dfs.InodeID) error {
 	return dfserr.Errorf(dfserr.ErrNotPermitted, "security attribute of inode %d", id)
 }
 
-// SetXattr sets one extended attribute; ctime changes. Errors: of Resolve; ErrRange for the name's
-// length; ErrUnsupported outside user, trusted and security; ErrNotPermitted; ErrPermission;
-// ErrTooBig for the value; ErrNoSpace for all attributes together; ErrExist and ErrNoAttr by the
-// flags; ErrInvalid for both flags.
+// SetXattr sets one extended attribute and updates ctime. Errors: those of Resolve; ErrRange for a
+// bad name length; ErrUnsupported outside user, trusted and security; ErrNotPermitted;
+// ErrPermission; ErrTooBig if the value is too large; ErrNoSpace if all attributes together are;
+// ErrExist or ErrNoAttr according to the flags; ErrInvalid for both flags.
 func SetXattr(tx Txn, env Env, ref Ref, name, value []byte, flags XattrFlags) (dfs.InodeID, Inode, error) {
 	if env.ACLs && IsACLName(string(name)) {
 		return setACL(tx, env, ref, string(name), value)
@@ -131,7 +134,8 @@ func SetXattr(tx Txn, env Env, ref Ref, name, value []byte, flags XattrFlags) (d
 		n.Xattrs++
 	}
 	if n.XattrBytes > dfs.XattrTotalMax {
-		return 0, Inode{}, dfserr.Errorf(dfserr.ErrNoSpace, "attribute %q: all attributes of inode %d would have %d bytes, the limit is %d", name, id, n.XattrBytes, dfs.XattrTotalMax)
+		return 0, Inode{}, dfserr.Errorf(dfserr.ErrNoSpace, "attribute %q: all attributes of inode %d would have %d bytes, the limit is %d",
+			name, id, n.XattrBytes, dfs.XattrTotalMax)
 	}
 	n.Ctime, n.Version = env.Now, env.Index
 	tx.SetXattr(id, name, value)
@@ -139,9 +143,9 @@ func SetXattr(tx Txn, env Env, ref Ref, name, value []byte, flags XattrFlags) (d
 	return id, n, nil
 }
 
-// RemoveXattr removes one extended attribute; ctime changes. Errors as of SetXattr, and ErrNoAttr.
-// Who could take capabilities away by a write may also remove them: so the kernel does, in the name
-// of whoever writes.
+// RemoveXattr removes one extended attribute and updates ctime. A caller that could drop file
+// capabilities by writing the file may also remove them, because the kernel does so on behalf of
+// the writer. Errors: those of SetXattr, and ErrNoAttr.
 func RemoveXattr(tx Txn, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, error) {
 	if env.ACLs && IsACLName(string(name)) {
 		return setACL(tx, env, ref, string(name), nil)
@@ -166,7 +170,7 @@ func RemoveXattr(tx Txn, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, err
 	return id, n, nil
 }
 
-// GetXattr reads one extended attribute. Errors as of SetXattr, and ErrNoAttr.
+// GetXattr reads one extended attribute. Errors: those of SetXattr, and ErrNoAttr.
 func GetXattr(r Reader, c Caller, ref Ref, name []byte) ([]byte, error) {
 	id, n, err := Resolve(r, c, ref)
 	if err != nil {
@@ -189,14 +193,14 @@ func GetXattr(r Reader, c Caller, ref Ref, name []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !ok || n.Xattrs == 0 { // as the caller sees the inode
+	if !ok || n.Xattrs == 0 { // Xattrs is 0 if Limit.Shown hides the attributes
 		return nil, dfserr.Errorf(dfserr.ErrNoAttr, "attribute %q", name)
 	}
 	return value, nil
 }
 
-// ListXattr returns the names of an inode's extended attributes, in byte order; trusted ones are
-// root's to see.
+// ListXattr returns the names of an inode's extended attributes, in byte order. Only root sees
+// trusted attributes.
 func ListXattr(r Reader, c Caller, ref Ref) ([][]byte, error) {
 	id, n, err := Resolve(r, c, ref)
 	if err != nil {
@@ -221,7 +225,7 @@ func ListXattr(r Reader, c Caller, ref Ref) ([][]byte, error) {
 	return names, err
 }
 
-// forXattr finds an inode of which an attribute is to change.
+// forXattr resolves an inode and checks that the caller may change the named attribute.
 func forXattr(r Reader, env Env, ref Ref, name []byte) (dfs.InodeID, Inode, error) {
 	id, n, err := resolve(r, env, ref)
 	if err != nil {
