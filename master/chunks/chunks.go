@@ -1,35 +1,37 @@
-// Package chunks keeps the records of chunks: which chunk holds which piece of a file, its
-// configuration (version and replicas), and what must happen to it before it is written again (a
-// seed to store, a cut to make). Deleted chunks become garbage records until their replicas are
-// gone.
+// Package chunks maintains the master's chunk records. A record says which part of a file a chunk
+// holds, what its configuration is (version and replicas), and what its primary must do before the
+// next write (store a seed or apply a truncation). A deleted chunk leaves a garbage record until
+// its replicas are gone. The package is implementation and may change.
 //
-// Like package namespace it is deterministic: each operation is a function of a Txn, an Env and its
-// arguments, and one that fails may have used its Txn, which the caller then discards. It knows of
-// a file only what is in File; that the file exists, and that the caller may change it, has been
-// checked.
+// Like package namespace it is deterministic, and has no locks or goroutines. Each operation is a
+// function of a Txn, an Env and its arguments. One that fails may have modified its Txn, which the
+// caller must then discard. The package sees a file only through File; the caller has checked that
+// the file exists and that the client may change it.
 //
 // # Invariants
 //
-// c/<inode>/<n> names a chunk whose record has that inode and index n; no two name the same.
-// File.Chunks is the greatest n + 1, or 0. A record's version is the Raft index of the command that
-// made its configuration, and only grows. CutVersion is 0 or at most Version. Inline data and
-// chunks exclude one another.
+//   - The key c/<inode>/<n> names a chunk whose record has that inode and index n. No two keys name
+//     the same chunk.
+//   - File.Chunks is the greatest n + 1, or 0.
+//   - A record's version is the Raft index of the command that created its configuration, and only
+//     grows. CutVersion is 0 or at most Version.
+//   - A file never has both inline data and chunks.
 //
-// # Born
+// # Born chunks
 //
-// A chunk is born when replicas are known to exist: from then on a primary that has none reports a
-// loss instead of making an empty replica. A length beyond what the master knew can only come from
-// replicas, so learning one makes its chunk born; so does an explicit report (CutDone). A record
-// that has not been born is harmless to mark too late, and fatal to mark too early: a hole would
-// read as a lost chunk. A seed is dropped only together with becoming born.
+// A chunk is born once its replicas are known to exist. From then on, a primary without a replica
+// reports a loss instead of creating an empty one. A length beyond what the master knew can only
+// come from replicas, so learning one marks the chunk born, as does an explicit report (CutDone).
+// Marking a chunk late is harmless. Marking it early is fatal, because a hole would read as a lost
+// chunk. A seed is dropped only in a step that also marks the chunk born.
 //
 // # Holes
 //
-// File.Holes is how many bytes below the length hold nothing, as far as it was told: chunks that do
-// not exist, what a truncation added, what a chunk leaves empty when the file comes to end
-// elsewhere, and what primaries have counted in a chunk (Counted). Record.Holes is the part of it
-// that lies in the chunk's range. What is not known counts as full, so that no data is ever taken
-// for a hole for longer than until the next count. It serves st_blocks and decides nothing.
+// File.Holes is the number of bytes below the file's length that are known to be holes: chunks that
+// do not exist, the range added by an extending truncation, the unwritten end of a chunk that is no
+// longer the last, and holes that primaries have counted (Counted). Record.Holes is the part within
+// one chunk. Unknown ranges count as data, so data is mistaken for a hole at most until the next
+// count. The number is used only for st_blocks.
 package chunks
 
 import (
@@ -39,14 +41,14 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// MaxPerCommand bounds the chunks that one command deletes or changes; a command that would need
-// more does a part, and says so.
+// MaxPerCommand bounds the chunks that one command deletes or changes. A command that needs more
+// does part of the work and reports that more remains.
 const MaxPerCommand = 2048
 
-// Env is what an operation knows besides the state and its arguments.
+// Env is the context of an operation, besides the state and the arguments.
 type Env struct {
 	Now   int64     // the command's time, nanoseconds since the Unix epoch
-	Index dfs.Index // of the command; the version of the configurations it makes
+	Index dfs.Index // the command's index, which becomes the version of the configurations that it creates
 }
 
 // File is the part of a regular file's inode that says where its bytes are. Inline is shared and
@@ -56,10 +58,10 @@ type File struct {
 	Length        int64 // committed bytes; a lower bound while TailOpen
 	ChunkSizeLog2 uint32
 	Replication   uint32
-	Inline        []byte // of a file without chunks; bytes from here up to Length are zero
+	Inline        []byte // for a file without chunks; the rest up to Length reads as zeros
 	TailOpen      bool
 	Chunks        int64 // index of the last chunk + 1
-	Holes         int64 // of a file with chunks; see the package comment
+	Holes         int64 // for a file with chunks; see the package comment
 }
 
 // ChunkSize returns the file's chunk size in bytes.
@@ -68,27 +70,26 @@ func (f *File) ChunkSize() int64 { return 1 << f.ChunkSizeLog2 }
 // Record is the master's record of a chunk.
 type Record struct {
 	Inode    dfs.InodeID
-	Index    int64 // of the chunk in its file
+	Index    int64 // the chunk's position in its file
 	Version  dfs.Version
 	Replicas []dfs.ServerID // primary first; never empty; not modified in place
-	// Joining are those of Replicas that may lack what was acknowledged before they were added: no
-	// configuration that has them is known to have been in step. At least one replica is not among
-	// them. Not modified in place.
+	// Joining lists the members of Replicas that may lack writes acknowledged before they were
+	// added, because no configuration with them is known to have been activated. At least one
+	// replica is not joining. The slice is never modified in place.
 	Joining       []dfs.ServerID
-	Unsettled     bool   // Version is a later one than the first, and its replicas are not known to have been in step
-	Replication   uint32 // wanted
+	Unsettled     bool   // Version is not the chunk's first, and is not known to have been activated
+	Replication   uint32 // wanted number of replicas
 	ChunkSizeLog2 uint32
-	Birth         dfs.Index // of the command that made the chunk
-	Born          bool      // replicas exist
+	Birth         dfs.Index // index of the command that created the chunk
+	Born          bool      // replicas are known to exist
 	Seed          []byte    // bytes the primary stores at offset 0 before any other mutation
-	CutLength     int64     // with CutVersion: the length the chunk is to be truncated to
+	CutLength     int64     // the length of the pending truncation, if CutVersion (the version that ordered it) is not 0
 	CutVersion    dfs.Version
-	Holes         int64    // the chunk's part of the file's
-	Counted       Mutation // as of which they were counted
+	Holes         int64    // the chunk's part of File.Holes
+	Counted       Mutation // the mutation after which Holes was counted
 }
 
-// Mutation names one change of a chunk's bytes. Of two the one with the greater version, then seq,
-// came later.
+// Mutation identifies one change of a chunk's bytes. Mutations are ordered by version, then by seq.
 type Mutation struct {
 	Version dfs.Version
 	Seq     dfs.Seq
@@ -98,23 +99,22 @@ func (m Mutation) before(o Mutation) bool {
 	return m.Version < o.Version || m.Version == o.Version && m.Seq < o.Seq
 }
 
-// Garbage says that a chunk has been deleted while it had replicas.
+// Garbage is the record of a deleted chunk whose replicas may still exist.
 type Garbage struct {
 	Replicas  []dfs.ServerID
 	Version   dfs.Version
 	DeletedAt int64
 }
 
-// Totals are the counts this package keeps, besides the next chunk id.
+// Totals holds this package's counters and the next chunk id.
 type Totals struct {
 	NextChunk dfs.ChunkID
 	Chunks    int64
 	Garbage   int64
 }
 
-// Txn is the state as this package needs it. The bool of a getter says whether there is such a
-// value; an error means that the state could not be read. Setters cannot fail; what they take is
-// theirs to keep.
+// Txn gives access to the state. A getter's bool reports whether the value exists, and an error
+// means that the state could not be read. Setters cannot fail, and may retain their arguments.
 type Txn interface {
 	Chunk(id dfs.ChunkID) (Record, bool, error)
 	SetChunk(id dfs.ChunkID, r Record)
@@ -123,8 +123,8 @@ type Txn interface {
 	FileChunk(inode dfs.InodeID, index int64) (dfs.ChunkID, bool, error)
 	SetFileChunk(inode dfs.InodeID, index int64, id dfs.ChunkID)
 	DeleteFileChunk(inode dfs.InodeID, index int64)
-	// FileChunks calls fn for a file's chunks from an index on, ascending, until it returns false.
-	// Changes of the running command need not be seen.
+	// FileChunks calls fn for a file's chunks in ascending order, starting at index from, until fn
+	// returns false. Changes made by the running command may not be visible.
 	FileChunks(inode dfs.InodeID, from int64, fn func(index int64, id dfs.ChunkID) bool) error
 	SetGarbage(index dfs.Index, id dfs.ChunkID, g Garbage)
 	Garbage(index dfs.Index, id dfs.ChunkID) (Garbage, bool, error)
@@ -133,7 +133,7 @@ type Txn interface {
 	SetChunkTotals(Totals)
 }
 
-// get reads a record that a caller names; ErrNotExist when it is gone.
+// get reads a chunk's record, or returns ErrNotExist.
 func get(tx Txn, id dfs.ChunkID) (Record, error) {
 	r, ok, err := tx.Chunk(id)
 	if err == nil && !ok {
@@ -155,7 +155,7 @@ func at(tx Txn, inode dfs.InodeID, index int64) (dfs.ChunkID, Record, bool, erro
 	return id, r, err == nil, err
 }
 
-// checkReplicas refuses a set of replicas that no configuration may have.
+// checkReplicas returns an error unless replicas is a valid member list for a configuration.
 func checkReplicas(replicas []dfs.ServerID) error {
 	if len(replicas) == 0 {
 		return dfserr.Errorf(dfserr.ErrTooFewReplicas, "a chunk with no server")
@@ -176,8 +176,8 @@ func checkReplicas(replicas []dfs.ServerID) error {
 	return nil
 }
 
-// allocate makes a chunk at an index of a file, which holds nothing but the seed; span bytes of it
-// are below the file's length.
+// allocate creates the chunk at an index of a file, with seed as its only data. span is the number
+// of its bytes that lie below the file's length.
 func allocate(tx Txn, env Env, f *File, index int64, replicas []dfs.ServerID, seed []byte, span int64) (dfs.ChunkID, Record, error) {
 	t, err := tx.ChunkTotals()
 	if err != nil {
@@ -218,14 +218,14 @@ func discard(tx Txn, env Env, inode dfs.InodeID, index int64, id dfs.ChunkID) (h
 	return r.Holes, nil
 }
 
-// markBornByLength marks a chunk born when a length shows that it has replicas: one beyond what was known,
-// that reaches into the chunk. A length that was known shows nothing: a file may have been made
-// longer than its chunks. It reports whether it changed r.
+// markBornByLength marks a chunk born if length proves that it has replicas, and reports whether it
+// changed r. The length must reach into the chunk and exceed the recorded one. A recorded length
+// proves nothing, because the file may have been extended without a write.
 func markBornByLength(f *File, r *Record, length int64) bool {
 	return length > f.Length && length > r.Index<<r.ChunkSizeLog2 && markBorn(r)
 }
 
-// markBorn marks a chunk born, and reports whether it was not.
+// markBorn marks a chunk born and drops its seed. It reports whether it changed r.
 func markBorn(r *Record) bool {
 	if r.Born {
 		return false
@@ -234,20 +234,20 @@ func markBorn(r *Record) bool {
 	return true
 }
 
-// Added is what Add did.
+// Added is the result of Add.
 type Added struct {
 	Chunk  dfs.ChunkID
 	Record Record
 	New    bool
 }
 
-// Add makes the chunk at an index of a file, unless there is one. Inline data becomes the seed of
-// chunk 0, which is made along with any other. A new last chunk opens the tail; tailLength is what
-// the proposer has learnt of the file's length from the primary of the last chunk so far (0:
-// nothing), and becomes committed here. replicas, primary first, are used when something is made.
+// Add creates the chunk at an index of a file on the given replicas, primary first, unless it
+// exists. Inline data becomes the seed of chunk 0, which is created as well if index is not 0. A
+// new last chunk opens the tail. tailLength is the file length that the proposer got from the
+// primary of the previous last chunk, or 0; Add commits it.
 //
-// Errors: ErrInvalid for an index below 0 or impossible replicas; ErrFileTooLarge beyond
-// dfs.MaxFileLength; ErrTooFewReplicas for no replicas.
+// Errors: ErrInvalid for a negative index or invalid replicas; ErrFileTooLarge beyond
+// dfs.MaxFileLength; ErrTooFewReplicas if replicas is empty.
 func Add(tx Txn, env Env, f *File, index int64, replicas []dfs.ServerID, tailLength int64) (Added, error) {
 	if index < 0 {
 		return Added{}, dfserr.Errorf(dfserr.ErrInvalid, "chunk %d of inode %d", index, f.Inode)
@@ -272,7 +272,7 @@ func Add(tx Txn, env Env, f *File, index int64, replicas []dfs.ServerID, tailLen
 			seed = nil
 		}
 	}
-	span := f.ChunkSize() // how much of the chunk is below the file's length
+	span := f.ChunkSize() // bytes of the chunk that lie below the file's length
 	if index >= f.Chunks {
 		if err := closeTail(tx, f, tailLength); err != nil {
 			return Added{}, err
@@ -287,7 +287,7 @@ func Add(tx Txn, env Env, f *File, index int64, replicas []dfs.ServerID, tailLen
 	return Added{Chunk: id, Record: r, New: true}, err
 }
 
-// closeTail takes over what the primary of an open tail said of the file's length.
+// closeTail records the file length that the primary of an open tail reported.
 func closeTail(tx Txn, f *File, length int64) error {
 	if !f.TailOpen || f.Chunks == 0 || length <= 0 {
 		return nil
@@ -303,8 +303,9 @@ func closeTail(tx Txn, f *File, length int64) error {
 	return nil
 }
 
-// Reconfigure commits a new configuration of a chunk. Errors: ErrNotExist; ErrStaleVersion when the
-// chunk's version is not expect; ErrTooFewReplicas, ErrInvalid for impossible replicas.
+// Reconfigure commits a new configuration of a chunk. Errors: ErrNotExist; ErrStaleVersion if the
+// chunk's version is not expect; ErrTooFewReplicas or ErrInvalid for invalid replicas; ErrNoReplica
+// if all of them would be joining.
 func Reconfigure(tx Txn, env Env, id dfs.ChunkID, expect dfs.Version, replicas []dfs.ServerID) (Record, error) {
 	r, err := get(tx, id)
 	if err != nil {
@@ -330,16 +331,17 @@ func Reconfigure(tx Txn, env Env, id dfs.ChunkID, expect dfs.Version, replicas [
 	return r, nil
 }
 
-// Done is what a primary is known to have done; zero fields say nothing.
+// Done lists what a primary is known to have done. Zero fields change nothing.
 type Done struct {
-	CutVersion dfs.Version // made the cut of this version
+	CutVersion dfs.Version // it applied the truncation ordered at this version
 	SeedStored bool
-	Born       bool        // brought all its replicas into being
-	InStep     dfs.Version // had all replicas of the configuration with this version in step
+	Born       bool        // it created all replicas
+	InStep     dfs.Version // it activated the configuration with this version
 }
 
-// CutDone records what a primary has done. A cut that is not pending, and an InStep that is not the
-// present version, are ignored. Errors: ErrNotExist.
+// CutDone records a primary's progress: a truncation ("cut"), a stored seed or an activation. It
+// ignores a truncation that is not pending, and an InStep other than the current version. Errors:
+// ErrNotExist.
 func CutDone(tx Txn, id dfs.ChunkID, d Done) (Record, error) {
 	r, err := get(tx, id)
 	if err != nil {
@@ -364,8 +366,9 @@ func CutDone(tx Txn, id dfs.ChunkID, d Done) (Record, error) {
 	return r, nil
 }
 
-// Reclaim deletes up to limit chunks of a file that has no name any more, from an index on; those
-// before it are gone. It returns how many, and the index to go on at; -1: none is left.
+// Reclaim deletes up to limit chunks of an orphan, starting at index from; earlier chunks are
+// already deleted. It returns the number deleted and the index to continue at, or -1 if none
+// remain.
 func Reclaim(tx Txn, env Env, inode dfs.InodeID, from int64, limit int) (deleted int, next int64, err error) {
 	refs, more, err := list(tx, inode, from, limit)
 	if err != nil {
@@ -388,7 +391,7 @@ type fileChunk struct {
 	id    dfs.ChunkID
 }
 
-// list returns up to limit chunks of a file from an index on, and whether there are more.
+// list returns up to limit chunks of a file, starting at index from, and whether there are more.
 func list(tx Txn, inode dfs.InodeID, from int64, limit int) (refs []fileChunk, more bool, err error) {
 	err = tx.FileChunks(inode, from, func(index int64, id dfs.ChunkID) bool {
 		if len(refs) >= limit {
@@ -401,7 +404,7 @@ func list(tx Txn, inode dfs.InodeID, from int64, limit int) (refs []fileChunk, m
 	return refs, more, err
 }
 
-// GarbageDone forgets garbage whose replicas are gone; what is not there is ignored.
+// GarbageDone deletes a garbage record whose replicas are gone. A missing record is ignored.
 func GarbageDone(tx Txn, index dfs.Index, id dfs.ChunkID) error {
 	_, ok, err := tx.Garbage(index, id)
 	if err != nil || !ok {
@@ -417,8 +420,8 @@ func GarbageDone(tx Txn, index dfs.Index, id dfs.ChunkID) error {
 	return nil
 }
 
-// SetReplication brings the wanted replication of a file's chunk records to the file's. It changes
-// at most MaxPerCommand records and reports whether some are left; calling it again goes on.
+// SetReplication copies the file's replication to its chunk records. It changes at most
+// MaxPerCommand records and reports whether more remain; another call continues the work.
 func SetReplication(tx Txn, f *File) (more bool, err error) {
 	var change []fileChunk
 	var inner error

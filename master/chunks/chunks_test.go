@@ -188,7 +188,7 @@ func TestAddMovesInlineDataToTheSeed(t *testing.T) {
 	if _, err := WriteInline(&x.f, 0, true, []byte("x")); !errors.Is(err, dfserr.ErrInlineMoved) {
 		t.Error(err)
 	}
-	// A length that is covered says nothing about the seed; one beyond it does.
+	// A length within the recorded one proves nothing about the seed; a greater one does.
 	if err := CommitLength(x.m, &x.f, Commit{Length: 5, Chunk: a.Chunk, Version: 101, Modified: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -257,7 +257,7 @@ func TestRollTakesOverTheTailsLength(t *testing.T) {
 	if r := x.record(1); r.Born || x.f.Length != chunkSize {
 		t.Errorf("%+v %+v", r, x.f)
 	}
-	// A length that cannot be the tail's is cut to what it could be.
+	// A length beyond the tail's chunk is clamped to its end.
 	x.add(3, 100*chunkSize)
 	if r := x.record(2); !r.Born || x.f.Length != 3*chunkSize {
 		t.Errorf("%+v %+v", r, x.f)
@@ -276,7 +276,8 @@ func TestCommitLength(t *testing.T) {
 	if err := commit(Commit{Length: 10, Chunk: a.Chunk, Version: a.Record.Version}); err != nil || x.f.Length != 10 || !x.f.TailOpen || !x.record(0).Born {
 		t.Errorf("%v %+v", err, x.f)
 	}
-	// Lengths only grow, and a covered one needs no version, but does not settle the tail then.
+	// Lengths only grow. One within the recorded length needs no version, but then does not
+	// finalize the tail.
 	if err := commit(Commit{Length: 5, Chunk: a.Chunk, Version: 55, Closing: true}); err != nil || x.f.Length != 10 || !x.f.TailOpen {
 		t.Errorf("%v %+v", err, x.f)
 	}
@@ -332,11 +333,12 @@ func TestTruncateInsideChunk(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := x.record(2)
-	if r.CutLength != 5 || r.CutVersion != r.Version || r.Version != dfs.Version(x.env.Index) || x.f.Length != 2*chunkSize+5 || x.f.Chunks != 3 || !x.f.TailOpen || x.m.totals.Garbage != 1 {
+	if r.CutLength != 5 || r.CutVersion != r.Version || r.Version != dfs.Version(x.env.Index) ||
+		x.f.Length != 2*chunkSize+5 || x.f.Chunks != 3 || !x.f.TailOpen || x.m.totals.Garbage != 1 {
 		t.Errorf("%+v %+v", r, x.f)
 	}
 	x.check()
-	// A second cut of the chunk waits for the first; one elsewhere does not.
+	// A second truncation of the chunk waits for the first; one in another chunk does not.
 	wantErr(t, x.truncate(2*chunkSize+3, 0), dfserr.ErrBusy)
 	id := x.m.files[7][2]
 	if _, err := CutDone(x.m, id, Done{CutVersion: r.CutVersion - 1}); err != nil || x.record(2).CutVersion == 0 {
@@ -348,14 +350,15 @@ func TestTruncateInsideChunk(t *testing.T) {
 	if err := x.truncate(2*chunkSize+3, 0); err != nil || x.record(2).CutLength != 3 {
 		t.Error(err)
 	}
-	// At a boundary nothing is cut, and growing changes only the length.
+	// At a chunk boundary no truncation is ordered, and extending changes only the length.
 	if err := x.truncate(2*chunkSize, 0); err != nil || x.f.Chunks != 2 || x.record(1).CutVersion != 0 {
 		t.Error(err)
 	}
 	if err := x.truncate(9*chunkSize, 0); err != nil || x.f.Chunks != 2 || x.f.Length != 9*chunkSize {
 		t.Error(err)
 	}
-	// In the hole that growing left, there is nothing to cut; to nothing, the file is inline again.
+	// A truncation into the new hole orders nothing, and one to length 0 makes the file inline
+	// again.
 	if err := x.truncate(5*chunkSize+1, 0); err != nil || x.f.Chunks != 2 {
 		t.Error(err)
 	}
@@ -503,8 +506,6 @@ func TestSetReplication(t *testing.T) {
 	}
 }
 
-// TestRandom runs random operations and checks the invariants after each, and that no version ever
-// sinks.
 func TestGrow(t *testing.T) {
 	x := newFixture(t)
 	grow := func(length, tail int64, want bool, wantLength int64) {
@@ -519,28 +520,28 @@ func TestGrow(t *testing.T) {
 	x.add(0, 0)
 	grow(500, 1000, false, 100) // the tail is longer
 	x.add(2, 1000)
-	grow(chunkSize, 0, true, chunkSize) // nothing is known to be in the last chunk, but somebody is about to write there
+	grow(chunkSize, 0, true, chunkSize) // the last chunk has no known data, but a client is about to write there
 	if x.f.Chunks != 3 || !x.f.TailOpen {
 		t.Errorf("%+v", x.f)
 	}
 	grow(9*chunkSize, 0, true, 9*chunkSize)
 }
 
-// TestHoles lets a file grow, be written here and there, and be cut, and compares its holes with a
-// model of its blocks.
+// TestHoles extends, writes and truncates a file at random, and compares its holes with a model of
+// its blocks.
 func TestHoles(t *testing.T) {
 	const block = 64 << 10
 	const perChunk = chunkSize / block
 	for seed := range uint64(200) {
 		rng := rand.New(rand.NewPCG(seed, 4))
 		m, f := newMem(), File{Inode: 7, ChunkSizeLog2: 20, Replication: 3}
-		written, length := map[int64]bool{}, int64(0) // blocks, and what their primaries and the master together know
+		written, length := map[int64]bool{}, int64(0) // the written blocks, and the length that the primaries and the master know together
 		index := dfs.Index(100)
 		fail := func(format string, args ...any) {
 			t.Helper()
 			t.Fatalf("seed %d: "+format, append([]any{seed}, args...)...)
 		}
-		// count is what the primary of a chunk says now.
+		// count returns what the primary of a chunk would report now.
 		count := func(c int64) Count {
 			id, r, ok, err := at(m, f.Inode, c)
 			if err != nil || !ok {
@@ -593,7 +594,7 @@ func TestHoles(t *testing.T) {
 					fail("%v", err)
 				}
 			}
-			if rng.IntN(4) == 0 { // a chunk that nobody writes to comes and goes
+			if rng.IntN(4) == 0 { // add a chunk that is never written, and drop it
 				a, err := Add(m, env, &f, f.Chunks+rng.Int64N(3), []dfs.ServerID{1, 2, 3}, length)
 				if err != nil {
 					fail("%v", err)
@@ -612,7 +613,7 @@ func TestHoles(t *testing.T) {
 	}
 }
 
-// Inline data becomes the part of the first chunk that is no hole.
+// Inline data becomes the part of the first chunk that is not a hole.
 func TestHolesBesideInlineData(t *testing.T) {
 	for _, index := range []int64{0, 5} {
 		m, f := newMem(), File{Inode: 7, ChunkSizeLog2: 20, Replication: 3, Length: 3 * chunkSize, Inline: make([]byte, 100)}
@@ -625,6 +626,8 @@ func TestHolesBesideInlineData(t *testing.T) {
 	}
 }
 
+// TestRandom runs random operations. After each it checks the invariants, and that no version
+// decreases.
 func TestRandom(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	x := newFixture(t)
@@ -646,7 +649,10 @@ func TestRandom(t *testing.T) {
 		case 2:
 			_, err = Truncate(x.m, env, &f, r.Int64N(6*chunkSize)&^int64(r.IntN(2)*(chunkSize-1)), tail)
 		case 3:
-			err = CommitLength(x.m, &f, Commit{Length: r.Int64N(8 * chunkSize), Chunk: id, Version: version - dfs.Version(r.IntN(2)), Modified: true, Closing: r.IntN(2) == 0})
+			err = CommitLength(x.m, &f, Commit{
+				Length: r.Int64N(8 * chunkSize), Chunk: id,
+				Version: version - dfs.Version(r.IntN(2)), Modified: true, Closing: r.IntN(2) == 0,
+			})
 		case 4:
 			_, err = SettleTail(x.m, &f, tail, id, version)
 		case 5:
@@ -657,7 +663,10 @@ func TestRandom(t *testing.T) {
 			}
 		case 7:
 			if id != 0 {
-				_, err = CutDone(x.m, id, Done{CutVersion: x.m.chunks[id].CutVersion, SeedStored: r.IntN(2) == 0, Born: r.IntN(2) == 0, InStep: x.m.chunks[id].Version})
+				_, err = CutDone(x.m, id, Done{
+					CutVersion: x.m.chunks[id].CutVersion,
+					SeedStored: r.IntN(2) == 0, Born: r.IntN(2) == 0, InStep: x.m.chunks[id].Version,
+				})
 			}
 		case 8:
 			OpenTail(&f)

@@ -4,19 +4,19 @@ import (
 	"dfs/internal/dfs"
 )
 
-// MaxCounts bounds the counts that one command takes.
+// MaxCounts bounds the counts in one command.
 const MaxCounts = 1024
 
-// Count is what the primary of a chunk has said of it after a mutation.
+// Count is a primary's report of a chunk's length and holes after the mutation At.
 type Count struct {
 	Chunk  dfs.ChunkID
 	At     Mutation
 	Length int64 // of the chunk
-	Holes  int64 // bytes below Length that hold nothing
+	Holes  int64 // bytes below Length that are holes
 }
 
-// Counted takes over what primaries have counted in chunks of a file. Counts of other files'
-// chunks, and such as are older than what is known, are ignored.
+// Counted records the holes that primaries have counted in a file's chunks. It ignores counts for
+// other files' chunks, and counts older than the recorded one.
 func Counted(tx Txn, f *File, counts []Count) error {
 	for _, c := range counts {
 		r, ok, err := tx.Chunk(c.Chunk)
@@ -26,7 +26,7 @@ func Counted(tx Txn, f *File, counts []Count) error {
 		if !ok || r.Inode != f.Inode || c.At.before(r.Counted) {
 			continue
 		}
-		span := f.ChunkSize() // how much of the chunk is below the file's length, which the master may not know of yet
+		span := f.ChunkSize() // bytes of the chunk below the file's true length, which may exceed the recorded length
 		if r.Index == f.Chunks-1 {
 			span = min(span, max(c.Length, f.Length-r.Index<<f.ChunkSizeLog2))
 		}
@@ -37,17 +37,18 @@ func Counted(tx Txn, f *File, counts []Count) error {
 	return nil
 }
 
-// setHoles changes a chunk's part of the file's holes.
+// setHoles sets a chunk's holes and adjusts the file's total.
 func (f *File) setHoles(r *Record, holes int64) {
 	f.Holes = max(0, f.Holes+holes-r.Holes)
 	r.Holes = holes
 }
 
-// beyondChunks is how much of a file of some length lies after its last chunk: all of it is a hole.
+// beyondChunks returns how many bytes of a file of the given length lie after its last chunk. They
+// are all holes.
 func (f *File) beyondChunks(length int64) int64 { return max(0, length-f.Chunks<<f.ChunkSizeLog2) }
 
-// leaveTail counts what becomes a hole when the file, whose length is known exactly, gets a chunk
-// at an index after the last one: the rest of the last chunk, and what is between the two.
+// leaveTail accounts for the holes that arise when a chunk is added after the last one: the rest of
+// the old last chunk, and the gap between the two. The file's length must be exact.
 func leaveTail(tx Txn, f *File, index int64) error {
 	if err := stretchTail(tx, f, f.Length, f.Chunks<<f.ChunkSizeLog2); err != nil {
 		return err
@@ -56,7 +57,7 @@ func leaveTail(tx Txn, f *File, index int64) error {
 	return nil
 }
 
-// stretchTail counts as a hole what the last chunk has between the file's length and a greater one.
+// stretchTail counts the last chunk's part of the file range [length, to) as a hole.
 func stretchTail(tx Txn, f *File, length, to int64) error {
 	length = max(length, (f.Chunks-1)<<f.ChunkSizeLog2)
 	grown := min(to, f.Chunks<<f.ChunkSizeLog2) - length
@@ -72,8 +73,8 @@ func stretchTail(tx Txn, f *File, length, to int64) error {
 	return nil
 }
 
-// shrinkTail takes back what leaveTail has counted in the chunk that is the last one again: what
-// lies beyond the file's length, as far as that is known, is no hole.
+// shrinkTail undoes leaveTail for a chunk that has become the last one again. Bytes beyond the
+// file's recorded length are not holes.
 func shrinkTail(tx Txn, f *File) error {
 	if f.Chunks == 0 {
 		return nil
@@ -88,9 +89,9 @@ func shrinkTail(tx Txn, f *File) error {
 	return nil
 }
 
-// truncateHoles counts the holes of a chunk that a file of length current is cut in. Where in the chunk
-// they are is not known: they are taken for the last of it, as after a truncation that made the
-// file longer. Counts from before the cut are not taken any more.
+// truncateHoles updates the holes of the chunk in which a file is truncated from current to length.
+// The positions of the holes are unknown, so it assumes that they are at the end, as after an
+// extending truncation. Counts from before the truncation are ignored from now on.
 func truncateHoles(env Env, f *File, r *Record, length, current int64) {
 	gone := min(current, (r.Index+1)<<r.ChunkSizeLog2) - length
 	f.setHoles(r, min(max(0, r.Holes-gone), length-r.Index<<r.ChunkSizeLog2))

@@ -5,20 +5,20 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// holeProbe is how many indexes below a cut are probed for the last chunk before all chunks are
-// walked.
+// holeProbe is the number of indexes that lastBelow probes before it scans all of a file's chunks.
 const holeProbe = 16
 
-// Truncate sets a file's length. tailLength is what the proposer has learnt of the length of an
-// open tail (0: nothing).
+// Truncate sets a file's length. tailLength is the file length that the proposer got for an open
+// tail, or 0.
 //
-// Growing changes only the length. Shrinking deletes the chunks beyond; the chunk that the new end
-// falls into gets a new version and a pending cut, so that the bytes cut off never come back. Where
-// more than MaxPerCommand chunks must go, the last ones do, the length becomes what is left (at
-// least the wanted one), and more is true: the same call again goes on.
+// Extending changes only the length. Shrinking deletes the chunks beyond the new end. The chunk
+// that contains the new end gets a new version and a pending truncation, so that the removed bytes
+// never reappear. If more than MaxPerCommand chunks must go, Truncate deletes the last ones, sets
+// the length to what remains (at least the wanted length) and sets more; the caller then repeats
+// the call.
 //
-// Errors: ErrBusy when the chunk to be cut has a cut pending already, which must be made (CutDone)
-// before.
+// Errors: ErrBusy if the chunk to truncate already has a pending truncation, which must complete
+// first (CutDone).
 func Truncate(tx Txn, env Env, f *File, length, tailLength int64) (more bool, err error) {
 	if f.Chunks == 0 {
 		if int64(len(f.Inline)) > length {
@@ -34,7 +34,7 @@ func Truncate(tx Txn, env Env, f *File, length, tailLength int64) (more bool, er
 		}
 	}
 	f.Holes -= f.beyondChunks(current)
-	keep := (length + f.ChunkSize() - 1) >> f.ChunkSizeLog2 // chunks from here on go
+	keep := (length + f.ChunkSize() - 1) >> f.ChunkSizeLog2 // chunks from this index on are deleted
 	if keep < f.Chunks {
 		var done bool
 		if done, err = dropFrom(tx, env, f, keep); err != nil {
@@ -62,8 +62,8 @@ func Truncate(tx Txn, env Env, f *File, length, tailLength int64) (more bool, er
 	return false, nil
 }
 
-// Grow makes a file at least so long, and reports whether it was shorter. Nothing is cut off,
-// whatever has been written since the proposer learnt tailLength.
+// Grow extends a file to at least length, and reports whether it was shorter. It never removes
+// data, even if the file has grown since the proposer got tailLength.
 func Grow(tx Txn, f *File, length, tailLength int64) (grown bool, err error) {
 	current := f.exact(tailLength)
 	if length <= current {
@@ -79,7 +79,7 @@ func Grow(tx Txn, f *File, length, tailLength int64) (grown bool, err error) {
 	return true, nil
 }
 
-// exact returns a file's length, given what the proposer has learnt of an open tail.
+// exact returns the file's length, given the length that the proposer got for an open tail.
 func (f *File) exact(tailLength int64) int64 {
 	if !f.TailOpen {
 		return f.Length
@@ -87,8 +87,8 @@ func (f *File) exact(tailLength int64) int64 {
 	return max(f.Length, min(tailLength, f.Chunks<<f.ChunkSizeLog2))
 }
 
-// dropFrom deletes a file's chunks from index keep on, the last ones first when there are too many
-// for one command, and sets f.Chunks to what is left. It reports whether all have gone.
+// dropFrom deletes a file's chunks from index keep on, and updates f.Chunks. If there are too many
+// for one command it deletes the last ones. It reports whether it deleted all.
 func dropFrom(tx Txn, env Env, f *File, keep int64) (bool, error) {
 	from := max(keep, f.Chunks-MaxPerCommand)
 	refs, _, err := list(tx, f.Inode, from, MaxPerCommand)
@@ -106,7 +106,7 @@ func dropFrom(tx Txn, env Env, f *File, keep int64) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	f.Holes -= (f.Chunks - (last + 1) - int64(len(refs))) << f.ChunkSizeLog2 // those that did not exist
+	f.Holes -= (f.Chunks - (last + 1) - int64(len(refs))) << f.ChunkSizeLog2 // the chunks that did not exist
 	f.Chunks = last + 1
 	return f.Chunks <= keep, nil
 }
@@ -132,9 +132,9 @@ func lastBelow(tx Txn, inode dfs.InodeID, bound int64) (int64, error) {
 	return last, err
 }
 
-// DropEmpty deletes a file's last chunk, which nothing has been written to, so that the file may be
-// appended to where it ends: before that chunk. It reports whether it did: not when the chunk is
-// not the last any more, has another version, or is known to be reached by the file.
+// DropEmpty deletes a file's last chunk, which must be unwritten, so that appends can go to the
+// file's real end before that chunk. It does nothing and returns false if the chunk is no longer
+// the last, has another version, or is reached by the recorded length.
 func DropEmpty(tx Txn, env Env, f *File, id dfs.ChunkID, version dfs.Version) (bool, error) {
 	r, err := current(tx, f, id, version)
 	if err != nil || r == nil || r.Index != f.Chunks-1 || f.Length >= r.Index<<r.ChunkSizeLog2 {
@@ -153,9 +153,9 @@ func DropEmpty(tx Txn, env Env, f *File, id dfs.ChunkID, version dfs.Version) (b
 	return true, nil
 }
 
-// Refill makes the first chunk of an empty file, with data as its seed, in place of the only one
-// that it has, to which nothing has been written. That must have a version; 0 means that there is
-// none. Added.New is false, and nothing has changed, when it is not so.
+// Refill creates chunk 0 of an empty file with data as its seed. It replaces the file's only chunk,
+// which must be unwritten and have the given id and version; id 0 means that the file has no chunk.
+// If the file does not match, nothing changes and Added.New is false.
 func Refill(tx Txn, env Env, f *File, id dfs.ChunkID, version dfs.Version, replicas []dfs.ServerID, data []byte) (Added, error) {
 	if err := checkReplicas(replicas); err != nil {
 		return Added{}, err
@@ -173,8 +173,8 @@ func Refill(tx Txn, env Env, f *File, id dfs.ChunkID, version dfs.Version, repli
 	return Add(tx, env, f, 0, replicas, 0)
 }
 
-// chunkToTruncate returns the chunk that a new, shorter length falls into; ok is false when it falls on a
-// boundary or into a hole.
+// chunkToTruncate returns the chunk that contains the new end of a shortened file. ok is false if
+// the end is on a chunk boundary or in a hole.
 func chunkToTruncate(tx Txn, f *File, length int64) (id dfs.ChunkID, r Record, ok bool, err error) {
 	if length&(f.ChunkSize()-1) == 0 {
 		return 0, Record{}, false, nil
@@ -182,7 +182,8 @@ func chunkToTruncate(tx Txn, f *File, length int64) (id dfs.ChunkID, r Record, o
 	return at(tx, f.Inode, length>>f.ChunkSizeLog2)
 }
 
-// checkNoPendingTruncation returns ErrBusy when the chunk that is to be cut has a cut pending.
+// checkNoPendingTruncation returns ErrBusy if the chunk to truncate already has a pending
+// truncation.
 func checkNoPendingTruncation(tx Txn, f *File, length int64) error {
 	id, r, ok, err := chunkToTruncate(tx, f, length)
 	if err != nil || !ok || r.CutVersion == 0 {
@@ -191,8 +192,8 @@ func checkNoPendingTruncation(tx Txn, f *File, length int64) error {
 	return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is to be cut to %d first", id, r.CutLength)
 }
 
-// orderTruncation orders the truncation of the chunk that a new, shorter length falls into. The file was of
-// length current.
+// orderTruncation records a pending truncation in the chunk that contains the new end of a file
+// that shrinks from current to length.
 func orderTruncation(tx Txn, env Env, f *File, length, current int64) error {
 	id, r, ok, err := chunkToTruncate(tx, f, length)
 	if err != nil || !ok {
@@ -233,18 +234,18 @@ func WriteInline(f *File, off int64, atEnd bool, data []byte) (int64, error) {
 	return off, nil
 }
 
-// Commit is what a client says of a file's length after its writes were acknowledged.
+// Commit is a client's report of a file's length after its writes were acknowledged.
 type Commit struct {
 	Length   int64       // the file is at least this long
-	Chunk    dfs.ChunkID // that holds the byte before Length; 0 when nothing was written to chunks
-	Version  dfs.Version // under which the writes were acknowledged
+	Chunk    dfs.ChunkID // the chunk that holds the last byte; 0 if nothing was written to chunks
+	Version  dfs.Version // the version under which the writes were acknowledged
 	Modified bool        // bytes were written
-	Closing  bool        // nobody else has the file open for writing: the tail may be settled
+	Closing  bool        // no other writer has the file open, so the tail may be finalized
 }
 
-// CommitLength raises a file's length. A length that is covered already is accepted whatever the
-// version; otherwise the version must be the chunk's, or the bytes may have been cut off since:
-// ErrStaleVersion. ErrInvalid for a length outside the chunk.
+// CommitLength raises a file's length. A length within the recorded one is accepted with any
+// version. A greater one needs the chunk's current version, because the bytes may otherwise have
+// been truncated since. Errors: ErrStaleVersion; ErrInvalid for a length outside the chunk.
 func CommitLength(tx Txn, f *File, c Commit) error {
 	if c.Length < 0 || c.Length > dfs.MaxFileLength {
 		return dfserr.Errorf(dfserr.ErrInvalid, "length %d of inode %d", c.Length, f.Inode)
@@ -267,7 +268,7 @@ func CommitLength(tx Txn, f *File, c Commit) error {
 	if !covered && (c.Length <= r.Index<<r.ChunkSizeLog2 || c.Length > (r.Index+1)<<r.ChunkSizeLog2) {
 		return dfserr.Errorf(dfserr.ErrInvalid, "length %d of inode %d does not end in its chunk %d", c.Length, f.Inode, r.Index)
 	}
-	// What was acknowledged under the chunk's own version is on its replicas.
+	// Writes acknowledged under the chunk's current version prove that its replicas exist.
 	if (!covered || c.Modified && len(r.Seed) == 0) && c.Length > r.Index<<r.ChunkSizeLog2 && markBorn(&r) {
 		tx.SetChunk(c.Chunk, r)
 	}
@@ -278,7 +279,7 @@ func CommitLength(tx Txn, f *File, c Commit) error {
 	return nil
 }
 
-// current returns a chunk's record if the chunk is the file's and has this version, else nil.
+// current returns a chunk's record if the chunk belongs to the file and has this version, else nil.
 func current(tx Txn, f *File, id dfs.ChunkID, version dfs.Version) (*Record, error) {
 	if id == 0 {
 		return nil, nil
@@ -290,13 +291,13 @@ func current(tx Txn, f *File, id dfs.ChunkID, version dfs.Version) (*Record, err
 	return &r, nil
 }
 
-// OpenTail marks a file's length as living with its last chunk's primary; a file without chunks has
-// no tail.
+// OpenTail records that the last chunk's primary knows the file's exact length. A file without
+// chunks has no tail.
 func OpenTail(f *File) { f.TailOpen = f.Chunks > 0 }
 
-// SettleTail records the length that the last chunk's primary gave and closes the tail, if the
-// chunk is still the last one and has that version; else nothing happens. It reports whether it
-// did. length is the file's, not the chunk's.
+// SettleTail finalizes an open tail with the file length (not the chunk length) that the last
+// chunk's primary reported. It does nothing and returns false unless the chunk is still the last
+// one and has that version.
 func SettleTail(tx Txn, f *File, length int64, id dfs.ChunkID, version dfs.Version) (bool, error) {
 	if !f.TailOpen {
 		return false, nil
