@@ -1,32 +1,33 @@
-// Package cluster is the leading master's knowledge of the chunkservers: who is there, since when,
-// with how much room, and until when each of them may serve reads. It is soft state: a new leader
-// starts from the list of servers that ever registered (in the metadata) and learns the rest from
-// heartbeats. It holds nothing per chunk; memory is proportional to the number of servers.
+// Package cluster tracks the chunkservers for the leader: their liveness, their free space and
+// their serving leases. It is implementation and may change.
 //
-// A State has no lock, clock or goroutine: calls must not overlap, and time comes in as an
-// argument. The instants given to it must come from one monotonic clock (time.Now within one
-// process).
+// All of this is soft state. A new leader starts with the servers listed in the metadata and learns
+// the rest from heartbeats. Nothing is kept per chunk, so memory is proportional to the number of
+// servers.
+//
+// A State has no lock, clock or goroutine. Calls must not overlap, and the caller passes in the
+// time, which must come from one monotonic clock (time.Now within one process).
 //
 // # Liveness
 //
 // A server is Live while it has a heartbeat stream and was heard within SilentAfter. When the
-// stream breaks or falls silent it is Unknown: its process may have died, or only the network. When
-// the stream is broken and a dial to its address has been refused, the process is Gone. After
-// DeadAfter without a word, from whatever state, it is Dead, and re-replication replaces what it
-// held. Registering again makes it Live.
+// stream breaks or falls silent it is Unknown, because either the process or the network may have
+// failed. When the stream is broken and its address has refused a connection, it is Gone. After
+// DeadAfter without a heartbeat it is Dead, whatever its state was, and repair replaces its
+// replicas. Registering again makes it Live.
 //
 // # Serving leases
 //
-// A replica answers reads only within its server's serving lease. The holder counts the lease from
-// before it sent the heartbeat that is answered; this package counts it from when that heartbeat
-// came, which is later; so with clocks that run at the same rate to within ClockMargin/ServingLease
-// the holder always stops first. The bookkeeping errs on the long side: an unheard-of server is
-// taken to have a lease from the leader before this one, which may have been of another release and
-// given longer ones. That assumption ends early only by the server's own word (Switched).
+// A chunkserver answers reads only during its serving lease. It measures the lease from before it
+// sent the heartbeat, and this package measures it from the heartbeat's arrival, which is later.
+// The chunkserver therefore always stops first, provided that the clock rates differ by no more
+// than ClockMargin/ServingLease. The bookkeeping errs on the long side: every server is assumed to
+// hold a lease from the previous leader, which may have run another release with longer leases.
+// That assumption ends early when the server confirms that it gave up that lease (Switched).
 //
-// A refused connection means a dead process only where nobody but the host itself can refuse. A
-// firewall or a proxy between two hosts refuses for a living server, which goes on serving reads;
-// so the lease of a server on another host is waited for (Fence).
+// A refused connection proves that a process is dead only if nothing but its own host can refuse. A
+// firewall or proxy between two hosts can refuse for a running server, which keeps serving reads.
+// By default the leader therefore waits out the lease of a server on another host (Fence).
 package cluster
 
 import (
@@ -38,31 +39,31 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Fence says when a chunkserver that left a configuration is known to serve no more reads.
+// Fence selects when a chunkserver that left a configuration is considered unable to serve reads.
 type Fence uint8
 
 const (
 	// FenceAuto is the default: FenceProcess for servers on the master's host, FenceLease for
 	// others.
 	FenceAuto Fence = iota
-	// FenceProcess is: when its serving lease has lapsed or its process is seen gone.
+	// FenceProcess waits until the serving lease has expired or the process is known to be gone.
 	FenceProcess
-	// FenceLease is: only when its serving lease has lapsed.
+	// FenceLease always waits until the serving lease has expired.
 	FenceLease
 )
 
-// Config sets a State up. Zero fields take the default in brackets.
+// Config configures a State. Zero fields take the default in brackets.
 type Config struct {
 	ServingLease time.Duration // [dfs.ServingLease] how long a heartbeat's reply lets a server answer reads
-	ClockMargin  time.Duration // [ServingLease/20] added to leases here, for clocks that run at different rates
-	// FormerLease is the longest serving lease that a leader before this one may have given.
+	ClockMargin  time.Duration // [ServingLease/20] added to leases at the leader, to allow for clock drift
+	// FormerLease is the longest serving lease that a previous leader may have granted.
 	// [dfs.LongestServingLease, or ServingLease if that is longer]
 	FormerLease time.Duration
-	// LeaderOverlap is how long a deposed leader may go on answering heartbeats after this one
-	// started: Raft's leader lease timeout, rounded up. [1 s]
+	// LeaderOverlap is how long a deposed leader may keep answering heartbeats after this one
+	// started. It is Raft's leader lease timeout, rounded up. [1 s]
 	LeaderOverlap time.Duration
-	SilentAfter   time.Duration // [3 × ServingLease] without a word, after which a server is no longer Live
-	DeadAfter     time.Duration // [60 s] without a word, after which a server is Dead
+	SilentAfter   time.Duration // [3 × ServingLease] silence after which a server is no longer Live
+	DeadAfter     time.Duration // [60 s] silence after which a server is Dead
 	Fence         Fence
 
 	// Safe mode ends when SafeModeShare of the servers that ever registered have registered with
@@ -70,9 +71,9 @@ type Config struct {
 	SafeModeShare   float64
 	SafeModeTimeout time.Duration
 
-	// MaxReports is how many full chunk reports may be under way at once. [16]
+	// MaxReports bounds the full chunk reports in progress. [16]
 	MaxReports int
-	// ReportTimeout is when a report that was asked for and has not ended no longer counts. [2 min]
+	// ReportTimeout is how long a requested report counts as in progress. [2 min]
 	ReportTimeout time.Duration
 }
 
@@ -95,49 +96,49 @@ func (c Config) withDefaults() Config {
 type Disk struct {
 	Dir      string
 	Capacity int64
-	Free     int64 // beyond the reserve
+	Free     int64 // excluding the reserve
 	Used     int64 // by replicas
 	Failed   bool
-	Takes    time.Duration // for a small write that is made durable; 0: not known
+	Takes    time.Duration // latency of a small synced write; 0 if unknown
 }
 
-// Hello is what a chunkserver says when it registers.
+// Hello is a chunkserver's registration.
 type Hello struct {
 	Server      dfs.ServerID
-	Incarnation uint64 // drawn at process start
+	Incarnation uint64 // chosen at random when the process starts
 	Addr        string
-	Local       bool // it runs on the master's host, and is dialled there
+	Local       bool // it runs on the master's host, and the master dials it locally
 	Rack        string
 	Software    string
 }
 
-// Beat is what every heartbeat says, the registering one included.
+// Beat is the content of every heartbeat, including the one that registers.
 type Beat struct {
 	Disks           []Disk
 	Chunks          int64     // replicas held
-	CertificateEnds time.Time // zero: it has none, or does not say
+	CertificateEnds time.Time // certificate expiry; zero if it has none or does not report it
 }
 
-// StreamID names one heartbeat stream within a State. Zero is none.
+// StreamID identifies one heartbeat stream within a State. Zero means no stream.
 type StreamID uint64
 
-// State is what the leading master knows about the chunkservers.
+// State is the leader's knowledge of the chunkservers.
 type State struct {
 	cfg        Config
 	startedAt  time.Time
 	servers    map[dfs.ServerID]*server
 	streams    map[StreamID]*server
 	lastStream StreamID
-	changes    uint64 // grows when Members would differ
-	known      int    // servers with counted
-	returned   int    // servers with counted and registered
-	switched   int    // servers with counted and switched
-	safeOver   bool   // safe mode does not come back
+	changes    uint64 // incremented whenever the result of Members changes
+	known      int    // servers with counted set
+	returned   int    // servers with counted and registered set
+	switched   int    // servers with counted and switched set
+	safeOver   bool   // safe mode has ended, and never restarts
 
-	// asked are the full reports under way, and since when; at most MaxReports.
+	// asked holds the start time of each full report in progress, at most MaxReports.
 	asked map[dfs.ServerID]time.Time
 
-	// typicalLatency is how long disks take, as of the last Tick.
+	// typicalLatency is the typical disk latency in the cluster, as of the last Tick.
 	typicalLatency time.Duration
 }
 
@@ -149,22 +150,23 @@ type server struct {
 	rack        string
 	software    string
 	incarnation uint64
-	registered  bool // with this leader
-	counted     bool // Known was told of it: it counts for safe mode
-	moved       bool // it has registered at another address than Known was told
-	switched    bool // Switched
-	draining    bool // SetDraining
+	registered  bool // it has registered with this leader
+	counted     bool // it was added by Known, and counts for safe mode
+	moved       bool // it registered at another address than the one given to Known
+	switched    bool // see Switched
+	draining    bool // see SetDraining
 	stream      StreamID
-	goneAt      time.Time // of the last ProcessGone; zero: a process has registered since
+	goneAt      time.Time // from the last ProcessGone; zero if a process has registered since
 	dead        bool      // as of the last Tick
 	heardAt     time.Time
 	beat        Beat
 
-	// leaseUntil is when the last serving lease given out by this leader ends, margin included.
+	// leaseUntil is the end of the last serving lease that this leader granted, including the
+	// margin.
 	leaseUntil time.Time
 	reportDue  bool // a full chunk report is wanted
-	reportLate bool // the one under way may predate what WantReport was called for
-	reported   bool // one of this incarnation has come in whole
+	reportLate bool // the report in progress may predate the event that WantReport was called for
+	reported   bool // a complete report from this incarnation has arrived
 }
 
 // New returns the state of a leader that started at now and knows no servers.
@@ -178,12 +180,12 @@ func New(cfg Config, now time.Time) *State {
 	}
 }
 
-// Configure replaces the configuration. A server that is dead stays so until it is heard, and safe
-// mode over.
+// Configure replaces the configuration. A dead server stays dead until it is heard again, and safe
+// mode does not restart.
 func (s *State) Configure(cfg Config) { s.cfg = cfg.withDefaults() }
 
-// Known tells of a chunkserver that registered with some earlier leader, from the metadata. One
-// that is already there is left alone.
+// Known adds a chunkserver from the metadata, which registered with an earlier leader. It does
+// nothing if the server is already present.
 func (s *State) Known(id dfs.ServerID, addr, rack string) {
 	if s.servers[id] != nil {
 		return
@@ -193,8 +195,8 @@ func (s *State) Known(id dfs.ServerID, addr, rack string) {
 	s.changes++
 }
 
-// SetDraining notes that a server is being emptied, or not any more: it gets no replicas then. One
-// that is not known is ignored.
+// SetDraining records whether a server is being drained, and so gets no new replicas. Unknown
+// servers are ignored.
 func (s *State) SetDraining(id dfs.ServerID, draining bool) {
 	if sv := s.servers[id]; sv != nil && sv.draining != draining {
 		sv.draining = draining
@@ -202,7 +204,7 @@ func (s *State) SetDraining(id dfs.ServerID, draining bool) {
 	}
 }
 
-// Forget drops a server that is dead, as if it had never registered.
+// Forget removes a dead server, as if it had never registered.
 func (s *State) Forget(id dfs.ServerID) {
 	sv := s.servers[id]
 	if sv == nil {
@@ -223,11 +225,11 @@ func (s *State) Forget(id dfs.ServerID) {
 	s.changes++
 }
 
-// Register begins a heartbeat stream, replacing the server's earlier one. ErrServerConflict:
-// another process has this id, has a stream, and was heard within the serving lease; ErrInvalid:
-// the id or the address is missing.
+// Register starts a heartbeat stream, which replaces any earlier stream of the server, and makes a
+// full chunk report due (AskReport).
 //
-// A server that registers owes a full chunk report (AskReport).
+// Errors: ErrServerConflict if another process with this id has a stream and was heard within the
+// serving lease; ErrInvalid if the id or the address is missing.
 func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
 	if h.Server == 0 || h.Addr == "" {
 		return 0, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %q: id and address are needed", h.Server, h.Addr)
@@ -262,8 +264,8 @@ func (s *State) Register(h Hello, b Beat, now time.Time) (StreamID, error) {
 	return sv.stream, nil
 }
 
-// Heartbeat notes a later message of a stream. ErrUnavailable: the stream is no longer the
-// server's; it must be closed without an answer.
+// Heartbeat records a heartbeat after the first. It returns ErrUnavailable if the stream is no
+// longer the server's current one; the caller must then close it without a reply.
 func (s *State) Heartbeat(stream StreamID, b Beat, now time.Time) error {
 	sv := s.streams[stream]
 	if sv == nil {
@@ -277,10 +279,10 @@ func (s *State) Heartbeat(stream StreamID, b Beat, now time.Time) error {
 	return nil
 }
 
-// Grant returns the serving lease to put into the reply that is about to be sent to the last
-// heartbeat of the stream: call it before sending, and only for a server that may serve reads.
-// Zero, to be sent as zero: the stream is no longer the server's. A second reply to the same
-// heartbeat makes the lease no longer.
+// Grant returns the serving lease for the reply to the stream's last heartbeat. Call it before
+// sending the reply, and only for a server that may serve reads. It returns zero, which must be
+// sent as zero, if the stream is no longer the server's current one. A second reply to the same
+// heartbeat does not extend the lease.
 func (s *State) Grant(stream StreamID) time.Duration {
 	sv := s.streams[stream]
 	if sv == nil {
@@ -290,9 +292,9 @@ func (s *State) Grant(stream StreamID) time.Duration {
 	return s.cfg.ServingLease
 }
 
-// Switched notes that the server of a stream has given up the serving lease of earlier leaders, and
-// reports whether that is news. It does not count for a server that has moved, because its old
-// process may still serve at the old address.
+// Switched records that the stream's server has given up any serving lease from earlier leaders,
+// and reports whether the state changed. It ignores a server that has changed its address, because
+// the old process may still serve at the old address.
 func (s *State) Switched(stream StreamID) bool {
 	sv := s.streams[stream]
 	if sv == nil || sv.switched || sv.moved {
@@ -305,8 +307,8 @@ func (s *State) Switched(stream StreamID) bool {
 	return true
 }
 
-// FormerFenceAt returns the instant from which no server serves under a lease from an earlier
-// leader. It is in the past once every known server has switched.
+// FormerFenceAt returns the time from which no server serves under an earlier leader's lease. It is
+// in the past once every known server has switched.
 func (s *State) FormerFenceAt() time.Time {
 	if s.switched == s.known {
 		return s.startedAt
@@ -318,7 +320,7 @@ func (s *State) formerLeasesEnd() time.Time {
 	return s.startedAt.Add(s.cfg.LeaderOverlap + s.cfg.FormerLease + s.cfg.FormerLease/20)
 }
 
-// StreamBroken notes the end of a stream. The end of one that was replaced changes nothing.
+// StreamBroken records the end of a stream. It ignores a stream that was replaced.
 func (s *State) StreamBroken(stream StreamID) {
 	sv := s.streams[stream]
 	if sv == nil {
@@ -330,19 +332,18 @@ func (s *State) StreamBroken(stream StreamID) {
 	s.changes++
 }
 
-// ProcessGone notes that a dial to the server's address, begun at dialedAt, was refused. It is
-// ignored when the server has a stream, or another incarnation than the caller saw; the caller
-// takes incarnation and address from one Lookup that found no stream, before it dials.
+// ProcessGone records that the server's address refused a dial that began at dialedAt. It is
+// ignored if the server has a stream or another incarnation. Before it dials, the caller must take
+// the incarnation and the address from a single Lookup that found no stream.
 func (s *State) ProcessGone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	if sv := s.servers[id]; sv != nil && sv.stream == 0 && sv.incarnation == incarnation {
 		sv.goneAt = dialedAt
 	}
 }
 
-// ReadFenceAt returns the instant from which reads by the server's replicas are surely over, as
-// things are now; an instant not after now means: they are over already. For a server that goes on
-// getting heartbeats answered with a lease (Grant) the instant moves on. A server that was never
-// heard of may have a lease from the leader before this one.
+// ReadFenceAt returns the time from which the server can no longer serve reads, given the leases
+// granted so far. A time not after now means that it already cannot. Each Grant moves the time
+// forward. An unknown server is assumed to hold a lease from the previous leader.
 func (s *State) ReadFenceAt(id dfs.ServerID, now time.Time) time.Time {
 	inherited := s.formerLeasesEnd()
 	sv := s.servers[id]
@@ -350,7 +351,7 @@ func (s *State) ReadFenceAt(id dfs.ServerID, now time.Time) time.Time {
 	case sv == nil:
 		return inherited
 	case s.trustsRefusal(sv) && !sv.goneAt.IsZero() && !sv.goneAt.Before(s.startedAt.Add(s.cfg.LeaderOverlap)):
-		// Before that a new process could have got a lease from the leader before this one.
+		// During the overlap, a new process could have obtained a lease from the previous leader.
 		return now
 	case sv.switched:
 		return sv.leaseUntil
@@ -359,14 +360,14 @@ func (s *State) ReadFenceAt(id dfs.ServerID, now time.Time) time.Time {
 	}
 }
 
-// trustsRefusal reports whether a server has no process when its address refuses connections.
+// trustsRefusal reports whether a refused connection proves that the server's process is gone.
 func (s *State) trustsRefusal(sv *server) bool {
 	return s.cfg.Fence == FenceProcess || s.cfg.Fence == FenceAuto && sv.local
 }
 
-// Tick finds out how long disks usually take, and which servers have become dead since the last
-// call, in order of id. Their streams, if any, are to be closed by the caller: StreamBroken has
-// been done for them.
+// Tick updates the typical disk latency and returns the servers that have become dead since the
+// last call, in order of id. It removes their streams as StreamBroken does; the caller must close
+// them.
 func (s *State) Tick(now time.Time) []dfs.ServerID {
 	var dead []dfs.ServerID
 	for id, sv := range s.servers {
@@ -384,7 +385,7 @@ func (s *State) Tick(now time.Time) []dfs.ServerID {
 	return dead
 }
 
-// measureTypicalLatency returns how long the disks of servers with a stream usually take.
+// measureTypicalLatency returns the typical latency of the working disks of connected servers.
 func (s *State) measureTypicalLatency() time.Duration {
 	var all []time.Duration
 	slow := false
@@ -397,13 +398,13 @@ func (s *State) measureTypicalLatency() time.Duration {
 		}
 	}
 	if !slow {
-		return 0 // nobody asks
+		return 0 // no disk can count as slow, so the value is not needed
 	}
 	return dfs.UsualTime(all)
 }
 
-// AskReport reports whether the next reply on the stream should ask for a full chunk report, and if
-// so counts it as under way. At most MaxReports are under way at once, so that a restarted master
+// AskReport reports whether the next reply on the stream should request a full chunk report, and if
+// so counts the report as in progress. At most MaxReports run at once, so that a restarted master
 // is not flooded.
 func (s *State) AskReport(stream StreamID, now time.Time) bool {
 	sv := s.streams[stream]
@@ -427,7 +428,7 @@ func (s *State) AskReport(stream StreamID, now time.Time) bool {
 	return true
 }
 
-// WantReport makes the server owe a full chunk report again. One that is under way does not count.
+// WantReport makes another full chunk report due. A report in progress does not satisfy it.
 func (s *State) WantReport(id dfs.ServerID) {
 	if sv := s.servers[id]; sv != nil {
 		_, sv.reportLate = s.asked[id]
@@ -435,15 +436,14 @@ func (s *State) WantReport(id dfs.ServerID) {
 	}
 }
 
-// InvalidateReport makes the server one that has not reported, and owes a report.
+// InvalidateReport marks the server as not having reported, and makes a report due.
 func (s *State) InvalidateReport(id dfs.ServerID) {
 	if sv := s.servers[id]; sv != nil {
 		sv.reportDue, sv.reported = true, false
 	}
 }
 
-// ReportFailed notes that a report which was asked for did not come in whole: it is owed again at
-// once.
+// ReportFailed records that a requested report did not complete, and makes it due again at once.
 func (s *State) ReportFailed(id dfs.ServerID) {
 	if sv := s.servers[id]; sv != nil {
 		sv.reportDue = true
@@ -451,7 +451,7 @@ func (s *State) ReportFailed(id dfs.ServerID) {
 	}
 }
 
-// Reported notes that a full report by the given incarnation has come in whole.
+// Reported records that a full report from the given incarnation has completed.
 func (s *State) Reported(id dfs.ServerID, incarnation uint64) {
 	if sv := s.servers[id]; sv != nil && sv.incarnation == incarnation {
 		sv.reportDue, sv.reported, sv.reportLate = sv.reportLate, true, false

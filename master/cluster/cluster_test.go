@@ -18,7 +18,7 @@ func epoch() time.Time { return time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC) }
 
 func after(d time.Duration) time.Time { return epoch().Add(d) }
 
-// settled is past what a leader before this one could have promised.
+// settled is a time after all leases of a previous leader have expired.
 const settled = 10 * time.Second
 
 func hello(id dfs.ServerID, incarnation uint64) Hello {
@@ -84,8 +84,8 @@ func TestLiveness(t *testing.T) {
 	}
 }
 
-// TestTickEndsSilentStream: a server that is dead has no stream any more, even if nobody saw it
-// break.
+// TestTickEndsSilentStream checks that a dead server loses its stream, even if the stream never
+// broke.
 func TestTickEndsSilentStream(t *testing.T) {
 	s := New(Config{}, epoch())
 	stream := register(t, s, hello(1, 1), epoch())
@@ -106,7 +106,7 @@ func TestConflict(t *testing.T) {
 	if s.Heartbeat(first, Beat{}, after(2*time.Second)) != nil {
 		t.Error("the refused one took the stream away")
 	}
-	// The same process may open a new stream; the old one is then worth nothing.
+	// The same process may open a new stream, which invalidates the old one.
 	second := register(t, s, hello(1, 100), after(2*time.Second))
 	if s.Grant(first) != 0 {
 		t.Error("the replaced stream gets a lease")
@@ -115,7 +115,7 @@ func TestConflict(t *testing.T) {
 	if s.Liveness(1, after(2*time.Second)) != Live {
 		t.Error("the end of the replaced stream ended the new one")
 	}
-	// A process that has been silent for a serving lease gives way, and so does one whose stream
+	// Another process may replace one that has been silent for a serving lease, or whose stream
 	// broke.
 	third := register(t, s, hello(1, 200), after(5*time.Second))
 	if s.Grant(second) != 0 {
@@ -139,7 +139,7 @@ func TestReadFence(t *testing.T) {
 	for _, c := range []struct {
 		fence    Fence
 		local    bool
-		believes bool // that who refuses is dead
+		believes bool // a refused connection proves that the process is dead
 	}{{FenceAuto, true, true}, {FenceAuto, false, false}, {FenceProcess, false, true}, {FenceLease, true, false}} {
 		hello := func(id dfs.ServerID, incarnation uint64) Hello {
 			h := hello(id, incarnation)
@@ -180,8 +180,8 @@ func TestReadFence(t *testing.T) {
 		}
 		check("gone", 1, now.Add(time.Second), want)
 
-		// A new process inherits the wait for the old one's lease: only the data directory says
-		// they are two.
+		// A new process inherits the wait for the old one's lease, because only the data directory
+		// tells the two apart.
 		again := register(t, s, hello(1, 101), now.Add(2*time.Second))
 		check("registered again", 1, now.Add(2*time.Second), now.Add(lease))
 		s.Grant(again)
@@ -189,10 +189,10 @@ func TestReadFence(t *testing.T) {
 	}
 }
 
-// TestReadFenceIsSafe plays random histories of two leaders, one server and the network, and checks
-// that no process ever believes in a serving lease at or after the instant that the second leader
-// names as the fence. The first leader may be of another release, with longer leases, and between
-// hosts a firewall may refuse connections for a process that lives.
+// TestReadFenceIsSafe plays random histories of two leaders, one server and the network. It checks
+// that no process relies on a serving lease at or after the second leader's fence time. The first
+// leader may run another release with longer leases, and a firewall between hosts may refuse
+// connections for a running process.
 func TestReadFenceIsSafe(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		cfg := Config{}.withDefaults()
@@ -204,7 +204,7 @@ func TestReadFenceIsSafe(t *testing.T) {
 		holder := time.Time{} // until when the current process believes it may serve
 		local := rapid.Bool().Draw(t, "on the master's host")
 		former := rapid.SampledFrom([]time.Duration{cfg.ServingLease, dfs.LongestServingLease}).Draw(t, "lease of the first leader")
-		sentAt := time.Time{} // of the last heartbeat that the second leader has taken
+		sentAt := time.Time{} // send time of the last heartbeat that the second leader received
 		now := epoch().Add(-time.Second)
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
 			now = now.Add(time.Duration(rapid.IntRange(0, 400).Draw(t, "ms")) * time.Millisecond)
@@ -398,7 +398,7 @@ func TestReports(t *testing.T) {
 	if got := ask(time.Second); !slices.Equal(got, []int{3}) {
 		t.Errorf("asked after one came in: %v", got)
 	}
-	s.StreamBroken(streams[0]) // takes its report with it
+	s.StreamBroken(streams[0]) // this also ends its report
 	if got := ask(time.Second); !slices.Equal(got, []int{4}) {
 		t.Errorf("asked after one broke: %v", got)
 	}

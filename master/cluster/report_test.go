@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestReportWantedDuringAReport: a disk that failed while a chunk report was under way used to go
+// TestReportWantedDuringAReport is a regression test. A disk that failed during a chunk report went
 // unreported, because the end of that report cleared the request for a new one.
 func TestReportWantedDuringAReport(t *testing.T) {
 	now := time.Unix(0, 0)

@@ -7,8 +7,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestSlowDisks: a disk is slow when it takes long, and ten times as long as most. Its server is
-// when it has no other to write to.
+// TestSlowDisks checks that a disk is slow if its latency is high and ten times the typical one,
+// and that a server is slow if it has no other disk to write to.
 func TestSlowDisks(t *testing.T) {
 	const ms = time.Millisecond
 	for _, c := range []struct {

@@ -14,12 +14,12 @@ import (
 type Liveness uint8
 
 const (
-	// Unknown servers have no heartbeat stream, or a silent one, and are not yet dead. It is also
-	// the answer about a server never heard of.
+	// Unknown servers have no heartbeat stream, or a silent one, and are not yet dead. A server
+	// that never registered is Unknown too.
 	Unknown Liveness = iota
-	// Live servers have a heartbeat stream and were heard of late.
+	// Live servers have a heartbeat stream and were heard within SilentAfter.
 	Live
-	// Gone servers have no process that listens.
+	// Gone servers have no listening process.
 	Gone
 	// Dead servers have not been heard for DeadAfter.
 	Dead
@@ -38,45 +38,45 @@ func (l Liveness) String() string {
 	return "unknown"
 }
 
-// Server is a copy of what is known about one server.
+// Server is a snapshot of one server's state.
 type Server struct {
 	ID          dfs.ServerID
 	Addr        string
 	Rack        string
 	Software    string
-	Incarnation uint64 // 0: has not registered with this leader
+	Incarnation uint64 // 0 if it has not registered with this leader
 	State       Liveness
 	HasStream   bool      // a heartbeat stream is open
-	Reported    bool      // it has told of all its replicas since it was started
-	Draining    bool      // it is being emptied
-	HeardAt     time.Time // of the last heartbeat; the leader's start when there was none
-	Disks       []Disk    // not to be changed
+	Reported    bool      // its current process has completed a chunk report
+	Draining    bool      // it is being drained
+	HeardAt     time.Time // time of the last heartbeat, or the leader's start if there was none
+	Disks       []Disk    // read-only
 	Chunks      int64
 
 	CertificateEnds time.Time // as in Beat
 
 	// Sums over the disks that have not failed, in bytes.
 	Capacity, Free, Used int64
-	// FailedDisks counts the others.
+	// FailedDisks is the number of failed disks.
 	FailedDisks int
-	// SlowDisks are those that take much longer than others in the cluster.
+	// SlowDisks are the disks whose latency is far above the cluster's typical latency.
 	SlowDisks []Disk
 }
 
-// Slow reports whether all disks that the server could write to are slow. With others it chooses
-// one of those by itself.
+// Slow reports whether all of the server's working disks are slow. A server that also has other
+// disks avoids the slow ones by itself.
 func (s Server) Slow() bool {
 	return len(s.SlowDisks) > 0 && len(s.SlowDisks) == len(s.Disks)-s.FailedDisks
 }
 
-// Ready reports whether the server has told of its disks, which it opens after it has registered
-// for the first time.
+// Ready reports whether the server has reported its disks, which it opens only after its first
+// registration.
 func (s Server) Ready() bool { return len(s.Disks) > 0 }
 
-// AllDisksFailed reports whether the server has disks, and none that works.
+// AllDisksFailed reports whether the server has disks and all of them have failed.
 func (s Server) AllDisksFailed() bool { return s.FailedDisks > 0 && s.FailedDisks == len(s.Disks) }
 
-// MaxDiskFree returns how many bytes the disk has free that has the most.
+// MaxDiskFree returns the largest free space on any one working disk, in bytes.
 func (s Server) MaxDiskFree() (most int64) {
 	for _, d := range s.Disks {
 		if !d.Failed {
@@ -86,7 +86,7 @@ func (s Server) MaxDiskFree() (most int64) {
 	return most
 }
 
-// Full reports whether no disk of the server has room for another chunk of the given size.
+// Full reports whether no working disk has free space for another chunk of the given size.
 func (s Server) Full(chunkSize int64) bool {
 	for _, d := range s.Disks {
 		if !d.Failed && d.Free >= chunkSize {
@@ -96,14 +96,15 @@ func (s Server) Full(chunkSize int64) bool {
 	return true
 }
 
-// Fill returns how much of the server's room for data is taken, from 0 to 1.
+// Fill returns the used fraction of the server's space for data, from 0 to 1.
 func (s Server) Fill() float64 { return float64(s.Used) / float64(max(1, s.Used+s.Free)) }
 
-// view copies a server out.
+// view returns a snapshot of a server.
 func (s *State) view(sv *server, now time.Time) Server {
 	v := Server{
 		ID: sv.id, Addr: sv.addr, Rack: sv.rack, Software: sv.software, Incarnation: sv.incarnation,
-		State: s.liveness(sv, now), HasStream: sv.stream != 0, Reported: sv.reported, Draining: sv.draining, HeardAt: sv.heardAt, Disks: sv.beat.Disks, Chunks: sv.beat.Chunks,
+		State: s.liveness(sv, now), HasStream: sv.stream != 0, Reported: sv.reported, Draining: sv.draining,
+		HeardAt: sv.heardAt, Disks: sv.beat.Disks, Chunks: sv.beat.Chunks,
 		CertificateEnds: sv.beat.CertificateEnds,
 	}
 	for _, d := range sv.beat.Disks {
@@ -121,7 +122,7 @@ func (s *State) view(sv *server, now time.Time) Server {
 	return v
 }
 
-// liveness is the state of a server at now; it does not wait for a Tick.
+// liveness returns the state of a server at now, without waiting for a Tick.
 func (s *State) liveness(sv *server, now time.Time) Liveness {
 	switch {
 	case sv.dead || !now.Before(sv.heardAt.Add(s.cfg.DeadAfter)):
@@ -169,8 +170,8 @@ type Member struct {
 	Alive bool // has a heartbeat stream
 }
 
-// Members returns all servers in order of id, and the change counter: the list is the same for as
-// long as the counter is.
+// Members returns all servers in order of id, and a change counter. The list does not change unless
+// the counter does.
 func (s *State) Members() ([]Member, uint64) {
 	list := make([]Member, 0, len(s.servers))
 	for _, sv := range s.servers {
@@ -186,13 +187,13 @@ func (s *State) Changes() uint64 { return s.changes }
 // SafeMode is the state of safe mode.
 type SafeMode struct {
 	On         bool
-	Registered int       // of the servers that ever registered, with this leader
-	Needed     int       // for safe mode to end before Until
+	Registered int       // known servers that have registered with this leader
+	Needed     int       // registrations needed to end safe mode before Until
 	Known      int       // servers that ever registered
-	Until      time.Time // it ends then at the latest
+	Until      time.Time // the latest time at which safe mode ends
 }
 
-// String says the rule and how far it is from being met.
+// String describes the progress towards leaving safe mode.
 func (m SafeMode) String() string {
 	if !m.On {
 		return "off"
@@ -200,8 +201,8 @@ func (m SafeMode) String() string {
 	return fmt.Sprintf("on: %d of %d known chunkservers have registered, %d are needed", m.Registered, m.Known, m.Needed)
 }
 
-// SafeMode returns whether the master must refuse mutations because too few chunkservers have come
-// back since it started (see Config). Once over it stays over.
+// SafeMode returns whether the leader must refuse mutations because too few chunkservers have
+// registered since it started (see Config). Once safe mode has ended it never restarts.
 func (s *State) SafeMode(now time.Time) SafeMode {
 	m := SafeMode{
 		Registered: s.returned,
@@ -214,12 +215,12 @@ func (s *State) SafeMode(now time.Time) SafeMode {
 	return m
 }
 
-// Totals sums up the live servers. Sizes are bytes.
+// Totals holds sums over the live servers. Sizes are bytes.
 type Totals struct {
 	Capacity, Free, Used int64
 	Chunks               int64 // replicas
 	Live, Servers        int
-	Racks                int // with live servers
+	Racks                int // racks that have a live server
 }
 
 // Totals returns the sums for statfs and reports.
