@@ -1,15 +1,16 @@
-// Package lease keeps the write leases: which chunkserver is primary of which chunk until when. It
-// is soft state of the leading master, rebuilt from nothing after a failover.
+// Package lease tracks write leases: which chunkserver is the primary of which chunk, and until
+// when. This is soft state of the leader, and starts empty after a failover. The package is
+// implementation and may change.
 //
-// A lease orders writes; it does not fence them. Fencing is done by versions: the primary is the
-// first replica of the committed configuration, another primary takes another version, and an old
-// one gets no acknowledgement from a replica that has moved on. So a wrong clock can make a lease
-// useless but never harmful, and a configuration with a higher version takes the lease over at
+// A lease lets a primary order writes, but versions do the fencing. The primary is the first
+// replica of the committed configuration, a change of primary needs a new version, and a replica
+// that has the new version does not acknowledge the old primary. A wrong clock can therefore make a
+// lease useless but never unsafe, and a configuration with a higher version takes over the lease at
 // once.
 //
-// A Table has no lock, clock or goroutine: calls must not overlap, and time comes in as an
-// argument. Leases all last equally long, so they are kept in order of expiry and a tick costs only
-// what it expires. Memory is bounded by Config.Max leases.
+// A Table has no lock, clock or goroutine. Calls must not overlap, and the caller passes in the
+// time. All leases have the same duration, so the table keeps them in order of expiry, and Expire
+// costs time only for the leases that it removes. Config.Max bounds the memory.
 package lease
 
 import (
@@ -19,30 +20,30 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Config sets a table up.
+// Config configures a Table.
 type Config struct {
-	// Duration is how long a lease lasts from its grant or last renewal. Zero: 30 s.
+	// Duration is how long a lease lasts from its grant or last renewal. The default is 30 s.
 	Duration time.Duration
-	// Max is how many leases there may be at once. Zero: 1,000,000.
+	// Max bounds the number of leases. The default is 1,000,000.
 	Max int
 }
 
-// Lease is one grant.
+// Lease is a write lease on one chunk.
 type Lease struct {
 	Chunk   dfs.ChunkID
 	Version dfs.Version  // the configuration it was granted for
 	Primary dfs.ServerID // its holder
-	Until   time.Time    // it is over at this instant
+	Until   time.Time    // when it expires
 }
 
 // Table holds the leases.
 type Table struct {
 	cfg     Config
 	byChunk map[dfs.ChunkID]*entry
-	head    entry // ring of all leases, ascending by Until; head.next expires first
+	head    entry // sentinel of a circular list of all leases, sorted by Until; head.next expires first
 }
 
-// entry is a lease in the ring of expiry.
+// entry is a lease in the expiry list.
 type entry struct {
 	Lease
 	prev, next *entry
@@ -61,14 +62,13 @@ func New(cfg Config) *Table {
 	return t
 }
 
-// Len returns the number of leases, including any that are over and have not been collected by
-// Expire.
+// Len returns the number of leases, including expired ones that Expire has not removed yet.
 func (t *Table) Len() int { return len(t.byChunk) }
 
-// Grant gives or renews the lease on a chunk to the primary of the committed configuration with the
-// given version. A higher version than the lease's takes it over, whoever holds it. Errors wrap
-// ErrStaleVersion when a lease for a higher version exists; ErrLeaseHeld when another server holds
-// the lease for this very version; ErrBusy when the table is full.
+// Grant gives or renews a chunk's lease to the primary of the committed configuration with the
+// given version. A higher version takes the lease over from any holder. Errors: ErrStaleVersion if
+// a lease for a higher version exists; ErrLeaseHeld if another server holds the lease for this
+// version; ErrBusy if the table is full.
 func (t *Table) Grant(chunk dfs.ChunkID, version dfs.Version, primary dfs.ServerID, now time.Time) (Lease, error) {
 	e := t.byChunk[chunk]
 	if e != nil && now.Before(e.Until) {
@@ -98,11 +98,11 @@ func (t *Table) Grant(chunk dfs.ChunkID, version dfs.Version, primary dfs.Server
 	return e.Lease, nil
 }
 
-// expireWhenFull is how many leases a grant collects when the table is full.
+// expireWhenFull is the number of expired leases that Grant removes when the table is full.
 const expireWhenFull = 64
 
-// Renew extends the lease that primary holds on chunk. ErrLeaseExpired: it has none, or no longer;
-// it must ask for a grant, and may find that the configuration has changed.
+// Renew extends the lease that primary holds on chunk, or returns ErrLeaseExpired if it holds none.
+// The server must then request a grant, and may find that the configuration has changed.
 func (t *Table) Renew(chunk dfs.ChunkID, primary dfs.ServerID, now time.Time) (Lease, error) {
 	e := t.byChunk[chunk]
 	if e == nil || e.Primary != primary || !now.Before(e.Until) {
@@ -124,14 +124,14 @@ func (t *Table) Release(chunk dfs.ChunkID, primary dfs.ServerID) bool {
 	return true
 }
 
-// Revoke forgets any lease on the chunk: it was deleted, or its configuration has changed.
+// Revoke removes any lease on a chunk that was deleted or reconfigured.
 func (t *Table) Revoke(chunk dfs.ChunkID) {
 	if e := t.byChunk[chunk]; e != nil {
 		t.remove(e)
 	}
 }
 
-// Holder returns the lease on a chunk if there is one that is not over.
+// Holder returns the chunk's lease if it has an unexpired one.
 func (t *Table) Holder(chunk dfs.ChunkID, now time.Time) (Lease, bool) {
 	e := t.byChunk[chunk]
 	if e == nil || !now.Before(e.Until) {
@@ -140,8 +140,8 @@ func (t *Table) Holder(chunk dfs.ChunkID, now time.Time) (Lease, bool) {
 	return e.Lease, true
 }
 
-// Expire removes at most limit leases that are over, the earliest first, and returns them. The
-// result is shorter than limit only when none is left.
+// Expire removes and returns at most limit expired leases, the earliest first. A result shorter
+// than limit means that no expired lease remains.
 func (t *Table) Expire(now time.Time, limit int) []Lease {
 	var over []Lease
 	for len(over) < limit {
@@ -155,8 +155,8 @@ func (t *Table) Expire(now time.Time, limit int) []Lease {
 	return over
 }
 
-// insert puts e in order of expiry. Callers' clocks agree but for the moments between reading the
-// clock and calling, so the place is at the end or a few steps before it.
+// insert adds e to the list in order of expiry. Callers' times are out of order only by the delay
+// between reading the clock and calling, so e belongs at or near the end.
 func (t *Table) insert(e *entry) {
 	at := t.head.prev
 	for at != &t.head && e.Until.Before(at.Until) {
@@ -173,7 +173,7 @@ func (t *Table) remove(e *entry) {
 	delete(t.byChunk, e.Chunk)
 }
 
-// unlink takes e out of the ring.
+// unlink removes e from the expiry list.
 func (e *entry) unlink() {
 	e.prev.next, e.next.prev = e.next, e.prev
 	e.prev, e.next = nil, nil

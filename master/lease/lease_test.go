@@ -86,7 +86,7 @@ func TestRenewRelease(t *testing.T) {
 	}
 }
 
-// TestBounded: a full table collects what is over before it refuses.
+// TestBounded checks that a full table removes expired leases before it refuses a grant.
 func TestBounded(t *testing.T) {
 	table := New(Config{Duration: 10 * time.Second, Max: 3})
 	for c := range dfs.ChunkID(3) {
@@ -105,8 +105,8 @@ func TestBounded(t *testing.T) {
 	}
 }
 
-// TestAgainstModel drives a table and a plain map with the same operations, at instants that are
-// out of order by a little, as those of concurrent handlers are.
+// TestAgainstModel drives a table and a plain map with the same operations. Their times are
+// slightly out of order, like those of concurrent handlers.
 func TestAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const d = 10 * time.Second
