@@ -1,27 +1,27 @@
 // Package placement chooses the chunkservers that hold a chunk. It is pure: the same nodes, loads
-// and request give the same answer in every process, and nothing here reads a clock, a disk or the
-// network.
+// and request give the same result in every process, and it uses no clock, disk, network or
+// goroutine. It is implementation and may change.
 //
 // A Ring is a consistent-hash ring with virtual nodes in proportion to capacity. It is immutable
-// and safe for concurrent use. A Placer is a Ring plus the loads and flags of its nodes; it has no
-// lock and is driven by one owner at a time.
+// and safe for concurrent use. A Placer is a Ring plus the loads and flags of its nodes. It has no
+// lock, so calls must not overlap.
 //
-// Choose walks the ring clockwise from the chunk's hash and takes the first servers that keep the
-// rules. In falling order of importance:
+// Choose walks the ring clockwise from the chunk's hash and takes the first servers that satisfy
+// these rules, the most important first:
 //
-//  1. replicas are on distinct servers that reach one another, none of them draining, full, without
-//     room for what is asked, excluded or of weight zero;
-//  2. as many replicas as were asked for;
-//  3. at least two racks, when two racks have servers that may take the chunk;
-//  4. no slow server;
-//  5. no server beyond BoundFactor times its share of the load (consistent hashing with bounded
-//     loads, Mirrokni, Thorup and Zadimoghaddam 2016);
-//  6. the first replica on the writer's own server, or in its rack, when asked.
+//  1. Replicas are on distinct servers that can reach one another. No server is draining, full,
+//     short of the requested free space, excluded or of weight zero.
+//  2. There are as many replicas as requested.
+//  3. Replicas span at least two racks, if two racks have eligible servers.
+//  4. No server is slow.
+//  5. No server exceeds BoundFactor times its share of the load (consistent hashing with bounded
+//     loads; Mirrokni, Thorup and Zadimoghaddam 2016).
+//  6. On request, the first replica is on the writer's own server or in its rack.
 //
-// A later rule gives way to an earlier one, and Choice says so.
+// Choose breaks a later rule to satisfy an earlier one. Choice reports this for rules 2, 3 and 5.
 //
-// Joining or leaving moves only what the ring moves. How many virtual nodes a server has depends on
-// its own weight and on the ring's unit, never on how many servers there are; the unit is a power
-// of two derived from the median weight, so it changes only when the typical server has doubled or
-// halved. Options.Unit pins it.
+// When a server joins or leaves, only the replicas that consistent hashing reassigns move. A
+// server's number of virtual nodes depends on its weight and on the ring's unit, never on the
+// number of servers. The unit is a power of two derived from the median weight, so it changes only
+// when the typical capacity doubles or halves. Options.Unit pins it.
 package placement

@@ -44,8 +44,8 @@ func genNodes(t *rapid.T, least, most int) []Node {
 	return nodes
 }
 
-// TestChooseRules checks rules 1 to 3 of the package comment, and that shortfalls are told, for any
-// cluster and request.
+// TestChooseRules checks, for random clusters and requests, rules 1 to 3 of the package comment and
+// that shortfalls are reported.
 func TestChooseRules(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		nodes := genNodes(t, 0, 40)
@@ -231,15 +231,15 @@ func TestNear(t *testing.T) {
 	}
 }
 
-// TestShort: an empty cluster has a server for nobody.
+// TestShort checks that an empty cluster reports all replicas as short.
 func TestShort(t *testing.T) {
 	if c := NewPlacer(nil, Options{}).Choose(Request{Chunk: 1, Replicas: 1}); c.Short != 1 || len(c.Replicas) != 0 {
 		t.Errorf("empty cluster: %+v", c)
 	}
 }
 
-// TestMoves checks that a join or leave moves at most 1.2 times the least that must move, over the
-// whole hash space and not a sample, and that nothing else moves.
+// TestMoves checks, exactly over the whole hash space, that a join or leave moves at most 1.2 times
+// the minimum, and that nothing else moves.
 func TestMoves(t *testing.T) {
 	for _, n := range []int{3, 5, 10, 30, 100} {
 		for _, replicas := range []int{1, 3} {
@@ -292,7 +292,8 @@ func TestMovesProperty(t *testing.T) {
 	})
 }
 
-// TestUpdate: loads and flags alone never take a new ring, capacities that wobble do not either.
+// TestUpdate checks that changes of loads and flags, and small changes of capacity, do not rebuild
+// the ring.
 func TestUpdate(t *testing.T) {
 	nodes := cluster(10, 2, func(int) int64 { return 5<<40 + 1<<30 })
 	p := NewPlacer(nodes, Options{})
@@ -323,8 +324,8 @@ func TestUpdate(t *testing.T) {
 	p.AddLoad(nodes[0].ID, 1)
 }
 
-// TestHasTarget: there is room when Choose finds a server, and room in another rack when it need not
-// leave all in one.
+// TestHasTarget checks that HasTarget is true when Choose finds a server, and with otherRack when
+// Choose need not leave all replicas in one rack.
 func TestHasTarget(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		nodes := genNodes(t, 1, 6)
@@ -354,7 +355,7 @@ func (p *Placer) racks(ids []dfs.ServerID) int {
 	return len(seen)
 }
 
-// TestIncrementalRing: a ring that was changed step by step is the one built at once.
+// TestIncrementalRing checks that a ring changed step by step equals one built at once.
 func TestIncrementalRing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		opts := Options{Unit: 16 << 40} // few points per server
@@ -391,7 +392,7 @@ func TestSums(t *testing.T) {
 	})
 }
 
-// BenchmarkChoose places three replicas in clusters that are being filled, and reports how well.
+// BenchmarkChoose places three replicas in clusters that are filling up, and reports the balance.
 func BenchmarkChoose(b *testing.B) {
 	for _, n := range []int{10, 100, 1000} {
 		b.Run(fmt.Sprintf("%d", n), func(b *testing.B) {
@@ -415,7 +416,7 @@ func BenchmarkChoose(b *testing.B) {
 	}
 }
 
-// BenchmarkJoin adds one server to a ring and reports what that moves, relative to the least.
+// BenchmarkJoin adds one server to a ring and reports how much moves, relative to the minimum.
 func BenchmarkJoin(b *testing.B) {
 	for _, n := range []int{10, 100, 1000} {
 		b.Run(fmt.Sprintf("%d", n), func(b *testing.B) {

@@ -7,18 +7,18 @@ import (
 	"dfs/internal/dfs"
 )
 
-// BoundFactor is how far above its share of the mean load a server may go.
+// BoundFactor is the factor by which a server may exceed its share of the load.
 const BoundFactor = 1.25
 
-// Placer chooses servers by ring and load. It has no lock: calls must not overlap. Loads cost O(log
-// n) to change; only Update with other servers, racks or noticeably other weights builds a new
-// ring.
+// Placer chooses servers by ring position and load. It has no lock, so calls must not overlap.
+// Changing a load costs O(log n). Update rebuilds the ring only if servers or racks change, or
+// weights change noticeably.
 type Placer struct {
 	opts  Options
 	ring  *Ring
 	nodes []Node // ascending by ID, parallel to ring.nodes, with current load and flags
 
-	// Over the nodes that may take replicas: not full, not draining, of positive weight.
+	// Sums over the open nodes (see Node.Open).
 	openLoad, openWeight   float64
 	changes, memberChanges uint64
 }
@@ -30,7 +30,7 @@ func NewPlacer(nodes []Node, opts Options) *Placer {
 	return p
 }
 
-// Update replaces all nodes, loads and flags, and reports whether that took a new ring.
+// Update replaces all nodes, loads and flags, and reports whether it had to rebuild the ring.
 func (p *Placer) Update(nodes []Node) (rebuilt bool) {
 	sorted := sortedNodes(nodes)
 	counts, unit := pointCounts(sorted, p.opts)
@@ -49,7 +49,7 @@ func (p *Placer) Update(nodes []Node) (rebuilt bool) {
 	return !same
 }
 
-// adopt takes over nodes that match the ring and recomputes the sums.
+// adopt installs nodes that match the ring and recomputes the sums.
 func (p *Placer) adopt(sorted []Node) {
 	p.nodes = sorted
 	p.openLoad, p.openWeight = 0, 0
@@ -58,7 +58,7 @@ func (p *Placer) adopt(sorted []Node) {
 	}
 }
 
-// count adds node i to the sums over open nodes, or with sign -1 takes it out.
+// count adds node i to the sums over open nodes, or subtracts it if sign is -1.
 func (p *Placer) count(i int, sign float64) {
 	if n := &p.nodes[i]; n.Open() {
 		p.openLoad += sign * float64(n.Load)
@@ -69,26 +69,26 @@ func (p *Placer) count(i int, sign float64) {
 // Open reports whether the node may take replicas.
 func (n *Node) Open() bool { return n.Weight > 0 && !n.Full && !n.Draining }
 
-// Fits reports whether the node has room for a replica of so many bytes.
+// Fits reports whether the node has free space for a replica of the given size.
 func (n *Node) Fits(bytes int64) bool { return n.FreeBytes == 0 || n.FreeBytes >= bytes }
 
-// gainedSpace reports whether a replica may find room now that found none before. Beyond the largest
-// chunk, and within a power of two, more room makes no difference.
+// gainedSpace reports whether a replica that did not fit before may fit now. It ignores gains
+// within one power of two, and gains beyond the largest chunk size.
 func (n *Node) gainedSpace(before *Node) bool {
 	step := func(n *Node) int { return bits.Len64(uint64(min(n.FreeBytes, dfs.MaxChunkSize))) }
 	return n.FreeBytes > 0 && before.FreeBytes > 0 && step(n) > step(before)
 }
 
-// Changes returns a counter that grows with every Update after which other servers than before may
-// take replicas: what could not be placed may find a place now.
+// Changes returns a counter that grows whenever an Update changes which servers can take replicas.
+// A replica that could not be placed before may then find a server.
 func (p *Placer) Changes() uint64 { return p.changes }
 
-// MemberChanges is Changes without those by which a server has only got more room, as one does after a
-// copy that did not fit.
+// MemberChanges is like Changes, but ignores updates in which a server only gained free space, as
+// it does after a copy that did not fit.
 func (p *Placer) MemberChanges() uint64 { return p.memberChanges }
 
-// HasTarget reports whether another server than the holders may take a replica of so many bytes; with
-// otherRack, one in a rack where no holder is.
+// HasTarget reports whether a server other than the holders can take a replica of the given size.
+// With otherRack, the server must be in a rack without a holder.
 func (p *Placer) HasTarget(holders []dfs.ServerID, otherRack bool, bytes int64) bool {
 	return slices.ContainsFunc(p.nodes, func(n Node) bool {
 		return n.Open() && n.Fits(bytes) && !slices.ContainsFunc(holders, func(id dfs.ServerID) bool {
@@ -116,8 +116,8 @@ func (p *Placer) Node(id dfs.ServerID) (Node, bool) {
 // Len returns the number of servers.
 func (p *Placer) Len() int { return len(p.nodes) }
 
-// SetLoad records what a server said about itself. An unknown server is ignored: it comes with
-// Update.
+// SetLoad records the load and flags that a server reported. It ignores servers that Update has not
+// added.
 func (p *Placer) SetLoad(id dfs.ServerID, load int64, full, draining bool) {
 	i, ok := p.ring.index(id)
 	if !ok {
@@ -128,15 +128,15 @@ func (p *Placer) SetLoad(id dfs.ServerID, load int64, full, draining bool) {
 	p.count(i, 1)
 }
 
-// SetFreeSpace records how much room a server has left. An unknown server is ignored.
+// SetFreeSpace records a server's free space and fill. It ignores unknown servers.
 func (p *Placer) SetFreeSpace(id dfs.ServerID, freeBytes int64, fill float64) {
 	if i, ok := p.ring.index(id); ok {
 		p.nodes[i].FreeBytes, p.nodes[i].Fill = freeBytes, fill
 	}
 }
 
-// AddLoad adds delta to a server's load, so that choices made before its next word about itself
-// take account of those before them. A load never falls below zero. An unknown server is ignored.
+// AddLoad adds delta to a server's load, so that choices made before its next heartbeat account for
+// earlier choices. A load never falls below zero. It ignores unknown servers.
 func (p *Placer) AddLoad(id dfs.ServerID, delta int64) {
 	if i, ok := p.ring.index(id); ok {
 		p.count(i, -1)
@@ -150,38 +150,37 @@ type Request struct {
 	Chunk dfs.ChunkID
 	// Replicas is how many servers to choose, not counting Existing.
 	Replicas int
-	// Near is the chunkserver of the writer, or 0: the first choice is that server, else one in its
-	// rack, as far as the rules allow.
+	// Near is the chunkserver on the writer's host, or 0. As far as the rules allow, the first
+	// replica goes to that server, or else to one in its rack.
 	Near dfs.ServerID
-	// Existing are the replicas that stay: never chosen again, and their racks count.
+	// Existing are the replicas that stay. They are not chosen again, and count for the rack rule.
 	Existing []dfs.ServerID
-	// Exclude are servers not to be chosen for other reasons.
+	// Exclude lists further servers that must not be chosen.
 	Exclude []dfs.ServerID
-	// Size is the load that one replica adds, in the unit of Node.Load. Zero: 1.
+	// Size is the load that one replica adds, in the unit of Node.Load. The default is 1.
 	Size int64
-	// NeedBytes is how many bytes a server must have room for.
+	// NeedBytes is the free space that a server must have.
 	NeedBytes int64
-	// IgnorePartitions allows servers that do not reach one another.
+	// IgnorePartitions allows servers that cannot reach one another.
 	IgnorePartitions bool
 }
 
 // Choice is the answer to a Request.
 type Choice struct {
-	// Replicas are the chosen servers, the one to be primary first, at most as many as were asked
-	// for.
+	// Replicas are the chosen servers, primary first, at most as many as requested.
 	Replicas []dfs.ServerID
-	// Short is how many are lacking.
+	// Short is the number of requested replicas for which no server was found.
 	Short int
-	// OneRack says that all replicas, existing and chosen, are in one rack although there are
-	// others: none of those can take the chunk.
+	// OneRack is true if all existing and chosen replicas are in one rack, because no server in the
+	// other racks can take the chunk.
 	OneRack bool
-	// OverBound is how many of the chosen were beyond the load bound, for want of others that keep
-	// the rules above it.
+	// OverBound is the number of chosen servers that exceed the load bound, because no other server
+	// satisfied the more important rules.
 	OverBound int
 }
 
-// Choose picks servers by the rules of the package comment. It changes no load: call AddLoad for
-// the replicas that come into being.
+// Choose picks servers by the rules in the package comment. It does not change loads, so call
+// AddLoad for the replicas that are created.
 func (p *Placer) Choose(req Request) Choice {
 	c := chooser{p: p, req: req, hash: chunkHash(req.Chunk), size: float64(max(1, req.Size)), oneRack: -1}
 	if p.openWeight > 0 {
@@ -203,7 +202,7 @@ func (p *Placer) Choose(req Request) Choice {
 	return c.choice()
 }
 
-// chooser is one run of Choose.
+// chooser holds the state of one call to Choose.
 type chooser struct {
 	p     *Placer
 	req   Request
@@ -212,11 +211,11 @@ type chooser struct {
 	bound float64 // load per weight at which a server takes no more
 
 	picked    []int // indexes of nodes
-	oneRack   int   // the rack of every replica so far; -1: none yet, -2: several
+	oneRack   int   // the rack of all replicas so far; -1 if there are none yet, -2 if they span racks
 	overBound int
 }
 
-// addRack notes that node i holds a replica.
+// addRack records that node i holds a replica.
 func (c *chooser) addRack(i int) {
 	switch rack := c.p.ring.rack[i]; c.oneRack {
 	case -1:
@@ -251,8 +250,9 @@ func (c *chooser) next() int {
 	return c.best(func(int) bool { return true })
 }
 
-// best returns the first node in ring order that fits and is within the load bound, else the one
-// with the least load for its weight, else the same among slow ones, else -1.
+// best returns the first node in ring order that fits and is within the load bound, or else the
+// fitting node with the least load per weight. It considers slow nodes only if no other fits, and
+// returns -1 if none does.
 func (c *chooser) best(fits func(i int) bool) int {
 	for _, slow := range []bool{false, true} {
 		if i := c.bestOf(func(i int) bool { return c.p.nodes[i].Slow == slow && fits(i) }); i >= 0 {
@@ -292,19 +292,19 @@ func (c *chooser) allowed(i int) bool {
 		!slices.Contains(c.req.Existing, n.ID) && !slices.Contains(c.req.Exclude, n.ID)
 }
 
-// holds reports whether a server has a replica already.
+// holds reports whether a server has an existing replica or was already picked.
 func (c *chooser) holds(id dfs.ServerID) bool {
 	i, ok := c.p.ring.index(id)
 	return ok && slices.Contains(c.picked, i) || slices.Contains(c.req.Existing, id)
 }
 
-// within reports whether node i has not yet reached its share of the load.
+// within reports whether node i is below the load bound.
 func (c *chooser) within(i int) bool {
 	n := &c.p.nodes[i]
 	return float64(n.Load) < c.bound*float64(n.Weight)
 }
 
-// choice puts the answer together.
+// choice builds the result.
 func (c *chooser) choice() Choice {
 	out := Choice{Short: max(0, c.req.Replicas-len(c.picked)), OverBound: c.overBound}
 	for _, i := range c.picked {

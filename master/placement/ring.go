@@ -12,33 +12,32 @@ import (
 // Node is one chunkserver as placement sees it.
 type Node struct {
 	ID dfs.ServerID
-	// Weight is the capacity, in bytes or any unit that all nodes share. A server of weight zero or
-	// less takes nothing.
+	// Weight is the capacity, in bytes or any unit that all nodes share. A server whose weight is
+	// not positive gets no replicas.
 	Weight int64
-	// Rack is the failure domain; servers with equal strings fail together. "" is a rack like any
-	// other.
+	// Rack is the failure domain. The empty string is a rack like any other.
 	Rack string
-	// Load is what the server holds, in any unit that all nodes and Request.Size share; replicas,
-	// say.
+	// Load is how much the server holds, in any unit that all nodes and Request.Size share, such as
+	// replicas.
 	Load int64
-	// Full servers have no room; Draining ones are being emptied. Both keep their place on the
-	// ring.
+	// Full and Draining servers get no new replicas, but keep their place on the ring.
 	Full, Draining bool
-	// FreeBytes is the largest replica, in bytes, that the server can take. 0: it is not known, and any
-	// fits.
+	// FreeBytes is the size of the largest replica that the server can take. 0 means unknown, and
+	// then any replica fits.
 	FreeBytes int64
-	// Fill is how much of the server's room for data is taken, from 0 to 1.
+	// Fill is the used fraction of the server's space for data, from 0 to 1.
 	Fill float64
-	// Unreachable are the servers that this one does not reach: they have no replicas of the same chunk.
+	// Unreachable lists the servers that this one is partitioned from. It must not share a chunk
+	// with them.
 	Unreachable []dfs.ServerID
-	// Slow servers take replicas only where no other can.
+	// Slow servers get a replica only if no other server can take it.
 	Slow bool
 }
 
 // Options adjusts a ring. The zero value is the default.
 type Options struct {
-	// Unit is the weight that gets pointsPerUnit virtual nodes. Zero: the largest power of two that
-	// is not above the median of the positive weights.
+	// Unit is the weight that gets pointsPerUnit virtual nodes. The default is the largest power of
+	// two that does not exceed the median of the positive weights.
 	Unit int64
 }
 
@@ -54,37 +53,38 @@ const (
 // Ring is an immutable consistent-hash ring. It is safe for concurrent use.
 type Ring struct {
 	nodes  []Node   // ascending by ID; only ID, Weight and Rack are used
-	counts []int    // virtual nodes of nodes[i]
-	rack   []int    // index into racks of nodes[i]
+	counts []int    // counts[i] is the number of virtual nodes of nodes[i]
+	rack   []int    // rack[i] is the index in racks of nodes[i]'s rack
 	racks  []string // ascending
-	hashes []uint64 // ascending: the virtual nodes
-	owner  []int32  // owner[i] indexes nodes: whose virtual node hashes[i] is
+	hashes []uint64 // positions of the virtual nodes, ascending
+	owner  []int32  // owner[i] is the index in nodes of the server at hashes[i]
 	unit   int64
 }
 
-// point is a virtual node: a place on the ring and whose it is.
+// point is a virtual node: a position on the ring and the server that owns it.
 type point struct {
 	hash  uint64
-	owner int32 // index of nodes
+	owner int32 // index into nodes
 }
 
-// comparePoints orders by place; of two in one place the server with the smaller id comes first.
+// comparePoints orders points by position, then by server id.
 func comparePoints(a, b point) int {
 	return cmp.Or(cmp.Compare(a.hash, b.hash), cmp.Compare(a.owner, b.owner))
 }
 
-// NewRing builds a ring. Nodes may come in any order; of several with one ID the first counts. It
-// takes time in proportion to the number of virtual nodes, about 512 to 1023 for a typical server.
+// NewRing builds a ring. Nodes may come in any order; if an ID repeats, its first node counts. The
+// time taken is proportional to the number of virtual nodes, about 512 to 1023 for a typical
+// server.
 func NewRing(nodes []Node, opts Options) *Ring { return (&Ring{}).with(sortedNodes(nodes), opts) }
 
-// with returns the ring of other nodes, ascending by ID. It is the one that NewRing would build,
-// but only the virtual nodes that r does not have are computed and sorted.
+// with returns the ring that NewRing would build for nodes, which must be sorted by ID. It computes
+// and sorts only the virtual nodes that r lacks.
 func (r *Ring) with(nodes []Node, opts Options) *Ring {
 	n := &Ring{nodes: nodes}
 	n.counts, n.unit = pointCounts(nodes, opts)
 	n.racks, n.rack = rackTable(nodes)
 	total := 0
-	kept := make([]int32, len(r.nodes)) // where nodes of r are in n, -1 when they are not, or have other points
+	kept := make([]int32, len(r.nodes)) // index in n of each node of r; -1 if it is gone or its number of points changed
 	for i := range kept {
 		kept[i] = -1
 	}
@@ -209,8 +209,8 @@ func (r *Ring) Walk(chunk dfs.ChunkID) iter.Seq[dfs.ServerID] {
 	}
 }
 
-// Ideal returns the n servers that the ring and the rack rule alone give the chunk, fewer when
-// there are fewer: where rebalancing would like the replicas to be.
+// Ideal returns the n servers, or all if there are fewer, that the ring and the rack rule choose
+// for the chunk regardless of load.
 func (r *Ring) Ideal(chunk dfs.ChunkID, n int) []dfs.ServerID {
 	picked := r.ideal(chunkHash(chunk), n)
 	ids := make([]dfs.ServerID, len(picked))
@@ -245,12 +245,12 @@ func (r *Ring) ideal(hash uint64, n int) []int {
 	return picked
 }
 
-// scanAfter is how many virtual nodes first visits before it asks whether any node is acceptable at
-// all.
+// scanAfter is the number of virtual nodes that first visits before it checks whether any node is
+// acceptable at all.
 const scanAfter = 1024
 
-// first returns the index of the first node at or after hash that accept takes, or -1. accept is
-// called more than once for a node and must not change its mind.
+// first returns the index of the first node at or after hash that accept takes, or -1. accept may
+// be called repeatedly for a node, and must return the same result each time.
 func (r *Ring) first(hash uint64, accept func(i int) bool) int {
 	start := r.start(hash)
 	for i := range r.owner {
@@ -278,7 +278,7 @@ func (r *Ring) any(accept func(i int) bool) bool {
 	return false
 }
 
-// start returns the position of the first virtual node at or after hash, 0 after the last.
+// start returns the position of the first virtual node at or after hash, wrapping around to 0.
 func (r *Ring) start(hash uint64) int {
 	i, _ := slices.BinarySearch(r.hashes, hash)
 	if i == len(r.hashes) {
@@ -287,13 +287,13 @@ func (r *Ring) start(hash uint64) int {
 	return i
 }
 
-// index returns the place of a server in nodes.
+// index returns the index of a server in nodes.
 func (r *Ring) index(id dfs.ServerID) (int, bool) {
 	return slices.BinarySearchFunc(r.nodes, id, func(n Node, id dfs.ServerID) int { return cmp.Compare(n.ID, id) })
 }
 
-// Moves returns how many of the chunks' replicas the new ring wants on servers other than the old
-// ring does, and how many replicas there are: n per chunk, or fewer where a ring has fewer servers.
+// Moves returns how many of the chunks' replicas the updated ring assigns to other servers than the
+// old ring, and the total number of replicas: n per chunk, or fewer if the ring has fewer servers.
 func Moves(old, updated *Ring, chunks []dfs.ChunkID, n int) (moved, total int) {
 	for _, c := range chunks {
 		before, after := old.Ideal(c, n), updated.Ideal(c, n)
@@ -307,9 +307,9 @@ func Moves(old, updated *Ring, chunks []dfs.ChunkID, n int) (moved, total int) {
 	return moved, total
 }
 
-// Share returns the exact fraction of all replicas, over the whole hash space, that a change of
-// rings moves: what Moves tends to as the number of chunks grows. It takes time in proportion to
-// both rings' virtual nodes.
+// Share returns the exact fraction of replicas, over the whole hash space, that a change of rings
+// moves. It is the limit of Moves as the number of chunks grows. The time taken is proportional to
+// the number of virtual nodes in both rings.
 func Share(old, updated *Ring, n int) float64 {
 	if len(old.hashes) == 0 || len(updated.hashes) == 0 || n <= 0 {
 		return 0
@@ -333,8 +333,8 @@ func Share(old, updated *Ring, n int) float64 {
 	return moved / total
 }
 
-// The hash functions are part of what "deterministic across processes" means: changing them moves
-// nearly every replica that rebalancing has an opinion about.
+// The hash functions must be the same in every process. Changing them changes the ideal location of
+// nearly every replica.
 
 // mix is the finaliser of SplitMix64 (Steele, Lea and Flood 2014): a bijection in which every input
 // bit affects every output bit.

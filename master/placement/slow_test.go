@@ -30,8 +30,7 @@ func TestSlow(t *testing.T) {
 	}
 }
 
-// TestUnreachable: servers that do not reach each other get no replicas of the same chunk, unless that is
-// asked for.
+// TestUnreachable checks that partitioned servers share no chunk, unless IgnorePartitions is set.
 func TestUnreachable(t *testing.T) {
 	nodes := cluster(4, 2, equal)
 	nodes[0].Unreachable, nodes[1].Unreachable = []dfs.ServerID{nodes[1].ID}, []dfs.ServerID{nodes[0].ID}
