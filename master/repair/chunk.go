@@ -9,24 +9,23 @@ import (
 	"dfs/master/placement"
 )
 
-// Health is what is known about one replica of a configuration.
+// Health is the planner's view of one replica in a configuration.
 type Health uint8
 
 const (
 	// Good replicas are valid and on a live server.
 	Good Health = iota
-	// Draining replicas are good, on a server that is being emptied: they serve as source, and do
-	// not count towards the wanted number.
+	// Draining replicas are good but on a server that is being drained. They can be the source of a
+	// copy, but do not count towards the wanted number.
 	Draining
-	// Away replicas are on a server that does not answer and is not yet dead: they count until it
-	// is.
+	// Away replicas are on a server that does not answer. They count until the server is dead.
 	Away
 	// Dead replicas are on a server that is dead.
 	Dead
 	// Corrupt replicas are known to be bad or missing, on a live server.
 	Corrupt
-	// Failed replicas are on a failed disk of a live server. They count as missing, and serve as
-	// the source of a copy only when no good replica does.
+	// Failed replicas are on a failed disk of a live server. They count as missing, and are the
+	// source of a copy only if no good replica can be.
 	Failed
 )
 
@@ -38,7 +37,7 @@ func (h Health) String() string {
 	return "unknown"
 }
 
-// healthNames are the words of String.
+// healthNames holds the results of String.
 var healthNames = [...]string{Good: "good", Draining: "draining", Away: "away", Dead: "dead", Corrupt: "corrupt", Failed: "failed"}
 
 // Replica is one member of a chunk's configuration.
@@ -52,36 +51,36 @@ type Replica struct {
 type Stray struct {
 	Server  dfs.ServerID
 	Version dfs.Version
-	Bad     bool // it is known to be corrupt, or has just been moved away
+	Bad     bool // it is known to be corrupt, or rebalancing has just moved it off this server
 }
 
-// Chunk is what the owner knows about one chunk.
+// Chunk is the caller's description of one chunk.
 type Chunk struct {
 	ID      dfs.ChunkID
 	Version dfs.Version
 	Want    int       // wanted replicas; less than 1 counts as 1
-	Size    int64     // bytes to copy per replica, an estimate
+	Size    int64     // estimated bytes to copy per replica
 	Members []Replica // the configuration, primary first
-	// Target is where the replica that takes the place of a draining one is to go, when that is not
-	// only a matter of the ring: chunkservers are being made equally full. 0: it is.
+	// Target is the server that rebalancing has chosen to replace a draining replica. With 0,
+	// placement chooses.
 	Target dfs.ServerID
-	// Strays must have been reported before the record was read: only then does "not in the
-	// configuration" mean anything.
+	// Strays must have been reported before the record was read. Otherwise their absence from the
+	// configuration proves nothing.
 	Strays []Stray
 }
 
-// Problem is why a chunk is not as wanted, and stays so for now.
+// Problem is a reason why the planner cannot currently repair a chunk.
 type Problem uint8
 
 const (
-	// Missing: no replica is good, and none can come back by waiting.
+	// Missing means that no replica is good, and waiting will not bring one back.
 	Missing Problem = iota + 1
-	// Waiting: no replica is good, but some server is only away.
+	// Waiting means that no replica is good, but at least one is only away.
 	Waiting
-	// NewerReplica: a replica outside the configuration has a version above the record's. It is
-	// kept; someone must look.
+	// NewerReplica means that a stray has a higher version than the record. It is kept for an
+	// operator to examine.
 	NewerReplica
-	// NoTarget: no server can take another replica.
+	// NoTarget means that no server can take another replica.
 	NoTarget
 )
 
@@ -104,7 +103,7 @@ func (p Problem) String() string {
 type Finding struct {
 	Chunk   dfs.ChunkID
 	Problem Problem
-	Detail  string // for people
+	Detail  string // human-readable
 }
 
 // String returns the finding in one line.
@@ -117,9 +116,9 @@ type Assessment struct {
 	Good  int // valid replicas on live servers, draining ones included
 	Under bool
 	Over  bool
-	// Missing and Corrupt: no good replica; at least one bad replica.
+	// Missing means that no replica is good or away, and Corrupt that at least one is corrupt.
 	Missing, Corrupt bool
-	// OneRack: enough replicas, in one rack, though servers of several racks are known.
+	// OneRack means that there are enough replicas but all in one rack, although other racks exist.
 	OneRack  bool
 	Findings []Finding
 }
@@ -146,27 +145,28 @@ func (t *Totals) Add(a Assessment) {
 type Kind uint8
 
 const (
-	// Copy makes a replica on Target from the one on Source; once it is complete, the configuration
-	// that Joined returns is to be committed.
+	// Copy creates a replica on Target from the one on Source. When it is complete, the caller
+	// commits the configuration that Joined returns.
 	Copy Kind = iota + 1
-	// Reconfigure commits a configuration of Replicas: some of the present one, or all and strays.
+	// Reconfigure commits Replicas, which is either a subset of the current members, or all of them
+	// plus strays.
 	Reconfigure
 	// Delete removes the replica on Target, which is outside the configuration, unless it has a
 	// version above Version.
 	Delete
 )
 
-// Command is one step. The fields that Kind does not speak of are zero.
+// Command is one repair step. Fields that its Kind does not use are zero.
 type Command struct {
 	Kind    Kind
 	Chunk   dfs.ChunkID
-	Version dfs.Version // of the record; of the replica for Delete
+	Version dfs.Version // the record's version; for Delete, the replica's
 	Source  dfs.ServerID
 	Target  dfs.ServerID
 	Size    int64 // bytes to copy
 	// Replicas is the new configuration, primary first.
 	Replicas []dfs.ServerID
-	Reason   string // for people
+	Reason   string // human-readable
 }
 
 // String returns the command in one line.
@@ -186,10 +186,11 @@ func (c Command) String() string {
 	return "unknown command"
 }
 
-// spaceNeeded returns how many bytes a server must have free to get a replica. Chunks grow.
+// spaceNeeded returns the free bytes that a server needs for a replica. It has a minimum because
+// chunks grow.
 func (c *Chunk) spaceNeeded() int64 { return max(c.Size, dfs.MinChunkSize) }
 
-// mayGoTo reports whether a server can take a replica, and reaches the others.
+// mayGoTo reports whether a server can take a replica and can reach the members.
 func (c *Chunk) mayGoTo(n *placement.Node) bool {
 	return n.Open() && n.Fits(c.spaceNeeded()) && !slices.ContainsFunc(n.Unreachable, c.member)
 }
@@ -213,10 +214,10 @@ func (c *Chunk) member(id dfs.ServerID) bool {
 	return slices.ContainsFunc(c.Members, func(m Replica) bool { return m.Server == id })
 }
 
-// Joined returns the configuration to commit once a copy on target is complete: the members as the
-// chunk now has them, a good one first, then target. Dead and corrupt members are left out, because
-// a target joins only when every member takes part. So are those on failed disks, unless no member
-// is good. It returns nil when no member can have been the source, or target is a member already.
+// Joined returns the configuration to commit once a copy on target is complete: the current
+// members, a good one first, and then target. It omits dead and corrupt members, because a target
+// can join only if every member takes part. It also omits members on failed disks, unless no member
+// is good. It returns nil if no member can have been the source, or if target is already a member.
 func Joined(c Chunk, target dfs.ServerID) []dfs.ServerID {
 	if len(c.servers(Good, Draining, Failed)) == 0 || c.member(target) {
 		return nil

@@ -8,13 +8,13 @@ import (
 	"dfs/master/placement"
 )
 
-// TestSmallCopies: copies below CopyUnit count in part, so that many of them are under way, and all
-// of what they count is given back.
+// TestSmallCopies checks that copies below CopyUnit count proportionally, so that many run at once,
+// and that their whole weight is released afterwards.
 func TestSmallCopies(t *testing.T) {
 	const unit = 16 * dfs.MiB
 	for _, c := range []struct {
 		size int64
-		want int // copies under way from one server to another
+		want int // concurrent copies from one server to another
 	}{{0, 32}, {unit / 16, 32}, {unit / 8, 16}, {unit / 2, 4}, {unit - 1, 2}, {unit, 2}, {64 * unit, 2}} {
 		placer := placement.NewPlacer(nil, placement.Options{})
 		placer.Update([]placement.Node{{ID: 1, Weight: 1, Rack: "a"}, {ID: 2, Weight: 1, Rack: "a"}})
@@ -36,8 +36,8 @@ func TestSmallCopies(t *testing.T) {
 	}
 }
 
-// TestSetLimits changes the rate while copies are due: what was copied without a limit is no debt
-// under one.
+// TestSetLimits changes the rate while copies are due. Bytes copied without a limit must not count
+// against a new one.
 func TestSetLimits(t *testing.T) {
 	placer := placement.NewPlacer(nil, placement.Options{})
 	placer.Update([]placement.Node{{ID: 1, Weight: 1, Rack: "a"}, {ID: 2, Weight: 1, Rack: "a"}})
@@ -74,8 +74,8 @@ func TestSetLimits(t *testing.T) {
 	}
 }
 
-// TestLargeCopies: a copy has time by its size, also behind a slow link, and is tried again after
-// it.
+// TestLargeCopies checks that a copy's timeout grows with its size, to allow for slow links, and
+// that the copy is retried after the timeout.
 func TestLargeCopies(t *testing.T) {
 	for size, want := range map[int64]time.Duration{0: time.Minute, dfs.DefaultChunkSize - 1: time.Minute, 4 * dfs.DefaultChunkSize: 5 * time.Minute} {
 		placer := placement.NewPlacer(nil, placement.Options{})

@@ -12,7 +12,7 @@ import (
 	"dfs/master/placement"
 )
 
-// model is a cluster that carries out what the planner says, and checks every command.
+// model is a cluster that executes the planner's commands and checks each of them.
 type model struct {
 	t       *rapid.T
 	now     time.Time
@@ -20,7 +20,7 @@ type model struct {
 	planner *Planner
 	servers []*modelServer // ids 1, 2, 3 …
 	chunks  []*modelChunk  // ids 1, 2, 3 …
-	copies  []Command      // under way
+	copies  []Command      // in progress
 	version dfs.Version
 
 	copied, reconfigured, deleted int
@@ -49,7 +49,7 @@ func (m *model) server(id dfs.ServerID) *modelServer { return m.servers[id-1] }
 
 func (s *modelServer) live() bool { return s.state == Good || s.state == Draining }
 
-// view is what an owner of a planner would say of the chunk.
+// view describes the chunk as the planner's caller would.
 func (m *model) view(c *modelChunk) Chunk {
 	v := Chunk{ID: c.id, Version: c.version, Want: c.want, Size: 64}
 	for _, id := range c.members {
@@ -81,7 +81,7 @@ func (m *model) commit(c *modelChunk, members []dfs.ServerID) {
 	}
 }
 
-// plan observes every chunk and carries the commands out; copies begin.
+// plan observes every chunk and executes the commands. Copies only start; finish ends them.
 func (m *model) plan() (commands int) {
 	var nodes []placement.Node
 	for _, s := range m.servers {
@@ -103,7 +103,7 @@ func (m *model) plan() (commands int) {
 	return len(todo)
 }
 
-// execute checks a command against the package's invariants and does it.
+// execute checks a command against the package's invariants and applies it.
 func (m *model) execute(cmd Command) {
 	c := m.chunks[cmd.Chunk-1]
 	v := m.view(c)
@@ -151,8 +151,8 @@ func (m *model) execute(cmd Command) {
 	}
 }
 
-// finish ends a copy. The master's part of it: the source must still be good, and the configuration
-// the one that the copy was made under.
+// finish ends a copy as the master would: the source must still be good, and the configuration must
+// be the one under which the copy was ordered.
 func (m *model) finish(cmd Command, fail bool) {
 	c := m.chunks[cmd.Chunk-1]
 	target := m.server(cmd.Target)
@@ -172,7 +172,7 @@ func (m *model) finish(cmd Command, fail bool) {
 // hasGood reports whether some live member holds a good replica.
 func (m *model) hasGood(c *modelChunk) bool { return count(m.view(c), Good, Draining) > 0 }
 
-// disturb makes one thing go wrong or right, never the last good replica of a chunk.
+// disturb injects one failure or recovery, but never destroys a chunk's last good replica.
 func (m *model) disturb() {
 	s := m.servers[rapid.IntRange(0, len(m.servers)-1).Draw(m.t, "server")]
 	before, was := s.state, map[dfs.ChunkID]bool{}
@@ -229,9 +229,9 @@ func newModel(t *rapid.T) *model {
 	return m
 }
 
-// TestModel checks the invariants of the package comment under random failures, and that once
-// failures stop, every chunk comes to rest with its replicas in good number, on servers that stay,
-// in two racks if there are two, and with nothing left over.
+// TestModel checks the invariants of the package comment under random failures. Once failures stop,
+// every chunk must converge to the wanted number of replicas, on servers that stay, in two racks if
+// there are two, and without strays.
 func TestModel(t *testing.T) {
 	copied, reconfigured, deleted := 0, 0, 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -244,7 +244,7 @@ func TestModel(t *testing.T) {
 				m.copies = m.copies[1:]
 			}
 		}
-		// Nothing goes wrong any more; some servers stay away for good.
+		// No more failures happen, but some servers never return.
 		for _, s := range m.servers {
 			if s.state == Away {
 				s.state = Dead
@@ -287,7 +287,7 @@ func (m *model) checkConverged() {
 		v := m.view(c)
 		good := v.servers(Good)
 		if count(v, Good, Draining) == 0 {
-			continue // it began like that
+			continue // it started in that state
 		}
 		if len(good) < min(c.want, usable) {
 			m.t.Fatalf("%d good replicas, %d wanted, %d usable servers: %+v", len(good), c.want, usable, v)
@@ -330,7 +330,8 @@ func TestDeterministic(t *testing.T) {
 
 func p(lines []string) string { return fmt.Sprint(lines) }
 
-// TestBounded: however many chunks are in need, memory is bounded and the most urgent are kept.
+// TestBounded checks that memory is bounded however many chunks need repair, and that the most
+// urgent tasks are kept.
 func TestBounded(t *testing.T) {
 	nodes := []placement.Node{{ID: 1, Weight: 1}, {ID: 2, Weight: 1}, {ID: 3, Weight: 1}}
 	planner := New(placement.NewPlacer(nodes, placement.Options{}), Limits{Queue: 100})

@@ -11,18 +11,18 @@ import (
 	"dfs/master/placement"
 )
 
-// Limits bounds what is under way and what is remembered. Zero fields take the default in brackets.
+// Limits bounds the planner's concurrency and memory. Zero fields take the default in brackets.
 type Limits struct {
-	Copies          int           // [32] at once in the cluster
-	CopiesPerServer int           // [2] at once with one server as source or target
-	CopyUnit        int64         // [none] bytes of a copy that counts as one in the two limits above; a smaller one counts as a part of one, at least a sixteenth
-	BytesPerSecond  int64         // [no limit] of copies begun, averaged over a few seconds
-	CopyTimeout     time.Duration // [15 min] after which a copy of up to dfs.DefaultChunkSize that has not been heard of counts as failed; a larger one has as much for each further one
-	RetryAfter      time.Duration // [30 s] before a chunk whose copy failed is tried again
-	RetryLast       time.Duration // [1 s] the same for a chunk with one good replica left: writers may be waiting for a second
-	RetryMax        time.Duration // [10 min] what RetryAfter grows to, twofold with each failure in a row, while no server comes back. RetryLast grows to RetryAfter
-	Queue           int           // [4096] tasks remembered of each class of urgency, and failed copies
-	Commands        int           // [256] per call of Next
+	Copies          int           // [32] concurrent copies in the cluster
+	CopiesPerServer int           // [2] concurrent copies with one server as source or target
+	CopyUnit        int64         // [none] bytes of a full copy in the two limits above; a smaller copy counts proportionally, at least 1/16
+	BytesPerSecond  int64         // [no limit] rate at which copies start, averaged over a few seconds
+	CopyTimeout     time.Duration // [15 min] until an unfinished copy counts as failed; added once more for each full dfs.DefaultChunkSize
+	RetryAfter      time.Duration // [30 s] delay before a failed copy is retried
+	RetryLast       time.Duration // [1 s] the same if one good replica is left, because writers may be waiting for a second
+	RetryMax        time.Duration // [10 min] cap on RetryAfter, which doubles per consecutive failure until the servers change; RetryAfter caps RetryLast
+	Queue           int           // [4096] tasks kept per class, and failed copies remembered
+	Commands        int           // [256] commands per call of Next
 }
 
 // withDefaults fills in the zero fields.
@@ -38,45 +38,45 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// burst is how many seconds' worth of BytesPerSecond may begin at once.
+// burst is the capacity of the token bucket, in seconds of BytesPerSecond.
 const burst = 4
 
-// Planner remembers the most urgent tasks and the copies under way.
+// Planner holds the most urgent tasks and the copies in progress.
 type Planner struct {
 	limits Limits
 	placer *placement.Placer
 
-	// queues holds the tasks of each class ascending by urgency, at most limits.Queue of each:
-	// tasks that nothing can be done about must not keep those of another class out.
+	// queues holds at most limits.Queue tasks per class, most urgent first. The classes have
+	// separate queues so that blocked tasks cannot crowd out those of another class.
 	queues  [classes][]*task
 	byChunk map[dfs.ChunkID]*task // the tasks in queues
-	dropped int64                 // tasks that found no place since TakeDropped
+	dropped int64                 // tasks dropped from full queues since TakeDropped
 
 	running  map[dfs.ChunkID]running // at most partsPerCopy*limits.Copies
-	used     int                     // parts of copies under way
-	perNode  map[dfs.ServerID]int    // those by server, as source or target
-	incoming map[dfs.ServerID]int64  // bytes of copies under way, by target
+	used     int                     // parts of all copies in progress
+	perNode  map[dfs.ServerID]int    // the same per server, as source or target
+	incoming map[dfs.ServerID]int64  // bytes of copies in progress, by target
 	failed   map[dfs.ChunkID]failure // at most limits.Queue
-	fails    []dfs.ChunkID           // keys of failed, the oldest first
+	fails    []dfs.ChunkID           // keys of failed, oldest first
 
-	tokens   float64 // bytes that may begin now; may be negative
+	tokens   float64 // token bucket: bytes that may start now; may be negative
 	tokensAt time.Time
 }
 
-// running is a copy under way.
+// running is a copy in progress.
 type running struct {
 	source, target dfs.ServerID
 	class          class
-	deadline       time.Time // it counts as failed then
+	deadline       time.Time // when it counts as failed
 	parts          int
 	size           int64
 }
 
-// partsPerCopy is what a copy of CopyUnit or more counts in the limits. Small copies cost mostly
-// waiting, so more of them may be under way.
+// partsPerCopy is the weight in the limits of a copy of CopyUnit or more. Small copies are
+// dominated by latency, so they weigh less and more of them run at once.
 const partsPerCopy = 16
 
-// parts is what a copy of so many bytes counts.
+// parts returns the weight of a copy of the given size.
 func (l *Limits) parts(size int64) int {
 	if l.CopyUnit <= 0 || size >= l.CopyUnit {
 		return partsPerCopy
@@ -84,28 +84,28 @@ func (l *Limits) parts(size int64) int {
 	return max(1, int(size*partsPerCopy/l.CopyUnit))
 }
 
-// fits reports whether a server may take part in a copy that counts so much.
+// fits reports whether a server is within its limit with another copy of this weight.
 func (p *Planner) fits(id dfs.ServerID, parts int) bool {
 	return p.perNode[id]+parts <= partsPerCopy*p.limits.CopiesPerServer
 }
 
-// failure is a copy that failed. Tasks of that class for the chunk wait, and stand behind the
-// others of their class. After the wait another source and another target are preferred for a
-// while: the planner is not told which of the two was at fault.
+// failure is a failed copy. The chunk's tasks of that class back off, and queue behind the others
+// of their class. For a while after the backoff the planner prefers both another source and another
+// target, because it does not know which of the two was at fault.
 type failure struct {
 	class        class
-	waits        bool // RetryAfter is not over
-	lastRetryDue bool // RetryLast is over
+	waits        bool // the RetryAfter backoff has not elapsed
+	lastRetryDue bool // the RetryLast backoff has elapsed
 	at           time.Time
 	target       dfs.ServerID
-	// sources are those of the chunk's failed copies, each once, the most recent last.
+	// sources holds the distinct sources of the chunk's failed copies, the most recent last.
 	sources []dfs.ServerID
 
-	consecutive   int    // failures in a row before
-	memberChanges uint64 // the placer's
+	consecutive   int    // consecutive failures before this one
+	memberChanges uint64 // Placer.MemberChanges at the time of the failure
 }
 
-// backoff returns how long a pause has become that begins with first.
+// backoff returns first, doubled for each consecutive failure and capped at most.
 func (f *failure) backoff(first, most time.Duration) time.Duration {
 	for range f.consecutive {
 		if first *= 2; first >= most {
@@ -115,11 +115,11 @@ func (f *failure) backoff(first, most time.Duration) time.Duration {
 	return first
 }
 
-// avoidFactor is how many times as long as it waits a failed copy's target is avoided.
+// avoidFactor is how long a failed copy's target is avoided, as a multiple of the backoff.
 const avoidFactor = 10
 
-// New returns a planner that chooses targets with placer. The placer must know exactly the servers
-// that can take replicas now, and is only read, by Observe and Next.
+// New returns a planner that chooses targets with placer. The placer must reflect exactly which
+// servers can take replicas now. Observe and Next read it and never modify it.
 func New(placer *placement.Placer, limits Limits) *Planner {
 	return &Planner{
 		limits:   limits.withDefaults(),
@@ -132,21 +132,21 @@ func New(placer *placement.Placer, limits Limits) *Planner {
 	}
 }
 
-// SetLimits replaces the limits. Copies that are under way go on.
+// SetLimits replaces the limits. Copies in progress continue.
 func (p *Planner) SetLimits(limits Limits) {
 	if limits.BytesPerSecond != p.limits.BytesPerSecond {
-		p.tokensAt = time.Time{} // what was copied at the old rate, or at none, is no debt
+		p.tokensAt = time.Time{} // copies made under the old rate do not count against the new one
 	}
 	p.limits = limits.withDefaults()
 }
 
-// Running returns the number of copies under way.
+// Running returns the number of copies in progress.
 func (p *Planner) Running() int { return len(p.running) }
 
-// Queued returns the number of tasks remembered.
+// Queued returns the number of queued tasks.
 func (p *Planner) Queued() int { return len(p.byChunk) }
 
-// Urgent reports whether there is anything to do that comes before moves to emptier servers.
+// Urgent reports whether any queued or running task is more urgent than rebalancing.
 func (p *Planner) Urgent() bool {
 	for _, q := range p.queues[:classMove] {
 		if len(q) > 0 {
@@ -161,15 +161,15 @@ func (p *Planner) Urgent() bool {
 	return false
 }
 
-// TakeDropped returns how many observed tasks were not remembered, being the least urgent, since
-// the last call. They are found again by the next walk over the chunks.
+// TakeDropped returns the number of tasks dropped from full queues since the last call. They were
+// the least urgent, and the next scan finds them again.
 func (p *Planner) TakeDropped() int64 {
 	n := p.dropped
 	p.dropped = 0
 	return n
 }
 
-// Observe takes in what is known about a chunk now, replacing what was known before.
+// Observe assesses a chunk and queues its next task, replacing any earlier one.
 func (p *Planner) Observe(c Chunk) Assessment {
 	p.Forget(c.ID)
 	t, a := p.assess(c)
@@ -198,7 +198,7 @@ func (p *Planner) Observe(c Chunk) Assessment {
 	return a
 }
 
-// hasTarget reports whether there is a server that may take the task's copy, busy or not.
+// hasTarget reports whether any server, busy or not, can take the task's copy.
 func (p *Planner) hasTarget(t *task) bool {
 	if t.class == classMove {
 		return p.target(t, nil) != 0
@@ -206,14 +206,14 @@ func (p *Planner) hasTarget(t *task) bool {
 	return p.placer.HasTarget(t.chunk.all(), t.class == classOneRack, t.chunk.spaceNeeded())
 }
 
-// withoutTarget returns what can be done for a chunk although no server can take another replica. A
-// task that waited for one would keep others out of the queue.
+// withoutTarget returns the task, if any, that is still possible when no server can take another
+// replica. A task that waited for a target would keep others out of the queue.
 func (p *Planner) withoutTarget(t *task, a *Assessment) *task {
 	if t.class == classMove {
 		return nil
 	}
 	// A server with a failed disk can take the copy on another disk, once it has left the
-	// configuration. Otherwise its replica stays: it may yet be needed.
+	// configuration. If it cannot, its replica stays, because it may still be needed.
 	failed := slices.DeleteFunc(t.chunk.servers(Failed), func(id dfs.ServerID) bool {
 		n, ok := p.placer.Node(id)
 		return !ok || !t.chunk.mayGoTo(&n)
@@ -229,12 +229,11 @@ func (p *Planner) withoutTarget(t *task, a *Assessment) *task {
 	if len(t.strays) == 0 {
 		return nil
 	}
-	t.class = classDelete // it stays in one rack, and is otherwise in order
+	t.class = classDelete // the chunk stays in one rack, and is otherwise healthy
 	return t
 }
 
-// Forget drops what was observed of a chunk: it was deleted, or is in order. A copy under way goes
-// on.
+// Forget drops the task of a chunk that was deleted or is healthy. A copy in progress continues.
 func (p *Planner) Forget(id dfs.ChunkID) {
 	t := p.byChunk[id]
 	if t == nil {
@@ -246,9 +245,9 @@ func (p *Planner) Forget(id dfs.ChunkID) {
 	}
 }
 
-// Next returns the commands that may begin now, most urgent first. Copies among them count as under
-// way until Done or CopyTimeout. A task is handed out once; the chunk is to be observed again after
-// the command was carried out or failed. Tasks held back by the limits stay.
+// Next returns the commands that may start now, most urgent first. Copies count as in progress
+// until Done or CopyTimeout. Each task is returned once, so the caller must observe the chunk again
+// after the command succeeds or fails. Tasks that the limits hold back stay queued.
 func (p *Planner) Next(now time.Time) []Command {
 	p.expire(now)
 	p.refill(now)
@@ -271,8 +270,8 @@ func (p *Planner) Next(now time.Time) []Command {
 	return out
 }
 
-// saturated reports whether so many copies are under way that none more can begin, whatever its
-// chunk. Next is called at the end of each, and then need not try all tasks.
+// saturated reports whether the limits allow no further copy of any chunk. Next is called after
+// every copy, and uses this to avoid trying every task.
 func (p *Planner) saturated() bool {
 	busy := 0
 	for id := range p.perNode {
@@ -283,7 +282,7 @@ func (p *Planner) saturated() bool {
 	return p.used >= partsPerCopy*p.limits.Copies || busy > 0 && busy == p.placer.Len()
 }
 
-// Done ends the copy of a chunk to a target. A failed one is not planned again for RetryAfter, or
+// Done ends the copy of a chunk to a target. A failed copy is not planned again for RetryAfter or
 // RetryLast.
 func (p *Planner) Done(chunk dfs.ChunkID, target dfs.ServerID, failedCopy bool, now time.Time) {
 	r, ok := p.running[chunk]
@@ -299,7 +298,7 @@ func (p *Planner) Done(chunk dfs.ChunkID, target dfs.ServerID, failedCopy bool, 
 	}
 }
 
-// end takes a copy off the books.
+// end removes a copy from the accounting.
 func (p *Planner) end(chunk dfs.ChunkID, r running) {
 	delete(p.running, chunk)
 	p.used -= r.parts
@@ -313,13 +312,13 @@ func (p *Planner) end(chunk dfs.ChunkID, r running) {
 	}
 }
 
-// hasFailed reports whether the task is one that failed of late.
+// hasFailed reports whether the task is still backing off after a failure.
 func (p *Planner) hasFailed(t *task) bool {
 	f := p.failed[t.chunk.ID]
 	return f.waits && f.class == t.class && !(f.lastRetryDue && t.last())
 }
 
-// fail remembers a failure; when there are too many, the oldest is forgotten.
+// fail records a failure, and evicts the oldest if there are too many.
 func (p *Planner) fail(chunk dfs.ChunkID, r running, now time.Time) {
 	f := failure{class: r.class, waits: true, at: now, target: r.target, memberChanges: p.placer.MemberChanges()}
 	f.sources = append(slices.DeleteFunc(p.failed[chunk].sources, func(s dfs.ServerID) bool { return s == r.source }), r.source)
@@ -336,7 +335,7 @@ func (p *Planner) fail(chunk dfs.ChunkID, r running, now time.Time) {
 	p.fails = append(p.fails, chunk)
 }
 
-// expire ends copies and failures whose time is over.
+// expire fails the copies that have timed out, updates the backoffs and forgets old failures.
 func (p *Planner) expire(now time.Time) {
 	for _, chunk := range slices.Sorted(maps.Keys(p.running)) {
 		if r := p.running[chunk]; !now.Before(r.deadline) {
@@ -360,7 +359,7 @@ func (p *Planner) expire(now time.Time) {
 	})
 }
 
-// refill adds the bytes that have become allowed since the last call.
+// refill adds the tokens that have accrued since the last call.
 func (p *Planner) refill(now time.Time) {
 	rate := float64(p.limits.BytesPerSecond)
 	if rate <= 0 {
@@ -374,7 +373,7 @@ func (p *Planner) refill(now time.Time) {
 	p.tokensAt = now
 }
 
-// step decides about one task: commands, and whether the task stays queued.
+// step returns the commands for one task, and whether the task stays queued.
 func (p *Planner) step(t *task, now time.Time) (commands []Command, keep bool) {
 	if _, ok := p.running[t.chunk.ID]; ok {
 		return nil, true
@@ -390,7 +389,7 @@ func (p *Planner) step(t *task, now time.Time) (commands []Command, keep bool) {
 	return p.stepCopy(t, now)
 }
 
-// stepCopy is step for a task that wants a copy.
+// stepCopy is step for a task that needs a copy.
 func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep bool) {
 	parts := p.limits.parts(t.chunk.Size)
 	if p.hasFailed(t) || p.used+parts > partsPerCopy*p.limits.Copies || (p.limits.BytesPerSecond > 0 && p.tokens <= 0) {
@@ -411,7 +410,10 @@ func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep boo
 	if target == 0 {
 		return nil, p.target(t, nil) != 0
 	}
-	p.running[t.chunk.ID] = running{source, target, t.class, now.Add(p.limits.CopyTimeout * time.Duration(1+t.chunk.Size/dfs.DefaultChunkSize)), parts, t.chunk.Size}
+	p.running[t.chunk.ID] = running{
+		source, target, t.class,
+		now.Add(p.limits.CopyTimeout * time.Duration(1+t.chunk.Size/dfs.DefaultChunkSize)), parts, t.chunk.Size,
+	}
 	p.used += parts
 	p.perNode[source] += parts
 	p.perNode[target] += parts
@@ -422,10 +424,10 @@ func (p *Planner) stepCopy(t *task, now time.Time) (commands []Command, keep boo
 	}}, false
 }
 
-// source returns the replica to copy from. It considers the good ones that have not been the source
-// of a failed copy; without any, the untried ones on failed disks; and then the one whose failure
-// is the oldest. Of those it takes the one whose server has the fewest copies under way,
-// secondaries before the primary; false: all are at their limit.
+// source returns the replica to copy from. The candidates are the good replicas that have not been
+// the source of a failed copy; if there are none, the untried ones on failed disks; and finally the
+// one that failed longest ago. It picks the candidate whose server has the fewest copies in
+// progress, preferring secondaries. It returns false if all candidates are at their limit.
 func (p *Planner) source(c *Chunk, parts int) (dfs.ServerID, bool) {
 	tried := p.failed[c.ID].sources
 	untried := func(of ...Health) []dfs.ServerID {
@@ -451,8 +453,8 @@ func (p *Planner) source(c *Chunk, parts int) (dfs.ServerID, bool) {
 	}), true
 }
 
-// freeTarget returns where the task's copy should go now, or 0. The target of a copy that failed of
-// late comes into question only when there is no other, busy or not.
+// freeTarget returns a target that can take the task's copy now, or 0. It reuses the target of a
+// recently failed copy only if no other target exists, busy or not.
 func (p *Planner) freeTarget(t *task, busy []dfs.ServerID) dfs.ServerID {
 	if f := p.failed[t.chunk.ID]; f.target != 0 {
 		if target := p.target(t, append(slices.Clip(busy), f.target)); target != 0 {
@@ -465,8 +467,8 @@ func (p *Planner) freeTarget(t *task, busy []dfs.ServerID) dfs.ServerID {
 	return p.target(t, busy)
 }
 
-// target returns where the task's copy should go, or 0. A server that holds a stray replica
-// is preferred: only its tail is missing.
+// target returns the target for the task's copy, or 0. It prefers a server with a stray, which
+// lacks only the end of the log.
 func (p *Planner) target(t *task, busy []dfs.ServerID) dfs.ServerID {
 	c := &t.chunk
 	if t.class == classMove {
@@ -497,7 +499,7 @@ func (p *Planner) target(t *task, busy []dfs.ServerID) dfs.ServerID {
 	return choice.Replicas[0]
 }
 
-// racks returns in how many racks the servers are, as far as the placer knows them.
+// racks returns the number of racks that the servers span, ignoring servers unknown to the placer.
 func (p *Planner) racks(ids []dfs.ServerID) int {
 	var seen []string
 	for _, id := range ids {
@@ -508,7 +510,7 @@ func (p *Planner) racks(ids []dfs.ServerID) int {
 	return len(seen)
 }
 
-// describe says how a chunk stands, for reasons and findings.
+// describe summarizes the health of a chunk's replicas, for reasons and findings.
 func describe(c *Chunk) string {
 	text := ""
 	for h := Good; h <= Failed; h++ {

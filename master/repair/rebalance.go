@@ -6,21 +6,21 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Move is one replica that is to go from one chunkserver to another.
+// Move is the planned move of one replica from one chunkserver to another.
 type Move struct {
 	Chunk    dfs.ChunkID
 	From, To dfs.ServerID
-	Size     int64 // bytes, an estimate
+	Size     int64 // estimated bytes
 }
 
-// Tolerance is how far from the mean a chunkserver may be when the others are levelled: a part of its
-// room for data.
+// Tolerance is how far a chunkserver's fill may differ from the mean in a balanced cluster, as a
+// fraction of its space for data.
 const Tolerance = 0.02
 
-// Rebalance returns the move of a replica of the chunk that makes chunkservers more equally full, and
-// notes it; false: none does, or the chunk is not as it should be. Each move takes from a server
-// that is fuller than the mean, gives to one that is emptier, and leaves the first fuller than the
-// second, so that it never pays to move anything back.
+// Rebalance picks a move of one of the chunk's replicas that evens out the chunkservers' fill, and
+// adds it to the sketch. It returns false if no move helps or the chunk is not healthy. A move goes
+// from a server above the mean to one below it, and leaves the source at least as full as the
+// target, so that moving anything back never pays.
 func (s *Sketch) Rebalance(c *Chunk) (Move, bool) {
 	good := c.servers(Good)
 	if len(good) != len(c.Members) || len(good) != max(1, c.Want) || len(c.Strays) > 0 || c.Size <= 0 {
@@ -62,7 +62,7 @@ func (s *Sketch) Rebalance(c *Chunk) (Move, bool) {
 	return Move{Chunk: c.ID, From: from.Server, To: to.Server, Size: c.Size}, true
 }
 
-// mean returns how full the servers are that take replicas, all together.
+// mean returns the combined fill of the servers that take replicas.
 func (s *Sketch) mean() float64 {
 	var used, all int64
 	for i := range s.spaces {

@@ -9,8 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestRebalance: whatever the cluster, moves end, make no server fuller than the fullest was, keep
-// racks, and leave nothing to do for a second run.
+// TestRebalance checks for random clusters that the moves terminate, make no server fuller than the
+// fullest was, keep rack diversity, and leave nothing for a second run.
 func TestRebalance(t *testing.T) {
 	evened := 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -19,7 +19,8 @@ func TestRebalance(t *testing.T) {
 		racks := rapid.IntRange(1, 3).Draw(t, "racks")
 		for i := range rapid.IntRange(3, 8).Draw(t, "servers") {
 			spaces = append(spaces, Space{
-				Server: dfs.ServerID(i + 1), Rack: fmt.Sprint(i % racks), Free: rapid.Int64Range(1, 5).Draw(t, "free") * 1000, Open: rapid.IntRange(0, 9).Draw(t, "closed") > 0,
+				Server: dfs.ServerID(i + 1), Rack: fmt.Sprint(i % racks),
+				Free: rapid.Int64Range(1, 5).Draw(t, "free") * 1000, Open: rapid.IntRange(0, 9).Draw(t, "closed") > 0,
 			})
 		}
 		var chunks []Chunk

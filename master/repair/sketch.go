@@ -11,48 +11,48 @@ type Space struct {
 	Server     dfs.ServerID
 	Rack       string
 	Used, Free int64
-	Open       bool // it takes replicas
+	Open       bool // it accepts new replicas
 }
 
 // fill returns how full the server is, from 0 to 1.
 func (s *Space) fill() float64 { return float64(s.Used) / float64(max(1, s.Used+s.Free)) }
 
-// spareShare is the part of a chunkserver that a sketch leaves free: the sizes of replicas are
-// estimates, and files grow.
+// spareShare makes a sketch leave 1/spareShare of each chunkserver free, because replica sizes are
+// estimates and files grow.
 const spareShare = 20
 
-// fits reports whether the server takes a replica of so many bytes.
+// fits reports whether the server can take a replica of the given size.
 func (s *Space) fits(size int64) bool {
 	return s.Open && s.Free-size >= (s.Used+s.Free)/spareShare
 }
 
-// Lack is why replicas have no place.
+// Lack is the reason why replicas cannot be placed.
 type Lack uint8
 
 const (
-	// LackNothing: they have one.
+	// LackNothing means that they can be placed.
 	LackNothing Lack = iota
-	// LackSpace: there are enough servers, and too little room on them.
+	// LackSpace means that there are enough servers, but they have too little free space.
 	LackSpace
-	// LackRacks: all replicas would be in one rack, although they are in several now.
+	// LackRacks means that replicas that now span several racks would all be in one.
 	LackRacks
-	// LackServers: there are fewer servers than a chunk is to have replicas.
+	// LackServers means that there are fewer servers than a chunk's wanted replicas.
 	LackServers
 )
 
-// Sketch works out, before anything is moved, where replicas would go, and how full chunkservers
-// would be then. It always takes the emptiest server that will do; the planner, which goes by the
-// ring, may take others. The zero value is not ready for use.
+// Sketch is a dry run of a drain or a rebalance. It works out where replicas would go and how full
+// the chunkservers would be afterwards. It always picks the emptiest eligible server; the planner
+// follows the ring and may pick others. Use NewSketch to create one.
 type Sketch struct {
 	spaces  []Space
 	targets map[dfs.ServerID]bool
 
-	Replicas, Bytes int64 // to be moved
-	Lack            Lack  // the worst that was found
-	Want            int   // replicas of the chunk for which that is so
+	Replicas, Bytes int64 // totals to be moved
+	Lack            Lack  // the worst shortage found
+	Want            int   // wanted replicas of the chunk that had that shortage
 }
 
-// NewSketch begins with the chunkservers as they are.
+// NewSketch returns a sketch that starts from the given chunkservers.
 func NewSketch(spaces []Space) *Sketch {
 	return &Sketch{spaces: slices.Clone(spaces), targets: map[dfs.ServerID]bool{}}
 }
@@ -60,7 +60,7 @@ func NewSketch(spaces []Space) *Sketch {
 // Targets returns how many chunkservers get replicas.
 func (s *Sketch) Targets() int { return len(s.targets) }
 
-// Fill returns how full the fullest and the emptiest server are that take replicas, in percent.
+// Fill returns the fill, in percent, of the fullest and the emptiest server that accept replicas.
 func (s *Sketch) Fill() (fullest, emptiest int) {
 	emptiest = 100
 	for i := range s.spaces {
@@ -72,7 +72,7 @@ func (s *Sketch) Fill() (fullest, emptiest int) {
 	return fullest, min(fullest, emptiest)
 }
 
-// Replace finds places for the replicas that a chunk lacks once its draining ones are gone.
+// Replace places the replicas that a chunk will lack once its draining ones are gone.
 func (s *Sketch) Replace(c *Chunk) {
 	stay, all := c.servers(Good, Away), c.servers(Good, Draining, Away)
 	spread := s.racks(all) > 1
@@ -90,7 +90,7 @@ func (s *Sketch) Replace(c *Chunk) {
 	}
 }
 
-// put notes a replica that goes to a server.
+// put accounts for a new replica on a server.
 func (s *Sketch) put(to *Space, size int64) {
 	to.Used, to.Free = to.Used+size, to.Free-size
 	s.targets[to.Server] = true
@@ -98,8 +98,8 @@ func (s *Sketch) put(to *Space, size int64) {
 	s.Bytes += size
 }
 
-// emptiest returns the emptiest server that can take a replica beside the holders, and with apart,
-// in another rack than those that stay; or nil and why there is none.
+// emptiest returns the emptiest server other than the holders that can take a replica, or nil and
+// the reason. With otherRack, the server and those in stay must span two racks.
 func (s *Sketch) emptiest(holders, stay []dfs.ServerID, otherRack bool, size int64) (best *Space, lack Lack) {
 	lack = LackServers
 	for i := range s.spaces {
@@ -125,7 +125,7 @@ func (s *Sketch) emptiest(holders, stay []dfs.ServerID, otherRack bool, size int
 	return best, lack
 }
 
-// racks returns in how many racks the servers are.
+// racks returns the number of racks that the servers span.
 func (s *Sketch) racks(ids []dfs.ServerID) int {
 	var seen []string
 	for i := range s.spaces {

@@ -18,15 +18,47 @@ func TestReplace(t *testing.T) {
 		lack     Lack
 		replicas int64
 	}{
-		{"to the emptiest", []Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 200), space(5, "a", 800)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackNothing, 1},
-		{"no other server", []Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackServers, 0},
-		{"a full one", []Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 149)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackSpace, 0},
-		{"just enough", []Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 150)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackNothing, 1},
-		{"the last of its rack", []Space{space(1, "b", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 500)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackRacks, 0},
-		{"not the last of its rack", []Space{space(1, "b", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 900), space(5, "b", 500)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackNothing, 1},
+		{
+			"to the emptiest",
+			[]Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 200), space(5, "a", 800)},
+			chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackNothing, 1,
+		},
+		{
+			"no other server",
+			[]Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500)},
+			chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackServers, 0,
+		},
+		{
+			"a full one",
+			[]Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 149)},
+			chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackSpace, 0,
+		},
+		{
+			"just enough",
+			[]Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 150)},
+			chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackNothing, 1,
+		},
+		{
+			"the last of its rack",
+			[]Space{space(1, "b", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 500)},
+			chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackRacks, 0,
+		},
+		{
+			"not the last of its rack",
+			[]Space{space(1, "b", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 900), space(5, "b", 500)},
+			chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackNothing, 1,
+		},
 		{"the only replica", []Space{space(1, "b", 0), space(2, "a", 500)}, chunk(1, Replica{1, Draining}), LackNothing, 1},
-		{"another one lost, too", []Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 500)}, chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{9, Dead}), LackNothing, 2},
-		{"enough without it", []Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500)}, chunk(2, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackNothing, 0},
+		{
+			"another one lost, too",
+			[]Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500), space(4, "a", 500)},
+			chunk(3, Replica{1, Draining}, Replica{2, Good}, Replica{9, Dead}), LackNothing, 2,
+		},
+		{
+			"enough without it",
+			[]Space{space(1, "a", 0), space(2, "a", 500), space(3, "a", 500)},
+			chunk(2, Replica{1, Draining}, Replica{2, Good}, Replica{3, Good}), LackNothing, 0,
+		},
 	} {
 		s := NewSketch(c.spaces)
 		s.Replace(&c.chunk)

@@ -12,25 +12,25 @@ import (
 type class uint8
 
 const (
-	classDropBad class = iota // take corrupt replicas out of the configuration, or others in where all are corrupt
-	classCopy                 // replicas are lacking
-	classDrain                // replicas are lacking once draining servers are gone
+	classDropBad class = iota // drop corrupt replicas from the configuration, or add strays if no member is good
+	classCopy                 // the chunk lacks replicas
+	classDrain                // the chunk will lack replicas once draining servers are gone
 	classOneRack              // the replicas are all in one rack
-	classMove                 // a replica is to go to an emptier server
-	classTrim                 // take superfluous replicas out of the configuration
+	classMove                 // move a replica to an emptier server
+	classTrim                 // drop surplus replicas from the configuration
 	classDelete               // delete replicas outside the configuration
 
-	classes = int(iota) // their number
+	classes = int(iota) // number of classes
 )
 
-// task is the next step for one chunk. It is not changed once it is queued.
+// task is the next step for one chunk. It is immutable once queued.
 type task struct {
 	class    class
-	failed   bool           // a copy failed of late: others first
-	good     int            // good and draining replicas
-	chunk    Chunk          // Members and Strays are the task's own
+	failed   bool           // a copy failed recently, so other tasks go first
+	good     int            // number of good and draining replicas
+	chunk    Chunk          // Members and Strays are private copies
 	replicas []dfs.ServerID // classDropBad, classTrim: the new configuration
-	strays   []Stray        // classDelete: to be deleted; copies: may become members again
+	strays   []Stray        // for classDelete, the strays to delete; for copies, those that may rejoin
 	reason   string
 }
 
@@ -45,8 +45,8 @@ func (t *task) copies() bool {
 // last reports whether the chunk should have more replicas and has at most one good one.
 func (t *task) last() bool { return t.good <= 1 && t.good < t.want() }
 
-// compareTasks orders by class, then those that have not just failed, then fewest good replicas,
-// then most lacking, then chunk id.
+// compareTasks orders tasks by class, then those without a recent failure first, then by fewest
+// good replicas, most wanted replicas and chunk id.
 func compareTasks(a, b *task) int {
 	return cmp.Or(
 		cmp.Compare(a.class, b.class),
@@ -65,7 +65,7 @@ func btoi(b bool) int {
 	return 0
 }
 
-// assess finds the next step for a chunk, nil when there is none.
+// assess returns the next task for a chunk, or nil if there is none.
 func (p *Planner) assess(c Chunk) (*task, Assessment) {
 	c.Members, c.Strays = slices.Clone(c.Members), slices.Clone(c.Strays)
 	want := max(1, c.Want)
@@ -91,7 +91,7 @@ func (p *Planner) assess(c Chunk) (*task, Assessment) {
 		if len(bad) == 0 || len(usable) == 0 {
 			return nil, a
 		}
-		// Those that have come back may have what is bad here.
+		// Strays on servers that have returned may hold the blocks that are corrupt in the members.
 		t := &task{class: classDropBad, chunk: c, replicas: c.all(), reason: describe(&c)}
 		for _, s := range usable {
 			t.replicas = append(t.replicas, s.Server)
@@ -131,8 +131,7 @@ func (p *Planner) assess(c Chunk) (*task, Assessment) {
 	return t, a
 }
 
-// deletions are the commands that delete the chunk's strays, which it has enough good members to do
-// without.
+// deletions returns the commands that delete the strays of a chunk with enough good members.
 func (t *task) deletions() (commands []Command) {
 	for _, s := range t.strays {
 		commands = append(commands, Command{
@@ -142,8 +141,8 @@ func (t *task) deletions() (commands []Command) {
 	return commands
 }
 
-// usableStrays returns the strays whose version is not above the record's and which are no members
-// after all, in order of falling version; and those whose version is above.
+// usableStrays splits the strays. usable holds those that are not members and whose version is at
+// most the record's, highest version first. newer holds those with a higher version.
 func (c *Chunk) usableStrays() (usable, newer []Stray) {
 	for _, s := range c.Strays {
 		switch {
@@ -159,7 +158,7 @@ func (c *Chunk) usableStrays() (usable, newer []Stray) {
 	return usable, newer
 }
 
-// without returns the configuration less the given servers, a good replica first.
+// without returns the configuration without the given servers, with a good replica first.
 func (c *Chunk) without(drop []dfs.ServerID) []dfs.ServerID {
 	var kept []Replica
 	for _, m := range c.Members {
@@ -180,9 +179,8 @@ func (c *Chunk) without(drop []dfs.ServerID) []dfs.ServerID {
 	return ids
 }
 
-// trimmed returns the configuration reduced to want good replicas, of which it has at least as
-// many. Racks are kept apart, the fullest servers go first, and of equally full ones the primary
-// stays.
+// trimmed reduces a configuration with at least want good replicas to exactly want. It preserves
+// rack diversity, drops the fullest servers first, and keeps the primary among equally full ones.
 func (p *Planner) trimmed(c *Chunk, want int) []dfs.ServerID {
 	good := c.servers(Good)
 	for len(good) > want {
@@ -222,9 +220,9 @@ func (p *Planner) fill(id dfs.ServerID) float64 {
 	return n.Fill
 }
 
-// ReusesStray reports whether a server outside the configuration is to have a replica again in place
-// of a much fuller one. It has an old replica, most often because it was away while others were
-// made. That one counts in how full it is, so it is no fuller afterwards.
+// ReusesStray reports whether a server's stray should rejoin the configuration in place of the
+// replica on a much fuller server. Such a stray usually remains from a time when its server was
+// away. It already counts in the server's fill, so reusing it makes the server no fuller.
 func (p *Planner) ReusesStray(c *Chunk, id dfs.ServerID) bool {
 	n, ok := p.placer.Node(id)
 	if f := p.failed[c.ID]; !ok || !c.mayGoTo(&n) || n.Slow || c.member(id) || f.class == classMove && f.target == id {
@@ -237,8 +235,8 @@ func (p *Planner) ReusesStray(c *Chunk, id dfs.ServerID) bool {
 	})
 }
 
-// relativeLoad is a server's load for its capacity; servers that the placer does not know are the
-// fullest.
+// relativeLoad returns a server's load divided by its capacity. Servers unknown to the placer count
+// as the most loaded.
 func (p *Planner) relativeLoad(id dfs.ServerID) float64 {
 	n, ok := p.placer.Node(id)
 	if !ok || n.Weight <= 0 {
