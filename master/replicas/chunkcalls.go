@@ -12,20 +12,20 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Calls to chunkservers. Each has a deadline of its own below the caller's, so that one slow server
-// costs a bounded time.
+// This file has the leader's calls to chunkservers. Each call has its own timeout within the
+// caller's deadline, so that a slow server causes only a bounded delay.
 const (
 	statTimeout     = 2 * time.Second
 	activateTimeout = 15 * time.Second
-	copyTimeout     = 5 * time.Second // to accept the order; the copying itself is watched by the repairer
+	copyTimeout     = 5 * time.Second // to accept the order; the repair planner times the copy itself
 	deleteTimeout   = 10 * time.Second
 	fenceTimeout    = 2 * time.Second
 	probeTimeout    = time.Second
 	verifyTimeout   = 2 * time.Minute // for the largest chunk on a slow disk
 )
 
-// chunkClient returns a client for calls to a chunkserver, which are given up when that has
-// stopped. ErrUnavailable when its address is not known.
+// chunkClient returns a client for a chunkserver whose calls fail once the failure detector decides
+// that the server has stopped. It returns ErrUnavailable if the address is unknown.
 func (rs *Replicas) chunkClient(id dfs.ServerID) (dfsv1.ChunkClient, error) {
 	conn, err := rs.chunkConn(id)
 	if err != nil {
@@ -42,8 +42,8 @@ func (rs *Replicas) chunkConn(id dfs.ServerID) (*rpc.CallConn, error) {
 	return rs.cfg.Pool.GetCalls(s.Addr, id)
 }
 
-// probe opens a fresh connection to a chunkserver. rpc.IsRefused of the error means that its
-// process is gone: nothing listens at its address, or another server does.
+// probe opens a new connection to a chunkserver. If rpc.IsRefused holds for the error, the process
+// is gone: nothing listens at its address, or another server does.
 func (rs *Replicas) probe(ctx context.Context, id dfs.ServerID, addr string) error {
 	if err := rs.cfg.Pool.Probe(ctx, addr); err != nil {
 		return err
@@ -55,11 +55,11 @@ func (rs *Replicas) probe(ctx context.Context, id dfs.ServerID, addr string) err
 	if err := ping(ctx, conn); rpc.IsRefused(err) {
 		return err
 	}
-	return nil // whatever else it says, somebody is there
+	return nil // any other result means that a process is listening
 }
 
-// ping asks a chunkserver whether it is there: about no chunk, which needs neither disk nor locks.
-// Any answer is one (rpc.Answers).
+// ping checks that a chunkserver responds. The request names no chunk, so it needs neither the disk
+// nor locks. Any reply counts, even an error (rpc.Answers).
 func ping(ctx context.Context, conn grpc.ClientConnInterface) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -67,7 +67,7 @@ func ping(ctx context.Context, conn grpc.ClientConnInterface) error {
 	return err
 }
 
-// statReplica asks a server about its own replica.
+// statReplica asks a server for the state of its replica.
 func (rs *Replicas) statReplica(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
 	c, err := rs.chunkClient(server)
 	if err != nil {
@@ -82,8 +82,8 @@ func (rs *Replicas) statReplica(ctx context.Context, server dfs.ServerID, chunk 
 	return reply.GetReplica(), nil
 }
 
-// statVerified has a server read its replica and verify it, and mend it if that is asked for, and
-// returns what it then says about it.
+// statVerified makes a server read and verify its replica, and repair it in place if requested. It
+// returns the resulting state.
 func (rs *Replicas) statVerified(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, repairInPlace bool) (*dfsv1.ReplicaState, error) {
 	c, err := rs.chunkClient(server)
 	if err != nil {
@@ -98,8 +98,8 @@ func (rs *Replicas) statVerified(ctx context.Context, server dfs.ServerID, chunk
 	return reply.GetReplica(), nil
 }
 
-// activate has the primary of a configuration bring all its replicas into step, those that are
-// doubtful in any case.
+// activate asks the primary of a configuration to make all its replicas equal. The primary always
+// compares the suspects.
 func (rs *Replicas) activate(ctx context.Context, config *dfsv1.ChunkConfig, suspects []process) (*dfsv1.ReplicaState, error) {
 	if len(config.GetReplicas()) == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "activate chunk %s", dfs.ChunkID(config.GetChunk()))
@@ -137,23 +137,22 @@ func (rs *Replicas) copyReplica(ctx context.Context, target dfs.ServerID, config
 	return err
 }
 
-// replicaItem names a replica that is to go: one with a higher version is kept.
+// replicaItem names a replica to delete or fence. A replica with a higher version is kept.
 type replicaItem struct {
 	chunk   dfs.ChunkID
 	version dfs.Version
 }
 
-// removal says what becomes of replicas that are not wanted.
+// removal selects what a chunkserver does with unwanted replicas.
 type removal uint8
 
 const (
 	deleteNow    removal = iota
-	deleteLazily         // or when the setting garbage_grace is over; they count as free
-	fenceOnly            // they are not served, and stay
+	deleteLazily         // when space is short or garbage_grace has passed; they count as free space
+	fenceOnly            // stop serving them, but keep them
 )
 
-// deleteReplicas has a server delete replicas, or what else how says, and returns those that it
-// says are done.
+// deleteReplicas makes a server delete or fence replicas, and returns the chunks that it confirms.
 func (rs *Replicas) deleteReplicas(ctx context.Context, server dfs.ServerID, items []replicaItem, how removal) (map[dfs.ChunkID]bool, error) {
 	c, err := rs.chunkClient(server)
 	if err != nil {

@@ -12,8 +12,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// complaints remembers since when clients have complained about primaries that look well from here.
-// At most maxComplaints, each for complaintMemory after the last one.
+// complaints records how long clients and chunkservers have been reporting a replica that looks
+// healthy to the leader. It keeps at most maxComplaints entries, each for complaintTTL after its
+// last report.
 type complaints struct {
 	mu   sync.Mutex
 	open map[complaintKey]complaintTimes // guarded by mu
@@ -34,7 +35,7 @@ const (
 	complaintTTL  = 10 * time.Second
 )
 
-// repeated notes a complaint and reports whether the same one has been made for so long already.
+// repeated records a complaint, and reports whether it has been recurring for at least timeout.
 func (c *complaints) repeated(chunk dfs.ChunkID, server dfs.ServerID, version dfs.Version, timeout time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,17 +59,18 @@ func (c *complaints) repeated(chunk dfs.ChunkID, server dfs.ServerID, version df
 	return now.Sub(t.first) >= timeout
 }
 
-// throttle remembers for which replicas something was begun of late: at most maxComplaints, each
-// for recentPause.
+// throttle limits an action to once per replica and throttleInterval. It keeps at most
+// maxComplaints entries.
 type throttle struct {
 	mu    sync.Mutex
 	begun map[complaintKey]time.Time // guarded by mu
 }
 
-// throttleInterval is for how long it is not begun again, whatever is said of the replica.
+// throttleInterval is the minimum time between two actions on one replica, however often it is
+// reported.
 const throttleInterval = 10 * time.Second
 
-// allow reports whether it is to be begun now.
+// allow reports whether the action may run now, and if so records it.
 func (v *throttle) allow(chunk dfs.ChunkID, server dfs.ServerID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -89,9 +91,9 @@ func (v *throttle) allow(chunk dfs.ChunkID, server dfs.ServerID) bool {
 	return true
 }
 
-// verifyReplica has a server read its replica whole, because somebody says that it is corrupt.
-// Nothing else follows from such a word: the memory of whoever says so may be bad, or its
-// intentions. What the server finds is as if its scrubber had found it.
+// verifyReplica makes a server verify its whole replica after a report that it is corrupt. The
+// report has no other effect, because the reporter may have faulty memory or be malicious.
+// Corruption that the server confirms is handled as if its scrubber had found it.
 func (rs *Replicas) verifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason string) {
 	r, err := rs.chunkRecord(chunk)
 	if err != nil || !slices.Contains(r.Replicas, server) || rs.repairs.isCorrupt(chunk, server) || !rs.verifyThrottle.allow(chunk, server) {
@@ -100,17 +102,19 @@ func (rs *Replicas) verifyReplica(chunk dfs.ChunkID, server dfs.ServerID, reason
 	rs.background(func(ctx context.Context) {
 		state, err := rs.statVerified(ctx, server, chunk, false)
 		if err != nil {
-			rs.cfg.Log.Warn("a replica said to be corrupt could not be verified", "chunk", chunk.String(), "server", server.String(), "reason", reason, "error", err)
+			rs.cfg.Log.Warn("a replica said to be corrupt could not be verified",
+				"chunk", chunk.String(), "server", server.String(), "reason", reason, "error", err)
 			return
 		}
-		rs.cfg.Log.Warn("a replica said to be corrupt was verified", "chunk", chunk.String(), "server", server.String(), "reason", reason, "outcome", state.GetState())
+		rs.cfg.Log.Warn("a replica said to be corrupt was verified",
+			"chunk", chunk.String(), "server", server.String(), "reason", reason, "outcome", state.GetState())
 		if state.GetState() == "corrupt" {
 			rs.repairs.corrupt(chunk, server)
 		}
 	})
 }
 
-// forget drops what was said about a chunk's former configuration.
+// forget drops the complaints about a chunk that has been reconfigured.
 func (c *complaints) forget(chunk dfs.ChunkID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -129,11 +133,11 @@ func (c *complaints) expireLocked(now time.Time) {
 	}
 }
 
-// ReportFailure takes a complaint about a replica and returns its chunk's configuration as it then
-// is. Without a server it only asks for that, and so does a chunkserver that has no replica itself.
-// reader says that it comes from somebody who may only read the chunk.
+// ReportFailure handles a complaint about a replica and returns the chunk's resulting
+// configuration. It only returns the configuration if the request names no server, or comes from a
+// chunkserver that is not a member. reader means that the caller may only read the chunk.
 func (rs *Replicas) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureRequest, reader bool) (*dfsv1.ReportFailureReply, error) {
-	// A caller that is told that nothing has changed must be able to rely on it.
+	// The caller must be able to rely on a reply that shows no change.
 	if _, err := rs.meta.ReadBarrier(ctx); err != nil {
 		return nil, err
 	}
@@ -152,12 +156,13 @@ func (rs *Replicas) ReportFailure(ctx context.Context, r *dfsv1.ReportFailureReq
 	}
 	if r.GetCorrupt() {
 		rs.verifyReplica(id, dfs.ServerID(r.GetServer()), reason)
-		if reporter == 0 { // a reader, who asks another replica
+		if reporter == 0 { // a client, which reads from another replica
 			return rs.failureReply(id, reporter)
 		}
 	}
 	_, err := rs.handleComplaint(ctx, complaint{
-		chunk: id, version: dfs.Version(r.GetVersion()), server: dfs.ServerID(r.GetServer()), reporter: reporter, reader: reader, full: r.GetFull(), reason: reason,
+		chunk: id, version: dfs.Version(r.GetVersion()), server: dfs.ServerID(r.GetServer()),
+		reporter: reporter, reader: reader, full: r.GetFull(), reason: reason,
 	})
 	if err != nil {
 		return nil, err
@@ -189,7 +194,7 @@ func (rs *Replicas) failureReply(id dfs.ChunkID, reporter dfs.ServerID) (*dfsv1.
 	case slices.ContainsFunc(config.GetReplicas(), has):
 		rs.sealed(config)
 	default:
-		config.Seed = nil // bytes of the file
+		config.Seed = nil // the seed is file data, and the reporter is not a member
 	}
 	return &dfsv1.ReportFailureReply{Config: config, Index: uint64(v.Index())}, nil
 }

@@ -10,13 +10,14 @@ import (
 	"dfs/master/repair"
 )
 
-// Chunks with replicas that are known to be corrupt. Such a replica serves what is good in it, and
-// may be the only one that has that; so it is replaced by a copy of one that is whole, and when
-// there is none, it is mended.
+// This file handles chunks with corrupt replicas. A corrupt replica still serves its intact blocks,
+// and may hold the only intact copy of some. It is therefore replaced only by a copy of a whole
+// replica. If there is none, it is repaired in place.
 
-// verifyBeforeTrim returns nil when the chunk can do without the replicas that a command takes out. Corrupt
-// ones may have bytes that are bad in those that stay, which nobody may have read for long: so one
-// of these is verified first.
+// verifyBeforeTrim returns nil if the chunk can do without the replicas that a command drops. A
+// corrupt replica may have intact blocks that are bad in the remaining replicas, which may not have
+// been read for a long time. So before a corrupt replica is dropped, one of the remaining ones is
+// verified.
 func (r *repairs) verifyBeforeTrim(ctx context.Context, c repair.Command) error {
 	rec, err := r.rs.chunkRecord(c.Chunk)
 	if err != nil {
@@ -48,11 +49,11 @@ func (r *repairs) verifyBeforeTrim(ctx context.Context, c repair.Command) error 
 	return err
 }
 
-// inPlaceParallelism is how many chunks are mended at a time.
+// inPlaceParallelism is the number of chunks that are repaired in place at a time.
 const inPlaceParallelism = 2
 
-// repairCorruptChunks has the corrupt replicas of chunks without a good one made whole, each with what the
-// others have good.
+// repairCorruptChunks repairs the corrupt replicas of every chunk that has no good replica, each
+// from the intact blocks of the others.
 func (r *repairs) repairCorruptChunks(ctx context.Context) (failed int64) {
 	_, failed = r.rs.maintain(ctx, inPlaceParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 		r.mu.Lock()
@@ -71,7 +72,7 @@ func (r *repairs) repairCorruptChunks(ctx context.Context) (failed int64) {
 	return failed
 }
 
-// repairInPlace has the corrupt replicas of one chunk made whole.
+// repairInPlace repairs the corrupt replicas of one chunk.
 func (r *repairs) repairInPlace(ctx context.Context, id dfs.ChunkID) error {
 	rec, err := r.rs.chunkRecord(id)
 	if err != nil {
@@ -93,7 +94,7 @@ func (r *repairs) repairInPlace(ctx context.Context, id dfs.ChunkID) error {
 		}
 	}
 	r.mu.Lock()
-	for _, s := range whole { // all at once, or the planner would have the last ones replaced
+	for _, s := range whole { // clear all together, or the planner would replace the later ones
 		r.updateDefectsLocked(id, s, 0, defectCorrupt)
 	}
 	r.mu.Unlock()

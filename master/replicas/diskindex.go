@@ -10,20 +10,20 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Chunkservers note the masters' index on their disks again and again, and the masters note that
-// they have. What comes back with less has missed something: it was not mounted, is a copy, or
-// comes from an image. The disks are first, so that a crash in between puts nothing in doubt. Each
-// of these commands makes the index grow, and so there is something to note also where programs
-// only overwrite and sync.
+// Chunkservers periodically write the master's index to each of their disks, and the leader commits
+// that they have (NotedCommand). A disk that returns with a lower index has missed writes: it was
+// not mounted, is a copy, or comes from an image. The disks are written before the commit, so that
+// a crash in between makes no disk look stale. Each of these commands advances the index, so there
+// is a new index to write even if programs only overwrite and sync.
 
-// diskIndexInterval is how often what chunkservers have noted is committed, and notesAtOnce for how many
-// by one command.
+// diskIndexInterval is how often the disk indexes are committed, and diskIndexBatch bounds the
+// servers in one command.
 const (
 	diskIndexInterval = 20 * time.Second
 	diskIndexBatch    = 1024
 )
 
-// diskIndexes is what chunkservers have noted since it was last committed.
+// diskIndexes holds the disk indexes that chunkservers have reported since the last commit.
 type diskIndexes struct {
 	mu      sync.Mutex
 	pending map[dfs.ServerID]dfs.Index // guarded by mu
@@ -41,7 +41,7 @@ func (n *diskIndexes) record(server dfs.ServerID, index dfs.Index) {
 	n.pending[server] = index
 }
 
-// command returns some of the notes as a command, nil when there are none.
+// command removes a batch of pending indexes and returns it as a command, or nil if there are none.
 func (n *diskIndexes) command() *dfsv1.NotedCommand {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -15,29 +15,29 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Emptying a chunkserver. That it is to be emptied stands in the metadata; the repair planner does
-// the rest: replicas on a draining server serve as sources, and leave only when the others are
-// enough.
+// Draining moves every replica off a chunkserver. The metadata records that a server is draining,
+// and the repair planner does the rest. Replicas on the server remain sources for copies, and are
+// dropped only when there are enough others.
 
-// drainScanEvery is how often the records are walked while a server is being emptied: a chunk may
-// have been placed there just before.
+// drainScanEvery is the scan interval while a server is draining. Repeated scans find chunks that
+// were placed on it just before the drain began.
 const drainScanEvery = 10 * time.Second
 
-// Change says what to do about a request to move replicas.
+// Change is the action of a drain or rebalance request.
 type Change uint8
 
 const (
-	// Begin moves them.
+	// Begin starts moving replicas.
 	Begin Change = iota
-	// Plan changes nothing, and says what moving them would come to.
+	// Plan is a dry run that only reports what would be moved.
 	Plan
-	// Cancel moves no more.
+	// Cancel stops moving replicas.
 	Cancel
 )
 
-// Drain has every replica moved off a chunkserver, and no new ones placed there, until it is
-// cancelled or the server is forgotten. refusal says why that is not done. ErrSafeMode passes,
-// ErrNotExist is about a server that is not known.
+// Drain moves every replica off a chunkserver and keeps new ones away, until the drain is cancelled
+// or the server is forgotten. refusal explains why the drain was not started. Errors: ErrSafeMode,
+// which is temporary; ErrNotExist for an unknown server.
 func (rs *Replicas) Drain(ctx context.Context, id dfs.ServerID, change Change) (plan *repair.Sketch, refusal string, err error) {
 	s, ok := rs.fleet.lookup(id)
 	if !ok {
@@ -64,10 +64,10 @@ func (rs *Replicas) Drain(ctx context.Context, id dfs.ServerID, change Change) (
 	return plan, "", rs.setDraining(ctx, id, true)
 }
 
-// setDraining commits whether a server is to be emptied, and acts by it.
+// setDraining commits whether a server is draining, and updates the soft state to match.
 func (rs *Replicas) setDraining(ctx context.Context, id dfs.ServerID, draining bool) error {
-	// The outcome matters more than the caller's patience: what is in the state must be what is
-	// done.
+	// Wait for the result even if the caller gives up, because the soft state must match the
+	// metadata.
 	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigureTimeout)
 	defer cancel()
 	_, err := rs.meta.Propose(pctx, &dfsv1.Command{Op: &dfsv1.Command_Drain{Drain: &dfsv1.DrainCommand{Server: uint64(id), Draining: draining}}})
@@ -105,8 +105,8 @@ func (rs *Replicas) spaces() []repair.Space {
 	return list
 }
 
-// sketchDrain works out where the replicas of a server would go, beside those of others that are
-// being emptied already.
+// sketchDrain works out where a server's replicas would go, together with those of servers that are
+// already draining.
 func (rs *Replicas) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.Sketch, error) {
 	spaces := rs.spaces()
 	for i := range spaces {
@@ -125,8 +125,8 @@ func (rs *Replicas) sketchDrain(ctx context.Context, id dfs.ServerID) (*repair.S
 	return sketch, err
 }
 
-// eachChunk calls fn for every chunk, as it stands with the servers in the given states. fn is
-// called under repairs.mu and must not block.
+// eachChunk calls fn for every chunk, as the planner would see it with the servers in the given
+// states. fn runs under repairs.mu and must not block.
 func (rs *Replicas) eachChunk(ctx context.Context, fn func(c *repair.Chunk), states serverStates) error {
 	return rs.walk(ctx, func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
 		rs.repairs.mu.Lock()
@@ -136,7 +136,7 @@ func (rs *Replicas) eachChunk(ctx context.Context, fn func(c *repair.Chunk), sta
 	}, func() {})
 }
 
-// refuseDrain says why a server cannot be emptied; empty: it can.
+// refuseDrain returns the reason why a server cannot be drained, or "" if it can.
 func (rs *Replicas) refuseDrain(plan *repair.Sketch, id dfs.ServerID) string {
 	others := 0
 	for _, s := range rs.spaces() {
@@ -156,10 +156,10 @@ func (rs *Replicas) refuseDrain(plan *repair.Sketch, id dfs.ServerID) string {
 	return ""
 }
 
-// chunksLeft counts, for each server that is being emptied, the chunks that have a replica there.
+// chunksLeft counts, for each draining server, the chunks that still have a replica on it.
 type chunksLeft map[dfs.ServerID]int64
 
-// drainingIn returns a count for each server that is being emptied.
+// drainingIn returns a zero count for each draining server.
 func drainingIn(states map[dfs.ServerID]cluster.Server) chunksLeft {
 	left := chunksLeft{}
 	for id, s := range states {
@@ -181,8 +181,8 @@ func (l chunksLeft) count(replicas []dfs.ServerID) {
 	}
 }
 
-// ChunksLeft returns how many chunks still have a replica on a server that is being emptied, as of
-// the last walk over the records; -1: there was none since that began.
+// ChunksLeft returns the number of chunks with a replica on a draining server as of the last scan,
+// or -1 if no scan has finished since the drain began.
 func (rs *Replicas) ChunksLeft(id dfs.ServerID) int64 {
 	rs.repairs.mu.Lock()
 	defer rs.repairs.mu.Unlock()

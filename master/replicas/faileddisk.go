@@ -9,8 +9,8 @@ import (
 	"dfs/master/chunks"
 )
 
-// A new copy normally gets the last writes from its primary, in an activation. A replica on a
-// failed disk cannot take part in one. So when a chunk has only such replicas left, the master
+// A new copy normally gets the last writes from its primary during an activation. A replica on a
+// failed disk cannot take part in one, so when a chunk has only such replicas left, the leader
 // compares the logs itself.
 
 // onFailedDisks reports whether every replica that has all acknowledged writes is on a failed disk,
@@ -29,9 +29,9 @@ func (rs *Replicas) onFailedDisks(id dfs.ChunkID, r *chunks.Record) bool {
 	return some
 }
 
-// adoptCopies takes the place of an activation for a chunk that is onFailedDisks. It commits that a
-// joining copy has everything if its log ends where that of a replica on a failed disk does, and
-// takes any other copy out again: that one was made before the last writes. It needs no memory of
+// adoptCopies replaces the activation for a chunk for which onFailedDisks holds. It commits a
+// joining copy as up to date if its log ends at the same mutation as that of a replica on a failed
+// disk. It drops any other copy, which must predate the last writes. It needs no soft state about
 // the copy, so a new leader can finish what the previous one began.
 func (rs *Replicas) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
 	unlock, err := rs.locks.Lock(ctx, id)
@@ -60,8 +60,9 @@ func (rs *Replicas) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
 	return err
 }
 
-// completeReplicas returns the members of a chunk that is onFailedDisks which have all acknowledged
-// writes: those on the failed disks, and the copies whose logs end at the same mutation.
+// completeReplicas returns the members that have all acknowledged writes, for a chunk for which
+// onFailedDisks holds: those on the failed disks, and the copies whose logs end at the same
+// mutation.
 func (rs *Replicas) completeReplicas(ctx context.Context, id dfs.ChunkID, r *chunks.Record) ([]dfs.ServerID, error) {
 	type logEnd struct{ version, seq uint64 }
 	var complete []dfs.ServerID

@@ -15,12 +15,11 @@ import (
 	"dfs/master/fsm"
 )
 
-// Making sure that what was valid is so no more: writes under an old version, and reads of what was
-// cut off.
+// This file has the fencing operations. They stop writes under old versions, and reads of chunks
+// that a truncation has deleted.
 
-// Fence gives a chunk a new version with the same replicas and makes it effective, so that no write
-// under the old one can succeed any more. It returns the new record and the committed length in
-// bytes.
+// Fence gives a chunk a new version with the same replicas and activates it, so that no write under
+// the old version can succeed. It returns the new record and the committed length in bytes.
 func (rs *Replicas) Fence(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error) {
 	r, err := rs.chunkRecord(id)
 	if err == nil {
@@ -32,9 +31,9 @@ func (rs *Replicas) Fence(ctx context.Context, id dfs.ChunkID) (chunks.Record, i
 	return rs.activateChunk(ctx, id)
 }
 
-// Retire is Fence for who does not need the chunk and must not wait until it can be used again.
-// When its replicas cannot be brought into step it returns once none of them takes writes before
-// its server has asked the master for the new version. ErrNotExist: the chunk has gone.
+// Retire is Fence for a caller that does not need the chunk and must not wait until it is usable
+// again. If the activation fails, Retire returns once no replica can accept a write without first
+// asking the leader for the new version. It returns ErrNotExist if the chunk was deleted.
 func (rs *Replicas) Retire(ctx context.Context, id dfs.ChunkID) error {
 	r, err := rs.chunkRecord(id)
 	if err == nil {
@@ -55,8 +54,8 @@ func (rs *Replicas) Retire(ctx context.Context, id dfs.ChunkID) error {
 	}
 }
 
-// oldVersionsFenced reports whether no replica of a chunk is in use under a version before that of r: each
-// server says so, or has no serving lease.
+// oldVersionsFenced fences a chunk's replicas below the version of r. It reports whether every
+// member has confirmed this or has no serving lease.
 func (rs *Replicas) oldVersionsFenced(ctx context.Context, id dfs.ChunkID, r *chunks.Record) bool {
 	return !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
 		if rs.fleet.servingLeaseExpired(s) {
@@ -67,8 +66,8 @@ func (rs *Replicas) oldVersionsFenced(ctx context.Context, id dfs.ChunkID, r *ch
 	})
 }
 
-// servingLeaseExpired reports whether a server has no serving lease. It asks the master before it uses a replica
-// again.
+// servingLeaseExpired reports whether a server has no serving lease. Such a server asks the leader
+// before it uses a replica again.
 func (f *fleet) servingLeaseExpired(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -76,8 +75,8 @@ func (f *fleet) servingLeaseExpired(id dfs.ServerID) bool {
 	return !f.state.ReadFenceAt(id, now).After(now)
 }
 
-// supersede gives a chunk a new version with the same replicas, unless it has a higher one than it
-// is said to have.
+// supersede gives a chunk a new version with the same replicas, unless its version is already
+// higher than the given one.
 func (rs *Replicas) supersede(ctx context.Context, id dfs.ChunkID, version dfs.Version) error {
 	unlock, err := rs.locks.Lock(ctx, id)
 	if err != nil {
@@ -90,12 +89,13 @@ func (rs *Replicas) supersede(ctx context.Context, id dfs.ChunkID, version dfs.V
 	}
 	_, err = rs.reconfigure(ctx, id, r, chain(r.Replicas, rs.fleet.alive), "writers have gone")
 	if errors.Is(err, dfserr.ErrStaleVersion) {
-		return nil // a truncation has given it one
+		return nil // a truncation has already given it a new version
 	}
 	return err
 }
 
-// MakeCut has the cut made that is pending on a chunk, if any. ErrNotExist: the chunk has gone.
+// MakeCut makes the primary apply the chunk's pending truncation, if any. It returns ErrNotExist if
+// the chunk was deleted.
 func (rs *Replicas) MakeCut(ctx context.Context, id dfs.ChunkID) error {
 	r, err := rs.chunkRecord(id)
 	if err != nil || r.CutVersion == 0 {
@@ -106,30 +106,30 @@ func (rs *Replicas) MakeCut(ctx context.Context, id dfs.ChunkID) error {
 	return err
 }
 
-// OutlastFormer returns when no chunkserver serves reads or takes writes any more under a lease
-// from the leader before this one.
+// OutlastFormer waits until no chunkserver serves reads or accepts writes under a lease from the
+// previous leader.
 func (rs *Replicas) OutlastFormer(ctx context.Context) error {
-	return rs.fleet.awaitFence(ctx, 0, true) // there is no chunk 0: nothing else is waited for
+	return rs.fleet.awaitFence(ctx, 0, true) // chunk 0 does not exist, so this waits for no exclusion
 }
 
 // awaitFence waits until no replica outside a chunk's configuration can be served
-// (fleet.awaitFence). Only a chunk that is older than this reign, and has another configuration
-// than its first, can have exclusions that this leader knows nothing of.
+// (fleet.awaitFence). A chunk can have exclusions unknown to this leader only if it predates this
+// term and has been reconfigured.
 func (rs *Replicas) awaitFence(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
 	return rs.fleet.awaitFence(ctx, id, r.Birth <= rs.beganAt && r.Version != dfs.Version(r.Birth))
 }
 
-// fenceBatch bounds one call to a server, and fenceParallel how many servers are called at a time.
+// fenceBatch bounds the replicas in one call, and fenceParallel the servers called at a time.
 const (
 	fenceBatch    = 1024
 	fenceParallel = 32
 )
 
-// FenceDropped returns when the chunks that the command at index has cut off take no writes and
-// answer no reads any more: each server with a replica was told, or cannot serve any longer. It is
-// the command of a truncation, which is not over before; one that removes a name leaves those who
-// have the file open alone. inherited says that the leader before this one may have cut off other
-// chunks for the same request.
+// FenceDropped waits until the chunks that the command at index deleted accept no writes and serve
+// no reads: each of their servers has confirmed the fence or has no serving lease. A truncation is
+// not complete before that. Removing a name needs no fence, because it does not affect clients that
+// have the file open. inherited means that the previous leader may have deleted other chunks for
+// the same request.
 func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited bool) error {
 	v, err := rs.meta.View()
 	if err != nil {
@@ -145,8 +145,8 @@ func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited
 		for _, s := range g.Replicas {
 			perServer[s] = append(perServer[s], replicaItem{id.Chunk, dfs.Version(index)})
 		}
-		// A server that has had a gap in its leases since asks for the chunk and learns that it is
-		// gone; any other gets no further lease until it was told.
+		// A server that has had a gap in its serving lease looks the chunk up and learns that it is
+		// gone. Any other server gets no further lease until it confirms the fence.
 		rs.fleet.exclude(id.Chunk, g.Replicas)
 		rs.fleet.committed(id.Chunk, g.Replicas)
 		return true
@@ -164,7 +164,7 @@ func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited
 				return nil
 			})
 		}
-		_ = g.Wait() // its functions return no errors
+		_ = g.Wait() // the functions return no errors
 	})
 	for _, id := range dropped {
 		rs.fleet.forgetLeases(id)
@@ -175,7 +175,7 @@ func (rs *Replicas) FenceDropped(ctx context.Context, index dfs.Index, inherited
 	return nil
 }
 
-// fenceAt has one server fence replicas of chunks that are gone. Those that it does not confirm
+// fenceAt makes one server fence its replicas of deleted chunks. Replicas that it does not confirm
 // remain exclusions.
 func (rs *Replicas) fenceAt(ctx context.Context, server dfs.ServerID, items []replicaItem) {
 	for len(items) > 0 {

@@ -15,20 +15,20 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// fleet is what is known about chunkservers, behind one lock: presence and serving leases (package
-// cluster), write leases (package lease) and the placer (package placement), plus what ties them
-// together:
+// fleet holds the chunkserver state under one lock: liveness and serving leases (package cluster),
+// write leases (package lease) and the placer (package placement). Two rules connect them:
 //
-//   - A replica that is put out of its chunk's configuration while its server may be serving is an
-//     *exclusion*, until the server has deleted or fenced it, or the serving lease it had is over:
-//     after such a gap a chunkserver asks for each chunk's configuration before it serves it again.
-//     A server that cannot be told gets no new serving lease, so that the old one does end.
-//   - A server that was away comes back with a gap, so what it holds is not served unless it is
-//     still in the configuration.
+//   - A replica that is dropped from its configuration while its server may be serving it is an
+//     exclusion. The exclusion ends when the server has deleted or fenced the replica, or when its
+//     serving lease expires: after such a gap, a chunkserver fetches each chunk's configuration
+//     before it serves the chunk again. A server that does not confirm an exclusion gets no new
+//     serving lease, so that the old one does expire.
+//   - A server that was away returns with such a gap, so it serves only the replicas that are still
+//     in their configurations.
 //
-// Memory: per server, per write lease, and per exclusion; the last is empty but for moments.
+// Memory grows with the servers, the write leases and the exclusions, which last only moments.
 //
-// No disk, network or callback runs under mu.
+// No disk I/O, network call or callback runs under mu.
 type fleet struct {
 	mu            sync.Mutex
 	state         *cluster.State                                  // guarded by mu
@@ -36,54 +36,57 @@ type fleet struct {
 	placer        *placement.Placer                               // guarded by mu
 	recent        map[dfs.ServerID]int64                          // guarded by mu; chunks placed since the server's last heartbeat
 	growth        map[dfs.ServerID]*growth                        // guarded by mu
-	placed        uint64                                          // guarded by mu; cluster change counter the placer was made from
+	placed        uint64                                          // guarded by mu; state.Changes() at the placer's last update
 	unsynced      unsynced                                        // guarded by mu
 	inherited     inheritedState                                  // guarded by mu
-	fresh         map[dfs.ChunkID]struct{}                        // guarded by mu; chunks of this reign on which nobody has had a lease: at most maxFresh
+	fresh         map[dfs.ChunkID]struct{}                        // guarded by mu; chunks created in this term and never leased; at most maxFresh
 	registrations map[dfs.ServerID]*registration                  // guarded by mu
 	excluded      map[dfs.ServerID]map[dfs.ChunkID]exclusionState // guarded by mu; exclusions
-	changed       chan struct{}                                   // guarded by mu; closed and replaced when an exclusion or a presence changes
-	leaving       map[dfs.ServerID]bool                           // guarded by mu; servers that are being forgotten, and, with false, those that have been and did not try to register since
+	changed       chan struct{}                                   // guarded by mu; closed and replaced when an exclusion or a server's liveness changes
+	leaving       map[dfs.ServerID]bool                           // guarded by mu; true: being forgotten; false: forgotten, and has not tried to register since
 	startAt       time.Time
 	partitions    partitions
 
-	minReplicas int // guarded by mu; the setting
+	minReplicas int // guarded by mu; the cluster setting
 }
 
-// registration is a server's heartbeat stream.
+// registration is the state of a server's current heartbeat stream.
 type registration struct {
 	stream      cluster.StreamID
 	incarnation uint64
-	// keepsDeleted: it keeps replicas of deleted chunks while there is room; one of an earlier
-	// release removes them at once.
+	// keepsDeleted means that the server keeps replicas of deleted chunks while it has space.
+	// Earlier releases remove them at once.
 	keepsDeleted  bool
-	host          string    // from where it calls; "": this machine
-	rebooted      bool      // its machine lost power, and something may still be missing there
-	hadMaster     bool      // the process has been with a master before
-	diskIndex     dfs.Index // what it had noted before it registered, as far as was known
-	mayLackWrites bool      // a disk of it had noted less, or is new, or its machine had lost power
+	host          string    // the host that it calls from; "" for this machine
+	rebooted      bool      // its machine lost power, and its replicas may still lack writes
+	hadMaster     bool      // the process has registered with a master before
+	diskIndex     dfs.Index // its disk index in the metadata before it registered (see diskindex.go)
+	mayLackWrites bool      // a disk is behind that index, is new or has failed, or the machine lost power
 
-	reportAfter time.Time     // no report is asked for before
-	heardAt     time.Time     // when the last heartbeat came
-	prevHeardAt time.Time     // and the one before
-	gap         time.Duration // the longest between two of late, slowly forgotten
-	kick        chan struct{} // one token: a reply is wanted now
-	end         chan struct{} // closed: the stream must end
+	reportAfter time.Time     // no report is requested before this time
+	heardAt     time.Time     // arrival of the last heartbeat
+	prevHeardAt time.Time     // arrival of the one before
+	gap         time.Duration // the longest recent interval between heartbeats; decays slowly
+	kick        chan struct{} // capacity 1; requests an immediate reply
+	end         chan struct{} // closed when the stream must end
 
-	load atomic.Pointer[dfsv1.Load] // of the last heartbeat; nil: it tells none
+	load atomic.Pointer[dfsv1.Load] // from the last heartbeat; nil if it had none
 }
 
 func newFleet(cfg Config, now time.Time) *fleet {
 	return &fleet{
-		// What is seen from this very instant on is seen after the overlap with the leader before,
-		// of which there is none (LeaderOverlap).
-		state:         cluster.New(clusterConfig(cfg.Config, &cfg.Settings), now.Add(-cfg.LeaderOverlap)),
-		leases:        lease.New(lease.Config{Duration: cfg.WriteLease}),
-		placer:        placement.NewPlacer(nil, placement.Options{}),
-		recent:        map[dfs.ServerID]int64{},
-		growth:        map[dfs.ServerID]*growth{},
-		unsynced:      unsynced{files: map[dfs.InodeID]map[dfs.ChunkID]struct{}{}, chunks: map[dfs.ChunkID]unsyncedChunk{}},
-		inherited:     inheritedState{unreported: map[dfs.ServerID]struct{}{}, incomplete: true, arrivals: map[dfs.ServerID]arrival{}, marks: map[dfs.ServerID]marking{}},
+		// Backdate the start by LeaderOverlap. No previous leader is still active, so everything
+		// observed from now on counts as after the overlap.
+		state:    cluster.New(clusterConfig(cfg.Config, &cfg.Settings), now.Add(-cfg.LeaderOverlap)),
+		leases:   lease.New(lease.Config{Duration: cfg.WriteLease}),
+		placer:   placement.NewPlacer(nil, placement.Options{}),
+		recent:   map[dfs.ServerID]int64{},
+		growth:   map[dfs.ServerID]*growth{},
+		unsynced: unsynced{files: map[dfs.InodeID]map[dfs.ChunkID]struct{}{}, chunks: map[dfs.ChunkID]unsyncedChunk{}},
+		inherited: inheritedState{
+			unreported: map[dfs.ServerID]struct{}{}, incomplete: true,
+			arrivals: map[dfs.ServerID]arrival{}, marks: map[dfs.ServerID]marking{},
+		},
 		fresh:         map[dfs.ChunkID]struct{}{},
 		registrations: map[dfs.ServerID]*registration{},
 		excluded:      map[dfs.ServerID]map[dfs.ChunkID]exclusionState{},
@@ -95,7 +98,7 @@ func newFleet(cfg Config, now time.Time) *fleet {
 	}
 }
 
-// known tells of servers from the metadata, at start.
+// known adds a server from the metadata at the start of the term.
 func (f *fleet) known(id dfs.ServerID, s *dfsv1.ServerRecord) {
 	if s.GetAddr() == "" {
 		return // it was forgotten
@@ -107,13 +110,14 @@ func (f *fleet) known(id dfs.ServerID, s *dfsv1.ServerRecord) {
 	f.inherited.unreported[id] = struct{}{}
 }
 
-// announceLocked wakes everyone who waits for an exclusion or a presence.
+// announceLocked wakes the goroutines that wait for a change of exclusions or liveness.
 func (f *fleet) announceLocked() {
 	close(f.changed)
 	f.changed = make(chan struct{})
 }
 
-// register seats a server; the seat's end channel is closed when another stream takes it over.
+// register makes s the server's current registration. s.end is closed when another stream replaces
+// it.
 func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *registration) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -141,7 +145,7 @@ func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *registration) error
 	return nil
 }
 
-// serverOn returns the chunkserver that calls from a host, 0 for none.
+// serverOn returns the chunkserver that calls from a host, or 0.
 func (f *fleet) serverOn(host string) (found dfs.ServerID) {
 	if host == "" {
 		return 0
@@ -156,22 +160,24 @@ func (f *fleet) serverOn(host string) (found dfs.ServerID) {
 	return found
 }
 
-// kickAllBelow is up to how many servers all are told at once of a new one; in larger clusters they
-// hear of it with their next heartbeats.
+// kickAllBelow is the largest cluster in which all servers are notified of a registration at once.
+// In larger clusters they learn of it with their next heartbeat.
 const kickAllBelow = 256
 
-// conflict reports whether register would refuse the server now, so that nothing is recorded of it.
+// conflict returns an error if register would refuse the server now, so that the caller can avoid
+// committing its record.
 func (f *fleet) conflict(h cluster.Hello) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s, ok := f.state.Lookup(h.Server, time.Now())
 	if ok && s.State == cluster.Live && s.Incarnation != h.Incarnation && aliveNow(s, time.Now()) {
-		return dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: it is running at %s (was its data directory copied?)", h.Server, h.Addr, s.Addr)
+		return dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: it is running at %s (was its data directory copied?)",
+			h.Server, h.Addr, s.Addr)
 	}
 	return nil
 }
 
-// beat notes a heartbeat.
+// beat records a heartbeat.
 func (f *fleet) beat(id dfs.ServerID, s *registration, b cluster.Beat) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -189,7 +195,7 @@ func (f *fleet) beat(id dfs.ServerID, s *registration, b cluster.Beat) error {
 			}
 		}
 		if failed > before.FailedDisks {
-			f.state.WantReport(id) // what was on that disk is missing from the report
+			f.state.WantReport(id) // the last report does not show which replicas that disk affects
 		}
 	}
 	return f.state.Heartbeat(s.stream, b, time.Now())
@@ -208,7 +214,7 @@ func (f *fleet) grant(id dfs.ServerID, s *registration) (serving time.Duration, 
 	return serving, report
 }
 
-// unregister ends a seat and reports whether it was the server's current one.
+// unregister ends a registration and reports whether it was the server's current one.
 func (f *fleet) unregister(id dfs.ServerID, s *registration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -221,7 +227,7 @@ func (f *fleet) unregister(id dfs.ServerID, s *registration) bool {
 	return true
 }
 
-// gone notes that the process that had the seat is no more: a dial begun at dialedAt was refused.
+// gone records that a server's process has exited: its address refused a dial begun at dialedAt.
 func (f *fleet) gone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -229,13 +235,13 @@ func (f *fleet) gone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	f.announceLocked()
 }
 
-// exclusionState is one exclusion.
+// exclusionState is the state of one exclusion.
 type exclusionState struct {
 	since     time.Time
-	committed bool // false: about to be
+	committed bool // false while the command is still being committed
 }
 
-// exclusionGrace is for how long a server goes on getting serving leases while it is being told of an
+// exclusionGrace is how long a server keeps getting serving leases while it has an unconfirmed
 // exclusion.
 const exclusionGrace = 500 * time.Millisecond
 
@@ -249,9 +255,9 @@ func (f *fleet) withheldLocked(id dfs.ServerID, now time.Time) bool {
 	return false
 }
 
-// pruneLocked forgets the exclusions on a server whose serving lease is over, but for those that
-// are only about to be committed: between the two a server may be granted a lease and look the old
-// configuration up.
+// pruneLocked drops the committed exclusions of a server whose serving lease has expired.
+// Uncommitted ones stay, because before the commit the server could get a new lease and look up the
+// old configuration.
 func (f *fleet) pruneLocked(id dfs.ServerID, now time.Time) {
 	if len(f.excluded[id]) == 0 || now.Before(f.state.ReadFenceAt(id, now)) {
 		return
@@ -267,8 +273,8 @@ func (f *fleet) pruneLocked(id dfs.ServerID, now time.Time) {
 	f.announceLocked()
 }
 
-// tick finds servers that have become dead, ends their streams, and forgets leases and exclusions
-// that are over.
+// tick returns the servers that have become dead and ends their streams. It also drops expired
+// leases and exclusions.
 func (f *fleet) tick() (dead []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -295,14 +301,14 @@ func (f *fleet) tick() (dead []dfs.ServerID) {
 	return dead
 }
 
-// reported records that a server's full report has been taken.
+// reported records that a server's full report has been processed.
 func (f *fleet) reported(id dfs.ServerID, incarnation uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.Reported(id, incarnation)
 }
 
-// invalidateReport takes back reported, and endMarking: the doubts about a server are forgotten.
+// invalidateReport undoes reported and endMarking, when a server's defects are being discarded.
 func (f *fleet) invalidateReport(id dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -312,15 +318,15 @@ func (f *fleet) invalidateReport(id dfs.ServerID) {
 	}
 }
 
-// wantReport has a server asked for a report again.
+// wantReport makes another chunk report of the server due.
 func (f *fleet) wantReport(id dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.WantReport(id)
 }
 
-// reportBegins returns the stream under which a report is being taken; ErrUnavailable when the
-// server has none or is another incarnation.
+// reportBegins returns the heartbeat stream that a chunk report belongs to. It returns
+// ErrUnavailable if the server has no stream or has another incarnation.
 func (f *fleet) reportBegins(id dfs.ServerID, incarnation uint64) (cluster.StreamID, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -352,7 +358,7 @@ func (f *fleet) endAll() {
 	}
 }
 
-// exclude notes, before it is committed, that servers leave a chunk's configuration.
+// exclude records that servers are leaving a chunk's configuration. Call it before the commit.
 func (f *fleet) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -371,8 +377,8 @@ func (f *fleet) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	}
 }
 
-// committed notes that exclusions are in the state: from here on a server that had a gap in its
-// leases finds out by itself.
+// committed records that exclusions are in the metadata. From now on, a server that has had a gap
+// in its serving lease discovers them by itself.
 func (f *fleet) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -386,8 +392,8 @@ func (f *fleet) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	}
 }
 
-// fenced takes back exclude: the replica is deleted or fenced, or still in the configuration after
-// all.
+// fenced ends an exclusion, because the replica was deleted or fenced, or is still in the
+// configuration after all.
 func (f *fleet) fenced(chunk dfs.ChunkID, id dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -403,15 +409,15 @@ func (f *fleet) fenced(chunk dfs.ChunkID, id dfs.ServerID) {
 	f.announceLocked()
 }
 
-// exclusion is a replica that may still be served although it is out of its chunk's configuration.
+// exclusion is a replica that may still be served although it has left its chunk's configuration.
 type exclusion struct {
 	chunk  dfs.ChunkID
 	server dfs.ServerID
-	// unsure: whether it was committed is not known.
+	// unsure means that it is unknown whether the exclusion was committed.
 	unsure bool
 }
 
-// exclusions returns at most limit exclusions, to be resolved.
+// exclusions returns at most limit unresolved exclusions.
 func (f *fleet) exclusions(limit int) []exclusion {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -427,10 +433,10 @@ func (f *fleet) exclusions(limit int) []exclusion {
 	return list
 }
 
-// awaitFence waits until no replica outside the chunk's configuration can be served: every
-// exclusion of the chunk was acknowledged, or its server's serving lease is over, or its process is
-// gone. With inherited, the leader before this one may have excluded servers that this one does not
-// know, and those are waited for as well.
+// awaitFence waits until no replica outside the chunk's configuration can be served. For every
+// exclusion of the chunk, the server must have confirmed it, lost its serving lease or exited. With
+// inherited it also waits out the previous leader's leases, because that leader may have made
+// exclusions that this one does not know.
 func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited bool) error {
 	for {
 		f.mu.Lock()
@@ -466,22 +472,22 @@ func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited boo
 	}
 }
 
-// recentFor is how long after its last heartbeat a server with a stream counts as alive for new
-// work; a stalled process keeps its stream for longer than that.
+// recentFor is how long after its last heartbeat a connected server counts as alive for new work. A
+// stalled process keeps its stream for longer than that.
 const recentFor = dfs.ServingLease
 
 func aliveNow(s cluster.Server, now time.Time) bool {
 	return s.State == cluster.Live && now.Sub(s.HeardAt) < recentFor
 }
 
-// alive reports whether a server has a stream and was heard just now.
+// alive reports whether a server has a stream and was heard within recentFor.
 func (f *fleet) alive(id dfs.ServerID) bool {
 	s, ok := f.lookup(id)
 	return ok && aliveNow(s, time.Now())
 }
 
-// returning reports whether the reign is younger than the given age and some of the servers have
-// not registered in it.
+// returning reports whether the term is younger than age and one of the servers has not registered
+// in it yet.
 func (f *fleet) returning(ids []dfs.ServerID, age time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -501,7 +507,7 @@ func (f *fleet) lookup(id dfs.ServerID) (cluster.Server, bool) {
 	return f.state.Lookup(id, time.Now())
 }
 
-// liveServers returns the servers that are alive, by id.
+// liveServers returns the servers that are alive, in order of id.
 func (f *fleet) liveServers() []dfs.ServerID {
 	now := time.Now()
 	var ids []dfs.ServerID
@@ -525,8 +531,8 @@ func (f *fleet) safeMode() cluster.SafeMode {
 	return f.state.SafeMode(time.Now())
 }
 
-// allKeepDeleted reports whether all servers with a stream keep replicas of deleted chunks while
-// there is room.
+// allKeepDeleted reports whether all connected servers keep replicas of deleted chunks while they
+// have space.
 func (f *fleet) allKeepDeleted() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -538,12 +544,12 @@ func (f *fleet) allKeepDeleted() bool {
 	return true
 }
 
-// frozenGap is from when on a gap between heartbeats says that a server was frozen or away, and
-// nothing of how busy it is.
+// frozenGap is the heartbeat interval from which a server counts as having been frozen or away.
+// Such a gap says nothing about how busy it is.
 const frozenGap = 3 * time.Second
 
-// gapLocked returns the longest gap between two heartbeats of any server of late: on a busy machine
-// all are late, and silence means less.
+// gapLocked returns the longest recent heartbeat interval of any server. On a busy machine all
+// heartbeats are late, so silence is weaker evidence of a failure.
 func (f *fleet) gapLocked() time.Duration {
 	gap := time.Duration(0)
 	for _, s := range f.registrations {
@@ -552,15 +558,16 @@ func (f *fleet) gapLocked() time.Duration {
 	return gap
 }
 
-// busy reports whether heartbeats have been so late that somebody's not being reached means little.
+// busy reports whether heartbeats have been so late that a report of an unreachable server is weak
+// evidence.
 func (f *fleet) busy() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.gapLocked() >= recentFor/2
 }
 
-// hasFreeSpace reports whether all chunkservers that are alive have room for so many bytes more. One
-// whose disks have all failed gets no writes, and does not matter.
+// hasFreeSpace reports whether every chunkserver that is alive has the given free space. It ignores
+// servers whose disks have all failed, because they get no writes.
 func (f *fleet) hasFreeSpace(bytes int64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -579,14 +586,15 @@ func (f *fleet) totals() cluster.Totals {
 	return f.state.Totals(time.Now())
 }
 
-// addressLocked fills in where a server is.
+// addressLocked fills in a server's address, rack and liveness.
 func (f *fleet) addressLocked(r *dfsv1.ServerAddr, now time.Time) {
 	if s, ok := f.state.Lookup(dfs.ServerID(r.GetServer()), now); ok {
 		r.Addr, r.Rack, r.Alive = s.Addr, s.Rack, aliveNow(s, now)
 	}
 }
 
-// members returns the list for heartbeat replies when it differs from the one at counter have.
+// members returns the member list for heartbeat replies and its change counter. The list is nil if
+// the counter still equals have.
 func (f *fleet) members(have uint64) ([]cluster.Member, uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

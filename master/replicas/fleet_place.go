@@ -10,28 +10,29 @@ import (
 	"dfs/master/placement"
 )
 
-// The fleet's placement of chunks.
+// This file has the fleet's placement of chunks.
 
-// choice is what place found, or others counted.
+// choice is the result of place or others.
 type choice struct {
 	servers []dfs.ServerID // primary first
 	known   int            // servers that ever registered
-	live    int            // of those, alive now, and not being emptied
-	full    int            // of those, without room; 0 when there will be enough that have some once those have come that are away for a moment
-	coming  int            // those: not alive, or not ready, and neither dead nor known to be full
+	live    int            // known servers that are alive and not draining
+	full    int            // live servers without space; place sets 0 if enough will have space once the coming ones arrive
+	coming  int            // servers that are away or not ready, and neither dead nor known to be full
 }
 
-// growthFor is how long a chunk that was placed on a server counts in full beside what heartbeats
-// say, give or take as much. By then most are written, and told of.
+// growthFor is how long a newly placed chunk counts at full size in addition to the usage in
+// heartbeats; the actual time is up to twice that. By then most chunks have been written and
+// reported.
 const growthFor = 5 * time.Second
 
-// growth is the room, in bytes, of the chunks that were placed on a server of late.
+// growth sums the bytes of the chunks that were recently placed on a server.
 type growth struct {
-	since       time.Time // of now
-	now, before int64     // in this period of growthFor, and in the one before
+	since       time.Time // start of the current period
+	now, before int64     // bytes in the current and the previous period of growthFor
 }
 
-// at returns the growth at an instant, after adding some.
+// at adds more bytes at time t and returns the recent total.
 func (g *growth) at(t time.Time, more int64) int64 {
 	if age := t.Sub(g.since); age >= growthFor {
 		if g.before = g.now; age >= 2*growthFor {
@@ -43,10 +44,10 @@ func (g *growth) at(t time.Time, more int64) int64 {
 	return g.now + g.before
 }
 
-// place chooses up to n servers for a new chunk of the given size among those that are alive and
-// have room, also once the chunks are written that were placed there of late. Where there are too
-// few of these, servers with room for a half or a quarter of it are better than none, as chunks are
-// seldom full, and so are those that were not heard for a moment.
+// place chooses up to n servers for a new chunk of the given size. It prefers servers that are
+// alive and will still have space once their recently placed chunks are written. If there are too
+// few, it accepts servers with space for a half, a quarter and so on of the chunk, because chunks
+// are seldom full. Finally it accepts servers whose heartbeat is slightly late.
 func (f *fleet) place(chunk dfs.ChunkID, n int, near dfs.ServerID, chunkSize int64) choice {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -59,7 +60,7 @@ func (f *fleet) place(chunk dfs.ChunkID, n int, near dfs.ServerID, chunkSize int
 		switch {
 		case !aliveNow(s, now), !s.Ready():
 			exclude = append(exclude, s.ID)
-		case now.Sub(s.HeardAt) >= dfs.SilentAfter: // which may have stopped
+		case now.Sub(s.HeardAt) >= dfs.SilentAfter: // it may have stopped
 			late = append(late, s.ID)
 		}
 	}
@@ -74,7 +75,7 @@ func (f *fleet) place(chunk dfs.ChunkID, n int, near dfs.ServerID, chunkSize int
 		}
 	}
 	if len(got.Replicas) < dfs.MinReplicas(n, f.minReplicas) {
-		req.IgnorePartitions = true // they may reach one another again
+		req.IgnorePartitions = true // the partition may have healed
 		got = f.placer.Choose(req)
 	}
 	for _, id := range got.Replicas {
@@ -98,8 +99,8 @@ func (f *fleet) growthLocked(id dfs.ServerID) *growth {
 	return g
 }
 
-// count adds a server, which is full with less than so much room. One that is being emptied takes
-// nothing, and does not count.
+// count adds a server, which is full if it has less than freeBytes. A draining server takes no
+// replicas, and does not count.
 func (c *choice) count(s cluster.Server, freeBytes int64, now time.Time) {
 	full := s.Ready() && s.Full(freeBytes)
 	switch {
@@ -112,8 +113,8 @@ func (c *choice) count(s cluster.Server, freeBytes int64, now time.Time) {
 	}
 }
 
-// others counts the servers beside those of a chunk; one with less room than that is full, and one
-// that is away for a moment counts as alive.
+// others counts the servers that are not members of a chunk. A server with less than freeBytes is
+// full, and one that is briefly away counts as live.
 func (f *fleet) others(members []dfs.ServerID, freeBytes int64) choice {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -150,8 +151,8 @@ func (f *fleet) refreshPlacerLocked(now time.Time) []cluster.Server {
 	return all
 }
 
-// nodesLocked turns servers into placement's nodes. Load and room are what the server last reported
-// and what was placed on it since.
+// nodesLocked converts servers to placement nodes. Load and free space are the last reported
+// values, adjusted for the chunks placed since.
 func (f *fleet) nodesLocked(all []cluster.Server, now time.Time) []placement.Node {
 	nodes := make([]placement.Node, 0, len(all))
 	for _, s := range all {
@@ -163,7 +164,8 @@ func (f *fleet) nodesLocked(all []cluster.Server, now time.Time) []placement.Nod
 	return nodes
 }
 
-// placer copies for the repair planner: it must not hold the fleet's lock while it plans.
+// placementNodes returns a copy of the nodes for the repair planner, which must not hold fleet.mu
+// while it plans.
 func (f *fleet) placementNodes() []placement.Node {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -171,15 +173,15 @@ func (f *fleet) placementNodes() []placement.Node {
 	all := f.state.Snapshot(now)
 	nodes := f.nodesLocked(all, now)
 	for i, s := range all {
-		// What was placed there of late is small for long. Full says that the server takes nothing,
-		// whatever room it has.
+		// Ignore recently placed chunks, which stay small for a long time. Full here means that the
+		// server takes no replicas, whatever its free space.
 		nodes[i].FreeBytes, nodes[i].Full = max(1, s.MaxDiskFree()), !aliveNow(s, now) || !s.Ready()
 	}
 	return nodes
 }
 
-// chain orders the servers of a configuration: the present primary stays if it is among them and
-// alive, and those that are alive come first.
+// chain orders the servers of a configuration so that those that are alive come first. The sort is
+// stable, so a primary that is alive stays primary.
 func chain(replicas []dfs.ServerID, alive func(dfs.ServerID) bool) []dfs.ServerID {
 	ordered := slices.Clone(replicas)
 	slices.SortStableFunc(ordered, func(a, b dfs.ServerID) int {

@@ -14,10 +14,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Forget takes a chunkserver that is dead and that no chunk lists off the list of those that ever
-// registered: safe mode does not wait for it any more. Otherwise it returns why not, and what to
-// do. One that is not known is forgotten already. Should the server come back after all, it is a
-// new one.
+// Forget removes a dead chunkserver that no chunk lists from the known servers, so that safe mode
+// no longer waits for it. Otherwise refusal explains why not, and what to do. With plan it only
+// checks. An unknown server counts as already forgotten. If the server returns later, it is treated
+// as new.
 func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (refusal string, err error) {
 	s, ok := rs.fleet.lookup(id)
 	if !ok {
@@ -39,9 +39,13 @@ func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (ref
 	case err != nil:
 		return "", err
 	case last > 0:
-		return fmt.Sprintf("no other chunkserver that is not dead has a replica of %d of its chunks. Start it again with its disks. If it cannot come back, 'dfs admin fsck /' says of each file what is left, and how to go on with that", last), nil
+		return fmt.Sprintf(
+			"no other chunkserver that is not dead has a replica of %d of its chunks. Start it again with its disks. If it cannot come back, 'dfs admin fsck /' says of each file what is left, and how to go on with that",
+			last), nil
 	case listed > 0:
-		return fmt.Sprintf("%d of its chunks have not got another replica elsewhere yet. Repeat this when 'dfs admin report' counts no under replicated blocks. For that it takes as many other chunkservers with room as files have replicas", listed), nil
+		return fmt.Sprintf(
+			"%d of its chunks have not got another replica elsewhere yet. Repeat this when 'dfs admin report' counts no under replicated blocks. For that it takes as many other chunkservers with room as files have replicas",
+			listed), nil
 	}
 	if plan {
 		return "", nil
@@ -55,8 +59,8 @@ func (rs *Replicas) Forget(ctx context.Context, id dfs.ServerID, plan bool) (ref
 	return "", nil
 }
 
-// chunksOf counts the chunks that list a server, and those of them of which no other that is not
-// dead has a replica.
+// chunksOf counts the chunks that list a server (listed), and those among them that have no replica
+// on any other server that is not dead (last).
 func (rs *Replicas) chunksOf(ctx context.Context, id dfs.ServerID) (listed, last int64, err error) {
 	err = rs.walk(ctx, func(_ *fsm.View, c dfs.ChunkID, r *chunks.Record, states serverStates) {
 		if !slices.Contains(r.Replicas, id) {
@@ -72,8 +76,8 @@ func (rs *Replicas) chunksOf(ctx context.Context, id dfs.ServerID) (listed, last
 	return listed, last, err
 }
 
-// beginForget keeps a dead server from registering until endForget. False: it is not dead any more,
-// or somebody forgets it already.
+// beginForget blocks a dead server from registering until endForget. It returns false if the server
+// is no longer dead, or another call is already forgetting it.
 func (f *fleet) beginForget(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -84,7 +88,7 @@ func (f *fleet) beginForget(id dfs.ServerID) bool {
 	return true
 }
 
-// endForget drops what is known of a server, if it was forgotten.
+// endForget ends beginForget, and drops the server's state if it was forgotten.
 func (f *fleet) endForget(id dfs.ServerID, forgotten bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -100,8 +104,8 @@ func (f *fleet) endForget(id dfs.ServerID, forgotten bool) {
 	f.announceLocked()
 }
 
-// endLeavingLocked ends what beginForget has begun. gone has forgottenLocked refuse a registration
-// that was under way before.
+// endLeavingLocked ends beginForget. With gone, forgottenLocked refuses one more registration,
+// which may already have been in progress.
 func (f *fleet) endLeavingLocked(id dfs.ServerID, gone bool) {
 	if gone {
 		f.leaving[id] = false
@@ -110,8 +114,8 @@ func (f *fleet) endLeavingLocked(id dfs.ServerID, gone bool) {
 	}
 }
 
-// forgottenLocked refuses a server that is being forgotten, and once when it has been: its record
-// may have been looked up before.
+// forgottenLocked refuses a server that is being forgotten. It also refuses the first registration
+// afterwards, which may have read the server's record before it was removed.
 func (f *fleet) forgottenLocked(id dfs.ServerID) error {
 	going, ok := f.leaving[id]
 	if !ok {

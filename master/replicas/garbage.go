@@ -14,39 +14,41 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Deleted chunks are handed over to the chunkservers at once. These count their replicas as free,
-// and keep them for a while where there is room (docs/adr/0033-deleted-chunks.md).
+// The leader hands deleted chunks over to their chunkservers at once. A chunkserver counts those
+// replicas as free space, and keeps them for a while if it has space
+// (docs/adr/0033-deleted-chunks.md).
 
 const (
 	garbagePage  = 4096
 	garbageEvery = 250 * time.Millisecond
-	// garbageRetry is the least pause before servers that have not taken over theirs are asked
-	// again. All deleted chunks since are looked at then, so it is never less than
-	// garbageRetryFactor times what that took.
+	// garbageRetry is the minimum delay before garbage is offered again to servers that did not
+	// take it. A retry reads all later garbage records too, so the delay is at least
+	// garbageRetryFactor times the duration of the pass.
 	garbageRetry       = 5 * time.Second
 	garbageRetryFactor = 10
-	// removedAfter is how long deleted chunks stay while there are chunkservers that remove them
-	// when they are told: longer than clients believe in a chunk's location without asking.
+	// removedAfter delays the handover while any chunkserver removes deleted replicas at once. It
+	// is longer than clients cache a chunk's location.
 	removedAfter = 3 * time.Second
 )
 
-// garbageWalk is how far the deleted chunks have been handed over. None passes the same ones again
-// and again: the store has marks of all that were ever deleted.
+// garbageWalk is the progress of the handover. The cursors avoid rescanning the same key range,
+// where the store has a tombstone for every garbage record ever deleted.
 type garbageWalk struct {
-	next       fsm.GarbageID // those up to here have been offered to their servers
-	hasRetries bool          // some of them were not taken over
-	retryFrom  fsm.GarbageID // and come after this
+	next       fsm.GarbageID // records up to here have been offered to their servers
+	hasRetries bool          // some of them were not accepted
+	retryFrom  fsm.GarbageID // those all come after this one
 	retryAt    time.Time     // when they are offered again
-	heads      []stateHead   // one every garbageEvery since removedAfter ago
+	heads      []stateHead   // one sample per garbageEvery, covering the last removedAfter
 }
 
-// stateHead is the index that the state had at an instant.
+// stateHead is the applied index at one point in time.
 type stateHead struct {
 	at    time.Time
 	index dfs.Index
 }
 
-// indexAgo returns the index that the state had reached a while ago, 0 when that is not known.
+// indexAgo records the current index and returns the index as of at least age ago, or 0 if that is
+// unknown.
 func (w *garbageWalk) indexAgo(now time.Time, index dfs.Index, age time.Duration) dfs.Index {
 	w.heads = append(w.heads, stateHead{now, index})
 	for len(w.heads) > 1 && now.Sub(w.heads[1].at) >= age {
@@ -58,8 +60,8 @@ func (w *garbageWalk) indexAgo(now time.Time, index dfs.Index, age time.Duration
 	return w.heads[0].index
 }
 
-// garbageLoop hands deleted chunks over. When they were deleted does not matter, so clocks that
-// were wrong delay nothing.
+// garbageLoop hands deleted chunks over. It ignores their deletion times, so a clock that was wrong
+// cannot delay it.
 func (rs *Replicas) garbageLoop(ctx context.Context) {
 	every := time.NewTicker(max(time.Millisecond, min(garbageEvery, rs.Settings().GarbageGrace)))
 	defer every.Stop()
@@ -85,8 +87,7 @@ type garbageItem struct {
 	chunks.Garbage
 }
 
-// handOver offers the deleted chunks to their servers that are new, or that it is time to offer
-// again.
+// handOver offers new garbage to its servers, and earlier garbage whose retry is due.
 func (rs *Replicas) handOver(ctx context.Context, w *garbageWalk) error {
 	began := time.Now()
 	v, err := rs.meta.View()
@@ -137,8 +138,8 @@ func (rs *Replicas) handOver(ctx context.Context, w *garbageWalk) error {
 	}
 }
 
-// garbageAfter returns the first deleted chunks after one, as far as they were deleted up to an
-// index.
+// garbageAfter returns the page of garbage records that follows after, limited to chunks deleted at
+// or before index upTo.
 func (rs *Replicas) garbageAfter(after fsm.GarbageID, upTo dfs.Index) (page []garbageItem, err error) {
 	v, err := rs.meta.View()
 	if err != nil {
@@ -155,9 +156,9 @@ func (rs *Replicas) garbageAfter(after fsm.GarbageID, upTo dfs.Index) (page []ga
 	return page, err
 }
 
-// discard has the servers take over the replicas of deleted chunks, and forgets the chunks of which
-// every server has either done so or is dead: what a dead one brings back is found by its chunk
-// report. It returns how many these are.
+// discard hands the replicas of deleted chunks over to their servers. It deletes a garbage record
+// once each of its servers has accepted it or is dead; if a dead server returns, its chunk report
+// reveals the replica. It returns the number of records deleted.
 func (rs *Replicas) discard(ctx context.Context, page []garbageItem) (gone int, err error) {
 	perServer := map[dfs.ServerID][]int{}
 	left := make([]int, len(page))
@@ -179,7 +180,7 @@ func (rs *Replicas) discard(ctx context.Context, page []garbageItem) (gone int, 
 	g.SetLimit(16)
 	for server, indexes := range perServer {
 		if states[server].State != cluster.Live {
-			continue // it may come back before it is declared dead
+			continue // it may return before it is declared dead
 		}
 		g.Go(func() error {
 			items := make([]replicaItem, len(indexes))
@@ -195,7 +196,7 @@ func (rs *Replicas) discard(ctx context.Context, page []garbageItem) (gone int, 
 			return nil
 		})
 	}
-	_ = g.Wait() // its functions return no errors
+	_ = g.Wait() // the functions return no errors
 	close(results)
 	for r := range results {
 		for _, n := range r.indexes {

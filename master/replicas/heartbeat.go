@@ -22,12 +22,12 @@ import (
 // Limits on what a heartbeat may carry.
 const (
 	maxDisks          = 256
-	maxHeartbeatItems = 1 << 16 // of each list of chunks
+	maxHeartbeatItems = 1 << 16 // per list of chunks
 	maxAddrBytes      = 256
 	maxTextBytes      = 256
 )
 
-// Heartbeat seats the server for as long as the stream lives.
+// Heartbeat registers a chunkserver and answers its heartbeats until the stream ends.
 func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]) error {
 	ctx := stream.Context()
 	first, err := stream.Recv()
@@ -55,8 +55,8 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		return err
 	}
 	if before, _ := rs.fleet.lookup(hello.Server); before.Incarnation != hello.Incarnation {
-		// Before the new process can be given any work: what ends here is the last one's, its
-		// copies and a connection that waits to be tried again.
+		// Clean up after the previous process before the new one can get any work: end its copies,
+		// and drop a connection that is waiting to be retried.
 		rs.repairs.serverLost(hello.Server)
 		rs.cfg.Pool.Forget(hello.Addr)
 	}
@@ -65,7 +65,7 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 		rs.recordPowerLoss(hello.Server)
 	}
 	reg := &registration{keepsDeleted: first.GetKeepsDeleted(), host: rpc.CallerHost(ctx), rebooted: rebooted, diskIndex: dfs.Index(known.GetNoted())}
-	reg.hadMaster = len(first.GetMembers()) > 0 // a process knows the others from a master only
+	reg.hadMaster = len(first.GetMembers()) > 0 // a process learns the member list only from a master
 	reg.mayLackWrites = reg.rebooted || first.GetNoted() < known.GetNoted() || slices.ContainsFunc(first.GetDisks(), (*dfsv1.DiskUsage).GetFailed)
 	if err := rs.fleet.register(hello, beatOf(first), reg); err != nil {
 		return err
@@ -80,28 +80,30 @@ func (rs *Replicas) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatReq
 	return err
 }
 
-// checkReachable makes sure that a server on another machine can be reached where it says: a closed port, or
-// a wrong address, would have it count as alive and hold up everybody who is sent there.
+// checkReachable checks that a server on another machine accepts connections at its advertised
+// address. With a closed port or a wrong address it would count as alive, and stall every client
+// that is sent there.
 func (rs *Replicas) checkReachable(ctx context.Context, h cluster.Hello) error {
 	if rpc.CallerHost(ctx) == "" {
 		return nil
 	}
 	if err := rs.cfg.Pool.Probe(ctx, h.Addr); err != nil {
 		rs.cfg.Log.Warn("a chunkserver cannot be reached where it says, and does not count", "server", h.Server.String(), "addr", h.Addr, "error", err)
-		return dfserr.Errorf(dfserr.ErrUnavailable, "the master does not reach this chunkserver at %s: open the port, or correct 'advertise' (%s)", h.Addr, dfserr.Words(err))
+		return dfserr.Errorf(dfserr.ErrUnavailable, "the master does not reach this chunkserver at %s: open the port, or correct 'advertise' (%s)",
+			h.Addr, dfserr.Words(err))
 	}
 	return nil
 }
 
-// reachEvery is how often it is tried again whether a server can be reached, and reachTries how
-// often in a row that may fail.
+// reachEvery is the interval between reachability checks. A server counts as unreachable after
+// reachTries consecutive failures.
 const (
 	reachEvery = 20 * time.Second
 	reachTries = 3
 )
 
-// awaitUnreachable returns when a server cannot be reached any more although it is heard: a port was
-// closed, say. It is nil when ctx ends.
+// awaitUnreachable returns an error once a server that still sends heartbeats can no longer be
+// reached, for example because its port was closed. It returns nil when ctx ends.
 func awaitUnreachable(ctx context.Context, reach func(context.Context) error) error {
 	tick := time.NewTicker(reachEvery)
 	defer tick.Stop()
@@ -121,8 +123,8 @@ func awaitUnreachable(ctx context.Context, reach func(context.Context) error) er
 	}
 }
 
-// checkAccidentalBootstrap stops this master when a chunkserver has data of another cluster while this one has
-// nothing that could be lost.
+// checkAccidentalBootstrap stops this master if a chunkserver has data of another cluster while
+// this cluster is still empty (see Config.Mistaken).
 func (rs *Replicas) checkAccidentalBootstrap(h cluster.Hello, other dfs.ClusterID) error {
 	v, err := rs.meta.View()
 	if err != nil {
@@ -130,7 +132,7 @@ func (rs *Replicas) checkAccidentalBootstrap(h cluster.Hello, other dfs.ClusterI
 	}
 	defer v.Close()
 	stats, err := v.Stats()
-	if err != nil || stats.Inodes > 1 { // the root
+	if err != nil || stats.Inodes > 1 { // more than the root directory
 		return err
 	}
 	known := false
@@ -144,14 +146,15 @@ func (rs *Replicas) checkAccidentalBootstrap(h cluster.Hello, other dfs.ClusterI
 	return nil
 }
 
-// checkHighestIndex stops this master when a chunkserver has obeyed one that was further: this is an old
-// copy, or was replaced.
+// checkHighestIndex stops this master if a chunkserver has seen a higher index than this master's.
+// This master is then an old copy, or has been replaced.
 func (rs *Replicas) checkHighestIndex(h cluster.Hello, highestIndex dfs.Index) error {
 	at, err := rs.index()
 	if err != nil || highestIndex <= at {
 		return err
 	}
-	err = dfserr.Errorf(dfserr.ErrUnavailable, "the master at %s is at index %d, and chunkserver %s at %s has obeyed one at index %d", rs.cfg.Addr, at, h.Server, h.Addr, highestIndex)
+	err = dfserr.Errorf(dfserr.ErrUnavailable, "the master at %s is at index %d, and chunkserver %s at %s has obeyed one at index %d",
+		rs.cfg.Addr, at, h.Server, h.Addr, highestIndex)
 	rs.cfg.Log.Error("this master is an old copy, or another has taken its place: stop it", "error", err)
 	if rs.cfg.Superseded != nil {
 		rs.cfg.Superseded(err)
@@ -159,7 +162,7 @@ func (rs *Replicas) checkHighestIndex(h cluster.Hello, highestIndex dfs.Index) e
 	return err
 }
 
-// index returns that of the newest command in the state.
+// index returns the index of the last applied command.
 func (rs *Replicas) index() (dfs.Index, error) {
 	v, err := rs.meta.View()
 	if err != nil {
@@ -169,10 +172,10 @@ func (rs *Replicas) index() (dfs.Index, error) {
 	return v.Index(), nil
 }
 
-// recordServer commits a server's address when the metadata have another or none. One that has data
-// of this cluster, and is not known, joined after the backup that the master was restored from, and
-// was not there when it was: what it has may be newer than anything else, and would be taken for
-// old or deleted.
+// recordServer commits a server's address and rack if they are new or changed, and returns its
+// previous record. It refuses an unknown server that has data of this cluster. Such a server joined
+// after the backup that the master was restored from, and was away during the restore. Its replicas
+// may be the newest, but would be treated as stale or deleted.
 func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *dfsv1.HeartbeatRequest) (known *dfsv1.ServerRecord, err error) {
 	if h.Server == 0 || h.Addr == "" {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "register chunkserver %s at %q: id and address are needed", h.Server, h.Addr)
@@ -187,8 +190,10 @@ func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *df
 		return known, err
 	}
 	if known == nil && first.GetClusterId() != 0 && first.GetChunks() > 0 {
-		err := dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s at %s has data of this cluster and is not in its metadata: the master was restored from a backup that is older than this server, while it was away. "+
-			"Its data are left alone. Repeat 'dfs admin restore' of that backup with this server running; or, to give them up, empty its directories", h.Server, h.Addr)
+		err := dfserr.Errorf(dfserr.ErrBusy,
+			"chunkserver %s at %s has data of this cluster and is not in its metadata: the master was restored from a backup that is older than this server, while it was away. "+
+				"Its data are left alone. Repeat 'dfs admin restore' of that backup with this server running; or, to give them up, empty its directories",
+			h.Server, h.Addr)
 		rs.cfg.Log.Error("a chunkserver is refused", "error", err)
 		return nil, err
 	}
@@ -201,19 +206,19 @@ func (rs *Replicas) recordServer(ctx context.Context, h cluster.Hello, first *df
 	return known, err
 }
 
-// cloneTimeout is for how long the place of a chunkserver is kept from copies of it that call from
-// elsewhere: time enough for an upgrade.
+// cloneTimeout is how long a silent chunkserver's id is protected from clones at other addresses.
+// It is long enough for an upgrade.
 const cloneTimeout = 10 * time.Minute
 
-// reregisterGrace is how long a new leader keeps a chunkserver's place for the recorded machine.
+// reregisterGrace is how long a new leader reserves a chunkserver's id for the recorded machine.
 const reregisterGrace = 5 * time.Second
 
-// checkClone refuses a chunkserver that may be a clone of the one at the recorded address: its disks
-// are from the past, or the recorded one has had no time to register with this leader.
+// checkClone refuses a chunkserver that may be a clone of the one at the recorded address: either
+// its disks are out of date, or the recorded server has had no time to register with this leader.
 func (rs *Replicas) checkClone(h cluster.Hello, known *dfsv1.ServerRecord, highestIndex dfs.Index) error {
 	before, ok := rs.fleet.lookup(h.Server)
 	oldHost, oldPort, err := net.SplitHostPort(known.GetAddr())
-	if !ok || err != nil || oldPort == "0" || known.GetAddr() == h.Addr { // port 0: the cluster has been relocated
+	if !ok || err != nil || oldPort == "0" || known.GetAddr() == h.Addr { // port 0 means that the cluster has been relocated
 		return nil
 	}
 	if host, _, _ := net.SplitHostPort(h.Addr); host != oldHost && rs.fleet.returning([]dfs.ServerID{h.Server}, reregisterGrace) {
@@ -222,19 +227,22 @@ func (rs *Replicas) checkClone(h cluster.Hello, known *dfsv1.ServerRecord, highe
 	if highestIndex >= dfs.Index(known.GetNoted()) || time.Since(before.HeardAt) > cloneTimeout {
 		return nil
 	}
-	return dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: its disks are an old copy of those at %s, which was heard %v ago. If that machine is gone for good, repeat this when it has been silent for %v; otherwise join this one anew with empty disks",
+	return dfserr.Errorf(dfserr.ErrServerConflict,
+		"register chunkserver %s at %s: its disks are an old copy of those at %s, which was heard %v ago. If that machine is gone for good, repeat this when it has been silent for %v; otherwise join this one anew with empty disks",
 		h.Server, h.Addr, known.GetAddr(), time.Since(before.HeardAt).Round(time.Second), cloneTimeout)
 }
 
-// checkHello checks what a server says when it registers.
+// checkHello validates a server's registration.
 func (rs *Replicas) checkHello(req *dfsv1.HeartbeatRequest) (cluster.Hello, error) {
 	h := cluster.Hello{
 		Server: dfs.ServerID(req.GetServer()), Incarnation: req.GetIncarnation(),
 		Addr: req.GetAddr(), Rack: req.GetRack(), Software: req.GetSoftware(),
-		Local: rpc.IsLoopback(rs.cfg.Addr) && rpc.IsLoopback(req.GetAddr()), // who reaches a master there is on its host
+		Local: rpc.IsLoopback(rs.cfg.Addr) && rpc.IsLoopback(req.GetAddr()), // a server that reaches the master over loopback is on its host
 	}
 	if id := dfs.ClusterID(req.GetClusterId()); id != 0 && id != rs.cfg.ClusterID {
-		return h, dfserr.Errorf(dfserr.ErrWrongCluster, "chunkserver %s at %s belongs to cluster %s, this is %s (correct the address of the master. If the master's disk was not mounted, mount it; if it is lost: 'dfs admin restore'; the chunkserver's data are needed for that)", h.Server, h.Addr, id, rs.cfg.ClusterID)
+		return h, dfserr.Errorf(dfserr.ErrWrongCluster,
+			"chunkserver %s at %s belongs to cluster %s, this is %s (correct the address of the master. If the master's disk was not mounted, mount it; if it is lost: 'dfs admin restore'; the chunkserver's data are needed for that)",
+			h.Server, h.Addr, id, rs.cfg.ClusterID)
 	}
 	if h.Incarnation == 0 {
 		return h, dfserr.Errorf(dfserr.ErrInvalid, "chunkserver %s names no incarnation", h.Server)
@@ -245,7 +253,7 @@ func (rs *Replicas) checkHello(req *dfsv1.HeartbeatRequest) (cluster.Hello, erro
 	return h, nil
 }
 
-// checkBeat bounds what a heartbeat carries.
+// checkBeat validates the sizes in a heartbeat.
 func checkBeat(req *dfsv1.HeartbeatRequest) error {
 	if len(req.GetDisks()) > maxDisks || len(req.GetRenewLeases()) > maxHeartbeatItems ||
 		len(req.GetReleaseLeases()) > maxHeartbeatItems || len(req.GetCorruptChunks()) > maxHeartbeatItems || len(req.GetUnsynced()) > maxHeartbeatItems {
@@ -259,7 +267,7 @@ func checkBeat(req *dfsv1.HeartbeatRequest) error {
 	return nil
 }
 
-// beatOf turns the part of a heartbeat that package cluster keeps into its type.
+// beatOf extracts the part of a heartbeat that package cluster keeps.
 func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
 	b := cluster.Beat{Chunks: req.GetChunks()}
 	if ns := req.GetCertificateEndsNs(); ns > 0 {
@@ -274,8 +282,10 @@ func beatOf(req *dfsv1.HeartbeatRequest) cluster.Beat {
 	return b
 }
 
-// heartbeats answers a seated stream until it breaks or the seat is taken away.
-func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply], h cluster.Hello, reg *registration, first *dfsv1.HeartbeatRequest) error {
+// heartbeats answers a registered stream until it breaks or its registration ends.
+func (rs *Replicas) heartbeats(
+	stream grpc.BidiStreamingServer[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply], h cluster.Hello, reg *registration, first *dfsv1.HeartbeatRequest,
+) error {
 	id, ctx := h.Server, stream.Context()
 	type received struct {
 		req *dfsv1.HeartbeatRequest
@@ -308,8 +318,8 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 		return err
 	}
 	for {
-		// A serving lease that a deposed leader has given would outlast what its successor waits
-		// for.
+		// Confirm leadership first. A serving lease from a deposed leader would last longer than
+		// its successor waits.
 		if !planted.Bug("a deposed leader grants serving leases") {
 			if _, err := rs.meta.ReadBarrier(ctx); err != nil {
 				return err
@@ -342,7 +352,7 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 			reg.setLoad(r.req.GetLoad())
 			number = r.req.GetNumber()
 		case <-reg.kick:
-			// Something changed that the server should hear of before its next heartbeat is due.
+			// Something changed that the server should learn before its next heartbeat is due.
 		case err := <-lost:
 			return err
 		case <-reg.end:
@@ -355,16 +365,16 @@ func (rs *Replicas) heartbeats(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 	}
 }
 
-// processHeartbeat acts on the lists of a heartbeat.
+// processHeartbeat handles the lists of leases, unsynced chunks and corrupt chunks in a heartbeat.
 func (rs *Replicas) processHeartbeat(id dfs.ServerID, req *dfsv1.HeartbeatRequest) error {
 	for _, c := range rs.fleet.renewLeases(id, req.GetRenewLeases(), req.GetReleaseLeases()) {
-		// A lease that is no longer the server's is not renewed; it finds out when it uses the old
-		// version.
+		// If the server is no longer the primary, its lease is not renewed. It finds out when it
+		// uses the old version.
 		r, err := rs.chunkRecord(c)
 		if err != nil || r.Replicas[0] != id {
 			continue
 		}
-		rs.recordReportedUnsynced(c, id) // whether or not there can be a lease
+		rs.recordReportedUnsynced(c, id) // even if the grant fails
 		if _, _, err := rs.fleet.grantLease(c, r.Inode, r.Version, id); err != nil {
 			rs.cfg.Log.Debug("a lease that a heartbeat tells of is not granted", "chunk", c.String(), "server", id.String(), "error", err)
 		}
@@ -373,7 +383,7 @@ func (rs *Replicas) processHeartbeat(id dfs.ServerID, req *dfsv1.HeartbeatReques
 		rs.recordReportedUnsynced(dfs.ChunkID(c), id)
 	}
 	if !req.GetSettling() && rs.fleet.unsyncedReported(id) {
-		rs.repairs.wake() // perhaps there is nothing left that is not known
+		rs.repairs.wake() // the scan may now find that no inherited unsynced chunk is unknown
 	}
 	for _, c := range req.GetCorruptChunks() {
 		rs.repairs.corrupt(dfs.ChunkID(c), id)
@@ -381,8 +391,8 @@ func (rs *Replicas) processHeartbeat(id dfs.ServerID, req *dfsv1.HeartbeatReques
 	return nil
 }
 
-// heartbeatReply makes the answer to request `number`. The serving lease counts, at the server,
-// from when it sent that request, which is before the instant that grant takes down here.
+// heartbeatReply builds the reply to the request with the given number. The server measures its
+// serving lease from when it sent that request, which is earlier than the time that grant uses.
 func (rs *Replicas) heartbeatReply(id dfs.ServerID, reg *registration, number uint64, membersAt *uint64) *dfsv1.HeartbeatReply {
 	serving, report := rs.fleet.grant(id, reg)
 	reply := &dfsv1.HeartbeatReply{
@@ -400,7 +410,7 @@ func (rs *Replicas) heartbeatReply(id dfs.ServerID, reg *registration, number ui
 		TimeNs:         time.Now().UnixNano(),
 	}
 	reply.Sound, reply.Short = rs.recoveryStatus(id, reg)
-	if index, err := rs.index(); err == nil { // else the store's failure is noticed where it matters
+	if index, err := rs.index(); err == nil { // other callers notice a failure of the store
 		reply.Index = uint64(index)
 	}
 	if list := rs.cfg.Admissions(); list != nil {
@@ -417,17 +427,16 @@ func (rs *Replicas) heartbeatReply(id dfs.ServerID, reg *registration, number ui
 	return reply
 }
 
-// Looking whether a process whose stream broke has gone. Writers wait for that, so the first looks
-// come quickly.
+// Timing of watchProcess. Writers wait for its result, so the first probes come quickly.
 const (
 	watchFirst = 2 * time.Millisecond
 	watchLast  = 200 * time.Millisecond
 	watchFor   = 10 * time.Second
 )
 
-// watchProcess dials the address of a server whose stream broke until the dial is refused, the
-// server is back, or watchFor has passed: a dying process may close its listener after its
-// connections.
+// watchProcess dials a server whose stream broke until the dial is refused, the server returns or
+// watchFor has passed. One dial is not enough, because a dying process may close its listener after
+// its connections.
 func (rs *Replicas) watchProcess(ctx context.Context, h cluster.Hello) {
 	ctx, cancel := context.WithTimeout(ctx, watchFor)
 	defer cancel()

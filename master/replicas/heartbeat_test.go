@@ -9,12 +9,12 @@ import (
 	"dfs/internal/bubble"
 )
 
-// TestAwaitUnreachable: a server that is heard and cannot be reached does not count any more, unless it
-// was a moment's trouble.
+// TestAwaitUnreachable checks that a server that sends heartbeats but cannot be reached is given
+// up, unless the failure is brief.
 func TestAwaitUnreachable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		closed, begun := errors.New("closed port"), time.Now()
-		// Failures for half a minute, and then for good.
+		// The probes fail for half a minute, and later permanently.
 		err := awaitUnreachable(t.Context(), func(context.Context) error {
 			if since := time.Since(begun); since < 30*time.Second || since > 10*time.Minute {
 				return closed

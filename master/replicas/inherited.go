@@ -9,20 +9,20 @@ import (
 	"dfs/master/cluster"
 )
 
-// inheritedState is what a new leader does not know of the one before: which chunks have data that is not
-// on stable storage. A primary tells of its own when it registers. Those of a primary that does not
-// come back, or that was to be the next one and has not begun, are found in the chunk records.
-// fleet.mu guards it.
+// inheritedState tracks what a new leader does not know yet from the previous term: which chunks
+// have unsynced data. Each primary reports its own when it registers. The leader uses the chunk
+// records to find those whose primary does not return, or whose next primary never started.
+// fleet.mu guards the fields.
 type inheritedState struct {
-	unreported map[dfs.ServerID]struct{} // servers of before that have not told yet
-	incomplete bool                      // there may be such chunks that are not among fleet.unsynced
+	unreported map[dfs.ServerID]struct{} // known servers that have not reported their unsynced chunks yet
+	incomplete bool                      // fleet.unsynced may lack chunks from the previous term
 
 	arrivals map[dfs.ServerID]arrival
-	marks    map[dfs.ServerID]marking // the powerless, until nothing is short on them any more
+	marks    map[dfs.ServerID]marking // servers that lost power, until none of their replicas has defectUnsynced
 }
 
-// awaitsUnsyncedLocked reports whether some server may still tell of unsynced data. What only the dead
-// know is not waited for.
+// awaitsUnsyncedLocked reports whether a server may still report unsynced chunks. The leader does
+// not wait for dead servers.
 func (f *fleet) awaitsUnsyncedLocked(now time.Time) bool {
 	for id := range f.inherited.unreported {
 		if f.state.Liveness(id, now) != cluster.Dead {
@@ -32,8 +32,8 @@ func (f *fleet) awaitsUnsyncedLocked(now time.Time) bool {
 	return f.state.SafeMode(now).On
 }
 
-// unsyncedReported notes that all chunks are known of which a server is primary and that have such
-// data. It reports whether that is new.
+// unsyncedReported records that a server has reported all unsynced chunks of which it is the
+// primary. It returns true the first time.
 func (f *fleet) unsyncedReported(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -42,8 +42,8 @@ func (f *fleet) unsyncedReported(id dfs.ServerID) bool {
 	return unreported
 }
 
-// switched notes that a server has given up the serving lease of earlier leaders, and has told of
-// the write leases that it holds.
+// switched records that a server has given up any serving lease from earlier leaders, and has
+// reported the write leases that it holds.
 func (f *fleet) switched(s *registration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -52,23 +52,23 @@ func (f *fleet) switched(s *registration) {
 	}
 }
 
-// hasInherited reports whether mayBeFormer must be asked about chunks that are not known to have
-// unsynced data.
+// hasInherited reports whether callers must check mayInheritUnsynced for chunks that are not known
+// to have unsynced data.
 func (f *fleet) hasInherited() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.inherited.incomplete
 }
 
-// endInherited notes that a walk over all chunk records has found none left.
+// endInherited records that a full scan found no chunk for which mayInheritUnsynced holds.
 func (f *fleet) endInherited() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.inherited.incomplete = false
 }
 
-// mayInheritUnsynced reports whether a chunk may have unsynced data from before the reign although nobody
-// has told of it. What only dead servers have cannot be synced.
+// mayInheritUnsynced reports whether a chunk may have unreported unsynced data from before this
+// term. It is false if all members are dead, because nothing can be synced then.
 func (rs *Replicas) mayInheritUnsynced(r *chunks.Record) bool {
 	f := rs.fleet
 	f.mu.Lock()
@@ -80,8 +80,8 @@ func (rs *Replicas) mayInheritUnsynced(r *chunks.Record) bool {
 	return slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return f.state.Liveness(s, now) != cluster.Dead })
 }
 
-// keepInherited is called before a chunk gets another configuration than r. Its next primary does not
-// know of unsynced data from before the reign.
+// keepInherited records the chunk as unsynced if it may have such data from before this term. Call
+// it before replacing the configuration r, because the next primary does not know of that data.
 func (f *fleet) keepInherited(id dfs.ChunkID, r *chunks.Record) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -90,7 +90,7 @@ func (f *fleet) keepInherited(id dfs.ChunkID, r *chunks.Record) {
 	}
 }
 
-// recordUnsynced notes that a chunk may have data that is not on stable storage.
+// recordUnsynced records that a chunk may have unsynced data.
 func (f *fleet) recordUnsynced(id dfs.ChunkID, inode dfs.InodeID, primary dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

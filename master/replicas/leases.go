@@ -15,12 +15,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Write leases, and what follows from who has one.
+// This file grants write leases and answers the queries that depend on them.
 
-// AcquireLease grants a chunk's write lease to the first replica of its configuration. Before it
-// does, no replica outside the configuration can serve a read any more, so the first write
-// acknowledged under it cannot be missed by a reader. The reply lacks where appends may go; for
-// that the chunk's record is returned, too.
+// AcquireLease grants a chunk's write lease to the first replica of its configuration. It first
+// waits until no replica outside the configuration can serve reads, so that no reader can miss a
+// write acknowledged under the lease. The reply does not say where appends may go; the caller adds
+// that, using the returned record.
 func (rs *Replicas) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseRequest) (*dfsv1.AcquireLeaseReply, chunks.Record, error) {
 	id, server := dfs.ChunkID(r.GetChunk()), dfs.ServerID(r.GetServer())
 	if err := rs.cfg.Speaks(ctx, server); err != nil {
@@ -48,8 +48,8 @@ func (rs *Replicas) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseReque
 		if err != nil {
 			return nil, rec, err
 		}
-		// With the lease in the table, whoever changes the chunk from here on sees it; what
-		// happened before shows now.
+		// Any later change of the chunk sees the lease in the table. Reading the record again
+		// detects an earlier change.
 		again, err := rs.chunkRecord(id)
 		if err != nil || again.Version != rec.Version {
 			rs.fleet.revokeLease(id)
@@ -62,7 +62,7 @@ func (rs *Replicas) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseReque
 		if err != nil {
 			return nil, rec, err
 		}
-		if dfs.Index(rec.Version) < fencedAt { // somebody may know it who must not write any more
+		if dfs.Index(rec.Version) < fencedAt { // a fenced writer may know this version
 			rs.fleet.revokeLease(id)
 			if err := rs.supersede(ctx, id, rec.Version); err != nil {
 				return nil, rec, err
@@ -70,13 +70,14 @@ func (rs *Replicas) AcquireLease(ctx context.Context, r *dfsv1.AcquireLeaseReque
 			continue
 		}
 		return &dfsv1.AcquireLeaseReply{
-			Config: rs.sealed(rs.config(id, &again)), LeaseMs: time.Until(lease.Until).Milliseconds(), MinReplicas: uint32(rs.Settings().MinReplicas), First: first,
+			Config: rs.sealed(rs.config(id, &again)), LeaseMs: time.Until(lease.Until).Milliseconds(),
+			MinReplicas: uint32(rs.Settings().MinReplicas), First: first,
 		}, again, nil
 	}
 }
 
-// fencedAt returns below which version nobody may write to the chunks of a file any more; 0 when it
-// has gone.
+// fencedAt returns the version below which a file's chunks must not be written, or 0 if the file is
+// gone.
 func (rs *Replicas) fencedAt(inode dfs.InodeID) (dfs.Index, error) {
 	v, err := rs.meta.View()
 	if err != nil {
@@ -87,20 +88,19 @@ func (rs *Replicas) fencedAt(inode dfs.InodeID) (dfs.Index, error) {
 	return n.FencedAt, err
 }
 
-// MayOrder reports whether a chunk has a primary that can take mutations without asking for a lease
-// first: one with a lease, or, early in a reign, one that the leader before this one gave a serving
-// lease to.
+// MayOrder reports whether a chunk's primary may accept mutations without first requesting a lease.
+// That is so if it holds one or, early in a term, may still hold the previous leader's serving
+// lease.
 func (rs *Replicas) MayOrder(id dfs.ChunkID) bool { return rs.fleet.mayOrder(id) }
 
-// Unsynced returns the chunks of a file that may hold data which is not on stable storage, in no
-// order. These and no others have primaries that may take writes without asking, but early in a
-// reign (OutlastFormer).
+// Unsynced returns the chunks of a file that may hold unsynced data, in any order. Only their
+// primaries may accept writes without requesting a lease, except early in a term (OutlastFormer).
 func (rs *Replicas) Unsynced(inode dfs.InodeID) []dfs.ChunkID { return rs.fleet.unsyncedOf(inode) }
 
-// UnsyncedConfigs returns, in order of index, at most count of a file's chunks from index first on
-// that may hold data which is not on stable storage: those with a lease that was not given back
-// after a sync, those of which that is not known yet, early in a reign, and the last one while the
-// file's length lives with it.
+// UnsyncedConfigs returns the configurations of a file's chunks that may hold unsynced data, in
+// order, starting at index first and limited to count. These are the chunks whose lease was not
+// released after a sync, those whose state is still unknown early in a term, and the last chunk of
+// an open tail.
 func (rs *Replicas) UnsyncedConfigs(v *fsm.View, id dfs.InodeID, n *namespace.Inode, first int64, count int) ([]*dfsv1.ChunkConfig, error) {
 	ids := rs.fleet.unsyncedOf(id)
 	if n.TailOpen {

@@ -12,20 +12,19 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// How long a chunk is, which its primary knows.
+// This file gets a chunk's length from its primary.
 
 const (
-	// lengthTimeout bounds how long a call tries to learn a length before it tells the client to
-	// come back.
+	// lengthTimeout bounds how long Length tries before it tells the client to retry.
 	lengthTimeout  = 15 * time.Second
 	lengthRetryMin = 10 * time.Millisecond
 	lengthRetryMax = 500 * time.Millisecond
 )
 
-// Length asks the primary of a chunk for its committed length in bytes, and goes through the
-// failure rules when the primary does not answer. With hold the primary takes no more appends
-// before it has asked where the file ends. A chunk that all of its replicas have lost is 0 bytes
-// long. ErrNotExist: the chunk has gone.
+// Length asks a chunk's primary for the committed length in bytes, and treats a primary that does
+// not answer as the subject of a complaint. With hold, the primary accepts no further append until
+// it has asked the leader where the file ends. A chunk whose replicas are all missing has length 0.
+// Length returns ErrNotExist if the chunk was deleted.
 func (rs *Replicas) Length(ctx context.Context, id dfs.ChunkID, hold bool) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, lengthTimeout)
 	defer cancel()
@@ -63,8 +62,8 @@ func (rs *Replicas) exactLength(ctx context.Context, server dfs.ServerID, chunk 
 	if err != nil {
 		return 0, err
 	}
-	// It leaves room for the primary to take its lease, which may wait for a serving lease to
-	// lapse.
+	// Allow time for the primary to acquire its lease, which may have to wait for a serving lease
+	// to expire.
 	ctx, cancel := context.WithTimeout(ctx, statTimeout+rs.cfg.ServingLease+rs.cfg.ServingLease/4)
 	defer cancel()
 	reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk), Version: uint64(version), Exact: true, HoldAppends: hold})
@@ -78,9 +77,9 @@ func (rs *Replicas) exactLength(ctx context.Context, server dfs.ServerID, chunk 
 	return length, nil
 }
 
-// LostByAll reports whether an error of a chunk's primary means that none of its replicas is there
-// any more, as after a power failure before anything was synced. Then nobody knows how long the
-// chunk was: what was recorded of the file's length stands.
+// LostByAll reports whether an error from a chunk's primary means that all replicas are missing, as
+// after a power failure before the first sync. The chunk's length is then unknown, and the recorded
+// file length stands.
 func (rs *Replicas) LostByAll(ctx context.Context, id dfs.ChunkID, r *chunks.Record, err error) bool {
 	return errors.Is(err, dfserr.ErrNoReplica) && !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
 		_, err := rs.statReplica(ctx, s, id)

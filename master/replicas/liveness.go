@@ -10,32 +10,35 @@ import (
 	"dfs/master/cluster"
 )
 
-// Whether a chunkserver that others cannot reach has stopped (docs/adr/0012-giving-up-replicas.md).
+// This file decides whether a chunkserver that is reported as unreachable has stopped
+// (docs/adr/0012-giving-up-replicas.md).
 
-// livenessChecks are the questions about servers that are under way: many chunks have the same one.
+// livenessChecks holds the checks in progress, so that complaints about many chunks share one check
+// per server.
 type livenessChecks struct {
 	mu sync.Mutex
 	m  map[dfs.ServerID]*livenessCheck // guarded by mu
 }
 
-// livenessCheck is a question about a server; outcome may be read once done is closed.
+// livenessCheck is one check of a server. outcome may be read once done is closed.
 type livenessCheck struct {
 	done    chan struct{}
 	outcome checkOutcome
 }
 
-// checkOutcome says what became of a server that somebody could not reach.
+// checkOutcome is the result of a liveness check.
 type checkOutcome uint8
 
 const (
 	responsive checkOutcome = iota // it answers
-	resumed                        // it answers again, and had missed heartbeats: it was frozen, or very busy
-	stopped                        // it serves nobody any more
+	resumed                        // it answers again after missing heartbeats, so it was frozen or very busy
+	stopped                        // it no longer serves any request
 )
 
-// checkLiveness finds out where a server is. It has stopped when its process is gone, or when it has neither
-// sent a heartbeat nor answered since the call began, and its serving lease is over. So what is
-// decided by that takes effect at once, and a server that is back before keeps its place.
+// checkLiveness determines whether a server has stopped. It has if its process is gone, or if it
+// has neither sent a heartbeat nor answered since the check began and its serving lease has
+// expired. A reconfiguration based on this therefore takes effect at once, and a server that
+// returns earlier keeps its replicas.
 func (rs *Replicas) checkLiveness(ctx context.Context, id dfs.ServerID) checkOutcome {
 	rs.livenessChecks.mu.Lock()
 	s := rs.livenessChecks.m[id]
@@ -58,12 +61,13 @@ func (rs *Replicas) checkLiveness(ctx context.Context, id dfs.ServerID) checkOut
 	case <-s.done:
 		return s.outcome
 	case <-ctx.Done():
-	case <-rs.ctx.Done(): // nobody may listen
+	case <-rs.ctx.Done(): // the check may never have started
 	}
 	return responsive
 }
 
-// runLivenessCheck asks a server and waits for its word, or for the end of its serving lease.
+// runLivenessCheck pings a server and waits for an answer, a heartbeat or the end of its serving
+// lease.
 func (rs *Replicas) runLivenessCheck(ctx context.Context, id dfs.ServerID) checkOutcome {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -77,7 +81,7 @@ func (rs *Replicas) runLivenessCheck(ctx context.Context, id dfs.ServerID) check
 	if s, _, _ := rs.fleet.liveness(id); begun.Sub(s.HeardAt) >= 2*rs.cfg.HeartbeatInterval {
 		heard = resumed
 	}
-	tick := time.NewTicker(max(time.Millisecond, rs.cfg.HeartbeatInterval/8)) // heartbeats wake nobody
+	tick := time.NewTicker(max(time.Millisecond, rs.cfg.HeartbeatInterval/8)) // heartbeats do not signal changed, so poll
 	defer tick.Stop()
 	for {
 		s, over, changed := rs.fleet.liveness(id)
@@ -98,7 +102,7 @@ func (rs *Replicas) runLivenessCheck(ctx context.Context, id dfs.ServerID) check
 	}
 }
 
-// pingUntilAnswered asks a server whether it is there until there is an answer or ctx ends.
+// pingUntilAnswered pings a server until it answers or ctx ends.
 func (rs *Replicas) pingUntilAnswered(ctx context.Context, id dfs.ServerID) bool {
 	for !rpc.Answers(rs.ping(ctx, id)) {
 		pause := time.NewTimer(pingRetryDelay)
@@ -112,10 +116,10 @@ func (rs *Replicas) pingUntilAnswered(ctx context.Context, id dfs.ServerID) bool
 	return true
 }
 
-// pingRetryDelay is how long after a failure a server is asked again.
+// pingRetryDelay is the delay after a failed ping.
 const pingRetryDelay = 50 * time.Millisecond
 
-// ping is greet for the vigil.
+// ping pings a server by id. The failure detector uses it too.
 func (rs *Replicas) ping(ctx context.Context, id dfs.ServerID) error {
 	conn, err := rs.chunkConn(id)
 	if err != nil {
@@ -124,13 +128,14 @@ func (rs *Replicas) ping(ctx context.Context, id dfs.ServerID) error {
 	return ping(ctx, conn)
 }
 
-// liveness returns what is known about a server, whether it is gone or silent and its serving lease
-// over, and what is closed when either may have changed but by a heartbeat or by time.
+// liveness returns a server's state, and whether it is gone or silent with an expired serving
+// lease. changed is closed when either may have changed, except through a heartbeat or the passing
+// of time.
 func (f *fleet) liveness(id dfs.ServerID) (s cluster.Server, over bool, changed <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
 	s, _ = f.state.Lookup(id, now)
-	mayBeLate := s.State == cluster.Live && now.Sub(s.HeardAt) < 3*f.gapLocked() // it has its connection, and all are late
+	mayBeLate := s.State == cluster.Live && now.Sub(s.HeardAt) < 3*f.gapLocked() // it is connected, and all heartbeats are late
 	return s, !aliveNow(s, now) && !mayBeLate && !now.Before(f.state.ReadFenceAt(id, now)), f.changed
 }

@@ -16,14 +16,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What the walk over the records finds is done for every chunk that wants it, however many there
-// are: no list of them is kept that could be cut off, and none that cannot be helped keeps others
-// waiting.
+// The jobs that a scan starts walk the chunk records themselves, and handle every chunk that needs
+// them. No list of chunks is kept that could overflow, and a chunk that cannot be fixed does not
+// block the others.
 
-// serverStates is what is known about all servers, by id.
+// serverStates is the state of all servers, by id.
 type serverStates map[dfs.ServerID]cluster.Server
 
-// walk calls each for every chunk record in order of id, and between after each page of them.
+// walk calls each for every chunk record in order of id, and calls between after every page.
 func (rs *Replicas) walk(ctx context.Context, each func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates), between func()) error {
 	for after, n := dfs.ChunkID(0), scanPage; n == scanPage; {
 		v, err := rs.meta.View()
@@ -50,9 +50,13 @@ func (rs *Replicas) walk(ctx context.Context, each func(v *fsm.View, id dfs.Chun
 	return nil
 }
 
-// maintain does something for every chunk that wants it, some at a time, and returns of how many that
-// has worked and failed. The walk's own errors count for nothing: there will be another.
-func (rs *Replicas) maintain(ctx context.Context, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool, do func(ctx context.Context, id dfs.ChunkID) error) (done, failed int64) {
+// maintain calls do for every chunk that wants selects, with bounded parallelism, and returns the
+// number of successes and failures. An error of the walk itself is only logged, because another
+// walk will follow.
+func (rs *Replicas) maintain(
+	ctx context.Context, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool,
+	do func(ctx context.Context, id dfs.ChunkID) error,
+) (done, failed int64) {
 	var page []dfs.ChunkID
 	var successes, failures atomic.Int64
 	err := rs.walk(ctx, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates) {
@@ -73,7 +77,7 @@ func (rs *Replicas) maintain(ctx context.Context, parallelism int, wants func(id
 				return ctx.Err()
 			})
 		}
-		_ = g.Wait() // only ever the context's end
+		_ = g.Wait() // the only possible error is the context's
 		page = page[:0]
 	})
 	if err != nil && ctx.Err() == nil {
@@ -82,16 +86,16 @@ func (rs *Replicas) maintain(ctx context.Context, parallelism int, wants func(id
 	return successes.Load(), failures.Load()
 }
 
-// How many chunks are tended at a time. Changes of configurations share the log's fsyncs.
+// The parallelism of maintain. Concurrent reconfigurations share the Raft log's fsyncs.
 const (
 	activateParallelism = 16
 	releaseParallelism  = 64
 )
 
-// needsActivationLocked reports whether having a chunk's replicas brought into step now would teach its
-// record something: that the replicas exist and hold the seed, that a new version has reached them,
-// or what a replica lacks that is in doubt. But for a seed that waits until no member is away: it
-// would cost that one its place.
+// needsActivationLocked reports whether an activation would establish something new about a chunk:
+// that its replicas exist and hold the seed, that they have the new version, or what a suspect
+// replica lacks. Except for a born chunk's seed, this waits until no member is away, because the
+// activation would drop that member.
 func (r *repairs) needsActivationLocked(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 	if rec.Born && len(rec.Seed) > 0 {
 		return true
@@ -101,11 +105,11 @@ func (r *repairs) needsActivationLocked(id dfs.ChunkID, rec *chunks.Record, stat
 	return (rec.Unsettled || unborn || slices.ContainsFunc(rec.Replicas, suspects)) && noMemberAway(rec, states, untilDead)
 }
 
-// untilDead is the patience that has members waited for until they are given up.
+// untilDead is the timeout that makes noMemberAway wait for members until they are dead.
 const untilDead time.Duration = math.MaxInt64
 
-// noMemberAway reports whether a member is alive, and all others are, or are dead, or were silent for
-// longer than they are waited for: then an activation costs nobody a place who may come back soon.
+// noMemberAway reports whether at least one member is live, and every other is live, dead or has
+// been silent for at least timeout. An activation then drops no member that may return soon.
 func noMemberAway(rec *chunks.Record, states serverStates, timeout time.Duration) bool {
 	live := 0
 	for _, s := range rec.Replicas {
@@ -122,14 +126,14 @@ func noMemberAway(rec *chunks.Record, states serverStates, timeout time.Duration
 	return live > 0
 }
 
-// job is one kind of work that walks over the records find.
+// job is one kind of background work that scans find.
 type job struct {
 	busy   atomic.Bool
-	failed atomic.Int64 // so many could not be helped, and rest
+	failed atomic.Int64 // number of chunks that failed in the last run and are backing off
 }
 
-// startJob does a chore in the background when there is more of it than what rests: nothing new waits
-// for what cannot be helped now.
+// startJob runs a job in the background if more chunks need it than are backing off, so that new
+// work does not wait for chunks that cannot be fixed now.
 func (r *repairs) startJob(c *job, wanted int, do func(ctx context.Context) (failed int64)) {
 	if int64(wanted) <= c.failed.Load() || !c.busy.CompareAndSwap(false, true) {
 		return
@@ -142,11 +146,11 @@ func (r *repairs) startJob(c *job, wanted int, do func(ctx context.Context) (fai
 		if failed > 0 && sleep(ctx, max(jobRetryDelay, jobRetryFactor*time.Since(began))) == nil {
 			c.failed.Store(0)
 		}
-		poke(r.trigger) // also for what was found meanwhile
+		poke(r.trigger) // also picks up work that was found meanwhile
 	})
 }
 
-// activateChunks has primaries bring the replicas of chunks into step.
+// activateChunks activates every chunk that needs it.
 func (r *repairs) activateChunks(ctx context.Context) (failed int64) {
 	_, failed = r.rs.maintain(ctx, activateParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
 		r.mu.Lock()
@@ -156,14 +160,14 @@ func (r *repairs) activateChunks(ctx context.Context) (failed int64) {
 	return failed
 }
 
-// jobRetryDelay is the least time before what has failed is tried again. It is never less than
-// tendPauseFactor times what trying takes: some chunks cannot be helped for weeks.
+// jobRetryDelay is the minimum delay before failed chunks are retried. The delay is at least
+// jobRetryFactor times the job's duration, because some chunks cannot be fixed for weeks.
 const (
 	jobRetryDelay  = time.Minute
 	jobRetryFactor = 10
 )
 
-// sleep returns after a pause, or with the error of a context that has ended.
+// sleep waits for pause, or returns the context's error if it ends first.
 func sleep(ctx context.Context, pause time.Duration) error {
 	t := time.NewTimer(pause)
 	defer t.Stop()
@@ -175,7 +179,7 @@ func sleep(ctx context.Context, pause time.Duration) error {
 	}
 }
 
-// synchronize brings the replicas of a chunk into step.
+// synchronize makes the replicas of a chunk equal, by an activation or by adoptCopies.
 func (rs *Replicas) synchronize(ctx context.Context, id dfs.ChunkID) error {
 	if r, err := rs.chunkRecord(id); err == nil && len(r.Joining) > 0 && rs.onFailedDisks(id, &r) {
 		return rs.adoptCopies(ctx, id)
@@ -184,13 +188,13 @@ func (rs *Replicas) synchronize(ctx context.Context, id dfs.ChunkID) error {
 	return err
 }
 
-// hasMissingLocked reports whether a member of a chunk has no replica.
+// hasMissingLocked reports whether the replica of any member of a chunk is missing.
 func (r *repairs) hasMissingLocked(id dfs.ChunkID, rec *chunks.Record) bool {
 	return slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return r.defectsOfLocked(id, s)&defectMissing != 0 })
 }
 
-// dropMissing takes servers that have lost their replicas out of the configurations. Each is asked
-// once more: a replica may have been made since it told of all that it had.
+// dropMissing removes the servers whose replicas are missing from the configurations. It asks each
+// server once more, because the replica may have been created since its chunk report.
 func (r *repairs) dropMissing(ctx context.Context) (failed int64) {
 	rs := r.rs
 	_, failed = rs.maintain(ctx, releaseParallelism, func(id dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
@@ -224,7 +228,7 @@ func (r *repairs) dropMissing(ctx context.Context) (failed int64) {
 	return failed
 }
 
-// markBorn notes that a chunk has had replicas: none is made of nothing again.
+// markBorn commits that a chunk has had replicas, so that no primary creates an empty one again.
 func (rs *Replicas) markBorn(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
 	if r.Born {
 		return nil

@@ -12,11 +12,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What chunkservers do and what is still to be copied, for people to look at. Nothing is decided by
-// it.
+// This file has metrics on chunkserver load and pending copies. They are for display only, and no
+// decision depends on them.
 
-// setLoad keeps what a heartbeat says of the load. Figures that make no sense are left out, and
-// cost no server its seat.
+// setLoad stores the load from a heartbeat. It discards implausible metrics instead of ending the
+// server's registration.
 func (reg *registration) setLoad(l *dfsv1.Load) {
 	if !meter.Sound(l) {
 		l = nil
@@ -24,8 +24,8 @@ func (reg *registration) setLoad(l *dfsv1.Load) {
 	reg.load.Store(l)
 }
 
-// Loads returns what each chunkserver with a heartbeat stream has last told of its load: nil if
-// nothing. The loads are shared.
+// Loads returns the last load that each connected chunkserver reported, or nil for one that
+// reported none. The values are shared and must not be modified.
 func (rs *Replicas) Loads() map[dfs.ServerID]*dfsv1.Load {
 	f := rs.fleet
 	f.mu.Lock()
@@ -37,19 +37,20 @@ func (rs *Replicas) Loads() map[dfs.ServerID]*dfsv1.Load {
 	return loads
 }
 
-// toCopy is how many bytes a walk over the records has found that are to be copied.
+// toCopy holds the bytes that a scan found to need copying.
 type toCopy struct {
 	repair int64
 	drain  map[dfs.ServerID]int64
 }
 
-// count adds a chunk. One without a good replica cannot be copied, unless a failed disk has one.
+// count adds a chunk. A chunk without a good replica counts only if a failed disk has a replica to
+// copy.
 func (t *toCopy) count(c *repair.Chunk, a repair.Assessment, states serverStates) {
 	if a.Under && (a.Good > 0 || slices.ContainsFunc(c.Members, func(m repair.Replica) bool { return m.Health == repair.Failed })) {
 		t.repair += int64(max(0, c.Want-a.Good)) * c.Size
 	}
 	for _, m := range c.Members {
-		if m.Health == repair.Draining && states[m.Server].Draining { // or else it moves to even them out
+		if m.Health == repair.Draining && states[m.Server].Draining { // otherwise the replica is being rebalanced
 			if t.drain == nil {
 				t.drain = map[dfs.ServerID]int64{}
 			}
@@ -58,23 +59,23 @@ func (t *toCopy) count(c *repair.Chunk, a repair.Assessment, states serverStates
 	}
 }
 
-// Moving is what is being copied, and what is still to be.
+// Moving describes the copies in progress and the bytes still to copy.
 type Moving struct {
-	Copies            []Copy // the oldest first
+	Copies            []Copy // oldest first
 	Repair, Rebalance int64  // bytes
 	Drain             map[dfs.ServerID]int64
 }
 
-// Copy is a replica that is being made.
+// Copy is a copy in progress.
 type Copy struct {
 	Chunk          dfs.ChunkID
 	Source, Target dfs.ServerID
-	Size           int64 // bytes, an estimate
+	Size           int64 // estimated bytes
 	BeganAt        time.Time
 }
 
-// Moving returns what is to be copied as of the last walk over the records, with at most so many of
-// the copies under way.
+// Moving returns the bytes to copy as of the last scan, and the copies in progress, limited to
+// most.
 func (rs *Replicas) Moving(most int) Moving {
 	r := rs.repairs
 	r.mu.Lock()

@@ -12,32 +12,33 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Two chunkservers that both work and do not reach each other: a cable, a switch or a rule is
-// between them. They cannot have replicas of one chunk, and whoever tried would make the same
-// copies again and again, each put out as soon as it is there. So none is placed beside the other
-// until one of them says that they reach each other again.
+// Two working chunkservers can be partitioned from each other by a cable, a switch or a firewall
+// rule. They cannot share a chunk: repair would make the same copies again and again, and each
+// would be excluded as soon as it joined. Placement therefore keeps them apart until they can reach
+// each other again.
 
-// partitions is which chunkservers do not reach each other. The zero value is ready for use.
+// partitions records the pairs of chunkservers that cannot reach each other. The zero value is
+// ready for use.
 type partitions struct {
 	mu   sync.Mutex                      // leaf
-	from map[dfs.ServerID][]dfs.ServerID // guarded by mu; both ways; the lists are ascending and not changed
-	n    int                             // guarded by mu; pairs, at most maxApart
+	from map[dfs.ServerID][]dfs.ServerID // guarded by mu; symmetric; the lists are sorted and immutable
+	n    int                             // guarded by mu; number of pairs, at most maxPartitions
 }
 
 const (
 	maxPartitions = 1024
-	// partitionProbeInterval is how often two that do not reach each other are asked again.
+	// partitionProbeInterval is how often a partitioned pair is probed again.
 	partitionProbeInterval = 10 * time.Second
 )
 
-// of returns the servers that one does not reach, or that do not reach it.
+// of returns the servers that are partitioned from id, in either direction.
 func (a *partitions) of(id dfs.ServerID) []dfs.ServerID {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.from[id]
 }
 
-// pairs returns all, in order.
+// pairs returns all partitioned pairs, sorted.
 func (a *partitions) pairs() (list [][2]dfs.ServerID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -51,10 +52,10 @@ func (a *partitions) pairs() (list [][2]dfs.ServerID) {
 	return list
 }
 
-// Apart returns the chunkservers that work and do not reach each other, two by two.
+// Apart returns the pairs of working chunkservers that cannot reach each other.
 func (rs *Replicas) Apart() [][2]dfs.ServerID { return rs.fleet.partitions.pairs() }
 
-// add notes two servers, and reports whether that is news.
+// add records a partitioned pair. It returns false if the pair is known or the table is full.
 func (a *partitions) add(x, y dfs.ServerID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -73,7 +74,7 @@ func (a *partitions) add(x, y dfs.ServerID) bool {
 	return true
 }
 
-// remove takes two servers off the list.
+// remove deletes a pair that add has recorded.
 func (a *partitions) remove(x, y dfs.ServerID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -86,13 +87,14 @@ func (a *partitions) remove(x, y dfs.ServerID) {
 	}
 }
 
-// watchPartition asks a server that complains whether it reaches the other one. If not, the two are kept
-// apart until they do, or one of them is dead.
+// watchPartition asks the accuser whether it can reach the accused. If it cannot, the pair counts
+// as partitioned until both can reach each other or one of them is dead.
 func (rs *Replicas) watchPartition(ctx context.Context, pair serverPair) {
 	if reached, err := rs.reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !rs.fleet.partitions.add(pair.accuser, pair.accused) {
 		return
 	}
-	rs.cfg.Log.Warn("two chunkservers do not reach each other, and get no replicas of the same chunks", "one", pair.accuser.String(), "other", pair.accused.String())
+	rs.cfg.Log.Warn("two chunkservers do not reach each other, and get no replicas of the same chunks",
+		"one", pair.accuser.String(), "other", pair.accused.String())
 	rs.background(func(ctx context.Context) {
 		tick := time.NewTicker(partitionProbeInterval)
 		defer tick.Stop()
@@ -118,7 +120,7 @@ func (rs *Replicas) dead(id dfs.ServerID) bool {
 	return !ok || s.State == cluster.Dead
 }
 
-// reaches asks a chunkserver whether it reaches another one.
+// reaches asks one chunkserver whether it can reach another.
 func (rs *Replicas) reaches(ctx context.Context, from, to dfs.ServerID) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()

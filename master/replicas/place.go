@@ -8,12 +8,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Where new chunks go, and whether there is room.
+// This file places new chunks and checks for free space.
 
-// Place chooses the servers of a new chunk, the primary first, for Command.Placement: as many as
-// the replication says, or fewer that are still enough. near is the server on the caller's host, or
-// 0; the chunk's size is in bytes. ErrSafeMode, ErrNoReplica and ErrTooFewReplicas pass, ErrNoSpace
-// calls for somebody to make room.
+// Place chooses the servers of a new chunk, primary first, for Command.Placement. It returns as
+// many as replication, or fewer if that still meets the minimum. near is the server on the caller's
+// host, or 0. ErrSafeMode, ErrNoReplica and ErrTooFewReplicas are temporary; ErrNoSpace lasts until
+// space is freed or added.
 func (rs *Replicas) Place(replication uint32, near uint64, chunkSize int64) ([]uint64, error) {
 	if safe := rs.fleet.safeMode(); safe.On {
 		return nil, dfserr.Errorf(dfserr.ErrSafeMode, "place a chunk: %s", safe)
@@ -27,13 +27,14 @@ func (rs *Replicas) Place(replication uint32, near uint64, chunkSize int64) ([]u
 	case c.live == 0:
 		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "place a chunk: none of %d known chunkservers is alive, %d replicas are needed", c.known, need)
 	case c.full > 0:
-		return nil, dfserr.Errorf(dfserr.ErrNoSpace, "place a chunk: %d of %d live chunkservers are full or have failed disks, %d replicas are needed", c.full, c.live, need)
+		return nil, dfserr.Errorf(dfserr.ErrNoSpace, "place a chunk: %d of %d live chunkservers are full or have failed disks, %d replicas are needed",
+			c.full, c.live, need)
 	}
 	return nil, dfserr.Errorf(dfserr.ErrTooFewReplicas, "place a chunk: %d of %d known chunkservers can be reached, and it takes %d", c.live, c.known, need)
 }
 
-// MayGrow refuses a writer a chunk with too few replicas to be written when full servers are what
-// keeps it from having another soon: the writer would wait in vain.
+// MayGrow returns ErrNoSpace if a chunk has too few replicas to be written and full servers prevent
+// it from getting another soon. The writer would otherwise wait in vain.
 func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 	have, need := len(c.GetReplicas()), dfs.MinReplicas(int(max(1, c.GetReplication())), rs.Settings().MinReplicas)
 	if have >= need {
@@ -45,16 +46,17 @@ func (rs *Replicas) MayGrow(c *dfsv1.ChunkConfig) error {
 	}
 	freeBytes := int64(dfs.MinChunkSize)
 	if rs.repairs.hadNoSpace(dfs.ChunkID(c.GetChunk())) {
-		freeBytes = 2 * c.GetChunkSize() // less has been tried; a log is longer than its chunk
+		freeBytes = 2 * c.GetChunkSize() // a copy failed with less, and a replica's log is longer than its chunk
 	}
 	if others := rs.fleet.others(members, freeBytes); others.full > 0 && have+others.live-others.full < need {
-		return dfserr.Errorf(dfserr.ErrNoSpace, "write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full or have failed disks",
+		return dfserr.Errorf(dfserr.ErrNoSpace,
+			"write to chunk %s: it has %d replicas and needs %d, and %d of %d other live chunkservers are full or have failed disks",
 			dfs.ChunkID(c.GetChunk()), have, need, others.full, others.live)
 	}
 	return nil
 }
 
-// Roomy reports whether all chunkservers that are alive have room for so many bytes more.
+// Roomy reports whether every chunkserver that is alive has the given free space.
 func (rs *Replicas) Roomy(bytes int64) bool { return rs.fleet.hasFreeSpace(bytes) }
 
 // placementHint guesses the id of the next chunk, which the ring hashes.
@@ -63,11 +65,11 @@ type placementHint struct {
 	next dfs.ChunkID // guarded by mu
 }
 
-// guess returns the state's next id or the one after the last guess.
+// guess returns the next chunk id in the metadata, or the last guess plus one if that is greater.
 func (h *placementHint) guess(meta Metadata) dfs.ChunkID {
 	var state dfs.ChunkID
 	if v, err := meta.View(); err == nil {
-		if t, err := v.ChunkTotals(); err == nil { // without it the guess is only less good
+		if t, err := v.ChunkTotals(); err == nil { // an error only makes the guess less accurate
 			state = t.NextChunk
 		}
 		v.Close()

@@ -10,13 +10,14 @@ import (
 	"dfs/master/settings"
 )
 
-// fleetOf returns a fleet of servers 1, 2, 3 … with so many bytes free.
+// fleetOf returns a fleet of servers 1, 2, 3 … with the given free bytes.
 func fleetOf(t *testing.T, free ...int64) *fleet {
 	t.Helper()
 	f := newFleet(Config{Settings: settings.Default()}, time.Now())
 	for i, n := range free {
 		id := dfs.ServerID(i + 1)
-		err := f.register(cluster.Hello{Server: id, Incarnation: 1, Addr: id.String()}, cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: n}}}, &registration{keepsDeleted: true})
+		err := f.register(cluster.Hello{Server: id, Incarnation: 1, Addr: id.String()},
+			cluster.Beat{Disks: []cluster.Disk{{Capacity: 1 << 40, Free: n}}}, &registration{keepsDeleted: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -24,8 +25,8 @@ func fleetOf(t *testing.T, free ...int64) *fleet {
 	return f
 }
 
-// A chunk takes its room bit by bit, and heartbeats tell of it later still. Servers that may be
-// full by then are the last to get another one.
+// A chunk fills gradually, and heartbeats report its size later still. Servers that may be full by
+// then must be the last to get another chunk.
 func TestPlaceReservesSpaceForRecentChunks(t *testing.T) {
 	const freeBytes = 100 * dfs.MiB
 	for chunk := range dfs.ChunkID(50) {

@@ -10,21 +10,21 @@ import (
 	"dfs/master/fsm"
 )
 
-// A machine may have lost power before the reign. Which chunks had unsynced data then, only those
-// chunkservers can tell that have been running since. Where a chunk has no such witness, the
-// replica on that machine may be short. While witnesses may still come, worth finds that out each
-// time; then it is noted as a doubt, which ends when the replicas were compared.
+// A machine may have lost power before this term. Only chunkservers that have been running since
+// then can report which chunks had unsynced data. If a chunk has no such witness, its replica on
+// that machine may lack the last writes. While witnesses may still register, stateOf works this out
+// on every call. After that the leader records defectUnsynced, which an activation clears.
 
-// arrival is how a server of before came to this reign.
+// arrival is how a server from the metadata registered in this term.
 type arrival uint8
 
 const (
-	restarted      arrival = iota // as a new process, or not at all: it tells nothing
-	running                       // as a process that had a master before: a witness, once it has told
-	afterPowerLoss                // after a loss of power that no master has seen made up for
+	restarted      arrival = iota // as a new process, or not at all; it is no witness
+	running                       // as a process that already had a master; it is a witness once it has reported
+	afterPowerLoss                // after a power loss from which no master has seen it recover
 )
 
-// marking is how far the doubts about a powerless server have been noted.
+// marking is the progress of markPowerLoss for one server.
 type marking uint8
 
 const (
@@ -33,7 +33,7 @@ const (
 	beingMarked
 )
 
-// arrivedLocked notes how a server has registered.
+// arrivedLocked records how a server has registered.
 func (f *fleet) arrivedLocked(id dfs.ServerID, s *registration) {
 	if _, unreported := f.inherited.unreported[id]; !unreported {
 		return
@@ -41,15 +41,16 @@ func (f *fleet) arrivedLocked(id dfs.ServerID, s *registration) {
 	switch before, again := f.inherited.arrivals[id]; {
 	case s.rebooted:
 		f.inherited.arrivals[id], f.inherited.marks[id] = afterPowerLoss, unmarked
-	case s.hadMaster && (!again || before == running): // else that master was this one
+	case s.hadMaster && (!again || before == running): // otherwise the master that it had was this leader
 		f.inherited.arrivals[id] = running
 	default:
 		f.inherited.arrivals[id] = restarted
 	}
 }
 
-// mayLackUnsynced reports whether a server's replica may be short although no doubt says so yet. Where
-// another of the chunk's machines has lost power, too, only synced data is promised.
+// mayLackUnsynced reports whether a server's replica may lack unsynced writes although
+// defectUnsynced is not recorded yet. It is false if another of the chunk's machines also lost
+// power, because only synced data is guaranteed then.
 func (f *fleet) mayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -63,7 +64,8 @@ func (f *fleet) mayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool {
 	})
 }
 
-// markPowerLoss notes a doubt about each replica that is untold, once no more witnesses are expected.
+// markPowerLoss records defectUnsynced for every replica for which mayLackUnsynced holds, once no
+// more witnesses are expected.
 func (rs *Replicas) markPowerLoss(ctx context.Context) error {
 	servers := rs.fleet.beginMarking()
 	if len(servers) == 0 {
@@ -82,7 +84,7 @@ func (rs *Replicas) markPowerLoss(ctx context.Context) error {
 	return err
 }
 
-// beginMarking returns the servers that markUntold is to see to now.
+// beginMarking returns the servers that markPowerLoss should handle now.
 func (f *fleet) beginMarking() (servers []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -98,7 +100,8 @@ func (f *fleet) beginMarking() (servers []dfs.ServerID) {
 	return servers
 }
 
-// endMarking notes that the doubts about servers are complete, unless they were forgotten since.
+// endMarking records that the servers' defects are complete, unless they were discarded in the
+// meantime.
 func (f *fleet) endMarking(servers []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -11,44 +11,43 @@ import (
 	"dfs/master/repair"
 )
 
-// Making chunkservers equally full. A run goes in rounds: it looks at how full they are, plans
-// moves, and has the repair planner make them, each as if the replica were on a server that is
-// being emptied; it ends when nothing is left to do. Nothing of it stands in the metadata: who
-// repeats it after a restart of the master gets what was left.
+// Rebalancing makes the chunkservers equally full. A run proceeds in rounds until nothing is left
+// to move. Each round measures the fill, plans moves, and hands them to the repair planner as if
+// each replica were on a draining server. A run is not recorded in the metadata; an administrator
+// who repeats it after a restart of the master gets the remaining moves.
 
 const (
-	// moveRate is how many bytes per second are moved to or from one chunkserver at most: clients
-	// come first.
+	// moveRate limits the bytes per second moved to or from one chunkserver, so that clients have
+	// priority.
 	moveRate = 32 << 20
-	// maxMoves is how many moves are planned at a time, maxMoving how many are under way, and
-	// maxLooked how many are looked at per tick whether they may begin.
+	// maxMoves bounds the moves planned per round, maxMoving those in progress, and
+	// maxCheckedPerTick those checked in one tick for whether they can start.
 	maxMoves          = 65_536
 	maxMoving         = 256
 	maxCheckedPerTick = 4096
-	// activeWriteWait is how long chunks that are being written are waited for: twice as long as a write
-	// lease lasts.
+	// activeWriteWait is how long a round waits for chunks that are being written: twice the length
+	// of a write lease.
 	activeWriteWait = time.Minute
-	// moveTimeout is how long a move, or others that must come first, may take before a run gives
+	// moveTimeout is how long a run waits for a move, or for more urgent repairs, before it gives
 	// up.
 	moveTimeout = 15 * time.Minute
-	// usageReportDelay is how long it takes after the last move until heartbeats tell how full the servers
-	// are.
+	// usageReportDelay is the time after the last move until heartbeats show the new disk usage.
 	usageReportDelay = 10 * time.Second
 )
 
-// balance is a run. Its fields are guarded by repairs.mu.
+// balance is the state of a rebalancing run. Its fields are guarded by repairs.mu.
 type balance struct {
 	running   bool
-	run       uint64 // its number: one that was cancelled does not go on as the next
-	moved     int64  // replicas
-	left      int64  // replicas that are to move, as far as is known
-	leftBytes int64  // of those
-	// moving are the moves that the planner has been given.
+	run       uint64 // the run's number, so that a cancelled run cannot continue as the next one
+	moved     int64  // replicas moved
+	left      int64  // estimated replicas still to move
+	leftBytes int64  // their size
+	// moving holds the moves that were handed to the planner.
 	moving map[dfs.ChunkID]repair.Move
 }
 
-// apply has the planner see a replica that is to move as one that leaves, and that does not come
-// back once it has left.
+// apply presents a replica that is being moved to the planner as draining. Once it has left the
+// configuration, apply marks its stray as bad so that the planner does not reuse it.
 func (b *balance) apply(c *repair.Chunk) {
 	m, ok := b.moving[c.ID]
 	if !ok {
@@ -64,13 +63,13 @@ func (b *balance) apply(c *repair.Chunk) {
 	}
 }
 
-// Balance says how the last run stands. Begun: there was one in this reign.
+// Balance is the progress of the last rebalancing run. Begun is true if this term has had one.
 type Balance struct {
 	Begun, Running bool
 	Moved, Left    int64 // replicas
 }
 
-// Balance returns how the last run of Rebalance stands.
+// Balance returns the progress of the last run of Rebalance.
 func (rs *Replicas) Balance() Balance {
 	rs.repairs.mu.Lock()
 	defer rs.repairs.mu.Unlock()
@@ -78,8 +77,9 @@ func (rs *Replicas) Balance() Balance {
 	return Balance{b.run > 0, b.running, b.moved, b.left}
 }
 
-// Rebalance has replicas moved until the chunkservers are about equally full. now is how they
-// stand. One that runs already goes on. ErrSafeMode passes.
+// Rebalance starts moving replicas until the chunkservers are about equally full. now describes
+// their current fill, and plan the expected result. A run in progress just continues. ErrSafeMode
+// is temporary.
 func (rs *Replicas) Rebalance(ctx context.Context, change Change) (now, plan *repair.Sketch, err error) {
 	if change == Cancel {
 		rs.repairs.endBalance(0)
@@ -107,8 +107,8 @@ func (rs *Replicas) Rebalance(ctx context.Context, change Change) (now, plan *re
 	return now, plan, nil
 }
 
-// sketchBalance plans the moves that make the servers equally full, the first maxMoves of them in
-// detail.
+// sketchBalance plans the moves that make the servers equally full, and lists the first maxMoves of
+// them.
 func (rs *Replicas) sketchBalance(ctx context.Context) (*repair.Sketch, []repair.Move, error) {
 	sketch := repair.NewSketch(rs.spaces())
 	var moves []repair.Move
@@ -120,8 +120,8 @@ func (rs *Replicas) sketchBalance(ctx context.Context) (*repair.Sketch, []repair
 	return sketch, moves, err
 }
 
-// endBalance ends a run, or with 0 whichever there is. Copies that have begun are finished, or
-// given up, as the planner sees fit.
+// endBalance ends the given run, or any run if run is 0. The planner decides whether copies in
+// progress are finished or abandoned.
 func (r *repairs) endBalance(run uint64) {
 	r.mu.Lock()
 	b := &r.balance
@@ -139,7 +139,7 @@ func (r *repairs) endBalance(run uint64) {
 	r.rs.cfg.Log.Info("rebalancing has ended", "moved", moved)
 }
 
-// runRebalance makes moves, round by round.
+// runRebalance executes the rounds of a run.
 func (r *repairs) runRebalance(ctx context.Context, run uint64, plan *repair.Sketch, moves []repair.Move) {
 	r.rs.cfg.Log.Info("rebalancing begins", "replicas", plan.Replicas, "bytes", plan.Bytes)
 	for {
@@ -148,8 +148,8 @@ func (r *repairs) runRebalance(ctx context.Context, run uint64, plan *repair.Ske
 			return
 		}
 		next, more, err := r.rs.sketchBalance(ctx)
-		// What is left must have become less by half of what was moved at least: the run ends,
-		// whatever clients do meanwhile.
+		// The remaining bytes must have shrunk by at least half of the bytes moved. This guarantees
+		// that the run ends, whatever clients do meanwhile.
 		if err != nil || len(more) == 0 || next.Bytes > plan.Bytes-moved/2 || moved == 0 {
 			return
 		}
@@ -162,13 +162,13 @@ func (r *repairs) runRebalance(ctx context.Context, run uint64, plan *repair.Ske
 	}
 }
 
-// rebalancingLocked reports whether a run goes on.
+// rebalancingLocked reports whether the given run is still active.
 func (r *repairs) rebalancingLocked(run uint64) bool {
 	return r.balance.running && r.balance.run == run
 }
 
-// awaitIdle waits until the planner has nothing to do, and then for heartbeats. False: the run was
-// cancelled, or has given up.
+// awaitIdle waits until the planner has been idle for usageReportDelay. It returns false if the run
+// was cancelled or the wait timed out.
 func (r *repairs) awaitIdle(ctx context.Context, run uint64) bool {
 	tick := time.NewTicker(repairTick)
 	defer tick.Stop()
@@ -196,8 +196,8 @@ func (r *repairs) awaitIdle(ctx context.Context, run uint64) bool {
 	return false
 }
 
-// makeMoves has replicas moved, and returns how many bytes that were. False: the run was cancelled,
-// or has given up.
+// makeMoves executes the moves of one round and returns the bytes moved. ok is false if the run was
+// cancelled or has given up.
 func (r *repairs) makeMoves(ctx context.Context, run uint64, moves []repair.Move) (moved int64, ok bool) {
 	tick := time.NewTicker(repairTick)
 	defer tick.Stop()
@@ -245,7 +245,7 @@ func (r *repairs) makeMoves(ctx context.Context, run uint64, moves []repair.Move
 	}
 }
 
-// pace says until when a server has had its share of moves, by moveRate.
+// pace enforces moveRate. It holds the time until which each server's allowance is used up.
 type pace map[dfs.ServerID]time.Time
 
 // allows reports whether a move may begin in this tick.
@@ -264,15 +264,15 @@ func (p pace) record(m repair.Move, now time.Time) {
 	}
 }
 
-// urgent reports whether the planner has more urgent things to do.
+// urgent reports whether the planner has work that is more urgent than rebalancing.
 func (r *repairs) urgent() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.planner.Urgent()
 }
 
-// beginMove gives a move to the planner, unless the chunk has changed: then it stays where it is.
-// later: it is being written, or was until just now.
+// beginMove hands a move to the planner, or drops it if the chunk has changed. later means that the
+// caller should retry, because the chunk is being written or awaits activation.
 func (r *repairs) beginMove(run uint64, m repair.Move) (begun, later bool) {
 	rec, err := r.rs.chunkRecord(m.Chunk)
 	if err != nil || !slices.Contains(rec.Replicas, m.From) || slices.Contains(rec.Replicas, m.To) {
@@ -292,8 +292,8 @@ func (r *repairs) beginMove(run uint64, m repair.Move) (begun, later bool) {
 	return true, false
 }
 
-// finishMoves takes moves off the books that are done, or have become impossible, and returns the
-// bytes of the first and how many are left.
+// finishMoves removes the moves that are complete or have become impossible. It returns the bytes
+// of the completed moves and the number still in progress.
 func (r *repairs) finishMoves(run uint64) (done int64, left int, running bool) {
 	r.mu.Lock()
 	running = r.rebalancingLocked(run)

@@ -15,18 +15,18 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Changing a chunk's configuration. Whoever does so holds the chunk's lock (Replicas.locks) from
-// reading the record to the commit, so that reports about one chunk coalesce and a deletion never
-// meets a copy.
+// This file changes chunk configurations. The caller holds the chunk's lock (Replicas.locks) from
+// reading the record until the commit, so that reports about one chunk coalesce and a deletion
+// never races with a copy.
 
-// config describes a chunk's record to a client or a chunkserver.
+// config converts a chunk's record to a configuration for a client or a chunkserver.
 func (rs *Replicas) config(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig {
 	c := fsm.ConfigOf(id, r)
 	rs.Fill(c)
 	return c
 }
 
-// sealed is config for a chunkserver that has a replica.
+// sealed adds the leader's seal (Permits.Seal) to a configuration that goes to one of its members.
 func (rs *Replicas) sealed(c *dfsv1.ChunkConfig) *dfsv1.ChunkConfig {
 	if rs.cfg.Permits != nil {
 		rs.cfg.Permits.Seal(c)
@@ -34,7 +34,7 @@ func (rs *Replicas) sealed(c *dfsv1.ChunkConfig) *dfsv1.ChunkConfig {
 	return c
 }
 
-// Fill puts addresses into configurations that have only server ids.
+// Fill adds addresses to configurations that have only server ids.
 func (rs *Replicas) Fill(configs ...*dfsv1.ChunkConfig) {
 	rs.fleet.mu.Lock()
 	defer rs.fleet.mu.Unlock()
@@ -46,9 +46,8 @@ func (rs *Replicas) Fill(configs ...*dfsv1.ChunkConfig) {
 	}
 }
 
-// reconfigure commits a configuration of the given servers, primary first, in place of the one in
-// r, and sees to it that those left out are fenced. It returns the new record. The caller holds the
-// chunk's lock.
+// reconfigure replaces the configuration in r with the given servers, primary first, and starts
+// fencing the dropped replicas. It returns the new record. The caller holds the chunk's lock.
 func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Record, replicas []dfs.ServerID, why string) (chunks.Record, error) {
 	var dropped []dfs.ServerID
 	for _, s := range r.Replicas {
@@ -60,13 +59,13 @@ func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Re
 	rs.fleet.exclude(id, dropped)
 	rs.fleet.keepInherited(id, &r)
 	cmd := &dfsv1.ReconfigureCommand{Chunk: uint64(id), ExpectVersion: uint64(r.Version), Replicas: dfs.Recast[uint64](replicas)}
-	// The outcome matters more than the caller's patience.
+	// Wait for the result even if the caller gives up.
 	pctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reconfigureTimeout)
 	_, err := rs.meta.Propose(pctx, &dfsv1.Command{Op: &dfsv1.Command_Reconfigure{Reconfigure: cmd}})
 	cancel()
 	if err != nil {
 		if errors.Is(err, dfserr.ErrStaleVersion) || isGone(err) {
-			// Refused: the exclusions did not come to be by this command.
+			// The command was definitely refused, so its outcome is no longer in doubt.
 			rs.fleet.committed(id, dropped)
 		}
 		rs.resolveSoon(id, dropped)
@@ -76,7 +75,8 @@ func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Re
 	rs.resolveSoon(id, dropped)
 	rs.fleet.revokeLease(id)
 	for _, s := range dropped {
-		// A stuck one cannot be deleted, and would keep its server's other disks in doubt for ever.
+		// A read-only replica cannot be deleted, so its other defects would keep the server's other
+		// disks suspect forever.
 		if rs.repairs.defectsOf(id, s)&defectReadOnly != 0 {
 			rs.repairs.updateDefects(id, s, 0, defectUnsynced|defectStale)
 		}
@@ -91,13 +91,14 @@ func (rs *Replicas) reconfigure(ctx context.Context, id dfs.ChunkID, r chunks.Re
 	return now, nil
 }
 
-// upToDate reports whether a server's replica is known to have everything acknowledged so far.
+// upToDate reports whether a server's replica is a member that is not joining, and so by the record
+// has all acknowledged writes.
 func upToDate(s dfs.ServerID, r *chunks.Record) bool {
 	return slices.Contains(r.Replicas, s) && !slices.Contains(r.Joining, s)
 }
 
-// upToDateFirst orders the servers of a configuration that follows r: the primary is one that has
-// everything.
+// upToDateFirst orders the servers of the configuration that follows r so that the primary is up to
+// date.
 func upToDateFirst(replicas []dfs.ServerID, r *chunks.Record) []dfs.ServerID {
 	ordered := slices.Clone(replicas)
 	slices.SortStableFunc(ordered, func(a, b dfs.ServerID) int {
@@ -106,23 +107,24 @@ func upToDateFirst(replicas []dfs.ServerID, r *chunks.Record) []dfs.ServerID {
 	return ordered
 }
 
-// reconfigureTimeout bounds waiting for a configuration to be committed.
+// reconfigureTimeout bounds the wait for a configuration to be committed.
 const reconfigureTimeout = 30 * time.Second
 
-// resolveSoon has exclusions resolved without waiting for it.
+// resolveSoon resolves the exclusions of the dropped servers in the background.
 func (rs *Replicas) resolveSoon(id dfs.ChunkID, dropped []dfs.ServerID) {
 	for _, s := range dropped {
 		rs.background(func(ctx context.Context) { rs.resolveExclusion(ctx, exclusion{chunk: id, server: s}) })
 	}
 }
 
-// resolveExclusion has a server fence a replica that is out of its chunk's configuration; whether
-// it is then deleted or completed is the repair planner's decision. A server that cannot be told is
-// tried again by the sweep, or its lease lapses. No lock is needed: what is fenced is below the
-// present version, so a copy that joins the chunk meanwhile is not touched.
+// resolveExclusion makes a server fence a replica that has left its chunk's configuration. The
+// repair planner later decides whether to delete or complete it. If the server does not answer,
+// tickLoop retries until its serving lease expires. No lock is needed: only versions below the
+// current one are fenced, so a copy that joins meanwhile is unaffected.
 func (rs *Replicas) resolveExclusion(ctx context.Context, e exclusion) {
 	if e.unsure {
-		// A command of the same leader that is applied later settles the fate of the one in doubt.
+		// Once a later command of this leader is applied, the outcome of the uncertain one is
+		// final.
 		_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(e.chunk)}}})
 		if err != nil && !isGone(err) {
 			return
@@ -172,38 +174,38 @@ type complaint struct {
 	chunk    dfs.ChunkID
 	version  dfs.Version
 	server   dfs.ServerID
-	reporter dfs.ServerID // 0: a client
+	reporter dfs.ServerID // 0 for a client
 	reader   bool         // the client may only read the chunk
-	full     bool         // nothing is wrong with the replica but that it cannot grow
+	full     bool         // the replica is healthy, but has no space to grow
 	reason   string
 }
 
-// about reports whether a complaint is about the chunk's present configuration.
+// about reports whether the complaint concerns a member of the chunk's current configuration.
 func (c *complaint) about(r *chunks.Record) bool {
 	return r.Version == c.version && slices.Contains(r.Replicas, c.server)
 }
 
-// For how long a complaint about a primary that the master can reach must have been made again and
-// again before it is believed, when a chunkserver makes it, and when a client does: the path
-// between those two may be broken, but clients may also be many, on a busy machine.
+// How long a complaint about a primary that the leader can reach must recur before it is accepted,
+// from a chunkserver and from a client. The path between the two may really be broken, but a client
+// may also be one of many on a busy machine.
 const (
 	repeatFor       = 3 * time.Second
 	clientRepeatFor = 10 * time.Second
 )
 
-// handleComplaint decides about a complaint and returns the chunk's record as it then is, changed or
-// not.
+// handleComplaint acts on a complaint and returns the chunk's resulting record, which may be
+// unchanged.
 func (rs *Replicas) handleComplaint(ctx context.Context, c complaint) (chunks.Record, error) {
 	r, err := rs.chunkRecord(c.chunk)
 	if err != nil || !c.about(&r) {
 		return r, err
 	}
-	// Without the lock: it may take until the server's serving lease is over.
+	// Check before taking the lock, because this may last until the server's serving lease expires.
 	outcome := responsive
 	if c.reporter != c.server {
 		outcome = rs.checkLiveness(ctx, c.server)
 	}
-	if outcome == resumed { // who complains may try again
+	if outcome == resumed { // the reporter can retry
 		return rs.chunkRecord(c.chunk)
 	}
 	unlock, err := rs.locks.Lock(ctx, c.chunk)
@@ -218,8 +220,9 @@ func (rs *Replicas) handleComplaint(ctx context.Context, c complaint) (chunks.Re
 		rs.repairs.observe(c.chunk)
 		return r, nil
 	}
-	if outcome == responsive && c.reporter != 0 && c.reporter != c.server && rs.fleet.busy() && !rs.complaints.repeated(c.chunk, c.server, c.version, repeatFor) {
-		return r, nil // who complains may have heard too little
+	if outcome == responsive && c.reporter != 0 && c.reporter != c.server && rs.fleet.busy() &&
+		!rs.complaints.repeated(c.chunk, c.server, c.version, repeatFor) {
+		return r, nil // the reporter may have timed out only because machines are busy
 	}
 	if outcome != stopped && c.server != c.reporter && slices.Contains(r.Replicas, c.reporter) && rs.accuserCutOff(ctx, c.reporter, c.server, r.Replicas) {
 		other := c
@@ -232,15 +235,15 @@ func (rs *Replicas) handleComplaint(ctx context.Context, c complaint) (chunks.Re
 	return rs.excludeReplica(ctx, c, r)
 }
 
-// acceptComplaint decides whether a complaint about a server that has not stopped costs the replica its
-// place in the configuration.
+// acceptComplaint decides whether a complaint about a server that has not stopped should drop its
+// replica from the configuration.
 //
-// A complaint by a member of the chain about another, or about itself, is believed: those two must
-// work together. (Which of the two is to go, takeComplaint asks witnesses.) That a replica is
-// corrupt is believed of nobody but its own server (verifyReplica). A client only ever needs the
-// primary; when a secondary does not answer it, it reads elsewhere, and a replica that merely
-// cannot be read by someone keeps its place. What it says of the primary counts when it may write,
-// and has been saying so for a while: both may just be very busy.
+// It accepts a member's complaint about itself, and the primary's complaint about a secondary,
+// because the chain must work together. (handleComplaint asks witnesses which of the two to drop.)
+// Only a replica's own server can establish that it is corrupt (verifyReplica). A client needs only
+// the primary: if a secondary does not answer, the client reads elsewhere and the replica stays. A
+// complaint about the primary counts only if the reporter may write and has repeated it for a
+// while, because both sides may just be very busy.
 func (rs *Replicas) acceptComplaint(c complaint, r *chunks.Record) bool {
 	switch {
 	case c.full:
@@ -259,12 +262,11 @@ func (rs *Replicas) acceptComplaint(c complaint, r *chunks.Record) bool {
 	return rs.complaints.repeated(c.chunk, c.server, c.version, timeout)
 }
 
-// excludeReplica commits a configuration without the replica complained of and without those on
-// servers that are not alive, if those who are left may take their place. The caller holds the
-// chunk's lock.
+// excludeReplica commits a configuration without the reported replica and without those on servers
+// that are not alive, if mayReduceTo allows it. The caller holds the chunk's lock.
 func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Record) (chunks.Record, error) {
-	// Under a new leader, servers that have not come back yet are not dropped with the one
-	// complained of. That one has had its time once its serving lease is over.
+	// Early in a term, do not drop servers that have not registered yet along with the reported
+	// one. The reported server is awaited only until its serving lease expires.
 	awaited := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server && rs.fleet.servingLeaseExpired(s) })
 	if rs.fleet.returning(awaited, 3*rs.cfg.ServingLease) {
 		return r, nil
@@ -272,7 +274,8 @@ func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Re
 	left := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return s == c.server || !rs.fleet.alive(s) })
 	if !rs.mayReduceTo(c.chunk, &r, left) {
 		if rs.keptLogThrottle.allow(c.chunk, c.server) {
-			rs.cfg.Log.Warn("replica complained of stays: no other that is there has as much", "chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)
+			rs.cfg.Log.Warn("replica complained of stays: no other that is there has as much",
+				"chunk", c.chunk.String(), "server", c.server.String(), "reason", c.reason)
 		}
 		rs.repairs.observe(c.chunk)
 		return r, nil
@@ -285,9 +288,9 @@ func (rs *Replicas) excludeReplica(ctx context.Context, c complaint, r chunks.Re
 	return now, nil
 }
 
-// activateChunk has the primary of the chunk's configuration bring its replicas into step, and
-// records what that means: replicas exist, a seed is stored, a cut is made. It returns the record
-// and the primary's committed length. The caller does not hold the chunk's lock.
+// activateChunk makes the primary activate the chunk's configuration, and commits the result: the
+// replicas exist, a seed is stored and a pending truncation is applied. It returns the record and
+// the primary's committed length. The caller must not hold the chunk's lock.
 func (rs *Replicas) activateChunk(ctx context.Context, id dfs.ChunkID) (chunks.Record, int64, error) {
 	for {
 		r, err := rs.chunkRecord(id)
@@ -312,9 +315,9 @@ func (rs *Replicas) activateChunk(ctx context.Context, id dfs.ChunkID) (chunks.R
 	}
 }
 
-// recoverFrom reacts to a primary that failed a call of the master's: it goes through the complaint
-// rules, and reports whether the configuration has changed since r, so that the call is worth
-// making again.
+// recoverFrom handles a failed call from the leader to a primary, and treats an unreachable primary
+// as the subject of a complaint. It reports whether the configuration has changed since r, so that
+// a retry is worthwhile.
 func (rs *Replicas) recoverFrom(ctx context.Context, id dfs.ChunkID, r chunks.Record, cause error) (chunks.Record, bool) {
 	if now, err := rs.chunkRecord(id); err != nil || now.Version != r.Version {
 		return now, err == nil
@@ -327,7 +330,7 @@ func (rs *Replicas) recoverFrom(ctx context.Context, id dfs.ChunkID, r chunks.Re
 	return now, err == nil && now.Version != r.Version
 }
 
-// activated records what a successful Activate has done.
+// activated commits the result of a successful activation, unless the record already shows it.
 func (rs *Replicas) activated(ctx context.Context, id dfs.ChunkID, r chunks.Record, state *dfsv1.ReplicaState) (chunks.Record, int64, error) {
 	length := state.GetLength()
 	if r.Born && len(r.Seed) == 0 && !r.Unsettled {

@@ -7,8 +7,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// AwaitRegistrations returns when Totals is complete: every chunkserver in the metadata has
-// registered with this leader, or has had returnTime to do so.
+// AwaitRegistrations waits until Totals is complete: every chunkserver in the metadata has
+// registered with this leader, or has had reregisterGrace to do so.
 func (rs *Replicas) AwaitRegistrations(ctx context.Context) error {
 	f := rs.fleet
 	for {

@@ -10,18 +10,19 @@ import (
 	"dfs/master/repair"
 )
 
-// What is left of a chunk, for people to see and to decide by (Revert).
+// This file describes what remains of a chunk, so that an administrator can decide whether to
+// revert it.
 
 // Remnant is a replica, or a chunkserver that may have one.
 type Remnant struct {
-	cluster.Server        // as it stands now
-	defect         defect // the worst that is known against the replica; of a server that is not there: that was known
+	cluster.Server        // its current state
+	defect         defect // the replica's worst known defect; the last known one if the server is unavailable
 }
 
-// available reports whether the server is heard and has told what it has.
+// available reports whether the server is live and has sent its chunk report.
 func (m Remnant) available() bool { return m.State == cluster.Live && m.Reported }
 
-// Presence says how the server stands: "live", "returning" (it has not told yet what it has),
+// Presence returns the server's state: "live", "returning" (live, but without a chunk report yet),
 // "away" or "dead".
 func (m Remnant) Presence() string {
 	switch {
@@ -35,8 +36,8 @@ func (m Remnant) Presence() string {
 	return "away"
 }
 
-// Worth returns the word for what the replica is worth: "whole", "short", "damaged", "stuck", "old"
-// or "lost".
+// Worth returns the replica state as the wire protocol spells it: "whole", "short" (unsynced),
+// "damaged" (corrupt), "stuck" (read-only), "old" (stale) or "lost" (missing).
 func (m Remnant) Worth() string {
 	switch m.defect {
 	case 0:
@@ -53,8 +54,7 @@ func (m Remnant) Worth() string {
 	return "lost"
 }
 
-// remnants returns what is left of a chunk: the members of its configuration, and replicas outside
-// it.
+// remnants returns the members of a chunk's configuration and its strays.
 func (rs *Replicas) remnants(id dfs.ChunkID, r *chunks.Record) (all []Remnant) {
 	servers := slices.Clone(r.Replicas)
 	rs.repairs.mu.Lock()
@@ -74,8 +74,8 @@ func (rs *Replicas) remnants(id dfs.ChunkID, r *chunks.Record) (all []Remnant) {
 	return all
 }
 
-// canContinue reports whether a chunk has a whole replica, or needs nobody's decision to go on with what
-// there is.
+// canContinue reports whether a chunk has a whole replica, or can continue with the available ones
+// without an administrator's decision.
 func (rs *Replicas) canContinue(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
 	var members []dfs.ServerID
 	for _, m := range all {
@@ -90,14 +90,13 @@ func (rs *Replicas) canContinue(id dfs.ChunkID, r *chunks.Record, all []Remnant)
 	return rs.mayReduceTo(id, r, members)
 }
 
-// needsRevert reports whether a chunk waits for better replicas than there are, although there are
-// some.
+// needsRevert reports whether a chunk has available replicas but is waiting for better ones.
 func (rs *Replicas) needsRevert(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
 	return slices.ContainsFunc(all, func(m Remnant) bool { return m.available() && m.defect < defectMissing }) && !rs.canContinue(id, r, all)
 }
 
-// Remains returns what is left of a chunk that has no good replica, the best first. revertible:
-// Revert may have it go on with that.
+// Remains returns the remnants of a chunk that has no good replica, the best first. revertible
+// means that Revert could make the chunk continue with one of them.
 func (rs *Replicas) Remains(id dfs.ChunkID, r *chunks.Record) (all []Remnant, revertible bool) {
 	all = rs.remnants(id, r)
 	slices.SortStableFunc(all, func(a, b Remnant) int {
@@ -106,8 +105,8 @@ func (rs *Replicas) Remains(id dfs.ChunkID, r *chunks.Record) (all []Remnant, re
 	return all, rs.needsRevert(id, r, all)
 }
 
-// Count returns how many members of a chunk's configuration are good, and how many corrupt, by the
-// same rule as Standing does.
+// Count returns the number of good and of corrupt members of a chunk's configuration, by the same
+// rule as Standing.
 func (rs *Replicas) Count(id dfs.ChunkID, r *chunks.Record, states map[dfs.ServerID]cluster.Server) (good, corrupt int) {
 	rs.repairs.mu.Lock()
 	defer rs.repairs.mu.Unlock()

@@ -12,9 +12,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Carrying out what the repair planner says.
+// This file executes the repair planner's commands.
 
-// executeLoop carries out what the planner says.
+// executeLoop takes commands from the planner and runs each in the background.
 func (r *repairs) executeLoop(ctx context.Context) {
 	tick := time.NewTicker(repairTick)
 	defer tick.Stop()
@@ -47,11 +47,11 @@ func (r *repairs) executeLoop(ctx context.Context) {
 	}
 }
 
-// copyPollInterval is how long after its order, and after the last question, a target is asked what
-// became of a copy: its word that it is done may have been lost.
+// copyPollInterval is how often the leader polls the target of a copy, because the target's
+// ReplicaCopied call may be lost.
 const copyPollInterval = 10 * time.Second
 
-// pollCopies asks the targets of copies that have not been heard of for a while.
+// pollCopies polls the targets of the copies that are due for it.
 func (r *repairs) pollCopies() {
 	now := time.Now()
 	r.mu.Lock()
@@ -65,7 +65,7 @@ func (r *repairs) pollCopies() {
 		r.rs.background(func(ctx context.Context) {
 			state, err := r.rs.statReplica(ctx, c.target, id)
 			if err != nil || dfs.Version(state.GetVersion()) < c.version || state.GetState() != "valid" {
-				return // still being made, or failed: then the planner's time-out ends it
+				return // in progress, or failed, in which case the planner's timeout ends it
 			}
 			if err := r.rs.copied(ctx, id, c.target); err != nil {
 				r.rs.cfg.Log.Debug("copied replica not taken into the configuration", "chunk", id.String(), "target", c.target.String(), "error", err)
@@ -74,10 +74,10 @@ func (r *repairs) pollCopies() {
 	}
 }
 
-// stepRetryDelay is how long after a step has failed its chunk is looked at again.
+// stepRetryDelay is the delay before the chunk of a failed step is observed again.
 const stepRetryDelay = time.Second
 
-// step is a command of the planner other than a copy. The planner keeps no books of those.
+// step identifies a planner command other than a copy. The planner does not track these.
 type step struct {
 	kind    repair.Kind
 	chunk   dfs.ChunkID
@@ -87,8 +87,9 @@ type step struct {
 
 func stepOf(c repair.Command) step { return step{c.Kind, c.Chunk, c.Version, c.Target} }
 
-// beginLocked reports whether a command is to be carried out. A step is not while it is under way,
-// or rests after a failure: that may itself have been the reason to look at the chunk again.
+// beginLocked registers a command and reports whether to execute it. It refuses a step that is
+// already running or is waiting after a failure, because that failure may itself have caused the
+// chunk to be observed again.
 func (r *repairs) beginLocked(c repair.Command) bool {
 	if c.Kind == repair.Copy {
 		now := time.Now()
@@ -100,7 +101,7 @@ func (r *repairs) beginLocked(c repair.Command) bool {
 	return !begun
 }
 
-// execute executes one command of the planner.
+// execute runs one command of the planner.
 func (r *repairs) execute(ctx context.Context, c repair.Command) {
 	var err error
 	var kept bool
@@ -121,7 +122,7 @@ func (r *repairs) execute(ctx context.Context, c repair.Command) {
 	if err != nil && ctx.Err() == nil {
 		r.rs.cfg.Log.Debug("repair step failed", "command", c.String(), "error", err)
 	}
-	if err != nil || kept { // else two strays that are kept would have each other tried again at once
+	if err != nil || kept { // without the delay, two kept strays would trigger each other's retry at once
 		select {
 		case <-time.After(stepRetryDelay):
 		case <-ctx.Done():
@@ -136,14 +137,14 @@ func (r *repairs) execute(ctx context.Context, c repair.Command) {
 	}
 }
 
-// isStray reports whether a server is known to have a replica outside of a chunk's configuration.
+// isStray reports whether a server is known to have a replica outside the chunk's configuration.
 func (r *repairs) isStray(id dfs.ChunkID, server dfs.ServerID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.ContainsFunc(r.strays[id], func(s repair.Stray) bool { return s.Server == server })
 }
 
-// orderCopy has the target begin; ReplicaCopied tells how it ended.
+// orderCopy makes the target start a copy. The target reports the result through ReplicaCopied.
 func (r *repairs) orderCopy(ctx context.Context, c repair.Command) error {
 	rec, err := r.rs.chunkRecord(c.Chunk)
 	if err != nil {
@@ -158,8 +159,8 @@ func (r *repairs) orderCopy(ctx context.Context, c repair.Command) error {
 	return r.rs.copyReplica(ctx, c.Target, r.rs.config(c.Chunk, &rec), c.Source)
 }
 
-// trim commits a smaller configuration. A chunk that is being written is left alone while its tail
-// is warm, except to take out bad replicas.
+// trim executes a Reconfigure command, which usually shrinks the configuration. It first checks
+// that the remaining replicas have all the data.
 func (r *repairs) trim(ctx context.Context, c repair.Command) error {
 	if err := r.verifyBeforeTrim(ctx, c); err != nil {
 		return err
@@ -183,9 +184,9 @@ func (r *repairs) trim(ctx context.Context, c repair.Command) error {
 	return err
 }
 
-// activateBeforeTrim makes sure, before a configuration without a replica that may be good is committed,
-// that those which stay have everything: one that was copied, or that lost power, may lack the last
-// writes.
+// activateBeforeTrim activates a chunk before a command drops a replica that may be good. This
+// ensures that the remaining replicas have everything: one that was just copied, or lost power, may
+// lack the last writes.
 func (r *repairs) activateBeforeTrim(ctx context.Context, c repair.Command) error {
 	rec, err := r.rs.chunkRecord(c.Chunk)
 	if err != nil {
@@ -203,8 +204,8 @@ func (r *repairs) activateBeforeTrim(ctx context.Context, c repair.Command) erro
 	return err
 }
 
-// ReplicaCopied ends a copy: a complete replica joins the configuration, and the primary brings it
-// the last tail.
+// ReplicaCopied handles a target's report that a copy has ended. A complete replica joins the
+// configuration, and the primary then sends it the latest mutations.
 func (rs *Replicas) ReplicaCopied(ctx context.Context, req *dfsv1.ReplicaCopiedRequest) (*dfsv1.ReplicaCopiedReply, error) {
 	id, target := dfs.ChunkID(req.GetChunk()), dfs.ServerID(req.GetServer())
 	if err := rs.cfg.Speaks(ctx, target); err != nil {
@@ -224,8 +225,8 @@ func (rs *Replicas) ReplicaCopied(ctx context.Context, req *dfsv1.ReplicaCopiedR
 	return &dfsv1.ReplicaCopiedReply{}, nil
 }
 
-// copied takes a complete copy into the configuration, has it brought into step, and then ends its
-// order.
+// copied adds a complete copy to the configuration. In the background it then activates the chunk
+// and ends the copy order.
 func (rs *Replicas) copied(ctx context.Context, id dfs.ChunkID, target dfs.ServerID) error {
 	if !rs.repairs.copying(id, target) {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "copy of chunk %s on server %s was not ordered by this master, or has timed out", id, target)
@@ -235,7 +236,8 @@ func (rs *Replicas) copied(ctx context.Context, id dfs.ChunkID, target dfs.Serve
 		return err
 	}
 	rs.background(func(ctx context.Context) {
-		// A member that is away would lose its place; then the next use activates it.
+		// An activation would drop a member that is away. In that case the chunk's next use
+		// activates it.
 		r, err := rs.chunkRecord(id)
 		if err == nil && noMemberAway(&r, rs.servers(), untilDead) {
 			if err := rs.synchronize(ctx, id); err != nil && ctx.Err() == nil {
@@ -243,17 +245,20 @@ func (rs *Replicas) copied(ctx context.Context, id dfs.ChunkID, target dfs.Serve
 			}
 			r, err = rs.chunkRecord(id)
 		}
-		// A target that cannot be brought into step is out again: the copy has failed, and is not
-		// made again at once.
+		// If the activation dropped the target again, the copy counts as failed, so that it is not
+		// retried at once.
 		rs.repairs.endCopy(id, target, err == nil && !slices.Contains(r.Replicas, target))
 		rs.repairs.changed(id)
 	})
 	return nil
 }
 
-// commitActivated commits that the replicas of a chunk have everything.
+// commitActivated commits that all replicas of the chunk's configuration are up to date.
 func (rs *Replicas) commitActivated(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
-	_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(id), InStepVersion: uint64(r.Version)}}})
+	_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{
+		Chunk:         uint64(id),
+		InStepVersion: uint64(r.Version),
+	}}})
 	return err
 }
 
@@ -263,8 +268,8 @@ func (r *repairs) endCopy(id dfs.ChunkID, target dfs.ServerID, failed bool) {
 	r.endCopyLocked(id, target, failed)
 }
 
-// admitReplica commits the configuration that package repair wants once a copy is complete: the
-// target is appended, and members that are dead or bad are left out.
+// admitReplica commits the configuration that follows a complete copy (repair.Joined). It adds the
+// target and omits dead and bad members.
 func (rs *Replicas) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs.ServerID) error {
 	unlock, err := rs.locks.Lock(ctx, id)
 	if err != nil {
@@ -286,7 +291,7 @@ func (rs *Replicas) admitReplica(ctx context.Context, id dfs.ChunkID, target dfs
 	if replicas == nil {
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: the source of the copy has gone", id)
 	}
-	var left []dfs.ServerID // with the corrupt ones, whose bytes the copy has
+	var left []dfs.ServerID // includes corrupt members, because the copy has their bytes
 	for _, m := range c.Members {
 		if m.Health != repair.Dead {
 			left = append(left, m.Server)

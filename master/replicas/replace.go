@@ -16,21 +16,21 @@ import (
 	"dfs/master/cluster"
 )
 
-// A new machine in the place of a chunkserver that is gone for good. It gets the same id, and comes
-// with empty disks: so no chunk may count on that id any more when it registers.
+// This file lets a new machine replace a chunkserver that is permanently gone. The new machine gets
+// the same id but has empty disks, so no chunk may list that id when it registers.
 
-// Succession is a dead chunkserver's id that is free for another machine. Until Over the old one
-// cannot register.
+// Succession is a replacement in progress: a dead chunkserver's id that is free for another
+// machine. The old server cannot register until Over is called.
 type Succession struct {
 	ID   dfs.ServerID
 	Rack string
 	rs   *Replicas
 }
 
-// Succeed frees the id of a dead chunkserver, which is named by id or address: its chunks get
-// configurations without it. refusal says why that is not done, and what to do: it is alive, or has
-// what no other has. What was begun before an error does no harm, and a repetition goes on from
-// there.
+// Succeed frees the id of a dead chunkserver, named by id or address, by removing it from all
+// configurations. refusal explains why it did not, and what to do: the server is alive, or has data
+// that no other server has. Partial work before an error is harmless, and another call continues
+// it.
 func (rs *Replicas) Succeed(ctx context.Context, node string) (s *Succession, refusal string, err error) {
 	old, refusal := find(rs.fleet.snapshot(), node)
 	if refusal != "" {
@@ -43,9 +43,12 @@ func (rs *Replicas) Succeed(ctx context.Context, node string) (s *Succession, re
 	case old.State == cluster.Live && old.Draining && rs.ChunksLeft(old.ID) == 0:
 		return nil, fmt.Sprintf("%s is empty, and still runs. Stop it, and repeat this when it has been silent for %v", name, deadAfter), nil
 	case old.State == cluster.Live:
-		return nil, fmt.Sprintf("%s is alive. 'dfs admin drain %s' moves what it has to others, and 'dfs admin report' says when that is done. Stop it then, and repeat this when it has been silent for %v", name, old.ID, deadAfter), nil
+		return nil, fmt.Sprintf(
+			"%s is alive. 'dfs admin drain %s' moves what it has to others, and 'dfs admin report' says when that is done. Stop it then, and repeat this when it has been silent for %v",
+			name, old.ID, deadAfter), nil
 	case old.State != cluster.Dead:
-		return nil, fmt.Sprintf("the master has not heard %s for %v, and gives it up after %v. Repeat this then", name, time.Since(old.HeardAt).Round(time.Second), deadAfter), nil
+		return nil, fmt.Sprintf("the master has not heard %s for %v, and gives it up after %v. Repeat this then",
+			name, time.Since(old.HeardAt).Round(time.Second), deadAfter), nil
 	}
 	if !rs.fleet.beginForget(old.ID) {
 		return nil, "", dfserr.Errorf(dfserr.ErrBusy, "replace %s", name)
@@ -62,7 +65,9 @@ func (rs *Replicas) Succeed(ctx context.Context, node string) (s *Succession, re
 		s.Over(false)
 	}
 	if only > 0 {
-		refusal = fmt.Sprintf("no other chunkserver that is alive has all of %d of the chunks of %s. Start it again with its disks, and drain it; or start the others that are away or dead. If none of them can come back, 'dfs admin fsck /' says of each file what is left, and how to go on with that", only, name)
+		refusal = fmt.Sprintf(
+			"no other chunkserver that is alive has all of %d of the chunks of %s. Start it again with its disks, and drain it; or start the others that are away or dead. If none of them can come back, 'dfs admin fsck /' says of each file what is left, and how to go on with that",
+			only, name)
 	}
 	if err != nil || refusal != "" {
 		return nil, refusal, err
@@ -70,8 +75,8 @@ func (rs *Replicas) Succeed(ctx context.Context, node string) (s *Succession, re
 	return s, "", nil
 }
 
-// Over lets the id register again. taken says that only the new machine can: the old one's
-// certificate does not count any more. A registration that was under way before is refused.
+// Over lets the id register again. taken means that only the new machine can, because the old one's
+// certificate is no longer valid; a registration that was already in progress is then refused.
 func (s *Succession) Over(taken bool) {
 	f := s.rs.fleet
 	f.mu.Lock()
@@ -79,10 +84,10 @@ func (s *Succession) Over(taken bool) {
 	f.endLeavingLocked(s.ID, taken)
 }
 
-// MayJoin returns ErrServerConflict when a machine wants to join under the id of a chunkserver that
-// runs on another: that one would get in no more, with all that only it has. It is so when a
-// machine comes back that was replaced, and when a directory was copied. host is from where the
-// newcomer calls; "": this machine.
+// MayJoin returns ErrServerConflict if a machine wants to join under the id of a chunkserver that
+// runs on another machine. The running server would be locked out, along with any data that only it
+// has. This happens when a replaced machine returns, or a data directory was copied. host is the
+// newcomer's host, or "" for this machine.
 func (rs *Replicas) MayJoin(id dfs.ServerID, host string) error {
 	f := rs.fleet
 	f.mu.Lock()
@@ -92,11 +97,13 @@ func (rs *Replicas) MayJoin(id dfs.ServerID, host string) error {
 		return nil
 	}
 	s, _ := f.state.Lookup(id, time.Now())
-	return dfserr.Errorf(dfserr.ErrServerConflict, "chunkserver %s runs at %s. If that machine has taken this one's place, or this one's data were copied from it, empty the data directory here, and join as a new one; if it is the same machine, stop the chunkserver first", id, s.Addr)
+	return dfserr.Errorf(dfserr.ErrServerConflict,
+		"chunkserver %s runs at %s. If that machine has taken this one's place, or this one's data were copied from it, empty the data directory here, and join as a new one; if it is the same machine, stop the chunkserver first",
+		id, s.Addr)
 }
 
-// find returns the chunkserver that is meant by an id, with or without leading zeros, or by an
-// address, with or without its port. Of several that had the same address it is the dead one.
+// find returns the chunkserver named by an id, with or without leading zeros, or by an address,
+// with or without its port. Among servers with the same address it prefers the dead one.
 func find(all []cluster.Server, node string) (found cluster.Server, refusal string) {
 	node = strings.TrimSpace(node)
 	var some []cluster.Server
@@ -125,8 +132,9 @@ func find(all []cluster.Server, node string) (found cluster.Server, refusal stri
 	return found, fmt.Sprintf("%d chunkservers had the address %s: name one by its id (%s)", len(some), node, strings.Join(ids, ", "))
 }
 
-// release gives the chunks of a dead server configurations without it, or finds out whether it
-// could. It returns how many keep it, because nobody else that is alive has as much.
+// release removes a dead server from the configurations of its chunks, or with Plan only checks
+// whether it could. It returns the number of chunks that must keep the server because no live
+// replica is as good.
 func (rs *Replicas) release(ctx context.Context, server dfs.ServerID, change Change) (only int64, err error) {
 	var kept atomic.Int64
 	_, failed := rs.maintain(ctx, releaseParallelism, func(_ dfs.ChunkID, r *chunks.Record, _ serverStates) bool {
@@ -144,8 +152,8 @@ func (rs *Replicas) release(ctx context.Context, server dfs.ServerID, change Cha
 	return kept.Load(), errors.Join(err, ctx.Err())
 }
 
-// releaseChunk takes a server out of a chunk's configuration, unless something would go with it
-// that no other has. It returns whether the server is out, or could be.
+// releaseChunk removes a server from a chunk's configuration, unless it may have data that no other
+// replica has. It reports whether the server is out or, with Plan, could be removed.
 func (rs *Replicas) releaseChunk(ctx context.Context, id dfs.ChunkID, server dfs.ServerID, change Change, why string) (gone bool, err error) {
 	unlock, err := rs.locks.Lock(ctx, id)
 	if err != nil {

@@ -11,29 +11,29 @@ import (
 	"dfs/master/cluster"
 )
 
-// defect is what is known against a replica that its chunk's record lists, as a set. A replica
-// without a doubt has everything that was acknowledged; of two the one with the lesser worst doubt
-// has more.
+// defect is the set of known defects of a replica that its chunk's record lists. A replica without
+// defects is whole: it has every acknowledged write. Of two replicas, the one whose worst defect is
+// smaller is the better one (docs/adr/0049-worth.md).
 type defect uint8
 
 const (
-	defectUnsynced defect = 1 << iota // its machine lost power while the chunk had unsynced data: it may lack the end
-	defectCorrupt                     // some of its bytes cannot be read
-	defectReadOnly                    // its disk takes no writes any more
-	defectStale                       // it is not known of which day it is: its disk has missed something, or never had it
-	defectMissing                     // it is not there
+	defectUnsynced defect = 1 << iota // its machine lost power while the chunk had unsynced data, so it may lack the last writes
+	defectCorrupt                     // some of its bytes fail their checksum or cannot be read
+	defectReadOnly                    // its disk has failed and accepts no writes
+	defectStale                       // it may lack acknowledged writes: its disk missed some, or never had the replica
+	defectMissing                     // the server does not have it
 )
 
-// worst returns the greatest doubt of a set, alone.
+// worst returns the greatest defect in the set, or 0.
 func (d defect) worst() defect { return 1 << bits.Len8(uint8(d)) >> 1 }
 
-// serverDefects are those about the replicas of one server, and how many are short and old.
+// serverDefects holds the defects of one server's replicas, and counts the unsynced and stale ones.
 type serverDefects struct {
 	byChunk         map[dfs.ChunkID]defect // never 0
 	unsynced, stale int
 }
 
-// set replaces what is known against a replica.
+// set replaces the defects of a replica.
 func (d *serverDefects) set(id dfs.ChunkID, now defect) {
 	before := d.byChunk[id]
 	d.unsynced += btoi(now&defectUnsynced != 0) - btoi(before&defectUnsynced != 0)
@@ -45,7 +45,7 @@ func (d *serverDefects) set(id dfs.ChunkID, now defect) {
 	}
 }
 
-// defectsOfLocked returns what is known against a server's replica.
+// defectsOfLocked returns the recorded defects of a server's replica.
 func (r *repairs) defectsOfLocked(id dfs.ChunkID, server dfs.ServerID) defect {
 	if d := r.defects[server]; d != nil {
 		return d.byChunk[id]
@@ -53,14 +53,14 @@ func (r *repairs) defectsOfLocked(id dfs.ChunkID, server dfs.ServerID) defect {
 	return 0
 }
 
-// defectsOf is doubtLocked for others.
+// defectsOf is defectsOfLocked for callers that do not hold mu.
 func (r *repairs) defectsOf(id dfs.ChunkID, server dfs.ServerID) defect {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.defectsOfLocked(id, server)
 }
 
-// updateDefects adds to what is known against a replica, and takes away. It reports whether that is news.
+// updateDefects adds and removes defects of a replica, and reports whether anything changed.
 func (r *repairs) updateDefects(id dfs.ChunkID, server dfs.ServerID, add, remove defect) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -83,8 +83,9 @@ func (r *repairs) updateDefectsLocked(id dfs.ChunkID, server dfs.ServerID, add, 
 	return true
 }
 
-// reported replaces what earlier reports of a server have said of its replicas. Its doubts, and
-// whether it has reported, change together under mu; whoever trusts a replica reads both under mu.
+// reported replaces the defects from a server's earlier reports with those just found. The defects
+// and the server's Reported flag change together under mu, so code that trusts a replica must read
+// both under mu.
 func (r *repairs) reported(by process, found map[dfs.ChunkID]defect) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -100,22 +101,22 @@ func (r *repairs) reported(by process, found map[dfs.ChunkID]defect) {
 	}
 }
 
-// recoveredLocked reports whether no replica on a server may be of another day, and whether none may be
-// short.
+// recoveredLocked reports whether none of a server's replicas is stale, and whether none is
+// unsynced.
 func (r *repairs) recoveredLocked(server dfs.ServerID) (noneStale, noneUnsynced bool) {
 	d := r.defects[server]
 	return d == nil || d.stale == 0, d == nil || d.unsynced == 0
 }
 
-// stateOf returns the worst that is known against a server's replica, 0 for one that is whole. One
-// that has joined, and was not brought into step yet, is as good as an old one.
+// stateOf returns the state of a server's replica: its worst defect, or 0 if it is whole. A replica
+// that has joined but has not been activated yet counts as stale.
 func (rs *Replicas) stateOf(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) defect {
 	rs.repairs.mu.Lock()
 	defer rs.repairs.mu.Unlock()
 	return rs.stateOfLocked(id, server, r)
 }
 
-// stateOfLocked is worth with repairs.mu held.
+// stateOfLocked is stateOf with repairs.mu held.
 func (rs *Replicas) stateOfLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) defect {
 	if planted.Bug("a replica counts because it is listed") {
 		return 0
@@ -130,7 +131,7 @@ func (rs *Replicas) stateOfLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks
 	return d.worst()
 }
 
-// wholeReplicas counts those that are there and have everything, as far as is known.
+// wholeReplicas counts the whole replicas on servers that are alive.
 func (rs *Replicas) wholeReplicas(id dfs.ChunkID, r *chunks.Record) (n int) {
 	for _, s := range r.Replicas {
 		n += btoi(rs.fleet.alive(s) && rs.stateOf(id, s, r) == 0)
@@ -138,18 +139,18 @@ func (rs *Replicas) wholeReplicas(id dfs.ChunkID, r *chunks.Record) (n int) {
 	return n
 }
 
-// unsyncedTimeout is for how long a chunk waits for servers that may have what was acknowledged and
-// not synced, when all that is there has lost power.
+// unsyncedTimeout is how long a chunk waits for servers that may have acknowledged but unsynced
+// writes, when all its available replicas have lost power.
 const unsyncedTimeout = 15 * time.Minute
 
-// mayReduceTo reports whether a configuration of those who are left may take the place of r: the
-// best of them is worth at least as much as the best that may come back. Nothing takes the place of
-// what may be newer: then it is for an administrator to decide (Revert).
+// mayReduceTo reports whether a configuration of the servers in left may replace that of r. The
+// best remaining replica must be at least as good as the best one that may return. A replica that
+// may be newer is never replaced automatically; an administrator must decide that (Revert).
 func (rs *Replicas) mayReduceTo(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
 	rs.repairs.mu.Lock()
 	defer rs.repairs.mu.Unlock()
 	states := make([]defect, len(r.Replicas))
-	counts := make([]bool, len(r.Replicas)) // among those who are left
+	counts := make([]bool, len(r.Replicas)) // the replica remains, and its server is available
 	best, unsyncedCount := defectMissing, 0
 	for i, s := range r.Replicas {
 		states[i] = rs.stateOfLocked(id, s, r)
@@ -164,16 +165,17 @@ func (rs *Replicas) mayReduceTo(id dfs.ChunkID, r *chunks.Record, left []dfs.Ser
 	}
 	for i, s := range r.Replicas {
 		server, _ := rs.fleet.lookup(s)
-		// A failed disk may hold the only readable copy when the others are damaged or on failed
-		// disks too. Repair copies it, or finds it damaged.
-		if best >= defectCorrupt && states[i] == defectReadOnly && !counts[i] && rs.repairs.defectsOfLocked(id, s)&defectCorrupt == 0 && server.State != cluster.Dead {
+		// A failed disk may hold the only readable copy when the others are corrupt or on failed
+		// disks too. Repair copies it, or finds it corrupt.
+		if best >= defectCorrupt && states[i] == defectReadOnly && !counts[i] &&
+			rs.repairs.defectsOfLocked(id, s)&defectCorrupt == 0 && server.State != cluster.Dead {
 			return false
 		}
 		if counts[i] || states[i] >= best {
 			continue
 		}
 		switch dead := server.State == cluster.Dead; {
-		case best == defectUnsynced && unsyncedCount > 1: // what was not synced is not promised any more
+		case best == defectUnsynced && unsyncedCount > 1: // several machines lost power, so unsynced data is no longer guaranteed
 		case best == defectUnsynced && dead && time.Since(server.HeardAt) > unsyncedTimeout:
 		case best > defectUnsynced && dead:
 		default:
@@ -183,13 +185,13 @@ func (rs *Replicas) mayReduceTo(id dfs.ChunkID, r *chunks.Record, left []dfs.Ser
 	return true
 }
 
-// process is one life of a chunkserver.
+// process identifies one incarnation of a chunkserver.
 type process struct {
 	server      dfs.ServerID
 	incarnation uint64
 }
 
-// suspects returns who has a replica of a chunk that is to be compared with the others.
+// suspects returns the processes whose replica of a chunk must be compared with the others.
 func (rs *Replicas) suspects(id dfs.ChunkID, r *chunks.Record) (list []process) {
 	for _, s := range r.Replicas {
 		if rs.repairs.defectsOf(id, s)&(defectUnsynced|defectStale|defectMissing) != 0 {
@@ -200,8 +202,8 @@ func (rs *Replicas) suspects(id dfs.ChunkID, r *chunks.Record) (list []process) 
 	return list
 }
 
-// clearCompared ends the doubt about replicas that have been brought into step, unless their servers were
-// started anew meanwhile.
+// clearCompared clears the defects that an activation has resolved, unless the replica's server has
+// restarted in the meantime.
 func (rs *Replicas) clearCompared(id dfs.ChunkID, compared []process) {
 	for _, p := range compared {
 		if server, _ := rs.fleet.lookup(p.server); server.Incarnation == p.incarnation {

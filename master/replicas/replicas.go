@@ -1,28 +1,40 @@
-// Package replicas keeps chunks on chunkservers: who is there, who may order writes, which replicas
-// a chunk has, and what is copied, mended and deleted. It serves what chunkservers ask of the
-// master, but for where files end. It knows no sessions, and of files only which chunks they have.
+// Package replicas is the leader's replica management. It tracks which chunkservers are alive,
+// grants write leases, changes chunk configurations, and copies, repairs and deletes replicas. It
+// serves all calls from chunkservers except those about where files end. It knows nothing of
+// sessions, and of files only which chunks they have. The package is implementation and may change.
 //
-// A Replicas is the soft state of one reign. It begins with the list of servers that ever
-// registered and is filled by heartbeats and chunk reports. What must outlast it is proposed as
-// commands through Metadata.
+// A Replicas is the soft state of one term. It starts with the servers listed in the metadata, and
+// heartbeats and chunk reports fill in the rest. Anything that must outlive the term is proposed as
+// a command through Metadata.
+//
+// # Invariants
+//
+//   - A write lease is granted only once no replica outside the configuration can serve reads (see
+//     fleet).
+//   - Replicas are not dropped in favour of worse ones while a better one may return (mayReduceTo),
+//     unless an administrator orders it (Revert).
+//   - A server's replicas count as good only after its chunk report has been processed.
 //
 // # Locks
 //
-// A chunk's lock (Replicas.locks) is held across proposals and calls to chunkservers by whoever
-// changes the chunk's configuration or deletes replicas of it; several are taken only in ascending
-// order of chunk id. Below it, and never held across anything that blocks:
+// A goroutine that changes a chunk's configuration or deletes its replicas holds the chunk's lock
+// (Replicas.locks), even across proposals and calls to chunkservers. It takes several only in
+// ascending order of chunk id. The following locks come after it, in the order of indentation, and
+// are never held across anything that blocks:
 //
 //	repairs.mu
-//	  fleet.mu (also taken by Raft's goroutine, for each command that makes chunks)
+//	  fleet.mu (also taken by Raft's goroutine, for each command that creates chunks)
+//	    partitions.mu
 //	  Replicas.mu
-//	silences.mu, verdicts.mu
+//	livenessChecks.mu, verdicts.mu
 //	  Replicas.mu
-//	complaints.mu, recently.mu, placementHint.mu, notes.mu
+//	complaints.mu, throttle.mu, placementHint.mu, diskIndexes.mu
 //
 // # Goroutines
 //
-// Those of the calls that it serves, and those started through Replicas.background, which Close
-// joins.
+// Handlers run on their callers' goroutines. Start runs tickLoop, garbageLoop, scanLoop,
+// executeLoop, unsyncedLoop and diskIndexLoop. These and all other background work start through
+// Replicas.background, and Close waits for them.
 package replicas
 
 import (
@@ -44,92 +56,91 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Metadata is the replicated state, and the way to change it.
+// Metadata gives access to the replicated state.
 type Metadata interface {
-	// View returns the applied state as of now. On a leader that is everything it has acknowledged.
+	// View returns the applied state. On a leader it includes everything that the leader has
+	// acknowledged.
 	View() (*fsm.View, error)
-	// Propose commits a command and returns its result. The error is the command's own when it was
-	// refused; others leave open whether it will be applied.
+	// Propose commits a command and returns its result. A refused command returns its own error.
+	// After any other error the command may or may not be applied.
 	Propose(ctx context.Context, cmd *dfsv1.Command) (*dfsv1.Result, error)
-	// ReadBarrier returns when a View reflects everything acknowledged before the call by whatever
-	// master.
+	// ReadBarrier waits until a View reflects everything that any master acknowledged before the
+	// call.
 	ReadBarrier(ctx context.Context) (dfs.Index, error)
 }
 
-// Permits makes proofs for chunkservers, and the keys by which they check them.
+// Permits issues signed proofs for chunkservers, and the keys that verify them.
 type Permits interface {
-	// Keys adds a chunkserver's keys to a reply to it.
+	// Keys adds a chunkserver's verification keys to its heartbeat reply.
 	Keys(server dfs.ServerID, reply *dfsv1.HeartbeatReply)
-	// Seal makes a configuration one that chunkservers believe whichever of its replicas passes it
-	// on.
+	// Seal signs a configuration, so that chunkservers trust it whichever member forwards it.
 	Seal(config *dfsv1.ChunkConfig)
-	// Copy lets target read a chunk at source, which has not heard of it.
+	// Copy returns a permit for target to read a chunk from source, which does not know of the
+	// copy.
 	Copy(chunk dfs.ChunkID, target, source dfs.ServerID) []byte
 }
 
-// Config says how chunks are kept. Every field must be set; the defaults are those of package
-// master.
+// Config configures a Replicas. Every field must be set; package master has the defaults.
 type Config struct {
-	cluster.Config // who counts as alive, and until when it may serve reads
+	cluster.Config // liveness and serving leases
 
 	ClusterID         dfs.ClusterID
-	Addr              string // of this master, for messages
+	Addr              string // this master's address, for messages
 	Pool              *rpc.Pool
 	Log               hclog.Logger
-	WriteLease        time.Duration // for which a chunk's primary may order writes without renewal
+	WriteLease        time.Duration // how long a chunk's primary may order writes without renewal
 	HeartbeatInterval time.Duration
 	Device            string          // the file system of this master's directory, as vfs.Device names it
-	Room              int64           // bytes that it needs free there
-	Settings          settings.Values // to begin with; Adopt changes them
-	// Admissions returns what chunkservers are told with each heartbeat of whose certificates
-	// count.
+	Room              int64           // free bytes that this master needs on Device
+	Settings          settings.Values // initial values; Adopt changes them
+	// Admissions returns the list, sent with every heartbeat reply, that tells chunkservers which
+	// certificates are valid.
 	Admissions func() *[]*dfsv1.Admission
-	// Permits proves to chunkservers what this master has said; nil where there are no
+	// Permits signs this master's statements for chunkservers. It is nil in a cluster without
 	// certificates.
 	Permits Permits
-	// Masters returns where all masters are, nil where there is one.
+	// Masters returns the addresses of all masters, or nil if there is only one.
 	Masters func() []string
-	// Speaks returns an error when the chunkserver that makes a call has proved to be another one
-	// than it says.
+	// Speaks returns an error if the caller has authenticated as anything but chunkserver id.
 	Speaks func(ctx context.Context, id dfs.ServerID) error
-	// Superseded is told, from any goroutine, that another master has taken this one's place, and
-	// stops it. nil: nobody is told.
+	// Superseded, if not nil, stops this master because another has replaced it. It may be called
+	// from any goroutine.
 	Superseded func(error)
-	// Mistaken is told likewise that a chunkserver has data of another cluster while this one has
-	// nothing yet: its master has lost its data, and must not begin anew. nil: nobody is told.
+	// Mistaken, if not nil, is called likewise when a chunkserver has data of another cluster while
+	// this one is still empty. The master has then lost its data, and must not start a new cluster.
 	Mistaken func(error)
-	// Repaired gets the bytes of each copy that is complete. It outlives the reign.
+	// Repaired counts the bytes of completed copies. It outlives the term.
 	Repaired *atomic.Int64
 }
 
-// Replicas is what the leading master knows of chunkservers, and what it does with them. Its
-// methods are safe for concurrent use.
+// Replicas manages the chunkservers and their replicas for one term. Its methods are safe for
+// concurrent use.
 type Replicas struct {
 	cfg      Config
 	meta     Metadata
-	settings atomic.Pointer[settings.Values] // in force
+	settings atomic.Pointer[settings.Values] // the current settings
 
 	fleet           *fleet
 	repairs         *repairs
 	complaints      complaints
 	verdicts        verdicts
 	livenessChecks  livenessChecks
-	detector        *rpc.Vigil // of chunkservers that are called
-	verifyThrottle  throttle   // replicas that servers were asked to read
-	keptLogThrottle throttle   // replicas of which the log has said that they stay
+	detector        *rpc.Vigil // failure detector for calls to chunkservers
+	verifyThrottle  throttle   // limits requests to verify a replica
+	keptLogThrottle throttle   // limits log messages that a reported replica is kept
 	locks           keyed.Locks[dfs.ChunkID]
 	nextChunk       placementHint
 	diskIndexes     diskIndexes
-	beganAt         dfs.Index // the state's index when the reign began
+	beganAt         dfs.Index // the applied index at the start of the term
 
-	ctx context.Context // of the reign
+	ctx context.Context // ends with the term
 	wg  sync.WaitGroup
 	mu  sync.Mutex
-	end bool // guarded by mu; no new goroutines
+	end bool // guarded by mu; no new goroutines may start
 }
 
-// New returns the Replicas of a reign, which ends with ctx, with the servers that the metadata
-// know. Start and Close follow.
+// New returns the Replicas for a term that ends with ctx, initialized with the servers in the
+// metadata. The caller must call Start, and later Close.
 func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
 	rs := &Replicas{cfg: cfg, meta: meta, ctx: ctx}
 	rs.settings.Store(&cfg.Settings)
@@ -153,15 +164,15 @@ func New(ctx context.Context, cfg Config, meta Metadata) (*Replicas, error) {
 	return rs, nil
 }
 
-// Start begins what is done without being asked.
+// Start starts the background loops.
 func (rs *Replicas) Start() {
 	for _, loop := range []func(context.Context){rs.tickLoop, rs.garbageLoop, rs.repairs.scanLoop, rs.repairs.executeLoop, rs.unsyncedLoop, rs.diskIndexLoop} {
 		rs.background(loop)
 	}
 }
 
-// Close ends the heartbeat streams and waits for everything that was started; the reign's context
-// must have ended.
+// Close ends the heartbeat streams and waits for all background goroutines. The term's context must
+// already have ended.
 func (rs *Replicas) Close() {
 	rs.mu.Lock()
 	rs.end = true
@@ -171,7 +182,8 @@ func (rs *Replicas) Close() {
 	rs.detector.Close()
 }
 
-// background runs f in a goroutine of the reign's; it does nothing once the reign has ended.
+// background runs f in a goroutine that Close waits for. It does nothing once Close has been
+// called.
 func (rs *Replicas) background(f func(ctx context.Context)) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -181,8 +193,7 @@ func (rs *Replicas) background(f func(ctx context.Context)) {
 	rs.wg.Go(func() { f(rs.ctx) })
 }
 
-// tickLoop notices what time brings: dead servers, leases that are over, exclusions to be tried
-// again.
+// tickLoop detects dead servers and the end of safe mode, expires leases and retries exclusions.
 func (rs *Replicas) tickLoop(ctx context.Context) {
 	tick := time.NewTicker(max(time.Millisecond, rs.cfg.ServingLease/8))
 	defer tick.Stop()
@@ -211,35 +222,37 @@ func (rs *Replicas) tickLoop(ctx context.Context) {
 	}
 }
 
-// maxResolve bounds how many exclusions are tried again per tick.
+// maxResolve bounds the exclusions retried per tick.
 const maxResolve = 64
 
-// ChunksMade notes chunks before anybody can know of them. It blocks for moments only.
+// ChunksMade records new chunks before any client or chunkserver can know of them. It blocks only
+// briefly.
 func (rs *Replicas) ChunksMade(made []dfs.ChunkID) { rs.fleet.chunksMade(made) }
 
-// Check has all chunks looked at soon: how many replicas some have, or are to have, has changed.
+// Check requests a scan of all chunks, because the actual or wanted replication of some has
+// changed.
 func (rs *Replicas) Check() { rs.repairs.wake() }
 
-// SafeMode returns whether chunks are not to be changed yet because too few servers have come back
-// since the reign began.
+// SafeMode returns whether chunks must not be changed yet because too few servers have registered
+// in this term.
 func (rs *Replicas) SafeMode() cluster.SafeMode { return rs.fleet.safeMode() }
 
-// Servers returns what is known about all servers, in order of id.
+// Servers returns the state of all servers, in order of id.
 func (rs *Replicas) Servers() []cluster.Server { return rs.fleet.snapshot() }
 
 // Totals returns the sums over the live servers.
 func (rs *Replicas) Totals() cluster.Totals { return rs.fleet.totals() }
 
-// On returns the chunkserver on the machine with an address, 0 for none.
+// On returns the chunkserver that runs on the given host, or 0.
 func (rs *Replicas) On(host string) dfs.ServerID { return rs.fleet.serverOn(host) }
 
-// Rack returns the rack of a chunkserver, "" when that is not known.
+// Rack returns the rack of a chunkserver, or "" if it is unknown.
 func (rs *Replicas) Rack(id dfs.ServerID) string {
 	s, _ := rs.fleet.lookup(id)
 	return s.Rack
 }
 
-// InRack returns the chunkservers in a rack, also those that are away.
+// InRack returns the chunkservers in a rack, including those that are away.
 func (rs *Replicas) InRack(rack string) []uint64 {
 	var ids []dfs.ServerID
 	for _, s := range rs.fleet.snapshot() {
@@ -250,11 +263,11 @@ func (rs *Replicas) InRack(rack string) []uint64 {
 	return dfs.Recast[uint64](ids)
 }
 
-// Standing returns what is known of chunks that lack replicas.
+// Standing returns the repair status.
 func (rs *Replicas) Standing() Standing { return rs.repairs.status() }
 
-// Reachable reports whether a chunk has a replica on a server that is alive. One that has gone
-// needs none.
+// Reachable reports whether a chunk has a replica on a server that is alive. It is true for a
+// deleted chunk.
 func (rs *Replicas) Reachable(id dfs.ChunkID) bool {
 	r, err := rs.chunkRecord(id)
 	return err != nil || rs.liveReplicas(r.Replicas) > 0
@@ -268,8 +281,7 @@ func (rs *Replicas) read(ctx context.Context) (*fsm.View, error) {
 	return rs.meta.View()
 }
 
-// chunkRecord reads a chunk's record as of now, from the applied state. ErrNotExist when there is
-// none.
+// chunkRecord reads a chunk's record from the applied state, or returns ErrNotExist.
 func (rs *Replicas) chunkRecord(id dfs.ChunkID) (chunks.Record, error) {
 	v, err := rs.meta.View()
 	if err != nil {
@@ -283,7 +295,7 @@ func (rs *Replicas) chunkRecord(id dfs.ChunkID) (chunks.Record, error) {
 	return r, err
 }
 
-// poke puts the one token into a channel.
+// poke signals a channel of capacity 1 without blocking.
 func poke(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:

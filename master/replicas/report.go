@@ -21,14 +21,15 @@ import (
 // Bounds on what a chunk report may keep in memory.
 const (
 	reportPage  = 4096 // ids compared under one read view
-	strayBatch  = 1024 // replicas deleted or fenced by one call
+	strayBatch  = 1024 // replicas deleted or fenced per call
 	reportRetry = 5 * time.Second
 )
 
 // ReportChunks compares a server's full list of replicas with the chunk records, page by page, so
-// memory does not grow with either. A replica that its chunk's record does not list is garbage: the
-// record was read after the list was made, and ids and memberships are committed before a replica
-// is made. Of what a record lists the report says whether the server vouches for it (doubt).
+// that memory does not grow with either. A replica that its chunk's record does not list is a
+// stray. This is safe because the record is read after the list was made, and chunk ids and
+// memberships are committed before a replica is created. For the replicas that the records do list,
+// the report determines their defects.
 func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]) error {
 	ctx := stream.Context()
 	first, err := stream.Recv()
@@ -46,7 +47,7 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 	if err != nil {
 		return err
 	}
-	// From here on every record read reflects what was committed before the list was made.
+	// After the barrier, every record reflects what was committed before the list was made.
 	if _, err := rs.meta.ReadBarrier(ctx); err != nil {
 		return err
 	}
@@ -63,22 +64,22 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
 }
 
-// reportJoin is the merge of one report with the records.
+// reportJoin is the merge join of one report with the chunk records.
 type reportJoin struct {
 	rs       *Replicas
 	server   dfs.ServerID
-	complete bool      // whatever was written there is there
-	since    dfs.Index // the process has been running since then; 0: not known
+	complete bool      // the server's disks have everything ever written to them
+	since    dfs.Index // the first index that the process got from a master; 0 if unknown
 
 	last    dfs.ChunkID   // ids up to this one have been compared
 	started bool          // last is an id of the report
-	seen    int64         // ids in the report
+	seen    int64         // number of ids in the report
 	strays  int64         // replicas that no record lists
-	newer   int64         // of those, ones newer than their records
-	pending []replicaItem // strays not yet seen to
+	newer   int64         // strays that are newer than their records
+	pending []replicaItem // strays not handled yet
 
-	stale, readOnly []uint64               // of the message at hand, ascending
-	found           map[dfs.ChunkID]defect // about replicas that records list here
+	stale, readOnly []uint64               // from the current message, ascending
+	found           map[dfs.ChunkID]defect // defects of the replicas that the records list on this server
 }
 
 func (j *reportJoin) run(ctx context.Context, stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply], msg *dfsv1.ChunkReport) error {
@@ -152,7 +153,7 @@ func (j *reportJoin) page(ctx context.Context, ids []uint64) error {
 	return ctx.Err()
 }
 
-// rest looks at the records after the report's last id.
+// rest checks the records after the report's last id.
 func (j *reportJoin) rest(ctx context.Context) error {
 	for {
 		v, err := j.rs.meta.View()
@@ -189,8 +190,8 @@ func (j *reportJoin) compare(id dfs.ChunkID, r *chunks.Record, held bool) {
 	}
 }
 
-// defectsOf says what is to be thought of a replica that a record lists. Where nobody else has one,
-// nobody can have more.
+// defectsOf returns the defects of a replica that a record lists; held means that the report has
+// it. A chunk's only replica is never stale, because no other can be newer.
 func (j *reportJoin) defectsOf(id dfs.ChunkID, r *chunks.Record, held bool) defect {
 	in := func(list []uint64) bool {
 		_, found := slices.BinarySearch(list, uint64(id))
@@ -215,11 +216,11 @@ func (j *reportJoin) defectsOf(id dfs.ChunkID, r *chunks.Record, held bool) defe
 	case onlyReplica:
 		return 0
 	case j.complete && j.since != 0 && r.Birth > j.since:
-		// It has never had the replica. An acknowledgement needs every replica, so it lacks
-		// nothing.
+		// The server never had the replica. An acknowledgement needs every replica, so it lacks no
+		// acknowledged write.
 		return 0
 	}
-	return defectStale // there may never have been one: the others tell
+	return defectStale // the replica may never have existed; comparing the others will show
 }
 
 func (j *reportJoin) unknown(id dfs.ChunkID, index dfs.Index) {
@@ -227,7 +228,7 @@ func (j *reportJoin) unknown(id dfs.ChunkID, index dfs.Index) {
 	j.pending = append(j.pending, replicaItem{id, dfs.Version(index)})
 }
 
-// flush has the server delete or fence the pending strays.
+// flush makes the server delete or fence the pending strays.
 func (j *reportJoin) flush(ctx context.Context) error {
 	for len(j.pending) > 0 {
 		n := min(len(j.pending), strayBatch)
@@ -241,10 +242,10 @@ func (j *reportJoin) flush(ctx context.Context) error {
 	return nil
 }
 
-// dropStrays sees to it that a server no longer serves the given replicas: it deletes those that
-// nobody needs, or keeps them for a while when the chunk is deleted, and fences those of chunks
-// that lack replicas, which are then the cheapest to complete. Each record is read again under its
-// chunk's lock.
+// dropStrays stops a server from serving the given strays. Those of deleted chunks are deleted
+// lazily, and those that are not needed at once. A stray is only fenced if its chunk lacks
+// replicas, because it is the cheapest to complete, or if it is to be reused. Each record is read
+// again under its chunk's lock.
 func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items []replicaItem, newer *int64) error {
 	var deleted, gone, keep []replicaItem
 	var unlocks []func()
@@ -254,8 +255,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 		}
 	}()
 	for _, it := range items {
-		// Ascending order of chunk ids is the only order in which more than one of these locks is
-		// taken.
+		// items is sorted by chunk id, which is the lock order for chunk locks.
 		unlock, err := rs.locks.Lock(ctx, it.chunk)
 		if err != nil {
 			return err
@@ -287,7 +287,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 		}
 		for _, it := range part.items {
 			if done[it.chunk] {
-				if part.how != deleteLazily { // else it is served for a while
+				if part.how != deleteLazily { // a lazily deleted replica is still served for a while
 					rs.fleet.fenced(it.chunk, server)
 				}
 				if part.how != fenceOnly {
@@ -297,7 +297,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 			}
 			switch err := rs.explainKept(ctx, server, it, newer); {
 			case errors.Is(err, dfserr.ErrDiskFailed), errors.Is(err, dfserr.ErrCorrupt), errors.Is(err, dfserr.ErrFormat):
-				keep = append(keep, it) // it cannot be served, either, and is to be deleted later
+				keep = append(keep, it) // it cannot be served either, and is deleted later
 			case err != nil:
 				return err
 			}
@@ -309,9 +309,9 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 	return nil
 }
 
-// explainKept looks at a replica that the server would not delete. One that is newer than its
-// record means that this master has lost committed state, or that the server belongs elsewhere: it
-// is left alone and reported loudly.
+// explainKept examines a replica that the server did not delete. If the replica is newer than its
+// record, this master has lost committed state or the server belongs to another cluster. The
+// replica is then kept, and an error is logged.
 func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it replicaItem, newer *int64) error {
 	state, err := rs.statReplica(ctx, server, it.chunk)
 	if errors.Is(err, dfserr.ErrNotExist) {
@@ -329,8 +329,8 @@ func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it rep
 	return dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s keeps replica %s", server, it.chunk)
 }
 
-// complete reports whether a server's disks have all that was ever written to them: none has missed
-// anything, or is new, and the machine has not lost power.
+// complete reports whether a server's disks have everything ever written to them: no disk has
+// missed writes or is new, and the machine has not lost power.
 func (f *fleet) complete(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -338,7 +338,7 @@ func (f *fleet) complete(id dfs.ServerID) bool {
 	return s != nil && !s.mayLackWrites
 }
 
-// reportFailed lets a report be asked for again, after a pause.
+// reportFailed makes the server's report due again after reportRetry.
 func (f *fleet) reportFailed(id dfs.ServerID, stream cluster.StreamID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

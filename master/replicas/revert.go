@@ -16,14 +16,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// An administrator's order to go on with the best that is left of a chunk. By itself a chunk waits
-// for ever for replicas that may be better than those that are there (maySucceed): only people know
-// which disks will not come back.
+// A revert is an administrator's order to accept data loss and continue with a chunk's best
+// surviving replica. Without one, a chunk waits indefinitely for replicas that may be better than
+// the available ones (mayReduceTo), because only an administrator knows which disks will not
+// return.
 
-// Revert has a chunk go on with the best replica that is there, and gives up all others, also those
-// of dead chunkservers. With plan it only finds out. It returns that replica; nil: the chunk needs
-// no order, or refusal says why it is not done, and what to do. A repetition goes on where one that
-// failed has ended; whoever comes back before the last step is compared, and has a say.
+// Revert makes a chunk continue with its best available replica and drops all others, including
+// those on dead chunkservers. With plan it changes no configuration. It returns the chosen replica,
+// or nil if the chunk needs no revert or refusal explains why not and what to do. Another call
+// continues after a failure. A server that returns before the last step has its replica compared
+// and considered.
 func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (taken *Remnant, refusal string, err error) {
 	if rs.fleet.safeMode().On {
 		return nil, "the master has just started, and does not know yet what the chunkservers have. Repeat this in a minute", nil
@@ -31,13 +33,13 @@ func (rs *Replicas) Revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if r, err := rs.chunkRecord(id); err == nil {
 		all := rs.remnants(id, &r)
 		if rs.needsRevert(id, &r, all) && !slices.ContainsFunc(all, func(m Remnant) bool { return !m.available() }) {
-			_, _, _ = rs.activateChunk(ctx, id) // nobody is missing: they are compared first, and what has come of it is seen next
+			_, _, _ = rs.activateChunk(ctx, id) // all servers are available, so compare the replicas first; revert sees the result
 		}
 	}
 	return rs.revert(ctx, id, plan)
 }
 
-// revert is Revert once all that are there have been compared, if nobody is missing.
+// revert is the part of Revert that runs under the chunk's lock, after any comparison.
 func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (taken *Remnant, refusal string, err error) {
 	unlock, err := rs.locks.Lock(ctx, id)
 	if err != nil {
@@ -75,21 +77,21 @@ func (rs *Replicas) revert(ctx context.Context, id dfs.ChunkID, plan bool) (take
 	if _, err = rs.reconfigure(ctx, id, r, []dfs.ServerID{best.ID}, revertReason); err != nil {
 		return nil, "", err
 	}
-	rs.repairs.updateDefects(id, best.ID, 0, defectUnsynced|defectStale|defectMissing) // nobody has more any more
+	rs.repairs.updateDefects(id, best.ID, 0, defectUnsynced|defectStale|defectMissing) // no replica has more than this one now
 	rs.repairs.changed(id)
 	return best, "", nil
 }
 
 const revertReason = "an administrator has it go on with the best that is left"
 
-// enroll puts a replica on record as one that is in step. No configuration is taken of which nobody
-// was so before: it joins the others first, which are left out next.
+// enroll records a replica as up to date. A new configuration must include a member that was
+// already up to date, so the replica first joins the existing members, which the caller then drops.
 func (rs *Replicas) enroll(ctx context.Context, id dfs.ChunkID, r chunks.Record, server dfs.ServerID) (chunks.Record, error) {
 	members := slices.DeleteFunc(slices.Clone(r.Replicas), func(s dfs.ServerID) bool { return !upToDate(s, &r) })
 	members = append(members[:min(len(members), dfs.MaxReplication-1)], server)
 	r, err := rs.reconfigure(ctx, id, r, members, revertReason)
 	if err == nil {
-		rs.repairs.updateDefects(id, server, defectStale, 0) // should this be the last step: then it is compared first
+		rs.repairs.updateDefects(id, server, defectStale, 0) // if the revert stops after this step, the replica is compared first
 		err = rs.commitActivated(ctx, id, &r)
 	}
 	if err != nil {
@@ -98,23 +100,26 @@ func (rs *Replicas) enroll(ctx context.Context, id dfs.ChunkID, r chunks.Record,
 	return rs.chunkRecord(id)
 }
 
-// awaitedServer says which chunkserver may still come back, or tell, by itself; empty: none.
+// awaitedServer returns a refusal that names a chunkserver that may still return or send its
+// report, or "" if there is none.
 func (rs *Replicas) awaitedServer(all []Remnant) (refusal string) {
 	for _, m := range all {
 		switch {
 		case m.available() || m.State == cluster.Dead || m.defect == defectMissing:
 		case m.State == cluster.Live:
-			return fmt.Sprintf("chunkserver %s at %s is back, and has not told yet what it has. Repeat this in a minute, should it still be necessary", m.ID, m.Addr)
+			return fmt.Sprintf("chunkserver %s at %s is back, and has not told yet what it has. Repeat this in a minute, should it still be necessary",
+				m.ID, m.Addr)
 		default:
-			return fmt.Sprintf("chunkserver %s at %s may have more, and was heard %v ago. Start it again with its disks. If it is gone for good, repeat this when it has been silent for %v",
+			return fmt.Sprintf(
+				"chunkserver %s at %s may have more, and was heard %v ago. Start it again with its disks. If it is gone for good, repeat this when it has been silent for %v",
 				m.ID, m.Addr, time.Since(m.HeardAt).Round(time.Second), rs.Settings().DeadAfter)
 		}
 	}
 	return ""
 }
 
-// bestOf returns the best replica that is there: by what is known against it, then by how far its
-// log reaches.
+// bestOf returns the best available replica: the one with the least defect, and then with the
+// longest log.
 func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (best *Remnant, refusal string) {
 	var end *dfsv1.ReplicaState
 	var dead []string
@@ -130,7 +135,8 @@ func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (
 		case err != nil:
 			return nil, fmt.Sprintf("chunkserver %s at %s does not say what it has: %s. Repeat this", m.ID, m.Addr, dfserr.Words(err))
 		}
-		if best == nil || cmp.Or(cmp.Compare(best.defect, m.defect), cmp.Compare(state.GetLastVersion(), end.GetLastVersion()), cmp.Compare(state.GetSeq(), end.GetSeq())) > 0 {
+		if best == nil || cmp.Or(cmp.Compare(best.defect, m.defect), cmp.Compare(state.GetLastVersion(), end.GetLastVersion()),
+			cmp.Compare(state.GetSeq(), end.GetSeq())) > 0 {
 			best, end = &m, state
 		}
 	}
@@ -140,5 +146,7 @@ func (rs *Replicas) bestOf(ctx context.Context, id dfs.ChunkID, all []Remnant) (
 	if len(dead) == 0 {
 		return nil, "no chunkserver has anything of it any more. Take the file from a copy elsewhere, or remove it"
 	}
-	return nil, fmt.Sprintf("no chunkserver that is there has anything of it. Start %s again, with the disks; or take the file from a copy elsewhere, or remove it", strings.Join(dead, ", "))
+	return nil, fmt.Sprintf(
+		"no chunkserver that is there has anything of it. Start %s again, with the disks; or take the file from a copy elsewhere, or remove it",
+		strings.Join(dead, ", "))
 }

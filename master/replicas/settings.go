@@ -9,12 +9,12 @@ import (
 	"dfs/master/settings"
 )
 
-// What the settings of the cluster mean here. All of them can change while the master works.
+// This file applies the cluster's settings. All of them can change while the master runs.
 
-// Settings returns the settings in force. They are not to be changed.
+// Settings returns the current settings, which the caller must not modify.
 func (rs *Replicas) Settings() *settings.Values { return rs.settings.Load() }
 
-// Adopt has other settings hold from now on.
+// Adopt applies new settings.
 func (rs *Replicas) Adopt(v settings.Values) {
 	rs.settings.Store(&v)
 	rs.fleet.adopt(clusterConfig(rs.cfg.Config, &v), v.MinReplicas)
@@ -26,7 +26,7 @@ func (f *fleet) adopt(cfg cluster.Config, minReplicas int) {
 	defer f.mu.Unlock()
 	f.state.Configure(cfg)
 	f.minReplicas = minReplicas
-	f.announceLocked() // fences may be over earlier
+	f.announceLocked() // fences may now end earlier
 }
 
 func (r *repairs) adopt(l repair.Limits) {
@@ -36,17 +36,18 @@ func (r *repairs) adopt(l repair.Limits) {
 	poke(r.act)
 }
 
-// clusterConfig is what package cluster is to go by.
+// clusterConfig derives the configuration of package cluster from the settings.
 func clusterConfig(c cluster.Config, v *settings.Values) cluster.Config {
-	nonZero := func(d time.Duration) time.Duration { return max(1, d) } // zero means a default there
+	nonZero := func(d time.Duration) time.Duration { return max(1, d) } // cluster.Config treats zero as the default
 	c.DeadAfter, c.SafeModeTimeout = nonZero(v.DeadAfter), nonZero(v.SafeModeTimeout)
-	c.Fence = map[string]cluster.Fence{"process": cluster.FenceProcess, "lease": cluster.FenceLease}[v.Fence] // else FenceAuto
+	c.Fence = map[string]cluster.Fence{"process": cluster.FenceProcess, "lease": cluster.FenceLease}[v.Fence] // any other value gives FenceAuto
 	return c
 }
 
-// limits is what package repair is to go by.
+// limits derives the repair planner's limits from the settings.
 func limits(v *settings.Values) repair.Limits {
 	return repair.Limits{
-		Copies: v.RepairCopies, CopiesPerServer: v.RepairCopiesPerServer, BytesPerSecond: int64(v.RepairRate), CopyUnit: 16 * dfs.MiB, CopyTimeout: 5 * time.Minute,
+		Copies: v.RepairCopies, CopiesPerServer: v.RepairCopiesPerServer, BytesPerSecond: int64(v.RepairRate),
+		CopyUnit: 16 * dfs.MiB, CopyTimeout: 5 * time.Minute,
 	}
 }

@@ -11,14 +11,14 @@ import (
 	"dfs/master/repair"
 )
 
-// A chunkserver that was away for long comes back with replicas that others have taken the place
-// of. Were they all deleted, it would be empty and the others as full as before. So those are
-// completed and taken back in that are also on much fuller servers, and what is too many then goes
-// from the fullest.
+// A chunkserver that was away for a long time returns with strays, because repair has replaced its
+// replicas. Deleting them all would leave it empty and the other servers as full as before. So a
+// stray whose chunk is also on a much fuller server is completed and rejoins the configuration, and
+// the surplus replica is then dropped from the fullest server.
 
-// reusesStray reports whether a server outside a chunk's configuration is to have its replica
-// completed although there are enough that are alive. Otherwise the replica is to be deleted, and
-// the next is asked about as if it were: its server tells only later how much emptier it is.
+// reusesStray reports whether a server's stray should be completed although the chunk has enough
+// live replicas. If not, the stray will be deleted, and its space counts as free for the next
+// decision, because the server reports the freed space only later.
 func (r *repairs) reusesStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.Record) bool {
 	c := repair.Chunk{ID: id, Want: int(rec.Replication), Size: r.sizeOf(rec)}
 	for _, s := range rec.Replicas {
@@ -26,7 +26,7 @@ func (r *repairs) reusesStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.R
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if n, _ := r.placer.Node(server); !n.Open() { // it has come back just now
+	if n, _ := r.placer.Node(server); !n.Open() { // it has only just returned
 		r.updatePlacerLocked()
 	}
 	if r.defectsOfLocked(id, server) == 0 && r.strayN < maxStrays && r.planner.ReusesStray(&c, server) {
@@ -42,13 +42,13 @@ func (r *repairs) reusesStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.R
 	return false
 }
 
-// shareOf returns which part of a server so many bytes are.
+// shareOf returns bytes as a fraction of a server's capacity.
 func shareOf(bytes int64, n *placement.Node) float64 {
 	return float64(bytes) / float64(max(1, n.Weight))
 }
 
-// placementNodesLocked returns the servers as they are once old replicas are gone that were to be
-// deleted of late.
+// placementNodesLocked returns the servers as they will be once the strays recently chosen for
+// deletion are gone.
 func (r *repairs) placementNodesLocked() []placement.Node {
 	nodes := r.rs.fleet.placementNodes()
 	for i := range nodes {
@@ -59,7 +59,7 @@ func (r *repairs) placementNodesLocked() []placement.Node {
 	return nodes
 }
 
-// sizeOf guesses how much a copy of a chunk moves.
+// sizeOf estimates the size of a copy of a chunk (see bytesOf).
 func (r *repairs) sizeOf(rec *chunks.Record) int64 {
 	v, err := r.rs.meta.View()
 	if err != nil {
@@ -69,9 +69,9 @@ func (r *repairs) sizeOf(rec *chunks.Record) int64 {
 	return bytesOf(v, rec)
 }
 
-// strayIsCurrent reports whether the target of a copy has an old replica whose log is the same as the
-// source's: nobody has written since it was put out. Such a replica can join as if it had just been
-// copied.
+// strayIsCurrent reports whether the target of a copy has a stray whose log ends at the same
+// mutation as the source's, so that nothing was written since it was dropped. Such a replica can
+// join as if it had just been copied.
 func (r *repairs) strayIsCurrent(ctx context.Context, c repair.Command) bool {
 	r.mu.Lock()
 	old := slices.ContainsFunc(r.strays[c.Chunk], func(s repair.Stray) bool { return s.Server == c.Target && !s.Bad })

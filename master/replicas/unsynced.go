@@ -11,20 +11,21 @@ import (
 	"dfs/internal/dfs"
 )
 
-// The duty to have a chunk synced goes with its primary, and with the power that the primary loses.
-// The master takes it over: it has such chunks brought into step, and whoever is primary then syncs
+// A chunk's primary is responsible for syncing it, and forgets this if it dies or loses power. The
+// leader takes over the responsibility: it activates such chunks, and their new primary then syncs
 // them.
 
 const (
 	unsyncedInterval = time.Second
-	// noPrimaryTimeout is how long a chunk with unsynced data may have no primary, how long it waits for
-	// members that are away, as the next one may lose power, and how long after a try there is
-	// another.
+	// noPrimaryTimeout is how long a chunk with unsynced data may be without a primary. It is also
+	// the retry interval, and the limit on waiting for members that are away, because another
+	// machine may lose power meanwhile.
 	noPrimaryTimeout = 10 * time.Second
 )
 
-// recordPowerLoss notes that a server's machine was started anew: what was written there and not synced
-// may be missing. That is so also of chunks that nobody has told of yet (tellUnsynced).
+// recordPowerLoss handles the reboot of a server's machine, which may have lost unsynced writes. It
+// marks the server's replicas of the chunks known to be unsynced. recordReportedUnsynced does the
+// same for chunks that are reported later.
 func (rs *Replicas) recordPowerLoss(server dfs.ServerID) {
 	n := 0
 	for _, id := range rs.fleet.unsyncedChunks() {
@@ -35,8 +36,8 @@ func (rs *Replicas) recordPowerLoss(server dfs.ServerID) {
 	rs.cfg.Log.Info("a chunkserver's machine was started anew", "server", server.String(), "chunks that were not synced", n)
 }
 
-// recordReportedUnsynced takes a server's word that a chunk was not synced. It may be from before the reign,
-// and its primary may have lost power since, with the master.
+// recordReportedUnsynced handles a server's report that a chunk has unsynced data. The data may
+// predate this term, and the primary may since have lost power together with the master.
 func (rs *Replicas) recordReportedUnsynced(id dfs.ChunkID, server dfs.ServerID) {
 	r, err := rs.chunkRecord(id)
 	if err != nil || !slices.Contains(r.Replicas, server) {
@@ -48,8 +49,9 @@ func (rs *Replicas) recordReportedUnsynced(id dfs.ChunkID, server dfs.ServerID) 
 	}
 }
 
-// recoveryStatus reports whether nothing on a server's disks is in doubt that was there when they came
-// back, and whether its replicas may still lack what it lost with the power.
+// recoveryStatus returns two flags for a heartbeat reply. sound means that the server has sent its
+// chunk report and none of its replicas is stale. mayBeUnsynced means that its replicas may still
+// lack writes that were lost in a power failure.
 func (rs *Replicas) recoveryStatus(id dfs.ServerID, s *registration) (sound, mayBeUnsynced bool) {
 	rs.repairs.mu.Lock()
 	defer rs.repairs.mu.Unlock()
@@ -66,8 +68,8 @@ func (rs *Replicas) recoveryStatus(id dfs.ServerID, s *registration) (sound, may
 	return server.Reported && noneStale, s.rebooted
 }
 
-// unsyncedLoop has those chunks brought into step that have unsynced data and no primary, or a replica
-// that may be short.
+// unsyncedLoop activates the chunks that have unsynced data and either no primary or a replica with
+// defectUnsynced.
 func (rs *Replicas) unsyncedLoop(ctx context.Context) {
 	tick := time.NewTicker(unsyncedInterval)
 	defer tick.Stop()
@@ -94,12 +96,13 @@ func (rs *Replicas) unsyncedLoop(ctx context.Context) {
 				return ctx.Err()
 			})
 		}
-		_ = g.Wait() // only ever the context's end
+		_ = g.Wait() // the only possible error is the context's
 	}
 }
 
-// powerLossChunks returns the chunks that are known to have unsynced data, and have a replica that may be
-// short. The untold ones may be all of a server's, and are left to settleChunks.
+// powerLossChunks returns the chunks that are known to have unsynced data and have a replica with
+// defectUnsynced. Chunks that only markPowerLoss has marked may be all of a server's, and are left
+// to activateChunks.
 func (r *repairs) powerLossChunks() (ids []dfs.ChunkID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -124,7 +127,8 @@ func (f *fleet) unsyncedChunks() []dfs.ChunkID {
 	return slices.Sorted(maps.Keys(f.unsynced.chunks))
 }
 
-// rebooted returns those of some servers whose machines have lost power, and may lack something.
+// rebooted returns those of a chunk's servers that lost power and may still lack writes. It returns
+// none for a chunk with a single replica.
 func (f *fleet) rebooted(servers []dfs.ServerID) (list []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -136,7 +140,8 @@ func (f *fleet) rebooted(servers []dfs.ServerID) (list []dfs.ServerID) {
 	return list
 }
 
-// withoutPrimary returns the chunks with unsynced data that have had no primary for a while.
+// withoutPrimary returns the chunks with unsynced data that have no primary and are due for an
+// activation, and records the attempt.
 func (f *fleet) withoutPrimary() (ids []dfs.ChunkID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -9,18 +9,19 @@ import (
 	"dfs/internal/dfs"
 )
 
-// A member of a chain that cannot reach another one accuses it. If the accused is alive, either of
-// the two may be the one that is cut off, and to put out the wrong one leaves the chunk to a
-// primary that nobody can copy from. So other chunkservers are asked which of the two they reach.
+// A member of a chain that cannot reach another member accuses it. If the accused is alive, either
+// of the two may be the isolated one, and dropping the wrong one leaves the chunk with a primary
+// that no server can copy from. The leader therefore asks other chunkservers, the witnesses, which
+// of the two they can reach.
 
 const (
 	maxWitnesses   = 3
-	witnessTimeout = 2 * time.Second // more than a chunkserver takes to find out
-	verdictTTL     = 2 * time.Second // many chunks have the same two servers
+	witnessTimeout = 2 * time.Second // longer than a chunkserver's own probe takes
+	verdictTTL     = 2 * time.Second // many chunks share the same pair of servers
 	maxVerdicts    = 4096
 )
 
-// verdicts remembers for a moment what witnesses have said.
+// verdicts briefly caches the witnesses' answers.
 type verdicts struct {
 	mu sync.Mutex
 	m  map[serverPair]*verdict // guarded by mu
@@ -28,14 +29,14 @@ type verdicts struct {
 
 type serverPair struct{ accuser, accused dfs.ServerID }
 
-// verdict may be read once done is closed.
+// verdict is the witnesses' answer about one pair. It may be read once done is closed.
 type verdict struct {
 	done          chan struct{}
 	at            time.Time
 	accuserCutOff bool
 }
 
-// expired reports whether the verdict is there and too old.
+// expired reports whether the verdict is complete and older than verdictTTL.
 func (v *verdict) expired(now time.Time) bool {
 	select {
 	case <-v.done:
@@ -83,8 +84,8 @@ func (rs *Replicas) accuserCutOff(ctx context.Context, accuser, accused dfs.Serv
 	}
 }
 
-// askWitnesses asks some live servers, members of the configuration first, which of the two they
-// reach.
+// askWitnesses asks a few live servers, members of the configuration first, which of the two they
+// can reach. It reports whether fewer reach the accuser than the accused.
 func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members []dfs.ServerID) bool {
 	var witnesses []dfs.ServerID
 	for _, id := range slices.Concat(members, rs.fleet.liveServers()) {
@@ -117,7 +118,7 @@ func (rs *Replicas) askWitnesses(ctx context.Context, pair serverPair, members [
 		given, accuser, accused = given+btoi(a.given), accuser+btoi(a.accuser), accused+btoi(a.accused)
 	}
 	// A complaint may also be about a failed or full disk. If only the link between the two is
-	// broken, keepApart logs that.
+	// broken, watchPartition logs that.
 	if accuser < given || accused < given {
 		rs.cfg.Log.Info("one chunkserver does not reach another", "accuser", pair.accuser.String(), "accused", pair.accused.String(),
 			"witnesses", len(witnesses), "reach accuser", accuser, "reach accused", accused)
