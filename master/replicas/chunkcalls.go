@@ -12,26 +12,26 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Calls to chunkservers. Each has a deadline of its own below the caller's, so that one slow server
-// costs a bounded time.
+// This file has the leader's calls to chunkservers. Each call has its own timeout within the
+// caller's deadline, so that a slow server causes only a bounded delay.
 const (
 	statTimeout     = 2 * time.Second
 	activateTimeout = 15 * time.Second
-	copyTimeout     = 5 * time.Second // to accept the order; the copying itself is watched by the repairer
+	copyTimeout     = 5 * time.Second // to accept the order; the repair planner times the copy itself
 	deleteTimeout   = 10 * time.Second
 	fenceTimeout    = 2 * time.Second
 	probeTimeout    = time.Second
 	verifyTimeout   = 2 * time.Minute // for the largest chunk on a slow disk
 )
 
-// chunkClient returns a client for calls to a chunkserver, which are given up when that has
-// stopped. ErrUnavailable when its address is not known.
+// chunkClient returns a client for a chunkserver whose calls fail once the failure detector decides
+// that the server has stopped. It returns ErrUnavailable if the address is unknown.
 func (rs *Replicas) chunkClient(id dfs.ServerID) (dfsv1.ChunkClient, error) {
 	conn, err := rs.chunkConn(id)
 	if err != nil {
 		return nil, err
 	}
-	return dfsv1.NewChunkClient(rs.vigil.Over(conn, id)), nil
+	return dfsv1.NewChunkClient(rs.detector.Over(conn, id)), nil
 }
 
 func (rs *Replicas) chunkConn(id dfs.ServerID) (*rpc.CallConn, error) {
@@ -42,8 +42,8 @@ func (rs *Replicas) chunkConn(id dfs.ServerID) (*rpc.CallConn, error) {
 	return rs.cfg.Pool.GetCalls(s.Addr, id)
 }
 
-// probe opens a fresh connection to a chunkserver. rpc.IsRefused of the error means that its
-// process is gone: nothing listens at its address, or another server does.
+// probe opens a new connection to a chunkserver. If rpc.IsRefused holds for the error, the process
+// is gone: nothing listens at its address, or another server does.
 func (rs *Replicas) probe(ctx context.Context, id dfs.ServerID, addr string) error {
 	if err := rs.cfg.Pool.Probe(ctx, addr); err != nil {
 		return err
@@ -52,23 +52,23 @@ func (rs *Replicas) probe(ctx context.Context, id dfs.ServerID, addr string) err
 	if err != nil {
 		return err
 	}
-	if err := greet(ctx, conn); rpc.IsRefused(err) {
+	if err := ping(ctx, conn); rpc.IsRefused(err) {
 		return err
 	}
-	return nil // whatever else it says, somebody is there
+	return nil // any other result means that a process is listening
 }
 
-// greet asks a chunkserver whether it is there: about no chunk, which needs neither disk nor locks.
-// Any answer is one (rpc.Answers).
-func greet(ctx context.Context, conn grpc.ClientConnInterface) error {
+// ping checks that a chunkserver responds. The request names no chunk, so it needs neither the disk
+// nor locks. Any reply counts, even an error (rpc.Answers).
+func ping(ctx context.Context, conn grpc.ClientConnInterface) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	_, err := dfsv1.NewChunkClient(conn).Stat(ctx, &dfsv1.ChunkStatRequest{})
 	return err
 }
 
-// replicaState asks a server about its own replica.
-func (rs *Replicas) replicaState(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
+// statReplica asks a server for the state of its replica.
+func (rs *Replicas) statReplica(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID) (*dfsv1.ReplicaState, error) {
 	c, err := rs.chunkClient(server)
 	if err != nil {
 		return nil, err
@@ -82,25 +82,25 @@ func (rs *Replicas) replicaState(ctx context.Context, server dfs.ServerID, chunk
 	return reply.GetReplica(), nil
 }
 
-// verifiedState has a server read its replica and verify it, and mend it if that is asked for, and
-// returns what it then says about it.
-func (rs *Replicas) verifiedState(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, mend bool) (*dfsv1.ReplicaState, error) {
+// statVerified makes a server read and verify its replica, and repair it in place if requested. It
+// returns the resulting state.
+func (rs *Replicas) statVerified(ctx context.Context, server dfs.ServerID, chunk dfs.ChunkID, repairInPlace bool) (*dfsv1.ReplicaState, error) {
 	c, err := rs.chunkClient(server)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk), Verify: true, Mend: mend})
+	reply, err := c.Stat(ctx, &dfsv1.ChunkStatRequest{Chunk: uint64(chunk), Verify: true, Mend: repairInPlace})
 	if err != nil {
 		return nil, err
 	}
 	return reply.GetReplica(), nil
 }
 
-// activate has the primary of a configuration bring all its replicas into step, those that are
-// doubtful in any case.
-func (rs *Replicas) activate(ctx context.Context, config *dfsv1.ChunkConfig, doubtful []process) (*dfsv1.ReplicaState, error) {
+// activate asks the primary of a configuration to make all its replicas equal. The primary always
+// compares the suspects.
+func (rs *Replicas) activate(ctx context.Context, config *dfsv1.ChunkConfig, suspects []process) (*dfsv1.ReplicaState, error) {
 	if len(config.GetReplicas()) == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrNoReplica, "activate chunk %s", dfs.ChunkID(config.GetChunk()))
 	}
@@ -111,7 +111,7 @@ func (rs *Replicas) activate(ctx context.Context, config *dfsv1.ChunkConfig, dou
 	ctx, cancel := context.WithTimeout(ctx, activateTimeout)
 	defer cancel()
 	req := &dfsv1.ActivateRequest{Config: rs.sealed(config)}
-	for _, p := range doubtful {
+	for _, p := range suspects {
 		req.Restarted = append(req.Restarted, uint64(p.server))
 	}
 	reply, err := c.Activate(ctx, req)
@@ -137,23 +137,22 @@ func (rs *Replicas) copyReplica(ctx context.Context, target dfs.ServerID, config
 	return err
 }
 
-// replicaItem names a replica that is to go: one with a higher version is kept.
+// replicaItem names a replica to delete or fence. A replica with a higher version is kept.
 type replicaItem struct {
 	chunk   dfs.ChunkID
 	version dfs.Version
 }
 
-// removal says what becomes of replicas that are not wanted.
+// removal selects what a chunkserver does with unwanted replicas.
 type removal uint8
 
 const (
-	atOnce          removal = iota
-	whenRoomIsShort         // or when the setting garbage_grace is over; they count as free
-	fenceOnly               // they are not served, and stay
+	deleteNow    removal = iota
+	deleteLazily         // when space is short or garbage_grace has passed; they count as free space
+	fenceOnly            // stop serving them, but keep them
 )
 
-// deleteReplicas has a server delete replicas, or what else how says, and returns those that it
-// says are done.
+// deleteReplicas makes a server delete or fence replicas, and returns the chunks that it confirms.
 func (rs *Replicas) deleteReplicas(ctx context.Context, server dfs.ServerID, items []replicaItem, how removal) (map[dfs.ChunkID]bool, error) {
 	c, err := rs.chunkClient(server)
 	if err != nil {
@@ -169,7 +168,7 @@ func (rs *Replicas) deleteReplicas(ctx context.Context, server dfs.ServerID, ite
 	for i, it := range items {
 		req.Items[i] = &dfsv1.DeleteReplicasRequest_Item{Chunk: uint64(it.chunk), Version: uint64(it.version)}
 	}
-	if how == whenRoomIsShort {
+	if how == deleteLazily {
 		req.KeepMs = rs.Settings().GarbageGrace.Milliseconds()
 	}
 	reply, err := c.DeleteReplicas(ctx, req)

@@ -9,8 +9,8 @@ import (
 	"dfs/master/chunks"
 )
 
-// A new copy normally gets the last writes from its primary, in an activation. A replica on a
-// failed disk cannot take part in one. So when a chunk has only such replicas left, the master
+// A new copy normally gets the last writes from its primary during an activation. A replica on a
+// failed disk cannot take part in one, so when a chunk has only such replicas left, the leader
 // compares the logs itself.
 
 // onFailedDisks reports whether every replica that has all acknowledged writes is on a failed disk,
@@ -19,8 +19,8 @@ func (rs *Replicas) onFailedDisks(id dfs.ChunkID, r *chunks.Record) bool {
 	some := false
 	for _, s := range r.Replicas {
 		switch {
-		case !seasoned(s, r) || rs.dead(s):
-		case rs.worth(id, s, r) == stuck:
+		case !upToDate(s, r) || rs.dead(s):
+		case rs.stateOf(id, s, r) == defectReadOnly:
 			some = true
 		default:
 			return false
@@ -29,9 +29,9 @@ func (rs *Replicas) onFailedDisks(id dfs.ChunkID, r *chunks.Record) bool {
 	return some
 }
 
-// adoptCopies takes the place of an activation for a chunk that is onFailedDisks. It commits that a
-// joining copy has everything if its log ends where that of a replica on a failed disk does, and
-// takes any other copy out again: that one was made before the last writes. It needs no memory of
+// adoptCopies replaces the activation for a chunk for which onFailedDisks holds. It commits a
+// joining copy as up to date if its log ends at the same mutation as that of a replica on a failed
+// disk. It drops any other copy, which must predate the last writes. It needs no soft state about
 // the copy, so a new leader can finish what the previous one began.
 func (rs *Replicas) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
 	unlock, err := rs.locks.Lock(ctx, id)
@@ -48,32 +48,33 @@ func (rs *Replicas) adoptCopies(ctx context.Context, id dfs.ChunkID) error {
 		return err
 	}
 	if len(keep) < len(r.Replicas) {
-		if !rs.maySucceed(id, &r, keep) {
+		if !rs.mayReduceTo(id, &r, keep) {
 			return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: a server that may come back has more than the failed disk", id)
 		}
 		if r, err = rs.reconfigure(ctx, id, r, keep, "its last replica is on a failed disk"); err != nil {
 			return err
 		}
 	}
-	err = rs.noteInStep(ctx, id, &r)
+	err = rs.commitActivated(ctx, id, &r)
 	rs.repairs.changed(id)
 	return err
 }
 
-// completeReplicas returns the members of a chunk that is onFailedDisks which have all acknowledged
-// writes: those on the failed disks, and the copies whose logs end at the same mutation.
+// completeReplicas returns the members that have all acknowledged writes, for a chunk for which
+// onFailedDisks holds: those on the failed disks, and the copies whose logs end at the same
+// mutation.
 func (rs *Replicas) completeReplicas(ctx context.Context, id dfs.ChunkID, r *chunks.Record) ([]dfs.ServerID, error) {
 	type logEnd struct{ version, seq uint64 }
 	var complete []dfs.ServerID
 	var ends []logEnd
-	for _, s := range seasonedFirst(r.Replicas, r) {
+	for _, s := range upToDateFirst(r.Replicas, r) {
 		if rs.dead(s) {
 			continue
 		}
-		state, err := rs.replicaState(ctx, s, id)
+		state, err := rs.statReplica(ctx, s, id)
 		end := logEnd{state.GetLastVersion(), state.GetSeq()}
 		switch {
-		case seasoned(s, r):
+		case upToDate(s, r):
 			complete = append(complete, s)
 			if err == nil && !state.GetUnusable() {
 				ends = append(ends, end)

@@ -15,87 +15,90 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// fleet is what is known about chunkservers, behind one lock: presence and serving leases (package
-// cluster), write leases (package lease) and the placer (package placement), plus what ties them
-// together:
+// fleet holds the chunkserver state under one lock: liveness and serving leases (package cluster),
+// write leases (package lease) and the placer (package placement). Two rules connect them:
 //
-//   - A replica that is put out of its chunk's configuration while its server may be serving is an
-//     *exclusion*, until the server has deleted or fenced it, or the serving lease it had is over:
-//     after such a gap a chunkserver asks for each chunk's configuration before it serves it again.
-//     A server that cannot be told gets no new serving lease, so that the old one does end.
-//   - A server that was away comes back with a gap, so what it holds is not served unless it is
-//     still in the configuration.
+//   - A replica that is dropped from its configuration while its server may be serving it is an
+//     exclusion. The exclusion ends when the server has deleted or fenced the replica, or when its
+//     serving lease expires: after such a gap, a chunkserver fetches each chunk's configuration
+//     before it serves the chunk again. A server that does not confirm an exclusion gets no new
+//     serving lease, so that the old one does expire.
+//   - A server that was away returns with such a gap, so it serves only the replicas that are still
+//     in their configurations.
 //
-// Memory: per server, per write lease, and per exclusion; the last is empty but for moments.
+// Memory grows with the servers, the write leases and the exclusions, which last only moments.
 //
-// No disk, network or callback runs under mu.
+// No disk I/O, network call or callback runs under mu.
 type fleet struct {
-	mu       sync.Mutex
-	state    *cluster.State                            // guarded by mu
-	leases   *lease.Table                              // guarded by mu
-	placer   *placement.Placer                         // guarded by mu
-	recent   map[dfs.ServerID]int64                    // guarded by mu; chunks placed since the server's last heartbeat
-	growth   map[dfs.ServerID]*growth                  // guarded by mu
-	placed   uint64                                    // guarded by mu; cluster change counter the placer was made from
-	unsynced unsynced                                  // guarded by mu
-	former   former                                    // guarded by mu
-	fresh    map[dfs.ChunkID]struct{}                  // guarded by mu; chunks of this reign on which nobody has had a lease: at most maxFresh
-	seats    map[dfs.ServerID]*seat                    // guarded by mu
-	out      map[dfs.ServerID]map[dfs.ChunkID]excluded // guarded by mu; exclusions
-	changed  chan struct{}                             // guarded by mu; closed and replaced when an exclusion or a presence changes
-	leaving  map[dfs.ServerID]bool                     // guarded by mu; servers that are being forgotten, and, with false, those that have been and did not try to register since
-	startAt  time.Time
-	apart    apart
+	mu            sync.Mutex
+	state         *cluster.State                                  // guarded by mu
+	leases        *lease.Table                                    // guarded by mu
+	placer        *placement.Placer                               // guarded by mu
+	recent        map[dfs.ServerID]int64                          // guarded by mu; chunks placed since the server's last heartbeat
+	growth        map[dfs.ServerID]*growth                        // guarded by mu
+	placed        uint64                                          // guarded by mu; state.Changes() at the placer's last update
+	unsynced      unsynced                                        // guarded by mu
+	inherited     inheritedState                                  // guarded by mu
+	fresh         map[dfs.ChunkID]struct{}                        // guarded by mu; chunks created in this term and never leased; at most maxFresh
+	registrations map[dfs.ServerID]*registration                  // guarded by mu
+	excluded      map[dfs.ServerID]map[dfs.ChunkID]exclusionState // guarded by mu; exclusions
+	changed       chan struct{}                                   // guarded by mu; closed and replaced when an exclusion or a server's liveness changes
+	leaving       map[dfs.ServerID]bool                           // guarded by mu; true: being forgotten; false: forgotten, and has not tried to register since
+	startAt       time.Time
+	partitions    partitions
 
-	minReplicas int // guarded by mu; the setting
+	minReplicas int // guarded by mu; the cluster setting
 }
 
-// seat is a server's heartbeat stream.
-type seat struct {
+// registration is the state of a server's current heartbeat stream.
+type registration struct {
 	stream      cluster.StreamID
 	incarnation uint64
-	// keepsDeleted: it keeps replicas of deleted chunks while there is room; one of an earlier
-	// release removes them at once.
-	keepsDeleted bool
-	host         string    // from where it calls; "": this machine
-	rebooted     bool      // its machine lost power, and something may still be missing there
-	hadMaster    bool      // the process has been with a master before
-	noted        dfs.Index // what it had noted before it registered, as far as was known
-	missed       bool      // a disk of it had noted less, or is new, or its machine had lost power
+	// keepsDeleted means that the server keeps replicas of deleted chunks while it has space.
+	// Earlier releases remove them at once.
+	keepsDeleted  bool
+	host          string    // the host that it calls from; "" for this machine
+	rebooted      bool      // its machine lost power, and its replicas may still lack writes
+	hadMaster     bool      // the process has registered with a master before
+	diskIndex     dfs.Index // its disk index in the metadata before it registered (see diskindex.go)
+	mayLackWrites bool      // a disk is behind that index, is new or has failed, or the machine lost power
 
-	reportAfter time.Time     // no report is asked for before
-	heardAt     time.Time     // when the last heartbeat came
-	beforeAt    time.Time     // and the one before
-	gap         time.Duration // the longest between two of late, slowly forgotten
-	kick        chan struct{} // one token: a reply is wanted now
-	end         chan struct{} // closed: the stream must end
+	reportAfter time.Time     // no report is requested before this time
+	heardAt     time.Time     // arrival of the last heartbeat
+	prevHeardAt time.Time     // arrival of the one before
+	gap         time.Duration // the longest recent interval between heartbeats; decays slowly
+	kick        chan struct{} // capacity 1; requests an immediate reply
+	end         chan struct{} // closed when the stream must end
 
-	load atomic.Pointer[dfsv1.Load] // of the last heartbeat; nil: it tells none
+	load atomic.Pointer[dfsv1.Load] // from the last heartbeat; nil if it had none
 }
 
 func newFleet(cfg Config, now time.Time) *fleet {
 	return &fleet{
-		// What is seen from this very instant on is seen after the overlap with the leader before,
-		// of which there is none (LeaderOverlap).
-		state:    cluster.New(presence(cfg.Config, &cfg.Settings), now.Add(-cfg.LeaderOverlap)),
+		// Backdate the start by LeaderOverlap. No previous leader is still active, so everything
+		// observed from now on counts as after the overlap.
+		state:    cluster.New(clusterConfig(cfg.Config, &cfg.Settings), now.Add(-cfg.LeaderOverlap)),
 		leases:   lease.New(lease.Config{Duration: cfg.WriteLease}),
 		placer:   placement.NewPlacer(nil, placement.Options{}),
 		recent:   map[dfs.ServerID]int64{},
 		growth:   map[dfs.ServerID]*growth{},
 		unsynced: unsynced{files: map[dfs.InodeID]map[dfs.ChunkID]struct{}{}, chunks: map[dfs.ChunkID]unsyncedChunk{}},
-		former:   former{silent: map[dfs.ServerID]struct{}{}, open: true, came: map[dfs.ServerID]arrival{}, doubted: map[dfs.ServerID]marking{}},
-		fresh:    map[dfs.ChunkID]struct{}{},
-		seats:    map[dfs.ServerID]*seat{},
-		out:      map[dfs.ServerID]map[dfs.ChunkID]excluded{},
-		changed:  make(chan struct{}),
-		leaving:  map[dfs.ServerID]bool{},
-		startAt:  now,
+		inherited: inheritedState{
+			unreported: map[dfs.ServerID]struct{}{}, incomplete: true,
+			arrivals: map[dfs.ServerID]arrival{}, marks: map[dfs.ServerID]marking{},
+		},
+		fresh:         map[dfs.ChunkID]struct{}{},
+		registrations: map[dfs.ServerID]*registration{},
+		excluded:      map[dfs.ServerID]map[dfs.ChunkID]exclusionState{},
+		changed:       make(chan struct{}),
+		leaving:       map[dfs.ServerID]bool{},
+		startAt:       now,
 
 		minReplicas: cfg.Settings.MinReplicas,
 	}
 }
 
-// known tells of servers from the metadata, at start.
+// known adds a server from the metadata at the start of the term.
 func (f *fleet) known(id dfs.ServerID, s *dfsv1.ServerRecord) {
 	if s.GetAddr() == "" {
 		return // it was forgotten
@@ -104,17 +107,18 @@ func (f *fleet) known(id dfs.ServerID, s *dfsv1.ServerRecord) {
 	defer f.mu.Unlock()
 	f.state.Known(id, s.GetAddr(), s.GetRack())
 	f.state.SetDraining(id, s.GetDraining())
-	f.former.silent[id] = struct{}{}
+	f.inherited.unreported[id] = struct{}{}
 }
 
-// announceLocked wakes everyone who waits for an exclusion or a presence.
+// announceLocked wakes the goroutines that wait for a change of exclusions or liveness.
 func (f *fleet) announceLocked() {
 	close(f.changed)
 	f.changed = make(chan struct{})
 }
 
-// register seats a server; the seat's end channel is closed when another stream takes it over.
-func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *seat) error {
+// register makes s the server's current registration. s.end is closed when another stream replaces
+// it.
+func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *registration) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err := f.forgottenLocked(h.Server); err != nil {
@@ -124,31 +128,31 @@ func (f *fleet) register(h cluster.Hello, b cluster.Beat, s *seat) error {
 	if err != nil {
 		return err
 	}
-	if old := f.seats[h.Server]; old != nil {
+	if old := f.registrations[h.Server]; old != nil {
 		close(old.end)
 	}
 	s.stream, s.incarnation, s.kick, s.end = id, h.Incarnation, make(chan struct{}, 1), make(chan struct{})
 	s.heardAt = time.Now()
-	s.beforeAt = s.heardAt
-	f.seats[h.Server] = s
+	s.prevHeardAt = s.heardAt
+	f.registrations[h.Server] = s
 	f.arrivedLocked(h.Server, s)
 	f.announceLocked()
-	if len(f.seats) <= kickAllBelow {
-		for id := range f.seats {
+	if len(f.registrations) <= kickAllBelow {
+		for id := range f.registrations {
 			f.kickLocked(id)
 		}
 	}
 	return nil
 }
 
-// on returns the chunkserver that calls from a host, 0 for none.
-func (f *fleet) on(host string) (found dfs.ServerID) {
+// serverOn returns the chunkserver that calls from a host, or 0.
+func (f *fleet) serverOn(host string) (found dfs.ServerID) {
 	if host == "" {
 		return 0
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for id, s := range f.seats {
+	for id, s := range f.registrations {
 		if s.host == host && (found == 0 || id < found) {
 			found = id
 		}
@@ -156,29 +160,31 @@ func (f *fleet) on(host string) (found dfs.ServerID) {
 	return found
 }
 
-// kickAllBelow is up to how many servers all are told at once of a new one; in larger clusters they
-// hear of it with their next heartbeats.
+// kickAllBelow is the largest cluster in which all servers are notified of a registration at once.
+// In larger clusters they learn of it with their next heartbeat.
 const kickAllBelow = 256
 
-// conflict reports whether register would refuse the server now, so that nothing is recorded of it.
+// conflict returns an error if register would refuse the server now, so that the caller can avoid
+// committing its record.
 func (f *fleet) conflict(h cluster.Hello) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s, ok := f.state.Lookup(h.Server, time.Now())
 	if ok && s.State == cluster.Live && s.Incarnation != h.Incarnation && aliveNow(s, time.Now()) {
-		return dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: it is running at %s (was its data directory copied?)", h.Server, h.Addr, s.Addr)
+		return dfserr.Errorf(dfserr.ErrServerConflict, "register chunkserver %s at %s: it is running at %s (was its data directory copied?)",
+			h.Server, h.Addr, s.Addr)
 	}
 	return nil
 }
 
-// beat notes a heartbeat.
-func (f *fleet) beat(id dfs.ServerID, s *seat, b cluster.Beat) error {
+// beat records a heartbeat.
+func (f *fleet) beat(id dfs.ServerID, s *registration, b cluster.Beat) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.recent, id)
-	s.heardAt, s.beforeAt = time.Now(), s.heardAt
+	s.heardAt, s.prevHeardAt = time.Now(), s.heardAt
 	s.gap -= s.gap / 32
-	if gap := s.heardAt.Sub(s.beforeAt); gap < frozenGap {
+	if gap := s.heardAt.Sub(s.prevHeardAt); gap < frozenGap {
 		s.gap = max(s.gap, gap)
 	}
 	if before, ok := f.state.Lookup(id, time.Now()); ok {
@@ -189,14 +195,14 @@ func (f *fleet) beat(id dfs.ServerID, s *seat, b cluster.Beat) error {
 			}
 		}
 		if failed > before.FailedDisks {
-			f.state.WantReport(id) // what was on that disk is missing from the report
+			f.state.WantReport(id) // the last report does not show which replicas that disk affects
 		}
 	}
 	return f.state.Heartbeat(s.stream, b, time.Now())
 }
 
 // grant returns the serving lease to send now and whether to ask for a report.
-func (f *fleet) grant(id dfs.ServerID, s *seat) (serving time.Duration, report bool) {
+func (f *fleet) grant(id dfs.ServerID, s *registration) (serving time.Duration, report bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
@@ -208,20 +214,20 @@ func (f *fleet) grant(id dfs.ServerID, s *seat) (serving time.Duration, report b
 	return serving, report
 }
 
-// leave ends a seat and reports whether it was the server's current one.
-func (f *fleet) leave(id dfs.ServerID, s *seat) bool {
+// unregister ends a registration and reports whether it was the server's current one.
+func (f *fleet) unregister(id dfs.ServerID, s *registration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.seats[id] != s {
+	if f.registrations[id] != s {
 		return false
 	}
-	delete(f.seats, id)
+	delete(f.registrations, id)
 	f.state.StreamBroken(s.stream)
 	f.announceLocked()
 	return true
 }
 
-// gone notes that the process that had the seat is no more: a dial begun at dialedAt was refused.
+// gone records that a server's process has exited: its address refused a dial begun at dialedAt.
 func (f *fleet) gone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -229,58 +235,58 @@ func (f *fleet) gone(id dfs.ServerID, incarnation uint64, dialedAt time.Time) {
 	f.announceLocked()
 }
 
-// excluded is one exclusion.
-type excluded struct {
+// exclusionState is the state of one exclusion.
+type exclusionState struct {
 	since     time.Time
-	committed bool // false: about to be
+	committed bool // false while the command is still being committed
 }
 
-// tellPatience is for how long a server goes on getting serving leases while it is being told of an
+// exclusionGrace is how long a server keeps getting serving leases while it has an unconfirmed
 // exclusion.
-const tellPatience = 500 * time.Millisecond
+const exclusionGrace = 500 * time.Millisecond
 
 // withheldLocked reports whether the server must not get a serving lease.
 func (f *fleet) withheldLocked(id dfs.ServerID, now time.Time) bool {
-	for _, e := range f.out[id] {
-		if now.Sub(e.since) >= tellPatience {
+	for _, e := range f.excluded[id] {
+		if now.Sub(e.since) >= exclusionGrace {
 			return true
 		}
 	}
 	return false
 }
 
-// pruneLocked forgets the exclusions on a server whose serving lease is over, but for those that
-// are only about to be committed: between the two a server may be granted a lease and look the old
-// configuration up.
+// pruneLocked drops the committed exclusions of a server whose serving lease has expired.
+// Uncommitted ones stay, because before the commit the server could get a new lease and look up the
+// old configuration.
 func (f *fleet) pruneLocked(id dfs.ServerID, now time.Time) {
-	if len(f.out[id]) == 0 || now.Before(f.state.ReadFenceAt(id, now)) {
+	if len(f.excluded[id]) == 0 || now.Before(f.state.ReadFenceAt(id, now)) {
 		return
 	}
-	for c, e := range f.out[id] {
+	for c, e := range f.excluded[id] {
 		if e.committed {
-			delete(f.out[id], c)
+			delete(f.excluded[id], c)
 		}
 	}
-	if len(f.out[id]) == 0 {
-		delete(f.out, id)
+	if len(f.excluded[id]) == 0 {
+		delete(f.excluded, id)
 	}
 	f.announceLocked()
 }
 
-// tick finds servers that have become dead, ends their streams, and forgets leases and exclusions
-// that are over.
+// tick returns the servers that have become dead and ends their streams. It also drops expired
+// leases and exclusions.
 func (f *fleet) tick() (dead []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
 	dead = f.state.Tick(now)
 	for _, id := range dead {
-		if s := f.seats[id]; s != nil {
-			delete(f.seats, id)
+		if s := f.registrations[id]; s != nil {
+			delete(f.registrations, id)
 			close(s.end)
 		}
 	}
-	for id := range f.out {
+	for id := range f.excluded {
 		f.pruneLocked(id, now)
 	}
 	const batch = 1024
@@ -295,36 +301,36 @@ func (f *fleet) tick() (dead []dfs.ServerID) {
 	return dead
 }
 
-// reported records that a server's full report has been taken.
+// reported records that a server's full report has been processed.
 func (f *fleet) reported(id dfs.ServerID, incarnation uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.Reported(id, incarnation)
 }
 
-// voidReport takes back reported, and endMarking: the doubts about a server are forgotten.
-func (f *fleet) voidReport(id dfs.ServerID) {
+// invalidateReport undoes reported and endMarking, when a server's defects are being discarded.
+func (f *fleet) invalidateReport(id dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.state.VoidReport(id)
-	if _, ok := f.former.doubted[id]; ok {
-		f.former.doubted[id] = unmarked
+	f.state.InvalidateReport(id)
+	if _, ok := f.inherited.marks[id]; ok {
+		f.inherited.marks[id] = unmarked
 	}
 }
 
-// wantReport has a server asked for a report again.
+// wantReport makes another chunk report of the server due.
 func (f *fleet) wantReport(id dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.state.WantReport(id)
 }
 
-// reportBegins returns the stream under which a report is being taken; ErrUnavailable when the
-// server has none or is another incarnation.
+// reportBegins returns the heartbeat stream that a chunk report belongs to. It returns
+// ErrUnavailable if the server has no stream or has another incarnation.
 func (f *fleet) reportBegins(id dfs.ServerID, incarnation uint64) (cluster.StreamID, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s := f.seats[id]
+	s := f.registrations[id]
 	if s == nil || s.incarnation != incarnation {
 		return 0, dfserr.Errorf(dfserr.ErrUnavailable, "chunk report of server %s without a heartbeat stream", id)
 	}
@@ -333,7 +339,7 @@ func (f *fleet) reportBegins(id dfs.ServerID, incarnation uint64) (cluster.Strea
 
 // kickLocked makes the server's stream send a reply soon.
 func (f *fleet) kickLocked(id dfs.ServerID) {
-	if s := f.seats[id]; s != nil {
+	if s := f.registrations[id]; s != nil {
 		select {
 		case s.kick <- struct{}{}:
 		default:
@@ -345,25 +351,25 @@ func (f *fleet) kickLocked(id dfs.ServerID) {
 func (f *fleet) endAll() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for id, s := range f.seats {
-		delete(f.seats, id)
+	for id, s := range f.registrations {
+		delete(f.registrations, id)
 		f.state.StreamBroken(s.stream)
 		close(s.end)
 	}
 }
 
-// exclude notes, before it is committed, that servers leave a chunk's configuration.
+// exclude records that servers are leaving a chunk's configuration. Call it before the commit.
 func (f *fleet) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
 	for _, id := range servers {
-		m := f.out[id]
+		m := f.excluded[id]
 		if m == nil {
-			m = map[dfs.ChunkID]excluded{}
-			f.out[id] = m
+			m = map[dfs.ChunkID]exclusionState{}
+			f.excluded[id] = m
 		}
-		e := excluded{since: now}
+		e := exclusionState{since: now}
 		if earlier, ok := m[chunk]; ok {
 			e.since = earlier.since
 		}
@@ -371,52 +377,52 @@ func (f *fleet) exclude(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	}
 }
 
-// committed notes that exclusions are in the state: from here on a server that had a gap in its
-// leases finds out by itself.
+// committed records that exclusions are in the metadata. From now on, a server that has had a gap
+// in its serving lease discovers them by itself.
 func (f *fleet) committed(chunk dfs.ChunkID, servers []dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
 	for _, id := range servers {
-		if e, ok := f.out[id][chunk]; ok {
+		if e, ok := f.excluded[id][chunk]; ok {
 			e.committed = true
-			f.out[id][chunk] = e
+			f.excluded[id][chunk] = e
 			f.pruneLocked(id, now)
 		}
 	}
 }
 
-// fenced takes back exclude: the replica is deleted or fenced, or still in the configuration after
-// all.
+// fenced ends an exclusion, because the replica was deleted or fenced, or is still in the
+// configuration after all.
 func (f *fleet) fenced(chunk dfs.ChunkID, id dfs.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	m := f.out[id]
+	m := f.excluded[id]
 	if _, ok := m[chunk]; !ok {
 		return
 	}
 	delete(m, chunk)
 	if len(m) == 0 {
-		delete(f.out, id)
+		delete(f.excluded, id)
 		f.kickLocked(id)
 	}
 	f.announceLocked()
 }
 
-// exclusion is a replica that may still be served although it is out of its chunk's configuration.
+// exclusion is a replica that may still be served although it has left its chunk's configuration.
 type exclusion struct {
 	chunk  dfs.ChunkID
 	server dfs.ServerID
-	// unsure: whether it was committed is not known.
+	// unsure means that it is unknown whether the exclusion was committed.
 	unsure bool
 }
 
-// exclusions returns at most limit exclusions, to be resolved.
+// exclusions returns at most limit unresolved exclusions.
 func (f *fleet) exclusions(limit int) []exclusion {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var list []exclusion
-	for id, chunks := range f.out {
+	for id, chunks := range f.excluded {
 		for c, e := range chunks {
 			if len(list) == limit {
 				return list
@@ -427,15 +433,15 @@ func (f *fleet) exclusions(limit int) []exclusion {
 	return list
 }
 
-// awaitFence waits until no replica outside the chunk's configuration can be served: every
-// exclusion of the chunk was acknowledged, or its server's serving lease is over, or its process is
-// gone. With inherited, the leader before this one may have excluded servers that this one does not
-// know, and those are waited for as well.
+// awaitFence waits until no replica outside the chunk's configuration can be served. For every
+// exclusion of the chunk, the server must have confirmed it, lost its serving lease or exited. With
+// inherited it also waits out the previous leader's leases, because that leader may have made
+// exclusions that this one does not know.
 func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited bool) error {
 	for {
 		f.mu.Lock()
 		now, until := time.Now(), time.Time{}
-		for id, chunks := range f.out {
+		for id, chunks := range f.excluded {
 			if _, ok := chunks[chunk]; !ok {
 				continue
 			}
@@ -466,22 +472,22 @@ func (f *fleet) awaitFence(ctx context.Context, chunk dfs.ChunkID, inherited boo
 	}
 }
 
-// recentFor is how long after its last heartbeat a server with a stream counts as alive for new
-// work; a stalled process keeps its stream for longer than that.
+// recentFor is how long after its last heartbeat a connected server counts as alive for new work. A
+// stalled process keeps its stream for longer than that.
 const recentFor = dfs.ServingLease
 
 func aliveNow(s cluster.Server, now time.Time) bool {
 	return s.State == cluster.Live && now.Sub(s.HeardAt) < recentFor
 }
 
-// alive reports whether a server has a stream and was heard just now.
+// alive reports whether a server has a stream and was heard within recentFor.
 func (f *fleet) alive(id dfs.ServerID) bool {
 	s, ok := f.lookup(id)
 	return ok && aliveNow(s, time.Now())
 }
 
-// returning reports whether the reign is younger than the given age and some of the servers have
-// not registered in it.
+// returning reports whether the term is younger than age and one of the servers has not registered
+// in it yet.
 func (f *fleet) returning(ids []dfs.ServerID, age time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -501,7 +507,7 @@ func (f *fleet) lookup(id dfs.ServerID) (cluster.Server, bool) {
 	return f.state.Lookup(id, time.Now())
 }
 
-// liveServers returns the servers that are alive, by id.
+// liveServers returns the servers that are alive, in order of id.
 func (f *fleet) liveServers() []dfs.ServerID {
 	now := time.Now()
 	var ids []dfs.ServerID
@@ -525,12 +531,12 @@ func (f *fleet) safeMode() cluster.SafeMode {
 	return f.state.SafeMode(time.Now())
 }
 
-// allKeepDeleted reports whether all servers with a stream keep replicas of deleted chunks while
-// there is room.
+// allKeepDeleted reports whether all connected servers keep replicas of deleted chunks while they
+// have space.
 func (f *fleet) allKeepDeleted() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, s := range f.seats {
+	for _, s := range f.registrations {
 		if !s.keepsDeleted {
 			return false
 		}
@@ -538,30 +544,31 @@ func (f *fleet) allKeepDeleted() bool {
 	return true
 }
 
-// frozenGap is from when on a gap between heartbeats says that a server was frozen or away, and
-// nothing of how busy it is.
+// frozenGap is the heartbeat interval from which a server counts as having been frozen or away.
+// Such a gap says nothing about how busy it is.
 const frozenGap = 3 * time.Second
 
-// gapLocked returns the longest gap between two heartbeats of any server of late: on a busy machine
-// all are late, and silence means less.
+// gapLocked returns the longest recent heartbeat interval of any server. On a busy machine all
+// heartbeats are late, so silence is weaker evidence of a failure.
 func (f *fleet) gapLocked() time.Duration {
 	gap := time.Duration(0)
-	for _, s := range f.seats {
+	for _, s := range f.registrations {
 		gap = max(gap, s.gap)
 	}
 	return gap
 }
 
-// busy reports whether heartbeats have been so late that somebody's not being reached means little.
+// busy reports whether heartbeats have been so late that a report of an unreachable server is weak
+// evidence.
 func (f *fleet) busy() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.gapLocked() >= recentFor/2
 }
 
-// roomy reports whether all chunkservers that are alive have room for so many bytes more. One
-// whose disks have all failed gets no writes, and does not matter.
-func (f *fleet) roomy(bytes int64) bool {
+// hasFreeSpace reports whether every chunkserver that is alive has the given free space. It ignores
+// servers whose disks have all failed, because they get no writes.
+func (f *fleet) hasFreeSpace(bytes int64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
@@ -579,14 +586,15 @@ func (f *fleet) totals() cluster.Totals {
 	return f.state.Totals(time.Now())
 }
 
-// addressLocked fills in where a server is.
+// addressLocked fills in a server's address, rack and liveness.
 func (f *fleet) addressLocked(r *dfsv1.ServerAddr, now time.Time) {
 	if s, ok := f.state.Lookup(dfs.ServerID(r.GetServer()), now); ok {
 		r.Addr, r.Rack, r.Alive = s.Addr, s.Rack, aliveNow(s, now)
 	}
 }
 
-// members returns the list for heartbeat replies when it differs from the one at counter have.
+// members returns the member list for heartbeat replies and its change counter. The list is nil if
+// the counter still equals have.
 func (f *fleet) members(have uint64) ([]cluster.Member, uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

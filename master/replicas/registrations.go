@@ -7,12 +7,12 @@ import (
 	"dfs/internal/dfs"
 )
 
-// AwaitRegistrations returns when Totals is complete: every chunkserver in the metadata has
-// registered with this leader, or has had returnTime to do so.
+// AwaitRegistrations waits until Totals is complete: every chunkserver in the metadata has
+// registered with this leader, or has had reregisterGrace to do so.
 func (rs *Replicas) AwaitRegistrations(ctx context.Context) error {
 	f := rs.fleet
 	for {
-		left := time.Until(f.startAt.Add(returnTime))
+		left := time.Until(f.startAt.Add(reregisterGrace))
 		if left <= 0 {
 			return nil
 		}
@@ -23,7 +23,7 @@ func (rs *Replicas) AwaitRegistrations(ctx context.Context) error {
 		for _, s := range f.snapshot() {
 			ids = append(ids, s.ID)
 		}
-		if !f.returning(ids, returnTime) {
+		if !f.returning(ids, reregisterGrace) {
 			return nil
 		}
 		select {

@@ -21,14 +21,15 @@ import (
 // Bounds on what a chunk report may keep in memory.
 const (
 	reportPage  = 4096 // ids compared under one read view
-	strayBatch  = 1024 // replicas deleted or fenced by one call
+	strayBatch  = 1024 // replicas deleted or fenced per call
 	reportRetry = 5 * time.Second
 )
 
 // ReportChunks compares a server's full list of replicas with the chunk records, page by page, so
-// memory does not grow with either. A replica that its chunk's record does not list is garbage: the
-// record was read after the list was made, and ids and memberships are committed before a replica
-// is made. Of what a record lists the report says whether the server vouches for it (doubt).
+// that memory does not grow with either. A replica that its chunk's record does not list is a
+// stray. This is safe because the record is read after the list was made, and chunk ids and
+// memberships are committed before a replica is created. For the replicas that the records do list,
+// the report determines their defects.
 func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply]) error {
 	ctx := stream.Context()
 	first, err := stream.Recv()
@@ -42,18 +43,18 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 	if err := rs.cfg.Speaks(ctx, id); err != nil {
 		return err
 	}
-	seat, err := rs.fleet.reportBegins(id, first.GetIncarnation())
+	streamID, err := rs.fleet.reportBegins(id, first.GetIncarnation())
 	if err != nil {
 		return err
 	}
-	// From here on every record read reflects what was committed before the list was made.
+	// After the barrier, every record reflects what was committed before the list was made.
 	if _, err := rs.meta.ReadBarrier(ctx); err != nil {
 		return err
 	}
-	j := &reportJoin{rs: rs, server: id, complete: rs.fleet.complete(id), since: dfs.Index(first.GetRunningSince()), found: map[dfs.ChunkID]doubt{}}
+	j := &reportJoin{rs: rs, server: id, complete: rs.fleet.complete(id), since: dfs.Index(first.GetRunningSince()), found: map[dfs.ChunkID]defect{}}
 	err = j.run(ctx, stream, first)
 	if err != nil {
-		rs.fleet.reportFailed(id, seat)
+		rs.fleet.reportFailed(id, streamID)
 		rs.cfg.Log.Warn("chunk report failed", "server", id.String(), "chunks", j.seen, "error", err)
 		return err
 	}
@@ -63,28 +64,28 @@ func (rs *Replicas) ReportChunks(stream grpc.ClientStreamingServer[dfsv1.ChunkRe
 	return stream.SendAndClose(&dfsv1.ChunkReportReply{})
 }
 
-// reportJoin is the merge of one report with the records.
+// reportJoin is the merge join of one report with the chunk records.
 type reportJoin struct {
 	rs       *Replicas
 	server   dfs.ServerID
-	complete bool      // whatever was written there is there
-	since    dfs.Index // the process has been running since then; 0: not known
+	complete bool      // the server's disks have everything ever written to them
+	since    dfs.Index // the first index that the process got from a master; 0 if unknown
 
 	last    dfs.ChunkID   // ids up to this one have been compared
 	started bool          // last is an id of the report
-	seen    int64         // ids in the report
+	seen    int64         // number of ids in the report
 	strays  int64         // replicas that no record lists
-	newer   int64         // of those, ones newer than their records
-	pending []replicaItem // strays not yet seen to
+	newer   int64         // strays that are newer than their records
+	pending []replicaItem // strays not handled yet
 
-	old, stuck []uint64              // of the message at hand, ascending
-	found      map[dfs.ChunkID]doubt // about replicas that records list here
+	stale, readOnly []uint64               // from the current message, ascending
+	found           map[dfs.ChunkID]defect // defects of the replicas that the records list on this server
 }
 
 func (j *reportJoin) run(ctx context.Context, stream grpc.ClientStreamingServer[dfsv1.ChunkReport, dfsv1.ChunkReportReply], msg *dfsv1.ChunkReport) error {
 	for {
 		ids := msg.GetChunks()
-		j.old, j.stuck = msg.GetOld(), msg.GetStuck()
+		j.stale, j.readOnly = msg.GetOld(), msg.GetStuck()
 		for len(ids) > 0 {
 			n := min(len(ids), reportPage)
 			if err := j.page(ctx, ids[:n]); err != nil {
@@ -152,7 +153,7 @@ func (j *reportJoin) page(ctx context.Context, ids []uint64) error {
 	return ctx.Err()
 }
 
-// rest looks at the records after the report's last id.
+// rest checks the records after the report's last id.
 func (j *reportJoin) rest(ctx context.Context) error {
 	for {
 		v, err := j.rs.meta.View()
@@ -184,26 +185,26 @@ func (j *reportJoin) compare(id dfs.ChunkID, r *chunks.Record, held bool) {
 		}
 		return
 	}
-	if d := j.judge(id, r, held); d != 0 {
+	if d := j.defectsOf(id, r, held); d != 0 {
 		j.found[id] = d
 	}
 }
 
-// judge says what is to be thought of a replica that a record lists. Where nobody else has one,
-// nobody can have more.
-func (j *reportJoin) judge(id dfs.ChunkID, r *chunks.Record, held bool) doubt {
+// defectsOf returns the defects of a replica that a record lists; held means that the report has
+// it. A chunk's only replica is never stale, because no other can be newer.
+func (j *reportJoin) defectsOf(id dfs.ChunkID, r *chunks.Record, held bool) defect {
 	in := func(list []uint64) bool {
 		_, found := slices.BinarySearch(list, uint64(id))
 		return found
 	}
-	alone := len(r.Replicas) == 1
+	onlyReplica := len(r.Replicas) == 1
 	if held {
-		var d doubt
-		if in(j.stuck) && !planted.Bug("a condemned disk counts") {
-			d |= stuck
+		var d defect
+		if in(j.readOnly) && !planted.Bug("a condemned disk counts") {
+			d |= defectReadOnly
 		}
-		if in(j.old) && !alone {
-			d |= old
+		if in(j.stale) && !onlyReplica {
+			d |= defectStale
 		}
 		return d
 	}
@@ -211,15 +212,15 @@ func (j *reportJoin) judge(id dfs.ChunkID, r *chunks.Record, held bool) doubt {
 	case fresh:
 		return 0
 	case r.Born || unsynced && !j.complete:
-		return lost
-	case alone:
+		return defectMissing
+	case onlyReplica:
 		return 0
 	case j.complete && j.since != 0 && r.Birth > j.since:
-		// It has never had the replica. An acknowledgement needs every replica, so it lacks
-		// nothing.
+		// The server never had the replica. An acknowledgement needs every replica, so it lacks no
+		// acknowledged write.
 		return 0
 	}
-	return old // there may never have been one: the others tell
+	return defectStale // the replica may never have existed; comparing the others will show
 }
 
 func (j *reportJoin) unknown(id dfs.ChunkID, index dfs.Index) {
@@ -227,7 +228,7 @@ func (j *reportJoin) unknown(id dfs.ChunkID, index dfs.Index) {
 	j.pending = append(j.pending, replicaItem{id, dfs.Version(index)})
 }
 
-// flush has the server delete or fence the pending strays.
+// flush makes the server delete or fence the pending strays.
 func (j *reportJoin) flush(ctx context.Context) error {
 	for len(j.pending) > 0 {
 		n := min(len(j.pending), strayBatch)
@@ -241,10 +242,10 @@ func (j *reportJoin) flush(ctx context.Context) error {
 	return nil
 }
 
-// dropStrays sees to it that a server no longer serves the given replicas: it deletes those that
-// nobody needs, or keeps them for a while when the chunk is deleted, and fences those of chunks
-// that lack replicas, which are then the cheapest to complete. Each record is read again under its
-// chunk's lock.
+// dropStrays stops a server from serving the given strays. Those of deleted chunks are deleted
+// lazily, and those that are not needed at once. A stray is only fenced if its chunk lacks
+// replicas, because it is the cheapest to complete, or if it is to be reused. Each record is read
+// again under its chunk's lock.
 func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items []replicaItem, newer *int64) error {
 	var deleted, gone, keep []replicaItem
 	var unlocks []func()
@@ -254,8 +255,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 		}
 	}()
 	for _, it := range items {
-		// Ascending order of chunk ids is the only order in which more than one of these locks is
-		// taken.
+		// items is sorted by chunk id, which is the lock order for chunk locks.
 		unlock, err := rs.locks.Lock(ctx, it.chunk)
 		if err != nil {
 			return err
@@ -268,7 +268,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 		case err != nil:
 			return err
 		case slices.Contains(r.Replicas, server) || rs.repairs.copying(it.chunk, server):
-		case rs.wholeReplicas(it.chunk, &r) < int(r.Replication), rs.repairs.takesBack(it.chunk, server, &r):
+		case rs.wholeReplicas(it.chunk, &r) < int(r.Replication), rs.repairs.reusesStray(it.chunk, server, &r):
 			keep = append(keep, replicaItem{it.chunk, r.Version})
 		default:
 			gone = append(gone, replicaItem{it.chunk, r.Version})
@@ -277,7 +277,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 	for _, part := range []struct {
 		items []replicaItem
 		how   removal
-	}{{deleted, whenRoomIsShort}, {gone, atOnce}, {keep, fenceOnly}} {
+	}{{deleted, deleteLazily}, {gone, deleteNow}, {keep, fenceOnly}} {
 		if len(part.items) == 0 {
 			continue
 		}
@@ -287,7 +287,7 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 		}
 		for _, it := range part.items {
 			if done[it.chunk] {
-				if part.how != whenRoomIsShort { // else it is served for a while
+				if part.how != deleteLazily { // a lazily deleted replica is still served for a while
 					rs.fleet.fenced(it.chunk, server)
 				}
 				if part.how != fenceOnly {
@@ -297,23 +297,23 @@ func (rs *Replicas) dropStrays(ctx context.Context, server dfs.ServerID, items [
 			}
 			switch err := rs.explainKept(ctx, server, it, newer); {
 			case errors.Is(err, dfserr.ErrDiskFailed), errors.Is(err, dfserr.ErrCorrupt), errors.Is(err, dfserr.ErrFormat):
-				keep = append(keep, it) // it cannot be served, either, and is to be deleted later
+				keep = append(keep, it) // it cannot be served either, and is deleted later
 			case err != nil:
 				return err
 			}
 		}
 	}
 	for _, it := range keep {
-		rs.repairs.noteStray(it.chunk, repair.Stray{Server: server, Version: it.version})
+		rs.repairs.recordStray(it.chunk, repair.Stray{Server: server, Version: it.version})
 	}
 	return nil
 }
 
-// explainKept looks at a replica that the server would not delete. One that is newer than its
-// record means that this master has lost committed state, or that the server belongs elsewhere: it
-// is left alone and reported loudly.
+// explainKept examines a replica that the server did not delete. If the replica is newer than its
+// record, this master has lost committed state or the server belongs to another cluster. The
+// replica is then kept, and an error is logged.
 func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it replicaItem, newer *int64) error {
-	state, err := rs.replicaState(ctx, server, it.chunk)
+	state, err := rs.statReplica(ctx, server, it.chunk)
 	if errors.Is(err, dfserr.ErrNotExist) {
 		return nil
 	}
@@ -329,20 +329,20 @@ func (rs *Replicas) explainKept(ctx context.Context, server dfs.ServerID, it rep
 	return dfserr.Errorf(dfserr.ErrBusy, "chunkserver %s keeps replica %s", server, it.chunk)
 }
 
-// complete reports whether a server's disks have all that was ever written to them: none has missed
-// anything, or is new, and the machine has not lost power.
+// complete reports whether a server's disks have everything ever written to them: no disk has
+// missed writes or is new, and the machine has not lost power.
 func (f *fleet) complete(id dfs.ServerID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s := f.seats[id]
-	return s != nil && !s.missed
+	s := f.registrations[id]
+	return s != nil && !s.mayLackWrites
 }
 
-// reportFailed lets a report be asked for again, after a pause.
+// reportFailed makes the server's report due again after reportRetry.
 func (f *fleet) reportFailed(id dfs.ServerID, stream cluster.StreamID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if s := f.seats[id]; s != nil && s.stream == stream {
+	if s := f.registrations[id]; s != nil && s.stream == stream {
 		s.reportAfter = time.Now().Add(reportRetry)
 		f.state.ReportFailed(id)
 	}

@@ -1,0 +1,103 @@
+package replicas
+
+import (
+	"context"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/master/chunks"
+	"dfs/master/repair"
+)
+
+// This file handles chunks with corrupt replicas. A corrupt replica still serves its intact blocks,
+// and may hold the only intact copy of some. It is therefore replaced only by a copy of a whole
+// replica. If there is none, it is repaired in place.
+
+// verifyBeforeTrim returns nil if the chunk can do without the replicas that a command drops. A
+// corrupt replica may have intact blocks that are bad in the remaining replicas, which may not have
+// been read for a long time. So before a corrupt replica is dropped, one of the remaining ones is
+// verified.
+func (r *repairs) verifyBeforeTrim(ctx context.Context, c repair.Command) error {
+	rec, err := r.rs.chunkRecord(c.Chunk)
+	if err != nil {
+		return err
+	}
+	takesCorrupt := func() bool {
+		return slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return !slices.Contains(c.Replicas, s) && r.isCorrupt(c.Chunk, s) })
+	}
+	if !takesCorrupt() {
+		return nil
+	}
+	err = dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s", c.Chunk)
+	for _, s := range c.Replicas {
+		if !upToDate(s, &rec) || !r.rs.fleet.alive(s) || r.defectsOf(c.Chunk, s)&defectReadOnly != 0 {
+			continue
+		}
+		state, verifyErr := r.rs.statVerified(ctx, s, c.Chunk, false)
+		switch {
+		case verifyErr != nil:
+			err = verifyErr
+		case state.GetState() == "valid" && (r.isCorrupt(c.Chunk, s) || !takesCorrupt()):
+			return dfserr.Errorf(dfserr.ErrBusy, "chunk %s is being mended", c.Chunk)
+		case state.GetState() == "valid":
+			return nil
+		case state.GetState() == "corrupt":
+			r.updateDefects(c.Chunk, s, defectCorrupt, 0)
+		}
+	}
+	return err
+}
+
+// inPlaceParallelism is the number of chunks that are repaired in place at a time.
+const inPlaceParallelism = 2
+
+// repairCorruptChunks repairs the corrupt replicas of every chunk that has no good replica, each
+// from the intact blocks of the others.
+func (r *repairs) repairCorruptChunks(ctx context.Context) (failed int64) {
+	_, failed = r.rs.maintain(ctx, inPlaceParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		some := false
+		for _, s := range rec.Replicas {
+			switch r.healthLocked(id, s, states) {
+			case repair.Good, repair.Draining:
+				return false
+			case repair.Corrupt:
+				some = true
+			}
+		}
+		return some
+	}, r.repairInPlace)
+	return failed
+}
+
+// repairInPlace repairs the corrupt replicas of one chunk.
+func (r *repairs) repairInPlace(ctx context.Context, id dfs.ChunkID) error {
+	rec, err := r.rs.chunkRecord(id)
+	if err != nil {
+		return err
+	}
+	var whole []dfs.ServerID
+	for _, s := range rec.Replicas {
+		if r.defectsOf(id, s)&defectCorrupt == 0 || !r.rs.fleet.alive(s) {
+			continue
+		}
+		state, verifyErr := r.rs.statVerified(ctx, s, id, true)
+		switch {
+		case verifyErr != nil:
+			err = verifyErr
+		case state.GetState() != "valid":
+			err = dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s on server %s", id, s)
+		default:
+			whole = append(whole, s)
+		}
+	}
+	r.mu.Lock()
+	for _, s := range whole { // clear all together, or the planner would replace the later ones
+		r.updateDefectsLocked(id, s, 0, defectCorrupt)
+	}
+	r.mu.Unlock()
+	r.changed(id)
+	return err
+}

@@ -1,0 +1,104 @@
+package replicas
+
+import (
+	"slices"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/master/chunks"
+	"dfs/master/cluster"
+)
+
+// inheritedState tracks what a new leader does not know yet from the previous term: which chunks
+// have unsynced data. Each primary reports its own when it registers. The leader uses the chunk
+// records to find those whose primary does not return, or whose next primary never started.
+// fleet.mu guards the fields.
+type inheritedState struct {
+	unreported map[dfs.ServerID]struct{} // known servers that have not reported their unsynced chunks yet
+	incomplete bool                      // fleet.unsynced may lack chunks from the previous term
+
+	arrivals map[dfs.ServerID]arrival
+	marks    map[dfs.ServerID]marking // servers that lost power, until none of their replicas has defectUnsynced
+}
+
+// awaitsUnsyncedLocked reports whether a server may still report unsynced chunks. The leader does
+// not wait for dead servers.
+func (f *fleet) awaitsUnsyncedLocked(now time.Time) bool {
+	for id := range f.inherited.unreported {
+		if f.state.Liveness(id, now) != cluster.Dead {
+			return true
+		}
+	}
+	return f.state.SafeMode(now).On
+}
+
+// unsyncedReported records that a server has reported all unsynced chunks of which it is the
+// primary. It returns true the first time.
+func (f *fleet) unsyncedReported(id dfs.ServerID) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, unreported := f.inherited.unreported[id]
+	delete(f.inherited.unreported, id)
+	return unreported
+}
+
+// switched records that a server has given up any serving lease from earlier leaders, and has
+// reported the write leases that it holds.
+func (f *fleet) switched(s *registration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.state.Switched(s.stream) {
+		f.announceLocked()
+	}
+}
+
+// hasInherited reports whether callers must check mayInheritUnsynced for chunks that are not known
+// to have unsynced data.
+func (f *fleet) hasInherited() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.inherited.incomplete
+}
+
+// endInherited records that a full scan found no chunk for which mayInheritUnsynced holds.
+func (f *fleet) endInherited() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.inherited.incomplete = false
+}
+
+// mayInheritUnsynced reports whether a chunk may have unreported unsynced data from before this
+// term. It is false if all members are dead, because nothing can be synced then.
+func (rs *Replicas) mayInheritUnsynced(r *chunks.Record) bool {
+	f := rs.fleet
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if _, unreported := f.inherited.unreported[r.Replicas[0]]; !unreported && (!r.Unsettled || r.Version > dfs.Version(rs.beganAt)) {
+		return false
+	}
+	now := time.Now()
+	return slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool { return f.state.Liveness(s, now) != cluster.Dead })
+}
+
+// keepInherited records the chunk as unsynced if it may have such data from before this term. Call
+// it before replacing the configuration r, because the next primary does not know of that data.
+func (f *fleet) keepInherited(id dfs.ChunkID, r *chunks.Record) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if _, unreported := f.inherited.unreported[r.Replicas[0]]; unreported || f.inherited.incomplete {
+		f.recordUnsyncedLocked(id, r.Inode, r.Replicas[0])
+	}
+}
+
+// recordUnsynced records that a chunk may have unsynced data.
+func (f *fleet) recordUnsynced(id dfs.ChunkID, inode dfs.InodeID, primary dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.recordUnsyncedLocked(id, inode, primary)
+}
+
+func (f *fleet) recordUnsyncedLocked(id dfs.ChunkID, inode dfs.InodeID, primary dfs.ServerID) {
+	if _, known := f.unsynced.chunks[id]; !known {
+		f.unsynced.add(id, inode, primary)
+	}
+}

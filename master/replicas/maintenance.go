@@ -1,0 +1,238 @@
+package replicas
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"dfs/internal/dfs"
+	"dfs/master/chunks"
+	"dfs/master/cluster"
+	"dfs/master/fsm"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// The jobs that a scan starts walk the chunk records themselves, and handle every chunk that needs
+// them. No list of chunks is kept that could overflow, and a chunk that cannot be fixed does not
+// block the others.
+
+// serverStates is the state of all servers, by id.
+type serverStates map[dfs.ServerID]cluster.Server
+
+// walk calls each for every chunk record in order of id, and calls between after every page.
+func (rs *Replicas) walk(ctx context.Context, each func(v *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates), between func()) error {
+	for after, n := dfs.ChunkID(0), scanPage; n == scanPage; {
+		v, err := rs.meta.View()
+		if err != nil {
+			return err
+		}
+		n = 0
+		states := rs.servers()
+		err = v.Chunks(after, func(id dfs.ChunkID, r *chunks.Record) bool {
+			each(v, id, r, states)
+			after = id
+			n++
+			return n < scanPage
+		})
+		v.Close()
+		if err != nil {
+			return err
+		}
+		between()
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// maintain calls do for every chunk that wants selects, with bounded parallelism, and returns the
+// number of successes and failures. An error of the walk itself is only logged, because another
+// walk will follow.
+func (rs *Replicas) maintain(
+	ctx context.Context, parallelism int, wants func(id dfs.ChunkID, r *chunks.Record, states serverStates) bool,
+	do func(ctx context.Context, id dfs.ChunkID) error,
+) (done, failed int64) {
+	var page []dfs.ChunkID
+	var successes, failures atomic.Int64
+	err := rs.walk(ctx, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, states serverStates) {
+		if wants(id, r, states) {
+			page = append(page, id)
+		}
+	}, func() {
+		var g errgroup.Group
+		g.SetLimit(parallelism)
+		for _, id := range page {
+			g.Go(func() error {
+				if err := do(ctx, id); err == nil || isGone(err) {
+					successes.Add(1)
+				} else {
+					failures.Add(1)
+					rs.cfg.Log.Debug("a chunk is not as it should be yet", "chunk", id.String(), "error", err)
+				}
+				return ctx.Err()
+			})
+		}
+		_ = g.Wait() // the only possible error is the context's
+		page = page[:0]
+	})
+	if err != nil && ctx.Err() == nil {
+		rs.cfg.Log.Warn("walk over the chunk records failed", "error", err)
+	}
+	return successes.Load(), failures.Load()
+}
+
+// The parallelism of maintain. Concurrent reconfigurations share the Raft log's fsyncs.
+const (
+	activateParallelism = 16
+	releaseParallelism  = 64
+)
+
+// needsActivationLocked reports whether an activation would establish something new about a chunk:
+// that its replicas exist and hold the seed, that they have the new version, or what a suspect
+// replica lacks. Except for a born chunk's seed, this waits until no member is away, because the
+// activation would drop that member.
+func (r *repairs) needsActivationLocked(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+	if rec.Born && len(rec.Seed) > 0 {
+		return true
+	}
+	suspects := func(s dfs.ServerID) bool { return r.defectsOfLocked(id, s)&(defectStale|defectUnsynced) != 0 }
+	unborn := !rec.Born && !r.rs.fleet.inUse(id)
+	return (rec.Unsettled || unborn || slices.ContainsFunc(rec.Replicas, suspects)) && noMemberAway(rec, states, untilDead)
+}
+
+// untilDead is the timeout that makes noMemberAway wait for members until they are dead.
+const untilDead time.Duration = math.MaxInt64
+
+// noMemberAway reports whether at least one member is live, and every other is live, dead or has
+// been silent for at least timeout. An activation then drops no member that may return soon.
+func noMemberAway(rec *chunks.Record, states serverStates, timeout time.Duration) bool {
+	live := 0
+	for _, s := range rec.Replicas {
+		switch states[s].State {
+		case cluster.Live:
+			live++
+		case cluster.Dead:
+		default:
+			if time.Since(states[s].HeardAt) < timeout {
+				return false
+			}
+		}
+	}
+	return live > 0
+}
+
+// job is one kind of background work that scans find.
+type job struct {
+	busy   atomic.Bool
+	failed atomic.Int64 // number of chunks that failed in the last run and are backing off
+}
+
+// startJob runs a job in the background if more chunks need it than are backing off, so that new
+// work does not wait for chunks that cannot be fixed now.
+func (r *repairs) startJob(c *job, wanted int, do func(ctx context.Context) (failed int64)) {
+	if int64(wanted) <= c.failed.Load() || !c.busy.CompareAndSwap(false, true) {
+		return
+	}
+	r.rs.background(func(ctx context.Context) {
+		began := time.Now()
+		failed := do(ctx)
+		c.failed.Store(failed)
+		c.busy.Store(false)
+		if failed > 0 && sleep(ctx, max(jobRetryDelay, jobRetryFactor*time.Since(began))) == nil {
+			c.failed.Store(0)
+		}
+		poke(r.trigger) // also picks up work that was found meanwhile
+	})
+}
+
+// activateChunks activates every chunk that needs it.
+func (r *repairs) activateChunks(ctx context.Context) (failed int64) {
+	_, failed = r.rs.maintain(ctx, activateParallelism, func(id dfs.ChunkID, rec *chunks.Record, states serverStates) bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.needsActivationLocked(id, rec, states)
+	}, r.rs.synchronize)
+	return failed
+}
+
+// jobRetryDelay is the minimum delay before failed chunks are retried. The delay is at least
+// jobRetryFactor times the job's duration, because some chunks cannot be fixed for weeks.
+const (
+	jobRetryDelay  = time.Minute
+	jobRetryFactor = 10
+)
+
+// sleep waits for pause, or returns the context's error if it ends first.
+func sleep(ctx context.Context, pause time.Duration) error {
+	t := time.NewTimer(pause)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// synchronize makes the replicas of a chunk equal, by an activation or by adoptCopies.
+func (rs *Replicas) synchronize(ctx context.Context, id dfs.ChunkID) error {
+	if r, err := rs.chunkRecord(id); err == nil && len(r.Joining) > 0 && rs.onFailedDisks(id, &r) {
+		return rs.adoptCopies(ctx, id)
+	}
+	_, _, err := rs.activateChunk(ctx, id)
+	return err
+}
+
+// hasMissingLocked reports whether the replica of any member of a chunk is missing.
+func (r *repairs) hasMissingLocked(id dfs.ChunkID, rec *chunks.Record) bool {
+	return slices.ContainsFunc(rec.Replicas, func(s dfs.ServerID) bool { return r.defectsOfLocked(id, s)&defectMissing != 0 })
+}
+
+// dropMissing removes the servers whose replicas are missing from the configurations. It asks each
+// server once more, because the replica may have been created since its chunk report.
+func (r *repairs) dropMissing(ctx context.Context) (failed int64) {
+	rs := r.rs
+	_, failed = rs.maintain(ctx, releaseParallelism, func(id dfs.ChunkID, rec *chunks.Record, _ serverStates) bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.hasMissingLocked(id, rec)
+	}, func(ctx context.Context, id dfs.ChunkID) error {
+		rec, err := rs.chunkRecord(id)
+		if err != nil {
+			return err
+		}
+		for _, s := range rec.Replicas {
+			if r.defectsOf(id, s)&defectMissing == 0 {
+				continue
+			}
+			if _, err := rs.statReplica(ctx, s, id); err == nil {
+				r.updateDefects(id, s, 0, defectMissing)
+				continue
+			} else if !isGone(err) {
+				return err
+			}
+			if err := rs.markBorn(ctx, id, &rec); err != nil {
+				return err
+			}
+			if _, err := rs.releaseChunk(ctx, id, s, Begin, "its server has lost its replica"); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return failed
+}
+
+// markBorn commits that a chunk has had replicas, so that no primary creates an empty one again.
+func (rs *Replicas) markBorn(ctx context.Context, id dfs.ChunkID, r *chunks.Record) error {
+	if r.Born {
+		return nil
+	}
+	_, err := rs.meta.Propose(ctx, &dfsv1.Command{Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: uint64(id), Born: true}}})
+	return err
+}

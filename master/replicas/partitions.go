@@ -1,0 +1,133 @@
+package replicas
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/master/cluster"
+	dfsv1 "dfs/proto/dfs/v1"
+)
+
+// Two working chunkservers can be partitioned from each other by a cable, a switch or a firewall
+// rule. They cannot share a chunk: repair would make the same copies again and again, and each
+// would be excluded as soon as it joined. Placement therefore keeps them apart until they can reach
+// each other again.
+
+// partitions records the pairs of chunkservers that cannot reach each other. The zero value is
+// ready for use.
+type partitions struct {
+	mu   sync.Mutex                      // leaf
+	from map[dfs.ServerID][]dfs.ServerID // guarded by mu; symmetric; the lists are sorted and immutable
+	n    int                             // guarded by mu; number of pairs, at most maxPartitions
+}
+
+const (
+	maxPartitions = 1024
+	// partitionProbeInterval is how often a partitioned pair is probed again.
+	partitionProbeInterval = 10 * time.Second
+)
+
+// of returns the servers that are partitioned from id, in either direction.
+func (a *partitions) of(id dfs.ServerID) []dfs.ServerID {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.from[id]
+}
+
+// pairs returns all partitioned pairs, sorted.
+func (a *partitions) pairs() (list [][2]dfs.ServerID) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, x := range slices.Sorted(maps.Keys(a.from)) {
+		for _, y := range a.from[x] {
+			if x < y {
+				list = append(list, [2]dfs.ServerID{x, y})
+			}
+		}
+	}
+	return list
+}
+
+// Apart returns the pairs of working chunkservers that cannot reach each other.
+func (rs *Replicas) Apart() [][2]dfs.ServerID { return rs.fleet.partitions.pairs() }
+
+// add records a partitioned pair. It returns false if the pair is known or the table is full.
+func (a *partitions) add(x, y dfs.ServerID) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if slices.Contains(a.from[x], y) || a.n >= maxPartitions {
+		return false
+	}
+	if a.from == nil {
+		a.from = map[dfs.ServerID][]dfs.ServerID{}
+	}
+	a.n++
+	for _, p := range [2]serverPair{{x, y}, {y, x}} {
+		list := append(slices.Clone(a.from[p.accuser]), p.accused)
+		slices.Sort(list)
+		a.from[p.accuser] = list
+	}
+	return true
+}
+
+// remove deletes a pair that add has recorded.
+func (a *partitions) remove(x, y dfs.ServerID) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.n--
+	for _, p := range [2]serverPair{{x, y}, {y, x}} {
+		a.from[p.accuser] = slices.DeleteFunc(slices.Clone(a.from[p.accuser]), func(s dfs.ServerID) bool { return s == p.accused })
+		if len(a.from[p.accuser]) == 0 {
+			delete(a.from, p.accuser)
+		}
+	}
+}
+
+// watchPartition asks the accuser whether it can reach the accused. If it cannot, the pair counts
+// as partitioned until both can reach each other or one of them is dead.
+func (rs *Replicas) watchPartition(ctx context.Context, pair serverPair) {
+	if reached, err := rs.reaches(ctx, pair.accuser, pair.accused); err != nil || reached || !rs.fleet.partitions.add(pair.accuser, pair.accused) {
+		return
+	}
+	rs.cfg.Log.Warn("two chunkservers do not reach each other, and get no replicas of the same chunks",
+		"one", pair.accuser.String(), "other", pair.accused.String())
+	rs.background(func(ctx context.Context) {
+		tick := time.NewTicker(partitionProbeInterval)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+			case <-ctx.Done():
+				return
+			}
+			one, err := rs.reaches(ctx, pair.accuser, pair.accused)
+			other, otherErr := rs.reaches(ctx, pair.accused, pair.accuser)
+			if err == nil && one && otherErr == nil && other || rs.dead(pair.accuser) || rs.dead(pair.accused) {
+				rs.fleet.partitions.remove(pair.accuser, pair.accused)
+				rs.repairs.wake()
+				return
+			}
+		}
+	})
+}
+
+func (rs *Replicas) dead(id dfs.ServerID) bool {
+	s, ok := rs.fleet.lookup(id)
+	return !ok || s.State == cluster.Dead
+}
+
+// reaches asks one chunkserver whether it can reach another.
+func (rs *Replicas) reaches(ctx context.Context, from, to dfs.ServerID) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
+	defer cancel()
+	c, err := rs.chunkClient(from)
+	if err != nil {
+		return false, err
+	}
+	reply, err := c.Probe(ctx, &dfsv1.ProbeRequest{Server: uint64(to)})
+	return reply.GetReached(), err
+}

@@ -1,0 +1,113 @@
+package replicas
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/master/chunks"
+	"dfs/master/fsm"
+)
+
+// A machine may have lost power before this term. Only chunkservers that have been running since
+// then can report which chunks had unsynced data. If a chunk has no such witness, its replica on
+// that machine may lack the last writes. While witnesses may still register, stateOf works this out
+// on every call. After that the leader records defectUnsynced, which an activation clears.
+
+// arrival is how a server from the metadata registered in this term.
+type arrival uint8
+
+const (
+	restarted      arrival = iota // as a new process, or not at all; it is no witness
+	running                       // as a process that already had a master; it is a witness once it has reported
+	afterPowerLoss                // after a power loss from which no master has seen it recover
+)
+
+// marking is the progress of markPowerLoss for one server.
+type marking uint8
+
+const (
+	marked marking = iota
+	unmarked
+	beingMarked
+)
+
+// arrivedLocked records how a server has registered.
+func (f *fleet) arrivedLocked(id dfs.ServerID, s *registration) {
+	if _, unreported := f.inherited.unreported[id]; !unreported {
+		return
+	}
+	switch before, again := f.inherited.arrivals[id]; {
+	case s.rebooted:
+		f.inherited.arrivals[id], f.inherited.marks[id] = afterPowerLoss, unmarked
+	case s.hadMaster && (!again || before == running): // otherwise the master that it had was this leader
+		f.inherited.arrivals[id] = running
+	default:
+		f.inherited.arrivals[id] = restarted
+	}
+}
+
+// mayLackUnsynced reports whether a server's replica may lack unsynced writes although
+// defectUnsynced is not recorded yet. It is false if another of the chunk's machines also lost
+// power, because only synced data is guaranteed then.
+func (f *fleet) mayLackUnsynced(server dfs.ServerID, r *chunks.Record) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.inherited.marks[server] == marked || len(r.Replicas) == 1 {
+		return false
+	}
+	return !slices.ContainsFunc(r.Replicas, func(s dfs.ServerID) bool {
+		_, unreported := f.inherited.unreported[s]
+		arrived := f.inherited.arrivals[s]
+		return s != server && (arrived == afterPowerLoss || arrived == running && !unreported && upToDate(s, r))
+	})
+}
+
+// markPowerLoss records defectUnsynced for every replica for which mayLackUnsynced holds, once no
+// more witnesses are expected.
+func (rs *Replicas) markPowerLoss(ctx context.Context) error {
+	servers := rs.fleet.beginMarking()
+	if len(servers) == 0 {
+		return nil
+	}
+	err := rs.walk(ctx, func(_ *fsm.View, id dfs.ChunkID, r *chunks.Record, _ serverStates) {
+		for _, s := range r.Replicas {
+			if slices.Contains(servers, s) && rs.fleet.mayLackUnsynced(s, r) {
+				rs.repairs.updateDefects(id, s, defectUnsynced, 0)
+			}
+		}
+	}, func() {})
+	if err == nil {
+		rs.fleet.endMarking(servers)
+	}
+	return err
+}
+
+// beginMarking returns the servers that markPowerLoss should handle now.
+func (f *fleet) beginMarking() (servers []dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.awaitsUnsyncedLocked(time.Now()) {
+		return nil
+	}
+	for id, m := range f.inherited.marks {
+		if m != marked && f.registrations[id] != nil {
+			f.inherited.marks[id] = beingMarked
+			servers = append(servers, id)
+		}
+	}
+	return servers
+}
+
+// endMarking records that the servers' defects are complete, unless they were discarded in the
+// meantime.
+func (f *fleet) endMarking(servers []dfs.ServerID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, id := range servers {
+		if f.inherited.marks[id] == beingMarked {
+			f.inherited.marks[id] = marked
+		}
+	}
+}

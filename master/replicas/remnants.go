@@ -1,0 +1,118 @@
+package replicas
+
+import (
+	"cmp"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/master/chunks"
+	"dfs/master/cluster"
+	"dfs/master/repair"
+)
+
+// This file describes what remains of a chunk, so that an administrator can decide whether to
+// revert it.
+
+// Remnant is a replica, or a chunkserver that may have one.
+type Remnant struct {
+	cluster.Server        // its current state
+	defect         defect // the replica's worst known defect; the last known one if the server is unavailable
+}
+
+// available reports whether the server is live and has sent its chunk report.
+func (m Remnant) available() bool { return m.State == cluster.Live && m.Reported }
+
+// Presence returns the server's state: "live", "returning" (live, but without a chunk report yet),
+// "away" or "dead".
+func (m Remnant) Presence() string {
+	switch {
+	case m.available():
+		return "live"
+	case m.State == cluster.Live:
+		return "returning"
+	case m.State == cluster.Dead:
+		return "dead"
+	}
+	return "away"
+}
+
+// Worth returns the replica state as the wire protocol spells it: "whole", "short" (unsynced),
+// "damaged" (corrupt), "stuck" (read-only), "old" (stale) or "lost" (missing).
+func (m Remnant) Worth() string {
+	switch m.defect {
+	case 0:
+		return "whole"
+	case defectUnsynced:
+		return "short"
+	case defectCorrupt:
+		return "damaged"
+	case defectReadOnly:
+		return "stuck"
+	case defectStale:
+		return "old"
+	}
+	return "lost"
+}
+
+// remnants returns the members of a chunk's configuration and its strays.
+func (rs *Replicas) remnants(id dfs.ChunkID, r *chunks.Record) (all []Remnant) {
+	servers := slices.Clone(r.Replicas)
+	rs.repairs.mu.Lock()
+	for _, s := range rs.repairs.strays[id] {
+		if !slices.Contains(servers, s.Server) {
+			servers = append(servers, s.Server)
+		}
+	}
+	rs.repairs.mu.Unlock()
+	for _, s := range servers {
+		server, known := rs.fleet.lookup(s)
+		if !known {
+			server = cluster.Server{ID: s, State: cluster.Dead}
+		}
+		all = append(all, Remnant{server, rs.stateOf(id, s, r)})
+	}
+	return all
+}
+
+// canContinue reports whether a chunk has a whole replica, or can continue with the available ones
+// without an administrator's decision.
+func (rs *Replicas) canContinue(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
+	var members []dfs.ServerID
+	for _, m := range all {
+		if !m.available() {
+			continue
+		}
+		if m.defect == 0 {
+			return true
+		}
+		members = append(members, m.ID)
+	}
+	return rs.mayReduceTo(id, r, members)
+}
+
+// needsRevert reports whether a chunk has available replicas but is waiting for better ones.
+func (rs *Replicas) needsRevert(id dfs.ChunkID, r *chunks.Record, all []Remnant) bool {
+	return slices.ContainsFunc(all, func(m Remnant) bool { return m.available() && m.defect < defectMissing }) && !rs.canContinue(id, r, all)
+}
+
+// Remains returns the remnants of a chunk that has no good replica, the best first. revertible
+// means that Revert could make the chunk continue with one of them.
+func (rs *Replicas) Remains(id dfs.ChunkID, r *chunks.Record) (all []Remnant, revertible bool) {
+	all = rs.remnants(id, r)
+	slices.SortStableFunc(all, func(a, b Remnant) int {
+		return cmp.Or(cmp.Compare(btoi(b.available()), btoi(a.available())), cmp.Compare(a.defect, b.defect))
+	})
+	return all, rs.needsRevert(id, r, all)
+}
+
+// Count returns the number of good and of corrupt members of a chunk's configuration, by the same
+// rule as Standing.
+func (rs *Replicas) Count(id dfs.ChunkID, r *chunks.Record, states map[dfs.ServerID]cluster.Server) (good, corrupt int) {
+	rs.repairs.mu.Lock()
+	defer rs.repairs.mu.Unlock()
+	for _, m := range rs.repairs.membersLocked(id, r, states) {
+		good += btoi(m.Health == repair.Good || m.Health == repair.Draining)
+		corrupt += btoi(m.Health == repair.Corrupt)
+	}
+	return good, corrupt
+}

@@ -1,0 +1,213 @@
+package replicas
+
+import (
+	"math/bits"
+	"slices"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/planted"
+	"dfs/master/chunks"
+	"dfs/master/cluster"
+)
+
+// defect is the set of known defects of a replica that its chunk's record lists. A replica without
+// defects is whole: it has every acknowledged write. Of two replicas, the one whose worst defect is
+// smaller is the better one (docs/adr/0049-worth.md).
+type defect uint8
+
+const (
+	defectUnsynced defect = 1 << iota // its machine lost power while the chunk had unsynced data, so it may lack the last writes
+	defectCorrupt                     // some of its bytes fail their checksum or cannot be read
+	defectReadOnly                    // its disk has failed and accepts no writes
+	defectStale                       // it may lack acknowledged writes: its disk missed some, or never had the replica
+	defectMissing                     // the server does not have it
+)
+
+// worst returns the greatest defect in the set, or 0.
+func (d defect) worst() defect { return 1 << bits.Len8(uint8(d)) >> 1 }
+
+// serverDefects holds the defects of one server's replicas, and counts the unsynced and stale ones.
+type serverDefects struct {
+	byChunk         map[dfs.ChunkID]defect // never 0
+	unsynced, stale int
+}
+
+// set replaces the defects of a replica.
+func (d *serverDefects) set(id dfs.ChunkID, now defect) {
+	before := d.byChunk[id]
+	d.unsynced += btoi(now&defectUnsynced != 0) - btoi(before&defectUnsynced != 0)
+	d.stale += btoi(now&defectStale != 0) - btoi(before&defectStale != 0)
+	if now == 0 {
+		delete(d.byChunk, id)
+	} else {
+		d.byChunk[id] = now
+	}
+}
+
+// defectsOfLocked returns the recorded defects of a server's replica.
+func (r *repairs) defectsOfLocked(id dfs.ChunkID, server dfs.ServerID) defect {
+	if d := r.defects[server]; d != nil {
+		return d.byChunk[id]
+	}
+	return 0
+}
+
+// defectsOf is defectsOfLocked for callers that do not hold mu.
+func (r *repairs) defectsOf(id dfs.ChunkID, server dfs.ServerID) defect {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.defectsOfLocked(id, server)
+}
+
+// updateDefects adds and removes defects of a replica, and reports whether anything changed.
+func (r *repairs) updateDefects(id dfs.ChunkID, server dfs.ServerID, add, remove defect) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.updateDefectsLocked(id, server, add, remove)
+}
+
+func (r *repairs) updateDefectsLocked(id dfs.ChunkID, server dfs.ServerID, add, remove defect) bool {
+	before := r.defectsOfLocked(id, server)
+	now := before&^remove | add
+	if now == before {
+		return false
+	}
+	d := r.defects[server]
+	if d == nil {
+		d = &serverDefects{byChunk: map[dfs.ChunkID]defect{}}
+		r.defects[server] = d
+	}
+	d.set(id, now)
+	r.changes++
+	return true
+}
+
+// reported replaces the defects from a server's earlier reports with those just found. The defects
+// and the server's Reported flag change together under mu, so code that trusts a replica must read
+// both under mu.
+func (r *repairs) reported(by process, found map[dfs.ChunkID]defect) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	server := by.server
+	r.rs.fleet.reported(server, by.incarnation)
+	if d := r.defects[server]; d != nil {
+		for id, before := range d.byChunk {
+			r.updateDefectsLocked(id, server, 0, before&(defectReadOnly|defectStale|defectMissing)&^found[id])
+		}
+	}
+	for id, now := range found {
+		r.updateDefectsLocked(id, server, now, 0)
+	}
+}
+
+// recoveredLocked reports whether none of a server's replicas is stale, and whether none is
+// unsynced.
+func (r *repairs) recoveredLocked(server dfs.ServerID) (noneStale, noneUnsynced bool) {
+	d := r.defects[server]
+	return d == nil || d.stale == 0, d == nil || d.unsynced == 0
+}
+
+// stateOf returns the state of a server's replica: its worst defect, or 0 if it is whole. A replica
+// that has joined but has not been activated yet counts as stale.
+func (rs *Replicas) stateOf(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) defect {
+	rs.repairs.mu.Lock()
+	defer rs.repairs.mu.Unlock()
+	return rs.stateOfLocked(id, server, r)
+}
+
+// stateOfLocked is stateOf with repairs.mu held.
+func (rs *Replicas) stateOfLocked(id dfs.ChunkID, server dfs.ServerID, r *chunks.Record) defect {
+	if planted.Bug("a replica counts because it is listed") {
+		return 0
+	}
+	d := rs.repairs.defectsOfLocked(id, server)
+	if !upToDate(server, r) {
+		d |= defectStale
+	}
+	if rs.fleet.mayLackUnsynced(server, r) {
+		d |= defectUnsynced
+	}
+	return d.worst()
+}
+
+// wholeReplicas counts the whole replicas on servers that are alive.
+func (rs *Replicas) wholeReplicas(id dfs.ChunkID, r *chunks.Record) (n int) {
+	for _, s := range r.Replicas {
+		n += btoi(rs.fleet.alive(s) && rs.stateOf(id, s, r) == 0)
+	}
+	return n
+}
+
+// unsyncedTimeout is how long a chunk waits for servers that may have acknowledged but unsynced
+// writes, when all its available replicas have lost power.
+const unsyncedTimeout = 15 * time.Minute
+
+// mayReduceTo reports whether a configuration of the servers in left may replace that of r. The
+// best remaining replica must be at least as good as the best one that may return. A replica that
+// may be newer is never replaced automatically; an administrator must decide that (Revert).
+func (rs *Replicas) mayReduceTo(id dfs.ChunkID, r *chunks.Record, left []dfs.ServerID) bool {
+	rs.repairs.mu.Lock()
+	defer rs.repairs.mu.Unlock()
+	states := make([]defect, len(r.Replicas))
+	counts := make([]bool, len(r.Replicas)) // the replica remains, and its server is available
+	best, unsyncedCount := defectMissing, 0
+	for i, s := range r.Replicas {
+		states[i] = rs.stateOfLocked(id, s, r)
+		unsyncedCount += btoi(states[i] == defectUnsynced)
+		server, _ := rs.fleet.lookup(s)
+		if counts[i] = slices.Contains(left, s) && server.Reported && aliveNow(server, time.Now()); counts[i] {
+			best = min(best, states[i])
+		}
+	}
+	if best >= defectStale {
+		return false
+	}
+	for i, s := range r.Replicas {
+		server, _ := rs.fleet.lookup(s)
+		// A failed disk may hold the only readable copy when the others are corrupt or on failed
+		// disks too. Repair copies it, or finds it corrupt.
+		if best >= defectCorrupt && states[i] == defectReadOnly && !counts[i] &&
+			rs.repairs.defectsOfLocked(id, s)&defectCorrupt == 0 && server.State != cluster.Dead {
+			return false
+		}
+		if counts[i] || states[i] >= best {
+			continue
+		}
+		switch dead := server.State == cluster.Dead; {
+		case best == defectUnsynced && unsyncedCount > 1: // several machines lost power, so unsynced data is no longer guaranteed
+		case best == defectUnsynced && dead && time.Since(server.HeardAt) > unsyncedTimeout:
+		case best > defectUnsynced && dead:
+		default:
+			return false
+		}
+	}
+	return true
+}
+
+// process identifies one incarnation of a chunkserver.
+type process struct {
+	server      dfs.ServerID
+	incarnation uint64
+}
+
+// suspects returns the processes whose replica of a chunk must be compared with the others.
+func (rs *Replicas) suspects(id dfs.ChunkID, r *chunks.Record) (list []process) {
+	for _, s := range r.Replicas {
+		if rs.repairs.defectsOf(id, s)&(defectUnsynced|defectStale|defectMissing) != 0 {
+			server, _ := rs.fleet.lookup(s)
+			list = append(list, process{s, server.Incarnation})
+		}
+	}
+	return list
+}
+
+// clearCompared clears the defects that an activation has resolved, unless the replica's server has
+// restarted in the meantime.
+func (rs *Replicas) clearCompared(id dfs.ChunkID, compared []process) {
+	for _, p := range compared {
+		if server, _ := rs.fleet.lookup(p.server); server.Incarnation == p.incarnation {
+			rs.repairs.updateDefects(id, p.server, 0, defectUnsynced|defectStale|defectMissing)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package replicas
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/master/chunks"
+	"dfs/master/placement"
+	"dfs/master/repair"
+)
+
+// A chunkserver that was away for a long time returns with strays, because repair has replaced its
+// replicas. Deleting them all would leave it empty and the other servers as full as before. So a
+// stray whose chunk is also on a much fuller server is completed and rejoins the configuration, and
+// the surplus replica is then dropped from the fullest server.
+
+// reusesStray reports whether a server's stray should be completed although the chunk has enough
+// live replicas. If not, the stray will be deleted, and its space counts as free for the next
+// decision, because the server reports the freed space only later.
+func (r *repairs) reusesStray(id dfs.ChunkID, server dfs.ServerID, rec *chunks.Record) bool {
+	c := repair.Chunk{ID: id, Want: int(rec.Replication), Size: r.sizeOf(rec)}
+	for _, s := range rec.Replicas {
+		c.Members = append(c.Members, repair.Replica{Server: s, Health: repair.Good})
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if n, _ := r.placer.Node(server); !n.Open() { // it has only just returned
+		r.updatePlacerLocked()
+	}
+	if r.defectsOfLocked(id, server) == 0 && r.strayN < maxStrays && r.planner.ReusesStray(&c, server) {
+		return true
+	}
+	if r.freed[server] == nil {
+		r.freed[server] = &growth{}
+	}
+	r.freed[server].at(time.Now(), c.Size)
+	if n, ok := r.placer.Node(server); ok {
+		r.placer.SetFreeSpace(server, n.FreeBytes+c.Size, n.Fill-shareOf(c.Size, &n))
+	}
+	return false
+}
+
+// shareOf returns bytes as a fraction of a server's capacity.
+func shareOf(bytes int64, n *placement.Node) float64 {
+	return float64(bytes) / float64(max(1, n.Weight))
+}
+
+// placementNodesLocked returns the servers as they will be once the strays recently chosen for
+// deletion are gone.
+func (r *repairs) placementNodesLocked() []placement.Node {
+	nodes := r.rs.fleet.placementNodes()
+	for i := range nodes {
+		if g := r.freed[nodes[i].ID]; g != nil {
+			nodes[i].Fill -= shareOf(g.at(time.Now(), 0), &nodes[i])
+		}
+	}
+	return nodes
+}
+
+// sizeOf estimates the size of a copy of a chunk (see bytesOf).
+func (r *repairs) sizeOf(rec *chunks.Record) int64 {
+	v, err := r.rs.meta.View()
+	if err != nil {
+		return 1 << rec.ChunkSizeLog2
+	}
+	defer v.Close()
+	return bytesOf(v, rec)
+}
+
+// strayIsCurrent reports whether the target of a copy has a stray whose log ends at the same
+// mutation as the source's, so that nothing was written since it was dropped. Such a replica can
+// join as if it had just been copied.
+func (r *repairs) strayIsCurrent(ctx context.Context, c repair.Command) bool {
+	r.mu.Lock()
+	old := slices.ContainsFunc(r.strays[c.Chunk], func(s repair.Stray) bool { return s.Server == c.Target && !s.Bad })
+	r.mu.Unlock()
+	if !old {
+		return false
+	}
+	there, err := r.rs.statReplica(ctx, c.Target, c.Chunk)
+	if err != nil || there.GetState() == "corrupt" || there.GetDiscarded() || there.GetLastVersion() == 0 {
+		return false
+	}
+	source, err := r.rs.statReplica(ctx, c.Source, c.Chunk)
+	return err == nil && source.GetState() != "corrupt" && source.GetLastVersion() == there.GetLastVersion() && source.GetSeq() == there.GetSeq()
+}
