@@ -9,12 +9,12 @@ import (
 
 // Bounds of what is kept about changes.
 const (
-	changedKept = 8192
-	maxCovers   = 8
-	maxCutsDone = 64 // in one command
-	// toldReads bounds the access times that wait to be told to a session. Beyond that its leases
+	maxRecentChanges         = 8192
+	maxCovers                = 8
+	maxTruncationsPerCommand = 64 // in one command
+	// maxPendingAccesses bounds the access times that wait to be told to a session. Beyond that its leases
 	// are called back instead.
-	toldReads = 4096
+	maxPendingAccesses = 4096
 )
 
 // Change is what one command has done, or, when it has failed, what its failure depends on.
@@ -46,13 +46,13 @@ type Access struct {
 
 // Wait is over when some recalls and truncations are.
 type Wait struct {
-	left  int       // guarded by Table.mu: inodes that are held
-	index dfs.Index // under which it is in Table.waits; 0: it is not
-	over  chan struct{}
+	pending int       // guarded by Table.mu: inodes that are held
+	index   dfs.Index // under which it is in Table.waits; 0: it is not
+	done    chan struct{}
 }
 
 // Over is closed when it is over. Until then Expire has to be called as it says.
-func (w *Wait) Over() <-chan struct{} { return w.over }
+func (w *Wait) Over() <-chan struct{} { return w.done }
 
 // Changed is told of each command, in order, before its effect can be seen. It begins to call back
 // the leases on what has changed.
@@ -60,20 +60,20 @@ func (t *Table) Changed(c Change, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.last = max(t.last, c.Index)
-	if t.unknown != nil {
-		t.changeEarlyLocked(c)
+	if t.unreconnected != nil {
+		t.recordGraceChangeLocked(c)
 	}
 	if c.Cut != 0 {
-		t.beginCutLocked(c.Index, c.Cut)
+		t.beginTruncationLocked(c.Index, c.Cut)
 	}
-	if len(t.sessions) == 0 && len(t.cuts) == 0 {
+	if len(t.sessions) == 0 && len(t.truncations) == 0 {
 		t.changed.forget(c.Index) // nobody to grant to: a session that comes later reads what is newer
 		return
 	}
-	t.accessedLocked(c, now)
+	t.queueAccessTimesLocked(c, now)
 	var w *Wait
 	for _, ino := range c.Touched {
-		t.changed.note(ino, c.Index)
+		t.changed.record(ino, c.Index)
 		keep := t.coveredLocked(c.By, ino)
 		if ino == c.Tail {
 			keep = c.Sole
@@ -84,9 +84,9 @@ func (t *Table) Changed(c Change, now time.Time) {
 			w = joinLocked(w, n)
 		}
 	}
-	if t.held.Load() > 0 {
+	if t.blocked.Load() > 0 {
 		for _, ino := range c.Read {
-			if n := t.inodes[ino]; n != nil && n.held() {
+			if n := t.inodes[ino]; n != nil && n.blocked() {
 				w = joinLocked(w, n)
 			}
 		}
@@ -98,11 +98,11 @@ func (t *Table) Changed(c Change, now time.Time) {
 	}
 }
 
-// accessedLocked has the holders of leases told of access times. No answer waits for that: they see
+// queueAccessTimesLocked has the holders of leases told of access times. No answer waits for that: they see
 // them soon, and keep their leases.
-func (t *Table) accessedLocked(c Change, now time.Time) {
+func (t *Table) queueAccessTimesLocked(c Change, now time.Time) {
 	for _, a := range c.Accesses {
-		t.changed.note(a.Inode, c.Index)
+		t.changed.record(a.Inode, c.Index)
 		n := t.inodes[a.Inode]
 		if n == nil {
 			continue
@@ -111,14 +111,14 @@ func (t *Table) accessedLocked(c Change, now time.Time) {
 			s := t.sessions[id]
 			switch {
 			case id == c.By.Session:
-			case len(s.reads) >= toldReads:
+			case len(s.accesses) >= maxPendingAccesses:
 				t.recallOneLocked(a.Inode, n, id, s, now)
 			default:
-				if s.reads == nil {
-					s.reads = map[dfs.InodeID]int64{}
+				if s.accesses == nil {
+					s.accesses = map[dfs.InodeID]int64{}
 				}
-				s.reads[a.Inode] = max(s.reads[a.Inode], a.AtNs)
-				s.poke()
+				s.accesses[a.Inode] = max(s.accesses[a.Inode], a.AtNs)
+				s.notify()
 			}
 		}
 	}
@@ -127,7 +127,7 @@ func (t *Table) accessedLocked(c Change, now time.Time) {
 // coveredLocked returns the session that takes care of its own lease on an inode that it has
 // changed, 0 when it does not.
 func (t *Table) coveredLocked(by Author, ino dfs.InodeID) dfs.SessionID {
-	if (by.All || len(by.Covers) <= maxCovers && slices.Contains(by.Covers, uint64(ino))) && t.presentLocked(by.Session, by.Stream) != nil {
+	if (by.All || len(by.Covers) <= maxCovers && slices.Contains(by.Covers, uint64(ino))) && t.sessionOnStreamLocked(by.Session, by.Stream) != nil {
 		return by.Session
 	}
 	return 0
@@ -136,17 +136,17 @@ func (t *Table) coveredLocked(by Author, ino dfs.InodeID) dfs.SessionID {
 // joinLocked makes w, or a new wait, wait for an inode that is held too.
 func joinLocked(w *Wait, n *inode) *Wait {
 	if w == nil {
-		w = &Wait{over: make(chan struct{})}
+		w = &Wait{done: make(chan struct{})}
 	}
 	if !slices.Contains(n.waits, w) {
 		n.waits = append(n.waits, w)
-		w.left++
+		w.pending++
 	}
 	return w
 }
 
 // Quiet reports whether no answer has to wait at the moment.
-func (t *Table) Quiet() bool { return t.held.Load() == 0 }
+func (t *Table) Quiet() bool { return t.blocked.Load() == 0 }
 
 // Waits returns what must be over before an answer may leave that depends on commands, by index,
 // and on inodes as they were read.
@@ -160,7 +160,7 @@ func (t *Table) Waits(commands []dfs.Index, inodes []dfs.InodeID) (list []*Wait)
 	}
 	var w *Wait
 	for _, ino := range inodes {
-		if n := t.inodes[ino]; n != nil && n.held() {
+		if n := t.inodes[ino]; n != nil && n.blocked() {
 			w = joinLocked(w, n)
 		}
 	}
@@ -170,25 +170,25 @@ func (t *Table) Waits(commands []dfs.Index, inodes []dfs.InodeID) (list []*Wait)
 	return list
 }
 
-// beginCutLocked notes that a command has cut off bytes of a file.
-func (t *Table) beginCutLocked(index dfs.Index, ino dfs.InodeID) {
+// beginTruncationLocked notes that a command has cut off bytes of a file.
+func (t *Table) beginTruncationLocked(index dfs.Index, ino dfs.InodeID) {
 	n := t.inodes[ino]
 	if n == nil {
 		n = &inode{}
 		t.inodes[ino] = n
 	}
-	if !n.held() {
-		t.held.Add(1)
+	if !n.blocked() {
+		t.blocked.Add(1)
 	}
-	n.cuts++
-	t.cuts[index] = ino
+	n.truncations++
+	t.truncations[index] = ino
 }
 
 // Cutting reports whether there are truncations among some commands that are not over.
 func (t *Table) Cutting(commands []dfs.Index) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.ContainsFunc(commands, func(index dfs.Index) bool { _, ok := t.cuts[index]; return ok })
+	return slices.ContainsFunc(commands, func(index dfs.Index) bool { _, ok := t.truncations[index]; return ok })
 }
 
 // CutsOver ends the truncations among some commands: nothing that they have cut off can be read any
@@ -198,17 +198,17 @@ func (t *Table) CutsOver(commands []dfs.Index, failed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, index := range commands {
-		ino, ok := t.cuts[index]
+		ino, ok := t.truncations[index]
 		if !ok {
 			continue
 		}
-		delete(t.cuts, index)
+		delete(t.truncations, index)
 		if !failed {
-			t.cutsDone = append(t.cutsDone, uint64(index))
+			t.finishedTruncations = append(t.finishedTruncations, uint64(index))
 		}
 		n := t.inodes[ino]
-		n.cuts--
-		t.unheldLocked(ino, n)
+		n.truncations--
+		t.unblockLocked(ino, n)
 	}
 }
 
@@ -217,14 +217,14 @@ func (t *Table) CutsOver(commands []dfs.Index, failed bool) {
 func (t *Table) TakeCutsDone() []uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n := min(len(t.cutsDone), maxCutsDone)
-	list := t.cutsDone[:n:n]
-	t.cutsDone = t.cutsDone[n:]
+	n := min(len(t.finishedTruncations), maxTruncationsPerCommand)
+	list := t.finishedTruncations[:n:n]
+	t.finishedTruncations = t.finishedTruncations[n:]
 	return list
 }
 
-// changes remembers which inodes were changed last, and when.
-type changes struct {
+// recentChanges remembers which inodes were changed last, and when.
+type recentChanges struct {
 	last  map[dfs.InodeID]dfs.Index // of those in ring
 	ring  []changedAt
 	at    int       // oldest in ring, once that is full
@@ -236,15 +236,15 @@ type changedAt struct {
 	index dfs.Index
 }
 
-func newChanges() changes { return changes{last: map[dfs.InodeID]dfs.Index{}} }
+func newRecentChanges() recentChanges { return recentChanges{last: map[dfs.InodeID]dfs.Index{}} }
 
-// note remembers that an inode was changed.
-func (c *changes) note(ino dfs.InodeID, index dfs.Index) {
+// record remembers that an inode was changed.
+func (c *recentChanges) record(ino dfs.InodeID, index dfs.Index) {
 	if c.last[ino] == index {
 		return
 	}
 	c.last[ino] = index
-	if len(c.ring) < changedKept {
+	if len(c.ring) < maxRecentChanges {
 		c.ring = append(c.ring, changedAt{ino, index})
 		return
 	}
@@ -254,11 +254,13 @@ func (c *changes) note(ino dfs.InodeID, index dfs.Index) {
 	}
 	c.floor = max(c.floor, old.index)
 	c.ring[c.at] = changedAt{ino, index}
-	c.at = (c.at + 1) % changedKept
+	c.at = (c.at + 1) % maxRecentChanges
 }
 
 // forget has all changes up to an index count as forgotten.
-func (c *changes) forget(upTo dfs.Index) { c.floor = upTo }
+func (c *recentChanges) forget(upTo dfs.Index) { c.floor = upTo }
 
 // since reports whether an inode may have been changed after an index.
-func (c *changes) since(ino dfs.InodeID, at dfs.Index) bool { return at < c.floor || c.last[ino] > at }
+func (c *recentChanges) since(ino dfs.InodeID, at dfs.Index) bool {
+	return at < c.floor || c.last[ino] > at
+}

@@ -18,14 +18,14 @@ const (
 
 // inode is an inode that somebody has, or had, a lease on.
 type inode struct {
-	holders []dfs.SessionID
-	left    []dfs.SessionID // have not confirmed the recall
-	cuts    int             // truncations that are not over
-	waits   []*Wait
+	holders     []dfs.SessionID
+	unconfirmed []dfs.SessionID // have not confirmed the recall
+	truncations int             // truncations that are not over
+	waits       []*Wait
 }
 
-// held reports whether answers about the inode must wait. Meanwhile no lease is granted.
-func (n *inode) held() bool { return len(n.left) > 0 || n.cuts > 0 }
+// blocked reports whether answers about the inode must wait. Meanwhile no lease is granted.
+func (n *inode) blocked() bool { return len(n.unconfirmed) > 0 || n.truncations > 0 }
 
 // Lease gives a session a lease on an inode as it was at an index, or does not. The caller must not
 // have answered yet.
@@ -40,7 +40,7 @@ func (t *Table) Lease(id dfs.SessionID, ino dfs.InodeID, at dfs.Index, now time.
 		return true
 	}
 	n := t.inodes[ino]
-	if n != nil && n.held() || anyBut(t.withheld[ino], id) {
+	if n != nil && n.blocked() || containsOther(t.withheld[ino], id) {
 		return false
 	}
 	if t.leases >= maxLeases || len(s.leases) >= maxSessionLeases {
@@ -73,8 +73,8 @@ func (t *Table) shrinkLocked(id dfs.SessionID, s *session, now time.Time) {
 func (t *Table) Recall(ino dfs.InodeID, keep dfs.SessionID, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.unknown != nil {
-		t.early.changed[ino] = struct{}{}
+	if t.unreconnected != nil {
+		t.grace.changed[ino] = struct{}{}
 	}
 	if n := t.inodes[ino]; n != nil {
 		t.recallLocked(ino, n, keep, now)
@@ -87,7 +87,7 @@ func (t *Table) Recalling(ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := t.inodes[ino]
-	return n != nil && len(n.left) > 0
+	return n != nil && len(n.unconfirmed) > 0
 }
 
 // Leased reports whether any session has a lease on an inode, or has not confirmed its recall.
@@ -95,7 +95,7 @@ func (t *Table) Leased(ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := t.inodes[ino]
-	return n != nil && len(n.holders)+len(n.left) > 0
+	return n != nil && len(n.holders)+len(n.unconfirmed) > 0
 }
 
 // Unshared reports whether no session but the one named can have a lease on an inode. If others
@@ -104,7 +104,7 @@ func (t *Table) Unshared(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := t.inodes[ino]
-	return t.unknown == nil && (n == nil || !t.recallLocked(ino, n, id, now))
+	return t.unreconnected == nil && (n == nil || !t.recallLocked(ino, n, id, now))
 }
 
 // recallLocked calls back the leases on an inode, but for that of the session keep. It reports
@@ -115,12 +115,12 @@ func (t *Table) recallLocked(ino dfs.InodeID, n *inode, keep dfs.SessionID, now 
 		switch {
 		case id == keep:
 		case s.lapsed(now):
-			t.voidLocked(id, s)
+			t.dropLeasesLocked(id, s)
 		default:
 			t.recallOneLocked(ino, n, id, s, now)
 		}
 	}
-	return n.held()
+	return n.blocked()
 }
 
 // recallOneLocked calls back a session's lease on an inode.
@@ -128,17 +128,17 @@ func (t *Table) recallOneLocked(ino dfs.InodeID, n *inode, id dfs.SessionID, s *
 	n.holders = without(n.holders, id)
 	delete(s.leases, ino)
 	t.leases--
-	if !n.held() {
-		t.held.Add(1)
+	if !n.blocked() {
+		t.blocked.Add(1)
 	}
-	n.left = append(n.left, id)
+	n.unconfirmed = append(n.unconfirmed, id)
 	t.inodes[ino] = n // the last holder may have been voided a moment ago
 	s.recalls[ino] = struct{}{}
 	if len(s.queue) == 0 {
 		s.queueAt = now
 	}
 	s.queue = append(s.queue, ino)
-	s.poke()
+	s.notify()
 }
 
 // confirmLocked ends a session's part in the recall of an inode.
@@ -148,12 +148,12 @@ func (t *Table) confirmLocked(id dfs.SessionID, s *session, ino dfs.InodeID) {
 	}
 	delete(s.recalls, ino)
 	n := t.inodes[ino]
-	n.left = without(n.left, id)
-	t.unheldLocked(ino, n)
+	n.unconfirmed = without(n.unconfirmed, id)
+	t.unblockLocked(ino, n)
 }
 
-// voidLocked takes all leases of a session that cannot trust them any more.
-func (t *Table) voidLocked(id dfs.SessionID, s *session) {
+// dropLeasesLocked takes all leases of a session that cannot trust them any more.
+func (t *Table) dropLeasesLocked(id dfs.SessionID, s *session) {
 	for ino := range s.leases {
 		n := t.inodes[ino]
 		n.holders = without(n.holders, id)
@@ -164,27 +164,27 @@ func (t *Table) voidLocked(id dfs.SessionID, s *session) {
 	for ino := range s.recalls {
 		t.confirmLocked(id, s, ino)
 	}
-	s.order, s.queue, s.sent, s.reads = nil, nil, nil, nil
+	s.order, s.queue, s.sent, s.accesses = nil, nil, nil, nil
 }
 
 func (t *Table) dropIdleLocked(ino dfs.InodeID, n *inode) {
-	if len(n.holders) == 0 && !n.held() {
+	if len(n.holders) == 0 && !n.blocked() {
 		delete(t.inodes, ino)
 	}
 }
 
-// unheldLocked ends the waits for an inode about which answers may leave again.
-func (t *Table) unheldLocked(ino dfs.InodeID, n *inode) {
-	if n.held() {
+// unblockLocked ends the waits for an inode about which answers may leave again.
+func (t *Table) unblockLocked(ino dfs.InodeID, n *inode) {
+	if n.blocked() {
 		return
 	}
 	for _, w := range n.waits {
-		if w.left--; w.left == 0 {
+		if w.pending--; w.pending == 0 {
 			delete(t.waits, w.index)
-			close(w.over)
+			close(w.done)
 		}
 	}
 	n.waits = nil
-	t.held.Add(-1)
+	t.blocked.Add(-1)
 	t.dropIdleLocked(ino, n)
 }

@@ -17,21 +17,21 @@ import (
 type model struct {
 	*rapid.T
 	*Table
-	now      time.Time
-	began    time.Time // the reign
-	reign    int
-	stream   uint64                    // last number given out
-	index    dfs.Index                 // of the last command
-	version  map[dfs.InodeID]dfs.Index // the state: last change
-	behind   map[dfs.InodeID]*holder   // the state: rights
-	told     map[dfs.InodeID]dfs.Index // the latest change of which an answer has told
-	clients  []*client
-	later    []func()                                    // what goes on in calls, each at some time
-	answers  []*modelAnswer                              // that have not left
-	asked    map[dfs.InodeID]map[dfs.SessionID]time.Time // who has asked about an inode last when
-	repeat   []func()                                    // changes of which the outcome is not known to who has made them
-	recalled dfs.Index                                   // what the master has noted of Recalled
-	fences   []*Right                                    // whose holders were given up
+	now       time.Time
+	began     time.Time // the reign
+	term      int
+	stream    uint64                    // last number given out
+	index     dfs.Index                 // of the last command
+	version   map[dfs.InodeID]dfs.Index // the state: last change
+	delegated map[dfs.InodeID]*holder   // the state: rights
+	revealed  map[dfs.InodeID]dfs.Index // the latest change of which an answer has told
+	clients   []*client
+	later     []func()                                    // what goes on in calls, each at some time
+	answers   []*modelAnswer                              // that have not left
+	asked     map[dfs.InodeID]map[dfs.SessionID]time.Time // who has asked about an inode last when
+	repeat    []func()                                    // changes of which the outcome is not known to who has made them
+	recalled  dfs.Index                                   // what the master has noted of Recalled
+	fences    []*Right                                    // whose holders were given up
 
 	saw map[string]int
 }
@@ -43,20 +43,20 @@ type holder struct {
 
 // client is one session as its client sees it.
 type client struct {
-	id       dfs.SessionID
-	reign    int
-	stream   uint64
-	trust    time.Time                 // until when it trusts what it was granted
-	cache    map[dfs.InodeID]dfs.Index // what it answers from memory: the last change that it knows of
-	forgot   map[dfs.InodeID]int       // how often it had to forget what it knew
-	gaps     int                       // how often it had to forget everything
-	changing map[dfs.InodeID]bool      // it has sent a change, and not heard of the outcome: it answers nothing about that
-	rights   map[dfs.InodeID]dfs.Index // under which it changes inodes behind
-	unsure   map[dfs.InodeID]dfs.Index // the same, but it does not trust them any more
-	recalled uint64                    // last recall that it has done
-	returned []ID                      // rights that it has given back, and not told
-	inbox    []News                    // on their way to it
-	outbox   []message                 // on their way from it
+	id          dfs.SessionID
+	term        int
+	stream      uint64
+	trust       time.Time                 // until when it trusts what it was granted
+	cache       map[dfs.InodeID]dfs.Index // what it answers from memory: the last change that it knows of
+	forgot      map[dfs.InodeID]int       // how often it had to forget what it knew
+	gaps        int                       // how often it had to forget everything
+	changing    map[dfs.InodeID]bool      // it has sent a change, and not heard of the outcome: it answers nothing about that
+	delegations map[dfs.InodeID]dfs.Index // under which it changes inodes behind
+	unsure      map[dfs.InodeID]dfs.Index // the same, but it does not trust them any more
+	recalled    uint64                    // last recall that it has done
+	returned    []ID                      // rights that it has given back, and not told
+	inbox       []Notifications           // on their way to it
+	outbox      []message                 // on their way from it
 }
 
 type message struct {
@@ -81,17 +81,17 @@ func (m *model) trusts(c *client) bool {
 	if m.now.Before(c.trust) {
 		return true
 	}
-	c.cut()
+	c.dropTrust()
 	return false
 }
 
-// cut is what a client does that does not trust any more what it was granted.
-func (c *client) cut() {
+// dropTrust is what a client does that does not trust any more what it was granted.
+func (c *client) dropTrust() {
 	c.trust = time.Time{}
 	clear(c.cache)
 	c.gaps++
-	maps.Copy(c.unsure, c.rights)
-	clear(c.rights)
+	maps.Copy(c.unsure, c.delegations)
+	clear(c.delegations)
 }
 
 // moment returns what changes when an answer to what is asked now about an inode must not be
@@ -113,17 +113,17 @@ func (m *model) anyInode() dfs.InodeID {
 }
 
 // connected reports whether the client has a stream to the present master.
-func (m *model) connected(c *client) bool { return c.reign == m.reign && c.stream != 0 }
+func (m *model) connected(c *client) bool { return c.term == m.term && c.stream != 0 }
 
 // attach has a client begin a stream.
 func (m *model) attach(c *client) {
-	c.cut()
+	c.dropTrust()
 	m.stream++
-	c.stream, c.reign, c.recalled, c.inbox, c.outbox, c.returned = m.stream, m.reign, 0, nil, nil, nil
+	c.stream, c.term, c.recalled, c.inbox, c.outbox, c.returned = m.stream, m.term, 0, nil, nil, nil
 	var named []ID
 	for _, ino := range slices.Sorted(maps.Keys(c.unsure)) {
 		id := ID{ino, c.unsure[ino]}
-		if b := m.behind[ino]; b != nil && b.ID == id && b.by == c.id {
+		if b := m.delegated[ino]; b != nil && b.ID == id && b.by == c.id {
 			named = append(named, id)
 		}
 	}
@@ -152,7 +152,7 @@ func (m *model) deliver(c *client) {
 	m.Returned(c.id, msg.returned, m.now)
 	answer, err := m.Heard(c.id, msg.stream, msg.recalled, true, m.now)
 	if err != nil {
-		c.cut()
+		c.dropTrust()
 		c.stream = 0
 		return
 	}
@@ -174,15 +174,15 @@ func (m *model) read(c *client) {
 	}
 	c.recalled = max(c.recalled, news.Recall)
 	for _, id := range news.Ends {
-		delete(c.rights, id.Inode)
+		delete(c.delegations, id.Inode)
 		c.returned = append(c.returned, id)
 	}
 }
 
-// early reports whether an answer has to wait for the end of leases of earlier reigns.
-func (m *model) early(commands []dfs.Index, inodes []dfs.InodeID) bool {
+// needsGrace reports whether an answer has to wait for the end of leases of earlier reigns.
+func (m *model) needsGrace(commands []dfs.Index, inodes []dfs.InodeID) bool {
 	look, wait := m.Former(commands, inodes)
-	wait = wait || slices.ContainsFunc(look, func(ino dfs.InodeID) bool { return m.version[ino] > m.former.Recalled })
+	wait = wait || slices.ContainsFunc(look, func(ino dfs.InodeID) bool { return m.version[ino] > m.prior.Recalled })
 	if !wait && !closed(m.Ready()) {
 		m.saw["early answers"]++
 	}
@@ -192,8 +192,8 @@ func (m *model) early(commands []dfs.Index, inodes []dfs.InodeID) bool {
 // answer has an answer to a client leave as soon as it may. It tells of the last change of an
 // inode.
 func (m *model) answer(c *client, ino dfs.InodeID, asked [2]int, tells dfs.Index, commands []dfs.Index, inodes []dfs.InodeID, keep func()) {
-	m.answers = append(m.answers, &modelAnswer{waits: m.Waits(commands, inodes), early: m.early(commands, inodes), leave: func() {
-		m.told[ino] = max(m.told[ino], tells)
+	m.answers = append(m.answers, &modelAnswer{waits: m.Waits(commands, inodes), early: m.needsGrace(commands, inodes), leave: func() {
+		m.revealed[ino] = max(m.revealed[ino], tells)
 		if m.trusts(c) && c.moment(ino) == asked {
 			keep()
 		}
@@ -201,21 +201,21 @@ func (m *model) answer(c *client, ino dfs.InodeID, asked [2]int, tells dfs.Index
 	}})
 }
 
-// alone calls then when no other than the client may change the inode behind.
-func (m *model) alone(c *client, ino dfs.InodeID, then func()) {
+// whenExclusive calls then when no other than the client may change the inode behind.
+func (m *model) whenExclusive(c *client, ino dfs.InodeID, then func()) {
 	if m.asked[ino] == nil {
 		m.asked[ino] = map[dfs.SessionID]time.Time{}
 	}
-	if has := m.rights[ino]; has == nil || has.Holder != c.id { // else it has a handle, which counts
+	if has := m.delegations[ino]; has == nil || has.Holder != c.id { // else it has a handle, which counts
 		m.asked[ino][c.id] = m.now
 	}
 	r := m.Ask(ino, c.id, m.now)
-	if b := m.behind[ino]; r == nil && b != nil && b.by != c.id && !m.HeardOf(b.by) {
+	if b := m.delegated[ino]; r == nil && b != nil && b.by != c.id && !m.HeardOf(b.by) {
 		r = m.Inherit(b.ID, b.by)
 	}
 	checked := func() {
 		for _, other := range m.clients {
-			if _, has := other.rights[ino]; has && other != c && m.trusts(other) {
+			if _, has := other.delegations[ino]; has && other != c && m.trusts(other) {
 				m.Fatalf("session %d looks at inode %d, which session %d changes behind", c.id, ino, other.id)
 			}
 		}
@@ -232,7 +232,7 @@ func (m *model) alone(c *client, ino dfs.InodeID, then func()) {
 // ask has a client ask for what it may answer from memory after that.
 func (m *model) ask(c *client, ino dfs.InodeID) {
 	asked := c.moment(ino)
-	m.alone(c, ino, func() {
+	m.whenExclusive(c, ino, func() {
 		version, at := m.version[ino], m.index
 		m.later = append(m.later, func() {
 			leased := m.Lease(c.id, ino, at, m.now)
@@ -248,7 +248,7 @@ func (m *model) ask(c *client, ino dfs.InodeID) {
 
 // try has a client make a change that is refused for what the inode is.
 func (m *model) try(c *client, ino dfs.InodeID) {
-	m.alone(c, ino, func() {
+	m.whenExclusive(c, ino, func() {
 		m.index++
 		m.Changed(Change{Index: m.index, By: Author{Session: c.id}, Read: []dfs.InodeID{ino}}, m.now)
 		m.answer(c, ino, c.moment(ino), m.version[ino], []dfs.Index{m.index}, nil, func() {})
@@ -268,7 +268,7 @@ func (m *model) change(c *client, ino dfs.InodeID) {
 	if known {
 		by.Covers = []uint64{uint64(ino)}
 	}
-	m.alone(c, ino, func() {
+	m.whenExclusive(c, ino, func() {
 		m.later = append(m.later, func() {
 			m.index++
 			index := m.index
@@ -292,7 +292,7 @@ func (m *model) change(c *client, ino dfs.InodeID) {
 // offer gives a client the right to change an inode behind.
 func (m *model) offer(c *client, ino dfs.InodeID) {
 	asked := c.moment(ino)
-	m.alone(c, ino, func() {
+	m.whenExclusive(c, ino, func() {
 		if !m.connected(c) || !m.OnStream(c.id, c.stream, m.now) {
 			return
 		}
@@ -308,14 +308,14 @@ func (m *model) offer(c *client, ino dfs.InodeID) {
 		m.later = append(m.later, func() {
 			m.index++
 			id := ID{ino, m.index}
-			m.behind[ino] = &holder{id, c.id}
+			m.delegated[ino] = &holder{id, c.id}
 			m.Changed(Change{Index: m.index, Touched: []dfs.InodeID{ino}, Tail: ino, Sole: c.id}, m.now)
 			m.Recall(ino, c.id, m.now)
 			if !m.Granted(r, id.Number, m.now) {
 				return
 			}
 			m.answer(c, ino, asked, 0, []dfs.Index{id.Number}, []dfs.InodeID{ino}, func() {
-				c.rights[ino] = id.Number
+				c.delegations[ino] = id.Number
 				m.saw["rights"]++
 			})
 		})
@@ -324,7 +324,7 @@ func (m *model) offer(c *client, ino dfs.InodeID) {
 
 // restart begins another reign. Its clients do not know yet.
 func (m *model) restart() {
-	m.reign++
+	m.term++
 	m.began, m.later, m.answers, m.fences = m.now, nil, nil, nil
 	var ids []dfs.SessionID
 	for _, c := range m.clients {
@@ -360,14 +360,14 @@ func (m *model) fence() {
 	}
 	r := m.fences[0]
 	m.fences = m.fences[1:]
-	if b := m.behind[r.Inode]; b != nil && b.ID == r.ID {
-		delete(m.behind, r.Inode)
+	if b := m.delegated[r.Inode]; b != nil && b.ID == r.ID {
+		delete(m.delegated, r.Inode)
 	}
 	m.Fenced(r, m.now)
 }
 
-// goOn has one of the calls under way go on.
-func (m *model) goOn() {
+// resumeCall has one of the calls under way go on.
+func (m *model) resumeCall() {
 	if len(m.later) > 0 {
 		i := rapid.IntRange(0, len(m.later)-1).Draw(m.T, "call")
 		f := m.later[i]
@@ -376,12 +376,12 @@ func (m *model) goOn() {
 	}
 }
 
-// settle has the answers leave that may.
-func (m *model) settle() {
+// releaseAnswers has the answers leave that may.
+func (m *model) releaseAnswers() {
 	for again := true; again; {
 		again = false
 		for i, a := range m.answers {
-			if answer(a.waits).leaves() && (!a.early || closed(m.Ready())) && (a.right == nil || closed(a.right.Over())) {
+			if answer(a.waits).released() && (!a.early || closed(m.Ready())) && (a.right == nil || closed(a.right.Over())) {
 				m.answers = slices.Delete(m.answers, i, i+1)
 				a.leave()
 				again = true
@@ -397,14 +397,14 @@ func (m *model) check() {
 			continue
 		}
 		for ino, known := range c.cache {
-			if known < m.told[ino] {
-				m.Fatalf("session %d answers from memory what inode %d was at %d; others were told of %d", c.id, ino, known, m.told[ino])
+			if known < m.revealed[ino] {
+				m.Fatalf("session %d answers from memory what inode %d was at %d; others were told of %d", c.id, ino, known, m.revealed[ino])
 			}
 		}
-		for ino := range c.rights {
+		for ino := range c.delegations {
 			for _, other := range m.clients {
 				_, knows := other.cache[ino]
-				_, changes := other.rights[ino]
+				_, changes := other.delegations[ino]
 				if other != c && m.trusts(other) && (knows || changes) {
 					m.Fatalf("session %d changes inode %d behind; session %d changes it too: %v, answers from memory: %v", c.id, ino, other.id, changes, knows)
 				}
@@ -437,7 +437,7 @@ func (m *model) step() {
 	case n < 78:
 		m.fence()
 	case n < 90:
-		m.goOn()
+		m.resumeCall()
 	case n < 91:
 		m.attach(c)
 	case n < 92:
@@ -459,13 +459,13 @@ func TestModel(t *testing.T) {
 		now := time.Unix(1e9, 0)
 		m := &model{
 			T: t, Table: New(Former{Last: 100}, now), now: now, began: now, index: 100, saw: saw,
-			version: map[dfs.InodeID]dfs.Index{}, behind: map[dfs.InodeID]*holder{}, told: map[dfs.InodeID]dfs.Index{},
+			version: map[dfs.InodeID]dfs.Index{}, delegated: map[dfs.InodeID]*holder{}, revealed: map[dfs.InodeID]dfs.Index{},
 			asked: map[dfs.InodeID]map[dfs.SessionID]time.Time{},
 		}
 		for id := range dfs.SessionID(3) {
 			c := &client{
 				id: id + 1, cache: map[dfs.InodeID]dfs.Index{}, forgot: map[dfs.InodeID]int{}, changing: map[dfs.InodeID]bool{},
-				rights: map[dfs.InodeID]dfs.Index{}, unsure: map[dfs.InodeID]dfs.Index{},
+				delegations: map[dfs.InodeID]dfs.Index{}, unsure: map[dfs.InodeID]dfs.Index{},
 			}
 			m.clients = append(m.clients, c)
 			m.attach(c)
@@ -473,17 +473,17 @@ func TestModel(t *testing.T) {
 		}
 		for range rapid.IntRange(0, 250).Draw(t, "steps") {
 			m.step()
-			m.settle()
+			m.releaseAnswers()
 			m.check()
 		}
 		// Everybody falls silent: a right, and after it a recall, hold an answer back for 3 s each.
 		for begun := m.now; len(m.later)+len(m.answers) > 0; {
-			m.goOn()
+			m.resumeCall()
 			m.pass(10 * time.Millisecond)
 			m.fence()
-			m.settle()
+			m.releaseAnswers()
 			m.check()
-			if waited := m.now.Sub(begun); waited > 2*(dfs.CacheWait+ConfirmWithin)+50*time.Millisecond {
+			if waited := m.now.Sub(begun); waited > 2*(dfs.CacheWait+ConfirmTimeout)+50*time.Millisecond {
 				t.Fatalf("%d calls still wait after %v", len(m.later)+len(m.answers), waited)
 			}
 		}

@@ -34,50 +34,50 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// ConfirmWithin is how long a session may take to confirm a recall and still have its trust
+// ConfirmTimeout is how long a session may take to confirm a recall and still have its trust
 // lengthened. A change waits at most that long and dfs.CacheWait: 3 s.
-const ConfirmWithin = 200 * time.Millisecond
+const ConfirmTimeout = 200 * time.Millisecond
 
 // Table is the memory. All methods are safe for concurrent use.
 type Table struct {
-	began  time.Time
-	former Former
-	ready  chan struct{} // closed when no lease of an earlier reign can be trusted
-	held   atomic.Int64  // inodes about which answers wait
+	began   time.Time
+	prior   Former
+	ready   chan struct{} // closed when no lease of an earlier reign can be trusted
+	blocked atomic.Int64  // inodes about which answers wait
 
-	mu       sync.Mutex
-	sessions map[dfs.SessionID]*session      // guarded by mu: those that have had a stream
-	unknown  map[dfs.SessionID]chan struct{} // guarded by mu: may have leases of an earlier reign, closed when that is over; nil once ready
-	early    early                           // guarded by mu
-	inodes   map[dfs.InodeID]*inode          // guarded by mu: with a holder, under recall, or being truncated
-	leases   int                             // guarded by mu
-	named    namings                         // guarded by mu: at most maxLeases of a session
-	withheld map[dfs.InodeID][]dfs.SessionID // guarded by mu: once for each Withhold, with the session that it spares
-	rights   map[dfs.InodeID]*Right          // guarded by mu: at most MaxRights
-	asked    questions                       // guarded by mu
-	changed  changes                         // guarded by mu
-	waits    map[dfs.Index]*Wait             // guarded by mu: of commands whose answers must wait
-	waited   []dfs.Index                     // guarded by mu: commands whose answers had to wait, ascending, from the first on for which that is not over
-	last     dfs.Index                       // guarded by mu: command that the table was told of
-	cuts     map[dfs.Index]dfs.InodeID       // guarded by mu: truncations that are not over, by command
-	cutsDone []uint64                        // guarded by mu: those that are, as far as the state does not know yet
+	mu                  sync.Mutex
+	sessions            map[dfs.SessionID]*session      // guarded by mu: those that have had a stream
+	unreconnected       map[dfs.SessionID]chan struct{} // guarded by mu: may have leases of an earlier reign, closed when that is over; nil once ready
+	grace               graceChanges                    // guarded by mu
+	inodes              map[dfs.InodeID]*inode          // guarded by mu: with a holder, under recall, or being truncated
+	leases              int                             // guarded by mu
+	kernelNames         kernelNameSet                   // guarded by mu: at most maxLeases of a session
+	withheld            map[dfs.InodeID][]dfs.SessionID // guarded by mu: once for each Withhold, with the session that it spares
+	delegations         map[dfs.InodeID]*Right          // guarded by mu: at most MaxRights
+	requested           recentRequests                  // guarded by mu
+	changed             recentChanges                   // guarded by mu
+	waits               map[dfs.Index]*Wait             // guarded by mu: of commands whose answers must wait
+	waited              []dfs.Index                     // guarded by mu: commands whose answers had to wait, ascending, from the first on for which that is not over
+	last                dfs.Index                       // guarded by mu: command that the table was told of
+	truncations         map[dfs.Index]dfs.InodeID       // guarded by mu: truncations that are not over, by command
+	finishedTruncations []uint64                        // guarded by mu: those that are, as far as the state does not know yet
 }
 
 // session is what one session may do, and what it is to be told.
 type session struct {
-	stream  uint64    // number of its keep-alive stream
-	heardAt time.Time // when the last message came that was answered, or will be
-	leases  map[dfs.InodeID]struct{}
-	order   []dfs.InodeID            // in the order they were granted; also some that are gone
-	recalls map[dfs.InodeID]struct{} // not yet confirmed
-	queue   []dfs.InodeID            // recalls not yet sent
-	queueAt time.Time                // since when there have been any
-	sent    []batch                  // recalls not yet confirmed, in order
-	number  uint64                   // of the last batch
-	reads   map[dfs.InodeID]int64    // access times to be told of; at most toldReads
-	ends    []ID                     // rights to be given back that it has not been told of
-	names   []dfs.InodeID            // directories whose names are to be forgotten, likewise
-	wake    chan struct{}            // one token: there is something to be sent
+	stream            uint64    // number of its keep-alive stream
+	renewedAt         time.Time // when the last message came that was answered, or will be
+	leases            map[dfs.InodeID]struct{}
+	order             []dfs.InodeID            // in the order they were granted; also some that are gone
+	recalls           map[dfs.InodeID]struct{} // not yet confirmed
+	queue             []dfs.InodeID            // recalls not yet sent
+	queueAt           time.Time                // since when there have been any
+	sent              []batch                  // recalls not yet confirmed, in order
+	number            uint64                   // of the last batch
+	accesses          map[dfs.InodeID]int64    // access times to be told of; at most toldReads
+	delegationRecalls []ID                     // rights to be given back that it has not been told of
+	names             []dfs.InodeID            // directories whose names are to be forgotten, likewise
+	wake              chan struct{}            // one token: there is something to be sent
 }
 
 // batch is some recalls that were sent together.
@@ -87,8 +87,8 @@ type batch struct {
 	at     time.Time // when the first of them began
 }
 
-// owesSince returns when the oldest recall began that a session has not confirmed.
-func (s *session) owesSince() (at time.Time, owes bool) {
+// oldestUnconfirmed returns when the oldest recall began that a session has not confirmed.
+func (s *session) oldestUnconfirmed() (at time.Time, owes bool) {
 	switch {
 	case len(s.sent) > 0:
 		return s.sent[0].at, true
@@ -98,10 +98,10 @@ func (s *session) owesSince() (at time.Time, owes bool) {
 	return time.Time{}, false
 }
 
-func (s *session) lapsed(now time.Time) bool { return now.Sub(s.heardAt) > dfs.CacheWait }
+func (s *session) lapsed(now time.Time) bool { return now.Sub(s.renewedAt) > dfs.CacheWait }
 
-// poke has the session's stream look for something to send.
-func (s *session) poke() {
+// notify has the session's stream look for something to send.
+func (s *session) notify() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -111,15 +111,15 @@ func (s *session) poke() {
 // New returns the table of a reign that begins now.
 func New(f Former, now time.Time) *Table {
 	t := &Table{
-		began: now, former: f, ready: make(chan struct{}), sessions: map[dfs.SessionID]*session{}, unknown: map[dfs.SessionID]chan struct{}{},
-		early: newEarly(), inodes: map[dfs.InodeID]*inode{}, rights: map[dfs.InodeID]*Right{}, asked: newQuestions(now), changed: newChanges(),
-		waits: map[dfs.Index]*Wait{}, last: f.Last, cuts: map[dfs.Index]dfs.InodeID{},
-		named: namings{of: map[dfs.InodeID]map[dfs.SessionID]*naming{}, count: map[dfs.SessionID]int{}}, withheld: map[dfs.InodeID][]dfs.SessionID{},
+		began: now, prior: f, ready: make(chan struct{}), sessions: map[dfs.SessionID]*session{}, unreconnected: map[dfs.SessionID]chan struct{}{},
+		grace: newGraceChanges(), inodes: map[dfs.InodeID]*inode{}, delegations: map[dfs.InodeID]*Right{}, requested: newRecentRequests(now), changed: newRecentChanges(),
+		waits: map[dfs.Index]*Wait{}, last: f.Last, truncations: map[dfs.Index]dfs.InodeID{},
+		kernelNames: kernelNameSet{byDir: map[dfs.InodeID]map[dfs.SessionID]*kernelName{}, count: map[dfs.SessionID]int{}}, withheld: map[dfs.InodeID][]dfs.SessionID{},
 	}
 	for _, id := range f.Sessions {
-		t.unknown[id] = make(chan struct{})
+		t.unreconnected[id] = make(chan struct{})
 	}
-	t.knownLocked(0)
+	t.clearPriorLeasesLocked(0)
 	return t
 }
 
@@ -142,10 +142,10 @@ func (t *Table) Attach(id dfs.SessionID, stream uint64, named []ID, now time.Tim
 		return nil, nil, dfserr.Errorf(dfserr.ErrBusy, "keep-alive stream %d of session %d comes after stream %d", stream, id, s.stream)
 	}
 	t.sessions[id] = s
-	t.voidLocked(id, s)
-	s.stream, s.heardAt, s.wake, s.ends = stream, now, make(chan struct{}, 1), nil
+	t.dropLeasesLocked(id, s)
+	s.stream, s.renewedAt, s.wake, s.delegationRecalls = stream, now, make(chan struct{}, 1), nil
 	refused = t.resumeLocked(id, named, now)
-	t.knownLocked(id)
+	t.clearPriorLeasesLocked(id)
 	return s.wake, refused, nil
 }
 
@@ -156,12 +156,12 @@ func (t *Table) Attach(id dfs.SessionID, stream uint64, named []ID, now time.Tim
 func (t *Table) Heard(id dfs.SessionID, stream, recalled uint64, asks bool, now time.Time) (answer bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := t.presentLocked(id, stream)
+	s := t.sessionOnStreamLocked(id, stream)
 	if s == nil {
 		return false, dfserr.Errorf(dfserr.ErrBusy, "keep-alive stream %d of session %d has been replaced", stream, id)
 	}
 	if s.lapsed(now) {
-		t.voidLocked(id, s) // the client finds that out by itself, when it has the answer
+		t.dropLeasesLocked(id, s) // the client finds that out by itself, when it has the answer
 	}
 	for len(s.sent) > 0 && s.sent[0].number <= recalled {
 		for _, ino := range s.sent[0].inodes {
@@ -169,18 +169,18 @@ func (t *Table) Heard(id dfs.SessionID, stream, recalled uint64, asks bool, now 
 		}
 		s.sent = s.sent[1:]
 	}
-	switch since, owes := s.owesSince(); {
+	switch since, owes := s.oldestUnconfirmed(); {
 	case owes && now.Sub(since) > dfs.CacheWait:
 		return false, dfserr.Errorf(dfserr.ErrBusy, "session %d does not confirm recalls", id)
-	case !asks || owes && now.Sub(since) > ConfirmWithin:
+	case !asks || owes && now.Sub(since) > ConfirmTimeout:
 		return false, nil
 	}
-	s.heardAt = now
+	s.renewedAt = now
 	return true, nil
 }
 
-// News is what a session is to be told.
-type News struct {
+// Notifications is what a session is to be told.
+type Notifications struct {
 	Accesses []Access
 	Ends     []ID          // rights that it is to give back
 	Names    []dfs.InodeID // directories whose names it is to have forgotten
@@ -190,18 +190,18 @@ type News struct {
 
 // Take returns what is to be sent on a stream, and counts as sent; nothing when it is not the
 // session's any more.
-func (t *Table) Take(id dfs.SessionID, stream uint64) (n News) {
+func (t *Table) Take(id dfs.SessionID, stream uint64) (n Notifications) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := t.presentLocked(id, stream)
+	s := t.sessionOnStreamLocked(id, stream)
 	if s == nil {
-		return News{}
+		return Notifications{}
 	}
-	for ino, at := range s.reads {
+	for ino, at := range s.accesses {
 		n.Accesses = append(n.Accesses, Access{ino, at})
 	}
-	n.Ends, n.Names, n.Inodes = s.ends, s.names, s.queue
-	s.reads, s.ends, s.names, s.queue = nil, nil, nil, nil
+	n.Ends, n.Names, n.Inodes = s.delegationRecalls, s.names, s.queue
+	s.accesses, s.delegationRecalls, s.names, s.queue = nil, nil, nil, nil
 	if len(n.Inodes) > 0 {
 		s.number++
 		n.Recall = s.number
@@ -215,14 +215,14 @@ func (t *Table) End(id dfs.SessionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s := t.sessions[id]; s != nil {
-		t.voidLocked(id, s)
+		t.dropLeasesLocked(id, s)
 		delete(t.sessions, id)
 	}
-	t.knownLocked(id)
+	t.clearPriorLeasesLocked(id)
 }
 
-// presentLocked returns a session if a stream is its present one, else nil.
-func (t *Table) presentLocked(id dfs.SessionID, stream uint64) *session {
+// sessionOnStreamLocked returns a session if a stream is its present one, else nil.
+func (t *Table) sessionOnStreamLocked(id dfs.SessionID, stream uint64) *session {
 	if s := t.sessions[id]; s != nil && s.stream == stream {
 		return s
 	}
@@ -241,7 +241,7 @@ func (t *Table) HeardOf(id dfs.SessionID) bool {
 func (t *Table) OnStream(id dfs.SessionID, stream uint64, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := t.presentLocked(id, stream)
+	s := t.sessionOnStreamLocked(id, stream)
 	return s != nil && !s.lapsed(now)
 }
 
@@ -256,10 +256,10 @@ func (t *Table) Expire(now time.Time) time.Duration {
 			continue
 		}
 		if s.lapsed(now) {
-			t.voidLocked(id, s)
+			t.dropLeasesLocked(id, s)
 			continue
 		}
-		next = min(next, s.heardAt.Add(dfs.CacheWait).Sub(now))
+		next = min(next, s.renewedAt.Add(dfs.CacheWait).Sub(now))
 	}
 	return next + time.Millisecond
 }
@@ -275,7 +275,7 @@ type Counts struct {
 func (t *Table) Counts() Counts {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return Counts{Leases: t.leases, Rights: len(t.rights), Held: int(t.held.Load()), Waits: len(t.waits)}
+	return Counts{Leases: t.leases, Rights: len(t.delegations), Held: int(t.blocked.Load()), Waits: len(t.waits)}
 }
 
 // trustLeftLocked returns for how long a session may still trust what it was granted, in whatever
@@ -283,8 +283,8 @@ func (t *Table) Counts() Counts {
 func (t *Table) trustLeftLocked(id dfs.SessionID, now time.Time) time.Duration {
 	heardAt := t.began // by the master before, at the latest
 	if s := t.sessions[id]; s != nil {
-		heardAt = s.heardAt
-	} else if _, ok := t.unknown[id]; !ok {
+		heardAt = s.renewedAt
+	} else if _, ok := t.unreconnected[id]; !ok {
 		return 0
 	}
 	return max(0, heardAt.Add(dfs.CacheWait).Sub(now))

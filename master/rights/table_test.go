@@ -10,26 +10,26 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// world is a table with sessions 1 and 2 attached on stream 1, at index 100, and a clock.
-type world struct {
+// fixture is a table with sessions 1 and 2 attached on stream 1, at index 100, and a clock.
+type fixture struct {
 	t *testing.T
 	*Table
 	now time.Time
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	now := time.Unix(1e9, 0)
-	w := &world{t, New(Former{Last: 100}, now), now}
+	w := &fixture{t, New(Former{Last: 100}, now), now}
 	for id := dfs.SessionID(1); id <= 2; id++ {
 		w.attach(id, 1)
-		w.heard(id, 0, true)
+		w.keepAlive(id, 0, true)
 	}
 	return w
 }
 
-func (w *world) pass(d time.Duration) { w.now = w.now.Add(d) }
+func (w *fixture) pass(d time.Duration) { w.now = w.now.Add(d) }
 
-func (w *world) attach(id dfs.SessionID, stream uint64, named ...ID) (refused []ID) {
+func (w *fixture) attach(id dfs.SessionID, stream uint64, named ...ID) (refused []ID) {
 	w.t.Helper()
 	_, refused, err := w.Attach(id, stream, named, w.now)
 	if err != nil {
@@ -38,8 +38,8 @@ func (w *world) attach(id dfs.SessionID, stream uint64, named ...ID) (refused []
 	return refused
 }
 
-// heard is a message on stream 1 that asks for an answer, and gets one or not.
-func (w *world) heard(id dfs.SessionID, recalled uint64, want bool) {
+// keepAlive is a message on stream 1 that asks for an answer, and gets one or not.
+func (w *fixture) keepAlive(id dfs.SessionID, recalled uint64, want bool) {
 	w.t.Helper()
 	if answer, err := w.Heard(id, 1, recalled, true, w.now); answer != want || err != nil {
 		w.t.Fatalf("session %d is answered: %v, %v, want %v", id, answer, err, want)
@@ -47,7 +47,7 @@ func (w *world) heard(id dfs.SessionID, recalled uint64, want bool) {
 }
 
 // confirm takes what a session is to be told, and has it confirm the recalls.
-func (w *world) confirm(id dfs.SessionID) News {
+func (w *fixture) confirm(id dfs.SessionID) Notifications {
 	w.t.Helper()
 	news := w.Take(id, 1)
 	if _, err := w.Heard(id, 1, news.Recall, false, w.now); err != nil {
@@ -56,18 +56,18 @@ func (w *world) confirm(id dfs.SessionID) News {
 	return news
 }
 
-func (w *world) leased(id dfs.SessionID, ino dfs.InodeID, at dfs.Index, want bool) {
+func (w *fixture) leased(id dfs.SessionID, ino dfs.InodeID, at dfs.Index, want bool) {
 	w.t.Helper()
 	if got := w.Lease(id, ino, at, w.now); got != want {
 		w.t.Fatalf("lease for session %d on inode %d as of %d: %v, want %v", id, ino, at, got, want)
 	}
 }
 
-func (w *world) change(index dfs.Index, by Author, inodes ...dfs.InodeID) {
+func (w *fixture) change(index dfs.Index, by Author, inodes ...dfs.InodeID) {
 	w.Changed(Change{Index: index, By: by, Touched: inodes}, w.now)
 }
 
-func (w *world) counts(want Counts) {
+func (w *fixture) counts(want Counts) {
 	w.t.Helper()
 	if got := w.Counts(); got != want {
 		w.t.Fatalf("there are %+v, want %+v", got, want)
@@ -77,11 +77,11 @@ func (w *world) counts(want Counts) {
 // answer is what an answer waits for.
 type answer []*Wait
 
-func (w *world) onCommand(index dfs.Index) answer { return w.Waits([]dfs.Index{index}, nil) }
-func (w *world) onInode(ino dfs.InodeID) answer   { return w.Waits(nil, []dfs.InodeID{ino}) }
+func (w *fixture) onCommand(index dfs.Index) answer { return w.Waits([]dfs.Index{index}, nil) }
+func (w *fixture) onInode(ino dfs.InodeID) answer   { return w.Waits(nil, []dfs.InodeID{ino}) }
 
-// leaves reports whether the answer may leave.
-func (a answer) leaves() bool {
+// released reports whether the answer may leave.
+func (a answer) released() bool {
 	for _, w := range a {
 		if !closed(w.Over()) {
 			return false
@@ -99,12 +99,12 @@ func closed(ch <-chan struct{}) bool {
 	}
 }
 
-// outlast looks after an answer until it may leave, and returns how long that has taken.
-func (w *world) outlast(a answer) time.Duration {
+// awaitRelease looks after an answer until it may leave, and returns how long that has taken.
+func (w *fixture) awaitRelease(a answer) time.Duration {
 	begun := w.now
 	for {
 		again := w.Expire(w.now)
-		if a.leaves() {
+		if a.released() {
 			return w.now.Sub(begun)
 		}
 		w.pass(again)
@@ -113,7 +113,7 @@ func (w *world) outlast(a answer) time.Duration {
 
 // Access times are told, not recalled; who has too many to be told of loses the leases instead.
 func TestCacheAccesses(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	accessed := func(index dfs.Index, by dfs.SessionID, ino dfs.InodeID, at int64) {
 		w.Changed(Change{Index: index, Accesses: []Access{{ino, at}}, By: Author{Session: by}}, w.now)
 	}
@@ -121,7 +121,7 @@ func TestCacheAccesses(t *testing.T) {
 	w.leased(2, 7, 100, true)
 	accessed(101, 2, 7, 5)
 	accessed(102, 2, 7, 4)
-	if !w.onCommand(102).leaves() || !w.onInode(7).leaves() {
+	if !w.onCommand(102).released() || !w.onInode(7).released() {
 		t.Fatal("an answer waits")
 	}
 	if got := w.Take(1, 1).Accesses; len(got) != 1 || got[0] != (Access{7, 5}) {
@@ -134,29 +134,29 @@ func TestCacheAccesses(t *testing.T) {
 	accessed(103, 2, 9, 1)
 	w.leased(1, 9, 102, false) // an answer from before it
 	w.leased(1, 9, 103, true)
-	for i := range dfs.InodeID(toldReads + 1) {
+	for i := range dfs.InodeID(maxPendingAccesses + 1) {
 		w.leased(1, 100+i, 103, true)
 		accessed(104+dfs.Index(i), 2, 100+i, 1)
 	}
-	if got := w.Take(1, 1).Inodes; len(got) != 1 || got[0] != 100+toldReads {
+	if got := w.Take(1, 1).Inodes; len(got) != 1 || got[0] != 100+maxPendingAccesses {
 		t.Fatalf("recalled: %v", got)
 	}
 }
 
 func TestCacheRecall(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.leased(2, 8, 100, true)
 	w.change(101, Author{Session: 2}, 7)
 	command, reader, other := w.onCommand(101), w.onInode(7), w.onInode(8)
-	if command.leaves() || reader.leaves() || !other.leaves() {
-		t.Fatalf("leaves: the command's answer %v, that of a reader of it %v, of another inode %v", command.leaves(), reader.leaves(), other.leaves())
+	if command.released() || reader.released() || !other.released() {
+		t.Fatalf("leaves: the command's answer %v, that of a reader of it %v, of another inode %v", command.released(), reader.released(), other.released())
 	}
 	w.leased(2, 7, 101, false) // under recall
 	if news := w.confirm(1); news.Recall != 1 || len(news.Inodes) != 1 || news.Inodes[0] != 7 {
 		t.Fatalf("recall: %+v", news)
 	}
-	if !command.leaves() || !reader.leaves() {
+	if !command.released() || !reader.released() {
 		t.Fatal("confirmed, and still waiting")
 	}
 	w.leased(1, 7, 100, false) // read before the change
@@ -167,25 +167,25 @@ func TestCacheRecall(t *testing.T) {
 // A command that only looked at what is under recall, one that failed for instance, is not answered
 // either.
 func TestCacheRead(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.change(101, Author{}, 7)
 	w.Changed(Change{Index: 102, Read: []dfs.InodeID{7}}, w.now)
 	w.Changed(Change{Index: 103, Read: []dfs.InodeID{8}}, w.now)
 	looked, others := w.onCommand(102), w.onCommand(103)
-	if looked.leaves() || !others.leaves() {
+	if looked.released() || !others.released() {
 		t.Fatal("the wrong one waits")
 	}
 	w.confirm(1)
-	if !looked.leaves() {
+	if !looked.released() {
 		t.Fatal("still waiting")
 	}
 }
 
 // While a file is being truncated, nothing is told of it, and nothing may be cached; another
 // command on it waits as well.
-func TestCacheCut(t *testing.T) {
-	w := newWorld(t)
+func TestCacheTruncation(t *testing.T) {
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.Changed(Change{Index: 101, Touched: []dfs.InodeID{7}, Cut: 7}, w.now)
 	w.confirm(1)
@@ -196,11 +196,11 @@ func TestCacheCut(t *testing.T) {
 	w.CutsOver([]dfs.Index{102}, false) // a repetition
 	w.Changed(Change{Index: 103, Read: []dfs.InodeID{7}}, w.now)
 	looked := w.onCommand(103)
-	if reader.leaves() || looked.leaves() || !other.leaves() {
-		t.Fatalf("leaves: a reader's answer %v, that of a command that looked %v, of another inode %v", reader.leaves(), looked.leaves(), other.leaves())
+	if reader.released() || looked.released() || !other.released() {
+		t.Fatalf("leaves: a reader's answer %v, that of a command that looked %v, of another inode %v", reader.released(), looked.released(), other.released())
 	}
 	w.CutsOver([]dfs.Index{101}, true)
-	if !reader.leaves() || !looked.leaves() {
+	if !reader.released() || !looked.released() {
 		t.Fatal("the truncations are over, and somebody still waits")
 	}
 	w.leased(2, 7, 103, true)
@@ -211,7 +211,7 @@ func TestCacheCut(t *testing.T) {
 }
 
 func TestCacheCovers(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.leased(2, 7, 100, true)
 	w.change(101, Author{Session: 1, Stream: 1, Covers: []uint64{7}}, 7)
@@ -242,7 +242,7 @@ func TestCacheCovers(t *testing.T) {
 
 // What opens and settles a tail is no news to the sole writer; to others it is.
 func TestCacheTail(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	for ino := dfs.InodeID(1); ino <= 3; ino++ {
 		w.leased(1, ino, 100, true)
 	}
@@ -257,48 +257,48 @@ func TestCacheTail(t *testing.T) {
 // A session that is not heard of delays a change until it cannot trust its cache any more, and no
 // longer.
 func TestCacheLapse(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.pass(time.Second)
 	w.change(101, Author{}, 7)
-	if d := w.outlast(w.onCommand(101)); d < dfs.CacheWait-time.Second || d > dfs.CacheWait-time.Second+10*time.Millisecond {
+	if d := w.awaitRelease(w.onCommand(101)); d < dfs.CacheWait-time.Second || d > dfs.CacheWait-time.Second+10*time.Millisecond {
 		t.Fatalf("waited %v for a session last heard of 1 s before", d)
 	}
 	w.leased(1, 8, 101, false) // it has lapsed
 	// The next change of what it had finds nothing to wait for.
 	w.change(102, Author{}, 7)
-	if !w.onCommand(102).leaves() {
+	if !w.onCommand(102).released() {
 		t.Fatal("waits for a session that has lapsed")
 	}
-	w.heard(1, 0, true)
+	w.keepAlive(1, 0, true)
 	w.leased(1, 8, 102, true)
 }
 
 // Keep-alive messages lengthen the wait, but not those of a session that does not confirm.
-func TestCacheDeafSession(t *testing.T) {
-	w := newWorld(t)
+func TestCacheUnconfirmedRecall(t *testing.T) {
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.change(101, Author{}, 7)
 	begun, waiting := w.now, w.onCommand(101)
 	w.Take(1, 1)
-	w.pass(ConfirmWithin)
-	w.heard(1, 0, true)
+	w.pass(ConfirmTimeout)
+	w.keepAlive(1, 0, true)
 	w.pass(time.Second)
-	w.heard(1, 0, false)
-	w.outlast(waiting)
-	if d := w.now.Sub(begun); d > ConfirmWithin+dfs.CacheWait+10*time.Millisecond {
+	w.keepAlive(1, 0, false)
+	w.awaitRelease(waiting)
+	if d := w.now.Sub(begun); d > ConfirmTimeout+dfs.CacheWait+10*time.Millisecond {
 		t.Fatalf("waited %v", d)
 	}
-	w.heard(1, 0, true) // it has lapsed, and finds that out
+	w.keepAlive(1, 0, true) // it has lapsed, and finds that out
 }
 
 // A stream that never confirms is ended.
-func TestCacheMutiny(t *testing.T) {
-	w := newWorld(t)
+func TestCacheStreamNeverConfirms(t *testing.T) {
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.change(101, Author{}, 7)
-	w.pass(ConfirmWithin)
-	w.heard(1, 0, true)
+	w.pass(ConfirmTimeout)
+	w.keepAlive(1, 0, true)
 	w.pass(dfs.CacheWait) // its trust ends only now
 	if _, err := w.Heard(1, 1, 0, true, w.now); !errors.Is(err, dfserr.ErrBusy) {
 		t.Fatalf("it may go on: %v", err)
@@ -306,13 +306,13 @@ func TestCacheMutiny(t *testing.T) {
 }
 
 func TestCacheStreams(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.change(101, Author{}, 7)
 	waiting := w.onCommand(101)
 	w.leased(1, 8, 101, true)
 	w.attach(1, 2) // it holds nothing
-	if !waiting.leaves() {
+	if !waiting.released() {
 		t.Fatal("waits for what was held under an earlier stream")
 	}
 	w.counts(Counts{})
@@ -332,7 +332,7 @@ func TestCacheStreams(t *testing.T) {
 // An earlier stream whose first message comes late changes nothing: its session has rights by now
 // that it does not name.
 func TestCacheLateStream(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.attach(1, 3)
 	r, _ := w.Offer(7, 1, w.now)
 	if !w.Granted(r, 101, w.now) {
@@ -346,7 +346,7 @@ func TestCacheLateStream(t *testing.T) {
 }
 
 // After a change of leader nothing is answered until no lease of the earlier one can be trusted.
-func TestCacheReign(t *testing.T) {
+func TestCacheNewTerm(t *testing.T) {
 	for name, c := range map[string]struct {
 		unknown []dfs.SessionID
 		do      func(w *Table)
@@ -371,13 +371,13 @@ func TestCacheReign(t *testing.T) {
 
 // Until all who may have leases of an earlier reign have come, answers wait that these could
 // contradict, and no others.
-func TestCacheFormer(t *testing.T) {
+func TestCachePriorTerm(t *testing.T) {
 	type answer struct {
 		commands []dfs.Index
 		inodes   []dfs.InodeID
 	}
 	now := time.Unix(1e9, 0)
-	w := &world{t, New(Former{Sessions: []dfs.SessionID{1, 2}, Last: 100, Recalled: 90}, now), now}
+	w := &fixture{t, New(Former{Sessions: []dfs.SessionID{1, 2}, Last: 100, Recalled: 90}, now), now}
 	w.attach(2, 5)
 	w.change(101, Author{Session: 2}, 7)
 	w.Changed(Change{Index: 102, Read: []dfs.InodeID{7}}, w.now)
@@ -425,7 +425,7 @@ func TestCacheFormer(t *testing.T) {
 }
 
 func TestCacheBounds(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	for i := range maxSessionLeases {
 		w.leased(1, dfs.InodeID(i+10), 100, true)
 	}
@@ -435,7 +435,7 @@ func TestCacheBounds(t *testing.T) {
 	}
 	w.leased(1, 5, 100, true)
 	// What was changed so long ago that it is forgotten counts as changed.
-	for i := range changedKept + 1 {
+	for i := range maxRecentChanges + 1 {
 		w.change(dfs.Index(200+i), Author{}, dfs.InodeID(1e6+i))
 	}
 	w.leased(2, 6, 199, false)

@@ -29,40 +29,40 @@ type Right struct {
 	Holder dfs.SessionID
 
 	// Guarded by Table.mu:
-	state   state
-	told    uint64        // how often its holder was told that it has it
-	awaited bool          // another session asks about the inode, which counts as if it did so when the right is over
-	by      dfs.SessionID // which one; 0: several
-	over    chan struct{}
+	state     state
+	grants    uint64        // how often its holder was told that it has it
+	contended bool          // another session asks about the inode, which counts as if it did so when the right is over
+	contender dfs.SessionID // which one; 0: several
+	done      chan struct{}
 }
 
 // state is how far a right has come.
 type state string
 
 const (
-	offered  state = "offered"  // the command that grants it is under way
-	spoilt   state = "spoilt"   // the same, and somebody has asked meanwhile: Granted refuses it
-	standing state = "standing" // the holder changes the inode alone
-	ending   state = "ending"   // others wait, the holder finishes
-	fencing  state = "fencing"  // the holder was given up: nothing but Fenced ends it
+	offered   state = "offered"  // the command that grants it is under way
+	aborted   state = "spoilt"   // the same, and somebody has asked meanwhile: Granted refuses it
+	active    state = "standing" // the holder changes the inode alone
+	recalling state = "ending"   // others wait, the holder finishes
+	fencing   state = "fencing"  // the holder was given up: nothing but Fenced ends it
 )
 
 // Over is closed when nobody has the right any more. Until then Press has to be called as it says.
-func (r *Right) Over() <-chan struct{} { return r.over }
+func (r *Right) Over() <-chan struct{} { return r.done }
 
 // Offer begins to grant a session the right to an inode; Granted ends that. number is that of the
 // right it has already; r is nil when it gets none.
 func (t *Table) Offer(ino dfs.InodeID, id dfs.SessionID, now time.Time) (r *Right, number dfs.Index) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if have := t.rights[ino]; have != nil {
-		if have.Holder == id && have.state == standing {
-			have.told++
+	if have := t.delegations[ino]; have != nil {
+		if have.Holder == id && have.state == active {
+			have.grants++
 			return nil, have.Number
 		}
 		return nil, 0
 	}
-	if t.asked.byOthers(ino, id, now) || len(t.rights) >= MaxRights {
+	if t.requested.byOthers(ino, id, now) || len(t.delegations) >= MaxRights {
 		return nil, 0
 	}
 	return t.addLocked(ID{Inode: ino}, id, offered), 0
@@ -74,28 +74,28 @@ func (t *Table) Granted(r *Right, number dfs.Index, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if number == 0 || r.state != offered {
-		t.overLocked(r, now)
+		t.removeLocked(r, now)
 		return false
 	}
-	r.Number, r.state, r.told = number, standing, 1
+	r.Number, r.state, r.grants = number, active, 1
 	return true
 }
 
 func (t *Table) addLocked(id ID, holder dfs.SessionID, s state) *Right {
-	r := &Right{ID: id, Holder: holder, state: s, told: uint64(min(id.Number, 1)), over: make(chan struct{})}
-	t.rights[id.Inode] = r
+	r := &Right{ID: id, Holder: holder, state: s, grants: uint64(min(id.Number, 1)), done: make(chan struct{})}
+	t.delegations[id.Inode] = r
 	return r
 }
 
-func (t *Table) overLocked(r *Right, now time.Time) {
-	if t.rights[r.Inode] != r {
+func (t *Table) removeLocked(r *Right, now time.Time) {
+	if t.delegations[r.Inode] != r {
 		return
 	}
-	delete(t.rights, r.Inode)
-	if r.awaited {
-		t.asked.note(r.Inode, r.by, now)
+	delete(t.delegations, r.Inode)
+	if r.contended {
+		t.requested.record(r.Inode, r.contender, now)
 	}
-	close(r.over)
+	close(r.done)
 }
 
 // Ask is called before a session (0: not known which) is told about an inode. It returns the right
@@ -103,21 +103,21 @@ func (t *Table) overLocked(r *Right, now time.Time) {
 func (t *Table) Ask(ino dfs.InodeID, id dfs.SessionID, now time.Time) *Right {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := t.rights[ino]
+	r := t.delegations[ino]
 	if r != nil && r.Holder == id {
 		return nil
 	}
-	t.asked.note(ino, id, now)
+	t.requested.record(ino, id, now)
 	if r == nil {
 		return nil
 	}
-	if r.awaited && r.by != id {
-		r.by = 0
+	if r.contended && r.contender != id {
+		r.contender = 0
 	} else {
-		r.by = id
+		r.contender = id
 	}
-	r.awaited = true
-	t.endLocked(r)
+	r.contended = true
+	t.recallDelegationLocked(r)
 	return r
 }
 
@@ -126,9 +126,9 @@ func (t *Table) Ask(ino dfs.InodeID, id dfs.SessionID, now time.Time) *Right {
 func (t *Table) Stop(ino dfs.InodeID) *Right {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := t.rights[ino]
+	r := t.delegations[ino]
 	if r != nil {
-		t.endLocked(r)
+		t.recallDelegationLocked(r)
 	}
 	return r
 }
@@ -137,11 +137,11 @@ func (t *Table) Stop(ino dfs.InodeID) *Right {
 func (t *Table) Inherit(id ID, holder dfs.SessionID) *Right {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := t.rights[id.Inode]
+	r := t.delegations[id.Inode]
 	if r == nil {
-		r = t.addLocked(id, holder, standing)
+		r = t.addLocked(id, holder, active)
 	}
-	t.endLocked(r)
+	t.recallDelegationLocked(r)
 	return r
 }
 
@@ -150,20 +150,20 @@ func (t *Table) Inherit(id ID, holder dfs.SessionID) *Right {
 func (t *Table) OthersWant(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.rights[ino] != nil || t.asked.byOthers(ino, id, now)
+	return t.delegations[ino] != nil || t.requested.byOthers(ino, id, now)
 }
 
-// endLocked has the holder of a right asked to give it back. One without a stream tells at the
+// recallDelegationLocked has the holder of a right asked to give it back. One without a stream tells at the
 // beginning of the next what it has under way.
-func (t *Table) endLocked(r *Right) {
+func (t *Table) recallDelegationLocked(r *Right) {
 	switch r.state {
 	case offered:
-		r.state = spoilt
-	case standing:
-		r.state = ending
+		r.state = aborted
+	case active:
+		r.state = recalling
 		if s := t.sessions[r.Holder]; s != nil {
-			s.ends = append(s.ends, r.ID)
-			s.poke()
+			s.delegationRecalls = append(s.delegationRecalls, r.ID)
+			s.notify()
 		}
 	}
 }
@@ -172,24 +172,24 @@ func (t *Table) endLocked(r *Right) {
 func (t *Table) resumeLocked(id dfs.SessionID, named []ID, now time.Time) (refused []ID) {
 	kept := map[*Right]bool{}
 	for _, n := range named {
-		r := t.rights[n.Inode]
+		r := t.delegations[n.Inode]
 		switch {
 		case r == nil:
-			r = t.addLocked(n, id, ending)
+			r = t.addLocked(n, id, recalling)
 		case r.Holder != id || r.ID != n || r.state == fencing:
 			refused = append(refused, n)
 			continue
 		}
-		r.state = ending // its holder knows
+		r.state = recalling // its holder knows
 		kept[r] = true
 	}
-	for _, r := range t.rights {
+	for _, r := range t.delegations {
 		switch {
 		case r.Holder != id || r.state == fencing || kept[r]:
 		case r.Number == 0:
-			r.state = spoilt // it was asked for on an earlier stream
+			r.state = aborted // it was asked for on an earlier stream
 		default:
-			t.overLocked(r, now)
+			t.removeLocked(r, now)
 		}
 	}
 	return refused
@@ -204,8 +204,8 @@ func (t *Table) Returned(id dfs.SessionID, list []ID, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, b := range list {
-		if r := t.rights[b.Inode]; r != nil && r.Holder == id && r.ID == b && r.state == ending {
-			t.overLocked(r, now)
+		if r := t.delegations[b.Inode]; r != nil && r.Holder == id && r.ID == b && r.state == recalling {
+			t.removeLocked(r, now)
 		}
 	}
 }
@@ -215,8 +215,8 @@ func (t *Table) Returned(id dfs.SessionID, list []ID, now time.Time) {
 func (t *Table) Told(ino dfs.InodeID, id dfs.SessionID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if r := t.rights[ino]; r != nil && r.Holder == id && r.state != fencing {
-		return r.told
+	if r := t.delegations[ino]; r != nil && r.Holder == id && r.state != fencing {
+		return r.grants
 	}
 	return 0
 }
@@ -224,17 +224,17 @@ func (t *Table) Told(ino dfs.InodeID, id dfs.SessionID) uint64 {
 // Closed ends a session's right to a file that it has not open for writing: nothing of its writes
 // is under way. told is what Told returned before that was looked at; false: the session was told
 // of the right since, and it must be looked at again.
-func (t *Table) Closed(ino dfs.InodeID, id dfs.SessionID, told uint64, now time.Time) bool {
+func (t *Table) Closed(ino dfs.InodeID, id dfs.SessionID, grants uint64, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := t.rights[ino]
+	r := t.delegations[ino]
 	if r == nil || r.Holder != id || r.state == fencing {
 		return true
 	}
-	if r.told != told {
+	if r.grants != grants {
 		return false
 	}
-	t.overLocked(r, now)
+	t.removeLocked(r, now)
 	return true
 }
 
@@ -243,8 +243,8 @@ func (t *Table) Closed(ino dfs.InodeID, id dfs.SessionID, told uint64, now time.
 func (t *Table) Untold(ino dfs.InodeID, id dfs.SessionID, number dfs.Index, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if r := t.rights[ino]; r != nil && r.Holder == id && r.Number != 0 && r.Number != number && r.state != fencing {
-		t.overLocked(r, now)
+	if r := t.delegations[ino]; r != nil && r.Holder == id && r.Number != 0 && r.Number != number && r.state != fencing {
+		t.removeLocked(r, now)
 	}
 }
 
@@ -252,8 +252,8 @@ func (t *Table) Untold(ino dfs.InodeID, id dfs.SessionID, number dfs.Index, now 
 func (t *Table) EndUntold(id ID, holder dfs.SessionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if r := t.rights[id.Inode]; r != nil && r.Holder == holder && r.ID == id {
-		t.endLocked(r)
+	if r := t.delegations[id.Inode]; r != nil && r.Holder == holder && r.ID == id {
+		t.recallDelegationLocked(r)
 	}
 }
 
@@ -264,66 +264,66 @@ func (t *Table) Press(r *Right, now time.Time) (again time.Duration, silent bool
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	left := t.trustLeftLocked(r.Holder, now)
-	if left == 0 && r.state == ending && t.rights[r.Inode] == r {
+	if left == 0 && r.state == recalling && t.delegations[r.Inode] == r {
 		r.state, silent = fencing, true
 	}
-	return left + ConfirmWithin, silent
+	return left + ConfirmTimeout, silent
 }
 
 // Fenced ends a right whose holder was given up.
 func (t *Table) Fenced(r *Right, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.overLocked(r, now)
+	t.removeLocked(r, now)
 	if s := t.sessions[r.Holder]; s != nil {
-		s.ends = slices.DeleteFunc(s.ends, func(id ID) bool { return id == r.ID })
+		s.delegationRecalls = slices.DeleteFunc(s.delegationRecalls, func(id ID) bool { return id == r.ID })
 	}
 }
 
-// questions remembers who has asked about which inodes during the last LocationsKnown, and perhaps
+// recentRequests remembers who has asked about which inodes during the last LocationsKnown, and perhaps
 // the time before that once more.
-type questions struct {
-	asked  [2]map[dfs.InodeID]dfs.SessionID // in the present span and the one before, and by whom; 0: several
-	many   [2]bool                          // there were too many, any may have been asked about
-	spanAt time.Time                        // when the present one began
+type recentRequests struct {
+	by       [2]map[dfs.InodeID]dfs.SessionID // in the present span and the one before, and by whom; 0: several
+	overflow [2]bool                          // there were too many, any may have been asked about
+	windowAt time.Time                        // when the present one began
 }
 
-func newQuestions(now time.Time) questions {
-	return questions{asked: [2]map[dfs.InodeID]dfs.SessionID{{}, {}}, spanAt: now}
+func newRecentRequests(now time.Time) recentRequests {
+	return recentRequests{by: [2]map[dfs.InodeID]dfs.SessionID{{}, {}}, windowAt: now}
 }
 
-// turn begins a new span when the present one is over.
-func (q *questions) turn(now time.Time) {
+// rotate begins a new span when the present one is over.
+func (q *recentRequests) rotate(now time.Time) {
 	for range 2 {
-		if now.Sub(q.spanAt) < LocationsKnown {
+		if now.Sub(q.windowAt) < LocationsKnown {
 			return
 		}
-		q.asked[0], q.asked[1] = map[dfs.InodeID]dfs.SessionID{}, q.asked[0]
-		q.many[0], q.many[1] = false, q.many[0]
-		q.spanAt = q.spanAt.Add(LocationsKnown)
+		q.by[0], q.by[1] = map[dfs.InodeID]dfs.SessionID{}, q.by[0]
+		q.overflow[0], q.overflow[1] = false, q.overflow[0]
+		q.windowAt = q.windowAt.Add(LocationsKnown)
 	}
-	q.spanAt = now
+	q.windowAt = now
 }
 
-// note remembers that a session has asked about an inode.
-func (q *questions) note(ino dfs.InodeID, id dfs.SessionID, now time.Time) {
-	q.turn(now)
-	before, known := q.asked[0][ino]
+// record remembers that a session has asked about an inode.
+func (q *recentRequests) record(ino dfs.InodeID, id dfs.SessionID, now time.Time) {
+	q.rotate(now)
+	before, known := q.by[0][ino]
 	switch {
 	case known && before != id:
 		id = 0
-	case !known && len(q.asked[0]) >= MaxRights:
-		q.many[0] = true
+	case !known && len(q.by[0]) >= MaxRights:
+		q.overflow[0] = true
 		return
 	}
-	q.asked[0][ino] = id
+	q.by[0][ino] = id
 }
 
 // byOthers reports whether others than a session may have asked about an inode lately.
-func (q *questions) byOthers(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
-	q.turn(now)
-	for i := range q.asked {
-		if by, ok := q.asked[i][ino]; ok && by != id || q.many[i] {
+func (q *recentRequests) byOthers(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
+	q.rotate(now)
+	for i := range q.by {
+		if by, ok := q.by[i][ino]; ok && by != id || q.overflow[i] {
 			return true
 		}
 	}

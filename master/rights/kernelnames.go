@@ -12,47 +12,47 @@ import (
 // (docs/adr/0052-names-in-the-kernel.md). The name outlives the lease, so the session says which it
 // has when it gives leases up. One whose trust has lapsed has none.
 
-// naming is a name that a session's kernel may have beyond its lease.
-type naming struct {
-	dir     dfs.InodeID
-	session dfs.SessionID
-	until   time.Time
-	gone    chan struct{} // closed when the session has had it forgotten; nil: it was not asked
+// kernelName is a name that a session's kernel may have beyond its lease.
+type kernelName struct {
+	dir         dfs.InodeID
+	session     dfs.SessionID
+	until       time.Time
+	invalidated chan struct{} // closed when the session has had it forgotten; nil: it was not asked
 }
 
-// namings are all of them.
-type namings struct {
-	of    map[dfs.InodeID]map[dfs.SessionID]*naming
+// kernelNameSet are all of them.
+type kernelNameSet struct {
+	byDir map[dfs.InodeID]map[dfs.SessionID]*kernelName
 	count map[dfs.SessionID]int // in order
-	order []*naming             // in which they are looked at by expire; also some that were dropped
+	order []*kernelName         // in which they are looked at by expire; also some that were dropped
 }
 
-func (s *namings) add(id dfs.SessionID, dir dfs.InodeID, now time.Time) {
+func (s *kernelNameSet) add(id dfs.SessionID, dir dfs.InodeID, now time.Time) {
 	s.expire(now)
-	n := s.of[dir][id]
+	n := s.byDir[dir][id]
 	if n == nil {
-		if n = (&naming{dir: dir, session: id}); s.of[dir] == nil {
-			s.of[dir] = map[dfs.SessionID]*naming{}
+		if n = (&kernelName{dir: dir, session: id}); s.byDir[dir] == nil {
+			s.byDir[dir] = map[dfs.SessionID]*kernelName{}
 		}
-		s.of[dir][id], s.order = n, append(s.order, n)
+		s.byDir[dir][id], s.order = n, append(s.order, n)
 		s.count[id]++
 	}
 	n.until = now.Add(dfs.NameKept)
 }
 
-func (s *namings) drop(n *naming) {
-	if delete(s.of[n.dir], n.session); len(s.of[n.dir]) == 0 {
-		delete(s.of, n.dir)
+func (s *kernelNameSet) drop(n *kernelName) {
+	if delete(s.byDir[n.dir], n.session); len(s.byDir[n.dir]) == 0 {
+		delete(s.byDir, n.dir)
 	}
 }
 
 // expire looks at the first two, which is more than are added meanwhile. One that is not over goes
 // to the end.
-func (s *namings) expire(now time.Time) {
+func (s *kernelNameSet) expire(now time.Time) {
 	for range min(2, len(s.order)) {
 		n := s.order[0]
 		s.order = s.order[1:]
-		if s.of[n.dir][n.session] == n {
+		if s.byDir[n.dir][n.session] == n {
 			if now.Before(n.until) {
 				s.order = append(s.order, n)
 				continue
@@ -71,21 +71,21 @@ func (s *namings) expire(now time.Time) {
 func (t *Table) Named(id dfs.SessionID, stream uint64, forgotten, kept []dfs.InodeID, now time.Time) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.named.expire(now)
+	t.kernelNames.expire(now)
 	for _, dir := range forgotten {
-		if n := t.named.of[dir][id]; n != nil && n.gone != nil && t.presentLocked(id, stream) != nil {
-			close(n.gone)
-			t.named.drop(n)
+		if n := t.kernelNames.byDir[dir][id]; n != nil && n.invalidated != nil && t.sessionOnStreamLocked(id, stream) != nil {
+			close(n.invalidated)
+			t.kernelNames.drop(n)
 		}
 	}
-	if len(kept) > 0 && t.named.count[id]+len(kept) > maxLeases {
-		for range len(t.named.order) / 2 {
-			t.named.expire(now)
+	if len(kept) > 0 && t.kernelNames.count[id]+len(kept) > maxLeases {
+		for range len(t.kernelNames.order) / 2 {
+			t.kernelNames.expire(now)
 		}
 		return dfserr.Errorf(dfserr.ErrBusy, "session %d keeps the names of %d more directories", id, len(kept))
 	}
 	for _, dir := range kept {
-		t.named.add(id, dir, now)
+		t.kernelNames.add(id, dir, now)
 	}
 	return nil
 }
@@ -95,21 +95,21 @@ func (t *Table) Named(id dfs.SessionID, stream uint64, forgotten, kept []dfs.Ino
 func (t *Table) Keeps(id dfs.SessionID, dir dfs.InodeID, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.named.add(id, dir, now)
+	t.kernelNames.add(id, dir, now)
 }
 
 // Withhold gives no session but one a lease on some directories, until release is called.
-func (t *Table) Withhold(dirs []dfs.InodeID, but dfs.SessionID) (release func()) {
+func (t *Table) Withhold(dirs []dfs.InodeID, except dfs.SessionID) (release func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, dir := range dirs {
-		t.withheld[dir] = append(t.withheld[dir], but)
+		t.withheld[dir] = append(t.withheld[dir], except)
 	}
 	return func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		for _, dir := range dirs {
-			if t.withheld[dir] = without(t.withheld[dir], but); len(t.withheld[dir]) == 0 {
+			if t.withheld[dir] = without(t.withheld[dir], except); len(t.withheld[dir]) == 0 {
 				delete(t.withheld, dir)
 			}
 		}
@@ -118,23 +118,23 @@ func (t *Table) Withhold(dirs []dfs.InodeID, but dfs.SessionID) (release func())
 
 // AskNames asks the sessions but one to have the names of some directories forgotten. Their leases
 // are withheld, and have ended. Each channel is closed when a session has answered.
-func (t *Table) AskNames(dirs []dfs.InodeID, but dfs.SessionID, now time.Time) (gone []<-chan struct{}) {
+func (t *Table) AskNames(dirs []dfs.InodeID, except dfs.SessionID, now time.Time) (gone []<-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, dir := range dirs {
-		for _, n := range t.named.of[dir] {
+		for _, n := range t.kernelNames.byDir[dir] {
 			s := t.sessions[n.session]
-			if n.session == but || !now.Before(n.until) || s == nil || s.lapsed(now) { // a session ends after its mount, or its trust
+			if n.session == except || !now.Before(n.until) || s == nil || s.lapsed(now) { // a session ends after its mount, or its trust
 				continue
 			}
-			if n.gone == nil {
-				n.gone = make(chan struct{})
+			if n.invalidated == nil {
+				n.invalidated = make(chan struct{})
 			}
 			if !slices.Contains(s.names, dir) {
 				s.names = append(s.names, dir)
-				s.poke()
+				s.notify()
 			}
-			gone = append(gone, n.gone)
+			gone = append(gone, n.invalidated)
 		}
 	}
 	return gone
@@ -145,10 +145,10 @@ func (t *Table) AskNames(dirs []dfs.InodeID, but dfs.SessionID, now time.Time) (
 func (t *Table) OthersKnow(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := t.inodes[ino]; t.unknown != nil || n != nil && (anyBut(n.holders, id) || anyBut(n.left, id)) {
+	if n := t.inodes[ino]; t.unreconnected != nil || n != nil && (containsOther(n.holders, id) || containsOther(n.unconfirmed, id)) {
 		return true
 	}
-	for other, n := range t.named.of[ino] {
+	for other, n := range t.kernelNames.byDir[ino] {
 		if other != id && now.Before(n.until) {
 			return true
 		}
@@ -156,6 +156,6 @@ func (t *Table) OthersKnow(ino dfs.InodeID, id dfs.SessionID, now time.Time) boo
 	return false
 }
 
-func anyBut(list []dfs.SessionID, id dfs.SessionID) bool {
+func containsOther(list []dfs.SessionID, id dfs.SessionID) bool {
 	return slices.ContainsFunc(list, func(other dfs.SessionID) bool { return other != id })
 }

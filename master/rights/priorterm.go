@@ -19,14 +19,14 @@ type Former struct {
 	Recalled dfs.Index       // what Recalled returned at some time, 0 when that is not known
 }
 
-// early is what has happened in this reign before it was ready.
-type early struct {
+// graceChanges is what has happened in this reign before it was ready.
+type graceChanges struct {
 	changed map[dfs.InodeID]struct{}    // by a command or another way
-	looked  map[dfs.Index][]dfs.InodeID // at what a command has looked
+	read    map[dfs.Index][]dfs.InodeID // at what a command has looked
 }
 
-func newEarly() early {
-	return early{changed: map[dfs.InodeID]struct{}{}, looked: map[dfs.Index][]dfs.InodeID{}}
+func newGraceChanges() graceChanges {
+	return graceChanges{changed: map[dfs.InodeID]struct{}{}, read: map[dfs.Index][]dfs.InodeID{}}
 }
 
 // Ready is closed when nobody trusts a lease of an earlier reign any more: all who may have had one
@@ -37,22 +37,22 @@ func (t *Table) Ready() <-chan struct{} { return t.ready }
 func (t *Table) Outlasted() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for id := range t.unknown {
-		t.knownLocked(id)
+	for id := range t.unreconnected {
+		t.clearPriorLeasesLocked(id)
 	}
 }
 
-// knownLocked notes that a session has no lease of an earlier reign.
-func (t *Table) knownLocked(id dfs.SessionID) {
-	if t.unknown == nil {
+// clearPriorLeasesLocked notes that a session has no lease of an earlier reign.
+func (t *Table) clearPriorLeasesLocked(id dfs.SessionID) {
+	if t.unreconnected == nil {
 		return
 	}
-	if came := t.unknown[id]; came != nil {
-		close(came)
-		delete(t.unknown, id)
+	if reconnected := t.unreconnected[id]; reconnected != nil {
+		close(reconnected)
+		delete(t.unreconnected, id)
 	}
-	if len(t.unknown) == 0 {
-		t.unknown, t.early = nil, early{}
+	if len(t.unreconnected) == 0 {
+		t.unreconnected, t.grace = nil, graceChanges{}
 		close(t.ready)
 	}
 }
@@ -63,7 +63,7 @@ func (t *Table) knownLocked(id dfs.SessionID) {
 func (t *Table) Came(id dfs.SessionID) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.unknown[id]
+	return t.unreconnected[id]
 }
 
 // Recalled returns the last command of which it is sure that no lease from before it, or before an
@@ -71,8 +71,8 @@ func (t *Table) Came(id dfs.SessionID) <-chan struct{} {
 func (t *Table) Recalled() dfs.Index {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.unknown != nil {
-		return t.former.Recalled
+	if t.unreconnected != nil {
+		return t.prior.Recalled
 	}
 	for len(t.waited) > 0 && t.waits[t.waited[0]] == nil {
 		t.waited = t.waited[1:]
@@ -89,25 +89,25 @@ func (t *Table) Recalled() dfs.Index {
 func (t *Table) Former(commands []dfs.Index, inodes []dfs.InodeID) (look []dfs.InodeID, wait bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.unknown == nil {
+	if t.unreconnected == nil {
 		return nil, false
 	}
 	look = slices.Clone(inodes)
 	for _, index := range commands {
-		if index > t.former.Recalled && index <= t.former.Last {
+		if index > t.prior.Recalled && index <= t.prior.Last {
 			return nil, true // the repetition of a call that an earlier reign has not answered, perhaps
 		}
-		look = append(look, t.early.looked[index]...)
+		look = append(look, t.grace.read[index]...)
 	}
-	return look, slices.ContainsFunc(look, func(ino dfs.InodeID) bool { _, ok := t.early.changed[ino]; return ok })
+	return look, slices.ContainsFunc(look, func(ino dfs.InodeID) bool { _, ok := t.grace.changed[ino]; return ok })
 }
 
-// changeEarlyLocked notes what a command has done before the reign was ready.
-func (t *Table) changeEarlyLocked(c Change) {
+// recordGraceChangeLocked notes what a command has done before the reign was ready.
+func (t *Table) recordGraceChangeLocked(c Change) {
 	for _, ino := range c.Touched {
-		t.early.changed[ino] = struct{}{}
+		t.grace.changed[ino] = struct{}{}
 	}
-	if looked := slices.Concat(c.Touched, c.Read); len(looked) > 0 {
-		t.early.looked[c.Index] = looked
+	if read := slices.Concat(c.Touched, c.Read); len(read) > 0 {
+		t.grace.read[c.Index] = read
 	}
 }

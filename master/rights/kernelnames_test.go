@@ -10,7 +10,7 @@ import (
 )
 
 func TestWithhold(t *testing.T) {
-	w, dirs := newWorld(t), []dfs.InodeID{7}
+	w, dirs := newFixture(t), []dfs.InodeID{7}
 	first, second := w.Withhold(dirs, 1), w.Withhold(dirs, 1)
 	w.leased(1, 7, 100, true)
 	first()
@@ -20,7 +20,7 @@ func TestWithhold(t *testing.T) {
 }
 
 func TestNames(t *testing.T) {
-	w, dirs := newWorld(t), []dfs.InodeID{7}
+	w, dirs := newFixture(t), []dfs.InodeID{7}
 	named := func(forgotten, kept []dfs.InodeID, known bool) {
 		t.Helper()
 		if err := w.Named(2, 1, forgotten, kept, w.now); err != nil || w.OthersKnow(7, 1, w.now) != known || w.OthersKnow(7, 2, w.now) {
@@ -43,8 +43,8 @@ func TestNames(t *testing.T) {
 	named(dirs, dirs, true) // it has got it again
 	w.pass(dfs.NameKept)
 	named(nil, nil, false)
-	if len(w.AskNames(dirs, 1, w.now))+len(w.named.of)+len(w.named.order)+len(w.named.count) > 0 {
-		t.Errorf("left when all is over: %+v", w.named)
+	if len(w.AskNames(dirs, 1, w.now))+len(w.kernelNames.byDir)+len(w.kernelNames.order)+len(w.kernelNames.count) > 0 {
+		t.Errorf("left when all is over: %+v", w.kernelNames)
 	}
 	if err := w.Named(2, 1, nil, make([]dfs.InodeID, maxLeases+1), w.now); !errors.Is(err, dfserr.ErrBusy) {
 		t.Errorf("too many: %v", err)
