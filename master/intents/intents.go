@@ -53,7 +53,7 @@ type Log struct {
 	sum    uint32                     // guarded by mu: its CRC, with which that of the next begins
 	list   map[dfs.SessionID][]Intent // guarded by mu: in the order of their numbers
 	bytes  int64                      // guarded by mu: in list
-	closed map[dfs.SessionID]int      // guarded by mu: who may leave nothing at present
+	frozen map[dfs.SessionID]int      // guarded by mu: who may leave nothing at present
 }
 
 // Open reads what an earlier process has kept in a file, which is made if there is none. A record
@@ -63,7 +63,7 @@ func Open(fsys vfs.FS, name string) (*Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("intents: %w", err)
 	}
-	l := &Log{fs: fsys, name: name, file: f, list: map[dfs.SessionID][]Intent{}, closed: map[dfs.SessionID]int{}}
+	l := &Log{fs: fsys, name: name, file: f, list: map[dfs.SessionID][]Intent{}, frozen: map[dfs.SessionID]int{}}
 	if err := l.load(); err != nil {
 		return nil, fmt.Errorf("intents: read %s: %w", name, errors.Join(err, f.Close()))
 	}
@@ -87,7 +87,7 @@ func (l *Log) load() error {
 			return nil
 		}
 		in.At = now
-		l.keepLocked(in)
+		l.insertLocked(in)
 		b, l.end, l.sum = b[size:], l.end+int64(size), sum
 	}
 }
@@ -131,7 +131,7 @@ func parse(b []byte, before uint32) (in Intent, size int, sum uint32) {
 	}, headSize + int(n), sum
 }
 
-func (l *Log) keepLocked(in Intent) {
+func (l *Log) insertLocked(in Intent) {
 	l.list[in.Session] = append(l.list[in.Session], in)
 	l.bytes += int64(len(in.Data))
 }
@@ -146,7 +146,7 @@ func (l *Log) Add(check func() error, list ...Intent) error {
 	bytes := int64(0)
 	for _, in := range list {
 		bytes += int64(len(in.Data))
-		if l.closed[in.Session] > 0 || l.bytes+bytes > maxBytes {
+		if l.frozen[in.Session] > 0 || l.bytes+bytes > maxBytes {
 			return dfserr.Errorf(dfserr.ErrBusy, "session %d can leave no intents now", in.Session)
 		}
 	}
@@ -156,7 +156,7 @@ func (l *Log) Add(check func() error, list ...Intent) error {
 		}
 	}
 	if l.end > max(fileBytes, 2*l.bytes) {
-		if err := l.beginLocked(); err != nil {
+		if err := l.compactLocked(); err != nil {
 			return fmt.Errorf("intents: begin %s anew: %w", l.name, err)
 		}
 	}
@@ -168,13 +168,13 @@ func (l *Log) Add(check func() error, list ...Intent) error {
 	now := time.Now()
 	for _, in := range list {
 		in.At = now
-		l.keepLocked(in)
+		l.insertLocked(in)
 	}
 	return nil
 }
 
-// beginLocked replaces the file by one that has only what is still kept.
-func (l *Log) beginLocked() error {
+// compactLocked replaces the file by one that has only what is still kept.
+func (l *Log) compactLocked() error {
 	var all []byte
 	sum := uint32(0)
 	for _, list := range l.list {
@@ -209,9 +209,9 @@ func (l *Log) Landed(session dfs.SessionID, inode dfs.InodeID) {
 	l.dropLocked(session, func(in Intent) bool { return in.Inode == inode })
 }
 
-func (l *Log) dropLocked(session dfs.SessionID, made func(Intent) bool) {
+func (l *Log) dropLocked(session dfs.SessionID, committed func(Intent) bool) {
 	list := slices.DeleteFunc(l.list[session], func(in Intent) bool {
-		if !made(in) {
+		if !committed(in) {
 			return false
 		}
 		l.bytes -= int64(len(in.Data))
@@ -238,12 +238,12 @@ func (l *Log) Retain(known func(dfs.SessionID) bool) {
 func (l *Log) Close(session dfs.SessionID) (left []Intent, open func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.closed[session]++
+	l.frozen[session]++
 	return slices.Clone(l.list[session]), sync.OnceFunc(func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.closed[session]--; l.closed[session] == 0 {
-			delete(l.closed, session)
+		if l.frozen[session]--; l.frozen[session] == 0 {
+			delete(l.frozen, session)
 		}
 	})
 }

@@ -14,8 +14,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// left returns what a log has of a session.
-func left(l *Log, session dfs.SessionID) (numbers []uint64, requests [][]byte) {
+// intentsOf returns what a log has of a session.
+func intentsOf(l *Log, session dfs.SessionID) (numbers []uint64, requests [][]byte) {
 	list, open := l.Close(session)
 	open()
 	for _, in := range list {
@@ -33,9 +33,9 @@ func open(t *testing.T, fsys vfs.FS) *Log {
 	return l
 }
 
-// TestLogIsKept has sessions leave and tell much more than the file holds, and opens it again and
+// TestLogSurvivesReopen has sessions leave and tell much more than the file holds, and opens it again and
 // again as another process finds it.
-func TestLogIsKept(t *testing.T) {
+func TestLogSurvivesReopen(t *testing.T) {
 	suite.Long(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	disk := vfs.NewMem()
@@ -61,7 +61,7 @@ func TestLogIsKept(t *testing.T) {
 			want[session] = append(want[session], next)
 		}
 		for id, numbers := range want {
-			got, requests := left(l, id)
+			got, requests := intentsOf(l, id)
 			if len(got) != len(numbers) {
 				t.Fatalf("session %d has left %v, want %v", id, got, numbers)
 			}
@@ -124,14 +124,14 @@ func TestTornFile(t *testing.T) {
 			if err := l.Add(nil, Intent{Session: 1, Number: 9, Data: []byte("new")}); err != nil {
 				t.Fatal(err)
 			}
-			if got, _ := left(open(t, disk), 1); len(got) != kept+1 || got[kept] != 9 {
+			if got, _ := intentsOf(open(t, disk), 1); len(got) != kept+1 || got[kept] != 9 {
 				t.Fatalf("cut or changed at %d: %v are left, want %d and the new one", at, got, kept)
 			}
 		}
 	}
 }
 
-func TestClosedToASession(t *testing.T) {
+func TestFrozenSession(t *testing.T) {
 	l := open(t, vfs.NewMem())
 	if err := l.Add(nil, Intent{Session: 1, Number: 5}); err != nil {
 		t.Fatal(err)
@@ -157,14 +157,14 @@ func TestClosedToASession(t *testing.T) {
 		t.Error(err)
 	}
 	l.Retain(func(id dfs.SessionID) bool { return id == 2 })
-	if got, _ := left(l, 1); len(got) != 0 {
+	if got, _ := intentsOf(l, 1); len(got) != 0 {
 		t.Errorf("a session that is not known has left %v", got)
 	}
 	lost := errors.New("lost")
 	if err := l.Add(func() error { return lost }, Intent{Session: 1, Number: 7}); err != lost {
 		t.Errorf("a session leaves what it has no right to any more: %v", err)
 	}
-	if got, _ := left(l, 1); len(got) != 0 {
+	if got, _ := intentsOf(l, 1); len(got) != 0 {
 		t.Errorf("what was refused is kept: %v", got)
 	}
 	if err := l.Add(nil, Intent{Session: 2, Number: 7, Data: make([]byte, maxBytes+1)}); !errors.Is(err, dfserr.ErrBusy) {
@@ -173,7 +173,7 @@ func TestClosedToASession(t *testing.T) {
 	if err := l.Add(nil, Intent{Session: 2, Number: 7}, Intent{Session: 2, Inode: 3, Data: make([]byte, maxBytes+1)}); !errors.Is(err, dfserr.ErrBusy) {
 		t.Errorf("a call with more than is ever kept: %v", err)
 	}
-	if got, _ := left(l, 2); len(got) != 1 {
+	if got, _ := intentsOf(l, 2); len(got) != 1 {
 		t.Errorf("a part of a call that was refused is kept: %v", got)
 	}
 }
