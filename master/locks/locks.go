@@ -220,7 +220,7 @@ func Set(tx Txn, env Env, inode dfs.InodeID, k Kind, want Lock) (int, error) {
 		return 0, dfserr.Errorf(dfserr.ErrWouldBlock, "bytes %d to %d of inode %d", want.First, want.Last, inode)
 	}
 	want.Since = env.Index
-	return change(tx, inode, k, r, want.Owner, func(list []Lock) []Lock { return place(list, want) })
+	return change(tx, inode, k, r, want.Owner, func(list []Lock) []Lock { return insertMerged(list, want) })
 }
 
 // Unlock takes away what an owner has within a range; nothing is success. It returns how many locks
@@ -235,7 +235,7 @@ func Unlock(tx Txn, inode dfs.InodeID, k Kind, o Owner, first, last int64) (int,
 	if err != nil || !ok {
 		return 0, err
 	}
-	return change(tx, inode, k, r, o, func(list []Lock) []Lock { return carve(list, o, first, last) })
+	return change(tx, inode, k, r, o, func(list []Lock) []Lock { return removeRange(list, o, first, last) })
 }
 
 func checkRange(k Kind, first, last int64) error {
@@ -260,7 +260,7 @@ func change(tx Txn, inode dfs.InodeID, k Kind, r Record, o Owner, fn func([]Lock
 		return 0, dfserr.Errorf(dfserr.ErrNoLocks, "inode %d has %d locks, the limit is %d", inode, n, MaxPerFile)
 	}
 	if has := r.Has(o.Session); has != had {
-		if err := remark(tx, o.Session, inode, has); err != nil {
+		if err := updateMark(tx, o.Session, inode, has); err != nil {
 			return 0, err
 		}
 	}
@@ -277,8 +277,8 @@ func store(tx Txn, inode dfs.InodeID, r Record) {
 	tx.SetLocks(inode, r)
 }
 
-// remark sets or takes away a session's mark on a file, and counts.
-func remark(tx Txn, id dfs.SessionID, inode dfs.InodeID, has bool) error {
+// updateMark sets or takes away a session's mark on a file, and counts.
+func updateMark(tx Txn, id dfs.SessionID, inode dfs.InodeID, has bool) error {
 	n, err := tx.LockedFiles(id)
 	if err != nil {
 		return err
@@ -296,8 +296,8 @@ func remark(tx Txn, id dfs.SessionID, inode dfs.InodeID, has bool) error {
 	return nil
 }
 
-// carve takes a range away from an owner's locks.
-func carve(list []Lock, o Owner, first, last int64) []Lock {
+// removeRange takes a range away from an owner's locks.
+func removeRange(list []Lock, o Owner, first, last int64) []Lock {
 	out := make([]Lock, 0, len(list)+1)
 	for _, l := range list {
 		if l.Owner != o || l.Last < first || l.First > last {
@@ -319,10 +319,10 @@ func carve(list []Lock, o Owner, first, last int64) []Lock {
 	return out
 }
 
-// place puts a lock in the stead of what its owner has within the range, and makes one of it and
+// insertMerged puts a lock in the stead of what its owner has within the range, and makes one of it and
 // those of the same mode that touch it.
-func place(list []Lock, want Lock) []Lock {
-	list = carve(list, want.Owner, want.First, want.Last)
+func insertMerged(list []Lock, want Lock) []Lock {
+	list = removeRange(list, want.Owner, want.First, want.Last)
 	list = slices.DeleteFunc(list, func(l Lock) bool {
 		if l.Owner != want.Owner || l.Mode != want.Mode {
 			return false
@@ -399,7 +399,7 @@ func Drop(tx Txn, inode dfs.InodeID) error {
 				continue
 			}
 			dropped[id] = true
-			if err := remark(tx, id, inode, false); err != nil {
+			if err := updateMark(tx, id, inode, false); err != nil {
 				return err
 			}
 		}
