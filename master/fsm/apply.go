@@ -60,10 +60,10 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 		return nil, t.err
 	}
 	for _, over := range cmd.GetTruncationsOver() {
-		t.dirty.set(appendCutKey(nil, dfs.Index(over)), nil)
+		t.dirty.set(appendTruncationKey(nil, dfs.Index(over)), nil)
 	}
 	if err == nil && t.rules.clock {
-		err = t.dated(cmd.GetTimeNs())
+		err = t.recordClock(cmd.GetTimeNs())
 	}
 	if err == nil {
 		err = t.stage()
@@ -74,14 +74,14 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 		t.discard()
 		t.store.Reset()
 		res = t.refusal(err)
-		if err = t.remember(cmd, res); err == nil {
+		if err = t.cacheReply(cmd, res); err == nil {
 			err = t.stage()
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	f.tell(t, cmd, res)
+	f.notifyWatcher(t, cmd, res)
 	if cmd.GetLevel() != nil {
 		f.rules = nil
 	}
@@ -124,7 +124,7 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 			addTexts(res)
 			return res, nil
 		}
-		t.guard, t.asker = true, session
+		t.checkHeld, t.requester = true, session
 	}
 	res, err := t.dispatch(cmd)
 	if t.err != nil {
@@ -145,11 +145,11 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		}
 		t.discard()
 		res = t.refusal(err)
-		res.Unnames, keep = t.unnames, remembered(err)
+		res.Unnames, keep = t.unlinkedDirs, isCacheable(err)
 	}
 	res.Index = uint64(t.index)
 	if keep && !res.GetMore() {
-		if err := t.remember(cmd, res); err != nil {
+		if err := t.cacheReply(cmd, res); err != nil {
 			return nil, err
 		}
 	}
@@ -178,7 +178,7 @@ func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 	var list []*dfsv1.Attr
 	for _, number := range covers {
 		id := dfs.InodeID(number)
-		if !t.cameTo(id, cmd.GetHeader().GetCaller()) {
+		if !t.visited(id, cmd.GetHeader().GetCaller()) {
 			continue
 		}
 		n, ok, err := t.Inode(id)
@@ -192,16 +192,16 @@ func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 	return list, nil
 }
 
-// cameTo reports whether the command has changed an inode, or looked at it for a caller that sees
+// visited reports whether the command has changed an inode, or looked at it for a caller that sees
 // all of what it looks at.
-func (t *txn) cameTo(id dfs.InodeID, c *dfsv1.Caller) bool {
+func (t *txn) visited(id dfs.InodeID, c *dfsv1.Caller) bool {
 	t.buf = appendInodeKey(t.buf[:0], id)
 	_, changed := t.dirty.get(t.buf)
 	return changed || len(c.GetWithin()) == 0 && slices.Contains(t.seen, id)
 }
 
-// remember keeps the result of a command that came with a session's header.
-func (t *txn) remember(cmd *dfsv1.Command, res *dfsv1.Result) error {
+// cacheReply keeps the result of a command that came with a session's header.
+func (t *txn) cacheReply(cmd *dfsv1.Command, res *dfsv1.Result) error {
 	session := dfs.SessionID(cmd.GetHeader().GetSession())
 	if session == 0 || cmd.GetHeader().GetSeq() == 0 {
 		return nil
@@ -302,19 +302,19 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	case *dfsv1.Command_OpenTail:
 		return o.openTail(c.OpenTail)
 	case *dfsv1.Command_EndBehind:
-		return o.endBehind(c.EndBehind)
+		return o.endFileDelegation(c.EndBehind)
 	case *dfsv1.Command_EndNames:
-		return o.endNames(c.EndNames)
+		return o.endDirDelegations(c.EndNames)
 	case *dfsv1.Command_FenceFile:
 		return o.fenceFile(c.FenceFile)
 	case *dfsv1.Command_SettleTail:
-		return o.settleTail(c.SettleTail)
+		return o.finalizeTail(c.SettleTail)
 	case *dfsv1.Command_DropEmpty:
 		return o.dropEmpty(c.DropEmpty)
 	case *dfsv1.Command_Reconfigure:
 		return o.reconfigure(c.Reconfigure)
 	case *dfsv1.Command_CutDone:
-		return o.cutDone(c.CutDone)
+		return o.truncationDone(c.CutDone)
 	case *dfsv1.Command_Reclaim:
 		return o.reclaim(c.Reclaim)
 	case *dfsv1.Command_GarbageDone:
@@ -340,9 +340,9 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	case *dfsv1.Command_Content:
 		return o.content(c.Content)
 	case *dfsv1.Command_Noted:
-		return o.noted(c.Noted)
+		return o.recordServerIndexes(c.Noted)
 	case *dfsv1.Command_Used:
-		return o.used(c.Used)
+		return o.recordUsage(c.Used)
 	case *dfsv1.Command_Master:
 		return o.master(c.Master)
 	case *dfsv1.Command_Settings:
@@ -350,7 +350,7 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	case *dfsv1.Command_Format:
 		return o.format(c.Format)
 	case *dfsv1.Command_Level:
-		return o.raise(c.Level)
+		return o.raiseLevel(c.Level)
 	}
 	return nil, dfserr.Errorf(dfserr.ErrFormat, "the log holds a command %T, which this version of dfs does not know: use a newer dfs", cmd.GetOp())
 }
@@ -401,7 +401,7 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 			if n.BehindBy != 0 && uint64(n.BehindAt) != o.cmd.GetBehindEnded() {
 				return nil, dfserr.Errorf(dfserr.ErrBusy, "create %q: inode %d has got the name, and may be written behind", r.GetName(), c.ID)
 			}
-			if res.More, res.Dropped, err = o.cut(&f, 0); err != nil {
+			if res.More, res.Dropped, err = o.truncateFile(&f, 0); err != nil {
 				return nil, err
 			}
 			if !res.More {
@@ -415,7 +415,7 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 			if err != nil {
 				return nil, err
 			}
-			o.t.made = append(o.t.made, added.Chunk)
+			o.t.newChunks = append(o.t.newChunks, added.Chunk)
 			res.Chunks = []*dfsv1.ChunkConfig{ConfigOf(added.Chunk, &added.Record)}
 		}
 		if n, err = o.putFile(c.ID, n, f); err != nil {
@@ -428,7 +428,7 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 		used = c.ID
 	}
 	if c.Created {
-		if err := o.grantNames(used, res); err != nil {
+		if err := o.delegateDir(used, res); err != nil {
 			return nil, err
 		}
 	}
@@ -497,21 +497,21 @@ func (o op) remove(r *dfsv1.RemoveRequest) (*dfsv1.Result, error) {
 	default:
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "remove %q: kind %d", r.GetName(), r.GetWhat())
 	}
-	err := o.unnaming(func(tx namespace.Txn) error {
+	err := o.checkUnlinks(func(tx namespace.Txn) error {
 		return namespace.Remove(tx, o.env, RefOf(r.GetParent()), r.GetName(), what)
 	})
 	if err != nil {
 		return nil, err
 	}
 	res := &dfsv1.Result{}
-	if err := o.grantMore(res); err != nil {
+	if err := o.delegateExtraDirs(res); err != nil {
 		return nil, err
 	}
-	return res, o.grantNames(dfs.InodeID(r.GetParent().GetInode()), res)
+	return res, o.delegateDir(dfs.InodeID(r.GetParent().GetInode()), res)
 }
 
 func (o op) rename(r *dfsv1.RenameRequest) (res *dfsv1.Result, err error) {
-	err = o.unnaming(func(tx namespace.Txn) (err error) {
+	err = o.checkUnlinks(func(tx namespace.Txn) (err error) {
 		res, err = named(namespace.Rename(tx, o.env, renameArgs(r)))
 		return err
 	})
@@ -578,7 +578,7 @@ func (o op) truncate(r *dfsv1.TruncateRequest) (*dfsv1.Result, error) {
 		}
 		return attrs(id, &n), nil
 	}
-	more, dropped, err := o.cut(&f, r.GetLength())
+	more, dropped, err := o.truncateFile(&f, r.GetLength())
 	if err != nil {
 		return nil, err
 	}
@@ -590,8 +590,8 @@ func (o op) truncate(r *dfsv1.TruncateRequest) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// cut sets a file's length, and says how many chunks went.
-func (o op) cut(f *chunks.File, length int64) (more bool, dropped int64, err error) {
+// truncateFile sets a file's length, and says how many chunks went.
+func (o op) truncateFile(f *chunks.File, length int64) (more bool, dropped int64, err error) {
 	chunked := f.Chunks > 0
 	before, err := o.t.ChunkTotals()
 	if err != nil {
@@ -601,16 +601,16 @@ func (o op) cut(f *chunks.File, length int64) (more bool, dropped int64, err err
 		return false, 0, err
 	}
 	if chunked {
-		o.markCut(f.Inode)
+		o.recordTruncation(f.Inode)
 	}
 	after, err := o.t.ChunkTotals()
 	return more, after.Garbage - before.Garbage, err
 }
 
-// markCut notes that chunkservers may still serve what the command has cut off a file.
-func (o op) markCut(id dfs.InodeID) {
-	o.t.cut = id
-	o.t.dirty.set(appendCutKey(nil, o.t.index), &dfsv1.Truncation{Inode: uint64(id)})
+// recordTruncation notes that chunkservers may still serve what the command has cut off a file.
+func (o op) recordTruncation(id dfs.InodeID) {
+	o.t.truncated = id
+	o.t.dirty.set(appendTruncationKey(nil, o.t.index), &dfsv1.Truncation{Inode: uint64(id)})
 }
 
 func (o op) setXattr(r *dfsv1.SetXattrRequest) (*dfsv1.Result, error) {

@@ -27,7 +27,7 @@ func (o op) batch(r *dfsv1.BatchRequest) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &dfsv1.Result{}, o.unnamingBelow(totals.NextInode, func(tx namespace.Txn) error {
+	return &dfsv1.Result{}, o.checkUnlinksBelow(totals.NextInode, func(tx namespace.Txn) error {
 		for i, c := range r.GetChanges() {
 			if err := o.batchChange(tx, c); err != nil {
 				return dfserr.Errorf(err, "change %d of the batch", i+1)
@@ -54,7 +54,7 @@ func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error)
 		if err := free(c.Create.GetParent(), c.Create.GetName()); err != nil {
 			return err
 		}
-		if _, err = o.create(c.Create); o.t.cut != 0 || errors.Is(err, dfserr.ErrBusy) { // which takes fences around the command
+		if _, err = o.create(c.Create); o.t.truncated != 0 || errors.Is(err, dfserr.ErrBusy) { // which takes fences around the command
 			err = dfserr.Errorf(dfserr.ErrFileTooLarge, "%q has chunks, and a batch cuts none off: remove it first", c.Create.GetName())
 		}
 	case *dfsv1.BatchChange_Remove:
@@ -81,7 +81,7 @@ func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error)
 // lock.
 func (v *View) Check(r *dfsv1.BatchRequest) error {
 	h := r.GetHeader()
-	return v.known(v.check(CallerOf(h.GetCaller()), dfs.SessionID(h.GetSession()), r.GetConditions(), true))
+	return v.checkDelegations(v.check(CallerOf(h.GetCaller()), dfs.SessionID(h.GetSession()), r.GetConditions(), true))
 }
 
 // check returns the error of the first condition that does not hold. knowsAsRead is that of the

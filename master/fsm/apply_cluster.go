@@ -151,8 +151,8 @@ func (o op) drain(r *dfsv1.DrainCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// noted notes which index chunkservers have on their disks. One that was forgotten has none.
-func (o op) noted(r *dfsv1.NotedCommand) (*dfsv1.Result, error) {
+// recordServerIndexes notes which index chunkservers have on their disks. One that was forgotten has none.
+func (o op) recordServerIndexes(r *dfsv1.NotedCommand) (*dfsv1.Result, error) {
 	if len(r.GetNotes()) > maxItems {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "notes of %d chunkservers, the limit is %d", len(r.GetNotes()), maxItems)
 	}

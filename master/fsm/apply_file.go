@@ -78,14 +78,14 @@ func (o op) content(r *dfsv1.ContentCommand) (*dfsv1.Result, error) {
 	if err != nil || !added.New {
 		return &dfsv1.Result{}, err
 	}
-	o.t.made = append(o.t.made, added.Chunk)
+	o.t.newChunks = append(o.t.newChunks, added.Chunk)
 	n.Awaits = false
 	if n, err = o.putFile(id, n, f); err != nil {
 		return nil, err
 	}
 	res := attrs(id, &n)
 	if r.GetChunk() != 0 { // to readers who know that
-		o.markCut(id)
+		o.recordTruncation(id)
 		res.Dropped = 1
 	}
 	return res, nil
@@ -103,7 +103,7 @@ func (o op) addChunk(r *dfsv1.AddChunkRequest) (*dfsv1.Result, error) {
 		return nil, err
 	}
 	if added.New {
-		o.t.made = append(o.t.made, added.Chunk)
+		o.t.newChunks = append(o.t.newChunks, added.Chunk)
 		if r.GetBehind() != 0 {
 			n.BehindBy, n.BehindAt = dfs.SessionID(o.cmd.GetHeader().GetSession()), o.env.Index
 		}
@@ -187,8 +187,8 @@ func (o op) openTail(r *dfsv1.OpenTailCommand) (*dfsv1.Result, error) {
 	return attrs(id, &n), nil
 }
 
-// endBehind changes nothing that stat(2) shows: the version stays.
-func (o op) endBehind(r *dfsv1.EndBehindCommand) (*dfsv1.Result, error) {
+// endFileDelegation changes nothing that stat(2) shows: the version stays.
+func (o op) endFileDelegation(r *dfsv1.EndBehindCommand) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
 	n, ok, err := o.t.Inode(id)
 	if err != nil {
@@ -213,7 +213,7 @@ func (o op) fenceFile(r *dfsv1.FenceFileCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-func (o op) settleTail(r *dfsv1.SettleTailCommand) (*dfsv1.Result, error) {
+func (o op) finalizeTail(r *dfsv1.SettleTailCommand) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
 	n, err := namespace.GetFile(o.t, id)
 	if err != nil {
@@ -245,7 +245,7 @@ func (o op) dropEmpty(r *dfsv1.DropEmptyCommand) (*dfsv1.Result, error) {
 	if err != nil || !dropped {
 		return &dfsv1.Result{}, err
 	}
-	o.markCut(id)
+	o.recordTruncation(id)
 	if n, err = o.putFile(id, n, f); err != nil {
 		return nil, err
 	}
@@ -263,7 +263,7 @@ func (o op) reconfigure(r *dfsv1.ReconfigureCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{Chunks: []*dfsv1.ChunkConfig{ConfigOf(id, &rec)}}, nil
 }
 
-func (o op) cutDone(r *dfsv1.CutDoneCommand) (*dfsv1.Result, error) {
+func (o op) truncationDone(r *dfsv1.CutDoneCommand) (*dfsv1.Result, error) {
 	id := dfs.ChunkID(r.GetChunk())
 	rec, err := chunks.CutDone(o.t, id, chunks.Done{
 		CutVersion: dfs.Version(r.GetCutVersion()), SeedStored: r.GetSeedStored(), Born: r.GetBorn(), InStep: dfs.Version(r.GetInStepVersion()),

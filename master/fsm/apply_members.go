@@ -21,8 +21,8 @@ const maxTokens = 10_000
 // groups.
 const maxUsersText = 64 << 10
 
-// tokenKept is how long an ended token is remembered, so that its bearer reads why it is no good.
-const tokenKept = 30 * 24 * time.Hour
+// tokenRetention is how long an ended token is remembered, so that its bearer reads why it is no good.
+const tokenRetention = 30 * 24 * time.Hour
 
 // token notes a new token, and forgets old ones. ErrNoAccess: its maker was expelled while he
 // asked.
@@ -44,7 +44,7 @@ func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 	var old [][]byte
 	count := 0
 	err = o.t.scan(keyTokens, nil, func(suffix []byte, v any) bool {
-		if count++; v.(*dfsv1.TokenRecord).GetEndsNs() < o.env.Now-int64(tokenKept) {
+		if count++; v.(*dfsv1.TokenRecord).GetEndsNs() < o.env.Now-int64(tokenRetention) {
 			old = append(old, append(bytes.Clone(keyTokens), suffix...))
 		}
 		return true
@@ -125,7 +125,7 @@ func (o op) expel(r *dfsv1.ExpelCommand) (*dfsv1.Result, error) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "expel %.100q %.100q", r.GetRole(), r.GetName())
 	}
 	if r.GetRole() == "admin" {
-		if err := o.otherAdmin(r.GetName()); err != nil {
+		if err := o.checkOtherAdmin(r.GetName()); err != nil {
 			return nil, err
 		}
 	}
@@ -136,7 +136,7 @@ func (o op) expel(r *dfsv1.ExpelCommand) (*dfsv1.Result, error) {
 	}
 	next := &dfsv1.MemberRecord{SinceNs: known.GetSinceNs(), Admission: max(known.GetAdmission(), uint64(o.env.Now)), Expelled: true}
 	o.t.dirty.set(key, next)
-	if o.t.rules.ends {
+	if o.t.rules.expelEndsTokens {
 		err = o.endTokens(r.GetRole(), r.GetName())
 	}
 	return &dfsv1.Result{}, err
@@ -179,8 +179,8 @@ func (o op) revoke(r *dfsv1.RevokeCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// otherAdmin returns an error when nobody but name can let people in.
-func (o op) otherAdmin(name string) error {
+// checkOtherAdmin returns an error when nobody but name can let people in.
+func (o op) checkOtherAdmin(name string) error {
 	found := false
 	err := o.t.scan(appendMemberKey(nil, "admin", ""), nil, func(suffix []byte, v any) bool {
 		found = string(suffix) != name && !v.(*dfsv1.MemberRecord).GetExpelled()

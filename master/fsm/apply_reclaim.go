@@ -23,7 +23,7 @@ func (o op) reclaim(r *dfsv1.ReclaimCommand) (*dfsv1.Result, error) {
 	if len(r.GetInodes()) > maxItems {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "reclaim %d inodes, the limit is %d", len(r.GetInodes()), maxItems)
 	}
-	if !o.t.rules.positions {
+	if !o.t.rules.resumeReclaim {
 		return o.reclaimFromStart(r)
 	}
 	s := reclaimStep{op: o, limit: min(max(int(r.GetLimit()), 1), maxReclaimKeys), below: make(map[dfs.InodeID]struct{}, len(r.GetBelow()))}
@@ -46,7 +46,7 @@ func (o op) reclaim(r *dfsv1.ReclaimCommand) (*dfsv1.Result, error) {
 		if !ok {
 			continue
 		}
-		done, err := s.take(s.queue[i], orphan)
+		done, err := s.reclaimOrphan(s.queue[i], orphan)
 		if err != nil {
 			return nil, err
 		}
@@ -63,23 +63,23 @@ type reclaimStep struct {
 	queue []dfs.InodeID            // orphans, also those that the command makes of what is below
 }
 
-// room returns how many more keys the command may change.
-func (s *reclaimStep) room() int { return s.limit - len(s.t.dirty.list) }
+// keysLeft returns how many more keys the command may change.
+func (s *reclaimStep) keysLeft() int { return s.limit - len(s.t.dirty.list) }
 
 // full reports whether the command has done enough.
 func (s *reclaimStep) full(*namespace.Inode) bool {
-	return s.room() <= 0 || s.t.dirty.bytes >= maxReclaimBytes
+	return s.keysLeft() <= 0 || s.t.dirty.bytes >= maxReclaimBytes
 }
 
-// take deletes an orphan, or a part of what it holds, and returns whether it is gone.
-func (s *reclaimStep) take(id dfs.InodeID, orphan namespace.Orphan) (bool, error) {
+// reclaimOrphan deletes an orphan, or a part of what it holds, and returns whether it is gone.
+func (s *reclaimStep) reclaimOrphan(id dfs.InodeID, orphan namespace.Orphan) (bool, error) {
 	n, err := namespace.Get(s.t, id)
 	if err != nil {
 		return false, err
 	}
 	switch {
 	case n.IsDir() && n.Entries > 0:
-		done, err := namespace.ReclaimEntries(s.t, s.env, id, namespace.Reclaim{After: orphan.NamesGone, Limit: max(1, s.room()), Full: s.full, Drop: s.drop})
+		done, err := namespace.ReclaimEntries(s.t, s.env, id, namespace.Reclaim{After: orphan.NamesGone, Limit: max(1, s.keysLeft()), Full: s.full, Drop: s.drop})
 		if err != nil {
 			return false, err
 		}
@@ -89,7 +89,7 @@ func (s *reclaimStep) take(id dfs.InodeID, orphan namespace.Orphan) (bool, error
 			return false, nil
 		}
 	case n.IsRegular() && n.Chunks > 0:
-		_, next, err := chunks.Reclaim(s.t, s.chunkEnv(), id, orphan.ChunksGone, max(1, s.room()/keysOfChunk))
+		_, next, err := chunks.Reclaim(s.t, s.chunkEnv(), id, orphan.ChunksGone, max(1, s.keysLeft()/keysOfChunk))
 		if err != nil {
 			return false, err
 		}
@@ -99,11 +99,11 @@ func (s *reclaimStep) take(id dfs.InodeID, orphan namespace.Orphan) (bool, error
 			return false, nil
 		}
 	}
-	if int(n.Xattrs) > max(1, s.room()) {
+	if int(n.Xattrs) > max(1, s.keysLeft()) {
 		if n, err = namespace.Get(s.t, id); err != nil {
 			return false, err
 		}
-		if _, _, err := namespace.DropXattrs(s.t, id, &n, max(1, s.room())); err != nil {
+		if _, _, err := namespace.DropXattrs(s.t, id, &n, max(1, s.keysLeft())); err != nil {
 			return false, err
 		}
 		orphan.ChunksGone = max(orphan.ChunksGone, n.Chunks, 1)
@@ -173,18 +173,18 @@ func (o op) reclaimOne(id dfs.InodeID, limit int) (int, bool, error) {
 		return 0, false, err
 	}
 	used, empty := 0, true
-	room := maxReclaimBytes - o.t.dirty.bytes
+	budget := maxReclaimBytes - o.t.dirty.bytes
 	switch {
 	case n.IsDir() && n.Entries > 0:
 		var done namespace.Reclaimed
 		done, err = namespace.ReclaimEntries(o.t, o.env, id, namespace.Reclaim{Limit: min(limit, maxReclaimNames), Full: func(n *namespace.Inode) bool {
-			room -= reclaimedName + int64(len(n.Inline)+len(n.Target))
-			return room < 0
+			budget -= reclaimedName + int64(len(n.Inline)+len(n.Target))
+			return budget < 0
 		}})
 		used, empty = done.Names, done.Empty
 	case n.IsRegular() && n.Chunks > 0:
 		var next int64
-		used, next, err = chunks.Reclaim(o.t, o.chunkEnv(), id, 0, min(limit, 1+int(room/reclaimedChunk)))
+		used, next, err = chunks.Reclaim(o.t, o.chunkEnv(), id, 0, min(limit, 1+int(budget/reclaimedChunk)))
 		empty = next < 0
 	}
 	if err != nil || !empty {

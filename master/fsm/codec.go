@@ -126,7 +126,7 @@ func decode(key, value []byte) (any, error) {
 	switch {
 	case key[0] == kindMark:
 		m = &dfsv1.LockMark{}
-	case key[0] == kindCut:
+	case key[0] == kindTruncation:
 		m = &dfsv1.Truncation{}
 	case key[0] == kindSession:
 		m = &dfsv1.SessionRecord{}

@@ -172,7 +172,7 @@ func (v *View) ReadDir(c *dfsv1.Caller, ref *dfsv1.Ref, after []byte, limit int,
 		return Page{}, err
 	}
 	page, err := v.readDir(&within, id, &dir, after, limit, namesOnly)
-	return page, v.known(err)
+	return page, v.checkDelegations(err)
 }
 
 func (v *View) readDir(within *namespace.Limit, id dfs.InodeID, dir *namespace.Inode, after []byte, limit int, namesOnly bool) (Page, error) {

@@ -46,7 +46,7 @@ func TestFormatOnDisk(t *testing.T) {
 			Flock: []locks.Lock{{Owner: locks.Owner{Session: 88, ID: 1 << 63}, Last: locks.End, Mode: locks.Exclusive, PID: 6, Since: 90}},
 			Posix: []locks.Lock{{Owner: locks.Owner{Session: 88, ID: 7}, First: 1, Last: 2, PID: 6, Since: 91}, {Owner: locks.Owner{Session: 89, ID: 7}, First: 2, Last: 3, Since: 92}},
 		}},
-		{appendCutKey(nil, 77), &dfsv1.Truncation{Inode: 258}},
+		{appendTruncationKey(nil, 77), &dfsv1.Truncation{Inode: 258}},
 		{appendMarkKey(nil, 88, 258), &dfsv1.LockMark{}},
 		{appendSessionKey(nil, 88), &dfsv1.SessionRecord{Client: "c", CreatedAtNs: 1, TtlNs: 2, Nonce: 3, LockedFiles: 4, Ending: true}},
 		{appendID(nil, kindNonce, 3), &dfsv1.NonceRecord{Session: 88}},

@@ -74,7 +74,7 @@ type FSM struct {
 	watch atomic.Pointer[func(Change)]
 
 	orphans orphanList
-	sums    sums
+	hashes  stateHashes
 
 	failOnce sync.Once
 	failed   atomic.Pointer[error]
@@ -126,11 +126,11 @@ func (f *FSM) Watch(fn func(Change)) {
 	f.watch.Store(&fn)
 }
 
-// tell calls the watcher, if there is one.
-func (f *FSM) tell(t *txn, cmd *dfsv1.Command, res *dfsv1.Result) {
+// notifyWatcher calls the watcher, if there is one.
+func (f *FSM) notifyWatcher(t *txn, cmd *dfsv1.Command, res *dfsv1.Result) {
 	if fn := f.watch.Load(); fn != nil {
 		t.touched = t.dirty.inodes(t.touched[:0])
-		c := Change{Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Cut: t.cut, Tail: tailOf(cmd), Made: t.made, Grants: res.GetGranted(), Own: cmd.GetChangeNames() != nil}
+		c := Change{Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Cut: t.truncated, Tail: tailOf(cmd), Made: t.newChunks, Grants: res.GetGranted(), Own: cmd.GetChangeNames() != nil}
 		if a := cmd.GetAccessed(); a != nil {
 			c.Touched, c.Read, c.Accesses, c.By = nil, nil, a.GetAccesses(), dfs.SessionID(a.GetSession())
 		}
@@ -178,8 +178,8 @@ func (f *FSM) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	for rest, at := logs, 0; len(rest) > 0; rest = logs[at:] {
-		f.sums.note(f.db, dfs.Index(rest[0].Index))
-		n := beforeSum(rest)
+		f.hashes.record(f.db, dfs.Index(rest[0].Index))
+		n := entriesBeforeHash(rest)
 		f.applyAll(rest[:n], out[at:])
 		at += n
 	}
@@ -213,7 +213,7 @@ func (f *FSM) applyAll(logs []*raft.Log, out []any) {
 			}
 		}
 	}
-	f.orphans.show()
+	f.orphans.publish()
 }
 
 // Snapshot pins the state as of now. The pin is held until the snapshot is released.

@@ -370,9 +370,9 @@ func TestDeterminism(t *testing.T) {
 	if a.db.Hash() != b.db.Hash() || a.db.Keys() != b.db.Keys() {
 		t.Errorf("%s and %s", a.db.Hash(), b.db.Hash())
 	}
-	for at := dfs.Index(sumEvery); at <= 3000; at += sumEvery {
-		if sum, ok := a.fsm.sums.at[at]; !ok || len(b.fsm.sums.at) != 3000/sumEvery || b.fsm.Differs(at, sum.Bytes()) || !b.fsm.Differs(at, nil) {
-			t.Errorf("at %d the hash is %v, and %v", at, sum, b.fsm.sums.at)
+	for at := dfs.Index(hashInterval); at <= 3000; at += hashInterval {
+		if sum, ok := a.fsm.hashes.at[at]; !ok || len(b.fsm.hashes.at) != 3000/hashInterval || b.fsm.Differs(at, sum.Bytes()) || !b.fsm.Differs(at, nil) {
+			t.Errorf("at %d the hash is %v, and %v", at, sum, b.fsm.hashes.at)
 		}
 	}
 	if err := b.db.VerifyHash(t.Context()); err != nil {
@@ -449,9 +449,9 @@ func TestReclaim(t *testing.T) {
 	}
 }
 
-// TestBigTruncateGoesOn drives a truncation that takes several commands, as the handler does: the
+// TestBigTruncateResumes drives a truncation that takes several commands, as the handler does: the
 // same request until more is false.
-func TestBigTruncateGoesOn(t *testing.T) {
+func TestBigTruncateResumes(t *testing.T) {
 	m := newMachine(t)
 	s := m.openSession(1)
 	f := m.mkfile("/", "f")

@@ -10,20 +10,20 @@ import (
 // The key schema (docs/format/metadata.md, "Keys"): a kind, a slash, and big-endian ids, so that
 // byte order is id order. The last part, when it is a name, runs to the end of the key.
 const (
-	kindInode   = 'i' // i/<inode>
-	kindDentry  = 'd' // d/<parent><name>
-	kindFile    = 'c' // c/<inode><n>
-	kindChunk   = 'k' // k/<chunk>
-	kindXattr   = 'x' // x/<inode><name>
-	kindSession = 's' // s/<session>
-	kindNonce   = 'n' // n/<nonce>
-	kindReply   = 'r' // r/<session><slot>
-	kindOrphan  = 'o' // o/<inode>
-	kindGarbage = 'g' // g/<index><chunk>
-	kindLocks   = 'l' // l/<inode>
-	kindMark    = 'h' // h/<session><inode>
-	kindCut     = 't' // t/<index>
-	kindSetting = 'z' // z/…
+	kindInode      = 'i' // i/<inode>
+	kindDentry     = 'd' // d/<parent><name>
+	kindFile       = 'c' // c/<inode><n>
+	kindChunk      = 'k' // k/<chunk>
+	kindXattr      = 'x' // x/<inode><name>
+	kindSession    = 's' // s/<session>
+	kindNonce      = 'n' // n/<nonce>
+	kindReply      = 'r' // r/<session><slot>
+	kindOrphan     = 'o' // o/<inode>
+	kindGarbage    = 'g' // g/<index><chunk>
+	kindLocks      = 'l' // l/<inode>
+	kindMark       = 'h' // h/<session><inode>
+	kindTruncation = 't' // t/<index>
+	kindSetting    = 'z' // z/…
 )
 
 const prefixLen = 2
@@ -79,7 +79,9 @@ func appendMarkKey(b []byte, id dfs.SessionID, inode dfs.InodeID) []byte {
 	return binary.BigEndian.AppendUint64(appendID(b, kindMark, uint64(id)), uint64(inode))
 }
 
-func appendCutKey(b []byte, index dfs.Index) []byte { return appendID(b, kindCut, uint64(index)) }
+func appendTruncationKey(b []byte, index dfs.Index) []byte {
+	return appendID(b, kindTruncation, uint64(index))
+}
 
 func appendServerKey(b []byte, id dfs.ServerID) []byte {
 	return binary.BigEndian.AppendUint64(append(b, keyServers...), uint64(id))

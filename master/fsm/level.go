@@ -45,20 +45,20 @@ const maxDepth = 1000
 
 // rules are what a level decides.
 type rules struct {
-	strict    bool // a field that is not known stops the replica, however deep in a command it is
-	keepTexts bool // replies are remembered with the texts of their errors
-	positions bool // the removal of an orphan goes on where it was
-	maxDepth  int  // of new names; 0: none
-	clock     bool // the state says how commands are dated
-	awaits    bool // files that are made behind await their first bytes
-	dirs      bool // directories are made behind, too
-	both      bool // to remove one behind takes the rights on it and on its parent
-	noFollow  bool // who makes a file can have a symbolic link of that name left alone
-	ends      bool // the tokens of an expelled member end
-	acls      bool // they may be set
-	asRead    bool // a batch may have the condition AS_READ
-	regular   bool // a create that stores content fails on a fifo, a socket or a device
-	guards    namespace.Guards
+	strict          bool // a field that is not known stops the replica, however deep in a command it is
+	keepTexts       bool // replies are remembered with the texts of their errors
+	resumeReclaim   bool // the removal of an orphan goes on where it was
+	maxDepth        int  // of new names; 0: none
+	clock           bool // the state says how commands are dated
+	awaits          bool // files that are made behind await their first bytes
+	writeBackDirs   bool // directories are made behind, too
+	rmdirNeedsBoth  bool // to remove one behind takes the rights on it and on its parent
+	noFollow        bool // who makes a file can have a symbolic link of that name left alone
+	expelEndsTokens bool // the tokens of an expelled member end
+	acls            bool // they may be set
+	asRead          bool // a batch may have the condition AS_READ
+	regular         bool // a create that stores content fails on a fifo, a socket or a device
+	guards          namespace.Guards
 
 	manyGroups bool // a token may be for a user in more groups than fit into MaxClientText
 
@@ -70,8 +70,8 @@ func rulesOf(level uint32) rules {
 		return rules{keepTexts: true}
 	}
 	r := rules{
-		strict: true, positions: true, maxDepth: maxDepth, clock: true, awaits: level >= level3, dirs: level >= level3, both: level >= level4,
-		noFollow: level >= level6, ends: level >= level6, manyGroups: level >= level6, acls: level >= LevelPrograms,
+		strict: true, resumeReclaim: true, maxDepth: maxDepth, clock: true, awaits: level >= level3, writeBackDirs: level >= level3, rmdirNeedsBoth: level >= level4,
+		noFollow: level >= level6, expelEndsTokens: level >= level6, manyGroups: level >= level6, acls: level >= LevelPrograms,
 		asRead: level >= LevelReads, regular: level >= LevelReads, growsAppendOnly: level >= LevelReads,
 	}
 	if level >= level6 {
@@ -120,8 +120,8 @@ func (f *FSM) rulesNow(t *txn) (rules, error) {
 	return *f.rules, nil
 }
 
-// raise sets the level for the commands that follow.
-func (o op) raise(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
+// raiseLevel sets the level for the commands that follow.
+func (o op) raiseLevel(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
 	if err := checkLevel(r.GetLevel()); err != nil {
 		return nil, err // it stops the replica
 	}
@@ -141,9 +141,9 @@ func (o op) raise(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
 // clockStep is how exactly the state knows by what time commands are dated.
 const clockStep = 100 * time.Millisecond
 
-// dated notes the time of a command, when it is not the one that the state knows: seldom, as each
+// recordClock notes the time of a command, when it is not the one that the state knows: seldom, as each
 // command would change the record.
-func (t *txn) dated(now int64) error {
+func (t *txn) recordClock(now int64) error {
 	v, err := t.load(keyClock)
 	if err != nil {
 		return err

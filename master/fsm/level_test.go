@@ -163,7 +163,7 @@ func TestRemembered(t *testing.T) {
 	}
 	for _, r := range rows {
 		err := dfserr.FromReason(string(r[1]), "")
-		if got, want := remembered(err), string(r[2]) == "GiveUp"; got != want {
+		if got, want := isCacheable(err), string(r[2]) == "GiveUp"; got != want {
 			t.Errorf("%s: remembered %v, the class is %s. A new sentinel belongs into remembered; of an old one, %s", r[1], got, r[2], movesState)
 		}
 	}
@@ -329,9 +329,9 @@ func TestRepliesWithoutTexts(t *testing.T) {
 	})
 }
 
-// TestDates: the state knows how its commands are dated, to a fifth of a second, and does not
+// TestClockRecord: the state knows how its commands are dated, to a fifth of a second, and does not
 // change with each of them.
-func TestDates(t *testing.T) {
+func TestClockRecord(t *testing.T) {
 	m := newMachine(t)
 	at := int64(1e18)
 	apply := func(by int64) (clock int64, changed bool) {
@@ -364,9 +364,9 @@ func TestDates(t *testing.T) {
 	}
 }
 
-// TestLinkLeftAlone makes files where a symbolic link has the name, and asks that it not be
+// TestCreateNoFollow makes files where a symbolic link has the name, and asks that it not be
 // followed: below level 6 it is.
-func TestLinkLeftAlone(t *testing.T) {
+func TestCreateNoFollow(t *testing.T) {
 	for _, level := range []uint32{level6 - 1, level6} {
 		m := newOldMachine(t)
 		m.must(levelCmd(level))

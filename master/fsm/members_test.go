@@ -64,7 +64,7 @@ func TestTokens(t *testing.T) {
 	token("e", "admin", "ann", 1)
 	m.now += int64(2 * time.Hour)
 	refused(join("e", "admin", "", "k7"), "has ended")
-	m.now += int64(tokenKept)
+	m.now += int64(tokenRetention)
 	now = m.now
 	token("f", "admin", "ann", 1)
 	m.inView(func(v *View) {

@@ -21,9 +21,9 @@ type orphanList struct {
 	took time.Duration    // guarded by mu: for the last ReclaimCommand
 }
 
-// note takes those among the changes of a command. Ones whose removal has only gone on are among
+// collect takes those among the changes of a command. Ones whose removal has only gone on are among
 // them: a new one may have been begun with already.
-func (l *orphanList) note(changes []change) {
+func (l *orphanList) collect(changes []change) {
 	for i := range changes {
 		if changes[i].key[0] != kindOrphan {
 			continue
@@ -34,8 +34,8 @@ func (l *orphanList) note(changes []change) {
 	}
 }
 
-// show passes them on once views show them: who finds no record of an orphan takes it for deleted.
-func (l *orphanList) show() {
+// publish passes them on once views show them: who finds no record of an orphan takes it for deleted.
+func (l *orphanList) publish() {
 	if len(l.fresh) == 0 {
 		return
 	}

@@ -34,14 +34,14 @@ type reader struct {
 	track bool          // note in seen which inodes are looked at
 	seen  []dfs.InodeID // also those whose entries are
 
-	guard bool                 // note in held which directories are looked at in which another session than asker may change names behind
-	asker dfs.SessionID        // 0: not known
-	held  []*dfsv1.BehindRight // these rights; may repeat
+	checkHeld bool                 // note in held which directories are looked at in which another session than asker may change names behind
+	requester dfs.SessionID        // 0: not known
+	held      []*dfsv1.BehindRight // these rights; may repeat
 }
 
-// noteHeld notes the right of another session on a directory. That of one that has ended is worth
+// recordHeld notes the right of another session on a directory. That of one that has ended is worth
 // nothing.
-func (r *reader) noteHeld(id dfs.InodeID, n *namespace.Inode) {
+func (r *reader) recordHeld(id dfs.InodeID, n *namespace.Inode) {
 	s, err := r.Session(n.BehindBy)
 	if last := len(r.held) - 1; err != nil || s == nil || s.GetEnding() || last >= 0 && r.held[last].GetInode() == uint64(id) {
 		return // an error is kept by fail
@@ -49,7 +49,7 @@ func (r *reader) noteHeld(id dfs.InodeID, n *namespace.Inode) {
 	r.held = append(r.held, &dfsv1.BehindRight{Inode: uint64(id), Number: uint64(n.BehindAt)})
 }
 
-func (r *reader) note(id dfs.InodeID) {
+func (r *reader) recordSeen(id dfs.InodeID) {
 	if n := len(r.seen); r.track && (n == 0 || r.seen[n-1] != id) {
 		r.seen = append(r.seen, id)
 	}
@@ -129,22 +129,22 @@ func (r *reader) Inode(id dfs.InodeID) (namespace.Inode, bool, error) {
 
 // inode is Inode without the copy.
 func (r *reader) inode(id dfs.InodeID) (*namespace.Inode, error) {
-	r.note(id)
+	r.recordSeen(id)
 	r.buf = appendInodeKey(r.buf[:0], id)
 	v, err := r.load(r.buf)
 	if v == nil {
 		return nil, err
 	}
 	n := v.(*namespace.Inode)
-	if r.guard && n.BehindBy != 0 && n.BehindBy != r.asker && n.IsDir() {
-		r.noteHeld(id, n)
+	if r.checkHeld && n.BehindBy != 0 && n.BehindBy != r.requester && n.IsDir() {
+		r.recordHeld(id, n)
 	}
 	return n, nil
 }
 
 // Dentry returns what a name in a directory stands for; namespace.Reader.
 func (r *reader) Dentry(dir dfs.InodeID, name []byte) (namespace.Dentry, bool, error) {
-	r.note(dir)
+	r.recordSeen(dir)
 	r.buf = appendDentryKey(r.buf[:0], dir, name)
 	v, err := r.load(r.buf)
 	if v == nil {
@@ -155,7 +155,7 @@ func (r *reader) Dentry(dir dfs.InodeID, name []byte) (namespace.Dentry, bool, e
 
 // Dentries walks a directory in byte order of names; namespace.Reader.
 func (r *reader) Dentries(dir dfs.InodeID, after []byte, fn func(name []byte, d namespace.Dentry) bool) error {
-	r.note(dir)
+	r.recordSeen(dir)
 	prefix := appendDentryKey(nil, dir, nil)
 	var from []byte
 	if len(after) > 0 {

@@ -105,8 +105,8 @@ func TestRemovalInSteps(t *testing.T) {
 	}
 }
 
-// TestRemovalGoesOn: no step looks again at what an earlier one has deleted.
-func TestRemovalGoesOn(t *testing.T) {
+// TestRemovalResumes: no step looks again at what an earlier one has deleted.
+func TestRemovalResumes(t *testing.T) {
 	m := newMachine(t)
 	dir := m.mkdir("/", "d")
 	var files []uint64
@@ -152,9 +152,9 @@ func TestNewOrphansAreInViews(t *testing.T) {
 	}
 }
 
-// TestNewOrphansAreToldOf: also a directory below a removed one whose own removal the same command
+// TestNewOrphansAreReported: also a directory below a removed one whose own removal the same command
 // has begun.
-func TestNewOrphansAreToldOf(t *testing.T) {
+func TestNewOrphansAreReported(t *testing.T) {
 	m := newMachine(t)
 	top, sub := m.mkdir("/", "top"), m.mkdir("/top", "sub")
 	below := []uint64{sub}
@@ -169,19 +169,19 @@ func TestNewOrphansAreToldOf(t *testing.T) {
 	}
 }
 
-// TestDepthBehind has a directory moved as far below the root as names may be: who changes names
+// TestWriteBackAtDepthLimit has a directory moved as far below the root as names may be: who changes names
 // behind in it loses nothing.
-func TestDepthBehind(t *testing.T) {
+func TestWriteBackAtDepthLimit(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("mine")
+	right := s.mkdirDelegated("mine")
 	first := s.reserve()
 	at := uint64(dfs.RootInode)
 	for range maxDepth - 2 {
 		at = m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Parent: byInode(at), Name: []byte("d"), Mode: 0o040755}}}).GetAttr().GetInode()
 	}
 	mkdir := func(dir uint64) *dfsv1.Result {
-		return s.send(asking(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Parent: byInode(dir), Name: []byte("e"), Mode: 0o040755}}}))
+		return s.send(withDelegation(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Parent: byInode(dir), Name: []byte("e"), Mode: 0o040755}}}))
 	}
 	above := mkdir(at)
 	leaf := mkdir(above.GetAttr().GetInode())

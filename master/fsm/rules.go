@@ -44,9 +44,9 @@ func weight(key []byte, value any) int64 {
 	return n
 }
 
-// remembered reports whether the reply to a command that has failed is kept: not when the client
+// isCacheable reports whether the reply to a command that has failed is kept: not when the client
 // sends the same request again. A new sentinel gets its place here.
-func remembered(err error) bool {
+func isCacheable(err error) bool {
 	switch dfserr.Sentinel(err) {
 	case dfserr.ErrStaleVersion, dfserr.ErrNotPrimary, dfserr.ErrLeaseExpired, dfserr.ErrChunkFull, dfserr.ErrNotTail, dfserr.ErrInlineMoved,
 		dfserr.ErrNotLeader, dfserr.ErrSafeMode, dfserr.ErrLeaseHeld, dfserr.ErrBusy, dfserr.ErrNamesHeld, dfserr.ErrRefused, dfserr.ErrUnavailable,

@@ -60,13 +60,13 @@ func (c *changes) reset() {
 // commit; a command that fails leaves none. It implements namespace.Txn, chunks.Txn and locks.Txn.
 type txn struct {
 	reader
-	rules   rules
-	index   dfs.Index
-	store   *kv.Txn
-	touched []dfs.InodeID // reused by FSM.tell
-	cut     dfs.InodeID   // whose chunks are truncated
-	made    []dfs.ChunkID // that were added
-	unnames []uint64      // as in Result
+	rules        rules
+	index        dfs.Index
+	store        *kv.Txn
+	touched      []dfs.InodeID // reused by FSM.tell
+	truncated    dfs.InodeID   // whose chunks are truncated
+	newChunks    []dfs.ChunkID // that were added
+	unlinkedDirs []uint64      // as in Result
 }
 
 // begin starts the command of an index.
@@ -79,8 +79,8 @@ func (f *FSM) begin(index dfs.Index) *txn {
 		t.dirty = &changes{pos: make(map[string]int)}
 	}
 	t.dirty.reset()
-	t.track, t.seen, t.cut, t.made = true, t.seen[:0], 0, nil
-	t.guard, t.asker, t.held, t.unnames = false, 0, nil, nil
+	t.track, t.seen, t.truncated, t.newChunks = true, t.seen[:0], 0, nil
+	t.checkHeld, t.requester, t.held, t.unlinkedDirs = false, 0, nil, nil
 	return t
 }
 
@@ -101,7 +101,7 @@ func (c *changes) inodes(list []dfs.InodeID) []dfs.InodeID {
 // discard forgets the changes.
 func (t *txn) discard() {
 	t.dirty.reset()
-	t.cut, t.made = 0, nil
+	t.truncated, t.newChunks = 0, nil
 }
 
 // stage hands the changes to kv. ErrTooBig: they are more than one index may have.
@@ -128,7 +128,7 @@ func (t *txn) stage() error {
 
 // commit gives the staged changes to the cache and commits them.
 func (t *txn) commit(orphans *orphanList) error {
-	orphans.note(t.dirty.list)
+	orphans.collect(t.dirty.list)
 	for i := range t.dirty.list {
 		if c := &t.dirty.list[i]; cached([]byte(c.key)) {
 			t.cache.put(c.key, c.value, t.index)

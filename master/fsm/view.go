@@ -55,14 +55,14 @@ func (v *View) Seen() []dfs.InodeID { return v.seen }
 // Guard has the methods that follow references, or list, all but Walk, fail with ErrNamesHeld from
 // now on when another session than asker (0: not known) may change names behind in a directory that
 // they look at.
-func (v *View) Guard(asker dfs.SessionID) { v.guard, v.asker = true, asker }
+func (v *View) Guard(asker dfs.SessionID) { v.checkHeld, v.requester = true, asker }
 
 // Held returns the rights because of which methods have failed with ErrNamesHeld, perhaps
 // repeatedly. The slice may be kept once the view is closed.
 func (v *View) Held() []*dfsv1.BehindRight { return v.held }
 
-// known returns err, or ErrNamesHeld when what was read for it may not be all that there is.
-func (v *View) known(err error) error {
+// checkDelegations returns err, or ErrNamesHeld when what was read for it may not be all that there is.
+func (v *View) checkDelegations(err error) error {
 	if len(v.held) > 0 {
 		return dfserr.Errorf(dfserr.ErrNamesHeld, "directory %d", v.held[0].GetInode())
 	}
@@ -75,7 +75,7 @@ func (v *View) Close() { v.txn.Close() }
 // Resolve walks a reference; errors as of namespace.Resolve.
 func (v *View) Resolve(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error) {
 	id, n, err := namespace.Resolve(v, c, ref)
-	return id, n, v.known(err)
+	return id, n, v.checkDelegations(err)
 }
 
 // LookupPath walks a request's reference and returns the attributes of what it names; errors as of
@@ -130,13 +130,13 @@ func (v *View) Attr(id dfs.InodeID) (*dfsv1.Attr, error) {
 // GetXattr returns an extended attribute; errors as of namespace.GetXattr.
 func (v *View) GetXattr(c *dfsv1.Caller, ref *dfsv1.Ref, name []byte) ([]byte, error) {
 	value, err := namespace.GetXattr(v, CallerOf(c), RefOf(ref), name)
-	return value, v.known(err)
+	return value, v.checkDelegations(err)
 }
 
 // ListXattr returns the names of the extended attributes that the caller may see.
 func (v *View) ListXattr(c *dfsv1.Caller, ref *dfsv1.Ref) ([][]byte, error) {
 	names, err := namespace.ListXattr(v, CallerOf(c), RefOf(ref))
-	return names, v.known(err)
+	return names, v.checkDelegations(err)
 }
 
 // Stats are the state's counts.
@@ -303,7 +303,7 @@ func (v *View) GarbageList(after GarbageID, fn func(id GarbageID, g chunks.Garba
 // Truncations calls fn with the truncations that are not known to be over, in order of index, until
 // it returns false.
 func (v *View) Truncations(fn func(index dfs.Index, inode dfs.InodeID) bool) error {
-	return v.scanIDs([]byte{kindCut, '/'}, 0, func(id uint64, value any) bool {
+	return v.scanIDs([]byte{kindTruncation, '/'}, 0, func(id uint64, value any) bool {
 		return fn(dfs.Index(id), dfs.InodeID(value.(*dfsv1.Truncation).GetInode()))
 	})
 }

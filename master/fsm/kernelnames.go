@@ -14,57 +14,57 @@ import (
 // (docs/adr/0052-names-in-the-kernel.md). A command that would take a name of which it does not
 // tell is refused, and says which. A trial on a view saves that commit.
 
-// unnaming runs a rule that takes names away. ErrBusy: a directory would lose its name that the
+// checkUnlinks runs a rule that takes names away. ErrBusy: a directory would lose its name that the
 // command does not tell of.
-func (o op) unnaming(rule func(namespace.Txn) error) error {
-	return o.unnamingBelow(math.MaxUint64, rule)
+func (o op) checkUnlinks(rule func(namespace.Txn) error) error {
+	return o.checkUnlinksBelow(math.MaxUint64, rule)
 }
 
-// unnamingBelow is unnaming for a rule that makes inodes, too, from a number on: nobody knows their
+// checkUnlinksBelow is unnaming for a rule that makes inodes, too, from a number on: nobody knows their
 // names.
-func (o op) unnamingBelow(made dfs.InodeID, rule func(namespace.Txn) error) error {
+func (o op) checkUnlinksBelow(made dfs.InodeID, rule func(namespace.Txn) error) error {
 	if o.cmd.GetUnnamed() == nil {
 		return rule(o.t)
 	}
-	tx := &unnamer{Txn: o.t}
+	tx := &unlinkTracker{Txn: o.t}
 	if err := rule(tx); err != nil {
 		return err
 	}
 	tx.dirs = slices.DeleteFunc(tx.dirs, func(dir uint64) bool { return dir >= uint64(made) })
 	for _, dir := range tx.dirs {
 		if !slices.Contains(o.cmd.GetUnnamed().GetInodes(), dir) {
-			o.t.unnames = tx.dirs
+			o.t.unlinkedDirs = tx.dirs
 			return dfserr.Errorf(dfserr.ErrBusy, "the name of directory %d may be in use", dir)
 		}
 	}
 	return nil
 }
 
-// unnamer notes which directories lose their names. Rules look a name up before they take it away.
-type unnamer struct {
+// unlinkTracker notes which directories lose their names. Rules look a name up before they take it away.
+type unlinkTracker struct {
 	namespace.Txn
-	found map[place]dfs.InodeID // directories; nil: none yet
+	found map[dentryKey]dfs.InodeID // directories; nil: none yet
 	dirs  []uint64
 }
 
-type place struct {
+type dentryKey struct {
 	dir  dfs.InodeID
 	name string
 }
 
-func (u *unnamer) Dentry(dir dfs.InodeID, name []byte) (namespace.Dentry, bool, error) {
+func (u *unlinkTracker) Dentry(dir dfs.InodeID, name []byte) (namespace.Dentry, bool, error) {
 	d, ok, err := u.Txn.Dentry(dir, name)
 	if ok && d.Type == namespace.TypeDir {
 		if u.found == nil {
-			u.found = map[place]dfs.InodeID{}
+			u.found = map[dentryKey]dfs.InodeID{}
 		}
-		u.found[place{dir, string(name)}] = d.Inode
+		u.found[dentryKey{dir, string(name)}] = d.Inode
 	}
 	return d, ok, err
 }
 
-func (u *unnamer) DeleteDentry(dir dfs.InodeID, name []byte) {
-	if id, ok := u.found[place{dir, string(name)}]; ok {
+func (u *unlinkTracker) DeleteDentry(dir dfs.InodeID, name []byte) {
+	if id, ok := u.found[dentryKey{dir, string(name)}]; ok {
 		u.dirs = append(u.dirs, uint64(id))
 	}
 	u.Txn.DeleteDentry(dir, name)
@@ -80,5 +80,5 @@ func (v *View) Unnames(cmd *dfsv1.Command) ([]uint64, error) {
 	t := &txn{reader: v.reader, rules: rulesOf(level), index: v.at + 1}
 	t.dirty = &changes{pos: map[string]int{}}
 	_, err = t.execute(cmd)
-	return t.unnames, err
+	return t.unlinkedDirs, err
 }

@@ -35,10 +35,10 @@ func (s *sender) again(cmd *dfsv1.Command) *dfsv1.Result {
 	return s.apply(inSession(cmd, s.id, s.seq))
 }
 
-// take makes a directory, with a file f in it, in which the session may change names behind.
-func (s *sender) take(name string) *dfsv1.BehindRight {
+// mkdirDelegated makes a directory, with a file f in it, in which the session may change names behind.
+func (s *sender) mkdirDelegated(name string) *dfsv1.BehindRight {
 	s.t.Helper()
-	r := s.send(asking(createCmd("/", name, 0o040777)))
+	r := s.send(withDelegation(createCmd("/", name, 0o040777)))
 	s.mkfile(name, "f")
 	return &dfsv1.BehindRight{Inode: r.GetAttr().GetInode(), Number: r.GetNames()}
 }
@@ -66,8 +66,8 @@ func (m *machine) entries(dir uint64) int64 {
 	return n.Entries
 }
 
-// asking has a command ask for the right to change names behind.
-func asking(cmd *dfsv1.Command) *dfsv1.Command {
+// withDelegation has a command ask for the right to change names behind.
+func withDelegation(cmd *dfsv1.Command) *dfsv1.Command {
 	cmd.Header.Names = true
 	return cmd
 }
@@ -134,7 +134,7 @@ func wantRefused(t *testing.T, r *dfsv1.Result, want ...error) {
 	}
 }
 
-func TestNamesAreGranted(t *testing.T) {
+func TestDirectoryDelegationIsGranted(t *testing.T) {
 	m := newMachine(t)
 	s, d := m.sender(), m.mkdir("/", "d")
 	create := func(name string, mode uint32) *dfsv1.Command {
@@ -161,10 +161,10 @@ func TestNamesAreGranted(t *testing.T) {
 		on   string // where the right is afterwards that the command has got; empty: it has got none
 	}{
 		{"a command that does not ask", create("f", 0o644), ""},
-		{"a new file", asking(create("g", 0o644)), "/d"},
-		{"a command that fails", asking(create("g", 0o644)), ""},
-		{"a new directory", asking(create("sub", 0o040755)), "/d/sub"},
-		{"a removal", asking(remove), "/d"},
+		{"a new file", withDelegation(create("g", 0o644)), "/d"},
+		{"a command that fails", withDelegation(create("g", 0o644)), ""},
+		{"a new directory", withDelegation(create("sub", 0o040755)), "/d/sub"},
+		{"a removal", withDelegation(remove), "/d"},
 	} {
 		r, want := s.send(c.cmd), uint64(0)
 		if c.on != "" {
@@ -191,9 +191,9 @@ func TestNamesAreGranted(t *testing.T) {
 	}
 }
 
-// TestCommandsMeetHeldNames sends commands that look into a directory in which a session may change
+// TestCommandsMeetDelegatedDirectory sends commands that look into a directory in which a session may change
 // names behind.
-func TestCommandsMeetHeldNames(t *testing.T) {
+func TestCommandsMeetDelegatedDirectory(t *testing.T) {
 	m := newMachine(t)
 	m.mkfile("/", "beside")
 	holder, other := m.sender(), m.sender()
@@ -212,18 +212,18 @@ func TestCommandsMeetHeldNames(t *testing.T) {
 	for what := range commands("", nil) {
 		t.Run(what, func(t *testing.T) {
 			own := "own " + what
-			if err := ResultError(holder.send(commands(own, holder.take(own))[what])); err != nil {
+			if err := ResultError(holder.send(commands(own, holder.mkdirDelegated(own))[what])); err != nil {
 				t.Errorf("of the holder: %v", err)
 			}
 
 			gone, left := m.sender(), "left "+what
-			right := gone.take(left)
+			right := gone.mkdirDelegated(left)
 			m.endSession(gone.id)
 			if err := ResultError(other.send(commands(left, right)[what])); err != nil {
 				t.Errorf("when the holder's session has ended: %v", err)
 			}
 
-			right = holder.take(what)
+			right = holder.mkdirDelegated(what)
 			if err := ResultError(other.send(createCmd("/", "beside "+what, 0o644))); err != nil {
 				t.Errorf("beside the directory: %v", err)
 			}
@@ -245,11 +245,11 @@ func TestCommandsMeetHeldNames(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestViewsMeetHeldNames looks at a directory in which a session may change names behind.
-func TestViewsMeetHeldNames(t *testing.T) {
+// TestViewsMeetDelegatedDirectory looks at a directory in which a session may change names behind.
+func TestViewsMeetDelegatedDirectory(t *testing.T) {
 	m := newMachine(t)
 	holder, other := m.sender(), m.sender()
-	right := holder.take("d")
+	right := holder.mkdirDelegated("d")
 	m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetXattr{SetXattr: &dfsv1.SetXattrRequest{Ref: byPath("d/f"), Name: []byte("user.x")}}})
 	root := &dfsv1.Caller{}
 	list := func(path string, namesOnly bool) func(v *View) error {
@@ -297,7 +297,7 @@ func TestViewsMeetHeldNames(t *testing.T) {
 func TestChangeNames(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	d, rootsFile, first := right.GetInode(), m.attr("d/f").GetInode(), s.reserve()
 	r := s.send(changeNamesCmd(5, []*dfsv1.BehindRight{right},
 		createChange(d, "a", first+7),
@@ -326,11 +326,11 @@ func TestChangeNames(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestChangesAreRefusedAlone sends changes that cannot be made, each between two that can.
-func TestChangesAreRefusedAlone(t *testing.T) {
+// TestChangesAreRefusedIndividually sends changes that cannot be made, each between two that can.
+func TestChangesAreRefusedIndividually(t *testing.T) {
 	m := newMachine(t)
 	s, gone := m.sender(), m.sender()
-	good, ended, left, old, silent := s.take("good"), s.take("ended"), gone.take("left"), s.take("old"), s.take("silent")
+	good, ended, left, old, silent := s.mkdirDelegated("good"), s.mkdirDelegated("ended"), gone.mkdirDelegated("left"), s.mkdirDelegated("old"), s.mkdirDelegated("silent")
 	m.must(endNamesCmd(ended))
 	m.endSession(gone.id)
 	old.Number--
@@ -371,7 +371,7 @@ func TestChangesAreRefusedAlone(t *testing.T) {
 func TestReservedInodeNumbers(t *testing.T) {
 	m := newMachine(t)
 	s, other := m.sender(), m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	used := map[uint64]bool{}
 	use := func(first, count uint64) uint64 {
 		for id := first; id < first+count; id++ {
@@ -417,7 +417,7 @@ func TestReservedInodeNumbers(t *testing.T) {
 func TestTooManyNameChanges(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right, first := s.take("d"), s.reserve()
+	right, first := s.mkdirDelegated("d"), s.reserve()
 	var changes []*dfsv1.NameChange
 	for i := range uint64(MaxNameChanges + 1) {
 		changes = append(changes, createChange(right.GetInode(), fmt.Sprint(i), first+i))
@@ -437,7 +437,7 @@ func TestTooManyNameChanges(t *testing.T) {
 func TestNameChangesAreMadeOnce(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	cmd := func() *dfsv1.Command {
 		c := changeNamesCmd(0, []*dfsv1.BehindRight{right}, removeChange(right.GetInode(), "f"), removeChange(right.GetInode(), "f"))
 		c.GetChangeNames().Reserve = true
@@ -459,7 +459,7 @@ func TestNameChangesAreMadeOnce(t *testing.T) {
 func TestEndNamesOfAnotherNumber(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	file := m.attr("d/f").GetInode()
 	write := addChunkCmd(file, 0, 0, 11, 12, 13)
 	write.GetAddChunk().Behind = 1
@@ -482,7 +482,7 @@ func TestEndNamesOfAnotherNumber(t *testing.T) {
 func TestIntents(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	d, first := right.GetInode(), s.reserve()
 	numbered := func(from uint64, changes ...*dfsv1.NameChange) *dfsv1.Command {
 		cmd := changeNamesCmd(0, []*dfsv1.BehindRight{right}, changes...)
@@ -517,12 +517,12 @@ func TestIntents(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestDirectoriesMadeBehind makes them in one another. The right on each has the number of the
+// TestWriteBackMkdir makes them in one another. The right on each has the number of the
 // first.
-func TestDirectoriesMadeBehind(t *testing.T) {
+func TestWriteBackMkdir(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	d, first := right.GetInode(), s.reserve()
 	dir := func(parent, inode uint64) *dfsv1.NameChange {
 		c := createChange(parent, "sub", inode)
@@ -548,14 +548,14 @@ func TestDirectoriesMadeBehind(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestDirectoriesMadeBehindAreNotTooDeep: nobody can refuse them, so that the right is not given
+// TestWriteBackMkdirDepthLimit: nobody can refuse them, so that the right is not given
 // where they could be.
-func TestDirectoriesMadeBehindAreNotTooDeep(t *testing.T) {
+func TestWriteBackMkdirDepthLimit(t *testing.T) {
 	suite.Long(t)
 	m := newMachine(t)
 	s, up := m.sender(), uint64(dfs.RootInode)
 	for depth := 1; depth < maxDepth; depth++ {
-		cmd := asking(createCmd("", "d", 0o040755))
+		cmd := withDelegation(createCmd("", "d", 0o040755))
 		cmd.GetCreate().Parent = byInode(up)
 		r := s.send(cmd)
 		if err := ResultError(r); err != nil {
@@ -571,7 +571,7 @@ func TestDirectoriesMadeBehindAreNotTooDeep(t *testing.T) {
 func TestContent(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	d, first := right.GetInode(), s.reserve()
 	data := bytes.Repeat([]byte("12345678"), 1500)
 	content := func(inode, chunk, version uint64, data []byte) *dfsv1.Result {

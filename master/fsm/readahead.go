@@ -35,16 +35,16 @@ func (v *View) ReadAhead(dir dfs.InodeID, after []byte, n int) (names [][]byte, 
 			return nil, err
 		}
 	}
-	return names, v.walkAlong(kindLocks, ids) // hardly any file has locks
+	return names, v.scanRun(kindLocks, ids) // hardly any file has locks
 }
 
 // Files that were made one after the other have numbers in a row. To walk along them is several
 // times cheaper than to look each up, as long as few others lie between.
 const (
-	runGap   = 8
-	runLeast = 8
-	// strangers is how many others a walk passes at most for each that is asked for.
-	strangers = runGap
+	runGap    = 8
+	minRunLen = 8
+	// maxSkippedPerID is how many others a walk passes at most for each that is asked for.
+	maxSkippedPerID = runGap
 )
 
 // runs cuts ascending ids where a gap is wide.
@@ -62,8 +62,8 @@ func runs(ids []dfs.InodeID) [][]dfs.InodeID {
 
 // readRun reads what there is of a kind for each of the ids, which are ascending.
 func (v *View) readRun(kind byte, ids []dfs.InodeID) error {
-	if len(ids) >= runLeast {
-		return v.walkAlong(kind, ids)
+	if len(ids) >= minRunLen {
+		return v.scanRun(kind, ids)
 	}
 	for _, id := range ids {
 		key := appendID(nil, kind, uint64(id))
@@ -74,22 +74,22 @@ func (v *View) readRun(kind byte, ids []dfs.InodeID) error {
 		if !ok {
 			value = nil
 		}
-		if err := v.keepAhead(key, value); err != nil {
+		if err := v.cachePrefetched(key, value); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// walkAlong reads what there is of a kind from the first of the ids to the last, and keeps what
+// scanRun reads what there is of a kind from the first of the ids to the last, and keeps what
 // they ask for. Where too much else lies between them it leaves the rest.
-func (v *View) walkAlong(kind byte, ids []dfs.InodeID) error {
+func (v *View) scanRun(kind byte, ids []dfs.InodeID) error {
 	next, passed := 0, 0
 	var inner error
 	// till keeps that there is nothing for the ids below one.
 	till := func(id dfs.InodeID) {
 		for ; next < len(ids) && ids[next] < id && inner == nil; next++ {
-			inner = v.keepAhead(appendID(nil, kind, uint64(ids[next])), nil)
+			inner = v.cachePrefetched(appendID(nil, kind, uint64(ids[next])), nil)
 		}
 	}
 	last := ids[len(ids)-1]
@@ -103,21 +103,21 @@ func (v *View) walkAlong(kind byte, ids []dfs.InodeID) error {
 		case inner != nil:
 		case ids[next] == dfs.InodeID(id):
 			next++
-			inner = v.keepAhead(bytes.Clone(key), bytes.Clone(value))
+			inner = v.cachePrefetched(bytes.Clone(key), bytes.Clone(value))
 		default:
 			passed++
 		}
-		return inner == nil && passed <= strangers*len(ids)
+		return inner == nil && passed <= maxSkippedPerID*len(ids)
 	})
-	if err = cmp.Or(err, inner); err == nil && passed <= strangers*len(ids) {
+	if err = cmp.Or(err, inner); err == nil && passed <= maxSkippedPerID*len(ids) {
 		till(last + 1)
 	}
 	return cmp.Or(err, inner)
 }
 
-// keepAhead keeps what was read of a key, nil for nothing. The value belongs to the writer from
+// cachePrefetched keeps what was read of a key, nil for nothing. The value belongs to the writer from
 // here on.
-func (v *View) keepAhead(key, value []byte) error {
+func (v *View) cachePrefetched(key, value []byte) error {
 	var decoded any
 	if value != nil {
 		v.txn.ForWriter(key, value)

@@ -14,9 +14,9 @@ const usedDays = 400
 // DayOf returns the number of the day, in UTC, that a time in nanoseconds since 1970 is on.
 func DayOf(ns int64) int64 { return ns / int64(24*time.Hour) }
 
-// used notes how full the chunkservers are on the command's day, in the place of what was noted for
+// recordUsage notes how full the chunkservers are on the command's day, in the place of what was noted for
 // that day. A clock that is wrong costs no other day's entry but the oldest.
-func (o op) used(r *dfsv1.UsedCommand) (*dfsv1.Result, error) {
+func (o op) recordUsage(r *dfsv1.UsedCommand) (*dfsv1.Result, error) {
 	known, err := o.t.UsedByDay()
 	if err != nil {
 		return nil, err

@@ -170,7 +170,7 @@ func TestRestoredTruncation(t *testing.T) {
 	next.inView(func(v *View) { checkState(t, v) })
 }
 
-func TestNumbersGoOnAbove(t *testing.T) {
+func TestRestoredNumbersAreUnused(t *testing.T) {
 	now := time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC)
 	var r, again, behind Restoration
 	r.Above(5000, 100, 200, now)

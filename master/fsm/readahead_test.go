@@ -17,7 +17,7 @@ import (
 // everything as it is: the state's hash would tell, and locks that are left.
 func TestReadAhead(t *testing.T) {
 	const files, part = 400, 250
-	for _, others := range []int{0, 1, 2 * strangers} { // for each file
+	for _, others := range []int{0, 1, 2 * maxSkippedPerID} { // for each file
 		t.Run(fmt.Sprint(others), func(t *testing.T) {
 			t.Parallel()
 			m := newMachine(t)

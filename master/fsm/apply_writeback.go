@@ -22,9 +22,9 @@ const MaxNameChanges = 256
 // still uses the last.
 const keptSpans = 2
 
-// grantNames gives the session of the command the right to change names in a directory behind, if
+// delegateDir gives the session of the command the right to change names in a directory behind, if
 // it asks for that.
-func (o op) grantNames(id dfs.InodeID, res *dfsv1.Result) error {
+func (o op) delegateDir(id dfs.InodeID, res *dfsv1.Result) error {
 	h := o.cmd.GetHeader()
 	if !h.GetNames() {
 		return nil
@@ -34,7 +34,7 @@ func (o op) grantNames(id dfs.InodeID, res *dfsv1.Result) error {
 		return err
 	}
 	if env := o.env; env.MaxDepth > 0 { // what is made behind has been acknowledged before anybody can refuse it
-		if o.t.rules.dirs {
+		if o.t.rules.writeBackDirs {
 			env.MaxDepth -= dfs.BehindDepth
 		}
 		if err := namespace.CheckPlace(o.t, env, id, &n); err != nil {
@@ -50,9 +50,9 @@ func (o op) grantNames(id dfs.InodeID, res *dfsv1.Result) error {
 // MaxGrants bounds Command.grants.
 const MaxGrants = 128
 
-// grantMore grants the rights that the proposer has added. One that the session has keeps its
+// delegateExtraDirs grants the rights that the proposer has added. One that the session has keeps its
 // number: changes may be on their way under it.
-func (o op) grantMore(res *dfsv1.Result) error {
+func (o op) delegateExtraDirs(res *dfsv1.Result) error {
 	if n := len(o.cmd.GetGrants()); n > MaxGrants {
 		return dfserr.Errorf(dfserr.ErrTooBig, "rights on %d directories, the limit is %d", n, MaxGrants)
 	}
@@ -60,7 +60,7 @@ func (o op) grantMore(res *dfsv1.Result) error {
 		var one dfsv1.Result
 		n, _, err := o.t.Inode(dfs.InodeID(id))
 		if err == nil && n.BehindBy != o.env.Session {
-			err = o.grantNames(dfs.InodeID(id), &one)
+			err = o.delegateDir(dfs.InodeID(id), &one)
 		}
 		if err != nil {
 			return err
@@ -72,8 +72,8 @@ func (o op) grantMore(res *dfsv1.Result) error {
 	return nil
 }
 
-// endNames changes nothing that anybody is told.
-func (o op) endNames(r *dfsv1.EndNamesCommand) (*dfsv1.Result, error) {
+// endDirDelegations changes nothing that anybody is told.
+func (o op) endDirDelegations(r *dfsv1.EndNamesCommand) (*dfsv1.Result, error) {
 	if len(r.GetRights()) > maxItems {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "end %d rights, the limit is %d", len(r.GetRights()), maxItems)
 	}
@@ -100,16 +100,16 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	res, told := &dfsv1.Result{}, s.GetTold()
+	res, applied := &dfsv1.Result{}, s.GetTold()
 	for i, c := range r.GetChanges() {
 		if n := c.GetNumber(); n != 0 {
-			if n <= told { // it was made as an intent, or is one that was told (docs/adr/0044-intents.md)
-				if err := o.tailOf(c.GetCommit(), res); err != nil {
+			if n <= applied { // it was made as an intent, or is one that was told (docs/adr/0044-intents.md)
+				if err := o.reportOpenTail(c.GetCommit(), res); err != nil {
 					return nil, err
 				}
 				continue
 			}
-			told = n
+			applied = n
 		}
 		before := o.t.dirty.sets
 		err := o.changeName(r, c, res)
@@ -127,8 +127,8 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 		}
 		res.Refused = append(res.Refused, &dfsv1.RefusedChange{At: uint32(i), ErrorReason: dfserr.Reason(err), ErrorText: err.Error()})
 	}
-	if told > s.GetTold() {
-		o.t.setSession(o.env.Session, func(s *dfsv1.SessionRecord) { s.Told = told })
+	if applied > s.GetTold() {
+		o.t.setSession(o.env.Session, func(s *dfsv1.SessionRecord) { s.Told = applied })
 	}
 	if r.GetReserve() {
 		first, err := namespace.Reserve(o.t, dfs.InodeSpan)
@@ -153,20 +153,20 @@ func (o op) changeName(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, re
 	var err error
 	switch c := change.GetChange().(type) {
 	case *dfsv1.NameChange_Create:
-		err = o.createBehind(r, change, c.Create, res)
+		err = o.createWriteBack(r, change, c.Create, res)
 	case *dfsv1.NameChange_Remove:
 		q, what := c.Remove, namespace.File
-		err = o.mayChange(r, q.GetParent())
-		if err == nil && o.t.rules.dirs && q.GetWhat() == dfsv1.RemoveRequest_DIRECTORY {
+		err = o.checkDelegated(r, q.GetParent())
+		if err == nil && o.t.rules.writeBackDirs && q.GetWhat() == dfsv1.RemoveRequest_DIRECTORY {
 			what = namespace.Directory
-			err = o.mayRemove(r, q)
+			err = o.checkRemovedDirDelegated(r, q)
 		}
 		if err == nil {
 			err = namespace.Remove(o.t, o.env, RefOf(q.GetParent()), q.GetName(), what)
 		}
 	case *dfsv1.NameChange_Rename:
 		q := c.Rename
-		if err = o.mayChange(r, q.GetOldParent(), q.GetNewParent()); err == nil {
+		if err = o.checkDelegated(r, q.GetOldParent(), q.GetNewParent()); err == nil {
 			err = o.checkFile(q.GetOldParent(), q.GetOldName())
 		}
 		if err == nil {
@@ -176,20 +176,20 @@ func (o op) changeName(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, re
 		}
 	case *dfsv1.NameChange_Link:
 		q := c.Link
-		if err = o.mayChange(r, q.GetParent(), home); err == nil {
+		if err = o.checkDelegated(r, q.GetParent(), home); err == nil {
 			_, _, err = namespace.Link(o.t, o.env, RefOf(q.GetTarget()), RefOf(q.GetParent()), q.GetName())
 		}
 	case *dfsv1.NameChange_Write:
-		if err = o.mayChange(r, home); err == nil {
+		if err = o.checkDelegated(r, home); err == nil {
 			_, err = o.writeInline(c.Write)
 		}
 	case *dfsv1.NameChange_SetAttr:
-		if err = o.mayChange(r, home); err == nil {
+		if err = o.checkDelegated(r, home); err == nil {
 			_, err = o.setAttr(c.SetAttr)
 		}
 	case *dfsv1.NameChange_Commit:
 		var done *dfsv1.Result
-		if err = o.mayChange(r, home); err == nil {
+		if err = o.checkDelegated(r, home); err == nil {
 			done, err = o.commitLength(c.Commit)
 		}
 		if done.GetAttr().GetTailOpen() {
@@ -201,8 +201,8 @@ func (o op) changeName(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, re
 	return err
 }
 
-// tailOf notes the file of a commit whose length still lives with the last chunk.
-func (o op) tailOf(c *dfsv1.CommitLengthRequest, res *dfsv1.Result) error {
+// reportOpenTail notes the file of a commit whose length still lives with the last chunk.
+func (o op) reportOpenTail(c *dfsv1.CommitLengthRequest, res *dfsv1.Result) error {
 	if c == nil {
 		return nil
 	}
@@ -213,17 +213,17 @@ func (o op) tailOf(c *dfsv1.CommitLengthRequest, res *dfsv1.Result) error {
 	return err
 }
 
-// mayRemove returns ErrBehindLost unless the session has the right on the directory that it
+// checkRemovedDirDelegated returns ErrBehindLost unless the session has the right on the directory that it
 // removes: without it others may have been told that the directory is there.
-func (o op) mayRemove(r *dfsv1.ChangeNamesRequest, q *dfsv1.RemoveRequest) error {
-	if !o.t.rules.both {
+func (o op) checkRemovedDirDelegated(r *dfsv1.ChangeNamesRequest, q *dfsv1.RemoveRequest) error {
+	if !o.t.rules.rmdirNeedsBoth {
 		return nil
 	}
 	d, ok, err := o.t.Dentry(dfs.InodeID(q.GetParent().GetInode()), q.GetName())
 	if err != nil || !ok || d.Type != namespace.TypeDir {
 		return err
 	}
-	return o.mayChange(r, &dfsv1.Ref{Inode: uint64(d.Inode)})
+	return o.checkDelegated(r, &dfsv1.Ref{Inode: uint64(d.Inode)})
 }
 
 // checkFile returns ErrIsDir of a name that is a directory's.
@@ -235,13 +235,13 @@ func (o op) checkFile(dir *dfsv1.Ref, name []byte) error {
 	return err
 }
 
-// createBehind makes a directory, or a regular file with a first chunk if there is a place for
+// createWriteBack makes a directory, or a regular file with a first chunk if there is a place for
 // that, under a number that the session has reserved. In the new directory the session may change
 // names behind, too: the right has the number of that on its parent, which the session knows before
 // the command is there.
-func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, q *dfsv1.CreateRequest, res *dfsv1.Result) error {
+func (o op) createWriteBack(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, q *dfsv1.CreateRequest, res *dfsv1.Result) error {
 	id := dfs.InodeID(change.GetInode())
-	if err := o.mayChange(r, q.GetParent()); err != nil {
+	if err := o.checkDelegated(r, q.GetParent()); err != nil {
 		return err
 	}
 	s, err := o.t.Session(o.env.Session)
@@ -257,7 +257,7 @@ func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, 
 		return dfserr.Errorf(dfserr.ErrExist, "create %q: inode %d", q.GetName(), id)
 	}
 	args := namespace.CreateArgs{ID: id, Parent: RefOf(q.GetParent()), Name: q.GetName(), Mode: namespace.TypeRegular | q.GetMode()&namespace.PermMask, Masked: q.GetMasked(), Exclusive: true, Awaits: o.t.rules.awaits}
-	dir := o.t.rules.dirs && q.GetMode()&namespace.TypeMask == namespace.TypeDir
+	dir := o.t.rules.writeBackDirs && q.GetMode()&namespace.TypeMask == namespace.TypeDir
 	if dir {
 		args.Mode, args.Awaits = q.GetMode()&(namespace.TypeMask|namespace.PermMask), false
 	}
@@ -280,7 +280,7 @@ func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, 
 	if err != nil {
 		return err
 	}
-	o.t.made = append(o.t.made, added.Chunk)
+	o.t.newChunks = append(o.t.newChunks, added.Chunk)
 	res.Chunks = append(res.Chunks, ConfigOf(added.Chunk, &added.Record))
 	if change.GetBehind() {
 		n.BehindBy, n.BehindAt = o.env.Session, o.env.Index
@@ -289,8 +289,8 @@ func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, 
 	return err
 }
 
-// mayChange returns ErrBehindLost unless the session has the rights on directories that it names.
-func (o op) mayChange(r *dfsv1.ChangeNamesRequest, dirs ...*dfsv1.Ref) error {
+// checkDelegated returns ErrBehindLost unless the session has the rights on directories that it names.
+func (o op) checkDelegated(r *dfsv1.ChangeNamesRequest, dirs ...*dfsv1.Ref) error {
 	for _, d := range dirs {
 		n, ok, err := o.t.Inode(dfs.InodeID(d.GetInode()))
 		if err != nil {

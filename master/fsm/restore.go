@@ -169,8 +169,8 @@ func BackupChunks(backup Pairs, fn func(id dfs.ChunkID) error) error {
 	})
 }
 
-// cutFile is a file that was truncated after the backup.
-type cutFile struct {
+// truncatedFile is a file that was truncated after the backup.
+type truncatedFile struct {
 	last   int64 // index of the chunk that it ended in then
 	length int64 // of the file
 	chunks int64 // that it has up to there
@@ -179,19 +179,19 @@ type cutFile struct {
 // restorer is one pass over a backup.
 type restorer struct {
 	*Restoration
-	cuts    map[dfs.InodeID]*cutFile
-	extra   []pair // to be merged in, in order of key
-	moved   []pair // of uploads, under their new inode numbers; merged in like extra
-	emit    func(key, value []byte) error
-	dropped int64 // chunks
-	shrunk  int64 // bytes that lengths have become less
+	truncated map[dfs.InodeID]*truncatedFile
+	extra     []pair // to be merged in, in order of key
+	moved     []pair // of uploads, under their new inode numbers; merged in like extra
+	emit      func(key, value []byte) error
+	dropped   int64 // chunks
+	shrunk    int64 // bytes that lengths have become less
 }
 
 type pair struct{ key, value []byte }
 
 // State returns the pairs of the new state.
 func (r *Restoration) State(backup Pairs) (Pairs, error) {
-	cuts, err := r.findCuts(backup)
+	truncated, err := r.findTruncations(backup)
 	if err != nil {
 		return nil, err
 	}
@@ -203,10 +203,10 @@ func (r *Restoration) State(backup Pairs) (Pairs, error) {
 		return nil, err
 	}
 	return func(emit func(key, value []byte) error) error {
-		for _, c := range cuts {
+		for _, c := range truncated {
 			c.chunks = 0
 		}
-		p := &restorer{Restoration: r, cuts: cuts, extra: extra, emit: emit}
+		p := &restorer{Restoration: r, truncated: truncated, extra: extra, emit: emit}
 		if err := backup(p.pair); err != nil {
 			return err
 		}
@@ -214,10 +214,10 @@ func (r *Restoration) State(backup Pairs) (Pairs, error) {
 	}, nil
 }
 
-// findCuts finds the root directory's owner, and the files that were truncated after the backup.
+// findTruncations finds the root directory's owner, and the files that were truncated after the backup.
 // The first chunk that was cut is where such a file ended: what was after it went with that.
-func (r *Restoration) findCuts(backup Pairs) (map[dfs.InodeID]*cutFile, error) {
-	cuts := map[dfs.InodeID]*cutFile{}
+func (r *Restoration) findTruncations(backup Pairs) (map[dfs.InodeID]*truncatedFile, error) {
+	truncated := map[dfs.InodeID]*truncatedFile{}
 	root := appendInodeKey(nil, dfs.RootInode)
 	err := backup(func(key, value []byte) error {
 		if bytes.Equal(key, root) {
@@ -243,12 +243,12 @@ func (r *Restoration) findCuts(backup Pairs) (map[dfs.InodeID]*cutFile, error) {
 			return err
 		}
 		rec := v.(*chunks.Record)
-		if c := cuts[rec.Inode]; c == nil || rec.Index < c.last {
-			cuts[rec.Inode] = &cutFile{last: rec.Index, length: rec.Index<<rec.ChunkSizeLog2 + found.Length}
+		if c := truncated[rec.Inode]; c == nil || rec.Index < c.last {
+			truncated[rec.Inode] = &truncatedFile{last: rec.Index, length: rec.Index<<rec.ChunkSizeLog2 + found.Length}
 		}
 		return nil
 	})
-	return cuts, err
+	return truncated, err
 }
 
 // timeInNames is the layout of a time in the names of lost+found and of its files.
@@ -409,7 +409,7 @@ func (p *restorer) inode(id dfs.InodeID, n *namespace.Inode) {
 		n.Entries, n.Subdirs, n.Nlink, n.Version = n.Entries+1, n.Subdirs+1, n.Nlink+1, p.Index
 		n.Mtime, n.Ctime = p.Now.UnixNano(), p.Now.UnixNano()
 	}
-	if c := p.cuts[id]; c != nil {
+	if c := p.truncated[id]; c != nil {
 		p.shrunk += n.Length - c.length
 		n.Length, n.Chunks, n.Holes = c.length, c.last+1, (c.last+1-c.chunks)<<n.ChunkSizeLog2
 	}
@@ -422,7 +422,7 @@ func (p *restorer) fileChunk(key []byte) (bool, error) {
 		return false, err
 	}
 	index, err := idAt(key, prefixLen+8)
-	c := p.cuts[dfs.InodeID(inode)]
+	c := p.truncated[dfs.InodeID(inode)]
 	if err != nil || c == nil {
 		return true, err
 	}
@@ -436,7 +436,7 @@ func (p *restorer) fileChunk(key []byte) (bool, error) {
 // chunk corrects a chunk's record, and reports whether the chunk still belongs to its file. One of
 // which nothing was found keeps its servers: that they have lost it, their reports will say.
 func (p *restorer) chunk(id dfs.ChunkID, rec *chunks.Record) bool {
-	if c := p.cuts[rec.Inode]; c != nil {
+	if c := p.truncated[rec.Inode]; c != nil {
 		if rec.Index > c.last {
 			p.dropped++
 			return false
@@ -459,12 +459,12 @@ func (p *restorer) counters(c counters) counters {
 	c.chunk.Chunks -= p.dropped
 	c.Bytes -= p.shrunk
 	if n := p.foundFiles(); n > 0 {
-		strange := int64(len(p.Strange))
+		unknown := int64(len(p.Strange))
 		c.NextInode += dfs.InodeID(n) + 1
-		c.Inodes += strange + 1
+		c.Inodes += unknown + 1
 		c.Directories++
 		c.Orphans -= int64(len(p.uploads))
-		c.chunk.Chunks += strange
+		c.chunk.Chunks += unknown
 	}
 	return c
 }

@@ -11,7 +11,7 @@ import (
 
 // A path has come to lead to another directory than that which the leader has asked about. The
 // command is refused, says which it is, and succeeds under the same number when it names that.
-func TestUnnamed(t *testing.T) {
+func TestUnlistedDirectoryUnlinkIsRefused(t *testing.T) {
 	m := newMachine(t)
 	s, first := m.sender(), m.mkdir("/", "d")
 	cmd := inSession(removeCmd("/", "d", dfsv1.RemoveRequest_ANY), s.id, 1)
@@ -34,13 +34,13 @@ func TestUnnamed(t *testing.T) {
 }
 
 // Changes may be on their way under a right that a session has, so that it keeps its number.
-func TestGrantsLeaveRightsAlone(t *testing.T) {
+func TestGrantsKeepExistingDelegations(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	had := s.take("had")
+	had := s.mkdirDelegated("had")
 	fresh, file := m.mkdir("/", "fresh"), m.mkfile("/", "file")
 	m.mkfile("/", "goes")
-	cmd := asking(removeCmd("/", "goes", dfsv1.RemoveRequest_FILE))
+	cmd := withDelegation(removeCmd("/", "goes", dfsv1.RemoveRequest_FILE))
 	cmd.Grants = []uint64{had.GetInode(), fresh, file, 1 << 40}
 	r := s.send(cmd)
 	if !slices.Equal(r.GetGranted(), []uint64{fresh}) {
