@@ -31,10 +31,10 @@ type DB struct {
 	visible atomic.Pointer[appliedRecord] // what readers see; replaced by Flush
 	synced  atomic.Uint64                 // see Synced
 
-	w      writer     // owned by the state machine's goroutine, but for what turn guards
-	turn   sync.Mutex // held by the writer from the first commit or read of a batch to its Flush, and by who replaces the generation
-	growth growth
-	ahead  ahead
+	w        writer     // owned by the state machine's goroutine, but for what turn guards
+	batchMu  sync.Mutex // held by the writer from the first commit or read of a batch to its Flush, and by who replaces the generation
+	growth   growth
+	prefetch prefetchCache
 
 	tidyAfter time.Duration // as the constant, but in tests
 
@@ -46,7 +46,7 @@ type DB struct {
 	gen       *generation       // current generation; nil after Close. Guarded by mu.
 	pins      map[dfs.Index]int // by Pin. Guarded by mu.
 	wantFloor dfs.Index         // as asked by SetDiscard. Guarded by mu.
-	promised  dfs.Index         // below it only what is pinned already can be read; at least the floor in any applied record. Guarded by mu.
+	readFloor dfs.Index         // below it only what is pinned already can be read; at least the floor in any applied record. Guarded by mu.
 	discard   dfs.Index         // as given to Badger; at most the floor on disk in the SYNCED mark. Guarded by mu.
 }
 
@@ -120,15 +120,15 @@ func (db *DB) adopt(gen *generation, rec, synced appliedRecord) {
 	db.gen = gen
 	db.visible.Store(&rec)
 	clear(db.pins) // what they were of has gone with the generation before
-	db.promised = rec.floor
+	db.readFloor = rec.floor
 	db.discard = synced.floor
 	db.wantFloor = max(db.wantFloor, rec.floor)
 	db.mu.Unlock()
 	gen.bdb.SetDiscardTs(uint64(synced.floor))
 	db.synced.Store(uint64(synced.index))
 	db.w.start(rec)
-	db.ahead.reset(gen)
-	db.growth.weigh(gen.bdb, rec.keys)
+	db.prefetch.reset(gen)
+	db.growth.estimate(gen.bdb, rec.keys)
 }
 
 // retire closes and removes a replaced generation once nobody reads it any more.
@@ -219,9 +219,9 @@ func (db *DB) releaseLocked(g *generation) {
 	}
 }
 
-// closePatience is how long closing may take. Badger tries for ever to write its last table on a
+// closeTimeout is how long closing may take. Badger tries for ever to write its last table on a
 // disk that refuses it.
-var closePatience = time.Minute
+var closeTimeout = time.Minute
 
 // Close waits for asynchronous commits and for open ReadTxns, syncs, notes that the end was clean,
 // and closes Badger. It must not run beside the writer. A poisoned DB is closed without the note.
@@ -230,13 +230,13 @@ var closePatience = time.Minute
 func (db *DB) Close() error {
 	done := make(chan error, 1)
 	go func() { done <- db.close() }()
-	patience := time.NewTimer(closePatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(closeTimeout)
+	defer timeout.Stop()
 	select {
 	case err := <-done:
 		return err
-	case <-patience.C:
-		return dfserr.Errorf(dfserr.ErrDiskFailed, "metadata store %s: its last changes could not be written within %v", db.dir, closePatience)
+	case <-timeout.C:
+		return dfserr.Errorf(dfserr.ErrDiskFailed, "metadata store %s: its last changes could not be written within %v", db.dir, closeTimeout)
 	}
 }
 
@@ -312,8 +312,8 @@ func (db *DB) Pin(index dfs.Index) error {
 
 // readableLocked returns nil when the state as of index is there.
 func (db *DB) readableLocked(index dfs.Index) error {
-	if index < db.promised && db.pins[index] == 0 {
-		return dfserr.Errorf(dfserr.ErrNotExist, "metadata as of index %d, history is kept from %d", index, db.promised)
+	if index < db.readFloor && db.pins[index] == 0 {
+		return dfserr.Errorf(dfserr.ErrNotExist, "metadata as of index %d, history is kept from %d", index, db.readFloor)
 	}
 	return nil
 }
@@ -336,11 +336,11 @@ func (db *DB) PinApplied() (dfs.Index, error) {
 func (db *DB) Unpin(index dfs.Index) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	giveBack(db.pins, index)
+	decrement(db.pins, index)
 }
 
-// giveBack undoes one count of index.
-func giveBack(counts map[dfs.Index]int, index dfs.Index) {
+// decrement undoes one count of index.
+func decrement(counts map[dfs.Index]int, index dfs.Index) {
 	if counts[index]--; counts[index] <= 0 {
 		delete(counts, index)
 	}
@@ -350,7 +350,7 @@ func giveBack(counts map[dfs.Index]int, index dfs.Index) {
 func (db *DB) Floor() dfs.Index {
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	return db.promised
+	return db.readFloor
 }
 
 // nextFloor returns the floor that the commit of index writes down. From now on no reader gets
@@ -358,8 +358,8 @@ func (db *DB) Floor() dfs.Index {
 func (db *DB) nextFloor(index dfs.Index) dfs.Index {
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	db.promised = max(db.promised, db.heldLocked(db.gen, min(db.wantFloor, db.visible.Load().index, index)))
-	return db.promised
+	db.readFloor = max(db.readFloor, db.heldLocked(db.gen, min(db.wantFloor, db.visible.Load().index, index)))
+	return db.readFloor
 }
 
 // heldLocked returns the lowest index at or below floor that somebody reads or has pinned, else
@@ -392,9 +392,9 @@ func (db *DB) moveFloor(gen *generation, rec appliedRecord) {
 // VerifyHash recomputes the hash and the number of keys at Applied by a full scan and compares them
 // with the running ones. A difference is ErrCorrupt and poisons the DB; it is noted on disk, so
 // that the next Open fails with ErrCorrupt too.
-func (db *DB) VerifyHash(ctx context.Context) error { return db.verifyHash(ctx, &pace{}) }
+func (db *DB) VerifyHash(ctx context.Context) error { return db.verifyHash(ctx, &throttle{}) }
 
-func (db *DB) verifyHash(ctx context.Context, p *pace) error {
+func (db *DB) verifyHash(ctx context.Context, p *throttle) error {
 	txn, err := db.Read()
 	if err != nil {
 		return err

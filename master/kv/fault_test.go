@@ -72,9 +72,9 @@ func TestKilledProcessComesBackWithEverything(t *testing.T) {
 // tries for ever to write its last table; Close does not, and leaves the directory locked for as
 // long as that goes on.
 func TestCloseWithoutDisk(t *testing.T) {
-	patience := closePatience
-	defer func() { closePatience = patience }()
-	closePatience = 100 * time.Millisecond
+	timeout := closeTimeout
+	defer func() { closeTimeout = timeout }()
+	closeTimeout = 100 * time.Millisecond
 	dir := filepath.Join(t.TempDir(), "state")
 	away := dir + " taken away"
 	db := mustOpen(t, dir, small)
@@ -86,7 +86,7 @@ func TestCloseWithoutDisk(t *testing.T) {
 	if _, err := Open(away, small); !errors.Is(err, dfserr.ErrInUse) {
 		t.Fatalf("opened while another writes: %v", err)
 	}
-	closePatience = patience // with the disk back it takes what it takes
+	closeTimeout = timeout // with the disk back it takes what it takes
 	must(t, os.Rename(away, dir))
 	for {
 		again, err := Open(dir, small)

@@ -63,7 +63,7 @@ func openBadger(path string, opts Options) (bdb *badger.DB, err error) {
 	if err := verifyTables(path, o); err != nil {
 		return nil, err
 	}
-	err = guard(func() (err error) {
+	err = catchPanic(func() (err error) {
 		bdb, err = badger.OpenManaged(o)
 		return err
 	})

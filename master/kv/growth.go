@@ -17,7 +17,7 @@ import (
 // compression. Safe for concurrent use.
 type growth struct {
 	live, stale atomic.Int64
-	passed      atomic.Int64 // versions and markers that reads had to pass since the last renewal
+	skipped     atomic.Int64 // versions and markers that reads had to pass since the last renewal
 }
 
 // versionOverhead is what a version takes besides its key and value.
@@ -43,7 +43,7 @@ func (d *delta) mark(key []byte) { d.stale += weight(key, nil) }
 // appliedWeight is that of an applied record: each transaction leaves one behind.
 const appliedWeight = appliedSize + versionOverhead
 
-func (g *growth) note(d delta) {
+func (g *growth) add(d delta) {
 	g.live.Add(d.live)
 	g.stale.Add(d.stale + appliedWeight)
 }
@@ -51,9 +51,9 @@ func (g *growth) note(d delta) {
 // Bytes estimates what the keys and values of the state take, without history.
 func (db *DB) Bytes() int64 { return max(0, db.growth.live.Load()) }
 
-// weigh estimates both parts of a generation that holds keys live keys, from what its tables say of
+// estimate estimates both parts of a generation that holds keys live keys, from what its tables say of
 // themselves.
-func (g *growth) weigh(bdb *badger.DB, keys uint64) {
+func (g *growth) estimate(bdb *badger.DB, keys uint64) {
 	var bytes, versions int64
 	for _, t := range bdb.Tables() {
 		bytes += int64(t.UncompressedSize)
@@ -65,7 +65,7 @@ func (g *growth) weigh(bdb *badger.DB, keys uint64) {
 	}
 	g.live.Store(live)
 	g.stale.Store(bytes - live)
-	g.passed.Store(0)
+	g.skipped.Store(0)
 }
 
 // When history is worth a renewal, which costs as much as there is state. Either rule makes it a
@@ -78,10 +78,10 @@ const (
 	// when it has grown to this, and to that part of the state.
 	quietStale = 256 << 10
 	quietShare = 4
-	// passesPerKey is how many versions reads may pass for each key of the state, and for
+	// skipsPerKey is how many versions reads may pass for each key of the state, and for
 	// passesFree keys more. Copying a key takes a few times as long.
-	passesPerKey = 16
-	passesFree   = 10_000
+	skipsPerKey   = 16
+	skipsFreeKeys = 10_000
 )
 
 // due reports whether history has outgrown the state. shrunkFrom is how much state there was before
@@ -98,11 +98,11 @@ func (g *growth) due(keys uint64, quiet bool, shrunkFrom int64) bool {
 	if stale < quietStale {
 		return false
 	}
-	return quiet && stale > live/quietShare || g.passed.Load() > passesPerKey*(int64(keys)+passesFree)
+	return quiet && stale > live/quietShare || g.skipped.Load() > skipsPerKey*(int64(keys)+skipsFreeKeys)
 }
 
-// shrinking notices that much is being deleted.
-type shrinking struct {
+// shrinkDetector notices that much is being deleted.
+type shrinkDetector struct {
 	last, from int64
 	until      time.Time
 }
@@ -114,9 +114,9 @@ const (
 	shrinksFor = 5 * time.Second
 )
 
-// look returns how much state there was before it began to shrink, 0 when it does not. live is how
+// observe returns how much state there was before it began to shrink, 0 when it does not. live is how
 // much there is now.
-func (s *shrinking) look(live int64, now time.Time) int64 {
+func (s *shrinkDetector) observe(live int64, now time.Time) int64 {
 	switch {
 	case s.last-live > shrinksBy:
 		if s.from == 0 {
@@ -131,13 +131,13 @@ func (s *shrinking) look(live int64, now time.Time) int64 {
 }
 
 const (
-	// lookEvery is how often Tidy looks.
-	lookEvery = time.Second
+	// checkInterval is how often Tidy looks.
+	checkInterval = time.Second
 	// quietIndexes is how many indexes at most are applied between two looks when nothing much
 	// happens.
 	quietIndexes = 100
-	// putOffFor is how long a renewal that could not be made is put off.
-	putOffFor = time.Minute
+	// renewRetryDelay is how long a renewal that could not be made is put off.
+	renewRetryDelay = time.Minute
 )
 
 // tidyAfter is how long Tidy waits at first: a cluster that has just been started needs the
@@ -150,10 +150,10 @@ const tidyAfter = 10 * time.Second
 // Close. repin is called before each renewal, which copies pinned states, too: who pins a state
 // that may be replaced by the newest does that then.
 func (db *DB) Tidy(ctx context.Context, repin func(context.Context)) {
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
 	seen := dfs.Index(0) // at the last look
-	var deleted shrinking
+	var deleted shrinkDetector
 	after := time.Now().Add(db.tidyAfter) // when the next renewal may come
 	for {
 		select {
@@ -165,7 +165,7 @@ func (db *DB) Tidy(ctx context.Context, repin func(context.Context)) {
 		quiet := now <= seen+quietIndexes
 		seen = now
 		db.SetDiscard(now)
-		shrunkFrom := deleted.look(db.growth.live.Load(), time.Now())
+		shrunkFrom := deleted.observe(db.growth.live.Load(), time.Now())
 		if time.Now().Before(after) || !db.growth.due(db.Keys(), quiet, shrunkFrom) {
 			continue
 		}
@@ -180,7 +180,7 @@ func (db *DB) Tidy(ctx context.Context, repin func(context.Context)) {
 		case errors.Is(err, context.Canceled):
 			db.opts.Logger.Debug("gave up renewing the metadata, of which much is being deleted", "keys", db.Keys())
 		case err != nil:
-			after = time.Now().Add(putOffFor)
+			after = time.Now().Add(renewRetryDelay)
 			db.opts.Logger.Warn("old versions of metadata stay on the disk for now", "bytes", db.growth.stale.Load(), "error", err)
 		}
 	}
@@ -189,9 +189,9 @@ func (db *DB) Tidy(ctx context.Context, repin func(context.Context)) {
 // renewUnlessDeleted is repin and Renew, but gives up, with context.Canceled, when so much is
 // deleted meanwhile that nobody would begin now: the copy takes the processors from the removal,
 // and holds what is already gone.
-func (db *DB) renewUnlessDeleted(ctx context.Context, repin func(context.Context), looks <-chan time.Time, deleted *shrinking) error {
-	ctx, giveUp := context.WithCancel(ctx)
-	defer giveUp()
+func (db *DB) renewUnlessDeleted(ctx context.Context, repin func(context.Context), ticks <-chan time.Time, deleted *shrinkDetector) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	done := make(chan error, 1)
 	go func() {
 		repin(ctx)
@@ -201,9 +201,9 @@ func (db *DB) renewUnlessDeleted(ctx context.Context, repin func(context.Context
 		select {
 		case err := <-done:
 			return err
-		case now := <-looks:
-			if shrunkFrom := deleted.look(db.growth.live.Load(), now); shrunkFrom > 0 && !db.growth.due(db.Keys(), false, shrunkFrom) {
-				giveUp()
+		case now := <-ticks:
+			if shrunkFrom := deleted.observe(db.growth.live.Load(), now); shrunkFrom > 0 && !db.growth.due(db.Keys(), false, shrunkFrom) {
+				cancel()
 			}
 		}
 	}

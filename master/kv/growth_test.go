@@ -15,13 +15,13 @@ import (
 // it will delete; what is left is renewed when it has ended.
 func TestNotRenewedWhileShrinking(t *testing.T) {
 	const mib = 1 << 20
-	g, s, now := &growth{}, shrinking{}, time.Unix(1000, 0)
+	g, s, now := &growth{}, shrinkDetector{}, time.Unix(1000, 0)
 	g.live.Store(2000 * mib)
 	look := func(deleted, overwritten int64) bool {
-		now = now.Add(lookEvery)
+		now = now.Add(checkInterval)
 		g.live.Add(-deleted * mib)
 		g.stale.Add((deleted + overwritten) * mib)
-		return g.due(1000, false, s.look(g.live.Load(), now))
+		return g.due(1000, false, s.observe(g.live.Load(), now))
 	}
 	look(0, 0)
 	for i := range 199 {
@@ -33,39 +33,39 @@ func TestNotRenewedWhileShrinking(t *testing.T) {
 			t.Fatalf("renewed after %d looks, when %d MiB were left", i, g.live.Load()/mib)
 		}
 	}
-	looks := 0
-	for ; !look(0, 0); looks++ {
-		if looks > 10 {
+	ticks := 0
+	for ; !look(0, 0); ticks++ {
+		if ticks > 10 {
 			t.Fatal("not renewed after the removal")
 		}
 	}
-	if looks == 0 {
+	if ticks == 0 {
 		t.Error("renewed during a pause")
 	}
 
 	const emptyFile = 170 // what an inode and a name without a value weigh
-	s = shrinking{}
-	s.look(2000*mib, now)
-	if s.look(2000*mib-2000*emptyFile, now) == 0 {
+	s = shrinkDetector{}
+	s.observe(2000*mib, now)
+	if s.observe(2000*mib-2000*emptyFile, now) == 0 {
 		t.Error("the removal of 2,000 empty files in a second is not noticed")
 	}
 
-	*g, s = growth{}, shrinking{}
+	*g, s = growth{}, shrinkDetector{}
 	g.live.Store(2000 * mib)
 	look(0, 0)
-	for looks = 0; !look(2, 50); looks++ {
-		if looks > 60 {
+	for ticks = 0; !look(2, 50); ticks++ {
+		if ticks > 60 {
 			t.Fatal("others' history grows without end beside a slow removal")
 		}
 	}
-	if looks < 30 {
-		t.Errorf("renewed after %d looks", looks)
+	if ticks < 30 {
+		t.Errorf("renewed after %d looks", ticks)
 	}
 }
 
-// TestRenewalGivenUpWhileShrinking: a renewal that has begun when a large removal does ends without
+// TestRenewalCancelledWhileShrinking: a renewal that has begun when a large removal does ends without
 // a copy, unless history has become too much by then.
-func TestRenewalGivenUpWhileShrinking(t *testing.T) {
+func TestRenewalCancelledWhileShrinking(t *testing.T) {
 	suite.Long(t)
 	const keys, step = 8 << 10, 128
 	// change gives keys up to n a value, or deletes them.
@@ -89,7 +89,7 @@ func TestRenewalGivenUpWhileShrinking(t *testing.T) {
 		{"much is deleted, and there is too much history", keys / 2, 1 << 30, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			looks, asked := make(chan time.Time), 0
+			ticks, asked := make(chan time.Time), 0
 			var db *DB
 			opts := small
 			opts.Room = func(int64) error {
@@ -99,15 +99,15 @@ func TestRenewalGivenUpWhileShrinking(t *testing.T) {
 				change(db, c.deleted, "")
 				db.growth.stale.Add(c.history)
 				now := time.Now()
-				looks <- now
-				looks <- now.Add(lookEvery) // who takes this has done what the first one asked for
+				ticks <- now
+				ticks <- now.Add(checkInterval) // who takes this has done what the first one asked for
 				return nil
 			}
 			db = mustOpen(t, t.TempDir(), opts)
 			change(db, keys, strings.Repeat("v", 1000))
-			var deleted shrinking
-			deleted.look(db.growth.live.Load(), time.Now())
-			if err := db.renewUnlessDeleted(t.Context(), func(context.Context) {}, looks, &deleted); !errors.Is(err, c.want) {
+			var deleted shrinkDetector
+			deleted.observe(db.growth.live.Load(), time.Now())
+			if err := db.renewUnlessDeleted(t.Context(), func(context.Context) {}, ticks, &deleted); !errors.Is(err, c.want) {
 				t.Errorf("renewed: %v, want %v", err, c.want)
 			}
 			db.retiring.Wait()

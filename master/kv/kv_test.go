@@ -263,7 +263,7 @@ func testModel(t *testing.T, seed uint64) {
 	must(t, db.VerifyHash(context.Background()))
 }
 
-func TestHashDoesNotDependOnTheWay(t *testing.T) {
+func TestHashIsOrderIndependent(t *testing.T) {
 	a, b := mustOpen(t, t.TempDir(), small), mustOpen(t, t.TempDir(), small)
 	defer a.Close()
 	defer b.Close()
@@ -611,11 +611,11 @@ func TestSpaceStaleAnswer(t *testing.T) {
 	}
 }
 
-// TestRecentForgetsAndNeverGoesBack: its size is bounded, and what it returns is what was put last,
+// TestWriterCacheIsBoundedAndCurrent: its size is bounded, and what it returns is what was put last,
 // also when an older state lies in the other half.
-func TestRecentForgetsAndNeverGoesBack(t *testing.T) {
+func TestWriterCacheIsBoundedAndCurrent(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
-	r := newRecent(0)
+	r := newWriterCache(0)
 	want := make(map[string]int)
 	forgotten, found := 0, 0
 	for n := range 40_000 {
@@ -634,19 +634,19 @@ func TestRecentForgetsAndNeverGoesBack(t *testing.T) {
 		want[key], r.now = n, dfs.Index(n)
 		value := append(fmt.Appendf(nil, "%08d", n), make([]byte, rng.IntN(4096))...)
 		if n%7 == 0 {
-			r.put(key, known{change: change{gone: true}})
+			r.put(key, cachedValue{change: change{gone: true}})
 		} else {
-			r.put(key, known{change: change{value: value}})
+			r.put(key, cachedValue{change: change{value: value}})
 		}
 		if n%100 != 0 {
 			continue
 		}
 		held := 0
 		for key, k := range r.young {
-			held += len(key) + len(k.value) + knownOverhead
+			held += len(key) + len(k.value) + cachedOverhead
 		}
-		if held != r.bytes || held > recentBytes {
-			t.Fatalf("holds %d bytes and counts %d, the bound is %d", held, r.bytes, recentBytes)
+		if held != r.bytes || held > writerCacheBytes {
+			t.Fatalf("holds %d bytes and counts %d, the bound is %d", held, r.bytes, writerCacheBytes)
 		}
 	}
 	if forgotten == 0 || found == 0 || r.old == nil {

@@ -67,7 +67,7 @@ func (r *ReadTxn) Close() {
 	r.txn.Discard()
 	r.db.mu.Lock()
 	defer r.db.mu.Unlock()
-	giveBack(r.gen.views, r.index)
+	decrement(r.gen.views, r.index)
 	r.db.releaseLocked(r.gen)
 }
 
@@ -123,8 +123,8 @@ func (r *ReadTxn) Range(first, last []byte, fn func(key, value []byte) bool) err
 }
 
 func (r *ReadTxn) iterate(keys span, fn func(key, value []byte) bool) error {
-	passed, err := iterate(r.txn, keys, nil, fn)
-	r.db.growth.passed.Add(passed)
+	skipped, err := iterate(r.txn, keys, nil, fn)
+	r.db.growth.skipped.Add(skipped)
 	if err != nil {
 		return r.db.fail(err)
 	}
@@ -225,7 +225,7 @@ const skipAfter = 16
 // newestVersions calls fn with the newest version that txn sees of each key that has the prefix in
 // opts and is not below start, in ascending order, until fn returns false. A deleted key comes as
 // the marker of its deletion. passed is how many versions there were besides.
-func newestVersions(txn *badger.Txn, opts badger.IteratorOptions, start []byte, fn func(*badger.Item) (bool, error)) (passed int64, err error) {
+func newestVersions(txn *badger.Txn, opts badger.IteratorOptions, start []byte, fn func(*badger.Item) (bool, error)) (skipped int64, err error) {
 	opts.AllVersions = true
 	opts.PrefetchValues = false // values lie beside the keys in the LSM tree: nothing to fetch ahead
 	it := txn.NewIterator(opts)
@@ -235,23 +235,23 @@ func newestVersions(txn *badger.Txn, opts badger.IteratorOptions, start []byte, 
 	for it.Seek(start); it.Valid(); it.Next() {
 		item := it.Item()
 		for bytes.Equal(item.Key(), last) {
-			passed++
+			skipped++
 			if older++; older < skipAfter {
 				it.Next()
 			} else {
 				it.Seek(append(last, 0))
 			}
 			if !it.Valid() {
-				return passed, nil
+				return skipped, nil
 			}
 			item = it.Item()
 		}
 		last, older = append(last[:0], item.Key()...), 0
 		if more, err := fn(item); err != nil || !more {
-			return passed, err
+			return skipped, err
 		}
 	}
-	return passed, nil
+	return skipped, nil
 }
 
 // span is the keys that have the prefix, are not below start, and not above last unless that is
@@ -261,14 +261,14 @@ type span struct{ start, prefix, last []byte }
 // iterate merges txn's keys with over, whose changes win, and calls fn in key order. over is
 // ascending and within the same span. passed is how many versions there were that are not part of
 // the state.
-func iterate(txn *badger.Txn, keys span, over []overlaidKey, fn func(key, value []byte) bool) (passed int64, err error) {
+func iterate(txn *badger.Txn, keys span, over []overlaidKey, fn func(key, value []byte) bool) (skipped int64, err error) {
 	start := keys.start
 	if len(start) == 0 {
 		start = []byte{internalPrefix + 1}
 	}
 	emit := func(o overlaidKey) bool { return o.gone || fn([]byte(o.key), o.value) }
 	markers, ended := int64(0), false
-	passed, err = newestVersions(txn, badger.IteratorOptions{Prefix: keys.prefix}, start, func(item *badger.Item) (bool, error) {
+	skipped, err = newestVersions(txn, badger.IteratorOptions{Prefix: keys.prefix}, start, func(item *badger.Item) (bool, error) {
 		key := item.Key()
 		if keys.last != nil && bytes.Compare(key, keys.last) > 0 {
 			return false, nil
@@ -300,5 +300,5 @@ func iterate(txn *badger.Txn, keys span, over []overlaidKey, fn func(key, value 
 		ended = !emit(over[0])
 		over = over[1:]
 	}
-	return passed + markers, err
+	return skipped + markers, err
 }

@@ -26,33 +26,33 @@ import (
 // would be back. For the same reason the old generation is held as of the last round: it must still
 // have the markers that the next one looks for.
 type renewal struct {
-	db    *DB
-	old   *generation
-	next  *generation   // what is being built
-	at    appliedRecord // the newest state that next holds, as next records it
-	held  *ReadTxn      // of old, as of at
-	named bool          // CURRENT may name next
-	live  int64         // weight of what next holds as of the last round, and what the writer counted then
-	count int64
-	bytes int64 // written since there was last asked for room
-	pace  pace
-	h     pairHasher
+	db       *DB
+	old      *generation
+	next     *generation   // what is being built
+	at       appliedRecord // the newest state that next holds, as next records it
+	held     *ReadTxn      // of old, as of at
+	named    bool          // CURRENT may name next
+	live     int64         // weight of what next holds as of the last round, and what the writer counted then
+	count    int64
+	bytes    int64 // written since there was last asked for room
+	throttle throttle
+	h        pairHasher
 }
 
 const (
-	// renewalRests is how long a renewal rests for each moment that it works on the state as a
+	// renewalSleepRatio is how long a renewal rests for each moment that it works on the state as a
 	// whole.
-	renewalRests = 1
+	renewalSleepRatio = 1
 	// maxRounds is how many rounds there are at most before the trail; shortRound is how many
 	// changed bytes make the last of them.
 	maxRounds  = 8
 	shortRound = 1 << 20
-	// roomStep is how much is written between two questions for room.
-	roomStep = 4 << 20
+	// spaceCheckBytes is how much is written between two questions for room.
+	spaceCheckBytes = 4 << 20
 	// lastCommits is how many commits at most, each of up to a batch, the writer has to wait for at
 	// the switch, maxRepeats how often the trail is followed to get there.
 	lastCommits = 16
-	maxRepeats  = 1000
+	maxReplays  = 1000
 )
 
 // errReplaced says that a snapshot from the leader has replaced the state meanwhile.
@@ -74,9 +74,9 @@ func (db *DB) Renew(ctx context.Context) error {
 	if db.Applied() == 0 {
 		return nil
 	}
-	r := &renewal{db: db, old: old, pace: pace{rests: renewalRests}}
-	defer r.letGo()
-	if err := db.opts.Room(db.growth.live.Load()*3/2 + roomStep); err != nil {
+	r := &renewal{db: db, old: old, throttle: throttle{sleepRatio: renewalSleepRatio}}
+	defer r.release()
+	if err := db.opts.Room(db.growth.live.Load()*3/2 + spaceCheckBytes); err != nil {
 		return err
 	}
 	if r.next, err = db.emptyGeneration(old); err != nil {
@@ -123,24 +123,24 @@ func (db *DB) isCurrent(g *generation) bool {
 	return db.gen == g
 }
 
-// letGo gives back what the renewal holds of the old generation and ends the trail.
-func (r *renewal) letGo() {
+// release gives back what the renewal holds of the old generation and ends the trail.
+func (r *renewal) release() {
 	if r.held != nil {
 		r.held.Close()
 	}
-	r.db.turn.Lock()
-	defer r.db.turn.Unlock()
-	r.db.w.trail = nil
+	r.db.batchMu.Lock()
+	defer r.db.batchMu.Unlock()
+	r.db.w.journal = nil
 }
 
 func (r *renewal) run(ctx context.Context) (waited time.Duration, err error) {
 	if err := r.copyState(ctx); err != nil {
 		return 0, err
 	}
-	if err := verifyGeneration(ctx, r.next, r.at, &r.pace); err != nil {
+	if err := verifyGeneration(ctx, r.next, r.at, &r.throttle); err != nil {
 		return 0, err
 	}
-	r.pace = pace{} // from here on it is a race with the writer
+	r.throttle = throttle{} // from here on it is a race with the writer
 	for range maxRounds {
 		n, err := r.round(ctx, false)
 		if err != nil {
@@ -154,9 +154,9 @@ func (r *renewal) run(ctx context.Context) (waited time.Duration, err error) {
 		if _, err := r.round(ctx, true); err != nil {
 			return 0, err
 		}
-		r.db.turn.Lock()
-		follows = r.db.w.trail.follows(r.at.index)
-		r.db.turn.Unlock()
+		r.db.batchMu.Lock()
+		follows = r.db.w.journal.startsAt(r.at.index)
+		r.db.batchMu.Unlock()
 	}
 	return r.takeOver(ctx)
 }
@@ -181,7 +181,7 @@ func (r *renewal) boundary() (*ReadTxn, error) {
 			at = min(at, pin)
 		}
 	}
-	db.promised = max(db.promised, now)
+	db.readFloor = max(db.readFloor, now)
 	return db.viewLocked(at)
 }
 
@@ -241,14 +241,14 @@ func (r *renewal) copyState(ctx context.Context) (err error) {
 
 // round writes what has changed up to the next boundary, and returns how much that was, in bytes.
 // With trail, the writer leaves one from there on.
-func (r *renewal) round(ctx context.Context, withTrail bool) (changed int64, err error) {
+func (r *renewal) round(ctx context.Context, withJournal bool) (changed int64, err error) {
 	db := r.db
-	db.turn.Lock()
+	db.batchMu.Lock()
 	view, err := r.boundary()
-	if err == nil && withTrail {
-		db.w.trail, r.count = &trail{after: db.w.last.index}, db.growth.live.Load()
+	if err == nil && withJournal {
+		db.w.journal, r.count = &journal{after: db.w.last.index}, db.growth.live.Load()
 	}
-	db.turn.Unlock()
+	db.batchMu.Unlock()
 	if err != nil {
 		return 0, err
 	}
@@ -320,13 +320,13 @@ func (r *renewal) batch(rec appliedRecord) *badger.WriteBatch {
 
 // write adds one pair; key is kept.
 func (r *renewal) write(ctx context.Context, batch *badger.WriteBatch, key, value []byte) error {
-	if err := r.pace.rest(ctx); err != nil {
+	if err := r.throttle.step(ctx); err != nil {
 		return err
 	}
 	r.live += weight(key, value)
-	if r.bytes += weight(key, value); r.bytes > roomStep {
+	if r.bytes += weight(key, value); r.bytes > spaceCheckBytes {
 		r.bytes = 0
-		if err := r.db.opts.Room(2 * roomStep); err != nil {
+		if err := r.db.opts.Room(2 * spaceCheckBytes); err != nil {
 			return err
 		}
 	}
@@ -363,7 +363,7 @@ func (r *renewal) takeOver(ctx context.Context) (waited time.Duration, err error
 	if !db.isCurrent(r.old) {
 		return 0, errReplaced
 	}
-	if _, err := r.follow(ctx, false); err != nil {
+	if _, err := r.replayJournal(ctx, false); err != nil {
 		return 0, err
 	}
 	synced := r.at
@@ -374,25 +374,25 @@ func (r *renewal) takeOver(ctx context.Context) (waited time.Duration, err error
 		return 0, err
 	}
 	if err := writeCurrent(db.dir, r.next.name); err != nil {
-		return 0, r.stay(err)
+		return 0, r.rollBack(err)
 	}
-	for range maxRepeats {
+	for range maxReplays {
 		began := time.Now()
-		ended, err := r.follow(ctx, true)
+		ended, err := r.replayJournal(ctx, true)
 		if err != nil {
-			return 0, r.stay(err)
+			return 0, r.rollBack(err)
 		}
 		if ended {
 			db.synced.Store(uint64(synced.index))
 			return time.Since(began), nil
 		}
 	}
-	return 0, r.stay(errors.New("the writer was always faster"))
+	return 0, r.rollBack(errors.New("the writer was always faster"))
 }
 
-// stay makes the old generation the current one on disk again. If that fails, nobody knows which
+// rollBack makes the old generation the current one on disk again. If that fails, nobody knows which
 // one is, and the process must stop: either is whole, as long as nothing more is vouched for.
-func (r *renewal) stay(cause error) error {
+func (r *renewal) rollBack(cause error) error {
 	if err := writeCurrent(r.db.dir, r.old.name); err != nil {
 		r.named = true
 		return r.db.fail(errors.Join(cause, err))
@@ -400,20 +400,20 @@ func (r *renewal) stay(cause error) error {
 	return cause
 }
 
-// follow repeats the commits of the trail. With mayEnd, if they are few, the writer waits for that,
+// replayJournal repeats the commits of the trail. With mayEnd, if they are few, the writer waits for that,
 // and then for the switch.
-func (r *renewal) follow(ctx context.Context, mayEnd bool) (ended bool, err error) {
+func (r *renewal) replayJournal(ctx context.Context, mayEnd bool) (ended bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}
 	db := r.db
-	db.turn.Lock()
-	unlock := sync.OnceFunc(db.turn.Unlock)
+	db.batchMu.Lock()
+	unlock := sync.OnceFunc(db.batchMu.Unlock)
 	defer unlock()
 	if err := db.Err(); err != nil {
 		return false, err
 	}
-	commits, whole := db.w.trail.take()
+	commits, whole := db.w.journal.take()
 	if !whole {
 		return false, errors.New("the writer was too fast")
 	}
@@ -474,21 +474,21 @@ func (r *renewal) switchOver() {
 	db.visible.Store(&rec)
 	db.discard = 0
 	db.mu.Unlock()
-	db.ahead.reset(r.next)
+	db.prefetch.reset(r.next)
 	db.growth.live.Add(r.live - r.count)
 	db.growth.stale.Store(0)
-	db.growth.passed.Store(0)
+	db.growth.skipped.Store(0)
 	db.retire(r.old)
 }
 
-// trail is what the writer has committed since an index. Guarded by DB.turn. A nil one notes
+// journal is what the writer has committed since an index. Guarded by DB.turn. A nil one notes
 // nothing.
-type trail struct {
-	after   dfs.Index // commits above this are in it
-	commits []commit
-	entries []entry // of the commit that is being made
-	bytes   int64
-	lost    bool // it was not followed in time, and is given up
+type journal struct {
+	after      dfs.Index // commits above this are in it
+	commits    []commit
+	entries    []entry // of the commit that is being made
+	bytes      int64
+	overflowed bool // it was not followed in time, and is given up
 }
 
 // commit is the changes of one transaction.
@@ -500,36 +500,36 @@ type commit struct {
 // entry is a key with its sealed value, nil for a deletion. Neither is modified any more.
 type entry struct{ key, sealed []byte }
 
-// maxTrail bounds a trail, in bytes.
-const maxTrail = 32 << 20
+// maxJournalBytes bounds a trail, in bytes.
+const maxJournalBytes = 32 << 20
 
 // add notes a change.
-func (t *trail) add(key, sealed []byte) {
-	if t != nil && !t.lost {
+func (t *journal) add(key, sealed []byte) {
+	if t != nil && !t.overflowed {
 		t.entries = append(t.entries, entry{key, sealed})
 		t.bytes += weight(key, sealed)
 	}
 }
 
 // end notes that the changes since the last end were committed with rec.
-func (t *trail) end(rec appliedRecord) {
-	if t == nil || t.lost {
+func (t *journal) end(rec appliedRecord) {
+	if t == nil || t.overflowed {
 		return
 	}
 	t.entries = append(t.entries, entry{appliedKey, seal(appliedKey, rec.encode())})
 	t.commits = append(t.commits, commit{rec, t.entries})
 	t.entries = nil
-	if t.bytes += appliedWeight; t.bytes > maxTrail {
-		t.commits, t.lost = nil, true
+	if t.bytes += appliedWeight; t.bytes > maxJournalBytes {
+		t.commits, t.overflowed = nil, true
 	}
 }
 
-// follows reports whether the trail begins at index.
-func (t *trail) follows(index dfs.Index) bool { return t != nil && t.after == index }
+// startsAt reports whether the trail begins at index.
+func (t *journal) startsAt(index dfs.Index) bool { return t != nil && t.after == index }
 
 // take returns the commits since the last call, and whether that is all of them.
-func (t *trail) take() (commits []commit, whole bool) {
-	if t == nil || t.lost {
+func (t *journal) take() (commits []commit, whole bool) {
+	if t == nil || t.overflowed {
 		return nil, false
 	}
 	commits = t.commits

@@ -114,9 +114,9 @@ func TestRenewalLeavesNothingButTheState(t *testing.T) {
 	must(t, db.VerifyHash(t.Context()))
 }
 
-// TestRenewalBesideWriterAndReaders renews again and again while a writer, readers, syncs and pins
+// TestRenewalDuringWritesAndReads renews again and again while a writer, readers, syncs and pins
 // are at work, and compares everything with a model.
-func TestRenewalBesideWriterAndReaders(t *testing.T) {
+func TestRenewalDuringWritesAndReads(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { testBeside(t, seed) })
 	}
@@ -171,7 +171,7 @@ func testBeside(t *testing.T, seed uint64) {
 		case 3: // the hash of any view is that of its record, whichever generation it is of
 			view, err := db.Read()
 			must(t, err)
-			sum, keys, err := sumPairs(ctx, view.txn, &pace{})
+			sum, keys, err := sumPairs(ctx, view.txn, &throttle{})
 			must(t, err)
 			if rec, err := view.record(); err != nil || sum != rec.hash || keys != rec.keys {
 				t.Fatalf("view at %d: %d keys, record %+v, %v", view.Index(), keys, rec, err)
@@ -206,8 +206,8 @@ func testBeside(t *testing.T, seed uint64) {
 	}
 }
 
-// TestRenewalWithoutRoomIsPutOff: neither a lack of room before nor one on the way harms the state.
-func TestRenewalWithoutRoomIsPutOff(t *testing.T) {
+// TestRenewalWithoutSpaceIsPostponed: neither a lack of room before nor one on the way harms the state.
+func TestRenewalWithoutSpaceIsPostponed(t *testing.T) {
 	for _, asked := range []int{1, 2} {
 		dir, calls := t.TempDir(), 0
 		opts := small

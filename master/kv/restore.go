@@ -57,8 +57,8 @@ func (db *DB) InstallSnapshot(ctx context.Context, r io.Reader) error {
 	if err := writeCurrent(db.dir, name); err != nil {
 		return db.fail(errors.Join(err, gen.bdb.Close()))
 	}
-	db.turn.Lock()
-	defer db.turn.Unlock()
+	db.batchMu.Lock()
+	defer db.batchMu.Unlock()
 	db.w.stop()
 	db.mu.Lock()
 	old := db.gen
@@ -103,7 +103,7 @@ func buildGeneration(ctx context.Context, dir string, opts Options, r io.Reader)
 	if err != nil {
 		return info, "", err
 	}
-	err = verifyGeneration(ctx, gen, rec, &pace{})
+	err = verifyGeneration(ctx, gen, rec, &throttle{})
 	if err = errors.Join(err, closeGeneration(gen, rec)); err != nil {
 		return info, "", err
 	}
@@ -163,7 +163,7 @@ func fillGeneration(ctx context.Context, bdb *badger.DB, opts Options, r io.Read
 }
 
 // verifyGeneration compares a generation with its applied record by a full scan.
-func verifyGeneration(ctx context.Context, gen *generation, rec appliedRecord, p *pace) error {
+func verifyGeneration(ctx context.Context, gen *generation, rec appliedRecord, p *throttle) error {
 	txn := gen.bdb.NewTransactionAt(newest, false)
 	defer txn.Discard()
 	sum, keys, err := sumPairs(ctx, txn, p)
@@ -177,7 +177,7 @@ func verifyGeneration(ctx context.Context, gen *generation, rec appliedRecord, p
 }
 
 // sumPairs computes the hash and the number of keys of what txn sees.
-func sumPairs(ctx context.Context, txn *badger.Txn, p *pace) (sum Hash, keys uint64, err error) {
+func sumPairs(ctx context.Context, txn *badger.Txn, p *throttle) (sum Hash, keys uint64, err error) {
 	var (
 		h      pairHasher
 		ctxErr error
@@ -185,7 +185,7 @@ func sumPairs(ctx context.Context, txn *badger.Txn, p *pace) (sum Hash, keys uin
 	_, err = iterate(txn, span{}, nil, func(k, v []byte) bool {
 		sum = sum.plus(h.sum(k, v))
 		keys++
-		ctxErr = p.rest(ctx)
+		ctxErr = p.step(ctx)
 		return ctxErr == nil
 	})
 	return sum, keys, errors.Join(err, ctxErr)

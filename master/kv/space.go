@@ -40,12 +40,12 @@ const ballastFile = "BALLAST-delete-when-the-disk-is-full"
 // path that proposes asks Check first. Safe for concurrent use; no goroutine, no lock on the way of
 // a fresh answer.
 type Space struct {
-	dir     string
-	opts    SpaceOptions
-	start   time.Time
-	askedAt atomic.Int64          // nanoseconds since start at which the disk was asked last
-	full    atomic.Pointer[error] // why nothing may grow
-	out     atomic.Pointer[error] // why nothing may change
+	dir       string
+	opts      SpaceOptions
+	start     time.Time
+	checkedAt atomic.Int64          // nanoseconds since start at which the disk was asked last
+	full      atomic.Pointer[error] // why nothing may grow
+	out       atomic.Pointer[error] // why nothing may change
 
 	mu sync.Mutex // held while the disk is asked: who needs a fresh answer waits for it
 }
@@ -68,7 +68,7 @@ func NewSpace(dir string, opts SpaceOptions) (*Space, error) {
 	if err := s.placeBallast(); err != nil {
 		return nil, err
 	}
-	s.look(0)
+	s.refresh(0)
 	return s, nil
 }
 
@@ -123,20 +123,20 @@ const floorShare = 8
 // Refresh.
 func (s *Space) Check() error {
 	if s.age() >= s.opts.Refresh {
-		s.look(s.opts.Refresh)
+		s.refresh(s.opts.Refresh)
 	}
 	return loadError(&s.full)
 }
 
-// askEvery is how old an answer of the disk may be for CheckAny. What a disk takes meanwhile is far
+// anyRefresh is how old an answer of the disk may be for CheckAny. What a disk takes meanwhile is far
 // below what is left when Check begins to refuse.
-const askEvery = time.Millisecond
+const anyRefresh = time.Millisecond
 
 // CheckAny is Check for any change at all, also those that do not make the metadata grow: they are
 // taken down to an eighth of MinFree. It goes by an answer that is at most a millisecond old.
 func (s *Space) CheckAny() error {
-	if oldest := min(askEvery, s.opts.Refresh); s.age() >= oldest {
-		s.look(oldest)
+	if oldest := min(anyRefresh, s.opts.Refresh); s.age() >= oldest {
+		s.refresh(oldest)
 	}
 	return loadError(&s.out)
 }
@@ -186,18 +186,18 @@ func loadError(why *atomic.Pointer[error]) error {
 }
 
 // age is how long ago the disk was asked for the answer at hand.
-func (s *Space) age() time.Duration { return time.Since(s.start) - time.Duration(s.askedAt.Load()) }
+func (s *Space) age() time.Duration { return time.Since(s.start) - time.Duration(s.checkedAt.Load()) }
 
-// look asks the disk, unless somebody has while it waited for its turn, so that the answer is no
+// refresh asks the disk, unless somebody has while it waited for its turn, so that the answer is no
 // longer too old.
-func (s *Space) look(oldest time.Duration) {
+func (s *Space) refresh(oldest time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.age() < oldest {
 		return
 	}
 	at := time.Since(s.start)
-	defer func() { s.askedAt.Store(int64(at)) }() // with the answer in place
+	defer func() { s.checkedAt.Store(int64(at)) }() // with the answer in place
 	_, free, err := s.opts.Usage()
 	if err != nil {
 		err = dfserr.Errorf(dfserr.ErrDiskFailed, "disk usage of %s: %v", s.dir, err)

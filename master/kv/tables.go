@@ -32,7 +32,7 @@ func verifyTables(path string, opts badger.Options) error {
 		return fmt.Errorf("verify tables: %w", err)
 	}
 	var manifest badger.Manifest
-	err = guard(func() (err error) {
+	err = catchPanic(func() (err error) {
 		manifest, _, err = badger.ReplayManifestFile(f, 0, opts)
 		return err
 	})
@@ -55,7 +55,7 @@ func verifyTables(path string, opts badger.Options) error {
 			defer wg.Done()
 			for id := range next {
 				name := table.NewFilename(id, path)
-				if err := guard(func() error { return verifyTable(name, manifest.Tables[id].Compression, opts) }); err != nil {
+				if err := catchPanic(func() error { return verifyTable(name, manifest.Tables[id].Compression, opts) }); err != nil {
 					first.set(fmt.Errorf("table %s: %w", name, err))
 				}
 			}
@@ -121,8 +121,8 @@ func cutTail(b []byte) (tail, rest []byte, err error) {
 	return b[start:end], b[:start], nil
 }
 
-// guard turns a panic of fn over the files it reads into an error.
-func guard(fn func() error) (err error) {
+// catchPanic turns a panic of fn over the files it reads into an error.
+func catchPanic(fn func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("badger: %.200s", fmt.Sprint(p))

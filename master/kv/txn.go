@@ -17,19 +17,19 @@ const maxOverlayBytes = 8 << 20
 
 // writer is the state of the writing goroutine.
 type writer struct {
-	index    dfs.Index     // newest committed
-	last     appliedRecord // newest handed to Badger
-	group    *overlay      // changes committed since then
-	pending  *overlay      // changes handed to Badger since the last Flush
-	recent   *recent       // what was read or committed last
-	hasher   pairHasher
-	txn      *Txn        // reused
-	base     *badger.Txn // reads of what is not in the overlays; nil until needed, dropped by Flush
-	gen      *generation
-	inFlight sync.WaitGroup
-	err      firstError
-	inTurn   bool   // DB.turn is held for the batch
-	trail    *trail // nil unless a renewal follows. Guarded by DB.turn.
+	index       dfs.Index     // newest committed
+	last        appliedRecord // newest handed to Badger
+	group       *overlay      // changes committed since then
+	pending     *overlay      // changes handed to Badger since the last Flush
+	recent      *writerCache  // what was read or committed last
+	hasher      pairHasher
+	txn         *Txn        // reused
+	base        *badger.Txn // reads of what is not in the overlays; nil until needed, dropped by Flush
+	gen         *generation
+	inFlight    sync.WaitGroup
+	err         firstError
+	batchLocked bool     // DB.turn is held for the batch
+	journal     *journal // nil unless a renewal follows. Guarded by DB.turn.
 }
 
 // firstError keeps the first error given to it. Safe for concurrent use.
@@ -55,9 +55,9 @@ func (f *firstError) get() error {
 func (w *writer) start(rec appliedRecord) {
 	w.index, w.last = rec.index, rec
 	w.group, w.pending = newOverlay(), newOverlay()
-	w.recent = newRecent(rec.index)
+	w.recent = newWriterCache(rec.index)
 	w.txn = &Txn{own: newOverlay()}
-	w.trail = nil
+	w.journal = nil
 }
 
 func (w *writer) stop() {
@@ -67,11 +67,11 @@ func (w *writer) stop() {
 	}
 }
 
-// takeTurn keeps the generation from being replaced until Flush.
-func (db *DB) takeTurn() {
-	if !db.w.inTurn {
-		db.turn.Lock()
-		db.w.inTurn = true
+// lockBatch keeps the generation from being replaced until Flush.
+func (db *DB) lockBatch() {
+	if !db.w.batchLocked {
+		db.batchMu.Lock()
+		db.w.batchLocked = true
 	}
 }
 
@@ -91,7 +91,7 @@ type Txn struct {
 // Begin starts the changes of an index, which must be above every earlier one. An error (misuse, or
 // a poisoned DB) shows at the first use of the Txn.
 func (db *DB) Begin(index dfs.Index) *Txn {
-	db.takeTurn()
+	db.lockBatch()
 	t := db.w.txn
 	t.db, t.index, t.err = db, index, db.Err()
 	t.own.reset()
@@ -143,27 +143,27 @@ func (t *Txn) lookup(key []byte) (change, error) {
 
 // written returns the state of key as of what was handed to Badger last. Badger may not have all of
 // the batch yet, and recent may have forgotten it: the overlay has it.
-func (db *DB) written(key []byte) (known, error) {
+func (db *DB) written(key []byte) (cachedValue, error) {
 	w := &db.w
 	if k, ok := w.recent.get(key); ok {
 		return k, nil
 	}
 	if c, ok := w.pending.get(key); ok {
-		return known{change: c}, nil
+		return cachedValue{change: c}, nil
 	}
-	if k, ok := db.ahead.take(key, w.recent.since); ok {
+	if k, ok := db.prefetch.take(key, w.recent.since); ok {
 		w.recent.put(string(key), k)
 		return k, nil
 	}
 	base, err := db.base()
 	if err != nil {
-		return known{}, err
+		return cachedValue{}, err
 	}
 	value, found, err := getCopy(base, key)
 	if err != nil {
-		return known{}, err
+		return cachedValue{}, err
 	}
-	k := known{change: change{value: value, gone: !found}}
+	k := cachedValue{change: change{value: value, gone: !found}}
 	w.recent.put(string(key), k)
 	return k, nil
 }
@@ -217,8 +217,8 @@ func (t *Txn) Iterate(prefix, after []byte, fn func(key, value []byte) bool) err
 		return err
 	}
 	start := lowerBound(prefix, after)
-	passed, err := iterate(base, span{start: start, prefix: prefix}, t.overlaid(start, prefix), fn)
-	t.db.growth.passed.Add(passed)
+	skipped, err := iterate(base, span{start: start, prefix: prefix}, t.overlaid(start, prefix), fn)
+	t.db.growth.skipped.Add(skipped)
 	if err != nil {
 		return t.db.fail(err)
 	}
@@ -238,13 +238,13 @@ func lowerBound(prefix, after []byte) []byte {
 func (t *Txn) overlaid(start, prefix []byte) []overlaidKey {
 	var out []overlaidKey
 	for _, o := range []*overlay{t.own, t.db.w.group, t.db.w.pending} {
-		out = underlaid(out, o, o.from(string(start), string(prefix)))
+		out = mergeOlder(out, o, o.from(string(start), string(prefix)))
 	}
 	return out
 }
 
-// underlaid adds to newer changes those of an older overlay under some keys; both are ascending.
-func underlaid(newer []overlaidKey, older *overlay, keys []string) []overlaidKey {
+// mergeOlder adds to newer changes those of an older overlay under some keys; both are ascending.
+func mergeOlder(newer []overlaidKey, older *overlay, keys []string) []overlaidKey {
 	if len(keys) == 0 {
 		return newer
 	}
@@ -270,7 +270,7 @@ type overlaidKey struct {
 // current one until Flush. It may see in-flight commits of the batch, which the overlay hides.
 func (db *DB) base() (*badger.Txn, error) {
 	if db.w.base == nil {
-		db.takeTurn()
+		db.lockBatch()
 		db.mu.Lock()
 		gen := db.gen
 		db.mu.Unlock()
@@ -363,7 +363,7 @@ func (db *DB) write() error {
 			rec.keys--
 			grown.replace(k, before.value)
 		}
-		after := known{change: c}
+		after := cachedValue{change: c}
 		switch {
 		case !c.gone:
 			after.sum, after.summed = w.hasher.sum(k, c.value), true
@@ -371,11 +371,11 @@ func (db *DB) write() error {
 			rec.keys++
 			grown.add(k, c.value)
 			sealed := seal(k, c.value)
-			w.trail.add(k, sealed)
+			w.journal.add(k, sealed)
 			err = btxn.SetEntry(badger.NewEntry(k, sealed))
 		case !before.gone:
 			grown.mark(k)
-			w.trail.add(k, nil)
+			w.journal.add(k, nil)
 			err = btxn.Delete(k)
 		}
 		if err != nil {
@@ -397,8 +397,8 @@ func (db *DB) write() error {
 		w.inFlight.Done()
 		return batchError(rec.index, err)
 	}
-	w.trail.end(rec)
-	db.growth.note(grown)
+	w.journal.end(rec)
+	db.growth.add(grown)
 	w.last = rec
 	return nil
 }
@@ -414,10 +414,10 @@ func batchError(index dfs.Index, err error) error {
 // poisons the DB.
 func (db *DB) Flush() error {
 	w := &db.w
-	db.takeTurn()
+	db.lockBatch()
 	defer func() {
-		w.inTurn = false
-		db.turn.Unlock()
+		w.batchLocked = false
+		db.batchMu.Unlock()
 	}()
 	err := db.Err()
 	if err == nil {

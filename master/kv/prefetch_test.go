@@ -43,13 +43,13 @@ func TestReadAhead(t *testing.T) {
 		}
 		k := key()
 		if _, ok := db.w.recent.get(k); !ok {
-			db.ahead.mu.Lock()
-			if a, ok := db.ahead.keys[string(k)]; ok && a.at >= db.w.recent.since {
+			db.prefetch.mu.Lock()
+			if a, ok := db.prefetch.keys[string(k)]; ok && a.at >= db.w.recent.since {
 				used++
 			} else if ok {
 				outdated++
 			}
-			db.ahead.mu.Unlock()
+			db.prefetch.mu.Unlock()
 		}
 		txn := db.Begin(index)
 		if got, ok, err := txn.Get(k); err != nil || ok != (want[string(k)] != nil) || !bytes.Equal(got, want[string(k)]) {

@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// watchRests is how long Watch rests for each moment that it works: it takes 0.5 % of a
+	// scrubSleepRatio is how long Watch rests for each moment that it works: it takes 0.5 % of a
 	// processor.
-	watchRests = 200
-	// watchBytes is how much it reads in a second at most.
-	watchBytes = 8 << 20
-	// watchPause is how long it rests between two rounds.
-	watchPause = 10 * time.Second
+	scrubSleepRatio = 200
+	// scrubBytesPerSecond is how much it reads in a second at most.
+	scrubBytesPerSecond = 8 << 20
+	// scrubPause is how long it rests between two rounds.
+	scrubPause = 10 * time.Second
 	// hashEvery is how often it also compares the state hash.
 	hashEvery = 24 * time.Hour
 )
@@ -31,13 +31,13 @@ const (
 // that the next Open fails with ErrCorrupt, too. It must have returned before Close.
 func (db *DB) Watch(ctx context.Context) {
 	hashed := time.Now()
-	for sleep(ctx, watchPause) == nil && db.Err() == nil {
+	for sleep(ctx, scrubPause) == nil && db.Err() == nil {
 		if err := db.verifyLiveTables(ctx); err != nil {
 			return // it was told of, or ctx has ended
 		}
 		if time.Since(hashed) > hashEvery {
 			hashed = time.Now()
-			if err := db.verifyHash(ctx, &pace{rests: watchRests}); err != nil {
+			if err := db.verifyHash(ctx, &throttle{sleepRatio: scrubSleepRatio}); err != nil {
 				return
 			}
 		}
@@ -58,13 +58,13 @@ func (db *DB) verifyLiveTables(ctx context.Context) error {
 		}
 		began := time.Now()
 		name := table.NewFilename(t.ID, gen.path)
-		err := guard(func() error { return verifyTable(name, opts.Compression, opts) })
+		err := catchPanic(func() error { return verifyTable(name, opts.Compression, opts) })
 		if err != nil && holdsTable(gen.bdb, t.ID) { // else a compaction has removed it meanwhile
 			err = dfserr.Errorf(dfserr.ErrCorrupt, "metadata table %s went bad on the disk while the master was running: %v (the next start rebuilds the metadata from the log)", name, err)
 			return db.fail(errors.Join(err, writeMark(gen.path, damagedFile, *db.visible.Load())))
 		}
 		took := time.Since(began)
-		if err := sleep(ctx, max(took*watchRests, time.Duration(t.OnDiskSize)*time.Second/watchBytes)); err != nil {
+		if err := sleep(ctx, max(took*scrubSleepRatio, time.Duration(t.OnDiskSize)*time.Second/scrubBytesPerSecond)); err != nil {
 			return err
 		}
 	}

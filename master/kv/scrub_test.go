@@ -70,8 +70,8 @@ func TestKeyGoneBadWhileRunning(t *testing.T) {
 	}
 }
 
-// TestWatchBesideCompaction reads tables while the writer's go and come: none of that is damage.
-func TestWatchBesideCompaction(t *testing.T) {
+// TestScrubDuringCompaction reads tables while the writer's go and come: none of that is damage.
+func TestScrubDuringCompaction(t *testing.T) {
 	db := mustOpen(t, t.TempDir(), small)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})

@@ -5,24 +5,24 @@ import (
 	"time"
 )
 
-// pace holds back a long job that goes through many keys, and stops it when its context ends. After
+// throttle holds back a long job that goes through many keys, and stops it when its context ends. After
 // each slice of work it rests rests times as long as it has worked. The zero value never rests.
-type pace struct {
-	rests int
-	calls int
-	since time.Time // begin of the slice
+type throttle struct {
+	sleepRatio int
+	calls      int
+	since      time.Time // begin of the slice
 }
 
 // workSlice is how long a job works before it rests: short, so that nobody who waits for the
 // processor notices.
 const workSlice = 5 * time.Millisecond
 
-// rest is called for each key.
-func (p *pace) rest(ctx context.Context) error {
+// step is called for each key.
+func (p *throttle) step(ctx context.Context) error {
 	if p.calls++; p.calls%64 != 0 {
 		return nil
 	}
-	if err := ctx.Err(); err != nil || p.rests == 0 {
+	if err := ctx.Err(); err != nil || p.sleepRatio == 0 {
 		return err
 	}
 	now := time.Now()
@@ -33,7 +33,7 @@ func (p *pace) rest(ctx context.Context) error {
 	if worked < workSlice {
 		return nil
 	}
-	if err := sleep(ctx, worked*time.Duration(p.rests)); err != nil {
+	if err := sleep(ctx, worked*time.Duration(p.sleepRatio)); err != nil {
 		return err
 	}
 	p.since = time.Now()
