@@ -35,13 +35,13 @@ func TestBegin(t *testing.T) {
 		after := disk.Crash(rand.New(rand.NewPCG(1, 2)))
 		cfg := config(after, newListState(), newPipes().host("a"))
 		cfg.Dir = "log"
-		goOn(t, cfg, index)
+		reopenAndPropose(t, cfg, index)
 		return
 	}
 }
 
-// goOn opens the node, changes something, and opens it again.
-func goOn(t *testing.T, cfg Config, index uint64) {
+// reopenAndPropose opens the node, changes something, and opens it again.
+func reopenAndPropose(t *testing.T, cfg Config, index uint64) {
 	t.Helper()
 	for _, data := range []string{"three", "four"} {
 		n, err := Open(t.Context(), cfg)

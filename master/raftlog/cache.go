@@ -15,10 +15,10 @@ import (
 // concurrent use.
 type logCache struct {
 	*segmentLog
-	alone    atomic.Bool               // the newest configuration names one server
-	snaps    *snapshotStore            // nil: there are no snapshots
-	replaced atomic.Bool               // the state has just been replaced by a snapshot from the leader, and Raft is about to drop the log
-	watch    func(*latch) (end func()) // is called when an append begins that others may wait for; nil: there are none
+	singleServer atomic.Bool               // the newest configuration names one server
+	snaps        *snapshotStore            // nil: there are no snapshots
+	replaced     atomic.Bool               // the state has just been replaced by a snapshot from the leader, and Raft is about to drop the log
+	watch        func(*latch) (end func()) // is called when an append begins that others may wait for; nil: there are none
 
 	cacheMu   sync.RWMutex
 	newest    []*raft.Log // without gaps. Guarded by cacheMu.
@@ -40,7 +40,7 @@ func (c *logCache) configured(index uint64, conf raft.Configuration) {
 		return
 	}
 	c.confIndex = index
-	c.alone.Store(len(conf.Servers) == 1)
+	c.singleServer.Store(len(conf.Servers) == 1)
 }
 
 // GetLog reads one entry. Its slices must not be modified. Raft reads all that follow the newest
@@ -76,7 +76,7 @@ func (c *logCache) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{
 // more.
 func (c *logCache) StoreLogs(logs []*raft.Log) error {
 	c.replaced.Store(false)
-	if !c.alone.Load() && c.watch != nil {
+	if !c.singleServer.Load() && c.watch != nil {
 		defer c.watch(c.latch)()
 	}
 	if err := c.segmentLog.StoreLogs(logs); err != nil {
@@ -89,7 +89,7 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 	}
 	c.cacheMu.Lock()
 	defer c.cacheMu.Unlock()
-	if c.alone.Load() {
+	if c.singleServer.Load() {
 		c.newest, c.bytes = nil, 0
 		return nil
 	}
@@ -115,22 +115,22 @@ func (c *logCache) DeleteRange(lo, hi uint64) error {
 	last, _ := c.LastIndex()
 	if hi >= last && c.replaced.Swap(false) {
 		if rec, _ := c.snaps.newest(); last > rec.index {
-			return c.goOnAfter(rec, lo, last)
+			return c.keepAfterSnapshot(rec, lo, last)
 		}
 	}
 	c.cacheMu.Lock()
 	c.newest, c.bytes = nil, 0
 	if hi >= last && lo <= c.confIndex { // the configuration goes: until the next one there may be followers
 		c.confIndex = 0
-		c.alone.Store(false)
+		c.singleServer.Store(false)
 	}
 	c.cacheMu.Unlock()
 	return c.segmentLog.DeleteRange(lo, hi)
 }
 
-// goOnAfter keeps a log that goes on after a snapshot from the leader. An error: the process has to
+// keepAfterSnapshot keeps a log that goes on after a snapshot from the leader. An error: the process has to
 // start again.
-func (c *logCache) goOnAfter(rec record, first, last uint64) error {
+func (c *logCache) keepAfterSnapshot(rec record, first, last uint64) error {
 	if !c.follows(rec) {
 		err := c.segmentLog.DeleteRange(first, last)
 		return c.latch.fail(errors.Join(err, dfserr.Errorf(dfserr.ErrUnavailable, "raft log: entries up to %d contradict the leader's snapshot of index %d and were dropped: the master starts again without them", last, rec.index)))

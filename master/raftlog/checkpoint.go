@@ -54,13 +54,13 @@ func (l *localSnapshot) Release() { l.fsm.cfg.State.Unpin(l.index) }
 // would take more than their share of the state.
 func (s *snapshotStore) checkpointDue() bool {
 	s.mu.Lock()
-	size, from, putOff := s.ckptBytes, s.logBytes, s.putOff
+	size, from, retryAt := s.ckptBytes, s.logBytes, s.retryAt
 	s.mu.Unlock()
-	return s.every >= 0 && !time.Now().Before(putOff) && s.log.appended.Load()-from >= max(s.every, size)
+	return s.every >= 0 && !time.Now().Before(retryAt) && s.log.appended.Load()-from >= max(s.every, size)
 }
 
-// putOffFor is how long a checkpoint for which there is no room is put off.
-const putOffFor = time.Minute
+// checkpointRetryDelay is how long a checkpoint for which there is no room is put off.
+const checkpointRetryDelay = time.Minute
 
 // maybeCheckpoint writes a checkpoint as of index, which the caller has pinned, if one is due. One
 // for which there is no room is put off: the log stays as long as it is.
@@ -77,7 +77,7 @@ func (s *snapshotStore) maybeCheckpoint(index dfs.Index) error {
 	case errors.Is(err, dfserr.ErrNoSpace):
 		s.logger.Warn("the raft log stays long for now: no room for a checkpoint", "error", err)
 		s.mu.Lock()
-		s.putOff = time.Now().Add(putOffFor)
+		s.retryAt = time.Now().Add(checkpointRetryDelay)
 		s.mu.Unlock()
 		return nil
 	case dfserr.Sentinel(err) == dfserr.ErrDiskFailed:
@@ -132,7 +132,7 @@ func (s *snapshotStore) writeCheckpoint(index dfs.Index) (size int64, err error)
 	s.mu.Lock()
 	expected := s.ckptBytes
 	s.mu.Unlock()
-	if err := s.room(expected + checkpointStep); err != nil {
+	if err := s.checkSpace(expected + checkpointStep); err != nil {
 		return 0, err
 	}
 	name := fileName(ckptPrefix, uint64(index))
@@ -146,7 +146,7 @@ func (s *snapshotStore) writeCheckpoint(index dfs.Index) (size int64, err error)
 		defer rest.Stop()
 		select {
 		case <-rest.C:
-			return s.room(2 * checkpointStep)
+			return s.checkSpace(2 * checkpointStep)
 		case <-s.ctx.Done():
 			return s.ctx.Err()
 		}
@@ -158,16 +158,16 @@ func (s *snapshotStore) writeCheckpoint(index dfs.Index) (size int64, err error)
 	}
 	if err == nil {
 		_, werr := f.WriteAt(encodeCkptHead(index, w.off-ckptHeadSize, w.sum), 0)
-		w.note(werr)
+		w.keepError(werr)
 		if w.err == nil {
-			w.note(f.Sync())
+			w.keepError(f.Sync())
 		}
 	}
-	w.note(f.Close())
+	w.keepError(f.Close())
 	if w.err == nil && err == nil {
-		w.note(s.fs.Rename(tmp, path.Join(s.dir, name)))
+		w.keepError(s.fs.Rename(tmp, path.Join(s.dir, name)))
 		if w.err == nil {
-			w.note(s.fs.SyncDir(s.dir))
+			w.keepError(s.fs.SyncDir(s.dir))
 		}
 	}
 	if w.err != nil {
@@ -210,7 +210,7 @@ type fileWriter struct {
 	began   time.Time                      // of the step
 }
 
-func (w *fileWriter) note(err error) {
+func (w *fileWriter) keepError(err error) {
 	if w.err == nil {
 		w.err = err
 	}
@@ -221,14 +221,14 @@ func (w *fileWriter) Write(p []byte) (int, error) {
 		w.began = time.Now()
 	}
 	n, err := w.f.WriteAt(p, w.off)
-	w.note(err)
+	w.keepError(err)
 	w.off += int64(n)
 	w.sum = crc32.Update(w.sum, castagnoli, p[:n])
 	if w.pending += int64(n); err != nil || w.pending < checkpointStep {
 		return n, err
 	}
 	if err := w.f.Sync(); err != nil {
-		w.note(err)
+		w.keepError(err)
 		return n, err
 	}
 	err = w.step(time.Since(w.began))

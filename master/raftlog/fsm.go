@@ -135,7 +135,7 @@ func (m *stateMachine) Restore(r io.ReadCloser) error {
 	if err := m.snaps.loaded(m.cfg.State.Applied()); err != nil {
 		return m.latch.fail(err)
 	}
-	if err := m.snaps.settle(); err != nil {
+	if err := m.snaps.finishSnapshot(); err != nil {
 		return m.latch.fail(err)
 	}
 	m.snaps.log.replaced.Store(true)

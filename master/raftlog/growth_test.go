@@ -47,7 +47,7 @@ func sizes(t *testing.T, fsys vfs.FS) (log, all int64) {
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for began := time.Now(); !ok(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > patience {
+		if time.Since(began) > groupTimeout {
 			t.Fatalf("never: %s", what)
 		}
 	}
@@ -97,9 +97,9 @@ func TestCheckpointOutgrown(t *testing.T) {
 	}
 }
 
-// TestCheckpointWithoutRoom: one that finds no room, before or while it is written, is put off; the
+// TestCheckpointWithoutSpace: one that finds no room, before or while it is written, is put off; the
 // node goes on, and a start after it makes good for it.
-func TestCheckpointWithoutRoom(t *testing.T) {
+func TestCheckpointWithoutSpace(t *testing.T) {
 	for _, where := range []string{"before", "create", "write", "sync"} {
 		t.Run(where, func(t *testing.T) {
 			disk, state := vfs.NewInject(vfs.NewMem()), newListState()
@@ -173,7 +173,7 @@ func TestCloseEndsACheckpoint(t *testing.T) {
 	select {
 	case err := <-closed:
 		must(t, err)
-	case <-time.After(patience):
+	case <-time.After(groupTimeout):
 		t.Fatal("waits for the checkpoint")
 	}
 }
@@ -263,7 +263,7 @@ func TestNewestEntriesInMemory(t *testing.T) {
 		t.Fatal("keeps entries for followers that have gone")
 	}
 	must(t, c.DeleteRange(next, next))
-	if c.alone.Load() {
+	if c.singleServer.Load() {
 		t.Fatal("the configuration was taken back, and followers are not served")
 	}
 }

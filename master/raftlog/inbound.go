@@ -13,12 +13,12 @@ import (
 // goroutine that may change the term, the role or the log.
 
 // Consumer returns the channel from which Raft's main loop takes requests.
-func (o *others) Consumer() <-chan raft.RPC { return o.rpcs }
+func (o *peerTransport) Consumer() <-chan raft.RPC { return o.rpcs }
 
 // SetHeartbeatHandler ignores Raft's handler. It would change the term on the transport's
 // goroutine, and a deposed leader's main loop would then store commands under its successor's term
 // (hashicorp/raft#695).
-func (o *others) SetHeartbeatHandler(handler func(raft.RPC)) {
+func (o *peerTransport) SetHeartbeatHandler(handler func(raft.RPC)) {
 	if !planted.Bug("heartbeats change the term beside the main loop") {
 		handler = o.heartbeat
 	}
@@ -28,7 +28,7 @@ func (o *others) SetHeartbeatHandler(handler func(raft.RPC)) {
 // heartbeat answers a heartbeat of the current term at once, so that a follower with a slow disk
 // still counts for the leader's quorum. That changes nothing: the main loop gets a copy later, to
 // restart its election timer. Every other heartbeat waits for the main loop.
-func (o *others) heartbeat(rpc raft.RPC) {
+func (o *peerTransport) heartbeat(rpc raft.RPC) {
 	req, isAppend := rpc.Command.(*raft.AppendEntriesRequest)
 	r := o.raft.Load()
 	if !isAppend || r == nil || r.State() != raft.Follower || r.CurrentTerm() != req.Term {
@@ -45,8 +45,8 @@ func (o *others) heartbeat(rpc raft.RPC) {
 	}
 }
 
-// pass hands requests to the main loop until the node closes.
-func (o *others) pass() {
+// forward hands requests to the main loop until the node closes.
+func (o *peerTransport) forward() {
 	for {
 		select {
 		case rpc := <-o.heartbeats:
@@ -63,7 +63,7 @@ func (o *others) pass() {
 	}
 }
 
-func (o *others) deliver(rpc raft.RPC) {
+func (o *peerTransport) deliver(rpc raft.RPC) {
 	select {
 	case o.rpcs <- rpc:
 	case <-o.closed:
@@ -72,15 +72,15 @@ func (o *others) deliver(rpc raft.RPC) {
 
 // inspect refuses a request that this node must not act on, and corrects one that Raft would
 // misread.
-func (o *others) inspect(rpc *raft.RPC) error {
+func (o *peerTransport) inspect(rpc *raft.RPC) error {
 	switch req := rpc.Command.(type) {
 	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest, *raft.TimeoutNowRequest:
-		return o.votes()
+		return o.mayVote()
 	case *raft.AppendEntriesRequest:
 		// Raft would commit up to the end of this log, whose tail may be a deposed leader's.
 		req.LeaderCommitIndex = min(req.LeaderCommitIndex, lastOf(req))
 	case *raft.InstallSnapshotRequest:
-		rpc.Reader = snapshotStream{rpc.Reader, o.hangUp}
+		rpc.Reader = snapshotStream{rpc.Reader, o.closeInbound}
 	}
 	return nil
 }

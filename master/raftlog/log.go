@@ -60,11 +60,11 @@ type segment struct {
 	size  int64   // of the file: from end on it holds zeros, written ahead
 }
 
-// roomBytes is how far the newest segment is filled with zeros ahead of the entries. Syncing an
+// preallocBytes is how far the newest segment is filled with zeros ahead of the entries. Syncing an
 // append into blocks that have been written costs the disk the data alone; one that makes the file
 // grow costs the inode, or a commit of the journal, as well: a third to a half of the time. A
 // segment that is full has no such room, so all but the newest are valid to their end.
-const roomBytes = 256 << 10
+const preallocBytes = 256 << 10
 
 // place is where a record lies.
 type place struct {
@@ -155,7 +155,7 @@ func (s *segmentLog) load(first uint64, newest bool) error {
 	if torn {
 		s.logger.Warn("cutting the torn tail of the raft log", "file", name, "offset", seg.end)
 	}
-	if err := seg.cutRoom(); err != nil {
+	if err := seg.truncateToEnd(); err != nil {
 		return errors.Join(dfserr.Errorf(dfserr.ErrDiskFailed, "raft log: %v", err), f.Close())
 	}
 	s.segments = append(s.segments, seg)
@@ -163,8 +163,8 @@ func (s *segmentLog) load(first uint64, newest bool) error {
 	return nil
 }
 
-// cutRoom shortens the file to its valid part, durably.
-func (s *segment) cutRoom() error {
+// truncateToEnd shortens the file to its valid part, durably.
+func (s *segment) truncateToEnd() error {
 	if s.size == s.end {
 		return nil
 	}
@@ -334,7 +334,7 @@ func (s *segmentLog) appendLocked(logs []*raft.Log) (int, error) {
 	}
 	size := max(seg.size, off)
 	if off > seg.size && off < s.segmentBytes {
-		size = min(off+roomBytes, s.segmentBytes)
+		size = min(off+preallocBytes, s.segmentBytes)
 		b = append(b, make([]byte, size-off)...)
 	}
 	if s.buf = b; cap(b) > maxAppendBytes {
@@ -403,7 +403,7 @@ func (s *segmentLog) DeleteRange(lo, hi uint64) error {
 	switch {
 	case first == 0 || hi < first || lo > last || hi < lo:
 	case lo <= first && hi >= last:
-		err = s.cutLocked(s.segments[0].first) // newest first: a crash never leaves a log that begins behind the snapshot
+		err = s.truncateLocked(s.segments[0].first) // newest first: a crash never leaves a log that begins behind the snapshot
 	case lo <= first:
 		if s.keepFrom != nil {
 			hi = min(hi, s.keepFrom())
@@ -415,7 +415,7 @@ func (s *segmentLog) DeleteRange(lo, hi uint64) error {
 			err = s.dropOldestLocked()
 		}
 	case hi >= last:
-		err = s.cutLocked(lo)
+		err = s.truncateLocked(lo)
 	default:
 		return dfserr.Errorf(dfserr.ErrInvalid, "raft log: delete entries %d to %d of %d to %d", lo, hi, first, last)
 	}
@@ -467,9 +467,9 @@ func (s *segmentLog) dropOldestLocked() error {
 	return errors.Join(seg.file.Close(), s.remove(seg.first))
 }
 
-// cutLocked removes entry from and all after it, newest files first, so that a crash never leaves a
+// truncateLocked removes entry from and all after it, newest files first, so that a crash never leaves a
 // gap.
-func (s *segmentLog) cutLocked(from uint64) error {
+func (s *segmentLog) truncateLocked(from uint64) error {
 	for n := len(s.segments); n > 0 && s.segments[n-1].first >= from; n = len(s.segments) {
 		seg := s.segments[n-1]
 		s.segments = s.segments[:n-1]
@@ -491,7 +491,7 @@ func (s *segmentLog) cutLocked(from uint64) error {
 	seg.end = int64(seg.locs[keep].off)
 	s.chain = seg.chainBefore(keep)
 	seg.locs = seg.locs[:keep]
-	return seg.cutRoom()
+	return seg.truncateToEnd()
 }
 
 // tail returns the last index and its chain value, for the mark of a clean end.

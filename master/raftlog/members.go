@@ -27,7 +27,7 @@ func (n *Node) Members() []Member {
 		m := Member{ID: string(s.ID), Voter: s.Suffrage == raft.Voter}
 		if m.ID == n.cfg.ID {
 			m.Last, m.Heard = n.Last(), time.Now()
-		} else if h := n.trans.lastHeard(s.ID); h.term == n.raft.CurrentTerm() {
+		} else if h := n.trans.lastAck(s.ID); h.term == n.raft.CurrentTerm() {
 			m.Last, m.Heard = h.matched, h.at
 		}
 		all = append(all, m)

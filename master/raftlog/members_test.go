@@ -34,7 +34,7 @@ func (g *group) grow(leader *Node, id string) {
 func TestGroupGrows(t *testing.T) {
 	g := &group{t: t, network: newPipes(), nodes: map[string]*Node{}, states: map[string]*listState{}, disks: map[string]vfs.FS{}}
 	defer g.close()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), groupTimeout)
 	defer cancel()
 	g.disks["a"], g.states["a"] = vfs.NewMem(), newListState()
 	g.start("a")
@@ -144,9 +144,9 @@ func TestNoPipeline(t *testing.T) {
 	}
 }
 
-// TestCopyStandsStill: a leader vanishes without a word while it sends its state to a voter, which
+// TestStalledSnapshotStream: a leader vanishes without a word while it sends its state to a voter, which
 // Raft takes on the goroutine that votes.
-func TestCopyStandsStill(t *testing.T) {
+func TestStalledSnapshotStream(t *testing.T) {
 	g := newGroup(t, nil)
 	defer g.close()
 	id, n := g.leader("")
@@ -168,8 +168,8 @@ func TestCopyStandsStill(t *testing.T) {
 	propose(t, next, "after")
 }
 
-// TestReadBesideAnAppend: a follower that catches up does not wait for the leader's disk to sync.
-func TestReadBesideAnAppend(t *testing.T) {
+// TestReadDuringAppend: a follower that catches up does not wait for the leader's disk to sync.
+func TestReadDuringAppend(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		disk := &slowDisk{FS: vfs.NewMem()}
 		log, err := openLog(disk, ".", 1<<20, newLatch(testLogger()), testLogger())

@@ -27,18 +27,18 @@ type Node struct {
 	stable *stableStore
 	snaps  *snapshotStore
 	fsm    *stateMachine
-	trans  *others
+	trans  *peerTransport
 	layer  *layer
 	lock   vfs.Unlocker
 
-	proposals chan *proposal
-	transfers chan *transfer
-	asks      chan chan error // for snapshots
-	inFlight  chan proposed
-	barrier   barrier
-	leading   atomic.Pointer[leadership]
-	leaderMu  sync.Mutex
-	leaderCh  chan struct{} // closed and replaced when leading changes. Guarded by leaderMu.
+	proposals        chan *proposal
+	transfers        chan *transfer
+	snapshotRequests chan chan error // for snapshots
+	inFlight         chan proposed
+	barrier          barrier
+	leading          atomic.Pointer[leadership]
+	leaderMu         sync.Mutex
+	leaderCh         chan struct{} // closed and replaced when leading changes. Guarded by leaderMu.
 
 	notify   chan bool
 	intake   context.Context // proposals are taken until it ends
@@ -68,14 +68,14 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}
 	cfg = cfg.withDefaults()
 	n := &Node{
-		cfg:       cfg,
-		latch:     newLatch(cfg.Logger),
-		proposals: make(chan *proposal, maxAppendEntries),
-		transfers: make(chan *transfer),
-		asks:      make(chan chan error),
-		inFlight:  make(chan proposed, 4*maxAppendEntries),
-		leaderCh:  make(chan struct{}),
-		notify:    make(chan bool, 64),
+		cfg:              cfg,
+		latch:            newLatch(cfg.Logger),
+		proposals:        make(chan *proposal, maxAppendEntries),
+		transfers:        make(chan *transfer),
+		snapshotRequests: make(chan chan error),
+		inFlight:         make(chan proposed, 4*maxAppendEntries),
+		leaderCh:         make(chan struct{}),
+		notify:           make(chan bool, 64),
 	}
 	n.ctx, n.stop = context.WithCancel(context.WithoutCancel(ctx))
 	n.intake, n.stopIn = context.WithCancel(n.ctx)
@@ -90,10 +90,10 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if n.layer, err = listen(ctx, cfg, n.latch); err != nil {
 		return nil, err
 	}
-	n.layer.alone = n.alone
-	n.trans = &others{
-		logger: cfg.Logger, closed: n.ctx.Done(), votes: n.mayVote, hangUp: n.layer.hangUp,
-		rpcs: make(chan raft.RPC), heartbeats: make(chan raft.RPC, 1), news: make(chan struct{}, 1), heard: make(map[raft.ServerID]heard),
+	n.layer.isSoleVoter = n.isSoleVoter
+	n.trans = &peerTransport{
+		logger: cfg.Logger, closed: n.ctx.Done(), mayVote: n.mayVote, closeInbound: n.layer.closeInbound,
+		rpcs: make(chan raft.RPC), heartbeats: make(chan raft.RPC, 1), acked: make(chan struct{}, 1), acks: make(map[raft.ServerID]ack),
 	}
 	n.log.watch = n.trans.watchAppend
 	n.trans.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
@@ -104,7 +104,7 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 		Logger:                  libraryLogger{cfg.Logger},
 		MsgpackUseNewTimeFormat: true,
 	})
-	n.wg.Go(n.trans.pass)
+	n.wg.Go(n.trans.forward)
 	conf := cfg.raftConfig(n.notify)
 	if cfg.Bootstrap {
 		if err := n.bootstrap(conf); err != nil {
@@ -125,7 +125,7 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.wg.Go(n.leadershipLoop)
 	n.wg.Go(n.barrierLoop)
 	n.wg.Go(n.snapshotLoop)
-	return n, n.standAlone()
+	return n, n.campaignIfSoleVoter()
 }
 
 // mayVote returns an error while this node lacks what it is known to have had.
@@ -134,14 +134,14 @@ func (n *Node) mayVote() error {
 	if r == nil {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s is starting", n.cfg.ID)
 	}
-	if had, last := n.layer.had.Load(), r.LastIndex(); last < had && !planted.Bug("an old copy of a disk votes") {
+	if had, last := n.layer.minIndex.Load(), r.LastIndex(); last < had && !planted.Bug("an old copy of a disk votes") {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s has had entries up to %d, and comes back with %d: its disk is an old copy, and it votes once it has caught up", n.cfg.ID, had, last)
 	}
 	return nil
 }
 
-// alone reports whether this node is the only voter, and how far its log goes.
-func (n *Node) alone() (last uint64, is bool) {
+// isSoleVoter reports whether this node is the only voter, and how far its log goes.
+func (n *Node) isSoleVoter() (last uint64, is bool) {
 	r := n.trans.raft.Load()
 	if r == nil {
 		return 0, false
@@ -150,9 +150,9 @@ func (n *Node) alone() (last uint64, is bool) {
 	return r.LastIndex(), len(voters) == 1 && voters[0].ID == raft.ServerID(n.cfg.ID)
 }
 
-// standAlone has a lone voter stand for election at once: it has nobody to wait for.
-func (n *Node) standAlone() error {
-	if _, alone := n.alone(); !alone {
+// campaignIfSoleVoter has a lone voter stand for election at once: it has nobody to wait for.
+func (n *Node) campaignIfSoleVoter() error {
+	if _, alone := n.isSoleVoter(); !alone {
 		return nil
 	}
 	answer := make(chan raft.RPCResponse, 1)
@@ -194,7 +194,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	n.log.snaps = n.snaps
 	n.log.keepFrom = n.snaps.checkpointIndex
 	n.log.trailing = func() uint64 {
-		if n.log.alone.Load() {
+		if n.log.singleServer.Load() {
 			return 0
 		}
 		return cfg.TrailingEntries
@@ -235,7 +235,7 @@ func (n *Node) Term() uint64 { return n.raft.CurrentTerm() }
 func (n *Node) Snapshot(ctx context.Context) error {
 	done := make(chan error, 1)
 	select {
-	case n.asks <- done:
+	case n.snapshotRequests <- done:
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-n.ctx.Done():
@@ -265,7 +265,7 @@ func (n *Node) snapshotLoop() {
 	for {
 		select {
 		case <-tick.C:
-		case done := <-n.asks:
+		case done := <-n.snapshotRequests:
 			done <- n.snapshot()
 			continue
 		case <-n.ctx.Done():

@@ -16,8 +16,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// patience is how long a group may take for anything.
-const patience = time.Minute
+// groupTimeout is how long a group may take for anything.
+const groupTimeout = time.Minute
 
 func TestOneVoter(t *testing.T) {
 	fsys, state, network := vfs.NewMem(), newListState(), newPipes()
@@ -148,7 +148,7 @@ func newGroup(t *testing.T, tune func(*Config)) *group {
 		g.start(id)
 	}
 	leader := g.nodes["a"]
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), groupTimeout)
 	defer cancel()
 	must(t, leader.WaitLeader(ctx))
 	for _, id := range []string{"b", "c"} {
@@ -192,7 +192,7 @@ func (g *group) close() {
 // leader waits for a leader among the nodes.
 func (g *group) leader(except string) (string, *Node) {
 	g.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), groupTimeout)
 	defer cancel()
 	found := make(chan string, len(g.nodes))
 	var wg sync.WaitGroup
@@ -222,7 +222,7 @@ func (g *group) leader(except string) (string, *Node) {
 // reaches waits until a node has applied index.
 func (g *group) reaches(id string, index dfs.Index) {
 	g.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), groupTimeout)
 	defer cancel()
 	must(g.t, g.nodes[id].fsm.applied.wait(ctx, index, g.nodes[id].latch.ch))
 }

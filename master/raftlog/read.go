@@ -152,7 +152,7 @@ func (n *Node) verify() (dfs.Index, error) {
 	if planted.Bug("a leader reads without asking") {
 		return lead.covers(index), nil
 	}
-	for question := n.trans.next(); ; {
+	for requestSeq := n.trans.next(); ; {
 		err := n.raft.VerifyLeader().Error()
 		if err == nil && n.raft.CurrentTerm() != lead.term {
 			err = raft.ErrNotLeader
@@ -163,7 +163,7 @@ func (n *Node) verify() (dfs.Index, error) {
 		if err != nil {
 			return 0, n.translate(err)
 		}
-		if n.trans.awaitConfirm(question, lead.term, raft.ServerID(n.cfg.ID)) {
+		if n.trans.awaitConfirm(requestSeq, lead.term, raft.ServerID(n.cfg.ID)) {
 			return lead.covers(index), nil
 		}
 	}

@@ -13,22 +13,22 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// wayOut is what an operator can do when what is on disk does not lead to the current state.
-const wayOut = "keep this directory, have 'dfs admin salvage' make a backup of what is whole in it, and 'dfs admin restore' that, or a newer one, into an empty directory; at worst what was changed since is lost"
+// recoveryAdvice is what an operator can do when what is on disk does not lead to the current state.
+const recoveryAdvice = "keep this directory, have 'dfs admin salvage' make a backup of what is whole in it, and 'dfs admin restore' that, or a newer one, into an empty directory; at worst what was changed since is lost"
 
 // checkEnd compares the log with the mark of the last clean close, if there was one, and removes
 // the mark.
 func (n *Node) checkEnd() error {
 	last, chain := n.log.tail()
 	if n.stable.empty() && last > 0 {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log has entries up to %d but file %s is missing; %s", last, path.Join(n.cfg.Dir, stableFile), wayOut)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log has entries up to %d but file %s is missing; %s", last, path.Join(n.cfg.Dir, stableFile), recoveryAdvice)
 	}
 	wantLast, wantChain, found, err := n.stable.takeEnd()
 	if err != nil || !found {
 		return err
 	}
 	if last != wantLast || chain != wantChain {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log was closed at entry %d and comes back with entry %d; %s", wantLast, last, wayOut)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log was closed at entry %d and comes back with entry %d; %s", wantLast, last, recoveryAdvice)
 	}
 	return nil
 }
@@ -45,11 +45,11 @@ func (n *Node) recover(ctx context.Context) error {
 	applied := n.cfg.State.Applied()
 	switch {
 	case uint64(applied) > max(last, rec.index):
-		return dfserr.Errorf(dfserr.ErrCorrupt, "state is at index %d but the raft log ends at %d: acknowledged entries are missing; %s", applied, max(last, rec.index), wayOut)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "state is at index %d but the raft log ends at %d: acknowledged entries are missing; %s", applied, max(last, rec.index), recoveryAdvice)
 	case !hasRec && first > 1:
-		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log begins at entry %d but there is no snapshot record in %s; %s", first, n.snaps.dir, wayOut)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log begins at entry %d but there is no snapshot record in %s; %s", first, n.snaps.dir, recoveryAdvice)
 	case hasRec && last > 0 && first > rec.index+1:
-		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log begins at entry %d, the newest snapshot is of index %d; %s", first, rec.index, wayOut)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log begins at entry %d, the newest snapshot is of index %d; %s", first, rec.index, recoveryAdvice)
 	}
 	if !hasRec {
 		return n.finishRecovery()
@@ -67,7 +67,7 @@ func (n *Node) recover(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := n.snaps.settle(); err != nil {
+	if err := n.snaps.finishSnapshot(); err != nil {
 		return err
 	}
 	return n.finishRecovery()
@@ -117,11 +117,11 @@ func (n *Node) rebuild(ctx context.Context, rec record, first, last uint64) erro
 		ckpt := n.snaps.checkpointOnDisk()
 		if ckpt == 0 || ckpt <= applied || !(reaches(ckpt) || ckpt >= rec.state) {
 			return dfserr.Errorf(dfserr.ErrCorrupt, "state is at index %d, the snapshot needs %d, the raft log begins at %d, and the checkpoint is of index %d (0: none); %s",
-				applied, rec.state, first, ckpt, wayOut)
+				applied, rec.state, first, ckpt, recoveryAdvice)
 		}
 		_, r, err := n.snaps.openCheckpoint(ctx)
 		if err != nil {
-			return fmt.Errorf("rebuild the state: %w; %s", err, wayOut)
+			return fmt.Errorf("rebuild the state: %w; %s", err, recoveryAdvice)
 		}
 		if err := n.cfg.FSM.Restore(readCloser{&ctxReader{ctx, r}, r}); err != nil {
 			return fmt.Errorf("rebuild the state from the checkpoint of index %d: %w", ckpt, err)
@@ -166,7 +166,7 @@ func (n *Node) bootstrap(conf *raft.Config) error {
 		return nil
 	}
 	if applied := n.cfg.State.Applied(); applied > 0 {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "bootstrap: the state is at index %d but there is no raft log; %s", applied, wayOut)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "bootstrap: the state is at index %d but there is no raft log; %s", applied, recoveryAdvice)
 	}
 	if err := n.stable.reset(); err != nil {
 		return err

@@ -25,7 +25,7 @@ func scanSegment(f vfs.File, name string, first uint64, newest bool) (seg *segme
 	}
 	w := window{f: f, size: size}
 	fail := func(what error, off int64) error {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log: segment %s of %d bytes, at offset %d: %v; %s", name, size, off, what, wayOut)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log: segment %s of %d bytes, at offset %d: %v; %s", name, size, off, what, recoveryAdvice)
 	}
 	head, err := w.at(0, min(size, segmentHeadSize))
 	if err != nil {
@@ -61,8 +61,8 @@ func scanSegment(f vfs.File, name string, first uint64, newest bool) (seg *segme
 		if live || !newest {
 			return nil, false, fail(recErr, seg.end)
 		}
-		room, err := w.zeroFrom(seg.end)
-		return seg, !room, err
+		zeros, err := w.zeroFrom(seg.end)
+		return seg, !zeros, err
 	}
 	if len(seg.locs) == 0 && !newest {
 		return nil, false, fail(errors.New("no entry"), seg.end)

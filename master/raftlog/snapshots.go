@@ -32,14 +32,14 @@ import (
 // and *.tmp of things being written. A snapshot taken here is only a record; opened for a follower
 // it streams from State, where its index is pinned. Safe for concurrent use.
 type snapshotStore struct {
-	fs     vfs.FS
-	dir    string
-	state  State
-	latch  *latch
-	logger hclog.Logger
-	every  int64 // bytes of log between checkpoints, negative for none
-	room   func(bytes int64) error
-	log    *logCache
+	fs         vfs.FS
+	dir        string
+	state      State
+	latch      *latch
+	logger     hclog.Logger
+	every      int64 // bytes of log between checkpoints, negative for none
+	checkSpace func(bytes int64) error
+	log        *logCache
 
 	ctx  context.Context // of streams being sent
 	stop context.CancelFunc
@@ -53,7 +53,7 @@ type snapshotStore struct {
 	checkpoint dfs.Index // newest, 0 for none. Guarded by mu.
 	ckptBytes  int64     // its size. Guarded by mu.
 	logBytes   int64     // log.appended when the log above it was empty; negative when that was before the log was opened. Guarded by mu.
-	putOff     time.Time // no new one before. Guarded by mu.
+	retryAt    time.Time // no new one before. Guarded by mu.
 }
 
 // record is what is known of one snapshot.
@@ -134,7 +134,7 @@ func (r record) meta() *raft.SnapshotMeta {
 // openSnapshots reads dir/snap and removes what was never finished.
 func openSnapshots(ctx context.Context, cfg Config, l *latch, log *logCache) (*snapshotStore, error) {
 	s := &snapshotStore{
-		fs: cfg.FS, dir: path.Join(cfg.Dir, "snap"), state: cfg.State, latch: l, logger: cfg.Logger, every: cfg.CheckpointBytes, room: cfg.Room, log: log,
+		fs: cfg.FS, dir: path.Join(cfg.Dir, "snap"), state: cfg.State, latch: l, logger: cfg.Logger, every: cfg.CheckpointBytes, checkSpace: cfg.Room, log: log,
 	}
 	s.ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if err := mkdirDurable(s.fs, s.dir); err != nil {
@@ -416,7 +416,7 @@ func (k *sink) finish() error {
 	if k.rec.received {
 		return nil // the older record stays until the state has this one: see settle
 	}
-	return s.settle()
+	return s.finishSnapshot()
 }
 
 // loaded notes which index of the state the newest record brought: less than Raft's when the last
@@ -434,9 +434,9 @@ func (s *snapshotStore) loaded(state dfs.Index) error {
 	return writeDurable(s.fs, s.dir, name, b)
 }
 
-// settle is called when the state holds the newest record's index: it pins that index and removes
+// finishSnapshot is called when the state holds the newest record's index: it pins that index and removes
 // what has become superfluous.
-func (s *snapshotStore) settle() error {
+func (s *snapshotStore) finishSnapshot() error {
 	s.mu.Lock()
 	if len(s.records) == 0 {
 		s.mu.Unlock()

@@ -29,9 +29,9 @@ func (s *slowSync) SyncTo() (dfs.Index, error) {
 	return s.listState.SyncTo()
 }
 
-// TestSnapshotFromTheLeaderBesideOwn: a follower is still writing its own snapshot when a newer one
+// TestSnapshotFromTheLeaderDuringOwn: a follower is still writing its own snapshot when a newer one
 // comes from the leader. The newer one counts, and the follower comes back from it.
-func TestSnapshotFromTheLeaderBesideOwn(t *testing.T) {
+func TestSnapshotFromTheLeaderDuringOwn(t *testing.T) {
 	slow := map[string]*slowSync{}
 	g := newGroup(t, func(c *Config) {
 		c.SnapshotEntries, c.TrailingEntries, c.SegmentBytes, c.CheckpointBytes = 10, 5, 1<<10, -1

@@ -45,12 +45,12 @@ func (n *Node) HandOver(ctx context.Context, id string) error {
 	if len(candidates) == 0 {
 		return dfserr.Errorf(dfserr.ErrBusy, "no other master with a vote can take over")
 	}
-	question, last := n.trans.next(), n.Last()
-	ready := within(ctx, catchUpTimeout, func() bool {
+	requestSeq, last := n.trans.next(), n.Last()
+	ready := pollUntil(ctx, catchUpTimeout, func() bool {
 		return slices.ContainsFunc(candidates, func(m Member) bool {
 			t.to = raft.ServerID(m.ID)
-			h := n.trans.lastHeard(t.to)
-			return h.term == t.term && h.message > question && h.matched >= last
+			h := n.trans.lastAck(t.to)
+			return h.term == t.term && h.message > requestSeq && h.matched >= last
 		})
 	})
 	if !ready {
@@ -77,8 +77,8 @@ func (n *Node) transfer(t *transfer) error {
 	if err := n.raft.Barrier(0).Error(); err != nil { // it follows every proposal that Raft has taken
 		return n.notLeading()
 	}
-	hasAll := within(n.intake, n.cfg.Heartbeat, func() bool {
-		h := n.trans.lastHeard(t.to)
+	hasAll := pollUntil(n.intake, n.cfg.Heartbeat, func() bool {
+		h := n.trans.lastAck(t.to)
 		return h.term == t.term && h.matched >= dfs.Index(n.raft.LastIndex())
 	})
 	if !hasAll || n.Term() != t.term {
@@ -89,7 +89,7 @@ func (n *Node) transfer(t *transfer) error {
 			n.cfg.Logger.Debug("the target of a leadership transfer did not answer", "master", t.to, "error", err)
 		}
 	}()
-	succeeded := within(n.intake, 2*n.cfg.Heartbeat, func() bool {
+	succeeded := pollUntil(n.intake, 2*n.cfg.Heartbeat, func() bool {
 		_, leader := n.Leader()
 		return leader != "" && leader != n.cfg.ID
 	})
@@ -114,9 +114,9 @@ func timeoutNow() *raft.TimeoutNowRequest {
 	return &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
 }
 
-// within reports whether a condition comes true before a timeout or the end of ctx. Raft has no
+// pollUntil reports whether a condition comes true before a timeout or the end of ctx. Raft has no
 // notification for these conditions.
-func within(ctx context.Context, timeout time.Duration, holds func() bool) bool {
+func pollUntil(ctx context.Context, timeout time.Duration, holds func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	tick := time.NewTicker(transferPoll)

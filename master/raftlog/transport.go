@@ -19,12 +19,12 @@ import (
 // failed.
 type layer struct {
 	net.Listener
-	cfg   Config
-	latch *latch
-	had   atomic.Uint64                 // greeting.had, the highest so far
-	alone func() (last uint64, is bool) // this node is the only voter; its newest entry
-	ctx   context.Context               // of dials; ended by Close
-	stop  context.CancelFunc
+	cfg         Config
+	latch       *latch
+	minIndex    atomic.Uint64                 // greeting.had, the highest so far
+	isSoleVoter func() (last uint64, is bool) // this node is the only voter; its newest entry
+	ctx         context.Context               // of dials; ended by Close
+	stop        context.CancelFunc
 
 	mu     sync.Mutex
 	conns  map[*latchedConn]struct{} // open ones, of both directions. Guarded by mu.
@@ -75,7 +75,7 @@ func (s *layer) track(c net.Conn, accepted bool) (net.Conn, error) {
 	if s.closed {
 		return nil, errors.Join(net.ErrClosed, c.Close())
 	}
-	l := &latchedConn{Conn: c, layer: s, accepted: accepted, greeted: !accepted}
+	l := &latchedConn{Conn: c, layer: s, accepted: accepted, handshakeDone: !accepted}
 	s.conns[l] = struct{}{}
 	if accepted {
 		s.served.Add(1)
@@ -101,16 +101,16 @@ func (s *layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, er
 	if err != nil {
 		return nil, err
 	}
-	last, _ := s.alone()
-	g := greeting{has: last, cluster: s.cfg.Cluster, from: s.cfg.ID, to: string(id), had: uint64(s.cfg.Had(string(id)))}
+	last, _ := s.isSoleVoter()
+	g := handshake{callerLastIndex: last, cluster: s.cfg.Cluster, from: s.cfg.ID, to: string(id), calleeMinIndex: uint64(s.cfg.Had(string(id)))}
 	if err := g.write(c, timeout); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return s.track(c, false)
 }
 
-// hangUp ends the connections that others have made.
-func (s *layer) hangUp() {
+// closeInbound ends the connections that others have made.
+func (s *layer) closeInbound() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.conns {
@@ -139,20 +139,20 @@ func (s *layer) Close() error {
 // node.
 type latchedConn struct {
 	net.Conn
-	layer    *layer
-	accepted bool
-	greeted  bool // used by who reads alone
-	once     sync.Once
+	layer         *layer
+	accepted      bool
+	handshakeDone bool // used by who reads alone
+	once          sync.Once
 }
 
 // Read takes the greeting first.
 func (c *latchedConn) Read(p []byte) (int, error) {
-	if !c.greeted {
+	if !c.handshakeDone {
 		if err := c.layer.check(c.Conn); err != nil {
 			c.layer.cfg.Logger.Warn("a connection from another master is ended", "from", c.RemoteAddr(), "error", err)
 			return 0, err
 		}
-		c.greeted = true
+		c.handshakeDone = true
 	}
 	return c.Conn.Read(p)
 }

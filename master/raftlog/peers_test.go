@@ -52,9 +52,9 @@ func TestLateAnswers(t *testing.T) {
 	})
 }
 
-// TestBackAtOnce has a follower that was away for long: it hears from its leader as soon as it is
+// TestReturningFollowerIsContactedAtOnce has a follower that was away for long: it hears from its leader as soon as it is
 // back.
-func TestBackAtOnce(t *testing.T) {
+func TestReturningFollowerIsContactedAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newGroup(t, func(c *Config) { c.Heartbeat = 300 * time.Millisecond })
 		defer g.close()
@@ -123,15 +123,15 @@ func TestHangingAppend(t *testing.T) {
 
 	id, last := g.leader("a")
 	g.stop(g.follower(id))
-	question := last.trans.next()
-	if _, err := last.ReadBarrier(context.Background()); err == nil && last.trans.confirm(question, last.Term(), "") {
+	requestSeq := last.trans.next()
+	if _, err := last.ReadBarrier(context.Background()); err == nil && last.trans.confirm(requestSeq, last.Term(), "") {
 		t.Error("one of three is a majority")
 	}
 }
 
-// TestNewestEntryIsOfMembers: a snapshot ends with a change of members, which the state never sees.
+// TestSnapshotEndsWithMembershipChange: a snapshot ends with a change of members, which the state never sees.
 // A follower that gets it starts again.
-func TestNewestEntryIsOfMembers(t *testing.T) {
+func TestSnapshotEndsWithMembershipChange(t *testing.T) {
 	g := newGroup(t, func(c *Config) {
 		c.SnapshotEntries, c.TrailingEntries, c.SegmentBytes, c.CheckpointBytes = 10, 5, 1<<10, -1
 	})

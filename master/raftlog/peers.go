@@ -15,27 +15,27 @@ import (
 	"dfs/internal/planted"
 )
 
-// others is Raft's transport to the other masters. It knows who has heard this node since a
+// peerTransport is Raft's transport to the other masters. It knows who has heard this node since a
 // question was asked, waits for those that cannot be reached, and bounds messages in bytes.
-type others struct {
+type peerTransport struct {
 	*raft.NetworkTransport
-	logger hclog.Logger
-	raft   atomic.Pointer[raft.Raft] // nil until it has started
-	closed <-chan struct{}
-	votes  func() error  // why this node must not vote now
-	hangUp func()        // ends the connections of others
-	news   chan struct{} // one token: a follower has answered
+	logger       hclog.Logger
+	raft         atomic.Pointer[raft.Raft] // nil until it has started
+	closed       <-chan struct{}
+	mayVote      func() error  // why this node must not vote now
+	closeInbound func()        // ends the connections of others
+	acked        chan struct{} // one token: a follower has answered
 
 	rpcs       chan raft.RPC // to the main loop
 	heartbeats chan raft.RPC // holds one answered heartbeat that the main loop has yet to see
 
-	mu    sync.Mutex
-	sent  uint64                  // messages so far. Guarded by mu.
-	heard map[raft.ServerID]heard // Guarded by mu.
+	mu   sync.Mutex
+	sent uint64                // messages so far. Guarded by mu.
+	acks map[raft.ServerID]ack // Guarded by mu.
 }
 
-// heard is the newest message that a follower has answered as one of its leader's.
-type heard struct {
+// ack is the newest message that a follower has answered as one of its leader's.
+type ack struct {
 	term, message uint64
 	at            time.Time
 	// matched is up to where its log is known to equal the leader's. The length that it reports
@@ -53,7 +53,7 @@ const (
 
 // AppendEntries sends a message, and goes on trying while this node leads: Raft would wait for up
 // to ten seconds after some failures, although the follower is back.
-func (o *others) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	bound(args)
 	for failed := false; ; failed = true {
 		message := o.next()
@@ -63,7 +63,7 @@ func (o *others) AppendEntries(id raft.ServerID, target raft.ServerAddress, args
 				o.logger.Info("another master is reached again", "master", id, "addr", target)
 			}
 			if resp.Term == args.Term { // else it is not this leader's follower
-				o.answered(id, args.Term, message, func(matched uint64) uint64 {
+				o.recordAck(id, args.Term, message, func(matched uint64) uint64 {
 					if resp.Success {
 						return max(matched, lastOf(args))
 					}
@@ -87,17 +87,17 @@ func (o *others) AppendEntries(id raft.ServerID, target raft.ServerAddress, args
 }
 
 // InstallSnapshot sends a snapshot.
-func (o *others) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (o *peerTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	message := o.next()
 	err := o.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
 	if err == nil && resp.Success && resp.Term == args.Term {
-		o.answered(id, args.Term, message, func(uint64) uint64 { return args.LastLogIndex })
+		o.recordAck(id, args.Term, message, func(uint64) uint64 { return args.LastLogIndex })
 	}
 	return err
 }
 
 // leads reports whether this node leads another one in a term.
-func (o *others) leads(id raft.ServerID, term uint64) bool {
+func (o *peerTransport) leads(id raft.ServerID, term uint64) bool {
 	r := o.raft.Load()
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term &&
 		slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id })
@@ -116,42 +116,42 @@ func bound(args *raft.AppendEntriesRequest) {
 }
 
 // next numbers a message, or a question: what has a higher number was sent later.
-func (o *others) next() uint64 {
+func (o *peerTransport) next() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.sent++
 	return o.sent
 }
 
-// answered records a follower's answer to a message; match updates how far its log matches.
-func (o *others) answered(id raft.ServerID, term, message uint64, match func(before uint64) uint64) {
+// recordAck records a follower's answer to a message; match updates how far its log matches.
+func (o *peerTransport) recordAck(id raft.ServerID, term, message uint64, match func(before uint64) uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	h := o.heard[id]
+	h := o.acks[id]
 	switch {
 	case term < h.term:
 		return
 	case term > h.term:
-		h = heard{term: term}
+		h = ack{term: term}
 	}
 	h.message, h.at, h.matched = max(h.message, message), time.Now(), dfs.Index(match(uint64(h.matched)))
-	o.heard[id] = h
+	o.acks[id] = h
 	select {
-	case o.news <- struct{}{}:
+	case o.acked <- struct{}{}:
 	default:
 	}
 }
 
-func (o *others) lastHeard(id raft.ServerID) heard {
+func (o *peerTransport) lastAck(id raft.ServerID) ack {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.heard[id]
+	return o.acks[id]
 }
 
 // confirm reports whether a majority of the voters has answered messages of a term that were sent
 // after a question; self, if it is a voter, counts as one that has. None of them can have voted for
 // another leader before the question.
-func (o *others) confirm(question, term uint64, self raft.ServerID) bool {
+func (o *peerTransport) confirm(requestSeq, term uint64, self raft.ServerID) bool {
 	voters, yes := 0, 0
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -160,24 +160,24 @@ func (o *others) confirm(question, term uint64, self raft.ServerID) bool {
 			continue
 		}
 		voters++
-		if h := o.heard[s.ID]; s.ID == self || h.term == term && (h.message > question || planted.Bug("answers from before the question count")) {
+		if h := o.acks[s.ID]; s.ID == self || h.term == term && (h.message > requestSeq || planted.Bug("answers from before the question count")) {
 			yes++
 		}
 	}
 	return yes > voters/2
 }
 
-// confirmPatience is for how long answers are waited for before Raft is asked whether this node
+// confirmTimeout is for how long answers are waited for before Raft is asked whether this node
 // still leads.
-const confirmPatience = 10 * time.Millisecond
+const confirmTimeout = 10 * time.Millisecond
 
 // awaitConfirm is confirm for answers that may be on their way. It is called once at a time.
-func (o *others) awaitConfirm(question, term uint64, self raft.ServerID) bool {
-	late := time.NewTimer(confirmPatience)
+func (o *peerTransport) awaitConfirm(requestSeq, term uint64, self raft.ServerID) bool {
+	late := time.NewTimer(confirmTimeout)
 	defer late.Stop()
-	for !o.confirm(question, term, self) {
+	for !o.confirm(requestSeq, term, self) {
 		select {
-		case <-o.news:
+		case <-o.acked:
 		case <-late.C:
 			return false
 		}
@@ -185,20 +185,20 @@ func (o *others) awaitConfirm(question, term uint64, self raft.ServerID) bool {
 	return true
 }
 
-// appendPatience is how long an append may take at a leader whom others can replace.
-const appendPatience = 2 * time.Second
+// appendTimeout is how long an append may take at a leader whom others can replace.
+const appendTimeout = 2 * time.Second
 
 // watchAppend closes the latch when an append hangs, and the others have a majority without this
 // node: heartbeats need no disk, and would keep it in the lead.
-func (o *others) watchAppend(l *latch) (end func()) {
+func (o *peerTransport) watchAppend(l *latch) (end func()) {
 	r := o.raft.Load()
 	if r == nil {
 		return func() {}
 	}
 	began, term := o.next(), r.CurrentTerm()
-	hangs := time.AfterFunc(appendPatience, func() {
+	hangs := time.AfterFunc(appendTimeout, func() {
 		if o.confirm(began, term, "") {
-			_ = l.fail(dfserr.Errorf(dfserr.ErrDiskFailed, "raft log: an append has taken %v, and the other masters can go on without this one", appendPatience))
+			_ = l.fail(dfserr.Errorf(dfserr.ErrDiskFailed, "raft log: an append has taken %v, and the other masters can go on without this one", appendTimeout))
 		}
 	})
 	return func() { hangs.Stop() }

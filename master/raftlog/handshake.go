@@ -1,0 +1,99 @@
+package raftlog
+
+import (
+	"encoding/binary"
+	"io"
+	"net"
+	"time"
+
+	"dfs/internal/dfserr"
+	"dfs/internal/planted"
+)
+
+// handshake is what a master says first on a connection to another one: who calls whom. Raft's
+// messages go to addresses, and there may be somebody else by now: another cluster's master, or one
+// that has lost its data and must not vote as if it had them.
+type handshake struct {
+	cluster, from, to string
+	// calleeMinIndex is the newest entry that the one who is called is known to have had. With less it comes
+	// from an old copy of its disk, and must not vote until it has that again: others have counted
+	// on it.
+	calleeMinIndex uint64
+	// callerLastIndex is the caller's newest entry. With less than it is known to have had it is not listened
+	// to: its old copy may take it for the only voter.
+	callerLastIndex uint64
+}
+
+const (
+	handshakeMagic = "dfsraft1"
+	// handshakeTimeout is for how long a connection may say nothing at first.
+	handshakeTimeout = 10 * time.Second
+	maxHandshake     = 1024
+)
+
+// write sends magic, length u32, the three texts, each after its length, and the two numbers.
+func (g handshake) write(c net.Conn, timeout time.Duration) error {
+	var body []byte
+	for _, text := range []string{g.cluster, g.from, g.to} {
+		body = appendBytes(body, []byte(text))
+	}
+	body = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(body, g.calleeMinIndex), g.callerLastIndex)
+	if err := c.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
+		return err
+	}
+	if _, err := c.Write(appendBytes([]byte(handshakeMagic), body)); err != nil {
+		return err
+	}
+	return c.SetWriteDeadline(time.Time{})
+}
+
+func readHandshake(c net.Conn) (g handshake, err error) {
+	if err := c.SetReadDeadline(time.Now().Add(handshakeTimeout)); err != nil {
+		return g, err
+	}
+	head := make([]byte, len(handshakeMagic)+4)
+	if _, err := io.ReadFull(c, head); err != nil {
+		return g, err
+	}
+	size := binary.BigEndian.Uint32(head[len(handshakeMagic):])
+	if string(head[:len(handshakeMagic)]) != handshakeMagic || size > maxHandshake {
+		return g, dfserr.Errorf(dfserr.ErrFormat, "it begins with %q", head)
+	}
+	body := make([]byte, size)
+	if _, err := io.ReadFull(c, body); err != nil {
+		return g, err
+	}
+	for _, text := range []*string{&g.cluster, &g.from, &g.to} {
+		var part []byte
+		if part, body, err = cutBytes(body); err != nil {
+			return g, err
+		}
+		*text = string(part)
+	}
+	if len(body) != 16 {
+		return g, dfserr.Errorf(dfserr.ErrFormat, "%d bytes where two numbers should be", len(body))
+	}
+	g.calleeMinIndex, g.callerLastIndex = binary.BigEndian.Uint64(body), binary.BigEndian.Uint64(body[8:])
+	return g, c.SetReadDeadline(time.Time{})
+}
+
+// check reads a greeting, and refuses one that is not meant for this node.
+func (s *layer) check(c net.Conn) error {
+	g, err := readHandshake(c)
+	switch {
+	case err != nil:
+		return err
+	case g.cluster != s.cfg.Cluster:
+		return dfserr.Errorf(dfserr.ErrWrongCluster, "master %s of cluster %s", g.from, g.cluster)
+	case g.to != s.cfg.ID && !planted.Bug("an emptied master votes for the one it was"):
+		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s looks for master %s, which has been here before", g.from, g.to)
+	}
+	if last, alone := s.isSoleVoter(); alone && last < g.calleeMinIndex { // it would lead without them
+		return s.latch.fail(dfserr.Errorf(dfserr.ErrServerConflict, "master %s knows it with entries up to %d, and it has %d, from before there were others", g.from, g.calleeMinIndex, last))
+	}
+	s.minIndex.Store(max(s.minIndex.Load(), g.calleeMinIndex))
+	if had := uint64(s.cfg.Had(g.from)); g.callerLastIndex < had {
+		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s has had entries up to %d, and calls with %d: its disk is an old copy", g.from, had, g.callerLastIndex)
+	}
+	return nil
+}
