@@ -7,35 +7,36 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Bounds of what is kept about changes.
+// Limits on the records of changes.
 const (
 	maxRecentChanges         = 8192
 	maxCovers                = 8
-	maxTruncationsPerCommand = 64 // in one command
-	// maxPendingAccesses bounds the access times that wait to be told to a session. Beyond that its leases
-	// are called back instead.
+	maxTruncationsPerCommand = 64 // finished truncations that one command reports
+	// maxPendingAccesses bounds the access times queued for one session. Beyond it, the leader
+	// recalls the session's leases instead.
 	maxPendingAccesses = 4096
 )
 
-// Change is what one command has done, or, when it has failed, what its failure depends on.
+// Change describes the effects of one command or, if the command failed, the inodes on which the
+// failure depends.
 type Change struct {
 	Index    dfs.Index
 	By       Author
-	Touched  []dfs.InodeID // about which something has changed that leases are for; may repeat
-	Read     []dfs.InodeID // that it looked at; may repeat
-	Accesses []Access      // access times that it has raised, of which By.Session knows
-	Cut      dfs.InodeID   // whose bytes it has cut off, which chunkservers may still serve; 0: none
-	Tail     dfs.InodeID   // whose length has only moved to or from its last chunk; 0: none
-	Grants   []uint64      // of Touched: directories on which By.Session has got a right; for it nothing has changed
-	Sole     dfs.SessionID // keeps the length of Tail itself: for it nothing has changed; 0: nobody
+	Touched  []dfs.InodeID // inodes whose cacheable state changed; may repeat
+	Read     []dfs.InodeID // inodes that the command read; may repeat
+	Accesses []Access      // access times that it raised; By.Session already knows them
+	Cut      dfs.InodeID   // truncated file whose old bytes chunkservers may still serve; 0: none
+	Tail     dfs.InodeID   // file whose length only moved between the inode and its last chunk; 0: none
+	Grants   []uint64      // subset of Touched: directories delegated to By.Session, which keeps its leases
+	Sole     dfs.SessionID // sole writer of Tail, which tracks the length and keeps its lease; 0: none
 }
 
-// Author is the session that has made a change; the zero value is the master.
+// Author is the session that made a change. The zero value stands for the master.
 type Author struct {
 	Session dfs.SessionID
-	Stream  uint64   // on which it was granted its leases
-	Covers  []uint64 // inodes on which it takes care of its own lease: at most maxCovers, else none
-	All     bool     // it does so for every inode
+	Stream  uint64   // the stream on which its leases were granted
+	Covers  []uint64 // inodes whose cache entries it updates itself; ignored if more than maxCovers
+	All     bool     // it updates its cache itself for every inode
 }
 
 // Access is an access time.
@@ -44,18 +45,19 @@ type Access struct {
 	AtNs  int64 // since the Unix epoch
 }
 
-// Wait is over when some recalls and truncations are.
+// Wait blocks a reply until a set of recalls and truncations has finished.
 type Wait struct {
-	pending int       // guarded by Table.mu: inodes that are held
-	index   dfs.Index // under which it is in Table.waits; 0: it is not
+	pending int       // guarded by Table.mu: inodes that still block it
+	index   dfs.Index // its key in Table.waits; 0: not in that map
 	done    chan struct{}
 }
 
-// Over is closed when it is over. Until then Expire has to be called as it says.
+// Over returns a channel that is closed when the wait ends. Until then the caller must call
+// Table.Expire at the intervals that it returns.
 func (w *Wait) Over() <-chan struct{} { return w.done }
 
-// Changed is told of each command, in order, before its effect can be seen. It begins to call back
-// the leases on what has changed.
+// Changed starts to recall the leases on the inodes that a command changed. The master must call it
+// for each command, in order, before the command's effects become visible.
 func (t *Table) Changed(c Change, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -67,7 +69,7 @@ func (t *Table) Changed(c Change, now time.Time) {
 		t.beginTruncationLocked(c.Index, c.Cut)
 	}
 	if len(t.sessions) == 0 && len(t.truncations) == 0 {
-		t.changed.forget(c.Index) // nobody to grant to: a session that comes later reads what is newer
+		t.changed.forget(c.Index) // no session can get a lease now, and one that attaches later reads newer state
 		return
 	}
 	t.queueAccessTimesLocked(c, now)
@@ -98,8 +100,8 @@ func (t *Table) Changed(c Change, now time.Time) {
 	}
 }
 
-// queueAccessTimesLocked has the holders of leases told of access times. No answer waits for that: they see
-// them soon, and keep their leases.
+// queueAccessTimesLocked queues new access times for the lease holders. No reply waits for this:
+// the holders see the times soon, and keep their leases.
 func (t *Table) queueAccessTimesLocked(c Change, now time.Time) {
 	for _, a := range c.Accesses {
 		t.changed.record(a.Inode, c.Index)
@@ -124,8 +126,8 @@ func (t *Table) queueAccessTimesLocked(c Change, now time.Time) {
 	}
 }
 
-// coveredLocked returns the session that takes care of its own lease on an inode that it has
-// changed, 0 when it does not.
+// coveredLocked returns the author's session if it updates its own cache for the changed inode, and
+// so keeps its lease. Otherwise it returns 0.
 func (t *Table) coveredLocked(by Author, ino dfs.InodeID) dfs.SessionID {
 	if (by.All || len(by.Covers) <= maxCovers && slices.Contains(by.Covers, uint64(ino))) && t.sessionOnStreamLocked(by.Session, by.Stream) != nil {
 		return by.Session
@@ -133,7 +135,7 @@ func (t *Table) coveredLocked(by Author, ino dfs.InodeID) dfs.SessionID {
 	return 0
 }
 
-// joinLocked makes w, or a new wait, wait for an inode that is held too.
+// joinLocked makes w also wait for the blocked inode n. It creates w if it is nil.
 func joinLocked(w *Wait, n *inode) *Wait {
 	if w == nil {
 		w = &Wait{done: make(chan struct{})}
@@ -145,11 +147,11 @@ func joinLocked(w *Wait, n *inode) *Wait {
 	return w
 }
 
-// Quiet reports whether no answer has to wait at the moment.
+// Quiet reports whether no inode blocks replies at the moment.
 func (t *Table) Quiet() bool { return t.blocked.Load() == 0 }
 
-// Waits returns what must be over before an answer may leave that depends on commands, by index,
-// and on inodes as they were read.
+// Waits returns the waits that must end before the leader sends a reply that depends on the given
+// commands and on reads of the given inodes.
 func (t *Table) Waits(commands []dfs.Index, inodes []dfs.InodeID) (list []*Wait) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -170,7 +172,7 @@ func (t *Table) Waits(commands []dfs.Index, inodes []dfs.InodeID) (list []*Wait)
 	return list
 }
 
-// beginTruncationLocked notes that a command has cut off bytes of a file.
+// beginTruncationLocked records that a command truncated a file, and blocks replies about it.
 func (t *Table) beginTruncationLocked(index dfs.Index, ino dfs.InodeID) {
 	n := t.inodes[ino]
 	if n == nil {
@@ -184,16 +186,16 @@ func (t *Table) beginTruncationLocked(index dfs.Index, ino dfs.InodeID) {
 	t.truncations[index] = ino
 }
 
-// Cutting reports whether there are truncations among some commands that are not over.
+// Cutting reports whether any of the commands is a truncation that is still in progress.
 func (t *Table) Cutting(commands []dfs.Index) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.ContainsFunc(commands, func(index dfs.Index) bool { _, ok := t.truncations[index]; return ok })
 }
 
-// CutsOver ends the truncations among some commands: nothing that they have cut off can be read any
-// more. failed says that this was not made sure of, and is left to the repetition of the call, and
-// to the next reign.
+// CutsOver ends the truncations among the commands: clients can no longer read the removed bytes.
+// failed means that the caller could not ensure this, and leaves it to the client's retry and to
+// the next term.
 func (t *Table) CutsOver(commands []dfs.Index, failed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -212,8 +214,8 @@ func (t *Table) CutsOver(commands []dfs.Index, failed bool) {
 	}
 }
 
-// TakeCutsDone returns truncations that are over, for a command to say so. If that comes to
-// nothing, the next reign holds back answers about their files once more.
+// TakeCutsDone returns finished truncations for the next command to record. If that command is
+// lost, the next term blocks replies about these files once more.
 func (t *Table) TakeCutsDone() []uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -223,12 +225,12 @@ func (t *Table) TakeCutsDone() []uint64 {
 	return list
 }
 
-// recentChanges remembers which inodes were changed last, and when.
+// recentChanges remembers the most recently changed inodes, and the index of each change.
 type recentChanges struct {
-	last  map[dfs.InodeID]dfs.Index // of those in ring
+	last  map[dfs.InodeID]dfs.Index // the latest change of each inode in ring
 	ring  []changedAt
-	at    int       // oldest in ring, once that is full
-	floor dfs.Index // changes up to here are not remembered
+	at    int       // position of the oldest entry, once ring is full
+	floor dfs.Index // changes up to this index may have been forgotten
 }
 
 type changedAt struct {
@@ -238,7 +240,7 @@ type changedAt struct {
 
 func newRecentChanges() recentChanges { return recentChanges{last: map[dfs.InodeID]dfs.Index{}} }
 
-// record remembers that an inode was changed.
+// record remembers that a command changed an inode.
 func (c *recentChanges) record(ino dfs.InodeID, index dfs.Index) {
 	if c.last[ino] == index {
 		return
@@ -257,7 +259,7 @@ func (c *recentChanges) record(ino dfs.InodeID, index dfs.Index) {
 	c.at = (c.at + 1) % maxRecentChanges
 }
 
-// forget has all changes up to an index count as forgotten.
+// forget treats all changes up to an index as forgotten.
 func (c *recentChanges) forget(upTo dfs.Index) { c.floor = upTo }
 
 // since reports whether an inode may have been changed after an index.

@@ -8,50 +8,53 @@ import (
 )
 
 const (
-	// MaxRights bounds the rights at a time, and the files remembered that others have asked about.
+	// MaxRights bounds the number of delegations, and the number of recently requested inodes that
+	// the table remembers.
 	MaxRights = 1 << 16
-	// LocationsKnown is longer than a client may use what it was told of a file's chunks
-	// (Config.LocationTTL of package client), open handle or not. So nobody gets a right for that
-	// long after another has asked about the file.
+	// LocationsKnown exceeds the time for which a client may use cached chunk locations
+	// (Config.LocationTTL in package client), with or without an open handle. The leader therefore
+	// grants no delegation on a file for this long after another session asked about it.
 	LocationsKnown = 3 * time.Second
 )
 
-// ID tells one right from all others.
+// ID identifies a delegation.
 type ID struct {
 	Inode  dfs.InodeID
-	Number dfs.Index // of the command that has granted it
+	Number dfs.Index // index of the command that granted it
 }
 
-// Right is the right of one session to change an inode before the master knows. It leaves the table
-// when it is over.
+// Right is a delegation: one session's exclusive permission to use write-back on an inode. It is
+// removed from the table when it ends.
 type Right struct {
-	ID     // Number is 0 until Granted, and then stays
+	ID     // Number is 0 until the grant finishes, and then constant
 	Holder dfs.SessionID
 
 	// Guarded by Table.mu:
 	state     state
-	grants    uint64        // how often its holder was told that it has it
-	contended bool          // another session asks about the inode, which counts as if it did so when the right is over
-	contender dfs.SessionID // which one; 0: several
+	grants    uint64        // number of replies that granted it to the holder
+	contended bool          // another session asked about the inode; recorded as a request when the delegation ends
+	contender dfs.SessionID // that session; 0: several
 	done      chan struct{}
 }
 
-// state is how far a right has come.
+// state is the stage of a delegation's life cycle.
 type state string
 
 const (
-	offered   state = "offered"  // the command that grants it is under way
-	aborted   state = "spoilt"   // the same, and somebody has asked meanwhile: Granted refuses it
-	active    state = "standing" // the holder changes the inode alone
-	recalling state = "ending"   // others wait, the holder finishes
-	fencing   state = "fencing"  // the holder was given up: nothing but Fenced ends it
+	offered   state = "offered"  // the granting command is in flight
+	aborted   state = "spoilt"   // recalled while offered, so the grant will be refused
+	active    state = "standing" // the holder has exclusive use of the inode
+	recalling state = "ending"   // other sessions wait while the holder flushes
+	fencing   state = "fencing"  // the holder timed out; only Fenced ends this state
 )
 
-// Over is closed when nobody has the right any more. Until then Press has to be called as it says.
+// Over returns a channel that is closed when the delegation has ended. Until then the caller must
+// call [Table.Press] at the intervals that it returns.
 func (r *Right) Over() <-chan struct{} { return r.done }
 
-// Offer begins to grant a session the right to an inode; Granted ends that. number is that of the
-// right it has already; r is nil when it gets none.
+// Offer starts to grant a session a delegation on an inode; [Table.Granted] finishes the grant. r
+// is nil if the session gets no new delegation. number is that of the delegation it already holds,
+// if any.
 func (t *Table) Offer(ino dfs.InodeID, id dfs.SessionID, now time.Time) (r *Right, number dfs.Index) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -68,8 +71,8 @@ func (t *Table) Offer(ino dfs.InodeID, id dfs.SessionID, now time.Time) (r *Righ
 	return t.addLocked(ID{Inode: ino}, id, offered), 0
 }
 
-// Granted ends what Offer began. false: somebody has asked meanwhile, or number is 0; then there is
-// no right.
+// Granted finishes a grant. It drops the delegation and returns false if number is 0 or the
+// delegation was recalled in the meantime.
 func (t *Table) Granted(r *Right, number dfs.Index, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,8 +101,8 @@ func (t *Table) removeLocked(r *Right, now time.Time) {
 	close(r.done)
 }
 
-// Ask is called before a session (0: not known which) is told about an inode. It returns the right
-// of another to change it, which ends.
+// Ask must be called before the leader answers a session (0: unknown) about an inode. It records
+// the request. If another session holds a delegation on the inode, it recalls and returns it.
 func (t *Table) Ask(ino dfs.InodeID, id dfs.SessionID, now time.Time) *Right {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -121,8 +124,8 @@ func (t *Table) Ask(ino dfs.InodeID, id dfs.SessionID, now time.Time) *Right {
 	return r
 }
 
-// Stop is Ask for the master itself, whose interest keeps nobody from getting the right again. It
-// ends whoever's right there is.
+// Stop recalls and returns the delegation on an inode, if any, on behalf of the master itself.
+// Unlike a session's request, this does not suspend new grants.
 func (t *Table) Stop(ino dfs.InodeID) *Right {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -133,7 +136,7 @@ func (t *Table) Stop(ino dfs.InodeID) *Right {
 	return r
 }
 
-// Inherit returns the right that the state tells of and this reign does not know, which ends.
+// Inherit recalls and returns a delegation that the replicated state records from an earlier term.
 func (t *Table) Inherit(id ID, holder dfs.SessionID) *Right {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -145,7 +148,7 @@ func (t *Table) Inherit(id ID, holder dfs.SessionID) *Right {
 	return r
 }
 
-// OthersWant reports whether others than a session have asked about an inode lately, or wait for
+// OthersWant reports whether the inode is delegated, or another session has recently asked about
 // it.
 func (t *Table) OthersWant(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	t.mu.Lock()
@@ -153,8 +156,8 @@ func (t *Table) OthersWant(ino dfs.InodeID, id dfs.SessionID, now time.Time) boo
 	return t.delegations[ino] != nil || t.requested.byOthers(ino, id, now)
 }
 
-// recallDelegationLocked has the holder of a right asked to give it back. One without a stream tells at the
-// beginning of the next what it has under way.
+// recallDelegationLocked asks the holder to return a delegation. A holder without a stream reports
+// its pending changes when it attaches the next one.
 func (t *Table) recallDelegationLocked(r *Right) {
 	switch r.state {
 	case offered:
@@ -168,7 +171,7 @@ func (t *Table) recallDelegationLocked(r *Right) {
 	}
 }
 
-// resumeLocked takes the rights under which a session has changes under way; see Attach.
+// resumeLocked re-registers the delegations under which a session has pending changes; see Attach.
 func (t *Table) resumeLocked(id dfs.SessionID, named []ID, now time.Time) (refused []ID) {
 	kept := map[*Right]bool{}
 	for _, n := range named {
@@ -180,14 +183,14 @@ func (t *Table) resumeLocked(id dfs.SessionID, named []ID, now time.Time) (refus
 			refused = append(refused, n)
 			continue
 		}
-		r.state = recalling // its holder knows
+		r.state = recalling // the holder knows that it must return it
 		kept[r] = true
 	}
 	for _, r := range t.delegations {
 		switch {
 		case r.Holder != id || r.state == fencing || kept[r]:
 		case r.Number == 0:
-			r.state = aborted // it was asked for on an earlier stream
+			r.state = aborted // it was requested on an earlier stream
 		default:
 			t.removeLocked(r, now)
 		}
@@ -195,8 +198,8 @@ func (t *Table) resumeLocked(id dfs.SessionID, named []ID, now time.Time) (refus
 	return refused
 }
 
-// Returned notes that a session has given rights back. It does so only with those that end: one
-// that does not may be told to it again.
+// Returned records that a session has returned delegations. It ends only those under recall: the
+// leader may be granting an active one to the session again.
 func (t *Table) Returned(id dfs.SessionID, list []ID, now time.Time) {
 	if len(list) == 0 {
 		return
@@ -210,8 +213,8 @@ func (t *Table) Returned(id dfs.SessionID, list []ID, now time.Time) {
 	}
 }
 
-// Told returns how often a session was told of the right to an inode that it has; 0 when it has
-// none.
+// Told returns how many replies have granted the session its delegation on an inode, or 0 if it
+// holds none.
 func (t *Table) Told(ino dfs.InodeID, id dfs.SessionID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -221,9 +224,10 @@ func (t *Table) Told(ino dfs.InodeID, id dfs.SessionID) uint64 {
 	return 0
 }
 
-// Closed ends a session's right to a file that it has not open for writing: nothing of its writes
-// is under way. told is what Told returned before that was looked at; false: the session was told
-// of the right since, and it must be looked at again.
+// Closed ends a session's delegation on a file that the session no longer has open for writing, so
+// that it has no writes in flight. grants is the result of [Table.Told] from before the caller
+// checked the open files. If the delegation was granted again since then, Closed returns false and
+// the caller must check again.
 func (t *Table) Closed(ino dfs.InodeID, id dfs.SessionID, grants uint64, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -238,8 +242,8 @@ func (t *Table) Closed(ino dfs.InodeID, id dfs.SessionID, grants uint64, now tim
 	return true
 }
 
-// Untold drops a session's right that the state does not tell of any more, where the latest is
-// number: its holder has closed the file.
+// Untold drops a session's delegation that the replicated state no longer records, because the
+// holder has closed the file. number is the delegation that the state records now.
 func (t *Table) Untold(ino dfs.InodeID, id dfs.SessionID, number dfs.Index, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -248,7 +252,7 @@ func (t *Table) Untold(ino dfs.InodeID, id dfs.SessionID, number dfs.Index, now 
 	}
 }
 
-// EndUntold has a session give back a right that the state does not tell of any more.
+// EndUntold recalls a delegation that the replicated state no longer records.
 func (t *Table) EndUntold(id ID, holder dfs.SessionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -257,9 +261,10 @@ func (t *Table) EndUntold(id ID, holder dfs.SessionID) {
 	}
 }
 
-// Press looks after a right that somebody waits for the end of, and says when to do so again.
-// silent: its holder cannot trust anything any more and is given up by this call; the caller has to
-// see to it that what it has not finished takes no effect, and to call Fenced.
+// Press checks the holder of a delegation that the caller is waiting for, and returns when to check
+// again. silent means that the holder's trust period has lapsed and this call has started to fence
+// it. The caller must then ensure that the holder's unfinished changes have no effect, and call
+// Fenced.
 func (t *Table) Press(r *Right, now time.Time) (again time.Duration, silent bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -270,7 +275,7 @@ func (t *Table) Press(r *Right, now time.Time) (again time.Duration, silent bool
 	return left + ConfirmTimeout, silent
 }
 
-// Fenced ends a right whose holder was given up.
+// Fenced ends a delegation whose holder has been fenced.
 func (t *Table) Fenced(r *Right, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -280,19 +285,19 @@ func (t *Table) Fenced(r *Right, now time.Time) {
 	}
 }
 
-// recentRequests remembers who has asked about which inodes during the last LocationsKnown, and perhaps
-// the time before that once more.
+// recentRequests remembers which sessions asked about which inodes, for between one and two windows
+// of [LocationsKnown].
 type recentRequests struct {
-	by       [2]map[dfs.InodeID]dfs.SessionID // in the present span and the one before, and by whom; 0: several
-	overflow [2]bool                          // there were too many, any may have been asked about
-	windowAt time.Time                        // when the present one began
+	by       [2]map[dfs.InodeID]dfs.SessionID // the requesting session, in the current and the previous window; 0: several
+	overflow [2]bool                          // the window overflowed, so every inode counts as requested
+	windowAt time.Time                        // start of the current window
 }
 
 func newRecentRequests(now time.Time) recentRequests {
 	return recentRequests{by: [2]map[dfs.InodeID]dfs.SessionID{{}, {}}, windowAt: now}
 }
 
-// rotate begins a new span when the present one is over.
+// rotate starts a new window if the current one has ended.
 func (q *recentRequests) rotate(now time.Time) {
 	for range 2 {
 		if now.Sub(q.windowAt) < LocationsKnown {
@@ -305,7 +310,7 @@ func (q *recentRequests) rotate(now time.Time) {
 	q.windowAt = now
 }
 
-// record remembers that a session has asked about an inode.
+// record remembers that a session asked about an inode.
 func (q *recentRequests) record(ino dfs.InodeID, id dfs.SessionID, now time.Time) {
 	q.rotate(now)
 	before, known := q.by[0][ino]
@@ -319,7 +324,7 @@ func (q *recentRequests) record(ino dfs.InodeID, id dfs.SessionID, now time.Time
 	q.by[0][ino] = id
 }
 
-// byOthers reports whether others than a session may have asked about an inode lately.
+// byOthers reports whether another session may have asked about an inode recently.
 func (q *recentRequests) byOthers(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	q.rotate(now)
 	for i := range q.by {

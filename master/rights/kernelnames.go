@@ -8,23 +8,24 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A session with a lease on a directory may let its kernel keep the directory's name
-// (docs/adr/0052-names-in-the-kernel.md). The name outlives the lease, so the session says which it
-// has when it gives leases up. One whose trust has lapsed has none.
+// A session with a lease on a directory may let its kernel cache the directory's name
+// (docs/adr/0052-names-in-the-kernel.md). The cached name outlives the lease, so the session
+// reports its cached names when it gives up leases. A session whose trust period has lapsed has
+// none.
 
-// kernelName is a name that a session's kernel may have beyond its lease.
+// kernelName is a directory name that a session's kernel may still cache after the lease ended.
 type kernelName struct {
 	dir         dfs.InodeID
 	session     dfs.SessionID
 	until       time.Time
-	invalidated chan struct{} // closed when the session has had it forgotten; nil: it was not asked
+	invalidated chan struct{} // closed when the session confirms the invalidation; nil: not requested
 }
 
-// kernelNameSet are all of them.
+// kernelNameSet holds the kernel names of all sessions.
 type kernelNameSet struct {
 	byDir map[dfs.InodeID]map[dfs.SessionID]*kernelName
-	count map[dfs.SessionID]int // in order
-	order []*kernelName         // in which they are looked at by expire; also some that were dropped
+	count map[dfs.SessionID]int // entries in order, per session
+	order []*kernelName         // the queue that expire scans; may include dropped names
 }
 
 func (s *kernelNameSet) add(id dfs.SessionID, dir dfs.InodeID, now time.Time) {
@@ -46,8 +47,8 @@ func (s *kernelNameSet) drop(n *kernelName) {
 	}
 }
 
-// expire looks at the first two, which is more than are added meanwhile. One that is not over goes
-// to the end.
+// expire checks the first two names in the queue, which is more than are added between calls. It
+// moves an unexpired name to the end.
 func (s *kernelNameSet) expire(now time.Time) {
 	for range min(2, len(s.order)) {
 		n := s.order[0]
@@ -65,9 +66,10 @@ func (s *kernelNameSet) expire(now time.Time) {
 	}
 }
 
-// Named takes the word of a session's stream on which names its kernel has forgotten, and which it
-// may have. It comes before the Attach or Heard by which their leases end. ErrBusy: there are too
-// many, and the stream must end.
+// Named records which names a session's kernel has forgotten and which it may still cache. The
+// caller must call it before it passes on the message that ends the leases on these directories, by
+// Attach or [Table.Heard]. ErrBusy means that there are too many names; the caller must close the
+// stream.
 func (t *Table) Named(id dfs.SessionID, stream uint64, forgotten, kept []dfs.InodeID, now time.Time) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -90,15 +92,16 @@ func (t *Table) Named(id dfs.SessionID, stream uint64, forgotten, kept []dfs.Ino
 	return nil
 }
 
-// Keeps notes that a session may have the name of a directory that it has made, and got no lease
-// on.
+// Keeps records that a session's kernel may cache the name of a directory that the session created
+// without getting a lease on it.
 func (t *Table) Keeps(id dfs.SessionID, dir dfs.InodeID, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.kernelNames.add(id, dir, now)
 }
 
-// Withhold gives no session but one a lease on some directories, until release is called.
+// Withhold suspends new leases on the directories, for all sessions but one, until the caller calls
+// release.
 func (t *Table) Withhold(dirs []dfs.InodeID, except dfs.SessionID) (release func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -116,15 +119,16 @@ func (t *Table) Withhold(dirs []dfs.InodeID, except dfs.SessionID) (release func
 	}
 }
 
-// AskNames asks the sessions but one to have the names of some directories forgotten. Their leases
-// are withheld, and have ended. Each channel is closed when a session has answered.
+// AskNames asks all sessions but one to invalidate the names of the directories in their kernels.
+// The caller must have withheld and recalled the leases on them. Each returned channel is closed
+// when a session has confirmed.
 func (t *Table) AskNames(dirs []dfs.InodeID, except dfs.SessionID, now time.Time) (gone []<-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, dir := range dirs {
 		for _, n := range t.kernelNames.byDir[dir] {
 			s := t.sessions[n.session]
-			if n.session == except || !now.Before(n.until) || s == nil || s.lapsed(now) { // a session ends after its mount, or its trust
+			if n.session == except || !now.Before(n.until) || s == nil || s.lapsed(now) { // a session ends only after unmount or a lapse
 				continue
 			}
 			if n.invalidated == nil {
@@ -140,8 +144,7 @@ func (t *Table) AskNames(dirs []dfs.InodeID, except dfs.SessionID, now time.Time
 	return gone
 }
 
-// OthersKnow reports whether a session other than the one named may answer for an inode from
-// memory, or have its name in a kernel.
+// OthersKnow reports whether any other session may cache the inode, or its name in a kernel.
 func (t *Table) OthersKnow(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

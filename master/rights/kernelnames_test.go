@@ -40,7 +40,7 @@ func TestNames(t *testing.T) {
 	}
 	named(dirs, nil, false)
 	<-gone[0]
-	named(dirs, dirs, true) // it has got it again
+	named(dirs, dirs, true) // the kernel has cached the name again
 	w.pass(dfs.NameKept)
 	named(nil, nil, false)
 	if len(w.AskNames(dirs, 1, w.now))+len(w.kernelNames.byDir)+len(w.kernelNames.order)+len(w.kernelNames.count) > 0 {

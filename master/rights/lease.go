@@ -7,28 +7,28 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Bounds of the leases.
+// Limits on leases.
 const (
 	maxLeases        = 1 << 19
 	maxSessionLeases = 1 << 17
-	// recallShare is the part of a session's leases that is called back, oldest first, when it has
-	// as many as it may.
+	// A session at the lease limit has its oldest 1/recallShare leases recalled.
 	recallShare = 16
 )
 
-// inode is an inode that somebody has, or had, a lease on.
+// inode holds the lease state of one inode.
 type inode struct {
 	holders     []dfs.SessionID
-	unconfirmed []dfs.SessionID // have not confirmed the recall
-	truncations int             // truncations that are not over
+	unconfirmed []dfs.SessionID // sessions that have not confirmed the recall
+	truncations int             // truncations in progress
 	waits       []*Wait
 }
 
-// blocked reports whether answers about the inode must wait. Meanwhile no lease is granted.
+// blocked reports whether replies about the inode must wait. No lease is granted on a blocked
+// inode.
 func (n *inode) blocked() bool { return len(n.unconfirmed) > 0 || n.truncations > 0 }
 
-// Lease gives a session a lease on an inode as it was at an index, or does not. The caller must not
-// have answered yet.
+// Lease tries to grant a session a lease on an inode that was read as of index at, and reports
+// whether it did. The caller must call it before it sends its reply.
 func (t *Table) Lease(id dfs.SessionID, ino dfs.InodeID, at dfs.Index, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,7 +58,7 @@ func (t *Table) Lease(id dfs.SessionID, ino dfs.InodeID, at dfs.Index, now time.
 	return true
 }
 
-// shrinkLocked calls back a share of a session's leases, the oldest.
+// shrinkLocked recalls the oldest of a session's leases.
 func (t *Table) shrinkLocked(id dfs.SessionID, s *session, now time.Time) {
 	for want := len(s.leases)/recallShare + 1; want > 0 && len(s.order) > 0; s.order = s.order[1:] {
 		if _, ok := s.leases[s.order[0]]; ok {
@@ -68,8 +68,8 @@ func (t *Table) shrinkLocked(id dfs.SessionID, s *session, now time.Time) {
 	}
 }
 
-// Recall calls back the leases of others than keep on an inode that a session is about to change by
-// other ways than commands. Awaiting it is the caller's.
+// Recall recalls all leases on an inode except that of session keep, because a session is about to
+// change the inode without a command. The caller must wait for the recall itself.
 func (t *Table) Recall(ino dfs.InodeID, keep dfs.SessionID, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -81,8 +81,7 @@ func (t *Table) Recall(ino dfs.InodeID, keep dfs.SessionID, now time.Time) {
 	}
 }
 
-// Recalling reports whether somebody has not confirmed yet that he has given up his lease on an
-// inode.
+// Recalling reports whether any session has yet to confirm the recall of its lease on an inode.
 func (t *Table) Recalling(ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -90,7 +89,7 @@ func (t *Table) Recalling(ino dfs.InodeID) bool {
 	return n != nil && len(n.unconfirmed) > 0
 }
 
-// Leased reports whether any session has a lease on an inode, or has not confirmed its recall.
+// Leased reports whether any session holds a lease on an inode or has not confirmed its recall.
 func (t *Table) Leased(ino dfs.InodeID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,8 +97,8 @@ func (t *Table) Leased(ino dfs.InodeID) bool {
 	return n != nil && len(n.holders)+len(n.unconfirmed) > 0
 }
 
-// Unshared reports whether no session but the one named can have a lease on an inode. If others
-// have, theirs are called back, so that it is true a little later.
+// Unshared reports whether only the given session can hold a lease on an inode. It recalls the
+// leases of other sessions, so that a later call returns true.
 func (t *Table) Unshared(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -107,8 +106,8 @@ func (t *Table) Unshared(ino dfs.InodeID, id dfs.SessionID, now time.Time) bool 
 	return t.unreconnected == nil && (n == nil || !t.recallLocked(ino, n, id, now))
 }
 
-// recallLocked calls back the leases on an inode, but for that of the session keep. It reports
-// whether answers about the inode must wait.
+// recallLocked recalls all leases on an inode except that of session keep. It reports whether
+// replies about the inode must wait.
 func (t *Table) recallLocked(ino dfs.InodeID, n *inode, keep dfs.SessionID, now time.Time) bool {
 	for _, id := range slices.Clone(n.holders) {
 		s := t.sessions[id]
@@ -123,7 +122,7 @@ func (t *Table) recallLocked(ino dfs.InodeID, n *inode, keep dfs.SessionID, now 
 	return n.blocked()
 }
 
-// recallOneLocked calls back a session's lease on an inode.
+// recallOneLocked recalls one session's lease on an inode.
 func (t *Table) recallOneLocked(ino dfs.InodeID, n *inode, id dfs.SessionID, s *session, now time.Time) {
 	n.holders = without(n.holders, id)
 	delete(s.leases, ino)
@@ -132,7 +131,7 @@ func (t *Table) recallOneLocked(ino dfs.InodeID, n *inode, id dfs.SessionID, s *
 		t.blocked.Add(1)
 	}
 	n.unconfirmed = append(n.unconfirmed, id)
-	t.inodes[ino] = n // the last holder may have been voided a moment ago
+	t.inodes[ino] = n // dropLeasesLocked may just have removed the entry
 	s.recalls[ino] = struct{}{}
 	if len(s.queue) == 0 {
 		s.queueAt = now
@@ -141,7 +140,7 @@ func (t *Table) recallOneLocked(ino dfs.InodeID, n *inode, id dfs.SessionID, s *
 	s.notify()
 }
 
-// confirmLocked ends a session's part in the recall of an inode.
+// confirmLocked records that a session has confirmed the recall of an inode.
 func (t *Table) confirmLocked(id dfs.SessionID, s *session, ino dfs.InodeID) {
 	if _, ok := s.recalls[ino]; !ok {
 		return
@@ -152,7 +151,7 @@ func (t *Table) confirmLocked(id dfs.SessionID, s *session, ino dfs.InodeID) {
 	t.unblockLocked(ino, n)
 }
 
-// dropLeasesLocked takes all leases of a session that cannot trust them any more.
+// dropLeasesLocked removes all leases of a session that no longer trusts them.
 func (t *Table) dropLeasesLocked(id dfs.SessionID, s *session) {
 	for ino := range s.leases {
 		n := t.inodes[ino]
@@ -173,7 +172,7 @@ func (t *Table) dropIdleLocked(ino dfs.InodeID, n *inode) {
 	}
 }
 
-// unblockLocked ends the waits for an inode about which answers may leave again.
+// unblockLocked releases the waits on an inode if it is no longer blocked.
 func (t *Table) unblockLocked(ino dfs.InodeID, n *inode) {
 	if n.blocked() {
 		return

@@ -11,27 +11,27 @@ import (
 	"dfs/internal/dfs"
 )
 
-// model is a master and clients that keep to the protocol, on a network that delays and loses. It
-// checks after each step that nobody answers from memory what an answer to anybody has
-// contradicted, and that who changes an inode behind is alone with it.
+// model simulates a leader and clients that follow the protocol, on a network that delays and loses
+// messages. After each step it checks that no client serves cached data that a reply to any client
+// has contradicted, and that a client that uses write-back has the inode exclusively.
 type model struct {
 	*rapid.T
 	*Table
 	now       time.Time
-	began     time.Time // the reign
+	began     time.Time // start of the term
 	term      int
-	stream    uint64                    // last number given out
-	index     dfs.Index                 // of the last command
-	version   map[dfs.InodeID]dfs.Index // the state: last change
-	delegated map[dfs.InodeID]*holder   // the state: rights
-	revealed  map[dfs.InodeID]dfs.Index // the latest change of which an answer has told
+	stream    uint64                    // the last stream number issued
+	index     dfs.Index                 // the last command
+	version   map[dfs.InodeID]dfs.Index // replicated state: the last change
+	delegated map[dfs.InodeID]*holder   // replicated state: the delegations
+	revealed  map[dfs.InodeID]dfs.Index // the latest change that a reply has revealed
 	clients   []*client
-	later     []func()                                    // what goes on in calls, each at some time
-	answers   []*modelAnswer                              // that have not left
-	asked     map[dfs.InodeID]map[dfs.SessionID]time.Time // who has asked about an inode last when
-	repeat    []func()                                    // changes of which the outcome is not known to who has made them
-	recalled  dfs.Index                                   // what the master has noted of Recalled
-	fences    []*Right                                    // whose holders were given up
+	later     []func()                                    // continuations of calls in progress; each runs at some later step
+	answers   []*modelAnswer                              // replies that are not sent yet
+	asked     map[dfs.InodeID]map[dfs.SessionID]time.Time // when each session last asked about an inode
+	repeat    []func()                                    // retries of changes whose outcome the client does not know
+	recalled  dfs.Index                                   // the result of Recalled that the master has persisted
+	fences    []*Right                                    // delegations whose holders timed out
 
 	saw map[string]int
 }
@@ -46,17 +46,17 @@ type client struct {
 	id          dfs.SessionID
 	term        int
 	stream      uint64
-	trust       time.Time                 // until when it trusts what it was granted
-	cache       map[dfs.InodeID]dfs.Index // what it answers from memory: the last change that it knows of
-	forgot      map[dfs.InodeID]int       // how often it had to forget what it knew
-	gaps        int                       // how often it had to forget everything
-	changing    map[dfs.InodeID]bool      // it has sent a change, and not heard of the outcome: it answers nothing about that
-	delegations map[dfs.InodeID]dfs.Index // under which it changes inodes behind
-	unsure      map[dfs.InodeID]dfs.Index // the same, but it does not trust them any more
-	recalled    uint64                    // last recall that it has done
-	returned    []ID                      // rights that it has given back, and not told
-	inbox       []Notifications           // on their way to it
-	outbox      []message                 // on their way from it
+	trust       time.Time                 // end of its trust period
+	cache       map[dfs.InodeID]dfs.Index // cached inodes, each with the last change that it knows
+	forgot      map[dfs.InodeID]int       // invalidations of each inode
+	gaps        int                       // invalidations of the whole cache
+	changing    map[dfs.InodeID]bool      // a change is in flight, so the inode is not served from the cache
+	delegations map[dfs.InodeID]dfs.Index // the delegations that it uses
+	unsure      map[dfs.InodeID]dfs.Index // delegations that it no longer trusts
+	recalled    uint64                    // the last recall that it has processed
+	returned    []ID                      // delegations that it has given up but not yet reported
+	inbox       []Notifications           // in flight to the client
+	outbox      []message                 // in flight from the client
 }
 
 type message struct {
@@ -65,16 +65,16 @@ type message struct {
 	sentAt           time.Time
 }
 
-// modelAnswer leaves when all that it waits for is over.
+// modelAnswer is a reply that is sent once all its waits have ended.
 type modelAnswer struct {
 	waits []*Wait
 	early bool   // it waits for Ready
-	right *Right // or for this one
+	right *Right // or for the end of this delegation
 	leave func()
 }
 
-// trustFor is how long a client trusts its cache by the master's clock, at most: its own may be
-// slow.
+// trustFor is the longest that a client trusts its cache, by the master's clock. The client's clock
+// may be slow.
 const trustFor = dfs.CacheTrust * 4 / 3
 
 func (m *model) trusts(c *client) bool {
@@ -85,7 +85,7 @@ func (m *model) trusts(c *client) bool {
 	return false
 }
 
-// dropTrust is what a client does that does not trust any more what it was granted.
+// dropTrust makes a client stop trusting its leases and delegations.
 func (c *client) dropTrust() {
 	c.trust = time.Time{}
 	clear(c.cache)
@@ -94,8 +94,8 @@ func (c *client) dropTrust() {
 	clear(c.delegations)
 }
 
-// moment returns what changes when an answer to what is asked now about an inode must not be
-// remembered.
+// moment returns the invalidation counters for an inode. If they change while a request is in
+// flight, the client must not cache the reply.
 func (c *client) moment(ino dfs.InodeID) [2]int { return [2]int{c.gaps, c.forgot[ino]} }
 
 func (c *client) forget(ino dfs.InodeID) {
@@ -103,7 +103,8 @@ func (c *client) forget(ino dfs.InodeID) {
 	c.forgot[ino]++
 }
 
-// anyClient returns the first one more often than others: who is alone for a while gets rights.
+// anyClient prefers the first client, because a client gets delegations only if it is the only user
+// for a while.
 func (m *model) anyClient() *client {
 	return m.clients[max(0, rapid.IntRange(-5, 2).Draw(m.T, "client"))]
 }
@@ -112,10 +113,10 @@ func (m *model) anyInode() dfs.InodeID {
 	return dfs.InodeID(rapid.IntRange(1, 2).Draw(m.T, "inode"))
 }
 
-// connected reports whether the client has a stream to the present master.
+// connected reports whether the client has a stream to the current leader.
 func (m *model) connected(c *client) bool { return c.term == m.term && c.stream != 0 }
 
-// attach has a client begin a stream.
+// attach makes a client start a stream.
 func (m *model) attach(c *client) {
 	c.dropTrust()
 	m.stream++
@@ -135,14 +136,14 @@ func (m *model) attach(c *client) {
 	}
 	for _, id := range named {
 		if !slices.Contains(refused, id) {
-			c.returned = append(c.returned, id) // once what is under way has arrived
+			c.returned = append(c.returned, id) // once its pending changes are flushed
 		}
 	}
 	c.outbox = append(c.outbox, message{stream: c.stream, sentAt: m.now})
 	m.saw["streams"]++
 }
 
-// deliver takes a client's next message.
+// deliver delivers a client's next message to the leader.
 func (m *model) deliver(c *client) {
 	if len(c.outbox) == 0 || !m.connected(c) {
 		return
@@ -157,12 +158,12 @@ func (m *model) deliver(c *client) {
 		return
 	}
 	if until := msg.sentAt.Add(trustFor); answer && until.After(c.trust) && rapid.IntRange(0, 9).Draw(m.T, "lost") > 0 {
-		m.trusts(c) // what was granted before a gap is not trusted again
+		m.trusts(c) // grants from before a lapse are never trusted again
 		c.trust = until
 	}
 }
 
-// read takes in what the master has told a client.
+// read makes a client process the leader's notifications.
 func (m *model) read(c *client) {
 	if len(c.inbox) == 0 {
 		return
@@ -179,7 +180,7 @@ func (m *model) read(c *client) {
 	}
 }
 
-// needsGrace reports whether an answer has to wait for the end of leases of earlier reigns.
+// needsGrace reports whether a reply must wait for the end of the grace period.
 func (m *model) needsGrace(commands []dfs.Index, inodes []dfs.InodeID) bool {
 	look, wait := m.Former(commands, inodes)
 	wait = wait || slices.ContainsFunc(look, func(ino dfs.InodeID) bool { return m.version[ino] > m.prior.Recalled })
@@ -189,8 +190,7 @@ func (m *model) needsGrace(commands []dfs.Index, inodes []dfs.InodeID) bool {
 	return wait
 }
 
-// answer has an answer to a client leave as soon as it may. It tells of the last change of an
-// inode.
+// answer sends a reply to a client as soon as it may. The reply reveals an inode's last change.
 func (m *model) answer(c *client, ino dfs.InodeID, asked [2]int, tells dfs.Index, commands []dfs.Index, inodes []dfs.InodeID, keep func()) {
 	m.answers = append(m.answers, &modelAnswer{waits: m.Waits(commands, inodes), early: m.needsGrace(commands, inodes), leave: func() {
 		m.revealed[ino] = max(m.revealed[ino], tells)
@@ -201,12 +201,12 @@ func (m *model) answer(c *client, ino dfs.InodeID, asked [2]int, tells dfs.Index
 	}})
 }
 
-// whenExclusive calls then when no other than the client may change the inode behind.
+// whenExclusive calls then once no other client holds a delegation on the inode.
 func (m *model) whenExclusive(c *client, ino dfs.InodeID, then func()) {
 	if m.asked[ino] == nil {
 		m.asked[ino] = map[dfs.SessionID]time.Time{}
 	}
-	if has := m.delegations[ino]; has == nil || has.Holder != c.id { // else it has a handle, which counts
+	if has := m.delegations[ino]; has == nil || has.Holder != c.id { // otherwise it has an open handle, which counts instead
 		m.asked[ino][c.id] = m.now
 	}
 	r := m.Ask(ino, c.id, m.now)
@@ -229,7 +229,7 @@ func (m *model) whenExclusive(c *client, ino dfs.InodeID, then func()) {
 	m.answers = append(m.answers, &modelAnswer{right: r, leave: checked})
 }
 
-// ask has a client ask for what it may answer from memory after that.
+// ask makes a client request an inode, which it may then cache.
 func (m *model) ask(c *client, ino dfs.InodeID) {
 	asked := c.moment(ino)
 	m.whenExclusive(c, ino, func() {
@@ -246,7 +246,7 @@ func (m *model) ask(c *client, ino dfs.InodeID) {
 	})
 }
 
-// try has a client make a change that is refused for what the inode is.
+// try makes a client attempt a change that fails because of the inode's state.
 func (m *model) try(c *client, ino dfs.InodeID) {
 	m.whenExclusive(c, ino, func() {
 		m.index++
@@ -255,7 +255,8 @@ func (m *model) try(c *client, ino dfs.InodeID) {
 	})
 }
 
-// change has a client change an inode by a command. If it knows the inode it may go on knowing it.
+// change makes a client change an inode by a command. A client that caches the inode may keep it
+// cached.
 func (m *model) change(c *client, ino dfs.InodeID) {
 	if c.changing[ino] {
 		return
@@ -274,11 +275,11 @@ func (m *model) change(c *client, ino dfs.InodeID) {
 			index := m.index
 			m.version[ino] = index
 			m.Changed(Change{Index: index, By: by, Touched: []dfs.InodeID{ino}}, m.now)
-			m.repeat = append(m.repeat, func() { // also of calls that were answered, which is as good
+			m.repeat = append(m.repeat, func() { // retrying answered calls too is equivalent
 				m.answer(c, ino, asked, index, []dfs.Index{index}, nil, func() {})
 			})
 			m.answer(c, ino, asked, index, []dfs.Index{index}, nil, func() {
-				c.forget(ino) // what it has asked for meanwhile
+				c.forget(ino) // drop what it has requested meanwhile
 				delete(c.changing, ino)
 				if known {
 					c.cache[ino] = index
@@ -289,7 +290,7 @@ func (m *model) change(c *client, ino dfs.InodeID) {
 	})
 }
 
-// offer gives a client the right to change an inode behind.
+// offer grants a client a delegation on an inode.
 func (m *model) offer(c *client, ino dfs.InodeID) {
 	asked := c.moment(ino)
 	m.whenExclusive(c, ino, func() {
@@ -322,7 +323,7 @@ func (m *model) offer(c *client, ino dfs.InodeID) {
 	})
 }
 
-// restart begins another reign. Its clients do not know yet.
+// restart starts a new term, without the clients' knowledge.
 func (m *model) restart() {
 	m.term++
 	m.began, m.later, m.answers, m.fences = m.now, nil, nil, nil
@@ -335,7 +336,7 @@ func (m *model) restart() {
 	m.saw["reigns"]++
 }
 
-// pass lets time pass, and does what the master does meanwhile.
+// pass advances the clock and runs the leader's timers.
 func (m *model) pass(d time.Duration) {
 	m.now = m.now.Add(d)
 	m.Expire(m.now)
@@ -353,7 +354,7 @@ func (m *model) pass(d time.Duration) {
 	}
 }
 
-// fence makes worthless what a silent holder has not finished.
+// fence voids the unfinished changes of a holder that has timed out.
 func (m *model) fence() {
 	if len(m.fences) == 0 {
 		return
@@ -366,7 +367,7 @@ func (m *model) fence() {
 	m.Fenced(r, m.now)
 }
 
-// resumeCall has one of the calls under way go on.
+// resumeCall continues one of the calls in progress.
 func (m *model) resumeCall() {
 	if len(m.later) > 0 {
 		i := rapid.IntRange(0, len(m.later)-1).Draw(m.T, "call")
@@ -376,7 +377,7 @@ func (m *model) resumeCall() {
 	}
 }
 
-// releaseAnswers has the answers leave that may.
+// releaseAnswers sends the replies that no longer have to wait.
 func (m *model) releaseAnswers() {
 	for again := true; again; {
 		again = false
@@ -413,7 +414,7 @@ func (m *model) check() {
 	}
 }
 
-// step has one thing happen. Most of the time messages flow.
+// step runs one random event, usually the delivery of a message.
 func (m *model) step() {
 	c := m.anyClient()
 	switch n := rapid.IntRange(0, 99).Draw(m.T, "event"); {
@@ -451,8 +452,8 @@ func (m *model) step() {
 	}
 }
 
-// TestModel: whatever is late, lost or silent, nobody who trusts his cache contradicts what others
-// were told, and nobody waits for long.
+// TestModel checks that, despite delays, losses and unresponsive clients, no trusted cache
+// contradicts a reply to another client, and no reply waits for long.
 func TestModel(t *testing.T) {
 	saw := map[string]int{}
 	rapid.Check(t, func(t *rapid.T) {
@@ -476,7 +477,8 @@ func TestModel(t *testing.T) {
 			m.releaseAnswers()
 			m.check()
 		}
-		// Everybody falls silent: a right, and after it a recall, hold an answer back for 3 s each.
+		// All clients stop responding. A delegation and then a recall can each delay a reply by 3
+		// s.
 		for begun := m.now; len(m.later)+len(m.answers) > 0; {
 			m.resumeCall()
 			m.pass(10 * time.Millisecond)
@@ -489,9 +491,11 @@ func TestModel(t *testing.T) {
 		}
 	})
 	if testing.Short() {
-		return // rapid runs too few cases to meet everything
+		return // rapid runs too few cases to cover everything
 	}
-	for _, what := range []string{"answers", "leases", "covered changes", "rights", "waits for a right", "silent holders", "streams", "reigns", "early answers"} {
+	for _, what := range []string{
+		"answers", "leases", "covered changes", "rights", "waits for a right", "silent holders", "streams", "reigns", "early answers",
+	} {
 		if saw[what] == 0 {
 			t.Errorf("the model saw no %s", what)
 		}

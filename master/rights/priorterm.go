@@ -6,34 +6,35 @@ import (
 	"dfs/internal/dfs"
 )
 
-// A new master knows nothing of the leases that those before it have granted. They can contradict
-// an answer only about what has changed since they were granted. Every change has its leases called
-// back, and is answered when that is over. So it is enough to know up to which command that was so
-// (Recalled): only answers about what has changed after that wait until all who may have such
-// leases have come, or cannot trust them any more.
+// A new leader does not know which leases its predecessors granted. Such a lease can contradict a
+// reply only about an inode that changed after the grant. The leader recalls the leases for every
+// change before it acknowledges the change, so it is enough to know the last command for which the
+// recalls finished (Recalled). Only replies about later changes wait for the grace period, which
+// ends when every session that may hold such leases has reconnected or can no longer trust them.
 
-// Former is what a new reign knows of those before it.
+// Former is what a new leader knows about earlier terms.
 type Former struct {
-	Sessions []dfs.SessionID // may have leases
-	Last     dfs.Index       // the last command
-	Recalled dfs.Index       // what Recalled returned at some time, 0 when that is not known
+	Sessions []dfs.SessionID // sessions that may hold leases
+	Last     dfs.Index       // the last command of the earlier terms
+	Recalled dfs.Index       // some earlier result of Table.Recalled; 0: unknown
 }
 
-// graceChanges is what has happened in this reign before it was ready.
+// graceChanges records what happened during the grace period.
 type graceChanges struct {
-	changed map[dfs.InodeID]struct{}    // by a command or another way
-	read    map[dfs.Index][]dfs.InodeID // at what a command has looked
+	changed map[dfs.InodeID]struct{}    // inodes changed by a command or passed to Recall
+	read    map[dfs.Index][]dfs.InodeID // the inodes that each command read or changed
 }
 
 func newGraceChanges() graceChanges {
 	return graceChanges{changed: map[dfs.InodeID]struct{}{}, read: map[dfs.Index][]dfs.InodeID{}}
 }
 
-// Ready is closed when nobody trusts a lease of an earlier reign any more: all who may have had one
-// have come, or ended, or Outlasted was called.
+// Ready returns a channel that is closed when the grace period ends and no session trusts a lease
+// from an earlier term: every possible holder has reconnected or ended, or the period timed out.
 func (t *Table) Ready() <-chan struct{} { return t.ready }
 
-// Outlasted is called dfs.CacheWait after New: who has not come by then trusts nothing any more.
+// Outlasted ends the grace period. The master calls it dfs.CacheWait after New, when the sessions
+// that have not reconnected no longer trust their leases.
 func (t *Table) Outlasted() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -42,7 +43,7 @@ func (t *Table) Outlasted() {
 	}
 }
 
-// clearPriorLeasesLocked notes that a session has no lease of an earlier reign.
+// clearPriorLeasesLocked records that a session holds no lease from an earlier term.
 func (t *Table) clearPriorLeasesLocked(id dfs.SessionID) {
 	if t.unreconnected == nil {
 		return
@@ -57,17 +58,17 @@ func (t *Table) clearPriorLeasesLocked(id dfs.SessionID) {
 	}
 }
 
-// Came returns what is closed when a session has no lease of an earlier reign any more; nil when it
-// has none. What it had open and under way is known from then on, so its calls are taken after
-// that.
+// Came returns a channel that is closed once the session holds no lease from an earlier term, or
+// nil if it already holds none. The leader knows the session's open files and pending changes only
+// from then on, so it holds the session's calls until then.
 func (t *Table) Came(id dfs.SessionID) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.unreconnected[id]
 }
 
-// Recalled returns the last command of which it is sure that no lease from before it, or before an
-// earlier one, is trusted by anybody.
+// Recalled returns the highest index up to which all recalls have finished: no session trusts a
+// lease that this command or an earlier one made stale.
 func (t *Table) Recalled() dfs.Index {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -83,9 +84,9 @@ func (t *Table) Recalled() dfs.Index {
 	return t.last
 }
 
-// Former tells whether an answer has to wait for Ready that depends on commands, by index, and on
-// inodes as they were read. If not, it still has to when one of the inodes in look has changed
-// after Former.Recalled, by the state, or is not there any more.
+// Former reports whether a reply that depends on the given commands and inodes must wait for Ready.
+// If wait is false, the caller must still wait if the state shows that an inode in look was
+// deleted, or changed after the Recalled index that was passed to New.
 func (t *Table) Former(commands []dfs.Index, inodes []dfs.InodeID) (look []dfs.InodeID, wait bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -95,14 +96,14 @@ func (t *Table) Former(commands []dfs.Index, inodes []dfs.InodeID) (look []dfs.I
 	look = slices.Clone(inodes)
 	for _, index := range commands {
 		if index > t.prior.Recalled && index <= t.prior.Last {
-			return nil, true // the repetition of a call that an earlier reign has not answered, perhaps
+			return nil, true // possibly the retry of a call that an earlier leader did not answer
 		}
 		look = append(look, t.grace.read[index]...)
 	}
 	return look, slices.ContainsFunc(look, func(ino dfs.InodeID) bool { _, ok := t.grace.changed[ino]; return ok })
 }
 
-// recordGraceChangeLocked notes what a command has done before the reign was ready.
+// recordGraceChangeLocked records a command that was applied during the grace period.
 func (t *Table) recordGraceChangeLocked(c Change) {
 	for _, ino := range c.Touched {
 		t.grace.changed[ino] = struct{}{}

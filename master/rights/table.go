@@ -1,27 +1,27 @@
-// Package rights remembers, for one reign of a master, what sessions may do without asking it, and
-// which answers wait until that is over.
+// Package rights tracks the cache leases and delegations that the leader has granted in one term,
+// and the replies that must wait until a recall has finished. It is part of the master's
+// implementation and may change.
 //
-// There are two kinds:
+//   - A cache lease lets a session serve an inode's attributes and, for a directory, its dentries
+//     from memory (docs/adr/0010-cache-leases.md). Many sessions may hold one on the same inode.
+//     The leader recalls it after a change is applied. It ends at the latest when its holder can no
+//     longer trust its cache.
+//   - A delegation lets one session use write-back on a file or a directory
+//     (docs/adr/0022-write-behind.md, 0027-names-behind.md). It is also recorded in the replicated
+//     state. Its holder flushes its pending changes before the leader answers another session. The
+//     leader fences a holder that does not respond.
 //
-//   - A lease lets a session answer from memory what an inode's attributes are and, of a directory,
-//     what names in it stand for (docs/adr/0010-cache-leases.md). Many may have one. It is called
-//     back after a change was applied, and ends at the latest when its holder cannot trust its
-//     cache any more.
-//   - A Right lets one session change an inode before the master knows: write a file, or change
-//     names in a directory, behind (docs/adr/0022-write-behind.md, 0027-names-behind.md). It is in
-//     the replicated state as well. Its holder finishes what it has begun before others are
-//     answered; one that is silent is fenced first.
+// Both depend on the session's keep-alive stream: all grants to a session lapse dfs.CacheWait after
+// its last keep-alive message that the leader answered. Recalls travel on the same stream (see
+// Notifications).
 //
-// Both depend on the same word of the session: dfs.CacheWait after the last message that was
-// answered nothing that it was granted counts any more. What ends is told on the session's
-// keep-alive stream (Take).
+// The package has no clock: now is an argument, and must never decrease. It reads no replicated
+// state, makes no RPCs and starts no goroutines; the master does all that between calls to a Table.
+// Table.mu is the only mutex and is a leaf: the package calls nothing while it holds it. Raft's
+// goroutine takes it for each command.
 //
-// The package has no clock: now is an argument, and never goes back. It reads no state, makes no
-// calls and starts no goroutines; the master does that between two calls of a Table. Its one mutex
-// is a leaf: nothing is called with it held. Raft's goroutine takes it for each command.
-//
-// Memory: at most maxLeases leases of about 200 bytes, MaxRights rights, and what the last changes
-// and questions were about.
+// Memory is bounded by maxLeases leases of about 200 bytes, [MaxRights] delegations, and the
+// records of recently changed and recently requested inodes.
 package rights
 
 import (
@@ -34,60 +34,60 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// ConfirmTimeout is how long a session may take to confirm a recall and still have its trust
-// lengthened. A change waits at most that long and dfs.CacheWait: 3 s.
+// ConfirmTimeout is how long a session may take to confirm a recall and still have its trust period
+// renewed. A change therefore waits at most ConfirmTimeout plus dfs.CacheWait, which is 3 s.
 const ConfirmTimeout = 200 * time.Millisecond
 
-// Table is the memory. All methods are safe for concurrent use.
+// Table holds the leases and delegations of one term. All methods are safe for concurrent use.
 type Table struct {
 	began   time.Time
 	prior   Former
-	ready   chan struct{} // closed when no lease of an earlier reign can be trusted
-	blocked atomic.Int64  // inodes about which answers wait
+	ready   chan struct{} // closed when no session can trust a lease from an earlier term
+	blocked atomic.Int64  // number of inodes that block replies
 
 	mu                  sync.Mutex
-	sessions            map[dfs.SessionID]*session      // guarded by mu: those that have had a stream
-	unreconnected       map[dfs.SessionID]chan struct{} // guarded by mu: may have leases of an earlier reign, closed when that is over; nil once ready
+	sessions            map[dfs.SessionID]*session      // guarded by mu: sessions that have attached a stream
+	unreconnected       map[dfs.SessionID]chan struct{} // guarded by mu: sessions that may hold leases from an earlier term; nil once ready
 	grace               graceChanges                    // guarded by mu
-	inodes              map[dfs.InodeID]*inode          // guarded by mu: with a holder, under recall, or being truncated
+	inodes              map[dfs.InodeID]*inode          // guarded by mu: inodes that are leased, under recall, or being truncated
 	leases              int                             // guarded by mu
-	kernelNames         kernelNameSet                   // guarded by mu: at most maxLeases of a session
-	withheld            map[dfs.InodeID][]dfs.SessionID // guarded by mu: once for each Withhold, with the session that it spares
+	kernelNames         kernelNameSet                   // guarded by mu: at most maxLeases per session
+	withheld            map[dfs.InodeID][]dfs.SessionID // guarded by mu: the exempt session of each active Withhold
 	delegations         map[dfs.InodeID]*Right          // guarded by mu: at most MaxRights
 	requested           recentRequests                  // guarded by mu
 	changed             recentChanges                   // guarded by mu
-	waits               map[dfs.Index]*Wait             // guarded by mu: of commands whose answers must wait
-	waited              []dfs.Index                     // guarded by mu: commands whose answers had to wait, ascending, from the first on for which that is not over
-	last                dfs.Index                       // guarded by mu: command that the table was told of
-	truncations         map[dfs.Index]dfs.InodeID       // guarded by mu: truncations that are not over, by command
-	finishedTruncations []uint64                        // guarded by mu: those that are, as far as the state does not know yet
+	waits               map[dfs.Index]*Wait             // guarded by mu: by the command whose reply is blocked
+	waited              []dfs.Index                     // guarded by mu: commands that had a Wait, ascending; Recalled trims finished ones
+	last                dfs.Index                       // guarded by mu: the last command passed to Changed
+	truncations         map[dfs.Index]dfs.InodeID       // guarded by mu: truncations in progress, by command
+	finishedTruncations []uint64                        // guarded by mu: finished, but not yet recorded in the state
 }
 
-// session is what one session may do, and what it is to be told.
+// session holds one session's leases and its pending notifications.
 type session struct {
 	stream            uint64    // number of its keep-alive stream
-	renewedAt         time.Time // when the last message came that was answered, or will be
+	renewedAt         time.Time // arrival of the last keep-alive message that was or will be answered
 	leases            map[dfs.InodeID]struct{}
-	order             []dfs.InodeID            // in the order they were granted; also some that are gone
+	order             []dfs.InodeID            // leases, oldest first; may include ended ones
 	recalls           map[dfs.InodeID]struct{} // not yet confirmed
 	queue             []dfs.InodeID            // recalls not yet sent
-	queueAt           time.Time                // since when there have been any
-	sent              []batch                  // recalls not yet confirmed, in order
+	queueAt           time.Time                // when queue became non-empty
+	sent              []batch                  // recalls sent but not yet confirmed, in order
 	number            uint64                   // of the last batch
-	accesses          map[dfs.InodeID]int64    // access times to be told of; at most toldReads
-	delegationRecalls []ID                     // rights to be given back that it has not been told of
-	names             []dfs.InodeID            // directories whose names are to be forgotten, likewise
-	wake              chan struct{}            // one token: there is something to be sent
+	accesses          map[dfs.InodeID]int64    // access times not yet sent; at most maxPendingAccesses
+	delegationRecalls []ID                     // delegation recalls not yet sent
+	names             []dfs.InodeID            // kernel name invalidations not yet sent
+	wake              chan struct{}            // holds one token when there is something to send
 }
 
-// batch is some recalls that were sent together.
+// batch is a group of lease recalls that were sent in one message.
 type batch struct {
 	number uint64
 	inodes []dfs.InodeID
-	at     time.Time // when the first of them began
+	at     time.Time // when the oldest of these recalls began
 }
 
-// oldestUnconfirmed returns when the oldest recall began that a session has not confirmed.
+// oldestUnconfirmed returns the start time of the oldest recall that the session has not confirmed.
 func (s *session) oldestUnconfirmed() (at time.Time, owes bool) {
 	switch {
 	case len(s.sent) > 0:
@@ -100,7 +100,7 @@ func (s *session) oldestUnconfirmed() (at time.Time, owes bool) {
 
 func (s *session) lapsed(now time.Time) bool { return now.Sub(s.renewedAt) > dfs.CacheWait }
 
-// notify has the session's stream look for something to send.
+// notify wakes the session's stream so that it sends pending notifications.
 func (s *session) notify() {
 	select {
 	case s.wake <- struct{}{}:
@@ -108,13 +108,15 @@ func (s *session) notify() {
 	}
 }
 
-// New returns the table of a reign that begins now.
+// New returns the table for a term that begins now.
 func New(f Former, now time.Time) *Table {
 	t := &Table{
 		began: now, prior: f, ready: make(chan struct{}), sessions: map[dfs.SessionID]*session{}, unreconnected: map[dfs.SessionID]chan struct{}{},
-		grace: newGraceChanges(), inodes: map[dfs.InodeID]*inode{}, delegations: map[dfs.InodeID]*Right{}, requested: newRecentRequests(now), changed: newRecentChanges(),
+		grace: newGraceChanges(), inodes: map[dfs.InodeID]*inode{}, delegations: map[dfs.InodeID]*Right{},
+		requested: newRecentRequests(now), changed: newRecentChanges(),
 		waits: map[dfs.Index]*Wait{}, last: f.Last, truncations: map[dfs.Index]dfs.InodeID{},
-		kernelNames: kernelNameSet{byDir: map[dfs.InodeID]map[dfs.SessionID]*kernelName{}, count: map[dfs.SessionID]int{}}, withheld: map[dfs.InodeID][]dfs.SessionID{},
+		kernelNames: kernelNameSet{byDir: map[dfs.InodeID]map[dfs.SessionID]*kernelName{}, count: map[dfs.SessionID]int{}},
+		withheld:    map[dfs.InodeID][]dfs.SessionID{},
 	}
 	for _, id := range f.Sessions {
 		t.unreconnected[id] = make(chan struct{})
@@ -123,14 +125,14 @@ func New(f Former, now time.Time) *Table {
 	return t
 }
 
-// Attach begins a stream of a session that has no leases. Of the streams of a session the one with
-// the highest number counts: ErrBusy when this one comes late. named are the rights under which the
-// session has changes under way: they end when it gives them back. Those that another has, or that
-// it was given up over, are refused. All that it does not name are over. wake has a token when
-// there is something for Take.
+// Attach starts a keep-alive stream for a session, which holds no leases at that point. Only the
+// session's highest-numbered stream is valid; a late one gets ErrBusy. named lists the delegations
+// under which the session has pending changes; they end when the session returns them. Attach
+// refuses those that another session holds or that are being fenced, and ends all of the session's
+// other delegations. wake receives a token when there are Notifications to send.
 //
-// The state must tell of each right named both before the call and after it: what it does not tell
-// after it is to be given to Returned.
+// The caller must check that the replicated state records each named delegation, both before and
+// after the call, and pass those that fail the second check to Returned.
 func (t *Table) Attach(id dfs.SessionID, stream uint64, named []ID, now time.Time) (wake <-chan struct{}, refused []ID, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -149,10 +151,11 @@ func (t *Table) Attach(id dfs.SessionID, stream uint64, named []ID, now time.Tim
 	return s.wake, refused, nil
 }
 
-// Heard notes a message of a session's stream. Recalls up to recalled are confirmed. If the session
-// asks for an answer, it tells whether it may have one, which lengthens the trust in what it was
-// granted: not while a recall is overdue, for it may hear nothing of what we send. ErrBusy when the
-// stream is not the session's any more, or never confirms: it must end then.
+// Heard processes a keep-alive message that confirms all recalls up to recalled. If the session
+// asks for a reply, the result says whether to send one, which renews the session's trust period.
+// The leader does not reply while a recall is overdue, because the session may not be receiving its
+// messages. ErrBusy means that the stream was replaced or never confirms recalls; the caller must
+// close it.
 func (t *Table) Heard(id dfs.SessionID, stream, recalled uint64, asks bool, now time.Time) (answer bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -161,7 +164,7 @@ func (t *Table) Heard(id dfs.SessionID, stream, recalled uint64, asks bool, now 
 		return false, dfserr.Errorf(dfserr.ErrBusy, "keep-alive stream %d of session %d has been replaced", stream, id)
 	}
 	if s.lapsed(now) {
-		t.dropLeasesLocked(id, s) // the client finds that out by itself, when it has the answer
+		t.dropLeasesLocked(id, s) // the client detects the lapse itself when the reply arrives
 	}
 	for len(s.sent) > 0 && s.sent[0].number <= recalled {
 		for _, ino := range s.sent[0].inodes {
@@ -179,17 +182,17 @@ func (t *Table) Heard(id dfs.SessionID, stream, recalled uint64, asks bool, now 
 	return true, nil
 }
 
-// Notifications is what a session is to be told.
+// Notifications is what the leader has to send on a session's keep-alive stream.
 type Notifications struct {
 	Accesses []Access
-	Ends     []ID          // rights that it is to give back
-	Names    []dfs.InodeID // directories whose names it is to have forgotten
-	Recall   uint64        // number of the recall, which confirms those before it too; 0: there is none
-	Inodes   []dfs.InodeID // leases on these are called back
+	Ends     []ID          // delegations that the session must return
+	Names    []dfs.InodeID // directories whose names the session's kernel must forget
+	Recall   uint64        // recall number, 0 for none; confirming it confirms all earlier ones
+	Inodes   []dfs.InodeID // inodes whose leases are recalled
 }
 
-// Take returns what is to be sent on a stream, and counts as sent; nothing when it is not the
-// session's any more.
+// Take returns the pending notifications of a stream and marks them as sent. It returns none if the
+// stream was replaced.
 func (t *Table) Take(id dfs.SessionID, stream uint64) (n Notifications) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -210,7 +213,8 @@ func (t *Table) Take(id dfs.SessionID, stream uint64) (n Notifications) {
 	return n
 }
 
-// End forgets a session. Its rights stay until somebody asks: what it has sent may still arrive.
+// End removes a session. Its delegations stay until another request recalls them, because writes
+// that the session has sent may still arrive.
 func (t *Table) End(id dfs.SessionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -221,7 +225,7 @@ func (t *Table) End(id dfs.SessionID) {
 	t.clearPriorLeasesLocked(id)
 }
 
-// sessionOnStreamLocked returns a session if a stream is its present one, else nil.
+// sessionOnStreamLocked returns the session if stream is its current stream, and otherwise nil.
 func (t *Table) sessionOnStreamLocked(id dfs.SessionID, stream uint64) *session {
 	if s := t.sessions[id]; s != nil && s.stream == stream {
 		return s
@@ -229,15 +233,15 @@ func (t *Table) sessionOnStreamLocked(id dfs.SessionID, stream uint64) *session 
 	return nil
 }
 
-// HeardOf reports whether a session has had a stream in this reign, and has not ended.
+// HeardOf reports whether a session has attached a stream in this term and has not ended.
 func (t *Table) HeardOf(id dfs.SessionID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.sessions[id] != nil
 }
 
-// OnStream reports whether a stream is a session's present one, under which it can trust what it is
-// granted.
+// OnStream reports whether stream is the session's current stream and its trust period has not
+// lapsed.
 func (t *Table) OnStream(id dfs.SessionID, stream uint64, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -245,8 +249,8 @@ func (t *Table) OnStream(id dfs.SessionID, stream uint64, now time.Time) bool {
 	return s != nil && !s.lapsed(now)
 }
 
-// Expire voids what sessions can no longer trust, of those that owe a confirmation, and returns
-// when to look again.
+// Expire drops the leases of lapsed sessions that have unconfirmed recalls. It returns the delay
+// until it should be called again.
 func (t *Table) Expire(now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -264,24 +268,24 @@ func (t *Table) Expire(now time.Time) time.Duration {
 	return next + time.Millisecond
 }
 
-// Counts are for tests and reports.
+// Counts holds a Table's metrics, for tests and reports.
 type Counts struct {
 	Leases, Rights int
-	Held           int // inodes about which answers wait
-	Waits          int // commands whose answers do
+	Held           int // inodes that block replies
+	Waits          int // commands whose replies are blocked
 }
 
-// Counts returns how much there is.
+// Counts returns the current metrics.
 func (t *Table) Counts() Counts {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return Counts{Leases: t.leases, Rights: len(t.delegations), Held: int(t.blocked.Load()), Waits: len(t.waits)}
 }
 
-// trustLeftLocked returns for how long a session may still trust what it was granted, in whatever
-// reign, at most.
+// trustLeftLocked returns an upper bound on how long a session may still trust its grants, from
+// this term or an earlier one.
 func (t *Table) trustLeftLocked(id dfs.SessionID, now time.Time) time.Duration {
-	heardAt := t.began // by the master before, at the latest
+	heardAt := t.began // the latest time at which the previous leader can have renewed it
 	if s := t.sessions[id]; s != nil {
 		heardAt = s.renewedAt
 	} else if _, ok := t.unreconnected[id]; !ok {

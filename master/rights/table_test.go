@@ -38,7 +38,7 @@ func (w *fixture) attach(id dfs.SessionID, stream uint64, named ...ID) (refused 
 	return refused
 }
 
-// keepAlive is a message on stream 1 that asks for an answer, and gets one or not.
+// keepAlive sends a message on stream 1 that asks for a reply, and checks whether it gets one.
 func (w *fixture) keepAlive(id dfs.SessionID, recalled uint64, want bool) {
 	w.t.Helper()
 	if answer, err := w.Heard(id, 1, recalled, true, w.now); answer != want || err != nil {
@@ -46,7 +46,7 @@ func (w *fixture) keepAlive(id dfs.SessionID, recalled uint64, want bool) {
 	}
 }
 
-// confirm takes what a session is to be told, and has it confirm the recalls.
+// confirm takes a session's notifications and confirms the recalls.
 func (w *fixture) confirm(id dfs.SessionID) Notifications {
 	w.t.Helper()
 	news := w.Take(id, 1)
@@ -74,13 +74,13 @@ func (w *fixture) counts(want Counts) {
 	}
 }
 
-// answer is what an answer waits for.
+// answer holds the waits of one reply.
 type answer []*Wait
 
 func (w *fixture) onCommand(index dfs.Index) answer { return w.Waits([]dfs.Index{index}, nil) }
 func (w *fixture) onInode(ino dfs.InodeID) answer   { return w.Waits(nil, []dfs.InodeID{ino}) }
 
-// released reports whether the answer may leave.
+// released reports whether the reply may be sent.
 func (a answer) released() bool {
 	for _, w := range a {
 		if !closed(w.Over()) {
@@ -99,7 +99,7 @@ func closed(ch <-chan struct{}) bool {
 	}
 }
 
-// awaitRelease looks after an answer until it may leave, and returns how long that has taken.
+// awaitRelease advances the clock until a reply may be sent, and returns how long that took.
 func (w *fixture) awaitRelease(a answer) time.Duration {
 	begun := w.now
 	for {
@@ -111,7 +111,8 @@ func (w *fixture) awaitRelease(a answer) time.Duration {
 	}
 }
 
-// Access times are told, not recalled; who has too many to be told of loses the leases instead.
+// Access times are sent to lease holders without a recall. A session with too many pending ones
+// loses its leases instead.
 func TestCacheAccesses(t *testing.T) {
 	w := newFixture(t)
 	accessed := func(index dfs.Index, by dfs.SessionID, ino dfs.InodeID, at int64) {
@@ -132,7 +133,7 @@ func TestCacheAccesses(t *testing.T) {
 	}
 	w.leased(1, 8, 101, true)
 	accessed(103, 2, 9, 1)
-	w.leased(1, 9, 102, false) // an answer from before it
+	w.leased(1, 9, 102, false) // a reply that was read before the access
 	w.leased(1, 9, 103, true)
 	for i := range dfs.InodeID(maxPendingAccesses + 1) {
 		w.leased(1, 100+i, 103, true)
@@ -164,8 +165,8 @@ func TestCacheRecall(t *testing.T) {
 	w.counts(Counts{Leases: 2})
 }
 
-// A command that only looked at what is under recall, one that failed for instance, is not answered
-// either.
+// The reply to a command that only read an inode under recall, such as a failed command, also
+// waits.
 func TestCacheRead(t *testing.T) {
 	w := newFixture(t)
 	w.leased(1, 7, 100, true)
@@ -182,8 +183,8 @@ func TestCacheRead(t *testing.T) {
 	}
 }
 
-// While a file is being truncated, nothing is told of it, and nothing may be cached; another
-// command on it waits as well.
+// While a file is being truncated, replies about it wait and no lease is granted. Another command
+// on it also waits.
 func TestCacheTruncation(t *testing.T) {
 	w := newFixture(t)
 	w.leased(1, 7, 100, true)
@@ -193,7 +194,7 @@ func TestCacheTruncation(t *testing.T) {
 	reader, other := w.onInode(7), w.onInode(8)
 	w.leased(2, 7, 102, false)
 	w.CutsOver([]dfs.Index{102}, false)
-	w.CutsOver([]dfs.Index{102}, false) // a repetition
+	w.CutsOver([]dfs.Index{102}, false) // a retry
 	w.Changed(Change{Index: 103, Read: []dfs.InodeID{7}}, w.now)
 	looked := w.onCommand(103)
 	if reader.released() || looked.released() || !other.released() {
@@ -225,7 +226,7 @@ func TestCacheCovers(t *testing.T) {
 	if w.confirm(1).Recall != 0 {
 		t.Fatal("the session that covers everything was told")
 	}
-	// Of another inode, on another stream, or too much.
+	// The author covers another inode, uses another stream, or covers too many inodes.
 	for i, by := range []Author{
 		{Session: 1, Stream: 1, Covers: []uint64{8}},
 		{Session: 1, Stream: 2, Covers: []uint64{7}},
@@ -240,7 +241,7 @@ func TestCacheCovers(t *testing.T) {
 	}
 }
 
-// What opens and settles a tail is no news to the sole writer; to others it is.
+// Opening or finalizing a tail recalls the leases of all sessions but the sole writer.
 func TestCacheTail(t *testing.T) {
 	w := newFixture(t)
 	for ino := dfs.InodeID(1); ino <= 3; ino++ {
@@ -254,8 +255,7 @@ func TestCacheTail(t *testing.T) {
 	w.counts(Counts{Held: 3, Waits: 3})
 }
 
-// A session that is not heard of delays a change until it cannot trust its cache any more, and no
-// longer.
+// An unresponsive session delays a change until it can no longer trust its cache, and no longer.
 func TestCacheLapse(t *testing.T) {
 	w := newFixture(t)
 	w.leased(1, 7, 100, true)
@@ -265,7 +265,7 @@ func TestCacheLapse(t *testing.T) {
 		t.Fatalf("waited %v for a session last heard of 1 s before", d)
 	}
 	w.leased(1, 8, 101, false) // it has lapsed
-	// The next change of what it had finds nothing to wait for.
+	// The next change of an inode that it had leased does not wait.
 	w.change(102, Author{}, 7)
 	if !w.onCommand(102).released() {
 		t.Fatal("waits for a session that has lapsed")
@@ -274,7 +274,7 @@ func TestCacheLapse(t *testing.T) {
 	w.leased(1, 8, 102, true)
 }
 
-// Keep-alive messages lengthen the wait, but not those of a session that does not confirm.
+// Keep-alive messages extend the wait, unless the session fails to confirm the recall.
 func TestCacheUnconfirmedRecall(t *testing.T) {
 	w := newFixture(t)
 	w.leased(1, 7, 100, true)
@@ -289,10 +289,10 @@ func TestCacheUnconfirmedRecall(t *testing.T) {
 	if d := w.now.Sub(begun); d > ConfirmTimeout+dfs.CacheWait+10*time.Millisecond {
 		t.Fatalf("waited %v", d)
 	}
-	w.keepAlive(1, 0, true) // it has lapsed, and finds that out
+	w.keepAlive(1, 0, true) // it has lapsed, and detects that itself
 }
 
-// A stream that never confirms is ended.
+// The leader closes a stream that never confirms.
 func TestCacheStreamNeverConfirms(t *testing.T) {
 	w := newFixture(t)
 	w.leased(1, 7, 100, true)
@@ -329,8 +329,8 @@ func TestCacheStreams(t *testing.T) {
 	w.counts(Counts{})
 }
 
-// An earlier stream whose first message comes late changes nothing: its session has rights by now
-// that it does not name.
+// An older stream whose first message arrives late changes nothing: the session may by now hold
+// delegations that the message does not name.
 func TestCacheLateStream(t *testing.T) {
 	w := newFixture(t)
 	w.attach(1, 3)
@@ -345,7 +345,7 @@ func TestCacheLateStream(t *testing.T) {
 	w.counts(Counts{Leases: 1, Rights: 1})
 }
 
-// After a change of leader nothing is answered until no lease of the earlier one can be trusted.
+// After a leader change, replies wait until no session can trust a lease from the previous leader.
 func TestCacheNewTerm(t *testing.T) {
 	for name, c := range map[string]struct {
 		unknown []dfs.SessionID
@@ -369,8 +369,7 @@ func TestCacheNewTerm(t *testing.T) {
 	}
 }
 
-// Until all who may have leases of an earlier reign have come, answers wait that these could
-// contradict, and no others.
+// During the grace period, only replies that a lease from an earlier term could contradict wait.
 func TestCachePriorTerm(t *testing.T) {
 	type answer struct {
 		commands []dfs.Index
@@ -411,7 +410,7 @@ func TestCachePriorTerm(t *testing.T) {
 	if _, wait := w.Former([]dfs.Index{101}, []dfs.InodeID{7}); wait || !closed(came) || w.Recalled() != 103 {
 		t.Errorf("after all: wait: %v, session 1 is waited for: %v, recalled up to %d", wait, !closed(came), w.Recalled())
 	}
-	// From now on it is what is called back.
+	// From now on only this term's recalls matter.
 	w.leased(2, 7, 103, true)
 	w.change(104, Author{}, 7)
 	w.change(105, Author{}, 8)
@@ -434,7 +433,7 @@ func TestCacheBounds(t *testing.T) {
 		t.Fatalf("%d inodes are called back, the first is %d", len(news.Inodes), news.Inodes[0])
 	}
 	w.leased(1, 5, 100, true)
-	// What was changed so long ago that it is forgotten counts as changed.
+	// An inode counts as changed if the table has forgotten the changes since it was read.
 	for i := range maxRecentChanges + 1 {
 		w.change(dfs.Index(200+i), Author{}, dfs.InodeID(1e6+i))
 	}
