@@ -1,9 +1,11 @@
-// Package intents keeps changes that sessions have made behind and not told the master yet, so that
-// they outlive the client (docs/adr/0044-intents.md). It does not know what is in them.
+// Package intents logs write-back changes that are not committed yet, so that the master can commit
+// them if the client dies (docs/adr/0044-intents.md). It treats their contents as opaque. It is
+// part of the master's implementation and may change.
 //
-// They are in memory and in a file, which is never synced: they survive the end of every process,
-// and a loss of power takes the latest. The file is a log, begun anew when it has grown: see
-// docs/format/intents.md. A Log is safe for concurrent use, and starts no goroutines.
+// Intents are held in memory and in an append-only file, which is compacted when it has grown
+// (docs/format/intents.md). The file is never synced: intents survive the crash of any process, but
+// a power loss may lose the latest ones. A Log is safe for concurrent use, has one mutex, and
+// starts no goroutines.
 package intents
 
 import (
@@ -23,41 +25,41 @@ import (
 )
 
 const (
-	// maxBytes bounds what is kept, of all sessions together. They tell of their changes within
+	// maxBytes bounds the intents of all sessions together. Sessions commit their changes within
 	// milliseconds.
 	maxBytes = 64 * dfs.MiB
-	// fileBytes is the size at which the file is begun anew.
+	// fileBytes is the smallest size at which the file is compacted.
 	fileBytes = 8 * dfs.MiB
 
-	headSize = 8  // length and CRC of the rest
-	bodySize = 24 // session, number and inode, before the rest
+	headSize = 8  // length and CRC of the body
+	bodySize = 24 // session, number and inode, which precede the data
 )
 
-// Intent is what a session has left with one call: a request, or what a file is to hold.
+// Intent is one logged item of a session: a request, or the content of a file.
 type Intent struct {
 	Session dfs.SessionID
-	Number  uint64      // of the last change in the request
-	Inode   dfs.InodeID // of the file; 0: it is a request
+	Number  uint64      // number of the last change in the request
+	Inode   dfs.InodeID // the file whose content this is; 0: it is a request
 	Data    []byte
-	At      time.Time // when it was left here, or found
+	At      time.Time // when it was added, or loaded from the file
 }
 
-// Log has the intents of all sessions.
+// Log holds the intents of all sessions.
 type Log struct {
 	fs   vfs.FS
 	name string
 
 	mu     sync.Mutex
 	file   vfs.File
-	end    int64                      // guarded by mu: of the last record
-	sum    uint32                     // guarded by mu: its CRC, with which that of the next begins
-	list   map[dfs.SessionID][]Intent // guarded by mu: in the order of their numbers
-	bytes  int64                      // guarded by mu: in list
-	frozen map[dfs.SessionID]int      // guarded by mu: who may leave nothing at present
+	end    int64                      // guarded by mu: end offset of the last record
+	sum    uint32                     // guarded by mu: CRC of the last record, which seeds the next
+	list   map[dfs.SessionID][]Intent // guarded by mu: ordered by number
+	bytes  int64                      // guarded by mu: total size of the data in list
+	frozen map[dfs.SessionID]int      // guarded by mu: sessions that may not add intents at present
 }
 
-// Open reads what an earlier process has kept in a file, which is made if there is none. A record
-// that was not written whole, or was lost with the power, ends it.
+// Open loads the intents from a file, which it creates if necessary. It stops reading at the first
+// record that is torn or was lost in a power failure.
 func Open(fsys vfs.FS, name string) (*Log, error) {
 	f, err := fsys.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -75,7 +77,7 @@ func (l *Log) load() error {
 	if err != nil {
 		return err
 	}
-	b := make([]byte, min(size, 2*maxBytes+fileBytes)) // it is never longer (Add)
+	b := make([]byte, min(size, 2*maxBytes+fileBytes)) // Add never lets the file grow longer
 	if n, err := l.file.ReadAt(b, 0); err != nil && err != io.EOF {
 		return err
 	} else if b = b[:n]; n == 0 {
@@ -94,8 +96,8 @@ func (l *Log) load() error {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// appendRecords appends intents as they are in the file, after a record with a CRC. It returns that
-// of the last.
+// appendRecords encodes intents and appends them to b. sum is the CRC of the preceding record. It
+// also returns the CRC of the last one.
 func appendRecords(b []byte, list []Intent, sum uint32) ([]byte, uint32) {
 	for _, in := range list {
 		start := len(b)
@@ -111,7 +113,7 @@ func appendRecords(b []byte, list []Intent, sum uint32) ([]byte, uint32) {
 	return b, sum
 }
 
-// parse reads one record; size is 0 when there is no whole one.
+// parse decodes one record. size is 0 if b does not start with a complete, valid record.
 func parse(b []byte, before uint32) (in Intent, size int, sum uint32) {
 	if len(b) < headSize+bodySize {
 		return in, 0, 0
@@ -126,8 +128,9 @@ func parse(b []byte, before uint32) (in Intent, size int, sum uint32) {
 		return in, 0, 0
 	}
 	return Intent{
-		Session: dfs.SessionID(binary.LittleEndian.Uint64(body)), Number: binary.LittleEndian.Uint64(body[8:]), Inode: dfs.InodeID(binary.LittleEndian.Uint64(body[16:])),
-		Data: slices.Clone(body[bodySize:]),
+		Session: dfs.SessionID(binary.LittleEndian.Uint64(body)), Number: binary.LittleEndian.Uint64(body[8:]),
+		Inode: dfs.InodeID(binary.LittleEndian.Uint64(body[16:])),
+		Data:  slices.Clone(body[bodySize:]),
 	}, headSize + int(n), sum
 }
 
@@ -136,10 +139,10 @@ func (l *Log) insertLocked(in Intent) {
 	l.bytes += int64(len(in.Data))
 }
 
-// Add keeps what a session leaves with one call, all of it or nothing. It survives the end of this
-// process when Add returns. ErrBusy: the session may not leave it here now. check, unless it is
-// nil, says whether the session still has what it needs for that: nobody calls Close meanwhile. It
-// must not use the Log.
+// Add logs the intents of one call, either all or none. When it returns, they survive a crash of
+// this process. ErrBusy means that the session is frozen or the log is full. check, if not nil,
+// verifies that the session may still log these intents. It runs under the Log's mutex, so no
+// session is frozen meanwhile, and it must not use the Log.
 func (l *Log) Add(check func() error, list ...Intent) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -173,7 +176,7 @@ func (l *Log) Add(check func() error, list ...Intent) error {
 	return nil
 }
 
-// compactLocked replaces the file by one that has only what is still kept.
+// compactLocked replaces the file with one that holds only the live intents.
 func (l *Log) compactLocked() error {
 	var all []byte
 	sum := uint32(0)
@@ -195,14 +198,14 @@ func (l *Log) compactLocked() error {
 	return old.Close()
 }
 
-// Told drops the requests of a session up to a number: what they ask for is done.
+// Told drops a session's requests up to a number, because they are committed.
 func (l *Log) Told(session dfs.SessionID, number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.dropLocked(session, func(in Intent) bool { return in.Inode == 0 && in.Number <= number })
 }
 
-// Landed drops what a file was to hold.
+// Landed drops the logged content of a file, once it is no longer needed.
 func (l *Log) Landed(session dfs.SessionID, inode dfs.InodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -222,7 +225,7 @@ func (l *Log) dropLocked(session dfs.SessionID, committed func(Intent) bool) {
 	}
 }
 
-// Retain drops what is not of the sessions that are known.
+// Retain drops the intents of all sessions for which known returns false.
 func (l *Log) Retain(known func(dfs.SessionID) bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -233,8 +236,8 @@ func (l *Log) Retain(known func(dfs.SessionID) bool) {
 	}
 }
 
-// Close keeps a session from leaving more until open is called, and returns what it has left, in
-// order.
+// Close freezes a session, so that it cannot add intents until the caller calls open. It returns
+// the session's intents in order.
 func (l *Log) Close(session dfs.SessionID) (left []Intent, open func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -248,7 +251,7 @@ func (l *Log) Close(session dfs.SessionID) (left []Intent, open func()) {
 	})
 }
 
-// Older returns the sessions with something that they left before an instant.
+// Older returns the sessions that have an intent from before the given time.
 func (l *Log) Older(than time.Time) (sessions []dfs.SessionID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -260,7 +263,7 @@ func (l *Log) Older(than time.Time) (sessions []dfs.SessionID) {
 	return sessions
 }
 
-// End closes the file, which stays.
+// End closes the file without removing it.
 func (l *Log) End() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

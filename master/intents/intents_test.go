@@ -14,7 +14,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// intentsOf returns what a log has of a session.
+// intentsOf returns a session's intents.
 func intentsOf(l *Log, session dfs.SessionID) (numbers []uint64, requests [][]byte) {
 	list, open := l.Close(session)
 	open()
@@ -33,8 +33,8 @@ func open(t *testing.T, fsys vfs.FS) *Log {
 	return l
 }
 
-// TestLogSurvivesReopen has sessions leave and tell much more than the file holds, and opens it again and
-// again as another process finds it.
+// TestLogSurvivesReopen logs and commits much more than the file holds, and repeatedly reopens the
+// file as a new process would.
 func TestLogSurvivesReopen(t *testing.T) {
 	suite.Long(t)
 	r := rand.New(rand.NewPCG(1, 2))
@@ -46,7 +46,7 @@ func TestLogSurvivesReopen(t *testing.T) {
 		switch r.IntN(20) {
 		case 0:
 			l = open(t, disk)
-			// What was told since is not in the file: the state knows it.
+			// The file does not record commits; the replicated state does.
 			for id := range want {
 				l.Told(id, last(want[id], next)-1)
 			}
@@ -77,7 +77,7 @@ func TestLogSurvivesReopen(t *testing.T) {
 	}
 }
 
-// last returns the first of the numbers that are wanted, or one after all that were given.
+// last returns the first of the expected numbers, or one past all that were issued.
 func last(numbers []uint64, next uint64) uint64 {
 	if len(numbers) == 0 {
 		return next + 1
@@ -85,8 +85,8 @@ func last(numbers []uint64, next uint64) uint64 {
 	return numbers[0]
 }
 
-// TestTornFile cuts the file anywhere, and changes a byte of it: what is before is kept, and more
-// can be left.
+// TestTornFile truncates the file at any offset, or changes a byte. The preceding records survive,
+// and more can be added.
 func TestTornFile(t *testing.T) {
 	whole := vfs.NewMem()
 	l := open(t, whole)
@@ -178,7 +178,8 @@ func TestFrozenSession(t *testing.T) {
 	}
 }
 
-// TestContents keeps what files are to hold until it is there, whatever else the session has told.
+// TestContents checks that a file's content stays logged until it is stored, whichever requests the
+// session commits.
 func TestContents(t *testing.T) {
 	disk := vfs.NewMem()
 	l := open(t, disk)
