@@ -1,23 +1,25 @@
-// Package locks keeps the advisory locks of files: flock(2) locks on a whole file, and POSIX
-// (fcntl) locks on ranges of bytes. The two kinds do not see one another, as on Linux.
+// Package locks implements advisory file locks: flock(2) locks on a whole file, and POSIX (fcntl)
+// locks on byte ranges. As on Linux, the two kinds are independent. It is part of the master's
+// implementation and may change.
 //
-// Like packages namespace and chunks it is deterministic: each operation is a function of a Txn, an
-// Env and its arguments, and one that fails may have used its Txn, which the caller then discards.
-// It only grants what is free: who waits, in what order, and whether waiting would be a deadlock is
-// soft state of the leading master (package master). Whether the file exists has been checked.
+// Like packages namespace and chunks it is deterministic, and has no mutexes or goroutines: each
+// operation is a function of a Txn, an Env and its arguments. A failed operation may have modified
+// its Txn, which the caller must then discard. The package only grants locks that are free. Wait
+// queues and deadlock detection are soft state of the leader (package master). The caller checks
+// that the file exists.
 //
 // # Owners
 //
-// A lock belongs to an owner, which is a number that a session (a client) has chosen: a process or
-// an open file of that client. Locks of one owner never conflict. They go when they are unlocked,
-// when the owner is released, when its session ends, and with the file.
+// A lock belongs to an owner: a number that a session has chosen for one of its client's processes
+// or open files. Locks of one owner never conflict. A lock ends when it is unlocked, its owner is
+// released, its session ends, or its file is deleted.
 //
 // # Invariants
 //
-// Two locks of different owners that overlap are both shared. The locks of one owner do not
-// overlap, and two that touch differ in mode. A record is sorted by first byte, then session, then
-// owner; it is never empty. A session has a mark on a file if and only if it has a lock on it, and
-// its count is that of its marks.
+// If locks of two owners overlap, both are shared. The locks of one owner do not overlap, and two
+// adjacent ones differ in mode. A record is sorted by first byte, session and owner, and is never
+// empty. A session has a mark (an index entry) for a file if and only if it holds a lock on it, and
+// its count of locked files equals its number of marks.
 package locks
 
 import (
@@ -29,17 +31,17 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Limits. A record must stay well below what one value may hold (1 MiB); a lock takes at most 64
-// bytes of it.
+// Limits. A record must stay well below the maximum size of a stored value (1 MiB). One lock takes
+// at most 64 bytes.
 const (
 	MaxPerFile         = 4096  // locks on one file, of both kinds
 	MaxFilesPerSession = 65536 // files on which one session has locks
 )
 
-// End is the last byte of a range that goes on for ever.
+// End is the last byte of an unbounded range.
 const End = math.MaxInt64
 
-// Kind is which of the two systems of locks a lock belongs to.
+// Kind distinguishes flock locks from POSIX locks.
 type Kind uint8
 
 // The kinds.
@@ -48,29 +50,29 @@ const (
 	Posix             // on a range of bytes
 )
 
-// Mode is what a lock allows others.
+// Mode says whether a lock is shared or exclusive.
 type Mode uint8
 
 // The modes.
 const (
-	Shared    Mode = iota // others may have shared locks
-	Exclusive             // others may have none
+	Shared    Mode = iota // other owners may hold shared locks
+	Exclusive             // other owners may hold no lock
 )
 
-// Owner is whom a lock belongs to.
+// Owner identifies the holder of a lock.
 type Owner struct {
 	Session dfs.SessionID
-	ID      uint64 // drawn by the client, unique within the session
+	ID      uint64 // chosen by the client, unique within the session
 }
 
-// Lock is a lock, held or wanted.
+// Lock is a held or requested lock.
 type Lock struct {
 	Owner       Owner
 	First, Last int64 // bytes of the file, both inclusive
 	Mode        Mode
-	Guard       bool      // of an exclusive Flock: no other session may write the file
-	PID         uint32    // of the process, as its machine knows it: for F_GETLK only
-	Since       dfs.Index // of the command that granted it: the fencing token
+	Guard       bool      // for an exclusive Flock: no other session may write the file
+	PID         uint32    // process id on the client's machine, only for F_GETLK
+	Since       dfs.Index // the command that granted it: the fencing token
 }
 
 // overlaps reports whether two locks have a byte in common.
@@ -81,7 +83,7 @@ func (l *Lock) Conflicts(o *Lock) bool {
 	return l.Owner != o.Owner && (l.Mode == Exclusive || o.Mode == Exclusive) && l.overlaps(o)
 }
 
-// Record is all locks held on one file. Its slices are shared and never modified in place.
+// Record holds all locks on one file. Its slices are shared and never modified in place.
 type Record struct {
 	Flock []Lock
 	Posix []Lock
@@ -95,7 +97,7 @@ func (r *Record) Of(k Kind) []Lock {
 	return r.Posix
 }
 
-// Conflict returns the first lock that stands in the way of want, nil when there is none.
+// Conflict returns the first lock that conflicts with want, or nil.
 func (r *Record) Conflict(k Kind, want *Lock) *Lock {
 	for i := range r.Of(k) {
 		if l := &r.Of(k)[i]; l.Conflicts(want) {
@@ -105,7 +107,7 @@ func (r *Record) Conflict(k Kind, want *Lock) *Lock {
 	return nil
 }
 
-// Guard returns the session that alone may write the file, 0 when all may.
+// Guard returns the session that holds a guarded lock on the file, or 0 if there is none.
 func (r *Record) Guard() dfs.SessionID {
 	if len(r.Flock) == 1 && r.Flock[0].Guard {
 		return r.Flock[0].Owner.Session
@@ -134,7 +136,7 @@ func order(a, b Lock) int {
 	return cmp.Or(cmp.Compare(a.First, b.First), cmp.Compare(a.Owner.Session, b.Owner.Session), cmp.Compare(a.Owner.ID, b.Owner.ID))
 }
 
-// Check says what is wrong with a record that was read: ErrCorrupt.
+// Check returns ErrCorrupt if a decoded record violates the invariants.
 func (r *Record) Check() error {
 	bad := func(what string) error { return dfserr.Errorf(dfserr.ErrCorrupt, "locks of a file: %s", what) }
 	if n := len(r.Flock) + len(r.Posix); n == 0 || n > MaxPerFile {
@@ -142,7 +144,7 @@ func (r *Record) Check() error {
 	}
 	for _, list := range [][]Lock{r.Flock, r.Posix} {
 		last := map[Owner]*Lock{}
-		shared, exclusive := int64(-1), int64(-1) // the last bytes that any lock so far reaches
+		shared, exclusive := int64(-1), int64(-1) // highest last byte of the locks so far, by mode
 		for i := range list {
 			l := &list[i]
 			if l.Owner.Session == 0 || l.First < 0 || l.Last < l.First || l.Mode > Exclusive {
@@ -155,8 +157,7 @@ func (r *Record) Check() error {
 				return bad("two of one owner that overlap, or should be one")
 			}
 			last[l.Owner] = l
-			// Whatever reaches into a lock that starts later belongs to another owner: that was
-			// checked above.
+			// An earlier lock that overlaps this one belongs to another owner, by the check above.
 			if exclusive >= l.First || l.Mode == Exclusive && shared >= l.First {
 				return bad("two that exclude one another")
 			}
@@ -175,36 +176,36 @@ func (r *Record) Check() error {
 	return nil
 }
 
-// Env is what an operation knows besides the state and its arguments.
+// Env holds an operation's inputs other than the state and its arguments.
 type Env struct {
 	Index dfs.Index // of the command
 }
 
-// Txn is the state as this package needs it. The bool of a getter says whether there is such a
-// value; an error means that the state could not be read. Setters cannot fail; what they take is
-// theirs to keep.
+// Txn is the replicated state as this package needs it. A getter's bool reports whether the value
+// exists, and its error means that the state could not be read. Setters cannot fail, and take
+// ownership of their arguments.
 type Txn interface {
 	Locks(inode dfs.InodeID) (Record, bool, error)
 	SetLocks(inode dfs.InodeID, r Record)
 	DeleteLocks(inode dfs.InodeID)
-	// Mark notes that a session has locks on a file; Unmark takes that back.
+	// Mark records that a session holds locks on a file; Unmark removes the mark.
 	Mark(id dfs.SessionID, inode dfs.InodeID)
 	Unmark(id dfs.SessionID, inode dfs.InodeID)
-	// Marks calls fn with the files that a session has locks on, ascending, until it returns false.
-	// Changes of the running command need not be seen.
+	// Marks calls fn with the files on which a session holds locks, in ascending order, until fn
+	// returns false. It need not see changes of the running command.
 	Marks(id dfs.SessionID, fn func(inode dfs.InodeID) bool) error
-	// LockedFiles is the session's count of marks; a session that is not there has none, and its
-	// count is not kept.
+	// LockedFiles returns the session's number of marks. For an unknown session it is 0, and
+	// SetLockedFiles has no effect.
 	LockedFiles(id dfs.SessionID) (int64, error)
 	SetLockedFiles(id dfs.SessionID, n int64)
 }
 
-// Set grants a lock, in place of what its owner has within the range, or changes nothing. It
-// returns how many locks of the kind the owner has then. want.Since is ignored: what is granted,
-// and what it is merged with, is since this command.
+// Set grants a lock, which replaces the owner's locks within the range, or changes nothing. It
+// returns how many locks of this kind the owner then holds. It ignores want.Since: the new lock,
+// and any lock merged into it, gets the index of this command.
 //
-// Errors: ErrWouldBlock when another owner has a lock that conflicts; ErrNoLocks beyond a limit;
-// ErrInvalid for an impossible range.
+// Errors: ErrWouldBlock if another owner holds a conflicting lock; ErrNoLocks beyond a limit;
+// ErrInvalid for an invalid range.
 func Set(tx Txn, env Env, inode dfs.InodeID, k Kind, want Lock) (int, error) {
 	if err := checkRange(k, want.First, want.Last); err != nil {
 		return 0, err
@@ -223,10 +224,10 @@ func Set(tx Txn, env Env, inode dfs.InodeID, k Kind, want Lock) (int, error) {
 	return change(tx, inode, k, r, want.Owner, func(list []Lock) []Lock { return insertMerged(list, want) })
 }
 
-// Unlock takes away what an owner has within a range; nothing is success. It returns how many locks
-// of the kind the owner has then.
+// Unlock releases an owner's locks within a range, and succeeds if there are none. It returns how
+// many locks of this kind the owner then holds.
 //
-// Errors: ErrNoLocks when a lock would be cut in two beyond the limit; ErrInvalid.
+// Errors: ErrNoLocks if splitting a lock would exceed the limit; ErrInvalid.
 func Unlock(tx Txn, inode dfs.InodeID, k Kind, o Owner, first, last int64) (int, error) {
 	if err := checkRange(k, first, last); err != nil {
 		return 0, err
@@ -245,8 +246,8 @@ func checkRange(k Kind, first, last int64) error {
 	return nil
 }
 
-// change replaces the locks of one kind by what fn makes of a copy, and keeps the marks and counts
-// of the one owner concerned.
+// change replaces the locks of one kind with the result of fn on a copy of them, and updates the
+// mark and the count of the owner's session.
 func change(tx Txn, inode dfs.InodeID, k Kind, r Record, o Owner, fn func([]Lock) []Lock) (int, error) {
 	had := r.Has(o.Session)
 	list := fn(slices.Clone(r.Of(k)))
@@ -268,7 +269,7 @@ func change(tx Txn, inode dfs.InodeID, k Kind, r Record, o Owner, fn func([]Lock
 	return r.Held(k, o), nil
 }
 
-// store keeps a record, or deletes it when it is empty.
+// store writes a record, or deletes it if it is empty.
 func store(tx Txn, inode dfs.InodeID, r Record) {
 	if len(r.Flock)+len(r.Posix) == 0 {
 		tx.DeleteLocks(inode)
@@ -277,7 +278,7 @@ func store(tx Txn, inode dfs.InodeID, r Record) {
 	tx.SetLocks(inode, r)
 }
 
-// updateMark sets or takes away a session's mark on a file, and counts.
+// updateMark sets or removes a session's mark for a file, and adjusts the session's count.
 func updateMark(tx Txn, id dfs.SessionID, inode dfs.InodeID, has bool) error {
 	n, err := tx.LockedFiles(id)
 	if err != nil {
@@ -296,7 +297,7 @@ func updateMark(tx Txn, id dfs.SessionID, inode dfs.InodeID, has bool) error {
 	return nil
 }
 
-// removeRange takes a range away from an owner's locks.
+// removeRange removes a byte range from an owner's locks.
 func removeRange(list []Lock, o Owner, first, last int64) []Lock {
 	out := make([]Lock, 0, len(list)+1)
 	for _, l := range list {
@@ -319,8 +320,8 @@ func removeRange(list []Lock, o Owner, first, last int64) []Lock {
 	return out
 }
 
-// insertMerged puts a lock in the stead of what its owner has within the range, and makes one of it and
-// those of the same mode that touch it.
+// insertMerged replaces the owner's locks within the range with want, and merges it with the
+// owner's adjacent locks of the same mode.
 func insertMerged(list []Lock, want Lock) []Lock {
 	list = removeRange(list, want.Owner, want.First, want.Last)
 	list = slices.DeleteFunc(list, func(l Lock) bool {
@@ -341,15 +342,15 @@ func insertMerged(list []Lock, want Lock) []Lock {
 	return slices.Insert(list, i, want)
 }
 
-// Release takes away all locks of one kind that an owner has on a file; none is success.
+// Release releases all of an owner's locks of one kind on a file, and succeeds if there are none.
 func Release(tx Txn, inode dfs.InodeID, k Kind, o Owner) error {
 	_, err := Unlock(tx, inode, k, o, 0, End)
 	return err
 }
 
-// EndSession takes away locks of a session, until nothing is left or enough says, after at least
-// one file, that the command has done enough. It reports whether some are left; calling it again
-// goes on. The session's own record is the caller's.
+// EndSession releases a session's locks file by file, until none is left or, after at least one
+// file, enough reports that the command has done enough work. It reports whether locks remain;
+// another call continues. The caller deletes the session's own record.
 func EndSession(tx Txn, id dfs.SessionID, enough func() bool) (more bool, err error) {
 	n, err := tx.LockedFiles(id)
 	if err != nil || n == 0 {
@@ -385,7 +386,7 @@ func EndSession(tx Txn, id dfs.SessionID, enough func() bool) (more bool, err er
 	return more, nil
 }
 
-// Drop takes away all locks of a file that is being deleted for good.
+// Drop releases all locks on a file that is being deleted permanently.
 func Drop(tx Txn, inode dfs.InodeID) error {
 	r, ok, err := tx.Locks(inode)
 	if err != nil || !ok {

@@ -16,7 +16,7 @@ type mem struct {
 	files map[dfs.InodeID]Record
 	marks map[dfs.SessionID]map[dfs.InodeID]bool
 	count map[dfs.SessionID]int64
-	fail  error // of every getter
+	fail  error // returned by every getter
 }
 
 func newMem(sessions ...dfs.SessionID) *mem {
@@ -109,14 +109,14 @@ func (b bytesModel) clear(o Owner, first, last int) {
 	}
 }
 
-// TestAgainstBytes does random operations on a few bytes of a few files and compares what is held,
-// byte by byte, with a model that knows no ranges.
+// TestAgainstBytes runs random operations on a few bytes of a few files, and compares the locks
+// with a per-byte model.
 func TestAgainstBytes(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		m := newMem(1, 2, 3)
 		model := map[dfs.InodeID]bytesModel{}
-		whole := map[dfs.InodeID]bytesModel{} // of flock: one byte
+		whole := map[dfs.InodeID]bytesModel{} // flock locks, modelled as one byte
 		for inode := dfs.InodeID(1); inode <= 3; inode++ {
 			model[inode], whole[inode] = make(bytesModel, modelBytes), make(bytesModel, 1)
 		}
@@ -195,7 +195,7 @@ func TestAgainstBytes(t *testing.T) {
 	}
 }
 
-// compare wants the record to say of every byte what the model does, through the locks, Conflict
+// compare checks that the record agrees with the model on every byte, through its locks, Conflict
 // and Held.
 func compare(t *testing.T, seed uint64, r Record, k Kind, b bytesModel) {
 	t.Helper()
@@ -347,16 +347,18 @@ func TestRefusals(t *testing.T) {
 func TestCheckRefusesImpossibleRecords(t *testing.T) {
 	a, b := Owner{1, 1}, Owner{2, 1}
 	for name, r := range map[string]Record{
-		"empty":                      {},
-		"no session":                 {Posix: []Lock{{Last: 1}}},
-		"backwards":                  {Posix: []Lock{{Owner: a, First: 2, Last: 1}}},
-		"out of order":               {Posix: []Lock{{Owner: a, First: 5, Last: 6}, {Owner: b, First: 1, Last: 2}}},
-		"twice":                      {Flock: []Lock{{Owner: a, Last: End}, {Owner: a, Last: End}}},
-		"own overlap":                {Posix: []Lock{{Owner: a, Last: 5}, {Owner: a, First: 3, Last: 8, Mode: Exclusive}}},
-		"should be one":              {Posix: []Lock{{Owner: a, Last: 5}, {Owner: a, First: 6, Last: 8}}},
-		"exclusive under shared":     {Posix: []Lock{{Owner: a, Last: 50}, {Owner: b, First: 6, Last: 8, Mode: Exclusive}}},
-		"shared under exclusive":     {Posix: []Lock{{Owner: a, Last: 50, Mode: Exclusive}, {Owner: b, First: 6, Last: 8}}},
-		"under one further back":     {Posix: []Lock{{Owner: a, Last: 50, Mode: Exclusive}, {Owner: b, First: 60, Last: 70}, {Owner: Owner{3, 1}, First: 65, Last: 80, Mode: Exclusive}}},
+		"empty":                  {},
+		"no session":             {Posix: []Lock{{Last: 1}}},
+		"backwards":              {Posix: []Lock{{Owner: a, First: 2, Last: 1}}},
+		"out of order":           {Posix: []Lock{{Owner: a, First: 5, Last: 6}, {Owner: b, First: 1, Last: 2}}},
+		"twice":                  {Flock: []Lock{{Owner: a, Last: End}, {Owner: a, Last: End}}},
+		"own overlap":            {Posix: []Lock{{Owner: a, Last: 5}, {Owner: a, First: 3, Last: 8, Mode: Exclusive}}},
+		"should be one":          {Posix: []Lock{{Owner: a, Last: 5}, {Owner: a, First: 6, Last: 8}}},
+		"exclusive under shared": {Posix: []Lock{{Owner: a, Last: 50}, {Owner: b, First: 6, Last: 8, Mode: Exclusive}}},
+		"shared under exclusive": {Posix: []Lock{{Owner: a, Last: 50, Mode: Exclusive}, {Owner: b, First: 6, Last: 8}}},
+		"under one further back": {Posix: []Lock{
+			{Owner: a, Last: 50, Mode: Exclusive}, {Owner: b, First: 60, Last: 70}, {Owner: Owner{3, 1}, First: 65, Last: 80, Mode: Exclusive},
+		}},
 		"flock on a range":           {Flock: []Lock{{Owner: a, Last: 5}}},
 		"flock exclusive and shared": {Flock: []Lock{{Owner: a, Last: End, Mode: Exclusive}, {Owner: b, Last: End}}},
 	} {
