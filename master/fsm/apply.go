@@ -14,8 +14,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Encode returns the bytes to propose for a command. Fields of a newer client's request that this
-// software does not know are left out: it does not do what they ask for.
+// Encode returns the bytes to propose for a command. It drops fields of a newer client's request
+// that this version does not know, because it does not implement them.
 func Encode(cmd *dfsv1.Command) ([]byte, error) {
 	b, err := proto.Marshal(cmd)
 	if _, number := commandShape.unknown(b); number != 0 && err == nil {
@@ -52,7 +52,9 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 	}
 	if t.rules.strict {
 		if name, number := commandShape.unknown(data); number != 0 {
-			return nil, dfserr.Errorf(dfserr.ErrFormat, "entry %d of the log has field %d in a %s, which this version of dfs does not know: use a newer dfs", index, number, name.Name())
+			return nil, dfserr.Errorf(dfserr.ErrFormat,
+				"entry %d of the log has field %d in a %s, which this version of dfs does not know: use a newer dfs",
+				index, number, name.Name())
 		}
 	}
 	res, err := t.execute(cmd)
@@ -69,8 +71,8 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 		err = t.stage()
 	}
 	if errors.Is(err, dfserr.ErrTooBig) {
-		// Commands are bounded so that this does not happen; should one get through, it is refused
-		// and nothing else.
+		// Commands are bounded to prevent this. If one gets through anyway, it is refused and the
+		// replica keeps running.
 		t.discard()
 		t.store.Reset()
 		res = t.refusal(err)
@@ -88,10 +90,10 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 	if err := t.commit(&f.orphans); err != nil || cmd.GetReclaim() == nil {
 		return res, err
 	}
-	return res, f.db.Write() // so that its time is known: others wait for all of it
+	return res, f.db.Write() // so that the measured time includes the write, for which other commands also wait
 }
 
-// execute runs a command at most once and leaves its changes, and its cached reply, in t. An error
+// execute runs a command at most once, and leaves its changes and its cached reply in t. An error
 // stops the replica.
 func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	session, seq := dfs.SessionID(cmd.GetHeader().GetSession()), cmd.GetHeader().GetSeq()
@@ -106,7 +108,7 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		var before *dfsv1.CachedReply
 		if seq != 0 {
 			before, err = t.reply(session, seq)
-		} else if !cmd.GetChangeNames().GetIntents() { // whose changes have numbers of their own
+		} else if !cmd.GetChangeNames().GetIntents() { // intents need no seq: their changes are numbered
 			return t.refusal(dfserr.Errorf(dfserr.ErrInvalid, "request 0 of session %d", session)), nil
 		}
 		if err != nil {
@@ -130,7 +132,7 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	if t.err != nil {
 		return nil, t.err
 	}
-	if len(t.held) > 0 { // not remembered: the same command comes again
+	if len(t.held) > 0 { // the reply is not cached, because the command will be retried
 		t.discard()
 		res = t.refusal(dfserr.Errorf(dfserr.ErrNamesHeld, "directory %d", t.held[0].GetInode()))
 		res.Held = t.held
@@ -138,8 +140,8 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	}
 	keep := true
 	if err != nil {
-		// The state is what it was before: an error that has no place in a reply says that the
-		// state itself is wrong.
+		// An error that cannot be sent in a reply means that the state itself is damaged. Any other
+		// error leaves the state as it was.
 		if dfserr.Sentinel(err) == nil || errors.Is(err, dfserr.ErrCorrupt) || errors.Is(err, dfserr.ErrFormat) {
 			return nil, err
 		}
@@ -160,11 +162,13 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// MaxCovers is how many inodes a request may cover.
+// MaxCovers bounds the inodes that a request may cover, which means that the client updates its
+// cached attributes for them from the reply.
 const MaxCovers = 8
 
-// changed returns what has become of the inodes that a change of names covers, as far as they are
-// left. Their numbers come without permits, so it tells only of those that the command has come to.
+// changed returns the new attributes of the inodes that a directory operation covers, if they still
+// exist. The client sends these inode numbers without permits, so changed reports only inodes that
+// the command visited.
 func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 	covers := cmd.GetHeader().GetCovers()
 	switch cmd.GetOp().(type) {
@@ -192,15 +196,15 @@ func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 	return list, nil
 }
 
-// visited reports whether the command has changed an inode, or looked at it for a caller that sees
-// all of what it looks at.
+// visited reports whether the command changed an inode, or read it for a caller that is not
+// confined to a subtree.
 func (t *txn) visited(id dfs.InodeID, c *dfsv1.Caller) bool {
 	t.buf = appendInodeKey(t.buf[:0], id)
 	_, changed := t.dirty.get(t.buf)
 	return changed || len(c.GetWithin()) == 0 && slices.Contains(t.seen, id)
 }
 
-// cacheReply keeps the result of a command that came with a session's header.
+// cacheReply stores a command's result in its session's reply cache, if it has a session and a seq.
 func (t *txn) cacheReply(cmd *dfsv1.Command, res *dfsv1.Result) error {
 	session := dfs.SessionID(cmd.GetHeader().GetSession())
 	if session == 0 || cmd.GetHeader().GetSeq() == 0 {
@@ -217,8 +221,8 @@ func (t *txn) cacheReply(cmd *dfsv1.Command, res *dfsv1.Result) error {
 	return nil
 }
 
-// withoutTexts returns a result as it is remembered: what errors say may change with the software,
-// the state may not.
+// withoutTexts strips the error texts from a result for the reply cache. Texts may change between
+// versions of the software, but the replicated state must not.
 func withoutTexts(res *dfsv1.Result) *dfsv1.Result {
 	if res.GetErrorReason() == "" && len(res.GetRefused()) == 0 {
 		return res
@@ -231,8 +235,7 @@ func withoutTexts(res *dfsv1.Result) *dfsv1.Result {
 	return res
 }
 
-// addTexts gives the errors of a remembered result the texts of their sentinels, where they have
-// none.
+// addTexts fills in the missing error texts of a cached result with the texts of their sentinels.
 func addTexts(res *dfsv1.Result) {
 	text := func(reason, text string) string {
 		if reason == "" || text != "" {
@@ -249,7 +252,7 @@ func addTexts(res *dfsv1.Result) {
 	}
 }
 
-// refusal is the result of a command that failed.
+// refusal returns the result for a command that failed.
 func (t *txn) refusal(err error) *dfsv1.Result {
 	return &dfsv1.Result{ErrorReason: dfserr.Reason(err), ErrorText: err.Error(), Index: uint64(t.index)}
 }
@@ -259,7 +262,7 @@ func ResultError(res *dfsv1.Result) error {
 	return dfserr.FromReason(res.GetErrorReason(), res.GetErrorText())
 }
 
-// dispatch runs a command. What it does not know stops the replica.
+// dispatch runs a command. An unknown command stops the replica.
 func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	env := namespace.Env{Caller: namespace.Root(), Now: cmd.GetTimeNs(), Index: t.index, MaxDepth: t.rules.maxDepth, Guards: t.rules.guards, ACLs: t.rules.acls}
 	if h := cmd.GetHeader(); h != nil {
@@ -364,12 +367,12 @@ type op struct {
 
 func (o op) chunkEnv() chunks.Env { return chunks.Env{Now: o.env.Now, Index: o.env.Index} }
 
-// attrs is the result that reports an inode.
+// attrs returns a result with an inode's attributes.
 func attrs(id dfs.InodeID, n *namespace.Inode) *dfsv1.Result {
 	return &dfsv1.Result{Attr: AttrOf(id, n)}
 }
 
-// named is attrs for the usual end of an operation.
+// named is attrs for the return values of a namespace operation.
 func named(id dfs.InodeID, n namespace.Inode, err error) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
@@ -389,7 +392,7 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 	}
 	res := &dfsv1.Result{Created: c.Created}
 	n := c.Inode
-	if o.t.rules.regular && r.GetTruncate() && !r.GetOpen() && !n.IsRegular() { // as open(2), an open ignores O_TRUNC there
+	if o.t.rules.regular && r.GetTruncate() && !r.GetOpen() && !n.IsRegular() { // like open(2), an open ignores O_TRUNC on special files
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "%q is not a regular file", r.GetName())
 	}
 	if n.IsRegular() && (c.Cut || c.Created && r.GetWantChunk()) {
@@ -432,16 +435,16 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 			return nil, err
 		}
 	}
-	if r.GetOpen() { // else nobody reads it, and it would lie in the reply ring too
+	if r.GetOpen() { // otherwise the client does not need it, and it would enlarge the reply cache
 		res.InlineData = n.Inline
 	}
 	return res, nil
 }
 
-// MaxAccesses bounds an AccessedRequest: each rewrites an inode, perhaps with inline data.
+// MaxAccesses bounds an AccessedRequest. Each access rewrites an inode, which may hold inline data.
 const MaxAccesses = 256
 
-// accessed raises access times, and nothing else: also the version stays.
+// accessed raises access times. It changes nothing else, not even the inode's version.
 func (o op) accessed(r *dfsv1.AccessedRequest) (*dfsv1.Result, error) {
 	if len(r.GetAccesses()) > MaxAccesses {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "%d access times, the limit is %d", len(r.GetAccesses()), MaxAccesses)
@@ -468,8 +471,8 @@ func fileOf(id dfs.InodeID, n *namespace.Inode) chunks.File {
 	}
 }
 
-// putFile stores n with what package chunks made of its part, and returns it. The totals follow
-// what the state held before.
+// putFile merges f, as updated by package chunks, into n, stores the inode and returns it. The
+// totals are adjusted by the difference from the stored inode.
 func (o op) putFile(id dfs.InodeID, n namespace.Inode, f chunks.File) (namespace.Inode, error) {
 	old, err := namespace.Get(o.t, id)
 	if err != nil {
@@ -590,7 +593,7 @@ func (o op) truncate(r *dfsv1.TruncateRequest) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// truncateFile sets a file's length, and says how many chunks went.
+// truncateFile sets a file's length, and returns how many chunks it deleted.
 func (o op) truncateFile(f *chunks.File, length int64) (more bool, dropped int64, err error) {
 	chunked := f.Chunks > 0
 	before, err := o.t.ChunkTotals()
@@ -607,7 +610,8 @@ func (o op) truncateFile(f *chunks.File, length int64) (more bool, dropped int64
 	return more, after.Garbage - before.Garbage, err
 }
 
-// recordTruncation notes that chunkservers may still serve what the command has cut off a file.
+// recordTruncation records that chunkservers may still serve bytes that the command has removed
+// from a file.
 func (o op) recordTruncation(id dfs.InodeID) {
 	o.t.truncated = id
 	o.t.dirty.set(appendTruncationKey(nil, o.t.index), &dfsv1.Truncation{Inode: uint64(id)})

@@ -12,10 +12,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A batch is one command, so that its changes happen as one: a command that fails leaves none
+// A batch is atomic because it is one command, and a failed command leaves no changes
 // (docs/adr/0053-batches.md).
 
-// batch makes changes one after the other, if its conditions hold before the first.
+// batch checks the conditions, and then applies the changes in order.
 func (o op) batch(r *dfsv1.BatchRequest) (*dfsv1.Result, error) {
 	if n := max(len(r.GetChanges()), len(r.GetConditions())); n > dfs.BatchMax {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "a batch of %d changes or conditions, the limit is %d", n, dfs.BatchMax)
@@ -37,7 +37,7 @@ func (o op) batch(r *dfsv1.BatchRequest) (*dfsv1.Result, error) {
 	})
 }
 
-// batchChange makes one. Names are taken away through tx.
+// batchChange applies one change. It removes names through tx, which tracks unlinked directories.
 func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error) {
 	free := func(parent *dfsv1.Ref, name []byte) error {
 		if !change.GetReplace() {
@@ -54,7 +54,7 @@ func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error)
 		if err := free(c.Create.GetParent(), c.Create.GetName()); err != nil {
 			return err
 		}
-		if _, err = o.create(c.Create); o.t.truncated != 0 || errors.Is(err, dfserr.ErrBusy) { // which takes fences around the command
+		if _, err = o.create(c.Create); o.t.truncated != 0 || errors.Is(err, dfserr.ErrBusy) { // truncating chunks needs fencing
 			err = dfserr.Errorf(dfserr.ErrFileTooLarge, "%q has chunks, and a batch cuts none off: remove it first", c.Create.GetName())
 		}
 	case *dfsv1.BatchChange_Remove:
@@ -64,7 +64,7 @@ func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error)
 	case *dfsv1.BatchChange_Link:
 		p, perr := namespace.LookupPlace(tx, o.env.Caller, RefOf(c.Link.GetParent()), c.Link.GetName())
 		if id, _, err := namespace.Resolve(tx, o.env.Caller, RefOf(c.Link.GetTarget())); change.GetReplace() && perr == nil && err == nil && p.Child == id {
-			return nil // it is published already
+			return nil // the name already links to the target
 		}
 		if err = free(c.Link.GetParent(), c.Link.GetName()); err == nil {
 			_, err = o.link(c.Link)
@@ -77,15 +77,14 @@ func (o op) batchChange(tx namespace.Txn, change *dfsv1.BatchChange) (err error)
 	return err
 }
 
-// Check returns ErrConflict unless the conditions of a batch hold; ErrLocksLost of one about a
-// lock.
+// Check returns ErrConflict if a condition of the batch does not hold, or ErrLocksLost if that
+// condition is about a lock.
 func (v *View) Check(r *dfsv1.BatchRequest) error {
 	h := r.GetHeader()
 	return v.checkDelegations(v.check(CallerOf(h.GetCaller()), dfs.SessionID(h.GetSession()), r.GetConditions(), true))
 }
 
-// check returns the error of the first condition that does not hold. knowsAsRead is that of the
-// rules.
+// check returns the error for the first condition that does not hold. knowsAsRead is rules.asRead.
 func (r *reader) check(c namespace.Caller, session dfs.SessionID, conditions []*dfsv1.Condition, knowsAsRead bool) error {
 	for _, want := range conditions {
 		ref, kind := want.GetRef(), want.GetKind()
@@ -121,7 +120,8 @@ func (r *reader) check(c namespace.Caller, session dfs.SessionID, conditions []*
 			if err != nil {
 				return err
 			}
-			if absent || !same || !slices.ContainsFunc(held.Flock, func(l locks.Lock) bool { return l.Owner.Session == session && uint64(l.Since) == want.GetVersion() }) {
+			if absent || !same ||
+				!slices.ContainsFunc(held.Flock, func(l locks.Lock) bool { return l.Owner.Session == session && uint64(l.Since) == want.GetVersion() }) {
 				return dfserr.Errorf(dfserr.ErrLocksLost, "the lock on %q", ref.GetPath())
 			}
 		default:

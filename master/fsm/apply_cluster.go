@@ -13,11 +13,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// MaxClientText bounds what a client says of itself, in bytes.
+// MaxClientText bounds a client's description of itself, in bytes.
 const MaxClientText = 1024
 
-// openSession makes a session whose id is the entry's index. A nonce that has made one gives that
-// one again.
+// openSession creates a session whose id is the entry's index. A repeated nonce returns the session
+// that it created before.
 func (o op) openSession(r *dfsv1.OpenSessionCommand) (*dfsv1.Result, error) {
 	if len(r.GetClient()) > MaxClientText {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "client text of %d bytes, the limit is %d", len(r.GetClient()), MaxClientText)
@@ -42,9 +42,9 @@ func (o op) openSession(r *dfsv1.OpenSessionCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{Session: uint64(id), Created: true}, nil
 }
 
-// endSession deletes a session with its locks and its replies; one that is not there is success.
-// When there are too many locks for one command it takes a part away, and from then on the
-// session's own commands are refused.
+// endSession deletes a session with its locks and cached replies. It succeeds if the session does
+// not exist. If there are too many locks for one command it releases only some, and the session's
+// own commands are refused from then on.
 func (o op) endSession(r *dfsv1.EndSessionCommand) (*dfsv1.Result, error) {
 	id := dfs.SessionID(r.GetSession())
 	s, err := o.t.Session(id)
@@ -78,7 +78,7 @@ func (o op) endSession(r *dfsv1.EndSessionCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// server notes a chunkserver, or its new address or rack.
+// server registers a chunkserver, or updates its address or rack.
 func (o op) server(r *dfsv1.ServerCommand) (*dfsv1.Result, error) {
 	id := dfs.ServerID(r.GetServer())
 	if id == 0 {
@@ -103,8 +103,8 @@ func (o op) server(r *dfsv1.ServerCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{Created: known == nil}, nil
 }
 
-// master notes a master. One that was removed never comes back: what others know of its log is not
-// true of another one with its id.
+// master registers, updates or removes a master. A removed id can never return: what the other
+// masters know about its log would be wrong for a new master with that id.
 func (o op) master(r *dfsv1.MasterCommand) (*dfsv1.Result, error) {
 	if r.GetMaster() == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "master 0")
@@ -133,7 +133,7 @@ func (o op) master(r *dfsv1.MasterCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{Created: known == nil}, nil
 }
 
-// drain notes that a chunkserver is to be emptied, or is not to be any more.
+// drain starts or cancels the draining of a chunkserver.
 func (o op) drain(r *dfsv1.DrainCommand) (*dfsv1.Result, error) {
 	id := dfs.ServerID(r.GetServer())
 	known, err := o.t.Server(id)
@@ -151,7 +151,8 @@ func (o op) drain(r *dfsv1.DrainCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// recordServerIndexes notes which index chunkservers have on their disks. One that was forgotten has none.
+// recordServerIndexes records the highest index that each chunkserver has persisted on its disks.
+// It skips chunkservers that were forgotten.
 func (o op) recordServerIndexes(r *dfsv1.NotedCommand) (*dfsv1.Result, error) {
 	if len(r.GetNotes()) > maxItems {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "notes of %d chunkservers, the limit is %d", len(r.GetNotes()), maxItems)
@@ -171,7 +172,7 @@ func (o op) recordServerIndexes(r *dfsv1.NotedCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// settings replaces records of settings.
+// settings replaces or deletes the records of settings.
 func (o op) settings(r *dfsv1.SettingsCommand) (*dfsv1.Result, error) {
 	size := 0
 	for _, c := range r.GetChanges() {
@@ -194,7 +195,7 @@ func (o op) settings(r *dfsv1.SettingsCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// format makes the cluster: its id, the root directory, the counters.
+// format creates the cluster's id, root directory and counters.
 func (o op) format(r *dfsv1.FormatCommand) (*dfsv1.Result, error) {
 	known, err := o.t.Cluster()
 	if err != nil {

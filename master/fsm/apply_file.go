@@ -9,11 +9,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The commands about a file's bytes name it by its inode: whoever sends them has it open, and
-// permission was checked at open.
+// Commands on a file's data identify it by inode number. The client has the file open, and the
+// master checked permissions at open.
 
-// MayWrite returns why a session that has a file open for writing may not change its bytes now:
-// ErrWouldBlock while another guards it, ErrNotPermitted when it is immutable.
+// MayWrite checks whether a session that has a file open for writing may modify it now. It returns
+// ErrWouldBlock while another session holds a guarded lock, and ErrNotPermitted if the file is
+// immutable.
 func (r *reader) MayWrite(session dfs.SessionID, id dfs.InodeID, n *namespace.Inode) error {
 	if n.Guarded && !planted.Bug("a guard lets others write") {
 		held, _, err := r.Locks(id)
@@ -59,8 +60,8 @@ func (o op) writeInline(r *dfsv1.WriteInlineRequest) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// content gives a small file its first bytes, of which the client has left a copy, unless they have
-// come in another way.
+// content stores a small file's initial data from the client's intent, unless the data has already
+// arrived by another path.
 func (o op) content(r *dfsv1.ContentCommand) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
 	n, err := namespace.GetFile(o.t, id)
@@ -84,7 +85,7 @@ func (o op) content(r *dfsv1.ContentCommand) (*dfsv1.Result, error) {
 		return nil, err
 	}
 	res := attrs(id, &n)
-	if r.GetChunk() != 0 { // to readers who know that
+	if r.GetChunk() != 0 { // readers that know the replaced chunk see a truncation
 		o.recordTruncation(id)
 		res.Dropped = 1
 	}
@@ -176,7 +177,8 @@ func (o op) openTail(r *dfsv1.OpenTailCommand) (*dfsv1.Result, error) {
 		if r.GetBehind() != 0 {
 			n.BehindBy, n.BehindAt = dfs.SessionID(r.GetBehind()), o.env.Index
 		}
-		// Before the first byte is written: the master hears of that only when the writer says so.
+		// Do this before the first write: the master learns of writes only when the client reports
+		// them.
 		if err := namespace.DropCapabilities(o.t, o.env, id, &n); err != nil {
 			return nil, err
 		}
@@ -187,7 +189,8 @@ func (o op) openTail(r *dfsv1.OpenTailCommand) (*dfsv1.Result, error) {
 	return attrs(id, &n), nil
 }
 
-// endFileDelegation changes nothing that stat(2) shows: the version stays.
+// endFileDelegation removes a write delegation from the inode. The version stays the same, because
+// nothing changes that stat(2) shows.
 func (o op) endFileDelegation(r *dfsv1.EndBehindCommand) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
 	n, ok, err := o.t.Inode(id)
@@ -201,7 +204,8 @@ func (o op) endFileDelegation(r *dfsv1.EndBehindCommand) (*dfsv1.Result, error) 
 	return &dfsv1.Result{}, nil
 }
 
-// fenceFile changes nothing that stat(2) shows: the version stays.
+// fenceFile fences all chunks of a file. The version stays the same, because nothing changes that
+// stat(2) shows.
 func (o op) fenceFile(r *dfsv1.FenceFileCommand) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
 	n, err := namespace.GetFile(o.t, id)
@@ -232,8 +236,8 @@ func (o op) finalizeTail(r *dfsv1.SettleTailCommand) (*dfsv1.Result, error) {
 	return attrs(id, &n), nil
 }
 
-// dropEmpty is a truncation to readers who know the chunk: another may come in its place and be
-// written to.
+// dropEmpty removes a file's empty last chunk. For readers that know the chunk this is a
+// truncation, because another chunk may replace it and receive writes.
 func (o op) dropEmpty(r *dfsv1.DropEmptyCommand) (*dfsv1.Result, error) {
 	id := dfs.InodeID(r.GetInode())
 	n, err := namespace.GetFile(o.t, id)

@@ -14,9 +14,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// maxKeys bounds the keys, tokens and codes of one user: making one looks at them all. Tokens of
-// keys leave room, so that a program cannot keep its user from making a key, or from signing in by
-// a link.
+// maxKeys bounds the keys, tokens and sign-in codes of one user, because creating one scans them
+// all. Tokens have the lower limit maxKeyTokens, so that a program cannot prevent its user from
+// creating a key or signing in with a link.
 const (
 	maxKeys      = 1000
 	maxKeyTokens = 900
@@ -25,7 +25,7 @@ const (
 // keysOf returns the prefix of a user's keys.
 func keysOf(uid uint32) []byte { return binary.BigEndian.AppendUint32(bytes.Clone(keyKeys), uid) }
 
-// keyKey returns where the key with an id is; nil: it is no id.
+// keyKey returns the kv key for a key id, or nil if the id is malformed.
 func keyKey(id string) []byte {
 	uid, ok := dfs.KeyUser(id)
 	if !ok {
@@ -34,8 +34,7 @@ func keyKey(id string) []byte {
 	return append(keysOf(uid), id...)
 }
 
-// Key returns the record with an id, whether or not it still counts; nil: there is none. It is
-// shared.
+// Key returns the record of a key id, valid or not, or nil if there is none. The record is shared.
 func (r *reader) Key(id string) (*dfsv1.KeyRecord, error) {
 	key := keyKey(id)
 	if key == nil {
@@ -46,8 +45,8 @@ func (r *reader) Key(id string) (*dfsv1.KeyRecord, error) {
 	return k, err
 }
 
-// KeyEnded says why a key does not count at a time, as in "it has ended"; "": it counts. k may be
-// nil.
+// KeyEnded explains why a key is invalid at a time, for example "it was removed". It returns "" for
+// a valid key. k may be nil.
 func (r *reader) KeyEnded(k *dfsv1.KeyRecord, nowNs int64) (why string, err error) {
 	switch {
 	case k == nil:
@@ -69,8 +68,8 @@ func (r *reader) KeyEnded(k *dfsv1.KeyRecord, nowNs int64) (why string, err erro
 	return "", nil
 }
 
-// Keys returns the ids of the keys that count at a time, and of the others: those of a user, or of
-// all if uid is nil.
+// Keys returns the ids of the valid and the invalid keys at a time, for one user or, if uid is nil,
+// for all users.
 func (r *reader) Keys(uid *uint32, nowNs int64) (live, ended []string, err error) {
 	prefix := keyKeys
 	if uid != nil {
@@ -93,8 +92,8 @@ func (r *reader) Keys(uid *uint32, nowNs int64) (live, ended []string, err error
 	return live, ended, err
 }
 
-// makeKey notes a key, and forgets those of its user that count no more. ErrNoAccess: what it
-// comes from has ended meanwhile.
+// makeKey stores a key and deletes the user's invalid keys. ErrNoAccess means that the key, code or
+// member from which it derives has become invalid in the meantime.
 func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 	k := r.GetKey()
 	if len(k.GetSalt()) != 32 || len(k.GetSecretHash()) != 32 || len(k.GetName())+len(k.GetUsers())+len(k.GetMaker()) > maxUsersText {
@@ -105,7 +104,7 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 	case err != nil:
 		return nil, err
 	case bytes.Equal(known.GetSalt(), k.GetSalt()):
-		return &dfsv1.Result{}, nil // the answer was lost on the way
+		return &dfsv1.Result{}, nil // a retry after a lost reply
 	case known != nil:
 		return nil, dfserr.Errorf(dfserr.ErrExist, "key %s", id)
 	}
@@ -129,7 +128,9 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 		limit = maxKeyTokens
 	}
 	if len(live) >= limit {
-		return nil, dfserr.Errorf(dfserr.ErrTooBig, "user %d has %d keys and tokens, which is the limit: 'dfs key list --tokens' shows them, 'dfs key remove' takes them away", k.GetUid(), limit)
+		return nil, dfserr.Errorf(dfserr.ErrTooBig,
+			"user %d has %d keys and tokens, which is the limit: 'dfs key list --tokens' shows them, 'dfs key remove' takes them away",
+			k.GetUid(), limit)
 	}
 	for _, id := range gone {
 		o.t.dirty.set(keyKey(id), nil)
@@ -138,7 +139,7 @@ func (o op) makeKey(r *dfsv1.KeyCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// removeKey forgets keys. The tokens that stand for them count no more.
+// removeKey deletes keys, which invalidates their tokens.
 func (o op) removeKey(r *dfsv1.RemoveKeyCommand) (*dfsv1.Result, error) {
 	for _, id := range r.GetIds() {
 		if k, err := o.t.Key(id); err != nil {

@@ -40,7 +40,8 @@ func TestKeys(t *testing.T) {
 			return true
 		})
 		slices.Sort(names)
-		if got := fmt.Sprint(names); verr != nil || (reason == "") != (err == nil) || err != nil && reason != dfserr.Reason(err) || stored != "" && got != stored {
+		if got := fmt.Sprint(names); verr != nil || (reason == "") != (err == nil) ||
+			err != nil && reason != dfserr.Reason(err) || stored != "" && got != stored {
 			t.Fatalf("%q with %.100s, %v; want %v with %s", reason, got, verr, err, stored)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// lock sets a lock that is free, or takes locks away. The index of the command is the lock's
-// fencing token.
+// lock grants a lock that is free, or releases locks. The command's index is the lock's fencing
+// token.
 func (o op) lock(c *dfsv1.LockCommand) (*dfsv1.Result, error) {
 	r := c.GetRequest()
 	inode := dfs.InodeID(r.GetInode())
@@ -31,8 +31,9 @@ func (o op) lock(c *dfsv1.LockCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{LocksHeld: int64(held)}, err
 }
 
-// guard marks a file that gets a guard, for which it takes the permission to write it, and fences
-// it. The mark stays: it only says to look at the locks. So does the version.
+// guard marks a file that gets a guarded lock, and fences it. The caller needs write permission.
+// The mark is never cleared: it only makes writes check the locks. The inode's version stays the
+// same.
 func (o op) guard(id dfs.InodeID) error {
 	n, err := namespace.GetFile(o.t, id)
 	if err == nil {

@@ -14,18 +14,18 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// maxTokens bounds how many tokens there are at a time.
+// maxTokens bounds the number of stored join tokens.
 const maxTokens = 10_000
 
-// maxUsersText bounds a token's role, name and users, in bytes: one of them can be in thousands of
+// maxUsersText bounds a token's role, name and users, in bytes. A user can be in thousands of
 // groups.
 const maxUsersText = 64 << 10
 
-// tokenRetention is how long an ended token is remembered, so that its bearer reads why it is no good.
+// tokenRetention is how long an expired token is kept, so that the error can say why it is invalid.
 const tokenRetention = 30 * 24 * time.Hour
 
-// token notes a new token, and forgets old ones. ErrNoAccess: its maker was expelled while he
-// asked.
+// token stores a new join token and deletes old ones. ErrNoAccess means that the member that
+// requested it was expelled in the meantime.
 func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 	most := MaxClientText
 	if o.t.rules.manyGroups {
@@ -62,8 +62,8 @@ func (o op) token(r *dfsv1.TokenCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// join makes who has a token a member. Errors wrap ErrNoAccess and say what is wrong with the
-// token.
+// join admits the bearer of a token as a member. Errors wrap ErrNoAccess and say what is wrong with
+// the token.
 func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	refuse := func(format string, args ...any) (*dfsv1.Result, error) {
 		another := "dfs admin token " + r.GetRole()
@@ -95,7 +95,7 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	}
 	for _, j := range token.GetJoined() {
 		if j.GetName() == name && bytes.Equal(j.GetKeyHash(), r.GetKeyHash()) && j.GetAdmission() == known.GetAdmission() && !known.GetExpelled() {
-			return &dfsv1.Result{Admission: known.GetAdmission(), Name: name, Users: known.GetUsers()}, nil // the answer was lost on the way
+			return &dfsv1.Result{Admission: known.GetAdmission(), Name: name, Users: known.GetUsers()}, nil // a retry after a lost reply
 		}
 	}
 	switch {
@@ -116,10 +116,10 @@ func (o op) join(r *dfsv1.JoinCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{Admission: next.GetAdmission(), Name: name, Users: next.GetUsers(), Created: true}, nil
 }
 
-// expel makes a member's certificates worthless. A master that was restored from a backup may not
-// know somebody who has joined since, or may know a lower number than was given out: so everybody
-// can be expelled, and the numbers go on from the time, which is above all of them. ErrInvalid for
-// the last administrator.
+// expel invalidates a member's certificates. A master that was restored from a backup may not know
+// a member that joined later, or may know too low an admission number. Therefore any name can be
+// expelled, and admission numbers continue from the current time, which exceeds all of them. It
+// returns ErrInvalid for the last administrator.
 func (o op) expel(r *dfsv1.ExpelCommand) (*dfsv1.Result, error) {
 	if r.GetRole() == "" || r.GetName() == "" || len(r.GetRole())+len(r.GetName()) > MaxClientText {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "expel %.100q %.100q", r.GetRole(), r.GetName())
@@ -142,7 +142,7 @@ func (o op) expel(r *dfsv1.ExpelCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, err
 }
 
-// endTokens ends the tokens that a member has made, and those for its name.
+// endTokens revokes the tokens that a member created, and the tokens for its name.
 func (o op) endTokens(role, name string) error {
 	var ended [][]byte
 	err := o.t.scan(keyTokens, nil, func(suffix []byte, v any) bool {
@@ -159,8 +159,8 @@ func (o op) endTokens(role, name string) error {
 	return err
 }
 
-// revoke ends a token. Its record stays: whoever has joined by it, and has not had the answer, gets
-// it when he asks again.
+// revoke makes a token expire. The record stays, so that a member that joined with the token and
+// lost the reply gets it on a retry.
 func (o op) revoke(r *dfsv1.RevokeCommand) (*dfsv1.Result, error) {
 	key := append(bytes.Clone(keyTokens), r.GetSecretHash()...)
 	v, err := o.t.load(key)
@@ -179,7 +179,7 @@ func (o op) revoke(r *dfsv1.RevokeCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// checkOtherAdmin returns an error when nobody but name can let people in.
+// checkOtherAdmin returns an error if name is the only administrator left to admit members.
 func (o op) checkOtherAdmin(name string) error {
 	found := false
 	err := o.t.scan(appendMemberKey(nil, "admin", ""), nil, func(suffix []byte, v any) bool {
@@ -187,13 +187,14 @@ func (o op) checkOtherAdmin(name string) error {
 		return !found
 	})
 	if err == nil && !found {
-		err = dfserr.Errorf(dfserr.ErrInvalid, "no administrator would be left to let anybody in. Make another first: 'dfs admin token admin NAME', and 'dfs login' with that")
+		err = dfserr.Errorf(dfserr.ErrInvalid,
+			"no administrator would be left to let anybody in. Make another first: 'dfs admin token admin NAME', and 'dfs login' with that")
 	}
 	return err
 }
 
-// Admits reports whether JoinCommand would make the holder of a key a member by a token, or has
-// done so.
+// Admits reports whether a JoinCommand with this token would admit the holder of a key, or already
+// has.
 func (v *View) Admits(secretHash, keyHash []byte, role string, now time.Time) (bool, error) {
 	value, err := v.load(append(bytes.Clone(keyTokens), secretHash...))
 	token, _ := value.(*dfsv1.TokenRecord)
@@ -204,10 +205,10 @@ func (v *View) Admits(secretHash, keyHash []byte, role string, now time.Time) (b
 	return again || now.UnixNano() <= token.GetEndsNs() && len(token.GetJoined()) < int(token.GetJoins()), nil
 }
 
-// CheckJoin returns the error that a JoinCommand would have now.
+// CheckJoin returns the error that a JoinCommand would produce now.
 func (v *View) CheckJoin(r *dfsv1.JoinCommand, now time.Time) error {
 	t := &txn{reader: v.reader}
-	t.dirty = &changes{pos: map[string]int{}} // which go nowhere
+	t.dirty = &changes{pos: map[string]int{}} // never committed
 	_, err := op{t: t, env: namespace.Env{Now: now.UnixNano()}}.join(r)
 	return err
 }
@@ -218,7 +219,7 @@ func (v *View) Tokens(fn func(secretHash []byte, t *dfsv1.TokenRecord) bool) err
 	return v.scan(keyTokens, nil, func(suffix []byte, value any) bool { return fn(suffix, value.(*dfsv1.TokenRecord)) })
 }
 
-// LeastAdmission returns from which admission on the certificates of a member count.
+// LeastAdmission returns the lowest admission number for which a member's certificates are valid.
 func LeastAdmission(m *dfsv1.MemberRecord) uint64 {
 	if m.GetExpelled() {
 		return m.GetAdmission() + 1
@@ -234,8 +235,8 @@ func (r *reader) member(key []byte) (*dfsv1.MemberRecord, error) {
 	return v.(*dfsv1.MemberRecord), nil
 }
 
-// Member returns who has a certificate of a role under a name, nil when nobody ever had. It is
-// shared.
+// Member returns the record of the member with a role and name, or nil if there never was one. The
+// record is shared.
 func (r *reader) Member(role, name string) (*dfsv1.MemberRecord, error) {
 	return r.member(appendMemberKey(nil, role, name))
 }

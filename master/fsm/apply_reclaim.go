@@ -9,16 +9,16 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What has no name any more is deleted in steps, each a command that the leader bounds by the time
-// that the last one took: others wait for no longer than that.
+// Orphans are deleted in steps. Each step is one command, which the leader sizes by the duration of
+// the previous one, so that other commands wait only briefly.
 //
-// A step goes on where the last one ended, which stands in the orphan's record: what has been
-// deleted leaves marks in the store, and to pass those of a whole directory at each step would make
-// the removal of a large one quadratic. Files that nobody can have open go with their names. All
-// others become orphans first.
+// A step resumes at the position stored in the orphan's record. Deleted keys leave tombstones in
+// the store, and skipping a directory's tombstones in every step would make the removal of a large
+// directory quadratic. Files that no client can have open are deleted together with their names.
+// All others become orphans first.
 
-// reclaim works through orphans until the limit is reached; those that are not orphans (any more)
-// are skipped.
+// reclaim deletes orphans until it reaches the command's limit. It skips inodes that are not, or no
+// longer, orphans.
 func (o op) reclaim(r *dfsv1.ReclaimCommand) (*dfsv1.Result, error) {
 	if len(r.GetInodes()) > maxItems {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "reclaim %d inodes, the limit is %d", len(r.GetInodes()), maxItems)
@@ -58,20 +58,20 @@ func (o op) reclaim(r *dfsv1.ReclaimCommand) (*dfsv1.Result, error) {
 // reclaimStep is a running ReclaimCommand.
 type reclaimStep struct {
 	op
-	limit int                      // keys changed
-	below map[dfs.InodeID]struct{} // what nobody has open below the orphans
-	queue []dfs.InodeID            // orphans, also those that the command makes of what is below
+	limit int                      // how many keys it may change
+	below map[dfs.InodeID]struct{} // inodes below the orphans that no client has open
+	queue []dfs.InodeID            // orphans to delete, including those that this command creates
 }
 
 // keysLeft returns how many more keys the command may change.
 func (s *reclaimStep) keysLeft() int { return s.limit - len(s.t.dirty.list) }
 
-// full reports whether the command has done enough.
+// full reports whether the command has reached its limits.
 func (s *reclaimStep) full(*namespace.Inode) bool {
 	return s.keysLeft() <= 0 || s.t.dirty.bytes >= maxReclaimBytes
 }
 
-// reclaimOrphan deletes an orphan, or a part of what it holds, and returns whether it is gone.
+// reclaimOrphan deletes an orphan or part of its contents, and reports whether the orphan is gone.
 func (s *reclaimStep) reclaimOrphan(id dfs.InodeID, orphan namespace.Orphan) (bool, error) {
 	n, err := namespace.Get(s.t, id)
 	if err != nil {
@@ -79,7 +79,9 @@ func (s *reclaimStep) reclaimOrphan(id dfs.InodeID, orphan namespace.Orphan) (bo
 	}
 	switch {
 	case n.IsDir() && n.Entries > 0:
-		done, err := namespace.ReclaimEntries(s.t, s.env, id, namespace.Reclaim{After: orphan.NamesGone, Limit: max(1, s.keysLeft()), Full: s.full, Drop: s.drop})
+		done, err := namespace.ReclaimEntries(s.t, s.env, id, namespace.Reclaim{
+			After: orphan.NamesGone, Limit: max(1, s.keysLeft()), Full: s.full, Drop: s.drop,
+		})
 		if err != nil {
 			return false, err
 		}
@@ -119,8 +121,9 @@ func (s *reclaimStep) reclaimOrphan(id dfs.InodeID, orphan namespace.Orphan) (bo
 	return err == nil, err
 }
 
-// drop deletes what has just lost its last name, if nobody has it open and that is a small thing.
-// What nobody has open and is large follows in this command, if there is room.
+// drop deletes an inode that has just lost its last name, if no client has it open and it has no
+// entries, chunks or xattrs. If it has, drop queues it for this command to delete as far as the
+// limits allow.
 func (s *reclaimStep) drop(id dfs.InodeID, n *namespace.Inode) (bool, error) {
 	if _, ok := s.below[id]; !ok {
 		return false, nil
@@ -135,8 +138,8 @@ func (s *reclaimStep) drop(id dfs.InodeID, n *namespace.Inode) (bool, error) {
 	return true, namespace.Delete(s.t, id, n)
 }
 
-// reclaimFromStart is reclaim at level 0: it begins with the first name and chunk of each orphan,
-// and whatever has no name becomes an orphan.
+// reclaimFromStart is reclaim at apply level 0. It starts at the first name and chunk of each
+// orphan, and every inode that loses its name becomes an orphan.
 func (o op) reclaimFromStart(r *dfsv1.ReclaimCommand) (*dfsv1.Result, error) {
 	left := int(min(r.GetLimit(), chunks.MaxPerCommand))
 	if left == 0 {
@@ -164,8 +167,8 @@ func (o op) reclaimFromStart(r *dfsv1.ReclaimCommand) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// reclaimOne deletes an orphan, or a part of what it holds: up to limit values, and about as many
-// bytes as the command has left. It returns how many values it has handled, and whether the orphan
+// reclaimOne deletes an orphan or part of its contents: up to limit values, and about as many bytes
+// as the command may still write. It returns how many values it processed, and whether the orphan
 // is gone.
 func (o op) reclaimOne(id dfs.InodeID, limit int) (int, bool, error) {
 	n, err := namespace.Get(o.t, id)
@@ -191,7 +194,7 @@ func (o op) reclaimOne(id dfs.InodeID, limit int) (int, bool, error) {
 		return used, false, err
 	}
 	if n.Xattrs > 0 && o.t.dirty.bytes > 0 && o.t.dirty.bytes+reclaimedXattr*int64(n.Xattrs) > maxReclaimBytes {
-		return limit, false, nil // the rest next time, on its own
+		return limit, false, nil // leave the rest to a command of its own
 	}
 	if err := locks.Drop(o.t, id); err != nil {
 		return used, false, err

@@ -11,19 +11,21 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Changes of names that a session has made by itself (docs/adr/0027-names-behind.md). Who may do so
-// in a directory is in the directory's inode: commands of others that look at it are refused
-// (reader.noteHeld) until the right has been taken out of it.
+// This file applies directory operations that a session has made with write-back
+// (docs/adr/0027-names-behind.md). A directory's inode records which session holds its delegation.
+// Commands of other sessions that read the directory are refused (reader.recordHeld) until the
+// delegation is removed from the inode.
 
-// MaxNameChanges bounds a ChangeNamesRequest: each may rewrite an inode with its inline data.
+// MaxNameChanges bounds a ChangeNamesRequest. Each change may rewrite an inode with its inline
+// data.
 const MaxNameChanges = 256
 
-// keptSpans is how many spans of inode numbers a session may use: it asks for a new one while it
-// still uses the last.
+// keptSpans is how many reserved ranges of inode numbers a session may use. It requests a new range
+// while it still uses the previous one.
 const keptSpans = 2
 
-// delegateDir gives the session of the command the right to change names in a directory behind, if
-// it asks for that.
+// delegateDir grants the command's session a delegation on a directory, if the request asks for
+// one.
 func (o op) delegateDir(id dfs.InodeID, res *dfsv1.Result) error {
 	h := o.cmd.GetHeader()
 	if !h.GetNames() {
@@ -33,7 +35,7 @@ func (o op) delegateDir(id dfs.InodeID, res *dfsv1.Result) error {
 	if err != nil || !ok || !n.IsDir() || n.Nlink == 0 {
 		return err
 	}
-	if env := o.env; env.MaxDepth > 0 { // what is made behind has been acknowledged before anybody can refuse it
+	if env := o.env; env.MaxDepth > 0 { // a write-back create is acknowledged before the master can refuse it
 		if o.t.rules.writeBackDirs {
 			env.MaxDepth -= dfs.BehindDepth
 		}
@@ -50,8 +52,9 @@ func (o op) delegateDir(id dfs.InodeID, res *dfsv1.Result) error {
 // MaxGrants bounds Command.grants.
 const MaxGrants = 128
 
-// delegateExtraDirs grants the rights that the proposer has added. One that the session has keeps its
-// number: changes may be on their way under it.
+// delegateExtraDirs grants the directory delegations that the leader added to the command. A
+// delegation that the session already holds keeps its number, because changes under that number may
+// be in flight.
 func (o op) delegateExtraDirs(res *dfsv1.Result) error {
 	if n := len(o.cmd.GetGrants()); n > MaxGrants {
 		return dfserr.Errorf(dfserr.ErrTooBig, "rights on %d directories, the limit is %d", n, MaxGrants)
@@ -72,7 +75,7 @@ func (o op) delegateExtraDirs(res *dfsv1.Result) error {
 	return nil
 }
 
-// endDirDelegations changes nothing that anybody is told.
+// endDirDelegations removes delegations from directories. It changes nothing that clients can see.
 func (o op) endDirDelegations(r *dfsv1.EndNamesCommand) (*dfsv1.Result, error) {
 	if len(r.GetRights()) > maxItems {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "end %d rights, the limit is %d", len(r.GetRights()), maxItems)
@@ -91,7 +94,8 @@ func (o op) endDirDelegations(r *dfsv1.EndNamesCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// changeNames makes changes one after the other. One that fails changes nothing, and is reported.
+// changeNames applies write-back changes in order. A change that fails has no effect, and is
+// reported in the result.
 func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 	if len(r.GetChanges()) > MaxNameChanges {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "%d changes of names, the limit is %d", len(r.GetChanges()), MaxNameChanges)
@@ -103,7 +107,7 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 	res, applied := &dfsv1.Result{}, s.GetTold()
 	for i, c := range r.GetChanges() {
 		if n := c.GetNumber(); n != 0 {
-			if n <= applied { // it was made as an intent, or is one that was told (docs/adr/0044-intents.md)
+			if n <= applied { // already applied, from an intent or from the client's request (docs/adr/0044-intents.md)
 				if err := o.reportOpenTail(c.GetCommit(), res); err != nil {
 					return nil, err
 				}
@@ -120,7 +124,7 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 			continue
 		}
 		if dfserr.Sentinel(err) == nil || errors.Is(err, dfserr.ErrCorrupt) || errors.Is(err, dfserr.ErrFormat) {
-			return nil, err // the state itself is wrong
+			return nil, err // the state itself is damaged
 		}
 		if o.t.dirty.sets != before {
 			return nil, dfserr.Errorf(dfserr.ErrInvalid, "change %d of names was made in part: %v", i, err)
@@ -144,11 +148,11 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// changeName makes one change, on behalf of its caller and as of its time.
+// changeName applies one change, with the caller and the time at which the client made it.
 func (o op) changeName(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, res *dfsv1.Result) error {
 	o.env.Caller, o.env.Now = CallerOf(change.GetCaller()), change.GetTimeNs()
-	o.env.Deep = true              // the directory may have been moved since the change returned
-	o.env.Guards.Hardlinks = false // the kernel of a mount has checked that, or was told not to
+	o.env.Deep = true              // the directory may have moved deeper since the client's call returned
+	o.env.Guards.Hardlinks = false // the mount's kernel has checked this, or was configured not to
 	home := &dfsv1.Ref{Inode: change.GetHome()}
 	var err error
 	switch c := change.GetChange().(type) {
@@ -201,7 +205,7 @@ func (o op) changeName(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, re
 	return err
 }
 
-// reportOpenTail notes the file of a commit whose length still lives with the last chunk.
+// reportOpenTail adds the file of a length commit to the result if its tail is still open.
 func (o op) reportOpenTail(c *dfsv1.CommitLengthRequest, res *dfsv1.Result) error {
 	if c == nil {
 		return nil
@@ -213,8 +217,9 @@ func (o op) reportOpenTail(c *dfsv1.CommitLengthRequest, res *dfsv1.Result) erro
 	return err
 }
 
-// checkRemovedDirDelegated returns ErrBehindLost unless the session has the right on the directory that it
-// removes: without it others may have been told that the directory is there.
+// checkRemovedDirDelegated returns ErrBehindLost unless the session holds the delegation on the
+// directory that it removes. Without it, other sessions may have been told that the directory
+// exists.
 func (o op) checkRemovedDirDelegated(r *dfsv1.ChangeNamesRequest, q *dfsv1.RemoveRequest) error {
 	if !o.t.rules.rmdirNeedsBoth {
 		return nil
@@ -226,7 +231,7 @@ func (o op) checkRemovedDirDelegated(r *dfsv1.ChangeNamesRequest, q *dfsv1.Remov
 	return o.checkDelegated(r, &dfsv1.Ref{Inode: uint64(d.Inode)})
 }
 
-// checkFile returns ErrIsDir of a name that is a directory's.
+// checkFile returns ErrIsDir if the name refers to a directory.
 func (o op) checkFile(dir *dfsv1.Ref, name []byte) error {
 	d, ok, err := o.t.Dentry(dfs.InodeID(dir.GetInode()), name)
 	if err == nil && ok && d.Type == namespace.TypeDir {
@@ -235,10 +240,10 @@ func (o op) checkFile(dir *dfsv1.Ref, name []byte) error {
 	return err
 }
 
-// createWriteBack makes a directory, or a regular file with a first chunk if there is a place for
-// that, under a number that the session has reserved. In the new directory the session may change
-// names behind, too: the right has the number of that on its parent, which the session knows before
-// the command is there.
+// createWriteBack creates a directory or a regular file with an inode number that the session has
+// reserved. A file gets its first chunk if the change has a placement. A new directory is delegated
+// to the session under the number of its parent's delegation, which the session knows before the
+// command is applied.
 func (o op) createWriteBack(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, q *dfsv1.CreateRequest, res *dfsv1.Result) error {
 	id := dfs.InodeID(change.GetInode())
 	if err := o.checkDelegated(r, q.GetParent()); err != nil {
@@ -256,7 +261,10 @@ func (o op) createWriteBack(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChang
 	} else if ok {
 		return dfserr.Errorf(dfserr.ErrExist, "create %q: inode %d", q.GetName(), id)
 	}
-	args := namespace.CreateArgs{ID: id, Parent: RefOf(q.GetParent()), Name: q.GetName(), Mode: namespace.TypeRegular | q.GetMode()&namespace.PermMask, Masked: q.GetMasked(), Exclusive: true, Awaits: o.t.rules.awaits}
+	args := namespace.CreateArgs{
+		ID: id, Parent: RefOf(q.GetParent()), Name: q.GetName(), Mode: namespace.TypeRegular | q.GetMode()&namespace.PermMask,
+		Masked: q.GetMasked(), Exclusive: true, Awaits: o.t.rules.awaits,
+	}
 	dir := o.t.rules.writeBackDirs && q.GetMode()&namespace.TypeMask == namespace.TypeDir
 	if dir {
 		args.Mode, args.Awaits = q.GetMode()&(namespace.TypeMask|namespace.PermMask), false
@@ -289,7 +297,8 @@ func (o op) createWriteBack(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChang
 	return err
 }
 
-// checkDelegated returns ErrBehindLost unless the session has the rights on directories that it names.
+// checkDelegated returns ErrBehindLost unless the session holds the delegations on the directories,
+// under the numbers that the request lists.
 func (o op) checkDelegated(r *dfsv1.ChangeNamesRequest, dirs ...*dfsv1.Ref) error {
 	for _, d := range dirs {
 		n, ok, err := o.t.Inode(dfs.InodeID(d.GetInode()))

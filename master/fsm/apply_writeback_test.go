@@ -35,7 +35,7 @@ func (s *sender) again(cmd *dfsv1.Command) *dfsv1.Result {
 	return s.apply(inSession(cmd, s.id, s.seq))
 }
 
-// mkdirDelegated makes a directory, with a file f in it, in which the session may change names behind.
+// mkdirDelegated creates a directory that contains a file f and is delegated to the session.
 func (s *sender) mkdirDelegated(name string) *dfsv1.BehindRight {
 	s.t.Helper()
 	r := s.send(withDelegation(createCmd("/", name, 0o040777)))
@@ -66,7 +66,7 @@ func (m *machine) entries(dir uint64) int64 {
 	return n.Entries
 }
 
-// withDelegation has a command ask for the right to change names behind.
+// withDelegation makes a command request a directory delegation.
 func withDelegation(cmd *dfsv1.Command) *dfsv1.Command {
 	cmd.Header.Names = true
 	return cmd
@@ -76,7 +76,7 @@ func endNamesCmd(rights ...*dfsv1.BehindRight) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_EndNames{EndNames: &dfsv1.EndNamesCommand{Rights: rights}}}
 }
 
-// changeNamesCmd tells of changes that a user made, the first at 1 ns, the next at 2 ns, and so on.
+// changeNamesCmd returns a command with a user's write-back changes, made at 1 ns, 2 ns, and so on.
 func changeNamesCmd(uid uint32, rights []*dfsv1.BehindRight, changes ...*dfsv1.NameChange) *dfsv1.Command {
 	for i, c := range changes {
 		c.Caller, c.TimeNs = &dfsv1.Caller{Uid: uid, Gid: uid}, int64(i+1)
@@ -85,7 +85,9 @@ func changeNamesCmd(uid uint32, rights []*dfsv1.BehindRight, changes ...*dfsv1.N
 }
 
 func createChange(dir uint64, name string, inode uint64) *dfsv1.NameChange {
-	return &dfsv1.NameChange{Inode: inode, Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{Parent: byInode(dir), Name: []byte(name), Mode: 0o644}}}
+	return &dfsv1.NameChange{
+		Inode: inode, Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{Parent: byInode(dir), Name: []byte(name), Mode: 0o644}},
+	}
 }
 
 func removeChange(dir uint64, name string) *dfsv1.NameChange {
@@ -99,7 +101,9 @@ func renameChange(from uint64, name string, to uint64, newName string) *dfsv1.Na
 }
 
 func linkChange(home, inode, dir uint64, name string) *dfsv1.NameChange {
-	return &dfsv1.NameChange{Home: home, Change: &dfsv1.NameChange_Link{Link: &dfsv1.LinkRequest{Target: byInode(inode), Parent: byInode(dir), Name: []byte(name)}}}
+	return &dfsv1.NameChange{
+		Home: home, Change: &dfsv1.NameChange_Link{Link: &dfsv1.LinkRequest{Target: byInode(inode), Parent: byInode(dir), Name: []byte(name)}},
+	}
 }
 
 func writeChange(home, inode uint64, data string) *dfsv1.NameChange {
@@ -113,7 +117,7 @@ func chmodChange(home, inode uint64, mode uint32) *dfsv1.NameChange {
 func byInode(id uint64) *dfsv1.Ref  { return &dfsv1.Ref{Inode: id} }
 func byPath(path string) *dfsv1.Ref { return &dfsv1.Ref{Path: []byte(path)} }
 
-// wantRefused checks what has become of each change: nil, it was made.
+// wantRefused checks the outcome of each change; nil means that it was applied.
 func wantRefused(t *testing.T, r *dfsv1.Result, want ...error) {
 	t.Helper()
 	if err := ResultError(r); err != nil {
@@ -154,11 +158,11 @@ func TestDirectoryDelegationIsGranted(t *testing.T) {
 		})
 		return by, at
 	}
-	number := uint64(0) // of the right on d
+	number := uint64(0) // number of the delegation on d
 	for _, c := range []struct {
 		what string
 		cmd  *dfsv1.Command
-		on   string // where the right is afterwards that the command has got; empty: it has got none
+		on   string // the directory that the command gets a delegation on; empty: none
 	}{
 		{"a command that does not ask", create("f", 0o644), ""},
 		{"a new file", withDelegation(create("g", 0o644)), "/d"},
@@ -191,8 +195,7 @@ func TestDirectoryDelegationIsGranted(t *testing.T) {
 	}
 }
 
-// TestCommandsMeetDelegatedDirectory sends commands that look into a directory in which a session may change
-// names behind.
+// TestCommandsMeetDelegatedDirectory sends commands that read a delegated directory.
 func TestCommandsMeetDelegatedDirectory(t *testing.T) {
 	m := newMachine(t)
 	m.mkfile("/", "beside")
@@ -200,10 +203,12 @@ func TestCommandsMeetDelegatedDirectory(t *testing.T) {
 	mode := uint32(0o600)
 	commands := func(dir string, right *dfsv1.BehindRight) map[string]*dfsv1.Command {
 		return map[string]*dfsv1.Command{
-			"create":         createCmd(dir, "new", 0o644),
-			"remove":         removeCmd(dir, "f", dfsv1.RemoveRequest_FILE),
-			"remove tree":    removeCmd("/", dir, dfsv1.RemoveRequest_TREE),
-			"rename":         {Op: &dfsv1.Command_Rename{Rename: &dfsv1.RenameRequest{OldParent: byPath(dir), OldName: []byte("f"), NewName: []byte(dir + "f")}}},
+			"create":      createCmd(dir, "new", 0o644),
+			"remove":      removeCmd(dir, "f", dfsv1.RemoveRequest_FILE),
+			"remove tree": removeCmd("/", dir, dfsv1.RemoveRequest_TREE),
+			"rename": {Op: &dfsv1.Command_Rename{Rename: &dfsv1.RenameRequest{
+				OldParent: byPath(dir), OldName: []byte("f"), NewName: []byte(dir + "f"),
+			}}},
 			"link":           {Op: &dfsv1.Command_Link{Link: &dfsv1.LinkRequest{Target: byPath("beside"), Parent: byPath(dir), Name: []byte("l")}}},
 			"set attributes": {Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: byPath(dir + "/f"), Mode: &mode}}},
 			"change names":   changeNamesCmd(0, []*dfsv1.BehindRight{right}, removeChange(right.GetInode(), "f")),
@@ -245,7 +250,7 @@ func TestCommandsMeetDelegatedDirectory(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestViewsMeetDelegatedDirectory looks at a directory in which a session may change names behind.
+// TestViewsMeetDelegatedDirectory reads a delegated directory through views.
 func TestViewsMeetDelegatedDirectory(t *testing.T) {
 	m := newMachine(t)
 	holder, other := m.sender(), m.sender()
@@ -257,7 +262,7 @@ func TestViewsMeetDelegatedDirectory(t *testing.T) {
 	}
 	looks := []struct {
 		what string
-		free bool // it does not look at the directory
+		free bool // it does not read the directory
 		look func(v *View) error
 	}{
 		{"its attributes", false, func(v *View) error { _, err := v.LookupPath(root, byPath("d")); return err }},
@@ -326,11 +331,12 @@ func TestChangeNames(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestChangesAreRefusedIndividually sends changes that cannot be made, each between two that can.
+// TestChangesAreRefusedIndividually sends invalid changes, each between two valid ones.
 func TestChangesAreRefusedIndividually(t *testing.T) {
 	m := newMachine(t)
 	s, gone := m.sender(), m.sender()
-	good, ended, left, old, silent := s.mkdirDelegated("good"), s.mkdirDelegated("ended"), gone.mkdirDelegated("left"), s.mkdirDelegated("old"), s.mkdirDelegated("silent")
+	good, ended, left, old, silent := s.mkdirDelegated("good"), s.mkdirDelegated("ended"),
+		gone.mkdirDelegated("left"), s.mkdirDelegated("old"), s.mkdirDelegated("silent")
 	m.must(endNamesCmd(ended))
 	m.endSession(gone.id)
 	old.Number--
@@ -344,11 +350,12 @@ func TestChangesAreRefusedIndividually(t *testing.T) {
 			want = append(want, err, nil)
 		}
 	}
-	without := []uint64{0, ended.GetInode(), left.GetInode(), old.GetInode(), silent.GetInode()} // the last is not among the rights that are named
+	without := []uint64{0, ended.GetInode(), left.GetInode(), old.GetInode(), silent.GetInode()} // the request does not list the last delegation
 	for _, dir := range without {
 		add(dfserr.ErrBehindLost,
 			createChange(dir, "x", first+dfs.InodeSpan-1), removeChange(dir, "f"), renameChange(dir, "f", d, "x"), renameChange(d, "f", dir, "x"),
-			linkChange(d, f.GetInode(), dir, "x"), linkChange(dir, f.GetInode(), d, "x"), writeChange(dir, f.GetInode(), "x"), chmodChange(dir, f.GetInode(), 0o600))
+			linkChange(d, f.GetInode(), dir, "x"), linkChange(dir, f.GetInode(), d, "x"),
+			writeChange(dir, f.GetInode(), "x"), chmodChange(dir, f.GetInode(), 0o600))
 	}
 	add(dfserr.ErrExist, createChange(d, "f", first+dfs.InodeSpan-1), renameChange(d, fmt.Sprint(first), d, "f"))
 	add(dfserr.ErrNotExist, removeChange(d, "x"))
@@ -433,7 +440,7 @@ func TestTooManyNameChanges(t *testing.T) {
 	}
 }
 
-// TestNameChangesAreMadeOnce repeats a request when its right has ended.
+// TestNameChangesAreMadeOnce retries a request after its delegation has ended.
 func TestNameChangesAreMadeOnce(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
@@ -445,7 +452,7 @@ func TestNameChangesAreMadeOnce(t *testing.T) {
 	}
 	first := s.send(cmd())
 	wantRefused(t, first, nil, dfserr.ErrNotExist)
-	first.Refused[0].ErrorText = dfserr.ErrNotExist.Error() // its words are not remembered
+	first.Refused[0].ErrorText = dfserr.ErrNotExist.Error() // the reply cache does not keep the text
 	m.must(endNamesCmd(right))
 	hash := m.db.Hash()
 	if again := s.again(cmd()); !proto.Equal(first, again) || again.GetReserved() == 0 {
@@ -477,7 +484,7 @@ func TestEndNamesOfAnotherNumber(t *testing.T) {
 	}
 }
 
-// TestIntents makes changes that a session has left behind, before and after it tells of them
+// TestIntents applies a session's intents, before and after the session commits the same changes
 // itself.
 func TestIntents(t *testing.T) {
 	m := newMachine(t)
@@ -491,7 +498,7 @@ func TestIntents(t *testing.T) {
 		}
 		return cmd
 	}
-	// Made twice, these would end with the second file removed.
+	// If applied twice, these changes would remove the second file.
 	all := func() []*dfsv1.NameChange {
 		return []*dfsv1.NameChange{createChange(d, "a", first), removeChange(d, "a"), createChange(d, "a", first+1), writeChange(d, first+1, "x")}
 	}
@@ -511,13 +518,13 @@ func TestIntents(t *testing.T) {
 	if a, b := m.attr("d/a"), m.attr("d/b"); a.GetInode() != first+1 || b.GetInode() != first+2 {
 		t.Errorf("a: %v, b: %v", a, b)
 	}
-	wantResult(t, m.apply(inSession(numbered(20, createChange(d, "c", first+3)), s.id, 0)), dfserr.ErrInvalid) // no intents, and no number
+	wantResult(t, m.apply(inSession(numbered(20, createChange(d, "c", first+3)), s.id, 0)), dfserr.ErrInvalid) // seq 0 is valid only for intents
 	m.endSession(s.id)
 	wantResult(t, m.apply(intents(numbered(20, createChange(d, "c", first+3)))), dfserr.ErrUnknownSession)
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestWriteBackMkdir makes them in one another. The right on each has the number of the
+// TestWriteBackMkdir creates nested directories. The delegation on each has the number of the
 // first.
 func TestWriteBackMkdir(t *testing.T) {
 	m := newMachine(t)
@@ -548,8 +555,8 @@ func TestWriteBackMkdir(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestWriteBackMkdirDepthLimit: nobody can refuse them, so that the right is not given
-// where they could be.
+// TestWriteBackMkdirDepthLimit checks that no delegation is granted where a write-back mkdir could
+// exceed the depth limit, because the master cannot refuse it later.
 func TestWriteBackMkdirDepthLimit(t *testing.T) {
 	suite.Long(t)
 	m := newMachine(t)
@@ -567,7 +574,7 @@ func TestWriteBackMkdirDepthLimit(t *testing.T) {
 	}
 }
 
-// TestContent gives files their first bytes as the master does that has a copy of them.
+// TestContent stores files' initial data, as the leader does from intents.
 func TestContent(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
@@ -575,7 +582,9 @@ func TestContent(t *testing.T) {
 	d, first := right.GetInode(), s.reserve()
 	data := bytes.Repeat([]byte("12345678"), 1500)
 	content := func(inode, chunk, version uint64, data []byte) *dfsv1.Result {
-		return m.apply(&dfsv1.Command{Placement: []uint64{1, 2, 3}, Op: &dfsv1.Command_Content{Content: &dfsv1.ContentCommand{Inode: inode, Data: data, Chunk: chunk, Version: version}}})
+		return m.apply(&dfsv1.Command{
+			Placement: []uint64{1, 2, 3}, Op: &dfsv1.Command_Content{Content: &dfsv1.ContentCommand{Inode: inode, Data: data, Chunk: chunk, Version: version}},
+		})
 	}
 	chunked := func(name string, inode uint64) *dfsv1.NameChange {
 		c := createChange(d, name, inode)
@@ -584,7 +593,8 @@ func TestContent(t *testing.T) {
 	}
 	written := writeChange(d, first+2, "x")
 	wantRefused(t, s.send(changeNamesCmd(0, []*dfsv1.BehindRight{right},
-		createChange(d, "new", first), chunked("with a chunk", first+1), createChange(d, "written", first+2), written, chunked("of another version", first+3))), nil, nil, nil, nil, nil)
+		createChange(d, "new", first), chunked("with a chunk", first+1), createChange(d, "written", first+2),
+		written, chunked("of another version", first+3))), nil, nil, nil, nil, nil)
 	chunkOf := func(inode uint64) (id, version uint64) {
 		m.inView(func(v *View) {
 			chunk, ok, err := v.FileChunk(dfs.InodeID(inode), 0)
@@ -601,8 +611,10 @@ func TestContent(t *testing.T) {
 	}
 	withChunk, itsVersion := chunkOf(first + 1)
 	other, otherVersion := chunkOf(first + 3)
-	for range 2 { // the second time they are there
-		for inode, c := range map[uint64]struct{ chunk, version uint64 }{first: {}, first + 1: {withChunk, itsVersion}, first + 2: {}, first + 3: {other, otherVersion + 1}} {
+	for range 2 { // the second time, the data is already there
+		for inode, c := range map[uint64]struct{ chunk, version uint64 }{
+			first: {}, first + 1: {withChunk, itsVersion}, first + 2: {}, first + 3: {other, otherVersion + 1},
+		} {
 			if err := ResultError(content(inode, c.chunk, c.version, data)); err != nil {
 				t.Errorf("inode %d: %v", inode-first, err)
 			}

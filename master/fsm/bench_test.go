@@ -31,8 +31,8 @@ func filled(b *testing.B, n int) *machine {
 	return m
 }
 
-// reportCPU adds the processor time of the whole process, per operation: unlike the clock's, it
-// does not depend on what else the machine does.
+// reportCPU reports the process's CPU time per operation. Unlike wall time, it does not depend on
+// the machine's other load.
 func reportCPU(b *testing.B, fn func()) {
 	used := func() int64 {
 		var r syscall.Rusage

@@ -16,9 +16,9 @@ import (
 
 func root() *dfsv1.MutationHeader { return &dfsv1.MutationHeader{Caller: &dfsv1.Caller{}} }
 
-// TestReclaimOfManyInlineFiles removes trees whose files fill their inodes, as 64 clients that
-// wrote small files leave them: every command must fit into a transaction, and all of it must be
-// gone in the end.
+// TestReclaimOfManyInlineFiles removes trees of inline files of the maximum size, as 64 clients
+// that write small files leave them. Every command must fit into a transaction, and nothing may
+// remain.
 func TestReclaimOfManyInlineFiles(t *testing.T) {
 	suite.Long(t)
 	m := newMachine(t)
@@ -27,7 +27,8 @@ func TestReclaimOfManyInlineFiles(t *testing.T) {
 	for d := range dirs {
 		for f := range files {
 			m.must(&dfsv1.Command{Header: root(), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{
-				Header: root(), Parent: &dfsv1.Ref{Path: fmt.Appendf(nil, "/d%d", d)}, Name: fmt.Appendf(nil, "f%d", f), Mode: 0o100644, MakeParents: true, Data: data,
+				Header: root(), Parent: &dfsv1.Ref{Path: fmt.Appendf(nil, "/d%d", d)},
+				Name: fmt.Appendf(nil, "f%d", f), Mode: 0o100644, MakeParents: true, Data: data,
 			}}})
 		}
 	}
@@ -70,8 +71,9 @@ func TestReclaimOfManyInlineFiles(t *testing.T) {
 	t.Logf("%d commands for %d files", commands, dirs*files)
 }
 
-// TestTooBigACommandIsRefused has a command whose changes this DB's transactions cannot hold, which
-// a DB of the usual size could: it is refused, its refusal is remembered, and the replica goes on.
+// TestTooBigACommandIsRefused applies a command that exceeds this DB's transaction limit, though
+// not the default one. The command is refused, the refusal is cached, and the replica keeps
+// running.
 func TestTooBigACommandIsRefused(t *testing.T) {
 	suite.Long(t)
 	m := newMachine(t)
@@ -112,7 +114,9 @@ func TestTooBigACommandIsRefused(t *testing.T) {
 		t.Fatalf("the repeat got %v", again)
 	}
 	m.must(&dfsv1.Command{Header: header(3), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Name: []byte("g"), Mode: 0o100644}}})
-	if a := m.must(&dfsv1.Command{Op: &dfsv1.Command_OpenTail{OpenTail: &dfsv1.OpenTailCommand{Inode: file}}}).GetAttr(); a.GetChunks() != chunks.MaxPerCommand {
+	if a := m.must(&dfsv1.Command{Op: &dfsv1.Command_OpenTail{OpenTail: &dfsv1.OpenTailCommand{
+		Inode: file,
+	}}}).GetAttr(); a.GetChunks() != chunks.MaxPerCommand {
 		t.Fatalf("the file has %d chunks after the refusal", a.GetChunks())
 	}
 	if err := db.VerifyHash(t.Context()); err != nil {

@@ -11,27 +11,27 @@ import (
 	"dfs/master/locks"
 )
 
-// cache holds decoded values by key, so that hot reads cost no Badger look-up and no decoding. Its
-// size is bounded in bytes, as estimated by sizeOf; the least recently used go first. Values are
-// shared and never modified.
+// cache is an LRU cache of decoded values, so that hot reads need neither a Badger lookup nor
+// decoding. Its size is bounded in bytes, as estimated by sizeOf. Values are shared and never
+// modified.
 //
 // # Consistency
 //
-// A view as of index V must see exactly the state as of V. Each entry carries since: it is the
-// value from index since on, up to now. Rules:
+// A view as of index V must see exactly the state as of V. Each entry has an index, since, and
+// holds the key's value from that index until now. Three rules ensure consistency:
 //
-//  1. The writer puts every change of a cached kind, deletions too, with since = its index, before
-//     the index becomes visible in kv.
-//  2. get at V returns an entry only when since <= V. Since the newest change is in the cache or
-//     evicted, an entry that is present is the newest value; so it is the value as of any V >=
+//   - The writer puts every change of a cached kind, including deletions, with since set to its
+//     index, before that index becomes visible in kv.
+//   - get at V returns an entry only if since <= V. The newest change is either in the cache or
+//     evicted, so a present entry is the newest value, and therefore the value as of any V >=
 //     since.
-//  3. fill adds what a reader found in kv as of V, but only when the key is absent and V >= the
-//     shard's floor, which is the highest since of any change evicted from the shard. Had the key
-//     changed after V, and that change been put, then it would be present, or evicted with floor >
-//     V. If it is put later, it replaces the filled value; views that could miss it are below its
-//     index, and those do not see it.
+//   - fill adds a value that a reader found in kv as of V, but only if the key is absent and V >=
+//     the shard's floor, which is the highest since of any change evicted from the shard. If a
+//     change after V had been put, it would be present, or evicted with floor > V. If it is put
+//     later, it replaces the filled value; views that could miss it are older than its index and
+//     must not see it.
 //
-// The cache belongs to one generation of the state: installing a snapshot replaces it.
+// A cache belongs to one generation of the state: installing a snapshot replaces it.
 type cache struct {
 	seed   maphash.Seed
 	shards [cacheShards]shard
@@ -41,22 +41,22 @@ const cacheShards = 32
 
 type shard struct {
 	mu    sync.Mutex
-	ids   map[idKey]*entry  // guarded by mu; by keys that are one id
-	names map[string]*entry // guarded by mu; by all other keys
+	ids   map[idKey]*entry  // guarded by mu; keys that consist of one id
+	names map[string]*entry // guarded by mu; all other keys
 	lru   entry             // guarded by mu; ring: lru.next is the most recently used
 	bytes int64             // guarded by mu
 	max   int64
 	floor dfs.Index // guarded by mu
 }
 
-// idKey is a key that is one id, as those of inodes are. A map of them is much faster than one of
-// strings, whose bytes lie elsewhere.
+// idKey is a key that consists of one id, such as an inode's. A map with these keys is much faster
+// than one with strings, whose bytes need another memory access.
 type idKey struct {
 	id   uint64
 	kind byte
 }
 
-// asID reads a key that is one id.
+// asID parses a key that consists of one id.
 func asID(key []byte) (k idKey, ok bool) {
 	if len(key) != prefixLen+8 || key[0] != kindInode && key[0] != kindChunk && key[0] != kindSession && key[0] != kindLocks {
 		return idKey{}, false
@@ -75,15 +75,15 @@ func (s *shard) find(key []byte) *entry {
 type entry struct {
 	prev, next *entry
 	id         idKey
-	name       string // of a key that is not an idKey
+	name       string // the key, if it is not an idKey
 	byID       bool
 	value      any // nil: the key does not exist
 	size       int64
 	since      dfs.Index
-	written    bool // put, not filled: raises floor when evicted
+	written    bool // added by put, not by fill: its eviction raises floor
 }
 
-// newCache returns a cache of a state whose newest change is that of an index.
+// newCache returns a cache for a state whose newest change has index at.
 func newCache(maxBytes int64, at dfs.Index) *cache {
 	c := &cache{seed: maphash.MakeSeed()}
 	for i := range c.shards {
@@ -103,7 +103,7 @@ func (c *cache) shard(key []byte) *shard {
 	return &c.shards[maphash.Bytes(c.seed, key)%cacheShards]
 }
 
-// cached reports whether values of a key's kind are kept.
+// cached reports whether values of a key's kind are cached.
 func cached(key []byte) bool {
 	switch key[0] {
 	case kindInode, kindDentry, kindFile, kindChunk, kindSession, kindLocks:
@@ -114,7 +114,7 @@ func cached(key []byte) bool {
 	return false
 }
 
-// get returns the value as of index at; nil and true says that the key does not exist.
+// get returns the value as of index at. nil and true mean that the key does not exist.
 func (c *cache) get(key []byte, at dfs.Index) (any, bool) {
 	s := c.shard(key)
 	s.mu.Lock()
@@ -135,7 +135,7 @@ func (c *cache) put(key string, value any, index dfs.Index) {
 	c.store([]byte(key), key, value, index, true)
 }
 
-// fill offers what kv holds as of index.
+// fill offers the cache a value that kv holds as of index.
 func (c *cache) fill(key []byte, value any, index dfs.Index) {
 	c.store(key, "", value, index, false)
 }
@@ -194,7 +194,7 @@ func (e *entry) linkAfter(at *entry) {
 // allocation headers.
 const entryOverhead = 176
 
-// sizeOf estimates what an entry takes in memory.
+// sizeOf estimates an entry's size in memory.
 func sizeOf(key []byte, value any) int64 {
 	n := int64(entryOverhead + len(key))
 	switch v := value.(type) {

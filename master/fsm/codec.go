@@ -40,7 +40,9 @@ func encode(v any) ([]byte, error) {
 	case xattrValue:
 		m = &dfsv1.Xattr{Value: v}
 	case namespace.Orphan:
-		m = &dfsv1.Orphan{UnlinkedAtNs: v.UnlinkedAt, Subtree: v.Subtree, NamesGone: []byte(v.NamesGone), ChunksGone: v.ChunksGone, Linkable: uint64(v.Linkable)}
+		m = &dfsv1.Orphan{
+			UnlinkedAtNs: v.UnlinkedAt, Subtree: v.Subtree, NamesGone: []byte(v.NamesGone), ChunksGone: v.ChunksGone, Linkable: uint64(v.Linkable),
+		}
 	case chunks.Garbage:
 		m = &dfsv1.Garbage{Replicas: dfs.Recast[uint64](v.Replicas), Version: uint64(v.Version), DeletedAtNs: v.DeletedAt}
 	case *locks.Record:
@@ -104,7 +106,10 @@ func decode(key, value []byte) (any, error) {
 		if err := proto.Unmarshal(value, &m); err != nil {
 			return bad(err)
 		}
-		return namespace.Orphan{UnlinkedAt: m.GetUnlinkedAtNs(), Subtree: m.GetSubtree(), NamesGone: string(m.GetNamesGone()), ChunksGone: m.GetChunksGone(), Linkable: dfs.SessionID(m.GetLinkable())}, nil
+		return namespace.Orphan{
+			UnlinkedAt: m.GetUnlinkedAtNs(), Subtree: m.GetSubtree(), NamesGone: string(m.GetNamesGone()),
+			ChunksGone: m.GetChunksGone(), Linkable: dfs.SessionID(m.GetLinkable()),
+		}, nil
 	case kindGarbage:
 		var m dfsv1.Garbage
 		if err := proto.Unmarshal(value, &m); err != nil {
@@ -166,7 +171,7 @@ func decode(key, value []byte) (any, error) {
 	return m, nil
 }
 
-// under reports whether a key has more behind a prefix.
+// under reports whether key has the prefix and is longer than it.
 func under(key, prefix []byte) bool { return len(key) > len(prefix) && bytes.HasPrefix(key, prefix) }
 
 func inodeProto(n *namespace.Inode) *dfsv1.Inode {
@@ -204,15 +209,19 @@ func recordProto(r *chunks.Record) *dfsv1.ChunkRecord {
 	return &dfsv1.ChunkRecord{
 		Inode: uint64(r.Inode), Index: r.Index, Version: uint64(r.Version), Replicas: dfs.Recast[uint64](r.Replicas), Replication: r.Replication,
 		ChunkSizeLog2: r.ChunkSizeLog2, BirthIndex: uint64(r.Birth), Born: r.Born, Seed: r.Seed, CutLength: r.CutLength, CutVersion: uint64(r.CutVersion),
-		Joining: dfs.Recast[uint64](r.Joining), Holes: r.Holes, CountedVersion: uint64(r.Counted.Version), CountedSeq: uint64(r.Counted.Seq), Unsettled: r.Unsettled,
+		Joining: dfs.Recast[uint64](r.Joining), Holes: r.Holes, CountedVersion: uint64(r.Counted.Version),
+		CountedSeq: uint64(r.Counted.Seq), Unsettled: r.Unsettled,
 	}
 }
 
 func recordOf(m *dfsv1.ChunkRecord) *chunks.Record {
 	return &chunks.Record{
-		Inode: dfs.InodeID(m.GetInode()), Index: m.GetIndex(), Version: dfs.Version(m.GetVersion()), Replicas: serverIDs(m.GetReplicas()), Replication: m.GetReplication(),
-		ChunkSizeLog2: m.GetChunkSizeLog2(), Birth: dfs.Index(m.GetBirthIndex()), Born: m.GetBorn(), Seed: m.GetSeed(), CutLength: m.GetCutLength(), CutVersion: dfs.Version(m.GetCutVersion()),
-		Joining: serverIDs(m.GetJoining()), Holes: m.GetHoles(), Counted: chunks.Mutation{Version: dfs.Version(m.GetCountedVersion()), Seq: dfs.Seq(m.GetCountedSeq())},
+		Inode: dfs.InodeID(m.GetInode()), Index: m.GetIndex(), Version: dfs.Version(m.GetVersion()),
+		Replicas: serverIDs(m.GetReplicas()), Replication: m.GetReplication(),
+		ChunkSizeLog2: m.GetChunkSizeLog2(), Birth: dfs.Index(m.GetBirthIndex()), Born: m.GetBorn(),
+		Seed: m.GetSeed(), CutLength: m.GetCutLength(), CutVersion: dfs.Version(m.GetCutVersion()),
+		Joining: serverIDs(m.GetJoining()), Holes: m.GetHoles(),
+		Counted:   chunks.Mutation{Version: dfs.Version(m.GetCountedVersion()), Seq: dfs.Seq(m.GetCountedSeq())},
 		Unsettled: m.GetUnsettled(),
 	}
 }
@@ -249,10 +258,11 @@ func modeOf(exclusive bool) locks.Mode {
 	return locks.Shared
 }
 
-// LockOf reads the lock of a session's request.
+// LockOf decodes the lock in a session's request.
 func LockOf(session dfs.SessionID, s *dfsv1.LockSpec) (locks.Kind, locks.Lock) {
 	l := locks.Lock{
-		Owner: locks.Owner{Session: session, ID: s.GetOwner()}, First: s.GetFirst(), Last: s.GetLast(), Mode: modeOf(s.GetExclusive()), PID: s.GetPid(), Guard: s.GetGuard(),
+		Owner: locks.Owner{Session: session, ID: s.GetOwner()}, First: s.GetFirst(), Last: s.GetLast(),
+		Mode: modeOf(s.GetExclusive()), PID: s.GetPid(), Guard: s.GetGuard(),
 	}
 	if s.GetPosix() {
 		return locks.Posix, l
@@ -263,7 +273,8 @@ func LockOf(session dfs.SessionID, s *dfsv1.LockSpec) (locks.Kind, locks.Lock) {
 
 func countersProto(c counters) *dfsv1.Counters {
 	return &dfsv1.Counters{
-		NextInode: uint64(c.NextInode), Inodes: c.Inodes, Directories: c.Directories, Bytes: c.Bytes, Orphans: c.Orphans, Subtrees: c.Subtrees, Protected: c.Protected, Acls: c.ACLs,
+		NextInode: uint64(c.NextInode), Inodes: c.Inodes, Directories: c.Directories, Bytes: c.Bytes,
+		Orphans: c.Orphans, Subtrees: c.Subtrees, Protected: c.Protected, Acls: c.ACLs,
 		NextChunk: uint64(c.chunk.NextChunk), Chunks: c.chunk.Chunks, Garbage: c.chunk.Garbage,
 	}
 }
@@ -285,8 +296,7 @@ func serverIDs(numbers []uint64) []dfs.ServerID {
 	return dfs.Recast[dfs.ServerID](numbers)
 }
 
-// nobody is who a request without a caller runs as: a request that does not say for whom it asks
-// must not be root's.
+// nobody is the uid and gid of a request without a caller, which must not run as root.
 const nobody = 65534
 
 // CallerOf reads the caller of a request. A request without one runs as nobody (uid and gid 65534),
@@ -297,7 +307,9 @@ func CallerOf(c *dfsv1.Caller) namespace.Caller {
 	}
 	who := namespace.Caller{UID: c.GetUid(), GID: c.GetGid(), Groups: c.GetGroups(), Within: string(c.GetWithin())}
 	if p := c.GetCapabilities(); p.GetSet() != 0 {
-		who.Capabilities = &namespace.Capabilities{Set: p.GetSet(), Users: rangesOf(p.GetUsers()), Groups: rangesOf(p.GetGroups()), Given: rangesOf(p.GetGiven())}
+		who.Capabilities = &namespace.Capabilities{
+			Set: p.GetSet(), Users: rangesOf(p.GetUsers()), Groups: rangesOf(p.GetGroups()), Given: rangesOf(p.GetGiven()),
+		}
 	}
 	return who
 }
@@ -315,8 +327,8 @@ func RefOf(r *dfsv1.Ref) namespace.Ref {
 	return namespace.Ref{Inode: dfs.InodeID(r.GetInode()), Path: r.GetPath(), NoFollow: r.GetNoFollow()}
 }
 
-// AttrOf returns what stat(2) reports of an inode as the state has it: the length of a file with
-// TailOpen is a lower bound.
+// AttrOf returns an inode's stat(2) attributes as the state records them. For a file with TailOpen,
+// the length is a lower bound.
 func AttrOf(id dfs.InodeID, n *namespace.Inode) *dfsv1.Attr {
 	a := &dfsv1.Attr{}
 	setAttr(a, id, n)
@@ -335,7 +347,7 @@ func setAttr(a *dfsv1.Attr, id dfs.InodeID, n *namespace.Inode) {
 	}
 }
 
-// ConfigOf returns a chunk's configuration; of its servers only the ids are set.
+// ConfigOf returns a chunk's configuration, with server ids but no addresses.
 func ConfigOf(id dfs.ChunkID, r *chunks.Record) *dfsv1.ChunkConfig {
 	replicas := make([]*dfsv1.ServerAddr, len(r.Replicas))
 	for i, s := range r.Replicas {

@@ -7,33 +7,33 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Bounds of a page of a directory.
+// Limits on one page of a directory listing.
 const (
 	defaultPage  = 1000 // entries
 	maxPage      = 4096
 	maxPageBytes = 3 * dfs.MiB
-	// entryBytes is more than an entry takes besides its name and the target of a link, which are
-	// what can be long.
+	// entryBytes is an upper bound on an entry's size, without its name, link target and ACLs.
 	entryBytes = 160
 )
 
-// Page is a part of a directory.
+// Page is one page of a directory listing.
 type Page struct {
 	Dir     *dfsv1.Attr
 	Parent  dfs.InodeID
 	Entries *dfsv1.DirEntries
 	End     bool        // no name follows
-	Partial bool        // the caller sees only the way down to its own directory
+	Partial bool        // the caller sees only the path to the subtree to which it is confined
 	Open    []OpenEntry // ascending
 }
 
-// OpenEntry is the entry at an index of a page whose length may be longer than the state knows.
+// OpenEntry is an entry of a page whose file has an open tail, and so may be longer than the state
+// records.
 type OpenEntry struct {
 	At   int
 	Attr *dfsv1.Attr
 }
 
-// dirPage gathers at most size entries.
+// dirPage builds a Page of at most size entries.
 type dirPage struct {
 	Page
 	size, count int
@@ -46,8 +46,8 @@ func newDirPage(dir *dfsv1.Attr, size int) *dirPage {
 	return &dirPage{Page: Page{Dir: dir, Entries: e, End: true}, size: size}
 }
 
-// add appends an entry, of which n is the inode; nil: only its type is to be told. It returns
-// false, and appends nothing, when the page is full.
+// add appends an entry whose inode is n. If n is nil, the entry has only its number and type. If
+// the page is full, add appends nothing and returns false.
 func (p *dirPage) add(name []byte, d namespace.Dentry, n *namespace.Inode) bool {
 	bytes := entryBytes + len(name)
 	if n != nil {
@@ -76,7 +76,7 @@ func (p *dirPage) add(name []byte, d namespace.Dentry, n *namespace.Inode) bool 
 	return true
 }
 
-// page returns what was gathered.
+// page returns the finished Page.
 func (p *dirPage) page() Page {
 	e := p.Entries
 	cutColumns(p.count, &e.NameBytes, &e.Mode, &e.Uid, &e.Gid, &e.Nlink, &e.Rdev, &e.SymlinkTargetBytes, &e.Replication, &e.Xattrs, &e.Flags)
@@ -129,7 +129,8 @@ func setBytes(list *[][]byte, i, n int, v []byte) {
 	}
 }
 
-// setColumn sets element i of a list of n, which is made when the first value is not zero.
+// setColumn sets element i of a column of n elements. It allocates the column at the first non-zero
+// value.
 func setColumn[T comparable](list *[]T, i, n int, v T) {
 	if *list == nil {
 		var zero T
@@ -141,7 +142,7 @@ func setColumn[T comparable](list *[]T, i, n int, v T) {
 	(*list)[i] = v
 }
 
-// cutColumns shortens lists to n elements; one that was never made stays so.
+// cutColumns shortens the allocated columns to n elements.
 func cutColumns[T any](n int, lists ...*[]T) {
 	for _, l := range lists {
 		if *l != nil {
@@ -150,9 +151,9 @@ func cutColumns[T any](n int, lists ...*[]T) {
 	}
 }
 
-// ReadDir returns the entries of a directory with names above after (empty: from the first), at
-// most limit of them (0: 1000; at most 4096). The attributes are complete, unless namesOnly or the
-// caller may not search the directory: then they are the inode and the type. Errors: of Resolve;
+// ReadDir returns the entries of a directory whose names sort after after (empty: from the start),
+// at most limit of them (0: 1000; at most 4096). If namesOnly is set or the caller may not search
+// the directory, the entries have only the inode number and type. Errors: those of Resolve;
 // ErrNotDir; ErrPermission.
 func (v *View) ReadDir(c *dfsv1.Caller, ref *dfsv1.Ref, after []byte, limit int, namesOnly bool) (Page, error) {
 	caller := CallerOf(c)

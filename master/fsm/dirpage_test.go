@@ -14,8 +14,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestPageHasEveryAttribute: what stat tells of an inode, a page of a directory tells too. Values
-// are drawn, so that some columns are left out for a while.
+// TestPageHasEveryAttribute checks that a directory page has every attribute that stat returns.
+// Values are random, so that some columns stay unallocated for a while.
 func TestPageHasEveryAttribute(t *testing.T) {
 	const n = 40
 	rng := rand.New(rand.NewPCG(1, 2))

@@ -21,8 +21,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write testdata/format.txt anew")
 
-// TestFormat compares keys and values of every kind with the bytes on record, and reads them back:
-// what is on disk must stay readable.
+// TestFormatOnDisk compares keys and values of every kind with the recorded bytes, and decodes
+// them: stored data must stay readable.
 func TestFormatOnDisk(t *testing.T) {
 	servers := []dfs.ServerID{1 << 63, 5}
 	values := []struct {
@@ -30,13 +30,16 @@ func TestFormatOnDisk(t *testing.T) {
 		value any
 	}{
 		{appendInodeKey(nil, 258), &namespace.Inode{
-			Mode: 0o100644, UID: 1, GID: 2, Nlink: 3, Rdev: 4, Length: 5, Atime: 6, Mtime: -7, Ctime: 8, Btime: 9, Target: []byte("t"), ChunkSizeLog2: 26, Replication: 3,
-			Inline: []byte("data"), TailOpen: true, Chunks: 10, Parent: 11, Entries: 12, Subdirs: 13, Xattrs: 14, XattrBytes: 15, Version: 16, Holes: 17, BehindBy: 18, BehindAt: 19, FencedAt: 20,
+			Mode: 0o100644, UID: 1, GID: 2, Nlink: 3, Rdev: 4, Length: 5, Atime: 6, Mtime: -7,
+			Ctime: 8, Btime: 9, Target: []byte("t"), ChunkSizeLog2: 26, Replication: 3,
+			Inline: []byte("data"), TailOpen: true, Chunks: 10, Parent: 11, Entries: 12, Subdirs: 13, Xattrs: 14,
+			XattrBytes: 15, Version: 16, Holes: 17, BehindBy: 18, BehindAt: 19, FencedAt: 20,
 		}},
 		{appendDentryKey(nil, 258, []byte("na\xffme")), namespace.Dentry{Inode: 7, Type: namespace.TypeDir}},
 		{appendFileKey(nil, 258, 3), fileChunk(9)},
 		{appendChunkKey(nil, 9), &chunks.Record{
-			Inode: 258, Index: 3, Version: 4, Replicas: servers, Replication: 3, ChunkSizeLog2: 26, Birth: 5, Born: true, Seed: []byte("s"), CutLength: 6, CutVersion: 4, Holes: 7, Counted: chunks.Mutation{Version: 8, Seq: 9}, Unsettled: true,
+			Inode: 258, Index: 3, Version: 4, Replicas: servers, Replication: 3, ChunkSizeLog2: 26, Birth: 5, Born: true, Seed: []byte("s"),
+			CutLength: 6, CutVersion: 4, Holes: 7, Counted: chunks.Mutation{Version: 8, Seq: 9}, Unsettled: true,
 		}},
 		{appendXattrKey(nil, 258, []byte("user.a")), xattrValue("v")},
 		{appendOrphanKey(nil, 258), namespace.Orphan{UnlinkedAt: 5, Subtree: true}},
@@ -44,7 +47,10 @@ func TestFormatOnDisk(t *testing.T) {
 		{appendGarbageKey(nil, 77, 9), chunks.Garbage{Replicas: servers, Version: 4, DeletedAt: 5}},
 		{appendLocksKey(nil, 258), &locks.Record{
 			Flock: []locks.Lock{{Owner: locks.Owner{Session: 88, ID: 1 << 63}, Last: locks.End, Mode: locks.Exclusive, PID: 6, Since: 90}},
-			Posix: []locks.Lock{{Owner: locks.Owner{Session: 88, ID: 7}, First: 1, Last: 2, PID: 6, Since: 91}, {Owner: locks.Owner{Session: 89, ID: 7}, First: 2, Last: 3, Since: 92}},
+			Posix: []locks.Lock{
+				{Owner: locks.Owner{Session: 88, ID: 7}, First: 1, Last: 2, PID: 6, Since: 91},
+				{Owner: locks.Owner{Session: 89, ID: 7}, First: 2, Last: 3, Since: 92},
+			},
 		}},
 		{appendTruncationKey(nil, 77), &dfsv1.Truncation{Inode: 258}},
 		{appendMarkKey(nil, 88, 258), &dfsv1.LockMark{}},
@@ -52,17 +58,30 @@ func TestFormatOnDisk(t *testing.T) {
 		{appendID(nil, kindNonce, 3), &dfsv1.NonceRecord{Session: 88}},
 		{appendReplyKey(nil, 88, 1025), &dfsv1.CachedReply{Seq: 1025, Result: []byte("r")}},
 		{appendServerKey(nil, servers[0]), &dfsv1.ServerRecord{Addr: "a", Rack: "r", FirstSeenNs: 1}},
-		{append(bytes.Clone(keyTokens), "hash"...), &dfsv1.TokenRecord{Role: "client", Name: "ws1", EndsNs: 1, Joins: 1, Joined: []*dfsv1.TokenRecord_Joined{{Name: "ws1", KeyHash: []byte("k")}}}},
+		{
+			append(bytes.Clone(keyTokens), "hash"...),
+			&dfsv1.TokenRecord{Role: "client", Name: "ws1", EndsNs: 1, Joins: 1, Joined: []*dfsv1.TokenRecord_Joined{{Name: "ws1", KeyHash: []byte("k")}}},
+		},
 		{appendMemberKey(nil, "client", "ws1"), &dfsv1.MemberRecord{Admission: 2, SinceNs: 1, Expelled: true}},
-		{append(bytes.Clone(keySettings), "fence"...), &dfsv1.SettingRecord{Value: "lease", SetBy: "admin/ann", SinceNs: 1, Configured: "auto", ConfiguredIn: "--fence"}},
+		{
+			append(bytes.Clone(keySettings), "fence"...),
+			&dfsv1.SettingRecord{Value: "lease", SetBy: "admin/ann", SinceNs: 1, Configured: "auto", ConfiguredIn: "--fence"},
+		},
 		{keyCluster, &dfsv1.ClusterRecord{ClusterId: 1, FormattedAtNs: 2}},
 		{keyCluster, &dfsv1.ClusterRecord{ClusterId: 1, FormattedAtNs: 2, Level: 3}},
 		{keyClock, &dfsv1.ClockRecord{TimeNs: 3}},
 		{keyKey(dfs.KeyID(1000, []byte("salted"))), &dfsv1.KeyRecord{
-			Kind: dfsv1.KeyKind_KEY_KIND_TOKEN, Salt: []byte("s"), SecretHash: []byte("h"), Uid: 1000, Gid: 1, Users: "1-2", Name: "n", MadeNs: 2, EndsNs: 3, Maker: "client/ws1", MakerAdmission: 4, Of: "o",
+			Kind: dfsv1.KeyKind_KEY_KIND_TOKEN, Salt: []byte("s"), SecretHash: []byte("h"), Uid: 1000, Gid: 1, Users: "1-2",
+			Name: "n", MadeNs: 2, EndsNs: 3, Maker: "client/ws1", MakerAdmission: 4, Of: "o",
 		}},
 		{keyUsed, &dfsv1.UsedRecord{Days: []*dfsv1.DayUsed{{AtNs: 1, UsedBytes: 2}}}},
-		{keyCounters, counters{namespace.Totals{NextInode: 1, Inodes: 2, Directories: 3, Bytes: 4, Orphans: 5, Subtrees: 6}, chunks.Totals{NextChunk: 7, Chunks: 8, Garbage: 9}}},
+		{
+			keyCounters,
+			counters{
+				namespace.Totals{NextInode: 1, Inodes: 2, Directories: 3, Bytes: 4, Orphans: 5, Subtrees: 6},
+				chunks.Totals{NextChunk: 7, Chunks: 8, Garbage: 9},
+			},
+		},
 	}
 	var got strings.Builder
 	for _, v := range values {

@@ -1,38 +1,42 @@
-// Package fsm is the master's replicated state machine: it applies dfsv1.Command entries of the
-// Raft log, in order, to master/kv, and gives views of the result to the handlers.
+// Package fsm is the master's replicated state machine. It applies the dfsv1.Command entries of the
+// Raft log, in order, to master/kv, and gives the RPC handlers views of the result. It is part of
+// the master's implementation and may change.
 //
-// Apply is a pure function of (state, index, command): the packages namespace, chunks and locks do
-// the work, this one decodes, keeps sessions and the reply cache, stores, and encodes. Replicas
-// that have applied the same entries have the same kv state hash.
+// Applying is a pure function of (state, index, command). Packages namespace, chunks and locks
+// implement the operations; this package decodes commands, manages sessions and the reply cache,
+// and encodes and stores the changes. A replica, in this package, is one master's copy of the state
+// machine. Replicas that have applied the same entries have the same kv state hash.
 //
 // # One entry, one kv.Txn
 //
-// Each entry is one kv.Txn with the entry's index; kv writes those of a batch together. A command's
-// changes are collected decoded, and stored only when it succeeds; a failed command leaves nothing
-// but its cached reply. Its error is a result (Result.error_reason), not a failure. Failures are:
-// an entry that does not decode, a command that is not known, a state that cannot be read or
-// contradicts itself, a write that fails. They stop the replica: OnFail is called once, and every
-// later entry is answered with the same error, an error value instead of a *dfsv1.Result.
+// Each entry is one kv.Txn with the entry's index, and kv writes the transactions of a batch
+// together. A command's changes are collected in decoded form and stored only if it succeeds. A
+// failed command leaves only its cached reply, and its error is an ordinary result
+// (Result.error_reason).
 //
-// # Repeated requests
+// Fatal errors are an entry that does not decode, an unknown command, an unreadable or inconsistent
+// state, and a failed write. They stop the replica: OnFail is called once, and every later entry
+// gets the same error value in place of a *dfsv1.Result.
 //
-// A command with a session in its header is executed once: r/<session>/<seq mod ReplyWindow> keeps
-// the Result of the latest request in that slot. The same seq again gets that Result; an older one
-// ErrDuplicate. Not kept are results that invite a retry under the same seq: errors whose class is
-// not GiveUp, and results with more set, after which the same command is proposed again to go on
-// (Create and Truncate that delete many chunks, SetAttr with a replication that changes many).
-// Without a session nothing is remembered.
+// # Retried requests
+//
+// A command with a session in its header is executed once: r/<session>/<seq mod ReplyWindow> holds
+// the Result of the latest request in that slot. A retry with the same seq gets that Result, and an
+// older seq gets ErrDuplicate. Results that call for a retry with the same seq are not cached.
+// These are errors whose class is not GiveUp, and results with More set, after which the leader
+// proposes the same command again to continue it (a Create or Truncate that deletes many chunks, or
+// a SetAttr that changes the replication of many). Commands without a session are not deduplicated.
 //
 // # Views
 //
-// View is the state as of the latest applied index. Hot values are served from a cache of decoded
-// values, bounded in bytes; see cache for why a view cannot see a value of another index.
+// A View is the state as of the latest applied index. A size-bounded cache serves hot values in
+// decoded form; the comment on type cache explains why a view never sees a value of another index.
 //
 // # Concurrency
 //
-// ApplyBatch, Apply, Snapshot and Restore belong to Raft's FSM goroutine. Everything else is safe
-// for concurrent use, except that one View belongs to one goroutine. The package starts no
-// goroutines.
+// Only Raft's FSM goroutine may call ApplyBatch, Apply, Snapshot and Restore. Everything else is
+// safe for concurrent use, except that each View belongs to one goroutine. The package's mutexes
+// are leaves, and it starts no goroutines.
 package fsm
 
 import (
@@ -52,11 +56,10 @@ import (
 
 // Config configures a state machine. The zero value is usable.
 type Config struct {
-	// CacheBytes bounds the cache of decoded values, by an estimate of the memory it takes. 0 means
-	// 64 MiB.
+	// CacheBytes bounds the estimated memory of the cache of decoded values. 0 means 64 MiB.
 	CacheBytes int64
-	// OnFail is called once, from Raft's goroutine, when the replica must stop. It must not block.
-	// nil means nobody is told.
+	// OnFail is called once, from Raft's goroutine, when the replica must stop. It must not block,
+	// and may be nil.
 	OnFail func(error)
 	// Logger receives the failure. nil discards it.
 	Logger hclog.Logger
@@ -69,8 +72,8 @@ type FSM struct {
 	db    *kv.DB
 	cfg   Config
 	cache atomic.Pointer[cache] // nil while a snapshot is being installed
-	txn   txn                   // of the running command; Raft's goroutine
-	rules *rules                // that commands are applied by; Raft's goroutine. nil: as the state says
+	txn   txn                   // the running command; owned by Raft's goroutine
+	rules *rules                // the current level's rules; owned by Raft's goroutine. nil: reload from the state
 	watch atomic.Pointer[func(Change)]
 
 	orphans orphanList
@@ -99,25 +102,26 @@ func New(db *kv.DB, cfg Config) *FSM {
 	return f
 }
 
-// Change is what one command did to the tree, or, when it failed, what its failure depends on.
+// Change describes the effects of one command on the namespace or, if the command failed, the
+// inodes on which the failure depends.
 type Change struct {
 	Index   dfs.Index
-	Header  *dfsv1.MutationHeader // nil: not a client's
-	Touched []dfs.InodeID         // whose attributes, entries, extended attributes or inline bytes have changed; may repeat
-	Read    []dfs.InodeID         // that it looked at, or in; may repeat
-	// Accesses are access times that the command has raised. Their inodes are not among Touched:
-	// nothing else about them has changed.
+	Header  *dfsv1.MutationHeader // nil: the command did not come from a client
+	Touched []dfs.InodeID         // inodes whose attributes, entries, xattrs or inline data changed; may repeat
+	Read    []dfs.InodeID         // inodes that it read or searched; may repeat
+	// Accesses are the access times that the command raised. Their inodes are not in Touched,
+	// because nothing else about them changed.
 	Accesses []*dfsv1.Access
-	By       dfs.SessionID // which knows of Accesses; 0: none
-	Cut      dfs.InodeID   // whose bytes it has cut off, which chunkservers may still serve; 0: none
-	Tail     dfs.InodeID   // whose tail it has opened or settled, and nothing else: the length is what it was; 0: none
-	Made     []dfs.ChunkID // chunks that it has made
-	Grants   []uint64      // of Touched: directories that have got a right, and nothing else
-	Own      bool          // the session of Header knows of all the changes already
+	By       dfs.SessionID // the session that reported Accesses; 0: none
+	Cut      dfs.InodeID   // truncated file whose old bytes chunkservers may still serve; 0: none
+	Tail     dfs.InodeID   // file whose tail it only opened or finalized, at the same length; 0: none
+	Made     []dfs.ChunkID // chunks that it created
+	Grants   []uint64      // subset of Touched: directories whose only change is a new delegation
+	Own      bool          // the session in Header already knows all the changes
 }
 
-// Watch has fn called for each command, from Raft's goroutine, after its outcome is known and
-// before any view can see it. fn must not block and must not keep the slices. nil ends that.
+// Watch registers fn to be called for each command, on Raft's goroutine, after the outcome is known
+// and before any view can see it. fn must not block or keep the slices. nil unregisters it.
 func (f *FSM) Watch(fn func(Change)) {
 	if fn == nil {
 		f.watch.Store(nil)
@@ -126,23 +130,26 @@ func (f *FSM) Watch(fn func(Change)) {
 	f.watch.Store(&fn)
 }
 
-// notifyWatcher calls the watcher, if there is one.
+// notifyWatcher calls the function registered with Watch, if any.
 func (f *FSM) notifyWatcher(t *txn, cmd *dfsv1.Command, res *dfsv1.Result) {
 	if fn := f.watch.Load(); fn != nil {
 		t.touched = t.dirty.inodes(t.touched[:0])
-		c := Change{Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Cut: t.truncated, Tail: tailOf(cmd), Made: t.newChunks, Grants: res.GetGranted(), Own: cmd.GetChangeNames() != nil}
+		c := Change{
+			Index: t.index, Header: cmd.GetHeader(), Touched: t.touched, Read: t.seen, Cut: t.truncated, Tail: tailOf(cmd),
+			Made: t.newChunks, Grants: res.GetGranted(), Own: cmd.GetChangeNames() != nil,
+		}
 		if a := cmd.GetAccessed(); a != nil {
 			c.Touched, c.Read, c.Accesses, c.By = nil, nil, a.GetAccesses(), dfs.SessionID(a.GetSession())
 		}
 		if cmd.GetEndNames() != nil {
-			c.Touched = nil // nothing that anybody is told has changed
+			c.Touched = nil // nothing changed that clients can see
 		}
 		(*fn)(c)
 	}
 }
 
-// tailOf returns the file whose tail a command opens or settles, or on the way to that fences, or
-// of which it ends the right to write behind.
+// tailOf returns the file whose tail a command opens or finalizes, that it fences before
+// finalizing, or whose write delegation it ends.
 func tailOf(cmd *dfsv1.Command) dfs.InodeID {
 	return dfs.InodeID(max(cmd.GetOpenTail().GetInode(), cmd.GetFenceFile().GetInode(), cmd.GetSettleTail().GetInode(), cmd.GetEndBehind().GetInode()))
 }
@@ -159,7 +166,7 @@ func (f *FSM) Err() error {
 	return nil
 }
 
-// fail stops the replica and returns the error that did so first.
+// fail stops the replica and returns the first error that stopped it.
 func (f *FSM) fail(err error) error {
 	f.failOnce.Do(func() {
 		f.failed.Store(&err)
@@ -186,7 +193,7 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	return out
 }
 
-// applyAll puts what entries have come to into out.
+// applyAll applies entries, stores their results in out, and flushes.
 func (f *FSM) applyAll(logs []*raft.Log, out []any) {
 	begun := f.db.Applied()
 	for i, l := range logs {
@@ -204,7 +211,7 @@ func (f *FSM) applyAll(logs []*raft.Log, out []any) {
 			out[i] = res
 		}
 	}
-	// Also after a failure: what is answered must be visible.
+	// Flush even after a failure: every change that gets a result must be visible.
 	if err := f.db.Flush(); err != nil {
 		err = f.fail(err)
 		for i := range logs {
@@ -231,7 +238,7 @@ type snapshot struct {
 	index dfs.Index
 }
 
-// Persist makes the state durable here and writes it out.
+// Persist syncs the local state and writes the snapshot to sink.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 	if _, err := s.db.SyncTo(); err != nil {
 		return cancel(sink, err)
@@ -249,12 +256,12 @@ func cancel(sink raft.SnapshotSink, err error) error {
 	return err
 }
 
-// Release gives up the pin.
+// Release unpins the state.
 func (s *snapshot) Release() { s.db.Unpin(s.index) }
 
-// Restore replaces the state by a snapshot's, atomically; views opened before keep the old one.
-// After an error the old state is still there, unless the new one is of a level that this software
-// does not know.
+// Restore atomically replaces the state with a snapshot. Views opened earlier keep the old state.
+// After an error the old state is still in place, unless the error is that the new state has an
+// apply level that this version does not know.
 func (f *FSM) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	f.cache.Store(nil)

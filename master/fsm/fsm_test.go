@@ -28,7 +28,10 @@ func wantResult(t *testing.T, r *dfsv1.Result, want error) {
 
 func (m *machine) openSession(nonce uint64) uint64 {
 	m.t.Helper()
-	return m.must(&dfsv1.Command{Op: &dfsv1.Command_OpenSession{OpenSession: &dfsv1.OpenSessionCommand{Client: "test", Nonce: nonce, TtlNs: 30e9}}}).GetSession()
+	return m.must(&dfsv1.Command{Op: &dfsv1.Command_OpenSession{OpenSession: &dfsv1.OpenSessionCommand{
+		Client: "test",
+		Nonce:  nonce, TtlNs: 30e9,
+	}}}).GetSession()
 }
 
 // inSession makes a command the request seq of a session.
@@ -106,7 +109,7 @@ func TestRepeatedRequests(t *testing.T) {
 	first := m.must(inSession(createCmd("/", "f", 0o644), s, 1))
 	failed := m.apply(inSession(createCmd("/", "f", 0o644), s, 2))
 	wantResult(t, failed, dfserr.ErrExist)
-	failed.ErrorText = dfserr.ErrExist.Error() // its words are not remembered
+	failed.ErrorText = dfserr.ErrExist.Error() // the reply cache does not keep the text
 	m.must(removeCmd("/", "f", dfsv1.RemoveRequest_FILE))
 
 	same := func() {
@@ -126,8 +129,8 @@ func TestRepeatedRequests(t *testing.T) {
 	m.restart()
 	same()
 
-	// The slot is shared by requests ReplyWindow apart: the later one wins, the earlier one is gone
-	// for good.
+	// Requests that are ReplyWindow apart share a slot. The later one permanently replaces the
+	// earlier.
 	m.must(inSession(createCmd("/", "g", 0o644), s, 1+dfs.ReplyWindow))
 	wantResult(t, m.apply(inSession(createCmd("/", "f", 0o644), s, 1)), dfserr.ErrDuplicate)
 	wantResult(t, m.apply(inSession(createCmd("/", "g", 0o644), s, 0)), dfserr.ErrInvalid)
@@ -168,35 +171,75 @@ func TestFailureLeavesTheStateAlone(t *testing.T) {
 	s := m.openSession(9)
 	mode, huge := uint32(0o777), uint32(99)
 	cmds := map[string]*dfsv1.Command{
-		"create":           createCmd("/d", "f", 0o644),
-		"make parents":     {Header: as(9), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Parent: &dfsv1.Ref{Path: []byte("/d/new/dirs")}, Name: []byte("x"), Mode: 0o60644, MakeParents: true}}},
-		"make parents 2":   {Header: asRoot(), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Parent: &dfsv1.Ref{Path: []byte("/d/new/dirs")}, Name: []byte("x"), MakeParents: true, WantChunk: true}}},
-		"remove":           removeCmd("/", "d", dfsv1.RemoveRequest_ANY),
-		"remove what":      removeCmd("/", "d", 9),
-		"rename":           {Header: asRoot(), Op: &dfsv1.Command_Rename{Rename: &dfsv1.RenameRequest{OldName: []byte("d"), NewParent: &dfsv1.Ref{Path: []byte("/d")}, NewName: []byte("x")}}},
-		"link":             {Header: asRoot(), Op: &dfsv1.Command_Link{Link: &dfsv1.LinkRequest{Target: &dfsv1.Ref{Inode: f}, Parent: &dfsv1.Ref{Path: []byte("/d")}, Name: []byte("g")}}},
-		"set attr":         {Header: as(9), Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: &dfsv1.Ref{Inode: f}, Mode: &mode}}},
-		"set replication":  {Header: asRoot(), Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: &dfsv1.Ref{Inode: f}, Mode: &mode, Replication: &huge}}},
-		"truncate":         truncateCmd(f, 10, 0),
-		"truncate length":  truncateCmd(g, -1, 0),
-		"set xattr":        {Header: asRoot(), Op: &dfsv1.Command_SetXattr{SetXattr: &dfsv1.SetXattrRequest{Ref: &dfsv1.Ref{Inode: f}, Name: []byte("user.x"), Replace: true}}},
-		"remove xattr":     {Header: asRoot(), Op: &dfsv1.Command_RemoveXattr{RemoveXattr: &dfsv1.RemoveXattrRequest{Ref: &dfsv1.Ref{Inode: f}, Name: []byte("user.x")}}},
-		"write inline":     {Header: asRoot(), Op: &dfsv1.Command_WriteInline{WriteInline: &dfsv1.WriteInlineRequest{Inode: f, Data: []byte("x")}}},
-		"write inline big": {Header: asRoot(), Op: &dfsv1.Command_WriteInline{WriteInline: &dfsv1.WriteInlineRequest{Inode: g, Offset: dfs.InlineMax, Data: []byte("x")}}},
+		"create": createCmd("/d", "f", 0o644),
+		"make parents": {
+			Header: as(9),
+			Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{
+				Parent: &dfsv1.Ref{Path: []byte("/d/new/dirs")}, Name: []byte("x"), Mode: 0o60644, MakeParents: true,
+			}},
+		},
+		"make parents 2": {
+			Header: asRoot(),
+			Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{
+				Parent: &dfsv1.Ref{Path: []byte("/d/new/dirs")}, Name: []byte("x"), MakeParents: true, WantChunk: true,
+			}},
+		},
+		"remove":      removeCmd("/", "d", dfsv1.RemoveRequest_ANY),
+		"remove what": removeCmd("/", "d", 9),
+		"rename": {
+			Header: asRoot(),
+			Op:     &dfsv1.Command_Rename{Rename: &dfsv1.RenameRequest{OldName: []byte("d"), NewParent: &dfsv1.Ref{Path: []byte("/d")}, NewName: []byte("x")}},
+		},
+		"link": {
+			Header: asRoot(),
+			Op:     &dfsv1.Command_Link{Link: &dfsv1.LinkRequest{Target: &dfsv1.Ref{Inode: f}, Parent: &dfsv1.Ref{Path: []byte("/d")}, Name: []byte("g")}},
+		},
+		"set attr": {Header: as(9), Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: &dfsv1.Ref{Inode: f}, Mode: &mode}}},
+		"set replication": {
+			Header: asRoot(), Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: &dfsv1.Ref{Inode: f}, Mode: &mode, Replication: &huge}},
+		},
+		"truncate":        truncateCmd(f, 10, 0),
+		"truncate length": truncateCmd(g, -1, 0),
+		"set xattr": {
+			Header: asRoot(), Op: &dfsv1.Command_SetXattr{SetXattr: &dfsv1.SetXattrRequest{Ref: &dfsv1.Ref{Inode: f}, Name: []byte("user.x"), Replace: true}},
+		},
+		"remove xattr": {
+			Header: asRoot(), Op: &dfsv1.Command_RemoveXattr{RemoveXattr: &dfsv1.RemoveXattrRequest{Ref: &dfsv1.Ref{Inode: f}, Name: []byte("user.x")}},
+		},
+		"write inline": {Header: asRoot(), Op: &dfsv1.Command_WriteInline{WriteInline: &dfsv1.WriteInlineRequest{Inode: f, Data: []byte("x")}}},
+		"write inline big": {
+			Header: asRoot(), Op: &dfsv1.Command_WriteInline{WriteInline: &dfsv1.WriteInlineRequest{Inode: g, Offset: dfs.InlineMax, Data: []byte("x")}},
+		},
 		"add chunk":        addChunkCmd(g, 5, 0),
 		"add chunk to dir": addChunkCmd(2, 0, 0, 1, 2),
-		"commit length":    {Header: asRoot(), Op: &dfsv1.Command_CommitLength{CommitLength: &dfsv1.CommitLengthRequest{Inode: f, Length: 6000, Chunk: c.GetChunk(), Version: c.GetVersion(), Modified: true}}},
-		"commit, rename":   {Header: asRoot(), Op: &dfsv1.Command_CommitLength{CommitLength: &dfsv1.CommitLengthRequest{Inode: f, Modified: true, Rename: &dfsv1.RenameRequest{OldParent: &dfsv1.Ref{Path: []byte("/d")}, OldName: []byte("f"), NewParent: &dfsv1.Ref{Path: []byte("/d")}, NewName: []byte("g"), NoReplace: true}}}},
-		"open tail":        {Op: &dfsv1.Command_OpenTail{OpenTail: &dfsv1.OpenTailCommand{Inode: 99}}},
-		"settle tail":      {Op: &dfsv1.Command_SettleTail{SettleTail: &dfsv1.SettleTailCommand{Inode: 2}}},
-		"reconfigure":      {Op: &dfsv1.Command_Reconfigure{Reconfigure: &dfsv1.ReconfigureCommand{Chunk: c.GetChunk(), ExpectVersion: c.GetVersion(), Replicas: []uint64{4}}}},
-		"cut done":         {Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: 99}}},
-		"reclaim":          {Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: make([]uint64, maxItems+1)}}},
-		"garbage done":     {Op: &dfsv1.Command_GarbageDone{GarbageDone: &dfsv1.GarbageDoneCommand{Items: make([]*dfsv1.GarbageDoneCommand_Item, maxItems+1)}}},
-		"server":           {Op: &dfsv1.Command_Server{Server: &dfsv1.ServerCommand{}}},
-		"drain":            {Op: &dfsv1.Command_Drain{Drain: &dfsv1.DrainCommand{Server: 99, Draining: true}}},
-		"format":           {Op: &dfsv1.Command_Format{Format: &dfsv1.FormatCommand{ClusterId: 5}}},
-		"open session":     {Op: &dfsv1.Command_OpenSession{OpenSession: &dfsv1.OpenSessionCommand{Client: string(make([]byte, 2000))}}},
+		"commit length": {
+			Header: asRoot(),
+			Op: &dfsv1.Command_CommitLength{CommitLength: &dfsv1.CommitLengthRequest{
+				Inode: f, Length: 6000, Chunk: c.GetChunk(), Version: c.GetVersion(), Modified: true,
+			}},
+		},
+		"commit, rename": {
+			Header: asRoot(),
+			Op: &dfsv1.Command_CommitLength{CommitLength: &dfsv1.CommitLengthRequest{
+				Inode: f, Modified: true,
+				Rename: &dfsv1.RenameRequest{
+					OldParent: &dfsv1.Ref{Path: []byte("/d")}, OldName: []byte("f"),
+					NewParent: &dfsv1.Ref{Path: []byte("/d")}, NewName: []byte("g"), NoReplace: true,
+				},
+			}},
+		},
+		"open tail":   {Op: &dfsv1.Command_OpenTail{OpenTail: &dfsv1.OpenTailCommand{Inode: 99}}},
+		"settle tail": {Op: &dfsv1.Command_SettleTail{SettleTail: &dfsv1.SettleTailCommand{Inode: 2}}},
+		"reconfigure": {Op: &dfsv1.Command_Reconfigure{Reconfigure: &dfsv1.ReconfigureCommand{
+			Chunk: c.GetChunk(), ExpectVersion: c.GetVersion(), Replicas: []uint64{4},
+		}}},
+		"cut done":     {Op: &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: 99}}},
+		"reclaim":      {Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: make([]uint64, maxItems+1)}}},
+		"garbage done": {Op: &dfsv1.Command_GarbageDone{GarbageDone: &dfsv1.GarbageDoneCommand{Items: make([]*dfsv1.GarbageDoneCommand_Item, maxItems+1)}}},
+		"server":       {Op: &dfsv1.Command_Server{Server: &dfsv1.ServerCommand{}}},
+		"drain":        {Op: &dfsv1.Command_Drain{Drain: &dfsv1.DrainCommand{Server: 99, Draining: true}}},
+		"format":       {Op: &dfsv1.Command_Format{Format: &dfsv1.FormatCommand{ClusterId: 5}}},
+		"open session": {Op: &dfsv1.Command_OpenSession{OpenSession: &dfsv1.OpenSessionCommand{Client: string(make([]byte, 2000))}}},
 	}
 	for i := range cmds["garbage done"].GetGarbageDone().Items {
 		cmds["garbage done"].GetGarbageDone().Items[i] = &dfsv1.GarbageDoneCommand_Item{}
@@ -232,7 +275,8 @@ func TestFailureLeavesTheStateAlone(t *testing.T) {
 	}
 }
 
-// TestCommitLengthAndRename: both are one command, and its repetition gets its first answer.
+// TestCommitLengthAndRename checks that both form one command, and that a retry gets the first
+// reply.
 func TestCommitLengthAndRename(t *testing.T) {
 	m := newMachine(t)
 	m.mkdir("/", "d")
@@ -393,7 +437,9 @@ func TestReclaim(t *testing.T) {
 			}
 		}
 	}
-	m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Link{Link: &dfsv1.LinkRequest{Target: &dfsv1.Ref{Path: []byte("/d/e/f0")}, Name: []byte("kept")}}})
+	m.must(&dfsv1.Command{
+		Header: asRoot(), Op: &dfsv1.Command_Link{Link: &dfsv1.LinkRequest{Target: &dfsv1.Ref{Path: []byte("/d/e/f0")}, Name: []byte("kept")}},
+	})
 	m.must(removeCmd("/", "d", dfsv1.RemoveRequest_TREE))
 	rounds := 0
 	for {
@@ -430,7 +476,8 @@ func TestReclaim(t *testing.T) {
 		// The cursor skips what has been seen.
 		n := 0
 		first := garbage[0]
-		if err := v.GarbageList(GarbageID{dfs.Index(first.Index), dfs.ChunkID(first.Chunk)}, func(GarbageID, chunks.Garbage) bool { n++; return true }); err != nil || n != len(garbage)-1 {
+		if err := v.GarbageList(GarbageID{dfs.Index(first.Index), dfs.ChunkID(first.Chunk)},
+			func(GarbageID, chunks.Garbage) bool { n++; return true }); err != nil || n != len(garbage)-1 {
 			t.Error(n, err)
 		}
 	})
@@ -471,7 +518,7 @@ func TestBigTruncateResumes(t *testing.T) {
 	if r := m.must(create()); r.GetMore() || string(r.GetInlineData()) != "new" || r.GetAttr().GetLength() != 3 || r.GetAttr().GetChunks() != 0 {
 		t.Error(r)
 	}
-	// Who does not open the file does not get its bytes back.
+	// A create that does not open the file gets no inline data back.
 	unopened := create()
 	unopened.GetCreate().Open, unopened.GetHeader().Seq = false, 2
 	if r := m.must(unopened); len(r.GetInlineData()) != 0 || r.GetAttr().GetLength() != 3 {
@@ -513,8 +560,8 @@ func TestServers(t *testing.T) {
 	})
 }
 
-// TestDrainStays: a chunkserver that is being emptied stays so wherever it moves, until that is
-// cancelled or the server forgotten.
+// TestDrainStays checks that a chunkserver keeps draining when its address changes, until the drain
+// is cancelled or the server is forgotten.
 func TestDrainStays(t *testing.T) {
 	m := newMachine(t)
 	register := func(addr string) {
@@ -582,7 +629,7 @@ func FuzzApply(f *testing.F) {
 			if !errors.Is(r, dfserr.ErrFormat) {
 				t.Fatal(r)
 			}
-			// Stopped, as it must be; go on with the same state.
+			// The replica has stopped, as it must. Continue with the same state.
 			m.fsm = New(m.db, Config{})
 			m.index = uint64(m.db.Applied())
 		}

@@ -10,18 +10,19 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Kernels keep the names of directories, and have to forget one before it changes
-// (docs/adr/0052-names-in-the-kernel.md). A command that would take a name of which it does not
-// tell is refused, and says which. A trial on a view saves that commit.
+// Clients' kernels cache directory names, and must invalidate a name before it changes
+// (docs/adr/0052-names-in-the-kernel.md). Command.unnamed lists the directories for which the
+// leader has done that. A command that would unlink another directory is refused, and its result
+// lists the directories. A dry run on a view saves the leader that commit.
 
-// checkUnlinks runs a rule that takes names away. ErrBusy: a directory would lose its name that the
-// command does not tell of.
+// checkUnlinks runs a namespace operation that removes names. It returns ErrBusy if the operation
+// unlinks a directory that the command does not list.
 func (o op) checkUnlinks(rule func(namespace.Txn) error) error {
 	return o.checkUnlinksBelow(math.MaxUint64, rule)
 }
 
-// checkUnlinksBelow is unnaming for a rule that makes inodes, too, from a number on: nobody knows their
-// names.
+// checkUnlinksBelow is checkUnlinks for an operation that also creates inodes, numbered from made
+// on. It exempts those, because no kernel can have cached their names.
 func (o op) checkUnlinksBelow(made dfs.InodeID, rule func(namespace.Txn) error) error {
 	if o.cmd.GetUnnamed() == nil {
 		return rule(o.t)
@@ -40,10 +41,11 @@ func (o op) checkUnlinksBelow(made dfs.InodeID, rule func(namespace.Txn) error) 
 	return nil
 }
 
-// unlinkTracker notes which directories lose their names. Rules look a name up before they take it away.
+// unlinkTracker records which directories lose their names. It relies on namespace operations
+// looking up a name before they delete it.
 type unlinkTracker struct {
 	namespace.Txn
-	found map[dentryKey]dfs.InodeID // directories; nil: none yet
+	found map[dentryKey]dfs.InodeID // directories that were looked up; nil: none yet
 	dirs  []uint64
 }
 
@@ -70,8 +72,8 @@ func (u *unlinkTracker) DeleteDentry(dir dfs.InodeID, name []byte) {
 	u.Txn.DeleteDentry(dir, name)
 }
 
-// Unnames tries a remove or a rename whose Unnamed is empty, and returns the directories that it
-// would take the names from: none if it would fail. Nothing changes.
+// Unnames makes a dry run of a remove or rename whose Unnamed list is empty, and returns the
+// directories that it would unlink. It returns none if the command would fail.
 func (v *View) Unnames(cmd *dfsv1.Command) ([]uint64, error) {
 	level, err := v.Level()
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A path has come to lead to another directory than that which the leader has asked about. The
-// command is refused, says which it is, and succeeds under the same number when it names that.
+// A path now leads to a different directory from the one whose name the leader has invalidated. The
+// command is refused, reports the directory, and succeeds under the same seq once it lists it.
 func TestUnlistedDirectoryUnlinkIsRefused(t *testing.T) {
 	m := newMachine(t)
 	s, first := m.sender(), m.mkdir("/", "d")
@@ -33,7 +33,8 @@ func TestUnlistedDirectoryUnlinkIsRefused(t *testing.T) {
 	m.must(cmd)
 }
 
-// Changes may be on their way under a right that a session has, so that it keeps its number.
+// A delegation that the session already holds keeps its number, because changes under it may be in
+// flight.
 func TestGrantsKeepExistingDelegations(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()

@@ -8,7 +8,7 @@ import (
 )
 
 // The key schema (docs/format/metadata.md, "Keys"): a kind, a slash, and big-endian ids, so that
-// byte order is id order. The last part, when it is a name, runs to the end of the key.
+// byte order is id order. A name, if present, is the last part and runs to the end of the key.
 const (
 	kindInode      = 'i' // i/<inode>
 	kindDentry     = 'd' // d/<parent><name>

@@ -9,58 +9,59 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// The levels that commands are applied by (docs/adr/0035-apply-level.md). The level stands in the
-// state and is raised by a command, so that a command does the same whenever it is applied, and by
-// whatever version of this software. What a level brings is said once, in rulesOf.
+// The apply levels (docs/adr/0035-apply-level.md). The level is part of the state and is raised by
+// a command, so that a command has the same effect whenever it is applied, by any version of this
+// software. rulesOf is the only place that defines what each level changes.
 const (
-	// level1 bounds the depth of new names, has removals go on where they were, remembers replies
-	// without their texts, and refuses fields that are not known wherever they are in a command.
+	// level1 bounds the depth of new names, resumes the deletion of orphans where it stopped,
+	// caches replies without their error texts, and rejects unknown fields at any depth of a
+	// command.
 	level1 = 1
-	// level3 brings intents: changes of names are numbered, and files made behind await their first
-	// bytes. It also has directories made behind. Level 2 has brought SettingsCommand: no log of
-	// before has one, so that there is nothing for rulesOf to say.
+	// level3 adds intents: write-back changes are numbered, and files created with write-back await
+	// their initial data. It also adds write-back mkdir. Level 2 added SettingsCommand, which no
+	// older log contains, so rulesOf needs no rule for it.
 	level3 = 3
-	// level4 has a directory removed behind only under the right on it, besides that on its parent.
+	// level4 makes a write-back rmdir need the delegations on both the directory and its parent.
 	level4 = 4
-	// level6 has the guards of links, removals, privileged programs and members. Level 5 has
-	// brought NotedCommand, which no log of before has.
+	// level6 adds the protections for links, removals, privileged programs and members. Level 5
+	// added NotedCommand, which no older log contains.
 	level6 = 6
-	// LevelNames has brought Command.unnamed and grants, and level 7 MasterCommand.
+	// LevelNames added Command.unnamed and Command.grants. Level 7 added MasterCommand.
 	LevelNames = 8
-	// LevelPrograms has brought files without a name, batches, guarded locks, ACLs and flags. Only
-	// ACLs come by a command that older logs may hold.
+	// LevelPrograms added unnamed files, batches, guarded locks, ACLs and flags. Only ACLs use a
+	// command that older logs may contain.
 	LevelPrograms = dfs.LevelPrograms
-	// LevelGateway has brought keys, callers that stay below a directory, and the room that was
-	// used on each day.
+	// LevelGateway added keys, callers that are confined to a subtree, and the daily history of
+	// used space.
 	LevelGateway = dfs.LevelGateway
-	// LevelReads has brought the condition AS_READ, refuses content for special files, and lets
-	// fallocate grow an append-only file.
+	// LevelReads added the condition AS_READ, refuses content for special files, and lets fallocate
+	// grow an append-only file.
 	LevelReads = dfs.LevelReads
-	// Level is the highest that this software knows.
+	// Level is the highest apply level that this version supports.
 	Level = LevelReads
 )
 
 // maxDepth is how many levels below the root a new name may be, as in HDFS.
 const maxDepth = 1000
 
-// rules are what a level decides.
+// rules are the behaviours that depend on the apply level.
 type rules struct {
-	strict          bool // a field that is not known stops the replica, however deep in a command it is
-	keepTexts       bool // replies are remembered with the texts of their errors
-	resumeReclaim   bool // the removal of an orphan goes on where it was
-	maxDepth        int  // of new names; 0: none
-	clock           bool // the state says how commands are dated
-	awaits          bool // files that are made behind await their first bytes
-	writeBackDirs   bool // directories are made behind, too
-	rmdirNeedsBoth  bool // to remove one behind takes the rights on it and on its parent
-	noFollow        bool // who makes a file can have a symbolic link of that name left alone
-	expelEndsTokens bool // the tokens of an expelled member end
-	acls            bool // they may be set
+	strict          bool // an unknown field at any depth of a command stops the replica
+	keepTexts       bool // cached replies include their error texts
+	resumeReclaim   bool // the deletion of an orphan resumes where it stopped
+	maxDepth        int  // depth limit for new names; 0: none
+	clock           bool // the state records the time of commands
+	awaits          bool // files created with write-back await their initial data
+	writeBackDirs   bool // write-back can also create and remove directories
+	rmdirNeedsBoth  bool // a write-back rmdir needs delegations on the directory and its parent
+	noFollow        bool // a create may ask not to follow a symbolic link of that name
+	expelEndsTokens bool // expelling a member revokes its tokens
+	acls            bool // ACLs may be set
 	asRead          bool // a batch may have the condition AS_READ
 	regular         bool // a create that stores content fails on a fifo, a socket or a device
 	guards          namespace.Guards
 
-	manyGroups bool // a token may be for a user in more groups than fit into MaxClientText
+	manyGroups bool // a token's users may take more than MaxClientText bytes
 
 	growsAppendOnly bool // a truncation that only grows a file is allowed when the file is append-only
 }
@@ -70,7 +71,8 @@ func rulesOf(level uint32) rules {
 		return rules{keepTexts: true}
 	}
 	r := rules{
-		strict: true, resumeReclaim: true, maxDepth: maxDepth, clock: true, awaits: level >= level3, writeBackDirs: level >= level3, rmdirNeedsBoth: level >= level4,
+		strict: true, resumeReclaim: true, maxDepth: maxDepth, clock: true, awaits: level >= level3,
+		writeBackDirs: level >= level3, rmdirNeedsBoth: level >= level4,
 		noFollow: level >= level6, expelEndsTokens: level >= level6, manyGroups: level >= level6, acls: level >= LevelPrograms,
 		asRead: level >= LevelReads, regular: level >= LevelReads, growsAppendOnly: level >= LevelReads,
 	}
@@ -80,16 +82,17 @@ func rulesOf(level uint32) rules {
 	return r
 }
 
-// checkLevel returns ErrFormat of a level that this software does not know.
+// checkLevel returns ErrFormat for a level that this version does not support.
 func checkLevel(level uint32) error {
 	if level > Level {
-		return dfserr.Errorf(dfserr.ErrFormat, "the metadata have reached level %d, and this version of dfs knows levels up to %d: use a newer dfs", level, Level)
+		return dfserr.Errorf(dfserr.ErrFormat, "the metadata have reached level %d, and this version of dfs knows levels up to %d: use a newer dfs",
+			level, Level)
 	}
 	return nil
 }
 
-// CheckLevel returns ErrFormat when the state is of a level that this software does not know: a
-// newer one has worked on it.
+// CheckLevel returns ErrFormat if a newer version has raised the state to a level that this version
+// does not support.
 func (f *FSM) CheckLevel() error {
 	v, err := f.View()
 	if err != nil {
@@ -103,8 +106,7 @@ func (f *FSM) CheckLevel() error {
 	return checkLevel(level)
 }
 
-// rulesNow returns the rules for the command that t begins with. They are read from the state once,
-// and again when they may have changed.
+// rulesNow returns the rules for the command in t. It caches them until the level may have changed.
 func (f *FSM) rulesNow(t *txn) (rules, error) {
 	if f.rules == nil {
 		level, err := t.Level()
@@ -120,10 +122,10 @@ func (f *FSM) rulesNow(t *txn) (rules, error) {
 	return *f.rules, nil
 }
 
-// raiseLevel sets the level for the commands that follow.
+// raiseLevel raises the apply level for the commands that follow.
 func (o op) raiseLevel(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
 	if err := checkLevel(r.GetLevel()); err != nil {
-		return nil, err // it stops the replica
+		return nil, err // this error stops the replica
 	}
 	c, err := o.t.cluster()
 	if err != nil {
@@ -138,11 +140,11 @@ func (o op) raiseLevel(r *dfsv1.LevelCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// clockStep is how exactly the state knows by what time commands are dated.
+// clockStep is the granularity with which the state records the time of commands.
 const clockStep = 100 * time.Millisecond
 
-// recordClock notes the time of a command, when it is not the one that the state knows: seldom, as each
-// command would change the record.
+// recordClock stores a command's time if it is about clockStep or more from the recorded time.
+// Otherwise every command would rewrite the record.
 func (t *txn) recordClock(now int64) error {
 	v, err := t.load(keyClock)
 	if err != nil {
@@ -155,8 +157,8 @@ func (t *txn) recordClock(now int64) error {
 	return nil
 }
 
-// Clock returns a time that is not before that of any command which has been applied, and at most
-// twice clockStep after the latest; the zero time: not known.
+// Clock returns a time that is not before the time of any applied command, and at most twice
+// clockStep after the latest. It returns the zero time if the state has no record.
 func (v *View) Clock() (time.Time, error) {
 	c, err := v.load(keyClock)
 	if known, ok := c.(*dfsv1.ClockRecord); ok {
@@ -198,7 +200,7 @@ func (r *reader) Cluster() (dfs.ClusterID, error) {
 	return dfs.ClusterID(c.GetClusterId()), err
 }
 
-// Level returns the level that commands are applied by.
+// Level returns the state's apply level.
 func (r *reader) Level() (uint32, error) {
 	c, err := r.cluster()
 	return c.GetLevel(), err

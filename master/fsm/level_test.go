@@ -24,15 +24,15 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// movesState is what every test here says that finds a difference.
+// movesState is the message of every test here that finds a difference.
 const movesState = "a log applied anew gives another state: let it depend on the level (docs/adr/0035-apply-level.md)"
 
 func levelCmd(level uint32) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Level{Level: &dfsv1.LevelCommand{Level: level}}}
 }
 
-// readLog reads a log that a release has applied, and the hash of the state that it made: entries
-// of index, length and bytes, and at the end index 0 with the hash.
+// readLog reads a log that a release has applied, and the resulting state hash. Each entry is an
+// index, a length and bytes; the last has index 0 and holds the hash.
 func readLog(t *testing.T, file string) (log []*raft.Log, hash []byte) {
 	t.Helper()
 	packed, err := os.ReadFile(file)
@@ -63,8 +63,8 @@ func readLog(t *testing.T, file string) (log []*raft.Log, hash []byte) {
 	return nil, nil
 }
 
-// TestLogs applies logs of earlier releases: each command must do what it did, down to the texts of
-// refusals, which are kept with replies.
+// TestLogs applies logs of earlier releases. Each command must have the same effect as it had then,
+// including the error texts in cached replies.
 func TestLogs(t *testing.T) {
 	files, err := filepath.Glob("testdata/*/*.log.gz")
 	if err != nil || len(files) < 20 {
@@ -90,7 +90,7 @@ func TestLogs(t *testing.T) {
 	}
 }
 
-// TestRules holds the numbers that apply decides by.
+// TestRules pins the constants on which apply depends.
 func TestRules(t *testing.T) {
 	for _, c := range []struct {
 		name      string
@@ -150,8 +150,8 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// TestRemembered compares what is remembered with what clients do: they send a request again under
-// the same number only when its failure is not kept.
+// TestRemembered compares isCacheable with the clients' behaviour: they may retry under the same
+// seq only if the error is not cached.
 func TestRemembered(t *testing.T) {
 	table, err := os.ReadFile("../../internal/dfserr/table.go")
 	if err != nil {
@@ -169,7 +169,7 @@ func TestRemembered(t *testing.T) {
 	}
 }
 
-// TestRaise raises the level, again, and too high.
+// TestRaise raises the level, repeats that, and then raises it too high.
 func TestRaise(t *testing.T) {
 	m := newEmptyMachine(t)
 	if err := ResultError(m.apply(levelCmd(Level))); !errors.Is(err, dfserr.ErrInvalid) {
@@ -206,7 +206,7 @@ func TestRaise(t *testing.T) {
 	}
 }
 
-// TestNewerState opens a state that a newer dfs has left, and is sent one.
+// TestNewerState opens a state from a newer dfs, and receives one as a snapshot.
 func TestNewerState(t *testing.T) {
 	m := newMachine(t)
 	txn := m.db.Begin(dfs.Index(m.index + 1))
@@ -240,8 +240,8 @@ func withField(b []byte, number protowire.Number) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(b, number, protowire.VarintType), 1)
 }
 
-// TestUnknownFields has fields of a newer dfs in commands: those of clients are left out, those of
-// a newer master stop this one, once it can be sure that they are a master's.
+// TestUnknownFields puts fields of a newer dfs into commands. A client's fields are dropped. A
+// newer master's fields stop this master, at the levels at which they can only come from a master.
 func TestUnknownFields(t *testing.T) {
 	m := newOldMachine(t)
 	create := createCmd("/", "d", 0o040755)
@@ -272,8 +272,8 @@ func TestUnknownFields(t *testing.T) {
 	}
 }
 
-// TestShape compares the search for unknown fields with package protobuf on random commands, cut
-// off and with a field more.
+// TestShape compares the search for unknown fields with package protobuf, on random commands that
+// are truncated or have an extra field.
 func TestShape(t *testing.T) {
 	m := newEmptyMachine(t)
 	for i, l := range randomLog(m, 5, 3000) {
@@ -301,7 +301,7 @@ func TestShape(t *testing.T) {
 	}
 }
 
-// TestRepliesWithoutTexts repeats requests that were refused: the state keeps the reason, and texts
+// TestRepliesWithoutTexts retries refused requests. The state keeps only the reason, because texts
 // may change.
 func TestRepliesWithoutTexts(t *testing.T) {
 	m := newMachine(t)
@@ -309,7 +309,8 @@ func TestRepliesWithoutTexts(t *testing.T) {
 	m.mkdir("/", "d")
 	first := s.send(createCmd("/", "d", 0o040755))
 	again := s.again(createCmd("/", "d", 0o040755))
-	if first.GetErrorText() != `"d": file exists` || again.GetErrorText() != "file exists" || !errors.Is(ResultError(again), dfserr.ErrExist) || again.GetIndex() != first.GetIndex() {
+	if first.GetErrorText() != `"d": file exists` || again.GetErrorText() != "file exists" ||
+		!errors.Is(ResultError(again), dfserr.ErrExist) || again.GetIndex() != first.GetIndex() {
 		t.Errorf("first %v, then %v", first, again)
 	}
 	change := &dfsv1.Command{Op: &dfsv1.Command_ChangeNames{ChangeNames: &dfsv1.ChangeNamesRequest{Changes: []*dfsv1.NameChange{createChange(1, "x", 5)}}}}
@@ -329,8 +330,8 @@ func TestRepliesWithoutTexts(t *testing.T) {
 	})
 }
 
-// TestClockRecord: the state knows how its commands are dated, to a fifth of a second, and does not
-// change with each of them.
+// TestClockRecord checks that the state records the time of its commands to a fifth of a second,
+// without a write for each command.
 func TestClockRecord(t *testing.T) {
 	m := newMachine(t)
 	at := int64(1e18)
@@ -364,13 +365,16 @@ func TestClockRecord(t *testing.T) {
 	}
 }
 
-// TestCreateNoFollow makes files where a symbolic link has the name, and asks that it not be
-// followed: below level 6 it is.
+// TestCreateNoFollow creates a file, with no_follow, under the name of a symbolic link. Below level
+// 6 the link is still followed.
 func TestCreateNoFollow(t *testing.T) {
 	for _, level := range []uint32{level6 - 1, level6} {
 		m := newOldMachine(t)
 		m.must(levelCmd(level))
-		m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Name: []byte("link"), Mode: 0o120777, SymlinkTarget: []byte("/made"), Exclusive: true}}})
+		m.must(&dfsv1.Command{
+			Header: asRoot(),
+			Op:     &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Name: []byte("link"), Mode: 0o120777, SymlinkTarget: []byte("/made"), Exclusive: true}},
+		})
 		err := ResultError(m.apply(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{
 			Parent: &dfsv1.Ref{NoFollow: true}, Name: []byte("link"), Mode: 0o100644, Truncate: true,
 		}}}))

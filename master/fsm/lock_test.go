@@ -71,8 +71,8 @@ func TestLockIsExactlyOnce(t *testing.T) {
 	}
 }
 
-// TestEndOfASessionWithManyLocks ends a session that has more locks than one command may take away.
-// From the first piece on its own commands are refused.
+// TestEndOfASessionWithManyLocks ends a session that has more locks than one command may release.
+// After the first step its own commands are refused.
 func TestEndOfASessionWithManyLocks(t *testing.T) {
 	suite.Long(t)
 	m := newMachine(t)
@@ -137,12 +137,14 @@ func TestLocksGoWithTheFile(t *testing.T) {
 	})
 }
 
-// FuzzLocks decodes arbitrary values under a file's locks: it is refused as corrupt, or is a record
-// that holds what package locks promises and survives being encoded again.
+// FuzzLocks decodes arbitrary bytes as a file's locks. The result must be ErrCorrupt, or a record
+// that satisfies the invariants of package locks and survives re-encoding.
 func FuzzLocks(f *testing.F) {
 	good, err := encode(&locks.Record{
 		Flock: []locks.Lock{{Owner: locks.Owner{Session: 88, ID: 1 << 63}, Last: locks.End, PID: 6, Since: 90}},
-		Posix: []locks.Lock{{Owner: locks.Owner{Session: 88, ID: 7}, First: 1, Last: 2, Mode: locks.Exclusive}, {Owner: locks.Owner{Session: 89}, First: 3, Last: 3}},
+		Posix: []locks.Lock{
+			{Owner: locks.Owner{Session: 88, ID: 7}, First: 1, Last: 2, Mode: locks.Exclusive}, {Owner: locks.Owner{Session: 89}, First: 3, Last: 3},
+		},
 	})
 	if err != nil {
 		f.Fatal(err)

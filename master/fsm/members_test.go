@@ -54,7 +54,7 @@ func TestTokens(t *testing.T) {
 	refused(join("b", "chunkserver", "s3", "k5"), "s1, s2 used it")
 
 	m.must(expel("client", "ws1"))
-	refused(join("a", "client", "", "k1"), "used it") // what has let it in does not let it in again
+	refused(join("a", "client", "", "k1"), "used it") // the token that admitted it does not admit it again
 	token("d", "client", "ws1", 1)
 	if res := join("d", "client", "", "k6"); res.GetName() != "ws1" || res.GetAdmission() <= uint64(now) {
 		t.Errorf("%+v: a certificate that was given out before may count again", res)
@@ -82,8 +82,8 @@ func expel(role, name string) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Expel{Expel: &dfsv1.ExpelCommand{Role: role, Name: name}}}
 }
 
-// TestExpelAfterRestore: who joined after the backup could not be expelled, because the restored
-// master did not know the name.
+// TestExpelAfterRestore is a regression test: a member that joined after the backup could not be
+// expelled, because the restored master did not know its name.
 func TestExpelAfterRestore(t *testing.T) {
 	m := newMachine(t)
 	m.must(expel("client", "since"))
@@ -94,7 +94,8 @@ func TestExpelAfterRestore(t *testing.T) {
 	})
 }
 
-// TestLastAdmin: without an administrator nobody gets in, and there was no way back.
+// TestLastAdmin checks that the last administrator cannot be expelled, since no member could join
+// afterwards.
 func TestLastAdmin(t *testing.T) {
 	m := newMachine(t)
 	for _, name := range []string{"ann", "bob"} {
@@ -104,13 +105,14 @@ func TestLastAdmin(t *testing.T) {
 		m.must(&dfsv1.Command{Op: &dfsv1.Command_Join{Join: &dfsv1.JoinCommand{SecretHash: hash(name), Role: "admin", KeyHash: hash(name)}}})
 	}
 	m.must(expel("admin", "ann"))
-	if res := m.apply(expel("admin", "bob")); res.GetErrorReason() != dfserr.Reason(dfserr.ErrInvalid) || !strings.Contains(res.GetErrorText(), "dfs admin token admin") {
+	if res := m.apply(expel("admin", "bob")); res.GetErrorReason() != dfserr.Reason(dfserr.ErrInvalid) ||
+		!strings.Contains(res.GetErrorText(), "dfs admin token admin") {
 		t.Errorf("%+v", res)
 	}
 }
 
-// TestTokensEnd: with a member end the tokens for its name, and those that it has made, also one
-// that was asked for while it was expelled. Logs of before are applied as they were.
+// TestTokensEnd checks that expelling a member revokes the tokens for its name and those that it
+// created, including one that it requested during the expulsion. Older logs keep their effect.
 func TestTokensEnd(t *testing.T) {
 	for level, ends := range map[uint32]bool{level6 - 1: false, level6: true} {
 		m := newOldMachine(t)
@@ -121,7 +123,9 @@ func TestTokensEnd(t *testing.T) {
 			}}}})
 		}
 		join := func(secret, role, name string) bool {
-			return m.apply(&dfsv1.Command{Op: &dfsv1.Command_Join{Join: &dfsv1.JoinCommand{SecretHash: hash(secret), Role: role, Name: name, KeyHash: hash(secret + name)}}}).GetErrorReason() == ""
+			return m.apply(&dfsv1.Command{Op: &dfsv1.Command_Join{Join: &dfsv1.JoinCommand{
+				SecretHash: hash(secret), Role: role, Name: name, KeyHash: hash(secret + name),
+			}}}).GetErrorReason() == ""
 		}
 		token("ann", "admin", "ann", "master", 0)
 		token("eve", "admin", "eve", "master", 0)

@@ -9,20 +9,19 @@ import (
 	"dfs/internal/namespace"
 )
 
-// orphanList gathers inodes that have lost their last name, for who deletes them: the records of
-// all that ever were orphans leave marks in the store, and to look for the present ones among them
-// takes long.
+// orphanList collects new orphans for the leader's reclaimer. Finding them by a scan would be slow,
+// because the record of every past orphan leaves a tombstone in the store.
 type orphanList struct {
-	fresh []dfs.InodeID // that no view shows yet; Raft's goroutine
+	fresh []dfs.InodeID // not yet visible in views; owned by Raft's goroutine
 
 	mu   sync.Mutex
-	now  func() time.Time // guarded by mu; nil: nobody does
+	now  func() time.Time // guarded by mu; nil: collecting is off
 	ids  []dfs.InodeID    // guarded by mu
-	took time.Duration    // guarded by mu: for the last ReclaimCommand
+	took time.Duration    // guarded by mu: duration of the last ReclaimCommand
 }
 
-// collect takes those among the changes of a command. Ones whose removal has only gone on are among
-// them: a new one may have been begun with already.
+// collect picks the orphan records from a command's changes. That includes orphans whose deletion
+// only advanced, because the same command may have created an orphan and started to delete it.
 func (l *orphanList) collect(changes []change) {
 	for i := range changes {
 		if changes[i].key[0] != kindOrphan {
@@ -34,7 +33,8 @@ func (l *orphanList) collect(changes []change) {
 	}
 }
 
-// publish passes them on once views show them: who finds no record of an orphan takes it for deleted.
+// publish hands over the collected orphans once views show them. It must not do so earlier, because
+// the reclaimer treats an orphan without a record as deleted.
 func (l *orphanList) publish() {
 	if len(l.fresh) == 0 {
 		return
@@ -47,7 +47,7 @@ func (l *orphanList) publish() {
 	l.fresh = l.fresh[:0]
 }
 
-// time begins to measure how long a ReclaimCommand takes. The function that it returns ends that.
+// time starts to measure the duration of a ReclaimCommand. done ends the measurement.
 func (l *orphanList) time() (done func()) {
 	l.mu.Lock()
 	now := l.now
@@ -64,17 +64,16 @@ func (l *orphanList) time() (done func()) {
 	}
 }
 
-// FollowOrphans begins to gather inodes that lose their last name, for who deletes them, and to
-// measure with a clock how long that takes. nil ends both. The inodes that there are already are
-// found with View.Orphans.
+// FollowOrphans starts to collect new orphans for NewOrphans, and to time ReclaimCommands with the
+// given clock. nil stops both. View.Orphans lists the orphans that already exist.
 func (f *FSM) FollowOrphans(now func() time.Time) {
 	f.orphans.mu.Lock()
 	defer f.orphans.mu.Unlock()
 	f.orphans.now, f.orphans.ids = now, nil
 }
 
-// NewOrphans returns the inodes that have lost their last name since it was called last, in that
-// order, and those whose removal has gone on without an end; they may repeat.
+// NewOrphans returns, in order, the inodes that became orphans since the last call, and those whose
+// deletion advanced without finishing. They may repeat.
 func (f *FSM) NewOrphans() []dfs.InodeID {
 	f.orphans.mu.Lock()
 	defer f.orphans.mu.Unlock()
@@ -83,7 +82,7 @@ func (f *FSM) NewOrphans() []dfs.InodeID {
 	return ids
 }
 
-// ReclaimTook returns for how long the last ReclaimCommand has kept others waiting.
+// ReclaimTook returns how long the last ReclaimCommand delayed other commands.
 func (f *FSM) ReclaimTook() time.Duration {
 	f.orphans.mu.Lock()
 	defer f.orphans.mu.Unlock()

@@ -34,8 +34,8 @@ var (
 // ended.
 const randomSessions = 20
 
-// randomLog draws commands of every kind over few names, inodes and chunks. The first formats,
-// those after it open sessions.
+// randomLog generates random commands of every kind over a few names, inodes and chunks. The first
+// command formats, and the next ones open sessions.
 func randomLog(m *machine, seed uint64, n int) []*raft.Log {
 	r := rand.New(rand.NewPCG(seed, 9))
 	log := []*raft.Log{
@@ -102,7 +102,9 @@ func randomCommand(r *rand.Rand) *dfsv1.Command {
 	case 5, 6:
 		cmd.Op = &dfsv1.Command_Remove{Remove: &dfsv1.RemoveRequest{Parent: dir(), Name: name(), What: dfsv1.RemoveRequest_What(r.Int32N(4))}}
 	case 7, 8:
-		cmd.Op = &dfsv1.Command_Rename{Rename: &dfsv1.RenameRequest{OldParent: dir(), OldName: name(), NewParent: dir(), NewName: name(), Exchange: r.IntN(4) == 0}}
+		cmd.Op = &dfsv1.Command_Rename{Rename: &dfsv1.RenameRequest{
+			OldParent: dir(), OldName: name(), NewParent: dir(), NewName: name(), Exchange: r.IntN(4) == 0,
+		}}
 	case 9:
 		cmd.Op = &dfsv1.Command_Link{Link: &dfsv1.LinkRequest{Target: some(), Parent: dir(), Name: name()}}
 	case 10:
@@ -112,7 +114,9 @@ func randomCommand(r *rand.Rand) *dfsv1.Command {
 	case 12:
 		cmd.Op = &dfsv1.Command_Truncate{Truncate: &dfsv1.TruncateRequest{HandleInode: inode(), Length: r.Int64N(4 * size), Grow: r.IntN(4) == 0}}
 	case 13:
-		cmd.Op = &dfsv1.Command_SetXattr{SetXattr: &dfsv1.SetXattrRequest{Ref: some(), Name: append([]byte("user."), name()...), Value: make([]byte, r.IntN(50))}}
+		cmd.Op = &dfsv1.Command_SetXattr{SetXattr: &dfsv1.SetXattrRequest{
+			Ref: some(), Name: append([]byte("user."), name()...), Value: make([]byte, r.IntN(50)),
+		}}
 	case 14:
 		cmd.Op = &dfsv1.Command_RemoveXattr{RemoveXattr: &dfsv1.RemoveXattrRequest{Ref: some(), Name: append([]byte("user."), name()...)}}
 	case 15:
@@ -132,10 +136,14 @@ func randomCommand(r *rand.Rand) *dfsv1.Command {
 		cmd.Op = &dfsv1.Command_CutDone{CutDone: &dfsv1.CutDoneCommand{Chunk: chunk(), SeedStored: r.IntN(2) == 0}}
 	case 21, 22:
 		cmd.Op = &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{
-			Inodes: []uint64{inode(), inode(), inode(), inode(), inode()}, Limit: 1 + r.Uint32N(10), Below: []uint64{inode(), inode(), inode(), inode(), inode()},
+			Inodes: []uint64{inode(), inode(), inode(), inode(), inode()}, Limit: 1 + r.Uint32N(10),
+			Below: []uint64{inode(), inode(), inode(), inode(), inode()},
 		}}
 	case 23:
-		cmd.Op = &dfsv1.Command_GarbageDone{GarbageDone: &dfsv1.GarbageDoneCommand{Items: []*dfsv1.GarbageDoneCommand_Item{{Index: r.Uint64N(3000), Chunk: chunk()}}}}
+		cmd.Op = &dfsv1.Command_GarbageDone{GarbageDone: &dfsv1.GarbageDoneCommand{Items: []*dfsv1.GarbageDoneCommand_Item{{
+			Index: r.Uint64N(3000),
+			Chunk: chunk(),
+		}}}}
 	case 24, 25, 26:
 		// Lock commands always come from a session.
 		cmd.Header.Session, cmd.Header.Seq = 2+r.Uint64N(randomSessions), 1+r.Uint64N(3000)
@@ -155,8 +163,8 @@ func randomCommand(r *rand.Rand) *dfsv1.Command {
 	return cmd
 }
 
-// checkState verifies what the packages promise of a whole state: names and inodes, counts, chunks
-// of files.
+// checkState verifies the invariants of a whole state: names and inodes, counts, and the chunks of
+// files.
 func checkState(t testing.TB, v *View) {
 	t.Helper()
 	type seen struct {
@@ -228,8 +236,8 @@ func checkState(t testing.TB, v *View) {
 				names = 0
 			}
 		}
-		// What a reclaim of a tree has not reached yet still hangs below an orphan, and counts its
-		// names.
+		// Inodes that the reclaim of a tree has not reached yet are still below an orphan, and
+		// still count their links.
 		if orphan != (s.n.Nlink == 0) || s.names != names || s.entries != s.n.Entries || s.chunks != s.n.Chunks || (s.n.Chunks > 0 && len(s.n.Inline) > 0) {
 			t.Fatalf("inode %d: %+v has %d names, %d entries, %d chunks, orphan %v", id, s.n, s.names, s.entries, s.chunks, orphan)
 		}
@@ -305,8 +313,8 @@ func testRandomState(t *testing.T, level uint32) {
 	t.Log(outcomes)
 }
 
-// TestViewsSeeOneIndex runs views beside the writer, with a cache so small that it evicts all the
-// time, and compares each with what kv alone says at the same index.
+// TestViewsSeeOneIndex runs views concurrently with the writer, with a cache so small that it
+// evicts constantly, and compares each view with kv at the same index.
 func TestViewsSeeOneIndex(t *testing.T) {
 	m := newEmptyMachine(t)
 	m.fsm.cache.Store(newCache(cacheShards*1500, m.db.Applied()))

@@ -9,9 +9,8 @@ import (
 	"dfs/internal/namespace"
 )
 
-// ReadAhead has commands to come that delete n names of a directory after one find all that they
-// ask for in memory: the names, which it returns, the inodes that they stand for, and whether those
-// have locks.
+// ReadAhead prefetches what the commands that delete the next n names of a directory will read: the
+// dentries that follow after, their inodes, and the inodes' locks. It returns the names.
 func (v *View) ReadAhead(dir dfs.InodeID, after []byte, n int) (names [][]byte, err error) {
 	var ids []dfs.InodeID
 	prefix := appendDentryKey(nil, dir, nil)
@@ -35,19 +34,19 @@ func (v *View) ReadAhead(dir dfs.InodeID, after []byte, n int) (names [][]byte, 
 			return nil, err
 		}
 	}
-	return names, v.scanRun(kindLocks, ids) // hardly any file has locks
+	return names, v.scanRun(kindLocks, ids) // few files have locks, so one scan is cheapest
 }
 
-// Files that were made one after the other have numbers in a row. To walk along them is several
-// times cheaper than to look each up, as long as few others lie between.
+// Files that were created in sequence have consecutive inode numbers. A range scan over them is
+// several times cheaper than point lookups, as long as few other inodes lie between them.
 const (
 	runGap    = 8
 	minRunLen = 8
-	// maxSkippedPerID is how many others a walk passes at most for each that is asked for.
+	// maxSkippedPerID is how many unwanted keys a scan may skip for each wanted one.
 	maxSkippedPerID = runGap
 )
 
-// runs cuts ascending ids where a gap is wide.
+// runs splits ascending ids at gaps wider than runGap.
 func runs(ids []dfs.InodeID) [][]dfs.InodeID {
 	var out [][]dfs.InodeID
 	from := 0
@@ -60,7 +59,7 @@ func runs(ids []dfs.InodeID) [][]dfs.InodeID {
 	return out
 }
 
-// readRun reads what there is of a kind for each of the ids, which are ascending.
+// readRun prefetches the value of one kind for each of the ascending ids.
 func (v *View) readRun(kind byte, ids []dfs.InodeID) error {
 	if len(ids) >= minRunLen {
 		return v.scanRun(kind, ids)
@@ -81,12 +80,12 @@ func (v *View) readRun(kind byte, ids []dfs.InodeID) error {
 	return nil
 }
 
-// scanRun reads what there is of a kind from the first of the ids to the last, and keeps what
-// they ask for. Where too much else lies between them it leaves the rest.
+// scanRun prefetches the values of one kind for the ids with a range scan. It stops early if it has
+// to skip too many other keys.
 func (v *View) scanRun(kind byte, ids []dfs.InodeID) error {
 	next, passed := 0, 0
 	var inner error
-	// till keeps that there is nothing for the ids below one.
+	// till records the remaining ids below id as absent.
 	till := func(id dfs.InodeID) {
 		for ; next < len(ids) && ids[next] < id && inner == nil; next++ {
 			inner = v.cachePrefetched(appendID(nil, kind, uint64(ids[next])), nil)
@@ -115,8 +114,8 @@ func (v *View) scanRun(kind byte, ids []dfs.InodeID) error {
 	return cmp.Or(err, inner)
 }
 
-// cachePrefetched keeps what was read of a key, nil for nothing. The value belongs to the writer from
-// here on.
+// cachePrefetched puts a prefetched value (nil: the key is absent) into the caches. The kv writer
+// takes ownership of value.
 func (v *View) cachePrefetched(key, value []byte) error {
 	var decoded any
 	if value != nil {

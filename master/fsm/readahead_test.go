@@ -12,12 +12,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestReadAhead reads a part of a directory ahead, whose files were made in another order than that
-// of their names, among others, and some of which have locks. Then some change. The removal finds
-// everything as it is: the state's hash would tell, and locks that are left.
+// TestReadAhead prefetches part of a directory whose files were created out of name order,
+// interleaved with other files, some with locks. Then it changes some. The removal must see the
+// current values; otherwise the state hash would differ or locks would remain.
 func TestReadAhead(t *testing.T) {
 	const files, part = 400, 250
-	for _, others := range []int{0, 1, 2 * maxSkippedPerID} { // for each file
+	for _, others := range []int{0, 1, 2 * maxSkippedPerID} { // unrelated inodes per file
 		t.Run(fmt.Sprint(others), func(t *testing.T) {
 			t.Parallel()
 			m := newMachine(t)

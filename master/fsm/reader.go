@@ -20,31 +20,30 @@ type backend interface {
 	Iterate(prefix, after []byte, fn func(key, value []byte) bool) error
 }
 
-// reader gives typed access to the state as of one index: through the running command's changes, if
-// there are any, the cache, and kv. It implements the reading parts of namespace.Txn, chunks.Txn
-// and locks.Txn. Not safe for concurrent use: it reuses its key buffer.
+// reader gives typed access to the state as of one index. It consults the running command's
+// changes, if any, then the cache, then kv. It implements the read methods of namespace.Txn,
+// chunks.Txn and locks.Txn. It is not safe for concurrent use, because it reuses its key buffer.
 type reader struct {
 	kv    backend
 	cache *cache // nil: none
 	at    dfs.Index
 	dirty *changes // nil in a view
-	err   error    // first failure of kv or of decoding
+	err   error    // first kv or decoding error
 	buf   []byte
 
-	track bool          // note in seen which inodes are looked at
-	seen  []dfs.InodeID // also those whose entries are
+	track bool          // whether to fill seen
+	seen  []dfs.InodeID // inodes whose attributes or entries were read
 
-	checkHeld bool                 // note in held which directories are looked at in which another session than asker may change names behind
-	requester dfs.SessionID        // 0: not known
-	held      []*dfsv1.BehindRight // these rights; may repeat
+	checkHeld bool                 // whether to fill held
+	requester dfs.SessionID        // the session that reads; 0: unknown
+	held      []*dfsv1.BehindRight // other sessions' delegations on directories that were read; may repeat
 }
 
-// recordHeld notes the right of another session on a directory. That of one that has ended is worth
-// nothing.
+// recordHeld records another session's delegation on a directory, unless that session has ended.
 func (r *reader) recordHeld(id dfs.InodeID, n *namespace.Inode) {
 	s, err := r.Session(n.BehindBy)
 	if last := len(r.held) - 1; err != nil || s == nil || s.GetEnding() || last >= 0 && r.held[last].GetInode() == uint64(id) {
-		return // an error is kept by fail
+		return // fail has kept any error
 	}
 	r.held = append(r.held, &dfsv1.BehindRight{Inode: uint64(id), Number: uint64(n.BehindAt)})
 }
@@ -55,7 +54,7 @@ func (r *reader) recordSeen(id dfs.InodeID) {
 	}
 }
 
-// fail keeps the first error that is the storage's, not the operation's.
+// fail keeps the first storage error, as opposed to an error of the operation.
 func (r *reader) fail(err error) error {
 	if r.err == nil {
 		r.err = err
@@ -93,9 +92,9 @@ func (r *reader) load(key []byte) (any, error) {
 	return v, nil
 }
 
-// scan calls fn with the keys under a prefix (without it) that are above after (without it, nil:
-// all) and their decoded values, until it returns false. Changes of the running command are not
-// seen. fn must not keep suffix.
+// scan calls fn with each key under prefix that sorts after after (nil: all), and its decoded
+// value, until fn returns false. Both after and suffix omit the prefix. scan does not see changes
+// of the running command. fn must not keep suffix.
 func (r *reader) scan(prefix, after []byte, fn func(suffix []byte, v any) bool) error {
 	if after != nil {
 		after = append(bytes.Clone(prefix), after...)
@@ -118,7 +117,7 @@ func (r *reader) scan(prefix, after []byte, fn func(suffix []byte, v any) bool) 
 	return nil
 }
 
-// Inode returns an inode; namespace.Reader.
+// Inode returns an inode. It implements namespace.Reader.
 func (r *reader) Inode(id dfs.InodeID) (namespace.Inode, bool, error) {
 	n, err := r.inode(id)
 	if n == nil {
@@ -142,7 +141,7 @@ func (r *reader) inode(id dfs.InodeID) (*namespace.Inode, error) {
 	return n, nil
 }
 
-// Dentry returns what a name in a directory stands for; namespace.Reader.
+// Dentry looks up a name in a directory. It implements namespace.Reader.
 func (r *reader) Dentry(dir dfs.InodeID, name []byte) (namespace.Dentry, bool, error) {
 	r.recordSeen(dir)
 	r.buf = appendDentryKey(r.buf[:0], dir, name)
@@ -153,7 +152,7 @@ func (r *reader) Dentry(dir dfs.InodeID, name []byte) (namespace.Dentry, bool, e
 	return v.(namespace.Dentry), true, nil
 }
 
-// Dentries walks a directory in byte order of names; namespace.Reader.
+// Dentries iterates over a directory in byte order of names. It implements namespace.Reader.
 func (r *reader) Dentries(dir dfs.InodeID, after []byte, fn func(name []byte, d namespace.Dentry) bool) error {
 	r.recordSeen(dir)
 	prefix := appendDentryKey(nil, dir, nil)
@@ -161,7 +160,7 @@ func (r *reader) Dentries(dir dfs.InodeID, after []byte, fn func(name []byte, d 
 	if len(after) > 0 {
 		from = append(bytes.Clone(prefix), after...)
 	}
-	// As scan, but with one message for all entries: directories are long.
+	// Like scan, but reuses one message for all entries, because directories can be large.
 	var m dfsv1.Dentry
 	var inner error
 	err := r.kv.Iterate(prefix, from, func(key, value []byte) bool {
@@ -180,7 +179,7 @@ func (r *reader) Dentries(dir dfs.InodeID, after []byte, fn func(name []byte, d 
 	return nil
 }
 
-// Xattr returns an extended attribute; namespace.Reader. The value is shared.
+// Xattr returns an extended attribute, whose value is shared. It implements namespace.Reader.
 func (r *reader) Xattr(id dfs.InodeID, name []byte) ([]byte, bool, error) {
 	r.buf = appendXattrKey(r.buf[:0], id, name)
 	v, err := r.load(r.buf)
@@ -190,13 +189,13 @@ func (r *reader) Xattr(id dfs.InodeID, name []byte) ([]byte, bool, error) {
 	return v.(xattrValue), true, nil
 }
 
-// XattrNames walks an inode's extended attributes; namespace.Reader.
+// XattrNames iterates over an inode's extended attributes. It implements namespace.Reader.
 func (r *reader) XattrNames(id dfs.InodeID, fn func(name []byte) bool) error {
 	return r.scan(appendXattrKey(nil, id, nil), nil, func(name []byte, _ any) bool { return fn(name) })
 }
 
-// Parent returns where a directory is, and whether it has a name; namespace.Reader. Others' changes
-// behind do not matter: they move no directories.
+// Parent returns a directory's parent, and whether the directory is still linked. It implements
+// namespace.Reader. It ignores delegations, because write-back never moves a directory.
 func (r *reader) Parent(dir dfs.InodeID) (dfs.InodeID, bool, error) {
 	r.buf = appendInodeKey(r.buf[:0], dir)
 	v, err := r.load(r.buf)
@@ -295,7 +294,8 @@ func (r *reader) Marks(id dfs.SessionID, fn func(inode dfs.InodeID) bool) error 
 	return err
 }
 
-// LockedFiles returns how many files a session has locks on; none when there is no such session.
+// LockedFiles returns the number of files on which a session holds locks, or 0 for an unknown
+// session.
 func (r *reader) LockedFiles(id dfs.SessionID) (int64, error) {
 	s, err := r.Session(id)
 	return s.GetLockedFiles(), err

@@ -32,8 +32,8 @@ func reclaimCmd(limit uint32, inodes, below []uint64) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Reclaim{Reclaim: &dfsv1.ReclaimCommand{Inodes: inodes, Limit: limit, Below: below}}}
 }
 
-// TestRemovalInSteps removes a tree of all kinds of things in steps of every size. Each changes
-// about as many keys as it may, whatever it meets, and nothing is left at the end.
+// TestRemovalInSteps removes a tree with all kinds of inodes, in steps of every size. Each step
+// changes about as many keys as its limit allows, and nothing remains at the end.
 func TestRemovalInSteps(t *testing.T) {
 	for _, limit := range []uint32{1, 2, 7, 64, 4096} {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
@@ -50,7 +50,9 @@ func TestRemovalInSteps(t *testing.T) {
 					create.Mode, create.Data = 0o040755, nil
 				}
 				if kind == 3 {
-					m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Link{Link: &dfsv1.LinkRequest{Target: byInode(outside), Parent: dir, Name: name}}})
+					m.must(&dfsv1.Command{
+						Header: asRoot(), Op: &dfsv1.Command_Link{Link: &dfsv1.LinkRequest{Target: byInode(outside), Parent: dir, Name: name}},
+					})
 					continue
 				}
 				id := m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Create{Create: create}}).GetAttr().GetInode()
@@ -64,10 +66,20 @@ func TestRemovalInSteps(t *testing.T) {
 					}
 				case 5:
 					for x := range 1 + r.IntN(20) {
-						m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetXattr{SetXattr: &dfsv1.SetXattrRequest{Ref: byInode(id), Name: fmt.Appendf(nil, "user.%d", x), Value: []byte("v")}}})
+						m.must(&dfsv1.Command{
+							Header: asRoot(),
+							Op: &dfsv1.Command_SetXattr{SetXattr: &dfsv1.SetXattrRequest{
+								Ref: byInode(id), Name: fmt.Appendf(nil, "user.%d", x), Value: []byte("v"),
+							}},
+						})
 					}
 				case 6:
-					m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Link{Link: &dfsv1.LinkRequest{Target: byInode(id), Parent: byInode(dirs[0]), Name: fmt.Appendf(nil, "link%d", i)}}})
+					m.must(&dfsv1.Command{
+						Header: asRoot(),
+						Op: &dfsv1.Command_Link{Link: &dfsv1.LinkRequest{
+							Target: byInode(id), Parent: byInode(dirs[0]), Name: fmt.Appendf(nil, "link%d", i),
+						}},
+					})
 				}
 			}
 			m.must(removeCmd("/", "top", dfsv1.RemoveRequest_TREE))
@@ -105,7 +117,7 @@ func TestRemovalInSteps(t *testing.T) {
 	}
 }
 
-// TestRemovalResumes: no step looks again at what an earlier one has deleted.
+// TestRemovalResumes checks that no step rescans what an earlier one has deleted.
 func TestRemovalResumes(t *testing.T) {
 	m := newMachine(t)
 	dir := m.mkdir("/", "d")
@@ -135,8 +147,8 @@ func TestRemovalResumes(t *testing.T) {
 	}
 }
 
-// TestNewOrphansAreInViews: an orphan that no view shows yet would be taken for one that has been
-// deleted, and stay for ever.
+// TestNewOrphansAreInViews checks that an orphan is reported only once views show it. Otherwise the
+// reclaimer would treat it as deleted, and it would leak.
 func TestNewOrphansAreInViews(t *testing.T) {
 	m := newMachine(t)
 	m.fsm.FollowOrphans(func() time.Time { return time.Time{} })
@@ -152,8 +164,8 @@ func TestNewOrphansAreInViews(t *testing.T) {
 	}
 }
 
-// TestNewOrphansAreReported: also a directory below a removed one whose own removal the same command
-// has begun.
+// TestNewOrphansAreReported includes a directory below a removed one, whose own deletion the same
+// command has started.
 func TestNewOrphansAreReported(t *testing.T) {
 	m := newMachine(t)
 	top, sub := m.mkdir("/", "top"), m.mkdir("/top", "sub")
@@ -169,8 +181,8 @@ func TestNewOrphansAreReported(t *testing.T) {
 	}
 }
 
-// TestWriteBackAtDepthLimit has a directory moved as far below the root as names may be: who changes names
-// behind in it loses nothing.
+// TestWriteBackAtDepthLimit moves a directory to the depth limit. A session with write-back changes
+// in it loses none.
 func TestWriteBackAtDepthLimit(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
@@ -178,10 +190,14 @@ func TestWriteBackAtDepthLimit(t *testing.T) {
 	first := s.reserve()
 	at := uint64(dfs.RootInode)
 	for range maxDepth - 2 {
-		at = m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Parent: byInode(at), Name: []byte("d"), Mode: 0o040755}}}).GetAttr().GetInode()
+		at = m.must(&dfsv1.Command{
+			Header: asRoot(), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Parent: byInode(at), Name: []byte("d"), Mode: 0o040755}},
+		}).GetAttr().GetInode()
 	}
 	mkdir := func(dir uint64) *dfsv1.Result {
-		return s.send(withDelegation(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Parent: byInode(dir), Name: []byte("e"), Mode: 0o040755}}}))
+		return s.send(withDelegation(&dfsv1.Command{
+			Header: asRoot(), Op: &dfsv1.Command_Create{Create: &dfsv1.CreateRequest{Parent: byInode(dir), Name: []byte("e"), Mode: 0o040755}},
+		}))
 	}
 	above := mkdir(at)
 	leaf := mkdir(above.GetAttr().GetInode())
@@ -197,8 +213,8 @@ func TestWriteBackAtDepthLimit(t *testing.T) {
 	}
 }
 
-// TestEndlessWalkStopsNothing applies the command that stopped releases up to f26a609 for good, at
-// level 0: a move to where the root is out of reach.
+// TestEndlessWalkStopsNothing applies, at level 0, the command that permanently stopped releases up
+// to f26a609: a rename into a directory that is too far from the root.
 func TestEndlessWalkStopsNothing(t *testing.T) {
 	m := newOldMachine(t)
 	m.mkdir("/", "e")
@@ -219,7 +235,9 @@ func TestEndlessWalkStopsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.restart()
-	r := m.apply(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_Rename{Rename: &dfsv1.RenameRequest{OldName: []byte("e"), NewParent: byInode(b), NewName: []byte("x")}}})
+	r := m.apply(&dfsv1.Command{
+		Header: asRoot(), Op: &dfsv1.Command_Rename{Rename: &dfsv1.RenameRequest{OldName: []byte("e"), NewParent: byInode(b), NewName: []byte("x")}},
+	})
 	if err := ResultError(r); dfserr.Sentinel(err) != dfserr.ErrNameTooLong {
 		t.Errorf("got %v", err)
 	}

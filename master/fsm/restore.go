@@ -16,67 +16,67 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// How a cluster goes on from a backup: docs/adr/0037-backup-and-restore.md.
+// This file builds a cluster's new state from a backup: docs/adr/0037-backup-and-restore.md.
 
-// Found is what chunkservers have of a chunk.
+// Found describes the replicas of a chunk that the inventory found on the chunkservers.
 type Found struct {
-	Replicas []dfs.ServerID // those that have everything acknowledged first; not empty
-	Joining  []dfs.ServerID // those of them that may lack some of it
-	Length   int64          // of the chunk, in bytes
-	Written  bool           // it has ever been written to
-	Cut      dfs.Version    // at which it was last truncated on the master's order; 0: never
-	Old      bool           // the longest log is only on disks that have missed something
+	Replicas []dfs.ServerID // not empty; replicas with all acknowledged writes come first
+	Joining  []dfs.ServerID // subset of Replicas that may lack acknowledged writes
+	Length   int64          // the chunk's length in bytes
+	Written  bool           // the chunk has been written at least once
+	Cut      dfs.Version    // version of the last truncation that the master ordered; 0: none
+	Old      bool           // only stale replicas have the longest log
 }
 
-// Server is a chunkserver that has registered since the backup was made.
+// Server is a chunkserver that a backup records, or that has registered since the backup.
 type Server struct {
 	ID         dfs.ServerID
 	Addr, Rack string
-	Noted      dfs.Index // on all its disks, as far as the backup knows
+	Noted      dfs.Index // the index that it had persisted on all its disks, according to the backup
 }
 
-// Restoration makes of a backup the state that a cluster goes on from.
+// Restoration turns a backup into the state with which the cluster continues.
 type Restoration struct {
-	Backup dfs.Index // that the backup is as of
-	Index  dfs.Index // that the new state is as of
-	// NextInode and NextChunk are the next ids to be given out. Like Index they are above all that
-	// can have been given out since the backup.
+	Backup dfs.Index // the backup's index
+	Index  dfs.Index // the new state's index
+	// NextInode and NextChunk are the next ids to allocate. Like Index, they exceed every number
+	// that can have been allocated since the backup.
 	NextInode dfs.InodeID
 	NextChunk dfs.ChunkID
 	Now       time.Time
-	// Find returns what there is of a chunk that the backup knows; false: nothing.
+	// Find returns the replicas of a chunk that the backup knows, or false if none was found.
 	Find func(id dfs.ChunkID) (Found, bool)
-	// Strange are the chunks that were made after the backup, in ascending order. Each becomes a
-	// file of its own.
+	// Strange lists the chunks that were created after the backup, in ascending order. Each becomes
+	// a file in lost+found.
 	Strange []StrangeChunk
 	Servers []Server
 
-	uid, gid uint32                 // of the root directory, who gets what is found
+	uid, gid uint32                 // the root directory's owner, which also owns lost+found
 	uploads  map[dfs.InodeID]upload // by their inode numbers in the backup
 }
 
-// StrangeChunk is a chunk that a backup does not know.
+// StrangeChunk is a chunk that exists on chunkservers but not in the backup.
 type StrangeChunk struct {
 	ID dfs.ChunkID
 	Found
 }
 
 const (
-	// indexesPerSecond and idsPerSecond are more than a master ever gives out, on average over its
-	// life. So what is given out by a time is below what they say of that time, also by a master
-	// that was restored from the same backup before.
+	// indexesPerSecond and idsPerSecond exceed any master's average allocation rate over its life.
+	// A number derived from the current time at these rates is therefore unused, even by a master
+	// that was restored from the same backup earlier.
 	indexesPerSecond = 1 << 20
 	idsPerSecond     = 1 << 17
-	// backupStep is by how much numbers grow at least, where the clock is behind.
+	// backupStep and idStep are added to the known numbers if the clock is behind them.
 	backupStep = 1 << 40
 	idStep     = 1 << 36
 )
 
-// numbersFrom is when numbers are counted from: 2020-01-01, in seconds since the Unix epoch.
+// numbersFrom is the epoch for numbers derived from the time: 2020-01-01, in Unix seconds.
 const numbersFrom = 1_577_836_800
 
-// Above sets the numbers to go on with: far above all that the cluster can have given out by now.
-// known is the greatest index that anybody has heard of.
+// Above sets Index, NextInode and NextChunk far above any number that the cluster can have
+// allocated by now. known is the highest index in the backup or seen by any server.
 func (r *Restoration) Above(known dfs.Index, nextInode dfs.InodeID, nextChunk dfs.ChunkID, now time.Time) {
 	seconds := uint64(max(0, now.Unix()-numbersFrom)) + 1
 	r.Now = now
@@ -87,19 +87,19 @@ func (r *Restoration) Above(known dfs.Index, nextInode dfs.InodeID, nextChunk df
 		return known + step
 	}
 	r.Index = dfs.Index(beyond(seconds*indexesPerSecond, uint64(known), backupStep))
-	// The index may be above what the clock says, because an earlier restore has been there: so are
-	// the ids then.
+	// An earlier restore may have pushed the index ahead of the clock. The ids are then ahead too,
+	// so they derive from the index.
 	ids := uint64(r.Index) / (indexesPerSecond / idsPerSecond)
 	r.NextInode = dfs.InodeID(beyond(ids, uint64(nextInode), idStep))
 	r.NextChunk = dfs.ChunkID(beyond(ids, uint64(nextChunk), idStep))
 }
 
-// Pairs are the keys and values of a state, in ascending order of key. They can be gone through
-// again and again; the slices are valid during the call only.
+// Pairs iterates over the keys and values of a state in ascending key order. It can be called
+// repeatedly. The slices are valid only during the call to fn.
 type Pairs func(fn func(key, value []byte) error) error
 
-// BackupCounters returns what a backup says of the cluster: its next ids and how many chunks there
-// are. ErrFormat when a newer software has worked on it.
+// BackupCounters returns a backup's next ids and its chunkservers. It returns ErrFormat if the
+// backup has an apply level that this version does not support.
 func BackupCounters(backup Pairs) (nextInode dfs.InodeID, nextChunk dfs.ChunkID, servers []Server, err error) {
 	err = backup(func(key, value []byte) error {
 		if key[0] != kindSetting {
@@ -171,20 +171,20 @@ func BackupChunks(backup Pairs, fn func(id dfs.ChunkID) error) error {
 
 // truncatedFile is a file that was truncated after the backup.
 type truncatedFile struct {
-	last   int64 // index of the chunk that it ended in then
-	length int64 // of the file
-	chunks int64 // that it has up to there
+	last   int64 // index of the chunk in which the file ended then
+	length int64 // the file's length
+	chunks int64 // number of its chunks up to last
 }
 
 // restorer is one pass over a backup.
 type restorer struct {
 	*Restoration
 	truncated map[dfs.InodeID]*truncatedFile
-	extra     []pair // to be merged in, in order of key
-	moved     []pair // of uploads, under their new inode numbers; merged in like extra
+	extra     []pair // new pairs to merge in, in key order
+	moved     []pair // pairs of uploads under their new inode numbers; merged in like extra
 	emit      func(key, value []byte) error
-	dropped   int64 // chunks
-	shrunk    int64 // bytes that lengths have become less
+	dropped   int64 // chunks removed by truncations
+	shrunk    int64 // bytes removed by truncations
 }
 
 type pair struct{ key, value []byte }
@@ -214,8 +214,9 @@ func (r *Restoration) State(backup Pairs) (Pairs, error) {
 	}, nil
 }
 
-// findTruncations finds the root directory's owner, and the files that were truncated after the backup.
-// The first chunk that was cut is where such a file ended: what was after it went with that.
+// findTruncations finds the root directory's owner, and the files that were truncated after the
+// backup. Such a file ended in its first truncated chunk, and the truncation deleted all later
+// chunks.
 func (r *Restoration) findTruncations(backup Pairs) (map[dfs.InodeID]*truncatedFile, error) {
 	truncated := map[dfs.InodeID]*truncatedFile{}
 	root := appendInodeKey(nil, dfs.RootInode)
@@ -262,8 +263,8 @@ func (r *Restoration) foundName() string {
 // foundFiles returns the number of files in lost+found. Without any there is no such directory.
 func (r *Restoration) foundFiles() int64 { return int64(len(r.uploads) + len(r.Strange)) }
 
-// found makes the pairs that the backup does not have: servers, and lost+found with a name for each
-// upload and a file for each strange chunk.
+// found builds the pairs that the backup lacks: new chunkservers, and lost+found with an entry for
+// each upload and a file for each unknown chunk.
 func (r *Restoration) found() ([]pair, error) {
 	var list []pair
 	var err error
@@ -281,7 +282,8 @@ func (r *Restoration) found() ([]pair, error) {
 		now, dir := r.Now.UnixNano(), r.NextInode
 		add(appendDentryKey(nil, dfs.RootInode, []byte(r.foundName())), namespace.Dentry{Inode: dir, Type: namespace.TypeDir})
 		add(appendInodeKey(nil, dir), &namespace.Inode{
-			Mode: namespace.TypeDir | 0o700, UID: r.uid, GID: r.gid, Nlink: 2, Atime: now, Mtime: now, Ctime: now, Btime: now, Parent: dfs.RootInode, Entries: r.foundFiles(), Version: r.Index,
+			Mode: namespace.TypeDir | 0o700, UID: r.uid, GID: r.gid, Nlink: 2, Atime: now, Mtime: now, Ctime: now,
+			Btime: now, Parent: dfs.RootInode, Entries: r.foundFiles(), Version: r.Index,
 		})
 		for _, u := range r.uploads {
 			add(appendDentryKey(nil, dir, []byte(u.name)), namespace.Dentry{Inode: u.inode, Type: namespace.TypeRegular})
@@ -291,7 +293,8 @@ func (r *Restoration) found() ([]pair, error) {
 			size := uint32(max(bits.Len64(uint64(dfs.DefaultChunkSize))-1, bits.Len64(uint64(max(1, c.Length)-1))))
 			add(appendDentryKey(nil, dir, []byte(c.ID.String())), namespace.Dentry{Inode: inode, Type: namespace.TypeRegular})
 			add(appendInodeKey(nil, inode), &namespace.Inode{
-				Mode: namespace.TypeRegular | 0o600, UID: r.uid, GID: r.gid, Nlink: 1, Atime: now, Mtime: now, Ctime: now, Btime: now, ChunkSizeLog2: size, Replication: dfs.DefaultReplication,
+				Mode: namespace.TypeRegular | 0o600, UID: r.uid, GID: r.gid, Nlink: 1, Atime: now, Mtime: now,
+				Ctime: now, Btime: now, ChunkSizeLog2: size, Replication: dfs.DefaultReplication,
 				TailOpen: true, Chunks: 1, Version: r.Index,
 			})
 			add(appendFileKey(nil, inode, 0), fileChunk(c.ID))
@@ -304,15 +307,16 @@ func (r *Restoration) found() ([]pair, error) {
 	return list, err
 }
 
-// confirm gives a chunk's record the configuration that its replicas show.
+// confirm sets a chunk record's configuration to match the replicas that were found.
 func (r *Restoration) confirm(rec *chunks.Record, f Found) {
-	// The primary stays, if it can: it knows what is not on stable storage yet.
+	// Keep the primary if possible: it knows which writes are not yet on stable storage.
 	if len(rec.Replicas) > 0 && slices.Contains(f.Replicas, rec.Replicas[0]) && !slices.Contains(f.Joining, rec.Replicas[0]) {
 		primary := rec.Replicas[0]
 		others := slices.DeleteFunc(slices.Clone(f.Replicas), func(id dfs.ServerID) bool { return id == primary })
 		f.Replicas = append([]dfs.ServerID{primary}, others...)
 	}
-	// What is old takes nobody's place: the chunk waits for the others, or for an administrator.
+	// Stale replicas do not replace missing ones: the chunk waits for those, or for an
+	// administrator.
 	for _, id := range rec.Replicas {
 		if f.Old && !slices.Contains(f.Replicas, id) && len(f.Replicas) < dfs.MaxReplication {
 			f.Replicas = append(slices.Clip(f.Replicas), id)
@@ -327,7 +331,7 @@ func (r *Restoration) confirm(rec *chunks.Record, f Found) {
 	}
 }
 
-// flush emits what is to be merged in before a key; nil is the end.
+// flush emits the queued pairs that sort before a key, or all of them if it is nil.
 func (p *restorer) flush(before []byte) error {
 	for len(p.extra)+len(p.moved) > 0 {
 		queue := &p.extra
@@ -349,7 +353,7 @@ func (p *restorer) flush(before []byte) error {
 	return nil
 }
 
-// pair takes one pair of the backup over, changed where that is needed.
+// pair copies one pair of the backup, and adjusts it where necessary.
 func (p *restorer) pair(key, value []byte) error {
 	if err := p.flush(key); err != nil {
 		return err
@@ -357,7 +361,7 @@ func (p *restorer) pair(key, value []byte) error {
 	var changed any
 	switch key[0] {
 	case kindSession, kindNonce, kindReply, kindLocks, kindMark:
-		return nil // to clients it is as if their sessions had ended
+		return nil // clients see their sessions as ended
 	case kindInode, kindFile, kindChunk, kindSetting:
 		v, err := decode(key, value)
 		if err != nil {
@@ -397,8 +401,8 @@ func (p *restorer) pair(key, value []byte) error {
 	return p.put(key, b)
 }
 
-// inode ends rights to change it behind, and opens the tails of files: who knows how long they are
-// is the primary of the last chunk.
+// inode adjusts an inode. It removes its delegation and opens a file's tail, because only the
+// primary of the last chunk knows the length.
 func (p *restorer) inode(id dfs.InodeID, n *namespace.Inode) {
 	n.BehindBy, n.BehindAt = 0, 0
 	n.TailOpen = n.Chunks > 0
@@ -415,7 +419,7 @@ func (p *restorer) inode(id dfs.InodeID, n *namespace.Inode) {
 	}
 }
 
-// fileChunk reports whether a file still has a chunk.
+// fileChunk reports whether a chunk still belongs to its file after the truncations.
 func (p *restorer) fileChunk(key []byte) (bool, error) {
 	inode, err := idAt(key, prefixLen)
 	if err != nil {
@@ -433,8 +437,8 @@ func (p *restorer) fileChunk(key []byte) (bool, error) {
 	return true, nil
 }
 
-// chunk corrects a chunk's record, and reports whether the chunk still belongs to its file. One of
-// which nothing was found keeps its servers: that they have lost it, their reports will say.
+// chunk adjusts a chunk's record, and reports whether the chunk still belongs to its file. A chunk
+// with no replicas found keeps its servers; their chunk reports will show that it is missing.
 func (p *restorer) chunk(id dfs.ChunkID, rec *chunks.Record) bool {
 	if c := p.truncated[rec.Inode]; c != nil {
 		if rec.Index > c.last {
@@ -469,10 +473,10 @@ func (p *restorer) counters(c counters) counters {
 	return c
 }
 
-// Newest chooses a chunk's configuration among all replicas that there are: those with the longest
-// log, by the version and number of the last mutation, and those that were in a configuration as
-// late. Only where the last mutation's version is not known, because the server is of an older
-// release, the replica's takes its place.
+// Newest chooses a chunk's configuration from all its replicas. It takes those with the longest
+// log, by the (version, seq) of the last mutation, and those that belong to the latest
+// configuration. If a chunkserver of an older release does not report the last mutation's version,
+// the replica's version is used instead.
 func Newest(states []*dfsv1.ReplicaState) Found {
 	last := func(s *dfsv1.ReplicaState) [2]uint64 {
 		return [2]uint64{cmp.Or(s.GetLastVersion(), s.GetVersion()), s.GetSeq()}
@@ -494,7 +498,7 @@ func Newest(states []*dfsv1.ReplicaState) Found {
 		same := last(s) == last(best)
 		f.Old = f.Old && (!same || s.GetOld())
 		if !same && s.GetVersion() != latest || len(f.Replicas) == dfs.MaxReplication {
-			continue // it was left behind; the repair decides about it
+			continue // dropped from an earlier configuration; repair decides its fate
 		}
 		f.Replicas = append(f.Replicas, dfs.ServerID(s.GetServer()))
 		if !same {
@@ -504,7 +508,7 @@ func Newest(states []*dfsv1.ReplicaState) Found {
 	return f
 }
 
-// String is for logs.
+// String summarizes the restoration for logs.
 func (r *Restoration) String() string {
 	return fmt.Sprintf("from index %d to %d, next inode %d, next chunk %s, %d chunks unknown, %d uploads kept",
 		r.Backup, r.Index, r.NextInode, r.NextChunk, len(r.Strange), len(r.uploads))

@@ -29,7 +29,7 @@ func (m *machine) pairs() Pairs {
 	}
 }
 
-// restoredFrom returns a machine that goes on from another's state.
+// restoredFrom returns a machine that is restored from another's state.
 func restoredFrom(t *testing.T, m *machine, r *Restoration) *machine {
 	t.Helper()
 	state, err := r.State(m.pairs())
@@ -60,8 +60,8 @@ func restorationOf(t *testing.T, m *machine) *Restoration {
 	return r
 }
 
-// TestRestoredState has random states go on, with whatever chunkservers may say: everything that
-// holds of a state must hold, and commands must work.
+// TestRestoredState restores random states with arbitrary reports from chunkservers. All invariants
+// must hold, and commands must work.
 func TestRestoredState(t *testing.T) {
 	suite.Long(t)
 	for seed := range uint64(6) {
@@ -91,7 +91,9 @@ func TestRestoredState(t *testing.T) {
 		})
 		r.Find = func(id dfs.ChunkID) (Found, bool) { f, ok := found[id]; return f, ok }
 		for i := range rng.IntN(5) {
-			r.Strange = append(r.Strange, StrangeChunk{ID: r.NextChunk - 100 + dfs.ChunkID(i), Found: Found{Replicas: []dfs.ServerID{9}, Length: 5 << 20, Written: true}})
+			r.Strange = append(r.Strange, StrangeChunk{
+				ID: r.NextChunk - 100 + dfs.ChunkID(i), Found: Found{Replicas: []dfs.ServerID{9}, Length: 5 << 20, Written: true},
+			})
 		}
 		r.Servers = []Server{{ID: 1 << 60, Addr: "new:1", Rack: "r"}}
 		next := restoredFrom(t, m, r)
@@ -130,8 +132,7 @@ func TestRestoredState(t *testing.T) {
 	}
 }
 
-// What is found belongs to who owns the root directory, and so can be read and removed without
-// being root.
+// The root directory's owner owns lost+found, and so can read and remove it without being root.
 func TestFoundDataHasAnOwner(t *testing.T) {
 	m := newMachine(t)
 	uid := uint32(1000)
@@ -146,7 +147,7 @@ func TestFoundDataHasAnOwner(t *testing.T) {
 	}
 }
 
-// A file that was truncated after the backup ends where it was cut, whatever the backup says.
+// A file that was truncated after the backup ends at the truncation, whatever the backup says.
 func TestRestoredTruncation(t *testing.T) {
 	m := newMachine(t)
 	file := m.mkfile("/", "f")

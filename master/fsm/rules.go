@@ -7,27 +7,28 @@ import (
 	"dfs/master/locks"
 )
 
-// What apply decides by, besides the limits of packages dfs, chunks and locks. A command in the log
-// must do the same whenever it is applied: none of this may change but above a new level
-// (docs/adr/0035-apply-level.md). TestRules and TestLogs hold it.
+// This file holds the constants and functions on which the result of applying depends, in addition
+// to the limits of packages dfs, chunks and locks. A command in the log must have the same effect
+// whenever it is applied, so they may change only with a new apply level
+// (docs/adr/0035-apply-level.md). TestRules and TestLogs enforce that.
 
-// Bounds of one command. kv bounds a transaction (about 1.8 MiB); these, with chunks.MaxPerCommand
-// and what a request may hold, keep every command well below.
+// Limits on one command. kv limits a transaction to about 1.8 MiB. These limits, with
+// chunks.MaxPerCommand and the limits on requests, keep every command well below that.
 const (
-	defaultReclaim   = 256     // values
+	defaultReclaim   = 256     // values per ReclaimCommand at level 0
 	maxReclaimNames  = 256     // per directory
-	maxReclaimBytes  = 1 << 20 // written by one ReclaimCommand, by weight: unlinking rewrites an inode with its inline data
-	maxReclaimKeys   = 4096    // that one ReclaimCommand changes, from level 1 on, besides those of the last value
-	keysOfChunk      = 3       // that the deletion of one chunk changes
-	reclaimedName    = 1024    // bytes that taking one name out of a removed directory writes, besides the inline data and link target of its inode
-	reclaimedChunk   = 640     // bytes that the deletion of one chunk writes
-	reclaimedXattr   = 512     // bytes that the deletion of one extended attribute writes
-	maxUnlockBytes   = 1 << 19 // written by one EndSessionCommand for the locks of others that stay, by weight; one file may come on top
-	maxSettingsBytes = 1 << 16 // of a SettingsCommand
-	maxItems         = 4096    // inodes of a ReclaimCommand, items of a GarbageDoneCommand
+	maxReclaimBytes  = 1 << 20 // weight written by one ReclaimCommand; unlinking rewrites an inode with its inline data
+	maxReclaimKeys   = 4096    // keys that one ReclaimCommand changes from level 1 on, plus those of the last value
+	keysOfChunk      = 3       // keys changed by deleting one chunk
+	reclaimedName    = 1024    // bytes written to unlink one name of a removed directory, plus its inline data and link target
+	reclaimedChunk   = 640     // bytes written to delete one chunk
+	reclaimedXattr   = 512     // bytes written to delete one extended attribute
+	maxUnlockBytes   = 1 << 19 // weight of remaining locks that one EndSessionCommand rewrites; one file may exceed it
+	maxSettingsBytes = 1 << 16 // size of a SettingsCommand
+	maxItems         = 4096    // inodes in a ReclaimCommand, items in a GarbageDoneCommand
 )
 
-// weight is what a change counts for where a command is bounded by the bytes that it writes.
+// weight is the size of a change for the limits on the bytes that a command writes.
 func weight(key []byte, value any) int64 {
 	n := int64(176 + len(key))
 	switch v := value.(type) {
@@ -44,8 +45,8 @@ func weight(key []byte, value any) int64 {
 	return n
 }
 
-// isCacheable reports whether the reply to a command that has failed is kept: not when the client
-// sends the same request again. A new sentinel gets its place here.
+// isCacheable reports whether the reply to a failed command goes into the reply cache. It does not
+// if the client retries the same request after that error. Classify each new sentinel here.
 func isCacheable(err error) bool {
 	switch dfserr.Sentinel(err) {
 	case dfserr.ErrStaleVersion, dfserr.ErrNotPrimary, dfserr.ErrLeaseExpired, dfserr.ErrChunkFull, dfserr.ErrNotTail, dfserr.ErrInlineMoved,

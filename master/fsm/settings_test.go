@@ -15,7 +15,7 @@ func setting(name string, r *dfsv1.SettingRecord) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_Settings{Settings: &dfsv1.SettingsCommand{Changes: []*dfsv1.SettingsCommand_Change{{Name: name, Record: r}}}}}
 }
 
-// TestSettings sets settings and takes them away again. They are in backups, and outlive a restore.
+// TestSettings sets and unsets settings. They are part of backups, and survive a restore.
 func TestSettings(t *testing.T) {
 	m := newMachine(t)
 	expect := func(m *machine, want map[string]*dfsv1.SettingRecord) {
@@ -33,7 +33,8 @@ func TestSettings(t *testing.T) {
 		})
 	}
 	expect(m, nil)
-	fence, dead := &dfsv1.SettingRecord{Value: "lease", SetBy: "admin/ann", SinceNs: 5}, &dfsv1.SettingRecord{Value: "2m0s", Configured: "2m0s", ConfiguredIn: "FILE"}
+	fence, dead := &dfsv1.SettingRecord{Value: "lease", SetBy: "admin/ann", SinceNs: 5},
+		&dfsv1.SettingRecord{Value: "2m0s", Configured: "2m0s", ConfiguredIn: "FILE"}
 	m.must(setting("fence", fence))
 	m.must(setting("dead_after", dead))
 	m.must(setting("repair_rate", nil)) // there was none

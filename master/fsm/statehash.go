@@ -9,22 +9,21 @@ import (
 	"dfs/master/kv"
 )
 
-// Every sumEvery entries a replica notes the hash of its state, so that it can be compared with
-// those of other replicas at the same index. The last maxSums are kept.
+// Every hashInterval entries a replica records the hash of its state, for comparison with the other
+// replicas at the same index. It keeps the last maxHashes.
 const (
 	hashInterval = 250
 	maxHashes    = 4000
 )
 
-// stateHashes has the hashes of states that were passed since this process began.
+// stateHashes holds the state hashes recorded since this process started.
 type stateHashes struct {
 	mu     sync.Mutex
 	latest dfs.Index             // guarded by mu
 	at     map[dfs.Index]kv.Hash // guarded by mu
 }
 
-// record keeps the hash of the state before an entry is applied, if that is the first one of
-// sumEvery.
+// record stores the state's hash if entry next is the first to be applied in its interval.
 func (s *stateHashes) record(db *kv.DB, next dfs.Index) {
 	at := next / hashInterval * hashInterval
 	applied, hash, _ := db.State()
@@ -40,14 +39,14 @@ func (s *stateHashes) record(db *kv.DB, next dfs.Index) {
 	delete(s.at, at-maxHashes*hashInterval)
 }
 
-// Sum returns the latest index at which the state's hash was noted, and the hash; 0: none was yet.
+// Sum returns the latest recorded state hash and its index, which is 0 if there is none yet.
 func (f *FSM) Sum() (dfs.Index, kv.Hash) {
 	f.hashes.mu.Lock()
 	defer f.hashes.mu.Unlock()
 	return f.hashes.latest, f.hashes.at[f.hashes.latest]
 }
 
-// Differs reports whether the state had another hash at an index, as far as that is known.
+// Differs reports whether this replica has recorded a different hash for an index.
 func (f *FSM) Differs(at dfs.Index, hash []byte) bool {
 	f.hashes.mu.Lock()
 	defer f.hashes.mu.Unlock()
@@ -55,8 +54,8 @@ func (f *FSM) Differs(at dfs.Index, hash []byte) bool {
 	return ok && string(own.Bytes()) != string(hash)
 }
 
-// entriesBeforeHash returns how many of these entries, which follow one another, come before the next hash
-// is noted.
+// entriesBeforeHash returns how many of the consecutive entries to apply before the next hash is
+// recorded.
 func entriesBeforeHash(logs []*raft.Log) int {
 	for i, l := range logs {
 		if l.Index/hashInterval != logs[0].Index/hashInterval {

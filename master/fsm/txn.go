@@ -19,8 +19,8 @@ import (
 type changes struct {
 	list  []change
 	pos   map[string]int
-	bytes int64 // their weight
-	sets  int   // how often anything was changed
+	bytes int64 // their total weight
+	sets  int   // number of calls to set
 }
 
 type change struct {
@@ -56,17 +56,18 @@ func (c *changes) reset() {
 	c.bytes, c.sets = 0, 0
 }
 
-// txn is the state as the running command sees and changes it. Changes stay here, decoded, until
-// commit; a command that fails leaves none. It implements namespace.Txn, chunks.Txn and locks.Txn.
+// txn is the state as the running command sees and changes it. It buffers the decoded changes until
+// commit, so that a failed command leaves none. It implements namespace.Txn, chunks.Txn and
+// locks.Txn.
 type txn struct {
 	reader
 	rules        rules
 	index        dfs.Index
 	store        *kv.Txn
-	touched      []dfs.InodeID // reused by FSM.tell
-	truncated    dfs.InodeID   // whose chunks are truncated
-	newChunks    []dfs.ChunkID // that were added
-	unlinkedDirs []uint64      // as in Result
+	touched      []dfs.InodeID // buffer for FSM.notifyWatcher
+	truncated    dfs.InodeID   // the file whose chunks the command truncated
+	newChunks    []dfs.ChunkID // chunks that it added
+	unlinkedDirs []uint64      // for Result.Unnames
 }
 
 // begin starts the command of an index.
@@ -84,7 +85,7 @@ func (f *FSM) begin(index dfs.Index) *txn {
 	return t
 }
 
-// inodes appends to list the inodes that the changes are of. Repetitions in a row are left out.
+// inodes appends the changed inodes to list, without consecutive duplicates.
 func (c *changes) inodes(list []dfs.InodeID) []dfs.InodeID {
 	for i := range c.list {
 		switch key := c.list[i].key; key[0] {
@@ -104,7 +105,7 @@ func (t *txn) discard() {
 	t.truncated, t.newChunks = 0, nil
 }
 
-// stage hands the changes to kv. ErrTooBig: they are more than one index may have.
+// stage hands the changes to kv. It returns ErrTooBig if they exceed the limit for one index.
 func (t *txn) stage() error {
 	for i := range t.dirty.list {
 		c := &t.dirty.list[i]
@@ -177,12 +178,12 @@ func (t *txn) DeleteOrphan(id dfs.InodeID) {
 	t.dirty.set(t.buf, nil)
 }
 
-// SetTotals stores the namespace's part of the counters. They were read before, or there are none
-// yet.
+// SetTotals stores the namespace's part of the counters. The command has already read them, unless
+// they do not exist yet.
 func (t *txn) SetTotals(n namespace.Totals) {
 	c, err := t.counters()
 	if err != nil {
-		return // kept by fail: the command stops the replica
+		return // fail has kept the error, which stops the replica
 	}
 	c.Totals = n
 	t.dirty.set(keyCounters, c)
@@ -222,7 +223,7 @@ func (t *txn) DeleteGarbage(index dfs.Index, id dfs.ChunkID) {
 func (t *txn) SetChunkTotals(n chunks.Totals) {
 	c, err := t.counters()
 	if err != nil {
-		return // kept by fail: the command stops the replica
+		return // fail has kept the error, which stops the replica
 	}
 	c.chunk = n
 	t.dirty.set(keyCounters, c)
@@ -248,7 +249,7 @@ func (t *txn) Unmark(id dfs.SessionID, inode dfs.InodeID) {
 	t.dirty.set(t.buf, nil)
 }
 
-// SetLockedFiles stores a session's count.
+// SetLockedFiles stores the number of files on which a session holds locks.
 func (t *txn) SetLockedFiles(id dfs.SessionID, n int64) {
 	t.setSession(id, func(s *dfsv1.SessionRecord) { s.LockedFiles = n })
 }
@@ -257,7 +258,7 @@ func (t *txn) SetLockedFiles(id dfs.SessionID, n int64) {
 func (t *txn) setSession(id dfs.SessionID, fn func(s *dfsv1.SessionRecord)) {
 	old, err := t.Session(id)
 	if err != nil || old == nil {
-		return // an error is kept by fail: the command stops the replica
+		return // fail has kept any error, which stops the replica
 	}
 	s := &dfsv1.SessionRecord{}
 	proto.Merge(s, old)
@@ -266,7 +267,7 @@ func (t *txn) setSession(id dfs.SessionID, fn func(s *dfsv1.SessionRecord)) {
 	t.dirty.set(t.buf, s)
 }
 
-// reply returns what the ring remembers in the slot of a request, nil when the slot is empty.
+// reply returns the cached reply in a request's slot, or nil if the slot is empty.
 func (t *txn) reply(session dfs.SessionID, seq uint64) (*dfsv1.CachedReply, error) {
 	t.buf = appendReplyKey(t.buf[:0], session, seq)
 	v, err := t.load(t.buf)

@@ -7,21 +7,21 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// shape is what is known of a kind of message: its fields, by number.
+// shape lists the known fields of a message type, by number.
 type shape struct {
 	name   protoreflect.FullName
 	fields []field
 }
 
-// field is one field of a message. The zero value is one that is not known.
+// field describes one field of a message. The zero value is an unknown field.
 type field struct {
 	known  bool
 	wire   protowire.Type
-	packed bool   // may come as a packed list, too
-	of     *shape // of a message
+	packed bool   // may also be encoded as a packed list
+	of     *shape // the field's type, if it is a message
 }
 
-// commandShape is that of everything that can be in the log.
+// commandShape describes every message that can be in the log.
 var commandShape = func() *shape {
 	return shapeOf((&dfsv1.Command{}).ProtoReflect().Descriptor(), map[protoreflect.FullName]*shape{})
 }()
@@ -46,7 +46,7 @@ func shapeOf(d protoreflect.MessageDescriptor, known map[protoreflect.FullName]*
 	return s
 }
 
-// wireOf returns how values of a kind are encoded. There are no groups.
+// wireOf returns the wire type for a kind. The protocol uses no groups.
 func wireOf(k protoreflect.Kind) protowire.Type {
 	switch k {
 	case protoreflect.BytesKind, protoreflect.StringKind, protoreflect.MessageKind:
@@ -59,9 +59,9 @@ func wireOf(k protoreflect.Kind) protowire.Type {
 	return protowire.VarintType
 }
 
-// unknown finds a field in an encoded message, at any depth, that package protobuf would carry
-// along without a look at it. It returns its message and number; 0: there is none. Of what does not
-// decode it finds none either.
+// unknown searches an encoded message, at any depth, for a field that package protobuf would keep
+// as unknown. It returns the field's message type and number. The number is 0 if there is no such
+// field or the input is malformed.
 func (s *shape) unknown(b []byte) (protoreflect.FullName, protowire.Number) {
 	for len(b) > 0 {
 		number, wire, n := protowire.ConsumeTag(b)

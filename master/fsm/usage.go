@@ -8,14 +8,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// usedDays is for how many days the state says how full the chunkservers were.
+// usedDays is how many days of space usage the state keeps.
 const usedDays = 400
 
-// DayOf returns the number of the day, in UTC, that a time in nanoseconds since 1970 is on.
+// DayOf returns the number of the UTC day that contains a time in Unix nanoseconds.
 func DayOf(ns int64) int64 { return ns / int64(24*time.Hour) }
 
-// recordUsage notes how full the chunkservers are on the command's day, in the place of what was noted for
-// that day. A clock that is wrong costs no other day's entry but the oldest.
+// recordUsage records the chunkservers' used space for the command's day, replacing any earlier
+// entry for that day. A wrong clock can displace only the oldest of the other entries.
 func (o op) recordUsage(r *dfsv1.UsedCommand) (*dfsv1.Result, error) {
 	known, err := o.t.UsedByDay()
 	if err != nil {
@@ -29,7 +29,7 @@ func (o op) recordUsage(r *dfsv1.UsedCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// UsedByDay returns how full the chunkservers were, the oldest day first. The result is shared.
+// UsedByDay returns the chunkservers' used space by day, oldest first. The result is shared.
 func (r *reader) UsedByDay() ([]*dfsv1.DayUsed, error) {
 	v, err := r.load(keyUsed)
 	record, _ := v.(*dfsv1.UsedRecord)

@@ -9,10 +9,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// View is the state as of one index. It implements namespace.Reader, so that the functions of
-// package namespace work on it. It belongs to one goroutine and must be closed; keep it short,
-// because the files of its generation stay until then. Values it returns are shared: they must not
-// be modified, and may be kept.
+// View is a read-only view of the state as of one index. It implements namespace.Reader. It belongs
+// to one goroutine and must be closed soon, because it keeps the files of its kv generation on
+// disk. The values that it returns are shared: the caller may keep them, but must not modify them.
 type View struct {
 	reader
 	txn *kv.ReadTxn
@@ -21,14 +20,14 @@ type View struct {
 // View returns the state as of the newest index that is visible.
 func (f *FSM) View() (*View, error) { return f.view(f.db.Read) }
 
-// ViewAt returns the state as of an index that Applied has returned: ErrUnavailable when it is not
-// applied yet, ErrNotExist when its history is gone.
+// ViewAt returns the state as of an index that Applied has returned. It fails with ErrUnavailable
+// if the index is not applied yet, and with ErrNotExist if its history was discarded.
 func (f *FSM) ViewAt(index dfs.Index) (*View, error) {
 	return f.view(func() (*kv.ReadTxn, error) { return f.db.ReadAt(index) })
 }
 
-// view pairs a read transaction with the cache of its generation: the one that was there both
-// before and after the transaction began.
+// view pairs a read transaction with the cache of its generation. It uses the cache only if the
+// same one was installed both before and after the transaction began.
 func (f *FSM) view(open func() (*kv.ReadTxn, error)) (*View, error) {
 	before := f.cache.Load()
 	txn, err := open()
@@ -42,26 +41,27 @@ func (f *FSM) view(open func() (*kv.ReadTxn, error)) (*View, error) {
 	return v, nil
 }
 
-// Index returns the index that the view is as of.
+// Index returns the view's index.
 func (v *View) Index() dfs.Index { return v.at }
 
-// Track makes the view note which inodes it is asked about from now on; Seen returns them.
+// Track makes the view record which inodes it reads from now on; Seen returns them.
 func (v *View) Track() { v.track = true }
 
-// Seen returns the inodes whose attributes or entries were looked at since Track, perhaps
-// repeatedly. The slice may be kept once the view is closed.
+// Seen returns the inodes whose attributes or entries were read since Track, possibly with
+// duplicates. The slice stays valid after the view is closed.
 func (v *View) Seen() []dfs.InodeID { return v.seen }
 
-// Guard has the methods that follow references, or list, all but Walk, fail with ErrNamesHeld from
-// now on when another session than asker (0: not known) may change names behind in a directory that
-// they look at.
+// Guard turns on delegation checks. From now on the methods that resolve references or list
+// directories, except Walk, fail with ErrNamesHeld if they read a directory that is delegated to a
+// session other than asker (0: unknown).
 func (v *View) Guard(asker dfs.SessionID) { v.checkHeld, v.requester = true, asker }
 
-// Held returns the rights because of which methods have failed with ErrNamesHeld, perhaps
-// repeatedly. The slice may be kept once the view is closed.
+// Held returns the delegations that caused ErrNamesHeld, possibly with duplicates. The slice stays
+// valid after the view is closed.
 func (v *View) Held() []*dfsv1.BehindRight { return v.held }
 
-// checkDelegations returns err, or ErrNamesHeld when what was read for it may not be all that there is.
+// checkDelegations returns ErrNamesHeld if the view has read a directory that may have pending
+// write-back changes, and otherwise err.
 func (v *View) checkDelegations(err error) error {
 	if len(v.held) > 0 {
 		return dfserr.Errorf(dfserr.ErrNamesHeld, "directory %d", v.held[0].GetInode())
@@ -69,16 +69,16 @@ func (v *View) checkDelegations(err error) error {
 	return err
 }
 
-// Close ends the view. Once.
+// Close ends the view. It must be called only once.
 func (v *View) Close() { v.txn.Close() }
 
-// Resolve walks a reference; errors as of namespace.Resolve.
+// Resolve resolves a reference. Errors are those of namespace.Resolve.
 func (v *View) Resolve(c namespace.Caller, ref namespace.Ref) (dfs.InodeID, namespace.Inode, error) {
 	id, n, err := namespace.Resolve(v, c, ref)
 	return id, n, v.checkDelegations(err)
 }
 
-// LookupPath walks a request's reference and returns the attributes of what it names; errors as of
+// LookupPath resolves a request's reference and returns the inode's attributes. Errors are those of
 // namespace.Resolve.
 func (v *View) LookupPath(c *dfsv1.Caller, ref *dfsv1.Ref) (*dfsv1.Attr, error) {
 	id, n, err := v.Resolve(CallerOf(c), RefOf(ref))
@@ -88,8 +88,8 @@ func (v *View) LookupPath(c *dfsv1.Caller, ref *dfsv1.Ref) (*dfsv1.Attr, error) 
 	return AttrOf(id, &n), nil
 }
 
-// Open walks a request's reference and checks that the caller may read and write what it names, as
-// asked. Errors: of Resolve; ErrPermission; ErrNotPermitted; ErrIsDir for writing a directory.
+// Open resolves a request's reference and checks the caller's permission for the requested access.
+// Errors: those of Resolve; ErrPermission; ErrNotPermitted; ErrIsDir for writing a directory.
 func (v *View) Open(r *dfsv1.OpenRequest) (dfs.InodeID, namespace.Inode, error) {
 	caller := CallerOf(r.GetCaller())
 	id, n, err := v.Resolve(caller, RefOf(r.GetRef()))
@@ -127,7 +127,7 @@ func (v *View) Attr(id dfs.InodeID) (*dfsv1.Attr, error) {
 	return AttrOf(id, n), nil
 }
 
-// GetXattr returns an extended attribute; errors as of namespace.GetXattr.
+// GetXattr returns an extended attribute. Errors are those of namespace.GetXattr.
 func (v *View) GetXattr(c *dfsv1.Caller, ref *dfsv1.Ref, name []byte) ([]byte, error) {
 	value, err := namespace.GetXattr(v, CallerOf(c), RefOf(ref), name)
 	return value, v.checkDelegations(err)
@@ -146,7 +146,7 @@ type Stats struct {
 	Chunks              int64
 	Orphans             int64 // inodes without a name
 	Garbage             int64 // deleted chunks whose replicas may still exist
-	ACLs                bool  // some inode has had one
+	ACLs                bool  // at least one inode has ever had an ACL
 }
 
 // Stats returns the state's counts.
@@ -230,7 +230,7 @@ func (v *View) LastConfig(inode dfs.InodeID) (*dfsv1.ChunkConfig, error) {
 	return configs[0], nil
 }
 
-// scanIDs is scan over keys that are one id.
+// scanIDs is scan over keys that consist of one id.
 func (v *View) scanIDs(prefix []byte, after uint64, fn func(id uint64, value any) bool) error {
 	var from []byte
 	if after > 0 {
@@ -300,8 +300,8 @@ func (v *View) GarbageList(after GarbageID, fn func(id GarbageID, g chunks.Garba
 	return err
 }
 
-// Truncations calls fn with the truncations that are not known to be over, in order of index, until
-// it returns false.
+// Truncations calls fn with the truncations that are not recorded as finished, in index order,
+// until it returns false.
 func (v *View) Truncations(fn func(index dfs.Index, inode dfs.InodeID) bool) error {
 	return v.scanIDs([]byte{kindTruncation, '/'}, 0, func(id uint64, value any) bool {
 		return fn(dfs.Index(id), dfs.InodeID(value.(*dfsv1.Truncation).GetInode()))
@@ -319,7 +319,7 @@ func (v *View) Servers(fn func(id dfs.ServerID, s *dfsv1.ServerRecord) bool) err
 	return v.scanIDs(keyServers, 0, func(id uint64, value any) bool { return fn(dfs.ServerID(id), value.(*dfsv1.ServerRecord)) })
 }
 
-// Masters returns the records of all masters that are, or were, by id.
+// Masters returns the records of all current and removed masters, by id.
 func (v *View) Masters() (map[uint64]*dfsv1.MasterRecord, error) {
 	all := map[uint64]*dfsv1.MasterRecord{}
 	err := v.scanIDs(keyMasters, 0, func(id uint64, value any) bool {

@@ -89,7 +89,7 @@ func TestReadDirPermissions(t *testing.T) {
 	if _, err := read(&dfsv1.Caller{}, "d/f", false); !errors.Is(err, dfserr.ErrNotDir) {
 		t.Error(err)
 	}
-	// Who does not say who asks is not root.
+	// A request without a caller does not run as root.
 	if _, err := read(nil, "d", false); !errors.Is(err, dfserr.ErrPermission) {
 		t.Error(err)
 	}
@@ -129,7 +129,15 @@ func TestFileConfigs(t *testing.T) {
 			count int
 			want  []int64
 		}{
-			{0, 1, []int64{0}}, {1, 2, []int64{1}}, {2, 2, nil}, {0, 1024, []int64{0, 1, 4, 9}}, {1, 4, []int64{1, 4}}, {5, 3, nil}, {9, 5, []int64{9}}, {10, 5, nil}, {3, 0, nil},
+			{0, 1, []int64{0}},
+			{1, 2, []int64{1}},
+			{2, 2, nil},
+			{0, 1024, []int64{0, 1, 4, 9}},
+			{1, 4, []int64{1, 4}},
+			{5, 3, nil},
+			{9, 5, []int64{9}},
+			{10, 5, nil},
+			{3, 0, nil},
 		} {
 			configs, err := v.FileConfigs(dfs.InodeID(f), c.first, c.count)
 			var got []int64
@@ -184,7 +192,8 @@ func TestWalkAndPathOf(t *testing.T) {
 			}
 			return paths
 		}
-		if got := walk(&dfsv1.Caller{}, "/"); len(got) != 6+walkPageSize+5 || !slices.Equal(got[:6], []string{"/", "/a", "/a/b", "/a/b/c", "/a/b/c/0000", "/a/b/c/0001"}) || got[len(got)-1] != "/a/z" {
+		if got := walk(&dfsv1.Caller{}, "/"); len(got) != 6+walkPageSize+5 ||
+			!slices.Equal(got[:6], []string{"/", "/a", "/a/b", "/a/b/c", "/a/b/c/0000", "/a/b/c/0001"}) || got[len(got)-1] != "/a/z" {
 			t.Error(len(got), got[:6])
 		}
 		// The user may not enter /a/b/c.
@@ -213,7 +222,9 @@ func TestXattrViews(t *testing.T) {
 	m.mkfile("/", "f")
 	ref := &dfsv1.Ref{Path: []byte("f")}
 	for _, name := range []string{"user.b", "user.a", "trusted.t"} {
-		m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetXattr{SetXattr: &dfsv1.SetXattrRequest{Ref: ref, Name: []byte(name), Value: []byte("v-" + name)}}})
+		m.must(&dfsv1.Command{
+			Header: asRoot(), Op: &dfsv1.Command_SetXattr{SetXattr: &dfsv1.SetXattrRequest{Ref: ref, Name: []byte(name), Value: []byte("v-" + name)}},
+		})
 	}
 	m.inView(func(v *View) {
 		names, err := v.ListXattr(&dfsv1.Caller{Uid: 5}, ref)
@@ -227,7 +238,7 @@ func TestXattrViews(t *testing.T) {
 	})
 }
 
-// TestViewAt reads the past, with a cache full of the present.
+// TestViewAt reads an old index while the cache holds newer values.
 func TestViewAt(t *testing.T) {
 	m := newMachine(t)
 	m.mkfile("/", "f")

@@ -9,12 +9,12 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Walk calls fn with the inode that a reference names and, when that is a directory, with
-// everything below it, until it returns false: parents before children, the children of a directory
-// in byte order. Paths are absolute, of the walk's start as the tree has it. Hard links are visited
-// once per name. Directories that the caller may not read and search are visited and not entered.
-// path is valid during the call. The depth of the tree is not bounded, the memory used is
-// proportional to it. Errors: of namespace.Resolve.
+// Walk calls fn with the inode that a reference names and, if that is a directory, with everything
+// below it, until fn returns false. It visits parents before children, and a directory's children
+// in byte order. Paths are absolute, and begin with the start's actual path in the tree. It visits
+// a hard-linked file once per name, and visits but does not enter directories that the caller may
+// not read and search. path is valid only during the call. The depth is unbounded, and memory use
+// is proportional to it. Errors are those of namespace.Resolve.
 func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, fn func(path []byte, id dfs.InodeID, n *namespace.Inode) bool) error {
 	caller := CallerOf(c)
 	id, n, err := namespace.Resolve(v, caller, RefOf(ref))
@@ -36,8 +36,8 @@ func (v *View) Walk(c *dfsv1.Caller, ref *dfsv1.Ref, fn func(path []byte, id dfs
 	if !fn(path, id, &n) || !n.IsDir() {
 		return nil
 	}
-	// One frame per level: a page of the directory, so that no iterator stays open while its
-	// children are walked.
+	// Each level has a frame with one page of the directory, so that no iterator stays open while
+	// the children are walked.
 	type frame struct {
 		dir     dfs.InodeID
 		pathLen int
@@ -112,9 +112,9 @@ func (v *View) walkPage(within *namespace.Limit, dir dfs.InodeID, after []byte) 
 	return page, end, err
 }
 
-// PathOf returns the absolute path of a directory, by its parents; "/" of the root. Each level
-// costs a walk through the parent's names. Of anything else it is ErrNotDir (an inode may have many
-// names or none), of a directory that has been removed ErrNotExist.
+// PathOf returns the absolute path of a directory by following its parents. Each level costs a scan
+// of the parent's entries. It returns ErrNotDir for other inodes, which may have many names or
+// none, and ErrNotExist for a removed directory.
 func (v *View) PathOf(id dfs.InodeID) ([]byte, error) {
 	var names [][]byte
 	for at := id; at != dfs.RootInode; {
