@@ -2,8 +2,8 @@ package kv
 
 import "dfs/internal/dfserr"
 
-// Abandon makes the DB behave as if its process had died at this moment: every later call fails,
-// and Close, which must follow, leaves no mark of a clean end.
+// Abandon simulates the death of the process: every later call fails, and Close, which must follow,
+// writes no clean-shutdown marker.
 func (db *DB) Abandon() {
 	_ = db.fail(dfserr.Errorf(dfserr.ErrClosed, "metadata store %s was abandoned", db.dir))
 }

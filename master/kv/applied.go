@@ -7,19 +7,18 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// internalPrefix starts the keys of this package; callers' keys must not start with it. Internal
-// keys are not part of the state: no hash, no iteration, no snapshot sees them.
+// internalPrefix starts this package's own keys; callers' keys must not start with it. Internal
+// keys are not part of the state: hashes, iterations and snapshots skip them.
 const internalPrefix = 0x00
 
 // appliedKey holds the applied record. Each transaction writes a version of it.
 var appliedKey = []byte("\x00applied")
 
-// appliedRecord is what is known of the state as of one index; the index itself is the version of
-// the key.
+// appliedRecord summarizes the state as of one index. The index is the Badger version of the key.
 type appliedRecord struct {
 	index dfs.Index // not stored: the version
-	prev  dfs.Index // that of the transaction before this one, 0 for the first
-	floor dfs.Index // history below this may be gone
+	prev  dfs.Index // index of the previous transaction, 0 for the first
+	floor dfs.Index // history below this index may have been discarded
 	keys  uint64    // number of keys in the state
 	hash  Hash
 }
@@ -43,7 +42,8 @@ func decodeApplied(index dfs.Index, b []byte) (appliedRecord, error) {
 	u := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
 	a := appliedRecord{index: index, prev: dfs.Index(u(0)), floor: dfs.Index(u(1)), keys: u(2), hash: Hash{u(3), u(4)}}
 	if a.prev >= index || a.floor > index {
-		return appliedRecord{}, dfserr.Errorf(dfserr.ErrCorrupt, "applied record of index %d names %d as the one before and %d as its floor", index, a.prev, a.floor)
+		return appliedRecord{}, dfserr.Errorf(dfserr.ErrCorrupt, "applied record of index %d names %d as the one before and %d as its floor",
+			index, a.prev, a.floor)
 	}
 	return a, nil
 }

@@ -49,10 +49,10 @@ func BenchmarkApply(b *testing.B) {
 	b.ReportMetric(float64(n)/b.Elapsed().Seconds(), "entries/s")
 }
 
-// BenchmarkSmallFiles stores 2,500 files a second whose bytes are in their inodes, and tells what
-// merging tables costs: the processor time of each, and bytes written to the disk for each that is
-// stored. It says something from 100,000 files on (-benchtime 100000x). Faster ones would say less:
-// Badger merges fewer, larger heaps of them.
+// BenchmarkSmallFiles stores 2,500 inline files a second and measures the cost of compaction: CPU
+// time per file, and write amplification. It is meaningful from 100,000 files on (-benchtime
+// 100000x). A higher rate would be less informative, because Badger then runs fewer, larger
+// compactions.
 func BenchmarkSmallFiles(b *testing.B) {
 	db := mustOpen(b, b.TempDir(), Options{})
 	defer db.Close()
@@ -79,7 +79,7 @@ func BenchmarkSmallFiles(b *testing.B) {
 	b.ReportMetric((processorTime(b)-cpu).Seconds()/float64(n)*1e6, "cpu-µs/op")
 }
 
-// processorTime is what this process has used.
+// processorTime returns the CPU time that this process has used.
 func processorTime(b *testing.B) time.Duration {
 	var u unix.Rusage
 	must(b, unix.Getrusage(unix.RUSAGE_SELF, &u))

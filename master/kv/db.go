@@ -16,14 +16,14 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// DB is the metadata as of every index from its floor to Applied. See the package comment for who
-// may call what.
+// DB holds the metadata as of every index from its floor to Applied. The package comment says which
+// goroutines may call which methods.
 type DB struct {
 	dir   string
 	opts  Options
 	lock  *dirLock
 	fresh bool // Open created it empty
-	clean bool // Open found the mark of a clean Close
+	clean bool // Open found the clean-shutdown marker
 
 	failOnce sync.Once
 	failed   atomic.Pointer[error] // set once, by fail
@@ -31,27 +31,27 @@ type DB struct {
 	visible atomic.Pointer[appliedRecord] // what readers see; replaced by Flush
 	synced  atomic.Uint64                 // see Synced
 
-	w        writer     // owned by the state machine's goroutine, but for what turn guards
-	batchMu  sync.Mutex // held by the writer from the first commit or read of a batch to its Flush, and by who replaces the generation
+	w        writer     // owned by the state machine's goroutine, except for what batchMu guards
+	batchMu  sync.Mutex // held by the writer from a batch's first commit or read to its Flush, and while the generation is replaced
 	growth   growth
 	prefetch prefetchCache
 
-	tidyAfter time.Duration // as the constant, but in tests
+	tidyAfter time.Duration // the constant tidyAfter, except in tests
 
-	installMu sync.Mutex // serialises what replaces the generation, SyncTo and Close
+	installMu sync.Mutex // serialises generation replacement, SyncTo and Close
 
-	retiring sync.WaitGroup // of replaced generations that views still read
+	retiring sync.WaitGroup // replaced generations that views still read
 
 	mu        sync.Mutex
 	gen       *generation       // current generation; nil after Close. Guarded by mu.
-	pins      map[dfs.Index]int // by Pin. Guarded by mu.
-	wantFloor dfs.Index         // as asked by SetDiscard. Guarded by mu.
-	readFloor dfs.Index         // below it only what is pinned already can be read; at least the floor in any applied record. Guarded by mu.
-	discard   dfs.Index         // as given to Badger; at most the floor on disk in the SYNCED mark. Guarded by mu.
+	pins      map[dfs.Index]int // counts of Pin calls. Guarded by mu.
+	wantFloor dfs.Index         // as requested by SetDiscard. Guarded by mu.
+	readFloor dfs.Index         // below it only pinned indexes are readable; at least the floor of every applied record. Guarded by mu.
+	discard   dfs.Index         // Badger's discard timestamp; at most the floor in the SYNCED file. Guarded by mu.
 }
 
-// generation is one Badger directory, shared by the DB and the read transactions open on it; it is
-// closed by the last.
+// generation is one Badger directory. The DB and its open read transactions share it, and it is
+// closed after the last of them releases it.
 type generation struct {
 	name  string
 	path  string
@@ -65,9 +65,10 @@ func newGeneration(path string, bdb *badger.DB) *generation {
 	return &generation{name: filepath.Base(path), path: path, bdb: bdb, refs: 1, views: make(map[dfs.Index]int), done: make(chan struct{})}
 }
 
-// Open opens the metadata in dir, creating both when missing. Errors wrap ErrInUse when another
-// process has it, ErrFormat for an unknown layout, and ErrCorrupt when the state must not be used:
-// then Discard, Open again, and rebuild.
+// Open opens the metadata in dir, and creates the directory and an empty state if necessary. Errors
+// wrap ErrInUse if another process has it open, ErrFormat for an unknown layout, and ErrCorrupt if
+// the state must not be used. After ErrCorrupt the caller should call Discard, open it again, and
+// rebuild the state.
 func Open(dir string, opts Options) (_ *DB, err error) {
 	opts = opts.withDefaults()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -113,13 +114,13 @@ func Open(dir string, opts Options) (_ *DB, err error) {
 	return db, nil
 }
 
-// adopt makes gen, whose newest applied record is rec and of which synced is durable, the current
-// generation.
+// adopt makes gen the current generation. rec is its newest applied record, and synced its newest
+// durable one.
 func (db *DB) adopt(gen *generation, rec, synced appliedRecord) {
 	db.mu.Lock()
 	db.gen = gen
 	db.visible.Store(&rec)
-	clear(db.pins) // what they were of has gone with the generation before
+	clear(db.pins) // the pinned states belonged to the previous generation
 	db.readFloor = rec.floor
 	db.discard = synced.floor
 	db.wantFloor = max(db.wantFloor, rec.floor)
@@ -131,7 +132,7 @@ func (db *DB) adopt(gen *generation, rec, synced appliedRecord) {
 	db.growth.estimate(gen.bdb, rec.keys)
 }
 
-// retire closes and removes a replaced generation once nobody reads it any more.
+// retire closes and removes a replaced generation once its last view is closed.
 func (db *DB) retire(old *generation) {
 	db.release(old)
 	db.retiring.Go(func() {
@@ -165,8 +166,8 @@ func (db *DB) State() (index dfs.Index, hash Hash, keys uint64) {
 // Fresh reports whether Open found nothing and made an empty state.
 func (db *DB) Fresh() bool { return db.fresh }
 
-// Clean reports whether the last user of the directory closed it. After an unclean end it is
-// prudent to run VerifyHash.
+// Clean reports whether the directory was last shut down cleanly. If not, the caller should run
+// VerifyHash.
 func (db *DB) Clean() bool { return db.clean || db.fresh }
 
 // Err returns the error that poisoned the DB, or nil.
@@ -177,7 +178,7 @@ func (db *DB) Err() error {
 	return nil
 }
 
-// fail poisons the DB and returns the error that did so first.
+// fail poisons the DB and returns the first error that poisoned it.
 func (db *DB) fail(err error) error {
 	db.failOnce.Do(func() {
 		db.failed.Store(&err)
@@ -205,7 +206,7 @@ func (db *DB) acquireLocked() (*generation, error) {
 	return db.gen, nil
 }
 
-// release gives a reference back.
+// release drops a reference to a generation.
 func (db *DB) release(g *generation) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -219,14 +220,13 @@ func (db *DB) releaseLocked(g *generation) {
 	}
 }
 
-// closeTimeout is how long closing may take. Badger tries for ever to write its last table on a
-// disk that refuses it.
+// closeTimeout bounds Close. Badger retries forever if the disk refuses its last table.
 var closeTimeout = time.Minute
 
-// Close waits for asynchronous commits and for open ReadTxns, syncs, notes that the end was clean,
-// and closes Badger. It must not run beside the writer. A poisoned DB is closed without the note.
-// ErrDiskFailed when that takes a minute: it goes on, with the directory locked, until it succeeds
-// or the process ends, which loses nothing that was durable.
+// Close waits for asynchronous commits and open ReadTxns, syncs, closes Badger, and writes the
+// clean-shutdown marker unless the DB is poisoned. It must not run concurrently with the writer.
+// After a minute it returns ErrDiskFailed. Closing then continues in the background, with the
+// directory locked, until it succeeds or the process exits, which loses no durable data.
 func (db *DB) Close() error {
 	done := make(chan error, 1)
 	go func() { done <- db.close() }()
@@ -262,9 +262,9 @@ func (db *DB) close() error {
 	return errors.Join(flushErr, err, db.lock.release())
 }
 
-// SyncTo makes the state durable and returns the index up to which it now is: at least Applied at
-// the time of the call. Readers and the writer go on meanwhile. An error poisons the DB, because
-// nothing is known about durability after a failed fsync.
+// SyncTo makes the state durable and returns the durable index, which is at least Applied at the
+// time of the call. It does not block readers or the writer. An error poisons the DB, because
+// durability is unknown after a failed fsync.
 func (db *DB) SyncTo() (dfs.Index, error) {
 	db.installMu.Lock()
 	defer db.installMu.Unlock()
@@ -288,18 +288,18 @@ func (db *DB) SyncTo() (dfs.Index, error) {
 	return rec.index, nil
 }
 
-// SetDiscard lets compaction drop the history below index; what a reader as of index or later sees
-// stays. The floor never sinks, does not pass a Pin or what is synced, and moves at the SyncTo
-// after the next commit.
+// SetDiscard lets compaction drop the history below index; reads as of index or later are
+// unaffected. The floor never decreases and never passes a pinned index or the synced index. It
+// moves at the first SyncTo after the next commit.
 func (db *DB) SetDiscard(index dfs.Index) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	db.wantFloor = max(db.wantFloor, index)
 }
 
-// Pin keeps the state as of index readable until Unpin; pins nest. It fails with ErrNotExist when
-// that history is gone already. Pins live in memory: who needs one across a restart pins again
-// after Open, before the first SetDiscard.
+// Pin keeps the state as of index readable until Unpin; pins nest. It fails with ErrNotExist if
+// that history was already discarded. Pins are not persistent: to keep one across a restart, the
+// caller must pin again after Open and before the first SetDiscard.
 func (db *DB) Pin(index dfs.Index) error {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -310,7 +310,7 @@ func (db *DB) Pin(index dfs.Index) error {
 	return nil
 }
 
-// readableLocked returns nil when the state as of index is there.
+// readableLocked returns nil if the state as of index is still readable.
 func (db *DB) readableLocked(index dfs.Index) error {
 	if index < db.readFloor && db.pins[index] == 0 {
 		return dfserr.Errorf(dfserr.ErrNotExist, "metadata as of index %d, history is kept from %d", index, db.readFloor)
@@ -318,8 +318,8 @@ func (db *DB) readableLocked(index dfs.Index) error {
 	return nil
 }
 
-// PinApplied pins the newest state and returns its index. Between Applied and Pin it may become
-// history, and go.
+// PinApplied pins the newest state and returns its index. With separate calls to Applied and Pin,
+// that state could be discarded in between.
 func (db *DB) PinApplied() (dfs.Index, error) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -339,21 +339,21 @@ func (db *DB) Unpin(index dfs.Index) {
 	decrement(db.pins, index)
 }
 
-// decrement undoes one count of index.
+// decrement decrements the count of index, and deletes it at zero.
 func decrement(counts map[dfs.Index]int, index dfs.Index) {
 	if counts[index]--; counts[index] <= 0 {
 		delete(counts, index)
 	}
 }
 
-// Floor returns the lowest index from which on ReadAt accepts every one.
+// Floor returns the lowest index from which ReadAt accepts all indexes.
 func (db *DB) Floor() dfs.Index {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	return db.readFloor
 }
 
-// nextFloor returns the floor that the commit of index writes down. From now on no reader gets
+// nextFloor returns the floor to record in the commit of index. From now on new views cannot go
 // below it.
 func (db *DB) nextFloor(index dfs.Index) dfs.Index {
 	db.mu.Lock()
@@ -362,8 +362,7 @@ func (db *DB) nextFloor(index dfs.Index) dfs.Index {
 	return db.readFloor
 }
 
-// heldLocked returns the lowest index at or below floor that somebody reads or has pinned, else
-// floor.
+// heldLocked returns the minimum of floor, the pinned indexes and the indexes of open views.
 func (db *DB) heldLocked(gen *generation, floor dfs.Index) dfs.Index {
 	for pin := range db.pins {
 		floor = min(floor, pin)
@@ -374,8 +373,8 @@ func (db *DB) heldLocked(gen *generation, floor dfs.Index) dfs.Index {
 	return floor
 }
 
-// moveFloor tells Badger of the floor in rec, which is durable now: a floor is always known on disk
-// before history under it goes.
+// moveFloor passes the floor in rec, which is now durable, to Badger. A floor is always recorded on
+// disk before the history below it is dropped.
 func (db *DB) moveFloor(gen *generation, rec appliedRecord) {
 	db.mu.Lock()
 	floor := db.heldLocked(gen, rec.floor)
@@ -389,9 +388,9 @@ func (db *DB) moveFloor(gen *generation, rec appliedRecord) {
 	}
 }
 
-// VerifyHash recomputes the hash and the number of keys at Applied by a full scan and compares them
-// with the running ones. A difference is ErrCorrupt and poisons the DB; it is noted on disk, so
-// that the next Open fails with ErrCorrupt too.
+// VerifyHash recomputes the hash and the number of keys at Applied by a full scan, and compares
+// them with the running values. A mismatch is ErrCorrupt and poisons the DB. It is recorded on
+// disk, so that the next Open also fails with ErrCorrupt.
 func (db *DB) VerifyHash(ctx context.Context) error { return db.verifyHash(ctx, &throttle{}) }
 
 func (db *DB) verifyHash(ctx context.Context, p *throttle) error {
@@ -412,7 +411,8 @@ func (db *DB) verifyHash(ctx context.Context, p *throttle) error {
 		return err
 	}
 	if sum != want.hash || keys != want.keys {
-		err := dfserr.Errorf(dfserr.ErrCorrupt, "metadata at index %d has %d keys with hash %s, expected are %d with %s", want.index, keys, sum, want.keys, want.hash)
+		err := dfserr.Errorf(dfserr.ErrCorrupt, "metadata at index %d has %d keys with hash %s, expected are %d with %s",
+			want.index, keys, sum, want.keys, want.hash)
 		return db.fail(errors.Join(err, writeMark(txn.gen.path, damagedFile, want)))
 	}
 	return nil

@@ -1,70 +1,69 @@
-// Package kv is the master's materialised metadata: Badger in managed mode, with the Raft index as
-// the commit timestamp.
+// Package kv stores the master's materialised metadata in Badger, in managed mode, with the Raft
+// index as the commit timestamp. It is part of the master's implementation and may change.
 //
-// The Raft log is the truth, this package is a cache of it that can be rebuilt. It therefore
-// promises two things and nothing more: what it returns is what was stored (or an error), and it
-// never claims to have applied an entry of which it has lost a part. It does not promise that
-// anything it holds survives a power loss, except what lies at or below the index that SyncTo
-// returned.
+// The Raft log is authoritative, and this store is a cache of it that can be rebuilt. It therefore
+// gives only two guarantees: a read returns what was stored or an error, and the store never claims
+// to have applied an entry of which it has lost a part. Only data at or below the index that SyncTo
+// returned is guaranteed to survive a power loss.
 //
 // # Writing
 //
-// One goroutine, the state machine's, writes: Begin(index), reads and changes, Commit, Begin(next
-// index), … and Flush at the end of the batch. The batch is one Badger transaction of its last
-// index, or several if it is large: what many indexes change, such as counters, is hashed and
-// written once. The transaction also holds the applied record: the index of the one before it, the
-// running state hash, the number of keys, and the discard floor. Until Flush, the changes of the
-// batch live in overlays that the writer's reads see. Readers see a batch after its Flush, all of
-// it at once; the state as of an index within a batch is never seen by anybody, and a crash loses
-// batches as a whole, the last first.
+// Only the state machine's goroutine writes: Begin(index), reads and changes, Commit, Begin(next
+// index), and so on, then Flush at the end of the batch. A batch is one Badger transaction at its
+// last index, or several if it is large, so a key that many indexes change, such as the counters,
+// is hashed and written once. The transaction also holds the applied record: the previous
+// transaction's index, the running state hash, the number of keys, and the discard floor. Until
+// Flush, the batch's changes live in overlays that only the writer reads. Readers see a whole batch
+// atomically after its Flush, and never the state at an index within a batch. A crash loses whole
+// batches, the newest first.
 //
 // # Integrity
 //
-// Every value is stored in an envelope {format, CRC32C over key and value}, so that a value that
-// was changed, or is found under another key, reads as dfserr.ErrCorrupt. The checksums of all of
-// Badger's tables are verified by Open, before Badger sees them (verifyTables says why not by
-// Badger; its modes that verify later stop an iteration early without an error, or panic). The
-// first ErrCorrupt or failed write poisons the DB: each later call returns that error, and
-// Options.OnFail is called once. The process is expected to stop. What goes bad later is found by
-// Watch; until then a key in such a table may look as if it did not exist, as the table's blocks
-// are not compared with their checksums when they are read.
+// Every value is stored in an envelope {format, CRC32C over key and value}, so a value that is
+// damaged or appears under another key reads as dfserr.ErrCorrupt. Open verifies the checksums of
+// all tables before Badger sees them. (verifyTables explains why Badger cannot do that; its lazy
+// verification modes panic, or end an iteration early without an error.) The first ErrCorrupt or
+// failed write poisons the DB: Options.OnFail is called once, every later call returns that error,
+// and the process is expected to stop. [DB.Watch] finds damage that occurs later. Until it does, a
+// key in a damaged table may appear not to exist, because reads do not verify block checksums.
 //
 // The state hash is the lane-wise sum of SHA-256 (truncated to 128 bits) over all (key, value)
-// pairs; it does not depend on order, so it is kept up incrementally, is equal on all masters at
-// the same index, and VerifyHash can recompute it by a scan.
+// pairs. It does not depend on order, so it is maintained incrementally, is equal on all masters at
+// the same index, and can be recomputed by a scan (VerifyHash).
 //
 // # Opening
 //
-// Badger may come back short after a power loss or a flipped bit in its write-ahead file, without
-// an error, and even with a hole when the files of two memtables reached the disk in the wrong
-// order. Open finds both: each applied record names the one before it, and Open walks that chain
-// from the newest back to the index that was last synced (file SYNCED), or compares with what the
-// clean Close noted (file CLEAN). A state that fails is dfserr.ErrCorrupt; the master then calls
-// Discard and rebuilds from a snapshot and the log (package raftlog). A state that is merely short
-// is fine: the log is replayed from Applied.
+// After a power loss or a bit flip in its write-ahead file, Badger may silently lose its newest
+// transactions. It may even leave a hole, if the files of two memtables reached the disk in the
+// wrong order. Open detects both: each applied record names its predecessor, and Open follows that
+// chain from the newest record back to the last synced index (file SYNCED), or compares with the
+// record of a clean Close (file CLEAN). If the check fails, Open returns dfserr.ErrCorrupt; the
+// master then calls Discard and rebuilds the state from a snapshot and the log (package raftlog).
+// Losing only the newest unsynced transactions is harmless: the log is replayed from Applied.
 //
 // # Files
 //
-// dir/CURRENT names the live generation, dir/gen-…/ is a Badger directory with SYNCED and CLEAN
-// beside Badger's files. Installing a snapshot, or renewing the state, builds a new generation,
-// verifies it, and replaces CURRENT by a rename. Open views keep the old one, which goes with the
-// last of them. See docs/format/metadata.md.
+// dir/CURRENT names the live generation. dir/gen-…/ is a Badger directory that also holds SYNCED
+// and CLEAN. Installing a snapshot or renewing the state builds a new generation, verifies it, and
+// replaces CURRENT by a rename. Open views keep using the old generation, which is removed after
+// the last of them closes. See docs/format/metadata.md.
 //
 // # History
 //
-// Versions above the discard floor are kept, so ReadAt works for any index from the floor on that
-// Applied has returned. SetDiscard and Pin move and hold the floor. Badger itself drops what lies
-// below it late, and in the last level hardly ever, so Tidy has the state renewed when history
-// outweighs it (renewal, docs/adr/0036-renewed-state.md): below the floor only what is pinned can
-// be read then. NumVersionsToKeep is 1 because Badger counts only versions at or below the discard
-// timestamp: compaction keeps all above, and below only what the floor itself still sees. Values
-// never exceed the value threshold (1 MiB), so everything is in the LSM tree and value-log garbage
-// collection has nothing to do.
+// Versions above the discard floor are kept, so ReadAt accepts any index at or above the floor that
+// Applied has returned. SetDiscard raises the floor and Pin holds it. Badger drops older versions
+// late, and in its last level hardly ever. When history outweighs the live state, [DB.Tidy]
+// therefore starts a renewal: a full compaction that copies the state into a new generation
+// (docs/adr/0036-renewed-state.md). After it, only pinned indexes are readable below the floor.
+// NumVersionsToKeep is 1 because Badger counts only versions at or below the discard timestamp:
+// compaction keeps all above it, and below it only those visible at the floor. Values never exceed
+// the value threshold (1 MiB), so all data is in the LSM tree and the value log needs no garbage
+// collection.
 //
 // # Concurrency
 //
-// Begin, Txn and Flush belong to one goroutine. Everything else is safe for concurrent use. Lock
-// order: DB.installMu, DB.turn, DB.mu; none is held while user callbacks run, and no disk is
-// touched under mu. The writer holds turn from Begin to Flush. Tidy and Watch run on goroutines of
-// the caller's. Badger's goroutines are joined by Close.
+// Begin, Txn and Flush belong to one goroutine. Everything else is safe for concurrent use. The
+// lock order is DB.installMu, DB.batchMu, DB.mu. No disk I/O happens under mu, and no user callback
+// runs under it. The writer holds batchMu from Begin to Flush. The renewal and scrub loops run on
+// the caller's goroutines. Close waits for Badger's goroutines.
 package kv

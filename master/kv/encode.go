@@ -7,10 +7,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// EncodeSnapshot writes a snapshot stream, as WriteSnapshot does, of pairs that are in no DB. pairs
-// calls emit with each, in ascending order of key; it is called twice and must give the same pairs
-// both times, because the stream begins with their number and hash. Errors are those of pairs and
-// of w; ErrInvalid for pairs that no DB can hold or that are out of order.
+// EncodeSnapshot writes a snapshot stream, like WriteSnapshot, from pairs that are not in a DB.
+// pairs must call emit for each pair in ascending key order. It is called twice and must produce
+// the same pairs both times, because the stream begins with their count and hash. Errors are those
+// of pairs and w, or report pairs that are invalid, too big or out of order.
 func EncodeSnapshot(w io.Writer, cluster dfs.ClusterID, index dfs.Index, pairs func(emit func(key, value []byte) error) error) (SnapshotInfo, error) {
 	info := SnapshotInfo{Cluster: cluster, Index: index}
 	measure := snapshotCheck{}
@@ -39,7 +39,7 @@ func EncodeSnapshot(w io.Writer, cluster dfs.ClusterID, index dfs.Index, pairs f
 		return out.pair(key, value)
 	})
 	if err == nil {
-		err = again.trailer(info.encode()) // the pairs were the same
+		err = again.trailer(info.encode()) // checks that both passes produced the same pairs
 	}
 	if err != nil {
 		return info, err

@@ -7,9 +7,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Envelope of a stored value: one format byte, the CRC32C (Castagnoli, big-endian) of key, format
-// byte and value, and the value. The key salts the sum, so that a value that turns up under another
-// key is found out.
+// A stored value's envelope is one format byte, the CRC32C (Castagnoli, big-endian) of key, format
+// byte and value, and then the value. The checksum covers the key, to detect a value that appears
+// under another key.
 const (
 	envelopeFormat = 1
 	envelopeSize   = 5
@@ -17,7 +17,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// MaxKey and MaxValue bound what one key holds, in bytes.
+// MaxKey and MaxValue are the largest key and value, in bytes.
 const (
 	MaxKey   = 4 << 10
 	MaxValue = 1<<20 - envelopeSize - 1
@@ -32,7 +32,7 @@ func seal(key, value []byte) []byte {
 	return out
 }
 
-// envelopeSum takes the format byte as a slice of the envelope: one made here would be allocated.
+// envelopeSum takes the format byte as a slice of the envelope, because a new slice would allocate.
 func envelopeSum(key, format, value []byte) uint32 {
 	sum := crc32.Update(0, castagnoli, key)
 	sum = crc32.Update(sum, castagnoli, format)

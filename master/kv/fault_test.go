@@ -68,9 +68,8 @@ func TestKilledProcessComesBackWithEverything(t *testing.T) {
 	must(t, again.VerifyHash(context.Background()))
 }
 
-// TestCloseWithoutDisk takes the directory away, as a disk that is unmounted or broken does. Badger
-// tries for ever to write its last table; Close does not, and leaves the directory locked for as
-// long as that goes on.
+// TestCloseWithoutDisk removes the directory, as an unmounted or broken disk does. Badger retries
+// its last table forever. Close times out, and the directory stays locked while Badger retries.
 func TestCloseWithoutDisk(t *testing.T) {
 	timeout := closeTimeout
 	defer func() { closeTimeout = timeout }()
@@ -86,7 +85,7 @@ func TestCloseWithoutDisk(t *testing.T) {
 	if _, err := Open(away, small); !errors.Is(err, dfserr.ErrInUse) {
 		t.Fatalf("opened while another writes: %v", err)
 	}
-	closeTimeout = timeout // with the disk back it takes what it takes
+	closeTimeout = timeout // with the disk back, Close gets the full timeout
 	must(t, os.Rename(away, dir))
 	for {
 		again, err := Open(dir, small)
@@ -103,8 +102,8 @@ func TestCloseWithoutDisk(t *testing.T) {
 	}
 }
 
-// TestShortWAL cuts the write-ahead file: what is lost was not synced, so the DB opens at an older
-// index, with the state of that index.
+// TestShortWAL truncates the write-ahead file. The lost part was not synced, so the DB opens at an
+// older index, with the state of that index.
 func TestShortWAL(t *testing.T) {
 	dir := t.TempDir()
 	db := mustOpen(t, dir, Options{CacheBytes: 8 << 20, MemtableBytes: minMemtable})
@@ -145,7 +144,7 @@ func TestShortWAL(t *testing.T) {
 	}
 }
 
-// TestSyncedLossIsCorrupt cuts below what was synced.
+// TestSyncedLossIsCorrupt truncates the file below the synced index.
 func TestSyncedLossIsCorrupt(t *testing.T) {
 	dir := t.TempDir()
 	db := mustOpen(t, dir, Options{CacheBytes: 8 << 20, MemtableBytes: minMemtable})
@@ -166,7 +165,7 @@ func TestSyncedLossIsCorrupt(t *testing.T) {
 	if _, err := Open(damaged, small); !errors.Is(err, dfserr.ErrCorrupt) {
 		t.Fatalf("open: %v", err)
 	}
-	// The way out: discard and begin empty.
+	// Recovery: discard the state and start empty.
 	must(t, Discard(damaged))
 	again := mustOpen(t, damaged, small)
 	defer again.Close()
@@ -208,8 +207,8 @@ func TestHoleBetweenMemtablesIsFound(t *testing.T) {
 	}
 }
 
-// TestFlippedBits flips one bit at many places of every file of a killed and of a closed DB. The DB
-// must refuse to open, or come back with a state that once was, verified by its hash.
+// TestFlippedBits flips one bit at many places in every file of a killed and of a closed DB. The DB
+// must refuse to open, or open with an earlier valid state, verified by its hash.
 func TestFlippedBits(t *testing.T) {
 	suite.Long(t)
 	for _, clean := range []bool{true, false} {
@@ -279,7 +278,7 @@ func TestFlippedBits(t *testing.T) {
 	}
 }
 
-// openDamaged opens a damaged directory and judges what comes back.
+// openDamaged opens a damaged directory and checks the result.
 func openDamaged(t *testing.T, dir string, opts Options, hashes map[dfs.Index]Hash, name string, at int) string {
 	t.Helper()
 	db, err := Open(dir, opts)
@@ -351,7 +350,7 @@ func TestWrongStateIsFoundByItsHash(t *testing.T) {
 	if err := db.Close(); !errors.Is(err, dfserr.ErrCorrupt) {
 		t.Fatalf("close: %v", err)
 	}
-	// It stays known, so that the state is not used again, whoever closes it.
+	// The damage is recorded on disk, so the state is not reused, however it was closed.
 	if _, err := Open(dir, small); !errors.Is(err, dfserr.ErrCorrupt) {
 		t.Fatalf("open again: %v", err)
 	}
@@ -366,9 +365,15 @@ func TestGoldenBytes(t *testing.T) {
 		want string
 	}{
 		{"envelope", seal([]byte("k"), []byte("value")), "01415878ee76616c7565"},
-		{"applied record", seal(appliedKey, appliedRecord{index: 9, prev: 7, floor: 3, keys: 2, hash: Hash{0x11, 0x22}}.encode()), "01b4c8164f00000000000000070000000000000003000000000000000200000000000000110000000000000022"},
+		{
+			"applied record", seal(appliedKey, appliedRecord{index: 9, prev: 7, floor: 3, keys: 2, hash: Hash{0x11, 0x22}}.encode()),
+			"01b4c8164f00000000000000070000000000000003000000000000000200000000000000110000000000000022",
+		},
 		{"CURRENT", withSum([]byte(currentMagic + " gen-0000000000000001")), "6466736b76637572312067656e2d30303030303030303030303030303031e9557612"},
-		{"snapshot info", SnapshotInfo{Cluster: 1, Index: 2, Keys: 3, Hash: Hash{4, 5}}.encode(), "00000000000000010000000000000002000000000000000300000000000000040000000000000005"},
+		{
+			"snapshot info", SnapshotInfo{Cluster: 1, Index: 2, Keys: 3, Hash: Hash{4, 5}}.encode(),
+			"00000000000000010000000000000002000000000000000300000000000000040000000000000005",
+		},
 		{"pair hash", new(pairHasher).sum([]byte("k"), []byte("v")).Bytes(), "dcebe451747903d86e81a0c6769287a2"},
 	} {
 		if got := hex.EncodeToString(c.got); got != c.want {

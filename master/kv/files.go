@@ -23,14 +23,14 @@ const (
 	currentFile  = "CURRENT" // names the live generation
 	genPrefix    = "gen-"
 	syncedFile   = "SYNCED"  // in a generation: what SyncTo made durable
-	cleanFile    = "CLEAN"   // in a generation: what Close left; removed by Open
-	damagedFile  = "DAMAGED" // in a generation: where VerifyHash found a difference
+	cleanFile    = "CLEAN"   // in a generation: the clean-shutdown marker; removed by Open
+	damagedFile  = "DAMAGED" // in a generation: written when VerifyHash or the scrubber finds damage
 	currentMagic = "dfskvcur1"
 	markMagic    = "dfskvmrk1"
 )
 
-// SetAside is the folder in a metadata directory that holds the generation that Discard set aside
-// last.
+// SetAside is the subdirectory of a metadata directory that holds the last generation that Discard
+// set aside.
 const SetAside = "corrupt"
 
 // dirLock is an advisory lock on a metadata directory.
@@ -163,9 +163,9 @@ func nextGeneration(dir string) (string, error) {
 	return fmt.Sprintf("%s%016x", genPrefix, highest+1), nil
 }
 
-// RemoveUnfinished removes from a metadata directory that is not open what a crash, or a full disk,
-// has left unfinished. Open does it, too; a caller that first wants to know how much room there is
-// calls it before. A directory that is missing, or that Open will refuse, is left alone.
+// RemoveUnfinished removes the unfinished generations that a crash or a full disk has left in a
+// metadata directory that is not open. Open does the same; call this first to measure the free
+// space. It leaves the directory alone if it is missing or Open will refuse it.
 func RemoveUnfinished(dir string) error {
 	if !exists(dir) {
 		return nil
@@ -180,7 +180,8 @@ func RemoveUnfinished(dir string) error {
 	return errors.Join(err, lock.release())
 }
 
-// removeOtherGenerations removes what an interrupted restore or an earlier one left.
+// removeOtherGenerations removes the generations that an interrupted or earlier restore left
+// behind.
 func removeOtherGenerations(dir, keep string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -207,7 +208,7 @@ func Discard(dir string) error {
 	if err == nil && name != "" {
 		err = errors.Join(os.RemoveAll(filepath.Join(dir, SetAside)), os.Rename(filepath.Join(dir, name), filepath.Join(dir, SetAside)))
 	} else {
-		err = removeOtherGenerations(dir, "") // CURRENT cannot be read: nothing says which generation was live
+		err = removeOtherGenerations(dir, "") // CURRENT is unreadable, so the live generation is unknown
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
@@ -226,7 +227,7 @@ func Discard(dir string) error {
 	return nil
 }
 
-// writeMark notes an applied record in file name of a generation.
+// writeMark writes an applied record to a marker file of a generation.
 func writeMark(genPath, name string, rec appliedRecord) error {
 	b := append([]byte(markMagic), binary.BigEndian.AppendUint64(nil, uint64(rec.index))...)
 	return writeDurable(genPath, name, withSum(append(b, rec.encode()...)))
@@ -252,7 +253,7 @@ func decodeMark(path string, b []byte) (appliedRecord, bool, error) {
 	}
 	index := dfs.Index(binary.BigEndian.Uint64([]byte(body)))
 	rest := []byte(body)[8:]
-	if index == 0 { // an empty state, closed
+	if index == 0 { // an empty state that was closed cleanly
 		return appliedRecord{}, true, nil
 	}
 	rec, err := decodeApplied(index, rest)

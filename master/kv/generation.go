@@ -12,15 +12,16 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// openGeneration opens the Badger directory path and checks that it lost nothing it must not lose.
-// It returns the newest applied record, the one that survives a power loss, and whether the end of
-// the last use was clean. Errors wrap ErrCorrupt, except those of an ailing disk.
+// openGeneration opens the Badger directory at path and checks that it has lost no synced data and
+// has no holes. It returns the newest applied record, the newest durable one, and whether the last
+// shutdown was clean. Errors wrap ErrCorrupt, except for I/O errors.
 func openGeneration(path string, opts Options, fresh bool) (_ *generation, rec, synced appliedRecord, clean bool, err error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil, rec, synced, false, dfserr.Errorf(dfserr.ErrCorrupt, "metadata generation %s is missing", path)
 	}
 	if found, damaged, err := readMark(path, damagedFile); err != nil || damaged {
-		return nil, rec, synced, false, errors.Join(err, dfserr.Errorf(dfserr.ErrCorrupt, "metadata generation %s was found to be wrong at index %d", path, found.index))
+		return nil, rec, synced, false, errors.Join(err, dfserr.Errorf(dfserr.ErrCorrupt, "metadata generation %s was found to be wrong at index %d",
+			path, found.index))
 	}
 	left, clean, err := readMark(path, cleanFile)
 	if err != nil {
@@ -49,7 +50,8 @@ func openGeneration(path string, opts Options, fresh bool) (_ *generation, rec, 
 		return nil, rec, synced, false, err
 	}
 	if clean && rec != left {
-		return nil, rec, synced, false, dfserr.Errorf(dfserr.ErrCorrupt, "metadata generation %s was closed at index %d and comes back at index %d", path, left.index, rec.index)
+		return nil, rec, synced, false, dfserr.Errorf(dfserr.ErrCorrupt, "metadata generation %s was closed at index %d and comes back at index %d",
+			path, left.index, rec.index)
 	}
 	if !fresh && !clean && rec.index == 0 && synced.index > 0 {
 		return nil, rec, synced, false, dfserr.Errorf(dfserr.ErrCorrupt, "metadata generation %s is empty", path)
@@ -70,16 +72,16 @@ func openBadger(path string, opts Options) (bdb *badger.DB, err error) {
 	return bdb, err
 }
 
-// checkRecords walks the applied records from the newest back to the synced one, or to where
-// history was discarded, and requires that none is missing. A transaction is kept or lost as a
-// whole, so a record that is there vouches for the changes of its index.
+// checkRecords follows the applied records from the newest back to the synced one, or to the
+// discard floor, and requires that none is missing. Transactions are atomic, so the presence of a
+// record proves that the changes of its index are present.
 func checkRecords(bdb *badger.DB, synced appliedRecord) (newestRec appliedRecord, err error) {
 	txn := bdb.NewTransactionAt(newest, false)
 	defer txn.Discard()
 	it := txn.NewKeyIterator(appliedKey, badger.IteratorOptions{})
 	defer it.Close()
 	stop := synced.index
-	var above appliedRecord // the record after the one looked at
+	var above appliedRecord // the record that follows the current one
 	for it.Rewind(); it.Valid(); it.Next() {
 		rec, err := itemRecord(it.Item())
 		if err != nil {
@@ -113,8 +115,8 @@ func checkRecords(bdb *badger.DB, synced appliedRecord) (newestRec appliedRecord
 	return newestRec, nil
 }
 
-// syncGeneration makes everything written to Badger so far durable. Badger's own Sync covers the
-// active memtable only, so the write-ahead files of those waiting to be flushed are synced here; a
+// syncGeneration makes everything written to Badger so far durable. Badger's Sync covers only the
+// active memtable, so this also syncs the write-ahead files of memtables that await their flush. A
 // file that vanishes meanwhile has become a table, which Badger syncs before it removes the file.
 func syncGeneration(g *generation) error {
 	if err := g.bdb.Sync(); err != nil {
@@ -132,8 +134,8 @@ func syncGeneration(g *generation) error {
 	return nil
 }
 
-// closeGeneration closes Badger, which moves everything to tables, and leaves the marks of a clean
-// end.
+// closeGeneration closes Badger, which flushes everything to tables, and writes the markers of a
+// clean shutdown.
 func closeGeneration(g *generation, rec appliedRecord) error {
 	if err := g.bdb.Close(); err != nil {
 		return dfserr.Errorf(dfserr.ErrDiskFailed, "close metadata: %v", err)

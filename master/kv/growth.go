@@ -12,35 +12,35 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// growth knows how much of what Badger keeps is the state and how much is history: older versions,
-// and the markers of deleted keys. Sizes are in bytes, of keys and values as they are before
-// compression. Safe for concurrent use.
+// growth tracks how much of Badger's data is live state and how much is history, that is, old
+// versions and tombstones. Sizes are in bytes of uncompressed keys and values. It is safe for
+// concurrent use.
 type growth struct {
 	live, stale atomic.Int64
-	skipped     atomic.Int64 // versions and markers that reads had to pass since the last renewal
+	skipped     atomic.Int64 // old versions and tombstones that reads have skipped since the last renewal
 }
 
-// versionOverhead is what a version takes besides its key and value.
+// versionOverhead is the size of a version without its key and value.
 const versionOverhead = 32
 
 func weight(key, value []byte) int64 { return int64(len(key)+len(value)) + versionOverhead }
 
-// delta is what one transaction changes in a growth.
+// delta is one transaction's effect on a growth.
 type delta struct{ live, stale int64 }
 
 // add counts a new value.
 func (d *delta) add(key, value []byte) { d.live += weight(key, value) }
 
-// replace counts a value that is history from now on.
+// replace counts a value that becomes history.
 func (d *delta) replace(key, value []byte) {
 	d.live -= weight(key, value)
 	d.stale += weight(key, value)
 }
 
-// mark counts the marker of a deletion.
+// mark counts a tombstone.
 func (d *delta) mark(key []byte) { d.stale += weight(key, nil) }
 
-// appliedWeight is that of an applied record: each transaction leaves one behind.
+// appliedWeight is the weight of an applied record. Each transaction turns one into history.
 const appliedWeight = appliedSize + versionOverhead
 
 func (g *growth) add(d delta) {
@@ -48,11 +48,11 @@ func (g *growth) add(d delta) {
 	g.stale.Add(d.stale + appliedWeight)
 }
 
-// Bytes estimates what the keys and values of the state take, without history.
+// Bytes estimates the size of the state's keys and values, without history.
 func (db *DB) Bytes() int64 { return max(0, db.growth.live.Load()) }
 
-// estimate estimates both parts of a generation that holds keys live keys, from what its tables say of
-// themselves.
+// estimate initializes the live and stale sizes from the metadata of a generation's tables and its
+// number of live keys.
 func (g *growth) estimate(bdb *badger.DB, keys uint64) {
 	var bytes, versions int64
 	for _, t := range bdb.Tables() {
@@ -68,25 +68,26 @@ func (g *growth) estimate(bdb *badger.DB, keys uint64) {
 	g.skipped.Store(0)
 }
 
-// When history is worth a renewal, which costs as much as there is state. Either rule makes it a
-// constant cost for each write, or for each version that a read has to pass.
+// Thresholds for a renewal, whose cost is proportional to the size of the state. Each rule
+// amortizes that to a constant cost per write, or per version that a read skips.
 const (
-	// maxStale is how much history there may be, besides as much as there is state, while the
-	// master is busy.
+	// While the master is busy, a renewal is due when history exceeds both maxStale and the live
+	// state.
 	maxStale = 32 << 20
-	// quietStale and quietShare take the place of maxStale once nothing much happens: history goes
-	// when it has grown to this, and to that part of the state.
+	// While the master is nearly idle, a renewal is due when history reaches both quietStale and
+	// 1/quietShare of the live state.
 	quietStale = 256 << 10
 	quietShare = 4
-	// skipsPerKey is how many versions reads may pass for each key of the state, and for
-	// passesFree keys more. Copying a key takes a few times as long.
+	// A renewal is also due when reads have skipped skipsPerKey versions for each live key and for
+	// skipsFreeKeys more. Copying a key takes a few times as long.
 	skipsPerKey   = 16
 	skipsFreeKeys = 10_000
 )
 
-// due reports whether history has outgrown the state. shrunkFrom is how much state there was before
-// much of it began to be deleted, while that goes on, else 0: what a renewal copies then may be
-// gone before it ends, and the deleted take no more room than they did.
+// due reports whether history has outgrown the state. During a mass deletion, shrunkFrom is the
+// size of the state before it began, and otherwise 0. The threshold is then higher: a renewal would
+// copy keys that may be deleted before it ends, and deleted keys take no more space than they did
+// before.
 func (g *growth) due(keys uint64, quiet bool, shrunkFrom int64) bool {
 	live, stale := g.live.Load(), g.stale.Load()
 	if shrunkFrom > 0 {
@@ -101,21 +102,22 @@ func (g *growth) due(keys uint64, quiet bool, shrunkFrom int64) bool {
 	return quiet && stale > live/quietShare || g.skipped.Load() > skipsPerKey*(int64(keys)+skipsFreeKeys)
 }
 
-// shrinkDetector notices that much is being deleted.
+// shrinkDetector detects a mass deletion.
 type shrinkDetector struct {
 	last, from int64
 	until      time.Time
 }
 
 const (
-	// shrinksBy is how much state has to go between two looks: 1,500 empty files.
+	// shrinksBy is how much the state must shrink between two checks: about 1,500 empty files.
 	shrinksBy = 256 << 10
-	// shrinksFor is how long that counts: deletions pause now and then.
+	// shrinksFor is how long a mass deletion then counts as ongoing, because deletions pause at
+	// times.
 	shrinksFor = 5 * time.Second
 )
 
-// observe returns how much state there was before it began to shrink, 0 when it does not. live is how
-// much there is now.
+// observe takes the current size of the state. It returns the size before the state began to
+// shrink, or 0 if it is not shrinking.
 func (s *shrinkDetector) observe(live int64, now time.Time) int64 {
 	switch {
 	case s.last-live > shrinksBy:
@@ -131,30 +133,27 @@ func (s *shrinkDetector) observe(live int64, now time.Time) int64 {
 }
 
 const (
-	// checkInterval is how often Tidy looks.
+	// checkInterval is how often the renewal loop checks the thresholds.
 	checkInterval = time.Second
-	// quietIndexes is how many indexes at most are applied between two looks when nothing much
-	// happens.
+	// The master counts as nearly idle if it applies at most quietIndexes between two checks.
 	quietIndexes = 100
-	// renewRetryDelay is how long a renewal that could not be made is put off.
+	// renewRetryDelay is the delay after a failed renewal.
 	renewRetryDelay = time.Minute
 )
 
-// tidyAfter is how long Tidy waits at first: a cluster that has just been started needs the
-// processors.
+// tidyAfter delays the first renewal, because a cluster that has just started needs the CPU.
 const tidyAfter = 10 * time.Second
 
-// Tidy keeps what is on disk in proportion to the state, until ctx ends: when older versions and
-// markers of deleted keys outweigh it, the state is renewed without them (see Renew). From now on
-// only the newest state, what is pinned, and open views can be read. It must have returned before
-// Close. repin is called before each renewal, which copies pinned states, too: who pins a state
-// that may be replaced by the newest does that then.
+// Tidy keeps the size on disk proportional to the state until ctx ends: it calls Renew when old
+// versions and tombstones outweigh the state. Once it runs, only the newest state, pinned states
+// and open views are readable. It must return before Close is called. A renewal also copies pinned
+// states, so repin is called before each one to let the caller move its pins to the newest state.
 func (db *DB) Tidy(ctx context.Context, repin func(context.Context)) {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
-	seen := dfs.Index(0) // at the last look
+	seen := dfs.Index(0) // the applied index at the last check
 	var deleted shrinkDetector
-	after := time.Now().Add(db.tidyAfter) // when the next renewal may come
+	after := time.Now().Add(db.tidyAfter) // earliest time of the next renewal
 	for {
 		select {
 		case <-tick.C:
@@ -171,7 +170,7 @@ func (db *DB) Tidy(ctx context.Context, repin func(context.Context)) {
 		}
 		err := db.renewUnlessDeleted(ctx, repin, tick.C, &deleted)
 		if errors.Is(err, dfserr.ErrCorrupt) {
-			// Either the state is damaged or its copy is. The hash knows.
+			// Either the state or its copy is damaged. The state hash shows which.
 			err = errors.Join(err, db.VerifyHash(ctx))
 		}
 		switch {
@@ -186,9 +185,9 @@ func (db *DB) Tidy(ctx context.Context, repin func(context.Context)) {
 	}
 }
 
-// renewUnlessDeleted is repin and Renew, but gives up, with context.Canceled, when so much is
-// deleted meanwhile that nobody would begin now: the copy takes the processors from the removal,
-// and holds what is already gone.
+// renewUnlessDeleted calls repin and Renew. It aborts with context.Canceled if a mass deletion
+// starts and the renewal is no longer due, because the copy would take CPU from the deletion and
+// contain deleted keys.
 func (db *DB) renewUnlessDeleted(ctx context.Context, repin func(context.Context), ticks <-chan time.Time, deleted *shrinkDetector) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

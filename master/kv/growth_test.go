@@ -11,8 +11,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestNotRenewedWhileShrinking: a large removal, which pauses now and then, has nothing copied that
-// it will delete; what is left is renewed when it has ended.
+// TestNotRenewedWhileShrinking checks that no renewal runs during a mass deletion, even if it
+// pauses at times, and that one runs afterwards.
 func TestNotRenewedWhileShrinking(t *testing.T) {
 	const mib = 1 << 20
 	g, s, now := &growth{}, shrinkDetector{}, time.Unix(1000, 0)
@@ -63,8 +63,8 @@ func TestNotRenewedWhileShrinking(t *testing.T) {
 	}
 }
 
-// TestRenewalCancelledWhileShrinking: a renewal that has begun when a large removal does ends without
-// a copy, unless history has become too much by then.
+// TestRenewalCancelledWhileShrinking checks that a running renewal is cancelled when a mass
+// deletion starts, unless history has grown too large by then.
 func TestRenewalCancelledWhileShrinking(t *testing.T) {
 	suite.Long(t)
 	const keys, step = 8 << 10, 128
@@ -100,7 +100,7 @@ func TestRenewalCancelledWhileShrinking(t *testing.T) {
 				db.growth.stale.Add(c.history)
 				now := time.Now()
 				ticks <- now
-				ticks <- now.Add(checkInterval) // who takes this has done what the first one asked for
+				ticks <- now.Add(checkInterval) // once this tick is received, the first has been handled
 				return nil
 			}
 			db = mustOpen(t, t.TempDir(), opts)

@@ -175,8 +175,8 @@ func TestResetForgetsChangesButCommitsTheIndex(t *testing.T) {
 	}
 }
 
-// TestModel runs random batches beside a plain map and compares reads, iteration, history, the hash
-// and what is there after a restart.
+// TestModel applies random batches to the DB and to a plain map, and compares reads, iteration,
+// history, the hash and the state after a restart.
 func TestModel(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { testModel(t, seed) })
@@ -366,8 +366,8 @@ func versions(t *testing.T, db *DB, key string) (n int) {
 	return n
 }
 
-// TestOpenViewHoldsTheFloor: a view must not lose what it reads to a compaction that runs beside
-// it.
+// TestOpenViewHoldsTheFloor checks that a concurrent compaction does not drop versions that a view
+// reads.
 func TestOpenViewHoldsTheFloor(t *testing.T) {
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()
@@ -447,7 +447,7 @@ func TestSpace(t *testing.T) {
 		want error
 	}{
 		{1<<30 - 1, nil, dfserr.ErrNoSpace},
-		{1<<30 + 1, nil, dfserr.ErrNoSpace}, // not enough to turn back
+		{1<<30 + 1, nil, dfserr.ErrNoSpace}, // not enough to accept proposals again
 		{5 << 28, nil, nil},
 		{1<<30 + 1, nil, nil},
 		{10 << 30, errors.New("gone"), dfserr.ErrDiskFailed},
@@ -469,7 +469,7 @@ func TestSpace(t *testing.T) {
 	}
 }
 
-// TestSpaceAdvice: what an operator may delete is named while it is there, and not when it is gone.
+// TestSpaceAdvice checks that the error names a deletable file only while it exists.
 func TestSpaceAdvice(t *testing.T) {
 	dir, free := t.TempDir(), int64(1<<40)
 	s, err := NewSpace(dir, SpaceOptions{
@@ -526,8 +526,8 @@ func TestSortedKeys(t *testing.T) {
 	}
 }
 
-// TestTooMuchForOneIndexIsRefusedInTime: what would not fit into Badger's transaction is refused
-// before the commit, and Reset mends it.
+// TestTooMuchForOneIndexIsRefusedInTime checks that changes too large for a Badger transaction are
+// refused before the commit, and that Reset recovers from that.
 func TestTooMuchForOneIndexIsRefusedInTime(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -579,8 +579,8 @@ func TestTooMuchForOneIndexIsRefusedInTime(t *testing.T) {
 	}
 }
 
-// TestSpaceStaleAnswer: while one caller asks the disk, another whose answer is too old waits for
-// the new one.
+// TestSpaceStaleAnswer checks that, while one caller measures the disk, another whose measurement
+// is too old waits for the new one.
 func TestSpaceStaleAnswer(t *testing.T) {
 	asking, answer := make(chan struct{}, 10), make(chan int64, 10)
 	answer <- 1 << 40
@@ -599,7 +599,7 @@ func TestSpaceStaleAnswer(t *testing.T) {
 	select {
 	case err := <-outcomes:
 		t.Fatalf("an old answer was given: %v", err)
-	case <-time.After(20 * time.Millisecond): // as good as any time: longer would only find the fault more surely
+	case <-time.After(20 * time.Millisecond): // any delay works; a longer one only makes detection more reliable
 	}
 	for range 3 {
 		answer <- 1
@@ -611,8 +611,8 @@ func TestSpaceStaleAnswer(t *testing.T) {
 	}
 }
 
-// TestWriterCacheIsBoundedAndCurrent: its size is bounded, and what it returns is what was put last,
-// also when an older state lies in the other half.
+// TestWriterCacheIsBoundedAndCurrent checks that the cache's size is bounded, and that it returns
+// the last value put, even if the other half holds an older one.
 func TestWriterCacheIsBoundedAndCurrent(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	r := newWriterCache(0)

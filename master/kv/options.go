@@ -22,11 +22,11 @@ type Options struct {
 	// Cluster is written to snapshots and compared when one is restored. 0 means that it is not
 	// checked.
 	Cluster dfs.ClusterID
-	// OnFail is called once, from any goroutine, when the DB is poisoned. It must not block. nil
-	// means nobody is told.
+	// OnFail is called once, from any goroutine, when the DB is poisoned. It must not block, and
+	// may be nil.
 	OnFail func(error)
-	// Room is asked before a renewal (see Tidy) writes bytes more, and again on the way; an error
-	// puts it off. nil means that there is always room.
+	// Room checks that there is free space for bytes more, before and during a renewal. An error
+	// postpones the renewal. nil disables the check.
 	Room func(bytes int64) error
 	// Logger receives Badger's messages. nil discards them.
 	Logger hclog.Logger
@@ -34,9 +34,9 @@ type Options struct {
 
 const minMemtable = 8 << 20
 
-// txnBytes bounds the changes of one index, by the measure of overlay: Badger's own bound, 15 % of
-// a memtable, less what the applied record takes. It is the same on every master, so that all of
-// them refuse the same commands.
+// txnBytes bounds the changes of one index, as an overlay counts them. It is Badger's own limit, 15
+// % of a memtable, less space for the applied record. It is the same on every master, so that all
+// of them refuse the same commands.
 func (o Options) txnBytes() int { return int(o.MemtableBytes*15/100) - 16<<10 }
 
 func (o Options) withDefaults() Options {
@@ -44,7 +44,7 @@ func (o Options) withDefaults() Options {
 		o.CacheBytes = 64 << 20
 	}
 	if o.MemtableBytes <= 0 {
-		o.MemtableBytes = 12 << 20 // Badger builds a table of it in buffers that add up to a power of two, and keeps those of the last eight
+		o.MemtableBytes = 12 << 20 // Badger builds a table in buffers that add up to a power of two, and keeps those of the last eight
 	}
 	o.MemtableBytes = max(o.MemtableBytes, minMemtable) // a value of MaxValue must fit into one transaction
 	if o.Logger == nil {
@@ -62,17 +62,17 @@ func (o Options) withDefaults() Options {
 // badger returns Badger's options for a generation in dir.
 func (o Options) badger(dir string) badger.Options {
 	return badger.DefaultOptions(dir).
-		WithSyncWrites(false).                                      // the Raft log is the durability, see SyncTo
+		WithSyncWrites(false).                                      // the Raft log provides durability; see SyncTo
 		WithDetectConflicts(false).                                 // one writer
-		WithNumVersionsToKeep(1).                                   // of those at or below the discard timestamp
-		WithChecksumVerificationMode(badgeroptions.NoVerification). // verifyTables has done it
+		WithNumVersionsToKeep(1).                                   // applies at or below the discard timestamp
+		WithChecksumVerificationMode(badgeroptions.NoVerification). // verifyTables has verified them
 		WithMemTableSize(o.MemtableBytes).
 		WithNumMemtables(3).
-		WithBaseTableSize(1 << 20). // a compaction builds a dozen tables at a time, each in memory of twice its size
+		WithBaseTableSize(1 << 20). // a compaction builds a dozen tables at once, each in twice its size of memory
 		WithNumCompactors(2).
-		WithNumLevelZeroTables(8). // each time they are merged with all of the level below, which the state's few prefixes spread over every table
+		WithNumLevelZeroTables(8). // each merge rewrites the whole next level, since the few key prefixes span all tables
 		WithNumLevelZeroTablesStall(24).
-		WithBaseLevelSize(128 << 20). // one level less to write everything to again
+		WithBaseLevelSize(128 << 20). // one level fewer means less write amplification
 		WithBlockCacheSize(o.CacheBytes * 3 / 4).
 		WithIndexCacheSize(o.CacheBytes / 4).
 		WithCompression(badgeroptions.Snappy).
@@ -82,7 +82,7 @@ func (o Options) badger(dir string) badger.Options {
 		WithLogger(badgerLog{o.Logger})
 }
 
-// badgerLog hands Badger's messages to hclog; its Info is our Debug.
+// badgerLog forwards Badger's messages to hclog. Badger's Info level becomes Debug.
 type badgerLog struct{ l hclog.Logger }
 
 func (b badgerLog) Errorf(f string, a ...any)   { logf(b.l.Error, f, a) }
@@ -99,7 +99,7 @@ func (b badgerLog) Debugf(f string, a ...any) {
 	}
 }
 
-// logf formats a message of Badger's and hands it to one of hclog's levels.
+// logf formats a Badger message and logs it at one of hclog's levels.
 func logf(level func(string, ...any), format string, args []any) {
 	level(strings.TrimSpace(fmt.Sprintf(format, args...)))
 }

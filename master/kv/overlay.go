@@ -5,23 +5,21 @@ import (
 	"strings"
 )
 
-// change is the newest state of one key in an overlay: a value, or gone.
+// change is the newest state of one key in an overlay: a value or a deletion.
 type change struct {
 	value []byte
 	gone  bool
 }
 
-// changeOverhead is what a change counts for besides its key and value. Badger bounds a transaction
-// in entries too, at one for each 96 bytes of its bound in bytes; with this the bound in bytes
-// covers both.
+// changeOverhead is added to the size of each change. Badger also limits a transaction's entries,
+// to one per 96 bytes of its byte limit; with this overhead the byte limit covers both.
 const changeOverhead = 128
 
-// overlay holds changes by key and gives them back in key order. It is owned by the writer's
-// goroutine.
+// overlay buffers changes by key and returns them in key order. The writer's goroutine owns it.
 type overlay struct {
 	changes map[string]change
 	keys    sortedKeys
-	fresh   []string // keys of changes that are not in keys yet: most batches are never asked for their order
+	fresh   []string // changed keys not yet in keys; sorting is lazy because most batches never iterate
 	bytes   int
 }
 

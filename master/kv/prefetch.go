@@ -6,11 +6,12 @@ import (
 	"dfs/internal/dfs"
 )
 
-// maxPrefetchBytes bounds what is read ahead and not yet asked for.
+// maxPrefetchBytes bounds the prefetched values that the writer has not used yet.
 const maxPrefetchBytes = 24 << 20
 
-// prefetchCache holds what others have read for the writer (see ForWriter). Each key counts from the index
-// that it was read as of, as long as recent knows of every change since. Safe for concurrent use.
+// prefetchCache holds values that readers have prefetched for the writer. A value is valid only if
+// the writerCache covers every change since the index at which it was read. It is safe for
+// concurrent use.
 type prefetchCache struct {
 	mu    sync.Mutex
 	gen   *generation           // guarded by mu
@@ -23,21 +24,21 @@ type prefetched struct {
 	at dfs.Index
 }
 
-// reset forgets everything and belongs to gen from now on.
+// reset empties the cache and binds it to gen.
 func (a *prefetchCache) reset(gen *generation) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.gen, a.keys, a.bytes = gen, make(map[string]prefetched), 0
 }
 
-// put takes in a value that was read.
+// put adds a prefetched value, unless it comes from another generation.
 func (a *prefetchCache) put(gen *generation, key string, k prefetched) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.gen != gen {
 		return
 	}
-	if a.bytes > maxPrefetchBytes { // nobody has asked for it
+	if a.bytes > maxPrefetchBytes { // the writer has not used these values
 		clear(a.keys)
 		a.bytes = 0
 	}
@@ -50,7 +51,8 @@ func (a *prefetchCache) put(gen *generation, key string, k prefetched) {
 	a.keys[key] = k
 }
 
-// take gives out what was read of a key as of an index since then, once.
+// take removes and returns a key's value. It reports false unless the value was read at index since
+// or later.
 func (a *prefetchCache) take(key []byte, since dfs.Index) (cachedValue, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -62,8 +64,8 @@ func (a *prefetchCache) take(key []byte, since dfs.Index) (cachedValue, bool) {
 	return k.cachedValue, ok && k.at >= since
 }
 
-// ForWriter gives the writer, who is about to ask for it or to change it, a value that was read
-// through r, so that it need not ask Badger. The value belongs to it from here on. Not safe for
+// ForWriter passes a value that was read through r to the writer, which is about to read or change
+// the key and then need not query Badger. The writer takes ownership of value. It is not safe for
 // concurrent use.
 func (r *ReadTxn) ForWriter(key, value []byte) {
 	k := cachedValue{change: change{value: value}, sum: r.hasher.sum(key, value), summed: true}

@@ -10,8 +10,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestReadAhead: what others have read for the writer is right, however old their views are and
-// whatever the writer has forgotten since; the state hash would tell.
+// TestReadAhead checks, by the state hash, that the writer never uses a stale prefetched value,
+// however old the reader's view is and whatever the writer has evicted since.
 func TestReadAhead(t *testing.T) {
 	suite.Long(t)
 	db := mustOpen(t, t.TempDir(), small)

@@ -23,7 +23,7 @@ type ReadTxn struct {
 	txn   *badger.Txn
 	index dfs.Index
 
-	hasher pairHasher // of ForWriter
+	hasher pairHasher // used when prefetching for the writer
 }
 
 // Read returns a view of the state at Applied.
@@ -33,9 +33,9 @@ func (db *DB) Read() (*ReadTxn, error) {
 	return db.viewLocked(db.visible.Load().index)
 }
 
-// ReadAt returns a view of the state as of index, which is one that Applied has returned: after the
-// entries at or below it, before those above. Errors wrap ErrNotExist when that history has been
-// discarded, ErrUnavailable when index is not applied yet.
+// ReadAt returns a view of the state after the entries at or below index, which must be one that
+// Applied has returned. Errors wrap ErrNotExist if that history has been discarded, and
+// ErrUnavailable if index is not applied yet.
 func (db *DB) ReadAt(index dfs.Index) (*ReadTxn, error) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -45,8 +45,8 @@ func (db *DB) ReadAt(index dfs.Index) (*ReadTxn, error) {
 	return db.viewLocked(index)
 }
 
-// viewLocked opens a view. It holds its generation's floor down: compaction beside it must not take
-// what it will read.
+// viewLocked opens a view. The view holds down its generation's floor, so that a concurrent
+// compaction cannot drop versions that it will read.
 func (db *DB) viewLocked(index dfs.Index) (*ReadTxn, error) {
 	if err := db.readableLocked(index); err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func (db *DB) viewLocked(index dfs.Index) (*ReadTxn, error) {
 	return &ReadTxn{db: db, gen: gen, txn: gen.bdb.NewTransactionAt(uint64(index), false), index: index}, nil
 }
 
-// Index returns the index that the view is as of.
+// Index returns the view's index.
 func (r *ReadTxn) Index() dfs.Index { return r.index }
 
 // Close ends the view. It must be called once, after all other calls have returned.
@@ -83,8 +83,8 @@ func (r *ReadTxn) Get(key []byte) ([]byte, bool, error) {
 	return value, found, nil
 }
 
-// View calls fn with the value of key, if it exists, and reports whether it did. The slice is valid
-// during the call only and must not be modified. The error is fn's, or as of Get.
+// View calls fn with the value of key, if it exists, and reports whether it does. The slice is
+// valid only during the call and must not be modified. Errors are those of fn and Get.
 func (r *ReadTxn) View(key []byte, fn func(value []byte) error) (bool, error) {
 	if err := checkKey(key); err != nil {
 		return false, err
@@ -131,8 +131,8 @@ func (r *ReadTxn) iterate(keys span, fn func(key, value []byte) bool) error {
 	return nil
 }
 
-// scan is Iterate with a context, checked now and then, and an error from fn. Those two do not
-// poison.
+// scan is Iterate with a periodic check of ctx, and with an error result from fn. Neither of these
+// errors poisons the DB.
 func (r *ReadTxn) scan(ctx context.Context, prefix, after []byte, fn func(key, value []byte) (bool, error)) error {
 	var (
 		n     int
@@ -188,8 +188,8 @@ func itemRecord(item *badger.Item) (rec appliedRecord, err error) {
 	return rec, nil
 }
 
-// readError gives an error of Badger's our sentinel; its own ones say so little that all are taken
-// for a damaged state.
+// readError wraps a Badger error in ErrCorrupt. Badger's errors are too vague to distinguish, so
+// all of them count as damage.
 func readError(key []byte, err error) error {
 	if dfserr.Sentinel(err) != nil {
 		return err
@@ -218,20 +218,20 @@ func getCopy(txn *badger.Txn, key []byte) ([]byte, bool, error) {
 	return out, true, nil
 }
 
-// skipAfter is how many older versions of a key are passed one by one before the rest is skipped by
-// a search, which costs as much as some dozens.
+// skipAfter is how many old versions of a key are stepped over before a seek skips the rest. A seek
+// costs as much as a few dozen steps.
 const skipAfter = 16
 
 // newestVersions calls fn with the newest version that txn sees of each key that has the prefix in
-// opts and is not below start, in ascending order, until fn returns false. A deleted key comes as
-// the marker of its deletion. passed is how many versions there were besides.
+// opts and is not below start, in ascending order, until fn returns false. A deleted key appears as
+// its tombstone. It returns the number of older versions that it skipped.
 func newestVersions(txn *badger.Txn, opts badger.IteratorOptions, start []byte, fn func(*badger.Item) (bool, error)) (skipped int64, err error) {
 	opts.AllVersions = true
-	opts.PrefetchValues = false // values lie beside the keys in the LSM tree: nothing to fetch ahead
+	opts.PrefetchValues = false // values are stored with their keys in the LSM tree
 	it := txn.NewIterator(opts)
 	defer it.Close()
 	var last []byte
-	older := 0 // versions of last that were passed
+	older := 0 // skipped versions of last
 	for it.Seek(start); it.Valid(); it.Next() {
 		item := it.Item()
 		for bytes.Equal(item.Key(), last) {
@@ -254,13 +254,12 @@ func newestVersions(txn *badger.Txn, opts badger.IteratorOptions, start []byte, 
 	return skipped, nil
 }
 
-// span is the keys that have the prefix, are not below start, and not above last unless that is
-// nil.
+// span is the range of keys that have the prefix and lie from start to last. A nil last is
+// unbounded.
 type span struct{ start, prefix, last []byte }
 
 // iterate merges txn's keys with over, whose changes win, and calls fn in key order. over is
-// ascending and within the same span. passed is how many versions there were that are not part of
-// the state.
+// ascending and within the same span. It returns how many old versions and tombstones it skipped.
 func iterate(txn *badger.Txn, keys span, over []overlaidKey, fn func(key, value []byte) bool) (skipped int64, err error) {
 	start := keys.start
 	if len(start) == 0 {

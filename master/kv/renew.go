@@ -15,42 +15,41 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// renewal builds a new generation of the state beside the one in use, while the writer works. First
-// it copies the state as of an index, then, in rounds that become ever shorter, what has changed
-// since. For the last few milliseconds' worth the writer leaves a trail of its commits, which are
-// repeated one by one; the very last between two batches of the writer, who goes on in the new
-// generation.
+// renewal builds a new generation of the state while the writer keeps using the current one. It
+// first copies the state as of one index, and then the later changes in ever shorter rounds. For
+// the last few milliseconds the writer keeps a journal of its commits, which the renewal replays
+// one by one. It replays the last ones between two batches, and the writer then continues in the
+// new generation.
 //
-// Versions of a key are written in ascending order: Badger may drop the marker of a deletion that
-// has reached the last level while an older version, written later, lies above it, and the key
-// would be back. For the same reason the old generation is held as of the last round: it must still
-// have the markers that the next one looks for.
+// The versions of a key must be written in ascending order. Otherwise Badger could drop a tombstone
+// that has reached the last level while an older version, written later, lies above it, and the key
+// would reappear. The renewal also holds a view of the old generation as of the last round, so that
+// it keeps the tombstones that the next round must find.
 type renewal struct {
 	db       *DB
 	old      *generation
-	next     *generation   // what is being built
-	at       appliedRecord // the newest state that next holds, as next records it
-	held     *ReadTxn      // of old, as of at
-	named    bool          // CURRENT may name next
-	live     int64         // weight of what next holds as of the last round, and what the writer counted then
+	next     *generation   // the generation being built
+	at       appliedRecord // next's newest applied record
+	held     *ReadTxn      // a view of old as of at
+	named    bool          // CURRENT may point to next
+	live     int64         // weight of next as of the last round; count is the writer's live size at that time
 	count    int64
-	bytes    int64 // written since there was last asked for room
+	bytes    int64 // written since the last free-space check
 	throttle throttle
 	h        pairHasher
 }
 
 const (
-	// renewalSleepRatio is how long a renewal rests for each moment that it works on the state as a
-	// whole.
+	// renewalSleepRatio throttles the renewal while it copies and verifies the whole state.
 	renewalSleepRatio = 1
-	// maxRounds is how many rounds there are at most before the trail; shortRound is how many
-	// changed bytes make the last of them.
+	// maxRounds bounds the rounds before the journal starts. A round that copies fewer than
+	// shortRound bytes is the last.
 	maxRounds  = 8
 	shortRound = 1 << 20
-	// spaceCheckBytes is how much is written between two questions for room.
+	// spaceCheckBytes is how much is written between two free-space checks.
 	spaceCheckBytes = 4 << 20
-	// lastCommits is how many commits at most, each of up to a batch, the writer has to wait for at
-	// the switch, maxRepeats how often the trail is followed to get there.
+	// lastCommits bounds the commits, each of up to one batch, for which the writer waits at the
+	// switch. maxReplays bounds the journal replays that try to get down to that number.
 	lastCommits = 16
 	maxReplays  = 1000
 )
@@ -58,12 +57,12 @@ const (
 // errReplaced says that a snapshot from the leader has replaced the state meanwhile.
 var errReplaced = errors.New("the state was replaced meanwhile")
 
-// Renew makes a new generation of the state that has no history but pinned states, and goes on with
-// it; views keep the old one until they are closed. Readers notice nothing, the writer waits for
-// some milliseconds. It takes half of a processor most of the time and, meanwhile, as much room
-// again as the state. On an error the old generation stays: it wraps ErrNoSpace when there is no
-// room, ErrCorrupt when the copy does not have the state's hash, or is ctx's. One call at a time;
-// it must have returned before Close.
+// Renew copies the state into a new generation without history, except for pinned states, and
+// switches to it. Open views keep the old generation until they are closed. Readers are not
+// blocked, and the writer waits for a few milliseconds. It mostly uses half a CPU, and temporarily
+// needs free space for a second copy of the state. After an error the old generation stays current.
+// The error wraps ErrNoSpace if free space is lacking or ErrCorrupt if the copy's hash is wrong, or
+// is ctx's. Calls must not overlap, and must return before Close is called.
 func (db *DB) Renew(ctx context.Context) error {
 	began := time.Now()
 	old, err := db.acquire()
@@ -91,13 +90,14 @@ func (db *DB) Renew(ctx context.Context) error {
 		}
 		return fmt.Errorf("renew the metadata: %w", err)
 	}
-	db.opts.Logger.Debug("renewed the metadata without their history", "keys", db.Keys(), "bytes", r.live, "history", before, "took", time.Since(began), "writer_waited", waited)
+	db.opts.Logger.Debug("renewed the metadata without their history",
+		"keys", db.Keys(), "bytes", r.live, "history", before, "took", time.Since(began), "writer_waited", waited)
 	return nil
 }
 
-// emptyGeneration makes a new generation that is not current, unless old is not either.
+// emptyGeneration creates an empty generation. It fails if old is no longer current.
 func (db *DB) emptyGeneration(old *generation) (*generation, error) {
-	db.installMu.Lock() // a snapshot being installed takes a new name, too
+	db.installMu.Lock() // installing a snapshot also allocates a generation name
 	defer db.installMu.Unlock()
 	if !db.isCurrent(old) {
 		return nil, errReplaced
@@ -123,7 +123,7 @@ func (db *DB) isCurrent(g *generation) bool {
 	return db.gen == g
 }
 
-// release gives back what the renewal holds of the old generation and ends the trail.
+// release closes the renewal's view of the old generation and stops the journal.
 func (r *renewal) release() {
 	if r.held != nil {
 		r.held.Close()
@@ -140,7 +140,7 @@ func (r *renewal) run(ctx context.Context) (waited time.Duration, err error) {
 	if err := verifyGeneration(ctx, r.next, r.at, &r.throttle); err != nil {
 		return 0, err
 	}
-	r.throttle = throttle{} // from here on it is a race with the writer
+	r.throttle = throttle{} // no more throttling: the renewal must catch up with the writer
 	for range maxRounds {
 		n, err := r.round(ctx, false)
 		if err != nil {
@@ -150,7 +150,7 @@ func (r *renewal) run(ctx context.Context) (waited time.Duration, err error) {
 			break
 		}
 	}
-	for follows := false; !follows; { // a round that ends at a pinned state is followed by another
+	for follows := false; !follows; { // a round that ends at a pinned index needs another round
 		if _, err := r.round(ctx, true); err != nil {
 			return 0, err
 		}
@@ -161,9 +161,9 @@ func (r *renewal) run(ctx context.Context) (waited time.Duration, err error) {
 	return r.takeOver(ctx)
 }
 
-// boundary opens a view of the state to copy next: as of the lowest pinned index above the last
-// one, so that who has pinned it finds it in the new generation, else as of now. From now on
-// nothing below now can be pinned that is not pinned already.
+// boundary opens a view of the next state to copy. That is the lowest pinned index above the
+// previous boundary, so that the pin stays readable in the new generation, or else the newest
+// state. From now on no new index below the newest can be pinned.
 func (r *renewal) boundary() (*ReadTxn, error) {
 	db, after := r.db, dfs.Index(0)
 	if r.held != nil {
@@ -185,15 +185,15 @@ func (r *renewal) boundary() (*ReadTxn, error) {
 	return db.viewLocked(at)
 }
 
-// record returns view's applied record as the new generation has it: the one before is that of the
-// round before, and so is what can be read below.
+// record returns view's applied record for the new generation: its predecessor is the previous
+// round's record, and its floor is its own index.
 func (r *renewal) record(view *ReadTxn) (appliedRecord, error) {
 	rec, err := view.record()
 	rec.prev, rec.floor = r.at.index, rec.index
 	return rec, err
 }
 
-// hold makes view, which the new generation has now, the state that the next round begins from.
+// hold makes view, which has now been copied, the starting point of the next round.
 func (r *renewal) hold(view *ReadTxn, rec appliedRecord) {
 	if r.held != nil {
 		r.held.Close()
@@ -239,8 +239,8 @@ func (r *renewal) copyState(ctx context.Context) (err error) {
 	return nil
 }
 
-// round writes what has changed up to the next boundary, and returns how much that was, in bytes.
-// With trail, the writer leaves one from there on.
+// round copies the changes up to the next boundary, and returns their size in bytes. With
+// withJournal, the writer starts a journal of its later commits.
 func (r *renewal) round(ctx context.Context, withJournal bool) (changed int64, err error) {
 	db := r.db
 	db.batchMu.Lock()
@@ -311,14 +311,14 @@ func (r *renewal) round(ctx context.Context, withJournal bool) (changed int64, e
 	return changed, nil
 }
 
-// batch begins to write versions of rec's index.
+// batch starts a write batch at rec's index.
 func (r *renewal) batch(rec appliedRecord) *badger.WriteBatch {
 	b := r.next.bdb.NewWriteBatchAt(uint64(rec.index))
 	b.SetMaxPendingTxns(2) // each is up to 15 % of a memtable
 	return b
 }
 
-// write adds one pair; key is kept.
+// write adds one pair to the batch, which keeps key.
 func (r *renewal) write(ctx context.Context, batch *badger.WriteBatch, key, value []byte) error {
 	if err := r.throttle.step(ctx); err != nil {
 		return err
@@ -333,10 +333,11 @@ func (r *renewal) write(ctx context.Context, batch *badger.WriteBatch, key, valu
 	return diskError(batch.SetEntry(badger.NewEntry(key, seal(key, value))))
 }
 
-// finish ends a round, whose result must have the hash that the writer has kept.
+// finish ends a round. The copy must have the hash that the writer recorded.
 func (r *renewal) finish(batch *badger.WriteBatch, rec appliedRecord, sum Hash, keys uint64) error {
 	if sum != rec.hash || keys != rec.keys {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "the copy as of index %d has %d keys with hash %s, expected are %d with %s", rec.index, keys, sum, rec.keys, rec.hash)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "the copy as of index %d has %d keys with hash %s, expected are %d with %s",
+			rec.index, keys, sum, rec.keys, rec.hash)
 	}
 	err := batch.SetEntry(badger.NewEntry(appliedKey, seal(appliedKey, rec.encode())))
 	if err == nil {
@@ -352,10 +353,10 @@ func diskError(err error) error {
 	return dfserr.Errorf(dfserr.ErrDiskFailed, "write metadata: %v", err)
 }
 
-// takeOver makes the new generation the current one: first on disk, then, between two batches, for
-// everybody. In between the writer goes on in the old one. A process that dies then comes back with
-// the new one, which has all that SyncTo has ever vouched for, and repeats the rest from the log.
-// SyncTo waits meanwhile.
+// takeOver makes the new generation current: first on disk, and then, between two batches, in
+// memory. In between, the writer continues in the old generation and SyncTo blocks. If the process
+// dies then, it restarts with the new generation, which has everything that SyncTo ever reported as
+// durable, and replays the rest from the log.
 func (r *renewal) takeOver(ctx context.Context) (waited time.Duration, err error) {
 	db := r.db
 	db.installMu.Lock()
@@ -390,8 +391,9 @@ func (r *renewal) takeOver(ctx context.Context) (waited time.Duration, err error
 	return 0, r.rollBack(errors.New("the writer was always faster"))
 }
 
-// rollBack makes the old generation the current one on disk again. If that fails, nobody knows which
-// one is, and the process must stop: either is whole, as long as nothing more is vouched for.
+// rollBack makes the old generation current on disk again. If that fails, it is unknown which one
+// is current, and the process must stop. Both are valid as long as SyncTo reports nothing more as
+// durable.
 func (r *renewal) rollBack(cause error) error {
 	if err := writeCurrent(r.db.dir, r.old.name); err != nil {
 		r.named = true
@@ -400,8 +402,8 @@ func (r *renewal) rollBack(cause error) error {
 	return cause
 }
 
-// replayJournal repeats the commits of the trail. With mayEnd, if they are few, the writer waits for that,
-// and then for the switch.
+// replayJournal replays the journal's commits. If mayEnd is set and they are few, it blocks the
+// writer while it replays them, and then switches generations.
 func (r *renewal) replayJournal(ctx context.Context, mayEnd bool) (ended bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
@@ -465,7 +467,8 @@ func (r *renewal) replayJournal(ctx context.Context, mayEnd bool) (ended bool, e
 	return ended, nil
 }
 
-// switchOver is called between two batches, when both generations hold the same state.
+// switchOver switches to the new generation. It runs between two batches, when both generations
+// hold the same state.
 func (r *renewal) switchOver() {
 	db, rec := r.db, r.at
 	db.w.last = rec
@@ -481,14 +484,14 @@ func (r *renewal) switchOver() {
 	db.retire(r.old)
 }
 
-// journal is what the writer has committed since an index. Guarded by DB.turn. A nil one notes
-// nothing.
+// journal holds the writer's commits since an index. It is guarded by DB.batchMu. A nil journal
+// records nothing.
 type journal struct {
-	after      dfs.Index // commits above this are in it
+	after      dfs.Index // it holds the commits above this index
 	commits    []commit
-	entries    []entry // of the commit that is being made
+	entries    []entry // changes of the commit in progress
 	bytes      int64
-	overflowed bool // it was not followed in time, and is given up
+	overflowed bool // it exceeded maxJournalBytes before a replay, and was dropped
 }
 
 // commit is the changes of one transaction.
@@ -497,13 +500,13 @@ type commit struct {
 	entries []entry
 }
 
-// entry is a key with its sealed value, nil for a deletion. Neither is modified any more.
+// entry is a key with its sealed value, which is nil for a deletion. Both are immutable.
 type entry struct{ key, sealed []byte }
 
-// maxJournalBytes bounds a trail, in bytes.
+// maxJournalBytes bounds a journal.
 const maxJournalBytes = 32 << 20
 
-// add notes a change.
+// add records a change.
 func (t *journal) add(key, sealed []byte) {
 	if t != nil && !t.overflowed {
 		t.entries = append(t.entries, entry{key, sealed})
@@ -511,7 +514,7 @@ func (t *journal) add(key, sealed []byte) {
 	}
 }
 
-// end notes that the changes since the last end were committed with rec.
+// end records that the changes since the last call were committed with rec.
 func (t *journal) end(rec appliedRecord) {
 	if t == nil || t.overflowed {
 		return
@@ -524,10 +527,10 @@ func (t *journal) end(rec appliedRecord) {
 	}
 }
 
-// startsAt reports whether the trail begins at index.
+// startsAt reports whether the journal starts right after index.
 func (t *journal) startsAt(index dfs.Index) bool { return t != nil && t.after == index }
 
-// take returns the commits since the last call, and whether that is all of them.
+// take returns the commits since the last call, and whether none was dropped.
 func (t *journal) take() (commits []commit, whole bool) {
 	if t == nil || t.overflowed {
 		return nil, false

@@ -22,7 +22,7 @@ import (
 	"dfs/internal/suite"
 )
 
-// held counts all versions in the current generation, markers too.
+// held counts all versions in the current generation, including tombstones.
 func held(t testing.TB, db *DB) (n int) {
 	t.Helper()
 	gen, err := db.acquire()
@@ -114,8 +114,8 @@ func TestRenewalLeavesNothingButTheState(t *testing.T) {
 	must(t, db.VerifyHash(t.Context()))
 }
 
-// TestRenewalDuringWritesAndReads renews again and again while a writer, readers, syncs and pins
-// are at work, and compares everything with a model.
+// TestRenewalDuringWritesAndReads renews repeatedly, concurrently with a writer, readers, syncs and
+// pins, and compares everything with a model.
 func TestRenewalDuringWritesAndReads(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { testBeside(t, seed) })
@@ -168,7 +168,7 @@ func testBeside(t *testing.T, seed uint64) {
 		case 0:
 			_, err := db.SyncTo()
 			must(t, err)
-		case 3: // the hash of any view is that of its record, whichever generation it is of
+		case 3: // every view's hash matches its record, in either generation
 			view, err := db.Read()
 			must(t, err)
 			sum, keys, err := sumPairs(ctx, view.txn, &throttle{})
@@ -206,7 +206,8 @@ func testBeside(t *testing.T, seed uint64) {
 	}
 }
 
-// TestRenewalWithoutSpaceIsPostponed: neither a lack of room before nor one on the way harms the state.
+// TestRenewalWithoutSpaceIsPostponed checks that a lack of free space before or during a renewal
+// does not harm the state.
 func TestRenewalWithoutSpaceIsPostponed(t *testing.T) {
 	for _, asked := range []int{1, 2} {
 		dir, calls := t.TempDir(), 0
@@ -252,8 +253,8 @@ func TestRenewalFindsDamage(t *testing.T) {
 	}
 }
 
-// TestTidyKeepsTheDiskSmall writes the same few keys for long, after others have gone that are part
-// of a pinned state.
+// TestTidyKeepsTheDiskSmall rewrites a few keys for a long time, after deleting others that are
+// part of a pinned state.
 func TestTidyKeepsTheDiskSmall(t *testing.T) {
 	suite.Long(t)
 	db := mustOpen(t, t.TempDir(), small)
@@ -313,7 +314,7 @@ func TestKilledWhileRenewing(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, uint64(time.Now().UnixNano())))
 	switched := make(map[string]bool)
 	for round := 0; round < rounds || len(switched) < 2 && longest < time.Minute; round++ {
-		if round%4 == 3 && len(switched) < 2 { // on a busy machine even a small state takes its time
+		if round%4 == 3 && len(switched) < 2 { // on a busy machine even a small state is slow to renew
 			longest *= 2
 		}
 		cmd := exec.Command(os.Args[0], "-test.run=^TestKilledWhileRenewing$")
@@ -341,8 +342,8 @@ func killedValue(key int, index dfs.Index) string {
 	return fmt.Sprint(key, " ", index, strings.Repeat("x", key*3))
 }
 
-// writeUntilKilled writes indexes whose effects can be computed. The file beside says what SyncTo
-// has vouched for.
+// writeUntilKilled writes indexes with predictable effects. It records the results of SyncTo in a
+// separate file.
 func writeUntilKilled(t *testing.T, dir string) {
 	db := mustOpen(t, dir, small)
 	fmt.Println("begun")
@@ -376,8 +377,8 @@ func writeUntilKilled(t *testing.T, dir string) {
 
 const killedKeys = 200
 
-// checkKilled opens what a killed process left: everything that was written is there, at least what
-// was synced, and the state is that of its index.
+// checkKilled opens the directory of a killed process. The state must include at least the synced
+// index, and must be exactly the state of its own index.
 func checkKilled(t *testing.T, dir string) {
 	t.Helper()
 	db := mustOpen(t, dir, small)
@@ -412,8 +413,8 @@ func checkKilled(t *testing.T, dir string) {
 	}
 }
 
-// BenchmarkBesideRenewal tells how long the writer takes for a batch of 16 indexes while the state,
-// 100,000 keys, is renewed, and while it is not.
+// BenchmarkBesideRenewal measures the writer's latency for a batch of 16 indexes, with and without
+// a concurrent renewal of 100,000 keys.
 func BenchmarkBesideRenewal(b *testing.B) {
 	db := mustOpen(b, b.TempDir(), Options{})
 	defer db.Close()

@@ -14,10 +14,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Restore makes the state in dir that of a snapshot stream; an existing state is replaced,
-// atomically, once the new one has been verified and is durable. The directory must not be open.
-// Errors wrap ErrCorrupt or ErrFormat for a bad stream, ErrWrongCluster for another cluster's; the
-// old state is then untouched.
+// Restore loads a snapshot stream into dir, which must not be open. It replaces an existing state
+// atomically, once the new one is verified and durable. Errors wrap ErrCorrupt or ErrFormat for a
+// bad stream, and ErrWrongCluster for another cluster's; the old state is then untouched.
 func Restore(ctx context.Context, dir string, opts Options, r io.Reader) (SnapshotInfo, error) {
 	opts = opts.withDefaults()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -37,9 +36,9 @@ func Restore(ctx context.Context, dir string, opts Options, r io.Reader) (Snapsh
 	return info, errors.Join(err, lock.release())
 }
 
-// InstallSnapshot replaces the state of an open DB by that of a snapshot stream, atomically. It
-// belongs to the writer's goroutine, between batches. Views opened before keep the old state, which
-// goes when they are closed. Errors are as of Restore.
+// InstallSnapshot atomically replaces the state of an open DB with a snapshot stream. Only the
+// writer's goroutine may call it, between batches. Views opened earlier keep the old state, which
+// is removed when they are closed. Errors are those of Restore.
 func (db *DB) InstallSnapshot(ctx context.Context, r io.Reader) error {
 	if err := db.Flush(); err != nil {
 		return err
@@ -97,8 +96,7 @@ func buildGeneration(ctx context.Context, dir string, opts Options, r io.Reader)
 	if err := syncPath(dir); err != nil {
 		return info, "", err
 	}
-	// What will be served is what comes back from the disk, so that is what is compared with the
-	// stream.
+	// Reopen the generation and verify what the disk returns, because that is what will be served.
 	gen, rec, _, _, err := openGeneration(path, opts, false)
 	if err != nil {
 		return info, "", err
@@ -176,7 +174,7 @@ func verifyGeneration(ctx context.Context, gen *generation, rec appliedRecord, p
 	return nil
 }
 
-// sumPairs computes the hash and the number of keys of what txn sees.
+// sumPairs computes the hash and the number of keys of the state that txn sees.
 func sumPairs(ctx context.Context, txn *badger.Txn, p *throttle) (sum Hash, keys uint64, err error) {
 	var (
 		h      pairHasher

@@ -13,27 +13,26 @@ import (
 )
 
 const (
-	// scrubSleepRatio is how long Watch rests for each moment that it works: it takes 0.5 % of a
-	// processor.
+	// scrubSleepRatio limits the scrubber to 0.5 % of a CPU.
 	scrubSleepRatio = 200
-	// scrubBytesPerSecond is how much it reads in a second at most.
+	// scrubBytesPerSecond limits its read rate.
 	scrubBytesPerSecond = 8 << 20
-	// scrubPause is how long it rests between two rounds.
+	// scrubPause is the pause between two passes.
 	scrubPause = 10 * time.Second
-	// hashEvery is how often it also compares the state hash.
+	// hashEvery is how often it also verifies the state hash.
 	hashEvery = 24 * time.Hour
 )
 
-// Watch looks for damage that came after Open, until ctx ends: Badger does not compare checksums
-// when it reads, and a key whose bytes went bad looks like one that does not exist. It reads all
-// tables, slowly, again and again, and compares their checksums, and once a day the state hash,
-// which knows of everything that can be missing. Damage poisons the DB and is noted on disk, so
-// that the next Open fails with ErrCorrupt, too. It must have returned before Close.
+// Watch scrubs the store until ctx ends, to find damage that occurs after Open. Badger does not
+// verify checksums on reads, so a damaged key appears not to exist. The scrubber slowly and
+// repeatedly verifies the checksums of all tables. Once a day it also verifies the state hash,
+// which detects any missing key. Damage poisons the DB and is recorded on disk, so that the next
+// Open also fails with ErrCorrupt. The call must return before Close is called.
 func (db *DB) Watch(ctx context.Context) {
 	hashed := time.Now()
 	for sleep(ctx, scrubPause) == nil && db.Err() == nil {
 		if err := db.verifyLiveTables(ctx); err != nil {
-			return // it was told of, or ctx has ended
+			return // the DB has reported the error, or ctx has ended
 		}
 		if time.Since(hashed) > hashEvery {
 			hashed = time.Now()
@@ -54,13 +53,15 @@ func (db *DB) verifyLiveTables(ctx context.Context) error {
 	opts := db.opts.badger(gen.path)
 	for _, t := range gen.bdb.Tables() {
 		if !db.isCurrent(gen) {
-			return nil // nobody but open views reads it any more
+			return nil // only open views still read this generation
 		}
 		began := time.Now()
 		name := table.NewFilename(t.ID, gen.path)
 		err := catchPanic(func() error { return verifyTable(name, opts.Compression, opts) })
-		if err != nil && holdsTable(gen.bdb, t.ID) { // else a compaction has removed it meanwhile
-			err = dfserr.Errorf(dfserr.ErrCorrupt, "metadata table %s went bad on the disk while the master was running: %v (the next start rebuilds the metadata from the log)", name, err)
+		if err != nil && holdsTable(gen.bdb, t.ID) { // otherwise a compaction has just removed the table
+			err = dfserr.Errorf(dfserr.ErrCorrupt,
+				"metadata table %s went bad on the disk while the master was running: %v (the next start rebuilds the metadata from the log)",
+				name, err)
 			return db.fail(errors.Join(err, writeMark(gen.path, damagedFile, *db.visible.Load())))
 		}
 		took := time.Since(began)

@@ -15,8 +15,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestKeyGoneBadWhileRunning flips a bit of a key in a table under a running DB. The key then looks
-// as if it did not exist, until Watch has come by.
+// TestKeyGoneBadWhileRunning flips a bit of a key in a table under a running DB. The key then
+// appears not to exist, until the scrubber finds the damage.
 func TestKeyGoneBadWhileRunning(t *testing.T) {
 	suite.Long(t)
 	failed := make(chan error, 1)
@@ -70,7 +70,8 @@ func TestKeyGoneBadWhileRunning(t *testing.T) {
 	}
 }
 
-// TestScrubDuringCompaction reads tables while the writer's go and come: none of that is damage.
+// TestScrubDuringCompaction scrubs while compaction creates and removes tables, which must not
+// count as damage.
 func TestScrubDuringCompaction(t *testing.T) {
 	db := mustOpen(t, t.TempDir(), small)
 	ctx, cancel := context.WithCancel(t.Context())

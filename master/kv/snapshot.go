@@ -12,17 +12,17 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A snapshot stream is the magic, then frames {type byte, body length, CRC32C, body}, numbers
-// big-endian. The sum covers the frame's number, type and body, so that frames cannot be exchanged,
-// repeated or left out. First a header, then any number of data frames with pairs in ascending key
-// order, then a trailer.
+// A snapshot stream is the magic followed by frames {type byte, body length, CRC32C, body}, with
+// big-endian numbers. The checksum covers the frame's sequence number, type and body, to detect
+// reordered, repeated or missing frames. The frames are a header, any number of data frames with
+// pairs in ascending key order, and a trailer.
 const (
 	snapshotMagic  = "dfskvsnap1\n"
 	frameHeader    = 'h'
 	frameData      = 'd'
 	frameTrailer   = 't'
-	frameTarget    = 256 << 10           // a data frame is closed when it has grown to this
-	maxFrame       = frameTarget + 2<<20 // and one pair more fits
+	frameTarget    = 256 << 10           // a data frame ends when it reaches this size
+	maxFrame       = frameTarget + 2<<20 // leaves space for one more pair
 	frameHeadBytes = 1 + 4 + 4
 )
 
@@ -70,7 +70,8 @@ func (db *DB) writeSnapshot(ctx context.Context, index dfs.Index, w io.Writer) (
 		return info, fmt.Errorf("write snapshot as of index %d: %w", index, err)
 	}
 	if sum != rec.hash || keys != rec.keys {
-		return info, db.fail(dfserr.Errorf(dfserr.ErrCorrupt, "metadata at index %d has %d keys with hash %s, expected are %d with %s", rec.index, keys, sum, rec.keys, rec.hash))
+		return info, db.fail(dfserr.Errorf(dfserr.ErrCorrupt, "metadata at index %d has %d keys with hash %s, expected are %d with %s",
+			rec.index, keys, sum, rec.keys, rec.hash))
 	}
 	return info, out.end()
 }
@@ -81,7 +82,7 @@ type snapshotWriter struct {
 	info SnapshotInfo
 	buf  *bufio.Writer
 	fw   frameWriter
-	body []byte // of the data frame that is being filled
+	body []byte // the data frame being filled
 }
 
 func beginSnapshot(w io.Writer, info SnapshotInfo) (*snapshotWriter, error) {
@@ -195,8 +196,8 @@ type frameReader struct {
 	buf []byte
 }
 
-// read returns the next frame; the body is valid until the next call. A stream that ends is
-// ErrCorrupt: a whole one ends with a trailer.
+// read returns the next frame, whose body is valid until the next call. End of input is ErrCorrupt,
+// because a complete stream ends with a trailer.
 func (f *frameReader) read() (typ byte, body []byte, err error) {
 	var head [frameHeadBytes]byte
 	if _, err := io.ReadFull(f.r, head[:]); err != nil {
@@ -220,10 +221,10 @@ func (f *frameReader) read() (typ byte, body []byte, err error) {
 	return head[0], body, nil
 }
 
-// ReadSnapshot reads a stream that WriteSnapshot wrote, verifies it whole, and calls fn with each
-// pair, in ascending key order. The slices are valid during the call only. What fn saw counts only
-// when the error is nil, because the hash is compared last. Errors wrap ErrCorrupt or ErrFormat, or
-// are fn's or ctx's.
+// ReadSnapshot reads and verifies a stream from WriteSnapshot, and calls fn with each pair in
+// ascending key order. The slices are valid only during the call. The caller may trust the pairs
+// only if the error is nil, because the hash is compared last. Errors wrap ErrCorrupt or ErrFormat,
+// or are fn's or ctx's.
 func ReadSnapshot(ctx context.Context, r io.Reader, fn func(info SnapshotInfo, key, value []byte) error) (SnapshotInfo, error) {
 	magic := make([]byte, len(snapshotMagic))
 	if _, err := io.ReadFull(r, magic); err != nil {
@@ -275,7 +276,7 @@ func ReadSnapshot(ctx context.Context, r io.Reader, fn func(info SnapshotInfo, k
 	}
 }
 
-// snapshotCheck follows a stream and compares it with its header.
+// snapshotCheck verifies a stream's pairs against its header.
 type snapshotCheck struct {
 	info SnapshotInfo
 	h    pairHasher

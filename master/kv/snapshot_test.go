@@ -49,7 +49,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	if got := dump(t, restored, 3001); !maps.Equal(got, want) {
 		t.Fatalf("%d keys, want %d", len(got), len(want))
 	}
-	// Both go on the same way.
+	// Both DBs evolve identically from here.
 	fill(t, restored, 3002, 10)
 	if restored.Hash() != db.Hash() || restored.Keys() != db.Keys() {
 		t.Fatal("the restored state goes another way")
@@ -79,8 +79,8 @@ func TestSnapshotOfNothing(t *testing.T) {
 	}
 }
 
-// TestPinDoesNotOutliveItsState: what was pinned before a snapshot was installed is gone, and not
-// empty.
+// TestPinDoesNotOutliveItsState checks that an index pinned before a snapshot was installed reads
+// as gone, rather than as empty.
 func TestPinDoesNotOutliveItsState(t *testing.T) {
 	from, to := mustOpen(t, t.TempDir(), small), mustOpen(t, t.TempDir(), small)
 	defer from.Close()
@@ -133,7 +133,7 @@ func TestInstallSnapshotReplacesAnOpenState(t *testing.T) {
 	must(t, to.VerifyHash(context.Background()))
 }
 
-// TestDamagedStreamIsRefused flips a bit of, cuts, and repeats every part of a stream.
+// TestDamagedStreamIsRefused flips a bit in, truncates, and repeats every part of a stream.
 func TestDamagedStreamIsRefused(t *testing.T) {
 	db := mustOpen(t, t.TempDir(), small)
 	defer db.Close()

@@ -20,34 +20,34 @@ type SpaceOptions struct {
 	// MinFree is the free space, in bytes, below which proposals are refused. They are accepted
 	// again at 1.25 times as much. 0 means 512 MiB.
 	MinFree int64
-	// Ballast is the size in bytes of a file that only takes up room, so that an operator who
-	// deletes it has some to work with on a full disk. 0 means 64 MiB, negative means none.
+	// Ballast is the size in bytes of a placeholder file, which an operator can delete to free some
+	// space on a full disk. 0 means 64 MiB; negative means none.
 	Ballast int64
-	// Spare names other files or folders, relative to the directory, that an operator may delete to
-	// make room. They need not exist.
+	// Spare lists other files or directories, relative to the watched one, that an operator may
+	// delete to free space. They need not exist.
 	Spare []string
-	// Refresh is how long one look at the disk counts. 0 means 200 ms.
+	// Refresh is how long a measurement of the free space is cached. 0 means 200 ms.
 	Refresh time.Duration
-	// Usage returns the capacity and the free space in bytes. nil asks the disk of the directory.
+	// Usage returns the capacity and the free space in bytes. nil means statfs on the directory.
 	Usage func() (capacity, free int64, err error)
 }
 
 // ballastFile is the name of the ballast in the watched directory.
 const ballastFile = "BALLAST-delete-when-the-disk-is-full"
 
-// Space watches the free space of a directory's disk. Badger writes through memory maps, and a
-// store to a map on a full disk ends the process with SIGBUS, where apply cannot refuse; so the
-// path that proposes asks Check first. Safe for concurrent use; no goroutine, no lock on the way of
-// a fresh answer.
+// Space monitors the free space of a directory's disk. Badger writes through memory maps, so a
+// write to a full disk kills the process with SIGBUS, and apply cannot refuse a command. The leader
+// therefore calls Check before it proposes one. Space is safe for concurrent use, has no goroutine,
+// and takes no lock while its measurement is fresh.
 type Space struct {
 	dir       string
 	opts      SpaceOptions
 	start     time.Time
-	checkedAt atomic.Int64          // nanoseconds since start at which the disk was asked last
-	full      atomic.Pointer[error] // why nothing may grow
-	out       atomic.Pointer[error] // why nothing may change
+	checkedAt atomic.Int64          // time of the last measurement, in nanoseconds since start
+	full      atomic.Pointer[error] // why the metadata must not grow
+	out       atomic.Pointer[error] // why the metadata must not change at all
 
-	mu sync.Mutex // held while the disk is asked: who needs a fresh answer waits for it
+	mu sync.Mutex // held during a measurement; callers that need a fresh one wait for it
 }
 
 // NewSpace starts watching the disk of dir and puts the ballast there.
@@ -72,8 +72,8 @@ func NewSpace(dir string, opts SpaceOptions) (*Space, error) {
 	return s, nil
 }
 
-// placeBallast makes the ballast file when it is missing and there is plenty of room for it;
-// otherwise it may have been deleted on purpose.
+// placeBallast creates a missing ballast file, but only if there is plenty of free space; otherwise
+// an operator may have deleted it on purpose.
 func (s *Space) placeBallast() error {
 	path := filepath.Join(s.dir, ballastFile)
 	if _, err := os.Stat(path); err == nil || !errors.Is(err, fs.ErrNotExist) || s.opts.Ballast < 0 {
@@ -97,9 +97,8 @@ func (s *Space) placeBallast() error {
 	return nil
 }
 
-// DropBallast removes the ballast if there is no room for any change, so that what is in memory
-// finds room when the store is closed. A later NewSpace puts it back. It reports whether there was
-// one to remove.
+// DropBallast removes the ballast if the disk is too full for any change, so that closing the store
+// can flush its memtables. A later NewSpace re-creates it. It reports whether it removed one.
 func (s *Space) DropBallast() (dropped bool, err error) {
 	if s.CheckAny() == nil {
 		return false, nil
@@ -111,15 +110,15 @@ func (s *Space) DropBallast() (dropped bool, err error) {
 	return err == nil, err
 }
 
-// Needs returns how many bytes have to be free for Check to return nil, also after it has not.
+// Needs returns the free space at which Check succeeds even after it has failed.
 func (s *Space) Needs() int64 { return s.opts.MinFree + s.opts.MinFree/4 }
 
-// floorShare is the part of MinFree below which not even deletions are taken: they are written
-// down, too, and what is in memory must still find room on the disk.
+// Below MinFree/floorShare even deletions are refused: they also write, and the memtables must
+// still fit on the disk.
 const floorShare = 8
 
-// Check returns nil when there is room for more metadata, else an error that wraps ErrNoSpace, or
-// ErrDiskFailed when the disk cannot be asked. It costs a few nanoseconds, and a statfs once per
+// Check returns nil if there is free space for more metadata. Otherwise its error wraps ErrNoSpace,
+// or ErrDiskFailed if the measurement fails. It costs a few nanoseconds, plus one statfs per
 // Refresh.
 func (s *Space) Check() error {
 	if s.age() >= s.opts.Refresh {
@@ -128,12 +127,12 @@ func (s *Space) Check() error {
 	return loadError(&s.full)
 }
 
-// anyRefresh is how old an answer of the disk may be for CheckAny. What a disk takes meanwhile is far
-// below what is left when Check begins to refuse.
+// anyRefresh is the maximum age of a measurement for CheckAny. A disk can absorb far less in this
+// time than the space that is left when Check starts to refuse.
 const anyRefresh = time.Millisecond
 
-// CheckAny is Check for any change at all, also those that do not make the metadata grow: they are
-// taken down to an eighth of MinFree. It goes by an answer that is at most a millisecond old.
+// CheckAny is Check for changes that do not grow the metadata, which are allowed down to an eighth
+// of MinFree. It uses a measurement that is at most a millisecond old.
 func (s *Space) CheckAny() error {
 	if oldest := min(anyRefresh, s.opts.Refresh); s.age() >= oldest {
 		s.refresh(oldest)
@@ -141,20 +140,21 @@ func (s *Space) CheckAny() error {
 	return loadError(&s.out)
 }
 
-// Room returns nil when bytes more may be written by something that makes the metadata smaller in
-// the end. It may use most of what is reserved for deletions, which it serves like them.
+// Room returns nil if an operation that ultimately shrinks the metadata may write bytes more. Like
+// a deletion, such an operation may use most of the space that is reserved for deletions.
 func (s *Space) Room(bytes int64) error {
 	_, free, err := s.opts.Usage()
 	if err != nil {
 		return dfserr.Errorf(dfserr.ErrDiskFailed, "disk usage of %s: %v", s.dir, err)
 	}
 	if keep := 2 * s.opts.MinFree / floorShare; free-bytes < keep {
-		return dfserr.Errorf(dfserr.ErrNoSpace, "disk of %s has %d MiB free, wanted are %d, and %d must stay%s", s.dir, free>>20, bytes>>20, keep>>20, s.advice())
+		return dfserr.Errorf(dfserr.ErrNoSpace, "disk of %s has %d MiB free, wanted are %d, and %d must stay%s",
+			s.dir, free>>20, bytes>>20, keep>>20, s.advice())
 	}
 	return nil
 }
 
-// Free returns how many bytes the disk has free; 0 when it cannot be asked.
+// Free returns the disk's free space in bytes, or 0 if the measurement fails.
 func (s *Space) Free() int64 {
 	_, free, err := s.opts.Usage()
 	if err != nil {
@@ -163,7 +163,7 @@ func (s *Space) Free() int64 {
 	return free
 }
 
-// advice names what can be deleted to make room, if there is anything.
+// advice tells the operator what to delete to free space, if there is anything.
 func (s *Space) advice() string {
 	for _, name := range append([]string{ballastFile}, s.opts.Spare...) {
 		if path := filepath.Join(s.dir, name); exists(path) {
@@ -185,11 +185,11 @@ func loadError(why *atomic.Pointer[error]) error {
 	return nil
 }
 
-// age is how long ago the disk was asked for the answer at hand.
+// age returns the age of the current measurement.
 func (s *Space) age() time.Duration { return time.Since(s.start) - time.Duration(s.checkedAt.Load()) }
 
-// refresh asks the disk, unless somebody has while it waited for its turn, so that the answer is no
-// longer too old.
+// refresh measures the free space, unless another goroutine has made a recent enough measurement
+// while this one waited for the mutex.
 func (s *Space) refresh(oldest time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -197,7 +197,7 @@ func (s *Space) refresh(oldest time.Duration) {
 		return
 	}
 	at := time.Since(s.start)
-	defer func() { s.checkedAt.Store(int64(at)) }() // with the answer in place
+	defer func() { s.checkedAt.Store(int64(at)) }() // only after the result is stored
 	_, free, err := s.opts.Usage()
 	if err != nil {
 		err = dfserr.Errorf(dfserr.ErrDiskFailed, "disk usage of %s: %v", s.dir, err)

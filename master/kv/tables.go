@@ -18,15 +18,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// verifyTables reads every table that Badger's manifest names and compares all checksums. Badger
-// can do the same when it opens (ChecksumVerificationMode), but it does so in goroutines of its
-// own, where damage that does not decompress is a nil dereference that ends the process; and a
-// master that dies at each start cannot say what to do. Here the same code runs under recover.
-// Having passed, the tables are opened without a second verification.
+// verifyTables verifies the checksums of every table in Badger's manifest. Badger can do this when
+// it opens (ChecksumVerificationMode), but it uses its own goroutines, where a block that fails to
+// decompress causes a nil dereference that kills the process. A master that dies at every start
+// cannot tell the operator what to do. Here the same code runs under recover, and Badger then opens
+// the tables without verifying them again.
 func verifyTables(path string, opts badger.Options) error {
 	f, err := os.Open(filepath.Join(path, badger.ManifestFilename))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // a new directory; a lost manifest shows as a state that is short
+		return nil // a new directory; a lost manifest is detected later as missing indexes
 	}
 	if err != nil {
 		return fmt.Errorf("verify tables: %w", err)
@@ -72,9 +72,9 @@ func verifyTables(path string, opts badger.Options) error {
 	return first.get()
 }
 
-// verifyTable reads a table file whole and compares the checksums of its index and its blocks. It
-// reads through no memory map: Badger cuts a table that it removes, and a map of it would end the
-// process.
+// verifyTable reads a whole table file and verifies the checksums of its index and blocks. It does
+// not use a memory map: Badger truncates a table when it removes it, and access to the map would
+// then kill the process.
 func verifyTable(name string, compression badgeroptions.CompressionType, opts badger.Options) error {
 	data, err := os.ReadFile(name)
 	if err != nil {
@@ -92,9 +92,9 @@ func verifyTable(name string, compression badgeroptions.CompressionType, opts ba
 	return t.VerifyChecksum()
 }
 
-// verifyIndex compares the checksum of a table's index, from which Badger then takes where the
-// blocks are: given a wrong one it ends the process. The file ends with the index, its length
-// (u32), its checksum, and the length of that (u32).
+// verifyIndex verifies the checksum of a table's index. Badger takes the block offsets from the
+// index, and kills the process if they are wrong. The file ends with the index, its length (u32),
+// its checksum, and the checksum's length (u32).
 func verifyIndex(data []byte) error {
 	sum, rest, err := cutTail(data)
 	if err != nil {
@@ -111,7 +111,7 @@ func verifyIndex(data []byte) error {
 	return y.VerifyChecksum(index, &want)
 }
 
-// cutTail returns what stands before its length at the end of b, and what stands before that.
+// cutTail splits off the last field of b, which is followed by its length (u32).
 func cutTail(b []byte) (tail, rest []byte, err error) {
 	end := len(b) - 4
 	if end < 0 || uint64(binary.BigEndian.Uint32(b[end:])) > uint64(end) {
@@ -121,7 +121,7 @@ func cutTail(b []byte) (tail, rest []byte, err error) {
 	return b[start:end], b[:start], nil
 }
 
-// catchPanic turns a panic of fn over the files it reads into an error.
+// catchPanic calls fn and converts a panic, which damaged files can cause, into an error.
 func catchPanic(fn func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// throttle holds back a long job that goes through many keys, and stops it when its context ends. After
-// each slice of work it rests rests times as long as it has worked. The zero value never rests.
+// throttle slows down a long scan, and stops it when its context ends. After each slice of work it
+// sleeps sleepRatio times as long as it worked. The zero value never sleeps.
 type throttle struct {
 	sleepRatio int
 	calls      int
-	since      time.Time // begin of the slice
+	since      time.Time // start of the current slice
 }
 
-// workSlice is how long a job works before it rests: short, so that nobody who waits for the
-// processor notices.
+// workSlice is how long a scan works before it sleeps. It is short, so that other goroutines do not
+// wait noticeably for the CPU.
 const workSlice = 5 * time.Millisecond
 
 // step is called for each key.
@@ -40,7 +40,7 @@ func (p *throttle) step(ctx context.Context) error {
 	return nil
 }
 
-// sleep returns after d, or when ctx has ended, with its error.
+// sleep waits for d, or returns ctx's error if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()

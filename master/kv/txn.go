@@ -17,19 +17,19 @@ const maxOverlayBytes = 8 << 20
 
 // writer is the state of the writing goroutine.
 type writer struct {
-	index       dfs.Index     // newest committed
-	last        appliedRecord // newest handed to Badger
-	group       *overlay      // changes committed since then
+	index       dfs.Index     // newest committed index
+	last        appliedRecord // newest record handed to Badger
+	group       *overlay      // changes committed since last
 	pending     *overlay      // changes handed to Badger since the last Flush
-	recent      *writerCache  // what was read or committed last
+	recent      *writerCache  // recently read or committed keys
 	hasher      pairHasher
 	txn         *Txn        // reused
-	base        *badger.Txn // reads of what is not in the overlays; nil until needed, dropped by Flush
+	base        *badger.Txn // reads keys that are not in the overlays; created on demand, dropped by Flush
 	gen         *generation
 	inFlight    sync.WaitGroup
 	err         firstError
-	batchLocked bool     // DB.turn is held for the batch
-	journal     *journal // nil unless a renewal follows. Guarded by DB.turn.
+	batchLocked bool     // the writer holds DB.batchMu for this batch
+	journal     *journal // nil unless a renewal is replaying commits. Guarded by DB.batchMu.
 }
 
 // firstError keeps the first error given to it. Safe for concurrent use.
@@ -67,7 +67,7 @@ func (w *writer) stop() {
 	}
 }
 
-// lockBatch keeps the generation from being replaced until Flush.
+// lockBatch prevents the replacement of the generation until Flush.
 func (db *DB) lockBatch() {
 	if !db.w.batchLocked {
 		db.batchMu.Lock()
@@ -75,7 +75,7 @@ func (db *DB) lockBatch() {
 	}
 }
 
-// errCommitted is what a Txn says after its commit.
+// errCommitted is the error for using a Txn after its commit.
 var errCommitted = dfserr.Errorf(dfserr.ErrInvalid, "use of an index after its commit")
 
 // Txn is the changes of one index. Its methods see the changes made through it and by the earlier
@@ -88,8 +88,8 @@ type Txn struct {
 	err   error
 }
 
-// Begin starts the changes of an index, which must be above every earlier one. An error (misuse, or
-// a poisoned DB) shows at the first use of the Txn.
+// Begin starts the transaction of an index, which must be above every earlier one. An error
+// (misuse, or a poisoned DB) is returned at the first use of the Txn.
 func (db *DB) Begin(index dfs.Index) *Txn {
 	db.lockBatch()
 	t := db.w.txn
@@ -105,7 +105,7 @@ func (db *DB) Begin(index dfs.Index) *Txn {
 // Index returns the index given to Begin.
 func (t *Txn) Index() dfs.Index { return t.index }
 
-// checkKey keeps callers out of the internal keys and within the limits.
+// checkKey rejects empty, oversized and internal keys.
 func checkKey(key []byte) error {
 	if len(key) == 0 || len(key) > MaxKey || key[0] == internalPrefix {
 		return dfserr.Errorf(dfserr.ErrInvalid, "key %.64q of %d bytes", key, len(key))
@@ -126,7 +126,8 @@ func (t *Txn) Get(key []byte) ([]byte, bool, error) {
 	return c.value, !c.gone && err == nil, err
 }
 
-// lookup returns the newest state of key: own changes, then as committed.
+// lookup returns the newest state of key: this index's change if there is one, else the committed
+// state.
 func (t *Txn) lookup(key []byte) (change, error) {
 	if c, ok := t.own.get(key); ok {
 		return c, nil
@@ -141,8 +142,9 @@ func (t *Txn) lookup(key []byte) (change, error) {
 	return k.change, nil
 }
 
-// written returns the state of key as of what was handed to Badger last. Badger may not have all of
-// the batch yet, and recent may have forgotten it: the overlay has it.
+// written returns the state of key as of the last transaction handed to Badger. It also checks the
+// pending overlay, because Badger may not have applied the whole batch yet and the writerCache may
+// have evicted the key.
 func (db *DB) written(key []byte) (cachedValue, error) {
 	w := &db.w
 	if k, ok := w.recent.get(key); ok {
@@ -168,9 +170,9 @@ func (db *DB) written(key []byte) (cachedValue, error) {
 	return k, nil
 }
 
-// Set gives key a value. Both slices belong to the Txn from here on and must not be modified.
-// ErrTooBig: the value alone, or the changes of the index together, are more than one transaction
-// may hold; the Txn then goes on only with Reset.
+// Set stores a value under key. The Txn takes ownership of both slices, which must not be modified.
+// ErrTooBig means that the value, or all changes of the index together, exceed the limit of one
+// transaction; the caller must then call Reset to continue.
 func (t *Txn) Set(key, value []byte) error {
 	if len(value) > MaxValue {
 		return dfserr.Errorf(dfserr.ErrTooBig, "value of key %.64q is %d bytes long, the limit is %d", key, len(value), MaxValue)
@@ -193,7 +195,8 @@ func (t *Txn) change(key []byte, c change) error {
 	}
 	t.own.put(string(key), c)
 	if t.own.bytes > t.db.opts.txnBytes() {
-		return dfserr.Errorf(dfserr.ErrTooBig, "changes of index %d: %d keys with %d bytes, the limit is %d bytes", t.index, t.Changes(), t.own.bytes, t.db.opts.txnBytes())
+		return dfserr.Errorf(dfserr.ErrTooBig, "changes of index %d: %d keys with %d bytes, the limit is %d bytes",
+			t.index, t.Changes(), t.own.bytes, t.db.opts.txnBytes())
 	}
 	return nil
 }
@@ -233,8 +236,8 @@ func lowerBound(prefix, after []byte) []byte {
 	return append(slices.Clip(slices.Clone(after)), 0)
 }
 
-// overlaid returns the overlay changes with the prefix that are not below start, in key order: of
-// each key the newest.
+// overlaid returns, in key order, the newest overlay change of each key that has the prefix and is
+// not below start.
 func (t *Txn) overlaid(start, prefix []byte) []overlaidKey {
 	var out []overlaidKey
 	for _, o := range []*overlay{t.own, t.db.w.group, t.db.w.pending} {
@@ -243,7 +246,8 @@ func (t *Txn) overlaid(start, prefix []byte) []overlaidKey {
 	return out
 }
 
-// mergeOlder adds to newer changes those of an older overlay under some keys; both are ascending.
+// mergeOlder merges an older overlay's changes for keys into newer, whose changes win. Both lists
+// are ascending.
 func mergeOlder(newer []overlaidKey, older *overlay, keys []string) []overlaidKey {
 	if len(keys) == 0 {
 		return newer
@@ -315,7 +319,7 @@ func (t *Txn) commit() error {
 	return nil
 }
 
-// Write has Badger begin with what was committed, before the batch ends. An error poisons the DB.
+// Write hands the committed changes to Badger before the batch ends. An error poisons the DB.
 func (db *DB) Write() error {
 	if err := db.write(); err != nil {
 		return db.fail(err)
@@ -328,9 +332,9 @@ func (db *DB) Write() error {
 	return nil
 }
 
-// write hands what was committed since the last call to Badger, as one transaction of the newest
-// index, together with that index and the new state hash. It does not wait for it. What several
-// indexes have changed is hashed and written once.
+// write hands the changes committed since the last call to Badger, as one transaction at the newest
+// index that includes the new applied record. It does not wait for the transaction. A key that
+// several indexes changed is hashed and written once.
 func (db *DB) write() error {
 	w := &db.w
 	if w.index == w.last.index {
@@ -410,8 +414,8 @@ func batchError(index dfs.Index, err error) error {
 	return dfserr.Errorf(dfserr.ErrDiskFailed, "commit index %d: %v", index, err)
 }
 
-// Flush waits until Badger has the batch and then shows it to readers, all at once. An error
-// poisons the DB.
+// Flush waits until Badger has the whole batch, and then makes it visible to readers atomically. An
+// error poisons the DB.
 func (db *DB) Flush() error {
 	w := &db.w
 	db.lockBatch()

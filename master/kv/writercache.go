@@ -2,31 +2,29 @@ package kv
 
 import "dfs/internal/dfs"
 
-// cachedValue is the newest committed state of one key, with the hash of the pair once that has been
-// computed.
+// cachedValue is the newest committed state of one key, with the pair's hash once it is computed.
 type cachedValue struct {
 	change
 	sum    Hash
 	summed bool
 }
 
-// writerCacheBytes bounds each half of a recent.
+// writerCacheBytes bounds each half of a writerCache.
 const writerCacheBytes = 8 << 20
 
-// cachedOverhead is what one entry takes besides its key and value.
+// cachedOverhead is the size of an entry without its key and value.
 const cachedOverhead = 128
 
-// writerCache keeps the newest state of the keys that the writer has read or changed last, so that it
-// seldom asks Badger: the same directories, counters and replies change again and again. It is in
-// two halves: what is used goes to young; when young is full it becomes old, and what was old is
-// forgotten. What is in young is never older than what is in old. It is owned by the writer's
-// goroutine and belongs to one generation.
+// writerCache holds the keys that the writer has recently read or changed, so that it seldom
+// queries Badger: the same directories, counters and replies change repeatedly. It has two halves.
+// Each used key goes into young; when young is full it replaces old. A value in young is never
+// older than the one in old. The cache belongs to the writer's goroutine and to one generation.
 type writerCache struct {
 	young, old map[string]cachedValue
-	bytes      int       // of young
-	now        dfs.Index // being written
-	rotatedAt  dfs.Index // when old was young last
-	since      dfs.Index // every later change is here
+	bytes      int       // size of young
+	now        dfs.Index // the index being written
+	rotatedAt  dfs.Index // the index at which young last became old
+	since      dfs.Index // the cache holds every change after this index
 }
 
 func newWriterCache(at dfs.Index) *writerCache {
