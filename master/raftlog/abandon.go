@@ -2,8 +2,8 @@ package raftlog
 
 import "dfs/internal/dfserr"
 
-// Abandon makes the node behave as if its process had died at this moment: nothing more is written,
-// acknowledged or sent, and Close, which must follow, leaves no mark of a clean end.
+// Abandon simulates the death of the process: the node writes, acknowledges and sends nothing more,
+// and Close, which must follow, writes no clean-shutdown marker.
 func (n *Node) Abandon() {
 	_ = n.latch.fail(dfserr.Errorf(dfserr.ErrClosed, "master %s was killed", n.cfg.ID))
 }

@@ -17,13 +17,14 @@ import (
 	"dfs/internal/vfs"
 )
 
-// firstTerm is the term of a log that begins with a state.
+// firstTerm is the initial term of a log that Begin creates.
 const firstTerm = 1
 
-// Begin lays out what Open needs to go on from a state that no log leads to: a checkpoint of it,
-// and a record that says so, for a group with this node as the only voter. state writes the state's
-// stream as of index, as State.WriteSnapshot does. Nothing may be in the directory. It is durable
-// on return; after a crash or an error the directory is to be emptied and Begin called again.
+// Begin initializes an empty directory so that Open starts from a state that has no log, such as a
+// restored backup. It writes a checkpoint of the state and a snapshot record with this node as the
+// only voter. state writes the state's stream as of index, like State.WriteSnapshot. The result is
+// durable on return. After a crash or an error, the caller must empty the directory and call Begin
+// again.
 func Begin(ctx context.Context, fsys vfs.FS, dir, id string, index dfs.Index, state func(w io.Writer) error) error {
 	snap := path.Join(dir, "snap")
 	for _, d := range []string{dir, path.Join(dir, "log"), snap} {

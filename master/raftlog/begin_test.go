@@ -10,8 +10,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestBegin goes on from a state at a great index, and loses the power at every operation on the
-// way there: what is left is either complete or can be begun anew.
+// TestBegin starts from a state at a high index, with a power loss at every disk operation. The
+// directory is then either complete, or Begin can be repeated.
 func TestBegin(t *testing.T) {
 	const index = 1 << 48
 	before := newListState()

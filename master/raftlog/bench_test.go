@@ -37,8 +37,8 @@ func benchNode(b *testing.B) *Node {
 	return n
 }
 
-// BenchmarkPropose is 256 bytes from so many callers at once, on the disk that holds the temporary
-// directory.
+// BenchmarkPropose proposes 256 bytes from varying numbers of concurrent callers, on the disk of
+// the temporary directory.
 func BenchmarkPropose(b *testing.B) {
 	for _, callers := range []int{1, 64, 256} {
 		b.Run(map[int]string{1: "1", 64: "64", 256: "256"}[callers], func(b *testing.B) {
@@ -60,7 +60,7 @@ func BenchmarkPropose(b *testing.B) {
 	}
 }
 
-// BenchmarkReadBarrier is the only voter's, from 64 callers.
+// BenchmarkReadBarrier measures the sole voter's fast path, with 64 callers.
 func BenchmarkReadBarrier(b *testing.B) {
 	n := benchNode(b)
 	b.ReportAllocs()
@@ -77,7 +77,7 @@ func BenchmarkReadBarrier(b *testing.B) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "reads/s")
 }
 
-// BenchmarkReadBarrierAsking is the way of several voters, with a single one to ask.
+// BenchmarkReadBarrierAsking measures the quorum check, with a quorum of one.
 func BenchmarkReadBarrierAsking(b *testing.B) {
 	n := benchNode(b)
 	b.SetParallelism(32)

@@ -10,29 +10,28 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// logCache keeps the newest entries in memory for followers, so that sending them waits neither for
-// the disk nor for an append. A lone voter has nobody to send to and keeps none. Safe for
-// concurrent use.
+// logCache keeps the newest entries in memory, so that sending them to followers waits neither for
+// the disk nor for an append. A single-server group caches nothing. It is safe for concurrent use.
 type logCache struct {
 	*segmentLog
-	singleServer atomic.Bool               // the newest configuration names one server
+	singleServer atomic.Bool               // the newest configuration has one server
 	snaps        *snapshotStore            // nil: there are no snapshots
-	replaced     atomic.Bool               // the state has just been replaced by a snapshot from the leader, and Raft is about to drop the log
-	watch        func(*latch) (end func()) // is called when an append begins that others may wait for; nil: there are none
+	replaced     atomic.Bool               // a leader's snapshot has just replaced the state, and Raft is about to drop the log
+	watch        func(*latch) (end func()) // called at the start of an append that other masters may wait for; may be nil
 
 	cacheMu   sync.RWMutex
 	newest    []*raft.Log // without gaps. Guarded by cacheMu.
-	bytes     int64       // of newest. Guarded by cacheMu.
-	confIndex uint64      // of the newest configuration that was seen. Guarded by cacheMu.
+	bytes     int64       // size of newest. Guarded by cacheMu.
+	confIndex uint64      // index of the newest configuration seen. Guarded by cacheMu.
 }
 
-// logCacheBytes bounds what is kept.
+// logCacheBytes bounds the cache.
 const logCacheBytes = 8 << 20
 
-// cachedSize is what an entry takes.
+// cachedSize estimates an entry's size in memory.
 func cachedSize(l *raft.Log) int64 { return int64(len(l.Data)+len(l.Extensions)) + 128 }
 
-// configured notes the configuration as of index.
+// configured records the configuration at index, unless a newer one is known.
 func (c *logCache) configured(index uint64, conf raft.Configuration) {
 	c.cacheMu.Lock()
 	defer c.cacheMu.Unlock()
@@ -43,11 +42,11 @@ func (c *logCache) configured(index uint64, conf raft.Configuration) {
 	c.singleServer.Store(len(conf.Servers) == 1)
 }
 
-// GetLog reads one entry. Its slices must not be modified. Raft reads all that follow the newest
-// snapshot when it starts, and so do configurations come by. A follower whose log begins behind its
-// snapshot is asked for the term of the snapshot's own entry, by a leader that goes on from there:
-// it gets an empty one. No leader sends that to anybody, for it looks for the entry before it
-// first.
+// GetLog reads one entry, whose slices must not be modified. At startup Raft reads all entries
+// after the newest snapshot, which is how the cache learns of configurations. If a follower's log
+// starts after its snapshot, a leader that continues from there makes it look up the term of the
+// snapshot's last entry; GetLog then returns a no-op entry with that term. A leader never sends
+// this entry, because it first looks up the preceding one.
 func (c *logCache) GetLog(index uint64, l *raft.Log) error {
 	c.cacheMu.RLock()
 	if n := len(c.newest); n > 0 && index >= c.newest[0].Index && index <= c.newest[n-1].Index {
@@ -72,8 +71,8 @@ func (c *logCache) GetLog(index uint64, l *raft.Log) error {
 // StoreLog appends one entry.
 func (c *logCache) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs appends entries as segmentLog does, and keeps them, which must not be modified any
-// more.
+// StoreLogs appends entries as segmentLog does, and caches them. The caller must not modify them
+// afterwards.
 func (c *logCache) StoreLogs(logs []*raft.Log) error {
 	c.replaced.Store(false)
 	if !c.singleServer.Load() && c.watch != nil {
@@ -106,11 +105,11 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// DeleteRange drops entries as segmentLog does, except when a snapshot from the leader has replaced
-// the state. Raft then drops the whole log, and goes on as if it had the entries that follow the
-// snapshot (github.com/hashicorp/raft/issues/697): it would vote by them, and take none in their
-// place. So they stay. If they contradict the snapshot, the log goes, and the process has to start
-// again.
+// DeleteRange drops entries as segmentLog does, except after a snapshot from the leader has
+// replaced the state. Raft then drops the whole log, but continues as if it still had the entries
+// after the snapshot (github.com/hashicorp/raft/issues/697): it would vote based on them, and
+// accept no replacements. DeleteRange therefore keeps them. If they contradict the snapshot, it
+// drops the log and the process must restart.
 func (c *logCache) DeleteRange(lo, hi uint64) error {
 	last, _ := c.LastIndex()
 	if hi >= last && c.replaced.Swap(false) {
@@ -120,7 +119,7 @@ func (c *logCache) DeleteRange(lo, hi uint64) error {
 	}
 	c.cacheMu.Lock()
 	c.newest, c.bytes = nil, 0
-	if hi >= last && lo <= c.confIndex { // the configuration goes: until the next one there may be followers
+	if hi >= last && lo <= c.confIndex { // the configuration is deleted: assume followers until the next one
 		c.confIndex = 0
 		c.singleServer.Store(false)
 	}
@@ -128,26 +127,30 @@ func (c *logCache) DeleteRange(lo, hi uint64) error {
 	return c.segmentLog.DeleteRange(lo, hi)
 }
 
-// keepAfterSnapshot keeps a log that goes on after a snapshot from the leader. An error: the process has to
-// start again.
+// keepAfterSnapshot keeps a log that extends past a snapshot from the leader. An error means that
+// the process must restart.
 func (c *logCache) keepAfterSnapshot(rec record, first, last uint64) error {
 	if !c.follows(rec) {
 		err := c.segmentLog.DeleteRange(first, last)
-		return c.latch.fail(errors.Join(err, dfserr.Errorf(dfserr.ErrUnavailable, "raft log: entries up to %d contradict the leader's snapshot of index %d and were dropped: the master starts again without them", last, rec.index)))
+		return c.latch.fail(errors.Join(err, dfserr.Errorf(dfserr.ErrUnavailable,
+			"raft log: entries up to %d contradict the leader's snapshot of index %d and were dropped: the master starts again without them",
+			last, rec.index)))
 	}
 	c.cacheMu.RLock()
 	conf := c.confIndex
 	c.cacheMu.RUnlock()
-	if conf > rec.index { // Raft has just gone back to the members that the snapshot names, and reads entries for others only when it starts
-		return c.latch.fail(dfserr.Errorf(dfserr.ErrUnavailable, "raft log: entry %d changes the members after the leader's snapshot of index %d: the master starts again with them", conf, rec.index))
+	if conf > rec.index { // Raft has reverted to the snapshot's members, and rereads later configurations only at startup
+		return c.latch.fail(dfserr.Errorf(dfserr.ErrUnavailable,
+			"raft log: entry %d changes the members after the leader's snapshot of index %d: the master starts again with them",
+			conf, rec.index))
 	}
 	return nil
 }
 
-// follows reports whether the log goes on where a snapshot ends.
+// follows reports whether the log continues from the end of a snapshot.
 func (c *logCache) follows(rec record) bool {
 	if first, _ := c.FirstIndex(); first == rec.index+1 {
-		return true // after an earlier snapshot of the same index: what has one is committed, and the same everywhere
+		return true // left by an earlier snapshot of the same index, which is committed and so the same everywhere
 	}
 	var l raft.Log
 	return c.segmentLog.GetLog(rec.index, &l) == nil && l.Term == rec.term

@@ -11,8 +11,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestLogAfterASnapshotFromTheLeader does with the log what Raft does when it has taken over a
-// snapshot, of index 6 and term 2.
+// TestLogAfterASnapshotFromTheLeader makes the calls that Raft makes on the log after it installs a
+// snapshot of index 6 and term 2.
 func TestLogAfterASnapshotFromTheLeader(t *testing.T) {
 	for name, c := range map[string]struct {
 		first uint64
@@ -52,7 +52,7 @@ func TestLogAfterASnapshotFromTheLeader(t *testing.T) {
 			if err := log.GetLog(6, &l); err != nil || l.Index != 6 || l.Term != 2 {
 				t.Errorf("the snapshot's own entry: %+v, %v", l, err)
 			}
-			// What others have in place of the rest is taken.
+			// The log accepts the leader's replacements for the remaining entries.
 			if c.last > 0 {
 				must(t, log.DeleteRange(7, c.last))
 			}
@@ -62,8 +62,8 @@ func TestLogAfterASnapshotFromTheLeader(t *testing.T) {
 }
 
 // TestCrashWhileALogIsDropped cuts the power at every step of dropping a log that contradicts the
-// leader's snapshot. What is left must not begin behind the entry after the snapshot: a master
-// refuses to start with that.
+// leader's snapshot. No gap may remain between the snapshot and the log, because a master refuses
+// to start with one.
 func TestCrashWhileALogIsDropped(t *testing.T) {
 	const snapshot, last = 6, 60
 	for i := 0; ; i++ {
@@ -92,9 +92,9 @@ func TestCrashWhileALogIsDropped(t *testing.T) {
 	}
 }
 
-// TestMembersAfterASnapshotFromTheLeader: a follower gets a snapshot although it has entries that
-// follow it, because its answers were lost. It keeps them, and who is in the group by them, also
-// when it starts again.
+// TestMembersAfterASnapshotFromTheLeader sends a snapshot to a follower that already has later
+// entries, because its replies were lost. It keeps these entries and the membership that they
+// define, also across a restart.
 func TestMembersAfterASnapshotFromTheLeader(t *testing.T) {
 	g := newGroup(t, func(c *Config) { c.CheckpointBytes = -1 })
 	defer g.close()
@@ -118,8 +118,10 @@ func TestMembersAfterASnapshotFromTheLeader(t *testing.T) {
 	meta, stream, err := n.snaps.Open(fileName(recordPrefix, rec.index))
 	must(t, err)
 	req := &raft.InstallSnapshotRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: []byte(id)}, SnapshotVersion: meta.Version, Term: n.Term(), Leader: []byte(id),
-		LastLogIndex: meta.Index, LastLogTerm: meta.Term, Size: meta.Size, Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex,
+		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: []byte(id)},
+		SnapshotVersion: meta.Version, Term: n.Term(), Leader: []byte(id),
+		LastLogIndex: meta.Index, LastLogTerm: meta.Term, Size: meta.Size,
+		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex,
 	}
 	var resp raft.InstallSnapshotResponse
 	err = n.trans.InstallSnapshot(raft.ServerID(late), raft.ServerAddress(late), req, &resp, stream)

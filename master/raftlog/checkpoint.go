@@ -19,14 +19,14 @@ import (
 	"dfs/internal/vfs"
 )
 
-// localSnapshot is raft.FSMSnapshot: the state as of now is made durable and noted, and perhaps
-// streamed into a checkpoint.
+// localSnapshot implements raft.FSMSnapshot. It syncs the state, records its index, and writes a
+// checkpoint if one is due.
 type localSnapshot struct {
 	fsm   *stateMachine
 	index dfs.Index
 }
 
-// Persist runs beside further applies.
+// Persist runs concurrently with further applies.
 func (l *localSnapshot) Persist(out raft.SnapshotSink) error {
 	k, ok := out.(*sink)
 	if !ok {
@@ -47,11 +47,11 @@ func (l *localSnapshot) Persist(out raft.SnapshotSink) error {
 	return s.maybeCheckpoint(l.index)
 }
 
-// Release ends the pin that keeps the state as of the index.
+// Release unpins the snapshot's state.
 func (l *localSnapshot) Release() { l.fsm.cfg.State.Unpin(l.index) }
 
-// checkpointDue reports whether the log has outgrown the last checkpoint: then the two together
-// would take more than their share of the state.
+// checkpointDue reports whether the log has grown by the checkpoint interval and by the size of the
+// last checkpoint. This keeps their combined size proportional to the state.
 func (s *snapshotStore) checkpointDue() bool {
 	s.mu.Lock()
 	size, from, retryAt := s.ckptBytes, s.logBytes, s.retryAt
@@ -59,11 +59,11 @@ func (s *snapshotStore) checkpointDue() bool {
 	return s.every >= 0 && !time.Now().Before(retryAt) && s.log.appended.Load()-from >= max(s.every, size)
 }
 
-// checkpointRetryDelay is how long a checkpoint for which there is no room is put off.
+// checkpointRetryDelay is how long a checkpoint is postponed for lack of free space.
 const checkpointRetryDelay = time.Minute
 
-// maybeCheckpoint writes a checkpoint as of index, which the caller has pinned, if one is due. One
-// for which there is no room is put off: the log stays as long as it is.
+// maybeCheckpoint writes a checkpoint as of index, which the caller has pinned, if one is due.
+// Without enough free space it postpones the checkpoint, and the log is not shortened.
 func (s *snapshotStore) maybeCheckpoint(index dfs.Index) error {
 	if index == 0 || !s.checkpointDue() {
 		return nil
@@ -125,9 +125,9 @@ func decodeCkptHead(b []byte, index dfs.Index) (size int64, sum uint32, err erro
 	return size, binary.BigEndian.Uint32(body[24:]), nil
 }
 
-// writeCheckpoint streams the state as of index into a file that replaces older ones once it is
-// durable, and returns its size. ErrDiskFailed: nothing may be written any more. After any other
-// error nothing is left of it.
+// writeCheckpoint streams the state as of index into a file that supersedes older checkpoints once
+// it is durable, and returns its size. After ErrDiskFailed the node must not write any more. After
+// any other error the partial file has been removed.
 func (s *snapshotStore) writeCheckpoint(index dfs.Index) (size int64, err error) {
 	s.mu.Lock()
 	expected := s.ckptBytes
@@ -185,7 +185,7 @@ func (s *snapshotStore) writeCheckpoint(index dfs.Index) (size int64, err error)
 	return w.off, nil
 }
 
-// checkpointError gives an error of the disk our sentinel.
+// checkpointError wraps a disk error in ErrNoSpace or ErrDiskFailed.
 func checkpointError(err error) error {
 	if vfs.IsNoSpace(err) {
 		return dfserr.Errorf(dfserr.ErrNoSpace, "checkpoint: %v", err)
@@ -193,21 +193,21 @@ func checkpointError(err error) error {
 	return dfserr.Errorf(dfserr.ErrDiskFailed, "checkpoint: %v", err)
 }
 
-// checkpointStep is how much of a checkpoint is written at a time. Each part is made durable before
-// the next, so that no append to the log finds the disk busy with more, and followed by a rest as
+// checkpointStep is how much of a checkpoint is written at a time. Each step is synced before the
+// next, so that a log append never waits behind more than one step, and is followed by a pause as
 // long as it took.
 const checkpointStep = 4 << 20
 
-// fileWriter writes a file front to back, in steps, keeps a sum, and remembers the disk's first
+// fileWriter writes a file sequentially in steps, computes its checksum, and keeps the first disk
 // error.
 type fileWriter struct {
 	f       vfs.File
 	off     int64
 	sum     uint32
 	err     error
-	step    func(took time.Duration) error // called between two steps; an error ends the writing
+	step    func(took time.Duration) error // called between steps; an error aborts the write
 	pending int64                          // written since the last step
-	began   time.Time                      // of the step
+	began   time.Time                      // start of the current step
 }
 
 func (w *fileWriter) keepError(err error) {
@@ -284,8 +284,8 @@ type readCloser struct {
 	io.Closer
 }
 
-// checkpointOnDisk returns the index of the newest checkpoint, 0 for none, whatever the settings
-// are.
+// checkpointOnDisk returns the index of the newest checkpoint, or 0 if there is none, even if
+// checkpoints are disabled.
 func (s *snapshotStore) checkpointOnDisk() dfs.Index {
 	s.mu.Lock()
 	defer s.mu.Unlock()

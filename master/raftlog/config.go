@@ -15,15 +15,15 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Network makes the connections between masters. Packages that provide one encrypt and
-// authenticate; raftlog does not.
+// Network makes the connections between masters. The implementation must encrypt and authenticate
+// them; raftlog does not.
 type Network interface {
 	Listen(ctx context.Context, addr string) (net.Listener, error)
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// State is the state machine's store, as far as snapshots need it; *kv.DB implements it. Methods
-// are safe for concurrent use, except that none runs beside FSM.Restore.
+// State is the part of the state machine's store that snapshots need; *kv.DB implements it. Methods
+// are safe for concurrent use, except that none runs concurrently with FSM.Restore.
 type State interface {
 	// Applied returns the index of the newest entry in the state, 0 for none.
 	Applied() dfs.Index
@@ -44,49 +44,53 @@ type Config struct {
 	// Dir, which is created (its parent must exist). Dir "" means the root.
 	FS  vfs.FS
 	Dir string
-	// ID names this master, and never another one: a directory that was emptied or restored has a
-	// new one. Cluster names the group. A connection says both, and is ended unless it has come to
-	// whom it was meant for.
+	// ID identifies this master and is never reused: an emptied or restored directory gets a new
+	// one. Cluster identifies the group. A connection's handshake carries both, and a master closes
+	// a connection that was meant for another.
 	ID, Cluster string
-	// Bind is where to listen for the other masters: at the first address that can be had.
+	// Bind lists addresses on which to listen for the other masters. The first available one is
+	// used.
 	Bind []string
 	// Network makes the connections.
 	Network Network
-	// Address returns where another master listens, "" when that is not known. nil: at its ID.
+	// Address returns another master's address, or "" if it is unknown. nil means that IDs are
+	// addresses.
 	Address func(id string) string
-	// Had returns the newest entry that another master is known to have had on its disk. nil: none.
+	// Had returns the highest index that another master is known to have stored. nil means 0 for
+	// all.
 	Had func(id string) dfs.Index
 	// Bootstrap makes a new cluster with this node as the only voter when nothing is stored yet;
 	// otherwise it has no effect.
 	Bootstrap bool
-	// FSM applies entries: ApplyBatch gets those with data, in order, each once per life of the
-	// state, all above State.Applied. Entries of other types do not reach it. The data is what was
-	// given to Propose. It must have flushed to State what it returns answers for. Restore replaces
-	// the state by a snapshot stream. Apply and Snapshot are not called.
+	// FSM applies entries. ApplyBatch receives only commands above State.Applied, in order, each
+	// once in the lifetime of the state, with the data that was passed to Propose. It must flush to
+	// State before it returns results. Restore replaces the state with a snapshot stream. Apply and
+	// Snapshot are not called.
 	FSM   raft.BatchingFSM
 	State State
-	// Admit is asked before each proposal and may refuse it (full disk). nil admits all.
+	// Admit is called before each proposal and may refuse it, as on a full disk. nil admits all.
 	Admit func() error
-	// OnLead runs, in a goroutine of its own, while this node leads and has caught up: from then
-	// until ctx ends. A new one starts only when the last has returned. nil means none.
+	// OnLead runs on its own goroutine once this node is the leader and has caught up. Its ctx ends
+	// when the leadership does. The next call starts only after the previous one has returned. It
+	// may be nil.
 	OnLead func(ctx context.Context)
-	// Heartbeat is how long a follower waits for a word of the leader before it stands for
-	// election, and how long an election may take; the leader gives up after 4/5 of it without a
-	// majority. 0 means 300 ms. A lone voter waits for nobody.
+	// Heartbeat is how long a follower waits to hear from the leader before it starts an election,
+	// and is also the election timeout. The leader steps down after 4/5 of it without a quorum. 0
+	// means 300 ms. A sole voter does not wait.
 	Heartbeat time.Duration
-	// SnapshotEntries is how many entries cause a snapshot, TrailingEntries how many stay in the
-	// log after one for followers, up to 64 MiB of them. 0 means 100,000 each.
+	// SnapshotEntries is the number of new entries that triggers a snapshot. TrailingEntries is how
+	// many entries, up to 64 MiB, stay in the log for followers after one. 0 means 100,000 each.
 	SnapshotEntries, TrailingEntries uint64
-	// CheckpointBytes is how much the log grows between two checkpoints, at least; it also grows at
-	// least as large as the last one. 0 means 64 MiB; negative means that none are made: a lost
-	// state then needs another master.
+	// CheckpointBytes is the minimum growth of the log between two checkpoints; the log must also
+	// grow by the size of the last checkpoint. 0 means 64 MiB. A negative value disables
+	// checkpoints, so that a lost state must come from another master.
 	CheckpointBytes int64
-	// SnapshotInterval is how often the log's size is looked at. 0 means 1 s.
+	// SnapshotInterval is how often the node checks whether a snapshot is due. 0 means 1 s.
 	SnapshotInterval time.Duration
 	// SegmentBytes is the size at which the log starts a new file. 0 means 16 MiB.
 	SegmentBytes int64
-	// Room is asked before a checkpoint writes bytes more, and again on the way; an error puts it
-	// off. nil means that there is always room.
+	// Room checks that there is free space for bytes more, before and during a checkpoint. An error
+	// postpones the checkpoint. nil disables the check.
 	Room func(bytes int64) error
 	// Logger receives messages. nil discards them.
 	Logger hclog.Logger
@@ -156,7 +160,7 @@ func (c Config) raftConfig(notify chan<- bool) *raft.Config {
 	r.CommitTimeout = 50 * time.Millisecond
 	r.MaxAppendEntries = maxAppendEntries
 	r.BatchApplyCh = true
-	r.TrailingLogs = 1                   // what else stays is for segmentLog to say; all that there is would count as a log to begin anew
+	r.TrailingLogs = 1                   // segmentLog decides what else to keep; deleting every entry would look like a log reset
 	r.SnapshotThreshold = math.MaxUint64 // snapshotLoop asks for snapshots
 	r.NoSnapshotRestoreOnStart = true
 	r.NoLegacyTelemetry = true
@@ -165,5 +169,5 @@ func (c Config) raftConfig(notify chan<- bool) *raft.Config {
 	return r
 }
 
-// maxAppendEntries is how many entries one append and one apply take at most.
+// maxAppendEntries bounds the entries in one append and in one apply batch.
 const maxAppendEntries = 1024

@@ -1,69 +1,72 @@
 // Package raftlog is the master's replicated log: hashicorp/raft with our own log store, stable
-// store and snapshot store.
+// store and snapshot store. It is part of the master's implementation and may change.
 //
-// There is one code path for one voter and for several. Node.Propose appends an entry and returns
-// what the state machine answered; Node.ReadBarrier returns an index that a linearizable read must
-// have seen. The state machine keeps its state on disk (package kv), so Raft never restores it at
-// start: it replays what the state machine has not applied.
+// One voter and several voters use the same code path. Node.Propose appends an entry and returns
+// the state machine's result. Node.ReadBarrier returns an index that a linearizable read must
+// include. The state machine keeps its state on disk (package kv), so Raft never restores it at
+// startup, and replays only the entries that it has not applied.
 //
 // # Failure model
 //
-// Disks may fail, lie by a flipped bit, or lose power; they do not make up data with a valid
-// checksum. The first write or sync error of the log, the stable store or a snapshot, and the first
-// checksum mismatch, close a latch (Node.Failed): from then on nothing is written, nothing is
-// applied, nothing is acknowledged, and no byte leaves through the transport. The process is
-// expected to exit; only a restart, which recovers from what is on disk, opens the latch. Behind
-// the closed latch the Raft library is kept turning with harmless answers, because it panics on
-// some errors of its stores and carries on after others; nothing it then decides can be seen from
-// outside.
+// Disks may fail, flip bits or lose power, but they do not invent data with a valid checksum. The
+// first write or sync error in the log, the stable store or a snapshot, or the first checksum
+// mismatch, closes a latch (Node.Failed). From then on the node writes, applies, acknowledges and
+// sends nothing. The process is expected to exit; only a restart, which recovers from the disk,
+// resets the latch. While it is closed the stores give the Raft library harmless answers, because
+// the library panics on some store errors and ignores others. Nothing that it then decides is
+// visible from outside.
 //
 // # Log
 //
-// The log is a sequence of segment files of checksummed, chained records (docs/format/raft-log.md);
-// one append is one write and one fsync, whatever the number of entries. When a log is opened all
-// of it is read and verified. A bad record that lies before a later record's synced mark is
-// corruption and Open refuses; after it, it is the torn tail of an append that was never
-// acknowledged and is cut off. A flip in the very last append looks like a torn one; it is found
-// when the node was closed cleanly (mark of the clean end), or when the state machine is ahead of
-// the log, and Open refuses then too. raft-wal was not used: it cuts the log at the first bad frame
-// header wherever that is, verifies nothing on reads, and does not join its goroutine.
+// The log is a sequence of segment files of checksummed, chained records (docs/format/raft-log.md).
+// One append is one write and one fsync, whatever the number of entries. Open reads and verifies
+// the whole log. A bad record within the length that a later record marks as synced is corruption,
+// and Open fails. Any other is the torn tail of an unacknowledged append, and is truncated. A bit
+// flip in the very last append looks like a torn write. Open still detects it and fails if the node
+// was shut down cleanly (clean-shutdown marker), or if the state machine is ahead of the log. We do
+// not use raft-wal, because it truncates the log at the first bad frame header wherever that is,
+// verifies nothing on reads, and does not wait for its goroutine.
 //
-// Each entry also travels in an envelope with its own CRC32C, made in Propose and verified before
-// apply, so that damage in memory or on the way between masters stops the replica that sees it.
+// Each entry also has an envelope with its own CRC32C, which Propose adds and which is verified
+// before apply. Damage in memory or in transit between masters therefore stops the master that sees
+// it.
 //
-// # Snapshots and the way back
+// # Snapshots and recovery
 //
-// A snapshot is O(1): State.SyncTo, then a record {index, term, configuration} on disk; the state
-// at that index stays pinned in the state machine's store, from which it is streamed when a
-// follower needs it. Raft then drops log entries, never above the record; the newest
-// TrailingEntries stay while there are followers.
+// A snapshot is O(1): State.SyncTo, then a record {index, term, configuration} on disk. The state
+// at that index stays pinned in the state machine's store, and is streamed from there when a
+// follower needs it. Raft then drops log entries up to the record at most. The newest
+// TrailingEntries stay if there are followers.
 //
-// Beside that, when the log has grown by CheckpointBytes, and by as much as the last checkpoint
-// takes, the state is streamed into a checkpoint file, and the log is kept from the checkpoint on.
-// So there are always two ways to the current state: the state machine's store plus the log behind
-// it, and the checkpoint plus the log behind that. If the store was lost or discarded, Open loads
-// the checkpoint into it and replays the log; if neither the log nor a checkpoint reaches back far
-// enough, Open refuses with ErrCorrupt and names what is missing; the way out is then a backup,
-// which can also be made of what is whole in the directory. A state rebuilt from a checkpoint has
-// no history from before the checkpoint.
+// In addition, when the log has grown by CheckpointBytes and by the size of the last checkpoint,
+// the node streams the state into a checkpoint file, and keeps the log from that checkpoint on.
+// There are thus always two ways to reach the current state: the store plus the entries after it,
+// and the checkpoint plus the entries after it. If the store was lost or discarded, Open loads the
+// checkpoint and replays the log. If neither the log nor a checkpoint reaches back far enough, Open
+// fails with ErrCorrupt and says what is missing. The operator must then restore a backup, which
+// can also be salvaged from the intact parts of the directory. A state rebuilt from a checkpoint
+// has no history from before the checkpoint.
 //
 // # Reads
 //
-// ReadBarrier makes sure that this node leads, in a term in which it has committed an entry, and
-// waits until everything that was committed when it was called has been applied. With several
-// voters it asks a majority; concurrent callers share one question. As the only voter a node needs
-// to ask nobody: see soleVoter.
+// ReadBarrier confirms that this node is the leader, in a term in which it has committed an entry,
+// and waits until everything that was committed before the call has been applied. With several
+// voters it checks with a quorum, and concurrent callers share one check. A sole voter needs no
+// check: see soleVoter.
 //
-// # Where the library is not trusted
+// # Workarounds for the Raft library
 //
-// Only Raft's main loop changes the term: heartbeats are answered beside it without any effect
-// (inbound.go). A follower commits no further than a message proves its log to match. Leadership
-// transfer is our own (transfer.go), entries are not pipelined, a read barrier counts answers
-// itself (read.go), and the log survives a snapshot from the leader (cache.go).
+// Only Raft's main loop changes the term: heartbeats are answered outside it without side effects
+// (inbound.go). A follower commits only as far as a message proves that its log matches. We
+// implement leadership transfer ourselves (transfer.go), do not pipeline entries, count a read
+// barrier's acknowledgements ourselves (read.go), and keep the log after a snapshot from the leader
+// (cache.go).
 //
 // # Goroutines and locks
 //
-// Open starts Raft's own goroutines, the proposer, the completer, the barrier loop, the leadership
-// loop and the snapshot loop; Close joins them all. Locks are leaves: none is held while another is
-// taken, and none while a callback runs.
+// Open starts Raft's own goroutines, the forwarder of inbound requests, the proposer, the
+// completer, the barrier loop, the leadership loop and the snapshot loop. Close waits for all of
+// them. segmentLog.writing comes before segmentLog.mu, and snapshotStore.finishing before
+// snapshotStore.mu; segmentLog also reads the checkpoint index, which takes snapshotStore.mu, under
+// its own locks. The other locks are leaves.
 package raftlog

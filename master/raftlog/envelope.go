@@ -10,9 +10,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// The envelope of an entry's data: magic, format, a zero byte, and the CRC32C of those four bytes
-// and the payload. It is made by the proposer and verified before apply, on every master. The index
-// and the term are not known to the proposer; the log's own records bind the data to them.
+// An entry's envelope is a magic, a format byte, a zero byte, and the CRC32C of those four bytes
+// and the payload. The proposer adds it, and every master verifies it before apply. The proposer
+// does not know the index and the term; the log's own records bind the data to them.
 const (
 	envelopeMagic  = 0xDF5E
 	envelopeFormat = 1

@@ -27,7 +27,7 @@ type workload struct {
 	err     error
 }
 
-// tune makes files roll, snapshots cut the log, and checkpoints come often.
+// tune makes segment rollovers, snapshots and checkpoints frequent.
 func tune(c *Config) {
 	c.SegmentBytes, c.SnapshotEntries, c.TrailingEntries, c.CheckpointBytes = 600, 1, 4, 600
 	c.Heartbeat = 10 * time.Millisecond
@@ -71,8 +71,8 @@ func (w *workload) live(fsys vfs.FS, state *listState, next *int, life int) (err
 	return n.Err()
 }
 
-// check opens the disk without faults and requires that everything acknowledged is there, in order,
-// and nothing else but perhaps the one that got no answer.
+// check opens the disk without faults. It requires every acknowledged entry, in order, and no other
+// except possibly the unanswered one.
 func (w *workload) check(t *testing.T, what string, fsys vfs.FS, state *listState) {
 	t.Helper()
 	cfg := config(fsys, state, newPipes().host("a"))
@@ -100,16 +100,16 @@ func (w *workload) check(t *testing.T, what string, fsys vfs.FS, state *listStat
 	propose(t, n, "afterwards")
 }
 
-// TestFailEveryOperation fails the i-th disk operation, for every i, and goes on with a sound disk
-// afterwards.
+// TestFailEveryOperation fails the i-th disk operation, for every i, and then continues with a
+// healthy disk.
 func TestFailEveryOperation(t *testing.T) {
 	fired := 0
 	for i := 0; ; i++ {
 		inner := vfs.NewMem()
 		disk := vfs.NewInject(inner)
 		state := newListState()
-		// A quarter of a write gets through now and then, and now and then the operation happens
-		// all the same.
+		// Sometimes a quarter of a write succeeds, and sometimes the operation takes effect despite
+		// the error.
 		disk.FailNthOf(i, func(op vfs.Op) bool { return op.Kind != vfs.OpClose && op.Kind != vfs.OpLock }, vfs.Fault{Short: i%3 == 1, Apply: i%3 == 2})
 		var w workload
 		w.run(disk, state)
@@ -188,8 +188,8 @@ func listFiles(t *testing.T, fsys vfs.FS, dir string) (out []string) {
 }
 
 // TestFlippedBits flips one bit anywhere in any file of a closed and of a killed node. The node
-// must refuse to start, or come back with all that was acknowledged. Of a killed node, a damaged
-// last append is taken for one that was torn if the state, too, has lost it: two faults at once.
+// must refuse to start, or recover every acknowledged entry. The exception is a double fault: a
+// killed node treats a damaged last append as torn if the state has lost it too.
 func TestFlippedBits(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		for _, lost := range []bool{false, true} {
@@ -306,8 +306,8 @@ func writeAll(t *testing.T, files map[string][]byte) *vfs.Mem {
 	return fsys
 }
 
-// TestLostStateIsRebuilt takes the state away: from a log that reaches back, from a checkpoint, and
-// from a log that does neither.
+// TestLostStateIsRebuilt deletes the state, with a log that reaches back far enough, with a
+// checkpoint, and with neither.
 func TestLostStateIsRebuilt(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -377,7 +377,7 @@ func TestStateAheadOfTheLogIsRefused(t *testing.T) {
 	wantErr(t, err, dfserr.ErrCorrupt, "acknowledged entries are missing")
 }
 
-// TestLogLostIsRefused: somebody removed the segments, or the stable file.
+// TestLogLostIsRefused removes the segments, or the stable file.
 func TestLogLostIsRefused(t *testing.T) {
 	for _, what := range []string{"log", "stable", "snap"} {
 		t.Run(what, func(t *testing.T) {

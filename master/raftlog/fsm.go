@@ -13,15 +13,15 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// stateMachine stands between Raft and the caller's state machine: it opens envelopes, skips what
-// has been applied, tells waiters how far apply is, and applies nothing behind a closed latch. Its
-// methods run on Raft's state machine goroutine.
+// stateMachine adapts the caller's state machine to Raft. It verifies envelopes, skips entries that
+// are already applied, publishes the applied index to waiters, and applies nothing once the latch
+// is closed. Its methods run on Raft's state machine goroutine.
 type stateMachine struct {
 	cfg     Config
 	latch   *latch
 	snaps   *snapshotStore
 	applied progress
-	handed  atomic.Uint64 // index up to which Raft, in this life, has handed over entries, or needs not
+	handed  atomic.Uint64 // highest index that Raft has delivered since startup, or need not deliver
 }
 
 var (
@@ -29,9 +29,10 @@ var (
 	_ raft.ConfigurationStore = (*stateMachine)(nil)
 )
 
-// ApplyBatch applies committed entries and returns one result for each. An error among the caller's
-// results closes the latch: the state lacks that entry. Behind the latch, and for one that was
-// applied in an earlier life, the result is an error or nil: nobody waits for it.
+// ApplyBatch applies committed entries and returns one result for each. An error among the state
+// machine's results closes the latch, because the state lacks that entry. The result is an error
+// once the latch is closed, and nil for an entry that was applied before a restart; no caller waits
+// for those.
 func (m *stateMachine) ApplyBatch(logs []*raft.Log) []any {
 	if len(logs) > 0 {
 		defer m.handed.Store(logs[len(logs)-1].Index)
@@ -74,7 +75,7 @@ func (m *stateMachine) ApplyBatch(logs []*raft.Log) []any {
 		for i, a := range answers {
 			results[at[i]] = a
 			if err, failed := a.(error); failed && m.latch.err() == nil {
-				// The state lacks this entry: it must not count as applied, nor anything after it.
+				// The state lacks this entry, so neither it nor any later one may count as applied.
 				_ = m.latch.fail(dfserr.Errorf(err, "state machine failed at index %d", batch[i].Index))
 				logs = logs[:at[i]]
 			}
@@ -89,17 +90,17 @@ func (m *stateMachine) ApplyBatch(logs []*raft.Log) []any {
 // Apply applies one entry.
 func (m *stateMachine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
 
-// StoreConfiguration lets Raft send configurations here, so that they count as progress. They are
-// kept by Raft.
+// StoreConfiguration makes Raft deliver configuration entries, so that they advance the applied
+// index. Raft stores them itself.
 func (m *stateMachine) StoreConfiguration(uint64, raft.Configuration) {}
 
-// replaying reports whether the state, which outlives the process, is still ahead of what Raft has
-// handed over since the start.
+// replaying reports whether the persistent state is still ahead of the entries that Raft has
+// delivered since startup.
 func (m *stateMachine) replaying() bool { return uint64(m.cfg.State.Applied()) > m.handed.Load() }
 
-// Snapshot notes the state as of now. It runs between batches, so the state's index is exact; the
-// pin holds it until Persist is done. While the log is being replayed Raft would record it under an
-// older index.
+// Snapshot pins the current state until Persist is done. It runs between batches, so the state's
+// index is exact. It fails while the log is being replayed, because Raft would record the snapshot
+// under an older index.
 func (m *stateMachine) Snapshot() (raft.FSMSnapshot, error) {
 	if err := m.latch.err(); err != nil {
 		return nil, err
@@ -125,7 +126,7 @@ func (m *stateMachine) Restore(r io.ReadCloser) error {
 	}
 	if err := m.cfg.FSM.Restore(r); err != nil {
 		if m.cfg.State.Applied() < rec.state {
-			return errors.Join(err, m.snaps.dropReceived()) // the old state is untouched, the leader sends again
+			return errors.Join(err, m.snaps.dropReceived()) // the old state is untouched, and the leader will resend
 		}
 		return m.latch.fail(err)
 	}
@@ -144,11 +145,11 @@ func (m *stateMachine) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// progress is an index that grows and can be waited for. Safe for concurrent use.
+// progress is a monotonic index for which goroutines can wait. It is safe for concurrent use.
 type progress struct {
 	mu    sync.Mutex
 	index dfs.Index     // Guarded by mu.
-	grown chan struct{} // closed at the next advance; nil when nobody waits. Guarded by mu.
+	grown chan struct{} // closed at the next advance; nil without waiters. Guarded by mu.
 }
 
 func (p *progress) init(index dfs.Index) { p.advance(index) }

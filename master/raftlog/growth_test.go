@@ -18,7 +18,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// newestOnly is a state whose snapshots hold the newest entry alone: it stays as small as that.
+// newestOnly is a state whose snapshots hold only the newest entry, so they stay small.
 type newestOnly struct{ *listState }
 
 func (s newestOnly) WriteSnapshot(_ context.Context, index dfs.Index, w io.Writer) error {
@@ -43,7 +43,7 @@ func sizes(t *testing.T, fsys vfs.FS) (log, all int64) {
 	return log, all
 }
 
-// eventually polls until ok, which the node's own loops bring about.
+// eventually polls until the node's background loops make ok true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for began := time.Now(); !ok(); time.Sleep(time.Millisecond) {
@@ -53,8 +53,8 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// TestLogStaysInProportion proposes few but large entries. The log is cut by its size, not by their
-// number.
+// TestLogStaysInProportion proposes a few large entries. Their size, not their number, triggers the
+// truncation of the log.
 func TestLogStaysInProportion(t *testing.T) {
 	fsys, state := vfs.NewMem(), newListState()
 	cfg := config(fsys, state, newPipes().host("a"))
@@ -97,8 +97,8 @@ func TestCheckpointOutgrown(t *testing.T) {
 	}
 }
 
-// TestCheckpointWithoutSpace: one that finds no room, before or while it is written, is put off; the
-// node goes on, and a start after it makes good for it.
+// TestCheckpointWithoutSpace checks that a lack of free space before or during a checkpoint
+// postpones it. The node keeps running, and writes the checkpoint after a restart.
 func TestCheckpointWithoutSpace(t *testing.T) {
 	for _, where := range []string{"before", "create", "write", "sync"} {
 		t.Run(where, func(t *testing.T) {
@@ -148,7 +148,7 @@ func TestCheckpointWithoutSpace(t *testing.T) {
 	}
 }
 
-// slowState takes for ever to write its snapshot.
+// slowState never finishes writing its snapshot.
 type slowState struct {
 	*listState
 	begun chan struct{}
@@ -178,9 +178,9 @@ func TestCloseEndsACheckpoint(t *testing.T) {
 	}
 }
 
-// TestSnapshotDuringReplay asks for one while the state, which the process before has left, is
-// ahead of what Raft has replayed. Recorded under Raft's index it would be taken for lost data at
-// the next start.
+// TestSnapshotDuringReplay requests a snapshot while the state from the previous process is ahead
+// of Raft's replay. If it were recorded under Raft's index, the next start would mistake it for
+// lost data.
 func TestSnapshotDuringReplay(t *testing.T) {
 	state := newListState()
 	cfg := config(vfs.NewMem(), state, newPipes().host("a"))
@@ -280,8 +280,7 @@ func TestUnfinished(t *testing.T) {
 	}
 }
 
-// TestSnapshotWhileClosing: whoever asks for a snapshot need not know that the node is being
-// closed.
+// TestSnapshotWhileClosing checks that Snapshot may be called concurrently with Close.
 func TestSnapshotWhileClosing(t *testing.T) {
 	for range 20 {
 		n := open(t, config(vfs.NewMem(), newListState(), newPipes().host("a")))

@@ -10,28 +10,28 @@ import (
 	"dfs/internal/planted"
 )
 
-// handshake is what a master says first on a connection to another one: who calls whom. Raft's
-// messages go to addresses, and there may be somebody else by now: another cluster's master, or one
-// that has lost its data and must not vote as if it had them.
+// handshake is the first message on a connection between masters, and identifies both ends. Raft
+// sends to addresses, but an address may now belong to another cluster's master, or to a master
+// that has lost its data and must not vote as if it still had it.
 type handshake struct {
 	cluster, from, to string
-	// calleeMinIndex is the newest entry that the one who is called is known to have had. With less it comes
-	// from an old copy of its disk, and must not vote until it has that again: others have counted
-	// on it.
+	// calleeMinIndex is the highest index that the callee is known to have stored. A callee with a
+	// shorter log runs on an old copy of its disk. It must not vote until it has caught up, because
+	// the other masters have counted on those entries.
 	calleeMinIndex uint64
-	// callerLastIndex is the caller's newest entry. With less than it is known to have had it is not listened
-	// to: its old copy may take it for the only voter.
+	// callerLastIndex is the caller's last index. If it is below what the caller is known to have
+	// stored, the callee rejects it: an old copy of its disk may name it as the only voter.
 	callerLastIndex uint64
 }
 
 const (
 	handshakeMagic = "dfsraft1"
-	// handshakeTimeout is for how long a connection may say nothing at first.
+	// handshakeTimeout is how long a new connection may take to send its handshake.
 	handshakeTimeout = 10 * time.Second
 	maxHandshake     = 1024
 )
 
-// write sends magic, length u32, the three texts, each after its length, and the two numbers.
+// write sends the magic, the length (u32), the three length-prefixed strings, and the two indexes.
 func (g handshake) write(c net.Conn, timeout time.Duration) error {
 	var body []byte
 	for _, text := range []string{g.cluster, g.from, g.to} {
@@ -77,7 +77,8 @@ func readHandshake(c net.Conn) (g handshake, err error) {
 	return g, c.SetReadDeadline(time.Time{})
 }
 
-// check reads a greeting, and refuses one that is not meant for this node.
+// check reads a handshake, and rejects a connection that is not meant for this node or comes from
+// an outdated master.
 func (s *layer) check(c net.Conn) error {
 	g, err := readHandshake(c)
 	switch {
@@ -88,12 +89,15 @@ func (s *layer) check(c net.Conn) error {
 	case g.to != s.cfg.ID && !planted.Bug("an emptied master votes for the one it was"):
 		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s looks for master %s, which has been here before", g.from, g.to)
 	}
-	if last, alone := s.isSoleVoter(); alone && last < g.calleeMinIndex { // it would lead without them
-		return s.latch.fail(dfserr.Errorf(dfserr.ErrServerConflict, "master %s knows it with entries up to %d, and it has %d, from before there were others", g.from, g.calleeMinIndex, last))
+	if last, alone := s.isSoleVoter(); alone && last < g.calleeMinIndex { // it would become the leader without those entries
+		return s.latch.fail(dfserr.Errorf(dfserr.ErrServerConflict,
+			"master %s knows it with entries up to %d, and it has %d, from before there were others",
+			g.from, g.calleeMinIndex, last))
 	}
 	s.minIndex.Store(max(s.minIndex.Load(), g.calleeMinIndex))
 	if had := uint64(s.cfg.Had(g.from)); g.callerLastIndex < had {
-		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s has had entries up to %d, and calls with %d: its disk is an old copy", g.from, had, g.callerLastIndex)
+		return dfserr.Errorf(dfserr.ErrServerConflict, "master %s has had entries up to %d, and calls with %d: its disk is an old copy",
+			g.from, had, g.callerLastIndex)
 	}
 	return nil
 }

@@ -182,7 +182,7 @@ func (s *listState) crash(keep func(n int) int) *listState {
 	return out
 }
 
-// copied returns a copy of a disk that nobody uses.
+// copied returns a copy of a disk that is not in use.
 func copied(t *testing.T, from vfs.FS) vfs.FS {
 	t.Helper()
 	to := vfs.NewMem()
@@ -203,13 +203,13 @@ func copied(t *testing.T, from vfs.FS) vfs.FS {
 	return to
 }
 
-// slowDisk is one whose syncs of files may hang.
+// slowDisk is a disk whose file syncs can hang.
 type slowDisk struct {
 	vfs.FS
 	hangs atomic.Pointer[chan struct{}]
 }
 
-// hang has syncs wait until answer is called.
+// hang blocks syncs until answer is called.
 func (d *slowDisk) hang() (answer func()) {
 	c := make(chan struct{})
 	d.hangs.Store(&c)
@@ -237,14 +237,17 @@ func (f slowFile) Sync() error {
 type pipes struct {
 	mu        sync.Mutex
 	listeners map[string]*pipeListener
-	cut       map[string]bool          // hosts that nobody reaches
+	cut       map[string]bool          // unreachable hosts
 	held      map[string]chan struct{} // hosts that get no answers until it is closed
 	frozen    map[string]chan struct{} // hosts that read no requests until it is closed
 	conns     map[net.Conn][2]string
 }
 
 func newPipes() *pipes {
-	return &pipes{listeners: make(map[string]*pipeListener), cut: make(map[string]bool), held: make(map[string]chan struct{}), frozen: make(map[string]chan struct{}), conns: make(map[net.Conn][2]string)}
+	return &pipes{
+		listeners: make(map[string]*pipeListener), cut: make(map[string]bool), held: make(map[string]chan struct{}),
+		frozen: make(map[string]chan struct{}), conns: make(map[net.Conn][2]string),
+	}
 }
 
 // host returns the network as one host sees it.
@@ -266,7 +269,7 @@ func (p *pipes) isolate(name string, cut bool) {
 	}
 }
 
-// hold keeps back what others answer to a host until release, and lets nobody else speak to it.
+// hold delays the replies to a host until release, and blocks other hosts' requests to it.
 func (p *pipes) hold(name string) (release func()) {
 	held := make(chan struct{})
 	p.mu.Lock()
@@ -396,7 +399,7 @@ func (l *pipeListener) Close() error {
 
 func (l *pipeListener) Addr() net.Addr { return address(l.addr) }
 
-// config returns quick settings for a node called a.
+// config returns settings with short timeouts for a node called a.
 func config(fsys vfs.FS, state *listState, network Network) Config {
 	return Config{
 		FS: fsys, ID: "a", Bind: []string{"a"}, Network: network, Bootstrap: true, FSM: state, State: state,

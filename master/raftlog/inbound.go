@@ -9,7 +9,7 @@ import (
 	"dfs/internal/planted"
 )
 
-// Requests from other masters pass through here on their way to Raft's main loop, which is the only
+// This file filters requests from other masters on their way to Raft's main loop, which is the only
 // goroutine that may change the term, the role or the log.
 
 // Consumer returns the channel from which Raft's main loop takes requests.
@@ -26,7 +26,7 @@ func (o *peerTransport) SetHeartbeatHandler(handler func(raft.RPC)) {
 }
 
 // heartbeat answers a heartbeat of the current term at once, so that a follower with a slow disk
-// still counts for the leader's quorum. That changes nothing: the main loop gets a copy later, to
+// still counts for the leader's quorum. It changes no state: the main loop gets a copy later, to
 // restart its election timer. Every other heartbeat waits for the main loop.
 func (o *peerTransport) heartbeat(rpc raft.RPC) {
 	req, isAppend := rpc.Command.(*raft.AppendEntriesRequest)
@@ -41,11 +41,11 @@ func (o *peerTransport) heartbeat(rpc raft.RPC) {
 	}, nil)
 	select {
 	case o.heartbeats <- raft.RPC{Command: req, RespChan: make(chan raft.RPCResponse, 1)}:
-	default: // one is waiting already
+	default: // a heartbeat is already queued
 	}
 }
 
-// forward hands requests to the main loop until the node closes.
+// forward passes requests to the main loop until the node closes.
 func (o *peerTransport) forward() {
 	for {
 		select {
@@ -85,13 +85,13 @@ func (o *peerTransport) inspect(rpc *raft.RPC) error {
 	return nil
 }
 
-// lastOf returns up to which index a follower that accepts a message has the leader's log.
+// lastOf returns the index up to which a follower's log matches the leader's after it accepts req.
 func lastOf(req *raft.AppendEntriesRequest) uint64 {
 	return req.PrevLogEntry + uint64(len(req.Entries))
 }
 
-// snapshotStall is how long the stream of a snapshot may stand still. Raft reads it on the
-// goroutine that votes, and would wait for a vanished leader until TCP gives up.
+// snapshotStall is how long a snapshot stream may stall. Raft reads it on the goroutine that votes,
+// and would otherwise wait for a vanished leader until TCP times out.
 const snapshotStall = 3 * time.Second
 
 // snapshotStream ends the connection when a read takes longer than snapshotStall.

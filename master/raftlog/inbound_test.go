@@ -21,7 +21,7 @@ func (g *group) send(from, to string, req *raft.AppendEntriesRequest) (resp raft
 	return resp
 }
 
-// The successor's heartbeat used to raise the term beside the deposed leader's main loop, which
+// The successor's heartbeat used to raise the term outside the deposed leader's main loop, which
 // then stored a waiting command under the new term (hashicorp/raft#695).
 func TestDeposedLeaderStoresNothingInTheNewTerm(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

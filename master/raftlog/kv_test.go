@@ -71,7 +71,8 @@ func start(t *testing.T, fsys vfs.FS, fsm *setter) *raftlog.Node {
 	t.Helper()
 	n, err := raftlog.Open(context.Background(), raftlog.Config{
 		FS: fsys, Dir: "raft", ID: "a", Bind: []string{"127.0.0.1:0"}, Network: loopback{}, Bootstrap: true, FSM: fsm, State: fsm.db,
-		Heartbeat: 30 * time.Millisecond, SnapshotEntries: 1, TrailingEntries: 10, CheckpointBytes: 40 << 10, SegmentBytes: 8 << 10, SnapshotInterval: time.Hour,
+		Heartbeat: 30 * time.Millisecond, SnapshotEntries: 1, TrailingEntries: 10,
+		CheckpointBytes: 40 << 10, SegmentBytes: 8 << 10, SnapshotInterval: time.Hour,
 	})
 	must(t, err)
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -80,8 +81,8 @@ func start(t *testing.T, fsys vfs.FS, fsm *setter) *raftlog.Node {
 	return n
 }
 
-// TestStateAndLogTogether kills a master with a real state: what comes back has the same hash,
-// whether the state was only behind, damaged, or gone.
+// TestStateAndLogTogether kills a master with a real kv state. The recovered state has the same
+// hash, whether the state was lagging, damaged or missing.
 func TestStateAndLogTogether(t *testing.T) {
 	log, dir := vfs.NewCrashable(), t.TempDir()
 	db, err := kv.Open(dir, kv.Options{CacheBytes: 8 << 20})
@@ -163,7 +164,7 @@ func TestStateAndLogTogether(t *testing.T) {
 			n := start(t, log, fsm)
 			defer func() {
 				must(t, n.Close())
-				log = log.Kill() // the next case finds it closed cleanly, which is no harm
+				log = log.Kill() // the next case finds it closed cleanly, which is harmless
 			}()
 			if _, err := n.ReadBarrier(ctx); err != nil {
 				t.Fatal(err)

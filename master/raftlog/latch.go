@@ -18,7 +18,7 @@ type latch struct {
 
 func newLatch(logger hclog.Logger) *latch { return &latch{ch: make(chan struct{}), logger: logger} }
 
-// fail closes the latch and returns the error that closed it first. nil does nothing.
+// fail closes the latch and returns the first error that closed it. A nil err has no effect.
 func (l *latch) fail(err error) error {
 	if err == nil {
 		return nil

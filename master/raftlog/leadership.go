@@ -9,11 +9,11 @@ import (
 	"dfs/internal/dfs"
 )
 
-// leadershipLoop follows Raft's changes of leadership. A new leader first commits and applies an
-// entry of its own term; only then does it know what is committed, and only then does it count as
-// leading.
+// leadershipLoop handles Raft's leadership changes. A new leader first commits and applies an entry
+// of its own term. Only then does it know what is committed, and only then does it act as the
+// leader.
 func (n *Node) leadershipLoop() {
-	end := func() {} // stops the OnLead that runs and waits for it
+	end := func() {} // stops the running OnLead and waits for it
 	defer func() { end() }()
 	for {
 		select {
@@ -26,7 +26,7 @@ func (n *Node) leadershipLoop() {
 			}
 			lead := n.catchUp()
 			if lead == nil {
-				continue // a notice that the lead was lost follows
+				continue // Raft will next report the loss of leadership
 			}
 			n.setLeading(lead)
 			if n.cfg.OnLead != nil {
@@ -39,7 +39,7 @@ func (n *Node) leadershipLoop() {
 	}
 }
 
-// startOnLead runs Config.OnLead and returns how to end it.
+// startOnLead starts Config.OnLead and returns a function that stops it.
 func (n *Node) startOnLead() (end func()) {
 	ctx, cancel := context.WithCancel(n.ctx)
 	done := make(chan struct{})
@@ -53,9 +53,9 @@ func (n *Node) startOnLead() (end func()) {
 	}
 }
 
-// catchUp commits a barrier and waits until it has been applied. It tries for as long as Raft says
-// that this node leads: its heartbeats keep the others from electing another one. nil means that
-// the lead was lost.
+// catchUp commits a barrier and waits until it is applied. It retries for as long as Raft considers
+// this node the leader, because its heartbeats keep the other masters from electing a new one. It
+// returns nil if the leadership was lost.
 func (n *Node) catchUp() *leadership {
 	for term := n.raft.CurrentTerm(); n.raft.State() == raft.Leader && n.raft.CurrentTerm() == term; {
 		f := n.raft.Barrier(0)
@@ -81,15 +81,14 @@ func (n *Node) setLeading(l *leadership) {
 	n.leaderCh = make(chan struct{})
 }
 
-// IsLeader reports whether this node leads and has caught up. It may be outdated on return;
-// ReadBarrier and Propose make sure.
+// IsLeader reports whether this node is the leader and has caught up. The result may already be
+// outdated; ReadBarrier and Propose confirm the leadership.
 func (n *Node) IsLeader() bool {
 	lead := n.leading.Load()
 	return lead != nil && n.raft.State() == raft.Leader && n.raft.CurrentTerm() == lead.term && n.latch.err() == nil
 }
 
-// Leader returns the address and the id of the leading master as far as this node knows, "" for
-// unknown.
+// Leader returns the leader's address and id as far as this node knows them, or "" if it does not.
 func (n *Node) Leader() (addr, id string) {
 	a, i := n.raft.LeaderWithID()
 	return string(a), string(i)
@@ -101,8 +100,8 @@ func (n *Node) LeaderAddr() string {
 	return addr
 }
 
-// WaitLeader returns when this node leads and has caught up. The error is ctx's or the node's
-// failure.
+// WaitLeader waits until this node is the leader and has caught up. The error is ctx's or the
+// node's failure.
 func (n *Node) WaitLeader(ctx context.Context) error {
 	for {
 		n.leaderMu.Lock()

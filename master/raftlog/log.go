@@ -20,18 +20,18 @@ import (
 	"dfs/internal/vfs"
 )
 
-// segmentLog is raft.LogStore on segment files. One append is one write and one fsync. After an
-// error that may concern durability, or a bad checksum, the latch is closed and the log goes on
-// only in appearance: it stores nothing, and reads give an empty entry where they cannot give the
-// right one (the package comment says why). Safe for concurrent use.
+// segmentLog implements raft.LogStore on segment files. One append is one write and one fsync. An
+// error that may affect durability, or a bad checksum, closes the latch. The log then stores
+// nothing, and a read that cannot return the right entry returns a no-op (the package comment says
+// why). It is safe for concurrent use.
 type segmentLog struct {
 	fs           vfs.FS
-	dir          string // of the segments
+	dir          string // holds the segments
 	segmentBytes int64
 	latch        *latch
 	logger       hclog.Logger
-	// keepFrom returns the index up to which entries may be dropped although Raft would let go of
-	// more: the newest checkpoint. nil means no limit.
+	// keepFrom returns the index of the newest checkpoint. Later entries are kept even if Raft
+	// would drop them. nil means no limit.
 	keepFrom func() uint64
 	// trailing returns how many of the newest entries stay for followers, up to trailingBytes. nil
 	// means none.
@@ -40,8 +40,8 @@ type segmentLog struct {
 	// appended is how many bytes were appended since the log was opened.
 	appended atomic.Int64
 
-	// writing has a token while the log is changed, and comes before mu. An append lets go of mu
-	// while the disk works, so that entries can be read for a follower that catches up.
+	// writing holds a token while the log is being modified, and is acquired before mu. An append
+	// releases mu during disk I/O, so that the leader can read entries for a lagging follower.
 	writing chan struct{}
 
 	mu       sync.RWMutex
@@ -54,19 +54,19 @@ type segmentLog struct {
 type segment struct {
 	first uint64
 	file  vfs.File
-	start uint32  // chain before the first record
+	start uint32  // chain value before the first record
 	locs  []place // one per entry
 	end   int64   // length of the valid part; all of it is durable
-	size  int64   // of the file: from end on it holds zeros, written ahead
+	size  int64   // file size; the bytes from end on are preallocated zeros
 }
 
-// preallocBytes is how far the newest segment is filled with zeros ahead of the entries. Syncing an
-// append into blocks that have been written costs the disk the data alone; one that makes the file
-// grow costs the inode, or a commit of the journal, as well: a third to a half of the time. A
-// segment that is full has no such room, so all but the newest are valid to their end.
+// preallocBytes is how far the newest segment is preallocated with zeros. Syncing an append into
+// written blocks flushes only the data. An append that grows the file also writes the inode or
+// commits the file system's journal, which takes a third to a half of the time. A full segment has
+// no preallocation, so all but the newest are valid to their end.
 const preallocBytes = 256 << 10
 
-// place is where a record lies.
+// place is the location of a record in its segment.
 type place struct {
 	off  uint32
 	size uint32 // of header and body
@@ -143,7 +143,7 @@ func (s *segmentLog) load(first uint64, newest bool) error {
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
-	if seg == nil { // created, but nothing in it was ever acknowledged
+	if seg == nil { // the segment was created, but holds nothing that was acknowledged
 		s.logger.Warn("removing a raft log segment that was never finished", "file", name)
 		return errors.Join(f.Close(), s.remove(first))
 	}
@@ -163,7 +163,7 @@ func (s *segmentLog) load(first uint64, newest bool) error {
 	return nil
 }
 
-// truncateToEnd shortens the file to its valid part, durably.
+// truncateToEnd durably truncates the file to its valid part.
 func (s *segment) truncateToEnd() error {
 	if s.size == s.end {
 		return nil
@@ -184,7 +184,7 @@ func (s *segmentLog) remove(first uint64) error {
 	return nil
 }
 
-// lock makes the caller the one that changes the log.
+// lock acquires exclusive access for modifying the log.
 func (s *segmentLog) lock() (unlock func()) {
 	s.writing <- struct{}{}
 	s.mu.Lock()
@@ -226,7 +226,7 @@ func (s *segmentLog) boundsLocked() (first, last uint64) {
 	return first, last
 }
 
-// GetLog reads and verifies one entry. Its slices are the caller's.
+// GetLog reads and verifies one entry. The caller owns its slices.
 func (s *segmentLog) GetLog(index uint64, l *raft.Log) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -314,7 +314,7 @@ func (s *segmentLog) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// appendLocked appends as many entries as one segment takes, at least one, and returns how many.
+// appendLocked appends as many entries as fit in one segment, at least one, and returns how many.
 func (s *segmentLog) appendLocked(logs []*raft.Log) (int, error) {
 	seg, err := s.tailLocked(logs[0].Index)
 	if err != nil {
@@ -340,7 +340,7 @@ func (s *segmentLog) appendLocked(logs []*raft.Log) (int, error) {
 	if s.buf = b; cap(b) > maxAppendBytes {
 		s.buf = nil
 	}
-	s.mu.Unlock() // readers see nothing of this yet, and other writers wait for their turn
+	s.mu.Unlock() // readers cannot see these entries yet, and s.writing excludes other writers
 	if _, err = seg.file.WriteAt(b, seg.end); err == nil {
 		err = seg.file.Sync()
 	}
@@ -361,7 +361,7 @@ const maxAppendBytes = 4 << 20
 func (s *segmentLog) tailLocked(next uint64) (*segment, error) {
 	if n := len(s.segments); n > 0 {
 		tail := s.segments[n-1]
-		if len(tail.locs) == 0 && tail.first != next { // an empty log begins somewhere else
+		if len(tail.locs) == 0 && tail.first != next { // an empty log restarts at another index
 			if err := errors.Join(tail.file.Close(), s.remove(tail.first)); err != nil {
 				return nil, err
 			}
@@ -390,9 +390,9 @@ func (s *segmentLog) tailLocked(next uint64) (*segment, error) {
 	return seg, nil
 }
 
-// DeleteRange drops entries lo to hi, which must be a prefix or a suffix of the log. A prefix goes
-// by whole files and not beyond the newest checkpoint, so some of it may stay; Raft does not mind.
-// A suffix, and the whole log, are gone durably on return.
+// DeleteRange drops entries lo to hi, which must be a prefix or a suffix of the log. It drops a
+// prefix only in whole files and not beyond the newest checkpoint, so part of it may remain, which
+// Raft tolerates. The deletion of a suffix or of the whole log is durable on return.
 func (s *segmentLog) DeleteRange(lo, hi uint64) error {
 	defer s.lock()()
 	if s.latch.err() != nil {
@@ -403,7 +403,7 @@ func (s *segmentLog) DeleteRange(lo, hi uint64) error {
 	switch {
 	case first == 0 || hi < first || lo > last || hi < lo:
 	case lo <= first && hi >= last:
-		err = s.truncateLocked(s.segments[0].first) // newest first: a crash never leaves a log that begins behind the snapshot
+		err = s.truncateLocked(s.segments[0].first) // newest first, so a crash never leaves a gap between the snapshot and the log
 	case lo <= first:
 		if s.keepFrom != nil {
 			hi = min(hi, s.keepFrom())
@@ -425,8 +425,8 @@ func (s *segmentLog) DeleteRange(lo, hi uint64) error {
 	return nil
 }
 
-// trailingBytes is how much of the log stays for followers at most: from there on a snapshot is the
-// shorter way.
+// trailingBytes bounds the log that is kept for followers. Beyond it, sending a snapshot is
+// cheaper.
 const trailingBytes = 64 << 20
 
 // beforeTrailLocked returns the index before the newest count entries, or before the oldest segment
@@ -442,7 +442,7 @@ func (s *segmentLog) beforeTrailLocked(last, count uint64) uint64 {
 	return before
 }
 
-// sizeAfter returns how many bytes the entries above index take.
+// sizeAfter returns the size in bytes of the entries above index.
 func (s *segmentLog) sizeAfter(index uint64) (size int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -467,8 +467,8 @@ func (s *segmentLog) dropOldestLocked() error {
 	return errors.Join(seg.file.Close(), s.remove(seg.first))
 }
 
-// truncateLocked removes entry from and all after it, newest files first, so that a crash never leaves a
-// gap.
+// truncateLocked removes entry from and all later ones, newest files first, so that a crash never
+// leaves a gap.
 func (s *segmentLog) truncateLocked(from uint64) error {
 	for n := len(s.segments); n > 0 && s.segments[n-1].first >= from; n = len(s.segments) {
 		seg := s.segments[n-1]
@@ -494,7 +494,7 @@ func (s *segmentLog) truncateLocked(from uint64) error {
 	return seg.truncateToEnd()
 }
 
-// tail returns the last index and its chain value, for the mark of a clean end.
+// tail returns the last index and its chain value, for the clean-shutdown marker.
 func (s *segmentLog) tail() (last uint64, chain uint32) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -33,7 +33,8 @@ func entry(index uint64, size int) *raft.Log {
 	}
 }
 
-// TestLogModel runs random appends, cuts at both ends, and reopenings beside a slice.
+// TestLogModel runs random appends, truncations at both ends and reopenings, and compares the log
+// with a slice.
 func TestLogModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 3))
@@ -112,7 +113,8 @@ func checkLog(t *testing.T, l *segmentLog, model []*raft.Log) {
 }
 
 func sameLog(a, b *raft.Log) bool {
-	return a.Index == b.Index && a.Term == b.Term && a.Type == b.Type && bytes.Equal(a.Data, b.Data) && bytes.Equal(a.Extensions, b.Extensions) && a.AppendedAt.Equal(b.AppendedAt)
+	return a.Index == b.Index && a.Term == b.Term && a.Type == b.Type && bytes.Equal(a.Data, b.Data) &&
+		bytes.Equal(a.Extensions, b.Extensions) && a.AppendedAt.Equal(b.AppendedAt)
 }
 
 // TestLogKeepsEveryField fails when the library gains a field that the format does not hold.
@@ -191,7 +193,7 @@ func TestTornTailAndCorruptionAreToldApart(t *testing.T) {
 			t.Fatalf("cut at %d: the log ends at %d", cut, last)
 		}
 	}
-	// Rubbish behind the end, as preallocation or another file's blocks leave it.
+	// Garbage after the end, as preallocation or another file's blocks leave it.
 	l, err = reopen(append(bytes.Clone(whole), bytes.Repeat([]byte{0xA5}, 3000)...))
 	must(t, err)
 	if last, _ := l.LastIndex(); last != 5 {
@@ -222,8 +224,8 @@ func TestBitRotWhileRunning(t *testing.T) {
 	}
 }
 
-// TestOneAppendIsOneWriteAndOneSync pins the order of disk operations. The first append fills the
-// segment with zeros to its end, the second finds room, and the third does not.
+// TestOneAppendIsOneWriteAndOneSync pins the order of disk operations. The first append
+// preallocates the segment to its end, the second fits into that space, and the third does not.
 func TestOneAppendIsOneWriteAndOneSync(t *testing.T) {
 	disk := vfs.NewInject(vfs.NewMem())
 	l := mustLog(t, disk, 250)
@@ -269,7 +271,9 @@ func TestOneAppendIsOneWriteAndOneSync(t *testing.T) {
 }
 
 func TestGoldenBytes(t *testing.T) {
-	rec, chain := appendRecord(nil, &raft.Log{Index: 7, Term: 2, Type: raft.LogCommand, Data: []byte("data"), Extensions: []byte("x"), AppendedAt: time.Unix(1, 0)}, 5, 100, 90, 0x01020304)
+	rec, chain := appendRecord(nil, &raft.Log{
+		Index: 7, Term: 2, Type: raft.LogCommand, Data: []byte("data"), Extensions: []byte("x"), AppendedAt: time.Unix(1, 0),
+	}, 5, 100, 90, 0x01020304)
 	for _, c := range []struct {
 		name string
 		got  []byte
@@ -280,7 +284,10 @@ func TestGoldenBytes(t *testing.T) {
 		{"record", rec, "df5a106e0000001a0000000000000007000000000000005aa5eb451f966d1b97000000000000000002000000003b9aca00000000017864617461"},
 		{"chain", []byte(fmt.Sprintf("%08x", chain)), "3936366431623937"},
 		{"stable", encodeStable(map[string][]byte{"b": {1}, "a": nil}), "646673727374623100000002000000016100000000000000016200000001014c26d375"},
-		{"snapshot record", record{index: 9, term: 3, state: 8, confIndex: 1, conf: []byte("conf"), received: true, size: 77}.encode(), "64667372736e70310000000000000009000000000000000300000000000000080000000000000001000000000000004d0100000004636f6e662f908288"},
+		{
+			"snapshot record", record{index: 9, term: 3, state: 8, confIndex: 1, conf: []byte("conf"), received: true, size: 77}.encode(),
+			"64667372736e70310000000000000009000000000000000300000000000000080000000000000001000000000000004d0100000004636f6e662f908288",
+		},
 		{"checkpoint head", encodeCkptHead(9, 77, 0xCAFE), "64667372636b70310000000000000009000000000000004d0000cafe4a3f5250"},
 	} {
 		if got := hex.EncodeToString(c.got); got != c.want {
@@ -314,7 +321,7 @@ func FuzzScanSegment(f *testing.F) {
 		}
 		for i := range seg.locs {
 			if err := seg.read(seg.first+uint64(i), new(raft.Log)); err != nil {
-				t.Logf("entry %d: %v", i, err) // a body that no writer makes, with a right sum
+				t.Logf("entry %d: %v", i, err) // an invalid body with a valid checksum
 			}
 		}
 	})
@@ -336,7 +343,6 @@ func FuzzDecode(f *testing.F) {
 			t.Fatal("record")
 		}
 		_, _, _ = decodeCkptHead(b, 1)
-		// Not checkConfiguration: the library's decoder, behind our CRC, takes a length for
-		// granted.
+		// Skip checkConfiguration: the library's decoder, which our CRC protects, trusts lengths.
 	})
 }

@@ -16,11 +16,12 @@ import (
 type Member struct {
 	ID    string
 	Voter bool
-	Last  dfs.Index // up to where its log is known to equal the leader's
-	Heard time.Time // when it last answered in this term, the zero time: not yet
+	Last  dfs.Index // the index up to which its log is known to match the leader's
+	Heard time.Time // time of its last reply in this term; zero: none yet
 }
 
-// Members returns the group. What other nodes than the leader say of Last and Heard means nothing.
+// Members returns the members of the group. Their progress and contact times are meaningful only on
+// the leader.
 func (n *Node) Members() []Member {
 	var all []Member
 	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
@@ -35,13 +36,14 @@ func (n *Node) Members() []Member {
 	return all
 }
 
-// Add has the leader take another master in, which gets a copy of everything and does not vote yet.
-// One that is there already keeps what it has.
+// Add makes the leader add a master as a non-voter, which receives the state and the log. It leaves
+// an existing member unchanged.
 func (n *Node) Add(ctx context.Context, id string) error {
 	if slices.ContainsFunc(n.Members(), func(m Member) bool { return m.ID == id }) {
 		return nil
 	}
-	// In groups of earlier builds the first master has the port of its first start for an address.
+	// In groups created by earlier builds, the first master's Raft address is the port of its first
+	// start rather than its id.
 	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
 		if s.ID == raft.ServerID(n.cfg.ID) && s.Address != raft.ServerAddress(s.ID) {
 			if err := n.change(ctx, n.raft.AddVoter(s.ID, raft.ServerAddress(s.ID), 0, 0)); err != nil {
@@ -52,25 +54,25 @@ func (n *Node) Add(ctx context.Context, id string) error {
 	return n.change(ctx, n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), 0, 0))
 }
 
-// GiveVote makes a member a voter.
+// GiveVote promotes a member to a voter.
 func (n *Node) GiveVote(ctx context.Context, id string) error {
 	return n.change(ctx, n.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, 0))
 }
 
-// TakeVote leaves a member without a vote.
+// TakeVote demotes a member to a non-voter.
 func (n *Node) TakeVote(ctx context.Context, id string) error {
 	return n.change(ctx, n.raft.DemoteVoter(raft.ServerID(id), 0, 0))
 }
 
-// Remove ends a membership.
+// Remove removes a member from the group.
 func (n *Node) Remove(ctx context.Context, id string) error {
 	return n.change(ctx, n.raft.RemoveServer(raft.ServerID(id), 0, 0))
 }
 
-// change waits for a change of the group.
+// change waits for a membership change to finish.
 func (n *Node) change(ctx context.Context, f raft.Future) error {
 	done := make(chan error, 1)
-	go func() { done <- f.Error() }() // ends with the node at the latest
+	go func() { done <- f.Error() }() // ends when the node closes, at the latest
 	select {
 	case err := <-done:
 		if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipLost) {

@@ -18,7 +18,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// grow starts a node that copies everything from the leader, and waits until it has.
+// grow starts a node that replicates from the leader, and waits until it has caught up.
 func (g *group) grow(leader *Node, id string) {
 	g.t.Helper()
 	if g.disks[id] == nil {
@@ -30,7 +30,8 @@ func (g *group) grow(leader *Node, id string) {
 	g.reaches(id, leader.Applied())
 }
 
-// TestGroupGrows has one master become three, hand over, and become one again.
+// TestGroupGrows grows a group from one master to three, transfers the leadership, and shrinks it
+// to one.
 func TestGroupGrows(t *testing.T) {
 	g := &group{t: t, network: newPipes(), nodes: map[string]*Node{}, states: map[string]*listState{}, disks: map[string]vfs.FS{}}
 	defer g.close()
@@ -70,8 +71,8 @@ func TestGroupGrows(t *testing.T) {
 	}
 }
 
-// TestEmptiedVoter has a master come back to its old address with nothing and another id, as one
-// does that was emptied: what it says does not count as the old one's word.
+// TestEmptiedVoter restarts an emptied master at its old address with a new id. Its replies must
+// not count as those of the old master.
 func TestEmptiedVoter(t *testing.T) {
 	g := newGroup(t, nil)
 	defer g.close()
@@ -96,8 +97,8 @@ func TestEmptiedVoter(t *testing.T) {
 	}
 }
 
-// TestOldCopyOfAVoter has a master come back with an old copy of its disk: it gives no vote until
-// it has again what it is known to have had.
+// TestOldCopyOfAVoter restarts a master from an old copy of its disk. It does not vote until it has
+// regained the entries that it is known to have stored.
 func TestOldCopyOfAVoter(t *testing.T) {
 	var known atomic.Uint64
 	g := newGroup(t, func(c *Config) { c.Had = func(string) dfs.Index { return dfs.Index(known.Load()) } })
@@ -115,7 +116,7 @@ func TestOldCopyOfAVoter(t *testing.T) {
 	known.Store(uint64(last))
 	g.stop(old)
 	g.disks[old], g.states[old] = disk, state
-	g.stop(id) // its word is still heard
+	g.stop(id) // its messages are still received
 	g.start(old)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
@@ -132,8 +133,8 @@ func TestOldCopyOfAVoter(t *testing.T) {
 	}
 }
 
-// TestNoPipeline: a leader that sent entries through hashicorp/raft's pipeline could stop sending
-// them to a follower for good, and not end when it is told to (hashicorp/raft#612).
+// TestNoPipeline guards against hashicorp/raft's pipeline, with which a leader could permanently
+// stop sending entries to a follower, and fail to shut down (hashicorp/raft#612).
 func TestNoPipeline(t *testing.T) {
 	g := newGroup(t, nil)
 	defer g.close()
@@ -144,8 +145,8 @@ func TestNoPipeline(t *testing.T) {
 	}
 }
 
-// TestStalledSnapshotStream: a leader vanishes without a word while it sends its state to a voter, which
-// Raft takes on the goroutine that votes.
+// TestStalledSnapshotStream makes a leader vanish while it sends a snapshot to a voter. Raft reads
+// the snapshot on the goroutine that votes.
 func TestStalledSnapshotStream(t *testing.T) {
 	g := newGroup(t, nil)
 	defer g.close()
@@ -156,7 +157,8 @@ func TestStalledSnapshotStream(t *testing.T) {
 	defer sent.Close()
 	req := &raft.InstallSnapshotRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: []byte(id)}, SnapshotVersion: raft.SnapshotVersionMax,
-		Term: n.Term(), LastLogIndex: 1000, LastLogTerm: n.Term(), Configuration: raft.EncodeConfiguration(n.raft.GetConfiguration().Configuration()), Size: 1 << 30,
+		Term: n.Term(), LastLogIndex: 1000, LastLogTerm: n.Term(),
+		Configuration: raft.EncodeConfiguration(n.raft.GetConfiguration().Configuration()), Size: 1 << 30,
 	}
 	go func() {
 		_ = n.trans.InstallSnapshot(raft.ServerID(late), raft.ServerAddress(late), req, new(raft.InstallSnapshotResponse), stream)

@@ -18,7 +18,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Node is one master's part in the group. All methods are safe for concurrent use.
+// Node is one master's member of the Raft group. All methods are safe for concurrent use.
 type Node struct {
 	cfg    Config
 	latch  *latch
@@ -33,7 +33,7 @@ type Node struct {
 
 	proposals        chan *proposal
 	transfers        chan *transfer
-	snapshotRequests chan chan error // for snapshots
+	snapshotRequests chan chan error // served by snapshotLoop
 	inFlight         chan proposed
 	barrier          barrier
 	leading          atomic.Pointer[leadership]
@@ -41,18 +41,18 @@ type Node struct {
 	leaderCh         chan struct{} // closed and replaced when leading changes. Guarded by leaderMu.
 
 	notify   chan bool
-	intake   context.Context // proposals are taken until it ends
+	intake   context.Context // proposals are accepted until it ends
 	stopIn   context.CancelFunc
-	pipeline sync.WaitGroup  // of the proposer and the completer
-	ctx      context.Context // of the other loops
+	pipeline sync.WaitGroup  // the proposer and the completer
+	ctx      context.Context // stops the other loops
 	stop     context.CancelFunc
 	wg       sync.WaitGroup
 	closing  sync.Once
 	closeErr error
 }
 
-// leadership is a term in which this node leads and has committed an entry; everything up to
-// barrier has been applied.
+// leadership is a term in which this node is the leader and has committed an entry. All entries up
+// to barrier have been applied.
 type leadership struct {
 	term    uint64
 	barrier dfs.Index
@@ -99,7 +99,7 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.trans.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  n.layer,
 		MaxPool:                 4,
-		MaxRPCsInFlight:         1, // Raft's pipeline can come to a stop for good (hashicorp/raft#612)
+		MaxRPCsInFlight:         1, // Raft's pipeline can stall permanently (hashicorp/raft#612)
 		Timeout:                 10 * time.Second,
 		Logger:                  libraryLogger{cfg.Logger},
 		MsgpackUseNewTimeFormat: true,
@@ -128,19 +128,21 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	return n, n.campaignIfSoleVoter()
 }
 
-// mayVote returns an error while this node lacks what it is known to have had.
+// mayVote returns an error while this node lacks entries that it is known to have stored before.
 func (n *Node) mayVote() error {
 	r := n.trans.raft.Load()
 	if r == nil {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s is starting", n.cfg.ID)
 	}
 	if had, last := n.layer.minIndex.Load(), r.LastIndex(); last < had && !planted.Bug("an old copy of a disk votes") {
-		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s has had entries up to %d, and comes back with %d: its disk is an old copy, and it votes once it has caught up", n.cfg.ID, had, last)
+		return dfserr.Errorf(dfserr.ErrUnavailable,
+			"master %s has had entries up to %d, and comes back with %d: its disk is an old copy, and it votes once it has caught up",
+			n.cfg.ID, had, last)
 	}
 	return nil
 }
 
-// isSoleVoter reports whether this node is the only voter, and how far its log goes.
+// isSoleVoter returns this node's last index, and whether it is the only voter.
 func (n *Node) isSoleVoter() (last uint64, is bool) {
 	r := n.trans.raft.Load()
 	if r == nil {
@@ -150,7 +152,8 @@ func (n *Node) isSoleVoter() (last uint64, is bool) {
 	return r.LastIndex(), len(voters) == 1 && voters[0].ID == raft.ServerID(n.cfg.ID)
 }
 
-// campaignIfSoleVoter has a lone voter stand for election at once: it has nobody to wait for.
+// campaignIfSoleVoter starts an election at once if this node is the only voter, which has no
+// leader to wait for.
 func (n *Node) campaignIfSoleVoter() error {
 	if _, alone := n.isSoleVoter(); !alone {
 		return nil
@@ -204,8 +207,8 @@ func (n *Node) openStores(ctx context.Context) error {
 	return n.recover(ctx)
 }
 
-// Failed is closed when the node has failed for good: a disk error or corruption. The process must
-// then exit; Err says why.
+// Failed returns a channel that is closed when the node has failed permanently, by a disk error or
+// corruption. The process must then exit; Err says why.
 func (n *Node) Failed() <-chan struct{} { return n.latch.ch }
 
 // Err returns why the node failed, or nil.
@@ -223,7 +226,7 @@ func (n *Node) Applied() dfs.Index { return n.fsm.applied.get() }
 // Last returns the index of the newest entry in this node's log.
 func (n *Node) Last() dfs.Index { return dfs.Index(n.raft.LastIndex()) }
 
-// Committed returns the index of the newest entry that a majority has, as far as this node knows.
+// Committed returns the commit index as far as this node knows it.
 func (n *Node) Committed() dfs.Index { return dfs.Index(n.raft.CommitIndex()) }
 
 // Term returns the current term.
@@ -257,8 +260,8 @@ func (n *Node) snapshot() error {
 	return n.translate(err)
 }
 
-// snapshotLoop takes a snapshot when it is asked to, when there is enough in the log that could go,
-// and when the state as of the last one is gone, which a new follower would need.
+// snapshotLoop takes a snapshot on request, when enough of the log could be dropped, and when the
+// state of the last snapshot, which a new follower would need, is no longer pinned.
 func (n *Node) snapshotLoop() {
 	tick := time.NewTicker(n.cfg.SnapshotInterval)
 	defer tick.Stop()
@@ -272,7 +275,7 @@ func (n *Node) snapshotLoop() {
 			return
 		}
 		rec, _ := n.snaps.newest()
-		last := n.raft.LastIndex() // the log's own answer waits for the disk
+		last := n.raft.LastIndex() // the log's own LastIndex can block on disk I/O
 		if last <= rec.index || n.fsm.replaying() || last-rec.index < n.cfg.SnapshotEntries && !n.snaps.checkpointDue() && !n.snaps.unpinned() {
 			continue
 		}
@@ -282,21 +285,21 @@ func (n *Node) snapshotLoop() {
 	}
 }
 
-// Close leaves the group, in the sense of going silent, and closes what is on disk. It waits for
+// Close stops the node, without removing it from the group, and closes its files. It waits for
 // every goroutine. It does not close State.
 func (n *Node) Close() error {
 	n.closing.Do(func() { n.closeErr = n.shut() })
 	return n.closeErr
 }
 
-// shut undoes as much of Open as was done.
+// shut undoes whatever part of Open has completed.
 func (n *Node) shut() error {
 	var errs []error
 	if n.snaps != nil {
-		n.snaps.stop() // a checkpoint under way would hold up the rest
+		n.snaps.stop() // a checkpoint in progress would delay the shutdown
 	}
-	// The loops end first: Raft answers what they have asked while it runs, and forgets some of it
-	// when it is shut down.
+	// Stop the loops first: Raft answers their requests while it runs, but drops some when it shuts
+	// down.
 	n.stopIn()
 	n.pipeline.Wait()
 	n.stop()

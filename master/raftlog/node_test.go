@@ -16,7 +16,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// groupTimeout is how long a group may take for anything.
+// groupTimeout bounds every wait for a group.
 const groupTimeout = time.Minute
 
 func TestOneVoter(t *testing.T) {
@@ -169,7 +169,7 @@ func (g *group) start(id string) {
 	g.nodes[id] = n
 }
 
-// follower returns one that is not the leader, nor the first node.
+// follower returns a node that is neither the leader nor the first node.
 func (g *group) follower(leader string) string {
 	if leader == "c" {
 		return "b"
@@ -252,8 +252,8 @@ func TestThreeVoters(t *testing.T) {
 			t.Fatalf("propose on a follower: %v", err)
 		}
 	}
-	// The leader is cut off: another one leads with everything, and the old one no longer answers
-	// reads.
+	// The leader is partitioned away. A new leader has all entries, and the old one no longer
+	// serves reads.
 	g.network.isolate(id, true)
 	next, successor := g.leader(id)
 	after := propose(t, successor, "after")
@@ -294,7 +294,7 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 	}
 	last = propose(t, n, "more")
 	g.reaches(late, last)
-	// And the follower comes back from what it now has on disk.
+	// The follower also restarts from what it now has on disk.
 	g.stop(late)
 	g.start(late)
 	g.reaches(late, propose(t, n, "and more"))
@@ -340,8 +340,8 @@ func TestNodeFailsForGoodAtTheFirstDiskError(t *testing.T) {
 	}
 }
 
-// TestNodeFailsForGoodWhenItsStateDoes has an entry that the state machine cannot apply: it does
-// not count as applied, nothing is acknowledged after it, and no snapshot claims it.
+// TestNodeFailsForGoodWhenItsStateDoes proposes an entry that the state machine cannot apply. It
+// does not count as applied, nothing is acknowledged after it, and no snapshot covers it.
 func TestNodeFailsForGoodWhenItsStateDoes(t *testing.T) {
 	state := newListState()
 	state.failAt = "bad"

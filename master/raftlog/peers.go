@@ -15,44 +15,45 @@ import (
 	"dfs/internal/planted"
 )
 
-// peerTransport is Raft's transport to the other masters. It knows who has heard this node since a
-// question was asked, waits for those that cannot be reached, and bounds messages in bytes.
+// peerTransport is Raft's transport to the other masters. It tracks which followers have
+// acknowledged which messages, retries unreachable followers, and bounds the size of messages.
 type peerTransport struct {
 	*raft.NetworkTransport
 	logger       hclog.Logger
-	raft         atomic.Pointer[raft.Raft] // nil until it has started
+	raft         atomic.Pointer[raft.Raft] // nil until Raft has started
 	closed       <-chan struct{}
-	mayVote      func() error  // why this node must not vote now
-	closeInbound func()        // ends the connections of others
-	acked        chan struct{} // one token: a follower has answered
+	mayVote      func() error  // an error if this node must not vote now
+	closeInbound func()        // closes the connections from other masters
+	acked        chan struct{} // holds one token when a follower has replied
 
 	rpcs       chan raft.RPC // to the main loop
 	heartbeats chan raft.RPC // holds one answered heartbeat that the main loop has yet to see
 
 	mu   sync.Mutex
-	sent uint64                // messages so far. Guarded by mu.
+	sent uint64                // the last sequence number issued. Guarded by mu.
 	acks map[raft.ServerID]ack // Guarded by mu.
 }
 
-// ack is the newest message that a follower has answered as one of its leader's.
+// ack records the newest message that a follower acknowledged in the sender's term.
 type ack struct {
 	term, message uint64
 	at            time.Time
-	// matched is up to where its log is known to equal the leader's. The length that it reports
-	// proves nothing: the tail may be a deposed leader's, and about to be truncated.
+	// matched is the index up to which the follower's log is known to match the leader's. The
+	// length that the follower reports proves nothing: its tail may come from a deposed leader, and
+	// be about to be truncated.
 	matched dfs.Index
 }
 
 const (
-	// maxMessage is how many bytes of entries one message has, but for a single larger entry: it
-	// must arrive before the transport gives up.
+	// maxMessage bounds the bytes of entries in one message, so that it arrives before the
+	// transport times out. A single larger entry is sent alone.
 	maxMessage = 1 << 20
-	// redialPause is how long after a failure a follower is tried again.
+	// redialPause is the delay before an unreachable follower is retried.
 	redialPause = 50 * time.Millisecond
 )
 
-// AppendEntries sends a message, and goes on trying while this node leads: Raft would wait for up
-// to ten seconds after some failures, although the follower is back.
+// AppendEntries sends a message, and retries while this node is the leader. Raft itself would back
+// off for up to ten seconds after a few failures, even if the follower has returned.
 func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	bound(args)
 	for failed := false; ; failed = true {
@@ -62,7 +63,7 @@ func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 			if failed {
 				o.logger.Info("another master is reached again", "master", id, "addr", target)
 			}
-			if resp.Term == args.Term { // else it is not this leader's follower
+			if resp.Term == args.Term { // otherwise it does not follow this leader
 				o.recordAck(id, args.Term, message, func(matched uint64) uint64 {
 					if resp.Success {
 						return max(matched, lastOf(args))
@@ -87,7 +88,9 @@ func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 }
 
 // InstallSnapshot sends a snapshot.
-func (o *peerTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (o *peerTransport) InstallSnapshot(
+	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	message := o.next()
 	err := o.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
 	if err == nil && resp.Success && resp.Term == args.Term {
@@ -96,15 +99,15 @@ func (o *peerTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddr
 	return err
 }
 
-// leads reports whether this node leads another one in a term.
+// leads reports whether this node is the leader in term and id is a member of the group.
 func (o *peerTransport) leads(id raft.ServerID, term uint64) bool {
 	r := o.raft.Load()
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term &&
 		slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id })
 }
 
-// bound takes entries off the end of a message that would be too long. Raft looks at what is left
-// in it, and sends the others next.
+// bound trims entries from the end of an oversized message. Raft checks which entries remain in it,
+// and sends the rest next.
 func bound(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, l := range args.Entries {
@@ -115,7 +118,7 @@ func bound(args *raft.AppendEntriesRequest) {
 	}
 }
 
-// next numbers a message, or a question: what has a higher number was sent later.
+// next returns the next sequence number. A message with a higher number is sent after this call.
 func (o *peerTransport) next() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -123,7 +126,7 @@ func (o *peerTransport) next() uint64 {
 	return o.sent
 }
 
-// recordAck records a follower's answer to a message; match updates how far its log matches.
+// recordAck records a follower's reply to a message. match updates how far its log matches.
 func (o *peerTransport) recordAck(id raft.ServerID, term, message uint64, match func(before uint64) uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -148,9 +151,9 @@ func (o *peerTransport) lastAck(id raft.ServerID) ack {
 	return o.acks[id]
 }
 
-// confirm reports whether a majority of the voters has answered messages of a term that were sent
-// after a question; self, if it is a voter, counts as one that has. None of them can have voted for
-// another leader before the question.
+// confirm reports whether a quorum has acknowledged messages of term that were sent after
+// requestSeq. self counts if it is a voter. None of these voters can have voted for a newer leader
+// before requestSeq was issued.
 func (o *peerTransport) confirm(requestSeq, term uint64, self raft.ServerID) bool {
 	voters, yes := 0, 0
 	o.mu.Lock()
@@ -167,11 +170,11 @@ func (o *peerTransport) confirm(requestSeq, term uint64, self raft.ServerID) boo
 	return yes > voters/2
 }
 
-// confirmTimeout is for how long answers are waited for before Raft is asked whether this node
-// still leads.
+// confirmTimeout is how long to wait for acknowledgements before asking Raft again whether this
+// node is still the leader.
 const confirmTimeout = 10 * time.Millisecond
 
-// awaitConfirm is confirm for answers that may be on their way. It is called once at a time.
+// awaitConfirm is confirm, but waits for acknowledgements in flight. Calls must not overlap.
 func (o *peerTransport) awaitConfirm(requestSeq, term uint64, self raft.ServerID) bool {
 	late := time.NewTimer(confirmTimeout)
 	defer late.Stop()
@@ -185,11 +188,11 @@ func (o *peerTransport) awaitConfirm(requestSeq, term uint64, self raft.ServerID
 	return true
 }
 
-// appendTimeout is how long an append may take at a leader whom others can replace.
+// appendTimeout is how long an append may take on a leader that the other masters can replace.
 const appendTimeout = 2 * time.Second
 
-// watchAppend closes the latch when an append hangs, and the others have a majority without this
-// node: heartbeats need no disk, and would keep it in the lead.
+// watchAppend closes the latch if an append hangs and the other masters form a quorum without this
+// node. Heartbeats need no disk, so the node would otherwise stay the leader.
 func (o *peerTransport) watchAppend(l *latch) (end func()) {
 	r := o.raft.Load()
 	if r == nil {

@@ -17,13 +17,13 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestLateAnswers has a leader whose answers are late, while the others elect another one: it must
-// not take them for answers to a question that came later.
+// TestLateAnswers delays the replies to a leader while the other masters elect a new one. The old
+// leader must not count them for a quorum check that started later.
 func TestLateAnswers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newGroup(t, func(c *Config) {
 			if c.Heartbeat = time.Second; c.ID == "a" {
-				c.Heartbeat = 5 * time.Second // it has its lead for long, and says so just often enough
+				c.Heartbeat = 5 * time.Second // a long leader lease, with just enough heartbeats
 			}
 		})
 		defer g.close()
@@ -52,8 +52,8 @@ func TestLateAnswers(t *testing.T) {
 	})
 }
 
-// TestReturningFollowerIsContactedAtOnce has a follower that was away for long: it hears from its leader as soon as it is
-// back.
+// TestReturningFollowerIsContactedAtOnce checks that the leader reaches a follower as soon as it
+// returns from a long outage.
 func TestReturningFollowerIsContactedAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newGroup(t, func(c *Config) { c.Heartbeat = 300 * time.Millisecond })
@@ -101,8 +101,7 @@ func TestLongEntries(t *testing.T) {
 	}
 }
 
-// TestHangingAppend has a leader whose disk hangs: another one takes its place, if there are
-// enough.
+// TestHangingAppend hangs the leader's disk. Another master takes over if the others form a quorum.
 func TestHangingAppend(t *testing.T) {
 	slow := &slowDisk{FS: vfs.NewMem()}
 	g := newGroup(t, func(c *Config) {
@@ -129,8 +128,8 @@ func TestHangingAppend(t *testing.T) {
 	}
 }
 
-// TestSnapshotEndsWithMembershipChange: a snapshot ends with a change of members, which the state never sees.
-// A follower that gets it starts again.
+// TestSnapshotEndsWithMembershipChange uses a snapshot whose last entry is a membership change,
+// which the state never sees. A follower that receives it can restart.
 func TestSnapshotEndsWithMembershipChange(t *testing.T) {
 	g := newGroup(t, func(c *Config) {
 		c.SnapshotEntries, c.TrailingEntries, c.SegmentBytes, c.CheckpointBytes = 10, 5, 1<<10, -1
@@ -158,8 +157,8 @@ func TestSnapshotEndsWithMembershipChange(t *testing.T) {
 	}
 }
 
-// TestVoteIsOneWrite: after a loss of power between the two halves of a vote the master has either
-// none or both.
+// TestVoteIsOneWrite checks that a power loss between the two halves of a vote leaves both or
+// neither.
 func TestVoteIsOneWrite(t *testing.T) {
 	disk := vfs.NewMem()
 	l := newLatch(testLogger())

@@ -16,26 +16,26 @@ type proposal struct {
 	done chan outcome // buffered
 }
 
-// outcome is what became of a proposal.
+// outcome is the result of a proposal.
 type outcome struct {
 	value any
 	index dfs.Index
 	err   error
 }
 
-// proposed is a proposal that Raft has taken.
+// proposed is a proposal that Raft has accepted.
 type proposed struct {
 	p *proposal
 	f raft.ApplyFuture
 }
 
-// Propose appends data, at most MaxEntry bytes, to the log and returns what the state machine
-// answered and the entry's index. On return without an error the entry is committed: durable on a
-// majority and applied here. Many callers at once share the fsyncs. Data is not kept.
+// Propose appends data, at most MaxEntry bytes, to the log and returns the state machine's result
+// and the entry's index. If it returns no error, the entry is durable on a quorum and applied on
+// this node. Concurrent callers share fsyncs. Propose does not keep data.
 //
-// ErrNotLeader, ErrTooBig, and what Config.Admit returned mean that nothing was done.
-// ErrUnavailable, ErrDiskFailed, and the error of ctx mean that the entry may or may not be
-// committed later; a caller that tries again makes the command recognisable to the state machine.
+// ErrNotLeader, ErrTooBig and errors from Config.Admit mean that nothing was appended. After
+// ErrUnavailable, ErrDiskFailed or ctx's error, the entry may or may not be committed later; a
+// caller that retries must let the state machine detect the duplicate.
 func (n *Node) Propose(ctx context.Context, data []byte) (any, dfs.Index, error) {
 	if len(data) > MaxEntry {
 		return nil, 0, dfserr.Errorf(dfserr.ErrTooBig, "command of %d bytes, the limit is %d", len(data), MaxEntry)
@@ -78,21 +78,21 @@ func (n *Node) propose() {
 		case t := <-n.transfers:
 			t.done <- n.transfer(t)
 		case <-n.intake.Done():
-			return // what is still queued sees n.ctx end
+			return // callers of queued proposals return when n.ctx ends
 		}
 	}
 }
 
-// complete waits for what Raft has taken, in order: entries are applied in order, so nothing waits
-// behind something slower. Raft answers every proposal while it runs, and forgets some when it is
-// shut down, so shut waits for this loop first.
+// complete waits for accepted proposals in order. Entries are applied in order, so none waits
+// behind a slower one. Raft answers every proposal while it runs, but drops some when it shuts
+// down, so shut waits for this loop first.
 func (n *Node) complete() {
 	for in := range n.inFlight {
 		in.p.done <- n.outcome(in.f)
 	}
 }
 
-// outcome waits for one entry. Nothing is acknowledged behind a closed latch.
+// outcome waits for one entry. It acknowledges nothing once the latch is closed.
 func (n *Node) outcome(f raft.ApplyFuture) outcome {
 	err := f.Error()
 	if failed := n.latch.err(); failed != nil {
@@ -104,7 +104,7 @@ func (n *Node) outcome(f raft.ApplyFuture) outcome {
 	return outcome{value: f.Response(), index: dfs.Index(f.Index())}
 }
 
-// translate gives an error of Raft's our sentinel.
+// translate maps a Raft error to one of our sentinels.
 func (n *Node) translate(err error) error {
 	switch {
 	case err == nil:

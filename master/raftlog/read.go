@@ -12,16 +12,16 @@ import (
 	"dfs/internal/planted"
 )
 
-// barrier lets concurrent ReadBarrier calls share one question to the other voters.
+// barrier lets concurrent ReadBarrier calls share one quorum check.
 type barrier struct {
 	mu   sync.Mutex
 	next *round        // the round that callers join. Guarded by mu.
 	kick chan struct{} // buffered: next has its first caller
 }
 
-// round is one question and its answer.
+// round is one quorum check and its result.
 type round struct {
-	done  chan struct{} // closed when err and target are set
+	done  chan struct{} // closed when index and err are set
 	index dfs.Index
 	err   error
 }
@@ -31,7 +31,7 @@ func (b *barrier) init() {
 	b.kick = make(chan struct{}, 1)
 }
 
-// join returns the round that has not begun to ask yet.
+// join returns the next round, whose check has not started yet.
 func (b *barrier) join() *round {
 	b.mu.Lock()
 	r := b.next
@@ -83,16 +83,16 @@ func (n *Node) ReadBarrier(ctx context.Context) (dfs.Index, error) {
 	return index, nil
 }
 
-// soleVoter is the way of a node that is the only voter: it returns the commit index without asking
-// anyone.
+// soleVoter is the fast path for a node that is the only voter: it returns the commit index without
+// a quorum check.
 //
-// That is linearizable: the configuration is the newest in this node's log, committed or not.
-// Another node could lead only with votes of a majority of the configuration that it knows. While
-// ours holds no other voter, any configuration that another node may act upon either precedes ours,
-// and then includes this node in every majority it can form with a log as new as ours, or would
-// have been appended here first. To vote for another, this node steps down before it answers, and
-// then it is not Leader in the same term, which is checked after the commit index was read. No
-// clock is involved.
+// This is linearizable. The configuration is the newest in this node's log, committed or not.
+// Another node could become the leader only with the votes of a majority of the configuration that
+// it knows. While ours has no other voter, any configuration on which another node may act either
+// would have been appended here first, or precedes ours; in that case every majority that it can
+// form with a log as new as ours includes this node. This node steps down before it votes for
+// another, and is then no longer the leader of the same term, which is checked after the commit
+// index is read. No clock is involved.
 func (n *Node) soleVoter() (dfs.Index, bool, error) {
 	lead := n.leading.Load()
 	if lead == nil {
@@ -109,9 +109,9 @@ func (n *Node) soleVoter() (dfs.Index, bool, error) {
 	return lead.covers(index), true, nil
 }
 
-// covers returns what must have been applied for everything up to the commit index to be: entries
-// that never reach the state machine (a term's first, and barriers) all lie at or below the
-// leadership's barrier, which has been applied.
+// covers returns the index that the state machine must reach to include everything up to commit.
+// Entries that never reach the state machine (a term's first entry, and barriers) are all at or
+// below the leadership's barrier, which has been applied.
 func (l *leadership) covers(commit dfs.Index) dfs.Index {
 	if commit <= l.barrier {
 		return 0
@@ -124,8 +124,7 @@ func (n *Node) notLeading() error {
 	return dfserr.Errorf(dfserr.ErrNotLeader, "master %s; leading is %q", n.cfg.ID, id)
 }
 
-// barrierLoop answers rounds one after the other; callers that come while one is out share the
-// next.
+// barrierLoop runs one round at a time. Callers that arrive during a round share the next one.
 func (n *Node) barrierLoop() {
 	for {
 		select {
@@ -139,10 +138,11 @@ func (n *Node) barrierLoop() {
 	}
 }
 
-// verify asks a majority whether this node leads. The commit index is read before: what was
-// committed by the time the round began is at or below it. Raft sends the messages, and is content
-// with answers to earlier ones, which may have waited while another master was elected, and with
-// those of masters without a vote; so it is asked until there are others.
+// verify confirms with a quorum that this node is the leader. It reads the commit index first, so
+// the index covers everything that was committed when the round began. Raft's VerifyLeader sends
+// the messages, but it accepts replies from non-voters, and replies to earlier messages that may
+// have been delayed while another master was elected. verify therefore repeats it until a quorum of
+// voters has acknowledged newer messages.
 func (n *Node) verify() (dfs.Index, error) {
 	lead := n.leading.Load()
 	if lead == nil {

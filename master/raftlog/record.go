@@ -16,10 +16,10 @@ import (
 //	record:  magic u32, body length u32, index u64, synced u64, header CRC u32, body CRC u32, body
 //	body:    type u8, term u64, appended at i64 (Unix nanoseconds, 0 for none), extensions length u32, extensions, data
 //
-// synced is the length of the file that was durable before the append that the record belongs to
-// began. The header CRC is salted with the segment's first index and the record's offset, so that
-// old bytes are never taken for a record; the body CRC continues the body CRC of the record before
-// (the chain) over the index and the body, so that no record can be lost, repeated or exchanged.
+// synced is the file's durable length before the record's append began. The header CRC is salted
+// with the segment's first index and the record's offset, so that old bytes are never mistaken for
+// a record. The body CRC extends the previous record's body CRC (the chain) over the index and the
+// body, to detect lost, repeated or reordered records.
 const (
 	segmentMagic    = "dfsrlog1"
 	segmentHeadSize = 24
@@ -71,7 +71,7 @@ func headSum(b []byte, first uint64, off int64) uint32 {
 	var salt [16]byte
 	binary.BigEndian.PutUint64(salt[:], first)
 	binary.BigEndian.PutUint64(salt[8:], uint64(off))
-	// The body CRC stands behind the header CRC but is covered by it, too.
+	// The header CRC also covers the body CRC, which is stored after it.
 	sum := crc32.Update(crc32.Checksum(salt[:], castagnoli), castagnoli, b[:24])
 	return crc32.Update(sum, castagnoli, b[28:32])
 }

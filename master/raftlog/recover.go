@@ -13,15 +13,17 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// recoveryAdvice is what an operator can do when what is on disk does not lead to the current state.
+// recoveryAdvice tells the operator what to do when the current state cannot be recovered from the
+// disk.
 const recoveryAdvice = "keep this directory, have 'dfs admin salvage' make a backup of what is whole in it, and 'dfs admin restore' that, or a newer one, into an empty directory; at worst what was changed since is lost"
 
-// checkEnd compares the log with the mark of the last clean close, if there was one, and removes
-// the mark.
+// checkEnd compares the log with the clean-shutdown marker, if there is one, and removes the
+// marker.
 func (n *Node) checkEnd() error {
 	last, chain := n.log.tail()
 	if n.stable.empty() && last > 0 {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log has entries up to %d but file %s is missing; %s", last, path.Join(n.cfg.Dir, stableFile), recoveryAdvice)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log has entries up to %d but file %s is missing; %s",
+			last, path.Join(n.cfg.Dir, stableFile), recoveryAdvice)
 	}
 	wantLast, wantChain, found, err := n.stable.takeEnd()
 	if err != nil || !found {
@@ -33,8 +35,8 @@ func (n *Node) checkEnd() error {
 	return nil
 }
 
-// recover brings the state up to the newest snapshot record, which is where Raft goes on, and
-// removes what of the log contradicts it.
+// recover brings the state up to the newest snapshot record, from which Raft continues, and removes
+// log entries that contradict the record.
 func (n *Node) recover(ctx context.Context) error {
 	if err := n.takeReceived(ctx); err != nil {
 		return err
@@ -45,7 +47,8 @@ func (n *Node) recover(ctx context.Context) error {
 	applied := n.cfg.State.Applied()
 	switch {
 	case uint64(applied) > max(last, rec.index):
-		return dfserr.Errorf(dfserr.ErrCorrupt, "state is at index %d but the raft log ends at %d: acknowledged entries are missing; %s", applied, max(last, rec.index), recoveryAdvice)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "state is at index %d but the raft log ends at %d: acknowledged entries are missing; %s",
+			applied, max(last, rec.index), recoveryAdvice)
 	case !hasRec && first > 1:
 		return dfserr.Errorf(dfserr.ErrCorrupt, "raft log begins at entry %d but there is no snapshot record in %s; %s", first, n.snaps.dir, recoveryAdvice)
 	case hasRec && last > 0 && first > rec.index+1:
@@ -55,8 +58,8 @@ func (n *Node) recover(ctx context.Context) error {
 		return n.finishRecovery()
 	}
 	if last > 0 && (last < rec.index || rec.received && !n.log.follows(rec)) {
-		// A snapshot from the leader replaced a log that ended before it, or contradicts it; that
-		// log was about to be emptied.
+		// A snapshot from the leader superseded a log that ends before it or contradicts it, and
+		// the node stopped before it had emptied that log.
 		if err := n.log.DeleteRange(first, last); err != nil {
 			return err
 		}
@@ -83,8 +86,8 @@ func (n *Node) finishRecovery() error {
 	return n.latch.err()
 }
 
-// takeReceived loads a snapshot from the leader that the state did not get before the last end. One
-// that is damaged is dropped, like one that never arrived.
+// takeReceived loads a snapshot from the leader that was received but not installed before the last
+// shutdown. It drops a damaged one as if it had never arrived.
 func (n *Node) takeReceived(ctx context.Context) error {
 	rec, ok := n.snaps.newest()
 	if !ok || !rec.received || n.cfg.State.Applied() >= rec.state {
@@ -92,7 +95,7 @@ func (n *Node) takeReceived(ctx context.Context) error {
 	}
 	r, err := n.snaps.openReceived(rec)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // settled before: the state has lost it since, see rebuild
+		return nil // it was installed, and the state has lost it since; see rebuild
 	}
 	if err != nil {
 		return err
@@ -107,8 +110,8 @@ func (n *Node) takeReceived(ctx context.Context) error {
 	return n.snaps.loaded(n.cfg.State.Applied())
 }
 
-// rebuild is the way back when the state has lost what a snapshot record says it has: from the log
-// alone, or from a checkpoint and the log.
+// rebuild recovers a state that has lost entries which a snapshot record covers. It uses the log
+// alone, or a checkpoint and the log.
 func (n *Node) rebuild(ctx context.Context, rec record, first, last uint64) error {
 	applied := n.cfg.State.Applied()
 	reaches := func(from dfs.Index) bool { return first > 0 && first <= uint64(from)+1 && last >= rec.index }
@@ -116,7 +119,8 @@ func (n *Node) rebuild(ctx context.Context, rec record, first, last uint64) erro
 	if !reaches(applied) {
 		ckpt := n.snaps.checkpointOnDisk()
 		if ckpt == 0 || ckpt <= applied || !(reaches(ckpt) || ckpt >= rec.state) {
-			return dfserr.Errorf(dfserr.ErrCorrupt, "state is at index %d, the snapshot needs %d, the raft log begins at %d, and the checkpoint is of index %d (0: none); %s",
+			return dfserr.Errorf(dfserr.ErrCorrupt,
+				"state is at index %d, the snapshot needs %d, the raft log begins at %d, and the checkpoint is of index %d (0: none); %s",
 				applied, rec.state, first, ckpt, recoveryAdvice)
 		}
 		_, r, err := n.snaps.openCheckpoint(ctx)
@@ -130,7 +134,7 @@ func (n *Node) rebuild(ctx context.Context, rec record, first, last uint64) erro
 			return dfserr.Errorf(dfserr.ErrCorrupt, "checkpoint of index %d brought state %d", ckpt, got)
 		}
 	}
-	// All entries up to the record are committed: a snapshot is only taken of what is.
+	// All entries up to the record are committed, because snapshots cover only committed entries.
 	for from := uint64(n.cfg.State.Applied()) + 1; from <= rec.index; {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -158,8 +162,8 @@ func (n *Node) rebuild(ctx context.Context, rec record, first, last uint64) erro
 	return nil
 }
 
-// bootstrap makes a group of this node alone, if nothing is stored yet. A crash half way through
-// leaves a term without a log, which is as good as nothing.
+// bootstrap creates a group with only this node, if nothing is stored yet. A crash in the middle
+// leaves a term without a log, which is treated as empty.
 func (n *Node) bootstrap(conf *raft.Config) error {
 	last, _ := n.log.LastIndex()
 	if _, has := n.snaps.newest(); last > 0 || has {

@@ -11,10 +11,10 @@ import (
 	"dfs/internal/vfs"
 )
 
-// scanSegment reads and verifies a whole segment. Behind the returned segment's end there may be
-// zeros written ahead; torn says that there is an append that never became durable. A nil segment
-// without an error means that the file was being created and holds nothing. Only the newest segment
-// may be any of this; anything else is ErrCorrupt.
+// scanSegment reads and verifies a whole segment. The file may have preallocated zeros after the
+// segment's end, and torn reports an append there that never became durable. A nil segment without
+// an error means that the file was still being created and is empty. These cases are valid only for
+// the newest segment; otherwise they are ErrCorrupt.
 func scanSegment(f vfs.File, name string, first uint64, newest bool) (seg *segment, torn bool, err error) {
 	size, err := f.Size()
 	if err != nil {
@@ -74,7 +74,7 @@ func scanSegment(f vfs.File, name string, first uint64, newest bool) (seg *segme
 type window struct {
 	f    vfs.File
 	size int64
-	off  int64 // of buf
+	off  int64 // file offset of buf
 	buf  []byte
 }
 
@@ -96,8 +96,8 @@ func (w *window) at(off, n int64) ([]byte, error) {
 	return w.buf[off-w.off:][:n], nil
 }
 
-// record verifies the record at off, which must be that of entry index. recErr says what is wrong
-// with it, err that the disk did not answer.
+// record verifies the record at off, which must hold entry index. recErr reports a bad record, and
+// err an I/O error.
 func (w *window) record(off int64, first, index uint64, chain uint32) (p place, recErr, err error) {
 	if off+recordHeadSize > w.size {
 		return p, fmt.Errorf("%d bytes after entry %d", w.size-off, index-1), nil
@@ -129,7 +129,7 @@ func (w *window) record(off int64, first, index uint64, chain uint32) (p place, 
 	return place{off: uint32(off), size: uint32(size), sum: h.bodySum}, nil, nil
 }
 
-// zeroFrom reports whether nothing but zeros follows.
+// zeroFrom reports whether the file has only zeros from off on.
 func (w *window) zeroFrom(off int64) (bool, error) {
 	for off < w.size {
 		n := min(windowBytes, w.size-off)
@@ -145,9 +145,9 @@ func (w *window) zeroFrom(off int64) (bool, error) {
 	return true, nil
 }
 
-// liveAfter reports whether any record header at offset from or later says that more than bad bytes
-// were durable before it was written: then what lies at bad was acknowledged. Header CRCs are
-// salted with the offset, so neither data nor old bytes look like one.
+// liveAfter reports whether a record header at or after offset from says that the file was durable
+// beyond offset bad. If so, the data at bad was acknowledged. Header CRCs are salted with the
+// offset, so neither entry data nor old bytes can pass for a header.
 func (w *window) liveAfter(from, bad int64, first uint64) (bool, error) {
 	for off := from; off+recordHeadSize <= w.size; off++ {
 		b, err := w.at(off, recordHeadSize)

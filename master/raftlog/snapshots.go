@@ -23,14 +23,14 @@ import (
 	"dfs/internal/vfs"
 )
 
-// snapshotStore is raft.SnapshotStore. In directory snap there are
+// snapshotStore implements raft.SnapshotStore. Directory snap contains
 //
 //	rec-<index>    a snapshot's record: Raft's metadata, and which index of the state it stands for
 //	recv-<index>   the stream of a snapshot that came from the leader, until the state has it
 //	ckpt-<index>   the newest checkpoint: the state's stream as of that index
 //
-// and *.tmp of things being written. A snapshot taken here is only a record; opened for a follower
-// it streams from State, where its index is pinned. Safe for concurrent use.
+// and *.tmp files that are being written. A local snapshot is only a record; for a follower it is
+// streamed from State, where its index is pinned. The store is safe for concurrent use.
 type snapshotStore struct {
 	fs         vfs.FS
 	dir        string
@@ -41,29 +41,29 @@ type snapshotStore struct {
 	checkSpace func(bytes int64) error
 	log        *logCache
 
-	ctx  context.Context // of streams being sent
+	ctx  context.Context // cancels streams that are being sent
 	stop context.CancelFunc
-	wg   sync.WaitGroup // of goroutines that stream
+	wg   sync.WaitGroup // the streaming goroutines
 
-	finishing sync.Mutex // held while a snapshot becomes the newest; before mu
+	finishing sync.Mutex // held while a snapshot is made the newest; acquired before mu
 
 	mu         sync.Mutex
 	records    []record  // ascending. Guarded by mu.
 	pinned     dfs.Index // pinned in state, 0 for none. Guarded by mu.
 	checkpoint dfs.Index // newest, 0 for none. Guarded by mu.
 	ckptBytes  int64     // its size. Guarded by mu.
-	logBytes   int64     // log.appended when the log above it was empty; negative when that was before the log was opened. Guarded by mu.
-	retryAt    time.Time // no new one before. Guarded by mu.
+	logBytes   int64     // log.appended at the checkpoint's index; negative if that precedes the opening of the log. Guarded by mu.
+	retryAt    time.Time // earliest time of the next checkpoint. Guarded by mu.
 }
 
-// record is what is known of one snapshot.
+// record is the metadata of one snapshot.
 type record struct {
-	index, term uint64 // of Raft
+	index, term uint64 // Raft's index and term
 	state       dfs.Index
 	conf        []byte // raft.EncodeConfiguration
 	confIndex   uint64
 	received    bool  // the stream is, or was, in recv-<index>
-	size        int64 // of that stream
+	size        int64 // size of that stream
 }
 
 const (
@@ -173,9 +173,9 @@ func openSnapshots(ctx context.Context, cfg Config, l *latch, log *logCache) (*s
 	return s, nil
 }
 
-// RemoveUnfinished removes from the directory of a Node that is not open what a crash, or a full
-// disk, has left unfinished. Open does it, too; a caller that first wants to know how much room
-// there is calls it before.
+// RemoveUnfinished removes the unfinished files that a crash or a full disk has left in the
+// directory of a Node that is not open. Open does the same; call this first to measure the free
+// space.
 func RemoveUnfinished(fsys vfs.FS, dir string) error {
 	dir = path.Join(dir, "snap")
 	entries, err := fsys.ReadDir(dir)
@@ -223,8 +223,8 @@ func Discard(fsys vfs.FS, dir string) error {
 	return fsys.SyncDir(path.Dir(dir))
 }
 
-// unfinished returns those of the names that stand for nothing: what was being written, streams
-// without a record, and checkpoints that a newer one has replaced.
+// unfinished returns the names of useless files: temporary files, streams without a record, and
+// superseded checkpoints.
 func unfinished(names []string) (out []string) {
 	newest := uint64(0)
 	for _, name := range names {
@@ -260,7 +260,7 @@ func (s *snapshotStore) load(name string, index uint64) error {
 	return nil
 }
 
-// checkConfiguration makes sure that raft.DecodeConfiguration, which panics, will not.
+// checkConfiguration returns an error for input on which raft.DecodeConfiguration panics.
 func checkConfiguration(b []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -289,8 +289,8 @@ func (s *snapshotStore) newest() (record, bool) {
 	return s.records[len(s.records)-1], true
 }
 
-// checkpointIndex returns the index of the newest checkpoint, 0 for none: the log must be kept from
-// the entry after it. Without checkpoints nothing is kept for their sake.
+// checkpointIndex returns the index of the newest checkpoint, or 0 if there is none. The log must
+// keep all later entries. If checkpoints are disabled, it returns the maximum index.
 func (s *snapshotStore) checkpointIndex() uint64 {
 	if s.every < 0 {
 		return ^uint64(0)
@@ -300,8 +300,8 @@ func (s *snapshotStore) checkpointIndex() uint64 {
 	return uint64(s.checkpoint)
 }
 
-// unpinned reports whether the state as of the newest record cannot be streamed: after a restart it
-// may have gone.
+// unpinned reports whether the newest record's state cannot be streamed, because its history was
+// discarded across a restart.
 func (s *snapshotStore) unpinned() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -317,9 +317,11 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{r.meta()}, nil
 }
 
-// Create begins a snapshot. Written to, the sink keeps a stream from the leader; left empty, it
-// becomes a record of the local state.
-func (s *snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+// Create starts a snapshot. If Raft writes to the sink, it stores a stream from the leader.
+// Otherwise it becomes a record of the local state.
+func (s *snapshotStore) Create(
+	_ raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport,
+) (raft.SnapshotSink, error) {
 	if err := s.latch.err(); err != nil {
 		return nil, err
 	}
@@ -414,13 +416,13 @@ func (k *sink) finish() error {
 	s.records = append(s.records, k.rec)
 	s.mu.Unlock()
 	if k.rec.received {
-		return nil // the older record stays until the state has this one: see settle
+		return nil // keep the older record until this one is installed; see finishSnapshot
 	}
 	return s.finishSnapshot()
 }
 
-// loaded notes which index of the state the newest record brought: less than Raft's when the last
-// entries were not for the state, such as a change of members.
+// loaded records the state index that the newest snapshot produced. It is below Raft's index if the
+// last entries were not commands, such as a membership change.
 func (s *snapshotStore) loaded(state dfs.Index) error {
 	s.mu.Lock()
 	r := &s.records[len(s.records)-1]
@@ -434,8 +436,8 @@ func (s *snapshotStore) loaded(state dfs.Index) error {
 	return writeDurable(s.fs, s.dir, name, b)
 }
 
-// finishSnapshot is called when the state holds the newest record's index: it pins that index and removes
-// what has become superfluous.
+// finishSnapshot runs once the state includes the newest record's index. It pins that index and
+// removes the superseded files.
 func (s *snapshotStore) finishSnapshot() error {
 	s.mu.Lock()
 	if len(s.records) == 0 {
@@ -468,7 +470,7 @@ func (s *snapshotStore) finishSnapshot() error {
 	return s.remove(fileName(receivedPrefix, newest.index))
 }
 
-// dropReceived forgets the newest record, whose stream turned out to be bad.
+// dropReceived removes the newest record, whose stream turned out to be damaged.
 func (s *snapshotStore) dropReceived() error {
 	s.mu.Lock()
 	n := len(s.records)
@@ -488,7 +490,8 @@ func (s *snapshotStore) dropReceived() error {
 	return s.latch.fail(err)
 }
 
-// Open returns the snapshot's stream: the received one while that is there, else the state's.
+// Open returns the snapshot's stream: the received file if it still exists, and otherwise a stream
+// from the state.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	r, ok := s.newest()
 	if !ok || fileName(recordPrefix, r.index) != id {
@@ -506,8 +509,8 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return s.stream(r)
 }
 
-// openReceived returns the stream of a snapshot from the leader; fs.ErrNotExist when it is gone,
-// because the state has it.
+// openReceived returns the stream of a snapshot from the leader, or fs.ErrNotExist if the file was
+// removed after its installation.
 func (s *snapshotStore) openReceived(r record) (io.ReadCloser, error) {
 	f, err := s.fs.OpenFile(path.Join(s.dir, fileName(receivedPrefix, r.index)), os.O_RDONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -519,8 +522,8 @@ func (s *snapshotStore) openReceived(r record) (io.ReadCloser, error) {
 	return &fileReader{f: f, size: r.size}, nil
 }
 
-// stream sends the state as of a record. Raft announces the size first, so the stream is made
-// twice; it is the same both times.
+// stream streams the state as of a record. Raft announces the size first, so the stream is
+// generated twice, with identical bytes.
 func (s *snapshotStore) stream(r record) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if uint64(r.state) != r.index && r.state == 0 {
 		return nil, nil, dfserr.Errorf(dfserr.ErrNotExist, "snapshot of index %d has no state", r.index)

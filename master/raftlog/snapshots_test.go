@@ -13,7 +13,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// slowSync is a state whose SyncTo waits while it is told to.
+// slowSync is a state whose SyncTo can be blocked.
 type slowSync struct {
 	*listState
 	waits  atomic.Bool
@@ -29,8 +29,8 @@ func (s *slowSync) SyncTo() (dfs.Index, error) {
 	return s.listState.SyncTo()
 }
 
-// TestSnapshotFromTheLeaderDuringOwn: a follower is still writing its own snapshot when a newer one
-// comes from the leader. The newer one counts, and the follower comes back from it.
+// TestSnapshotFromTheLeaderDuringOwn sends a newer snapshot to a follower that is still writing its
+// own. The newer one wins, and the follower restarts from it.
 func TestSnapshotFromTheLeaderDuringOwn(t *testing.T) {
 	slow := map[string]*slowSync{}
 	g := newGroup(t, func(c *Config) {
@@ -72,8 +72,8 @@ func TestSnapshotFromTheLeaderDuringOwn(t *testing.T) {
 	g.reaches(late, propose(t, n, "and more"))
 }
 
-// TestOwnSnapshotDropsNoLog: only a snapshot from the leader can contradict the log. One of the
-// node's own that does not fit costs no entry.
+// TestOwnSnapshotDropsNoLog checks that only a snapshot from the leader can contradict the log. A
+// mismatched local snapshot causes no entry to be dropped.
 func TestOwnSnapshotDropsNoLog(t *testing.T) {
 	disk, state := vfs.NewMem(), newListState()
 	n := open(t, config(disk, state, newPipes().host("a")))

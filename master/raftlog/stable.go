@@ -17,8 +17,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// stableStore is raft.StableStore: the term, the vote, and the mark of a clean end, in one small
-// file that is replaced as a whole. Safe for concurrent use.
+// stableStore implements raft.StableStore. It keeps the term, the vote and the clean-shutdown
+// marker in one small file that is replaced atomically. It is safe for concurrent use.
 type stableStore struct {
 	fs    vfs.FS
 	dir   string
@@ -31,7 +31,7 @@ type stableStore struct {
 const (
 	stableFile  = "stable"
 	stableMagic = "dfsrstb1"
-	endKey      = "dfs.end" // last index u64 and chain u32 at a clean end; absent while open
+	endKey      = "dfs.end" // clean-shutdown marker: last index u64 and chain u32; absent while open
 
 	maxStableKeys  = 64
 	maxStableBytes = 64 << 10
@@ -112,7 +112,7 @@ func cutBytes(b []byte) (part, rest []byte, err error) {
 	return b[4 : 4+n], b[4+n:], nil
 }
 
-// errNotFound has the text that Raft compares with.
+// errNotFound has the exact text that Raft checks for.
 var errNotFound = errors.New("not found")
 
 // Get returns the value of key, or an error that reads "not found".
@@ -126,13 +126,15 @@ func (s *stableStore) Get(key []byte) ([]byte, error) {
 	return slices.Clone(v), nil
 }
 
-// voteTermKey is the first half of a vote. Raft stores the second right after it: the candidate.
+// voteTermKey is the first half of a vote. Raft stores the second half, the candidate, right after
+// it.
 const voteTermKey = "LastVoteTerm"
 
-// Set stores a value; it is durable on return. The term of a vote waits for its candidate: with the
-// one before it, this master might vote for that one again, whatever its log has. Behind a closed
-// latch Set only pretends, because Raft panics on an error here, and nothing that follows can be
-// seen from outside.
+// Set stores a value, which is durable on return. The exception is a vote's term, which is written
+// together with the candidate: if a crash paired it with the previous candidate, this master might
+// vote for that candidate again regardless of its log. Once the latch is closed Set writes nothing
+// but reports success, because Raft panics on an error here, and nothing that follows is visible
+// from outside.
 func (s *stableStore) Set(key, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -185,7 +187,7 @@ func (s *stableStore) reset() error {
 	return writeDurable(s.fs, s.dir, stableFile, encodeStable(s.values))
 }
 
-// markEnd notes the end of the log at a clean close.
+// markEnd writes the clean-shutdown marker, which records the end of the log.
 func (s *stableStore) markEnd(last uint64, chain uint32) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -193,8 +195,8 @@ func (s *stableStore) markEnd(last uint64, chain uint32) error {
 	return writeDurable(s.fs, s.dir, stableFile, encodeStable(s.values))
 }
 
-// takeEnd returns the mark of a clean end and removes it, durably. found is false when the last
-// user did not close.
+// takeEnd returns the clean-shutdown marker and durably removes it. found is false after an unclean
+// shutdown.
 func (s *stableStore) takeEnd() (last uint64, chain uint32, found bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

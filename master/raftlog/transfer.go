@@ -17,7 +17,7 @@ import (
 // no state in Raft at all: it delays the proposer, and sends one TimeoutNow message.
 
 const (
-	// catchUpTimeout is how long a target may take to answer and catch up. Proposals go on
+	// catchUpTimeout is how long a target may take to answer and catch up. Proposals continue
 	// meanwhile.
 	catchUpTimeout = time.Second
 	// transferPoll is how often a transfer checks whether its next step is due.
@@ -31,9 +31,10 @@ type transfer struct {
 	done chan error // buffered
 }
 
-// HandOver makes another voter the leader; "" means the first one that is up to date. It returns
-// nil once this node follows another leader. ErrBusy means that the target did not take over in
-// time and this node still leads; ErrNotLeader that it does not lead.
+// HandOver transfers the leadership to another voter; "" means the first one that is up to date. It
+// returns nil once this node follows another leader. ErrBusy means that the target did not take
+// over in time and this node is still the leader. ErrNotLeader means that this node is not the
+// leader.
 func (n *Node) HandOver(ctx context.Context, id string) error {
 	if !n.IsLeader() {
 		return n.notLeading()
@@ -72,9 +73,9 @@ func (n *Node) HandOver(ctx context.Context, id string) error {
 }
 
 // transfer runs on the proposer's goroutine, so no proposal enters the log meanwhile. Afterwards
-// the waiting ones are committed here, or refused with ErrNotLeader.
+// the queued proposals are committed here, or refused with ErrNotLeader.
 func (n *Node) transfer(t *transfer) error {
-	if err := n.raft.Barrier(0).Error(); err != nil { // it follows every proposal that Raft has taken
+	if err := n.raft.Barrier(0).Error(); err != nil { // waits for every proposal that Raft has accepted
 		return n.notLeading()
 	}
 	hasAll := pollUntil(n.intake, n.cfg.Heartbeat, func() bool {
@@ -84,7 +85,7 @@ func (n *Node) transfer(t *transfer) error {
 	if !hasAll || n.Term() != t.term {
 		return n.transferFailed(n.intake, t, "does not store new entries")
 	}
-	go func() { // ends with the transport at the latest
+	go func() { // ends when the transport closes, at the latest
 		if err := n.trans.TimeoutNow(t.to, raft.ServerAddress(t.to), timeoutNow(), &raft.TimeoutNowResponse{}); err != nil {
 			n.cfg.Logger.Debug("the target of a leadership transfer did not answer", "master", t.to, "error", err)
 		}
@@ -114,8 +115,8 @@ func timeoutNow() *raft.TimeoutNowRequest {
 	return &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
 }
 
-// pollUntil reports whether a condition comes true before a timeout or the end of ctx. Raft has no
-// notification for these conditions.
+// pollUntil reports whether a condition becomes true before the timeout or the end of ctx. Raft has
+// no notification for these conditions.
 func pollUntil(ctx context.Context, timeout time.Duration, holds func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

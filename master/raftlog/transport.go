@@ -14,22 +14,22 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// layer is raft.StreamLayer on a Network. Behind a closed latch it refuses to dial and its
-// connections carry nothing out, so no vote and no acknowledgement leaves a node whose storage has
+// layer implements raft.StreamLayer on a Network. Once the latch is closed it refuses to dial and
+// its connections send nothing, so no vote or acknowledgement leaves a node whose storage has
 // failed.
 type layer struct {
 	net.Listener
 	cfg         Config
 	latch       *latch
-	minIndex    atomic.Uint64                 // greeting.had, the highest so far
-	isSoleVoter func() (last uint64, is bool) // this node is the only voter; its newest entry
-	ctx         context.Context               // of dials; ended by Close
+	minIndex    atomic.Uint64                 // the highest handshake.calleeMinIndex received
+	isSoleVoter func() (last uint64, is bool) // Node.isSoleVoter
+	ctx         context.Context               // for dials; cancelled by Close
 	stop        context.CancelFunc
 
 	mu     sync.Mutex
-	conns  map[*latchedConn]struct{} // open ones, of both directions. Guarded by mu.
+	conns  map[*latchedConn]struct{} // open connections in both directions. Guarded by mu.
 	closed bool                      // Guarded by mu.
-	served sync.WaitGroup            // accepted connections that Raft has not let go of
+	served sync.WaitGroup            // accepted connections that Raft has not closed
 }
 
 // address is a net.Addr of any network.
@@ -54,8 +54,8 @@ func listen(ctx context.Context, cfg Config, l *latch) (*layer, error) {
 	return nil, failed
 }
 
-// Addr returns what Raft takes for this node's address: its id. Where that is, Config.Address says,
-// so that masters can move.
+// Addr returns this node's id, which Raft uses as its address. Config.Address maps ids to network
+// addresses, so that masters can move.
 func (s *layer) Addr() net.Addr { return address(s.cfg.ID) }
 
 // Accept returns the next connection.
@@ -83,7 +83,7 @@ func (s *layer) track(c net.Conn, accepted bool) (net.Conn, error) {
 	return l, nil
 }
 
-// Dial connects to another master, which Raft calls by its id, and says who calls whom.
+// Dial connects to the master with an id, and sends the handshake.
 func (s *layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	if err := s.latch.err(); err != nil {
 		return nil, err
@@ -109,43 +109,43 @@ func (s *layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, er
 	return s.track(c, false)
 }
 
-// closeInbound ends the connections that others have made.
+// closeInbound closes the connections that other masters have made.
 func (s *layer) closeInbound() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.conns {
 		if c.accepted {
-			_ = c.Conn.Close() // whoever uses it sees that
+			_ = c.Conn.Close() // the connection's user sees the error
 		}
 	}
 }
 
-// Close stops listening and dialling, ends all connections, and waits until Raft has let go of
-// those that it served.
+// Close stops listening and dialling, closes all connections, and waits until Raft has released the
+// accepted ones.
 func (s *layer) Close() error {
 	s.stop()
 	err := s.Listener.Close()
 	s.mu.Lock()
 	s.closed = true
 	for c := range s.conns {
-		_ = c.Conn.Close() // whoever uses it sees that
+		_ = c.Conn.Close() // the connection's user sees the error
 	}
 	s.mu.Unlock()
 	s.served.Wait()
 	return err
 }
 
-// latchedConn writes nothing behind a closed latch, and reads nothing that was not meant for this
+// latchedConn writes nothing once the latch is closed, and reads nothing that was meant for another
 // node.
 type latchedConn struct {
 	net.Conn
 	layer         *layer
 	accepted      bool
-	handshakeDone bool // used by who reads alone
+	handshakeDone bool // used only by the reading goroutine
 	once          sync.Once
 }
 
-// Read takes the greeting first.
+// Read first checks the handshake of an accepted connection.
 func (c *latchedConn) Read(p []byte) (int, error) {
 	if !c.handshakeDone {
 		if err := c.layer.check(c.Conn); err != nil {
