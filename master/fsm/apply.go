@@ -14,8 +14,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Encode returns the bytes to propose for a command. Fields of a newer client's request that this
-// software does not know are left out: it does not do what they ask for.
+// Encode returns the bytes to propose for a command. It drops fields of a newer client's request
+// that this version does not know, because it does not implement them.
 func Encode(cmd *dfsv1.Command) ([]byte, error) {
 	b, err := proto.Marshal(cmd)
 	if _, number := commandShape.unknown(b); number != 0 && err == nil {
@@ -52,7 +52,9 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 	}
 	if t.rules.strict {
 		if name, number := commandShape.unknown(data); number != 0 {
-			return nil, dfserr.Errorf(dfserr.ErrFormat, "entry %d of the log has field %d in a %s, which this version of dfs does not know: use a newer dfs", index, number, name.Name())
+			return nil, dfserr.Errorf(dfserr.ErrFormat,
+				"entry %d of the log has field %d in a %s, which this version of dfs does not know: use a newer dfs",
+				index, number, name.Name())
 		}
 	}
 	res, err := t.execute(cmd)
@@ -60,38 +62,38 @@ func (f *FSM) applyEntry(index dfs.Index, data []byte) (*dfsv1.Result, error) {
 		return nil, t.err
 	}
 	for _, over := range cmd.GetTruncationsOver() {
-		t.dirty.set(appendCutKey(nil, dfs.Index(over)), nil)
+		t.dirty.set(appendTruncationKey(nil, dfs.Index(over)), nil)
 	}
 	if err == nil && t.rules.clock {
-		err = t.dated(cmd.GetTimeNs())
+		err = t.recordClock(cmd.GetTimeNs())
 	}
 	if err == nil {
 		err = t.stage()
 	}
 	if errors.Is(err, dfserr.ErrTooBig) {
-		// Commands are bounded so that this does not happen; should one get through, it is refused
-		// and nothing else.
+		// Commands are bounded to prevent this. If one gets through anyway, it is refused and the
+		// replica keeps running.
 		t.discard()
 		t.store.Reset()
 		res = t.refusal(err)
-		if err = t.remember(cmd, res); err == nil {
+		if err = t.cacheReply(cmd, res); err == nil {
 			err = t.stage()
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	f.tell(t, cmd, res)
+	f.notifyWatcher(t, cmd, res)
 	if cmd.GetLevel() != nil {
 		f.rules = nil
 	}
 	if err := t.commit(&f.orphans); err != nil || cmd.GetReclaim() == nil {
 		return res, err
 	}
-	return res, f.db.Write() // so that its time is known: others wait for all of it
+	return res, f.db.Write() // so that the measured time includes the write, for which other commands also wait
 }
 
-// execute runs a command at most once and leaves its changes, and its cached reply, in t. An error
+// execute runs a command at most once, and leaves its changes and its cached reply in t. An error
 // stops the replica.
 func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	session, seq := dfs.SessionID(cmd.GetHeader().GetSession()), cmd.GetHeader().GetSeq()
@@ -106,7 +108,7 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 		var before *dfsv1.CachedReply
 		if seq != 0 {
 			before, err = t.reply(session, seq)
-		} else if !cmd.GetChangeNames().GetIntents() { // whose changes have numbers of their own
+		} else if !cmd.GetChangeNames().GetIntents() { // intents need no seq: their changes are numbered
 			return t.refusal(dfserr.Errorf(dfserr.ErrInvalid, "request 0 of session %d", session)), nil
 		}
 		if err != nil {
@@ -124,13 +126,13 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 			addTexts(res)
 			return res, nil
 		}
-		t.guard, t.asker = true, session
+		t.checkHeld, t.requester = true, session
 	}
 	res, err := t.dispatch(cmd)
 	if t.err != nil {
 		return nil, t.err
 	}
-	if len(t.held) > 0 { // not remembered: the same command comes again
+	if len(t.held) > 0 { // the reply is not cached, because the command will be retried
 		t.discard()
 		res = t.refusal(dfserr.Errorf(dfserr.ErrNamesHeld, "directory %d", t.held[0].GetInode()))
 		res.Held = t.held
@@ -138,18 +140,18 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	}
 	keep := true
 	if err != nil {
-		// The state is what it was before: an error that has no place in a reply says that the
-		// state itself is wrong.
+		// An error that cannot be sent in a reply means that the state itself is damaged. Any other
+		// error leaves the state as it was.
 		if dfserr.Sentinel(err) == nil || errors.Is(err, dfserr.ErrCorrupt) || errors.Is(err, dfserr.ErrFormat) {
 			return nil, err
 		}
 		t.discard()
 		res = t.refusal(err)
-		res.Unnames, keep = t.unnames, remembered(err)
+		res.Unnames, keep = t.unlinkedDirs, isCacheable(err)
 	}
 	res.Index = uint64(t.index)
 	if keep && !res.GetMore() {
-		if err := t.remember(cmd, res); err != nil {
+		if err := t.cacheReply(cmd, res); err != nil {
 			return nil, err
 		}
 	}
@@ -160,11 +162,13 @@ func (t *txn) execute(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// MaxCovers is how many inodes a request may cover.
+// MaxCovers bounds the inodes that a request may cover, which means that the client updates its
+// cached attributes for them from the reply.
 const MaxCovers = 8
 
-// changed returns what has become of the inodes that a change of names covers, as far as they are
-// left. Their numbers come without permits, so it tells only of those that the command has come to.
+// changed returns the new attributes of the inodes that a directory operation covers, if they still
+// exist. The client sends these inode numbers without permits, so changed reports only inodes that
+// the command visited.
 func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 	covers := cmd.GetHeader().GetCovers()
 	switch cmd.GetOp().(type) {
@@ -178,7 +182,7 @@ func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 	var list []*dfsv1.Attr
 	for _, number := range covers {
 		id := dfs.InodeID(number)
-		if !t.cameTo(id, cmd.GetHeader().GetCaller()) {
+		if !t.visited(id, cmd.GetHeader().GetCaller()) {
 			continue
 		}
 		n, ok, err := t.Inode(id)
@@ -192,16 +196,16 @@ func (t *txn) changed(cmd *dfsv1.Command) ([]*dfsv1.Attr, error) {
 	return list, nil
 }
 
-// cameTo reports whether the command has changed an inode, or looked at it for a caller that sees
-// all of what it looks at.
-func (t *txn) cameTo(id dfs.InodeID, c *dfsv1.Caller) bool {
+// visited reports whether the command changed an inode, or read it for a caller that is not
+// confined to a subtree.
+func (t *txn) visited(id dfs.InodeID, c *dfsv1.Caller) bool {
 	t.buf = appendInodeKey(t.buf[:0], id)
 	_, changed := t.dirty.get(t.buf)
 	return changed || len(c.GetWithin()) == 0 && slices.Contains(t.seen, id)
 }
 
-// remember keeps the result of a command that came with a session's header.
-func (t *txn) remember(cmd *dfsv1.Command, res *dfsv1.Result) error {
+// cacheReply stores a command's result in its session's reply cache, if it has a session and a seq.
+func (t *txn) cacheReply(cmd *dfsv1.Command, res *dfsv1.Result) error {
 	session := dfs.SessionID(cmd.GetHeader().GetSession())
 	if session == 0 || cmd.GetHeader().GetSeq() == 0 {
 		return nil
@@ -217,8 +221,8 @@ func (t *txn) remember(cmd *dfsv1.Command, res *dfsv1.Result) error {
 	return nil
 }
 
-// withoutTexts returns a result as it is remembered: what errors say may change with the software,
-// the state may not.
+// withoutTexts strips the error texts from a result for the reply cache. Texts may change between
+// versions of the software, but the replicated state must not.
 func withoutTexts(res *dfsv1.Result) *dfsv1.Result {
 	if res.GetErrorReason() == "" && len(res.GetRefused()) == 0 {
 		return res
@@ -231,8 +235,7 @@ func withoutTexts(res *dfsv1.Result) *dfsv1.Result {
 	return res
 }
 
-// addTexts gives the errors of a remembered result the texts of their sentinels, where they have
-// none.
+// addTexts fills in the missing error texts of a cached result with the texts of their sentinels.
 func addTexts(res *dfsv1.Result) {
 	text := func(reason, text string) string {
 		if reason == "" || text != "" {
@@ -249,7 +252,7 @@ func addTexts(res *dfsv1.Result) {
 	}
 }
 
-// refusal is the result of a command that failed.
+// refusal returns the result for a command that failed.
 func (t *txn) refusal(err error) *dfsv1.Result {
 	return &dfsv1.Result{ErrorReason: dfserr.Reason(err), ErrorText: err.Error(), Index: uint64(t.index)}
 }
@@ -259,7 +262,7 @@ func ResultError(res *dfsv1.Result) error {
 	return dfserr.FromReason(res.GetErrorReason(), res.GetErrorText())
 }
 
-// dispatch runs a command. What it does not know stops the replica.
+// dispatch runs a command. An unknown command stops the replica.
 func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	env := namespace.Env{Caller: namespace.Root(), Now: cmd.GetTimeNs(), Index: t.index, MaxDepth: t.rules.maxDepth, Guards: t.rules.guards, ACLs: t.rules.acls}
 	if h := cmd.GetHeader(); h != nil {
@@ -302,19 +305,19 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	case *dfsv1.Command_OpenTail:
 		return o.openTail(c.OpenTail)
 	case *dfsv1.Command_EndBehind:
-		return o.endBehind(c.EndBehind)
+		return o.endFileDelegation(c.EndBehind)
 	case *dfsv1.Command_EndNames:
-		return o.endNames(c.EndNames)
+		return o.endDirDelegations(c.EndNames)
 	case *dfsv1.Command_FenceFile:
 		return o.fenceFile(c.FenceFile)
 	case *dfsv1.Command_SettleTail:
-		return o.settleTail(c.SettleTail)
+		return o.finalizeTail(c.SettleTail)
 	case *dfsv1.Command_DropEmpty:
 		return o.dropEmpty(c.DropEmpty)
 	case *dfsv1.Command_Reconfigure:
 		return o.reconfigure(c.Reconfigure)
 	case *dfsv1.Command_CutDone:
-		return o.cutDone(c.CutDone)
+		return o.truncationDone(c.CutDone)
 	case *dfsv1.Command_Reclaim:
 		return o.reclaim(c.Reclaim)
 	case *dfsv1.Command_GarbageDone:
@@ -340,9 +343,9 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	case *dfsv1.Command_Content:
 		return o.content(c.Content)
 	case *dfsv1.Command_Noted:
-		return o.noted(c.Noted)
+		return o.recordServerIndexes(c.Noted)
 	case *dfsv1.Command_Used:
-		return o.used(c.Used)
+		return o.recordUsage(c.Used)
 	case *dfsv1.Command_Master:
 		return o.master(c.Master)
 	case *dfsv1.Command_Settings:
@@ -350,7 +353,7 @@ func (t *txn) dispatch(cmd *dfsv1.Command) (*dfsv1.Result, error) {
 	case *dfsv1.Command_Format:
 		return o.format(c.Format)
 	case *dfsv1.Command_Level:
-		return o.raise(c.Level)
+		return o.raiseLevel(c.Level)
 	}
 	return nil, dfserr.Errorf(dfserr.ErrFormat, "the log holds a command %T, which this version of dfs does not know: use a newer dfs", cmd.GetOp())
 }
@@ -364,12 +367,12 @@ type op struct {
 
 func (o op) chunkEnv() chunks.Env { return chunks.Env{Now: o.env.Now, Index: o.env.Index} }
 
-// attrs is the result that reports an inode.
+// attrs returns a result with an inode's attributes.
 func attrs(id dfs.InodeID, n *namespace.Inode) *dfsv1.Result {
 	return &dfsv1.Result{Attr: AttrOf(id, n)}
 }
 
-// named is attrs for the usual end of an operation.
+// named is attrs for the return values of a namespace operation.
 func named(id dfs.InodeID, n namespace.Inode, err error) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
@@ -389,7 +392,7 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 	}
 	res := &dfsv1.Result{Created: c.Created}
 	n := c.Inode
-	if o.t.rules.regular && r.GetTruncate() && !r.GetOpen() && !n.IsRegular() { // as open(2), an open ignores O_TRUNC there
+	if o.t.rules.regular && r.GetTruncate() && !r.GetOpen() && !n.IsRegular() { // like open(2), an open ignores O_TRUNC on special files
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "%q is not a regular file", r.GetName())
 	}
 	if n.IsRegular() && (c.Cut || c.Created && r.GetWantChunk()) {
@@ -401,7 +404,7 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 			if n.BehindBy != 0 && uint64(n.BehindAt) != o.cmd.GetBehindEnded() {
 				return nil, dfserr.Errorf(dfserr.ErrBusy, "create %q: inode %d has got the name, and may be written behind", r.GetName(), c.ID)
 			}
-			if res.More, res.Dropped, err = o.cut(&f, 0); err != nil {
+			if res.More, res.Dropped, err = o.truncateFile(&f, 0); err != nil {
 				return nil, err
 			}
 			if !res.More {
@@ -415,7 +418,7 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 			if err != nil {
 				return nil, err
 			}
-			o.t.made = append(o.t.made, added.Chunk)
+			o.t.newChunks = append(o.t.newChunks, added.Chunk)
 			res.Chunks = []*dfsv1.ChunkConfig{ConfigOf(added.Chunk, &added.Record)}
 		}
 		if n, err = o.putFile(c.ID, n, f); err != nil {
@@ -428,20 +431,20 @@ func (o op) create(r *dfsv1.CreateRequest) (*dfsv1.Result, error) {
 		used = c.ID
 	}
 	if c.Created {
-		if err := o.grantNames(used, res); err != nil {
+		if err := o.delegateDir(used, res); err != nil {
 			return nil, err
 		}
 	}
-	if r.GetOpen() { // else nobody reads it, and it would lie in the reply ring too
+	if r.GetOpen() { // otherwise the client does not need it, and it would enlarge the reply cache
 		res.InlineData = n.Inline
 	}
 	return res, nil
 }
 
-// MaxAccesses bounds an AccessedRequest: each rewrites an inode, perhaps with inline data.
+// MaxAccesses bounds an AccessedRequest. Each access rewrites an inode, which may hold inline data.
 const MaxAccesses = 256
 
-// accessed raises access times, and nothing else: also the version stays.
+// accessed raises access times. It changes nothing else, not even the inode's version.
 func (o op) accessed(r *dfsv1.AccessedRequest) (*dfsv1.Result, error) {
 	if len(r.GetAccesses()) > MaxAccesses {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "%d access times, the limit is %d", len(r.GetAccesses()), MaxAccesses)
@@ -468,8 +471,8 @@ func fileOf(id dfs.InodeID, n *namespace.Inode) chunks.File {
 	}
 }
 
-// putFile stores n with what package chunks made of its part, and returns it. The totals follow
-// what the state held before.
+// putFile merges f, as updated by package chunks, into n, stores the inode and returns it. The
+// totals are adjusted by the difference from the stored inode.
 func (o op) putFile(id dfs.InodeID, n namespace.Inode, f chunks.File) (namespace.Inode, error) {
 	old, err := namespace.Get(o.t, id)
 	if err != nil {
@@ -497,21 +500,21 @@ func (o op) remove(r *dfsv1.RemoveRequest) (*dfsv1.Result, error) {
 	default:
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "remove %q: kind %d", r.GetName(), r.GetWhat())
 	}
-	err := o.unnaming(func(tx namespace.Txn) error {
+	err := o.checkUnlinks(func(tx namespace.Txn) error {
 		return namespace.Remove(tx, o.env, RefOf(r.GetParent()), r.GetName(), what)
 	})
 	if err != nil {
 		return nil, err
 	}
 	res := &dfsv1.Result{}
-	if err := o.grantMore(res); err != nil {
+	if err := o.delegateExtraDirs(res); err != nil {
 		return nil, err
 	}
-	return res, o.grantNames(dfs.InodeID(r.GetParent().GetInode()), res)
+	return res, o.delegateDir(dfs.InodeID(r.GetParent().GetInode()), res)
 }
 
 func (o op) rename(r *dfsv1.RenameRequest) (res *dfsv1.Result, err error) {
-	err = o.unnaming(func(tx namespace.Txn) (err error) {
+	err = o.checkUnlinks(func(tx namespace.Txn) (err error) {
 		res, err = named(namespace.Rename(tx, o.env, renameArgs(r)))
 		return err
 	})
@@ -578,7 +581,7 @@ func (o op) truncate(r *dfsv1.TruncateRequest) (*dfsv1.Result, error) {
 		}
 		return attrs(id, &n), nil
 	}
-	more, dropped, err := o.cut(&f, r.GetLength())
+	more, dropped, err := o.truncateFile(&f, r.GetLength())
 	if err != nil {
 		return nil, err
 	}
@@ -590,8 +593,8 @@ func (o op) truncate(r *dfsv1.TruncateRequest) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// cut sets a file's length, and says how many chunks went.
-func (o op) cut(f *chunks.File, length int64) (more bool, dropped int64, err error) {
+// truncateFile sets a file's length, and returns how many chunks it deleted.
+func (o op) truncateFile(f *chunks.File, length int64) (more bool, dropped int64, err error) {
 	chunked := f.Chunks > 0
 	before, err := o.t.ChunkTotals()
 	if err != nil {
@@ -601,16 +604,17 @@ func (o op) cut(f *chunks.File, length int64) (more bool, dropped int64, err err
 		return false, 0, err
 	}
 	if chunked {
-		o.markCut(f.Inode)
+		o.recordTruncation(f.Inode)
 	}
 	after, err := o.t.ChunkTotals()
 	return more, after.Garbage - before.Garbage, err
 }
 
-// markCut notes that chunkservers may still serve what the command has cut off a file.
-func (o op) markCut(id dfs.InodeID) {
-	o.t.cut = id
-	o.t.dirty.set(appendCutKey(nil, o.t.index), &dfsv1.Truncation{Inode: uint64(id)})
+// recordTruncation records that chunkservers may still serve bytes that the command has removed
+// from a file.
+func (o op) recordTruncation(id dfs.InodeID) {
+	o.t.truncated = id
+	o.t.dirty.set(appendTruncationKey(nil, o.t.index), &dfsv1.Truncation{Inode: uint64(id)})
 }
 
 func (o op) setXattr(r *dfsv1.SetXattrRequest) (*dfsv1.Result, error) {

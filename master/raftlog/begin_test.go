@@ -10,8 +10,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestBegin goes on from a state at a great index, and loses the power at every operation on the
-// way there: what is left is either complete or can be begun anew.
+// TestBegin starts from a state at a high index, with a power loss at every disk operation. The
+// directory is then either complete, or Begin can be repeated.
 func TestBegin(t *testing.T) {
 	const index = 1 << 48
 	before := newListState()
@@ -35,13 +35,13 @@ func TestBegin(t *testing.T) {
 		after := disk.Crash(rand.New(rand.NewPCG(1, 2)))
 		cfg := config(after, newListState(), newPipes().host("a"))
 		cfg.Dir = "log"
-		goOn(t, cfg, index)
+		reopenAndPropose(t, cfg, index)
 		return
 	}
 }
 
-// goOn opens the node, changes something, and opens it again.
-func goOn(t *testing.T, cfg Config, index uint64) {
+// reopenAndPropose opens the node, changes something, and opens it again.
+func reopenAndPropose(t *testing.T, cfg Config, index uint64) {
 	t.Helper()
 	for _, data := range []string{"three", "four"} {
 		n, err := Open(t.Context(), cfg)

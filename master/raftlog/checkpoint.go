@@ -19,14 +19,14 @@ import (
 	"dfs/internal/vfs"
 )
 
-// localSnapshot is raft.FSMSnapshot: the state as of now is made durable and noted, and perhaps
-// streamed into a checkpoint.
+// localSnapshot implements raft.FSMSnapshot. It syncs the state, records its index, and writes a
+// checkpoint if one is due.
 type localSnapshot struct {
 	fsm   *stateMachine
 	index dfs.Index
 }
 
-// Persist runs beside further applies.
+// Persist runs concurrently with further applies.
 func (l *localSnapshot) Persist(out raft.SnapshotSink) error {
 	k, ok := out.(*sink)
 	if !ok {
@@ -47,23 +47,23 @@ func (l *localSnapshot) Persist(out raft.SnapshotSink) error {
 	return s.maybeCheckpoint(l.index)
 }
 
-// Release ends the pin that keeps the state as of the index.
+// Release unpins the snapshot's state.
 func (l *localSnapshot) Release() { l.fsm.cfg.State.Unpin(l.index) }
 
-// checkpointDue reports whether the log has outgrown the last checkpoint: then the two together
-// would take more than their share of the state.
+// checkpointDue reports whether the log has grown by the checkpoint interval and by the size of the
+// last checkpoint. This keeps their combined size proportional to the state.
 func (s *snapshotStore) checkpointDue() bool {
 	s.mu.Lock()
-	size, from, putOff := s.ckptBytes, s.logBytes, s.putOff
+	size, from, retryAt := s.ckptBytes, s.logBytes, s.retryAt
 	s.mu.Unlock()
-	return s.every >= 0 && !time.Now().Before(putOff) && s.log.appended.Load()-from >= max(s.every, size)
+	return s.every >= 0 && !time.Now().Before(retryAt) && s.log.appended.Load()-from >= max(s.every, size)
 }
 
-// putOffFor is how long a checkpoint for which there is no room is put off.
-const putOffFor = time.Minute
+// checkpointRetryDelay is how long a checkpoint is postponed for lack of free space.
+const checkpointRetryDelay = time.Minute
 
-// maybeCheckpoint writes a checkpoint as of index, which the caller has pinned, if one is due. One
-// for which there is no room is put off: the log stays as long as it is.
+// maybeCheckpoint writes a checkpoint as of index, which the caller has pinned, if one is due.
+// Without enough free space it postpones the checkpoint, and the log is not shortened.
 func (s *snapshotStore) maybeCheckpoint(index dfs.Index) error {
 	if index == 0 || !s.checkpointDue() {
 		return nil
@@ -77,7 +77,7 @@ func (s *snapshotStore) maybeCheckpoint(index dfs.Index) error {
 	case errors.Is(err, dfserr.ErrNoSpace):
 		s.logger.Warn("the raft log stays long for now: no room for a checkpoint", "error", err)
 		s.mu.Lock()
-		s.putOff = time.Now().Add(putOffFor)
+		s.retryAt = time.Now().Add(checkpointRetryDelay)
 		s.mu.Unlock()
 		return nil
 	case dfserr.Sentinel(err) == dfserr.ErrDiskFailed:
@@ -125,14 +125,14 @@ func decodeCkptHead(b []byte, index dfs.Index) (size int64, sum uint32, err erro
 	return size, binary.BigEndian.Uint32(body[24:]), nil
 }
 
-// writeCheckpoint streams the state as of index into a file that replaces older ones once it is
-// durable, and returns its size. ErrDiskFailed: nothing may be written any more. After any other
-// error nothing is left of it.
+// writeCheckpoint streams the state as of index into a file that supersedes older checkpoints once
+// it is durable, and returns its size. After ErrDiskFailed the node must not write any more. After
+// any other error the partial file has been removed.
 func (s *snapshotStore) writeCheckpoint(index dfs.Index) (size int64, err error) {
 	s.mu.Lock()
 	expected := s.ckptBytes
 	s.mu.Unlock()
-	if err := s.room(expected + checkpointStep); err != nil {
+	if err := s.checkSpace(expected + checkpointStep); err != nil {
 		return 0, err
 	}
 	name := fileName(ckptPrefix, uint64(index))
@@ -146,7 +146,7 @@ func (s *snapshotStore) writeCheckpoint(index dfs.Index) (size int64, err error)
 		defer rest.Stop()
 		select {
 		case <-rest.C:
-			return s.room(2 * checkpointStep)
+			return s.checkSpace(2 * checkpointStep)
 		case <-s.ctx.Done():
 			return s.ctx.Err()
 		}
@@ -158,16 +158,16 @@ func (s *snapshotStore) writeCheckpoint(index dfs.Index) (size int64, err error)
 	}
 	if err == nil {
 		_, werr := f.WriteAt(encodeCkptHead(index, w.off-ckptHeadSize, w.sum), 0)
-		w.note(werr)
+		w.keepError(werr)
 		if w.err == nil {
-			w.note(f.Sync())
+			w.keepError(f.Sync())
 		}
 	}
-	w.note(f.Close())
+	w.keepError(f.Close())
 	if w.err == nil && err == nil {
-		w.note(s.fs.Rename(tmp, path.Join(s.dir, name)))
+		w.keepError(s.fs.Rename(tmp, path.Join(s.dir, name)))
 		if w.err == nil {
-			w.note(s.fs.SyncDir(s.dir))
+			w.keepError(s.fs.SyncDir(s.dir))
 		}
 	}
 	if w.err != nil {
@@ -185,7 +185,7 @@ func (s *snapshotStore) writeCheckpoint(index dfs.Index) (size int64, err error)
 	return w.off, nil
 }
 
-// checkpointError gives an error of the disk our sentinel.
+// checkpointError wraps a disk error in ErrNoSpace or ErrDiskFailed.
 func checkpointError(err error) error {
 	if vfs.IsNoSpace(err) {
 		return dfserr.Errorf(dfserr.ErrNoSpace, "checkpoint: %v", err)
@@ -193,24 +193,24 @@ func checkpointError(err error) error {
 	return dfserr.Errorf(dfserr.ErrDiskFailed, "checkpoint: %v", err)
 }
 
-// checkpointStep is how much of a checkpoint is written at a time. Each part is made durable before
-// the next, so that no append to the log finds the disk busy with more, and followed by a rest as
+// checkpointStep is how much of a checkpoint is written at a time. Each step is synced before the
+// next, so that a log append never waits behind more than one step, and is followed by a pause as
 // long as it took.
 const checkpointStep = 4 << 20
 
-// fileWriter writes a file front to back, in steps, keeps a sum, and remembers the disk's first
+// fileWriter writes a file sequentially in steps, computes its checksum, and keeps the first disk
 // error.
 type fileWriter struct {
 	f       vfs.File
 	off     int64
 	sum     uint32
 	err     error
-	step    func(took time.Duration) error // called between two steps; an error ends the writing
+	step    func(took time.Duration) error // called between steps; an error aborts the write
 	pending int64                          // written since the last step
-	began   time.Time                      // of the step
+	began   time.Time                      // start of the current step
 }
 
-func (w *fileWriter) note(err error) {
+func (w *fileWriter) keepError(err error) {
 	if w.err == nil {
 		w.err = err
 	}
@@ -221,14 +221,14 @@ func (w *fileWriter) Write(p []byte) (int, error) {
 		w.began = time.Now()
 	}
 	n, err := w.f.WriteAt(p, w.off)
-	w.note(err)
+	w.keepError(err)
 	w.off += int64(n)
 	w.sum = crc32.Update(w.sum, castagnoli, p[:n])
 	if w.pending += int64(n); err != nil || w.pending < checkpointStep {
 		return n, err
 	}
 	if err := w.f.Sync(); err != nil {
-		w.note(err)
+		w.keepError(err)
 		return n, err
 	}
 	err = w.step(time.Since(w.began))
@@ -284,8 +284,8 @@ type readCloser struct {
 	io.Closer
 }
 
-// checkpointOnDisk returns the index of the newest checkpoint, 0 for none, whatever the settings
-// are.
+// checkpointOnDisk returns the index of the newest checkpoint, or 0 if there is none, even if
+// checkpoints are disabled.
 func (s *snapshotStore) checkpointOnDisk() dfs.Index {
 	s.mu.Lock()
 	defer s.mu.Unlock()

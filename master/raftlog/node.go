@@ -18,7 +18,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Node is one master's part in the group. All methods are safe for concurrent use.
+// Node is one master's member of the Raft group. All methods are safe for concurrent use.
 type Node struct {
 	cfg    Config
 	latch  *latch
@@ -27,32 +27,32 @@ type Node struct {
 	stable *stableStore
 	snaps  *snapshotStore
 	fsm    *stateMachine
-	trans  *others
+	trans  *peerTransport
 	layer  *layer
 	lock   vfs.Unlocker
 
-	proposals chan *proposal
-	transfers chan *transfer
-	asks      chan chan error // for snapshots
-	inFlight  chan proposed
-	barrier   barrier
-	leading   atomic.Pointer[leadership]
-	leaderMu  sync.Mutex
-	leaderCh  chan struct{} // closed and replaced when leading changes. Guarded by leaderMu.
+	proposals        chan *proposal
+	transfers        chan *transfer
+	snapshotRequests chan chan error // served by snapshotLoop
+	inFlight         chan proposed
+	barrier          barrier
+	leading          atomic.Pointer[leadership]
+	leaderMu         sync.Mutex
+	leaderCh         chan struct{} // closed and replaced when leading changes. Guarded by leaderMu.
 
 	notify   chan bool
-	intake   context.Context // proposals are taken until it ends
+	intake   context.Context // proposals are accepted until it ends
 	stopIn   context.CancelFunc
-	pipeline sync.WaitGroup  // of the proposer and the completer
-	ctx      context.Context // of the other loops
+	pipeline sync.WaitGroup  // the proposer and the completer
+	ctx      context.Context // stops the other loops
 	stop     context.CancelFunc
 	wg       sync.WaitGroup
 	closing  sync.Once
 	closeErr error
 }
 
-// leadership is a term in which this node leads and has committed an entry; everything up to
-// barrier has been applied.
+// leadership is a term in which this node is the leader and has committed an entry. All entries up
+// to barrier have been applied.
 type leadership struct {
 	term    uint64
 	barrier dfs.Index
@@ -68,14 +68,14 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}
 	cfg = cfg.withDefaults()
 	n := &Node{
-		cfg:       cfg,
-		latch:     newLatch(cfg.Logger),
-		proposals: make(chan *proposal, maxAppendEntries),
-		transfers: make(chan *transfer),
-		asks:      make(chan chan error),
-		inFlight:  make(chan proposed, 4*maxAppendEntries),
-		leaderCh:  make(chan struct{}),
-		notify:    make(chan bool, 64),
+		cfg:              cfg,
+		latch:            newLatch(cfg.Logger),
+		proposals:        make(chan *proposal, maxAppendEntries),
+		transfers:        make(chan *transfer),
+		snapshotRequests: make(chan chan error),
+		inFlight:         make(chan proposed, 4*maxAppendEntries),
+		leaderCh:         make(chan struct{}),
+		notify:           make(chan bool, 64),
 	}
 	n.ctx, n.stop = context.WithCancel(context.WithoutCancel(ctx))
 	n.intake, n.stopIn = context.WithCancel(n.ctx)
@@ -90,21 +90,21 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if n.layer, err = listen(ctx, cfg, n.latch); err != nil {
 		return nil, err
 	}
-	n.layer.alone = n.alone
-	n.trans = &others{
-		logger: cfg.Logger, closed: n.ctx.Done(), votes: n.mayVote, hangUp: n.layer.hangUp,
-		rpcs: make(chan raft.RPC), heartbeats: make(chan raft.RPC, 1), news: make(chan struct{}, 1), heard: make(map[raft.ServerID]heard),
+	n.layer.isSoleVoter = n.isSoleVoter
+	n.trans = &peerTransport{
+		logger: cfg.Logger, closed: n.ctx.Done(), mayVote: n.mayVote, closeInbound: n.layer.closeInbound,
+		rpcs: make(chan raft.RPC), heartbeats: make(chan raft.RPC, 1), acked: make(chan struct{}, 1), acks: make(map[raft.ServerID]ack),
 	}
 	n.log.watch = n.trans.watchAppend
 	n.trans.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  n.layer,
 		MaxPool:                 4,
-		MaxRPCsInFlight:         1, // Raft's pipeline can come to a stop for good (hashicorp/raft#612)
+		MaxRPCsInFlight:         1, // Raft's pipeline can stall permanently (hashicorp/raft#612)
 		Timeout:                 10 * time.Second,
 		Logger:                  libraryLogger{cfg.Logger},
 		MsgpackUseNewTimeFormat: true,
 	})
-	n.wg.Go(n.trans.pass)
+	n.wg.Go(n.trans.forward)
 	conf := cfg.raftConfig(n.notify)
 	if cfg.Bootstrap {
 		if err := n.bootstrap(conf); err != nil {
@@ -125,23 +125,25 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.wg.Go(n.leadershipLoop)
 	n.wg.Go(n.barrierLoop)
 	n.wg.Go(n.snapshotLoop)
-	return n, n.standAlone()
+	return n, n.campaignIfSoleVoter()
 }
 
-// mayVote returns an error while this node lacks what it is known to have had.
+// mayVote returns an error while this node lacks entries that it is known to have stored before.
 func (n *Node) mayVote() error {
 	r := n.trans.raft.Load()
 	if r == nil {
 		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s is starting", n.cfg.ID)
 	}
-	if had, last := n.layer.had.Load(), r.LastIndex(); last < had && !planted.Bug("an old copy of a disk votes") {
-		return dfserr.Errorf(dfserr.ErrUnavailable, "master %s has had entries up to %d, and comes back with %d: its disk is an old copy, and it votes once it has caught up", n.cfg.ID, had, last)
+	if had, last := n.layer.minIndex.Load(), r.LastIndex(); last < had && !planted.Bug("an old copy of a disk votes") {
+		return dfserr.Errorf(dfserr.ErrUnavailable,
+			"master %s has had entries up to %d, and comes back with %d: its disk is an old copy, and it votes once it has caught up",
+			n.cfg.ID, had, last)
 	}
 	return nil
 }
 
-// alone reports whether this node is the only voter, and how far its log goes.
-func (n *Node) alone() (last uint64, is bool) {
+// isSoleVoter returns this node's last index, and whether it is the only voter.
+func (n *Node) isSoleVoter() (last uint64, is bool) {
 	r := n.trans.raft.Load()
 	if r == nil {
 		return 0, false
@@ -150,9 +152,10 @@ func (n *Node) alone() (last uint64, is bool) {
 	return r.LastIndex(), len(voters) == 1 && voters[0].ID == raft.ServerID(n.cfg.ID)
 }
 
-// standAlone has a lone voter stand for election at once: it has nobody to wait for.
-func (n *Node) standAlone() error {
-	if _, alone := n.alone(); !alone {
+// campaignIfSoleVoter starts an election at once if this node is the only voter, which has no
+// leader to wait for.
+func (n *Node) campaignIfSoleVoter() error {
+	if _, alone := n.isSoleVoter(); !alone {
 		return nil
 	}
 	answer := make(chan raft.RPCResponse, 1)
@@ -194,7 +197,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	n.log.snaps = n.snaps
 	n.log.keepFrom = n.snaps.checkpointIndex
 	n.log.trailing = func() uint64 {
-		if n.log.alone.Load() {
+		if n.log.singleServer.Load() {
 			return 0
 		}
 		return cfg.TrailingEntries
@@ -204,8 +207,8 @@ func (n *Node) openStores(ctx context.Context) error {
 	return n.recover(ctx)
 }
 
-// Failed is closed when the node has failed for good: a disk error or corruption. The process must
-// then exit; Err says why.
+// Failed returns a channel that is closed when the node has failed permanently, by a disk error or
+// corruption. The process must then exit; Err says why.
 func (n *Node) Failed() <-chan struct{} { return n.latch.ch }
 
 // Err returns why the node failed, or nil.
@@ -223,7 +226,7 @@ func (n *Node) Applied() dfs.Index { return n.fsm.applied.get() }
 // Last returns the index of the newest entry in this node's log.
 func (n *Node) Last() dfs.Index { return dfs.Index(n.raft.LastIndex()) }
 
-// Committed returns the index of the newest entry that a majority has, as far as this node knows.
+// Committed returns the commit index as far as this node knows it.
 func (n *Node) Committed() dfs.Index { return dfs.Index(n.raft.CommitIndex()) }
 
 // Term returns the current term.
@@ -235,7 +238,7 @@ func (n *Node) Term() uint64 { return n.raft.CurrentTerm() }
 func (n *Node) Snapshot(ctx context.Context) error {
 	done := make(chan error, 1)
 	select {
-	case n.asks <- done:
+	case n.snapshotRequests <- done:
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-n.ctx.Done():
@@ -257,22 +260,22 @@ func (n *Node) snapshot() error {
 	return n.translate(err)
 }
 
-// snapshotLoop takes a snapshot when it is asked to, when there is enough in the log that could go,
-// and when the state as of the last one is gone, which a new follower would need.
+// snapshotLoop takes a snapshot on request, when enough of the log could be dropped, and when the
+// state of the last snapshot, which a new follower would need, is no longer pinned.
 func (n *Node) snapshotLoop() {
 	tick := time.NewTicker(n.cfg.SnapshotInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-		case done := <-n.asks:
+		case done := <-n.snapshotRequests:
 			done <- n.snapshot()
 			continue
 		case <-n.ctx.Done():
 			return
 		}
 		rec, _ := n.snaps.newest()
-		last := n.raft.LastIndex() // the log's own answer waits for the disk
+		last := n.raft.LastIndex() // the log's own LastIndex can block on disk I/O
 		if last <= rec.index || n.fsm.replaying() || last-rec.index < n.cfg.SnapshotEntries && !n.snaps.checkpointDue() && !n.snaps.unpinned() {
 			continue
 		}
@@ -282,21 +285,21 @@ func (n *Node) snapshotLoop() {
 	}
 }
 
-// Close leaves the group, in the sense of going silent, and closes what is on disk. It waits for
+// Close stops the node, without removing it from the group, and closes its files. It waits for
 // every goroutine. It does not close State.
 func (n *Node) Close() error {
 	n.closing.Do(func() { n.closeErr = n.shut() })
 	return n.closeErr
 }
 
-// shut undoes as much of Open as was done.
+// shut undoes whatever part of Open has completed.
 func (n *Node) shut() error {
 	var errs []error
 	if n.snaps != nil {
-		n.snaps.stop() // a checkpoint under way would hold up the rest
+		n.snaps.stop() // a checkpoint in progress would delay the shutdown
 	}
-	// The loops end first: Raft answers what they have asked while it runs, and forgets some of it
-	// when it is shut down.
+	// Stop the loops first: Raft answers their requests while it runs, but drops some when it shuts
+	// down.
 	n.stopIn()
 	n.pipeline.Wait()
 	n.stop()

@@ -16,8 +16,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// patience is how long a group may take for anything.
-const patience = time.Minute
+// groupTimeout bounds every wait for a group.
+const groupTimeout = time.Minute
 
 func TestOneVoter(t *testing.T) {
 	fsys, state, network := vfs.NewMem(), newListState(), newPipes()
@@ -148,7 +148,7 @@ func newGroup(t *testing.T, tune func(*Config)) *group {
 		g.start(id)
 	}
 	leader := g.nodes["a"]
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), groupTimeout)
 	defer cancel()
 	must(t, leader.WaitLeader(ctx))
 	for _, id := range []string{"b", "c"} {
@@ -169,7 +169,7 @@ func (g *group) start(id string) {
 	g.nodes[id] = n
 }
 
-// follower returns one that is not the leader, nor the first node.
+// follower returns a node that is neither the leader nor the first node.
 func (g *group) follower(leader string) string {
 	if leader == "c" {
 		return "b"
@@ -192,7 +192,7 @@ func (g *group) close() {
 // leader waits for a leader among the nodes.
 func (g *group) leader(except string) (string, *Node) {
 	g.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), groupTimeout)
 	defer cancel()
 	found := make(chan string, len(g.nodes))
 	var wg sync.WaitGroup
@@ -222,7 +222,7 @@ func (g *group) leader(except string) (string, *Node) {
 // reaches waits until a node has applied index.
 func (g *group) reaches(id string, index dfs.Index) {
 	g.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), groupTimeout)
 	defer cancel()
 	must(g.t, g.nodes[id].fsm.applied.wait(ctx, index, g.nodes[id].latch.ch))
 }
@@ -252,8 +252,8 @@ func TestThreeVoters(t *testing.T) {
 			t.Fatalf("propose on a follower: %v", err)
 		}
 	}
-	// The leader is cut off: another one leads with everything, and the old one no longer answers
-	// reads.
+	// The leader is partitioned away. A new leader has all entries, and the old one no longer
+	// serves reads.
 	g.network.isolate(id, true)
 	next, successor := g.leader(id)
 	after := propose(t, successor, "after")
@@ -294,7 +294,7 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 	}
 	last = propose(t, n, "more")
 	g.reaches(late, last)
-	// And the follower comes back from what it now has on disk.
+	// The follower also restarts from what it now has on disk.
 	g.stop(late)
 	g.start(late)
 	g.reaches(late, propose(t, n, "and more"))
@@ -340,8 +340,8 @@ func TestNodeFailsForGoodAtTheFirstDiskError(t *testing.T) {
 	}
 }
 
-// TestNodeFailsForGoodWhenItsStateDoes has an entry that the state machine cannot apply: it does
-// not count as applied, nothing is acknowledged after it, and no snapshot claims it.
+// TestNodeFailsForGoodWhenItsStateDoes proposes an entry that the state machine cannot apply. It
+// does not count as applied, nothing is acknowledged after it, and no snapshot covers it.
 func TestNodeFailsForGoodWhenItsStateDoes(t *testing.T) {
 	state := newListState()
 	state.failAt = "bad"

@@ -17,7 +17,7 @@ import (
 // no state in Raft at all: it delays the proposer, and sends one TimeoutNow message.
 
 const (
-	// catchUpTimeout is how long a target may take to answer and catch up. Proposals go on
+	// catchUpTimeout is how long a target may take to answer and catch up. Proposals continue
 	// meanwhile.
 	catchUpTimeout = time.Second
 	// transferPoll is how often a transfer checks whether its next step is due.
@@ -31,9 +31,10 @@ type transfer struct {
 	done chan error // buffered
 }
 
-// HandOver makes another voter the leader; "" means the first one that is up to date. It returns
-// nil once this node follows another leader. ErrBusy means that the target did not take over in
-// time and this node still leads; ErrNotLeader that it does not lead.
+// HandOver transfers the leadership to another voter; "" means the first one that is up to date. It
+// returns nil once this node follows another leader. ErrBusy means that the target did not take
+// over in time and this node is still the leader. ErrNotLeader means that this node is not the
+// leader.
 func (n *Node) HandOver(ctx context.Context, id string) error {
 	if !n.IsLeader() {
 		return n.notLeading()
@@ -45,12 +46,12 @@ func (n *Node) HandOver(ctx context.Context, id string) error {
 	if len(candidates) == 0 {
 		return dfserr.Errorf(dfserr.ErrBusy, "no other master with a vote can take over")
 	}
-	question, last := n.trans.next(), n.Last()
-	ready := within(ctx, catchUpTimeout, func() bool {
+	requestSeq, last := n.trans.next(), n.Last()
+	ready := pollUntil(ctx, catchUpTimeout, func() bool {
 		return slices.ContainsFunc(candidates, func(m Member) bool {
 			t.to = raft.ServerID(m.ID)
-			h := n.trans.lastHeard(t.to)
-			return h.term == t.term && h.message > question && h.matched >= last
+			h := n.trans.lastAck(t.to)
+			return h.term == t.term && h.message > requestSeq && h.matched >= last
 		})
 	})
 	if !ready {
@@ -72,24 +73,24 @@ func (n *Node) HandOver(ctx context.Context, id string) error {
 }
 
 // transfer runs on the proposer's goroutine, so no proposal enters the log meanwhile. Afterwards
-// the waiting ones are committed here, or refused with ErrNotLeader.
+// the queued proposals are committed here, or refused with ErrNotLeader.
 func (n *Node) transfer(t *transfer) error {
-	if err := n.raft.Barrier(0).Error(); err != nil { // it follows every proposal that Raft has taken
+	if err := n.raft.Barrier(0).Error(); err != nil { // waits for every proposal that Raft has accepted
 		return n.notLeading()
 	}
-	hasAll := within(n.intake, n.cfg.Heartbeat, func() bool {
-		h := n.trans.lastHeard(t.to)
+	hasAll := pollUntil(n.intake, n.cfg.Heartbeat, func() bool {
+		h := n.trans.lastAck(t.to)
 		return h.term == t.term && h.matched >= dfs.Index(n.raft.LastIndex())
 	})
 	if !hasAll || n.Term() != t.term {
 		return n.transferFailed(n.intake, t, "does not store new entries")
 	}
-	go func() { // ends with the transport at the latest
+	go func() { // ends when the transport closes, at the latest
 		if err := n.trans.TimeoutNow(t.to, raft.ServerAddress(t.to), timeoutNow(), &raft.TimeoutNowResponse{}); err != nil {
 			n.cfg.Logger.Debug("the target of a leadership transfer did not answer", "master", t.to, "error", err)
 		}
 	}()
-	succeeded := within(n.intake, 2*n.cfg.Heartbeat, func() bool {
+	succeeded := pollUntil(n.intake, 2*n.cfg.Heartbeat, func() bool {
 		_, leader := n.Leader()
 		return leader != "" && leader != n.cfg.ID
 	})
@@ -114,9 +115,9 @@ func timeoutNow() *raft.TimeoutNowRequest {
 	return &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
 }
 
-// within reports whether a condition comes true before a timeout or the end of ctx. Raft has no
-// notification for these conditions.
-func within(ctx context.Context, timeout time.Duration, holds func() bool) bool {
+// pollUntil reports whether a condition becomes true before the timeout or the end of ctx. Raft has
+// no notification for these conditions.
+func pollUntil(ctx context.Context, timeout time.Duration, holds func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	tick := time.NewTicker(transferPoll)

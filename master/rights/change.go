@@ -7,35 +7,36 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Bounds of what is kept about changes.
+// Limits on the records of changes.
 const (
-	changedKept = 8192
-	maxCovers   = 8
-	maxCutsDone = 64 // in one command
-	// toldReads bounds the access times that wait to be told to a session. Beyond that its leases
-	// are called back instead.
-	toldReads = 4096
+	maxRecentChanges         = 8192
+	maxCovers                = 8
+	maxTruncationsPerCommand = 64 // finished truncations that one command reports
+	// maxPendingAccesses bounds the access times queued for one session. Beyond it, the leader
+	// recalls the session's leases instead.
+	maxPendingAccesses = 4096
 )
 
-// Change is what one command has done, or, when it has failed, what its failure depends on.
+// Change describes the effects of one command or, if the command failed, the inodes on which the
+// failure depends.
 type Change struct {
 	Index    dfs.Index
 	By       Author
-	Touched  []dfs.InodeID // about which something has changed that leases are for; may repeat
-	Read     []dfs.InodeID // that it looked at; may repeat
-	Accesses []Access      // access times that it has raised, of which By.Session knows
-	Cut      dfs.InodeID   // whose bytes it has cut off, which chunkservers may still serve; 0: none
-	Tail     dfs.InodeID   // whose length has only moved to or from its last chunk; 0: none
-	Grants   []uint64      // of Touched: directories on which By.Session has got a right; for it nothing has changed
-	Sole     dfs.SessionID // keeps the length of Tail itself: for it nothing has changed; 0: nobody
+	Touched  []dfs.InodeID // inodes whose cacheable state changed; may repeat
+	Read     []dfs.InodeID // inodes that the command read; may repeat
+	Accesses []Access      // access times that it raised; By.Session already knows them
+	Cut      dfs.InodeID   // truncated file whose old bytes chunkservers may still serve; 0: none
+	Tail     dfs.InodeID   // file whose length only moved between the inode and its last chunk; 0: none
+	Grants   []uint64      // subset of Touched: directories delegated to By.Session, which keeps its leases
+	Sole     dfs.SessionID // sole writer of Tail, which tracks the length and keeps its lease; 0: none
 }
 
-// Author is the session that has made a change; the zero value is the master.
+// Author is the session that made a change. The zero value stands for the master.
 type Author struct {
 	Session dfs.SessionID
-	Stream  uint64   // on which it was granted its leases
-	Covers  []uint64 // inodes on which it takes care of its own lease: at most maxCovers, else none
-	All     bool     // it does so for every inode
+	Stream  uint64   // the stream on which its leases were granted
+	Covers  []uint64 // inodes whose cache entries it updates itself; ignored if more than maxCovers
+	All     bool     // it updates its cache itself for every inode
 }
 
 // Access is an access time.
@@ -44,36 +45,37 @@ type Access struct {
 	AtNs  int64 // since the Unix epoch
 }
 
-// Wait is over when some recalls and truncations are.
+// Wait blocks a reply until a set of recalls and truncations has finished.
 type Wait struct {
-	left  int       // guarded by Table.mu: inodes that are held
-	index dfs.Index // under which it is in Table.waits; 0: it is not
-	over  chan struct{}
+	pending int       // guarded by Table.mu: inodes that still block it
+	index   dfs.Index // its key in Table.waits; 0: not in that map
+	done    chan struct{}
 }
 
-// Over is closed when it is over. Until then Expire has to be called as it says.
-func (w *Wait) Over() <-chan struct{} { return w.over }
+// Over returns a channel that is closed when the wait ends. Until then the caller must call
+// Table.Expire at the intervals that it returns.
+func (w *Wait) Over() <-chan struct{} { return w.done }
 
-// Changed is told of each command, in order, before its effect can be seen. It begins to call back
-// the leases on what has changed.
+// Changed starts to recall the leases on the inodes that a command changed. The master must call it
+// for each command, in order, before the command's effects become visible.
 func (t *Table) Changed(c Change, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.last = max(t.last, c.Index)
-	if t.unknown != nil {
-		t.changeEarlyLocked(c)
+	if t.unreconnected != nil {
+		t.recordGraceChangeLocked(c)
 	}
 	if c.Cut != 0 {
-		t.beginCutLocked(c.Index, c.Cut)
+		t.beginTruncationLocked(c.Index, c.Cut)
 	}
-	if len(t.sessions) == 0 && len(t.cuts) == 0 {
-		t.changed.forget(c.Index) // nobody to grant to: a session that comes later reads what is newer
+	if len(t.sessions) == 0 && len(t.truncations) == 0 {
+		t.changed.forget(c.Index) // no session can get a lease now, and one that attaches later reads newer state
 		return
 	}
-	t.accessedLocked(c, now)
+	t.queueAccessTimesLocked(c, now)
 	var w *Wait
 	for _, ino := range c.Touched {
-		t.changed.note(ino, c.Index)
+		t.changed.record(ino, c.Index)
 		keep := t.coveredLocked(c.By, ino)
 		if ino == c.Tail {
 			keep = c.Sole
@@ -84,9 +86,9 @@ func (t *Table) Changed(c Change, now time.Time) {
 			w = joinLocked(w, n)
 		}
 	}
-	if t.held.Load() > 0 {
+	if t.blocked.Load() > 0 {
 		for _, ino := range c.Read {
-			if n := t.inodes[ino]; n != nil && n.held() {
+			if n := t.inodes[ino]; n != nil && n.blocked() {
 				w = joinLocked(w, n)
 			}
 		}
@@ -98,11 +100,11 @@ func (t *Table) Changed(c Change, now time.Time) {
 	}
 }
 
-// accessedLocked has the holders of leases told of access times. No answer waits for that: they see
-// them soon, and keep their leases.
-func (t *Table) accessedLocked(c Change, now time.Time) {
+// queueAccessTimesLocked queues new access times for the lease holders. No reply waits for this:
+// the holders see the times soon, and keep their leases.
+func (t *Table) queueAccessTimesLocked(c Change, now time.Time) {
 	for _, a := range c.Accesses {
-		t.changed.note(a.Inode, c.Index)
+		t.changed.record(a.Inode, c.Index)
 		n := t.inodes[a.Inode]
 		if n == nil {
 			continue
@@ -111,45 +113,45 @@ func (t *Table) accessedLocked(c Change, now time.Time) {
 			s := t.sessions[id]
 			switch {
 			case id == c.By.Session:
-			case len(s.reads) >= toldReads:
+			case len(s.accesses) >= maxPendingAccesses:
 				t.recallOneLocked(a.Inode, n, id, s, now)
 			default:
-				if s.reads == nil {
-					s.reads = map[dfs.InodeID]int64{}
+				if s.accesses == nil {
+					s.accesses = map[dfs.InodeID]int64{}
 				}
-				s.reads[a.Inode] = max(s.reads[a.Inode], a.AtNs)
-				s.poke()
+				s.accesses[a.Inode] = max(s.accesses[a.Inode], a.AtNs)
+				s.notify()
 			}
 		}
 	}
 }
 
-// coveredLocked returns the session that takes care of its own lease on an inode that it has
-// changed, 0 when it does not.
+// coveredLocked returns the author's session if it updates its own cache for the changed inode, and
+// so keeps its lease. Otherwise it returns 0.
 func (t *Table) coveredLocked(by Author, ino dfs.InodeID) dfs.SessionID {
-	if (by.All || len(by.Covers) <= maxCovers && slices.Contains(by.Covers, uint64(ino))) && t.presentLocked(by.Session, by.Stream) != nil {
+	if (by.All || len(by.Covers) <= maxCovers && slices.Contains(by.Covers, uint64(ino))) && t.sessionOnStreamLocked(by.Session, by.Stream) != nil {
 		return by.Session
 	}
 	return 0
 }
 
-// joinLocked makes w, or a new wait, wait for an inode that is held too.
+// joinLocked makes w also wait for the blocked inode n. It creates w if it is nil.
 func joinLocked(w *Wait, n *inode) *Wait {
 	if w == nil {
-		w = &Wait{over: make(chan struct{})}
+		w = &Wait{done: make(chan struct{})}
 	}
 	if !slices.Contains(n.waits, w) {
 		n.waits = append(n.waits, w)
-		w.left++
+		w.pending++
 	}
 	return w
 }
 
-// Quiet reports whether no answer has to wait at the moment.
-func (t *Table) Quiet() bool { return t.held.Load() == 0 }
+// Quiet reports whether no inode blocks replies at the moment.
+func (t *Table) Quiet() bool { return t.blocked.Load() == 0 }
 
-// Waits returns what must be over before an answer may leave that depends on commands, by index,
-// and on inodes as they were read.
+// Waits returns the waits that must end before the leader sends a reply that depends on the given
+// commands and on reads of the given inodes.
 func (t *Table) Waits(commands []dfs.Index, inodes []dfs.InodeID) (list []*Wait) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -160,7 +162,7 @@ func (t *Table) Waits(commands []dfs.Index, inodes []dfs.InodeID) (list []*Wait)
 	}
 	var w *Wait
 	for _, ino := range inodes {
-		if n := t.inodes[ino]; n != nil && n.held() {
+		if n := t.inodes[ino]; n != nil && n.blocked() {
 			w = joinLocked(w, n)
 		}
 	}
@@ -170,65 +172,65 @@ func (t *Table) Waits(commands []dfs.Index, inodes []dfs.InodeID) (list []*Wait)
 	return list
 }
 
-// beginCutLocked notes that a command has cut off bytes of a file.
-func (t *Table) beginCutLocked(index dfs.Index, ino dfs.InodeID) {
+// beginTruncationLocked records that a command truncated a file, and blocks replies about it.
+func (t *Table) beginTruncationLocked(index dfs.Index, ino dfs.InodeID) {
 	n := t.inodes[ino]
 	if n == nil {
 		n = &inode{}
 		t.inodes[ino] = n
 	}
-	if !n.held() {
-		t.held.Add(1)
+	if !n.blocked() {
+		t.blocked.Add(1)
 	}
-	n.cuts++
-	t.cuts[index] = ino
+	n.truncations++
+	t.truncations[index] = ino
 }
 
-// Cutting reports whether there are truncations among some commands that are not over.
+// Cutting reports whether any of the commands is a truncation that is still in progress.
 func (t *Table) Cutting(commands []dfs.Index) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.ContainsFunc(commands, func(index dfs.Index) bool { _, ok := t.cuts[index]; return ok })
+	return slices.ContainsFunc(commands, func(index dfs.Index) bool { _, ok := t.truncations[index]; return ok })
 }
 
-// CutsOver ends the truncations among some commands: nothing that they have cut off can be read any
-// more. failed says that this was not made sure of, and is left to the repetition of the call, and
-// to the next reign.
+// CutsOver ends the truncations among the commands: clients can no longer read the removed bytes.
+// failed means that the caller could not ensure this, and leaves it to the client's retry and to
+// the next term.
 func (t *Table) CutsOver(commands []dfs.Index, failed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, index := range commands {
-		ino, ok := t.cuts[index]
+		ino, ok := t.truncations[index]
 		if !ok {
 			continue
 		}
-		delete(t.cuts, index)
+		delete(t.truncations, index)
 		if !failed {
-			t.cutsDone = append(t.cutsDone, uint64(index))
+			t.finishedTruncations = append(t.finishedTruncations, uint64(index))
 		}
 		n := t.inodes[ino]
-		n.cuts--
-		t.unheldLocked(ino, n)
+		n.truncations--
+		t.unblockLocked(ino, n)
 	}
 }
 
-// TakeCutsDone returns truncations that are over, for a command to say so. If that comes to
-// nothing, the next reign holds back answers about their files once more.
+// TakeCutsDone returns finished truncations for the next command to record. If that command is
+// lost, the next term blocks replies about these files once more.
 func (t *Table) TakeCutsDone() []uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n := min(len(t.cutsDone), maxCutsDone)
-	list := t.cutsDone[:n:n]
-	t.cutsDone = t.cutsDone[n:]
+	n := min(len(t.finishedTruncations), maxTruncationsPerCommand)
+	list := t.finishedTruncations[:n:n]
+	t.finishedTruncations = t.finishedTruncations[n:]
 	return list
 }
 
-// changes remembers which inodes were changed last, and when.
-type changes struct {
-	last  map[dfs.InodeID]dfs.Index // of those in ring
+// recentChanges remembers the most recently changed inodes, and the index of each change.
+type recentChanges struct {
+	last  map[dfs.InodeID]dfs.Index // the latest change of each inode in ring
 	ring  []changedAt
-	at    int       // oldest in ring, once that is full
-	floor dfs.Index // changes up to here are not remembered
+	at    int       // position of the oldest entry, once ring is full
+	floor dfs.Index // changes up to this index may have been forgotten
 }
 
 type changedAt struct {
@@ -236,15 +238,15 @@ type changedAt struct {
 	index dfs.Index
 }
 
-func newChanges() changes { return changes{last: map[dfs.InodeID]dfs.Index{}} }
+func newRecentChanges() recentChanges { return recentChanges{last: map[dfs.InodeID]dfs.Index{}} }
 
-// note remembers that an inode was changed.
-func (c *changes) note(ino dfs.InodeID, index dfs.Index) {
+// record remembers that a command changed an inode.
+func (c *recentChanges) record(ino dfs.InodeID, index dfs.Index) {
 	if c.last[ino] == index {
 		return
 	}
 	c.last[ino] = index
-	if len(c.ring) < changedKept {
+	if len(c.ring) < maxRecentChanges {
 		c.ring = append(c.ring, changedAt{ino, index})
 		return
 	}
@@ -254,11 +256,13 @@ func (c *changes) note(ino dfs.InodeID, index dfs.Index) {
 	}
 	c.floor = max(c.floor, old.index)
 	c.ring[c.at] = changedAt{ino, index}
-	c.at = (c.at + 1) % changedKept
+	c.at = (c.at + 1) % maxRecentChanges
 }
 
-// forget has all changes up to an index count as forgotten.
-func (c *changes) forget(upTo dfs.Index) { c.floor = upTo }
+// forget treats all changes up to an index as forgotten.
+func (c *recentChanges) forget(upTo dfs.Index) { c.floor = upTo }
 
 // since reports whether an inode may have been changed after an index.
-func (c *changes) since(ino dfs.InodeID, at dfs.Index) bool { return at < c.floor || c.last[ino] > at }
+func (c *recentChanges) since(ino dfs.InodeID, at dfs.Index) bool {
+	return at < c.floor || c.last[ino] > at
+}

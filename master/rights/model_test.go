@@ -11,27 +11,27 @@ import (
 	"dfs/internal/dfs"
 )
 
-// model is a master and clients that keep to the protocol, on a network that delays and loses. It
-// checks after each step that nobody answers from memory what an answer to anybody has
-// contradicted, and that who changes an inode behind is alone with it.
+// model simulates a leader and clients that follow the protocol, on a network that delays and loses
+// messages. After each step it checks that no client serves cached data that a reply to any client
+// has contradicted, and that a client that uses write-back has the inode exclusively.
 type model struct {
 	*rapid.T
 	*Table
-	now      time.Time
-	began    time.Time // the reign
-	reign    int
-	stream   uint64                    // last number given out
-	index    dfs.Index                 // of the last command
-	version  map[dfs.InodeID]dfs.Index // the state: last change
-	behind   map[dfs.InodeID]*holder   // the state: rights
-	told     map[dfs.InodeID]dfs.Index // the latest change of which an answer has told
-	clients  []*client
-	later    []func()                                    // what goes on in calls, each at some time
-	answers  []*modelAnswer                              // that have not left
-	asked    map[dfs.InodeID]map[dfs.SessionID]time.Time // who has asked about an inode last when
-	repeat   []func()                                    // changes of which the outcome is not known to who has made them
-	recalled dfs.Index                                   // what the master has noted of Recalled
-	fences   []*Right                                    // whose holders were given up
+	now       time.Time
+	began     time.Time // start of the term
+	term      int
+	stream    uint64                    // the last stream number issued
+	index     dfs.Index                 // the last command
+	version   map[dfs.InodeID]dfs.Index // replicated state: the last change
+	delegated map[dfs.InodeID]*holder   // replicated state: the delegations
+	revealed  map[dfs.InodeID]dfs.Index // the latest change that a reply has revealed
+	clients   []*client
+	later     []func()                                    // continuations of calls in progress; each runs at some later step
+	answers   []*modelAnswer                              // replies that are not sent yet
+	asked     map[dfs.InodeID]map[dfs.SessionID]time.Time // when each session last asked about an inode
+	repeat    []func()                                    // retries of changes whose outcome the client does not know
+	recalled  dfs.Index                                   // the result of Recalled that the master has persisted
+	fences    []*Right                                    // delegations whose holders timed out
 
 	saw map[string]int
 }
@@ -43,20 +43,20 @@ type holder struct {
 
 // client is one session as its client sees it.
 type client struct {
-	id       dfs.SessionID
-	reign    int
-	stream   uint64
-	trust    time.Time                 // until when it trusts what it was granted
-	cache    map[dfs.InodeID]dfs.Index // what it answers from memory: the last change that it knows of
-	forgot   map[dfs.InodeID]int       // how often it had to forget what it knew
-	gaps     int                       // how often it had to forget everything
-	changing map[dfs.InodeID]bool      // it has sent a change, and not heard of the outcome: it answers nothing about that
-	rights   map[dfs.InodeID]dfs.Index // under which it changes inodes behind
-	unsure   map[dfs.InodeID]dfs.Index // the same, but it does not trust them any more
-	recalled uint64                    // last recall that it has done
-	returned []ID                      // rights that it has given back, and not told
-	inbox    []News                    // on their way to it
-	outbox   []message                 // on their way from it
+	id          dfs.SessionID
+	term        int
+	stream      uint64
+	trust       time.Time                 // end of its trust period
+	cache       map[dfs.InodeID]dfs.Index // cached inodes, each with the last change that it knows
+	forgot      map[dfs.InodeID]int       // invalidations of each inode
+	gaps        int                       // invalidations of the whole cache
+	changing    map[dfs.InodeID]bool      // a change is in flight, so the inode is not served from the cache
+	delegations map[dfs.InodeID]dfs.Index // the delegations that it uses
+	unsure      map[dfs.InodeID]dfs.Index // delegations that it no longer trusts
+	recalled    uint64                    // the last recall that it has processed
+	returned    []ID                      // delegations that it has given up but not yet reported
+	inbox       []Notifications           // in flight to the client
+	outbox      []message                 // in flight from the client
 }
 
 type message struct {
@@ -65,37 +65,37 @@ type message struct {
 	sentAt           time.Time
 }
 
-// modelAnswer leaves when all that it waits for is over.
+// modelAnswer is a reply that is sent once all its waits have ended.
 type modelAnswer struct {
 	waits []*Wait
 	early bool   // it waits for Ready
-	right *Right // or for this one
+	right *Right // or for the end of this delegation
 	leave func()
 }
 
-// trustFor is how long a client trusts its cache by the master's clock, at most: its own may be
-// slow.
+// trustFor is the longest that a client trusts its cache, by the master's clock. The client's clock
+// may be slow.
 const trustFor = dfs.CacheTrust * 4 / 3
 
 func (m *model) trusts(c *client) bool {
 	if m.now.Before(c.trust) {
 		return true
 	}
-	c.cut()
+	c.dropTrust()
 	return false
 }
 
-// cut is what a client does that does not trust any more what it was granted.
-func (c *client) cut() {
+// dropTrust makes a client stop trusting its leases and delegations.
+func (c *client) dropTrust() {
 	c.trust = time.Time{}
 	clear(c.cache)
 	c.gaps++
-	maps.Copy(c.unsure, c.rights)
-	clear(c.rights)
+	maps.Copy(c.unsure, c.delegations)
+	clear(c.delegations)
 }
 
-// moment returns what changes when an answer to what is asked now about an inode must not be
-// remembered.
+// moment returns the invalidation counters for an inode. If they change while a request is in
+// flight, the client must not cache the reply.
 func (c *client) moment(ino dfs.InodeID) [2]int { return [2]int{c.gaps, c.forgot[ino]} }
 
 func (c *client) forget(ino dfs.InodeID) {
@@ -103,7 +103,8 @@ func (c *client) forget(ino dfs.InodeID) {
 	c.forgot[ino]++
 }
 
-// anyClient returns the first one more often than others: who is alone for a while gets rights.
+// anyClient prefers the first client, because a client gets delegations only if it is the only user
+// for a while.
 func (m *model) anyClient() *client {
 	return m.clients[max(0, rapid.IntRange(-5, 2).Draw(m.T, "client"))]
 }
@@ -112,18 +113,18 @@ func (m *model) anyInode() dfs.InodeID {
 	return dfs.InodeID(rapid.IntRange(1, 2).Draw(m.T, "inode"))
 }
 
-// connected reports whether the client has a stream to the present master.
-func (m *model) connected(c *client) bool { return c.reign == m.reign && c.stream != 0 }
+// connected reports whether the client has a stream to the current leader.
+func (m *model) connected(c *client) bool { return c.term == m.term && c.stream != 0 }
 
-// attach has a client begin a stream.
+// attach makes a client start a stream.
 func (m *model) attach(c *client) {
-	c.cut()
+	c.dropTrust()
 	m.stream++
-	c.stream, c.reign, c.recalled, c.inbox, c.outbox, c.returned = m.stream, m.reign, 0, nil, nil, nil
+	c.stream, c.term, c.recalled, c.inbox, c.outbox, c.returned = m.stream, m.term, 0, nil, nil, nil
 	var named []ID
 	for _, ino := range slices.Sorted(maps.Keys(c.unsure)) {
 		id := ID{ino, c.unsure[ino]}
-		if b := m.behind[ino]; b != nil && b.ID == id && b.by == c.id {
+		if b := m.delegated[ino]; b != nil && b.ID == id && b.by == c.id {
 			named = append(named, id)
 		}
 	}
@@ -135,14 +136,14 @@ func (m *model) attach(c *client) {
 	}
 	for _, id := range named {
 		if !slices.Contains(refused, id) {
-			c.returned = append(c.returned, id) // once what is under way has arrived
+			c.returned = append(c.returned, id) // once its pending changes are flushed
 		}
 	}
 	c.outbox = append(c.outbox, message{stream: c.stream, sentAt: m.now})
 	m.saw["streams"]++
 }
 
-// deliver takes a client's next message.
+// deliver delivers a client's next message to the leader.
 func (m *model) deliver(c *client) {
 	if len(c.outbox) == 0 || !m.connected(c) {
 		return
@@ -152,17 +153,17 @@ func (m *model) deliver(c *client) {
 	m.Returned(c.id, msg.returned, m.now)
 	answer, err := m.Heard(c.id, msg.stream, msg.recalled, true, m.now)
 	if err != nil {
-		c.cut()
+		c.dropTrust()
 		c.stream = 0
 		return
 	}
 	if until := msg.sentAt.Add(trustFor); answer && until.After(c.trust) && rapid.IntRange(0, 9).Draw(m.T, "lost") > 0 {
-		m.trusts(c) // what was granted before a gap is not trusted again
+		m.trusts(c) // grants from before a lapse are never trusted again
 		c.trust = until
 	}
 }
 
-// read takes in what the master has told a client.
+// read makes a client process the leader's notifications.
 func (m *model) read(c *client) {
 	if len(c.inbox) == 0 {
 		return
@@ -174,26 +175,25 @@ func (m *model) read(c *client) {
 	}
 	c.recalled = max(c.recalled, news.Recall)
 	for _, id := range news.Ends {
-		delete(c.rights, id.Inode)
+		delete(c.delegations, id.Inode)
 		c.returned = append(c.returned, id)
 	}
 }
 
-// early reports whether an answer has to wait for the end of leases of earlier reigns.
-func (m *model) early(commands []dfs.Index, inodes []dfs.InodeID) bool {
+// needsGrace reports whether a reply must wait for the end of the grace period.
+func (m *model) needsGrace(commands []dfs.Index, inodes []dfs.InodeID) bool {
 	look, wait := m.Former(commands, inodes)
-	wait = wait || slices.ContainsFunc(look, func(ino dfs.InodeID) bool { return m.version[ino] > m.former.Recalled })
+	wait = wait || slices.ContainsFunc(look, func(ino dfs.InodeID) bool { return m.version[ino] > m.prior.Recalled })
 	if !wait && !closed(m.Ready()) {
 		m.saw["early answers"]++
 	}
 	return wait
 }
 
-// answer has an answer to a client leave as soon as it may. It tells of the last change of an
-// inode.
+// answer sends a reply to a client as soon as it may. The reply reveals an inode's last change.
 func (m *model) answer(c *client, ino dfs.InodeID, asked [2]int, tells dfs.Index, commands []dfs.Index, inodes []dfs.InodeID, keep func()) {
-	m.answers = append(m.answers, &modelAnswer{waits: m.Waits(commands, inodes), early: m.early(commands, inodes), leave: func() {
-		m.told[ino] = max(m.told[ino], tells)
+	m.answers = append(m.answers, &modelAnswer{waits: m.Waits(commands, inodes), early: m.needsGrace(commands, inodes), leave: func() {
+		m.revealed[ino] = max(m.revealed[ino], tells)
 		if m.trusts(c) && c.moment(ino) == asked {
 			keep()
 		}
@@ -201,21 +201,21 @@ func (m *model) answer(c *client, ino dfs.InodeID, asked [2]int, tells dfs.Index
 	}})
 }
 
-// alone calls then when no other than the client may change the inode behind.
-func (m *model) alone(c *client, ino dfs.InodeID, then func()) {
+// whenExclusive calls then once no other client holds a delegation on the inode.
+func (m *model) whenExclusive(c *client, ino dfs.InodeID, then func()) {
 	if m.asked[ino] == nil {
 		m.asked[ino] = map[dfs.SessionID]time.Time{}
 	}
-	if has := m.rights[ino]; has == nil || has.Holder != c.id { // else it has a handle, which counts
+	if has := m.delegations[ino]; has == nil || has.Holder != c.id { // otherwise it has an open handle, which counts instead
 		m.asked[ino][c.id] = m.now
 	}
 	r := m.Ask(ino, c.id, m.now)
-	if b := m.behind[ino]; r == nil && b != nil && b.by != c.id && !m.HeardOf(b.by) {
+	if b := m.delegated[ino]; r == nil && b != nil && b.by != c.id && !m.HeardOf(b.by) {
 		r = m.Inherit(b.ID, b.by)
 	}
 	checked := func() {
 		for _, other := range m.clients {
-			if _, has := other.rights[ino]; has && other != c && m.trusts(other) {
+			if _, has := other.delegations[ino]; has && other != c && m.trusts(other) {
 				m.Fatalf("session %d looks at inode %d, which session %d changes behind", c.id, ino, other.id)
 			}
 		}
@@ -229,10 +229,10 @@ func (m *model) alone(c *client, ino dfs.InodeID, then func()) {
 	m.answers = append(m.answers, &modelAnswer{right: r, leave: checked})
 }
 
-// ask has a client ask for what it may answer from memory after that.
+// ask makes a client request an inode, which it may then cache.
 func (m *model) ask(c *client, ino dfs.InodeID) {
 	asked := c.moment(ino)
-	m.alone(c, ino, func() {
+	m.whenExclusive(c, ino, func() {
 		version, at := m.version[ino], m.index
 		m.later = append(m.later, func() {
 			leased := m.Lease(c.id, ino, at, m.now)
@@ -246,16 +246,17 @@ func (m *model) ask(c *client, ino dfs.InodeID) {
 	})
 }
 
-// try has a client make a change that is refused for what the inode is.
+// try makes a client attempt a change that fails because of the inode's state.
 func (m *model) try(c *client, ino dfs.InodeID) {
-	m.alone(c, ino, func() {
+	m.whenExclusive(c, ino, func() {
 		m.index++
 		m.Changed(Change{Index: m.index, By: Author{Session: c.id}, Read: []dfs.InodeID{ino}}, m.now)
 		m.answer(c, ino, c.moment(ino), m.version[ino], []dfs.Index{m.index}, nil, func() {})
 	})
 }
 
-// change has a client change an inode by a command. If it knows the inode it may go on knowing it.
+// change makes a client change an inode by a command. A client that caches the inode may keep it
+// cached.
 func (m *model) change(c *client, ino dfs.InodeID) {
 	if c.changing[ino] {
 		return
@@ -268,17 +269,17 @@ func (m *model) change(c *client, ino dfs.InodeID) {
 	if known {
 		by.Covers = []uint64{uint64(ino)}
 	}
-	m.alone(c, ino, func() {
+	m.whenExclusive(c, ino, func() {
 		m.later = append(m.later, func() {
 			m.index++
 			index := m.index
 			m.version[ino] = index
 			m.Changed(Change{Index: index, By: by, Touched: []dfs.InodeID{ino}}, m.now)
-			m.repeat = append(m.repeat, func() { // also of calls that were answered, which is as good
+			m.repeat = append(m.repeat, func() { // retrying answered calls too is equivalent
 				m.answer(c, ino, asked, index, []dfs.Index{index}, nil, func() {})
 			})
 			m.answer(c, ino, asked, index, []dfs.Index{index}, nil, func() {
-				c.forget(ino) // what it has asked for meanwhile
+				c.forget(ino) // drop what it has requested meanwhile
 				delete(c.changing, ino)
 				if known {
 					c.cache[ino] = index
@@ -289,10 +290,10 @@ func (m *model) change(c *client, ino dfs.InodeID) {
 	})
 }
 
-// offer gives a client the right to change an inode behind.
+// offer grants a client a delegation on an inode.
 func (m *model) offer(c *client, ino dfs.InodeID) {
 	asked := c.moment(ino)
-	m.alone(c, ino, func() {
+	m.whenExclusive(c, ino, func() {
 		if !m.connected(c) || !m.OnStream(c.id, c.stream, m.now) {
 			return
 		}
@@ -308,23 +309,23 @@ func (m *model) offer(c *client, ino dfs.InodeID) {
 		m.later = append(m.later, func() {
 			m.index++
 			id := ID{ino, m.index}
-			m.behind[ino] = &holder{id, c.id}
+			m.delegated[ino] = &holder{id, c.id}
 			m.Changed(Change{Index: m.index, Touched: []dfs.InodeID{ino}, Tail: ino, Sole: c.id}, m.now)
 			m.Recall(ino, c.id, m.now)
 			if !m.Granted(r, id.Number, m.now) {
 				return
 			}
 			m.answer(c, ino, asked, 0, []dfs.Index{id.Number}, []dfs.InodeID{ino}, func() {
-				c.rights[ino] = id.Number
+				c.delegations[ino] = id.Number
 				m.saw["rights"]++
 			})
 		})
 	})
 }
 
-// restart begins another reign. Its clients do not know yet.
+// restart starts a new term, without the clients' knowledge.
 func (m *model) restart() {
-	m.reign++
+	m.term++
 	m.began, m.later, m.answers, m.fences = m.now, nil, nil, nil
 	var ids []dfs.SessionID
 	for _, c := range m.clients {
@@ -335,7 +336,7 @@ func (m *model) restart() {
 	m.saw["reigns"]++
 }
 
-// pass lets time pass, and does what the master does meanwhile.
+// pass advances the clock and runs the leader's timers.
 func (m *model) pass(d time.Duration) {
 	m.now = m.now.Add(d)
 	m.Expire(m.now)
@@ -353,21 +354,21 @@ func (m *model) pass(d time.Duration) {
 	}
 }
 
-// fence makes worthless what a silent holder has not finished.
+// fence voids the unfinished changes of a holder that has timed out.
 func (m *model) fence() {
 	if len(m.fences) == 0 {
 		return
 	}
 	r := m.fences[0]
 	m.fences = m.fences[1:]
-	if b := m.behind[r.Inode]; b != nil && b.ID == r.ID {
-		delete(m.behind, r.Inode)
+	if b := m.delegated[r.Inode]; b != nil && b.ID == r.ID {
+		delete(m.delegated, r.Inode)
 	}
 	m.Fenced(r, m.now)
 }
 
-// goOn has one of the calls under way go on.
-func (m *model) goOn() {
+// resumeCall continues one of the calls in progress.
+func (m *model) resumeCall() {
 	if len(m.later) > 0 {
 		i := rapid.IntRange(0, len(m.later)-1).Draw(m.T, "call")
 		f := m.later[i]
@@ -376,12 +377,12 @@ func (m *model) goOn() {
 	}
 }
 
-// settle has the answers leave that may.
-func (m *model) settle() {
+// releaseAnswers sends the replies that no longer have to wait.
+func (m *model) releaseAnswers() {
 	for again := true; again; {
 		again = false
 		for i, a := range m.answers {
-			if answer(a.waits).leaves() && (!a.early || closed(m.Ready())) && (a.right == nil || closed(a.right.Over())) {
+			if answer(a.waits).released() && (!a.early || closed(m.Ready())) && (a.right == nil || closed(a.right.Over())) {
 				m.answers = slices.Delete(m.answers, i, i+1)
 				a.leave()
 				again = true
@@ -397,14 +398,14 @@ func (m *model) check() {
 			continue
 		}
 		for ino, known := range c.cache {
-			if known < m.told[ino] {
-				m.Fatalf("session %d answers from memory what inode %d was at %d; others were told of %d", c.id, ino, known, m.told[ino])
+			if known < m.revealed[ino] {
+				m.Fatalf("session %d answers from memory what inode %d was at %d; others were told of %d", c.id, ino, known, m.revealed[ino])
 			}
 		}
-		for ino := range c.rights {
+		for ino := range c.delegations {
 			for _, other := range m.clients {
 				_, knows := other.cache[ino]
-				_, changes := other.rights[ino]
+				_, changes := other.delegations[ino]
 				if other != c && m.trusts(other) && (knows || changes) {
 					m.Fatalf("session %d changes inode %d behind; session %d changes it too: %v, answers from memory: %v", c.id, ino, other.id, changes, knows)
 				}
@@ -413,7 +414,7 @@ func (m *model) check() {
 	}
 }
 
-// step has one thing happen. Most of the time messages flow.
+// step runs one random event, usually the delivery of a message.
 func (m *model) step() {
 	c := m.anyClient()
 	switch n := rapid.IntRange(0, 99).Draw(m.T, "event"); {
@@ -437,7 +438,7 @@ func (m *model) step() {
 	case n < 78:
 		m.fence()
 	case n < 90:
-		m.goOn()
+		m.resumeCall()
 	case n < 91:
 		m.attach(c)
 	case n < 92:
@@ -451,21 +452,21 @@ func (m *model) step() {
 	}
 }
 
-// TestModel: whatever is late, lost or silent, nobody who trusts his cache contradicts what others
-// were told, and nobody waits for long.
+// TestModel checks that, despite delays, losses and unresponsive clients, no trusted cache
+// contradicts a reply to another client, and no reply waits for long.
 func TestModel(t *testing.T) {
 	saw := map[string]int{}
 	rapid.Check(t, func(t *rapid.T) {
 		now := time.Unix(1e9, 0)
 		m := &model{
 			T: t, Table: New(Former{Last: 100}, now), now: now, began: now, index: 100, saw: saw,
-			version: map[dfs.InodeID]dfs.Index{}, behind: map[dfs.InodeID]*holder{}, told: map[dfs.InodeID]dfs.Index{},
+			version: map[dfs.InodeID]dfs.Index{}, delegated: map[dfs.InodeID]*holder{}, revealed: map[dfs.InodeID]dfs.Index{},
 			asked: map[dfs.InodeID]map[dfs.SessionID]time.Time{},
 		}
 		for id := range dfs.SessionID(3) {
 			c := &client{
 				id: id + 1, cache: map[dfs.InodeID]dfs.Index{}, forgot: map[dfs.InodeID]int{}, changing: map[dfs.InodeID]bool{},
-				rights: map[dfs.InodeID]dfs.Index{}, unsure: map[dfs.InodeID]dfs.Index{},
+				delegations: map[dfs.InodeID]dfs.Index{}, unsure: map[dfs.InodeID]dfs.Index{},
 			}
 			m.clients = append(m.clients, c)
 			m.attach(c)
@@ -473,25 +474,28 @@ func TestModel(t *testing.T) {
 		}
 		for range rapid.IntRange(0, 250).Draw(t, "steps") {
 			m.step()
-			m.settle()
+			m.releaseAnswers()
 			m.check()
 		}
-		// Everybody falls silent: a right, and after it a recall, hold an answer back for 3 s each.
+		// All clients stop responding. A delegation and then a recall can each delay a reply by 3
+		// s.
 		for begun := m.now; len(m.later)+len(m.answers) > 0; {
-			m.goOn()
+			m.resumeCall()
 			m.pass(10 * time.Millisecond)
 			m.fence()
-			m.settle()
+			m.releaseAnswers()
 			m.check()
-			if waited := m.now.Sub(begun); waited > 2*(dfs.CacheWait+ConfirmWithin)+50*time.Millisecond {
+			if waited := m.now.Sub(begun); waited > 2*(dfs.CacheWait+ConfirmTimeout)+50*time.Millisecond {
 				t.Fatalf("%d calls still wait after %v", len(m.later)+len(m.answers), waited)
 			}
 		}
 	})
 	if testing.Short() {
-		return // rapid runs too few cases to meet everything
+		return // rapid runs too few cases to cover everything
 	}
-	for _, what := range []string{"answers", "leases", "covered changes", "rights", "waits for a right", "silent holders", "streams", "reigns", "early answers"} {
+	for _, what := range []string{
+		"answers", "leases", "covered changes", "rights", "waits for a right", "silent holders", "streams", "reigns", "early answers",
+	} {
 		if saw[what] == 0 {
 			t.Errorf("the model saw no %s", what)
 		}

@@ -10,26 +10,26 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// world is a table with sessions 1 and 2 attached on stream 1, at index 100, and a clock.
-type world struct {
+// fixture is a table with sessions 1 and 2 attached on stream 1, at index 100, and a clock.
+type fixture struct {
 	t *testing.T
 	*Table
 	now time.Time
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	now := time.Unix(1e9, 0)
-	w := &world{t, New(Former{Last: 100}, now), now}
+	w := &fixture{t, New(Former{Last: 100}, now), now}
 	for id := dfs.SessionID(1); id <= 2; id++ {
 		w.attach(id, 1)
-		w.heard(id, 0, true)
+		w.keepAlive(id, 0, true)
 	}
 	return w
 }
 
-func (w *world) pass(d time.Duration) { w.now = w.now.Add(d) }
+func (w *fixture) pass(d time.Duration) { w.now = w.now.Add(d) }
 
-func (w *world) attach(id dfs.SessionID, stream uint64, named ...ID) (refused []ID) {
+func (w *fixture) attach(id dfs.SessionID, stream uint64, named ...ID) (refused []ID) {
 	w.t.Helper()
 	_, refused, err := w.Attach(id, stream, named, w.now)
 	if err != nil {
@@ -38,16 +38,16 @@ func (w *world) attach(id dfs.SessionID, stream uint64, named ...ID) (refused []
 	return refused
 }
 
-// heard is a message on stream 1 that asks for an answer, and gets one or not.
-func (w *world) heard(id dfs.SessionID, recalled uint64, want bool) {
+// keepAlive sends a message on stream 1 that asks for a reply, and checks whether it gets one.
+func (w *fixture) keepAlive(id dfs.SessionID, recalled uint64, want bool) {
 	w.t.Helper()
 	if answer, err := w.Heard(id, 1, recalled, true, w.now); answer != want || err != nil {
 		w.t.Fatalf("session %d is answered: %v, %v, want %v", id, answer, err, want)
 	}
 }
 
-// confirm takes what a session is to be told, and has it confirm the recalls.
-func (w *world) confirm(id dfs.SessionID) News {
+// confirm takes a session's notifications and confirms the recalls.
+func (w *fixture) confirm(id dfs.SessionID) Notifications {
 	w.t.Helper()
 	news := w.Take(id, 1)
 	if _, err := w.Heard(id, 1, news.Recall, false, w.now); err != nil {
@@ -56,32 +56,32 @@ func (w *world) confirm(id dfs.SessionID) News {
 	return news
 }
 
-func (w *world) leased(id dfs.SessionID, ino dfs.InodeID, at dfs.Index, want bool) {
+func (w *fixture) leased(id dfs.SessionID, ino dfs.InodeID, at dfs.Index, want bool) {
 	w.t.Helper()
 	if got := w.Lease(id, ino, at, w.now); got != want {
 		w.t.Fatalf("lease for session %d on inode %d as of %d: %v, want %v", id, ino, at, got, want)
 	}
 }
 
-func (w *world) change(index dfs.Index, by Author, inodes ...dfs.InodeID) {
+func (w *fixture) change(index dfs.Index, by Author, inodes ...dfs.InodeID) {
 	w.Changed(Change{Index: index, By: by, Touched: inodes}, w.now)
 }
 
-func (w *world) counts(want Counts) {
+func (w *fixture) counts(want Counts) {
 	w.t.Helper()
 	if got := w.Counts(); got != want {
 		w.t.Fatalf("there are %+v, want %+v", got, want)
 	}
 }
 
-// answer is what an answer waits for.
+// answer holds the waits of one reply.
 type answer []*Wait
 
-func (w *world) onCommand(index dfs.Index) answer { return w.Waits([]dfs.Index{index}, nil) }
-func (w *world) onInode(ino dfs.InodeID) answer   { return w.Waits(nil, []dfs.InodeID{ino}) }
+func (w *fixture) onCommand(index dfs.Index) answer { return w.Waits([]dfs.Index{index}, nil) }
+func (w *fixture) onInode(ino dfs.InodeID) answer   { return w.Waits(nil, []dfs.InodeID{ino}) }
 
-// leaves reports whether the answer may leave.
-func (a answer) leaves() bool {
+// released reports whether the reply may be sent.
+func (a answer) released() bool {
 	for _, w := range a {
 		if !closed(w.Over()) {
 			return false
@@ -99,21 +99,22 @@ func closed(ch <-chan struct{}) bool {
 	}
 }
 
-// outlast looks after an answer until it may leave, and returns how long that has taken.
-func (w *world) outlast(a answer) time.Duration {
+// awaitRelease advances the clock until a reply may be sent, and returns how long that took.
+func (w *fixture) awaitRelease(a answer) time.Duration {
 	begun := w.now
 	for {
 		again := w.Expire(w.now)
-		if a.leaves() {
+		if a.released() {
 			return w.now.Sub(begun)
 		}
 		w.pass(again)
 	}
 }
 
-// Access times are told, not recalled; who has too many to be told of loses the leases instead.
+// Access times are sent to lease holders without a recall. A session with too many pending ones
+// loses its leases instead.
 func TestCacheAccesses(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	accessed := func(index dfs.Index, by dfs.SessionID, ino dfs.InodeID, at int64) {
 		w.Changed(Change{Index: index, Accesses: []Access{{ino, at}}, By: Author{Session: by}}, w.now)
 	}
@@ -121,7 +122,7 @@ func TestCacheAccesses(t *testing.T) {
 	w.leased(2, 7, 100, true)
 	accessed(101, 2, 7, 5)
 	accessed(102, 2, 7, 4)
-	if !w.onCommand(102).leaves() || !w.onInode(7).leaves() {
+	if !w.onCommand(102).released() || !w.onInode(7).released() {
 		t.Fatal("an answer waits")
 	}
 	if got := w.Take(1, 1).Accesses; len(got) != 1 || got[0] != (Access{7, 5}) {
@@ -132,31 +133,31 @@ func TestCacheAccesses(t *testing.T) {
 	}
 	w.leased(1, 8, 101, true)
 	accessed(103, 2, 9, 1)
-	w.leased(1, 9, 102, false) // an answer from before it
+	w.leased(1, 9, 102, false) // a reply that was read before the access
 	w.leased(1, 9, 103, true)
-	for i := range dfs.InodeID(toldReads + 1) {
+	for i := range dfs.InodeID(maxPendingAccesses + 1) {
 		w.leased(1, 100+i, 103, true)
 		accessed(104+dfs.Index(i), 2, 100+i, 1)
 	}
-	if got := w.Take(1, 1).Inodes; len(got) != 1 || got[0] != 100+toldReads {
+	if got := w.Take(1, 1).Inodes; len(got) != 1 || got[0] != 100+maxPendingAccesses {
 		t.Fatalf("recalled: %v", got)
 	}
 }
 
 func TestCacheRecall(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.leased(2, 8, 100, true)
 	w.change(101, Author{Session: 2}, 7)
 	command, reader, other := w.onCommand(101), w.onInode(7), w.onInode(8)
-	if command.leaves() || reader.leaves() || !other.leaves() {
-		t.Fatalf("leaves: the command's answer %v, that of a reader of it %v, of another inode %v", command.leaves(), reader.leaves(), other.leaves())
+	if command.released() || reader.released() || !other.released() {
+		t.Fatalf("leaves: the command's answer %v, that of a reader of it %v, of another inode %v", command.released(), reader.released(), other.released())
 	}
 	w.leased(2, 7, 101, false) // under recall
 	if news := w.confirm(1); news.Recall != 1 || len(news.Inodes) != 1 || news.Inodes[0] != 7 {
 		t.Fatalf("recall: %+v", news)
 	}
-	if !command.leaves() || !reader.leaves() {
+	if !command.released() || !reader.released() {
 		t.Fatal("confirmed, and still waiting")
 	}
 	w.leased(1, 7, 100, false) // read before the change
@@ -164,28 +165,28 @@ func TestCacheRecall(t *testing.T) {
 	w.counts(Counts{Leases: 2})
 }
 
-// A command that only looked at what is under recall, one that failed for instance, is not answered
-// either.
+// The reply to a command that only read an inode under recall, such as a failed command, also
+// waits.
 func TestCacheRead(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.change(101, Author{}, 7)
 	w.Changed(Change{Index: 102, Read: []dfs.InodeID{7}}, w.now)
 	w.Changed(Change{Index: 103, Read: []dfs.InodeID{8}}, w.now)
 	looked, others := w.onCommand(102), w.onCommand(103)
-	if looked.leaves() || !others.leaves() {
+	if looked.released() || !others.released() {
 		t.Fatal("the wrong one waits")
 	}
 	w.confirm(1)
-	if !looked.leaves() {
+	if !looked.released() {
 		t.Fatal("still waiting")
 	}
 }
 
-// While a file is being truncated, nothing is told of it, and nothing may be cached; another
-// command on it waits as well.
-func TestCacheCut(t *testing.T) {
-	w := newWorld(t)
+// While a file is being truncated, replies about it wait and no lease is granted. Another command
+// on it also waits.
+func TestCacheTruncation(t *testing.T) {
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.Changed(Change{Index: 101, Touched: []dfs.InodeID{7}, Cut: 7}, w.now)
 	w.confirm(1)
@@ -193,14 +194,14 @@ func TestCacheCut(t *testing.T) {
 	reader, other := w.onInode(7), w.onInode(8)
 	w.leased(2, 7, 102, false)
 	w.CutsOver([]dfs.Index{102}, false)
-	w.CutsOver([]dfs.Index{102}, false) // a repetition
+	w.CutsOver([]dfs.Index{102}, false) // a retry
 	w.Changed(Change{Index: 103, Read: []dfs.InodeID{7}}, w.now)
 	looked := w.onCommand(103)
-	if reader.leaves() || looked.leaves() || !other.leaves() {
-		t.Fatalf("leaves: a reader's answer %v, that of a command that looked %v, of another inode %v", reader.leaves(), looked.leaves(), other.leaves())
+	if reader.released() || looked.released() || !other.released() {
+		t.Fatalf("leaves: a reader's answer %v, that of a command that looked %v, of another inode %v", reader.released(), looked.released(), other.released())
 	}
 	w.CutsOver([]dfs.Index{101}, true)
-	if !reader.leaves() || !looked.leaves() {
+	if !reader.released() || !looked.released() {
 		t.Fatal("the truncations are over, and somebody still waits")
 	}
 	w.leased(2, 7, 103, true)
@@ -211,7 +212,7 @@ func TestCacheCut(t *testing.T) {
 }
 
 func TestCacheCovers(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.leased(2, 7, 100, true)
 	w.change(101, Author{Session: 1, Stream: 1, Covers: []uint64{7}}, 7)
@@ -225,7 +226,7 @@ func TestCacheCovers(t *testing.T) {
 	if w.confirm(1).Recall != 0 {
 		t.Fatal("the session that covers everything was told")
 	}
-	// Of another inode, on another stream, or too much.
+	// The author covers another inode, uses another stream, or covers too many inodes.
 	for i, by := range []Author{
 		{Session: 1, Stream: 1, Covers: []uint64{8}},
 		{Session: 1, Stream: 2, Covers: []uint64{7}},
@@ -240,9 +241,9 @@ func TestCacheCovers(t *testing.T) {
 	}
 }
 
-// What opens and settles a tail is no news to the sole writer; to others it is.
+// Opening or finalizing a tail recalls the leases of all sessions but the sole writer.
 func TestCacheTail(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	for ino := dfs.InodeID(1); ino <= 3; ino++ {
 		w.leased(1, ino, 100, true)
 	}
@@ -254,51 +255,50 @@ func TestCacheTail(t *testing.T) {
 	w.counts(Counts{Held: 3, Waits: 3})
 }
 
-// A session that is not heard of delays a change until it cannot trust its cache any more, and no
-// longer.
+// An unresponsive session delays a change until it can no longer trust its cache, and no longer.
 func TestCacheLapse(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.pass(time.Second)
 	w.change(101, Author{}, 7)
-	if d := w.outlast(w.onCommand(101)); d < dfs.CacheWait-time.Second || d > dfs.CacheWait-time.Second+10*time.Millisecond {
+	if d := w.awaitRelease(w.onCommand(101)); d < dfs.CacheWait-time.Second || d > dfs.CacheWait-time.Second+10*time.Millisecond {
 		t.Fatalf("waited %v for a session last heard of 1 s before", d)
 	}
 	w.leased(1, 8, 101, false) // it has lapsed
-	// The next change of what it had finds nothing to wait for.
+	// The next change of an inode that it had leased does not wait.
 	w.change(102, Author{}, 7)
-	if !w.onCommand(102).leaves() {
+	if !w.onCommand(102).released() {
 		t.Fatal("waits for a session that has lapsed")
 	}
-	w.heard(1, 0, true)
+	w.keepAlive(1, 0, true)
 	w.leased(1, 8, 102, true)
 }
 
-// Keep-alive messages lengthen the wait, but not those of a session that does not confirm.
-func TestCacheDeafSession(t *testing.T) {
-	w := newWorld(t)
+// Keep-alive messages extend the wait, unless the session fails to confirm the recall.
+func TestCacheUnconfirmedRecall(t *testing.T) {
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.change(101, Author{}, 7)
 	begun, waiting := w.now, w.onCommand(101)
 	w.Take(1, 1)
-	w.pass(ConfirmWithin)
-	w.heard(1, 0, true)
+	w.pass(ConfirmTimeout)
+	w.keepAlive(1, 0, true)
 	w.pass(time.Second)
-	w.heard(1, 0, false)
-	w.outlast(waiting)
-	if d := w.now.Sub(begun); d > ConfirmWithin+dfs.CacheWait+10*time.Millisecond {
+	w.keepAlive(1, 0, false)
+	w.awaitRelease(waiting)
+	if d := w.now.Sub(begun); d > ConfirmTimeout+dfs.CacheWait+10*time.Millisecond {
 		t.Fatalf("waited %v", d)
 	}
-	w.heard(1, 0, true) // it has lapsed, and finds that out
+	w.keepAlive(1, 0, true) // it has lapsed, and detects that itself
 }
 
-// A stream that never confirms is ended.
-func TestCacheMutiny(t *testing.T) {
-	w := newWorld(t)
+// The leader closes a stream that never confirms.
+func TestCacheStreamNeverConfirms(t *testing.T) {
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.change(101, Author{}, 7)
-	w.pass(ConfirmWithin)
-	w.heard(1, 0, true)
+	w.pass(ConfirmTimeout)
+	w.keepAlive(1, 0, true)
 	w.pass(dfs.CacheWait) // its trust ends only now
 	if _, err := w.Heard(1, 1, 0, true, w.now); !errors.Is(err, dfserr.ErrBusy) {
 		t.Fatalf("it may go on: %v", err)
@@ -306,13 +306,13 @@ func TestCacheMutiny(t *testing.T) {
 }
 
 func TestCacheStreams(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.leased(1, 7, 100, true)
 	w.change(101, Author{}, 7)
 	waiting := w.onCommand(101)
 	w.leased(1, 8, 101, true)
 	w.attach(1, 2) // it holds nothing
-	if !waiting.leaves() {
+	if !waiting.released() {
 		t.Fatal("waits for what was held under an earlier stream")
 	}
 	w.counts(Counts{})
@@ -329,10 +329,10 @@ func TestCacheStreams(t *testing.T) {
 	w.counts(Counts{})
 }
 
-// An earlier stream whose first message comes late changes nothing: its session has rights by now
-// that it does not name.
+// An older stream whose first message arrives late changes nothing: the session may by now hold
+// delegations that the message does not name.
 func TestCacheLateStream(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.attach(1, 3)
 	r, _ := w.Offer(7, 1, w.now)
 	if !w.Granted(r, 101, w.now) {
@@ -345,8 +345,8 @@ func TestCacheLateStream(t *testing.T) {
 	w.counts(Counts{Leases: 1, Rights: 1})
 }
 
-// After a change of leader nothing is answered until no lease of the earlier one can be trusted.
-func TestCacheReign(t *testing.T) {
+// After a leader change, replies wait until no session can trust a lease from the previous leader.
+func TestCacheNewTerm(t *testing.T) {
 	for name, c := range map[string]struct {
 		unknown []dfs.SessionID
 		do      func(w *Table)
@@ -369,15 +369,14 @@ func TestCacheReign(t *testing.T) {
 	}
 }
 
-// Until all who may have leases of an earlier reign have come, answers wait that these could
-// contradict, and no others.
-func TestCacheFormer(t *testing.T) {
+// During the grace period, only replies that a lease from an earlier term could contradict wait.
+func TestCachePriorTerm(t *testing.T) {
 	type answer struct {
 		commands []dfs.Index
 		inodes   []dfs.InodeID
 	}
 	now := time.Unix(1e9, 0)
-	w := &world{t, New(Former{Sessions: []dfs.SessionID{1, 2}, Last: 100, Recalled: 90}, now), now}
+	w := &fixture{t, New(Former{Sessions: []dfs.SessionID{1, 2}, Last: 100, Recalled: 90}, now), now}
 	w.attach(2, 5)
 	w.change(101, Author{Session: 2}, 7)
 	w.Changed(Change{Index: 102, Read: []dfs.InodeID{7}}, w.now)
@@ -411,7 +410,7 @@ func TestCacheFormer(t *testing.T) {
 	if _, wait := w.Former([]dfs.Index{101}, []dfs.InodeID{7}); wait || !closed(came) || w.Recalled() != 103 {
 		t.Errorf("after all: wait: %v, session 1 is waited for: %v, recalled up to %d", wait, !closed(came), w.Recalled())
 	}
-	// From now on it is what is called back.
+	// From now on only this term's recalls matter.
 	w.leased(2, 7, 103, true)
 	w.change(104, Author{}, 7)
 	w.change(105, Author{}, 8)
@@ -425,7 +424,7 @@ func TestCacheFormer(t *testing.T) {
 }
 
 func TestCacheBounds(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	for i := range maxSessionLeases {
 		w.leased(1, dfs.InodeID(i+10), 100, true)
 	}
@@ -434,8 +433,8 @@ func TestCacheBounds(t *testing.T) {
 		t.Fatalf("%d inodes are called back, the first is %d", len(news.Inodes), news.Inodes[0])
 	}
 	w.leased(1, 5, 100, true)
-	// What was changed so long ago that it is forgotten counts as changed.
-	for i := range changedKept + 1 {
+	// An inode counts as changed if the table has forgotten the changes since it was read.
+	for i := range maxRecentChanges + 1 {
 		w.change(dfs.Index(200+i), Author{}, dfs.InodeID(1e6+i))
 	}
 	w.leased(2, 6, 199, false)

@@ -11,20 +11,22 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Changes of names that a session has made by itself (docs/adr/0027-names-behind.md). Who may do so
-// in a directory is in the directory's inode: commands of others that look at it are refused
-// (reader.noteHeld) until the right has been taken out of it.
+// This file applies directory operations that a session has made with write-back
+// (docs/adr/0027-names-behind.md). A directory's inode records which session holds its delegation.
+// Commands of other sessions that read the directory are refused (reader.recordHeld) until the
+// delegation is removed from the inode.
 
-// MaxNameChanges bounds a ChangeNamesRequest: each may rewrite an inode with its inline data.
+// MaxNameChanges bounds a ChangeNamesRequest. Each change may rewrite an inode with its inline
+// data.
 const MaxNameChanges = 256
 
-// keptSpans is how many spans of inode numbers a session may use: it asks for a new one while it
-// still uses the last.
+// keptSpans is how many reserved ranges of inode numbers a session may use. It requests a new range
+// while it still uses the previous one.
 const keptSpans = 2
 
-// grantNames gives the session of the command the right to change names in a directory behind, if
-// it asks for that.
-func (o op) grantNames(id dfs.InodeID, res *dfsv1.Result) error {
+// delegateDir grants the command's session a delegation on a directory, if the request asks for
+// one.
+func (o op) delegateDir(id dfs.InodeID, res *dfsv1.Result) error {
 	h := o.cmd.GetHeader()
 	if !h.GetNames() {
 		return nil
@@ -33,8 +35,8 @@ func (o op) grantNames(id dfs.InodeID, res *dfsv1.Result) error {
 	if err != nil || !ok || !n.IsDir() || n.Nlink == 0 {
 		return err
 	}
-	if env := o.env; env.MaxDepth > 0 { // what is made behind has been acknowledged before anybody can refuse it
-		if o.t.rules.dirs {
+	if env := o.env; env.MaxDepth > 0 { // a write-back create is acknowledged before the master can refuse it
+		if o.t.rules.writeBackDirs {
 			env.MaxDepth -= dfs.BehindDepth
 		}
 		if err := namespace.CheckPlace(o.t, env, id, &n); err != nil {
@@ -50,9 +52,10 @@ func (o op) grantNames(id dfs.InodeID, res *dfsv1.Result) error {
 // MaxGrants bounds Command.grants.
 const MaxGrants = 128
 
-// grantMore grants the rights that the proposer has added. One that the session has keeps its
-// number: changes may be on their way under it.
-func (o op) grantMore(res *dfsv1.Result) error {
+// delegateExtraDirs grants the directory delegations that the leader added to the command. A
+// delegation that the session already holds keeps its number, because changes under that number may
+// be in flight.
+func (o op) delegateExtraDirs(res *dfsv1.Result) error {
 	if n := len(o.cmd.GetGrants()); n > MaxGrants {
 		return dfserr.Errorf(dfserr.ErrTooBig, "rights on %d directories, the limit is %d", n, MaxGrants)
 	}
@@ -60,7 +63,7 @@ func (o op) grantMore(res *dfsv1.Result) error {
 		var one dfsv1.Result
 		n, _, err := o.t.Inode(dfs.InodeID(id))
 		if err == nil && n.BehindBy != o.env.Session {
-			err = o.grantNames(dfs.InodeID(id), &one)
+			err = o.delegateDir(dfs.InodeID(id), &one)
 		}
 		if err != nil {
 			return err
@@ -72,8 +75,8 @@ func (o op) grantMore(res *dfsv1.Result) error {
 	return nil
 }
 
-// endNames changes nothing that anybody is told.
-func (o op) endNames(r *dfsv1.EndNamesCommand) (*dfsv1.Result, error) {
+// endDirDelegations removes delegations from directories. It changes nothing that clients can see.
+func (o op) endDirDelegations(r *dfsv1.EndNamesCommand) (*dfsv1.Result, error) {
 	if len(r.GetRights()) > maxItems {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "end %d rights, the limit is %d", len(r.GetRights()), maxItems)
 	}
@@ -91,7 +94,8 @@ func (o op) endNames(r *dfsv1.EndNamesCommand) (*dfsv1.Result, error) {
 	return &dfsv1.Result{}, nil
 }
 
-// changeNames makes changes one after the other. One that fails changes nothing, and is reported.
+// changeNames applies write-back changes in order. A change that fails has no effect, and is
+// reported in the result.
 func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 	if len(r.GetChanges()) > MaxNameChanges {
 		return nil, dfserr.Errorf(dfserr.ErrTooBig, "%d changes of names, the limit is %d", len(r.GetChanges()), MaxNameChanges)
@@ -100,16 +104,16 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	res, told := &dfsv1.Result{}, s.GetTold()
+	res, applied := &dfsv1.Result{}, s.GetTold()
 	for i, c := range r.GetChanges() {
 		if n := c.GetNumber(); n != 0 {
-			if n <= told { // it was made as an intent, or is one that was told (docs/adr/0044-intents.md)
-				if err := o.tailOf(c.GetCommit(), res); err != nil {
+			if n <= applied { // already applied, from an intent or from the client's request (docs/adr/0044-intents.md)
+				if err := o.reportOpenTail(c.GetCommit(), res); err != nil {
 					return nil, err
 				}
 				continue
 			}
-			told = n
+			applied = n
 		}
 		before := o.t.dirty.sets
 		err := o.changeName(r, c, res)
@@ -120,15 +124,15 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 			continue
 		}
 		if dfserr.Sentinel(err) == nil || errors.Is(err, dfserr.ErrCorrupt) || errors.Is(err, dfserr.ErrFormat) {
-			return nil, err // the state itself is wrong
+			return nil, err // the state itself is damaged
 		}
 		if o.t.dirty.sets != before {
 			return nil, dfserr.Errorf(dfserr.ErrInvalid, "change %d of names was made in part: %v", i, err)
 		}
 		res.Refused = append(res.Refused, &dfsv1.RefusedChange{At: uint32(i), ErrorReason: dfserr.Reason(err), ErrorText: err.Error()})
 	}
-	if told > s.GetTold() {
-		o.t.setSession(o.env.Session, func(s *dfsv1.SessionRecord) { s.Told = told })
+	if applied > s.GetTold() {
+		o.t.setSession(o.env.Session, func(s *dfsv1.SessionRecord) { s.Told = applied })
 	}
 	if r.GetReserve() {
 		first, err := namespace.Reserve(o.t, dfs.InodeSpan)
@@ -144,29 +148,29 @@ func (o op) changeNames(r *dfsv1.ChangeNamesRequest) (*dfsv1.Result, error) {
 	return res, nil
 }
 
-// changeName makes one change, on behalf of its caller and as of its time.
+// changeName applies one change, with the caller and the time at which the client made it.
 func (o op) changeName(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, res *dfsv1.Result) error {
 	o.env.Caller, o.env.Now = CallerOf(change.GetCaller()), change.GetTimeNs()
-	o.env.Deep = true              // the directory may have been moved since the change returned
-	o.env.Guards.Hardlinks = false // the kernel of a mount has checked that, or was told not to
+	o.env.Deep = true              // the directory may have moved deeper since the client's call returned
+	o.env.Guards.Hardlinks = false // the mount's kernel has checked this, or was configured not to
 	home := &dfsv1.Ref{Inode: change.GetHome()}
 	var err error
 	switch c := change.GetChange().(type) {
 	case *dfsv1.NameChange_Create:
-		err = o.createBehind(r, change, c.Create, res)
+		err = o.createWriteBack(r, change, c.Create, res)
 	case *dfsv1.NameChange_Remove:
 		q, what := c.Remove, namespace.File
-		err = o.mayChange(r, q.GetParent())
-		if err == nil && o.t.rules.dirs && q.GetWhat() == dfsv1.RemoveRequest_DIRECTORY {
+		err = o.checkDelegated(r, q.GetParent())
+		if err == nil && o.t.rules.writeBackDirs && q.GetWhat() == dfsv1.RemoveRequest_DIRECTORY {
 			what = namespace.Directory
-			err = o.mayRemove(r, q)
+			err = o.checkRemovedDirDelegated(r, q)
 		}
 		if err == nil {
 			err = namespace.Remove(o.t, o.env, RefOf(q.GetParent()), q.GetName(), what)
 		}
 	case *dfsv1.NameChange_Rename:
 		q := c.Rename
-		if err = o.mayChange(r, q.GetOldParent(), q.GetNewParent()); err == nil {
+		if err = o.checkDelegated(r, q.GetOldParent(), q.GetNewParent()); err == nil {
 			err = o.checkFile(q.GetOldParent(), q.GetOldName())
 		}
 		if err == nil {
@@ -176,20 +180,20 @@ func (o op) changeName(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, re
 		}
 	case *dfsv1.NameChange_Link:
 		q := c.Link
-		if err = o.mayChange(r, q.GetParent(), home); err == nil {
+		if err = o.checkDelegated(r, q.GetParent(), home); err == nil {
 			_, _, err = namespace.Link(o.t, o.env, RefOf(q.GetTarget()), RefOf(q.GetParent()), q.GetName())
 		}
 	case *dfsv1.NameChange_Write:
-		if err = o.mayChange(r, home); err == nil {
+		if err = o.checkDelegated(r, home); err == nil {
 			_, err = o.writeInline(c.Write)
 		}
 	case *dfsv1.NameChange_SetAttr:
-		if err = o.mayChange(r, home); err == nil {
+		if err = o.checkDelegated(r, home); err == nil {
 			_, err = o.setAttr(c.SetAttr)
 		}
 	case *dfsv1.NameChange_Commit:
 		var done *dfsv1.Result
-		if err = o.mayChange(r, home); err == nil {
+		if err = o.checkDelegated(r, home); err == nil {
 			done, err = o.commitLength(c.Commit)
 		}
 		if done.GetAttr().GetTailOpen() {
@@ -201,8 +205,8 @@ func (o op) changeName(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, re
 	return err
 }
 
-// tailOf notes the file of a commit whose length still lives with the last chunk.
-func (o op) tailOf(c *dfsv1.CommitLengthRequest, res *dfsv1.Result) error {
+// reportOpenTail adds the file of a length commit to the result if its tail is still open.
+func (o op) reportOpenTail(c *dfsv1.CommitLengthRequest, res *dfsv1.Result) error {
 	if c == nil {
 		return nil
 	}
@@ -213,20 +217,21 @@ func (o op) tailOf(c *dfsv1.CommitLengthRequest, res *dfsv1.Result) error {
 	return err
 }
 
-// mayRemove returns ErrBehindLost unless the session has the right on the directory that it
-// removes: without it others may have been told that the directory is there.
-func (o op) mayRemove(r *dfsv1.ChangeNamesRequest, q *dfsv1.RemoveRequest) error {
-	if !o.t.rules.both {
+// checkRemovedDirDelegated returns ErrBehindLost unless the session holds the delegation on the
+// directory that it removes. Without it, other sessions may have been told that the directory
+// exists.
+func (o op) checkRemovedDirDelegated(r *dfsv1.ChangeNamesRequest, q *dfsv1.RemoveRequest) error {
+	if !o.t.rules.rmdirNeedsBoth {
 		return nil
 	}
 	d, ok, err := o.t.Dentry(dfs.InodeID(q.GetParent().GetInode()), q.GetName())
 	if err != nil || !ok || d.Type != namespace.TypeDir {
 		return err
 	}
-	return o.mayChange(r, &dfsv1.Ref{Inode: uint64(d.Inode)})
+	return o.checkDelegated(r, &dfsv1.Ref{Inode: uint64(d.Inode)})
 }
 
-// checkFile returns ErrIsDir of a name that is a directory's.
+// checkFile returns ErrIsDir if the name refers to a directory.
 func (o op) checkFile(dir *dfsv1.Ref, name []byte) error {
 	d, ok, err := o.t.Dentry(dfs.InodeID(dir.GetInode()), name)
 	if err == nil && ok && d.Type == namespace.TypeDir {
@@ -235,13 +240,13 @@ func (o op) checkFile(dir *dfsv1.Ref, name []byte) error {
 	return err
 }
 
-// createBehind makes a directory, or a regular file with a first chunk if there is a place for
-// that, under a number that the session has reserved. In the new directory the session may change
-// names behind, too: the right has the number of that on its parent, which the session knows before
-// the command is there.
-func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, q *dfsv1.CreateRequest, res *dfsv1.Result) error {
+// createWriteBack creates a directory or a regular file with an inode number that the session has
+// reserved. A file gets its first chunk if the change has a placement. A new directory is delegated
+// to the session under the number of its parent's delegation, which the session knows before the
+// command is applied.
+func (o op) createWriteBack(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, q *dfsv1.CreateRequest, res *dfsv1.Result) error {
 	id := dfs.InodeID(change.GetInode())
-	if err := o.mayChange(r, q.GetParent()); err != nil {
+	if err := o.checkDelegated(r, q.GetParent()); err != nil {
 		return err
 	}
 	s, err := o.t.Session(o.env.Session)
@@ -256,8 +261,11 @@ func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, 
 	} else if ok {
 		return dfserr.Errorf(dfserr.ErrExist, "create %q: inode %d", q.GetName(), id)
 	}
-	args := namespace.CreateArgs{ID: id, Parent: RefOf(q.GetParent()), Name: q.GetName(), Mode: namespace.TypeRegular | q.GetMode()&namespace.PermMask, Masked: q.GetMasked(), Exclusive: true, Awaits: o.t.rules.awaits}
-	dir := o.t.rules.dirs && q.GetMode()&namespace.TypeMask == namespace.TypeDir
+	args := namespace.CreateArgs{
+		ID: id, Parent: RefOf(q.GetParent()), Name: q.GetName(), Mode: namespace.TypeRegular | q.GetMode()&namespace.PermMask,
+		Masked: q.GetMasked(), Exclusive: true, Awaits: o.t.rules.awaits,
+	}
+	dir := o.t.rules.writeBackDirs && q.GetMode()&namespace.TypeMask == namespace.TypeDir
 	if dir {
 		args.Mode, args.Awaits = q.GetMode()&(namespace.TypeMask|namespace.PermMask), false
 	}
@@ -280,7 +288,7 @@ func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, 
 	if err != nil {
 		return err
 	}
-	o.t.made = append(o.t.made, added.Chunk)
+	o.t.newChunks = append(o.t.newChunks, added.Chunk)
 	res.Chunks = append(res.Chunks, ConfigOf(added.Chunk, &added.Record))
 	if change.GetBehind() {
 		n.BehindBy, n.BehindAt = o.env.Session, o.env.Index
@@ -289,8 +297,9 @@ func (o op) createBehind(r *dfsv1.ChangeNamesRequest, change *dfsv1.NameChange, 
 	return err
 }
 
-// mayChange returns ErrBehindLost unless the session has the rights on directories that it names.
-func (o op) mayChange(r *dfsv1.ChangeNamesRequest, dirs ...*dfsv1.Ref) error {
+// checkDelegated returns ErrBehindLost unless the session holds the delegations on the directories,
+// under the numbers that the request lists.
+func (o op) checkDelegated(r *dfsv1.ChangeNamesRequest, dirs ...*dfsv1.Ref) error {
 	for _, d := range dirs {
 		n, ok, err := o.t.Inode(dfs.InodeID(d.GetInode()))
 		if err != nil {

@@ -10,8 +10,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestReadAhead: what others have read for the writer is right, however old their views are and
-// whatever the writer has forgotten since; the state hash would tell.
+// TestReadAhead checks, by the state hash, that the writer never uses a stale prefetched value,
+// however old the reader's view is and whatever the writer has evicted since.
 func TestReadAhead(t *testing.T) {
 	suite.Long(t)
 	db := mustOpen(t, t.TempDir(), small)
@@ -43,13 +43,13 @@ func TestReadAhead(t *testing.T) {
 		}
 		k := key()
 		if _, ok := db.w.recent.get(k); !ok {
-			db.ahead.mu.Lock()
-			if a, ok := db.ahead.keys[string(k)]; ok && a.at >= db.w.recent.since {
+			db.prefetch.mu.Lock()
+			if a, ok := db.prefetch.keys[string(k)]; ok && a.at >= db.w.recent.since {
 				used++
 			} else if ok {
 				outdated++
 			}
-			db.ahead.mu.Unlock()
+			db.prefetch.mu.Unlock()
 		}
 		txn := db.Begin(index)
 		if got, ok, err := txn.Get(k); err != nil || ok != (want[string(k)] != nil) || !bytes.Equal(got, want[string(k)]) {

@@ -9,9 +9,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A path has come to lead to another directory than that which the leader has asked about. The
-// command is refused, says which it is, and succeeds under the same number when it names that.
-func TestUnnamed(t *testing.T) {
+// A path now leads to a different directory from the one whose name the leader has invalidated. The
+// command is refused, reports the directory, and succeeds under the same seq once it lists it.
+func TestUnlistedDirectoryUnlinkIsRefused(t *testing.T) {
 	m := newMachine(t)
 	s, first := m.sender(), m.mkdir("/", "d")
 	cmd := inSession(removeCmd("/", "d", dfsv1.RemoveRequest_ANY), s.id, 1)
@@ -33,14 +33,15 @@ func TestUnnamed(t *testing.T) {
 	m.must(cmd)
 }
 
-// Changes may be on their way under a right that a session has, so that it keeps its number.
-func TestGrantsLeaveRightsAlone(t *testing.T) {
+// A delegation that the session already holds keeps its number, because changes under it may be in
+// flight.
+func TestGrantsKeepExistingDelegations(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	had := s.take("had")
+	had := s.mkdirDelegated("had")
 	fresh, file := m.mkdir("/", "fresh"), m.mkfile("/", "file")
 	m.mkfile("/", "goes")
-	cmd := asking(removeCmd("/", "goes", dfsv1.RemoveRequest_FILE))
+	cmd := withDelegation(removeCmd("/", "goes", dfsv1.RemoveRequest_FILE))
 	cmd.Grants = []uint64{had.GetInode(), fresh, file, 1 << 40}
 	r := s.send(cmd)
 	if !slices.Equal(r.GetGranted(), []uint64{fresh}) {

@@ -35,10 +35,10 @@ func (s *sender) again(cmd *dfsv1.Command) *dfsv1.Result {
 	return s.apply(inSession(cmd, s.id, s.seq))
 }
 
-// take makes a directory, with a file f in it, in which the session may change names behind.
-func (s *sender) take(name string) *dfsv1.BehindRight {
+// mkdirDelegated creates a directory that contains a file f and is delegated to the session.
+func (s *sender) mkdirDelegated(name string) *dfsv1.BehindRight {
 	s.t.Helper()
-	r := s.send(asking(createCmd("/", name, 0o040777)))
+	r := s.send(withDelegation(createCmd("/", name, 0o040777)))
 	s.mkfile(name, "f")
 	return &dfsv1.BehindRight{Inode: r.GetAttr().GetInode(), Number: r.GetNames()}
 }
@@ -66,8 +66,8 @@ func (m *machine) entries(dir uint64) int64 {
 	return n.Entries
 }
 
-// asking has a command ask for the right to change names behind.
-func asking(cmd *dfsv1.Command) *dfsv1.Command {
+// withDelegation makes a command request a directory delegation.
+func withDelegation(cmd *dfsv1.Command) *dfsv1.Command {
 	cmd.Header.Names = true
 	return cmd
 }
@@ -76,7 +76,7 @@ func endNamesCmd(rights ...*dfsv1.BehindRight) *dfsv1.Command {
 	return &dfsv1.Command{Op: &dfsv1.Command_EndNames{EndNames: &dfsv1.EndNamesCommand{Rights: rights}}}
 }
 
-// changeNamesCmd tells of changes that a user made, the first at 1 ns, the next at 2 ns, and so on.
+// changeNamesCmd returns a command with a user's write-back changes, made at 1 ns, 2 ns, and so on.
 func changeNamesCmd(uid uint32, rights []*dfsv1.BehindRight, changes ...*dfsv1.NameChange) *dfsv1.Command {
 	for i, c := range changes {
 		c.Caller, c.TimeNs = &dfsv1.Caller{Uid: uid, Gid: uid}, int64(i+1)
@@ -85,7 +85,9 @@ func changeNamesCmd(uid uint32, rights []*dfsv1.BehindRight, changes ...*dfsv1.N
 }
 
 func createChange(dir uint64, name string, inode uint64) *dfsv1.NameChange {
-	return &dfsv1.NameChange{Inode: inode, Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{Parent: byInode(dir), Name: []byte(name), Mode: 0o644}}}
+	return &dfsv1.NameChange{
+		Inode: inode, Change: &dfsv1.NameChange_Create{Create: &dfsv1.CreateRequest{Parent: byInode(dir), Name: []byte(name), Mode: 0o644}},
+	}
 }
 
 func removeChange(dir uint64, name string) *dfsv1.NameChange {
@@ -99,7 +101,9 @@ func renameChange(from uint64, name string, to uint64, newName string) *dfsv1.Na
 }
 
 func linkChange(home, inode, dir uint64, name string) *dfsv1.NameChange {
-	return &dfsv1.NameChange{Home: home, Change: &dfsv1.NameChange_Link{Link: &dfsv1.LinkRequest{Target: byInode(inode), Parent: byInode(dir), Name: []byte(name)}}}
+	return &dfsv1.NameChange{
+		Home: home, Change: &dfsv1.NameChange_Link{Link: &dfsv1.LinkRequest{Target: byInode(inode), Parent: byInode(dir), Name: []byte(name)}},
+	}
 }
 
 func writeChange(home, inode uint64, data string) *dfsv1.NameChange {
@@ -113,7 +117,7 @@ func chmodChange(home, inode uint64, mode uint32) *dfsv1.NameChange {
 func byInode(id uint64) *dfsv1.Ref  { return &dfsv1.Ref{Inode: id} }
 func byPath(path string) *dfsv1.Ref { return &dfsv1.Ref{Path: []byte(path)} }
 
-// wantRefused checks what has become of each change: nil, it was made.
+// wantRefused checks the outcome of each change; nil means that it was applied.
 func wantRefused(t *testing.T, r *dfsv1.Result, want ...error) {
 	t.Helper()
 	if err := ResultError(r); err != nil {
@@ -134,7 +138,7 @@ func wantRefused(t *testing.T, r *dfsv1.Result, want ...error) {
 	}
 }
 
-func TestNamesAreGranted(t *testing.T) {
+func TestDirectoryDelegationIsGranted(t *testing.T) {
 	m := newMachine(t)
 	s, d := m.sender(), m.mkdir("/", "d")
 	create := func(name string, mode uint32) *dfsv1.Command {
@@ -154,17 +158,17 @@ func TestNamesAreGranted(t *testing.T) {
 		})
 		return by, at
 	}
-	number := uint64(0) // of the right on d
+	number := uint64(0) // number of the delegation on d
 	for _, c := range []struct {
 		what string
 		cmd  *dfsv1.Command
-		on   string // where the right is afterwards that the command has got; empty: it has got none
+		on   string // the directory that the command gets a delegation on; empty: none
 	}{
 		{"a command that does not ask", create("f", 0o644), ""},
-		{"a new file", asking(create("g", 0o644)), "/d"},
-		{"a command that fails", asking(create("g", 0o644)), ""},
-		{"a new directory", asking(create("sub", 0o040755)), "/d/sub"},
-		{"a removal", asking(remove), "/d"},
+		{"a new file", withDelegation(create("g", 0o644)), "/d"},
+		{"a command that fails", withDelegation(create("g", 0o644)), ""},
+		{"a new directory", withDelegation(create("sub", 0o040755)), "/d/sub"},
+		{"a removal", withDelegation(remove), "/d"},
 	} {
 		r, want := s.send(c.cmd), uint64(0)
 		if c.on != "" {
@@ -191,19 +195,20 @@ func TestNamesAreGranted(t *testing.T) {
 	}
 }
 
-// TestCommandsMeetHeldNames sends commands that look into a directory in which a session may change
-// names behind.
-func TestCommandsMeetHeldNames(t *testing.T) {
+// TestCommandsMeetDelegatedDirectory sends commands that read a delegated directory.
+func TestCommandsMeetDelegatedDirectory(t *testing.T) {
 	m := newMachine(t)
 	m.mkfile("/", "beside")
 	holder, other := m.sender(), m.sender()
 	mode := uint32(0o600)
 	commands := func(dir string, right *dfsv1.BehindRight) map[string]*dfsv1.Command {
 		return map[string]*dfsv1.Command{
-			"create":         createCmd(dir, "new", 0o644),
-			"remove":         removeCmd(dir, "f", dfsv1.RemoveRequest_FILE),
-			"remove tree":    removeCmd("/", dir, dfsv1.RemoveRequest_TREE),
-			"rename":         {Op: &dfsv1.Command_Rename{Rename: &dfsv1.RenameRequest{OldParent: byPath(dir), OldName: []byte("f"), NewName: []byte(dir + "f")}}},
+			"create":      createCmd(dir, "new", 0o644),
+			"remove":      removeCmd(dir, "f", dfsv1.RemoveRequest_FILE),
+			"remove tree": removeCmd("/", dir, dfsv1.RemoveRequest_TREE),
+			"rename": {Op: &dfsv1.Command_Rename{Rename: &dfsv1.RenameRequest{
+				OldParent: byPath(dir), OldName: []byte("f"), NewName: []byte(dir + "f"),
+			}}},
 			"link":           {Op: &dfsv1.Command_Link{Link: &dfsv1.LinkRequest{Target: byPath("beside"), Parent: byPath(dir), Name: []byte("l")}}},
 			"set attributes": {Op: &dfsv1.Command_SetAttr{SetAttr: &dfsv1.SetAttrRequest{Ref: byPath(dir + "/f"), Mode: &mode}}},
 			"change names":   changeNamesCmd(0, []*dfsv1.BehindRight{right}, removeChange(right.GetInode(), "f")),
@@ -212,18 +217,18 @@ func TestCommandsMeetHeldNames(t *testing.T) {
 	for what := range commands("", nil) {
 		t.Run(what, func(t *testing.T) {
 			own := "own " + what
-			if err := ResultError(holder.send(commands(own, holder.take(own))[what])); err != nil {
+			if err := ResultError(holder.send(commands(own, holder.mkdirDelegated(own))[what])); err != nil {
 				t.Errorf("of the holder: %v", err)
 			}
 
 			gone, left := m.sender(), "left "+what
-			right := gone.take(left)
+			right := gone.mkdirDelegated(left)
 			m.endSession(gone.id)
 			if err := ResultError(other.send(commands(left, right)[what])); err != nil {
 				t.Errorf("when the holder's session has ended: %v", err)
 			}
 
-			right = holder.take(what)
+			right = holder.mkdirDelegated(what)
 			if err := ResultError(other.send(createCmd("/", "beside "+what, 0o644))); err != nil {
 				t.Errorf("beside the directory: %v", err)
 			}
@@ -245,11 +250,11 @@ func TestCommandsMeetHeldNames(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestViewsMeetHeldNames looks at a directory in which a session may change names behind.
-func TestViewsMeetHeldNames(t *testing.T) {
+// TestViewsMeetDelegatedDirectory reads a delegated directory through views.
+func TestViewsMeetDelegatedDirectory(t *testing.T) {
 	m := newMachine(t)
 	holder, other := m.sender(), m.sender()
-	right := holder.take("d")
+	right := holder.mkdirDelegated("d")
 	m.must(&dfsv1.Command{Header: asRoot(), Op: &dfsv1.Command_SetXattr{SetXattr: &dfsv1.SetXattrRequest{Ref: byPath("d/f"), Name: []byte("user.x")}}})
 	root := &dfsv1.Caller{}
 	list := func(path string, namesOnly bool) func(v *View) error {
@@ -257,7 +262,7 @@ func TestViewsMeetHeldNames(t *testing.T) {
 	}
 	looks := []struct {
 		what string
-		free bool // it does not look at the directory
+		free bool // it does not read the directory
 		look func(v *View) error
 	}{
 		{"its attributes", false, func(v *View) error { _, err := v.LookupPath(root, byPath("d")); return err }},
@@ -297,7 +302,7 @@ func TestViewsMeetHeldNames(t *testing.T) {
 func TestChangeNames(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	d, rootsFile, first := right.GetInode(), m.attr("d/f").GetInode(), s.reserve()
 	r := s.send(changeNamesCmd(5, []*dfsv1.BehindRight{right},
 		createChange(d, "a", first+7),
@@ -326,11 +331,12 @@ func TestChangeNames(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestChangesAreRefusedAlone sends changes that cannot be made, each between two that can.
-func TestChangesAreRefusedAlone(t *testing.T) {
+// TestChangesAreRefusedIndividually sends invalid changes, each between two valid ones.
+func TestChangesAreRefusedIndividually(t *testing.T) {
 	m := newMachine(t)
 	s, gone := m.sender(), m.sender()
-	good, ended, left, old, silent := s.take("good"), s.take("ended"), gone.take("left"), s.take("old"), s.take("silent")
+	good, ended, left, old, silent := s.mkdirDelegated("good"), s.mkdirDelegated("ended"),
+		gone.mkdirDelegated("left"), s.mkdirDelegated("old"), s.mkdirDelegated("silent")
 	m.must(endNamesCmd(ended))
 	m.endSession(gone.id)
 	old.Number--
@@ -344,11 +350,12 @@ func TestChangesAreRefusedAlone(t *testing.T) {
 			want = append(want, err, nil)
 		}
 	}
-	without := []uint64{0, ended.GetInode(), left.GetInode(), old.GetInode(), silent.GetInode()} // the last is not among the rights that are named
+	without := []uint64{0, ended.GetInode(), left.GetInode(), old.GetInode(), silent.GetInode()} // the request does not list the last delegation
 	for _, dir := range without {
 		add(dfserr.ErrBehindLost,
 			createChange(dir, "x", first+dfs.InodeSpan-1), removeChange(dir, "f"), renameChange(dir, "f", d, "x"), renameChange(d, "f", dir, "x"),
-			linkChange(d, f.GetInode(), dir, "x"), linkChange(dir, f.GetInode(), d, "x"), writeChange(dir, f.GetInode(), "x"), chmodChange(dir, f.GetInode(), 0o600))
+			linkChange(d, f.GetInode(), dir, "x"), linkChange(dir, f.GetInode(), d, "x"),
+			writeChange(dir, f.GetInode(), "x"), chmodChange(dir, f.GetInode(), 0o600))
 	}
 	add(dfserr.ErrExist, createChange(d, "f", first+dfs.InodeSpan-1), renameChange(d, fmt.Sprint(first), d, "f"))
 	add(dfserr.ErrNotExist, removeChange(d, "x"))
@@ -371,7 +378,7 @@ func TestChangesAreRefusedAlone(t *testing.T) {
 func TestReservedInodeNumbers(t *testing.T) {
 	m := newMachine(t)
 	s, other := m.sender(), m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	used := map[uint64]bool{}
 	use := func(first, count uint64) uint64 {
 		for id := first; id < first+count; id++ {
@@ -417,7 +424,7 @@ func TestReservedInodeNumbers(t *testing.T) {
 func TestTooManyNameChanges(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right, first := s.take("d"), s.reserve()
+	right, first := s.mkdirDelegated("d"), s.reserve()
 	var changes []*dfsv1.NameChange
 	for i := range uint64(MaxNameChanges + 1) {
 		changes = append(changes, createChange(right.GetInode(), fmt.Sprint(i), first+i))
@@ -433,11 +440,11 @@ func TestTooManyNameChanges(t *testing.T) {
 	}
 }
 
-// TestNameChangesAreMadeOnce repeats a request when its right has ended.
+// TestNameChangesAreMadeOnce retries a request after its delegation has ended.
 func TestNameChangesAreMadeOnce(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	cmd := func() *dfsv1.Command {
 		c := changeNamesCmd(0, []*dfsv1.BehindRight{right}, removeChange(right.GetInode(), "f"), removeChange(right.GetInode(), "f"))
 		c.GetChangeNames().Reserve = true
@@ -445,7 +452,7 @@ func TestNameChangesAreMadeOnce(t *testing.T) {
 	}
 	first := s.send(cmd())
 	wantRefused(t, first, nil, dfserr.ErrNotExist)
-	first.Refused[0].ErrorText = dfserr.ErrNotExist.Error() // its words are not remembered
+	first.Refused[0].ErrorText = dfserr.ErrNotExist.Error() // the reply cache does not keep the text
 	m.must(endNamesCmd(right))
 	hash := m.db.Hash()
 	if again := s.again(cmd()); !proto.Equal(first, again) || again.GetReserved() == 0 {
@@ -459,7 +466,7 @@ func TestNameChangesAreMadeOnce(t *testing.T) {
 func TestEndNamesOfAnotherNumber(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	file := m.attr("d/f").GetInode()
 	write := addChunkCmd(file, 0, 0, 11, 12, 13)
 	write.GetAddChunk().Behind = 1
@@ -477,12 +484,12 @@ func TestEndNamesOfAnotherNumber(t *testing.T) {
 	}
 }
 
-// TestIntents makes changes that a session has left behind, before and after it tells of them
+// TestIntents applies a session's intents, before and after the session commits the same changes
 // itself.
 func TestIntents(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	d, first := right.GetInode(), s.reserve()
 	numbered := func(from uint64, changes ...*dfsv1.NameChange) *dfsv1.Command {
 		cmd := changeNamesCmd(0, []*dfsv1.BehindRight{right}, changes...)
@@ -491,7 +498,7 @@ func TestIntents(t *testing.T) {
 		}
 		return cmd
 	}
-	// Made twice, these would end with the second file removed.
+	// If applied twice, these changes would remove the second file.
 	all := func() []*dfsv1.NameChange {
 		return []*dfsv1.NameChange{createChange(d, "a", first), removeChange(d, "a"), createChange(d, "a", first+1), writeChange(d, first+1, "x")}
 	}
@@ -511,18 +518,18 @@ func TestIntents(t *testing.T) {
 	if a, b := m.attr("d/a"), m.attr("d/b"); a.GetInode() != first+1 || b.GetInode() != first+2 {
 		t.Errorf("a: %v, b: %v", a, b)
 	}
-	wantResult(t, m.apply(inSession(numbered(20, createChange(d, "c", first+3)), s.id, 0)), dfserr.ErrInvalid) // no intents, and no number
+	wantResult(t, m.apply(inSession(numbered(20, createChange(d, "c", first+3)), s.id, 0)), dfserr.ErrInvalid) // seq 0 is valid only for intents
 	m.endSession(s.id)
 	wantResult(t, m.apply(intents(numbered(20, createChange(d, "c", first+3)))), dfserr.ErrUnknownSession)
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestDirectoriesMadeBehind makes them in one another. The right on each has the number of the
+// TestWriteBackMkdir creates nested directories. The delegation on each has the number of the
 // first.
-func TestDirectoriesMadeBehind(t *testing.T) {
+func TestWriteBackMkdir(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	d, first := right.GetInode(), s.reserve()
 	dir := func(parent, inode uint64) *dfsv1.NameChange {
 		c := createChange(parent, "sub", inode)
@@ -548,14 +555,14 @@ func TestDirectoriesMadeBehind(t *testing.T) {
 	m.inView(func(v *View) { checkState(t, v) })
 }
 
-// TestDirectoriesMadeBehindAreNotTooDeep: nobody can refuse them, so that the right is not given
-// where they could be.
-func TestDirectoriesMadeBehindAreNotTooDeep(t *testing.T) {
+// TestWriteBackMkdirDepthLimit checks that no delegation is granted where a write-back mkdir could
+// exceed the depth limit, because the master cannot refuse it later.
+func TestWriteBackMkdirDepthLimit(t *testing.T) {
 	suite.Long(t)
 	m := newMachine(t)
 	s, up := m.sender(), uint64(dfs.RootInode)
 	for depth := 1; depth < maxDepth; depth++ {
-		cmd := asking(createCmd("", "d", 0o040755))
+		cmd := withDelegation(createCmd("", "d", 0o040755))
 		cmd.GetCreate().Parent = byInode(up)
 		r := s.send(cmd)
 		if err := ResultError(r); err != nil {
@@ -567,15 +574,17 @@ func TestDirectoriesMadeBehindAreNotTooDeep(t *testing.T) {
 	}
 }
 
-// TestContent gives files their first bytes as the master does that has a copy of them.
+// TestContent stores files' initial data, as the leader does from intents.
 func TestContent(t *testing.T) {
 	m := newMachine(t)
 	s := m.sender()
-	right := s.take("d")
+	right := s.mkdirDelegated("d")
 	d, first := right.GetInode(), s.reserve()
 	data := bytes.Repeat([]byte("12345678"), 1500)
 	content := func(inode, chunk, version uint64, data []byte) *dfsv1.Result {
-		return m.apply(&dfsv1.Command{Placement: []uint64{1, 2, 3}, Op: &dfsv1.Command_Content{Content: &dfsv1.ContentCommand{Inode: inode, Data: data, Chunk: chunk, Version: version}}})
+		return m.apply(&dfsv1.Command{
+			Placement: []uint64{1, 2, 3}, Op: &dfsv1.Command_Content{Content: &dfsv1.ContentCommand{Inode: inode, Data: data, Chunk: chunk, Version: version}},
+		})
 	}
 	chunked := func(name string, inode uint64) *dfsv1.NameChange {
 		c := createChange(d, name, inode)
@@ -584,7 +593,8 @@ func TestContent(t *testing.T) {
 	}
 	written := writeChange(d, first+2, "x")
 	wantRefused(t, s.send(changeNamesCmd(0, []*dfsv1.BehindRight{right},
-		createChange(d, "new", first), chunked("with a chunk", first+1), createChange(d, "written", first+2), written, chunked("of another version", first+3))), nil, nil, nil, nil, nil)
+		createChange(d, "new", first), chunked("with a chunk", first+1), createChange(d, "written", first+2),
+		written, chunked("of another version", first+3))), nil, nil, nil, nil, nil)
 	chunkOf := func(inode uint64) (id, version uint64) {
 		m.inView(func(v *View) {
 			chunk, ok, err := v.FileChunk(dfs.InodeID(inode), 0)
@@ -601,8 +611,10 @@ func TestContent(t *testing.T) {
 	}
 	withChunk, itsVersion := chunkOf(first + 1)
 	other, otherVersion := chunkOf(first + 3)
-	for range 2 { // the second time they are there
-		for inode, c := range map[uint64]struct{ chunk, version uint64 }{first: {}, first + 1: {withChunk, itsVersion}, first + 2: {}, first + 3: {other, otherVersion + 1}} {
+	for range 2 { // the second time, the data is already there
+		for inode, c := range map[uint64]struct{ chunk, version uint64 }{
+			first: {}, first + 1: {withChunk, itsVersion}, first + 2: {}, first + 3: {other, otherVersion + 1},
+		} {
 			if err := ResultError(content(inode, c.chunk, c.version, data)); err != nil {
 				t.Errorf("inode %d: %v", inode-first, err)
 			}

@@ -1,0 +1,78 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/dgraph-io/badger/v4"
+	"github.com/dgraph-io/badger/v4/table"
+
+	"dfs/internal/dfserr"
+)
+
+const (
+	// scrubSleepRatio limits the scrubber to 0.5 % of a CPU.
+	scrubSleepRatio = 200
+	// scrubBytesPerSecond limits its read rate.
+	scrubBytesPerSecond = 8 << 20
+	// scrubPause is the pause between two passes.
+	scrubPause = 10 * time.Second
+	// hashEvery is how often it also verifies the state hash.
+	hashEvery = 24 * time.Hour
+)
+
+// Watch scrubs the store until ctx ends, to find damage that occurs after Open. Badger does not
+// verify checksums on reads, so a damaged key appears not to exist. The scrubber slowly and
+// repeatedly verifies the checksums of all tables. Once a day it also verifies the state hash,
+// which detects any missing key. Damage poisons the DB and is recorded on disk, so that the next
+// Open also fails with ErrCorrupt. The call must return before Close is called.
+func (db *DB) Watch(ctx context.Context) {
+	hashed := time.Now()
+	for sleep(ctx, scrubPause) == nil && db.Err() == nil {
+		if err := db.verifyLiveTables(ctx); err != nil {
+			return // the DB has reported the error, or ctx has ended
+		}
+		if time.Since(hashed) > hashEvery {
+			hashed = time.Now()
+			if err := db.verifyHash(ctx, &throttle{sleepRatio: scrubSleepRatio}); err != nil {
+				return
+			}
+		}
+	}
+}
+
+// verifyLiveTables reads every table of the current generation.
+func (db *DB) verifyLiveTables(ctx context.Context) error {
+	gen, err := db.acquire()
+	if err != nil {
+		return err
+	}
+	defer db.release(gen)
+	opts := db.opts.badger(gen.path)
+	for _, t := range gen.bdb.Tables() {
+		if !db.isCurrent(gen) {
+			return nil // only open views still read this generation
+		}
+		began := time.Now()
+		name := table.NewFilename(t.ID, gen.path)
+		err := catchPanic(func() error { return verifyTable(name, opts.Compression, opts) })
+		if err != nil && holdsTable(gen.bdb, t.ID) { // otherwise a compaction has just removed the table
+			err = dfserr.Errorf(dfserr.ErrCorrupt,
+				"metadata table %s went bad on the disk while the master was running: %v (the next start rebuilds the metadata from the log)",
+				name, err)
+			return db.fail(errors.Join(err, writeMark(gen.path, damagedFile, *db.visible.Load())))
+		}
+		took := time.Since(began)
+		if err := sleep(ctx, max(took*scrubSleepRatio, time.Duration(t.OnDiskSize)*time.Second/scrubBytesPerSecond)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// holdsTable reports whether a table is part of the state.
+func holdsTable(bdb *badger.DB, id uint64) bool {
+	return slices.ContainsFunc(bdb.Tables(), func(t badger.TableInfo) bool { return t.ID == id })
+}

@@ -1,0 +1,208 @@
+package raftlog
+
+import (
+	"io"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+	"dfs/internal/planted"
+)
+
+// peerTransport is Raft's transport to the other masters. It tracks which followers have
+// acknowledged which messages, retries unreachable followers, and bounds the size of messages.
+type peerTransport struct {
+	*raft.NetworkTransport
+	logger       hclog.Logger
+	raft         atomic.Pointer[raft.Raft] // nil until Raft has started
+	closed       <-chan struct{}
+	mayVote      func() error  // an error if this node must not vote now
+	closeInbound func()        // closes the connections from other masters
+	acked        chan struct{} // holds one token when a follower has replied
+
+	rpcs       chan raft.RPC // to the main loop
+	heartbeats chan raft.RPC // holds one answered heartbeat that the main loop has yet to see
+
+	mu   sync.Mutex
+	sent uint64                // the last sequence number issued. Guarded by mu.
+	acks map[raft.ServerID]ack // Guarded by mu.
+}
+
+// ack records the newest message that a follower acknowledged in the sender's term.
+type ack struct {
+	term, message uint64
+	at            time.Time
+	// matched is the index up to which the follower's log is known to match the leader's. The
+	// length that the follower reports proves nothing: its tail may come from a deposed leader, and
+	// be about to be truncated.
+	matched dfs.Index
+}
+
+const (
+	// maxMessage bounds the bytes of entries in one message, so that it arrives before the
+	// transport times out. A single larger entry is sent alone.
+	maxMessage = 1 << 20
+	// redialPause is the delay before an unreachable follower is retried.
+	redialPause = 50 * time.Millisecond
+)
+
+// AppendEntries sends a message, and retries while this node is the leader. Raft itself would back
+// off for up to ten seconds after a few failures, even if the follower has returned.
+func (o *peerTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	bound(args)
+	for failed := false; ; failed = true {
+		message := o.next()
+		err := o.NetworkTransport.AppendEntries(id, target, args, resp)
+		if err == nil {
+			if failed {
+				o.logger.Info("another master is reached again", "master", id, "addr", target)
+			}
+			if resp.Term == args.Term { // otherwise it does not follow this leader
+				o.recordAck(id, args.Term, message, func(matched uint64) uint64 {
+					if resp.Success {
+						return max(matched, lastOf(args))
+					}
+					return min(matched, resp.LastLog)
+				})
+			}
+			return nil
+		}
+		if !failed {
+			o.logger.Warn("another master cannot be reached", "master", id, "addr", target, "error", err)
+		}
+		select {
+		case <-time.After(redialPause):
+		case <-o.closed:
+			return err
+		}
+		if !o.leads(id, args.Term) {
+			return err
+		}
+	}
+}
+
+// InstallSnapshot sends a snapshot.
+func (o *peerTransport) InstallSnapshot(
+	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
+	message := o.next()
+	err := o.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
+	if err == nil && resp.Success && resp.Term == args.Term {
+		o.recordAck(id, args.Term, message, func(uint64) uint64 { return args.LastLogIndex })
+	}
+	return err
+}
+
+// leads reports whether this node is the leader in term and id is a member of the group.
+func (o *peerTransport) leads(id raft.ServerID, term uint64) bool {
+	r := o.raft.Load()
+	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term &&
+		slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id })
+}
+
+// bound trims entries from the end of an oversized message. Raft checks which entries remain in it,
+// and sends the rest next.
+func bound(args *raft.AppendEntriesRequest) {
+	size := 0
+	for i, l := range args.Entries {
+		if size += len(l.Data) + len(l.Extensions); size > maxMessage && i > 0 {
+			args.Entries = args.Entries[:i]
+			return
+		}
+	}
+}
+
+// next returns the next sequence number. A message with a higher number is sent after this call.
+func (o *peerTransport) next() uint64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.sent++
+	return o.sent
+}
+
+// recordAck records a follower's reply to a message. match updates how far its log matches.
+func (o *peerTransport) recordAck(id raft.ServerID, term, message uint64, match func(before uint64) uint64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	h := o.acks[id]
+	switch {
+	case term < h.term:
+		return
+	case term > h.term:
+		h = ack{term: term}
+	}
+	h.message, h.at, h.matched = max(h.message, message), time.Now(), dfs.Index(match(uint64(h.matched)))
+	o.acks[id] = h
+	select {
+	case o.acked <- struct{}{}:
+	default:
+	}
+}
+
+func (o *peerTransport) lastAck(id raft.ServerID) ack {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.acks[id]
+}
+
+// confirm reports whether a quorum has acknowledged messages of term that were sent after
+// requestSeq. self counts if it is a voter. None of these voters can have voted for a newer leader
+// before requestSeq was issued.
+func (o *peerTransport) confirm(requestSeq, term uint64, self raft.ServerID) bool {
+	voters, yes := 0, 0
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, s := range o.raft.Load().GetConfiguration().Configuration().Servers {
+		if s.Suffrage != raft.Voter {
+			continue
+		}
+		voters++
+		if h := o.acks[s.ID]; s.ID == self || h.term == term && (h.message > requestSeq || planted.Bug("answers from before the question count")) {
+			yes++
+		}
+	}
+	return yes > voters/2
+}
+
+// confirmTimeout is how long to wait for acknowledgements before asking Raft again whether this
+// node is still the leader.
+const confirmTimeout = 10 * time.Millisecond
+
+// awaitConfirm is confirm, but waits for acknowledgements in flight. Calls must not overlap.
+func (o *peerTransport) awaitConfirm(requestSeq, term uint64, self raft.ServerID) bool {
+	late := time.NewTimer(confirmTimeout)
+	defer late.Stop()
+	for !o.confirm(requestSeq, term, self) {
+		select {
+		case <-o.acked:
+		case <-late.C:
+			return false
+		}
+	}
+	return true
+}
+
+// appendTimeout is how long an append may take on a leader that the other masters can replace.
+const appendTimeout = 2 * time.Second
+
+// watchAppend closes the latch if an append hangs and the other masters form a quorum without this
+// node. Heartbeats need no disk, so the node would otherwise stay the leader.
+func (o *peerTransport) watchAppend(l *latch) (end func()) {
+	r := o.raft.Load()
+	if r == nil {
+		return func() {}
+	}
+	began, term := o.next(), r.CurrentTerm()
+	hangs := time.AfterFunc(appendTimeout, func() {
+		if o.confirm(began, term, "") {
+			_ = l.fail(dfserr.Errorf(dfserr.ErrDiskFailed, "raft log: an append has taken %v, and the other masters can go on without this one", appendTimeout))
+		}
+	})
+	return func() { hangs.Stop() }
+}
