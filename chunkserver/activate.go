@@ -20,17 +20,17 @@ const (
 
 // activateLocked begins activation, or joins the one in progress.
 func (c *chunk) activateLocked() *flight {
-	if c.flight != nil {
-		return c.flight
+	if c.activating != nil {
+		return c.activating
 	}
 	f := newFlight()
-	c.flight = f
-	c.srv.start(func() { c.fly(f) })
+	c.activating = f
+	c.srv.start(func() { c.runActivation(f) })
 	return f
 }
 
-// fly runs activation until the chunk is active or it is given up, and then answers those who wait.
-func (c *chunk) fly(f *flight) {
+// runActivation runs activation until the chunk is active or it is given up, and then answers those who wait.
+func (c *chunk) runActivation(f *flight) {
 	ctx, cancel := context.WithTimeout(c.srv.ctx, c.srv.cfg.CopyTimeout+2*c.srv.cfg.MasterTimeout)
 	defer cancel()
 	for {
@@ -60,10 +60,10 @@ func (c *chunk) fly(f *flight) {
 			}
 			c.refuseQueuedLocked(outcome)
 		}
-		c.flight, f.err = nil, err
+		c.activating, f.err = nil, err
 		c.mu.Unlock()
 		close(f.done)
-		c.kick(false, nil)
+		c.processQueue(false, nil)
 		return
 	}
 }
@@ -96,7 +96,7 @@ func (c *chunk) activate(ctx context.Context) error {
 				return err
 			}
 			if fault.server == c.srv.ID() {
-				return c.giveUp(fault, cfg)
+				return c.resign(fault, cfg)
 			}
 		}
 		period, err := c.srv.serving.wait(ctx, c.srv.cfg.PeerTimeout)
@@ -121,7 +121,7 @@ func (c *chunk) activate(ctx context.Context) error {
 		if grant.cfg.chunk != c.id || grant.cfg.primary() != c.srv.ID() {
 			return dfserr.Errorf(dfserr.ErrNotPrimary, "chunk %s version %d", c.id, grant.cfg.version)
 		}
-		if c.renewed(grant, period) {
+		if c.tryRenew(grant, period) {
 			return nil
 		}
 		err = c.prepareAll(ctx, grant, period)
@@ -153,9 +153,9 @@ func (c *chunk) activate(ctx context.Context) error {
 // errOnlyReplicaFull says that a chunk cannot be activated because its only replica has no space.
 var errOnlyReplicaFull = dfserr.Errorf(dfserr.ErrNoReplica, "the disk of the only replica is full")
 
-// giveUp ends the role after this server's own replica was reported lost; cfg is what the master
+// resign ends the role after this server's own replica was reported lost; cfg is what the master
 // goes on with.
-func (c *chunk) giveUp(f *failure, cfg *chunkConfig) error {
+func (c *chunk) resign(f *failure, cfg *chunkConfig) error {
 	sentinel := dfserr.ErrNotPrimary
 	if cfg.primary() == c.srv.ID() { // there is no other
 		sentinel = dfserr.ErrNoReplica
@@ -170,8 +170,8 @@ func (c *chunk) giveUp(f *failure, cfg *chunkConfig) error {
 	return out
 }
 
-// renewed extends the lease of a primary that is active in the granted configuration.
-func (c *chunk) renewed(g grantReply, period uint64) bool {
+// tryRenew extends the lease of a primary that is active in the granted configuration.
+func (c *chunk) tryRenew(g grantReply, period uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.role != rolePrimary || !c.ready || c.promised != g.cfg.version {
@@ -179,7 +179,7 @@ func (c *chunk) renewed(g grantReply, period uint64) bool {
 	}
 	c.leaseUntil, c.currentIn, c.minReplicas = g.until, period, g.minReplicas
 	c.touchedAt = c.srv.boot.Now()
-	c.end.learn(g, c.touchedAt)
+	c.end.update(g, c.touchedAt)
 	return true
 }
 
@@ -194,18 +194,18 @@ func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64) err
 	cfg := g.cfg
 	a := &activation{c: c, cfg: cfg, number: c.srv.random()}
 	if err := a.begin(); err != nil {
-		return a.self(err)
+		return a.localError(err)
 	}
 	long, done := c.interruptible(ctx)
 	defer done()
 	steps := []func(context.Context) error{a.prepareOthers, a.alignSelf, a.alignOthers}
-	if a.first = g.first && a.rep == nil && !a.orders && c.writesWait(); a.first {
+	if a.first = g.first && a.rep == nil && !a.needsSeedOrTrunc && c.hasQueuedWrite(); a.first {
 		steps = []func(context.Context) error{a.alignSelf} // no other replica can hold anything
 	}
 	for _, step := range steps {
 		err := step(long)
 		if err != nil && long.Err() != nil && ctx.Err() == nil {
-			return a.self(dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: a newer one is being prepared", c.id, cfg.version))
+			return a.localError(dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: a newer one is being prepared", c.id, cfg.version))
 		}
 		if err != nil {
 			return err
@@ -214,14 +214,14 @@ func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64) err
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.activation != a.number { // fenced by the master, which needs no token
-		return a.self(dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: the role was taken away meanwhile", c.id, cfg.version))
+		return a.localError(dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: the role was taken away meanwhile", c.id, cfg.version))
 	}
 	c.becomeActiveLocked(a, g, period)
 	return nil
 }
 
-// writesWait reports whether a client's frame has been waiting for the activation.
-func (c *chunk) writesWait() bool {
+// hasQueuedWrite reports whether a client's frame has been waiting for the activation.
+func (c *chunk) hasQueuedWrite() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.queue) > 0 && c.queue[0].fromClient()
@@ -237,10 +237,10 @@ func (c *chunk) becomeActiveLocked(a *activation, g grantReply, period uint64) {
 	c.completeLocked()
 	c.linkAllLocked()
 	c.end.last = 0
-	c.end.learn(g, c.touchedAt)
-	c.noteCommitted(a.rep, last)
+	c.end.update(g, c.touchedAt)
+	c.recordCommitted(a.rep, last)
 	c.dropWaitersLocked(a.kept, dfserr.Errorf(dfserr.ErrStaleVersion, "write to chunk %s", c.id))
-	if c.tooFewLocked() {
+	if c.tooFewReplicasLocked() {
 		c.dropPendingLocked(0, dfserr.Errorf(dfserr.ErrTooFewReplicas, "write to chunk %s version %d, which has %d replicas", c.id, c.promised, len(c.cfg.replicas)))
 	}
 	for i := range c.pending {
@@ -255,7 +255,7 @@ func (c *chunk) setReplica(rep *store.Replica) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.rep = rep
-	c.made++
+	c.repGen++
 }
 
 // replica returns the replica that is in use, or nil.
@@ -274,9 +274,9 @@ func endOf(s store.State) logEnd {
 	return end
 }
 
-// compare has the replicas of a chunk compared, and brought into step, of which this server is
+// compareReplicas has the replicas of a chunk compared, and brought into step, of which this server is
 // primary, if all are there: good checksums do not tell whether a replica is of today.
-func (s *Server) compare(ctx context.Context, id dfs.ChunkID) {
+func (s *Server) compareReplicas(ctx context.Context, id dfs.ChunkID) {
 	cfg, err := s.lookupConfig(ctx, id)
 	if err != nil || cfg.primary() != s.ID() || slices.ContainsFunc(cfg.wire.GetReplicas(), func(r *dfsv1.ServerAddr) bool { return !r.GetAlive() }) {
 		return
@@ -286,7 +286,7 @@ func (s *Server) compare(ctx context.Context, id dfs.ChunkID) {
 		return
 	}
 	defer s.chunks.release(c)
-	if _, err := c.metView(ctx, cfg.version); err != nil {
+	if _, err := c.fullyPreparedView(ctx, cfg.version); err != nil {
 		s.log.Debug("replicas are not compared", "chunk", id, "error", err)
 	}
 }

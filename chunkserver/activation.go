@@ -13,16 +13,16 @@ import (
 // activation is one attempt to bring the replicas of a configuration into step. It is used with the
 // chunk's token held.
 type activation struct {
-	c      *chunk
-	cfg    *chunkConfig
-	number uint64
-	rep    *store.Replica // this server's; nil while it does not exist
-	own    logEnd         // of its log, or of what it will be made with
-	state  store.State    // of rep
-	orders bool           // the configuration has a seed or a cut that may have to be applied
-	others []peerLog
-	kept   dfs.Seq // mutations up to this one were in the log here all along
-	first  bool    // the first mutation prepares the others
+	c                *chunk
+	cfg              *chunkConfig
+	number           uint64
+	rep              *store.Replica // this server's; nil while it does not exist
+	own              logEnd         // of its log, or of what it will be made with
+	state            store.State    // of rep
+	needsSeedOrTrunc bool           // the configuration has a seed or a cut that may have to be applied
+	others           []peerLog
+	kept             dfs.Seq // mutations up to this one were in the log here all along
+	first            bool    // the first mutation prepares the others
 }
 
 // peerLog is another replica.
@@ -32,8 +32,8 @@ type peerLog struct {
 	ready  bool // in step without a copy
 }
 
-// self says that this server's own replica cannot be used.
-func (a *activation) self(err error) error { return a.c.srv.own(err) }
+// localError says that this server's own replica cannot be used.
+func (a *activation) localError(err error) error { return a.c.srv.localError(err) }
 
 // begin looks at the log here and takes the role on.
 func (a *activation) begin() error {
@@ -43,7 +43,7 @@ func (a *activation) begin() error {
 	case errors.Is(err, dfserr.ErrNotExist) && cfg.born:
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s", c.id)
 	case errors.Is(err, dfserr.ErrNotExist):
-		a.own = cfg.newborn() // made by alignSelf, unless others have more
+		a.own = cfg.initialLog() // made by alignSelf, unless others have more
 	case err != nil:
 		return err
 	default:
@@ -54,14 +54,14 @@ func (a *activation) begin() error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.refusesLocked(cfg.version); err != nil {
+	if err := c.checkVersionLocked(cfg.version); err != nil {
 		return err
 	}
 	c.stopLocked()
-	c.end.may = false
+	c.end.mayAppend = false
 	c.role, c.promised, c.activation, c.cfg = rolePrimary, cfg.version, a.number, cfg
 	c.currentIn, c.upstream = 0, nil
-	a.orders = (a.own.last == 0 && len(cfg.seed) > 0) || cfg.cutVersion > a.state.CutVersion
+	a.needsSeedOrTrunc = (a.own.last == 0 && len(cfg.seed) > 0) || cfg.truncVersion > a.state.TruncVersion
 	a.kept = a.own.last
 	return nil
 }
@@ -81,9 +81,9 @@ func (c *chunk) inspect(version dfs.Version) (*store.Replica, store.State, error
 		c.setReplica(nil)
 		return none(err)
 	case err != nil:
-		return none(c.noticeDamage(err))
+		return none(c.reportIfCorrupt(err))
 	case state.Structural:
-		return none(c.noticeDamage(dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: %s", c.id, state.CorruptReason)))
+		return none(c.reportIfCorrupt(dfserr.Errorf(dfserr.ErrCorrupt, "chunk %s: %s", c.id, state.CorruptReason)))
 	case state.Version > version:
 		c.srv.log.Error("replica is newer than the configuration it is wanted for; it is kept and not used", "chunk", c.id,
 			"replica version", state.Version, "configuration version", version)
@@ -96,10 +96,10 @@ func (c *chunk) inspect(version dfs.Version) (*store.Replica, store.State, error
 func (a *activation) prepareOthers(ctx context.Context) error {
 	req := &dfsv1.PrepareRequest{
 		Config: a.cfg.wire, Primary: uint64(a.c.srv.ID()), Activation: a.number,
-		Settled: !a.orders, LastSeq: uint64(a.own.last), LastVersion: uint64(a.own.lastVersion()),
+		Settled: !a.needsSeedOrTrunc, LastSeq: uint64(a.own.last), LastVersion: uint64(a.own.lastVersion()),
 	}
 	a.others = make([]peerLog, len(a.cfg.replicas)-1)
-	return a.each(func(i int, server dfs.ServerID) error {
+	return a.forEachPeer(func(i int, server dfs.ServerID) error {
 		ctx, cancel := context.WithTimeout(ctx, a.c.srv.cfg.PeerTimeout)
 		defer cancel()
 		peer, err := a.c.srv.peerUp(ctx, server)
@@ -119,9 +119,9 @@ func (a *activation) prepareOthers(ctx context.Context) error {
 	})
 }
 
-// each calls f for every other replica at the same time and returns the first failure, in chain
+// forEachPeer calls f for every other replica at the same time and returns the first failure, in chain
 // order, as a *peerError.
-func (a *activation) each(f func(i int, server dfs.ServerID) error) error {
+func (a *activation) forEachPeer(f func(i int, server dfs.ServerID) error) error {
 	servers := a.cfg.replicas[1:]
 	errs := make([]error, len(servers))
 	done := make(chan struct{}, len(servers))
@@ -151,11 +151,11 @@ func (a *activation) each(f func(i int, server dfs.ServerID) error) error {
 	return nil
 }
 
-// youngLog is up to how many mutations of others a primary takes over that has no replica: the
+// maxAdoptedSeq is up to how many mutations of others a primary takes over that has no replica: the
 // primary before it may have died over the first ones, which bring the configuration to replicas
 // one by one (docs/adr/0007-activation.md). Beyond that it has lost its own, and another takes
 // its place.
-const youngLog = 64
+const maxAdoptedSeq = 64
 
 // alignSelf makes the log here the longest of all and brings it up to the configuration.
 func (a *activation) alignSelf(ctx context.Context) error {
@@ -168,12 +168,12 @@ func (a *activation) alignSelf(ctx context.Context) error {
 	}
 	made := a.rep == nil
 	if made {
-		if best >= 0 && a.others[best].end.last > youngLog {
-			return a.self(dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: others have %d mutations and there is no replica here", c.id, a.others[best].end.last))
+		if best >= 0 && a.others[best].end.last > maxAdoptedSeq {
+			return a.localError(dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: others have %d mutations and there is no replica here", c.id, a.others[best].end.last))
 		}
 		rep, _, err := c.create(a.cfg)
 		if err != nil {
-			return a.self(err)
+			return a.localError(err)
 		}
 		a.rep = rep
 	}
@@ -192,7 +192,7 @@ func (a *activation) alignSelf(ctx context.Context) error {
 					c.srv.log.Warn("removing a replica that was begun failed", "chunk", c.id, "error", derr)
 				}
 				c.setReplica(nil)
-				return a.self(err)
+				return a.localError(err)
 			}
 			return err
 		}
@@ -201,12 +201,12 @@ func (a *activation) alignSelf(ctx context.Context) error {
 			a.others[i].ready = false
 		}
 	}
-	if err := a.applyOrders(); err != nil {
-		return a.self(err)
+	if err := a.applySeedAndTruncation(); err != nil {
+		return a.localError(err)
 	}
 	state, err := a.rep.State()
 	if err != nil {
-		return a.self(err)
+		return a.localError(err)
 	}
 	a.state, a.own = state, endOf(state)
 	return nil
@@ -225,7 +225,7 @@ func (c *chunk) create(cfg *chunkConfig) (*store.Replica, store.State, error) {
 	}
 	c.setReplica(rep)
 	if len(cfg.seed) > 0 {
-		err = rep.Append(seedOf(cfg, version))
+		err = rep.Append(seedMutation(cfg, version))
 		if err == nil {
 			err = rep.SetVersion(cfg.version)
 		}
@@ -240,8 +240,8 @@ func (c *chunk) create(cfg *chunkConfig) (*store.Replica, store.State, error) {
 	return rep, state, err
 }
 
-// seedOf is the mutation that stores a chunk's seed, the first of all.
-func seedOf(cfg *chunkConfig, version dfs.Version) *store.Mutation {
+// seedMutation is the mutation that stores a chunk's seed, the first of all.
+func seedMutation(cfg *chunkConfig, version dfs.Version) *store.Mutation {
 	return &store.Mutation{
 		Kind: store.KindWrite, Version: version, Seq: 1, Len: int64(len(cfg.seed)), Data: [][]byte{cfg.seed}, CRCs: dfs.BlockCRCs(0, cfg.seed),
 	}
@@ -255,10 +255,10 @@ func (a *activation) bestOf(i int) logEnd {
 	return a.others[i].end
 }
 
-// applyOrders appends the seed and the cut that the master wants before any other mutation, unless
+// applySeedAndTruncation appends the seed and the cut that the master wants before any other mutation, unless
 // the log has them. They are on stable storage when it returns, as they were at the masters, which
 // forget them.
-func (a *activation) applyOrders() error {
+func (a *activation) applySeedAndTruncation() error {
 	state, err := a.rep.State()
 	if err != nil {
 		return err
@@ -266,15 +266,15 @@ func (a *activation) applyOrders() error {
 	seq := state.LastSeq
 	if seq == 0 && len(a.cfg.seed) > 0 { // making it was interrupted
 		seq++
-		if err := a.rep.Append(seedOf(a.cfg, a.cfg.version)); err != nil {
+		if err := a.rep.Append(seedMutation(a.cfg, a.cfg.version)); err != nil {
 			return err
 		}
 		state.Length = int64(len(a.cfg.seed))
 	}
-	if a.cfg.cutVersion > state.CutVersion {
+	if a.cfg.truncVersion > state.TruncVersion {
 		seq++
 		err := a.rep.Append(&store.Mutation{
-			Kind: store.KindTruncate, Version: a.cfg.version, Seq: seq, Off: min(state.Length, a.cfg.cutLength), CutVersion: a.cfg.cutVersion,
+			Kind: store.KindTruncate, Version: a.cfg.version, Seq: seq, Off: min(state.Length, a.cfg.truncLength), TruncVersion: a.cfg.truncVersion,
 		})
 		if err != nil {
 			return err
@@ -288,7 +288,7 @@ func (a *activation) applyOrders() error {
 
 // alignOthers brings every other replica into step with the log here.
 func (a *activation) alignOthers(ctx context.Context) error {
-	return a.each(func(i int, server dfs.ServerID) error {
+	return a.forEachPeer(func(i int, server dfs.ServerID) error {
 		p := a.others[i]
 		if p.ready {
 			return nil

@@ -20,11 +20,11 @@ import (
 
 // fileEnd is what a primary knows about the end of the file. chunk.mu guards it.
 type fileEnd struct {
-	may     bool             // the file ends in this chunk
-	from    int64            // at this offset in it, or later; below 0: before it while it is empty
-	holds   uint64           // grows when the master takes may back
-	askedAt boottime.Instant // when the master last said
-	last    dfs.Seq          // of the newest append in this activation
+	mayAppend bool             // the file ends in this chunk
+	minOffset int64            // at this offset in it, or later; below 0: before it while it is empty
+	holds     uint64           // grows when the master takes may back
+	askedAt   boottime.Instant // when the master last said
+	last      dfs.Seq          // of the newest append in this activation
 
 	refused []requestID // appends that were refused for good: at most refusedKept, oldest first
 }
@@ -33,25 +33,27 @@ type fileEnd struct {
 type requestID struct{ writer, request uint64 }
 
 const (
-	// refusedKept is how many refused appends a chunk remembers.
-	refusedKept = 256
-	// askPause is for how long the answer that the file ends elsewhere is not doubted.
-	askPause = 5 * time.Millisecond
+	// maxRefused is how many refused appends a chunk remembers.
+	maxRefused = 256
+	// tailRecheckInterval is for how long the answer that the file ends elsewhere is not doubted.
+	tailRecheckInterval = 5 * time.Millisecond
 )
 
-// learn takes the master's word, unless it was taken back after the question.
-func (e *fileEnd) learn(g grantReply, now boottime.Instant) {
+// update takes the master's word, unless it was taken back after the question.
+func (e *fileEnd) update(g grantReply, now boottime.Instant) {
 	e.askedAt = now
-	e.may = !g.noAppend && e.holds == g.holds
-	e.from = g.appendFrom
+	e.mayAppend = !g.noAppend && e.holds == g.holds
+	e.minOffset = g.appendFrom
 }
 
-// takes reports whether appends go to this chunk, of some length.
-func (e *fileEnd) takes(length int64) bool { return e.may && (length > 0 || e.from >= 0) }
+// acceptsAppends reports whether appends go to this chunk, of some length.
+func (e *fileEnd) acceptsAppends(length int64) bool {
+	return e.mayAppend && (length > 0 || e.minOffset >= 0)
+}
 
-// unsure reports whether the master must be asked before an append is decided on.
-func (e *fileEnd) unsure(now boottime.Instant, length int64) bool {
-	return !e.takes(length) && now.Sub(e.askedAt) >= askPause
+// needsRecheck reports whether the master must be asked before an append is decided on.
+func (e *fileEnd) needsRecheck(now boottime.Instant, length int64) bool {
+	return !e.acceptsAppends(length) && now.Sub(e.askedAt) >= tailRecheckInterval
 }
 
 // isTail reports whether the file ends in this chunk, and so has none after it, as far as the
@@ -59,18 +61,18 @@ func (e *fileEnd) unsure(now boottime.Instant, length int64) bool {
 func (c *chunk) isTail() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.end.may && c.usableLocked(c.srv.boot.Now())
+	return c.end.mayAppend && c.usableLocked(c.srv.boot.Now())
 }
 
-// tailLackedBy refuses an append that the file does not end here for, or that has been refused
+// checkAppend refuses an append that the file does not end here for, or that has been refused
 // before: its client has gone on elsewhere, and what arrives is a late copy.
-func (c *chunk) tailLackedBy(h *dfsv1.WriteHeader) error {
+func (c *chunk) checkAppend(h *dfsv1.WriteHeader) error {
 	if h.GetKind() != dfsv1.MutationKind_APPEND {
 		return nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.end.takes(c.length) || (h.GetWriter() != 0 && slices.Contains(c.end.refused, requestID{h.GetWriter(), h.GetRequest()})) {
+	if !c.end.acceptsAppends(c.length) || (h.GetWriter() != 0 && slices.Contains(c.end.refused, requestID{h.GetWriter(), h.GetRequest()})) {
 		return c.notTailLocked(h)
 	}
 	return nil
@@ -82,7 +84,7 @@ func (c *chunk) takeAppendLocked(h *dfsv1.WriteHeader, seq dfs.Seq) error {
 	if h.GetKind() != dfsv1.MutationKind_APPEND {
 		return nil
 	}
-	if !c.end.may {
+	if !c.end.mayAppend {
 		return c.notTailLocked(h)
 	}
 	c.end.last = seq
@@ -95,8 +97,8 @@ func (c *chunk) notTailLocked(h *dfsv1.WriteHeader) error {
 	return err
 }
 
-// noteRefused remembers an append that had no room.
-func (c *chunk) noteRefused(h *dfsv1.WriteHeader, err error) {
+// recordRefusal remembers an append that had no room.
+func (c *chunk) recordRefusal(h *dfsv1.WriteHeader, err error) {
 	if h.GetKind() != dfsv1.MutationKind_APPEND || !errors.Is(err, dfserr.ErrChunkFull) {
 		return
 	}
@@ -110,7 +112,7 @@ func (e *fileEnd) refuse(h *dfsv1.WriteHeader) {
 	if id.writer == 0 || slices.Contains(e.refused, id) {
 		return
 	}
-	if len(e.refused) == refusedKept {
+	if len(e.refused) == maxRefused {
 		e.refused = slices.Delete(e.refused, 0, 1)
 	}
 	e.refused = append(e.refused, id)
@@ -121,7 +123,7 @@ func (e *fileEnd) refuse(h *dfsv1.WriteHeader) {
 func (c *chunk) holdAppends(ctx context.Context, v view) error {
 	c.mu.Lock()
 	c.end.holds++
-	c.end.may = false
+	c.end.mayAppend = false
 	last := c.end.last
 	c.mu.Unlock()
 	if last == 0 {

@@ -39,7 +39,7 @@ type chunk struct {
 	// and a role is taken up only with it.
 
 	rep        *store.Replica // nil: not looked up, or there is none
-	made       uint64         // grows when the replica is made, replaced or deleted
+	repGen     uint64         // grows when the replica is made, replaced or deleted
 	promised   dfs.Version    // nothing of a lower version is accepted any more; 0: nothing prepared since the start
 	fenced     dfs.Version    // nothing up to this version is accepted: the master has put the replica out of it
 	activation uint64         // drawn by the primary of promised; 0: none
@@ -54,11 +54,11 @@ type chunk struct {
 	touchedAt   boottime.Instant // last use that needs the lease
 	minReplicas int
 	pending     []pending // ascending by seq: ordered and not committed
-	repeats     []pending // repeated requests that wait for the commit of the first
+	retries     []pending // repeated requests that wait for the commit of the first
 	waiters     []commitWaiter
 	fault       *failure // why ready was lost; told to the master when activation begins again
 	faults      int      // activations begun again since something was committed
-	flight      *flight  // activation in progress
+	activating  *flight  // activation in progress
 	releasing   bool     // the lease is being given back
 	end         fileEnd
 
@@ -74,7 +74,7 @@ type chunk struct {
 
 	queue      []*work
 	queueBytes int64
-	working    bool // somebody works the queue off
+	draining   bool // somebody works the queue off
 
 	// sentTo is where the frame in the hands of the token's holder has been put, out what takes
 	// together what is to be sent for its sake; nil: it is sent at once.
@@ -84,14 +84,14 @@ type chunk struct {
 
 // pending is a mutation that a client waits for.
 type pending struct {
-	seq    dfs.Seq
-	ws     *writeStream
-	tag    uint64
-	off    int64
-	length int64   // of the chunk after the mutation
-	holes  int64   // bytes below length that hold nothing then; -1: not counted
-	sync   bool    // the client would like to hear of it once it is on stable storage
-	came   arrival // zero of a repetition
+	seq     dfs.Seq
+	ws      *writeStream
+	tag     uint64
+	off     int64
+	length  int64   // of the chunk after the mutation
+	holes   int64   // bytes below length that hold nothing then; -1: not counted
+	sync    bool    // the client would like to hear of it once it is on stable storage
+	arrived arrival // zero of a repetition
 }
 
 // commitWaiter is told when seq is committed (nil) or can no longer be waited for.
@@ -131,7 +131,7 @@ func (c *chunk) lock(ctx context.Context) error {
 // unlock returns the token and has the queue looked at.
 func (c *chunk) unlock() {
 	<-c.token
-	c.kick(false, nil)
+	c.processQueue(false, nil)
 }
 
 // interruptible returns a context for a long wait of the token's holder, which a Prepare of a
@@ -152,7 +152,7 @@ func (c *chunk) interruptible(ctx context.Context) (context.Context, func()) {
 // enqueue takes a frame. It is refused, and answered, when too much waits already. It reports
 // whether the caller is to work the queue off.
 func (c *chunk) enqueue(w *work) (inline bool) {
-	n, introduces := int64(w.frame.Len()), w.link.GetConfig() != nil // once it is in the queue, w is another's
+	n, hasConfig := int64(w.frame.Len()), w.link.GetConfig() != nil // once it is in the queue, w is another's
 	c.mu.Lock()
 	if w.fromClient() && len(c.queue) > 0 && c.queueBytes+n > c.srv.cfg.ChunkQueue {
 		c.mu.Unlock()
@@ -161,12 +161,12 @@ func (c *chunk) enqueue(w *work) (inline bool) {
 	}
 	c.queue = append(c.queue, w)
 	c.queueBytes += n
-	idle, rests := !c.working && c.flight == nil, c.rep != nil && c.rep.Rests()
+	idle, packed := !c.draining && c.activating == nil, c.rep != nil && c.rep.Packed()
 	c.mu.Unlock()
 	switch {
 	case !idle: // whoever works, or the activation when it ends, gets to it
-	case n >= largeFrame || introduces || rests: // both of these make a file
-		c.srv.start(func() { c.kick(false, nil) })
+	case n >= largeFrame || hasConfig || packed: // both of these make a file
+		c.srv.start(func() { c.processQueue(false, nil) })
 	default:
 		return true
 	}
@@ -176,16 +176,16 @@ func (c *chunk) enqueue(w *work) (inline bool) {
 // inlineFrames is how many frames a stream's goroutine works off before it hands over.
 const inlineFrames = 64
 
-// kick works the queue off unless somebody does. An inline caller is let go after a while. What is
+// processQueue works the queue off unless somebody does. An inline caller is let go after a while. What is
 // sent goes by way of out, unless that is nil.
-func (c *chunk) kick(inline bool, out *outbox) {
+func (c *chunk) processQueue(inline bool, out *outbox) {
 	limit := 0
 	if inline {
 		limit = inlineFrames
 	}
 	for {
 		c.mu.Lock()
-		runnable := len(c.queue) > 0 && c.flight == nil
+		runnable := len(c.queue) > 0 && c.activating == nil
 		c.mu.Unlock()
 		if !runnable {
 			return
@@ -200,7 +200,7 @@ func (c *chunk) kick(inline bool, out *outbox) {
 		c.out = nil
 		<-c.token
 		if more && inline {
-			c.srv.start(func() { c.kick(false, nil) })
+			c.srv.start(func() { c.processQueue(false, nil) })
 			return
 		}
 	}
@@ -211,17 +211,17 @@ func (c *chunk) kick(inline bool, out *outbox) {
 func (c *chunk) drain(limit int) bool {
 	for n := 0; ; n++ {
 		c.mu.Lock()
-		if len(c.queue) == 0 || c.flight != nil {
-			c.working = false
+		if len(c.queue) == 0 || c.activating != nil {
+			c.draining = false
 			c.mu.Unlock()
 			return false
 		}
 		if limit > 0 && n == limit {
-			c.working = false
+			c.draining = false
 			c.mu.Unlock()
 			return true
 		}
-		c.working = true
+		c.draining = true
 		w := c.queue[0]
 		if w.fromClient() {
 			c.orderLocked(w) // unlocks
@@ -247,7 +247,7 @@ func (c *chunk) popLocked() {
 // It may wait for the disk.
 func (c *chunk) open() (*store.Replica, error) {
 	c.mu.Lock()
-	rep, made := c.rep, c.made
+	rep, made := c.rep, c.repGen
 	c.mu.Unlock()
 	if rep != nil {
 		return rep, nil
@@ -258,7 +258,7 @@ func (c *chunk) open() (*store.Replica, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.rep == nil && c.made == made {
+	if c.rep == nil && c.repGen == made {
 		c.rep = rep
 	}
 	if c.rep == nil {
@@ -270,7 +270,7 @@ func (c *chunk) open() (*store.Replica, error) {
 // advanceLocked commits what the log here and all after it hold. Only for a primary; the caller
 // holds mu.
 func (c *chunk) advanceLocked() {
-	to := c.reachLocked()
+	to := c.replicatedSeqLocked()
 	if to <= c.committed {
 		return
 	}
@@ -295,16 +295,16 @@ func (c *chunk) advanceLocked() {
 
 // wakeLocked tells those who wait for a commit that has come.
 func (c *chunk) wakeLocked() {
-	if len(c.repeats) > 0 {
-		keep := c.repeats[:0]
-		for _, p := range c.repeats {
+	if len(c.retries) > 0 {
+		keep := c.retries[:0]
+		for _, p := range c.retries {
 			if p.seq <= c.committed {
 				c.ackLocked(&p)
 			} else {
 				keep = append(keep, p)
 			}
 		}
-		c.repeats = keep
+		c.retries = keep
 	}
 	if len(c.waiters) > 0 {
 		keep := c.waiters[:0]
@@ -333,7 +333,7 @@ func (c *chunk) dropPendingLocked(keep dfs.Seq, err error) {
 		}
 		return kept
 	}
-	c.pending, c.repeats = drop(c.pending), drop(c.repeats)
+	c.pending, c.retries = drop(c.pending), drop(c.retries)
 }
 
 // dropWaitersLocked is dropPendingLocked, and for those who wait for a commit too.
@@ -385,7 +385,7 @@ func (c *chunk) retireLocked(err error) {
 	c.stopLocked()
 	c.role, c.cfg, c.activation, c.fault = roleNone, nil, 0, nil
 	c.currentIn, c.upstream = 0, nil
-	c.end.may = false
+	c.end.mayAppend = false
 	c.dropWaitersLocked(0, err)
 }
 

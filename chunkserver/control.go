@@ -17,7 +17,7 @@ const maxDeletes = 100_000
 // committed length.
 func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv1.ChunkStatReply, error) {
 	s := h.srv
-	if err := s.maySee(ctx, req); err != nil {
+	if err := s.authorizeStat(ctx, req); err != nil {
 		return nil, err
 	}
 	c, err := s.chunks.acquire(dfs.ChunkID(req.GetChunk()))
@@ -54,7 +54,7 @@ const maxVerifies = 2
 
 // verify reads the whole log and checks all of it. Damage that is not mended is noted, as by the
 // scrubber, and is no error here. ErrBusy: enough is being verified.
-func (c *chunk) verify(ctx context.Context, mend bool) error {
+func (c *chunk) verify(ctx context.Context, repair bool) error {
 	select {
 	case c.srv.verifying <- struct{}{}:
 	default:
@@ -69,19 +69,19 @@ func (c *chunk) verify(ctx context.Context, mend bool) error {
 	if !errors.Is(err, dfserr.ErrCorrupt) {
 		return err
 	}
-	if mend {
-		mendErr := c.mend(ctx)
-		if mendErr == nil {
+	if repair {
+		repairErr := c.repair(ctx)
+		if repairErr == nil {
 			return nil
 		}
-		c.srv.log.Warn("replica cannot be mended", "chunk", c.id, "error", mendErr)
+		c.srv.log.Warn("replica cannot be mended", "chunk", c.id, "error", repairErr)
 	}
-	_ = c.noticeDamage(err) // the reply says so
+	_ = c.reportIfCorrupt(err) // the reply says so
 	return nil
 }
 
-// probePatience is how long another server may take to answer before it counts as not reached.
-const probePatience = time.Second
+// probeTimeout is how long another server may take to answer before it counts as not reached.
+const probeTimeout = time.Second
 
 // Probe says whether this server reaches another.
 func (h *handlers) Probe(ctx context.Context, req *dfsv1.ProbeRequest) (*dfsv1.ProbeReply, error) {
@@ -90,9 +90,9 @@ func (h *handlers) Probe(ctx context.Context, req *dfsv1.ProbeRequest) (*dfsv1.P
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, probePatience)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	return &dfsv1.ProbeReply{Reached: s.answers(ctx, id, addr)}, nil
+	return &dfsv1.ProbeReply{Reached: s.reachable(ctx, id, addr)}, nil
 }
 
 // describe returns the replica's state. ErrNotExist: there is none.
@@ -110,8 +110,8 @@ func (c *chunk) describe() (*dfsv1.ReplicaState, error) {
 	out := &dfsv1.ReplicaState{
 		Chunk: uint64(c.id), Server: uint64(c.srv.ID()), Version: uint64(state.Version), Seq: uint64(state.LastSeq),
 		CommittedSeq: uint64(state.Committed), Length: state.Length, DiskBytes: state.DiskBytes, State: "valid",
-		LastVersion: uint64(endOf(state).lastVersion()), CutVersion: uint64(state.CutVersion), Discarded: rep.Discarded(),
-		Old: rep.Old(), Unusable: err != nil || state.Structural, DiskFailed: rep.OnFailedDisk(),
+		LastVersion: uint64(endOf(state).lastVersion()), CutVersion: uint64(state.TruncVersion), Discarded: rep.Discarded(),
+		Old: rep.Stale(), Unusable: err != nil || state.Structural, DiskFailed: rep.OnFailedDisk(),
 	}
 	// What is committed only the primary knows: the others are told with the next mutation. Their
 	// length is that of what they hold.
@@ -144,9 +144,9 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 	}
 	defer s.chunks.release(c)
 	if len(req.GetRestarted()) > 0 {
-		c.startOver(ctx, cfg.version, req.GetRestarted())
+		c.reactivate(ctx, cfg.version, req.GetRestarted())
 	}
-	if _, err := c.metView(ctx, cfg.version); err != nil {
+	if _, err := c.fullyPreparedView(ctx, cfg.version); err != nil {
 		return nil, err
 	}
 	state, err := c.describe()
@@ -156,11 +156,11 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 	return &dfsv1.ActivateReply{Replica: state}, nil
 }
 
-// startOver has an active primary prepare its replicas anew, because some of them may have been
+// reactivate has an active primary prepare its replicas anew, because some of them may have been
 // started anew since it did. An activation that is under way may have prepared the ones before.
-func (c *chunk) startOver(ctx context.Context, version dfs.Version, restarted []uint64) {
+func (c *chunk) reactivate(ctx context.Context, version dfs.Version, restarted []uint64) {
 	c.mu.Lock()
-	f := c.flight
+	f := c.activating
 	c.mu.Unlock()
 	if f != nil {
 		select {
@@ -174,21 +174,21 @@ func (c *chunk) startOver(ctx context.Context, version dfs.Version, restarted []
 	}
 }
 
-// metView is primaryView once every replica of the configuration exists: those that the first
+// fullyPreparedView is primaryView once every replica of the configuration exists: those that the first
 // mutation was to make are prepared at once.
-func (c *chunk) metView(ctx context.Context, version dfs.Version) (view, error) {
+func (c *chunk) fullyPreparedView(ctx context.Context, version dfs.Version) (view, error) {
 	for {
 		v, err := c.primaryView(ctx, version)
 		if err != nil {
 			return view{}, err
 		}
 		c.mu.Lock()
-		met := !c.introducing && c.activation == v.activation
+		prepared := !c.introducing && c.activation == v.activation
 		if c.introducing {
 			c.breakLocked(nil)
 		}
 		c.mu.Unlock()
-		if met {
+		if prepared {
 			return v, nil
 		}
 	}
@@ -412,7 +412,7 @@ func (s *Server) deleteReplica(ctx context.Context, id dfs.ChunkID, version dfs.
 	}
 	c.retireLocked(dfserr.Errorf(dfserr.ErrNotExist, "chunk %s", id))
 	c.rep = nil
-	c.made++
+	c.repGen++
 	c.mu.Unlock()
 	if err := s.store().Delete(id, version); err != nil && !errors.Is(err, dfserr.ErrNotExist) {
 		return err

@@ -32,12 +32,12 @@ func (c *chunk) pull(ctx context.Context, p pullRequest) error {
 		rep := c.replica()
 		state, err := rep.State()
 		if err != nil {
-			return c.srv.own(err)
+			return c.srv.localError(err)
 		}
 		if state.LastSeq > p.keep {
 			c.srv.log.Info("uncommitted mutations are dropped", "chunk", c.id, "from", p.keep+1, "to", state.LastSeq)
 			if err := rep.DropAfter(p.keep); err != nil {
-				return c.srv.own(err)
+				return c.srv.localError(err)
 			}
 		}
 		if p.keep == p.last {
@@ -52,8 +52,8 @@ func (c *chunk) pull(ctx context.Context, p pullRequest) error {
 	return nil
 }
 
-// own says that an error is that of the replica here.
-func (s *Server) own(err error) error { return &peerError{s.ID(), err} }
+// localError says that an error is that of the replica here.
+func (s *Server) localError(err error) error { return &peerError{s.ID(), err} }
 
 // fetch receives log records from another server into the store, where they are durable when it
 // returns. The replica returned replaces any other handle. Errors are as of pull: bytes that are
@@ -73,7 +73,7 @@ func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *s
 	defer cancel()
 	req := &dfsv1.FetchLogRequest{Chunk: uint64(id), Version: uint64(p.version), AfterSeq: uint64(p.keep), Whole: p.whole, Permit: p.permit}
 	if p.whole {
-		req.RoomBytes = max(1, s.store().Room())
+		req.RoomBytes = max(1, s.store().MaxFreeSpace())
 	}
 	stream, err := peer.FetchLog(ctx, req)
 	if err != nil {
@@ -85,13 +85,13 @@ func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *s
 			recv.Abort()
 		}
 		if errors.Is(err, dfserr.ErrNoSpace) { // the source may have said so, for this server
-			err = s.own(err)
+			err = s.localError(err)
 		}
 		return nil, err
 	}
 	rep, err := recv.Commit()
 	if err != nil {
-		return nil, s.own(err)
+		return nil, s.localError(err)
 	}
 	if p.whole {
 		s.forgetCorrupt(id)
@@ -114,7 +114,7 @@ func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], i
 		if recv == nil {
 			if recv, err = s.store().Receive(id, store.ReceiveOptions{Whole: whole, Size: header.GetSizeBytes()}); err != nil {
 				frame.Free()
-				return nil, s.own(err)
+				return nil, s.localError(err)
 			}
 		}
 		crc := uint32(0)
@@ -130,7 +130,7 @@ func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], i
 		for _, piece := range frame.Pieces() {
 			if _, err := recv.Write(piece); err != nil {
 				frame.Free()
-				return recv, s.own(err)
+				return recv, s.localError(err)
 			}
 		}
 		frame.Free()
@@ -145,7 +145,7 @@ func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], i
 // FetchLog sends this replica's log, or its tail.
 func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStreamingServer[dfsv1.LogFrame]) error {
 	s := h.srv
-	if err := s.shares(stream.Context(), dfs.ChunkID(req.GetChunk()), req.GetPermit()); err != nil {
+	if err := s.authorizePeer(stream.Context(), dfs.ChunkID(req.GetChunk()), req.GetPermit()); err != nil {
 		return err
 	}
 	c, err := s.chunks.acquire(dfs.ChunkID(req.GetChunk()))
@@ -165,12 +165,12 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 	}
 	reader, err := rep.LogReader(dfs.Seq(req.GetAfterSeq()), req.GetWhole())
 	if err != nil {
-		return c.noticeDamage(err)
+		return c.reportIfCorrupt(err)
 	}
 	defer reader.Close()
 	size := reader.Size()
-	if room := req.GetRoomBytes(); room > 0 && size > room {
-		return dfserr.Errorf(dfserr.ErrNoSpace, "copy of chunk %s has %d bytes, and the receiver room for %d", c.id, size, room)
+	if free := req.GetRoomBytes(); free > 0 && size > free {
+		return dfserr.Errorf(dfserr.ErrNoSpace, "copy of chunk %s has %d bytes, and the receiver room for %d", c.id, size, free)
 	}
 	header := new(dfsv1.LogHeader)
 	for off := int64(0); ; {
@@ -178,7 +178,7 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 		n, err := fill(reader, *buf)
 		if err != nil && !errors.Is(err, io.EOF) {
 			s.buffers.Put(buf)
-			return c.noticeDamage(err)
+			return c.reportIfCorrupt(err)
 		}
 		*buf = (*buf)[:n]
 		header.Reset()
@@ -211,7 +211,7 @@ func (c *chunk) source(version dfs.Version) (*store.Replica, error) {
 	}
 	state, err := rep.State()
 	if err != nil {
-		return nil, c.noticeDamage(err)
+		return nil, c.reportIfCorrupt(err)
 	}
 	if state.Version < version && rep.OnFailedDisk() {
 		return rep, nil
@@ -224,12 +224,12 @@ func (c *chunk) source(version dfs.Version) (*store.Replica, error) {
 	return rep, nil
 }
 
-// noticeDamage has the master told that the replica is corrupt, if that is what err says, and
+// reportIfCorrupt has the master told that the replica is corrupt, if that is what err says, and
 // returns err. The replica goes on serving what its checksums prove good: the others may be damaged
 // elsewhere.
-func (c *chunk) noticeDamage(err error) error {
+func (c *chunk) reportIfCorrupt(err error) error {
 	if errors.Is(err, dfserr.ErrCorrupt) {
-		c.srv.noteCorrupt(c.id, err)
+		c.srv.reportCorrupt(c.id, err)
 	}
 	return err
 }

@@ -42,20 +42,20 @@ type downstream struct {
 
 	// outstanding counts mutations in the queue or sent, and neither acknowledged nor given up.
 	outstanding atomic.Int64
-	together    atomic.Bool // the successor takes frames that carry several
-	heard       atomic.Bool // something was acknowledged since the last look
-	quiet       int         // looks in a row at which nothing had been although something was outstanding; of watchSuccessors
+	batching    atomic.Bool // the successor takes frames that carry several
+	gotAck      atomic.Bool // something was acknowledged since the last look
+	quietChecks int         // looks in a row at which nothing had been although something was outstanding; of watchSuccessors
 
-	mu        sync.Mutex
-	stream    grpc.BidiStreamingClient[dfsv1.ForwardFrame, dfsv1.ForwardAck] // guarded by mu; nil until open
-	queue     []*work                                                        // guarded by mu
-	batch     []*work                                                        // guarded by mu: taken from queue, and not sent yet
-	sending   bool                                                           // guarded by mu: somebody is in SendMsg
-	sendingAt time.Time                                                      // guarded by mu: since when
-	sentBytes int64                                                          // over the connection, at the last look; of keepHouse
-	movedAt   time.Time                                                      // when that had grown; of keepHouse
-	closed    error                                                          // guarded by mu: why it is of no use
-	users     map[*chunk]struct{}                                            // guarded by mu
+	mu         sync.Mutex
+	stream     grpc.BidiStreamingClient[dfsv1.ForwardFrame, dfsv1.ForwardAck] // guarded by mu; nil until open
+	queue      []*work                                                        // guarded by mu
+	batch      []*work                                                        // guarded by mu: taken from queue, and not sent yet
+	sending    bool                                                           // guarded by mu: somebody is in SendMsg
+	sendingAt  time.Time                                                      // guarded by mu: since when
+	sentBytes  int64                                                          // over the connection, at the last look; of keepHouse
+	progressAt time.Time                                                      // when that had grown; of keepHouse
+	closed     error                                                          // guarded by mu: why it is of no use
+	users      map[*chunk]struct{}                                            // guarded by mu
 }
 
 // downstreams holds the open streams, one per route.
@@ -177,14 +177,14 @@ func (d *downstream) sendQueueLocked() {
 	for len(batch) > 0 {
 		d.sendingAt, d.batch = time.Now(), batch
 		n := 1
-		if d.together.Load() {
-			n = together(batch)
+		if d.batching.Load() {
+			n = batchLen(batch)
 		}
 		d.mu.Unlock()
 		if n == 1 {
 			frame.Header, frame.Data = batch[0].link, batch[0].frame.Data
 		} else {
-			frame.Header, frame.Data = oneFrame(batch[:n])
+			frame.Header, frame.Data = mergeFrames(batch[:n])
 		}
 		err := stream.SendMsg(&frame)
 		for _, w := range batch[:n] {
@@ -203,8 +203,8 @@ func (d *downstream) sendQueueLocked() {
 	d.sending, d.batch = false, nil
 }
 
-// holds reports whether mutations of a chunk wait to be sent, behind those of others.
-func (d *downstream) holds(id dfs.ChunkID) bool {
+// hasQueued reports whether mutations of a chunk wait to be sent, behind those of others.
+func (d *downstream) hasQueued(id dfs.ChunkID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	of := func(w *work) bool { return dfs.ChunkID(w.link.GetChunk()) == id }
@@ -242,14 +242,14 @@ func (d *downstream) run(ctx context.Context, client dfsv1.ChunkClient) {
 
 // receive takes acknowledgements until the stream fails.
 func (d *downstream) receive(stream grpc.BidiStreamingClient[dfsv1.ForwardFrame, dfsv1.ForwardAck]) {
-	d.together.Store(rpc.TakesTogether(stream))
+	d.batching.Store(rpc.TakesTogether(stream))
 	ack := new(dfsv1.ForwardAck)
 	for {
 		if err := stream.RecvMsg(ack); err != nil {
 			d.fail(err)
 			return
 		}
-		d.heard.Store(true)
+		d.gotAck.Store(true)
 		if c := d.srv.chunks.find(dfs.ChunkID(ack.GetChunk())); c != nil { // else its activation is void
 			c.downAcked(d, ack)
 		}
@@ -278,8 +278,8 @@ func (d *downstream) fail(err error) {
 	}
 }
 
-// waits reports whether something is queued that nobody sends.
-func (d *downstream) waits() bool {
+// needsFlush reports whether something is queued that nobody sends.
+func (d *downstream) needsFlush() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return len(d.queue) > 0 && !d.sending
@@ -289,38 +289,38 @@ func (d *downstream) waits() bool {
 // nothing, and do not answer when they are asked.
 func (s *Server) watchSuccessors() {
 	for _, d := range s.downs.all() {
-		if d.waits() { // in an outbox, whose owner is held up by a disk
+		if d.needsFlush() { // in an outbox, whose owner is held up by a disk
 			d.wakeUp()
 		}
-		if d.heard.Swap(false) || d.outstanding.Load() == 0 {
-			d.quiet = 0
+		if d.gotAck.Swap(false) || d.outstanding.Load() == 0 {
+			d.quietChecks = 0
 			continue
 		}
-		if d.quiet++; d.quiet > int(dfs.AskAfter/watchInterval) && s.vigil.Stopped(d.server) {
+		if d.quietChecks++; d.quietChecks > int(dfs.AskAfter/watchInterval) && s.detector.Stopped(d.server) {
 			d.fail(dfserr.Errorf(dfserr.ErrUnavailable, "it gives no sign of life"))
 		}
 	}
 }
 
-// movingFactor is how many times longer a mutation may take while something moves at its successor:
+// progressFactor is how many times longer a mutation may take while something moves at its successor:
 // that may be others.
-const movingFactor = 4
+const progressFactor = 4
 
-// moves reports whether the successor acknowledges something, if not within an interval.
-func (d *downstream) moves(within time.Duration) bool {
-	return time.Duration(d.quiet)*watchInterval < within
+// ackedWithin reports whether the successor acknowledges something, if not within an interval.
+func (d *downstream) ackedWithin(within time.Duration) bool {
+	return time.Duration(d.quietChecks)*watchInterval < within
 }
 
 // blocked reports whether the successor takes no data: the frame that is being sent has been for
 // longer than patience.
-func (d *downstream) blocked(now time.Time, patience time.Duration) bool {
+func (d *downstream) blocked(now time.Time, timeout time.Duration) bool {
 	if addr, err := d.srv.members.lookup(d.server); err == nil {
 		if n := d.srv.data.Traffic(addr, d.server).Sent; n >= d.sentBytes+rpc.Moved {
-			d.sentBytes, d.movedAt = n, now
+			d.sentBytes, d.progressAt = n, now
 		}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	took := now.Sub(d.sendingAt)
-	return d.sending && took > patience && (now.Sub(d.movedAt) > patience || took > movingFactor*patience)
+	return d.sending && took > timeout && (now.Sub(d.progressAt) > timeout || took > progressFactor*timeout)
 }

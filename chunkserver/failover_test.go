@@ -197,10 +197,10 @@ func TestReplicaComesBackByTail(t *testing.T) {
 	})
 }
 
-// TestFencedWhileBroughtIntoStep: the master puts a replica out of a version in which it is just
+// TestFencedWhileCatchingUp: the master puts a replica out of a version in which it is just
 // being brought into step, as primary or by a copy of the log. It stays out: it acknowledges
 // nothing and serves nothing of that version, and takes part in the next.
-func TestFencedWhileBroughtIntoStep(t *testing.T) {
+func TestFencedWhileCatchingUp(t *testing.T) {
 	for _, victim := range []int{0, 2} {
 		inBubble(t, 3, nil, func(w *world) {
 			n := w.nodes
@@ -425,7 +425,7 @@ func TestSeedNeedsNoCopy(t *testing.T) {
 	})
 }
 
-func TestSeedAndCutOnce(t *testing.T) {
+func TestSeedAndTruncationApplyOnce(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		seed := text(3, 3000)
 		cfg := w.master.configure(testChunk, func(c *dfsv1.ChunkConfig) { c.Seed = seed }, w.nodes...)

@@ -202,9 +202,9 @@ func TestFirstMutationPrepares(t *testing.T) {
 	})
 }
 
-// TestActivateMeetsOthers orders a primary to activate a chunk whose other replicas it has not met:
+// TestActivateCreatesSecondaries orders a primary to activate a chunk whose other replicas it has not met:
 // they exist afterwards.
-func TestActivateMeetsOthers(t *testing.T) {
+func TestActivateCreatesSecondaries(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		cfg := w.master.configure(testChunk, nil, w.nodes...)
 		data := text(1, 100)

@@ -45,7 +45,7 @@ func (h *handlers) Forward(stream grpc.BidiStreamingServer[dfsv1.ForwardFrame, d
 	if err := rpc.OfferTogether(stream); err != nil {
 		return err
 	}
-	f := &forwardStream{srv: s, from: otherServer(stream.Context()), stream: stream, window: s.memory.window(0, s.cfg.StreamWindow)}
+	f := &forwardStream{srv: s, from: callingServer(stream.Context()), stream: stream, window: s.memory.window(0, s.cfg.StreamWindow)}
 	f.idle.L = &f.mu
 	defer f.close()
 	from := rpc.NewReceiver(stream)
@@ -59,12 +59,12 @@ func (h *handlers) Forward(stream grpc.BidiStreamingServer[dfsv1.ForwardFrame, d
 			}
 			return err
 		}
-		frames, err := w.each()
+		frames, err := w.split()
 		if err != nil {
 			return err
 		}
-		s.take(frames, func(w *work) (dfs.ChunkID, error) {
-			f.window.reach(len(w.link.GetChain()))
+		s.dispatch(frames, func(w *work) (dfs.ChunkID, error) {
+			f.window.raiseClass(len(w.link.GetChain()))
 			return dfs.ChunkID(w.link.GetChunk()), nil
 		})
 	}
@@ -136,8 +136,8 @@ func (f *forwardStream) flush() {
 	f.mu.Unlock()
 }
 
-// waits reports whether something is queued that nobody sends.
-func (f *forwardStream) waits() bool {
+// needsFlush reports whether something is queued that nobody sends.
+func (f *forwardStream) needsFlush() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.out) > 0 && !f.sending

@@ -45,7 +45,7 @@ type fakeMaster struct {
 	cluster  uint64
 	version  uint64
 	chunks   map[uint64]*dfsv1.ChunkConfig
-	servers  map[uint64]*fakeSeat
+	servers  map[uint64]*fakeRegistration
 	fences   map[uint64]time.Time // when replicas put out of a chunk's configuration surely serve no more
 	minimum  uint32
 	grants   int
@@ -61,8 +61,8 @@ type fakeMaster struct {
 	index    uint64                    // of its state
 }
 
-// fakeSeat is a chunkserver's heartbeat stream.
-type fakeSeat struct {
+// fakeRegistration is a chunkserver's heartbeat stream.
+type fakeRegistration struct {
 	addr   string
 	until  time.Time // of the serving lease
 	cancel context.CancelFunc
@@ -70,7 +70,7 @@ type fakeSeat struct {
 
 func newFakeMaster(t testing.TB, network rpc.Network, addr string) *fakeMaster {
 	m := &fakeMaster{
-		t: t, cluster: testCluster, version: 100, chunks: map[uint64]*dfsv1.ChunkConfig{}, servers: map[uint64]*fakeSeat{}, minimum: 2,
+		t: t, cluster: testCluster, version: 100, chunks: map[uint64]*dfsv1.ChunkConfig{}, servers: map[uint64]*fakeRegistration{}, minimum: 2,
 		reported: map[uint64][]uint64{}, fences: map[uint64]time.Time{}, leased: map[uint64]bool{},
 	}
 	l, err := network.Listen(context.Background(), addr)
@@ -100,7 +100,7 @@ func (m *fakeMaster) Heartbeat(stream grpc.BidiStreamingServer[dfsv1.HeartbeatRe
 	id := req.GetServer()
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
-	seat := &fakeSeat{addr: req.GetAddr(), cancel: cancel}
+	seat := &fakeRegistration{addr: req.GetAddr(), cancel: cancel}
 	m.mu.Lock()
 	if old := m.servers[id]; old != nil {
 		seat.until = old.until

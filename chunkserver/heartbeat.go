@@ -31,12 +31,12 @@ const (
 	reportAfter = 2 * time.Second
 	// remindAfter is how often it is said again that no master can be reached.
 	remindAfter = 10 * time.Minute
-	// silence is how long a master may leave heartbeats unanswered before another one is tried,
+	// heartbeatTimeout is how long a master may leave heartbeats unanswered before another one is tried,
 	// even if none is known to lead.
-	silence = 4 * time.Second
-	// conflictPatience is for how long another process with this server's id may be seen before it
+	heartbeatTimeout = 4 * time.Second
+	// conflictTimeout is for how long another process with this server's id may be seen before it
 	// is taken to be real: after a quick restart it is this one's predecessor.
-	conflictPatience = 20 * time.Second
+	conflictTimeout = 20 * time.Second
 	// lowSpace is the room on a disk, in bytes, below which it might become full before the next
 	// heartbeat.
 	lowSpace = 1 * dfs.GiB
@@ -62,7 +62,7 @@ func (s *Server) heartbeats(ctx context.Context) error {
 		chosen := s.masters.Choose()
 		answered, err := s.heartbeatStream(ctx, chosen)
 		if st := s.storeIfOpen(); st != nil {
-			st.DoubtGarbage() // the next master may be one that was restored
+			st.SuspendGarbage() // the next master may be one that was restored
 		}
 		if answered {
 			conflictSince = time.Time{}
@@ -77,7 +77,7 @@ func (s *Server) heartbeats(ctx context.Context) error {
 		case errors.Is(err, dfserr.ErrServerConflict):
 			if conflictSince.IsZero() {
 				conflictSince = time.Now()
-			} else if time.Since(conflictSince) > conflictPatience {
+			} else if time.Since(conflictSince) > conflictTimeout {
 				return err
 			}
 		}
@@ -87,7 +87,7 @@ func (s *Server) heartbeats(ctx context.Context) error {
 		s.log.Debug("no heartbeat with master", "master", chosen.Addr(), "error", err)
 		if answered {
 			s.log.Warn("lost the master", "master", chosen.Addr(), "error", err)
-			s.alone = true
+			s.disconnected = true
 			pause.Reset()
 			remindAt, reminded = time.Now().Add(reportAfter), ""
 		} else if reason := dfserr.Reason(err); time.Now().After(remindAt) || !searching && reason != reminded {
@@ -95,7 +95,7 @@ func (s *Server) heartbeats(ctx context.Context) error {
 				err = s.masters.NoLeader(err)
 			}
 			s.log.Warn("cannot reach any master; going on trying", "masters", s.masters.Addrs(), "error", err)
-			s.alone = true
+			s.disconnected = true
 			remindAt, reminded = time.Now().Add(remindAfter), reason
 		}
 		wait, cancel := ctx, func() {}
@@ -132,7 +132,7 @@ func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (
 	giveUp := func() { cancel(dfserr.Errorf(dfserr.ErrUnavailable, "master %s does not answer heartbeats", addr)) }
 	var heardAt atomic.Pointer[time.Time]
 	waiting := func() bool { at := heardAt.Load(); return at == nil || time.Since(*at) >= resolver.Silence }
-	probe, timeout := s.masters.Watch(ctx, chosen, giveUp, waiting), time.AfterFunc(silence, giveUp)
+	probe, timeout := s.masters.Watch(ctx, chosen, giveUp, waiting), time.AfterFunc(heartbeatTimeout, giveUp)
 	defer probe.Stop()
 	defer timeout.Stop()
 	conn, err := s.control.GetUp(ctx, addr, 0)
@@ -154,15 +154,15 @@ func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (
 		}
 		heardAt.Store(new(time.Now()))
 		probe.Reset(resolver.Silence)
-		timeout.Reset(silence)
-		if err = h.take(ctx, reply); err != nil {
+		timeout.Reset(heartbeatTimeout)
+		if err = h.handleReply(ctx, reply); err != nil {
 			break
 		}
 		answered = true
 		s.masters.Answered(chosen)
-		if s.alone {
+		if s.disconnected {
 			s.log.Info("the master answers", "master", addr)
-			s.alone = false
+			s.disconnected = false
 		}
 	}
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
@@ -170,12 +170,12 @@ func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (
 	}
 	cancel(nil)
 	<-done
-	h.keepReleases()
+	h.requeueReleases()
 	return answered, err
 }
 
-// keepReleases has the leases that were given back in unanswered heartbeats told of again.
-func (h *heartbeat) keepReleases() {
+// requeueReleases has the leases that were given back in unanswered heartbeats told of again.
+func (h *heartbeat) requeueReleases() {
 	s := h.srv
 	s.beatMu.Lock()
 	defer s.beatMu.Unlock()
@@ -188,14 +188,14 @@ func (h *heartbeat) keepReleases() {
 
 // heartbeat is one stream.
 type heartbeat struct {
-	srv      *Server
-	stream   grpc.BidiStreamingClient[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]
-	addr     string
-	interval chan time.Duration // tells send of a new interval
-	switched atomic.Bool        // a reply has ended the serving period from before this stream
-	unsynced []uint64           // chunks that the master is still to be told of; used by send alone
-	greeted  bool               // the master has said what it knows of the disks; used by take alone
-	granted  bool               // and has given a serving lease; used by take alone
+	srv          *Server
+	stream       grpc.BidiStreamingClient[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]
+	addr         string
+	interval     chan time.Duration // tells send of a new interval
+	switched     atomic.Bool        // a reply has ended the serving period from before this stream
+	unsynced     []uint64           // chunks that the master is still to be told of; used by send alone
+	disksChecked bool               // the master has said what it knows of the disks; used by take alone
+	granted      bool               // and has given a serving lease; used by take alone
 
 	sent     map[uint64]beat // guarded by srv.beatMu: the last answered and the unanswered, by number
 	answered uint64          // guarded by srv.beatMu: number of the last answered
@@ -236,19 +236,19 @@ func (h *heartbeat) send(ctx context.Context, cancel context.CancelCauseFunc) {
 func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	s := h.srv
 	if number == 1 {
-		h.unsynced = s.unsyncedForOthers()
+		h.unsynced = s.unsyncedAsSecondary()
 	}
 	now := h.unsynced[:min(len(h.unsynced), reportBatch)]
 	h.unsynced = h.unsynced[len(now):]
-	req := &dfsv1.HeartbeatRequest{Number: number, Settling: !s.settled.Load() || len(h.unsynced) > 0, Unsynced: now, Switched: h.switched.Load()}
+	req := &dfsv1.HeartbeatRequest{Number: number, Settling: !s.disksSynced.Load() || len(h.unsynced) > 0, Unsynced: now, Switched: h.switched.Load()}
 	if number == 1 {
 		req.Server, req.ClusterId, req.Addr, req.Rack = uint64(s.ID()), uint64(s.clusterID()), s.Addr(), s.cfg.Rack
 		req.Software, req.Incarnation, req.KeepsDeleted = s.cfg.Software, s.incarnation, true
-		req.Obeyed, req.Members = uint64(s.obeyed.get()), s.members.list()
+		req.Obeyed, req.Members = uint64(s.masterIndex.get()), s.members.list()
 	}
 	if st := s.storeIfOpen(); st != nil {
-		req.Noted = uint64(st.Noted())
-		req.SameRun = number == 1 && (s.bootNoted.Load() || !st.Rebooted())
+		req.Noted = uint64(st.MinMasterIndex())
+		req.SameRun = number == 1 && (s.bootPersisted.Load() || !st.Rebooted())
 		low := false
 		for _, d := range st.Usage() {
 			low = low || (d.Failed == nil && d.Free < lowSpace)
@@ -260,7 +260,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 		}
 		s.lowSpace.Store(low)
 	}
-	s.tellFigures(req)
+	s.addMetrics(req)
 	b := beat{sentAt: s.boot.Now(), renewed: s.leases(), disks: len(req.Disks) > 0}
 	for _, c := range b.renewed {
 		req.RenewLeases = append(req.RenewLeases, uint64(c.id))
@@ -275,11 +275,11 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 		}
 	}
 	s.released = nil
-	for id, told := range s.corrupt {
-		if told && number == 1 { // another master, or one that has started anew
-			told, s.corrupt[id] = false, false
+	for id, reported := range s.corrupt {
+		if reported && number == 1 { // another master, or one that has started anew
+			reported, s.corrupt[id] = false, false
 		}
-		if told || len(b.corrupt) == reportBatch {
+		if reported || len(b.corrupt) == reportBatch {
 			continue
 		}
 		b.corrupt = append(b.corrupt, id)
@@ -288,10 +288,10 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	return req, b
 }
 
-// take acts on a reply.
-func (h *heartbeat) take(ctx context.Context, reply *dfsv1.HeartbeatReply) error {
+// handleReply acts on a reply.
+func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply) error {
 	s := h.srv
-	s.compareClocks(reply)
+	s.recordClockOffset(reply)
 	s.beatMu.Lock()
 	b, ok := h.sent[reply.GetNumber()]
 	for n := range h.sent { // the last one may be answered again when the master has news
@@ -308,11 +308,11 @@ func (h *heartbeat) take(ctx context.Context, reply *dfsv1.HeartbeatReply) error
 		}
 	}
 	if s.leader != h.addr {
-		if s.endLead != nil {
-			s.endLead()
+		if s.cancelLeaderCtx != nil {
+			s.cancelLeaderCtx()
 		}
 		s.leader = h.addr
-		s.lead, s.endLead = context.WithCancel(s.ctx)
+		s.leaderCtx, s.cancelLeaderCtx = context.WithCancel(s.ctx)
 	}
 	s.beatMu.Unlock()
 	if !ok {
@@ -321,20 +321,20 @@ func (h *heartbeat) take(ctx context.Context, reply *dfsv1.HeartbeatReply) error
 	if err := s.join(dfs.ClusterID(reply.GetClusterId())); err != nil {
 		return err
 	}
-	if !h.greeted { // before anything else is noted
-		h.greeted = true
-		s.store().Missed(dfs.Index(reply.GetNoted()))
-		s.store().LeaveRoom(reply.GetDevice(), reply.GetRoom())
+	if !h.disksChecked { // before anything else is noted
+		h.disksChecked = true
+		s.store().MarkStaleDisks(dfs.Index(reply.GetNoted()))
+		s.store().ReserveForMaster(reply.GetDevice(), reply.GetRoom())
 	}
-	if err := s.obey(h.addr, dfs.Index(reply.GetIndex())); err != nil {
+	if err := s.checkMasterIndex(h.addr, dfs.Index(reply.GetIndex())); err != nil {
 		return err
 	}
 	s.masters.Learn(reply.GetMasters())
 	if reply.GetSound() {
-		s.store().Sound()
+		s.store().ClearStaleDisks()
 	}
-	if !reply.GetShort() && !s.bootNoted.Swap(true) {
-		s.start(s.noteBoot)
+	if !reply.GetShort() && !s.bootPersisted.Swap(true) {
+		s.start(s.persistBootID)
 	}
 	if len(reply.GetMembers()) > 0 {
 		s.members.replace(reply.GetMembers())
@@ -397,7 +397,7 @@ func (s *Server) leases() []*chunk {
 	var list []*chunk
 	for _, c := range s.chunks.all() {
 		c.mu.Lock()
-		if c.flight != nil || c.role == rolePrimary && c.ready && (now.Before(c.leaseUntil) || c.committed > c.syncedLocked()) {
+		if c.activating != nil || c.role == rolePrimary && c.ready && (now.Before(c.leaseUntil) || c.committed > c.syncedLocked()) {
 			list = append(list, c)
 		}
 		c.mu.Unlock()
@@ -405,17 +405,17 @@ func (s *Server) leases() []*chunk {
 	return list
 }
 
-// noteBoot notes that nothing is missing any more that was lost with the power. If that fails, the
+// persistBootID notes that nothing is missing any more that was lost with the power. If that fails, the
 // next start is taken for one after a loss of power.
-func (s *Server) noteBoot() {
-	if err := s.store().NoteBoot(); err != nil {
+func (s *Server) persistBootID() {
+	if err := s.store().PersistBootID(); err != nil {
 		s.log.Warn("cannot note the machine's start", "error", err)
 	}
 }
 
-// unsyncedForOthers returns the chunks with data here that their primaries have not had synced.
+// unsyncedAsSecondary returns the chunks with data here that their primaries have not had synced.
 // These may vanish, with the master, and nobody else know.
-func (s *Server) unsyncedForOthers() (ids []uint64) {
+func (s *Server) unsyncedAsSecondary() (ids []uint64) {
 	for _, c := range s.chunks.all() {
 		c.mu.Lock()
 		if c.role == roleSecondary && c.ownSynced < c.localSeq {
@@ -434,16 +434,16 @@ func (s *Server) beatNow() {
 	}
 }
 
-// noteCorrupt has the master told of a damaged replica: each time that damage is met, and whenever
+// reportCorrupt has the master told of a damaged replica: each time that damage is met, and whenever
 // this server registers.
-func (s *Server) noteCorrupt(id dfs.ChunkID, err error) {
+func (s *Server) reportCorrupt(id dfs.ChunkID, err error) {
 	s.beatMu.Lock()
 	_, known := s.corrupt[id]
 	s.corrupt[id] = false
 	s.beatMu.Unlock()
 	if !known {
 		s.log.Error("replica is corrupt", "chunk", id, "error", err)
-		s.store().TimeDisks() // the whole disk may have failed
+		s.store().ProbeDisks() // the whole disk may have failed
 		s.beatNow()
 	}
 }
@@ -455,14 +455,14 @@ func (s *Server) forgetCorrupt(id dfs.ChunkID) {
 	delete(s.corrupt, id)
 }
 
-// leading returns the master that answered last, and a context that ends when another one does.
-func (s *Server) leading() (addr string, lead context.Context) {
+// currentLeader returns the master that answered last, and a context that ends when another one does.
+func (s *Server) currentLeader() (addr string, lead context.Context) {
 	s.beatMu.Lock()
 	defer s.beatMu.Unlock()
 	if s.leader == "" {
 		return s.masters.Choose().Addr(), s.ctx
 	}
-	return s.leader, s.lead
+	return s.leader, s.leaderCtx
 }
 
 // reportChunks sends the list of all replicas held, after any report that is on its way: that one
@@ -489,12 +489,12 @@ func (s *Server) sendReport(ctx context.Context, addr string) error {
 		return err
 	}
 	round := s.store().GarbageRound()
-	old, stuck := s.store().Doubtful()
+	stale, readOnly := s.store().SuspectReplicas()
 	chunks := s.store().Chunks()
 	for part := range slices.Chunk(chunks, reportBatch) {
 		r := s.chunkReport(part)
-		r.Old, old = upTo(old, part[len(part)-1])
-		r.Stuck, stuck = upTo(stuck, part[len(part)-1])
+		r.Old, stale = splitAfter(stale, part[len(part)-1])
+		r.Stuck, readOnly = splitAfter(readOnly, part[len(part)-1])
 		if err := stream.Send(r); err != nil {
 			break // CloseAndRecv says why
 		}
@@ -503,13 +503,13 @@ func (s *Server) sendReport(ctx context.Context, addr string) error {
 		_ = stream.Send(s.chunkReport(nil)) // CloseAndRecv says why it failed
 	}
 	if _, err = stream.CloseAndRecv(); err == nil {
-		s.store().KeepRest(round)
+		s.store().ReviveUnconfirmed(round)
 	}
 	return err
 }
 
-// upTo splits an ascending list after a chunk.
-func upTo(ids []dfs.ChunkID, last dfs.ChunkID) (numbers []uint64, rest []dfs.ChunkID) {
+// splitAfter splits an ascending list after a chunk.
+func splitAfter(ids []dfs.ChunkID, last dfs.ChunkID) (numbers []uint64, rest []dfs.ChunkID) {
 	for len(ids) > 0 && ids[0] <= last {
 		numbers, ids = append(numbers, uint64(ids[0])), ids[1:]
 	}

@@ -24,7 +24,7 @@ func (s *Server) passLogs() {
 		s.log.Warn("clients on this host will read through the network", "error", err)
 		return
 	}
-	s.passer.Store(p)
+	s.fdServer.Store(p)
 }
 
 // openLog opens the log of a replica for a client.
@@ -38,25 +38,25 @@ func (s *Server) openLog(id dfs.ChunkID, log uint64) (*os.File, error) {
 		s.log.Debug("log not handed out", "chunk", id, "error", err)
 		return nil, err
 	}
-	s.handed.Add(1)
+	s.logsPassed.Add(1)
 	return f, nil
 }
 
 // LocalReads returns how many reads were answered with a plan, and how many logs were handed out.
-func (s *Server) LocalReads() (plans, logs int64) { return s.plans.Load(), s.handed.Load() }
+func (s *Server) LocalReads() (plans, logs int64) { return s.plans.Load(), s.logsPassed.Load() }
 
 // ReadPlan tells where bytes of a chunk are in the replica's log. Whether this replica may answer
 // is decided as for Read; the plan is of that instant.
 func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.ReadPlanReply, error) {
 	s := h.srv
-	if err := s.permitted(ctx, dfs.ChunkID(req.GetChunk()), req.GetPermit(), false); err != nil {
+	if err := s.authorizeClient(ctx, dfs.ChunkID(req.GetChunk()), req.GetPermit(), false); err != nil {
 		return nil, err
 	}
-	passer := s.passer.Load()
+	fdServer := s.fdServer.Load()
 	if req.GetWithoutLog() {
 		return s.plan(ctx, req)
 	}
-	if passer == nil {
+	if fdServer == nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "server %s hands out no logs", s.ID())
 	}
 	reply, err := s.plan(ctx, req)
@@ -65,8 +65,8 @@ func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*d
 	}
 	s.plans.Add(1)
 	s.countPlan(ctx, req, reply)
-	if process := passer.Process(); process != processFrom(req.GetProcess()) {
-		reply.Process, reply.Socket = process[:], passer.Path()
+	if process := fdServer.Process(); process != processFrom(req.GetProcess()) {
+		reply.Process, reply.Socket = process[:], fdServer.Path()
 	}
 	return reply, nil
 }
@@ -84,8 +84,8 @@ func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.R
 	}
 	defer s.chunks.release(c)
 	var plan *store.Plan
-	length, err := c.look(ctx, dfs.Version(req.GetVersion()), off, n, func(rep *store.Replica) (seen store.Seen, err error) {
-		if !req.GetWithoutLog() && !rep.HandsOut() {
+	length, err := c.readCommitted(ctx, dfs.Version(req.GetVersion()), off, n, func(rep *store.Replica) (seen store.Seen, err error) {
+		if !req.GetWithoutLog() && !rep.CanOpenDirect() {
 			return seen, dfserr.Errorf(dfserr.ErrUnsupported, "chunk %016x: its disk has no files to hand out", req.GetChunk())
 		}
 		if plan, err = rep.Plan(off, n); err != nil {
@@ -96,7 +96,7 @@ func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.R
 	if err != nil {
 		return nil, err
 	}
-	plan.Cut(off, max(0, length-off))
+	plan.Trim(off, max(0, length-off))
 	reply := planToWire(plan)
 	reply.ChunkLength = length
 	return reply, nil

@@ -124,9 +124,9 @@ func TestDirtyPlans(t *testing.T) {
 	})
 }
 
-// TestPlanNeedsRight: a replica that was left out, and a server that hears from no master, plan
+// TestPlanNeedsValidView: a replica that was left out, and a server that hears from no master, plan
 // nothing.
-func TestPlanNeedsRight(t *testing.T) {
+func TestPlanNeedsValidView(t *testing.T) {
 	inBubble(t, 3, onRealDisks(t), func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
 		w.retry(0, text(1, 1000), 9, 1)
@@ -158,9 +158,9 @@ func TestPlanNeedsRight(t *testing.T) {
 	})
 }
 
-// TestSocketIsTold: without a socket the call says that there are no plans, and with one it names
+// TestPlanReportsSocket: without a socket the call says that there are no plans, and with one it names
 // it to those who do not know it.
-func TestSocketIsTold(t *testing.T) {
+func TestPlanReportsSocket(t *testing.T) {
 	suite.Long(t)
 	w := newWorld(t, 1, func(c *Config) {
 		onRealDisks(t)(c)

@@ -21,11 +21,11 @@ const fromClients = 2 * dfs.MaxReplication
 // that depend on nothing but frames with fewer hops (docs/adr/0017-ways-of-frames.md).
 type memory struct {
 	mu    sync.Mutex // guards all that is in parts and windows
-	parts [fromClients + 1]part
+	pools [fromClients + 1]pool
 }
 
-// part is the room for one class of frames.
-type part struct {
+// pool is the room for one class of frames.
+type pool struct {
 	limit   int64
 	used    int64
 	waiting []*window // in the order in which they came
@@ -34,28 +34,28 @@ type part struct {
 // window is the account of one stream, which brings one frame at a time. Frames are given back by
 // any goroutine.
 type window struct {
-	m     *memory
-	limit int64
-	class int           // the highest of its frames: older chunkservers mix them
-	used  int64         //
-	wants int64         // for the next frame, while it waits
-	turn  chan struct{} // has room for one token: it has got that
+	m       *memory
+	limit   int64
+	class   int           // the highest of its frames: older chunkservers mix them
+	used    int64         //
+	wants   int64         // for the next frame, while it waits
+	granted chan struct{} // has room for one token: it has got that
 }
 
 // newMemory divides limit: half of it is for clients, a quarter for frames on their last hop, an
 // eighth for those with one more to go, and so on.
 func newMemory(limit int64) *memory {
 	m := &memory{}
-	for hops := range m.parts {
-		m.parts[hops].limit = limit >> (hops + 2)
+	for hops := range m.pools {
+		m.pools[hops].limit = limit >> (hops + 2)
 	}
-	m.parts[fromClients].limit = limit / 2
+	m.pools[fromClients].limit = limit / 2
 	return m
 }
 
 // window opens the account of a stream, for up to limit bytes.
 func (m *memory) window(class int, limit int64) *window {
-	return &window{m: m, limit: limit, class: class, turn: make(chan struct{}, 1)}
+	return &window{m: m, limit: limit, class: class, granted: make(chan struct{}, 1)}
 }
 
 // acquire charges a frame of n bytes to the stream, once there is room.
@@ -64,7 +64,7 @@ func (w *window) acquire(ctx context.Context, n int64) error {
 		return nil
 	}
 	select {
-	case <-w.turn:
+	case <-w.granted:
 		return nil
 	case <-ctx.Done():
 		w.leave(n)
@@ -76,14 +76,14 @@ func (w *window) acquire(ctx context.Context, n int64) error {
 func (w *window) enter(n int64) bool {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
-	p := &w.m.parts[w.class]
+	p := &w.m.pools[w.class]
 	w.wants = n
 	p.waiting = append(p.waiting, w)
-	p.letInLocked()
+	p.admitLocked()
 	if w.wants > 0 {
 		return false
 	}
-	<-w.turn
+	<-w.granted
 	return true
 }
 
@@ -91,42 +91,42 @@ func (w *window) enter(n int64) bool {
 func (w *window) leave(n int64) {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
-	p := &w.m.parts[w.class]
+	p := &w.m.pools[w.class]
 	if w.wants == 0 {
 		w.used -= n
 		p.used -= n
 	}
 	p.waiting = slices.DeleteFunc(p.waiting, func(o *window) bool { return o == w })
-	p.letInLocked()
+	p.admitLocked()
 }
 
 // release gives back what a frame was charged.
 func (w *window) release(n int64) {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
-	p := &w.m.parts[w.class]
+	p := &w.m.pools[w.class]
 	w.used -= n
 	p.used -= n
-	p.letInLocked()
+	p.admitLocked()
 }
 
-// reach moves the stream to the class of the frame that it has brought, if that is a higher one.
-func (w *window) reach(class int) {
+// raiseClass moves the stream to the class of the frame that it has brought, if that is a higher one.
+func (w *window) raiseClass(class int) {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
 	if class = min(class, fromClients-1); class <= w.class {
 		return
 	}
-	p := &w.m.parts[w.class]
+	p := &w.m.pools[w.class]
 	p.used -= w.used
-	p.letInLocked()
+	p.admitLocked()
 	w.class = class
-	w.m.parts[class].used += w.used
+	w.m.pools[class].used += w.used
 }
 
-// letInLocked gives those who wait their room, as far as there is any. Whoever has nothing here yet
+// admitLocked gives those who wait their room, as far as there is any. Whoever has nothing here yet
 // is not overtaken by others behind him.
-func (p *part) letInLocked() {
+func (p *pool) admitLocked() {
 	overtake := true
 	p.waiting = slices.DeleteFunc(p.waiting, func(w *window) bool {
 		if !overtake || !w.fitsLocked(p) {
@@ -136,7 +136,7 @@ func (p *part) letInLocked() {
 		w.used += w.wants
 		p.used += w.wants
 		w.wants = 0
-		w.turn <- struct{}{}
+		w.granted <- struct{}{}
 		return true
 	})
 }
@@ -146,7 +146,7 @@ func (p *part) letInLocked() {
 // room for one that has nothing here, whatever the frames of the others wait for (Choudhury and
 // Hahne, Dynamic queue length thresholds in a shared memory packet switch, 1998). Something always
 // fits into an empty part.
-func (w *window) fitsLocked(p *part) bool {
+func (w *window) fitsLocked(p *pool) bool {
 	if p.used == 0 {
 		return true
 	}

@@ -11,9 +11,9 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestMemoryLeavesRoom has streams bring frames that stay, until none of them gets in: what they
+// TestMemoryIsSharedFairly has streams bring frames that stay, until none of them gets in: what they
 // have is about the same, and there is room for another stream.
-func TestMemoryLeavesRoom(t *testing.T) {
+func TestMemoryIsSharedFairly(t *testing.T) {
 	const frame = 10
 	for _, streams := range []int{1, 2, 3, 10, 40} {
 		m := newMemory(2000) // 100 frames of clients
@@ -27,7 +27,7 @@ func TestMemoryLeavesRoom(t *testing.T) {
 				got = w.wants == 0 && w.enter(frame) || got
 			}
 		}
-		p := &m.parts[fromClients]
+		p := &m.pools[fromClients]
 		share := p.limit / int64(streams+1)
 		for _, w := range all {
 			if w.used < share-2*frame || w.used > share+2*frame {
@@ -69,7 +69,7 @@ func TestMemoryIsBounded(t *testing.T) {
 			for _, i := range rng.Perm(len(all)) {
 				s := all[i]
 				if s.next > 0 && s.wants == 0 {
-					<-s.turn
+					<-s.granted
 					s.held, s.next = append(s.held, s.next), 0
 				}
 				if n := len(s.held); n > 0 && rng.IntN(2) == 0 {
@@ -87,8 +87,8 @@ func TestMemoryIsBounded(t *testing.T) {
 				}
 				busy = busy || s.left > 0 || s.next > 0 || len(s.held) > 0
 			}
-			for class := range m.parts {
-				if p := &m.parts[class]; p.used > max(p.limit, 60) {
+			for class := range m.pools {
+				if p := &m.pools[class]; p.used > max(p.limit, 60) {
 					t.Fatalf("seed %d: %d bytes of class %d, the limit is %d", seed, p.used, class, p.limit)
 				}
 			}
@@ -96,8 +96,8 @@ func TestMemoryIsBounded(t *testing.T) {
 				t.Fatalf("seed %d: some wait for ever", seed)
 			}
 		}
-		for class := range m.parts {
-			if p := &m.parts[class]; p.used != 0 || len(p.waiting) != 0 {
+		for class := range m.pools {
+			if p := &m.pools[class]; p.used != 0 || len(p.waiting) != 0 {
 				t.Errorf("seed %d: %d bytes of class %d remain, %d streams wait", seed, p.used, class, len(p.waiting))
 			}
 		}
@@ -117,8 +117,8 @@ func TestManyClients(t *testing.T) {
 				m.mu.Lock()
 				defer m.mu.Unlock()
 				used := int64(0)
-				for class := range m.parts {
-					used += m.parts[class].used
+				for class := range m.pools {
+					used += m.pools[class].used
 				}
 				most[i] = max(most[i], used)
 				return nil
@@ -148,8 +148,8 @@ func TestManyClients(t *testing.T) {
 			}
 			m := nd.srv().memory
 			m.mu.Lock()
-			for class := range m.parts {
-				if used := m.parts[class].used; used != 0 {
+			for class := range m.pools {
+				if used := m.pools[class].used; used != 0 {
 					t.Errorf("%s: %d bytes of class %d remain", nd.host, used, class)
 				}
 			}

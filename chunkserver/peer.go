@@ -20,7 +20,7 @@ func (s *Server) configFor(ctx context.Context, w *dfsv1.ChunkConfig) (*chunkCon
 	if !cfg.has(s.ID()) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "configuration of chunk %s version %d has no replica on server %s", cfg.chunk, cfg.version, s.ID())
 	}
-	return cfg, s.genuine(ctx, cfg)
+	return cfg, s.verifySeal(ctx, cfg)
 }
 
 // Prepare binds this replica to one activation by a primary: from now on it refuses lower versions
@@ -29,7 +29,7 @@ func (h *handlers) Prepare(ctx context.Context, req *dfsv1.PrepareRequest) (*dfs
 	s := h.srv
 	cfg, err := s.configFor(ctx, req.GetConfig())
 	if err == nil {
-		err = fromPrimary(ctx, cfg)
+		err = checkFromPrimary(ctx, cfg)
 	}
 	if err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func (h *handlers) Prepare(ctx context.Context, req *dfsv1.PrepareRequest) (*dfs
 		return nil, err
 	}
 	defer s.chunks.release(c)
-	if err := c.makeWay(cfg.version); err != nil {
+	if err := c.preempt(cfg.version); err != nil {
 		return nil, err
 	}
 	if !s.members.knows(cfg.replicas) {
@@ -59,11 +59,11 @@ func (h *handlers) Prepare(ctx context.Context, req *dfsv1.PrepareRequest) (*dfs
 	return c.prepare(cfg, req)
 }
 
-// makeWay refuses a version that is too low, and ends what an older configuration is waiting for.
-func (c *chunk) makeWay(v dfs.Version) error {
+// preempt refuses a version that is too low, and ends what an older configuration is waiting for.
+func (c *chunk) preempt(v dfs.Version) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.refusesLocked(v); err != nil {
+	if err := c.checkVersionLocked(v); err != nil {
 		return err
 	}
 	if c.promised < v && c.interrupt != nil {
@@ -72,8 +72,8 @@ func (c *chunk) makeWay(v dfs.Version) error {
 	return nil
 }
 
-// refusesLocked returns why a configuration of version v is not taken up, or nil.
-func (c *chunk) refusesLocked(v dfs.Version) error {
+// checkVersionLocked returns why a configuration of version v is not taken up, or nil.
+func (c *chunk) checkVersionLocked(v dfs.Version) error {
 	switch {
 	case c.promised > v:
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d: version %d was prepared here", c.id, v, c.promised)
@@ -85,14 +85,14 @@ func (c *chunk) refusesLocked(v dfs.Version) error {
 
 // prepare is Prepare with the token.
 func (c *chunk) prepare(cfg *chunkConfig, req *dfsv1.PrepareRequest) (*dfsv1.PrepareReply, error) {
-	if err := c.makeWay(cfg.version); err != nil {
+	if err := c.preempt(cfg.version); err != nil {
 		return nil, err
 	}
 	reply := &dfsv1.PrepareReply{}
 	rep, state, err := c.inspect(cfg.version)
 	switch {
 	case errors.Is(err, dfserr.ErrNotExist):
-		new := cfg.newborn()
+		new := cfg.initialLog()
 		if cfg.born || !req.GetSettled() || req.GetLastSeq() != uint64(new.last) || req.GetLastVersion() != uint64(new.lastVersion()) {
 			break // a whole copy will come
 		}
@@ -115,19 +115,19 @@ func (c *chunk) prepare(cfg *chunkConfig, req *dfsv1.PrepareRequest) (*dfsv1.Pre
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.refusesLocked(cfg.version); err != nil { // fenced by the master, which needs no token
+	if err := c.checkVersionLocked(cfg.version); err != nil { // fenced by the master, which needs no token
 		return nil, err
 	}
 	c.becomeSecondaryLocked(cfg, req.GetActivation())
 	if reply.Ready {
-		c.inStepLocked(state)
+		c.markCaughtUpLocked(state)
 	}
 	return reply, nil
 }
 
-// inStepLocked makes a secondary ready for the mutations after those in its log, which is as long
+// markCaughtUpLocked makes a secondary ready for the mutations after those in its log, which is as long
 // as the primary's.
-func (c *chunk) inStepLocked(state store.State) {
+func (c *chunk) markCaughtUpLocked(state store.State) {
 	c.run = run{ready: true, localSeq: state.LastSeq, sentSeq: state.LastSeq, committed: min(state.Committed, state.LastSeq)}
 }
 
@@ -146,7 +146,7 @@ func (h *handlers) CatchUp(ctx context.Context, req *dfsv1.CatchUpRequest) (*dfs
 	s := h.srv
 	cfg, err := s.configFor(ctx, req.GetConfig())
 	if err == nil {
-		err = fromPrimary(ctx, cfg)
+		err = checkFromPrimary(ctx, cfg)
 	}
 	if err != nil {
 		return nil, err
@@ -194,7 +194,7 @@ func (h *handlers) CatchUp(ctx context.Context, req *dfsv1.CatchUpRequest) (*dfs
 	if c.activation != req.GetActivation() { // fenced by the master, which needs no token
 		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "bring chunk %s version %d into step: the role was taken away meanwhile", c.id, cfg.version)
 	}
-	c.inStepLocked(state)
+	c.markCaughtUpLocked(state)
 	c.completeLocked() // no replica has a longer log than the source
 	return &dfsv1.CatchUpReply{LastSeq: uint64(state.LastSeq)}, nil
 }
@@ -208,10 +208,10 @@ func (h *handlers) Committed(ctx context.Context, req *dfsv1.CommittedRequest) (
 	}
 	defer s.chunks.release(c)
 	look := c.primaryView
-	from, unprepared := otherServer(ctx), dfs.ServerID(req.GetUnprepared())
+	from, unprepared := callingServer(ctx), dfs.ServerID(req.GetUnprepared())
 	if unprepared != 0 && (from == 0 || from == unprepared) {
 		c.prepareAgain(dfs.Version(req.GetVersion()), unprepared)
-		look = c.metView
+		look = c.fullyPreparedView
 	}
 	v, err := look(ctx, dfs.Version(req.GetVersion()))
 	if err != nil {

@@ -13,9 +13,9 @@ import (
 
 // What others say that a master has said (docs/adr/0040-users-and-permits.md).
 
-// permitted returns an error when the client that makes a call may not read, or write, a chunk. One
+// authorizeClient returns an error when the client that makes a call may not read, or write, a chunk. One
 // that may ask on behalf of some users only needs a permit.
-func (s *Server) permitted(ctx context.Context, chunk dfs.ChunkID, permit []byte, write bool) error {
+func (s *Server) authorizeClient(ctx context.Context, chunk dfs.ChunkID, permit []byte, write bool) error {
 	v, _ := rpc.Caller(ctx).(*auth.Visitor)
 	if !v.Limited() {
 		return nil
@@ -53,8 +53,8 @@ func (s *Server) keys(ctx context.Context) (*permitKeys, error) {
 	return s.permitKeys.Load(), nil // they come with the lease
 }
 
-// otherServer returns which chunkserver makes a call; 0: it is none, or may call everything.
-func otherServer(ctx context.Context) dfs.ServerID {
+// callingServer returns which chunkserver makes a call; 0: it is none, or may call everything.
+func callingServer(ctx context.Context) dfs.ServerID {
 	v, _ := rpc.Caller(ctx).(*auth.Visitor)
 	if v == nil || v.Plain || v.Identity.Role != auth.Chunkserver {
 		return 0
@@ -63,8 +63,8 @@ func otherServer(ctx context.Context) dfs.ServerID {
 	return id
 }
 
-// genuine returns an error unless a configuration that somebody passes on is a master's.
-func (s *Server) genuine(ctx context.Context, cfg *chunkConfig) error {
+// verifySeal returns an error unless a configuration that somebody passes on is a master's.
+func (s *Server) verifySeal(ctx context.Context, cfg *chunkConfig) error {
 	if s.guard == nil {
 		return nil
 	}
@@ -80,28 +80,28 @@ func (s *Server) genuine(ctx context.Context, cfg *chunkConfig) error {
 	return dfserr.Errorf(dfserr.ErrNoPermit, "configuration of chunk %s version %d, which no master has made", cfg.chunk, cfg.version)
 }
 
-// fromPrimary returns an error when a chunkserver acts as the primary of a configuration and is
+// checkFromPrimary returns an error when a chunkserver acts as the primary of a configuration and is
 // not.
-func fromPrimary(ctx context.Context, cfg *chunkConfig) error {
-	if from := otherServer(ctx); from != 0 && from != cfg.primary() {
+func checkFromPrimary(ctx context.Context, cfg *chunkConfig) error {
+	if from := callingServer(ctx); from != 0 && from != cfg.primary() {
 		return dfserr.Errorf(dfserr.ErrNoPermit, "chunkserver %s acts as the primary of chunk %s version %d", from, cfg.chunk, cfg.version)
 	}
 	return nil
 }
 
-// mayRead returns an error when whoever makes a call, a client or another chunkserver, may not read
+// authorizeRead returns an error when whoever makes a call, a client or another chunkserver, may not read
 // a chunk.
-func (s *Server) mayRead(ctx context.Context, id dfs.ChunkID, permit []byte) error {
-	if err := s.permitted(ctx, id, permit, false); err != nil {
+func (s *Server) authorizeRead(ctx context.Context, id dfs.ChunkID, permit []byte) error {
+	if err := s.authorizeClient(ctx, id, permit, false); err != nil {
 		return err
 	}
-	return s.shares(ctx, id, nil)
+	return s.authorizePeer(ctx, id, nil)
 }
 
-// shares returns an error when another chunkserver asks for a chunk of which it has no replica, and
+// authorizePeer returns an error when another chunkserver asks for a chunk of which it has no replica, and
 // is not to get one. What is known here may be out of date, so the master says.
-func (s *Server) shares(ctx context.Context, id dfs.ChunkID, permit []byte) error {
-	from := otherServer(ctx)
+func (s *Server) authorizePeer(ctx context.Context, id dfs.ChunkID, permit []byte) error {
+	from := callingServer(ctx)
 	if from == 0 {
 		return nil
 	}
@@ -115,17 +115,17 @@ func (s *Server) shares(ctx context.Context, id dfs.ChunkID, permit []byte) erro
 	return err
 }
 
-// maySee is permitted for a question about a replica. Everybody may ask about none, which tells who
+// authorizeStat is permitted for a question about a replica. Everybody may ask about none, which tells who
 // answers; what costs more than an answer is up to masters.
-func (s *Server) maySee(ctx context.Context, req *dfsv1.ChunkStatRequest) error {
+func (s *Server) authorizeStat(ctx context.Context, req *dfsv1.ChunkStatRequest) error {
 	if v, _ := rpc.Caller(ctx).(*auth.Visitor); v.Limited() && (req.GetVerify() || req.GetHoldAppends()) {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s has a replica verified, or appends held back", v.Member)
 	}
 	if req.GetChunk() == 0 {
 		return nil
 	}
-	if from := otherServer(ctx); from != 0 {
+	if from := callingServer(ctx); from != 0 {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "chunkserver %s asks about a replica", from)
 	}
-	return s.permitted(ctx, dfs.ChunkID(req.GetChunk()), req.GetPermit(), false)
+	return s.authorizeClient(ctx, dfs.ChunkID(req.GetChunk()), req.GetPermit(), false)
 }

@@ -129,7 +129,7 @@ func TestReadOfNewChunkAfterPowerLoss(t *testing.T) {
 
 // A replica is fenced, because its chunk was cut off, while it asks its primary what is committed
 // in order to be mended.
-func TestFencedWhileMended(t *testing.T) {
+func TestFencedWhileRepaired(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
 		if _, err := w.writer(w.nodes[0]).put(0, text(1, 5000), 1, 1); err != nil {
@@ -153,7 +153,7 @@ func TestFencedWhileMended(t *testing.T) {
 				t.Errorf("the chunkserver would end: %v\n%s", r, debug.Stack())
 			}
 		}()
-		if err := c.mend(w.ctx); err == nil {
+		if err := c.repair(w.ctx); err == nil {
 			t.Error("a replica that was put out of its chunk was mended")
 		}
 	})

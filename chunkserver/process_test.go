@@ -139,8 +139,8 @@ func TestMastersAreTriedInTurn(t *testing.T) {
 	})
 }
 
-// TestNoMasterIsSaid warns at once that no master can be reached, and then rarely.
-func TestNoMasterIsSaid(t *testing.T) {
+// TestNoMasterIsLogged warns at once that no master can be reached, and then rarely.
+func TestNoMasterIsLogged(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 0, nil)
 		defer w.close()
@@ -197,7 +197,7 @@ func TestCleanStop(t *testing.T) {
 }
 
 // A lease that is given back and asked for again before the next heartbeat is not given back.
-func TestIdleLeaseIsTakenUpAgain(t *testing.T) {
+func TestIdleLeaseIsReacquired(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
 		w.retry(0, text(1, 5000), 9, 1)
@@ -222,7 +222,7 @@ func TestIdleLeaseIsTakenUpAgain(t *testing.T) {
 	})
 }
 
-func TestIdleLeaseIsGivenBack(t *testing.T) {
+func TestIdleLeaseIsReleased(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
 		w.retry(0, text(1, 5000), 9, 1)
@@ -412,9 +412,9 @@ func TestDamagedReplicasServeTheRest(t *testing.T) {
 	})
 }
 
-// TestMend: each of three replicas is made whole from the others while the chunk is written, but
+// TestRepair: each of three replicas is made whole from the others while the chunk is written, but
 // for a block that is bad in all.
-func TestMend(t *testing.T) {
+func TestRepair(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		inBubble(t, 3, nil, func(w *world) {
 			v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -605,7 +605,7 @@ func TestProbe(t *testing.T) {
 			t.Helper()
 			began := time.Now()
 			reached, err := probe(w.nodes[from], uint64(w.nodes[of].srv().ID()))
-			if err != nil || reached != want || time.Since(began) > probePatience {
+			if err != nil || reached != want || time.Since(began) > probeTimeout {
 				t.Errorf("%s: %v, %v after %v", what, reached, err, time.Since(began))
 			}
 		}
@@ -708,9 +708,9 @@ func TestManyChunksOneStream(t *testing.T) {
 	})
 }
 
-// TestDisksOfAnother: what a chunkserver says whose certificate is of another one than its disks
+// TestDisksOfAnotherServer: what a chunkserver says whose certificate is of another one than its disks
 // leads out, and names the directory.
-func TestDisksOfAnother(t *testing.T) {
+func TestDisksOfAnotherServer(t *testing.T) {
 	ca, err := auth.NewCA(testCluster, time.Now())
 	if err != nil {
 		t.Fatal(err)

@@ -27,12 +27,12 @@ type view struct {
 	activation uint64
 	period     uint64 // serving period
 	primary    bool
-	leader     dfs.ServerID // the primary
+	primaryID  dfs.ServerID // the primary
 	committed  dfs.Seq
 }
 
-// holds reports whether the view is still true: the same activation, in the same serving period.
-func (c *chunk) holds(v view) bool {
+// viewValid reports whether the view is still true: the same activation, in the same serving period.
+func (c *chunk) viewValid(v view) bool {
 	now := c.srv.boot.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -63,7 +63,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	if !dfs.CheckRange(req.GetOffset(), req.GetLength(), dfs.MaxChunkSize) {
 		return dfserr.Errorf(dfserr.ErrInvalid, "read of %d bytes at %d of chunk %016x", req.GetLength(), req.GetOffset(), req.GetChunk())
 	}
-	if err := s.mayRead(stream.Context(), dfs.ChunkID(req.GetChunk()), req.GetPermit()); err != nil {
+	if err := s.authorizeRead(stream.Context(), dfs.ChunkID(req.GetChunk()), req.GetPermit()); err != nil {
 		return err
 	}
 	c, err := s.chunks.acquire(dfs.ChunkID(req.GetChunk()))
@@ -110,7 +110,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 // returns the chunk's committed length with them.
 func (c *chunk) readFrame(ctx context.Context, version dfs.Version, off, n int64) (*store.ReadResult, int64, error) {
 	var res *store.ReadResult
-	length, err := c.look(ctx, version, off, n, func(rep *store.Replica) (seen store.Seen, err error) {
+	length, err := c.readCommitted(ctx, version, off, n, func(rep *store.Replica) (seen store.Seen, err error) {
 		res.Release()
 		if res, err = rep.ReadAt(off, n); err != nil {
 			return seen, err
@@ -121,13 +121,13 @@ func (c *chunk) readFrame(ctx context.Context, version dfs.Version, off, n int64
 		res.Release()
 		return nil, 0, err
 	}
-	cutResult(res, off, length)
+	trimResult(res, off, length)
 	return res, length, nil
 }
 
-// look has at the replica look at n bytes from off, again until what it has seen is a committed
+// readCommitted has at the replica look at n bytes from off, again until what it has seen is a committed
 // state, and returns the chunk's length in that state.
-func (c *chunk) look(ctx context.Context, version dfs.Version, off, n int64, at func(*store.Replica) (store.Seen, error)) (int64, error) {
+func (c *chunk) readCommitted(ctx context.Context, version dfs.Version, off, n int64, at func(*store.Replica) (store.Seen, error)) (int64, error) {
 	for range maxRereads {
 		v, err := c.readable(ctx, version)
 		if err != nil {
@@ -140,7 +140,7 @@ func (c *chunk) look(ctx context.Context, version dfs.Version, off, n int64, at 
 		}
 		seen, err := at(v.rep)
 		if err != nil {
-			return 0, c.noticeDamage(err)
+			return 0, c.reportIfCorrupt(err)
 		}
 		length := seen.CommittedLength
 		// Mutations that are not known to be committed matter when they change the bytes, or the
@@ -150,16 +150,16 @@ func (c *chunk) look(ctx context.Context, version dfs.Version, off, n int64, at 
 			length = seen.Length
 			upTo, err := v.rep.DirtyUpTo(0, dfs.MaxChunkSize)
 			if err == nil && upTo != 0 {
-				err = c.settle(ctx, v, upTo)
+				err = c.confirmCommit(ctx, v, upTo)
 			}
-			if errors.Is(err, errLeaderGone) { // reported by now: there is another configuration to learn
+			if errors.Is(err, errPrimaryGone) { // reported by now: there is another configuration to learn
 				if err := c.resolveAgain(ctx); err != nil {
 					return 0, err
 				}
 				continue
 			}
 			if err != nil {
-				if c.holds(v) || ctx.Err() != nil {
+				if c.viewValid(v) || ctx.Err() != nil {
 					return 0, err
 				}
 				continue
@@ -167,16 +167,16 @@ func (c *chunk) look(ctx context.Context, version dfs.Version, off, n int64, at 
 		}
 		// The period must have lasted until after the look: a process that was stopped in between
 		// cannot tell how old its findings are.
-		if c.holds(v) {
+		if c.viewValid(v) {
 			return length, nil
 		}
 	}
 	return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "read of chunk %s: its configuration keeps changing", c.id)
 }
 
-// cutResult drops the bytes from length on, which an uncommitted mutation beyond them has made part
+// trimResult drops the bytes from length on, which an uncommitted mutation beyond them has made part
 // of the chunk.
-func cutResult(res *store.ReadResult, off, length int64) {
+func trimResult(res *store.ReadResult, off, length int64) {
 	keep := max(0, length-off)
 	if keep >= int64(len(res.Data)) {
 		return
@@ -189,13 +189,13 @@ func cutResult(res *store.ReadResult, off, length int64) {
 	}
 }
 
-// settle waits until a mutation seen in a view is committed: at the primary for its
+// confirmCommit waits until a mutation seen in a view is committed: at the primary for its
 // acknowledgement, elsewhere by asking the primary.
-func (c *chunk) settle(ctx context.Context, v view, seq dfs.Seq) error {
+func (c *chunk) confirmCommit(ctx context.Context, v view, seq dfs.Seq) error {
 	if v.primary {
 		return c.awaitCommit(ctx, v, seq)
 	}
-	peer, err := c.srv.peer(v.leader)
+	peer, err := c.srv.peer(v.primaryID)
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (c *chunk) settle(ctx context.Context, v view, seq dfs.Seq) error {
 	defer cancel()
 	reply, err := peer.Committed(limited, &dfsv1.CommittedRequest{Chunk: uint64(c.id), Version: uint64(v.version), Seq: uint64(seq)})
 	if err != nil {
-		return c.leaderFailed(ctx, v.leader, v.version, err)
+		return c.primaryFailed(ctx, v.primaryID, v.version, err)
 	}
 	c.mu.Lock()
 	same := c.ready && c.activation == v.activation
@@ -213,7 +213,7 @@ func (c *chunk) settle(ctx context.Context, v view, seq dfs.Seq) error {
 	committed := c.committed
 	c.mu.Unlock()
 	if same {
-		c.noteCommitted(v.rep, committed)
+		c.recordCommitted(v.rep, committed)
 	}
 	return nil
 }
@@ -327,18 +327,18 @@ func (c *chunk) resolve(ctx context.Context) error {
 	}
 	var err error
 	for range maxTries {
-		if err = c.follows(ctx); !errors.Is(err, errLeaderGone) {
+		if err = c.resolveFromMaster(ctx); !errors.Is(err, errPrimaryGone) {
 			return err
 		}
 	}
 	return err
 }
 
-// errLeaderGone says that the primary could not be reached and was reported.
-var errLeaderGone = dfserr.Errorf(dfserr.ErrUnavailable, "the primary cannot be reached")
+// errPrimaryGone says that the primary could not be reached and was reported.
+var errPrimaryGone = dfserr.Errorf(dfserr.ErrUnavailable, "the primary cannot be reached")
 
-// follows is resolve for a replica that is not known to be the primary.
-func (c *chunk) follows(ctx context.Context) error {
+// resolveFromMaster is resolve for a replica that is not known to be the primary.
+func (c *chunk) resolveFromMaster(ctx context.Context) error {
 	period, err := c.srv.serving.wait(ctx, c.srv.cfg.PeerTimeout)
 	if err != nil {
 		return err
@@ -350,7 +350,7 @@ func (c *chunk) follows(ctx context.Context) error {
 	if !cfg.has(c.srv.ID()) {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d has no replica on this server", c.id, cfg.version)
 	}
-	if c.confirm(cfg, period) || c.rests(cfg, period) {
+	if c.confirm(cfg, period) || c.tryBecomeReader(cfg, period) {
 		return nil
 	}
 	if cfg.primary() == c.srv.ID() {
@@ -370,9 +370,9 @@ func (c *chunk) follows(ctx context.Context) error {
 	for _, unprepared := range asked {
 		reply, err := peer.Committed(limited, &dfsv1.CommittedRequest{Chunk: uint64(c.id), Version: uint64(cfg.version), Unprepared: unprepared})
 		if err != nil {
-			return c.leaderFailed(ctx, cfg.primary(), cfg.version, err)
+			return c.primaryFailed(ctx, cfg.primary(), cfg.version, err)
 		}
-		c.heard(reply.GetActivation())
+		c.confirmActivation(reply.GetActivation())
 		if c.confirm(cfg, period) {
 			return nil
 		}
@@ -387,9 +387,9 @@ func (c *chunk) prepared(version dfs.Version) bool {
 	return c.role == roleSecondary && c.ready && c.promised == version
 }
 
-// heard takes the news that the primary is active under an activation; 0: one of an older build,
+// confirmActivation takes the news that the primary is active under an activation; 0: one of an older build,
 // which does not say under which.
-func (c *chunk) heard(activation uint64) {
+func (c *chunk) confirmActivation(activation uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.role == roleSecondary && c.ready && (activation == c.activation || activation == 0) {
@@ -397,15 +397,15 @@ func (c *chunk) heard(activation uint64) {
 	}
 }
 
-// leaderFailed reports a primary whose process cannot be reached or does not answer; the result
+// primaryFailed reports a primary whose process cannot be reached or does not answer; the result
 // then wraps errLeaderGone. Otherwise it returns err.
-func (c *chunk) leaderFailed(ctx context.Context, primary dfs.ServerID, version dfs.Version, err error) error {
+func (c *chunk) primaryFailed(ctx context.Context, primary dfs.ServerID, version dfs.Version, err error) error {
 	if !errors.Is(err, dfserr.ErrUnavailable) && !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
 		return err
 	}
 	if !rpc.IsSilent(err) { // else that has been found out
 		addr, lookupErr := c.srv.members.lookup(primary)
-		if lookupErr != nil || c.srv.answers(ctx, primary, addr) {
+		if lookupErr != nil || c.srv.reachable(ctx, primary, addr) {
 			return err
 		}
 	}
@@ -413,7 +413,7 @@ func (c *chunk) leaderFailed(ctx context.Context, primary dfs.ServerID, version 
 	if _, reportErr := c.srv.reportFailure(ctx, c.id, failure{server: primary, version: version, reason: err.Error()}); reportErr != nil {
 		return reportErr
 	}
-	return errLeaderGone
+	return errPrimaryGone
 }
 
 // confirm notes that the replica's configuration is the committed one, if it is in step with it.

@@ -23,14 +23,14 @@ type run struct {
 	introducing bool    // nobody has prepared the others: every mutation brings them the configuration until one is committed
 
 	direct []link // of a primary: to every other replica
-	along  []link // to the next of the chain, if there is one; a primary has it only if that one passes anything on
-	spread bool   // of a primary: mutations go over all direct links at once, not along the chain
+	chain  []link // to the next of the chain, if there is one; a primary has it only if that one passes anything on
+	fanOut bool   // of a primary: mutations go over all direct links at once, not along the chain
 
-	syncAsked   dfs.Seq        // to be on stable storage: of a primary on every replica, of a secondary here
-	syncHurry   dfs.Seq        // the part of syncAsked that somebody waits for
-	ownSynced   dfs.Seq        // on stable storage here, as far as was asked
-	syncWaiters []commitWaiter // those who wait for it at the primary
-	unsynced    []unsynced     // committed, and acknowledged when they are on stable storage; ascending by seq but for repetitions
+	syncRequested dfs.Seq        // to be on stable storage: of a primary on every replica, of a secondary here
+	syncUrgent    dfs.Seq        // the part of syncAsked that somebody waits for
+	ownSynced     dfs.Seq        // on stable storage here, as far as was asked
+	syncWaiters   []commitWaiter // those who wait for it at the primary
+	unsynced      []unsynced     // committed, and acknowledged when they are on stable storage; ascending by seq but for repetitions
 }
 
 // completeLocked notes that the log has everything that was acknowledged, and not only what the
@@ -38,7 +38,7 @@ type run struct {
 func (c *chunk) completeLocked() {
 	if !c.complete {
 		c.complete = true
-		c.rep.NoteInStep(c.promised)
+		c.rep.SetCaughtUp(c.promised)
 	}
 }
 
@@ -56,7 +56,7 @@ func (c *chunk) detachLocked() {
 	}
 	c.syncWaiters = nil
 	c.ackUnsyncedLocked(time.Now())
-	for _, links := range [][]link{c.direct, c.along} {
+	for _, links := range [][]link{c.direct, c.chain} {
 		for i := range links {
 			if l := &links[i]; l.down != nil {
 				l.down.leave(c, int64(l.sent-l.acked))

@@ -66,11 +66,11 @@ func (s *serving) grant(sentAt boottime.Instant, lease time.Duration, first bool
 	}
 	s.state.Store(&next)
 	s.refused = nil
-	s.tellLocked()
+	s.wakeLocked()
 }
 
-// tellLocked wakes those who wait.
-func (s *serving) tellLocked() {
+// wakeLocked wakes those who wait.
+func (s *serving) wakeLocked() {
 	close(s.granted)
 	s.granted = make(chan struct{})
 }
@@ -89,7 +89,7 @@ func (s *serving) refuse(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.refused = err
-	s.tellLocked()
+	s.wakeLocked()
 }
 
 // wait returns the current period, waiting for a lease until ctx ends or for at most limit.

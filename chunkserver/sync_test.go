@@ -27,7 +27,7 @@ func TestSyncUnanswered(t *testing.T) {
 		if _, err := w.client(w.nodes[0]).Sync(w.ctx, &dfsv1.SyncRequest{Chunk: testChunk, Version: v}); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(start); took < dfs.SilentAfter || took > dfs.SilentAfter+2*houseInterval+testLease {
+		if took := time.Since(start); took < dfs.SilentAfter || took > dfs.SilentAfter+2*housekeepingInterval+testLease {
 			t.Errorf("the sync took %v", took)
 		}
 		w.master.mu.Lock()
@@ -75,8 +75,8 @@ func (f slowFile) Sync() error {
 	return f.File.Sync()
 }
 
-// wish is writeHeader with the wish that the write be synced.
-func wish(v uint64, off int64, data []byte, request uint64) *dfsv1.WriteHeader {
+// syncedWriteHeader is writeHeader with the wish that the write be synced.
+func syncedWriteHeader(v uint64, off int64, data []byte, request uint64) *dfsv1.WriteHeader {
 	h := writeHeader(testChunk, v, off, data, 9, request)
 	h.Sync = true
 	return h
@@ -103,19 +103,19 @@ func TestSyncWithWrite(t *testing.T) {
 			}
 			small, large := text(1, 1000), text(2, 300_000)
 			put(writeHeader(testChunk, v, 0, small, 9, 1), small, false)
-			put(wish(v, 1000, small, 2), small, true)
-			put(wish(v, 2000, small, 3), small, true)
-			put(wish(v, 2000, small, 3), small, true)
+			put(syncedWriteHeader(v, 1000, small, 2), small, true)
+			put(syncedWriteHeader(v, 2000, small, 3), small, true)
+			put(syncedWriteHeader(v, 2000, small, 3), small, true)
 			put(writeHeader(testChunk, v, 1000, small, 9, 2), small, true) // a repetition of what is synced
-			put(wish(v, 3000, large, 4), large, n < 3)
+			put(syncedWriteHeader(v, 3000, large, 4), large, n < 3)
 			if _, err := w.client(w.nodes[0]).Sync(w.ctx, &dfsv1.SyncRequest{Chunk: testChunk, Version: v}); err != nil {
 				t.Fatal(err)
 			}
-			put(wish(v, 3000, large, 4), large, true)
+			put(syncedWriteHeader(v, 3000, large, 4), large, true)
 			// Many at once, between others without the wish.
 			var chans []chan *dfsv1.WriteAck
 			for i := range uint64(40) {
-				h := wish(v, int64(i)*500, small, i+5)
+				h := syncedWriteHeader(v, int64(i)*500, small, i+5)
 				h.Sync = i%3 != 0
 				chans = append(chans, wr.send(h, small))
 			}
@@ -148,7 +148,7 @@ func TestSlowSyncHoldsNothingBack(t *testing.T) {
 			hold.Store(&gate)
 			wr := w.writer(w.nodes[0])
 			start := time.Now()
-			wished := wr.send(wish(v, 0, data, 2), data)
+			wished := wr.send(syncedWriteHeader(v, 0, data, 2), data)
 			synctest.Wait()
 			if ack, err := answer(wr.send(writeHeader(testChunk, v, 0, data, 9, 3), data)); err != nil || ack.GetSynced() || time.Since(start) > 100*time.Millisecond {
 				t.Errorf("position %d: another write: %v, %v after %v", position, ack, err, time.Since(start))
@@ -159,7 +159,7 @@ func TestSlowSyncHoldsNothingBack(t *testing.T) {
 			}
 			// Alone, so that nothing else makes the replica say how far its log reaches.
 			start = time.Now()
-			ack, err = answer(wr.send(wish(v, 0, data, 4), data))
+			ack, err = answer(wr.send(syncedWriteHeader(v, 0, data, 4), data))
 			if took := time.Since(start); err != nil || ack.GetSynced() || took > 2*time.Second {
 				t.Errorf("position %d: %v, %v after %v", position, ack, err, took)
 			}
@@ -169,7 +169,7 @@ func TestSlowSyncHoldsNothingBack(t *testing.T) {
 			}
 			hold.Store(nil)
 			close(gate)
-			if ack, err := answer(wr.send(wish(v, 0, data, 5), data)); err != nil || !ack.GetSynced() {
+			if ack, err := answer(wr.send(syncedWriteHeader(v, 0, data, 5), data)); err != nil || !ack.GetSynced() {
 				t.Errorf("position %d: with the disk well again: %v, %v", position, ack, err)
 			}
 		})
@@ -191,7 +191,7 @@ func TestFsyncErrorWithWrite(t *testing.T) {
 				return nil
 			})
 			wr := w.writer(w.nodes[0])
-			ack, err := answer(wr.send(wish(v, 1000, data, 2), data))
+			ack, err := answer(wr.send(syncedWriteHeader(v, 1000, data, 2), data))
 			if err != nil {
 				if class := dfserr.ClassOf(err); class != dfserr.Refresh && class != dfserr.Backoff {
 					t.Fatalf("position %d: %v, which clients do not retry", position, err)
@@ -220,9 +220,9 @@ func TestFsyncErrorWithWrite(t *testing.T) {
 	}
 }
 
-// TestSyncTellsTheTail: a primary says that the file ends in its chunk from when it has the
+// TestSyncReportsTail: a primary says that the file ends in its chunk from when it has the
 // master's word for an append until that is taken back, or its lease is over.
-func TestSyncTellsTheTail(t *testing.T) {
+func TestSyncReportsTail(t *testing.T) {
 	inBubble(t, 3, func(c *Config) { c.IdleRelease = time.Hour }, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
 		tail := func(what string, want bool) {

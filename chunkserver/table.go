@@ -81,7 +81,7 @@ func (t *chunkTable) evict(now time.Time) {
 	} else if len(t.m) < t.limit/2 {
 		keep = time.Hour
 	}
-	abandoned := now.Add(-2*time.Duration(t.srv.writeLease.Load()) - unhurriedFactor*t.srv.cfg.CopyTimeout)
+	abandoned := now.Add(-2*time.Duration(t.srv.writeLease.Load()) - backgroundSyncFactor*t.srv.cfg.CopyTimeout)
 	for id, c := range t.m {
 		if c.refs > 0 || now.Sub(c.usedAt) < keep {
 			continue
@@ -92,7 +92,7 @@ func (t *chunkTable) evict(now time.Time) {
 			continue
 		}
 		c.mu.Lock()
-		idle := len(c.queue) == 0 && !c.working && c.flight == nil && c.resolving == nil && !c.syncing && len(c.syncWaiters) == 0 &&
+		idle := len(c.queue) == 0 && !c.draining && c.activating == nil && c.resolving == nil && !c.syncing && len(c.syncWaiters) == 0 &&
 			!(c.role == rolePrimary && c.ready) && len(c.pending) == 0 &&
 			!(c.role == roleSecondary && c.ready && c.ownSynced < c.localSeq && c.usedAt.After(abandoned))
 		if idle {

@@ -28,7 +28,7 @@ type work struct {
 	tries   int          // activations begun for the sake of this frame
 	asked   bool         // the master has been asked, for the sake of this frame, whether the file ends here
 
-	came     arrival // of a client's frame
+	arrived  arrival // of a client's frame
 	mutation store.Mutation
 }
 
@@ -64,7 +64,7 @@ func (w *work) fromClient() bool { return w.ws != nil }
 // pending returns what is kept of a client's mutation until it is answered; length is the chunk's
 // after it.
 func (w *work) pending(length int64) pending {
-	return pending{seq: w.mutation.Seq, ws: w.ws, tag: w.client.GetTag(), off: w.mutation.Off, length: length, holes: -1, sync: w.client.GetSync(), came: w.came}
+	return pending{seq: w.mutation.Seq, ws: w.ws, tag: w.client.GetTag(), off: w.mutation.Off, length: length, holes: -1, sync: w.client.GetSync(), arrived: w.arrived}
 }
 
 // refuse answers a frame that is not taken, and drops it.

@@ -22,15 +22,15 @@ const maxUnanswered = 16 * 1024
 
 // clientAck is an acknowledgement on its way to a client.
 type clientAck struct {
-	tag    uint64
-	off    int64
-	seq    dfs.Seq
-	length int64
-	holes  int64 // -1: not counted
-	synced bool
-	err    error
-	server dfs.ServerID
-	came   arrival // zero with err
+	tag     uint64
+	off     int64
+	seq     dfs.Seq
+	length  int64
+	holes   int64 // -1: not counted
+	synced  bool
+	err     error
+	server  dfs.ServerID
+	arrived arrival // zero with err
 
 	activation uint64  // of the primary that says so; 0: it has ended
 	began      dfs.Seq // the last in the log when that began
@@ -42,7 +42,7 @@ type writeStream struct {
 	stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1.WriteAck]
 	window *window
 	wake   chan struct{} // holds at most one token: there is something to send
-	room   chan struct{} // holds at most one token: something was sent
+	sent   chan struct{} // holds at most one token: something was sent
 
 	mu         sync.Mutex
 	acks       []clientAck // guarded by mu
@@ -55,7 +55,7 @@ func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1
 	if err := rpc.OfferTogether(stream); err != nil {
 		return err
 	}
-	ws := &writeStream{stream: stream, window: s.memory.window(fromClients, s.cfg.StreamWindow), wake: make(chan struct{}, 1), room: make(chan struct{}, 1)}
+	ws := &writeStream{stream: stream, window: s.memory.window(fromClients, s.cfg.StreamWindow), wake: make(chan struct{}, 1), sent: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(stream.Context())
 	sender := make(chan error, 1)
 	go func() {
@@ -65,7 +65,7 @@ func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1
 	}()
 	err := ws.receive(ctx, s)
 	if err == nil {
-		err = ws.settle(ctx)
+		err = ws.drain(ctx)
 	}
 	cancel()
 	if sendErr := <-sender; err == nil && !errors.Is(sendErr, context.Canceled) {
@@ -87,13 +87,13 @@ func (ws *writeStream) receive(ctx context.Context, s *Server) error {
 			}
 			return err
 		}
-		frames, err := w.each()
+		frames, err := w.split()
 		if err != nil {
 			return err
 		}
 		now := time.Now()
 		for _, w := range frames {
-			w.came = arrival{now, int64(w.frame.Len())}
+			w.arrived = arrival{now, int64(w.frame.Len())}
 		}
 		ws.mu.Lock()
 		ws.unanswered += len(frames)
@@ -104,9 +104,9 @@ func (ws *writeStream) receive(ctx context.Context, s *Server) error {
 			}
 			return err
 		}
-		s.take(frames, func(w *work) (dfs.ChunkID, error) {
+		s.dispatch(frames, func(w *work) (dfs.ChunkID, error) {
 			id := dfs.ChunkID(w.client.GetChunk())
-			return id, s.permitted(ctx, id, w.client.GetPermit(), true)
+			return id, s.authorizeClient(ctx, id, w.client.GetPermit(), true)
 		})
 	}
 }
@@ -121,15 +121,15 @@ func (ws *writeStream) await(ctx context.Context, n int) error {
 			return nil
 		}
 		select {
-		case <-ws.room:
+		case <-ws.sent:
 		case <-ctx.Done():
 			return dfserr.Errorf(context.Cause(ctx), "acknowledge writes")
 		}
 	}
 }
 
-// settle waits until every frame has its answer.
-func (ws *writeStream) settle(ctx context.Context) error { return ws.await(ctx, 0) }
+// drain waits until every frame has its answer.
+func (ws *writeStream) drain(ctx context.Context) error { return ws.await(ctx, 0) }
 
 // fail says that a mutation was refused, or that its fate is not known; server is the replica that
 // could not take it, or 0. It does not block.
@@ -181,7 +181,7 @@ func (ws *writeStream) send(ctx context.Context, s *Server) error {
 		ws.unanswered -= len(batch)
 		ws.mu.Unlock()
 		select {
-		case ws.room <- struct{}{}:
+		case ws.sent <- struct{}{}:
 		default:
 		}
 		clear(batch)

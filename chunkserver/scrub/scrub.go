@@ -35,8 +35,8 @@ type Options struct {
 	Logger hclog.Logger
 	// Corrupt is called, on Run's goroutine, for every damaged replica found.
 	Corrupt func(id dfs.ChunkID, err error)
-	// Sound is called likewise for every other.
-	Sound func(ctx context.Context, id dfs.ChunkID)
+	// Intact is called likewise for every other.
+	Intact func(ctx context.Context, id dfs.ChunkID)
 	// Counts is added to; nil: nobody wants to know.
 	Counts *Counts
 }
@@ -98,7 +98,7 @@ func round(ctx context.Context, st *store.Store, o Options) (replicas, damaged i
 		case ctx.Err() != nil: // they end soon
 			continue
 		case err == nil:
-			o.Sound(ctx, id)
+			o.Intact(ctx, id)
 		case errors.Is(err, dfserr.ErrCorrupt), errors.Is(err, dfserr.ErrDiskFailed):
 			damaged++
 			o.Counts.Errors.Add(1)

@@ -67,7 +67,7 @@ func TestRun(t *testing.T) {
 					defer mu.Unlock()
 					found[id]++
 				},
-				Sound: func(context.Context, dfs.ChunkID) {},
+				Intact: func(context.Context, dfs.ChunkID) {},
 			})
 		}()
 		time.Sleep(time.Minute + 9*time.Second)
@@ -115,7 +115,7 @@ func TestDisksSideBySide(t *testing.T) {
 			most = max(most, u.Used)
 		}
 		begin := time.Now()
-		if n, damaged := round(t.Context(), st, Options{Sound: func(context.Context, dfs.ChunkID) {}, Rate: 64 * dfs.KiB}); n != 20 || damaged != 0 {
+		if n, damaged := round(t.Context(), st, Options{Intact: func(context.Context, dfs.ChunkID) {}, Rate: 64 * dfs.KiB}); n != 20 || damaged != 0 {
 			t.Errorf("%d replicas were read, %d damaged", n, damaged)
 		}
 		if took, want := time.Since(begin), time.Duration(most)*time.Second/(64*dfs.KiB); took < want/2 || took > want+time.Second {

@@ -51,11 +51,11 @@ func (s *Store) CompactIdle() {
 			continue
 		}
 		st.mu.Lock()
-		rests := st.x.lastSeq == st.lookedAt
-		st.lookedAt = st.x.lastSeq
+		idle := st.x.lastSeq == st.idleCheckSeq
+		st.idleCheckSeq = st.x.lastSeq
 		end, scattered := st.x.end, st.corrupt == nil && st.x.scattered(smallExtent)
 		st.mu.Unlock()
-		if rests && scattered {
+		if idle && scattered {
 			r.wantCompaction(end)
 		}
 	}
@@ -86,7 +86,7 @@ func (s *Store) startCompacting(d *disk) bool {
 	if s.opts.NoCompaction || s.closed || d.failed() != nil {
 		return false
 	}
-	if !d.compacting && time.Since(d.barrenAt) < barrenTime {
+	if !d.compacting && time.Since(d.nothingToReclaimAt) < reclaimBackoff {
 		return false
 	}
 	s.startCompactingLocked(d)
@@ -107,12 +107,12 @@ func (s *Store) compactDisk(d *disk) {
 	defer s.wg.Done()
 	for {
 		share := d.shortage()
-		if share > 0 && s.winRoom(d, share) && s.background.Err() == nil {
+		if share > 0 && s.reclaimSpace(d, share) && s.background.Err() == nil {
 			continue
 		}
 		s.mu.Lock()
 		if share > 0 {
-			d.barrenAt = time.Now()
+			d.nothingToReclaimAt = time.Now()
 		}
 		if len(d.toCompact) == 0 || s.closed {
 			d.compacting = false
@@ -131,7 +131,7 @@ func (s *Store) compactDisk(d *disk) {
 
 // compact compacts a log in the background, and logs how that went.
 func (s *Store) compact(r *Replica) error {
-	err := r.rewrite(s.background, rewriting{ahead: true})
+	err := r.rewrite(s.background, rewriteOptions{speculative: true})
 	if errors.Is(err, errUncommitted) {
 		err = r.Compact(s.background)
 	}
@@ -158,30 +158,30 @@ const (
 // replica is durable afterwards. ErrBusy when another compaction of it runs or its log was replaced
 // meanwhile; ErrNoSpace when the disk has not enough room for both logs; ErrCorrupt when the log is
 // damaged.
-func (r *Replica) Compact(ctx context.Context) error { return r.rewrite(ctx, rewriting{}) }
+func (r *Replica) Compact(ctx context.Context) error { return r.rewrite(ctx, rewriteOptions{}) }
 
-// Mend is Compact for a replica with damaged bytes, which is whole afterwards: elsewhere returns
+// Repair is Compact for a replica with damaged bytes, which is whole afterwards: elsewhere returns
 // bytes of the chunk that are bad here, as another replica has them. They must show all committed
 // mutations; later ones among them do no harm, because those are in this log too, or will be.
 // Errors are those of Compact and of elsewhere; ErrCorrupt also when what is damaged is not the
 // chunk's committed bytes.
-func (r *Replica) Mend(ctx context.Context, elsewhere func(off, n int64) ([]byte, error)) error {
-	return r.rewrite(ctx, rewriting{elsewhere: elsewhere})
+func (r *Replica) Repair(ctx context.Context, fetch func(off, n int64) ([]byte, error)) error {
+	return r.rewrite(ctx, rewriteOptions{fetch: fetch})
 }
 
-// rewriting says how a log is rewritten.
-type rewriting struct {
-	elsewhere func(off, n int64) ([]byte, error) // of Mend
-	// ahead merges also what is not known to be committed yet, and expects to hear of that before
+// rewriteOptions says how a log is rewritten.
+type rewriteOptions struct {
+	fetch func(off, n int64) ([]byte, error) // of Mend
+	// speculative merges also what is not known to be committed yet, and expects to hear of that before
 	// the end: to leave it out, the log would have to be read from its beginning. It ends with
 	// errUncommitted otherwise.
-	ahead bool
-	away  bool // to another disk
+	speculative bool
+	otherDisk   bool // to another disk
 }
 
 var errUncommitted = errors.New("mutations that have been merged are not committed")
 
-func (r *Replica) rewrite(ctx context.Context, how rewriting) error {
+func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
 	st, err := r.pin()
 	if err != nil {
 		return err
@@ -194,18 +194,18 @@ func (r *Replica) rewrite(ctx context.Context, how rewriting) error {
 	if err := r.onDisk().failed(); err != nil {
 		return err
 	}
-	src, err := st.newSource(0, true, how.ahead)
+	src, err := st.newSource(0, true, how.speculative)
 	if err != nil {
 		return err
 	}
 	defer src.close()
-	src.elsewhere = how.elsewhere
-	d, err := r.placeForRewrite(src.bytes(), how.away)
+	src.fetch = how.fetch
+	d, err := r.placeForRewrite(src.bytes(), how.otherDisk)
 	if err != nil {
 		return err
 	}
 	head := fileHeader{cluster: r.s.cluster, chunk: r.id, created: src.log.head.created, nonce: r.s.opts.Nonce()}
-	b, err := newBuilder(d, chunkFile(r.id)+compactSuffix, head, how.away)
+	b, err := newBuilder(d, chunkFile(r.id)+compactSuffix, head, how.otherDisk)
 	if err != nil {
 		return err
 	}
@@ -221,20 +221,20 @@ func (r *Replica) rewrite(ctx context.Context, how rewriting) error {
 
 // placeForRewrite returns the disk for a log of so many bytes that takes the place of the
 // replica's: the same, unless it is to be another one or has no room.
-func (r *Replica) placeForRewrite(need int64, away bool) (*disk, error) {
+func (r *Replica) placeForRewrite(need int64, otherDisk bool) (*disk, error) {
 	d, err := r.onDisk(), dfserr.Errorf(dfserr.ErrNoSpace, "chunk %v: no other disk has room for it", r.id)
-	if !away {
+	if !otherDisk {
 		// A compaction gives space back, so it may use most of the reserve: on a disk that is full
 		// up to that there is no other way to make room.
 		var free int64
-		if free, err = d.freeBeyond(d.kept() / 8); err == nil && free < need {
-			err = d.spend(need)
+		if free, err = d.freeBeyond(d.reserved() / 8); err == nil && free < need {
+			err = d.allocate(need)
 		}
 		if err == nil {
 			return d, nil
 		}
 	}
-	if other := r.roomier(need); other != nil {
+	if other := r.emptierDisk(need); other != nil {
 		return other, nil
 	}
 	return nil, dfserr.Errorf(errSpace(err), "compaction of chunk %v: %v", r.id, err)
@@ -277,7 +277,7 @@ func (st *openLog) compactInto(ctx context.Context, b *builder, src *source) err
 	}
 	st.appendMu.Lock()
 	defer st.appendMu.Unlock()
-	if err := errors.Join(ctx.Err(), st.sound()); err != nil {
+	if err := errors.Join(ctx.Err(), st.checkIntact()); err != nil {
 		return err
 	}
 	st.mu.RLock()

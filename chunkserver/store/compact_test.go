@@ -70,9 +70,9 @@ func TestCompactIdle(t *testing.T) {
 	}
 }
 
-// TestCompactAhead: what is not known to be committed may be merged, but the merged log takes its
+// TestCompactSpeculative: what is not known to be committed may be merged, but the merged log takes its
 // place only once it is.
-func TestCompactAhead(t *testing.T) {
+func TestCompactSpeculative(t *testing.T) {
 	s := openStore(t, formatted(t, vfs.NewMem()), testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
@@ -80,7 +80,7 @@ func TestCompactAhead(t *testing.T) {
 		next(t, r, write(0, fill(byte(i), 10_000)))
 	}
 	must(t, r.SetCommitted(9))
-	wantErr(t, r.rewrite(t.Context(), rewriting{ahead: true}), errUncommitted)
+	wantErr(t, r.rewrite(t.Context(), rewriteOptions{speculative: true}), errUncommitted)
 	if got := state(t, r); got.BaseSeq != 0 || got.LastSeq != 10 {
 		t.Errorf("state after that: %+v", got)
 	}
@@ -88,7 +88,7 @@ func TestCompactAhead(t *testing.T) {
 	if !bytes.Equal(readAll(t, r), fill(8, 10_000)) {
 		t.Error("the last mutation was not undone")
 	}
-	must(t, r.rewrite(t.Context(), rewriting{ahead: true}))
+	must(t, r.rewrite(t.Context(), rewriteOptions{speculative: true}))
 	if got := state(t, r); got.BaseSeq != 9 || got.LastSeq != 9 || !bytes.Equal(readAll(t, r), fill(8, 10_000)) {
 		t.Errorf("state after that: %+v", got)
 	}

@@ -272,9 +272,9 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	}
 }
 
-// TestMend damages replicas at random and has them mended with what another replica has, which goes
+// TestRepair damages replicas at random and has them mended with what another replica has, which goes
 // on being written meanwhile.
-func TestMend(t *testing.T) {
+func TestRepair(t *testing.T) {
 	asked := 0
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 7))
@@ -305,14 +305,14 @@ func TestMend(t *testing.T) {
 		}))
 		wantErr(t, r.Verify(t.Context(), nil), dfserr.ErrCorrupt)
 		lost := errors.New("bad there, too")
-		err = r.Mend(t.Context(), func(int64, int64) ([]byte, error) { return nil, lost })
+		err = r.Repair(t.Context(), func(int64, int64) ([]byte, error) { return nil, lost })
 		if err != nil && !errors.Is(err, lost) {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		if got := state(t, r); got.Corrupt != (err != nil) || got.LastSeq != 30 {
 			t.Fatalf("seed %d: %v leaves %+v", seed, err, got)
 		}
-		must(t, r.Mend(t.Context(), func(off, n int64) ([]byte, error) {
+		must(t, r.Repair(t.Context(), func(off, n int64) ([]byte, error) {
 			asked++
 			if off/dfs.BlockSize != (off+n-1)/dfs.BlockSize {
 				t.Errorf("asked for %d+%d", off, n)

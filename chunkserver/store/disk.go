@@ -20,12 +20,12 @@ import (
 // disk is one disk of an open Store.
 type disk struct {
 	Disk
-	s       *Store
-	id      uint64
-	reserve int64
-	beside  atomic.Int64 // bytes that the master needs free, which is on the same file system; see LeaveRoom
-	logger  hclog.Logger
-	unlock  vfs.Unlocker
+	s             *Store
+	id            uint64
+	reserve       int64
+	masterReserve atomic.Int64 // bytes that the master needs free, which is on the same file system; see LeaveRoom
+	logger        hclog.Logger
+	unlock        vfs.Unlocker
 
 	// failure condemns the disk: once set it stays. Writes are refused, reads still tried.
 	failure atomic.Pointer[error]
@@ -37,20 +37,20 @@ type disk struct {
 	garbageQueue []*garbage   // oldest first, and some that are none any more; guarded by Store.mu
 
 	// Guarded by Store.mu.
-	toCompact  []*Replica
-	compacting bool      // compactDisk runs
-	barrenAt   time.Time // when it last found no room to win
+	toCompact          []*Replica
+	compacting         bool      // compactDisk runs
+	nothingToReclaimAt time.Time // when it last found no room to win
 
-	learned bool // compactDisk's: of all logs it is known how much a compaction would save
+	overwrittenKnown bool // compactDisk's: of all logs it is known how much a compaction would save
 
-	packs  *packs
-	times  times
-	syncs  meter.Histogram // of logs
-	errors atomic.Int64    // operations that have failed, but for want of room
+	packs   *packs
+	latency latencies
+	syncs   meter.Histogram // of logs
+	errors  atomic.Int64    // operations that have failed, but for want of room
 
-	held  bool          // it had replicas when it was opened
-	noted atomic.Uint64 // the index in its note
-	late  atomic.Bool   // it has missed something
+	hadReplicas bool          // it had replicas when it was opened
+	masterIndex atomic.Uint64 // the index in its note
+	stale       atomic.Bool   // it has missed something
 
 	mu     sync.Mutex
 	credit int64 // bytes that may be written before asking the file system again; guarded by mu
@@ -93,9 +93,9 @@ func (r *Replica) abandon() {
 	r.setBytes(0)
 }
 
-// condemn records the first failed write or sync. A second try might succeed without the data being
+// markFailed records the first failed write or sync. A second try might succeed without the data being
 // on the disk (fsync marks pages clean when it fails), so there is none.
-func (d *disk) condemn(what string, cause error) error {
+func (d *disk) markFailed(what string, cause error) error {
 	d.errors.Add(1)
 	err := dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s: %s: %v", d.Name, what, cause)
 	if !d.failure.CompareAndSwap(nil, &err) {
@@ -104,15 +104,15 @@ func (d *disk) condemn(what string, cause error) error {
 	d.logger.Error("disk condemned: no more writes until it is re-admitted", "disk", d.Name, "operation", what, "error", cause)
 	// The note keeps the disk condemned after a restart. If it cannot be written either, the next
 	// failure will condemn the disk again.
-	if noteErr := vfs.WriteFile(d.FS, failedFile, fmt.Appendf(nil, "%v\n", err), 0o644); noteErr != nil {
-		d.logger.Warn("could not note on the disk that it is condemned", "disk", d.Name, "error", noteErr)
+	if markerErr := vfs.WriteFile(d.FS, failedFile, fmt.Appendf(nil, "%v\n", err), 0o644); markerErr != nil {
+		d.logger.Warn("could not note on the disk that it is condemned", "disk", d.Name, "error", markerErr)
 	}
 	return err
 }
 
-// judge returns the error of an operation that can be repeated, or left out, without harm: only one
+// classify returns the error of an operation that can be repeated, or left out, without harm: only one
 // that is about the hardware condemns the disk.
-func (d *disk) judge(what string, err error) error {
+func (d *disk) classify(what string, err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -122,13 +122,13 @@ func (d *disk) judge(what string, err error) error {
 		d.errors.Add(1)
 		return dfserr.Errorf(dfserr.ErrBusy, "disk %s: %s: %v", d.Name, what, err)
 	}
-	return d.condemn(what, err)
+	return d.markFailed(what, err)
 }
 
 // putInPlace gives a whole and durable log the name of a replica's, durably.
 func (d *disk) putInPlace(name string, id dfs.ChunkID) error {
 	if err := d.FS.Rename(name, chunkFile(id)); err != nil {
-		return d.condemn("rename "+name, err)
+		return d.markFailed("rename "+name, err)
 	}
 	return d.syncChunkDir(id)
 }
@@ -136,15 +136,15 @@ func (d *disk) putInPlace(name string, id dfs.ChunkID) error {
 // syncChunkDir makes the name of a replica's log durable, or its removal.
 func (d *disk) syncChunkDir(id dfs.ChunkID) error {
 	if err := d.FS.SyncDir(chunkDir(id)); err != nil {
-		return d.condemn("sync directory "+chunkDir(id), err)
+		return d.markFailed("sync directory "+chunkDir(id), err)
 	}
 	return nil
 }
 
-// syncTogether makes a log durable whose sync is not urgent. What others want synced while the disk
+// syncBatched makes a log durable whose sync is not urgent. What others want synced while the disk
 // is busy with the round before is synced in one go with everything else on the disk: then all is
 // true, and the directories are durable as well.
-func (d *disk) syncTogether(f vfs.File) (all bool, err error) {
+func (d *disk) syncBatched(f vfs.File) (all bool, err error) {
 	d.mu.Lock()
 	r := d.round
 	if r != nil {
@@ -163,42 +163,42 @@ func (d *disk) syncTogether(f vfs.File) (all bool, err error) {
 	defer func() { <-d.syncing }()
 	d.mu.Lock()
 	d.round = nil
-	alone := r.members == 1
+	single := r.members == 1
 	d.mu.Unlock()
-	if !alone {
+	if !single {
 		r.err = d.FS.SyncAll()
 	}
 	close(r.done)
-	if alone || errors.Is(r.err, errors.ErrUnsupported) {
+	if single || errors.Is(r.err, errors.ErrUnsupported) {
 		return false, f.Sync()
 	}
 	return true, r.err
 }
 
-// readNote condemns the disk when an earlier process noted that it is.
-func (d *disk) readNote() error {
-	note, err := vfs.ReadFile(d.FS, failedFile, 64*dfs.KiB)
+// loadFailureMarker condemns the disk when an earlier process noted that it is.
+func (d *disk) loadFailureMarker() error {
+	marker, err := vfs.ReadFile(d.FS, failedFile, 64*dfs.KiB)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil && !errors.Is(err, vfs.ErrTooLong) {
 		return err
 	}
-	failure := dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s was condemned earlier (%.200q); re-admit it once it is repaired", d.Name, note)
+	failure := dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s was condemned earlier (%.200q); re-admit it once it is repaired", d.Name, marker)
 	d.failure.Store(&failure)
-	d.logger.Warn("disk is still condemned; it is read-only", "disk", d.Name, "reason", string(note))
+	d.logger.Warn("disk is still condemned; it is read-only", "disk", d.Name, "reason", string(marker))
 	return nil
 }
 
-// LeaveRoom has so many bytes stay free for the master on the disks that share its file system,
+// ReserveForMaster has so many bytes stay free for the master on the disks that share its file system,
 // whatever their reserve is. The master takes no changes without them.
-func (s *Store) LeaveRoom(device string, bytes int64) {
+func (s *Store) ReserveForMaster(device string, bytes int64) {
 	for _, d := range s.disks {
-		room := bytes
+		reserve := bytes
 		if d.Device == "" || d.Device != device {
-			room = 0
+			reserve = 0
 		}
-		if d.beside.Swap(room) < room {
+		if d.masterReserve.Swap(reserve) < reserve {
 			d.mu.Lock()
 			d.credit = 0
 			d.mu.Unlock()
@@ -206,25 +206,25 @@ func (s *Store) LeaveRoom(device string, bytes int64) {
 	}
 }
 
-// kept returns how many bytes stay free.
-func (d *disk) kept() int64 { return max(d.reserve, d.beside.Load()) }
+// reserved returns how many bytes stay free.
+func (d *disk) reserved() int64 { return max(d.reserve, d.masterReserve.Load()) }
 
-// spend asks for n bytes of space for new data, and removes garbage for it. ErrNoSpace when it
+// allocate asks for n bytes of space for new data, and removes garbage for it. ErrNoSpace when it
 // would use the reserve.
-func (d *disk) spend(n int64) error {
-	err := d.trySpend(n)
-	if errors.Is(err, dfserr.ErrNoSpace) && d.unneeded() > 0 {
-		return d.s.makeRoom(d, n)
+func (d *disk) allocate(n int64) error {
+	err := d.tryAllocate(n)
+	if errors.Is(err, dfserr.ErrNoSpace) && d.reclaimable() > 0 {
+		return d.s.reclaimAndAllocate(d, n)
 	}
 	return err
 }
 
-// trySpend is spend for what is free already.
-func (d *disk) trySpend(n int64) error {
+// tryAllocate is spend for what is free already.
+func (d *disk) tryAllocate(n int64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.credit < n {
-		free, err := d.freeBeyond(d.kept())
+		free, err := d.freeBeyond(d.reserved())
 		if err != nil {
 			return err
 		}
@@ -246,14 +246,14 @@ func (d *disk) freeBeyond(reserve int64) (int64, error) {
 	return free - reserve, nil
 }
 
-// unneeded returns how many bytes are garbage, or are to be wiped in packs.
-func (d *disk) unneeded() int64 { return d.garbage.Load() + d.packs.leavingBytes.Load() }
+// reclaimable returns how many bytes are garbage, or are to be wiped in packs.
+func (d *disk) reclaimable() int64 { return d.garbage.Load() + d.packs.toWipeBytes.Load() }
 
-// room returns how many bytes are free beyond the reserve, or would be without those that are not
+// available returns how many bytes are free beyond the reserve, or would be without those that are not
 // needed; negative when the reserve is in use.
-func (d *disk) room() (int64, error) {
-	free, err := d.freeBeyond(d.kept())
-	return free + d.unneeded(), err
+func (d *disk) available() (int64, error) {
+	free, err := d.freeBeyond(d.reserved())
+	return free + d.reclaimable(), err
 }
 
 // chunkDir and chunkFile name a replica's directory and its log.

@@ -45,16 +45,16 @@ func newTrack() *track { return &track{m: newModel(), durable: []snapshot{{}}} }
 
 // workload runs a fixed series of calls on a store until the first that fails.
 type workload struct {
-	t      *testing.T
-	fsys   vfs.FS
-	opts   Options
-	s      *Store
-	source *Store // to copy from
-	chunks map[dfs.ChunkID]*track
-	err    error
-	failed string // the call
-	roomy  int    // diaries that got room
-	packed int    // replicas that went into packs
+	t            *testing.T
+	fsys         vfs.FS
+	opts         Options
+	s            *Store
+	source       *Store // to copy from
+	chunks       map[dfs.ChunkID]*track
+	err          error
+	failed       string // the call
+	preallocated int    // diaries that got room
+	packed       int    // replicas that went into packs
 }
 
 // do makes one call that takes a chunk to the snapshot.
@@ -137,15 +137,15 @@ func (w *workload) sync(id dfs.ChunkID) {
 	}
 }
 
-// diary appends a little and syncs it, until the log has room, and appends once more into that.
-func (w *workload) diary(id dfs.ChunkID) {
-	for i := range roomSyncs {
+// syncedAppends appends a little and syncs it, until the log has room, and appends once more into that.
+func (w *workload) syncedAppends(id dfs.ChunkID) {
+	for i := range preallocAfterSyncs {
 		w.append(id, write(int64(i)*200, fill(byte(80+i), 300)))
 		w.sync(id)
 	}
 	w.append(id, write(50, fill(90, 300)))
-	if w.err == nil && hasRoom(replica(w.t, w.s, id)) {
-		w.roomy++
+	if w.err == nil && hasPrealloc(replica(w.t, w.s, id)) {
+		w.preallocated++
 	}
 }
 
@@ -337,8 +337,8 @@ func (w *workload) run() {
 	w.append(a, write(8_500, fill(5, 2_000)))
 	w.sync(a)
 	w.commit(a, 4)
-	w.append(a, &Mutation{Kind: KindTruncate, Off: 5_000, CutVersion: 2})
-	w.diary(b)
+	w.append(a, &Mutation{Kind: KindTruncate, Off: 5_000, TruncVersion: 2})
+	w.syncedAppends(b)
 	w.restart()
 	w.append(a, write(6_000, fill(6, 100)))
 	w.drop(a, 6)
@@ -349,7 +349,7 @@ func (w *workload) run() {
 	w.append(a, write(2, fill(9, 50)))
 	w.read(a)
 	w.sync(a)
-	w.diary(a)
+	w.syncedAppends(a)
 	w.append(a, write(300, fill(10, 5_000)))
 	w.commit(a, 10)
 	w.compact(a)
@@ -368,7 +368,7 @@ func (w *workload) run() {
 	w.receive(a, 0, true)
 	w.read(a)
 	w.read(c)
-	w.diary(a)
+	w.syncedAppends(a)
 	w.pack()
 	w.read(a)
 	w.version(c, 4)
@@ -414,8 +414,8 @@ func operations(t *testing.T) (numbers []int) {
 	if w.err != nil {
 		t.Fatalf("%s: %v", w.failed, w.err)
 	}
-	if w.roomy != 3 || w.packed != 7 {
-		t.Fatalf("%d logs had room, %d replicas went into packs", w.roomy, w.packed)
+	if w.preallocated != 3 || w.packed != 7 {
+		t.Fatalf("%d logs had room, %d replicas went into packs", w.preallocated, w.packed)
 	}
 	log := in.Log()
 	w.s.Kill()
@@ -629,9 +629,9 @@ func TestNoSpaceEveryWrite(t *testing.T) {
 	}
 }
 
-// TestFailedDiskStaysCondemned checks that after one failed sync nothing more is acknowledged,
+// TestFailedDiskStaysFailed checks that after one failed sync nothing more is acknowledged,
 // reads go on, a restart remembers, and Readmit forgets.
-func TestFailedDiskStaysCondemned(t *testing.T) {
+func TestFailedDiskStaysFailed(t *testing.T) {
 	fsys := formattedDisk(t)
 	in := vfs.NewInject(fsys)
 	s := openStore(t, in, testOptions())

@@ -131,20 +131,20 @@ func (h *fileHeader) seed() uint32 {
 
 // record is the decoded header of one record. payloadLen bytes of payload follow it in the log.
 type record struct {
-	typ        recordType
-	logOff     int64 // where the record begins in its file
-	synced     int64 // the log up to here was durable when the record was written
-	version    dfs.Version
-	seq        dfs.Seq
-	committed  dfs.Seq // known to be committed when the record was written
-	off, len   int64   // in the chunk
-	writer     uint64
-	request    uint64
-	cutVersion dfs.Version
-	prev       uint32 // crc of the record before, or of the file header
-	crc        uint32
-	payloadLen int
-	crcs       []uint32 // of the payload's pieces
+	typ          recordType
+	logOff       int64 // where the record begins in its file
+	synced       int64 // the log up to here was durable when the record was written
+	version      dfs.Version
+	seq          dfs.Seq
+	committed    dfs.Seq // known to be committed when the record was written
+	off, len     int64   // in the chunk
+	writer       uint64
+	request      uint64
+	truncVersion dfs.Version
+	prev         uint32 // crc of the record before, or of the file header
+	crc          uint32
+	payloadLen   int
+	crcs         []uint32 // of the payload's pieces
 }
 
 func (r *record) headerLen() int64 { return recordHeaderSize + 4*int64(len(r.crcs)) }
@@ -172,7 +172,7 @@ func (r *record) encode(dst []byte, seed uint32) []byte {
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(r.payloadLen))
 	for _, v := range [...]uint64{
 		uint64(r.logOff), uint64(r.synced), uint64(r.version), uint64(r.seq), uint64(r.committed),
-		uint64(r.off), uint64(r.len), r.writer, r.request, uint64(r.cutVersion),
+		uint64(r.off), uint64(r.len), r.writer, r.request, uint64(r.truncVersion),
 	} {
 		dst = binary.LittleEndian.AppendUint64(dst, v)
 	}
@@ -218,7 +218,7 @@ func decodeRecord(b []byte, seed uint32, logOff int64) (r record, need int, err 
 	r.logOff, r.synced = int64(u64(16)), int64(u64(24))
 	r.version, r.seq, r.committed = dfs.Version(u64(32)), dfs.Seq(u64(40)), dfs.Seq(u64(48))
 	r.off, r.len = int64(u64(56)), int64(u64(64))
-	r.writer, r.request, r.cutVersion = u64(72), u64(80), dfs.Version(u64(88))
+	r.writer, r.request, r.truncVersion = u64(72), u64(80), dfs.Version(u64(88))
 	r.prev = binary.LittleEndian.Uint32(b[96:])
 	if err := r.check(logOff, payloadLen, b[5:8], int(pieces)); err != nil {
 		return r, 0, err

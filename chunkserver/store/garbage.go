@@ -12,13 +12,13 @@ import (
 // room: who puts back a master's backup wants them again.
 
 const (
-	// garbageAtLeast is for how long garbage stays however short the room is. Clients may still be
+	// minGarbageAge is for how long garbage stays however short the room is. Clients may still be
 	// reading what they were told of a moment ago.
-	garbageAtLeast = 3 * time.Second
-	// roomPatience is how long a write waits for garbage that may not go yet, and roomRetry how
+	minGarbageAge = 3 * time.Second
+	// garbageWaitTimeout is how long a write waits for garbage that may not go yet, and roomRetry how
 	// often it looks.
-	roomPatience = 5 * time.Second
-	roomRetry    = 20 * time.Millisecond
+	garbageWaitTimeout = 5 * time.Second
+	spaceRetryInterval = 20 * time.Millisecond
 	// sweepStep is how many bytes of garbage in packs are wiped at a time for a write that waits
 	// for room.
 	sweepStep = 1 * dfs.MiB
@@ -43,7 +43,7 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 	if err != nil {
 		return err
 	}
-	if s.stillGarbage(r, maxVersion, keep) {
+	if s.refreshGarbage(r, maxVersion, keep) {
 		return nil
 	}
 	st, err := r.pin()
@@ -75,8 +75,8 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 	return nil
 }
 
-// stillGarbage notes that what was garbage before is so still. False: it was not.
-func (s *Store) stillGarbage(r *Replica, maxVersion dfs.Version, keep time.Duration) bool {
+// refreshGarbage notes that what was garbage before is so still. False: it was not.
+func (s *Store) refreshGarbage(r *Replica, maxVersion dfs.Version, keep time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := r.garbage
@@ -87,27 +87,27 @@ func (s *Store) stillGarbage(r *Replica, maxVersion dfs.Version, keep time.Durat
 	return true
 }
 
-// needed notes that a replica is told a version, and so may be garbage no more.
-func (r *Replica) needed(v dfs.Version) {
+// reviveIfNewer notes that a replica is told a version, and so may be garbage no more.
+func (r *Replica) reviveIfNewer(v dfs.Version) {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
 	if r.garbage != nil && v > r.garbage.maxVersion {
-		r.noGarbageLocked()
+		r.unmarkGarbageLocked()
 	}
 }
 
-// noGarbageLocked takes a replica out of what counts as garbage, because it is needed or gone. Its
+// unmarkGarbageLocked takes a replica out of what counts as garbage, because it is needed or gone. Its
 // place in the queue is skipped.
-func (r *Replica) noGarbageLocked() {
+func (r *Replica) unmarkGarbageLocked() {
 	if r.garbage != nil {
 		r.disk.garbage.Add(-r.garbage.bytes)
 		r.garbage = nil
 	}
 }
 
-// DoubtGarbage keeps all garbage until it has been discarded again. It is called when the master
+// SuspendGarbage keeps all garbage until it has been discarded again. It is called when the master
 // may have changed: one that was restored from a backup may need what the one before has deleted.
-func (s *Store) DoubtGarbage() {
+func (s *Store) SuspendGarbage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.garbageRound++
@@ -120,9 +120,9 @@ func (s *Store) GarbageRound() uint64 {
 	return s.garbageRound
 }
 
-// KeepRest ends the doubt: in this round a master was told of everything that is here, and has
+// ReviveUnconfirmed ends the doubt: in this round a master was told of everything that is here, and has
 // discarded again what it does not need. The rest is no garbage.
-func (s *Store) KeepRest(round uint64) {
+func (s *Store) ReviveUnconfirmed(round uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.garbageRound != round {
@@ -130,7 +130,7 @@ func (s *Store) KeepRest(round uint64) {
 	}
 	for _, r := range s.replicas {
 		if r.garbage != nil && r.garbage.round < round {
-			r.noGarbageLocked()
+			r.unmarkGarbageLocked()
 		}
 	}
 }
@@ -139,7 +139,7 @@ func (s *Store) KeepRest(round uint64) {
 // as much free beyond its reserve as a reserve usually is, for the disk may be others', too. It
 // waits for the disks. What it cannot win that way, compactions are to give back, which it begins.
 func (s *Store) CollectGarbage() {
-	s.settleTwins()
+	s.resolveDuplicates()
 	for _, d := range s.disks {
 		d.sweepPacks() // what has left them can be removed elsewhere
 		for d.garbage.Load() > 0 && d.failed() == nil {
@@ -147,7 +147,7 @@ func (s *Store) CollectGarbage() {
 			if err != nil {
 				break
 			}
-			g := s.takeGarbage(d, free+d.packs.leavingBytes.Load()-d.kept() < DefaultReserve(capacity))
+			g := s.takeGarbage(d, free+d.packs.toWipeBytes.Load()-d.reserved() < DefaultReserve(capacity))
 			if g == nil {
 				break
 			}
@@ -183,12 +183,12 @@ func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
 		d.garbageQueue = d.garbageQueue[1:]
 	}
 	for _, g := range d.garbageQueue {
-		if now.Sub(g.since) < garbageAtLeast || !needed && now.Before(g.until) {
+		if now.Sub(g.since) < minGarbageAge || !needed && now.Before(g.until) {
 			return nil // what follows is younger
 		}
 		if g.r.garbage == g && g.round == s.garbageRound && g.r.pins == 0 && !d.packs.has(g.r.id) {
 			g.r.gone = true
-			g.r.noGarbageLocked()
+			g.r.unmarkGarbageLocked()
 			return g
 		}
 	}
@@ -208,10 +208,10 @@ func (s *Store) removeGarbage(g *garbage) error {
 	return err
 }
 
-// makeRoom is spend on a disk where garbage must go for it. Locks of other replicas may be held:
+// reclaimAndAllocate is spend on a disk where garbage must go for it. Locks of other replicas may be held:
 // what it takes is in nobody's hands.
-func (s *Store) makeRoom(d *disk, n int64) error {
-	giveUp := time.Now().Add(roomPatience)
+func (s *Store) reclaimAndAllocate(d *disk, n int64) error {
+	giveUp := time.Now().Add(garbageWaitTimeout)
 	for {
 		g := s.takeGarbage(d, true)
 		if g != nil {
@@ -219,17 +219,17 @@ func (s *Store) makeRoom(d *disk, n int64) error {
 				return err
 			}
 		}
-		if g == nil || d.packs.leavingBytes.Load() >= max(n, sweepStep) {
+		if g == nil || d.packs.toWipeBytes.Load() >= max(n, sweepStep) {
 			d.sweepPacks()
 		}
-		err := d.trySpend(n)
+		err := d.tryAllocate(n)
 		if !errors.Is(err, dfserr.ErrNoSpace) || g == nil && (d.garbage.Load() == 0 || time.Now().After(giveUp)) {
 			return err
 		}
 		if g != nil {
 			continue
 		}
-		if !sleep(s.background, roomRetry) {
+		if !sleep(s.background, spaceRetryInterval) {
 			return dfserr.Errorf(dfserr.ErrClosed, "store")
 		}
 	}

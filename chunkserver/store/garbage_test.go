@@ -27,7 +27,7 @@ func filled(t *testing.T, s *Store, id dfs.ChunkID, size int) *Replica {
 
 // Garbage counts as free, and it is: writes take the room of the oldest, and never find the disk
 // full.
-func TestGarbageMakesRoom(t *testing.T) {
+func TestGarbageFreesSpace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
 		fsys.SetCapacity(10 * dfs.MiB)
@@ -66,7 +66,7 @@ func TestFreshGarbageStays(t *testing.T) {
 		must(t, s.Discard(1, 1, time.Hour))
 		began := time.Now()
 		filled(t, s, 2, 2_000_000)
-		if d := time.Since(began); d < garbageAtLeast || d > garbageAtLeast+time.Second {
+		if d := time.Since(began); d < minGarbageAge || d > minGarbageAge+time.Second {
 			t.Errorf("the write took %v", d)
 		}
 		// Data that somebody needs is no room, however long one waits.
@@ -104,7 +104,7 @@ func TestGarbageGoes(t *testing.T) {
 			t.Fatalf("before its time is over only %v are left", got)
 		}
 		// Another master may need all of it, until it says otherwise.
-		s.DoubtGarbage()
+		s.SuspendGarbage()
 		time.Sleep(time.Hour)
 		s.CollectGarbage()
 		if got := s.Chunks(); len(got) != 5 {
@@ -122,9 +122,9 @@ func TestGarbageGoes(t *testing.T) {
 	})
 }
 
-// TestRoomForTheMaster: the master takes no changes without room, so that a chunkserver on its disk
+// TestReserveForMaster: the master takes no changes without room, so that a chunkserver on its disk
 // leaves it some, and gives up deleted chunks for it.
-func TestRoomForTheMaster(t *testing.T) {
+func TestReserveForMaster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
 		fsys.SetCapacity(20 * dfs.MiB)
@@ -149,7 +149,7 @@ func TestRoomForTheMaster(t *testing.T) {
 			room   int64
 		}{{"boot:2", 18 * dfs.MiB}, {"", 18 * dfs.MiB}, {"boot:1", 14 * dfs.MiB}} {
 			before := s.Usage()[0].Free
-			s.LeaveRoom(c.device, c.room)
+			s.ReserveForMaster(c.device, c.room)
 			if got, shares := free(), c.device == "boot:1"; got >= c.room != shares || s.Usage()[0].Free < before != shares {
 				t.Errorf("for a master on %q that needs %d bytes: %d are free", c.device, c.room, got)
 			}
@@ -169,7 +169,7 @@ func TestRoomForTheMaster(t *testing.T) {
 }
 
 // A disk that others fill gets its room back although nothing is written here.
-func TestGarbageLeavesRoomToOthers(t *testing.T) {
+func TestGarbageLeavesSpaceToOthers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
 		fsys.SetCapacity(20 * dfs.MiB)

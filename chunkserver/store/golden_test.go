@@ -43,7 +43,7 @@ func goldenLog(t *testing.T, fsys vfs.FS) {
 	must(t, r.Compact(t.Context()))
 	must(t, r.SetVersion(6))
 	next(t, r, &Mutation{Kind: KindZero, Off: 4_092, Len: 2, Writer: 0x77, Request: 2})
-	next(t, r, &Mutation{Kind: KindTruncate, Off: 4_100, CutVersion: 6})
+	next(t, r, &Mutation{Kind: KindTruncate, Off: 4_100, TruncVersion: 6})
 	next(t, r, write(0, []byte("gone")))
 	must(t, r.DropAfter(3))
 	next(t, r, write(4_098, []byte("kept")))
@@ -95,14 +95,14 @@ func TestGoldenOperations(t *testing.T) {
 		must(t, r.Sync())
 	})
 	step("append and sync, again and again", func() {
-		for range roomSyncs + 2 {
+		for range preallocAfterSyncs + 2 {
 			next(t, r, write(0, fill(3, 100)))
 			must(t, r.Sync())
 		}
 	})
 	step("idle", func() {
-		s.CutIdleRoom()
-		s.CutIdleRoom()
+		s.TrimIdlePrealloc()
+		s.TrimIdlePrealloc()
 	})
 	step("drop", func() {
 		must(t, r.SetCommitted(1))

@@ -184,7 +184,7 @@ func (m *model) apply(mut *Mutation) {
 		} else {
 			m.data = append(m.data, make([]byte, n-len(m.data))...)
 		}
-		m.cut = max(m.cut, mut.CutVersion)
+		m.cut = max(m.cut, mut.TruncVersion)
 	}
 	m.history = append(m.history, bytes.Clone(m.data))
 }

@@ -38,7 +38,7 @@ type index struct {
 	committed       dfs.Seq
 	length          int64
 	committedLength int64
-	cutVersion      dfs.Version
+	truncVersion    dfs.Version
 	epochs          []Epoch
 	writers         *writerTable
 
@@ -93,7 +93,7 @@ func (x *index) applyMutation(r *record) {
 	if r.logOff >= last.off+markSpacing {
 		x.marks = append(x.marks, mark{seq: x.lastSeq, off: r.logOff})
 	}
-	x.noteEpoch(r.version, r.seq)
+	x.recordEpoch(r.version, r.seq)
 	x.lastSeq = r.seq
 	p := pendingMut{seq: r.seq, off: r.off, end: r.rangeEnd()}
 	switch r.typ {
@@ -106,7 +106,7 @@ func (x *index) applyMutation(r *record) {
 		x.extents.remove(r.off, dfs.MaxChunkSize)
 		p.off, p.end = min(r.off, x.length), dfs.MaxChunkSize
 		x.length = r.off
-		x.cutVersion = max(x.cutVersion, r.cutVersion)
+		x.truncVersion = max(x.truncVersion, r.truncVersion)
 	}
 	p.length = x.length
 	x.pending = append(x.pending, p)
@@ -122,9 +122,9 @@ func (x *index) setVersion(v dfs.Version) {
 	x.epochs = append(x.epochs, Epoch{Version: v, First: x.lastSeq + 1})
 }
 
-// noteEpoch notes that mutation seq was ordered under version v, which may be below the version
+// recordEpoch notes that mutation seq was ordered under version v, which may be below the version
 // that the replica was told since: then later epochs have no mutation yet and begin after it.
-func (x *index) noteEpoch(v dfs.Version, seq dfs.Seq) {
+func (x *index) recordEpoch(v dfs.Version, seq dfs.Seq) {
 	i, found := slices.BinarySearchFunc(x.epochs, v, func(e Epoch, v dfs.Version) int {
 		switch {
 		case e.Version < v:
@@ -146,9 +146,9 @@ func (x *index) noteEpoch(v dfs.Version, seq dfs.Seq) {
 	}
 }
 
-// settleEpochs lets epochs without mutations begin after the last one, also when mutations that
+// clampEpochs lets epochs without mutations begin after the last one, also when mutations that
 // moved them up were dropped later in the log.
-func (x *index) settleEpochs() {
+func (x *index) clampEpochs() {
 	for j := range x.epochs {
 		x.epochs[j].First = min(x.epochs[j].First, x.lastSeq+1)
 	}
@@ -209,7 +209,7 @@ func (x *index) encodeState(e *encoder) {
 	e.u64(uint64(x.committed))
 	e.u64(uint64(x.length))
 	e.u64(uint64(x.committedLength))
-	e.u64(uint64(x.cutVersion))
+	e.u64(uint64(x.truncVersion))
 	e.u32(uint32(len(x.epochs)))
 	for _, p := range x.epochs {
 		e.u64(uint64(p.Version))
@@ -225,7 +225,7 @@ func (x *index) decodeState(d *decoder) {
 	x.committed = dfs.Seq(d.u64())
 	x.length = d.off()
 	x.committedLength = d.off()
-	x.cutVersion = dfs.Version(d.u64())
+	x.truncVersion = dfs.Version(d.u64())
 	x.epochs = nil
 	for range d.count(16, maxBasePayload) {
 		p := Epoch{Version: dfs.Version(d.u64()), First: dfs.Seq(d.u64())}

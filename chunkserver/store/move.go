@@ -51,7 +51,7 @@ func (r *Replica) changeDisk(to *disk) {
 	r.packed.Store(nil)
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
-	r.noGarbageLocked() // if it is, the master says so again
+	r.unmarkGarbageLocked() // if it is, the master says so again
 	if r.queued {
 		r.disk.toCompact = slices.DeleteFunc(r.disk.toCompact, func(o *Replica) bool { return o == r })
 		r.queued = false
@@ -67,12 +67,12 @@ func (p place) drop(id dfs.ChunkID) {
 		return
 	}
 	if p.e != nil {
-		d.packs.leave(p.e, false)
+		d.packs.scheduleWipe(p.e, false)
 	}
 	err := d.packs.purge(id)
 	if err == nil && p.e == nil {
 		if err = d.FS.Remove(chunkFile(id)); err != nil {
-			err = d.condemn("remove "+chunkFile(id), err)
+			err = d.markFailed("remove "+chunkFile(id), err)
 		} else {
 			err = d.syncChunkDir(id)
 		}
@@ -82,24 +82,24 @@ func (p place) drop(id dfs.ChunkID) {
 	}
 }
 
-// addTwin notes, while the store is being opened, that another disk has a log of the chunk, too.
-func (r *Replica) addTwin(p place) {
+// addDuplicate notes, while the store is being opened, that another disk has a log of the chunk, too.
+func (r *Replica) addDuplicate(p place) {
 	if p.d.failed() != nil {
 		return
 	}
-	if len(r.twins) == 0 {
-		r.s.twinned = append(r.s.twinned, r)
+	if len(r.duplicates) == 0 {
+		r.s.duplicated = append(r.s.duplicated, r)
 	}
-	r.twins = append(r.twins, p)
+	r.duplicates = append(r.duplicates, p)
 }
 
-// settleTwins has some replicas choose their log that nobody has used since the start, before a
+// resolveDuplicates has some replicas choose their log that nobody has used since the start, before a
 // disk with the newer one may be gone.
-func (s *Store) settleTwins() {
+func (s *Store) resolveDuplicates() {
 	s.mu.Lock()
-	n := min(len(s.twinned), lookBatch)
-	some := s.twinned[:n]
-	s.twinned = s.twinned[n:]
+	n := min(len(s.duplicated), scanBatch)
+	some := s.duplicated[:n]
+	s.duplicated = s.duplicated[n:]
 	s.mu.Unlock()
 	for _, r := range some {
 		if _, err := r.pin(); err == nil {
@@ -111,11 +111,11 @@ func (s *Store) settleTwins() {
 // chooseLog chooses among the logs of the chunk that the start has found on several disks; openMu
 // is held. Those that cannot be read, or are damaged as a whole, are left alone.
 func (r *Replica) chooseLog() error {
-	found := append([]place{{r.disk, r.packed.Load()}}, r.twins...)
+	found := append([]place{{r.disk, r.packed.Load()}}, r.duplicates...)
 	logs := map[place]*index{}
 	best := found[0]
 	for _, p := range found {
-		x, err := p.look(r)
+		x, err := p.readIndex(r)
 		if errors.Is(err, dfserr.ErrBusy) {
 			return err
 		}
@@ -127,7 +127,7 @@ func (r *Replica) chooseLog() error {
 			best = p
 		}
 	}
-	r.twins = nil
+	r.duplicates = nil
 	newest := logs[best]
 	if newest == nil {
 		return nil // opening it says what is wrong
@@ -135,7 +135,7 @@ func (r *Replica) chooseLog() error {
 	r.s.logger.Warn("a chunk has several logs on this server; the newest counts", "chunk", r.id, "disk", best.d.Name, "logs", len(found))
 	if best != found[0] {
 		r.changeDisk(best.d)
-		if best.e != nil && best.d.packs.settle(best.e, true) {
+		if best.e != nil && best.d.packs.resolveHold(best.e, true) {
 			r.packed.Store(best.e)
 		}
 		r.setBytes(newest.end)
@@ -148,8 +148,8 @@ func (r *Replica) chooseLog() error {
 	return nil
 }
 
-// look reads what a log adds up to.
-func (p place) look(r *Replica) (*index, error) {
+// readIndex reads what a log adds up to.
+func (p place) readIndex(r *Replica) (*index, error) {
 	name := chunkFile(r.id)
 	if p.e != nil {
 		name = packFile(p.e.pack.number)
@@ -193,7 +193,7 @@ func (r *Replica) placeFor(need int64) (*disk, error) {
 	err := d.failed()
 	if err == nil {
 		var free int64
-		if free, err = d.room(); err == nil && free >= need {
+		if free, err = d.available(); err == nil && free >= need {
 			return d, nil
 		}
 		if err == nil {
@@ -206,15 +206,15 @@ func (r *Replica) placeFor(need int64) (*disk, error) {
 	return nil, err
 }
 
-// roomier returns the disk with the most room of those that would not be short of it with so many
+// emptierDisk returns the disk with the most room of those that would not be short of it with so many
 // bytes more, but for the one that the replica is on. Nil: there is none.
-func (r *Replica) roomier(need int64) (best *disk) {
+func (r *Replica) emptierDisk(need int64) (best *disk) {
 	from, most := r.onDisk(), need
 	for _, d := range r.s.disks {
 		if d == from || d.failed() != nil {
 			continue
 		}
-		if spare, _, err := d.spare(); err == nil && spare >= most {
+		if spare, _, err := d.headroom(); err == nil && spare >= most {
 			best, most = d, spare
 		}
 	}
@@ -223,22 +223,22 @@ func (r *Replica) roomier(need int64) (best *disk) {
 
 // move moves the replica to the disk with the most room. ErrNoSpace: no other has enough.
 func (r *Replica) move() error {
-	if r.roomier(r.bytes.Load()) == nil {
+	if r.emptierDisk(r.bytes.Load()) == nil {
 		return dfserr.Errorf(dfserr.ErrNoSpace, "chunk %v: no other disk has room for it", r.id)
 	}
-	return r.rewrite(r.s.background, rewriting{away: true})
+	return r.rewrite(r.s.background, rewriteOptions{otherDisk: true})
 }
 
-// giveAway moves logs from a disk that is short of room to others of the server, the longest first,
+// moveLogsAway moves logs from a disk that is short of room to others of the server, the longest first,
 // and rests for as long as each took unless the room is needed now. False: nothing was moved.
-func (s *Store) giveAway(d *disk) (moved bool) {
+func (s *Store) moveLogsAway(d *disk) (moved bool) {
 	if !slices.ContainsFunc(s.disks, func(other *disk) bool {
-		spare, _, err := other.spare()
+		spare, _, err := other.headroom()
 		return other != d && other.failed() == nil && err == nil && spare > 0
 	}) {
 		return false
 	}
-	longest := s.first(d, func(r *Replica) int64 { return r.bytes.Load() })
+	longest := s.topReplicas(d, func(r *Replica) int64 { return r.bytes.Load() })
 	for _, c := range longest {
 		share := d.shortage()
 		if share == 0 || s.background.Err() != nil {
@@ -252,7 +252,7 @@ func (s *Store) giveAway(d *disk) (moved bool) {
 			continue
 		}
 		moved = true
-		if share == worthShare {
+		if share == lowSpaceShare {
 			sleep(s.background, time.Since(began))
 		}
 	}

@@ -224,9 +224,9 @@ func TestWriteBesideEmptyDisk(t *testing.T) {
 	}
 }
 
-// TestGiveAway: a disk that is nearly full gives replicas to an empty one before anybody needs the
+// TestMoveLogsAway: a disk that is nearly full gives replicas to an empty one before anybody needs the
 // room, and no more of them than it takes.
-func TestGiveAway(t *testing.T) {
+func TestMoveLogsAway(t *testing.T) {
 	s := newServer(t)
 	st := s.open(t, 0)
 	const n, size = 8, dfs.FrameSize
@@ -242,7 +242,7 @@ func TestGiveAway(t *testing.T) {
 	st.opts.NoCompaction = false
 	st.CollectGarbage()
 	compactions(st)
-	if u := st.Usage(); u[0].Free < leastShort || u[0].Replicas != n-leastShort/size {
+	if u := st.Usage(); u[0].Free < minLowSpace || u[0].Replicas != n-minLowSpace/size {
 		t.Errorf("usage %+v", u)
 	}
 	for id := dfs.ChunkID(1); id <= n; id++ {
@@ -252,10 +252,10 @@ func TestGiveAway(t *testing.T) {
 	}
 }
 
-// TestCopyBesideCondemnedDisk: a chunk whose replica is on a condemned disk gets another on a
+// TestCopyBesideFailedDisk: a chunk whose replica is on a condemned disk gets another on a
 // healthy one, also when the old log cannot be read. The old one never counts again, also when its
 // disk is back.
-func TestCopyBesideCondemnedDisk(t *testing.T) {
+func TestCopyBesideFailedDisk(t *testing.T) {
 	source := openStore(t, formatted(t, vfs.NewMem()), testOptions())
 	from, err := source.Create(testChunk, 1)
 	must(t, err)
@@ -273,7 +273,7 @@ func TestCopyBesideCondemnedDisk(t *testing.T) {
 			}
 			return nil
 		})
-		_ = st.disks[0].condemn("test", vfs.ErrIO)
+		_ = st.disks[0].markFailed("test", vfs.ErrIO)
 		now := next(t, from, write(0, fill(byte(from.ID()), 6_000)))
 		must(t, from.SetCommitted(now))
 		r, err := copyLog(t, from, st, 0, true)

@@ -19,8 +19,8 @@ const (
 	maxPacked = 68 * dfs.KiB
 	// packBytes bounds a pack.
 	packBytes = 64 * dfs.MiB
-	// packRests is how many logs are packed between two rests.
-	packRests = 64
+	// stepsPerPause is how many logs are packed between two rests.
+	stepsPerPause = 64
 )
 
 // PackIdle moves the logs of small replicas to packs that nobody has used since the call before, if
@@ -77,13 +77,13 @@ func (s *Store) takeIdle(d *disk) []*Replica {
 // that are in use.
 func (p *packs) pack(ctx context.Context, idle []*Replica) (n int, err error) {
 	d := p.d
-	free, err := d.freeBeyond(d.kept() / 2) // packing gives room back
-	if err != nil || p.unable {
+	free, err := d.freeBeyond(d.reserved() / 2) // packing gives room back
+	if err != nil || p.cannotPunch {
 		return 0, err
 	}
-	room := min(free, packBytes) - 2*packHeaderSize
-	for n < len(idle) && room > 0 {
-		if room -= idle[n].bytes.Load() + 2*slotSize; room >= 0 {
+	budget := min(free, packBytes) - 2*packHeaderSize
+	for n < len(idle) && budget > 0 {
+		if budget -= idle[n].bytes.Load() + 2*slotSize; budget >= 0 {
 			n++
 		}
 	}
@@ -130,7 +130,7 @@ type pace struct {
 
 // step ends a step. It reports whether it has rested, which the end of ctx cuts short.
 func (p *pace) step(ctx context.Context) bool {
-	if p.steps++; p.steps < packRests {
+	if p.steps++; p.steps < stepsPerPause {
 		return false
 	}
 	sleep(ctx, time.Since(p.began))
@@ -167,18 +167,18 @@ type packWriter struct {
 func (p *packs) begin(n int) (*packWriter, error) {
 	d := p.d
 	if err := d.FS.Mkdir(packsDir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, d.judge("make "+packsDir, err)
+		return nil, d.classify("make "+packsDir, err)
 	}
 	p.last++
 	name := packFile(p.last) + newSuffix
 	f, err := d.FS.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
-		return nil, d.judge("create "+name, err)
+		return nil, d.classify("create "+name, err)
 	}
 	w := &packWriter{p: p, f: f, name: name, pack: &pack{packHeader: packHeader{slots: n, cluster: uint64(d.s.cluster), disk: d.id, number: p.last}}, at: slotAt(n)}
 	if err := f.Punch(0, 1); errors.Is(err, errors.ErrUnsupported) {
 		d.logger.Info("small replicas keep files of their own: the file system cannot free parts of a file", "disk", d.Name)
-		p.unable = true
+		p.cannotPunch = true
 		w.end()
 		return nil, nil
 	}
@@ -216,7 +216,7 @@ func (w *packWriter) add(r *Replica) error {
 	w.buf = log
 	e := &packed{pack: w.pack, id: r.id, slot: len(w.logs), off: w.at, size: int64(len(log))}
 	if err := writeAt(w.f, log, e.off); err != nil {
-		return w.p.d.judge("write "+w.name, err)
+		return w.p.d.classify("write "+w.name, err)
 	}
 	rec, err := recoverPacked(&section{w.f, e}, e, r.s.cluster)
 	if err == nil && rec.corrupt == nil {
@@ -226,7 +226,7 @@ func (w *packWriter) add(r *Replica) error {
 		r.s.logger.Debug("replica is not packed", "chunk", r.id, "error", err) // whoever reads it, or the scrub, says what is wrong
 		r.openMu.Lock()
 		defer r.openMu.Unlock()
-		r.atRest = false // it may only have been closed without an index, for want of room
+		r.closedClean = false // it may only have been closed without an index, for want of room
 		return nil
 	}
 	w.logs, w.taken, w.at = append(w.logs, e), append(w.taken, r), e.off+e.size
@@ -238,7 +238,7 @@ func (w *packWriter) add(r *Replica) error {
 func (w *packWriter) publish() error {
 	p, d, k := w.p, w.p.d, w.pack
 	if err := w.f.Sync(); err != nil { // most of it, while nobody waits
-		return d.judge("sync "+w.name, err)
+		return d.classify("sync "+w.name, err)
 	}
 	p.sweepMu.Lock()
 	defer p.sweepMu.Unlock()
@@ -248,7 +248,7 @@ func (w *packWriter) publish() error {
 	header := k.encode()
 	var deleted []*packed
 	for i, e := range w.logs {
-		p.leave(e, true) // who deletes the replica finds it from now on
+		p.scheduleWipe(e, true) // who deletes the replica finds it from now on
 		if w.taken[i].left(d) {
 			deleted = append(deleted, e)
 			continue
@@ -261,7 +261,7 @@ func (w *packWriter) publish() error {
 	if k.logs == 0 {
 		return nil
 	}
-	err := d.judge("free parts of "+w.name, k.punch(w.f, deleted))
+	err := d.classify("free parts of "+w.name, k.punch(w.f, deleted))
 	if err == nil {
 		err = w.seal(header, table)
 	}
@@ -275,7 +275,7 @@ func (w *packWriter) publish() error {
 		err = d.FS.SyncDir(packsDir)
 	}
 	if err != nil {
-		return d.condemn("make "+name, err)
+		return d.markFailed("make "+name, err)
 	}
 	return nil
 }
@@ -295,20 +295,20 @@ func (w *packWriter) seal(header, table []byte) error {
 		err = w.f.Sync()
 	}
 	if err != nil {
-		return d.judge("write "+w.name, err)
+		return d.classify("write "+w.name, err)
 	}
 	_, logs, _, err := readPack(w.f, k.packHeader)
 	if err != nil || len(logs) != k.logs {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "disk %s: %s has %d logs of %d (%v)", d.Name, w.name, len(logs), k.logs, err)
 	}
-	if p.some {
+	if p.exist {
 		return nil
 	}
 	// Programs that do not know packs must refuse the disk from now on.
 	identity := Identity{Cluster: d.s.cluster, Server: d.s.server, Disk: d.id}
 	err = vfs.WriteFile(d.FS, identityFile, identity.encode(packsLayout), 0o644)
-	p.some = err == nil
-	return d.judge("write "+identityFile, err)
+	p.exist = err == nil
+	return d.classify("write "+identityFile, err)
 }
 
 // idle reports whether nobody needs the replica or uses it, and no pack has an earlier log of it.
@@ -350,7 +350,7 @@ func (r *Replica) closeUnused() {
 func (r *Replica) closedLog(buf []byte) []byte {
 	r.openMu.Lock()
 	defer r.openMu.Unlock()
-	if r.st != nil || !r.atRest || r.disk.failed() != nil {
+	if r.st != nil || !r.closedClean || r.disk.failed() != nil {
 		return nil
 	}
 	f, err := r.disk.FS.OpenFile(chunkFile(r.id), os.O_RDONLY, 0)
@@ -378,12 +378,12 @@ func (r *Replica) moveTo(p *packs, e *packed) error {
 	r.s.mu.Lock()
 	same := r.copied && !r.gone && !r.s.closed
 	r.s.mu.Unlock()
-	if !p.settle(e, same) {
+	if !p.resolveHold(e, same) {
 		return nil
 	}
 	r.packed.Store(e)
 	if err := p.d.FS.Remove(chunkFile(r.id)); err != nil {
-		return p.d.condemn("remove "+chunkFile(r.id), err)
+		return p.d.markFailed("remove "+chunkFile(r.id), err)
 	}
 	return nil
 }

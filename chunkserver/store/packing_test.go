@@ -148,7 +148,7 @@ func TestPackedAtRandom(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		w.s, w.err = w.open()
 		for range 10 + rng.IntN(60) {
-			w.anything(rng, dfs.ChunkID(1+rng.IntN(3)))
+			w.randomCall(rng, dfs.ChunkID(1+rng.IntN(3)))
 		}
 		if w.err != nil {
 			t.Fatalf("seed %d: %s: %v", seed, w.failed, w.err)
@@ -166,8 +166,8 @@ func TestPackedAtRandom(t *testing.T) {
 	}
 }
 
-// anything makes a call.
-func (w *workload) anything(rng *rand.Rand, id dfs.ChunkID) {
+// randomCall makes a call.
+func (w *workload) randomCall(rng *rand.Rand, id dfs.ChunkID) {
 	if w.err != nil {
 		return
 	}
@@ -331,12 +331,12 @@ func TestNearlyFullDisk(t *testing.T) {
 		close(over)
 		house.Wait()
 		must(t, s.disks[0].packs.sweep())
-		s.checkBooks(t)
+		s.checkAccounting(t)
 	})
 }
 
-// checkBooks compares what is counted as it changes with what there is.
-func (s *Store) checkBooks(t *testing.T) {
+// checkAccounting compares what is counted as it changes with what there is.
+func (s *Store) checkAccounting(t *testing.T) {
 	t.Helper()
 	d := s.disks[0]
 	s.mu.Lock()
@@ -352,8 +352,8 @@ func (s *Store) checkBooks(t *testing.T) {
 			logs[e.pack]++
 		}
 	}
-	if used != d.used.Load() || garbage != d.garbage.Load() || d.packs.leavingBytes.Load() != 0 {
-		t.Errorf("%d bytes are used, %d are counted; %d are garbage, %d are counted; %d leave", used, d.used.Load(), garbage, d.garbage.Load(), d.packs.leavingBytes.Load())
+	if used != d.used.Load() || garbage != d.garbage.Load() || d.packs.toWipeBytes.Load() != 0 {
+		t.Errorf("%d bytes are used, %d are counted; %d are garbage, %d are counted; %d leave", used, d.used.Load(), garbage, d.garbage.Load(), d.packs.toWipeBytes.Load())
 	}
 	if in, _ := files(t, d.FS, packsDir); in != len(logs) || in == 0 {
 		t.Errorf("%d packs have something in them, there are %d", len(logs), in)
@@ -365,9 +365,9 @@ func (s *Store) checkBooks(t *testing.T) {
 	}
 }
 
-// TestGarbageInPacksMakesRoom: writes find the room of deleted chunks also where these lie among
+// TestGarbageInPacksFreesSpace: writes find the room of deleted chunks also where these lie among
 // others.
-func TestGarbageInPacksMakesRoom(t *testing.T) {
+func TestGarbageInPacksFreesSpace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
 		fsys.SetCapacity(20 * dfs.MiB)
@@ -384,7 +384,7 @@ func TestGarbageInPacksMakesRoom(t *testing.T) {
 				must(t, s.Discard(id, 1, time.Hour))
 			}
 		}
-		time.Sleep(garbageAtLeast)
+		time.Sleep(minGarbageAge)
 		kept := len(s.Chunks())
 		filled(t, s, 1000, 12_000_000)
 		if got := len(s.Chunks()); got < kept/2 || got == kept+1 {

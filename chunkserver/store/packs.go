@@ -42,19 +42,19 @@ type packs struct {
 	d *disk
 
 	sweepMu sync.Mutex // held while logs are wiped, and while a pack gets its name
-	// unsure: replicas have files of their own beside logs in packs, and an earlier process may
+	// needSync: replicas have files of their own beside logs in packs, and an earlier process may
 	// have died before those files were durable. Changed with sweepMu.
-	unsure bool
+	needSync bool
 
 	// PackIdle's.
-	some   bool   // there are packs, and the disk's identity says so
-	unable bool   // nothing can be wiped here so that its room is free
-	last   uint64 // number of the last pack
+	exist       bool   // there are packs, and the disk's identity says so
+	cannotPunch bool   // nothing can be wiped here so that its room is free
+	last        uint64 // number of the last pack
 
 	mu sync.Mutex // leaf
-	// leaving are the logs that are in a pack and not needed there, by chunk: they are to be wiped.
-	leaving      map[dfs.ChunkID][]*packed // guarded by mu
-	leavingBytes atomic.Int64
+	// toWipe are the logs that are in a pack and not needed there, by chunk: they are to be wiped.
+	toWipe      map[dfs.ChunkID][]*packed // guarded by mu
+	toWipeBytes atomic.Int64
 }
 
 // pack is one of the files.
@@ -79,7 +79,7 @@ type packed struct {
 	wiped bool // or about to be
 }
 
-func newPacks(d *disk) *packs { return &packs{d: d, leaving: map[dfs.ChunkID][]*packed{}} }
+func newPacks(d *disk) *packs { return &packs{d: d, toWipe: map[dfs.ChunkID][]*packed{}} }
 
 // packHeader begins a pack, and ends it.
 type packHeader struct {
@@ -238,7 +238,7 @@ func (p *packs) load() error {
 			}
 			continue
 		}
-		p.some, p.last = true, max(p.last, number)
+		p.exist, p.last = true, max(p.last, number)
 		if err := p.loadPack(name, number); err != nil && !errors.Is(err, dfserr.ErrCorrupt) {
 			return diskError(d.Disk, "read "+name+" of", err)
 		} else if err != nil {
@@ -263,22 +263,22 @@ func (p *packs) loadPack(name string, number uint64) error {
 	}
 	k := &pack{packHeader: h, live: make([]*packed, h.slots), logs: len(logs) + lost, lost: lost}
 	for _, e := range logs {
-		d.held = true
+		d.hadReplicas = true
 		e.pack, k.live[e.slot] = k, e
 		switch r := s.replicas[e.id]; {
 		case e.gone:
-			p.leave(e, false)
+			p.scheduleWipe(e, false)
 		case r == nil || r.disk != d && r.disk.failed() != nil:
 			r = &Replica{s: s, id: e.id, disk: d}
 			r.packed.Store(e)
 			r.setBytes(e.size)
 			s.replicas[e.id] = r
 		case r.disk == d:
-			p.leave(e, false)
-			p.unsure = true
+			p.scheduleWipe(e, false)
+			p.needSync = true
 		default:
-			r.addTwin(place{d, e})
-			p.leave(e, true) // until the replica chooses its log, or gets another on this disk
+			r.addDuplicate(place{d, e})
+			p.scheduleWipe(e, true) // until the replica chooses its log, or gets another on this disk
 		}
 	}
 	return nil
@@ -323,28 +323,28 @@ func recoverPacked(f vfs.File, e *packed, cluster dfs.ClusterID) (recovered, err
 	return rec, nil
 }
 
-// leave notes that a pack has a log which is not needed there. What is held stays until purge, or
+// scheduleWipe notes that a pack has a log which is not needed there. What is held stays until purge, or
 // until settle has said that it leaves.
-func (p *packs) leave(e *packed, held bool) {
+func (p *packs) scheduleWipe(e *packed, held bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if e.wiped || slices.Contains(p.leaving[e.id], e) {
+	if e.wiped || slices.Contains(p.toWipe[e.id], e) {
 		return
 	}
 	e.held = held
-	p.leaving[e.id] = append(p.leaving[e.id], e)
-	p.leavingBytes.Add(e.size)
+	p.toWipe[e.id] = append(p.toWipe[e.id], e)
+	p.toWipeBytes.Add(e.size)
 }
 
-// settle ends that a log is held: if it is wanted it stays. False: it is wiped.
-func (p *packs) settle(e *packed, wanted bool) bool {
+// resolveHold ends that a log is held: if it is wanted it stays. False: it is wiped.
+func (p *packs) resolveHold(e *packed, wanted bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e.held = false
 	if !wanted || e.wiped {
 		return false
 	}
-	p.leftLocked(e)
+	p.unscheduleLocked(e)
 	return true
 }
 
@@ -353,21 +353,21 @@ func (p *packs) forget(logs ...*packed) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, e := range logs {
-		p.leftLocked(e)
+		p.unscheduleLocked(e)
 	}
 }
 
-// leftLocked ends that a log leaves, if it does.
-func (p *packs) leftLocked(e *packed) {
-	logs := p.leaving[e.id]
+// unscheduleLocked ends that a log leaves, if it does.
+func (p *packs) unscheduleLocked(e *packed) {
+	logs := p.toWipe[e.id]
 	i := slices.Index(logs, e)
 	if i < 0 {
 		return
 	}
-	if p.leaving[e.id] = slices.Delete(logs, i, i+1); len(logs) == 1 {
-		delete(p.leaving, e.id)
+	if p.toWipe[e.id] = slices.Delete(logs, i, i+1); len(logs) == 1 {
+		delete(p.toWipe, e.id)
 	}
-	p.leavingBytes.Add(-e.size)
+	p.toWipeBytes.Add(-e.size)
 }
 
 // has reports whether packs have earlier logs of a chunk. While they do, the replica's own file
@@ -375,7 +375,7 @@ func (p *packs) leftLocked(e *packed) {
 func (p *packs) has(id dfs.ChunkID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.leaving[id], func(e *packed) bool { return !e.held })
+	return slices.ContainsFunc(p.toWipe[id], func(e *packed) bool { return !e.held })
 }
 
 // release ends that logs of a chunk are held. It returns how many are to be wiped, and whether
@@ -383,11 +383,11 @@ func (p *packs) has(id dfs.ChunkID) bool {
 func (p *packs) release(id dfs.ChunkID) (n int, read bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, e := range p.leaving[id] {
+	for _, e := range p.toWipe[id] {
 		e.held = false
 		read = read || e.readers.Load() > 0
 	}
-	return len(p.leaving[id]), read
+	return len(p.toWipe[id]), read
 }
 
 // purge wipes the logs of a chunk that are to be wiped, durably. ErrBusy: somebody still reads one.
@@ -407,7 +407,7 @@ func (p *packs) purge(id dfs.ChunkID) error {
 
 // sweep wipes the logs that are to be wiped and that nobody reads, durably.
 func (p *packs) sweep() error {
-	if p.leavingBytes.Load() == 0 {
+	if p.toWipeBytes.Load() == 0 {
 		return nil
 	}
 	p.sweepMu.Lock()
@@ -415,15 +415,15 @@ func (p *packs) sweep() error {
 	if err := p.d.failed(); err != nil {
 		return err
 	}
-	if p.unsure {
+	if p.needSync {
 		if err := p.syncOwn(); err != nil {
 			return err
 		}
-		p.unsure = false
+		p.needSync = false
 	}
 	from := map[*pack][]*packed{}
 	p.mu.Lock()
-	for _, logs := range p.leaving {
+	for _, logs := range p.toWipe {
 		for _, e := range logs {
 			if !e.held && e.readers.Load() == 0 { // there will be no more: no replica leads to it
 				e.wiped = true
@@ -440,7 +440,7 @@ func (p *packs) sweep() error {
 		if err == nil {
 			k.logs -= len(logs)
 			for _, e := range logs {
-				p.leftLocked(e)
+				p.unscheduleLocked(e)
 			}
 		}
 		p.mu.Unlock()
@@ -453,13 +453,13 @@ func (p *packs) syncOwn() error {
 	d := p.d
 	err := d.FS.SyncAll()
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
-		return d.condemn("sync all", err)
+		return d.markFailed("sync all", err)
 	}
 	if err == nil {
 		return nil
 	}
 	p.mu.Lock()
-	ids := slices.Collect(maps.Keys(p.leaving))
+	ids := slices.Collect(maps.Keys(p.toWipe))
 	p.mu.Unlock()
 	for _, id := range ids {
 		f, err := d.FS.OpenFile(chunkFile(id), os.O_RDONLY, 0)
@@ -467,10 +467,10 @@ func (p *packs) syncOwn() error {
 			continue
 		}
 		if err != nil {
-			return d.judge("open "+chunkFile(id), err)
+			return d.classify("open "+chunkFile(id), err)
 		}
 		if err = errors.Join(f.Sync(), f.Close(), d.FS.SyncDir(chunkDir(id))); err != nil {
-			return d.condemn("sync "+chunkFile(id), err)
+			return d.markFailed("sync "+chunkFile(id), err)
 		}
 	}
 	return nil
@@ -485,15 +485,15 @@ func (p *packs) wipe(k *pack, logs []*packed) error {
 			err = d.FS.SyncDir(packsDir)
 		}
 		if err != nil {
-			return d.condemn("remove "+name, err)
+			return d.markFailed("remove "+name, err)
 		}
 		return nil
 	}
 	f, err := d.FS.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {
-		return d.judge("open "+name, err)
+		return d.classify("open "+name, err)
 	}
-	return d.judge("wipe logs in "+name, errors.Join(k.wipe(f, logs), f.Close()))
+	return d.classify("wipe logs in "+name, errors.Join(k.wipe(f, logs), f.Close()))
 }
 
 // wipe wipes logs. Each step is durable before the next, but for the last, which is repeated if it
@@ -603,7 +603,7 @@ func (st *openLog) copyOut() error {
 				err = readFull(st.log.f, block, off)
 			}
 			if vfs.IsTransient(err) {
-				return d.judge("read "+packsDir, err)
+				return d.classify("read "+packsDir, err)
 			}
 			if err != nil {
 				clear(block)
@@ -613,13 +613,13 @@ func (st *openLog) copyOut() error {
 	tmp := chunkFile(r.id) + newSuffix
 	f, err := d.FS.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
-		return d.judge("create "+tmp, err)
+		return d.classify("create "+tmp, err)
 	}
 	if err = writeAt(f, log, 0); err == nil {
-		_, err = d.syncTogether(f)
+		_, err = d.syncBatched(f)
 	}
 	if err != nil {
-		return d.judge("write "+tmp, errors.Join(err, f.Close(), d.FS.Remove(tmp)))
+		return d.classify("write "+tmp, errors.Join(err, f.Close(), d.FS.Remove(tmp)))
 	}
 	if err := d.putInPlace(tmp, r.id); err != nil {
 		return errors.Join(err, f.Close())
@@ -637,13 +637,13 @@ func (st *openLog) copyOut() error {
 	return nil
 }
 
-// Rests reports whether the log is in a pack, so that the next change takes a while: the replica
+// Packed reports whether the log is in a pack, so that the next change takes a while: the replica
 // gets a file of its own first.
-func (r *Replica) Rests() bool { return r.packed.Load() != nil }
+func (r *Replica) Packed() bool { return r.packed.Load() != nil }
 
 // leavePack notes that the replica has a file of its own, which is durable; appendMu is held.
 func (st *openLog) leavePack() {
 	if e := st.r.packed.Swap(nil); e != nil {
-		st.r.disk.packs.leave(e, false)
+		st.r.disk.packs.scheduleWipe(e, false)
 	}
 }

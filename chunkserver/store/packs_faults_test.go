@@ -188,7 +188,7 @@ func TestNoDescriptorForSync(t *testing.T) {
 }
 
 // Replicas that are deleted after their logs were copied leave no bytes behind in the pack.
-func TestDeletedWhilePackedFreesRoom(t *testing.T) {
+func TestDeletedWhilePackedFreesSpace(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	fsys := &hooked{FS: mem}
 	s := openStore(t, fsys, testOptions())
@@ -331,7 +331,7 @@ func TestLeavingPacksOnFullDisk(t *testing.T) {
 	for id := dfs.ChunkID(1); id <= n; id++ {
 		if err := replica(t, s, id).SetVersion(2); err != nil {
 			u := s.Usage()[0]
-			t.Fatalf("chunk %v of %d: %v; free beyond the reserve: %d, to be wiped: %d", id, n, err, u.Free, s.disks[0].packs.leavingBytes.Load())
+			t.Fatalf("chunk %v of %d: %v; free beyond the reserve: %d, to be wiped: %d", id, n, err, u.Free, s.disks[0].packs.toWipeBytes.Load())
 		}
 	}
 }
@@ -366,7 +366,7 @@ func TestCloseWaitsForPacking(t *testing.T) {
 
 // A write that finds the disk full of garbage in packs, and the process without a file descriptor
 // for wiping it, is not told that the disk has failed.
-func TestNoDescriptorForRoom(t *testing.T) {
+func TestNoDescriptorForWipe(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	mem.SetCapacity(12 * dfs.MiB)
 	in := vfs.NewInject(mem)
@@ -552,7 +552,7 @@ func TestGarbageWhilePacking(t *testing.T) {
 			}
 			copied = op == vfs.OpSync
 			time.Sleep(30 * time.Millisecond) // a disk that turns
-			if off > (packRests-3)*size && !told {
+			if off > (stepsPerPause-3)*size && !told {
 				told = true
 				close(half)
 			}

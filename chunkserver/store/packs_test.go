@@ -147,7 +147,7 @@ func TestDeletionCutShort(t *testing.T) {
 			must(t, r.Sync())
 			if garbage {
 				must(t, s.Discard(1, 100, 0))
-				time.Sleep(2 * garbageAtLeast)
+				time.Sleep(2 * minGarbageAge)
 				s.CollectGarbage()
 			} else {
 				must(t, r.removeLog())
@@ -508,7 +508,7 @@ func TestPackingEndsAtOnce(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	fsys := &hooked{FS: mem}
 	s := openStore(t, fsys, testOptions())
-	small(t, s, 1, 5*packRests, 3000)
+	small(t, s, 1, 5*stepsPerPause, 3000)
 	ctx, cancel := context.WithCancel(t.Context())
 	fsys.after = func(op vfs.OpKind, name string, _ int64, _ []byte) {
 		if name == chunkFile(2) {

@@ -50,7 +50,7 @@ func (r *Replica) Plan(off, n int64) (*Plan, error) {
 	defer r.unpin()
 	st.mu.RLock()
 	defer st.mu.RUnlock()
-	if err := st.soundLocked(); err != nil {
+	if err := st.checkIntactLocked(); err != nil {
 		return nil, err
 	}
 	p := &Plan{Seen: st.x.seen(off, n), Log: st.log.head.nonce}
@@ -69,14 +69,14 @@ func (r *Replica) Plan(off, n int64) (*Plan, error) {
 	return p, nil
 }
 
-// HandsOut reports whether the replica's log can be handed to another process.
-func (r *Replica) HandsOut() bool {
+// CanOpenDirect reports whether the replica's log can be handed to another process.
+func (r *Replica) CanOpenDirect() bool {
 	_, ok := r.onDisk().FS.(vfs.Direct)
 	return ok
 }
 
-// Cut makes the plan, which begins at off, one of at most n bytes.
-func (p *Plan) Cut(off, n int64) {
+// Trim makes the plan, which begins at off, one of at most n bytes.
+func (p *Plan) Trim(off, n int64) {
 	p.Len = min(p.Len, n)
 	end := off + p.Len
 	for len(p.Extents) > 0 {

@@ -97,8 +97,8 @@ func TestPlanIsRead(t *testing.T) {
 	wantPlan(t, r, 0, size*2, model)
 }
 
-// TestPlanCut: a plan that is cut short is the plan for the shorter range.
-func TestPlanCut(t *testing.T) {
+// TestPlanTrim: a plan that is cut short is the plan for the shorter range.
+func TestPlanTrim(t *testing.T) {
 	s := openStore(t, osDisk(t), testOptions())
 	r, err := s.Create(testChunk, 5)
 	must(t, err)
@@ -107,7 +107,7 @@ func TestPlanCut(t *testing.T) {
 	for n := int64(0); n < 31_000; n += 97 {
 		long, err := r.Plan(50, 31_000)
 		must(t, err)
-		long.Cut(50, n)
+		long.Trim(50, n)
 		short, err := r.Plan(50, n)
 		must(t, err)
 		if got, want := fmt.Sprint(long.Len, long.Extents), fmt.Sprint(short.Len, short.Extents); got != want {
@@ -172,26 +172,26 @@ func TestOpenDirect(t *testing.T) {
 	wantErr(t, err, dfserr.ErrNotExist)
 }
 
-// TestPlanInRoom: who opened the log before it had room reads what has been written into that
+// TestPlanInPrealloc: who opened the log before it had room reads what has been written into that
 // since, also after what was left of it has been cut off.
-func TestPlanInRoom(t *testing.T) {
+func TestPlanInPrealloc(t *testing.T) {
 	s := openStore(t, osDisk(t), testOptions())
 	r, err := s.Create(testChunk, 5)
 	must(t, err)
-	diary(t, r, 1)
+	syncedAppends(t, r, 1)
 	p, err := r.Plan(0, 1)
 	must(t, err)
 	f, err := r.OpenDirect(p.Log)
 	must(t, err)
 	defer f.Close()
 	for i := range 50 {
-		diary(t, r, 1)
+		syncedAppends(t, r, 1)
 		if i == 30 {
-			s.CutIdleRoom()
-			s.CutIdleRoom()
+			s.TrimIdlePrealloc()
+			s.TrimIdlePrealloc()
 		}
-		if hasRoom(r) == (i < roomSyncs-2 || i >= 30 && i < 30+roomSyncs) {
-			t.Errorf("record %d: room is %v", i, hasRoom(r))
+		if hasPrealloc(r) == (i < preallocAfterSyncs-2 || i >= 30 && i < 30+preallocAfterSyncs) {
+			t.Errorf("record %d: room is %v", i, hasPrealloc(r))
 		}
 		p, err := r.Plan(0, dfs.MiB)
 		must(t, err)
@@ -208,7 +208,7 @@ func TestNoPlan(t *testing.T) {
 			s := openStore(t, fsys, testOptions())
 			r, err := s.Create(testChunk, 5)
 			must(t, err)
-			if r.HandsOut() {
+			if r.CanOpenDirect() {
 				t.Error("it hands its log out")
 			}
 			_, err = r.OpenDirect(1)

@@ -169,7 +169,7 @@ func (rc *Receiver) record(rec *record, payload []byte) error {
 		return dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: record of type %d in a copy of mutations", rc.id, rec.typ)
 	}
 	err := rc.appendTail(rec, payload)
-	for until := (time.Time{}); errors.Is(err, dfserr.ErrNoSpace) && rc.r.findRoom(&until); {
+	for until := (time.Time{}); errors.Is(err, dfserr.ErrNoSpace) && rc.r.findSpace(&until); {
 		err = rc.appendTail(rec, payload)
 	}
 	return err
@@ -185,7 +185,7 @@ func (rc *Receiver) appendTail(rec *record, payload []byte) error {
 	defer rc.r.unpin()
 	st.appendMu.Lock()
 	defer st.appendMu.Unlock()
-	if err := st.sound(); err != nil {
+	if err := st.checkIntact(); err != nil {
 		return err
 	}
 	if rec.seq <= st.x.lastSeq {
@@ -236,7 +236,7 @@ func (rc *Receiver) commitTail() error {
 	if err := rc.r.SetCommitted(rc.end.committed); err != nil {
 		return err
 	}
-	return st.sync(syncAlone)
+	return st.sync(syncFile)
 }
 
 func (rc *Receiver) commitWhole() error {
@@ -306,7 +306,7 @@ func (rc *Receiver) commitNew() error {
 	if err := rc.b.publish(rc.id); err != nil {
 		return err
 	}
-	r.needed(rc.b.x.version)
+	r.reviveIfNewer(rc.b.x.version)
 	r.changeDisk(rc.d)
 	rc.d.packs.release(rc.id)
 	if old.d != rc.d {

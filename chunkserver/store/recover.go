@@ -19,9 +19,9 @@ type recovered struct {
 	footer bool
 	// tornAt is where the torn tail begins that must be cut off before writing, -1 for none.
 	tornAt int64
-	// room says that the torn tail is all zero: the log was given room, and nothing that was
+	// zeroTail says that the torn tail is all zero: the log was given room, and nothing that was
 	// appended is missing as far as one can tell.
-	room bool
+	zeroTail bool
 	// corrupt is why the log as a whole cannot be trusted, nil when it can. x then describes what
 	// comes before the damage.
 	corrupt error
@@ -119,7 +119,7 @@ func (rec *recovered) scan(size int64, t *trailer, haveTrailer bool) error {
 		if err != nil {
 			return l.readError(err, end)
 		}
-		synced, rec.room = max(synced, later), blank
+		synced, rec.zeroTail = max(synced, later), blank
 		if end < synced {
 			rec.corrupt = dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: log is damaged at %d (%v), before %d up to where it was durable", l.head.chunk, end, stuck, synced)
 		}
@@ -134,7 +134,7 @@ func (rec *recovered) scan(size int64, t *trailer, haveTrailer bool) error {
 			if buf, err = l.readPayload(r, buf); err != nil && !errors.Is(err, dfserr.ErrCorrupt) {
 				return l.readError(err, r.payloadAt())
 			} else if err != nil {
-				end, rec.room = r.logOff, false
+				end, rec.zeroTail = r.logOff, false
 				all = all[:i]
 				break
 			}

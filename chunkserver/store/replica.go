@@ -34,25 +34,25 @@ type Replica struct {
 	// the log is closed, else with appendMu.
 	packed atomic.Pointer[packed]
 
-	openMu sync.Mutex // serialises opening and closing the log
-	st     *openLog   // nil while closed; guarded by openMu
-	atRest bool       // it was closed after everything had been made durable; guarded by openMu
-	copied bool       // to a pack, and not opened since; guarded by openMu
-	twins  []place    // other disks have these logs of the chunk, too; guarded by openMu
-	// refused is since when the disk has not returned what the log is opened with, nil: it has.
+	openMu      sync.Mutex // serialises opening and closing the log
+	st          *openLog   // nil while closed; guarded by openMu
+	closedClean bool       // it was closed after everything had been made durable; guarded by openMu
+	copied      bool       // to a pack, and not opened since; guarded by openMu
+	duplicates  []place    // other disks have these logs of the chunk, too; guarded by openMu
+	// unreadableSince is since when the disk has not returned what the log is opened with, nil: it has.
 	// Guarded by openMu.
-	refused *time.Time
+	unreadableSince *time.Time
 
-	inStep atomic.Uint64 // see NoteInStep
+	caughtUp atomic.Uint64 // see NoteInStep
 
 	// Guarded by s.mu.
-	pins      int  // calls under way
-	used      bool // since the clock's hand passed last
-	recent    bool // used since the last PackIdle
-	gone      bool // deleted
-	queued    bool // for compaction
-	garbage   *garbage
-	roomLooks int // so many more calls of CutIdleRoom, and the log's room is cut off; 0: it has none
+	pins          int  // calls under way
+	used          bool // since the clock's hand passed last
+	recent        bool // used since the last PackIdle
+	gone          bool // deleted
+	queued        bool // for compaction
+	garbage       *garbage
+	preallocTicks int // so many more calls of CutIdleRoom, and the log's room is cut off; 0: it has none
 }
 
 // ID returns the chunk's id.
@@ -61,13 +61,13 @@ func (r *Replica) ID() dfs.ChunkID { return r.id }
 // Disk returns the name of the disk that the replica is on.
 func (r *Replica) Disk() string { return r.disk.Name }
 
-// NoteInStep notes that the log has everything that was acknowledged under configuration v, and
+// SetCaughtUp notes that the log has everything that was acknowledged under configuration v, and
 // will have: whoever orders mutations gives them to this replica, or the configuration becomes
 // another.
-func (r *Replica) NoteInStep(v dfs.Version) { r.inStep.Store(uint64(v)) }
+func (r *Replica) SetCaughtUp(v dfs.Version) { r.caughtUp.Store(uint64(v)) }
 
-// InStep returns the configuration that was noted last by this process, 0 for none.
-func (r *Replica) InStep() dfs.Version { return dfs.Version(r.inStep.Load()) }
+// CaughtUpVersion returns the configuration that was noted last by this process, 0 for none.
+func (r *Replica) CaughtUpVersion() dfs.Version { return dfs.Version(r.caughtUp.Load()) }
 
 // setBytes notes how long the replica's log file is, 0 when it is gone.
 func (r *Replica) setBytes(n int64) { r.disk.used.Add(n - r.bytes.Swap(n)) }
@@ -89,25 +89,25 @@ type openLog struct {
 	dirDirty    bool   // the directory entry may not be durable
 	preMark     int64  // if the last record is a mark: where it begins,
 	preChain    uint32 // and the chain there
-	roomEnd     int64  // the log has room up to here; none if this is not beyond x.end
-	littleSyncs int    // in an unbroken row (makeRoomLocked)
-	atRest      bool   // closed, with everything durable
+	preallocEnd int64  // the log has room up to here; none if this is not beyond x.end
+	smallSyncs  int    // in an unbroken row (makeRoomLocked)
+	closedClean bool   // closed, with everything durable
 	buf         []byte // scratch of writeRecord
 	vec         [][]byte
 
-	mu         sync.RWMutex
-	log        *logFile
-	x          *index
-	drops      int     // DropAfter calls, and replacements of the log
-	corrupt    error   // damage found, nil for none
-	structural bool    // the damage is to the log as a whole
-	ended      error   // why the log is closed, nil while it is open
-	lookedAt   dfs.Seq // the last mutation at the last look of CompactIdle
+	mu           sync.RWMutex
+	log          *logFile
+	x            *index
+	drops        int     // DropAfter calls, and replacements of the log
+	corrupt      error   // damage found, nil for none
+	structural   bool    // the damage is to the log as a whole
+	ended        error   // why the log is closed, nil while it is open
+	idleCheckSeq dfs.Seq // the last mutation at the last look of CompactIdle
 }
 
 func newOpenLog(r *Replica, log *logFile, x *index) *openLog {
 	st := &openLog{r: r, log: log, x: x, preMark: -1}
-	st.noteOverwritten()
+	st.updateOverwritten()
 	return st
 }
 
@@ -131,7 +131,7 @@ func (r *Replica) pin() (*openLog, error) {
 	r.openMu.Lock()
 	st := r.st
 	if st == nil {
-		r.atRest = false
+		r.closedClean = false
 		if st, err = r.openLocked(); err == nil {
 			r.st = st
 			if !r.s.opened(r) {
@@ -153,7 +153,7 @@ func (r *Replica) pin() (*openLog, error) {
 func (r *Replica) durable() bool {
 	r.openMu.Lock()
 	defer r.openMu.Unlock()
-	return r.st == nil && r.atRest && r.disk.failed() == nil
+	return r.st == nil && r.closedClean && r.disk.failed() == nil
 }
 
 func (r *Replica) unpin() {
@@ -217,7 +217,7 @@ func (s *Store) closeEarly(limit int) {
 		var wg sync.WaitGroup
 		for _, r := range victims {
 			wg.Go(func() {
-				if err := r.Settle(); err != nil { // closeIdle finds out again, and says so
+				if err := r.SyncBatched(); err != nil { // closeIdle finds out again, and says so
 					s.logger.Debug("syncing a replica to be closed", "chunk", r.id, "error", err)
 				}
 				r.closeIdle()
@@ -273,7 +273,7 @@ func (r *Replica) closeIdle() {
 	if err := r.st.shutdown(clean, dfserr.Errorf(dfserr.ErrClosed, "log of chunk %v", r.id)); err != nil {
 		r.s.logger.Warn("closing a replica", "chunk", r.id, "error", err)
 	}
-	r.st, r.atRest = nil, r.st.atRest
+	r.st, r.closedClean = nil, r.st.closedClean
 }
 
 // openLocked opens and recovers the log; openMu is held.
@@ -281,7 +281,7 @@ func (r *Replica) openLocked() (*openLog, error) {
 	if r.deleted() { // by who had it opened before
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "replica of chunk %v was deleted", r.id)
 	}
-	if len(r.twins) > 0 {
+	if len(r.duplicates) > 0 {
 		if err := r.chooseLog(); err != nil {
 			return nil, err
 		}
@@ -312,14 +312,14 @@ func (r *Replica) openLocked() (*openLog, error) {
 	}
 	switch {
 	case !errors.Is(err, dfserr.ErrDiskFailed):
-		r.refused = nil
+		r.unreadableSince = nil
 	case r.unreadable():
-		rec, err = recoverRest(f, r.s.cluster, r.id, err)
+		rec, err = recoverReadable(f, r.s.cluster, r.id, err)
 	}
 	if err != nil {
 		err = errors.Join(err, f.Close())
 		if errors.Is(err, errNeverDurable) {
-			return nil, r.removeUnborn(err)
+			return nil, r.removeIncomplete(err)
 		}
 		return nil, err
 	}
@@ -328,11 +328,11 @@ func (r *Replica) openLocked() (*openLog, error) {
 	st.dirDirty = rec.x.synced <= fileHeaderSize || e == nil && d.packs.has(r.id)
 	if rec.corrupt != nil {
 		st.corrupt, st.structural = rec.corrupt, true
-		st.noteOverwritten()
+		st.updateOverwritten()
 		r.s.logger.Error("replica is corrupt and quarantined", "chunk", r.id, "disk", d.Name, "error", rec.corrupt)
 	}
 	if rec.tornAt >= 0 && d.failed() == nil {
-		if !rec.room {
+		if !rec.zeroTail {
 			r.s.logger.Warn("cutting off a torn tail", "chunk", r.id, "disk", d.Name, "at", rec.tornAt, "last_seq", rec.x.lastSeq)
 		}
 		// The cut is made durable before anything is written in the place of what it cuts off.
@@ -341,16 +341,16 @@ func (r *Replica) openLocked() (*openLog, error) {
 			err = f.Sync()
 		}
 		if err != nil {
-			return nil, errors.Join(d.condemn("cut the torn tail of "+name, err), rec.log.release())
+			return nil, errors.Join(d.markFailed("cut the torn tail of "+name, err), rec.log.release())
 		}
 		r.setBytes(rec.tornAt)
 	}
 	return st, nil
 }
 
-// removeUnborn removes a log whose creation a crash has undone, or whose removal from a pack it has
+// removeIncomplete removes a log whose creation a crash has undone, or whose removal from a pack it has
 // cut short.
-func (r *Replica) removeUnborn(cause error) error {
+func (r *Replica) removeIncomplete(cause error) error {
 	if r.disk.failed() == nil {
 		if err := r.removeLog(); err != nil {
 			return err
@@ -375,7 +375,7 @@ func (st *openLog) shutdown(clean bool, why error) error {
 	var err error
 	if clean && st.corrupt == nil && st.r.disk.failed() == nil {
 		err = st.writeFooterLocked()
-		st.atRest = err == nil
+		st.closedClean = err == nil
 	}
 	st.shutdownLocked(why)
 	return err
@@ -401,7 +401,7 @@ func (st *openLog) writeFooterLocked() error {
 	if st.footer {
 		return nil
 	}
-	if err := st.cutRoomLocked(); err != nil { // the footer is found at the end of the file
+	if err := st.trimPreallocLocked(); err != nil { // the footer is found at the end of the file
 		return err
 	}
 	if x.dirtyEnd <= x.synced && st.preMark == x.synced {
@@ -412,7 +412,7 @@ func (st *openLog) writeFooterLocked() error {
 	}
 	if x.end > x.synced || st.dirDirty {
 		if err := st.log.f.Sync(); err != nil {
-			return d.condemn("sync "+chunkFile(st.r.id), err)
+			return d.markFailed("sync "+chunkFile(st.r.id), err)
 		}
 		if err := st.syncDirLocked(); err != nil {
 			return err
@@ -428,7 +428,7 @@ func (st *openLog) writeFooterLocked() error {
 		end: x.end, footerLen: int64(len(payload)), chain: x.chain,
 		footerCRC: dfs.UpdateCRC(st.log.seed, payload),
 	}
-	if free, err := d.freeBeyond(d.kept()); err != nil || free < t.footerLen {
+	if free, err := d.freeBeyond(d.reserved()); err != nil || free < t.footerLen {
 		return err // the next opening will walk over the log
 	}
 	last := t.encode(nil, st.log.seed)
@@ -466,21 +466,21 @@ func (d *disk) writeFailed(what string, err, undo error) error {
 	if isNoSpace(err) && undo == nil {
 		return dfserr.Errorf(dfserr.ErrNoSpace, "disk %s: %s", d.Name, what)
 	}
-	return d.condemn(what, errors.Join(err, undo))
+	return d.markFailed(what, errors.Join(err, undo))
 }
 
 // usable returns why the log can neither be read nor written, nil when it can; mu or appendMu is
 // held.
 func (st *openLog) usable() error { return st.ended }
 
-// sound is usable, and refuses a log that cannot be trusted as a whole.
-func (st *openLog) sound() error {
+// checkIntact is usable, and refuses a log that cannot be trusted as a whole.
+func (st *openLog) checkIntact() error {
 	st.mu.RLock()
 	defer st.mu.RUnlock()
-	return st.soundLocked()
+	return st.checkIntactLocked()
 }
 
-func (st *openLog) soundLocked() error {
+func (st *openLog) checkIntactLocked() error {
 	if st.ended != nil {
 		return st.ended
 	}
@@ -519,7 +519,7 @@ func (r *Replica) State() (State, error) {
 	x := st.x
 	state := State{
 		Version: x.version, LastSeq: x.lastSeq, BaseSeq: x.baseSeq, Epochs: slices.Clone(x.epochs),
-		Committed: x.committed, Length: x.length, CommittedLength: x.committedLength, CutVersion: x.cutVersion,
+		Committed: x.committed, Length: x.length, CommittedLength: x.committedLength, TruncVersion: x.truncVersion,
 		Synced: x.syncedSeq, DiskBytes: r.bytes.Load(), Disk: r.disk.Name,
 	}
 	if st.corrupt != nil {
@@ -539,7 +539,7 @@ func (r *Replica) LookupRequest(writer, request uint64) (off int64, seq dfs.Seq,
 	defer r.unpin()
 	st.mu.RLock()
 	defer st.mu.RUnlock()
-	if err := st.soundLocked(); err != nil {
+	if err := st.checkIntactLocked(); err != nil {
 		return 0, 0, false, err
 	}
 	d, found, err := st.x.writers.get(writer, request)
@@ -559,7 +559,7 @@ func (r *Replica) Lacks(writer, request uint64) bool {
 	defer r.unpin()
 	st.mu.RLock()
 	defer st.mu.RUnlock()
-	return st.soundLocked() == nil && st.x.writers.lacks(writer, request)
+	return st.checkIntactLocked() == nil && st.x.writers.lacks(writer, request)
 }
 
 // SetCommitted notes that every replica of the configuration has the mutations up to seq. Lower
@@ -576,7 +576,7 @@ func (r *Replica) SetCommitted(seq dfs.Seq) error {
 		return err
 	}
 	st.x.setCommitted(seq)
-	st.noteOverwritten() // winRoom may have given the log up before
+	st.updateOverwritten() // winRoom may have given the log up before
 	return nil
 }
 
@@ -591,7 +591,7 @@ func (r *Replica) DirtyUpTo(off, n int64) (dfs.Seq, error) {
 	defer r.unpin()
 	st.mu.RLock()
 	defer st.mu.RUnlock()
-	if err := st.soundLocked(); err != nil {
+	if err := st.checkIntactLocked(); err != nil {
 		return 0, err
 	}
 	return st.x.dirtyUpTo(off, off+n), nil

@@ -32,14 +32,14 @@ func TestAppendAndRead(t *testing.T) {
 	}
 	next(t, r, &Mutation{Kind: KindZero, Off: 100, Len: 5_000})
 	clear(want[100:5_100])
-	next(t, r, &Mutation{Kind: KindTruncate, Off: 9_000, CutVersion: 3})
+	next(t, r, &Mutation{Kind: KindTruncate, Off: 9_000, TruncVersion: 3})
 	next(t, r, &Mutation{Kind: KindTruncate, Off: 20_000})
 	want = append(want[:9_000], make([]byte, 11_000)...)
 	if got := readAll(t, r); !bytes.Equal(got, want) {
 		t.Error("read after zero and truncate differs")
 	}
 	st := state(t, r)
-	if st.LastSeq != 5 || st.Length != 20_000 || st.CutVersion != 3 || st.Version != 7 || st.CommittedLength != 0 {
+	if st.LastSeq != 5 || st.Length != 20_000 || st.TruncVersion != 3 || st.Version != 7 || st.CommittedLength != 0 {
 		t.Errorf("state %+v", st)
 	}
 	must(t, r.SetCommitted(4))
@@ -91,7 +91,7 @@ func TestAppendRefuses(t *testing.T) {
 		"beyond":          {func(m *Mutation) { m.Off = dfs.MaxChunkSize }, dfserr.ErrInvalid},
 		"empty":           {func(m *Mutation) { m.Len, m.Data, m.CRCs = 0, nil, nil }, dfserr.ErrInvalid},
 		"zero with data":  {func(m *Mutation) { m.Kind = KindZero }, dfserr.ErrInvalid},
-		"cut of a write":  {func(m *Mutation) { m.CutVersion = 1 }, dfserr.ErrInvalid},
+		"cut of a write":  {func(m *Mutation) { m.TruncVersion = 1 }, dfserr.ErrInvalid},
 		"truncate length": {func(m *Mutation) { *m = Mutation{Kind: KindTruncate, Len: 1} }, dfserr.ErrInvalid},
 	} {
 		m := good()
@@ -608,7 +608,7 @@ func TestSyncOfClosedLog(t *testing.T) {
 		next(t, r, write(0, fill(2, 5000)))
 	}
 	disk.Record()
-	must(t, errors.Join(closed.Sync(), closed.Settle()))
+	must(t, errors.Join(closed.Sync(), closed.SyncBatched()))
 	if ops := disk.Log(); len(ops) > 0 {
 		t.Fatalf("a log at rest was synced with %v", ops)
 	}
@@ -617,7 +617,7 @@ func TestSyncOfClosedLog(t *testing.T) {
 		t.Fatal("what was said to be durable is lost")
 	}
 	must(t, after.Close())
-	_ = closed.disk.condemn("test", errors.New("broken"))
+	_ = closed.disk.markFailed("test", errors.New("broken"))
 	if err := closed.Sync(); !errors.Is(err, dfserr.ErrDiskFailed) {
 		t.Fatalf("sync on a failed disk: %v", err)
 	}

@@ -11,23 +11,23 @@ import (
 	"dfs/internal/vfs"
 )
 
-// readAgainFor is for how long a disk may refuse to return what a log is opened with until that
+// unreadableTimeout is for how long a disk may refuse to return what a log is opened with until that
 // counts as damage: a cable or a controller may come back.
-const readAgainFor = time.Minute
+const unreadableTimeout = time.Minute
 
 // unreadable notes that the log could not be read, and reports whether that is so for long enough.
 // openMu is held.
 func (r *Replica) unreadable() bool {
-	if r.refused == nil {
+	if r.unreadableSince == nil {
 		now := time.Now()
-		r.refused = &now
+		r.unreadableSince = &now
 	}
-	return time.Since(*r.refused) >= readAgainFor
+	return time.Since(*r.unreadableSince) >= unreadableTimeout
 }
 
-// recoverRest is recoverLog for a log of which the disk does not return everything, for the reason
+// recoverReadable is recoverLog for a log of which the disk does not return everything, for the reason
 // given. What it finds is corrupt: nothing is removed or cut off, and the log can be deleted.
-func recoverRest(f vfs.File, cluster dfs.ClusterID, id dfs.ChunkID, cause error) (recovered, error) {
+func recoverReadable(f vfs.File, cluster dfs.ClusterID, id dfs.ChunkID, cause error) (recovered, error) {
 	rec, err := recoverLog(gaps{f}, cluster, id)
 	if err != nil && !errors.Is(err, errNeverDurable) || rec.log == nil {
 		return rec, cause

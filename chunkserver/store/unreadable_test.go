@@ -42,7 +42,7 @@ func unreadableLog(t *testing.T, at int64, passes bool) {
 	for range 3 {
 		wantErr(t, s.Delete(1, 1), dfserr.ErrDiskFailed)
 		wantErr(t, s.Discard(1, 1, time.Hour), dfserr.ErrDiskFailed)
-		time.Sleep(readAgainFor / 3)
+		time.Sleep(unreadableTimeout / 3)
 	}
 	if well.Store(passes); passes {
 		readAll(t, replica(t, s, 1))
@@ -58,14 +58,14 @@ func unreadableLog(t *testing.T, at int64, passes bool) {
 
 // What follows the last record is read when a log is opened. A sector there that cannot be read is
 // found while the replica can still be mended, not at the next start.
-func TestUnreadableBehindLog(t *testing.T) {
+func TestUnreadableAfterLog(t *testing.T) {
 	for _, what := range []string{"room", "footer"} {
 		t.Run(what, func(t *testing.T) {
 			in := vfs.NewInject(formatted(t, vfs.NewMem()))
 			s := openStore(t, in, testOptions())
 			r, err := s.Create(testChunk, 1)
 			must(t, err)
-			diary(t, r, 50)
+			syncedAppends(t, r, 50)
 			if what == "footer" {
 				must(t, s.Close())
 				r = replica(t, openStore(t, in, testOptions()), testChunk)

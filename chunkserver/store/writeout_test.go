@@ -9,27 +9,27 @@ import (
 	"dfs/internal/vfs"
 )
 
-// noting is a disk that notes how far its files have been written out.
-type noting struct {
+// recordingFS is a disk that notes how far its files have been written out.
+type recordingFS struct {
 	vfs.FS
 	t   *testing.T
 	out *int64
 }
 
-type notingFile struct {
+type recordingFile struct {
 	vfs.File
-	d noting
+	d recordingFS
 }
 
-func (d noting) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
+func (d recordingFS) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
 	f, err := d.FS.OpenFile(name, flag, perm)
 	if err != nil {
 		return nil, err
 	}
-	return notingFile{f, d}, nil
+	return recordingFile{f, d}, nil
 }
 
-func (f notingFile) WriteOut(off, n int64) {
+func (f recordingFile) WriteOut(off, n int64) {
 	size, err := f.Size()
 	must(f.d.t, err)
 	if off != *f.d.out || n < writeOutStep || off+n > size {
@@ -40,7 +40,7 @@ func (f notingFile) WriteOut(off, n int64) {
 
 // TestWriteOut: a log is written out while it grows, piece by piece, and a short one is left alone.
 func TestWriteOut(t *testing.T) {
-	d := noting{formatted(t, vfs.NewMem()), t, new(int64)}
+	d := recordingFS{formatted(t, vfs.NewMem()), t, new(int64)}
 	s := openStore(t, d, testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)

@@ -14,8 +14,8 @@ import (
 // taken one after the other, each as if it had come alone; only what is sent for their sake leaves
 // together, too.
 
-// togetherMost bounds the data of one frame that carries several.
-const togetherMost = 256 * dfs.KiB
+// maxBatchBytes bounds the data of one frame that carries several.
+const maxBatchBytes = 256 * dfs.KiB
 
 // outbox has the streams on which something waits to be sent until a frame's mutations have all
 // been taken.
@@ -24,13 +24,13 @@ type outbox struct {
 	ups   []*forwardStream
 }
 
-func (o *outbox) send(d *downstream) {
+func (o *outbox) addDownstream(d *downstream) {
 	if !slices.Contains(o.downs, d) {
 		o.downs = append(o.downs, d)
 	}
 }
 
-func (o *outbox) answer(f *forwardStream) {
+func (o *outbox) addUpstream(f *forwardStream) {
 	if !slices.Contains(o.ups, f) {
 		o.ups = append(o.ups, f)
 	}
@@ -45,8 +45,8 @@ func (o *outbox) flush() {
 	}
 }
 
-// each returns the frames that w carries, or w.
-func (w *work) each() ([]*work, error) {
+// split returns the frames that w carries, or w.
+func (w *work) split() ([]*work, error) {
 	var frames []*work
 	var lengths []int64
 	if w.fromClient() {
@@ -82,9 +82,9 @@ func (w *work) each() ([]*work, error) {
 	return frames, nil
 }
 
-// take hands frames that have come together to their chunks, which admit names; or it says why one
+// dispatch hands frames that have come together to their chunks, which admit names; or it says why one
 // is refused.
-func (s *Server) take(frames []*work, admit func(w *work) (dfs.ChunkID, error)) {
+func (s *Server) dispatch(frames []*work, admit func(w *work) (dfs.ChunkID, error)) {
 	var out *outbox
 	if len(frames) > 1 {
 		out = new(outbox)
@@ -109,26 +109,26 @@ func (s *Server) take(frames []*work, admit func(w *work) (dfs.ChunkID, error)) 
 		}
 	}
 	for _, c := range mine {
-		c.kick(true, out)
+		c.processQueue(true, out)
 		s.chunks.release(c)
 	}
 }
 
-// together returns how many of the frames at the beginning of a queue, but at least one, can be
+// batchLen returns how many of the frames at the beginning of a queue, but at least one, can be
 // sent as one.
-func together(queue []*work) int {
+func batchLen(queue []*work) int {
 	bytes := 0
 	for i, w := range queue[:min(len(queue), dfs.MaxTogether)] {
 		n := w.frame.Len()
-		if bytes += n; w.link.GetKind() != dfsv1.MutationKind_WRITE || n > dfs.SmallTogether || bytes > togetherMost {
+		if bytes += n; w.link.GetKind() != dfsv1.MutationKind_WRITE || n > dfs.SmallTogether || bytes > maxBatchBytes {
 			return max(1, i)
 		}
 	}
 	return min(len(queue), dfs.MaxTogether)
 }
 
-// oneFrame makes one frame of several.
-func oneFrame(frames []*work) (*dfsv1.ForwardHeader, mem.BufferSlice) {
+// mergeFrames makes one frame of several.
+func mergeFrames(frames []*work) (*dfsv1.ForwardHeader, mem.BufferSlice) {
 	h, data := &dfsv1.ForwardHeader{Each: make([]*dfsv1.ForwardHeader, len(frames))}, make(mem.BufferSlice, 0, 2*len(frames))
 	for i, w := range frames {
 		h.Each[i] = w.link

@@ -26,7 +26,7 @@ type grantReply struct {
 
 // askLeader makes one call to the leading master. It is given up when another one leads.
 func askLeader[R any](ctx context.Context, s *Server, call func(context.Context, grpc.ClientConnInterface) (*R, error)) (*R, error) {
-	addr, lead := s.leading()
+	addr, lead := s.currentLeader()
 	conn, err := s.control.GetCalls(addr, 0)
 	if err != nil {
 		return nil, err
@@ -108,7 +108,7 @@ func (s *Server) peer(id dfs.ServerID) (dfsv1.ChunkClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	return dfsv1.NewChunkClient(s.vigil.Over(conn, id)), nil
+	return dfsv1.NewChunkClient(s.detector.Over(conn, id)), nil
 }
 
 // peerUp is peer for a server that a new configuration has: it may just have come back.
@@ -121,11 +121,11 @@ func (s *Server) peerUp(ctx context.Context, id dfs.ServerID) (dfsv1.ChunkClient
 	if err != nil {
 		return nil, err
 	}
-	return dfsv1.NewChunkClient(s.vigil.Over(conn, id)), nil
+	return dfsv1.NewChunkClient(s.detector.Over(conn, id)), nil
 }
 
-// greet asks another chunkserver whether it is there, on the connection for short calls.
-func (s *Server) greet(ctx context.Context, id dfs.ServerID) error {
+// ping asks another chunkserver whether it is there, on the connection for short calls.
+func (s *Server) ping(ctx context.Context, id dfs.ServerID) error {
 	addr, err := s.members.lookup(id)
 	if err != nil {
 		return err
@@ -138,9 +138,9 @@ func (s *Server) greet(ctx context.Context, id dfs.ServerID) error {
 	return err
 }
 
-// answers reports whether a fresh connection to another chunkserver can be made and it is that
+// reachable reports whether a fresh connection to another chunkserver can be made and it is that
 // server which answers.
-func (s *Server) answers(ctx context.Context, id dfs.ServerID, addr string) bool {
+func (s *Server) reachable(ctx context.Context, id dfs.ServerID, addr string) bool {
 	if s.control.Probe(ctx, addr) != nil {
 		return false
 	}

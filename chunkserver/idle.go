@@ -6,21 +6,21 @@ package chunkserver
 // was prepared. So a replica that was in step with the present configuration, and that nobody has
 // prepared since, has all that was ever acknowledged.
 
-// rests makes this replica a reader, if it was in step with a configuration that the master has
+// tryBecomeReader makes this replica a reader, if it was in step with a configuration that the master has
 // just confirmed, and reports whether it is. After a start that is not known: the end of a log may
 // have gone with the power.
-func (c *chunk) rests(cfg *chunkConfig, period uint64) bool {
+func (c *chunk) tryBecomeReader(cfg *chunkConfig, period uint64) bool {
 	rep, err := c.open()
-	if err != nil || rep.InStep() != cfg.version {
+	if err != nil || rep.CaughtUpVersion() != cfg.version {
 		return false
 	}
 	state, err := rep.State()
-	if err != nil || state.Structural || state.Committed < state.LastSeq || state.CutVersion < cfg.cutVersion {
+	if err != nil || state.Structural || state.Committed < state.LastSeq || state.TruncVersion < cfg.truncVersion {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.role != roleNone || c.flight != nil || c.rep != rep || c.refusesLocked(cfg.version) != nil || !c.srv.serving.holds(period, c.srv.boot.Now()) {
+	if c.role != roleNone || c.activating != nil || c.rep != rep || c.checkVersionLocked(cfg.version) != nil || !c.srv.serving.holds(period, c.srv.boot.Now()) {
 		return false
 	}
 	c.role, c.promised, c.activation, c.cfg, c.currentIn = roleReader, cfg.version, 0, cfg, period

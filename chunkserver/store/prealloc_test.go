@@ -11,10 +11,10 @@ import (
 	"dfs/internal/vfs"
 )
 
-func hasRoom(r *Replica) bool { return r.st.roomEnd > r.st.x.end }
+func hasPrealloc(r *Replica) bool { return r.st.preallocEnd > r.st.x.end }
 
-// diary appends n records of 1,000 bytes, each of them synced.
-func diary(t testing.TB, r *Replica, n int) {
+// syncedAppends appends n records of 1,000 bytes, each of them synced.
+func syncedAppends(t testing.TB, r *Replica, n int) {
 	t.Helper()
 	for range n {
 		next(t, r, write(state(t, r).Length, fill(byte(n), 1_000)))
@@ -29,17 +29,17 @@ func fileSize(t testing.TB, fsys vfs.FS) int64 {
 	return info.Size()
 }
 
-// TestRoom follows the length of a log: it does not change while little appends are synced, is
+// TestPrealloc follows the length of a log: it does not change while little appends are synced, is
 // never more than twice what was appended, is counted, and returns to that of the log when it is
 // closed.
-func TestRoom(t *testing.T) {
+func TestPrealloc(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
 	grown, last := 0, int64(0)
 	for i := range 1_000 {
-		diary(t, r, 1)
+		syncedAppends(t, r, 1)
 		size := fileSize(t, fsys)
 		if size != last {
 			grown++
@@ -48,7 +48,7 @@ func TestRoom(t *testing.T) {
 		if used := s.Usage()[0].Used; used != size || state(t, r).DiskBytes != size {
 			t.Fatalf("sync %d: the file has %d bytes, %d are counted", i, size, used)
 		}
-		if end := r.st.x.end; size > end+min(end, maxRoom)+zeroPage {
+		if end := r.st.x.end; size > end+min(end, maxPrealloc)+zeroPage {
 			t.Fatalf("sync %d: the log has %d bytes, the file %d", i, end, size)
 		}
 	}
@@ -65,19 +65,19 @@ func TestRoom(t *testing.T) {
 	}
 }
 
-// TestNoRoom: what is not synced after every little append has no byte more on the disk than its
+// TestNoPrealloc: what is not synced after every little append has no byte more on the disk than its
 // records.
-func TestNoRoom(t *testing.T) {
+func TestNoPrealloc(t *testing.T) {
 	for name, write := range map[string]func(r *Replica){
 		"never synced": func(r *Replica) {
 			for range 100 {
 				next(t, r, write(0, fill(1, 1_000)))
 			}
 		},
-		"synced rarely": func(r *Replica) { diary(t, r, roomSyncs-1) },
+		"synced rarely": func(r *Replica) { syncedAppends(t, r, preallocAfterSyncs-1) },
 		"synced after much": func(r *Replica) {
-			for range 2 * roomSyncs {
-				next(t, r, write(0, fill(1, littleSync)))
+			for range 2 * preallocAfterSyncs {
+				next(t, r, write(0, fill(1, maxSmallSync)))
 				must(t, r.Sync())
 			}
 		},
@@ -94,32 +94,32 @@ func TestNoRoom(t *testing.T) {
 	}
 }
 
-// TestCutIdleRoom: a log that is synced between the calls keeps its room, another loses it, and
+// TestTrimIdlePrealloc: a log that is synced between the calls keeps its room, another loses it, and
 // gets it again.
-func TestCutIdleRoom(t *testing.T) {
+func TestTrimIdlePrealloc(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
 	for range 3 {
-		diary(t, r, roomSyncs)
+		syncedAppends(t, r, preallocAfterSyncs)
 		for range 3 {
-			s.CutIdleRoom()
-			diary(t, r, 1)
-			if !hasRoom(r) {
+			s.TrimIdlePrealloc()
+			syncedAppends(t, r, 1)
+			if !hasPrealloc(r) {
 				t.Fatal("a log in use lost its room")
 			}
 		}
-		s.CutIdleRoom()
-		s.CutIdleRoom()
-		if size := fileSize(t, fsys); hasRoom(r) || size != r.st.x.end || s.Usage()[0].Used != size {
+		s.TrimIdlePrealloc()
+		s.TrimIdlePrealloc()
+		if size := fileSize(t, fsys); hasPrealloc(r) || size != r.st.x.end || s.Usage()[0].Used != size {
 			t.Fatalf("the idle log has %d bytes, its file %d, of which %d are counted", r.st.x.end, size, s.Usage()[0].Used)
 		}
 	}
 }
 
-// TestNoSpaceForRoom: where there is no space for room, syncs do without.
-func TestNoSpaceForRoom(t *testing.T) {
+// TestNoSpaceForPrealloc: where there is no space for room, syncs do without.
+func TestNoSpaceForPrealloc(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	s := openStore(t, fsys, testOptions())
 	r, err := s.Create(testChunk, 1)
@@ -129,7 +129,7 @@ func TestNoSpaceForRoom(t *testing.T) {
 	_, free, err := fsys.Usage()
 	must(t, err)
 	fsys.SetCapacity(1<<40 - free + 30_000) // what is used, and less than a log of this length gets
-	diary(t, r, 3*roomSyncs)
+	syncedAppends(t, r, 3*preallocAfterSyncs)
 	if size := fileSize(t, fsys); size != r.st.x.end {
 		t.Errorf("the log has %d bytes, the file %d", r.st.x.end, size)
 	}
@@ -138,10 +138,10 @@ func TestNoSpaceForRoom(t *testing.T) {
 	}
 }
 
-// TestCrashInRoom cuts the power on a log that is mostly synced after each little change, three
+// TestCrashInPrealloc cuts the power on a log that is mostly synced after each little change, three
 // times over. What was synced is there, what is there is right, and both ends that such a log can
 // have are met: zeros, and a record in them that did not arrive whole.
-func TestCrashInRoom(t *testing.T) {
+func TestCrashInPrealloc(t *testing.T) {
 	suite.Long(t)
 	blank, torn := 0, 0
 	for seed := range uint64(200) {
@@ -153,7 +153,7 @@ func TestCrashInRoom(t *testing.T) {
 		must(t, err)
 		must(t, r.Sync())
 		for range 3 {
-			for range roomSyncs + rng.IntN(20) {
+			for range preallocAfterSyncs + rng.IntN(20) {
 				mut := randomMutation(rng, 3_000)
 				mut.Writer = 0
 				seq := next(t, r, mut)
@@ -169,7 +169,7 @@ func TestCrashInRoom(t *testing.T) {
 			rec, err := recoverLog(f, testCluster, testChunk)
 			must(t, err)
 			must(t, f.Close())
-			if rec.room {
+			if rec.zeroTail {
 				blank++
 			} else if rec.tornAt >= 0 && rec.tornAt < fileSize(t, fsys)-zeroPage {
 				torn++

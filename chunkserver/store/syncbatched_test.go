@@ -34,9 +34,9 @@ func (f heldFile) Sync() error {
 	return f.File.Sync()
 }
 
-// settleFour has four replicas settled, of which the first keeps the disk busy, and returns what
+// syncFour has four replicas settled, of which the first keeps the disk busy, and returns what
 // came of it and the operations.
-func settleFour(t *testing.T, s *Store, disk *vfs.Inject, hold chan struct{}) (errs []error, ops []vfs.OpKind) {
+func syncFour(t *testing.T, s *Store, disk *vfs.Inject, hold chan struct{}) (errs []error, ops []vfs.OpKind) {
 	t.Helper()
 	var replicas []*Replica
 	for i := range 4 {
@@ -49,7 +49,7 @@ func settleFour(t *testing.T, s *Store, disk *vfs.Inject, hold chan struct{}) (e
 	defer s.Kill()
 	results := make(chan error, 4)
 	for _, r := range replicas {
-		go func() { results <- r.Settle() }()
+		go func() { results <- r.SyncBatched() }()
 		synctest.Wait()
 	}
 	close(hold)
@@ -64,14 +64,14 @@ func settleFour(t *testing.T, s *Store, disk *vfs.Inject, hold chan struct{}) (e
 	return errs, ops
 }
 
-// TestSettleTogether: while the disk is busy with one log, the others gather, and one sync of
+// TestSyncBatched: while the disk is busy with one log, the others gather, and one sync of
 // everything serves them all.
-func TestSettleTogether(t *testing.T) {
+func TestSyncBatched(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		crashable := formattedDisk(t)
 		disk, hold := vfs.NewInject(crashable), make(chan struct{})
 		s := openStore(t, heldDisk{disk, hold}, testOptions())
-		errs, ops := settleFour(t, s, disk, hold)
+		errs, ops := syncFour(t, s, disk, hold)
 		if err := errors.Join(errs...); err != nil {
 			t.Fatal(err)
 		}
@@ -87,9 +87,9 @@ func TestSettleTogether(t *testing.T) {
 	})
 }
 
-// TestSettleFails: a sync of the whole disk that fails condemns it, and nobody who has waited for
+// TestSyncBatchedFails: a sync of the whole disk that fails condemns it, and nobody who has waited for
 // it is told that all is well.
-func TestSettleFails(t *testing.T) {
+func TestSyncBatchedFails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		disk, hold := vfs.NewInject(formattedDisk(t)), make(chan struct{})
 		s := openStore(t, heldDisk{disk, hold}, testOptions())
@@ -99,7 +99,7 @@ func TestSettleFails(t *testing.T) {
 			}
 			return nil
 		})
-		errs, _ := settleFour(t, s, disk, hold)
+		errs, _ := syncFour(t, s, disk, hold)
 		for i, err := range errs[1:] {
 			if !errors.Is(err, dfserr.ErrDiskFailed) {
 				t.Errorf("settling number %d: %v", i+1, err)
@@ -108,8 +108,8 @@ func TestSettleFails(t *testing.T) {
 	})
 }
 
-// TestSettleOneByOne: where the system does not tell of errors, each log is synced by itself.
-func TestSettleOneByOne(t *testing.T) {
+// TestSyncBatchedOneByOne: where the system does not tell of errors, each log is synced by itself.
+func TestSyncBatchedOneByOne(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		disk, hold := vfs.NewInject(formattedDisk(t)), make(chan struct{})
 		s := openStore(t, heldDisk{disk, hold}, testOptions())
@@ -119,7 +119,7 @@ func TestSettleOneByOne(t *testing.T) {
 			}
 			return nil
 		})
-		errs, ops := settleFour(t, s, disk, hold)
+		errs, ops := syncFour(t, s, disk, hold)
 		if err := errors.Join(errs...); err != nil {
 			t.Fatal(err)
 		}

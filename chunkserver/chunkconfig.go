@@ -10,15 +10,15 @@ import (
 
 // chunkConfig is a configuration that the master committed. It is not changed once made.
 type chunkConfig struct {
-	chunk       dfs.ChunkID
-	version     dfs.Version
-	replicas    []dfs.ServerID // primary first
-	chunkSize   int64
-	replication int
-	born        bool
-	seed        []byte
-	cutLength   int64
-	cutVersion  dfs.Version
+	chunk        dfs.ChunkID
+	version      dfs.Version
+	replicas     []dfs.ServerID // primary first
+	chunkSize    int64
+	replication  int
+	born         bool
+	seed         []byte
+	truncLength  int64
+	truncVersion dfs.Version
 
 	wire *dfsv1.ChunkConfig // as received, to be passed on
 }
@@ -28,7 +28,7 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 	c := &chunkConfig{
 		chunk: dfs.ChunkID(w.GetChunk()), version: dfs.Version(w.GetVersion()), chunkSize: w.GetChunkSize(),
 		replication: int(w.GetReplication()), born: w.GetBorn(), seed: w.GetSeed(),
-		cutLength: w.GetCutLength(), cutVersion: dfs.Version(w.GetCutVersion()), wire: w,
+		truncLength: w.GetCutLength(), truncVersion: dfs.Version(w.GetCutVersion()), wire: w,
 	}
 	bad := func(format string, args ...any) (*chunkConfig, error) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "configuration of chunk "+c.chunk.String()+": "+format, args...)
@@ -40,8 +40,8 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 		return bad("chunk size %d", c.chunkSize)
 	case len(c.seed) > dfs.SmallMax:
 		return bad("a seed of %d bytes", len(c.seed))
-	case c.cutVersion != 0 && !dfs.CheckRange(c.cutLength, 0, c.chunkSize):
-		return bad("a cut at %d", c.cutLength)
+	case c.truncVersion != 0 && !dfs.CheckRange(c.truncLength, 0, c.chunkSize):
+		return bad("a cut at %d", c.truncLength)
 	case len(w.GetReplicas()) == 0 || len(w.GetReplicas()) > 2*dfs.MaxReplication:
 		return bad("%d replicas", len(w.GetReplicas()))
 	}
@@ -60,9 +60,9 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 // have equal logs, and none is taken for longer than one with a write.
 const seedVersion dfs.Version = 1
 
-// newborn is where the log of a replica ends that is made for this configuration of a chunk that
+// initialLog is where the log of a replica ends that is made for this configuration of a chunk that
 // has never been used.
-func (c *chunkConfig) newborn() logEnd {
+func (c *chunkConfig) initialLog() logEnd {
 	end := logEnd{exists: true}
 	if len(c.seed) > 0 {
 		end.last, end.epochs = 1, []epoch{{seedVersion, 1}}

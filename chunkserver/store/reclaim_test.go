@@ -109,9 +109,9 @@ func TestOverwriteForEver(t *testing.T) {
 	})
 }
 
-// TestNothingToWin: on a disk that is full of bytes that are needed a write is refused at once, and
+// TestNothingToReclaim: on a disk that is full of bytes that are needed a write is refused at once, and
 // no log is compacted for nothing.
-func TestNothingToWin(t *testing.T) {
+func TestNothingToReclaim(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
 		fsys.SetCapacity(30_000_000)

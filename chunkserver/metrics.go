@@ -16,9 +16,9 @@ import (
 const (
 	// smallWrite is up to how many bytes a write is small: its time does not depend on its size.
 	smallWrite = 64 * dfs.KiB
-	// maxToldRead bounds what a client tells at once of its reads from logs: it may have gathered
+	// maxReportedRead bounds what a client tells at once of its reads from logs: it may have gathered
 	// that for hours.
-	maxToldRead = 8 * dfs.MaxPlan
+	maxReportedRead = 8 * dfs.MaxPlan
 )
 
 // counters are those that only Figures gives.
@@ -61,7 +61,7 @@ func (s *Server) answered(_ context.Context, a rpc.Answered) { s.meter.Answered(
 func (s *Server) countPlan(ctx context.Context, req *dfsv1.ReadPlanRequest, reply *dfsv1.ReadPlanReply) {
 	bytes := reply.GetLength()
 	if req.ReadBytes != nil {
-		bytes = min(req.GetReadBytes(), maxToldRead)
+		bytes = min(req.GetReadBytes(), maxReportedRead)
 	}
 	if who, ok := meter.Caller(ctx); ok && bytes > 0 {
 		s.meter.Count(who, meter.Use{Read: bytes})
@@ -88,18 +88,18 @@ func (s *Server) countAcks(who meter.Who, acks []clientAck) {
 		a := &acks[i]
 		if a.err != nil {
 			s.meter.Failed(a.err)
-		} else if a.came.bytes > 0 && a.came.bytes <= smallWrite {
-			s.meter.SmallWrites.Observe(now.Sub(a.came.at))
+		} else if a.arrived.bytes > 0 && a.arrived.bytes <= smallWrite {
+			s.meter.SmallWrites.Observe(now.Sub(a.arrived.at))
 		}
-		written += a.came.bytes
+		written += a.arrived.bytes
 	}
 	if written > 0 {
 		s.meter.Count(who, meter.Use{Written: written})
 	}
 }
 
-// tellFigures adds to a heartbeat what the server does of late.
-func (s *Server) tellFigures(req *dfsv1.HeartbeatRequest) {
+// addMetrics adds to a heartbeat what the server does of late.
+func (s *Server) addMetrics(req *dfsv1.HeartbeatRequest) {
 	now := time.Now()
 	s.meter.Sample(now)
 	req.Load = s.meter.Load(now, meter.Told)
@@ -108,8 +108,8 @@ func (s *Server) tellFigures(req *dfsv1.HeartbeatRequest) {
 	}
 }
 
-// compareClocks notes how far this clock is from that of a master, which has just answered.
-func (s *Server) compareClocks(reply *dfsv1.HeartbeatReply) {
+// recordClockOffset notes how far this clock is from that of a master, which has just answered.
+func (s *Server) recordClockOffset(reply *dfsv1.HeartbeatReply) {
 	if ns := reply.GetTimeNs(); ns != 0 {
 		s.counters.clockOffset.Store(new(time.Since(time.Unix(0, ns))))
 	}

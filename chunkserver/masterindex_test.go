@@ -10,7 +10,7 @@ import (
 
 // Once a server has obeyed a master that was restored, whose index is far above all before, the one
 // before is not obeyed any more, not even by the server's next process.
-func TestOldMasterIsNotObeyed(t *testing.T) {
+func TestOldMasterIsRejected(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		tell := func(index uint64) {
 			w.master.mu.Lock()
@@ -23,8 +23,8 @@ func TestOldMasterIsNotObeyed(t *testing.T) {
 		const restored = 1 << 45
 		tell(100)
 		tell(restored)
-		if !leads() || nd.srv().store().Obeyed() != restored {
-			t.Fatalf("a restored master is not obeyed (noted: %d)", nd.srv().store().Obeyed())
+		if !leads() || nd.srv().store().MaxMasterIndex() != restored {
+			t.Fatalf("a restored master is not obeyed (noted: %d)", nd.srv().store().MaxMasterIndex())
 		}
 		tell(101)
 		if leads() {
@@ -42,8 +42,8 @@ func TestOldMasterIsNotObeyed(t *testing.T) {
 		if !leads() {
 			t.Error("the restored master is not obeyed again")
 		}
-		time.Sleep(obeyedEvery)
-		if noted := srv.store().Obeyed(); noted != dfs.Index(restored+5) {
+		time.Sleep(indexPersistInterval)
+		if noted := srv.store().MaxMasterIndex(); noted != dfs.Index(restored+5) {
 			t.Errorf("%d is noted", noted)
 		}
 	})
@@ -51,7 +51,7 @@ func TestOldMasterIsNotObeyed(t *testing.T) {
 
 // A server that can only be read from any more, because its disk was condemned, obeys a restored
 // master all the same: what it has may be the last replicas.
-func TestCondemnedServerObeys(t *testing.T) {
+func TestFailedDiskAcceptsRestoredMaster(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		nd := w.nodes[0]
 		w.kill(nd)

@@ -34,9 +34,9 @@ func (wr *writer) sendEach(headers []*dfsv1.WriteHeader, data []byte) []chan *df
 	return answers
 }
 
-// TestTogether: mutations of several chunks in one frame take effect in their order, and each has
+// TestBatchedFrame: mutations of several chunks in one frame take effect in their order, and each has
 // its own answer; the replicas get them together, too.
-func TestTogether(t *testing.T) {
+func TestBatchedFrame(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		const chunks, writes = 3, 60
 		for c := range uint64(chunks) {
@@ -85,9 +85,9 @@ func TestTogether(t *testing.T) {
 	})
 }
 
-// TestTogetherMalformed: a frame whose data are not those of its mutations ends the stream, and
+// TestBatchedFrameMalformed: a frame whose data are not those of its mutations ends the stream, and
 // leaves nothing behind.
-func TestTogetherMalformed(t *testing.T) {
+func TestBatchedFrameMalformed(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
 		for name, length := range map[string]int64{"fewer": 99, "more": 101, "negative": -1} {
@@ -106,7 +106,7 @@ func TestTogetherMalformed(t *testing.T) {
 		}
 		w.nodes[0].srv().memory.mu.Lock()
 		defer w.nodes[0].srv().memory.mu.Unlock()
-		for _, p := range w.nodes[0].srv().memory.parts {
+		for _, p := range w.nodes[0].srv().memory.pools {
 			if p.used != 0 {
 				t.Errorf("%d bytes of room are not given back", p.used)
 			}
@@ -114,9 +114,9 @@ func TestTogetherMalformed(t *testing.T) {
 	})
 }
 
-// TestTogetherQueue: what is sent as one frame keeps its order, and leaves out what is large or no
+// TestBatchedFrameQueue: what is sent as one frame keeps its order, and leaves out what is large or no
 // write.
-func TestTogetherQueue(t *testing.T) {
+func TestBatchedFrameQueue(t *testing.T) {
 	frame := func(kind dfsv1.MutationKind, n int) *work {
 		return &work{link: &dfsv1.ForwardHeader{Kind: kind}, frame: rpc.Frame{Data: mem.BufferSlice{mem.SliceBuffer(make([]byte, n))}}}
 	}
@@ -133,21 +133,21 @@ func TestTogetherQueue(t *testing.T) {
 		{[]*work{sync, small}, 1},
 		{slices.Repeat([]*work{small}, 100), dfs.MaxTogether},
 	} {
-		if got := together(tc.queue); got != tc.want {
+		if got := batchLen(tc.queue); got != tc.want {
 			t.Errorf("of %d frames %d go together, want %d", len(tc.queue), got, tc.want)
 		}
 	}
 }
 
-// TestTogetherHungDisk: one of a secondary's two disks takes nothing for a while. A mutation of a
+// TestBatchedFrameHungDisk: one of a secondary's two disks takes nothing for a while. A mutation of a
 // chunk on the other disk, which came in the same frame and is in the log, is acknowledged all the
 // same.
-func TestTogetherHungDisk(t *testing.T) {
-	t.Run("two frames", func(t *testing.T) { togetherHungDisk(t, false) })
-	t.Run("one frame", func(t *testing.T) { togetherHungDisk(t, true) })
+func TestBatchedFrameHungDisk(t *testing.T) {
+	t.Run("two frames", func(t *testing.T) { batchedFrameHungDisk(t, false) })
+	t.Run("one frame", func(t *testing.T) { batchedFrameHungDisk(t, true) })
 }
 
-func togetherHungDisk(t *testing.T, together bool) {
+func batchedFrameHungDisk(t *testing.T, together bool) {
 	var fss [2]*vfs.Mem
 	var gates [2]*atomic.Pointer[chan struct{}]
 	tune := func(c *Config) {
@@ -209,9 +209,9 @@ func togetherHungDisk(t *testing.T, together bool) {
 	})
 }
 
-// TestTogetherTooMany: a frame that carries more mutations than a stream may have unanswered is
+// TestBatchedFrameTooMany: a frame that carries more mutations than a stream may have unanswered is
 // answered, or ends its stream.
-func TestTogetherTooMany(t *testing.T) {
+func TestBatchedFrameTooMany(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
 		wr := w.writer(w.nodes[0])
@@ -226,16 +226,16 @@ func TestTogetherTooMany(t *testing.T) {
 			t.Error("no answer, and the stream goes on")
 			m := w.nodes[0].srv().memory
 			m.mu.Lock()
-			t.Errorf("%d bytes of clients' room stay taken", m.parts[fromClients].used)
+			t.Errorf("%d bytes of clients' room stay taken", m.pools[fromClients].used)
 			m.mu.Unlock()
 		}
 		wr.cancel()
 	})
 }
 
-// TestTogetherFitsMessage: what is sent as one frame fits into a message, however small the
+// TestBatchedFrameFitsMessage: what is sent as one frame fits into a message, however small the
 // mutations are.
-func TestTogetherFitsMessage(t *testing.T) {
+func TestBatchedFrameFitsMessage(t *testing.T) {
 	var queue []*work
 	for i := range 200_000 {
 		h := &dfsv1.ForwardHeader{
@@ -244,8 +244,8 @@ func TestTogetherFitsMessage(t *testing.T) {
 		}
 		queue = append(queue, &work{link: h, frame: rpc.Frame{Data: mem.BufferSlice{mem.SliceBuffer([]byte{1})}}})
 	}
-	n := together(queue)
-	h, data := oneFrame(queue[:n])
+	n := batchLen(queue)
+	h, data := mergeFrames(queue[:n])
 	out, err := rpc.Codec().Marshal(&rpc.Frame{Header: h, Data: data})
 	if err != nil {
 		t.Fatal(err)
@@ -255,9 +255,9 @@ func TestTogetherFitsMessage(t *testing.T) {
 	}
 }
 
-// TestTogetherMemory: what the mutations of a frame take inside the server is charged to its
+// TestBatchedFrameMemory: what the mutations of a frame take inside the server is charged to its
 // stream, however many and small they are.
-func TestTogetherMemory(t *testing.T) {
+func TestBatchedFrameMemory(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
 		heap := func() int64 {
@@ -276,7 +276,7 @@ func TestTogetherMemory(t *testing.T) {
 		took := heap() - before
 		m := w.nodes[0].srv().memory
 		m.mu.Lock()
-		charged := m.parts[fromClients].used
+		charged := m.pools[fromClients].used
 		m.mu.Unlock()
 		if took > 10*charged+dfs.MiB {
 			t.Errorf("a frame that is charged with %d bytes takes %d", charged, took)
@@ -322,9 +322,9 @@ func TestCompactIdleOnce(t *testing.T) {
 	})
 }
 
-// TestTogetherCharge: while a mutation waits inside the server its data are charged, also when it
+// TestBatchedFrameCharge: while a mutation waits inside the server its data are charged, also when it
 // came with many that are gone.
-func TestTogetherCharge(t *testing.T) {
+func TestBatchedFrameCharge(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
 		s := w.nodes[0].srv()
@@ -347,7 +347,7 @@ func TestTogetherCharge(t *testing.T) {
 			}
 		}
 		s.memory.mu.Lock()
-		used := s.memory.parts[fromClients].used
+		used := s.memory.pools[fromClients].used
 		s.memory.mu.Unlock()
 		if used < dfs.FrameSize {
 			t.Errorf("%d bytes are charged while %d wait", used, dfs.FrameSize)

@@ -19,7 +19,7 @@ func (c *chunk) followLocked(w *work) {
 	err := c.checkLinkLocked(l)
 	if err != nil && l.GetConfig() != nil && c.promised < dfs.Version(l.GetVersion()) { // else it may be late, from an activation that is over
 		c.mu.Unlock()
-		err = c.introduced(l)
+		err = c.prepareFromFrame(l)
 		c.mu.Lock()
 		if err == nil {
 			err = c.checkLinkLocked(l) // the master may have fenced the replica meanwhile
@@ -49,10 +49,10 @@ func (c *chunk) followLocked(w *work) {
 		flush := c.ackUpstreamLocked()
 		c.mu.Unlock()
 		w.release()
-		c.answer(flush)
+		c.flushAcks(flush)
 		return
 	}
-	m, err := follower(w, c.cfg.chunkSize)
+	m, err := parseForwarded(w, c.cfg.chunkSize)
 	if err == nil && seq != c.localSeq+1 {
 		err = dfserr.Errorf(dfserr.ErrUnavailable, "mutation %d after %d", seq, c.localSeq)
 	}
@@ -68,9 +68,9 @@ func (c *chunk) followLocked(w *work) {
 	c.follow(w, m) // unlocks
 }
 
-// introduced prepares this replica by a mutation that brings the configuration. The caller holds
+// prepareFromFrame prepares this replica by a mutation that brings the configuration. The caller holds
 // the token.
-func (c *chunk) introduced(l *dfsv1.ForwardHeader) error {
+func (c *chunk) prepareFromFrame(l *dfsv1.ForwardHeader) error {
 	ctx, cancel := context.WithTimeout(c.srv.ctx, c.srv.cfg.PeerTimeout)
 	defer cancel()
 	cfg, err := c.srv.configFor(ctx, l.GetConfig())
@@ -80,7 +80,7 @@ func (c *chunk) introduced(l *dfsv1.ForwardHeader) error {
 	if cfg.chunk != c.id || cfg.version != dfs.Version(l.GetVersion()) || cfg.primary() == c.srv.ID() || l.GetActivation() == 0 {
 		return dfserr.Errorf(dfserr.ErrInvalid, "forward to chunk %s version %d with the configuration of version %d", c.id, l.GetVersion(), cfg.version)
 	}
-	begin := cfg.newborn()
+	begin := cfg.initialLog()
 	if dfs.Seq(l.GetSeq()) != begin.last+1 || len(l.GetChain()) > 0 && !c.srv.members.knows(cfg.replicas) {
 		return dfserr.Errorf(dfserr.ErrLeaseExpired, "forward to chunk %s version %d: not prepared", c.id, l.GetVersion())
 	}
@@ -97,10 +97,10 @@ func (c *chunk) introduced(l *dfsv1.ForwardHeader) error {
 // unlocked.
 func (c *chunk) follow(w *work, m *store.Mutation) {
 	c.sentTo = c.sentTo[:0]
-	if len(c.along) > 0 {
-		next := &c.along[0]
+	if len(c.chain) > 0 {
+		next := &c.chain[0]
 		w.link.Chain = next.rest
-		c.passLocked(w, next, m.Seq)
+		c.forwardLocked(w, next, m.Seq)
 	}
 	rep, committed := c.rep, c.committed
 	c.mu.Unlock()
@@ -122,25 +122,25 @@ func (c *chunk) follow(w *work, m *store.Mutation) {
 			flush = c.ackUpstreamLocked()
 		}
 		if c.ready && w.link.GetSync() {
-			c.syncFor, c.syncAsked, c.syncHurry = w.fs, m.Seq, m.Seq
+			c.syncFor, c.syncRequested, c.syncUrgent = w.fs, m.Seq, m.Seq
 			c.startSyncLocked()
 			flush = nil // with the answer to that, or by lookAfter when it stays out
 		}
 	}
 	c.mu.Unlock()
-	c.answer(flush)
+	c.flushAcks(flush)
 	w.release()
 	if errors.Is(err, dfserr.ErrDiskFailed) {
 		c.srv.beatNow()
 	}
 }
 
-// answer sends the acknowledgements of a stream, unless that is nil. The caller holds the token.
-func (c *chunk) answer(f *forwardStream) {
+// flushAcks sends the acknowledgements of a stream, unless that is nil. The caller holds the token.
+func (c *chunk) flushAcks(f *forwardStream) {
 	if c.out == nil || f == nil {
 		f.flush()
 	} else {
-		c.out.answer(f)
+		c.out.addUpstream(f)
 	}
 }
 
@@ -148,10 +148,10 @@ func (c *chunk) answer(f *forwardStream) {
 // on. The caller holds mu, which is unlocked.
 func (c *chunk) followNoticeLocked(w *work) {
 	var down *downstream
-	if len(c.along) > 0 && c.along[0].down != nil {
-		w.link.Chain = c.along[0].rest
+	if len(c.chain) > 0 && c.chain[0].down != nil {
+		w.link.Chain = c.chain[0].rest
 		w.holders.Add(1)
-		down = c.along[0].down
+		down = c.chain[0].down
 		down.push(w)
 	}
 	rep, committed := c.rep, c.committed
@@ -160,12 +160,12 @@ func (c *chunk) followNoticeLocked(w *work) {
 		down.flush(w)
 	}
 	w.release()
-	c.noteCommitted(rep, committed)
+	c.recordCommitted(rep, committed)
 }
 
-// noteCommitted tells the store how far the chunk is committed. It is knowledge that makes reads
+// recordCommitted tells the store how far the chunk is committed. It is knowledge that makes reads
 // cheaper, no more.
-func (c *chunk) noteCommitted(rep *store.Replica, seq dfs.Seq) {
+func (c *chunk) recordCommitted(rep *store.Replica, seq dfs.Seq) {
 	if err := rep.SetCommitted(seq); err != nil {
 		c.srv.log.Warn("note of committed mutations failed", "chunk", c.id, "seq", seq, "error", err)
 	}
@@ -192,17 +192,17 @@ func (c *chunk) setChainLocked(chain []uint64) error {
 	if len(chain) > 0 {
 		next, rest = dfs.ServerID(chain[0]), chain[1:]
 	}
-	same := len(c.along) == 0 && next == 0 || len(c.along) > 0 && c.along[0].server == next && len(c.along[0].rest) == len(rest)
+	same := len(c.chain) == 0 && next == 0 || len(c.chain) > 0 && c.chain[0].server == next && len(c.chain[0].rest) == len(rest)
 	switch {
 	case same:
-	case !c.settledLocked():
+	case !c.allAckedLocked():
 		return dfserr.Errorf(dfserr.ErrUnavailable, "mutation %d goes another way while others are under way", c.localSeq+1)
 	case next == 0:
 		c.detachLocked()
-		c.along = c.along[:0]
+		c.chain = c.chain[:0]
 	default:
 		c.detachLocked()
-		c.along = append(c.along[:0], link{server: next, rest: rest, sent: c.localSeq, acked: c.localSeq})
+		c.chain = append(c.chain[:0], link{server: next, rest: rest, sent: c.localSeq, acked: c.localSeq})
 	}
 	return nil
 }
@@ -210,7 +210,7 @@ func (c *chunk) setChainLocked(chain []uint64) error {
 // ackUpstreamLocked tells the predecessor how far the logs from here on reach. The caller flushes
 // what it returns, without mu.
 func (c *chunk) ackUpstreamLocked() *forwardStream {
-	to := c.reachLocked()
+	to := c.replicatedSeqLocked()
 	if c.upstream == nil || to == 0 {
 		return nil
 	}
@@ -218,12 +218,12 @@ func (c *chunk) ackUpstreamLocked() *forwardStream {
 	return c.upstream
 }
 
-// follower makes a mutation of a predecessor's frame. The checksums are the store's to verify.
-func follower(w *work, chunkSize int64) (*store.Mutation, error) {
+// parseForwarded makes a mutation of a predecessor's frame. The checksums are the store's to verify.
+func parseForwarded(w *work, chunkSize int64) (*store.Mutation, error) {
 	l, m, n := w.link, &w.mutation, int64(w.frame.Len())
 	*m = store.Mutation{
 		Version: dfs.Version(l.GetVersion()), Seq: dfs.Seq(l.GetSeq()), Off: l.GetOffset(), Len: l.GetLength(),
-		Writer: l.GetWriter(), Request: l.GetRequest(), CutVersion: dfs.Version(l.GetCutVersion()),
+		Writer: l.GetWriter(), Request: l.GetRequest(), TruncVersion: dfs.Version(l.GetCutVersion()),
 	}
 	bad := func() (*store.Mutation, error) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "mutation of kind %d with %d bytes at %d, %d checksums", l.GetKind(), n, m.Off, len(l.GetCrcs()))

@@ -16,9 +16,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestBothWays mixes mutations that spread with mutations that go along a chain of four, over
+// TestFanOutAndChain mixes mutations that spread with mutations that go along a chain of four, over
 // connections of different speed.
-func TestBothWays(t *testing.T) {
+func TestFanOutAndChain(t *testing.T) {
 	const limit = 1000
 	inBubble(t, 4, func(c *Config) { c.SpreadBelow = limit }, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -51,7 +51,7 @@ func TestBothWays(t *testing.T) {
 			}
 			c := w.nodes[0].srv().chunks.find(testChunk)
 			c.mu.Lock()
-			if c.spread {
+			if c.fanOut {
 				spread++
 			} else {
 				chain++
@@ -79,9 +79,9 @@ func TestBothWays(t *testing.T) {
 	})
 }
 
-// TestNoChangeOfWayUnderWay speaks to a secondary as a primary that changes the way while a
+// TestNoRouteChangeInFlight speaks to a secondary as a primary that changes the way while a
 // mutation is under way would.
-func TestNoChangeOfWayUnderWay(t *testing.T) {
+func TestNoRouteChangeInFlight(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		cfg := w.master.configure(testChunk, nil, w.nodes...)
 		w.retry(0, text(1, 100), 9, 1)

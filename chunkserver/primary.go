@@ -35,7 +35,7 @@ func (c *chunk) orderLocked(w *work) {
 		w.refuse(0, dfserr.Errorf(dfserr.ErrLeaseExpired, "write to chunk %s version %d", c.id, h.GetVersion()))
 		return
 	}
-	if h.GetKind() == dfsv1.MutationKind_APPEND && !w.asked && c.end.unsure(now, c.length) {
+	if h.GetKind() == dfsv1.MutationKind_APPEND && !w.asked && c.end.needsRecheck(now, c.length) {
 		w.asked = true
 		c.activateLocked()
 		c.mu.Unlock()
@@ -43,10 +43,10 @@ func (c *chunk) orderLocked(w *work) {
 	}
 	c.popLocked()
 	c.touchedAt = now
-	cfg, rep, length, tooFew := c.cfg, c.rep, c.length, c.tooFewLocked()
+	cfg, rep, length, tooFew := c.cfg, c.rep, c.length, c.tooFewReplicasLocked()
 	end := length // of the file, in the chunk
 	if h.GetKind() == dfsv1.MutationKind_APPEND {
-		end = max(length, c.end.from)
+		end = max(length, c.end.minOffset)
 	}
 	c.mu.Unlock()
 
@@ -58,16 +58,16 @@ func (c *chunk) orderLocked(w *work) {
 		w.refuse(0, dfserr.Errorf(dfserr.ErrTooFewReplicas, "write to chunk %s version %d, which has %d replicas", c.id, cfg.version, len(cfg.replicas)))
 		return
 	}
-	if c.answerRepeat(w, rep) {
+	if c.answerRetry(w, rep) {
 		return
 	}
 	m := &w.mutation
-	if err := c.tailLackedBy(h); err != nil {
+	if err := c.checkAppend(h); err != nil {
 		w.refuse(0, err)
 		return
 	}
-	if err := shape(m, w, cfg.chunkSize, end); err != nil {
-		c.noteRefused(h, err)
+	if err := parseWrite(m, w, cfg.chunkSize, end); err != nil {
+		c.recordRefusal(h, err)
 		w.refuse(0, dfserr.Errorf(dfserr.Sentinel(err), "write to chunk %s: %v", c.id, err))
 		return
 	}
@@ -75,13 +75,13 @@ func (c *chunk) orderLocked(w *work) {
 	c.commitMutation(w, length)
 }
 
-// tooFewLocked reports whether the configuration has too few replicas to acknowledge anything.
-func (c *chunk) tooFewLocked() bool {
+// tooFewReplicasLocked reports whether the configuration has too few replicas to acknowledge anything.
+func (c *chunk) tooFewReplicasLocked() bool {
 	return len(c.cfg.replicas) < dfs.MinReplicas(c.cfg.replication, c.minReplicas)
 }
 
-// answerRepeat answers a frame whose request is in the log already, and reports whether it did.
-func (c *chunk) answerRepeat(w *work, rep *store.Replica) bool {
+// answerRetry answers a frame whose request is in the log already, and reports whether it did.
+func (c *chunk) answerRetry(w *work, rep *store.Replica) bool {
 	h := w.client
 	if h.GetWriter() == 0 {
 		return false
@@ -103,7 +103,7 @@ func (c *chunk) answerRepeat(w *work, rep *store.Replica) bool {
 	if seq <= c.committed {
 		c.ackLocked(&p)
 	} else if c.ready {
-		c.repeats = append(c.repeats, p)
+		c.retries = append(c.retries, p)
 	} else {
 		w.ws.fail(p.tag, dfserr.Errorf(dfserr.ErrLeaseExpired, "write to chunk %s", c.id), 0)
 	}
@@ -183,13 +183,13 @@ func (c *chunk) appendFirst(w *work, length int64) {
 	}
 	c.mu.Lock()
 	if errors.Is(err, dfserr.ErrNoSpace) {
-		version, alone := c.promised, c.cfg == nil || len(c.cfg.replicas) == 1
+		version, onlyReplica := c.promised, c.cfg == nil || len(c.cfg.replicas) == 1
 		c.mu.Unlock()
-		if alone {
+		if onlyReplica {
 			w.refuse(c.srv.ID(), err)
 			return
 		}
-		c.srv.start(func() { w.refuse(c.srv.ID(), c.handOn(version, err)) })
+		c.srv.start(func() { w.refuse(c.srv.ID(), c.handOverPrimary(version, err)) })
 		return
 	}
 	if err != nil {
@@ -216,9 +216,9 @@ func (c *chunk) appendFirst(w *work, length int64) {
 	w.release()
 }
 
-// handOn asks the master for another primary, as the disk here is full, and returns what the client
+// handOverPrimary asks the master for another primary, as the disk here is full, and returns what the client
 // is told: to write there, or that there is no room anywhere.
-func (c *chunk) handOn(version dfs.Version, full error) error {
+func (c *chunk) handOverPrimary(version dfs.Version, full error) error {
 	cfg, err := c.srv.reportFailure(c.srv.ctx, c.id, failure{server: c.srv.ID(), version: version, reason: full.Error(), full: true})
 	if err != nil || cfg.primary() == c.srv.ID() {
 		return full
@@ -230,27 +230,27 @@ func (c *chunk) handOn(version dfs.Version, full error) error {
 // token, and calls flushSent without mu.
 func (c *chunk) sendLocked(w *work) {
 	c.sentTo = c.sentTo[:0]
-	c.chooseWayLocked(w.frame.Len())
-	sync := w.client.GetSync() && c.wishSyncLocked(w.mutation.Seq)
+	c.chooseFanOutLocked(w.frame.Len())
+	sync := w.client.GetSync() && c.piggybackSyncLocked(w.mutation.Seq)
 	if len(c.direct) == 0 {
 		return
 	}
 	m, l := &w.mutation, w.link
 	l.Chunk, l.Version, l.Seq, l.Kind = uint64(c.id), uint64(m.Version), uint64(m.Seq), kindOf(m.Kind)
 	l.Offset, l.Length, l.Writer, l.Request, l.Crcs = m.Off, m.Len, m.Writer, m.Request, m.CRCs
-	l.CommittedSeq, l.CutVersion, l.Activation, l.Sync = uint64(c.committed), uint64(m.CutVersion), c.activation, sync
+	l.CommittedSeq, l.CutVersion, l.Activation, l.Sync = uint64(c.committed), uint64(m.TruncVersion), c.activation, sync
 	l.Chain, l.Config = nil, nil
 	if c.introducing {
 		l.Config = c.cfg.wire
 	}
-	if !c.spread {
-		l.Chain = c.along[0].rest
+	if !c.fanOut {
+		l.Chain = c.chain[0].rest
 	}
 	c.notified = c.committed
-	used := c.usedLocked()
+	used := c.activeLinksLocked()
 	for i := range used {
 		if c.ready {
-			c.passLocked(w, &used[i], m.Seq)
+			c.forwardLocked(w, &used[i], m.Seq)
 		}
 	}
 }
@@ -310,8 +310,8 @@ func (c *chunk) downAcked(d *downstream, ack *dfsv1.ForwardAck) {
 		c.downRefusedLocked(dfserr.FromReason(ack.GetErrorReason(), ack.GetErrorText()), cmp.Or(dfs.ServerID(ack.GetFailedServer()), l.server))
 		return
 	}
-	if synced := dfs.Seq(ack.GetSyncedSeq()); synced > l.synced && synced <= c.syncAsked {
-		l.synced, l.askedAt = synced, time.Now()
+	if synced := dfs.Seq(ack.GetSyncedSeq()); synced > l.synced && synced <= c.syncRequested {
+		l.synced, l.syncProgressAt = synced, time.Now()
 		c.wakeSyncedLocked()
 	}
 	seq := dfs.Seq(ack.GetSeq())
@@ -321,7 +321,7 @@ func (c *chunk) downAcked(d *downstream, ack *dfsv1.ForwardAck) {
 	d.outstanding.Add(-int64(seq - l.acked))
 	l.acked = seq
 	if seq < l.sent {
-		l.movedAt = time.Now()
+		l.progressAt = time.Now()
 	}
 	if c.role == rolePrimary {
 		c.advanceLocked()
@@ -354,7 +354,7 @@ func (c *chunk) downFailed(d *downstream, err error) {
 	if l == nil {
 		return
 	}
-	if !c.owedLocked(l) || !c.ready { // nothing is lost: the next mutation opens a new stream
+	if !c.awaitsReplyLocked(l) || !c.ready { // nothing is lost: the next mutation opens a new stream
 		l.down = nil
 		return
 	}
@@ -387,9 +387,9 @@ func (c *chunk) linkLocked() *dfsv1.ForwardHeader {
 	return &dfsv1.ForwardHeader{Chunk: uint64(c.id), Version: uint64(c.promised), Activation: c.activation}
 }
 
-// shape checks a client's frame and makes a mutation, without version and seq, of it. end is where
+// parseWrite checks a client's frame and makes a mutation, without version and seq, of it. end is where
 // an append goes at the earliest.
-func shape(m *store.Mutation, w *work, chunkSize, end int64) error {
+func parseWrite(m *store.Mutation, w *work, chunkSize, end int64) error {
 	h, n := w.client, int64(w.frame.Len())
 	bad := func(format string, args ...any) error { return dfserr.Errorf(dfserr.ErrInvalid, format, args...) }
 	m.Off, m.Len, m.Writer, m.Request = h.GetOffset(), h.GetLength(), h.GetWriter(), h.GetRequest()
@@ -453,11 +453,11 @@ func shape(m *store.Mutation, w *work, chunkSize, end int64) error {
 
 // combinePieces returns the CRC of n bytes at off from those of their pieces.
 func combinePieces(crcs []uint32, off, n int64) uint32 {
-	whole, room := uint32(0), dfs.BlockSize-off%dfs.BlockSize
+	whole, blockLeft := uint32(0), dfs.BlockSize-off%dfs.BlockSize
 	for _, crc := range crcs {
-		size := min(room, n)
+		size := min(blockLeft, n)
 		whole = dfs.CombineCRC(whole, crc, size)
-		n, room = n-size, dfs.BlockSize
+		n, blockLeft = n-size, dfs.BlockSize
 	}
 	return whole
 }

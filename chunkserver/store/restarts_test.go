@@ -15,28 +15,28 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestLives lets processes follow one another on a disk, each of which does anything until an
+// TestRestarts lets processes follow one another on a disk, each of which does anything until an
 // operation fails, or it is killed, or the power goes. Some find the disk full for a moment.
-func TestLives(t *testing.T) {
+func TestRestarts(t *testing.T) {
 	suite.Long(t)
 	for seed := range uint64(100) {
 		fsys := formattedDisk(t)
 		w, _ := newWorkload(t, fsys)
-		l := &lives{workload: w, rng: rand.New(rand.NewPCG(seed, 77)), collected: map[dfs.ChunkID]bool{}}
+		l := &restarts{workload: w, rng: rand.New(rand.NewPCG(seed, 77)), collected: map[dfs.ChunkID]bool{}}
 		for n := range 2 + l.rng.IntN(5) {
-			fsys = l.live(fsys, fmt.Sprintf("seed %d, life %d", seed, n))
+			fsys = l.runProcess(fsys, fmt.Sprintf("seed %d, life %d", seed, n))
 		}
 	}
 }
 
-type lives struct {
+type restarts struct {
 	*workload
 	rng       *rand.Rand
 	collected map[dfs.ChunkID]bool // removed, but not durably: a power loss may bring them back
 }
 
-// live is one process, and what is left of its disk.
-func (l *lives) live(fsys *vfs.Crashable, label string) *vfs.Crashable {
+// runProcess is one process, and what is left of its disk.
+func (l *restarts) runProcess(fsys *vfs.Crashable, label string) *vfs.Crashable {
 	t, in := l.t, vfs.NewInject(fsys)
 	must(t, Readmit(Disk{Name: "/disk", FS: fsys}))
 	l.fsys, l.failed = in, ""
@@ -92,7 +92,7 @@ func (l *lives) live(fsys *vfs.Crashable, label string) *vfs.Crashable {
 }
 
 // step makes a call.
-func (l *lives) step(full bool) {
+func (l *restarts) step(full bool) {
 	id := dfs.ChunkID(1 + l.rng.IntN(3))
 	there := l.chunks[id] != nil && l.chunks[id].acked.exists
 	switch {
@@ -103,13 +103,13 @@ func (l *lives) step(full bool) {
 		l.collected[id] = true
 		l.collect(id)
 	default:
-		l.anything(l.rng, id)
+		l.randomCall(l.rng, id)
 	}
 }
 
 // refused checks that a call which found the disk full has changed nothing, or has done all it was
 // to do.
-func (l *lives) refused(label string) {
+func (l *restarts) refused(label string) {
 	l.err = nil
 	must(l.t, l.s.disks[0].packs.sweep()) // which had found no room, either
 	for id, c := range l.chunks {
@@ -122,7 +122,7 @@ func (l *lives) refused(label string) {
 	}
 }
 
-func (l *lives) reopened(fsys vfs.FS, check func(s *Store)) {
+func (l *restarts) reopened(fsys vfs.FS, check func(s *Store)) {
 	must(l.t, Readmit(Disk{Name: "/disk", FS: fsys}))
 	s := openStore(l.t, fsys, testOptions())
 	check(s)
@@ -130,7 +130,7 @@ func (l *lives) reopened(fsys vfs.FS, check func(s *Store)) {
 }
 
 // collect has a replica removed as garbage.
-func (l *lives) collect(id dfs.ChunkID) {
+func (l *restarts) collect(id dfs.ChunkID) {
 	l.do("collect", id, snapshot{}, false, func() error {
 		if err := l.s.Discard(id, 1000, 0); err != nil {
 			return err

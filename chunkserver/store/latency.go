@@ -16,34 +16,34 @@ import (
 // because it is slow, and that may be fast again one day.
 
 const (
-	// timedFile is written for that. It means nothing, and may be removed.
-	timedFile = "timed"
-	// timesKept is of how many times the median counts: a single long one makes no slow disk.
-	timesKept = 5
+	// probeFile is written for that. It means nothing, and may be removed.
+	probeFile = "timed"
+	// latencySamples is of how many times the median counts: a single long one makes no slow disk.
+	latencySamples = 5
 )
 
-// times is how long a disk took of late. The zero value knows nothing.
-type times struct {
+// latencies is how long a disk took of late. The zero value knows nothing.
+type latencies struct {
 	mu      sync.Mutex
 	last    []time.Duration // guarded by mu; at most timesKept, the newest last
 	begunAt time.Time       // guarded by mu; of the write under way; zero: there is none
 }
 
-// usual returns the median, 0 while nothing is known.
-func (t *times) usual() time.Duration {
+// median returns the median, 0 while nothing is known.
+func (t *latencies) median() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return dfs.UsualTime(t.last)
 }
 
-func (t *times) addLocked() {
+func (t *latencies) addLocked() {
 	t.last = append(t.last, max(time.Microsecond, time.Since(t.begunAt)))
-	t.last = t.last[max(0, len(t.last)-timesKept):]
+	t.last = t.last[max(0, len(t.last)-latencySamples):]
 }
 
 // begin reports whether a write may begin. One that is still under way counts with the time it has
 // taken so far: a disk that hangs is slow, too.
-func (t *times) begin() bool {
+func (t *latencies) begin() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.begunAt.IsZero() {
@@ -54,37 +54,37 @@ func (t *times) begin() bool {
 	return true
 }
 
-func (t *times) end() {
+func (t *latencies) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.addLocked()
 	t.begunAt = time.Time{}
 }
 
-// TimeDisks has each disk write, sync and read back one block, and does not wait for it. A disk
+// ProbeDisks has each disk write, sync and read back one block, and does not wait for it. A disk
 // that fails at that is condemned. It is to be called at regular intervals.
-func (s *Store) TimeDisks() {
+func (s *Store) ProbeDisks() {
 	for _, d := range s.disks {
-		if d.failed() != nil || !d.times.begin() {
+		if d.failed() != nil || !d.latency.begin() {
 			continue
 		}
 		s.mu.Lock()
 		if !s.closed {
 			s.wg.Go(func() {
-				if err := d.writeTimed(); err != nil {
+				if err := d.probe(); err != nil {
 					s.logger.Debug("a disk's time could not be taken", "disk", d.Name, "error", err)
 				}
-				d.times.end()
+				d.latency.end()
 			})
 		}
 		s.mu.Unlock()
 	}
 }
 
-// writeTimed overwrites timedFile durably, and reads it back. A read error in a replica may be one
+// probe overwrites timedFile durably, and reads it back. A read error in a replica may be one
 // bad sector, but a disk that cannot return what it has just stored has failed.
-func (d *disk) writeTimed() error {
-	f, err := d.FS.OpenFile(timedFile, os.O_RDWR|os.O_CREATE, 0o644)
+func (d *disk) probe() error {
+	f, err := d.FS.OpenFile(probeFile, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
 		block := make([]byte, dfs.BlockSize)
 		_, err = f.WriteAt(block, 0)
@@ -97,7 +97,7 @@ func (d *disk) writeTimed() error {
 		}
 		err = errors.Join(err, f.Close())
 	}
-	return d.judge("write and read "+timedFile, err)
+	return d.classify("write and read "+probeFile, err)
 }
 
 // SyncTimes returns how long the syncs of logs have taken since the store was opened, by disk.
@@ -112,7 +112,7 @@ func (s *Store) SyncTimes() map[string]meter.Times {
 // fastest returns how long the fastest disk takes that works, 0 while none is known.
 func (s *Store) fastest() (least time.Duration) {
 	for _, d := range s.disks {
-		if took := d.times.usual(); took > 0 && (least == 0 || took < least) && d.failed() == nil {
+		if took := d.latency.median(); took > 0 && (least == 0 || took < least) && d.failed() == nil {
 			least = took
 		}
 	}

@@ -17,28 +17,28 @@ import (
 // bytes that are needed.
 
 const (
-	// leastOverwritten is how many bytes a compaction has to give back: its syncs cost as much as
+	// minOverwritten is how many bytes a compaction has to give back: its syncs cost as much as
 	// writing some hundred KiB.
-	leastOverwritten = 128 * dfs.KiB
-	// worthShare and neededShare are what part of a log that must be, while there is some room left
+	minOverwritten = 128 * dfs.KiB
+	// lowSpaceShare and neededShare are what part of a log that must be, while there is some room left
 	// and when there is hardly any.
-	worthShare  = 8
-	neededShare = 32
-	// leastShort and mostShort bound how much room beyond its reserve a disk has when it begins to
+	lowSpaceShare      = 8
+	criticalSpaceShare = 32
+	// minLowSpace and mostShort bound how much room beyond its reserve a disk has when it begins to
 	// be short of it, which is a twentieth of it in between.
-	leastShort = 4 * dfs.MiB
-	mostShort  = 8 * dfs.GiB
-	// compactPatience is how long a write waits for compactions to give room back.
-	compactPatience = 10 * time.Second
-	// barrenTime is for how long it is believed that there is nothing to win on a disk.
-	barrenTime = 3 * time.Second
-	// lookBatch bounds what one walk over all replicas is good for.
-	lookBatch = 64
+	minLowSpace = 4 * dfs.MiB
+	maxLowSpace = 8 * dfs.GiB
+	// compactWaitTimeout is how long a write waits for compactions to give room back.
+	compactWaitTimeout = 10 * time.Second
+	// reclaimBackoff is for how long it is believed that there is nothing to win on a disk.
+	reclaimBackoff = 3 * time.Second
+	// scanBatch bounds what one walk over all replicas is good for.
+	scanBatch = 64
 )
 
-// noteOverwritten notes how many bytes of the log a compaction would save: none of a damaged one,
+// updateOverwritten notes how many bytes of the log a compaction would save: none of a damaged one,
 // which it cannot read. mu and appendMu are held, or nobody else has the log yet.
-func (st *openLog) noteOverwritten() {
+func (st *openLog) updateOverwritten() {
 	n := st.x.garbage()
 	if st.corrupt != nil {
 		n = 0
@@ -46,68 +46,68 @@ func (st *openLog) noteOverwritten() {
 	st.r.overwritten.Store(max(1, n))
 }
 
-// spare returns how much room a disk has until it is short of it, negative once it is, and how much
+// headroom returns how much room a disk has until it is short of it, negative once it is, and how much
 // beyond the reserve that is.
-func (d *disk) spare() (spare, limit int64, err error) {
+func (d *disk) headroom() (spare, limit int64, err error) {
 	capacity, free, err := d.FS.Usage()
-	limit = max(leastShort, min(capacity/20, mostShort))
-	return free + d.unneeded() - d.kept() - limit, limit, err
+	limit = max(minLowSpace, min(capacity/20, maxLowSpace))
+	return free + d.reclaimable() - d.reserved() - limit, limit, err
 }
 
 // shortage returns what part of a log its overwritten bytes must be for a compaction, 0 while the
 // disk has room enough.
 func (d *disk) shortage() (share int64) {
-	spare, limit, err := d.spare()
+	spare, limit, err := d.headroom()
 	switch {
 	case err != nil || spare >= 0 || d.failed() != nil:
 		return 0
 	case spare >= -limit/2:
-		return worthShare
+		return lowSpaceShare
 	}
-	return neededShare
+	return criticalSpaceShare
 }
 
-// awaitRoom is called when a write has found no room, and waits a moment for compactions of the
+// awaitSpace is called when a write has found no room, and waits a moment for compactions of the
 // disks to make some, or for whoever is at it if no disk is given. False: there is none to be
 // expected, or that takes too long. until is the caller's, and zero at first, when another try is
 // worth it in any case. The caller holds no lock of a replica, because compactions need them.
-func (s *Store) awaitRoom(until *time.Time, disks ...*disk) bool {
+func (s *Store) awaitSpace(until *time.Time, disks ...*disk) bool {
 	first, hope := until.IsZero(), len(disks) == 0
 	for _, d := range disks {
 		hope = d.shortage() > 0 && s.startCompacting(d) || hope
 	}
-	if !patient(until) {
+	if !beforeDeadline(until) {
 		return false
 	}
-	return hope && sleep(s.background, roomRetry) || first
+	return hope && sleep(s.background, spaceRetryInterval) || first
 }
 
-// patient reports whether a write that has found no room may go on trying.
-func patient(until *time.Time) bool {
+// beforeDeadline reports whether a write that has found no room may go on trying.
+func beforeDeadline(until *time.Time) bool {
 	if until.IsZero() {
-		*until = time.Now().Add(compactPatience)
+		*until = time.Now().Add(compactWaitTimeout)
 	}
 	return time.Now().Before(*until)
 }
 
-// findRoom is called when a write to the replica has found no room. It moves the replica to a disk
+// findSpace is called when a write to the replica has found no room. It moves the replica to a disk
 // that has some, or waits a moment as awaitRoom does. False: there is none.
-func (r *Replica) findRoom(until *time.Time) bool {
+func (r *Replica) findSpace(until *time.Time) bool {
 	err := r.move()
 	if errors.Is(err, dfserr.ErrBusy) { // it is being compacted, or moved
-		return r.s.awaitRoom(until)
+		return r.s.awaitSpace(until)
 	}
-	return err == nil && patient(until) || r.s.awaitRoom(until, r.onDisk())
+	return err == nil && beforeDeadline(until) || r.s.awaitSpace(until, r.onDisk())
 }
 
-// winRoom makes room on a disk that is short of it: it moves replicas to other disks, or compacts
+// reclaimSpace makes room on a disk that is short of it: it moves replicas to other disks, or compacts
 // those with the most overwritten bytes. False: there is nothing to win.
-func (s *Store) winRoom(d *disk, share int64) (won bool) {
-	if s.giveAway(d) {
+func (s *Store) reclaimSpace(d *disk, share int64) (won bool) {
+	if s.moveLogsAway(d) {
 		return true
 	}
-	worth := s.first(d, func(r *Replica) int64 {
-		if n := r.overwritten.Load(); n >= leastOverwritten && n*share >= r.bytes.Load() {
+	worth := s.topReplicas(d, func(r *Replica) int64 {
+		if n := r.overwritten.Load(); n >= minOverwritten && n*share >= r.bytes.Load() {
 			return n
 		}
 		return 0
@@ -130,11 +130,11 @@ func (s *Store) winRoom(d *disk, share int64) (won bool) {
 // learnOverwritten opens the longest logs of which it is not known how much a compaction would
 // save, because nobody has opened them since the start. False: there are none.
 func (s *Store) learnOverwritten(d *disk) bool {
-	if d.learned {
+	if d.overwrittenKnown {
 		return false
 	}
-	unknown := s.first(d, func(r *Replica) int64 {
-		if r.overwritten.Load() == 0 && r.bytes.Load() >= leastOverwritten {
+	unknown := s.topReplicas(d, func(r *Replica) int64 {
+		if r.overwritten.Load() == 0 && r.bytes.Load() >= minOverwritten {
 			return r.bytes.Load()
 		}
 		return 0
@@ -147,8 +147,8 @@ func (s *Store) learnOverwritten(d *disk) bool {
 		c.r.overwritten.CompareAndSwap(0, 1) // it cannot be opened
 		work.step(s.background)
 	}
-	d.learned = len(unknown) == 0
-	return !d.learned
+	d.overwrittenKnown = len(unknown) == 0
+	return !d.overwrittenKnown
 }
 
 // candidate is a replica with the bytes that it comes first for.
@@ -157,9 +157,9 @@ type candidate struct {
 	bytes int64
 }
 
-// first returns the replicas of a disk for which value is largest, at most lookBatch, and none for
+// topReplicas returns the replicas of a disk for which value is largest, at most lookBatch, and none for
 // which it is 0.
-func (s *Store) first(d *disk, value func(r *Replica) int64) []candidate {
+func (s *Store) topReplicas(d *disk, value func(r *Replica) int64) []candidate {
 	var list []candidate
 	s.mu.Lock()
 	for _, r := range s.replicas {
@@ -174,5 +174,5 @@ func (s *Store) first(d *disk, value func(r *Replica) int64) []candidate {
 	slices.SortFunc(list, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(b.bytes, a.bytes), cmp.Compare(a.r.id, b.r.id))
 	})
-	return list[:min(len(list), lookBatch)]
+	return list[:min(len(list), scanBatch)]
 }

@@ -15,36 +15,36 @@ import (
 // which nothing has arrived.
 
 const (
-	// roomSyncs is how many little syncs in an unbroken row it takes.
-	roomSyncs = 4
-	// littleSync is how many bytes of the log a little sync makes durable at most.
-	littleSync = 64 * dfs.KiB
-	// maxRoom is how much room a log has at most, give or take a page; it never has more than it is
+	// preallocAfterSyncs is how many little syncs in an unbroken row it takes.
+	preallocAfterSyncs = 4
+	// maxSmallSync is how many bytes of the log a little sync makes durable at most.
+	maxSmallSync = 64 * dfs.KiB
+	// maxPrealloc is how much room a log has at most, give or take a page; it never has more than it is
 	// long.
-	maxRoom = 256 * dfs.KiB
+	maxPrealloc = 256 * dfs.KiB
 	// zeroPage is in how many bytes the zeros are written.
 	zeroPage = 4 * dfs.KiB
 )
 
-// makeRoomLocked is called by a sync before it makes what was appended durable, and the room with
+// preallocateLocked is called by a sync before it makes what was appended durable, and the room with
 // it. appendMu is held.
-func (st *openLog) makeRoomLocked() error {
+func (st *openLog) preallocateLocked() error {
 	x, d := st.x, st.r.disk
 	fresh := x.end - x.synced
-	if st.footer || fresh > littleSync {
-		st.littleSyncs = 0
+	if st.footer || fresh > maxSmallSync {
+		st.smallSyncs = 0
 		return nil
 	}
-	if st.littleSyncs++; st.littleSyncs < roomSyncs {
+	if st.smallSyncs++; st.smallSyncs < preallocAfterSyncs {
 		return nil
 	}
-	st.r.keepRoom()
-	from := max(x.end, st.roomEnd)
+	st.r.keepPrealloc()
+	from := max(x.end, st.preallocEnd)
 	if from-x.end >= fresh { // what is appended next is probably as long
 		return nil
 	}
-	n := (x.end+min(x.end, maxRoom)-from)/zeroPage + 1
-	err := d.trySpend(n * zeroPage)
+	n := (x.end+min(x.end, maxPrealloc)-from)/zeroPage + 1
+	err := d.tryAllocate(n * zeroPage)
 	if err == nil {
 		zeros := make([]byte, zeroPage)
 		if _, err = st.log.f.WriteVAt(slices.Repeat([][]byte{zeros}, int(n)), from); err != nil {
@@ -52,67 +52,67 @@ func (st *openLog) makeRoomLocked() error {
 		}
 	}
 	if errors.Is(err, dfserr.ErrNoSpace) {
-		st.littleSyncs = 0 // it does without, and tries again some syncs later
+		st.smallSyncs = 0 // it does without, and tries again some syncs later
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	st.roomEnd = from + n*zeroPage
-	st.r.setBytes(st.roomEnd)
+	st.preallocEnd = from + n*zeroPage
+	st.r.setBytes(st.preallocEnd)
 	return nil
 }
 
 // truncateLocked ends the file where the log ends; appendMu is held.
 func (st *openLog) truncateLocked() error {
-	st.roomEnd = 0
+	st.preallocEnd = 0
 	st.r.setBytes(st.x.end)
 	return st.log.f.Truncate(st.x.end)
 }
 
-// cutRoomLocked gives the room back, if there is any; appendMu is held. A crash may undo that, and
+// trimPreallocLocked gives the room back, if there is any; appendMu is held. A crash may undo that, and
 // the next opening repeats it.
-func (st *openLog) cutRoomLocked() error {
-	st.littleSyncs = 0
-	if st.roomEnd <= st.x.end {
+func (st *openLog) trimPreallocLocked() error {
+	st.smallSyncs = 0
+	if st.preallocEnd <= st.x.end {
 		return nil
 	}
 	if err := st.truncateLocked(); err != nil {
-		return st.r.disk.condemn("cut the room off "+chunkFile(st.r.id), err)
+		return st.r.disk.markFailed("cut the room off "+chunkFile(st.r.id), err)
 	}
 	return nil
 }
 
-// keepRoom has the next call of CutIdleRoom leave the log's room alone.
-func (r *Replica) keepRoom() {
+// keepPrealloc has the next call of CutIdleRoom leave the log's room alone.
+func (r *Replica) keepPrealloc() {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
-	r.roomLooks = 2
+	r.preallocTicks = 2
 }
 
-// CutIdleRoom gives back the space that was written ahead in logs which have not been synced since
+// TrimIdlePrealloc gives back the space that was written ahead in logs which have not been synced since
 // the call before this one. It may wait for the disks.
-func (s *Store) CutIdleRoom() {
+func (s *Store) TrimIdlePrealloc() {
 	var idle []*Replica
 	s.mu.Lock()
 	for _, r := range s.open {
-		if r.roomLooks == 0 {
+		if r.preallocTicks == 0 {
 			continue
 		}
-		if r.roomLooks--; r.roomLooks == 0 {
+		if r.preallocTicks--; r.preallocTicks == 0 {
 			idle = append(idle, r)
 		}
 	}
 	s.mu.Unlock()
 	for _, r := range idle {
-		if err := r.cutRoom(); err != nil {
+		if err := r.trimPrealloc(); err != nil {
 			s.logger.Warn("cutting off room", "chunk", r.id, "error", err)
 		}
 	}
 }
 
-// cutRoom gives the log's room back if it is open; closing has done so already.
-func (r *Replica) cutRoom() error {
+// trimPrealloc gives the log's room back if it is open; closing has done so already.
+func (r *Replica) trimPrealloc() error {
 	r.openMu.Lock()
 	st := r.st
 	r.openMu.Unlock()
@@ -121,8 +121,8 @@ func (r *Replica) cutRoom() error {
 	}
 	st.appendMu.Lock()
 	defer st.appendMu.Unlock()
-	if st.sound() != nil || r.disk.failed() != nil {
+	if st.checkIntact() != nil || r.disk.failed() != nil {
 		return nil
 	}
-	return st.cutRoomLocked()
+	return st.trimPreallocLocked()
 }

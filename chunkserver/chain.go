@@ -19,14 +19,14 @@ import (
 
 // link is the way from this server to another for mutations of one chunk. chunk.mu guards it.
 type link struct {
-	server  dfs.ServerID
-	rest    []uint64    // the chain after it, to which it passes mutations on
-	down    *downstream // nil: not used yet, or broken with nothing under way
-	sent    dfs.Seq     // given to it
-	acked   dfs.Seq     // in its log, and in those of the chain after it
-	movedAt time.Time   // acked last rose, or sent rose from it
-	synced  dfs.Seq     // of a direct one: its log is on stable storage up to here, as far as was asked within this activation
-	askedAt time.Time   // synced last rose, or syncAsked rose from it
+	server         dfs.ServerID
+	rest           []uint64    // the chain after it, to which it passes mutations on
+	down           *downstream // nil: not used yet, or broken with nothing under way
+	sent           dfs.Seq     // given to it
+	acked          dfs.Seq     // in its log, and in those of the chain after it
+	progressAt     time.Time   // acked last rose, or sent rose from it
+	synced         dfs.Seq     // of a direct one: its log is on stable storage up to here, as far as was asked within this activation
+	syncProgressAt time.Time   // synced last rose, or syncAsked rose from it
 }
 
 // linkAllLocked makes a primary's links, over which everything up to localSeq counts as sent and
@@ -37,28 +37,28 @@ func (c *chunk) linkAllLocked() {
 	for i, id := range others {
 		c.direct[i] = link{server: id, sent: c.localSeq, acked: c.localSeq}
 	}
-	c.spread = len(others) < 2
-	if c.spread { // nobody has anything to pass on
+	c.fanOut = len(others) < 2
+	if c.fanOut { // nobody has anything to pass on
 		return
 	}
 	next := link{server: others[0], sent: c.localSeq, acked: c.localSeq}
 	for _, id := range others[1:] {
 		next.rest = append(next.rest, uint64(id))
 	}
-	c.along = []link{next}
+	c.chain = []link{next}
 }
 
-// usedLocked returns the links that mutations go over now.
-func (c *chunk) usedLocked() []link {
-	if c.spread {
+// activeLinksLocked returns the links that mutations go over now.
+func (c *chunk) activeLinksLocked() []link {
+	if c.fanOut {
 		return c.direct
 	}
-	return c.along
+	return c.chain
 }
 
-// settledLocked reports whether everything sent is acknowledged.
-func (c *chunk) settledLocked() bool {
-	for _, l := range c.usedLocked() {
+// allAckedLocked reports whether everything sent is acknowledged.
+func (c *chunk) allAckedLocked() bool {
+	for _, l := range c.activeLinksLocked() {
 		if l.sent != l.acked {
 			return false
 		}
@@ -66,28 +66,28 @@ func (c *chunk) settledLocked() bool {
 	return true
 }
 
-// reachLocked returns the highest mutation that is in the log here and in those of everyone after
+// replicatedSeqLocked returns the highest mutation that is in the log here and in those of everyone after
 // this server.
-func (c *chunk) reachLocked() dfs.Seq {
+func (c *chunk) replicatedSeqLocked() dfs.Seq {
 	to := c.localSeq
 	if planted.Bug("a primary acknowledges alone") {
 		return to
 	}
-	for _, l := range c.usedLocked() {
+	for _, l := range c.activeLinksLocked() {
 		to = min(to, l.acked)
 	}
 	return to
 }
 
-// chooseWayLocked decides, at a primary, how the next mutation goes, which has so many bytes of
+// chooseFanOutLocked decides, at a primary, how the next mutation goes, which has so many bytes of
 // data: small ones spread.
-func (c *chunk) chooseWayLocked(n int) {
-	spread := int64(n) < c.srv.cfg.SpreadBelow
-	if len(c.along) == 0 || spread == c.spread || !c.settledLocked() {
+func (c *chunk) chooseFanOutLocked(n int) {
+	fanOut := int64(n) < c.srv.cfg.SpreadBelow
+	if len(c.chain) == 0 || fanOut == c.fanOut || !c.allAckedLocked() {
 		return
 	}
-	c.spread = spread
-	used := c.usedLocked()
+	c.fanOut = fanOut
+	used := c.activeLinksLocked()
 	for i := range used {
 		used[i].sent, used[i].acked = c.sentSeq, c.sentSeq
 	}
@@ -98,7 +98,7 @@ func (c *chunk) linkOverLocked(d *downstream) *link {
 	if d == nil {
 		return nil
 	}
-	for _, links := range [][]link{c.direct, c.along} {
+	for _, links := range [][]link{c.direct, c.chain} {
 		for i := range links {
 			if links[i].down == d {
 				return &links[i]
@@ -108,10 +108,10 @@ func (c *chunk) linkOverLocked(d *downstream) *link {
 	return nil
 }
 
-// owedLocked reports whether something that went over a link has not been answered.
-func (c *chunk) owedLocked(l *link) bool {
+// awaitsReplyLocked reports whether something that went over a link has not been answered.
+func (c *chunk) awaitsReplyLocked(l *link) bool {
 	asks := c.role == rolePrimary && len(l.rest) == 0 // to sync, which a primary asks each directly
-	return l.sent > l.acked || asks && l.synced < c.syncAsked
+	return l.sent > l.acked || asks && l.synced < c.syncRequested
 }
 
 // openLocked sees to it that a link has a stream. When it cannot, the link's server is lost, and
@@ -132,15 +132,15 @@ func (c *chunk) openLocked(l *link) bool {
 	return true
 }
 
-// passLocked puts a frame, whose link header says all, into the stream of a link and notes that in
+// forwardLocked puts a frame, whose link header says all, into the stream of a link and notes that in
 // sentTo. Failing to is found out like a stream that breaks. The caller holds the token.
-func (c *chunk) passLocked(w *work, l *link, seq dfs.Seq) {
+func (c *chunk) forwardLocked(w *work, l *link, seq dfs.Seq) {
 	c.sentSeq = seq
 	if !c.openLocked(l) {
 		return
 	}
 	if l.sent == l.acked {
-		l.movedAt = time.Now()
+		l.progressAt = time.Now()
 	}
 	l.sent = seq
 	w.holders.Add(1)
@@ -155,7 +155,7 @@ func (c *chunk) flushSent(w *work) {
 		if c.out == nil {
 			d.flush(w)
 		} else {
-			c.out.send(d)
+			c.out.addDownstream(d)
 		}
 	}
 }

@@ -12,9 +12,9 @@ func (m *fakeMaster) leases() int {
 	return m.grants
 }
 
-// TestReadOfRestingChunk: reads wake nobody while a chunk rests, at whichever replica; writes do,
+// TestReadOfIdleChunk: reads wake nobody while a chunk rests, at whichever replica; writes do,
 // and what they acknowledge is read everywhere.
-func TestReadOfRestingChunk(t *testing.T) {
+func TestReadOfIdleChunk(t *testing.T) {
 	tune := func(c *Config) { c.IdleRelease = 5 * time.Second }
 	inBubble(t, 3, tune, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()

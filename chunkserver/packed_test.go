@@ -34,19 +34,19 @@ func (f lateFile) Sync() error {
 	return f.File.Sync()
 }
 
-// rests reports whether a replica is in a pack.
-func (nd *node) rests(t *testing.T, chunk uint64) bool {
+// packed reports whether a replica is in a pack.
+func (nd *node) packed(t *testing.T, chunk uint64) bool {
 	t.Helper()
 	rep, err := nd.srv().store().Replica(dfs.ChunkID(chunk))
 	if err != nil {
 		t.Fatalf("%s: %v", nd.host, err)
 	}
-	return rep.Rests()
+	return rep.Packed()
 }
 
 // Who reads a replica in a pack leaves it there, also the first after a restart, for whom its
 // primary prepares all others.
-func TestReadLeavesPacks(t *testing.T) {
+func TestReadDoesNotUnpack(t *testing.T) {
 	tune := func(cfg *Config) { cfg.PackAfter, cfg.PackLeast = 5*time.Second, 1 }
 	inBubble(t, 3, tune, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -63,7 +63,7 @@ func TestReadLeavesPacks(t *testing.T) {
 		time.Sleep(testInterval + time.Second)
 		for range 2 {
 			for _, nd := range w.nodes {
-				if !nd.rests(t, testChunk) {
+				if !nd.packed(t, testChunk) {
 					t.Fatalf("%s: the replica is in no pack", nd.host)
 				}
 				w.mustRead(nd, v, 0, text(1, 5000))
@@ -74,7 +74,7 @@ func TestReadLeavesPacks(t *testing.T) {
 
 // The first write to a replica in a pack makes nobody wait who writes to another one over the same
 // stream.
-func TestRestingHoldsUpNobody(t *testing.T) {
+func TestUnpackingBlocksNoOtherChunk(t *testing.T) {
 	for _, packs := range []bool{false, true} {
 		var takes atomic.Int64
 		tune := func(cfg *Config) {
@@ -108,7 +108,7 @@ func TestRestingHoldsUpNobody(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			for _, nd := range w.nodes {
-				if nd.rests(t, resting) != packs {
+				if nd.packed(t, resting) != packs {
 					t.Fatalf("packs %v: %s", packs, nd.host)
 				}
 			}

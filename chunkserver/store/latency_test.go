@@ -24,9 +24,9 @@ func (s *slow) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, erro
 	return s.FS.OpenFile(name, flag, perm)
 }
 
-// TestTimes: new replicas go to the disk that is not slow, as long as it has room, also when the
+// TestSlowDiskIsAvoided: new replicas go to the disk that is not slow, as long as it has room, also when the
 // slow one hangs. One long wait makes no slow disk.
-func TestTimes(t *testing.T) {
+func TestSlowDiskIsAvoided(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		first, second := vfs.NewMem(), vfs.NewMem()
 		first.SetCapacity(dfs.GiB)
@@ -42,7 +42,7 @@ func TestTimes(t *testing.T) {
 			t.Helper()
 			lazy.takes.Store(int64(takes))
 			for range n {
-				s.TimeDisks()
+				s.ProbeDisks()
 				time.Sleep(10 * time.Second)
 			}
 			d, err := s.pickDisk(1)
@@ -65,12 +65,12 @@ func TestTimes(t *testing.T) {
 	})
 }
 
-// TestTimingFindsBrokenDisk: a disk that nobody uses is condemned when it cannot write.
-func TestTimingFindsBrokenDisk(t *testing.T) {
+// TestProbeFindsBrokenDisk: a disk that nobody uses is condemned when it cannot write.
+func TestProbeFindsBrokenDisk(t *testing.T) {
 	in := vfs.NewInject(formatted(t, vfs.NewMem()))
 	s := openStore(t, in, testOptions())
 	in.FailNthOf(0, func(op vfs.Op) bool { return op.Kind == vfs.OpSync }, vfs.Fault{})
-	s.TimeDisks()
+	s.ProbeDisks()
 	s.wg.Wait()
 	wantErr(t, s.Usage()[0].Failed, dfserr.ErrDiskFailed)
 	s.Kill()

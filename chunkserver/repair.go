@@ -10,9 +10,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// mend makes the damaged replica here whole, with the blocks that other replicas have good. Reads
+// repair makes the damaged replica here whole, with the blocks that other replicas have good. Reads
 // and writes go on.
-func (c *chunk) mend(ctx context.Context) error {
+func (c *chunk) repair(ctx context.Context) error {
 	v, err := c.readable(ctx, 0)
 	if err != nil {
 		return err
@@ -24,7 +24,7 @@ func (c *chunk) mend(ctx context.Context) error {
 	} else if upTo, dirtyErr := v.rep.DirtyUpTo(0, dfs.MaxChunkSize); dirtyErr != nil {
 		err = dirtyErr
 	} else if upTo != 0 {
-		err = c.settle(ctx, v, upTo)
+		err = c.confirmCommit(ctx, v, upTo)
 	}
 	if err != nil {
 		return err
@@ -35,9 +35,9 @@ func (c *chunk) mend(ctx context.Context) error {
 	if cfg == nil { // the role was taken away meanwhile
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "mend chunk %s version %d", c.id, v.version)
 	}
-	err = v.rep.Mend(ctx, func(off, n int64) ([]byte, error) {
-		b, err := c.readElsewhere(ctx, cfg, off, n)
-		if err == nil && !c.holds(v) { // what is committed might not come here any more
+	err = v.rep.Repair(ctx, func(off, n int64) ([]byte, error) {
+		b, err := c.readFromPeers(ctx, cfg, off, n)
+		if err == nil && !c.viewValid(v) { // what is committed might not come here any more
 			err = dfserr.Errorf(dfserr.ErrStaleVersion, "mend chunk %s version %d", c.id, v.version)
 		}
 		return b, err
@@ -50,10 +50,10 @@ func (c *chunk) mend(ctx context.Context) error {
 	return nil
 }
 
-// readElsewhere returns n bytes at off, all in one block, from the first other replica of the
+// readFromPeers returns n bytes at off, all in one block, from the first other replica of the
 // configuration that has them good. Bytes beyond the chunk's end, which was cut meanwhile, are
 // zero.
-func (c *chunk) readElsewhere(ctx context.Context, cfg *chunkConfig, off, n int64) ([]byte, error) {
+func (c *chunk) readFromPeers(ctx context.Context, cfg *chunkConfig, off, n int64) ([]byte, error) {
 	err := dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s has no other replica", c.id)
 	for _, server := range cfg.replicas {
 		if server == c.srv.ID() {
