@@ -11,34 +11,33 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A chunk that is written in small pieces all over is read piece by piece. It is compacted for that
-// reason alone once it has manyExtents of less than smallExtent bytes on average, but only when
-// nobody writes it any more (CompactIdle): while somebody does, its log would be written anew for a
-// quarter of a chunk each time. Unless the pieces are so small that the index would grow out of
-// proportion.
+// Small random writes fragment a chunk, which slows down reads. A log with more than manyExtents
+// extents that average less than smallExtent bytes is compacted for that reason, but only once it
+// is idle (CompactIdle). Under continued writes it would be rewritten after every quarter of a
+// chunk. Below tinyExtent the store does not wait, because the index would grow too large.
 const (
 	manyExtents = 8192
 	smallExtent = 32 * dfs.KiB
 	tinyExtent  = dfs.BlockSize
 )
 
-// scattered reports whether the chunk's bytes lie in many pieces that are smaller than size on
-// average, and in more than a compaction would leave.
+// scattered reports whether the chunk has many extents that average less than size bytes, and more
+// of them than a compaction would leave.
 func (x *index) scattered(size int64) bool {
 	n := x.extents.count
 	return n > manyExtents && n > 2*x.baseExt && x.extents.live/int64(n) < size
 }
 
-// compactIfWorthwhile asks for a compaction when more than half of the log is garbage; appendMu is
-// held.
+// compactIfWorthwhile queues a compaction if more than half of the log is overwritten, or if its
+// extents are tiny; appendMu is held.
 func (st *openLog) compactIfWorthwhile() {
 	if x := st.x; st.r.overwritten.Load() > x.end/2 || x.scattered(tinyExtent) {
 		st.r.wantCompaction(x.end)
 	}
 }
 
-// CompactIdle asks for a compaction of the replicas that are very fragmented and have not been
-// written since the call before this one. It may wait for the disks.
+// CompactIdle queues a compaction for each very fragmented replica that has not been written since
+// the previous call. It may wait for the disks.
 func (s *Store) CompactIdle() {
 	s.mu.Lock()
 	open := slices.Clone(s.open)
@@ -61,8 +60,7 @@ func (s *Store) CompactIdle() {
 	}
 }
 
-// wantCompaction has the replica compacted in the background, if its log, of so many bytes, is long
-// enough for that.
+// wantCompaction queues a background compaction, if the log's size is at least Options.CompactMin.
 func (r *Replica) wantCompaction(size int64) {
 	s := r.s
 	if s.opts.NoCompaction || size < s.opts.CompactMin {
@@ -78,8 +76,8 @@ func (r *Replica) wantCompaction(size int64) {
 	s.startCompactingLocked(r.disk)
 }
 
-// startCompacting has a disk's logs compacted in the background that are worth it. False: there are
-// none, as was found a moment ago.
+// startCompacting starts reclaiming space on a disk in the background. It returns false if it
+// cannot, or if a recent attempt found nothing to reclaim.
 func (s *Store) startCompacting(d *disk) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,8 +99,8 @@ func (s *Store) startCompactingLocked(d *disk) {
 	}
 }
 
-// compactDisk compacts one log after the other and ends. Where room is short, what gives most of it
-// back comes first. close waits for it.
+// compactDisk compacts a disk's logs one at a time, until none is left. When free space is low, it
+// starts with those that free the most. Store.close waits for it.
 func (s *Store) compactDisk(d *disk) {
 	defer s.wg.Done()
 	for {
@@ -122,14 +120,14 @@ func (s *Store) compactDisk(d *disk) {
 		r := d.toCompact[0]
 		d.toCompact = d.toCompact[1:]
 		s.mu.Unlock()
-		_ = s.compact(r) // has been logged
+		_ = s.compact(r) // compact logs the error
 		s.mu.Lock()
 		r.queued = false
 		s.mu.Unlock()
 	}
 }
 
-// compact compacts a log in the background, and logs how that went.
+// compact runs one background compaction and logs the outcome.
 func (s *Store) compact(r *Replica) error {
 	err := r.rewrite(s.background, rewriteOptions{speculative: true})
 	if errors.Is(err, errUncommitted) {
@@ -138,7 +136,8 @@ func (s *Store) compact(r *Replica) error {
 	switch {
 	case err == nil:
 		s.logger.Debug("compacted", "chunk", r.id)
-	case errors.Is(err, dfserr.ErrBusy), errors.Is(err, dfserr.ErrClosed), errors.Is(err, dfserr.ErrNotExist), errors.Is(err, dfserr.ErrNoSpace), errors.Is(err, context.Canceled):
+	case errors.Is(err, dfserr.ErrBusy), errors.Is(err, dfserr.ErrClosed), errors.Is(err, dfserr.ErrNotExist),
+		errors.Is(err, dfserr.ErrNoSpace), errors.Is(err, context.Canceled):
 		s.logger.Debug("compaction given up", "chunk", r.id, "error", err)
 	default:
 		s.logger.Warn("compaction failed; the log stays as it is", "chunk", r.id, "error", err)
@@ -146,37 +145,36 @@ func (s *Store) compact(r *Replica) error {
 	return err
 }
 
-// catchUpRounds is how often a compaction copies what was appended meanwhile before it makes
-// writers wait.
+// A compaction copies concurrent appends up to catchUpRounds times, or until a round copies less
+// than catchUpEnough, before it blocks writers.
 const (
 	catchUpRounds = 4
 	catchUpEnough = 1 * dfs.MiB
 )
 
-// Compact rewrites the log without what later mutations overwrote, merging the committed ones into
-// a base. Reads and writes go on; writes wait while the last bytes are copied and made durable. The
-// replica is durable afterwards. ErrBusy when another compaction of it runs or its log was replaced
-// meanwhile; ErrNoSpace when the disk has not enough room for both logs; ErrCorrupt when the log is
-// damaged.
+// Compact rewrites the log without overwritten bytes, and merges the committed mutations into a
+// base. Reads and writes continue, except that writes wait while the last bytes are copied and
+// synced. The replica is durable afterwards. Compact returns ErrBusy if another compaction of the
+// replica is running or its log was replaced meanwhile, ErrNoSpace if both logs do not fit, and
+// ErrCorrupt if the log is corrupt.
 func (r *Replica) Compact(ctx context.Context) error { return r.rewrite(ctx, rewriteOptions{}) }
 
-// Repair is Compact for a replica with damaged bytes, which is whole afterwards: elsewhere returns
-// bytes of the chunk that are bad here, as another replica has them. They must show all committed
-// mutations; later ones among them do no harm, because those are in this log too, or will be.
-// Errors are those of Compact and of elsewhere; ErrCorrupt also when what is damaged is not the
-// chunk's committed bytes.
+// Repair is like Compact, but replaces corrupt blocks with the bytes that fetch reads from another
+// replica. Those bytes must reflect all committed mutations. Later mutations in them do no harm,
+// because this log has them too, or will get them. Errors are those of Compact and fetch. Repair
+// also returns ErrCorrupt if the damage is outside the chunk's committed bytes.
 func (r *Replica) Repair(ctx context.Context, fetch func(off, n int64) ([]byte, error)) error {
 	return r.rewrite(ctx, rewriteOptions{fetch: fetch})
 }
 
-// rewriteOptions says how a log is rewritten.
+// rewriteOptions control how rewrite builds a new log.
 type rewriteOptions struct {
-	fetch func(off, n int64) ([]byte, error) // of Mend
-	// speculative merges also what is not known to be committed yet, and expects to hear of that before
-	// the end: to leave it out, the log would have to be read from its beginning. It ends with
-	// errUncommitted otherwise.
+	fetch func(off, n int64) ([]byte, error) // set by Repair
+	// speculative also merges mutations that are not known to be committed yet; leaving them out
+	// would mean reading the log from its start. The rewrite fails with errUncommitted unless they
+	// have committed by its end.
 	speculative bool
-	otherDisk   bool // to another disk
+	otherDisk   bool // move the log to another disk
 }
 
 var errUncommitted = errors.New("mutations that have been merged are not committed")
@@ -219,13 +217,13 @@ func (r *Replica) rewrite(ctx context.Context, how rewriteOptions) error {
 	return nil
 }
 
-// placeForRewrite returns the disk for a log of so many bytes that takes the place of the
-// replica's: the same, unless it is to be another one or has no room.
+// placeForRewrite returns the disk for a replacement log of need bytes. That is the replica's own
+// disk, unless otherDisk is set or the disk lacks space.
 func (r *Replica) placeForRewrite(need int64, otherDisk bool) (*disk, error) {
 	d, err := r.onDisk(), dfserr.Errorf(dfserr.ErrNoSpace, "chunk %v: no other disk has room for it", r.id)
 	if !otherDisk {
-		// A compaction gives space back, so it may use most of the reserve: on a disk that is full
-		// up to that there is no other way to make room.
+		// A compaction frees space, so it may use most of the reserve. A disk that is full up to
+		// the reserve has no other way to reclaim space.
 		var free int64
 		if free, err = d.freeBeyond(d.reserved() / 8); err == nil && free < need {
 			err = d.allocate(need)
@@ -240,7 +238,7 @@ func (r *Replica) placeForRewrite(need int64, otherDisk bool) (*disk, error) {
 	return nil, dfserr.Errorf(errSpace(err), "compaction of chunk %v: %v", r.id, err)
 }
 
-// compactInto fills the builder's log and puts it in place.
+// compactInto fills the builder's log and installs it.
 func (st *openLog) compactInto(ctx context.Context, b *builder, src *source) error {
 	for {
 		if err := ctx.Err(); err != nil {
@@ -303,8 +301,8 @@ func (st *openLog) compactInto(ctx context.Context, b *builder, src *source) err
 	return st.installLocked(b)
 }
 
-// catchUp copies the mutations that came after those in b, unless the log is no longer the one that
-// src reads.
+// catchUp copies the mutations that b lacks. It returns ErrBusy if the log was replaced or rolled
+// back since src was created.
 func (st *openLog) catchUp(b *builder, src *source) error {
 	tail, err := st.newSource(b.x.lastSeq, false, false)
 	if err == nil {
@@ -319,7 +317,7 @@ func (st *openLog) catchUp(b *builder, src *source) error {
 	if err != nil {
 		return err
 	}
-	// Mutations of a version that the replica was told since the base was taken.
+	// The replica's version has risen since the base was taken, and the tail has mutations of it.
 	if len(tail.tail) > 0 && tail.tail[len(tail.tail)-1].version > b.x.version {
 		if err := b.add(&record{typ: recConfig, version: version, seq: b.x.lastSeq}, nil); err != nil {
 			return err

@@ -12,7 +12,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// compactions waits until none runs.
+// compactions waits until no compaction is running.
 func compactions(s *Store) {
 	for busy := true; busy; runtime.Gosched() {
 		s.mu.Lock()
@@ -34,7 +34,7 @@ func scatter(t *testing.T, r *Replica, frames int64) (last dfs.Seq, piece []byte
 	return last, piece
 }
 
-// TestCompactIdle: a chunk that is written in pieces all over is compacted once that has ended.
+// TestCompactIdle: a chunk that random writes have fragmented is compacted once it is idle.
 func TestCompactIdle(t *testing.T) {
 	opts := testOptions()
 	opts.NoCompaction = false
@@ -70,8 +70,8 @@ func TestCompactIdle(t *testing.T) {
 	}
 }
 
-// TestCompactSpeculative: what is not known to be committed may be merged, but the merged log takes its
-// place only once it is.
+// TestCompactSpeculative: a compaction may merge uncommitted mutations, but installs the new log
+// only once they are committed.
 func TestCompactSpeculative(t *testing.T) {
 	s := openStore(t, formatted(t, vfs.NewMem()), testOptions())
 	r, err := s.Create(testChunk, 1)
@@ -94,8 +94,8 @@ func TestCompactSpeculative(t *testing.T) {
 	}
 }
 
-// TestCompactIdleDamaged: an idle chunk with a damaged block, which cannot be compacted until it
-// has been mended, is not copied up to there again at each look.
+// TestCompactIdleDamaged: an idle chunk with a corrupt block cannot be compacted until it is
+// repaired, and CompactIdle does not try again on each call.
 func TestCompactIdleDamaged(t *testing.T) {
 	opts := testOptions()
 	opts.NoCompaction = false

@@ -34,7 +34,7 @@ func TestCopyTail(t *testing.T) {
 		}
 	}
 	must(t, r.SetCommitted(150))
-	// From before where the receiver is: what it has is skipped.
+	// The tail overlaps the receiver's log, so the receiver skips what it has.
 	p, err = copyLog(t, r, dst, 40, false)
 	must(t, err)
 	if got := readAll(t, p); !bytes.Equal(got, m.data) {
@@ -71,7 +71,7 @@ func TestCopyTailLeavesGapRefused(t *testing.T) {
 	}
 	_, err = copyLog(t, r, dst, 1, false)
 	wantErr(t, err, dfserr.ErrInvalid)
-	// A tail of a version that the receiver was not told.
+	// A tail of a higher version than the receiver's.
 	must(t, r.SetVersion(2))
 	next(t, r, write(0, fill(1, 10)))
 	_, err = copyLog(t, r, dst, 0, false)
@@ -200,7 +200,7 @@ func TestWholeCopyDoesNotGoBack(t *testing.T) {
 	p, err := dst.Create(testChunk, 3)
 	must(t, err)
 	must(t, p.SetVersion(9))
-	// Told version 9, but without mutations of it: the copy is taken and the promise kept.
+	// The replica has version 9 but no mutations of it: it accepts the copy and keeps its version.
 	p, err = copyLog(t, r, dst, 0, true)
 	must(t, err)
 	if st := state(t, p); st.Version != 9 || st.LastSeq != 1 {

@@ -146,7 +146,7 @@ func checkDamaged(t *testing.T, s *Store, m *model, synced dfs.Seq, what string,
 }
 
 // TestFlipBits flips a bit in every third byte of a log: with an index footer, without one, and
-// with room after it.
+// with preallocation.
 func TestFlipBits(t *testing.T) {
 	for name, room := range map[string]int{"footer": 0, "no footer": 0, "room": 500} {
 		t.Run(name, func(t *testing.T) {
@@ -167,7 +167,7 @@ func TestFlipBits(t *testing.T) {
 				}
 			}
 			t.Logf("%d bytes, %d flipped, %d noticed", len(file), tried, noticed)
-			// What goes unnoticed is damage to the footer, which the records make up for.
+			// Only damage to the footer goes unnoticed, because recovery then scans the records.
 			if noticed < tried*3/4 {
 				t.Errorf("only %d of %d flips were noticed", noticed, tried)
 			}
@@ -272,8 +272,8 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	}
 }
 
-// TestRepair damages replicas at random and has them mended with what another replica has, which goes
-// on being written meanwhile.
+// TestRepair corrupts replicas at random and repairs them from another replica, while writes
+// continue.
 func TestRepair(t *testing.T) {
 	asked := 0
 	for seed := range uint64(50) {
@@ -294,7 +294,7 @@ func TestRepair(t *testing.T) {
 		must(t, r.Sync())
 		must(t, r.SetCommitted(30))
 		extents := slices.Collect(r.st.x.extents.all())
-		if len(extents) == 0 { // all was cut
+		if len(extents) == 0 { // everything was truncated
 			continue
 		}
 		must(t, fsys.Corrupt(chunkFile(testChunk), func(b []byte) {
@@ -318,7 +318,7 @@ func TestRepair(t *testing.T) {
 				t.Errorf("asked for %d+%d", off, n)
 			}
 			add()
-			b := make([]byte, n) // what was cut meanwhile is zero
+			b := make([]byte, n) // bytes that were truncated meanwhile are zero
 			copy(b, m.data[min(off, int64(len(m.data))):])
 			return b, nil
 		}))

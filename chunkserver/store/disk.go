@@ -23,53 +23,53 @@ type disk struct {
 	s             *Store
 	id            uint64
 	reserve       int64
-	masterReserve atomic.Int64 // bytes that the master needs free, which is on the same file system; see LeaveRoom
+	masterReserve atomic.Int64 // bytes to keep free for a master on the same file system; see ReserveForMaster
 	logger        hclog.Logger
 	unlock        vfs.Unlocker
 
-	// failure condemns the disk: once set it stays. Writes are refused, reads still tried.
+	// failure marks the disk as failed, permanently. A failed disk refuses writes but tries reads.
 	failure atomic.Pointer[error]
 
-	// used is the bytes of the replicas' logs, kept up as they change (Replica.setBytes).
+	// used is the total size of the replicas' logs, maintained by Replica.setBytes.
 	used atomic.Int64
 
-	garbage      atomic.Int64 // bytes of them that are garbage; changed with Store.mu
-	garbageQueue []*garbage   // oldest first, and some that are none any more; guarded by Store.mu
+	garbage      atomic.Int64 // the part of used that is garbage; changed under Store.mu
+	garbageQueue []*garbage   // oldest first, and may have obsolete entries; guarded by Store.mu
 
 	// Guarded by Store.mu.
 	toCompact          []*Replica
-	compacting         bool      // compactDisk runs
-	nothingToReclaimAt time.Time // when it last found no room to win
+	compacting         bool      // compactDisk is running
+	nothingToReclaimAt time.Time // when it last found no space to reclaim
 
-	overwrittenKnown bool // compactDisk's: of all logs it is known how much a compaction would save
+	overwrittenKnown bool // Replica.overwritten is known for all logs; owned by compactDisk
 
 	packs   *packs
 	latency latencies
-	syncs   meter.Histogram // of logs
-	errors  atomic.Int64    // operations that have failed, but for want of room
+	syncs   meter.Histogram // latency of log syncs
+	errors  atomic.Int64    // failed operations, not counting lack of space
 
-	hadReplicas bool          // it had replicas when it was opened
-	masterIndex atomic.Uint64 // the index in its note
-	stale       atomic.Bool   // it has missed something
+	hadReplicas bool          // the disk had replicas when it was opened
+	masterIndex atomic.Uint64 // the index in its masterIndexFile
+	stale       atomic.Bool   // it may lack acknowledged writes; see MarkStaleDisks
 
 	mu     sync.Mutex
 	credit int64 // bytes that may be written before asking the file system again; guarded by mu
 
-	syncing chan struct{} // held during a round
-	round   *syncRound    // that gathers, nil when none does; guarded by mu
+	syncing chan struct{} // held while a round syncs
+	round   *syncRound    // the round that still accepts members, or nil; guarded by mu
 }
 
-// syncRound is some logs that are synced together. Its first member does it.
+// syncRound is a group of logs that share one sync. Its first member performs the sync.
 type syncRound struct {
 	members int // guarded by disk.mu
 	done    chan struct{}
 	err     error // valid once done is closed
 }
 
-// spaceStep is how many bytes are written between two looks at the free space.
+// spaceStep is how many bytes may be written between two checks of the free space.
 const spaceStep = 16 * dfs.MiB
 
-// failed returns why the disk is condemned, nil when it is not.
+// failed returns why the disk has failed, or nil.
 func (d *disk) failed() error {
 	if p := d.failure.Load(); p != nil {
 		return *p
@@ -77,24 +77,25 @@ func (d *disk) failed() error {
 	return nil
 }
 
-// HasFailedDisk reports whether a disk is condemned or could not be opened. It takes no lock.
+// HasFailedDisk reports whether a disk has failed or could not be opened. It takes no lock.
 func (s *Store) HasFailedDisk() bool {
 	return len(s.unopened) > 0 || slices.ContainsFunc(s.disks, func(d *disk) bool { return d.failed() != nil })
 }
 
-// OnFailedDisk reports whether the replica's disk is condemned.
+// OnFailedDisk reports whether the replica's disk has failed.
 func (r *Replica) OnFailedDisk() bool { return r.onDisk().failed() != nil }
 
-// abandon takes the place of removing a replica from a condemned disk, which takes no writes. The
-// store forgets the replica and leaves its log alone. The next start lists it again.
+// abandon stands in for deleting a replica from a failed disk, which accepts no writes. The store
+// forgets the replica and leaves its log in place, so the next start lists it again.
 func (r *Replica) abandon() {
 	r.s.forget(r)
 	_ = r.close(false) // nothing is written
 	r.setBytes(0)
 }
 
-// markFailed records the first failed write or sync. A second try might succeed without the data being
-// on the disk (fsync marks pages clean when it fails), so there is none.
+// markFailed takes the disk out of service after its first failed write or sync. There is no retry:
+// a failed fsync marks the pages clean, so a second one could succeed without the data being on
+// disk.
 func (d *disk) markFailed(what string, cause error) error {
 	d.errors.Add(1)
 	err := dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s: %s: %v", d.Name, what, cause)
@@ -102,16 +103,16 @@ func (d *disk) markFailed(what string, cause error) error {
 		return d.failed()
 	}
 	d.logger.Error("disk condemned: no more writes until it is re-admitted", "disk", d.Name, "operation", what, "error", cause)
-	// The note keeps the disk condemned after a restart. If it cannot be written either, the next
-	// failure will condemn the disk again.
+	// The marker file keeps the disk failed after a restart. If it cannot be written either, the
+	// next error after the restart marks the disk again.
 	if markerErr := vfs.WriteFile(d.FS, failedFile, fmt.Appendf(nil, "%v\n", err), 0o644); markerErr != nil {
 		d.logger.Warn("could not note on the disk that it is condemned", "disk", d.Name, "error", markerErr)
 	}
 	return err
 }
 
-// classify returns the error of an operation that can be repeated, or left out, without harm: only one
-// that is about the hardware condemns the disk.
+// classify converts the error of an operation that is safe to repeat or skip. Only a hardware error
+// marks the disk as failed.
 func (d *disk) classify(what string, err error) error {
 	switch {
 	case err == nil:
@@ -125,7 +126,7 @@ func (d *disk) classify(what string, err error) error {
 	return d.markFailed(what, err)
 }
 
-// putInPlace gives a whole and durable log the name of a replica's, durably.
+// putInPlace durably renames a complete, synced log to the replica's file name.
 func (d *disk) putInPlace(name string, id dfs.ChunkID) error {
 	if err := d.FS.Rename(name, chunkFile(id)); err != nil {
 		return d.markFailed("rename "+name, err)
@@ -133,7 +134,7 @@ func (d *disk) putInPlace(name string, id dfs.ChunkID) error {
 	return d.syncChunkDir(id)
 }
 
-// syncChunkDir makes the name of a replica's log durable, or its removal.
+// syncChunkDir makes the creation, renaming or removal of a replica's log durable.
 func (d *disk) syncChunkDir(id dfs.ChunkID) error {
 	if err := d.FS.SyncDir(chunkDir(id)); err != nil {
 		return d.markFailed("sync directory "+chunkDir(id), err)
@@ -141,9 +142,9 @@ func (d *disk) syncChunkDir(id dfs.ChunkID) error {
 	return nil
 }
 
-// syncBatched makes a log durable whose sync is not urgent. What others want synced while the disk
-// is busy with the round before is synced in one go with everything else on the disk: then all is
-// true, and the directories are durable as well.
+// syncBatched syncs a log whose sync is not urgent. Calls that arrive while the previous round runs
+// share one sync of the whole file system. In that case all is true, and the directories are
+// durable too.
 func (d *disk) syncBatched(f vfs.File) (all bool, err error) {
 	d.mu.Lock()
 	r := d.round
@@ -175,7 +176,7 @@ func (d *disk) syncBatched(f vfs.File) (all bool, err error) {
 	return true, r.err
 }
 
-// loadFailureMarker condemns the disk when an earlier process noted that it is.
+// loadFailureMarker marks the disk as failed if an earlier process has left failedFile on it.
 func (d *disk) loadFailureMarker() error {
 	marker, err := vfs.ReadFile(d.FS, failedFile, 64*dfs.KiB)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -190,8 +191,8 @@ func (d *disk) loadFailureMarker() error {
 	return nil
 }
 
-// ReserveForMaster has so many bytes stay free for the master on the disks that share its file system,
-// whatever their reserve is. The master takes no changes without them.
+// ReserveForMaster keeps the given number of bytes free on the disks that share the master's file
+// system, whatever their own reserve is. Without that space the master accepts no changes.
 func (s *Store) ReserveForMaster(device string, bytes int64) {
 	for _, d := range s.disks {
 		reserve := bytes
@@ -206,11 +207,11 @@ func (s *Store) ReserveForMaster(device string, bytes int64) {
 	}
 }
 
-// reserved returns how many bytes stay free.
+// reserved returns how many bytes must stay free.
 func (d *disk) reserved() int64 { return max(d.reserve, d.masterReserve.Load()) }
 
-// allocate asks for n bytes of space for new data, and removes garbage for it. ErrNoSpace when it
-// would use the reserve.
+// allocate claims n bytes for new data, and removes garbage if necessary. It returns ErrNoSpace
+// rather than use the reserve.
 func (d *disk) allocate(n int64) error {
 	err := d.tryAllocate(n)
 	if errors.Is(err, dfserr.ErrNoSpace) && d.reclaimable() > 0 {
@@ -219,7 +220,7 @@ func (d *disk) allocate(n int64) error {
 	return err
 }
 
-// tryAllocate is spend for what is free already.
+// tryAllocate is like allocate, but removes no garbage.
 func (d *disk) tryAllocate(n int64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -246,11 +247,11 @@ func (d *disk) freeBeyond(reserve int64) (int64, error) {
 	return free - reserve, nil
 }
 
-// reclaimable returns how many bytes are garbage, or are to be wiped in packs.
+// reclaimable returns the bytes of garbage, and of packed logs that are to be wiped.
 func (d *disk) reclaimable() int64 { return d.garbage.Load() + d.packs.toWipeBytes.Load() }
 
-// available returns how many bytes are free beyond the reserve, or would be without those that are not
-// needed; negative when the reserve is in use.
+// available returns the free and reclaimable bytes beyond the reserve. The result is negative when
+// the reserve is in use.
 func (d *disk) available() (int64, error) {
 	free, err := d.freeBeyond(d.reserved())
 	return free + d.reclaimable(), err
@@ -261,9 +262,9 @@ func chunkDir(id dfs.ChunkID) string { return fmt.Sprintf("%s/%02x", chunksDir, 
 
 func chunkFile(id dfs.ChunkID) string { return chunkDir(id) + "/" + id.String() }
 
-// Suffixes of logs that are being written, next to those they will replace.
+// Suffixes of temporary logs, which are written next to the logs that they will replace.
 const (
 	copySuffix    = ".copy"
 	compactSuffix = ".compact"
-	newSuffix     = ".new" // on its way out of a pack; of a pack that is being written, too
+	newSuffix     = ".new" // a log that is being unpacked, or a pack that is being written
 )

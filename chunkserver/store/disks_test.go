@@ -99,7 +99,7 @@ func TestOpenRefuses(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "/data/bad") || !strings.Contains(err.Error(), tc.hint) {
 				t.Errorf("%v does not name the directory and the way out", err)
 			}
-			// The good disk was let go.
+			// The good disk was released.
 			s, err := Open(context.Background(), []Disk{first}, testOptions())
 			must(t, err)
 			s.Kill()
@@ -168,7 +168,7 @@ func TestSpaceAndReserve(t *testing.T) {
 	if u.Name != "/big" || u.ID != 2 || u.Replicas != 1 || u.Failed != nil || u.Free > 200_000 || u.Capacity != 2*dfs.MiB {
 		t.Errorf("usage %+v", u)
 	}
-	// New replicas go to the other disk; this one goes on otherwise.
+	// New replicas go to the other disk. All else still works on this one.
 	p, err := s.Create(2, 1)
 	must(t, err)
 	if st := state(t, p); st.Disk != "/small" {
@@ -179,7 +179,7 @@ func TestSpaceAndReserve(t *testing.T) {
 	m := &Mutation{Kind: KindTruncate, Version: 2, Seq: seq + 1}
 	must(t, r.Append(m))
 	must(t, r.Sync())
-	// Compaction may use half of the reserve, and gives the space back.
+	// Compaction may use part of the reserve, and frees space.
 	must(t, r.SetCommitted(seq+1))
 	must(t, r.Compact(context.Background()))
 	m = write(0, fill(1, 50_000))

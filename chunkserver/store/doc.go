@@ -1,29 +1,32 @@
-// Package store keeps the replicas of a chunkserver's chunks on its disks: one append-only log per
-// replica (docs/format/replica-log.md has the bytes and the recovery rules). It checks and keeps
-// the checksums that writing clients computed, and knows nothing of leases, chains or the network.
+// Package store keeps a chunkserver's replicas on its disks, as one append-only log per replica
+// (docs/format/replica-log.md has the format and the recovery rules). It verifies and stores the
+// checksums that the writing clients computed. It knows nothing of leases, chains or the network.
+// It is an implementation package and may change, except for the types that package chunkserver
+// exposes.
 //
 // Invariants:
-//   - A log only grows; nothing acknowledged is overwritten in place. What may follow its end in
-//     the file, a footer or zeros written ahead (room.go), is none of it. Replacing a log
-//     (compaction, whole copy) goes through a temporary file, fsync, rename, fsync of the
-//     directory.
-//   - Mutations in a log have consecutive seqs and versions that do not fall; the version a replica
-//     was told never falls, also not across compaction, copies and process kills.
-//   - What Sync returned nil for is there after any crash, or the replica says that it is corrupt.
-//     A log is shortened only behind the point up to which it is known to have been durable.
-//   - Of several logs of a chunk on the server's disks the newest counts (move.go).
-//   - Bytes come back as they were appended or not at all (ErrCorrupt): every byte read from a disk
-//     is verified.
+//   - A log only grows: acknowledged data is never overwritten in place. A footer or preallocated
+//     zeros (prealloc.go) may follow it in the file, but are not part of it. Compaction and whole
+//     copies replace a log by a temporary file, fsync, rename, and fsync of the directory.
+//   - The mutations in a log have consecutive seqs and non-decreasing versions. A replica's version
+//     never decreases, even across compactions, copies and process kills.
+//   - After Sync returns nil, the data survives any crash, or the replica reports that it is
+//     corrupt. Recovery truncates a log only after the point up to which it is known to have been
+//     durable.
+//   - If the server's disks hold several logs of a chunk, the newest wins (move.go).
+//   - A read returns the bytes as they were appended, or ErrCorrupt: the store verifies every byte
+//     that it reads from a disk.
 //
-// Failure model: a disk may fail any operation, lose what was not synced at a power loss, and
-// return wrong bytes later. The first failed write or sync condemns the disk: it takes no more
-// writes, reads are still tried, and a note on it keeps it so after a restart, until Readmit. A
-// full disk is not a failure: new data is refused (ErrNoSpace) and everything else goes on.
+// Failure model: a disk may fail any operation, lose unsynced data in a power failure, and return
+// wrong bytes later. The first failed write or sync marks the disk as failed. It then accepts no
+// writes, but the store still tries reads. A marker file keeps it failed across restarts, until
+// Readmit. A full disk is not a failure: it refuses new data (ErrNoSpace), and all else continues.
 //
-// Concurrency: everything exported is safe for concurrent use except LogReader and Receiver. Each
-// replica has one writer at a time and any number of readers, which no disk I/O of a writer blocks.
-// Logs are opened on first use and closed, least recently used first, beyond Options.MaxOpen. The
-// only goroutines of a Store compact, and close replicas before there are too many open; they end
-// when there is nothing left to do, and Close and Kill wait for them. The lock order stands at
+// Concurrency: all exported types except LogReader and Receiver are safe for concurrent use. A
+// replica has one writer at a time and any number of readers, which the writer's disk I/O never
+// blocks. Logs are opened on first use; beyond Options.MaxOpen the least recently used are closed.
+// A Store starts goroutines to compact logs, to close logs before it reaches that limit, and to
+// probe disks. They end when their work is done, and Close and Kill wait for them. The lock order
+// is documented on openLog and packs.
 // openLog.
 package store

@@ -20,8 +20,8 @@ type extent struct {
 // logPos returns where the byte at offset off of the chunk is in the log.
 func (e *extent) logPos(off int64) int64 { return e.pos + off - e.recOff }
 
-// pieceStart returns where the piece that holds offset off begins; pieceEnd where the one that
-// holds off-1 ends.
+// pieceStart returns the start of the piece that holds offset off, and pieceEnd the end of the one
+// that holds off-1. A piece is the part of a record within one block, and has its own checksum.
 func (e *extent) pieceStart(off int64) int64 { return max(e.recOff, off&^(dfs.BlockSize-1)) }
 
 func (e *extent) pieceEnd(off int64) int64 {
@@ -45,7 +45,7 @@ func extentOf(r *record) extent {
 	return extent{off: r.off, end: r.rangeEnd(), recOff: r.off, recEnd: r.rangeEnd(), pos: r.payloadAt(), crcs: r.crcs}
 }
 
-// extentSpan is what extents are kept by: a change moves only those of the same span.
+// extentSpan is the size of a bucket of extents. An update moves only the extents in its bucket.
 const extentSpan = dfs.FrameSize
 
 // extentMap holds the live bytes of a chunk: extents in ascending order that do not overlap, none
@@ -57,7 +57,7 @@ type extentMap struct {
 	live  int64 // total length
 }
 
-// all returns the extents in order, to be read.
+// all iterates over the extents in order. The caller must not modify them.
 func (m *extentMap) all() iter.Seq[*extent] {
 	return func(yield func(*extent) bool) {
 		for _, span := range m.spans {
@@ -70,7 +70,7 @@ func (m *extentMap) all() iter.Seq[*extent] {
 	}
 }
 
-// clone returns a copy that changes of the map leave alone.
+// clone returns a copy that later changes to m do not affect.
 func (m *extentMap) clone() extentMap {
 	c := *m
 	c.spans = make([][]extent, len(m.spans))
@@ -103,7 +103,7 @@ func firstAfter(span []extent, off int64) int {
 	return sort.Search(len(span), func(i int) bool { return span[i].end > off })
 }
 
-// remove uncovers [off, end).
+// remove unmaps [off, end).
 func (m *extentMap) remove(off, end int64) {
 	end = min(end, int64(len(m.spans))*extentSpan)
 	for off < end {
@@ -113,7 +113,7 @@ func (m *extentMap) remove(off, end int64) {
 	}
 }
 
-// insert covers the extent's range by it.
+// insert maps the extent's range to it, in place of any earlier extents there.
 func (m *extentMap) insert(e extent) {
 	if n := int((e.end-1)/extentSpan) + 1; n > len(m.spans) {
 		m.spans = append(m.spans, make([][]extent, n-len(m.spans))...)
@@ -124,7 +124,7 @@ func (m *extentMap) insert(e extent) {
 	}
 }
 
-// replace puts with, or nothing, in the place of what covers [off, end), which lies in one span.
+// replace unmaps [off, end), which lies in one span, and maps it to with unless that is nil.
 func (m *extentMap) replace(off, end int64, with *extent) {
 	span := m.spans[off/extentSpan]
 	i := firstAfter(span, off)

@@ -53,7 +53,7 @@ type workload struct {
 	chunks       map[dfs.ChunkID]*track
 	err          error
 	failed       string // the call
-	preallocated int    // diaries that got room
+	preallocated int    // logs that syncedAppends got preallocation for
 	packed       int    // replicas that went into packs
 }
 
@@ -137,7 +137,7 @@ func (w *workload) sync(id dfs.ChunkID) {
 	}
 }
 
-// syncedAppends appends a little and syncs it, until the log has room, and appends once more into that.
+// syncedAppends makes small synced appends until the log has preallocation, then one more into it.
 func (w *workload) syncedAppends(id dfs.ChunkID) {
 	for i := range preallocAfterSyncs {
 		w.append(id, write(int64(i)*200, fill(byte(80+i), 300)))
@@ -511,7 +511,7 @@ func failOne(t *testing.T, i int, name string, fault vfs.Fault) {
 		label = fmt.Sprintf("operation %d (%s), nothing failed", i, name)
 	}
 	if w.s != nil && w.failed != "close" {
-		// The store that met the fault goes on answering, never wrongly.
+		// After the fault the store keeps answering, and never wrongly.
 		in.SetFaults(nil)
 		for id, c := range w.chunks {
 			got, err := observeChunk(t, w.s, id)
@@ -590,9 +590,9 @@ func (w *workload) afterwards(s *Store, fsys *vfs.Crashable, label string) {
 	s.Kill()
 }
 
-// TestNoSpaceEveryWrite fails each write of the workload once for lack of space: the call is
-// refused, nothing is condemned, nothing is left half done, and the same call succeeds when there
-// is space again.
+// TestNoSpaceEveryWrite fails each write of the workload once for lack of space. The call is
+// refused, no disk is marked as failed, nothing is left half done, and the same call succeeds when
+// there is space again.
 func TestNoSpaceEveryWrite(t *testing.T) {
 	for i := 0; ; i++ {
 		fsys := formattedDisk(t)

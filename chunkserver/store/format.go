@@ -24,7 +24,7 @@ const (
 	maxPieces = dfs.FrameSize/dfs.BlockSize + 1
 	// maxHeaderSize is the longest header with its checksums.
 	maxHeaderSize = recordHeaderSize + 4*maxPieces
-	// maxBasePayload bounds the state in front of a compacted log; maxWriters full windows fit.
+	// maxBasePayload bounds the base record of a compacted log. It fits maxWriters full windows.
 	maxBasePayload = 32 * dfs.MiB
 	// maxFooter bounds the index footer.
 	maxFooter = 64 * dfs.MiB
@@ -44,7 +44,7 @@ const (
 	recWrite    = recordType(KindWrite)
 	recZero     = recordType(KindZero)
 	recTruncate = recordType(KindTruncate)
-	recConfig   = recordType(4) // the replica was told Version
+	recConfig   = recordType(4) // the replica's version became Version
 	recDrop     = recordType(5) // mutations after Seq are undone
 	recMark     = recordType(6) // carries only the synced mark
 	recBase     = recordType(7) // the state that compaction merged, first in a compacted log
@@ -119,8 +119,8 @@ func decodeFileHeader(b []byte, stream bool) (fileHeader, error) {
 	return h, nil
 }
 
-// seed is the checksum that the checksums of the file's records and trailer continue, so that a
-// record of another chunk, cluster or file is never taken for one of this.
+// seed returns the initial value for the checksums of the file's records and trailer, so that a
+// record of another chunk, cluster or file is never valid in this one.
 func (h *fileHeader) seed() uint32 {
 	var salt [24]byte
 	binary.LittleEndian.PutUint64(salt[0:], uint64(h.cluster))
@@ -233,8 +233,8 @@ func decodeRecord(b []byte, seed uint32, logOff int64) (r record, need int, err 
 	return r, need, nil
 }
 
-// check refuses headers whose fields cannot be: they are the work of another program, or of a
-// collision.
+// check refuses a header with impossible fields. Its checksum matched, so it comes from another
+// program or from a checksum collision.
 func (r *record) check(logOff int64, payloadLen uint32, reserved []byte, pieces int) error {
 	switch {
 	case r.logOff != logOff:
@@ -271,7 +271,7 @@ func (r *record) verify(payload []byte) (at int64, ok bool) {
 	return 0, true
 }
 
-// trailer is the end of a file with an index footer; it tells where the footer is.
+// trailer ends a file that has an index footer, and locates the footer.
 type trailer struct {
 	end        int64 // of the log, where the footer begins
 	footerLen  int64

@@ -8,36 +8,36 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Replicas of deleted chunks are garbage. They count as free and stay while nothing else needs the
-// room: who puts back a master's backup wants them again.
+// Replicas of deleted chunks are garbage. They count as free space, but stay until the space is
+// needed, because a master that is restored from a backup may need them again.
 
 const (
-	// minGarbageAge is for how long garbage stays however short the room is. Clients may still be
-	// reading what they were told of a moment ago.
+	// minGarbageAge is how long garbage stays even on a full disk. Clients may still be reading
+	// from locations that they looked up a moment ago.
 	minGarbageAge = 3 * time.Second
-	// garbageWaitTimeout is how long a write waits for garbage that may not go yet, and roomRetry how
-	// often it looks.
+	// garbageWaitTimeout is how long a write waits for garbage that cannot be removed yet, and
+	// spaceRetryInterval is how often it checks.
 	garbageWaitTimeout = 5 * time.Second
 	spaceRetryInterval = 20 * time.Millisecond
-	// sweepStep is how many bytes of garbage in packs are wiped at a time for a write that waits
-	// for room.
+	// sweepStep is how many bytes of packed garbage are wiped at a time for a write that needs
+	// space.
 	sweepStep = 1 * dfs.MiB
 )
 
 // garbage is a replica that is not needed any more.
 type garbage struct {
 	r          *Replica
-	maxVersion dfs.Version // with a higher one it is needed again
+	maxVersion dfs.Version // a higher version revives the replica
 	bytes      int64       // as counted in disk.garbage
 	since      time.Time
 	until      time.Time
-	round      uint64 // Store.garbageRound when that was last said
+	round      uint64 // Store.garbageRound at the last Discard
 }
 
-// Discard says that a replica is garbage, unless its version is above maxVersion (ErrStaleVersion):
-// it goes when its disk needs the room, the oldest first, and after keep in any case. It can be
-// read until then, and is garbage no more once it is told a version above maxVersion. ErrNotExist
-// when there is none.
+// Discard marks a replica as garbage, unless its version is above maxVersion (ErrStaleVersion). The
+// store removes garbage, oldest first, when its disk needs the space, and in any case after keep.
+// Until then the replica is readable, and a version above maxVersion revives it. Discard returns
+// ErrNotExist if there is no replica.
 func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Duration) error {
 	r, err := s.Replica(id)
 	if err != nil {
@@ -55,7 +55,7 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 		return err
 	}
 	defer r.unpin()
-	st.appendMu.Lock() // the version stays
+	st.appendMu.Lock() // keeps the version from changing
 	defer st.appendMu.Unlock()
 	if err := st.usable(); err != nil {
 		return err
@@ -75,7 +75,7 @@ func (s *Store) Discard(id dfs.ChunkID, maxVersion dfs.Version, keep time.Durati
 	return nil
 }
 
-// refreshGarbage notes that what was garbage before is so still. False: it was not.
+// refreshGarbage updates a replica that is already garbage, and reports whether it was.
 func (s *Store) refreshGarbage(r *Replica, maxVersion dfs.Version, keep time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,7 +87,7 @@ func (s *Store) refreshGarbage(r *Replica, maxVersion dfs.Version, keep time.Dur
 	return true
 }
 
-// reviveIfNewer notes that a replica is told a version, and so may be garbage no more.
+// reviveIfNewer unmarks a garbage replica if its new version v is above the discarded one.
 func (r *Replica) reviveIfNewer(v dfs.Version) {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
@@ -96,8 +96,8 @@ func (r *Replica) reviveIfNewer(v dfs.Version) {
 	}
 }
 
-// unmarkGarbageLocked takes a replica out of what counts as garbage, because it is needed or gone. Its
-// place in the queue is skipped.
+// unmarkGarbageLocked stops counting a revived or removed replica as garbage. takeGarbage skips its
+// queue entry.
 func (r *Replica) unmarkGarbageLocked() {
 	if r.garbage != nil {
 		r.disk.garbage.Add(-r.garbage.bytes)
@@ -105,23 +105,23 @@ func (r *Replica) unmarkGarbageLocked() {
 	}
 }
 
-// SuspendGarbage keeps all garbage until it has been discarded again. It is called when the master
-// may have changed: one that was restored from a backup may need what the one before has deleted.
+// SuspendGarbage keeps all garbage until it is discarded again. The server calls it when the master
+// may have changed, because a restored master may need chunks that its predecessor deleted.
 func (s *Store) SuspendGarbage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.garbageRound++
 }
 
-// GarbageRound returns how many times garbage has been in doubt.
+// GarbageRound returns how often SuspendGarbage has been called.
 func (s *Store) GarbageRound() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.garbageRound
 }
 
-// ReviveUnconfirmed ends the doubt: in this round a master was told of everything that is here, and has
-// discarded again what it does not need. The rest is no garbage.
+// ReviveUnconfirmed ends a suspension. In the given round a master has received a full chunk report
+// and discarded again what it does not need, so all other garbage is revived.
 func (s *Store) ReviveUnconfirmed(round uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,13 +135,13 @@ func (s *Store) ReviveUnconfirmed(round uint64) {
 	}
 }
 
-// CollectGarbage removes what has been garbage for long enough, and the oldest while a disk has not
-// as much free beyond its reserve as a reserve usually is, for the disk may be others', too. It
-// waits for the disks. What it cannot win that way, compactions are to give back, which it begins.
+// CollectGarbage removes expired garbage. It also removes the oldest garbage while a disk has less
+// than DefaultReserve free beyond its reserve, because other programs may share the disk. If space
+// is still low, it starts compactions. It waits for the disks.
 func (s *Store) CollectGarbage() {
 	s.resolveDuplicates()
 	for _, d := range s.disks {
-		d.sweepPacks() // what has left them can be removed elsewhere
+		d.sweepPacks() // takeGarbage skips a replica until its old packed logs are wiped
 		for d.garbage.Load() > 0 && d.failed() == nil {
 			capacity, free, err := d.FS.Usage()
 			if err != nil {
@@ -152,7 +152,7 @@ func (s *Store) CollectGarbage() {
 				break
 			}
 			if s.removeGarbage(g) != nil {
-				break // the disk is condemned
+				break // the disk has failed
 			}
 		}
 		d.sweepPacks()
@@ -162,15 +162,15 @@ func (s *Store) CollectGarbage() {
 	}
 }
 
-// sweepPacks wipes what has left the disk's packs, or leaves it for the next call.
+// sweepPacks wipes the obsolete logs in the disk's packs. After an error the next call retries.
 func (d *disk) sweepPacks() {
 	if err := d.packs.sweep(); err != nil && d.failed() == nil {
 		d.logger.Debug("logs stay in packs for now", "disk", d.Name, "error", err)
 	}
 }
 
-// takeGarbage takes the oldest garbage of a disk that may go now: where the room is needed, or if
-// its time is over. Nobody can use it from then on, and removeGarbage follows.
+// takeGarbage claims the oldest removable garbage of a disk, if space is needed or the garbage has
+// expired. The replica is unusable from then on, and the caller must call removeGarbage.
 func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,7 +184,7 @@ func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
 	}
 	for _, g := range d.garbageQueue {
 		if now.Sub(g.since) < minGarbageAge || !needed && now.Before(g.until) {
-			return nil // what follows is younger
+			return nil // all later entries are younger
 		}
 		if g.r.garbage == g && g.round == s.garbageRound && g.r.pins == 0 && !d.packs.has(g.r.id) {
 			g.r.gone = true
@@ -195,8 +195,8 @@ func (s *Store) takeGarbage(d *disk, needed bool) *garbage {
 	return nil
 }
 
-// removeGarbage removes the file of a replica that takeGarbage has taken. A crash may bring it
-// back; then the master is told of it, and says again what it is.
+// removeGarbage removes the file of a replica that takeGarbage has claimed. If a crash brings the
+// file back, the master sees it in the chunk report and discards it again.
 func (s *Store) removeGarbage(g *garbage) error {
 	r := g.r
 	if err := r.close(false); err != nil {
@@ -208,8 +208,8 @@ func (s *Store) removeGarbage(g *garbage) error {
 	return err
 }
 
-// reclaimAndAllocate is spend on a disk where garbage must go for it. Locks of other replicas may be held:
-// what it takes is in nobody's hands.
+// reclaimAndAllocate removes garbage until n bytes can be allocated. The caller may hold locks of
+// other replicas, because takeGarbage returns only replicas that are not in use.
 func (s *Store) reclaimAndAllocate(d *disk, n int64) error {
 	giveUp := time.Now().Add(garbageWaitTimeout)
 	for {

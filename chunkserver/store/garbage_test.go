@@ -25,8 +25,7 @@ func filled(t *testing.T, s *Store, id dfs.ChunkID, size int) *Replica {
 	return r
 }
 
-// Garbage counts as free, and it is: writes take the room of the oldest, and never find the disk
-// full.
+// Garbage counts as free space: writes reclaim the oldest, and never find the disk full.
 func TestGarbageFreesSpace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
@@ -56,7 +55,7 @@ func TestGarbageFreesSpace(t *testing.T) {
 	})
 }
 
-// What was discarded a moment ago stays for three seconds, and who needs its room waits.
+// Fresh garbage stays for three seconds, and a write that needs its space waits.
 func TestFreshGarbageStays(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
@@ -69,7 +68,7 @@ func TestFreshGarbageStays(t *testing.T) {
 		if d := time.Since(began); d < minGarbageAge || d > minGarbageAge+time.Second {
 			t.Errorf("the write took %v", d)
 		}
-		// Data that somebody needs is no room, however long one waits.
+		// Live data is never reclaimed, however long a write waits.
 		r, err := s.Create(3, 1)
 		must(t, err)
 		for seq := dfs.Seq(1); err == nil; seq++ {
@@ -96,7 +95,7 @@ func TestGarbageGoes(t *testing.T) {
 		for id := dfs.ChunkID(2); id <= 5; id++ {
 			must(t, s.Discard(id, 2, time.Hour))
 		}
-		must(t, replica(t, s, 2).SetVersion(2)) // by somebody who does not know yet
+		must(t, replica(t, s, 2).SetVersion(2)) // from a peer that does not know of the deletion yet
 		must(t, replica(t, s, 3).SetVersion(3)) // by a master that needs it
 		time.Sleep(time.Hour - time.Second)
 		s.CollectGarbage()
@@ -122,8 +121,8 @@ func TestGarbageGoes(t *testing.T) {
 	})
 }
 
-// TestReserveForMaster: the master takes no changes without room, so that a chunkserver on its disk
-// leaves it some, and gives up deleted chunks for it.
+// TestReserveForMaster: the master accepts no changes without free space, so a chunkserver on the
+// same disk leaves it some, and removes garbage to do so.
 func TestReserveForMaster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
@@ -168,7 +167,7 @@ func TestReserveForMaster(t *testing.T) {
 	})
 }
 
-// A disk that others fill gets its room back although nothing is written here.
+// When other programs fill the disk, the store removes garbage even without writes of its own.
 func TestGarbageLeavesSpaceToOthers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())

@@ -16,26 +16,26 @@ const (
 	identityFile = "identity"
 	lockFile     = "lock"
 	chunksDir    = "chunks"
-	failedFile   = "FAILED" // says why the disk was condemned
+	failedFile   = "FAILED" // says why the disk failed
 )
 
-// The versions of the layout of a disk: this file, chunks/<hh>/ and what is in it; and with packs
-// besides.
+// Versions of a disk's layout. Version 1 has the identity file and chunks/<hh>/; version 2 adds
+// packs.
 const (
 	filesLayout = 1
 	packsLayout = 2
 )
 
-// Identity says whose disk it is. It is written once, when the disk is formatted.
+// Identity names the cluster and server that own a disk. It is set when the disk is formatted.
 type Identity struct {
 	Cluster dfs.ClusterID
 	Server  dfs.ServerID
-	Disk    uint64 // random; names the disk for ever
+	Disk    uint64 // random; identifies the disk permanently
 }
 
 const identityLayout = "dfs-chunkserver-disk %d\ncluster %016x\nserver %016x\ndisk %016x\n"
 
-// masterIdentity begins the file of the same name in a master's directory.
+// masterIdentity is the start of the identity file in a master's directory.
 const masterIdentity = "dfs master\n"
 
 // encode returns the contents of the identity file of a disk with a layout.
@@ -44,8 +44,8 @@ func (id Identity) encode(layout int) []byte {
 	return fmt.Appendf(b, "crc %08x\n", dfs.CRC(b))
 }
 
-// decodeIdentity reads what encode wrote, to the byte: ErrCorrupt for anything else, ErrFormat for
-// a file of a later version.
+// decodeIdentity accepts exactly what encode writes. It returns ErrFormat for a later layout
+// version, and ErrCorrupt for anything else.
 func decodeIdentity(b []byte) (Identity, error) {
 	var version int
 	var id Identity
@@ -90,8 +90,8 @@ func Format(disk Disk, id Identity) error {
 	return nil
 }
 
-// checkEmpty refuses a directory that has no identity file and holds something else than an
-// interrupted Format leaves.
+// checkEmpty refuses an unformatted directory that holds anything but the leftovers of an
+// interrupted Format.
 func checkEmpty(disk Disk) error {
 	entries, err := disk.FS.ReadDir(".")
 	if err != nil {
@@ -146,7 +146,8 @@ func ReadIdentity(disk Disk) (Identity, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return Identity{}, dfserr.Errorf(dfserr.ErrNotExist, "disk %s has no identity file: mount it if it is a mount point, or format it", disk.Name)
 	case errors.Is(err, vfs.ErrTooLong):
-		return Identity{}, dfserr.Errorf(dfserr.ErrCorrupt, "disk %s: identity file is too long: restore it, or use another, empty directory and let its chunks be copied again", disk.Name)
+		return Identity{}, dfserr.Errorf(dfserr.ErrCorrupt,
+			"disk %s: identity file is too long: restore it, or use another, empty directory and let its chunks be copied again", disk.Name)
 	case err != nil:
 		return Identity{}, diskError(disk, "read identity of", err)
 	case bytes.HasPrefix(b, []byte(masterIdentity)):
@@ -157,14 +158,15 @@ func ReadIdentity(disk Disk) (Identity, error) {
 	case errors.Is(err, dfserr.ErrFormat):
 		return id, dfserr.Errorf(dfserr.ErrFormat, "disk %s was written by a newer program (%v): upgrade, or use another directory", disk.Name, err)
 	case err != nil:
-		return id, dfserr.Errorf(dfserr.ErrCorrupt, "disk %s: %v: restore it, or use another, empty directory and let its chunks be copied again", disk.Name, err)
+		return id, dfserr.Errorf(dfserr.ErrCorrupt, "disk %s: %v: restore it, or use another, empty directory and let its chunks be copied again",
+			disk.Name, err)
 	}
 	return id, nil
 }
 
-// Readmit clears the condemnation of a disk that is not in use by a Store, after an operator has
-// repaired or checked it and mounted it anew, so that nothing in the page cache pretends to be on
-// the disk. ErrInUse while a Store has it.
+// Readmit clears a disk's failure marker. The operator must first repair or check the disk and
+// remount it, so that the page cache holds no data that is missing on the disk. Readmit returns
+// ErrInUse while a Store has the disk open.
 func Readmit(disk Disk) error {
 	unlock, err := lockDisk(disk)
 	if err != nil {
@@ -180,9 +182,9 @@ func Readmit(disk Disk) error {
 	return nil
 }
 
-// CheckWritable finds out, without making anything but the lock file, whether a disk that is not
-// formatted could be formatted and used: ErrNotEmpty (then there is no lock file, either),
-// ErrInUse, ErrPermission, ErrNoSpace or ErrDiskFailed, naming the directory and what to do.
+// CheckWritable checks that an unformatted disk could be formatted and used. It creates only the
+// lock file, and not even that with ErrNotEmpty. Its other errors are ErrInUse, ErrPermission,
+// ErrNoSpace and ErrDiskFailed. Each names the directory and what to do.
 func CheckWritable(disk Disk) error {
 	if err := checkEmpty(disk); err != nil {
 		return err

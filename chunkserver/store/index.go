@@ -29,8 +29,8 @@ type mark struct {
 	off int64
 }
 
-// index is what a replica's log adds up to. It is a plain value without lock or I/O, changed by
-// apply.
+// index is the in-memory state that results from a replica's log. It has no lock and does no I/O;
+// apply updates it.
 type index struct {
 	version         dfs.Version
 	lastSeq         dfs.Seq
@@ -54,7 +54,7 @@ type index struct {
 
 	synced    int64 // the log before here is on stable storage
 	syncedSeq dfs.Seq
-	dirtyEnd  int64 // end of the last record that somebody may want to be durable
+	dirtyEnd  int64 // end of the last record that may need a sync, which a mark does not
 }
 
 // newIndex is the index of a log that consists of its file header.
@@ -67,8 +67,8 @@ func newIndex(h *fileHeader) *index {
 	return x
 }
 
-// apply adds a record, other than a base, to the index. Records must have passed admit, or come
-// from the log.
+// apply adds a record, other than a base, to the index. The record must have been validated, or
+// come from the log.
 func (x *index) apply(r *record) {
 	switch {
 	case r.typ == recExtent:
@@ -113,7 +113,7 @@ func (x *index) applyMutation(r *record) {
 	x.writers.put(r.writer, r.request, done{off: r.off, seq: r.seq})
 }
 
-// setVersion notes that the replica was told version v.
+// setVersion raises the replica's version to v.
 func (x *index) setVersion(v dfs.Version) {
 	if v <= x.version {
 		return
@@ -122,8 +122,8 @@ func (x *index) setVersion(v dfs.Version) {
 	x.epochs = append(x.epochs, Epoch{Version: v, First: x.lastSeq + 1})
 }
 
-// recordEpoch notes that mutation seq was ordered under version v, which may be below the version
-// that the replica was told since: then later epochs have no mutation yet and begin after it.
+// recordEpoch records that mutation seq was ordered under version v. v may be below the replica's
+// version; the later epochs then have no mutations yet, and begin after seq.
 func (x *index) recordEpoch(v dfs.Version, seq dfs.Seq) {
 	i, found := slices.BinarySearchFunc(x.epochs, v, func(e Epoch, v dfs.Version) int {
 		switch {
@@ -146,8 +146,8 @@ func (x *index) recordEpoch(v dfs.Version, seq dfs.Seq) {
 	}
 }
 
-// clampEpochs lets epochs without mutations begin after the last one, also when mutations that
-// moved them up were dropped later in the log.
+// clampEpochs makes empty epochs begin right after the last mutation, even if mutations that were
+// later dropped had moved them up.
 func (x *index) clampEpochs() {
 	for j := range x.epochs {
 		x.epochs[j].First = min(x.epochs[j].First, x.lastSeq+1)
@@ -201,7 +201,7 @@ func (x *index) garbage() int64 {
 	return x.end - fileHeaderSize - x.extents.live - x.baseOverhead
 }
 
-// encodeState appends what a base or a footer says of the chunk, as of the index.
+// encodeState appends the chunk state that base records and footers share.
 func (x *index) encodeState(e *encoder) {
 	e.u64(uint64(x.version))
 	e.u64(uint64(x.lastSeq))
@@ -247,8 +247,7 @@ func (x *index) encodeBase() []byte {
 	var e encoder
 	base := *x
 	base.baseSeq, base.committed, base.committedLength = x.lastSeq, x.lastSeq, x.length
-	// Epochs that ended before the base cannot end a common prefix that a tail could be copied
-	// after.
+	// Drop the epochs that ended before the base: no tail copy can start inside them.
 	for len(base.epochs) > 1 && base.epochs[1].First <= base.baseSeq {
 		base.epochs = base.epochs[1:]
 	}
@@ -345,7 +344,7 @@ func decodeFooter(payload []byte, t *trailer) (*index, error) {
 	return x, d.finish()
 }
 
-// valid reports whether the extent can be one of the index.
+// valid reports whether a decoded extent is consistent with the index.
 func (e *extent) valid(x *index) bool {
 	return e.off < e.end && e.recOff <= e.off && e.end <= e.recEnd && e.recEnd-e.recOff <= dfs.FrameSize &&
 		e.end <= x.length && e.pos >= fileHeaderSize && e.pos <= x.end-(e.recEnd-e.recOff)

@@ -11,25 +11,25 @@ import (
 	"dfs/internal/vfs"
 )
 
-// How long disks take. What clients write says little of that: it is more on one disk than on the
-// next. So each disk gets the same small thing to do now and then, also one that gets nothing else
-// because it is slow, and that may be fast again one day.
+// The store measures disk latency with a probe, because client writes load the disks unevenly and
+// say little about it. Every disk periodically gets the same small write. That includes a disk that
+// gets no new replicas because it is slow, since it may become fast again.
 
 const (
-	// probeFile is written for that. It means nothing, and may be removed.
+	// probeFile is the file that the probe writes. Its contents are unused; it may be removed.
 	probeFile = "timed"
-	// latencySamples is of how many times the median counts: a single long one makes no slow disk.
+	// latencySamples is the window of the median, so that one slow probe does not make a slow disk.
 	latencySamples = 5
 )
 
-// latencies is how long a disk took of late. The zero value knows nothing.
+// latencies holds a disk's recent probe times. The zero value is empty.
 type latencies struct {
 	mu      sync.Mutex
-	last    []time.Duration // guarded by mu; at most timesKept, the newest last
-	begunAt time.Time       // guarded by mu; of the write under way; zero: there is none
+	last    []time.Duration // guarded by mu; at most latencySamples, the newest last
+	begunAt time.Time       // guarded by mu; start of the running probe; zero: there is none
 }
 
-// median returns the median, 0 while nothing is known.
+// median returns the median latency, or 0 without samples.
 func (t *latencies) median() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -41,8 +41,8 @@ func (t *latencies) addLocked() {
 	t.last = t.last[max(0, len(t.last)-latencySamples):]
 }
 
-// begin reports whether a write may begin. One that is still under way counts with the time it has
-// taken so far: a disk that hangs is slow, too.
+// begin reports whether a probe may start. If one is still running, its time so far counts as a
+// sample, so that a hung disk is slow too.
 func (t *latencies) begin() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -61,8 +61,8 @@ func (t *latencies) end() {
 	t.begunAt = time.Time{}
 }
 
-// ProbeDisks has each disk write, sync and read back one block, and does not wait for it. A disk
-// that fails at that is condemned. It is to be called at regular intervals.
+// ProbeDisks makes each disk write, sync and read back one block in the background. A disk that
+// fails the probe is marked as failed. The caller must call it periodically.
 func (s *Store) ProbeDisks() {
 	for _, d := range s.disks {
 		if d.failed() != nil || !d.latency.begin() {
@@ -81,8 +81,8 @@ func (s *Store) ProbeDisks() {
 	}
 }
 
-// probe overwrites timedFile durably, and reads it back. A read error in a replica may be one
-// bad sector, but a disk that cannot return what it has just stored has failed.
+// probe overwrites probeFile durably, and reads it back. A read error in a replica may be one bad
+// sector, but a disk that cannot return what it has just stored has failed.
 func (d *disk) probe() error {
 	f, err := d.FS.OpenFile(probeFile, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
@@ -100,7 +100,7 @@ func (d *disk) probe() error {
 	return d.classify("write and read "+probeFile, err)
 }
 
-// SyncTimes returns how long the syncs of logs have taken since the store was opened, by disk.
+// SyncTimes returns the latencies of log syncs since the store was opened, by disk.
 func (s *Store) SyncTimes() map[string]meter.Times {
 	all := map[string]meter.Times{}
 	for _, d := range s.disks {
@@ -109,7 +109,7 @@ func (s *Store) SyncTimes() map[string]meter.Times {
 	return all
 }
 
-// fastest returns how long the fastest disk takes that works, 0 while none is known.
+// fastest returns the median latency of the fastest working disk, or 0 if none is known.
 func (s *Store) fastest() (least time.Duration) {
 	for _, d := range s.disks {
 		if took := d.latency.median(); took > 0 && (least == 0 || took < least) && d.failed() == nil {

@@ -24,8 +24,8 @@ func (s *slow) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, erro
 	return s.FS.OpenFile(name, flag, perm)
 }
 
-// TestSlowDiskIsAvoided: new replicas go to the disk that is not slow, as long as it has room, also when the
-// slow one hangs. One long wait makes no slow disk.
+// TestSlowDiskIsAvoided: new replicas go to the fast disk while it has space, also when the slow
+// one hangs. One slow probe does not make a slow disk.
 func TestSlowDiskIsAvoided(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		first, second := vfs.NewMem(), vfs.NewMem()
@@ -65,7 +65,7 @@ func TestSlowDiskIsAvoided(t *testing.T) {
 	})
 }
 
-// TestProbeFindsBrokenDisk: a disk that nobody uses is condemned when it cannot write.
+// TestProbeFindsBrokenDisk: an unused disk that cannot write is marked as failed.
 func TestProbeFindsBrokenDisk(t *testing.T) {
 	in := vfs.NewInject(formatted(t, vfs.NewMem()))
 	s := openStore(t, in, testOptions())

@@ -9,10 +9,10 @@ import (
 	"dfs/internal/vfs"
 )
 
-// What a disk can be vouched for. Two notes on each tell of its past: the greatest index that a
-// master has told this chunkserver, which a disk lacks that was away while the others went on, or
-// that is a copy; and the run of the machine in which the masters last knew of everything that was
-// not synced.
+// Two marker files on each disk reveal whether it may lack data. masterIndexFile holds the highest
+// index that a master has sent this chunkserver; it lags on a disk that was offline while the
+// others continued, or that is a copy. bootFile holds the machine's boot id from when the masters
+// last knew of all its unsynced data.
 
 const (
 	masterIndexFile   = "obeyed"
@@ -21,7 +21,7 @@ const (
 	bootLayout        = "dfs-chunkserver-boot 1\nrun %s\n"
 )
 
-// readMasterIndex returns the index that is noted on a disk. A damaged note counts as none.
+// readMasterIndex returns the index stored on a disk, or 0 if the file is missing or corrupt.
 func (d *disk) readMasterIndex() (index dfs.Index) {
 	b, err := vfs.ReadFile(d.FS, masterIndexFile, 4*dfs.KiB)
 	if err != nil {
@@ -39,7 +39,7 @@ func encodeMarker(layout string, what any) []byte {
 	return fmt.Appendf(b, "crc %08x\n", dfs.CRC(b))
 }
 
-// MaxMasterIndex returns the greatest index that NoteObeyed has noted on any disk, 0 for none.
+// MaxMasterIndex returns the highest index that PersistMasterIndex has stored on any disk, or 0.
 func (s *Store) MaxMasterIndex() (greatest dfs.Index) {
 	for _, d := range s.disks {
 		greatest = max(greatest, dfs.Index(d.masterIndex.Load()))
@@ -47,8 +47,8 @@ func (s *Store) MaxMasterIndex() (greatest dfs.Index) {
 	return greatest
 }
 
-// MinMasterIndex returns the index that is noted on all disks which work and have missed nothing, 0 for
-// none.
+// MinMasterIndex returns the lowest index stored on the disks that are neither failed nor stale, or
+// 0.
 func (s *Store) MinMasterIndex() (least dfs.Index) {
 	first := true
 	for _, d := range s.disks {
@@ -59,9 +59,9 @@ func (s *Store) MinMasterIndex() (least dfs.Index) {
 	return least
 }
 
-// PersistMasterIndex notes an index durably, on all disks that work and have missed nothing. It fails when
-// that failed on each of them. Where there is none there is nothing to note it on, and what can
-// still be read is served.
+// PersistMasterIndex durably stores an index on all disks that are neither failed nor stale. It
+// fails only if it fails on each of them. Without any such disk it succeeds, so that the server
+// keeps serving what it can still read.
 func (s *Store) PersistMasterIndex(index dfs.Index) error {
 	return s.writeMarkers(masterIndexFile, func(d *disk) []byte {
 		if d.stale.Load() {
@@ -71,8 +71,8 @@ func (s *Store) PersistMasterIndex(index dfs.Index) error {
 	}, func(d *disk) { d.masterIndex.Store(uint64(index)) })
 }
 
-// Rebooted reports whether the machine was started anew since NoteBoot, or may have been: the end
-// of any log that was not synced may be missing.
+// Rebooted reports whether the machine may have rebooted since PersistBootID. If so, any log may
+// have lost its unsynced end.
 func (s *Store) Rebooted() bool {
 	return slices.ContainsFunc(s.disks, func(d *disk) bool {
 		bootID := d.FS.Boot()
@@ -81,12 +81,12 @@ func (s *Store) Rebooted() bool {
 	})
 }
 
-// PersistBootID notes that nothing is missing any more that was lost with the power.
+// PersistBootID records that no data lost in a power failure is missing any more.
 func (s *Store) PersistBootID() error {
 	return s.writeMarkers(bootFile, func(d *disk) []byte { return encodeMarker(bootLayout, d.FS.Boot()) }, func(*disk) {})
 }
 
-// writeMarkers writes a note on each disk that works, unless there is none for it.
+// writeMarkers writes a marker file on each working disk for which marker does not return nil.
 func (s *Store) writeMarkers(file string, marker func(d *disk) []byte, done func(d *disk)) error {
 	var errs []error
 	working := 0
@@ -108,18 +108,19 @@ func (s *Store) writeMarkers(file string, marker func(d *disk) []byte, done func
 	return errors.Join(errs...)
 }
 
-// MarkStaleDisks compares the disks with the index that the masters know to have been noted on all of this
-// chunkserver's. One with a lower note was away, or is from the past: no replica that it had counts
-// before it has been in step again (Doubtful).
+// MarkStaleDisks compares the disks with the index that, as the masters know, was stored on all of
+// them. A disk with a lower index was offline or is an old image. Each replica on it is stale until
+// it has caught up again (SuspectReplicas).
 func (s *Store) MarkStaleDisks(persisted dfs.Index) {
 	for _, d := range s.disks {
 		if at := dfs.Index(d.masterIndex.Load()); d.hadReplicas && at < persisted && !d.stale.Swap(true) {
-			s.logger.Warn("a disk has missed something: what is on it is compared with the other replicas", "disk", d.Name, "noted", uint64(at), "expected", uint64(persisted))
+			s.logger.Warn("a disk has missed something: what is on it is compared with the other replicas",
+				"disk", d.Name, "noted", uint64(at), "expected", uint64(persisted))
 		}
 	}
 }
 
-// ClearStaleDisks ends the doubt about all disks: each replica on them was compared, or is not needed.
+// ClearStaleDisks unmarks all stale disks, once each replica on them is compared or not needed.
 func (s *Store) ClearStaleDisks() {
 	for _, d := range s.disks {
 		if d.stale.Swap(false) {
@@ -128,8 +129,8 @@ func (s *Store) ClearStaleDisks() {
 	}
 }
 
-// Stale reports whether the replica may be from the past: its disk has missed something, and it was
-// not in step since.
+// Stale reports whether the replica may lack acknowledged writes: its disk is stale, and it has not
+// caught up since.
 func (r *Replica) Stale() bool {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
@@ -138,8 +139,8 @@ func (r *Replica) Stale() bool {
 
 func (r *Replica) staleLocked() bool { return r.disk.stale.Load() && r.CaughtUpVersion() == 0 }
 
-// SuspectReplicas returns, each in ascending order, the chunks with replicas that may be from the past,
-// and those with replicas on disks that take no writes any more.
+// SuspectReplicas returns the chunks with stale replicas, and those with replicas on failed disks,
+// each in ascending order.
 func (s *Store) SuspectReplicas() (stale, readOnly []dfs.ChunkID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,16 +12,16 @@ import (
 	"dfs/internal/vfs"
 )
 
-// A replica can move to another disk of its server: its log is compacted onto that one, or a whole
-// copy of the chunk arrives there. That is done for writes that find no room, for copies that have
-// none beside the old log, and in the background for disks that are short of room.
+// A replica moves to another disk of its server when its log is compacted onto that disk, or a
+// whole copy arrives there. This happens when a write finds no space, when a copy does not fit next
+// to the old log, and in the background when a disk is low on space.
 //
-// The new log gets its name before the old one goes. A crash in between leaves both, and so does an
-// old disk that fails then, or was condemned before, and works again after a restart. So a start
-// that finds several logs of a chunk has the first use of the replica choose the newest, and remove
-// the others unless one has mutations that the newest lacks.
+// The new log is published before the old one is removed. Both remain after a crash in between, or
+// if the old disk has failed and works again after a restart. When Open finds several logs of a
+// chunk, the replica's first use chooses the newest. It removes the others, except those with
+// mutations that the newest lacks.
 
-// place is where a log is.
+// place is the location of a log.
 type place struct {
 	d *disk
 	e *packed // nil: in a file of its own
@@ -34,15 +34,15 @@ func (r *Replica) onDisk() *disk {
 	return r.disk
 }
 
-// left reports whether a replica is not on a disk any more.
+// left reports whether the replica was deleted or has moved off disk d.
 func (r *Replica) left(d *disk) bool {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
 	return r.gone || r.disk != d
 }
 
-// changeDisk notes that the replica's log is on another disk, in a file of its own. appendMu and mu
-// of its openLog are held, or the log is closed and openMu is.
+// changeDisk records that the log is now in its own file on another disk. The caller holds appendMu
+// and mu of the openLog, or openMu if the log is closed.
 func (r *Replica) changeDisk(to *disk) {
 	if r.disk == to {
 		return
@@ -51,7 +51,7 @@ func (r *Replica) changeDisk(to *disk) {
 	r.packed.Store(nil)
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
-	r.unmarkGarbageLocked() // if it is, the master says so again
+	r.unmarkGarbageLocked() // if it is garbage, the master discards it again
 	if r.queued {
 		r.disk.toCompact = slices.DeleteFunc(r.disk.toCompact, func(o *Replica) bool { return o == r })
 		r.queued = false
@@ -59,8 +59,8 @@ func (r *Replica) changeDisk(to *disk) {
 	r.disk = to
 }
 
-// drop removes a log of a chunk that has a newer one on another disk. If that fails, the disk is
-// condemned, or the next start does it.
+// drop removes a log that a newer one on another disk supersedes. If that fails, the disk is marked
+// as failed, or the next start removes the log.
 func (p place) drop(id dfs.ChunkID) {
 	d := p.d
 	if d.failed() != nil {
@@ -82,7 +82,7 @@ func (p place) drop(id dfs.ChunkID) {
 	}
 }
 
-// addDuplicate notes, while the store is being opened, that another disk has a log of the chunk, too.
+// addDuplicate records, during Open, that another disk also has a log of the chunk.
 func (r *Replica) addDuplicate(p place) {
 	if p.d.failed() != nil {
 		return
@@ -93,8 +93,8 @@ func (r *Replica) addDuplicate(p place) {
 	r.duplicates = append(r.duplicates, p)
 }
 
-// resolveDuplicates has some replicas choose their log that nobody has used since the start, before a
-// disk with the newer one may be gone.
+// resolveDuplicates opens a batch of the replicas that have several logs, so that each chooses its
+// log before the disk with the newer one can disappear.
 func (s *Store) resolveDuplicates() {
 	s.mu.Lock()
 	n := min(len(s.duplicated), scanBatch)
@@ -108,8 +108,8 @@ func (s *Store) resolveDuplicates() {
 	}
 }
 
-// chooseLog chooses among the logs of the chunk that the start has found on several disks; openMu
-// is held. Those that cannot be read, or are damaged as a whole, are left alone.
+// chooseLog chooses among the logs of the chunk that Open found on several disks; openMu is held.
+// It leaves alone those that are unreadable or structurally damaged.
 func (r *Replica) chooseLog() error {
 	found := append([]place{{r.disk, r.packed.Load()}}, r.duplicates...)
 	logs := map[place]*index{}
@@ -130,7 +130,7 @@ func (r *Replica) chooseLog() error {
 	r.duplicates = nil
 	newest := logs[best]
 	if newest == nil {
-		return nil // opening it says what is wrong
+		return nil // opening the log reports the error
 	}
 	r.s.logger.Warn("a chunk has several logs on this server; the newest counts", "chunk", r.id, "disk", best.d.Name, "logs", len(found))
 	if best != found[0] {
@@ -148,7 +148,7 @@ func (r *Replica) chooseLog() error {
 	return nil
 }
 
-// readIndex reads what a log adds up to.
+// readIndex recovers the index of the log at p, without changing the log.
 func (p place) readIndex(r *Replica) (*index, error) {
 	name := chunkFile(r.id)
 	if p.e != nil {
@@ -174,20 +174,19 @@ func (p place) readIndex(r *Replica) (*index, error) {
 	return rec.x, errors.Join(err, rec.corrupt)
 }
 
-// newer reports whether a log on the same server is newer than another. Of two that say the same,
-// that is the one which was copied or compacted later.
+// newer reports whether log x is newer than log y on the same server. If their versions and
+// mutations are equal, the one that was copied or compacted later is newer.
 func (x *index) newer(y *index) bool {
 	return cmp.Or(cmp.Compare(x.version, y.version), x.compareMutations(y), cmp.Compare(x.baseSeq, y.baseSeq)) > 0
 }
 
-// compareMutations compares logs by their last mutation, as replicas of several servers are
-// compared.
+// compareMutations compares logs by their last mutation, as activation does across servers.
 func (x *index) compareMutations(y *index) int {
 	return cmp.Or(cmp.Compare(x.lastMutationVersion(), y.lastMutationVersion()), cmp.Compare(x.lastSeq, y.lastSeq))
 }
 
-// placeFor returns the disk for a log of so many bytes that is to take the place of the replica's:
-// the one that it is on, unless that is condemned or has no room.
+// placeFor returns the disk for a replacement log of need bytes: the replica's own disk, unless
+// that has failed or lacks space.
 func (r *Replica) placeFor(need int64) (*disk, error) {
 	d := r.onDisk()
 	err := d.failed()
@@ -206,8 +205,8 @@ func (r *Replica) placeFor(need int64) (*disk, error) {
 	return nil, err
 }
 
-// emptierDisk returns the disk with the most room of those that would not be short of it with so many
-// bytes more, but for the one that the replica is on. Nil: there is none.
+// emptierDisk returns the other disk with the most headroom, if it can take need more bytes without
+// becoming low on space. Otherwise it returns nil.
 func (r *Replica) emptierDisk(need int64) (best *disk) {
 	from, most := r.onDisk(), need
 	for _, d := range r.s.disks {
@@ -221,7 +220,7 @@ func (r *Replica) emptierDisk(need int64) (best *disk) {
 	return best
 }
 
-// move moves the replica to the disk with the most room. ErrNoSpace: no other has enough.
+// move moves the replica to the disk with the most headroom. ErrNoSpace: no other disk has enough.
 func (r *Replica) move() error {
 	if r.emptierDisk(r.bytes.Load()) == nil {
 		return dfserr.Errorf(dfserr.ErrNoSpace, "chunk %v: no other disk has room for it", r.id)
@@ -229,8 +228,9 @@ func (r *Replica) move() error {
 	return r.rewrite(r.s.background, rewriteOptions{otherDisk: true})
 }
 
-// moveLogsAway moves logs from a disk that is short of room to others of the server, the longest first,
-// and rests for as long as each took unless the room is needed now. False: nothing was moved.
+// moveLogsAway moves logs, longest first, from a disk that is low on space to the server's other
+// disks, and reports whether it made progress. Unless space is critical, it pauses after each move
+// for as long as the move took.
 func (s *Store) moveLogsAway(d *disk) (moved bool) {
 	if !slices.ContainsFunc(s.disks, func(other *disk) bool {
 		spare, _, err := other.headroom()

@@ -173,8 +173,8 @@ func (s *server) afterMove(t *testing.T, seed uint64, label string, want []byte)
 	}
 }
 
-// TestWriteBesideEmptyDisk: what is on a full disk can be written on as soon as the server has
-// another, also while it is read, and whoever had the replica goes on using it.
+// TestWriteBesideEmptyDisk: a replica on a full disk becomes writable as soon as the server has
+// another disk, even during reads, and existing handles stay valid.
 func TestWriteBesideEmptyDisk(t *testing.T) {
 	s := newServer(t)
 	st := s.open(t, 0)
@@ -224,8 +224,8 @@ func TestWriteBesideEmptyDisk(t *testing.T) {
 	}
 }
 
-// TestMoveLogsAway: a disk that is nearly full gives replicas to an empty one before anybody needs the
-// room, and no more of them than it takes.
+// TestMoveLogsAway: a nearly full disk moves replicas to an empty one before a write needs the
+// space, and no more than necessary.
 func TestMoveLogsAway(t *testing.T) {
 	s := newServer(t)
 	st := s.open(t, 0)
@@ -252,9 +252,9 @@ func TestMoveLogsAway(t *testing.T) {
 	}
 }
 
-// TestCopyBesideFailedDisk: a chunk whose replica is on a condemned disk gets another on a
-// healthy one, also when the old log cannot be read. The old one never counts again, also when its
-// disk is back.
+// TestCopyBesideFailedDisk: a copy of a chunk whose replica is on a failed disk goes to a healthy
+// one, even if the old log is unreadable. The old log is never used again, even if its disk
+// recovers.
 func TestCopyBesideFailedDisk(t *testing.T) {
 	source := openStore(t, formatted(t, vfs.NewMem()), testOptions())
 	from, err := source.Create(testChunk, 1)

@@ -19,13 +19,13 @@ const (
 	maxPacked = 68 * dfs.KiB
 	// packBytes bounds a pack.
 	packBytes = 64 * dfs.MiB
-	// stepsPerPause is how many logs are packed between two rests.
+	// stepsPerPause is how many logs a background task handles between two pauses.
 	stepsPerPause = 64
 )
 
-// PackIdle moves the logs of small replicas to packs that nobody has used since the call before, if
-// a disk has at least Options.PackLeast of them. It waits for the disks, and rests for as long as
-// it works. Calls must not overlap.
+// PackIdle moves small replicas that were not used since the previous call into packs, on each disk
+// that has at least Options.PackLeast of them. It waits for the disks, and pauses for as long as it
+// works. Calls must not overlap.
 func (s *Store) PackIdle(ctx context.Context) {
 	s.mu.Lock()
 	if s.closed {
@@ -39,7 +39,7 @@ func (s *Store) PackIdle(ctx context.Context) {
 	defer cancel()
 	defer context.AfterFunc(s.background, cancel)()
 	for _, d := range s.disks {
-		d.sweepPacks() // what has left them can be packed again
+		d.sweepPacks() // a replica can be packed again only after its old packed log is wiped
 		idle := s.takeIdle(d)
 		for len(idle) >= s.opts.PackLeast && ctx.Err() == nil && d.failed() == nil {
 			n, err := d.packs.pack(ctx, idle)
@@ -54,8 +54,8 @@ func (s *Store) PackIdle(ctx context.Context) {
 	}
 }
 
-// takeIdle returns a disk's small replicas that have files of their own and were not used since the
-// call before, in the order in which their chunks were made: those are likely to go together.
+// takeIdle returns a disk's small, unpacked replicas that were not used since the previous call. It
+// sorts them by creation, because chunks created together are likely to be deleted together.
 func (s *Store) takeIdle(d *disk) []*Replica {
 	var idle []*Replica
 	s.mu.Lock()
@@ -73,11 +73,10 @@ func (s *Store) takeIdle(d *disk) []*Replica {
 	return idle
 }
 
-// pack moves the first n of the replicas to a pack, as many as there is room for, but for those
-// that are in use.
+// pack moves the first n replicas, as many as fit, into a new pack. It skips those that are in use.
 func (p *packs) pack(ctx context.Context, idle []*Replica) (n int, err error) {
 	d := p.d
-	free, err := d.freeBeyond(d.reserved() / 2) // packing gives room back
+	free, err := d.freeBeyond(d.reserved() / 2) // packing frees space, so it may use half of the reserve
 	if err != nil || p.cannotPunch {
 		return 0, err
 	}
@@ -122,13 +121,13 @@ func (p *packs) pack(ctx context.Context, idle []*Replica) (n int, err error) {
 	return n, nil
 }
 
-// pace rests after packRests steps for as long as they took.
+// pace throttles a background task: after stepsPerPause steps it pauses for as long as they took.
 type pace struct {
 	steps int
 	began time.Time
 }
 
-// step ends a step. It reports whether it has rested, which the end of ctx cuts short.
+// step counts a step and reports whether it paused. The end of ctx interrupts the pause.
 func (p *pace) step(ctx context.Context) bool {
 	if p.steps++; p.steps < stepsPerPause {
 		return false
@@ -138,7 +137,7 @@ func (p *pace) step(ctx context.Context) bool {
 	return true
 }
 
-// sleep waits; false: ctx ended first.
+// sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -150,20 +149,20 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// packWriter makes one pack.
+// packWriter writes one pack.
 type packWriter struct {
 	p     *packs
 	f     vfs.File
-	name  string // of the file, until it is a pack
+	name  string // the temporary file name; empty once published
 	pack  *pack
 	at    int64      // where the next log goes
-	out   int64      // writing out has been begun up to here
-	taken []*Replica // whose logs were copied
-	logs  []*packed  // theirs
+	out   int64      // writeback has been started up to here
+	taken []*Replica // the replicas whose logs were copied
+	logs  []*packed  // their logs, in the same order
 	buf   []byte
 }
 
-// begin makes a file for up to n logs. Nil: this file system is not fit for packs.
+// begin creates a file for up to n logs. It returns nil if the file system cannot punch holes.
 func (p *packs) begin(n int) (*packWriter, error) {
 	d := p.d
 	if err := d.FS.Mkdir(packsDir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -175,7 +174,10 @@ func (p *packs) begin(n int) (*packWriter, error) {
 	if err != nil {
 		return nil, d.classify("create "+name, err)
 	}
-	w := &packWriter{p: p, f: f, name: name, pack: &pack{packHeader: packHeader{slots: n, cluster: uint64(d.s.cluster), disk: d.id, number: p.last}}, at: slotAt(n)}
+	w := &packWriter{
+		p: p, f: f, name: name, pack: &pack{packHeader: packHeader{slots: n, cluster: uint64(d.s.cluster), disk: d.id, number: p.last}},
+		at: slotAt(n),
+	}
 	if err := f.Punch(0, 1); errors.Is(err, errors.ErrUnsupported) {
 		d.logger.Info("small replicas keep files of their own: the file system cannot free parts of a file", "disk", d.Name)
 		p.cannotPunch = true
@@ -185,13 +187,13 @@ func (p *packs) begin(n int) (*packWriter, error) {
 	return w, nil
 }
 
-// writeOut begins to write the logs to the disk, so that less is left for a sync.
+// writeOut starts the kernel's writeback of the logs, so that less is left for the sync.
 func (w *packWriter) writeOut() {
 	w.f.WriteOut(w.out, w.at-w.out)
 	w.out = w.at
 }
 
-// end releases everything, and removes a file that has become no pack.
+// end closes the file, and removes it if it was not published.
 func (w *packWriter) end() {
 	d := w.p.d
 	err := w.f.Close()
@@ -223,21 +225,21 @@ func (w *packWriter) add(r *Replica) error {
 		err = rec.log.verifyAll(context.Background(), rec.x.end, nil)
 	}
 	if err = errors.Join(err, rec.corrupt); err != nil {
-		r.s.logger.Debug("replica is not packed", "chunk", r.id, "error", err) // whoever reads it, or the scrub, says what is wrong
+		r.s.logger.Debug("replica is not packed", "chunk", r.id, "error", err) // a read or the scrubber will report the corruption
 		r.openMu.Lock()
 		defer r.openMu.Unlock()
-		r.closedClean = false // it may only have been closed without an index, for want of room
+		r.closedClean = false // it may just have been closed without a footer, for lack of space
 		return nil
 	}
 	w.logs, w.taken, w.at = append(w.logs, e), append(w.taken, r), e.off+e.size
 	return nil
 }
 
-// publish makes the file a pack. Until moveTo all logs in it are to leave: the replicas have files
-// of their own.
+// publish turns the file into a pack. Until moveTo, all its logs are scheduled for wiping, because
+// the replicas still have their own files.
 func (w *packWriter) publish() error {
 	p, d, k := w.p, w.p.d, w.pack
-	if err := w.f.Sync(); err != nil { // most of it, while nobody waits
+	if err := w.f.Sync(); err != nil { // sync most of the data before taking sweepMu
 		return d.classify("sync "+w.name, err)
 	}
 	p.sweepMu.Lock()
@@ -248,7 +250,7 @@ func (w *packWriter) publish() error {
 	header := k.encode()
 	var deleted []*packed
 	for i, e := range w.logs {
-		p.scheduleWipe(e, true) // who deletes the replica finds it from now on
+		p.scheduleWipe(e, true) // from now on a Delete of the replica finds this log
 		if w.taken[i].left(d) {
 			deleted = append(deleted, e)
 			continue
@@ -280,8 +282,8 @@ func (w *packWriter) publish() error {
 	return nil
 }
 
-// seal writes the tables and headers, and makes the file durable. It is ErrCorrupt when the next
-// start would not find in it what was written.
+// seal writes the tables and headers, and syncs the file. It reads them back, and returns
+// ErrCorrupt if the next start would not find all the logs.
 func (w *packWriter) seal(header, table []byte) error {
 	p, d, k := w.p, w.p.d, w.pack
 	_, err := w.f.WriteVAt([][]byte{header, table}, 0)
@@ -289,7 +291,7 @@ func (w *packWriter) seal(header, table []byte) error {
 		_, err = w.f.WriteVAt([][]byte{table, header}, w.at)
 	}
 	if err == nil {
-		err = w.f.Truncate(k.size) // a log that was left out may have been longer than what is here now
+		err = w.f.Truncate(k.size) // a skipped log may have extended the file beyond its final size
 	}
 	if err == nil {
 		err = w.f.Sync()
@@ -304,14 +306,14 @@ func (w *packWriter) seal(header, table []byte) error {
 	if p.exist {
 		return nil
 	}
-	// Programs that do not know packs must refuse the disk from now on.
+	// Releases that do not support packs must refuse the disk from now on.
 	identity := Identity{Cluster: d.s.cluster, Server: d.s.server, Disk: d.id}
 	err = vfs.WriteFile(d.FS, identityFile, identity.encode(packsLayout), 0o644)
 	p.exist = err == nil
 	return d.classify("write "+identityFile, err)
 }
 
-// idle reports whether nobody needs the replica or uses it, and no pack has an earlier log of it.
+// idle reports whether the replica is live and unused, and no pack has an earlier log of it.
 func (r *Replica) idle() bool {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
@@ -324,7 +326,7 @@ func (r *Replica) deleted() bool {
 	return r.gone
 }
 
-// closeUnused closes the replica's log, so that all of it is in its file, unless somebody uses it.
+// closeUnused closes the replica's log, so that its file is complete, unless it is in use.
 func (r *Replica) closeUnused() {
 	if r.durable() {
 		return
@@ -345,8 +347,8 @@ func (r *Replica) closeUnused() {
 	r.closeIdle()
 }
 
-// closedLog returns the whole file of a replica whose log is closed; nil when that cannot be had.
-// buf is used if it is long enough.
+// closedLog returns the whole file of a cleanly closed replica, or nil if it cannot. It reuses buf
+// if that is large enough.
 func (r *Replica) closedLog(buf []byte) []byte {
 	r.openMu.Lock()
 	defer r.openMu.Unlock()
@@ -370,8 +372,8 @@ func (r *Replica) closedLog(buf []byte) []byte {
 	return buf
 }
 
-// moveTo has the replica's log be the one in the pack, and removes the replica's file, unless
-// somebody has opened that since it was copied.
+// moveTo switches the replica to its log in the pack and removes its own file, unless that file was
+// opened after it was copied.
 func (r *Replica) moveTo(p *packs, e *packed) error {
 	r.openMu.Lock()
 	defer r.openMu.Unlock()

@@ -38,7 +38,7 @@ func wantSmall(t testing.TB, s *Store, id dfs.ChunkID, size int) {
 // packAll moves all small replicas to packs that are not in use.
 func packAll(s *Store) error {
 	s.opts.PackLeast = 1
-	s.PackIdle(context.Background()) // which notes who has been used until now
+	s.PackIdle(context.Background()) // the first call resets which replicas count as recently used
 	s.PackIdle(context.Background())
 	return s.disks[0].failed()
 }
@@ -73,8 +73,8 @@ func usedBytes(t testing.TB, fsys vfs.FS) int64 {
 	return capacity - free
 }
 
-// TestPackIdle: small replicas that nobody uses end up in one file, as long as there are enough,
-// and stay what they are. What is deleted gives its room back.
+// TestPackIdle: small idle replicas move unchanged into one file, if there are enough of them.
+// Deleting one frees its space.
 func TestPackIdle(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	layout := func() string {
@@ -138,8 +138,8 @@ func TestPackIdle(t *testing.T) {
 	}
 }
 
-// TestPackedAtRandom does anything to three replicas that go into packs and out of them; then the
-// process is killed, and the power goes.
+// TestPackedAtRandom makes random calls on three replicas that move into and out of packs. Then the
+// process is killed, and the power fails.
 func TestPackedAtRandom(t *testing.T) {
 	suite.Long(t)
 	for seed := range uint64(300) {
@@ -166,7 +166,7 @@ func TestPackedAtRandom(t *testing.T) {
 	}
 }
 
-// randomCall makes a call.
+// randomCall makes a random call on a replica.
 func (w *workload) randomCall(rng *rand.Rand, id dfs.ChunkID) {
 	if w.err != nil {
 		return
@@ -280,8 +280,9 @@ func TestPackingWhileUsed(t *testing.T) {
 	}
 }
 
-// TestNearlyFullDisk has many write, discard and read small replicas on a disk that is nearly full
-// of garbage while they are packed. Nobody finds it full, and its books are right in the end.
+// TestNearlyFullDisk writes, discards and reads small replicas concurrently while they are packed,
+// on a disk that is nearly full of garbage. No write finds it full, and the space accounting stays
+// right.
 func TestNearlyFullDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		mem := formatted(t, vfs.NewMem())
@@ -335,7 +336,7 @@ func TestNearlyFullDisk(t *testing.T) {
 	})
 }
 
-// checkAccounting compares what is counted as it changes with what there is.
+// checkAccounting compares the store's running totals with the actual state.
 func (s *Store) checkAccounting(t *testing.T) {
 	t.Helper()
 	d := s.disks[0]
@@ -353,7 +354,8 @@ func (s *Store) checkAccounting(t *testing.T) {
 		}
 	}
 	if used != d.used.Load() || garbage != d.garbage.Load() || d.packs.toWipeBytes.Load() != 0 {
-		t.Errorf("%d bytes are used, %d are counted; %d are garbage, %d are counted; %d leave", used, d.used.Load(), garbage, d.garbage.Load(), d.packs.toWipeBytes.Load())
+		t.Errorf("%d bytes are used, %d are counted; %d are garbage, %d are counted; %d leave",
+			used, d.used.Load(), garbage, d.garbage.Load(), d.packs.toWipeBytes.Load())
 	}
 	if in, _ := files(t, d.FS, packsDir); in != len(logs) || in == 0 {
 		t.Errorf("%d packs have something in them, there are %d", len(logs), in)
@@ -365,8 +367,8 @@ func (s *Store) checkAccounting(t *testing.T) {
 	}
 }
 
-// TestGarbageInPacksFreesSpace: writes find the room of deleted chunks also where these lie among
-// others.
+// TestGarbageInPacksFreesSpace: writes reclaim the space of deleted chunks that share a pack with
+// live ones.
 func TestGarbageInPacksFreesSpace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
@@ -397,7 +399,7 @@ func TestGarbageInPacksFreesSpace(t *testing.T) {
 	})
 }
 
-// TestPackedIsReadDirectly: who reads a replica's log itself is given that of no other.
+// TestPackedIsReadDirectly: a local reader of a packed replica gets no other replica's log.
 func TestPackedIsReadDirectly(t *testing.T) {
 	s := openStore(t, osDisk(t), testOptions())
 	small(t, s, 1, 3, 30_000)

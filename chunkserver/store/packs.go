@@ -19,9 +19,9 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Packs are files with the logs of many small replicas (docs/format/packs.md). A pack is written
-// once, as a whole, and what leaves it is wiped. Where a replica has a file of its own as well,
-// that one counts.
+// A pack is a file that holds the logs of many small replicas (docs/format/packs.md). It is written
+// once, as a whole, and obsolete logs in it are wiped. If a replica also has its own file, that
+// file takes precedence.
 
 const (
 	packsDir = "packs"
@@ -35,35 +35,35 @@ var packMagic = [8]byte{'D', 'F', 'S', 'P', 'A', 'C', 'K', 0}
 
 func packFile(number uint64) string { return fmt.Sprintf("%s/%016x", packsDir, number) }
 
-// packs is what a disk has of them.
+// packs is the set of packs on one disk.
 //
 // Locks, in order: sweepMu, Store.mu, mu.
 type packs struct {
 	d *disk
 
-	sweepMu sync.Mutex // held while logs are wiped, and while a pack gets its name
-	// needSync: replicas have files of their own beside logs in packs, and an earlier process may
-	// have died before those files were durable. Changed with sweepMu.
+	sweepMu sync.Mutex // held while logs are wiped, and while a pack is published
+	// needSync says that some packed logs are superseded by replicas' own files, which an earlier
+	// process may have left unsynced. It is changed under sweepMu.
 	needSync bool
 
-	// PackIdle's.
-	exist       bool   // there are packs, and the disk's identity says so
-	cannotPunch bool   // nothing can be wiped here so that its room is free
+	// Owned by PackIdle.
+	exist       bool   // the disk has packs, and its identity file says so
+	cannotPunch bool   // the file system cannot punch holes, so wiping would free no space
 	last        uint64 // number of the last pack
 
 	mu sync.Mutex // leaf
-	// toWipe are the logs that are in a pack and not needed there, by chunk: they are to be wiped.
+	// toWipe lists the obsolete logs in packs, by chunk.
 	toWipe      map[dfs.ChunkID][]*packed // guarded by mu
 	toWipeBytes atomic.Int64
 }
 
-// pack is one of the files.
+// pack is one pack file.
 type pack struct {
 	packHeader
-	// Changed with sweepMu.
-	live []*packed // by slot: those that were not wiped
-	logs int       // how many that are, and lost ones
-	lost int       // whose place is not known any more
+	// Changed under sweepMu.
+	live []*packed // the logs that are not wiped, by slot
+	logs int       // the number of those, plus lost
+	lost int       // logs whose slot is corrupt, so that their position is unknown
 }
 
 // packed is a replica's log in a pack.
@@ -72,16 +72,16 @@ type packed struct {
 	id        dfs.ChunkID
 	slot      int
 	off, size int64
-	gone      bool         // the table says so: it is wiped as soon as the store is open
-	readers   atomic.Int32 // sections that are open
+	gone      bool         // its slot marks it as deleted, so it is wiped once the store is open
+	readers   atomic.Int32 // open sections
 	// Guarded by packs.mu.
-	held  bool // while it leaves: only purge wipes it
-	wiped bool // or about to be
+	held  bool // it is in toWipe, but sweep skips it until the hold ends
+	wiped bool // wiped, or about to be
 }
 
 func newPacks(d *disk) *packs { return &packs{d: d, toWipe: map[dfs.ChunkID][]*packed{}} }
 
-// packHeader begins a pack, and ends it.
+// packHeader is stored at both the start and the end of a pack.
 type packHeader struct {
 	slots                 int
 	cluster, disk, number uint64
@@ -101,8 +101,7 @@ func (h *packHeader) encode() []byte {
 	return binary.LittleEndian.AppendUint32(b, h.crc)
 }
 
-// decodePackHeader reads a header, which must be that of want but for the number of slots and the
-// checksum.
+// decodePackHeader decodes a header, which must equal want except for the slot count and checksum.
 func decodePackHeader(b []byte, want packHeader) (packHeader, error) {
 	want.slots = int(binary.LittleEndian.Uint32(b[12:]))
 	if string(want.encode()) != string(b) || want.size < int64(2*(packHeaderSize+want.slots*slotSize)) {
@@ -111,7 +110,7 @@ func decodePackHeader(b []byte, want packHeader) (packHeader, error) {
 	return want, nil
 }
 
-// encodeSlot returns what the tables say of a log.
+// encodeSlot returns a log's entry for the slot tables.
 func (h *packHeader) encodeSlot(e *packed) []byte {
 	b := make([]byte, 0, slotSize)
 	b = binary.LittleEndian.AppendUint64(b, uint64(e.id))
@@ -124,7 +123,7 @@ func (h *packHeader) slotCRC(slot int, b []byte) uint32 {
 	return dfs.UpdateCRC(dfs.UpdateCRC(h.crc, binary.LittleEndian.AppendUint32(nil, uint32(slot))), b)
 }
 
-// decodeSlot returns nil for a slot that is damaged. The caller has looked whether it is all zero.
+// decodeSlot returns nil for a corrupt slot. The caller has checked that it is not all zero.
 func (h *packHeader) decodeSlot(slot int, b []byte) *packed {
 	e := &packed{
 		id: dfs.ChunkID(binary.LittleEndian.Uint64(b)), slot: slot,
@@ -143,17 +142,16 @@ func (h *packHeader) decodeSlot(slot int, b []byte) *packed {
 	return e
 }
 
-// goneCRC is what a slot ends with from when its log is gone: the checksum, inverted.
+// goneCRC returns the inverted checksum, which marks a slot's log as deleted.
 func (h *packHeader) goneCRC(e *packed) []byte {
 	b := h.encodeSlot(e)[slotSize-4:]
 	return binary.LittleEndian.AppendUint32(nil, ^binary.LittleEndian.Uint32(b))
 }
 
-// slotAt is where the first table has a slot.
+// slotAt returns the offset of a slot in the first table.
 func slotAt(slot int) int64 { return packHeaderSize + int64(slot)*slotSize }
 
-// readPack returns the logs that a pack has, and how many there are whose place is not known any
-// more.
+// readPack returns the logs in a pack, and the number of lost logs, whose slots are corrupt.
 func readPack(f vfs.File, want packHeader) (h packHeader, logs []*packed, lost int, err error) {
 	if want.size, err = f.Size(); err != nil {
 		return want, nil, 0, err
@@ -184,14 +182,14 @@ func readPack(f vfs.File, want packHeader) (h packHeader, logs []*packed, lost i
 			return h, nil, 0, err
 		}
 	}
-	var spare []byte // read when it is needed
+	var spare []byte // read on demand
 	for i := range h.slots {
 		b := table[i*slotSize:][:slotSize]
 		if allZero(b) {
 			continue
 		}
 		e := h.decodeSlot(i, b)
-		if e == nil { // the spare table is never changed: what was wiped since has a slot there, and all its bytes are zero
+		if e == nil { // the spare table is immutable, so it also lists wiped logs, whose bytes are all zero
 			if spare == nil {
 				if spare, err = tableAt(spareAt); err != nil {
 					return h, nil, 0, err
@@ -211,7 +209,7 @@ func readPack(f vfs.File, want packHeader) (h packHeader, logs []*packed, lost i
 	return h, logs, lost, nil
 }
 
-// load lists what the packs of a disk have, after the files of single replicas.
+// load lists the replicas in a disk's packs. It runs after the unpacked replicas are listed.
 func (p *packs) load() error {
 	d := p.d
 	entries, err := d.FS.ReadDir(packsDir)
@@ -221,12 +219,12 @@ func (p *packs) load() error {
 	if err != nil {
 		return diskError(d.Disk, "list", err)
 	}
-	if d.failed() == nil { // an earlier process may have died when it had removed one
+	if d.failed() == nil { // an earlier process may have died right after it removed a pack
 		if err := d.FS.SyncDir(packsDir); err != nil {
 			return diskError(d.Disk, "sync "+packsDir+" of", err)
 		}
 	}
-	slices.Reverse(entries) // what two packs have, the later one has
+	slices.Reverse(entries) // if two packs have a log of the same chunk, the later pack wins
 	for _, entry := range entries {
 		name := packsDir + "/" + entry.Name()
 		var number uint64
@@ -284,7 +282,7 @@ func (p *packs) loadPack(name string, number uint64) error {
 	return nil
 }
 
-// section is a log in a pack that is open, for reading only.
+// section is an open, read-only log inside a pack.
 type section struct {
 	vfs.File
 	e *packed
@@ -306,8 +304,8 @@ func (s *section) Close() error {
 	return s.File.Close()
 }
 
-// recoverPacked is recoverLog for a log in a pack. It was durable as a whole, so nothing about it
-// is torn, and it is never written to.
+// recoverPacked is recoverLog for a log in a pack. Such a log was synced as a whole and is never
+// written again, so it cannot have a torn tail.
 func recoverPacked(f vfs.File, e *packed, cluster dfs.ClusterID) (recovered, error) {
 	rec, err := recoverLog(f, cluster, e.id)
 	rec.tornAt = -1
@@ -323,8 +321,8 @@ func recoverPacked(f vfs.File, e *packed, cluster dfs.ClusterID) (recovered, err
 	return rec, nil
 }
 
-// scheduleWipe notes that a pack has a log which is not needed there. What is held stays until purge, or
-// until settle has said that it leaves.
+// scheduleWipe records that a packed log is obsolete. A held log is not wiped until release or
+// resolveHold ends the hold.
 func (p *packs) scheduleWipe(e *packed, held bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -336,7 +334,7 @@ func (p *packs) scheduleWipe(e *packed, held bool) {
 	p.toWipeBytes.Add(e.size)
 }
 
-// resolveHold ends that a log is held: if it is wanted it stays. False: it is wiped.
+// resolveHold ends the hold on a log and keeps it if wanted. It returns false if the log is wiped.
 func (p *packs) resolveHold(e *packed, wanted bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -348,7 +346,7 @@ func (p *packs) resolveHold(e *packed, wanted bool) bool {
 	return true
 }
 
-// forget ends that logs leave, where there is nothing to be wiped.
+// forget removes logs from toWipe that need no wiping.
 func (p *packs) forget(logs ...*packed) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -357,7 +355,7 @@ func (p *packs) forget(logs ...*packed) {
 	}
 }
 
-// unscheduleLocked ends that a log leaves, if it does.
+// unscheduleLocked removes a log from toWipe, if it is there.
 func (p *packs) unscheduleLocked(e *packed) {
 	logs := p.toWipe[e.id]
 	i := slices.Index(logs, e)
@@ -370,16 +368,16 @@ func (p *packs) unscheduleLocked(e *packed) {
 	p.toWipeBytes.Add(-e.size)
 }
 
-// has reports whether packs have earlier logs of a chunk. While they do, the replica's own file
-// must not go: after a power loss one of them would take its place.
+// has reports whether packs hold earlier logs of a chunk. While they do, the replica's own file
+// must not be removed, because after a power failure one of them would take its place.
 func (p *packs) has(id dfs.ChunkID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.ContainsFunc(p.toWipe[id], func(e *packed) bool { return !e.held })
 }
 
-// release ends that logs of a chunk are held. It returns how many are to be wiped, and whether
-// somebody still reads one.
+// release ends the holds on a chunk's logs. It returns how many are to be wiped, and whether one of
+// them is still being read.
 func (p *packs) release(id dfs.ChunkID) (n int, read bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -390,7 +388,7 @@ func (p *packs) release(id dfs.ChunkID) (n int, read bool) {
 	return len(p.toWipe[id]), read
 }
 
-// purge wipes the logs of a chunk that are to be wiped, durably. ErrBusy: somebody still reads one.
+// purge durably wipes a chunk's obsolete logs. It returns ErrBusy if one is still being read.
 func (p *packs) purge(id dfs.ChunkID) error {
 	for {
 		switch n, read := p.release(id); {
@@ -405,7 +403,7 @@ func (p *packs) purge(id dfs.ChunkID) error {
 	}
 }
 
-// sweep wipes the logs that are to be wiped and that nobody reads, durably.
+// sweep durably wipes the obsolete logs that are neither held nor being read.
 func (p *packs) sweep() error {
 	if p.toWipeBytes.Load() == 0 {
 		return nil
@@ -425,7 +423,7 @@ func (p *packs) sweep() error {
 	p.mu.Lock()
 	for _, logs := range p.toWipe {
 		for _, e := range logs {
-			if !e.held && e.readers.Load() == 0 { // there will be no more: no replica leads to it
+			if !e.held && e.readers.Load() == 0 { // no replica refers to it, so it gets no new readers
 				e.wiped = true
 				from[e.pack] = append(from[e.pack], e)
 			}
@@ -448,7 +446,7 @@ func (p *packs) sweep() error {
 	return errors.Join(errs...)
 }
 
-// syncOwn makes the files durable that replicas have beside logs in packs.
+// syncOwn syncs the replicas' own files that supersede packed logs.
 func (p *packs) syncOwn() error {
 	d := p.d
 	err := d.FS.SyncAll()
@@ -476,7 +474,7 @@ func (p *packs) syncOwn() error {
 	return nil
 }
 
-// wipe wipes logs of one pack, or removes it with the last of them; sweepMu is held.
+// wipe wipes logs of one pack, or removes the pack if they are its last; sweepMu is held.
 func (p *packs) wipe(k *pack, logs []*packed) error {
 	d, name := p.d, packFile(k.number)
 	if k.logs == len(logs) {
@@ -496,8 +494,8 @@ func (p *packs) wipe(k *pack, logs []*packed) error {
 	return d.classify("wipe logs in "+name, errors.Join(k.wipe(f, logs), f.Close()))
 }
 
-// wipe wipes logs. Each step is durable before the next, but for the last, which is repeated if it
-// was lost: the logs are gone; their room is free; nothing is left to do.
+// wipe marks the logs as deleted, frees their space, and clears their slots. Each step is synced
+// before the next. The last is not synced, and is repeated if a crash undoes it.
 func (k *pack) wipe(f vfs.File, logs []*packed) error {
 	for _, e := range logs {
 		if err := writeAt(f, k.goneCRC(e), slotAt(e.slot)+slotSize-4); err != nil {
@@ -521,8 +519,7 @@ func (k *pack) wipe(f vfs.File, logs []*packed) error {
 	return nil
 }
 
-// punch frees the room of logs that are gone, and of the blocks that they have shared with others
-// that are gone.
+// punch frees the space of deleted logs, including blocks that they share with other deleted logs.
 func (k *pack) punch(f vfs.File, logs []*packed) error {
 	for _, e := range logs {
 		k.live[e.slot] = nil
@@ -545,7 +542,7 @@ func (k *pack) punch(f vfs.File, logs []*packed) error {
 	return nil
 }
 
-// gap returns from where to where there is no log around a slot.
+// gap returns the largest range around a slot's log that contains no live log.
 func (k *pack) gap(slot int) (from, to int64) {
 	from, to = slotAt(k.slots), k.size-slotAt(k.slots)
 	for i := slot - 1; i >= 0; i-- {
@@ -568,8 +565,8 @@ func writeAt(f vfs.File, b []byte, off int64) error {
 	return err
 }
 
-// punch is File.Punch, or writes zeros where there is none: the disk was copied to another file
-// system.
+// punch calls File.Punch, or writes zeros if that is unsupported, which happens when the disk was
+// copied to another file system.
 func punch(f vfs.File, off, n int64) error {
 	err := f.Punch(off, n)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -578,28 +575,27 @@ func punch(f vfs.File, off, n int64) error {
 	return err
 }
 
-// unpackLocked gives a replica whose log is in a pack a file of its own, with the same log,
-// durably; appendMu is held.
+// unpackLocked durably copies a packed log into the replica's own file; appendMu is held.
 func (st *openLog) unpackLocked() error {
 	if st.r.packed.Load() == nil {
 		return nil
 	}
 	err := st.copyOut()
-	if errors.Is(err, dfserr.ErrNoSpace) && st.r.disk.packs.sweep() == nil { // others have left room behind
+	if errors.Is(err, dfserr.ErrNoSpace) && st.r.disk.packs.sweep() == nil { // the sweep may have freed space
 		err = st.copyOut()
 	}
 	return err
 }
 
-// copyOut is unpackLocked for a log that is in a pack.
+// copyOut makes one attempt to unpack the log.
 func (st *openLog) copyOut() error {
 	r, d := st.r, st.r.disk
 	log := make([]byte, st.x.end)
-	if readFull(st.log.f, log, 0) != nil { // what cannot be read is zero, which its checksum tells: the rest may be needed, or all be written anew
+	if readFull(st.log.f, log, 0) != nil { // zero the unreadable blocks, which then fail their checksums: the rest may be needed, or be overwritten
 		for off := int64(0); off < st.x.end; off += dfs.BlockSize {
 			block := log[off:min(off+dfs.BlockSize, st.x.end)]
 			err := readFull(st.log.f, block, off)
-			if err != nil { // the pack's copy is wiped afterwards, so an error that passes must not count
+			if err != nil { // retry once: the packed copy is wiped afterwards, so a passing error would lose data
 				err = readFull(st.log.f, block, off)
 			}
 			if vfs.IsTransient(err) {
@@ -637,11 +633,11 @@ func (st *openLog) copyOut() error {
 	return nil
 }
 
-// Packed reports whether the log is in a pack, so that the next change takes a while: the replica
-// gets a file of its own first.
+// Packed reports whether the log is in a pack. The next change is then slow, because it must unpack
+// the log first.
 func (r *Replica) Packed() bool { return r.packed.Load() != nil }
 
-// leavePack notes that the replica has a file of its own, which is durable; appendMu is held.
+// leavePack records that the replica has its own durable file; appendMu is held.
 func (st *openLog) leavePack() {
 	if e := st.r.packed.Swap(nil); e != nil {
 		st.r.disk.packs.scheduleWipe(e, false)

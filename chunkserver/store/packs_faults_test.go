@@ -14,7 +14,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// waitPins waits until so many calls are under way on a replica.
+// waitPins waits until the given number of calls are in progress on a replica.
 func waitPins(t *testing.T, r *Replica, n int) {
 	t.Helper()
 	for range 5000 {
@@ -142,8 +142,8 @@ func TestDamagedBaseInPack(t *testing.T) {
 	}
 }
 
-// Who has no file descriptor left for the identity, when a disk gets its first pack, tries again
-// later.
+// If the store has no file descriptor for the identity file when a disk gets its first pack, it
+// tries again later.
 func TestNoDescriptorForIdentity(t *testing.T) {
 	in := vfs.NewInject(formatted(t, vfs.NewMem()))
 	s := openStore(t, in, testOptions())
@@ -187,7 +187,7 @@ func TestNoDescriptorForSync(t *testing.T) {
 	}
 }
 
-// Replicas that are deleted after their logs were copied leave no bytes behind in the pack.
+// Replicas that are deleted after their logs were copied leave no bytes in the pack.
 func TestDeletedWhilePackedFreesSpace(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	fsys := &hooked{FS: mem}
@@ -314,8 +314,8 @@ func TestUnreadableSectorInPack(t *testing.T) {
 	}
 }
 
-// Many replicas that leave their packs, one after the other, use the room that the first have left
-// behind.
+// When many replicas leave their packs in turn, the later ones use the space that the earlier ones
+// have freed.
 func TestLeavingPacksOnFullDisk(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	mem.SetCapacity(24 * dfs.MiB)
@@ -336,7 +336,7 @@ func TestLeavingPacksOnFullDisk(t *testing.T) {
 	}
 }
 
-// Who closes the store can open the disk again at once, also while replicas were being packed.
+// After Close the disk can be opened again at once, even if replicas were being packed.
 func TestCloseWaitsForPacking(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	fsys := &hooked{FS: mem}
@@ -364,8 +364,8 @@ func TestCloseWaitsForPacking(t *testing.T) {
 	}
 }
 
-// A write that finds the disk full of garbage in packs, and the process without a file descriptor
-// for wiping it, is not told that the disk has failed.
+// A write does not get ErrDiskFailed if the disk is full of packed garbage and the process has no
+// file descriptor to wipe it.
 func TestNoDescriptorForWipe(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	mem.SetCapacity(12 * dfs.MiB)
@@ -481,9 +481,9 @@ func TestDeletedWhilePackIsNamed(t *testing.T) {
 	}
 }
 
-// File systems that find their place only when they write out (Btrfs, ZFS, thin volumes) may say at
-// a sync that the disk is full. While a log is copied into a pack or out of it that costs nothing,
-// since it still is where it was.
+// File systems that allocate at writeback (Btrfs, ZFS, thin volumes) may report a full disk at a
+// sync. That is harmless while a log is copied into or out of a pack, because the original still
+// exists.
 func TestFullDiskAtSync(t *testing.T) {
 	for _, name := range []string{packFile(1) + newSuffix, chunkFile(1) + newSuffix} {
 		in := vfs.NewInject(formatted(t, vfs.NewMem()))
@@ -501,7 +501,7 @@ func TestFullDiskAtSync(t *testing.T) {
 	}
 }
 
-// Logs that were closed without an index, because the disk was full, are packed once there is room
+// Logs that were closed without a footer, because the disk was full, are packed once there is space
 // again.
 func TestPackedAfterFullDisk(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
@@ -528,7 +528,7 @@ func TestPackedAfterFullDisk(t *testing.T) {
 	}
 }
 
-// What is being packed goes as garbage when a write needs the room, however long the pack takes.
+// Garbage that is being packed is removed when a write needs the space, however long packing takes.
 func TestGarbageWhilePacking(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		mem := formatted(t, vfs.NewMem())
@@ -551,7 +551,7 @@ func TestGarbageWhilePacking(t *testing.T) {
 				return
 			}
 			copied = op == vfs.OpSync
-			time.Sleep(30 * time.Millisecond) // a disk that turns
+			time.Sleep(30 * time.Millisecond) // a spinning disk
 			if off > (stepsPerPause-3)*size && !told {
 				told = true
 				close(half)

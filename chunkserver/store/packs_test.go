@@ -229,9 +229,9 @@ func TestReadErrorWhileLeavingPack(t *testing.T) {
 	wantSmall(t, s, 1, 3000)
 }
 
-// TestLostWrites: files that replicas have beside their logs in a pack could not be written to the
-// disk, for want of room. The logs stay, and the disk is condemned: a second sync would say that
-// all is well.
+// TestLostWrites: replicas' own files, which supersede their packed logs, could not be written back
+// for lack of space. The packed logs stay and the disk is marked as failed, because a second sync
+// would wrongly succeed.
 func TestLostWrites(t *testing.T) {
 	for _, syncfs := range []bool{true, false} {
 		fsys := formattedDisk(t)
@@ -344,7 +344,8 @@ func TestDamagedPack(t *testing.T) {
 		}
 	}
 	must(t, s.Close())
-	// Without any header its logs cannot be found. It is left alone, for others to look at.
+	// Without either header the pack's logs cannot be found. The store leaves the file for
+	// inspection.
 	must(t, mem.Corrupt(packFile(1), func(b []byte) { clear(b[len(b)-packHeaderSize:]) }))
 	s = openStore(t, mem, testOptions())
 	must(t, packAll(s))
@@ -387,8 +388,8 @@ func TestUnreadableTable(t *testing.T) {
 	}
 }
 
-// A replica with a damaged block can be written to in a pack as elsewhere: that may be what makes
-// it whole.
+// A packed replica with a corrupt block accepts writes like any other, which may be what repairs
+// it.
 func TestWriteOverDamageInPack(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	s := openStore(t, mem, testOptions())
@@ -421,7 +422,7 @@ func TestMisreadWhilePacking(t *testing.T) {
 	wantSmall(t, s, 1, 30_000)
 }
 
-// What a process has left that was killed is packed as well, without having been used.
+// Replicas that a killed process has left are packed too, without having been used.
 func TestPackedAfterKill(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	s := openStore(t, mem, testOptions())
@@ -434,8 +435,8 @@ func TestPackedAfterKill(t *testing.T) {
 	}
 }
 
-// Who reads a log in a pack reads on when its replica is changed or deleted, and the room is free
-// once he is done.
+// A reader of a packed log can continue when the replica is changed or deleted. The space is freed
+// when the reader is done.
 func TestReadWhileLeavingPack(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		mem := formatted(t, vfs.NewMem())
@@ -503,7 +504,7 @@ func TestWithoutPunch(t *testing.T) {
 	}
 }
 
-// Who closes the store does not wait for a whole pack.
+// Close does not wait for a whole pack to be written.
 func TestPackingEndsAtOnce(t *testing.T) {
 	mem := formatted(t, vfs.NewMem())
 	fsys := &hooked{FS: mem}

@@ -9,16 +9,15 @@ import (
 	"dfs/internal/vfs"
 )
 
-// MaxPlanExtents bounds the extents of one Plan: more, and reading them is no longer cheap for
-// anybody.
+// MaxPlanExtents bounds the extents of one Plan. With more, a local read is no longer cheap.
 const MaxPlanExtents = 1024
 
-// Plan tells where the bytes of a range of the chunk lie in the log, for a reader that has the file
-// open itself. What no extent covers is zero. The places keep their bytes for as long as the file
-// exists, since a log only grows, but for a tail that was never acknowledged; the checksums tell.
+// Plan is a read plan: it locates a range of the chunk in the log, for a reader that has opened the
+// file itself. Bytes outside all extents are zero. A log only grows, so the positions stay valid as
+// long as the file exists. The exception is an unacknowledged tail, which the checksums detect.
 type Plan struct {
 	Seen
-	// Log names the log file: OpenDirect takes it.
+	// Log identifies the log file, for OpenDirect.
 	Log uint64
 	// Len is how many bytes from the offset asked for the plan covers: fewer than asked for where
 	// the chunk ends, or where MaxPlanExtents is reached.
@@ -27,8 +26,8 @@ type Plan struct {
 	Extents []PlanExtent
 }
 
-// PlanExtent says that bytes [Off, End) of the chunk are in the log. They are verified with the
-// pieces they are in, [Start, Stop), whose first byte is at LogOff.
+// PlanExtent locates bytes [Off, End) of the chunk in the log. To verify them, the reader reads the
+// enclosing pieces, [Start, Stop), whose first byte is at LogOff.
 type PlanExtent struct {
 	Off, End    int64    // in the chunk
 	Start, Stop int64    // in the chunk; contains [Off, End)
@@ -36,9 +35,9 @@ type PlanExtent struct {
 	CRCs        []uint32 // of the pieces of [Start, Stop) cut at block boundaries; not to be changed
 }
 
-// Plan returns where up to n bytes of the chunk at offset off lie, cut at the chunk's length, with
-// all mutations in the log applied. Nothing is read. Errors as those of ReadAt, but for bytes that
-// fail their checksum.
+// Plan locates up to n bytes of the chunk at offset off, up to the chunk's length, with all
+// mutations in the log applied. It reads no data, so it returns the errors of ReadAt except for
+// checksum failures.
 func (r *Replica) Plan(off, n int64) (*Plan, error) {
 	if !dfs.CheckRange(off, n, dfs.MaxChunkSize) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunk %v: plan of %d+%d", r.id, off, n)
@@ -69,13 +68,13 @@ func (r *Replica) Plan(off, n int64) (*Plan, error) {
 	return p, nil
 }
 
-// CanOpenDirect reports whether the replica's log can be handed to another process.
+// CanOpenDirect reports whether the replica's log can be passed to another process.
 func (r *Replica) CanOpenDirect() bool {
 	_, ok := r.onDisk().FS.(vfs.Direct)
 	return ok
 }
 
-// Trim makes the plan, which begins at off, one of at most n bytes.
+// Trim shortens the plan, which begins at off, to at most n bytes.
 func (p *Plan) Trim(off, n int64) {
 	p.Len = min(p.Len, n)
 	end := off + p.Len
@@ -107,9 +106,9 @@ func (r *Replica) log() ([]byte, error) {
 	return b, readFull(st.log.f, b, 0)
 }
 
-// OpenDirect opens the replica's log, if it still is the one that a Plan named, for reading by
-// another process. The caller closes it. ErrNotExist: the log was replaced or deleted.
-// ErrUnsupported unless HandsOut; ErrBusy, ErrDiskFailed when it cannot be opened.
+// OpenDirect opens the log that a Plan named, for reading by another process. The caller closes it.
+// It returns ErrNotExist if the log was replaced or deleted, ErrUnsupported unless CanOpenDirect,
+// and ErrBusy or ErrDiskFailed if the file cannot be opened.
 func (r *Replica) OpenDirect(log uint64) (*os.File, error) {
 	d, name := r.onDisk(), chunkFile(r.id)
 	direct, ok := d.FS.(vfs.Direct)
@@ -120,7 +119,7 @@ func (r *Replica) OpenDirect(log uint64) (*os.File, error) {
 	var err error
 	if r.packed.Load() == nil {
 		f, err = direct.OpenDirect(name)
-	} else { // its pack has others' bytes, too
+	} else { // pass a copy, because the pack also holds other chunks' data
 		var b []byte
 		if b, err = r.log(); err == nil {
 			f, err = vfs.MemoryFile(b)
@@ -134,7 +133,7 @@ func (r *Replica) OpenDirect(log uint64) (*os.File, error) {
 	case err != nil:
 		return nil, dfserr.Errorf(dfserr.ErrDiskFailed, "disk %s: open %s: %v", d.Name, name, err)
 	}
-	// By name another file may be there by now than the plan was made from.
+	// The name may now refer to another file than the one that the plan describes.
 	var b [fileHeaderSize]byte
 	var head fileHeader
 	if _, err = f.ReadAt(b[:], 0); err == nil {

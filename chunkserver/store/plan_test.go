@@ -97,7 +97,7 @@ func TestPlanIsRead(t *testing.T) {
 	wantPlan(t, r, 0, size*2, model)
 }
 
-// TestPlanTrim: a plan that is cut short is the plan for the shorter range.
+// TestPlanTrim: a trimmed plan equals the plan for the shorter range.
 func TestPlanTrim(t *testing.T) {
 	s := openStore(t, osDisk(t), testOptions())
 	r, err := s.Create(testChunk, 5)
@@ -137,8 +137,8 @@ func TestPlanIsBounded(t *testing.T) {
 	wantPlan(t, r, p.Len, dfs.MiB, model)
 }
 
-// TestOpenDirect: a log that was replaced or deleted is not handed out under its old name, and one
-// that is open keeps its bytes.
+// TestOpenDirect: a replaced or deleted log cannot be opened by its old id, and an open one keeps
+// its bytes.
 func TestOpenDirect(t *testing.T) {
 	s := openStore(t, osDisk(t), testOptions())
 	r, err := s.Create(testChunk, 5)
@@ -172,8 +172,8 @@ func TestOpenDirect(t *testing.T) {
 	wantErr(t, err, dfserr.ErrNotExist)
 }
 
-// TestPlanInPrealloc: who opened the log before it had room reads what has been written into that
-// since, also after what was left of it has been cut off.
+// TestPlanInPrealloc: a reader that opened the log before it had preallocation sees later writes
+// into that space, even after the rest is trimmed.
 func TestPlanInPrealloc(t *testing.T) {
 	s := openStore(t, osDisk(t), testOptions())
 	r, err := s.Create(testChunk, 5)
@@ -201,7 +201,7 @@ func TestPlanInPrealloc(t *testing.T) {
 	}
 }
 
-// TestNoPlan: a disk whose files cannot be handed out says so; and bad ranges have no plans.
+// TestNoPlan: a disk whose descriptors cannot be passed reports that, and bad ranges have no plans.
 func TestNoPlan(t *testing.T) {
 	for name, fsys := range map[string]vfs.FS{"mem": formatted(t, vfs.NewMem()), "inject": vfs.NewInject(osDisk(t))} {
 		t.Run(name, func(t *testing.T) {

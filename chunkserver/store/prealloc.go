@@ -8,26 +8,25 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A log that is synced after every little append, as that of a database is, gets room: zeros behind
-// its end, which the next records overwrite. An fdatasync then writes the records and nothing else.
-// When a log grows with each record, it also writes how long the file is and where its blocks are,
-// one after the other (docs/adr/0020-small-synced-writes.md). To recovery, room is a torn tail of
-// which nothing has arrived.
+// A log that is synced after every small append, like that of a database, gets preallocation: zeros
+// after its end, which later records overwrite. An fdatasync then writes only the records. If the
+// file grew with each record, the sync would also have to write its size and block map, one after
+// the other (docs/adr/0020-small-synced-writes.md). Recovery treats preallocation as an all-zero
+// torn tail.
 
 const (
-	// preallocAfterSyncs is how many little syncs in an unbroken row it takes.
+	// preallocAfterSyncs is how many consecutive small syncs trigger preallocation.
 	preallocAfterSyncs = 4
-	// maxSmallSync is how many bytes of the log a little sync makes durable at most.
+	// maxSmallSync is the most log bytes that a small sync makes durable.
 	maxSmallSync = 64 * dfs.KiB
-	// maxPrealloc is how much room a log has at most, give or take a page; it never has more than it is
-	// long.
+	// maxPrealloc bounds a log's preallocation, to within a page. So does the log's own length.
 	maxPrealloc = 256 * dfs.KiB
-	// zeroPage is in how many bytes the zeros are written.
+	// zeroPage is the unit in which the zeros are written.
 	zeroPage = 4 * dfs.KiB
 )
 
-// preallocateLocked is called by a sync before it makes what was appended durable, and the room with
-// it. appendMu is held.
+// preallocateLocked extends the preallocation if needed. A sync calls it first, and so makes the
+// zeros durable with the appended records. appendMu is held.
 func (st *openLog) preallocateLocked() error {
 	x, d := st.x, st.r.disk
 	fresh := x.end - x.synced
@@ -40,7 +39,7 @@ func (st *openLog) preallocateLocked() error {
 	}
 	st.r.keepPrealloc()
 	from := max(x.end, st.preallocEnd)
-	if from-x.end >= fresh { // what is appended next is probably as long
+	if from-x.end >= fresh { // the next append is probably as long as the last
 		return nil
 	}
 	n := (x.end+min(x.end, maxPrealloc)-from)/zeroPage + 1
@@ -52,7 +51,7 @@ func (st *openLog) preallocateLocked() error {
 		}
 	}
 	if errors.Is(err, dfserr.ErrNoSpace) {
-		st.smallSyncs = 0 // it does without, and tries again some syncs later
+		st.smallSyncs = 0 // do without, and try again a few syncs later
 		return nil
 	}
 	if err != nil {
@@ -63,15 +62,15 @@ func (st *openLog) preallocateLocked() error {
 	return nil
 }
 
-// truncateLocked ends the file where the log ends; appendMu is held.
+// truncateLocked truncates the file at the end of the log; appendMu is held.
 func (st *openLog) truncateLocked() error {
 	st.preallocEnd = 0
 	st.r.setBytes(st.x.end)
 	return st.log.f.Truncate(st.x.end)
 }
 
-// trimPreallocLocked gives the room back, if there is any; appendMu is held. A crash may undo that, and
-// the next opening repeats it.
+// trimPreallocLocked frees any preallocation; appendMu is held. If a crash undoes that, the next
+// open repeats it.
 func (st *openLog) trimPreallocLocked() error {
 	st.smallSyncs = 0
 	if st.preallocEnd <= st.x.end {
@@ -83,15 +82,15 @@ func (st *openLog) trimPreallocLocked() error {
 	return nil
 }
 
-// keepPrealloc has the next call of CutIdleRoom leave the log's room alone.
+// keepPrealloc exempts the log from the next call of TrimIdlePrealloc.
 func (r *Replica) keepPrealloc() {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
 	r.preallocTicks = 2
 }
 
-// TrimIdlePrealloc gives back the space that was written ahead in logs which have not been synced since
-// the call before this one. It may wait for the disks.
+// TrimIdlePrealloc frees the preallocation of logs that have not been synced since the previous
+// call. It may wait for the disks.
 func (s *Store) TrimIdlePrealloc() {
 	var idle []*Replica
 	s.mu.Lock()
@@ -111,7 +110,7 @@ func (s *Store) TrimIdlePrealloc() {
 	}
 }
 
-// trimPrealloc gives the log's room back if it is open; closing has done so already.
+// trimPrealloc frees the preallocation of an open log. Closing a log has already done so.
 func (r *Replica) trimPrealloc() error {
 	r.openMu.Lock()
 	st := r.st

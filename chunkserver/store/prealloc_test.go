@@ -29,9 +29,8 @@ func fileSize(t testing.TB, fsys vfs.FS) int64 {
 	return info.Size()
 }
 
-// TestPrealloc follows the length of a log: it does not change while little appends are synced, is
-// never more than twice what was appended, is counted, and returns to that of the log when it is
-// closed.
+// TestPrealloc follows the size of a log's file. It is constant across small synced appends, is at
+// most twice what was appended, counts as used, and shrinks to the log's length at close.
 func TestPrealloc(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	s := openStore(t, fsys, testOptions())
@@ -65,8 +64,7 @@ func TestPrealloc(t *testing.T) {
 	}
 }
 
-// TestNoPrealloc: what is not synced after every little append has no byte more on the disk than its
-// records.
+// TestNoPrealloc: a log that is not synced after every small append gets no preallocation.
 func TestNoPrealloc(t *testing.T) {
 	for name, write := range map[string]func(r *Replica){
 		"never synced": func(r *Replica) {
@@ -94,8 +92,8 @@ func TestNoPrealloc(t *testing.T) {
 	}
 }
 
-// TestTrimIdlePrealloc: a log that is synced between the calls keeps its room, another loses it, and
-// gets it again.
+// TestTrimIdlePrealloc: a log that is synced between the calls keeps its preallocation. Another
+// loses it, and later gets it again.
 func TestTrimIdlePrealloc(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	s := openStore(t, fsys, testOptions())
@@ -118,7 +116,7 @@ func TestTrimIdlePrealloc(t *testing.T) {
 	}
 }
 
-// TestNoSpaceForPrealloc: where there is no space for room, syncs do without.
+// TestNoSpaceForPrealloc: syncs work without preallocation when there is no space for it.
 func TestNoSpaceForPrealloc(t *testing.T) {
 	fsys := formatted(t, vfs.NewMem())
 	s := openStore(t, fsys, testOptions())

@@ -18,26 +18,27 @@ type Receiver struct {
 	whole bool
 	d     *disk
 
-	b     *builder // of a whole copy, once the stream's header has come
+	b     *builder // for a whole copy, once the stream's header has arrived
 	r     *Replica // the replica a tail goes to, or a whole copy will replace; nil when there is none
-	buf   []byte   // received and not yet taken apart
+	buf   []byte   // received but not yet decoded
 	head  fileHeader
 	begun bool
 	seed  uint32
-	at    int64 // in the stream, of buf[0]
+	at    int64 // the stream offset of buf[0]
 	chain uint32
 	end   *record // the stream's last record
 	err   error   // the first failure; everything after it fails too
 	done  bool
 }
 
-// maxReceiveBuffer bounds what is held of a stream: one record.
+// maxReceiveBuffer bounds the buffered part of a stream to one record.
 const maxReceiveBuffer = maxHeaderSize + maxBasePayload
 
-// Receive begins a copy of a chunk's log. With Whole the copy replaces what there is, if it is not
-// newer, on another disk if that of the replica is condemned or full; otherwise the replica must
-// exist (ErrNotExist) and gets the mutations that it lacks. ErrBusy when another whole copy of the
-// chunk is arriving; ErrNoSpace; ErrDiskFailed. The Receiver must end with Commit or Abort.
+// Receive starts a copy of a chunk's log. With Whole, the copy replaces any replica that is not
+// newer, on another disk if the replica's disk has failed or is full. Otherwise the replica must
+// exist (ErrNotExist), and gets the mutations that it lacks. Other errors are ErrBusy if another
+// whole copy of the chunk is arriving, ErrNoSpace and ErrDiskFailed. The caller must call Commit or
+// Abort.
 func (s *Store) Receive(id dfs.ChunkID, opts ReceiveOptions) (*Receiver, error) {
 	rc := &Receiver{s: s, id: id, whole: opts.Whole}
 	r, err := s.Replica(id)
@@ -47,7 +48,7 @@ func (s *Store) Receive(id dfs.ChunkID, opts ReceiveOptions) (*Receiver, error) 
 	rc.r = r
 	need := max(opts.Size, fileHeaderSize)
 	switch {
-	case !opts.Whole: // each mutation asks for its room
+	case !opts.Whole: // each mutation allocates its own space
 		err = r.onDisk().failed()
 	case r == nil:
 		rc.d, err = s.pickDisk(need)
@@ -74,8 +75,9 @@ func (s *Store) Receive(id dfs.ChunkID, opts ReceiveOptions) (*Receiver, error) 
 	return rc, nil
 }
 
-// Write takes the next bytes of the stream, cut anywhere. It keeps none of p. ErrCorrupt when they
-// fail a checksum or do not follow what came before; after any error the copy can only be aborted.
+// Write consumes the next bytes of the stream, split anywhere, and does not retain p. It returns
+// ErrCorrupt if they fail a checksum or are out of sequence. After any error the caller can only
+// abort.
 func (rc *Receiver) Write(p []byte) (int, error) {
 	if rc.err == nil && rc.done {
 		rc.err = dfserr.Errorf(dfserr.ErrClosed, "copy of chunk %v", rc.id)
@@ -123,7 +125,7 @@ func (rc *Receiver) consume() error {
 		if len(rc.buf)-used < size {
 			break
 		}
-		crc := rec.crc // storing the record gives it another
+		crc := rec.crc // storing the record changes its crc
 		if err := rc.record(&rec, rc.buf[used+need:used+size]); err != nil {
 			return err
 		}
@@ -142,7 +144,8 @@ func (rc *Receiver) begin() error {
 		return dfserr.Errorf(dfserr.Sentinel(err), "chunk %v: copy: %v", rc.id, err)
 	}
 	if head.cluster != rc.s.cluster || head.chunk != rc.id {
-		return dfserr.Errorf(dfserr.ErrCorrupt, "copy is of chunk %v of cluster %v, not of chunk %v of cluster %v", head.chunk, head.cluster, rc.id, rc.s.cluster)
+		return dfserr.Errorf(dfserr.ErrCorrupt, "copy is of chunk %v of cluster %v, not of chunk %v of cluster %v",
+			head.chunk, head.cluster, rc.id, rc.s.cluster)
 	}
 	rc.begun, rc.head, rc.seed, rc.chain, rc.at = true, head, head.seed(), head.crc, fileHeaderSize
 	rc.buf = append(rc.buf[:0], rc.buf[fileHeaderSize:]...)
@@ -175,8 +178,8 @@ func (rc *Receiver) record(rec *record, payload []byte) error {
 	return err
 }
 
-// appendTail appends a mutation, which may be of an earlier version than the replica was told,
-// unless the replica has it already.
+// appendTail appends a mutation unless the replica already has it. Its version may be lower than
+// the replica's.
 func (rc *Receiver) appendTail(rec *record, payload []byte) error {
 	st, err := rc.r.pin()
 	if err != nil {
@@ -201,10 +204,10 @@ func (rc *Receiver) appendTail(rec *record, payload []byte) error {
 	return st.appendMutation(rec, data)
 }
 
-// Commit ends the copy: the stream must have come to its end (else ErrCorrupt), and the replica is
-// durable and visible afterwards. It keeps the higher of its own version and the stream's.
-// ErrStaleVersion when a whole copy would replace mutations of a version that the copied log has
-// not reached. On an error a whole copy is gone, of a tail there is what arrived.
+// Commit ends the copy, and makes the replica durable and visible. The stream must be complete
+// (else ErrCorrupt). The replica keeps the higher of its own version and the stream's. Commit
+// returns ErrStaleVersion if a whole copy would replace mutations of a version that the copied log
+// has not reached. After an error a whole copy is discarded, but the received part of a tail stays.
 func (rc *Receiver) Commit() (*Replica, error) {
 	if rc.err == nil && rc.done {
 		rc.err = dfserr.Errorf(dfserr.ErrClosed, "copy of chunk %v", rc.id)
@@ -252,7 +255,7 @@ func (rc *Receiver) commitWhole() error {
 	if errors.Is(err, dfserr.ErrNotExist) {
 		return dfserr.Errorf(dfserr.ErrBusy, "replica of chunk %v was deleted meanwhile", rc.id)
 	}
-	if errors.Is(err, dfserr.ErrDiskFailed) { // nothing is left of the old log that could be kept
+	if errors.Is(err, dfserr.ErrDiskFailed) { // the old log is unreadable, so there is nothing to preserve
 		return rc.commitNew()
 	}
 	if err != nil {
@@ -278,7 +281,7 @@ func (rc *Receiver) commitWhole() error {
 	return st.installLocked(rc.b)
 }
 
-// commitNew makes the copy a replica where there was none, or none whose log can be opened.
+// commitNew installs the copy when there is no replica, or none whose log can be opened.
 func (rc *Receiver) commitNew() error {
 	if err := rc.b.sync(); err != nil {
 		return err
@@ -313,7 +316,7 @@ func (rc *Receiver) commitNew() error {
 		old.drop(rc.id)
 	}
 	st := newOpenLog(r, rc.b.log, rc.b.x)
-	rc.b.log = nil // now the replica's
+	rc.b.log = nil // the replica owns it now
 	r.setBytes(st.x.end)
 	st.appendMu.Lock()
 	defer st.appendMu.Unlock()
@@ -329,13 +332,13 @@ func (rc *Receiver) commitNew() error {
 		return dfserr.Errorf(dfserr.ErrClosed, "store")
 	}
 	r.st = st
-	s.replicas[rc.id] = r // nobody else could make one: copying[id] is set
+	s.replicas[rc.id] = r // copying[id] has kept other calls from creating one
 	s.open = append(s.open, r)
 	rc.r = r
 	return nil
 }
 
-// Abort ends the copy without effect; of a tail, what arrived stays. After Commit it does nothing.
+// Abort discards the copy, except for the received part of a tail. After Commit it does nothing.
 func (rc *Receiver) Abort() { rc.finish() }
 
 // finish releases everything.

@@ -10,34 +10,34 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Overwritten bytes stay in a replica's log until it is compacted. Usually that waits until they
-// are half of the log. A disk that runs short of room has the log compacted first that gives most
-// back, and who finds no room for a write waits for that. The less is free, the less a compaction
-// has to give back for what it writes, down to a thirty-second: below that the disk is full of
-// bytes that are needed.
+// Overwritten bytes stay in a log until it is compacted, usually when they make up half of it. A
+// disk that is low on space first compacts the log that frees the most, and writes that find no
+// space wait for that. The fuller the disk, the smaller the share of a log that a compaction must
+// free, down to 1/32. Below that the disk is full of live data.
 
 const (
-	// minOverwritten is how many bytes a compaction has to give back: its syncs cost as much as
-	// writing some hundred KiB.
+	// minOverwritten is the least that a compaction must free, in bytes. Its syncs cost as much as
+	// writing a few hundred KiB.
 	minOverwritten = 128 * dfs.KiB
-	// lowSpaceShare and neededShare are what part of a log that must be, while there is some room left
-	// and when there is hardly any.
+	// A compaction must free 1/lowSpaceShare of a log when space is low, and 1/criticalSpaceShare
+	// when it is nearly exhausted.
 	lowSpaceShare      = 8
 	criticalSpaceShare = 32
-	// minLowSpace and mostShort bound how much room beyond its reserve a disk has when it begins to
-	// be short of it, which is a twentieth of it in between.
+	// A disk is low on space when less than a twentieth of it is free beyond the reserve.
+	// minLowSpace and maxLowSpace bound that threshold.
 	minLowSpace = 4 * dfs.MiB
 	maxLowSpace = 8 * dfs.GiB
-	// compactWaitTimeout is how long a write waits for compactions to give room back.
+	// compactWaitTimeout is how long a write waits for compactions to free space.
 	compactWaitTimeout = 10 * time.Second
-	// reclaimBackoff is for how long it is believed that there is nothing to win on a disk.
+	// reclaimBackoff is how long the store does not retry after it found nothing to reclaim on a
+	// disk.
 	reclaimBackoff = 3 * time.Second
-	// scanBatch bounds what one walk over all replicas is good for.
+	// scanBatch bounds how many replicas one pass over all replicas selects.
 	scanBatch = 64
 )
 
-// updateOverwritten notes how many bytes of the log a compaction would save: none of a damaged one,
-// which it cannot read. mu and appendMu are held, or nobody else has the log yet.
+// updateOverwritten records how many bytes a compaction would free: none for a corrupt log, which
+// it cannot read. The caller holds mu and appendMu, or has not shared the log yet.
 func (st *openLog) updateOverwritten() {
 	n := st.x.garbage()
 	if st.corrupt != nil {
@@ -46,16 +46,15 @@ func (st *openLog) updateOverwritten() {
 	st.r.overwritten.Store(max(1, n))
 }
 
-// headroom returns how much room a disk has until it is short of it, negative once it is, and how much
-// beyond the reserve that is.
+// headroom returns how many bytes a disk can take until it is low on space, which is negative once
+// it is. limit is the low-space threshold, in bytes beyond the reserve.
 func (d *disk) headroom() (spare, limit int64, err error) {
 	capacity, free, err := d.FS.Usage()
 	limit = max(minLowSpace, min(capacity/20, maxLowSpace))
 	return free + d.reclaimable() - d.reserved() - limit, limit, err
 }
 
-// shortage returns what part of a log its overwritten bytes must be for a compaction, 0 while the
-// disk has room enough.
+// shortage returns lowSpaceShare or criticalSpaceShare, or 0 if the disk has enough space.
 func (d *disk) shortage() (share int64) {
 	spare, limit, err := d.headroom()
 	switch {
@@ -67,10 +66,10 @@ func (d *disk) shortage() (share int64) {
 	return criticalSpaceShare
 }
 
-// awaitSpace is called when a write has found no room, and waits a moment for compactions of the
-// disks to make some, or for whoever is at it if no disk is given. False: there is none to be
-// expected, or that takes too long. until is the caller's, and zero at first, when another try is
-// worth it in any case. The caller holds no lock of a replica, because compactions need them.
+// awaitSpace waits briefly, after a write found no space, for compactions on the given disks, or
+// for a running one if no disk is given. It reports whether to retry: false if no space can be
+// expected or the deadline has passed. *until is zero on the first call, which always allows a
+// retry. The caller must hold no replica's lock, because compactions need them.
 func (s *Store) awaitSpace(until *time.Time, disks ...*disk) bool {
 	first, hope := until.IsZero(), len(disks) == 0
 	for _, d := range disks {
@@ -82,7 +81,7 @@ func (s *Store) awaitSpace(until *time.Time, disks ...*disk) bool {
 	return hope && sleep(s.background, spaceRetryInterval) || first
 }
 
-// beforeDeadline reports whether a write that has found no room may go on trying.
+// beforeDeadline reports whether a write that found no space may retry. It sets a zero *until.
 func beforeDeadline(until *time.Time) bool {
 	if until.IsZero() {
 		*until = time.Now().Add(compactWaitTimeout)
@@ -90,18 +89,18 @@ func beforeDeadline(until *time.Time) bool {
 	return time.Now().Before(*until)
 }
 
-// findSpace is called when a write to the replica has found no room. It moves the replica to a disk
-// that has some, or waits a moment as awaitRoom does. False: there is none.
+// findSpace moves the replica to another disk after a write found no space, or else waits as
+// awaitSpace does. It reports whether to retry the write.
 func (r *Replica) findSpace(until *time.Time) bool {
 	err := r.move()
-	if errors.Is(err, dfserr.ErrBusy) { // it is being compacted, or moved
+	if errors.Is(err, dfserr.ErrBusy) { // the replica is being compacted or moved
 		return r.s.awaitSpace(until)
 	}
 	return err == nil && beforeDeadline(until) || r.s.awaitSpace(until, r.onDisk())
 }
 
-// reclaimSpace makes room on a disk that is short of it: it moves replicas to other disks, or compacts
-// those with the most overwritten bytes. False: there is nothing to win.
+// reclaimSpace frees space on a disk that is low on it. It moves replicas to other disks, or
+// compacts those with the most overwritten bytes. It returns false if there is nothing to reclaim.
 func (s *Store) reclaimSpace(d *disk, share int64) (won bool) {
 	if s.moveLogsAway(d) {
 		return true
@@ -120,15 +119,15 @@ func (s *Store) reclaimSpace(d *disk, share int64) (won bool) {
 			continue
 		}
 		won = true
-		if c.r.overwritten.Load() > c.bytes/2 { // not committed yet: it waits for the next write
+		if c.r.overwritten.Load() > c.bytes/2 { // the rest is uncommitted, so skip the log until the next write
 			c.r.overwritten.Store(1)
 		}
 	}
 	return won || s.learnOverwritten(d)
 }
 
-// learnOverwritten opens the longest logs of which it is not known how much a compaction would
-// save, because nobody has opened them since the start. False: there are none.
+// learnOverwritten opens the longest logs that have not been opened since the start, to learn how
+// much a compaction would free. It returns false if there are none.
 func (s *Store) learnOverwritten(d *disk) bool {
 	if d.overwrittenKnown {
 		return false
@@ -144,21 +143,21 @@ func (s *Store) learnOverwritten(d *disk) bool {
 		if _, err := c.r.pin(); err == nil { // this opens the log
 			c.r.unpin()
 		}
-		c.r.overwritten.CompareAndSwap(0, 1) // it cannot be opened
+		c.r.overwritten.CompareAndSwap(0, 1) // still 0 if the log cannot be opened
 		work.step(s.background)
 	}
 	d.overwrittenKnown = len(unknown) == 0
 	return !d.overwrittenKnown
 }
 
-// candidate is a replica with the bytes that it comes first for.
+// candidate is a replica with the value by which topReplicas ranks it.
 type candidate struct {
 	r     *Replica
 	bytes int64
 }
 
-// topReplicas returns the replicas of a disk for which value is largest, at most lookBatch, and none for
-// which it is 0.
+// topReplicas returns up to scanBatch replicas of a disk, in descending order of value. It omits
+// garbage and replicas whose value is 0.
 func (s *Store) topReplicas(d *disk, value func(r *Replica) int64) []candidate {
 	var list []candidate
 	s.mu.Lock()

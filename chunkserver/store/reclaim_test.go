@@ -67,8 +67,8 @@ func (o *overwriter) check(t *testing.T) {
 	}
 }
 
-// TestOverwriteForEver changes replicas in place that take 80 % of the disk, as fast as that goes.
-// There is always room, and compactions write a few times as much as was overwritten.
+// TestOverwriteForEver overwrites replicas that take 80 % of the disk, as fast as possible. There
+// is always space, and compactions write a few times as much as was overwritten.
 func TestOverwriteForEver(t *testing.T) {
 	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {
@@ -97,7 +97,7 @@ func TestOverwriteForEver(t *testing.T) {
 			t.Errorf("compactions have written %d MB for %d MB", copied/1_000_000, o.wrote/1_000_000)
 		}
 		o.check(t)
-		// What nobody has opened since a start is found as well.
+		// Logs that have not been opened since the start are found too.
 		o.s.Kill()
 		o.s = openStore(t, fsys, opts)
 		for i := range 300 {
@@ -109,8 +109,8 @@ func TestOverwriteForEver(t *testing.T) {
 	})
 }
 
-// TestNothingToReclaim: on a disk that is full of bytes that are needed a write is refused at once, and
-// no log is compacted for nothing.
+// TestNothingToReclaim: a disk that is full of live data refuses a write at once, and compacts no
+// log in vain.
 func TestNothingToReclaim(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())

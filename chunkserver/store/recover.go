@@ -19,8 +19,8 @@ type recovered struct {
 	footer bool
 	// tornAt is where the torn tail begins that must be cut off before writing, -1 for none.
 	tornAt int64
-	// zeroTail says that the torn tail is all zero: the log was given room, and nothing that was
-	// appended is missing as far as one can tell.
+	// zeroTail says that the torn tail is all zero. It is then preallocation, and there is no sign
+	// that an appended record is missing.
 	zeroTail bool
 	// corrupt is why the log as a whole cannot be trusted, nil when it can. x then describes what
 	// comes before the damage.
@@ -30,9 +30,9 @@ type recovered struct {
 // errNeverDurable is returned by recoverLog for a file whose creation never became durable.
 var errNeverDurable = errors.New("the log's creation was not completed")
 
-// recoverLog opens a log: from its index footer, or by walking over its records. It changes
-// nothing. Errors say that the disk cannot be read (ErrDiskFailed), that the format is a newer one
-// (ErrFormat), or errNeverDurable; damage is reported in the result.
+// recoverLog builds a log's index from its footer, or by scanning its records. It changes nothing.
+// It returns ErrDiskFailed if the disk cannot be read, ErrFormat for a newer format, or
+// errNeverDurable. It reports corruption in the result, not as an error.
 func recoverLog(f vfs.File, cluster dfs.ClusterID, id dfs.ChunkID) (rec recovered, err error) {
 	size, err := f.Size()
 	if err != nil {
@@ -46,7 +46,7 @@ func recoverLog(f vfs.File, cluster dfs.ClusterID, id dfs.ChunkID) (rec recovere
 		return rec, dfserr.Errorf(dfserr.ErrDiskFailed, "chunk %v: read log header: %v", id, io.ErrUnexpectedEOF)
 	}
 	if size < fileHeaderSize {
-		return rec, errNeverDurable // nothing is written before the header is
+		return rec, errNeverDurable // the header is always written first
 	}
 	head, headErr := decodeFileHeader(b[:], false)
 	if headErr == nil && (head.cluster != cluster || head.chunk != id) {
@@ -87,17 +87,17 @@ func recoverLog(f vfs.File, cluster dfs.ClusterID, id dfs.ChunkID) (rec recovere
 	return rec, rec.scan(size, &t, haveTrailer)
 }
 
-// scan recovers from the records.
+// scan recovers the index from the records.
 func (rec *recovered) scan(size int64, t *trailer, haveTrailer bool) error {
 	l := rec.log
 	s := scanner{f: l.f, seed: l.seed, pos: fileHeaderSize, size: size, chain: l.head.crc}
 	var list []record
 	var stuck error
 	synced := int64(fileHeaderSize)
-	if haveTrailer { // its footer is damaged, but it was written when the log was durable
+	if haveTrailer { // the footer is corrupt, but it was written when the log was durable
 		synced = t.end
 	}
-	var all []record // what the tail check walks over, drops included
+	var all []record // includes drop records, for the tail check below
 	for {
 		r, err := s.next()
 		if errors.Is(err, io.EOF) && s.pos == size {
@@ -121,11 +121,12 @@ func (rec *recovered) scan(size int64, t *trailer, haveTrailer bool) error {
 		}
 		synced, rec.zeroTail = max(synced, later), blank
 		if end < synced {
-			rec.corrupt = dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: log is damaged at %d (%v), before %d up to where it was durable", l.head.chunk, end, stuck, synced)
+			rec.corrupt = dfserr.Errorf(dfserr.ErrCorrupt, "chunk %v: log is damaged at %d (%v), before %d up to where it was durable",
+				l.head.chunk, end, stuck, synced)
 		}
 	}
-	// The tail that may not have been durable must hold what it says; from the first record that
-	// does not on, it is torn.
+	// Verify the payloads that may not have been durable. The torn tail starts at the first bad
+	// one.
 	var buf []byte
 	for i := range all {
 		r := &all[i]
@@ -210,7 +211,7 @@ func (l *logFile) readTrailer(size int64) (t trailer, ok bool, err error) {
 	return t, ok, nil
 }
 
-// readFooter reads the index footer. ErrCorrupt says that it is no good.
+// readFooter reads the index footer. It returns ErrCorrupt if the footer is invalid.
 func (l *logFile) readFooter(t *trailer) (*index, error) {
 	payload := make([]byte, t.footerLen)
 	if err := readFull(l.f, payload, t.end); err != nil {

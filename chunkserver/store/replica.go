@@ -14,45 +14,45 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Replica is one replica of a chunk. Safe for concurrent use. Every method may find that the log
-// must be opened first, and then returns what that found: ErrDiskFailed when it cannot be read,
-// ErrFormat when a newer program wrote it, ErrNotExist when the replica was deleted or its creation
-// never became durable, ErrClosed when the store is closed.
+// Replica is one replica of a chunk. It is safe for concurrent use. Any method may have to open the
+// log first, and can then return ErrDiskFailed if it cannot be read, ErrFormat if a newer release
+// wrote it, ErrNotExist if the replica was deleted or its creation never became durable, or
+// ErrClosed if the store is closed.
 type Replica struct {
 	s  *Store
 	id dfs.ChunkID
-	// disk is changed with Store.mu, and appendMu and mu of the openLog, or openMu while the log is
-	// closed.
+	// Changing disk needs Store.mu, and also appendMu and mu of the openLog, or openMu while the
+	// log is closed.
 	disk *disk
 
-	bytes atomic.Int64 // of the log file, as counted in disk.used
+	bytes atomic.Int64 // size of the log file, as counted in disk.used
 	// overwritten is how many bytes a compaction would save, at least 1; 0: not known, because the
 	// log was not opened since the start.
 	overwritten atomic.Int64
 
-	// packed is where a pack has the log; nil: it has a file of its own. Changed with openMu while
-	// the log is closed, else with appendMu.
+	// packed locates the log in a pack; nil: the log has its own file. It is changed under openMu
+	// while the log is closed, and otherwise under appendMu.
 	packed atomic.Pointer[packed]
 
 	openMu      sync.Mutex // serialises opening and closing the log
 	st          *openLog   // nil while closed; guarded by openMu
-	closedClean bool       // it was closed after everything had been made durable; guarded by openMu
-	copied      bool       // to a pack, and not opened since; guarded by openMu
-	duplicates  []place    // other disks have these logs of the chunk, too; guarded by openMu
-	// unreadableSince is since when the disk has not returned what the log is opened with, nil: it has.
-	// Guarded by openMu.
+	closedClean bool       // the log was closed with everything durable; guarded by openMu
+	copied      bool       // copied to a pack and not opened since; guarded by openMu
+	duplicates  []place    // logs of the same chunk on other disks; guarded by openMu
+	// unreadableSince is when read errors began to prevent opening the log, or nil. Guarded by
+	// openMu.
 	unreadableSince *time.Time
 
-	caughtUp atomic.Uint64 // see NoteInStep
+	caughtUp atomic.Uint64 // see SetCaughtUp
 
 	// Guarded by s.mu.
-	pins          int  // calls under way
-	used          bool // since the clock's hand passed last
+	pins          int  // calls in progress
+	used          bool // used since the clock hand of victimLocked last passed
 	recent        bool // used since the last PackIdle
 	gone          bool // deleted
 	queued        bool // for compaction
 	garbage       *garbage
-	preallocTicks int // so many more calls of CutIdleRoom, and the log's room is cut off; 0: it has none
+	preallocTicks int // calls of TrimIdlePrealloc until the preallocation is trimmed; 0: there is none
 }
 
 // ID returns the chunk's id.
@@ -61,15 +61,14 @@ func (r *Replica) ID() dfs.ChunkID { return r.id }
 // Disk returns the name of the disk that the replica is on.
 func (r *Replica) Disk() string { return r.disk.Name }
 
-// SetCaughtUp notes that the log has everything that was acknowledged under configuration v, and
-// will have: whoever orders mutations gives them to this replica, or the configuration becomes
-// another.
+// SetCaughtUp records that the log has every mutation acknowledged under configuration v. That
+// stays true, because the primary must either send each mutation here or change the configuration.
 func (r *Replica) SetCaughtUp(v dfs.Version) { r.caughtUp.Store(uint64(v)) }
 
-// CaughtUpVersion returns the configuration that was noted last by this process, 0 for none.
+// CaughtUpVersion returns the version of this process's last SetCaughtUp call, or 0.
 func (r *Replica) CaughtUpVersion() dfs.Version { return dfs.Version(r.caughtUp.Load()) }
 
-// setBytes notes how long the replica's log file is, 0 when it is gone.
+// setBytes records the size of the replica's log file, which is 0 once it is removed.
 func (r *Replica) setBytes(n int64) { r.disk.used.Add(n - r.bytes.Swap(n)) }
 
 // openLog is a replica whose log is open.
@@ -87,10 +86,10 @@ type openLog struct {
 	// Guarded by appendMu.
 	footer      bool   // the file has an index footer after x.end
 	dirDirty    bool   // the directory entry may not be durable
-	preMark     int64  // if the last record is a mark: where it begins,
-	preChain    uint32 // and the chain there
-	preallocEnd int64  // the log has room up to here; none if this is not beyond x.end
-	smallSyncs  int    // in an unbroken row (makeRoomLocked)
+	preMark     int64  // if the last record is a mark: its position,
+	preChain    uint32 // and the checksum chain at that position
+	preallocEnd int64  // end of the preallocation; there is none unless this is beyond x.end
+	smallSyncs  int    // consecutive small syncs (preallocateLocked)
 	closedClean bool   // closed, with everything durable
 	buf         []byte // scratch of writeRecord
 	vec         [][]byte
@@ -98,11 +97,11 @@ type openLog struct {
 	mu           sync.RWMutex
 	log          *logFile
 	x            *index
-	drops        int     // DropAfter calls, and replacements of the log
+	drops        int     // counts DropAfter calls and replacements of the log
 	corrupt      error   // damage found, nil for none
 	structural   bool    // the damage is to the log as a whole
 	ended        error   // why the log is closed, nil while it is open
-	idleCheckSeq dfs.Seq // the last mutation at the last look of CompactIdle
+	idleCheckSeq dfs.Seq // the last seq at the previous CompactIdle
 }
 
 func newOpenLog(r *Replica, log *logFile, x *index) *openLog {
@@ -176,8 +175,8 @@ func (s *Store) opened(r *Replica) bool {
 // earlyBatch is how many replicas are closed at a time in the background.
 const earlyBatch = 256
 
-// evict closes replicas that nobody uses while more than MaxOpen are open. That makes the caller
-// wait for the disk, so when it is about to come to that some are closed in the background.
+// evict closes unused replicas while more than MaxOpen are open. That makes the caller wait for the
+// disk, so near the limit evict starts closing some in the background.
 func (s *Store) evict() {
 	for {
 		s.mu.Lock()
@@ -195,8 +194,8 @@ func (s *Store) evict() {
 	}
 }
 
-// closeEarly closes replicas that nobody uses until no more than limit are open, many at a time, so
-// that they are synced together.
+// closeEarly closes unused replicas until at most limit are open. It closes many at a time, so that
+// their syncs are batched.
 func (s *Store) closeEarly(limit int) {
 	defer s.wg.Done()
 	for {
@@ -217,7 +216,7 @@ func (s *Store) closeEarly(limit int) {
 		var wg sync.WaitGroup
 		for _, r := range victims {
 			wg.Go(func() {
-				if err := r.SyncBatched(); err != nil { // closeIdle finds out again, and says so
+				if err := r.SyncBatched(); err != nil { // closeIdle meets the error again and logs it
 					s.logger.Debug("syncing a replica to be closed", "chunk", r.id, "error", err)
 				}
 				r.closeIdle()
@@ -278,7 +277,7 @@ func (r *Replica) closeIdle() {
 
 // openLocked opens and recovers the log; openMu is held.
 func (r *Replica) openLocked() (*openLog, error) {
-	if r.deleted() { // by who had it opened before
+	if r.deleted() { // deleted by a call that had the log open before
 		return nil, dfserr.Errorf(dfserr.ErrNotExist, "replica of chunk %v was deleted", r.id)
 	}
 	if len(r.duplicates) > 0 {
@@ -335,7 +334,7 @@ func (r *Replica) openLocked() (*openLog, error) {
 		if !rec.zeroTail {
 			r.s.logger.Warn("cutting off a torn tail", "chunk", r.id, "disk", d.Name, "at", rec.tornAt, "last_seq", rec.x.lastSeq)
 		}
-		// The cut is made durable before anything is written in the place of what it cuts off.
+		// Sync the truncation before new records overwrite the torn tail.
 		err := f.Truncate(rec.tornAt)
 		if err == nil {
 			err = f.Sync()
@@ -348,8 +347,8 @@ func (r *Replica) openLocked() (*openLog, error) {
 	return st, nil
 }
 
-// removeIncomplete removes a log whose creation a crash has undone, or whose removal from a pack it has
-// cut short.
+// removeIncomplete removes a log whose creation was undone by a crash, or whose wiping from a pack
+// was interrupted by one.
 func (r *Replica) removeIncomplete(cause error) error {
 	if r.disk.failed() == nil {
 		if err := r.removeLog(); err != nil {
@@ -361,9 +360,8 @@ func (r *Replica) removeIncomplete(cause error) error {
 	return dfserr.Errorf(dfserr.ErrNotExist, "replica of chunk %v: %v", r.id, cause)
 }
 
-// shutdown closes the log. With clean set it first makes the log durable, unless it is damaged, and
-// writes an index footer, so that the next opening need not walk over the log. Calls under way fail
-// with why.
+// shutdown closes the log. With clean set it first syncs the log, unless it is corrupt, and writes
+// an index footer, so that the next open need not scan the log. Calls in progress fail with why.
 func (st *openLog) shutdown(clean bool, why error) error {
 	st.syncMu.Lock()
 	defer st.syncMu.Unlock()
@@ -401,7 +399,7 @@ func (st *openLog) writeFooterLocked() error {
 	if st.footer {
 		return nil
 	}
-	if err := st.trimPreallocLocked(); err != nil { // the footer is found at the end of the file
+	if err := st.trimPreallocLocked(); err != nil { // recovery expects the footer at the end of the file
 		return err
 	}
 	if x.dirtyEnd <= x.synced && st.preMark == x.synced {
@@ -429,7 +427,7 @@ func (st *openLog) writeFooterLocked() error {
 		footerCRC: dfs.UpdateCRC(st.log.seed, payload),
 	}
 	if free, err := d.freeBeyond(d.reserved()); err != nil || free < t.footerLen {
-		return err // the next opening will walk over the log
+		return err // the next open will scan the log
 	}
 	last := t.encode(nil, st.log.seed)
 	if _, err := st.log.f.WriteVAt([][]byte{payload, last}, x.end); err != nil {
@@ -457,8 +455,8 @@ func (st *openLog) syncDirLocked() error {
 
 func isNoSpace(err error) bool { return vfs.IsNoSpace(err) }
 
-// writeFailed judges a failed write after an attempt to undo it: a full disk is ErrNoSpace as long
-// as the undoing worked, anything else condemns the disk.
+// writeFailed classifies a failed write, given the result of the attempt to undo it. A full disk is
+// ErrNoSpace if the undo worked. Anything else marks the disk as failed.
 func (d *disk) writeFailed(what string, err, undo error) error {
 	d.mu.Lock()
 	d.credit = 0
@@ -473,7 +471,7 @@ func (d *disk) writeFailed(what string, err, undo error) error {
 // held.
 func (st *openLog) usable() error { return st.ended }
 
-// checkIntact is usable, and refuses a log that cannot be trusted as a whole.
+// checkIntact is like usable, but also refuses a log with structural damage.
 func (st *openLog) checkIntact() error {
 	st.mu.RLock()
 	defer st.mu.RUnlock()
@@ -490,7 +488,7 @@ func (st *openLog) checkIntactLocked() error {
 	return nil
 }
 
-// markCorrupt notes damage that a read found.
+// markCorrupt records corruption that a read has found.
 func (st *openLog) markCorrupt(log *logFile, err error, structural bool) {
 	st.mu.Lock()
 	first, d := false, st.r.disk
@@ -504,7 +502,7 @@ func (st *openLog) markCorrupt(log *logFile, err error, structural bool) {
 	}
 }
 
-// State describes the replica. A corrupt one is described as far as its log is sound.
+// State describes the replica. For a corrupt one it describes the intact part of the log.
 func (r *Replica) State() (State, error) {
 	st, err := r.pin()
 	if err != nil {
@@ -528,9 +526,8 @@ func (r *Replica) State() (State, error) {
 	return state, nil
 }
 
-// LookupRequest tells whether a writer's request is in the log, and where it went: the offset in
-// the chunk and the seq. ErrDuplicate when the request is so old (WriterWindow) that it is no
-// longer known.
+// LookupRequest reports whether a writer's request is in the log, and returns its offset in the
+// chunk and its seq. It returns ErrDuplicate if the request is too old to be known (WriterWindow).
 func (r *Replica) LookupRequest(writer, request uint64) (off int64, seq dfs.Seq, found bool, err error) {
 	st, err := r.pin()
 	if err != nil {
@@ -549,8 +546,8 @@ func (r *Replica) LookupRequest(writer, request uint64) (off int64, seq dfs.Seq,
 	return d.off, d.seq, found, nil
 }
 
-// Lacks reports whether a writer's request is certainly not in the log: false also when that cannot
-// be told.
+// Lacks reports whether a writer's request is certainly not in the log. If in doubt it returns
+// false.
 func (r *Replica) Lacks(writer, request uint64) bool {
 	st, err := r.pin()
 	if err != nil {
@@ -562,8 +559,8 @@ func (r *Replica) Lacks(writer, request uint64) bool {
 	return st.checkIntactLocked() == nil && st.x.writers.lacks(writer, request)
 }
 
-// SetCommitted notes that every replica of the configuration has the mutations up to seq. Lower
-// than what is known, or beyond the log's end, it has no or only partial effect.
+// SetCommitted records that every replica of the configuration has the mutations up to seq. The
+// commit point never decreases, and never passes the end of the log.
 func (r *Replica) SetCommitted(seq dfs.Seq) error {
 	st, err := r.pin()
 	if err != nil {
@@ -576,7 +573,7 @@ func (r *Replica) SetCommitted(seq dfs.Seq) error {
 		return err
 	}
 	st.x.setCommitted(seq)
-	st.updateOverwritten() // winRoom may have given the log up before
+	st.updateOverwritten() // reclaimSpace may have skipped the log while it had uncommitted mutations
 	return nil
 }
 

@@ -15,8 +15,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestRestarts lets processes follow one another on a disk, each of which does anything until an
-// operation fails, or it is killed, or the power goes. Some find the disk full for a moment.
+// TestRestarts runs a series of processes on one disk. Each makes random calls until an operation
+// fails, it is killed, or the power fails. Some find the disk full for a moment.
 func TestRestarts(t *testing.T) {
 	suite.Long(t)
 	for seed := range uint64(100) {
@@ -35,7 +35,7 @@ type restarts struct {
 	collected map[dfs.ChunkID]bool // removed, but not durably: a power loss may bring them back
 }
 
-// runProcess is one process, and what is left of its disk.
+// runProcess runs one process, and returns the disk that it leaves.
 func (l *restarts) runProcess(fsys *vfs.Crashable, label string) *vfs.Crashable {
 	t, in := l.t, vfs.NewInject(fsys)
 	must(t, Readmit(Disk{Name: "/disk", FS: fsys}))
@@ -111,7 +111,7 @@ func (l *restarts) step(full bool) {
 // to do.
 func (l *restarts) refused(label string) {
 	l.err = nil
-	must(l.t, l.s.disks[0].packs.sweep()) // which had found no room, either
+	must(l.t, l.s.disks[0].packs.sweep()) // the earlier sweep also found no space
 	for id, c := range l.chunks {
 		got, err := observeChunk(l.t, l.s, id)
 		if err != nil || !oneOf(got, append(maybeOf(c), c.acked)...) {

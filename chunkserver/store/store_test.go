@@ -122,7 +122,7 @@ func TestVersionsAndEpochs(t *testing.T) {
 	if st := state(t, r); !slices.Equal(st.Epochs, want) || st.Version != 11 {
 		t.Errorf("epochs %v, version %d", st.Epochs, st.Version)
 	}
-	// Another replica that was told version 11 before it had the mutations.
+	// Another replica, which got version 11 before it had the mutations.
 	other := openStore(t, formatted(t, vfs.NewMem()), testOptions())
 	p, err := other.Create(testChunk, 5)
 	must(t, err)
@@ -414,8 +414,8 @@ func TestCloseOfManyIsShort(t *testing.T) {
 	})
 }
 
-// TestManyAreClosedInTheBackground makes more replicas than may be open, on a slow disk: hardly
-// anybody waits for others to be closed.
+// TestManyAreClosedInTheBackground creates more replicas than may be open, on a slow disk. Hardly
+// any call waits for other replicas to be closed.
 func TestManyAreClosedInTheBackground(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := slowSync{formatted(t, vfs.NewMem()), new(atomic.Int32)}
@@ -590,8 +590,8 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// TestSyncOfClosedLog: closing a replica's log makes it durable, so neither Sync nor Settle opens
-// it again; a disk that has failed since is still told of.
+// TestSyncOfClosedLog: closing a log makes it durable, so neither Sync nor SyncBatched opens it
+// again. They still report a disk that has failed since.
 func TestSyncOfClosedLog(t *testing.T) {
 	crashable := formattedDisk(t)
 	disk := vfs.NewInject(crashable)

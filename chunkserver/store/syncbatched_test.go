@@ -34,8 +34,8 @@ func (f heldFile) Sync() error {
 	return f.File.Sync()
 }
 
-// syncFour has four replicas settled, of which the first keeps the disk busy, and returns what
-// came of it and the operations.
+// syncFour calls SyncBatched on four replicas, of which the first keeps the disk busy. It returns
+// the results and the disk operations.
 func syncFour(t *testing.T, s *Store, disk *vfs.Inject, hold chan struct{}) (errs []error, ops []vfs.OpKind) {
 	t.Helper()
 	var replicas []*Replica
@@ -64,8 +64,8 @@ func syncFour(t *testing.T, s *Store, disk *vfs.Inject, hold chan struct{}) (err
 	return errs, ops
 }
 
-// TestSyncBatched: while the disk is busy with one log, the others gather, and one sync of
-// everything serves them all.
+// TestSyncBatched: while the disk is busy with one log, the others queue up and share one sync of
+// the whole file system.
 func TestSyncBatched(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		crashable := formattedDisk(t)
@@ -87,8 +87,8 @@ func TestSyncBatched(t *testing.T) {
 	})
 }
 
-// TestSyncBatchedFails: a sync of the whole disk that fails condemns it, and nobody who has waited for
-// it is told that all is well.
+// TestSyncBatchedFails: a failed sync of the whole disk marks it as failed, and every caller that
+// waited for it gets the error.
 func TestSyncBatchedFails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		disk, hold := vfs.NewInject(formattedDisk(t)), make(chan struct{})
@@ -108,7 +108,7 @@ func TestSyncBatchedFails(t *testing.T) {
 	})
 }
 
-// TestSyncBatchedOneByOne: where the system does not tell of errors, each log is synced by itself.
+// TestSyncBatchedOneByOne: if syncfs does not report errors, each log is synced separately.
 func TestSyncBatchedOneByOne(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		disk, hold := vfs.NewInject(formattedDisk(t)), make(chan struct{})

@@ -11,12 +11,12 @@ import (
 	"dfs/internal/vfs"
 )
 
-// unreadableTimeout is for how long a disk may refuse to return what a log is opened with until that
-// counts as damage: a cable or a controller may come back.
+// unreadableTimeout is how long read errors may prevent opening a log before the log counts as
+// corrupt. A cable or a controller may recover in that time.
 const unreadableTimeout = time.Minute
 
-// unreadable notes that the log could not be read, and reports whether that is so for long enough.
-// openMu is held.
+// unreadable records a failed attempt to read the log, and reports whether the failures have lasted
+// for unreadableTimeout. openMu is held.
 func (r *Replica) unreadable() bool {
 	if r.unreadableSince == nil {
 		now := time.Now()
@@ -25,8 +25,9 @@ func (r *Replica) unreadable() bool {
 	return time.Since(*r.unreadableSince) >= unreadableTimeout
 }
 
-// recoverReadable is recoverLog for a log of which the disk does not return everything, for the reason
-// given. What it finds is corrupt: nothing is removed or cut off, and the log can be deleted.
+// recoverReadable is recoverLog for a log that is partly unreadable, with the given cause. The
+// result is always marked corrupt, so that nothing is removed or truncated but the log can be
+// deleted.
 func recoverReadable(f vfs.File, cluster dfs.ClusterID, id dfs.ChunkID, cause error) (recovered, error) {
 	rec, err := recoverLog(gaps{f}, cluster, id)
 	if err != nil && !errors.Is(err, errNeverDurable) || rec.log == nil {
@@ -37,10 +38,10 @@ func recoverReadable(f vfs.File, cluster dfs.ClusterID, id dfs.ChunkID, cause er
 	return rec, nil
 }
 
-// gaps is a file that returns no records where the disk returns nothing.
+// gaps wraps a file and returns filler, which is no valid record, for unreadable sectors.
 type gaps struct{ vfs.File }
 
-// gapSize is how much is given up at a time: no disk has larger sectors.
+// gapSize is the unit in which gaps skips unreadable bytes. No disk has larger sectors.
 const gapSize = 4096
 
 func (g gaps) ReadAt(b []byte, off int64) (n int, err error) {

@@ -13,8 +13,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// A disk does not return a sector that a log is opened with. For a minute that may pass; then the
-// log is damaged, and can be deleted.
+// A sector that is needed to open a log is unreadable. For a minute that counts as transient; then
+// the log is corrupt, and can be deleted.
 func TestUnreadableLog(t *testing.T) {
 	for _, at := range []int64{0, 50_300} {
 		for _, passes := range []bool{false, true} {
@@ -56,8 +56,8 @@ func unreadableLog(t *testing.T, at int64, passes bool) {
 	}
 }
 
-// What follows the last record is read when a log is opened. A sector there that cannot be read is
-// found while the replica can still be mended, not at the next start.
+// Opening a log reads the bytes after its last record. An unreadable sector there is found while
+// the replica can still be repaired, not at the next start.
 func TestUnreadableAfterLog(t *testing.T) {
 	for _, what := range []string{"room", "footer"} {
 		t.Run(what, func(t *testing.T) {

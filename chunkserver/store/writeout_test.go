@@ -9,7 +9,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// recordingFS is a disk that notes how far its files have been written out.
+// recordingFS records how far writeback has been started for its files.
 type recordingFS struct {
 	vfs.FS
 	t   *testing.T

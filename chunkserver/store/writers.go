@@ -9,11 +9,11 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// maxWriters is how many writers a replica remembers per chunk; the one that wrote longest ago is
-// forgotten first. The order is that of the mutations, so all replicas forget the same.
+// maxWriters is how many writers a replica remembers per chunk. It forgets the least recent writer
+// first. That order follows the mutations, so all replicas forget the same writers.
 const maxWriters = 4096
 
-// done says where a request's mutation went.
+// done is the offset and seq that a request's mutation got.
 type done struct {
 	off int64
 	seq dfs.Seq
@@ -22,7 +22,7 @@ type done struct {
 // writer is what a replica remembers of one writer.
 type writer struct {
 	id      uint64
-	highest uint64 // request seen
+	highest uint64 // highest request number seen
 	// recent holds the requests above highest - WriterWindow that were seen.
 	recent map[uint64]done
 }
@@ -30,14 +30,14 @@ type writer struct {
 // writerTable recognises requests that were already carried out. Not safe for concurrent use.
 type writerTable struct {
 	byID  map[uint64]*list.Element // of *writer
-	order *list.List               // last to write in front
+	order *list.List               // most recent writer first
 }
 
 func newWriterTable() *writerTable {
 	return &writerTable{byID: map[uint64]*list.Element{}, order: list.New()}
 }
 
-// put remembers a mutation. Writer 0 asks for no memory.
+// put remembers a mutation. Writer 0 opts out of duplicate detection.
 func (t *writerTable) put(id, request uint64, d done) {
 	if id == 0 {
 		return
@@ -56,7 +56,7 @@ func (t *writerTable) put(id, request uint64, d done) {
 	}
 	w := e.Value.(*writer)
 	if request > w.highest {
-		// Forget what leaves the window, without walking over requests that never were.
+		// Forget the requests that leave the window. After a large jump, clear them all at once.
 		if request-w.highest >= dfs.WriterWindow {
 			clear(w.recent)
 		} else {
@@ -89,8 +89,8 @@ func (t *writerTable) get(id, request uint64) (d done, found bool, err error) {
 	return d, false, nil
 }
 
-// lacks reports whether a request was certainly not carried out. Once writers may have been
-// forgotten nothing is certain.
+// lacks reports whether a request was certainly not applied. A full table may have forgotten the
+// writer, so lacks then returns false.
 func (t *writerTable) lacks(id, request uint64) bool {
 	_, found, err := t.get(id, request)
 	return id != 0 && request != 0 && !found && err == nil && t.order.Len() < maxWriters
