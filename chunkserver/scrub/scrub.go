@@ -1,10 +1,10 @@
-// Package scrub reads every replica of a store from time to time and verifies all checksums, so
-// that damage is found while other replicas are still good.
+// Package scrub periodically reads every replica of a store and verifies all checksums, to find
+// corruption while other replicas are still intact. It is an implementation package and may change.
 //
-// It reads each disk at a bounded rate, one replica at a time, and the disks side by side. It keeps
-// no state on disk: a process that restarts begins a round anew, at a random place, so that
-// frequent restarts do not leave the same replicas unread for ever. Damage is only reported;
-// quarantine and repair are the callers'.
+// Each disk has one goroutine, which reads one replica at a time at a bounded rate. The scrubber
+// keeps no state on disk. After a restart it begins a new round at a random replica, so that
+// frequent restarts do not always skip the same ones. It only reports corruption; quarantine and
+// repair are up to the caller.
 package scrub
 
 import (
@@ -35,13 +35,13 @@ type Options struct {
 	Logger hclog.Logger
 	// Corrupt is called, on Run's goroutine, for every damaged replica found.
 	Corrupt func(id dfs.ChunkID, err error)
-	// Intact is called likewise for every other.
+	// Intact is called likewise for every replica that passes.
 	Intact func(ctx context.Context, id dfs.ChunkID)
-	// Counts is added to; nil: nobody wants to know.
+	// Counts receives the scrubber's metrics. It may be nil.
 	Counts *Counts
 }
 
-// Counts say what has been scrubbed.
+// Counts are the scrubber's metrics.
 type Counts struct {
 	Bytes  atomic.Int64
 	Errors atomic.Int64 // replicas that were damaged, or could not be read
@@ -67,7 +67,8 @@ func Run(ctx context.Context, st *store.Store, o Options) {
 		took := time.Since(begin).Round(time.Second)
 		o.Logger.Info("scrub finished", "replicas", replicas, "corrupt", damaged, "took", took)
 		if took > o.Interval {
-			o.Logger.Warn("the disks are verified less often than scrub_interval says: scrub_rate is too low for them", "took", took, "scrub_interval", o.Interval)
+			o.Logger.Warn("the disks are verified less often than scrub_interval says: scrub_rate is too low for them",
+				"took", took, "scrub_interval", o.Interval)
 		}
 		if !sleep(ctx, o.Interval-time.Since(begin)) {
 			return
@@ -95,7 +96,7 @@ func round(ctx context.Context, st *store.Store, o Options) (replicas, damaged i
 	for v := range read {
 		id, err := v.id, v.err
 		switch {
-		case ctx.Err() != nil: // they end soon
+		case ctx.Err() != nil: // the readers stop soon
 			continue
 		case err == nil:
 			o.Intact(ctx, id)
@@ -118,7 +119,7 @@ type verified struct {
 	err error
 }
 
-// verify reads the replicas of chunks that are on one disk, beginning at a random one.
+// verify reads the replicas of one disk, starting at a random one.
 func verify(ctx context.Context, st *store.Store, chunks []dfs.ChunkID, o Options, read chan<- verified) {
 	first := rand.IntN(len(chunks))
 	p := &pacer{rate: o.Rate, next: time.Now()}
@@ -147,7 +148,7 @@ type pacer struct {
 // slack is how far reading may run ahead, so that small reads do not each wait.
 const slack = 20 * time.Millisecond
 
-// pace is called around each read of so many bytes and waits as long as the rate demands.
+// pace accounts for a read of the given size, and sleeps as long as the rate requires.
 func (p *pacer) pace(ctx context.Context, bytes int) error {
 	if p.rate <= 0 {
 		return ctx.Err()
@@ -163,7 +164,7 @@ func (p *pacer) pace(ctx context.Context, bytes int) error {
 	return ctx.Err()
 }
 
-// sleep waits; false: ctx ended first.
+// sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return ctx.Err() == nil
