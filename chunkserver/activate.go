@@ -12,13 +12,13 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Bounds on starting over, within one activation and from one to the next.
+// Retry limits: attempts within one activation, and reactivations since the last commit.
 const (
 	maxAttempts = 8
 	maxFaults   = 6
 )
 
-// activateLocked begins activation, or joins the one in progress.
+// activateLocked starts an activation, or returns the one in progress.
 func (c *chunk) activateLocked() *flight {
 	if c.activating != nil {
 		return c.activating
@@ -29,7 +29,7 @@ func (c *chunk) activateLocked() *flight {
 	return f
 }
 
-// runActivation runs activation until the chunk is active or it is given up, and then answers those who wait.
+// runActivation retries until the chunk is active or activation fails, then wakes the waiters.
 func (c *chunk) runActivation(f *flight) {
 	ctx, cancel := context.WithTimeout(c.srv.ctx, c.srv.cfg.CopyTimeout+2*c.srv.cfg.MasterTimeout)
 	defer cancel()
@@ -37,7 +37,7 @@ func (c *chunk) runActivation(f *flight) {
 		err := c.activate(ctx)
 		c.mu.Lock()
 		if err == nil && !c.ready && c.role == rolePrimary && c.faults <= maxFaults {
-			c.mu.Unlock() // broken again already
+			c.mu.Unlock() // a replica has failed again already
 			continue
 		}
 		if err == nil && c.role != rolePrimary {
@@ -52,7 +52,7 @@ func (c *chunk) runActivation(f *flight) {
 			if errors.Is(err, dfserr.ErrNotExist) || errors.Is(err, dfserr.ErrNoReplica) {
 				outcome = err
 			}
-			if errors.Is(err, errOnlyReplicaFull) { // a writer would retry in vain
+			if errors.Is(err, errOnlyReplicaFull) { // the client would retry in vain
 				outcome = dfserr.Errorf(dfserr.ErrNoSpace, "%v", err)
 			}
 			if !c.ready {
@@ -77,9 +77,9 @@ type peerError struct {
 func (e *peerError) Error() string { return fmt.Sprintf("replica on server %s: %v", e.server, e.err) }
 func (e *peerError) Unwrap() error { return e.err }
 
-// activate makes this server the active primary: with the lease, and with every replica of the
-// configuration in step. It reports replicas that fail and goes on with the configuration that the
-// master then commits.
+// activate makes this server the active primary: it acquires the lease and makes the logs of all
+// replicas equal. It reports a failed replica to the master and continues with the configuration
+// that the master then commits.
 func (c *chunk) activate(ctx context.Context) error {
 	stale := 0
 	for range maxAttempts {
@@ -130,7 +130,7 @@ func (c *chunk) activate(ctx context.Context) error {
 		case err == nil:
 			return nil
 		case errors.As(err, &peer) && errors.Is(err, dfserr.ErrStaleVersion):
-			// The peer knows a newer version than the one granted; a newer grant will come.
+			// The peer knows a newer version than the granted one, so ask for a new grant.
 			if stale++; stale > 2 {
 				return dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: %v", c.id, grant.cfg.version, err)
 			}
@@ -153,11 +153,11 @@ func (c *chunk) activate(ctx context.Context) error {
 // errOnlyReplicaFull says that a chunk cannot be activated because its only replica has no space.
 var errOnlyReplicaFull = dfserr.Errorf(dfserr.ErrNoReplica, "the disk of the only replica is full")
 
-// resign ends the role after this server's own replica was reported lost; cfg is what the master
-// goes on with.
+// resign gives up the role after this server has reported its own replica as failed. cfg is the
+// configuration that the master returned.
 func (c *chunk) resign(f *failure, cfg *chunkConfig) error {
 	sentinel := dfserr.ErrNotPrimary
-	if cfg.primary() == c.srv.ID() { // there is no other
+	if cfg.primary() == c.srv.ID() { // the master has no other replica to make primary
 		sentinel = dfserr.ErrNoReplica
 	}
 	if f.noSpace && cfg.primary() == c.srv.ID() && len(cfg.replicas) == 1 {
@@ -170,7 +170,7 @@ func (c *chunk) resign(f *failure, cfg *chunkConfig) error {
 	return out
 }
 
-// tryRenew extends the lease of a primary that is active in the granted configuration.
+// tryRenew extends the lease if this server is already the active primary of the granted version.
 func (c *chunk) tryRenew(g grantReply, period uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -183,14 +183,14 @@ func (c *chunk) tryRenew(g grantReply, period uint64) bool {
 	return true
 }
 
-// prepareAll takes the granted configuration up: prepares the other replicas, finds the longest
-// log, brings all into step with it, applies what the master has ordered to come first, and makes
-// this server active.
+// prepareAll adopts the granted configuration. It prepares the other replicas, finds the longest
+// log, applies a pending seed or truncation, has every replica catch up, and makes this server the
+// active primary.
 func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64) error {
 	if err := c.lock(ctx); err != nil {
 		return err
 	}
-	defer func() { <-c.token }() // the flight looks at the queue when it ends
+	defer func() { <-c.token }() // runActivation processes the queue when it ends
 	cfg := g.cfg
 	a := &activation{c: c, cfg: cfg, number: c.srv.random()}
 	if err := a.begin(); err != nil {
@@ -200,7 +200,7 @@ func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64) err
 	defer done()
 	steps := []func(context.Context) error{a.prepareOthers, a.alignSelf, a.alignOthers}
 	if a.first = g.first && a.rep == nil && !a.needsSeedOrTrunc && c.hasQueuedWrite(); a.first {
-		steps = []func(context.Context) error{a.alignSelf} // no other replica can hold anything
+		steps = []func(context.Context) error{a.alignSelf} // no other replica can hold data yet
 	}
 	for _, step := range steps {
 		err := step(long)
@@ -213,27 +213,30 @@ func (c *chunk) prepareAll(ctx context.Context, g grantReply, period uint64) err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.activation != a.number { // fenced by the master, which needs no token
+	if c.activation != a.number { // the master has fenced this replica; fencing takes no token
 		return a.localError(dfserr.Errorf(dfserr.ErrStaleVersion, "activate chunk %s version %d: the role was taken away meanwhile", c.id, cfg.version))
 	}
 	c.becomeActiveLocked(a, g, period)
 	return nil
 }
 
-// hasQueuedWrite reports whether a client's frame has been waiting for the activation.
+// hasQueuedWrite reports whether a client's frame is waiting for the activation.
 func (c *chunk) hasQueuedWrite() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.queue) > 0 && c.queue[0].fromClient()
 }
 
-// becomeActiveLocked starts ordering writes: everything in the log is on every replica, so what
-// clients wait for is done.
+// becomeActiveLocked starts ordering writes. Every replica now has the whole log, so it
+// acknowledges the pending mutations that the log has kept.
 func (c *chunk) becomeActiveLocked(a *activation, g grantReply, period uint64) {
 	c.rep = a.rep
 	last := a.own.last
 	c.minReplicas, c.leaseUntil, c.currentIn, c.touchedAt = g.minReplicas, g.until, period, c.srv.boot.Now()
-	c.run = run{ready: true, began: last, localSeq: last, sentSeq: last, committed: last, length: a.state.Length, commitLen: a.state.Length, introducing: a.first}
+	c.run = run{
+		ready: true, began: last, localSeq: last, sentSeq: last, committed: last,
+		length: a.state.Length, commitLen: a.state.Length, introducing: a.first,
+	}
 	c.completeLocked()
 	c.linkAllLocked()
 	c.end.last = 0
@@ -241,7 +244,8 @@ func (c *chunk) becomeActiveLocked(a *activation, g grantReply, period uint64) {
 	c.recordCommitted(a.rep, last)
 	c.dropWaitersLocked(a.kept, dfserr.Errorf(dfserr.ErrStaleVersion, "write to chunk %s", c.id))
 	if c.tooFewReplicasLocked() {
-		c.dropPendingLocked(0, dfserr.Errorf(dfserr.ErrTooFewReplicas, "write to chunk %s version %d, which has %d replicas", c.id, c.promised, len(c.cfg.replicas)))
+		c.dropPendingLocked(0, dfserr.Errorf(dfserr.ErrTooFewReplicas, "write to chunk %s version %d, which has %d replicas",
+			c.id, c.promised, len(c.cfg.replicas)))
 	}
 	for i := range c.pending {
 		c.doneLocked(&c.pending[i], false)
@@ -250,7 +254,7 @@ func (c *chunk) becomeActiveLocked(a *activation, g grantReply, period uint64) {
 	c.wakeLocked()
 }
 
-// setReplica notes the replica after it was made or replaced. The caller holds the token.
+// setReplica records a created, replaced or removed replica. The caller holds the token.
 func (c *chunk) setReplica(rep *store.Replica) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -265,7 +269,7 @@ func (c *chunk) replica() *store.Replica {
 	return c.rep
 }
 
-// endOf describes a log for comparison.
+// endOf summarizes a replica's log for comparison with another.
 func endOf(s store.State) logEnd {
 	end := logEnd{exists: true, last: s.LastSeq, base: s.BaseSeq}
 	for _, e := range s.Epochs {
@@ -274,8 +278,9 @@ func endOf(s store.State) logEnd {
 	return end
 }
 
-// compareReplicas has the replicas of a chunk compared, and brought into step, of which this server is
-// primary, if all are there: good checksums do not tell whether a replica is of today.
+// compareReplicas activates a chunk, which makes its replicas equal, if this server is its primary
+// and all its servers are live. The scrubber needs this because a stale replica has valid
+// checksums.
 func (s *Server) compareReplicas(ctx context.Context, id dfs.ChunkID) {
 	cfg, err := s.lookupConfig(ctx, id)
 	if err != nil || cfg.primary() != s.ID() || slices.ContainsFunc(cfg.wire.GetReplicas(), func(r *dfsv1.ServerAddr) bool { return !r.GetAlive() }) {

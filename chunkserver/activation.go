@@ -10,32 +10,32 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// activation is one attempt to bring the replicas of a configuration into step. It is used with the
-// chunk's token held.
+// activation is one attempt to make the replicas of a configuration equal. Its methods need the
+// chunk's token.
 type activation struct {
 	c                *chunk
 	cfg              *chunkConfig
 	number           uint64
-	rep              *store.Replica // this server's; nil while it does not exist
-	own              logEnd         // of its log, or of what it will be made with
+	rep              *store.Replica // the local replica; nil until it exists
+	own              logEnd         // the local log, or the log that it will be created with
 	state            store.State    // of rep
-	needsSeedOrTrunc bool           // the configuration has a seed or a cut that may have to be applied
+	needsSeedOrTrunc bool           // the configuration has a seed or truncation that may be unapplied
 	others           []peerLog
-	kept             dfs.Seq // mutations up to this one were in the log here all along
-	first            bool    // the first mutation prepares the others
+	kept             dfs.Seq // the local log had the mutations up to this one before the activation
+	first            bool    // the chunk is new: its first mutation prepares the secondaries
 }
 
-// peerLog is another replica.
+// peerLog is another replica's reply to Prepare.
 type peerLog struct {
 	server dfs.ServerID
 	end    logEnd
-	ready  bool // in step without a copy
+	ready  bool // already caught up, so it needs no copy
 }
 
-// localError says that this server's own replica cannot be used.
+// localError attributes err to this server's own replica.
 func (a *activation) localError(err error) error { return a.c.srv.localError(err) }
 
-// begin looks at the log here and takes the role on.
+// begin inspects the local log and takes the role of a primary that is not active yet.
 func (a *activation) begin() error {
 	c, cfg := a.c, a.cfg
 	rep, state, err := c.inspect(cfg.version)
@@ -43,7 +43,7 @@ func (a *activation) begin() error {
 	case errors.Is(err, dfserr.ErrNotExist) && cfg.born:
 		return dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s", c.id)
 	case errors.Is(err, dfserr.ErrNotExist):
-		a.own = cfg.initialLog() // made by alignSelf, unless others have more
+		a.own = cfg.initialLog() // alignSelf creates it, and copies a longer log if a peer has one
 	case err != nil:
 		return err
 	default:
@@ -66,9 +66,9 @@ func (a *activation) begin() error {
 	return nil
 }
 
-// inspect returns the replica and its state if it may take part in a configuration of the given
-// version: also one with damaged bytes may, which serves the others. The caller holds the token.
-// ErrNotExist: there is none.
+// inspect returns the replica and its state if it may join a configuration of the given version. A
+// replica with corrupt blocks may join, because it can serve its other blocks. inspect returns
+// ErrNotExist if there is no replica. The caller holds the token.
 func (c *chunk) inspect(version dfs.Version) (*store.Replica, store.State, error) {
 	none := func(err error) (*store.Replica, store.State, error) { return nil, store.State{}, err }
 	rep, err := c.open()
@@ -77,7 +77,7 @@ func (c *chunk) inspect(version dfs.Version) (*store.Replica, store.State, error
 	}
 	state, err := rep.State()
 	switch {
-	case errors.Is(err, dfserr.ErrNotExist): // made before a crash and never durable
+	case errors.Is(err, dfserr.ErrNotExist): // created before a crash and never synced
 		c.setReplica(nil)
 		return none(err)
 	case err != nil:
@@ -92,7 +92,7 @@ func (c *chunk) inspect(version dfs.Version) (*store.Replica, store.State, error
 	return rep, state, nil
 }
 
-// prepareOthers binds the other replicas to this attempt and learns how far their logs reach.
+// prepareOthers binds the other replicas to this activation and learns where their logs end.
 func (a *activation) prepareOthers(ctx context.Context) error {
 	req := &dfsv1.PrepareRequest{
 		Config: a.cfg.wire, Primary: uint64(a.c.srv.ID()), Activation: a.number,
@@ -119,7 +119,7 @@ func (a *activation) prepareOthers(ctx context.Context) error {
 	})
 }
 
-// forEachPeer calls f for every other replica at the same time and returns the first failure, in chain
+// forEachPeer calls f concurrently for every other replica. It returns the first failure, in chain
 // order, as a *peerError.
 func (a *activation) forEachPeer(f func(i int, server dfs.ServerID) error) error {
 	servers := a.cfg.replicas[1:]
@@ -137,7 +137,7 @@ func (a *activation) forEachPeer(f func(i int, server dfs.ServerID) error) error
 	for i := 1; i < len(servers); i++ {
 		<-done
 	}
-	// A newer version somewhere makes everything else moot.
+	// A peer that knows a newer version makes all other errors irrelevant.
 	for i, err := range errs {
 		if errors.Is(err, dfserr.ErrStaleVersion) {
 			return &peerError{servers[i], err}
@@ -151,13 +151,13 @@ func (a *activation) forEachPeer(f func(i int, server dfs.ServerID) error) error
 	return nil
 }
 
-// maxAdoptedSeq is up to how many mutations of others a primary takes over that has no replica: the
-// primary before it may have died over the first ones, which bring the configuration to replicas
-// one by one (docs/adr/0007-activation.md). Beyond that it has lost its own, and another takes
-// its place.
+// maxAdoptedSeq is the longest log that a primary without a replica copies from a peer. The first
+// mutations create the replicas one by one, and the previous primary may have died during them
+// (docs/adr/0007-activation.md). A longer log means that this server has lost its replica, so
+// another server must become primary.
 const maxAdoptedSeq = 64
 
-// alignSelf makes the log here the longest of all and brings it up to the configuration.
+// alignSelf makes the local log equal to the longest one, then applies any seed or truncation.
 func (a *activation) alignSelf(ctx context.Context) error {
 	c := a.c
 	best := -1
@@ -169,7 +169,8 @@ func (a *activation) alignSelf(ctx context.Context) error {
 	made := a.rep == nil
 	if made {
 		if best >= 0 && a.others[best].end.last > maxAdoptedSeq {
-			return a.localError(dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: others have %d mutations and there is no replica here", c.id, a.others[best].end.last))
+			return a.localError(dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s: others have %d mutations and there is no replica here",
+				c.id, a.others[best].end.last))
 		}
 		rep, _, err := c.create(a.cfg)
 		if err != nil {
@@ -187,7 +188,7 @@ func (a *activation) alignSelf(ctx context.Context) error {
 			a.kept = 0
 		}
 		if err := c.pull(ctx, pullRequest{source: p.server, version: a.cfg.version, keep: keep, whole: whole, last: p.end.last}); err != nil {
-			if made { // the others have something, and this server nothing: whatever the reason, they stay
+			if made { // only the peers have data: blame this server, so that they stay in the configuration
 				if derr := c.srv.store().Delete(c.id, a.cfg.version); derr != nil {
 					c.srv.log.Warn("removing a replica that was begun failed", "chunk", c.id, "error", derr)
 				}
@@ -212,8 +213,7 @@ func (a *activation) alignSelf(ctx context.Context) error {
 	return nil
 }
 
-// create makes the replica of a chunk that has never been used, with its seed. The caller holds the
-// token.
+// create creates the replica of a new chunk, with its seed. The caller holds the token.
 func (c *chunk) create(cfg *chunkConfig) (*store.Replica, store.State, error) {
 	version := cfg.version
 	if len(cfg.seed) > 0 {
@@ -230,7 +230,7 @@ func (c *chunk) create(cfg *chunkConfig) (*store.Replica, store.State, error) {
 			err = rep.SetVersion(cfg.version)
 		}
 		if err == nil {
-			err = rep.Sync() // the bytes were on stable storage at the masters, which forget them once the chunk is in use
+			err = rep.Sync() // the masters had the seed on stable storage, and drop it once the chunk is in use
 		}
 	}
 	if err != nil {
@@ -240,14 +240,14 @@ func (c *chunk) create(cfg *chunkConfig) (*store.Replica, store.State, error) {
 	return rep, state, err
 }
 
-// seedMutation is the mutation that stores a chunk's seed, the first of all.
+// seedMutation returns the chunk's first mutation, which stores its seed.
 func seedMutation(cfg *chunkConfig, version dfs.Version) *store.Mutation {
 	return &store.Mutation{
 		Kind: store.KindWrite, Version: version, Seq: 1, Len: int64(len(cfg.seed)), Data: [][]byte{cfg.seed}, CRCs: dfs.BlockCRCs(0, cfg.seed),
 	}
 }
 
-// bestOf returns the longest log found so far.
+// bestOf returns the log of peer i, or the local log if i is negative.
 func (a *activation) bestOf(i int) logEnd {
 	if i < 0 {
 		return a.own
@@ -255,16 +255,16 @@ func (a *activation) bestOf(i int) logEnd {
 	return a.others[i].end
 }
 
-// applySeedAndTruncation appends the seed and the cut that the master wants before any other mutation, unless
-// the log has them. They are on stable storage when it returns, as they were at the masters, which
-// forget them.
+// applySeedAndTruncation appends the seed and the truncation that must precede any other mutation,
+// unless the log has them. It syncs them, because the masters had them on stable storage and will
+// now drop them.
 func (a *activation) applySeedAndTruncation() error {
 	state, err := a.rep.State()
 	if err != nil {
 		return err
 	}
 	seq := state.LastSeq
-	if seq == 0 && len(a.cfg.seed) > 0 { // making it was interrupted
+	if seq == 0 && len(a.cfg.seed) > 0 { // the replica's creation was interrupted
 		seq++
 		if err := a.rep.Append(seedMutation(a.cfg, a.cfg.version)); err != nil {
 			return err
@@ -286,7 +286,7 @@ func (a *activation) applySeedAndTruncation() error {
 	return a.rep.Sync()
 }
 
-// alignOthers brings every other replica into step with the log here.
+// alignOthers has every other replica catch up with the local log.
 func (a *activation) alignOthers(ctx context.Context) error {
 	return a.forEachPeer(func(i int, server dfs.ServerID) error {
 		p := a.others[i]

@@ -12,11 +12,11 @@ type epoch struct {
 	first   dfs.Seq
 }
 
-// logEnd is what must be known of a replica's log to compare it with another's.
+// logEnd summarizes a replica's log well enough to compare it with another.
 type logEnd struct {
 	exists bool
-	last   dfs.Seq // of the last mutation; 0: none
-	base   dfs.Seq // single mutations are kept only after this one
+	last   dfs.Seq // seq of the last mutation; 0: none
+	base   dfs.Seq // compaction has merged the mutations up to this one
 	epochs []epoch // ascending by version and by first; some may hold no mutation
 }
 
@@ -40,15 +40,15 @@ func (l logEnd) lastVersion() dfs.Version {
 	return v
 }
 
-// compareLogs orders logs by how much they hold: by the version of the last mutation, then by its
-// seq. Logs that compare equal are equal, because one primary orders all mutations of a version
-// (PacificA §3; Raft §5.4.1 compares likewise).
+// compareLogs orders logs by the version of their last mutation, then by its seq. Logs that compare
+// equal are identical, because one primary orders all mutations of a version (PacificA §3; Raft
+// §5.4.1 uses the same rule).
 func compareLogs(a, b logEnd) int {
 	return cmp.Or(cmp.Compare(a.lastVersion(), b.lastVersion()), cmp.Compare(a.last, b.last))
 }
 
-// commonPrefix returns the highest seq up to which both logs hold the same mutations: those with
-// equal version and seq are the same, and so is everything before them.
+// commonPrefix returns the highest seq up to which both logs are identical. Two mutations with the
+// same version and seq are equal, and so are all mutations before them.
 func commonPrefix(a, b logEnd) dfs.Seq {
 	s := min(a.last, b.last)
 	for s > 0 {
@@ -66,8 +66,8 @@ func commonPrefix(a, b logEnd) dfs.Seq {
 	return 0
 }
 
-// copyPlan says how target becomes a copy of source: what it keeps, and whether it must take
-// everything anew because one of the two no longer has single mutations from there on.
+// copyPlan decides how target becomes a copy of source. target keeps its mutations up to keep. It
+// needs a whole copy if it does not exist, or if either log has been compacted past keep.
 func copyPlan(source, target logEnd) (keep dfs.Seq, whole bool) {
 	if !target.exists {
 		return 0, true

@@ -49,8 +49,8 @@ func TestCopyPlan(t *testing.T) {
 	}
 }
 
-// TestCommonPrefixAgainstLogs compares with a walk over logs written out in full, made the way
-// chains make them: every version continues a prefix of some log of an earlier one.
+// TestCommonPrefixAgainstLogs checks commonPrefix against a scan of full logs. As in a real chain,
+// each version continues a prefix of some log of an earlier version.
 func TestCommonPrefixAgainstLogs(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {

@@ -12,21 +12,21 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// An append goes to the end of the file, and where that is only the master knows: another client
-// may have added a chunk further on, or made the file longer without writing. So a primary takes
-// appends only while it knows from the master that the file ends in its chunk, and the master,
-// before it lets the file end elsewhere, has the primary forget that (Stat with hold_appends). From
-// then on the next append makes the primary ask again.
+// An append goes to the end of the file, which only the master knows: another client may have added
+// a later chunk, or extended the file without writing. So a primary accepts appends only while the
+// master has confirmed that the file ends in its chunk. The master revokes that permission (Stat
+// with hold_appends) before it lets the file end elsewhere. The next append then makes the primary
+// ask the master again.
 
 // fileEnd is what a primary knows about the end of the file. chunk.mu guards it.
 type fileEnd struct {
 	mayAppend bool             // the file ends in this chunk
-	minOffset int64            // at this offset in it, or later; below 0: before it while it is empty
-	holds     uint64           // grows when the master takes may back
-	askedAt   boottime.Instant // when the master last said
-	last      dfs.Seq          // of the newest append in this activation
+	minOffset int64            // lowest offset for an append; negative: while the chunk is empty, the file ends before it
+	holds     uint64           // counts the master's revocations of mayAppend
+	askedAt   boottime.Instant // time of the master's last answer
+	last      dfs.Seq          // seq of the newest append in this activation
 
-	refused []requestID // appends that were refused for good: at most refusedKept, oldest first
+	refused []requestID // permanently refused appends: at most maxRefused, oldest first
 }
 
 // requestID names a client's mutation of one chunk.
@@ -35,37 +35,37 @@ type requestID struct{ writer, request uint64 }
 const (
 	// maxRefused is how many refused appends a chunk remembers.
 	maxRefused = 256
-	// tailRecheckInterval is for how long the answer that the file ends elsewhere is not doubted.
+	// tailRecheckInterval is how long a primary caches the answer that the file ends elsewhere.
 	tailRecheckInterval = 5 * time.Millisecond
 )
 
-// update takes the master's word, unless it was taken back after the question.
+// update stores the master's answer. A revocation that came after the request overrides it.
 func (e *fileEnd) update(g grantReply, now boottime.Instant) {
 	e.askedAt = now
 	e.mayAppend = !g.noAppend && e.holds == g.holds
 	e.minOffset = g.appendFrom
 }
 
-// acceptsAppends reports whether appends go to this chunk, of some length.
+// acceptsAppends reports whether the chunk, which has the given length, accepts appends.
 func (e *fileEnd) acceptsAppends(length int64) bool {
 	return e.mayAppend && (length > 0 || e.minOffset >= 0)
 }
 
-// needsRecheck reports whether the master must be asked before an append is decided on.
+// needsRecheck reports whether the primary must ask the master before it decides on an append.
 func (e *fileEnd) needsRecheck(now boottime.Instant, length int64) bool {
 	return !e.acceptsAppends(length) && now.Sub(e.askedAt) >= tailRecheckInterval
 }
 
-// isTail reports whether the file ends in this chunk, and so has none after it, as far as the
-// master has said and not taken back. Without appends it mostly has not said.
+// isTail reports whether the master has confirmed, and not revoked, that this is the file's last
+// chunk. Without appends there is usually no such confirmation.
 func (c *chunk) isTail() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.end.mayAppend && c.usableLocked(c.srv.boot.Now())
 }
 
-// checkAppend refuses an append that the file does not end here for, or that has been refused
-// before: its client has gone on elsewhere, and what arrives is a late copy.
+// checkAppend refuses an append if the file does not end in this chunk. It also refuses a late
+// duplicate of a refused append, because the client has already retried that one elsewhere.
 func (c *chunk) checkAppend(h *dfsv1.WriteHeader) error {
 	if h.GetKind() != dfsv1.MutationKind_APPEND {
 		return nil
@@ -78,8 +78,8 @@ func (c *chunk) checkAppend(h *dfsv1.WriteHeader) error {
 	return nil
 }
 
-// takeAppendLocked notes the seq that an append is about to get, or refuses it because the master
-// has taken the permission back since it was looked at.
+// takeAppendLocked records the seq that an append is about to get. It refuses the append if the
+// master has revoked the permission since checkAppend.
 func (c *chunk) takeAppendLocked(h *dfsv1.WriteHeader, seq dfs.Seq) error {
 	if h.GetKind() != dfsv1.MutationKind_APPEND {
 		return nil
@@ -97,7 +97,7 @@ func (c *chunk) notTailLocked(h *dfsv1.WriteHeader) error {
 	return err
 }
 
-// recordRefusal remembers an append that had no room.
+// recordRefusal remembers an append that did not fit into the chunk.
 func (c *chunk) recordRefusal(h *dfsv1.WriteHeader, err error) {
 	if h.GetKind() != dfsv1.MutationKind_APPEND || !errors.Is(err, dfserr.ErrChunkFull) {
 		return
@@ -118,8 +118,8 @@ func (e *fileEnd) refuse(h *dfsv1.WriteHeader) {
 	e.refused = append(e.refused, id)
 }
 
-// holdAppends takes no appends until the master has been asked again, and waits until those taken
-// are committed.
+// holdAppends blocks appends until the primary has asked the master again, and waits for the
+// accepted ones to commit.
 func (c *chunk) holdAppends(ctx context.Context, v view) error {
 	c.mu.Lock()
 	c.end.holds++

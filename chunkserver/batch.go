@@ -10,15 +10,13 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A frame may carry several small mutations, of any chunks (docs/adr/0046-together.md). They are
-// taken one after the other, each as if it had come alone; only what is sent for their sake leaves
-// together, too.
+// A batched frame carries several small mutations, of any chunks (docs/adr/0046-together.md). The
+// server processes them in order, as if each had its own frame, and batches the resulting sends.
 
-// maxBatchBytes bounds the data of one frame that carries several.
+// maxBatchBytes bounds the payload of a batched frame.
 const maxBatchBytes = 256 * dfs.KiB
 
-// outbox has the streams on which something waits to be sent until a frame's mutations have all
-// been taken.
+// outbox collects the streams to flush once all mutations of a batched frame are processed.
 type outbox struct {
 	downs []*downstream
 	ups   []*forwardStream
@@ -45,7 +43,7 @@ func (o *outbox) flush() {
 	}
 }
 
-// split returns the frames that w carries, or w.
+// split returns the frames inside a batched frame, or w itself if it is not batched.
 func (w *work) split() ([]*work, error) {
 	var frames []*work
 	var lengths []int64
@@ -82,15 +80,15 @@ func (w *work) split() ([]*work, error) {
 	return frames, nil
 }
 
-// dispatch hands frames that have come together to their chunks, which admit names; or it says why one
-// is refused.
+// dispatch passes frames that arrived in one batch to their chunks. admit returns a frame's chunk,
+// or the reason to refuse the frame.
 func (s *Server) dispatch(frames []*work, admit func(w *work) (dfs.ChunkID, error)) {
 	var out *outbox
 	if len(frames) > 1 {
 		out = new(outbox)
 		defer out.flush()
 	}
-	var mine []*chunk // their queues are to be worked off here
+	var mine []*chunk // the chunks whose queues this goroutine must process
 	for _, w := range frames {
 		id, err := admit(w)
 		var c *chunk
@@ -114,8 +112,7 @@ func (s *Server) dispatch(frames []*work, admit func(w *work) (dfs.ChunkID, erro
 	}
 }
 
-// batchLen returns how many of the frames at the beginning of a queue, but at least one, can be
-// sent as one.
+// batchLen returns how many frames at the head of a queue fit into one batch; at least one.
 func batchLen(queue []*work) int {
 	bytes := 0
 	for i, w := range queue[:min(len(queue), dfs.MaxTogether)] {
@@ -127,7 +124,7 @@ func batchLen(queue []*work) int {
 	return min(len(queue), dfs.MaxTogether)
 }
 
-// mergeFrames makes one frame of several.
+// mergeFrames combines frames into one batched frame.
 func mergeFrames(frames []*work) (*dfsv1.ForwardHeader, mem.BufferSlice) {
 	h, data := &dfsv1.ForwardHeader{Each: make([]*dfsv1.ForwardHeader, len(frames))}, make(mem.BufferSlice, 0, 2*len(frames))
 	for i, w := range frames {

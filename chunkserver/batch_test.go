@@ -20,7 +20,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// sendEach sends mutations in one frame and returns where each answer will come.
+// sendEach sends mutations in one frame and returns the channels for their acknowledgements.
 func (wr *writer) sendEach(headers []*dfsv1.WriteHeader, data []byte) []chan *dfsv1.WriteAck {
 	answers := make([]chan *dfsv1.WriteAck, len(headers))
 	wr.mu.Lock()
@@ -34,8 +34,8 @@ func (wr *writer) sendEach(headers []*dfsv1.WriteHeader, data []byte) []chan *df
 	return answers
 }
 
-// TestBatchedFrame: mutations of several chunks in one frame take effect in their order, and each has
-// its own answer; the replicas get them together, too.
+// TestBatchedFrame: mutations of several chunks in one frame take effect in order, and each has its
+// own acknowledgement. The secondaries also get them in a batch.
 func TestBatchedFrame(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		const chunks, writes = 3, 60
@@ -114,8 +114,7 @@ func TestBatchedFrameMalformed(t *testing.T) {
 	})
 }
 
-// TestBatchedFrameQueue: what is sent as one frame keeps its order, and leaves out what is large or no
-// write.
+// TestBatchedFrameQueue: a batch keeps the queue's order, and contains only small writes.
 func TestBatchedFrameQueue(t *testing.T) {
 	frame := func(kind dfsv1.MutationKind, n int) *work {
 		return &work{link: &dfsv1.ForwardHeader{Kind: kind}, frame: rpc.Frame{Data: mem.BufferSlice{mem.SliceBuffer(make([]byte, n))}}}
@@ -139,9 +138,8 @@ func TestBatchedFrameQueue(t *testing.T) {
 	}
 }
 
-// TestBatchedFrameHungDisk: one of a secondary's two disks takes nothing for a while. A mutation of a
-// chunk on the other disk, which came in the same frame and is in the log, is acknowledged all the
-// same.
+// TestBatchedFrameHungDisk: one of a secondary's two disks hangs for a while. A mutation from the
+// same frame that is already in a log on the other disk is still acknowledged.
 func TestBatchedFrameHungDisk(t *testing.T) {
 	t.Run("two frames", func(t *testing.T) { batchedFrameHungDisk(t, false) })
 	t.Run("one frame", func(t *testing.T) { batchedFrameHungDisk(t, true) })
@@ -233,13 +231,13 @@ func TestBatchedFrameTooMany(t *testing.T) {
 	})
 }
 
-// TestBatchedFrameFitsMessage: what is sent as one frame fits into a message, however small the
-// mutations are.
+// TestBatchedFrameFitsMessage: a batch fits into one message, however small its mutations are.
 func TestBatchedFrameFitsMessage(t *testing.T) {
 	var queue []*work
 	for i := range 200_000 {
 		h := &dfsv1.ForwardHeader{
-			Chunk: 1 << 62, Version: 1 << 40, Seq: uint64(i + 1<<20), Kind: dfsv1.MutationKind_WRITE, Offset: int64(i + 1<<20), Length: 1, Writer: 1 << 63, Request: uint64(i + 1),
+			Chunk: 1 << 62, Version: 1 << 40, Seq: uint64(i + 1<<20), Kind: dfsv1.MutationKind_WRITE,
+			Offset: int64(i + 1<<20), Length: 1, Writer: 1 << 63, Request: uint64(i + 1),
 			Crcs: []uint32{1 << 31}, CommittedSeq: uint64(i + 1<<20), Activation: 1 << 63,
 		}
 		queue = append(queue, &work{link: h, frame: rpc.Frame{Data: mem.BufferSlice{mem.SliceBuffer([]byte{1})}}})
@@ -255,8 +253,8 @@ func TestBatchedFrameFitsMessage(t *testing.T) {
 	}
 }
 
-// TestBatchedFrameMemory: what the mutations of a frame take inside the server is charged to its
-// stream, however many and small they are.
+// TestBatchedFrameMemory: the memory of a batch's mutations is charged to its stream, however many
+// and small they are.
 func TestBatchedFrameMemory(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
@@ -322,8 +320,8 @@ func TestCompactIdleOnce(t *testing.T) {
 	})
 }
 
-// TestBatchedFrameCharge: while a mutation waits inside the server its data are charged, also when it
-// came with many that are gone.
+// TestBatchedFrameCharge: a waiting mutation's data stays charged after the rest of its batch is
+// done.
 func TestBatchedFrameCharge(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)

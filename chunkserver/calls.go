@@ -16,15 +16,15 @@ import (
 // grantReply is the master's answer to a request for a write lease.
 type grantReply struct {
 	cfg         *chunkConfig
-	until       boottime.Instant // of the lease
+	until       boottime.Instant // when the lease expires
 	minReplicas int
 	noAppend    bool   // the file does not end in this chunk
-	appendFrom  int64  // least offset of an append
-	first       bool   // nobody has had the lease before: no replica holds anything
-	holds       uint64 // chunk.holds when the question was asked
+	appendFrom  int64  // lowest offset for an append
+	first       bool   // this is the chunk's first lease, so no replica holds data
+	holds       uint64 // fileEnd.holds when the request was sent
 }
 
-// askLeader makes one call to the leading master. It is given up when another one leads.
+// askLeader makes one call to the leading master, and cancels it if the leader changes.
 func askLeader[R any](ctx context.Context, s *Server, call func(context.Context, grpc.ClientConnInterface) (*R, error)) (*R, error) {
 	addr, lead := s.currentLeader()
 	conn, err := s.control.GetCalls(addr, 0)
@@ -62,22 +62,22 @@ func (s *Server) acquireLease(ctx context.Context, id dfs.ChunkID) (grantReply, 
 	}, nil
 }
 
-// failure is something to tell the master about a replica.
+// failure describes a failed replica, for a report to the master.
 type failure struct {
-	server  dfs.ServerID // whose replica cannot be used; 0: nothing failed, the configuration is wanted
-	version dfs.Version  // of the configuration in which it was found out
+	server  dfs.ServerID // the server of the failed replica; 0: only look up the configuration
+	version dfs.Version  // the configuration in which it failed
 	reason  string
 	corrupt bool
-	full    bool // the replica is whole, and has no room to grow
+	full    bool // the replica is intact, but its disk has no space for it to grow
 	noSpace bool // the replica could not be created or prepared because its disk is full
 }
 
-// reportFailure tells the master of a replica that cannot be used and returns the configuration to
-// go on with.
+// reportFailure reports a failed replica to the master and returns the configuration to use next.
 func (s *Server) reportFailure(ctx context.Context, id dfs.ChunkID, f failure) (*chunkConfig, error) {
 	reply, err := askLeader(ctx, s, func(ctx context.Context, conn grpc.ClientConnInterface) (*dfsv1.ReportFailureReply, error) {
 		return dfsv1.NewMasterClient(conn).ReportFailure(ctx, &dfsv1.ReportFailureRequest{
-			Chunk: uint64(id), Version: uint64(f.version), Server: uint64(f.server), Reason: f.reason, Reporter: uint64(s.ID()), Corrupt: f.corrupt, Full: f.full,
+			Chunk: uint64(id), Version: uint64(f.version), Server: uint64(f.server), Reason: f.reason,
+			Reporter: uint64(s.ID()), Corrupt: f.corrupt, Full: f.full,
 		})
 	})
 	if err != nil {
@@ -91,14 +91,14 @@ func (s *Server) reportFailure(ctx context.Context, id dfs.ChunkID, f failure) (
 	return cfg, nil
 }
 
-// lookupConfig asks the master for the committed configuration of a chunk: a report about no
-// server.
+// lookupConfig asks the master for a chunk's committed configuration, by a failure report that
+// names no server.
 func (s *Server) lookupConfig(ctx context.Context, id dfs.ChunkID) (*chunkConfig, error) {
 	return s.reportFailure(ctx, id, failure{reason: "lookup"})
 }
 
-// peer returns a client for control calls to another chunkserver, which are given up when that has
-// stopped.
+// peer returns a client for control calls to another chunkserver. The calls fail when the failure
+// detector considers that server stopped.
 func (s *Server) peer(id dfs.ServerID) (dfsv1.ChunkClient, error) {
 	addr, err := s.members.lookup(id)
 	if err != nil {
@@ -111,7 +111,7 @@ func (s *Server) peer(id dfs.ServerID) (dfsv1.ChunkClient, error) {
 	return dfsv1.NewChunkClient(s.detector.Over(conn, id)), nil
 }
 
-// peerUp is peer for a server that a new configuration has: it may just have come back.
+// peerUp is like peer, for a member of a new configuration, which may have just restarted.
 func (s *Server) peerUp(ctx context.Context, id dfs.ServerID) (dfsv1.ChunkClient, error) {
 	addr, err := s.members.lookup(id)
 	if err != nil {
@@ -124,7 +124,7 @@ func (s *Server) peerUp(ctx context.Context, id dfs.ServerID) (dfsv1.ChunkClient
 	return dfsv1.NewChunkClient(s.detector.Over(conn, id)), nil
 }
 
-// ping asks another chunkserver whether it is there, on the connection for short calls.
+// ping checks that another chunkserver responds on the control connection.
 func (s *Server) ping(ctx context.Context, id dfs.ServerID) error {
 	addr, err := s.members.lookup(id)
 	if err != nil {
@@ -134,12 +134,11 @@ func (s *Server) ping(ctx context.Context, id dfs.ServerID) error {
 	if err != nil {
 		return err
 	}
-	_, err = dfsv1.NewChunkClient(conn).Stat(ctx, &dfsv1.ChunkStatRequest{}) // of no chunk: its error says who answers
+	_, err = dfsv1.NewChunkClient(conn).Stat(ctx, &dfsv1.ChunkStatRequest{}) // names no chunk; the error shows which server answered
 	return err
 }
 
-// reachable reports whether a fresh connection to another chunkserver can be made and it is that
-// server which answers.
+// reachable reports whether a new connection to addr succeeds and chunkserver id answers there.
 func (s *Server) reachable(ctx context.Context, id dfs.ServerID, addr string) bool {
 	if s.control.Probe(ctx, addr) != nil {
 		return false
@@ -150,7 +149,7 @@ func (s *Server) reachable(ctx context.Context, id dfs.ServerID, addr string) bo
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.PeerTimeout)
 	defer cancel()
-	_, err = dfsv1.NewChunkClient(conn).Stat(ctx, &dfsv1.ChunkStatRequest{}) // of no chunk: its error says who answers
+	_, err = dfsv1.NewChunkClient(conn).Stat(ctx, &dfsv1.ChunkStatRequest{}) // names no chunk; the error shows which server answered
 	return rpc.Answers(err)
 }
 

@@ -7,30 +7,27 @@ import (
 	"dfs/internal/planted"
 )
 
-// A mutation goes from the primary to the other replicas in one of two ways
-// (docs/adr/0017-ways-of-frames.md): along the chain, where each server passes it on, or spread,
-// from the primary to all at once. The first spares the primary's network, the second is two hops
-// there and back instead of one for each replica. Which of them is taken changes only while every
-// replica has everything that was sent, so that no server ever gets mutations over two ways at a
-// time.
+// A mutation reaches the secondaries in one of two ways (docs/adr/0017-ways-of-frames.md). In a
+// chain each server forwards it to the next, which saves the primary's bandwidth. With fan-out the
+// primary sends it to all secondaries at once, which costs one round trip instead of one per
+// replica. The primary switches only when every replica has acknowledged all it was sent, so no
+// server receives mutations over two paths at once.
 //
-// Frames share a stream to a server only with those that go equally far after it
-// (docs/adr/0017-ways-of-frames.md).
+// Frames share a stream to a server only if they have the same number of hops left after it.
 
-// link is the way from this server to another for mutations of one chunk. chunk.mu guards it.
+// link is one chunk's replication state towards one successor. chunk.mu guards it.
 type link struct {
 	server         dfs.ServerID
-	rest           []uint64    // the chain after it, to which it passes mutations on
-	down           *downstream // nil: not used yet, or broken with nothing under way
-	sent           dfs.Seq     // given to it
-	acked          dfs.Seq     // in its log, and in those of the chain after it
-	progressAt     time.Time   // acked last rose, or sent rose from it
-	synced         dfs.Seq     // of a direct one: its log is on stable storage up to here, as far as was asked within this activation
-	syncProgressAt time.Time   // synced last rose, or syncAsked rose from it
+	rest           []uint64    // the servers after it in the chain
+	down           *downstream // nil: not used yet, or it failed with nothing in flight
+	sent           dfs.Seq     // last mutation sent to it
+	acked          dfs.Seq     // last mutation that it and the rest of the chain have
+	progressAt     time.Time   // when acked last rose, or sent rose above it
+	synced         dfs.Seq     // direct links only: last mutation that it has synced on request in this activation
+	syncProgressAt time.Time   // when synced last rose, or syncRequested rose above it
 }
 
-// linkAllLocked makes a primary's links, over which everything up to localSeq counts as sent and
-// acknowledged.
+// linkAllLocked creates a primary's links. All mutations up to localSeq count as acknowledged.
 func (c *chunk) linkAllLocked() {
 	others := c.cfg.replicas[1:]
 	c.direct = make([]link, len(others))
@@ -38,7 +35,7 @@ func (c *chunk) linkAllLocked() {
 		c.direct[i] = link{server: id, sent: c.localSeq, acked: c.localSeq}
 	}
 	c.fanOut = len(others) < 2
-	if c.fanOut { // nobody has anything to pass on
+	if c.fanOut { // with fewer than two secondaries there is no chain
 		return
 	}
 	next := link{server: others[0], sent: c.localSeq, acked: c.localSeq}
@@ -48,7 +45,7 @@ func (c *chunk) linkAllLocked() {
 	c.chain = []link{next}
 }
 
-// activeLinksLocked returns the links that mutations go over now.
+// activeLinksLocked returns the links that currently carry mutations.
 func (c *chunk) activeLinksLocked() []link {
 	if c.fanOut {
 		return c.direct
@@ -56,7 +53,7 @@ func (c *chunk) activeLinksLocked() []link {
 	return c.chain
 }
 
-// allAckedLocked reports whether everything sent is acknowledged.
+// allAckedLocked reports whether every sent mutation is acknowledged.
 func (c *chunk) allAckedLocked() bool {
 	for _, l := range c.activeLinksLocked() {
 		if l.sent != l.acked {
@@ -66,8 +63,7 @@ func (c *chunk) allAckedLocked() bool {
 	return true
 }
 
-// replicatedSeqLocked returns the highest mutation that is in the log here and in those of everyone after
-// this server.
+// replicatedSeqLocked returns the last mutation that this server and all its successors have.
 func (c *chunk) replicatedSeqLocked() dfs.Seq {
 	to := c.localSeq
 	if planted.Bug("a primary acknowledges alone") {
@@ -79,8 +75,8 @@ func (c *chunk) replicatedSeqLocked() dfs.Seq {
 	return to
 }
 
-// chooseFanOutLocked decides, at a primary, how the next mutation goes, which has so many bytes of
-// data: small ones spread.
+// chooseFanOutLocked selects fan-out or the chain for a primary's next mutation, which has n bytes
+// of data. Small mutations use fan-out.
 func (c *chunk) chooseFanOutLocked(n int) {
 	fanOut := int64(n) < c.srv.cfg.SpreadBelow
 	if len(c.chain) == 0 || fanOut == c.fanOut || !c.allAckedLocked() {
@@ -93,7 +89,7 @@ func (c *chunk) chooseFanOutLocked(n int) {
 	}
 }
 
-// linkOverLocked returns the link that uses a stream now, or nil.
+// linkOverLocked returns the link that uses stream d, or nil.
 func (c *chunk) linkOverLocked(d *downstream) *link {
 	if d == nil {
 		return nil
@@ -108,14 +104,14 @@ func (c *chunk) linkOverLocked(d *downstream) *link {
 	return nil
 }
 
-// awaitsReplyLocked reports whether something that went over a link has not been answered.
+// awaitsReplyLocked reports whether a mutation or sync request on a link is unanswered.
 func (c *chunk) awaitsReplyLocked(l *link) bool {
-	asks := c.role == rolePrimary && len(l.rest) == 0 // to sync, which a primary asks each directly
+	asks := c.role == rolePrimary && len(l.rest) == 0 // a primary sends sync requests over the direct links
 	return l.sent > l.acked || asks && l.synced < c.syncRequested
 }
 
-// openLocked sees to it that a link has a stream. When it cannot, the link's server is lost, and
-// what is under way.
+// openLocked ensures that a link has a stream. If it cannot get one, it treats the link's server
+// and the mutations in flight as failed, and returns false.
 func (c *chunk) openLocked(l *link) bool {
 	if l.down != nil {
 		return true
@@ -132,8 +128,8 @@ func (c *chunk) openLocked(l *link) bool {
 	return true
 }
 
-// forwardLocked puts a frame, whose link header says all, into the stream of a link and notes that in
-// sentTo. Failing to is found out like a stream that breaks. The caller holds the token.
+// forwardLocked queues a frame, whose forward header is complete, on a link's stream and adds the
+// stream to sentTo. A failure is handled like a broken stream. The caller holds the token.
 func (c *chunk) forwardLocked(w *work, l *link, seq dfs.Seq) {
 	c.sentSeq = seq
 	if !c.openLocked(l) {
@@ -148,8 +144,7 @@ func (c *chunk) forwardLocked(w *work, l *link, seq dfs.Seq) {
 	c.sentTo = append(c.sentTo, l.down)
 }
 
-// flushSent gets on its way what passLocked has put into streams since sentTo was emptied. The
-// caller holds the token and not mu.
+// flushSent flushes the streams in sentTo. The caller holds the token but not mu.
 func (c *chunk) flushSent(w *work) {
 	for _, d := range c.sentTo {
 		if c.out == nil {

@@ -38,7 +38,7 @@ func TestWriteAndReadThroughChain(t *testing.T) {
 		if got := w.sameEverywhere(w.nodes...); len(got) != len(model) {
 			t.Fatalf("replicas have %d bytes, want %d", len(got), len(model))
 		}
-		// Past the end there is nothing, and the length says so.
+		// A read past the end returns no bytes, and the chunk's length.
 		got, h, err := w.read(w.nodes[1], cfg.GetVersion(), int64(len(model)), 100)
 		if err != nil || len(got) != 0 || h.GetChunkLength() != int64(len(model)) {
 			t.Fatalf("read past the end: %d bytes, %v, %v", len(got), h, err)
@@ -63,11 +63,16 @@ func TestAppendZeroTruncate(t *testing.T) {
 			}
 			want = append(want, data...)
 		}
-		if _, err := answer(wr.send(&dfsv1.WriteHeader{Chunk: testChunk, Version: v, Kind: dfsv1.MutationKind_ZERO, Offset: 100, Length: 5000, Writer: 5, Request: 6}, nil)); err != nil {
+		if _, err := answer(wr.send(&dfsv1.WriteHeader{
+			Chunk: testChunk, Version: v, Kind: dfsv1.MutationKind_ZERO,
+			Offset: 100, Length: 5000, Writer: 5, Request: 6,
+		}, nil)); err != nil {
 			t.Fatal(err)
 		}
 		clear(want[100:5100])
-		ack, err := answer(wr.send(&dfsv1.WriteHeader{Chunk: testChunk, Version: v, Kind: dfsv1.MutationKind_TRUNCATE, Offset: 7000, Writer: 5, Request: 7}, nil))
+		ack, err := answer(wr.send(&dfsv1.WriteHeader{
+			Chunk: testChunk, Version: v, Kind: dfsv1.MutationKind_TRUNCATE, Offset: 7000, Writer: 5, Request: 7,
+		}, nil))
 		if err != nil || ack.GetChunkLength() != 7000 {
 			t.Fatalf("truncate: %v, %v", ack, err)
 		}
@@ -109,7 +114,7 @@ func TestRepeatedRequests(t *testing.T) {
 		if err != nil || again.GetOffset() != first.GetOffset() || again.GetSeq() != first.GetSeq() {
 			t.Fatalf("repeated append: %v, %v, first %v", again, err, first)
 		}
-		// A write that was overtaken by a newer one does not come back.
+		// A retry of an overwritten write does not apply it again.
 		if _, err := a.put(0, two, 5, 2); err != nil {
 			t.Fatal(err)
 		}
@@ -120,14 +125,14 @@ func TestRepeatedRequests(t *testing.T) {
 			t.Fatalf("delayed duplicate: %v, %v", ack, err)
 		}
 		w.mustRead(w.nodes[2], v, 0, text(3, 100))
-		// The same on a new primary that only has the log.
+		// The same holds on a new primary, which has only the log.
 		w.kill(w.nodes[0])
 		cfg := w.master.configure(testChunk, nil, w.nodes[1], w.nodes[2])
 		c := w.writer(w.nodes[1])
 		if ack, err := answer(c.send(appendHeader(testChunk, cfg.GetVersion(), one, 5, 1), one)); err != nil || ack.GetSeq() != 1 || ack.GetOffset() != 0 {
 			t.Fatalf("repeated append at the next primary: %v, %v", ack, err)
 		}
-		// Far behind the window it is not known any more.
+		// A request far below the window is no longer known.
 		for i := range dfs.WriterWindow + 5 {
 			if _, err := c.put(0, []byte{byte(i)}, 5, uint64(i+3)); err != nil {
 				t.Fatal(err)

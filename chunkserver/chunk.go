@@ -21,13 +21,13 @@ const (
 	rolePrimary
 )
 
-// chunk is the state of one replica's role. It outlives roles and is dropped when idle; the log is
-// the store's.
+// chunk is the in-memory protocol state of one replica; the store owns the log. A chunk outlives
+// changes of role, and chunkTable evicts it when it is idle.
 type chunk struct {
 	id  dfs.ChunkID
 	srv *Server
 
-	// token is the right to change the log and the role; holding it means being in the channel.
+	// token is the lock for changing the log and the role. A send acquires it.
 	token chan struct{}
 
 	// refs and usedAt are guarded by chunkTable.mu.
@@ -35,49 +35,49 @@ type chunk struct {
 	usedAt time.Time
 
 	mu sync.Mutex
-	// All below is guarded by mu; rep, promised and the log are changed only with the token too,
-	// and a role is taken up only with it.
+	// mu guards all fields below. Changing rep, promised or the log, or taking a role, also needs
+	// the token.
 
-	rep        *store.Replica // nil: not looked up, or there is none
-	repGen     uint64         // grows when the replica is made, replaced or deleted
-	promised   dfs.Version    // nothing of a lower version is accepted any more; 0: nothing prepared since the start
-	fenced     dfs.Version    // nothing up to this version is accepted: the master has put the replica out of it
-	activation uint64         // drawn by the primary of promised; 0: none
+	rep        *store.Replica // nil: not looked up yet, or there is none
+	repGen     uint64         // grows when the replica is created, replaced or deleted
+	promised   dfs.Version    // lower versions are refused; 0: never prepared by this process
+	fenced     dfs.Version    // versions up to this one are refused: the master has fenced the replica
+	activation uint64         // random number that the primary of promised chose; 0: none
 	role       role
-	cfg        *chunkConfig // of promised; nil with role none
-	run                     // of the activation, once the log is in step; a primary with it is active
+	cfg        *chunkConfig // the configuration of version promised; nil with roleNone
+	run                     // valid once the log has caught up; a primary is then active
 
-	currentIn uint64 // serving period in which the master named cfg the committed configuration; 0: none
+	currentIn uint64 // serving period in which the master confirmed that cfg is current; 0: none
 
-	// Of a primary.
+	// State of a primary.
 	leaseUntil  boottime.Instant
 	touchedAt   boottime.Instant // last use that needs the lease
 	minReplicas int
-	pending     []pending // ascending by seq: ordered and not committed
-	retries     []pending // repeated requests that wait for the commit of the first
+	pending     []pending // ordered but not committed, ascending by seq
+	retries     []pending // retried requests that wait for the original to commit
 	waiters     []commitWaiter
-	fault       *failure // why ready was lost; told to the master when activation begins again
-	faults      int      // activations begun again since something was committed
+	fault       *failure // why ready became false; the next activation reports it to the master
+	faults      int      // reactivations since the last commit
 	activating  *flight  // activation in progress
-	releasing   bool     // the lease is being given back
+	releasing   bool     // releaseLease is running
 	end         fileEnd
 
-	// Of a secondary.
-	resolving *flight        // finding out the configuration
+	// State of a secondary.
+	resolving *flight        // configuration lookup in progress
 	upstream  *forwardStream // where acknowledgements go
-	syncFor   *forwardStream // where the primary asked for a sync
+	syncFor   *forwardStream // stream on which the primary requested a sync
 
-	syncing bool // somebody syncs the log here
+	syncing bool // syncOwn is running
 
-	// interrupt ends what the holder of the token waits for; nil when that is nothing long.
+	// interrupt cancels a long wait of the token's holder. It is nil if there is no such wait.
 	interrupt context.CancelFunc
 
 	queue      []*work
 	queueBytes int64
-	draining   bool // somebody works the queue off
+	draining   bool // a goroutine is draining the queue
 
-	// sentTo is where the frame in the hands of the token's holder has been put, out what takes
-	// together what is to be sent for its sake; nil: it is sent at once.
+	// sentTo lists the streams into which the token's holder has pushed its current frame. out, if
+	// not nil, defers the resulting sends so that they can be batched.
 	sentTo []*downstream
 	out    *outbox
 }
@@ -88,19 +88,19 @@ type pending struct {
 	ws      *writeStream
 	tag     uint64
 	off     int64
-	length  int64   // of the chunk after the mutation
-	holes   int64   // bytes below length that hold nothing then; -1: not counted
-	sync    bool    // the client would like to hear of it once it is on stable storage
-	arrived arrival // zero of a repetition
+	length  int64   // the chunk's length after the mutation
+	holes   int64   // unwritten bytes below length; -1: not counted
+	sync    bool    // the client prefers an acknowledgement after the sync
+	arrived arrival // zero for a retry
 }
 
-// commitWaiter is told when seq is committed (nil) or can no longer be waited for.
+// commitWaiter receives nil when seq is committed, or an error if the wait cannot succeed.
 type commitWaiter struct {
 	seq  dfs.Seq
-	done chan error // has room for one
+	done chan error // buffered, capacity 1
 }
 
-// flight is an attempt that any number wait for. err may be read once done is closed.
+// flight is an operation in progress that many callers share. err is valid once done is closed.
 type flight struct {
 	done chan struct{}
 	err  error
@@ -128,14 +128,14 @@ func (c *chunk) lock(ctx context.Context) error {
 	}
 }
 
-// unlock returns the token and has the queue looked at.
+// unlock releases the token and processes the queue.
 func (c *chunk) unlock() {
 	<-c.token
 	c.processQueue(false, nil)
 }
 
-// interruptible returns a context for a long wait of the token's holder, which a Prepare of a
-// higher version ends.
+// interruptible returns a context for a long wait by the token's holder. A Prepare with a higher
+// version cancels it.
 func (c *chunk) interruptible(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	c.mu.Lock()
@@ -149,10 +149,10 @@ func (c *chunk) interruptible(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// enqueue takes a frame. It is refused, and answered, when too much waits already. It reports
-// whether the caller is to work the queue off.
+// enqueue queues a frame, or refuses a client's frame with ErrBusy if the queue is full. It reports
+// whether the caller must process the queue.
 func (c *chunk) enqueue(w *work) (inline bool) {
-	n, hasConfig := int64(w.frame.Len()), w.link.GetConfig() != nil // once it is in the queue, w is another's
+	n, hasConfig := int64(w.frame.Len()), w.link.GetConfig() != nil // once w is queued, another goroutine may own it
 	c.mu.Lock()
 	if w.fromClient() && len(c.queue) > 0 && c.queueBytes+n > c.srv.cfg.ChunkQueue {
 		c.mu.Unlock()
@@ -164,8 +164,8 @@ func (c *chunk) enqueue(w *work) (inline bool) {
 	idle, packed := !c.draining && c.activating == nil, c.rep != nil && c.rep.Packed()
 	c.mu.Unlock()
 	switch {
-	case !idle: // whoever works, or the activation when it ends, gets to it
-	case n >= largeFrame || hasConfig || packed: // both of these make a file
+	case !idle: // the draining goroutine, or the activation when it ends, will process it
+	case n >= largeFrame || hasConfig || packed: // the last two cases create a file, which is slow
 		c.srv.start(func() { c.processQueue(false, nil) })
 	default:
 		return true
@@ -173,11 +173,11 @@ func (c *chunk) enqueue(w *work) (inline bool) {
 	return false
 }
 
-// inlineFrames is how many frames a stream's goroutine works off before it hands over.
+// inlineFrames is how many frames a stream's goroutine processes before it starts another for them.
 const inlineFrames = 64
 
-// processQueue works the queue off unless somebody does. An inline caller is let go after a while. What is
-// sent goes by way of out, unless that is nil.
+// processQueue drains the queue unless another goroutine holds the token. An inline caller returns
+// after inlineFrames frames. If out is not nil, it collects the resulting sends.
 func (c *chunk) processQueue(inline bool, out *outbox) {
 	limit := 0
 	if inline {
@@ -193,7 +193,7 @@ func (c *chunk) processQueue(inline bool, out *outbox) {
 		select {
 		case c.token <- struct{}{}:
 		default:
-			return // the holder looks again after letting go
+			return // the holder checks the queue again after it releases the token
 		}
 		c.out = out
 		more := c.drain(limit)
@@ -206,8 +206,8 @@ func (c *chunk) processQueue(inline bool, out *outbox) {
 	}
 }
 
-// drain works off up to limit frames (0: all). The caller holds the token. It reports whether it
-// stopped for the limit.
+// drain processes up to limit frames (0: all) and reports whether it stopped at the limit. The
+// caller holds the token.
 func (c *chunk) drain(limit int) bool {
 	for n := 0; ; n++ {
 		c.mu.Lock()
@@ -243,8 +243,8 @@ func (c *chunk) popLocked() {
 	c.queueBytes -= int64(w.frame.Len())
 }
 
-// open returns the replica, looking it up when that has not been done. ErrNotExist: there is none.
-// It may wait for the disk.
+// open returns the replica, and looks it up in the store on first use. It returns ErrNotExist if
+// there is none. It may wait for the disk.
 func (c *chunk) open() (*store.Replica, error) {
 	c.mu.Lock()
 	rep, made := c.rep, c.repGen
@@ -267,8 +267,8 @@ func (c *chunk) open() (*store.Replica, error) {
 	return c.rep, nil
 }
 
-// advanceLocked commits what the log here and all after it hold. Only for a primary; the caller
-// holds mu.
+// advanceLocked commits and acknowledges the mutations that all replicas have. Only a primary calls
+// it.
 func (c *chunk) advanceLocked() {
 	to := c.replicatedSeqLocked()
 	if to <= c.committed {
@@ -293,7 +293,7 @@ func (c *chunk) advanceLocked() {
 	c.wakeLocked()
 }
 
-// wakeLocked tells those who wait for a commit that has come.
+// wakeLocked answers the retries and waiters whose mutation is now committed.
 func (c *chunk) wakeLocked() {
 	if len(c.retries) > 0 {
 		keep := c.retries[:0]
@@ -319,8 +319,8 @@ func (c *chunk) wakeLocked() {
 	}
 }
 
-// dropPendingLocked answers every client that waits for a mutation after keep with err: whether it
-// took effect is not known.
+// dropPendingLocked fails the client requests that wait for a mutation after keep. Their outcome is
+// unknown.
 func (c *chunk) dropPendingLocked(keep dfs.Seq, err error) {
 	drop := func(list []pending) []pending {
 		kept := list[:0]
@@ -336,7 +336,7 @@ func (c *chunk) dropPendingLocked(keep dfs.Seq, err error) {
 	c.pending, c.retries = drop(c.pending), drop(c.retries)
 }
 
-// dropWaitersLocked is dropPendingLocked, and for those who wait for a commit too.
+// dropWaitersLocked is like dropPendingLocked, but also fails the commit waiters.
 func (c *chunk) dropWaitersLocked(keep dfs.Seq, err error) {
 	c.dropPendingLocked(keep, err)
 	kept := c.waiters[:0]
@@ -350,7 +350,7 @@ func (c *chunk) dropWaitersLocked(keep dfs.Seq, err error) {
 	c.waiters = kept
 }
 
-// refuseQueuedLocked answers all frames that wait, of clients.
+// refuseQueuedLocked fails all queued frames that came from clients.
 func (c *chunk) refuseQueuedLocked(err error) {
 	kept := c.queue[:0]
 	for _, w := range c.queue {
@@ -365,8 +365,8 @@ func (c *chunk) refuseQueuedLocked(err error) {
 	c.queue = kept
 }
 
-// breakLocked ends an active primary's or a secondary's being in step. A primary begins activation
-// again, with f for the master if it is not nil.
+// breakLocked marks the replica as no longer ready. A primary then activates the chunk again, and
+// first reports f to the master if f is not nil.
 func (c *chunk) breakLocked(f *failure) {
 	if !c.ready {
 		return
@@ -380,7 +380,7 @@ func (c *chunk) breakLocked(f *failure) {
 	c.activateLocked()
 }
 
-// retireLocked takes the role away: somebody else orders writes, or nobody.
+// retireLocked drops the replica's role and fails its pending mutations and waiters with err.
 func (c *chunk) retireLocked(err error) {
 	c.stopLocked()
 	c.role, c.cfg, c.activation, c.fault = roleNone, nil, 0, nil
@@ -389,7 +389,7 @@ func (c *chunk) retireLocked(err error) {
 	c.dropWaitersLocked(0, err)
 }
 
-// usableLocked reports whether an active primary may act at now.
+// usableLocked reports whether this server is the active primary and both leases are valid at now.
 func (c *chunk) usableLocked(now boottime.Instant) bool {
 	return c.role == rolePrimary && c.ready && now.Before(c.leaseUntil) && c.srv.serving.holds(c.currentIn, now)
 }

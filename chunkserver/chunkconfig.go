@@ -8,7 +8,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// chunkConfig is a configuration that the master committed. It is not changed once made.
+// chunkConfig is a configuration that the master has committed. It is immutable.
 type chunkConfig struct {
 	chunk        dfs.ChunkID
 	version      dfs.Version
@@ -20,7 +20,7 @@ type chunkConfig struct {
 	truncLength  int64
 	truncVersion dfs.Version
 
-	wire *dfsv1.ChunkConfig // as received, to be passed on
+	wire *dfsv1.ChunkConfig // as received, for forwarding to peers
 }
 
 // parseConfig checks a configuration received from the master or from a peer.
@@ -55,13 +55,12 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 	return c, nil
 }
 
-// seedVersion is the version of the mutation that stores a seed. It is the same in every replica
-// and below every configuration's, so that replicas that are made with their seed, each by itself,
-// have equal logs, and none is taken for longer than one with a write.
+// seedVersion is the version of the mutation that stores a seed. It is the same on every replica
+// and lower than any configuration's version. Replicas that store their seed independently
+// therefore have equal logs, and a log with only a seed never wins against one with a write.
 const seedVersion dfs.Version = 1
 
-// initialLog is where the log of a replica ends that is made for this configuration of a chunk that
-// has never been used.
+// initialLog describes the log with which a replica of a new chunk starts in this configuration.
 func (c *chunkConfig) initialLog() logEnd {
 	end := logEnd{exists: true}
 	if len(c.seed) > 0 {
@@ -73,8 +72,8 @@ func (c *chunkConfig) initialLog() logEnd {
 // primary returns the server that orders writes.
 func (c *chunkConfig) primary() dfs.ServerID { return c.replicas[0] }
 
-// precedes reports whether a server that has proved who it is, else 0, passes mutations on to
-// another.
+// precedes reports whether server from comes before server to in the chain. from is 0 if the sender
+// has not authenticated as a chunkserver, which passes the check.
 func (c *chunkConfig) precedes(from, to dfs.ServerID) bool {
 	i := slices.Index(c.replicas, from)
 	return from == 0 || i >= 0 && i < slices.Index(c.replicas, to)

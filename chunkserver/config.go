@@ -16,35 +16,35 @@ import (
 
 // Config describes a chunkserver process. Sizes are bytes.
 type Config struct {
-	// Disks are the data directories; at least one. They are formatted when they are empty.
+	// Disks are the data directories; at least one is required. The server formats empty ones.
 	Disks []store.Disk
-	// Listen is the address to serve on, host:port; port 0 draws one.
+	// Listen is the address to serve on, as host:port. Port 0 picks a free port.
 	Listen string
-	// Advertise is the address that others are told; empty: the one listened on.
+	// Advertise is the address that clients and peers use; empty: the listen address.
 	Advertise string
 	// Masters are addresses of masters; one is enough, because it names the others.
 	Masters []string
-	// Spare, if not nil, is a directory apart from the disks. It keeps a second copy of the
-	// masters' addresses, so that a server with new disks finds them although the configured ones
-	// are gone.
+	// Spare, if not nil, is a directory outside the disks that keeps a second copy of the masters'
+	// addresses. With it, a server whose disks were replaced finds the masters even if the
+	// configured addresses are gone.
 	Spare vfs.FS
-	// Deployment is that of a relocated cluster; empty: the original one.
+	// Deployment identifies a relocated cluster; empty: the original deployment.
 	Deployment dfs.Deployment
 	// Network is what to listen and dial on; nil: TCP.
 	Network rpc.Network
-	// Identity encrypts connections and proves who this server is, under whose id its disks are
-	// formatted; nil: connections are plain.
+	// Identity encrypts connections and authenticates this server. The disks are formatted with its
+	// id. If it is nil, connections are unencrypted.
 	Identity *auth.Holder
-	// Insecure lets plain connections in besides, which may call everything.
+	// Insecure also accepts unencrypted connections, which may call every method.
 	Insecure bool
-	// LocalSocket is the path of the unix socket through which clients on this host, who may read
-	// the disks anyway, get logs to read them themselves; empty: none. When it cannot be made, the
-	// server says so in its log and goes on without.
+	// LocalSocket is the path of the unix socket that passes log descriptors to local readers,
+	// which must have read access to the disks anyway; empty: none. If the server cannot create the
+	// socket, it logs a warning and runs without it.
 	LocalSocket string
 	// Rack names the failure domain; empty: the default rack.
 	Rack string
-	// Reserve is the room kept free on each disk; 0: a twentieth of it, at most 1 GiB; negative:
-	// none.
+	// Reserve is the space to keep free on each disk; 0: a twentieth of the disk, at most 1 GiB;
+	// negative: none.
 	Reserve int64
 	// MaxOpen bounds how many replicas' files are open at once; 0: the store's default.
 	MaxOpen int
@@ -55,51 +55,50 @@ type Config struct {
 
 	// PeerTimeout bounds one short call to another chunkserver. [5 s]
 	PeerTimeout time.Duration
-	// CopyTimeout bounds bringing one replica into step, which may copy a whole chunk. [60 s]
+	// CopyTimeout bounds the catch-up of one replica, which may copy a whole chunk. [60 s]
 	CopyTimeout time.Duration
 	// MasterTimeout bounds one call to the master. It must exceed the serving lease, for which the
 	// master may have to wait before it grants a write lease. [15 s]
 	MasterTimeout time.Duration
-	// StallTimeout is how long a server that passes a mutation on no further may leave it
-	// unacknowledged before it is given up; one that has it to pass on along a chain has half as
-	// long again for each after it. [6 s]
+	// StallTimeout is how long the last server of a chain may leave a mutation unacknowledged
+	// before it counts as failed. An earlier server gets 50% more for each server after it. A
+	// server that still answers pings gets several times as long. [6 s]
 	StallTimeout time.Duration
 	// IdleRelease is how long a primary keeps its lease without use; 0: the lease's own duration.
 	IdleRelease time.Duration
-	// StreamWindow bounds the payload that one Write or Forward stream may have inside the server.
-	// [64 MiB]
+	// StreamWindow bounds the payload that the server buffers for one Write or Forward stream. [64
+	// MiB]
 	StreamWindow int64
-	// FrameMemory bounds what is being written inside the server, of all streams together: half of
-	// it is for clients, the rest for what other chunkservers pass on. Streams share it evenly, and
-	// wait when it is full. More only makes them wait longer under load. [64 MiB]
+	// FrameMemory bounds the payload that the server buffers for all streams: half for clients, and
+	// half for frames that other chunkservers forward. Streams share it evenly and block when it is
+	// full. A higher limit only increases latency under load. [64 MiB]
 	FrameMemory int64
-	// SpreadBelow is the payload of a mutation from which it goes along the chain of replicas;
-	// smaller ones go from the primary to all the others at once. [64 KiB; negative: everything
-	// goes along the chain]
+	// SpreadBelow is the fan-out threshold. The primary sends smaller mutations directly to all
+	// secondaries, and others along the chain. [64 KiB; negative: always use the chain]
 	SpreadBelow int64
-	// ChunkQueue bounds the payload that waits for one chunk while it is being prepared. It must be
-	// less than what one stream may have inside the server, so that other chunks' frames get by. [8
-	// MiB, which is what a client has under way for one chunk]
+	// ChunkQueue bounds the payload that is queued for one chunk during its activation. It must be
+	// less than a stream's share of memory, so that frames for other chunks can pass. [8 MiB, which
+	// is what a client has in flight for one chunk]
 	ChunkQueue int64
-	// MaxChunks is how many chunks the process keeps roles of before it forgets idle ones. [4096]
+	// MaxChunks is how many chunks the server tracks in memory before it evicts idle ones. [4096]
 	MaxChunks int
-	// MaxCopies is how many replicas are copied to this server at once on the master's order; the
-	// master, which knows their sizes, keeps to fewer. [64]
+	// MaxCopies bounds the concurrent copies to this server that the master orders. The master,
+	// which knows their sizes, uses a lower limit. [64]
 	MaxCopies int
 	// ScrubInterval is the time in which every replica is read and verified once. [7 days;
 	// negative: never]
 	ScrubInterval time.Duration
 	// ScrubRate bounds scrubbing of each disk, in bytes per second. [32 MiB]
 	ScrubRate int64
-	// PackAfter is for how long nobody must have used the replicas of small files before they are
-	// moved to a file that they share: for that long at least, and twice as long at most. PackLeast
-	// is how many there must be on a disk. [10 minutes, 64; negative: never]
+	// PackAfter is how long a small replica must be idle before it moves into a pack, a file that
+	// many replicas share. It moves after one to two such intervals. PackLeast is how many idle
+	// replicas a disk needs for a pack. [10 minutes, 64; negative: never]
 	PackAfter time.Duration
 	PackLeast int
-	// Faults, in tests, decides the fate of unary calls made by this server.
+	// Faults lets tests inject faults into the unary calls that this server makes.
 	Faults rpc.FaultFunc
-	// Suspended, in tests, says for how long the machine has been suspended so far. Nil: the kernel
-	// does.
+	// Suspended lets tests supply the total time for which the machine has been suspended. If it is
+	// nil, the kernel's clock supplies it.
 	Suspended func() time.Duration
 }
 

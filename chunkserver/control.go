@@ -13,8 +13,8 @@ import (
 // maxDeletes bounds one DeleteReplicas call.
 const maxDeletes = 100_000
 
-// Stat describes this server's replica. With exact, only the active primary answers, with the
-// committed length.
+// Stat describes this server's replica. If exact is set, only the active primary answers, and it
+// returns the committed length.
 func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv1.ChunkStatReply, error) {
 	s := h.srv
 	if err := s.authorizeStat(ctx, req); err != nil {
@@ -44,16 +44,17 @@ func (h *handlers) Stat(ctx context.Context, req *dfsv1.ChunkStatRequest) (*dfsv
 		return nil, err
 	}
 	if req.GetVersion() > state.GetVersion() {
-		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "stat of chunk %s version %d: this replica has version %d", c.id, req.GetVersion(), state.GetVersion())
+		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "stat of chunk %s version %d: this replica has version %d",
+			c.id, req.GetVersion(), state.GetVersion())
 	}
 	return &dfsv1.ChunkStatReply{Replica: state}, nil
 }
 
-// maxVerifies is how many replicas are verified at once on demand.
+// maxVerifies bounds the concurrent on-demand verifications.
 const maxVerifies = 2
 
-// verify reads the whole log and checks all of it. Damage that is not mended is noted, as by the
-// scrubber, and is no error here. ErrBusy: enough is being verified.
+// verify checks the whole log and, if asked to, repairs it. It reports remaining corruption to the
+// master, as the scrubber does, and returns no error for it. ErrBusy: maxVerifies is reached.
 func (c *chunk) verify(ctx context.Context, repair bool) error {
 	select {
 	case c.srv.verifying <- struct{}{}:
@@ -76,14 +77,14 @@ func (c *chunk) verify(ctx context.Context, repair bool) error {
 		}
 		c.srv.log.Warn("replica cannot be mended", "chunk", c.id, "error", repairErr)
 	}
-	_ = c.reportIfCorrupt(err) // the reply says so
+	_ = c.reportIfCorrupt(err) // Stat's reply shows the corruption
 	return nil
 }
 
-// probeTimeout is how long another server may take to answer before it counts as not reached.
+// probeTimeout is how long a probed server may take to answer before it counts as unreachable.
 const probeTimeout = time.Second
 
-// Probe says whether this server reaches another.
+// Probe reports whether this server can reach another one.
 func (h *handlers) Probe(ctx context.Context, req *dfsv1.ProbeRequest) (*dfsv1.ProbeReply, error) {
 	s, id := h.srv, dfs.ServerID(req.GetServer())
 	addr, err := s.members.lookup(id)
@@ -113,8 +114,8 @@ func (c *chunk) describe() (*dfsv1.ReplicaState, error) {
 		LastVersion: uint64(endOf(state).lastVersion()), CutVersion: uint64(state.TruncVersion), Discarded: rep.Discarded(),
 		Old: rep.Stale(), Unusable: err != nil || state.Structural, DiskFailed: rep.OnFailedDisk(),
 	}
-	// What is committed only the primary knows: the others are told with the next mutation. Their
-	// length is that of what they hold.
+	// Only the primary knows the current commit point; secondaries learn it from the next mutation.
+	// A secondary reports the length of everything in its log.
 	if c.role == rolePrimary && c.ready {
 		out.CommittedSeq, out.Length = uint64(c.committed), c.commitLen
 	}
@@ -127,8 +128,7 @@ func (c *chunk) describe() (*dfsv1.ReplicaState, error) {
 	return out, nil
 }
 
-// Activate brings all replicas of a new configuration, of which this server is the primary, into
-// step.
+// Activate makes the replicas of a new configuration equal. This server must be its primary.
 func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*dfsv1.ActivateReply, error) {
 	s := h.srv
 	cfg, err := s.configFor(ctx, req.GetConfig())
@@ -156,8 +156,8 @@ func (h *handlers) Activate(ctx context.Context, req *dfsv1.ActivateRequest) (*d
 	return &dfsv1.ActivateReply{Replica: state}, nil
 }
 
-// reactivate has an active primary prepare its replicas anew, because some of them may have been
-// started anew since it did. An activation that is under way may have prepared the ones before.
+// reactivate makes an active primary prepare its replicas again, because some may have restarted.
+// It first waits for a running activation, which may have prepared their previous processes.
 func (c *chunk) reactivate(ctx context.Context, version dfs.Version, restarted []uint64) {
 	c.mu.Lock()
 	f := c.activating
@@ -174,8 +174,8 @@ func (c *chunk) reactivate(ctx context.Context, version dfs.Version, restarted [
 	}
 }
 
-// fullyPreparedView is primaryView once every replica of the configuration exists: those that the first
-// mutation was to make are prepared at once.
+// fullyPreparedView is like primaryView, but also ensures that every replica exists. It prepares at
+// once the replicas that the chunk's first mutation would have created.
 func (c *chunk) fullyPreparedView(ctx context.Context, version dfs.Version) (view, error) {
 	for {
 		v, err := c.primaryView(ctx, version)
@@ -194,8 +194,8 @@ func (c *chunk) fullyPreparedView(ctx context.Context, version dfs.Version) (vie
 	}
 }
 
-// CopyReplica accepts the order to copy a replica to this server; the outcome goes to the master by
-// ReplicaCopied. ErrBusy: too many copies are being made. ErrExist: this server takes part in the
+// CopyReplica starts copying a replica to this server, and later reports the outcome to the master
+// with ReplicaCopied. ErrBusy: too many copies are running. ErrExist: this server is already in the
 // configuration.
 func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest) (*dfsv1.CopyReplicaReply, error) {
 	s := h.srv
@@ -233,10 +233,10 @@ func (h *handlers) CopyReplica(_ context.Context, req *dfsv1.CopyReplicaRequest)
 	return &dfsv1.CopyReplicaReply{}, nil
 }
 
-// copyFrom replaces whatever is here by a copy of the source's replica, which is durable when it
-// returns. The copy serves nothing until a primary prepares it.
+// copyFrom durably replaces any local replica with a copy of the source's. The copy serves no
+// requests until a primary prepares it.
 func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.ServerID, permit []byte) (dfs.Seq, error) {
-	chunks := max(1, cfg.chunkSize/dfs.DefaultChunkSize) // as many of the usual size
+	chunks := max(1, cfg.chunkSize/dfs.DefaultChunkSize) // the size in default-sized chunks
 	ctx, cancel := context.WithTimeout(ctx, copyFactor*c.srv.cfg.CopyTimeout*time.Duration(chunks))
 	defer cancel()
 	if err := c.lock(ctx); err != nil {
@@ -246,8 +246,7 @@ func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.Serve
 	ctx, done := c.interruptible(ctx)
 	defer done()
 	c.mu.Lock()
-	// That the master has put this server out of the version does not matter: a copy takes part
-	// only in later ones.
+	// A fence on this version does not matter, because the copy joins only later versions.
 	if c.promised > cfg.version || (c.promised == cfg.version && c.role > roleReader) {
 		promised := c.promised
 		c.mu.Unlock()
@@ -269,13 +268,13 @@ func (c *chunk) copyFrom(ctx context.Context, cfg *chunkConfig, source dfs.Serve
 	return state.LastSeq, err
 }
 
-// copyFactor is how much longer than bringing a replica into step a copy in the background may
-// take, for each dfs.DefaultChunkSize of the chunk.
+// copyFactor is the timeout of a background copy, as a multiple of CopyTimeout, for each
+// dfs.DefaultChunkSize of the chunk size.
 const copyFactor = 10
 
-// DeleteReplicas removes replicas that the master no longer wants, or, with fence_only, only ends
-// their use, or, with keep_ms, has them removed when the room is needed. One with a higher version
-// than the master names is kept: it may be the only trace of what the master has forgotten.
+// DeleteReplicas removes replicas that the master no longer needs. With fence_only it only fences
+// them, and with keep_ms it marks them as garbage. It keeps a replica whose version is higher than
+// the requested one, because that may be the only trace of state that the master has lost.
 func (h *handlers) DeleteReplicas(ctx context.Context, req *dfsv1.DeleteReplicasRequest) (*dfsv1.DeleteReplicasReply, error) {
 	s := h.srv
 	if len(req.GetItems()) > maxDeletes {
@@ -304,7 +303,7 @@ func (h *handlers) DeleteReplicas(ctx context.Context, req *dfsv1.DeleteReplicas
 		}
 	}
 	if !req.GetFenceOnly() && len(reply.GetDeleted()) > 0 {
-		s.beatNow() // somebody may wait for the room
+		s.beatNow() // a writer may be waiting for free space
 		if keep > 0 {
 			s.retireLater(req.GetItems())
 		}
@@ -313,15 +312,15 @@ func (h *handlers) DeleteReplicas(ctx context.Context, req *dfsv1.DeleteReplicas
 }
 
 const (
-	// maxKeep bounds what a master may ask for.
+	// maxKeep bounds the keep_ms that a master may request.
 	maxKeep = 10 * 365 * 24 * time.Hour
-	// readableFor is for how long a deleted chunk can be used as before. Somebody may be reading
-	// the file that did not need to tell the master.
+	// readableFor is how long a deleted chunk remains usable. A client may still be reading the
+	// file, which it could open without notifying the master.
 	readableFor = time.Minute
 )
 
-// discardReplica leaves one replica of at most the given version to the store, which removes it
-// when the room is needed; that there is none is success.
+// discardReplica marks a replica of at most the given version as garbage, which the store removes
+// when it needs the space. A missing replica is not an error.
 func (s *Server) discardReplica(id dfs.ChunkID, version dfs.Version, keep time.Duration) error {
 	if c := s.chunks.find(id); c != nil {
 		c.mu.Lock()
@@ -338,9 +337,9 @@ func (s *Server) discardReplica(id dfs.ChunkID, version dfs.Version, keep time.D
 	return nil
 }
 
-// retireLater has the use of discarded replicas end after a while: nobody is to write to them for
-// as long as they stay. Those that are not in use need nothing: who asks for one makes this server
-// ask the master.
+// retireLater fences discarded replicas after readableFor, so that they accept no writes while they
+// remain on disk. Replicas without in-memory state need no fence, because a request for one makes
+// this server ask the master first.
 func (s *Server) retireLater(items []*dfsv1.DeleteReplicasRequest_Item) {
 	var used []*dfsv1.DeleteReplicasRequest_Item
 	for _, item := range items {
@@ -375,8 +374,9 @@ func (s *Server) retire(items []*dfsv1.DeleteReplicasRequest_Item) {
 	}
 }
 
-// fenceReplica takes the role of a replica of at most the given version away: it serves nothing
-// until the master has been asked again, and acknowledges nothing until it is prepared again.
+// fenceReplica revokes the role of a replica of at most the given version. The replica then serves
+// no reads until it has asked the master again, and acknowledges nothing until it is prepared
+// again.
 func (s *Server) fenceReplica(_ context.Context, id dfs.ChunkID, version dfs.Version) error {
 	c, err := s.chunks.acquire(id)
 	if err != nil {
@@ -393,7 +393,7 @@ func (s *Server) fenceReplica(_ context.Context, id dfs.ChunkID, version dfs.Ver
 	return nil
 }
 
-// deleteReplica removes one replica of at most the given version; that there is none is success.
+// deleteReplica removes a replica of at most the given version. A missing replica is not an error.
 func (s *Server) deleteReplica(ctx context.Context, id dfs.ChunkID, version dfs.Version) error {
 	c, err := s.chunks.acquire(id)
 	if err != nil {

@@ -18,15 +18,15 @@ import (
 // pullRequest says what to copy from another replica's log.
 type pullRequest struct {
 	source  dfs.ServerID
-	version dfs.Version // of the configuration under which the copy is made
-	keep    dfs.Seq     // own mutations after this are dropped first
-	whole   bool        // everything is replaced instead
-	last    dfs.Seq     // the source's log end, if known
-	permit  []byte      // of the master, to a server that is to get a replica
+	version dfs.Version // the configuration that the copy is for
+	keep    dfs.Seq     // drop the local mutations after this one first
+	whole   bool        // replace the whole log instead
+	last    dfs.Seq     // the source's last seq, if known
+	permit  []byte      // the master's permit for a server that is not yet in the configuration
 }
 
-// pull makes the log here a copy of the source's. The caller holds the token. Its error is a
-// *peerError, which says whose replica cannot be used.
+// pull makes the local log a copy of the source's. The caller holds the token. Its error is a
+// *peerError that names the failed replica.
 func (c *chunk) pull(ctx context.Context, p pullRequest) error {
 	if !p.whole {
 		rep := c.replica()
@@ -52,12 +52,11 @@ func (c *chunk) pull(ctx context.Context, p pullRequest) error {
 	return nil
 }
 
-// localError says that an error is that of the replica here.
+// localError attributes err to this server's own replica.
 func (s *Server) localError(err error) error { return &peerError{s.ID(), err} }
 
-// fetch receives log records from another server into the store, where they are durable when it
-// returns. The replica returned replaces any other handle. Errors are as of pull: bytes that are
-// corrupt are the source's.
+// fetch copies log records from another server into the store, durably. The returned replica
+// replaces any earlier handle. Errors are as for pull; corrupt data is attributed to the source.
 func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *store.Replica, err error) {
 	defer func() {
 		var blamed *peerError
@@ -84,7 +83,7 @@ func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *s
 		if recv != nil {
 			recv.Abort()
 		}
-		if errors.Is(err, dfserr.ErrNoSpace) { // the source may have said so, for this server
+		if errors.Is(err, dfserr.ErrNoSpace) { // the source also returns this when this server lacks space
 			err = s.localError(err)
 		}
 		return nil, err
@@ -99,8 +98,8 @@ func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *s
 	return rep, nil
 }
 
-// receiveLog takes a stream of log bytes up to its end frame. The Receiver that it returns, also
-// with an error unless it is nil, is the caller's to end.
+// receiveLog reads a stream of log bytes up to its end frame. If it returns a Receiver, even with
+// an error, the caller must commit or abort it.
 func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], id dfs.ChunkID, whole bool) (recv *store.Receiver, err error) {
 	header := new(dfsv1.LogHeader)
 	frame := rpc.Frame{Header: header}
@@ -155,7 +154,7 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 	defer s.chunks.release(c)
 	rep, err := c.source(dfs.Version(req.GetVersion()))
 	if errors.Is(err, dfserr.ErrStaleVersion) {
-		// A configuration that nobody has used yet: have it brought into use.
+		// The configuration has not been activated yet. Trigger its activation.
 		if _, err = c.readable(stream.Context(), dfs.Version(req.GetVersion())); err == nil {
 			rep, err = c.source(dfs.Version(req.GetVersion()))
 		}
@@ -203,7 +202,7 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 }
 
 // source returns the replica to copy from, if it has the given version or was prepared for it. A
-// replica on a failed disk cannot store a new version, so it serves with the one that it has.
+// replica on a failed disk cannot store a new version, so a lower one is accepted there.
 func (c *chunk) source(version dfs.Version) (*store.Replica, error) {
 	rep, err := c.open()
 	if err != nil {
@@ -219,14 +218,14 @@ func (c *chunk) source(version dfs.Version) (*store.Replica, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.promised != version && state.Version != version {
-		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "copy of chunk %s version %d: this replica has version %d", c.id, version, max(c.promised, state.Version))
+		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "copy of chunk %s version %d: this replica has version %d",
+			c.id, version, max(c.promised, state.Version))
 	}
 	return rep, nil
 }
 
-// reportIfCorrupt has the master told that the replica is corrupt, if that is what err says, and
-// returns err. The replica goes on serving what its checksums prove good: the others may be damaged
-// elsewhere.
+// reportIfCorrupt reports the replica to the master if err is ErrCorrupt, and returns err. The
+// replica keeps serving blocks with valid checksums, because those may be corrupt on the others.
 func (c *chunk) reportIfCorrupt(err error) error {
 	if errors.Is(err, dfserr.ErrCorrupt) {
 		c.srv.reportCorrupt(c.id, err)
@@ -234,8 +233,7 @@ func (c *chunk) reportIfCorrupt(err error) error {
 	return err
 }
 
-// fill reads until p is full or the reader ends, which it tells by io.EOF along with the last
-// bytes.
+// fill reads until p is full or r ends. At the end it returns io.EOF with the last bytes.
 func fill(r io.Reader, p []byte) (int, error) {
 	n := 0
 	for n < len(p) {

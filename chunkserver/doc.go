@@ -1,50 +1,51 @@
-// Package chunkserver is the process that keeps replicas of chunks: it orders and forwards writes
-// along chains, answers reads from any replica, reports to the leading master, and copies replicas
-// on the master's order. What a replica looks like on disk is chunkserver/store's business, where
-// replicas are to be is the master's.
+// Package chunkserver implements the server that stores replicas of chunks. It orders writes and
+// forwards them along chains, serves reads from any replica, reports to the leading master, and
+// copies replicas when the master orders it. Package chunkserver/store owns the on-disk format, and
+// the master decides where replicas are placed.
 //
 // # Roles
 //
-// A replica plays a role for the configuration it was last prepared for:
+// A replica has one role in the configuration for which it was last prepared:
 //
-//   - none: the process has not been told anything yet (after a start, or a long pause in use);
-//   - reader: it was in step with this configuration before, and answers reads until somebody
-//     prepares it (rest.go);
-//   - secondary: a primary prepared it (Prepare) and, once its log is in step, takes mutations from
-//     its predecessor;
-//   - primary, preparing: it holds the write lease and is bringing the others into step
-//     (activate.go);
-//   - primary, active: it orders mutations.
+//   - none: the server has no state for the chunk, after a start or a long idle time.
+//   - reader: the replica had caught up in this configuration earlier, and serves reads until a
+//     primary prepares it (idle.go).
+//   - secondary: a primary has prepared the replica (Prepare). Once its log has caught up, it
+//     accepts mutations from its predecessor (secondary.go).
+//   - primary, activating: the server holds the write lease and is making the replicas equal
+//     (activate.go).
+//   - primary, active: the server orders mutations (primary.go).
 //
-// A primary draws a random activation number each time it prepares its replicas. Mutations and
-// their acknowledgements carry it next to the version, so that frames of an earlier attempt that
-// are still on their way — of this process or of one that died, under the same version — can
-// neither enter a log nor count as acknowledged. Among the replicas of a configuration the longest
-// log wins: the one whose last mutation has the highest version, then the highest seq. Every
-// acknowledged mutation is in it; what is more than that was never acknowledged and may stay.
+// A primary picks a random activation number each time it prepares its replicas. Mutations and
+// acknowledgements carry this number with the version. A delayed frame from an earlier activation
+// of the same version, whether by this process or a dead one, can therefore neither enter a log nor
+// count as an acknowledgement.
 //
-// Mutations go from the primary along the chain of replicas, or, when they are small, to all of
-// them at once (links.go).
+// Activation adopts the longest log: the one whose last mutation has the highest version, then the
+// highest seq. That log contains every acknowledged mutation. Any further mutations in it were
+// never acknowledged, and may stay.
 //
-// # What protects reads
+// Large mutations travel along the chain. The primary sends small ones to all secondaries at once
+// (chain.go).
 //
-// A replica answers a read only within a serving period: an unbroken run of serving leases from one
-// heartbeat stream. In each period it first learns from the master, by a call begun in that period,
-// that its configuration is the committed one; a master that leaves a replica out of a
-// configuration ends that replica's period before the new configuration can acknowledge anything. A
-// period ends when the lease lapses, when the heartbeat stream breaks, or when the master grants
-// nothing. Leases are counted from before the request was sent, less a margin, on a clock that goes
-// on while the machine is suspended.
+// # Read consistency
 //
-// A read takes the bytes first and looks second which of the mutations that they may show are not
-// known to be committed; it waits for those, at the primary itself or by asking it (CRAQ, Terrace
-// and Freedman 2009 §3), and answers only if the log was not cut back meanwhile.
+// A replica serves reads only within a serving period: an unbroken sequence of serving leases from
+// one heartbeat stream. In each period it must first confirm, by a call to the master that starts
+// in that period, that its configuration is the committed one. When the master removes a replica
+// from a configuration, it ends that server's period before the new configuration can acknowledge a
+// write. A period ends when the lease expires, the heartbeat stream breaks, or the master grants no
+// lease. The server counts a lease from before it sent the request, minus a margin, on a clock that
+// keeps running while the machine is suspended.
 //
-// # Goroutines and order of locks
+// A read fetches the bytes first, and then checks whether they depend on mutations that are not
+// known to be committed. It waits for those to commit, for which a secondary asks the primary
+// (CRAQ, Terrace and Freedman 2009 §3). It answers only if the log was not rolled back meanwhile.
 //
-// The token of a chunk (chunk.token) is the right to change its log; its holder may wait for a
-// disk, and while a primary is preparing, for peers. Everything else is under mutexes held for
-// short times, taken in this order:
+// # Goroutines and lock order
+//
+// A goroutine must hold chunk.token to change the chunk's log. The holder may wait for a disk and,
+// during activation, for peers. Mutexes protect all other state and are held briefly. The order is:
 //
 //	chunk.token
 //	  chunkTable.mu
@@ -52,18 +53,18 @@
 //	      downstreams.mu, downstream.mu, writeStream.mu, forwardStream.mu, memory.mu,
 //	      serving.mu, members.mu, Server.beatMu (none inside another)
 //
-// No disk is waited for and nothing is sent with any mutex held.
+// No goroutine waits for a disk or sends a message while it holds a mutex.
 //
-// A frame that arrives is put into its chunk's queue; whoever finds the token free works the queue
-// off: the stream's own goroutine for small frames, a new one for large frames and for whatever a
-// goroutine would be kept by too long. Each Write stream has one goroutine that sends
-// acknowledgements, each downstream (a Forward stream to a successor) one that sends and one that
-// receives. Server.Close joins all of them.
+// An incoming frame joins its chunk's queue, and the goroutine that gets the token drains the
+// queue. The stream's own goroutine handles small frames; a new goroutine handles large frames and
+// other slow work. Each Write stream has a goroutine that sends acknowledgements. Each downstream
+// (a Forward stream to a successor) has a sender and a receiver. Background goroutines run
+// heartbeats, housekeeping, store maintenance and the scrubber. Server.Close joins all of them.
 //
 // # Failures
 //
-// A replica that cannot be reached, refuses, or stalls is reported to the master by the primary,
-// which then starts over with the configuration it is given. Calls between servers carry deadlines
-// and are not retried here, except that activation is begun again with each new configuration, a
-// bounded number of times; clients retry whole requests under the same request ids.
+// The primary reports a replica that is unreachable, returns an error or stalls to the master, and
+// then activates the configuration that the master returns. Calls between servers have deadlines
+// and are not retried here, except that activation restarts, a bounded number of times, with each
+// new configuration. Clients retry whole requests with the same request ids.
 package chunkserver

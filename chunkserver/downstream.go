@@ -15,46 +15,45 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A frame of at most inlineSend bytes is sent by the goroutine that has it when at most
-// inlineOutstanding mutations are on their way: so little fits gRPC's 64 KiB of buffer per stream,
-// and the send cannot block.
+// The calling goroutine sends a frame itself if it has at most inlineSend bytes and at most
+// inlineOutstanding mutations are in flight. That much fits into gRPC's 64 KiB buffer per stream,
+// so the send cannot block.
 const (
 	inlineSend        = 12 * dfs.KiB
 	inlineOutstanding = 3
 )
 
-// route is what the frames of one stream have in common: the successor, and how many servers each
-// of them is to reach after it.
+// route identifies a stream: the successor, and the number of hops that its frames make after it.
 type route struct {
 	server dfs.ServerID
 	hops   int
 }
 
-// downstream is a stream of mutations from this server to a successor, shared by all chunks whose
-// mutations take its route. The successor gives each stream a window of its own, so that frames
-// wait for room only where frames leave that have fewer hops to go. It lives until an error; then
-// every chunk with unacknowledged mutations on it hears of it.
+// downstream is a stream of mutations to a successor, shared by all chunks with the same route. The
+// successor gives each stream its own memory window, so a frame waits only for frames with fewer
+// hops left, and chains cannot deadlock. The stream ends at its first error, and then notifies
+// every chunk that uses it.
 type downstream struct {
 	route
 	srv    *Server
 	cancel context.CancelFunc
 	wake   chan struct{} // holds at most one token: the queue has frames, or the stream is closed
 
-	// outstanding counts mutations in the queue or sent, and neither acknowledged nor given up.
+	// outstanding counts the queued or sent mutations that are neither acknowledged nor abandoned.
 	outstanding atomic.Int64
-	batching    atomic.Bool // the successor takes frames that carry several
-	gotAck      atomic.Bool // something was acknowledged since the last look
-	quietChecks int         // looks in a row at which nothing had been although something was outstanding; of watchSuccessors
+	batching    atomic.Bool // the successor accepts batched frames
+	gotAck      atomic.Bool // an acknowledgement has arrived since the last check
+	quietChecks int         // consecutive checks with outstanding mutations and no ack; owned by watchSuccessors
 
 	mu         sync.Mutex
 	stream     grpc.BidiStreamingClient[dfsv1.ForwardFrame, dfsv1.ForwardAck] // guarded by mu; nil until open
 	queue      []*work                                                        // guarded by mu
 	batch      []*work                                                        // guarded by mu: taken from queue, and not sent yet
-	sending    bool                                                           // guarded by mu: somebody is in SendMsg
-	sendingAt  time.Time                                                      // guarded by mu: since when
-	sentBytes  int64                                                          // over the connection, at the last look; of keepHouse
-	progressAt time.Time                                                      // when that had grown; of keepHouse
-	closed     error                                                          // guarded by mu: why it is of no use
+	sending    bool                                                           // guarded by mu: a goroutine is in SendMsg
+	sendingAt  time.Time                                                      // guarded by mu: start of that send
+	sentBytes  int64                                                          // the connection's byte count at progressAt; owned by housekeeping
+	progressAt time.Time                                                      // when that count last grew; owned by housekeeping
+	closed     error                                                          // guarded by mu: why the stream ended
 	users      map[*chunk]struct{}                                            // guarded by mu
 }
 
@@ -65,7 +64,7 @@ type downstreams struct {
 	m   map[route]*downstream // guarded by mu
 }
 
-// get returns the stream of a route, making it when there is none. It does not block; a stream that
+// get returns the stream for a route, and creates it if needed. It does not block: a stream that
 // cannot be opened fails later.
 func (ds *downstreams) get(r route) (*downstream, error) {
 	ds.mu.Lock()
@@ -104,7 +103,7 @@ func (ds *downstreams) drop(d *downstream) {
 	}
 }
 
-// join makes a chunk hear of the stream's end.
+// join registers a chunk to be notified when the stream fails.
 func (d *downstream) join(c *chunk) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -115,7 +114,7 @@ func (d *downstream) join(c *chunk) error {
 	return nil
 }
 
-// leave ends that; so many of the chunk's mutations will not be waited for.
+// leave unregisters a chunk, which abandons unacked outstanding mutations.
 func (d *downstream) leave(c *chunk, unacked int64) {
 	d.outstanding.Add(-unacked)
 	d.mu.Lock()
@@ -123,7 +122,7 @@ func (d *downstream) leave(c *chunk, unacked int64) {
 	delete(d.users, c)
 }
 
-// push puts a frame, with one hold on its payload, into the queue. Calls for one chunk come in
+// push queues a frame and takes over one reference to its payload. Calls for one chunk must come in
 // order of seq.
 func (d *downstream) push(w *work) {
 	if w.link.GetKind() != dfsv1.MutationKind_MUTATION_UNSPECIFIED {
@@ -139,8 +138,8 @@ func (d *downstream) push(w *work) {
 	d.mu.Unlock()
 }
 
-// flush gets what was pushed on its way: at once when that cannot block, else through the stream's
-// goroutine. w is what the caller pushed.
+// flush sends the queued frames: inline if that cannot block, otherwise on the stream's goroutine.
+// w is the frame that the caller pushed.
 func (d *downstream) flush(w *work) {
 	inline := w.frame.Len() <= inlineSend && d.outstanding.Load() <= inlineOutstanding
 	if inline {
@@ -159,7 +158,7 @@ func (d *downstream) flush(w *work) {
 	d.wakeUp()
 }
 
-// wakeUp has the stream's goroutine look at the queue.
+// wakeUp makes the stream's goroutine check the queue.
 func (d *downstream) wakeUp() {
 	select {
 	case d.wake <- struct{}{}:
@@ -167,7 +166,7 @@ func (d *downstream) wakeUp() {
 	}
 }
 
-// sendQueueLocked sends what is in the queue now. It unlocks mu meanwhile, with sending set.
+// sendQueueLocked sends the queued frames. It sets sending and releases mu during each send.
 func (d *downstream) sendQueueLocked() {
 	batch := d.queue
 	d.queue = nil
@@ -193,7 +192,7 @@ func (d *downstream) sendQueueLocked() {
 		d.mu.Lock()
 		clear(batch[:n])
 		batch = batch[n:]
-		if err != nil || d.closed != nil { // The receiving side learns the cause; here only the rest is dropped.
+		if err != nil || d.closed != nil { // receive learns the cause; here it is enough to drop the rest
 			for _, w := range batch {
 				w.release()
 			}
@@ -203,7 +202,7 @@ func (d *downstream) sendQueueLocked() {
 	d.sending, d.batch = false, nil
 }
 
-// hasQueued reports whether mutations of a chunk wait to be sent, behind those of others.
+// hasQueued reports whether frames of a chunk are still waiting to be sent.
 func (d *downstream) hasQueued(id dfs.ChunkID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -240,7 +239,7 @@ func (d *downstream) run(ctx context.Context, client dfsv1.ChunkClient) {
 	}
 }
 
-// receive takes acknowledgements until the stream fails.
+// receive processes acknowledgements until the stream fails.
 func (d *downstream) receive(stream grpc.BidiStreamingClient[dfsv1.ForwardFrame, dfsv1.ForwardAck]) {
 	d.batching.Store(rpc.TakesTogether(stream))
 	ack := new(dfsv1.ForwardAck)
@@ -250,13 +249,13 @@ func (d *downstream) receive(stream grpc.BidiStreamingClient[dfsv1.ForwardFrame,
 			return
 		}
 		d.gotAck.Store(true)
-		if c := d.srv.chunks.find(dfs.ChunkID(ack.GetChunk())); c != nil { // else its activation is void
+		if c := d.srv.chunks.find(dfs.ChunkID(ack.GetChunk())); c != nil { // an evicted chunk has no activation to acknowledge
 			c.downAcked(d, ack)
 		}
 	}
 }
 
-// fail ends the stream. Chunks are told on this goroutine.
+// fail ends the stream, and notifies its chunks on the calling goroutine.
 func (d *downstream) fail(err error) {
 	d.mu.Lock()
 	if d.closed != nil {
@@ -278,18 +277,18 @@ func (d *downstream) fail(err error) {
 	}
 }
 
-// needsFlush reports whether something is queued that nobody sends.
+// needsFlush reports whether frames are queued and no goroutine is sending.
 func (d *downstream) needsFlush() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return len(d.queue) > 0 && !d.sending
 }
 
-// watchSuccessors fails the streams to successors that have stopped: those that acknowledge
-// nothing, and do not answer when they are asked.
+// watchSuccessors fails the streams to successors that acknowledge nothing and that the failure
+// detector considers stopped.
 func (s *Server) watchSuccessors() {
 	for _, d := range s.downs.all() {
-		if d.needsFlush() { // in an outbox, whose owner is held up by a disk
+		if d.needsFlush() { // deferred in an outbox whose owner is blocked on a disk
 			d.wakeUp()
 		}
 		if d.gotAck.Swap(false) || d.outstanding.Load() == 0 {
@@ -302,17 +301,18 @@ func (s *Server) watchSuccessors() {
 	}
 }
 
-// progressFactor is how many times longer a mutation may take while something moves at its successor:
-// that may be others.
+// progressFactor multiplies a mutation's timeout while its successor makes progress, which may be
+// on other chunks.
 const progressFactor = 4
 
-// ackedWithin reports whether the successor acknowledges something, if not within an interval.
+// ackedWithin reports whether the successor was idle, or acknowledged something, within the
+// interval.
 func (d *downstream) ackedWithin(within time.Duration) bool {
 	return time.Duration(d.quietChecks)*watchInterval < within
 }
 
-// blocked reports whether the successor takes no data: the frame that is being sent has been for
-// longer than patience.
+// blocked reports whether the successor has stopped reading: the current send has lasted longer
+// than timeout, or progressFactor times as long if the connection still carries data.
 func (d *downstream) blocked(now time.Time, timeout time.Duration) bool {
 	if addr, err := d.srv.members.lookup(d.server); err == nil {
 		if n := d.srv.data.Traffic(addr, d.server).Sent; n >= d.sentBytes+rpc.Moved {

@@ -17,8 +17,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// retry writes until acknowledged, the way a client does: with the same request, at whoever is
-// primary.
+// retry writes until it gets an acknowledgement. Like a client, it resends the same request to the
+// current primary.
 func (w *world) retry(off int64, data []byte, writer, request uint64) *dfsv1.WriteAck {
 	w.t.Helper()
 	var last error
@@ -51,7 +51,7 @@ func (w *world) retry(off int64, data []byte, writer, request uint64) *dfsv1.Wri
 			return ack
 		}
 		last = err
-		// What a client that cannot reach the primary tells the master.
+		// Report the unreachable primary to the master, as a client does.
 		if dfserr.ClassOf(err) == dfserr.GiveUp || errors.Is(err, dfserr.ErrUnavailable) {
 			if _, err := w.master.ReportFailure(w.ctx, &dfsv1.ReportFailureRequest{
 				Chunk: testChunk, Version: cfg.GetVersion(), Server: cfg.GetReplicas()[0].GetServer(), Reason: "client",
@@ -130,7 +130,7 @@ func testKillPosition(t *testing.T, position int, spreadBelow int64, sync bool) 
 			default:
 				t.Fatalf("step %d: the fault did not fire", step)
 			}
-			// And on with it.
+			// Writing continues.
 			w.retry(40_000, text(77, 500), 9, 41)
 			want := append(acked, text(77, 500)...)
 			var alive []*node
@@ -183,10 +183,11 @@ func TestReplicaComesBackByTail(t *testing.T) {
 		for _, nd := range w.nodes {
 			w.mustRead(nd, cfg.GetVersion(), 0, want)
 		}
-		// And whole, after the log was lost.
+		// After the log is lost, it takes a whole copy.
 		w.master.configure(testChunk, nil, w.nodes[0], w.nodes[1])
 		put(4)
-		reply, err := w.client(w.nodes[2]).DeleteReplicas(w.ctx, &dfsv1.DeleteReplicasRequest{Items: []*dfsv1.DeleteReplicasRequest_Item{{Chunk: testChunk, Version: cfg.GetVersion()}}})
+		reply, err := w.client(w.nodes[2]).DeleteReplicas(w.ctx,
+			&dfsv1.DeleteReplicasRequest{Items: []*dfsv1.DeleteReplicasRequest_Item{{Chunk: testChunk, Version: cfg.GetVersion()}}})
 		if err != nil || len(reply.GetDeleted()) != 1 {
 			t.Fatalf("delete: %v, %v", reply, err)
 		}
@@ -197,9 +198,8 @@ func TestReplicaComesBackByTail(t *testing.T) {
 	})
 }
 
-// TestFencedWhileCatchingUp: the master puts a replica out of a version in which it is just
-// being brought into step, as primary or by a copy of the log. It stays out: it acknowledges
-// nothing and serves nothing of that version, and takes part in the next.
+// TestFencedWhileCatchingUp has the master fence a replica while it activates as primary or copies
+// the log. The replica acknowledges and serves nothing of that version, and joins the next one.
 func TestFencedWhileCatchingUp(t *testing.T) {
 	for _, victim := range []int{0, 2} {
 		inBubble(t, 3, nil, func(w *world) {
@@ -213,8 +213,8 @@ func TestFencedWhileCatchingUp(t *testing.T) {
 			}
 			wr := w.writer(n[0])
 			ch := wr.send(writeHeader(testChunk, uint64(version), 0, text(2, 100), 9, 2), text(2, 100))
-			// Prepare is under way to the primary's peers after 150 ms; the copy of the log to the
-			// last one after 750 ms.
+			// The primary's Prepare calls are in flight after 150 ms, and the log copy to the last
+			// replica after 750 ms.
 			time.Sleep(150*time.Millisecond + time.Duration(victim)*300*time.Millisecond)
 			c, err := n[victim].srv().chunks.acquire(testChunk)
 			if err != nil {
@@ -250,8 +250,8 @@ func TestFencedWhileCatchingUp(t *testing.T) {
 	}
 }
 
-// TestRestartWithinVersion restarts servers without any change of configuration: what is idle comes
-// back by itself.
+// TestRestartWithinVersion restarts servers without a change of configuration. An idle chunk
+// recovers by itself.
 func TestRestartWithinVersion(t *testing.T) {
 	for position := range 3 {
 		inBubble(t, 3, nil, func(w *world) {
@@ -278,8 +278,8 @@ func TestRestartWithinVersion(t *testing.T) {
 	}
 }
 
-// primaryLosesPower writes two mutations to the test chunk, and starts its primary, which it
-// returns, without the second.
+// primaryLosesPower writes two mutations to the test chunk, restarts its primary without the
+// second, and returns the primary.
 func (w *world) primaryLosesPower() *node {
 	w.t.Helper()
 	w.retry(0, text(1, 3000), 9, 1)
@@ -309,8 +309,8 @@ func TestLongestLogWins(t *testing.T) {
 		w.retry(6000, text(3, 10), 9, 3)
 		w.sameEverywhere(w.nodes...)
 
-		// The last server alone gets a mutation that was never acknowledged; the others go on
-		// without it.
+		// Only the last server gets a mutation, which is never acknowledged. The others continue
+		// without that server.
 		w.master.configure(testChunk, nil, w.nodes[0], w.nodes[1])
 		last, err := w.nodes[2].srv().store().Replica(testChunk)
 		if err != nil {
@@ -432,7 +432,8 @@ func TestSeedAndTruncationApplyOnce(t *testing.T) {
 		w.mustRead(w.nodes[1], cfg.GetVersion(), 0, seed)
 		w.retry(2990, text(4, 100), 9, 1)
 		want := append(bytes.Clone(seed[:2990]), text(4, 100)...)
-		// The master has not heard that the seed is stored, and cuts on top of it.
+		// The master does not know yet that the seed is stored, and orders a truncation on top of
+		// it.
 		cfg = w.master.configure(testChunk, func(c *dfsv1.ChunkConfig) { c.CutLength, c.CutVersion = 3000, c.GetVersion() }, w.nodes...)
 		reply, err := w.client(w.nodes[0]).Activate(w.ctx, &dfsv1.ActivateRequest{Config: cfg})
 		if err != nil || reply.GetReplica().GetLength() != 3000 {
@@ -443,13 +444,13 @@ func TestSeedAndTruncationApplyOnce(t *testing.T) {
 		}
 		w.retry(3000, text(5, 50), 9, 2)
 		want = append(want[:3000:3000], text(5, 50)...)
-		// The same cut again, at another primary and in another version, changes nothing.
+		// The same truncation, at another primary and in another version, changes nothing.
 		cut := cfg.GetCutVersion()
 		w.kill(w.nodes[0])
 		cfg = w.master.configure(testChunk, func(c *dfsv1.ChunkConfig) { c.CutLength, c.CutVersion = 3000, cut }, w.nodes[1], w.nodes[2])
 		w.mustRead(w.nodes[2], cfg.GetVersion(), 0, want)
 		_, state := w.nodes[1].onDisk(t)
-		if state.LastSeq != 4 { // seed, write, cut, write
+		if state.LastSeq != 4 { // seed, write, truncation, write
 			t.Fatalf("%d mutations, want 4", state.LastSeq)
 		}
 		if got := w.sameEverywhere(w.nodes[1], w.nodes[2]); !bytes.Equal(got, want) {
@@ -458,8 +459,7 @@ func TestSeedAndTruncationApplyOnce(t *testing.T) {
 	})
 }
 
-// A primary that cannot store what it copies from another replica is itself put out, and not the
-// one that it copies from.
+// A primary that cannot store what it copies from another replica is removed, and the source stays.
 func TestCopyToAFailingDisk(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
@@ -604,8 +604,8 @@ func TestTooFewReplicas(t *testing.T) {
 	})
 }
 
-// TestMinReplicasChange: a primary goes by the cluster's setting as it is, without a new lease. Who
-// lets writes go on with a single replica wants that now.
+// TestMinReplicasChange: a primary follows the cluster's current setting without a new lease. An
+// administrator who allows writes with a single replica needs that to apply at once.
 func TestMinReplicasChange(t *testing.T) {
 	inBubble(t, 2, nil, func(w *world) {
 		w.master.configure(testChunk, func(c *dfsv1.ChunkConfig) { c.Replication = 3 }, w.nodes...)
@@ -624,8 +624,8 @@ func TestMinReplicasChange(t *testing.T) {
 	})
 }
 
-// TestStalledSuccessor stops a secondary in the middle of writes: it is given up after a second,
-// and chunks that do not go through it are not held up.
+// TestStalledSuccessor stops a secondary in the middle of writes. The primary reports it after a
+// second, and chunks that do not use it are not delayed.
 func TestStalledSuccessor(t *testing.T) {
 	for _, size := range []int{1000, 300_000} {
 		inBubble(t, 4, nil, func(w *world) {
@@ -756,8 +756,8 @@ func (f hungFile) WriteVAt(bufs [][]byte, off int64) (int, error) {
 	return f.File.WriteVAt(bufs, off)
 }
 
-// TestHungDisk: a server whose process answers while its disk takes nothing gets time, wherever it
-// stands, and then loses its place: also when it is the primary, which only it can tell.
+// TestHungDisk: a server that answers while its disk hangs gets extra time, in any position, and is
+// then removed. That includes the primary, which has to detect the hang itself.
 func TestHungDisk(t *testing.T) {
 	for position := range 3 {
 		gate := new(atomic.Pointer[chan struct{}])

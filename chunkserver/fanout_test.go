@@ -16,7 +16,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestFanOutAndChain mixes mutations that spread with mutations that go along a chain of four, over
+// TestFanOutAndChain mixes fanned-out mutations with mutations that go along a chain of four, over
 // connections of different speed.
 func TestFanOutAndChain(t *testing.T) {
 	const limit = 1000
@@ -47,7 +47,7 @@ func TestFanOutAndChain(t *testing.T) {
 			}
 			chans = chans[:0]
 			if rng.IntN(4) == 0 {
-				time.Sleep(time.Second) // notices of what is committed go out
+				time.Sleep(time.Second) // the commit notices are sent
 			}
 			c := w.nodes[0].srv().chunks.find(testChunk)
 			c.mu.Lock()
@@ -79,15 +79,18 @@ func TestFanOutAndChain(t *testing.T) {
 	})
 }
 
-// TestNoRouteChangeInFlight speaks to a secondary as a primary that changes the way while a
-// mutation is under way would.
+// TestNoRouteChangeInFlight acts as a primary that switches between chain and fan-out while a
+// mutation is in flight.
 func TestNoRouteChangeInFlight(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		cfg := w.master.configure(testChunk, nil, w.nodes...)
 		w.retry(0, text(1, 100), 9, 1)
 		s := w.client(w.nodes[1])
 		primary, last := uint64(w.nodes[0].srv().ID()), uint64(w.nodes[2].srv().ID())
-		r, err := s.Prepare(w.ctx, &dfsv1.PrepareRequest{Config: cfg, Primary: primary, Activation: 50, Settled: true, LastSeq: 1, LastVersion: cfg.GetVersion()})
+		r, err := s.Prepare(w.ctx, &dfsv1.PrepareRequest{
+			Config: cfg, Primary: primary, Activation: 50,
+			Settled: true, LastSeq: 1, LastVersion: cfg.GetVersion(),
+		})
 		if err != nil || !r.GetReady() {
 			t.Fatalf("prepare: %v, %v", r, err)
 		}
@@ -114,7 +117,7 @@ func TestNoRouteChangeInFlight(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if ack.GetErrorReason() == "" { // how far the log of the last one is known to reach
+		if ack.GetErrorReason() == "" { // an acknowledgement of the last server's log
 			if ack, err = stream.Recv(); err != nil {
 				t.Fatal(err)
 			}

@@ -15,7 +15,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// forward sends a frame as a primary does, and returns what is said of it.
+// forward sends a frame as a primary does, and returns the acknowledgement.
 func forward(t *testing.T, stream grpc.BidiStreamingClient[dfsv1.ForwardFrame, dfsv1.ForwardAck], h *dfsv1.ForwardHeader, data []byte) error {
 	t.Helper()
 	if err := stream.SendMsg(&rpc.Frame{Header: h, Data: mem.BufferSlice{mem.SliceBuffer(data)}}); err != nil {
@@ -40,7 +40,10 @@ func TestForwardIsFenced(t *testing.T) {
 		s := w.client(w.nodes[1])
 		primary := uint64(w.nodes[0].srv().ID())
 		prepare := func(activation uint64, c *dfsv1.ChunkConfig) (*dfsv1.PrepareReply, error) {
-			return s.Prepare(w.ctx, &dfsv1.PrepareRequest{Config: c, Primary: primary, Activation: activation, Settled: true, LastSeq: 1, LastVersion: cfg.GetVersion()})
+			return s.Prepare(w.ctx, &dfsv1.PrepareRequest{
+				Config: c, Primary: primary, Activation: activation,
+				Settled: true, LastSeq: 1, LastVersion: cfg.GetVersion(),
+			})
 		}
 		if r, err := prepare(50, cfg); err != nil || !r.GetReady() || r.GetLastSeq() != 1 {
 			t.Fatalf("prepare: %v, %v", r, err)
@@ -83,7 +86,7 @@ func TestForwardIsFenced(t *testing.T) {
 				t.Errorf("%s: %v, want %v", tt.name, err, tt.want)
 			}
 		}
-		// What breaks the chain ends the activation; a new one begins after it.
+		// An error that breaks the chain ends the activation, so begin a new one.
 		for i, tt := range []struct {
 			name   string
 			change func(h *dfsv1.ForwardHeader)
@@ -96,7 +99,10 @@ func TestForwardIsFenced(t *testing.T) {
 			{"negative length", func(h *dfsv1.ForwardHeader) { h.Seq, h.Length = 3, -1 }, dfserr.ErrInvalid},
 		} {
 			activation := uint64(60 + i)
-			if _, err := s.Prepare(w.ctx, &dfsv1.PrepareRequest{Config: cfg, Primary: primary, Activation: activation, Settled: true, LastSeq: 2, LastVersion: cfg.GetVersion()}); err != nil {
+			if _, err := s.Prepare(w.ctx, &dfsv1.PrepareRequest{
+				Config: cfg, Primary: primary,
+				Activation: activation, Settled: true, LastSeq: 2, LastVersion: cfg.GetVersion(),
+			}); err != nil {
 				t.Fatal(err)
 			}
 			if err := ask(func(h *dfsv1.ForwardHeader) { h.Activation = activation; tt.change(h) }); !errors.Is(err, tt.want) {
@@ -126,7 +132,10 @@ func TestForwardIsFenced(t *testing.T) {
 			"no config":     {Primary: primary, Activation: 5},
 			"other primary": {Config: cfg, Primary: 5, Activation: 5},
 			"no activation": {Config: cfg, Primary: primary},
-			"not a member":  {Config: &dfsv1.ChunkConfig{Chunk: 5, Version: 5, ChunkSize: dfs.MiB, Replicas: []*dfsv1.ServerAddr{{Server: primary}}}, Primary: primary, Activation: 5},
+			"not a member": {Config: &dfsv1.ChunkConfig{
+				Chunk: 5, Version: 5, ChunkSize: dfs.MiB,
+				Replicas: []*dfsv1.ServerAddr{{Server: primary}},
+			}, Primary: primary, Activation: 5},
 		} {
 			if _, err := s.Prepare(w.ctx, bad); !errors.Is(err, dfserr.ErrInvalid) {
 				t.Errorf("prepare with %s: %v", name, err)
@@ -144,7 +153,7 @@ func TestForwardIsFenced(t *testing.T) {
 	})
 }
 
-// TestFirstMutationPrepares has a secondary meet a chunk by its first mutation.
+// TestFirstMutationPrepares prepares a secondary by the chunk's first mutation.
 func TestFirstMutationPrepares(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		cfg := w.master.configure(testChunk, nil, w.nodes...)
@@ -189,8 +198,8 @@ func TestFirstMutationPrepares(t *testing.T) {
 		if err := first(w.nodes[2], func(*dfsv1.ForwardHeader) {}); err != nil {
 			t.Fatal(err)
 		}
-		// The same again is of an activation that is over, as far as a server can tell that has
-		// restarted.
+		// A restarted server must assume that the same frame belongs to an activation that has
+		// ended.
 		w.kill(w.nodes[2])
 		w.boot(w.nodes[2])
 		if err := first(w.nodes[2], func(h *dfsv1.ForwardHeader) { h.Activation = 51 }); !errors.Is(err, dfserr.ErrLeaseExpired) {
@@ -202,8 +211,8 @@ func TestFirstMutationPrepares(t *testing.T) {
 	})
 }
 
-// TestActivateCreatesSecondaries orders a primary to activate a chunk whose other replicas it has not met:
-// they exist afterwards.
+// TestActivateCreatesSecondaries orders a primary to activate a chunk whose secondaries it has not
+// prepared yet. Their replicas exist afterwards.
 func TestActivateCreatesSecondaries(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		cfg := w.master.configure(testChunk, nil, w.nodes...)

@@ -13,7 +13,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// outAck is an acknowledgement on its way to a predecessor.
+// outAck is a queued acknowledgement for a predecessor.
 type outAck struct {
 	chunk      dfs.ChunkID
 	version    dfs.Version
@@ -24,11 +24,11 @@ type outAck struct {
 	server     dfs.ServerID
 }
 
-// forwardStream is the receiving end of a predecessor's stream. Acknowledgements are sent by
-// whoever finds nobody sending.
+// forwardStream is the receiving end of a predecessor's stream. It has no sender goroutine: a
+// caller of flush sends the acknowledgements unless another is already sending.
 type forwardStream struct {
 	srv    *Server
-	from   dfs.ServerID // 0: not proved
+	from   dfs.ServerID // 0: not authenticated as a chunkserver
 	stream grpc.BidiStreamingServer[dfsv1.ForwardFrame, dfsv1.ForwardAck]
 	window *window
 
@@ -39,7 +39,7 @@ type forwardStream struct {
 	closed  bool      // guarded by mu: the handler is about to return
 }
 
-// Forward receives mutations from the chunkserver before this one in chains.
+// Forward receives mutations from a predecessor, for any number of chunks.
 func (h *handlers) Forward(stream grpc.BidiStreamingServer[dfsv1.ForwardFrame, dfsv1.ForwardAck]) error {
 	s := h.srv
 	if err := rpc.OfferTogether(stream); err != nil {
@@ -70,8 +70,8 @@ func (h *handlers) Forward(stream grpc.BidiStreamingServer[dfsv1.ForwardFrame, d
 	}
 }
 
-// ack queues an acknowledgement; flush sends it. Later ones of the same activation replace earlier
-// ones.
+// ack queues an acknowledgement for flush to send. It merges those of the same chunk and
+// activation.
 func (f *forwardStream) ack(a outAck) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -87,7 +87,7 @@ func (f *forwardStream) ack(a outAck) {
 	f.out = append(f.out, a)
 }
 
-// fail tells the predecessor of a mutation that is lost, and by whom. It does not block.
+// fail notifies the predecessor that a mutation failed on the given server. It does not block.
 func (f *forwardStream) fail(l *dfsv1.ForwardHeader, err error, server dfs.ServerID) {
 	f.mu.Lock()
 	f.out = append(f.out, outAck{
@@ -98,7 +98,7 @@ func (f *forwardStream) fail(l *dfsv1.ForwardHeader, err error, server dfs.Serve
 	f.srv.start(f.flush)
 }
 
-// flush sends what is queued unless somebody does so already. Calling it on nil does nothing.
+// flush sends the queued acknowledgements unless another goroutine is sending. f may be nil.
 func (f *forwardStream) flush() {
 	if f == nil {
 		return
@@ -124,7 +124,7 @@ func (f *forwardStream) flush() {
 				msg.ErrorReason, msg.ErrorText, msg.FailedServer = dfserr.Reason(a.err), a.err.Error(), uint64(a.server)
 			}
 			if f.stream.SendMsg(msg) != nil {
-				break // the stream is over; its receiver finds out as well
+				break // the stream has ended, which its receiver detects too
 			}
 		}
 		clear(batch)
@@ -136,7 +136,7 @@ func (f *forwardStream) flush() {
 	f.mu.Unlock()
 }
 
-// needsFlush reports whether something is queued that nobody sends.
+// needsFlush reports whether acknowledgements are queued and no goroutine is sending.
 func (f *forwardStream) needsFlush() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

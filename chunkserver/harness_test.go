@@ -32,8 +32,8 @@ const (
 	testInterval = time.Second
 )
 
-// fakeMaster is a master that works: it keeps configurations, gives leases, fences what it leaves
-// out, and answers failure reports the way a master does.
+// fakeMaster is a working fake of the master. It keeps configurations, grants leases, fences
+// removed replicas, and answers failure reports.
 type fakeMaster struct {
 	dfsv1.UnimplementedClusterServer
 	dfsv1.UnimplementedMasterServer
@@ -46,7 +46,7 @@ type fakeMaster struct {
 	version  uint64
 	chunks   map[uint64]*dfsv1.ChunkConfig
 	servers  map[uint64]*fakeRegistration
-	fences   map[uint64]time.Time // when replicas put out of a chunk's configuration surely serve no more
+	fences   map[uint64]time.Time // when the replicas removed from a chunk's configuration have surely stopped serving
 	minimum  uint32
 	grants   int
 	leased   map[uint64]bool // chunks on which there has been a lease
@@ -81,7 +81,8 @@ func newFakeMaster(t testing.TB, network rpc.Network, addr string) *fakeMaster {
 	m.rpcs = rpc.NewServer(rpc.ServerOptions{})
 	dfsv1.RegisterClusterServer(m.rpcs, m)
 	dfsv1.RegisterMasterServer(m.rpcs, m)
-	rpc.RegisterCalls(m.rpcs, rpc.ServerOptions{}, rpc.CallService{Desc: &dfsv1.Cluster_ServiceDesc, Impl: m}, rpc.CallService{Desc: &dfsv1.Master_ServiceDesc, Impl: m})
+	rpc.RegisterCalls(m.rpcs, rpc.ServerOptions{}, rpc.CallService{Desc: &dfsv1.Cluster_ServiceDesc, Impl: m},
+		rpc.CallService{Desc: &dfsv1.Master_ServiceDesc, Impl: m})
 	go func() { _ = m.rpcs.Serve(l) }()
 	return m
 }
@@ -258,7 +259,7 @@ func (m *fakeMaster) reconfigureLocked(cfg *dfsv1.ChunkConfig, replicas []*dfsv1
 			if m.fences[cfg.GetChunk()].Before(seat.until) {
 				m.fences[cfg.GetChunk()] = seat.until
 			}
-			seat.cancel() // it comes back with a new stream, and asks again about each chunk
+			seat.cancel() // it reconnects with a new stream, and confirms each chunk again
 		}
 	}
 	return next
@@ -285,8 +286,8 @@ func (m *fakeMaster) configure(chunk uint64, change func(*dfsv1.ChunkConfig), se
 	return cfg
 }
 
-// overslept has the serving lease of a server be over for the master, because its machine was
-// suspended for so long.
+// overslept expires a server's serving lease at the master, as after a long suspension of its
+// machine.
 func (m *fakeMaster) overslept(nd *node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -339,7 +340,7 @@ func newWorld(t testing.TB, n int, tune func(*Config)) *world {
 		w.boot(nd)
 	}
 	w.pool = rpc.NewPool(w.net.Host("client"), rpc.PoolOptions{NoJitter: true})
-	time.Sleep(testInterval + time.Second) // everybody knows everybody
+	time.Sleep(testInterval + time.Second) // every server learns the others' addresses
 	t.Cleanup(func() {})
 	return w
 }
@@ -466,7 +467,7 @@ func (w *world) tryWriter(nd *node) (*writer, error) {
 	return wr, nil
 }
 
-// send sends a frame as it is and returns where its answer will come.
+// send sends a frame unchanged and returns the channel for its acknowledgement.
 func (wr *writer) send(h *dfsv1.WriteHeader, data []byte) chan *dfsv1.WriteAck {
 	ch := make(chan *dfsv1.WriteAck, 1)
 	wr.mu.Lock()
@@ -585,7 +586,8 @@ func (w *world) sameEverywhere(nodes ...*node) []byte {
 	for _, nd := range nodes[1:] {
 		got, state := nd.onDisk(w.t)
 		if !bytes.Equal(got, first) || state.LastSeq != firstState.LastSeq {
-			w.t.Fatalf("%s has %d bytes up to mutation %d, %s has %d up to %d, and they differ", nodes[0].host, len(first), firstState.LastSeq, nd.host, len(got), state.LastSeq)
+			w.t.Fatalf("%s has %d bytes up to mutation %d, %s has %d up to %d, and they differ",
+				nodes[0].host, len(first), firstState.LastSeq, nd.host, len(got), state.LastSeq)
 		}
 	}
 	return first

@@ -21,48 +21,48 @@ import (
 )
 
 const (
-	// firstInterval is how often to send before the master has said.
+	// firstInterval is the heartbeat interval until the master sets one.
 	firstInterval = 500 * time.Millisecond
-	// longestPause bounds the pause between attempts while masters do not listen or do not lead.
-	// Such attempts are cheap, and the server should register as soon as there is a leader.
+	// longestPause bounds the backoff while masters refuse connections or are not the leader. Such
+	// attempts are cheap, and the server should register as soon as there is a leader.
 	longestPause = 200 * time.Millisecond
-	// reportAfter is how long the server looks for a leader before it logs that it finds none:
-	// longer than an election. At its start it waits a quarter of that.
+	// reportAfter is how long the server searches for a leader before it logs a warning. It is
+	// longer than an election. At startup the server waits a quarter of this.
 	reportAfter = 2 * time.Second
-	// remindAfter is how often it is said again that no master can be reached.
+	// remindAfter is how often the server repeats the warning that no master is reachable.
 	remindAfter = 10 * time.Minute
-	// heartbeatTimeout is how long a master may leave heartbeats unanswered before another one is tried,
-	// even if none is known to lead.
+	// heartbeatTimeout is how long a master may leave heartbeats unanswered before the server tries
+	// another one, even if it knows of no other leader.
 	heartbeatTimeout = 4 * time.Second
-	// conflictTimeout is for how long another process with this server's id may be seen before it
-	// is taken to be real: after a quick restart it is this one's predecessor.
+	// conflictTimeout is how long the master may report another process with this server's id
+	// before that is fatal. After a quick restart the other process is this one's predecessor.
 	conflictTimeout = 20 * time.Second
-	// lowSpace is the room on a disk, in bytes, below which it might become full before the next
+	// lowSpace is the free space, in bytes, below which a disk might fill up before the next
 	// heartbeat.
 	lowSpace = 1 * dfs.GiB
 	// reportBatch is how many chunk ids one message of a full report holds.
 	reportBatch = 16 * 1024
 )
 
-// beat is what was sent in one heartbeat.
+// beat records the contents of one heartbeat until its reply arrives.
 type beat struct {
-	disks    bool // the disks\' usage was in it
+	disks    bool // it included the disk usage
 	sentAt   boottime.Instant
 	renewed  []*chunk
 	released []dfs.ChunkID
 	corrupt  []dfs.ChunkID
 }
 
-// heartbeats keeps a stream to the leading master up until ctx ends. A fatal error is returned.
+// heartbeats maintains a stream to the leader until ctx ends. It returns only fatal errors.
 func (s *Server) heartbeats(ctx context.Context) error {
 	var pause resolver.Backoff
 	var conflictSince time.Time
-	remindAt, reminded := time.Now().Add(reportAfter/4), "" // another reason than the last is logged at once
+	remindAt, reminded := time.Now().Add(reportAfter/4), "" // a new reason is logged at once
 	for ctx.Err() == nil {
 		chosen := s.masters.Choose()
 		answered, err := s.heartbeatStream(ctx, chosen)
 		if st := s.storeIfOpen(); st != nil {
-			st.SuspendGarbage() // the next master may be one that was restored
+			st.SuspendGarbage() // the next master may have been restored from a backup
 		}
 		if answered {
 			conflictSince = time.Time{}
@@ -81,7 +81,7 @@ func (s *Server) heartbeats(ctx context.Context) error {
 				return err
 			}
 		}
-		// The leader's own refusal says more than the answers of its followers.
+		// An error from the leader is more informative than the redirects of its followers.
 		searching := errors.Is(err, dfserr.ErrNotLeader) || rpc.IsRefused(err)
 		s.masters.Failed(chosen, err)
 		s.log.Debug("no heartbeat with master", "master", chosen.Addr(), "error", err)
@@ -108,22 +108,22 @@ func (s *Server) heartbeats(ctx context.Context) error {
 	return nil
 }
 
-// explain returns why a master could not be reached: err, or, where another cluster answers, what
-// to do about it.
+// explain returns err, or advice for the operator if the master at addr is of another cluster.
 func (s *Server) explain(ctx context.Context, addr string, err error) error {
 	member := join.Membership{Holder: s.cfg.Identity}
 	if s.cfg.Identity == nil || !errors.Is(err, dfserr.ErrNoAccess) || !member.IsStranger(ctx, s.cfg.Network, addr) {
 		return err
 	}
-	return dfserr.Errorf(dfserr.ErrNoAccess, "whoever answers at %s is not of cluster %s, which this chunkserver has joined. If that cluster has another address, correct 'masters'; "+
-		"if it is gone, remove the chunkserver's configuration file, and 'dfs join' the other one", addr, s.cfg.Identity.Identity().Cluster)
+	return dfserr.Errorf(dfserr.ErrNoAccess,
+		"whoever answers at %s is not of cluster %s, which this chunkserver has joined. If that cluster has another address, correct 'masters'; "+
+			"if it is gone, remove the chunkserver's configuration file, and 'dfs join' the other one", addr, s.cfg.Identity.Identity().Cluster)
 }
 
-// errFatal marks errors that no other master can heal.
+// errFatal marks errors that trying another master cannot fix.
 var errFatal = errors.New("this chunkserver cannot run")
 
-// heartbeatStream registers with one master and sends heartbeats until the stream ends. answered:
-// it replied at least once.
+// heartbeatStream registers with one master and sends heartbeats until the stream ends. answered
+// reports whether the master replied at least once.
 func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (answered bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -174,7 +174,7 @@ func (s *Server) heartbeatStream(ctx context.Context, chosen *resolver.Choice) (
 	return answered, err
 }
 
-// requeueReleases has the leases that were given back in unanswered heartbeats told of again.
+// requeueReleases queues the lease releases of unanswered heartbeats for the next stream.
 func (h *heartbeat) requeueReleases() {
 	s := h.srv
 	s.beatMu.Lock()
@@ -186,22 +186,22 @@ func (h *heartbeat) requeueReleases() {
 	}
 }
 
-// heartbeat is one stream.
+// heartbeat is the state of one heartbeat stream.
 type heartbeat struct {
 	srv          *Server
 	stream       grpc.BidiStreamingClient[dfsv1.HeartbeatRequest, dfsv1.HeartbeatReply]
 	addr         string
-	interval     chan time.Duration // tells send of a new interval
-	switched     atomic.Bool        // a reply has ended the serving period from before this stream
-	unsynced     []uint64           // chunks that the master is still to be told of; used by send alone
-	disksChecked bool               // the master has said what it knows of the disks; used by take alone
-	granted      bool               // and has given a serving lease; used by take alone
+	interval     chan time.Duration // passes a new interval to send
+	switched     atomic.Bool        // a reply has ended the serving period that preceded this stream
+	unsynced     []uint64           // unsynced chunks that are still to be reported; owned by send
+	disksChecked bool               // the disks were checked against the master's record; owned by handleReply
+	granted      bool               // this stream has granted a serving lease; owned by handleReply
 
-	sent     map[uint64]beat // guarded by srv.beatMu: the last answered and the unanswered, by number
-	answered uint64          // guarded by srv.beatMu: number of the last answered
+	sent     map[uint64]beat // guarded by srv.beatMu: the last answered and all unanswered beats, by number
+	answered uint64          // guarded by srv.beatMu: number of the last answered beat
 }
 
-// send sends heartbeats at the interval, and at once when there is something to tell.
+// send sends a heartbeat at each interval, and at once after beatNow.
 func (h *heartbeat) send(ctx context.Context, cancel context.CancelCauseFunc) {
 	every := firstInterval
 	tick := time.NewTicker(every)
@@ -213,7 +213,7 @@ func (h *heartbeat) send(ctx context.Context, cancel context.CancelCauseFunc) {
 		h.sent[number] = b
 		s.beatMu.Unlock()
 		if err := h.stream.Send(req); err != nil {
-			return // Recv says why
+			return // Recv returns the cause
 		}
 		select {
 		case <-tick.C:
@@ -232,7 +232,7 @@ func (h *heartbeat) send(ctx context.Context, cancel context.CancelCauseFunc) {
 	}
 }
 
-// compose makes a heartbeat out of the server's state.
+// compose builds a heartbeat from the server's state.
 func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	s := h.srv
 	if number == 1 {
@@ -268,7 +268,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	s.beatMu.Lock()
 	defer s.beatMu.Unlock()
 	for _, id := range s.released {
-		// What has been taken up again since is not given back.
+		// Do not release a lease that the server has acquired again since.
 		if !slices.ContainsFunc(b.renewed, func(c *chunk) bool { return c.id == id }) {
 			b.released = append(b.released, id)
 			req.ReleaseLeases = append(req.ReleaseLeases, uint64(id))
@@ -276,7 +276,7 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	}
 	s.released = nil
 	for id, reported := range s.corrupt {
-		if reported && number == 1 { // another master, or one that has started anew
+		if reported && number == 1 { // this may be another master, or a restarted one
 			reported, s.corrupt[id] = false, false
 		}
 		if reported || len(b.corrupt) == reportBatch {
@@ -288,13 +288,13 @@ func (h *heartbeat) compose(number uint64) (*dfsv1.HeartbeatRequest, beat) {
 	return req, b
 }
 
-// handleReply acts on a reply.
+// handleReply applies the master's reply to a heartbeat.
 func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply) error {
 	s := h.srv
 	s.recordClockOffset(reply)
 	s.beatMu.Lock()
 	b, ok := h.sent[reply.GetNumber()]
-	for n := range h.sent { // the last one may be answered again when the master has news
+	for n := range h.sent { // keep the last one: the master may answer it again to push an update
 		if n < reply.GetNumber() {
 			delete(h.sent, n)
 		}
@@ -321,7 +321,7 @@ func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply
 	if err := s.join(dfs.ClusterID(reply.GetClusterId())); err != nil {
 		return err
 	}
-	if !h.disksChecked { // before anything else is noted
+	if !h.disksChecked { // must precede checkMasterIndex, which writes a new index to the disks
 		h.disksChecked = true
 		s.store().MarkStaleDisks(dfs.Index(reply.GetNoted()))
 		s.store().ReserveForMaster(reply.GetDevice(), reply.GetRoom())
@@ -355,7 +355,7 @@ func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply
 		s.serving.end()
 	}
 	if !h.switched.Swap(true) {
-		s.beatNow() // a new leader holds up writes until it knows
+		s.beatNow() // a new leader delays writes until it sees Switched
 	}
 	write := time.Duration(reply.GetWriteLeaseMs()) * time.Millisecond
 	for _, c := range b.renewed {
@@ -374,13 +374,13 @@ func (h *heartbeat) handleReply(ctx context.Context, reply *dfsv1.HeartbeatReply
 	if b.disks {
 		s.registered()
 	} else {
-		s.beatNow() // the disks were not open yet: until the master knows their space, it places nothing here
+		s.beatNow() // the disks were not open yet, and the master places no replicas here until it knows their free space
 	}
 	return nil
 }
 
-// extend notes a renewed write lease, and how many replicas must take a write from now on; 0: as
-// many as before.
+// extend records a renewed write lease, and the minimum number of replicas for a write (0:
+// unchanged).
 func (c *chunk) extend(until boottime.Instant, minReplicas int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -389,9 +389,9 @@ func (c *chunk) extend(until boottime.Instant, minReplicas int) {
 	}
 }
 
-// leases returns the chunks whose write leases are to be renewed: also those whose lease ran out,
-// while no master could be reached, and that have data to be synced; and those that are being
-// activated, for the lease may have been granted already.
+// leases returns the chunks whose write leases need renewal. These include chunks with unsynced
+// data whose lease expired while no master was reachable, and chunks that are being activated,
+// whose lease may already be granted.
 func (s *Server) leases() []*chunk {
 	now := s.boot.Now()
 	var list []*chunk
@@ -405,16 +405,16 @@ func (s *Server) leases() []*chunk {
 	return list
 }
 
-// persistBootID notes that nothing is missing any more that was lost with the power. If that fails, the
-// next start is taken for one after a loss of power.
+// persistBootID records that no data lost in a power failure is missing any more. If it fails, the
+// next start is treated as one after a power failure.
 func (s *Server) persistBootID() {
 	if err := s.store().PersistBootID(); err != nil {
 		s.log.Warn("cannot note the machine's start", "error", err)
 	}
 }
 
-// unsyncedAsSecondary returns the chunks with data here that their primaries have not had synced.
-// These may vanish, with the master, and nobody else know.
+// unsyncedAsSecondary returns the chunks for which this server is a secondary with unsynced data.
+// If the primary and the master both fail, only the secondaries know of that data.
 func (s *Server) unsyncedAsSecondary() (ids []uint64) {
 	for _, c := range s.chunks.all() {
 		c.mu.Lock()
@@ -426,7 +426,7 @@ func (s *Server) unsyncedAsSecondary() (ids []uint64) {
 	return ids
 }
 
-// beatNow sends a heartbeat without waiting for the next one's time.
+// beatNow triggers a heartbeat immediately.
 func (s *Server) beatNow() {
 	select {
 	case s.beatWake <- struct{}{}:
@@ -434,8 +434,8 @@ func (s *Server) beatNow() {
 	}
 }
 
-// reportCorrupt has the master told of a damaged replica: each time that damage is met, and whenever
-// this server registers.
+// reportCorrupt queues a report of a corrupt replica. The server reports it again each time it
+// finds the corruption, and whenever it registers with a master.
 func (s *Server) reportCorrupt(id dfs.ChunkID, err error) {
 	s.beatMu.Lock()
 	_, known := s.corrupt[id]
@@ -448,14 +448,14 @@ func (s *Server) reportCorrupt(id dfs.ChunkID, err error) {
 	}
 }
 
-// forgetCorrupt takes a replica that was deleted, or made whole, off the list.
+// forgetCorrupt removes a deleted or repaired replica from the list of corrupt ones.
 func (s *Server) forgetCorrupt(id dfs.ChunkID) {
 	s.beatMu.Lock()
 	defer s.beatMu.Unlock()
 	delete(s.corrupt, id)
 }
 
-// currentLeader returns the master that answered last, and a context that ends when another one does.
+// currentLeader returns the master that answered last, and a context that ends when another does.
 func (s *Server) currentLeader() (addr string, lead context.Context) {
 	s.beatMu.Lock()
 	defer s.beatMu.Unlock()
@@ -465,8 +465,8 @@ func (s *Server) currentLeader() (addr string, lead context.Context) {
 	return s.leader, s.leaderCtx
 }
 
-// reportChunks sends the list of all replicas held, after any report that is on its way: that one
-// may predate the failure of a disk.
+// reportChunks sends a full chunk report. A report in progress does not replace it, because that
+// one may predate a disk failure.
 func (s *Server) reportChunks(ctx context.Context, addr string) {
 	s.start(func() {
 		s.reporting <- struct{}{}
@@ -496,11 +496,11 @@ func (s *Server) sendReport(ctx context.Context, addr string) error {
 		r.Old, stale = splitAfter(stale, part[len(part)-1])
 		r.Stuck, readOnly = splitAfter(readOnly, part[len(part)-1])
 		if err := stream.Send(r); err != nil {
-			break // CloseAndRecv says why
+			break // CloseAndRecv returns the cause
 		}
 	}
 	if len(chunks) == 0 {
-		_ = stream.Send(s.chunkReport(nil)) // CloseAndRecv says why it failed
+		_ = stream.Send(s.chunkReport(nil)) // CloseAndRecv returns any error
 	}
 	if _, err = stream.CloseAndRecv(); err == nil {
 		s.store().ReviveUnconfirmed(round)
@@ -508,7 +508,7 @@ func (s *Server) sendReport(ctx context.Context, addr string) error {
 	return err
 }
 
-// splitAfter splits an ascending list after a chunk.
+// splitAfter splits an ascending list into the ids up to last and the rest.
 func splitAfter(ids []dfs.ChunkID, last dfs.ChunkID) (numbers []uint64, rest []dfs.ChunkID) {
 	for len(ids) > 0 && ids[0] <= last {
 		numbers, ids = append(numbers, uint64(ids[0])), ids[1:]
@@ -524,7 +524,7 @@ func (s *Server) chunkReport(part []dfs.ChunkID) *dfsv1.ChunkReport {
 	return r
 }
 
-// replicaCopied tells the master how an ordered copy went.
+// replicaCopied reports the outcome of a CopyReplica order to the master.
 func (s *Server) replicaCopied(ctx context.Context, cfg *chunkConfig, seq dfs.Seq, failed error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.CopyTimeout)
 	defer cancel()
@@ -549,5 +549,5 @@ func (s *Server) replicaCopied(ctx context.Context, cfg *chunkConfig, seq dfs.Se
 	}
 }
 
-// copiedPause is how long to wait before the master is told again that a copy has ended.
+// copiedPause is the delay between retries of ReplicaCopied.
 const copiedPause = 250 * time.Millisecond

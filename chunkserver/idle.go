@@ -1,14 +1,14 @@
 package chunkserver
 
-// The first read of a chunk that nobody uses need not wake it, which takes a lease for its primary
-// and a message to every other replica (docs/adr/0007-activation.md). A mutation is
-// acknowledged only when every replica of the configuration has it, and none takes one before it
-// was prepared. So a replica that was in step with the present configuration, and that nobody has
-// prepared since, has all that was ever acknowledged.
+// The first read of an idle chunk can skip activation, which costs a lease and a message to every
+// other replica (docs/adr/0007-activation.md). A mutation is acknowledged only when every replica
+// of the configuration has it, and a replica accepts one only after Prepare. So a replica that had
+// caught up in the current configuration, and was not prepared since, has every acknowledged
+// mutation.
 
-// tryBecomeReader makes this replica a reader, if it was in step with a configuration that the master has
-// just confirmed, and reports whether it is. After a start that is not known: the end of a log may
-// have gone with the power.
+// tryBecomeReader makes this replica a reader if it had caught up in cfg, which the master has just
+// confirmed, and reports whether it did. After a restart it fails, because a power failure may have
+// cost the end of the log.
 func (c *chunk) tryBecomeReader(cfg *chunkConfig, period uint64) bool {
 	rep, err := c.open()
 	if err != nil || rep.CaughtUpVersion() != cfg.version {

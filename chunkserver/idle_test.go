@@ -12,8 +12,8 @@ func (m *fakeMaster) leases() int {
 	return m.grants
 }
 
-// TestReadOfIdleChunk: reads wake nobody while a chunk rests, at whichever replica; writes do,
-// and what they acknowledge is read everywhere.
+// TestReadOfIdleChunk: reads at any replica do not activate an idle chunk. Writes do, and every
+// replica then returns them.
 func TestReadOfIdleChunk(t *testing.T) {
 	tune := func(c *Config) { c.IdleRelease = 5 * time.Second }
 	inBubble(t, 3, tune, func(w *world) {
@@ -24,7 +24,7 @@ func TestReadOfIdleChunk(t *testing.T) {
 			if _, err := wr.put(0, want, 1, request+1); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(20 * time.Second) // the lease is given back
+			time.Sleep(20 * time.Second) // the lease is released
 			before := w.master.leases()
 			for _, forgotten := range []bool{false, true} {
 				for _, nd := range w.nodes {

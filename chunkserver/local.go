@@ -11,10 +11,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Reads by clients on this host, who get told where the bytes are in place of the bytes
-// (docs/adr/0021-short-circuit-reads.md).
+// This file implements local reads: a client on the same host gets a read plan instead of the
+// bytes, and reads the log itself (docs/adr/0021-short-circuit-reads.md).
 
-// passLogs begins to hand out logs, if the configuration names a socket for it.
+// passLogs starts passing log descriptors to local clients, if Config.LocalSocket is set.
 func (s *Server) passLogs() {
 	if s.cfg.LocalSocket == "" {
 		return
@@ -42,11 +42,11 @@ func (s *Server) openLog(id dfs.ChunkID, log uint64) (*os.File, error) {
 	return f, nil
 }
 
-// LocalReads returns how many reads were answered with a plan, and how many logs were handed out.
+// LocalReads returns how many read plans and log descriptors the server has given to local clients.
 func (s *Server) LocalReads() (plans, logs int64) { return s.plans.Load(), s.logsPassed.Load() }
 
-// ReadPlan tells where bytes of a chunk are in the replica's log. Whether this replica may answer
-// is decided as for Read; the plan is of that instant.
+// ReadPlan returns where bytes of a chunk are in the replica's log. It makes the same consistency
+// checks as Read, and the plan describes the log at that instant.
 func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.ReadPlanReply, error) {
 	s := h.srv
 	if err := s.authorizeClient(ctx, dfs.ChunkID(req.GetChunk()), req.GetPermit(), false); err != nil {
@@ -71,7 +71,7 @@ func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*d
 	return reply, nil
 }
 
-// plan makes the plan for a read.
+// plan builds the read plan for a request.
 func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.ReadPlanReply, error) {
 	off, n := req.GetOffset(), req.GetLength()
 	if !dfs.CheckRange(off, n, dfs.MaxChunkSize) {
@@ -102,7 +102,7 @@ func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.R
 	return reply, nil
 }
 
-// processFrom reads the name of a process, which is all zero when b has another length.
+// processFrom decodes a process identifier. It returns the zero value if b has the wrong length.
 func processFrom(b []byte) (p fdpass.Process) {
 	if len(b) == len(p) {
 		copy(p[:], b)

@@ -115,7 +115,8 @@ func TestDirtyPlans(t *testing.T) {
 		if err != nil || !bytes.Equal(got, text(2, 1500)) || p.GetChunkLength() != 1500 || time.Since(start) > 100*time.Millisecond {
 			t.Fatalf("plan beside a write: %d bytes, %v, after %v", len(got), err, time.Since(start))
 		}
-		if got, p, err := planned(w.nodes[0], v, 0, 8000); err != nil || len(got) != 5010 || p.GetChunkLength() != 5010 || time.Since(start) < 900*time.Millisecond {
+		if got, p, err := planned(w.nodes[0], v, 0, 8000); err != nil || len(got) != 5010 ||
+			p.GetChunkLength() != 5010 || time.Since(start) < 900*time.Millisecond {
 			t.Fatalf("plan past the end beside a write: %d bytes, %v, after %v", len(got), err, time.Since(start))
 		}
 		if _, err := answer(ch); err != nil {
@@ -124,8 +125,8 @@ func TestDirtyPlans(t *testing.T) {
 	})
 }
 
-// TestPlanNeedsValidView: a replica that was left out, and a server that hears from no master, plan
-// nothing.
+// TestPlanNeedsValidView: neither a removed replica nor a server without a serving lease returns
+// plans.
 func TestPlanNeedsValidView(t *testing.T) {
 	inBubble(t, 3, onRealDisks(t), func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -158,8 +159,8 @@ func TestPlanNeedsValidView(t *testing.T) {
 	})
 }
 
-// TestPlanReportsSocket: without a socket the call says that there are no plans, and with one it names
-// it to those who do not know it.
+// TestPlanReportsSocket: without a socket ReadPlan is unsupported. With one, it returns the
+// socket's path to clients that do not know it.
 func TestPlanReportsSocket(t *testing.T) {
 	suite.Long(t)
 	w := newWorld(t, 1, func(c *Config) {

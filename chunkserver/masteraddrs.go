@@ -8,15 +8,15 @@ import (
 	"dfs/internal/vfs"
 )
 
-// mastersFile lists the masters as the last leader named them, one per line: the configured
-// addresses are those of the first day, and may all be gone. After a relocation the first line
-// names the deployment for which the list holds.
+// mastersFile lists the masters' addresses that the last leader sent, one per line. The configured
+// addresses date from the installation and may all be gone. After a relocation the first line names
+// the deployment that the list belongs to.
 const (
 	mastersFile    = "masters"
 	deploymentLine = "deployment="
 )
 
-// newResolver returns the server's way to the leading master.
+// newResolver returns the resolver with which the server finds the leader.
 func (s *Server) newResolver() *resolver.Resolver {
 	return resolver.New(resolver.Config{
 		Seeds: s.cfg.Masters, Saved: s.savedMasters(), Save: s.saveMasters, Pool: s.control,
@@ -51,8 +51,8 @@ func (s *Server) savedMasters() []string {
 }
 
 // SavedMasters returns the addresses that a server has saved in its Spare directory or on its first
-// disk. A clone must not call the masters of its original, so the list of another deployment does
-// not count.
+// disk. It ignores the list of another deployment, because a clone must not call the masters of its
+// original.
 func SavedMasters(dir vfs.FS, deployment dfs.Deployment) []string {
 	text, err := vfs.ReadFile(dir, mastersFile, 4*dfs.KiB)
 	lines, saved := strings.Fields(string(text)), ""
@@ -68,7 +68,7 @@ func SavedMasters(dir vfs.FS, deployment dfs.Deployment) []string {
 	return lines
 }
 
-// saveMasters writes the list.
+// saveMasters writes mastersFile to all its directories.
 func (s *Server) saveMasters(addrs []string) {
 	if s.cfg.Deployment != "" {
 		addrs = append([]string{deploymentLine + string(s.cfg.Deployment)}, addrs...)

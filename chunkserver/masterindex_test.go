@@ -8,8 +8,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Once a server has obeyed a master that was restored, whose index is far above all before, the one
-// before is not obeyed any more, not even by the server's next process.
+// Once a server has accepted a restored master, whose index is far above all earlier ones, it
+// rejects the previous master, even after a restart.
 func TestOldMasterIsRejected(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		tell := func(index uint64) {
@@ -49,8 +49,8 @@ func TestOldMasterIsRejected(t *testing.T) {
 	})
 }
 
-// A server that can only be read from any more, because its disk was condemned, obeys a restored
-// master all the same: what it has may be the last replicas.
+// A server that is read-only because its disk has failed still accepts a restored master. It may
+// hold the last replicas.
 func TestFailedDiskAcceptsRestoredMaster(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		nd := w.nodes[0]

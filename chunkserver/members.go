@@ -8,14 +8,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// members knows where the other chunkservers answer. Addresses come from the master only: from
-// heartbeat replies, and from configurations in its replies.
+// members maps chunkserver ids to addresses. Addresses come only from the master: from heartbeat
+// replies, and from configurations in its other replies.
 type members struct {
 	mu   sync.Mutex
 	addr map[dfs.ServerID]string // guarded by mu
 }
 
-// replace takes over the whole list of members.
+// replace replaces the whole list of members.
 func (m *members) replace(list []*dfsv1.ServerAddr) {
 	addr := make(map[dfs.ServerID]string, len(list))
 	for _, s := range list {
@@ -52,7 +52,7 @@ func (m *members) knows(ids []dfs.ServerID) bool {
 	return true
 }
 
-// lookup returns a server's address. ErrUnavailable: the master has not told it.
+// lookup returns a server's address, or ErrUnavailable if the master has not sent it.
 func (m *members) lookup(id dfs.ServerID) (string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -12,34 +12,34 @@ import (
 // frameOverhead is charged for each frame on top of its length, in bytes.
 const frameOverhead = 1 * dfs.KiB
 
-// fromClients is the class of frames that no other server has had.
+// fromClients is the class of frames that come directly from clients.
 const fromClients = 2 * dfs.MaxReplication
 
-// memory bounds what frames take inside the server, from before they are read until they are in the
-// log and passed on. Each class of frames has a part of its own: those of clients, and those of
-// predecessors by the hops that they have left. So a frame waits for room only where others leave
-// that depend on nothing but frames with fewer hops (docs/adr/0017-ways-of-frames.md).
+// memory bounds the frames that the server buffers, from before it reads one until it has appended
+// and forwarded it. Each class of frames has its own pool: one for clients, and one for each number
+// of hops that a forwarded frame has left. A frame thus waits only for frames whose progress
+// depends on fewer hops, which rules out deadlock (docs/adr/0017-ways-of-frames.md).
 type memory struct {
-	mu    sync.Mutex // guards all that is in parts and windows
+	mu    sync.Mutex // guards all pools and windows
 	pools [fromClients + 1]pool
 }
 
-// pool is the room for one class of frames.
+// pool is the memory budget for one class of frames.
 type pool struct {
 	limit   int64
 	used    int64
-	waiting []*window // in the order in which they came
+	waiting []*window // in order of arrival
 }
 
-// window is the account of one stream, which brings one frame at a time. Frames are given back by
-// any goroutine.
+// window tracks the memory of one stream. The stream acquires memory for one frame at a time, and
+// any goroutine may release it.
 type window struct {
 	m       *memory
 	limit   int64
-	class   int           // the highest of its frames: older chunkservers mix them
-	used    int64         //
-	wants   int64         // for the next frame, while it waits
-	granted chan struct{} // has room for one token: it has got that
+	class   int           // the highest class of its frames; older chunkservers mix classes in a stream
+	used    int64         // bytes that the stream holds
+	wants   int64         // bytes that it is waiting for, for its next frame
+	granted chan struct{} // capacity 1; signals that wants was granted
 }
 
 // newMemory divides limit: half of it is for clients, a quarter for frames on their last hop, an
@@ -53,12 +53,12 @@ func newMemory(limit int64) *memory {
 	return m
 }
 
-// window opens the account of a stream, for up to limit bytes.
+// window returns the window for a new stream, which may hold up to limit bytes.
 func (m *memory) window(class int, limit int64) *window {
 	return &window{m: m, limit: limit, class: class, granted: make(chan struct{}, 1)}
 }
 
-// acquire charges a frame of n bytes to the stream, once there is room.
+// acquire charges a frame of n bytes to the stream, and blocks until the memory is available.
 func (w *window) acquire(ctx context.Context, n int64) error {
 	if w.enter(n) {
 		return nil
@@ -72,7 +72,7 @@ func (w *window) acquire(ctx context.Context, n int64) error {
 	}
 }
 
-// enter reports whether there is room now; else the stream waits.
+// enter queues a request for n bytes and reports whether it was granted at once.
 func (w *window) enter(n int64) bool {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
@@ -87,7 +87,7 @@ func (w *window) enter(n int64) bool {
 	return true
 }
 
-// leave ends the stream's waiting for n bytes, and gives them back if it has got them meanwhile.
+// leave cancels a request for n bytes, and releases them if they were granted meanwhile.
 func (w *window) leave(n int64) {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
@@ -100,7 +100,7 @@ func (w *window) leave(n int64) {
 	p.admitLocked()
 }
 
-// release gives back what a frame was charged.
+// release returns a frame's charge to the pool.
 func (w *window) release(n int64) {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
@@ -110,7 +110,7 @@ func (w *window) release(n int64) {
 	p.admitLocked()
 }
 
-// raiseClass moves the stream to the class of the frame that it has brought, if that is a higher one.
+// raiseClass moves the stream to the class of its latest frame, if that class is higher.
 func (w *window) raiseClass(class int) {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
@@ -124,8 +124,8 @@ func (w *window) raiseClass(class int) {
 	w.m.pools[class].used += w.used
 }
 
-// admitLocked gives those who wait their room, as far as there is any. Whoever has nothing here yet
-// is not overtaken by others behind him.
+// admitLocked grants the waiting requests that fit. No request overtakes that of a stream which
+// holds no memory yet.
 func (p *pool) admitLocked() {
 	overtake := true
 	p.waiting = slices.DeleteFunc(p.waiting, func(w *window) bool {
@@ -141,11 +141,10 @@ func (p *pool) admitLocked() {
 	})
 }
 
-// fitsLocked reports whether there is room for the frame that a stream wants to bring. It may have
-// as much as it leaves free: alone half of the part, together with another one a third. So there is
-// room for one that has nothing here, whatever the frames of the others wait for (Choudhury and
-// Hahne, Dynamic queue length thresholds in a shared memory packet switch, 1998). Something always
-// fits into an empty part.
+// fitsLocked reports whether a stream's next frame fits. A stream may hold at most as much as is
+// free in the pool: half of the pool for one stream, a third each for two. A new stream therefore
+// finds memory even if the frames of all others are blocked (Choudhury and Hahne, Dynamic queue
+// length thresholds in a shared memory packet switch, 1998). An empty pool admits any frame.
 func (w *window) fitsLocked(p *pool) bool {
 	if p.used == 0 {
 		return true

@@ -11,8 +11,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestMemoryIsSharedFairly has streams bring frames that stay, until none of them gets in: what they
-// have is about the same, and there is room for another stream.
+// TestMemoryIsSharedFairly has streams acquire frames until all of them block. They hold about
+// equal shares, and memory is left for another stream.
 func TestMemoryIsSharedFairly(t *testing.T) {
 	const frame = 10
 	for _, streams := range []int{1, 2, 3, 10, 40} {
@@ -43,8 +43,8 @@ func TestMemoryIsSharedFairly(t *testing.T) {
 	}
 }
 
-// TestMemoryIsBounded has many streams bring and take back frames of all sizes, in any order: the
-// limits hold at all times, nobody waits for ever, and nothing remains.
+// TestMemoryIsBounded has many streams acquire and release frames of all sizes, in any order. The
+// limits always hold, no stream waits for ever, and no memory leaks.
 func TestMemoryIsBounded(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -104,8 +104,8 @@ func TestMemoryIsBounded(t *testing.T) {
 	}
 }
 
-// TestManyClients has far more clients write than there is memory for, to chunks of which one in
-// three gets nowhere for a while: what is inside a server never exceeds the limit.
+// TestManyClients has far more clients write than there is memory for, while one chunk in three is
+// stalled. A server's buffered frames never exceed the limit.
 func TestManyClients(t *testing.T) {
 	suite.Long(t)
 	const limit, clients = 16 * dfs.MiB, 60
@@ -140,7 +140,7 @@ func TestManyClients(t *testing.T) {
 		if err := w.ring(clients/3, 2); err != nil {
 			t.Error(err)
 		}
-		synctest.Wait() // the last frames are acknowledged before they are given back
+		synctest.Wait() // the last frames are acknowledged before they are released
 		for i, nd := range w.nodes {
 			nd.disk.SetFaults(nil)
 			if most[i] > limit || most[i] < limit/4 {

@@ -14,50 +14,51 @@ import (
 )
 
 const (
-	// smallWrite is up to how many bytes a write is small: its time does not depend on its size.
+	// smallWrite is the largest write whose latency does not depend on its size.
 	smallWrite = 64 * dfs.KiB
-	// maxReportedRead bounds what a client tells at once of its reads from logs: it may have gathered
-	// that for hours.
+	// maxReportedRead bounds the bytes of local reads that one request can add to the metrics. The
+	// client may have accumulated its count over hours.
 	maxReportedRead = 8 * dfs.MaxPlan
 )
 
-// counters are those that only Figures gives.
+// counters holds the metrics that only Figures exposes.
 type counters struct {
 	scrub       scrub.Counts
-	clockOffset atomic.Pointer[time.Duration] // nil: no master has told its time
+	clockOffset atomic.Pointer[time.Duration] // nil: no master has sent its time
 }
 
-// Figures say how a chunkserver is, for who watches it. Counts are since the start.
+// Figures are a chunkserver's metrics. Counters start at zero when the process starts.
 type Figures struct {
-	Disks   []store.DiskUsage // none until the cluster is known
-	Serving bool              // a master hears it, so that it may answer reads
+	Disks   []store.DiskUsage // empty until the cluster is known
+	Serving bool              // the server holds a serving lease, so it may answer reads
 	meter.Totals
-	Syncs       map[string]meter.Times // of logs, by disk
-	Lapses      int64                  // how often its serving lease has ended
+	Syncs       map[string]meter.Times // latency of log syncs, by disk
+	Lapses      int64                  // how often the serving lease has ended
 	Scrubbed    int64                  // bytes
 	ScrubErrors int64                  // replicas
-	ClockOffset *time.Duration         // by which its clock is ahead of the master's; nil: not known
+	ClockOffset *time.Duration         // how far the local clock is ahead of the master's; nil: unknown
 }
 
-// Figures returns what is known now.
+// Figures returns the server's current metrics.
 func (s *Server) Figures() Figures {
 	f := Figures{
-		Totals: s.meter.Totals(), Scrubbed: s.counters.scrub.Bytes.Load(), ScrubErrors: s.counters.scrub.Errors.Load(), ClockOffset: s.counters.clockOffset.Load(),
+		Totals: s.meter.Totals(), Scrubbed: s.counters.scrub.Bytes.Load(), ScrubErrors: s.counters.scrub.Errors.Load(),
+		ClockOffset: s.counters.clockOffset.Load(),
 	}
 	if st := s.storeIfOpen(); st != nil {
 		f.Disks, f.Syncs = st.Usage(), st.SyncTimes()
 	}
 	period, serving := s.serving.current(s.boot.Now())
-	if f.Serving, f.Lapses = serving, int64(period); serving { // each period has ended, but the present one
+	if f.Serving, f.Lapses = serving, int64(period); serving { // every period but the current one has ended
 		f.Lapses--
 	}
 	return f
 }
 
-// answered is told of each call before its answer leaves.
+// answered counts a call before its reply is sent.
 func (s *Server) answered(_ context.Context, a rpc.Answered) { s.meter.Answered(a) }
 
-// countPlan counts what a client reads from logs by itself: what it tells, or else all of the plan.
+// countPlan counts local reads: the bytes that the client reports, or else the whole plan.
 func (s *Server) countPlan(ctx context.Context, req *dfsv1.ReadPlanRequest, reply *dfsv1.ReadPlanReply) {
 	bytes := reply.GetLength()
 	if req.ReadBytes != nil {
@@ -68,20 +69,20 @@ func (s *Server) countPlan(ctx context.Context, req *dfsv1.ReadPlanRequest, repl
 	}
 }
 
-// countStored counts a mutation that has gone into a log here.
+// countStored counts a mutation that was appended to a local log.
 func (s *Server) countStored(m *store.Mutation) {
 	if m.Kind == store.KindWrite {
 		s.meter.Stored.Add(m.Len)
 	}
 }
 
-// arrival is when a client's mutation has come, and with how many bytes.
+// arrival records when a client's mutation arrived, and its size.
 type arrival struct {
 	at    time.Time
 	bytes int64
 }
 
-// countAcks counts the mutations whose answers are about to leave.
+// countAcks counts the mutations whose acknowledgements are about to be sent.
 func (s *Server) countAcks(who meter.Who, acks []clientAck) {
 	now, written := time.Now(), int64(0)
 	for i := range acks {
@@ -98,7 +99,7 @@ func (s *Server) countAcks(who meter.Who, acks []clientAck) {
 	}
 }
 
-// addMetrics adds to a heartbeat what the server does of late.
+// addMetrics adds the server's recent load and its certificate's expiry to a heartbeat.
 func (s *Server) addMetrics(req *dfsv1.HeartbeatRequest) {
 	now := time.Now()
 	s.meter.Sample(now)
@@ -108,7 +109,8 @@ func (s *Server) addMetrics(req *dfsv1.HeartbeatRequest) {
 	}
 }
 
-// recordClockOffset notes how far this clock is from that of a master, which has just answered.
+// recordClockOffset records the offset between the local clock and the master's, from a fresh
+// reply.
 func (s *Server) recordClockOffset(reply *dfsv1.HeartbeatReply) {
 	if ns := reply.GetTimeNs(); ns != 0 {
 		s.counters.clockOffset.Store(new(time.Since(time.Unix(0, ns))))

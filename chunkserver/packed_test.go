@@ -10,7 +10,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// lateSyncs takes a while to make anything durable.
+// lateSyncs is a disk with slow syncs.
 type lateSyncs struct {
 	vfs.FS
 	takes *atomic.Int64
@@ -44,8 +44,8 @@ func (nd *node) packed(t *testing.T, chunk uint64) bool {
 	return rep.Packed()
 }
 
-// Who reads a replica in a pack leaves it there, also the first after a restart, for whom its
-// primary prepares all others.
+// A read leaves a replica in its pack. That includes the first read after a restart, for which the
+// primary prepares all other replicas.
 func TestReadDoesNotUnpack(t *testing.T) {
 	tune := func(cfg *Config) { cfg.PackAfter, cfg.PackLeast = 5*time.Second, 1 }
 	inBubble(t, 3, tune, func(w *world) {
@@ -72,8 +72,7 @@ func TestReadDoesNotUnpack(t *testing.T) {
 	})
 }
 
-// The first write to a replica in a pack makes nobody wait who writes to another one over the same
-// stream.
+// The first write to a packed replica does not delay writes to other chunks on the same stream.
 func TestUnpackingBlocksNoOtherChunk(t *testing.T) {
 	for _, packs := range []bool{false, true} {
 		var takes atomic.Int64

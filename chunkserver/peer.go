@@ -10,8 +10,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// configFor checks a configuration that a peer or the master sent to this server as one of its
-// replicas.
+// configFor parses a configuration from a peer or the master, and checks that it is authentic and
+// includes this server.
 func (s *Server) configFor(ctx context.Context, w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 	cfg, err := parseConfig(w)
 	if err != nil {
@@ -23,8 +23,8 @@ func (s *Server) configFor(ctx context.Context, w *dfsv1.ChunkConfig) (*chunkCon
 	return cfg, s.verifySeal(ctx, cfg)
 }
 
-// Prepare binds this replica to one activation by a primary: from now on it refuses lower versions
-// and other activations. It says how far the log reaches.
+// Prepare binds this replica to one activation of a primary, and returns where its log ends. From
+// then on the replica refuses lower versions and other activations.
 func (h *handlers) Prepare(ctx context.Context, req *dfsv1.PrepareRequest) (*dfsv1.PrepareReply, error) {
 	s := h.srv
 	cfg, err := s.configFor(ctx, req.GetConfig())
@@ -46,8 +46,8 @@ func (h *handlers) Prepare(ctx context.Context, req *dfsv1.PrepareRequest) (*dfs
 		return nil, err
 	}
 	if !s.members.knows(cfg.replicas) {
-		// A server that has just joined: the master's answer has its address. Without it the chain
-		// breaks here and is made anew.
+		// A server has just joined, and the master's reply includes its address. Without the
+		// address the chain would break here and need a new activation.
 		if _, err := s.lookupConfig(ctx, cfg.chunk); err != nil {
 			s.log.Debug("addresses of a configuration not learnt", "chunk", cfg.chunk, "error", err)
 		}
@@ -59,7 +59,7 @@ func (h *handlers) Prepare(ctx context.Context, req *dfsv1.PrepareRequest) (*dfs
 	return c.prepare(cfg, req)
 }
 
-// preempt refuses a version that is too low, and ends what an older configuration is waiting for.
+// preempt refuses a stale version, and interrupts a long wait on behalf of an older configuration.
 func (c *chunk) preempt(v dfs.Version) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -72,7 +72,7 @@ func (c *chunk) preempt(v dfs.Version) error {
 	return nil
 }
 
-// checkVersionLocked returns why a configuration of version v is not taken up, or nil.
+// checkVersionLocked returns ErrStaleVersion if version v is superseded or fenced.
 func (c *chunk) checkVersionLocked(v dfs.Version) error {
 	switch {
 	case c.promised > v:
@@ -83,7 +83,7 @@ func (c *chunk) checkVersionLocked(v dfs.Version) error {
 	return nil
 }
 
-// prepare is Prepare with the token.
+// prepare implements Prepare. The caller holds the token.
 func (c *chunk) prepare(cfg *chunkConfig, req *dfsv1.PrepareRequest) (*dfsv1.PrepareReply, error) {
 	if err := c.preempt(cfg.version); err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (c *chunk) prepare(cfg *chunkConfig, req *dfsv1.PrepareRequest) (*dfsv1.Pre
 	case errors.Is(err, dfserr.ErrNotExist):
 		new := cfg.initialLog()
 		if cfg.born || !req.GetSettled() || req.GetLastSeq() != uint64(new.last) || req.GetLastVersion() != uint64(new.lastVersion()) {
-			break // a whole copy will come
+			break // the primary will order a whole copy
 		}
 		if _, state, err = c.create(cfg); err != nil {
 			return nil, err
@@ -115,7 +115,7 @@ func (c *chunk) prepare(cfg *chunkConfig, req *dfsv1.PrepareRequest) (*dfsv1.Pre
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.checkVersionLocked(cfg.version); err != nil { // fenced by the master, which needs no token
+	if err := c.checkVersionLocked(cfg.version); err != nil { // the master may have fenced this replica; fencing takes no token
 		return nil, err
 	}
 	c.becomeSecondaryLocked(cfg, req.GetActivation())
@@ -125,13 +125,12 @@ func (c *chunk) prepare(cfg *chunkConfig, req *dfsv1.PrepareRequest) (*dfsv1.Pre
 	return reply, nil
 }
 
-// markCaughtUpLocked makes a secondary ready for the mutations after those in its log, which is as long
-// as the primary's.
+// markCaughtUpLocked makes a secondary whose log equals the primary's ready for new mutations.
 func (c *chunk) markCaughtUpLocked(state store.State) {
 	c.run = run{ready: true, localSeq: state.LastSeq, sentSeq: state.LastSeq, committed: min(state.Committed, state.LastSeq)}
 }
 
-// becomeSecondaryLocked binds the replica to an activation; its log is not in step yet.
+// becomeSecondaryLocked binds the replica to an activation. Its log has not caught up yet.
 func (c *chunk) becomeSecondaryLocked(cfg *chunkConfig, activation uint64) {
 	c.stopLocked()
 	c.dropWaitersLocked(0, dfserr.Errorf(dfserr.ErrNotPrimary, "chunk %s", c.id))
@@ -141,7 +140,7 @@ func (c *chunk) becomeSecondaryLocked(cfg *chunkConfig, activation uint64) {
 	c.role, c.promised, c.activation, c.cfg, c.fault, c.upstream = roleSecondary, cfg.version, activation, cfg, nil, nil
 }
 
-// CatchUp makes the log here equal to the primary's.
+// CatchUp makes the local log equal to the primary's.
 func (h *handlers) CatchUp(ctx context.Context, req *dfsv1.CatchUpRequest) (*dfsv1.CatchUpReply, error) {
 	s := h.srv
 	cfg, err := s.configFor(ctx, req.GetConfig())
@@ -182,7 +181,7 @@ func (h *handlers) CatchUp(ctx context.Context, req *dfsv1.CatchUpRequest) (*dfs
 		return nil, err
 	}
 	rep := c.replica()
-	if err := rep.SetVersion(cfg.version); err != nil { // a whole copy may have brought a lower one
+	if err := rep.SetVersion(cfg.version); err != nil { // a whole copy may carry a lower version
 		return nil, err
 	}
 	state, err := rep.State()
@@ -191,7 +190,7 @@ func (h *handlers) CatchUp(ctx context.Context, req *dfsv1.CatchUpRequest) (*dfs
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.activation != req.GetActivation() { // fenced by the master, which needs no token
+	if c.activation != req.GetActivation() { // the master has fenced this replica; fencing takes no token
 		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "bring chunk %s version %d into step: the role was taken away meanwhile", c.id, cfg.version)
 	}
 	c.markCaughtUpLocked(state)
@@ -199,7 +198,7 @@ func (h *handlers) CatchUp(ctx context.Context, req *dfsv1.CatchUpRequest) (*dfs
 	return &dfsv1.CatchUpReply{LastSeq: uint64(state.LastSeq)}, nil
 }
 
-// Committed answers, at the active primary, once everything up to a seq is committed.
+// Committed waits until all mutations up to a seq are committed. Only the active primary answers.
 func (h *handlers) Committed(ctx context.Context, req *dfsv1.CommittedRequest) (*dfsv1.CommittedReply, error) {
 	s := h.srv
 	c, err := s.chunks.acquire(dfs.ChunkID(req.GetChunk()))
@@ -225,7 +224,7 @@ func (h *handlers) Committed(ctx context.Context, req *dfsv1.CommittedRequest) (
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.cfg == nil { // the role was taken away meanwhile
+	if c.cfg == nil { // the role was revoked meanwhile
 		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d", c.id, v.version)
 	}
 	if from != 0 && !c.cfg.has(from) {
@@ -234,8 +233,8 @@ func (h *handlers) Committed(ctx context.Context, req *dfsv1.CommittedRequest) (
 	return &dfsv1.CommittedReply{CommittedSeq: uint64(c.committed), Activation: v.activation}, nil
 }
 
-// prepareAgain has an active primary prepare its replicas anew, because one of them has forgotten
-// that it was.
+// prepareAgain makes an active primary prepare its replicas again, because the given server has
+// lost its prepared state.
 func (c *chunk) prepareAgain(version dfs.Version, server dfs.ServerID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -11,10 +11,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// What others say that a master has said (docs/adr/0040-users-and-permits.md).
+// This file checks the permits and sealed configurations that a master has signed and that clients
+// and peers present (docs/adr/0040-users-and-permits.md).
 
-// authorizeClient returns an error when the client that makes a call may not read, or write, a chunk. One
-// that may ask on behalf of some users only needs a permit.
+// authorizeClient returns an error if the calling client may not read, or write, a chunk. Only a
+// client that is limited to certain users needs a permit.
 func (s *Server) authorizeClient(ctx context.Context, chunk dfs.ChunkID, permit []byte, write bool) error {
 	v, _ := rpc.Caller(ctx).(*auth.Visitor)
 	if !v.Limited() {
@@ -27,13 +28,13 @@ func (s *Server) authorizeClient(ctx context.Context, chunk dfs.ChunkID, permit 
 	return auth.CheckChunk(keys.chunks, permit, v.Member, chunk, write)
 }
 
-// permitKeys are by what a chunkserver checks permits, as the master said last.
+// permitKeys are the keys for checking permits, from the master's latest heartbeat reply.
 type permitKeys struct {
 	chunks []auth.ChunkKey
-	seal   []byte // of configurations; empty: the master seals none
+	seal   []byte // verifies configurations; empty: the master does not seal them
 }
 
-// learnPermitKeys takes the keys by which permits are checked from now on.
+// learnPermitKeys replaces the permit keys with those in a heartbeat reply.
 func (s *Server) learnPermitKeys(reply *dfsv1.HeartbeatReply) {
 	keys := &permitKeys{seal: reply.GetSealKey()}
 	for _, k := range reply.GetPermitKeys() {
@@ -42,7 +43,7 @@ func (s *Server) learnPermitKeys(reply *dfsv1.HeartbeatReply) {
 	s.permitKeys.Store(keys)
 }
 
-// keys returns them, and waits for the first heartbeat when the server has just started.
+// keys returns the permit keys. Just after a start it waits for the first heartbeat reply.
 func (s *Server) keys(ctx context.Context) (*permitKeys, error) {
 	if keys := s.permitKeys.Load(); keys != nil {
 		return keys, nil
@@ -50,20 +51,20 @@ func (s *Server) keys(ctx context.Context) (*permitKeys, error) {
 	if _, err := s.serving.wait(ctx, s.cfg.PeerTimeout); err != nil {
 		return nil, err
 	}
-	return s.permitKeys.Load(), nil // they come with the lease
+	return s.permitKeys.Load(), nil // the keys arrive with the lease
 }
 
-// callingServer returns which chunkserver makes a call; 0: it is none, or may call everything.
+// callingServer returns the id of the calling chunkserver, or 0 for other or unrestricted callers.
 func callingServer(ctx context.Context) dfs.ServerID {
 	v, _ := rpc.Caller(ctx).(*auth.Visitor)
 	if v == nil || v.Plain || v.Identity.Role != auth.Chunkserver {
 		return 0
 	}
-	id, _ := dfs.ParseServerID(v.Identity.ID) // certificates of chunkservers have one
+	id, _ := dfs.ParseServerID(v.Identity.ID) // a chunkserver's certificate always has a valid id
 	return id
 }
 
-// verifySeal returns an error unless a configuration that somebody passes on is a master's.
+// verifySeal returns an error unless a master has sealed the forwarded configuration.
 func (s *Server) verifySeal(ctx context.Context, cfg *chunkConfig) error {
 	if s.guard == nil {
 		return nil
@@ -80,8 +81,7 @@ func (s *Server) verifySeal(ctx context.Context, cfg *chunkConfig) error {
 	return dfserr.Errorf(dfserr.ErrNoPermit, "configuration of chunk %s version %d, which no master has made", cfg.chunk, cfg.version)
 }
 
-// checkFromPrimary returns an error when a chunkserver acts as the primary of a configuration and is
-// not.
+// checkFromPrimary returns an error if the caller is a chunkserver other than the primary of cfg.
 func checkFromPrimary(ctx context.Context, cfg *chunkConfig) error {
 	if from := callingServer(ctx); from != 0 && from != cfg.primary() {
 		return dfserr.Errorf(dfserr.ErrNoPermit, "chunkserver %s acts as the primary of chunk %s version %d", from, cfg.chunk, cfg.version)
@@ -89,8 +89,7 @@ func checkFromPrimary(ctx context.Context, cfg *chunkConfig) error {
 	return nil
 }
 
-// authorizeRead returns an error when whoever makes a call, a client or another chunkserver, may not read
-// a chunk.
+// authorizeRead returns an error if the caller, a client or a chunkserver, may not read a chunk.
 func (s *Server) authorizeRead(ctx context.Context, id dfs.ChunkID, permit []byte) error {
 	if err := s.authorizeClient(ctx, id, permit, false); err != nil {
 		return err
@@ -98,8 +97,8 @@ func (s *Server) authorizeRead(ctx context.Context, id dfs.ChunkID, permit []byt
 	return s.authorizePeer(ctx, id, nil)
 }
 
-// authorizePeer returns an error when another chunkserver asks for a chunk of which it has no replica, and
-// is not to get one. What is known here may be out of date, so the master says.
+// authorizePeer returns an error if a calling chunkserver has neither a replica of the chunk nor a
+// permit to copy it. It asks the master, because the local configuration may be out of date.
 func (s *Server) authorizePeer(ctx context.Context, id dfs.ChunkID, permit []byte) error {
 	from := callingServer(ctx)
 	if from == 0 {
@@ -115,8 +114,8 @@ func (s *Server) authorizePeer(ctx context.Context, id dfs.ChunkID, permit []byt
 	return err
 }
 
-// authorizeStat is permitted for a question about a replica. Everybody may ask about none, which tells who
-// answers; what costs more than an answer is up to masters.
+// authorizeStat checks a Stat request. Any caller may send one without a chunk, as a ping. A
+// limited client may not request the expensive options, which are meant for masters.
 func (s *Server) authorizeStat(ctx context.Context, req *dfsv1.ChunkStatRequest) error {
 	if v, _ := rpc.Caller(ctx).(*auth.Visitor); v.Limited() && (req.GetVerify() || req.GetHoldAppends()) {
 		return dfserr.Errorf(dfserr.ErrNoAccess, "%s has a replica verified, or appends held back", v.Member)

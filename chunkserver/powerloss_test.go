@@ -23,7 +23,7 @@ func (p powered) tune(cfg *Config) {
 	cfg.IdleRelease = 5 * time.Second
 }
 
-// losePower ends a node and what its disk had not synced, and starts it again.
+// losePower kills nodes, discards their unsynced data, and restarts them.
 func (p powered) losePower(w *world, nodes ...*node) {
 	for _, nd := range nodes {
 		w.kill(nd)
@@ -35,8 +35,7 @@ func (p powered) losePower(w *world, nodes ...*node) {
 	time.Sleep(testInterval + time.Second)
 }
 
-// halfLost makes a chunk of whose last, acknowledged, mutation only the last node still has
-// anything.
+// halfLost creates a chunk whose last acknowledged mutation survives only on the last node.
 func halfLost(w *world, p powered) (v uint64, want []byte) {
 	w.master.configure(testChunk, nil, w.nodes...)
 	wr := w.writer(w.nodes[0])
@@ -47,10 +46,10 @@ func halfLost(w *world, p powered) (v uint64, want []byte) {
 	}
 	time.Sleep(20 * time.Second)
 	v = w.master.configure(testChunk, nil, w.nodes...).GetVersion() // as after a truncation, or when writers have gone
-	if _, err := wr.put(0, text(1, 5000), 1, 2); err != nil {       // a repetition: it makes no mutation
+	if _, err := wr.put(0, text(1, 5000), 1, 2); err != nil {       // a retry, which adds no mutation
 		w.t.Fatal(err)
 	}
-	time.Sleep(20 * time.Second) // the lease is given back, after a sync
+	time.Sleep(20 * time.Second) // the lease is released, after a sync
 	want = text(9, 5000)
 	if _, err := wr.put(0, want, 1, 3); err != nil {
 		w.t.Fatal(err)
@@ -59,7 +58,7 @@ func halfLost(w *world, p powered) (v uint64, want []byte) {
 	return v, want
 }
 
-// A replica that agrees with its primary's log is not in step while a third may have more: two
+// A replica that matches its primary's log has not caught up while a third may have more. Two
 // machines have lost power, and the third is slow to answer.
 func TestReadWhileLongestLogIsSought(t *testing.T) {
 	p := powered{}
@@ -81,8 +80,8 @@ func TestReadWhileLongestLogIsSought(t *testing.T) {
 	})
 }
 
-// The same, with an activation that is broken off: the second replica goes on as if it were in
-// step, which it was not, or, once its state was dropped, remembers that.
+// The same with an interrupted activation. The second replica must not act as if it had caught up,
+// nor remember that after its state is evicted.
 func TestReadAfterBrokenActivation(t *testing.T) {
 	for _, forgotten := range []bool{false, true} {
 		t.Run(fmt.Sprint("forgotten ", forgotten), func(t *testing.T) {
@@ -127,8 +126,8 @@ func TestReadOfNewChunkAfterPowerLoss(t *testing.T) {
 	})
 }
 
-// A replica is fenced, because its chunk was cut off, while it asks its primary what is committed
-// in order to be mended.
+// A replica is fenced, because its chunk was truncated away, while its repair asks the primary for
+// the commit point.
 func TestFencedWhileRepaired(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()

@@ -13,13 +13,13 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// maxTries is how many activations one frame may cause before it is given back to its client.
+// maxTries is how many activations one frame may trigger before the primary refuses it.
 const maxTries = 3
 
-// orderLocked takes the first frame of the queue, a client's, as the chunk's primary: checks it,
-// recognises a repetition, gives it the next seq, sends it down the chain and appends it to the
-// log. It may instead leave the frame where it is and begin activation. The caller holds the token
-// and mu, which is unlocked.
+// orderLocked processes the first queued frame, which came from a client. The primary validates it,
+// detects a retry, assigns the next seq, sends it to the secondaries and appends it. If the chunk
+// needs an activation first, orderLocked starts one and leaves the frame queued. The caller holds
+// the token and mu; orderLocked releases mu.
 func (c *chunk) orderLocked(w *work) {
 	h := w.client
 	now := c.srv.boot.Now()
@@ -44,7 +44,7 @@ func (c *chunk) orderLocked(w *work) {
 	c.popLocked()
 	c.touchedAt = now
 	cfg, rep, length, tooFew := c.cfg, c.rep, c.length, c.tooFewReplicasLocked()
-	end := length // of the file, in the chunk
+	end := length // the end of the file, as an offset in the chunk
 	if h.GetKind() == dfsv1.MutationKind_APPEND {
 		end = max(length, c.end.minOffset)
 	}
@@ -75,12 +75,12 @@ func (c *chunk) orderLocked(w *work) {
 	c.commitMutation(w, length)
 }
 
-// tooFewReplicasLocked reports whether the configuration has too few replicas to acknowledge anything.
+// tooFewReplicasLocked reports whether the configuration is too small to acknowledge a write.
 func (c *chunk) tooFewReplicasLocked() bool {
 	return len(c.cfg.replicas) < dfs.MinReplicas(c.cfg.replication, c.minReplicas)
 }
 
-// answerRetry answers a frame whose request is in the log already, and reports whether it did.
+// answerRetry answers a frame whose request is already in the log, and reports whether it did.
 func (c *chunk) answerRetry(w *work, rep *store.Replica) bool {
 	h := w.client
 	if h.GetWriter() == 0 {
@@ -94,7 +94,7 @@ func (c *chunk) answerRetry(w *work, rep *store.Replica) bool {
 	if !found {
 		return false
 	}
-	length := off // of a truncation
+	length := off // the length after a truncation
 	if k := h.GetKind(); k == dfsv1.MutationKind_WRITE || k == dfsv1.MutationKind_APPEND {
 		length += h.GetLength()
 	}
@@ -112,8 +112,8 @@ func (c *chunk) answerRetry(w *work, rep *store.Replica) bool {
 	return true
 }
 
-// commitMutation gives w.mutation the next seq, sends it to the successor, appends it, and notes
-// that it is in the log here. The caller holds the token.
+// commitMutation assigns w.mutation the next seq, sends it to the successors and appends it to the
+// local log. The caller holds the token.
 func (c *chunk) commitMutation(w *work, length int64) {
 	m := &w.mutation
 	switch m.Kind {
@@ -122,7 +122,7 @@ func (c *chunk) commitMutation(w *work, length int64) {
 	case store.KindTruncate:
 		length = m.Off
 	}
-	// With little room left, the log here goes first, so that a full disk refuses the client
+	// When free space is low, append locally first, so that a full disk fails only this request
 	// instead of breaking the chain.
 	if c.srv.lowSpace.Load() {
 		c.appendFirst(w, length)
@@ -160,7 +160,7 @@ func (c *chunk) commitMutation(w *work, length int64) {
 	w.release()
 }
 
-// appendFirst is commitMutation with the append before anything else.
+// appendFirst is like commitMutation, but appends locally before it sends the mutation.
 func (c *chunk) appendFirst(w *work, length int64) {
 	m := &w.mutation
 	c.mu.Lock()
@@ -177,7 +177,7 @@ func (c *chunk) appendFirst(w *work, length int64) {
 		w.refuse(0, refused)
 		return
 	}
-	err := rep.SetCommitted(committed) // else compactions could not give back what this overwrites
+	err := rep.SetCommitted(committed) // lets compaction reclaim the bytes that this mutation overwrites
 	if err == nil {
 		err = rep.Append(m)
 	}
@@ -199,7 +199,7 @@ func (c *chunk) appendFirst(w *work, length int64) {
 		w.release()
 		return
 	}
-	if c.role != rolePrimary { // fenced meanwhile: nobody would answer
+	if c.role != rolePrimary { // fenced meanwhile: a pending entry would never be answered
 		c.mu.Unlock()
 		w.refuse(0, dfserr.Errorf(dfserr.ErrLeaseExpired, "write to chunk %s", c.id))
 		return
@@ -216,8 +216,8 @@ func (c *chunk) appendFirst(w *work, length int64) {
 	w.release()
 }
 
-// handOverPrimary asks the master for another primary, as the disk here is full, and returns what the client
-// is told: to write there, or that there is no room anywhere.
+// handOverPrimary asks the master for another primary because the local disk is full. It returns
+// the error for the client: ErrNotPrimary if the master chose another, and otherwise full.
 func (c *chunk) handOverPrimary(version dfs.Version, full error) error {
 	cfg, err := c.srv.reportFailure(c.srv.ctx, c.id, failure{server: c.srv.ID(), version: version, reason: full.Error(), full: true})
 	if err != nil || cfg.primary() == c.srv.ID() {
@@ -226,8 +226,8 @@ func (c *chunk) handOverPrimary(version dfs.Version, full error) error {
 	return dfserr.Errorf(dfserr.ErrNotPrimary, "chunk %s: %v", c.id, full)
 }
 
-// sendLocked gives the mutation to the successors' streams, in order of seq. The caller holds the
-// token, and calls flushSent without mu.
+// sendLocked queues the mutation on the successors' streams, in order of seq. The caller holds the
+// token, and calls flushSent after it releases mu.
 func (c *chunk) sendLocked(w *work) {
 	c.sentTo = c.sentTo[:0]
 	c.chooseFanOutLocked(w.frame.Len())
@@ -255,7 +255,7 @@ func (c *chunk) sendLocked(w *work) {
 	}
 }
 
-// appendedLocked notes that a mutation is in the log here.
+// appendedLocked records that a mutation is in the local log.
 func (c *chunk) appendedLocked(m *store.Mutation, length int64) {
 	c.localSeq, c.length = m.Seq, length
 	c.srv.countStored(m)
@@ -269,8 +269,8 @@ func (c *chunk) appendedLocked(m *store.Mutation, length int64) {
 	}
 }
 
-// appendFailedLocked notes that a mutation, which others may have, could not be put into the log
-// here: this replica is lost to its configuration.
+// appendFailedLocked handles a failed local append of a mutation that secondaries may already have.
+// The local replica must leave the configuration.
 func (c *chunk) appendFailedLocked(seq dfs.Seq, err error) {
 	kept := c.pending[:0]
 	for _, p := range c.pending {
@@ -285,8 +285,7 @@ func (c *chunk) appendFailedLocked(seq dfs.Seq, err error) {
 	c.breakLocked(&failure{server: c.srv.ID(), version: c.promised, reason: err.Error(), corrupt: errors.Is(err, dfserr.ErrCorrupt)})
 }
 
-// asRefresh makes a failure of this replica into an error that sends the client to the next
-// configuration.
+// asRefresh converts a local failure into an error that makes the client fetch a new configuration.
 func asRefresh(err error) error {
 	switch dfserr.ClassOf(err) {
 	case dfserr.Refresh, dfserr.Backoff:
@@ -296,7 +295,7 @@ func asRefresh(err error) error {
 	}
 }
 
-// downAcked notes how far the successors' logs reach.
+// downAcked processes an acknowledgement from a successor.
 func (c *chunk) downAcked(d *downstream, ack *dfsv1.ForwardAck) {
 	var flush *forwardStream
 	defer func() { flush.flush() }()
@@ -337,8 +336,8 @@ func (c *chunk) downRefusedLocked(err error, server dfs.ServerID) {
 		return
 	}
 	c.srv.log.Warn("replica refused a mutation", "chunk", c.id, "version", c.promised, "server", server, "error", err)
-	// A replica that lost its preparation, after a restart, is prepared again; anything else is for
-	// the master.
+	// A replica that is no longer prepared, as after a restart, only needs a new activation. Other
+	// errors are reported to the master.
 	if errors.Is(err, dfserr.ErrLeaseExpired) || errors.Is(err, dfserr.ErrStaleVersion) || errors.Is(err, dfserr.ErrBusy) {
 		c.breakLocked(nil)
 		return
@@ -346,7 +345,7 @@ func (c *chunk) downRefusedLocked(err error, server dfs.ServerID) {
 	c.breakLocked(&failure{server: server, version: c.promised, reason: err.Error(), corrupt: errors.Is(err, dfserr.ErrCorrupt)})
 }
 
-// downFailed handles the end of the successor's stream; d is nil when it could not be had.
+// downFailed handles the failure of a stream to a successor.
 func (c *chunk) downFailed(d *downstream, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -354,15 +353,14 @@ func (c *chunk) downFailed(d *downstream, err error) {
 	if l == nil {
 		return
 	}
-	if !c.awaitsReplyLocked(l) || !c.ready { // nothing is lost: the next mutation opens a new stream
+	if !c.awaitsReplyLocked(l) || !c.ready { // nothing was in flight: the next mutation opens a new stream
 		l.down = nil
 		return
 	}
 	c.downLostLocked(l.server, err)
 }
 
-// downLostLocked handles mutations that will not be acknowledged because a successor cannot be
-// reached.
+// downLostLocked handles an unreachable successor, whose mutations will never be acknowledged.
 func (c *chunk) downLostLocked(next dfs.ServerID, err error) {
 	c.srv.log.Warn("successor failed", "chunk", c.id, "version", c.promised, "server", next, "error", err)
 	if c.role == rolePrimary {
@@ -372,8 +370,8 @@ func (c *chunk) downLostLocked(next dfs.ServerID, err error) {
 	c.failUpstreamLocked(dfserr.Errorf(dfserr.ErrUnavailable, "forward to chunkserver %s: %v", next, err), next)
 }
 
-// failUpstreamLocked tells the predecessor that mutations are lost here or further down, and takes
-// no more of them.
+// failUpstreamLocked notifies the predecessor that mutations failed on this server or further down
+// the chain, and stops accepting mutations.
 func (c *chunk) failUpstreamLocked(err error, server dfs.ServerID) {
 	up, link := c.upstream, c.linkLocked()
 	c.breakLocked(nil)
@@ -387,8 +385,8 @@ func (c *chunk) linkLocked() *dfsv1.ForwardHeader {
 	return &dfsv1.ForwardHeader{Chunk: uint64(c.id), Version: uint64(c.promised), Activation: c.activation}
 }
 
-// parseWrite checks a client's frame and makes a mutation, without version and seq, of it. end is where
-// an append goes at the earliest.
+// parseWrite validates a client's frame and converts it into a mutation, without version and seq.
+// end is the lowest offset for an append.
 func parseWrite(m *store.Mutation, w *work, chunkSize, end int64) error {
 	h, n := w.client, int64(w.frame.Len())
 	bad := func(format string, args ...any) error { return dfserr.Errorf(dfserr.ErrInvalid, format, args...) }
@@ -462,7 +460,7 @@ func combinePieces(crcs []uint32, off, n int64) uint32 {
 	return whole
 }
 
-// kindOf names a stored mutation's kind on the wire.
+// kindOf converts a store.Kind to its wire form.
 func kindOf(k store.Kind) dfsv1.MutationKind {
 	switch k {
 	case store.KindZero:

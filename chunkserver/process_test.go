@@ -70,8 +70,8 @@ func TestFirstStartAndRestart(t *testing.T) {
 	})
 }
 
-// TestMasterOfAnotherCluster: a master whose disk was not mounted may have begun another cluster.
-// Its chunkservers wait for the right one, and do not obey it.
+// TestMasterOfAnotherCluster: a master whose disk was not mounted may have created another cluster.
+// The chunkservers reject it and wait for the right one.
 func TestMasterOfAnotherCluster(t *testing.T) {
 	inBubble(t, 1, nil, func(w *world) {
 		nd := w.nodes[0]
@@ -139,7 +139,7 @@ func TestMastersAreTriedInTurn(t *testing.T) {
 	})
 }
 
-// TestNoMasterIsLogged warns at once that no master can be reached, and then rarely.
+// TestNoMasterIsLogged: a server that reaches no master warns at once, and then rarely.
 func TestNoMasterIsLogged(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 0, nil)
@@ -161,7 +161,8 @@ func TestNoMasterIsLogged(t *testing.T) {
 			mu.Lock()
 			said := log.String()
 			mu.Unlock()
-			if !strings.Contains(said, "nobody:1") || !strings.Contains(said, "nobody:2") || !strings.Contains(said, "error=") || strings.Count(said, "any master") != i+1 {
+			if !strings.Contains(said, "nobody:1") || !strings.Contains(said, "nobody:2") ||
+				!strings.Contains(said, "error=") || strings.Count(said, "any master") != i+1 {
 				t.Errorf("after %v the log says %q", pause, said)
 			}
 		}
@@ -196,7 +197,8 @@ func TestCleanStop(t *testing.T) {
 	})
 }
 
-// A lease that is given back and asked for again before the next heartbeat is not given back.
+// A lease that is released and acquired again before the next heartbeat is not reported as
+// released.
 func TestIdleLeaseIsReacquired(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		w.master.configure(testChunk, nil, w.nodes...)
@@ -277,14 +279,15 @@ func TestCopyReplica(t *testing.T) {
 			t.Fatalf("activate: %v, %v", reply, err)
 		}
 		w.mustRead(target, cfg.GetVersion(), 0, append(text(1, 50_000), text(2, 1000)...))
-		// A member is not copied over.
+		// A copy never overwrites a replica that is in the configuration.
 		if _, err := w.client(target).CopyReplica(w.ctx, &dfsv1.CopyReplicaRequest{Config: cfg, Source: order.GetSource()}); !errors.Is(err, dfserr.ErrExist) {
 			t.Fatalf("copy over a member: %v", err)
 		}
 		// Nor is anything copied from damaged bytes.
 		damage(t, w.nodes[1])
 		smaller := w.master.configure(testChunk, nil, w.nodes[:3]...)
-		_, err = w.client(target).DeleteReplicas(w.ctx, &dfsv1.DeleteReplicasRequest{Items: []*dfsv1.DeleteReplicasRequest_Item{{Chunk: testChunk, Version: cfg.GetVersion()}}})
+		_, err = w.client(target).DeleteReplicas(w.ctx,
+			&dfsv1.DeleteReplicasRequest{Items: []*dfsv1.DeleteReplicasRequest_Item{{Chunk: testChunk, Version: cfg.GetVersion()}}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -353,7 +356,8 @@ func TestCorruptReplicaIsReportedAndReplaced(t *testing.T) {
 			}
 			// The master replaces it.
 			cfg := w.master.configure(testChunk, nil, others...)
-			_, err := w.client(nd).DeleteReplicas(w.ctx, &dfsv1.DeleteReplicasRequest{Items: []*dfsv1.DeleteReplicasRequest_Item{{Chunk: testChunk, Version: v}}})
+			_, err := w.client(nd).DeleteReplicas(w.ctx,
+				&dfsv1.DeleteReplicasRequest{Items: []*dfsv1.DeleteReplicasRequest_Item{{Chunk: testChunk, Version: v}}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -367,8 +371,8 @@ func TestCorruptReplicaIsReportedAndReplaced(t *testing.T) {
 	}
 }
 
-// TestDamagedReplicasServeTheRest: replicas with damage take part in everything, as before, but for
-// their bad bytes. The master hears of them, also one that has just started.
+// TestDamagedReplicasServeTheRest: corrupt replicas keep working, except for their bad blocks. The
+// server reports them to the master, also to one that has just started.
 func TestDamagedReplicasServeTheRest(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -412,8 +416,8 @@ func TestDamagedReplicasServeTheRest(t *testing.T) {
 	})
 }
 
-// TestRepair: each of three replicas is made whole from the others while the chunk is written, but
-// for a block that is bad in all.
+// TestRepair: each of three replicas is repaired from the others while the chunk is written, except
+// for a block that is corrupt on all.
 func TestRepair(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		inBubble(t, 3, nil, func(w *world) {
@@ -480,7 +484,7 @@ func TestDeleteKeepsNewerReplicas(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg := w.master.configure(testChunk, nil, w.nodes...)
-		w.retry(100, text(2, 100), 9, 2) // whoever reads before all are in step may be told to ask again
+		w.retry(100, text(2, 100), 9, 2) // a read before all replicas have caught up may have to retry
 		w.mustRead(w.nodes[2], cfg.GetVersion(), 0, text(1, 100))
 	})
 }
@@ -496,7 +500,10 @@ func TestKeepDeletedReplicas(t *testing.T) {
 		if used() < 5000 {
 			t.Fatalf("%d bytes are in use", used())
 		}
-		req := &dfsv1.DeleteReplicasRequest{KeepMs: (90 * time.Second).Milliseconds(), Items: []*dfsv1.DeleteReplicasRequest_Item{{Chunk: testChunk, Version: v}}}
+		req := &dfsv1.DeleteReplicasRequest{
+			KeepMs: (90 * time.Second).Milliseconds(),
+			Items:  []*dfsv1.DeleteReplicasRequest_Item{{Chunk: testChunk, Version: v}},
+		}
 		reply, err := w.client(last).DeleteReplicas(w.ctx, req)
 		if err != nil || len(reply.GetDeleted()) != 1 || used() != 0 {
 			t.Fatalf("%v, %v, %d bytes are in use", reply, err, used())
@@ -594,7 +601,7 @@ func TestVerifyOnDemand(t *testing.T) {
 	})
 }
 
-// TestProbe: a server says which others it reaches.
+// TestProbe: a server reports which others it can reach.
 func TestProbe(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		probe := func(from *node, of uint64) (bool, error) {
@@ -683,7 +690,7 @@ func TestManyChunksOneStream(t *testing.T) {
 		if took := time.Since(start); took < 4*time.Second {
 			t.Fatalf("the fence was not waited for: %v", took)
 		}
-		// More than may wait is refused, not kept.
+		// Frames beyond the queue's limit are refused.
 		w.master.configure(testChunk, nil, w.nodes[0], w.nodes[1])
 		v := w.master.config(testChunk).GetVersion()
 		w.master.mu.Lock()
@@ -708,8 +715,8 @@ func TestManyChunksOneStream(t *testing.T) {
 	})
 }
 
-// TestDisksOfAnotherServer: what a chunkserver says whose certificate is of another one than its disks
-// leads out, and names the directory.
+// TestDisksOfAnotherServer: if the certificate and the disks belong to different chunkservers, the
+// error names the directory and the remedy.
 func TestDisksOfAnotherServer(t *testing.T) {
 	ca, err := auth.NewCA(testCluster, time.Now())
 	if err != nil {
@@ -720,7 +727,9 @@ func TestDisksOfAnotherServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, id := range map[string]store.Identity{
-		"/old: there are data of cluster 0000000000000009, and this machine has joined cluster 00000000000000c1. To give up these data, empty what is named": {Cluster: 9, Server: 1, Disk: 1},
+		"/old: there are data of cluster 0000000000000009, and this machine has joined cluster 00000000000000c1. To give up these data, empty what is named": {
+			Cluster: 9, Server: 1, Disk: 1,
+		},
 		"/old: there are data of chunkserver 0000000000000002": {Cluster: testCluster, Server: 2, Disk: 1},
 	} {
 		disks := []store.Disk{{Name: "/new", FS: vfs.NewMem()}, {Name: "/old", FS: vfs.NewMem()}}
@@ -774,7 +783,7 @@ func TestAnotherClustersMaster(t *testing.T) {
 	if err != nil || !strings.Contains(line, "not of cluster 0000000000000001") {
 		t.Errorf("%v: %s", err, line)
 	}
-	go io.Copy(io.Discard, log) //nolint:errcheck // nobody reads the rest
+	go io.Copy(io.Discard, log) //nolint:errcheck // the rest is not needed
 	srv.Kill()
 }
 

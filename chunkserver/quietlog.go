@@ -12,24 +12,25 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Limits of a quietLog. Errors have the last two lines of a window to themselves.
+// Limits of a quietLog. The last two lines of each window are reserved for errors.
 const (
 	quietWindow     = time.Minute
 	quietLines      = 10
 	quietOtherLines = 8
 )
 
-// quietLog keeps a failed disk from flooding the log: such a disk fails once for every replica and
-// every request. While a disk of this server has failed, and for lines that carry ErrDiskFailed
-// from any server, it logs each message at most once in a quietWindow, and at most quietLines in
-// all. The other lines go to the debug level, and the next line with the same message counts them.
+// quietLog keeps a failed disk, which fails every request for every replica, from flooding the log.
+// It limits all lines while a local disk has failed, and always limits lines that carry
+// ErrDiskFailed from any server. In each quietWindow it logs a message at most once, and at most
+// quietLines lines. It demotes the rest to debug level; the message's next line reports their
+// count.
 type quietLog struct {
 	hclog.Logger
 	diskFailed func() bool // must not block or log
 
 	mu       sync.Mutex
-	recent   []time.Time              // guarded by mu; of the last quietLines lines, the newest last
-	messages map[string]*quietMessage // guarded by mu; by message and disk, of which there are few
+	recent   []time.Time              // guarded by mu; times of the last quietLines lines, newest last
+	messages map[string]*quietMessage // guarded by mu; keyed by message and disk, so it stays small
 }
 
 // quietMessage is what a quietLog remembers of one message.
@@ -71,7 +72,7 @@ func (q *quietLog) admit(level hclog.Level, msg string, args []any) (suppressed 
 		if err, isErr := args[i+1].(error); isErr && errors.Is(err, dfserr.ErrDiskFailed) {
 			limited = true
 		}
-		if args[i] == "disk" { // the failure of a second disk is news
+		if args[i] == "disk" { // do not suppress the failure of a second disk
 			key = fmt.Sprint(msg, args[i+1])
 		}
 	}

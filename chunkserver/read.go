@@ -16,22 +16,21 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// maxRereads bounds how often one frame of a read is begun again because the chunk changed hands
-// meanwhile.
+// maxRereads bounds how often a read retries one frame because the configuration changed.
 const maxRereads = 8
 
-// view is a replica's right to answer, as of one instant.
+// view is a snapshot of the state that entitles a replica to serve a read.
 type view struct {
 	rep        *store.Replica
 	version    dfs.Version
 	activation uint64
 	period     uint64 // serving period
 	primary    bool
-	primaryID  dfs.ServerID // the primary
+	primaryID  dfs.ServerID
 	committed  dfs.Seq
 }
 
-// viewValid reports whether the view is still true: the same activation, in the same serving period.
+// viewValid reports whether the view's activation, serving period and lease are still current.
 func (c *chunk) viewValid(v view) bool {
 	now := c.srv.boot.Now()
 	c.mu.Lock()
@@ -75,8 +74,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	header := new(dfsv1.ReadHeader)
 	off, end := req.GetOffset(), req.GetOffset()+req.GetLength()
 	for {
-		// After the first frame, frames begin at block boundaries, so that stored checksums serve
-		// as they are.
+		// Later frames start at block boundaries, so that the stored checksums can be reused.
 		n := min(end-off, dfs.FrameSize-off%dfs.BlockSize)
 		res, length, err := c.readFrame(stream.Context(), dfs.Version(req.GetVersion()), off, n)
 		if err != nil {
@@ -106,8 +104,8 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	}
 }
 
-// readFrame reads n bytes, or those up to the chunk's end, as a committed state shows them, and
-// returns the chunk's committed length with them.
+// readFrame reads up to n bytes from a committed state of the chunk, and also returns the chunk's
+// committed length.
 func (c *chunk) readFrame(ctx context.Context, version dfs.Version, off, n int64) (*store.ReadResult, int64, error) {
 	var res *store.ReadResult
 	length, err := c.readCommitted(ctx, version, off, n, func(rep *store.Replica) (seen store.Seen, err error) {
@@ -125,15 +123,15 @@ func (c *chunk) readFrame(ctx context.Context, version dfs.Version, off, n int64
 	return res, length, nil
 }
 
-// readCommitted has at the replica look at n bytes from off, again until what it has seen is a committed
-// state, and returns the chunk's length in that state.
+// readCommitted calls at, which examines n bytes from off, until it has seen a committed state. It
+// returns the chunk's length in that state.
 func (c *chunk) readCommitted(ctx context.Context, version dfs.Version, off, n int64, at func(*store.Replica) (store.Seen, error)) (int64, error) {
 	for range maxRereads {
 		v, err := c.readable(ctx, version)
 		if err != nil {
 			return 0, err
 		}
-		if v.primary { // what was acknowledged before the read began is committed in the eyes of the store too
+		if v.primary { // the store must see every write acknowledged before this read as committed
 			if err := v.rep.SetCommitted(v.committed); err != nil {
 				return 0, err
 			}
@@ -143,16 +141,16 @@ func (c *chunk) readCommitted(ctx context.Context, version dfs.Version, off, n i
 			return 0, c.reportIfCorrupt(err)
 		}
 		length := seen.CommittedLength
-		// Mutations that are not known to be committed matter when they change the bytes, or the
-		// length and the read reaches that far. With all that the log held committed, the bytes and
-		// the length are a committed state.
+		// Mutations that are not known to be committed matter if they change these bytes, or extend
+		// the chunk into the range. Once everything that was in the log is committed, the bytes and
+		// the length form a committed state.
 		if seen.DirtyUpTo != 0 || (off+n > seen.CommittedLength && seen.Length > seen.CommittedLength) {
 			length = seen.Length
 			upTo, err := v.rep.DirtyUpTo(0, dfs.MaxChunkSize)
 			if err == nil && upTo != 0 {
 				err = c.confirmCommit(ctx, v, upTo)
 			}
-			if errors.Is(err, errPrimaryGone) { // reported by now: there is another configuration to learn
+			if errors.Is(err, errPrimaryGone) { // already reported, so the master has a new configuration
 				if err := c.resolveAgain(ctx); err != nil {
 					return 0, err
 				}
@@ -165,8 +163,8 @@ func (c *chunk) readCommitted(ctx context.Context, version dfs.Version, off, n i
 				continue
 			}
 		}
-		// The period must have lasted until after the look: a process that was stopped in between
-		// cannot tell how old its findings are.
+		// The serving period must outlast the read, because a process that was paused in between
+		// cannot know how old its result is.
 		if c.viewValid(v) {
 			return length, nil
 		}
@@ -174,8 +172,8 @@ func (c *chunk) readCommitted(ctx context.Context, version dfs.Version, off, n i
 	return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "read of chunk %s: its configuration keeps changing", c.id)
 }
 
-// trimResult drops the bytes from length on, which an uncommitted mutation beyond them has made part
-// of the chunk.
+// trimResult drops the bytes from length on, which exist only because an uncommitted mutation has
+// extended the chunk.
 func trimResult(res *store.ReadResult, off, length int64) {
 	keep := max(0, length-off)
 	if keep >= int64(len(res.Data)) {
@@ -189,8 +187,8 @@ func trimResult(res *store.ReadResult, off, length int64) {
 	}
 }
 
-// confirmCommit waits until a mutation seen in a view is committed: at the primary for its
-// acknowledgement, elsewhere by asking the primary.
+// confirmCommit waits until a mutation seen in a view is committed. The primary waits for the
+// acknowledgements, and any other replica asks the primary.
 func (c *chunk) confirmCommit(ctx context.Context, v view, seq dfs.Seq) error {
 	if v.primary {
 		return c.awaitCommit(ctx, v, seq)
@@ -199,7 +197,7 @@ func (c *chunk) confirmCommit(ctx context.Context, v view, seq dfs.Seq) error {
 	if err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, c.srv.cfg.StallTimeout) // a mutation takes no longer, or costs somebody his place
+	limited, cancel := context.WithTimeout(ctx, c.srv.cfg.StallTimeout) // a replica that takes longer for a mutation is removed
 	defer cancel()
 	reply, err := peer.Committed(limited, &dfsv1.CommittedRequest{Chunk: uint64(c.id), Version: uint64(v.version), Seq: uint64(seq)})
 	if err != nil {
@@ -243,8 +241,8 @@ func (c *chunk) awaitCommit(ctx context.Context, v view, seq dfs.Seq) error {
 	}
 }
 
-// readable returns a view of at least the given version, finding out this replica's standing when
-// it is not known.
+// readable returns a view of at least the given version. It first resolves the replica's role if
+// that is unknown.
 func (c *chunk) readable(ctx context.Context, version dfs.Version) (view, error) {
 	for range maxRereads {
 		now := c.srv.boot.Now()
@@ -265,8 +263,8 @@ func (c *chunk) readable(ctx context.Context, version dfs.Version) (view, error)
 	return view{}, dfserr.Errorf(dfserr.ErrStaleVersion, "read of chunk %s version %d: this replica is not of that version", c.id, version)
 }
 
-// primaryView returns a view of this server as the active primary, of at least the given version,
-// becoming it when necessary.
+// primaryView returns a view of this server as the active primary, of at least the given version.
+// It activates the chunk if necessary.
 func (c *chunk) primaryView(ctx context.Context, version dfs.Version) (view, error) {
 	for range maxTries {
 		now := c.srv.boot.Now()
@@ -286,7 +284,7 @@ func (c *chunk) primaryView(ctx context.Context, version dfs.Version) (view, err
 	return view{}, dfserr.Errorf(dfserr.ErrLeaseExpired, "chunk %s version %d", c.id, version)
 }
 
-// resolveAgain learns the configuration anew although the replica has a view.
+// resolveAgain looks up the configuration again, even though the replica has a view.
 func (c *chunk) resolveAgain(ctx context.Context) error {
 	c.mu.Lock()
 	f := c.resolveLocked()
@@ -294,8 +292,7 @@ func (c *chunk) resolveAgain(ctx context.Context) error {
 	return f.wait(ctx)
 }
 
-// resolveLocked begins finding out, from the master and the primary, what this replica is, or joins
-// that.
+// resolveLocked starts resolve, or returns the one in progress.
 func (c *chunk) resolveLocked() *flight {
 	if c.resolving != nil {
 		return c.resolving
@@ -314,8 +311,9 @@ func (c *chunk) resolveLocked() *flight {
 	return f
 }
 
-// resolve learns the committed configuration by a question asked in the present serving period. The
-// primary of it becomes active; another replica has the primary bring it into step unless it is.
+// resolve asks the master for the committed configuration, within the current serving period. If
+// this server is its primary, it becomes active. Otherwise it catches up through the primary, if
+// needed.
 func (c *chunk) resolve(ctx context.Context) error {
 	c.mu.Lock()
 	primary := c.role == rolePrimary
@@ -334,10 +332,10 @@ func (c *chunk) resolve(ctx context.Context) error {
 	return err
 }
 
-// errPrimaryGone says that the primary could not be reached and was reported.
+// errPrimaryGone says that the primary was unreachable and has been reported to the master.
 var errPrimaryGone = dfserr.Errorf(dfserr.ErrUnavailable, "the primary cannot be reached")
 
-// resolveFromMaster is resolve for a replica that is not known to be the primary.
+// resolveFromMaster implements resolve for a replica that is not known to be the primary.
 func (c *chunk) resolveFromMaster(ctx context.Context) error {
 	period, err := c.srv.serving.wait(ctx, c.srv.cfg.PeerTimeout)
 	if err != nil {
@@ -363,7 +361,7 @@ func (c *chunk) resolveFromMaster(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, c.srv.cfg.CopyTimeout)
 	defer cancel()
-	asked := []uint64{0, uint64(c.srv.ID())} // first whether the primary is active, then to be prepared by it
+	asked := []uint64{0, uint64(c.srv.ID())} // first ask whether the primary is active, then ask to be prepared
 	if !c.prepared(cfg.version) {
 		asked = asked[1:]
 	}
@@ -380,15 +378,15 @@ func (c *chunk) resolveFromMaster(ctx context.Context) error {
 	return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d: this replica is not in step", c.id, cfg.version)
 }
 
-// prepared reports whether a primary has prepared this replica for a version and found it in step.
+// prepared reports whether this replica is a secondary of the version and has caught up.
 func (c *chunk) prepared(version dfs.Version) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.role == roleSecondary && c.ready && c.promised == version
 }
 
-// confirmActivation takes the news that the primary is active under an activation; 0: one of an older build,
-// which does not say under which.
+// confirmActivation records that the primary is active under the given activation number. Older
+// releases do not send the number, and pass 0.
 func (c *chunk) confirmActivation(activation uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -397,13 +395,13 @@ func (c *chunk) confirmActivation(activation uint64) {
 	}
 }
 
-// primaryFailed reports a primary whose process cannot be reached or does not answer; the result
-// then wraps errLeaderGone. Otherwise it returns err.
+// primaryFailed reports an unreachable or unresponsive primary to the master, and then returns
+// errPrimaryGone. It returns other errors unchanged.
 func (c *chunk) primaryFailed(ctx context.Context, primary dfs.ServerID, version dfs.Version, err error) error {
 	if !errors.Is(err, dfserr.ErrUnavailable) && !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
 		return err
 	}
-	if !rpc.IsSilent(err) { // else that has been found out
+	if !rpc.IsSilent(err) { // otherwise the failure detector has already checked
 		addr, lookupErr := c.srv.members.lookup(primary)
 		if lookupErr != nil || c.srv.reachable(ctx, primary, addr) {
 			return err
@@ -416,11 +414,12 @@ func (c *chunk) primaryFailed(ctx context.Context, primary dfs.ServerID, version
 	return errPrimaryGone
 }
 
-// confirm notes that the replica's configuration is the committed one, if it is in step with it.
+// confirm records that cfg is current for this serving period, if the replica has caught up in it.
 func (c *chunk) confirm(cfg *chunkConfig, period uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.role != roleSecondary && c.role != roleReader || !c.ready || !c.complete || c.promised != cfg.version || !c.srv.serving.holds(period, c.srv.boot.Now()) {
+	if c.role != roleSecondary && c.role != roleReader || !c.ready || !c.complete || c.promised != cfg.version ||
+		!c.srv.serving.holds(period, c.srv.boot.Now()) {
 		return false
 	}
 	c.currentIn = period

@@ -104,8 +104,8 @@ func TestSuspendedMachine(t *testing.T) {
 	}
 }
 
-// TestLiveReplicaLeftOut leaves a replica out while its server is well: the master ends its serving
-// period, and the server asks again.
+// TestLiveReplicaLeftOut removes the replica of a healthy server from the configuration. The master
+// ends its serving period, and the server asks again.
 func TestLiveReplicaLeftOut(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -195,7 +195,7 @@ func testDirtyReads(t *testing.T, spreadBelow int64, before string) {
 		if _, err := answer(ch); err != nil {
 			t.Fatal(err)
 		}
-		// A range that nobody writes to is never waited for.
+		// A read of a range without pending writes never waits.
 		w.net.SetDelay(before, "cs3", time.Second)
 		ch = wr.send(writeHeader(testChunk, v, 5000, text(3, 10), 9, 3), text(3, 10))
 		synctest.Wait()
@@ -204,15 +204,16 @@ func testDirtyReads(t *testing.T, spreadBelow int64, before string) {
 		if err != nil || !bytes.Equal(got, text(2, 1000)) || h.GetChunkLength() != 1000 || time.Since(start) > 100*time.Millisecond {
 			t.Fatalf("read beside a write: %d bytes, %v, %v, after %v", len(got), h, err, time.Since(start))
 		}
-		// One that reaches past the end is: the write moves the end.
-		if got, h, err := w.read(w.nodes[0], v, 0, 4096); err != nil || len(got) != 4096 || h.GetChunkLength() != 5010 || time.Since(start) < 900*time.Millisecond {
+		// A read past the end does wait, because the write moves the end.
+		if got, h, err := w.read(w.nodes[0], v, 0, 4096); err != nil || len(got) != 4096 ||
+			h.GetChunkLength() != 5010 || time.Since(start) < 900*time.Millisecond {
 			t.Fatalf("read past the end beside a write: %d bytes, %v, %v, after %v", len(got), h, err, time.Since(start))
 		}
 		if _, err := answer(ch); err != nil {
 			t.Fatal(err)
 		}
 		w.net.SetDelay(before, "cs3", 0)
-		// Idle secondaries hear of the commit by themselves.
+		// Idle secondaries learn of the commit without asking.
 		time.Sleep(2 * time.Second)
 		for _, nd := range w.nodes {
 			if _, state := nd.onDisk(t); state.Committed != 3 {
@@ -326,7 +327,8 @@ func runHistory(w *world, seed uint64) {
 				}
 				r.mu.Lock()
 				if value < floor || value > r.started {
-					t.Errorf("%s (%s, version %d) read %d from block %d, where %d was certain and %d was sent", time.Now().Format("05.000"), nd.host, version, value, b, floor, r.started)
+					t.Errorf("%s (%s, version %d) read %d from block %d, where %d was certain and %d was sent",
+						time.Now().Format("05.000"), nd.host, version, value, b, floor, r.started)
 				}
 				r.floor = max(r.floor, value)
 				r.mu.Unlock()
@@ -350,7 +352,7 @@ func runHistory(w *world, seed uint64) {
 				out = append(out, nd)
 			}
 		}
-		if len(in) < 3 { // heal: everybody back, and one more into the configuration
+		if len(in) < 3 { // heal: bring all servers back, and add one to the configuration
 			var members []*node
 			for _, r := range cfg.GetReplicas() {
 				for _, nd := range in {
@@ -368,7 +370,7 @@ func runHistory(w *world, seed uint64) {
 			w.kill(nd)
 			time.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
 			w.boot(nd)
-		case 1: // cut off from everybody
+		case 1: // cut off from all other hosts
 			w.net.Pause(nd.host)
 			time.Sleep(time.Duration(rng.IntN(9000)) * time.Millisecond)
 			w.net.Resume(nd.host)

@@ -10,15 +10,15 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// repair makes the damaged replica here whole, with the blocks that other replicas have good. Reads
-// and writes go on.
+// repair replaces the corrupt blocks of the local replica with good ones from other replicas. Reads
+// and writes continue meanwhile.
 func (c *chunk) repair(ctx context.Context) error {
 	v, err := c.readable(ctx, 0)
 	if err != nil {
 		return err
 	}
-	// With all that the log holds committed, the store can tell the chunk's bytes from the
-	// mutations that made them.
+	// The store can repair only committed bytes, so first have it learn that the whole log is
+	// committed.
 	if v.primary {
 		err = v.rep.SetCommitted(v.committed)
 	} else if upTo, dirtyErr := v.rep.DirtyUpTo(0, dfs.MaxChunkSize); dirtyErr != nil {
@@ -32,12 +32,12 @@ func (c *chunk) repair(ctx context.Context) error {
 	c.mu.Lock()
 	cfg := c.cfg
 	c.mu.Unlock()
-	if cfg == nil { // the role was taken away meanwhile
+	if cfg == nil { // the role was revoked meanwhile
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "mend chunk %s version %d", c.id, v.version)
 	}
 	err = v.rep.Repair(ctx, func(off, n int64) ([]byte, error) {
 		b, err := c.readFromPeers(ctx, cfg, off, n)
-		if err == nil && !c.viewValid(v) { // what is committed might not come here any more
+		if err == nil && !c.viewValid(v) { // the peer may have committed mutations that this log will never get
 			err = dfserr.Errorf(dfserr.ErrStaleVersion, "mend chunk %s version %d", c.id, v.version)
 		}
 		return b, err
@@ -50,9 +50,8 @@ func (c *chunk) repair(ctx context.Context) error {
 	return nil
 }
 
-// readFromPeers returns n bytes at off, all in one block, from the first other replica of the
-// configuration that has them good. Bytes beyond the chunk's end, which was cut meanwhile, are
-// zero.
+// readFromPeers returns n bytes at off, all within one block, from the first other replica that has
+// them intact. If the chunk was truncated meanwhile, bytes beyond its end are zero.
 func (c *chunk) readFromPeers(ctx context.Context, cfg *chunkConfig, off, n int64) ([]byte, error) {
 	err := dfserr.Errorf(dfserr.ErrNoReplica, "chunk %s has no other replica", c.id)
 	for _, server := range cfg.replicas {

@@ -13,8 +13,8 @@ import (
 // ringChunk is the first chunk of a ring.
 const ringChunk = 1000
 
-// ring has clients write chunks whose chains go round in a circle, so that each server passes on to
-// the next as much as it gets. Each chunk has a client of its own, which sends everything at once.
+// ring has clients write chunks whose chains form a circle, so that each server forwards as much as
+// it receives. Each chunk has its own client, which sends everything at once.
 func (w *world) ring(chunks, frames int) error {
 	data := text(1, dfs.FrameSize)
 	errs := make(chan error, 3*chunks)
@@ -43,8 +43,8 @@ func (w *world) ring(chunks, frames int) error {
 	return <-errs
 }
 
-// TestChainsInRing fills the windows between three servers in all directions: frames that have the
-// next server ahead of them must not keep out those that end there.
+// TestChainsInRing fills the windows between three servers in all directions. Frames that still
+// need forwarding must not block those on their last hop.
 func TestChainsInRing(t *testing.T) {
 	inBubble(t, 3, func(c *Config) { c.StreamWindow = 2 * dfs.MiB }, func(w *world) {
 		if err := w.ring(6, 4); err != nil {
@@ -58,8 +58,8 @@ func TestChainsInRing(t *testing.T) {
 	})
 }
 
-// TestBusySuccessor has a secondary answer questions but not get round to a mutation, for a while
-// or for good: only then does it lose its place.
+// TestBusySuccessor has a secondary answer pings but not process a mutation, for a while or for
+// ever. Only in the second case is it removed.
 func TestBusySuccessor(t *testing.T) {
 	for _, tt := range []struct {
 		name string

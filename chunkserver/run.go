@@ -7,34 +7,34 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// run is what is true of a replica in step, from when it becomes so until the activation or the
-// configuration changes. The next one replaces it as a whole. Clients that wait outlive it: the
+// run is a replica's replication state from the time it has caught up until the activation or the
+// configuration changes. The next run replaces it as a whole. Waiting clients outlive it, and the
 // next activation answers them. chunk.mu guards it.
 type run struct {
-	ready       bool    // false once it is over: the rest is then how it ended
-	began       dfs.Seq // of a primary: the last in the log when the activation began
-	localSeq    dfs.Seq // in the log here
-	sentSeq     dfs.Seq // given to the successors
-	committed   dfs.Seq // of a primary: everywhere; of a secondary: as told
-	notified    dfs.Seq // of a primary: what the successors were told of that
-	length      int64   // of the chunk after localSeq
-	commitLen   int64   // after committed
-	complete    bool    // the primary had heard from every replica: what is in step with it has all that was acknowledged
-	introducing bool    // nobody has prepared the others: every mutation brings them the configuration until one is committed
+	ready       bool    // false once the run has ended; the other fields keep their last values
+	began       dfs.Seq // primary: last seq in the log when the activation began
+	localSeq    dfs.Seq // last seq in the local log
+	sentSeq     dfs.Seq // last seq sent to the successors
+	committed   dfs.Seq // primary: last seq on all replicas; secondary: as reported by the primary
+	notified    dfs.Seq // primary: last value of committed sent to the successors
+	length      int64   // the chunk's length after localSeq
+	commitLen   int64   // the chunk's length after committed
+	complete    bool    // the primary has heard from every replica, so this log has all acknowledged mutations
+	introducing bool    // the secondaries are unprepared: mutations carry the configuration until one commits
 
-	direct []link // of a primary: to every other replica
-	chain  []link // to the next of the chain, if there is one; a primary has it only if that one passes anything on
-	fanOut bool   // of a primary: mutations go over all direct links at once, not along the chain
+	direct []link // primary: a link to each other replica
+	chain  []link // the link to the next server, if any; a primary has it only with two or more secondaries
+	fanOut bool   // primary: mutations use all direct links instead of the chain
 
-	syncRequested dfs.Seq        // to be on stable storage: of a primary on every replica, of a secondary here
-	syncUrgent    dfs.Seq        // the part of syncAsked that somebody waits for
-	ownSynced     dfs.Seq        // on stable storage here, as far as was asked
-	syncWaiters   []commitWaiter // those who wait for it at the primary
-	unsynced      []unsynced     // committed, and acknowledged when they are on stable storage; ascending by seq but for repetitions
+	syncRequested dfs.Seq        // sync up to here: on every replica for a primary, locally for a secondary
+	syncUrgent    dfs.Seq        // the part of syncRequested that a client waits for
+	ownSynced     dfs.Seq        // the local log was synced on request up to here
+	syncWaiters   []commitWaiter // primary: callers of syncAll
+	unsynced      []unsynced     // committed; acknowledged after the sync; ascending by seq, except for retries
 }
 
-// completeLocked notes that the log has everything that was acknowledged, and not only what the
-// primary had when it began.
+// completeLocked records that the log has every acknowledged mutation, and not just those that the
+// primary had when it began the activation.
 func (c *chunk) completeLocked() {
 	if !c.complete {
 		c.complete = true
@@ -42,14 +42,13 @@ func (c *chunk) completeLocked() {
 	}
 }
 
-// stopLocked ends the run, if there is one: its streams are used no more, and who waits for a sync
-// is answered.
+// stopLocked ends the current run, if any. It detaches the streams and fails the sync waiters.
 func (c *chunk) stopLocked() {
 	c.ready = false
 	c.detachLocked()
 }
 
-// detachLocked ends the use of the links' streams, and what waits for a sync over them.
+// detachLocked detaches the links from their streams, and answers the requests that await a sync.
 func (c *chunk) detachLocked() {
 	for _, w := range c.syncWaiters {
 		w.done <- dfserr.Errorf(dfserr.ErrLeaseExpired, "sync chunk %s: its replicas are prepared anew", c.id)

@@ -11,13 +11,14 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// followLocked takes the first frame of the queue, a predecessor's, as a secondary: passes it on
-// and appends it. The caller holds the token and mu, which is unlocked.
+// followLocked processes the first queued frame, which came from a predecessor: a secondary
+// forwards the mutation and appends it. The caller holds the token and mu; followLocked releases
+// mu.
 func (c *chunk) followLocked(w *work) {
 	c.popLocked()
 	l := w.link
 	err := c.checkLinkLocked(l)
-	if err != nil && l.GetConfig() != nil && c.promised < dfs.Version(l.GetVersion()) { // else it may be late, from an activation that is over
+	if err != nil && l.GetConfig() != nil && c.promised < dfs.Version(l.GetVersion()) { // otherwise it may be a late frame of an ended activation
 		c.mu.Unlock()
 		err = c.prepareFromFrame(l)
 		c.mu.Lock()
@@ -33,7 +34,7 @@ func (c *chunk) followLocked(w *work) {
 		w.refuse(c.srv.ID(), err)
 		return
 	}
-	c.completeLocked() // only a primary that is active sends anything
+	c.completeLocked() // only an active primary sends frames
 	c.committed = max(c.committed, min(dfs.Seq(l.GetCommittedSeq()), c.localSeq))
 	seq := dfs.Seq(l.GetSeq())
 	switch {
@@ -45,7 +46,7 @@ func (c *chunk) followLocked(w *work) {
 		return
 	}
 	c.upstream = w.fs
-	if seq <= c.localSeq { // a repetition: say again how far the logs reach
+	if seq <= c.localSeq { // a duplicate: repeat the acknowledgement
 		flush := c.ackUpstreamLocked()
 		c.mu.Unlock()
 		w.release()
@@ -68,8 +69,8 @@ func (c *chunk) followLocked(w *work) {
 	c.follow(w, m) // unlocks
 }
 
-// prepareFromFrame prepares this replica by a mutation that brings the configuration. The caller holds
-// the token.
+// prepareFromFrame prepares this replica from a first mutation, which carries the configuration.
+// The caller holds the token.
 func (c *chunk) prepareFromFrame(l *dfsv1.ForwardHeader) error {
 	ctx, cancel := context.WithTimeout(c.srv.ctx, c.srv.cfg.PeerTimeout)
 	defer cancel()
@@ -93,8 +94,8 @@ func (c *chunk) prepareFromFrame(l *dfsv1.ForwardHeader) error {
 	return err
 }
 
-// follow passes a checked mutation on and appends it. The caller holds the token and mu, which is
-// unlocked.
+// follow forwards a validated mutation and appends it. The caller holds the token and mu; follow
+// releases mu.
 func (c *chunk) follow(w *work, m *store.Mutation) {
 	c.sentTo = c.sentTo[:0]
 	if len(c.chain) > 0 {
@@ -124,7 +125,7 @@ func (c *chunk) follow(w *work, m *store.Mutation) {
 		if c.ready && w.link.GetSync() {
 			c.syncFor, c.syncRequested, c.syncUrgent = w.fs, m.Seq, m.Seq
 			c.startSyncLocked()
-			flush = nil // with the answer to that, or by lookAfter when it stays out
+			flush = nil // sent with the sync's acknowledgement, or by maintain if the sync is slow
 		}
 	}
 	c.mu.Unlock()
@@ -135,7 +136,7 @@ func (c *chunk) follow(w *work, m *store.Mutation) {
 	}
 }
 
-// flushAcks sends the acknowledgements of a stream, unless that is nil. The caller holds the token.
+// flushAcks sends the acknowledgements queued on f, which may be nil. The caller holds the token.
 func (c *chunk) flushAcks(f *forwardStream) {
 	if c.out == nil || f == nil {
 		f.flush()
@@ -144,8 +145,8 @@ func (c *chunk) flushAcks(f *forwardStream) {
 	}
 }
 
-// followNoticeLocked passes on how far the chunk is committed, to whom the last mutation was passed
-// on. The caller holds mu, which is unlocked.
+// followNoticeLocked records a commit notice and forwards it to the successor that received the
+// last mutation. The caller holds mu; followNoticeLocked releases it.
 func (c *chunk) followNoticeLocked(w *work) {
 	var down *downstream
 	if len(c.chain) > 0 && c.chain[0].down != nil {
@@ -163,16 +164,16 @@ func (c *chunk) followNoticeLocked(w *work) {
 	c.recordCommitted(rep, committed)
 }
 
-// recordCommitted tells the store how far the chunk is committed. It is knowledge that makes reads
-// cheaper, no more.
+// recordCommitted passes the commit point to the store. This only makes reads cheaper, so a failure
+// is just logged.
 func (c *chunk) recordCommitted(rep *store.Replica, seq dfs.Seq) {
 	if err := rep.SetCommitted(seq); err != nil {
 		c.srv.log.Warn("note of committed mutations failed", "chunk", c.id, "seq", seq, "error", err)
 	}
 }
 
-// checkLinkLocked refuses frames of another version or activation, and all while the log is not in
-// step.
+// checkLinkLocked refuses frames of another version or activation, and all frames until the log has
+// caught up.
 func (c *chunk) checkLinkLocked(l *dfsv1.ForwardHeader) error {
 	switch {
 	case c.role == roleSecondary && c.ready && c.promised == dfs.Version(l.GetVersion()) && c.activation == l.GetActivation(),
@@ -185,8 +186,8 @@ func (c *chunk) checkLinkLocked(l *dfsv1.ForwardHeader) error {
 	}
 }
 
-// setChainLocked notes who comes after this server for the mutation after localSeq. A primary
-// changes that only when every replica has all the mutations before.
+// setChainLocked sets the servers that follow this one for the mutation after localSeq. A primary
+// changes the chain only when every replica has all earlier mutations.
 func (c *chunk) setChainLocked(chain []uint64) error {
 	next, rest := dfs.ServerID(0), []uint64(nil)
 	if len(chain) > 0 {
@@ -207,8 +208,8 @@ func (c *chunk) setChainLocked(chain []uint64) error {
 	return nil
 }
 
-// ackUpstreamLocked tells the predecessor how far the logs from here on reach. The caller flushes
-// what it returns, without mu.
+// ackUpstreamLocked queues an acknowledgement of the mutations that this server and all its
+// successors have. The caller flushes the returned stream after it releases mu.
 func (c *chunk) ackUpstreamLocked() *forwardStream {
 	to := c.replicatedSeqLocked()
 	if c.upstream == nil || to == 0 {
@@ -218,7 +219,7 @@ func (c *chunk) ackUpstreamLocked() *forwardStream {
 	return c.upstream
 }
 
-// parseForwarded makes a mutation of a predecessor's frame. The checksums are the store's to verify.
+// parseForwarded converts a predecessor's frame into a mutation. The store verifies the checksums.
 func parseForwarded(w *work, chunkSize int64) (*store.Mutation, error) {
 	l, m, n := w.link, &w.mutation, int64(w.frame.Len())
 	*m = store.Mutation{

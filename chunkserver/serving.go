@@ -10,10 +10,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// servingState is one instant's right to serve.
+// servingState is a snapshot of the serving lease.
 type servingState struct {
-	period uint64           // grows with every gap; 0: never had a lease
-	until  boottime.Instant // the lease is over
+	period uint64           // grows after every gap between leases; 0: never had a lease
+	until  boottime.Instant // when the lease expires
 }
 
 // serving is the server's serving lease. Readers take an immutable snapshot.
@@ -22,8 +22,8 @@ type serving struct {
 	state atomic.Pointer[servingState]
 
 	mu      sync.Mutex
-	granted chan struct{} // guarded by mu; closed at the next grant, and when there will be none
-	refused error         // guarded by mu: why there will be none until the next grant
+	granted chan struct{} // guarded by mu; closed at the next grant or refusal
+	refused error         // guarded by mu: the masters' refusal; the next grant clears it
 }
 
 func newServing(boot *boottime.Clock) *serving {
@@ -38,16 +38,16 @@ func (s *serving) current(now boottime.Instant) (uint64, bool) {
 	return st.period, now.Before(st.until)
 }
 
-// holds reports whether the given period is going on at now.
+// holds reports whether the given period is still current at now.
 func (s *serving) holds(period uint64, now boottime.Instant) bool {
 	p, ok := s.current(now)
 	return ok && p == period
 }
 
-// grant notes a reply to a heartbeat sent at sentAt. A lease that had run out, or that this one
-// comes too late to continue, begins a new period. So does the first grant on a stream: another
-// master may not know what the one before has put out of configurations. A margin is taken off for
-// clocks that run at different rates.
+// grant records the lease from the reply to a heartbeat sent at sentAt, minus a margin for clock
+// drift. A new period begins if the previous lease has expired. One also begins with the first
+// grant on a stream, because a new master may not know which replicas its predecessor has removed
+// from configurations.
 func (s *serving) grant(sentAt boottime.Instant, lease time.Duration, first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,21 +69,21 @@ func (s *serving) grant(sentAt boottime.Instant, lease time.Duration, first bool
 	s.wakeLocked()
 }
 
-// wakeLocked wakes those who wait.
+// wakeLocked wakes the callers of wait.
 func (s *serving) wakeLocked() {
 	close(s.granted)
 	s.granted = make(chan struct{})
 }
 
-// end gives the lease up at once.
+// end ends the lease immediately.
 func (s *serving) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.state.Store(&servingState{period: s.state.Load().period})
 }
 
-// refuse ends the lease, and has nobody wait for another: the masters do not know this chunkserver
-// any more.
+// refuse ends the lease and makes wait fail at once, because the masters no longer accept this
+// chunkserver.
 func (s *serving) refuse(err error) {
 	s.end()
 	s.mu.Lock()

@@ -14,9 +14,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestSyncUnanswered cuts off what a replica says while nothing but a sync is under way: the
-// replica is reported after a second, and the sync is done with the others, once the lost one
-// cannot serve any more.
+// TestSyncUnanswered drops a replica's replies while only a sync is in flight. The primary reports
+// the replica after a second, and completes the sync with the others once that replica can no
+// longer serve.
 func TestSyncUnanswered(t *testing.T) {
 	inBubble(t, 3, nil, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -75,7 +75,7 @@ func (f slowFile) Sync() error {
 	return f.File.Sync()
 }
 
-// syncedWriteHeader is writeHeader with the wish that the write be synced.
+// syncedWriteHeader is writeHeader with the sync flag set.
 func syncedWriteHeader(v uint64, off int64, data []byte, request uint64) *dfsv1.WriteHeader {
 	h := writeHeader(testChunk, v, off, data, 9, request)
 	h.Sync = true
@@ -106,13 +106,13 @@ func TestSyncWithWrite(t *testing.T) {
 			put(syncedWriteHeader(v, 1000, small, 2), small, true)
 			put(syncedWriteHeader(v, 2000, small, 3), small, true)
 			put(syncedWriteHeader(v, 2000, small, 3), small, true)
-			put(writeHeader(testChunk, v, 1000, small, 9, 2), small, true) // a repetition of what is synced
+			put(writeHeader(testChunk, v, 1000, small, 9, 2), small, true) // a retry of a synced write
 			put(syncedWriteHeader(v, 3000, large, 4), large, n < 3)
 			if _, err := w.client(w.nodes[0]).Sync(w.ctx, &dfsv1.SyncRequest{Chunk: testChunk, Version: v}); err != nil {
 				t.Fatal(err)
 			}
 			put(syncedWriteHeader(v, 3000, large, 4), large, true)
-			// Many at once, between others without the wish.
+			// Many at once, mixed with writes without the sync flag.
 			var chans []chan *dfsv1.WriteAck
 			for i := range uint64(40) {
 				h := syncedWriteHeader(v, int64(i)*500, small, i+5)
@@ -129,9 +129,8 @@ func TestSyncWithWrite(t *testing.T) {
 	}
 }
 
-// TestSlowSyncHoldsNothingBack stops the fsyncs of one server: what is written with the wish to be
-// synced is acknowledged all the same, soon, as not synced; nobody is given up, and what others
-// write meanwhile is not held up at all.
+// TestSlowSyncHoldsNothingBack blocks the fsyncs of one server. A write with the sync flag is still
+// acknowledged soon, as not synced. No replica is removed, and other writes are not delayed.
 func TestSlowSyncHoldsNothingBack(t *testing.T) {
 	for position := range 3 {
 		hold, waits := new(atomic.Pointer[chan struct{}]), new(atomic.Int32)
@@ -150,14 +149,15 @@ func TestSlowSyncHoldsNothingBack(t *testing.T) {
 			start := time.Now()
 			wished := wr.send(syncedWriteHeader(v, 0, data, 2), data)
 			synctest.Wait()
-			if ack, err := answer(wr.send(writeHeader(testChunk, v, 0, data, 9, 3), data)); err != nil || ack.GetSynced() || time.Since(start) > 100*time.Millisecond {
+			if ack, err := answer(wr.send(writeHeader(testChunk, v, 0, data, 9, 3), data)); err != nil ||
+				ack.GetSynced() || time.Since(start) > 100*time.Millisecond {
 				t.Errorf("position %d: another write: %v, %v after %v", position, ack, err, time.Since(start))
 			}
 			ack, err := answer(wished)
 			if took := time.Since(start); err != nil || ack.GetSynced() || took > 2*time.Second {
 				t.Errorf("position %d: %v, %v after %v", position, ack, err, took)
 			}
-			// Alone, so that nothing else makes the replica say how far its log reaches.
+			// A single write, so that nothing else makes the replica acknowledge.
 			start = time.Now()
 			ack, err = answer(wr.send(syncedWriteHeader(v, 0, data, 4), data))
 			if took := time.Since(start); err != nil || ack.GetSynced() || took > 2*time.Second {
@@ -220,8 +220,8 @@ func TestFsyncErrorWithWrite(t *testing.T) {
 	}
 }
 
-// TestSyncReportsTail: a primary says that the file ends in its chunk from when it has the
-// master's word for an append until that is taken back, or its lease is over.
+// TestSyncReportsTail: a primary reports that the file ends in its chunk from the time the master
+// confirms that for an append until the master revokes it or the lease ends.
 func TestSyncReportsTail(t *testing.T) {
 	inBubble(t, 3, func(c *Config) { c.IdleRelease = time.Hour }, func(w *world) {
 		v := w.master.configure(testChunk, nil, w.nodes...).GetVersion()
@@ -252,8 +252,8 @@ func TestSyncReportsTail(t *testing.T) {
 	})
 }
 
-// TestMoreIdleChunksThanAreKept writes to more chunks than servers keep in mind and leaves them
-// alone: each is synced once and its lease given back, with nothing prepared again for that.
+// TestMoreIdleChunksThanAreKept writes to more chunks than MaxChunks and leaves them idle. Each is
+// synced once and its lease released, without another activation.
 func TestMoreIdleChunksThanAreKept(t *testing.T) {
 	const chunks = 40
 	inBubble(t, 3, func(c *Config) { c.MaxChunks = chunks / 8 }, func(w *world) {

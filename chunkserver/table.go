@@ -8,7 +8,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// chunkTable finds the chunks' states. Idle ones are dropped beyond limit.
+// chunkTable holds the in-memory state of chunks. It evicts idle ones sooner above limit.
 type chunkTable struct {
 	srv   *Server
 	limit int
@@ -17,11 +17,11 @@ type chunkTable struct {
 	m  map[dfs.ChunkID]*chunk // guarded by mu
 }
 
-// hardLimit is how many times the limit the table may grow to while nothing is idle.
+// hardLimit is the factor by which the table may exceed its limit when no chunk is idle.
 const hardLimit = 16
 
-// acquire returns the state of a chunk, made when there is none; release ends its use. ErrBusy: too
-// many are in use.
+// acquire returns a chunk's state, and creates it if needed. The caller must call release. ErrBusy:
+// too many chunks are in use.
 func (t *chunkTable) acquire(id dfs.ChunkID) (*chunk, error) {
 	if id == 0 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "chunk id 0")
@@ -40,8 +40,8 @@ func (t *chunkTable) acquire(id dfs.ChunkID) (*chunk, error) {
 	return c, nil
 }
 
-// find returns the state of a chunk if there is one, for a use that ends before the caller next
-// blocks.
+// find returns a chunk's state, or nil. It takes no reference, so the caller must finish with the
+// chunk before it next blocks.
 func (t *chunkTable) find(id dfs.ChunkID) *chunk {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -68,10 +68,10 @@ func (t *chunkTable) all() []*chunk {
 	return list
 }
 
-// evict drops idle chunks that were unused for a minute, or, above the limit, for a second. It is
-// safe at any time: a secondary without state refuses mutations until it is prepared again, and a
-// primary is dropped only after it gave its lease back. For that it has the secondaries sync first,
-// so these stay until they have, or it is clear that nobody will ask them.
+// evict drops idle chunks that were unused for a minute: for a second above the limit, and for an
+// hour below half of it. Eviction is always safe. A secondary without state refuses mutations until
+// it is prepared again, and a primary is evicted only after it has released its lease. The release
+// syncs the secondaries, so they stay until they have synced or no request can be expected.
 func (t *chunkTable) evict(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

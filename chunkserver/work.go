@@ -10,29 +10,29 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// largeFrame is the payload in bytes from which a frame is worth a goroutine of its own.
+// largeFrame is the payload size, in bytes, from which a frame gets its own goroutine.
 const largeFrame = 64 * dfs.KiB
 
-// work is one frame on its way through its chunk. The payload stays in the buffers that gRPC
-// received it in until it is in the log and on its way to the successor.
+// work is one frame that a chunk is processing. The payload stays in gRPC's receive buffers until
+// it has been appended and forwarded.
 type work struct {
 	frame  rpc.Frame
-	client *dfsv1.WriteHeader   // of a client's frame
-	link   *dfsv1.ForwardHeader // of a predecessor's frame; for a client's, what its successor is sent
+	client *dfsv1.WriteHeader   // the header of a client's frame
+	link   *dfsv1.ForwardHeader // the header of a predecessor's frame, or the one that a client's frame is forwarded with
 	ws     *writeStream         // where a client's frame came from
 	fs     *forwardStream       // where a predecessor's frame came from
 
-	window  *window // nil: the frame was made here
+	window  *window // nil: this server created the frame
 	charged int64
-	holders atomic.Int32 // of the payload; the last one frees it
-	tries   int          // activations begun for the sake of this frame
-	asked   bool         // the master has been asked, for the sake of this frame, whether the file ends here
+	holders atomic.Int32 // references to the payload; the last release frees it
+	tries   int          // activations that this frame has triggered
+	asked   bool         // this frame has made the primary ask the master whether the file ends here
 
-	arrived  arrival // of a client's frame
+	arrived  arrival // set for a client's frame
 	mutation store.Mutation
 }
 
-// receive takes the next frame of a stream in, once there is room for it.
+// receive reads the next frame of a stream, once memory is available for it.
 func (w *work) receive(ctx context.Context, from *rpc.Receiver) error {
 	err := from.Receive(&w.frame, func(n int) error {
 		charge := int64(n) + frameOverhead
@@ -48,7 +48,7 @@ func (w *work) receive(ctx context.Context, from *rpc.Receiver) error {
 	return err
 }
 
-// release drops one hold on the payload.
+// release drops one reference to the payload.
 func (w *work) release() {
 	if w.holders.Add(-1) == 0 {
 		w.frame.Free()
@@ -58,16 +58,19 @@ func (w *work) release() {
 	}
 }
 
-// fromClient reports whether the frame is a client's, to be ordered here.
+// fromClient reports whether the frame came from a client, so that this server must order it.
 func (w *work) fromClient() bool { return w.ws != nil }
 
-// pending returns what is kept of a client's mutation until it is answered; length is the chunk's
-// after it.
+// pending returns the state to keep until the mutation is acknowledged. length is the chunk's
+// length after it.
 func (w *work) pending(length int64) pending {
-	return pending{seq: w.mutation.Seq, ws: w.ws, tag: w.client.GetTag(), off: w.mutation.Off, length: length, holes: -1, sync: w.client.GetSync(), arrived: w.arrived}
+	return pending{
+		seq: w.mutation.Seq, ws: w.ws, tag: w.client.GetTag(), off: w.mutation.Off,
+		length: length, holes: -1, sync: w.client.GetSync(), arrived: w.arrived,
+	}
 }
 
-// refuse answers a frame that is not taken, and drops it.
+// refuse answers a frame with an error and releases it.
 func (w *work) refuse(server dfs.ServerID, err error) {
 	if w.ws != nil {
 		w.ws.fail(w.client.GetTag(), err, server)

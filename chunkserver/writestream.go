@@ -16,11 +16,11 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// maxUnanswered is how many frames of one Write stream may be unanswered: a client that takes no
-// acknowledgements is not listened to any further.
+// maxUnanswered bounds the unanswered frames of one Write stream. The server stops reading from a
+// client that does not read its acknowledgements.
 const maxUnanswered = 16 * 1024
 
-// clientAck is an acknowledgement on its way to a client.
+// clientAck is a queued acknowledgement for a client.
 type clientAck struct {
 	tag     uint64
 	off     int64
@@ -30,10 +30,10 @@ type clientAck struct {
 	synced  bool
 	err     error
 	server  dfs.ServerID
-	arrived arrival // zero with err
+	arrived arrival // zero if err is set
 
-	activation uint64  // of the primary that says so; 0: it has ended
-	began      dfs.Seq // the last in the log when that began
+	activation uint64  // the primary's activation; 0: it has ended
+	began      dfs.Seq // last seq in the log when that activation began
 }
 
 // writeStream is the serving end of a client's stream. One goroutine sends the acknowledgements, so
@@ -46,10 +46,10 @@ type writeStream struct {
 
 	mu         sync.Mutex
 	acks       []clientAck // guarded by mu
-	unanswered int         // guarded by mu: frames taken whose acknowledgement has not been sent
+	unanswered int         // guarded by mu: received frames whose acknowledgement has not been sent
 }
 
-// Write takes mutations from a client, for any number of chunks.
+// Write receives mutations from a client, for any number of chunks.
 func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1.WriteAck]) error {
 	s := h.srv
 	if err := rpc.OfferTogether(stream); err != nil {
@@ -74,7 +74,7 @@ func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1
 	return err
 }
 
-// receive takes frames until the client has no more.
+// receive dispatches frames until the client closes its side of the stream.
 func (ws *writeStream) receive(ctx context.Context, s *Server) error {
 	from := rpc.NewReceiver(ws.stream)
 	for {
@@ -128,16 +128,16 @@ func (ws *writeStream) await(ctx context.Context, n int) error {
 	}
 }
 
-// drain waits until every frame has its answer.
+// drain waits until every frame has been answered.
 func (ws *writeStream) drain(ctx context.Context) error { return ws.await(ctx, 0) }
 
-// fail says that a mutation was refused, or that its fate is not known; server is the replica that
-// could not take it, or 0. It does not block.
+// fail answers a mutation that was refused or whose outcome is unknown. server is the replica that
+// failed, or 0. It does not block.
 func (ws *writeStream) fail(tag uint64, err error, server dfs.ServerID) {
 	ws.put(clientAck{tag: tag, err: err, server: server})
 }
 
-// put has an answer sent. It does not block.
+// put queues an acknowledgement. It does not block.
 func (ws *writeStream) put(a clientAck) {
 	ws.mu.Lock()
 	ws.acks = append(ws.acks, a)
