@@ -29,7 +29,7 @@ func (*Disk) Boot() string {
 	return strings.TrimSpace(string(id))
 }
 
-// Boot implements FS: it is another run after each Crash.
+// Boot implements FS. The boot id changes with each Crash.
 func (t *tree) Boot() string { return strconv.Itoa(t.boots) }
 
 // Boot implements FS.

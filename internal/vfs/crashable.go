@@ -42,7 +42,7 @@ type dirChange struct {
 	node      *node
 }
 
-// recordWrite remembers a write, cut at sectors, and the length it led to.
+// recordWrite remembers a write, split at sectors, and the resulting file length.
 func (n *node) recordWrite(p []byte, off int64) {
 	data := slices.Clone(p)
 	for done := 0; done < len(data); {
@@ -106,8 +106,7 @@ func (c *Crashable) Crash(rng *rand.Rand) *Crashable {
 	return c.crashLocked(func() bool { return rng.IntN(2) == 0 }, rng)
 }
 
-// CrashKeepNothing cuts the power and keeps only what is durable: the most forgetful outcome of
-// Crash.
+// CrashKeepNothing cuts the power and keeps only what is durable: the worst outcome of Crash.
 func (c *Crashable) CrashKeepNothing() *Crashable {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -170,7 +169,7 @@ func (n *node) afterCrash(coin func() bool, rng *rand.Rand) image {
 		coin = func() bool { return rng.IntN(100) < share }
 	}
 	img := n.durable.clone()
-	var sizes []int // indexes in pending of kept changes of length, which data does not bring about itself
+	var sizes []int // indexes in pending of the length changes that survive; data alone does not change the length
 	for i, ch := range n.pending {
 		if (ch.off < 0 || ch.extends()) && coin() {
 			sizes = append(sizes, i)
@@ -211,7 +210,7 @@ func (m *image) clone() image {
 	return c
 }
 
-// walkLocked visits each node that a name leads to once.
+// walkLocked visits each reachable node once.
 func (t *tree) walkLocked(visit func(*node)) {
 	seen := map[*node]bool{}
 	var walk func(n *node)
@@ -228,9 +227,8 @@ func (t *tree) walkLocked(visit func(*node)) {
 	walk(t.root)
 }
 
-// DropSynced makes the FS forget, as a failing disk does, that file name was synced: the durable
-// contents become empty and a power loss keeps nothing of it. It is the effect of lost writes below
-// a lying cache.
+// DropSynced simulates a disk whose cache lost writes that it had reported as synced. The durable
+// contents of file name become empty, so a power failure keeps none of its data.
 func (c *Crashable) DropSynced(name string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -242,8 +240,8 @@ func (c *Crashable) DropSynced(name string) error {
 	return nil
 }
 
-// Corrupt applies damage to the stored bytes of file name, durably, as bit rot does: it is given
-// the contents and changes them in place.
+// Corrupt simulates bit rot: damage modifies the contents of file name in place, and the result is
+// durable.
 func (t *tree) Corrupt(name string, damage func(contents []byte)) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -38,8 +38,7 @@ func (m *image) page(off int64) *[pageSize]byte {
 	return nil
 }
 
-// writeAt writes p at off. alloc is asked before each new page; when it says no, the write ends
-// there.
+// writeAt writes p at off. It calls alloc before each new page, and stops if that returns false.
 func (m *image) writeAt(p []byte, off int64, alloc func() bool) int {
 	for done := 0; done < len(p); {
 		at := off + int64(done)
@@ -77,7 +76,7 @@ func (m *image) truncate(size int64) (freed int64) {
 	return freed
 }
 
-// punch zeroes [off, end) as far as there is anything, and returns how many pages that freed.
+// punch zeroes the allocated part of [off, end), and returns how many pages that freed.
 func (m *image) punch(off, end int64) (freed int64) {
 	for end = min(end, int64(len(m.pages))*pageSize); off < end; {
 		next := min(end, (off/pageSize+1)*pageSize)
@@ -156,7 +155,7 @@ func (t *tree) syncLocked(n *node) {
 	n.pending = nil
 }
 
-// setEntryLocked names n in dir.
+// setEntryLocked links n into dir under the name base.
 func (t *tree) setEntryLocked(dir *node, base string, n *node) {
 	t.recordLocked(dirChange{dir: dir, set: base, node: n})
 	old := dir.entries[base]
@@ -200,7 +199,7 @@ func (t *tree) recordLocked(c dirChange) {
 	c.dir.pendingDir = append(c.dir.pendingDir, c)
 }
 
-// unlinkLocked notes that a name of n is gone.
+// unlinkLocked drops one link to n, which may be nil.
 func (t *tree) unlinkLocked(n *node) {
 	if n != nil {
 		n.links--
@@ -208,8 +207,8 @@ func (t *tree) unlinkLocked(n *node) {
 	}
 }
 
-// releaseLocked gives back the space of a file that nothing names or has open. What a power loss
-// could bring back is kept by the durable image, which does not count as used.
+// releaseLocked frees the space of a file that has no links and is not open. The durable image
+// keeps what a power failure could bring back, and does not count as used.
 func (t *tree) releaseLocked(n *node) {
 	if n.links > 0 || n.opens > 0 || n.mode.IsDir() {
 		return

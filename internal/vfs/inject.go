@@ -46,7 +46,7 @@ func (k OpKind) Mutates() bool {
 // Op is one operation as Inject saw it.
 type Op struct {
 	N      int    // its number, counted from 0 over all operations of the Inject
-	Kind   OpKind //
+	Kind   OpKind // the kind of operation
 	Name   string // of the file or directory; for a rename "old new"
 	Off    int64  // for reads, writes, punches and, as the new length, truncations
 	Len    int    // bytes asked for, for reads, writes and punches
@@ -68,12 +68,11 @@ func (o Op) String() string {
 	return s
 }
 
-// Fault says what happens to an operation in place of what it asks for. The zero Fault fails it
-// with ErrIO before anything is done.
+// Fault describes how an operation fails. The zero Fault fails it with ErrIO, without any effect.
 type Fault struct {
 	// Err is returned; nil means ErrIO. NoSpace is the error of a full disk.
 	Err error
-	// Short, of a write, carries out the first half of the bytes before failing.
+	// Short makes a write store the first half of its bytes before it fails.
 	Short bool
 	// Apply carries out the whole operation before failing.
 	Apply bool
@@ -116,7 +115,7 @@ func (in *Inject) SetFaults(choose func(Op) *Fault) {
 	in.choose, in.dead = choose, nil
 }
 
-// FailNth makes operation number n (counted over the Inject's life, see Count) meet the fault.
+// FailNth injects the fault into operation number n, counted since NewInject (see Count).
 func (in *Inject) FailNth(n int, fault Fault) {
 	in.SetFaults(func(op Op) *Fault {
 		if op.N == n {
@@ -126,7 +125,7 @@ func (in *Inject) FailNth(n int, fault Fault) {
 	})
 }
 
-// FailNthOf makes the n-th later operation, counted from 0, for which match is true meet the fault.
+// FailNthOf injects the fault into the n-th later operation, counted from 0, that match accepts.
 func (in *Inject) FailNthOf(n int, match func(Op) bool, fault Fault) {
 	in.SetFaults(func(op Op) *Fault {
 		if !match(op) {
@@ -180,7 +179,7 @@ func (in *Inject) LogText() string {
 	return b.String()
 }
 
-// begin numbers an operation and returns the fault it meets.
+// begin numbers an operation and returns the fault to inject, or nil.
 func (in *Inject) begin(op Op) *Fault {
 	in.mu.Lock()
 	defer in.mu.Unlock()

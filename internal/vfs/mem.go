@@ -33,12 +33,12 @@ type tree struct {
 	capacity int64 // bytes; 0 means unlimited
 	used     int64 // bytes in allocated pages of files that are linked or open
 	locks    map[string]*memLock
-	life     *life // of the handles given out now
+	life     *life // owner of newly opened handles
 	boots    int   // how often the power has failed
 	nextOp   int   // numbers pending directory operations, to order them across directories
 }
 
-// life is one run of the "process" that uses the tree: when it ends, its handles stop working.
+// life is one simulated process that uses the tree. When it ends, its handles stop working.
 type life struct {
 	ended bool
 }
@@ -52,7 +52,7 @@ type node struct {
 
 	img     image    // contents of a file
 	durable image    // contents after the last Sync, when tracked
-	pending []change // what came after it
+	pending []change // changes since the last Sync
 
 	entries        map[string]*node // of a directory
 	durableEntries map[string]*node
@@ -81,7 +81,7 @@ func (t *tree) SetCapacity(capacity int64) {
 
 func pathErr(op, name string, err error) error { return &fs.PathError{Op: op, Path: name, Err: err} }
 
-// check refuses names that leave the root, and calls by an ended life.
+// checkLocked cleans a name. It refuses names outside the root, and calls from an ended life.
 func (t *tree) checkLocked(l *life, op, name string) (string, error) {
 	if l.ended {
 		return "", pathErr(op, name, fs.ErrClosed)
@@ -93,7 +93,7 @@ func (t *tree) checkLocked(l *life, op, name string) (string, error) {
 	return clean, nil
 }
 
-// lookup returns the node called name, which is clean.
+// lookupLocked returns the node called name, which must be clean.
 func (t *tree) lookupLocked(op, name string) (*node, error) {
 	n := t.root
 	if name == "." {
@@ -317,8 +317,8 @@ func (t *tree) SyncAll() error {
 	return nil
 }
 
-// syncAllLocked makes durable what is below a node. A file without a name that is still open cannot
-// be seen after a crash.
+// syncAllLocked syncs everything below a node. It skips open files without a name, which are
+// unreachable after a crash.
 func (t *tree) syncAllLocked(n *node) {
 	if !n.mode.IsDir() {
 		t.syncLocked(n)

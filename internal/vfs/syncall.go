@@ -10,19 +10,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncer makes a whole disk durable by syncfs.
+// syncer makes a whole disk durable with syncfs.
 //
-// The kernel tells each open file of an error of writing once. So each call has a descriptor to
-// itself that has been open all the time, or one of two calls at the same moment would not hear of
-// what the other is told; and once an error was met, all later calls return it, because what it has
-// cost is not known.
+// The kernel reports a writeback error once per open file. Each concurrent call therefore uses its
+// own descriptor, which has been open from the start; otherwise only one of two calls would see the
+// error. After an error all later calls return it too, because it is unknown which data was lost.
 type syncer struct {
 	files  [syncers]syncFile
 	failed atomic.Pointer[error]
 	syncfs func(*os.File) error
 }
 
-// syncers is how many calls go on at the same time; more wait.
+// syncers bounds the concurrent calls. Further calls wait.
 const syncers = 4
 
 type syncFile struct {
@@ -83,14 +82,14 @@ func (s *syncer) close() error {
 	return errors.Join(errs...)
 }
 
-// syncfsReports reports whether syncfs says all that went wrong on this system.
+// syncfsReports reports whether syncfs returns all errors on this kernel.
 var syncfsReports = sync.OnceValue(func() bool {
 	var system unix.Utsname
 	return unix.Uname(&system) == nil && reportsAll(unix.ByteSliceToString(system.Release[:]))
 })
 
-// reportsAll is syncfsReports for a release of Linux. Errors of writing pages are reported since
-// 5.8; what the file system itself says, of its journal or of the disk's cache, since 5.17.
+// reportsAll is syncfsReports for a given Linux release. Linux reports page writeback errors since
+// 5.8, and the file system's own errors, from its journal or the disk's cache, since 5.17.
 func reportsAll(release string) bool {
 	var major, minor int
 	n, _ := fmt.Sscanf(release, "%d.%d", &major, &minor)

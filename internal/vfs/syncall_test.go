@@ -18,8 +18,8 @@ func TestReportsAll(t *testing.T) {
 	}
 }
 
-// TestErrorOfSyncAll: an error of writing, which the kernel tells each open file once, is heard by
-// both of two calls at the same moment, and by each later one.
+// TestErrorOfSyncAll: the kernel reports a writeback error once per open file, but both of two
+// concurrent calls return it, and so does every later call.
 func TestErrorOfSyncAll(t *testing.T) {
 	d, err := OS(t.TempDir())
 	must(t, err)

@@ -1,17 +1,17 @@
-// Package vfs is the disk seam: everything that must be tested against failing and crashing disks
-// does its file I/O through FS and File. Four implementations: OS (the real disk), Mem (in memory),
-// Crashable (in memory, can lose power), and Inject (a decorator that makes chosen operations fail
-// or lie). One conformance suite runs on all of them.
+// Package vfs abstracts the disk. All code that must be tested against disk failures and crashes
+// does its file I/O through FS and File. There are four implementations: OS (the real disk), Mem
+// (in memory), Crashable (in memory, can lose power), and Inject (a decorator that makes chosen
+// operations fail or lie). One conformance suite runs on all of them.
 //
 // Names are slash-separated and relative to the FS's root; "." is the root. An FS is safe for
 // concurrent use; a File allows concurrent ReadAt, and WriteAt to disjoint ranges, like the
 // operating system's. A file that was removed or replaced stays readable and writable through the
 // Files that have it open.
 //
-// What survives: a process kill loses nothing that was written. A power loss keeps an arbitrary
-// part of what was not made durable: for data and lengths by File.Sync, for directory entries by
-// FS.SyncDir. Crashable implements the worst case that real file systems show, so code that
-// survives it survives them.
+// Durability: a process kill loses nothing that was written. A power failure keeps an arbitrary
+// part of what was not synced, by File.Sync for data and lengths and by FS.SyncDir for directory
+// entries. Crashable implements the worst case of real file systems, so code that survives it
+// survives them.
 //
 // Failures match the sentinels of this package (IsNoSpace, ErrLocked) and of io/fs with errors.Is;
 // everything else is an I/O error of the disk. The package starts no goroutines.
@@ -47,24 +47,24 @@ type FS interface {
 	Stat(name string) (fs.FileInfo, error)
 	// SyncDir makes the entries of directory name durable.
 	SyncDir(name string) error
-	// SyncAll makes everything durable that was written before the call: data, lengths and
-	// directory entries. It may write what others keep on the disk, too. It wraps
-	// errors.ErrUnsupported, having done nothing, where the system would not say that it had
-	// failed. After any other error nothing is known about what was written before.
+	// SyncAll makes all earlier writes durable: data, lengths and directory entries. It may also
+	// flush other programs' data on the disk. On a system that would not report a failure, it does
+	// nothing and wraps errors.ErrUnsupported. After any other error the state of earlier writes is
+	// unknown.
 	SyncAll() error
 	// Usage returns the capacity and the free space of the disk, in bytes; free is what an
 	// unprivileged process may use.
 	Usage() (capacity, free int64, err error)
-	// Boot names the run of the machine that the disk is in, "" when that is not known. What was
-	// written in another run, and not synced, may be gone.
+	// Boot returns the boot id of the disk's machine, or "" if it is unknown. Unsynced data that
+	// was written under another boot id may be lost.
 	Boot() string
 	// Lock takes an exclusive advisory lock on file name (created when missing) until the returned
 	// closer is closed or the process ends; it fails with ErrLocked when another holder has it.
 	Lock(name string) (Unlocker, error)
 }
 
-// Direct is an FS whose files are the operating system's own, which can be handed to another
-// process. Of the four only OS is: what the others do to reads would be bypassed.
+// Direct is an FS with real files, whose descriptors can be passed to another process. Only OS
+// implements it, because direct reads would bypass the simulation of the others.
 type Direct interface {
 	FS
 	// OpenDirect opens file name for reading only.
@@ -86,13 +86,13 @@ type File interface {
 	WriteVAt(bufs [][]byte, off int64) (int, error)
 	// Truncate sets the length; durable after Sync. Bytes added read as zero.
 	Truncate(size int64) error
-	// Punch has the n bytes at off read as zero, and frees what whole blocks of them took on the
-	// disk. The length stays; durable after Sync. It wraps errors.ErrUnsupported, having done
-	// nothing, where the file system cannot free a part of a file.
+	// Punch zeroes the n bytes at off, and frees the whole disk blocks among them. The length does
+	// not change; durable after Sync. If the file system cannot punch holes, it does nothing and
+	// wraps errors.ErrUnsupported.
 	Punch(off, n int64) error
-	// WriteOut has the system begin to write the n bytes at off to the disk, where it has a way to,
-	// so that less is left for Sync. It may wait for the disk's queue, not for the bytes. It makes
-	// nothing durable, and what goes wrong is said by Sync.
+	// WriteOut starts the kernel's writeback of the n bytes at off, where supported, so that less
+	// is left for Sync. It may wait for the disk's queue, but not for completion. It makes nothing
+	// durable, and Sync reports any error.
 	WriteOut(off, n int64)
 	// Sync makes data and length durable (fdatasync). After an error nothing about the file's
 	// durability may be assumed and Sync must not be retried (docs/durability.md).
