@@ -18,26 +18,26 @@ import (
 // pullRequest says what to copy from another replica's log.
 type pullRequest struct {
 	source  dfs.ServerID
-	version dfs.Version // of the configuration under which the copy is made
-	keep    dfs.Seq     // own mutations after this are dropped first
-	whole   bool        // everything is replaced instead
-	last    dfs.Seq     // the source's log end, if known
-	permit  []byte      // of the master, to a server that is to get a replica
+	version dfs.Version // the configuration that the copy is for
+	keep    dfs.Seq     // drop the local mutations after this one first
+	whole   bool        // replace the whole log instead
+	last    dfs.Seq     // the source's last seq, if known
+	permit  []byte      // the master's permit for a server that is not yet in the configuration
 }
 
-// pull makes the log here a copy of the source's. The caller holds the token. Its error is a
-// *peerError, which says whose replica cannot be used.
+// pull makes the local log a copy of the source's. The caller holds the token. Its error is a
+// *peerError that names the failed replica.
 func (c *chunk) pull(ctx context.Context, p pullRequest) error {
 	if !p.whole {
 		rep := c.replica()
 		state, err := rep.State()
 		if err != nil {
-			return c.srv.own(err)
+			return c.srv.localError(err)
 		}
 		if state.LastSeq > p.keep {
 			c.srv.log.Info("uncommitted mutations are dropped", "chunk", c.id, "from", p.keep+1, "to", state.LastSeq)
 			if err := rep.DropAfter(p.keep); err != nil {
-				return c.srv.own(err)
+				return c.srv.localError(err)
 			}
 		}
 		if p.keep == p.last {
@@ -52,12 +52,11 @@ func (c *chunk) pull(ctx context.Context, p pullRequest) error {
 	return nil
 }
 
-// own says that an error is that of the replica here.
-func (s *Server) own(err error) error { return &peerError{s.ID(), err} }
+// localError attributes err to this server's own replica.
+func (s *Server) localError(err error) error { return &peerError{s.ID(), err} }
 
-// fetch receives log records from another server into the store, where they are durable when it
-// returns. The replica returned replaces any other handle. Errors are as of pull: bytes that are
-// corrupt are the source's.
+// fetch copies log records from another server into the store, durably. The returned replica
+// replaces any earlier handle. Errors are as for pull; corrupt data is attributed to the source.
 func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *store.Replica, err error) {
 	defer func() {
 		var blamed *peerError
@@ -73,7 +72,7 @@ func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *s
 	defer cancel()
 	req := &dfsv1.FetchLogRequest{Chunk: uint64(id), Version: uint64(p.version), AfterSeq: uint64(p.keep), Whole: p.whole, Permit: p.permit}
 	if p.whole {
-		req.RoomBytes = max(1, s.store().Room())
+		req.RoomBytes = max(1, s.store().MaxFreeSpace())
 	}
 	stream, err := peer.FetchLog(ctx, req)
 	if err != nil {
@@ -84,14 +83,14 @@ func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *s
 		if recv != nil {
 			recv.Abort()
 		}
-		if errors.Is(err, dfserr.ErrNoSpace) { // the source may have said so, for this server
-			err = s.own(err)
+		if errors.Is(err, dfserr.ErrNoSpace) { // the source also returns this when this server lacks space
+			err = s.localError(err)
 		}
 		return nil, err
 	}
 	rep, err := recv.Commit()
 	if err != nil {
-		return nil, s.own(err)
+		return nil, s.localError(err)
 	}
 	if p.whole {
 		s.forgetCorrupt(id)
@@ -99,8 +98,8 @@ func (s *Server) fetch(ctx context.Context, id dfs.ChunkID, p pullRequest) (_ *s
 	return rep, nil
 }
 
-// receiveLog takes a stream of log bytes up to its end frame. The Receiver that it returns, also
-// with an error unless it is nil, is the caller's to end.
+// receiveLog reads a stream of log bytes up to its end frame. If it returns a Receiver, even with
+// an error, the caller must commit or abort it.
 func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], id dfs.ChunkID, whole bool) (recv *store.Receiver, err error) {
 	header := new(dfsv1.LogHeader)
 	frame := rpc.Frame{Header: header}
@@ -114,7 +113,7 @@ func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], i
 		if recv == nil {
 			if recv, err = s.store().Receive(id, store.ReceiveOptions{Whole: whole, Size: header.GetSizeBytes()}); err != nil {
 				frame.Free()
-				return nil, s.own(err)
+				return nil, s.localError(err)
 			}
 		}
 		crc := uint32(0)
@@ -130,7 +129,7 @@ func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], i
 		for _, piece := range frame.Pieces() {
 			if _, err := recv.Write(piece); err != nil {
 				frame.Free()
-				return recv, s.own(err)
+				return recv, s.localError(err)
 			}
 		}
 		frame.Free()
@@ -145,7 +144,7 @@ func (s *Server) receiveLog(stream grpc.ServerStreamingClient[dfsv1.LogFrame], i
 // FetchLog sends this replica's log, or its tail.
 func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStreamingServer[dfsv1.LogFrame]) error {
 	s := h.srv
-	if err := s.shares(stream.Context(), dfs.ChunkID(req.GetChunk()), req.GetPermit()); err != nil {
+	if err := s.authorizePeer(stream.Context(), dfs.ChunkID(req.GetChunk()), req.GetPermit()); err != nil {
 		return err
 	}
 	c, err := s.chunks.acquire(dfs.ChunkID(req.GetChunk()))
@@ -155,7 +154,7 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 	defer s.chunks.release(c)
 	rep, err := c.source(dfs.Version(req.GetVersion()))
 	if errors.Is(err, dfserr.ErrStaleVersion) {
-		// A configuration that nobody has used yet: have it brought into use.
+		// The configuration has not been activated yet. Trigger its activation.
 		if _, err = c.readable(stream.Context(), dfs.Version(req.GetVersion())); err == nil {
 			rep, err = c.source(dfs.Version(req.GetVersion()))
 		}
@@ -165,12 +164,12 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 	}
 	reader, err := rep.LogReader(dfs.Seq(req.GetAfterSeq()), req.GetWhole())
 	if err != nil {
-		return c.noticeDamage(err)
+		return c.reportIfCorrupt(err)
 	}
 	defer reader.Close()
 	size := reader.Size()
-	if room := req.GetRoomBytes(); room > 0 && size > room {
-		return dfserr.Errorf(dfserr.ErrNoSpace, "copy of chunk %s has %d bytes, and the receiver room for %d", c.id, size, room)
+	if free := req.GetRoomBytes(); free > 0 && size > free {
+		return dfserr.Errorf(dfserr.ErrNoSpace, "copy of chunk %s has %d bytes, and the receiver room for %d", c.id, size, free)
 	}
 	header := new(dfsv1.LogHeader)
 	for off := int64(0); ; {
@@ -178,7 +177,7 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 		n, err := fill(reader, *buf)
 		if err != nil && !errors.Is(err, io.EOF) {
 			s.buffers.Put(buf)
-			return c.noticeDamage(err)
+			return c.reportIfCorrupt(err)
 		}
 		*buf = (*buf)[:n]
 		header.Reset()
@@ -203,7 +202,7 @@ func (h *handlers) FetchLog(req *dfsv1.FetchLogRequest, stream grpc.ServerStream
 }
 
 // source returns the replica to copy from, if it has the given version or was prepared for it. A
-// replica on a failed disk cannot store a new version, so it serves with the one that it has.
+// replica on a failed disk cannot store a new version, so a lower one is accepted there.
 func (c *chunk) source(version dfs.Version) (*store.Replica, error) {
 	rep, err := c.open()
 	if err != nil {
@@ -211,7 +210,7 @@ func (c *chunk) source(version dfs.Version) (*store.Replica, error) {
 	}
 	state, err := rep.State()
 	if err != nil {
-		return nil, c.noticeDamage(err)
+		return nil, c.reportIfCorrupt(err)
 	}
 	if state.Version < version && rep.OnFailedDisk() {
 		return rep, nil
@@ -219,23 +218,22 @@ func (c *chunk) source(version dfs.Version) (*store.Replica, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.promised != version && state.Version != version {
-		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "copy of chunk %s version %d: this replica has version %d", c.id, version, max(c.promised, state.Version))
+		return nil, dfserr.Errorf(dfserr.ErrStaleVersion, "copy of chunk %s version %d: this replica has version %d",
+			c.id, version, max(c.promised, state.Version))
 	}
 	return rep, nil
 }
 
-// noticeDamage has the master told that the replica is corrupt, if that is what err says, and
-// returns err. The replica goes on serving what its checksums prove good: the others may be damaged
-// elsewhere.
-func (c *chunk) noticeDamage(err error) error {
+// reportIfCorrupt reports the replica to the master if err is ErrCorrupt, and returns err. The
+// replica keeps serving blocks with valid checksums, because those may be corrupt on the others.
+func (c *chunk) reportIfCorrupt(err error) error {
 	if errors.Is(err, dfserr.ErrCorrupt) {
-		c.srv.noteCorrupt(c.id, err)
+		c.srv.reportCorrupt(c.id, err)
 	}
 	return err
 }
 
-// fill reads until p is full or the reader ends, which it tells by io.EOF along with the last
-// bytes.
+// fill reads until p is full or r ends. At the end it returns io.EOF with the last bytes.
 func fill(r io.Reader, p []byte) (int, error) {
 	n := 0
 	for n < len(p) {

@@ -11,10 +11,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Reads by clients on this host, who get told where the bytes are in place of the bytes
-// (docs/adr/0021-short-circuit-reads.md).
+// This file implements local reads: a client on the same host gets a read plan instead of the
+// bytes, and reads the log itself (docs/adr/0021-short-circuit-reads.md).
 
-// passLogs begins to hand out logs, if the configuration names a socket for it.
+// passLogs starts passing log descriptors to local clients, if Config.LocalSocket is set.
 func (s *Server) passLogs() {
 	if s.cfg.LocalSocket == "" {
 		return
@@ -24,7 +24,7 @@ func (s *Server) passLogs() {
 		s.log.Warn("clients on this host will read through the network", "error", err)
 		return
 	}
-	s.passer.Store(p)
+	s.fdServer.Store(p)
 }
 
 // openLog opens the log of a replica for a client.
@@ -38,25 +38,25 @@ func (s *Server) openLog(id dfs.ChunkID, log uint64) (*os.File, error) {
 		s.log.Debug("log not handed out", "chunk", id, "error", err)
 		return nil, err
 	}
-	s.handed.Add(1)
+	s.logsPassed.Add(1)
 	return f, nil
 }
 
-// LocalReads returns how many reads were answered with a plan, and how many logs were handed out.
-func (s *Server) LocalReads() (plans, logs int64) { return s.plans.Load(), s.handed.Load() }
+// LocalReads returns how many read plans and log descriptors the server has given to local clients.
+func (s *Server) LocalReads() (plans, logs int64) { return s.plans.Load(), s.logsPassed.Load() }
 
-// ReadPlan tells where bytes of a chunk are in the replica's log. Whether this replica may answer
-// is decided as for Read; the plan is of that instant.
+// ReadPlan returns where bytes of a chunk are in the replica's log. It makes the same consistency
+// checks as Read, and the plan describes the log at that instant.
 func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.ReadPlanReply, error) {
 	s := h.srv
-	if err := s.permitted(ctx, dfs.ChunkID(req.GetChunk()), req.GetPermit(), false); err != nil {
+	if err := s.authorizeClient(ctx, dfs.ChunkID(req.GetChunk()), req.GetPermit(), false); err != nil {
 		return nil, err
 	}
-	passer := s.passer.Load()
+	fdServer := s.fdServer.Load()
 	if req.GetWithoutLog() {
 		return s.plan(ctx, req)
 	}
-	if passer == nil {
+	if fdServer == nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnsupported, "server %s hands out no logs", s.ID())
 	}
 	reply, err := s.plan(ctx, req)
@@ -65,13 +65,13 @@ func (h *handlers) ReadPlan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*d
 	}
 	s.plans.Add(1)
 	s.countPlan(ctx, req, reply)
-	if process := passer.Process(); process != processFrom(req.GetProcess()) {
-		reply.Process, reply.Socket = process[:], passer.Path()
+	if process := fdServer.Process(); process != processFrom(req.GetProcess()) {
+		reply.Process, reply.Socket = process[:], fdServer.Path()
 	}
 	return reply, nil
 }
 
-// plan makes the plan for a read.
+// plan builds the read plan for a request.
 func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.ReadPlanReply, error) {
 	off, n := req.GetOffset(), req.GetLength()
 	if !dfs.CheckRange(off, n, dfs.MaxChunkSize) {
@@ -84,8 +84,8 @@ func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.R
 	}
 	defer s.chunks.release(c)
 	var plan *store.Plan
-	length, err := c.look(ctx, dfs.Version(req.GetVersion()), off, n, func(rep *store.Replica) (seen store.Seen, err error) {
-		if !req.GetWithoutLog() && !rep.HandsOut() {
+	length, err := c.readCommitted(ctx, dfs.Version(req.GetVersion()), off, n, func(rep *store.Replica) (seen store.Seen, err error) {
+		if !req.GetWithoutLog() && !rep.CanOpenDirect() {
 			return seen, dfserr.Errorf(dfserr.ErrUnsupported, "chunk %016x: its disk has no files to hand out", req.GetChunk())
 		}
 		if plan, err = rep.Plan(off, n); err != nil {
@@ -96,13 +96,13 @@ func (s *Server) plan(ctx context.Context, req *dfsv1.ReadPlanRequest) (*dfsv1.R
 	if err != nil {
 		return nil, err
 	}
-	plan.Cut(off, max(0, length-off))
+	plan.Trim(off, max(0, length-off))
 	reply := planToWire(plan)
 	reply.ChunkLength = length
 	return reply, nil
 }
 
-// processFrom reads the name of a process, which is all zero when b has another length.
+// processFrom decodes a process identifier. It returns the zero value if b has the wrong length.
 func processFrom(b []byte) (p fdpass.Process) {
 	if len(b) == len(p) {
 		copy(p[:], b)

@@ -16,23 +16,22 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// maxRereads bounds how often one frame of a read is begun again because the chunk changed hands
-// meanwhile.
+// maxRereads bounds how often a read retries one frame because the configuration changed.
 const maxRereads = 8
 
-// view is a replica's right to answer, as of one instant.
+// view is a snapshot of the state that entitles a replica to serve a read.
 type view struct {
 	rep        *store.Replica
 	version    dfs.Version
 	activation uint64
 	period     uint64 // serving period
 	primary    bool
-	leader     dfs.ServerID // the primary
+	primaryID  dfs.ServerID
 	committed  dfs.Seq
 }
 
-// holds reports whether the view is still true: the same activation, in the same serving period.
-func (c *chunk) holds(v view) bool {
+// viewValid reports whether the view's activation, serving period and lease are still current.
+func (c *chunk) viewValid(v view) bool {
 	now := c.srv.boot.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -63,7 +62,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	if !dfs.CheckRange(req.GetOffset(), req.GetLength(), dfs.MaxChunkSize) {
 		return dfserr.Errorf(dfserr.ErrInvalid, "read of %d bytes at %d of chunk %016x", req.GetLength(), req.GetOffset(), req.GetChunk())
 	}
-	if err := s.mayRead(stream.Context(), dfs.ChunkID(req.GetChunk()), req.GetPermit()); err != nil {
+	if err := s.authorizeRead(stream.Context(), dfs.ChunkID(req.GetChunk()), req.GetPermit()); err != nil {
 		return err
 	}
 	c, err := s.chunks.acquire(dfs.ChunkID(req.GetChunk()))
@@ -75,8 +74,7 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	header := new(dfsv1.ReadHeader)
 	off, end := req.GetOffset(), req.GetOffset()+req.GetLength()
 	for {
-		// After the first frame, frames begin at block boundaries, so that stored checksums serve
-		// as they are.
+		// Later frames start at block boundaries, so that the stored checksums can be reused.
 		n := min(end-off, dfs.FrameSize-off%dfs.BlockSize)
 		res, length, err := c.readFrame(stream.Context(), dfs.Version(req.GetVersion()), off, n)
 		if err != nil {
@@ -106,11 +104,11 @@ func (h *handlers) Read(req *dfsv1.ReadRequest, stream grpc.ServerStreamingServe
 	}
 }
 
-// readFrame reads n bytes, or those up to the chunk's end, as a committed state shows them, and
-// returns the chunk's committed length with them.
+// readFrame reads up to n bytes from a committed state of the chunk, and also returns the chunk's
+// committed length.
 func (c *chunk) readFrame(ctx context.Context, version dfs.Version, off, n int64) (*store.ReadResult, int64, error) {
 	var res *store.ReadResult
-	length, err := c.look(ctx, version, off, n, func(rep *store.Replica) (seen store.Seen, err error) {
+	length, err := c.readCommitted(ctx, version, off, n, func(rep *store.Replica) (seen store.Seen, err error) {
 		res.Release()
 		if res, err = rep.ReadAt(off, n); err != nil {
 			return seen, err
@@ -121,62 +119,62 @@ func (c *chunk) readFrame(ctx context.Context, version dfs.Version, off, n int64
 		res.Release()
 		return nil, 0, err
 	}
-	cutResult(res, off, length)
+	trimResult(res, off, length)
 	return res, length, nil
 }
 
-// look has at the replica look at n bytes from off, again until what it has seen is a committed
-// state, and returns the chunk's length in that state.
-func (c *chunk) look(ctx context.Context, version dfs.Version, off, n int64, at func(*store.Replica) (store.Seen, error)) (int64, error) {
+// readCommitted calls at, which examines n bytes from off, until it has seen a committed state. It
+// returns the chunk's length in that state.
+func (c *chunk) readCommitted(ctx context.Context, version dfs.Version, off, n int64, at func(*store.Replica) (store.Seen, error)) (int64, error) {
 	for range maxRereads {
 		v, err := c.readable(ctx, version)
 		if err != nil {
 			return 0, err
 		}
-		if v.primary { // what was acknowledged before the read began is committed in the eyes of the store too
+		if v.primary { // the store must see every write acknowledged before this read as committed
 			if err := v.rep.SetCommitted(v.committed); err != nil {
 				return 0, err
 			}
 		}
 		seen, err := at(v.rep)
 		if err != nil {
-			return 0, c.noticeDamage(err)
+			return 0, c.reportIfCorrupt(err)
 		}
 		length := seen.CommittedLength
-		// Mutations that are not known to be committed matter when they change the bytes, or the
-		// length and the read reaches that far. With all that the log held committed, the bytes and
-		// the length are a committed state.
+		// Mutations that are not known to be committed matter if they change these bytes, or extend
+		// the chunk into the range. Once everything that was in the log is committed, the bytes and
+		// the length form a committed state.
 		if seen.DirtyUpTo != 0 || (off+n > seen.CommittedLength && seen.Length > seen.CommittedLength) {
 			length = seen.Length
 			upTo, err := v.rep.DirtyUpTo(0, dfs.MaxChunkSize)
 			if err == nil && upTo != 0 {
-				err = c.settle(ctx, v, upTo)
+				err = c.confirmCommit(ctx, v, upTo)
 			}
-			if errors.Is(err, errLeaderGone) { // reported by now: there is another configuration to learn
+			if errors.Is(err, errPrimaryGone) { // already reported, so the master has a new configuration
 				if err := c.resolveAgain(ctx); err != nil {
 					return 0, err
 				}
 				continue
 			}
 			if err != nil {
-				if c.holds(v) || ctx.Err() != nil {
+				if c.viewValid(v) || ctx.Err() != nil {
 					return 0, err
 				}
 				continue
 			}
 		}
-		// The period must have lasted until after the look: a process that was stopped in between
-		// cannot tell how old its findings are.
-		if c.holds(v) {
+		// The serving period must outlast the read, because a process that was paused in between
+		// cannot know how old its result is.
+		if c.viewValid(v) {
 			return length, nil
 		}
 	}
 	return 0, dfserr.Errorf(dfserr.ErrStaleVersion, "read of chunk %s: its configuration keeps changing", c.id)
 }
 
-// cutResult drops the bytes from length on, which an uncommitted mutation beyond them has made part
-// of the chunk.
-func cutResult(res *store.ReadResult, off, length int64) {
+// trimResult drops the bytes from length on, which exist only because an uncommitted mutation has
+// extended the chunk.
+func trimResult(res *store.ReadResult, off, length int64) {
 	keep := max(0, length-off)
 	if keep >= int64(len(res.Data)) {
 		return
@@ -189,21 +187,21 @@ func cutResult(res *store.ReadResult, off, length int64) {
 	}
 }
 
-// settle waits until a mutation seen in a view is committed: at the primary for its
-// acknowledgement, elsewhere by asking the primary.
-func (c *chunk) settle(ctx context.Context, v view, seq dfs.Seq) error {
+// confirmCommit waits until a mutation seen in a view is committed. The primary waits for the
+// acknowledgements, and any other replica asks the primary.
+func (c *chunk) confirmCommit(ctx context.Context, v view, seq dfs.Seq) error {
 	if v.primary {
 		return c.awaitCommit(ctx, v, seq)
 	}
-	peer, err := c.srv.peer(v.leader)
+	peer, err := c.srv.peer(v.primaryID)
 	if err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, c.srv.cfg.StallTimeout) // a mutation takes no longer, or costs somebody his place
+	limited, cancel := context.WithTimeout(ctx, c.srv.cfg.StallTimeout) // a replica that takes longer for a mutation is removed
 	defer cancel()
 	reply, err := peer.Committed(limited, &dfsv1.CommittedRequest{Chunk: uint64(c.id), Version: uint64(v.version), Seq: uint64(seq)})
 	if err != nil {
-		return c.leaderFailed(ctx, v.leader, v.version, err)
+		return c.primaryFailed(ctx, v.primaryID, v.version, err)
 	}
 	c.mu.Lock()
 	same := c.ready && c.activation == v.activation
@@ -213,7 +211,7 @@ func (c *chunk) settle(ctx context.Context, v view, seq dfs.Seq) error {
 	committed := c.committed
 	c.mu.Unlock()
 	if same {
-		c.noteCommitted(v.rep, committed)
+		c.recordCommitted(v.rep, committed)
 	}
 	return nil
 }
@@ -243,8 +241,8 @@ func (c *chunk) awaitCommit(ctx context.Context, v view, seq dfs.Seq) error {
 	}
 }
 
-// readable returns a view of at least the given version, finding out this replica's standing when
-// it is not known.
+// readable returns a view of at least the given version. It first resolves the replica's role if
+// that is unknown.
 func (c *chunk) readable(ctx context.Context, version dfs.Version) (view, error) {
 	for range maxRereads {
 		now := c.srv.boot.Now()
@@ -265,8 +263,8 @@ func (c *chunk) readable(ctx context.Context, version dfs.Version) (view, error)
 	return view{}, dfserr.Errorf(dfserr.ErrStaleVersion, "read of chunk %s version %d: this replica is not of that version", c.id, version)
 }
 
-// primaryView returns a view of this server as the active primary, of at least the given version,
-// becoming it when necessary.
+// primaryView returns a view of this server as the active primary, of at least the given version.
+// It activates the chunk if necessary.
 func (c *chunk) primaryView(ctx context.Context, version dfs.Version) (view, error) {
 	for range maxTries {
 		now := c.srv.boot.Now()
@@ -286,7 +284,7 @@ func (c *chunk) primaryView(ctx context.Context, version dfs.Version) (view, err
 	return view{}, dfserr.Errorf(dfserr.ErrLeaseExpired, "chunk %s version %d", c.id, version)
 }
 
-// resolveAgain learns the configuration anew although the replica has a view.
+// resolveAgain looks up the configuration again, even though the replica has a view.
 func (c *chunk) resolveAgain(ctx context.Context) error {
 	c.mu.Lock()
 	f := c.resolveLocked()
@@ -294,8 +292,7 @@ func (c *chunk) resolveAgain(ctx context.Context) error {
 	return f.wait(ctx)
 }
 
-// resolveLocked begins finding out, from the master and the primary, what this replica is, or joins
-// that.
+// resolveLocked starts resolve, or returns the one in progress.
 func (c *chunk) resolveLocked() *flight {
 	if c.resolving != nil {
 		return c.resolving
@@ -314,8 +311,9 @@ func (c *chunk) resolveLocked() *flight {
 	return f
 }
 
-// resolve learns the committed configuration by a question asked in the present serving period. The
-// primary of it becomes active; another replica has the primary bring it into step unless it is.
+// resolve asks the master for the committed configuration, within the current serving period. If
+// this server is its primary, it becomes active. Otherwise it catches up through the primary, if
+// needed.
 func (c *chunk) resolve(ctx context.Context) error {
 	c.mu.Lock()
 	primary := c.role == rolePrimary
@@ -327,18 +325,18 @@ func (c *chunk) resolve(ctx context.Context) error {
 	}
 	var err error
 	for range maxTries {
-		if err = c.follows(ctx); !errors.Is(err, errLeaderGone) {
+		if err = c.resolveFromMaster(ctx); !errors.Is(err, errPrimaryGone) {
 			return err
 		}
 	}
 	return err
 }
 
-// errLeaderGone says that the primary could not be reached and was reported.
-var errLeaderGone = dfserr.Errorf(dfserr.ErrUnavailable, "the primary cannot be reached")
+// errPrimaryGone says that the primary was unreachable and has been reported to the master.
+var errPrimaryGone = dfserr.Errorf(dfserr.ErrUnavailable, "the primary cannot be reached")
 
-// follows is resolve for a replica that is not known to be the primary.
-func (c *chunk) follows(ctx context.Context) error {
+// resolveFromMaster implements resolve for a replica that is not known to be the primary.
+func (c *chunk) resolveFromMaster(ctx context.Context) error {
 	period, err := c.srv.serving.wait(ctx, c.srv.cfg.PeerTimeout)
 	if err != nil {
 		return err
@@ -350,7 +348,7 @@ func (c *chunk) follows(ctx context.Context) error {
 	if !cfg.has(c.srv.ID()) {
 		return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d has no replica on this server", c.id, cfg.version)
 	}
-	if c.confirm(cfg, period) || c.rests(cfg, period) {
+	if c.confirm(cfg, period) || c.tryBecomeReader(cfg, period) {
 		return nil
 	}
 	if cfg.primary() == c.srv.ID() {
@@ -363,16 +361,16 @@ func (c *chunk) follows(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, c.srv.cfg.CopyTimeout)
 	defer cancel()
-	asked := []uint64{0, uint64(c.srv.ID())} // first whether the primary is active, then to be prepared by it
+	asked := []uint64{0, uint64(c.srv.ID())} // first ask whether the primary is active, then ask to be prepared
 	if !c.prepared(cfg.version) {
 		asked = asked[1:]
 	}
 	for _, unprepared := range asked {
 		reply, err := peer.Committed(limited, &dfsv1.CommittedRequest{Chunk: uint64(c.id), Version: uint64(cfg.version), Unprepared: unprepared})
 		if err != nil {
-			return c.leaderFailed(ctx, cfg.primary(), cfg.version, err)
+			return c.primaryFailed(ctx, cfg.primary(), cfg.version, err)
 		}
-		c.heard(reply.GetActivation())
+		c.confirmActivation(reply.GetActivation())
 		if c.confirm(cfg, period) {
 			return nil
 		}
@@ -380,16 +378,16 @@ func (c *chunk) follows(ctx context.Context) error {
 	return dfserr.Errorf(dfserr.ErrStaleVersion, "chunk %s version %d: this replica is not in step", c.id, cfg.version)
 }
 
-// prepared reports whether a primary has prepared this replica for a version and found it in step.
+// prepared reports whether this replica is a secondary of the version and has caught up.
 func (c *chunk) prepared(version dfs.Version) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.role == roleSecondary && c.ready && c.promised == version
 }
 
-// heard takes the news that the primary is active under an activation; 0: one of an older build,
-// which does not say under which.
-func (c *chunk) heard(activation uint64) {
+// confirmActivation records that the primary is active under the given activation number. Older
+// releases do not send the number, and pass 0.
+func (c *chunk) confirmActivation(activation uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.role == roleSecondary && c.ready && (activation == c.activation || activation == 0) {
@@ -397,15 +395,15 @@ func (c *chunk) heard(activation uint64) {
 	}
 }
 
-// leaderFailed reports a primary whose process cannot be reached or does not answer; the result
-// then wraps errLeaderGone. Otherwise it returns err.
-func (c *chunk) leaderFailed(ctx context.Context, primary dfs.ServerID, version dfs.Version, err error) error {
+// primaryFailed reports an unreachable or unresponsive primary to the master, and then returns
+// errPrimaryGone. It returns other errors unchanged.
+func (c *chunk) primaryFailed(ctx context.Context, primary dfs.ServerID, version dfs.Version, err error) error {
 	if !errors.Is(err, dfserr.ErrUnavailable) && !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
 		return err
 	}
-	if !rpc.IsSilent(err) { // else that has been found out
+	if !rpc.IsSilent(err) { // otherwise the failure detector has already checked
 		addr, lookupErr := c.srv.members.lookup(primary)
-		if lookupErr != nil || c.srv.answers(ctx, primary, addr) {
+		if lookupErr != nil || c.srv.reachable(ctx, primary, addr) {
 			return err
 		}
 	}
@@ -413,14 +411,15 @@ func (c *chunk) leaderFailed(ctx context.Context, primary dfs.ServerID, version 
 	if _, reportErr := c.srv.reportFailure(ctx, c.id, failure{server: primary, version: version, reason: err.Error()}); reportErr != nil {
 		return reportErr
 	}
-	return errLeaderGone
+	return errPrimaryGone
 }
 
-// confirm notes that the replica's configuration is the committed one, if it is in step with it.
+// confirm records that cfg is current for this serving period, if the replica has caught up in it.
 func (c *chunk) confirm(cfg *chunkConfig, period uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.role != roleSecondary && c.role != roleReader || !c.ready || !c.complete || c.promised != cfg.version || !c.srv.serving.holds(period, c.srv.boot.Now()) {
+	if c.role != roleSecondary && c.role != roleReader || !c.ready || !c.complete || c.promised != cfg.version ||
+		!c.srv.serving.holds(period, c.srv.boot.Now()) {
 		return false
 	}
 	c.currentIn = period

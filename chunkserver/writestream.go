@@ -16,24 +16,24 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// maxUnanswered is how many frames of one Write stream may be unanswered: a client that takes no
-// acknowledgements is not listened to any further.
+// maxUnanswered bounds the unanswered frames of one Write stream. The server stops reading from a
+// client that does not read its acknowledgements.
 const maxUnanswered = 16 * 1024
 
-// clientAck is an acknowledgement on its way to a client.
+// clientAck is a queued acknowledgement for a client.
 type clientAck struct {
-	tag    uint64
-	off    int64
-	seq    dfs.Seq
-	length int64
-	holes  int64 // -1: not counted
-	synced bool
-	err    error
-	server dfs.ServerID
-	came   arrival // zero with err
+	tag     uint64
+	off     int64
+	seq     dfs.Seq
+	length  int64
+	holes   int64 // -1: not counted
+	synced  bool
+	err     error
+	server  dfs.ServerID
+	arrived arrival // zero if err is set
 
-	activation uint64  // of the primary that says so; 0: it has ended
-	began      dfs.Seq // the last in the log when that began
+	activation uint64  // the primary's activation; 0: it has ended
+	began      dfs.Seq // last seq in the log when that activation began
 }
 
 // writeStream is the serving end of a client's stream. One goroutine sends the acknowledgements, so
@@ -42,20 +42,20 @@ type writeStream struct {
 	stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1.WriteAck]
 	window *window
 	wake   chan struct{} // holds at most one token: there is something to send
-	room   chan struct{} // holds at most one token: something was sent
+	sent   chan struct{} // holds at most one token: something was sent
 
 	mu         sync.Mutex
 	acks       []clientAck // guarded by mu
-	unanswered int         // guarded by mu: frames taken whose acknowledgement has not been sent
+	unanswered int         // guarded by mu: received frames whose acknowledgement has not been sent
 }
 
-// Write takes mutations from a client, for any number of chunks.
+// Write receives mutations from a client, for any number of chunks.
 func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1.WriteAck]) error {
 	s := h.srv
 	if err := rpc.OfferTogether(stream); err != nil {
 		return err
 	}
-	ws := &writeStream{stream: stream, window: s.memory.window(fromClients, s.cfg.StreamWindow), wake: make(chan struct{}, 1), room: make(chan struct{}, 1)}
+	ws := &writeStream{stream: stream, window: s.memory.window(fromClients, s.cfg.StreamWindow), wake: make(chan struct{}, 1), sent: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(stream.Context())
 	sender := make(chan error, 1)
 	go func() {
@@ -65,7 +65,7 @@ func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1
 	}()
 	err := ws.receive(ctx, s)
 	if err == nil {
-		err = ws.settle(ctx)
+		err = ws.drain(ctx)
 	}
 	cancel()
 	if sendErr := <-sender; err == nil && !errors.Is(sendErr, context.Canceled) {
@@ -74,7 +74,7 @@ func (h *handlers) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame, dfsv1
 	return err
 }
 
-// receive takes frames until the client has no more.
+// receive dispatches frames until the client closes its side of the stream.
 func (ws *writeStream) receive(ctx context.Context, s *Server) error {
 	from := rpc.NewReceiver(ws.stream)
 	for {
@@ -87,13 +87,13 @@ func (ws *writeStream) receive(ctx context.Context, s *Server) error {
 			}
 			return err
 		}
-		frames, err := w.each()
+		frames, err := w.split()
 		if err != nil {
 			return err
 		}
 		now := time.Now()
 		for _, w := range frames {
-			w.came = arrival{now, int64(w.frame.Len())}
+			w.arrived = arrival{now, int64(w.frame.Len())}
 		}
 		ws.mu.Lock()
 		ws.unanswered += len(frames)
@@ -104,9 +104,9 @@ func (ws *writeStream) receive(ctx context.Context, s *Server) error {
 			}
 			return err
 		}
-		s.take(frames, func(w *work) (dfs.ChunkID, error) {
+		s.dispatch(frames, func(w *work) (dfs.ChunkID, error) {
 			id := dfs.ChunkID(w.client.GetChunk())
-			return id, s.permitted(ctx, id, w.client.GetPermit(), true)
+			return id, s.authorizeClient(ctx, id, w.client.GetPermit(), true)
 		})
 	}
 }
@@ -121,23 +121,23 @@ func (ws *writeStream) await(ctx context.Context, n int) error {
 			return nil
 		}
 		select {
-		case <-ws.room:
+		case <-ws.sent:
 		case <-ctx.Done():
 			return dfserr.Errorf(context.Cause(ctx), "acknowledge writes")
 		}
 	}
 }
 
-// settle waits until every frame has its answer.
-func (ws *writeStream) settle(ctx context.Context) error { return ws.await(ctx, 0) }
+// drain waits until every frame has been answered.
+func (ws *writeStream) drain(ctx context.Context) error { return ws.await(ctx, 0) }
 
-// fail says that a mutation was refused, or that its fate is not known; server is the replica that
-// could not take it, or 0. It does not block.
+// fail answers a mutation that was refused or whose outcome is unknown. server is the replica that
+// failed, or 0. It does not block.
 func (ws *writeStream) fail(tag uint64, err error, server dfs.ServerID) {
 	ws.put(clientAck{tag: tag, err: err, server: server})
 }
 
-// put has an answer sent. It does not block.
+// put queues an acknowledgement. It does not block.
 func (ws *writeStream) put(a clientAck) {
 	ws.mu.Lock()
 	ws.acks = append(ws.acks, a)
@@ -181,7 +181,7 @@ func (ws *writeStream) send(ctx context.Context, s *Server) error {
 		ws.unanswered -= len(batch)
 		ws.mu.Unlock()
 		select {
-		case ws.room <- struct{}{}:
+		case ws.sent <- struct{}{}:
 		default:
 		}
 		clear(batch)

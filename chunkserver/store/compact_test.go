@@ -12,7 +12,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// compactions waits until none runs.
+// compactions waits until no compaction is running.
 func compactions(s *Store) {
 	for busy := true; busy; runtime.Gosched() {
 		s.mu.Lock()
@@ -34,7 +34,7 @@ func scatter(t *testing.T, r *Replica, frames int64) (last dfs.Seq, piece []byte
 	return last, piece
 }
 
-// TestCompactIdle: a chunk that is written in pieces all over is compacted once that has ended.
+// TestCompactIdle: a chunk that random writes have fragmented is compacted once it is idle.
 func TestCompactIdle(t *testing.T) {
 	opts := testOptions()
 	opts.NoCompaction = false
@@ -70,9 +70,9 @@ func TestCompactIdle(t *testing.T) {
 	}
 }
 
-// TestCompactAhead: what is not known to be committed may be merged, but the merged log takes its
-// place only once it is.
-func TestCompactAhead(t *testing.T) {
+// TestCompactSpeculative: a compaction may merge uncommitted mutations, but installs the new log
+// only once they are committed.
+func TestCompactSpeculative(t *testing.T) {
 	s := openStore(t, formatted(t, vfs.NewMem()), testOptions())
 	r, err := s.Create(testChunk, 1)
 	must(t, err)
@@ -80,7 +80,7 @@ func TestCompactAhead(t *testing.T) {
 		next(t, r, write(0, fill(byte(i), 10_000)))
 	}
 	must(t, r.SetCommitted(9))
-	wantErr(t, r.rewrite(t.Context(), rewriting{ahead: true}), errUncommitted)
+	wantErr(t, r.rewrite(t.Context(), rewriteOptions{speculative: true}), errUncommitted)
 	if got := state(t, r); got.BaseSeq != 0 || got.LastSeq != 10 {
 		t.Errorf("state after that: %+v", got)
 	}
@@ -88,14 +88,14 @@ func TestCompactAhead(t *testing.T) {
 	if !bytes.Equal(readAll(t, r), fill(8, 10_000)) {
 		t.Error("the last mutation was not undone")
 	}
-	must(t, r.rewrite(t.Context(), rewriting{ahead: true}))
+	must(t, r.rewrite(t.Context(), rewriteOptions{speculative: true}))
 	if got := state(t, r); got.BaseSeq != 9 || got.LastSeq != 9 || !bytes.Equal(readAll(t, r), fill(8, 10_000)) {
 		t.Errorf("state after that: %+v", got)
 	}
 }
 
-// TestCompactIdleDamaged: an idle chunk with a damaged block, which cannot be compacted until it
-// has been mended, is not copied up to there again at each look.
+// TestCompactIdleDamaged: an idle chunk with a corrupt block cannot be compacted until it is
+// repaired, and CompactIdle does not try again on each call.
 func TestCompactIdleDamaged(t *testing.T) {
 	opts := testOptions()
 	opts.NoCompaction = false

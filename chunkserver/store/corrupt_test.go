@@ -146,7 +146,7 @@ func checkDamaged(t *testing.T, s *Store, m *model, synced dfs.Seq, what string,
 }
 
 // TestFlipBits flips a bit in every third byte of a log: with an index footer, without one, and
-// with room after it.
+// with preallocation.
 func TestFlipBits(t *testing.T) {
 	for name, room := range map[string]int{"footer": 0, "no footer": 0, "room": 500} {
 		t.Run(name, func(t *testing.T) {
@@ -167,7 +167,7 @@ func TestFlipBits(t *testing.T) {
 				}
 			}
 			t.Logf("%d bytes, %d flipped, %d noticed", len(file), tried, noticed)
-			// What goes unnoticed is damage to the footer, which the records make up for.
+			// Only damage to the footer goes unnoticed, because recovery then scans the records.
 			if noticed < tried*3/4 {
 				t.Errorf("only %d of %d flips were noticed", noticed, tried)
 			}
@@ -272,9 +272,9 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	}
 }
 
-// TestMend damages replicas at random and has them mended with what another replica has, which goes
-// on being written meanwhile.
-func TestMend(t *testing.T) {
+// TestRepair corrupts replicas at random and repairs them from another replica, while writes
+// continue.
+func TestRepair(t *testing.T) {
 	asked := 0
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 7))
@@ -294,7 +294,7 @@ func TestMend(t *testing.T) {
 		must(t, r.Sync())
 		must(t, r.SetCommitted(30))
 		extents := slices.Collect(r.st.x.extents.all())
-		if len(extents) == 0 { // all was cut
+		if len(extents) == 0 { // everything was truncated
 			continue
 		}
 		must(t, fsys.Corrupt(chunkFile(testChunk), func(b []byte) {
@@ -305,20 +305,20 @@ func TestMend(t *testing.T) {
 		}))
 		wantErr(t, r.Verify(t.Context(), nil), dfserr.ErrCorrupt)
 		lost := errors.New("bad there, too")
-		err = r.Mend(t.Context(), func(int64, int64) ([]byte, error) { return nil, lost })
+		err = r.Repair(t.Context(), func(int64, int64) ([]byte, error) { return nil, lost })
 		if err != nil && !errors.Is(err, lost) {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		if got := state(t, r); got.Corrupt != (err != nil) || got.LastSeq != 30 {
 			t.Fatalf("seed %d: %v leaves %+v", seed, err, got)
 		}
-		must(t, r.Mend(t.Context(), func(off, n int64) ([]byte, error) {
+		must(t, r.Repair(t.Context(), func(off, n int64) ([]byte, error) {
 			asked++
 			if off/dfs.BlockSize != (off+n-1)/dfs.BlockSize {
 				t.Errorf("asked for %d+%d", off, n)
 			}
 			add()
-			b := make([]byte, n) // what was cut meanwhile is zero
+			b := make([]byte, n) // bytes that were truncated meanwhile are zero
 			copy(b, m.data[min(off, int64(len(m.data))):])
 			return b, nil
 		}))

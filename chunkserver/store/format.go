@@ -24,7 +24,7 @@ const (
 	maxPieces = dfs.FrameSize/dfs.BlockSize + 1
 	// maxHeaderSize is the longest header with its checksums.
 	maxHeaderSize = recordHeaderSize + 4*maxPieces
-	// maxBasePayload bounds the state in front of a compacted log; maxWriters full windows fit.
+	// maxBasePayload bounds the base record of a compacted log. It fits maxWriters full windows.
 	maxBasePayload = 32 * dfs.MiB
 	// maxFooter bounds the index footer.
 	maxFooter = 64 * dfs.MiB
@@ -44,7 +44,7 @@ const (
 	recWrite    = recordType(KindWrite)
 	recZero     = recordType(KindZero)
 	recTruncate = recordType(KindTruncate)
-	recConfig   = recordType(4) // the replica was told Version
+	recConfig   = recordType(4) // the replica's version became Version
 	recDrop     = recordType(5) // mutations after Seq are undone
 	recMark     = recordType(6) // carries only the synced mark
 	recBase     = recordType(7) // the state that compaction merged, first in a compacted log
@@ -119,8 +119,8 @@ func decodeFileHeader(b []byte, stream bool) (fileHeader, error) {
 	return h, nil
 }
 
-// seed is the checksum that the checksums of the file's records and trailer continue, so that a
-// record of another chunk, cluster or file is never taken for one of this.
+// seed returns the initial value for the checksums of the file's records and trailer, so that a
+// record of another chunk, cluster or file is never valid in this one.
 func (h *fileHeader) seed() uint32 {
 	var salt [24]byte
 	binary.LittleEndian.PutUint64(salt[0:], uint64(h.cluster))
@@ -131,20 +131,20 @@ func (h *fileHeader) seed() uint32 {
 
 // record is the decoded header of one record. payloadLen bytes of payload follow it in the log.
 type record struct {
-	typ        recordType
-	logOff     int64 // where the record begins in its file
-	synced     int64 // the log up to here was durable when the record was written
-	version    dfs.Version
-	seq        dfs.Seq
-	committed  dfs.Seq // known to be committed when the record was written
-	off, len   int64   // in the chunk
-	writer     uint64
-	request    uint64
-	cutVersion dfs.Version
-	prev       uint32 // crc of the record before, or of the file header
-	crc        uint32
-	payloadLen int
-	crcs       []uint32 // of the payload's pieces
+	typ          recordType
+	logOff       int64 // where the record begins in its file
+	synced       int64 // the log up to here was durable when the record was written
+	version      dfs.Version
+	seq          dfs.Seq
+	committed    dfs.Seq // known to be committed when the record was written
+	off, len     int64   // in the chunk
+	writer       uint64
+	request      uint64
+	truncVersion dfs.Version
+	prev         uint32 // crc of the record before, or of the file header
+	crc          uint32
+	payloadLen   int
+	crcs         []uint32 // of the payload's pieces
 }
 
 func (r *record) headerLen() int64 { return recordHeaderSize + 4*int64(len(r.crcs)) }
@@ -172,7 +172,7 @@ func (r *record) encode(dst []byte, seed uint32) []byte {
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(r.payloadLen))
 	for _, v := range [...]uint64{
 		uint64(r.logOff), uint64(r.synced), uint64(r.version), uint64(r.seq), uint64(r.committed),
-		uint64(r.off), uint64(r.len), r.writer, r.request, uint64(r.cutVersion),
+		uint64(r.off), uint64(r.len), r.writer, r.request, uint64(r.truncVersion),
 	} {
 		dst = binary.LittleEndian.AppendUint64(dst, v)
 	}
@@ -218,7 +218,7 @@ func decodeRecord(b []byte, seed uint32, logOff int64) (r record, need int, err 
 	r.logOff, r.synced = int64(u64(16)), int64(u64(24))
 	r.version, r.seq, r.committed = dfs.Version(u64(32)), dfs.Seq(u64(40)), dfs.Seq(u64(48))
 	r.off, r.len = int64(u64(56)), int64(u64(64))
-	r.writer, r.request, r.cutVersion = u64(72), u64(80), dfs.Version(u64(88))
+	r.writer, r.request, r.truncVersion = u64(72), u64(80), dfs.Version(u64(88))
 	r.prev = binary.LittleEndian.Uint32(b[96:])
 	if err := r.check(logOff, payloadLen, b[5:8], int(pieces)); err != nil {
 		return r, 0, err
@@ -233,8 +233,8 @@ func decodeRecord(b []byte, seed uint32, logOff int64) (r record, need int, err 
 	return r, need, nil
 }
 
-// check refuses headers whose fields cannot be: they are the work of another program, or of a
-// collision.
+// check refuses a header with impossible fields. Its checksum matched, so it comes from another
+// program or from a checksum collision.
 func (r *record) check(logOff int64, payloadLen uint32, reserved []byte, pieces int) error {
 	switch {
 	case r.logOff != logOff:
@@ -271,7 +271,7 @@ func (r *record) verify(payload []byte) (at int64, ok bool) {
 	return 0, true
 }
 
-// trailer is the end of a file with an index footer; it tells where the footer is.
+// trailer ends a file that has an index footer, and locates the footer.
 type trailer struct {
 	end        int64 // of the log, where the footer begins
 	footerLen  int64

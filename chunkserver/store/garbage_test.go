@@ -25,9 +25,8 @@ func filled(t *testing.T, s *Store, id dfs.ChunkID, size int) *Replica {
 	return r
 }
 
-// Garbage counts as free, and it is: writes take the room of the oldest, and never find the disk
-// full.
-func TestGarbageMakesRoom(t *testing.T) {
+// Garbage counts as free space: writes reclaim the oldest, and never find the disk full.
+func TestGarbageFreesSpace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
 		fsys.SetCapacity(10 * dfs.MiB)
@@ -56,7 +55,7 @@ func TestGarbageMakesRoom(t *testing.T) {
 	})
 }
 
-// What was discarded a moment ago stays for three seconds, and who needs its room waits.
+// Fresh garbage stays for three seconds, and a write that needs its space waits.
 func TestFreshGarbageStays(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
@@ -66,10 +65,10 @@ func TestFreshGarbageStays(t *testing.T) {
 		must(t, s.Discard(1, 1, time.Hour))
 		began := time.Now()
 		filled(t, s, 2, 2_000_000)
-		if d := time.Since(began); d < garbageAtLeast || d > garbageAtLeast+time.Second {
+		if d := time.Since(began); d < minGarbageAge || d > minGarbageAge+time.Second {
 			t.Errorf("the write took %v", d)
 		}
-		// Data that somebody needs is no room, however long one waits.
+		// Live data is never reclaimed, however long a write waits.
 		r, err := s.Create(3, 1)
 		must(t, err)
 		for seq := dfs.Seq(1); err == nil; seq++ {
@@ -96,7 +95,7 @@ func TestGarbageGoes(t *testing.T) {
 		for id := dfs.ChunkID(2); id <= 5; id++ {
 			must(t, s.Discard(id, 2, time.Hour))
 		}
-		must(t, replica(t, s, 2).SetVersion(2)) // by somebody who does not know yet
+		must(t, replica(t, s, 2).SetVersion(2)) // from a peer that does not know of the deletion yet
 		must(t, replica(t, s, 3).SetVersion(3)) // by a master that needs it
 		time.Sleep(time.Hour - time.Second)
 		s.CollectGarbage()
@@ -104,7 +103,7 @@ func TestGarbageGoes(t *testing.T) {
 			t.Fatalf("before its time is over only %v are left", got)
 		}
 		// Another master may need all of it, until it says otherwise.
-		s.DoubtGarbage()
+		s.SuspendGarbage()
 		time.Sleep(time.Hour)
 		s.CollectGarbage()
 		if got := s.Chunks(); len(got) != 5 {
@@ -122,9 +121,9 @@ func TestGarbageGoes(t *testing.T) {
 	})
 }
 
-// TestRoomForTheMaster: the master takes no changes without room, so that a chunkserver on its disk
-// leaves it some, and gives up deleted chunks for it.
-func TestRoomForTheMaster(t *testing.T) {
+// TestReserveForMaster: the master accepts no changes without free space, so a chunkserver on the
+// same disk leaves it some, and removes garbage to do so.
+func TestReserveForMaster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
 		fsys.SetCapacity(20 * dfs.MiB)
@@ -149,7 +148,7 @@ func TestRoomForTheMaster(t *testing.T) {
 			room   int64
 		}{{"boot:2", 18 * dfs.MiB}, {"", 18 * dfs.MiB}, {"boot:1", 14 * dfs.MiB}} {
 			before := s.Usage()[0].Free
-			s.LeaveRoom(c.device, c.room)
+			s.ReserveForMaster(c.device, c.room)
 			if got, shares := free(), c.device == "boot:1"; got >= c.room != shares || s.Usage()[0].Free < before != shares {
 				t.Errorf("for a master on %q that needs %d bytes: %d are free", c.device, c.room, got)
 			}
@@ -168,8 +167,8 @@ func TestRoomForTheMaster(t *testing.T) {
 	})
 }
 
-// A disk that others fill gets its room back although nothing is written here.
-func TestGarbageLeavesRoomToOthers(t *testing.T) {
+// When other programs fill the disk, the store removes garbage even without writes of its own.
+func TestGarbageLeavesSpaceToOthers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := formatted(t, vfs.NewMem())
 		fsys.SetCapacity(20 * dfs.MiB)

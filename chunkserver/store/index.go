@@ -29,8 +29,8 @@ type mark struct {
 	off int64
 }
 
-// index is what a replica's log adds up to. It is a plain value without lock or I/O, changed by
-// apply.
+// index is the in-memory state that results from a replica's log. It has no lock and does no I/O;
+// apply updates it.
 type index struct {
 	version         dfs.Version
 	lastSeq         dfs.Seq
@@ -38,7 +38,7 @@ type index struct {
 	committed       dfs.Seq
 	length          int64
 	committedLength int64
-	cutVersion      dfs.Version
+	truncVersion    dfs.Version
 	epochs          []Epoch
 	writers         *writerTable
 
@@ -54,7 +54,7 @@ type index struct {
 
 	synced    int64 // the log before here is on stable storage
 	syncedSeq dfs.Seq
-	dirtyEnd  int64 // end of the last record that somebody may want to be durable
+	dirtyEnd  int64 // end of the last record that may need a sync, which a mark does not
 }
 
 // newIndex is the index of a log that consists of its file header.
@@ -67,8 +67,8 @@ func newIndex(h *fileHeader) *index {
 	return x
 }
 
-// apply adds a record, other than a base, to the index. Records must have passed admit, or come
-// from the log.
+// apply adds a record, other than a base, to the index. The record must have been validated, or
+// come from the log.
 func (x *index) apply(r *record) {
 	switch {
 	case r.typ == recExtent:
@@ -93,7 +93,7 @@ func (x *index) applyMutation(r *record) {
 	if r.logOff >= last.off+markSpacing {
 		x.marks = append(x.marks, mark{seq: x.lastSeq, off: r.logOff})
 	}
-	x.noteEpoch(r.version, r.seq)
+	x.recordEpoch(r.version, r.seq)
 	x.lastSeq = r.seq
 	p := pendingMut{seq: r.seq, off: r.off, end: r.rangeEnd()}
 	switch r.typ {
@@ -106,14 +106,14 @@ func (x *index) applyMutation(r *record) {
 		x.extents.remove(r.off, dfs.MaxChunkSize)
 		p.off, p.end = min(r.off, x.length), dfs.MaxChunkSize
 		x.length = r.off
-		x.cutVersion = max(x.cutVersion, r.cutVersion)
+		x.truncVersion = max(x.truncVersion, r.truncVersion)
 	}
 	p.length = x.length
 	x.pending = append(x.pending, p)
 	x.writers.put(r.writer, r.request, done{off: r.off, seq: r.seq})
 }
 
-// setVersion notes that the replica was told version v.
+// setVersion raises the replica's version to v.
 func (x *index) setVersion(v dfs.Version) {
 	if v <= x.version {
 		return
@@ -122,9 +122,9 @@ func (x *index) setVersion(v dfs.Version) {
 	x.epochs = append(x.epochs, Epoch{Version: v, First: x.lastSeq + 1})
 }
 
-// noteEpoch notes that mutation seq was ordered under version v, which may be below the version
-// that the replica was told since: then later epochs have no mutation yet and begin after it.
-func (x *index) noteEpoch(v dfs.Version, seq dfs.Seq) {
+// recordEpoch records that mutation seq was ordered under version v. v may be below the replica's
+// version; the later epochs then have no mutations yet, and begin after seq.
+func (x *index) recordEpoch(v dfs.Version, seq dfs.Seq) {
 	i, found := slices.BinarySearchFunc(x.epochs, v, func(e Epoch, v dfs.Version) int {
 		switch {
 		case e.Version < v:
@@ -146,9 +146,9 @@ func (x *index) noteEpoch(v dfs.Version, seq dfs.Seq) {
 	}
 }
 
-// settleEpochs lets epochs without mutations begin after the last one, also when mutations that
-// moved them up were dropped later in the log.
-func (x *index) settleEpochs() {
+// clampEpochs makes empty epochs begin right after the last mutation, even if mutations that were
+// later dropped had moved them up.
+func (x *index) clampEpochs() {
 	for j := range x.epochs {
 		x.epochs[j].First = min(x.epochs[j].First, x.lastSeq+1)
 	}
@@ -201,7 +201,7 @@ func (x *index) garbage() int64 {
 	return x.end - fileHeaderSize - x.extents.live - x.baseOverhead
 }
 
-// encodeState appends what a base or a footer says of the chunk, as of the index.
+// encodeState appends the chunk state that base records and footers share.
 func (x *index) encodeState(e *encoder) {
 	e.u64(uint64(x.version))
 	e.u64(uint64(x.lastSeq))
@@ -209,7 +209,7 @@ func (x *index) encodeState(e *encoder) {
 	e.u64(uint64(x.committed))
 	e.u64(uint64(x.length))
 	e.u64(uint64(x.committedLength))
-	e.u64(uint64(x.cutVersion))
+	e.u64(uint64(x.truncVersion))
 	e.u32(uint32(len(x.epochs)))
 	for _, p := range x.epochs {
 		e.u64(uint64(p.Version))
@@ -225,7 +225,7 @@ func (x *index) decodeState(d *decoder) {
 	x.committed = dfs.Seq(d.u64())
 	x.length = d.off()
 	x.committedLength = d.off()
-	x.cutVersion = dfs.Version(d.u64())
+	x.truncVersion = dfs.Version(d.u64())
 	x.epochs = nil
 	for range d.count(16, maxBasePayload) {
 		p := Epoch{Version: dfs.Version(d.u64()), First: dfs.Seq(d.u64())}
@@ -247,8 +247,7 @@ func (x *index) encodeBase() []byte {
 	var e encoder
 	base := *x
 	base.baseSeq, base.committed, base.committedLength = x.lastSeq, x.lastSeq, x.length
-	// Epochs that ended before the base cannot end a common prefix that a tail could be copied
-	// after.
+	// Drop the epochs that ended before the base: no tail copy can start inside them.
 	for len(base.epochs) > 1 && base.epochs[1].First <= base.baseSeq {
 		base.epochs = base.epochs[1:]
 	}
@@ -345,7 +344,7 @@ func decodeFooter(payload []byte, t *trailer) (*index, error) {
 	return x, d.finish()
 }
 
-// valid reports whether the extent can be one of the index.
+// valid reports whether a decoded extent is consistent with the index.
 func (e *extent) valid(x *index) bool {
 	return e.off < e.end && e.recOff <= e.off && e.end <= e.recEnd && e.recEnd-e.recOff <= dfs.FrameSize &&
 		e.end <= x.length && e.pos >= fileHeaderSize && e.pos <= x.end-(e.recEnd-e.recOff)

@@ -97,8 +97,8 @@ func TestPlanIsRead(t *testing.T) {
 	wantPlan(t, r, 0, size*2, model)
 }
 
-// TestPlanCut: a plan that is cut short is the plan for the shorter range.
-func TestPlanCut(t *testing.T) {
+// TestPlanTrim: a trimmed plan equals the plan for the shorter range.
+func TestPlanTrim(t *testing.T) {
 	s := openStore(t, osDisk(t), testOptions())
 	r, err := s.Create(testChunk, 5)
 	must(t, err)
@@ -107,7 +107,7 @@ func TestPlanCut(t *testing.T) {
 	for n := int64(0); n < 31_000; n += 97 {
 		long, err := r.Plan(50, 31_000)
 		must(t, err)
-		long.Cut(50, n)
+		long.Trim(50, n)
 		short, err := r.Plan(50, n)
 		must(t, err)
 		if got, want := fmt.Sprint(long.Len, long.Extents), fmt.Sprint(short.Len, short.Extents); got != want {
@@ -137,8 +137,8 @@ func TestPlanIsBounded(t *testing.T) {
 	wantPlan(t, r, p.Len, dfs.MiB, model)
 }
 
-// TestOpenDirect: a log that was replaced or deleted is not handed out under its old name, and one
-// that is open keeps its bytes.
+// TestOpenDirect: a replaced or deleted log cannot be opened by its old id, and an open one keeps
+// its bytes.
 func TestOpenDirect(t *testing.T) {
 	s := openStore(t, osDisk(t), testOptions())
 	r, err := s.Create(testChunk, 5)
@@ -172,26 +172,26 @@ func TestOpenDirect(t *testing.T) {
 	wantErr(t, err, dfserr.ErrNotExist)
 }
 
-// TestPlanInRoom: who opened the log before it had room reads what has been written into that
-// since, also after what was left of it has been cut off.
-func TestPlanInRoom(t *testing.T) {
+// TestPlanInPrealloc: a reader that opened the log before it had preallocation sees later writes
+// into that space, even after the rest is trimmed.
+func TestPlanInPrealloc(t *testing.T) {
 	s := openStore(t, osDisk(t), testOptions())
 	r, err := s.Create(testChunk, 5)
 	must(t, err)
-	diary(t, r, 1)
+	syncedAppends(t, r, 1)
 	p, err := r.Plan(0, 1)
 	must(t, err)
 	f, err := r.OpenDirect(p.Log)
 	must(t, err)
 	defer f.Close()
 	for i := range 50 {
-		diary(t, r, 1)
+		syncedAppends(t, r, 1)
 		if i == 30 {
-			s.CutIdleRoom()
-			s.CutIdleRoom()
+			s.TrimIdlePrealloc()
+			s.TrimIdlePrealloc()
 		}
-		if hasRoom(r) == (i < roomSyncs-2 || i >= 30 && i < 30+roomSyncs) {
-			t.Errorf("record %d: room is %v", i, hasRoom(r))
+		if hasPrealloc(r) == (i < preallocAfterSyncs-2 || i >= 30 && i < 30+preallocAfterSyncs) {
+			t.Errorf("record %d: room is %v", i, hasPrealloc(r))
 		}
 		p, err := r.Plan(0, dfs.MiB)
 		must(t, err)
@@ -201,14 +201,14 @@ func TestPlanInRoom(t *testing.T) {
 	}
 }
 
-// TestNoPlan: a disk whose files cannot be handed out says so; and bad ranges have no plans.
+// TestNoPlan: a disk whose descriptors cannot be passed reports that, and bad ranges have no plans.
 func TestNoPlan(t *testing.T) {
 	for name, fsys := range map[string]vfs.FS{"mem": formatted(t, vfs.NewMem()), "inject": vfs.NewInject(osDisk(t))} {
 		t.Run(name, func(t *testing.T) {
 			s := openStore(t, fsys, testOptions())
 			r, err := s.Create(testChunk, 5)
 			must(t, err)
-			if r.HandsOut() {
+			if r.CanOpenDirect() {
 				t.Error("it hands its log out")
 			}
 			_, err = r.OpenDirect(1)

@@ -32,14 +32,14 @@ func TestAppendAndRead(t *testing.T) {
 	}
 	next(t, r, &Mutation{Kind: KindZero, Off: 100, Len: 5_000})
 	clear(want[100:5_100])
-	next(t, r, &Mutation{Kind: KindTruncate, Off: 9_000, CutVersion: 3})
+	next(t, r, &Mutation{Kind: KindTruncate, Off: 9_000, TruncVersion: 3})
 	next(t, r, &Mutation{Kind: KindTruncate, Off: 20_000})
 	want = append(want[:9_000], make([]byte, 11_000)...)
 	if got := readAll(t, r); !bytes.Equal(got, want) {
 		t.Error("read after zero and truncate differs")
 	}
 	st := state(t, r)
-	if st.LastSeq != 5 || st.Length != 20_000 || st.CutVersion != 3 || st.Version != 7 || st.CommittedLength != 0 {
+	if st.LastSeq != 5 || st.Length != 20_000 || st.TruncVersion != 3 || st.Version != 7 || st.CommittedLength != 0 {
 		t.Errorf("state %+v", st)
 	}
 	must(t, r.SetCommitted(4))
@@ -91,7 +91,7 @@ func TestAppendRefuses(t *testing.T) {
 		"beyond":          {func(m *Mutation) { m.Off = dfs.MaxChunkSize }, dfserr.ErrInvalid},
 		"empty":           {func(m *Mutation) { m.Len, m.Data, m.CRCs = 0, nil, nil }, dfserr.ErrInvalid},
 		"zero with data":  {func(m *Mutation) { m.Kind = KindZero }, dfserr.ErrInvalid},
-		"cut of a write":  {func(m *Mutation) { m.CutVersion = 1 }, dfserr.ErrInvalid},
+		"cut of a write":  {func(m *Mutation) { m.TruncVersion = 1 }, dfserr.ErrInvalid},
 		"truncate length": {func(m *Mutation) { *m = Mutation{Kind: KindTruncate, Len: 1} }, dfserr.ErrInvalid},
 	} {
 		m := good()
@@ -122,7 +122,7 @@ func TestVersionsAndEpochs(t *testing.T) {
 	if st := state(t, r); !slices.Equal(st.Epochs, want) || st.Version != 11 {
 		t.Errorf("epochs %v, version %d", st.Epochs, st.Version)
 	}
-	// Another replica that was told version 11 before it had the mutations.
+	// Another replica, which got version 11 before it had the mutations.
 	other := openStore(t, formatted(t, vfs.NewMem()), testOptions())
 	p, err := other.Create(testChunk, 5)
 	must(t, err)
@@ -414,8 +414,8 @@ func TestCloseOfManyIsShort(t *testing.T) {
 	})
 }
 
-// TestManyAreClosedInTheBackground makes more replicas than may be open, on a slow disk: hardly
-// anybody waits for others to be closed.
+// TestManyAreClosedInTheBackground creates more replicas than may be open, on a slow disk. Hardly
+// any call waits for other replicas to be closed.
 func TestManyAreClosedInTheBackground(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := slowSync{formatted(t, vfs.NewMem()), new(atomic.Int32)}
@@ -590,8 +590,8 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// TestSyncOfClosedLog: closing a replica's log makes it durable, so neither Sync nor Settle opens
-// it again; a disk that has failed since is still told of.
+// TestSyncOfClosedLog: closing a log makes it durable, so neither Sync nor SyncBatched opens it
+// again. They still report a disk that has failed since.
 func TestSyncOfClosedLog(t *testing.T) {
 	crashable := formattedDisk(t)
 	disk := vfs.NewInject(crashable)
@@ -608,7 +608,7 @@ func TestSyncOfClosedLog(t *testing.T) {
 		next(t, r, write(0, fill(2, 5000)))
 	}
 	disk.Record()
-	must(t, errors.Join(closed.Sync(), closed.Settle()))
+	must(t, errors.Join(closed.Sync(), closed.SyncBatched()))
 	if ops := disk.Log(); len(ops) > 0 {
 		t.Fatalf("a log at rest was synced with %v", ops)
 	}
@@ -617,7 +617,7 @@ func TestSyncOfClosedLog(t *testing.T) {
 		t.Fatal("what was said to be durable is lost")
 	}
 	must(t, after.Close())
-	_ = closed.disk.condemn("test", errors.New("broken"))
+	_ = closed.disk.markFailed("test", errors.New("broken"))
 	if err := closed.Sync(); !errors.Is(err, dfserr.ErrDiskFailed) {
 		t.Fatalf("sync on a failed disk: %v", err)
 	}

@@ -13,8 +13,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// A disk does not return a sector that a log is opened with. For a minute that may pass; then the
-// log is damaged, and can be deleted.
+// A sector that is needed to open a log is unreadable. For a minute that counts as transient; then
+// the log is corrupt, and can be deleted.
 func TestUnreadableLog(t *testing.T) {
 	for _, at := range []int64{0, 50_300} {
 		for _, passes := range []bool{false, true} {
@@ -42,7 +42,7 @@ func unreadableLog(t *testing.T, at int64, passes bool) {
 	for range 3 {
 		wantErr(t, s.Delete(1, 1), dfserr.ErrDiskFailed)
 		wantErr(t, s.Discard(1, 1, time.Hour), dfserr.ErrDiskFailed)
-		time.Sleep(readAgainFor / 3)
+		time.Sleep(unreadableTimeout / 3)
 	}
 	if well.Store(passes); passes {
 		readAll(t, replica(t, s, 1))
@@ -56,16 +56,16 @@ func unreadableLog(t *testing.T, at int64, passes bool) {
 	}
 }
 
-// What follows the last record is read when a log is opened. A sector there that cannot be read is
-// found while the replica can still be mended, not at the next start.
-func TestUnreadableBehindLog(t *testing.T) {
+// Opening a log reads the bytes after its last record. An unreadable sector there is found while
+// the replica can still be repaired, not at the next start.
+func TestUnreadableAfterLog(t *testing.T) {
 	for _, what := range []string{"room", "footer"} {
 		t.Run(what, func(t *testing.T) {
 			in := vfs.NewInject(formatted(t, vfs.NewMem()))
 			s := openStore(t, in, testOptions())
 			r, err := s.Create(testChunk, 1)
 			must(t, err)
-			diary(t, r, 50)
+			syncedAppends(t, r, 50)
 			if what == "footer" {
 				must(t, s.Close())
 				r = replica(t, openStore(t, in, testOptions()), testChunk)

@@ -8,19 +8,19 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// chunkConfig is a configuration that the master committed. It is not changed once made.
+// chunkConfig is a configuration that the master has committed. It is immutable.
 type chunkConfig struct {
-	chunk       dfs.ChunkID
-	version     dfs.Version
-	replicas    []dfs.ServerID // primary first
-	chunkSize   int64
-	replication int
-	born        bool
-	seed        []byte
-	cutLength   int64
-	cutVersion  dfs.Version
+	chunk        dfs.ChunkID
+	version      dfs.Version
+	replicas     []dfs.ServerID // primary first
+	chunkSize    int64
+	replication  int
+	born         bool
+	seed         []byte
+	truncLength  int64
+	truncVersion dfs.Version
 
-	wire *dfsv1.ChunkConfig // as received, to be passed on
+	wire *dfsv1.ChunkConfig // as received, for forwarding to peers
 }
 
 // parseConfig checks a configuration received from the master or from a peer.
@@ -28,7 +28,7 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 	c := &chunkConfig{
 		chunk: dfs.ChunkID(w.GetChunk()), version: dfs.Version(w.GetVersion()), chunkSize: w.GetChunkSize(),
 		replication: int(w.GetReplication()), born: w.GetBorn(), seed: w.GetSeed(),
-		cutLength: w.GetCutLength(), cutVersion: dfs.Version(w.GetCutVersion()), wire: w,
+		truncLength: w.GetCutLength(), truncVersion: dfs.Version(w.GetCutVersion()), wire: w,
 	}
 	bad := func(format string, args ...any) (*chunkConfig, error) {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "configuration of chunk "+c.chunk.String()+": "+format, args...)
@@ -40,8 +40,8 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 		return bad("chunk size %d", c.chunkSize)
 	case len(c.seed) > dfs.SmallMax:
 		return bad("a seed of %d bytes", len(c.seed))
-	case c.cutVersion != 0 && !dfs.CheckRange(c.cutLength, 0, c.chunkSize):
-		return bad("a cut at %d", c.cutLength)
+	case c.truncVersion != 0 && !dfs.CheckRange(c.truncLength, 0, c.chunkSize):
+		return bad("a cut at %d", c.truncLength)
 	case len(w.GetReplicas()) == 0 || len(w.GetReplicas()) > 2*dfs.MaxReplication:
 		return bad("%d replicas", len(w.GetReplicas()))
 	}
@@ -55,14 +55,13 @@ func parseConfig(w *dfsv1.ChunkConfig) (*chunkConfig, error) {
 	return c, nil
 }
 
-// seedVersion is the version of the mutation that stores a seed. It is the same in every replica
-// and below every configuration's, so that replicas that are made with their seed, each by itself,
-// have equal logs, and none is taken for longer than one with a write.
+// seedVersion is the version of the mutation that stores a seed. It is the same on every replica
+// and lower than any configuration's version. Replicas that store their seed independently
+// therefore have equal logs, and a log with only a seed never wins against one with a write.
 const seedVersion dfs.Version = 1
 
-// newborn is where the log of a replica ends that is made for this configuration of a chunk that
-// has never been used.
-func (c *chunkConfig) newborn() logEnd {
+// initialLog describes the log with which a replica of a new chunk starts in this configuration.
+func (c *chunkConfig) initialLog() logEnd {
 	end := logEnd{exists: true}
 	if len(c.seed) > 0 {
 		end.last, end.epochs = 1, []epoch{{seedVersion, 1}}
@@ -73,8 +72,8 @@ func (c *chunkConfig) newborn() logEnd {
 // primary returns the server that orders writes.
 func (c *chunkConfig) primary() dfs.ServerID { return c.replicas[0] }
 
-// precedes reports whether a server that has proved who it is, else 0, passes mutations on to
-// another.
+// precedes reports whether server from comes before server to in the chain. from is 0 if the sender
+// has not authenticated as a chunkserver, which passes the check.
 func (c *chunkConfig) precedes(from, to dfs.ServerID) bool {
 	i := slices.Index(c.replicas, from)
 	return from == 0 || i >= 0 && i < slices.Index(c.replicas, to)

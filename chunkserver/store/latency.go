@@ -1,0 +1,120 @@
+package store
+
+import (
+	"errors"
+	"os"
+	"sync"
+	"time"
+
+	"dfs/internal/dfs"
+	"dfs/internal/meter"
+	"dfs/internal/vfs"
+)
+
+// The store measures disk latency with a probe, because client writes load the disks unevenly and
+// say little about it. Every disk periodically gets the same small write. That includes a disk that
+// gets no new replicas because it is slow, since it may become fast again.
+
+const (
+	// probeFile is the file that the probe writes. Its contents are unused; it may be removed.
+	probeFile = "timed"
+	// latencySamples is the window of the median, so that one slow probe does not make a slow disk.
+	latencySamples = 5
+)
+
+// latencies holds a disk's recent probe times. The zero value is empty.
+type latencies struct {
+	mu      sync.Mutex
+	last    []time.Duration // guarded by mu; at most latencySamples, the newest last
+	begunAt time.Time       // guarded by mu; start of the running probe; zero: there is none
+}
+
+// median returns the median latency, or 0 without samples.
+func (t *latencies) median() time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return dfs.UsualTime(t.last)
+}
+
+func (t *latencies) addLocked() {
+	t.last = append(t.last, max(time.Microsecond, time.Since(t.begunAt)))
+	t.last = t.last[max(0, len(t.last)-latencySamples):]
+}
+
+// begin reports whether a probe may start. If one is still running, its time so far counts as a
+// sample, so that a hung disk is slow too.
+func (t *latencies) begin() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.begunAt.IsZero() {
+		t.addLocked()
+		return false
+	}
+	t.begunAt = time.Now()
+	return true
+}
+
+func (t *latencies) end() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.addLocked()
+	t.begunAt = time.Time{}
+}
+
+// ProbeDisks makes each disk write, sync and read back one block in the background. A disk that
+// fails the probe is marked as failed. The caller must call it periodically.
+func (s *Store) ProbeDisks() {
+	for _, d := range s.disks {
+		if d.failed() != nil || !d.latency.begin() {
+			continue
+		}
+		s.mu.Lock()
+		if !s.closed {
+			s.wg.Go(func() {
+				if err := d.probe(); err != nil {
+					s.logger.Debug("a disk's time could not be taken", "disk", d.Name, "error", err)
+				}
+				d.latency.end()
+			})
+		}
+		s.mu.Unlock()
+	}
+}
+
+// probe overwrites probeFile durably, and reads it back. A read error in a replica may be one bad
+// sector, but a disk that cannot return what it has just stored has failed.
+func (d *disk) probe() error {
+	f, err := d.FS.OpenFile(probeFile, os.O_RDWR|os.O_CREATE, 0o644)
+	if err == nil {
+		block := make([]byte, dfs.BlockSize)
+		_, err = f.WriteAt(block, 0)
+		if err == nil {
+			err = f.Sync()
+		}
+		if err == nil {
+			vfs.DropCache(f)
+			_, err = f.ReadAt(block, 0)
+		}
+		err = errors.Join(err, f.Close())
+	}
+	return d.classify("write and read "+probeFile, err)
+}
+
+// SyncTimes returns the latencies of log syncs since the store was opened, by disk.
+func (s *Store) SyncTimes() map[string]meter.Times {
+	all := map[string]meter.Times{}
+	for _, d := range s.disks {
+		all[d.Name] = d.syncs.Times()
+	}
+	return all
+}
+
+// fastest returns the median latency of the fastest working disk, or 0 if none is known.
+func (s *Store) fastest() (least time.Duration) {
+	for _, d := range s.disks {
+		if took := d.latency.median(); took > 0 && (least == 0 || took < least) && d.failed() == nil {
+			least = took
+		}
+	}
+	return least
+}

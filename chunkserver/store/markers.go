@@ -1,0 +1,158 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/vfs"
+)
+
+// Two marker files on each disk reveal whether it may lack data. masterIndexFile holds the highest
+// index that a master has sent this chunkserver; it lags on a disk that was offline while the
+// others continued, or that is a copy. bootFile holds the machine's boot id from when the masters
+// last knew of all its unsynced data.
+
+const (
+	masterIndexFile   = "obeyed"
+	masterIndexLayout = "dfs-chunkserver-obeyed 1\nindex %d\n"
+	bootFile          = "boot"
+	bootLayout        = "dfs-chunkserver-boot 1\nrun %s\n"
+)
+
+// readMasterIndex returns the index stored on a disk, or 0 if the file is missing or corrupt.
+func (d *disk) readMasterIndex() (index dfs.Index) {
+	b, err := vfs.ReadFile(d.FS, masterIndexFile, 4*dfs.KiB)
+	if err != nil {
+		return 0
+	}
+	if _, err := fmt.Sscanf(string(b), masterIndexLayout, &index); err != nil || string(encodeMarker(masterIndexLayout, index)) != string(b) {
+		d.logger.Warn("a note of which master was obeyed is damaged", "disk", d.Name)
+		return 0
+	}
+	return index
+}
+
+func encodeMarker(layout string, what any) []byte {
+	b := fmt.Appendf(nil, layout, what)
+	return fmt.Appendf(b, "crc %08x\n", dfs.CRC(b))
+}
+
+// MaxMasterIndex returns the highest index that PersistMasterIndex has stored on any disk, or 0.
+func (s *Store) MaxMasterIndex() (greatest dfs.Index) {
+	for _, d := range s.disks {
+		greatest = max(greatest, dfs.Index(d.masterIndex.Load()))
+	}
+	return greatest
+}
+
+// MinMasterIndex returns the lowest index stored on the disks that are neither failed nor stale, or
+// 0.
+func (s *Store) MinMasterIndex() (least dfs.Index) {
+	first := true
+	for _, d := range s.disks {
+		if at := dfs.Index(d.masterIndex.Load()); d.failed() == nil && !d.stale.Load() && (first || at < least) {
+			least, first = at, false
+		}
+	}
+	return least
+}
+
+// PersistMasterIndex durably stores an index on all disks that are neither failed nor stale. It
+// fails only if it fails on each of them. Without any such disk it succeeds, so that the server
+// keeps serving what it can still read.
+func (s *Store) PersistMasterIndex(index dfs.Index) error {
+	return s.writeMarkers(masterIndexFile, func(d *disk) []byte {
+		if d.stale.Load() {
+			return nil
+		}
+		return encodeMarker(masterIndexLayout, index)
+	}, func(d *disk) { d.masterIndex.Store(uint64(index)) })
+}
+
+// Rebooted reports whether the machine may have rebooted since PersistBootID. If so, any log may
+// have lost its unsynced end.
+func (s *Store) Rebooted() bool {
+	return slices.ContainsFunc(s.disks, func(d *disk) bool {
+		bootID := d.FS.Boot()
+		persisted, err := vfs.ReadFile(d.FS, bootFile, 4*dfs.KiB)
+		return d.failed() == nil && (bootID == "" || err != nil || string(persisted) != string(encodeMarker(bootLayout, bootID)))
+	})
+}
+
+// PersistBootID records that no data lost in a power failure is missing any more.
+func (s *Store) PersistBootID() error {
+	return s.writeMarkers(bootFile, func(d *disk) []byte { return encodeMarker(bootLayout, d.FS.Boot()) }, func(*disk) {})
+}
+
+// writeMarkers writes a marker file on each working disk for which marker does not return nil.
+func (s *Store) writeMarkers(file string, marker func(d *disk) []byte, done func(d *disk)) error {
+	var errs []error
+	working := 0
+	for _, d := range s.disks {
+		b := marker(d)
+		if b == nil || d.failed() != nil {
+			continue
+		}
+		working++
+		if err := vfs.WriteFile(d.FS, file, b, 0o644); err != nil {
+			errs = append(errs, diskError(d.Disk, "write to", err))
+		} else {
+			done(d)
+		}
+	}
+	if len(errs) < working {
+		return nil
+	}
+	return errors.Join(errs...)
+}
+
+// MarkStaleDisks compares the disks with the index that, as the masters know, was stored on all of
+// them. A disk with a lower index was offline or is an old image. Each replica on it is stale until
+// it has caught up again (SuspectReplicas).
+func (s *Store) MarkStaleDisks(persisted dfs.Index) {
+	for _, d := range s.disks {
+		if at := dfs.Index(d.masterIndex.Load()); d.hadReplicas && at < persisted && !d.stale.Swap(true) {
+			s.logger.Warn("a disk has missed something: what is on it is compared with the other replicas",
+				"disk", d.Name, "noted", uint64(at), "expected", uint64(persisted))
+		}
+	}
+}
+
+// ClearStaleDisks unmarks all stale disks, once each replica on them is compared or not needed.
+func (s *Store) ClearStaleDisks() {
+	for _, d := range s.disks {
+		if d.stale.Swap(false) {
+			s.logger.Info("everything on a disk that had missed something has been compared", "disk", d.Name)
+		}
+	}
+}
+
+// Stale reports whether the replica may lack acknowledged writes: its disk is stale, and it has not
+// caught up since.
+func (r *Replica) Stale() bool {
+	r.s.mu.Lock()
+	defer r.s.mu.Unlock()
+	return r.staleLocked()
+}
+
+func (r *Replica) staleLocked() bool { return r.disk.stale.Load() && r.CaughtUpVersion() == 0 }
+
+// SuspectReplicas returns the chunks with stale replicas, and those with replicas on failed disks,
+// each in ascending order.
+func (s *Store) SuspectReplicas() (stale, readOnly []dfs.ChunkID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, r := range s.replicas {
+		if r.staleLocked() {
+			stale = append(stale, id)
+		}
+		if r.disk.failed() != nil {
+			readOnly = append(readOnly, id)
+		}
+	}
+	slices.Sort(stale)
+	slices.Sort(readOnly)
+	return stale, readOnly
+}

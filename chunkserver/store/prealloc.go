@@ -1,0 +1,127 @@
+package store
+
+import (
+	"errors"
+	"slices"
+
+	"dfs/internal/dfs"
+	"dfs/internal/dfserr"
+)
+
+// A log that is synced after every small append, like that of a database, gets preallocation: zeros
+// after its end, which later records overwrite. An fdatasync then writes only the records. If the
+// file grew with each record, the sync would also have to write its size and block map, one after
+// the other (docs/adr/0020-small-synced-writes.md). Recovery treats preallocation as an all-zero
+// torn tail.
+
+const (
+	// preallocAfterSyncs is how many consecutive small syncs trigger preallocation.
+	preallocAfterSyncs = 4
+	// maxSmallSync is the most log bytes that a small sync makes durable.
+	maxSmallSync = 64 * dfs.KiB
+	// maxPrealloc bounds a log's preallocation, to within a page. So does the log's own length.
+	maxPrealloc = 256 * dfs.KiB
+	// zeroPage is the unit in which the zeros are written.
+	zeroPage = 4 * dfs.KiB
+)
+
+// preallocateLocked extends the preallocation if needed. A sync calls it first, and so makes the
+// zeros durable with the appended records. appendMu is held.
+func (st *openLog) preallocateLocked() error {
+	x, d := st.x, st.r.disk
+	fresh := x.end - x.synced
+	if st.footer || fresh > maxSmallSync {
+		st.smallSyncs = 0
+		return nil
+	}
+	if st.smallSyncs++; st.smallSyncs < preallocAfterSyncs {
+		return nil
+	}
+	st.r.keepPrealloc()
+	from := max(x.end, st.preallocEnd)
+	if from-x.end >= fresh { // the next append is probably as long as the last
+		return nil
+	}
+	n := (x.end+min(x.end, maxPrealloc)-from)/zeroPage + 1
+	err := d.tryAllocate(n * zeroPage)
+	if err == nil {
+		zeros := make([]byte, zeroPage)
+		if _, err = st.log.f.WriteVAt(slices.Repeat([][]byte{zeros}, int(n)), from); err != nil {
+			err = d.writeFailed("write room into "+chunkFile(st.r.id), err, st.truncateLocked())
+		}
+	}
+	if errors.Is(err, dfserr.ErrNoSpace) {
+		st.smallSyncs = 0 // do without, and try again a few syncs later
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	st.preallocEnd = from + n*zeroPage
+	st.r.setBytes(st.preallocEnd)
+	return nil
+}
+
+// truncateLocked truncates the file at the end of the log; appendMu is held.
+func (st *openLog) truncateLocked() error {
+	st.preallocEnd = 0
+	st.r.setBytes(st.x.end)
+	return st.log.f.Truncate(st.x.end)
+}
+
+// trimPreallocLocked frees any preallocation; appendMu is held. If a crash undoes that, the next
+// open repeats it.
+func (st *openLog) trimPreallocLocked() error {
+	st.smallSyncs = 0
+	if st.preallocEnd <= st.x.end {
+		return nil
+	}
+	if err := st.truncateLocked(); err != nil {
+		return st.r.disk.markFailed("cut the room off "+chunkFile(st.r.id), err)
+	}
+	return nil
+}
+
+// keepPrealloc exempts the log from the next call of TrimIdlePrealloc.
+func (r *Replica) keepPrealloc() {
+	r.s.mu.Lock()
+	defer r.s.mu.Unlock()
+	r.preallocTicks = 2
+}
+
+// TrimIdlePrealloc frees the preallocation of logs that have not been synced since the previous
+// call. It may wait for the disks.
+func (s *Store) TrimIdlePrealloc() {
+	var idle []*Replica
+	s.mu.Lock()
+	for _, r := range s.open {
+		if r.preallocTicks == 0 {
+			continue
+		}
+		if r.preallocTicks--; r.preallocTicks == 0 {
+			idle = append(idle, r)
+		}
+	}
+	s.mu.Unlock()
+	for _, r := range idle {
+		if err := r.trimPrealloc(); err != nil {
+			s.logger.Warn("cutting off room", "chunk", r.id, "error", err)
+		}
+	}
+}
+
+// trimPrealloc frees the preallocation of an open log. Closing a log has already done so.
+func (r *Replica) trimPrealloc() error {
+	r.openMu.Lock()
+	st := r.st
+	r.openMu.Unlock()
+	if st == nil {
+		return nil
+	}
+	st.appendMu.Lock()
+	defer st.appendMu.Unlock()
+	if st.checkIntact() != nil || r.disk.failed() != nil {
+		return nil
+	}
+	return st.trimPreallocLocked()
+}
