@@ -48,21 +48,21 @@ func CallerIP(ctx context.Context) (ip netip.Addr, host string) {
 	return ip, host
 }
 
-// tell tells whoever wants to know that a call was answered.
-func (e serverEdge) tell(ctx context.Context, a Answered, began time.Time) {
+// reportAnswered tells whoever wants to know that a call was answered.
+func (e serverEdge) reportAnswered(ctx context.Context, a Answered, began time.Time) {
 	if e.answered != nil {
 		a.Took = time.Since(began)
 		e.answered(ctx, a)
 	}
 }
 
-// onlyRequest keeps the message of a call whose answer is a stream.
-type onlyRequest struct {
+// requestRecorder keeps the message of a call whose answer is a stream.
+type requestRecorder struct {
 	serverStream
 	message any
 }
 
-func (s *onlyRequest) RecvMsg(m any) error {
+func (s *requestRecorder) RecvMsg(m any) error {
 	err := s.serverStream.RecvMsg(m)
 	if err == nil {
 		s.message = m

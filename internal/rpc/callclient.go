@@ -39,7 +39,7 @@ func (p *Pool) GetCalls(addr string, id dfs.ServerID) (*CallConn, error) {
 // GetApart is GetCalls over a connection that nothing else uses, so that questions do not wait
 // behind file bytes.
 func (p *Pool) GetApart(addr string, id dfs.ServerID) (*CallConn, error) {
-	return p.getCalls(peerKey{addr: addr, server: id, apart: true})
+	return p.getCalls(peerKey{addr: addr, server: id, dedicated: true})
 }
 
 func (p *Pool) getCalls(key peerKey) (*CallConn, error) {
@@ -182,7 +182,7 @@ func (s *callStream) run(cc *grpc.ClientConn) {
 	stream, err := cc.NewStream(ctx, &grpc.StreamDesc{StreamName: callsStream, ServerStreams: true, ClientStreams: true}, callsMethod)
 	if err == nil {
 		others.Go(func() { s.out.send(ctx, stream) })
-		others.Go(func() { s.rest(ctx, cancel) })
+		others.Go(func() { s.closeWhenIdle(ctx, cancel) })
 		err = s.receive(stream)
 	}
 	cancel()
@@ -203,8 +203,8 @@ func (s *callStream) run(cc *grpc.ClientConn) {
 // callsIdle is for how long nothing is called, at least, before a call stream is ended.
 const callsIdle = time.Minute
 
-// rest ends the stream when it is idle: the connection could never be closed otherwise.
-func (s *callStream) rest(ctx context.Context, end context.CancelFunc) {
+// closeWhenIdle ends the stream when it is idle: the connection could never be closed otherwise.
+func (s *callStream) closeWhenIdle(ctx context.Context, end context.CancelFunc) {
 	tick := time.NewTicker(callsIdle)
 	defer tick.Stop()
 	for last := uint64(0); ; {

@@ -23,7 +23,7 @@ type CallService struct {
 // s as well. Handlers see no difference.
 func RegisterCalls(s grpc.ServiceRegistrar, o ServerOptions, services ...CallService) {
 	o = o.withDefaults()
-	c := &callServer{edge: serverEdge{o.Logger, o.ID, o.Deployment, o.Guard, o.Answered}, turn: o.Turn, buffers: o.Buffers, methods: make(map[string]callMethod)}
+	c := &callServer{edge: serverEdge{o.Logger, o.ID, o.Deployment, o.Guard, o.Answered}, acquireSlot: o.Turn, buffers: o.Buffers, methods: make(map[string]callMethod)}
 	for _, service := range services {
 		for _, m := range service.Desc.Methods {
 			c.methods["/"+service.Desc.ServiceName+"/"+m.MethodName] = callMethod{service.Impl, m.Handler}
@@ -37,10 +37,10 @@ func RegisterCalls(s grpc.ServiceRegistrar, o ServerOptions, services ...CallSer
 
 // callServer serves call streams.
 type callServer struct {
-	edge    serverEdge
-	turn    func(ctx context.Context, method string) (over func(), err error)
-	buffers *Buffers
-	methods map[string]callMethod
+	edge        serverEdge
+	acquireSlot func(ctx context.Context, method string) (release func(), err error)
+	buffers     *Buffers
+	methods     map[string]callMethod
 }
 
 type callMethod struct {
@@ -68,7 +68,7 @@ type servedCall struct {
 	ctx     context.Context
 	method  callMethod
 	message []byte
-	over    func() // ends its turn
+	release func() // ends its turn
 }
 
 // serve handles a stream's calls until it ends.
@@ -123,11 +123,11 @@ func (s *servedStream) take(r record) error {
 	case <-s.ctx.Done():
 		return s.ctx.Err()
 	}
-	over, err := s.turn(s.ctx, string(r.method))
+	release, err := s.acquireSlot(s.ctx, string(r.method))
 	if err != nil {
 		return err
 	}
-	call := servedCall{id: r.call, message: append([]byte(nil), r.message...), over: over}
+	call := servedCall{id: r.call, message: append([]byte(nil), r.message...), release: release}
 	var cancel context.CancelFunc
 	if r.timeoutMicros > 0 {
 		call.ctx, cancel = context.WithTimeout(s.ctx, time.Duration(min(r.timeoutMicros, maxTimeoutMicros))*time.Microsecond)
@@ -142,7 +142,7 @@ func (s *servedStream) take(r record) error {
 	if _, used := s.calls[r.call]; used {
 		s.mu.Unlock()
 		cancel()
-		over()
+		release()
 		<-s.slots
 		return errRecord
 	}
@@ -161,7 +161,7 @@ func (s *servedStream) take(r record) error {
 		return nil
 	case <-s.ctx.Done(): // who waited may be gone
 		cancel()
-		over()
+		release()
 		return s.ctx.Err()
 	}
 }
@@ -197,7 +197,7 @@ func (s *servedStream) handle(call servedCall) {
 		}
 		return nil
 	}, s.edge.unary)
-	call.over()
+	call.release()
 	kind, message := byte(recordReply), []byte(nil)
 	if err == nil {
 		message, err = proto.Marshal(reply.(proto.Message))

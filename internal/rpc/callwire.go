@@ -140,12 +140,12 @@ type outbox struct {
 	buffers *Buffers
 	wake    chan struct{} // buffered: there is something to send
 
-	mu     sync.Mutex
-	full   []*[]byte     // guarded by mu; complete batches
-	last   *[]byte       // guarded by mu; the batch that is being filled; nil: none
-	bytes  int           // guarded by mu; in all of them
-	room   chan struct{} // guarded by mu; closed when bytes has fallen; nil: nobody waits
-	closed bool          // guarded by mu
+	mu      sync.Mutex
+	full    []*[]byte     // guarded by mu; complete batches
+	last    *[]byte       // guarded by mu; the batch that is being filled; nil: none
+	bytes   int           // guarded by mu; in all of them
+	drained chan struct{} // guarded by mu; closed when bytes has fallen; nil: nobody waits
+	closed  bool          // guarded by mu
 }
 
 func newOutbox(b *Buffers) *outbox { return &outbox{buffers: b, wake: make(chan struct{}, 1)} }
@@ -163,13 +163,13 @@ func (o *outbox) add(ctx context.Context, size int, write func([]byte) []byte) b
 		if o.bytes < outboxBytes {
 			break
 		}
-		if o.room == nil {
-			o.room = make(chan struct{})
+		if o.drained == nil {
+			o.drained = make(chan struct{})
 		}
-		room := o.room
+		drained := o.drained
 		o.mu.Unlock()
 		select {
-		case <-room:
+		case <-drained:
 		case <-ctx.Done():
 			return false
 		}
@@ -205,9 +205,9 @@ func (o *outbox) take() []*[]byte {
 		batches = append(batches, o.last)
 	}
 	o.full, o.last, o.bytes = nil, nil, 0
-	if o.room != nil {
-		close(o.room)
-		o.room = nil
+	if o.drained != nil {
+		close(o.drained)
+		o.drained = nil
 	}
 	return batches
 }

@@ -10,8 +10,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// healthLook is how often a Watch looks whether something has changed.
-const healthLook = time.Second
+// healthPollEvery is how often a Watch looks whether something has changed.
+const healthPollEvery = time.Second
 
 // RegisterHealth has s answer the gRPC health protocol, as load balancers and container platforms
 // ask it: working returns nil while the server does its work. The name of the service asked about
@@ -39,7 +39,7 @@ func (h health) Check(context.Context, *grpc_health_v1.HealthCheckRequest) (*grp
 
 // Watch says so now, and whenever it changes.
 func (h health) Watch(_ *grpc_health_v1.HealthCheckRequest, stream grpc.ServerStreamingServer[grpc_health_v1.HealthCheckResponse]) error {
-	tick := time.NewTicker(healthLook)
+	tick := time.NewTicker(healthPollEvery)
 	defer tick.Stop()
 	last := grpc_health_v1.HealthCheckResponse_UNKNOWN
 	for {

@@ -75,14 +75,14 @@ const (
 	// HandshakeTime is how long a server waits for a new connection to show whose it is.
 	HandshakeTime = 10 * time.Second
 
-	reconnectBase   = 50 * time.Millisecond
-	reconnectMax    = time.Second
-	dialTimeout     = 3 * time.Second
-	keepaliveTime   = 10 * time.Second
-	keepaliveTimout = 5 * time.Second
-	unackedTimeout  = 5 * time.Second // of the other machine's kernel, which answers for itself
-	keepaliveFloor  = 5 * time.Second // a client pinging more often is cut off
-	idleTimeout     = 5 * time.Minute
+	reconnectBase    = 50 * time.Millisecond
+	reconnectMax     = time.Second
+	dialTimeout      = 3 * time.Second
+	keepaliveTime    = 10 * time.Second
+	keepaliveTimeout = 5 * time.Second
+	unackedTimeout   = 5 * time.Second // of the other machine's kernel, which answers for itself
+	keepaliveFloor   = 5 * time.Second // a client pinging more often is cut off
+	idleTimeout      = 5 * time.Minute
 )
 
 // Network listens and dials. Addresses are "host:port". Both calls return errors that wrap a

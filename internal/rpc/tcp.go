@@ -29,7 +29,7 @@ func (n tcpNetwork) Listen(ctx context.Context, addr string) (net.Listener, erro
 }
 
 func (tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	d := net.Dialer{Control: giveUp}
+	d := net.Dialer{Control: setUserTimeout}
 	conn, err := d.DialContext(ctx, "tcp", addr)
 	if err == nil {
 		return conn, nil
@@ -43,9 +43,9 @@ func (tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nil, dfserr.Errorf(dfserr.ErrUnavailable, "dial %s: %v", addr, err)
 }
 
-// giveUp has the kernel end a connection whose bytes the other machine has not acknowledged for
+// setUserTimeout has the kernel end a connection whose bytes the other machine has not acknowledged for
 // unackedTimeout.
-func giveUp(_, _ string, c syscall.RawConn) error {
+func setUserTimeout(_, _ string, c syscall.RawConn) error {
 	var failed error
 	err := c.Control(func(fd uintptr) {
 		failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(unackedTimeout.Milliseconds()))

@@ -9,9 +9,9 @@ import (
 // Package tls reads and writes each record, of at most 16 KiB, with system calls of its own, which
 // is a quarter of what encryption costs a stream. These connections lie below it, and above it.
 
-// recordsBelow is the connection below: it reads ahead, and holds writes back while batched tells
+// bufferedConn is the connection below: it reads ahead, and holds writes back while batched tells
 // it to.
-type recordsBelow struct {
+type bufferedConn struct {
 	net.Conn
 	in *bufio.Reader
 
@@ -20,17 +20,17 @@ type recordsBelow struct {
 	out  []byte // guarded by mu: held back
 }
 
-// newRecordsBelow reads ahead by little, until readAhead is called.
-func newRecordsBelow(c net.Conn) *recordsBelow {
-	return &recordsBelow{Conn: c, in: bufio.NewReader(c)}
+// newBufferedConn reads ahead by little, until readAhead is called.
+func newBufferedConn(c net.Conn) *bufferedConn {
+	return &bufferedConn{Conn: c, in: bufio.NewReader(c)}
 }
 
 // readAhead has the connection read by as much as is fast. Nobody reads from it meanwhile.
-func (c *recordsBelow) readAhead() { c.in = bufio.NewReaderSize(c.in, 2*ioBufferSize) }
+func (c *bufferedConn) readAhead() { c.in = bufio.NewReaderSize(c.in, 2*ioBufferSize) }
 
-func (c *recordsBelow) Read(p []byte) (int, error) { return c.in.Read(p) }
+func (c *bufferedConn) Read(p []byte) (int, error) { return c.in.Read(p) }
 
-func (c *recordsBelow) Write(p []byte) (int, error) {
+func (c *bufferedConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.held == 0 {
@@ -40,14 +40,14 @@ func (c *recordsBelow) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (c *recordsBelow) hold() {
+func (c *bufferedConn) hold() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.held++
 }
 
 // release writes what was held back.
-func (c *recordsBelow) release() error {
+func (c *bufferedConn) release() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.held--
@@ -59,13 +59,13 @@ func (c *recordsBelow) release() error {
 	return err
 }
 
-// batched is the connection above: the records of one Write leave together.
-type batched struct {
+// batchingConn is the connection above: the records of one Write leave together.
+type batchingConn struct {
 	net.Conn // encrypts
-	below    *recordsBelow
+	below    *bufferedConn
 }
 
-func (c batched) Write(p []byte) (int, error) {
+func (c batchingConn) Write(p []byte) (int, error) {
 	c.below.hold()
 	n, err := c.Conn.Write(p)
 	if sent := c.below.release(); err == nil && sent != nil {

@@ -26,7 +26,7 @@ import (
 // nothing. One goroutine per server that somebody waits for, and one per question, are joined by
 // Close.
 type Vigil struct {
-	ask    func(ctx context.Context, id dfs.ServerID) error
+	ping   func(ctx context.Context, id dfs.ServerID) error
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -41,40 +41,40 @@ type Vigil struct {
 type watched struct {
 	wantedAt time.Time
 	silence  time.Duration // for how long it has said nothing since a question
-	usual    time.Duration // how long it takes to answer, a moving mean
-	asked    bool          // a question is unanswered
+	latency  time.Duration // how long it takes to answer, a moving mean
+	pinging  bool          // a question is unanswered
 	calls    map[*watchedCall]struct{}
 }
 
 // watchedCall is a call that ends when its server has been silent for too long.
 type watchedCall struct {
-	patience time.Duration
-	end      context.CancelCauseFunc
-	over     bool // guarded by Vigil.mu
+	timeout time.Duration
+	end     context.CancelCauseFunc
+	done    bool // guarded by Vigil.mu
 }
 
 const (
 	// How often the clock is looked at while an answer stays out: at first, and when it has for as
 	// long as readers wait.
-	vigilStep, vigilLongStep = 20 * time.Millisecond, 100 * time.Millisecond
+	pollStep, pollLongStep = 20 * time.Millisecond, 100 * time.Millisecond
 	// The pause between an answer and the next question: at first, and at most. It doubles, for
 	// questions are work for a busy machine, too.
-	vigilRest, vigilLongRest = 100 * time.Millisecond, 800 * time.Millisecond
-	// vigilAsk is when a question is put again: the first may have been lost with its connection.
-	vigilAsk = 2 * time.Second
-	// vigilKept is for how long after the last use a server is watched that answers, vigilHopes for
+	pingPause, maxPingPause = 100 * time.Millisecond, 800 * time.Millisecond
+	// pingTimeout is when a question is put again: the first may have been lost with its connection.
+	pingTimeout = 2 * time.Second
+	// watchResponsiveFor is for how long after the last use a server is watched that answers, vigilHopes for
 	// how long one is that does not.
-	vigilKept  = time.Second
-	vigilHopes = time.Minute
-	// vigilFactor is how many times longer than usual an answer may take, up to vigilMost.
-	vigilFactor = 4
-	vigilMost   = 5 * time.Second
+	watchResponsiveFor = time.Second
+	watchSilentFor     = time.Minute
+	// latencyFactor is how many times longer than usual an answer may take, up to vigilMost.
+	latencyFactor = 4
+	maxSilence    = 5 * time.Second
 )
 
 // NewVigil returns a Vigil that puts questions by ask, whose error tells whether there was an
 // answer (Answers).
-func NewVigil(ask func(ctx context.Context, id dfs.ServerID) error) *Vigil {
-	v := &Vigil{ask: ask, peers: map[dfs.ServerID]*watched{}}
+func NewVigil(ping func(ctx context.Context, id dfs.ServerID) error) *Vigil {
+	v := &Vigil{ping: ping, peers: map[dfs.ServerID]*watched{}}
 	v.ctx, v.cancel = context.WithCancel(context.Background())
 	return v
 }
@@ -91,16 +91,16 @@ func (v *Vigil) Close() {
 // Stopped reports whether a server has said nothing for so long, although it was asked, that it
 // counts as stopped. It is for somebody who waits for the server and has no other: from the first
 // call on the server is asked, as long as calls go on.
-func (v *Vigil) Stopped(id dfs.ServerID) bool { return v.unheard(id, dfs.SilentAfter) }
+func (v *Vigil) Stopped(id dfs.ServerID) bool { return v.timedOut(id, dfs.SilentAfter) }
 
 // Late is Stopped for somebody who can try another server as well, and so need not be sure.
-func (v *Vigil) Late(id dfs.ServerID) bool { return v.unheard(id, dfs.ReadLateAfter) }
+func (v *Vigil) Late(id dfs.ServerID) bool { return v.timedOut(id, dfs.ReadLateAfter) }
 
-func (v *Vigil) unheard(id dfs.ServerID, patience time.Duration) bool {
+func (v *Vigil) timedOut(id dfs.ServerID, timeout time.Duration) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	w := v.watchLocked(id)
-	return w != nil && w.unheard(patience)
+	return w != nil && w.timedOut(timeout)
 }
 
 // Avoid reports whether a server was late when somebody waited for it last, and has not been heard
@@ -112,7 +112,7 @@ func (v *Vigil) Avoid(id dfs.ServerID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	w := v.peers[id]
-	return w != nil && w.unheard(dfs.ReadLateAfter)
+	return w != nil && w.timedOut(dfs.ReadLateAfter)
 }
 
 // Heard notes a sign of life.
@@ -130,17 +130,17 @@ func (v *Vigil) Heard(id dfs.ServerID) {
 // Over returns a connection to a server whose unary calls are given up when the server has stopped:
 // their errors wrap ErrUnavailable then.
 func (v *Vigil) Over(cc grpc.ClientConnInterface, id dfs.ServerID) grpc.ClientConnInterface {
-	return vigilantConn{cc, v, id}
+	return watchedConn{cc, v, id}
 }
 
-type vigilantConn struct {
+type watchedConn struct {
 	grpc.ClientConnInterface
-	vigil *Vigil
-	id    dfs.ServerID
+	detector *Vigil
+	id       dfs.ServerID
 }
 
-func (c vigilantConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
-	return c.vigil.call(ctx, c.id, dfs.AskAfter, &watchedCall{patience: dfs.SilentAfter}, func(ctx context.Context) error {
+func (c watchedConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
+	return c.detector.call(ctx, c.id, dfs.AskAfter, &watchedCall{timeout: dfs.SilentAfter}, func(ctx context.Context) error {
 		return c.ClientConnInterface.Invoke(ctx, method, args, reply, opts...)
 	})
 }
@@ -148,7 +148,7 @@ func (c vigilantConn) Invoke(ctx context.Context, method string, args, reply any
 // Try makes a call for what can be done in another way as well: it is given up, with an error for
 // which IsSilent is true, when the server is late.
 func (v *Vigil) Try(ctx context.Context, id dfs.ServerID, call func(context.Context) error) error {
-	return v.call(ctx, id, dfs.ReadAskAfter, &watchedCall{patience: dfs.ReadLateAfter}, call)
+	return v.call(ctx, id, dfs.ReadAskAfter, &watchedCall{timeout: dfs.ReadLateAfter}, call)
 }
 
 func (v *Vigil) call(ctx context.Context, id dfs.ServerID, askAfter time.Duration, c *watchedCall, call func(context.Context) error) error {
@@ -157,14 +157,14 @@ func (v *Vigil) call(ctx context.Context, id dfs.ServerID, askAfter time.Duratio
 	timer := time.AfterFunc(askAfter, func() {
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		if w := v.watchLocked(id); w != nil && !c.over {
+		if w := v.watchLocked(id); w != nil && !c.done {
 			w.calls[c] = struct{}{}
 		}
 	})
 	err := call(ctx)
 	timer.Stop()
 	v.mu.Lock()
-	c.over = true
+	c.done = true
 	if w := v.peers[id]; w != nil {
 		delete(w.calls, c)
 	}
@@ -198,10 +198,10 @@ func (v *Vigil) watchLocked(id dfs.ServerID) *watched {
 	return w
 }
 
-// unheard reports whether the server has been silent for longer than patience, or than is usual for
+// timedOut reports whether the server has been silent for longer than patience, or than is usual for
 // it.
-func (w *watched) unheard(patience time.Duration) bool {
-	return w.silence >= min(vigilMost, max(patience, vigilFactor*w.usual))
+func (w *watched) timedOut(timeout time.Duration) bool {
+	return w.silence >= min(maxSilence, max(timeout, latencyFactor*w.latency))
 }
 
 // watch asks a server again and again until nobody waits for it.
@@ -210,15 +210,15 @@ func (v *Vigil) watch(id dfs.ServerID, w *watched) {
 	defer cancel()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	last, wait, rest := time.Now(), vigilStep, vigilRest
+	last, wait, pause := time.Now(), pollStep, pingPause
 	askAt := last
 	for {
 		now := time.Now()
 		// A step that took much longer than it should was not this process's to listen in.
-		step := min(now.Sub(last), wait+vigilStep)
+		step := min(now.Sub(last), wait+pollStep)
 		last = now
 		v.mu.Lock()
-		if w.asked {
+		if w.pinging {
 			w.silence += step
 		} else {
 			w.silence = 0
@@ -226,15 +226,15 @@ func (v *Vigil) watch(id dfs.ServerID, w *watched) {
 		if len(w.calls) > 0 {
 			w.wantedAt = now
 			for c := range w.calls {
-				if w.unheard(c.patience) {
+				if w.timedOut(c.timeout) {
 					c.end(dfserr.Errorf(errSilent, "chunkserver %s", id))
 					delete(w.calls, c)
 				}
 			}
 		}
-		kept := vigilKept
+		kept := watchResponsiveFor
 		if w.silence > 0 {
-			kept = vigilHopes
+			kept = watchSilentFor
 		}
 		if now.Sub(w.wantedAt) > kept || v.closed {
 			delete(v.peers, id)
@@ -242,15 +242,15 @@ func (v *Vigil) watch(id dfs.ServerID, w *watched) {
 			v.mu.Unlock()
 			return
 		}
-		if !w.asked && !now.Before(askAt) {
-			w.asked = true
-			v.wg.Go(func() { v.put(ctx, id, w) })
-			askAt = now.Add(rest)
-			rest = min(2*rest, vigilLongRest)
+		if !w.pinging && !now.Before(askAt) {
+			w.pinging = true
+			v.wg.Go(func() { v.pingUntilAnswered(ctx, id, w) })
+			askAt = now.Add(pause)
+			pause = min(2*pause, maxPingPause)
 		}
-		wait = vigilStep
-		if !w.asked || w.silence > 2*dfs.ReadLateAfter {
-			wait = vigilLongStep
+		wait = pollStep
+		if !w.pinging || w.silence > 2*dfs.ReadLateAfter {
+			wait = pollLongStep
 		}
 		v.mu.Unlock()
 		timer.Reset(wait)
@@ -261,21 +261,21 @@ func (v *Vigil) watch(id dfs.ServerID, w *watched) {
 	}
 }
 
-// put asks one question, again while it may have been lost, until the watching ends.
-func (v *Vigil) put(ctx context.Context, id dfs.ServerID, w *watched) {
+// pingUntilAnswered asks one question, again while it may have been lost, until the watching ends.
+func (v *Vigil) pingUntilAnswered(ctx context.Context, id dfs.ServerID, w *watched) {
 	for ctx.Err() == nil {
 		begun := time.Now()
-		limited, cancel := context.WithTimeout(ctx, vigilAsk)
-		err := v.ask(limited, id)
+		limited, cancel := context.WithTimeout(ctx, pingTimeout)
+		err := v.ping(limited, id)
 		cancel()
 		if Answers(err) {
 			v.mu.Lock()
-			w.asked, w.silence = false, 0
-			w.usual += (min(time.Since(begun), dfs.SilentAfter) - w.usual) / 4
+			w.pinging, w.silence = false, 0
+			w.latency += (min(time.Since(begun), dfs.SilentAfter) - w.latency) / 4
 			v.mu.Unlock()
 			return
 		}
-		pause := time.NewTimer(vigilRest)
+		pause := time.NewTimer(pingPause)
 		select {
 		case <-pause.C:
 		case <-ctx.Done():

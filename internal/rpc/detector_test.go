@@ -45,10 +45,10 @@ func TestVigil(t *testing.T) {
 		before, takes time.Duration // to answer, for ten seconds and then
 		least, most   time.Duration // until the server counts as stopped; 0: it does not in a minute
 	}{
-		"frozen":               {0, -1, dfs.SilentAfter, dfs.SilentAfter + vigilLongRest + 200*time.Millisecond},
+		"frozen":               {0, -1, dfs.SilentAfter, dfs.SilentAfter + maxPingPause + 200*time.Millisecond},
 		"quick":                {0, 0, 0, 0},
 		"slow":                 {0, 900 * time.Millisecond, 0, 0},
-		"slower than one may":  {0, 5 * time.Second, dfs.SilentAfter, dfs.SilentAfter + vigilLongRest + 200*time.Millisecond},
+		"slower than one may":  {0, 5 * time.Second, dfs.SilentAfter, dfs.SilentAfter + maxPingPause + 200*time.Millisecond},
 		"slow, then frozen":    {500 * time.Millisecond, -1, 3 * dfs.SilentAfter / 4, 3 * dfs.SilentAfter},
 		"slow, and then worse": {500 * time.Millisecond, 1500 * time.Millisecond, 0, 0},
 	} {

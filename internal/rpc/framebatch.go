@@ -8,21 +8,21 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// togetherKey stands in the header metadata of a stream whose serving end takes frames that carry
+// batchingKey stands in the header metadata of a stream whose serving end takes frames that carry
 // several (docs/adr/0046-together.md).
-const togetherKey = "dfs-together"
+const batchingKey = "dfs-together"
 
 // OfferTogether tells the client of a stream that its frames may carry several. It comes before the
 // first message.
 func OfferTogether(stream grpc.ServerStream) error {
-	return stream.SendHeader(metadata.Pairs(togetherKey, "1"))
+	return stream.SendHeader(metadata.Pairs(batchingKey, "1"))
 }
 
 // TakesTogether reports whether the other end has said OfferTogether. It waits for the stream's
 // first answer, which an older server gives with its first message.
 func TakesTogether(stream grpc.ClientStream) bool {
 	header, err := stream.Header()
-	return err == nil && len(header.Get(togetherKey)) > 0
+	return err == nil && len(header.Get(batchingKey)) > 0
 }
 
 // Divide cuts the payload into pieces of so many bytes, each with references of its own, which take
