@@ -39,9 +39,9 @@ type Membership struct {
 	mu      sync.Mutex
 	learned []string // guarded by mu; besides Masters
 
-	left  []string                                   // addresses from before a relocation, where the original of a clone may run
-	path  string                                     // where it is kept; "": nowhere yet
-	renew func(context.Context) (*Membership, error) // of one that this machine has given; nil: by the master
+	formerMasters []string                                   // addresses from before a relocation, where the original of a clone may run
+	path          string                                     // where it is kept; "": nowhere yet
+	renew         func(context.Context) (*Membership, error) // of one that this machine has given; nil: by the master
 }
 
 // Dial returns what it takes to dial as the member; a nil one dials without encryption.
@@ -76,7 +76,7 @@ func (m *Membership) Save(path string) error {
 	}
 	head := mastersLine + strings.Join(masters, ",") + "\n"
 	if m.Deployment != "" {
-		head += deploymentLine + string(m.Deployment) + "\n" + leftLine + strings.Join(m.left, ",") + "\n"
+		head += deploymentLine + string(m.Deployment) + "\n" + leftLine + strings.Join(m.formerMasters, ",") + "\n"
 	}
 	if err := writeDurably(path, append([]byte(head), text...)); err != nil {
 		return err
@@ -127,7 +127,7 @@ func (m *Membership) Learn(addrs []string) error {
 // Relocate makes a kept login one for the deployment whose masters are at the given addresses.
 func (m *Membership) Relocate(masters []string) error {
 	old := m.path
-	m.left = slices.DeleteFunc(rpc.Addresses(m.Masters, m.left), func(addr string) bool { return slices.Contains(masters, addr) })
+	m.formerMasters = slices.DeleteFunc(rpc.Addresses(m.Masters, m.formerMasters), func(addr string) bool { return slices.Contains(masters, addr) })
 	m.Masters, m.Deployment = masters, dfs.DeploymentAt(masters)
 	if err := m.Save(FileIn(filepath.Dir(old), m)); err != nil || m.path == old {
 		return err
@@ -214,20 +214,20 @@ func read(path string) (m *Membership, text []byte, err error) {
 	left, _ := take(leftLine)
 	return &Membership{
 		Masters: strings.Split(masters, ","), Deployment: dfs.Deployment(deployment),
-		left: strings.FieldsFunc(left, func(r rune) bool { return r == ',' }), path: path,
+		formerMasters: strings.FieldsFunc(left, func(r rune) bool { return r == ',' }), path: path,
 	}, text, nil
 }
 
-// nowhere is where settings are of a user without a home directory: nothing can be made there, by
+// noHomeDir is where settings are of a user without a home directory: nothing can be made there, by
 // nobody. In a directory that everybody writes to, somebody else could have put a certificate
 // first.
-const nowhere = "/proc/HOME-is-not-set"
+const noHomeDir = "/proc/HOME-is-not-set"
 
 // ConfigDir returns where this user's settings of dfs are.
 func ConfigDir() string {
 	dir, err := os.UserConfigDir()
 	if err != nil { // as for who mounts at boot
-		dir = nowhere
+		dir = noHomeDir
 		if u, err := user.Current(); err == nil && u.HomeDir != "" {
 			dir = filepath.Join(u.HomeDir, ".config")
 		}

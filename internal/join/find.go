@@ -58,7 +58,7 @@ func (m *Membership) Instead(ctx context.Context, network rpc.Network, machineDi
 	if !overlap(masters, Here(machineDir)) {
 		return nil
 	}
-	if found, foreign := answering(ctx, network, []*Membership{m}, m.Known(masters)); found != nil || !foreign {
+	if found, foreign := findAnswering(ctx, network, []*Membership{m}, m.Known(masters)); found != nil || !foreign {
 		return nil
 	}
 	given, err := FromMachine(ctx, machineDir, masters)
@@ -88,27 +88,27 @@ func find(ctx context.Context, network rpc.Network, dir string, masters []string
 	case len(kept) == 1: // dialling finds out
 		return kept[0], nil
 	case len(kept) > 1:
-		found, _ := answering(ctx, network, kept, masters)
+		found, _ := findAnswering(ctx, network, kept, masters)
 		return cmp.Or(found, kept[0]), nil
 	}
 	// A login belongs to a cluster, wherever that answers now. It may be a clone, so the login's
 	// own addresses are neither tried nor changed.
 	all, _ := Kept(dir, nil) // a damaged login for other addresses is no reason to fail
-	all = slices.DeleteFunc(all, func(m *Membership) bool { return overlap(m.left, masters) })
-	found, _ := answering(ctx, network, all, masters)
+	all = slices.DeleteFunc(all, func(m *Membership) bool { return overlap(m.formerMasters, masters) })
+	found, _ := findAnswering(ctx, network, all, masters)
 	if found != nil {
 		found.Through = func() []string { return masters }
 	}
 	return found, nil
 }
 
-// meetStagger is how long one address has to itself before the next is tried as well.
-const meetStagger = 40 * time.Millisecond
+// probeStagger is how long one address has to itself before the next is tried as well.
+const probeStagger = 40 * time.Millisecond
 
-// answering returns the first of some memberships whose cluster answers at one of the addresses, or
+// findAnswering returns the first of some memberships whose cluster answers at one of the addresses, or
 // nil. foreign reports that a server of some other cluster has answered. An address whose machine
 // is off delays the answer by meetStagger only.
-func answering(ctx context.Context, network rpc.Network, among []*Membership, addrs []string) (found *Membership, foreign bool) {
+func findAnswering(ctx context.Context, network rpc.Network, among []*Membership, addrs []string) (found *Membership, foreign bool) {
 	if len(among) == 0 {
 		return nil, false
 	}
@@ -125,11 +125,11 @@ func answering(ctx context.Context, network rpc.Network, among []*Membership, ad
 		var stagger <-chan time.Time
 		if started < len(addrs) {
 			addr := addrs[started]
-			started, stagger = started+1, time.After(meetStagger)
+			started, stagger = started+1, time.After(probeStagger)
 			wg.Go(func() {
 				var o outcome
 				for _, m := range among {
-					err := m.meet(ctx, network, addr)
+					err := m.probe(ctx, network, addr)
 					if err == nil {
 						o.found = m
 					}
@@ -198,17 +198,17 @@ func (m *Membership) Path() string { return m.path }
 // Prefer makes the membership the newest in its directory.
 func (m *Membership) Prefer() error { return os.Chtimes(m.path, time.Time{}, time.Now()) }
 
-// meetTime bounds a look at who answers at an address.
-const meetTime = time.Second
+// probeTimeout bounds a look at who answers at an address.
+const probeTimeout = time.Second
 
-// meet returns nil when a master of the membership's cluster answers at an address, and ErrNoAccess
+// probe returns nil when a master of the membership's cluster answers at an address, and ErrNoAccess
 // when it is somebody else who encrypts.
-func (m *Membership) meet(ctx context.Context, network rpc.Network, address string) error {
-	return meet(ctx, network, address, m.Holder.Authority())
+func (m *Membership) probe(ctx context.Context, network rpc.Network, address string) error {
+	return probe(ctx, network, address, m.Holder.Authority())
 }
 
-func meet(ctx context.Context, network rpc.Network, address string, authority auth.KeyHash) error {
-	ctx, cancel := context.WithTimeout(ctx, meetTime)
+func probe(ctx context.Context, network rpc.Network, address string, authority auth.KeyHash) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	conn, err := cmp.Or(network, rpc.TCP()).Dial(ctx, address)
 	if err != nil {
@@ -223,7 +223,7 @@ func meet(ctx context.Context, network rpc.Network, address string, authority au
 // IsStranger reports whether somebody answers at an address who encrypts, and is no master of the
 // membership's cluster.
 func (m *Membership) IsStranger(ctx context.Context, network rpc.Network, address string) bool {
-	return errors.Is(m.meet(ctx, network, address), dfserr.ErrNoAccess)
+	return errors.Is(m.probe(ctx, network, address), dfserr.ErrNoAccess)
 }
 
 // Explain returns why the masters could not be dialled with the membership: err, or, where another
@@ -233,10 +233,10 @@ func (m *Membership) Explain(ctx context.Context, network rpc.Network, masters [
 		return err
 	}
 	cluster := m.Holder.Identity().Cluster
-	ctx, cancel := context.WithTimeout(ctx, meetTime) // for all addresses: the caller has waited long enough
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout) // for all addresses: the caller has waited long enough
 	defer cancel()
 	for _, address := range masters {
-		met := m.meet(ctx, network, address)
+		met := m.probe(ctx, network, address)
 		var open tls.RecordHeaderError
 		switch {
 		case errors.As(met, &open):

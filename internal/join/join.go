@@ -50,7 +50,7 @@ func (k *Key) join(ctx context.Context, network rpc.Network, masters []string, t
 			return err
 		}
 	}
-	reply, err := ask(ctx, network, masters, rpc.PoolOptions{TLS: func(string) *tls.Config { return newcomer }}, func(ctx context.Context, m dfsv1.MembersClient) (*dfsv1.JoinReply, error) {
+	reply, err := callMembers(ctx, network, masters, rpc.PoolOptions{TLS: func(string) *tls.Config { return newcomer }}, func(ctx context.Context, m dfsv1.MembersClient) (*dfsv1.JoinReply, error) {
 		return m.Join(ctx, req) // the same key may ask again
 	})
 	select {
@@ -100,7 +100,7 @@ func tokenByKey(ctx context.Context, network rpc.Network, masters []string, ca *
 	}
 	pool := rpc.NewPool(network, rpc.PoolOptions{TLS: holder.Client})
 	defer pool.Close()
-	reply, err := askLeader(ctx, pool, masters, func(ctx context.Context, cc *grpc.ClientConn) (*dfsv1.MakeTokenReply, error) {
+	reply, err := callLeader(ctx, pool, masters, func(ctx context.Context, cc *grpc.ClientConn) (*dfsv1.MakeTokenReply, error) {
 		return dfsv1.NewMasterClient(cc).MakeToken(ctx, req)
 	})
 	if err != nil {
@@ -117,17 +117,17 @@ const (
 	tries = 3
 )
 
-// ask makes a call about certificates.
-func ask(ctx context.Context, network rpc.Network, masters []string, o rpc.PoolOptions, call func(context.Context, dfsv1.MembersClient) (*dfsv1.JoinReply, error)) (*dfsv1.JoinReply, error) {
+// callMembers makes a call about certificates.
+func callMembers(ctx context.Context, network rpc.Network, masters []string, o rpc.PoolOptions, call func(context.Context, dfsv1.MembersClient) (*dfsv1.JoinReply, error)) (*dfsv1.JoinReply, error) {
 	pool := rpc.NewPool(network, o)
 	defer pool.Close()
-	return askLeader(ctx, pool, masters, func(ctx context.Context, cc *grpc.ClientConn) (*dfsv1.JoinReply, error) {
+	return callLeader(ctx, pool, masters, func(ctx context.Context, cc *grpc.ClientConn) (*dfsv1.JoinReply, error) {
 		return call(ctx, dfsv1.NewMembersClient(cc))
 	})
 }
 
-// askLeader makes a call to the leading master, which it finds through any of the addresses.
-func askLeader[R any](ctx context.Context, pool *rpc.Pool, masters []string, call func(context.Context, *grpc.ClientConn) (*R, error)) (reply *R, err error) {
+// callLeader makes a call to the leading master, which it finds through any of the addresses.
+func callLeader[R any](ctx context.Context, pool *rpc.Pool, masters []string, call func(context.Context, *grpc.ClientConn) (*R, error)) (reply *R, err error) {
 	leader := resolver.New(resolver.Config{Seeds: masters, Pool: pool})
 	pause, began := rpc.Backoff{First: 100 * time.Millisecond, Last: time.Second}, time.Now()
 	for try := 1; ; try++ {
@@ -188,7 +188,7 @@ func (m *Membership) Renew(ctx context.Context, network rpc.Network) error {
 	if err != nil {
 		return err
 	}
-	reply, err := ask(ctx, network, m.Known(nil), m.Dial(), func(ctx context.Context, c dfsv1.MembersClient) (*dfsv1.JoinReply, error) {
+	reply, err := callMembers(ctx, network, m.Known(nil), m.Dial(), func(ctx context.Context, c dfsv1.MembersClient) (*dfsv1.JoinReply, error) {
 		return c.Renew(ctx, &dfsv1.RenewRequest{PublicKey: public})
 	})
 	if err != nil {
@@ -208,11 +208,11 @@ const (
 	// lookEvery is how often Keep looks whether it is time. A timer for the day itself would be
 	// late on a machine that has slept.
 	lookEvery = 10 * time.Second
-	// againAfter is when it tries again after a failure.
-	againAfter = time.Hour
-	// againSoon is againAfter when the certificate has ended: as after a long time without power,
+	// retryAfter is when it tries again after a failure.
+	retryAfter = time.Hour
+	// retryExpiredAfter is againAfter when the certificate has ended: as after a long time without power,
 	// when the master may come back later than others.
-	againSoon = time.Minute
+	retryExpiredAfter = time.Minute
 )
 
 // Keep renews the certificate when it is due (auth.Holder.Due), and tries again hourly until that
@@ -224,9 +224,9 @@ func (m *Membership) Keep(ctx context.Context, network rpc.Network, share float6
 	for {
 		// Without the part of the time that stands still while a machine sleeps.
 		now := time.Now().Round(0)
-		pause := againAfter
+		pause := retryAfter
 		if now.After(m.Holder.Ends()) {
-			pause = againSoon
+			pause = retryExpiredAfter
 		}
 		if since := now.Sub(tried); (since >= pause || since < 0) && m.Holder.Due(now, share) {
 			tried = now

@@ -37,17 +37,17 @@ const socketSuffix = ".login"
 
 // Whoever is on the machine can ask, and the mount serves everybody there.
 const (
-	socketTime  = 10 * time.Second // for one exchange
-	maxQuestion = 4096             // bytes
-	maxAsking   = 64               // who can ask at a time; others wait
+	socketTimeout = 10 * time.Second // for one exchange
+	maxRequest    = 4096             // bytes
+	maxConcurrent = 64               // who can ask at a time; others wait
 )
 
-// asked is a question on the socket, and answered what it gets.
+// loginRequest is a question on the socket, and answered what it gets.
 type (
-	asked struct {
+	loginRequest struct {
 		PublicKey []byte `json:"public_key"`
 	}
-	answered struct {
+	loginReply struct {
 		Masters []string `json:"masters"`
 		// Deployment is absent when the mount does not know it, or is of an earlier release.
 		Deployment  *dfs.Deployment `json:"deployment,omitempty"`
@@ -78,18 +78,18 @@ func LetUsersIn(ctx context.Context, network rpc.Network, dir, loginDir string, 
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup
-	asking := make(chan struct{}, maxAsking)
+	slots := make(chan struct{}, maxConcurrent)
 	wg.Go(func() {
 		for {
 			conn, err := lis.Accept()
 			if err != nil {
 				return
 			}
-			asking <- struct{}{}
+			slots <- struct{}{}
 			wg.Go(func() {
-				defer func() { <-asking }()
+				defer func() { <-slots }()
 				defer conn.Close()
-				if err := letIn(ctx, network, conn.(*net.UnixConn), loginDir, masters); err != nil {
+				if err := serveLogin(ctx, network, conn.(*net.UnixConn), loginDir, masters); err != nil {
 					failed(err)
 				}
 			})
@@ -131,24 +131,24 @@ func removeStale(dir string) {
 	}
 }
 
-// letIn answers one question.
-func letIn(ctx context.Context, network rpc.Network, conn *net.UnixConn, loginDir string, masters []string) error {
-	ctx, cancel := context.WithTimeout(ctx, socketTime)
+// serveLogin answers one question.
+func serveLogin(ctx context.Context, network rpc.Network, conn *net.UnixConn, loginDir string, masters []string) error {
+	ctx, cancel := context.WithTimeout(ctx, socketTimeout)
 	defer cancel()
-	if err := conn.SetDeadline(time.Now().Add(socketTime)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(socketTimeout)); err != nil {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-	var q asked
-	if err := json.NewDecoder(io.LimitReader(conn, maxQuestion)).Decode(&q); err != nil {
+	var q loginRequest
+	if err := json.NewDecoder(io.LimitReader(conn, maxRequest)).Decode(&q); err != nil {
 		return nil // it was only looked whether anybody is here, or the question has no end
 	}
-	var a answered
+	var a loginReply
 	reply, m, err := certify(ctx, network, conn, loginDir, masters, q.PublicKey)
 	if err != nil {
 		a.Error = err.Error()
 	} else {
-		a = answered{Masters: m.Known(nil), Deployment: m.Dial().Deployment, Certificate: reply.GetCertificate(), CA: reply.GetCa()}
+		a = loginReply{Masters: m.Known(nil), Deployment: m.Dial().Deployment, Certificate: reply.GetCertificate(), CA: reply.GetCa()}
 	}
 	return errors.Join(err, json.NewEncoder(conn).Encode(a))
 }
@@ -171,7 +171,7 @@ func certify(ctx context.Context, network rpc.Network, conn *net.UnixConn, login
 	if users == "" {
 		return nil, nil, dfserr.Errorf(dfserr.ErrNoAccess, "root logs in by itself: 'dfs login'")
 	}
-	reply, err := ask(ctx, network, m.Known(nil), m.Dial(), func(ctx context.Context, c dfsv1.MembersClient) (*dfsv1.JoinReply, error) {
+	reply, err := callMembers(ctx, network, m.Known(nil), m.Dial(), func(ctx context.Context, c dfsv1.MembersClient) (*dfsv1.JoinReply, error) {
 		return c.Renew(ctx, &dfsv1.RenewRequest{PublicKey: publicKey, Users: users})
 	})
 	return reply, m, err
@@ -218,7 +218,7 @@ func FromMachine(ctx context.Context, dir string, masters []string) (*Membership
 func fromAnyMount(ctx context.Context, network rpc.Network, dir string, masters []string) *Membership {
 	mounted := Mounted(dir)
 	mayEncrypt := func(addr string) bool { // only clusters on loopback addresses can be plain
-		return !rpc.IsLoopback(addr) || errors.Is(meet(ctx, network, addr, auth.KeyHash{}), dfserr.ErrNoAccess)
+		return !rpc.IsLoopback(addr) || errors.Is(probe(ctx, network, addr, auth.KeyHash{}), dfserr.ErrNoAccess)
 	}
 	if len(mounted) == 0 || !slices.ContainsFunc(masters, mayEncrypt) {
 		return nil
@@ -231,7 +231,7 @@ func fromAnyMount(ctx context.Context, network rpc.Network, dir string, masters 
 		if overlap(m.Known(nil), masters) {
 			return m
 		}
-		if found, _ := answering(ctx, network, []*Membership{m}, masters); found != nil {
+		if found, _ := findAnswering(ctx, network, []*Membership{m}, masters); found != nil {
 			m.Through = func() []string { return masters }
 			return m
 		}
@@ -240,7 +240,7 @@ func fromAnyMount(ctx context.Context, network rpc.Network, dir string, masters 
 }
 
 func fromSocket(ctx context.Context, path string) (*Membership, error) {
-	ctx, cancel := context.WithTimeout(ctx, socketTime)
+	ctx, cancel := context.WithTimeout(ctx, socketTimeout)
 	defer cancel()
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
 	if err != nil {
@@ -250,9 +250,9 @@ func fromSocket(ctx context.Context, path string) (*Membership, error) {
 	deadline, _ := ctx.Deadline()
 	key, public, err := auth.NewKey()
 	if err == nil {
-		err = errors.Join(conn.SetDeadline(deadline), json.NewEncoder(conn).Encode(asked{PublicKey: public}))
+		err = errors.Join(conn.SetDeadline(deadline), json.NewEncoder(conn).Encode(loginRequest{PublicKey: public}))
 	}
-	var a answered
+	var a loginReply
 	if err == nil {
 		err = json.NewDecoder(conn).Decode(&a)
 	}
