@@ -85,7 +85,7 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	v := Verdict{All: len(r.Servers), Short: r.UnderReplicated, Missing: r.Missing + r.Waiting, Full: Full(r.Totals.Used, r.Totals.Free)}
 	v.Uncounted = r.SafeMode || !r.RepairsCounted
 	if r.Refuses != "" {
-		v.add(Critical, "the master takes no changes: "+r.Refuses, "", masterRoom(r.Leader))
+		v.add(Critical, "the master takes no changes: "+r.Refuses, "", masterSpaceAdvice(r.Leader))
 	}
 	if apart := Apart(r); len(apart) > 0 {
 		v.add(Warning, apart[0].What, apartHint, apart[0].Advice...)
@@ -95,7 +95,7 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 			Step{"See which files they belong to, and which chunkservers have to be started for them.", "dfs admin fsck /"})
 	}
 	v.servers(r, now)
-	v.room()
+	v.capacity()
 	v.replicas(r)
 	if p, ok := Backups(r, now); ok {
 		v.add(Warning, p.What, strings.TrimPrefix(p.Text, p.What), p.Advice...)
@@ -125,14 +125,14 @@ func SeeMasters(masters []string) Step {
 
 // Full returns the percentage of the room for data that is taken.
 func Full(usedBytes, freeBytes int64) int64 {
-	if room := usedBytes + freeBytes; room > 0 {
-		return usedBytes * 100 / room
+	if usable := usedBytes + freeBytes; usable > 0 {
+		return usedBytes * 100 / usable
 	}
 	return 0
 }
 
-// room looks at how full the cluster is.
-func (v *Verdict) room() {
+// capacity looks at how full the cluster is.
+func (v *Verdict) capacity() {
 	advice := []Step{{"See what takes up the room, and remove what can go.", "dfs du -h /"}, addServer("Or add a chunkserver")}
 	switch {
 	case v.Full >= FullCritical:
@@ -186,7 +186,7 @@ func (v *Verdict) anyGroup(r *client.ClusterReport) {
 	if users.Gateway {
 		token += " --gateway"
 	}
-	v.add(Warning, fmt.Sprintf("%s for some users may use the files of every group (%s)", wording.Count(len(names), "client"), some(names)),
+	v.add(Warning, fmt.Sprintf("%s for some users may use the files of every group (%s)", wording.Count(len(names), "client"), abbreviate(names)),
 		fmt.Sprintf(": '%s', and 'dfs login' there, limits one to its users' groups (or others, by --gids)", token),
 		Step{"Limit one to its users' groups, or to others by --gids: type there what this prints.", token})
 }

@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// masterSilent is from when on a master counts as away.
-	masterSilent = 3 * time.Second
-	// masterBehind is how many changes a master may lack that counts as up to date: it is sent them
+	// masterAwayAfter is from when on a master counts as away.
+	masterAwayAfter = 3 * time.Second
+	// maxMasterLag is how many changes a master may lack that counts as up to date: it is sent them
 	// all the time.
-	masterBehind = 250
+	maxMasterLag = 250
 )
 
 // MasterState says how a master stands, and whether that is as it should be.
-func MasterState(m client.MasterInfo) (state string, well bool) {
+func MasterState(m client.MasterInfo) (state string, healthy bool) {
 	switch {
 	case m.Leads:
 		return "leads", true
@@ -26,7 +26,7 @@ func MasterState(m client.MasterInfo) (state string, well bool) {
 		return "away", false
 	case MasterAway(m):
 		return fmt.Sprintf("away for %v", m.Silent.Round(time.Second)), false
-	case m.Behind > masterBehind:
+	case m.Behind > maxMasterLag:
 		return fmt.Sprintf("copies, %d changes behind", m.Behind), false
 	case !m.Votes:
 		return "up to date, without a vote", false
@@ -36,12 +36,12 @@ func MasterState(m client.MasterInfo) (state string, well bool) {
 
 // MasterAway reports whether the leader cannot reach a master.
 func MasterAway(m client.MasterInfo) bool {
-	return !m.Leads && (m.Silent < 0 || m.Silent > masterSilent)
+	return !m.Leads && (m.Silent < 0 || m.Silent > masterAwayAfter)
 }
 
 // masters looks at the masters, where there are several.
 func (v *Verdict) masters(all []client.MasterInfo) {
-	var away, behind, full, differ []client.MasterInfo
+	var away, lagging, full, differ []client.MasterInfo
 	for _, m := range all {
 		if m.Differs {
 			differ = append(differ, m)
@@ -49,37 +49,37 @@ func (v *Verdict) masters(all []client.MasterInfo) {
 		if m.Full {
 			full = append(full, m)
 		}
-		switch _, well := MasterState(m); {
-		case well:
+		switch _, healthy := MasterState(m); {
+		case healthy:
 		case MasterAway(m):
 			away = append(away, m)
-		case m.Behind > masterBehind || len(all) == 3: // of two, or four, one has no vote
-			behind = append(behind, m)
+		case m.Behind > maxMasterLag || len(all) == 3: // of two, or four, one has no vote
+			lagging = append(lagging, m)
 		}
 	}
 	const list, restart = "dfs admin masters", "systemctl restart dfs-master"
 	if len(away) > 0 {
 		const start = "Should another one fail, nothing can be changed. Start it again"
-		v.add(Warning, fmt.Sprintf("%d of %d masters away (%s)", len(away), len(all), someMasters(away)), ": should another one fail, nothing can be changed",
+		v.add(Warning, fmt.Sprintf("%d of %d masters away (%s)", len(away), len(all), abbreviateMasters(away)), ": should another one fail, nothing can be changed",
 			orLocal(away[0].Addr, Step{start + ", on its machine.", restart}, start+"."),
 			Step{"If it is lost, have a new one join, and give it the old one's vote by 'dfs admin masters replace'.", "dfs admin token master"})
 	}
-	if len(behind) > 0 {
-		v.add(Warning, fmt.Sprintf("%s not up to date yet (%s)", wording.Count(len(behind), "master"), someMasters(behind)), ": until then all others are needed",
+	if len(lagging) > 0 {
+		v.add(Warning, fmt.Sprintf("%s not up to date yet (%s)", wording.Count(len(lagging), "master"), abbreviateMasters(lagging)), ": until then all others are needed",
 			Step{"It catches up by itself. Stop no other master until it follows.", list})
 	}
 	if len(full) > 0 {
-		v.add(Warning, fmt.Sprintf("%s with a nearly full disk (%s)", wording.Count(len(full), "master"), someMasters(full)), ": one whose disk is full stops", masterRoom(full[0].Addr))
+		v.add(Warning, fmt.Sprintf("%s with a nearly full disk (%s)", wording.Count(len(full), "master"), abbreviateMasters(full)), ": one whose disk is full stops", masterSpaceAdvice(full[0].Addr))
 	}
 	if len(differ) > 0 {
 		const each = "Restart them, one after the other: when two agree the third copies theirs. If this stays, remove the one that does not lead, and join it anew."
-		v.add(Critical, fmt.Sprintf("masters with different states (%s)", someMasters(differ)),
+		v.add(Critical, fmt.Sprintf("masters with different states (%s)", abbreviateMasters(differ)),
 			": a restart checks what each has on its disk, and when two agree the third copies theirs. If this stays, remove the one that does not lead, and join it anew",
 			orLocal(differ[0].Addr, Step{each, restart}, each))
 	}
 	for _, m := range all {
 		if len(m.Only) > 0 && len(all) > 1 {
-			v.add(Warning, onlyKnown(m, some(m.Only)), onlyKnownHint, Step{"Upgrade dfs there, and restart them. This names them all.", list})
+			v.add(Warning, onlyKnown(m, abbreviate(m.Only)), onlyKnownHint, Step{"Upgrade dfs there, and restart them. This names them all.", list})
 		}
 	}
 	if len(all) > 3 {
@@ -95,17 +95,17 @@ func (v *Verdict) masters(all []client.MasterInfo) {
 	}
 }
 
-// someMasters names a few of many.
-func someMasters(all []client.MasterInfo) string {
+// abbreviateMasters names a few of many.
+func abbreviateMasters(all []client.MasterInfo) string {
 	var names []string
 	for _, m := range all {
 		names = append(names, m.Name+" "+m.Addr)
 	}
-	return some(names)
+	return abbreviate(names)
 }
 
-// masterRoom is the advice for the master at an address, whose disk is nearly full.
-func masterRoom(addr string) Step {
+// masterSpaceAdvice is the advice for the master at an address, whose disk is nearly full.
+func masterSpaceAdvice(addr string) Step {
 	const text = "A master needs 512 MiB free, and stops when its disk is full. Make room there."
 	return orLocal(addr, Step{text, "df -h /var/lib/dfs/master"}, text)
 }

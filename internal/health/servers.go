@@ -51,7 +51,7 @@ func (v *Verdict) servers(r *client.ClusterReport, now time.Time) {
 			v.Live++
 		}
 	}
-	v.troubles(r, r.Servers, now)
+	v.serverProblems(r, r.Servers, now)
 	if text := RefusesData(r); text != "" {
 		v.add(Critical, text, "", Step{"See which chunkservers are dead, full or being drained, or have failed disks.", "dfs admin servers"}, addServer("Or add one"))
 	} else if takers := Takers(r); takers < dfs.DefaultReplication {
@@ -63,48 +63,48 @@ func (v *Verdict) servers(r *client.ClusterReport, now time.Time) {
 // OfServer returns what is wrong with one chunkserver of a report.
 func OfServer(r *client.ClusterReport, s client.ServerReport, now time.Time) []Problem {
 	var v Verdict
-	v.troubles(r, []client.ServerReport{s}, now)
+	v.serverProblems(r, []client.ServerReport{s}, now)
 	return v.Problems
 }
 
-// troubles looks at some chunkservers. Where several have the same trouble, commands name the
+// serverProblems looks at some chunkservers. Where several have the same trouble, commands name the
 // first.
-func (v *Verdict) troubles(r *client.ClusterReport, servers []client.ServerReport, now time.Time) {
+func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.ServerReport, now time.Time) {
 	var slow []string
 	addrs, first := map[string][]string{}, map[string]client.ServerReport{} // by what is wrong
-	note := func(what string, s client.ServerReport) {
+	record := func(what string, s client.ServerReport) {
 		if addrs[what] = append(addrs[what], s.Addr); len(addrs[what]) == 1 {
 			first[what] = s
 		}
 	}
 	for _, s := range servers {
 		if s.State != "live" {
-			note(s.State, s)
+			record(s.State, s)
 			continue
 		}
 		if s.FailedDisks > 0 {
-			note(failedDisks, s)
+			record(failedDisks, s)
 		}
 		for _, d := range SlowDisks(r, s.Server) {
 			slow = append(slow, s.Addr+" "+d.Dir)
 		}
 		if OutOfSpace(s) {
-			note(full, s)
+			record(full, s)
 		}
 		if NearlyFull(s) && v.Full < FullWarning { // or else that is said of the cluster
-			note(nearlyFull, s)
+			record(nearlyFull, s)
 		}
 		if Unrenewed(s, now) {
-			note(unrenewed, s)
+			record(unrenewed, s)
 		}
 	}
 	for _, what := range []string{dead, away, failedDisks, full, nearlyFull, unrenewed} {
 		if at := addrs[what]; len(at) > 0 {
-			v.add(Warning, fmt.Sprintf("%s %s (%s)", wording.Count(len(at), "chunkserver"), what, some(at)), "", adviceFor(r, what, first[what])...)
+			v.add(Warning, fmt.Sprintf("%s %s (%s)", wording.Count(len(at), "chunkserver"), what, abbreviate(at)), "", adviceFor(r, what, first[what])...)
 		}
 	}
 	if len(slow) > 0 {
-		v.add(Warning, fmt.Sprintf("%s (%s)", wording.Count(len(slow), "slow disk"), some(slow)), ": "+SlowDiskHint,
+		v.add(Warning, fmt.Sprintf("%s (%s)", wording.Count(len(slow), "slow disk"), abbreviate(slow)), ": "+SlowDiskHint,
 			Step{"New files go elsewhere meanwhile. See on its machine what else uses the disk, and what the kernel says; replace a disk that is failing.", "journalctl -k -n 50"})
 	}
 }

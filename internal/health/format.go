@@ -7,8 +7,8 @@ import (
 	"dfs/internal/quote"
 )
 
-// some names a few of many.
-func some(names []string) string {
+// abbreviate names a few of many.
+func abbreviate(names []string) string {
 	const most = 3
 	if len(names) > most {
 		return strings.Join(names[:most], ", ") + ", …"
