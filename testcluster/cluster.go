@@ -72,8 +72,8 @@ type Config struct {
 	// only).
 	Faults rpc.FaultFunc
 
-	disk  func(i int) vfs.FS // nil: vfs.NewMem; in-memory only
-	alone bool               // only the first master is started
+	disk            func(i int) vfs.FS // nil: vfs.NewMem; in-memory only
+	firstMasterOnly bool               // only the first master is started
 }
 
 // Cluster is a cluster inside this process.

@@ -43,10 +43,10 @@ type Failovers struct {
 }
 
 const (
-	// mostLate is by how much a thread that only looks at the clock may be late in a trial.
-	mostLate = 20 * time.Millisecond
-	// failoverRest is for how long all masters have been up to date when a trial begins.
-	failoverRest = 500 * time.Millisecond
+	// maxClockLag is by how much a thread that only looks at the clock may be late in a trial.
+	maxClockLag = 20 * time.Millisecond
+	// failoverQuiet is for how long all masters have been up to date when a trial begins.
+	failoverQuiet = 500 * time.Millisecond
 )
 
 // MeasureFailovers kills, freezes and relieves the leading one of three masters, so many times
@@ -101,20 +101,20 @@ func (f *failover) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	written, synced, small, clock := newPace(), newPace(), newPace(), newPace()
+	written, synced, small, clock := newLatencyTracker(), newLatencyTracker(), newLatencyTracker(), newLatencyTracker()
 	var writeErr, syncErr, smallErr error
 	wg.Go(func() { writeErr = writePieces(running, file, written) })
 	wg.Go(func() { syncErr = writePieces(running, syncing{older}, synced) })
 	wg.Go(func() { smallErr = writePieces(running, smallFiles(f.dir), small) })
 	wg.Go(func() { watchClock(running, clock) })
-	changed, err := f.strike(ctx, victim, written, synced, small)
+	changed, err := f.inject(ctx, victim, written, synced, small)
 	stop()
 	err = errors.Join(err, f.undo(ctx, victim))
 	wg.Wait()
 	if err := errors.Join(err, writeErr, syncErr, smallErr, file.Close(), older.Close(), os.RemoveAll(f.dir)); err != nil {
 		return err
 	}
-	if clock.slowest > time.Millisecond+mostLate {
+	if clock.slowest > time.Millisecond+maxClockLag {
 		f.row.Disturbed++
 		return nil
 	}
@@ -155,11 +155,11 @@ func (dir smallFiles) WriteAt(p []byte, _ int64) (int, error) {
 func (f *failover) leader(ctx context.Context) (Node, error) {
 	for {
 		all, err := f.c.ListMasters(ctx)
-		if err = errors.Join(err, pause(ctx, failoverRest)); err != nil {
+		if err = errors.Join(err, pause(ctx, failoverQuiet)); err != nil {
 			return Node{}, err
 		}
 		if slices.ContainsFunc(all, func(m client.MasterInfo) bool {
-			return !m.Votes || m.Behind > 0 || m.Silent < 0 || m.Silent > failoverRest
+			return !m.Votes || m.Behind > 0 || m.Silent < 0 || m.Silent > failoverQuiet
 		}) {
 			continue
 		}
@@ -181,13 +181,13 @@ func (f *failover) change(name string) error {
 	return errors.Join(os.Mkdir(filepath.Join(f.dir, name), 0o755), dir.Sync(), dir.Close())
 }
 
-// strike deals the blow, and returns how long after it a name had been changed, once writes are
+// inject deals the blow, and returns how long after it a name had been changed, once writes are
 // quick again.
-func (f *failover) strike(ctx context.Context, victim Node, programs ...*pace) (changed time.Duration, err error) {
+func (f *failover) inject(ctx context.Context, victim Node, programs ...*latencyTracker) (changed time.Duration, err error) {
 	if err := pause(ctx, 200*time.Millisecond+rand.N(600*time.Millisecond)); err != nil { // heartbeats come every half second
 		return 0, err
 	}
-	blownAt := time.Now()
+	injectedAt := time.Now()
 	switch f.row.Blow {
 	case Killed:
 		err = syscall.Kill(victim.PID, syscall.SIGKILL)
@@ -204,9 +204,9 @@ func (f *failover) strike(ctx context.Context, victim Node, programs ...*pace) (
 	if err == nil {
 		err = f.change("second")
 	}
-	changed = time.Since(blownAt)
+	changed = time.Since(injectedAt)
 	// A chunkserver that has not found the new leader stops when its lease ends, two seconds later.
-	for err == nil && slices.ContainsFunc(programs, func(p *pace) bool { return p.calmFor(blownAt.Add(time.Second)) < stallCalm }) {
+	for err == nil && slices.ContainsFunc(programs, func(p *latencyTracker) bool { return p.calmFor(injectedAt.Add(time.Second)) < stallCalm }) {
 		err = pause(ctx, 20*time.Millisecond)
 	}
 	return changed, err
@@ -226,7 +226,7 @@ func (f *failover) undo(ctx context.Context, victim Node) error {
 }
 
 // watchClock sleeps for a millisecond again and again.
-func watchClock(ctx context.Context, p *pace) {
+func watchClock(ctx context.Context, p *latencyTracker) {
 	for ctx.Err() == nil {
 		done := p.begin()
 		_ = pause(ctx, time.Millisecond) // its end shows above

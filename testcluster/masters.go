@@ -65,7 +65,7 @@ func (c *Cluster) mastersLocked() (addrs []string) {
 // startMasters founds the cluster, and has the other masters join it.
 func (c *Cluster) startMasters(ctx context.Context) error {
 	for i := range c.masters {
-		if err := c.startMaster(ctx, i); err != nil || c.cfg.alone {
+		if err := c.startMaster(ctx, i); err != nil || c.cfg.firstMasterOnly {
 			return err
 		}
 	}

@@ -141,7 +141,7 @@ func TestClusterGrows(t *testing.T) {
 	}
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			cfg := Config{Chunkservers: 3, MasterCount: 3, alone: true, Client: func(c *client.Config) { c.CacheNames = true }}
+			cfg := Config{Chunkservers: 3, MasterCount: 3, firstMasterOnly: true, Client: func(c *client.Config) { c.CacheNames = true }}
 			cfg.Faults = func(_ context.Context, _, method string) rpc.Fault {
 				if strings.HasPrefix(method, "/dfs.v1.Master/") { // so that names are still on their way when close returns
 					return rpc.Fault{Delay: time.Millisecond}
@@ -311,7 +311,7 @@ func TestRestoredFromThree(t *testing.T) {
 // the other, as a script does, and at last one at another address.
 func TestMastersRestarted(t *testing.T) {
 	suite.Long(t)
-	cfg := Config{Chunkservers: 3, alone: true}
+	cfg := Config{Chunkservers: 3, firstMasterOnly: true}
 	threeMasters(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		for i := range 50 {
@@ -324,7 +324,7 @@ func TestMastersRestarted(t *testing.T) {
 				cl.killMaster(i)
 			}
 		}
-		cl.cfg.alone = false
+		cl.cfg.firstMasterOnly = false
 		check(t, cl.startMasters(ctx))
 		for range 3 {
 			for i := range 3 {

@@ -176,14 +176,14 @@ func TestImageFromBeforeTheOthers(t *testing.T) {
 }
 
 func imageFromBefore(t *testing.T, masters int) {
-	threeMasters(t, Config{Chunkservers: 3, alone: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
+	threeMasters(t, Config{Chunkservers: 3, firstMasterOnly: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		check(t, cl.startMaster(ctx, masters-1))
 		time.Sleep(3 * time.Second)
 		image := filepath.Join(t.TempDir(), "image")
 		cl.killMaster(0)
 		check(t, os.CopyFS(image, os.DirFS(cl.masterDir(0))))
-		cl.cfg.alone = false
+		cl.cfg.firstMasterOnly = false
 		check(t, cl.startMasters(ctx))
 		for i := range 20 {
 			check(t, c.Mkdir(ctx, fmt.Sprint("/d", i), 0o755))

@@ -121,7 +121,7 @@ func (s *stallTrial) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	written, read := newPace(), newPace()
+	written, read := newLatencyTracker(), newLatencyTracker()
 	var writeErr, readErr error
 	wg.Go(func() { writeErr = s.write(running, c, written) })
 	wg.Go(func() { readErr = s.read(running, c, old, read) })
@@ -129,15 +129,15 @@ func (s *stallTrial) run(ctx context.Context) error {
 		if err := pause(ctx, 200*time.Millisecond+rand.N(600*time.Millisecond)); err != nil { // heartbeats come every half second
 			return err
 		}
-		blownAt := time.Now()
-		if err := s.strike(victim); err != nil {
+		injectedAt := time.Now()
+		if err := s.inject(victim); err != nil {
 			return err
 		}
 		for {
 			if err := pause(ctx, 20*time.Millisecond); err != nil {
 				return err
 			}
-			if written.calmFor(blownAt) >= stallCalm && read.calmFor(blownAt) >= stallCalm {
+			if written.calmFor(injectedAt) >= stallCalm && read.calmFor(injectedAt) >= stallCalm {
 				return nil
 			}
 		}
@@ -191,7 +191,7 @@ func (s *stallTrial) prepare(ctx context.Context, c *client.Client) (old string,
 }
 
 // write writes to the file of the trial.
-func (s *stallTrial) write(ctx context.Context, c *client.Client, p *pace) error {
+func (s *stallTrial) write(ctx context.Context, c *client.Client, p *latencyTracker) error {
 	f, err := c.OpenFile(context.WithoutCancel(ctx), s.path, os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -200,7 +200,7 @@ func (s *stallTrial) write(ctx context.Context, c *client.Client, p *pace) error
 }
 
 // writePieces writes piece after piece until ctx ends.
-func writePieces(ctx context.Context, f io.WriterAt, p *pace) error {
+func writePieces(ctx context.Context, f io.WriterAt, p *latencyTracker) error {
 	piece := make([]byte, stallPiece)
 	for n := int64(0); ctx.Err() == nil; n++ {
 		done := p.begin()
@@ -215,7 +215,7 @@ func writePieces(ctx context.Context, f io.WriterAt, p *pace) error {
 
 // read reads piece after piece of a file, opened anew each time it has been read, by a client that
 // keeps nothing.
-func (s *stallTrial) read(ctx context.Context, c *client.Client, path string, p *pace) error {
+func (s *stallTrial) read(ctx context.Context, c *client.Client, path string, p *latencyTracker) error {
 	f, err := c.OpenFile(context.WithoutCancel(ctx), path, os.O_RDONLY, 0)
 	if err != nil {
 		return err
@@ -232,7 +232,7 @@ func (s *stallTrial) read(ctx context.Context, c *client.Client, path string, p 
 	return f.Close()
 }
 
-func (s *stallTrial) strike(victim int) error {
+func (s *stallTrial) inject(victim int) error {
 	switch s.row.Blow {
 	case Frozen:
 		return s.p.signal(victim, syscall.SIGSTOP, true)
@@ -264,18 +264,18 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// pace follows operations that one program makes one after the other.
-type pace struct {
+// latencyTracker follows operations that one program makes one after the other.
+type latencyTracker struct {
 	mu      sync.Mutex
 	slowest time.Duration // guarded by mu
 	begunAt time.Time     // guarded by mu; of the one under way; zero: none is
 	slowAt  time.Time     // guarded by mu; end of the last slow one
 }
 
-func newPace() *pace { return &pace{} }
+func newLatencyTracker() *latencyTracker { return &latencyTracker{} }
 
 // begin notes that an operation begins; the function returned, that it has ended.
-func (p *pace) begin() (done func()) {
+func (p *latencyTracker) begin() (done func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.begunAt = time.Now()
@@ -291,7 +291,7 @@ func (p *pace) begin() (done func()) {
 }
 
 // calmFor returns for how long nothing has been slow, counted from an instant at the earliest.
-func (p *pace) calmFor(since time.Time) time.Duration {
+func (p *latencyTracker) calmFor(since time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
