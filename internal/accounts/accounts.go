@@ -19,8 +19,8 @@ type Directory interface {
 	GroupsOf(u *user.User) ([]string, error)
 }
 
-// fresh is for how long names are kept: a listing asks for the same few again and again.
-const fresh = 30 * time.Second
+// cacheTTL is for how long names are kept: a listing asks for the same few again and again.
+const cacheTTL = 30 * time.Second
 
 // Names answers from a Directory. It is safe for concurrent use.
 type Names struct {
@@ -59,7 +59,7 @@ func (n *Names) Group(gid uint32) string {
 
 func (n *Names) name(known map[uint32]string, id uint32, find func(id string) string) string {
 	n.mu.Lock()
-	if time.Since(n.since) > fresh {
+	if time.Since(n.since) > cacheTTL {
 		n.since = time.Now()
 		clear(n.users)
 		clear(n.groups)

@@ -28,15 +28,15 @@ type system struct {
 // System returns the names of this machine.
 func System() *Names {
 	s := &system{}
-	if conf, _ := os.ReadFile("/etc/nsswitch.conf"); beyondFiles(string(conf)) { // without one there are the files
+	if conf, _ := os.ReadFile("/etc/nsswitch.conf"); usesNameService(string(conf)) { // without one there are the files
 		s.run = firstLine
 	}
 	return New(s)
 }
 
-// beyondFiles reports whether an nsswitch.conf has accounts come from a server. Most machines name
+// usesNameService reports whether an nsswitch.conf has accounts come from a server. Most machines name
 // systemd, which is not worth a process for each unknown number.
-func beyondFiles(conf string) bool {
+func usesNameService(conf string) bool {
 	for line := range strings.Lines(conf) {
 		line, _, _ = strings.Cut(line, "#")
 		database, sources, _ := strings.Cut(line, ":")
@@ -60,14 +60,14 @@ func firstLine(program string, args ...string) string {
 	return line
 }
 
-// ask is run, unless the same was asked of late.
-func (s *system) ask(program, what, key string) string {
+// runCached is run, unless the same was asked of late.
+func (s *system) runCached(program, what, key string) string {
 	if s.run == nil {
 		return ""
 	}
 	command := program + " " + what + " " + key
 	s.mu.Lock()
-	if time.Since(s.since) > fresh {
+	if time.Since(s.since) > cacheTTL {
 		s.since, s.lines = time.Now(), map[string]string{}
 	}
 	line, ok := s.lines[command]
@@ -84,7 +84,7 @@ func (s *system) ask(program, what, key string) string {
 // entry returns name, password, id and at least one more field of an account. getent takes a name
 // that is a number for an id, and may spell other names in its own way.
 func (s *system) entry(database, key string, byName bool) ([]string, error) {
-	fields := strings.Split(s.ask("getent", database, key), ":")
+	fields := strings.Split(s.runCached("getent", database, key), ":")
 	if len(fields) < 4 || byName && fields[0] != key && !strings.ContainsFunc(key, unicode.IsLetter) {
 		return nil, fs.ErrNotExist
 	}
@@ -126,7 +126,7 @@ func (s *system) GroupByName(name string) (*user.Group, error) {
 }
 
 func (s *system) GroupsOf(u *user.User) ([]string, error) {
-	if ids := strings.Fields(s.ask("id", "-G", u.Username)); len(ids) > 0 {
+	if ids := strings.Fields(s.runCached("id", "-G", u.Username)); len(ids) > 0 {
 		return ids, nil
 	}
 	return u.GroupIds()

@@ -14,7 +14,7 @@ func TestBeyondFiles(t *testing.T) {
 		"passwd:\tfiles sss\r\n":                                                          true,
 		"passwd: files\n group : files [ NOTFOUND=return ] winbind":                       true,
 	} {
-		if got := beyondFiles(conf); got != want {
+		if got := usesNameService(conf); got != want {
 			t.Errorf("%q: %v", conf, got)
 		}
 	}

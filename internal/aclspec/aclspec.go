@@ -32,8 +32,8 @@ func (h How) TakesEntries() bool { return h != RemoveDefault && h != RemoveAll }
 // Entry is one of a list that Parse has read.
 type Entry struct {
 	client.ACLEntry
-	isDefault bool
-	ifRuns    bool // X: it may search a directory, and run what somebody may run
+	isDefault       bool
+	conditionalExec bool // X: it may search a directory, and run what somebody may run
 }
 
 // UnknownName is the error of Parse for a user or group that the machine does not know.
@@ -101,7 +101,7 @@ func (c Change) result(a *client.Attr) (access, def []client.ACLEntry) {
 				}
 			}
 			list = slices.DeleteFunc(list, func(old client.ACLEntry) bool { return old.Tag == e.Tag && (old.ID == e.ID || !old.Named()) })
-			if e.ifRuns && (a.Mode.IsDir() || a.Mode&0o111 != 0) {
+			if e.conditionalExec && (a.Mode.IsDir() || a.Mode&0o111 != 0) {
 				e.Perm |= 1
 			}
 			if c.How != Remove {
@@ -190,7 +190,7 @@ func parseEntry(names *accounts.Names, text string, withPerm bool) (e Entry, err
 		case c == 'x':
 			e.Perm |= 1
 		case c == 'X':
-			e.ifRuns = true
+			e.conditionalExec = true
 		case c >= '0' && c <= '7' && len(parts[2]) == 1:
 			e.Perm = client.ACLPerm(c - '0')
 		case c != '-':

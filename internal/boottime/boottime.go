@@ -41,7 +41,7 @@ func New(suspended func() time.Duration) *Clock {
 	if suspended != nil {
 		return &Clock{func(time.Time) time.Duration { return suspended() }}
 	}
-	m, startedAt := newMachine(kernelSuspended), time.Now()
+	m, startedAt := newSuspendTracker(kernelSuspended), time.Now()
 	return &Clock{func(now time.Time) time.Duration {
 		return m.suspended(now.Round(0).Sub(startedAt.Round(0)) - now.Sub(startedAt))
 	}}
@@ -62,59 +62,61 @@ func (c *Clock) Since(i Instant) time.Duration { return c.Now().Sub(i) }
 // Until returns how far ahead i is.
 func (c *Clock) Until(i Instant) time.Duration { return i.Sub(c.Now()) }
 
-// machine remembers for how long a machine has been suspended. To ask the kernel takes system
+// suspendTracker remembers for how long a machine has been suspended. To ask the kernel takes system
 // calls, too much for every read of a cached attribute. But a suspend moves the wall clock away
 // from the monotonic one, by as much as it lasts, so the kernel is asked only when the two have
 // moved apart. On virtual time they never do.
 //
 // That the wall clock was put forward by a second or more counts as a suspend, too: a virtual
 // machine that was paused may see it by nothing else. At worst a lease ends early, once.
-type machine struct {
-	ask func() time.Duration // the kernel
+type suspendTracker struct {
+	query func() time.Duration // the kernel
 
-	mu    sync.Mutex
-	asked time.Duration // guarded by mu: the most that it has said
-	apart atomic.Int64  // how far the clocks were apart when it was asked last; written with mu, after total
-	total atomic.Int64  // written with mu; only grows
+	mu       sync.Mutex
+	reported time.Duration // guarded by mu: the most that it has said
+	skew     atomic.Int64  // how far the clocks were apart when it was asked last; written with mu, after total
+	total    atomic.Int64  // written with mu; only grows
 }
 
-// movedApart is a difference that is not only due to the time between reading the one clock and the
+// minSkew is a difference that is not only due to the time between reading the one clock and the
 // other. Shorter suspends do not matter: leases have margins.
-const movedApart = time.Millisecond
+const minSkew = time.Millisecond
 
-// putForward is by how much the wall clock is put forward after a pause that matters.
-const putForward = time.Second
+// minJump is by how much the wall clock is put forward after a pause that matters.
+const minJump = time.Second
 
-func newMachine(ask func() time.Duration) *machine { return &machine{ask: ask, asked: ask()} }
+func newSuspendTracker(query func() time.Duration) *suspendTracker {
+	return &suspendTracker{query: query, reported: query()}
+}
 
 // suspended returns for how long the machine has been suspended since newMachine. apart is how much
 // further than the monotonic clock the wall clock has gone since then.
-func (m *machine) suspended(apart time.Duration) time.Duration {
-	if (apart - time.Duration(m.apart.Load())).Abs() >= movedApart {
-		m.look(apart)
+func (m *suspendTracker) suspended(skew time.Duration) time.Duration {
+	if (skew - time.Duration(m.skew.Load())).Abs() >= minSkew {
+		m.refresh(skew)
 	}
 	return time.Duration(m.total.Load())
 }
 
-func (m *machine) look(apart time.Duration) {
+func (m *suspendTracker) refresh(skew time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	asked := max(m.asked, m.ask())
-	passed := asked - m.asked
-	if forward := apart - time.Duration(m.apart.Load()); forward >= putForward {
+	reported := max(m.reported, m.query())
+	passed := reported - m.reported
+	if forward := skew - time.Duration(m.skew.Load()); forward >= minJump {
 		passed = max(passed, forward)
 	}
-	m.asked = asked
+	m.reported = reported
 	m.total.Add(int64(passed))
-	m.apart.Store(int64(apart))
+	m.skew.Store(int64(skew))
 }
 
 // kernelSuspended returns by how much CLOCK_BOOTTIME is ahead of CLOCK_MONOTONIC. They cannot be
 // read at the same time, so it reads again when much time has passed in between.
 func kernelSuspended() time.Duration {
-	for much := 10 * time.Microsecond; ; much *= 2 {
+	for tolerance := 10 * time.Microsecond; ; tolerance *= 2 {
 		before, boot, after := read(unix.CLOCK_MONOTONIC), read(unix.CLOCK_BOOTTIME), read(unix.CLOCK_MONOTONIC)
-		if after-before < much {
+		if after-before < tolerance {
 			return boot - before
 		}
 	}

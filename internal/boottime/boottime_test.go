@@ -9,7 +9,7 @@ import (
 // TestMachine moves the wall clock away from the monotonic one, by suspends and by setting it.
 func TestMachine(t *testing.T) {
 	kernel, asked := time.Hour, 0 // suspended before the process started
-	m := newMachine(func() time.Duration { asked++; return kernel })
+	m := newSuspendTracker(func() time.Duration { asked++; return kernel })
 	var apart, total time.Duration
 	for _, step := range []struct {
 		what               string

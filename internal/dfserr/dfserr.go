@@ -17,7 +17,7 @@ import (
 // Errorf returns an error that wraps the sentinel and says, in the words of format, what was being
 // done to which operand. The text reads "<words>: <sentinel>".
 func Errorf(sentinel error, format string, args ...any) error {
-	return &worded{text: fmt.Sprintf(format, args...) + ": " + sentinel.Error(), sentinel: sentinel}
+	return &textError{text: fmt.Sprintf(format, args...) + ": " + sentinel.Error(), sentinel: sentinel}
 }
 
 // Redirect is what a master that does not lead knows about the others.
@@ -55,21 +55,21 @@ func Words(err error) string {
 	return strings.TrimSuffix(err.Error(), ": "+s.Error())
 }
 
-// worded carries a text for people, which may have come over the wire, and a sentinel for programs.
-type worded struct {
+// textError carries a text for people, which may have come over the wire, and a sentinel for programs.
+type textError struct {
 	text     string
 	sentinel error
 }
 
-func (w *worded) Error() string { return w.text }
-func (w *worded) Unwrap() error { return w.sentinel }
+func (w *textError) Error() string { return w.text }
+func (w *textError) Unwrap() error { return w.sentinel }
 
 // Is reports whether target is the errno of the sentinel: those of package context do not know
 // theirs.
-func (w *worded) Is(target error) bool { return hasErrno(w.sentinel, target) }
+func (w *textError) Is(target error) bool { return hasErrno(w.sentinel, target) }
 
 // Timeout is what os.IsTimeout asks.
-func (w *worded) Timeout() bool { return errors.Is(w.sentinel, context.DeadlineExceeded) }
+func (w *textError) Timeout() bool { return errors.Is(w.sentinel, context.DeadlineExceeded) }
 
 // Class says what a client does about an error.
 type Class int

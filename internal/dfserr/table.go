@@ -222,7 +222,7 @@ func FromStatus(err error) error {
 		}
 		for i := range table {
 			if table[i].reason == info.GetReason() {
-				out := &worded{text: st.Message(), sentinel: table[i].sentinel}
+				out := &textError{text: st.Message(), sentinel: table[i].sentinel}
 				if cluster, err := strconv.ParseUint(info.GetMetadata()[clusterKey], 16, 64); err == nil {
 					return Redirected(out, Redirect{cluster, strings.Split(info.GetMetadata()[mastersKey], ","), info.GetMetadata()[leaderKey]})
 				}
@@ -232,13 +232,13 @@ func FromStatus(err error) error {
 	}
 	switch st.Code() {
 	case codes.Canceled:
-		return &worded{text: st.Message(), sentinel: context.Canceled}
+		return &textError{text: st.Message(), sentinel: context.Canceled}
 	case codes.DeadlineExceeded:
-		return &worded{text: st.Message(), sentinel: context.DeadlineExceeded}
+		return &textError{text: st.Message(), sentinel: context.DeadlineExceeded}
 	case codes.Unavailable:
-		return &worded{text: st.Message(), sentinel: ErrUnavailable}
+		return &textError{text: st.Message(), sentinel: ErrUnavailable}
 	case codes.Unimplemented:
-		return &worded{text: st.Message(), sentinel: ErrUnsupported}
+		return &textError{text: st.Message(), sentinel: ErrUnsupported}
 	}
 	return err
 }
@@ -253,14 +253,14 @@ func Errno(err error) syscall.Errno {
 		return r.errno
 	}
 	var n syscall.Errno
-	if errors.As(err, &n) && known(n) {
+	if errors.As(err, &n) && isOSErrno(n) {
 		return n
 	}
 	return syscall.EIO
 }
 
-// known reports whether os.IsExist, os.IsNotExist or os.IsPermission is about n.
-func known(n syscall.Errno) bool {
+// isOSErrno reports whether os.IsExist, os.IsNotExist or os.IsPermission is about n.
+func isOSErrno(n syscall.Errno) bool {
 	return n == syscall.ENOENT || n == syscall.EEXIST || n == syscall.EACCES || n == syscall.EPERM
 }
 
@@ -272,10 +272,10 @@ func ForOS(err error) error {
 	switch r := rowOf(err); {
 	case r == nil:
 		return err
-	case known(r.errno) && !errors.Is(err, ErrOutside):
+	case isOSErrno(r.errno) && !errors.Is(err, ErrOutside):
 		return r.errno
 	case !errors.Is(err, r.errno):
-		return &worded{text: err.Error(), sentinel: err}
+		return &textError{text: err.Error(), sentinel: err}
 	}
 	return err
 }
@@ -315,7 +315,7 @@ func FromReason(reason, text string) error {
 	}
 	for i := range table {
 		if table[i].reason == reason {
-			return &worded{text: text, sentinel: table[i].sentinel}
+			return &textError{text: text, sentinel: table[i].sentinel}
 		}
 	}
 	return errors.New(reason + ": " + text)

@@ -66,7 +66,7 @@ func TestErrnoOfEachRow(t *testing.T) {
 			if Errno(err) != r.errno {
 				t.Errorf("%s, %s: errno %v, want %v", r.reason, form, Errno(err), r.errno)
 			}
-			if !known(r.errno) && !errors.Is(err, r.sentinel) {
+			if !isOSErrno(r.errno) && !errors.Is(err, r.sentinel) {
 				t.Errorf("%s, %s: %v has lost its sentinel", r.reason, form, err)
 			}
 			for _, twin := range []error{fs.ErrNotExist, fs.ErrExist, fs.ErrPermission, fs.ErrInvalid, fs.ErrClosed} {

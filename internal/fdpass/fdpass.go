@@ -47,8 +47,8 @@ const (
 	requestSize = 40
 	answerSize  = 8
 
-	maxConns = 64              // served at once; the rest waits in the socket's queue
-	patience = 3 * time.Second // that either side has with the other
+	maxConns        = 64              // served at once; the rest waits in the socket's queue
+	exchangeTimeout = 3 * time.Second // that either side has with the other
 	// maxPath is how long the name of a unix socket may be.
 	maxPath = 107
 )
@@ -57,11 +57,11 @@ var magic = [4]byte{'d', 'f', 's', 'D'}
 
 // What an answer says.
 const (
-	statusHere     = 0
-	statusOther    = 1 // the process that was asked for is another one
-	statusNone     = 2 // no such log
-	statusMangled  = 3 // not a request of a version that is known
-	statusReserved = 4 // and above: unknown to this version
+	statusOK           = 0
+	statusWrongProcess = 1 // the process that was asked for is another one
+	statusNoLog        = 2 // no such log
+	statusMalformed    = 3 // not a request of a version that is known
+	statusReserved     = 4 // and above: unknown to this version
 )
 
 // Server hands out descriptors. Safe for concurrent use.
@@ -177,7 +177,7 @@ func (s *Server) drop(c *net.UnixConn) {
 
 // serve answers one request.
 func (s *Server) serve(c *net.UnixConn) {
-	if c.SetDeadline(time.Now().Add(patience)) != nil {
+	if c.SetDeadline(time.Now().Add(exchangeTimeout)) != nil {
 		return
 	}
 	var buf [requestSize + 1]byte
@@ -186,15 +186,15 @@ func (s *Server) serve(c *net.UnixConn) {
 		return
 	}
 	process, chunk, log, ok := decodeRequest(buf[:n])
-	status, f := byte(statusHere), (*os.File)(nil)
+	status, f := byte(statusOK), (*os.File)(nil)
 	switch {
 	case !ok:
-		status = statusMangled
+		status = statusMalformed
 	case process != s.process:
-		status = statusOther
+		status = statusWrongProcess
 	default:
 		if f, err = s.source(chunk, log); err != nil {
-			status = statusNone
+			status = statusNoLog
 		}
 	}
 	if f == nil {
@@ -218,7 +218,7 @@ func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, l
 	if len(path) > maxPath {
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "socket %.200q", path)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unixpacket", path)
@@ -250,11 +250,11 @@ func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, l
 	status, err := decodeAnswer(buf[:n])
 	switch {
 	case err != nil:
-	case status == statusOther:
+	case status == statusWrongProcess:
 		err = dfserr.Errorf(dfserr.ErrWrongCluster, "socket %s belongs to another process", path)
-	case status == statusNone:
+	case status == statusNoLog:
 		err = dfserr.Errorf(dfserr.ErrNotExist, "chunk %s has no log %016x (any more)", chunk, log)
-	case status != statusHere:
+	case status != statusOK:
 		err = dfserr.Errorf(dfserr.ErrUnavailable, "socket %s answers %d", path, status)
 	case f == nil && flags&syscall.MSG_CTRUNC != 0:
 		err = dfserr.Errorf(dfserr.ErrBusy, "socket %s: this process can open no more files", path)

@@ -150,7 +150,7 @@ func TestMangledRequests(t *testing.T) {
 		buf := make([]byte, 64)
 		n, err := c.Read(buf)
 		c.Close()
-		if status, derr := decodeAnswer(buf[:n]); err != nil || derr != nil || status != statusMangled {
+		if status, derr := decodeAnswer(buf[:n]); err != nil || derr != nil || status != statusMalformed {
 			t.Errorf("%q is answered %q, %v", b, buf[:n], err)
 		}
 	}
@@ -170,7 +170,7 @@ func TestCloseEndsConnections(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(begun); took >= patience {
+	if took := time.Since(begun); took >= exchangeTimeout {
 		t.Errorf("Close took %v", took)
 	}
 }
@@ -196,10 +196,10 @@ func TestBadAnswers(t *testing.T) {
 	}{
 		"nothing":          {nil, nil},
 		"text":             {[]byte("hello"), nil},
-		"long":             {append(encodeAnswer(statusHere), 0), syscall.UnixRights(fd)},
-		"no descriptor":    {encodeAnswer(statusHere), nil},
-		"two descriptors":  {encodeAnswer(statusNone), syscall.UnixRights(fd, fd)},
-		"refused and sent": {encodeAnswer(statusNone), syscall.UnixRights(fd)},
+		"long":             {append(encodeAnswer(statusOK), 0), syscall.UnixRights(fd)},
+		"no descriptor":    {encodeAnswer(statusOK), nil},
+		"two descriptors":  {encodeAnswer(statusNoLog), syscall.UnixRights(fd, fd)},
+		"refused and sent": {encodeAnswer(statusNoLog), syscall.UnixRights(fd)},
 		"unknown status":   {encodeAnswer(statusReserved), syscall.UnixRights(fd)},
 	} {
 		done := make(chan struct{})
@@ -294,7 +294,7 @@ func TestOutOfDescriptors(t *testing.T) {
 
 func FuzzDecode(f *testing.F) {
 	f.Add(encodeRequest(Process{1, 2, 3}, testChunk, testLog))
-	f.Add(encodeAnswer(statusNone))
+	f.Add(encodeAnswer(statusNoLog))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if p, chunk, log, ok := decodeRequest(b); ok && string(encodeRequest(p, chunk, log)) != string(b) {
 			t.Errorf("request %q is read as another", b)

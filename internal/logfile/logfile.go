@@ -23,15 +23,15 @@ type File struct {
 
 	openFile func(path string) (file, error)
 	file     file // nil: it has to be opened
-	is       fs.FileInfo
+	info     fs.FileInfo
 	missing  int64 // lines that are not in the file, of which it does not tell yet
 
 	failedAt time.Time // the last time that a failure was met of which log has not been told that it is over; zero: there is none
 }
 
-// calmAfter is how long a file has to be written without a failure until that is said: on a disk
+// recoveredAfter is how long a file has to be written without a failure until that is said: on a disk
 // that is full now and then there is room for a line or two.
-const calmAfter = time.Minute
+const recoveredAfter = time.Minute
 
 // file is what File needs of an *os.File.
 type file interface {
@@ -57,7 +57,7 @@ func (o *File) open() error {
 		return err
 	}
 	o.file = f
-	if o.is, err = f.Stat(); err != nil {
+	if o.info, err = f.Stat(); err != nil {
 		return errors.Join(err, o.Close())
 	}
 	return nil
@@ -73,12 +73,12 @@ func (o *File) Close() error {
 	return f.Close()
 }
 
-// follow opens the file that has the name now, if that is another one than before: logrotate
+// reopenIfRotated opens the file that has the name now, if that is another one than before: logrotate
 // renames it.
-func (o *File) follow() error {
+func (o *File) reopenIfRotated() error {
 	if o.file != nil {
 		now, err := os.Stat(o.path)
-		if err == nil && os.SameFile(now, o.is) {
+		if err == nil && os.SameFile(now, o.info) {
 			return nil
 		}
 		if err := o.Close(); err != nil {
@@ -98,24 +98,24 @@ func (o *File) Lost(count int64) {
 // Write appends whole lines, after one that says how many are missing before them. What cannot be
 // written is counted.
 func (o *File) Write(lines []byte, count int64) {
-	said := o.missing > 0
-	if said {
+	hasNotice := o.missing > 0
+	if hasNotice {
 		first := strconv.AppendInt(append(AppendTime(nil, time.Now()), "\tmissing="...), o.missing, 10)
 		lines = append(append(first, '\n'), lines...)
 	}
-	written, err := 0, o.follow()
+	written, err := 0, o.reopenIfRotated()
 	if err == nil {
 		written, err = o.file.Write(lines)
 	}
 	whole := bytes.LastIndexByte(lines[:written], '\n') + 1
-	there := int64(bytes.Count(lines[:whole], []byte{'\n'}))
-	if said && there > 0 {
-		o.missing, there = 0, there-1
+	stored := int64(bytes.Count(lines[:whole], []byte{'\n'}))
+	if hasNotice && stored > 0 {
+		o.missing, stored = 0, stored-1
 	}
-	o.missing += count - there
+	o.missing += count - stored
 	if err != nil {
 		if written > whole {
-			o.takeBack(int64(written - whole))
+			o.dropPartialLine(int64(written - whole))
 		}
 		o.failed(err)
 	}
@@ -131,18 +131,18 @@ func (o *File) failed(err error) {
 
 // Calm says when a failure is over.
 func (o *File) Calm(now time.Time) {
-	if !o.failedAt.IsZero() && o.missing == 0 && now.Sub(o.failedAt) >= calmAfter {
+	if !o.failedAt.IsZero() && o.missing == 0 && now.Sub(o.failedAt) >= recoveredAfter {
 		o.log.Info("the "+o.what+" is written again, and says how many lines are missing", "file", o.path)
 		o.failedAt = time.Time{}
 	}
 }
 
-// takeBack removes the beginning of a line for which there was no room, so that the next one stands
+// dropPartialLine removes the beginning of a line for which there was no room, so that the next one stands
 // by itself.
-func (o *File) takeBack(size int64) {
-	is, err := o.file.Stat()
+func (o *File) dropPartialLine(size int64) {
+	info, err := o.file.Stat()
 	if err == nil {
-		err = o.file.Truncate(is.Size() - size)
+		err = o.file.Truncate(info.Size() - size)
 	}
 	if err != nil {
 		o.log.Debug("half a line stays in the "+o.what, "file", o.path, "error", err)

@@ -124,7 +124,7 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("said to be over at once: %q", said.String())
 	}
 	for range 2 {
-		o.Calm(time.Now().Add(calmAfter))
+		o.Calm(time.Now().Add(recoveredAfter))
 	}
 	if got := said.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "written again") {
 		t.Errorf("not said once that it is over: %q", got)

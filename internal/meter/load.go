@@ -23,7 +23,7 @@ const (
 
 // Load returns the rates over the last Window, with all clients, or as many of the busiest as most
 // says if it is positive.
-func (m *Meter) Load(now time.Time, most int) *dfsv1.Load {
+func (m *Meter) Load(now time.Time, limit int) *dfsv1.Load {
 	m.sampleMu.Lock()
 	defer m.sampleMu.Unlock()
 	at := m.baseLocked(now)
@@ -52,17 +52,17 @@ func (m *Meter) Load(now time.Time, most int) *dfsv1.Load {
 		}
 	}
 	m.mu.RUnlock()
-	return finish(l, most)
+	return finish(l, limit)
 }
 
 // baseLocked returns the newest sample that is a Window old, or else the oldest.
 func (m *Meter) baseLocked(now time.Time) int {
 	at := m.newest
-	for range kept - 1 {
+	for range numSamples - 1 {
 		if now.Sub(m.samples[at].at) >= Window {
 			break
 		}
-		at = (at + kept - 1) % kept
+		at = (at + numSamples - 1) % numSamples
 	}
 	return at
 }
@@ -77,7 +77,7 @@ func addToBucket(l *dfsv1.Load, bucket int, rate float64) {
 }
 
 // finish computes the quantiles, and sorts and cuts the lists.
-func finish(l *dfsv1.Load, most int) *dfsv1.Load {
+func finish(l *dfsv1.Load, limit int) *dfsv1.Load {
 	l.SmallWriteMedianNs = int64(quantile(l.SmallWriteBuckets, l.SmallWrites, 0.5))
 	l.SmallWriteP99Ns = int64(quantile(l.SmallWriteBuckets, l.SmallWrites, 0.99))
 	slices.SortFunc(l.Refused, func(a, b *dfsv1.Load_Refusal) int {
@@ -87,15 +87,15 @@ func finish(l *dfsv1.Load, most int) *dfsv1.Load {
 	slices.SortFunc(l.Clients, func(a, b *dfsv1.Load_Client) int {
 		return cmp.Or(cmp.Compare(weight(b), weight(a)), cmp.Compare(a.Name, b.Name))
 	})
-	if most > 0 {
-		l.Clients = l.Clients[:min(len(l.Clients), most)]
+	if limit > 0 {
+		l.Clients = l.Clients[:min(len(l.Clients), limit)]
 	}
 	return l
 }
 
 // Sum returns what several servers do together, with the busiest clients as of Meter.Load. It
 // changes none of the loads, of which some may be nil.
-func Sum(loads []*dfsv1.Load, most int) *dfsv1.Load {
+func Sum(loads []*dfsv1.Load, limit int) *dfsv1.Load {
 	sum := &dfsv1.Load{}
 	refused, clients := map[string]*dfsv1.Load_Refusal{}, map[string]*dfsv1.Load_Client{}
 	for _, l := range loads {
@@ -124,7 +124,7 @@ func Sum(loads []*dfsv1.Load, most int) *dfsv1.Load {
 			to.Calls, to.Read, to.Written = to.Calls+c.Calls, to.Read+c.Read, to.Written+c.Written
 		}
 	}
-	return finish(sum, most)
+	return finish(sum, limit)
 }
 
 // Sound reports whether a load that another server tells is there, and fit to be kept, summed up

@@ -21,8 +21,8 @@ const (
 	Window = 10 * time.Second
 	// Every is how often Sample is to be called at least.
 	Every = 2 * time.Second
-	// kept is how many samples it takes for that.
-	kept = int(Window/Every) + 2
+	// numSamples is how many samples it takes for that.
+	numSamples = int(Window/Every) + 2
 	// maxClients is how many clients are told apart within a window.
 	maxClients = 1024
 )
@@ -75,7 +75,7 @@ func (u *usage) load() Use {
 // client is one that was busy of late.
 type client struct {
 	usage
-	samples [kept]Use // guarded by Meter.sampleMu; as Meter.samples. Zero from before it came.
+	samples [numSamples]Use // guarded by Meter.sampleMu; as Meter.samples. Zero from before it came.
 }
 
 // Meter has the counters of one server. Safe for concurrent use.
@@ -91,8 +91,8 @@ type Meter struct {
 	clients map[Who]*client // guarded by mu
 
 	sampleMu sync.Mutex
-	samples  [kept]sample // guarded by sampleMu; a ring
-	newest   int          // guarded by sampleMu
+	samples  [numSamples]sample // guarded by sampleMu; a ring
+	newest   int                // guarded by sampleMu
 }
 
 // sample is the counters at an instant.
@@ -163,9 +163,9 @@ func (m *Meter) Sample(now time.Time) {
 	if now.Sub(m.samples[m.newest].at) < Every-Every/10 {
 		return
 	}
-	m.newest = (m.newest + 1) % kept
+	m.newest = (m.newest + 1) % numSamples
 	m.samples[m.newest] = m.read(now)
-	oldest := (m.newest + 1) % kept
+	oldest := (m.newest + 1) % numSamples
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for who, c := range m.clients {

@@ -23,8 +23,8 @@ const (
 	probeTimeout = time.Second
 )
 
-// finding is the next master that a probe finds worth asking.
-type finding struct {
+// probeResult is the next master that a probe finds worth asking.
+type probeResult struct {
 	done chan struct{} // closed when addr is set
 	addr string
 }
@@ -39,7 +39,7 @@ func (r *Resolver) Watch(ctx context.Context, c *Choice, giveUp func(), waiting 
 	}
 	return time.AfterFunc(after, func() {
 		for len(r.Choose().addrs) > 1 && waiting() {
-			next := r.finding.Load()
+			next := r.nextResult.Load()
 			r.probeAll(ctx, c)
 			select {
 			case <-next.done:
@@ -89,8 +89,8 @@ func (r *Resolver) probeAll(ctx context.Context, silent *Choice) {
 			better = p.addr
 		case p.addr == silent.addr:
 			absent = !errors.Is(p.err, dfserr.ErrNotLeader)
-			r.noteProbe(p)
-		case r.noteProbe(p) && errors.Is(p.err, dfserr.ErrNotLeader):
+			r.recordProbe(p)
+		case r.recordProbe(p) && errors.Is(p.err, dfserr.ErrNotLeader):
 			follower = p.addr
 		}
 	}
@@ -101,13 +101,13 @@ func (r *Resolver) probeAll(ctx context.Context, silent *Choice) {
 		return
 	}
 	r.moveTo(better)
-	found := r.finding.Swap(&finding{done: make(chan struct{})})
+	found := r.nextResult.Swap(&probeResult{done: make(chan struct{})})
 	found.addr = better
 	close(found.done)
 }
 
-// noteProbe records a failed probe, and reports whether that is the first news of the address.
-func (r *Resolver) noteProbe(p probed) bool {
+// recordProbe records a failed probe, and reports whether that is the first news of the address.
+func (r *Resolver) recordProbe(p probed) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.failures[p.addr] != nil {

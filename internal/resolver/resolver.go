@@ -41,10 +41,10 @@ type Config struct {
 
 // Resolver is safe for concurrent use.
 type Resolver struct {
-	cfg     Config
-	choice  atomic.Pointer[Choice] // written with mu held
-	probing atomic.Bool
-	finding atomic.Pointer[finding]
+	cfg        Config
+	choice     atomic.Pointer[Choice] // written with mu held
+	probing    atomic.Bool
+	nextResult atomic.Pointer[probeResult]
 
 	mu       sync.Mutex
 	failures map[string]error // guarded by mu: the last of each address since a leader answered
@@ -71,7 +71,7 @@ func New(cfg Config) *Resolver {
 		addrs = []string{""} // dialling it fails with ErrInvalid
 	}
 	r.choice.Store(&Choice{addr: addrs[0], addrs: addrs})
-	r.finding.Store(&finding{done: make(chan struct{})})
+	r.nextResult.Store(&probeResult{done: make(chan struct{})})
 	return r
 }
 
