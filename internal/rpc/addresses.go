@@ -2,7 +2,7 @@ package rpc
 
 import "slices"
 
-// Addresses returns the addresses of all lists, each once, in order.
+// Addresses concatenates the lists and removes duplicates, keeping the order.
 func Addresses(lists ...[]string) (all []string) {
 	for _, addr := range slices.Concat(lists...) {
 		if !slices.Contains(all, addr) {

@@ -9,23 +9,24 @@ import (
 	grpcpeer "google.golang.org/grpc/peer"
 )
 
-// Answered is a call that a server has answered, or turned away. Its messages may be kept, and are
-// not to be changed.
+// Answered describes a call that a server has answered or refused. The receiver may keep its
+// messages but must not modify them.
 type Answered struct {
 	Method string // "/package.Service/Method"
-	// Request is the message of the call; nil of a stream that was turned away, and of one on which
-	// the client sends many.
+	// Request is the call's request. It is nil for a refused stream and for a client-streaming
+	// call.
 	Request any
-	// Reply is the answer; nil, or a nil pointer, when the call has failed, and of streams.
+	// Reply is the call's reply. It is nil, or a nil pointer, for a failed call and for a stream.
 	Reply any
-	// Err is what the handler has returned, or why the call was turned away.
+	// Err is the handler's error, or the reason for the refusal.
 	Err error
-	// Took is the time from when the call had its turn.
+	// Took is the call's latency, counted from when it got its admission slot.
 	Took time.Duration
 }
 
-// CallerAddr returns the IP address from which the call comes that a handler's context belongs to,
-// be it a loopback address; on a network in memory the host's name. "" when it is not known.
+// CallerAddr returns the source IP address, even a loopback one, of the call that a handler's
+// context belongs to. On an in-memory network it returns the host's name. It returns "" if the
+// source is unknown.
 func CallerAddr(ctx context.Context) string {
 	ip, host := CallerIP(ctx)
 	if ip.IsValid() {
@@ -34,7 +35,7 @@ func CallerAddr(ctx context.Context) string {
 	return host
 }
 
-// CallerIP is CallerAddr without making text of an IP address: it returns either that or the host.
+// CallerIP is like CallerAddr, but does not format the IP address. It returns either ip or host.
 func CallerIP(ctx context.Context) (ip netip.Addr, host string) {
 	p, ok := grpcpeer.FromContext(ctx)
 	if !ok {
@@ -48,7 +49,7 @@ func CallerIP(ctx context.Context) (ip netip.Addr, host string) {
 	return ip, host
 }
 
-// reportAnswered tells whoever wants to know that a call was answered.
+// reportAnswered calls the ServerOptions.Answered hook, if there is one.
 func (e serverEdge) reportAnswered(ctx context.Context, a Answered, began time.Time) {
 	if e.answered != nil {
 		a.Took = time.Since(began)
@@ -56,7 +57,7 @@ func (e serverEdge) reportAnswered(ctx context.Context, a Answered, began time.T
 	}
 }
 
-// requestRecorder keeps the message of a call whose answer is a stream.
+// requestRecorder keeps the request of a server-streaming call.
 type requestRecorder struct {
 	serverStream
 	message any

@@ -6,18 +6,18 @@ import (
 	"time"
 )
 
-// Backoff is the waiting of one retry loop: pauses that double from First to Last, each drawn at
-// random from its upper half. It belongs to one goroutine.
+// Backoff paces one retry loop. Its interval doubles from First to Last, and each pause is drawn at
+// random from the upper half of the interval. It is not safe for concurrent use.
 type Backoff struct {
 	First, Last time.Duration
 
 	next time.Duration // zero: First
 }
 
-// Skip goes on as if n pauses had been waited for since the beginning.
+// Skip sets the interval to its value after n pauses.
 func (b *Backoff) Skip(n int) { b.next = min(b.Last, b.First<<min(max(n, 0), 20)) }
 
-// Reset begins anew with First.
+// Reset sets the interval back to First.
 func (b *Backoff) Reset() { b.next = 0 }
 
 // Wait waits for the next pause, or returns ctx's error when that ends first.

@@ -15,17 +15,17 @@ const (
 	maxTier = 22
 )
 
-// Buffers is a pool of byte buffers in power-of-two sizes from 1 KiB to 4 MiB; larger ones are
-// allocated and left to the collector. Unlike grpc's own pool it does not clear what it hands out,
-// so only its first length bytes, once written, mean anything. It implements mem.BufferPool, is
-// safe for concurrent use, and must not be copied.
+// Buffers is a pool of byte buffers in power-of-two sizes from 1 KiB to 4 MiB. Larger buffers are
+// allocated and left to the garbage collector. Unlike gRPC's own pool it does not zero buffers, so
+// only bytes that the caller has written are meaningful. It implements mem.BufferPool, is safe for
+// concurrent use, and must not be copied.
 type Buffers struct {
 	tiers [maxTier - minTier + 1]sync.Pool
 }
 
 var _ mem.BufferPool = (*Buffers)(nil)
 
-// NewBuffers returns an empty pool. One per process is meant, shared by its server and its Pool.
+// NewBuffers returns an empty pool. A process should have one, shared by its server and its Pool.
 func NewBuffers() *Buffers { return &Buffers{} }
 
 // Get returns a buffer of the given length with arbitrary content.
@@ -55,8 +55,8 @@ func (b *Buffers) Put(p *[]byte) {
 	b.tiers[tierFor(c)-minTier].Put(p)
 }
 
-// Frame returns an empty payload buffer with room for dfs.FrameSize bytes, to be filled and then
-// wrapped with Own.
+// Frame returns a payload buffer of dfs.FrameSize bytes, which the caller fills and then wraps with
+// Own.
 func (b *Buffers) Frame() *[]byte { return b.Get(dfs.FrameSize) }
 
 // Own makes a reference-counted buffer, with one reference, out of a slice that came from Get. The
@@ -71,16 +71,16 @@ func tierFor(n int) int {
 	return bits.Len(uint(n - 1))
 }
 
-// lent is a mem.BufferPool for exactly one buffer: "putting it back" tells its lender.
+// lent is a mem.BufferPool for exactly one buffer. Its Put notifies the buffer's owner.
 type lent struct{ released func() }
 
 func (l lent) Get(length int) *[]byte { p := make([]byte, length); return &p }
 func (l lent) Put(*[]byte)            { l.released() }
 
-// Lend makes a reference-counted buffer, with one reference, out of memory that stays the caller's.
-// The bytes must not change until released is called, once, when the last reference is freed: by
-// the sender's Frame.Free and by gRPC when the bytes are on the wire or the call has ended,
-// whichever is later; it may run on any goroutine and must not block. A small p is copied and
+// Lend wraps memory that the caller still owns in a reference-counted buffer with one reference.
+// The caller must not modify p until released is called. That happens once, when both the sender
+// (Frame.Free) and gRPC have freed their references; gRPC does so when the bytes are on the wire or
+// the call has ended. released may run on any goroutine and must not block. A small p is copied and
 // released at once.
 func Lend(p []byte, released func()) mem.Buffer {
 	if mem.IsBelowBufferPoolingThreshold(cap(p)) {

@@ -17,15 +17,15 @@ import (
 )
 
 // CallConn makes unary calls to one peer over a call stream, which the peer must serve
-// (RegisterCalls). Deadlines, cancellation, errors and a test's faults are as for unary calls on a
-// connection of the Pool; call options have no effect. Streams go over the connection as usual.
-// Safe for concurrent use.
+// (RegisterCalls). Deadlines, cancellation, errors and injected faults behave as for unary calls on
+// a Pool connection, but call options have no effect. Streaming calls use the connection directly.
+// CallConn is safe for concurrent use.
 type CallConn struct {
 	pool *Pool
 	peer *peer
 	cc   *grpc.ClientConn
 
-	mu      sync.Mutex  // before Pool.mu
+	mu      sync.Mutex  // acquired before Pool.mu
 	current *callStream // guarded by mu; nil: the next call opens one
 }
 
@@ -36,8 +36,8 @@ func (p *Pool) GetCalls(addr string, id dfs.ServerID) (*CallConn, error) {
 	return p.getCalls(peerKey{addr: addr, server: id})
 }
 
-// GetApart is GetCalls over a connection that nothing else uses, so that questions do not wait
-// behind file bytes.
+// GetApart is like GetCalls, but uses a dedicated connection, so that small calls do not queue
+// behind file data.
 func (p *Pool) GetApart(addr string, id dfs.ServerID) (*CallConn, error) {
 	return p.getCalls(peerKey{addr: addr, server: id, dedicated: true})
 }
@@ -94,7 +94,7 @@ func (c *CallConn) call(ctx context.Context, method string, args, reply any) err
 	}
 	s.out.add(ctx, requestOverhead+len(method)+len(message), func(b []byte) []byte {
 		return appendRequest(b, id, timeout, method, message)
-	}) // false: the stream's end or the context's shows below
+	}) // if add fails, the stream or the context has ended, which the select sees
 	select {
 	case a := <-waiting:
 		if a.err != nil {
@@ -106,14 +106,15 @@ func (c *CallConn) call(ctx context.Context, method string, args, reply any) err
 		return nil
 	case <-ctx.Done():
 		if s.forget(id) {
-			// Without room it is not sent, and the handler's own time-out will have to do.
+			// If the outbox is full the cancel is dropped, and the handler runs until its own
+			// timeout.
 			s.out.add(ctx, requestOverhead, func(b []byte) []byte { return appendCancel(b, id) })
 		}
 		return status.FromContextError(ctx.Err()).Err()
 	}
 }
 
-// requestOverhead is more than a record takes besides its method and message.
+// requestOverhead is an upper bound on a record's size, excluding its method and message.
 const requestOverhead = 32
 
 // begin registers a call on the current stream, or a new one.
@@ -132,7 +133,7 @@ func (c *CallConn) begin() (s *callStream, id uint64, waiting <-chan answer, err
 	}
 	s = &callStream{out: newOutbox(c.pool.opts.Buffers), calls: make(map[uint64]chan<- answer)}
 	c.current = s
-	id, waiting, _ = s.register() // before it can break
+	id, waiting, _ = s.register() // register before the stream starts, so that this cannot fail
 	c.pool.streams.Go(func() { s.run(c.cc) })
 	return s, id, waiting, nil
 }
@@ -146,13 +147,13 @@ type callStream struct {
 	last  uint64                   // guarded by mu; highest number given to a call
 }
 
-// answer is what became of a call.
+// answer is the result of a call.
 type answer struct {
 	message []byte
 	err     error
 }
 
-// register makes room for an answer; it is false on a broken stream.
+// register allocates a call id and a channel for the answer. ok is false if the stream is broken.
 func (s *callStream) register() (id uint64, waiting <-chan answer, ok bool) {
 	ch := make(chan answer, 1)
 	s.mu.Lock()
@@ -174,8 +175,8 @@ func (s *callStream) forget(id uint64) bool {
 	return ok
 }
 
-// run opens the stream, sends and receives until it breaks, and gives the calls that are left its
-// error.
+// run opens the stream, sends and receives until it breaks, and then fails the outstanding calls
+// with its error.
 func (s *callStream) run(cc *grpc.ClientConn) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var others sync.WaitGroup
@@ -200,10 +201,11 @@ func (s *callStream) run(cc *grpc.ClientConn) {
 	others.Wait()
 }
 
-// callsIdle is for how long nothing is called, at least, before a call stream is ended.
+// callsIdle is the minimum time without calls after which a call stream is closed.
 const callsIdle = time.Minute
 
-// closeWhenIdle ends the stream when it is idle: the connection could never be closed otherwise.
+// closeWhenIdle ends the stream once it is idle. An open stream would keep the connection from ever
+// closing.
 func (s *callStream) closeWhenIdle(ctx context.Context, end context.CancelFunc) {
 	tick := time.NewTicker(callsIdle)
 	defer tick.Stop()
@@ -227,7 +229,7 @@ func (s *callStream) closeWhenIdle(ctx context.Context, end context.CancelFunc) 
 	}
 }
 
-// receive hands out answers until the stream breaks.
+// receive delivers answers until the stream breaks.
 func (s *callStream) receive(stream grpc.ClientStream) error {
 	var f Frame
 	for {
@@ -242,8 +244,8 @@ func (s *callStream) receive(stream grpc.ClientStream) error {
 	}
 }
 
-// deliver hands a record to the call that waits for it; one that nobody waits for any more is
-// dropped.
+// deliver passes a record to the call that waits for it. It drops the record if the caller has
+// given up.
 func (s *callStream) deliver(r record) error {
 	var a answer
 	switch r.kind {

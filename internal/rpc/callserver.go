@@ -19,11 +19,14 @@ type CallService struct {
 	Impl any // implements the service
 }
 
-// RegisterCalls makes s serve call streams (Pool.GetCalls) for services, which are registered with
-// s as well. Handlers see no difference.
+// RegisterCalls makes s serve call streams (Pool.GetCalls) for the services, which the caller also
+// registers with s. Handlers cannot tell the two transports apart.
 func RegisterCalls(s grpc.ServiceRegistrar, o ServerOptions, services ...CallService) {
 	o = o.withDefaults()
-	c := &callServer{edge: serverEdge{o.Logger, o.ID, o.Deployment, o.Guard, o.Answered}, acquireSlot: o.Turn, buffers: o.Buffers, methods: make(map[string]callMethod)}
+	c := &callServer{
+		edge: serverEdge{o.Logger, o.ID, o.Deployment, o.Guard, o.Answered}, acquireSlot: o.Turn,
+		buffers: o.Buffers, methods: make(map[string]callMethod),
+	}
 	for _, service := range services {
 		for _, m := range service.Desc.Methods {
 			c.methods["/"+service.Desc.ServiceName+"/"+m.MethodName] = callMethod{service.Impl, m.Handler}
@@ -48,18 +51,18 @@ type callMethod struct {
 	handle grpc.MethodHandler
 }
 
-// servedStream is one call stream at its server.
+// servedStream is the server side of one call stream.
 type servedStream struct {
 	*callServer
 	ctx   context.Context
 	out   *outbox
-	work  chan servedCall // to goroutines that have handled one call and wait for another
+	work  chan servedCall // feeds idle worker goroutines
 	slots chan struct{}   // one for each call in progress
 	wg    sync.WaitGroup
 
 	mu    sync.Mutex
 	calls map[uint64]context.CancelFunc // guarded by mu; in progress
-	idle  int                           // guarded by mu; goroutines waiting at work
+	idle  int                           // guarded by mu; workers that wait on work
 }
 
 // servedCall is a call in progress.
@@ -68,7 +71,7 @@ type servedCall struct {
 	ctx     context.Context
 	method  callMethod
 	message []byte
-	release func() // ends its turn
+	release func() // releases its admission slot
 }
 
 // serve handles a stream's calls until it ends.
@@ -80,7 +83,7 @@ func (c *callServer) serve(_ any, stream grpc.ServerStream) error {
 	}
 	s.wg.Go(func() {
 		s.out.send(ctx, stream)
-		cancel() // what cannot be answered need not be done
+		cancel() // replies can no longer be sent, so stop the handlers
 	})
 	err := s.receive(stream)
 	cancel()
@@ -103,7 +106,7 @@ func (s *servedStream) receive(stream grpc.ServerStream) error {
 	}
 }
 
-// take begins a call or ends one's context. It waits while too many are in progress.
+// take starts or cancels a call. It blocks while too many calls are in progress.
 func (s *servedStream) take(r record) error {
 	switch r.kind {
 	case recordCancel:
@@ -159,18 +162,18 @@ func (s *servedStream) take(r record) error {
 	select {
 	case s.work <- call:
 		return nil
-	case <-s.ctx.Done(): // who waited may be gone
+	case <-s.ctx.Done(): // the idle worker may have exited
 		cancel()
 		release()
 		return s.ctx.Err()
 	}
 }
 
-// maxTimeoutMicros keeps a time-out within a time.Duration.
+// maxTimeoutMicros keeps a timeout within the range of time.Duration.
 const maxTimeoutMicros = uint64(1<<63-1) / 1000
 
-// handleMany handles a call, and then others: a goroutine that stays need not grow its stack again.
-// At most streamWorkers wait.
+// handleMany handles a call and then waits for more, because a reused goroutine need not grow its
+// stack again. At most streamWorkers goroutines wait.
 func (s *servedStream) handleMany(call servedCall) {
 	for {
 		s.handle(call)
@@ -206,7 +209,7 @@ func (s *servedStream) handle(call servedCall) {
 		err = dfserr.Errorf(dfserr.ErrTooBig, "reply of %d bytes, the limit is %d", len(message), maxRecord)
 	}
 	if err != nil {
-		// Of what a status is made of, only the text is of any length.
+		// Only the text of a status is unbounded, and failureOf drops it if it is too long.
 		kind, message = recordFailure, failureOf(err)
 	}
 	s.mu.Lock()

@@ -11,9 +11,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Many small calls share one stream, the call stream: an HTTP/2 stream of its own for each, with
-// its headers and its goroutines, is most of the processor time of a small call. Messages in both
-// directions are Frames without a header whose payload is any number of records:
+// Many small calls share one stream, the call stream, because a separate HTTP/2 stream with its
+// headers and goroutines accounts for most of a small call's CPU time. Messages in both directions
+// are Frames without a header, whose payload is a sequence of records:
 //
 //	type (1 byte), call (uvarint), then by type
 //	request: time-out in microseconds (uvarint, 0: none), method (uvarint length, bytes), message (uvarint length, bytes)
@@ -21,9 +21,9 @@ import (
 //	failure: google.rpc.Status (uvarint length, bytes)
 //	cancel:  nothing
 //
-// A call is the client's number for it, used once per stream. Each request is answered by one reply
-// or failure, in any order. A cancel ends the context of the handler, whose answer then interests
-// nobody.
+// call is an id that the client chooses and uses once per stream. The server answers each request
+// with one reply or failure, in any order. A cancel record cancels the handler's context, and the
+// client ignores the answer.
 const (
 	recordRequest = 1
 	recordReply   = 2
@@ -31,8 +31,8 @@ const (
 	recordCancel  = 4
 )
 
-// callsMethod is the stream's name; it is no service of package proto because this package carries
-// any.
+// callsMethod is the stream's gRPC name. The service is not defined in package proto, because it
+// carries calls of any service.
 const (
 	callsService = "dfs.rpc.Calls"
 	callsStream  = "Carry"
@@ -49,7 +49,7 @@ const (
 	maxMethod = 256
 )
 
-// record is one parsed record. The slices lie in what was parsed.
+// record is one parsed record. Its slices alias the parsed buffer.
 type record struct {
 	kind          byte
 	call          uint64
@@ -135,7 +135,7 @@ func records(b []byte, each func(record) error) error {
 	return nil
 }
 
-// outbox gathers records, of any number of goroutines, for the one that sends them.
+// outbox collects records from any number of goroutines for the one goroutine that sends them.
 type outbox struct {
 	buffers *Buffers
 	wake    chan struct{} // buffered: there is something to send
@@ -143,16 +143,16 @@ type outbox struct {
 	mu      sync.Mutex
 	full    []*[]byte     // guarded by mu; complete batches
 	last    *[]byte       // guarded by mu; the batch that is being filled; nil: none
-	bytes   int           // guarded by mu; in all of them
-	drained chan struct{} // guarded by mu; closed when bytes has fallen; nil: nobody waits
+	bytes   int           // guarded by mu; total size of the batches
+	drained chan struct{} // guarded by mu; closed when the queue is emptied; nil without waiters
 	closed  bool          // guarded by mu
 }
 
 func newOutbox(b *Buffers) *outbox { return &outbox{buffers: b, wake: make(chan struct{}, 1)} }
 
-// add appends a record, which write puts at the end of what it is given and which takes at most
-// size bytes. It waits while too much is queued, and returns false when ctx has ended or the outbox
-// has been closed: the record is not sent then.
+// add queues a record of at most size bytes, which write appends to its argument. add blocks while
+// the queue is full. It returns false, without queueing the record, if the outbox is closed or ctx
+// ends while it waits.
 func (o *outbox) add(ctx context.Context, size int, write func([]byte) []byte) bool {
 	for {
 		o.mu.Lock()
@@ -180,7 +180,7 @@ func (o *outbox) add(ctx context.Context, size int, write func([]byte) []byte) b
 	if o.last == nil {
 		want := size
 		if o.bytes > 0 {
-			want = max(size, batchBytes) // the sender is behind
+			want = max(size, batchBytes) // the sender has a backlog, so more records are likely
 		}
 		o.last = o.buffers.Get(want)
 		*o.last = (*o.last)[:0]
@@ -196,7 +196,7 @@ func (o *outbox) add(ctx context.Context, size int, write func([]byte) []byte) b
 	return true
 }
 
-// take returns all that is queued.
+// take removes and returns all queued batches.
 func (o *outbox) take() []*[]byte {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -212,7 +212,7 @@ func (o *outbox) take() []*[]byte {
 	return batches
 }
 
-// close forgets what is queued and refuses more.
+// close discards the queued records and refuses new ones.
 func (o *outbox) close() {
 	o.mu.Lock()
 	o.closed = true
@@ -235,7 +235,7 @@ func (o *outbox) send(ctx context.Context, stream interface{ SendMsg(m any) erro
 			f := Frame{Data: mem.BufferSlice{o.buffers.Own(b)}}
 			err := stream.SendMsg(&f)
 			f.Free()
-			if err != nil { // the receiving side gets to know why
+			if err != nil { // RecvMsg on this stream reports the cause
 				for _, rest := range batches[i+1:] {
 					o.buffers.Put(rest)
 				}

@@ -10,13 +10,13 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Clones of a cluster have its id and its certificates. Only their deployment tells them apart
-// (docs/adr/0055-deployments.md), so a caller that knows its deployment names it in the user agent
-// of every connection, and a server of another deployment refuses the calls.
+// Clones of a cluster share its id and its certificates, and differ only in their deployment
+// (docs/adr/0055-deployments.md). A caller that knows its deployment therefore names it in the user
+// agent of every connection, and a server of another deployment refuses the calls.
 
 const deploymentToken = " dfs-deployment/"
 
-// userAgent returns what a pool's connections say about their process.
+// userAgent returns the user agent of a pool's connections.
 func userAgent(d *dfs.Deployment) string {
 	if d == nil {
 		return findsMasters
@@ -24,8 +24,8 @@ func userAgent(d *dfs.Deployment) string {
 	return findsMasters + deploymentToken + string(*d)
 }
 
-// CallerDeployment returns the deployment that a call names. Newcomers and earlier releases name
-// none.
+// CallerDeployment returns the deployment that a call names. Joining members and earlier releases
+// name none.
 func CallerDeployment(ctx context.Context) (d dfs.Deployment, named bool) {
 	for _, agent := range metadata.ValueFromIncomingContext(ctx, "user-agent") {
 		if _, rest, ok := strings.Cut(agent, deploymentToken); ok {
@@ -36,14 +36,15 @@ func CallerDeployment(ctx context.Context) (d dfs.Deployment, named bool) {
 	return "", false
 }
 
-// WrongDeployment is the refusal of a caller from another deployment. It wraps ErrUnavailable, so
-// that the caller goes on to its other addresses.
+// WrongDeployment returns the error for a caller from another deployment. It wraps ErrUnavailable,
+// so that the caller tries its other addresses.
 func WrongDeployment(caller, own dfs.Deployment) error {
 	return dfserr.Errorf(dfserr.ErrUnavailable, "this server belongs to %s of the cluster, and the caller to %s. "+
-		"If the cluster has moved, run the same 'dfs relocate' on every machine; if one of the two is a clone, keep them apart", own.Describe(), caller.Describe())
+		"If the cluster has moved, run the same 'dfs relocate' on every machine; if one of the two is a clone, keep them apart",
+		own.Describe(), caller.Describe())
 }
 
-// CalledAt returns the address that the caller has dialled, "" when it has named a server's id.
+// CalledAt returns the address that the caller dialled, or "" if the caller named a server id.
 func CalledAt(ctx context.Context) string {
 	for _, authority := range metadata.ValueFromIncomingContext(ctx, ":authority") {
 		if !strings.HasSuffix(authority, serverSuffix) {

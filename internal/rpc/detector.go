@@ -13,18 +13,18 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Vigil tells chunkservers that have stopped from those that are slow. To the network a frozen
-// process looks like a busy one: the kernel accepts its connections and acknowledges its packets.
-// So a server that somebody waits for is asked a question that needs neither disk nor locks, on a
-// connection that carries nothing else. Whatever it says, there or elsewhere (Heard), shows that it
-// is alive; how long it may take for that depends on how long it usually does.
+// Vigil is a failure detector that distinguishes stopped chunkservers from slow ones. On the
+// network a frozen process looks like a busy one, because its kernel accepts connections and
+// acknowledges packets. So while a caller waits for a server, the detector pings it on a dedicated
+// connection, with a request that needs neither disk nor locks. Any message from the server, there
+// or elsewhere (Heard), proves that it is alive. The timeout grows with the server's usual latency.
 //
-// Only silence that this process was awake for counts: one that was frozen itself, or got no
-// processor, has heard nobody and blames nobody for it.
+// Silence counts only while this process is running. A process that was itself frozen or starved of
+// CPU could not have heard replies, and does not blame its peers.
 //
-// Safe for concurrent use; mu is held for moments only. While nobody waits for anybody it does
-// nothing. One goroutine per server that somebody waits for, and one per question, are joined by
-// Close.
+// The detector is safe for concurrent use, and holds mu only briefly. It does nothing while no
+// caller waits. It runs one goroutine per watched server and one per ping, and Close waits for
+// them.
 type Vigil struct {
 	ping   func(ctx context.Context, id dfs.ServerID) error
 	ctx    context.Context
@@ -37,16 +37,16 @@ type Vigil struct {
 	peers  map[dfs.ServerID]*watched // guarded by mu
 }
 
-// watched is a server that somebody waits for, or did a moment ago. Vigil.mu guards it.
+// watched is a server that a caller waits for, or recently did. Vigil.mu guards it.
 type watched struct {
 	wantedAt time.Time
-	silence  time.Duration // for how long it has said nothing since a question
-	latency  time.Duration // how long it takes to answer, a moving mean
-	pinging  bool          // a question is unanswered
+	silence  time.Duration // how long it has been silent since a ping
+	latency  time.Duration // moving average of its ping latency
+	pinging  bool          // a ping is outstanding
 	calls    map[*watchedCall]struct{}
 }
 
-// watchedCall is a call that ends when its server has been silent for too long.
+// watchedCall is a call that is cancelled when its server has been silent for too long.
 type watchedCall struct {
 	timeout time.Duration
 	end     context.CancelCauseFunc
@@ -54,32 +54,31 @@ type watchedCall struct {
 }
 
 const (
-	// How often the clock is looked at while an answer stays out: at first, and when it has for as
-	// long as readers wait.
+	// The polling interval while a ping is outstanding: at first, and once the readers' timeout is
+	// well past.
 	pollStep, pollLongStep = 20 * time.Millisecond, 100 * time.Millisecond
-	// The pause between an answer and the next question: at first, and at most. It doubles, for
-	// questions are work for a busy machine, too.
+	// The initial and the maximum pause between pings. The pause doubles, because pings add load to
+	// a busy machine.
 	pingPause, maxPingPause = 100 * time.Millisecond, 800 * time.Millisecond
-	// pingTimeout is when a question is put again: the first may have been lost with its connection.
+	// pingTimeout is when a ping is resent, in case it was lost with its connection.
 	pingTimeout = 2 * time.Second
-	// watchResponsiveFor is for how long after the last use a server is watched that answers, vigilHopes for
-	// how long one is that does not.
+	// How long a server stays watched after the last use, if it answers and if it is silent.
 	watchResponsiveFor = time.Second
 	watchSilentFor     = time.Minute
-	// latencyFactor is how many times longer than usual an answer may take, up to vigilMost.
+	// A server may take latencyFactor times its usual latency to answer, up to maxSilence.
 	latencyFactor = 4
 	maxSilence    = 5 * time.Second
 )
 
-// NewVigil returns a Vigil that puts questions by ask, whose error tells whether there was an
-// answer (Answers).
+// NewVigil returns a failure detector that pings servers with ping. Answers decides from ping's
+// error whether the server replied.
 func NewVigil(ping func(ctx context.Context, id dfs.ServerID) error) *Vigil {
 	v := &Vigil{ping: ping, peers: map[dfs.ServerID]*watched{}}
 	v.ctx, v.cancel = context.WithCancel(context.Background())
 	return v
 }
 
-// Close ends all watching. Nobody is silent from then on.
+// Close stops all watching. Stopped and Late return false from then on.
 func (v *Vigil) Close() {
 	v.mu.Lock()
 	v.closed = true
@@ -88,12 +87,12 @@ func (v *Vigil) Close() {
 	v.wg.Wait()
 }
 
-// Stopped reports whether a server has said nothing for so long, although it was asked, that it
-// counts as stopped. It is for somebody who waits for the server and has no other: from the first
-// call on the server is asked, as long as calls go on.
+// Stopped reports whether a server has ignored pings for so long that it counts as stopped. It is
+// for callers that have no alternative to this server. The first call starts the pings, and they
+// continue as long as calls do.
 func (v *Vigil) Stopped(id dfs.ServerID) bool { return v.timedOut(id, dfs.SilentAfter) }
 
-// Late is Stopped for somebody who can try another server as well, and so need not be sure.
+// Late is like Stopped with a shorter timeout, for callers that can also try another server.
 func (v *Vigil) Late(id dfs.ServerID) bool { return v.timedOut(id, dfs.ReadLateAfter) }
 
 func (v *Vigil) timedOut(id dfs.ServerID, timeout time.Duration) bool {
@@ -103,8 +102,8 @@ func (v *Vigil) timedOut(id dfs.ServerID, timeout time.Duration) bool {
 	return w != nil && w.timedOut(timeout)
 }
 
-// Avoid reports whether a server was late when somebody waited for it last, and has not been heard
-// since. It asks nothing.
+// Avoid reports whether a server was late when a caller last waited for it, and has been silent
+// since. It starts no pings.
 func (v *Vigil) Avoid(id dfs.ServerID) bool {
 	if v.busy.Load() == 0 {
 		return false
@@ -115,7 +114,7 @@ func (v *Vigil) Avoid(id dfs.ServerID) bool {
 	return w != nil && w.timedOut(dfs.ReadLateAfter)
 }
 
-// Heard notes a sign of life.
+// Heard records that a message has arrived from the server.
 func (v *Vigil) Heard(id dfs.ServerID) {
 	if v.busy.Load() == 0 {
 		return
@@ -127,8 +126,8 @@ func (v *Vigil) Heard(id dfs.ServerID) {
 	}
 }
 
-// Over returns a connection to a server whose unary calls are given up when the server has stopped:
-// their errors wrap ErrUnavailable then.
+// Over wraps a connection so that its unary calls fail with ErrUnavailable when the server has
+// stopped.
 func (v *Vigil) Over(cc grpc.ClientConnInterface, id dfs.ServerID) grpc.ClientConnInterface {
 	return watchedConn{cc, v, id}
 }
@@ -145,8 +144,8 @@ func (c watchedConn) Invoke(ctx context.Context, method string, args, reply any,
 	})
 }
 
-// Try makes a call for what can be done in another way as well: it is given up, with an error for
-// which IsSilent is true, when the server is late.
+// Try makes a call for which the caller has a fallback. If the server is late, Try cancels the call
+// and returns an error for which IsSilent is true.
 func (v *Vigil) Try(ctx context.Context, id dfs.ServerID, call func(context.Context) error) error {
 	return v.call(ctx, id, dfs.ReadAskAfter, &watchedCall{timeout: dfs.ReadLateAfter}, call)
 }
@@ -175,14 +174,13 @@ func (v *Vigil) call(ctx context.Context, id dfs.ServerID, askAfter time.Duratio
 	return err
 }
 
-// errSilent marks errors that say that a server was given up for its silence.
+// errSilent is the cause of calls that were cancelled because their server was silent.
 var errSilent = dfserr.Errorf(dfserr.ErrUnavailable, "no sign of life")
 
-// IsSilent reports whether err is that of a call that was given up because the server had fallen
-// silent.
+// IsSilent reports whether err is from a call that was cancelled because its server was silent.
 func IsSilent(err error) bool { return errors.Is(err, errSilent) }
 
-// watchLocked has a server watched from now on; nil when the Vigil is closed.
+// watchLocked starts or extends the watch on a server. It returns nil after Close.
 func (v *Vigil) watchLocked(id dfs.ServerID) *watched {
 	if v.closed {
 		return nil
@@ -198,13 +196,13 @@ func (v *Vigil) watchLocked(id dfs.ServerID) *watched {
 	return w
 }
 
-// timedOut reports whether the server has been silent for longer than patience, or than is usual for
-// it.
+// timedOut reports whether the server's silence has reached timeout. A server with a high usual
+// latency gets longer.
 func (w *watched) timedOut(timeout time.Duration) bool {
 	return w.silence >= min(maxSilence, max(timeout, latencyFactor*w.latency))
 }
 
-// watch asks a server again and again until nobody waits for it.
+// watch pings a server repeatedly until no caller waits for it.
 func (v *Vigil) watch(id dfs.ServerID, w *watched) {
 	ctx, cancel := context.WithCancel(v.ctx)
 	defer cancel()
@@ -214,7 +212,8 @@ func (v *Vigil) watch(id dfs.ServerID, w *watched) {
 	askAt := last
 	for {
 		now := time.Now()
-		// A step that took much longer than it should was not this process's to listen in.
+		// If a step took much too long, this process was not running, so the excess is not counted
+		// as silence.
 		step := min(now.Sub(last), wait+pollStep)
 		last = now
 		v.mu.Lock()
@@ -261,7 +260,7 @@ func (v *Vigil) watch(id dfs.ServerID, w *watched) {
 	}
 }
 
-// pingUntilAnswered asks one question, again while it may have been lost, until the watching ends.
+// pingUntilAnswered sends a ping, and resends it until the server answers or ctx ends.
 func (v *Vigil) pingUntilAnswered(ctx context.Context, id dfs.ServerID, w *watched) {
 	for ctx.Err() == nil {
 		begun := time.Now()
@@ -284,8 +283,7 @@ func (v *Vigil) pingUntilAnswered(ctx context.Context, id dfs.ServerID, w *watch
 	}
 }
 
-// Answers reports whether the outcome of a call is an answer of the server's, if only that the
-// question makes no sense.
+// Answers reports whether the result of a call came from the server. An error reply also counts.
 func Answers(err error) bool {
 	return err == nil || !errors.Is(err, dfserr.ErrUnavailable) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled)
 }

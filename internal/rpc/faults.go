@@ -43,7 +43,7 @@ func (f Fault) apply(ctx context.Context, addr string, reply any, call func() er
 		return dfserr.Errorf(dfserr.ErrUnavailable, "call to %s: injected fault: request lost", addr)
 	}
 	if f.Duplicate {
-		_ = call() // the answer of the first delivery is the one that is lost
+		_ = call() // the first answer is discarded
 		resetReply(reply)
 	}
 	err := call()

@@ -29,8 +29,8 @@ type Frame struct {
 // Len returns the length of the payload in bytes.
 func (f *Frame) Len() int { return f.Data.Len() }
 
-// Bytes returns the payload in one piece. The slice is valid until Free and must not be changed; it
-// is a view when the payload is in one buffer and a copy otherwise.
+// Bytes returns the payload as one slice, which is valid until Free and must not be modified. It is
+// a view if the payload is in one buffer, and a copy otherwise.
 func (f *Frame) Bytes() []byte {
 	if len(f.Data) == 1 {
 		return f.Data[0].ReadOnlyData()
@@ -56,7 +56,7 @@ func (f *Frame) Take() mem.BufferSlice {
 	return d
 }
 
-// Free drops the frame's references to its payload. It may be called again, and does nothing then.
+// Free drops the frame's references to its payload. It is idempotent.
 func (f *Frame) Free() {
 	f.Data.Free()
 	f.Data = nil
@@ -66,12 +66,13 @@ func (f *Frame) Free() {
 // payload.
 func Codec() encoding.CodecV2 { return codec{encoding.GetCodecV2(encproto.Name)} }
 
-// codec passes everything but *Frame to gRPC's own codec, whose name it bears.
+// codec delegates everything except *Frame to gRPC's protobuf codec, and uses that codec's name.
 type codec struct{ inner encoding.CodecV2 }
 
 func (codec) Name() string { return encproto.Name }
 
-// maxHeader bounds the encoded header of a frame: what it becomes in memory is charged to nobody.
+// maxHeader bounds the encoded header of a frame, because no memory budget covers the decoded
+// header.
 const maxHeader = 64 << 10
 
 // The frame's two fields. Numbers and types are those of WriteFrame, ReadFrame, ForwardFrame and
@@ -138,16 +139,16 @@ var (
 	errFrameGroup     = errors.New("frame has an unbalanced group")
 )
 
-// cursor walks the bytes of a message that lies in several buffers.
+// cursor iterates over the bytes of a message that spans several buffers.
 type cursor struct {
 	bufs mem.BufferSlice
 	i    int // current buffer
 	off  int // offset in it
-	left int // bytes left in all
+	left int // bytes left in all buffers
 }
 
-// frame parses a whole message. As protobuf has it: repeated headers merge, the last data wins,
-// unknown fields and known ones of the wrong wire type are skipped.
+// frame parses a whole message by protobuf's rules: repeated headers merge, the last data field
+// wins, and unknown fields and fields of the wrong wire type are skipped.
 func (c *cursor) frame(header proto.Message, payload *mem.BufferSlice) error {
 	for c.left > 0 {
 		num, typ, err := c.tag()
@@ -213,7 +214,7 @@ func (c *cursor) varint() (uint64, error) {
 	return 0, errFrameVarint
 }
 
-// length reads the length of a field and checks that so much is there.
+// length reads the length of a field and checks that enough bytes remain.
 func (c *cursor) length() (int, error) {
 	v, err := c.varint()
 	if err != nil {
@@ -238,7 +239,8 @@ func (c *cursor) next() (byte, bool) {
 	return b, true
 }
 
-// each calls use with the next n bytes, which the caller has checked are there, buffer by buffer.
+// each consumes the next n bytes and calls use for each buffer's part. The caller has checked that
+// n bytes remain.
 func (c *cursor) each(n int, use func(b mem.Buffer, from, to int)) {
 	c.left -= n
 	for n > 0 {

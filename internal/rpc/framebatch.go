@@ -8,26 +8,26 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// batchingKey stands in the header metadata of a stream whose serving end takes frames that carry
-// several (docs/adr/0046-together.md).
+// batchingKey is set in a stream's header metadata if the server accepts frames that batch several
+// mutations (docs/adr/0046-together.md).
 const batchingKey = "dfs-together"
 
-// OfferTogether tells the client of a stream that its frames may carry several. It comes before the
-// first message.
+// OfferTogether tells a stream's client that it may send batched frames. The handler must call it
+// before it sends the first message.
 func OfferTogether(stream grpc.ServerStream) error {
 	return stream.SendHeader(metadata.Pairs(batchingKey, "1"))
 }
 
-// TakesTogether reports whether the other end has said OfferTogether. It waits for the stream's
-// first answer, which an older server gives with its first message.
+// TakesTogether reports whether the server has called OfferTogether. It waits for the stream's
+// header, which an older server sends only with its first message.
 func TakesTogether(stream grpc.ClientStream) bool {
 	header, err := stream.Header()
 	return err == nil && len(header.Get(batchingKey)) > 0
 }
 
-// Divide cuts the payload into pieces of so many bytes, each with references of its own, which take
-// the place of the frame's. ErrInvalid, with the frame as it was: it does not have exactly that
-// many.
+// Divide splits the payload into pieces of the given lengths. Each piece has its own references,
+// and the frame's are freed. If the lengths do not add up to the payload's, Divide returns
+// ErrInvalid and leaves the frame unchanged.
 func (f *Frame) Divide(lengths []int64) ([]mem.BufferSlice, error) {
 	left := int64(f.Len())
 	for _, n := range lengths {

@@ -10,12 +10,12 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// healthPollEvery is how often a Watch looks whether something has changed.
+// healthPollEvery is how often Watch checks for a change of status.
 const healthPollEvery = time.Second
 
-// RegisterHealth has s answer the gRPC health protocol, as load balancers and container platforms
-// ask it: working returns nil while the server does its work. The name of the service asked about
-// does not matter.
+// RegisterHealth makes s serve the gRPC health protocol, which load balancers and container
+// platforms use. working returns nil while the server is healthy. The service name in a request is
+// ignored.
 func RegisterHealth(s grpc.ServiceRegistrar, working func() error) {
 	grpc_health_v1.RegisterHealthServer(s, health{working: working})
 }
@@ -32,12 +32,12 @@ func (h health) status() grpc_health_v1.HealthCheckResponse_ServingStatus {
 	return grpc_health_v1.HealthCheckResponse_SERVING
 }
 
-// Check says whether the server works.
+// Check returns the current status.
 func (h health) Check(context.Context, *grpc_health_v1.HealthCheckRequest) (*grpc_health_v1.HealthCheckResponse, error) {
 	return &grpc_health_v1.HealthCheckResponse{Status: h.status()}, nil
 }
 
-// Watch says so now, and whenever it changes.
+// Watch sends the current status, and then each change.
 func (h health) Watch(_ *grpc_health_v1.HealthCheckRequest, stream grpc.ServerStreamingServer[grpc_health_v1.HealthCheckResponse]) error {
 	tick := time.NewTicker(healthPollEvery)
 	defer tick.Stop()

@@ -13,17 +13,17 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Mem is a network in memory, for tests: named hosts, connections like TCP's (ordered, reliable,
-// flow-controlled), and faults between hosts. Every wait is on a sync.Cond or a timer, so it works
-// inside a testing/synctest bubble; a Mem belongs to the bubble that made it. Given the same calls
-// in the same order it does the same. Safe for concurrent use.
+// Mem is an in-memory network for tests. It has named hosts, TCP-like connections (ordered,
+// reliable and flow-controlled), and faults between hosts. It waits only on a sync.Cond or a timer,
+// so it works inside a testing/synctest bubble; a Mem belongs to the bubble that created it. It is
+// deterministic for a given order of calls, and safe for concurrent use.
 //
-// Faults act on bytes, as on a real network: while a direction is cut or a host is paused, what is
-// written is kept (up to the window) and arrives after healing; nobody is told, keepalives and
-// deadlines find out.
+// Faults act on bytes, as on a real network. While a direction is cut or a host is paused, written
+// bytes are buffered (up to the window) and arrive after healing. Neither end gets an error; only
+// keepalives and deadlines detect the fault.
 type Mem struct {
 	mu    sync.Mutex
-	cond  sync.Cond              // on mu: anything a Dial or an Accept waits for
+	cond  sync.Cond              // on mu: signals any change that Dial or Accept waits for
 	hosts map[string]*memHost    // guarded by mu
 	links map[memLink]*linkState // guarded by mu: only those with a fault
 	pipes map[*pipe]struct{}     // guarded by mu: all that are open
@@ -54,7 +54,7 @@ func NewMem() *Mem {
 	return m
 }
 
-// Host returns the network as the named host sees it. It also brings a killed host back.
+// Host returns the named host's view of the network. It also revives a killed host.
 func (m *Mem) Host(name string) Network {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -79,19 +79,18 @@ func (m *Mem) Cut(a, b string) {
 // CutOneWay stops the bytes sent by one host to another; the other direction flows.
 func (m *Mem) CutOneWay(from, to string) { m.change(func() { m.linkLocked(from, to).cut = true }) }
 
-// Heal ends cuts between a and b, both ways; what was kept arrives.
+// Heal removes the cuts between a and b in both directions. The buffered bytes then arrive.
 func (m *Mem) Heal(a, b string) {
 	m.change(func() { m.linkLocked(a, b).cut, m.linkLocked(b, a).cut = false, false })
 }
 
-// SetDelay makes bytes from one host to another arrive d after they were written, for what is
-// written from now on.
+// SetDelay sets the latency from one host to another. It applies to bytes written from now on.
 func (m *Mem) SetDelay(from, to string, d time.Duration) {
 	m.change(func() { m.linkLocked(from, to).delay = d })
 }
 
-// SetRate makes all that a host sends, and all that it receives, take turns on a line each that
-// carries so many bytes per second, from what is written from now on. 0: no limit.
+// SetRate limits a host's bandwidth in each direction, shared by all its connections. It applies to
+// bytes written from now on. 0 means no limit.
 func (m *Mem) SetRate(host string, bytesPerSecond int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -108,16 +107,16 @@ func (m *Mem) Carried(host string) (sent, received int64) {
 	return h.out.bytes(), h.in.bytes()
 }
 
-// Pause stops a host as SIGSTOP would, seen from outside: it neither sends nor receives, its
-// connections stay, and dials to it succeed without being served. Its own timers run on.
+// Pause simulates SIGSTOP as peers see it: the host neither sends nor receives, its connections
+// stay open, and dials to it succeed but are not served. Its own timers keep running.
 func (m *Mem) Pause(host string) { m.change(func() { m.hostLocked(host).paused = true }) }
 
 // Resume ends Pause.
 func (m *Mem) Resume(host string) { m.change(func() { m.hostLocked(host).paused = false }) }
 
-// Kill ends a host's process, seen from outside: its listeners and connections are gone, peers get
-// a reset as soon as the network lets it through, and dials to it are refused until it listens
-// again. Dials from it fail until it listens or Host is called for it.
+// Kill simulates the death of a host's process as peers see it: its listeners and connections
+// close, peers get a reset as soon as the network can deliver it, and dials to it are refused until
+// it listens again. Dials from it fail until it listens or Host is called for it.
 func (m *Mem) Kill(host string) {
 	m.mu.Lock()
 	h := m.hostLocked(host)
@@ -151,7 +150,7 @@ func (m *Mem) linkLocked(from, to string) *linkState {
 	return l
 }
 
-// change runs f, then tells every pipe and every waiter.
+// change runs f, applies the resulting faults to every pipe, and wakes all waiters.
 func (m *Mem) change(f func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -172,7 +171,7 @@ func (m *Mem) applyLocked() {
 	m.cond.Broadcast()
 }
 
-// pathLocked says whether bytes along a link are held, and for how long they travel.
+// pathLocked returns whether a link is stalled, and its latency.
 func (m *Mem) pathLocked(k memLink) (stalled bool, delay time.Duration) {
 	stalled = m.hostLocked(k.from).paused || m.hostLocked(k.to).paused
 	if l := m.links[k]; l != nil {
@@ -187,7 +186,7 @@ func (m *Mem) cutLocked(from, to string) bool {
 	return l != nil && l.cut
 }
 
-// forget drops pipes that carry nothing any more.
+// forget drops a pipe whose reader has closed it.
 func (m *Mem) forget(p *pipe) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -232,7 +231,7 @@ func (n *hostNetwork) Listen(_ context.Context, addr string) (net.Listener, erro
 	return l, nil
 }
 
-// backlogLimit is how many connections wait to be accepted before dials wait themselves.
+// backlogLimit is how many connections may wait for Accept before Dial blocks.
 const backlogLimit = 128
 
 // Dial connects; it waits while the path is cut, this host is paused, or the backlog is full.

@@ -7,14 +7,14 @@ import (
 	"dfs/internal/dfs"
 )
 
-// packet is the most that a line carries in one go, in bytes: connections take turns.
+// packet is the most bytes that a line carries at a time, so that connections interleave.
 const packet = 16 * dfs.KiB
 
-// line carries what one host sends, or what it receives.
+// line models a host's bandwidth in one direction.
 type line struct {
 	mu      sync.Mutex
 	rate    int64     // guarded by mu: bytes per second; 0: no limit
-	freeAt  time.Time // guarded by mu: when it has carried all that it was given
+	freeAt  time.Time // guarded by mu: when it finishes transmitting what is queued
 	carried int64     // guarded by mu: bytes
 }
 
@@ -30,8 +30,8 @@ func (l *line) bytes() int64 {
 	return l.carried
 }
 
-// carry returns when n bytes are through that come at an instant; zero means now, also in the
-// result.
+// carry queues n bytes that arrive at the given time, and returns when their transmission ends. The
+// zero time means now, in both the argument and the result.
 func (l *line) carry(n int, at time.Time) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -19,7 +19,7 @@ const pipeWindow = 256 * dfs.KiB
 // Lock order: Mem.mu, then pipe.mu, then line.mu. A pipe never takes Mem.mu while it holds its own.
 type pipe struct {
 	m     *Mem
-	id    uint64 // in order of making
+	id    uint64 // in order of creation
 	link  memLink
 	lines [2]*line // the writer's and the reader's
 
@@ -32,16 +32,16 @@ type pipe struct {
 	delay     time.Duration
 	closed    bool // by the writer: io.EOF after segs
 	abandoned bool // by the reader: writes fail
-	broken    bool // the writer's host died: reset as soon as it is not stalled
+	broken    bool // the writer's host died: report a reset once the pipe is not stalled
 	readBy    deadline
 	writeBy   deadline
 }
 
-// segment is what one write left, to arrive at a time.
+// segment is a piece of written data and its arrival time.
 type segment struct {
 	data    []byte
 	readyAt time.Time // zero: at once
-	carried bool      // by the lines, which readyAt takes into account
+	carried bool      // queued on the lines; readyAt includes their delay
 }
 
 func newPipe(m *Mem, from, to *memHost) *pipe {
@@ -57,8 +57,8 @@ func (p *pipe) setFaults(stalled bool, delay time.Duration) {
 	p.cond.Broadcast()
 }
 
-// reset breaks the pipe. At the host that died both ends fail at once; a peer finds out when the
-// path is open.
+// reset breaks the pipe. On the host that died, reads and writes fail at once. The peer sees the
+// reset once the path is not stalled.
 func (p *pipe) reset(writerDied bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -85,7 +85,7 @@ func (p *pipe) closeWrite() {
 	p.cond.Broadcast()
 }
 
-// wake is what timers do.
+// wake wakes all waiters. Timers call it.
 func (p *pipe) wake() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -135,8 +135,8 @@ func (p *pipe) waitLocked(due time.Time) {
 	t.Stop()
 }
 
-// carryLocked gives the first segment to the lines, unless they have it, and returns when it
-// arrives. One at a time: so connections share a line evenly, as those of TCP do.
+// carryLocked queues the first segment on the lines, unless it is already queued, and returns its
+// arrival time. Queueing one segment at a time makes connections share a line fairly, as TCP does.
 func (p *pipe) carryLocked(s *segment) time.Time {
 	if !s.carried {
 		s.carried = true
@@ -178,7 +178,7 @@ func (p *pipe) write(b []byte) (int, error) {
 		switch {
 		case p.closed:
 			return n, net.ErrClosed
-		case (p.broken || p.abandoned) && !p.stalled: // while stalled the news does not arrive
+		case (p.broken || p.abandoned) && !p.stalled: // a stalled path does not deliver the reset
 			return n, p.errReset("write")
 		case p.writeBy.passed():
 			return n, os.ErrDeadlineExceeded
@@ -208,7 +208,7 @@ func (p *pipe) putLocked(b []byte) {
 	p.cond.Broadcast()
 }
 
-// deadline is an instant that wakes the pipe when it comes; the pipe's mu guards it.
+// deadline wakes the pipe's waiters when it expires. The pipe's mu guards it.
 type deadline struct {
 	at    time.Time
 	timer *time.Timer

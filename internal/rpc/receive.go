@@ -12,31 +12,32 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// rawStream is what a call's messages are read from. gRPC offers it to nobody, but the type that it
-// gives handlers as grpc.ServerTransportStream has these methods; without them a Receiver works
-// too, and is told of a message's length when it is here.
+// rawStream is the transport stream from which a call's messages are read. gRPC does not export it,
+// but the grpc.ServerTransportStream that handlers get has these methods. Without them a Receiver
+// still works, but learns a message's length only after receiving it.
 type rawStream interface {
 	ReadMessageHeader(header []byte) error
 	Read(n int) (mem.BufferSlice, error)
 }
 
-// Receiver takes frames from a stream, in the handler of a call, and lets no more of each into this
-// process than an HTTP/2 window before there is room for it.
+// Receiver reads frames from a stream in a handler, with admission control. Until a frame is
+// admitted, at most one HTTP/2 window of it enters this process.
 type Receiver struct {
 	stream grpc.ServerStream
-	raw    rawStream // nil: not to be had
-	header [5]byte   // of a message: whether it is compressed, and its length
+	raw    rawStream // nil if gRPC does not provide it
+	header [5]byte   // gRPC's message prefix: compression flag and length
 }
 
-// NewReceiver returns a Receiver for a stream of a server of this package. The stream's own RecvMsg
-// must not be used besides.
+// NewReceiver returns a Receiver for a stream of this package's Server. The caller must not also
+// use the stream's RecvMsg.
 func NewReceiver(stream grpc.ServerStream) *Receiver {
 	raw, _ := grpc.ServerTransportStreamFromContext(stream.Context()).(rawStream)
 	return &Receiver{stream: stream, raw: raw}
 }
 
-// Receive is RecvMsg. It calls admit, which may wait, with the length of the next message in bytes
-// before it takes that in; an error of admit is returned and ends the stream's use.
+// Receive is like RecvMsg, but first calls admit, which may block, with the length of the next
+// message in bytes. If admit fails, Receive returns its error and the stream must not be used
+// again.
 func (r *Receiver) Receive(f *Frame, admit func(n int) error) error {
 	if r.raw == nil {
 		if err := r.stream.RecvMsg(f); err != nil {
@@ -53,7 +54,8 @@ func (r *Receiver) Receive(f *Frame, admit func(n int) error) error {
 	}
 	n := int64(binary.BigEndian.Uint32(r.header[1:]))
 	if r.header[0] != 0 || n > MaxMessage {
-		return dfserr.Errorf(dfserr.ErrInvalid, "message of %d bytes, format %d: at most %d are taken, and none that are compressed", n, r.header[0], MaxMessage)
+		return dfserr.Errorf(dfserr.ErrInvalid, "message of %d bytes, format %d: at most %d are taken, and none that are compressed",
+			n, r.header[0], MaxMessage)
 	}
 	if err := admit(int(n)); err != nil {
 		return err

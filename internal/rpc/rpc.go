@@ -1,6 +1,7 @@
-// Package rpc is how processes talk: it dials and serves gRPC with one set of limits, deadlines and
-// error rules, carries file bytes without copying them (Frame), and lets a test put a whole cluster
-// on an in-memory network (Mem). It knows no service and holds no state of its own.
+// Package rpc is the transport between processes. It dials and serves gRPC with one set of limits,
+// deadlines and error rules, carries file data without copying it (Frame), detects stopped
+// chunkservers (Vigil), and provides an in-memory network for tests (Mem). It knows no dfs service
+// and has no global state.
 //
 // # Errors
 //
@@ -25,20 +26,22 @@
 //
 // # Networks
 //
-// Network is the seam for time and sockets: TCP is the real one, Mem.Host gives one host's view of
-// an in-memory network with faults, fit for testing/synctest. TCP does not encrypt, so it listens
-// on loopback only; TCPForTLS is for servers whose connections TLS protects, and listens anywhere.
+// Network abstracts sockets. TCP is the real network, and Mem.Host gives one host's view of an
+// in-memory network with fault injection that works under testing/synctest. TCP is for unencrypted
+// servers, so it listens only on loopback. TCPForTLS is for TLS servers, and listens anywhere.
 //
 // # Call streams
 //
-// CallConn makes unary calls as records on one stream that many share, which takes half the
-// processor time of a stream for each; RegisterCalls serves such streams
-// (docs/adr/0014-call-stream.md). The records are described in callwire.go.
+// CallConn sends unary calls as records on one shared stream, which takes half the CPU time of one
+// stream per call. RegisterCalls serves such streams (docs/adr/0014-call-stream.md). callwire.go
+// describes the records.
 //
-// # Goroutines
+// # Goroutines and locks
 //
-// Apart from those inside gRPC, each call stream has three at the client, joined by Pool.Close, and
-// some at the server, joined by Server.Stop.
+// Besides gRPC's own goroutines, each call stream has three at the client, which Pool.Close waits
+// for, and several at the server, which Server.Stop waits for.
+//
+// Lock order: CallConn.mu, then Pool.mu. In the in-memory network: Mem.mu, pipe.mu, line.mu.
 package rpc
 
 import (
@@ -63,16 +66,16 @@ const (
 	StreamWindow = 8 * dfs.MiB
 	ConnWindow   = 16 * dfs.MiB
 	// ioBufferSize is the size of a connection's read and write buffers, in bytes. Every byte is
-	// copied through both, so they are to stay in the processor's cache: 32 KiB costs system calls,
-	// 256 KiB and more measured slower than 64.
+	// copied through both, so they should fit in the CPU cache. 32 KiB needs more system calls, and
+	// 256 KiB or more measured slower than 64 KiB.
 	ioBufferSize = 64 * dfs.KiB
 
-	// DataPingTimeout is how long the answer to a keepalive may take on connections that carry
-	// data: on a slow link it comes after all that is on its way.
+	// DataPingTimeout is the keepalive timeout on connections that carry data. On a slow link the
+	// answer queues behind all data in flight.
 	DataPingTimeout = 30 * time.Second
 	// DefaultCallTimeout bounds a unary call whose context has no deadline.
 	DefaultCallTimeout = 30 * time.Second
-	// HandshakeTime is how long a server waits for a new connection to show whose it is.
+	// HandshakeTime is how long a server waits for a new connection to complete its handshake.
 	HandshakeTime = 10 * time.Second
 
 	reconnectBase    = 50 * time.Millisecond
@@ -80,16 +83,16 @@ const (
 	dialTimeout      = 3 * time.Second
 	keepaliveTime    = 10 * time.Second
 	keepaliveTimeout = 5 * time.Second
-	unackedTimeout   = 5 * time.Second // of the other machine's kernel, which answers for itself
-	keepaliveFloor   = 5 * time.Second // a client pinging more often is cut off
+	unackedTimeout   = 5 * time.Second // TCP_USER_TIMEOUT; the peer's kernel acknowledges even if its process is stalled
+	keepaliveFloor   = 5 * time.Second // the server disconnects a client that pings more often
 	idleTimeout      = 5 * time.Minute
 )
 
 // Network listens and dials. Addresses are "host:port". Both calls return errors that wrap a
 // sentinel; implementations are safe for concurrent use.
 type Network interface {
-	// Listen accepts connections on addr; port 0 draws a free port, which the listener's Addr
-	// tells.
+	// Listen accepts connections on addr. Port 0 picks a free port, which the listener's Addr
+	// returns.
 	Listen(ctx context.Context, addr string) (net.Listener, error)
 	// Dial connects to addr until ctx ends. Nothing listening there gives an error for which
 	// IsRefused is true.
@@ -100,7 +103,7 @@ type Network interface {
 // address: the process is gone, as opposed to slow, paused or cut off.
 func IsRefused(err error) bool { return dfserr.IsRefused(err) }
 
-// IsLoopback reports whether addr ("host:port") leads every host to itself.
+// IsLoopback reports whether addr ("host:port") is a loopback address or localhost.
 func IsLoopback(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	return err == nil && (host == "localhost" || net.ParseIP(host).IsLoopback())
@@ -117,7 +120,8 @@ func CheckListenAddr(addr string) error {
 		return nil
 	}
 	return dfserr.Errorf(dfserr.ErrInvalid,
-		"listen address %q is not a loopback address, and connections are not encrypted: use 127.0.0.1, [::1] or localhost, or make a cluster by 'dfs init'", addr)
+		"listen address %q is not a loopback address, and connections are not encrypted: use 127.0.0.1, [::1] or localhost, or make a cluster by 'dfs init'",
+		addr)
 }
 
 // CheckListenAddrForTLS is CheckListenAddr for servers that encrypt: any address will do.

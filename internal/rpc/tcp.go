@@ -43,7 +43,7 @@ func (tcpNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nil, dfserr.Errorf(dfserr.ErrUnavailable, "dial %s: %v", addr, err)
 }
 
-// setUserTimeout has the kernel end a connection whose bytes the other machine has not acknowledged for
+// setUserTimeout makes the kernel close a connection whose data the peer has not acknowledged for
 // unackedTimeout.
 func setUserTimeout(_, _ string, c syscall.RawConn) error {
 	var failed error

@@ -6,26 +6,27 @@ import (
 	"sync"
 )
 
-// Package tls reads and writes each record, of at most 16 KiB, with system calls of its own, which
-// is a quarter of what encryption costs a stream. These connections lie below it, and above it.
+// Package tls makes separate system calls for each record of at most 16 KiB, which is a quarter of
+// the cost of encrypting a stream. The two wrappers in this file, one below TLS and one above it,
+// combine those calls.
 
-// bufferedConn is the connection below: it reads ahead, and holds writes back while batched tells
-// it to.
+// bufferedConn is the connection below TLS. It buffers reads, and buffers writes while a
+// batchingConn.Write is in progress.
 type bufferedConn struct {
 	net.Conn
 	in *bufio.Reader
 
 	mu   sync.Mutex
-	held int    // guarded by mu: calls of batched.Write under way
-	out  []byte // guarded by mu: held back
+	held int    // guarded by mu: calls of batchingConn.Write in progress
+	out  []byte // guarded by mu: buffered output
 }
 
-// newBufferedConn reads ahead by little, until readAhead is called.
+// newBufferedConn returns a connection whose read buffer is small until readAhead is called.
 func newBufferedConn(c net.Conn) *bufferedConn {
 	return &bufferedConn{Conn: c, in: bufio.NewReader(c)}
 }
 
-// readAhead has the connection read by as much as is fast. Nobody reads from it meanwhile.
+// readAhead enlarges the read buffer for throughput. It must not run concurrently with Read.
 func (c *bufferedConn) readAhead() { c.in = bufio.NewReaderSize(c.in, 2*ioBufferSize) }
 
 func (c *bufferedConn) Read(p []byte) (int, error) { return c.in.Read(p) }
@@ -46,7 +47,7 @@ func (c *bufferedConn) hold() {
 	c.held++
 }
 
-// release writes what was held back.
+// release ends a hold and flushes the buffered output.
 func (c *bufferedConn) release() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -59,9 +60,9 @@ func (c *bufferedConn) release() error {
 	return err
 }
 
-// batchingConn is the connection above: the records of one Write leave together.
+// batchingConn is the connection above TLS. It sends all records of one Write in one system call.
 type batchingConn struct {
-	net.Conn // encrypts
+	net.Conn // the TLS connection
 	below    *bufferedConn
 }
 

@@ -7,18 +7,17 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Traffic is what has gone over the connections to a peer so far, whatever for, in bytes. By it,
-// whoever waits over a slow link sees that something moves: gRPC tells of a message only when all
-// of it is there.
+// Traffic counts all bytes sent to and received from a peer so far. It lets a caller on a slow link
+// see progress, because gRPC reports a message only once it is complete.
 type Traffic struct{ Sent, Received int64 }
 
-// Moved is by how many bytes traffic has to grow to show that something moves: more than
-// keepalives.
+// Moved is the growth of Traffic, in bytes, that counts as progress. It is more than keepalives
+// cause.
 const Moved = 4 * dfs.KiB
 
 type traffic struct{ sent, received atomic.Int64 }
 
-// countedConn counts what goes over a connection.
+// countedConn counts the bytes on a connection.
 type countedConn struct {
 	net.Conn
 	traffic *traffic
@@ -36,7 +35,7 @@ func (c countedConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Traffic returns what has gone over the connections of GetServer(addr, id).
+// Traffic returns the byte counts for the connections of GetServer(addr, id).
 func (p *Pool) Traffic(addr string, id dfs.ServerID) Traffic {
 	p.mu.Lock()
 	defer p.mu.Unlock()

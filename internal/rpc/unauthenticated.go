@@ -15,26 +15,26 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Strangers are those who have not shown, when they connected, that they belong here (Guard.Knows).
-// gRPC's limits hold for a whole server, so strangers have a server of their own, behind the same
-// port: it takes little, and has only the methods that are open to them. What else they call is
-// refused before any of its message is taken in.
+// Limits for unauthenticated peers, which have shown no valid certificate on connecting
+// (Guard.Knows). gRPC's limits apply to a whole server, so these peers get a separate server on the
+// same port. It has tight limits and only the methods that are open to them. It refuses other calls
+// before reading their messages.
 const (
 	unauthMessage = 64 * dfs.KiB
 	unauthStreams = 4
-	unauthWindow  = 64 * dfs.KiB // what HTTP/2 has without asking
+	unauthWindow  = 64 * dfs.KiB // HTTP/2's default window
 	unauthBuffer  = 4 * dfs.KiB
 	unauthIdle    = time.Minute // without a call
 )
 
-// unauthServer is the server for them.
+// unauthServer serves unauthenticated peers.
 type unauthServer struct {
 	server   *grpc.Server
 	guard    Guard
 	listener *handoffListener
 }
 
-// newUnauthServer returns a server that has the given options, but for what strangers get less of.
+// newUnauthServer returns a server with the given options, overridden by the limits above.
 func newUnauthServer(guard Guard, options []grpc.ServerOption) *unauthServer {
 	s := &unauthServer{guard: guard, listener: &handoffListener{conns: make(chan net.Conn), closed: make(chan struct{})}}
 	s.server = grpc.NewServer(append(slices.Clone(options),
@@ -52,7 +52,7 @@ func newUnauthServer(guard Guard, options []grpc.ServerOption) *unauthServer {
 	return s
 }
 
-// register registers those methods of a service that strangers may call.
+// register registers the methods of a service that unauthenticated peers may call.
 func (s *unauthServer) register(desc *grpc.ServiceDesc, impl any) {
 	open := *desc
 	open.Methods = slices.DeleteFunc(slices.Clone(desc.Methods), func(m grpc.MethodDesc) bool {
@@ -64,9 +64,9 @@ func (s *unauthServer) register(desc *grpc.ServiceDesc, impl any) {
 	s.server.RegisterService(&open, impl)
 }
 
-// unknownMethod handles calls of methods that are not there, which the interceptor refuses to strangers.
-// Whoever comes here is known by now: one of two clocks was wrong when it connected. It is to
-// connect anew, and gets all of the other server.
+// unknownMethod handles calls of unregistered methods. The interceptor refuses those to
+// unauthenticated peers, so a caller that gets here has a certificate that is valid by now: one of
+// the two clocks was wrong when it connected. It must reconnect to reach the main server.
 func (s *unauthServer) unknownMethod(_ any, stream grpc.ServerStream) error {
 	if p, ok := grpcpeer.FromContext(stream.Context()); ok {
 		if g := p.AuthInfo.(connInfo); s.guard.Knows(g.who) {
@@ -77,13 +77,13 @@ func (s *unauthServer) unknownMethod(_ any, stream grpc.ServerStream) error {
 	return dfserr.Errorf(dfserr.ErrUnsupported, "there is no such method")
 }
 
-// serve begins to answer; stop waits until that is over.
+// serve starts the server. stop stops it and waits for it.
 func (s *unauthServer) serve(addr net.Addr) (stop func()) {
 	s.listener.addr = addr
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_ = s.server.Serve(s.listener) // it ends because it is stopped
+		_ = s.server.Serve(s.listener) // returns when the server is stopped
 	}()
 	return func() {
 		s.server.Stop()
@@ -91,14 +91,15 @@ func (s *unauthServer) serve(addr net.Addr) (stop func()) {
 	}
 }
 
-// handoffListener is the listener of the strangers' server: another one has accepted the connections.
+// handoffListener is the listener of the unauthServer. It yields connections that the main server
+// has accepted.
 type handoffListener struct {
 	addr   net.Addr
 	conns  chan net.Conn
 	closed chan struct{}
 }
 
-// handOff hands over a connection; false: nobody takes it any more.
+// handOff passes a connection to the server. It returns false if the listener is closed.
 func (d *handoffListener) handOff(conn net.Conn, who connInfo) bool {
 	c := &handoffConn{conn, who, time.AfterFunc(HandshakeTime, func() { _ = conn.Close() })}
 	select {
@@ -127,9 +128,9 @@ func (d *handoffListener) Close() error {
 
 func (d *handoffListener) Addr() net.Addr { return d.addr }
 
-// handoffConn is a connection that has come through the door. The server that has accepted it takes back
-// its deadline after that, so a timer keeps the one that the strangers' server sets until HTTP/2
-// has begun.
+// handoffConn is a connection that the main server has handed off. The main server clears the
+// socket's deadline afterwards, so a timer enforces the deadline that the unauthServer sets for the
+// HTTP/2 handshake.
 type handoffConn struct {
 	net.Conn
 	who  connInfo
@@ -145,7 +146,7 @@ func (c *handoffConn) SetDeadline(at time.Time) error {
 	return nil
 }
 
-// handoffCredentials are the credentials of connections whose handshake is over.
+// handoffCredentials are the credentials for connections that have completed their handshake.
 type handoffCredentials struct {
 	credentials.TransportCredentials
 }
@@ -154,5 +155,5 @@ func (handoffCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.
 	return conn, conn.(*handoffConn).who, nil
 }
 
-// Clone is for gRPC.
+// Clone implements credentials.TransportCredentials.
 func (h handoffCredentials) Clone() credentials.TransportCredentials { return h }

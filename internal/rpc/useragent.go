@@ -7,12 +7,12 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// findsMasters is what programs call themselves that learn where all masters of their cluster are.
-// Those of earlier builds know one.
+// findsMasters is the user agent of programs that learn the addresses of all masters. Programs of
+// earlier builds know only one master.
 const findsMasters = "dfs-finds-masters"
 
-// FindsMasters reports whether a call comes from a program that finds another master when the one
-// that it calls does not lead.
+// FindsMasters reports whether the caller can find another master if the one that it calls is not
+// the leader.
 func FindsMasters(ctx context.Context) bool {
 	for _, agent := range metadata.ValueFromIncomingContext(ctx, "user-agent") {
 		if strings.HasPrefix(agent, findsMasters) {
