@@ -1,4 +1,6 @@
-// Package join is the newcomer's side of dfs.v1.Members: how a machine or a person becomes a member
-// of a cluster by a token, keeps the certificate in a file, and renews it in time. Package auth has
-// the certificates themselves.
+// Package join is the client side of dfs.v1.Members. It lets a machine or a user join a cluster
+// with a token, stores the certificate in a file, and renews it before it expires. Package auth
+// implements the certificates themselves.
+//
+// Only LetUsersIn leaves goroutines running, and its stop function waits for them.
 package join

@@ -20,31 +20,31 @@ import (
 	"dfs/internal/rpc"
 )
 
-// Membership is a certificate and the masters of the cluster that it is for.
+// Membership is a member's certificate and the addresses of its cluster's masters.
 type Membership struct {
 	Masters []string // host:port
 	Holder  *auth.Holder
-	// Deployment is that of the masters; servers of another one refuse the member.
+	// Deployment is the masters' deployment. Servers of any other deployment refuse the member.
 	Deployment dfs.Deployment
 	// Through, if not nil, returns the addresses to dial in place of Masters. The member then names
 	// no deployment, and saves no addresses.
 	Through func() []string
-	// ClockBehind is by how much this machine's clock was behind the master's when it joined; below
-	// 0: ahead.
+	// ClockBehind is how far this machine's clock was behind the master's when it joined. It is
+	// negative if the clock was ahead.
 	ClockBehind time.Duration
-	// Authority has the key of the cluster's CA, in PEM, when a master has just joined. It is not
-	// kept with the rest.
+	// Authority is the key of the cluster's CA, in PEM. It is set only when a master has just
+	// joined, and Save does not store it.
 	Authority []byte
 
 	mu      sync.Mutex
-	learned []string // guarded by mu; besides Masters
+	learned []string // guarded by mu; addresses in addition to Masters
 
-	formerMasters []string                                   // addresses from before a relocation, where the original of a clone may run
-	path          string                                     // where it is kept; "": nowhere yet
-	renew         func(context.Context) (*Membership, error) // of one that this machine has given; nil: by the master
+	formerMasters []string                                   // from before a relocation; a clone's original may run there
+	path          string                                     // the file that stores it; "" if not saved yet
+	renew         func(context.Context) (*Membership, error) // set if a local mount issued it; nil: the master renews it
 }
 
-// Dial returns what it takes to dial as the member; a nil one dials without encryption.
+// Dial returns the options for dialling as the member. A nil Membership dials without encryption.
 func (m *Membership) Dial() rpc.PoolOptions {
 	if m == nil {
 		return rpc.PoolOptions{}
@@ -63,8 +63,8 @@ const (
 	leftLine       = "left: "
 )
 
-// Save writes the membership to a file that only its owner may read; its directory is made. The
-// file has the old content or the new one, whatever happens.
+// Save atomically writes the membership to a file that only its owner may read. It creates the
+// directory if necessary.
 func (m *Membership) Save(path string) error {
 	text, err := m.Holder.Marshal()
 	if err != nil {
@@ -85,8 +85,8 @@ func (m *Membership) Save(path string) error {
 	return nil
 }
 
-// Known returns where to look for a master of the cluster: where the member has heard that they
-// are, the newest word first, and the addresses given. A nil Membership has heard nothing.
+// Known returns the addresses at which to look for a master: those that the member has learned,
+// most recent first, and then addrs. A nil Membership returns only addrs.
 func (m *Membership) Known(addrs []string) []string {
 	if m == nil {
 		return slices.Clone(addrs)
@@ -99,8 +99,8 @@ func (m *Membership) Known(addrs []string) []string {
 	return rpc.Addresses(m.learned, m.Masters, addrs)
 }
 
-// Learn notes where masters are, the leading one first, also in the file, which stays as old as it
-// is: the newest one counts where there are several.
+// Learn records the masters' addresses, the leader's first, in memory and in the file. It preserves
+// the file's modification time, because that decides which of several logins is preferred.
 func (m *Membership) Learn(addrs []string) error {
 	if m == nil {
 		return nil
@@ -124,7 +124,7 @@ func (m *Membership) Learn(addrs []string) error {
 	return errors.Join(now.Save(m.path), os.Chtimes(m.path, time.Time{}, info.ModTime()))
 }
 
-// Relocate makes a kept login one for the deployment whose masters are at the given addresses.
+// Relocate moves a saved login to the deployment whose masters are at the given addresses.
 func (m *Membership) Relocate(masters []string) error {
 	old := m.path
 	m.formerMasters = slices.DeleteFunc(rpc.Addresses(m.Masters, m.formerMasters), func(addr string) bool { return slices.Contains(masters, addr) })
@@ -135,7 +135,7 @@ func (m *Membership) Relocate(masters []string) error {
 	return os.Remove(old)
 }
 
-// writeDurably replaces a file that only its owner may read.
+// writeDurably atomically replaces a file with a synced one that only its owner may read.
 func writeDurably(path string, text []byte) error {
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -162,8 +162,8 @@ func writeDurably(path string, text []byte) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// MakePublicDir makes a directory, and what is missing above it, that everybody may pass and list,
-// whatever this process's umask says. One that exists is left as it is.
+// MakePublicDir creates a directory and any missing parents with mode 0755, regardless of the
+// umask. It leaves existing directories unchanged.
 func MakePublicDir(dir string) error {
 	if info, err := os.Stat(dir); err == nil && info.IsDir() {
 		return nil
@@ -218,15 +218,15 @@ func read(path string) (m *Membership, text []byte, err error) {
 	}, text, nil
 }
 
-// noHomeDir is where settings are of a user without a home directory: nothing can be made there, by
-// nobody. In a directory that everybody writes to, somebody else could have put a certificate
-// first.
+// noHomeDir is the configuration directory of a user without a home directory. No user can create
+// files there. A world-writable directory would be unsafe, because another user could plant a
+// certificate in it.
 const noHomeDir = "/proc/HOME-is-not-set"
 
-// ConfigDir returns where this user's settings of dfs are.
+// ConfigDir returns the directory of this user's dfs configuration.
 func ConfigDir() string {
 	dir, err := os.UserConfigDir()
-	if err != nil { // as for who mounts at boot
+	if err != nil { // for example in a mount that starts at boot
 		dir = noHomeDir
 		if u, err := user.Current(); err == nil && u.HomeDir != "" {
 			dir = filepath.Join(u.HomeDir, ".config")
@@ -235,13 +235,13 @@ func ConfigDir() string {
 	return filepath.Join(dir, "dfs")
 }
 
-// DefaultDir returns where the certificates of this user's programs are.
+// DefaultDir returns the directory of this user's logins.
 func DefaultDir() string { return filepath.Join(ConfigDir(), "login") }
 
-// suffix is that of the files in a directory of memberships.
+// suffix ends the name of each membership file.
 const suffix = ".pem"
 
-// FileIn returns where a directory of memberships keeps that of a cluster's deployment.
+// FileIn returns the path in dir of the membership file for m's cluster and deployment.
 func FileIn(dir string, m *Membership) string {
 	name := m.Holder.Identity().Cluster.String()
 	if m.Deployment != "" {

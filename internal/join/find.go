@@ -22,14 +22,15 @@ import (
 	"dfs/internal/rpc"
 )
 
-// An address can have had several clusters, one after the other. Whether a program encrypts there,
-// and which clusters it believes, is decided by the files in a directory of its user, and by what
-// root of its machine has mounted, never by who answers: a machine in the middle can end a
-// connection, and no more. Among these clusters who answers proves by its certificate which one it
-// is.
+// Several clusters may have used one address over time. Whether a program encrypts its connections
+// to that address, and which clusters it trusts, depends only on the user's login directory and on
+// what root has mounted on the machine. It never depends on the server that answers, so a man in
+// the middle can do no more than break the connection. The server's certificate then proves which
+// of the trusted clusters it belongs to.
 
-// For returns by which membership a program dials masters: one of its user's, or one that this
-// machine gives him. It is nil when there is none, and connections are not encrypted.
+// For returns the membership with which a program dials the masters: one of the user's logins, or
+// one that a mount on this machine issues. It returns nil if there is none, and connections are
+// then not encrypted.
 func For(ctx context.Context, network rpc.Network, loginDir, machineDir string, masters []string) (*Membership, error) {
 	if StartedOpen(loginDir, masters) {
 		return nil, nil
@@ -52,8 +53,8 @@ func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(addr string) bool { return slices.Contains(b, addr) })
 }
 
-// Instead returns what this machine gives its user for the masters when another cluster than that
-// of m answers there by now, and the machine has mounted it; otherwise nil.
+// Instead returns a membership issued by a local mount if a cluster other than m's now answers at
+// the masters' addresses and this machine has mounted that cluster. Otherwise it returns nil.
 func (m *Membership) Instead(ctx context.Context, network rpc.Network, machineDir string, masters []string) *Membership {
 	if !overlap(masters, Here(machineDir)) {
 		return nil
@@ -63,15 +64,15 @@ func (m *Membership) Instead(ctx context.Context, network rpc.Network, machineDi
 	}
 	given, err := FromMachine(ctx, machineDir, masters)
 	if err != nil {
-		return nil // what fails with m says more
+		return nil // the error from dialling with m is more informative
 	}
 	return given
 }
 
-// Find returns the membership in a directory for the cluster that answers at the address of one of
-// the masters, whether or not it names that address. When none does, it is the newest of those that
-// name one of them. It is nil when there is no such membership, or the user has started a cluster
-// without certificates there (NoteOpen).
+// Find returns the membership in dir for the cluster that answers at one of the masters' addresses,
+// whether or not the membership lists that address. If no cluster answers, it returns the newest
+// membership that lists one of the addresses. It returns nil if there is no such membership, or if
+// the user has started an unencrypted cluster there (NoteOpen).
 func Find(ctx context.Context, network rpc.Network, dir string, masters []string) (*Membership, error) {
 	if StartedOpen(dir, masters) {
 		return nil, nil
@@ -79,20 +80,20 @@ func Find(ctx context.Context, network rpc.Network, dir string, masters []string
 	return find(ctx, network, dir, masters)
 }
 
-// find is Find where no cluster without certificates has been started.
+// find is Find without the check for an unencrypted cluster.
 func find(ctx context.Context, network rpc.Network, dir string, masters []string) (*Membership, error) {
 	kept, err := Kept(dir, masters)
 	switch {
 	case err != nil:
 		return nil, err
-	case len(kept) == 1: // dialling finds out
+	case len(kept) == 1: // no need to probe: dialling verifies the cluster
 		return kept[0], nil
 	case len(kept) > 1:
 		found, _ := findAnswering(ctx, network, kept, masters)
 		return cmp.Or(found, kept[0]), nil
 	}
-	// A login belongs to a cluster, wherever that answers now. It may be a clone, so the login's
-	// own addresses are neither tried nor changed.
+	// A login is valid for its cluster at any address. The cluster that answers may be a clone, so
+	// the login's own addresses are neither tried nor changed.
 	all, _ := Kept(dir, nil) // a damaged login for other addresses is no reason to fail
 	all = slices.DeleteFunc(all, func(m *Membership) bool { return overlap(m.formerMasters, masters) })
 	found, _ := findAnswering(ctx, network, all, masters)
@@ -102,12 +103,12 @@ func find(ctx context.Context, network rpc.Network, dir string, masters []string
 	return found, nil
 }
 
-// probeStagger is how long one address has to itself before the next is tried as well.
+// probeStagger is the delay before the next address is probed in parallel.
 const probeStagger = 40 * time.Millisecond
 
-// findAnswering returns the first of some memberships whose cluster answers at one of the addresses, or
-// nil. foreign reports that a server of some other cluster has answered. An address whose machine
-// is off delays the answer by meetStagger only.
+// findAnswering returns the first of the memberships whose cluster answers at one of the addresses,
+// or nil. foreign reports whether a server of another cluster answered. An unreachable address
+// delays the result by only probeStagger.
 func findAnswering(ctx context.Context, network rpc.Network, among []*Membership, addrs []string) (found *Membership, foreign bool) {
 	if len(among) == 0 {
 		return nil, false
@@ -152,9 +153,9 @@ func findAnswering(ctx context.Context, network rpc.Network, among []*Membership
 	return nil, foreign
 }
 
-// Kept returns the memberships in a directory for clusters of one of the masters, or all if masters
-// is nil, the newest first. There are none without a directory. What is wrong with files of other
-// clusters does not matter, and with those of these only if none is left.
+// Kept returns the memberships saved in dir that list one of the masters, or all of them if masters
+// is nil, newest first. A missing directory has none. Kept ignores damaged files of other clusters,
+// and reports a damaged matching file only if no usable membership remains.
 func Kept(dir string, masters []string) ([]*Membership, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
@@ -192,17 +193,17 @@ func Kept(dir string, masters []string) ([]*Membership, error) {
 	return kept, nil
 }
 
-// Path returns the file that has the membership, "" if there is none.
+// Path returns the file that stores the membership, or "" if there is none.
 func (m *Membership) Path() string { return m.path }
 
 // Prefer makes the membership the newest in its directory.
 func (m *Membership) Prefer() error { return os.Chtimes(m.path, time.Time{}, time.Now()) }
 
-// probeTimeout bounds a look at who answers at an address.
+// probeTimeout bounds the probe of one address.
 const probeTimeout = time.Second
 
-// probe returns nil when a master of the membership's cluster answers at an address, and ErrNoAccess
-// when it is somebody else who encrypts.
+// probe returns nil if a master of the membership's cluster answers at the address, and ErrNoAccess
+// if another TLS server does.
 func (m *Membership) probe(ctx context.Context, network rpc.Network, address string) error {
 	return probe(ctx, network, address, m.Holder.Authority())
 }
@@ -216,44 +217,49 @@ func probe(ctx context.Context, network rpc.Network, address string, authority a
 	}
 	defer conn.Close()
 	config := auth.Newcomer(authority)
-	config.NextProtos = []string{"h2"} // as gRPC wants it
+	config.NextProtos = []string{"h2"} // gRPC requires this
 	return tls.Client(conn, config).HandshakeContext(ctx)
 }
 
-// IsStranger reports whether somebody answers at an address who encrypts, and is no master of the
+// IsStranger reports whether a TLS server answers at the address that is not a master of the
 // membership's cluster.
 func (m *Membership) IsStranger(ctx context.Context, network rpc.Network, address string) bool {
 	return errors.Is(m.probe(ctx, network, address), dfserr.ErrNoAccess)
 }
 
-// Explain returns why the masters could not be dialled with the membership: err, or, where another
-// cluster is at the address by now, what to do about it.
+// Explain improves err, the error from dialling the masters with the membership. If another cluster
+// now answers at one of the addresses, it returns an error that says what to do. Otherwise it
+// returns err.
 func (m *Membership) Explain(ctx context.Context, network rpc.Network, masters []string, err error) error {
 	if m == nil || m.path == "" || dfserr.IsRefused(err) || !errors.Is(err, dfserr.ErrNoAccess) && !errors.Is(err, dfserr.ErrUnavailable) {
 		return err
 	}
 	cluster := m.Holder.Identity().Cluster
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout) // for all addresses: the caller has waited long enough
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout) // shared by all addresses: the caller has already waited
 	defer cancel()
 	for _, address := range masters {
 		met := m.probe(ctx, network, address)
 		var open tls.RecordHeaderError
 		switch {
 		case errors.As(met, &open):
-			return dfserr.Errorf(dfserr.ErrNoAccess, "whoever answers at %s does not encrypt, as cluster %s does, to which you have logged in there. If that cluster is gone, 'dfs logout %s' forgets it", address, cluster, address)
+			return dfserr.Errorf(dfserr.ErrNoAccess,
+				"whoever answers at %s does not encrypt, as cluster %s does, to which you have logged in there. If that cluster is gone, 'dfs logout %s' forgets it",
+				address, cluster, address)
 		case errors.Is(met, dfserr.ErrNoAccess):
-			return dfserr.Errorf(dfserr.ErrNoAccess, "whoever answers at %s is not of cluster %s, to which you have logged in there. For another cluster there is 'dfs login %s TOKEN'; 'dfs logout %s' forgets the old one", address, cluster, address, address)
+			return dfserr.Errorf(dfserr.ErrNoAccess,
+				"whoever answers at %s is not of cluster %s, to which you have logged in there. For another cluster there is 'dfs login %s TOKEN'; 'dfs logout %s' forgets the old one",
+				address, cluster, address, address)
 		}
 	}
 	return err
 }
 
-// openSuffix ends the names of files that say where a cluster without certificates runs.
+// openSuffix ends the names of the files that mark the address of an unencrypted cluster.
 const openSuffix = ".open"
 
-// openFile returns the file that says that a cluster without certificates has an address of this
-// machine. Homes are shared between machines, and containers have loopback addresses of their own:
-// so the name also says of which.
+// openFile returns the path of the marker file for an unencrypted cluster at a local address.
+// Machines share home directories, and containers have their own loopback addresses, so the name
+// also identifies the boot and the network namespace.
 func openFile(dir, address string) string {
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	network, _ := os.Readlink("/proc/self/ns/net")
@@ -261,10 +267,10 @@ func openFile(dir, address string) string {
 	return filepath.Join(dir, fmt.Sprintf("%s.%x%s", address, here[:4], openSuffix))
 }
 
-// NoteOpen notes that this user starts a cluster without certificates at an address, so that its
-// programs connect without encryption there, also if they have logged in to another cluster that
-// had the address. That counts as long as a process has the returned file open, or has inherited
-// it.
+// NoteOpen records that this user is starting an unencrypted cluster at the address. The user's
+// programs then connect there without encryption, even if the user has logged in to another cluster
+// that had the address. The record is valid while any process has the returned file open, including
+// by inheritance.
 func NoteOpen(dir, address string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -279,7 +285,7 @@ func NoteOpen(dir, address string) (*os.File, error) {
 	return f, nil
 }
 
-// StartedOpen reports whether NoteOpen counts for one of the masters.
+// StartedOpen reports whether a NoteOpen record is valid for one of the masters.
 func StartedOpen(dir string, masters []string) bool {
 	return slices.ContainsFunc(masters, func(address string) bool {
 		f, err := os.Open(openFile(dir, address))

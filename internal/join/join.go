@@ -16,9 +16,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Join becomes a member by a token. name is the newcomer's own, "" for the token's. network nil
-// means TCP. Errors: ErrNoAccess says what is wrong with the token, or that whoever answers is not
-// of its cluster; ErrUnavailable, ErrInvalid.
+// Join joins a cluster with a token. name is the new member's name, or "" to use the name in the
+// token. A nil network means TCP. Join returns ErrNoAccess, with the reason, if the token is
+// refused or the server is not of the token's cluster. It may also return ErrUnavailable or
+// ErrInvalid.
 func Join(ctx context.Context, network rpc.Network, masters []string, token auth.Token, name string) (*Membership, error) {
 	key, err := newKey()
 	if err != nil {
@@ -27,11 +28,11 @@ func Join(ctx context.Context, network rpc.Network, masters []string, token auth
 	return key.Join(ctx, network, masters, token, name)
 }
 
-// join completes a request with the token, and makes it.
+// join adds the token and the public key to req, and sends it.
 func (k *Key) join(ctx context.Context, network rpc.Network, masters []string, token auth.Token, req *dfsv1.JoinRequest) (*Membership, string, error) {
 	req.Secret, req.Role, req.PublicKey = token.Secret[:], string(token.Role), k.public
 	newcomer := auth.Newcomer(token.CA)
-	refused := make(chan error, 1) // has what Meets has said first
+	refused := make(chan error, 1) // holds the first error from Meets
 	if check := newcomer.VerifyConnection; k.Meets != nil {
 		newcomer.VerifyConnection = func(s tls.ConnectionState) error {
 			if err := check(s); err != nil {
@@ -50,9 +51,10 @@ func (k *Key) join(ctx context.Context, network rpc.Network, masters []string, t
 			return err
 		}
 	}
-	reply, err := callMembers(ctx, network, masters, rpc.PoolOptions{TLS: func(string) *tls.Config { return newcomer }}, func(ctx context.Context, m dfsv1.MembersClient) (*dfsv1.JoinReply, error) {
-		return m.Join(ctx, req) // the same key may ask again
-	})
+	reply, err := callMembers(ctx, network, masters, rpc.PoolOptions{TLS: func(string) *tls.Config { return newcomer }},
+		func(ctx context.Context, m dfsv1.MembersClient) (*dfsv1.JoinReply, error) {
+			return m.Join(ctx, req) // safe to retry with the same key
+		})
 	select {
 	case why := <-refused:
 		return nil, "", why
@@ -68,31 +70,35 @@ func (k *Key) join(ctx context.Context, network rpc.Network, masters []string, t
 	if err != nil {
 		return nil, "", err
 	}
-	m := &Membership{Masters: masters, Deployment: dfs.Deployment(reply.GetDeployment()), Holder: holder, Authority: reply.GetAuthority(), ClockBehind: time.Until(time.Unix(0, reply.GetTimeNs()))}
+	m := &Membership{
+		Masters: masters, Deployment: dfs.Deployment(reply.GetDeployment()), Holder: holder,
+		Authority: reply.GetAuthority(), ClockBehind: time.Until(time.Unix(0, reply.GetTimeNs())),
+	}
 	m.Masters = (&Membership{Masters: reply.GetMasters()}).Known(masters)
 	return m, reply.GetRack(), nil
 }
 
-// tokenLife is how long the token counts that JoinByKey makes for itself.
+// tokenLife is the lifetime of the tokens that JoinByKey and TokenByKey create.
 const tokenLife = time.Minute
 
-// JoinByKey becomes an administrator by the key of the cluster's CA, for when there is none who
-// could make a token. Errors are as of Join.
+// JoinByKey joins as an administrator with the key of the cluster's CA, for when no administrator
+// is left to create a token. It returns the same errors as Join.
 func JoinByKey(ctx context.Context, network rpc.Network, masters []string, ca *auth.CA, name string) (*Membership, error) {
-	token, err := tokenByKey(ctx, network, masters, ca, name, &dfsv1.MakeTokenRequest{Role: string(auth.Admin), Name: name, LifeMs: tokenLife.Milliseconds(), Joins: 1})
+	token, err := tokenByKey(ctx, network, masters, ca, name,
+		&dfsv1.MakeTokenRequest{Role: string(auth.Admin), Name: name, LifeMs: tokenLife.Milliseconds(), Joins: 1})
 	if err != nil {
 		return nil, err
 	}
 	return Join(ctx, network, masters, token, "")
 }
 
-// TokenByKey makes a token for a chunkserver by the key of the cluster's CA, which a master has.
-// Errors are as of Join.
+// TokenByKey creates a chunkserver token with the key of the cluster's CA, which every master has.
+// It returns the same errors as Join.
 func TokenByKey(ctx context.Context, network rpc.Network, masters []string, ca *auth.CA) (auth.Token, error) {
 	return tokenByKey(ctx, network, masters, ca, "master", &dfsv1.MakeTokenRequest{Role: string(auth.Chunkserver), LifeMs: tokenLife.Milliseconds(), Joins: 1})
 }
 
-// tokenByKey makes a token as an administrator of some name.
+// tokenByKey creates a token, acting as an administrator with the given name.
 func tokenByKey(ctx context.Context, network rpc.Network, masters []string, ca *auth.CA, name string, req *dfsv1.MakeTokenRequest) (auth.Token, error) {
 	holder, err := ca.Administrator(name, time.Now())
 	if err != nil {
@@ -110,15 +116,18 @@ func tokenByKey(ctx context.Context, network rpc.Network, masters []string, ca *
 }
 
 const (
-	// searchTimeout is how long a leader is looked for while masters answer: longer than an
+	// searchTimeout is how long to look for a leader while masters answer. It is longer than an
 	// election.
 	searchTimeout = 5 * time.Second
-	// tries is how often the masters are asked while none answers.
+	// tries is the number of attempts while no master answers.
 	tries = 3
 )
 
-// callMembers makes a call about certificates.
-func callMembers(ctx context.Context, network rpc.Network, masters []string, o rpc.PoolOptions, call func(context.Context, dfsv1.MembersClient) (*dfsv1.JoinReply, error)) (*dfsv1.JoinReply, error) {
+// callMembers makes a call to the leader's Members service.
+func callMembers(
+	ctx context.Context, network rpc.Network, masters []string, o rpc.PoolOptions,
+	call func(context.Context, dfsv1.MembersClient) (*dfsv1.JoinReply, error),
+) (*dfsv1.JoinReply, error) {
 	pool := rpc.NewPool(network, o)
 	defer pool.Close()
 	return callLeader(ctx, pool, masters, func(ctx context.Context, cc *grpc.ClientConn) (*dfsv1.JoinReply, error) {
@@ -145,8 +154,8 @@ func callLeader[R any](ctx context.Context, pool *rpc.Pool, masters []string, ca
 	}
 }
 
-// Anew goes on with another certificate if this machine has one by now: it has logged in anew, or
-// the present one has ended and can be renewed.
+// Anew switches to a new certificate if one is available: the file has changed after a new login,
+// or the current certificate has expired and can be renewed.
 func (m *Membership) Anew(ctx context.Context, network rpc.Network) error {
 	if m.renew == nil && !time.Now().After(m.Holder.Ends()) {
 		return m.reread()
@@ -154,8 +163,8 @@ func (m *Membership) Anew(ctx context.Context, network rpc.Network) error {
 	return m.Renew(ctx, network)
 }
 
-// reread goes on with what the file has by now, if that is another certificate: programs of one
-// machine have one file, and so has who logs in anew.
+// reread switches to the certificate in the file, if that has changed. The programs of one machine
+// share the file, and a new login overwrites it.
 func (m *Membership) reread() error {
 	if m.path == "" {
 		return nil
@@ -167,8 +176,9 @@ func (m *Membership) reread() error {
 	return m.Holder.Replace(now.Holder)
 }
 
-// Renew gets a new certificate, with a new key, and goes on with it. The file follows, if there is
-// one. If somebody else has renewed that meanwhile, nobody is asked.
+// Renew obtains a new certificate with a new key, switches to it, and updates the file if there is
+// one. If another process has already renewed the file, Renew uses that certificate and makes no
+// call.
 func (m *Membership) Renew(ctx context.Context, network rpc.Network) error {
 	before := m.Holder.Held()
 	if err := m.reread(); err == nil && m.Holder.Held() != before && !m.Holder.Due(time.Now(), 0) {
@@ -205,24 +215,24 @@ func (m *Membership) Renew(ctx context.Context, network rpc.Network) error {
 }
 
 const (
-	// lookEvery is how often Keep looks whether it is time. A timer for the day itself would be
-	// late on a machine that has slept.
+	// lookEvery is how often Keep checks whether renewal is due. A single timer for the due date
+	// would fire late on a machine that has been suspended.
 	lookEvery = 10 * time.Second
-	// retryAfter is when it tries again after a failure.
+	// retryAfter is how long Keep waits after a failure.
 	retryAfter = time.Hour
-	// retryExpiredAfter is againAfter when the certificate has ended: as after a long time without power,
-	// when the master may come back later than others.
+	// retryExpiredAfter replaces retryAfter once the certificate has expired, for example after a
+	// long power outage from which the master returns later than its members.
 	retryExpiredAfter = time.Minute
 )
 
-// Keep renews the certificate when it is due (auth.Holder.Due), and tries again hourly until that
-// works, more often when it has ended. It returns when ctx ends. failed is told of failures.
+// Keep renews the certificate whenever it is due (auth.Holder.Due), until ctx ends. It passes each
+// error to failed and retries hourly, or more often once the certificate has expired.
 func (m *Membership) Keep(ctx context.Context, network rpc.Network, share float64, failed func(error)) {
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()
 	var tried time.Time
 	for {
-		// Without the part of the time that stands still while a machine sleeps.
+		// Strip the monotonic reading, which stops while the machine is suspended.
 		now := time.Now().Round(0)
 		pause := retryAfter
 		if now.After(m.Holder.Ends()) {

@@ -16,20 +16,20 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Key is by what a newcomer is known to a master: when it repeats its question, a token that is
-// good for one is still good.
+// Key is the key pair that identifies a joining member to the master. A single-use token remains
+// valid for a repeated request with the same key.
 type Key struct {
-	// Meets, if it is set, hears which master answers before the token is shown to it. An
-	// ErrNoAccess that it returns ends the attempt, and the token is still good.
+	// Meets, if set, is called with the master's identity before the token is sent. If it returns
+	// ErrNoAccess, the attempt ends and the token remains unused.
 	Meets func(master auth.Identity) error
 
 	private *ecdsa.PrivateKey
 	public  []byte // in PKIX form
 }
 
-// KeptKey returns the key in a file, which is made if need be. The caller removes the file once it
-// has kept the membership: so a repetition after any failure in between is the same newcomer. And
-// who cannot write the file finds out before the token is used.
+// KeptKey returns the key in a file, which it creates if necessary. The caller removes the file
+// after saving the membership, so that a retry after any failure in between uses the same identity.
+// A caller that cannot write the file also finds out before it uses the token.
 func KeptKey(path string) (*Key, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -65,21 +65,21 @@ func newKey() (*Key, error) {
 	return &Key{private: private, public: public}, err
 }
 
-// Server returns the id of the chunkserver that the newcomer becomes, unless it has been one.
+// Server returns the id that the joining machine gets as a chunkserver, unless it already has one.
 func (k *Key) Server() uint64 {
 	sum := sha256.Sum256(k.public)
 	return max(1, binary.BigEndian.Uint64(sum[:]))
 }
 
-// Join is the function Join for a key that is there.
+// Join is like the function Join, but uses this key.
 func (k *Key) Join(ctx context.Context, network rpc.Network, masters []string, token auth.Token, name string) (*Membership, error) {
 	m, _, err := k.join(ctx, network, masters, token, &dfsv1.JoinRequest{Name: name})
 	return m, err
 }
 
-// Replace becomes the chunkserver that takes the place of a dead one, which is named by id or
-// address, and returns that one's rack. Errors are as of Join; one without a sentinel says why the
-// old one cannot be replaced, and what to do.
+// Replace joins as the replacement of a dead chunkserver, given by id or address, and returns that
+// server's rack. It returns the same errors as Join. An error without a sentinel explains why the
+// old server cannot be replaced, and what to do.
 func (k *Key) Replace(ctx context.Context, network rpc.Network, masters []string, token auth.Token, old string) (*Membership, string, error) {
 	return k.join(ctx, network, masters, token, &dfsv1.JoinRequest{Replace: old})
 }

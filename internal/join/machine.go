@@ -25,24 +25,25 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// A machine that has logged in lets its users in: a mount, which has the machine's certificate,
-// answers on a socket in a directory that only root can write to. Who asks there gets a certificate
-// for a day, by which he can ask on his own behalf; the kernel says who he is.
+// A machine that has logged in can log in its local users. A mount, which holds the machine's
+// certificate, listens on a socket in a directory that only root can write to. It gives each user
+// who connects a one-day certificate for that user only. The kernel identifies the user
+// (SO_PEERCRED).
 
-// RunDir returns where the sockets are: /run/dfs, unless DFS_RUN_DIR names another directory.
+// RunDir returns the directory of the login sockets: $DFS_RUN_DIR, or by default /run/dfs.
 func RunDir() string { return cmp.Or(os.Getenv("DFS_RUN_DIR"), "/run/dfs") }
 
 // socketSuffix ends the names of sockets.
 const socketSuffix = ".login"
 
-// Whoever is on the machine can ask, and the mount serves everybody there.
+// Any local user can connect, and the mount serves all of them, so requests are bounded.
 const (
 	socketTimeout = 10 * time.Second // for one exchange
 	maxRequest    = 4096             // bytes
-	maxConcurrent = 64               // who can ask at a time; others wait
+	maxConcurrent = 64               // concurrent requests; others wait
 )
 
-// loginRequest is a question on the socket, and answered what it gets.
+// The JSON messages on a login socket.
 type (
 	loginRequest struct {
 		PublicKey []byte `json:"public_key"`
@@ -57,8 +58,9 @@ type (
 	}
 )
 
-// LetUsersIn serves users of this machine until the returned function is called. loginDir has the
-// machine's membership. It does nothing where there is none, or dir cannot be made.
+// LetUsersIn serves logins to this machine's users until the returned function is called. loginDir
+// holds the machine's membership. LetUsersIn serves nothing if there is no membership or dir cannot
+// be created.
 func LetUsersIn(ctx context.Context, network rpc.Network, dir, loginDir string, masters []string, failed func(error)) (stop func(), err error) {
 	m, err := Find(ctx, network, loginDir, masters)
 	if m == nil || err != nil {
@@ -102,13 +104,13 @@ func LetUsersIn(ctx context.Context, network rpc.Network, dir, loginDir string, 
 	}, nil
 }
 
-// socket is where a mount lets users into a cluster. Its name is MASTER.PID-CLUSTER.login; earlier
-// releases leave the cluster out.
+// socket is a mount's login socket for one cluster. Its name is MASTER.PID-CLUSTER.login; earlier
+// releases omit the cluster.
 type socket struct{ path, master, cluster string }
 
-// socketsIn returns those in a directory; a killed process may have left some.
+// socketsIn returns the login sockets in dir, including any that killed processes have left.
 func socketsIn(dir string) (found []socket) {
-	entries, _ := os.ReadDir(dir) // there is none where nobody has mounted
+	entries, _ := os.ReadDir(dir) // dir does not exist before the first mount
 	for _, e := range entries {
 		address, ok := strings.CutSuffix(e.Name(), socketSuffix)
 		if i := strings.LastIndexByte(address, '.'); ok && i > 0 {
@@ -131,7 +133,7 @@ func removeStale(dir string) {
 	}
 }
 
-// serveLogin answers one question.
+// serveLogin answers one request.
 func serveLogin(ctx context.Context, network rpc.Network, conn *net.UnixConn, loginDir string, masters []string) error {
 	ctx, cancel := context.WithTimeout(ctx, socketTimeout)
 	defer cancel()
@@ -141,7 +143,7 @@ func serveLogin(ctx context.Context, network rpc.Network, conn *net.UnixConn, lo
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
 	var q loginRequest
 	if err := json.NewDecoder(io.LimitReader(conn, maxRequest)).Decode(&q); err != nil {
-		return nil // it was only looked whether anybody is here, or the question has no end
+		return nil // a liveness check, or an incomplete request
 	}
 	var a loginReply
 	reply, m, err := certify(ctx, network, conn, loginDir, masters, q.PublicKey)
@@ -153,9 +155,11 @@ func serveLogin(ctx context.Context, network rpc.Network, conn *net.UnixConn, lo
 	return errors.Join(err, json.NewEncoder(conn).Encode(a))
 }
 
-// certify gets a certificate for who is at the other end.
-func certify(ctx context.Context, network rpc.Network, conn *net.UnixConn, loginDir string, masters []string, publicKey []byte) (*dfsv1.JoinReply, *Membership, error) {
-	m, err := Find(ctx, network, loginDir, masters) // anew: it may have been renewed
+// certify obtains a certificate for the user at the other end of conn.
+func certify(
+	ctx context.Context, network rpc.Network, conn *net.UnixConn, loginDir string, masters []string, publicKey []byte,
+) (*dfsv1.JoinReply, *Membership, error) {
+	m, err := Find(ctx, network, loginDir, masters) // reload it: it may have been renewed
 	if err == nil && m == nil {
 		err = dfserr.Errorf(dfserr.ErrNoAccess, "this machine is not logged in any more")
 	}
@@ -177,8 +181,8 @@ func certify(ctx context.Context, network rpc.Network, conn *net.UnixConn, login
 	return reply, m, err
 }
 
-// peer returns who is at the other end of a socket, and the groups that this machine knows him to
-// be in, the process's own first.
+// peer returns the user at the other end of a socket, and that user's groups on this machine. The
+// process's own group comes first.
 func peer(conn *net.UnixConn) (uid uint32, groups []uint32, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -193,8 +197,8 @@ func peer(conn *net.UnixConn) (uid uint32, groups []uint32, err error) {
 	return cred.Uid, append([]uint32{cred.Gid}, others...), nil
 }
 
-// FromMachine returns a membership that this machine gives its user for a cluster, nil when it
-// gives none.
+// FromMachine returns a membership that a local mount issues to this user for the cluster, or nil
+// if no mount does.
 func FromMachine(ctx context.Context, dir string, masters []string) (*Membership, error) {
 	var errs []error
 	for _, s := range socketsIn(dir) {
@@ -272,11 +276,11 @@ func fromSocket(ctx context.Context, path string) (*Membership, error) {
 	return m, err
 }
 
-// Here returns the addresses of the masters of clusters into which this machine may let its users.
+// Here returns the master addresses of the clusters that have a login socket on this machine.
 func Here(dir string) []string { return rpc.Addresses(Mounted(dir)...) }
 
-// Mounted is Here with one list for each cluster: its mounts may have begun under different
-// leaders.
+// Mounted is like Here, but returns one list per cluster. A cluster can have several addresses,
+// because its mounts may have started under different leaders.
 func Mounted(dir string) (clusters [][]string) {
 	var ids []string
 	for _, s := range socketsIn(dir) {
