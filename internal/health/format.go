@@ -7,7 +7,7 @@ import (
 	"dfs/internal/quote"
 )
 
-// abbreviate names a few of many.
+// abbreviate joins the first few names, and adds an ellipsis if there are more.
 func abbreviate(names []string) string {
 	const most = 3
 	if len(names) > most {
@@ -16,7 +16,7 @@ func abbreviate(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// command puts operands behind a command, quoted for a shell.
+// command appends operands to a command, quoted for a shell.
 func command(words string, operands ...string) string {
 	for _, o := range operands {
 		words += " " + quote.Shell(o)
@@ -24,8 +24,9 @@ func command(words string, operands ...string) string {
 	return words
 }
 
-// orLocal returns a step about a service of the packages, unless the server's address is on
-// loopback, where none of those listens. Then the step is text, and how to find the server.
+// orLocal returns service, a step for a server that runs as a packaged systemd service. Those never
+// listen on loopback, so for a loopback address it returns text instead, with advice on finding the
+// server in a local cluster.
 func orLocal(addr string, service Step, text string) Step {
 	if ip := net.ParseIP(hostOf(addr)); ip != nil && ip.IsLoopback() {
 		return Step{text + " In a local cluster this lists its log, and its name for 'dfs local start'; add the cluster's --dir.", "dfs local status"}

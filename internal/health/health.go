@@ -1,6 +1,6 @@
-// Package health judges a cluster by what its leading master reports: what is wrong, how bad that
-// is, and what to type. `dfs admin health` and the web page both say what it finds. It asks nobody,
-// and keeps nothing.
+// Package health evaluates the leader's cluster report. It lists the problems, their severity, and
+// the commands that help to fix them. `dfs admin health` and the web page both show its results. It
+// makes no calls and holds no state.
 package health
 
 import (
@@ -13,18 +13,18 @@ import (
 	"dfs/internal/wording"
 )
 
-// Status says how bad something is. Its number is the exit status of a monitoring plugin.
+// Status is a severity. Its value is the exit status of a monitoring plugin.
 type Status int
 
-// From good to bad.
+// The statuses, from best to worst.
 const (
 	OK       Status = iota
-	Warning         // something wants a look
+	Warning         // needs attention
 	Critical        // data cannot be read or written
 	Unknown         // no master answers
 )
 
-// String returns the word that monitoring systems know.
+// String returns the status name that monitoring systems use.
 func (s Status) String() string {
 	return [...]string{OK: "OK", Warning: "WARNING", Critical: "CRITICAL", Unknown: "UNKNOWN"}[s]
 }
@@ -32,18 +32,18 @@ func (s Status) String() string {
 // MarshalText returns what String does.
 func (s Status) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// Percentages of the room for data from which on it is too full.
+// The percentages of used space at which the cluster counts as too full.
 const (
 	FullWarning  = 85
 	FullCritical = 95
 )
 
-// Problem is something that is not as it should be.
+// Problem is one finding of a health check.
 type Problem struct {
 	Status Status `json:"status"`
-	// Text is for a line that stands alone: What, and perhaps a hint.
+	// Text is the one-line form: What, and possibly a hint.
 	Text string `json:"text"`
-	// What says what is wrong, and leaves the rest to Advice.
+	// What describes the problem. Advice has the remedy.
 	What   string `json:"-"`
 	Advice []Step `json:"advice,omitempty"`
 }
@@ -51,25 +51,26 @@ type Problem struct {
 // Step is a piece of advice.
 type Step struct {
 	Text    string `json:"text"`              // whole sentences
-	Command string `json:"command,omitempty"` // quoted for a shell; empty: there is nothing to type
+	Command string `json:"command,omitempty"` // quoted for a shell; empty if there is no command to run
 }
 
-// Verdict is what is made of a report.
+// Verdict is the result of evaluating a report.
 type Verdict struct {
 	Status   Status
 	Problems []Problem // the worst first
-	Live     int       // chunkservers
+	Live     int       // live chunkservers
 	All      int       // chunkservers that the master knows
-	Short    int64     // chunks that lack replicas
+	Short    int64     // under-replicated chunks
 	Missing  int64     // chunks that cannot be read
 	Full     int64     // percent
-	// Uncounted: the leader has just started, so Short and Missing are not known yet.
+	// Uncounted is set if the leader has just started, so that Short and Missing are not known yet.
 	Uncounted bool
-	// Note is worth knowing, and no problem.
+	// Note is information that is not a problem.
 	Note string
 }
 
-// add notes a problem; those of a status stay in order. hint goes behind what in the line.
+// add records a problem, after the others of the same status. The one-line form is what followed by
+// hint.
 func (v *Verdict) add(status Status, what, hint string, advice ...Step) {
 	at := len(v.Problems)
 	for at > 0 && v.Problems[at-1].Status < status {
@@ -79,8 +80,8 @@ func (v *Verdict) add(status Status, what, hint string, advice ...Step) {
 	v.Status = max(v.Status, status)
 }
 
-// Judge finds what is wrong with a cluster. masters is empty where they are of a release that does
-// not list them.
+// Judge evaluates a cluster. masters is empty if the cluster runs a release that does not list
+// them.
 func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) Verdict {
 	v := Verdict{All: len(r.Servers), Short: r.UnderReplicated, Missing: r.Missing + r.Waiting, Full: Full(r.Totals.Used, r.Totals.Free)}
 	v.Uncounted = r.SafeMode || !r.RepairsCounted
@@ -105,15 +106,15 @@ func Judge(r *client.ClusterReport, masters []client.MasterInfo, now time.Time) 
 	return v
 }
 
-// Unanswered is the verdict while none of the masters at some addresses answers; why is what asking
-// has come to.
+// Unanswered returns the verdict for when none of the given masters answers. why describes the
+// failure.
 func Unanswered(why string, masters []string) Verdict {
 	var v Verdict
 	v.add(Unknown, why, "", SeeMasters(masters))
 	return v
 }
 
-// SeeMasters is the advice for when none of the masters at some addresses answers.
+// SeeMasters returns the advice for when none of the given masters answers.
 func SeeMasters(masters []string) Step {
 	const why = "While no master answers, start those that do not run. Of three masters two have to work, and reach each other."
 	step := Step{why + " Look at their machines.", "systemctl status dfs-master"}
@@ -123,7 +124,7 @@ func SeeMasters(masters []string) Step {
 	return step
 }
 
-// Full returns the percentage of the room for data that is taken.
+// Full returns the used percentage of the space that is available for data.
 func Full(usedBytes, freeBytes int64) int64 {
 	if usable := usedBytes + freeBytes; usable > 0 {
 		return usedBytes * 100 / usable
@@ -131,7 +132,7 @@ func Full(usedBytes, freeBytes int64) int64 {
 	return 0
 }
 
-// capacity looks at how full the cluster is.
+// capacity checks how full the cluster is.
 func (v *Verdict) capacity() {
 	advice := []Step{{"See what takes up the room, and remove what can go.", "dfs du -h /"}, addServer("Or add a chunkserver")}
 	switch {
@@ -142,7 +143,7 @@ func (v *Verdict) capacity() {
 	}
 }
 
-// replicas looks at whether chunks have the replicas that they should.
+// replicas checks the number, placement and integrity of replicas.
 func (v *Verdict) replicas(r *client.ClusterReport) {
 	switch {
 	case r.SafeMode:
@@ -161,11 +162,15 @@ func (v *Verdict) replicas(r *client.ClusterReport) {
 	}
 	if r.Corrupt > 0 {
 		v.add(Warning, wording.Count(r.Corrupt, "chunk")+" with corrupt replicas", "",
-			Step{"The cluster replaces them from good ones. Replace a disk on which that happens a second time. See which files they belong to.", "dfs admin fsck /"})
+			Step{
+				"The cluster replaces them from good ones. Replace a disk on which that happens a second time. See which files they belong to.",
+				"dfs admin fsck /",
+			})
 	}
 }
 
-// anyGroup names the clients whose groups nobody has decided about, and how that is done.
+// anyGroup warns of clients that are limited to some users but not to any groups, and advises how
+// to limit them.
 func (v *Verdict) anyGroup(r *client.ClusterReport) {
 	if len(r.AnyGroup) == 0 {
 		return
@@ -175,7 +180,7 @@ func (v *Verdict) anyGroup(r *client.ClusterReport) {
 		names = append(names, c.Name)
 	}
 	first := r.AnyGroup[0]
-	users := first.Users // a new token takes the place of all its limits
+	users := first.Users // a new token replaces all of the client's limits, so repeat them
 	token := command("dfs admin token client", first.Name, "--uids", fmt.Sprintf("%d-%d", users.First, users.Last))
 	if users.ReadOnly {
 		token += " --read-only"
@@ -191,7 +196,7 @@ func (v *Verdict) anyGroup(r *client.ClusterReport) {
 		Step{"Limit one to its users' groups, or to others by --gids: type there what this prints.", token})
 }
 
-// Figures says in a few words how the cluster stands.
+// Figures returns a short description of the cluster's state.
 func (v Verdict) Figures() string {
 	short := wording.Count(v.Short, "chunk") + " short"
 	if v.Uncounted {
@@ -200,8 +205,8 @@ func (v Verdict) Figures() string {
 	return fmt.Sprintf("%d of %s, %s, %d %% full", v.Live, wording.Count(v.All, "chunkserver"), short, v.Full)
 }
 
-// String returns the line for a monitoring system: the status, what is wrong, how the cluster
-// stands, and the same as performance data.
+// String returns the line for a monitoring system: the status, the problems, the summary, and the
+// summary's numbers as performance data.
 func (v Verdict) String() string {
 	var b strings.Builder
 	b.WriteString(v.Status.String() + ": ")

@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// masterAwayAfter is from when on a master counts as away.
+	// masterAwayAfter is how long a master may be silent before it counts as away.
 	masterAwayAfter = 3 * time.Second
-	// maxMasterLag is how many changes a master may lack that counts as up to date: it is sent them
-	// all the time.
+	// maxMasterLag is how many changes a master may lack and still count as up to date. Some lag is
+	// normal, because the leader sends changes continuously.
 	maxMasterLag = 250
 )
 
-// MasterState says how a master stands, and whether that is as it should be.
+// MasterState describes a master's state, and reports whether that state is healthy.
 func MasterState(m client.MasterInfo) (state string, healthy bool) {
 	switch {
 	case m.Leads:
@@ -39,7 +39,7 @@ func MasterAway(m client.MasterInfo) bool {
 	return !m.Leads && (m.Silent < 0 || m.Silent > masterAwayAfter)
 }
 
-// masters looks at the masters, where there are several.
+// masters checks the group of masters.
 func (v *Verdict) masters(all []client.MasterInfo) {
 	var away, lagging, full, differ []client.MasterInfo
 	for _, m := range all {
@@ -53,23 +53,26 @@ func (v *Verdict) masters(all []client.MasterInfo) {
 		case healthy:
 		case MasterAway(m):
 			away = append(away, m)
-		case m.Behind > maxMasterLag || len(all) == 3: // of two, or four, one has no vote
+		case m.Behind > maxMasterLag || len(all) == 3: // with two or four masters, one is expected to have no vote
 			lagging = append(lagging, m)
 		}
 	}
 	const list, restart = "dfs admin masters", "systemctl restart dfs-master"
 	if len(away) > 0 {
 		const start = "Should another one fail, nothing can be changed. Start it again"
-		v.add(Warning, fmt.Sprintf("%d of %d masters away (%s)", len(away), len(all), abbreviateMasters(away)), ": should another one fail, nothing can be changed",
+		v.add(Warning, fmt.Sprintf("%d of %d masters away (%s)", len(away), len(all), abbreviateMasters(away)),
+			": should another one fail, nothing can be changed",
 			orLocal(away[0].Addr, Step{start + ", on its machine.", restart}, start+"."),
 			Step{"If it is lost, have a new one join, and give it the old one's vote by 'dfs admin masters replace'.", "dfs admin token master"})
 	}
 	if len(lagging) > 0 {
-		v.add(Warning, fmt.Sprintf("%s not up to date yet (%s)", wording.Count(len(lagging), "master"), abbreviateMasters(lagging)), ": until then all others are needed",
+		v.add(Warning, fmt.Sprintf("%s not up to date yet (%s)", wording.Count(len(lagging), "master"), abbreviateMasters(lagging)),
+			": until then all others are needed",
 			Step{"It catches up by itself. Stop no other master until it follows.", list})
 	}
 	if len(full) > 0 {
-		v.add(Warning, fmt.Sprintf("%s with a nearly full disk (%s)", wording.Count(len(full), "master"), abbreviateMasters(full)), ": one whose disk is full stops", masterSpaceAdvice(full[0].Addr))
+		v.add(Warning, fmt.Sprintf("%s with a nearly full disk (%s)", wording.Count(len(full), "master"), abbreviateMasters(full)),
+			": one whose disk is full stops", masterSpaceAdvice(full[0].Addr))
 	}
 	if len(differ) > 0 {
 		const each = "Restart them, one after the other: when two agree the third copies theirs. If this stays, remove the one that does not lead, and join it anew."
@@ -95,7 +98,7 @@ func (v *Verdict) masters(all []client.MasterInfo) {
 	}
 }
 
-// abbreviateMasters names a few of many.
+// abbreviateMasters lists the names and addresses of the first few masters.
 func abbreviateMasters(all []client.MasterInfo) string {
 	var names []string
 	for _, m := range all {
@@ -104,20 +107,21 @@ func abbreviateMasters(all []client.MasterInfo) string {
 	return abbreviate(names)
 }
 
-// masterSpaceAdvice is the advice for the master at an address, whose disk is nearly full.
+// masterSpaceAdvice returns the advice for the master at addr, whose disk is nearly full.
 func masterSpaceAdvice(addr string) Step {
 	const text = "A master needs 512 MiB free, and stops when its disk is full. Make room there."
 	return orLocal(addr, Step{text, "df -h /var/lib/dfs/master"}, text)
 }
 
-// MasterLog is the advice to read the log of the master at an address.
+// MasterLog returns the advice to read the log of the master at addr.
 func MasterLog(addr, text string) Step {
 	return orLocal(addr, Step{text, "journalctl -u dfs-master -n 50"}, text)
 }
 
 const onlyKnownHint = ": upgrade dfs there, and restart them"
 
-// OnlyKnown says who knows no other master than m, "" when that is nobody.
+// OnlyKnown returns a warning that lists the programs that know no master other than m, or "" if
+// there are none.
 func OnlyKnown(m client.MasterInfo) string {
 	if len(m.Only) == 0 {
 		return ""
@@ -129,14 +133,14 @@ func onlyKnown(m client.MasterInfo, who string) string {
 	return fmt.Sprintf("programs of an earlier build know no master but %s %s, and wait while another one leads (%s)", m.Name, m.Addr, who)
 }
 
-// From when on a backup is called old: twice as long as lies between two, where the master makes
-// them.
+// The ages at which a backup counts as old. oldOwnBackup applies if the master makes the backups
+// itself, and is twice their interval.
 const (
 	oldBackup    = 26 * time.Hour
 	oldOwnBackup = 2 * time.Hour
 )
 
-// Backups says why the masters' backups are nothing to rely on, if that is so.
+// Backups returns the problem, if any, that makes the masters' backups unreliable.
 func Backups(r *client.ClusterReport, now time.Time) (_ Problem, found bool) {
 	b := r.Backup
 	if b == nil {

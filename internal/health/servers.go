@@ -14,7 +14,7 @@ import (
 // SlowDiskHint says what to do about a disk that takes much longer than the others.
 const SlowDiskHint = "replace it, or see who else uses it"
 
-// What can be wrong with a chunkserver.
+// The problems that a chunkserver can have.
 const (
 	dead        = "dead"
 	away        = "away"
@@ -24,11 +24,11 @@ const (
 	unrenewed   = "with a certificate that is not renewed"
 )
 
-// certificateSoon is how long before its end a certificate is a problem. Its holder has been trying
-// to renew it since 30 days before, at the latest.
+// certificateSoon is how long before its expiry a certificate counts as a problem. Its holder began
+// trying to renew it at least 30 days before the expiry.
 const certificateSoon = 14 * 24 * time.Hour
 
-// Unrenewed reports whether a chunkserver's certificate ends soon, or has ended.
+// Unrenewed reports whether a chunkserver's certificate expires soon or has expired.
 func Unrenewed(s client.ServerReport, now time.Time) bool {
 	return !s.CertificateEnds.IsZero() && s.CertificateEnds.Sub(now) < certificateSoon
 }
@@ -39,12 +39,12 @@ func OutOfSpace(s client.ServerReport) bool {
 	return s.ReadOnly && (s.FailedDisks == 0 || s.Capacity > 0)
 }
 
-// NearlyFull reports whether a chunkserver that takes new data will not for long.
+// NearlyFull reports whether a chunkserver still accepts new data but is close to full.
 func NearlyFull(s client.ServerReport) bool {
 	return !s.ReadOnly && !s.Draining && Full(s.Used, s.Free) >= FullWarning
 }
 
-// servers looks at the chunkservers, and whether there are enough for new data.
+// servers checks each chunkserver, and whether enough of them accept new data.
 func (v *Verdict) servers(r *client.ClusterReport, now time.Time) {
 	for _, s := range r.Servers {
 		if s.State == "live" {
@@ -53,7 +53,8 @@ func (v *Verdict) servers(r *client.ClusterReport, now time.Time) {
 	}
 	v.serverProblems(r, r.Servers, now)
 	if text := RefusesData(r); text != "" {
-		v.add(Critical, text, "", Step{"See which chunkservers are dead, full or being drained, or have failed disks.", "dfs admin servers"}, addServer("Or add one"))
+		v.add(Critical, text, "", Step{"See which chunkservers are dead, full or being drained, or have failed disks.", "dfs admin servers"},
+			addServer("Or add one"))
 	} else if takers := Takers(r); takers < dfs.DefaultReplication {
 		v.add(Warning, fmt.Sprintf("new files get %s, not %d: there are too few chunkservers", wording.Count(takers, "replica"), dfs.DefaultReplication), "",
 			addServer("Add a chunkserver"))
@@ -67,11 +68,11 @@ func OfServer(r *client.ClusterReport, s client.ServerReport, now time.Time) []P
 	return v.Problems
 }
 
-// serverProblems looks at some chunkservers. Where several have the same trouble, commands name the
-// first.
+// serverProblems checks the given chunkservers. If several have the same problem, the advice names
+// the first.
 func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.ServerReport, now time.Time) {
 	var slow []string
-	addrs, first := map[string][]string{}, map[string]client.ServerReport{} // by what is wrong
+	addrs, first := map[string][]string{}, map[string]client.ServerReport{} // by problem
 	record := func(what string, s client.ServerReport) {
 		if addrs[what] = append(addrs[what], s.Addr); len(addrs[what]) == 1 {
 			first[what] = s
@@ -91,7 +92,7 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 		if OutOfSpace(s) {
 			record(full, s)
 		}
-		if NearlyFull(s) && v.Full < FullWarning { // or else that is said of the cluster
+		if NearlyFull(s) && v.Full < FullWarning { // otherwise the cluster-wide warning covers it
 			record(nearlyFull, s)
 		}
 		if Unrenewed(s, now) {
@@ -105,7 +106,10 @@ func (v *Verdict) serverProblems(r *client.ClusterReport, servers []client.Serve
 	}
 	if len(slow) > 0 {
 		v.add(Warning, fmt.Sprintf("%s (%s)", wording.Count(len(slow), "slow disk"), abbreviate(slow)), ": "+SlowDiskHint,
-			Step{"New files go elsewhere meanwhile. See on its machine what else uses the disk, and what the kernel says; replace a disk that is failing.", "journalctl -k -n 50"})
+			Step{
+				"New files go elsewhere meanwhile. See on its machine what else uses the disk, and what the kernel says; replace a disk that is failing.",
+				"journalctl -k -n 50",
+			})
 	}
 }
 
@@ -137,8 +141,8 @@ func adviceFor(r *client.ClusterReport, what string, s client.ServerReport) []St
 	return []Step{{"It takes no new data. See what evening out the chunkservers would move.", "dfs admin rebalance --plan"}}
 }
 
-// Operand returns the word by which commands know a chunkserver: its address, or its id where
-// another one has had that address, too.
+// Operand returns the argument that identifies a chunkserver in commands: its address, or its id if
+// the address is missing or ambiguous.
 func Operand(r *client.ClusterReport, s client.ServerReport) string {
 	if s.Addr == "" || slices.ContainsFunc(r.Servers, func(o client.ServerReport) bool { return o.Addr == s.Addr && o.Server != s.Server }) {
 		return s.Server.String()
@@ -146,7 +150,7 @@ func Operand(r *client.ClusterReport, s client.ServerReport) string {
 	return s.Addr
 }
 
-// hostOf returns the machine of an address.
+// hostOf returns the host part of an address.
 func hostOf(addr string) string {
 	if host, _, err := net.SplitHostPort(addr); err == nil {
 		return host
@@ -154,7 +158,7 @@ func hostOf(addr string) string {
 	return addr
 }
 
-// addServer is the advice to have a chunkserver join.
+// addServer returns the advice to add a chunkserver.
 func addServer(begin string) Step {
 	return Step{begin + ": type on the new machine what this prints.", "dfs admin token chunkserver"}
 }
@@ -169,8 +173,8 @@ func Takers(r *client.ClusterReport) (n int) {
 	return n
 }
 
-// RefusesData says why new files with the usual number of replicas are refused; empty: they are
-// not.
+// RefusesData explains why the cluster refuses new files with the default replication. It returns
+// "" if the cluster accepts them.
 func RefusesData(r *client.ClusterReport) string {
 	need := dfs.MinReplicas(dfs.DefaultReplication, r.MinReplicas)
 	if Takers(r) >= need {
@@ -179,14 +183,14 @@ func RefusesData(r *client.ClusterReport) string {
 	return fmt.Sprintf("new data is refused: %s can take it, and it takes %d", wording.Count(Takers(r), "chunkserver"), need)
 }
 
-// SlowDisks returns those of one chunkserver.
+// SlowDisks returns the slow disks of one chunkserver.
 func SlowDisks(r *client.ClusterReport, server client.ServerID) []client.SlowDisk {
 	return slices.DeleteFunc(slices.Clone(r.SlowDisks), func(d client.SlowDisk) bool { return d.Server != server })
 }
 
 const apartHint = ": see the network and the firewalls between them"
 
-// Apart says which chunkservers do not reach each other.
+// Apart returns a problem for each pair of chunkservers that cannot reach each other.
 func Apart(r *client.ClusterReport) []Problem {
 	addr := map[client.ServerID]string{}
 	for _, s := range r.Servers {
