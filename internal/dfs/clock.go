@@ -2,6 +2,6 @@ package dfs
 
 import "time"
 
-// ClocksApart is how far clocks may be apart that are kept right. Nothing waits for what is dated
-// further ahead than that.
+// ClocksApart is the largest skew expected between synchronized clocks. No code waits for a
+// timestamp that is further in the future than this.
 const ClocksApart = time.Minute

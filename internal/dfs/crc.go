@@ -15,8 +15,8 @@ func CRC(data []byte) uint32 { return crc32.Update(0, castagnoli, data) }
 // be taken over scattered buffers. UpdateCRC(0, data) equals CRC(data).
 func UpdateCRC(crc uint32, data []byte) uint32 { return crc32.Update(crc, castagnoli, data) }
 
-// BlockPieces returns how many pieces a range of length bytes at chunk offset off is cut into at
-// block boundaries: 0 for an empty range.
+// BlockPieces returns how many blocks a range of length bytes at chunk offset off touches. It
+// returns 0 for an empty range.
 func BlockPieces(off, length int64) int {
 	if length <= 0 {
 		return 0
@@ -24,9 +24,9 @@ func BlockPieces(off, length int64) int {
 	return int((off+length-1)/BlockSize - off/BlockSize + 1)
 }
 
-// BlockCRCs returns the CRC-32C of each piece of data, cut at the block boundaries of the chunk
-// when data begins at offset off in the chunk. The first and the last piece may be shorter than
-// BlockSize. The result has BlockPieces(off, len(data)) elements.
+// BlockCRCs splits data, which begins at chunk offset off, at block boundaries and returns the
+// CRC-32C of each piece. The first and the last piece may be shorter than BlockSize. The result has
+// BlockPieces(off, len(data)) elements.
 func BlockCRCs(off int64, data []byte) []uint32 {
 	return AppendBlockCRCs(make([]uint32, 0, BlockPieces(off, int64(len(data)))), off, data)
 }

@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// Deployment tells a cluster from its clones, which have the same id, data and certificates. A
-// cluster begins as deployment "", and gets another one when an administrator relocates its
-// masters. Servers of different deployments do not talk to each other.
+// Deployment distinguishes a cluster from its clones, which have the same id, data and
+// certificates. A cluster begins as deployment "", and gets a new one when an administrator
+// relocates its masters. Servers of different deployments do not talk to each other.
 type Deployment string
 
-// deploymentDigits is the length of every Deployment but the first.
+// deploymentDigits is the length of every Deployment except the original one.
 const deploymentDigits = 12
 
-// DeploymentAt returns the deployment whose masters are at the given addresses. The order and the
-// letter case do not matter, so each machine can work it out without asking another.
+// DeploymentAt returns the deployment whose masters are at the given addresses. It ignores order
+// and letter case, so that every machine can compute it independently.
 func DeploymentAt(masters []string) Deployment {
 	sorted := strings.Fields(strings.ToLower(strings.Join(masters, " ")))
 	slices.Sort(sorted)

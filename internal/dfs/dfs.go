@@ -1,6 +1,6 @@
-// Package dfs is the vocabulary of the project: typed identifiers, sizes, limits, and the rules for
-// names and paths. It does no I/O, holds no state, and every function in it is safe for concurrent
-// use.
+// Package dfs defines the project's shared vocabulary: typed identifiers, sizes, limits, and the
+// rules for names and paths. It does no I/O and holds no state, and all its functions are safe for
+// concurrent use.
 //
 // The words are those of docs/glossary.md. An identifier type exists for each idea so that the
 // compiler keeps them apart; zero is never a valid identifier.
@@ -61,7 +61,7 @@ type ClusterID uint64
 // String returns the fixed-width hexadecimal form.
 func (c ClusterID) String() string { return fmt.Sprintf("%016x", uint64(c)) }
 
-// SessionID names a client's presence at the master.
+// SessionID names a client's session at the master.
 type SessionID uint64
 
 // Index is an index in the master's Raft log; it versions all metadata.
@@ -86,7 +86,7 @@ const (
 	// FrameSize is the largest payload of one data frame on the wire and of one record in a replica
 	// log.
 	FrameSize = 1 * MiB
-	// MaxPlan is the longest range that one answer to ReadPlan is about.
+	// MaxPlan is the longest range that one read plan covers.
 	MaxPlan = 8 * MiB
 
 	// MinChunkSize, MaxChunkSize and DefaultChunkSize bound a file's chunk size, a power of two.
@@ -100,15 +100,16 @@ const (
 	// InlineMax is the largest file whose bytes live in its inode.
 	InlineMax = 4 * KiB
 
-	// InodeSpan is how many inode numbers a session gets at a time, for files that it makes before
-	// the master knows of them.
+	// InodeSpan is how many inode numbers a session reserves at a time, for files that it creates
+	// in write-back mode.
 	InodeSpan = 4096
-	// BehindDepth is how many directories a session may make in one another before the master knows
-	// of them.
+	// BehindDepth is how deeply a session may nest write-back directories that the master does not
+	// know yet.
 	BehindDepth = 16
 	// MaxOpen is how many handles a session may have.
 	MaxOpen = 1 << 19
-	// FilesAsked is of how many files a session may ask at a time whether others use them.
+	// FilesAsked is the most files for which a session may ask in one call whether other sessions
+	// use them.
 	FilesAsked = 1024
 
 	// MaxFileLength is the largest length of a file: 2^60 bytes.
@@ -137,24 +138,24 @@ const (
 
 	// MaxEntrySize is the largest Raft log entry.
 	MaxEntrySize = 1 * MiB
-	// CacheTrust is for how long after it sent the last keep-alive message that was answered a
-	// client trusts what it has cached under leases.
+	// CacheTrust is how long a client trusts its cache leases. It counts from when the client sent
+	// the last keep-alive message that was answered.
 	CacheTrust = 2 * time.Second
-	// CacheWait is for how long after it received that message the master counts with the client's
-	// trust. The difference is what clocks may run apart in that time.
+	// CacheWait is how long after receiving that message the master assumes that the client still
+	// trusts them. The difference from CacheTrust allows for clock drift.
 	CacheWait = 2800 * time.Millisecond
 	// CacheRenew is how often a client that uses its cache sends keep-alive messages.
 	CacheRenew = 500 * time.Millisecond
-	// NameValid is for how long a kernel may use the name of a directory without asking.
+	// NameValid is how long a kernel may cache the dentry of a directory.
 	NameValid = time.Second
-	// NameKept is for how long a client and the master count with that: the kernel's time begins
-	// when the thread that has asked runs again.
+	// NameKept is how long the client and the master assume that the kernel still has that dentry.
+	// It is longer because the kernel starts counting only when the requesting thread runs again.
 	NameKept = 3 * time.Second
 	// ReplyWindow is how many mutations one session may have outstanding: the master remembers that
 	// many replies per session, so a request id may only be reused after ReplyWindow later ones.
 	ReplyWindow = 1024
-	// MaxTogether is how many mutations one frame may carry, SmallTogether the most data of one
-	// that is sent so.
+	// MaxTogether is how many mutations one batched frame may carry. SmallTogether is the largest
+	// payload of a mutation that is batched.
 	MaxTogether   = 64
 	SmallTogether = 16 * KiB
 	// WriterWindow is how many writes one writer may have outstanding on one chunk: replicas
@@ -162,9 +163,9 @@ const (
 	WriterWindow = 256
 )
 
-// MinReplicas returns how many replicas must hold a write before it is acknowledged, for a file
-// that asks for the given replication while the cluster's setting is minReplicas: never more than
-// asked for, never less than one.
+// MinReplicas returns how many replicas must hold a write before it is acknowledged, given the
+// file's replication and the cluster's minReplicas setting. The result is at least one and
+// otherwise never exceeds replication.
 func MinReplicas(replication, minReplicas int) int {
 	return max(1, min(replication, minReplicas))
 }
@@ -197,7 +198,7 @@ type ChunkSpan struct {
 	OffInRange int64 // where this part begins, counted from the start of the split range
 }
 
-// SplitRange cuts a legal file range (see CheckRange) at chunk boundaries, in ascending order. An
+// SplitRange splits a legal file range (see CheckRange) at chunk boundaries, in ascending order. An
 // empty range gives no spans.
 func SplitRange(off, length, chunkSize int64) []ChunkSpan {
 	var spans []ChunkSpan
@@ -211,8 +212,7 @@ func SplitRange(off, length, chunkSize int64) []ChunkSpan {
 	return spans
 }
 
-// UnixNano is t.UnixNano() for any t: what int64 cannot hold, before 1677 or after 2262, becomes
-// the first or the last instant that it can.
+// UnixNano is t.UnixNano(), but clamps times before 1677 or after 2262 to the range of int64.
 func UnixNano(t time.Time) int64 {
 	switch first, last := time.Unix(0, math.MinInt64), time.Unix(0, math.MaxInt64); {
 	case t.Before(first):
@@ -223,7 +223,7 @@ func UnixNano(t time.Time) int64 {
 	return t.UnixNano()
 }
 
-// Recast returns a list of ids as another type, as messages need them and give them.
+// Recast converts a list of ids to another id type, for example to or from a protobuf field.
 func Recast[To, From ~uint64](list []From) []To {
 	out := make([]To, len(list))
 	for i, id := range list {
@@ -234,19 +234,19 @@ func Recast[To, From ~uint64](list []From) []To {
 
 // Limits of batches and watches.
 const (
-	BatchMax   = 256                    // changes of a batch, and conditions
-	BatchBytes = MaxEntrySize - 128*KiB // of all that it says
-	WatchMax   = 10_000                 // entries of a directory that is watched
+	BatchMax   = 256                    // changes in a batch, and also conditions
+	BatchBytes = MaxEntrySize - 128*KiB // total size of a batch
+	WatchMax   = 10_000                 // entries in a watched directory
 )
 
-// LevelPrograms is the level of the metadata (docs/adr/0035-apply-level.md) that has brought files
-// without a name, batches, guarded locks, ACLs and flags.
+// LevelPrograms is the apply level (docs/adr/0035-apply-level.md) that added unnamed files,
+// batches, guarded locks, ACLs and flags.
 const LevelPrograms = 9
 
-// LevelGateway is the level that has brought keys, callers that stay below a directory, and the
-// room that was used on each day.
+// LevelGateway is the apply level that added keys, callers that are confined to a subtree, and the
+// daily record of used space.
 const LevelGateway = 10
 
-// LevelReads is the level that has brought conditions on whatever a transaction has read, errors
-// included, and that refuses a file's content for a fifo, a socket or a device.
+// LevelReads is the apply level that added conditions on everything that a transaction has read,
+// including errors. It also refuses file content for a fifo, a socket or a device.
 const LevelReads = 11

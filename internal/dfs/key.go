@@ -6,21 +6,21 @@ import (
 	"strings"
 )
 
-// The ids and secrets of keys are capitals and digits, so that they pass every protocol, form and
-// shell as they are. A token is its id with its secret behind it.
+// Key ids and secrets consist of capital letters and digits, so that no protocol, form or shell
+// needs to escape them. A token is its id followed by its secret.
 const (
 	keyPrefix    = "DFS"
 	KeyIDLen     = len(keyPrefix) + 16
 	KeySecretLen = 40
 )
 
-// KeyID returns the id of a user's key that has a salt of at least six bytes. It has the user in
-// it, mixed with the salt so that no two ids end alike.
+// KeyID returns the id of a user's key. salt must have at least six bytes. The id encodes the uid,
+// mixed with the salt so that a user's ids do not all end alike.
 func KeyID(uid uint32, salt []byte) string {
 	return keyPrefix + base32.StdEncoding.EncodeToString(binary.BigEndian.AppendUint32(salt[:6:6], uid^binary.BigEndian.Uint32(salt)))
 }
 
-// KeyUser returns whose key has an id; false: it is no id.
+// KeyUser returns the user that a key id belongs to. ok is false if id is malformed.
 func KeyUser(id string) (uid uint32, ok bool) {
 	text, ok := strings.CutPrefix(id, keyPrefix)
 	if !ok || len(id) != KeyIDLen {
@@ -33,8 +33,8 @@ func KeyUser(id string) (uid uint32, ok bool) {
 	return binary.BigEndian.Uint32(b[6:]) ^ binary.BigEndian.Uint32(b), true
 }
 
-// KeySecret returns at least 25 secret bytes as a key's secret.
+// KeySecret encodes the first 25 bytes of b, which must have that many, as a key's secret.
 func KeySecret(b []byte) string { return base32.StdEncoding.EncodeToString(b[:KeySecretLen*5/8]) }
 
-// KeyText returns an id, secret or token as it was made, from how people have pasted or typed it.
+// KeyText normalizes an id, secret or token that a user has typed or pasted.
 func KeyText(typed string) string { return strings.ToUpper(strings.TrimSpace(typed)) }

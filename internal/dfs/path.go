@@ -26,9 +26,9 @@ func CheckName(name []byte) error {
 	return nil
 }
 
-// SplitPath cuts a path at its slashes. Empty components and "." are dropped, as POSIX does; ".."
-// is kept for the walker, which knows the parents. A path over PathMax bytes, with a NUL, or with a
-// name over NameMax gives ErrNameTooLong or ErrInvalid.
+// SplitPath splits a path at its slashes. It drops empty components and ".", as POSIX does, and
+// keeps ".." for the path walker, which knows the parents. A path over PathMax bytes, with a NUL,
+// or with a name over NameMax gives ErrNameTooLong or ErrInvalid.
 func SplitPath(path []byte) ([][]byte, error) {
 	if len(path) > PathMax {
 		return nil, dfserr.Errorf(dfserr.ErrNameTooLong, "path %.32q… is %d bytes long, the limit is %d", path, len(path), PathMax)
@@ -48,8 +48,8 @@ func SplitPath(path []byte) ([][]byte, error) {
 	return names, nil
 }
 
-// SplitDirBase cuts an absolute path into its directory and its last name, the way mkdir and rename
-// need it. The last name must satisfy CheckName, so "/", "a/." and "a/.." are ErrInvalid.
+// SplitDirBase splits an absolute path into its directory and its last name, as mkdir and rename
+// need. The last name must satisfy CheckName, so "/", "a/." and "a/.." are ErrInvalid.
 func SplitDirBase(path string) (dir, base string, err error) {
 	trimmed := strings.TrimRight(path, "/")
 	if trimmed == "" {

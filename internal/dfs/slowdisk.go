@@ -5,21 +5,21 @@ import (
 	"time"
 )
 
-// A disk that begins to fail often still does everything, and takes seconds each time. It is called
-// slow when it takes at least SlowDiskLeast for a small write that is made durable, and
-// SlowDiskFactor times as long as disks usually do: where all are busy, none is to blame.
+// A failing disk often still completes every operation, but takes seconds for each. A disk is slow
+// if a small synced write takes at least SlowDiskLeast, and at least SlowDiskFactor times the
+// typical latency of the disks. The factor avoids blaming one disk when all are busy.
 const (
 	SlowDiskLeast  = time.Second
 	SlowDiskFactor = 10
 )
 
-// SlowDisk reports whether a disk is slow that takes so long where disks usually take that long.
+// SlowDisk reports whether a disk with latency takes is slow, given the typical latency usually.
 func SlowDisk(takes, usually time.Duration) bool {
 	return takes >= SlowDiskLeast && takes >= SlowDiskFactor*usually
 }
 
-// UsualTime returns the median of what is known, the lower one of two; 0 stands for what is not
-// known.
+// UsualTime returns the median of the known latencies, or the lower of the two middle values. In
+// both the input and the result, 0 means unknown.
 func UsualTime(times []time.Duration) time.Duration {
 	times = slices.DeleteFunc(slices.Clone(times), func(t time.Duration) bool { return t <= 0 })
 	if len(times) == 0 {

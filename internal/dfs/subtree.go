@@ -8,10 +8,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// CleanLimit returns the path of a directory that somebody may not leave, as it is stored and
-// compared: absolute, without empty names, "." and a slash at the end. The root limits nothing, and
-// is "", as is no path. Errors wrap ErrInvalid or ErrNameTooLong: the path is relative, has "..",
-// or cannot be one.
+// CleanLimit returns the canonical form of a limit, which is the path of the subtree to which a
+// caller is confined. That form is absolute and has no empty names, "." or trailing slash. The root
+// and the empty path limit nothing and give "". Errors wrap ErrInvalid or ErrNameTooLong: the path
+// is relative, contains "..", or is malformed.
 func CleanLimit(path string) (string, error) {
 	names, err := SplitPath([]byte(path))
 	switch {
@@ -25,8 +25,8 @@ func CleanLimit(path string) (string, error) {
 	return "/" + string(bytes.Join(names, []byte{'/'})), nil
 }
 
-// Narrower returns what two limits, as CleanLimit returns them, both allow: the deeper one. ok is
-// false when neither is within the other, so that they have nothing in common.
+// Narrower returns the intersection of two canonical limits (see CleanLimit), which is the deeper
+// one. ok is false if the two subtrees are disjoint.
 func Narrower(a, b string) (limit string, ok bool) {
 	if len(a) > len(b) {
 		a, b = b, a

@@ -2,47 +2,48 @@ package dfs
 
 import "time"
 
-// How long a chunkserver that has stopped holds others up (docs/adr/0012-giving-up-replicas.md).
+// These timeouts bound how long a stopped chunkserver stalls its peers
+// (docs/adr/0012-giving-up-replicas.md).
 //
-// A server that is killed on the master's host is known to be gone at once: connections to it are
-// refused. One that is frozen, cut off, or killed on another host, for which a firewall may refuse,
-// is known by nothing but its silence, and two things take their time, both counted from its last
-// word at the latest:
+// The master detects at once that a server on its own host was killed, because connections to it
+// are refused. Only silence reveals a server that is frozen, partitioned, or killed on another
+// host, where a refusal might come from a firewall. Two delays then apply. Both start no later than
+// the server's last message:
 //
-//   - whoever waits for it finds out: he asks it after AskAfter, and complains to the master when
-//     it has said nothing at all for SilentAfter more;
-//   - the master lets its serving lease run out, for it may be serving reads for all that others
-//     know: ServingLease and LeaseMargin.
+//   - A waiting peer pings the server after AskAfter, and reports it to the master if it stays
+//     silent for another SilentAfter.
+//   - The master waits ServingLease plus LeaseMargin for the serving lease to expire, because the
+//     server may still be answering reads.
 //
-// They run side by side, so a writer waits for the longer of the two, and TakeOver for what
-// follows: a configuration without the server is committed, its primary gets the lease, prepares
-// the others, and the write is sent again. WriterStall is the sum.
+// The delays overlap, so a writer waits for the longer one, and then TakeOver for the recovery: the
+// master commits a configuration without the server, the primary gets the lease and prepares the
+// other replicas, and the client resends the write. WriterStall is the sum.
 const (
-	// AskAfter is how long an answer may take before the peer is asked whether it is there.
+	// AskAfter is how long a caller waits for a reply before it pings the peer.
 	AskAfter = 250 * time.Millisecond
-	// SilentAfter is how long a peer may leave that question unanswered, and everything else,
-	// before it is silent. One that usually takes long gets more (rpc.Vigil). It costs a writer
-	// nothing to be that patient: the lease takes longer.
+	// SilentAfter is how long a pinged peer may send nothing at all before it counts as stopped. A
+	// peer that is usually slow gets longer (rpc.Vigil). This long timeout costs a writer nothing,
+	// because the serving lease takes longer to expire.
 	SilentAfter = 1750 * time.Millisecond
 
-	// ServingLease is for how long after it sent its last heartbeat a chunkserver may answer reads.
+	// ServingLease is how long after sending its last heartbeat a chunkserver may answer reads.
 	ServingLease = 2 * time.Second
-	// LeaseMargin is what the master adds to that, for clocks that run at different rates.
+	// LeaseMargin is the extra time that the master waits, to allow for clock drift.
 	LeaseMargin = ServingLease / 20
-	// LongestServingLease is the longest serving lease that any release has given. A master waits
-	// for it when it begins to lead: the one before may have been of another release.
+	// LongestServingLease is the longest serving lease that any release has granted. A new leader
+	// waits that long, because its predecessor may have run another release.
 	LongestServingLease = 3 * time.Second
 
-	// TakeOver is for the rest, which takes some milliseconds on a machine that is not busy.
+	// TakeOver is the allowance for recovery, which takes a few milliseconds on an idle machine.
 	TakeOver = 900 * time.Millisecond
-	// WriterStall is for how long a frozen chunkserver may hold a writer up: 3 s.
+	// WriterStall is how long a frozen chunkserver may stall a writer: 3 s.
 	WriterStall = max(AskAfter+SilentAfter, ServingLease+LeaseMargin) + TakeOver
 
-	// ReadAskAfter and ReadLateAfter are AskAfter and SilentAfter for reads that another replica
-	// can answer as well: it is asked, too.
+	// ReadAskAfter and ReadLateAfter replace AskAfter and SilentAfter for reads that another
+	// replica can serve. When they expire, the client also asks that replica.
 	ReadAskAfter  = 40 * time.Millisecond
 	ReadLateAfter = 80 * time.Millisecond
-	// ReaderStall is for how long a frozen chunkserver may hold up a reader of what is known to be
-	// committed: the two, and what the other one takes.
+	// ReaderStall is how long a frozen chunkserver may stall a read of data that is known to be
+	// committed: those two timeouts plus the other replica's latency.
 	ReaderStall = ReadAskAfter + ReadLateAfter + 80*time.Millisecond
 )
