@@ -1,6 +1,6 @@
-// Package dfserr is the closed list of errors that cross a process boundary, and the one table that
-// says, for each, its gRPC code, its wire reason, its errno, and what a client does about it. No
-// other file in the project names a gRPC code or an errno.
+// Package dfserr defines the closed set of errors that cross process boundaries. One table gives
+// each error's gRPC code, wire reason, errno and retry class. No other file in the project names a
+// gRPC code or an errno.
 //
 // Servers return errors that wrap a sentinel (Errorf); the RPC interceptors call ToStatus and
 // FromStatus, so that errors.Is works the same on both sides of a connection. The reason travels in
@@ -14,13 +14,13 @@ import (
 	"strings"
 )
 
-// Errorf returns an error that wraps the sentinel and says, in the words of format, what was being
-// done to which operand. The text reads "<words>: <sentinel>".
+// Errorf returns an error that wraps the sentinel. The formatted message should name the operation
+// and its operand. The error's text is "<message>: <sentinel>".
 func Errorf(sentinel error, format string, args ...any) error {
 	return &textError{text: fmt.Sprintf(format, args...) + ": " + sentinel.Error(), sentinel: sentinel}
 }
 
-// Redirect is what a master that does not lead knows about the others.
+// Redirect is what a master that is not the leader knows about the cluster's masters.
 type Redirect struct {
 	Cluster uint64
 	Masters []string // the addresses of all masters
@@ -45,17 +45,17 @@ func RedirectOf(err error) Redirect {
 	return Redirect{}
 }
 
-// Words returns the text of err without that of its sentinel at the end, for messages that have
-// words of their own for the sentinel. They are empty when err says no more.
+// Words returns the text of err without the trailing text of its sentinel, for callers that
+// describe the sentinel themselves. It returns "" if err is a bare sentinel or wraps none.
 func Words(err error) string {
 	s := Sentinel(err)
-	if s == nil || err == s { //nolint:errorlint // the very value
+	if s == nil || err == s { //nolint:errorlint // tests identity, not wrapping
 		return ""
 	}
 	return strings.TrimSuffix(err.Error(), ": "+s.Error())
 }
 
-// textError carries a text for people, which may have come over the wire, and a sentinel for programs.
+// textError pairs a message, which may have come over the wire, with a sentinel for errors.Is.
 type textError struct {
 	text     string
 	sentinel error
@@ -64,11 +64,11 @@ type textError struct {
 func (w *textError) Error() string { return w.text }
 func (w *textError) Unwrap() error { return w.sentinel }
 
-// Is reports whether target is the errno of the sentinel: those of package context do not know
-// theirs.
+// Is reports whether target is the sentinel's errno. It is needed because the errors of package
+// context do not match an errno themselves.
 func (w *textError) Is(target error) bool { return hasErrno(w.sentinel, target) }
 
-// Timeout is what os.IsTimeout asks.
+// Timeout supports os.IsTimeout.
 func (w *textError) Timeout() bool { return errors.Is(w.sentinel, context.DeadlineExceeded) }
 
 // Class says what a client does about an error.

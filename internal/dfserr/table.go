@@ -13,8 +13,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// The sentinels. Those with a twin in io/fs wrap it, so that errors.Is(err, fs.ErrNotExist) holds
-// at the SDK.
+// The sentinels. Those with an equivalent in io/fs wrap it, so that errors.Is(err, fs.ErrNotExist)
+// works for users of the SDK. "Behind" in ErrBehindLost means write-back, and ErrNamesHeld means
+// that another session holds a delegation on the directory.
 var (
 	ErrNotExist       = sentinel("no such file or directory", fs.ErrNotExist)
 	ErrExist          = sentinel("file exists", fs.ErrExist)
@@ -24,7 +25,7 @@ var (
 	ErrInvalid        = sentinel("invalid argument", fs.ErrInvalid)
 	ErrNameTooLong    = sentinel("file name too long", nil)
 	ErrPermission     = sentinel("permission denied", fs.ErrPermission)
-	ErrOutside        = sentinel("outside the limit", ErrPermission) // of a caller that stays below one directory
+	ErrOutside        = sentinel("outside the limit", ErrPermission) // the caller is confined to a subtree
 	ErrNoAccess       = sentinel("no access to the cluster", fs.ErrPermission)
 	ErrNoPermit       = sentinel("without a permit that counts", fs.ErrPermission)
 	ErrNotPermitted   = sentinel("operation not permitted", fs.ErrPermission)
@@ -74,8 +75,8 @@ var (
 	ErrClosed         = sentinel("already closed", fs.ErrClosed)
 )
 
-// sentinelError is a member of the closed list; like is its twin in the standard library, if it has
-// one.
+// sentinelError is a member of the closed set. like is its equivalent in the standard library, if
+// any.
 type sentinelError struct {
 	text string
 	like error
@@ -98,7 +99,7 @@ type row struct {
 	class    Class
 }
 
-// hasErrno reports whether target is an errno, and that of err's row.
+// hasErrno reports whether target is the errno that the table gives for err.
 func hasErrno(err, target error) bool {
 	n, ok := target.(syscall.Errno)
 	if !ok {
@@ -111,7 +112,7 @@ func hasErrno(err, target error) bool {
 // domain is the ErrorInfo domain under which reasons are unique.
 const domain = "dfs"
 
-// table lists each sentinel once. More specific sentinels stand before those they wrap.
+// table lists each sentinel once. A sentinel must precede any sentinel that it wraps.
 var table = []row{
 	{ErrNotExist, "NOT_EXIST", codes.NotFound, syscall.ENOENT, GiveUp},
 	{ErrExist, "EXIST", codes.AlreadyExists, syscall.EEXIST, GiveUp},
@@ -173,7 +174,7 @@ var table = []row{
 	{context.DeadlineExceeded, "DEADLINE_EXCEEDED", codes.DeadlineExceeded, syscall.ETIMEDOUT, GiveUp},
 }
 
-// A status says what Masters returns under these keys.
+// A status carries a Redirect in its metadata under these keys.
 const (
 	clusterKey = "cluster"
 	mastersKey = "masters"
@@ -204,9 +205,9 @@ func ToStatus(err error) error {
 	return st.Err()
 }
 
-// FromStatus turns what gRPC delivered back into an error that wraps the sentinel. A status without
-// our reason maps by what gRPC itself raises: Canceled, DeadlineExceeded, Unavailable (the peer
-// cannot be reached), Unimplemented; anything else is returned as it is.
+// FromStatus turns a gRPC status back into an error that wraps the sentinel. If the status has no
+// dfs reason, it maps the codes that gRPC itself raises: Canceled, DeadlineExceeded, Unavailable
+// (the peer is unreachable) and Unimplemented. It returns any other error unchanged.
 func FromStatus(err error) error {
 	if err == nil {
 		return nil
@@ -259,15 +260,15 @@ func Errno(err error) syscall.Errno {
 	return syscall.EIO
 }
 
-// isOSErrno reports whether os.IsExist, os.IsNotExist or os.IsPermission is about n.
+// isOSErrno reports whether os.IsExist, os.IsNotExist or os.IsPermission tests for n.
 func isOSErrno(n syscall.Errno) bool {
 	return n == syscall.ENOENT || n == syscall.EEXIST || n == syscall.EACCES || n == syscall.EPERM
 }
 
-// ForOS returns err as it belongs into an *fs.PathError. os.IsExist, os.IsNotExist and
-// os.IsPermission look no further than there, and know nothing but an errno: that takes the place
-// of the sentinel and its text. ErrOutside, which nobody would understand without its text, and any
-// other err keep both, and match their errno, too.
+// ForOS converts err for use in an *fs.PathError. os.IsExist, os.IsNotExist and os.IsPermission
+// unwrap only the PathError and recognize only an errno, so for their errors the bare errno
+// replaces the sentinel and its text. All other errors keep both and also match their errno. So
+// does ErrOutside, which users would not understand without its text.
 func ForOS(err error) error {
 	switch r := rowOf(err); {
 	case r == nil:
@@ -280,7 +281,7 @@ func ForOS(err error) error {
 	return err
 }
 
-// Sentinel returns the member of the closed list that err wraps, or nil.
+// Sentinel returns the sentinel that err wraps, or nil.
 func Sentinel(err error) error {
 	if r := rowOf(err); r != nil {
 		return r.sentinel
@@ -321,8 +322,8 @@ func FromReason(reason, text string) error {
 	return errors.New(reason + ": " + text)
 }
 
-// IsAddressInUse reports whether somebody else listens on the address.
+// IsAddressInUse reports whether err says that another socket is bound to the address.
 func IsAddressInUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }
 
-// IsLocked reports whether err says that somebody else has a lock that was not waited for.
+// IsLocked reports whether err says that a non-blocking lock request found the lock held.
 func IsLocked(err error) bool { return errors.Is(err, syscall.EWOULDBLOCK) }
