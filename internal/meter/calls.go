@@ -13,8 +13,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// refusalReasons returns the errors by which a server declines what it could do for another caller,
-// or in better health. Others are answers: a name does not exist, a chunk has a new version.
+// refusalReasons returns the errors with which a server refuses a call that it could serve for
+// another caller or in a healthier state. Other errors are normal results, such as a missing name
+// or a stale chunk version.
 func refusalReasons() [refusals]string {
 	return [...]string{
 		"NO_ACCESS", "NO_PERMIT", "PERMISSION", "NOT_PERMITTED", "READ_ONLY", "WRONG_CLUSTER",
@@ -24,24 +25,26 @@ func refusalReasons() [refusals]string {
 
 const refusals = 13
 
-// code returns a reason of package dfserr as figures name it.
+// code returns the metrics label for a dfserr reason.
 func code(reason string) string { return strings.ToLower(reason) }
 
-// method has the times of one method's calls.
+// method holds the latency histograms of one RPC method.
 type method struct {
 	ok Histogram
 
 	mu     sync.RWMutex
-	failed map[string]*Histogram // guarded by mu; by reason, of which there is a closed list
+	failed map[string]*Histogram // guarded by mu; by reason, which is a closed set
 }
 
-// Serves names the methods whose calls are timed. Callers choose the names of any others.
+// Serves registers the methods whose latency is measured. Other method names are ignored, because
+// callers can choose them freely.
 func (m *Meter) Serves(services map[string]grpc.ServiceInfo) {
 	methods := map[string]*method{}
 	for service, info := range services {
 		for _, f := range info.Methods {
-			// The others last for as long as their clients do, or wait for what other clients do.
-			if name := "/" + service + "/" + f.Name; !f.IsClientStream && name != dfsv1.Master_Watch_FullMethodName && name != dfsv1.Master_AwaitLock_FullMethodName {
+			// Skip calls that last as long as their client does, or that wait for other clients.
+			if name := "/" + service + "/" + f.Name; !f.IsClientStream && name != dfsv1.Master_Watch_FullMethodName &&
+				name != dfsv1.Master_AwaitLock_FullMethodName {
 				methods[name] = &method{failed: map[string]*Histogram{}}
 			}
 		}
@@ -49,7 +52,7 @@ func (m *Meter) Serves(services map[string]grpc.ServiceInfo) {
 	m.methods.Store(&methods)
 }
 
-// Answered counts a call and its time.
+// Answered records a completed call and its latency.
 func (m *Meter) Answered(a rpc.Answered) {
 	reason := dfserr.Reason(a.Err)
 	m.refuse(reason)
@@ -58,7 +61,7 @@ func (m *Meter) Answered(a rpc.Answered) {
 	}
 }
 
-// Failed counts an error that is not that of a whole call, if it is a refusal.
+// Failed counts err if it is a refusal. It is for errors that do not end a whole call.
 func (m *Meter) Failed(err error) { m.refuse(dfserr.Reason(err)) }
 
 func (m *Meter) refuse(reason string) {
@@ -90,14 +93,14 @@ func (f *method) times(reason string) *Histogram {
 	return f.failed[reason]
 }
 
-// Calls is those of one method that have ended in the same way.
+// Calls holds the latencies of one method's calls that had the same result.
 type Calls struct {
 	Method string // such as "Master/GetAttr"
 	Code   string // "ok", or the error, such as "not_exist"
 	Times
 }
 
-// calls returns all that have occurred, in no order.
+// calls returns every combination of method and result that has occurred, in no particular order.
 func (m *Meter) calls() (all []Calls) {
 	for name, f := range *m.methods.Load() {
 		name = name[strings.LastIndexByte(name, '.')+1:]
@@ -113,8 +116,8 @@ func (m *Meter) calls() (all []Calls) {
 	return all
 }
 
-// Caller returns who makes the call that a handler's context belongs to. The users of a machine
-// count as the machine. ok is false for other servers, and for strangers.
+// Caller identifies the client of the call that a handler's context belongs to. The users of a
+// machine count as that machine. ok is false for other servers and for unauthenticated peers.
 func Caller(ctx context.Context) (who Who, ok bool) {
 	v, _ := rpc.Caller(ctx).(*auth.Visitor)
 	if v == nil || v.Plain {

@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// A histogram has eight buckets for each power of ten, from 10 µs to 100 s, and one for all that
-// takes longer. Heartbeats carry these buckets: they cannot be changed.
+// A histogram has eight buckets for each power of ten from 10 µs to 100 s, and one overflow bucket.
+// Heartbeats carry these buckets, so the layout cannot change.
 const (
 	firstBound = 10 * time.Microsecond
 	perDecade  = 8
 	decades    = 7
-	bounded    = decades*perDecade + 1 // buckets that have an end
+	bounded    = decades*perDecade + 1 // buckets that have an upper bound
 	buckets    = bounded + 1
 )
 
-// steps returns where the buckets of a power of ten end, in tenths of it.
+// steps returns the upper bounds of the buckets within one power of ten, in tenths of that power.
 func steps() [perDecade]time.Duration { return [...]time.Duration{10, 15, 20, 25, 30, 40, 50, 75} }
 
-// bound returns the longest time that belongs into a bucket.
+// bound returns a bucket's inclusive upper bound.
 func bound(bucket int) time.Duration {
 	d := firstBound / 10 * steps()[bucket%perDecade]
 	for range bucket / perDecade {
@@ -41,8 +41,7 @@ func bucketOf(d time.Duration) int {
 	return min(i, bounded)
 }
 
-// Histogram counts how long something takes. The zero value is ready for use, and safe for
-// concurrent use.
+// Histogram is a latency histogram. The zero value is ready for use. It is safe for concurrent use.
 type Histogram struct {
 	counts [buckets]atomic.Int64
 	sum    atomic.Int64
@@ -54,13 +53,13 @@ func (h *Histogram) Observe(took time.Duration) {
 	h.sum.Add(int64(max(took, 0)))
 }
 
-// Times is what a Histogram has counted.
+// Times is a snapshot of a Histogram.
 type Times struct {
 	counts [buckets]int64
 	Sum    time.Duration
 }
 
-// Times returns what has been counted so far.
+// Times returns a snapshot of the histogram.
 func (h *Histogram) Times() Times {
 	t := Times{Sum: time.Duration(h.sum.Load())}
 	for i := range h.counts {
@@ -77,8 +76,8 @@ func (t *Times) Count() (n int64) {
 	return n
 }
 
-// UpTo returns how many events took at most 1, 2.5 or 5 times a power of ten, from 100 µs to 10 s,
-// by that time in seconds. These are few enough for a series each.
+// UpTo returns cumulative counts, keyed by their upper bound in seconds. The bounds are 1, 2.5 and
+// 5 times each power of ten from 100 µs to 10 s, which are few enough to export one series each.
 func (t *Times) UpTo() map[float64]uint64 {
 	upTo, n := map[float64]uint64{}, int64(0)
 	for i := range bounded {
@@ -91,8 +90,8 @@ func (t *Times) UpTo() map[float64]uint64 {
 	return upTo
 }
 
-// quantile returns the time that a share of the events stays within, of rates by bucket whose sum
-// is total. Within a bucket they are taken to be spread evenly.
+// quantile returns the latency within which the given share of events falls. rates has one rate per
+// bucket, and total is their sum. It interpolates linearly within a bucket.
 func quantile(rates []float64, total, share float64) time.Duration {
 	rest, from := total*share, time.Duration(0)
 	for i, r := range rates[:min(len(rates), bounded)] {

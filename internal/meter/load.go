@@ -11,24 +11,24 @@ import (
 )
 
 const (
-	// Told is how many clients a chunkserver tells the master of.
+	// Told is how many of its busiest clients a chunkserver reports to the master.
 	Told = 32
-	// callBytes is how many bytes weigh as much as a call, when clients are ranked.
+	// callBytes is the weight of one call, in bytes, when clients are ranked by load.
 	callBytes = 64 << 10
-	// Bounds of what another server may tell.
+	// Limits on a load that another server reports.
 	maxName     = 128
 	maxRefusals = 64
 	maxRate     = 1e15
 )
 
-// Load returns the rates over the last Window, with all clients, or as many of the busiest as most
-// says if it is positive.
+// Load returns the rates over the last Window. If limit is positive, it includes only that many of
+// the busiest clients.
 func (m *Meter) Load(now time.Time, limit int) *dfsv1.Load {
 	m.sampleMu.Lock()
 	defer m.sampleMu.Unlock()
 	at := m.baseLocked(now)
 	from, to := &m.samples[at], m.read(now)
-	seconds := max(now.Sub(from.at), time.Second).Seconds() // one call just after the start is no flood
+	seconds := max(now.Sub(from.at), time.Second).Seconds() // so that one call just after the start is not a high rate
 	rate := func(n int64) float64 { return float64(n) / seconds }
 	l := &dfsv1.Load{
 		Read: rate(to.use.Read - from.use.Read), Written: rate(to.use.Written - from.use.Written),
@@ -47,7 +47,8 @@ func (m *Meter) Load(now time.Time, limit int) *dfsv1.Load {
 	for who, c := range m.clients {
 		if is, was := c.load(), c.samples[at]; is != was {
 			l.Clients = append(l.Clients, &dfsv1.Load_Client{
-				Name: who.String(), Calls: rate(is.Looks + is.Changes - was.Looks - was.Changes), Read: rate(is.Read - was.Read), Written: rate(is.Written - was.Written),
+				Name: who.String(), Calls: rate(is.Looks + is.Changes - was.Looks - was.Changes),
+				Read: rate(is.Read - was.Read), Written: rate(is.Written - was.Written),
 			})
 		}
 	}
@@ -55,7 +56,8 @@ func (m *Meter) Load(now time.Time, limit int) *dfsv1.Load {
 	return finish(l, limit)
 }
 
-// baseLocked returns the newest sample that is a Window old, or else the oldest.
+// baseLocked returns the index of the newest sample that is at least a Window old, or else of the
+// oldest.
 func (m *Meter) baseLocked(now time.Time) int {
 	at := m.newest
 	for range numSamples - 1 {
@@ -76,7 +78,7 @@ func addToBucket(l *dfsv1.Load, bucket int, rate float64) {
 	l.SmallWrites += rate
 }
 
-// finish computes the quantiles, and sorts and cuts the lists.
+// finish computes the quantiles, sorts the lists and truncates the list of clients.
 func finish(l *dfsv1.Load, limit int) *dfsv1.Load {
 	l.SmallWriteMedianNs = int64(quantile(l.SmallWriteBuckets, l.SmallWrites, 0.5))
 	l.SmallWriteP99Ns = int64(quantile(l.SmallWriteBuckets, l.SmallWrites, 0.99))
@@ -93,8 +95,8 @@ func finish(l *dfsv1.Load, limit int) *dfsv1.Load {
 	return l
 }
 
-// Sum returns what several servers do together, with the busiest clients as of Meter.Load. It
-// changes none of the loads, of which some may be nil.
+// Sum adds up the loads of several servers. limit works as in Meter.Load. Sum does not modify the
+// loads, and skips nil ones.
 func Sum(loads []*dfsv1.Load, limit int) *dfsv1.Load {
 	sum := &dfsv1.Load{}
 	refused, clients := map[string]*dfsv1.Load_Refusal{}, map[string]*dfsv1.Load_Client{}
@@ -127,8 +129,8 @@ func Sum(loads []*dfsv1.Load, limit int) *dfsv1.Load {
 	return finish(sum, limit)
 }
 
-// Sound reports whether a load that another server tells is there, and fit to be kept, summed up
-// and shown.
+// Sound reports whether a load from another server is present and valid, so that it is safe to
+// store, sum and display.
 func Sound(l *dfsv1.Load) bool {
 	if l == nil || len(l.SmallWriteBuckets) > buckets || len(l.Refused) > maxRefusals || len(l.Clients) > Told {
 		return false
@@ -145,7 +147,7 @@ func Sound(l *dfsv1.Load) bool {
 }
 
 func areRates(all ...float64) bool {
-	return !slices.ContainsFunc(all, func(r float64) bool { return !(r >= 0 && r <= maxRate) }) // NaN is none
+	return !slices.ContainsFunc(all, func(r float64) bool { return !(r >= 0 && r <= maxRate) }) // also rejects NaN
 }
 
 func isName(s string) bool {

@@ -1,12 +1,12 @@
-// Package meter counts what a server does: bytes, calls and their times, in all and by client. It
-// gives totals since the start, for Prometheus, and rates over the last seconds, for heartbeats and
-// the report of the cluster.
+// Package meter collects a server's metrics: bytes, calls and latencies, in total and per client.
+// It provides totals since the start for Prometheus, and recent rates for heartbeats and the
+// cluster report.
 //
-// Counting takes atomic additions, and a read lock where a client or an error has to be looked up.
-// It allocates only for the first call of a client, or of a method with some error. Memory is
-// bounded whatever callers send. There are no goroutines: the owner of a Meter calls Sample.
+// Counting uses atomic additions, and a read lock to look up a client or an error. It allocates
+// only for a client's first call, or for a method's first failure with a given error. Memory is
+// bounded whatever callers send. The package starts no goroutines: a Meter's owner calls Sample.
 //
-// Locks: Meter.sampleMu, and below it Meter.mu. method.mu is a leaf.
+// Lock order: Meter.sampleMu, then Meter.mu. method.mu is a leaf.
 package meter
 
 import (
@@ -17,23 +17,24 @@ import (
 )
 
 const (
-	// Window is about how far back rates look.
+	// Window is the approximate period over which rates are computed.
 	Window = 10 * time.Second
-	// Every is how often Sample is to be called at least.
+	// Every is the longest allowed interval between calls of Sample.
 	Every = 2 * time.Second
-	// numSamples is how many samples it takes for that.
+	// numSamples is how many samples cover a Window.
 	numSamples = int(Window/Every) + 2
-	// maxClients is how many clients are told apart within a window.
+	// maxClients is how many clients are tracked individually within a window.
 	maxClients = 1024
 )
 
-// Who is a client: a member, or where there are no certificates an address or a host.
+// Who identifies a client: a member, or an address or host if the cluster has no certificates.
 type Who struct {
 	Role, Name string
 	IP         netip.Addr
 }
 
-// String returns the name that reports show. The zero Who stands for all that are not told apart.
+// String returns the name that reports show. The zero Who stands for all clients that are not
+// tracked individually.
 func (w Who) String() string {
 	switch {
 	case w.Role != "":
@@ -46,13 +47,13 @@ func (w Who) String() string {
 	return "others"
 }
 
-// Use is what a client has asked for.
+// Use counts a client's requests.
 type Use struct {
 	Looks, Changes int64 // calls to the master
 	Read, Written  int64 // bytes
 }
 
-// usage sums up Use.
+// usage accumulates Use atomically.
 type usage struct{ looks, changes, read, written atomic.Int64 }
 
 func (u *usage) add(v Use) {
@@ -72,10 +73,10 @@ func (u *usage) load() Use {
 	return Use{Looks: u.looks.Load(), Changes: u.changes.Load(), Read: u.read.Load(), Written: u.written.Load()}
 }
 
-// client is one that was busy of late.
+// client holds the counters of a recently active client.
 type client struct {
 	usage
-	samples [numSamples]Use // guarded by Meter.sampleMu; as Meter.samples. Zero from before it came.
+	samples [numSamples]Use // guarded by Meter.sampleMu; indexed like Meter.samples; zero before its first call
 }
 
 // Meter has the counters of one server. Safe for concurrent use.
@@ -95,7 +96,7 @@ type Meter struct {
 	newest   int                // guarded by sampleMu
 }
 
-// sample is the counters at an instant.
+// sample is a snapshot of the counters.
 type sample struct {
 	at             time.Time
 	use            Use
@@ -114,7 +115,7 @@ func New(now time.Time) *Meter {
 	return m
 }
 
-// Count adds what a client has asked for.
+// Count adds u to the totals and to the client's counters.
 func (m *Meter) Count(who Who, u Use) {
 	m.use.add(u)
 	m.mu.RLock()
@@ -138,7 +139,7 @@ func (m *Meter) Count(who Who, u Use) {
 	c.add(u)
 }
 
-// clientLocked returns where a client counts; nil: that is still to be made.
+// clientLocked returns the counters for a client, or nil if the caller must create them.
 func (m *Meter) clientLocked(who Who) *client {
 	c := m.clients[who]
 	if c == nil && len(m.clients) >= maxClients {
@@ -155,8 +156,8 @@ func (m *Meter) read(now time.Time) sample {
 	return s
 }
 
-// Sample notes the counters for rates to come, and forgets clients that have been idle. It does
-// nothing when it is called much more often than Every.
+// Sample takes a snapshot of the counters for later rates, and forgets idle clients. It does
+// nothing if the last snapshot is much younger than Every.
 func (m *Meter) Sample(now time.Time) {
 	m.sampleMu.Lock()
 	defer m.sampleMu.Unlock()
@@ -175,16 +176,16 @@ func (m *Meter) Sample(now time.Time) {
 	}
 }
 
-// Totals is what has been counted since the start.
+// Totals holds the counts since the start.
 type Totals struct {
 	Use
 	Stored, Copied int64
 	SmallWrites    Times
-	Refused        map[string]int64 // by reason, also those that have not occurred
+	Refused        map[string]int64 // by reason, including reasons that have not occurred
 	Calls          []Calls
 }
 
-// Totals returns what has been counted since the start.
+// Totals returns the counts since the start.
 func (m *Meter) Totals() Totals {
 	s := m.read(time.Time{})
 	t := Totals{Use: s.use, Stored: s.stored, Copied: s.copied, SmallWrites: s.smallWrites, Refused: map[string]int64{}, Calls: m.calls()}
