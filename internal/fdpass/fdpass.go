@@ -1,21 +1,21 @@
-// Package fdpass hands open log files of replicas from a chunkserver to a client on the same host,
-// over a unix socket (SCM_RIGHTS). It carries no file bytes and decides nothing about what may be
-// read: that a chunkserver says in its answer to ReadPlan (docs/adr/0021-short-circuit-reads.md).
+// Package fdpass passes descriptors of replica logs from a chunkserver to a client on the same
+// host, over a unix socket (SCM_RIGHTS). It carries no file data and does not decide what a client
+// may read: the chunkserver's read plan does (docs/adr/0021-short-circuit-reads.md).
 //
 // # Protocol
 //
-// The socket keeps packet boundaries (SOCK_SEQPACKET). A client connects, sends one packet, gets
-// one packet, and both close. Byte by byte it is docs/format/log-passing.md.
+// The socket keeps packet boundaries (SOCK_SEQPACKET). A client connects, sends one packet and
+// receives one packet, and both sides close. docs/format/log-passing.md gives the format.
 //
-// process is drawn at random by each process that listens and told only in answers to ReadPlan, so
-// a client on another host, where the same path may lead to another chunkserver, is turned away.
-// Who may connect is decided by the permissions of the socket: its owner alone, who can read the
-// disk anyway.
+// A request names the server's Process, a random id that clients learn only from read plans. The
+// server thus refuses a client whose plan came from another host, where the same path leads to a
+// different chunkserver. The socket's permissions admit only its owner, who can read the disk
+// anyway.
 //
 // # Goroutines
 //
-// A Server has one that accepts and one per connection, at most maxConns, each for at most
-// patience; Close joins them.
+// A Server runs one goroutine that accepts, and one for each of up to maxConns connections, which
+// lasts at most exchangeTimeout. Close waits for all of them.
 package fdpass
 
 import (
@@ -38,8 +38,8 @@ import (
 // Process names one run of a chunkserver's process.
 type Process [16]byte
 
-// Source opens the log of a chunk's replica for reading; the caller closes it. An error: there is
-// no such log (any more).
+// Source opens the log of a chunk's replica for reading; the caller closes it. An error means that
+// the log does not exist, or no longer does.
 type Source func(chunk dfs.ChunkID, log uint64) (*os.File, error)
 
 const (
@@ -47,20 +47,20 @@ const (
 	requestSize = 40
 	answerSize  = 8
 
-	maxConns        = 64              // served at once; the rest waits in the socket's queue
-	exchangeTimeout = 3 * time.Second // that either side has with the other
+	maxConns        = 64              // served concurrently; the rest wait in the listen queue
+	exchangeTimeout = 3 * time.Second // how long each side waits for the other
 	// maxPath is how long the name of a unix socket may be.
 	maxPath = 107
 )
 
 var magic = [4]byte{'d', 'f', 's', 'D'}
 
-// What an answer says.
+// Status codes of an answer.
 const (
 	statusOK           = 0
-	statusWrongProcess = 1 // the process that was asked for is another one
+	statusWrongProcess = 1 // the request names another process
 	statusNoLog        = 2 // no such log
-	statusMalformed    = 3 // not a request of a version that is known
+	statusMalformed    = 3 // not a request of a known version
 	statusReserved     = 4 // and above: unknown to this version
 )
 
@@ -78,12 +78,12 @@ type Server struct {
 	conns  map[*net.UnixConn]struct{} // guarded by mu
 }
 
-// Listen makes the socket, in the place of what is at path, and begins to serve. Only the process's
-// user can connect. Close ends it and removes the socket. ErrInvalid: the path is too long for a
-// socket.
+// Listen creates the socket, replacing any file at path, and starts to serve. Only the process's
+// user can connect. Close stops the server and removes the socket. Listen returns ErrInvalid if the
+// path is too long for a socket.
 func Listen(path string, source Source) (*Server, error) {
-	// Bound under another name and renamed when its permissions are right, so that nobody else ever
-	// connects.
+	// Bind under a temporary name and rename once the permissions are set, so that no other user
+	// ever connects.
 	fresh := path + ".new"
 	if len(fresh) > maxPath {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "socket %s: the name is %d bytes long, at most %d are allowed", path, len(fresh), maxPath)
@@ -112,7 +112,7 @@ func Listen(path string, source Source) (*Server, error) {
 // Path returns the socket's path as given to Listen.
 func (s *Server) Path() string { return s.path }
 
-// Process returns what clients must name.
+// Process returns the id that clients must send in their requests.
 func (s *Server) Process() Process { return s.process }
 
 // Close removes the socket, ends every connection and joins the goroutines.
@@ -151,12 +151,12 @@ func (s *Server) accept() {
 		if err == nil || errors.Is(err, net.ErrClosed) {
 			return
 		}
-		pause.Reset(10 * time.Millisecond) // short of descriptors: that passes
+		pause.Reset(10 * time.Millisecond) // out of descriptors, which is temporary
 		<-pause.C
 	}
 }
 
-// add notes a connection; false: the server is closed.
+// add registers a connection. If the server is closed, it closes the connection and returns false.
 func (s *Server) add(c *net.UnixConn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,7 +169,7 @@ func (s *Server) add(c *net.UnixConn) bool {
 }
 
 func (s *Server) drop(c *net.UnixConn) {
-	_ = c.Close() // everything is said
+	_ = c.Close() // the exchange is over
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.conns, c)
@@ -198,10 +198,10 @@ func (s *Server) serve(c *net.UnixConn) {
 		}
 	}
 	if f == nil {
-		_, _ = c.Write(encodeAnswer(status)) // a client that does not hear it gives up
+		_, _ = c.Write(encodeAnswer(status)) // a client that gets no answer gives up
 		return
 	}
-	defer f.Close() // the client has its own by then
+	defer f.Close() // by then the client has its own descriptor
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return
@@ -212,8 +212,9 @@ func (s *Server) serve(c *net.UnixConn) {
 }
 
 // Get asks the process that listens at path for a log of a chunk's replica. The caller closes the
-// file. ErrWrongCluster: another process listens there. ErrNotExist: it has no such log. ErrBusy:
-// this process can open no more files. ErrUnavailable: nobody answers there as expected.
+// file. Get returns ErrWrongCluster if another process listens there, ErrNotExist if there is no
+// such log, ErrBusy if this process is out of descriptors, and ErrUnavailable if it gets no valid
+// answer.
 func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, log uint64) (*os.File, error) {
 	if len(path) > maxPath {
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "socket %.200q", path)
@@ -241,7 +242,7 @@ func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, l
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "socket %s: %v", path, err)
 	}
 	var buf [answerSize + 1]byte
-	oob := make([]byte, syscall.CmsgSpace(4)) // one descriptor, or two by its alignment; the kernel keeps what finds no room
+	oob := make([]byte, syscall.CmsgSpace(4)) // fits one descriptor, or two with padding; the kernel drops the rest
 	n, oobn, flags, _, err := c.ReadMsgUnix(buf[:], oob)
 	if err != nil {
 		return nil, dfserr.Errorf(dfserr.ErrUnavailable, "socket %s: %v", path, err)
@@ -269,8 +270,8 @@ func Get(ctx context.Context, path string, process Process, chunk dfs.ChunkID, l
 	return nil, err
 }
 
-// received makes a file of the descriptor in a control message, nil if there is none. Any others
-// are closed.
+// received returns the first descriptor in a control message as a file, or nil if there is none. It
+// closes any further descriptors.
 func received(oob []byte, path string) (f *os.File) {
 	messages, err := syscall.ParseSocketControlMessage(oob)
 	if err != nil {
@@ -301,7 +302,7 @@ func encodeRequest(process Process, chunk dfs.ChunkID, log uint64) []byte {
 	return binary.LittleEndian.AppendUint64(b, log)
 }
 
-// decodeRequest reads a request; ok is false when it is none of this version.
+// decodeRequest parses a request. ok is false unless b is a valid request of this version.
 func decodeRequest(b []byte) (process Process, chunk dfs.ChunkID, log uint64, ok bool) {
 	if len(b) != requestSize || [4]byte(b) != magic || [4]byte(b[4:]) != [4]byte{version} {
 		return process, 0, 0, false
