@@ -17,13 +17,13 @@ import (
 const (
 	// Silence is how long a leader may leave a request unanswered before the masters are probed.
 	Silence = time.Second
-	// firstSilence is the same for a master that has not answered yet.
+	// firstSilence replaces Silence for a master that has never answered.
 	firstSilence = 250 * time.Millisecond
 	probeEvery   = 250 * time.Millisecond
 	probeTimeout = time.Second
 )
 
-// probeResult is the next master that a probe finds worth asking.
+// probeResult is a future for the next master that a round of probes selects.
 type probeResult struct {
 	done chan struct{} // closed when addr is set
 	addr string
@@ -52,7 +52,7 @@ func (r *Resolver) Watch(ctx context.Context, c *Choice, giveUp func(), waiting 
 				giveUp()
 				return
 			}
-			select { // it leads, and only the request is slow
+			select { // the master still leads; only the request is slow
 			case <-time.After(Silence):
 			case <-ctx.Done():
 				return
@@ -67,9 +67,9 @@ type probed struct {
 	err  error
 }
 
-// probeAll looks for a better master than the silent one, unless another caller does so already.
-// That is the leader. If none of the known masters leads, it is a follower that has not been asked
-// yet, because it may know more addresses.
+// probeAll looks for a master to replace the silent one, unless another caller is already probing.
+// It prefers the leader. If no known master leads, it takes a follower that has not been asked yet,
+// because that may know more addresses.
 func (r *Resolver) probeAll(ctx context.Context, silent *Choice) {
 	if !r.probing.CompareAndSwap(false, true) {
 		return
@@ -106,7 +106,8 @@ func (r *Resolver) probeAll(ctx context.Context, silent *Choice) {
 	close(found.done)
 }
 
-// recordProbe records a failed probe, and reports whether that is the first news of the address.
+// recordProbe records a failed probe, and reports whether it is the first recorded failure of the
+// address.
 func (r *Resolver) recordProbe(p probed) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -28,9 +28,9 @@ import (
 type Config struct {
 	// Seeds are the configured addresses.
 	Seeds []string
-	// Saved is the list that Save was given last, by an earlier process.
+	// Saved is the last list that an earlier process passed to Save.
 	Saved []string
-	// Save, if not nil, gets each new list of a leader, which begins with the leader.
+	// Save, if not nil, receives each new list of masters from a leader. The leader comes first.
 	Save func(addrs []string)
 	// Pool makes the connections for health probes.
 	Pool *rpc.Pool
@@ -47,15 +47,15 @@ type Resolver struct {
 	nextResult atomic.Pointer[probeResult]
 
 	mu       sync.Mutex
-	failures map[string]error // guarded by mu: the last of each address since a leader answered
+	failures map[string]error // guarded by mu: each address's last error since a leader answered
 }
 
 // Choice is the master to ask next.
 type Choice struct {
 	addr  string
 	addrs []string
-	// cursor is the position in addrs from which the search goes on. A redirect does not move it,
-	// so that a follower with stale news cannot keep callers away from the other masters.
+	// cursor is the position in addrs from which the search continues. A redirect does not move it,
+	// so that a follower with a stale redirect cannot keep callers away from the other masters.
 	cursor   int
 	answered atomic.Bool
 }
@@ -116,7 +116,7 @@ func (r *Resolver) Failed(c *Choice, err error) {
 	r.choice.Store(next)
 }
 
-// Learn takes a leader's list of all masters. An empty list says nothing.
+// Learn adopts a leader's list of all masters. It ignores an empty list.
 func (r *Resolver) Learn(addrs []string) {
 	if known := r.Choose().addrs; slices.Equal(addrs, known[:min(len(addrs), len(known))]) {
 		return
@@ -156,8 +156,8 @@ func (r *Resolver) Elsewhere(c *Choice, err error) bool {
 	return slices.ContainsFunc(c.addrs, func(addr string) bool { return addr != c.addr && !rpc.IsForeign(r.failures[addr]) })
 }
 
-// Try makes a call at one master after the other, each at most once, until the leader answers. It
-// returns that answer, or the error of NoLeader.
+// Try makes the call at each master in turn, at most once each, until the leader answers. It
+// returns that answer, or the error from NoLeader.
 func (r *Resolver) Try(ctx context.Context, call func(ctx context.Context, addr string) error) error {
 	var last error
 	for tried := map[string]bool{}; ; {
