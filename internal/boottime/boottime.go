@@ -1,10 +1,11 @@
-// Package boottime is the clock of everybody who holds a lease. Go's monotonic clock stands still
-// while the machine is suspended, and the lease does not: who trusts it by that clock goes on when
-// others have long had what it was about. This clock goes on, as CLOCK_BOOTTIME of Linux does.
+// Package boottime provides the clock that lease holders must use. Go's monotonic clock stops while
+// the machine is suspended, but a lease keeps expiring. A holder that used that clock would still
+// trust its lease long after it had passed to another holder. This clock keeps running, like
+// Linux's CLOCK_BOOTTIME.
 //
-// Holders count from before the request for the lease was sent, and look at the clock whenever they
-// use the lease: timers stand still, too. Who grants leases uses time.Now. If his machine is
-// suspended he waits for longer than he must, which harms nobody.
+// A holder counts from before it sent the lease request. It checks the clock on every use of the
+// lease, because timers also stop during a suspend. The grantor uses time.Now: if its machine is
+// suspended it only waits longer than necessary, which is safe.
 package boottime
 
 import (
@@ -17,8 +18,8 @@ import (
 	"dfs/internal/planted"
 )
 
-// Instant is a moment by a Clock, and means nothing to others. The zero Instant is before all that
-// a Clock tells.
+// Instant is a reading of one Clock, and is meaningless to other clocks. The zero Instant precedes
+// every reading.
 type Instant struct{ t time.Time }
 
 // Add returns the instant that is d later.
@@ -30,13 +31,13 @@ func (i Instant) Sub(j Instant) time.Duration { return i.t.Sub(j.t) }
 // Before reports whether i is before j.
 func (i Instant) Before(j Instant) bool { return i.t.Before(j.t) }
 
-// Clock tells the time. It never goes back. Safe for concurrent use.
+// Clock is a monotonic clock that includes suspended time. It is safe for concurrent use.
 type Clock struct {
-	suspended func(now time.Time) time.Duration // for how long the machine has been, by a time that was read just now
+	suspended func(now time.Time) time.Duration // total suspended time; now must be a fresh reading
 }
 
-// New returns a clock. suspended, in tests, says for how long the machine has been suspended so
-// far; nil: the kernel does.
+// New returns a clock. Tests pass suspended, which returns the total time that the machine has been
+// suspended. If it is nil, the clock asks the kernel.
 func New(suspended func() time.Duration) *Clock {
 	if suspended != nil {
 		return &Clock{func(time.Time) time.Duration { return suspended() }}
@@ -59,38 +60,38 @@ func (c *Clock) Now() Instant {
 // Since returns how long ago i was.
 func (c *Clock) Since(i Instant) time.Duration { return c.Now().Sub(i) }
 
-// Until returns how far ahead i is.
+// Until returns the time remaining until i.
 func (c *Clock) Until(i Instant) time.Duration { return i.Sub(c.Now()) }
 
-// suspendTracker remembers for how long a machine has been suspended. To ask the kernel takes system
-// calls, too much for every read of a cached attribute. But a suspend moves the wall clock away
-// from the monotonic one, by as much as it lasts, so the kernel is asked only when the two have
-// moved apart. On virtual time they never do.
+// suspendTracker caches how long the machine has been suspended. Querying the kernel takes system
+// calls, which is too slow for every read of a cached attribute. A suspend advances the wall clock
+// relative to the monotonic clock by its duration, so the tracker queries the kernel only when that
+// skew changes. On virtual time it never changes.
 //
-// That the wall clock was put forward by a second or more counts as a suspend, too: a virtual
-// machine that was paused may see it by nothing else. At worst a lease ends early, once.
+// A forward jump of the wall clock by a second or more also counts as a suspend, because a paused
+// virtual machine may have no other sign of the pause. At worst, a lease ends early once.
 type suspendTracker struct {
-	query func() time.Duration // the kernel
+	query func() time.Duration // asks the kernel
 
 	mu       sync.Mutex
-	reported time.Duration // guarded by mu: the most that it has said
-	skew     atomic.Int64  // how far the clocks were apart when it was asked last; written with mu, after total
-	total    atomic.Int64  // written with mu; only grows
+	reported time.Duration // guarded by mu: the largest result of query
+	skew     atomic.Int64  // the skew at the last query; written under mu, after total
+	total    atomic.Int64  // written under mu; only grows
 }
 
-// minSkew is a difference that is not only due to the time between reading the one clock and the
-// other. Shorter suspends do not matter: leases have margins.
+// minSkew is the smallest change of skew that the delay between reading the two clocks does not
+// explain. Shorter suspends are harmless, because leases have margins.
 const minSkew = time.Millisecond
 
-// minJump is by how much the wall clock is put forward after a pause that matters.
+// minJump is the smallest forward jump of the wall clock that counts as a suspend.
 const minJump = time.Second
 
 func newSuspendTracker(query func() time.Duration) *suspendTracker {
 	return &suspendTracker{query: query, reported: query()}
 }
 
-// suspended returns for how long the machine has been suspended since newMachine. apart is how much
-// further than the monotonic clock the wall clock has gone since then.
+// suspended returns how long the machine has been suspended since newSuspendTracker. skew is how
+// much more the wall clock has advanced than the monotonic clock since then.
 func (m *suspendTracker) suspended(skew time.Duration) time.Duration {
 	if (skew - time.Duration(m.skew.Load())).Abs() >= minSkew {
 		m.refresh(skew)
@@ -111,8 +112,8 @@ func (m *suspendTracker) refresh(skew time.Duration) {
 	m.skew.Store(int64(skew))
 }
 
-// kernelSuspended returns by how much CLOCK_BOOTTIME is ahead of CLOCK_MONOTONIC. They cannot be
-// read at the same time, so it reads again when much time has passed in between.
+// kernelSuspended returns how far CLOCK_BOOTTIME is ahead of CLOCK_MONOTONIC. The two cannot be
+// read atomically, so it retries if too much time passed between the readings.
 func kernelSuspended() time.Duration {
 	for tolerance := 10 * time.Microsecond; ; tolerance *= 2 {
 		before, boot, after := read(unix.CLOCK_MONOTONIC), read(unix.CLOCK_BOOTTIME), read(unix.CLOCK_MONOTONIC)
@@ -125,7 +126,7 @@ func kernelSuspended() time.Duration {
 func read(clock int32) time.Duration {
 	var ts unix.Timespec
 	if unix.ClockGettime(clock, &ts) != nil {
-		return 0 // which Linux does not do; suspends go unnoticed then
+		return 0 // does not happen on Linux; suspends would go unnoticed
 	}
 	return time.Duration(ts.Nano())
 }
