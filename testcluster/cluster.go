@@ -1,14 +1,14 @@
 // Package testcluster runs whole dfs clusters for tests: this project's, and those of programs that
 // use the SDK.
 //
-// Start gives a Cluster inside the test's process: one or three masters and several chunkservers,
-// either on an in-memory network with in-memory disks (the default, fit for testing/synctest) or on
-// loopback TCP with real directories. StartProcesses gives the same as real processes. Both can
-// kill, pause and restart nodes; Nodes is what they have in common, so that one scenario runs on
-// either.
+// Start runs a Cluster inside the test's process, with one or three masters and several
+// chunkservers. It uses an in-memory network and in-memory disks by default, which suits
+// testing/synctest, or else loopback TCP and real directories. StartProcesses runs a cluster of
+// real processes. Both can kill, pause and restart nodes. Both implement Nodes, so that one
+// scenario runs on either.
 //
-// The master's Badger always lives in a real directory. A Cluster is safe for concurrent use; the
-// test that started it owns it, and its Close joins everything it started.
+// The master's Badger database always lives in a real directory. A Cluster is safe for concurrent
+// use. The test that started it owns it, and Close waits for everything that it started.
 package testcluster
 
 import (
@@ -44,8 +44,7 @@ type Nodes interface {
 	// disks.
 	KillChunkserver(ctx context.Context, i int) error
 	StartChunkserver(ctx context.Context, i int) error
-	// PauseChunkserver stops chunkserver i as SIGSTOP does, seen from outside; ResumeChunkserver
-	// goes on.
+	// PauseChunkserver makes chunkserver i look stopped by SIGSTOP; ResumeChunkserver resumes it.
 	PauseChunkserver(ctx context.Context, i int) error
 	ResumeChunkserver(ctx context.Context, i int) error
 	// KillMaster and StartMaster do the same for the master.
@@ -55,21 +54,20 @@ type Nodes interface {
 	Close() error
 }
 
-// Config says what Start builds. The zero value of each field has the meaning named there.
+// Config configures Start. Each field's comment gives the meaning of its zero value.
 type Config struct {
 	Chunkservers int          // 0: 4
 	MasterCount  int          // 0: 1; else 3
 	Dir          string       // real directory for the master, and for disks when Real; must exist
 	Real         bool         // loopback TCP and real directories instead of the in-memory ones
-	Certificates bool         // every connection is encrypted; clients are logged in as those of a machine whose root counts as nobody, and act for user 1000
+	Certificates bool         // encrypt all connections; clients log in as a machine with root squashed to nobody, and act for user 1000
 	Logger       hclog.Logger // nil: silent
-	// Master and Chunkserver change a node's configuration before it is made, at every start of it.
+	// Master and Chunkserver adjust a node's configuration each time the node starts.
 	Master      func(*master.Config)
 	Chunkserver func(i int, c *chunkserver.Config)
 	// Client changes the configuration of every client.
 	Client func(*client.Config)
-	// Faults, if set, is asked about every unary call between nodes and from clients (in-memory
-	// only).
+	// Faults, if set, injects faults into the unary calls of nodes and clients (in-memory only).
 	Faults rpc.FaultFunc
 
 	disk            func(i int) vfs.FS // nil: vfs.NewMem; in-memory only
@@ -147,8 +145,8 @@ func (c *Cluster) start(ctx context.Context) error {
 	if !c.cfg.Certificates {
 		return nil
 	}
-	// Now, and not for each client: writing files takes real time, which would make the order of
-	// things another each time.
+	// Log in once here, not for each client: writing files takes real time, which would make the
+	// order of events nondeterministic.
 	if _, err := c.Login(auth.Client, "machine", auth.AllButRoot()); err != nil {
 		return err
 	}
@@ -186,8 +184,8 @@ func (c *Cluster) listenAddr(host string, port int) string {
 	return fmt.Sprintf("%s:%d", host, port)
 }
 
-// lock is a mutex for which virtual time does not stop: it is held while a process starts, which
-// takes time.
+// lock is a mutex on which goroutines can block without stopping virtual time. It is held while a
+// node starts, which takes virtual time.
 type lock chan struct{}
 
 func (l lock) Lock()   { l <- struct{}{} }
@@ -210,7 +208,7 @@ func (c *Cluster) StartChunkserver(ctx context.Context, i int) error {
 	}
 }
 
-// launchChunkserver returns chunkserver i, which it starts unless that runs.
+// launchChunkserver returns chunkserver i, and starts it if it is not running.
 func (c *Cluster) launchChunkserver(ctx context.Context, i int) (*chunkserver.Server, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -266,7 +264,7 @@ func (c *Cluster) KillChunkserver(_ context.Context, i int) error {
 	return nil
 }
 
-// PauseChunkserver implements Nodes; only in-memory clusters can.
+// PauseChunkserver implements Nodes. Only in-memory clusters support it.
 func (c *Cluster) PauseChunkserver(_ context.Context, i int) error {
 	if c.Net == nil {
 		return dfserr.Errorf(dfserr.ErrUnsupported, "pausing a chunkserver inside the test's process")
@@ -292,7 +290,7 @@ func (c *Cluster) Client(ctx context.Context, name string) (*client.Client, erro
 	return made, err
 }
 
-// clientAndHost also tells which host the client has on the in-memory network.
+// clientAndHost is like Client, and also returns the client's host on the in-memory network.
 func (c *Cluster) clientAndHost(ctx context.Context, name string) (made *client.Client, host string, err error) {
 	c.mu.Lock()
 	host = ClientHost(c.clients)

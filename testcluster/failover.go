@@ -18,39 +18,40 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// How long programs on a mount are held up when another master has to lead: MeasureFailovers has
-// that happen to real processes again and again.
+// Further faults for MeasureFailovers, which repeatedly fails the leader of a real cluster and
+// measures how long programs on a mount stall.
 
 const (
-	// HandedOver is the blow by which an administrator has another master lead.
+	// HandedOver is a leadership transfer that an administrator orders.
 	HandedOver Blow = "handed over"
 	// Vanished freezes the leader together with a chunkserver, as when their machine loses power.
 	Vanished Blow = "machine vanished"
 )
 
-// Failovers is what programs on a mount noticed of one kind of blow to the leading master.
+// Failovers holds the latencies that programs on a mount saw under one kind of leader fault.
 type Failovers struct {
 	Blow Blow
-	// Changes has for each trial how long after the blow the first change of names was committed.
+	// Changes has, for each trial, the time from the fault until the first directory operation was
+	// committed.
 	Changes []time.Duration
-	// Writes has the slowest write of a program that writes 4 KiB after 4 KiB to an open file.
+	// Writes has the slowest write of a program that writes 4 KiB at a time to an open file.
 	Writes []time.Duration
 	// Synced has the slowest overwrite and fsync of a file whose chunk no longer has its first
 	// version, and Small the slowest create, write and close of a file of 5 KB.
 	Synced, Small []time.Duration
-	// Disturbed counts the trials that are not in these, because the machine itself was late.
+	// Disturbed counts the trials that were discarded because the test machine itself stalled.
 	Disturbed int
 }
 
 const (
-	// maxClockLag is by how much a thread that only looks at the clock may be late in a trial.
+	// maxClockLag is how late the watchClock goroutine may wake before a trial is discarded.
 	maxClockLag = 20 * time.Millisecond
-	// failoverQuiet is for how long all masters have been up to date when a trial begins.
+	// failoverQuiet is how long all masters have been up to date when a trial begins.
 	failoverQuiet = 500 * time.Millisecond
 )
 
-// MeasureFailovers kills, freezes and relieves the leading one of three masters, so many times
-// each, while programs work in dir, which is on a mount of the cluster.
+// MeasureFailovers applies each kind of fault to the leader of three masters, trials times.
+// Meanwhile programs work in dir, which must be on a mount of the cluster.
 func MeasureFailovers(ctx context.Context, p *Processes, dir string, trials int) ([]Failovers, error) {
 	if n := len(p.Masters()); n != 3 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "measuring failovers takes 3 masters, not %d", n)
@@ -72,7 +73,7 @@ func MeasureFailovers(ctx context.Context, p *Processes, dir string, trials int)
 	return rows, nil
 }
 
-// failover is one blow.
+// failover is one trial.
 type failover struct {
 	p      *Processes
 	c      *client.Client
@@ -123,7 +124,7 @@ func (f *failover) run(ctx context.Context) error {
 	return nil
 }
 
-// olderFile returns an open file whose chunk has had its version raised, by a truncation.
+// olderFile returns an open file whose chunk version has been raised by a truncation.
 func (f *failover) olderFile() (*os.File, error) {
 	file, err := os.Create(filepath.Join(f.dir, "older"))
 	if err != nil {
@@ -151,7 +152,7 @@ func (dir smallFiles) WriteAt(p []byte, _ int64) (int, error) {
 	return len(p), os.WriteFile(filepath.Join(string(dir), fmt.Sprint("small", rand.Uint64())), make([]byte, 5000), 0o644)
 }
 
-// leader returns the master that leads, once both others have a vote and are up to date.
+// leader returns the leader, once both followers vote and are up to date.
 func (f *failover) leader(ctx context.Context) (Node, error) {
 	for {
 		all, err := f.c.ListMasters(ctx)
@@ -172,7 +173,8 @@ func (f *failover) leader(ctx context.Context) (Node, error) {
 	}
 }
 
-// change makes a name, and waits until it is committed: a mount may return before that.
+// change creates a directory and syncs its parent, because a mount may return before the change is
+// committed.
 func (f *failover) change(name string) error {
 	dir, err := os.Open(f.dir)
 	if err != nil {
@@ -181,8 +183,8 @@ func (f *failover) change(name string) error {
 	return errors.Join(os.Mkdir(filepath.Join(f.dir, name), 0o755), dir.Sync(), dir.Close())
 }
 
-// inject deals the blow, and returns how long after it a name had been changed, once writes are
-// quick again.
+// inject injects the fault, and returns the time until a directory operation was committed. It
+// waits until writes are fast again.
 func (f *failover) inject(ctx context.Context, victim Node, programs ...*latencyTracker) (changed time.Duration, err error) {
 	if err := pause(ctx, 200*time.Millisecond+rand.N(600*time.Millisecond)); err != nil { // heartbeats come every half second
 		return 0, err
@@ -212,7 +214,7 @@ func (f *failover) inject(ctx context.Context, victim Node, programs ...*latency
 	return changed, err
 }
 
-// undo brings the victim back.
+// undo restarts or resumes the victim.
 func (f *failover) undo(ctx context.Context, victim Node) error {
 	switch f.row.Blow {
 	case Killed:
@@ -225,17 +227,18 @@ func (f *failover) undo(ctx context.Context, victim Node) error {
 	return nil
 }
 
-// watchClock sleeps for a millisecond again and again.
+// watchClock sleeps for a millisecond at a time, so that p records stalls of the test machine.
 func watchClock(ctx context.Context, p *latencyTracker) {
 	for ctx.Err() == nil {
 		done := p.begin()
-		_ = pause(ctx, time.Millisecond) // its end shows above
+		_ = pause(ctx, time.Millisecond) // the loop condition sees cancellation
 		done()
 	}
 }
 
-// MeasureShell returns how long 'dfs ls /' takes while the first master leads, and then while it is
-// frozen, so many times each. The cluster must be encrypted: the login remembers the leader.
+// MeasureShell times 'dfs ls /' while the first master leads, and then while it is frozen, the
+// given number of times each. The cluster must be encrypted, because the login remembers the
+// leader.
 func MeasureShell(ctx context.Context, p *Processes, times int) (leading, frozen []time.Duration, err error) {
 	first := p.Nodes("master")[0]
 	timed := func() (took []time.Duration, err error) {

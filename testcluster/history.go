@@ -10,16 +10,16 @@ import (
 // History records what clients did to one register (one cell of a file), and checks that it is
 // linearizable. Written values are unique and never zero. It is safe for concurrent use.
 //
-// Instants are ticks of one counter that only grows (Clock), taken before an operation is invoked
-// and after it returned, so that "before" means really before.
+// Times are ticks of one increasing counter (Clock), read before an operation is invoked and after
+// it returns, so that their order is the real-time order.
 type History struct {
 	mu     sync.Mutex
 	writes map[uint64]op   // by value
 	reads  map[uint64][]op // by value seen
 	zeroes []op            // operations that set the register to zero
 	zeroAt []op            // reads that saw zero
-	// repeats says that a write which is under way may take effect again once the register has been
-	// set to zero (docs/semantics.md, "cut").
+	// repeats allows a write in flight to take effect again after the register has been set to
+	// zero, as it may across a truncation (docs/semantics.md, "cut").
 	repeats bool
 }
 
@@ -67,9 +67,8 @@ func orNever(returned int64) int64 {
 	return returned
 }
 
-// zone is the span of a value's life that operations prove: from the first return to the last
-// invocation among its write and reads (forward, if the first is earlier), or the other way round
-// (backward).
+// zone is the interval between the first return and the last invocation among a value's write and
+// reads. It is forward if that return comes first, and backward otherwise.
 type zone struct {
 	lo, hi  int64
 	forward bool
@@ -81,8 +80,8 @@ type zone struct {
 // For non-zero values it is the zone test of Gibbons and Korach, "Testing Shared Memories" (SIAM J.
 // Comput. 26(4), 1997), §4.1, which is exact for one register with unique values: no value is read
 // before it was written, no two forward zones overlap, no backward zone lies within a forward zone.
-// Zero is not unique, so a read of zero is only checked against values that were certainly there,
-// from before it until after it; and so is an operation that set the register to zero.
+// Zero is not unique. A read of zero, or an operation that sets zero, is therefore checked only
+// against values that the register certainly held from before the operation until after it.
 func (h *History) Check() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -121,7 +120,8 @@ func (h *History) Check() error {
 				break
 			}
 			if b.forward {
-				return fmt.Errorf("values %#x (seen over [%d,%d]) and %#x (seen over [%d,%d]) were both in the register at once", a.value, a.lo, a.hi, b.value, b.lo, b.hi)
+				return fmt.Errorf("values %#x (seen over [%d,%d]) and %#x (seen over [%d,%d]) were both in the register at once",
+					a.value, a.lo, a.hi, b.value, b.lo, b.hi)
 			}
 			if b.hi < a.hi {
 				return fmt.Errorf("value %#x lived within [%d,%d], while value %#x was in the register over [%d,%d]", b.value, b.lo, b.hi, a.value, a.lo, a.hi)
@@ -131,7 +131,7 @@ func (h *History) Check() error {
 	return h.checkZeroesLocked(zones)
 }
 
-// checkZeroesLocked finds reads of zero that nothing explains.
+// checkZeroesLocked finds operations on zero that no valid order explains.
 func (h *History) checkZeroesLocked(zones []zone) error {
 	// over reports whether the register certainly held a value from before an operation until after
 	// it.
@@ -156,7 +156,8 @@ func (h *History) checkZeroesLocked(zones []zone) error {
 				continue // concurrent or later: zero may have been read first
 			}
 			if !slices.ContainsFunc(h.zeroes, func(z op) bool { return z.returned > w.invoked && z.invoked < r.returned }) {
-				return fmt.Errorf("zero was read at [%d,%d], after value %#x had been written by %d and nothing had removed it", r.invoked, r.returned, value, w.returned)
+				return fmt.Errorf("zero was read at [%d,%d], after value %#x had been written by %d and nothing had removed it",
+					r.invoked, r.returned, value, w.returned)
 			}
 		}
 	}

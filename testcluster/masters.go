@@ -16,8 +16,8 @@ import (
 type masterNode struct {
 	running *master.Master // nil while down
 	addr    string         // "" before its first start
-	joins   bool           // it has not founded the cluster
-	empty   bool           // its directory has yet to be laid out for that
+	joins   bool           // it joined the cluster instead of founding it
+	empty   bool           // its directory must still be initialized for joining
 }
 
 // masterHost returns master i's host on the in-memory network.
@@ -31,7 +31,8 @@ func (c *Cluster) masterDir(i int) string {
 	return filepath.Join(c.cfg.Dir, fmt.Sprint("master-", i))
 }
 
-// emptyMaster gives master i, which is down, a new disk: it joins as another one when it starts.
+// emptyMaster wipes the disk of master i, which must be down. On its next start it joins as a new
+// master.
 func (c *Cluster) emptyMaster(i int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -90,7 +91,7 @@ func (c *Cluster) voters() (n int) {
 	return n
 }
 
-// leader returns which master leads, -1 for none.
+// leader returns the index of the leader, or -1 if there is none.
 func (c *Cluster) leader() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -159,7 +160,7 @@ func (c *Cluster) KillMaster(context.Context) error {
 	return nil
 }
 
-// KillLeader is KillMaster for the one that leads.
+// KillLeader is like KillMaster, but kills the current leader.
 func (c *Cluster) KillLeader(context.Context) error {
 	i := c.leader()
 	if i < 0 {

@@ -14,13 +14,13 @@ import (
 	"dfs/internal/join"
 )
 
-// Clusters with certificates (Config.Certificates). They are made with the key of the cluster's
-// authority, so nobody has to wait for a master that may be down.
+// This file supports Config.Certificates. It signs certificates directly with the key of the
+// certificate authority, so that tests need not wait for a master that may be down.
 
-// keyDir is where the master has that key, and members their certificates.
+// keyDir returns the directory of the CA's key and the members' certificates.
 func (c *Cluster) keyDir() string { return filepath.Join(c.cfg.Dir, "keys") }
 
-// certificateLife is longer than any test lasts on its own clock.
+// certificateLife is longer than any test lasts in virtual time.
 const certificateLife = 10 * 365 * 24 * time.Hour
 
 // admit makes a member's certificate.
@@ -33,7 +33,8 @@ func (c *Cluster) admit(role auth.Role, name string, users auth.Users) (*join.Me
 	if err != nil {
 		return nil, err
 	}
-	h, err := ca.Admit(auth.Identity{Cluster: c.cluster, Role: role, ID: name, Admission: 1, Users: users.WithOwnGroups().String()}, time.Now(), certificateLife)
+	h, err := ca.Admit(auth.Identity{Cluster: c.cluster, Role: role, ID: name, Admission: 1, Users: users.WithOwnGroups().String()},
+		time.Now(), certificateLife)
 	if err != nil {
 		return nil, err
 	}
@@ -49,21 +50,24 @@ func (c *Cluster) identity(i int) (*auth.Holder, error) {
 	return m.Holder, nil
 }
 
-// openRoot lets everybody make files in "/", as 'dfs init' does.
+// openRoot makes "/" world-writable, as 'dfs init' does.
 func (c *Cluster) openRoot(ctx context.Context) error {
 	dir, err := c.Login(auth.Admin, "admin", auth.Users{})
 	if err != nil {
 		return err
 	}
-	admin, err := client.Dial(ctx, client.Config{Masters: c.Masters(), Network: c.network(ClientHost(0)), MachineDir: c.machineDir(), LoginDir: dir, Caller: &client.Caller{}})
+	admin, err := client.Dial(ctx, client.Config{
+		Masters: c.Masters(), Network: c.network(ClientHost(0)),
+		MachineDir: c.machineDir(), LoginDir: dir, Caller: &client.Caller{},
+	})
 	if err != nil {
 		return err
 	}
 	return errors.Join(admin.Chmod(ctx, "/", 0o777), admin.Close())
 }
 
-// Login makes a member of the cluster, which must have certificates, and returns the directory to
-// give client.Config.LoginDir. A client may ask on behalf of users.
+// Login creates a member of the cluster, which must use certificates, and returns the directory for
+// client.Config.LoginDir. users limits the users for which a client may act.
 func (c *Cluster) Login(role auth.Role, name string, users auth.Users) (dir string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

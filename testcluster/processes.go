@@ -29,7 +29,7 @@ type Processes struct {
 
 var _ Nodes = (*Processes)(nil)
 
-// Node is one process of the cluster, as `dfs local` notes it in cluster.json.
+// Node is one process of the cluster, as `dfs local` records it in cluster.json.
 type Node struct {
 	Role    string `json:"role"` // "master" or "chunkserver"
 	Name    string `json:"name"`
@@ -56,7 +56,7 @@ func StartProcesses(ctx context.Context, bin, dir string, n int, options ...stri
 	return p, nil
 }
 
-// AddMasters has two more masters join the first, and returns when they have their votes.
+// AddMasters adds two masters to the first, and returns when both are voters.
 func (p *Processes) AddMasters(ctx context.Context) error {
 	return p.local(ctx, "up", "--masters", "3")
 }
@@ -64,7 +64,7 @@ func (p *Processes) AddMasters(ctx context.Context) error {
 // run runs one dfs command.
 func (p *Processes) run(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, p.bin, args...)
-	// What `local` notes as the current cluster is the test's own business.
+	// Keep the test's current cluster, which `local` records, separate from the user's.
 	cmd.Env = append(os.Environ(), "XDG_CONFIG_HOME="+filepath.Join(p.dir, "config"), "DFS_RUN_DIR="+filepath.Join(p.dir, "run"))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("dfs %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(out))
@@ -72,7 +72,7 @@ func (p *Processes) run(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// local runs one `dfs local` command and reads the state of the cluster anew.
+// local runs one `dfs local` command and reloads the cluster's state.
 func (p *Processes) local(ctx context.Context, args ...string) error {
 	if err := p.run(ctx, append(append([]string{"local"}, args...), "--dir", p.dir)...); err != nil {
 		return err
@@ -125,7 +125,10 @@ func (p *Processes) master() (Node, error) {
 
 // Client implements Nodes.
 func (p *Processes) Client(ctx context.Context, name string) (*client.Client, error) {
-	return client.Dial(ctx, client.Config{Masters: p.Masters(), Name: name, MachineDir: filepath.Join(p.dir, "run"), LoginDir: filepath.Join(p.dir, "config", "dfs", "login")})
+	return client.Dial(ctx, client.Config{
+		Masters: p.Masters(), Name: name, MachineDir: filepath.Join(p.dir, "run"),
+		LoginDir: filepath.Join(p.dir, "config", "dfs", "login"),
+	})
 }
 
 // Masters implements Nodes.
@@ -203,7 +206,7 @@ func (p *Processes) Close() error {
 	p.mu.Unlock()
 	for i, is := range paused {
 		if is {
-			// A process that is gone needs no waking.
+			// Ignore the error: a process that has exited need not be resumed.
 			_ = p.signal(i, syscall.SIGCONT, false)
 		}
 	}

@@ -18,15 +18,15 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// How long programs are held up when a chunkserver stops: MeasureStalls does that to real processes
-// again and again.
+// MeasureStalls repeatedly stops chunkservers of a real cluster, and measures how long programs
+// stall.
 
-// Blow is what happens to a server.
+// Blow is a kind of fault that is injected into a server.
 type Blow string
 
-// The blows.
+// The faults.
 const (
-	None   Blow = "none" // nothing, which shows how long writes and reads take on this machine anyway
+	None   Blow = "none" // no fault: the baseline latency on this machine
 	Frozen Blow = "frozen"
 	Killed Blow = "killed"
 )
@@ -34,29 +34,29 @@ const (
 // positions names the replicas of a chunk in the order of its chain.
 func positions() []string { return []string{"primary", "second", "last"} }
 
-// Stalls is what writers and readers noticed of one kind of blow.
+// Stalls holds the latencies that writers and readers saw under one kind of fault.
 type Stalls struct {
 	Blow     Blow
 	Position string          // of the victim's replica in the chain of the chunk that is written
-	Writes   []time.Duration // for each trial, the slowest write of a program that writes 4 KiB after 4 KiB
-	Reads    []time.Duration // and the slowest read of one that reads what was written long before, of which the victim has a replica, too
+	Writes   []time.Duration // per trial, the slowest write of a program that writes 4 KiB at a time
+	Reads    []time.Duration // per trial, the slowest read of old data of which the victim also has a replica
 }
 
-// StallOptions says what MeasureStalls does.
+// StallOptions configures MeasureStalls.
 type StallOptions struct {
 	Trials int    // of each kind
 	Blows  []Blow // nil: all
-	// AckTimeout of the client; 0: that of mounts.
+	// AckTimeout is the client's acknowledgement timeout. 0 means the value that mounts use.
 	AckTimeout time.Duration
-	// Progress, unless nil, is told of each trial.
+	// Progress, if not nil, is called after each trial.
 	Progress func(s *Stalls)
 }
 
-// mountAckTimeout is what `dfs mount` waits for an acknowledgement.
+// mountAckTimeout is how long `dfs mount` waits for an acknowledgement.
 const mountAckTimeout = 5 * time.Second
 
-// MeasureStalls stops chunkservers of a running cluster, which needs four of them, and returns a
-// row for each blow and position.
+// MeasureStalls stops chunkservers of a running cluster, which must have at least four, and returns
+// one row for each fault and chain position.
 func MeasureStalls(ctx context.Context, p *Processes, o StallOptions) ([]Stalls, error) {
 	if p.Chunkservers() < 4 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "measuring stalls takes 4 chunkservers, not %d", p.Chunkservers())
@@ -73,7 +73,7 @@ func MeasureStalls(ctx context.Context, p *Processes, o StallOptions) ([]Stalls,
 			rows = append(rows, Stalls{Blow: b, Position: at})
 		}
 	}
-	// Kinds take turns, so that what else the machine does meets all of them.
+	// Interleave the kinds of trial, so that background load affects all of them alike.
 	for trial := range o.Trials {
 		for i := range rows {
 			s := &stallTrial{p: p, o: &o, row: &rows[i], at: i % len(positions()), path: fmt.Sprintf("/stall-%d-%d", trial, i)}
@@ -88,7 +88,7 @@ func MeasureStalls(ctx context.Context, p *Processes, o StallOptions) ([]Stalls,
 	return rows, nil
 }
 
-// stallTrial is one blow.
+// stallTrial is one trial.
 type stallTrial struct {
 	p    *Processes
 	o    *StallOptions
@@ -100,14 +100,14 @@ type stallTrial struct {
 const (
 	stallPiece = 4 * dfs.KiB
 	stallFile  = 1 * dfs.MiB
-	// stallCalm is for how long nothing may be slow after the blow, or after the stall, for a trial
-	// to be over.
+	// stallCalm is how long no operation may be slow, after the fault or the stall, before a trial
+	// ends.
 	stallCalm = 1500 * time.Millisecond
-	// stallSlow is what counts as slow for that.
+	// stallSlow is the latency from which an operation counts as slow.
 	stallSlow = 300 * time.Millisecond
 )
 
-// run measures the slowest write and the slowest read around one blow.
+// run measures the slowest write and the slowest read around one fault.
 func (s *stallTrial) run(ctx context.Context) error {
 	c, err := client.Dial(ctx, client.Config{Masters: s.p.Masters(), Name: "stalls", AckTimeout: s.o.AckTimeout})
 	if err != nil {
@@ -199,7 +199,7 @@ func (s *stallTrial) write(ctx context.Context, c *client.Client, p *latencyTrac
 	return errors.Join(writePieces(ctx, f, p), f.Close())
 }
 
-// writePieces writes piece after piece until ctx ends.
+// writePieces writes one piece after another until ctx ends.
 func writePieces(ctx context.Context, f io.WriterAt, p *latencyTracker) error {
 	piece := make([]byte, stallPiece)
 	for n := int64(0); ctx.Err() == nil; n++ {
@@ -208,13 +208,12 @@ func writePieces(ctx context.Context, f io.WriterAt, p *latencyTracker) error {
 			return err
 		}
 		done()
-		_ = pause(ctx, time.Millisecond) // its end shows above
+		_ = pause(ctx, time.Millisecond) // the loop condition sees cancellation
 	}
 	return nil
 }
 
-// read reads piece after piece of a file, opened anew each time it has been read, by a client that
-// keeps nothing.
+// read reads random pieces of a file until ctx ends, through a client that caches nothing.
 func (s *stallTrial) read(ctx context.Context, c *client.Client, path string, p *latencyTracker) error {
 	f, err := c.OpenFile(context.WithoutCancel(ctx), path, os.O_RDONLY, 0)
 	if err != nil {
@@ -227,7 +226,7 @@ func (s *stallTrial) read(ctx context.Context, c *client.Client, path string, p 
 			return errors.Join(err, f.Close())
 		}
 		done()
-		_ = pause(ctx, time.Millisecond) // its end shows above
+		_ = pause(ctx, time.Millisecond) // the loop condition sees cancellation
 	}
 	return f.Close()
 }
@@ -242,7 +241,7 @@ func (s *stallTrial) inject(victim int) error {
 	return nil
 }
 
-// undo brings the victim back, and waits until it has been seen to work again.
+// undo restarts or resumes the victim, and gives the cluster time to see that it works again.
 func (s *stallTrial) undo(ctx context.Context, victim int) error {
 	switch s.row.Blow {
 	case Frozen:
@@ -264,17 +263,17 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// latencyTracker follows operations that one program makes one after the other.
+// latencyTracker tracks the latency of one program's sequential operations.
 type latencyTracker struct {
 	mu      sync.Mutex
 	slowest time.Duration // guarded by mu
-	begunAt time.Time     // guarded by mu; of the one under way; zero: none is
-	slowAt  time.Time     // guarded by mu; end of the last slow one
+	begunAt time.Time     // guarded by mu; start of the current operation; zero if there is none
+	slowAt  time.Time     // guarded by mu; end of the last slow operation
 }
 
 func newLatencyTracker() *latencyTracker { return &latencyTracker{} }
 
-// begin notes that an operation begins; the function returned, that it has ended.
+// begin records the start of an operation. The returned function records its end.
 func (p *latencyTracker) begin() (done func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -290,7 +289,7 @@ func (p *latencyTracker) begin() (done func()) {
 	}
 }
 
-// calmFor returns for how long nothing has been slow, counted from an instant at the earliest.
+// calmFor returns how long no operation has been slow, counting from since at the earliest.
 func (p *latencyTracker) calmFor(since time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -320,8 +319,8 @@ func PrintStalls(w io.Writer, rows []Stalls) error {
 	return t.Flush()
 }
 
-// Quantile returns the least duration that a share of the list, from 0 to 1, does not exceed; 0 of
-// none.
+// Quantile returns the smallest duration that the given share of the list, from 0 to 1, does not
+// exceed. It returns 0 for an empty list.
 func Quantile(list []time.Duration, share float64) time.Duration {
 	if len(list) == 0 {
 		return 0
