@@ -1,5 +1,5 @@
-// Package accounts turns the numbers of users and groups into names and back. The cluster knows
-// numbers only; names are those of the machine on which a shell or a gateway runs.
+// Package accounts maps user and group ids to names and back. The cluster stores only ids; the
+// names come from the machine on which a shell or a gateway runs.
 package accounts
 
 import (
@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Directory is where a machine looks accounts up. Errors mean that there is no such account.
+// Directory is a machine's account database. Any error means that the account does not exist.
 type Directory interface {
 	UserByID(id string) (*user.User, error)
 	UserByName(name string) (*user.User, error)
@@ -19,25 +19,25 @@ type Directory interface {
 	GroupsOf(u *user.User) ([]string, error)
 }
 
-// cacheTTL is for how long names are kept: a listing asks for the same few again and again.
+// cacheTTL is how long names are cached. A listing looks up the same few names many times.
 const cacheTTL = 30 * time.Second
 
-// Names answers from a Directory. It is safe for concurrent use.
+// Names looks accounts up in a Directory and caches their names. It is safe for concurrent use.
 type Names struct {
 	dir Directory
 
 	mu     sync.Mutex
-	since  time.Time         // guarded by mu: when users and groups were empty
+	since  time.Time         // guarded by mu: when users and groups were last cleared
 	users  map[uint32]string // guarded by mu
 	groups map[uint32]string // guarded by mu
 }
 
-// New returns the names that a directory has.
+// New returns a Names that reads from dir.
 func New(dir Directory) *Names {
 	return &Names{dir: dir, users: map[uint32]string{}, groups: map[uint32]string{}}
 }
 
-// User returns the name of a user, or the number where there is none.
+// User returns the name of a user, or the id in decimal if the user is unknown.
 func (n *Names) User(uid uint32) string {
 	return n.name(n.users, uid, func(id string) string {
 		if u, err := n.dir.UserByID(id); err == nil {
@@ -47,7 +47,7 @@ func (n *Names) User(uid uint32) string {
 	})
 }
 
-// Group returns the name of a group, or the number where there is none.
+// Group returns the name of a group, or the id in decimal if the group is unknown.
 func (n *Names) Group(gid uint32) string {
 	return n.name(n.groups, gid, func(id string) string {
 		if g, err := n.dir.GroupByID(id); err == nil {
@@ -67,7 +67,7 @@ func (n *Names) name(known map[uint32]string, id uint32, find func(id string) st
 	name, ok := known[id]
 	n.mu.Unlock()
 	if !ok {
-		name = find(format(id)) // may ask a server
+		name = find(format(id)) // may query a server, so mu is not held
 		n.mu.Lock()
 		known[id] = name
 		n.mu.Unlock()
@@ -75,7 +75,7 @@ func (n *Names) name(known map[uint32]string, id uint32, find func(id string) st
 	return name
 }
 
-// Account returns the id of the user with a name.
+// Account returns the id of the named user.
 func (n *Names) Account(name string) (uid uint32, ok bool) {
 	u, err := n.dir.UserByName(name)
 	if err != nil {
@@ -100,7 +100,7 @@ func (n *Names) GID(name string) (gid uint32, ok bool) {
 	return parse(name)
 }
 
-// GroupsOf returns the groups that a user is in now, the primary one first; none for a number
+// GroupsOf returns a user's current groups, the primary group first. It returns nil for an id
 // without an account.
 func (n *Names) GroupsOf(uid uint32) []uint32 {
 	u, err := n.dir.UserByID(format(uid))
@@ -112,7 +112,7 @@ func (n *Names) GroupsOf(uid uint32) []uint32 {
 		return nil
 	}
 	groups := []uint32{primary}
-	ids, _ := n.dir.GroupsOf(u) // fewer groups allow less
+	ids, _ := n.dir.GroupsOf(u) // ignoring an error is safe: fewer groups grant less access
 	for _, id := range ids {
 		if g, ok := parse(id); ok && g != primary {
 			groups = append(groups, g)
@@ -123,7 +123,7 @@ func (n *Names) GroupsOf(uid uint32) []uint32 {
 
 func format(id uint32) string { return strconv.FormatUint(uint64(id), 10) }
 
-// parse reads an id. The highest is none: chown(2) takes it for "as it is".
+// parse parses an id. It rejects the highest value, which means "unchanged" to chown(2).
 func parse(text string) (uint32, bool) {
 	id, err := strconv.ParseUint(text, 10, 32)
 	return uint32(id), err == nil && id != 1<<32-1

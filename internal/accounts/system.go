@@ -13,29 +13,31 @@ import (
 	"unicode"
 )
 
-// system is the Directory of this machine. In a static binary, as the packages have it, os/user
-// reads /etc/passwd and /etc/group only. Where a machine has accounts elsewhere, as in LDAP, its
-// programs getent and id are asked, too.
+// system is the Directory of this machine. In a static binary, such as the packaged one, os/user
+// reads only /etc/passwd and /etc/group. If the machine has other account sources, such as LDAP,
+// system also runs getent and id.
 type system struct {
-	// run returns the first line that a program prints; "": it has failed. Nil: the files are all.
+	// run returns a program's first line of output, or "" if it fails. It is nil if the machine
+	// uses only the files.
 	run func(program string, args ...string) string
 
 	mu    sync.Mutex
-	since time.Time         // guarded by mu: when lines was empty
-	lines map[string]string // guarded by mu: by the command
+	since time.Time         // guarded by mu: when lines was last cleared
+	lines map[string]string // guarded by mu: cached output, by command
 }
 
-// System returns the names of this machine.
+// System returns a Names for this machine's accounts.
 func System() *Names {
 	s := &system{}
-	if conf, _ := os.ReadFile("/etc/nsswitch.conf"); usesNameService(string(conf)) { // without one there are the files
+	if conf, _ := os.ReadFile("/etc/nsswitch.conf"); usesNameService(string(conf)) { // without this file, only the local files are used
 		s.run = firstLine
 	}
 	return New(s)
 }
 
-// usesNameService reports whether an nsswitch.conf has accounts come from a server. Most machines name
-// systemd, which is not worth a process for each unknown number.
+// usesNameService reports whether an nsswitch.conf takes accounts from a server. It ignores
+// systemd, which most machines list and which does not justify starting a process for each unknown
+// id.
 func usesNameService(conf string) bool {
 	for line := range strings.Lines(conf) {
 		line, _, _ = strings.Cut(line, "#")
@@ -60,7 +62,7 @@ func firstLine(program string, args ...string) string {
 	return line
 }
 
-// runCached is run, unless the same was asked of late.
+// runCached calls run, or returns the cached output of a recent identical command.
 func (s *system) runCached(program, what, key string) string {
 	if s.run == nil {
 		return ""
@@ -81,8 +83,8 @@ func (s *system) runCached(program, what, key string) string {
 	return line
 }
 
-// entry returns name, password, id and at least one more field of an account. getent takes a name
-// that is a number for an id, and may spell other names in its own way.
+// entry returns an account's name, password, id and at least one more field. getent treats a
+// numeric name as an id, and may return other names in a different spelling.
 func (s *system) entry(database, key string, byName bool) ([]string, error) {
 	fields := strings.Split(s.runCached("getent", database, key), ":")
 	if len(fields) < 4 || byName && fields[0] != key && !strings.ContainsFunc(key, unicode.IsLetter) {

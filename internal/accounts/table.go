@@ -9,16 +9,16 @@ import (
 type Table struct {
 	Users   map[string]uint32   // ids by name
 	Groups  map[string]uint32   // ids by name
-	Members map[string][]string // groups by user, the primary one first; none: the group with the user's id
+	Members map[string][]string // groups by user, primary first; the default is the group with the user's id
 }
 
-// UserByID is for Directory.
+// UserByID implements Directory.
 func (t Table) UserByID(id string) (*user.User, error) { return t.UserByName(nameOf(t.Users, id)) }
 
-// GroupByID is for Directory.
+// GroupByID implements Directory.
 func (t Table) GroupByID(id string) (*user.Group, error) { return t.GroupByName(nameOf(t.Groups, id)) }
 
-// UserByName is for Directory.
+// UserByName implements Directory.
 func (t Table) UserByName(name string) (*user.User, error) {
 	uid, ok := t.Users[name]
 	if !ok {
@@ -31,7 +31,7 @@ func (t Table) UserByName(name string) (*user.User, error) {
 	return &user.User{Username: name, Uid: format(uid), Gid: format(gid)}, nil
 }
 
-// GroupByName is for Directory.
+// GroupByName implements Directory.
 func (t Table) GroupByName(name string) (*user.Group, error) {
 	gid, ok := t.Groups[name]
 	if !ok {
@@ -40,7 +40,7 @@ func (t Table) GroupByName(name string) (*user.Group, error) {
 	return &user.Group{Name: name, Gid: format(gid)}, nil
 }
 
-// GroupsOf is for Directory.
+// GroupsOf implements Directory.
 func (t Table) GroupsOf(u *user.User) (ids []string, _ error) {
 	for _, name := range t.Members[u.Username] {
 		ids = append(ids, format(t.Groups[name]))

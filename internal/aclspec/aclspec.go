@@ -1,5 +1,5 @@
-// Package aclspec has access control lists as people write them, and what setfacl(1) does with
-// them. The shell and WebHDFS share it.
+// Package aclspec parses and formats the text form of access control lists, and applies changes as
+// setfacl(1) does. The shell and WebHDFS share it.
 package aclspec
 
 import (
@@ -14,10 +14,10 @@ import (
 	"dfs/internal/accounts"
 )
 
-// How is a kind of change, named by its option of setfacl.
+// How is a kind of change. Its value is the name of the setfacl option.
 type How string
 
-// The kinds.
+// The kinds of change.
 const (
 	Set           How = "set" // replace each of the two ACLs for which there are entries
 	Modify        How = "m"   // add entries, or change them
@@ -26,14 +26,14 @@ const (
 	RemoveAll     How = "b"   // remove all but the entries of owner, group and others
 )
 
-// TakesEntries reports whether a change of this kind has a list.
+// TakesEntries reports whether this kind of change needs a list of entries.
 func (h How) TakesEntries() bool { return h != RemoveDefault && h != RemoveAll }
 
-// Entry is one of a list that Parse has read.
+// Entry is an ACL entry returned by Parse.
 type Entry struct {
 	client.ACLEntry
 	isDefault       bool
-	conditionalExec bool // X: it may search a directory, and run what somebody may run
+	conditionalExec bool // X: grant execute on a directory, or on a file that has an execute bit
 }
 
 // UnknownName is the error of Parse for a user or group that the machine does not know.
@@ -43,13 +43,13 @@ func (n UnknownName) Error() string {
 	return string(n) + ": no such user or group on this machine; give the number instead"
 }
 
-// Change is one of the ACLs of an inode.
+// Change is a change to the ACLs of an inode.
 type Change struct {
 	How     How
 	Entries []Entry
 }
 
-// SetsDefault reports whether the change is one for directories.
+// SetsDefault reports whether the change sets default entries, which only directories can have.
 func (c Change) SetsDefault() bool {
 	return c.How != Remove && slices.ContainsFunc(c.Entries, func(e Entry) bool { return e.isDefault })
 }
@@ -60,8 +60,9 @@ type Setter interface {
 	SetDefaultACL(ctx context.Context, path string, entries []client.ACLEntry) error
 }
 
-// Apply makes the change to what has a path and these attributes, in a step for each of its two
-// ACLs that changes. Of a file it leaves default entries out.
+// Apply applies the change to the inode at path, whose current attributes are a. It makes one call
+// for each of the two ACLs that changes. It ignores default entries unless the inode is a
+// directory.
 func (c Change) Apply(ctx context.Context, to Setter, path string, a *client.Attr) error {
 	access, def := c.result(a)
 	if !slices.Equal(access, a.ACLEntries()) {
@@ -75,13 +76,13 @@ func (c Change) Apply(ctx context.Context, to Setter, path string, a *client.Att
 	return to.SetDefaultACL(ctx, path, def)
 }
 
-// result returns what the change makes of the two ACLs of an inode. One that changes gets its mask
-// anew, unless the list has one.
+// result returns the inode's two ACLs after the change. A changed ACL loses its old mask, so that
+// the mask is recomputed unless the entries include one.
 func (c Change) result(a *client.Attr) (access, def []client.ACLEntry) {
 	access, def = a.ACLEntries(), a.DefaultACL.Entries()
 	switch c.How {
 	case RemoveAll:
-		if n := len(access); n > 3 { // the group gains nothing by the end of the mask
+		if n := len(access); n > 3 { // removing the mask must not give the group more access
 			access[slices.IndexFunc(access, func(e client.ACLEntry) bool { return e.Tag == client.ACLOwnerGroup })].Perm &= access[n-2].Perm
 		}
 		return baseEntries(access), nil
@@ -114,13 +115,13 @@ func (c Change) result(a *client.Attr) (access, def []client.ACLEntry) {
 	return access, change(def, true)
 }
 
-// baseEntries returns those of owner, group and others.
+// baseEntries returns the entries for the owner, the owning group and others.
 func baseEntries(entries []client.ACLEntry) []client.ACLEntry {
 	return slices.DeleteFunc(slices.Clone(entries), func(e client.ACLEntry) bool { return e.Named() || e.Tag == client.ACLMask })
 }
 
-// Parse reads [d[efault]:]{u[ser]|g[roup]|m[ask]|o[ther]}:[name][:permissions],… Entries may
-// also stand on lines of their own, with comments, as getfacl prints them.
+// Parse parses [d[efault]:]{u[ser]|g[roup]|m[ask]|o[ther]}:[name][:permissions],… It also accepts
+// one entry per line, with comments, as getfacl prints them.
 func Parse(names *accounts.Names, text string, how How) (spec []Entry, err error) {
 	for line := range strings.Lines(text) {
 		line, _, _ = strings.Cut(line, "#")

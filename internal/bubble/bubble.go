@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 )
 
-// Test is synctest.Test on one processor. On several, two goroutines that look at timers which are
-// due crash the race detector of Go 1.26: all timers of a bubble have one context in it, which one
-// thread at a time may use. Tests that call it must not run in parallel with others.
+// Test runs synctest.Test on one processor. With several, two goroutines that check expired timers
+// crash the race detector of Go 1.26: all timers of a bubble share one race context, which only one
+// thread may use at a time. Tests that call Test must not run in parallel with other tests.
 func Test(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))

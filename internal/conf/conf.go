@@ -1,13 +1,13 @@
-// Package conf reads, prints and checks the keys of a configuration: the fields of a struct that
-// have a tag `toml`, which is the key's name. What a key may be stands beside it, in other tags,
-// and holds whoever gives the value:
+// Package conf parses, prints and validates configuration keys. A key is a struct field with a
+// `toml` tag, which gives its name. Further tags describe the key, and their constraints apply
+// whatever the source of the value:
 //
-//	choice  the words that it can be: "auto, process or lease"
-//	range   the least and the greatest value: "1s to 8760h"
-//	usage   what it means, for people
+//	choice  the allowed words: "auto, process or lease"
+//	range   the minimum and maximum: "1s to 8760h"
+//	usage   the help text
 //
-// Fields are strings, lists of strings, int, time.Duration or Size. Nothing here knows where values
-// come from.
+// A field is a string, a list of strings, an int, a time.Duration or a Size. The package does not
+// know where values come from.
 package conf
 
 import (
@@ -22,14 +22,14 @@ import (
 	"time"
 )
 
-// Key is one key, with the field that has its value.
+// Key is a configuration key and the field that holds its value.
 type Key struct {
 	Name  string
 	Value reflect.Value
 	Tag   reflect.StructTag
 }
 
-// Given is the value of a key that somebody has set, as text.
+// Given is a value that the user has set for a key, as text.
 type Given struct {
 	Name, Value string
 	Origin      string // a file, an environment variable or a flag
@@ -47,20 +47,20 @@ func Keys(config any) []Key {
 	return all
 }
 
-// Spelled returns the name of a key that may be written as a flag is, with "-" for "_", and in
-// capitals.
+// Spelled returns the canonical form of a key's name. The input may be in upper case, and may have
+// "-" for "_" as flags do.
 func Spelled(name string) string { return strings.ToLower(strings.ReplaceAll(name, "-", "_")) }
 
-// Usage says what the key means.
+// Usage returns the key's help text.
 func (k Key) Usage() string { return k.Tag.Get("usage") }
 
-// Allowed says which values the key can have; "" when there is no rule.
+// Allowed describes the key's valid values, or returns "" if it has no constraint.
 func (k Key) Allowed() string { return cmp.Or(k.Tag.Get("choice"), k.Tag.Get("range")) }
 
 // Flag is the name of the key's flag.
 func (k Key) Flag() string { return strings.ReplaceAll(k.Name, "_", "-") }
 
-// Set gives the key a value from text. Blanks around it mean nothing.
+// Set parses text into the key's field. It ignores surrounding white space.
 func (k Key) Set(text string) error {
 	text = strings.TrimSpace(text)
 	if u, ok := k.Value.Addr().Interface().(encoding.TextUnmarshaler); ok {
@@ -95,7 +95,7 @@ func (k Key) Set(text string) error {
 	return nil
 }
 
-// Text is the value as Set takes it.
+// Text returns the value in the form that Set accepts.
 func (k Key) Text() string {
 	switch v := k.Value.Interface().(type) {
 	case encoding.TextMarshaler:
@@ -108,8 +108,8 @@ func (k Key) Text() string {
 	return fmt.Sprint(k.Value.Interface())
 }
 
-// Check returns "", or what is wanted instead of the value. A word of a choice may be written in
-// capitals. An error is one of the program.
+// Check returns "" if the value is valid, and otherwise a description of the valid values. It
+// converts a choice to lower case. An error means that the key's tag is malformed.
 func (k Key) Check() (want string, err error) {
 	if allowed := k.Tag.Get("choice"); allowed != "" {
 		word := strings.ToLower(k.Value.String())

@@ -12,7 +12,7 @@ import (
 // Size is a number of bytes, written as 64MiB, 64m or a plain number.
 type Size int64
 
-// MarshalText is exact: the largest unit that leaves a whole number.
+// MarshalText formats the size exactly, in the largest unit that gives a whole number.
 func (b Size) MarshalText() ([]byte, error) {
 	if b == 0 {
 		return []byte("0B"), nil
@@ -24,8 +24,8 @@ func (b Size) MarshalText() ([]byte, error) {
 	return []byte(strconv.FormatInt(n, 10) + []string{"", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}[unit]), nil
 }
 
-// UnmarshalText reads a size; letters without "i" mean powers of 1024, too, as everywhere in this
-// project.
+// UnmarshalText parses a size. As everywhere in this project, units without "i" are also powers of
+// 1024.
 func (b *Size) UnmarshalText(text []byte) error {
 	number, unit := CutSize(string(text))
 	n, err := humanize.ParseBytes(number + unit)
@@ -36,7 +36,7 @@ func (b *Size) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// CutSize takes the unit off a size and spells it out: 64m is 64 MiB.
+// CutSize splits a size into its number and its full unit: 64m gives 64 and MiB.
 func CutSize(text string) (number, unit string) {
 	s := strings.ToUpper(strings.TrimSpace(text))
 	s = strings.TrimSuffix(strings.TrimSuffix(s, "B"), "I")

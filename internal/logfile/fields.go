@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 )
 
-// timeFormat sorts as text.
+// timeFormat makes text order equal to time order.
 const timeFormat = "2006-01-02T15:04:05.000000Z"
 
 // AppendTime appends the first field of a line.
@@ -15,8 +15,8 @@ func AppendTime(b []byte, at time.Time) []byte {
 	return at.UTC().AppendFormat(append(b, "time="...), timeFormat)
 }
 
-// AppendField appends a tab, a key, and a value of which every reader of key=value finds the end,
-// whatever is in it. null stands for an empty one.
+// AppendField appends a tab and key=value. It quotes and escapes the value so that any key=value
+// parser finds its end, whatever it contains. It writes an empty value as null.
 func AppendField(b []byte, key string, value []byte) []byte {
 	b = append(append(append(b, '\t'), key...), '=')
 	if len(value) == 0 {
@@ -43,7 +43,8 @@ func AppendField(b []byte, key string, value []byte) []byte {
 	return b
 }
 
-// nextRune returns how many bytes the first character has, and whether it is written as it is.
+// nextRune returns the length in bytes of the first character, and whether it can be written
+// unescaped.
 func nextRune(value []byte) (n int, same bool) {
 	if c := value[0]; c < utf8.RuneSelf {
 		return 1, c >= ' ' && c != '"' && c != '%' && c != '\\' && c != 0x7f
@@ -52,7 +53,7 @@ func nextRune(value []byte) (n int, same bool) {
 	return n, n > 1 && strconv.IsPrint(r)
 }
 
-// appendByte appends a byte as URLs have it.
+// appendByte appends a byte in percent-encoding.
 func appendByte(b []byte, c byte) []byte {
 	const digits = "0123456789ABCDEF"
 	return append(b, '%', digits[c>>4], digits[c&15])

@@ -1,6 +1,7 @@
 // Package logfile appends lines of key=value fields to a file, for the master's audit log and the
-// gateway's access log. It notices when logrotate renames the file, writes whole lines only, and
-// says in the file how many lines it could not write. It does not sync, and starts no goroutines.
+// gateway's access log. It reopens the file when logrotate renames it, writes only whole lines, and
+// records in the file how many lines it could not write. It does not sync, and starts no
+// goroutines.
 package logfile
 
 import (
@@ -15,22 +16,23 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// File appends lines to a file, whatever becomes of it. One goroutine uses it at a time.
+// File appends lines to a log file, and survives rotation and write errors. It is not safe for
+// concurrent use.
 type File struct {
 	what string // such as "audit log"
 	path string
 	log  hclog.Logger
 
 	openFile func(path string) (file, error)
-	file     file // nil: it has to be opened
+	file     file // nil if it must be reopened
 	info     fs.FileInfo
-	missing  int64 // lines that are not in the file, of which it does not tell yet
+	missing  int64 // lost lines that the file does not report yet
 
-	failedAt time.Time // the last time that a failure was met of which log has not been told that it is over; zero: there is none
+	failedAt time.Time // time of the last failure; zero once the recovery has been logged
 }
 
-// recoveredAfter is how long a file has to be written without a failure until that is said: on a disk
-// that is full now and then there is room for a line or two.
+// recoveredAfter is how long a file must go without a failure before the recovery is logged. A disk
+// that is intermittently full accepts a line or two in between.
 const recoveredAfter = time.Minute
 
 // file is what File needs of an *os.File.
@@ -50,7 +52,7 @@ func Open(what, path string, log hclog.Logger) (*File, error) {
 	return o, o.open()
 }
 
-// open opens the file anew.
+// open opens the file at path and records its identity.
 func (o *File) open() error {
 	f, err := o.openFile(o.path)
 	if err != nil {
@@ -73,8 +75,8 @@ func (o *File) Close() error {
 	return f.Close()
 }
 
-// reopenIfRotated opens the file that has the name now, if that is another one than before: logrotate
-// renames it.
+// reopenIfRotated opens the file if it is closed, or if path now names another file, as it does
+// after logrotate.
 func (o *File) reopenIfRotated() error {
 	if o.file != nil {
 		now, err := os.Stat(o.path)
@@ -88,15 +90,16 @@ func (o *File) reopenIfRotated() error {
 	return o.open()
 }
 
-// Lost counts lines that were never made, and says in the file how many are missing, if any are.
+// Lost counts lines that the caller has dropped, and writes the number of missing lines to the file
+// if there are any.
 func (o *File) Lost(count int64) {
 	if o.missing += count; o.missing > 0 {
 		o.Write(nil, 0)
 	}
 }
 
-// Write appends whole lines, after one that says how many are missing before them. What cannot be
-// written is counted.
+// Write appends count whole lines. If earlier lines are missing, it first writes a line with their
+// number. It counts the lines that it cannot write as missing.
 func (o *File) Write(lines []byte, count int64) {
 	hasNotice := o.missing > 0
 	if hasNotice {
@@ -121,7 +124,7 @@ func (o *File) Write(lines []byte, count int64) {
 	}
 }
 
-// failed notes that lines could not be written.
+// failed records a write failure, and logs the first one of a series.
 func (o *File) failed(err error) {
 	if o.failedAt.IsZero() {
 		o.log.Error("the "+o.what+" cannot be written: its lines are counted, and left out, until it can", "file", o.path, "error", err)
@@ -129,7 +132,8 @@ func (o *File) failed(err error) {
 	o.failedAt = time.Now()
 }
 
-// Calm says when a failure is over.
+// Calm logs the recovery from write failures, once no lines are unreported and recoveredAfter has
+// passed.
 func (o *File) Calm(now time.Time) {
 	if !o.failedAt.IsZero() && o.missing == 0 && now.Sub(o.failedAt) >= recoveredAfter {
 		o.log.Info("the "+o.what+" is written again, and says how many lines are missing", "file", o.path)
@@ -137,8 +141,7 @@ func (o *File) Calm(now time.Time) {
 	}
 }
 
-// dropPartialLine removes the beginning of a line for which there was no room, so that the next one stands
-// by itself.
+// dropPartialLine truncates a partly written line, so that the next line is not appended to it.
 func (o *File) dropPartialLine(size int64) {
 	info, err := o.file.Stat()
 	if err == nil {

@@ -1,4 +1,4 @@
-// Package planted has bugs, to find out whether the tests find them. Only a build with the tag
-// "planted" has any, and only the one that DFS_PLANTED names. The table in file try has each with
-// the test that must fail for it, and how ('make planted').
+// Package planted switches on deliberate bugs, to check that the tests detect them. Only a build
+// with the tag "planted" has a bug, and only the one that DFS_PLANTED names. The table in the file
+// try lists each bug, the test that must fail for it, and how ('make planted').
 package planted

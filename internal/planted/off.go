@@ -2,5 +2,5 @@
 
 package planted
 
-// Bug reports whether a bug is there.
+// Bug reports whether the named bug is enabled.
 func Bug(string) bool { return false }

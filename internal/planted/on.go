@@ -4,5 +4,5 @@ package planted
 
 import "os"
 
-// Bug reports whether a bug is there.
+// Bug reports whether the named bug is enabled.
 func Bug(name string) bool { return name == os.Getenv("DFS_PLANTED") }

@@ -1,4 +1,4 @@
-// Package quote writes names so that a person can paste them where a program reads them.
+// Package quote quotes names so that a user can paste them into a command line.
 package quote
 
 import (
@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// Shell writes a word so that a shell takes it for what it is. What a terminal cannot show is
-// written by its number.
+// Shell quotes a word so that a shell reads it literally. It writes unprintable characters as
+// hexadecimal escapes.
 func Shell(word string) string {
 	plain, shown := word != "", true
 	for _, r := range word {
@@ -36,8 +36,8 @@ func Shell(word string) string {
 	return "$'" + b.String() + "'"
 }
 
-// Operand writes a path of the cluster so that a shell, and then dfs, which knows
-// patterns, take it for what it is.
+// Operand quotes a cluster path so that both a shell and dfs, which expands glob patterns, read it
+// literally.
 func Operand(path string) string {
 	const patterns = `\*?[]{}`
 	var b strings.Builder

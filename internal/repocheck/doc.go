@@ -1,7 +1,7 @@
-// Package repocheck tests the repository itself: who may import whom, what must be documented, and
-// which calls are banned where. It has no code but tests. Each rule gives its reason in the
-// message; a rule that turns out to be wrong is changed here, in the open, not worked around.
+// Package repocheck tests the repository itself: which packages may import which, what must be
+// documented, and which calls are banned where. It contains only tests. Each rule's message gives
+// its reason. If a rule is wrong, change it here instead of working around it.
 //
-// The rules look at syntax only and parse every file once, so the whole takes a second or two.
-// TestRulesFire proves for each rule on source that it can fail.
+// The rules check only syntax and parse every file once, so they take a second or two in total.
+// TestRulesFire proves that each source rule can fail.
 package repocheck

@@ -1,5 +1,5 @@
-// Package wording writes figures and modes for people, the same in the shell and on the web page.
-// Formats that follow HDFS are the shell's own.
+// Package wording formats numbers and modes for display, so that the shell and the web page agree.
+// Formats that imitate HDFS belong to the shell.
 package wording
 
 import (
@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 )
 
-// Plural returns the word for n of a thing.
+// Plural returns thing, with an "s" unless n is 1.
 func Plural[N int | int64](n N, thing string) string {
 	if n == 1 {
 		return thing
@@ -20,10 +20,10 @@ func Plural[N int | int64](n N, thing string) string {
 	return thing + "s"
 }
 
-// Count writes a number of things.
+// Count formats a number and a noun, such as "3 chunks".
 func Count[N int | int64](n N, thing string) string { return fmt.Sprint(n, " ", Plural(n, thing)) }
 
-// scaled writes a value with three digits at most before the point, in the unit that fits.
+// scaled formats a value in the first unit that leaves at most three digits before the point.
 func scaled(v, step float64, units ...string) string {
 	for len(units) > 1 && v >= 999.5 {
 		v, units = v/step, units[1:]
@@ -34,18 +34,18 @@ func scaled(v, step float64, units ...string) string {
 	return strings.TrimSuffix(fmt.Sprintf("%.1f", v), ".0") + " " + units[0]
 }
 
-// Size writes a number of bytes that is not negative.
+// Size formats a non-negative number of bytes.
 func Size(bytes int64) string {
 	return scaled(float64(bytes), 1024, "B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
 }
 
-// Rate writes how fast bytes move.
+// Rate formats a throughput.
 func Rate(bytesPerSecond float64) string { return Size(int64(math.Round(bytesPerSecond))) + "/s" }
 
-// Takes writes a short time.
+// Takes formats a latency.
 func Takes(d time.Duration) string { return scaled(float64(d.Microseconds()), 1000, "µs", "ms", "s") }
 
-// Capital returns s as it begins a sentence.
+// Capital capitalizes the first letter of s.
 func Capital(s string) string {
 	if r, n := utf8.DecodeRuneInString(s); unicode.IsLower(r) {
 		return string(unicode.ToUpper(r)) + s[n:]
@@ -53,7 +53,7 @@ func Capital(s string) string {
 	return s
 }
 
-// Permissions writes the nine letters of ls -l, with setuid, setgid and sticky in their places.
+// Permissions formats the nine permission letters of ls -l, including setuid, setgid and sticky.
 func Permissions(m fs.FileMode) string {
 	s := []byte(m.Perm().String()[1:])
 	for i, bit := range []fs.FileMode{fs.ModeSetuid, fs.ModeSetgid, fs.ModeSticky} {
