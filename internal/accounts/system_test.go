@@ -20,7 +20,8 @@ func TestBeyondFiles(t *testing.T) {
 	}
 }
 
-// TestAccountsOnAServer: a static binary knew neither their names nor their groups.
+// TestAccountsOnAServer: a static binary used to find neither the names nor the groups of accounts
+// in a name service.
 func TestAccountsOnAServer(t *testing.T) {
 	const ann, crew = "ann@corp:*:7100001:7100513:Ann:/home/ann:/bin/sh", "crew@corp:*:7100600:ann@corp"
 	asked := map[string]int{}

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TestMachine moves the wall clock away from the monotonic one, by suspends and by setting it.
+// TestMachine skews the wall clock against the monotonic clock, both by suspends and by setting it.
 func TestMachine(t *testing.T) {
 	kernel, asked := time.Hour, 0 // suspended before the process started
 	m := newSuspendTracker(func() time.Duration { asked++; return kernel })
@@ -38,7 +38,7 @@ func TestMachine(t *testing.T) {
 			t.Errorf("%s: the kernel was asked %d times, want %d", step.what, asked, step.asks)
 		}
 	}
-	kernel = 0 // it cannot say
+	kernel = 0 // the kernel's clocks cannot be read
 	if got := m.suspended(-time.Hour); got != total {
 		t.Errorf("the clock has moved by %v", got-total)
 	}
@@ -63,8 +63,7 @@ func TestClock(t *testing.T) {
 	}
 }
 
-// TestVirtualTime: in a bubble nothing but virtual time passes, so that a simulation always runs
-// alike.
+// TestVirtualTime: in a bubble only virtual time passes, so that simulations are deterministic.
 func TestVirtualTime(t *testing.T) {
 	outside := New(nil)
 	synctest.Test(t, func(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestDueTimers has many goroutines look at timers that are due, which crashes the race detector
-// when synctest.Test runs it on two processors.
+// TestDueTimers has many goroutines check expired timers, which crashes the race detector if
+// synctest.Test runs on two processors.
 func TestDueTimers(t *testing.T) {
 	Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup

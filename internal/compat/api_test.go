@@ -16,11 +16,10 @@ import (
 	"testing"
 )
 
-// sdk is the package whose API is promised.
+// sdk is the package whose API must stay compatible.
 const sdk = "dfs/client"
 
-// TestAPI compiles in its head what programs may have written: everything that a release exported
-// is there, with the same type.
+// TestAPI checks that everything that a release exported still exists, with the same type.
 func TestAPI(t *testing.T) {
 	now := apiOf(load(t, sdk))
 	for name, was := range kept(t, ".api") {
@@ -49,8 +48,8 @@ func load(t *testing.T, path string) *types.Package {
 	return pkg
 }
 
-// api collects what a package exports, and with it what is exported of this module's other types
-// that it shows.
+// api collects a package's exported names, and the exported parts of the module's other types that
+// it exposes.
 type api struct {
 	facts facts
 	seen  map[*types.TypeName]bool
@@ -73,7 +72,7 @@ func apiOf(pkg *types.Package) facts {
 		case *types.Func:
 			a.facts["func "+name] = text
 		case *types.TypeName:
-			a.facts["type "+name] = text // itself, or what it is another name of
+			a.facts["type "+name] = text // the type itself, or the target of an alias
 		}
 	}
 	for len(a.next) > 0 {
@@ -84,21 +83,21 @@ func apiOf(pkg *types.Package) facts {
 	return a.facts
 }
 
-// text writes a type with full paths. Aliases are what they stand for: a new name for a type
-// changes no program.
+// text formats a type with full package paths. It resolves aliases, because a new name for a type
+// breaks no program.
 func (a *api) text(t types.Type) string {
 	a.visit(t)
 	return types.TypeString(unalias(t), nil)
 }
 
-// add writes down a named type.
+// add records a named type.
 func (a *api) add(o *types.TypeName) {
 	name := o.Pkg().Path() + "." + o.Name()
 	t := o.Type()
-	plain := true // not made of hidden parts alone, as a handle is that nobody compares or copies
+	plain := true // false for an opaque handle, which programs neither compare nor copy
 	switch u := t.Underlying().(type) {
 	case *types.Interface:
-		a.facts["interface "+name] = a.text(u) // whole: who implements it must have all
+		a.facts["interface "+name] = a.text(u) // as a whole: an implementation needs every method
 		return
 	case *types.Struct:
 		plain = false
@@ -194,7 +193,7 @@ func unalias(t types.Type) types.Type {
 	}
 }
 
-// TestAPIRules changes a small package and looks at what is said to be lost.
+// TestAPIRules changes a small package and checks which changes are reported as breaking.
 func TestAPIRules(t *testing.T) {
 	const before = `
 		type ID uint64

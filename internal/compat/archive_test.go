@@ -16,15 +16,16 @@ import (
 	"testing"
 )
 
-// A directory is kept as a tar file in gzip, the same bytes for the same directory. Most of what a
-// running cluster has on its disks is room: zeros at the ends of files. They are left out, and how
-// long such a file is stands beside it.
+// A directory is archived as a reproducible gzipped tar file. Most of a running cluster's disk
+// content is preallocation: zeros at the ends of files. The archive omits them and records the
+// file's full length.
 
-// sizeRecord is the tar record that holds the whole length of a file whose end is left out.
+// sizeRecord is the tar record that holds the full length of a file whose trailing zeros are
+// omitted.
 const sizeRecord = "DFS.size"
 
-// pack writes a directory to an archive: directories and regular files, with their permissions; all
-// else goes with the processes that made it.
+// pack archives the directories and regular files under dir, with their permissions. Other file
+// types do not outlive the processes that created them, and are omitted.
 func pack(dir, archive string) (err error) {
 	out, err := os.Create(archive)
 	if err != nil {
@@ -70,7 +71,7 @@ func pack(dir, archive string) (err error) {
 	return errors.Join(err, w.Close(), z.Close())
 }
 
-// unpack makes what pack has kept in a directory that exists.
+// unpack extracts an archive into an existing directory.
 func unpack(archive, dir string) error {
 	in, err := os.Open(archive)
 	if err != nil {
@@ -155,7 +156,7 @@ func TestArchive(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, info.Mode(), err)
 		}
 	}
-	// Damage is noticed, not unpacked.
+	// A damaged archive must be detected, not unpacked.
 	for _, at := range []int{len(a) / 4, len(a) / 2, len(a) * 3 / 4} {
 		damaged := slices.Clone(a)
 		damaged[at] ^= 1

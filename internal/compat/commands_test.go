@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// program is the dfs command, as scripts see it: in a directory and an environment of its own.
+// program runs the dfs command as a script would, with its own directory and environment.
 type program struct {
 	t   *testing.T
 	bin string
@@ -32,8 +32,8 @@ func newProgram(t *testing.T) *program {
 	p := &program{t: t, dir: tempDir(t)}
 	var err error
 	if *dfsProgram == "" {
-		// The go command repeats a kept result until something that the test looked at has changed:
-		// these are not among its imports.
+		// The go command caches a test's result until a file that the test opened changes. These
+		// directories are not among its imports.
 		for _, dir := range []string{"../../cmd/dfs", "../../fusefs"} {
 			files, err := filepath.Glob(dir + "/*.go")
 			if err != nil || len(files) == 0 {
@@ -79,7 +79,7 @@ func (p *program) run(args ...string) (status int, out string) {
 	return cmd.ProcessState.ExitCode(), stdout.String()
 }
 
-// up starts a release's cluster where `dfs local` finds it, as who has installed a new binary does.
+// up starts a release's cluster with `dfs local`, as a user does after installing a new binary.
 func (p *program) up(archive string) {
 	p.t.Helper()
 	dir := filepath.Join(p.dir, "cluster")
@@ -98,8 +98,8 @@ func (p *program) up(archive string) {
 	}
 }
 
-// TestCommands holds command lines, options, exit statuses, fields of JSON and keys of
-// configurations against those of earlier releases.
+// TestCommands compares command lines, options, exit statuses, JSON fields and configuration keys
+// with those of earlier releases.
 func TestCommands(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("the kept answers are those that root gets")
@@ -126,7 +126,7 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// offered writes down all that the program offers, on the cluster in an archive.
+// offered records the program's whole interface, using the cluster in an archive.
 func (p *program) offered(archive string) facts {
 	p.up(archive)
 	now := facts{}
@@ -139,7 +139,7 @@ func (p *program) offered(archive string) facts {
 	return now
 }
 
-// commands lists what help does: the commands below one.
+// commands returns the subcommands that help lists for parent.
 func (p *program) commands(parent string) []string {
 	_, page := p.run(append(strings.Fields(parent), "--help")...)
 	if !strings.Contains(page, "[command]") {
@@ -162,7 +162,7 @@ func (p *program) commands(parent string) []string {
 	return all
 }
 
-// help notes a command and its options, as its help has them.
+// help records a command and the options in its help.
 func (p *program) help(now facts, command string) {
 	status, page := p.run(append(strings.Fields(command), "--help")...)
 	if status != 0 {
@@ -193,7 +193,7 @@ func (p *program) help(now facts, command string) {
 	}
 }
 
-// statuses tries command lines, in this order, and notes how they end.
+// statuses runs command lines in order, and records their exit statuses.
 func (p *program) statuses(now facts) {
 	for _, line := range []string{
 		"", "nosuch", "-nosuch", "--nosuch", "version", "usage", "usage ls", "usage nosuch",
@@ -224,7 +224,7 @@ func (p *program) statuses(now facts) {
 	}
 }
 
-// masters reads where the cluster is.
+// masters returns the cluster's master addresses.
 func (p *program) masters() string {
 	var cluster struct {
 		Masters []string `json:"masters"`
@@ -235,7 +235,7 @@ func (p *program) masters() string {
 	return strings.Join(cluster.Masters, ",")
 }
 
-// fields notes what is in the JSON that commands print, with the types.
+// fields records the fields and types of the commands' JSON output.
 func (p *program) fields(now facts) {
 	note := func(command string, r io.Reader) {
 		types := map[string]map[string]bool{}
@@ -269,7 +269,7 @@ func (p *program) fields(now facts) {
 		note(line, strings.NewReader(out))
 	}
 
-	// mini prints when it serves, and goes on.
+	// mini prints once it serves, and keeps running.
 	const line = "mini --json --dir mini"
 	ctx, cancel := context.WithTimeout(p.t.Context(), 3*time.Minute)
 	defer cancel()
@@ -291,11 +291,11 @@ func (p *program) fields(now facts) {
 		p.t.Error(err)
 	}
 	_, _ = io.Copy(io.Discard, out)
-	_ = cmd.Wait() // how it ended is what is noted
+	_ = cmd.Wait() // the exit status is recorded separately
 	now[fmt.Sprintf("status %q", line)] = fmt.Sprint(cmd.ProcessState.ExitCode())
 }
 
-// shape collects the types of a value and of what is in it, by their place.
+// shape collects the types of a value and its elements, by JSON path.
 func shape(types map[string]map[string]bool, place string, value any) {
 	name := ""
 	switch v := value.(type) {
@@ -349,15 +349,15 @@ func (p *program) settings(args ...string) map[string]setting {
 	}
 }
 
-// keys notes the keys of configurations and what applies without them.
+// keys records the configuration keys and their defaults.
 func (p *program) keys(now facts) {
 	for name, s := range p.settings() {
 		now[name] = string(s.Value)
 	}
 }
 
-// oldKeys gives every key that a release had, with the value that it had, in the environment and
-// then in a file: both must be understood.
+// oldKeys sets every key of a release to the value that it had, first in the environment and then
+// in a file. Both must be accepted.
 func (p *program) oldKeys(was facts) {
 	own := *p
 	files := map[string]string{}
@@ -368,7 +368,7 @@ func (p *program) oldKeys(was facts) {
 			continue
 		}
 		daemon, key, _ := strings.Cut(key, ".")
-		switch value { // an empty variable says nothing
+		switch value { // an empty variable counts as unset
 		case `""`:
 			value = `"127.0.0.1:0"`
 		case "[]", "null": // an empty list

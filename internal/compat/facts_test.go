@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// facts are lines of text by name: what a release had, in a form that people can read and compare.
+// facts describe a release as named lines of text, which are easy to read and compare.
 type facts map[string]string
 
 // parseFacts reads what String wrote.
@@ -35,7 +35,7 @@ func (f facts) String() string {
 	return b.String()
 }
 
-// lost says what is no longer, or has changed.
+// lost lists the facts that were removed or changed.
 func (f facts) lost(now facts) []string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(f)) {
@@ -49,7 +49,7 @@ func (f facts) lost(now facts) []string {
 	return all
 }
 
-// added says what was not there.
+// added lists the new facts.
 func (f facts) added(now facts) []string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(now)) {
@@ -60,7 +60,7 @@ func (f facts) added(now facts) []string {
 	return all
 }
 
-// kept reads the facts of all releases of one kind.
+// kept reads one kind of facts for all releases.
 func kept(t *testing.T, suffix string) map[string]facts {
 	t.Helper()
 	files, err := filepath.Glob("testdata/*" + suffix)
@@ -78,8 +78,8 @@ func kept(t *testing.T, suffix string) map[string]facts {
 	return all
 }
 
-// mustKeep compares what a release offered with what there is. What was changed on purpose stands,
-// with the reason, in testdata/RELEASE.changed.
+// mustKeep compares a release's interface with the current one. Intentional changes are listed,
+// with their reasons, in testdata/RELEASE.changed.
 func mustKeep(t *testing.T, release string, was, now facts) {
 	t.Helper()
 	was = maps.Clone(was)

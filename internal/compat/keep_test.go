@@ -26,24 +26,23 @@ import (
 
 var keepAs = flag.String("keep", "", "make the directory of a release with the program of -dfs, and write it to this path, with .tar.gz and .txt; see the script keep")
 
-// What the kept cluster has, besides what its tree says.
+// Contents of the archived cluster that its tree listing does not show.
 const (
-	runningDir   = "/running" // what was going on when the processes were killed
+	runningDir   = "/running" // work in progress when the processes were killed
 	runningFile  = runningDir + "/records"
 	runningNames = runningDir + "/names"
 	openFile     = runningDir + "/open" // synced, never closed
 	openBytes    = 3*dfs.MiB/2 + 77
 	lockedFile   = "/locked"
-	lockedFirst  = 100 // exclusively, up to lockedLast; the whole file is locked, too, for sharing
+	lockedFirst  = 100 // locked exclusively up to lockedLast; the whole file also has a shared lock
 	lockedLast   = 199
 
-	runningEnough       = 40                     // records and names before all is killed
+	runningEnough       = 40                     // records and names to write before everything is killed
 	acknowledgedRecords = "acknowledged records" // in the .txt beside the lines of the tree
 	acknowledgedNames   = "acknowledged names"
 )
 
-// pattern gives n bytes of a file from off on, which are other ones in each file and at each place,
-// and take little room in an archive.
+// pattern returns n bytes of a file from off. They differ by file and by offset, and compress well.
 func pattern(seed uint64, off, n int64) []byte {
 	b := make([]byte, n)
 	for i := range b {
@@ -79,7 +78,7 @@ func (k *keeper) must(err error) {
 	}
 }
 
-// TestKeep makes what the later releases will be tested with. It runs in the sources of the
+// TestKeep creates the data with which later releases are tested. It runs in the sources of the
 // release.
 func TestKeep(t *testing.T) {
 	if *keepAs == "" {
@@ -136,7 +135,7 @@ func TestKeep(t *testing.T) {
 	t.Logf("kept %d names, %d records, %d names of which the last moment knew", len(kept), records, names)
 }
 
-// clusterJSON says where `dfs local` has the data; in an archive keptDir stands for the directory.
+// clusterJSON holds the data paths of `dfs local`. In an archive, keptDir stands for the directory.
 const (
 	clusterJSON = "cluster.json"
 	keptDir     = "@CLUSTER@"
@@ -221,7 +220,7 @@ func (k *keeper) files() {
 	k.must(k.c.SetReplication(k.ctx, "/files/more-replicas", 3))
 }
 
-// names makes what names can be and stand for.
+// names creates all kinds of names and file types.
 func (k *keeper) names() {
 	k.must(k.c.Mkdir(k.ctx, "/names", 0o755))
 	for i, name := range []string{
@@ -266,7 +265,7 @@ func (k *keeper) names() {
 	k.must(k.c.Exchange(k.ctx, "/moved/this", "/moved/to"))
 }
 
-// attributes sets what can be set.
+// attributes sets every settable attribute.
 func (k *keeper) attributes() {
 	k.must(k.c.Mkdir(k.ctx, "/attributes", 0o755))
 	for _, mode := range []fs.FileMode{0, 0o111, 0o777, fs.ModeSetuid | 0o755, fs.ModeSetgid | 0o2, fs.ModeSticky | 0o644} {
@@ -323,7 +322,7 @@ func (k *keeper) records() {
 	wg.Wait()
 }
 
-// lost writes while a chunkserver is away, which comes back with replicas that lack that.
+// lost writes while a chunkserver is away, so that it returns with stale replicas.
 func (k *keeper) lost() {
 	k.must(k.c.Mkdir(k.ctx, "/lost", 0o755))
 	k.file("/lost/before", dfs.MiB+4, client.CreateOptions{ChunkSize: dfs.MinChunkSize})
@@ -336,15 +335,15 @@ func (k *keeper) lost() {
 	k.file("/lost/after", 60_000, client.CreateOptions{ChunkSize: dfs.MinChunkSize})
 }
 
-// mounted does through the kernel what has commands of its own in the log, and returns the process
-// of the mount.
+// mounted uses a mount for the operations that have their own log commands, and returns the mount's
+// process.
 func (k *keeper) mounted(bin, dir string) *exec.Cmd {
 	k.must(os.Mkdir(dir, 0o755))
 	cmd := exec.CommandContext(k.ctx, bin, "mount", strings.Join(k.p.Masters(), ","), dir)
 	cmd.Stderr = os.Stderr
 	k.must(cmd.Start())
 	k.t.Cleanup(func() {
-		_ = cmd.Process.Kill() // it has been, unless something failed
+		_ = cmd.Process.Kill() // already killed, unless the test failed
 		_ = cmd.Wait()
 		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
 			k.t.Error(err)
@@ -392,7 +391,7 @@ func (k *keeper) mounted(bin, dir string) *exec.Cmd {
 	return cmd
 }
 
-// locks takes locks that are not given back.
+// locks takes locks and never releases them.
 func (k *keeper) locks() {
 	k.file(lockedFile, 1000, client.CreateOptions{})
 	f, err := k.c.OpenFile(k.ctx, lockedFile, os.O_RDWR, 0)
@@ -403,8 +402,8 @@ func (k *keeper) locks() {
 	k.must(err)
 }
 
-// killed ends all processes amid the work of several writers, and returns how many records and
-// names these had been told are there.
+// killed kills all processes while several writers work, and returns how many records and names had
+// been acknowledged.
 func (k *keeper) killed(mounted *exec.Cmd) (records, names int64) {
 	k.must(k.c.MkdirAll(k.ctx, runningNames, 0o755))
 	open, err := k.c.CreateFile(k.ctx, openFile, os.O_RDWR, 0o644, client.CreateOptions{ChunkSize: dfs.MinChunkSize})

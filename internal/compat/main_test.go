@@ -1,15 +1,15 @@
-// Package compat holds this build against the releases before it. What a release has stored opens
-// whole (TestStored, TestStoredLog); programs, scripts and configurations written for it go on
-// working (TestAPI, TestCommands), and so do its servers, mounts and programs together with those
-// of today (TestProtocol).
+// Package compat tests this build against earlier releases. Data that a release stored must open
+// intact (TestStored, TestStoredLog). Programs, scripts and configurations written for it must keep
+// working (TestAPI, TestCommands), and its servers, mounts and programs must interoperate with
+// current ones (TestProtocol).
 //
-// testdata has, for each release, named by its commit, a small cluster whose processes were killed
-// amid their work (.tar.gz) with all that its tree must hold (.txt), and what the release offered:
-// the exported API of the SDK (.api), its messages (.protocol), and commands, options, exit
-// statuses, fields of JSON and keys of configurations (.commands). The script keep makes them, with
-// the program and the SDK of the release itself. They do not change afterwards: they are what was
-// promised. What a later release has taken back on purpose is a line with the reason in .changed.
-// The script mixed has two builds work together.
+// testdata names each release by its commit. It holds a small cluster that was killed under load
+// (.tar.gz), the expected contents of its tree (.txt), and the release's interfaces: the SDK's
+// exported API (.api), its messages (.protocol), and its commands, options, exit statuses, JSON
+// fields and configuration keys (.commands). The script keep generates them with the release's own
+// program and SDK. They never change afterwards, because they record what the release promised.
+// Intentional incompatibilities are listed with their reasons in .changed. The script mixed runs
+// two builds together.
 package compat
 
 import (

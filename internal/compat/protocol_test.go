@@ -10,9 +10,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestProtocol looks at the messages: servers, mounts and programs of earlier releases send and
-// expect them, and logs and states hold them. A field may get another name, but not another number
-// or type, and none may go.
+// TestProtocol checks the protobuf messages, which earlier releases send and expect and which logs
+// and states store. A field may be renamed, but may not change its number or type or be removed.
 func TestProtocol(t *testing.T) {
 	now := protocol()
 	for name, was := range kept(t, ".protocol") {
@@ -20,7 +19,7 @@ func TestProtocol(t *testing.T) {
 	}
 }
 
-// protocol writes down all that is defined in proto/.
+// protocol records everything that proto/ defines.
 func protocol() facts {
 	now := facts{}
 	protoregistry.GlobalFiles.RangeFilesByPackage(dfsv1.File_dfs_v1_common_proto.Package(), func(file protoreflect.FileDescriptor) bool {

@@ -30,11 +30,11 @@ type release struct {
 	name    string
 	archive string
 	tree    facts
-	records int64 // that the last moment knew
+	records int64 // acknowledged before the kill
 	names   int64
 }
 
-// releases returns all that are kept.
+// releases returns all archived releases.
 func releases(t *testing.T) []release {
 	t.Helper()
 	archives, err := filepath.Glob("testdata/*.tar.gz")
@@ -126,8 +126,8 @@ func (o *opened) mustHave(when string, want facts, without ...string) {
 	}
 }
 
-// TestStored opens the clusters of earlier releases, whose processes were killed amid their work:
-// everything is there as it was, can be changed, and stays, also with two more masters.
+// TestStored opens the clusters of earlier releases, which were killed under load. All data must be
+// intact and writable, and must persist, also after two more masters join.
 func TestStored(t *testing.T) {
 	t.Parallel() // they wait for disks most of the time
 	for _, r := range releases(t) {
@@ -165,8 +165,8 @@ func TestStored(t *testing.T) {
 	}
 }
 
-// checkRunning looks for what was acknowledged up to the moment when all was killed. One more
-// record and name may be there: they were under way.
+// checkRunning checks everything that was acknowledged before the kill. One more record and name
+// may exist, because they were in flight.
 func (o *opened) checkRunning() {
 	o.t.Helper()
 	f, err := o.c.Open(o.ctx, runningFile)
@@ -204,7 +204,7 @@ func (o *opened) checkRunning() {
 	}
 }
 
-// checkLocks tries the locks of a client that may come back.
+// checkLocks checks that the locks of a client that may still return are held.
 func (o *opened) checkLocks() {
 	o.t.Helper()
 	f, err := o.c.OpenFile(o.ctx, lockedFile, os.O_RDWR, 0)
@@ -257,7 +257,7 @@ func (o *opened) change(name string) {
 	i, err := f.Info(o.ctx)
 	o.must(err)
 	size := i.Size()
-	want := make([]byte, min(size, 4*dfs.MiB)) // what lies behind is a hole but for its end
+	want := make([]byte, min(size, 4*dfs.MiB)) // the rest is a hole, except for its end
 	_, err = f.ReadAt(want, 0)
 	o.must(err)
 	const text = "written by a later release"
@@ -288,8 +288,8 @@ func (o *opened) change(name string) {
 	o.must(f.Close())
 }
 
-// checkEnded waits until nothing is left of the sessions of the release, nor of what it had
-// removed, and has every chunk looked at.
+// checkEnded waits until the release's sessions have ended and its deleted files are reclaimed, and
+// then checks every chunk.
 func (o *opened) checkEnded(now facts) {
 	o.t.Helper()
 	f, err := o.c.OpenFile(o.ctx, lockedFile, os.O_RDWR, 0)
@@ -327,8 +327,8 @@ func (o *opened) checkEnded(now facts) {
 	o.must(err)
 }
 
-// TestStoredLog applies the logs of earlier releases from their beginning: the state must be, to
-// the byte, the one that the release had made of them.
+// TestStoredLog replays the logs of earlier releases from the start. The resulting state must equal
+// the release's, byte for byte.
 func TestStoredLog(t *testing.T) {
 	t.Parallel()
 	for _, r := range releases(t) {

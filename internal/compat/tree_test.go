@@ -16,8 +16,8 @@ import (
 	"dfs/client"
 )
 
-// readTree writes down everything that a program can see of the tree from dir on, but for the names
-// in without: a line for each path, which stands there as strconv.Quote has it.
+// readTree records everything that a program can see of the tree at dir, except the names in
+// without. It gives one line per path, quoted by strconv.Quote.
 func readTree(ctx context.Context, c *client.Client, dir string, without ...string) (facts, error) {
 	t := facts{}
 	var walk func(name string, i *client.FileInfo) error
@@ -52,7 +52,7 @@ func readTree(ctx context.Context, c *client.Client, dir string, without ...stri
 	return t, walk(dir, i)
 }
 
-// describe writes down all attributes of one inode, its extended attributes, and sums of its bytes.
+// describe formats an inode's attributes, its extended attributes and checksums of its data.
 func describe(ctx context.Context, c *client.Client, name string, a *client.Attr) (string, error) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v inode=%d links=%d owner=%d:%d size=%d", a.Mode, a.Inode, a.Nlink, a.UID, a.GID, a.Size)
@@ -101,7 +101,7 @@ func describe(ctx context.Context, c *client.Client, name string, a *client.Attr
 // recordsDir is the directory whose files hold records: they are read as such, too.
 const recordsDir = "/records"
 
-// content sums up a file's bytes, and its records.
+// content returns checksums of a file's bytes and of its records.
 func content(ctx context.Context, c *client.Client, name string) (_ string, err error) {
 	f, err := c.Open(ctx, name)
 	if err != nil {
@@ -128,5 +128,5 @@ func content(ctx context.Context, c *client.Client, name string) (_ string, err 
 	return fmt.Sprintf("%s records=%d:%x", text, n, short([32]byte(h.Sum(nil)))), err
 }
 
-// short is as much of a sum as tells two files apart.
+// short truncates a checksum to a length that still distinguishes files.
 func short(sum [32]byte) []byte { return sum[:8] }

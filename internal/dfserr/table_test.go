@@ -47,8 +47,7 @@ func TestWords(t *testing.T) {
 	}
 }
 
-// TestErrnoOfEachRow finds every row by its errno, and by no other, in all the forms that its
-// errors take.
+// TestErrnoOfEachRow checks that every form of each row's error matches its errno and no other.
 func TestErrnoOfEachRow(t *testing.T) {
 	for _, r := range table {
 		worded := Errorf(r.sentinel, "doing this")
@@ -88,7 +87,7 @@ func TestForOS(t *testing.T) {
 		}
 	}
 	odd := errors.New("odd")
-	if ForOS(nil) != nil || ForOS(odd) != odd { //nolint:errorlint // the very value
+	if ForOS(nil) != nil || ForOS(odd) != odd { //nolint:errorlint // tests identity, not wrapping
 		t.Error("what the table does not know is changed")
 	}
 }

@@ -90,8 +90,8 @@ func TestPass(t *testing.T) {
 	}
 }
 
-// TestTakesOver: a socket left behind by a process that died is replaced, and a new process has
-// another name.
+// TestTakesOver: a new server replaces the socket of a dead process, and has a different Process
+// id.
 func TestTakesOver(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: path, Net: "unixpacket"})
@@ -134,7 +134,8 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-// TestMangledRequests sends what is no request; the server says so or hangs up, and serves on.
+// TestMangledRequests sends malformed requests. The server reports them or disconnects, and keeps
+// serving.
 func TestMangledRequests(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	s := serve(t, path, "log")
@@ -157,7 +158,7 @@ func TestMangledRequests(t *testing.T) {
 	wantContent(t, path, s.Process(), "log")
 }
 
-// TestCloseEndsConnections: a client that says nothing does not keep Close waiting.
+// TestCloseEndsConnections: a silent client does not block Close.
 func TestCloseEndsConnections(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	s := serve(t, path, "log")
@@ -175,7 +176,7 @@ func TestCloseEndsConnections(t *testing.T) {
 	}
 }
 
-// TestBadAnswers has Get talk to something that is no Server; no descriptor is kept.
+// TestBadAnswers: Get leaks no descriptor when the peer is not a Server.
 func TestBadAnswers(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: path, Net: "unixpacket"})
@@ -235,13 +236,13 @@ func descriptors(t *testing.T) int {
 	return len(list)
 }
 
-// TestOutOfDescriptors: a process that can open no more files is told so by ErrBusy, whether the
-// connection or the descriptor is what finds no room.
+// TestOutOfDescriptors: a process that is out of descriptors gets ErrBusy, whether the connection
+// or the passed descriptor hits the limit.
 func TestOutOfDescriptors(t *testing.T) {
 	suite.Long(t)
 	path := filepath.Join(t.TempDir(), "s")
 	s := serve(t, path, "log")
-	wantContent(t, path, s.Process(), "log") // what the runtime opens once is open now
+	wantContent(t, path, s.Process(), "log") // makes the runtime open its long-lived descriptors first
 	var old syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &old); err != nil {
 		t.Fatal(err)

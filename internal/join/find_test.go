@@ -18,7 +18,7 @@ import (
 	"dfs/internal/rpc"
 )
 
-// keep saves a membership that is so many hours old.
+// keep saves a membership with the given age in hours.
 func keep(t *testing.T, dir string, m *join.Membership, hours int) {
 	t.Helper()
 	at := time.Now().Add(-time.Duration(hours) * time.Hour)
@@ -27,7 +27,7 @@ func keep(t *testing.T, dir string, m *join.Membership, hours int) {
 	}
 }
 
-// serve has a master without any service listen, with a holder's certificate or without encryption.
+// serve starts a master without services, with the holder's certificate or unencrypted.
 func serve(t *testing.T, h *auth.Holder) (address string) {
 	t.Helper()
 	lis, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -47,8 +47,8 @@ func serve(t *testing.T, h *auth.Holder) (address string) {
 	return lis.Addr().String()
 }
 
-// TestFindWhoAnswers: of the logins for an address the one counts whose cluster answers there; when
-// none does, the newest.
+// TestFindWhoAnswers: Find picks the login whose cluster answers at the address, or the newest if
+// none does.
 func TestFindWhoAnswers(t *testing.T) {
 	ca := authority(t, 5)
 	answers := serve(t, holder(t, ca, 5, auth.Master, time.Now(), time.Hour))
@@ -92,8 +92,8 @@ func TestFindWhoAnswers(t *testing.T) {
 	}
 }
 
-// TestNeverOpenUnasked: where there is a login, nobody who answers without encryption has a program
-// do without it. Only the user does, by starting such a cluster, and for as long as that runs.
+// TestNeverOpenUnasked: an unencrypted server cannot make a program that has a login drop
+// encryption. Only the user can, by starting such a cluster, and only while it runs.
 func TestNeverOpenUnasked(t *testing.T) {
 	dir, address := t.TempDir(), serve(t, nil)
 	keep(t, dir, membership(t, 1, address), 0)
@@ -127,8 +127,8 @@ func TestNeverOpenUnasked(t *testing.T) {
 	}
 }
 
-// TestNoHome: a user whom the machine does not know keeps no certificates where somebody else could
-// have put some first.
+// TestNoHome: a user without an account does not keep certificates where another user could have
+// planted some.
 func TestNoHome(t *testing.T) {
 	if os.Getenv("DFS_TEST_NO_HOME") != "" {
 		t.Logf("dir=%s", join.ConfigDir())
@@ -150,7 +150,7 @@ func TestNoHome(t *testing.T) {
 	}
 }
 
-// TestKeptKey: who asks again after a failure is the same newcomer.
+// TestKeptKey: a retry after a failure joins with the same identity.
 func TestKeptKey(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "login", "newcomer.key")
 	first, err := join.KeptKey(file)

@@ -58,8 +58,8 @@ func (s members) Renew(ctx context.Context, r *dfsv1.RenewRequest) (*dfsv1.JoinR
 	return &dfsv1.JoinReply{Certificate: cert, Ca: s.ca.Certificate()}, err
 }
 
-// TestKeep: a certificate that does not count is renewed as soon as there is a master, be it that
-// it has ended or that it was made by a clock that was ahead.
+// TestKeep: an invalid certificate is renewed as soon as a master is available, whether it has
+// expired or was issued by a clock that was ahead.
 func TestKeep(t *testing.T) {
 	for name, made := range map[string]time.Duration{"ended": -2 * time.Hour, "of a clock that was ahead": 1000 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -83,7 +83,7 @@ func TestKeep(t *testing.T) {
 				if from, until := m.Holder.Validity(); time.Now().Before(from) || time.Now().After(until) {
 					t.Errorf("it counts from %v to %v, now it is %v", from, until, time.Now())
 				}
-				// It counts from an hour before it was made.
+				// A certificate is valid from an hour before it was issued.
 				if from, _ := m.Holder.Validity(); name == "ended" && time.Since(from) < 115*time.Minute {
 					t.Errorf("it took until %v", from.Add(time.Hour))
 				}
@@ -95,8 +95,8 @@ func TestKeep(t *testing.T) {
 	}
 }
 
-// TestKeepAfterASleep: a machine that has slept for longer than its certificate counts renews it as
-// soon as it wakes, and not when its timer comes round.
+// TestKeepAfterASleep: a machine whose certificate expired during a suspend renews it on resuming,
+// without waiting for a long timer.
 func TestKeepAfterASleep(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ca, network := authority(t, 1), rpc.NewMem()
@@ -114,7 +114,7 @@ func TestKeepAfterASleep(t *testing.T) {
 		wg.Go(func() { _ = s.Serve(lis) }) // it ends with Stop
 		wg.Go(func() { m.Keep(ctx, network.Host("c"), 0, func(err error) { t.Error(err) }) })
 		time.Sleep(5 * time.Minute)
-		// No timer runs while a machine sleeps: only the end of the certificate has come.
+		// Timers stop during a suspend, so simulate one by only expiring the certificate.
 		if err := m.Holder.Replace(holder(t, ca, 1, auth.Client, time.Now().Add(-2*time.Hour), time.Hour)); err != nil {
 			t.Fatal(err)
 		}

@@ -41,8 +41,8 @@ func serveMembers(t *testing.T, ca *auth.CA) (masters []string) {
 	return []string{lis.Addr().String()}
 }
 
-// TestUsersOfAMachine: who uses a machine that has logged in gets a certificate of his own, on
-// behalf of himself only, and again when that is to be renewed.
+// TestUsersOfAMachine: each user of a logged-in machine gets a certificate for that user only, and
+// can renew it.
 func TestUsersOfAMachine(t *testing.T) {
 	ca := authority(t, 1)
 	masters := serveMembers(t, ca)
@@ -87,7 +87,7 @@ func TestUsersOfAMachine(t *testing.T) {
 		t.Errorf("after the mount has gone: %v", err)
 	}
 
-	// What a killed mount has left is in nobody's way, and goes.
+	// The socket of a killed mount is harmless, and is removed.
 	left := filepath.Join(run, fmt.Sprintf("%s.%d.login", masters[0], 1))
 	if err := os.WriteFile(left, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -97,8 +97,8 @@ func TestUsersOfAMachine(t *testing.T) {
 	}
 }
 
-// TestLongQuestion: who says very much on the socket on which a mount lets users in does not have
-// the mount keep it all: the mount serves everybody on the machine.
+// TestLongQuestion: a mount does not buffer an oversized request on its login socket, because it
+// serves every user of the machine.
 func TestLongQuestion(t *testing.T) {
 	ca := authority(t, 1)
 	machine, err := ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1, Users: auth.AllButRoot().String()}, time.Now(), time.Hour)
@@ -138,7 +138,7 @@ func TestLongQuestion(t *testing.T) {
 	for range 64 {
 		n, err := conn.Write(part)
 		if sent += n; err != nil {
-			return // it has had enough
+			return // the mount has closed the connection
 		}
 	}
 	if now := heap(); now > before+16<<20 {
@@ -146,8 +146,8 @@ func TestLongQuestion(t *testing.T) {
 	}
 }
 
-// TestStrictUmask: users get at the socket of a mount that root has made with the umask of a
-// hardened machine.
+// TestStrictUmask: users can reach the socket of a mount that root started with a restrictive
+// umask.
 func TestStrictUmask(t *testing.T) {
 	ca := authority(t, 1)
 	machine, err := ca.Admit(auth.Identity{Cluster: 1, Role: auth.Client, ID: "ws1", Admission: 1, Users: auth.AllButRoot().String()}, time.Now(), time.Hour)
@@ -174,9 +174,8 @@ func TestStrictUmask(t *testing.T) {
 	}
 }
 
-// TestUserAfterNewLogin: a user's program that goes on for weeks keeps its access when the machine
-// logs in anew, to ask on behalf of more users. (The same goes for a user who is in another group
-// since.)
+// TestUserAfterNewLogin: a user's long-running program keeps its access when the machine logs in
+// again for a wider range of users. The same holds when the user's groups change.
 func TestUserAfterNewLogin(t *testing.T) {
 	ca := authority(t, 1)
 	masters := serveMembers(t, ca)
@@ -207,8 +206,8 @@ func TestUserAfterNewLogin(t *testing.T) {
 	}
 }
 
-// TestOldLoginWhereTheMachineHasMounted: a user's login to a cluster that is gone does not keep him
-// out of the one that has its address, and that root has mounted for everybody.
+// TestOldLoginWhereTheMachineHasMounted: a user's login to a former cluster does not block access
+// to the cluster that now has its address and that root has mounted.
 func TestOldLoginWhereTheMachineHasMounted(t *testing.T) {
 	ca := authority(t, 1)
 	masters := serveMembers(t, ca)

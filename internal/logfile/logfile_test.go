@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// count returns how many lines a log has of events, and how many it says are missing. Each line has
-// to be whole.
+// count returns how many event lines a log has, and how many it reports as missing. Every line must
+// be complete.
 func count(t *testing.T, name string) (there, missing int64) {
 	t.Helper()
 	text, err := os.ReadFile(name)
@@ -93,8 +93,8 @@ func TestRotation(t *testing.T) {
 	}
 }
 
-// TestFullDisk: a disk without room is said once, and what is missing is said in the file when
-// there is room again.
+// TestFullDisk: a full disk is logged once, and the file reports the missing lines once there is
+// space again.
 func TestFullDisk(t *testing.T) {
 	if _, err := os.Stat("/dev/full"); err != nil {
 		t.Skip("this system has no /dev/full")
@@ -131,7 +131,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// smallDisk has room for so many bytes.
+// smallDisk is a file on a disk with limited free space.
 type smallDisk struct {
 	file
 	room *int
@@ -146,8 +146,8 @@ func (d smallDisk) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// TestEveryRoom: wherever the disk becomes full, there are whole lines only, and with those that
-// are said to be missing they are all.
+// TestEveryRoom: at whatever offset the disk fills up, the file has only complete lines, and
+// written plus missing lines add up to the total.
 func TestEveryRoom(t *testing.T) {
 	three := lines(3)
 	for room := range 2*len(three) + 2 {

@@ -35,8 +35,8 @@ func TestBuckets(t *testing.T) {
 	}
 }
 
-// TestRates: a steady load reads the same from the first second on, whenever samples are taken, and
-// is gone a window after its end.
+// TestRates: a steady load gives the same rate from the first second on, whenever samples are
+// taken, and drops to zero one window after it ends.
 func TestRates(t *testing.T) {
 	m, ann := New(second(0)), Who{Role: "client", Name: "ann"}
 	for s := 1; s <= 60; s++ {
@@ -45,7 +45,7 @@ func TestRates(t *testing.T) {
 			m.Stored.Add(30)
 			m.Copied.Add(5)
 		}
-		if s < 10 || s > 24 { // in between no master is there, and no heartbeat samples
+		if s < 10 || s > 24 { // in between the master is away, so no heartbeat takes samples
 			m.Sample(second(s))
 		}
 		want := &dfsv1.Load{}
@@ -67,7 +67,8 @@ func TestRates(t *testing.T) {
 	}
 }
 
-// TestQuantilesOfSeveral: the cluster's are those of all writes, not a mean of the servers'.
+// TestQuantilesOfSeveral: the cluster's quantiles are computed over all writes, not averaged over
+// servers.
 func TestQuantilesOfSeveral(t *testing.T) {
 	fast, slow := New(second(0)), New(second(0))
 	for i := range 1000 {

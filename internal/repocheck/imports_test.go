@@ -1,4 +1,4 @@
-// Without the race detector: it reads much text, and does nothing at the same time.
+// Not built with the race detector: these tests parse much text and have no concurrency.
 
 //go:build !race
 
@@ -16,7 +16,7 @@ func mayImport() map[string][]string {
 	return map[string][]string{
 		"proto/dfs/v1":          {},
 		"internal/dfserr":       {},
-		"internal/dfs":          {"internal/dfserr"}, // the rules for names say with a sentinel which one was broken
+		"internal/dfs":          {"internal/dfserr"}, // name validation returns sentinels
 		"internal/namespace":    {"internal/dfs", "internal/dfserr"},
 		"internal/vfs":          {},
 		"internal/repocheck":    {},
@@ -91,7 +91,7 @@ func mayImport() map[string][]string {
 
 		"fusefs":      {"client", "internal/boottime", "internal/dfs", "internal/dfserr", "internal/meter", "internal/namespace", "internal/planted", "internal/quote"},
 		"testcluster": {"…"},
-		// Of the processes' parts only those whose types their Config has.
+		// Of the servers' subpackages, only those whose types appear in their Config.
 		"cmd/dfs": {"master", "master/backup", "master/settings", "chunkserver", "chunkserver/store", "client", "fusefs", "gateway", "testcluster", "internal/…"},
 		"bench":   {"client", "testcluster", "proto/…", "internal/…"}, // it measures whole clusters
 	}
@@ -123,7 +123,7 @@ func checkImports(s *source) (found []finding) {
 	return found
 }
 
-// checkApart keeps the three processes from one another, in tests as well.
+// checkApart keeps master, chunkserver and client from importing one another, also in tests.
 func checkApart(s *source) (found []finding) {
 	processes := []string{"master", "chunkserver", "client"}
 	own, _, _ := strings.Cut(s.dir, "/")

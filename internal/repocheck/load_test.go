@@ -1,4 +1,4 @@
-// Without the race detector: it reads much text, and does nothing at the same time.
+// Not built with the race detector: these tests parse much text and have no concurrency.
 
 //go:build !race
 

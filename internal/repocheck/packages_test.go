@@ -1,4 +1,4 @@
-// Without the race detector: it reads much text, and does nothing at the same time.
+// Not built with the race detector: these tests parse much text and have no concurrency.
 
 //go:build !race
 
@@ -55,8 +55,8 @@ func TestPackageComments(t *testing.T) {
 	report(t, "each package says once what its job is, what it does not do, and its invariants:", found)
 }
 
-// constantCalls are the functions that may initialise a package-level variable: their results are
-// not changed by anyone.
+// constantCalls are the functions that may initialise a package-level variable, because their
+// results are never modified.
 func constantCalls() []string {
 	return strings.Fields("errors.New fmt.Errorf dfserr.Errorf regexp.MustCompile crc32.MakeTable template.Must strings.NewReplacer " +
 		"sync.OnceValue sync.OnceValues sync.OnceFunc sentinel dfserr.ForOS metadata.New big.NewInt")

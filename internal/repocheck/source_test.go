@@ -1,4 +1,4 @@
-// Without the race detector: it reads much text, and does nothing at the same time.
+// Not built with the race detector: these tests parse much text and have no concurrency.
 
 //go:build !race
 
@@ -20,7 +20,7 @@ type rule struct {
 	check  func(s *source) []finding
 }
 
-// rules are the checks on single files, but for imports.
+// rules returns the checks on single files, except the import check.
 func rules() []rule {
 	return []rule{
 		{"Documented", "every exported name needs a comment that says what it promises:", checkDocumented},
@@ -62,7 +62,7 @@ func TestSources(t *testing.T) {
 
 func notTest(s *source) bool { return !s.test }
 
-// banned makes a check that forbids names of a package where in says so.
+// banned returns a check that forbids the given names of a package in the files that in selects.
 func banned(importPath string, names []string, in func(*source) bool) func(*source) []finding {
 	return func(s *source) (found []finding) {
 		if !in(s) {
@@ -140,9 +140,9 @@ func receiverName(d *ast.FuncDecl) string {
 	}
 }
 
-// checkErrorTable finds gRPC codes and errnos outside the one table. internal/vfs is the disk and
-// may say what the disk said; fusefs/kernel.go is where the mount names what /dev/fuse itself says
-// and understands; generated stubs answer Unimplemented by themselves.
+// checkErrorTable finds gRPC codes and errnos outside the one table. It exempts internal/vfs, which
+// passes on the disk's errors; fusefs/kernel.go, which names the errnos of /dev/fuse; and generated
+// stubs, which return Unimplemented.
 func checkErrorTable(s *source) (found []finding) {
 	if s.test || s.generated || s.path == "internal/dfserr/table.go" {
 		return nil
@@ -221,8 +221,7 @@ func isErrorText(e ast.Expr) bool {
 	return slices.ContainsFunc(call.Args, isErrorText)
 }
 
-// checkLogs finds messages of package proto among what is logged: parameters, and what their
-// getters return as text.
+// checkLogs finds logged proto messages: parameters, and the text of what their getters return.
 func checkLogs(s *source) (found []finding) {
 	if s.test {
 		return nil
@@ -286,9 +285,8 @@ func isGotten(e ast.Expr) bool {
 }
 
 // checkContextFirst finds functions and methods whose context is not their first parameter. A
-// testing.T may come before it. Function literals and parameters that are functions are left alone:
-// a handler's parameters are the choice of whom it is given to, and a method expression begins with
-// its receiver.
+// testing.T may come before it. Function literals and function-typed parameters are exempt: the API
+// that takes a handler dictates its parameters, and a method expression begins with its receiver.
 func checkContextFirst(s *source) (found []finding) {
 	if s.generated {
 		return nil
@@ -371,7 +369,7 @@ func checkLeftovers(s *source) (found []finding) {
 	return found
 }
 
-// TestRulesFire gives each rule a file that keeps it and one that breaks it.
+// TestRulesFire gives each rule a conforming file and a violating one.
 func TestRulesFire(t *testing.T) {
 	check := map[string]func(*source) []finding{"Imports": checkImports, "Apart": checkApart}
 	for _, r := range rules() {

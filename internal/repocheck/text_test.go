@@ -1,4 +1,4 @@
-// Without the race detector: it reads much text, and does nothing at the same time.
+// Not built with the race detector: these tests parse much text and have no concurrency.
 
 //go:build !race
 
@@ -102,8 +102,8 @@ func formatPages() map[string]string {
 	}
 }
 
-// TestFormatPages wants a page for every format on disk, mentioned by the package that writes it,
-// and knows a format by the constant that holds its magic number.
+// TestFormatPages requires a page for every on-disk format, mentioned by the package that writes
+// it. It recognizes a format by the constant that holds its magic number.
 func TestFormatPages(t *testing.T) {
 	r := load(t)
 	mentioned := map[string]bool{}

@@ -200,7 +200,7 @@ func TestUnreachable(t *testing.T) {
 	})
 }
 
-// TestGetUp: whoever knows that a peer has come back need not wait for reconnection.
+// TestGetUp: a caller that knows that a peer is back need not wait for the reconnection backoff.
 func TestGetUp(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := rpc.NewMem()
@@ -237,8 +237,8 @@ func TestGetUp(t *testing.T) {
 	})
 }
 
-// TestForgetDuringCall: who calls while the connection is given up may try again, and gets a new
-// one.
+// TestForgetDuringCall: a call whose connection is dropped can be retried, and gets a new
+// connection.
 func TestForgetDuringCall(t *testing.T) {
 	for kind, client := range map[string]func(testing.TB, *rpc.Pool, string) dfsv1.ChunkClient{"unary": chunkClient, "call stream": callClient} {
 		t.Run(kind, func(t *testing.T) {
@@ -269,7 +269,7 @@ func TestForgetDuringCall(t *testing.T) {
 	}
 }
 
-// TestStoppingServer: that a part of a server is closed is not for its clients to give up over.
+// TestStoppingServer: ErrClosed from a stopping server is retryable for its clients.
 func TestStoppingServer(t *testing.T) {
 	for kind, client := range map[string]func(testing.TB, *rpc.Pool, string) dfsv1.ChunkClient{"unary": chunkClient, "call stream": callClient} {
 		t.Run(kind, func(t *testing.T) {

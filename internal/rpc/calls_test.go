@@ -141,8 +141,8 @@ func TestCallsEndWithTheirContexts(t *testing.T) {
 	})
 }
 
-// TestCallsUnreachable: a peer that is away, dies under a call, is cut off and comes back looks as
-// it does to unary calls.
+// TestCallsUnreachable: a call stream reports the same errors as unary calls when its peer is down,
+// dies during a call, is partitioned, and returns.
 func TestCallsUnreachable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := rpc.NewMem()
@@ -242,8 +242,8 @@ func TestCallsTooLarge(t *testing.T) {
 	})
 }
 
-// TestCallsRubbish: a server ends a stream that it cannot read, and the handlers of its calls, and
-// goes on serving others.
+// TestCallsRubbish: a server ends a malformed stream, cancels its handlers, and keeps serving other
+// streams.
 func TestCallsRubbish(t *testing.T) {
 	entered, left := make(chan struct{}), make(chan struct{})
 	stat := func(ctx context.Context, r *dfsv1.ChunkStatRequest) (*dfsv1.ChunkStatReply, error) {
@@ -301,8 +301,8 @@ func TestCallsRubbish(t *testing.T) {
 	})
 }
 
-// TestCallsIdle: a connection on which nothing is called any more is closed, and the next call
-// opens one again. A call that takes long is not disturbed.
+// TestCallsIdle: an idle connection is closed, and the next call reopens it. A long-running call is
+// not interrupted.
 func TestCallsIdle(t *testing.T) {
 	slow := func(ctx context.Context, r *dfsv1.ChunkStatRequest) (*dfsv1.ChunkStatReply, error) {
 		time.Sleep(time.Duration(r.GetChunk()) * time.Minute)

@@ -9,7 +9,7 @@ import (
 	"dfs/internal/bubble"
 )
 
-// FuzzRecords: parsing ends, with records that are written the same way again, or with an error.
+// FuzzRecords: parsing terminates, with an error or with records that survive a round trip.
 func FuzzRecords(f *testing.F) {
 	f.Add(appendRequest(nil, 7, 1000, "/a/B", []byte("message")))
 	f.Add(appendCancel(appendAnswer(appendAnswer(nil, recordReply, 1, nil), recordFailure, 1<<63, []byte("x")), 3))
@@ -46,8 +46,8 @@ func FuzzRecords(f *testing.F) {
 	})
 }
 
-// TestOutboxIsBounded: what is queued stays in order and within the bound; who waits for room goes
-// on when there is, or gives up with its context.
+// TestOutboxIsBounded: the queue keeps its order and its bound. A blocked caller continues when
+// there is space, or fails when its context ends.
 func TestOutboxIsBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		o := newOutbox(NewBuffers())

@@ -14,7 +14,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// asked is a server that takes so long to answer; negative: for ever.
+// asked is a fake server with the given latency. A negative latency means that it never answers.
 type asked struct{ takes atomic.Int64 }
 
 func (a *asked) greet(ctx context.Context, _ dfs.ServerID) error {
@@ -30,8 +30,7 @@ func (a *asked) greet(ctx context.Context, _ dfs.ServerID) error {
 	}
 }
 
-// stoppedAfter waits for a server until it counts as stopped, or for limit, and returns for how
-// long.
+// stoppedAfter returns how long it takes until the server counts as stopped, waiting at most limit.
 func stoppedAfter(v *Vigil, limit time.Duration) time.Duration {
 	begun := time.Now()
 	for time.Since(begun) < limit && !v.Stopped(1) {
@@ -42,7 +41,7 @@ func stoppedAfter(v *Vigil, limit time.Duration) time.Duration {
 
 func TestVigil(t *testing.T) {
 	for name, x := range map[string]struct {
-		before, takes time.Duration // to answer, for ten seconds and then
+		before, takes time.Duration // latency in the first ten seconds, and afterwards
 		least, most   time.Duration // until the server counts as stopped; 0: it does not in a minute
 	}{
 		"frozen":               {0, -1, dfs.SilentAfter, dfs.SilentAfter + maxPingPause + 200*time.Millisecond},
@@ -73,7 +72,8 @@ func TestVigil(t *testing.T) {
 	}
 }
 
-// TestVigilHears: whatever a server says counts, and one that is heard again is no longer avoided.
+// TestVigilHears: any message from a server is a sign of life, and a server that is heard again is
+// no longer avoided.
 func TestVigilHears(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := &asked{}
@@ -94,7 +94,7 @@ func TestVigilHears(t *testing.T) {
 		if !v.Avoid(1) || !v.Late(1) {
 			t.Error("a silent server is not avoided")
 		}
-		time.Sleep(30 * time.Second) // nobody waits for it meanwhile
+		time.Sleep(30 * time.Second) // no caller waits for it meanwhile
 		if !v.Avoid(1) {
 			t.Error("a silent server was forgotten")
 		}
@@ -158,7 +158,7 @@ func TestVigilCalls(t *testing.T) {
 	})
 }
 
-// TestStallBudget: the times that a writer waits for make three seconds.
+// TestStallBudget: a writer's timeouts add up to three seconds.
 func TestStallBudget(t *testing.T) {
 	if dfs.WriterStall != 3*time.Second || dfs.ReaderStall != 200*time.Millisecond {
 		t.Errorf("writers may be held up for %v, readers for %v", dfs.WriterStall, dfs.ReaderStall)

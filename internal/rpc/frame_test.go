@@ -107,7 +107,7 @@ func TestFrameDeepGroups(t *testing.T) {
 	}
 }
 
-// countingPool tells when its buffers come back.
+// countingPool counts the buffers that are returned to it.
 type countingPool struct {
 	mem.BufferPool
 	got, put int
@@ -126,7 +126,7 @@ func TestFrameReferences(t *testing.T) {
 		t.Fatal(err)
 	}
 	send.Free()
-	send.Free() // again: nothing
+	send.Free() // a second Free does nothing
 	if pool.put != 0 {
 		t.Fatal("the payload went back while the codec's output refers to it")
 	}

@@ -10,7 +10,7 @@ import (
 	"dfs/internal/rpc"
 )
 
-// TestHealth: a server says whether it works, and who watches hears of it when that changes.
+// TestHealth: a server reports its health, and notifies watchers of changes.
 func TestHealth(t *testing.T) {
 	s := rpc.NewServer(rpc.ServerOptions{})
 	var broken atomic.Bool

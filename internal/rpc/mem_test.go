@@ -240,7 +240,7 @@ func TestMemKill(t *testing.T) {
 	})
 }
 
-// TestMemKillBehindCut: the news of a death does not cross a cut.
+// TestMemKillBehindCut: the reset from a killed host does not cross a partition.
 func TestMemKillBehindCut(t *testing.T) {
 	onMem(t, func(t *testing.T, m *rpc.Mem) {
 		a, _ := pair(t, m)

@@ -37,8 +37,8 @@ func (s *receiverService) Write(stream grpc.BidiStreamingServer[dfsv1.WriteFrame
 	}
 }
 
-// TestReceiverAsksFirst: a frame is admitted before it is taken in, by its length on the wire, and
-// arrives whole. This goes through a type that gRPC does not document.
+// TestReceiverAsksFirst: a frame is admitted by its wire length before it is read, and arrives
+// intact. This relies on a type that gRPC does not document.
 func TestReceiverAsksFirst(t *testing.T) {
 	full := errors.New("full")
 	for _, tt := range []struct {
