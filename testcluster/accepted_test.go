@@ -33,8 +33,8 @@ func (w *alone) wantFile(name string, want []byte) {
 	w.must(f.Close())
 }
 
-// The first bytes of a new file are kept by the client alone when their write returns. They are
-// there whatever becomes of the next write, which needs a chunk for the file.
+// Only the client has the first bytes of a new file when their write returns. They must survive any
+// outcome of the next write, which needs a chunk.
 func TestFirstBytesOutliveTheNextWrite(t *testing.T) {
 	first, second := pattern(dfs.InlineMax, 1), pattern(dfs.InlineMax, 2)
 	write := func(w *alone, within time.Duration) *client.File {
@@ -78,8 +78,8 @@ func TestFirstBytesOutliveTheNextWrite(t *testing.T) {
 	}
 }
 
-// fsync through a descriptor that may only read makes durable what another client has written, and
-// so does the next one through any other.
+// fsync through a read-only descriptor makes another client's writes durable, and so does the next
+// fsync through any other descriptor.
 func TestSyncThroughAReader(t *testing.T) {
 	for name, sync := range map[string]func(ctx context.Context, reader, writer fusefs.File) error{
 		"reader": func(ctx context.Context, reader, _ fusefs.File) error { return reader.Sync(ctx) },
@@ -122,8 +122,8 @@ func TestSyncThroughAReader(t *testing.T) {
 	}
 }
 
-// What was written through a descriptor that is closed, and not synced, is made durable through
-// another: one that was open all the time, or one that is opened later.
+// Unsynced writes of a closed descriptor are made durable by a sync through another one, whether
+// that was open all along or is opened later.
 func TestSyncAfterAClose(t *testing.T) {
 	suite.Long(t)
 	for _, c := range []struct {
@@ -149,7 +149,7 @@ func TestSyncAfterAClose(t *testing.T) {
 				var other fusefs.File
 				if c.before {
 					other = open()
-					check(t, other.Sync(ctx)) // nobody else has written so far
+					check(t, other.Sync(ctx)) // no other client has written so far
 				}
 				want := pattern(200_000, 1)
 				for off := 0; off < len(want); off += 50_000 {
@@ -173,8 +173,8 @@ func TestSyncAfterAClose(t *testing.T) {
 	}
 }
 
-// A file that was made where nobody else looks is synced without asking who else has written it, as
-// long as it was open ever since.
+// A file that was created under a delegation, and has been open ever since, is synced without
+// asking the master about other writers.
 func TestSyncOfANewFile(t *testing.T) {
 	for _, reopened := range []bool{false, true} {
 		t.Run(fmt.Sprintf("opened again %v", reopened), func(t *testing.T) {
@@ -194,7 +194,7 @@ func TestSyncOfANewFile(t *testing.T) {
 				time.Sleep(time.Second) // its cache is trusted by then
 				home, err := a.Inodes().Make(ctx, nobody, dfs.RootInode, []byte("home"), client.NewNode{Mode: 0o040755})
 				check(t, err)
-				time.Sleep(time.Second) // inode numbers are there
+				time.Sleep(time.Second) // the client has reserved inode numbers by then
 				f, attr, err := a.Inodes().CreateFile(ctx, nobody, home.Inode, []byte("f"), 0o644, true, false)
 				check(t, err)
 				want := pattern(100_000, 1)
@@ -222,8 +222,8 @@ func TestSyncOfANewFile(t *testing.T) {
 	}
 }
 
-// A write that fails after it has returned is told to every descriptor of the client, and by then
-// nobody there sees any more of it than others do.
+// A failed write-back is reported through every descriptor of the client. By then the client sees
+// no more of the write than other clients do.
 func TestFailedWriteBehindIsNotSeen(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *alone) {
 		f := w.file(w.home, "x")

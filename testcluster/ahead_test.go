@@ -9,8 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// tree has client b make directories of some directories each, to a depth, with a small file and a
-// larger one in each. It returns how many there are.
+// tree has client b create a tree of the given fan-out and depth, with a small and a larger file in
+// each directory. It returns the number of directories.
 func (w *alone) tree(dir dfs.InodeID, each, depth int) (dirs int) {
 	for i, size := range []int{100, 10_000} {
 		f, _, err := w.b.CreateFile(w.ctx, nobody, dir, fmt.Appendf(nil, "file%d", i), 0o644, true, false)
@@ -39,8 +39,8 @@ func (w *alone) walk(dir dfs.InodeID, each func(dir dfs.InodeID, e *client.FileI
 	return dirs + 1
 }
 
-// Who walks through a tree, and who reads small files one after the other, does not wait for a call
-// for each. Whatever is read ahead, others' changes are seen at once.
+// A tree walk, or a sequential read of small files, does not wait for one call per entry. Changes
+// by other clients are visible at once despite read-ahead.
 func TestReadAhead(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *alone) {
 		tree := w.mkdir(w.b, dfs.RootInode, "tree")

@@ -19,10 +19,10 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Disks that fail, or return no bytes.
+// Tests of disks that fail or have unreadable sectors.
 
-// TestUnreadableSectorIsMended: a disk does not return some bytes of a replica any more. The
-// scrubber finds that, and the replica is made anew.
+// TestUnreadableSectorIsMended: part of a replica becomes unreadable. The scrubber detects that,
+// and the replica is repaired.
 func TestUnreadableSectorIsMended(t *testing.T) {
 	suite.Long(t)
 	for _, servers := range []int{3, 4} {
@@ -36,7 +36,7 @@ func TestUnreadableSectorIsMended(t *testing.T) {
 			}}
 			forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 				c, want := cl.dial(ctx, t), pattern(dfs.MiB, 1)
-				spoilt := map[string]bool{} // until something else has the name
+				spoilt := map[string]bool{} // until another file replaces it
 				for i := range 4 {
 					mustWriteFile(ctx, t, c, fmt.Sprint("/f", i), want)
 					k, err := c.Chunks(ctx, fmt.Sprint("/f", i))
@@ -75,9 +75,8 @@ func TestUnreadableSectorIsMended(t *testing.T) {
 	}
 }
 
-// TestUnreadableRemainder: a chunkserver was away for long, and comes back with a replica that
-// nobody needs any more and that its disk does not return. That holds up nothing, and the replica
-// is deleted.
+// TestUnreadableRemainder: a chunkserver returns after a long absence with an unreadable replica
+// that is no longer needed. That blocks nothing, and the replica is deleted.
 func TestUnreadableRemainder(t *testing.T) {
 	suite.Long(t)
 	bad := vfs.NewInject(vfs.NewMem())
@@ -126,8 +125,8 @@ func TestUnreadableRemainder(t *testing.T) {
 	})
 }
 
-// TestCondemnedDiskIsReplaced: a write to a disk fails. What it has is made anew elsewhere, also of
-// files that nobody uses, and of those that have one replica as long as it can be read.
+// TestCondemnedDiskIsReplaced: a write to a disk fails. Its replicas are re-created elsewhere,
+// including those of idle files, and of single-replica files while the disk is still readable.
 func TestCondemnedDiskIsReplaced(t *testing.T) {
 	suite.Long(t)
 	for _, kind := range []string{"writes fail", "all fails", "writes fail, restarted", "all fails, restarted"} {
@@ -148,7 +147,7 @@ func TestCondemnedDiskIsReplaced(t *testing.T) {
 					_, err = f.Write(now)
 					check(t, errors.Join(err, f.Sync(ctx), f.Close()))
 				}
-				time.Sleep(time.Minute) // nobody uses them any more
+				time.Sleep(time.Minute) // the files become idle
 				bad.SetFaults(func(op vfs.Op) *vfs.Fault {
 					if op.Kind.Mutates() || strings.HasPrefix(kind, "all") {
 						return &vfs.Fault{Err: vfs.ErrIO}
@@ -183,8 +182,8 @@ func TestCondemnedDiskIsReplaced(t *testing.T) {
 	}
 }
 
-// TestWholeOnesComeBack: a replica with a bad block has taken the place of whole ones while their
-// servers were away; when these are back, the file is whole again.
+// TestWholeOnesComeBack: a replica with a bad block has replaced intact ones while their servers
+// were away. When they return, the file is intact again.
 func TestWholeOnesComeBack(t *testing.T) {
 	forWeeks(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c, want := cl.dial(ctx, t), pattern(4*dfs.MiB, 1)
@@ -199,7 +198,7 @@ func TestWholeOnesComeBack(t *testing.T) {
 		if _, err := f.WriteAt(want[:100], 0); err == nil {
 			t.Error("a write with one replica has succeeded")
 		}
-		_ = f.Close() // it tells of the write again
+		_ = f.Close() // it reports the write error again
 		cl.starts(ctx, t, first, second)
 		if r := atRest(t, c, 30*time.Minute); r.UnderReplicated+r.Missing+r.Corrupt > 0 {
 			t.Errorf("all are back: under-replicated %d, missing %d, corrupt %d;%s", r.UnderReplicated, r.Missing, r.Corrupt, states(ctx, t, c, "/f"))
@@ -208,9 +207,8 @@ func TestWholeOnesComeBack(t *testing.T) {
 	})
 }
 
-// TestMendingIsNotHeldUp: a bad disk has damaged many files that have one replica, which nobody can
-// make whole. Another file has three replicas, each damaged at another place: that one is made
-// whole.
+// TestMendingIsNotHeldUp: a bad disk has damaged many single-replica files beyond repair. They must
+// not block the repair of a file whose three replicas are each damaged at a different offset.
 func TestMendingIsNotHeldUp(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) { c.ScrubInterval, c.PackAfter = 5*time.Minute, -1 }}
@@ -242,7 +240,7 @@ func TestMendingIsNotHeldUp(t *testing.T) {
 	})
 }
 
-// spoil flips a bit of a chunk's replica, at an offset of what it holds.
+// spoil flips a bit in a chunk's replica, at an offset in its data.
 func spoil(t *testing.T, cl *Cluster, server int, id dfs.ChunkID, holds []byte, off int) {
 	t.Helper()
 	check(t, cl.Disk(server).(*vfs.Mem).Corrupt(fmt.Sprintf("chunks/%02x/%s", uint8(id), id), func(b []byte) { b[bytes.Index(b, holds[off:off+64])] ^= 1 }))

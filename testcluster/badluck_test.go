@@ -28,7 +28,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Bad input and bad luck: each is met with a clear error that names the input, and loses nothing.
+// Tests of bad input and of faults. Each must give a clear error that names the input, and lose
+// nothing.
 
 // dial returns a client that the test closes.
 func (c *Cluster) dial(ctx context.Context, t *testing.T) *client.Client {
@@ -259,8 +260,8 @@ func TestReplicationOutsideTheCluster(t *testing.T) {
 	})
 }
 
-// TestNoChunkserver: names and small files go on, chunk data says why not, deletes work, and
-// everything is back with the servers.
+// TestNoChunkserver: without chunkservers, directory operations, inline files and deletes work, and
+// chunk I/O fails with a clear error. Everything recovers when the servers return.
 func TestNoChunkserver(t *testing.T) {
 	cfg := Config{Client: func(c *client.Config) { c.OpTimeout = 20 * time.Second }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -268,7 +269,7 @@ func TestNoChunkserver(t *testing.T) {
 		want := pattern(2*dfs.MiB, 1)
 		mustWriteFile(ctx, t, c, "/kept", want)
 		mustWriteFile(ctx, t, c, "/removed", want)
-		mustWriteFile(ctx, t, c, "/fresh", want) // its length may still be the primary's secret
+		mustWriteFile(ctx, t, c, "/fresh", want) // only the primary may know its length so far
 		cl.kills(ctx, t, 0, 1, 2, 3)
 
 		begun := time.Now()
@@ -383,7 +384,7 @@ func TestMasterUnreachable(t *testing.T) {
 	})
 }
 
-// cloneDisk copies all files of an in-memory disk, which nobody may be writing.
+// cloneDisk copies all files of an in-memory disk, which must not be written meanwhile.
 func cloneDisk(t *testing.T, from vfs.FS) *vfs.Mem {
 	t.Helper()
 	to := vfs.NewMem()
@@ -449,8 +450,8 @@ func TestTwoChunkserversWithOneID(t *testing.T) {
 	})
 }
 
-// TestAddressOfAnotherCluster: an address where a chunkserver of another cluster listens by now,
-// which has a chunk of the same id, is not mistaken for the one that had it.
+// TestAddressOfAnotherCluster: a chunkserver of another cluster now has the address, and a chunk
+// with the same id. It is not mistaken for the server that had the address.
 func TestAddressOfAnotherCluster(t *testing.T) {
 	dir := t.TempDir()
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -487,7 +488,7 @@ func TestAddressOfAnotherCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer other.Close()
-		for i := range 3 { // the strangers' chunks have the ids of ours, with higher versions
+		for i := range 3 { // the other cluster's chunks have the same ids, with higher versions
 			mustWriteFile(ctx, t, other, fmt.Sprintf("/g%d", i), pattern(dfs.MiB, uint64(50+i)))
 		}
 		for range 20 {
@@ -506,8 +507,8 @@ func TestAddressOfAnotherCluster(t *testing.T) {
 	})
 }
 
-// TestFullChunkserverDisks: the cluster stops taking bytes well before its disks are full, goes on
-// reading and deleting, and takes bytes again when deleted ones are gone.
+// TestFullChunkserverDisks: the cluster refuses writes well before its disks are full, still serves
+// reads and deletes, and accepts writes again once deleted data is gone.
 func TestFullChunkserverDisks(t *testing.T) {
 	suite.Long(t)
 	const capacity, reserve = 24 * dfs.MiB, 4 * dfs.MiB
@@ -521,7 +522,7 @@ func TestFullChunkserverDisks(t *testing.T) {
 		for i := range 3 {
 			cl.Disk(i).(*vfs.Mem).SetCapacity(capacity)
 		}
-		time.Sleep(5 * time.Second) // heartbeats tell of it
+		time.Sleep(5 * time.Second) // heartbeats report it
 		c := cl.dial(ctx, t)
 		var kept []string
 		var refused error
@@ -570,8 +571,8 @@ func TestFullChunkserverDisks(t *testing.T) {
 	})
 }
 
-// TestDeletedFilesCountAsFree: what is removed is free at once, in the numbers and for others,
-// although it stays on the disks while there is room.
+// TestDeletedFilesCountAsFree: deleted data counts as free space at once, in reports and for new
+// writes, although the garbage stays on disks that have space.
 func TestDeletedFilesCountAsFree(t *testing.T) {
 	suite.Long(t)
 	const capacity, files = 32 * dfs.MiB, 18
@@ -580,7 +581,7 @@ func TestDeletedFilesCountAsFree(t *testing.T) {
 		for i := range 4 {
 			cl.Disk(i).(*vfs.Mem).SetCapacity(capacity)
 		}
-		time.Sleep(5 * time.Second) // heartbeats tell of it
+		time.Sleep(5 * time.Second) // heartbeats report it
 		c := cl.dial(ctx, t)
 		free := func() int64 {
 			s, err := c.StatFS(ctx)
@@ -612,7 +613,7 @@ func TestDeletedFilesCountAsFree(t *testing.T) {
 	})
 }
 
-// TestDeletedFilesFreeDisks: what is removed leaves the disks, and the numbers follow.
+// TestDeletedFilesFreeDisks: deleted data leaves the disks, and the reported usage follows.
 func TestDeletedFilesFreeDisks(t *testing.T) {
 	cfg := Config{Master: func(c *master.Config) { c.GarbageGrace = 5 * time.Second }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -669,11 +670,10 @@ func replicaFiles(t *testing.T, disk vfs.FS) []string {
 	return names
 }
 
-// TestCorruptReplica: readers get the right bytes from another replica, and the damaged one is
-// replaced by itself. TestPrimaryCutOffFromChunkservers: a primary that reaches the master and
-// clients, and no other chunkserver, is replaced; it does not shrink the chunk to itself. Nothing
-// is acknowledged with fewer than min_replicas meanwhile, and what was acknowledged is there when
-// the primary's disk is lost.
+// TestPrimaryCutOffFromChunkservers: a primary that reaches the master and clients, but no other
+// chunkserver, is replaced; it does not shrink the configuration to itself. No write is
+// acknowledged with fewer than min_replicas meanwhile, and acknowledged writes survive the loss of
+// the primary's disk.
 func TestPrimaryCutOffFromChunkservers(t *testing.T) {
 	for _, x := range []struct{ servers, replication int }{{3, 3}, {4, 3}, {4, 2}} {
 		t.Run(fmt.Sprintf("%d servers, %d replicas", x.servers, x.replication), func(t *testing.T) {
@@ -720,8 +720,8 @@ func TestPrimaryCutOffFromChunkservers(t *testing.T) {
 	}
 }
 
-// TestReaderThatSeesDamageEverywhere: a client's word that replicas are corrupt costs none of them
-// its place.
+// TestReaderThatSeesDamageEverywhere: a client's report of corruption is not enough to drop a
+// replica.
 func TestReaderThatSeesDamageEverywhere(t *testing.T) {
 	inMemory(t, Config{}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -752,8 +752,8 @@ func TestReaderThatSeesDamageEverywhere(t *testing.T) {
 		if totals.CorruptChunks != 0 {
 			t.Errorf("%+v", totals)
 		}
-		// One of them is damaged indeed: the same word has it found and repaired, without anybody
-		// reading it.
+		// Now one replica really is damaged. The same report gets it verified and repaired, without
+		// any client reading it.
 		victim := cl.index(t, before[0].Replicas[2].Server)
 		disk := cl.Disk(victim).(*vfs.Mem)
 		check(t, disk.Corrupt(replicaFiles(t, disk)[0], func(b []byte) { b[len(b)/2] ^= 1 }))
@@ -770,6 +770,8 @@ func TestReaderThatSeesDamageEverywhere(t *testing.T) {
 	})
 }
 
+// TestCorruptReplica: readers get the right bytes from another replica, and the damaged one is
+// replaced automatically.
 func TestCorruptReplica(t *testing.T) {
 	inMemory(t, Config{}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -810,7 +812,7 @@ func TestCorruptReplica(t *testing.T) {
 			for range 12 { // some of them ask the victim first
 				wantContent(ctx, t, cl.dial(ctx, t), "/f", want)
 			}
-			// The reads above need not have met the victim: ask for its opinion as the scrubber
+			// The reads above may have missed the victim, so check it directly, as the scrubber
 			// would.
 			eventually(t, 5*time.Minute, fmt.Sprintf("repaired in round %d", round), func() bool {
 				wantContent(ctx, t, cl.dial(ctx, t), "/f", want)
@@ -843,7 +845,7 @@ func TestEverythingKilledDuringWrites(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Client: func(c *client.Config) { c.OpTimeout = 10 * time.Second }}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
-		for i := range 4 { // so that there are moments in the middle of things
+		for i := range 4 { // so that the kill can hit operations in progress
 			cl.Net.SetDelay(ChunkserverHost(i), MasterHost, time.Millisecond)
 			for j := range 4 {
 				cl.Net.SetDelay(ChunkserverHost(i), ChunkserverHost(j), time.Duration(i+1)*time.Millisecond)
@@ -898,8 +900,8 @@ func TestEverythingKilledDuringWrites(t *testing.T) {
 	})
 }
 
-// TestPausedForAMinute: writes go on within seconds without a server that hangs, which does not
-// serve old bytes when it wakes.
+// TestPausedForAMinute: writes resume within seconds without a hung server, and that server serves
+// no stale data when it resumes.
 func TestPausedForAMinute(t *testing.T) {
 	suite.Long(t)
 	inMemory(t, Config{}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -957,8 +959,8 @@ func TestPausedForAMinute(t *testing.T) {
 	})
 }
 
-// TestRestartStorm: everybody restarts again and again while clients work; nothing acknowledged is
-// lost, and work goes on after it.
+// TestRestartStorm: all servers restart repeatedly under load. No acknowledged write is lost, and
+// work continues afterwards.
 func TestRestartStorm(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Client: func(c *client.Config) { c.OpTimeout = 5 * time.Minute }}
@@ -1019,9 +1021,8 @@ func TestRestartStorm(t *testing.T) {
 	})
 }
 
-// TestPrimaryGoneBeforeItsCommitWasKnown: the other replicas do not know yet that the last bytes
-// are acknowledged when their primary dies; a reader, who writes nothing, gets them all the same,
-// and soon.
+// TestPrimaryGoneBeforeItsCommitWasKnown: the primary dies before the secondaries learn that the
+// last bytes are committed. A client that only reads still gets those bytes promptly.
 func TestPrimaryGoneBeforeItsCommitWasKnown(t *testing.T) {
 	inMemory(t, Config{}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

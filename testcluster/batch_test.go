@@ -124,7 +124,7 @@ func TestBatch(t *testing.T) {
 	})
 }
 
-// A batch finds what a mount has made behind, and the mount sees the batch at once.
+// A batch sees a mount's write-back changes, and the mount sees the batch at once.
 func TestBatchBesideAMount(t *testing.T) {
 	inMemory(t, Config{Client: func(c *client.Config) { c.CacheNames = c.Name == "mount" }}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

@@ -14,13 +14,12 @@ import (
 	"dfs/internal/suite"
 )
 
-// Write-behind: docs/adr/0022-write-behind.md.
+// Tests of write-back (docs/adr/0022-write-behind.md).
 
-// behind has client a open the file for writing, with some bytes written and the right to write
-// more behind.
+// behind has client a open the file, write some bytes, and obtain a write delegation.
 func (w *cached) behind() *client.File {
 	w.t.Helper()
-	time.Sleep(7 * time.Second) // nobody else has asked about the file for long enough
+	time.Sleep(7 * time.Second) // until no other client has asked about the file recently
 	f := w.openIn(w.a)
 	_, err := f.WriteBehindAt(bytes.Repeat([]byte{'0'}, 100_000), 0)
 	w.must(err)
@@ -28,14 +27,14 @@ func (w *cached) behind() *client.File {
 	return f
 }
 
-// links does something with all links between client a and the chunkservers.
+// links calls do for each link between client a and a chunkserver.
 func (w *cached) links(do func(cs string)) {
 	for i := range w.cl.Chunkservers() {
 		do(ChunkserverHost(i))
 	}
 }
 
-// deaf keeps acknowledgements from client a until heal.
+// deaf withholds acknowledgements from client a until heal.
 func (w *cached) deaf() { w.links(func(cs string) { w.cl.Net.CutOneWay(cs, w.hostA) }) }
 
 func (w *cached) heal() { w.links(func(cs string) { w.cl.Net.Heal(cs, w.hostA) }) }
@@ -44,7 +43,7 @@ func (w *cached) healIn(d time.Duration) {
 	time.AfterFunc(d, w.heal)
 }
 
-// fill writes n bytes of one value behind, and wants the write to return at once.
+// fill writes n bytes of one value in write-back mode, and expects the write to return at once.
 func (w *cached) fill(f *client.File, value byte, off int64, n int) {
 	w.t.Helper()
 	begun := time.Now()
@@ -55,7 +54,7 @@ func (w *cached) fill(f *client.File, value byte, off int64, n int) {
 	}
 }
 
-// takes wants something to take a time, of virtual seconds.
+// takes checks that do takes between least and most of virtual time.
 func (w *cached) takes(what string, least, most time.Duration, do func()) {
 	w.t.Helper()
 	begun := time.Now()
@@ -166,7 +165,8 @@ func (w *cached) wantSize(in client.Inodes, want int64) {
 	}
 }
 
-// While another has the file open, for reading even, writes wait; and for some time after that.
+// Writes are synchronous while another client has the file open, even for reading, and for some
+// time afterwards.
 func TestWriteBehindNotShared(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.behind()
@@ -187,7 +187,7 @@ func TestWriteBehindNotShared(t *testing.T) {
 		w.must(g.Close())
 		waits()
 		time.Sleep(20 * time.Second)
-		_, err = f.WriteBehindAt(make([]byte, 10), 0) // asks
+		_, err = f.WriteBehindAt(make([]byte, 10), 0) // requests the delegation
 		w.must(err)
 		w.must(f.Land(w.ctx))
 		w.deaf()
@@ -197,7 +197,7 @@ func TestWriteBehindNotShared(t *testing.T) {
 	})
 }
 
-// A client that cannot finish its writes, but says that it is there, is waited for.
+// The master waits for a client that cannot finish its writes but still sends keep-alives.
 func TestWriteBehindSlow(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.behind()
@@ -211,7 +211,7 @@ func TestWriteBehindSlow(t *testing.T) {
 	})
 }
 
-// The primary dies under a write that has returned: it is sent to the next.
+// If the primary dies during a write-back, the client resends the write to the next primary.
 func TestWriteBehindSurvivesPrimary(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
@@ -219,7 +219,7 @@ func TestWriteBehindSurvivesPrimary(t *testing.T) {
 		chunks, err := w.clientB.Chunks(w.ctx, "/d/f")
 		w.must(err)
 		time.Sleep(7 * time.Second)
-		_, err = f.WriteBehindAt(make([]byte, 10), 0) // asks for the right
+		_, err = f.WriteBehindAt(make([]byte, 10), 0) // requests the delegation
 		w.must(err)
 		w.must(f.Land(w.ctx))
 		w.deaf()
@@ -232,15 +232,15 @@ func TestWriteBehindSurvivesPrimary(t *testing.T) {
 	})
 }
 
-// silence cuts client a off from the master, with a write under way that reaches the chunkservers
-// late.
+// silence partitions client a from the master while a write is in flight that reaches the
+// chunkservers late.
 func (w *cached) silence(f *client.File, late time.Duration) {
 	w.links(func(cs string) { w.cl.Net.SetDelay(w.hostA, cs, late) })
 	w.fill(f, '1', 0, 200_000)
 	w.cl.Net.Cut(w.hostA, MasterHost)
 }
 
-// overwrites has client b overwrite all, after a delay of at most 3 s and what the fence takes.
+// overwrites has client b overwrite everything, which may be delayed by at most 3 s plus the fence.
 func (w *cached) overwrites() {
 	w.t.Helper()
 	w.takes("the first answer to another", 0, 5*time.Second, func() { w.wantSize(w.b, 100_000) })
@@ -250,8 +250,8 @@ func (w *cached) overwrites() {
 	w.must(g.Close())
 }
 
-// stays checks that nothing of client a's write gets in, while it is away for some more seconds and
-// after it is back, and that it hears of that.
+// stays checks that client a's write has no effect, while a stays away for some more seconds and
+// after it returns, and that a gets an error.
 func (w *cached) stays(f *client.File, away int) {
 	w.t.Helper()
 	for range away {
@@ -275,8 +275,8 @@ func (w *cached) stays(f *client.File, away int) {
 	w.wantSize(w.a, 200_000)
 }
 
-// A client that is cut off with a write under way is given up after 3 s: the write takes no effect,
-// whenever it arrives, and fails.
+// A partitioned client with a write in flight is fenced after 3 s. The write fails, and has no
+// effect whenever it arrives.
 func TestWriteBehindFenced(t *testing.T) {
 	for name, late := range map[string]time.Duration{"before its session ends": 10 * time.Second, "after": 60 * time.Second} {
 		t.Run(name, func(t *testing.T) {
@@ -291,7 +291,7 @@ func TestWriteBehindFenced(t *testing.T) {
 	}
 }
 
-// The same when a new master has to find out that there was something to give up.
+// The same holds if a new leader must first discover the delegation.
 func TestWriteBehindFencedByNewMaster(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.behind()
@@ -304,7 +304,7 @@ func TestWriteBehindFencedByNewMaster(t *testing.T) {
 	})
 }
 
-// The same when the master that has given the client up is replaced before the client comes back.
+// The same holds if the leader that fenced the client is replaced before the client returns.
 func TestWriteBehindFencedByOldMaster(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.behind()
@@ -316,8 +316,8 @@ func TestWriteBehindFencedByOldMaster(t *testing.T) {
 	})
 }
 
-// A write under way outlives a restart of the master, and one of everything else at the same time:
-// nobody sees the file without it.
+// A write in flight survives a restart of the master, and of all servers at once. No client sees
+// the file without it.
 func TestWriteBehindAndRestart(t *testing.T) {
 	for name, all := range map[string]bool{"master": false, "everything": true} {
 		t.Run(name, func(t *testing.T) {
@@ -347,7 +347,8 @@ func TestWriteBehindAndRestart(t *testing.T) {
 	}
 }
 
-// A client that was away for a moment finds its right as it was, if nobody has asked meanwhile.
+// A briefly disconnected client keeps its delegation if no other client has asked for the file
+// meanwhile.
 func TestWriteBehindAfterGap(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.behind()
@@ -363,8 +364,8 @@ func TestWriteBehindAfterGap(t *testing.T) {
 	})
 }
 
-// A write that fails after it has returned is reported by every descriptor that was open for
-// writing, and stays.
+// A failed write-back is reported by every descriptor that was open for writing, and the error is
+// sticky.
 func TestWriteBehindFails(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.behind()
@@ -395,7 +396,7 @@ func TestWriteBehindFails(t *testing.T) {
 	})
 }
 
-// The bytes on their way are bounded.
+// The bytes in flight are bounded.
 func TestWriteBehindBounds(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.behind()
@@ -413,8 +414,7 @@ func TestWriteBehindBounds(t *testing.T) {
 	})
 }
 
-// Writes go on behind after the file was cut off under the descriptor: the chunks that it knows
-// have gone.
+// Write-back continues after a truncation has removed the chunks that the descriptor knows.
 func TestWriteBehindAfterCut(t *testing.T) {
 	for name, by := range map[string]func(w *cached) client.Inodes{
 		"own":       func(w *cached) client.Inodes { return w.a },
@@ -427,7 +427,7 @@ func TestWriteBehindAfterCut(t *testing.T) {
 				w.must(err)
 				time.Sleep(7 * time.Second)
 				other := w.openIn(w.a)
-				_, err = other.WriteBehindAt(make([]byte, 5000), 0) // asks for the right
+				_, err = other.WriteBehindAt(make([]byte, 5000), 0) // requests the delegation
 				w.must(err)
 				w.must(other.Land(w.ctx))
 				w.fill(f, '1', 0, 200_000)
@@ -441,8 +441,8 @@ func TestWriteBehindAfterCut(t *testing.T) {
 	}
 }
 
-// What is written through a handle after its client has cut off the chunk counts for others at
-// once: it goes to a chunk that they have not heard of.
+// A write that follows its own client's truncation is visible to other clients at once, although it
+// goes to a chunk that they do not know.
 func TestWriteBehindAfterOwnCut(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		for _, size := range []int64{0, 100} { // all chunks go, or the last one
@@ -461,8 +461,8 @@ func TestWriteBehindAfterOwnCut(t *testing.T) {
 	})
 }
 
-// A file that is written behind is renamed onto a name while another client makes that file anew:
-// what has been written before does not come after the cut.
+// A file with write-back data is renamed onto a name while another client re-creates that file. The
+// earlier writes must not be applied after the truncation.
 func TestWriteBehindRenamedIntoCreate(t *testing.T) {
 	for name, anew := range map[string]func(w *cached) error{
 		"create": func(w *cached) error {
@@ -481,7 +481,7 @@ func TestWriteBehindRenamedIntoCreate(t *testing.T) {
 				w.must(err)
 				moved, err := w.b.Make(w.ctx, nobody, w.dir, []byte("g"), client.NewNode{Mode: 0o100644})
 				w.must(err)
-				time.Sleep(7 * time.Second) // nobody else has asked about the files for long enough
+				time.Sleep(7 * time.Second) // until no other client has asked about the files recently
 				old, _, err := c.Inodes().OpenFile(w.ctx, nobody, w.file, true, true)
 				w.must(err)
 				f, _, err := w.a.OpenFile(w.ctx, nobody, moved.Inode, true, true)

@@ -9,8 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// BenchmarkRecall measures a change of attributes over loopback: when nobody else has them cached,
-// and when one other client has, so that each change waits for a recall.
+// BenchmarkRecall measures an attribute change over loopback, both without other cache leases and
+// with one that each change must recall.
 func BenchmarkRecall(b *testing.B) {
 	ctx := context.Background()
 	cl, err := Start(ctx, Config{Dir: b.TempDir(), Real: true, Chunkservers: 1, Logger: testLogger(), Client: func(c *client.Config) { c.CacheNames = true }})

@@ -181,8 +181,8 @@ func TestCacheSeesChanges(t *testing.T) {
 	})
 }
 
-// Of a file that a client has closed others hear within half a second, also when that client has
-// not used its cache.
+// Other clients learn of a close within half a second, even if the closing client has not used its
+// cache.
 func TestCacheAfterAClose(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		c, err := w.cl.Client(w.ctx, "c")
@@ -194,10 +194,8 @@ func TestCacheAfterAClose(t *testing.T) {
 	})
 }
 
-// A client's own changes are seen at once, too, and cost no call for what the change itself tells.
-// TestAccessTimes notes that a client has read a file: it sees the access time at once, the master
-// and the other client a second later, and nobody loses a lease. A time that was set afterwards
-// stays.
+// TestAccessTimes records a read. The reader sees the new access time at once, and the master and
+// the other client a second later. No lease is recalled. A time that is set afterwards is kept.
 func TestAccessTimes(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		time.Sleep(10 * time.Second) // of virtual time: nothing is accessed later than now
@@ -240,12 +238,13 @@ func TestAccessTimes(t *testing.T) {
 	})
 }
 
+// A client sees its own changes at once, and needs no call for what the change's reply contains.
 func TestCacheOwnChanges(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		d, err := w.a.Make(w.ctx, nobody, w.dir, []byte("sub"), client.NewNode{Mode: 0o040755})
 		w.must(err)
 		before, others := w.calls.Load(), int64(0)
-		// same compares what a has in memory with what b, who asks, sees.
+		// same compares a's cached attributes with those that b gets from the master.
 		same := func(inode dfs.InodeID) {
 			t.Helper()
 			got, err := w.a.GetAttr(w.ctx, inode)
@@ -299,7 +298,7 @@ func TestCacheOwnChanges(t *testing.T) {
 	})
 }
 
-// After a listing what is not in a directory needs no question, until somebody makes it.
+// After a listing, a lookup of an absent name needs no call until a client creates that name.
 func TestListingTellsWhatIsAbsent(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		page, err := w.a.ReadDir(w.ctx, nobody, w.dir, nil, 100)
@@ -319,7 +318,7 @@ func TestListingTellsWhatIsAbsent(t *testing.T) {
 	})
 }
 
-// A directory that was listed is listed again without a call, until somebody changes what is in it.
+// A directory is listed from the cache until a client changes it.
 func TestListingFromMemory(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		list := func() (names string, calls int64) {
@@ -366,8 +365,8 @@ func TestListingFromMemory(t *testing.T) {
 	})
 }
 
-// A file whose attributes are known is opened for reading and closed without a call, and by who may
-// read it alone.
+// A file with cached attributes is opened for reading and closed without a call, and only by users
+// who may read it.
 func TestOpenCalls(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		w.chmod(0o640)
@@ -391,8 +390,8 @@ func TestOpenCalls(t *testing.T) {
 	})
 }
 
-// A file that is open stays readable when it loses its last name, also if the master was not told
-// that it was opened, and goes when it is closed.
+// An open file stays readable after its last name is removed, even if the open was not reported to
+// the master. It is freed when it is closed.
 func TestUntoldOpens(t *testing.T) {
 	suite.Long(t)
 	name := []byte("f")
@@ -429,7 +428,7 @@ func TestUntoldOpens(t *testing.T) {
 			w.must(w.b.Remove(w.ctx, nobody, w.dir, name, false))
 		}},
 	} {
-		size := []int{100, 100_000}[i%2] // with the master, and in a chunk
+		size := []int{100, 100_000}[i%2] // inline, and in a chunk
 		t.Run(fmt.Sprintf("%s, %d bytes", c.name, size), func(t *testing.T) {
 			withCaches(t, func(w *cached) {
 				want := pattern(size, 7)
@@ -438,7 +437,7 @@ func TestUntoldOpens(t *testing.T) {
 				_, err = g.WriteAt(want, 0)
 				w.must(err)
 				w.must(g.Close())
-				time.Sleep(15 * time.Second) // of virtual time: the close is told with a message
+				time.Sleep(15 * time.Second) // of virtual time: a keep-alive message reports the close
 				w.warm()
 				w.earlier, _, err = w.a.OpenFile(w.ctx, nobody, w.file, true, false)
 				w.must(err)
@@ -451,7 +450,7 @@ func TestUntoldOpens(t *testing.T) {
 					t.Fatalf("the master was asked: %d calls", n)
 				}
 				c.lose(w)
-				time.Sleep(15 * time.Second) // for the master to remove what nobody has open
+				time.Sleep(15 * time.Second) // for the master to free orphans that are not open
 				got := make([]byte, size+1)
 				if n, err := f.ReadAt(got, 0); !errors.Is(err, io.EOF) || !bytes.Equal(got[:n], want) {
 					t.Fatalf("read %d bytes, %v", n, err)
@@ -467,8 +466,8 @@ func TestUntoldOpens(t *testing.T) {
 	}
 }
 
-// A client that has not used its cache for five minutes speaks to the master only now and then, but
-// trusts the cache for a moment longer. What it opens then is told at once.
+// A client that has not used its cache for five minutes sends keep-alives only rarely, but trusts
+// the cache a little longer. It reports opens in that time at once.
 func TestUntoldOpenAfterARest(t *testing.T) {
 	suite.Long(t)
 	hits := 0
@@ -482,7 +481,7 @@ func TestUntoldOpenAfterARest(t *testing.T) {
 			if w.all.Load() == before {
 				hits++
 			}
-			time.Sleep(5 * time.Second) // longer than a silent client is waited for
+			time.Sleep(5 * time.Second) // longer than the master waits for a silent client
 			w.must(w.b.Remove(w.ctx, nobody, w.dir, []byte("f"), false))
 			time.Sleep(15 * time.Second)
 			if _, err := f.ReadAt(make([]byte, 1), 0); !errors.Is(err, io.EOF) {
@@ -517,7 +516,7 @@ func TestSmallReadCalls(t *testing.T) {
 			w.must(f.Close())
 		}
 		write("first")
-		time.Sleep(15 * time.Second) // of virtual time: the close is told with a message
+		time.Sleep(15 * time.Second) // of virtual time: a keep-alive message reports the close
 		w.warm()
 		before := w.all.Load()
 		f, _, err := w.a.OpenFile(w.ctx, nobody, w.file, true, false)
@@ -542,8 +541,8 @@ func TestSmallReadCalls(t *testing.T) {
 	})
 }
 
-// A small file that is made, written and closed, with all that the kernel asks meanwhile, costs two
-// calls to the master. That it was closed is told on the stream.
+// Creating, writing and closing a small file costs two calls to the master, including all of the
+// kernel's queries. The keep-alive stream reports the close.
 func TestSmallFileCalls(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		d, err := w.a.Make(w.ctx, nobody, w.dir, []byte("small"), client.NewNode{Mode: 0o040755})
@@ -589,7 +588,7 @@ func TestSmallFileCalls(t *testing.T) {
 	})
 }
 
-// Closes that were told on a stream that broke are told again, and count once.
+// Closes that were sent on a stream that broke are resent, and count once.
 func TestClosesToldAgain(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		open := func() *client.File {
@@ -677,8 +676,8 @@ func TestCacheCutOff(t *testing.T) {
 	}
 }
 
-// A master that comes back does not know what was cached: it answers nothing before that has
-// lapsed, unless all who cached have come.
+// A restarted master does not know the cache leases. It answers nothing until they have expired,
+// unless all their holders have reconnected.
 func TestCacheMasterRestart(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		w.must(w.cl.KillMaster(w.ctx))
@@ -702,8 +701,8 @@ func TestCacheMasterRestart(t *testing.T) {
 	})
 }
 
-// When the outcome of a client's own change is not known, it forgets what it has cached: the change
-// may come at any time.
+// If the outcome of a client's own change is unknown, it drops its cache, because the change may be
+// applied at any time.
 func TestCacheOwnChangeInDoubt(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		w.cl.Net.CutOneWay(MasterHost, w.hostA) // the request arrives, its answer does not
@@ -720,7 +719,7 @@ func TestCacheOwnChangeInDoubt(t *testing.T) {
 	})
 }
 
-// copies is a client.Holder that counts, and takes its time.
+// copies is a slow client.Holder that counts invalidations.
 type copies struct {
 	takes time.Duration
 
@@ -755,8 +754,7 @@ func (c *copies) forgotten(inode dfs.InodeID) int {
 	return c.one[inode]
 }
 
-// Who keeps copies of what is cached has forgotten them before anybody can know that they are not
-// true any more.
+// A Holder has dropped its copies before any client can observe that they are stale.
 func TestCacheHeldByAnother(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		const takes = 150 * time.Millisecond // less than what makes the master stop trusting the client

@@ -38,7 +38,7 @@ func cloneMasters(ctx context.Context, t *testing.T, cl *Cluster) (dirs []string
 	return dirs
 }
 
-// startClone starts the clone of master i, which is told of the other clones only.
+// startClone starts the clone of master i, configured with only the other clones' addresses.
 func startClone(ctx context.Context, t *testing.T, cl *Cluster, i int, dir string, d dfs.Deployment) (*master.Master, error) {
 	t.Helper()
 	m, err := master.New(master.Config{

@@ -9,8 +9,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A client that is closed while its master is away waits, and ends with everything at the master
-// that had returned.
+// Closing a client while the master is away waits until the master has every change that had
+// returned.
 func TestCloseWaits(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -53,7 +53,7 @@ func TestCloseWaits(t *testing.T) {
 				if a, err := w.b.GetAttr(w.ctx, inode); err != nil || a.Nlink != 1 {
 					t.Errorf("the new file: %+v, %v", a, err)
 				}
-				// With the session went its locks.
+				// The session's locks have ended with it.
 				g, _, err := w.b.OpenFile(w.ctx, nobody, w.file, true, true)
 				w.must(err)
 				if _, err = g.TryLock(w.ctx, client.ExclusiveLock); err != nil {

@@ -29,13 +29,13 @@ func testLogger() hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Level: hclog.LevelFromString(level), Output: os.Stderr})
 }
 
-// hangs is how long, in real time, one run on virtual time may take: many times what any takes on a
-// slow machine with the race detector.
+// hangs is the real-time limit for one run on virtual time. It is many times what any run takes on
+// a slow machine with the race detector.
 const hangs = 5 * time.Minute
 
-// watch ends the whole process, with the stacks of all goroutines, unless it is stopped: a bubble
-// in which something waits for what is outside never ends, and its own clock stands still. It must
-// be called outside the bubble.
+// watch starts a watchdog that ends the process with a dump of all goroutines, unless it is
+// stopped. A bubble that waits for something outside never ends, and its own clock stops, so watch
+// must be called outside the bubble.
 func watch(name string) *time.Timer {
 	return time.AfterFunc(hangs, func() {
 		debug.SetTraceback("all")

@@ -229,7 +229,7 @@ func namespaceOfDamaged(ctx context.Context, t *testing.T, files map[string][]by
 	return namespaceOf(ctx, c)
 }
 
-// noise is sent as it is.
+// noise is a raw payload.
 type noise []byte
 
 // rawCodec puts bytes on the wire unchanged, whatever the method expects.
@@ -267,8 +267,8 @@ func hostile(rng *rand.Rand) []noise {
 	return all
 }
 
-// TestMalformedFrames throws rubbish at every method of a master and a chunkserver, and at their
-// bare ports. Nothing falls over, nothing large is allocated, and the cluster works on.
+// TestMalformedFrames sends garbage to every method of a master and a chunkserver, and to their
+// bare ports. Nothing crashes or allocates much memory, and the cluster keeps working.
 func TestMalformedFrames(t *testing.T) {
 	suite.Long(t)
 	onLoopback(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -376,8 +376,8 @@ func statesOf(ctx context.Context, t *testing.T, c *client.Client, path string) 
 	return states
 }
 
-// TestEveryReplicaDamagedElsewhere: as long as every block is good on one of the replicas, the file
-// is read, and its replicas become whole again.
+// TestEveryReplicaDamagedElsewhere: as long as every block is intact on some replica, the file is
+// readable and its replicas are repaired.
 func TestEveryReplicaDamagedElsewhere(t *testing.T) {
 	suite.Long(t)
 	for name, offs := range map[string][]int{
@@ -417,8 +417,8 @@ func TestEveryReplicaDamagedElsewhere(t *testing.T) {
 	}
 }
 
-// TestLostBlock: a block that is bad on every replica is refused, by name, and costs nobody
-// anything else of the chunk, however long it lasts.
+// TestLostBlock: a block that is corrupt on every replica gives an error that names it. The rest of
+// the chunk stays usable indefinitely.
 func TestLostBlock(t *testing.T) {
 	suite.Long(t)
 	for _, replicas := range []int{1, 3} {
@@ -471,13 +471,13 @@ func TestLostBlock(t *testing.T) {
 					if totals.CorruptChunks != 1 {
 						t.Errorf("round %d: %+v", round, totals)
 					}
-					if round == 0 { // another master knows as much
+					if round == 0 { // a new leader must know the same
 						check(t, cl.KillMaster(ctx))
 						check(t, cl.StartMaster(ctx))
 						time.Sleep(10 * time.Second)
 					}
 				}
-				// What is written anew is good again.
+				// Overwriting the block makes it readable again.
 				f, err = c.OpenFile(ctx, "/f", os.O_RDWR, 0)
 				check(t, err)
 				for off := range bad {

@@ -16,9 +16,8 @@ import (
 	"dfs/master"
 )
 
-// TestDrainUnderFaults empties a chunkserver while somebody appends and syncs all the while, the
-// master is killed and comes back, and one of the chunkservers that take the replicas dies. Nothing
-// is lost, and the server ends up with nothing.
+// TestDrainUnderFaults drains a chunkserver while a client appends and syncs, the master restarts,
+// and one of the target chunkservers dies. Nothing is lost, and the server ends up empty.
 func TestDrainUnderFaults(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 6, Master: func(c *master.Config) { c.DeadAfter = 10 * time.Second }}
@@ -35,7 +34,7 @@ func TestDrainUnderFaults(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		id := first[0].Replicas[0].Server // where the writer's chunk is ordered
+		id := first[0].Replicas[0].Server // the primary of the writer's chunk
 		victim := cl.index(t, id)
 		if plan, refusal, err := c.DrainServer(ctx, id, client.MoveBegin); err != nil || refusal != "" || plan.Replicas == 0 {
 			t.Fatalf("drain: %+v, %q, %v", plan, refusal, err)

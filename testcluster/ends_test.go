@@ -15,7 +15,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Tests of what one client sees of a file whose end another moves.
+// Tests of what one client sees while another changes a file's length.
 
 // two returns two clients of the cluster, closed with the test.
 func two(ctx context.Context, t *testing.T, cl *Cluster) (a, b *client.Client) {
@@ -48,9 +48,9 @@ func chunked(ctx context.Context, t *testing.T, c *client.Client, path string, c
 	return f
 }
 
-// TestCutOffBytesAreGoneForEveryone cuts whole chunks off a file that another client has read just
-// before and knows the chunks of: from the moment the cut returns it reads none of them, however it
-// was made, and also when the master cannot reach a server that the reader can.
+// TestCutOffBytesAreGoneForEveryone truncates whole chunks whose locations another client has
+// cached. Once the truncation returns, by whichever API, that client reads none of them, even if it
+// reaches a server that the master cannot.
 func TestCutOffBytesAreGoneForEveryone(t *testing.T) {
 	suite.Long(t)
 	cuts := []struct {
@@ -128,8 +128,8 @@ func TestCutOffBytesAreGoneForEveryone(t *testing.T) {
 	}
 }
 
-// TestAppendGoesBehindWhatOthersAdded has one client append, and so know the last chunk, before
-// another makes the file longer: the next append goes behind that.
+// TestAppendGoesBehindWhatOthersAdded: one client appends, and so caches the last chunk, and
+// another extends the file. The first client's next append goes after the extension.
 func TestAppendGoesBehindWhatOthersAdded(t *testing.T) {
 	const size = dfs.MinChunkSize
 	grow := []struct {
@@ -192,8 +192,8 @@ func TestAppendGoesBehindWhatOthersAdded(t *testing.T) {
 	}
 }
 
-// TestBufferedWriteOutlivesACut: another client cuts a file off while a frame of a BufferedWriter
-// is on its way to the chunk that goes. It comes after the cut.
+// TestBufferedWriteOutlivesACut: another client truncates a file while a BufferedWriter's frame is
+// in flight to a chunk that is removed. The write is applied after the truncation.
 func TestBufferedWriteOutlivesACut(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -222,9 +222,9 @@ func TestBufferedWriteOutlivesACut(t *testing.T) {
 	})
 }
 
-// TestAppendBeforeAnEmptyChunk: one client has made a chunk further on, and what it writes there
-// has not reached the chunkservers. Until it has, others append to where the file ends, as stat
-// tells it, and what is written there after all counts.
+// TestAppendBeforeAnEmptyChunk: one client has allocated a later chunk, but its write has not
+// reached the chunkservers. Until it does, other clients append at the length that stat reports,
+// and the delayed write still takes effect.
 func TestAppendBeforeAnEmptyChunk(t *testing.T) {
 	const far = 5*dfs.MinChunkSize + 100
 	late := bytes.Repeat([]byte{9}, 3000)
@@ -291,8 +291,7 @@ func TestAppendBeforeAnEmptyChunk(t *testing.T) {
 	}
 }
 
-// TestAppendAfterAFailedExtension: an extension that is given up half way does not keep others from
-// appending.
+// TestAppendAfterAFailedExtension: an abandoned extension does not block appends by other clients.
 func TestAppendAfterAFailedExtension(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -361,8 +360,8 @@ func TestRecordsGoBehindWhatOthersAdded(t *testing.T) {
 	})
 }
 
-// powered returns the configuration of a cluster whose power can fail, and what makes it fail
-// everywhere and come back: what the chunkservers have not synced is lost.
+// powered returns a cluster configuration and a function that power-cycles all its servers, so that
+// the chunkservers lose their unsynced data.
 func powered() (cfg Config, fail func(context.Context, *testing.T, *Cluster)) {
 	disks := make([]*vfs.Crashable, 4)
 	cfg = Config{Chunkservers: len(disks), disk: func(i int) vfs.FS {
@@ -438,8 +437,8 @@ func TestSyncCoversWhatOthersWrote(t *testing.T) {
 	}
 }
 
-// TestGrownFileKeepsItsBeginning: what was in an inode, and so on stable storage, is there after a
-// power failure also when the file has just moved to a chunk that nobody has synced.
+// TestGrownFileKeepsItsBeginning: inline data, which is durable, survives a power failure even if
+// the file has just moved to a chunk that is not synced.
 func TestGrownFileKeepsItsBeginning(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -463,8 +462,8 @@ func TestGrownFileKeepsItsBeginning(t *testing.T) {
 	})
 }
 
-// TestTailLostByAll: when a power failure has taken a file's last chunk from all of its replicas,
-// what was synced before it can still be had.
+// TestTailLostByAll: if a power failure loses a file's last chunk on all replicas, the synced data
+// before it is still readable.
 func TestTailLostByAll(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -509,8 +508,8 @@ func TestTailLostByAll(t *testing.T) {
 	})
 }
 
-// TestTruncationStays: a power failure does not undo it, also when there is no second replica,
-// which would have it by a copy that is synced.
+// TestTruncationStays: a power failure does not undo a truncation, even without a second replica
+// that would have it as a synced copy.
 func TestTruncationStays(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -534,9 +533,9 @@ func TestTruncationStays(t *testing.T) {
 	})
 }
 
-// TestSyncedWritesSurvive: appends that are each followed by a sync, and so come to be synced with
-// the write, are there after the power has failed everywhere; the last of them is not followed by a
-// call any more.
+// TestSyncedWritesSurvive: when every append is followed by a sync, the client syncs with the write
+// itself. Those appends survive a cluster-wide power failure, including the last, which no call
+// follows.
 func TestSyncedWritesSurvive(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -567,8 +566,8 @@ func TestSyncedWritesSurvive(t *testing.T) {
 	})
 }
 
-// TestSyncAsksWhoKnows: what another client has written to a chunk further on is durable after a
-// Sync of a client that appends, and whose appends are synced already.
+// TestSyncAsksWhoKnows: a Sync makes another client's writes to a later chunk durable, even if the
+// syncing client's own appends are already synced.
 func TestSyncAsksWhoKnows(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {

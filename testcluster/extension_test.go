@@ -11,8 +11,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// extension is what is known of a file that is only ever made longer: by appends, by writes beyond
-// its end, and by truncations to more than its length.
+// extension models a file that only grows: by appends, by writes beyond its end, and by truncations
+// to a greater length.
 type extension struct {
 	turn   chan struct{} // held while the file is made longer other than by an append
 	mu     sync.Mutex
@@ -47,7 +47,7 @@ func (e *extension) note(end int64, p *span) {
 	}
 }
 
-// append appends a record, which must go behind everything that was there before.
+// append appends a record, which must land after all earlier data.
 func (e *extension) append(ctx context.Context, s *sim, r record, n int, f *client.File) {
 	p := span{data: r.bytes(n)}
 	end := e.known()
@@ -63,9 +63,8 @@ func (e *extension) append(ctx context.Context, s *sim, r record, n int, f *clie
 	e.note(p.off+int64(len(p.data)), &p)
 }
 
-// extend makes the file longer, well beyond what appends under way can reach, so that nothing is
-// ever cut off or overwritten. Its ends leave room in their chunks, so that no append is cut in
-// two.
+// extend grows the file well beyond the reach of appends in flight, so that nothing is ever
+// truncated or overwritten. The new end leaves space in its chunk, so that no append is split.
 func (e *extension) extend(ctx context.Context, s *sim, rng *rand.Rand, f *client.File) {
 	e.turn <- struct{}{}
 	defer func() { <-e.turn }()
@@ -100,7 +99,7 @@ func (e *extension) extend(ctx context.Context, s *sim, rng *rand.Rand, f *clien
 	}
 }
 
-// check wants every acknowledged piece where it was said to be, and zeros everywhere else.
+// check expects every acknowledged piece at its reported offset, and zeros everywhere else.
 func (e *extension) check(ctx context.Context, s *sim, c *client.Client) {
 	got, err := c.ReadFile(ctx, "/extended")
 	s.must(err)

@@ -145,7 +145,7 @@ func withFailingDisks(t *testing.T, shape failingShape, scenario func(w *failing
 	})
 }
 
-// store writes n files with so many replicas each.
+// store writes n files with the given replication.
 func (w *failing) store(prefix string, n, replicas int) {
 	w.t.Helper()
 	for i := range n {
@@ -283,7 +283,7 @@ func TestFailedDisk(t *testing.T) {
 					if !w.serverLog.has("disk condemned") {
 						t.Error("the chunkserver does not log that its disk has failed")
 					}
-					if shape.secondDisk { // it alone has everything
+					if shape.secondDisk { // only that disk has everything
 						w.cl.kills(w.ctx, t, 1, 2)
 					}
 					w.wantContents()

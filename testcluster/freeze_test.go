@@ -20,10 +20,10 @@ import (
 	"dfs/internal/vfs"
 )
 
-// likeMounts makes clients as patient as `dfs mount` does.
+// likeMounts gives clients the timeouts of `dfs mount`.
 func likeMounts(c *client.Config) { c.AckTimeout, c.OpTimeout = mountAckTimeout, 10*time.Minute }
 
-// held is the slowest of some operations.
+// held records the highest latency of some operations.
 type held struct {
 	what  string
 	limit time.Duration
@@ -46,12 +46,12 @@ func (h *held) check(t *testing.T) {
 	}
 }
 
-// stallScenario strikes the chunkserver of each replica of a file in turn while programs write it,
-// read what they have written, and read what is older.
+// stallScenario injects a fault into each replica's chunkserver in turn, while programs write the
+// file, read their own writes, and read older data.
 func stallScenario(ctx context.Context, t *testing.T, cl *Cluster, size int, writer, reader time.Duration, strike, undo func(i int)) {
 	c := cl.dial(ctx, t)
 	for victim := range positions() {
-		time.Sleep(5 * time.Second) // everybody is back
+		time.Sleep(5 * time.Second) // all servers are back
 		path, old := fmt.Sprintf("/written-%d", victim), fmt.Sprintf("/old-%d", victim)
 		want := pattern(dfs.MiB, uint64(victim))
 		mustWriteFile(ctx, t, c, path, want)
@@ -136,8 +136,8 @@ func stallScenario(ctx context.Context, t *testing.T, cl *Cluster, size int, wri
 
 func formatSize(n int) string { return fmt.Sprintf("%d KiB at a time", n/dfs.KiB) }
 
-// TestFrozenChunkserver: one that stops without a word holds writers up for three seconds at most,
-// wherever it stands in the chain, and hardly anybody who reads what is committed.
+// TestFrozenChunkserver: a frozen chunkserver stalls writers for at most three seconds, at any
+// position in the chain, and barely delays reads of committed data.
 func TestFrozenChunkserver(t *testing.T) {
 	suite.Long(t)
 	for _, size := range []int{4 * dfs.KiB, 256 * dfs.KiB} { // to all at once, and along the chain
@@ -148,7 +148,7 @@ func TestFrozenChunkserver(t *testing.T) {
 	}
 }
 
-// TestKilledChunkserver: one whose process is gone holds nobody up.
+// TestKilledChunkserver: a killed chunkserver stalls no client.
 func TestKilledChunkserver(t *testing.T) {
 	suite.Long(t)
 	for _, size := range []int{4 * dfs.KiB, 256 * dfs.KiB} {
@@ -221,8 +221,8 @@ func TestWritesWaitForChunkservers(t *testing.T) {
 	})
 }
 
-// TestRoomAfterRemoval: on full disks, what is removed makes room within seconds, although deleted
-// chunks are kept for a minute otherwise.
+// TestRoomAfterRemoval: on full disks, a removal frees space within seconds, although garbage is
+// otherwise kept for a minute.
 func TestRoomAfterRemoval(t *testing.T) {
 	cfg := Config{
 		Chunkservers: 3, Client: likeMounts,
@@ -232,7 +232,7 @@ func TestRoomAfterRemoval(t *testing.T) {
 		for i := range 3 {
 			cl.Disk(i).(*vfs.Mem).SetCapacity(40 * dfs.MiB)
 		}
-		time.Sleep(2 * time.Second) // heartbeats tell of it
+		time.Sleep(2 * time.Second) // heartbeats report it
 		c := cl.dial(ctx, t)
 		n, err := 0, error(nil)
 		for ; err == nil; n++ {
@@ -259,8 +259,8 @@ func TestRoomAfterRemoval(t *testing.T) {
 	})
 }
 
-// TestExpelledChunkserver: one that is expelled while its process goes on holds writers up little
-// longer than one that is frozen.
+// TestExpelledChunkserver: a chunkserver that is expelled while it runs stalls writers little
+// longer than a frozen one.
 func TestExpelledChunkserver(t *testing.T) {
 	for victim, size := range []int{4 * dfs.KiB, 256 * dfs.KiB} { // to all at once, and along the chain
 		t.Run(fmt.Sprintf("%s, %s", positions()[victim], formatSize(size)), func(t *testing.T) {

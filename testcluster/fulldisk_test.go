@@ -18,10 +18,10 @@ import (
 	"dfs/master"
 )
 
-// TestMasterOnAFullDisk fills a master's disk: nearly, with the default limit, and then to the last
-// byte. Badger writes through memory maps, where a full disk ends the process (SIGBUS); so the
-// master takes nothing new long before, and at last no change at all, goes on reading, and can be
-// stopped. It does not start on a disk without any room.
+// TestMasterOnAFullDisk fills a master's disk, first nearly, with the default limit, and then
+// completely. Badger writes through memory maps, where a full disk kills the process (SIGBUS). So
+// the master refuses new data long before that, and finally all changes, but still serves reads and
+// can be stopped. It does not start on a completely full disk.
 func TestMasterOnAFullDisk(t *testing.T) {
 	suite.Long(t)
 	disk := t.TempDir()
@@ -64,7 +64,7 @@ func TestMasterOnAFullDisk(t *testing.T) {
 		wantErr(t, "create on a full disk", c.WriteFile(ctx, "/g", data, 0o644), dfserr.ErrNoSpace, disk)
 		wantErr(t, "remove on a full disk", c.Remove(ctx, "/f0"), dfserr.ErrNoSpace, disk)
 		reads()
-		check(t, cl.KillMaster(ctx)) // the store writes when it is closed: the ballast makes room
+		check(t, cl.KillMaster(ctx)) // the store writes on close, which releasing the ballast allows
 		if balls, err := filepath.Glob(filepath.Join(disk, "master", "BALLAST*")); err != nil || len(balls) != 0 {
 			t.Fatalf("ballast %v, %v", balls, err)
 		}
@@ -80,7 +80,7 @@ func TestMasterOnAFullDisk(t *testing.T) {
 	})
 }
 
-// fill lengthens a file until no more than so many bytes of its disk are left.
+// fill grows a file until its disk has at most left bytes free.
 func fill(t *testing.T, path string, left int64) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)

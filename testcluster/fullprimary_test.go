@@ -14,8 +14,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestFullPrimary: one disk is full, and the others have room. Files whose chunks that server
-// orders the writes of can be written on, and read.
+// TestFullPrimary: one disk is full and the others are not. Files whose primary is on that disk
+// stay writable and readable.
 func TestFullPrimary(t *testing.T) {
 	for _, servers := range []int{4, 3} {
 		t.Run(fmt.Sprint(servers), func(t *testing.T) {
@@ -43,7 +43,7 @@ func TestFullPrimary(t *testing.T) {
 				if r := atRest(t, c, 5*time.Minute); servers == 4 && r.UnderReplicated > 0 {
 					t.Errorf("%d chunks lack replicas", r.UnderReplicated)
 				}
-				for _, d := range disks { // now nobody has room
+				for _, d := range disks { // now all disks are full
 					capacity, free, err := d.Usage()
 					check(t, err)
 					d.SetCapacity(capacity - free + 10*dfs.KiB)
@@ -60,9 +60,8 @@ func TestFullPrimary(t *testing.T) {
 	}
 }
 
-// TestNothingWritten: files are made while the disks become full, so that some chunks have no
-// replica on any disk. When the chunkservers have been killed and there is room, nothing is
-// missing.
+// TestNothingWritten: files are created while the disks fill up, so that some chunks have no
+// replica on any disk. After the chunkservers restart with free space, no chunk counts as missing.
 func TestNothingWritten(t *testing.T) {
 	disks, on := disksOf(3, vfs.NewMem)
 	forWeeks(t, Config{Chunkservers: 3, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {

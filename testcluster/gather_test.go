@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestGatherHurriedByOthers: a small write that is kept back leaves at once when another client
-// wants the file (docs/adr/0046-together.md).
+// TestGatherHurriedByOthers: a small write that is delayed for batching is sent at once when
+// another client wants the file (docs/adr/0046-together.md).
 func TestGatherHurriedByOthers(t *testing.T) {
 	for name, writes := range map[string]int{"nothing kept back": 1, "one kept back": 2} {
 		t.Run(name, func(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// While a file is guarded, no way to change its bytes is open to others, not through a file that
-// they had open and had written, either.
+// While a file has a guarded lock, other clients cannot change its data in any way, even through a
+// handle that they have already written to.
 func TestGuardBindsAll(t *testing.T) {
 	for _, size := range []int{100, dfs.MiB} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
@@ -46,14 +46,14 @@ func TestGuardBindsAll(t *testing.T) {
 					_, err = l.File().WriteAt(x, 0)
 					check(t, errors.Join(err, held.Err(), l.Unlock()))
 					wantErr(t, "the context of a lock that was given up", context.Cause(held), context.Canceled)
-					_ = f.Close() // it may say the same again
+					_ = f.Close() // it may repeat the error
 				}
 			})
 		})
 	}
 }
 
-// What a client without the lock had on its way when another got it never arrives.
+// A write that was in flight when another client took the guarded lock never takes effect.
 func TestLateWriteMeetsAGuard(t *testing.T) {
 	lateWrites(t, Config{}, 3*dfs.MiB, 20*time.Second, func(l *late) {
 		_, _, err := l.b.Lock(l.ctx, "/f")
@@ -93,7 +93,7 @@ func TestGuardIsLost(t *testing.T) {
 			t.Errorf("tokens %d, then %d", l.Token(), taken.Token())
 		}
 
-		// A waiter gets the lock of the file that has the path when its turn comes.
+		// A waiter locks the file that has the path at the time of the grant.
 		got := make(chan *client.Lock)
 		go func() {
 			third, _, _ := c.Lock(ctx, "/f")

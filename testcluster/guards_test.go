@@ -15,10 +15,10 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// Rules that hold for programs with the SDK as the kernel has them for those in a mount.
+// Tests that the SDK enforces the rules that the kernel enforces on a mount.
 
-// TestReadersDateNothing: who may only read a file cannot date its last access into the future,
-// after which nobody's reading shows any more.
+// TestReadersDateNothing: a user who may only read a file cannot set its access time to the future,
+// which would hide all later reads.
 func TestReadersDateNothing(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.WriteFile(t.Context(), "/f", []byte("x"), 0o644))
@@ -62,8 +62,8 @@ func TestWritesDropCapabilities(t *testing.T) {
 	}
 }
 
-// TestLinksToOthersFiles: a name for somebody else's file that one may not write is refused, as the
-// kernel of a mount refuses it (fs.protected_hardlinks).
+// TestLinksToOthersFiles: a hard link to another user's file is refused without write permission,
+// as the kernel refuses it on a mount (fs.protected_hardlinks).
 func TestLinksToOthersFiles(t *testing.T) {
 	g := newGuarded(t)
 	asAnn, asBob := g.as("ann", auth.AllButRoot(), ann, false), g.as("bob", auth.AllButRoot(), bob, false)
@@ -78,8 +78,8 @@ func TestLinksToOthersFiles(t *testing.T) {
 	}
 }
 
-// TestRemoveAllStopsAtOthers: who removes a directory with all that is in it needs the permission
-// for that in each directory below, as 'rm -r' in a mount does, and 'hdfs dfs -rm -r'.
+// TestRemoveAllStopsAtOthers: a recursive removal needs permission in every subdirectory, like 'rm
+// -r' on a mount and 'hdfs dfs -rm -r'.
 func TestRemoveAllStopsAtOthers(t *testing.T) {
 	g := newGuarded(t)
 	asAnn, asBob := g.as("ann", auth.AllButRoot(), ann, false), g.as("bob", auth.AllButRoot(), bob, false)
@@ -101,8 +101,8 @@ func TestRemoveAllStopsAtOthers(t *testing.T) {
 	}
 }
 
-// TestLinksInStickyDirectories: root, who writes a file in a directory that is everybody's, as "/"
-// is, does not write where a link of somebody else's leads, as the kernel of a mount refuses it
+// TestLinksInStickyDirectories: when root writes a file in a sticky world-writable directory such
+// as "/", it does not follow another user's symbolic link, as the kernel does not on a mount
 // (fs.protected_symlinks).
 func TestLinksInStickyDirectories(t *testing.T) {
 	g := newGuarded(t)
@@ -117,8 +117,8 @@ func TestLinksInStickyDirectories(t *testing.T) {
 	}
 }
 
-// TestCapabilitiesOfMachines: what a process may do by its capabilities counts over the users for
-// whom its machine may ask, and gives nobody rights on other machines.
+// TestCapabilitiesOfMachines: a process's capabilities apply only to the users for whom its machine
+// may act, and grant nothing on other machines.
 func TestCapabilitiesOfMachines(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.Chmod(t.Context(), "/", 0o777))

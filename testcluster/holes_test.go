@@ -9,8 +9,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestHoles writes a file of three chunks with gaps, punches and fills it, through two handles, and
-// compares what the master says of its holes after each close.
+// TestHoles writes a sparse file of three chunks, and punches and fills it through two handles.
+// After each close it checks the master's count of holes.
 func TestHoles(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)

@@ -10,8 +10,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// insider calls a master by itself, as a machine that may ask for everybody but root, and has the
-// right to change names in a directory of its own.
+// insider makes raw calls to a master, as a machine that may act for all users but root. It holds a
+// delegation on a directory of its own.
 type insider struct {
 	*guarded
 	master  dfsv1.MasterClient
@@ -61,8 +61,8 @@ func (in *insider) creates(name string, inode uint64) *dfsv1.NameChange {
 	}
 }
 
-// TestPermitsOfRefusedChanges: who says that it makes a file gets a permit only for one that it has
-// made.
+// TestPermitsOfRefusedChanges: a client that reports a create gets a permit only if it really
+// created the file.
 func TestPermitsOfRefusedChanges(t *testing.T) {
 	in := newInsider(t)
 	info, err := in.root.Stat(t.Context(), "/closed/f")
@@ -80,8 +80,8 @@ func TestPermitsOfRefusedChanges(t *testing.T) {
 	}
 }
 
-// TestChangesThatFollow: whoever makes a file and records its length in one request is nobody else
-// for that, though the file is not there yet when the request is looked at.
+// TestChangesThatFollow: if one request creates a file and records its length, the second change is
+// authorized as the same caller, although the file does not exist yet when the request is checked.
 func TestChangesThatFollow(t *testing.T) {
 	in := newInsider(t)
 	reply := in.change([]*dfsv1.NameChange{in.creates("mine", in.numbers), {
@@ -97,8 +97,8 @@ func TestChangesThatFollow(t *testing.T) {
 	}
 }
 
-// TestLinksBehind: whoever says that it has linked a file behind gets no name for one that none of
-// its users may write.
+// TestLinksBehind: a write-back link is refused for a file that none of the machine's users may
+// write.
 func TestLinksBehind(t *testing.T) {
 	in := newInsider(t)
 	in.must(in.root.WriteFile(t.Context(), "/f", []byte("to read"), 0o644))
@@ -115,8 +115,8 @@ func TestLinksBehind(t *testing.T) {
 	}
 }
 
-// TestListedOnly: who may list a directory and not pass it reads names there, and gets at nothing
-// behind them.
+// TestListedOnly: a user who may list a directory but not search it gets the names, and no access
+// to their inodes.
 func TestListedOnly(t *testing.T) {
 	in := newInsider(t)
 	in.must(in.root.Chmod(t.Context(), "/closed", 0o744))
@@ -138,8 +138,7 @@ func TestListedOnly(t *testing.T) {
 	}
 }
 
-// TestMadeBefore: who makes a file that is there already, and does not open it, gets at nothing in
-// it.
+// TestMadeBefore: creating an existing file without opening it gives no access to its data.
 func TestMadeBefore(t *testing.T) {
 	in := newInsider(t)
 	in.must(in.root.WriteFile(t.Context(), "/big", make([]byte, 100_000), 0o600))
@@ -156,8 +155,8 @@ func TestMadeBefore(t *testing.T) {
 	}
 }
 
-// TestOpenedToRun: who opens a file neither for reading nor for writing, as a mount does to run it,
-// gets at what is in it if it may be run.
+// TestOpenedToRun: an open for neither reading nor writing, which a mount uses for exec, gives
+// access to the data if the file is executable.
 func TestOpenedToRun(t *testing.T) {
 	in := newInsider(t)
 	for _, c := range []struct {
@@ -181,8 +180,8 @@ func TestOpenedToRun(t *testing.T) {
 	}
 }
 
-// TestChangesBesideRefusedOnes: a change of names that may not be made leaves the others of its
-// request alone: their programs have been told that they are done.
+// TestChangesBesideRefusedOnes: a refused directory operation does not affect the others in its
+// request, because they have already returned to their programs.
 func TestChangesBesideRefusedOnes(t *testing.T) {
 	in := newInsider(t)
 	in.must(in.root.WriteFile(t.Context(), "/roots", []byte("root's"), 0o644))

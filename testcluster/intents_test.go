@@ -11,9 +11,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestClosedFilesOutliveTheClient cuts a client off at the moment at which it is told that a file
-// is closed, and before the master is told of it. Whatever happens then, others find what was
-// closed.
+// TestClosedFilesOutliveTheClient partitions a client right after a close returns, before the file
+// is committed. Whatever happens next, other clients find the closed file.
 func TestClosedFilesOutliveTheClient(t *testing.T) {
 	suite.Long(t)
 	for what, then := range map[string]func(w *alone){
@@ -87,8 +86,8 @@ func TestClosedFilesOutliveTheClient(t *testing.T) {
 	}
 }
 
-// TestClosedFilesOutliveClientAndLeader: of three masters the one that leads ends together with the
-// client, right after a close has returned. Nothing is missing at the others.
+// TestClosedFilesOutliveClientAndLeader: the leader of three masters dies together with the client,
+// right after a close has returned. The other masters lack nothing.
 func TestClosedFilesOutliveClientAndLeader(t *testing.T) {
 	suite.Long(t)
 	for _, size := range []int{1, 4 * dfs.KiB, 20_000, dfs.MiB} {
@@ -116,8 +115,8 @@ func (w *alone) restartMaster() {
 	w.must(w.cl.StartMaster(w.ctx))
 }
 
-// TestSlowClientTellsTwice has the master make what a client is slow to tell, which it tells
-// afterwards all the same, and goes on with.
+// TestSlowClientTellsTwice has the master commit the intents of a slow client. The client later
+// sends the same changes, and continues normally.
 func TestSlowClientTellsTwice(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *alone) {
 		f := w.file(w.home, "x")
@@ -143,11 +142,11 @@ func TestSlowClientTellsTwice(t *testing.T) {
 	})
 }
 
-// whole makes a file of more bytes than an inode holds with one write, which is on its way when it
-// returns.
+// whole creates a file that is too large to be inline, with one write that is still in flight when
+// it returns.
 func (w *alone) whole(name string, n int) *client.File {
 	w.t.Helper()
-	for again := range 2 { // until the client knows that the chunkservers have room
+	for again := range 2 { // until the client knows that the chunkservers have free space
 		f := w.file(w.home, fmt.Sprint(name, again))
 		begun := time.Now()
 		_, err := f.WriteBehindAt(pattern(n, 3), 0)
@@ -216,9 +215,9 @@ func TestWholeFileWithoutChunkservers(t *testing.T) {
 	}
 }
 
-// TestOutgrownWhileIntentsAreLeft has a file outgrow its inode while its first bytes are being left
-// as an intent, with another file that is closed. Others empty it and write to it, and nothing may
-// come after that.
+// TestOutgrownWhileIntentsAreLeft: a file outgrows its inode while its first bytes are being logged
+// as an intent, along with another, closed file. Other clients then truncate and write it, and no
+// earlier write may be applied after that.
 func TestOutgrownWhileIntentsAreLeft(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *alone) {
 		shared := w.mkdir(w.b, dfs.RootInode, "shared")
@@ -252,9 +251,9 @@ func TestOutgrownWhileIntentsAreLeft(t *testing.T) {
 	})
 }
 
-// TestLateIntents has a client leave intents after it has lost the right that they need, and tell
-// of the changes only when the master has had time to make the intents: they are lost, and it has
-// to hear of that.
+// TestLateIntents has a client log intents after it has lost the delegation that they need, and
+// send the changes only after the master has had time to commit the intents. The changes are lost,
+// and the client must learn that.
 func TestLateIntents(t *testing.T) {
 	withHome(t, 30*time.Second, func(w *alone) {
 		lose := &fault{"ChangeNames", rpc.Fault{DropRequest: true}}

@@ -14,14 +14,15 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// kernel keeps the names of directories as that of a mount does. It is a client.NameHolder.
+// kernel caches the dentries of directories, as the kernel of a mount does. It is a
+// client.NameHolder.
 type kernel struct {
 	t client.Inodes
 
 	mu     sync.Mutex
 	names  map[dfs.InodeID]keptName
 	asked  int
-	locked time.Duration // it takes so long to forget a name
+	locked time.Duration // how long it takes to invalidate a name
 }
 
 type keptName struct {
@@ -36,7 +37,7 @@ func newKernel(t client.Inodes) *kernel {
 	return k
 }
 
-// kept returns the directory that it takes a name for without asking, 0 for none.
+// kept returns the cached directory for a name, or 0 if there is none.
 func (k *kernel) kept(parent dfs.InodeID, name string) dfs.InodeID {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -48,7 +49,7 @@ func (k *kernel) kept(parent dfs.InodeID, name string) dfs.InodeID {
 	return 0
 }
 
-// lookup returns what a name stands for, 0 if it is absent.
+// lookup returns a name's inode, or 0 if the name is absent.
 func (k *kernel) lookup(ctx context.Context, who client.Caller, parent dfs.InodeID, name string) (dfs.InodeID, error) {
 	if dir := k.kept(parent, name); dir != 0 {
 		return dir, nil
@@ -65,7 +66,7 @@ func (k *kernel) lookup(ctx context.Context, who client.Caller, parent dfs.Inode
 	return a.Inode, err
 }
 
-// changed says that its own client has changed a name.
+// changed records that the kernel's own client has changed a name.
 func (k *kernel) changed(parent dfs.InodeID, name string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -109,7 +110,7 @@ func (k *kernel) lock(d time.Duration) {
 	k.locked = d
 }
 
-// keeping has the kernel of client a keep the name of "/home/d", which client b has made.
+// keeping makes client a's kernel cache the name "/home/d", which client b has created.
 func (w *alone) keeping() (*kernel, dfs.InodeID) {
 	w.t.Helper()
 	k, dir := newKernel(w.a), w.mkdir(w.b, w.home, "d")
@@ -129,8 +130,8 @@ func (w *alone) keep(k *kernel, dir dfs.InodeID) {
 	w.t.Fatal("the name is never kept")
 }
 
-// TestNameIsForgottenFirst takes the name of a directory away in every way, whatever has happened
-// to the client whose kernel has it. When that has returned, the kernel has it no more.
+// TestNameIsForgottenFirst removes a directory's name in every way, and in every state of the
+// client whose kernel caches it. When the operation returns, that kernel has dropped the name.
 func TestNameIsForgottenFirst(t *testing.T) {
 	name := []byte("d")
 	changes := map[string]func(w *alone) error{
@@ -153,7 +154,7 @@ func TestNameIsForgottenFirst(t *testing.T) {
 	}{
 		"leased": {func(*alone, *kernel, dfs.InodeID) {}, atOnce},
 		"its lease has ended, and another has worked there": {func(w *alone, _ *kernel, dir dfs.InodeID) {
-			w.mkdir(w.b, w.home, "beside") // each of these asks for a right
+			w.mkdir(w.b, w.home, "beside") // each of these requests a delegation
 			for _, in := range []dfs.InodeID{dir, w.home} {
 				_, err := w.b.Make(w.ctx, nobody, in, []byte("f"), client.NewNode{Mode: 0o100644})
 				w.must(errors.Join(err, w.b.Remove(w.ctx, nobody, in, []byte("f"), false)))
@@ -189,7 +190,8 @@ func TestNameIsForgottenFirst(t *testing.T) {
 	}
 }
 
-// A kernel that forgets a name unmounts what is below it. So nobody is asked for one that stays.
+// Invalidating a name unmounts whatever is below it, so a name that does not change must not be
+// recalled.
 func TestNameThatStays(t *testing.T) {
 	withHome(t, time.Minute, func(w *alone) {
 		k, dir := w.keeping()
@@ -213,8 +215,8 @@ func TestNameThatStays(t *testing.T) {
 	})
 }
 
-// The master is replaced between its question and the change. The kernel has the name again by the
-// time that the next one is asked.
+// The leader changes between the recall and the change. The kernel has cached the name again by the
+// time the next leader gets the request.
 func TestNewMasterBetweenQuestionAndChange(t *testing.T) {
 	withHomeAt(t, 3, time.Minute, func(w *alone) {
 		k, _ := w.keeping()
@@ -240,7 +242,7 @@ func TestNewMasterBetweenQuestionAndChange(t *testing.T) {
 	})
 }
 
-// A client that is cut off gives no name that outlasts its trust.
+// A partitioned client gives its kernel no name that stays valid beyond its cache lease.
 func TestNamesEndWithTrust(t *testing.T) {
 	withHome(t, time.Minute, func(w *alone) {
 		_, dir := w.keeping()

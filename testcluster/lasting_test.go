@@ -22,11 +22,11 @@ import (
 	"dfs/master"
 )
 
-// Trouble that lasts, or comes again and again, and costs nothing.
+// Tests of long-lasting or recurring faults, which must lose nothing.
 
-// TestOutageWhileAReplicaJoins: the power fails just when a new replica has joined and has not got
-// the last writes yet. Its server, and another one, are back some minutes before the others. What
-// was synced must be there when all are back.
+// TestOutageWhileAReplicaJoins: the power fails just after a new replica has joined, before it has
+// the last writes. Its server and one other return minutes before the rest. All synced data must be
+// there once all are back.
 func TestOutageWhileAReplicaJoins(t *testing.T) {
 	var slow, hold atomic.Bool
 	var copies atomic.Int64
@@ -58,7 +58,7 @@ func TestOutageWhileAReplicaJoins(t *testing.T) {
 		for copies.Load() == 0 {
 			time.Sleep(100 * time.Millisecond)
 		}
-		write(ctx, t, c, "/f", now, true) // the copy is made, and the master has not heard of it
+		write(ctx, t, c, "/f", now, true) // the copy is complete, but the master does not know yet
 		hold.Store(true)
 		var joined []int
 		for joined = on(); len(joined) < 3 || slices.Contains(joined, first[2]); joined = on() {
@@ -93,8 +93,8 @@ func TestOutageWhileAReplicaJoins(t *testing.T) {
 	})
 }
 
-// TestRackFlaps: the switch of one of two racks fails for two minutes, again and again. In the end
-// everything is in order, in both racks.
+// TestRackFlaps: the switch of one of two racks repeatedly fails for two minutes. In the end all
+// chunks are healthy and span both racks.
 func TestRackFlaps(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 6, Chunkserver: func(i int, c *chunkserver.Config) { c.Rack = fmt.Sprint("rack-", i%2) }}
@@ -155,8 +155,8 @@ func TestRackFlaps(t *testing.T) {
 	})
 }
 
-// TestOneClientBehindAFirewall: one client of many does not reach one chunkserver. That must not
-// cost the others' files replicas again and again.
+// TestOneClientBehindAFirewall: one of many clients cannot reach one chunkserver. That must not
+// make other clients' files lose replicas repeatedly.
 func TestOneClientBehindAFirewall(t *testing.T) {
 	suite.Long(t)
 	var copies atomic.Int64
@@ -196,7 +196,7 @@ func TestOneClientBehindAFirewall(t *testing.T) {
 }
 
 // TestFullClusterAfterRebalance: all disks are full, a chunkserver is added, and the cluster is
-// rebalanced. Files that are there already can be written on.
+// rebalanced. Existing files are then writable.
 func TestFullClusterAfterRebalance(t *testing.T) {
 	suite.Long(t)
 	var small [5]*vfs.Mem
@@ -243,8 +243,8 @@ func TestFullClusterAfterRebalance(t *testing.T) {
 	})
 }
 
-// TestSmallFilesComeAndGo makes and removes small files again and again, of which a few stay. The
-// room of the others is free again, also of those that were in packs.
+// TestSmallFilesComeAndGo repeatedly creates small files and removes most of them. Their space is
+// freed, including that of replicas in packs.
 func TestSmallFilesComeAndGo(t *testing.T) {
 	suite.Long(t)
 	const rounds, files, size = 6, 50, 40_000
@@ -273,8 +273,8 @@ func TestSmallFilesComeAndGo(t *testing.T) {
 	})
 }
 
-// TestFailedStepRests: a replica that cannot be given up yet is tried again once a second, however
-// often the master has reason to look at its chunk. The failure itself can be such a reason.
+// TestFailedStepRests: dropping a replica is retried only once a second, however often the master
+// re-examines its chunk. The failure itself can trigger such an examination.
 func TestFailedStepRests(t *testing.T) {
 	var failing atomic.Bool
 	var tries atomic.Int64
@@ -282,7 +282,7 @@ func TestFailedStepRests(t *testing.T) {
 		if !failing.Load() || !strings.HasSuffix(method, "/Activate") {
 			return rpc.Fault{}
 		}
-		return rpc.Fault{DropRequest: tries.Add(1) < 100} // else a master that does not rest would never end
+		return rpc.Fault{DropRequest: tries.Add(1) < 100} // otherwise a master that does not back off would spin for ever
 	}}
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)

@@ -16,10 +16,10 @@ import (
 	"dfs/master"
 )
 
-// What a client has sent may arrive when others have its place: held up in a switch, or in a
-// machine that stops for a while. Here that is a long way to the chunkservers.
+// A client's request may arrive after another client has taken over, because a switch or a paused
+// machine delayed it. These tests simulate that with high latency to the chunkservers.
 
-// late is a file that client a has written to and locked. Then its frames take long to arrive.
+// late is a file that client a has written and locked, before its frames start to be delayed.
 type late struct {
 	t         *testing.T
 	ctx       context.Context
@@ -34,9 +34,9 @@ type late struct {
 
 const lateText, ownText = "A, TOO LATE", "B's own    "
 
-// lateScenario has client a write to the first and the last chunk of a file under a lock; the bytes
-// arrive only after so long. Meanwhile the lock passes to client b by what pass does, and b writes
-// to the same places. What b has written stays.
+// lateScenario has client a write to the first and the last chunk of a file under a lock, with the
+// bytes delayed by arriveAfter. Meanwhile pass transfers the lock to client b, which writes to the
+// same offsets. b's writes must survive.
 func lateScenario(t *testing.T, cfg Config, size int64, arriveAfter time.Duration, pass func(l *late)) {
 	t.Helper()
 	lateWrites(t, cfg, size, arriveAfter, pass, func(ctx context.Context, f *client.File) {
@@ -79,7 +79,7 @@ func lateWrites(t *testing.T, cfg Config, size int64, arriveAfter time.Duration,
 	})
 }
 
-// begin has client a write what arrives late.
+// begin has client a start the delayed writes.
 func (l *late) begin(after time.Duration) {
 	for i := range l.cl.Chunkservers() {
 		l.cl.Net.SetDelay(ClientHost(0), ChunkserverHost(i), after)
@@ -95,7 +95,7 @@ func (l *late) begin(after time.Duration) {
 	time.Sleep(10 * time.Millisecond) // they have left
 }
 
-// giveUp ends those writes as a signal does that kills a program.
+// giveUp cancels those writes, as killing the program would.
 func (l *late) giveUp() {
 	l.cancel()
 	l.underWay.Wait()
@@ -120,8 +120,8 @@ func (l *late) wantOwn(when string) {
 	check(l.t, fresh.Close())
 }
 
-// TestLateWriteOfAFormerHolder: what a client has sent under a lock takes no effect once another
-// has the lock, however that came about.
+// TestLateWriteOfAFormerHolder: a write sent under a lock has no effect once another client holds
+// the lock, however the lock was transferred.
 func TestLateWriteOfAFormerHolder(t *testing.T) {
 	const size = 3 * dfs.MinChunkSize
 	cut := func(l *late) { l.cl.Net.Cut(MasterHost, ClientHost(0)) }
@@ -189,13 +189,13 @@ func TestLateWriteOfAFormerWriter(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			lateWrites(t, Config{}, 3*dfs.MinChunkSize, 10*time.Second, func(l *late) {
 				l.giveUp()
-				_ = end(l) // it may tell of the write
+				_ = end(l) // it may report the write error
 			}, func(context.Context, *client.File) {})
 		})
 	}
 }
 
-// TestLateWriteAfterACut: what was cut off by another client does not come back.
+// TestLateWriteAfterACut: a late write does not restore data that another client has truncated.
 func TestLateWriteAfterACut(t *testing.T) {
 	const size = 3 * dfs.MinChunkSize
 	for name, length := range map[string]int64{"within the chunk": size - 1000, "with its chunk": 1000} {
@@ -231,8 +231,8 @@ func TestLateWriteAfterACut(t *testing.T) {
 	}
 }
 
-// TestLateCallOfAFormerSession: a call to the master that arrives after its session has ended does
-// nothing to a file that has got the name since.
+// TestLateCallOfAFormerSession: a call that reaches the master after its session has ended does not
+// affect a file that has since taken the name.
 func TestLateCallOfAFormerSession(t *testing.T) {
 	calls := map[string]func(ctx context.Context, c *client.Client) error{
 		"remove":   func(ctx context.Context, c *client.Client) error { return c.Remove(ctx, "/f") },
@@ -266,8 +266,8 @@ func TestLateCallOfAFormerSession(t *testing.T) {
 	}
 }
 
-// TestLateStreamOfAFormerHolder: what a BufferedWriter has taken under a lock is in the file before
-// another has the lock, or never.
+// TestLateStreamOfAFormerHolder: data that a BufferedWriter accepted under a lock reaches the file
+// before another client gets the lock, or never.
 func TestLateStreamOfAFormerHolder(t *testing.T) {
 	suite.Long(t)
 	passes := map[string]func(ctx, ended context.Context, cl *Cluster, f *client.File){
@@ -325,8 +325,8 @@ func TestLateStreamOfAFormerHolder(t *testing.T) {
 	}
 }
 
-// TestLateWriteThatNeverLeft: one that has waited behind a failed write is not sent once it was
-// given up, although the master names a configuration in the end.
+// TestLateWriteThatNeverLeft: a write that was queued behind a failed one is not sent after it was
+// cancelled, even though the master finally returns a configuration.
 func TestLateWriteThatNeverLeft(t *testing.T) {
 	var answer chan struct{}
 	cfg := Config{Chunkservers: 3, Client: func(c *client.Config) { c.OpTimeout, c.CallTimeout = 10*time.Minute, 5*time.Minute }}
@@ -368,11 +368,12 @@ func TestLateWriteThatNeverLeft(t *testing.T) {
 		time.Sleep(time.Minute)
 		l.wantOwn("in the end")
 		check(t, errors.Join(l.fb.Close(), l.b.Close()))
-		_ = l.a.Close() // it may tell of the writes again
+		_ = l.a.Close() // it may report the write errors again
 	})
 }
 
-// TestLateCutOfAFormerHolder: a cut by inode, as a mount makes it, is not made in the next session.
+// TestLateCutOfAFormerHolder: a truncation by inode, as a mount sends it, is not retried in the
+// next session.
 func TestLateCutOfAFormerHolder(t *testing.T) {
 	patient := func(c *client.Config) { c.OpTimeout = 10 * time.Minute }
 	inMemory(t, Config{Chunkservers: 3, Client: patient}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -397,10 +398,10 @@ func TestLateCutOfAFormerHolder(t *testing.T) {
 }
 
 // TestLateChangeOfAFormerHolder: a program is killed while it changes the length of a file that it
-// has locked. Once another has the lock nothing changes any more.
+// has locked. Nothing changes once another client holds the lock.
 func TestLateChangeOfAFormerHolder(t *testing.T) {
 	changes := map[string]struct {
-		from string // what is under way there is slow
+		from string // the host whose traffic is delayed
 		do   func(ctx context.Context, f *client.File) error
 	}{
 		// The master still asks chunkservers how long the file is.

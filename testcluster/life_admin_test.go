@@ -20,10 +20,9 @@ import (
 	"dfs/master/backup"
 )
 
-// What operators do.
+// Operator events.
 
-// masterRestarts and upgrade: the second restarts the chunkservers, too, each when the one before
-// is there again.
+// masterRestarts restarts the master. upgrade also does a rolling restart of the chunkservers.
 func (l *life) masterRestarts(ctx context.Context) {
 	l.must(l.cl.KillMaster(ctx))
 	time.Sleep(time.Duration(l.rng.IntN(20)) * time.Second)
@@ -39,7 +38,7 @@ func (l *life) upgrade(ctx context.Context) {
 	}
 }
 
-// drain begins to empty a chunkserver, or has the one that is being emptied go on as before.
+// drain starts to drain a chunkserver, or cancels the current drain.
 func (l *life) drain(ctx context.Context) {
 	r, err := l.admin.ClusterReport(ctx)
 	l.must(err)
@@ -72,7 +71,7 @@ func (l *life) setReplication(ctx context.Context) {
 	}
 }
 
-// oneReplica has some files get along with one replica for a while, in which nothing else happens.
+// oneReplica reduces some files to one replica for a while, during which no other event happens.
 func (l *life) oneReplica(ctx context.Context) {
 	l.closeGate(ctx)
 	defer l.pause.open()
@@ -87,9 +86,10 @@ func (l *life) oneReplica(ctx context.Context) {
 	}
 }
 
-// gone switches a machine off for good, and waits until everything it had is elsewhere.
+// gone switches a machine off permanently, and waits until its replicas have been re-created
+// elsewhere.
 func (l *life) gone(ctx context.Context) (i int, id dfs.ServerID) {
-	if l.full.Load() { // beside a machine that is being drained, too few would have room
+	if l.full.Load() { // with another machine draining, too few would have free space
 		l.diskFull(ctx)
 	}
 	l.rest(ctx)
@@ -144,8 +144,8 @@ func (l *life) replace(ctx context.Context) {
 	l.switchOn(ctx, i)
 }
 
-// cloned has a copy of a machine try to get in from another address, for some time in which the
-// original is restarted.
+// cloned has a clone of a machine try to register from another address, while the original is
+// restarted.
 func (l *life) cloned(ctx context.Context) {
 	l.comeBack(ctx, true)
 	i := l.rng.IntN(lifeMachines)
@@ -165,7 +165,7 @@ func (l *life) cloned(ctx context.Context) {
 	}
 	clones.configure(&c)
 	l.switchOn(ctx, i)
-	time.Sleep(2 * time.Minute) // before that nobody could tell which is the copy
+	time.Sleep(2 * time.Minute) // before that, the master could not tell which is the clone
 	clone, err := chunkserver.New(c)
 	l.must(err)
 	defer clone.Kill()
@@ -200,7 +200,7 @@ func (l *life) chunksOf(ctx context.Context) map[*lifeFile][]dfs.ChunkID {
 	return all
 }
 
-// backUp takes a backup, or has the master go on from the last one.
+// backUp takes a backup, or restores the last one.
 func (l *life) backUp(ctx context.Context) {
 	l.comeBack(ctx, true)
 	l.closeGate(ctx)
@@ -217,8 +217,8 @@ func (l *life) backUp(ctx context.Context) {
 	l.must(from.Take(ctx, &l.backup.text))
 }
 
-// restore is what operations.md says of a master's disk that is lost. What is in chunks that the
-// backup knows is there as of now; names are as of then.
+// restore follows operations.md for a lost master disk. Chunks that the backup knows have their
+// current data; names are as of the backup.
 func (l *life) restore(ctx context.Context) {
 	l.say("the master is restored")
 	then, now := l.backup, l.chunksOf(ctx)
@@ -252,8 +252,8 @@ func (l *life) restore(ctx context.Context) {
 	}
 }
 
-// restored looks at a file after a restore. then and now are its chunks at the backup and before
-// the restore.
+// restored checks a file after a restore. then and now are its chunks at the backup and before the
+// restore.
 func (l *life) restored(ctx context.Context, f *lifeFile, then, now []dfs.ChunkID) {
 	got, err := l.admin.ReadFile(ctx, f.path)
 	l.must(err)

@@ -13,8 +13,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// rest waits, while nobody writes, until the report says that all is well. From then on other good
-// bytes may be taken away.
+// rest stops the writers and waits until the report is clean. After that, events may destroy other
+// good replicas.
 func (l *life) rest(ctx context.Context) {
 	l.closeGate(ctx)
 	defer l.pause.open()
@@ -23,7 +23,7 @@ func (l *life) rest(ctx context.Context) {
 
 // waitClean is rest with the gate closed already.
 func (l *life) waitClean(ctx context.Context) {
-	if l.count(true) > 1 || l.full.Load() || l.rng.IntN(2) == 0 { // with too few left that take replicas it never is
+	if l.count(true) > 1 || l.full.Load() || l.rng.IntN(2) == 0 { // it never gets clean while too few servers accept replicas
 		l.comeBack(ctx, true)
 	}
 	time.Sleep(time.Until(l.dirtyUntil))
@@ -55,8 +55,8 @@ func (l *life) waitClean(ctx context.Context) {
 	}
 }
 
-// giveUpShort removes what an administrator would have to: files that lack replicas, and may have
-// lost what was not synced.
+// giveUpShort removes the files that an administrator would have to: those that lack replicas and
+// may have lost unsynced data.
 func (l *life) giveUpShort(ctx context.Context) {
 	for _, f := range l.files() {
 		if f.mayLack(&l.losses) && len(l.short(ctx, f)) > 0 {
@@ -117,7 +117,7 @@ func (l *life) findings(ctx context.Context) (list []string) {
 	return list
 }
 
-// short describes the chunks that have not all the replicas that they are to have.
+// short describes the under-replicated chunks.
 func (l *life) short(ctx context.Context, files ...*lifeFile) (list []string) {
 	for _, f := range files {
 		short, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -141,9 +141,9 @@ func (l *life) short(ctx context.Context, files ...*lifeFile) (list []string) {
 	return list
 }
 
-// everyCombination finds out whether each replica is as good as any other, and then takes away two
-// machines at a time, and reads every file. n says how many pairs are tried, 0 for all. A file that
-// keeps a replica must be there; any other may be refused.
+// everyCombination checks that all replicas are equally good, and then stops two machines at a time
+// and reads every file. n is how many pairs to try, or 0 for all. A file that still has a replica
+// must be readable; reads of others may fail.
 func (l *life) everyCombination(ctx context.Context, n int) {
 	l.closeGate(ctx)
 	defer l.pause.open()
@@ -190,8 +190,8 @@ func (l *life) everyCombination(ctx context.Context, n int) {
 	}
 }
 
-// readFrom reads what one machine has, through a client that reaches no other. That is what would
-// be left of it if all others were gone.
+// readFrom reads one machine's replicas through a client that reaches no other machine. That is
+// what would remain if all others were lost.
 func (l *life) readFrom(ctx context.Context, i int, where map[*lifeFile][][]int) {
 	c, host, err := l.cl.clientAndHost(ctx, "reader")
 	l.must(err)
@@ -217,7 +217,7 @@ func (l *life) readFrom(ctx context.Context, i int, where map[*lifeFile][][]int)
 			l.trace.note("from %d: %s, chunk %d: %d bytes, %v", i, f.path, n, read, err)
 			if err != nil && !errors.Is(err, io.EOF) {
 				if now := l.places(ctx, f); n >= len(now) || !slices.Contains(now[n], i) {
-					continue // it has given it to another since
+					continue // the replica has moved since
 				}
 				l.fail("machine %d alone: %s, chunk %d: %v; %s", i, f.path, n, err, l.replicas(ctx, f))
 			} else if what := f.wrong(&l.losses, got[:read], from); what != "" || read < len(got) {
@@ -228,8 +228,8 @@ func (l *life) readFrom(ctx context.Context, i int, where map[*lifeFile][][]int)
 	}
 }
 
-// readAll reads every file through a client that knows nothing yet. where says on which machines
-// the chunks of each are.
+// readAll reads every file through a client with an empty cache. where gives the machines that hold
+// each file's chunks.
 func (l *life) readAll(ctx context.Context, when string, where map[*lifeFile][][]int) {
 	c, err := l.cl.Client(ctx, "reader")
 	l.must(err)
@@ -239,7 +239,7 @@ func (l *life) readAll(ctx context.Context, when string, where map[*lifeFile][][
 			return len(chunk) > 0 && !slices.ContainsFunc(chunk, func(i int) bool { return !l.machines[i].off })
 		})
 		if f.mayLack(&l.losses) {
-			_ = f.closeAll() // records the length that was written, or says that something has gone
+			_ = f.closeAll() // records the written length, or reports a loss
 		}
 		within := 2 * time.Minute
 		if !kept {
@@ -268,14 +268,14 @@ func (l *life) readAll(ctx context.Context, when string, where map[*lifeFile][][
 	}
 }
 
-// settle notes what has become of bytes that might have been gone: that does not change any more.
+// settle records the outcome for bytes that might have been lost. It must not change afterwards.
 func (f *lifeFile) settle(l *losses, got []byte) {
 	if f.mayLack(l) {
 		f.now, f.loose = got, slices.DeleteFunc(f.loose, func(b looseBytes) bool { return l.mayBeGone(b.since) })
 	}
 }
 
-// places returns on which machines each chunk of a file has its replicas; nowhere: it is a hole.
+// places returns the machines that hold each chunk of a file. A hole has none.
 func (l *life) places(ctx context.Context, f *lifeFile) (where [][]int) {
 	chunks, err := l.admin.Chunks(ctx, f.path)
 	l.must(err)
@@ -290,5 +290,5 @@ func (l *life) places(ctx context.Context, f *lifeFile) (where [][]int) {
 	return where
 }
 
-// machineOf returns whose certificate has an id.
+// machineOf returns the machine whose certificate has the id.
 func machineOf(id dfs.ServerID) int { return int(id) - 1 }

@@ -13,8 +13,8 @@ type lifeEvent struct {
 	do     func(l *life, ctx context.Context)
 }
 
-// lifeEvents are all events. Those with a weight of 0 are not believed yet, for the reason that
-// stands there: they happen when DFS_LIFE_EVENTS has their names.
+// lifeEvents returns all events. An event with weight 0 is disabled, for a reason given next to it,
+// and happens only if DFS_LIFE_EVENTS names it.
 func lifeEvents() []lifeEvent {
 	return []lifeEvent{
 		{"all is well", 8, (*life).allIsWell},
@@ -59,12 +59,12 @@ func drawEvent(rng *rand.Rand, all []lifeEvent) lifeEvent {
 	panic("unreachable")
 }
 
-// allIsWell is a moment at which everything must be there, whoever is away.
+// allIsWell checks that all data is readable whichever servers are away.
 func (l *life) allIsWell(ctx context.Context) {
 	l.everyCombination(ctx, 1+l.rng.IntN(2))
 }
 
-// away has a machine be off for moments or for long.
+// away switches a machine off, briefly or for long.
 func (l *life) away(ctx context.Context) {
 	i := l.rng.IntN(lifeMachines)
 	if l.machines[i].off || l.count(true) > 1 {
@@ -76,10 +76,11 @@ func (l *life) away(ctx context.Context) {
 	l.machines[i].back = time.Now().Add(long)
 }
 
-// cutOff has a machine go unheard for a while. Its process lives on.
+// cutOff partitions a machine for a while. Its process keeps running.
 func (l *life) cutOff(context.Context) { l.cut(l.rng.IntN(lifeMachines)) }
 
-// cut keeps a machine from the master, or from everybody, for seconds or until it counts as dead.
+// cut partitions a machine from the master or from all hosts, for seconds or until it counts as
+// dead.
 func (l *life) cut(i int) {
 	if l.machines[i].off || l.count(true) > 1 {
 		return

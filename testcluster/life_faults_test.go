@@ -9,7 +9,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// What hardware does, and people with hardware.
+// Hardware faults, and operator mistakes with hardware.
 
 // pick returns one of the disks of a machine that is on.
 func (l *life) pick(fit func(m *machine, d *lifeDisk) bool) (machine int, disk *lifeDisk) {
@@ -26,7 +26,7 @@ func (l *life) pick(fit func(m *machine, d *lifeDisk) bool) (machine int, disk *
 
 func anyDisk(*machine, *lifeDisk) bool { return true }
 
-// change restarts a machine with other disks than before, which have not all that those had.
+// change restarts a machine with different disks, which lack some of the old ones' data.
 func (l *life) change(ctx context.Context, i int, how func()) {
 	l.switchOff(ctx, i, false)
 	how()
@@ -40,7 +40,7 @@ func (l *life) change(ctx context.Context, i int, how func()) {
 	}
 }
 
-// diskReplaced is what operations.md says of a disk that dies.
+// diskReplaced follows operations.md for a dead disk.
 func (l *life) diskReplaced(ctx context.Context) {
 	l.rest(ctx)
 	i, d := l.pick(anyDisk)
@@ -48,8 +48,8 @@ func (l *life) diskReplaced(ctx context.Context) {
 	l.change(ctx, i, func() { d.data = vfs.NewCrashable() })
 }
 
-// notMounted has a machine start without a disk, and with it later: the directory below was
-// formatted meanwhile, and has copies.
+// notMounted starts a machine without one disk, and later with it. Meanwhile the bare mount point
+// was formatted and received replicas.
 func (l *life) notMounted(ctx context.Context) {
 	l.rest(ctx)
 	for i, m := range l.machines {
@@ -84,8 +84,7 @@ func (l *life) outOfDirs(ctx context.Context) {
 	}
 }
 
-// setBack copies a machine's disks. Next time that copy takes the place of the machine, and then
-// the machine that of the copy, and so on.
+// setBack takes an image of a machine's disks. Each later call swaps the image and the live disks.
 func (l *life) setBack(ctx context.Context) {
 	l.rest(ctx)
 	i := slices.IndexFunc(l.machines[:], func(m *machine) bool { return m.image != nil })
@@ -110,7 +109,7 @@ func (l *life) setBack(ctx context.Context) {
 		m.image = append(m.image, image)
 	}
 	l.switchOn(ctx, i)
-	time.Sleep(2 * time.Minute) // what is newer could not be told from the copy
+	time.Sleep(2 * time.Minute) // newer data could not be distinguished from the image
 }
 
 // powerSynced is powerFails when everything has been synced.
@@ -125,8 +124,8 @@ func (l *life) powerSynced(ctx context.Context) {
 	l.powerFails(ctx)
 }
 
-// powerFails takes the power from one machine or several, moments apart, perhaps from the master in
-// between. They are back in another order.
+// powerFails cuts the power of one or more machines moments apart, possibly including the master.
+// They return in a different order.
 func (l *life) powerFails(ctx context.Context) {
 	n, master := []int{1, 1, 2, 3, lifeMachines}[l.rng.IntN(5)], l.rng.IntN(3)
 	some := l.rng.Perm(lifeMachines)[:n]
@@ -152,7 +151,7 @@ func (l *life) powerFails(ctx context.Context) {
 	}
 }
 
-// damage flips a bit of what is stored, or has a sector refuse to be read.
+// damage flips a stored bit, or makes a sector unreadable.
 func (l *life) damage(unreadable bool) {
 	i, d := l.pick(anyDisk)
 	files := d.files()
@@ -177,7 +176,7 @@ func (l *life) damage(unreadable bool) {
 func (l *life) bitFlipped(ctx context.Context)       { l.rest(ctx); l.damage(false) }
 func (l *life) sectorUnreadable(ctx context.Context) { l.rest(ctx); l.damage(true) }
 
-// diskFull leaves little room on the disks of a machine, until the next time.
+// diskFull leaves little free space on a machine's disks, until its next call.
 func (l *life) diskFull(context.Context) {
 	if l.full.Swap(false) {
 		for _, m := range l.machines {

@@ -16,8 +16,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// lifeFile is a file of a writer, and what is known of it. The writer may use it within the gate,
-// and the operator while the gate is closed.
+// lifeFile is a writer's file and its model. The writer may use it inside the gate, and the
+// operator while the gate is closed.
 type lifeFile struct {
 	w     *writer
 	path  string
@@ -26,8 +26,8 @@ type lifeFile struct {
 	open  []*client.File // handles that are kept open
 }
 
-// looseBytes are what a write has replaced. It may come back when two machines have lost bytes
-// since.
+// looseBytes are the old bytes that an unsynced write replaced. They may reappear if two machines
+// have lost data since.
 type looseBytes struct {
 	by     *client.File
 	at     int
@@ -35,7 +35,7 @@ type looseBytes struct {
 	since  time.Time // when it was written, or when the report was clean
 }
 
-// losses are the moments at which machines have lost what was not synced, or more.
+// losses records when machines lost unsynced data, or more.
 type losses struct {
 	mu   sync.Mutex
 	list []loss // guarded by mu
@@ -74,7 +74,7 @@ func (f *lifeFile) mayLack(l *losses) bool {
 	return slices.ContainsFunc(f.loose, func(b looseBytes) bool { return l.mayBeGone(b.since) })
 }
 
-// wrong says what a read of a file has returned that it must not; empty: nothing.
+// wrong describes what is wrong with the result of a read, or returns "".
 func (f *lifeFile) wrong(l *losses, got []byte, off int) string {
 	want := f.now[min(off, len(f.now)):]
 	if len(got) <= len(want) && bytes.Equal(got, want[:len(got)]) {
@@ -103,7 +103,7 @@ func (f *lifeFile) wrong(l *losses, got []byte, off int) string {
 	return fmt.Sprintf("%s: %d of %d bytes are wrong, %d of them zero, from %d on", f.path, bad, len(got), zeros, first)
 }
 
-// writer is a program that keeps some files, in all the ways in which programs do.
+// writer is a program that maintains some files, with all common access patterns.
 type writer struct {
 	l     *life
 	n     int
@@ -164,8 +164,8 @@ func (w *writer) step(ctx context.Context) {
 	}
 }
 
-// giveUp removes a file that cannot be used any more. That may be one which has lost bytes that
-// were not synced, or one for which there was no room.
+// giveUp removes a file that has become unusable, because it lost unsynced bytes or ran out of
+// space.
 func (f *lifeFile) giveUp(ctx context.Context, err error) {
 	w := f.w
 	if !f.mayLack(&w.l.losses) && !(w.l.full.Load() && errors.Is(err, client.ErrNoSpace)) {
@@ -174,13 +174,13 @@ func (f *lifeFile) giveUp(ctx context.Context, err error) {
 	}
 	w.l.say("%s is given up: %v; %s", f.path, err, w.l.replicas(ctx, f))
 	for _, h := range f.open {
-		_ = h.Close() // says the same
+		_ = h.Close() // repeats the error
 	}
 	f.open = nil
 	w.l.must(w.remove(ctx, f))
 }
 
-// text is unlike anything that was written before.
+// text returns n bytes that differ from everything written before.
 func (w *writer) text(n int) []byte {
 	var key [32]byte
 	for i := range key {
@@ -234,7 +234,7 @@ func (w *writer) create(ctx context.Context) (*lifeFile, error) {
 	return f, w.end(ctx, f, h, err)
 }
 
-// change writes into a file, or behind its end.
+// change writes inside a file or beyond its end.
 func (w *writer) change(ctx context.Context, f *lifeFile) (err error) {
 	var h *client.File
 	if len(f.open) > 0 {
@@ -281,7 +281,7 @@ func (f *lifeFile) wrote(h *client.File, at int, data []byte, began time.Time) {
 	copy(f.now[at:], data)
 }
 
-// end syncs a file or not, and closes it or not. err is what has gone wrong until then.
+// end may sync a file and may close it. err is the error so far.
 func (w *writer) end(ctx context.Context, f *lifeFile, h *client.File, err error) error {
 	if err == nil && w.rng.IntN(3) > 0 {
 		err = h.Sync(ctx)

@@ -20,10 +20,10 @@ import (
 // machine is a chunkserver's machine, with its disks.
 type machine struct {
 	disks    []*lifeDisk
-	identity *auth.Holder // of one that has taken another's place; nil: the cluster's first for this number
+	identity *auth.Holder // of a replacement machine; nil: the original for this number
 	off      bool
 	back     time.Time        // of one that is off: when it is switched on
-	image    []*vfs.Crashable // copies of its disks, which take turns with them
+	image    []*vfs.Crashable // images of its disks, which setBack swaps with them
 	boots    int              // how often it was switched on after a loss of power, or with other disks
 }
 
@@ -49,7 +49,7 @@ func (m *machine) configure(c *chunkserver.Config) {
 	}
 }
 
-// losePower takes what no disk had synced.
+// losePower discards the unsynced data of all disks.
 func (m *machine) losePower(rng *rand.Rand) {
 	m.boots++
 	for _, d := range m.disks {
@@ -87,7 +87,7 @@ func (d *lifeDisk) mounted(boot string) vfs.FS {
 	return bootedFS{in, boot}
 }
 
-// unreadable has a byte of a file refuse to be read.
+// unreadable makes a byte of a file unreadable.
 func (d *lifeDisk) unreadable(file string, at int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -112,16 +112,17 @@ func (d *lifeDisk) fault(op vfs.Op) *vfs.Fault {
 	return nil
 }
 
-// bootedFS is a disk in one run of its machine.
+// bootedFS is a disk during one boot of its machine.
 type bootedFS struct {
 	vfs.FS
 	boot string
 }
 
-// Boot implements vfs.FS: all disks of a machine are in the same run of it.
+// Boot implements vfs.FS. All disks of a machine report the same boot.
 func (b bootedFS) Boot() string { return b.boot }
 
-// copyOf returns another disk with the same contents, all of them durable. Nobody may be writing.
+// copyOf returns a new disk with the same contents, all durable. from must not be written
+// meanwhile.
 func copyOf(from *vfs.Crashable) (*vfs.Crashable, error) {
 	to := vfs.NewCrashable()
 	zeros := make([]byte, 4096)
@@ -151,7 +152,7 @@ func copyOf(from *vfs.Crashable) (*vfs.Crashable, error) {
 				return err
 			}
 			for off := 0; off < len(text) && err == nil; off += len(zeros) {
-				if part := text[off:min(off+len(zeros), len(text))]; !bytes.Equal(part, zeros[:len(part)]) { // logs have room ahead
+				if part := text[off:min(off+len(zeros), len(text))]; !bytes.Equal(part, zeros[:len(part)]) { // logs are preallocated
 					_, err = f.WriteAt(part, int64(off))
 				}
 			}

@@ -25,31 +25,30 @@ import (
 	"dfs/master"
 )
 
-// The simulation of weeks: operators and bad hardware are at work on a cluster, in an order that a
-// seed decides, while programs write files in all the ways that programs have. What waits for hours
-// or days elsewhere waits for minutes here, so that weeks of events fit into some hours of the
-// cluster's clock. TestSimulation has the random minutes: what happens within one write, or one
-// change of a configuration.
+// The long-term simulation applies operator actions and hardware faults to a cluster, in an order
+// that a seed decides, while programs write files with all common access patterns. Timeouts of
+// hours or days are shortened to minutes, so that weeks of events fit into hours of virtual time.
+// TestSimulation covers the short term: what happens within one write or one configuration change.
 //
-// What is checked:
-//   - Whenever the report says that all is well, any servers may go as long as each file has one
-//     replica left, and every file is what it was (everyCombination).
-//   - Whatever is away, a read returns the right bytes or an error.
-//   - What needs no person heals by itself in bounded time, and the report says so.
+// It checks that:
+//   - Whenever the report is clean, every file is intact after the loss of any servers that leave
+//     it one replica (everyCombination).
+//   - Whichever servers are away, a read returns the right bytes or an error.
+//   - Faults that need no operator heal in bounded time, and the report shows that.
 //
-// The fault model, so that no run destroys the last good copy of what is promised:
-//   - Processes may end, machines may be off, and power may fail, at any time and anywhere. That
-//     costs nothing that was synced. What was acknowledged and not synced may go when two machines
-//     have lost power, or more, since the report was clean (looseBytes).
-//   - What takes good bytes away for good (an empty disk, an old one, a flipped bit) happens after
-//     a clean report only, and to one machine until the next one. After damage that nobody notices,
-//     time has to pass before a report counts: two rounds of the scrubber.
-//   - Two machines at most are off or cut off at a time, of five, but for moments.
-//   - No disk is slow: the store holds a log's mutex while the disk works, and virtual time stands
-//     still while another waits for that (TestLazyDisk has slow ones).
+// The fault model ensures that no run destroys the last good copy of durable data:
+//   - Processes may die, machines may be off, and power may fail, at any time and anywhere. That
+//     loses no synced data. Acknowledged but unsynced data may be lost if two or more machines have
+//     lost power since the report was clean (looseBytes).
+//   - A fault that destroys data (an empty disk, an old disk, a flipped bit) happens only after a
+//     clean report, and to only one machine until the next. After silent damage, a report counts
+//     only once the scrubber has had two rounds.
+//   - At most two of the five machines are off or partitioned at a time, except for moments.
+//   - No disk is slow: the store holds a log's mutex during disk I/O, and virtual time stops while
+//     another goroutine waits for it. TestLazyDisk covers slow disks.
 //
-// make sim runs many seeds, each so that it does exactly the same every time (tools/replay).
-// DFS_SIM_SEEDS and DFS_SIM_SEED are as for TestSimulation.
+// make sim runs many seeds, each deterministically (tools/replay). DFS_SIM_SEEDS and DFS_SIM_SEED
+// work as for TestSimulation.
 
 const (
 	lifeMachines = 5
@@ -73,8 +72,7 @@ func TestLife(t *testing.T) {
 	}
 }
 
-// life is one run. Everything in it belongs to the operator's goroutine, but for what says
-// otherwise.
+// life is one run. Its fields belong to the operator's goroutine unless noted otherwise.
 type life struct {
 	t        *testing.T
 	seed     uint64
@@ -87,7 +85,7 @@ type life struct {
 	log      *vfs.Crashable // the master's Raft log
 	writers  []*writer
 	losses   losses      // has a lock
-	full     atomic.Bool // a machine's disks are
+	full     atomic.Bool // set while a machine's disks are full
 	pause    gate
 	over     chan struct{} // closed when the writers are to end
 
@@ -112,7 +110,7 @@ func live(t *testing.T, seed uint64, length time.Duration) {
 		},
 		Master: func(c *master.Config) {
 			c.LogFS, c.GarbageGrace = l.log, 10*time.Minute
-			c.ServingLease = 6 * time.Second // fewer heartbeats, which are most of the work of a cluster at rest
+			c.ServingLease = 6 * time.Second // fewer heartbeats, which are most of an idle cluster's work
 			c.Ballast, c.MinFree = -1, dfs.MiB
 		},
 		Chunkserver: func(i int, c *chunkserver.Config) {
@@ -175,7 +173,7 @@ func (l *life) run(ctx context.Context, length time.Duration) {
 		l.comeBack(ctx, false)
 		if n%8 == 0 {
 			synctest.Wait()
-			runtime.GC() // a run that is to be repeated exactly has no other (tools/replay)
+			runtime.GC() // a replayed run has no other collections (tools/replay)
 		}
 		e := drawEvent(l.rng, events)
 		l.say("%s", e.name)
@@ -197,7 +195,7 @@ func (l *life) say(format string, args ...any) {
 	l.t.Logf("%v: %s", time.Since(l.trace.begun).Round(time.Millisecond), text)
 }
 
-// must ends the run.
+// must ends the run if err is not nil.
 func (l *life) must(err error) {
 	l.t.Helper()
 	if err != nil {
@@ -206,7 +204,7 @@ func (l *life) must(err error) {
 	}
 }
 
-// fail says what is wrong; the operator and the writers then come to an end.
+// fail reports a failure, which stops the operator and the writers.
 func (l *life) fail(format string, args ...any) {
 	l.t.Helper()
 	l.t.Errorf("%v: %s\nagain: make sim SEED=%d", time.Since(l.trace.begun).Round(time.Millisecond), fmt.Sprintf(format, args...), l.seed)
@@ -220,8 +218,8 @@ func (l *life) recoverFailed() {
 	}
 }
 
-// gate lets either the writers work, or one who needs that nothing changes. It is no mutex, because
-// virtual time stands still for those.
+// gate admits either the writers, or one goroutine that needs the files to stay unchanged. It is
+// not a mutex, because waiting for a mutex stops virtual time.
 type gate chan struct{}
 
 func (g gate) enter() { g <- struct{}{} }

@@ -23,8 +23,8 @@ import (
 // slowLink is 5 Mbit/s, in bytes per second.
 const slowLink = 5_000_000 / 8
 
-// transfer runs f, which moves n bytes over the link of a host, and checks that it takes hardly
-// more time and hardly more bytes than that needs.
+// transfer runs f, which moves n bytes over a host's link, and checks that it takes little more
+// time and traffic than necessary.
 func (c *Cluster) transfer(t *testing.T, what, host string, n int64, f func()) {
 	t.Helper()
 	sent, received := c.Net.Carried(host)
@@ -45,7 +45,7 @@ func (c *Cluster) transfer(t *testing.T, what, host string, n int64, f func()) {
 // TestSlowClientLink: over 5 Mbit/s a client writes and reads at the link's speed, and hardly sends
 // anything twice.
 func TestSlowClientLink(t *testing.T) {
-	const size = 8 * dfs.MiB // at least what is under way at a time
+	const size = 8 * dfs.MiB // at least the amount in flight at a time
 	for _, kind := range []struct {
 		name   string
 		config func(*client.Config)
@@ -152,7 +152,7 @@ func TestSlowCopy(t *testing.T) {
 	})
 }
 
-// TestSlowCopyOfALargeChunk: it has time by its size.
+// TestSlowCopyOfALargeChunk: the timeout of a copy grows with the chunk's size.
 func TestSlowCopyOfALargeChunk(t *testing.T) {
 	const size = 8 * dfs.MiB // 13 s
 	cfg := Config{

@@ -22,7 +22,7 @@ import (
 	"dfs/internal/suite"
 )
 
-// Reads past the socket, on real directories: every fault leaves the reader with the right bytes.
+// Tests of local reads, on real directories. The reader must get the right bytes under every fault.
 
 // local is a cluster of three chunkservers with one file of three replicas per chunk.
 type local struct {
@@ -78,7 +78,7 @@ func startLocal(t *testing.T, size int, change func(*Config)) *local {
 	return l
 }
 
-// dial replaces the client by one that knows nothing yet.
+// dial replaces the client with one whose caches are empty.
 func (l *local) dial() {
 	l.t.Helper()
 	c, err := l.cl.Client(l.ctx, "test")
@@ -175,7 +175,7 @@ func TestLocalReads(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	counted := func() (bytes int64) { // after one more read, which tells of those before it
+	counted := func() (bytes int64) { // after one more read, which reports the earlier ones
 		if n, err := f.ReadAt(make([]byte, dfs.MiB), 9*dfs.MiB); n != 12345 {
 			t.Fatalf("%d bytes at the end: %v", n, err)
 		}
@@ -206,8 +206,7 @@ func TestLocalReads(t *testing.T) {
 	}
 }
 
-// TestLocalReadsOff: a client that is told not to, and one whose chunkservers do not, read through
-// the network.
+// TestLocalReadsOff: reads use the network if the client or the chunkservers disable local reads.
 func TestLocalReadsOff(t *testing.T) {
 	for name, change := range map[string]func(*Config){
 		"client":      func(c *Config) { c.Client = func(c *client.Config) { c.NoLocalReads = true } },
@@ -223,7 +222,7 @@ func TestLocalReadsOff(t *testing.T) {
 	}
 }
 
-// TestLocalSocketGone removes the sockets: the reader does without.
+// TestLocalSocketGone removes the sockets. The reader falls back to the network.
 func TestLocalSocketGone(t *testing.T) {
 	l := startLocal(t, 3*dfs.MiB, nil)
 	for i := range 3 {
@@ -237,8 +236,8 @@ func TestLocalSocketGone(t *testing.T) {
 	}
 }
 
-// TestLocalSocketOfAnother: at the path that a chunkserver names another one listens, as it might
-// on another host.
+// TestLocalSocketOfAnother: a different chunkserver listens at the socket path in a read plan, as
+// it might on another host.
 func TestLocalSocketOfAnother(t *testing.T) {
 	l := startLocal(t, 3*dfs.MiB, nil)
 	for _, step := range [][2]string{{l.socket(0), "tmp"}, {l.socket(1), l.socket(0)}, {l.socket(2), l.socket(1)}, {"tmp", l.socket(2)}} {
@@ -290,8 +289,8 @@ func TestLocalCompaction(t *testing.T) {
 	}
 }
 
-// TestLocalCorruption flips a bit of the log that is read from: the reader gets the right bytes,
-// and the replica is made anew.
+// TestLocalCorruption flips a bit in the log that is being read. The reader gets the right bytes,
+// and the replica is repaired.
 func TestLocalCorruption(t *testing.T) {
 	suite.Long(t)
 	for name, damage := range map[string]func(*os.File) error{
@@ -422,7 +421,7 @@ func TestLocalDescriptorLimit(t *testing.T) {
 	}
 	defer f.Close()
 	got := make([]byte, len(l.data))
-	if _, err := f.ReadAt(got[:4096], 0); err != nil { // connects, and is too short to go past the connection
+	if _, err := f.ReadAt(got[:4096], 0); err != nil { // connects, and is too short for a local read
 		t.Fatal(err)
 	}
 	var old syscall.Rlimit
@@ -434,8 +433,8 @@ func TestLocalDescriptorLimit(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	// Only the three standard descriptors are below this limit, so a file that a server of this
-	// process closes meanwhile makes no room.
+	// Only the three standard descriptors are below this limit, so a server of this process that
+	// closes a file meanwhile frees no usable descriptor.
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 3, Max: old.Max}); err != nil {
 		t.Fatal(err)
 	}

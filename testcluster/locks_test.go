@@ -123,9 +123,9 @@ func TestLocksOfTheSDK(t *testing.T) {
 	})
 }
 
-// TestLostLocksAreNoticed cuts a client off for longer than its session lives: another gets its
-// locks, and it may not write any more, by whatever it has open; not even before it has heard that
-// the session is over.
+// TestLostLocksAreNoticed partitions a client until its session expires. Another client gets its
+// locks. The first can no longer write through any handle, even before it learns that its session
+// has ended.
 func TestLostLocksAreNoticed(t *testing.T) {
 	for _, size := range []int{3, 100_000} { // in the inode, and in a chunk
 		t.Run(fmt.Sprintf("%d bytes", size), func(t *testing.T) { lostLocks(t, size) })
@@ -192,10 +192,8 @@ func lostLocks(t *testing.T, size int) {
 	})
 }
 
-// TestLocksOutliveTheMaster restarts the master, and keeps it away for longer than sessions live,
-// while one client has a lock and another waits for it. TestOrderMakesNoDeadlock: who has a lock
-// that others share does not wait for long behind somebody who waits for him, although the master
-// cannot know that both are one program.
+// TestOrderMakesNoDeadlock: the holder of a shared lock does not queue for long behind a waiter
+// that waits for it, although the master cannot know that both requests are from one program.
 func TestOrderMakesNoDeadlock(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -222,8 +220,8 @@ func TestOrderMakesNoDeadlock(t *testing.T) {
 	})
 }
 
-// TestLocksThatNobodyHasAnyMore gives up locking, and waiting for a lock, at any moment. Once that
-// has returned, the file is free for others who do not wait.
+// TestLocksThatNobodyHasAnyMore cancels a lock request, waiting or not, at every moment. Once it
+// has returned, another client can take the lock without waiting.
 func TestLocksThatNobodyHasAnyMore(t *testing.T) {
 	suite.Long(t)
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -234,7 +232,7 @@ func TestLocksThatNobodyHasAnyMore(t *testing.T) {
 		fb, fc := reopened(ctx, t, b, "/f"), reopened(ctx, t, a, "/f")
 		given, free := 0, 0
 		for i := range 300 {
-			waits := i%3 == 0 // behind fc, which gives its lock up when nobody waits any more
+			waits := i%3 == 0 // queued behind fc, which unlocks once the waiter has gone
 			if waits {
 				_, err := fc.Lock(ctx, client.ExclusiveLock)
 				check(t, err)
@@ -271,6 +269,8 @@ func TestLocksThatNobodyHasAnyMore(t *testing.T) {
 	})
 }
 
+// TestLocksOutliveTheMaster restarts the master and keeps it down for longer than sessions live,
+// while one client holds a lock and another waits for it.
 func TestLocksOutliveTheMaster(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -309,8 +309,8 @@ func TestLocksOutliveTheMaster(t *testing.T) {
 	})
 }
 
-// TestLockEndsWithItsFile: Close gives a lock up, however little time it has, and however long the
-// master is away.
+// TestLockEndsWithItsFile: Close releases a lock, however short its deadline is and however long
+// the master is away.
 func TestLockEndsWithItsFile(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3, Client: func(c *client.Config) { c.OpTimeout = 5 * time.Second }}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -342,7 +342,8 @@ func TestLockEndsWithItsFile(t *testing.T) {
 	})
 }
 
-// TestUnlockNeedsNoPermission: it may follow the close, whatever the owner has done meanwhile.
+// TestUnlockNeedsNoPermission: an unlock may follow the close, whatever the owner has changed
+// meanwhile.
 func TestUnlockNeedsNoPermission(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3, Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		dir, err := cl.Login(auth.Admin, "root", auth.Users{})
@@ -358,7 +359,7 @@ func TestUnlockNeedsNoPermission(t *testing.T) {
 		time.Sleep(time.Second) // the master knows of the close
 		check(t, f.ReleaseLocks(ctx, client.WholeFile, 1))
 
-		// And one that asks for a fence, since a write was given up.
+		// Also an unlock that requests a fence, because a write was cancelled.
 		check(t, errors.Join(root.WriteFile(ctx, "/g", make([]byte, 100_000), 0o666), root.Chmod(ctx, "/g", 0o666)))
 		f = reopened(ctx, t, cl.dial(ctx, t), "/g")
 		_, err = f.SetLock(ctx, client.LockSpec{Kind: client.WholeFile, Owner: 1, Mode: client.ExclusiveLock}, false)
@@ -369,13 +370,14 @@ func TestUnlockNeedsNoPermission(t *testing.T) {
 			t.Error("the script is wrong: the write has arrived")
 		}
 		check(t, errors.Join(cl.ResumeChunkserver(ctx, 0), root.Chmod(ctx, "/g", 0o600)))
-		_ = f.Close() // it may say the same again
+		_ = f.Close() // it may repeat the error
 		time.Sleep(time.Second)
 		check(t, f.ReleaseLocks(ctx, client.WholeFile, 1))
 	})
 }
 
-// TestUnlockBehindChangesThatAreNotTold: it waits for those, also for longer than its caller.
+// TestUnlockBehindChangesThatAreNotTold: an unlock waits for uncommitted write-back changes, even
+// after its caller has given up.
 func TestUnlockBehindChangesThatAreNotTold(t *testing.T) {
 	withHome(t, 5*time.Second, func(w *alone) {
 		f := w.file(w.home, "pid")
@@ -393,8 +395,8 @@ func TestUnlockBehindChangesThatAreNotTold(t *testing.T) {
 	})
 }
 
-// TestWritesUnderALockOutliveTheMaster: they have to ask for a chunk, and nothing of them is on its
-// way when the session comes into doubt.
+// TestWritesUnderALockOutliveTheMaster: the writes must first ask for a chunk, so none of them is
+// in flight when the session's validity becomes uncertain.
 func TestWritesUnderALockOutliveTheMaster(t *testing.T) {
 	more := pattern(2*dfs.InlineMax, 2)
 	appends := func(ctx context.Context, f *client.File) error {
@@ -437,7 +439,8 @@ func TestWritesUnderALockOutliveTheMaster(t *testing.T) {
 	}
 }
 
-// TestCutUnderALockOutlivesTheMaster: as a mount makes it, for a database that has the file locked.
+// TestCutUnderALockOutlivesTheMaster truncates as a mount does for a database that has locked the
+// file.
 func TestCutUnderALockOutlivesTheMaster(t *testing.T) {
 	patient := func(c *client.Config) { c.OpTimeout = 10 * time.Minute }
 	inMemory(t, Config{Chunkservers: 3, Client: patient}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -458,8 +461,8 @@ func TestCutUnderALockOutlivesTheMaster(t *testing.T) {
 	})
 }
 
-// TestImpatientLockLosesNothing: a further lock that runs out of time leaves the File's buffers as
-// they are.
+// TestImpatientLockLosesNothing: a further lock request that times out leaves the File's buffers
+// intact.
 func TestImpatientLockLosesNothing(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -490,12 +493,12 @@ type section struct {
 	appended  bool // the append of the token was acknowledged
 }
 
-// TestLockSimulation has clients count in files, each step under a lock, while masters restart or
-// stay down, chunkservers die and stop, frames arrive late, and clients are cut off, also for so
-// long that they lose their locks: then they open the file again. A step appends its token and
-// writes the number, by a write or a stream that it may give up. No two clients may have been in a
-// file at the same time: in the order of the locks' tokens the numbers only grow, by what was
-// acknowledged, and the tokens are in the file in that order, each at most once.
+// TestLockSimulation has clients increment counters in files under locks, while masters restart or
+// stay down, chunkservers die and freeze, frames arrive late, and clients are partitioned. A client
+// that loses its locks reopens the file. Each step appends its fencing token and writes the
+// counter, by a write or a stream that it may cancel. The test checks mutual exclusion: in token
+// order, the counters only grow, by the acknowledged increments, and the tokens appear in the file
+// in that order, each at most once.
 func TestLockSimulation(t *testing.T) {
 	first, n := uint64(1), 2
 	if s := os.Getenv("DFS_SIM_SEEDS"); s != "" {
@@ -596,7 +599,7 @@ func countOnce(ctx context.Context, t *testing.T, c *client.Client, rng *rand.Ra
 		if done {
 			return lost
 		}
-		// With a session that is lost on the way anything but success is allowed to be in doubt.
+		// If the session was lost meanwhile, the outcome of any failed call may be unknown.
 		if !errors.Is(err, dfserr.ErrLocksLost) && !errors.Is(err, dfserr.ErrUnknownSession) {
 			t.Errorf("%s: %v", f.path, err)
 			return lost
@@ -696,7 +699,7 @@ func (f *counted) checkTokens(t *testing.T, seed uint64, data []byte) {
 	}
 }
 
-// check wants no step to be lost, and none to be made by two.
+// check verifies that no increment was lost or made by two clients.
 func (f *counted) check(t *testing.T, seed, final uint64) {
 	t.Helper()
 	slices.SortFunc(f.sections, func(a, b section) int { return cmp.Compare(a.token, b.token) })
@@ -722,7 +725,7 @@ func (f *counted) check(t *testing.T, seed, final uint64) {
 	}
 }
 
-// lockFaults breaks things and mends them until stop.
+// lockFaults injects and heals faults until stop.
 func lockFaults(ctx context.Context, t *testing.T, cl *Cluster, rng *rand.Rand, stop <-chan struct{}, fired map[string]int) {
 	wait := func(from, to int) bool {
 		select {

@@ -12,8 +12,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestMasterAway has programs write and read open files while the master is restarted, or another
-// one takes over. They notice next to nothing.
+// TestMasterAway has programs write and read open files during a master restart or failover. They
+// are barely delayed.
 func TestMasterAway(t *testing.T) {
 	suite.Long(t)
 	for _, masters := range []int{1, 3} {
@@ -38,7 +38,7 @@ func TestMasterAway(t *testing.T) {
 					w, r := write(), read()
 					t.Logf("longest write %v, read %v", w, r)
 					limit := 300 * time.Millisecond
-					if masters == 1 && away > 0 { // nobody says where chunks are for longer than that counts
+					if masters == 1 && away > 0 { // the outage outlasts the cached chunk locations
 						limit = time.Second
 					}
 					if w > 300*time.Millisecond || r > limit {
@@ -50,8 +50,8 @@ func TestMasterAway(t *testing.T) {
 	}
 }
 
-// pausesOf does something with an open file again and again, until the function that it returns is
-// called, which tells how long that took at most.
+// pausesOf repeats an operation on an open file until the returned function is called, which
+// returns the highest latency.
 func (cl *Cluster) pausesOf(ctx context.Context, t *testing.T, c *client.Client, path string, do func(f *client.File) error) (end func() time.Duration) {
 	t.Helper()
 	mustWriteFile(ctx, t, c, path, now)

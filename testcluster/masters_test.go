@@ -27,8 +27,8 @@ func threeMasters(t *testing.T, cfg Config, scenario func(ctx context.Context, t
 	forWeeks(t, cfg, scenario)
 }
 
-// TestLeaderDies has the leading master die again and again, under a program that makes and reads
-// files. Each comes back before the next one dies.
+// TestLeaderDies repeatedly kills the leader while a program creates and reads files. Each master
+// returns before the next one dies.
 func TestLeaderDies(t *testing.T) {
 	for _, certificates := range []bool{false, true} {
 		t.Run(fmt.Sprint("certificates ", certificates), func(t *testing.T) { leaderDies(t, Config{Chunkservers: 3, Certificates: certificates}) })
@@ -58,8 +58,8 @@ func leaderDies(t *testing.T, cfg Config) {
 	})
 }
 
-// TestLeaderAndChunkserverDie: the leader ends together with a chunkserver that stays away. The
-// next leader has what was there made anew, and nothing else.
+// TestLeaderAndChunkserverDie: the leader dies together with a chunkserver that does not return.
+// The next leader repairs that server's replicas and no others.
 func TestLeaderAndChunkserverDie(t *testing.T) {
 	suite.Long(t)
 	threeMasters(t, Config{Chunkservers: 5}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -84,8 +84,8 @@ func TestLeaderAndChunkserverDie(t *testing.T) {
 	})
 }
 
-// TestTwoMastersComeBack: all three masters are off, and two of them come back; then the third one
-// is started with an empty disk, and founds nothing.
+// TestTwoMastersComeBack: all three masters are down, and two return. The third then starts with an
+// empty disk, and does not found a new cluster.
 func TestTwoMastersComeBack(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -113,8 +113,8 @@ func TestTwoMastersComeBack(t *testing.T) {
 	})
 }
 
-// TestAllStatesLost: no master has its state any more, as when all lose power before any has synced
-// it. They find one another, which it takes to apply their logs.
+// TestAllStatesLost: every master has lost its state, as when all lose power before any has synced
+// it. They must find one another to apply their logs.
 func TestAllStatesLost(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -128,9 +128,9 @@ func TestAllStatesLost(t *testing.T) {
 	})
 }
 
-// TestClusterGrows has one master become three under a program that makes files, and then loses the
-// first one, right after the program has ended without a word. What was closed is there, also when
-// that was before the others could go on alone.
+// TestClusterGrows grows one master to three while a program creates files, and kills the first
+// master right after the program vanishes. Every closed file survives, including those closed
+// before the other masters could form a quorum.
 func TestClusterGrows(t *testing.T) {
 	suite.Long(t)
 	growing := func(i int64) []byte {
@@ -143,7 +143,7 @@ func TestClusterGrows(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			cfg := Config{Chunkservers: 3, MasterCount: 3, firstMasterOnly: true, Client: func(c *client.Config) { c.CacheNames = true }}
 			cfg.Faults = func(_ context.Context, _, method string) rpc.Fault {
-				if strings.HasPrefix(method, "/dfs.v1.Master/") { // so that names are still on their way when close returns
+				if strings.HasPrefix(method, "/dfs.v1.Master/") { // so that directory operations are still in flight when close returns
 					return rpc.Fault{Delay: time.Millisecond}
 				}
 				return rpc.Fault{}
@@ -179,7 +179,7 @@ func TestClusterGrows(t *testing.T) {
 					check(t, cl.startMaster(ctx, i))
 				}
 				time.Sleep(time.Duration(1000+3000*seed) * time.Millisecond)
-				for i := 1; i < 3; i++ { // from here on nothing that only the leader has may count
+				for i := 1; i < 3; i++ { // from now on, nothing may depend on state that only the leader has
 					cl.Net.Cut(masterHost(0), masterHost(i))
 				}
 				time.Sleep(300 * time.Millisecond)
@@ -204,9 +204,9 @@ func TestClusterGrows(t *testing.T) {
 	}
 }
 
-// TestLeaderFreezes has the machine of the leading master stop without a word, again and again,
-// under a program that writes to a file that it holds open. The others go on within seconds, and
-// what the frozen one knew is not believed when it wakes.
+// TestLeaderFreezes repeatedly freezes the leader's machine while a program writes to an open file.
+// The other masters take over within seconds, and the old leader's stale state is ignored when it
+// resumes.
 func TestLeaderFreezes(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -238,7 +238,7 @@ func TestLeaderFreezes(t *testing.T) {
 	})
 }
 
-// TestFollowerTellsWhoLeads: a program that knows one master finds the one that leads.
+// TestFollowerTellsWhoLeads: a program that knows only one master finds the leader.
 func TestFollowerTellsWhoLeads(t *testing.T) {
 	oneKnown := func(c *client.Config) { c.Masters = c.Masters[:1] }
 	threeMasters(t, Config{Chunkservers: 3, Client: oneKnown}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -254,7 +254,7 @@ func TestFollowerTellsWhoLeads(t *testing.T) {
 	})
 }
 
-// TestRemovedMasterEnds: a master that was removed while it was away says so, and ends.
+// TestRemovedMasterEnds: a master that was removed while it was down reports that, and exits.
 func TestRemovedMasterEnds(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -276,8 +276,8 @@ func TestRemovedMasterEnds(t *testing.T) {
 	})
 }
 
-// TestRestoredFromThree: one master goes on from a backup of three. The others do not count any
-// more, and two new ones join.
+// TestRestoredFromThree: one master is restored from the backup of a group of three. The other two
+// are no longer members, and two new ones join.
 func TestRestoredFromThree(t *testing.T) {
 	suite.Long(t)
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -307,8 +307,8 @@ func TestRestoredFromThree(t *testing.T) {
 	})
 }
 
-// TestMastersRestarted restarts newcomers while they copy, then all three masters one right after
-// the other, as a script does, and at last one at another address.
+// TestMastersRestarted restarts joining masters while they catch up, then all three in quick
+// succession, as a script would, and finally one at a new address.
 func TestMastersRestarted(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 3, firstMasterOnly: true}
@@ -351,8 +351,8 @@ func TestMastersRestarted(t *testing.T) {
 	})
 }
 
-// TestOldImageOfAMaster: the disk of one master is put back from an image that is a minute older.
-// It catches up, and what was acknowledged since is there also when the leader dies then.
+// TestOldImageOfAMaster: one master's disk is reverted to an image that is a minute old. It catches
+// up, and later acknowledged changes survive even if the leader then dies.
 func TestOldImageOfAMaster(t *testing.T) {
 	suite.Long(t)
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -386,8 +386,8 @@ func TestOldImageOfAMaster(t *testing.T) {
 	})
 }
 
-// TestForeignMaster: without certificates a master of another cluster may have the address of
-// one that is off. Programs that were told of that address do not take it for theirs.
+// TestForeignMaster: without certificates, a master of another cluster may take the address of a
+// master that is down. Programs that know that address do not mistake it for their own.
 func TestForeignMaster(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 3, Client: func(c *client.Config) { c.Masters = c.Masters[1:2] }}
@@ -421,10 +421,10 @@ func TestForeignMaster(t *testing.T) {
 	})
 }
 
-// TestDeposedLeaderLetsNobodyServe: to the leading master time passes so slowly that the others,
-// which do not reach it, have elected one of them while it still takes itself for the leader. A
-// chunkserver that reaches only the first answers no reads once another's word may count: they
-// could be of what is old.
+// TestDeposedLeaderLetsNobodyServe: the leader's clock runs so slowly that it still believes that
+// it leads after the partitioned followers have elected a new leader. A chunkserver that reaches
+// only the old leader must stop serving reads once the new leader may act, because they could be
+// stale.
 func TestDeposedLeaderLetsNobodyServe(t *testing.T) {
 	slow := false
 	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {

@@ -24,7 +24,7 @@ import (
 
 // Masters that are replaced, moved, copied and salvaged.
 
-// wantEnd waits until a master has ended by itself, for a reason.
+// wantEnd waits until a master has exited by itself for the given reason.
 func wantEnd(t *testing.T, m *master.Master, words string) {
 	t.Helper()
 	select {
@@ -47,7 +47,7 @@ func wantVoters(ctx context.Context, t *testing.T, c *client.Client, want ...str
 	}
 }
 
-// startBeside starts a master on a machine that the cluster does not have.
+// startBeside starts a master on a host outside the cluster.
 func startBeside(ctx context.Context, t *testing.T, cl *Cluster, host int, dir string) *master.Master {
 	t.Helper()
 	m, err := master.New(master.Config{
@@ -59,8 +59,8 @@ func startBeside(ctx context.Context, t *testing.T, cl *Cluster, host int, dir s
 	return m
 }
 
-// TestMasterReplaced: a fourth master copies first, and then gets the vote of one that has died.
-// One that joins at the address of a dead one takes its place by itself.
+// TestMasterReplaced: a fourth master first catches up, and then gets the vote of a dead one. A
+// master that joins at a dead one's address replaces it automatically.
 func TestMasterReplaced(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -94,7 +94,8 @@ func TestMasterReplaced(t *testing.T) {
 	})
 }
 
-// TestGroupShrinks: masters that are removed while they run end, and the last one works alone.
+// TestGroupShrinks: running masters exit when they are removed, and the last one continues as the
+// single voter.
 func TestGroupShrinks(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -115,8 +116,8 @@ func TestGroupShrinks(t *testing.T) {
 	})
 }
 
-// TestMovedWhileNobodyLeads: a master comes back at another address when a second one has died, so
-// that no leader is there to note where it is.
+// TestMovedWhileNobodyLeads: a master returns at a new address while a second one is dead, so that
+// there is no leader to record the address.
 func TestMovedWhileNobodyLeads(t *testing.T) {
 	moved := false
 	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {
@@ -151,7 +152,7 @@ func TestCopiedMaster(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "copy")
 		check(t, os.CopyFS(dir, os.DirFS(cl.masterDir(1))))
 		copied := startBeside(ctx, t, cl, 3, dir)
-		time.Sleep(400 * time.Millisecond) // it stands first
+		time.Sleep(400 * time.Millisecond) // so that it campaigns first
 		for i := range 3 {
 			check(t, cl.startMaster(ctx, i))
 		}
@@ -165,9 +166,9 @@ func TestCopiedMaster(t *testing.T) {
 	})
 }
 
-// TestImageFromBeforeTheOthers: the first master is put back from an image of when it was the only
-// voter, and would lead alone. Nobody follows it, and it ends as soon as another one calls, for
-// good.
+// TestImageFromBeforeTheOthers: the first master is reverted to an image from when it was the only
+// voter, and would lead by itself. No server follows it, and it exits permanently as soon as
+// another master calls it.
 func TestImageFromBeforeTheOthers(t *testing.T) {
 	suite.Long(t)
 	for _, masters := range []int{1, 2} {
@@ -190,7 +191,7 @@ func imageFromBefore(t *testing.T, masters int) {
 		}
 		time.Sleep(time.Minute)
 		cl.killMaster(0)
-		for i := range cl.Chunkservers() { // these would tell it, too
+		for i := range cl.Chunkservers() { // they would also reveal that it is stale
 			cl.Net.Cut(masterHost(0), ChunkserverHost(i))
 		}
 		time.Sleep(5 * time.Second)
@@ -207,7 +208,8 @@ func imageFromBefore(t *testing.T, masters int) {
 	})
 }
 
-// TestSalvageOfAFollower: what a follower has only in its log is in the backup that is made of it.
+// TestSalvageOfAFollower: a backup salvaged from a follower includes entries that are only in its
+// log.
 func TestSalvageOfAFollower(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -217,7 +219,7 @@ func TestSalvageOfAFollower(t *testing.T) {
 		cl.killMaster((leads + 2) % 3)
 		check(t, c.WriteFile(ctx, "/small", []byte("small"), 0o644))
 		check(t, c.Mkdir(ctx, "/last", 0o755))
-		cl.killMaster(leads) // before it has told the follower that this is committed
+		cl.killMaster(leads) // before the follower learns that this is committed
 		cl.killMaster(last)
 		for _, lose := range []string{"nothing", "state"} {
 			check(t, os.RemoveAll(filepath.Join(cl.masterDir(last), lose)))
@@ -239,9 +241,9 @@ func TestSalvageOfAFollower(t *testing.T) {
 	})
 }
 
-// TestOutcomeOfADeposedLeader: a leader that is deposed while a change is on its way does not say
-// that it does not lead. Callers take that for a change that was not made, and may make it in
-// another session.
+// TestOutcomeOfADeposedLeader: a leader that is deposed while a change is in flight must not answer
+// that it is not the leader. Callers take that to mean that the change was not applied, and may
+// repeat it in another session.
 func TestOutcomeOfADeposedLeader(t *testing.T) {
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		leads := cl.leader()

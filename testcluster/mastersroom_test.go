@@ -16,9 +16,9 @@ import (
 	"dfs/master"
 )
 
-// TestMastersDisksFill fills the disk of the leading master, then of the next one: no name is
-// refused until a majority has no room, and then only what would take more. At last a follower's
-// disk is quite full, and it ends.
+// TestMastersDisksFill fills the leader's disk, and then the next leader's. No operation is refused
+// until a majority is out of space, and then only those that need more. Finally a follower's disk
+// is completely full, and it exits.
 func TestMastersDisksFill(t *testing.T) {
 	suite.Long(t)
 	const tib = 1 << 40
@@ -92,8 +92,8 @@ func TestMastersDisksFill(t *testing.T) {
 	})
 }
 
-// TestLeadersDiskFails: a program whose call meets the failure of the leader's disk does not hear
-// of it, also when that call opens its session.
+// TestLeadersDiskFails: a failure of the leader's disk is invisible to the program whose call hits
+// it, even if that call opens its session.
 func TestLeadersDiskFails(t *testing.T) {
 	disks := map[string]*vfs.Inject{}
 	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {

@@ -16,8 +16,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestStateDiffers has the state of the master that leads become another than that of the two
-// others. It hands the lead over, ends, and copies theirs when it starts again.
+// TestStateDiffers makes the leader's state diverge from the other two masters'. It transfers
+// leadership, exits, and copies their state when it restarts.
 func TestStateDiffers(t *testing.T) {
 	suite.Long(t)
 	threeMasters(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -25,7 +25,7 @@ func TestStateDiffers(t *testing.T) {
 		mustWriteFile(ctx, t, c, "/f", now)
 		leads := cl.leader()
 		odd, third := (leads+1)%3, masterHost((leads+2)%3)
-		cl.Net.Pause(third) // so that the odd one has the next entry, and does not know yet that it is committed
+		cl.Net.Pause(third) // so that the diverging master has the next entry without knowing that it is committed
 		check(t, c.Mkdir(ctx, "/lost", 0o755))
 		cl.killMaster(odd)
 		cl.Net.Resume(third)
@@ -41,7 +41,7 @@ func TestStateDiffers(t *testing.T) {
 			if i == 5000 {
 				t.Fatal("a state that differs is not found")
 			}
-			_ = c.Mkdir(ctx, fmt.Sprint("/", i), 0o755) // names may be others while it leads
+			_ = c.Mkdir(ctx, fmt.Sprint("/", i), 0o755) // the namespace may differ while it leads
 			time.Sleep(10 * time.Millisecond)
 		}
 		cl.killMaster(odd)
@@ -52,7 +52,7 @@ func TestStateDiffers(t *testing.T) {
 		wantVoters(ctx, t, c, cl.Masters()...)
 		_, err := c.HandOver(ctx, cl.Masters()[odd])
 		check(t, err)
-		time.Sleep(time.Minute) // until each has said so
+		time.Sleep(time.Minute) // until each has reported it
 		for _, name := range []string{"/lost", "/made"} {
 			if _, err := c.Stat(ctx, name); err != nil {
 				t.Error(err)

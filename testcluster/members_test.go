@@ -24,7 +24,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// guarded is a cluster with certificates, and its root's client.
+// guarded is a cluster with certificates, and a client that acts as root.
 type guarded struct {
 	*Cluster
 	t    *testing.T
@@ -50,7 +50,7 @@ func (g *guarded) must(err error) {
 	}
 }
 
-// as logs a member in that may ask on behalf of users, and dials for one caller.
+// as logs in a member that may act for users, and dials as one caller.
 func (g *guarded) as(name string, users auth.Users, who client.Caller, caches bool) *client.Client {
 	g.t.Helper()
 	dir, err := g.Login(auth.Client, name, users)
@@ -61,14 +61,14 @@ func (g *guarded) as(name string, users auth.Users, who client.Caller, caches bo
 	return c
 }
 
-// raw logs a member in that may ask for everybody but root, and returns what it takes to make
-// single calls as that, with a session.
+// raw logs in a member that may act for all users but root, and returns a session and clients for
+// raw calls.
 func (g *guarded) raw(name string) (*rpc.Pool, dfsv1.MasterClient, uint64) {
 	g.t.Helper()
 	return g.rawFor(name, auth.AllButRoot())
 }
 
-// rawFor is raw for a member that may ask for some users.
+// rawFor is like raw, for a member that may act for the given users.
 func (g *guarded) rawFor(name string, users auth.Users) (*rpc.Pool, dfsv1.MasterClient, uint64) {
 	g.t.Helper()
 	login, err := g.Login(auth.Client, name, users)
@@ -87,8 +87,8 @@ func (g *guarded) rawFor(name string, users auth.Users) (*rpc.Pool, dfsv1.Master
 
 var ann, bob = client.Caller{UID: 1000, GID: 1000}, client.Caller{UID: 1001, GID: 1001}
 
-// TestOnBehalf: a machine asks for its users, and whoever else asks there counts as nobody: root,
-// and users that it may not speak for. What they make belongs to nobody, too.
+// TestOnBehalf: a machine acts for its users. Root and users outside its range are squashed to
+// nobody, who also owns the files that they create.
 func TestOnBehalf(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.WriteFile(t.Context(), "/secret", []byte("root's"), 0o600))
@@ -119,8 +119,8 @@ func TestOnBehalf(t *testing.T) {
 	}
 }
 
-// TestMountedOnBehalf: a program that keeps inodes, as a mount does, works on behalf of several
-// users, also from memory.
+// TestMountedOnBehalf: a program that uses inodes, as a mount does, acts for several users, also
+// from its cache.
 func TestMountedOnBehalf(t *testing.T) {
 	suite.Long(t)
 	g := newGuarded(t)
@@ -158,8 +158,8 @@ func TestMountedOnBehalf(t *testing.T) {
 	}
 }
 
-// TestNumbersOpenNothing tries, with the certificate of a machine that may speak for everybody but
-// root, all that could be had by guessing numbers.
+// TestNumbersOpenNothing uses the certificate of a machine that may act for all users but root, and
+// checks that guessed ids give access to nothing.
 func TestNumbersOpenNothing(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.Mkdir(t.Context(), "/closed", 0o700))
@@ -257,7 +257,7 @@ func TestNumbersOpenNothing(t *testing.T) {
 		"a stream of another's session": func(ctx context.Context) error {
 			stream, err := m.KeepAlive(ctx)
 			if err == nil {
-				_ = stream.Send(&dfsv1.KeepAliveRequest{Session: others}) // Recv says why
+				_ = stream.Send(&dfsv1.KeepAliveRequest{Session: others}) // Recv returns the cause
 				_, err = stream.Recv()
 			}
 			return err
@@ -289,8 +289,8 @@ func TestNumbersOpenNothing(t *testing.T) {
 	}
 }
 
-// TestNumbersOpenNothingElse tries the calls that TestNumbersOpenNothing leaves out, on what is
-// open to everybody below a closed directory.
+// TestNumbersOpenNothingElse tries the calls that TestNumbersOpenNothing omits, on world-accessible
+// files below a private directory.
 func TestNumbersOpenNothingElse(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.Mkdir(t.Context(), "/closed", 0o700))
@@ -358,7 +358,7 @@ func writeTo(t *testing.T, c dfsv1.ChunkClient, chunk, version uint64) error {
 	data := []byte("spy")
 	_ = stream.Send(&dfsv1.WriteFrame{Header: &dfsv1.WriteHeader{
 		Tag: 1, Chunk: chunk, Version: version, Kind: dfsv1.MutationKind_WRITE, Length: int64(len(data)), Writer: 1, Request: 1, Crcs: []uint32{dfs.CRC(data)},
-	}, Data: data}) // Recv says why
+	}, Data: data}) // Recv returns the cause
 	ack, err := stream.Recv()
 	if err != nil {
 		return err
@@ -366,7 +366,7 @@ func writeTo(t *testing.T, c dfsv1.ChunkClient, chunk, version uint64) error {
 	return dfserr.FromReason(ack.GetErrorReason(), ack.GetErrorText())
 }
 
-// TestStolenChunkserver tries, with the certificate of one chunkserver, to get at chunks of which
+// TestStolenChunkserver checks that a chunkserver's certificate gives no access to chunks of which
 // it has no replica.
 func TestStolenChunkserver(t *testing.T) {
 	g := newGuarded(t)
@@ -468,7 +468,7 @@ func TestStolenChunkserverElse(t *testing.T) {
 	}
 	report, err := m.ReportChunks(t.Context())
 	g.must(err)
-	_ = report.Send(&dfsv1.ChunkReport{Server: uint64(other)}) // CloseAndRecv says why
+	_ = report.Send(&dfsv1.ChunkReport{Server: uint64(other)}) // CloseAndRecv returns the cause
 	if _, err := report.CloseAndRecv(); !errors.Is(err, dfserr.ErrNoAccess) {
 		t.Errorf("ReportChunks for another: %v", err)
 	}
@@ -495,8 +495,8 @@ func TestStolenChunkserverElse(t *testing.T) {
 	}
 }
 
-// TestExpelledAtOnce: an expelled client reads nothing from chunkservers any more, soon after 'dfs
-// admin expel' has returned: they hear of it with their next heartbeats.
+// TestExpelledAtOnce: chunkservers refuse an expelled client's reads soon after 'dfs admin expel'
+// returns, because they learn of it with their next heartbeats.
 func TestExpelledAtOnce(t *testing.T) {
 	inMemory(t, Config{Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		boss := asRoot(ctx, t, cl)
@@ -525,14 +525,13 @@ func TestExpelledAtOnce(t *testing.T) {
 	})
 }
 
-// TestRangeMeansItsUsers: a machine that may ask for users 1000-1999 gets at nothing that none of
-// them can reach, whatever groups it says they are in, neither by a path nor as a file that it has
-// open.
+// TestRangeMeansItsUsers: a machine that may act for users 1000-1999 cannot access what none of
+// them can, whatever groups it claims for them, by path or by claiming an open file.
 func TestRangeMeansItsUsers(t *testing.T) {
 	g := newGuarded(t)
 	big := bytes.Repeat([]byte("the director's\n"), 10_000)
 	g.must(g.root.Mkdir(t.Context(), "/home", 0o755))
-	g.must(g.root.Mkdir(t.Context(), "/home/director", 0o770)) // with a group of his own, as most systems have it
+	g.must(g.root.Mkdir(t.Context(), "/home/director", 0o770)) // with a private group, as on most systems
 	g.must(g.root.WriteFile(t.Context(), "/home/director/letter", big, 0o660))
 	g.must(g.root.WriteFile(t.Context(), "/home/letter", big, 0o660))
 	for _, path := range []string{"/home/director", "/home/director/letter", "/home/letter"} {
@@ -566,8 +565,8 @@ func TestRangeMeansItsUsers(t *testing.T) {
 	}
 }
 
-// TestLoginAnew: who changes what a machine may do, by a new token and 'dfs login', ends nothing
-// that runs there: programs go on at once, with the files that they have open, and their locks.
+// TestLoginAnew: changing a machine's limits with a new token and 'dfs login' does not disrupt its
+// programs. They continue at once, with their open files and locks.
 func TestLoginAnew(t *testing.T) {
 	suite.Long(t)
 	g := newGuarded(t)
@@ -612,8 +611,8 @@ func TestLoginAnew(t *testing.T) {
 	}
 }
 
-// TestReadOnlyClient: a machine that may only read changes nothing, neither by the master nor at
-// chunkservers, and is told why. It reads, opens and locks as on a read-only export of NFS.
+// TestReadOnlyClient: a read-only machine can change nothing at the master or at chunkservers, and
+// gets a clear error. It reads, opens and locks as on a read-only NFS export.
 func TestReadOnlyClient(t *testing.T) {
 	g := newGuarded(t)
 	big := bytes.Repeat([]byte("everybody's "), 20_000)

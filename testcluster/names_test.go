@@ -14,12 +14,11 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// names is the part of the simulation in which clients that cache attributes and names read them
-// all the time while all change them. Each register is written by several clients with values that
-// are never the same twice, and read through caches, so its history must be linearizable, whatever
-// is cut off, frozen or restarted meanwhile: the modification time of a file; the modification time
-// of the file that a name stands for, 0 while there is none; the length of a file; and the
-// directory that a name stands for, as a kernel keeps it.
+// names is the part of the simulation in which caching clients constantly read and change
+// attributes and names. Several clients write unique values to each register and read it through
+// their caches, so its history must be linearizable under partitions, freezes and restarts. The
+// registers are: a file's modification time; the modification time of the file at a name, or 0 if
+// there is none; a file's length; and the directory at a name, as a kernel caches it.
 type names struct {
 	attr, entry, length, dir [simNames]*History
 
@@ -54,8 +53,8 @@ func (n *names) setup(ctx context.Context, s *sim, c *client.Client) {
 	}
 }
 
-// distances keeps changing how far clients are from the master, so that a recall takes longer to
-// reach one than the answer takes to reach another.
+// distances keeps changing the clients' latency to the master, so that a recall takes longer to
+// reach one client than a reply takes to reach another.
 func (n *names) distances(s *sim, stop <-chan struct{}) {
 	rng := s.rng(4000)
 	for {
@@ -139,7 +138,7 @@ func (n *names) hammer(ctx context.Context, s *sim, id int, stop <-chan struct{}
 	}
 }
 
-// useDir reads the register of a directory, and seldom replaces or removes that.
+// useDir reads a directory register, and occasionally replaces or removes the directory.
 func (n *names) useDir(ctx context.Context, s *sim, rng *rand.Rand, k *kernel, parent dfs.InodeID, i int, temp string) {
 	name := fmt.Sprintf("dir%d", i)
 	switch invoked := s.tick(); rng.IntN(30) {

@@ -17,8 +17,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// alone is a cluster in which client a has "/home" for itself. Calls of the master take a
-// millisecond, so that what takes no time was done behind.
+// alone is a cluster in which only client a uses "/home". Calls to the master take a millisecond,
+// so an operation that takes no time used write-back.
 type alone struct {
 	*cached
 	home  dfs.InodeID
@@ -35,7 +35,7 @@ func withHome(t *testing.T, opTimeout time.Duration, f func(w *alone)) {
 	withHomeAt(t, 1, opTimeout, f)
 }
 
-// withHomeAt is withHome on a cluster of so many masters.
+// withHomeAt is withHome with the given number of masters.
 func withHomeAt(t *testing.T, masters int, opTimeout time.Duration, f func(w *alone)) {
 	withHomeIn(t, Config{MasterCount: masters}, opTimeout, f)
 }
@@ -65,7 +65,7 @@ func withHomeIn(t *testing.T, base Config, opTimeout time.Duration, f func(w *al
 		w.a, w.b, w.clientB = a.Inodes(), b.Inodes(), b
 		time.Sleep(time.Second) // of virtual time, as everywhere here: the caches are trusted
 		w.home = w.mkdir(w.a, dfs.RootInode, "home")
-		time.Sleep(time.Second) // inode numbers are there
+		time.Sleep(time.Second) // the client has reserved inode numbers by then
 		f(w)
 		_, _ = a.Close(), b.Close()
 	})
@@ -110,8 +110,8 @@ func (w *alone) read(c client.Inodes, inode dfs.InodeID) string {
 	return string(p)
 }
 
-// Cases in which changes made behind were once lost, held up others, or showed what was not true
-// any more.
+// Regression cases in which write-back changes were lost, blocked other clients, or exposed stale
+// state.
 func TestNamesBehindCases(t *testing.T) {
 	suite.Long(t)
 	for name, run := range map[string]func(w *alone){
@@ -278,7 +278,7 @@ func TestNamesBehindCases(t *testing.T) {
 			tree := w.mkdir(w.b, dfs.RootInode, "tree")
 			dir := w.mkdir(w.b, tree, "dir")
 			time.Sleep(20 * time.Second)
-			for _, d := range []dfs.InodeID{tree, dir} { // a gets the rights
+			for _, d := range []dfs.InodeID{tree, dir} { // a gets the delegations
 				for range 5 {
 					w.must(w.file(d, "x").Close())
 					w.must(w.a.Remove(w.ctx, nobody, d, []byte("x"), false))
@@ -294,7 +294,7 @@ func TestNamesBehindCases(t *testing.T) {
 			if d := time.Since(begun); d != 0 {
 				w.t.Fatalf("removing the directory takes %v", d)
 			}
-			// Another, who knows the directory, looks into it: a is too late.
+			// Another client that knows the directory lists it before a's changes arrive.
 			if n := len(w.list(w.b, dir)); n != 0 {
 				w.t.Fatalf("%d names", n)
 			}
@@ -324,7 +324,7 @@ func TestNamesBehindCases(t *testing.T) {
 			_, _, err = w.b.OpenFile(w.ctx, nobody, a.Inode, true, false)
 			w.must(err)
 			time.Sleep(20 * time.Second)
-			w.must(w.file(w.home, "y").Close()) // gives the right back
+			w.must(w.file(w.home, "y").Close()) // returns the delegation
 			time.Sleep(time.Second)
 			w.must(w.a.Remove(w.ctx, nobody, w.home, []byte("x"), false))
 			if a, err = w.b.GetAttr(w.ctx, a.Inode); err != nil || a.Nlink != 0 {
@@ -355,7 +355,7 @@ func TestNamesBehindCases(t *testing.T) {
 			if err := <-moved; !errors.Is(err, dfserr.ErrNotExist) {
 				w.t.Errorf("its own rename: %v", err)
 			}
-			w.must(w.a.SyncDir(w.ctx, w.home)) // nothing was lost of which it had not been told
+			w.must(w.a.SyncDir(w.ctx, w.home)) // no loss is left unreported
 		},
 		"rmdir after the last file": func(w *alone) {
 			tree := w.mkdir(w.b, dfs.RootInode, "tree")
@@ -400,7 +400,7 @@ func TestNamesBehindCases(t *testing.T) {
 				}
 				_ = w.file(w.home, fmt.Sprint("a", i)).Close()
 			}
-			_ = w.a.SyncDir(w.ctx, w.home) // says that some may be lost
+			_ = w.a.SyncDir(w.ctx, w.home) // reports that some may be lost
 			w.fault.Store(nil)
 			time.Sleep(10 * time.Second)
 			for i := range 10 {
@@ -455,8 +455,8 @@ func TestNamesBehindCases(t *testing.T) {
 	}
 }
 
-// A call that cannot be finished keeps neither this client from what else there is to do in a
-// directory, nor others from looking there.
+// A stuck call blocks neither this client's other operations in a directory, nor other clients'
+// lookups there.
 func TestNamesBehindBesideAStuckCall(t *testing.T) {
 	withHome(t, 10*time.Minute, func(w *alone) {
 		w.must(w.file(w.home, "x").Close())
@@ -491,14 +491,14 @@ func TestNamesBehindBesideAStuckCall(t *testing.T) {
 	})
 }
 
-// holder does something whenever it is told to forget copies.
+// holder is a client.Holder that calls a function on each invalidation.
 type holder func()
 
 func (h holder) Forget(...dfs.InodeID) { h() }
 func (h holder) ForgetAll()            {}
 
-// TestWhileADirectoryIsRemoved makes a file in a directory, and writes to one that was there, in
-// the moment in which the directory's removal is made and has not returned.
+// TestWhileADirectoryIsRemoved creates a file in a directory, and writes to an existing one, after
+// the directory's removal is applied but before it returns.
 func TestWhileADirectoryIsRemoved(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *alone) {
 		dir := w.mkdir(w.a, w.home, "dir")

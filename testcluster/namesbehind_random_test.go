@@ -13,7 +13,7 @@ import (
 	"dfs/internal/suite"
 )
 
-// modelNode is a file or directory as it must look.
+// modelNode is the expected state of a file or directory.
 type modelNode struct {
 	inode dfs.InodeID
 	dir   bool
@@ -24,8 +24,8 @@ type modelNode struct {
 	seen  [2]bool // by the clients
 }
 
-// TestNamesAgainstAModel has two clients change few names in few directories by turns. Each answer
-// must be what all that has returned leads to.
+// TestNamesAgainstAModel has two clients take turns changing a few names in a few directories. Each
+// result must match the model of all completed operations.
 func TestNamesAgainstAModel(t *testing.T) {
 	suite.Long(t)
 	for seed := range uint64(2) {
@@ -42,7 +42,7 @@ func runModel(w *alone, rng *rand.Rand) {
 	who := 0
 	name := func() string { return fmt.Sprint("n", rng.IntN(12)) }
 	log := []string{}
-	// A client knows a directory by its way there.
+	// A client learns of a directory by looking up its path.
 	var walk func(by int, d *modelNode)
 	walk = func(by int, d *modelNode) {
 		if d.up == nil || d.seen[by] {

@@ -11,9 +11,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// TestRulesOfTheCache has several users change names in directories of all kinds. An exclusive
-// client answers each as the master answers a client that changes nothing by itself, and the master
-// refuses nothing of what it is told afterwards.
+// TestRulesOfTheCache has several users change names in directories of all kinds. A client with a
+// delegation must give the same results as the master gives a client without one, and the master
+// must accept all of its write-back changes.
 func TestRulesOfTheCache(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *alone) {
 		w.cl.cfg.Client = nil
@@ -53,7 +53,7 @@ type ruleOp struct {
 	mode, id    uint32
 }
 
-// do makes it, and returns how that has ended and what is in the directory then.
+// do applies the change, and returns its result and the directory's contents.
 func (o ruleOp) do(w *alone, c client.Inodes, dir dfs.InodeID) string {
 	a, err := c.Lookup(w.ctx, client.Caller{}, dir, o.name)
 	switch found := err == nil; {
@@ -89,7 +89,7 @@ func shape(w *alone, c client.Inodes, dir dfs.InodeID) (text string) {
 	return text
 }
 
-// A rename that replaces nothing needs no master where nobody else uses the directory.
+// A rename that replaces nothing needs no call to the master if no other client uses the directory.
 func TestRenameNoReplaceBehind(t *testing.T) {
 	withHome(t, 10*time.Second, func(w *alone) {
 		w.must(w.file(w.home, "x").Close())

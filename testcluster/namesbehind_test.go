@@ -11,7 +11,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// own has client a make a directory, in which it may change names behind, and returns it.
+// own has client a create a directory on which it holds a delegation, and returns it.
 func (w *cached) own() dfs.InodeID {
 	w.t.Helper()
 	d, err := w.a.Make(w.ctx, nobody, dfs.RootInode, []byte("own"), client.NewNode{Mode: 0o040755})
@@ -33,8 +33,8 @@ func (w *cached) makeFile(dir dfs.InodeID, name string, size int) dfs.InodeID {
 	return a.Inode
 }
 
-// In a directory of its own a client changes names without a call, and another sees the same the
-// moment it looks.
+// Under a delegation a client changes names without calls, and another client sees the changes as
+// soon as it looks.
 func TestNamesBehind(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		dir := w.own()
@@ -85,8 +85,8 @@ func TestNamesBehind(t *testing.T) {
 	})
 }
 
-// What was changed behind and has returned is there when the master has been away, and only lost
-// when its client was away itself while another has looked. Then it says so.
+// Write-back changes survive an outage of the master. They are lost only if their client was itself
+// away while another client accessed the directory, and the client then reports the loss.
 func TestNamesBehindLost(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -139,7 +139,7 @@ func TestNamesBehindLost(t *testing.T) {
 				if err := w.a.SyncDir(w.ctx, dir); errors.Is(err, dfserr.ErrBehindLost) != c.lost || err != nil && !c.lost {
 					t.Errorf("the directory's sync: %v", err)
 				}
-				w.must(w.a.SyncDir(w.ctx, dir)) // it tells once
+				w.must(w.a.SyncDir(w.ctx, dir)) // the loss is reported only once
 				if err := f.Close(); (err != nil) != c.lost {
 					t.Errorf("closing the file that was written: %v", err)
 				}

@@ -16,9 +16,9 @@ import (
 )
 
 // TestNoRoomForRepairs: the disks are two thirds full, and two of five chunkservers go away for
-// long, one after the other: there is no room for all copies. Nothing is copied then that has no
-// room. When the two are back, what they have is taken back in, all are about equally full, and new
-// files find room.
+// long, one after the other, so that not all repairs fit. The master orders no copy that does not
+// fit. When the two return, their replicas are reused, all servers are about equally full, and new
+// files fit.
 func TestNoRoomForRepairs(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 5, Chunkserver: func(i int, c *chunkserver.Config) { c.Disks[0].FS.(*vfs.Mem).SetCapacity(64 * dfs.MiB) }}
@@ -43,13 +43,13 @@ func TestNoRoomForRepairs(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		cl.kills(ctx, t, 1)
 		time.Sleep(10 * time.Minute)
-		for i := range 12 { // so that some replicas of those that are away are old
+		for i := range 12 { // so that some replicas on the absent servers become stale
 			path := fmt.Sprint("/f", i)
 			f, err := c.OpenFile(ctx, path, os.O_RDWR, 0)
 			check(t, err)
 			data := pattern(10_000, uint64(i))
 			_, err = f.WriteAt(data, 1000)
-			if err = errors.Join(err, f.Sync(ctx), f.Close()); err != nil { // no room: it may be there or not
+			if err = errors.Join(err, f.Sync(ctx), f.Close()); err != nil { // out of space: the write may or may not have been applied
 				delete(files, path)
 				continue
 			}

@@ -28,7 +28,7 @@ const (
 	oldBytesChunk  = dfs.MinChunkSize
 	chunkBlocks    = oldBytesChunk / dfs.BlockSize
 	oldBytesBlocks = 2*chunkBlocks + 64 // at most, in three chunks
-	absent         = ^uint64(0)         // what a block behind the end holds
+	absent         = ^uint64(0)         // the stamp of a block beyond the end
 )
 
 // blockWas says what a block has held since a change.
@@ -53,14 +53,14 @@ type changing struct {
 	mu     sync.Mutex
 	blocks [oldBytesBlocks][]blockWas // guarded by mu: in the order of changes
 
-	// The rest is the changer's.
+	// The remaining fields belong to the goroutine that makes changes.
 	rng    *rand.Rand
 	length int64 // in blocks
 	open   [2]*client.File
 }
 
-// change does something to the file after which blocks [from, to) hold a stamp of their own, or
-// zeros, and the file has so many blocks.
+// change applies an operation after which blocks [from, to) hold a new stamp, or zeros, and the
+// file has length blocks.
 func (w *changing) change(what string, from, to, length int64, zeros bool, do func(stamp uint64) error) {
 	n := w.begun.Load() + 1
 	w.mu.Lock()
@@ -89,8 +89,7 @@ func (w *changing) change(what string, from, to, length int64, zeros bool, do fu
 	w.acked.Store(n)
 }
 
-// allowed reports whether a block held a stamp at some time from the change least to the change
-// most.
+// allowed reports whether a block held a stamp at any time between the changes least and most.
 func (w *changing) allowed(block int64, stamp, least, most uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -199,8 +198,8 @@ func (w *changing) step() {
 	}
 }
 
-// read reads blocks at random until it is told to end, each as a mount does for its kernel: first
-// the attributes are asked for.
+// read reads random blocks until done is closed. Like a mount, it gets the attributes before each
+// read.
 func (w *changing) read(c *client.Client, seed uint64, done <-chan struct{}) error {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	in := c.Inodes()
@@ -265,9 +264,9 @@ func (w *changing) advance() {
 	}
 }
 
-// TestNoOldBytes: small reads of files that are now and then changed, by the reader's client and by
-// another one, go by kept plans, and never return bytes older than a change that was acknowledged
-// before them.
+// TestNoOldBytes: small reads use cached read plans while the reader's client and another one
+// occasionally change the file. They never return bytes older than a change that was acknowledged
+// before the read.
 func TestNoOldBytes(t *testing.T) {
 	suite.Long(t)
 	seed, ops := *oldBytesSeed, *oldBytesOps
@@ -306,7 +305,8 @@ func TestNoOldBytes(t *testing.T) {
 	for w.reads.Load()+changes < ops && len(failed) == 0 {
 		w.step()
 		changes++
-		// Some changes come one upon the other, others after enough reads for plans to be kept.
+		// Some changes follow each other directly, others after enough reads for plans to be
+		// cached.
 		for until := w.reads.Load() + w.rng.Int64N(3)*w.rng.Int64N(100); w.reads.Load() < until && len(failed) == 0; {
 			<-w.progress
 		}

@@ -12,8 +12,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// oneFile does random things to one file, one after the other, through descriptors that come and go
-// on two mounts, and knows what must come of it.
+// oneFile applies random sequential operations to one file, through changing descriptors on two
+// mounts, and models the expected result.
 type oneFile struct {
 	*cached
 	rng    *rand.Rand
@@ -54,7 +54,7 @@ func (o *oneFile) note(format string, args ...any) {
 	o.last = append(o.last[max(0, len(o.last)-20):], fmt.Sprintf(format, args...))
 }
 
-// mount draws one; most is done on the first, so that it often is the only writer.
+// mount picks a mount, mostly the first, so that it is often the sole writer.
 func (o *oneFile) mount() int { return o.rng.IntN(8) / 7 }
 
 func (o *oneFile) truncated(size int64) {
@@ -182,8 +182,8 @@ func (o *oneFile) trouble() {
 	}
 }
 
-// Whatever is done to a file through however many descriptors: its length and its bytes are right
-// all the time. -count tries more seeds, as make sim does.
+// A file's length and bytes are always right, whatever is done through however many descriptors.
+// -count tries more seeds, as make sim does.
 func TestHandlesOfOneFile(t *testing.T) {
 	for _, troubled := range []bool{false, true} {
 		seed := rand.Uint64()

@@ -12,8 +12,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestOpenFilesOfOthers: a file of another's that is open stays so, whatever becomes of its mode,
-// its name and the directory; and who may only write may do that.
+// TestOpenFilesOfOthers: an open handle to another user's file stays valid whatever happens to the
+// file's mode, name and directory. A user with only write permission can write.
 func TestOpenFilesOfOthers(t *testing.T) {
 	suite.Long(t)
 	for _, c := range []struct {

@@ -21,8 +21,8 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestForgottenInodes: a mount uses a file that it has made behind also after its kernel has
-// forgotten it, and many others were made since.
+// TestForgottenInodes: a mount can still use a file that it created in write-back mode after its
+// kernel has forgotten the inode and many more files were created.
 func TestForgottenInodes(t *testing.T) {
 	suite.Long(t)
 	inMemory(t, Config{Certificates: true, Client: func(c *client.Config) { c.CacheNames = true }}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -71,7 +71,8 @@ func TestForgottenInodes(t *testing.T) {
 	})
 }
 
-// TestReadersSync: who may only read a file can sync it, also while a chunkserver is lost.
+// TestReadersSync: a user with only read permission can sync a file, even while a chunkserver is
+// lost.
 func TestReadersSync(t *testing.T) {
 	inMemory(t, Config{Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		writer, err := cl.Client(ctx, "writer")
@@ -118,8 +119,8 @@ func TestReadersSync(t *testing.T) {
 	})
 }
 
-// single is a member of a cluster in memory that may ask for everybody but root, and calls the
-// master by itself.
+// single is a member of an in-memory cluster that may act for all users but root, and makes raw
+// calls to the master.
 type single struct {
 	ctx     context.Context
 	t       *testing.T
@@ -152,7 +153,7 @@ func (m *single) must(err error) {
 	}
 }
 
-// asRoot dials for root, as whom a client may act that has no limits.
+// asRoot dials as root, through a member without limits.
 func asRoot(ctx context.Context, t *testing.T, cl *Cluster) *client.Client {
 	t.Helper()
 	login, err := cl.Login(auth.Admin, "boss", auth.Users{})
@@ -166,9 +167,9 @@ func asRoot(ctx context.Context, t *testing.T, cl *Cluster) *client.Client {
 	return c
 }
 
-// TestAnnouncedByNumber: who says that it has a file open, of which it was never told and which
-// none of its users may open, does not keep the file from being deleted. One that it was told of
-// stays.
+// TestAnnouncedByNumber: a client cannot keep a file from being freed by claiming it as open, if
+// the master never gave it the file and none of its users may open it. A file that the master gave
+// it is kept.
 func TestAnnouncedByNumber(t *testing.T) {
 	inMemory(t, Config{Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		root := asRoot(ctx, t, cl)
@@ -222,8 +223,8 @@ func TestAnnouncedByNumber(t *testing.T) {
 	})
 }
 
-// TestReadersComplain: who may only read a file, and says again and again that its primary does not
-// answer, as behind a firewall, has no good replica thrown away. Who may write it has the primary
+// TestReadersComplain: a read-only client that keeps reporting the primary as silent, as from
+// behind a firewall, causes no good replica to be dropped. A client that may write gets the primary
 // replaced.
 func TestReadersComplain(t *testing.T) {
 	inMemory(t, Config{Certificates: true}, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -278,8 +279,8 @@ func (l *logged) count(text string) int {
 	return bytes.Count(l.text.Bytes(), []byte(text))
 }
 
-// TestBytesStayOutOfLogs: when a small file comes to nothing that a mount has closed and not told
-// of, the master's log says so, without what was in it, and in one line for all of a batch.
+// TestBytesStayOutOfLogs: if a closed but uncommitted small file is lost, the master logs that
+// without the file's data, in one line per batch.
 func TestBytesStayOutOfLogs(t *testing.T) {
 	var log logged
 	listen := func(c *master.Config) { c.Logger = hclog.New(&hclog.LoggerOptions{Output: &log, Level: hclog.Trace}) }

@@ -16,8 +16,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Machines that lose power while there is data which was written and not synced. As long as it is
-// one of a chunk's three nothing acknowledged is lost.
+// Tests of power failures with unsynced data. No acknowledged write is lost as long as only one of
+// a chunk's three machines fails.
 
 // TestOneLosesPower: the machine of one of a file's replicas loses power moments after the file was
 // closed, and is back soon. Later the two others are away for a while.
@@ -56,9 +56,9 @@ func TestOneLosesPower(t *testing.T) {
 	}
 }
 
-// TestPowerLossThatNobodyTellsOf: a machine loses power moments after a file was closed, and the
-// master that knew of the unsynced data is gone. The others, which have the data, cannot tell the
-// next one, or only by a lease.
+// TestPowerLossThatNobodyTellsOf: a machine loses power just after a file was closed, and the
+// leader that knew of the unsynced data is gone. The replicas that have the data cannot report it
+// to the next leader, or only through a lease.
 func TestPowerLossThatNobodyTellsOf(t *testing.T) {
 	suite.Long(t)
 	for name, test := range map[string]struct {
@@ -105,7 +105,7 @@ func TestPowerLossThatNobodyTellsOf(t *testing.T) {
 				check(t, cl.KillMaster(ctx))
 				cl.kills(ctx, t, victim)
 				disks[victim] = disks[victim].CrashKeepNothing()
-				if test.replica > 0 { // the primary comes to the master after the victim
+				if test.replica > 0 { // the primary registers after the victim
 					cl.Net.Cut(ChunkserverHost(others[0]), MasterHost)
 				}
 				test.meanwhile(
@@ -190,8 +190,8 @@ func TestOneStaysAwayAfterAPowerCut(t *testing.T) {
 	}
 }
 
-// TestNewReplicasLostWithThePower: the names of a new file's replicas, or only their bytes, were
-// not on the disk yet when the power failed.
+// TestNewReplicasLostWithThePower: the directory entries of a new file's replicas, or only their
+// bytes, were not durable when the power failed.
 func TestNewReplicasLostWithThePower(t *testing.T) {
 	suite.Long(t)
 	for name, test := range map[string]struct{ long, names bool }{"the names": {}, "the names, made long first": {long: true}, "the bytes": {names: true}} {
@@ -221,8 +221,8 @@ func TestNewReplicasLostWithThePower(t *testing.T) {
 	}
 }
 
-// TestFewerReplicasAfterPowerLoss: a file's primary loses power after the close, and is back. Later
-// the file is to have fewer replicas: one of those that have everything must stay.
+// TestFewerReplicasAfterPowerLoss: a file's primary loses power after the close, and returns. When
+// the file's replication is later reduced, a complete replica must be kept.
 func TestFewerReplicasAfterPowerLoss(t *testing.T) {
 	suite.Long(t)
 	for _, want := range []int{1, 2} {
@@ -247,8 +247,8 @@ func TestFewerReplicasAfterPowerLoss(t *testing.T) {
 	}
 }
 
-// TestLastCopyOfUnsynced: a chunk's three machines lose power 40 s apart, so that a copy of what
-// was never synced is made elsewhere in between. It is the only one that is left, and serves.
+// TestLastCopyOfUnsynced: a chunk's three machines lose power 40 s apart, so that the unsynced data
+// is copied elsewhere in between. That copy is the only one left, and serves reads.
 func TestLastCopyOfUnsynced(t *testing.T) {
 	disks, on := disksOf(5, vfs.NewCrashable)
 	forWeeks(t, Config{Chunkservers: 5, Chunkserver: on}, func(ctx context.Context, t *testing.T, cl *Cluster) {

@@ -11,8 +11,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestRackOfAClient: a client on a machine without a chunkserver, which knows its rack, writes the
-// first replica there, on each of the rack's chunkservers in turn, and reads there.
+// TestRackOfAClient: a client that knows its rack and has no local chunkserver places first
+// replicas on each of the rack's chunkservers in turn, and reads from that rack.
 func TestRackOfAClient(t *testing.T) {
 	racks := []string{"far", "near", "far", "near"}
 	cfg := Config{
@@ -31,7 +31,7 @@ func TestRackOfAClient(t *testing.T) {
 			chunks, err := c.Chunks(ctx, path)
 			check(t, err)
 			first[cl.index(t, chunks[0].Replicas[0].Server)]++
-			for k, r := range chunks[0].Replicas { // without the others it reads on
+			for k, r := range chunks[0].Replicas { // reads continue without the other replicas
 				if n := cl.index(t, r.Server); k > 0 && racks[n] == "far" && i == 0 {
 					check(t, cl.PauseChunkserver(ctx, n))
 					begun := time.Now()

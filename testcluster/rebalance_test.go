@@ -44,7 +44,7 @@ func TestRebalance(t *testing.T) {
 				}
 				good := 0
 				for _, r := range chunks[0].Replicas {
-					if r.State == client.ReplicaValid || r.State == client.ReplicaStale { // which hears of its new configuration in a moment
+					if r.State == client.ReplicaValid || r.State == client.ReplicaStale { // which learns its new configuration shortly
 						good++
 					}
 				}
@@ -76,7 +76,7 @@ func TestRebalance(t *testing.T) {
 						t.Errorf("under way: %+v", m)
 					}
 				}
-				// The two figures are not of the same moment.
+				// The two numbers are not sampled at the same moment.
 				if off := r.Moves.Rebalance - r.Rebalance.Left*dfs.MiB; max(off, -off) > 3*dfs.MiB {
 					t.Errorf("%d bytes are left, in %d replicas", r.Moves.Rebalance, r.Rebalance.Left)
 				}

@@ -14,11 +14,11 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestRemovedWhileAsked removes a file while the master asks how long it is, for its writer has
-// gone without a word. Who uses the name finds what is there by then, or nothing.
+// TestRemovedWhileAsked removes a file while the master queries its length because its writer has
+// vanished. A client that uses the name finds the current file there, or none.
 func TestRemovedWhileAsked(t *testing.T) {
 	suite.Long(t)
-	var silent atomic.Bool // chunkservers do not say how long chunks are
+	var silent atomic.Bool // chunkservers do not answer length queries
 	cfg := Config{Faults: func(_ context.Context, _, method string) rpc.Fault {
 		return rpc.Fault{DropRequest: silent.Load() && method == "/dfs.v1.Chunk/Stat"}
 	}}

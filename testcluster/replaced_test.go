@@ -30,8 +30,8 @@ func inParts(f *client.File, text []byte, backwards bool) (err error) {
 	return err
 }
 
-// TestDiskReplaced: every chunk of a file gets its third replica again, in whatever way a program
-// has written it, and whether the disk is replaced at once or later.
+// TestDiskReplaced: every chunk regains its third replica, whatever the write pattern was, and
+// whether the disk is replaced at once or later.
 func TestDiskReplaced(t *testing.T) {
 	suite.Long(t)
 	const small = 2*dfs.MinChunkSize - 5000
@@ -75,8 +75,8 @@ func TestDiskReplaced(t *testing.T) {
 	}
 }
 
-// TestThreeDisksInThreeWeeks: disks are replaced with empty ones, one after the other, each time
-// after the report has said that all is well.
+// TestThreeDisksInThreeWeeks replaces disks with empty ones, one at a time, each after a clean
+// report.
 func TestThreeDisksInThreeWeeks(t *testing.T) {
 	suite.Long(t)
 	disks, on := disksOf(3, vfs.NewMem)
@@ -103,8 +103,8 @@ func TestThreeDisksInThreeWeeks(t *testing.T) {
 	})
 }
 
-// TestTwoOfFourDie: two of four machines are on the power strip that fails, and were last heard at
-// different moments. Each of the two others has everything then.
+// TestTwoOfFourDie: two of four machines lose power together, but their last heartbeats arrived at
+// different times. Each of the other two then gets a replica of everything.
 func TestTwoOfFourDie(t *testing.T) {
 	suite.Long(t)
 	for _, gap := range []time.Duration{300 * time.Millisecond, 5 * time.Second} {

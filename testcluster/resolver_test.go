@@ -18,7 +18,8 @@ import (
 	"dfs/master/backup"
 )
 
-// Everything finds the leader, and goes on under a new one. All waiting is in virtual time.
+// Tests that every component finds the leader and follows a failover. All waiting is in virtual
+// time.
 
 // leadFrom makes master i the leader.
 func leadFrom(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, i int) {

@@ -34,13 +34,13 @@ func takeBackup(ctx context.Context, t *testing.T, cl *Cluster, file string) {
 	check(t, os.WriteFile(file, taken.Bytes(), 0o600))
 }
 
-// restored is a file that a backup knows, and what of it is to come back.
+// restored is a file in a backup, and what a restore should bring back of it.
 type restored struct {
 	path    string // in the backup
 	inline  bool   // then as it was in the backup
 	content []byte
-	chunks  int64 // that the backup knows and the file still has: what is in later ones is found elsewhere
-	gone    bool  // removed, or made empty: what it was then comes back
+	chunks  int64 // that the backup knows and the file still has; later ones are recovered elsewhere
+	gone    bool  // removed or emptied since; its old content comes back
 }
 
 // write changes the bytes from an offset on.
@@ -54,7 +54,7 @@ func (r *restored) write(off int, data []byte) {
 	copy(r.content[off:], data)
 }
 
-// expected returns what a restored master is to give.
+// expected returns the file's expected content after the restore.
 func (r *restored) expected() []byte {
 	if r.inline {
 		return r.content
@@ -62,9 +62,8 @@ func (r *restored) expected() []byte {
 	return r.content[:min(int64(len(r.content)), r.chunks*dfs.MinChunkSize)]
 }
 
-// TestRestore takes a backup of a cluster that then goes on for a long time, with changes of every
-// kind, loses the master, and compares the restored one file by file. A client that was there all
-// the time goes on with it.
+// TestRestore takes a backup, applies many changes of every kind, loses the master, and checks the
+// restored cluster file by file. A client that was connected throughout keeps working.
 func TestRestore(t *testing.T) {
 	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {
@@ -162,8 +161,8 @@ func TestRestore(t *testing.T) {
 		}
 		check(t, c.WriteFile(ctx, "/after", text(100_000), 0o644))
 
-		// One server has old replicas when the master's disk is lost, and is back before the others
-		// are asked.
+		// One server has stale replicas when the master's disk is lost, and returns before the
+		// others are queried.
 		check(t, cl.PauseChunkserver(ctx, 2))
 		for _, r := range files {
 			if at, ok := paths[r]; ok && !r.gone && !r.inline {
@@ -227,8 +226,9 @@ func differ(a, b []byte) int {
 	return min(len(a), len(b))
 }
 
-// TestRestoreWithAnOldDisk: a master is restored without two chunkservers, and the third was set
-// back to an image. Its bytes do not pass for the file's, and the two count if they come back.
+// TestRestoreWithAnOldDisk: a master is restored while two chunkservers are away and the third has
+// been reverted to an image. Its stale bytes are not served, and the other two are accepted if they
+// return.
 func TestRestoreWithAnOldDisk(t *testing.T) {
 	suite.Long(t)
 	disks, on := disksOf(3, vfs.NewMem)
@@ -255,9 +255,9 @@ func TestRestoreWithAnOldDisk(t *testing.T) {
 	})
 }
 
-// TestRestoreTwice restores the same backup again after the cluster has gone on, with a clock that
-// is behind both times (it is 2000 in a bubble): what was written in between is found, and stays as
-// it is when new files are made.
+// TestRestoreTwice restores the same backup again after further writes, both times with a clock
+// that is behind (a bubble starts in 2000). The data written in between is found, and new files do
+// not overwrite it.
 func TestRestoreTwice(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx := t.Context()
@@ -303,8 +303,8 @@ func TestRestoreTwice(t *testing.T) {
 	})
 }
 
-// TestRestoredThenFull: removed files come back by a restore, and count as what they are: what the
-// report calls free can be written, and they stay.
+// TestRestoredThenFull: removed files that a restore brings back count as used space. All reported
+// free space can be written, and those files survive.
 func TestRestoredThenFull(t *testing.T) {
 	suite.Long(t)
 	const size = 2 * dfs.MiB

@@ -14,10 +14,11 @@ import (
 	"dfs/internal/vfs"
 )
 
-// Nothing better will come back: people are told what there is, and decide.
+// Tests of revert: the newest replicas are lost, and the administrator decides on the surviving
+// ones.
 
-// oldOnly leaves a file with one replica that is of an earlier day than what was synced last: on
-// record still, or not any more. The two other chunkservers are off. It returns which one is there.
+// oldOnly leaves a file with one stale replica, which may or may not still be in the chunk record.
+// The other two chunkservers are down. It returns the surviving server.
 func oldOnly(ctx context.Context, t *testing.T, cl *Cluster, disks []*vfs.Mem, onRecord bool) (there int, others []int) {
 	t.Helper()
 	c := cl.dial(ctx, t)
@@ -52,8 +53,8 @@ func broken(ctx context.Context, t *testing.T, c *client.Client) (found []client
 	return found
 }
 
-// TestRevert: the two others never come back. Old bytes are served once that was ordered, and not
-// before.
+// TestRevert: the other two servers never return. The stale bytes are served after the revert, and
+// not before.
 func TestRevert(t *testing.T) {
 	suite.Long(t)
 	for _, onRecord := range []bool{true, false} {
@@ -105,9 +106,9 @@ func TestRevert(t *testing.T) {
 	}
 }
 
-// TestRevertInterrupted: the master dies while it obeys, or a chunkserver with the newest bytes is
-// back just then. The file has the old bytes or the new ones, on all chunkservers, and the order
-// can be repeated.
+// TestRevertInterrupted: during a revert the master dies, or a chunkserver with the newest bytes
+// returns. All replicas then have the old bytes or all have the new ones, and the revert can be
+// repeated.
 func TestRevertInterrupted(t *testing.T) {
 	suite.Long(t)
 	for _, after := range []time.Duration{0, 3 * time.Millisecond} {

@@ -17,8 +17,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestOverwrittenThenRest: files are overwritten in place again and again, on disks that are 62 and
-// 80 % full. That goes on for ever: what was overwritten takes no room for good.
+// TestOverwrittenThenRest repeatedly overwrites files in place, on disks that are 62 and 80 % full.
+// That can continue indefinitely, because overwritten data is reclaimed.
 func TestOverwrittenThenRest(t *testing.T) {
 	suite.Long(t)
 	const capacity, size = 64 * dfs.MiB, 2 * dfs.MiB
@@ -48,7 +48,7 @@ func TestOverwrittenThenRest(t *testing.T) {
 						time.Sleep(time.Second)
 					}
 				}
-				for i := range 3 { // what was overwritten before a restart can be won back, too
+				for i := range 3 { // data overwritten before a restart is reclaimed, too
 					cl.kills(ctx, t, i)
 					cl.starts(ctx, t, i)
 					time.Sleep(30 * time.Second)
@@ -63,8 +63,8 @@ func TestOverwrittenThenRest(t *testing.T) {
 	}
 }
 
-// withAddedDisks fills the only disk of each of three chunkservers, gives each another one, and has
-// then look at the n files.
+// withAddedDisks fills the only disk of each of three chunkservers, adds a second disk to each, and
+// calls then to check the n files.
 func withAddedDisks(t *testing.T, also func(c *chunkserver.Config), then func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, full [3]*vfs.Mem, n int)) {
 	var small, added [3]*vfs.Mem
 	for i := range small {
@@ -104,8 +104,8 @@ func withAddedDisks(t *testing.T, also func(c *chunkserver.Config), then func(ct
 	})
 }
 
-// TestDiskAddedToFullServers: all disks are full, and each chunkserver gets another one. Files that
-// are there already can be written on.
+// TestDiskAddedToFullServers: all disks are full, and each chunkserver gets another one. Existing
+// files are then writable.
 func TestDiskAddedToFullServers(t *testing.T) {
 	suite.Long(t)
 	withAddedDisks(t, func(*chunkserver.Config) {}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, _ [3]*vfs.Mem, n int) {
@@ -160,8 +160,8 @@ func TestCorruptReplicaOnFullDisk(t *testing.T) {
 	})
 }
 
-// TestCopiesWithoutRoom: a chunkserver is away, and the others have no room for what was on it.
-// They do not send each other copies that are thrown away.
+// TestCopiesWithoutRoom: a chunkserver is away, and the others have no space for its replicas. They
+// do not send each other copies that would be discarded.
 func TestCopiesWithoutRoom(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 4, Chunkserver: func(_ int, c *chunkserver.Config) {

@@ -37,7 +37,7 @@ func TestAs(t *testing.T) {
 		} {
 			wantErr(t, fmt.Sprint("call ", i), err, client.ErrPermission)
 		}
-		for _, size := range []int{10, 10_000} { // her files go on asking for her: a write takes setuid off
+		for _, size := range []int{10, 10_000} { // the handles keep acting as that user: a write clears setuid
 			check(t, errors.Join(c.WriteFile(ctx, "/program", nil, 0o777), c.Chmod(ctx, "/program", fs.ModeSetuid|0o777)))
 			f, err := ann.OpenFile(ctx, "/program", os.O_WRONLY, 0)
 			check(t, err)
@@ -197,7 +197,7 @@ func TestFlush(t *testing.T) {
 	})
 }
 
-// The master goes by ACLs for every client, and a mount that is alone decides the same.
+// The master enforces ACLs for every client, and a mount with a delegation decides the same.
 func TestACLs(t *testing.T) {
 	inMemory(t, Config{Client: func(c *client.Config) { c.CacheNames, c.Umask = true, 0o077 }}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -265,7 +265,7 @@ func TestFlags(t *testing.T) {
 		check(t, errors.Join(err, c.SetFlags(ctx, "/t/d/f", client.Immutable)))
 		_, err = f.Write([]byte("x"))
 		wantErr(t, "a file that was open", err, client.ErrNotPermitted)
-		_ = f.Close() // it says the same
+		_ = f.Close() // it repeats the error
 		wantErr(t, "a tree with it", c.RemoveAll(ctx, "/t"), client.ErrNotPermitted)
 		check(t, c.SetReplication(ctx, "/t/d/f", 2))
 
@@ -281,7 +281,8 @@ func TestFlags(t *testing.T) {
 			t.Fatal(len(got), err)
 		}
 
-		// A tree that is too large for one look goes in parts, while anything is protected.
+		// While anything is protected, a tree that is too large to check at once is removed in
+		// parts.
 		for part := range 5 {
 			check(t, commit(ctx, c, func(b *client.Batch) {
 				if part == 0 {
@@ -296,8 +297,8 @@ func TestFlags(t *testing.T) {
 	})
 }
 
-// TestRemoveAllBesideAnother: a part of a large tree that somebody else takes away meanwhile is one
-// that need not be removed.
+// TestRemoveAllBesideAnother: RemoveAll succeeds if another client concurrently removes part of a
+// large tree.
 func TestRemoveAllBesideAnother(t *testing.T) {
 	suite.Long(t)
 	var meanwhile atomic.Pointer[func()]
@@ -325,8 +326,8 @@ func TestRemoveAllBesideAnother(t *testing.T) {
 	})
 }
 
-// TestFailedAppendCountsNothing: a program that goes on behind what Write has counted loses no
-// bytes.
+// TestFailedAppendCountsNothing: a program that resumes after the count that Write returned loses
+// no bytes.
 func TestFailedAppendCountsNothing(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 1}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -339,6 +340,6 @@ func TestFailedAppendCountsNothing(t *testing.T) {
 			t.Errorf("%d bytes, %v", n, err)
 		}
 		check(t, cl.StartMaster(ctx))
-		_ = f.Close() // it may say the same again
+		_ = f.Close() // it may repeat the error
 	})
 }

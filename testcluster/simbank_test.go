@@ -15,16 +15,16 @@ import (
 )
 
 // bank is the part of the simulation in which clients publish files, commit batches and hold
-// guarded locks, while what they send is held up now and then for longer than they wait.
+// guarded locks, while their requests are occasionally delayed beyond their timeouts.
 //
-//   - "/bank/a" and "/bank/b" are changed together, and their sum stays 0.
-//   - "/bank/report" is replaced as a whole, by a file that says how long it is.
-//   - The first bytes of "/bank/guarded" are written by each holder of its lock, and by others who
-//     do not ask for it. They stay as they are while it is held.
+//   - "/bank/a" and "/bank/b" change atomically, and their sum stays 0.
+//   - "/bank/report" is replaced atomically, by a file that states its own length.
+//   - The first bytes of "/bank/guarded" are written by each holder of its lock, and by clients
+//     that do not take the lock. Other clients cannot change them while it is held.
 type bank struct {
 	mu    sync.Mutex
 	moved int64 // guarded by mu: transfers of 1 that have returned
-	doubt int64 // guarded by mu: and those that may have been made
+	doubt int64 // guarded by mu: transfers whose outcome is unknown
 }
 
 const simTellers = 2
@@ -54,7 +54,7 @@ func (b *bank) must(s *sim, err error) (ok bool) {
 func (b *bank) work(ctx context.Context, s *sim, id int, stop <-chan struct{}) {
 	defer s.recoverFailed()
 	rng := s.rng(9000 + uint64(id))
-	select { // the first clients of the simulation are those that its faults hit
+	select { // wait: the simulation's faults hit the clients that are created first
 	case <-stop:
 		return
 	case <-time.After(time.Second):
@@ -138,7 +138,7 @@ func (b *bank) read(ctx context.Context, s *sim, c *client.Client) {
 	}
 }
 
-// hold writes under the lock, and finds that again for as long as it has the lock.
+// hold writes under the lock, and checks that the data stays unchanged while it holds the lock.
 func (b *bank) hold(ctx context.Context, s *sim, rng *rand.Rand, c *client.Client) {
 	l, _, err := c.Lock(ctx, "/bank/guarded")
 	if !b.must(s, err) {
@@ -163,7 +163,7 @@ func (b *bank) hold(ctx context.Context, s *sim, rng *rand.Rand, c *client.Clien
 func (b *bank) intrude(ctx context.Context, s *sim, rng *rand.Rand, c *client.Client, host string) {
 	f, err := c.OpenFile(ctx, "/bank/guarded", os.O_RDWR, 0)
 	s.must(err)
-	defer func() { _ = f.Close() }() // it says again what a write has said
+	defer func() { _ = f.Close() }() // it repeats the write's error
 	if _, err := f.WriteAt([]byte("intruder"), 0); errors.Is(err, client.ErrWouldBlock) || !b.must(s, err) {
 		return
 	}

@@ -16,19 +16,19 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// simBehind is how many clients take part in the write-behind of the simulation: one writes, and
-// others look and write in between.
+// simBehind is how many clients take part in the write-back simulation. One writes, and the others
+// occasionally read and write.
 const simBehind = 2
 
-// behind is the part of the simulation in which a client writes cells behind, and another opens the
-// file from time to time, reads and overwrites them, and goes again. A write that has returned must
-// be seen by every read that begins later, whatever is cut off, frozen or restarted meanwhile,
-// unless its writer is told that it was lost.
+// behind is the part of the simulation in which one client writes cells in write-back mode, and
+// another occasionally opens the file, reads and overwrites them, and closes it. Under any
+// partition, freeze or restart, a write that has returned must be visible to every later read,
+// unless its writer gets an error for the loss.
 type behind struct {
 	cells cellSet        // of "/behind"
 	c     *client.Client // the writer
 	host  string         // its host
-	come  chan struct{}  // has a visitor come at once
+	come  chan struct{}  // makes the other client access the file at once
 
 	quick, lost, landed atomic.Int64 // writes that returned at once; rounds whose writes were lost, and were not
 }
@@ -45,8 +45,8 @@ func (b *behind) setup(ctx context.Context, s *sim) {
 	b.c, b.host, b.come = s.client(ctx, "cacher-behind"), ClientHost(1), make(chan struct{})
 }
 
-// disturb delays acknowledgements on their way to the writer, so that more is under way, and
-// freezes it from time to time, mostly while a visitor comes.
+// disturb delays the writer's acknowledgements, so that more writes are in flight, and occasionally
+// freezes it, mostly while the other client accesses the file.
 func (b *behind) disturb(s *sim, stop <-chan struct{}) {
 	rng := s.rng(6000)
 	wait := func(d time.Duration) bool {
@@ -94,7 +94,7 @@ func (b *behind) write(ctx context.Context, s *sim, id int, stop <-chan struct{}
 		f, _, err := t.OpenFile(ctx, who, file.Inode, true, true)
 		s.must(err)
 		var pending []pendingWrite
-		// settle notes what became of the writes.
+		// settle records the outcome of the writes.
 		settle := func(err error) {
 			s.trace.note("%d writes behind: %v", len(pending), err != nil)
 			for _, p := range pending {
@@ -143,8 +143,8 @@ func (b *behind) write(ctx context.Context, s *sim, id int, stop <-chan struct{}
 		if err != nil && !errors.Is(err, dfserr.ErrBehindLost) && !errors.Is(err, dfserr.ErrUnknownSession) {
 			s.must(err)
 		}
-		// Time for the master to settle the tail, if another has written: the next round has the
-		// file for itself then.
+		// If another client has written, give the master time to finalize the tail, so that the
+		// next round has the file to itself.
 		select {
 		case <-stop:
 			return
@@ -187,7 +187,7 @@ func (b *behind) writeCells(s *sim, rng *rand.Rand, f *client.File, value *uint6
 	return pending, err
 }
 
-// visit looks in from time to time, until stop.
+// visit is the other client, which occasionally accesses the file until stop.
 func (b *behind) visit(ctx context.Context, s *sim, id int, stop <-chan struct{}) {
 	defer s.recoverFailed()
 	rng := s.rng(uint64(5000 + id))
@@ -195,7 +195,7 @@ func (b *behind) visit(ctx context.Context, s *sim, id int, stop <-chan struct{}
 	defer c.Close()
 	value := uint64(100+id) << 32
 	for {
-		// Long enough, mostly, for the writer to get its right again.
+		// Usually long enough for the writer to regain its delegation.
 		select {
 		case <-stop:
 			return
@@ -226,7 +226,7 @@ func (b *behind) visit(ctx context.Context, s *sim, id int, stop <-chan struct{}
 	}
 }
 
-// check looks at what was recorded.
+// check verifies the recorded histories.
 func (b *behind) check(s *sim) {
 	for r, row := range b.cells {
 		for i, h := range row {

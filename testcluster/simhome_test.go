@@ -17,18 +17,18 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// simHomes is how many registers there are in the directory whose names are changed behind.
+// simHomes is the number of registers in the directory that is changed in write-back mode.
 const simHomes = 3
 
-// home is the part of the simulation in which a client makes, renames, links, overwrites and
-// removes small files in a directory of its own, and another comes by from time to time. The value
-// of a register is what the file of its name holds, 0 while there is none. What has returned must
-// be seen by every read that begins later, whatever is cut off, frozen or restarted meanwhile,
-// unless the one who changed it is told that it was lost.
+// home is the part of the simulation in which one client creates, renames, links, overwrites and
+// removes small files in its own directory, which another client occasionally accesses. A
+// register's value is the content of the file with its name, or 0 if there is none. Under any
+// partition, freeze or restart, a change that has returned must be visible to every later read,
+// unless its client gets an error for the loss.
 type home struct {
 	registers [simHomes]*History
 	dir       dfs.InodeID
-	come      chan struct{} // one token: has the visitor come at once
+	come      chan struct{} // one token: makes the other client access the directory at once
 
 	quick, slow, lost, landed atomic.Int64 // changes that returned at once, and did not; rounds of changes that were lost, and were not
 }
@@ -51,7 +51,7 @@ func (h *home) setup(ctx context.Context, s *sim, c *client.Client) {
 	h.dir = a.Inode
 }
 
-// outdated reports whether an error may come of changes that were lost before.
+// outdated reports whether an error may result from earlier lost changes.
 func outdated(err error) bool {
 	for _, e := range []error{dfserr.ErrBehindLost, dfserr.ErrUnknownSession, dfserr.ErrNotExist, dfserr.ErrStaleInode, dfserr.ErrExist} {
 		if errors.Is(err, e) {
@@ -114,13 +114,13 @@ func (h *home) live(ctx context.Context, s *sim, c *client.Client, stop <-chan s
 				s.must(err)
 			}
 			settle(err)
-			_ = t.SyncDir(ctx, h.dir) // it may tell of the same loss
+			_ = t.SyncDir(ctx, h.dir) // it may report the same loss
 		}
 	}
 }
 
-// change changes a register in one of several ways. Whatever has happened before an error is in
-// doubt.
+// change changes a register in one of several ways. After an error, the outcome of its earlier
+// steps is unknown.
 func (h *home) change(ctx context.Context, s *sim, rng *rand.Rand, t client.Inodes, i int, value uint64) (pendingChange, error) {
 	who, name := s.who, fmt.Appendf(nil, "r%d", i)
 	p := pendingChange{history: h.registers[i], value: value}
@@ -233,7 +233,7 @@ func (h *home) valueOf(s *sim, i int, data []byte) uint64 {
 	return binary.BigEndian.Uint64(data)
 }
 
-// visit looks in from time to time, and leaves something, until stop.
+// visit is the other client, which occasionally reads and changes the directory until stop.
 func (h *home) visit(ctx context.Context, s *sim, stop <-chan struct{}) {
 	defer s.recoverFailed()
 	rng := s.rng(7001)
@@ -272,7 +272,7 @@ func (h *home) visit(ctx context.Context, s *sim, stop <-chan struct{}) {
 	}
 }
 
-// check looks at what was recorded.
+// check verifies the recorded histories.
 func (h *home) check(s *sim) {
 	for i, r := range h.registers {
 		if err := r.Check(); err != nil {

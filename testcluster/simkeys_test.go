@@ -12,10 +12,10 @@ import (
 	"dfs/internal/auth"
 )
 
-// keys is the part of the simulation in which a user makes keys, a gateway asks by them, and the
-// user removes them. A key is made once, however often the call arrives; it stays in its directory;
-// and from when its removal has returned, no master honours it or its token. With certificates the
-// directory is a limit of the user's machine, and otherwise of the key.
+// keys is the part of the simulation in which a user creates keys, a gateway uses them, and the
+// user removes them. A key is created once, however often the call arrives, and is confined to its
+// directory. Once its removal has returned, no master accepts it or its token. With certificates
+// the directory is a limit of the user's machine, and otherwise of the key.
 type keys struct {
 	logins  map[string]string // directories, by the names of clients
 	removed []string
@@ -39,11 +39,11 @@ func (k *keys) setup(ctx context.Context, s *sim, c *client.Client) {
 	login("gateway", auth.Users{First: s.who.UID, Last: s.who.UID, Gateway: true})
 }
 
-// live has one key after the other, until stop.
+// live creates, uses and removes one key after another until stop.
 func (k *keys) live(ctx context.Context, s *sim, stop <-chan struct{}) {
 	defer s.recoverFailed()
 	rng := s.rng(9500)
-	time.Sleep(time.Second) // the first clients of the simulation are those that its faults hit
+	time.Sleep(time.Second) // the simulation's faults hit the clients that are created first
 	machine, gateway := s.client(ctx, "key-user"), s.client(ctx, "gateway")
 	defer machine.Close()
 	defer gateway.Close()

@@ -21,12 +21,12 @@ import (
 	"dfs/master"
 )
 
-// simMasters is what happens to three masters in the simulation, beside all other faults: each of
-// masterFaults, in random order, and what an administrator does about it.
+// simMasters injects the faults of a three-master group, in addition to all other faults. It
+// applies each of masterFaults in random order, along with the administrator's response.
 //
-// The fault model: processes end, pause and lose power anywhere, all three at once too. What takes
-// acknowledged entries off a disk happens to one master, while the two others are whole, and that
-// one stays away until they have gone on without it.
+// The fault model: processes die, pause and lose power anywhere, even all three at once. A fault
+// that removes acknowledged entries from a disk hits only one master while the other two are
+// healthy, and that master stays away until they have made progress without it.
 type simMasters struct {
 	s        *sim
 	rng      *rand.Rand
@@ -70,7 +70,7 @@ func (m *simMasters) configure(c *master.Config) {
 	}
 }
 
-// slowSyncs is a disk whose files take some nanoseconds to be synced.
+// slowSyncs is a disk with a configurable sync latency, in nanoseconds.
 type slowSyncs struct {
 	vfs.FS
 	takes *atomic.Int64
@@ -83,7 +83,7 @@ type slowSyncFile struct {
 
 func (d slowSyncs) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
 	f, err := d.FS.OpenFile(name, flag, perm)
-	if err != nil || path.Ext(name) != ".log" { // others are synced under mutexes, for which virtual time stands still
+	if err != nil || path.Ext(name) != ".log" { // other files are synced under mutexes, which would stop virtual time
 		return f, err
 	}
 	return slowSyncFile{f, d.takes}, nil
@@ -120,7 +120,7 @@ func masterFaults() []masterFault {
 	}
 }
 
-// faults has one thing after the other happen until stop, mostly to the master that leads.
+// faults injects one fault after another until stop, mostly into the leader.
 func (m *simMasters) faults(ctx context.Context, stop <-chan struct{}) {
 	s := m.s
 	defer s.recoverFailed()
@@ -181,9 +181,8 @@ func (m *simMasters) kill(ctx context.Context, i int) {
 	m.s.must(m.s.cl.startMaster(ctx, i))
 }
 
-// switchOff takes what a master has not synced. Badger's files are real: they are there as the
-// process has left them, or as of its last sync, which in so short a run was that of an empty
-// state.
+// switchOff discards a master's unsynced data. Badger's files are real, so they stay as the process
+// left them, or revert to their last sync, which in so short a run is the empty state.
 func (m *simMasters) switchOff(i int) {
 	m.s.cl.killMaster(i)
 	m.machines[i].disk = m.machines[i].disk.Crash(m.rng)
@@ -212,8 +211,8 @@ func (m *simMasters) pause(_ context.Context, i int) {
 	m.s.cl.Net.Resume(masterHost(i))
 }
 
-// isolate has a master not hear the others, or these not hear it, or both. Everybody else reaches
-// it.
+// isolate partitions a master from the other masters, in one direction or both. All other hosts
+// still reach it.
 func (m *simMasters) isolate(_ context.Context, i int) {
 	net := m.s.cl.Net
 	cuts := []func(own, other string){net.Cut, net.CutOneWay, func(own, other string) { net.CutOneWay(other, own) }}
@@ -222,7 +221,7 @@ func (m *simMasters) isolate(_ context.Context, i int) {
 	m.others(i, net.Heal)
 }
 
-// lateAnswers holds back what the others say to a master, which then does not reach them any more.
+// lateAnswers delays the other masters' replies to a master, and then partitions it from them.
 func (m *simMasters) lateAnswers(_ context.Context, i int) {
 	net, late := m.s.cl.Net, m.ms(50, 2000)
 	m.others(i, func(own, other string) { net.SetDelay(other, own, late) })
@@ -238,8 +237,8 @@ func (m *simMasters) wrongDate(_ context.Context, i int) {
 	m.machines[i].ahead.Store(int64(m.ms(-3000, 3000)))
 }
 
-// slowClock has a master lead to which time passes ten times as slowly, and cuts it off: it takes
-// itself for the leader long after another one is.
+// slowClock makes a master with a ten times slower clock the leader, and partitions it. It believes
+// that it leads long after another master has taken over.
 func (m *simMasters) slowClock(ctx context.Context, i int) {
 	m.machines[i].heartbeat = 3 * time.Second
 	m.kill(ctx, i)
@@ -251,7 +250,7 @@ func (m *simMasters) slowClock(ctx context.Context, i int) {
 	m.kill(ctx, i)
 }
 
-// restartFailed starts a master again if it has ended, which it may have for one reason.
+// restartFailed restarts a master if it has exited, which it may do only for the given reason.
 func (m *simMasters) restartFailed(ctx context.Context, i int, why error) {
 	if err := m.s.cl.runningMaster(i).Err(); errors.Is(err, why) {
 		m.kill(ctx, i)
@@ -260,7 +259,7 @@ func (m *simMasters) restartFailed(ctx context.Context, i int, why error) {
 	}
 }
 
-// fullDisk fills a disk nearly, and then perhaps quite, once its master has had time to give way.
+// fullDisk fills a disk nearly, and possibly completely once its master has had time to step down.
 func (m *simMasters) fullDisk(ctx context.Context, i int) {
 	m.awaitWhole(ctx)
 	m.machines[i].free.Store(100 * dfs.MiB)
@@ -290,8 +289,8 @@ func (m *simMasters) failingDisk(ctx context.Context, i int) {
 	m.powerCut(ctx, i)
 }
 
-// lyingDisk has a disk say that it has synced entries, which a loss of power then takes. A master
-// that finds out refuses to start, and is replaced.
+// lyingDisk makes a disk acknowledge syncs of entries that a power failure then loses. A master
+// that detects this refuses to start, and is replaced.
 func (m *simMasters) lyingDisk(ctx context.Context, i int) {
 	m.awaitWhole(ctx)
 	m.machines[i].faults.SetFaults(func(op vfs.Op) *vfs.Fault {
@@ -310,7 +309,7 @@ func (m *simMasters) lyingDisk(ctx context.Context, i int) {
 	}
 }
 
-// lead tries once to have a master lead: other faults may be in the way.
+// lead tries once to transfer leadership to a master. Other faults may prevent it.
 func (m *simMasters) lead(ctx context.Context, i int) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -337,7 +336,7 @@ func (m *simMasters) replace(ctx context.Context, i int) {
 	m.renew(ctx, i)
 }
 
-// renew puts a new master in the place of one that is down, which an administrator may remove
+// renew replaces a master that is down with a new one. The administrator may remove the old one
 // first.
 func (m *simMasters) renew(ctx context.Context, i int) {
 	if m.rng.IntN(2) == 0 {
@@ -346,7 +345,7 @@ func (m *simMasters) renew(ctx context.Context, i int) {
 	m.join(ctx, i)
 }
 
-// remove asks until a master is no member any more.
+// remove retries until the master is no longer a member.
 func (m *simMasters) remove(ctx context.Context, i int) {
 	addr := m.s.cl.Masters()[i]
 	m.await(ctx, "without "+addr, func(all []client.MasterInfo) bool {
@@ -376,7 +375,7 @@ func (m *simMasters) join(ctx context.Context, i int) {
 	m.awaitWhole(ctx)
 }
 
-// awaitWhole waits until three masters have a vote, and are heard.
+// awaitWhole waits until three masters vote and are reachable.
 func (m *simMasters) awaitWhole(ctx context.Context) {
 	m.await(ctx, "three that vote and are heard", func(all []client.MasterInfo) bool {
 		return len(all) == len(m.machines) && !slices.ContainsFunc(all, func(one client.MasterInfo) bool {
@@ -394,7 +393,7 @@ func (m *simMasters) await(ctx context.Context, what string, is func([]client.Ma
 			return
 		}
 		for i := range m.machines {
-			if one := m.s.cl.runningMaster(i); one != nil && !errors.Is(one.Err(), dfserr.ErrServerConflict) { // as one that was removed has
+			if one := m.s.cl.runningMaster(i); one != nil && !errors.Is(one.Err(), dfserr.ErrServerConflict) { // a removed master has exited
 				m.s.must(one.Err())
 			}
 		}
@@ -404,8 +403,8 @@ func (m *simMasters) await(ctx context.Context, what string, is func([]client.Ma
 	}
 }
 
-// check demands, when all has healed, that each master works, has the state of the others, and can
-// lead.
+// check verifies, after all faults have healed, that each master runs, has the same state as the
+// others, and can lead.
 func (m *simMasters) check(ctx context.Context) {
 	m.dial(ctx)
 	defer m.admin.Close()

@@ -16,12 +16,12 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// programs is the part of the simulation in which mounts come and go. On each, some programs write
-// a file each, and are killed at any moment, in the middle of a call; others store larger files at
-// the same time. Then the mount ends at once. What a returned call had accepted must be there
-// afterwards, unless the mount was told that it was lost.
+// programs is the part of the simulation in which mounts come and go. On each mount, some programs
+// write one file each and are killed at random, even during a call, while others store larger
+// files. Then the mount stops abruptly. Data that a completed call accepted must survive, unless
+// the mount got an error for the loss.
 type programs struct {
-	killed, stored, lost atomic.Int64 // programs that were killed, and that ended; mounts that were told of a loss
+	killed, stored, lost atomic.Int64 // programs that were killed, and that finished; mounts that saw a loss
 }
 
 const (
@@ -31,14 +31,14 @@ const (
 	uploadBytes  = 3 * dfs.MiB / 2
 )
 
-// written is what a program had been told to be written when it ended.
+// written is the data that had been acknowledged to a program when it ended.
 type written struct {
 	name []byte
 	seed uint64 // of the bytes
 	n    int
 }
 
-// live has one mount after the other, until stop. reader looks at what each has left.
+// live runs one mount after another until stop. reader checks what each has left.
 func (p *programs) live(ctx context.Context, s *sim, stop <-chan struct{}) {
 	defer s.recoverFailed()
 	rng := s.rng(8000)
@@ -65,7 +65,7 @@ func (p *programs) round(ctx context.Context, s *sim, rng *rand.Rand, round int,
 	path := fmt.Sprintf("programs%d", round)
 	dir, err := mount.Make(ctx, client.Caller{}, dfs.RootInode, []byte(path), client.NewNode{Mode: 0o040755})
 	s.must(err)
-	time.Sleep(time.Second) // the right to change names in the new directory is there, mostly
+	time.Sleep(time.Second) // the delegation on the new directory has usually arrived by then
 	files := make([]written, simPrograms+simUploads)
 	errs := make([]error, len(files))
 	var wg sync.WaitGroup

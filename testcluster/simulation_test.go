@@ -24,20 +24,22 @@ import (
 	"dfs/master"
 )
 
-// The simulation runs a whole cluster in one process on virtual time: four clients write, append,
-// truncate, read and rename, and two more read and overwrite the same few bytes all the time, while
-// chunkservers are killed, paused and isolated, links are cut and delayed, calls are lost and
-// doubled, and the master restarts. With odd seeds there are three masters, which have faults of
-// their own (simMasters). Every read is checked: against a model for files that one client owns, as
-// a linearizable register for cells that all share (History), in one file of which all also cut off
-// and lengthen, and as an exactly-once set for appended records. Mounts come and go, and programs
-// on them are killed while they write. Files are published, batches committed and locks guarded
-// (bank). Keys are made, used and removed (keys). Where a file is appended to while others make it
-// longer (extension), each append must go behind everything that was there when it began.
+// The simulation runs a whole cluster in one process on virtual time. Four clients write, append,
+// truncate, read and rename, and two more constantly read and overwrite the same few bytes.
+// Meanwhile chunkservers are killed, paused and isolated, links are cut and delayed, calls are lost
+// and duplicated, and the master restarts. Odd seeds use three masters, which have their own faults
+// (simMasters).
 //
-// A seed fixes every client's operations and the whole schedule of faults in virtual time; built
-// and run by tools/replay (make sim), it fixes everything, so that a run can be repeated exactly.
-// DFS_SIM_SEEDS says how many seeds to run, DFS_SIM_SEED runs one.
+// Every read is checked: against a model for files that one client owns, as a linearizable register
+// for shared cells (History), and as an exactly-once set for appended records. All clients also
+// truncate and extend one of the shared files. Mounts come and go, and their programs are killed
+// while they write. Clients publish files, commit batches and hold guarded locks (bank), and
+// create, use and remove keys (keys). An append to a file that other clients extend must land after
+// all data that existed when it began (extension).
+//
+// A seed fixes every client's operations and the whole schedule of faults in virtual time. Under
+// tools/replay (make sim) it fixes everything, so that a run can be repeated exactly. DFS_SIM_SEEDS
+// says how many seeds to run, and DFS_SIM_SEED runs one.
 
 const (
 	simClients = 4
@@ -111,7 +113,7 @@ type sim struct {
 	keys     keys
 	masters  *simMasters // nil: there is one
 
-	getAttrs atomic.Int64 // calls of the masters that tell attributes
+	getAttrs atomic.Int64 // calls to the masters that return attributes
 
 	mu      sync.Mutex
 	records map[record]bool // guarded by mu: sent; true once acknowledged
@@ -150,7 +152,7 @@ func simulate(t *testing.T, seed uint64) {
 		Chunkserver: func(_ int, c *chunkserver.Config) {
 			c.Reserve, c.SpreadBelow, c.StreamWindow = dfs.MiB, 3*cellBytes, 2*dfs.MiB
 			c.PackAfter, c.PackLeast = time.Second, 1
-			if seed%2 == 1 { // chunks come to rest, and are forgotten
+			if seed%2 == 1 { // chunks become idle, and are dropped from memory
 				c.IdleRelease, c.MaxChunks = time.Second, 16
 			}
 		},
@@ -175,9 +177,9 @@ func simulate(t *testing.T, seed uint64) {
 	})
 }
 
-// fate decides about one unary call: most go through. Those of a change of configuration have it
-// harder: that is when replicas are put out that could go on serving (Prepare), the master tells
-// them so (DeleteReplicas), and new ones are brought into step (Activate).
+// fate picks the fault for one unary call; most get none. The calls of a configuration change fail
+// more often, because that is when replicas that could still serve are excluded (Prepare), the
+// master notifies them (DeleteReplicas), and new ones catch up (Activate).
 func (s *sim) fate(_ context.Context, addr, method string) rpc.Fault {
 	if strings.HasSuffix(method, "/GetAttr") {
 		s.getAttrs.Add(1)
@@ -233,7 +235,7 @@ func (s *sim) run(ctx context.Context) {
 	s.behind.setup(ctx, s)
 	s.home.setup(ctx, s, s.behind.c)
 	var wg sync.WaitGroup
-	time.Sleep(7 * time.Second) // from now on "/behind" may be written behind
+	time.Sleep(7 * time.Second) // from now on "/behind" may use write-back
 	s.calm.Store(false)
 	stop := make(chan struct{})
 	var faults sync.WaitGroup
@@ -297,7 +299,7 @@ func (s *sim) client(ctx context.Context, name string) *client.Client {
 	return c
 }
 
-// must ends the test: under faults that pass, every operation succeeds in the end.
+// must ends the test on an error: under transient faults, every operation must eventually succeed.
 func (s *sim) must(err error) {
 	s.t.Helper()
 	if err != nil {
@@ -317,7 +319,7 @@ func (s *sim) recoverFailed() {
 	}
 }
 
-// faults breaks things and mends them until stop, then mends everything.
+// faults injects and heals faults until stop, and then heals everything.
 func (s *sim) faults(ctx context.Context, stop <-chan struct{}) {
 	defer s.recoverFailed()
 	rng := s.rng(2000)
@@ -551,7 +553,7 @@ func (s *sim) reader(ctx context.Context, rng *rand.Rand, c *client.Client, f *c
 	}
 }
 
-// cutCells gives "/cut" another length: every cell beyond is zero from then on.
+// cutCells truncates "/cut" to a new length. Every cell beyond it is zero from then on.
 func (s *sim) cutCells(ctx context.Context, rng *rand.Rand, c *client.Client, f *client.File) {
 	length := cuts[rng.IntN(len(cuts))]
 	invoked := s.tick()
@@ -580,7 +582,7 @@ func (s *sim) cutCells(ctx context.Context, rng *rand.Rand, c *client.Client, f 
 	}
 }
 
-// append adds a record and notes that it was acknowledged.
+// append adds a record and records that it was acknowledged.
 func (s *sim) append(ctx context.Context, r record, n int, add func(context.Context, []byte) (int64, error)) {
 	off, err := add(ctx, r.bytes(n))
 	s.trace.note("appended %v of %d bytes at %d", r, n, off)
@@ -635,7 +637,7 @@ func (s *sim) ownedOp(ctx context.Context, rng *rand.Rand, c *client.Client, o *
 		}
 		o.path = to
 	case op < 8:
-		// As a log is written: from the third time on the append asks for the sync itself.
+		// Write like a log. From the third time on, the append itself requests the sync.
 		for range 1 + rng.IntN(6) {
 			data := pattern(1+rng.IntN(5000), rng.Uint64())
 			_, err := o.f.Append(ctx, data)
@@ -686,7 +688,7 @@ func difference(got, want []byte) string {
 	return fmt.Sprintf("%d bytes, want %d", len(got), len(want))
 }
 
-// check looks at everything when all is quiet.
+// check verifies all files once the cluster is idle.
 func (s *sim) check(ctx context.Context, c *client.Client) {
 	defer s.recoverFailed()
 	for path, set := range map[string]cellSet{"/shared": s.cells, "/cut": s.cut} {

@@ -16,7 +16,7 @@ import (
 	"dfs/internal/vfs"
 )
 
-// lazy is a disk that takes a while for each operation on a file.
+// lazy is a disk that adds latency to each file operation.
 type lazy struct {
 	vfs.FS
 	takes atomic.Int64
@@ -58,8 +58,8 @@ func (f *lazyFile) WriteVAt(b [][]byte, off int64) (int, error) {
 
 func (f *lazyFile) Sync() error { f.d.wait(); return f.File.Sync() }
 
-// TestLazyDisk: a disk goes bad slowly: it does everything, and takes long each time. After a
-// minute no new file waits for it, and the report names it, until it is fast again.
+// TestLazyDisk: a failing disk completes every operation, but slowly. After a minute no new file
+// waits for it, and the report lists it until it is fast again.
 func TestLazyDisk(t *testing.T) {
 	suite.Long(t)
 	for _, takes := range []time.Duration{2 * time.Second, 20 * time.Second, 3 * time.Minute} {

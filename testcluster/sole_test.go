@@ -32,8 +32,7 @@ func (w *cached) writeAt(f *client.File, off int64, n int) {
 	w.must(err)
 }
 
-// wantLength checks the length in client a's eyes, and by how many calls for attributes it was
-// learnt.
+// wantLength checks the length that client a sees, and how many attribute calls that took.
 func (w *cached) wantLength(want, calls int64) {
 	w.t.Helper()
 	before := w.calls.Load()
@@ -57,7 +56,8 @@ func (w *cached) agree() client.Attr {
 	return got
 }
 
-// Who alone has a file open for writing knows its length without asking, whatever it does to it.
+// The sole writer of a file knows its length without asking the master, whatever it does to the
+// file.
 func TestSoleWriter(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
@@ -97,7 +97,7 @@ func TestSoleWriter(t *testing.T) {
 		}
 		w.must(f.Record(w.ctx, time.Now))
 		w.must(f.Close())
-		time.Sleep(10 * time.Second) // the tail is settled meanwhile
+		time.Sleep(10 * time.Second) // the tail is finalized meanwhile
 		w.wantLength(66*dfs.MiB+1, 0)
 		f = w.openIn(w.a)
 		w.writeAt(f, 66*dfs.MiB, 100)
@@ -112,9 +112,8 @@ func TestSoleWriter(t *testing.T) {
 	})
 }
 
-// What a mount records when a descriptor is closed settles the file's tail: the master has nothing
-// left to do once the file is closed. Writing on after that opens it again, and then it is the end
-// of the File that settles it.
+// The length that a mount records when a descriptor is closed finalizes the tail, so the master has
+// nothing left to do. Further writes reopen the tail, and closing the File then finalizes it.
 func TestRecordSettlesTail(t *testing.T) {
 	for _, more := range []bool{false, true} {
 		t.Run(fmt.Sprintf("written after that %v", more), func(t *testing.T) {
@@ -142,8 +141,8 @@ func TestRecordSettlesTail(t *testing.T) {
 	}
 }
 
-// A File does not know how far it has written since somebody else cut off the chunk with its
-// highest byte. Then the next one to be closed does not settle the tail.
+// A File no longer knows its highest written offset after another client has truncated that chunk.
+// The next close must then not finalize the tail.
 func TestCutUnderAWriter(t *testing.T) {
 	for _, size := range []int64{0, 64 * dfs.MiB} {
 		t.Run(fmt.Sprint("to ", size), func(t *testing.T) {
@@ -167,8 +166,8 @@ func TestCutUnderAWriter(t *testing.T) {
 	}
 }
 
-// A File that was closed without the master hearing how far it had written leaves the tail to the
-// master, too.
+// If a File was closed without reporting its written length, the master must also finalize the tail
+// itself.
 func TestCloseWithoutMaster(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
@@ -190,7 +189,7 @@ func TestCloseWithoutMaster(t *testing.T) {
 	})
 }
 
-// Whoever writes while the tail is being settled, through the same File, is not overtaken by that.
+// Finalizing the tail does not discard a concurrent write through the same File.
 func TestWriteWhileSettling(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
@@ -231,9 +230,8 @@ func TestWriteWhileSettling(t *testing.T) {
 	})
 }
 
-// A write that is acknowledged together with the one for which a close has waited is not left out
-// when the tail is settled, and neither is what follows it. Which of them the client hears of first
-// is chance.
+// Finalizing the tail includes a write that was acknowledged together with the one that a close
+// waited for, and later writes. The client may see the two acknowledgements in either order.
 func TestSettlingWaitsForWrites(t *testing.T) {
 	suite.Long(t)
 	withCaches(t, func(w *cached) {
@@ -301,8 +299,8 @@ func TestSoleWriterEnds(t *testing.T) {
 	})
 }
 
-// A client whose session has ended goes on writing through the handle it had: who has become the
-// only writer meanwhile sees that.
+// A client whose session has ended keeps writing through its old handle. The client that has since
+// become the sole writer sees those writes.
 func TestSoleWriterAndGhost(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		ghost, err := w.cl.Client(w.ctx, "ghost")
@@ -311,7 +309,7 @@ func TestSoleWriterAndGhost(t *testing.T) {
 		w.writeAt(g, 0, 100_000)
 		host := ClientHost(2)
 		w.cl.Net.Pause(host)
-		time.Sleep(60 * time.Second) // its session ends, and the tail is settled
+		time.Sleep(60 * time.Second) // its session ends, and the tail is finalized
 		f := w.openIn(w.a)
 		w.writeAt(f, 0, 100_001)
 		w.wantLength(100_001, 1)
@@ -332,8 +330,8 @@ func TestSoleWriterAndGhost(t *testing.T) {
 	})
 }
 
-// A client that has lost the masters for good, and still reaches the chunkservers, changes nothing
-// any more once its file is settled: also not in a chunk that was not in use any more by then.
+// A client that has permanently lost the masters but still reaches the chunkservers can change
+// nothing once its file is finalized, even in a chunk that was idle by then.
 func TestGhostWritesToTheMiddle(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		ghost, err := w.cl.Client(w.ctx, "ghost")
@@ -343,7 +341,7 @@ func TestGhostWritesToTheMiddle(t *testing.T) {
 		time.Sleep(40 * time.Second) // the lease on the first chunk is given back
 		w.writeAt(g, 66*dfs.MiB, 10)
 		w.cl.Net.Cut(MasterHost, ClientHost(2))
-		time.Sleep(60 * time.Second) // its session ends, and the tail is settled
+		time.Sleep(60 * time.Second) // its session ends, and the tail is finalized
 		w.wantLength(66*dfs.MiB+10, 1)
 		lease := w.a.Lease(w.file)
 		ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
@@ -361,8 +359,8 @@ func TestGhostWritesToTheMiddle(t *testing.T) {
 	})
 }
 
-// A write whose outcome nobody has heard of may take effect later. Until it cannot any more the
-// length is asked for.
+// A write with an unknown outcome may take effect later. Until it no longer can, the client asks
+// the master for the length.
 func TestSoleWriterAbandonsWrite(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
@@ -391,7 +389,7 @@ func TestSoleWriterAbandonsWrite(t *testing.T) {
 		}
 		_ = f.Close() // with the write's error, or without
 		time.Sleep(20 * time.Second)
-		w.agree() // the tail is settled: no late write can take effect any more
+		w.agree() // the tail is finalized, so no late write can take effect
 		f = w.openIn(w.a)
 		w.writeAt(f, 0, 300_000)
 		w.agree()
@@ -400,8 +398,8 @@ func TestSoleWriterAbandonsWrite(t *testing.T) {
 	})
 }
 
-// A new master does not know who has written: until the tail has been settled it leases nothing of
-// it.
+// A new leader does not know which sessions have written, so it grants no cache lease on the file
+// until the tail is finalized.
 func TestSoleWriterAndNewMaster(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
@@ -409,7 +407,7 @@ func TestSoleWriterAndNewMaster(t *testing.T) {
 		w.wantLength(100_000, 0)
 		w.must(w.cl.KillMaster(w.ctx))
 		w.must(w.cl.StartMaster(w.ctx))
-		time.Sleep(time.Second) // writes go on at once, and trust in the cache when the master is found again
+		time.Sleep(time.Second) // writes continue at once; the cache is trusted again once the master is found
 		w.writeAt(f, 0, 100_001)
 		w.wantLength(100_001, 1)
 		w.wantLength(100_001, 1)

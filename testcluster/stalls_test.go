@@ -39,7 +39,7 @@ func TestStalls(t *testing.T) {
 	for _, r := range rows {
 		limit := 3 * time.Second
 		if r.Blow != Frozen {
-			limit = time.Second // real time: what the machine does besides is in it
+			limit = time.Second // real time, which includes the machine's other load
 		}
 		if at := Quantile(r.Writes, 0.5); at > limit {
 			t.Errorf("%s %s: half of the writers were held up for %v and more", r.Position, r.Blow, at)

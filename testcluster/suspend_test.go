@@ -14,7 +14,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// suspendable has every client run on a machine that is suspended by so many nanoseconds.
+// suspendable runs every client on a machine whose total suspended time, in nanoseconds, is read
+// from suspended.
 func suspendable(suspended *atomic.Int64) Config {
 	return Config{Chunkservers: 3, Client: func(c *client.Config) {
 		c.Suspended = func() time.Duration { return time.Duration(suspended.Load()) }
@@ -22,7 +23,7 @@ func suspendable(suspended *atomic.Int64) Config {
 }
 
 // TestSuspendedWithLocks suspends a client's machine for longer than its session is sure to live.
-// To the client no time has passed; it must not write until it has heard that it still has its
+// Although the client's timers saw no time pass, it must not write until the master confirms its
 // locks.
 func TestSuspendedWithLocks(t *testing.T) {
 	var suspended atomic.Int64
@@ -53,10 +54,10 @@ func TestSuspendedWithLocks(t *testing.T) {
 	})
 }
 
-// TestSuspendedWhileWriting suspends the machine in the middle of a long write under a lock: what
-// has not been sent by then is not sent while no master confirms the session, and times out.
+// TestSuspendedWhileWriting suspends the machine during a long write under a lock. The client holds
+// back the unsent part while no master confirms the session, and the write times out.
 func TestSuspendedWhileWriting(t *testing.T) {
-	const size = 12 * dfs.MiB // more than may be under way
+	const size = 12 * dfs.MiB // more than may be in flight
 	var suspended atomic.Int64
 	inMemory(t, suspendable(&suspended), func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c, err := cl.Client(ctx, "a")

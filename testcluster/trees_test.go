@@ -31,7 +31,7 @@ func (w *alone) oldTree() dfs.InodeID {
 		}
 	}
 	w.must(maker.Close())
-	time.Sleep(10 * time.Second) // nobody has asked about it lately
+	time.Sleep(10 * time.Second) // until no client has asked about it recently
 	return top
 }
 
@@ -57,7 +57,7 @@ func (w *alone) removeTree(dir dfs.InodeID, each func()) (waited int) {
 	return waited
 }
 
-// The rights on the directories of a tree come with few commands.
+// The delegations on a tree's directories are granted with few commands.
 func TestTreeIsRemovedBehind(t *testing.T) {
 	withHome(t, time.Minute, func(w *alone) {
 		top := w.oldTree()
@@ -91,7 +91,7 @@ func TestTreeThatOthersUse(t *testing.T) {
 		w.removeTree(top, func() {
 			removed++
 			const before, opened, named = 11, 3*11 + 6, 4*11 + 3
-			if removed%before == 0 && removed < named { // whenever rights are about to be given
+			if removed%before == 0 && removed < named { // whenever delegations are about to be granted
 				if dir, err := k.lookup(w.ctx, nobody, above, "2"); dir == 0 || err != nil {
 					t.Fatalf("4/2 is %d, %v", dir, err)
 				}
@@ -112,8 +112,9 @@ func TestTreeThatOthersUse(t *testing.T) {
 	})
 }
 
-// A small file is written in pieces, dated and closed, as by tar, without a wait for its chunk.
-// What it was given stays: when its writes are recorded, and when its client vanishes.
+// A small file is written in pieces, given a modification time and closed, as by tar, without
+// waiting for its chunk. The time survives both the recording of the writes and the loss of the
+// client.
 func TestDatedOnItsWay(t *testing.T) {
 	for _, vanishes := range []bool{false, true} {
 		t.Run(fmt.Sprint("vanishes=", vanishes), func(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"dfs/client"
 )
 
-// An answer that says where the bytes of a file are is as old as the question. Here it is held up
-// on its way, and meanwhile another client writes to the file behind: that write has returned and
-// is in no replica yet, so who goes by the old answer misses it.
+// A reply with chunk locations is only as fresh as its request. Here the reply is delayed while
+// another client writes to the file in write-back mode. That write has returned but is in no
+// replica yet, so a reader that trusted the old reply would miss it.
 func TestLateLocations(t *testing.T) {
 	t.Run("open file", func(t *testing.T) { lateLocations(t, false) })
 	t.Run("whole file", func(t *testing.T) { lateLocations(t, true) })
@@ -25,11 +25,11 @@ func lateLocations(t *testing.T, whole bool) {
 		_, err = writer.WriteAt(before, 0)
 		w.must(err)
 		w.must(writer.Close())
-		time.Sleep(7 * time.Second) // until nobody has asked about the file lately
+		time.Sleep(7 * time.Second) // until no client has asked about the file recently
 		w.warm()
 		var reader *client.File
 		if !whole {
-			reader, _, err = w.a.OpenFile(w.ctx, nobody, w.file, true, false) // under the lease on its attributes: the master is not told
+			reader, _, err = w.a.OpenFile(w.ctx, nobody, w.file, true, false) // under its cache lease, so the master does not know
 			w.must(err)
 		}
 
@@ -49,8 +49,8 @@ func lateLocations(t *testing.T, whole bool) {
 		asked := time.Now()
 		writer, _, err = w.b.OpenFile(w.ctx, nobody, w.file, true, true)
 		w.must(err)
-		time.Sleep(time.Until(asked.Add(6100 * time.Millisecond))) // until the master takes the answer for forgotten
-		_, err = writer.WriteBehindAt(before, 0)                   // asks for the right to write behind
+		time.Sleep(time.Until(asked.Add(6100 * time.Millisecond))) // until the master assumes that the reply has expired
+		_, err = writer.WriteBehindAt(before, 0)                   // requests the write delegation
 		w.must(err)
 		w.must(writer.Land(w.ctx))
 		for i := range w.cl.Chunkservers() {

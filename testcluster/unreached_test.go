@@ -14,9 +14,9 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestTwoServersDoNotReachEachOther: two of the chunkservers do not reach each other for long;
-// everybody else reaches both. Copies are not made again and again, writes go on, new files wait
-// for nothing, and the report names the two.
+// TestTwoServersDoNotReachEachOther partitions two chunkservers from each other for long, while all
+// other hosts reach both. Repair does not loop, writes continue, new files are not delayed, and the
+// report names the pair.
 func TestTwoServersDoNotReachEachOther(t *testing.T) {
 	suite.Long(t)
 	for _, n := range []int{3, 5} {

@@ -14,9 +14,8 @@ import (
 	"dfs/internal/vfs"
 )
 
-// A program writes, and then all machines that have the chunk lose power and are back. Sync
-// promised bytes that had gone: it vouched for what the replicas had left, and not for what they
-// had had.
+// A program writes, and then all machines that hold the chunk lose power and return. Sync used to
+// succeed although bytes were lost, because it covered only what the replicas still had.
 func TestSyncAfterPowerLoss(t *testing.T) {
 	suite.Long(t)
 	const at = 100_000 // where the program writes
@@ -28,11 +27,11 @@ func TestSyncAfterPowerLoss(t *testing.T) {
 	others := func(ctx context.Context, t *testing.T, cl *Cluster) {
 		g, err := cl.dial(ctx, t).OpenFile(ctx, "/f", os.O_RDWR, 0)
 		check(t, err)
-		for i := range int64(5) { // more mutations than have gone
+		for i := range int64(5) { // more mutations than were lost
 			writes(ctx, t, g, 300_000+i)
 		}
 		check(t, g.Close())
-		time.Sleep(5 * time.Minute) // the primary gives its lease back, and begins anew
+		time.Sleep(5 * time.Minute) // the primary returns its lease, and later starts again
 	}
 	nothing := func(context.Context, *testing.T, *Cluster, *client.File) {}
 	for _, c := range []struct {
@@ -90,7 +89,7 @@ func TestSyncAfterPowerLoss(t *testing.T) {
 						t.Error("what was written is not there")
 					}
 				}
-				// It has been told, and who opens the file anew is not.
+				// The loss has been reported, and a new handle does not report it.
 				g, err := own.OpenFile(ctx, "/f", os.O_RDWR, 0)
 				check(t, err)
 				writes(ctx, t, g, at)

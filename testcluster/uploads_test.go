@@ -17,7 +17,7 @@ import (
 	"dfs/master"
 )
 
-// logLines keeps what all nodes log that has one of the texts.
+// logLines collects the log lines of all nodes that contain one of the texts.
 type logLines struct {
 	texts []string
 	mu    sync.Mutex
@@ -35,9 +35,9 @@ func (l *logLines) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// TestParallelUploads has a hundred clients write files at once. Three chunkservers pass them on to
-// each other in all directions, with little room for it: none of them may be taken for dead, and no
-// chunk needs another configuration.
+// TestParallelUploads has a hundred clients write files at once. Three chunkservers forward the
+// data to each other in all directions, with little buffer space. None may be considered dead, and
+// no chunk may need a new configuration.
 func TestParallelUploads(t *testing.T) {
 	suite.Long(t)
 	const uploads, size = 100, dfs.MiB
@@ -50,7 +50,7 @@ func TestParallelUploads(t *testing.T) {
 	}
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		for i := range cl.Chunkservers() {
-			for j := range i { // what is passed on takes its time, so that it piles up
+			for j := range i { // delay forwarded data, so that it piles up
 				cl.Net.SetDelay(ChunkserverHost(i), ChunkserverHost(j), 10*time.Millisecond)
 				cl.Net.SetDelay(ChunkserverHost(j), ChunkserverHost(i), 10*time.Millisecond)
 			}

@@ -14,9 +14,9 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestVanishedAtAnyMoment has a client make, write, move and remove files and directories of its
-// own at random, and vanish. Others must find what there was at one moment, not before the last
-// close. That stays, also when the client comes back.
+// TestVanishedAtAnyMoment has a client randomly create, write, move and remove its own files and
+// directories, and then vanish. Other clients must find a state that existed at one moment, no
+// earlier than the last close. That state persists even if the client returns.
 func TestVanishedAtAnyMoment(t *testing.T) {
 	suite.Long(t)
 	for seed := range uint64(30) {
@@ -77,7 +77,7 @@ type entry struct {
 
 func (h *history) begin() {
 	h.dirs = []*entry{{inode: h.home, names: map[string]*entry{}}}
-	h.must(h.whole("z", 5000).Close()) // the client knows that the chunkservers have room
+	h.must(h.whole("z", 5000).Close()) // so that the client knows that the chunkservers have free space
 	for _, name := range []string{"z0", "z1"} {
 		h.must(h.a.Remove(h.ctx, nobody, h.home, []byte(name), false))
 	}
@@ -85,7 +85,7 @@ func (h *history) begin() {
 	h.note()
 }
 
-// note keeps what there is now.
+// note records the current state.
 func (h *history) note() {
 	var b strings.Builder
 	h.dirs[0].print(&b, "")
@@ -137,8 +137,7 @@ func (h *history) step() {
 	h.note()
 }
 
-// inOrder makes a change. What is not made behind may overtake earlier changes that have nothing to
-// do with it.
+// inOrder applies a change. A synchronous change may overtake unrelated earlier write-back changes.
 func (h *history) inOrder(change func() error) {
 	begun := time.Now()
 	h.must(change())
@@ -162,7 +161,7 @@ func (h *history) makeFile(dir *entry, name string) *client.File {
 	h.write(f, at.text)
 	if size > dfs.InlineMax || h.rng.IntN(3) > 0 {
 		h.must(f.Record(h.ctx, time.Now))
-		h.closed = len(h.states) // the caller notes it
+		h.closed = len(h.states) // the caller records it
 	}
 	return f
 }

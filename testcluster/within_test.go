@@ -20,7 +20,7 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestWithin: a machine that may ask for root, and stays below /home/own. The cases share a
+// TestWithin tests a machine that may act for root but is confined to /home/own. The cases share a
 // cluster.
 func TestWithin(t *testing.T) {
 	g := newGuarded(t)
@@ -37,8 +37,8 @@ func TestWithin(t *testing.T) {
 
 func pathRef(path string) *dfsv1.Ref { return &dfsv1.Ref{Path: []byte(path)} }
 
-// testEveryMethodWithin calls each method of the master about something outside. The machine was
-// let in for /home before, and still has the session and the permits of that time.
+// testEveryMethodWithin calls each master method on something outside the subtree. The machine used
+// to be confined to /home, and still has the session and the permits from then.
 func testEveryMethodWithin(g *guarded) {
 	t, ctx, root := g.t, g.t.Context(), &dfsv1.Caller{}
 	_, m, former := g.rawFor("ws1", auth.Users{First: 1, Last: 9999, Path: "/home"}) // Login counts no admissions: its users tell them apart
@@ -82,7 +82,7 @@ func testEveryMethodWithin(g *guarded) {
 		"Close": func() {
 			is(second(m.Close(ctx, &dfsv1.CloseRequest{Session: former, Inode: secret.Inode})), dfserr.ErrUnknownSession)
 		},
-		"KeepAlive": func() { // a handle that it announces keeps no file from going
+		"KeepAlive": func() { // announcing a handle does not keep the file from being freed
 			g.must(g.root.WriteFile(ctx, "/home/gone", nil, 0o666))
 			gone := attrs("/home/gone").Inode
 			stream, err := m.KeepAlive(ctx)
@@ -217,7 +217,7 @@ func testEveryMethodWithin(g *guarded) {
 	}
 	cc, err := pool.Get(g.Masters()[0])
 	g.must(err)
-	// Keys: its own stay below its directory, and it has nothing to do with those of other
+	// The machine's own keys are confined to its subtree, and it cannot access those of other
 	// machines.
 	newKey := func(by dfsv1.MasterClient, path string) (*dfsv1.KeyInfo, error) {
 		seq++
@@ -292,7 +292,7 @@ func testProgramsWithin(g *guarded) {
 		g.must(err)
 		dir = a.Inode
 	}
-	for _, name := range []string{"x", "y", "z"} { // without a limit all but the first are made behind
+	for _, name := range []string{"x", "y", "z"} { // without a limit, all but the first would use write-back
 		f, _, err := tree.CreateFile(ctx, client.Caller{}, dir, []byte(name), 0o600, true, false)
 		g.must(err)
 		g.must(errors.Join(second(f.WriteAt(data, 0)), f.Close()))
@@ -302,7 +302,7 @@ func testProgramsWithin(g *guarded) {
 	}
 }
 
-// testWishWithin: a request may name a limit itself, as those of a gateway do.
+// testWishWithin: a request may specify its own limit, as a gateway's requests do.
 func testWishWithin(g *guarded) {
 	_, m, _ := g.rawFor("door", auth.Users{})
 	for within, want := range map[string]error{"": nil, "/": nil, "//etc/": nil, "/home": dfserr.ErrOutside, "etc": dfserr.ErrInvalid} {

@@ -14,7 +14,7 @@ import (
 	"dfs/internal/dfs"
 )
 
-// TestWriteNow: a write is taken at once if nothing keeps it waiting; otherwise it leaves no trace.
+// TestWriteNow: a write is accepted at once if it need not wait. Otherwise it has no effect.
 func TestWriteNow(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.behind()
@@ -53,7 +53,7 @@ func TestWriteNow(t *testing.T) {
 }
 
 // suspends is a machine that, once armed, is suspended for a minute after a write has been sent,
-// before its client looks whether it may leave it to itself.
+// just before the client decides whether it may return without waiting.
 type suspends struct{ armed, done atomic.Bool }
 
 func (s *suspends) suspended() time.Duration {
@@ -74,8 +74,8 @@ func (s *suspends) suspended() time.Duration {
 	return 0
 }
 
-// TestWriteNowInDoubt: a write that was sent and may not be left to itself is waited for, and not
-// made a second time, over what another has written in between.
+// TestWriteNowInDoubt: if a write was sent but may not complete in the background, the client waits
+// for it. It does not repeat it over what another client has written in between.
 func TestWriteNowInDoubt(t *testing.T) {
 	var s suspends
 	clients := 0
