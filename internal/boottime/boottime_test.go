@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestMachine skews the wall clock against the monotonic clock, both by suspends and by setting it.
-func TestMachine(t *testing.T) {
+// TestSuspendTracker skews the wall clock against the monotonic clock, both by suspends and by setting it.
+func TestSuspendTracker(t *testing.T) {
 	kernel, asked := time.Hour, 0 // suspended before the process started
 	m := newSuspendTracker(func() time.Duration { asked++; return kernel })
 	var apart, total time.Duration

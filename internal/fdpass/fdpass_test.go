@@ -134,9 +134,9 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-// TestMangledRequests sends malformed requests. The server reports them or disconnects, and keeps
+// TestMalformedRequests sends malformed requests. The server reports them or disconnects, and keeps
 // serving.
-func TestMangledRequests(t *testing.T) {
+func TestMalformedRequests(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	s := serve(t, path, "log")
 	good := encodeRequest(s.Process(), testChunk, testLog)

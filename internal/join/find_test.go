@@ -47,9 +47,9 @@ func serve(t *testing.T, h *auth.Holder) (address string) {
 	return lis.Addr().String()
 }
 
-// TestFindWhoAnswers: Find picks the login whose cluster answers at the address, or the newest if
+// TestFindAnsweringCluster: Find picks the login whose cluster answers at the address, or the newest if
 // none does.
-func TestFindWhoAnswers(t *testing.T) {
+func TestFindAnsweringCluster(t *testing.T) {
 	ca := authority(t, 5)
 	answers := serve(t, holder(t, ca, 5, auth.Master, time.Now(), time.Hour))
 	own := &join.Membership{Masters: []string{answers}, Holder: holder(t, ca, 5, auth.Client, time.Now(), time.Hour)}

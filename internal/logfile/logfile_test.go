@@ -146,9 +146,9 @@ func (d smallDisk) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// TestEveryRoom: at whatever offset the disk fills up, the file has only complete lines, and
+// TestFullAtEveryOffset: at whatever offset the disk fills up, the file has only complete lines, and
 // written plus missing lines add up to the total.
-func TestEveryRoom(t *testing.T) {
+func TestFullAtEveryOffset(t *testing.T) {
 	three := lines(3)
 	for room := range 2*len(three) + 2 {
 		name := filepath.Join(t.TempDir(), "audit.log")

@@ -14,10 +14,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// asked is a fake server with the given latency. A negative latency means that it never answers.
-type asked struct{ takes atomic.Int64 }
+// pingedServer is a fake server with the given latency. A negative latency means that it never answers.
+type pingedServer struct{ takes atomic.Int64 }
 
-func (a *asked) greet(ctx context.Context, _ dfs.ServerID) error {
+func (a *pingedServer) greet(ctx context.Context, _ dfs.ServerID) error {
 	for begun := time.Now(); ; {
 		if takes := time.Duration(a.takes.Load()); takes >= 0 && time.Since(begun) >= takes {
 			return dfserr.Errorf(dfserr.ErrInvalid, "chunk 0")
@@ -39,7 +39,7 @@ func stoppedAfter(v *Vigil, limit time.Duration) time.Duration {
 	return time.Since(begun)
 }
 
-func TestVigil(t *testing.T) {
+func TestFailureDetector(t *testing.T) {
 	for name, x := range map[string]struct {
 		before, takes time.Duration // latency in the first ten seconds, and afterwards
 		least, most   time.Duration // until the server counts as stopped; 0: it does not in a minute
@@ -53,7 +53,7 @@ func TestVigil(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				a := &asked{}
+				a := &pingedServer{}
 				v := NewVigil(a.greet)
 				defer v.Close()
 				a.takes.Store(int64(x.before))
@@ -72,11 +72,11 @@ func TestVigil(t *testing.T) {
 	}
 }
 
-// TestVigilHears: any message from a server is a sign of life, and a server that is heard again is
+// TestFailureDetectorHears: any message from a server is a sign of life, and a server that is heard again is
 // no longer avoided.
-func TestVigilHears(t *testing.T) {
+func TestFailureDetectorHears(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		a := &asked{}
+		a := &pingedServer{}
 		v := NewVigil(a.greet)
 		defer v.Close()
 		a.takes.Store(-1)
@@ -125,10 +125,10 @@ func (c slowConn) Invoke(ctx context.Context, _ string, _, _ any, _ ...grpc.Call
 	}
 }
 
-// TestVigilCalls: calls end when their server has stopped, and only then.
-func TestVigilCalls(t *testing.T) {
+// TestFailureDetectorCalls: calls end when their server has stopped, and only then.
+func TestFailureDetectorCalls(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		a := &asked{}
+		a := &pingedServer{}
 		v := NewVigil(a.greet)
 		defer v.Close()
 		call := func(ctx context.Context, takes time.Duration) error {
