@@ -21,9 +21,9 @@ import (
 
 // Tests of disks that fail or have unreadable sectors.
 
-// TestUnreadableSectorIsMended: part of a replica becomes unreadable. The scrubber detects that,
+// TestUnreadableSectorIsRepaired: part of a replica becomes unreadable. The scrubber detects that,
 // and the replica is repaired.
-func TestUnreadableSectorIsMended(t *testing.T) {
+func TestUnreadableSectorIsRepaired(t *testing.T) {
 	suite.Long(t)
 	for _, servers := range []int{3, 4} {
 		t.Run(fmt.Sprint(servers), func(t *testing.T) {
@@ -58,7 +58,7 @@ func TestUnreadableSectorIsMended(t *testing.T) {
 					wantContent(ctx, t, c, fmt.Sprint("/f", i), want)
 				}
 				time.Sleep(10 * time.Minute) // two rounds of the scrubber
-				r := atRest(t, c, 10*time.Minute)
+				r := awaitIdle(t, c, 10*time.Minute)
 				if r.UnderReplicated+r.Corrupt > 0 {
 					t.Errorf("under-replicated %d, corrupt %d", r.UnderReplicated, r.Corrupt)
 				}
@@ -95,7 +95,7 @@ func TestUnreadableRemainder(t *testing.T) {
 		}
 		mustWriteFile(ctx, t, c, "/everywhere", now)
 		check(t, c.SetReplication(ctx, "/everywhere", 4))
-		atRest(t, c, time.Minute)
+		awaitIdle(t, c, time.Minute)
 		left := map[string]bool{}
 		for i := range 4 {
 			path := fmt.Sprint("/f", i)
@@ -113,7 +113,7 @@ func TestUnreadableRemainder(t *testing.T) {
 			return nil
 		})
 		cl.starts(ctx, t, 0)
-		if r := atRest(t, c, 20*time.Second); r.UnderReplicated > 0 {
+		if r := awaitIdle(t, c, 20*time.Second); r.UnderReplicated > 0 {
 			t.Errorf("under-replicated %d; %s", r.UnderReplicated, states(ctx, t, c, "/everywhere"))
 		}
 		time.Sleep(15 * time.Minute)
@@ -125,9 +125,9 @@ func TestUnreadableRemainder(t *testing.T) {
 	})
 }
 
-// TestCondemnedDiskIsReplaced: a write to a disk fails. Its replicas are re-created elsewhere,
+// TestFailedDiskIsReplaced: a write to a disk fails. Its replicas are re-created elsewhere,
 // including those of idle files, and of single-replica files while the disk is still readable.
-func TestCondemnedDiskIsReplaced(t *testing.T) {
+func TestFailedDiskIsReplaced(t *testing.T) {
 	suite.Long(t)
 	for _, kind := range []string{"writes fail", "all fails", "writes fail, restarted", "all fails, restarted"} {
 		t.Run(kind, func(t *testing.T) {
@@ -200,16 +200,16 @@ func TestWholeOnesComeBack(t *testing.T) {
 		}
 		_ = f.Close() // it reports the write error again
 		cl.starts(ctx, t, first, second)
-		if r := atRest(t, c, 30*time.Minute); r.UnderReplicated+r.Missing+r.Corrupt > 0 {
+		if r := awaitIdle(t, c, 30*time.Minute); r.UnderReplicated+r.Missing+r.Corrupt > 0 {
 			t.Errorf("all are back: under-replicated %d, missing %d, corrupt %d;%s", r.UnderReplicated, r.Missing, r.Corrupt, states(ctx, t, c, "/f"))
 		}
 		wantContent(ctx, t, c, "/f", want)
 	})
 }
 
-// TestMendingIsNotHeldUp: a bad disk has damaged many single-replica files beyond repair. They must
+// TestRepairIsNotBlocked: a bad disk has damaged many single-replica files beyond repair. They must
 // not block the repair of a file whose three replicas are each damaged at a different offset.
-func TestMendingIsNotHeldUp(t *testing.T) {
+func TestRepairIsNotBlocked(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) { c.ScrubInterval, c.PackAfter = 5*time.Minute, -1 }}
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -222,7 +222,7 @@ func TestMendingIsNotHeldUp(t *testing.T) {
 			check(t, errors.Join(err, f.Sync(ctx), f.Close()))
 			k, err := c.Chunks(ctx, path)
 			check(t, err)
-			spoil(t, cl, cl.index(t, k[0].Replicas[0].Server), k[0].Chunk, text, dfs.BlockSize)
+			corruptReplica(t, cl, cl.index(t, k[0].Replicas[0].Server), k[0].Chunk, text, dfs.BlockSize)
 		}
 		want := pattern(dfs.MiB, 1)
 		mustWriteFile(ctx, t, c, "/f", want)
@@ -230,7 +230,7 @@ func TestMendingIsNotHeldUp(t *testing.T) {
 		k, err := c.Chunks(ctx, "/f")
 		check(t, err)
 		for i := range 3 {
-			spoil(t, cl, i, k[0].Chunk, want, (10+20*i)*dfs.BlockSize)
+			corruptReplica(t, cl, i, k[0].Chunk, want, (10+20*i)*dfs.BlockSize)
 		}
 		time.Sleep(12 * time.Minute)
 		wantContent(ctx, t, c, "/f", want)
@@ -240,8 +240,8 @@ func TestMendingIsNotHeldUp(t *testing.T) {
 	})
 }
 
-// spoil flips a bit in a chunk's replica, at an offset in its data.
-func spoil(t *testing.T, cl *Cluster, server int, id dfs.ChunkID, holds []byte, off int) {
+// corruptReplica flips a bit in a chunk's replica, at an offset in its data.
+func corruptReplica(t *testing.T, cl *Cluster, server int, id dfs.ChunkID, holds []byte, off int) {
 	t.Helper()
 	check(t, cl.Disk(server).(*vfs.Mem).Corrupt(fmt.Sprintf("chunks/%02x/%s", uint8(id), id), func(b []byte) { b[bytes.Index(b, holds[off:off+64])] ^= 1 }))
 }

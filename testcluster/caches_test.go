@@ -299,7 +299,7 @@ func TestCacheOwnChanges(t *testing.T) {
 }
 
 // After a listing, a lookup of an absent name needs no call until a client creates that name.
-func TestListingTellsWhatIsAbsent(t *testing.T) {
+func TestListingCachesAbsentNames(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		page, err := w.a.ReadDir(w.ctx, nobody, w.dir, nil, 100)
 		w.must(err)
@@ -392,7 +392,7 @@ func TestOpenCalls(t *testing.T) {
 
 // An open file stays readable after its last name is removed, even if the open was not reported to
 // the master. It is freed when it is closed.
-func TestUntoldOpens(t *testing.T) {
+func TestUnreportedOpens(t *testing.T) {
 	suite.Long(t)
 	name := []byte("f")
 	for i, c := range []struct {
@@ -468,7 +468,7 @@ func TestUntoldOpens(t *testing.T) {
 
 // A client that has not used its cache for five minutes sends keep-alives only rarely, but trusts
 // the cache a little longer. It reports opens in that time at once.
-func TestUntoldOpenAfterARest(t *testing.T) {
+func TestUnreportedOpenAfterIdling(t *testing.T) {
 	suite.Long(t)
 	hits := 0
 	for step := range 4 {
@@ -589,7 +589,7 @@ func TestSmallFileCalls(t *testing.T) {
 }
 
 // Closes that were sent on a stream that broke are resent, and count once.
-func TestClosesToldAgain(t *testing.T) {
+func TestClosesAreResent(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		open := func() *client.File {
 			f, _, err := w.a.OpenFile(w.ctx, nobody, w.file, true, true)

@@ -270,7 +270,7 @@ func TestFailedDisk(t *testing.T) {
 							t.Errorf("the second disk has valid replicas of %d of %d files", valid, len(w.files))
 						}
 					case shape.servers == 3:
-						w.wantThreeServersShort()
+						w.wantThreeServersUnderReplicated()
 					default:
 						w.wantReplaced(0)
 					}
@@ -293,8 +293,8 @@ func TestFailedDisk(t *testing.T) {
 	}
 }
 
-// wantThreeServersShort checks a cluster that has no place for the replicas of the failed disk.
-func (w *failing) wantThreeServersShort() {
+// wantThreeServersUnderReplicated checks a cluster that has no place for the replicas of the failed disk.
+func (w *failing) wantThreeServersUnderReplicated() {
 	w.t.Helper()
 	if _, valid := w.listing(0); valid > 0 {
 		w.t.Errorf("%d replicas on the failed disk are shown as valid", valid)

@@ -221,9 +221,9 @@ func TestWritesWaitForChunkservers(t *testing.T) {
 	})
 }
 
-// TestRoomAfterRemoval: on full disks, a removal frees space within seconds, although garbage is
+// TestFreeSpaceAfterRemoval: on full disks, a removal frees space within seconds, although garbage is
 // otherwise kept for a minute.
-func TestRoomAfterRemoval(t *testing.T) {
+func TestFreeSpaceAfterRemoval(t *testing.T) {
 	cfg := Config{
 		Chunkservers: 3, Client: likeMounts,
 		Chunkserver: func(_ int, c *chunkserver.Config) { c.Reserve = 4 * dfs.MiB },

@@ -26,7 +26,7 @@ import (
 
 // withFillingDisks is withHomeAt on three chunkservers. After setFull(true) their disks refuse
 // every write with ENOSPC, although they still report free space.
-func withFillingDisks(t *testing.T, masters int, f func(w *alone, setFull func(bool))) {
+func withFillingDisks(t *testing.T, masters int, f func(w *homeCluster, setFull func(bool))) {
 	var full atomic.Bool
 	cfg := Config{MasterCount: masters, Chunkservers: 3, Chunkserver: func(_ int, c *chunkserver.Config) {
 		disk := vfs.NewInject(c.Disks[0].FS)
@@ -38,7 +38,7 @@ func withFillingDisks(t *testing.T, masters int, f func(w *alone, setFull func(b
 		})
 		c.Disks[0].FS = disk
 	}}
-	withHomeIn(t, cfg, time.Minute, func(w *alone) { f(w, full.Store) })
+	withHomeIn(t, cfg, time.Minute, func(w *homeCluster) { f(w, full.Store) })
 }
 
 // TestCloseOnFullDisks: close used to succeed for files of 4 to 64 KiB that no chunkserver had
@@ -48,7 +48,7 @@ func TestCloseOnFullDisks(t *testing.T) {
 	for _, masters := range []int{1, 3} {
 		for _, size := range []int{3000, 20_000, 300_000} {
 			t.Run(fmt.Sprintf("%d masters, %d bytes", masters, size), func(t *testing.T) {
-				withFillingDisks(t, masters, func(w *alone, setFull func(bool)) {
+				withFillingDisks(t, masters, func(w *homeCluster, setFull func(bool)) {
 					w.must(w.whole("first", 5000).Close()) // the client learns that there is free space
 					setFull(true)
 					f, want := w.file(w.home, "f"), pattern(size, 3)
@@ -74,7 +74,7 @@ func TestCloseWhileAnotherHandleGrowsTheFile(t *testing.T) {
 	suite.Long(t)
 	for _, masters := range []int{1, 3} {
 		t.Run(fmt.Sprint(masters, " masters"), func(t *testing.T) {
-			withFillingDisks(t, masters, func(w *alone, setFull func(bool)) {
+			withFillingDisks(t, masters, func(w *homeCluster, setFull func(bool)) {
 				w.must(w.whole("first", 5000).Close())
 				w.must(w.a.SyncDir(w.ctx, w.home))
 				setFull(true)
@@ -105,7 +105,7 @@ func TestCloseWhileAnotherHandleGrowsTheFile(t *testing.T) {
 // cost a file the bytes that it had when it was closed. They wait in the chunk's record until a
 // chunkserver has space.
 func TestSmallFileOutgrowsItsInodeOnFullDisks(t *testing.T) {
-	withFillingDisks(t, 1, func(w *alone, setFull func(bool)) {
+	withFillingDisks(t, 1, func(w *homeCluster, setFull func(bool)) {
 		f := w.file(w.home, "f")
 		w.write(f, "text")
 		w.must(f.Record(w.ctx, time.Now))
@@ -131,7 +131,7 @@ func TestMasterDiskFillsAfterClose(t *testing.T) {
 			cfg := Config{Master: func(c *master.Config) {
 				c.DiskUsage = func() (int64, int64, error) { return tib, tib - used.Load(), nil }
 			}}
-			withHomeIn(t, cfg, time.Minute, func(w *alone) {
+			withHomeIn(t, cfg, time.Minute, func(w *homeCluster) {
 				var closed []string
 				create := func(name string) {
 					f, _, err := w.a.CreateFile(w.ctx, nobody, w.home, []byte(name), 0o644, true, false)
@@ -167,7 +167,7 @@ func TestMasterDiskFillsAfterClose(t *testing.T) {
 // file data that an old client offers, with an error after which that client waits for the
 // replicas. It still applies the file data that an old master has stored.
 func TestFileDataInIntentsOfEarlierReleases(t *testing.T) {
-	withHome(t, time.Minute, func(w *alone) {
+	withHome(t, time.Minute, func(w *homeCluster) {
 		f, other, want := w.file(w.home, "f"), w.file(w.home, "other"), pattern(20_000, 3)
 		w.write(other, "text")
 		w.must(other.Record(w.ctx, time.Now)) // leaves the creation of both files as an intent

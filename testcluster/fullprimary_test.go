@@ -40,7 +40,7 @@ func TestFullPrimary(t *testing.T) {
 					t.Fatalf("after %v: %v", took, err)
 				}
 				wantContent(ctx, t, c, "/f", append(want, more...))
-				if r := atRest(t, c, 5*time.Minute); servers == 4 && r.UnderReplicated > 0 {
+				if r := awaitIdle(t, c, 5*time.Minute); servers == 4 && r.UnderReplicated > 0 {
 					t.Errorf("%d chunks lack replicas", r.UnderReplicated)
 				}
 				for _, d := range disks { // now all disks are full
@@ -90,7 +90,7 @@ func TestNothingWritten(t *testing.T) {
 			d.SetCapacity(before[i])
 			cl.starts(ctx, t, i)
 		}
-		if r := atRest(t, c, 5*time.Minute); r.Missing+r.Waiting+r.UnderReplicated > 0 {
+		if r := awaitIdle(t, c, 5*time.Minute); r.Missing+r.Waiting+r.UnderReplicated > 0 {
 			text := ""
 			_, err := c.Fsck(ctx, "/", func(f client.Finding) error { text += fmt.Sprintf("\n%+v", f); return nil })
 			t.Errorf("missing %d, waiting %d, under-replicated %d; %v%s", r.Missing, r.Waiting, r.UnderReplicated, err, text)

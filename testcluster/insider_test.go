@@ -97,9 +97,9 @@ func TestChangesThatFollow(t *testing.T) {
 	}
 }
 
-// TestLinksBehind: a write-back link is refused for a file that none of the machine's users may
+// TestWriteBackLinks: a write-back link is refused for a file that none of the machine's users may
 // write.
-func TestLinksBehind(t *testing.T) {
+func TestWriteBackLinks(t *testing.T) {
 	in := newInsider(t)
 	in.must(in.root.WriteFile(t.Context(), "/f", []byte("to read"), 0o644))
 	found, err := in.master.GetAttr(t.Context(), &dfsv1.GetAttrRequest{Caller: &dfsv1.Caller{Uid: ann.UID}, Ref: &dfsv1.Ref{Path: []byte("f")}})

@@ -15,18 +15,18 @@ import (
 // is committed. Whatever happens next, other clients find the closed file.
 func TestClosedFilesOutliveTheClient(t *testing.T) {
 	suite.Long(t)
-	for what, then := range map[string]func(w *alone){
-		"another looks at once":                     func(*alone) {},
-		"its session ends":                          func(*alone) { time.Sleep(2 * time.Minute) },
-		"the master restarts":                       func(w *alone) { w.restartMaster() },
-		"the master restarts, and its session ends": func(w *alone) { w.restartMaster(); time.Sleep(2 * time.Minute) },
-		"the master restarts later": func(w *alone) {
+	for what, then := range map[string]func(w *homeCluster){
+		"another looks at once":                     func(*homeCluster) {},
+		"its session ends":                          func(*homeCluster) { time.Sleep(2 * time.Minute) },
+		"the master restarts":                       func(w *homeCluster) { w.restartMaster() },
+		"the master restarts, and its session ends": func(w *homeCluster) { w.restartMaster(); time.Sleep(2 * time.Minute) },
+		"the master restarts later": func(w *homeCluster) {
 			time.Sleep(time.Second)
 			w.restartMaster()
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
-			withHome(t, 10*time.Second, func(w *alone) {
+			withHome(t, 10*time.Second, func(w *homeCluster) {
 				old := w.file(w.home, "old")
 				w.write(old, "old!")
 				w.must(old.Record(w.ctx, time.Now))
@@ -92,7 +92,7 @@ func TestClosedFilesOutliveClientAndLeader(t *testing.T) {
 	suite.Long(t)
 	for _, size := range []int{1, 4 * dfs.KiB, 20_000, dfs.MiB} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			withHomeAt(t, 3, time.Minute, func(w *alone) {
+			withHomeAt(t, 3, time.Minute, func(w *homeCluster) {
 				w.mkdir(w.a, w.home, "directory")
 				f := w.file(w.home, "file")
 				_, err := f.WriteBehindAt(pattern(size, 3), 0)
@@ -109,16 +109,16 @@ func TestClosedFilesOutliveClientAndLeader(t *testing.T) {
 	}
 }
 
-func (w *alone) restartMaster() {
+func (w *homeCluster) restartMaster() {
 	w.t.Helper()
 	w.must(w.cl.KillMaster(w.ctx))
 	w.must(w.cl.StartMaster(w.ctx))
 }
 
-// TestSlowClientTellsTwice has the master commit the intents of a slow client. The client later
+// TestSlowClientSendsCommittedIntents has the master commit the intents of a slow client. The client later
 // sends the same changes, and continues normally.
-func TestSlowClientTellsTwice(t *testing.T) {
-	withHome(t, 10*time.Second, func(w *alone) {
+func TestSlowClientSendsCommittedIntents(t *testing.T) {
+	withHome(t, 10*time.Second, func(w *homeCluster) {
 		f := w.file(w.home, "x")
 		w.write(f, "old!")
 		w.must(f.Record(w.ctx, time.Now))
@@ -144,7 +144,7 @@ func TestSlowClientTellsTwice(t *testing.T) {
 
 // whole creates a file that is too large to be inline, with one write that is still in flight when
 // it returns.
-func (w *alone) whole(name string, n int) *client.File {
+func (w *homeCluster) whole(name string, n int) *client.File {
 	w.t.Helper()
 	for again := range 2 { // until the client knows that the chunkservers have free space
 		f := w.file(w.home, fmt.Sprint(name, again))
@@ -170,7 +170,7 @@ func TestWholeFileAtAnyMoment(t *testing.T) {
 	for restarts, step := range map[bool]time.Duration{false: time.Millisecond, true: 2300 * time.Microsecond} {
 		t.Run(fmt.Sprintf("the master restarts %v", restarts), func(t *testing.T) {
 			for after := time.Duration(0); after < 12*time.Millisecond; after += step {
-				withHome(t, 10*time.Second, func(w *alone) {
+				withHome(t, 10*time.Second, func(w *homeCluster) {
 					w.links(func(cs string) { w.cl.Net.SetDelay(w.hostA, cs, 300*time.Microsecond) })
 					f := w.whole("x", 30_000)
 					w.must(f.Record(w.ctx, time.Now))
@@ -198,7 +198,7 @@ func TestWholeFileAtAnyMoment(t *testing.T) {
 func TestWholeFileWithoutChunkservers(t *testing.T) {
 	for _, away := range []time.Duration{time.Second, 3 * time.Minute} {
 		t.Run(away.String(), func(t *testing.T) {
-			withHome(t, 20*time.Minute, func(w *alone) {
+			withHome(t, 20*time.Minute, func(w *homeCluster) {
 				f := w.whole("x", 30_000)
 				for i := range w.cl.Chunkservers() {
 					w.must(w.cl.KillChunkserver(w.ctx, i))
@@ -219,7 +219,7 @@ func TestWholeFileWithoutChunkservers(t *testing.T) {
 // as an intent, along with another, closed file. Other clients then truncate and write it, and no
 // earlier write may be applied after that.
 func TestOutgrownWhileIntentsAreLeft(t *testing.T) {
-	withHome(t, 10*time.Second, func(w *alone) {
+	withHome(t, 10*time.Second, func(w *homeCluster) {
 		shared := w.mkdir(w.b, dfs.RootInode, "shared")
 		w.must(w.a.SyncDir(w.ctx, w.home))
 		g := w.file(w.home, "g")
@@ -255,7 +255,7 @@ func TestOutgrownWhileIntentsAreLeft(t *testing.T) {
 // send the changes only after the master has had time to commit the intents. The changes are lost,
 // and the client must learn that.
 func TestLateIntents(t *testing.T) {
-	withHome(t, 30*time.Second, func(w *alone) {
+	withHome(t, 30*time.Second, func(w *homeCluster) {
 		lose := &fault{"ChangeNames", rpc.Fault{DropRequest: true}}
 		w.fault.Store(lose)
 		f := w.file(w.home, "x")

@@ -111,14 +111,14 @@ func (k *kernel) lock(d time.Duration) {
 }
 
 // keeping makes client a's kernel cache the name "/home/d", which client b has created.
-func (w *alone) keeping() (*kernel, dfs.InodeID) {
+func (w *homeCluster) keeping() (*kernel, dfs.InodeID) {
 	w.t.Helper()
 	k, dir := newKernel(w.a), w.mkdir(w.b, w.home, "d")
 	w.keep(k, dir)
 	return k, dir
 }
 
-func (w *alone) keep(k *kernel, dir dfs.InodeID) {
+func (w *homeCluster) keep(k *kernel, dir dfs.InodeID) {
 	w.t.Helper()
 	for range 100 {
 		_, err := k.lookup(w.ctx, nobody, w.home, "d")
@@ -134,26 +134,26 @@ func (w *alone) keep(k *kernel, dir dfs.InodeID) {
 // client whose kernel caches it. When the operation returns, that kernel has dropped the name.
 func TestNameIsForgottenFirst(t *testing.T) {
 	name := []byte("d")
-	changes := map[string]func(w *alone) error{
-		"rmdir":  func(w *alone) error { return w.b.Remove(w.ctx, nobody, w.home, name, true) },
-		"rename": func(w *alone) error { return w.b.Rename(w.ctx, nobody, w.home, name, dfs.RootInode, name) },
-		"replace": func(w *alone) error {
+	changes := map[string]func(w *homeCluster) error{
+		"rmdir":  func(w *homeCluster) error { return w.b.Remove(w.ctx, nobody, w.home, name, true) },
+		"rename": func(w *homeCluster) error { return w.b.Rename(w.ctx, nobody, w.home, name, dfs.RootInode, name) },
+		"replace": func(w *homeCluster) error {
 			w.mkdir(w.b, w.home, "other")
 			return w.b.Rename(w.ctx, nobody, w.home, []byte("other"), w.home, name)
 		},
-		"exchange with a file": func(w *alone) error {
+		"exchange with a file": func(w *homeCluster) error {
 			_, err := w.b.Make(w.ctx, nobody, w.home, []byte("other"), client.NewNode{Mode: 0o100644})
 			return errors.Join(err, w.b.Exchange(w.ctx, nobody, w.home, []byte("other"), w.home, name))
 		},
-		"removal of the tree": func(w *alone) error { return w.clientB.RemoveAll(w.ctx, "/home/d") },
+		"removal of the tree": func(w *homeCluster) error { return w.clientB.RemoveAll(w.ctx, "/home/d") },
 	}
 	const atOnce = 100 * time.Millisecond
 	states := map[string]struct {
-		before func(w *alone, k *kernel, dir dfs.InodeID)
+		before func(w *homeCluster, k *kernel, dir dfs.InodeID)
 		within time.Duration
 	}{
-		"leased": {func(*alone, *kernel, dfs.InodeID) {}, atOnce},
-		"its lease has ended, and another has worked there": {func(w *alone, _ *kernel, dir dfs.InodeID) {
+		"leased": {func(*homeCluster, *kernel, dfs.InodeID) {}, atOnce},
+		"its lease has ended, and another has worked there": {func(w *homeCluster, _ *kernel, dir dfs.InodeID) {
 			w.mkdir(w.b, w.home, "beside") // each of these requests a delegation
 			for _, in := range []dfs.InodeID{dir, w.home} {
 				_, err := w.b.Make(w.ctx, nobody, in, []byte("f"), client.NewNode{Mode: 0o100644})
@@ -161,9 +161,9 @@ func TestNameIsForgottenFirst(t *testing.T) {
 			}
 			w.list(w.b, dir)
 		}, atOnce},
-		"its directory stays locked": {func(_ *alone, k *kernel, _ dfs.InodeID) { k.lock(3 * time.Second) }, 1500*time.Millisecond + atOnce},
-		"cut off":                    {func(w *alone, _ *kernel, _ dfs.InodeID) { w.cl.Net.Cut(MasterHost, w.hostA) }, dfs.CacheWait + atOnce},
-		"a new master":               {func(w *alone, _ *kernel, _ dfs.InodeID) { w.restartMaster() }, 3 * time.Second},
+		"its directory stays locked": {func(_ *homeCluster, k *kernel, _ dfs.InodeID) { k.lock(3 * time.Second) }, 1500*time.Millisecond + atOnce},
+		"cut off":                    {func(w *homeCluster, _ *kernel, _ dfs.InodeID) { w.cl.Net.Cut(MasterHost, w.hostA) }, dfs.CacheWait + atOnce},
+		"a new master":               {func(w *homeCluster, _ *kernel, _ dfs.InodeID) { w.restartMaster() }, 3 * time.Second},
 	}
 	for what, change := range changes {
 		for how, state := range states {
@@ -171,7 +171,7 @@ func TestNameIsForgottenFirst(t *testing.T) {
 				continue
 			}
 			t.Run(what+"/"+how, func(t *testing.T) {
-				withHome(t, time.Minute, func(w *alone) {
+				withHome(t, time.Minute, func(w *homeCluster) {
 					k, dir := w.keeping()
 					state.before(w, k, dir)
 					began := time.Now()
@@ -193,7 +193,7 @@ func TestNameIsForgottenFirst(t *testing.T) {
 // Invalidating a name unmounts whatever is below it, so a name that does not change must not be
 // recalled.
 func TestNameThatStays(t *testing.T) {
-	withHome(t, time.Minute, func(w *alone) {
+	withHome(t, time.Minute, func(w *homeCluster) {
 		k, dir := w.keeping()
 		w.mkdir(w.b, dir, "in")
 		w.mkdir(w.b, w.home, "other")
@@ -218,7 +218,7 @@ func TestNameThatStays(t *testing.T) {
 // The leader changes between the recall and the change. The kernel has cached the name again by the
 // time the next leader gets the request.
 func TestNewMasterBetweenQuestionAndChange(t *testing.T) {
-	withHomeAt(t, 3, time.Minute, func(w *alone) {
+	withHomeAt(t, 3, time.Minute, func(w *homeCluster) {
 		k, _ := w.keeping()
 		k.lock(200 * time.Millisecond)
 		done := make(chan error)
@@ -244,7 +244,7 @@ func TestNewMasterBetweenQuestionAndChange(t *testing.T) {
 
 // A partitioned client gives its kernel no name that stays valid beyond its cache lease.
 func TestNamesEndWithTrust(t *testing.T) {
-	withHome(t, time.Minute, func(w *alone) {
+	withHome(t, time.Minute, func(w *homeCluster) {
 		_, dir := w.keeping()
 		w.cl.Net.Cut(MasterHost, w.hostA)
 		var last time.Time

@@ -92,7 +92,7 @@ func (l *life) gone(ctx context.Context) (i int, id dfs.ServerID) {
 	if l.full.Load() { // with another machine draining, too few would have free space
 		l.diskFull(ctx)
 	}
-	l.rest(ctx)
+	l.quiesce(ctx)
 	l.comeBack(ctx, true)
 	i = l.rng.IntN(lifeMachines)
 	l.say("machine %d", i)

@@ -13,9 +13,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// rest stops the writers and waits until the report is clean. After that, events may destroy other
+// quiesce stops the writers and waits until the report is clean. After that, events may destroy other
 // good replicas.
-func (l *life) rest(ctx context.Context) {
+func (l *life) quiesce(ctx context.Context) {
 	l.closeGate(ctx)
 	defer l.pause.open()
 	l.waitClean(ctx)
@@ -41,7 +41,7 @@ func (l *life) waitClean(ctx context.Context) {
 			panic(simFailed{})
 		}
 		if before := time.Now(); before.Sub(began) > lifeHeals/2 {
-			l.giveUpShort(ctx)
+			l.removeUnderReplicated(ctx)
 			began = began.Add(time.Since(before)) // a close may wait for a machine that is off
 		}
 		time.Sleep(time.Second)
@@ -55,11 +55,11 @@ func (l *life) waitClean(ctx context.Context) {
 	}
 }
 
-// giveUpShort removes the files that an administrator would have to: those that lack replicas and
+// removeUnderReplicated removes the files that an administrator would have to: those that lack replicas and
 // may have lost unsynced data.
-func (l *life) giveUpShort(ctx context.Context) {
+func (l *life) removeUnderReplicated(ctx context.Context) {
 	for _, f := range l.files() {
-		if f.mayLack(&l.losses) && len(l.short(ctx, f)) > 0 {
+		if f.mayLack(&l.losses) && len(l.underReplicated(ctx, f)) > 0 {
 			f.giveUp(ctx, errors.New("it lacks replicas"))
 		}
 	}
@@ -105,7 +105,7 @@ func describe(path string, k client.ChunkInfo) string {
 
 // findings is what 'dfs admin fsck' says, with the states of the replicas.
 func (l *life) findings(ctx context.Context) (list []string) {
-	list = l.short(ctx, l.files()...)
+	list = l.underReplicated(ctx, l.files()...)
 	_, err := l.admin.Fsck(ctx, "/", func(f client.Finding) error {
 		text := fmt.Sprintf("%s chunk %d (%s) is %s: %d of %d", f.Path, f.Index, f.Chunk, f.Problem, f.Live, f.Want)
 		list = append(list, text+"; "+l.replicas(ctx, &lifeFile{path: f.Path}))
@@ -117,8 +117,8 @@ func (l *life) findings(ctx context.Context) (list []string) {
 	return list
 }
 
-// short describes the under-replicated chunks.
-func (l *life) short(ctx context.Context, files ...*lifeFile) (list []string) {
+// underReplicated describes the under-replicated chunks.
+func (l *life) underReplicated(ctx context.Context, files ...*lifeFile) (list []string) {
 	for _, f := range files {
 		short, cancel := context.WithTimeout(ctx, 10*time.Second)
 		chunks, err := l.admin.Chunks(short, f.path)
@@ -264,12 +264,12 @@ func (l *life) readAll(ctx context.Context, when string, where map[*lifeFile][][
 			l.fail("%s: %s; %s", when, what, l.replicas(ctx, f))
 			continue
 		}
-		f.settle(&l.losses, got)
+		f.recordOutcome(&l.losses, got)
 	}
 }
 
-// settle records the outcome for bytes that might have been lost. It must not change afterwards.
-func (f *lifeFile) settle(l *losses, got []byte) {
+// recordOutcome records the outcome for bytes that might have been lost. It must not change afterwards.
+func (f *lifeFile) recordOutcome(l *losses, got []byte) {
 	if f.mayLack(l) {
 		f.now, f.loose = got, slices.DeleteFunc(f.loose, func(b looseBytes) bool { return l.mayBeGone(b.since) })
 	}

@@ -42,7 +42,7 @@ func (l *life) change(ctx context.Context, i int, how func()) {
 
 // diskReplaced follows operations.md for a dead disk.
 func (l *life) diskReplaced(ctx context.Context) {
-	l.rest(ctx)
+	l.quiesce(ctx)
 	i, d := l.pick(anyDisk)
 	l.say("%s", d.name)
 	l.change(ctx, i, func() { d.data = vfs.NewCrashable() })
@@ -51,7 +51,7 @@ func (l *life) diskReplaced(ctx context.Context) {
 // notMounted starts a machine without one disk, and later with it. Meanwhile the bare mount point
 // was formatted and received replicas.
 func (l *life) notMounted(ctx context.Context) {
-	l.rest(ctx)
+	l.quiesce(ctx)
 	for i, m := range l.machines {
 		for _, d := range m.disks {
 			if d.below != nil {
@@ -68,7 +68,7 @@ func (l *life) notMounted(ctx context.Context) {
 
 // outOfDirs takes one of two disks out of a configuration, and back.
 func (l *life) outOfDirs(ctx context.Context) {
-	l.rest(ctx)
+	l.quiesce(ctx)
 	for i, m := range l.machines {
 		for _, d := range m.disks {
 			if d.out {
@@ -86,7 +86,7 @@ func (l *life) outOfDirs(ctx context.Context) {
 
 // setBack takes an image of a machine's disks. Each later call swaps the image and the live disks.
 func (l *life) setBack(ctx context.Context) {
-	l.rest(ctx)
+	l.quiesce(ctx)
 	i := slices.IndexFunc(l.machines[:], func(m *machine) bool { return m.image != nil })
 	if i >= 0 {
 		m := l.machines[i]
@@ -173,8 +173,8 @@ func (l *life) damage(unreadable bool) {
 	l.dirtyUntil = time.Now().Add(2*lifeScrub + time.Minute)
 }
 
-func (l *life) bitFlipped(ctx context.Context)       { l.rest(ctx); l.damage(false) }
-func (l *life) sectorUnreadable(ctx context.Context) { l.rest(ctx); l.damage(true) }
+func (l *life) bitFlipped(ctx context.Context)       { l.quiesce(ctx); l.damage(false) }
+func (l *life) sectorUnreadable(ctx context.Context) { l.quiesce(ctx); l.damage(true) }
 
 // diskFull leaves little free space on a machine's disks, until its next call.
 func (l *life) diskFull(context.Context) {

@@ -45,7 +45,7 @@ import (
 //     only once the scrubber has had two rounds.
 //   - At most two of the five machines are off or partitioned at a time, except for moments.
 //   - No disk is slow: the store holds a log's mutex during disk I/O, and virtual time stops while
-//     another goroutine waits for it. TestLazyDisk covers slow disks.
+//     another goroutine waits for it. TestSlowDisk covers slow disks.
 //
 // make sim runs many seeds, each deterministically (tools/replay). DFS_SIM_SEEDS and DFS_SIM_SEED
 // work as for TestSimulation.
@@ -183,7 +183,7 @@ func (l *life) run(ctx context.Context, length time.Duration) {
 	}
 	if !l.t.Failed() {
 		l.say("the end")
-		l.rest(ctx)
+		l.quiesce(ctx)
 		l.everyCombination(ctx, 0)
 	}
 }

@@ -220,9 +220,9 @@ func TestOrderMakesNoDeadlock(t *testing.T) {
 	})
 }
 
-// TestLocksThatNobodyHasAnyMore cancels a lock request, waiting or not, at every moment. Once it
+// TestCancelledLockRequests cancels a lock request, waiting or not, at every moment. Once it
 // has returned, another client can take the lock without waiting.
-func TestLocksThatNobodyHasAnyMore(t *testing.T) {
+func TestCancelledLockRequests(t *testing.T) {
 	suite.Long(t)
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
@@ -376,10 +376,10 @@ func TestUnlockNeedsNoPermission(t *testing.T) {
 	})
 }
 
-// TestUnlockBehindChangesThatAreNotTold: an unlock waits for uncommitted write-back changes, even
+// TestUnlockWaitsForUncommittedChanges: an unlock waits for uncommitted write-back changes, even
 // after its caller has given up.
-func TestUnlockBehindChangesThatAreNotTold(t *testing.T) {
-	withHome(t, 5*time.Second, func(w *alone) {
+func TestUnlockWaitsForUncommittedChanges(t *testing.T) {
+	withHome(t, 5*time.Second, func(w *homeCluster) {
 		f := w.file(w.home, "pid")
 		_, err := f.Lock(w.ctx, client.ExclusiveLock)
 		w.must(err)
@@ -439,9 +439,9 @@ func TestWritesUnderALockOutliveTheMaster(t *testing.T) {
 	}
 }
 
-// TestCutUnderALockOutlivesTheMaster truncates as a mount does for a database that has locked the
+// TestTruncationUnderALockOutlivesTheMaster truncates as a mount does for a database that has locked the
 // file.
-func TestCutUnderALockOutlivesTheMaster(t *testing.T) {
+func TestTruncationUnderALockOutlivesTheMaster(t *testing.T) {
 	patient := func(c *client.Config) { c.OpTimeout = 10 * time.Minute }
 	inMemory(t, Config{Chunkservers: 3, Client: patient}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -461,9 +461,9 @@ func TestCutUnderALockOutlivesTheMaster(t *testing.T) {
 	})
 }
 
-// TestImpatientLockLosesNothing: a further lock request that times out leaves the File's buffers
+// TestLockTimeoutLosesNothing: a further lock request that times out leaves the File's buffers
 // intact.
-func TestImpatientLockLosesNothing(t *testing.T) {
+func TestLockTimeoutLosesNothing(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		f, data := chunked(ctx, t, c, "/f", make([]byte, 100_000)), pattern(100_000, 1)

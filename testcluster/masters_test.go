@@ -72,10 +72,10 @@ func TestLeaderAndChunkserverDie(t *testing.T) {
 		cl.killMaster(cl.leader())
 		cl.kills(ctx, t, gone)
 		time.Sleep(30 * time.Second)
-		if r := atRest(t, c, 0); r.RepairsRunning > 0 || r.Missing > 0 {
+		if r := awaitIdle(t, c, 0); r.RepairsRunning > 0 || r.Missing > 0 {
 			t.Errorf("half a minute later %d copies are made, and %d chunks count as missing", r.RepairsRunning, r.Missing)
 		}
-		if r := atRest(t, c, 3*time.Minute); r.UnderReplicated > 0 {
+		if r := awaitIdle(t, c, 3*time.Minute); r.UnderReplicated > 0 {
 			t.Errorf("%d chunks lack replicas", r.UnderReplicated)
 		}
 		for i := range 20 {
@@ -238,8 +238,8 @@ func TestLeaderFreezes(t *testing.T) {
 	})
 }
 
-// TestFollowerTellsWhoLeads: a program that knows only one master finds the leader.
-func TestFollowerTellsWhoLeads(t *testing.T) {
+// TestFollowerRedirects: a program that knows only one master finds the leader.
+func TestFollowerRedirects(t *testing.T) {
 	oneKnown := func(c *client.Config) { c.Masters = c.Masters[:1] }
 	threeMasters(t, Config{Chunkservers: 3, Client: oneKnown}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
@@ -421,11 +421,11 @@ func TestForeignMaster(t *testing.T) {
 	})
 }
 
-// TestDeposedLeaderLetsNobodyServe: the leader's clock runs so slowly that it still believes that
+// TestDeposedLeaderGrantsNoServingLease: the leader's clock runs so slowly that it still believes that
 // it leads after the partitioned followers have elected a new leader. A chunkserver that reaches
 // only the old leader must stop serving reads once the new leader may act, because they could be
 // stale.
-func TestDeposedLeaderLetsNobodyServe(t *testing.T) {
+func TestDeposedLeaderGrantsNoServingLease(t *testing.T) {
 	slow := false
 	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {
 		if first := len(c.Masters) == 0; slow && first {

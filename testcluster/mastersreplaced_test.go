@@ -116,9 +116,9 @@ func TestGroupShrinks(t *testing.T) {
 	})
 }
 
-// TestMovedWhileNobodyLeads: a master returns at a new address while a second one is dead, so that
+// TestMovedWithoutALeader: a master returns at a new address while a second one is dead, so that
 // there is no leader to record the address.
-func TestMovedWhileNobodyLeads(t *testing.T) {
+func TestMovedWithoutALeader(t *testing.T) {
 	moved := false
 	cfg := Config{Chunkservers: 3, Master: func(c *master.Config) {
 		if moved {

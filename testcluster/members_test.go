@@ -87,9 +87,9 @@ func (g *guarded) rawFor(name string, users auth.Users) (*rpc.Pool, dfsv1.Master
 
 var ann, bob = client.Caller{UID: 1000, GID: 1000}, client.Caller{UID: 1001, GID: 1001}
 
-// TestOnBehalf: a machine acts for its users. Root and users outside its range are squashed to
+// TestActingForUsers: a machine acts for its users. Root and users outside its range are squashed to
 // nobody, who also owns the files that they create.
-func TestOnBehalf(t *testing.T) {
+func TestActingForUsers(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.WriteFile(t.Context(), "/secret", []byte("root's"), 0o600))
 	for _, caches := range []bool{false, true} {
@@ -119,9 +119,9 @@ func TestOnBehalf(t *testing.T) {
 	}
 }
 
-// TestMountedOnBehalf: a program that uses inodes, as a mount does, acts for several users, also
+// TestMountActsForUsers: a program that uses inodes, as a mount does, acts for several users, also
 // from its cache.
-func TestMountedOnBehalf(t *testing.T) {
+func TestMountActsForUsers(t *testing.T) {
 	suite.Long(t)
 	g := newGuarded(t)
 	mount := g.as("ws1", auth.AllButRoot(), client.Caller{}, true)
@@ -565,9 +565,9 @@ func TestRangeMeansItsUsers(t *testing.T) {
 	}
 }
 
-// TestLoginAnew: changing a machine's limits with a new token and 'dfs login' does not disrupt its
+// TestLoginAgain: changing a machine's limits with a new token and 'dfs login' does not disrupt its
 // programs. They continue at once, with their open files and locks.
-func TestLoginAnew(t *testing.T) {
+func TestLoginAgain(t *testing.T) {
 	suite.Long(t)
 	g := newGuarded(t)
 	admin, err := g.Login(auth.Admin, "boss", auth.Users{})

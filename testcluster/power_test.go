@@ -56,10 +56,10 @@ func TestOneLosesPower(t *testing.T) {
 	}
 }
 
-// TestPowerLossThatNobodyTellsOf: a machine loses power just after a file was closed, and the
+// TestUnreportedPowerLoss: a machine loses power just after a file was closed, and the
 // leader that knew of the unsynced data is gone. The replicas that have the data cannot report it
 // to the next leader, or only through a lease.
-func TestPowerLossThatNobodyTellsOf(t *testing.T) {
+func TestUnreportedPowerLoss(t *testing.T) {
 	suite.Long(t)
 	for name, test := range map[string]struct {
 		servers, replica int
@@ -214,7 +214,7 @@ func TestNewReplicasLostWithThePower(t *testing.T) {
 				cl.kills(ctx, t, victim)
 				disks[victim] = disks[victim].CrashKeepNothing()
 				cl.starts(ctx, t, victim)
-				atRest(t, cl.dial(ctx, t), 20*time.Minute)
+				awaitIdle(t, cl.dial(ctx, t), 20*time.Minute)
 				keeps(ctx, t, cl, victim, "/f", want)
 			})
 		})
@@ -262,7 +262,7 @@ func TestLastCopyOfUnsynced(t *testing.T) {
 			time.Sleep(40 * time.Second)
 		}
 		cl.starts(ctx, t, order...)
-		if r := atRest(t, c, 30*time.Minute); r.UnderReplicated+r.Missing+r.Corrupt > 0 {
+		if r := awaitIdle(t, c, 30*time.Minute); r.UnderReplicated+r.Missing+r.Corrupt > 0 {
 			t.Errorf("under-replicated %d, missing %d, corrupt %d;%s", r.UnderReplicated, r.Missing, r.Corrupt, states(ctx, t, c, "/f"))
 		}
 		wantContent(ctx, t, c, "/f", now)

@@ -61,7 +61,7 @@ func TestDiskReplaced(t *testing.T) {
 					cl.kills(ctx, t, victim)
 					disks[victim] = vfs.NewMem()
 					cl.starts(ctx, t, victim)
-					r := atRest(t, cl.dial(ctx, t), 20*time.Minute)
+					r := awaitIdle(t, cl.dial(ctx, t), 20*time.Minute)
 					chunks := int64((how.size + how.chunkSize - 1) / how.chunkSize)
 					for _, s := range r.Servers {
 						if s.Chunks < chunks {
@@ -93,7 +93,7 @@ func TestThreeDisksInThreeWeeks(t *testing.T) {
 			cl.kills(ctx, t, i)
 			disks[i] = vfs.NewMem()
 			cl.starts(ctx, t, i)
-			if r := atRest(t, c, 20*time.Minute); r.UnderReplicated+r.Missing+r.Corrupt > 0 {
+			if r := awaitIdle(t, c, 20*time.Minute); r.UnderReplicated+r.Missing+r.Corrupt > 0 {
 				t.Errorf("after disk %d was replaced: under-replicated %d, missing %d, corrupt %d", i, r.UnderReplicated, r.Missing, r.Corrupt)
 			}
 		}

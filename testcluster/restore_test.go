@@ -331,7 +331,7 @@ func TestRestoredThenFull(t *testing.T) {
 		check(t, errors.Join(err, cl.StartMaster(ctx)))
 		time.Sleep(5 * time.Minute)
 		c = cl.dial(ctx, t)
-		free, wrote := atRest(t, c, time.Minute).Servers[0].Free, int64(0)
+		free, wrote := awaitIdle(t, c, time.Minute).Servers[0].Free, int64(0)
 		for i := range 32 {
 			short, cancel := context.WithTimeout(ctx, time.Minute)
 			err := c.WriteFile(short, fmt.Sprint("/n", i), want, 0o644)

@@ -30,7 +30,7 @@ func oldOnly(ctx context.Context, t *testing.T, cl *Cluster, disks []*vfs.Mem, o
 		image := cloneDisk(t, disks[there])
 		cl.starts(ctx, t, there)
 		defer func() { disks[there] = image; cl.starts(ctx, t, there) }()
-		atRest(t, c, 10*time.Minute)
+		awaitIdle(t, c, 10*time.Minute)
 	} else {
 		defer func() { cl.starts(ctx, t, there) }()
 	}
@@ -95,7 +95,7 @@ func TestRevert(t *testing.T) {
 					disks[i] = vfs.NewMem()
 				}
 				cl.starts(ctx, t, others...)
-				atRest(t, c, 10*time.Minute)
+				awaitIdle(t, c, 10*time.Minute)
 				if found := broken(ctx, t, c); len(found) > 0 {
 					t.Errorf("all is well, and fsck says %+v", found)
 				}
@@ -142,7 +142,7 @@ func TestRevertInterrupted(t *testing.T) {
 					if !back {
 						cl.starts(ctx, t, others...)
 					}
-					atRest(t, c, 10*time.Minute)
+					awaitIdle(t, c, 10*time.Minute)
 					keeps(ctx, t, cl, others[0], "/f", got)
 				})
 			})

@@ -106,7 +106,7 @@ type sim struct {
 	cut      cellSet   // of "/cut"
 	ext      extension // of "/extended"
 	names    *names
-	behind   behind
+	behind   writeBackSim
 	home     home
 	programs programs
 	bank     bank
@@ -255,7 +255,7 @@ func (s *sim) run(ctx context.Context) {
 		hammers.Go(func() { s.names.hammer(ctx, s, i, stop) })
 	}
 	hammers.Go(func() { s.behind.disturb(s, stop) })
-	for i := range simBehind - 1 {
+	for i := range simWriteBackClients - 1 {
 		hammers.Go(func() { s.behind.visit(ctx, s, 1+i, stop) })
 	}
 	hammers.Go(func() { s.home.visit(ctx, s, stop) })
@@ -336,7 +336,7 @@ func (s *sim) faults(ctx context.Context, stop <-chan struct{}) {
 		hosts = append(hosts, masterHost(i))
 	}
 	servers := len(hosts)
-	for i := range simClients + simHammers + simCachers + simBehind + 1 {
+	for i := range simClients + simHammers + simCachers + simWriteBackClients + 1 {
 		hosts = append(hosts, ClientHost(i))
 	}
 	ms := func(from, to int) time.Duration { return time.Duration(from+rng.IntN(to-from)) * time.Millisecond }
@@ -392,7 +392,7 @@ func (s *sim) faults(ctx context.Context, stop <-chan struct{}) {
 				}
 			}
 		case kind < 13:
-			host := ClientHost(rng.IntN(simClients + simHammers + simCachers + simBehind + 1))
+			host := ClientHost(rng.IntN(simClients + simHammers + simCachers + simWriteBackClients + 1))
 			s.count("pause client")
 			s.cl.Net.Pause(host)
 			wait(ms(100, 6000))
@@ -449,7 +449,7 @@ func (s *sim) work(ctx context.Context, id int) {
 		case op < 9:
 			s.readCells(rng, s.cut, s.reader(ctx, rng, c, cut))
 		case op < 10:
-			s.cutCells(ctx, rng, c, cut)
+			s.truncateCells(ctx, rng, c, cut)
 			s.readCells(rng, s.cut, s.reader(ctx, rng, c, cut))
 		case op < 12:
 			seq++
@@ -553,8 +553,8 @@ func (s *sim) reader(ctx context.Context, rng *rand.Rand, c *client.Client, f *c
 	}
 }
 
-// cutCells truncates "/cut" to a new length. Every cell beyond it is zero from then on.
-func (s *sim) cutCells(ctx context.Context, rng *rand.Rand, c *client.Client, f *client.File) {
+// truncateCells truncates "/cut" to a new length. Every cell beyond it is zero from then on.
+func (s *sim) truncateCells(ctx context.Context, rng *rand.Rand, c *client.Client, f *client.File) {
 	length := cuts[rng.IntN(len(cuts))]
 	invoked := s.tick()
 	switch kind := rng.IntN(4); {

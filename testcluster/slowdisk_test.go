@@ -16,55 +16,58 @@ import (
 	"dfs/internal/vfs"
 )
 
-// lazy is a disk that adds latency to each file operation.
-type lazy struct {
+// slowDisk is a disk that adds latency to each file operation.
+type slowDisk struct {
 	vfs.FS
 	takes atomic.Int64
 }
 
-type lazyFile struct {
+type slowDiskFile struct {
 	vfs.File
-	d *lazy
+	d *slowDisk
 }
 
-func (d *lazy) wait() {
+func (d *slowDisk) wait() {
 	if n := d.takes.Load(); n > 0 {
 		time.Sleep(time.Duration(n))
 	}
 }
 
-func (d *lazy) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, error) {
+func (d *slowDisk) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, error) {
 	d.wait()
 	f, err := d.FS.OpenFile(name, flag, perm)
 	if err != nil {
 		return nil, err
 	}
-	return &lazyFile{f, d}, nil
+	return &slowDiskFile{f, d}, nil
 }
 
-func (d *lazy) SyncAll() error { d.wait(); return d.FS.SyncAll() }
+func (d *slowDisk) SyncAll() error { d.wait(); return d.FS.SyncAll() }
 
-func (f *lazyFile) ReadAt(p []byte, off int64) (int, error) { f.d.wait(); return f.File.ReadAt(p, off) }
+func (f *slowDiskFile) ReadAt(p []byte, off int64) (int, error) {
+	f.d.wait()
+	return f.File.ReadAt(p, off)
+}
 
-func (f *lazyFile) WriteAt(p []byte, off int64) (int, error) {
+func (f *slowDiskFile) WriteAt(p []byte, off int64) (int, error) {
 	f.d.wait()
 	return f.File.WriteAt(p, off)
 }
 
-func (f *lazyFile) WriteVAt(b [][]byte, off int64) (int, error) {
+func (f *slowDiskFile) WriteVAt(b [][]byte, off int64) (int, error) {
 	f.d.wait()
 	return f.File.WriteVAt(b, off)
 }
 
-func (f *lazyFile) Sync() error { f.d.wait(); return f.File.Sync() }
+func (f *slowDiskFile) Sync() error { f.d.wait(); return f.File.Sync() }
 
-// TestLazyDisk: a failing disk completes every operation, but slowly. After a minute no new file
+// TestSlowDisk: a failing disk completes every operation, but slowly. After a minute no new file
 // waits for it, and the report lists it until it is fast again.
-func TestLazyDisk(t *testing.T) {
+func TestSlowDisk(t *testing.T) {
 	suite.Long(t)
 	for _, takes := range []time.Duration{2 * time.Second, 20 * time.Second, 3 * time.Minute} {
 		t.Run(takes.String(), func(t *testing.T) {
-			bad := &lazy{FS: vfs.NewMem()}
+			bad := &slowDisk{FS: vfs.NewMem()}
 			cfg := Config{Chunkservers: 5, Chunkserver: func(i int, c *chunkserver.Config) {
 				if i == 0 {
 					c.Disks[0].FS = bad

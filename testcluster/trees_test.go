@@ -11,7 +11,7 @@ import (
 
 // oldTree returns "/home/tree", with 6 × 10 directories of 3 files. The client that has made it is
 // gone.
-func (w *alone) oldTree() dfs.InodeID {
+func (w *homeCluster) oldTree() dfs.InodeID {
 	w.t.Helper()
 	maker, err := w.cl.Client(w.ctx, "maker")
 	w.must(err)
@@ -37,7 +37,7 @@ func (w *alone) oldTree() dfs.InodeID {
 
 // removeTree has client a empty a directory as rm -r does, and returns how many removals waited for
 // the master. each is called after each directory.
-func (w *alone) removeTree(dir dfs.InodeID, each func()) (waited int) {
+func (w *homeCluster) removeTree(dir dfs.InodeID, each func()) (waited int) {
 	w.t.Helper()
 	for _, e := range w.list(w.a, dir) {
 		if e.IsDir() {
@@ -58,8 +58,8 @@ func (w *alone) removeTree(dir dfs.InodeID, each func()) (waited int) {
 }
 
 // The delegations on a tree's directories are granted with few commands.
-func TestTreeIsRemovedBehind(t *testing.T) {
-	withHome(t, time.Minute, func(w *alone) {
+func TestTreeRemovalUsesWriteBack(t *testing.T) {
+	withHome(t, time.Minute, func(w *homeCluster) {
 		top := w.oldTree()
 		if waited := w.removeTree(top, func() {}); waited > 10 {
 			t.Errorf("%d removals in 67 directories have waited", waited)
@@ -73,7 +73,7 @@ func TestTreeIsRemovedBehind(t *testing.T) {
 
 // Others use parts of a tree that is being removed. They see each removal when it has returned.
 func TestTreeThatOthersUse(t *testing.T) {
-	withHome(t, time.Minute, func(w *alone) {
+	withHome(t, time.Minute, func(w *homeCluster) {
 		top, k := w.oldTree(), newKernel(w.b)
 		find := func(dir dfs.InodeID, names ...string) dfs.InodeID {
 			for _, name := range names {
@@ -115,10 +115,10 @@ func TestTreeThatOthersUse(t *testing.T) {
 // A small file is written in pieces, given a modification time and closed, as by tar, without
 // waiting for its chunk. The time survives both the recording of the writes and the loss of the
 // client.
-func TestDatedOnItsWay(t *testing.T) {
+func TestMtimeSetDuringWriteBack(t *testing.T) {
 	for _, vanishes := range []bool{false, true} {
 		t.Run(fmt.Sprint("vanishes=", vanishes), func(t *testing.T) {
-			withHome(t, time.Minute, func(w *alone) {
+			withHome(t, time.Minute, func(w *homeCluster) {
 				data := pattern(30_000, 3)
 				f, began := w.whole("file", 10_000), time.Now()
 				for off := 10_000; off < len(data); off += 10_000 {

@@ -21,8 +21,8 @@ func TestVanishedAtAnyMoment(t *testing.T) {
 	suite.Long(t)
 	for seed := range uint64(30) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			withHome(t, time.Minute, func(w *alone) {
-				h := &history{alone: w, rng: rand.New(rand.NewPCG(seed, 1))}
+			withHome(t, time.Minute, func(w *homeCluster) {
+				h := &history{homeCluster: w, rng: rand.New(rand.NewPCG(seed, 1))}
 				h.begin()
 				for range 5 + h.rng.IntN(60) {
 					h.step()
@@ -60,7 +60,7 @@ func TestVanishedAtAnyMoment(t *testing.T) {
 
 // history is what a client has done in its home.
 type history struct {
-	*alone
+	*homeCluster
 	rng    *rand.Rand
 	dirs   []*entry
 	states []string // of all there was, after each step

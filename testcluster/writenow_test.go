@@ -17,7 +17,7 @@ import (
 // TestWriteNow: a write is accepted at once if it need not wait. Otherwise it has no effect.
 func TestWriteNow(t *testing.T) {
 	withCaches(t, func(w *cached) {
-		f := w.behind()
+		f := w.openDelegated()
 		now := func(what string, value byte, off int64, want bool) {
 			t.Helper()
 			begun := time.Now()
@@ -28,7 +28,7 @@ func TestWriteNow(t *testing.T) {
 				t.Errorf("%s: it took %v", what, took)
 			}
 		}
-		w.deaf()
+		w.withholdAcks()
 		now("one that nothing keeps", '1', 0, true)
 		now("one over another on its way", '2', 500, false)
 		now("one beside it", '3', 1000, true)

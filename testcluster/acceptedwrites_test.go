@@ -20,7 +20,7 @@ import (
 )
 
 // wantFile checks what another client finds in a file that client a has made in its home.
-func (w *alone) wantFile(name string, want []byte) {
+func (w *homeCluster) wantFile(name string, want []byte) {
 	w.t.Helper()
 	a, err := w.b.Lookup(w.ctx, nobody, w.home, []byte(name))
 	w.must(err)
@@ -37,7 +37,7 @@ func (w *alone) wantFile(name string, want []byte) {
 // outcome of the next write, which needs a chunk.
 func TestFirstBytesOutliveTheNextWrite(t *testing.T) {
 	first, second := pattern(dfs.InlineMax, 1), pattern(dfs.InlineMax, 2)
-	write := func(w *alone, within time.Duration) *client.File {
+	write := func(w *homeCluster, within time.Duration) *client.File {
 		f := w.file(w.home, "x")
 		_, err := f.WriteBehindAt(first, 0)
 		w.must(err)
@@ -48,12 +48,12 @@ func TestFirstBytesOutliveTheNextWrite(t *testing.T) {
 		}
 		return f
 	}
-	for name, fails := range map[string]func(w *alone) *client.File{
-		"interrupted": func(w *alone) *client.File {
+	for name, fails := range map[string]func(w *homeCluster) *client.File{
+		"interrupted": func(w *homeCluster) *client.File {
 			w.fault.Store(&fault{"ChangeNames", rpc.Fault{Delay: time.Second}})
 			return write(w, 100*time.Millisecond)
 		},
-		"nowhere to go": func(w *alone) *client.File {
+		"nowhere to go": func(w *homeCluster) *client.File {
 			for i := range w.cl.Chunkservers() {
 				w.cl.kills(w.ctx, w.t, i)
 			}
@@ -68,7 +68,7 @@ func TestFirstBytesOutliveTheNextWrite(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withHome(t, 10*time.Second, func(w *alone) {
+			withHome(t, 10*time.Second, func(w *homeCluster) {
 				f := fails(w)
 				w.wantFile("x", first)
 				_ = f.Close()
@@ -224,8 +224,8 @@ func TestSyncOfANewFile(t *testing.T) {
 
 // A failed write-back is reported through every descriptor of the client. By then the client sees
 // no more of the write than other clients do.
-func TestFailedWriteBehindIsNotSeen(t *testing.T) {
-	withHome(t, 10*time.Second, func(w *alone) {
+func TestFailedWriteBackIsNotSeen(t *testing.T) {
+	withHome(t, 10*time.Second, func(w *homeCluster) {
 		f := w.file(w.home, "x")
 		reader, _, err := w.a.OpenFile(w.ctx, nobody, f.Inode(), true, false)
 		w.must(err)

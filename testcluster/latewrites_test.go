@@ -195,8 +195,8 @@ func TestLateWriteOfAFormerWriter(t *testing.T) {
 	}
 }
 
-// TestLateWriteAfterACut: a late write does not restore data that another client has truncated.
-func TestLateWriteAfterACut(t *testing.T) {
+// TestLateWriteAfterATruncation: a late write does not restore data that another client has truncated.
+func TestLateWriteAfterATruncation(t *testing.T) {
 	const size = 3 * dfs.MinChunkSize
 	for name, length := range map[string]int64{"within the chunk": size - 1000, "with its chunk": 1000} {
 		t.Run(name, func(t *testing.T) {
@@ -372,9 +372,9 @@ func TestLateWriteThatNeverLeft(t *testing.T) {
 	})
 }
 
-// TestLateCutOfAFormerHolder: a truncation by inode, as a mount sends it, is not retried in the
+// TestLateTruncationOfAFormerHolder: a truncation by inode, as a mount sends it, is not retried in the
 // next session.
-func TestLateCutOfAFormerHolder(t *testing.T) {
+func TestLateTruncationOfAFormerHolder(t *testing.T) {
 	patient := func(c *client.Config) { c.OpTimeout = 10 * time.Minute }
 	inMemory(t, Config{Chunkservers: 3, Client: patient}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)

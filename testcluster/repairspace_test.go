@@ -15,11 +15,11 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestNoRoomForRepairs: the disks are two thirds full, and two of five chunkservers go away for
+// TestNoSpaceForRepairs: the disks are two thirds full, and two of five chunkservers go away for
 // long, one after the other, so that not all repairs fit. The master orders no copy that does not
 // fit. When the two return, their replicas are reused, all servers are about equally full, and new
 // files fit.
-func TestNoRoomForRepairs(t *testing.T) {
+func TestNoSpaceForRepairs(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 5, Chunkserver: func(i int, c *chunkserver.Config) { c.Disks[0].FS.(*vfs.Mem).SetCapacity(64 * dfs.MiB) }}
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
@@ -64,7 +64,7 @@ func TestNoRoomForRepairs(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		cl.starts(ctx, t, 1)
 		time.Sleep(2 * time.Minute)
-		r := atRest(t, c, 10*time.Minute)
+		r := awaitIdle(t, c, 10*time.Minute)
 		least, most := r.Servers[0].Used, r.Servers[0].Used
 		for _, s := range r.Servers {
 			least, most = min(least, s.Used), max(most, s.Used)
@@ -77,7 +77,7 @@ func TestNoRoomForRepairs(t *testing.T) {
 				t.Errorf("new file %d: %v", i, err)
 			}
 		}
-		if r = atRest(t, c, 10*time.Minute); r.UnderReplicated > 0 {
+		if r = awaitIdle(t, c, 10*time.Minute); r.UnderReplicated > 0 {
 			t.Errorf("after eight new files %d chunks lack replicas; %d of %d MiB are free", r.UnderReplicated, r.Totals.Free/dfs.MiB, r.Totals.Capacity/dfs.MiB)
 		}
 		for path, want := range files {

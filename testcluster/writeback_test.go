@@ -16,8 +16,8 @@ import (
 
 // Tests of write-back (docs/adr/0022-write-behind.md).
 
-// behind has client a open the file, write some bytes, and obtain a write delegation.
-func (w *cached) behind() *client.File {
+// openDelegated has client a open the file, write some bytes, and obtain a write delegation.
+func (w *cached) openDelegated() *client.File {
 	w.t.Helper()
 	time.Sleep(7 * time.Second) // until no other client has asked about the file recently
 	f := w.openIn(w.a)
@@ -34,8 +34,8 @@ func (w *cached) links(do func(cs string)) {
 	}
 }
 
-// deaf withholds acknowledgements from client a until heal.
-func (w *cached) deaf() { w.links(func(cs string) { w.cl.Net.CutOneWay(cs, w.hostA) }) }
+// withholdAcks withholds acknowledgements from client a until heal.
+func (w *cached) withholdAcks() { w.links(func(cs string) { w.cl.Net.CutOneWay(cs, w.hostA) }) }
 
 func (w *cached) heal() { w.links(func(cs string) { w.cl.Net.Heal(cs, w.hostA) }) }
 
@@ -77,7 +77,7 @@ func (w *cached) wantBytes(in client.Inodes, value byte, off int64, n int) {
 }
 
 // A write returns before the replicas have it, and whatever depends on it waits.
-func TestWriteBehind(t *testing.T) {
+func TestWriteBack(t *testing.T) {
 	suite.Long(t)
 	const late = 2 * time.Second
 	for name, wait := range map[string]func(w *cached, f *client.File){
@@ -145,8 +145,8 @@ func TestWriteBehind(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withCaches(t, func(w *cached) {
-				f := w.behind()
-				w.deaf()
+				f := w.openDelegated()
+				w.withholdAcks()
 				w.fill(f, '1', 0, 200_000)
 				w.wantLength(200_000, 0) // the client itself knows
 				w.healIn(late)
@@ -167,14 +167,14 @@ func (w *cached) wantSize(in client.Inodes, want int64) {
 
 // Writes are synchronous while another client has the file open, even for reading, and for some
 // time afterwards.
-func TestWriteBehindNotShared(t *testing.T) {
+func TestWriteBackNotShared(t *testing.T) {
 	withCaches(t, func(w *cached) {
-		f := w.behind()
+		f := w.openDelegated()
 		g, _, err := w.b.OpenFile(w.ctx, nobody, w.file, true, false)
 		w.must(err)
 		waits := func() {
 			t.Helper()
-			w.deaf()
+			w.withholdAcks()
 			w.healIn(time.Second)
 			w.takes("a write", time.Second, 2*time.Second, func() {
 				_, err := f.WriteBehindAt(make([]byte, 10), 0)
@@ -190,7 +190,7 @@ func TestWriteBehindNotShared(t *testing.T) {
 		_, err = f.WriteBehindAt(make([]byte, 10), 0) // requests the delegation
 		w.must(err)
 		w.must(f.Land(w.ctx))
-		w.deaf()
+		w.withholdAcks()
 		w.fill(f, '1', 0, 10)
 		w.heal()
 		w.must(f.Close())
@@ -198,10 +198,10 @@ func TestWriteBehindNotShared(t *testing.T) {
 }
 
 // The master waits for a client that cannot finish its writes but still sends keep-alives.
-func TestWriteBehindSlow(t *testing.T) {
+func TestWriteBackSlow(t *testing.T) {
 	withCaches(t, func(w *cached) {
-		f := w.behind()
-		w.deaf()
+		f := w.openDelegated()
+		w.withholdAcks()
 		w.fill(f, '1', 0, 200_000)
 		w.healIn(8 * time.Second)
 		w.takes("another's stat", 8*time.Second, 30*time.Second, func() { w.wantSize(w.b, 200_000) })
@@ -212,7 +212,7 @@ func TestWriteBehindSlow(t *testing.T) {
 }
 
 // If the primary dies during a write-back, the client resends the write to the next primary.
-func TestWriteBehindSurvivesPrimary(t *testing.T) {
+func TestWriteBackSurvivesPrimary(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
 		w.writeAt(f, 0, 100_000)
@@ -222,7 +222,7 @@ func TestWriteBehindSurvivesPrimary(t *testing.T) {
 		_, err = f.WriteBehindAt(make([]byte, 10), 0) // requests the delegation
 		w.must(err)
 		w.must(f.Land(w.ctx))
-		w.deaf()
+		w.withholdAcks()
 		w.fill(f, '1', 0, 200_000)
 		w.cl.kills(w.ctx, t, w.cl.index(t, chunks[0].Replicas[0].Server))
 		w.heal()
@@ -277,11 +277,11 @@ func (w *cached) stays(f *client.File, away int) {
 
 // A partitioned client with a write in flight is fenced after 3 s. The write fails, and has no
 // effect whenever it arrives.
-func TestWriteBehindFenced(t *testing.T) {
+func TestWriteBackFenced(t *testing.T) {
 	for name, late := range map[string]time.Duration{"before its session ends": 10 * time.Second, "after": 60 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			withCaches(t, func(w *cached) {
-				f := w.behind()
+				f := w.openDelegated()
 				w.silence(f, late)
 				w.overwrites()
 				time.Sleep(late)
@@ -292,9 +292,9 @@ func TestWriteBehindFenced(t *testing.T) {
 }
 
 // The same holds if a new leader must first discover the delegation.
-func TestWriteBehindFencedByNewMaster(t *testing.T) {
+func TestWriteBackFencedByNewMaster(t *testing.T) {
 	withCaches(t, func(w *cached) {
-		f := w.behind()
+		f := w.openDelegated()
 		w.silence(f, 10*time.Second)
 		w.must(w.cl.KillMaster(w.ctx))
 		w.must(w.cl.StartMaster(w.ctx))
@@ -305,9 +305,9 @@ func TestWriteBehindFencedByNewMaster(t *testing.T) {
 }
 
 // The same holds if the leader that fenced the client is replaced before the client returns.
-func TestWriteBehindFencedByOldMaster(t *testing.T) {
+func TestWriteBackFencedByOldMaster(t *testing.T) {
 	withCaches(t, func(w *cached) {
-		f := w.behind()
+		f := w.openDelegated()
 		w.silence(f, 10*time.Second)
 		w.overwrites()
 		w.must(w.cl.KillMaster(w.ctx))
@@ -318,12 +318,12 @@ func TestWriteBehindFencedByOldMaster(t *testing.T) {
 
 // A write in flight survives a restart of the master, and of all servers at once. No client sees
 // the file without it.
-func TestWriteBehindAndRestart(t *testing.T) {
+func TestWriteBackAndRestart(t *testing.T) {
 	for name, all := range map[string]bool{"master": false, "everything": true} {
 		t.Run(name, func(t *testing.T) {
 			withCaches(t, func(w *cached) {
-				f := w.behind()
-				w.deaf()
+				f := w.openDelegated()
+				w.withholdAcks()
 				w.fill(f, '1', 0, 200_000)
 				w.must(w.cl.KillMaster(w.ctx))
 				for i := range w.cl.Chunkservers() {
@@ -349,10 +349,10 @@ func TestWriteBehindAndRestart(t *testing.T) {
 
 // A briefly disconnected client keeps its delegation if no other client has asked for the file
 // meanwhile.
-func TestWriteBehindAfterGap(t *testing.T) {
+func TestWriteBackAfterGap(t *testing.T) {
 	withCaches(t, func(w *cached) {
-		f := w.behind()
-		w.deaf()
+		f := w.openDelegated()
+		w.withholdAcks()
 		w.fill(f, '1', 0, 200_000)
 		w.cl.Net.Cut(w.hostA, MasterHost)
 		time.Sleep(10 * time.Second)
@@ -366,11 +366,11 @@ func TestWriteBehindAfterGap(t *testing.T) {
 
 // A failed write-back is reported by every descriptor that was open for writing, and the error is
 // sticky.
-func TestWriteBehindFails(t *testing.T) {
+func TestWriteBackFails(t *testing.T) {
 	withCaches(t, func(w *cached) {
-		f := w.behind()
+		f := w.openDelegated()
 		other := w.openIn(w.a)
-		w.deaf()
+		w.withholdAcks()
 		w.fill(f, '1', 0, 200_000)
 		for i := range w.cl.Chunkservers() {
 			w.cl.kills(w.ctx, t, i)
@@ -397,10 +397,10 @@ func TestWriteBehindFails(t *testing.T) {
 }
 
 // The bytes in flight are bounded.
-func TestWriteBehindBounds(t *testing.T) {
+func TestWriteBackBounds(t *testing.T) {
 	withCaches(t, func(w *cached) {
-		f := w.behind()
-		w.deaf()
+		f := w.openDelegated()
+		w.withholdAcks()
 		for i := range int64(8) {
 			w.fill(f, '1', i*dfs.MiB, dfs.MiB)
 		}
@@ -415,14 +415,14 @@ func TestWriteBehindBounds(t *testing.T) {
 }
 
 // Write-back continues after a truncation has removed the chunks that the descriptor knows.
-func TestWriteBehindAfterCut(t *testing.T) {
+func TestWriteBackAfterTruncation(t *testing.T) {
 	for name, by := range map[string]func(w *cached) client.Inodes{
 		"own":       func(w *cached) client.Inodes { return w.a },
 		"another's": func(w *cached) client.Inodes { return w.b },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withCaches(t, func(w *cached) {
-				f := w.behind()
+				f := w.openDelegated()
 				_, err := by(w).Truncate(w.ctx, nobody, w.file, 0, false)
 				w.must(err)
 				time.Sleep(7 * time.Second)
@@ -443,10 +443,10 @@ func TestWriteBehindAfterCut(t *testing.T) {
 
 // A write that follows its own client's truncation is visible to other clients at once, although it
 // goes to a chunk that they do not know.
-func TestWriteBehindAfterOwnCut(t *testing.T) {
+func TestWriteBackAfterOwnTruncation(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		for _, size := range []int64{0, 100} { // all chunks go, or the last one
-			f := w.behind()
+			f := w.openDelegated()
 			last := (size + dfs.DefaultChunkSize - 1) / dfs.DefaultChunkSize * dfs.DefaultChunkSize
 			w.writeAt(f, last, 10)
 			time.Sleep(3 * time.Second)
@@ -463,7 +463,7 @@ func TestWriteBehindAfterOwnCut(t *testing.T) {
 
 // A file with write-back data is renamed onto a name while another client re-creates that file. The
 // earlier writes must not be applied after the truncation.
-func TestWriteBehindRenamedIntoCreate(t *testing.T) {
+func TestWriteBackRenamedIntoCreate(t *testing.T) {
 	for name, anew := range map[string]func(w *cached) error{
 		"create": func(w *cached) error {
 			f, err := w.clientB.Create(w.ctx, "/d/f", 0o644)

@@ -17,9 +17,9 @@ import (
 	"dfs/internal/vfs"
 )
 
-// TestOverwrittenThenRest repeatedly overwrites files in place, on disks that are 62 and 80 % full.
+// TestOverwrittenSpaceIsReclaimed repeatedly overwrites files in place, on disks that are 62 and 80 % full.
 // That can continue indefinitely, because overwritten data is reclaimed.
-func TestOverwrittenThenRest(t *testing.T) {
+func TestOverwrittenSpaceIsReclaimed(t *testing.T) {
 	suite.Long(t)
 	const capacity, size = 64 * dfs.MiB, 2 * dfs.MiB
 	for _, n := range []int{20, 26} {
@@ -109,7 +109,7 @@ func withAddedDisks(t *testing.T, also func(c *chunkserver.Config), then func(ct
 func TestDiskAddedToFullServers(t *testing.T) {
 	suite.Long(t)
 	withAddedDisks(t, func(*chunkserver.Config) {}, func(ctx context.Context, t *testing.T, cl *Cluster, c *client.Client, _ [3]*vfs.Mem, n int) {
-		r := atRest(t, c, 10*time.Minute)
+		r := awaitIdle(t, c, 10*time.Minute)
 		t.Logf("%d files; %d of %d MiB are free", n, r.Totals.Free/dfs.MiB, r.Totals.Capacity/dfs.MiB)
 		bad := 0
 		for i := range n {
@@ -134,7 +134,7 @@ func TestDiskAddedToFullServers(t *testing.T) {
 		if bad > 0 {
 			t.Errorf("nothing can be appended to %d of %d files, though each chunkserver has an empty disk", bad, n)
 		}
-		r = atRest(t, c, time.Hour)
+		r = awaitIdle(t, c, time.Hour)
 		if r.UnderReplicated > 0 {
 			t.Errorf("an hour later %d chunks lack replicas, though each chunkserver has an empty disk;%s", r.UnderReplicated, states(ctx, t, c, "/f0"))
 		}
@@ -152,7 +152,7 @@ func TestCorruptReplicaOnFullDisk(t *testing.T) {
 		id := k[0].Chunk
 		check(t, full[0].Corrupt(fmt.Sprintf("chunks/%02x/%s", uint8(id), id), func(b []byte) { b[len(b)/2] ^= 1 }))
 		time.Sleep(40 * time.Minute)
-		r := atRest(t, c, 10*time.Minute)
+		r := awaitIdle(t, c, 10*time.Minute)
 		t.Logf("later: under-replicated %d, missing %d, corrupt %d;%s", r.UnderReplicated, r.Missing, r.Corrupt, states(ctx, t, c, "/f3"))
 		if r.UnderReplicated > 0 || r.Corrupt > 0 {
 			t.Errorf("a corrupt replica on a full disk is not replaced, though the chunkserver has an empty disk")
@@ -160,9 +160,9 @@ func TestCorruptReplicaOnFullDisk(t *testing.T) {
 	})
 }
 
-// TestCopiesWithoutRoom: a chunkserver is away, and the others have no space for its replicas. They
+// TestCopiesWithoutSpace: a chunkserver is away, and the others have no space for its replicas. They
 // do not send each other copies that would be discarded.
-func TestCopiesWithoutRoom(t *testing.T) {
+func TestCopiesWithoutSpace(t *testing.T) {
 	suite.Long(t)
 	cfg := Config{Chunkservers: 4, Chunkserver: func(_ int, c *chunkserver.Config) {
 		c.Disks[0].FS.(*vfs.Mem).SetCapacity(63 * dfs.MiB)

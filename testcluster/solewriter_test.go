@@ -114,7 +114,7 @@ func TestSoleWriter(t *testing.T) {
 
 // The length that a mount records when a descriptor is closed finalizes the tail, so the master has
 // nothing left to do. Further writes reopen the tail, and closing the File then finalizes it.
-func TestRecordSettlesTail(t *testing.T) {
+func TestRecordFinalizesTail(t *testing.T) {
 	for _, more := range []bool{false, true} {
 		t.Run(fmt.Sprintf("written after that %v", more), func(t *testing.T) {
 			withCaches(t, func(w *cached) {
@@ -143,7 +143,7 @@ func TestRecordSettlesTail(t *testing.T) {
 
 // A File no longer knows its highest written offset after another client has truncated that chunk.
 // The next close must then not finalize the tail.
-func TestCutUnderAWriter(t *testing.T) {
+func TestTruncationUnderAWriter(t *testing.T) {
 	for _, size := range []int64{0, 64 * dfs.MiB} {
 		t.Run(fmt.Sprint("to ", size), func(t *testing.T) {
 			withCaches(t, func(w *cached) {
@@ -190,7 +190,7 @@ func TestCloseWithoutMaster(t *testing.T) {
 }
 
 // Finalizing the tail does not discard a concurrent write through the same File.
-func TestWriteWhileSettling(t *testing.T) {
+func TestWriteWhileFinalizing(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		f := w.openIn(w.a)
 		var wg sync.WaitGroup
@@ -232,13 +232,13 @@ func TestWriteWhileSettling(t *testing.T) {
 
 // Finalizing the tail includes a write that was acknowledged together with the one that a close
 // waited for, and later writes. The client may see the two acknowledgements in either order.
-func TestSettlingWaitsForWrites(t *testing.T) {
+func TestFinalizingWaitsForWrites(t *testing.T) {
 	suite.Long(t)
 	withCaches(t, func(w *cached) {
 		for range 150 {
-			f := w.behind()
+			f := w.openDelegated()
 			w.writeAt(f, 0, 10)
-			w.deaf()
+			w.withholdAcks()
 			w.fill(f, '1', 100_000, 5000)
 			var wg sync.WaitGroup
 			wg.Go(func() {

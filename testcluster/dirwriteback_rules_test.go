@@ -15,7 +15,7 @@ import (
 // delegation must give the same results as the master gives a client without one, and the master
 // must accept all of its write-back changes.
 func TestRulesOfTheCache(t *testing.T) {
-	withHome(t, 10*time.Second, func(w *alone) {
+	withHome(t, 10*time.Second, func(w *homeCluster) {
 		w.cl.cfg.Client = nil
 		plain := w.cl.dial(w.ctx, w.t).Inodes()
 		rng := rand.New(rand.NewPCG(1, 26))
@@ -54,7 +54,7 @@ type ruleOp struct {
 }
 
 // do applies the change, and returns its result and the directory's contents.
-func (o ruleOp) do(w *alone, c client.Inodes, dir dfs.InodeID) string {
+func (o ruleOp) do(w *homeCluster, c client.Inodes, dir dfs.InodeID) string {
 	a, err := c.Lookup(w.ctx, client.Caller{}, dir, o.name)
 	switch found := err == nil; {
 	case o.kind <= 1:
@@ -80,7 +80,7 @@ func (o ruleOp) do(w *alone, c client.Inodes, dir dfs.InodeID) string {
 }
 
 // shape lists a directory without numbers and times.
-func shape(w *alone, c client.Inodes, dir dfs.InodeID) (text string) {
+func shape(w *homeCluster, c client.Inodes, dir dfs.InodeID) (text string) {
 	page, err := c.ReadDir(w.ctx, client.Caller{}, dir, nil, 100)
 	w.must(err)
 	for _, e := range page.Entries {
@@ -90,8 +90,8 @@ func shape(w *alone, c client.Inodes, dir dfs.InodeID) (text string) {
 }
 
 // A rename that replaces nothing needs no call to the master if no other client uses the directory.
-func TestRenameNoReplaceBehind(t *testing.T) {
-	withHome(t, 10*time.Second, func(w *alone) {
+func TestRenameNoReplaceWriteBack(t *testing.T) {
+	withHome(t, 10*time.Second, func(w *homeCluster) {
 		w.must(w.file(w.home, "x").Close())
 		begun := time.Now() // each call to the master takes a millisecond of virtual time
 		w.must(w.a.RenameNoReplace(w.ctx, nobody, w.home, []byte("x"), w.home, []byte("y")))

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// TestGatherHurriedByOthers: a small write that is delayed for batching is sent at once when
+// TestRecallFlushesBatchedWrites: a small write that is delayed for batching is sent at once when
 // another client wants the file (docs/adr/0046-together.md).
-func TestGatherHurriedByOthers(t *testing.T) {
+func TestRecallFlushesBatchedWrites(t *testing.T) {
 	for name, writes := range map[string]int{"nothing kept back": 1, "one kept back": 2} {
 		t.Run(name, func(t *testing.T) {
 			withCaches(t, func(w *cached) {
-				f := w.behind()
+				f := w.openDelegated()
 				time.Sleep(time.Second)
 				for i := range writes {
 					w.fill(f, '1', int64(i)*1000, 1000) // the first leaves at once

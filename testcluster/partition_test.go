@@ -63,7 +63,7 @@ func TestTwoServersDoNotReachEachOther(t *testing.T) {
 				}
 				cl.Net.Heal(ChunkserverHost(0), ChunkserverHost(1))
 				time.Sleep(30 * time.Second)
-				if r := atRest(t, c, time.Minute); r.UnderReplicated > 0 || len(r.Apart) > 0 {
+				if r := awaitIdle(t, c, time.Minute); r.UnderReplicated > 0 || len(r.Apart) > 0 {
 					t.Errorf("a minute after they reach each other again %d chunks lack replicas, and the report names %v", r.UnderReplicated, r.Apart)
 				}
 			})

@@ -85,7 +85,7 @@ func TestOutageWhileAReplicaJoins(t *testing.T) {
 		for i := range 5 {
 			cl.starts(ctx, t, i)
 		}
-		atRest(t, c, 10*time.Minute)
+		awaitIdle(t, c, 10*time.Minute)
 		got, err := c.ReadFile(ctx, "/f")
 		if !bytes.Equal(got, now) {
 			t.Errorf("all servers are back with all their disks, and synced bytes are gone: %d bytes, %.8q, %v", len(got), got, err)
@@ -134,7 +134,7 @@ func TestRackFlaps(t *testing.T) {
 			link(cl.Net.Heal)
 			time.Sleep(time.Duration(round%3) * 30 * time.Second)
 		}
-		r := atRest(t, c, 20*time.Minute)
+		r := awaitIdle(t, c, 20*time.Minute)
 		if r.UnderReplicated > 0 || r.Missing > 0 {
 			t.Errorf("20 minutes later: under-replicated %d, missing %d", r.UnderReplicated, r.Missing)
 		}
@@ -150,7 +150,7 @@ func TestRackFlaps(t *testing.T) {
 			for i := odd; i < 6; i += 2 {
 				cl.starts(ctx, t, i)
 			}
-			atRest(t, c, 10*time.Minute)
+			awaitIdle(t, c, 10*time.Minute)
 		}
 	})
 }
@@ -225,7 +225,7 @@ func TestFullClusterAfterRebalance(t *testing.T) {
 		_, _, _, err := c.Rebalance(ctx, client.MoveBegin)
 		check(t, err)
 		time.Sleep(5 * time.Minute)
-		atRest(t, c, time.Minute)
+		awaitIdle(t, c, time.Minute)
 		bad := 0
 		for i := range n {
 			f, err := c.OpenFile(ctx, fmt.Sprint("/f", i), os.O_WRONLY|os.O_APPEND, 0)
@@ -273,9 +273,9 @@ func TestSmallFilesComeAndGo(t *testing.T) {
 	})
 }
 
-// TestFailedStepRests: dropping a replica is retried only once a second, however often the master
+// TestFailedStepBacksOff: dropping a replica is retried only once a second, however often the master
 // re-examines its chunk. The failure itself can trigger such an examination.
-func TestFailedStepRests(t *testing.T) {
+func TestFailedStepBacksOff(t *testing.T) {
 	var failing atomic.Bool
 	var tries atomic.Int64
 	cfg := Config{Faults: func(_ context.Context, _, method string) rpc.Fault {
@@ -287,7 +287,7 @@ func TestFailedStepRests(t *testing.T) {
 	forWeeks(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		c := cl.dial(ctx, t)
 		mustWriteFile(ctx, t, c, "/f", pattern(20_000, 1))
-		atRest(t, c, time.Minute)
+		awaitIdle(t, c, time.Minute)
 		failing.Store(true)
 		for i := range 100 {
 			check(t, c.SetReplication(ctx, "/f", 1+i%2))
@@ -297,7 +297,7 @@ func TestFailedStepRests(t *testing.T) {
 			t.Errorf("%d tries in half a second", n)
 		}
 		failing.Store(false)
-		atRest(t, c, time.Minute)
+		awaitIdle(t, c, time.Minute)
 		if k, err := c.Chunks(ctx, "/f"); err != nil || len(k[0].Replicas) != 2 {
 			t.Errorf("afterwards: %+v, %v", k, err)
 		}

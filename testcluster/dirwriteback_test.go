@@ -35,7 +35,7 @@ func (w *cached) makeFile(dir dfs.InodeID, name string, size int) dfs.InodeID {
 
 // Under a delegation a client changes names without calls, and another client sees the changes as
 // soon as it looks.
-func TestNamesBehind(t *testing.T) {
+func TestDirWriteBack(t *testing.T) {
 	withCaches(t, func(w *cached) {
 		dir := w.own()
 		before := w.all.Load()
@@ -87,7 +87,7 @@ func TestNamesBehind(t *testing.T) {
 
 // Write-back changes survive an outage of the master. They are lost only if their client was itself
 // away while another client accessed the directory, and the client then reports the loss.
-func TestNamesBehindLost(t *testing.T) {
+func TestDirWriteBackLost(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		away func(w *cached, look func())

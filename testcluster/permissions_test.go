@@ -17,9 +17,9 @@ import (
 
 // Tests that the SDK enforces the rules that the kernel enforces on a mount.
 
-// TestReadersDateNothing: a user who may only read a file cannot set its access time to the future,
+// TestReadersCannotPostdateAccess: a user who may only read a file cannot set its access time to the future,
 // which would hide all later reads.
-func TestReadersDateNothing(t *testing.T) {
+func TestReadersCannotPostdateAccess(t *testing.T) {
 	g := newGuarded(t)
 	g.must(g.root.WriteFile(t.Context(), "/f", []byte("x"), 0o644))
 	info, err := g.root.Stat(t.Context(), "/f")

@@ -16,15 +16,15 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// simBehind is how many clients take part in the write-back simulation. One writes, and the others
+// simWriteBackClients is how many clients take part in the write-back simulation. One writes, and the others
 // occasionally read and write.
-const simBehind = 2
+const simWriteBackClients = 2
 
-// behind is the part of the simulation in which one client writes cells in write-back mode, and
+// writeBackSim is the part of the simulation in which one client writes cells in write-back mode, and
 // another occasionally opens the file, reads and overwrites them, and closes it. Under any
 // partition, freeze or restart, a write that has returned must be visible to every later read,
 // unless its writer gets an error for the loss.
-type behind struct {
+type writeBackSim struct {
 	cells cellSet        // of "/behind"
 	c     *client.Client // the writer
 	host  string         // its host
@@ -41,13 +41,13 @@ type pendingWrite struct {
 }
 
 // setup makes the writer's client, the second of all.
-func (b *behind) setup(ctx context.Context, s *sim) {
+func (b *writeBackSim) setup(ctx context.Context, s *sim) {
 	b.c, b.host, b.come = s.client(ctx, "cacher-behind"), ClientHost(1), make(chan struct{})
 }
 
 // disturb delays the writer's acknowledgements, so that more writes are in flight, and occasionally
 // freezes it, mostly while the other client accesses the file.
-func (b *behind) disturb(s *sim, stop <-chan struct{}) {
+func (b *writeBackSim) disturb(s *sim, stop <-chan struct{}) {
 	rng := s.rng(6000)
 	wait := func(d time.Duration) bool {
 		select {
@@ -82,7 +82,7 @@ func (b *behind) disturb(s *sim, stop <-chan struct{}) {
 }
 
 // write is the writer, until stop.
-func (b *behind) write(ctx context.Context, s *sim, id int, stop <-chan struct{}) {
+func (b *writeBackSim) write(ctx context.Context, s *sim, id int, stop <-chan struct{}) {
 	defer s.recoverFailed()
 	rng := s.rng(uint64(5000 + id))
 	t := b.c.Inodes()
@@ -164,7 +164,7 @@ func writeAsMount(f *client.File, p []byte, off int64) error {
 	return err
 }
 
-func (b *behind) writeCells(s *sim, rng *rand.Rand, f *client.File, value *uint64) ([]pendingWrite, error) {
+func (b *writeBackSim) writeCells(s *sim, rng *rand.Rand, f *client.File, value *uint64) ([]pendingWrite, error) {
 	region, from := rng.IntN(len(regions)), rng.IntN(regionLen)
 	n := 1 + rng.IntN(regionLen-from)
 	var data []byte
@@ -188,7 +188,7 @@ func (b *behind) writeCells(s *sim, rng *rand.Rand, f *client.File, value *uint6
 }
 
 // visit is the other client, which occasionally accesses the file until stop.
-func (b *behind) visit(ctx context.Context, s *sim, id int, stop <-chan struct{}) {
+func (b *writeBackSim) visit(ctx context.Context, s *sim, id int, stop <-chan struct{}) {
 	defer s.recoverFailed()
 	rng := s.rng(uint64(5000 + id))
 	c := s.client(ctx, fmt.Sprintf("visitor-%d", id))
@@ -227,7 +227,7 @@ func (b *behind) visit(ctx context.Context, s *sim, id int, stop <-chan struct{}
 }
 
 // check verifies the recorded histories.
-func (b *behind) check(s *sim) {
+func (b *writeBackSim) check(s *sim) {
 	for r, row := range b.cells {
 		for i, h := range row {
 			if err := h.Check(); err != nil {

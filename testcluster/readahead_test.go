@@ -11,7 +11,7 @@ import (
 
 // tree has client b create a tree of the given fan-out and depth, with a small and a larger file in
 // each directory. It returns the number of directories.
-func (w *alone) tree(dir dfs.InodeID, each, depth int) (dirs int) {
+func (w *homeCluster) tree(dir dfs.InodeID, each, depth int) (dirs int) {
 	for i, size := range []int{100, 10_000} {
 		f, _, err := w.b.CreateFile(w.ctx, nobody, dir, fmt.Appendf(nil, "file%d", i), 0o644, true, false)
 		w.must(err)
@@ -28,7 +28,7 @@ func (w *alone) tree(dir dfs.InodeID, each, depth int) (dirs int) {
 }
 
 // walk lists all directories below one, as find does, and calls each for every file.
-func (w *alone) walk(dir dfs.InodeID, each func(dir dfs.InodeID, e *client.FileInfo)) (dirs int) {
+func (w *homeCluster) walk(dir dfs.InodeID, each func(dir dfs.InodeID, e *client.FileInfo)) (dirs int) {
 	for _, e := range w.list(w.a, dir) {
 		if e.IsDir() {
 			dirs += w.walk(e.Attr.Inode, each)
@@ -42,7 +42,7 @@ func (w *alone) walk(dir dfs.InodeID, each func(dir dfs.InodeID, e *client.FileI
 // A tree walk, or a sequential read of small files, does not wait for one call per entry. Changes
 // by other clients are visible at once despite read-ahead.
 func TestReadAhead(t *testing.T) {
-	withHome(t, 10*time.Second, func(w *alone) {
+	withHome(t, 10*time.Second, func(w *homeCluster) {
 		tree := w.mkdir(w.b, dfs.RootInode, "tree")
 		dirs := w.tree(tree, 5, 3)
 		time.Sleep(20 * time.Second)

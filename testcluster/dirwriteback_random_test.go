@@ -30,12 +30,12 @@ func TestNamesAgainstAModel(t *testing.T) {
 	suite.Long(t)
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			withHome(t, 10*time.Second, func(w *alone) { runModel(w, rand.New(rand.NewPCG(seed, 5))) })
+			withHome(t, 10*time.Second, func(w *homeCluster) { runModel(w, rand.New(rand.NewPCG(seed, 5))) })
 		})
 	}
 }
 
-func runModel(w *alone, rng *rand.Rand) {
+func runModel(w *homeCluster, rng *rand.Rand) {
 	root := &modelNode{inode: w.home, dir: true, nlink: 2, names: map[string]*modelNode{}}
 	dirs := []*modelNode{root}
 	clients := []client.Inodes{w.a, w.b}

@@ -20,9 +20,9 @@ import (
 	dfsv1 "dfs/proto/dfs/v1"
 )
 
-// TestWithin tests a machine that may act for root but is confined to /home/own. The cases share a
+// TestSubtreeLimit tests a machine that may act for root but is confined to /home/own. The cases share a
 // cluster.
-func TestWithin(t *testing.T) {
+func TestSubtreeLimit(t *testing.T) {
 	g := newGuarded(t)
 	ctx := t.Context()
 	for _, dir := range []string{"/home/own/left", "/home/other", "/etc"} {
@@ -32,7 +32,7 @@ func TestWithin(t *testing.T) {
 	g.must(g.root.Symlink(ctx, "../secret", "/home/own/out"))
 	t.Run("every method", func(t *testing.T) { testEveryMethodWithin(&guarded{g.Cluster, t, g.root}) })
 	t.Run("programs", func(t *testing.T) { testProgramsWithin(&guarded{g.Cluster, t, g.root}) })
-	t.Run("by its own wish", func(t *testing.T) { testWishWithin(&guarded{g.Cluster, t, g.root}) })
+	t.Run("by its own wish", func(t *testing.T) { testRequestedLimit(&guarded{g.Cluster, t, g.root}) })
 }
 
 func pathRef(path string) *dfsv1.Ref { return &dfsv1.Ref{Path: []byte(path)} }
@@ -302,8 +302,8 @@ func testProgramsWithin(g *guarded) {
 	}
 }
 
-// testWishWithin: a request may specify its own limit, as a gateway's requests do.
-func testWishWithin(g *guarded) {
+// testRequestedLimit: a request may specify its own limit, as a gateway's requests do.
+func testRequestedLimit(g *guarded) {
 	_, m, _ := g.rawFor("door", auth.Users{})
 	for within, want := range map[string]error{"": nil, "/": nil, "//etc/": nil, "/home": dfserr.ErrOutside, "etc": dfserr.ErrInvalid} {
 		if _, err := m.GetAttr(g.t.Context(), &dfsv1.GetAttrRequest{Caller: &dfsv1.Caller{Within: []byte(within)}, Ref: pathRef("etc")}); !errors.Is(err, want) {

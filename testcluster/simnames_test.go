@@ -58,7 +58,7 @@ func (n *names) setup(ctx context.Context, s *sim, c *client.Client) {
 func (n *names) distances(s *sim, stop <-chan struct{}) {
 	rng := s.rng(4000)
 	for {
-		for i := range simClients + simHammers + simCachers + simBehind + 1 {
+		for i := range simClients + simHammers + simCachers + simWriteBackClients + 1 {
 			s.cl.Net.SetDelay(MasterHost, ClientHost(i), time.Duration(rng.IntN(60))*time.Millisecond)
 		}
 		select {

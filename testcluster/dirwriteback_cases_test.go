@@ -17,9 +17,9 @@ import (
 	"dfs/internal/suite"
 )
 
-// alone is a cluster in which only client a uses "/home". Calls to the master take a millisecond,
+// homeCluster is a cluster in which only client a uses "/home". Calls to the master take a millisecond,
 // so an operation that takes no time used write-back.
-type alone struct {
+type homeCluster struct {
 	*cached
 	home  dfs.InodeID
 	fault atomic.Pointer[fault]
@@ -31,18 +31,18 @@ type fault struct {
 	rpc.Fault
 }
 
-func withHome(t *testing.T, opTimeout time.Duration, f func(w *alone)) {
+func withHome(t *testing.T, opTimeout time.Duration, f func(w *homeCluster)) {
 	withHomeAt(t, 1, opTimeout, f)
 }
 
 // withHomeAt is withHome with the given number of masters.
-func withHomeAt(t *testing.T, masters int, opTimeout time.Duration, f func(w *alone)) {
+func withHomeAt(t *testing.T, masters int, opTimeout time.Duration, f func(w *homeCluster)) {
 	withHomeIn(t, Config{MasterCount: masters}, opTimeout, f)
 }
 
 // withHomeIn is withHome on a cluster with the given masters and chunkservers.
-func withHomeIn(t *testing.T, base Config, opTimeout time.Duration, f func(w *alone)) {
-	w := &alone{}
+func withHomeIn(t *testing.T, base Config, opTimeout time.Duration, f func(w *homeCluster)) {
+	w := &homeCluster{}
 	cfg := Config{
 		MasterCount: base.MasterCount, Master: base.Master, Chunkservers: base.Chunkservers, Chunkserver: base.Chunkserver,
 		Faults: func(_ context.Context, _, method string) rpc.Fault {
@@ -71,14 +71,14 @@ func withHomeIn(t *testing.T, base Config, opTimeout time.Duration, f func(w *al
 	})
 }
 
-func (w *alone) mkdir(c client.Inodes, parent dfs.InodeID, name string) dfs.InodeID {
+func (w *homeCluster) mkdir(c client.Inodes, parent dfs.InodeID, name string) dfs.InodeID {
 	w.t.Helper()
 	a, err := c.Make(w.ctx, nobody, parent, []byte(name), client.NewNode{Mode: 0o040755})
 	w.must(err)
 	return a.Inode
 }
 
-func (w *alone) list(c client.Inodes, dir dfs.InodeID) []*client.FileInfo {
+func (w *homeCluster) list(c client.Inodes, dir dfs.InodeID) []*client.FileInfo {
 	w.t.Helper()
 	page, err := c.ReadDir(w.ctx, nobody, dir, nil, 1000)
 	w.must(err)
@@ -86,20 +86,20 @@ func (w *alone) list(c client.Inodes, dir dfs.InodeID) []*client.FileInfo {
 }
 
 // file has client a make a file, and leaves it open.
-func (w *alone) file(dir dfs.InodeID, name string) *client.File {
+func (w *homeCluster) file(dir dfs.InodeID, name string) *client.File {
 	w.t.Helper()
 	f, _, err := w.a.CreateFile(w.ctx, nobody, dir, []byte(name), 0o644, true, false)
 	w.must(err)
 	return f
 }
 
-func (w *alone) write(f *client.File, text string) {
+func (w *homeCluster) write(f *client.File, text string) {
 	w.t.Helper()
 	_, err := f.WriteBehindAt([]byte(text), 0)
 	w.must(err)
 }
 
-func (w *alone) read(c client.Inodes, inode dfs.InodeID) string {
+func (w *homeCluster) read(c client.Inodes, inode dfs.InodeID) string {
 	w.t.Helper()
 	f, _, err := c.OpenFile(w.ctx, nobody, inode, true, false)
 	w.must(err)
@@ -112,10 +112,10 @@ func (w *alone) read(c client.Inodes, inode dfs.InodeID) string {
 
 // Regression cases in which write-back changes were lost, blocked other clients, or exposed stale
 // state.
-func TestNamesBehindCases(t *testing.T) {
+func TestDirWriteBackCases(t *testing.T) {
 	suite.Long(t)
-	for name, run := range map[string]func(w *alone){
-		"two handles on one file": func(w *alone) {
+	for name, run := range map[string]func(w *homeCluster){
+		"two handles on one file": func(w *homeCluster) {
 			f := w.file(w.home, "x")
 			g, _, err := w.a.OpenFile(w.ctx, nobody, f.Inode(), true, true)
 			w.must(err)
@@ -127,7 +127,7 @@ func TestNamesBehindCases(t *testing.T) {
 				w.t.Errorf("reads %q, %v", p, err)
 			}
 		},
-		"written after it was moved to where others look": func(w *alone) {
+		"written after it was moved to where others look": func(w *homeCluster) {
 			f := w.file(w.home, "x")
 			w.write(f, "old!")
 			shared := w.mkdir(w.b, dfs.RootInode, "shared")
@@ -140,7 +140,7 @@ func TestNamesBehindCases(t *testing.T) {
 				w.t.Errorf("another reads %q", got)
 			}
 		},
-		"directories in one another": func(w *alone) {
+		"directories in one another": func(w *homeCluster) {
 			up, begun := w.home, time.Now()
 			var made []dfs.InodeID
 			for range dfs.BehindDepth {
@@ -183,7 +183,7 @@ func TestNamesBehindCases(t *testing.T) {
 			}
 			w.must(w.a.SyncDir(w.ctx, up))
 		},
-		"directories removed again": func(w *alone) {
+		"directories removed again": func(w *homeCluster) {
 			begun := time.Now()
 			outer := w.mkdir(w.a, w.home, "outer")
 			inner := w.mkdir(w.a, outer, "inner")
@@ -225,7 +225,7 @@ func TestNamesBehindCases(t *testing.T) {
 			}
 			w.must(w.a.SyncDir(w.ctx, w.home))
 		},
-		"old files and directories removed": func(w *alone) {
+		"old files and directories removed": func(w *homeCluster) {
 			const dirs, files = 5, 100
 			tree := w.mkdir(w.b, dfs.RootInode, "tree")
 			for i := range dirs {
@@ -274,7 +274,7 @@ func TestNamesBehindCases(t *testing.T) {
 			}
 			w.must(f.Close())
 		},
-		"an old directory removed by who was cut off": func(w *alone) {
+		"an old directory removed by who was cut off": func(w *homeCluster) {
 			tree := w.mkdir(w.b, dfs.RootInode, "tree")
 			dir := w.mkdir(w.b, tree, "dir")
 			time.Sleep(20 * time.Second)
@@ -308,7 +308,7 @@ func TestNamesBehindCases(t *testing.T) {
 			}
 			w.must(f.Close())
 		},
-		"a plain write waits": func(w *alone) {
+		"a plain write waits": func(w *homeCluster) {
 			f := w.file(w.home, "x")
 			begun := time.Now()
 			_, err := f.WriteAt([]byte("x"), 0)
@@ -317,7 +317,7 @@ func TestNamesBehindCases(t *testing.T) {
 				w.t.Error("it returns before the master has the bytes")
 			}
 		},
-		"unlinked while another has it open": func(w *alone) {
+		"unlinked while another has it open": func(w *homeCluster) {
 			w.must(w.file(w.home, "x").Close())
 			a, err := w.b.Lookup(w.ctx, nobody, w.home, []byte("x"))
 			w.must(err)
@@ -331,7 +331,7 @@ func TestNamesBehindCases(t *testing.T) {
 				w.t.Errorf("another sees %+v, %v", a, err)
 			}
 		},
-		"moved out of a tree that another removes": func(w *alone) {
+		"moved out of a tree that another removes": func(w *homeCluster) {
 			tree := w.mkdir(w.b, dfs.RootInode, "tree")
 			dir := w.mkdir(w.a, tree, "dir")
 			w.must(w.file(dir, "x").Close())
@@ -343,7 +343,7 @@ func TestNamesBehindCases(t *testing.T) {
 				w.t.Errorf("the file that was saved has gone: %v", err)
 			}
 		},
-		"moved by another while it is cut off": func(w *alone) {
+		"moved by another while it is cut off": func(w *homeCluster) {
 			dir := w.mkdir(w.a, w.home, "dir")
 			w.must(w.file(w.home, "x").Close())
 			w.must(w.a.SyncDir(w.ctx, w.home))
@@ -357,7 +357,7 @@ func TestNamesBehindCases(t *testing.T) {
 			}
 			w.must(w.a.SyncDir(w.ctx, w.home)) // no loss is left unreported
 		},
-		"rmdir after the last file": func(w *alone) {
+		"rmdir after the last file": func(w *homeCluster) {
 			tree := w.mkdir(w.b, dfs.RootInode, "tree")
 			dir := w.mkdir(w.a, tree, "dir")
 			w.must(w.file(dir, "x").Close())
@@ -365,7 +365,7 @@ func TestNamesBehindCases(t *testing.T) {
 			w.mkdir(w.b, tree, "other")
 			w.must(w.a.Remove(w.ctx, nobody, tree, []byte("dir"), true))
 		},
-		"a close overtakes the making": func(w *alone) {
+		"a close overtakes the making": func(w *homeCluster) {
 			w.fault.Store(&fault{"ChangeNames", rpc.Fault{Delay: 1200 * time.Millisecond}})
 			f := w.file(w.home, "x")
 			g, _, err := w.a.OpenFile(w.ctx, nobody, f.Inode(), true, false)
@@ -379,7 +379,7 @@ func TestNamesBehindCases(t *testing.T) {
 				w.t.Errorf("a file that is open has gone: %v", err)
 			}
 		},
-		"more than one message takes": func(w *alone) {
+		"more than one message takes": func(w *homeCluster) {
 			who := client.Caller{Groups: make([]uint32, 1200)}
 			for i := range 200 {
 				f, _, err := w.a.CreateFile(w.ctx, who, w.home, fmt.Appendf(nil, "groups%d", i), 0o644, true, false)
@@ -392,7 +392,7 @@ func TestNamesBehindCases(t *testing.T) {
 			}
 			w.must(w.a.SyncDir(w.ctx, w.home))
 		},
-		"an answer with inode numbers is lost": func(w *alone) {
+		"an answer with inode numbers is lost": func(w *homeCluster) {
 			for i := range dfs.InodeSpan/2 + 100 {
 				if i == dfs.InodeSpan/2-10 {
 					_ = w.a.SyncDir(w.ctx, w.home)
@@ -409,7 +409,7 @@ func TestNamesBehindCases(t *testing.T) {
 				w.must(w.a.SyncDir(w.ctx, w.home))
 			}
 		},
-		"no master answers for longer than an operation may take": func(w *alone) {
+		"no master answers for longer than an operation may take": func(w *homeCluster) {
 			w.must(w.file(w.home, "old").Close())
 			w.must(w.a.SyncDir(w.ctx, w.home))
 			w.fault.Store(&fault{"ChangeNames", rpc.Fault{DropRequest: true}})
@@ -436,7 +436,7 @@ func TestNamesBehindCases(t *testing.T) {
 				w.t.Errorf("another reads %q", got)
 			}
 		},
-		"behind again after a rest": func(w *alone) {
+		"behind again after a rest": func(w *homeCluster) {
 			time.Sleep(10 * time.Minute)
 			for i := range 10 {
 				_, err := w.a.GetAttr(w.ctx, w.home) // as the kernel asks
@@ -457,8 +457,8 @@ func TestNamesBehindCases(t *testing.T) {
 
 // A stuck call blocks neither this client's other operations in a directory, nor other clients'
 // lookups there.
-func TestNamesBehindBesideAStuckCall(t *testing.T) {
-	withHome(t, 10*time.Minute, func(w *alone) {
+func TestDirWriteBackBesideAStuckCall(t *testing.T) {
+	withHome(t, 10*time.Minute, func(w *homeCluster) {
 		w.must(w.file(w.home, "x").Close())
 		other := w.mkdir(w.a, dfs.RootInode, "other")
 		w.must(w.a.SyncDir(w.ctx, w.home))
@@ -500,7 +500,7 @@ func (h holder) ForgetAll()            {}
 // TestWhileADirectoryIsRemoved creates a file in a directory, and writes to an existing one, after
 // the directory's removal is applied but before it returns.
 func TestWhileADirectoryIsRemoved(t *testing.T) {
-	withHome(t, 10*time.Second, func(w *alone) {
+	withHome(t, 10*time.Second, func(w *homeCluster) {
 		dir := w.mkdir(w.a, w.home, "dir")
 		f := w.file(dir, "unlinked")
 		w.must(w.a.Remove(w.ctx, nobody, dir, []byte("unlinked"), false))

@@ -48,10 +48,10 @@ func chunked(ctx context.Context, t *testing.T, c *client.Client, path string, c
 	return f
 }
 
-// TestCutOffBytesAreGoneForEveryone truncates whole chunks whose locations another client has
+// TestTruncatedBytesAreGoneForAllClients truncates whole chunks whose locations another client has
 // cached. Once the truncation returns, by whichever API, that client reads none of them, even if it
 // reaches a server that the master cannot.
-func TestCutOffBytesAreGoneForEveryone(t *testing.T) {
+func TestTruncatedBytesAreGoneForAllClients(t *testing.T) {
 	suite.Long(t)
 	cuts := []struct {
 		name string
@@ -128,9 +128,9 @@ func TestCutOffBytesAreGoneForEveryone(t *testing.T) {
 	}
 }
 
-// TestAppendGoesBehindWhatOthersAdded: one client appends, and so caches the last chunk, and
+// TestAppendFollowsWhatOthersAdded: one client appends, and so caches the last chunk, and
 // another extends the file. The first client's next append goes after the extension.
-func TestAppendGoesBehindWhatOthersAdded(t *testing.T) {
+func TestAppendFollowsWhatOthersAdded(t *testing.T) {
 	const size = dfs.MinChunkSize
 	grow := []struct {
 		name string
@@ -192,9 +192,9 @@ func TestAppendGoesBehindWhatOthersAdded(t *testing.T) {
 	}
 }
 
-// TestBufferedWriteOutlivesACut: another client truncates a file while a BufferedWriter's frame is
+// TestBufferedWriteOutlivesATruncation: another client truncates a file while a BufferedWriter's frame is
 // in flight to a chunk that is removed. The write is applied after the truncation.
-func TestBufferedWriteOutlivesACut(t *testing.T) {
+func TestBufferedWriteOutlivesATruncation(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
 		defer a.Close()
@@ -317,9 +317,9 @@ func TestAppendAfterAFailedExtension(t *testing.T) {
 	})
 }
 
-// TestRecordsGoBehindWhatOthersAdded is TestAppendGoesBehindWhatOthersAdded for records: they stay
+// TestRecordsFollowWhatOthersAdded is TestAppendFollowsWhatOthersAdded for records: they stay
 // whole, once each, and in order.
-func TestRecordsGoBehindWhatOthersAdded(t *testing.T) {
+func TestRecordsFollowWhatOthersAdded(t *testing.T) {
 	inMemory(t, Config{Chunkservers: 3}, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
 		defer a.Close()
@@ -566,9 +566,9 @@ func TestSyncedWritesSurvive(t *testing.T) {
 	})
 }
 
-// TestSyncAsksWhoKnows: a Sync makes another client's writes to a later chunk durable, even if the
+// TestSyncCoversLaterChunks: a Sync makes another client's writes to a later chunk durable, even if the
 // syncing client's own appends are already synced.
-func TestSyncAsksWhoKnows(t *testing.T) {
+func TestSyncCoversLaterChunks(t *testing.T) {
 	cfg, fail := powered()
 	inMemory(t, cfg, func(ctx context.Context, t *testing.T, cl *Cluster) {
 		a, b := two(ctx, t, cl)
