@@ -145,7 +145,7 @@ func withFailingDisks(t *testing.T, shape failingShape, scenario func(w *failing
 	})
 }
 
-// store writes n files with so many replicas each.
+// store writes n files with the given replication.
 func (w *failing) store(prefix string, n, replicas int) {
 	w.t.Helper()
 	for i := range n {
@@ -270,7 +270,7 @@ func TestFailedDisk(t *testing.T) {
 							t.Errorf("the second disk has valid replicas of %d of %d files", valid, len(w.files))
 						}
 					case shape.servers == 3:
-						w.wantThreeServersShort()
+						w.wantThreeServersUnderReplicated()
 					default:
 						w.wantReplaced(0)
 					}
@@ -283,7 +283,7 @@ func TestFailedDisk(t *testing.T) {
 					if !w.serverLog.has("disk condemned") {
 						t.Error("the chunkserver does not log that its disk has failed")
 					}
-					if shape.secondDisk { // it alone has everything
+					if shape.secondDisk { // only that disk has everything
 						w.cl.kills(w.ctx, t, 1, 2)
 					}
 					w.wantContents()
@@ -293,8 +293,8 @@ func TestFailedDisk(t *testing.T) {
 	}
 }
 
-// wantThreeServersShort checks a cluster that has no place for the replicas of the failed disk.
-func (w *failing) wantThreeServersShort() {
+// wantThreeServersUnderReplicated checks a cluster that has no place for the replicas of the failed disk.
+func (w *failing) wantThreeServersUnderReplicated() {
 	w.t.Helper()
 	if _, valid := w.listing(0); valid > 0 {
 		w.t.Errorf("%d replicas on the failed disk are shown as valid", valid)

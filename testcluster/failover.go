@@ -18,39 +18,40 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// How long programs on a mount are held up when another master has to lead: MeasureFailovers has
-// that happen to real processes again and again.
+// Further faults for MeasureFailovers, which repeatedly fails the leader of a real cluster and
+// measures how long programs on a mount stall.
 
 const (
-	// HandedOver is the blow by which an administrator has another master lead.
+	// HandedOver is a leadership transfer that an administrator orders.
 	HandedOver Blow = "handed over"
 	// Vanished freezes the leader together with a chunkserver, as when their machine loses power.
 	Vanished Blow = "machine vanished"
 )
 
-// Failovers is what programs on a mount noticed of one kind of blow to the leading master.
+// Failovers holds the latencies that programs on a mount saw under one kind of leader fault.
 type Failovers struct {
 	Blow Blow
-	// Changes has for each trial how long after the blow the first change of names was committed.
+	// Changes has, for each trial, the time from the fault until the first directory operation was
+	// committed.
 	Changes []time.Duration
-	// Writes has the slowest write of a program that writes 4 KiB after 4 KiB to an open file.
+	// Writes has the slowest write of a program that writes 4 KiB at a time to an open file.
 	Writes []time.Duration
 	// Synced has the slowest overwrite and fsync of a file whose chunk no longer has its first
 	// version, and Small the slowest create, write and close of a file of 5 KB.
 	Synced, Small []time.Duration
-	// Disturbed counts the trials that are not in these, because the machine itself was late.
+	// Disturbed counts the trials that were discarded because the test machine itself stalled.
 	Disturbed int
 }
 
 const (
-	// mostLate is by how much a thread that only looks at the clock may be late in a trial.
-	mostLate = 20 * time.Millisecond
-	// failoverRest is for how long all masters have been up to date when a trial begins.
-	failoverRest = 500 * time.Millisecond
+	// maxClockLag is how late the watchClock goroutine may wake before a trial is discarded.
+	maxClockLag = 20 * time.Millisecond
+	// failoverQuiet is how long all masters have been up to date when a trial begins.
+	failoverQuiet = 500 * time.Millisecond
 )
 
-// MeasureFailovers kills, freezes and relieves the leading one of three masters, so many times
-// each, while programs work in dir, which is on a mount of the cluster.
+// MeasureFailovers applies each kind of fault to the leader of three masters, trials times.
+// Meanwhile programs work in dir, which must be on a mount of the cluster.
 func MeasureFailovers(ctx context.Context, p *Processes, dir string, trials int) ([]Failovers, error) {
 	if n := len(p.Masters()); n != 3 {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "measuring failovers takes 3 masters, not %d", n)
@@ -72,7 +73,7 @@ func MeasureFailovers(ctx context.Context, p *Processes, dir string, trials int)
 	return rows, nil
 }
 
-// failover is one blow.
+// failover is one trial.
 type failover struct {
 	p      *Processes
 	c      *client.Client
@@ -101,20 +102,20 @@ func (f *failover) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	written, synced, small, clock := newPace(), newPace(), newPace(), newPace()
+	written, synced, small, clock := newLatencyTracker(), newLatencyTracker(), newLatencyTracker(), newLatencyTracker()
 	var writeErr, syncErr, smallErr error
 	wg.Go(func() { writeErr = writePieces(running, file, written) })
 	wg.Go(func() { syncErr = writePieces(running, syncing{older}, synced) })
 	wg.Go(func() { smallErr = writePieces(running, smallFiles(f.dir), small) })
 	wg.Go(func() { watchClock(running, clock) })
-	changed, err := f.strike(ctx, victim, written, synced, small)
+	changed, err := f.inject(ctx, victim, written, synced, small)
 	stop()
 	err = errors.Join(err, f.undo(ctx, victim))
 	wg.Wait()
 	if err := errors.Join(err, writeErr, syncErr, smallErr, file.Close(), older.Close(), os.RemoveAll(f.dir)); err != nil {
 		return err
 	}
-	if clock.slowest > time.Millisecond+mostLate {
+	if clock.slowest > time.Millisecond+maxClockLag {
 		f.row.Disturbed++
 		return nil
 	}
@@ -123,7 +124,7 @@ func (f *failover) run(ctx context.Context) error {
 	return nil
 }
 
-// olderFile returns an open file whose chunk has had its version raised, by a truncation.
+// olderFile returns an open file whose chunk version has been raised by a truncation.
 func (f *failover) olderFile() (*os.File, error) {
 	file, err := os.Create(filepath.Join(f.dir, "older"))
 	if err != nil {
@@ -151,15 +152,15 @@ func (dir smallFiles) WriteAt(p []byte, _ int64) (int, error) {
 	return len(p), os.WriteFile(filepath.Join(string(dir), fmt.Sprint("small", rand.Uint64())), make([]byte, 5000), 0o644)
 }
 
-// leader returns the master that leads, once both others have a vote and are up to date.
+// leader returns the leader, once both followers vote and are up to date.
 func (f *failover) leader(ctx context.Context) (Node, error) {
 	for {
 		all, err := f.c.ListMasters(ctx)
-		if err = errors.Join(err, pause(ctx, failoverRest)); err != nil {
+		if err = errors.Join(err, pause(ctx, failoverQuiet)); err != nil {
 			return Node{}, err
 		}
 		if slices.ContainsFunc(all, func(m client.MasterInfo) bool {
-			return !m.Votes || m.Behind > 0 || m.Silent < 0 || m.Silent > failoverRest
+			return !m.Votes || m.Behind > 0 || m.Silent < 0 || m.Silent > failoverQuiet
 		}) {
 			continue
 		}
@@ -172,7 +173,8 @@ func (f *failover) leader(ctx context.Context) (Node, error) {
 	}
 }
 
-// change makes a name, and waits until it is committed: a mount may return before that.
+// change creates a directory and syncs its parent, because a mount may return before the change is
+// committed.
 func (f *failover) change(name string) error {
 	dir, err := os.Open(f.dir)
 	if err != nil {
@@ -181,13 +183,13 @@ func (f *failover) change(name string) error {
 	return errors.Join(os.Mkdir(filepath.Join(f.dir, name), 0o755), dir.Sync(), dir.Close())
 }
 
-// strike deals the blow, and returns how long after it a name had been changed, once writes are
-// quick again.
-func (f *failover) strike(ctx context.Context, victim Node, programs ...*pace) (changed time.Duration, err error) {
+// inject injects the fault, and returns the time until a directory operation was committed. It
+// waits until writes are fast again.
+func (f *failover) inject(ctx context.Context, victim Node, programs ...*latencyTracker) (changed time.Duration, err error) {
 	if err := pause(ctx, 200*time.Millisecond+rand.N(600*time.Millisecond)); err != nil { // heartbeats come every half second
 		return 0, err
 	}
-	blownAt := time.Now()
+	injectedAt := time.Now()
 	switch f.row.Blow {
 	case Killed:
 		err = syscall.Kill(victim.PID, syscall.SIGKILL)
@@ -204,15 +206,15 @@ func (f *failover) strike(ctx context.Context, victim Node, programs ...*pace) (
 	if err == nil {
 		err = f.change("second")
 	}
-	changed = time.Since(blownAt)
+	changed = time.Since(injectedAt)
 	// A chunkserver that has not found the new leader stops when its lease ends, two seconds later.
-	for err == nil && slices.ContainsFunc(programs, func(p *pace) bool { return p.calmFor(blownAt.Add(time.Second)) < stallCalm }) {
+	for err == nil && slices.ContainsFunc(programs, func(p *latencyTracker) bool { return p.calmFor(injectedAt.Add(time.Second)) < stallCalm }) {
 		err = pause(ctx, 20*time.Millisecond)
 	}
 	return changed, err
 }
 
-// undo brings the victim back.
+// undo restarts or resumes the victim.
 func (f *failover) undo(ctx context.Context, victim Node) error {
 	switch f.row.Blow {
 	case Killed:
@@ -225,17 +227,18 @@ func (f *failover) undo(ctx context.Context, victim Node) error {
 	return nil
 }
 
-// watchClock sleeps for a millisecond again and again.
-func watchClock(ctx context.Context, p *pace) {
+// watchClock sleeps for a millisecond at a time, so that p records stalls of the test machine.
+func watchClock(ctx context.Context, p *latencyTracker) {
 	for ctx.Err() == nil {
 		done := p.begin()
-		_ = pause(ctx, time.Millisecond) // its end shows above
+		_ = pause(ctx, time.Millisecond) // the loop condition sees cancellation
 		done()
 	}
 }
 
-// MeasureShell returns how long 'dfs ls /' takes while the first master leads, and then while it is
-// frozen, so many times each. The cluster must be encrypted: the login remembers the leader.
+// MeasureShell times 'dfs ls /' while the first master leads, and then while it is frozen, the
+// given number of times each. The cluster must be encrypted, because the login remembers the
+// leader.
 func MeasureShell(ctx context.Context, p *Processes, times int) (leading, frozen []time.Duration, err error) {
 	first := p.Nodes("master")[0]
 	timed := func() (took []time.Duration, err error) {

@@ -11,23 +11,22 @@ import (
 	"dfs/internal/suite"
 )
 
-// TestClosedFilesOutliveTheClient cuts a client off at the moment at which it is told that a file
-// is closed, and before the master is told of it. Whatever happens then, others find what was
-// closed.
+// TestClosedFilesOutliveTheClient partitions a client right after a close returns, before the file
+// is committed. Whatever happens next, other clients find the closed file.
 func TestClosedFilesOutliveTheClient(t *testing.T) {
 	suite.Long(t)
-	for what, then := range map[string]func(w *alone){
-		"another looks at once":                     func(*alone) {},
-		"its session ends":                          func(*alone) { time.Sleep(2 * time.Minute) },
-		"the master restarts":                       func(w *alone) { w.restartMaster() },
-		"the master restarts, and its session ends": func(w *alone) { w.restartMaster(); time.Sleep(2 * time.Minute) },
-		"the master restarts later": func(w *alone) {
+	for what, then := range map[string]func(w *homeCluster){
+		"another looks at once":                     func(*homeCluster) {},
+		"its session ends":                          func(*homeCluster) { time.Sleep(2 * time.Minute) },
+		"the master restarts":                       func(w *homeCluster) { w.restartMaster() },
+		"the master restarts, and its session ends": func(w *homeCluster) { w.restartMaster(); time.Sleep(2 * time.Minute) },
+		"the master restarts later": func(w *homeCluster) {
 			time.Sleep(time.Second)
 			w.restartMaster()
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
-			withHome(t, 10*time.Second, func(w *alone) {
+			withHome(t, 10*time.Second, func(w *homeCluster) {
 				old := w.file(w.home, "old")
 				w.write(old, "old!")
 				w.must(old.Record(w.ctx, time.Now))
@@ -87,13 +86,13 @@ func TestClosedFilesOutliveTheClient(t *testing.T) {
 	}
 }
 
-// TestClosedFilesOutliveClientAndLeader: of three masters the one that leads ends together with the
-// client, right after a close has returned. Nothing is missing at the others.
+// TestClosedFilesOutliveClientAndLeader: the leader of three masters dies together with the client,
+// right after a close has returned. The other masters lack nothing.
 func TestClosedFilesOutliveClientAndLeader(t *testing.T) {
 	suite.Long(t)
 	for _, size := range []int{1, 4 * dfs.KiB, 20_000, dfs.MiB} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			withHomeAt(t, 3, time.Minute, func(w *alone) {
+			withHomeAt(t, 3, time.Minute, func(w *homeCluster) {
 				w.mkdir(w.a, w.home, "directory")
 				f := w.file(w.home, "file")
 				_, err := f.WriteBehindAt(pattern(size, 3), 0)
@@ -110,16 +109,16 @@ func TestClosedFilesOutliveClientAndLeader(t *testing.T) {
 	}
 }
 
-func (w *alone) restartMaster() {
+func (w *homeCluster) restartMaster() {
 	w.t.Helper()
 	w.must(w.cl.KillMaster(w.ctx))
 	w.must(w.cl.StartMaster(w.ctx))
 }
 
-// TestSlowClientTellsTwice has the master make what a client is slow to tell, which it tells
-// afterwards all the same, and goes on with.
-func TestSlowClientTellsTwice(t *testing.T) {
-	withHome(t, 10*time.Second, func(w *alone) {
+// TestSlowClientSendsCommittedIntents has the master commit the intents of a slow client. The client later
+// sends the same changes, and continues normally.
+func TestSlowClientSendsCommittedIntents(t *testing.T) {
+	withHome(t, 10*time.Second, func(w *homeCluster) {
 		f := w.file(w.home, "x")
 		w.write(f, "old!")
 		w.must(f.Record(w.ctx, time.Now))
@@ -143,11 +142,11 @@ func TestSlowClientTellsTwice(t *testing.T) {
 	})
 }
 
-// whole makes a file of more bytes than an inode holds with one write, which is on its way when it
-// returns.
-func (w *alone) whole(name string, n int) *client.File {
+// whole creates a file that is too large to be inline, with one write that is still in flight when
+// it returns.
+func (w *homeCluster) whole(name string, n int) *client.File {
 	w.t.Helper()
-	for again := range 2 { // until the client knows that the chunkservers have room
+	for again := range 2 { // until the client knows that the chunkservers have free space
 		f := w.file(w.home, fmt.Sprint(name, again))
 		begun := time.Now()
 		_, err := f.WriteBehindAt(pattern(n, 3), 0)
@@ -171,7 +170,7 @@ func TestWholeFileAtAnyMoment(t *testing.T) {
 	for restarts, step := range map[bool]time.Duration{false: time.Millisecond, true: 2300 * time.Microsecond} {
 		t.Run(fmt.Sprintf("the master restarts %v", restarts), func(t *testing.T) {
 			for after := time.Duration(0); after < 12*time.Millisecond; after += step {
-				withHome(t, 10*time.Second, func(w *alone) {
+				withHome(t, 10*time.Second, func(w *homeCluster) {
 					w.links(func(cs string) { w.cl.Net.SetDelay(w.hostA, cs, 300*time.Microsecond) })
 					f := w.whole("x", 30_000)
 					w.must(f.Record(w.ctx, time.Now))
@@ -199,7 +198,7 @@ func TestWholeFileAtAnyMoment(t *testing.T) {
 func TestWholeFileWithoutChunkservers(t *testing.T) {
 	for _, away := range []time.Duration{time.Second, 3 * time.Minute} {
 		t.Run(away.String(), func(t *testing.T) {
-			withHome(t, 20*time.Minute, func(w *alone) {
+			withHome(t, 20*time.Minute, func(w *homeCluster) {
 				f := w.whole("x", 30_000)
 				for i := range w.cl.Chunkservers() {
 					w.must(w.cl.KillChunkserver(w.ctx, i))
@@ -216,11 +215,11 @@ func TestWholeFileWithoutChunkservers(t *testing.T) {
 	}
 }
 
-// TestOutgrownWhileIntentsAreLeft has a file outgrow its inode while its first bytes are being left
-// as an intent, with another file that is closed. Others empty it and write to it, and nothing may
-// come after that.
+// TestOutgrownWhileIntentsAreLeft: a file outgrows its inode while its first bytes are being logged
+// as an intent, along with another, closed file. Other clients then truncate and write it, and no
+// earlier write may be applied after that.
 func TestOutgrownWhileIntentsAreLeft(t *testing.T) {
-	withHome(t, 10*time.Second, func(w *alone) {
+	withHome(t, 10*time.Second, func(w *homeCluster) {
 		shared := w.mkdir(w.b, dfs.RootInode, "shared")
 		w.must(w.a.SyncDir(w.ctx, w.home))
 		g := w.file(w.home, "g")
@@ -252,11 +251,11 @@ func TestOutgrownWhileIntentsAreLeft(t *testing.T) {
 	})
 }
 
-// TestLateIntents has a client leave intents after it has lost the right that they need, and tell
-// of the changes only when the master has had time to make the intents: they are lost, and it has
-// to hear of that.
+// TestLateIntents has a client log intents after it has lost the delegation that they need, and
+// send the changes only after the master has had time to commit the intents. The changes are lost,
+// and the client must learn that.
 func TestLateIntents(t *testing.T) {
-	withHome(t, 30*time.Second, func(w *alone) {
+	withHome(t, 30*time.Second, func(w *homeCluster) {
 		lose := &fault{"ChangeNames", rpc.Fault{DropRequest: true}}
 		w.fault.Store(lose)
 		f := w.file(w.home, "x")

@@ -14,14 +14,15 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// kernel keeps the names of directories as that of a mount does. It is a client.NameHolder.
+// kernel caches the dentries of directories, as the kernel of a mount does. It is a
+// client.NameHolder.
 type kernel struct {
 	t client.Inodes
 
 	mu     sync.Mutex
 	names  map[dfs.InodeID]keptName
 	asked  int
-	locked time.Duration // it takes so long to forget a name
+	locked time.Duration // how long it takes to invalidate a name
 }
 
 type keptName struct {
@@ -36,7 +37,7 @@ func newKernel(t client.Inodes) *kernel {
 	return k
 }
 
-// kept returns the directory that it takes a name for without asking, 0 for none.
+// kept returns the cached directory for a name, or 0 if there is none.
 func (k *kernel) kept(parent dfs.InodeID, name string) dfs.InodeID {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -48,7 +49,7 @@ func (k *kernel) kept(parent dfs.InodeID, name string) dfs.InodeID {
 	return 0
 }
 
-// lookup returns what a name stands for, 0 if it is absent.
+// lookup returns a name's inode, or 0 if the name is absent.
 func (k *kernel) lookup(ctx context.Context, who client.Caller, parent dfs.InodeID, name string) (dfs.InodeID, error) {
 	if dir := k.kept(parent, name); dir != 0 {
 		return dir, nil
@@ -65,7 +66,7 @@ func (k *kernel) lookup(ctx context.Context, who client.Caller, parent dfs.Inode
 	return a.Inode, err
 }
 
-// changed says that its own client has changed a name.
+// changed records that the kernel's own client has changed a name.
 func (k *kernel) changed(parent dfs.InodeID, name string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -109,15 +110,15 @@ func (k *kernel) lock(d time.Duration) {
 	k.locked = d
 }
 
-// keeping has the kernel of client a keep the name of "/home/d", which client b has made.
-func (w *alone) keeping() (*kernel, dfs.InodeID) {
+// keeping makes client a's kernel cache the name "/home/d", which client b has created.
+func (w *homeCluster) keeping() (*kernel, dfs.InodeID) {
 	w.t.Helper()
 	k, dir := newKernel(w.a), w.mkdir(w.b, w.home, "d")
 	w.keep(k, dir)
 	return k, dir
 }
 
-func (w *alone) keep(k *kernel, dir dfs.InodeID) {
+func (w *homeCluster) keep(k *kernel, dir dfs.InodeID) {
 	w.t.Helper()
 	for range 100 {
 		_, err := k.lookup(w.ctx, nobody, w.home, "d")
@@ -129,40 +130,40 @@ func (w *alone) keep(k *kernel, dir dfs.InodeID) {
 	w.t.Fatal("the name is never kept")
 }
 
-// TestNameIsForgottenFirst takes the name of a directory away in every way, whatever has happened
-// to the client whose kernel has it. When that has returned, the kernel has it no more.
+// TestNameIsForgottenFirst removes a directory's name in every way, and in every state of the
+// client whose kernel caches it. When the operation returns, that kernel has dropped the name.
 func TestNameIsForgottenFirst(t *testing.T) {
 	name := []byte("d")
-	changes := map[string]func(w *alone) error{
-		"rmdir":  func(w *alone) error { return w.b.Remove(w.ctx, nobody, w.home, name, true) },
-		"rename": func(w *alone) error { return w.b.Rename(w.ctx, nobody, w.home, name, dfs.RootInode, name) },
-		"replace": func(w *alone) error {
+	changes := map[string]func(w *homeCluster) error{
+		"rmdir":  func(w *homeCluster) error { return w.b.Remove(w.ctx, nobody, w.home, name, true) },
+		"rename": func(w *homeCluster) error { return w.b.Rename(w.ctx, nobody, w.home, name, dfs.RootInode, name) },
+		"replace": func(w *homeCluster) error {
 			w.mkdir(w.b, w.home, "other")
 			return w.b.Rename(w.ctx, nobody, w.home, []byte("other"), w.home, name)
 		},
-		"exchange with a file": func(w *alone) error {
+		"exchange with a file": func(w *homeCluster) error {
 			_, err := w.b.Make(w.ctx, nobody, w.home, []byte("other"), client.NewNode{Mode: 0o100644})
 			return errors.Join(err, w.b.Exchange(w.ctx, nobody, w.home, []byte("other"), w.home, name))
 		},
-		"removal of the tree": func(w *alone) error { return w.clientB.RemoveAll(w.ctx, "/home/d") },
+		"removal of the tree": func(w *homeCluster) error { return w.clientB.RemoveAll(w.ctx, "/home/d") },
 	}
 	const atOnce = 100 * time.Millisecond
 	states := map[string]struct {
-		before func(w *alone, k *kernel, dir dfs.InodeID)
+		before func(w *homeCluster, k *kernel, dir dfs.InodeID)
 		within time.Duration
 	}{
-		"leased": {func(*alone, *kernel, dfs.InodeID) {}, atOnce},
-		"its lease has ended, and another has worked there": {func(w *alone, _ *kernel, dir dfs.InodeID) {
-			w.mkdir(w.b, w.home, "beside") // each of these asks for a right
+		"leased": {func(*homeCluster, *kernel, dfs.InodeID) {}, atOnce},
+		"its lease has ended, and another has worked there": {func(w *homeCluster, _ *kernel, dir dfs.InodeID) {
+			w.mkdir(w.b, w.home, "beside") // each of these requests a delegation
 			for _, in := range []dfs.InodeID{dir, w.home} {
 				_, err := w.b.Make(w.ctx, nobody, in, []byte("f"), client.NewNode{Mode: 0o100644})
 				w.must(errors.Join(err, w.b.Remove(w.ctx, nobody, in, []byte("f"), false)))
 			}
 			w.list(w.b, dir)
 		}, atOnce},
-		"its directory stays locked": {func(_ *alone, k *kernel, _ dfs.InodeID) { k.lock(3 * time.Second) }, 1500*time.Millisecond + atOnce},
-		"cut off":                    {func(w *alone, _ *kernel, _ dfs.InodeID) { w.cl.Net.Cut(MasterHost, w.hostA) }, dfs.CacheWait + atOnce},
-		"a new master":               {func(w *alone, _ *kernel, _ dfs.InodeID) { w.restartMaster() }, 3 * time.Second},
+		"its directory stays locked": {func(_ *homeCluster, k *kernel, _ dfs.InodeID) { k.lock(3 * time.Second) }, 1500*time.Millisecond + atOnce},
+		"cut off":                    {func(w *homeCluster, _ *kernel, _ dfs.InodeID) { w.cl.Net.Cut(MasterHost, w.hostA) }, dfs.CacheWait + atOnce},
+		"a new master":               {func(w *homeCluster, _ *kernel, _ dfs.InodeID) { w.restartMaster() }, 3 * time.Second},
 	}
 	for what, change := range changes {
 		for how, state := range states {
@@ -170,7 +171,7 @@ func TestNameIsForgottenFirst(t *testing.T) {
 				continue
 			}
 			t.Run(what+"/"+how, func(t *testing.T) {
-				withHome(t, time.Minute, func(w *alone) {
+				withHome(t, time.Minute, func(w *homeCluster) {
 					k, dir := w.keeping()
 					state.before(w, k, dir)
 					began := time.Now()
@@ -189,9 +190,10 @@ func TestNameIsForgottenFirst(t *testing.T) {
 	}
 }
 
-// A kernel that forgets a name unmounts what is below it. So nobody is asked for one that stays.
+// Invalidating a name unmounts whatever is below it, so a name that does not change must not be
+// recalled.
 func TestNameThatStays(t *testing.T) {
-	withHome(t, time.Minute, func(w *alone) {
+	withHome(t, time.Minute, func(w *homeCluster) {
 		k, dir := w.keeping()
 		w.mkdir(w.b, dir, "in")
 		w.mkdir(w.b, w.home, "other")
@@ -213,10 +215,10 @@ func TestNameThatStays(t *testing.T) {
 	})
 }
 
-// The master is replaced between its question and the change. The kernel has the name again by the
-// time that the next one is asked.
+// The leader changes between the recall and the change. The kernel has cached the name again by the
+// time the next leader gets the request.
 func TestNewMasterBetweenQuestionAndChange(t *testing.T) {
-	withHomeAt(t, 3, time.Minute, func(w *alone) {
+	withHomeAt(t, 3, time.Minute, func(w *homeCluster) {
 		k, _ := w.keeping()
 		k.lock(200 * time.Millisecond)
 		done := make(chan error)
@@ -240,9 +242,9 @@ func TestNewMasterBetweenQuestionAndChange(t *testing.T) {
 	})
 }
 
-// A client that is cut off gives no name that outlasts its trust.
+// A partitioned client gives its kernel no name that stays valid beyond its cache lease.
 func TestNamesEndWithTrust(t *testing.T) {
-	withHome(t, time.Minute, func(w *alone) {
+	withHome(t, time.Minute, func(w *homeCluster) {
 		_, dir := w.keeping()
 		w.cl.Net.Cut(MasterHost, w.hostA)
 		var last time.Time

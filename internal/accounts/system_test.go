@@ -14,13 +14,14 @@ func TestBeyondFiles(t *testing.T) {
 		"passwd:\tfiles sss\r\n":                                                          true,
 		"passwd: files\n group : files [ NOTFOUND=return ] winbind":                       true,
 	} {
-		if got := beyondFiles(conf); got != want {
+		if got := usesNameService(conf); got != want {
 			t.Errorf("%q: %v", conf, got)
 		}
 	}
 }
 
-// TestAccountsOnAServer: a static binary knew neither their names nor their groups.
+// TestAccountsOnAServer: a static binary used to find neither the names nor the groups of accounts
+// in a name service.
 func TestAccountsOnAServer(t *testing.T) {
 	const ann, crew = "ann@corp:*:7100001:7100513:Ann:/home/ann:/bin/sh", "crew@corp:*:7100600:ann@corp"
 	asked := map[string]int{}

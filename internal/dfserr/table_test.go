@@ -47,8 +47,7 @@ func TestWords(t *testing.T) {
 	}
 }
 
-// TestErrnoOfEachRow finds every row by its errno, and by no other, in all the forms that its
-// errors take.
+// TestErrnoOfEachRow checks that every form of each row's error matches its errno and no other.
 func TestErrnoOfEachRow(t *testing.T) {
 	for _, r := range table {
 		worded := Errorf(r.sentinel, "doing this")
@@ -66,7 +65,7 @@ func TestErrnoOfEachRow(t *testing.T) {
 			if Errno(err) != r.errno {
 				t.Errorf("%s, %s: errno %v, want %v", r.reason, form, Errno(err), r.errno)
 			}
-			if !known(r.errno) && !errors.Is(err, r.sentinel) {
+			if !isOSErrno(r.errno) && !errors.Is(err, r.sentinel) {
 				t.Errorf("%s, %s: %v has lost its sentinel", r.reason, form, err)
 			}
 			for _, twin := range []error{fs.ErrNotExist, fs.ErrExist, fs.ErrPermission, fs.ErrInvalid, fs.ErrClosed} {
@@ -88,7 +87,7 @@ func TestForOS(t *testing.T) {
 		}
 	}
 	odd := errors.New("odd")
-	if ForOS(nil) != nil || ForOS(odd) != odd { //nolint:errorlint // the very value
+	if ForOS(nil) != nil || ForOS(odd) != odd { //nolint:errorlint // tests identity, not wrapping
 		t.Error("what the table does not know is changed")
 	}
 }

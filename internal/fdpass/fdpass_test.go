@@ -90,8 +90,8 @@ func TestPass(t *testing.T) {
 	}
 }
 
-// TestTakesOver: a socket left behind by a process that died is replaced, and a new process has
-// another name.
+// TestTakesOver: a new server replaces the socket of a dead process, and has a different Process
+// id.
 func TestTakesOver(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: path, Net: "unixpacket"})
@@ -134,8 +134,9 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-// TestMangledRequests sends what is no request; the server says so or hangs up, and serves on.
-func TestMangledRequests(t *testing.T) {
+// TestMalformedRequests sends malformed requests. The server reports them or disconnects, and keeps
+// serving.
+func TestMalformedRequests(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	s := serve(t, path, "log")
 	good := encodeRequest(s.Process(), testChunk, testLog)
@@ -150,14 +151,14 @@ func TestMangledRequests(t *testing.T) {
 		buf := make([]byte, 64)
 		n, err := c.Read(buf)
 		c.Close()
-		if status, derr := decodeAnswer(buf[:n]); err != nil || derr != nil || status != statusMangled {
+		if status, derr := decodeAnswer(buf[:n]); err != nil || derr != nil || status != statusMalformed {
 			t.Errorf("%q is answered %q, %v", b, buf[:n], err)
 		}
 	}
 	wantContent(t, path, s.Process(), "log")
 }
 
-// TestCloseEndsConnections: a client that says nothing does not keep Close waiting.
+// TestCloseEndsConnections: a silent client does not block Close.
 func TestCloseEndsConnections(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	s := serve(t, path, "log")
@@ -170,12 +171,12 @@ func TestCloseEndsConnections(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(begun); took >= patience {
+	if took := time.Since(begun); took >= exchangeTimeout {
 		t.Errorf("Close took %v", took)
 	}
 }
 
-// TestBadAnswers has Get talk to something that is no Server; no descriptor is kept.
+// TestBadAnswers: Get leaks no descriptor when the peer is not a Server.
 func TestBadAnswers(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: path, Net: "unixpacket"})
@@ -196,10 +197,10 @@ func TestBadAnswers(t *testing.T) {
 	}{
 		"nothing":          {nil, nil},
 		"text":             {[]byte("hello"), nil},
-		"long":             {append(encodeAnswer(statusHere), 0), syscall.UnixRights(fd)},
-		"no descriptor":    {encodeAnswer(statusHere), nil},
-		"two descriptors":  {encodeAnswer(statusNone), syscall.UnixRights(fd, fd)},
-		"refused and sent": {encodeAnswer(statusNone), syscall.UnixRights(fd)},
+		"long":             {append(encodeAnswer(statusOK), 0), syscall.UnixRights(fd)},
+		"no descriptor":    {encodeAnswer(statusOK), nil},
+		"two descriptors":  {encodeAnswer(statusNoLog), syscall.UnixRights(fd, fd)},
+		"refused and sent": {encodeAnswer(statusNoLog), syscall.UnixRights(fd)},
 		"unknown status":   {encodeAnswer(statusReserved), syscall.UnixRights(fd)},
 	} {
 		done := make(chan struct{})
@@ -235,13 +236,13 @@ func descriptors(t *testing.T) int {
 	return len(list)
 }
 
-// TestOutOfDescriptors: a process that can open no more files is told so by ErrBusy, whether the
-// connection or the descriptor is what finds no room.
+// TestOutOfDescriptors: a process that is out of descriptors gets ErrBusy, whether the connection
+// or the passed descriptor hits the limit.
 func TestOutOfDescriptors(t *testing.T) {
 	suite.Long(t)
 	path := filepath.Join(t.TempDir(), "s")
 	s := serve(t, path, "log")
-	wantContent(t, path, s.Process(), "log") // what the runtime opens once is open now
+	wantContent(t, path, s.Process(), "log") // makes the runtime open its long-lived descriptors first
 	var old syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &old); err != nil {
 		t.Fatal(err)
@@ -294,7 +295,7 @@ func TestOutOfDescriptors(t *testing.T) {
 
 func FuzzDecode(f *testing.F) {
 	f.Add(encodeRequest(Process{1, 2, 3}, testChunk, testLog))
-	f.Add(encodeAnswer(statusNone))
+	f.Add(encodeAnswer(statusNoLog))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if p, chunk, log, ok := decodeRequest(b); ok && string(encodeRequest(p, chunk, log)) != string(b) {
 			t.Errorf("request %q is read as another", b)

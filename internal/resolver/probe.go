@@ -17,14 +17,14 @@ import (
 const (
 	// Silence is how long a leader may leave a request unanswered before the masters are probed.
 	Silence = time.Second
-	// firstSilence is the same for a master that has not answered yet.
+	// firstSilence replaces Silence for a master that has never answered.
 	firstSilence = 250 * time.Millisecond
 	probeEvery   = 250 * time.Millisecond
 	probeTimeout = time.Second
 )
 
-// finding is the next master that a probe finds worth asking.
-type finding struct {
+// probeResult is a future for the next master that a round of probes selects.
+type probeResult struct {
 	done chan struct{} // closed when addr is set
 	addr string
 }
@@ -39,7 +39,7 @@ func (r *Resolver) Watch(ctx context.Context, c *Choice, giveUp func(), waiting 
 	}
 	return time.AfterFunc(after, func() {
 		for len(r.Choose().addrs) > 1 && waiting() {
-			next := r.finding.Load()
+			next := r.nextResult.Load()
 			r.probeAll(ctx, c)
 			select {
 			case <-next.done:
@@ -52,7 +52,7 @@ func (r *Resolver) Watch(ctx context.Context, c *Choice, giveUp func(), waiting 
 				giveUp()
 				return
 			}
-			select { // it leads, and only the request is slow
+			select { // the master still leads; only the request is slow
 			case <-time.After(Silence):
 			case <-ctx.Done():
 				return
@@ -67,9 +67,9 @@ type probed struct {
 	err  error
 }
 
-// probeAll looks for a better master than the silent one, unless another caller does so already.
-// That is the leader. If none of the known masters leads, it is a follower that has not been asked
-// yet, because it may know more addresses.
+// probeAll looks for a master to replace the silent one, unless another caller is already probing.
+// It prefers the leader. If no known master leads, it takes a follower that has not been asked yet,
+// because that may know more addresses.
 func (r *Resolver) probeAll(ctx context.Context, silent *Choice) {
 	if !r.probing.CompareAndSwap(false, true) {
 		return
@@ -89,8 +89,8 @@ func (r *Resolver) probeAll(ctx context.Context, silent *Choice) {
 			better = p.addr
 		case p.addr == silent.addr:
 			absent = !errors.Is(p.err, dfserr.ErrNotLeader)
-			r.noteProbe(p)
-		case r.noteProbe(p) && errors.Is(p.err, dfserr.ErrNotLeader):
+			r.recordProbe(p)
+		case r.recordProbe(p) && errors.Is(p.err, dfserr.ErrNotLeader):
 			follower = p.addr
 		}
 	}
@@ -101,13 +101,14 @@ func (r *Resolver) probeAll(ctx context.Context, silent *Choice) {
 		return
 	}
 	r.moveTo(better)
-	found := r.finding.Swap(&finding{done: make(chan struct{})})
+	found := r.nextResult.Swap(&probeResult{done: make(chan struct{})})
 	found.addr = better
 	close(found.done)
 }
 
-// noteProbe records a failed probe, and reports whether that is the first news of the address.
-func (r *Resolver) noteProbe(p probed) bool {
+// recordProbe records a failed probe, and reports whether it is the first recorded failure of the
+// address.
+func (r *Resolver) recordProbe(p probed) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.failures[p.addr] != nil {
