@@ -50,10 +50,10 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x.aborted = false
 }
 
-// noteProof records the outcome of checking a key or token; no is nil if the proof is good.
-func (g *Gateway) noteProof(r *http.Request, proof client.Proof, key client.Key, no *refusal) {
+// recordProof records the outcome of checking a key or token; no is nil if the proof is good.
+func (g *Gateway) recordProof(r *http.Request, proof client.Proof, key client.Key, refused *refusal) {
 	x := r.Context().Value(exchangeKey{}).(*exchange)
-	if no == nil {
+	if refused == nil {
 		if x.key = cmp.Or(key.Of, key.ID); !key.Proxy() {
 			x.user = g.cfg.Names.User(key.UID)
 		}
@@ -62,13 +62,13 @@ func (g *Gateway) noteProof(r *http.Request, proof client.Proof, key client.Key,
 	if _, isID := dfs.KeyUser(proof.ID); isID { // Anything else may be a secret in the wrong field.
 		x.key = proof.ID
 	}
-	if no.status == http.StatusUnauthorized {
-		g.signIns.failed(signInFailure{from: r.RemoteAddr, key: x.key, why: no.why})
+	if refused.status == http.StatusUnauthorized {
+		g.signIns.failed(signInFailure{from: r.RemoteAddr, key: x.key, why: refused.why})
 	}
 }
 
-// noteVisit charges the request to its user and key.
-func (g *Gateway) noteVisit(x *exchange, v *door.Visit) {
+// recordPrincipal charges the request to its user and key.
+func (g *Gateway) recordPrincipal(x *exchange, v *door.Principal) {
 	x.user, x.key = g.cfg.Names.User(v.User.UID), v.Key
 	x.account = g.traffic.charge(x.user, x.key)
 }

@@ -57,15 +57,15 @@ type Config struct {
 type Gateway struct {
 	cfg    Config
 	public *url.URL // nil without Config.URL
-	// open says that every program of this machine can ask the cluster as anybody in any case.
-	open bool
+	// insecure says that every program of this machine can ask the cluster as anybody in any case.
+	insecure bool
 
-	pages   *web.Door
-	hadoop  *webhdfs.Door
-	routes  []route
-	lanes   *door.Lanes
-	passes  *passes
-	origins *http.CrossOriginProtection
+	pages       *web.FrontEnd
+	hadoop      *webhdfs.FrontEnd
+	routes      []route
+	scheduler   *door.Scheduler
+	credentials *credentialCache
+	origins     *http.CrossOriginProtection
 
 	traffic *traffic
 	signIns failedSignIns
@@ -87,18 +87,18 @@ func New(cfg Config) (*Gateway, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	g := &Gateway{cfg: cfg, open: cfg.Cluster.Member() == "", lanes: door.NewLanes(), origins: http.NewCrossOriginProtection(), failed: make(chan error, 1)}
+	g := &Gateway{cfg: cfg, insecure: cfg.Cluster.Member() == "", scheduler: door.NewScheduler(), origins: http.NewCrossOriginProtection(), failed: make(chan error, 1)}
 	host, _, err := net.SplitHostPort(cfg.Listen)
 	switch {
 	case err != nil:
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q: want host:port", cfg.Listen)
 	case isLoopback(host):
-	case g.open:
+	case g.insecure:
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q, and the cluster has no certificates: its gateway listens on loopback only", cfg.Listen)
 	case cfg.HTTPS == nil:
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "listen is %q: without HTTPS a gateway listens on loopback only, for a proxy on its machine", cfg.Listen)
 	}
-	if !g.open && cfg.HTTPS == nil && cfg.URL == "" {
+	if !g.insecure && cfg.HTTPS == nil && cfg.URL == "" {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "without HTTPS the gateway is for a proxy: set url to the address at which people reach that")
 	}
 	if cfg.URL != "" {
@@ -112,7 +112,7 @@ func New(cfg Config) (*Gateway, error) {
 	g.traffic, g.signIns.log = newTraffic(time.Now()), cfg.Logger
 	g.pages = web.New(web.Config{Cluster: cfg.Cluster, Names: cfg.Names, Version: cfg.Version, Load: g.load, Logger: cfg.Logger.Named("web")})
 	g.hadoop = webhdfs.New(webhdfs.Config{Names: cfg.Names, Logger: cfg.Logger.Named("webhdfs")})
-	g.passes = newPasses(cfg.Cluster.Gateway(), cfg.Names)
+	g.credentials = newCredentialCache(cfg.Cluster.Gateway(), cfg.Names)
 	g.routes = g.allRoutes()
 	var protocols http.Protocols
 	protocols.SetHTTP1(true) // a transfer has a connection, and its buffers, to itself
@@ -157,7 +157,7 @@ func (g *Gateway) Start(ctx context.Context) (err error) {
 		}
 		l = tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: g.certificates.current})
 	}
-	if err := g.passes.confirm(ctx, g.URL()); err != nil {
+	if err := g.credentials.confirm(ctx, g.URL()); err != nil {
 		return errors.Join(err, l.Close())
 	}
 	if g.cfg.AccessLog != "" {
@@ -172,7 +172,7 @@ func (g *Gateway) Start(ctx context.Context) (err error) {
 	g.tasks.Go(func() { g.sampleTraffic(ctx) })
 	g.server.BaseContext = func(net.Listener) context.Context { return ctx }
 	g.tasks.Go(func() { g.pages.Run(ctx) })
-	g.tasks.Go(func() { g.passes.keep(ctx, g.URL(), g.cfg.Logger) })
+	g.tasks.Go(func() { g.credentials.confirmLoop(ctx, g.URL(), g.cfg.Logger) })
 	g.tasks.Go(func() {
 		if err := g.server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			g.failed <- fmt.Errorf("gateway on %s: %w", g.Addr(), err)
@@ -226,8 +226,8 @@ func (g *Gateway) CertificateEnds() time.Time {
 // Failed gets the error by which the gateway has stopped serving.
 func (g *Gateway) Failed() <-chan error { return g.failed }
 
-// grace is for how long requests under way may go on when a gateway stops.
-const grace = 5 * time.Second
+// shutdownGrace is for how long requests under way may go on when a gateway stops.
+const shutdownGrace = 5 * time.Second
 
 // Close stops serving. Requests under way get some seconds, and are then cut; one that waits for
 // the cluster ends when its client is closed.
@@ -235,7 +235,7 @@ func (g *Gateway) Close() error {
 	if g.stop == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), grace)
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
 	defer cancel()
 	err := g.server.Shutdown(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {

@@ -30,13 +30,13 @@ func testNewCertificate(r *rig) {
 	r.must(err)
 	for _, step := range []struct{ from, to, shown string }{{next.certFile, files.certFile, "old.example"}, {next.keyFile, files.keyFile, "new.example"}} {
 		r.must(os.Rename(step.from, step.to))
-		c.lookedAt = time.Time{}
+		c.reloadedAt = time.Time{}
 		if shown, err := c.current(&tls.ClientHelloInfo{}); err != nil || shown.Leaf.DNSNames[0] != step.shown {
 			r.Errorf("after %s: %v, %v, want %s", step.to, shown.Leaf.DNSNames, err, step.shown)
 		}
 	}
-	r.must(files.signOwn([]string{"ended.example"}, -time.Hour))
-	c.lookedAt = time.Time{}
+	r.must(files.selfSign([]string{"ended.example"}, -time.Hour))
+	c.reloadedAt = time.Time{}
 	if shown, _ := c.current(nil); shown.Leaf.DNSNames[0] != "new.example" {
 		r.Error("a certificate that has ended takes the place of a good one")
 	}

@@ -36,10 +36,10 @@ type HTTPS struct {
 func OwnCertificate(dir string) string { return filepath.Join(dir, "gateway.crt") }
 
 const (
-	// ownLife is the longest that Apple's systems accept.
-	ownLife = 820 * 24 * time.Hour
-	// lookEvery is how often the files are read, as long as connections come.
-	lookEvery = time.Second
+	// selfSignedLife is the longest that Apple's systems accept.
+	selfSignedLife = 820 * 24 * time.Hour
+	// reloadEvery is how often the files are read, as long as connections come.
+	reloadEvery = time.Second
 )
 
 // certificates has the certificate that is in two files.
@@ -48,10 +48,10 @@ type certificates struct {
 	name              string // that people are told
 	log               hclog.Logger
 
-	mu       sync.Mutex
-	lookedAt time.Time        // guarded by mu
-	read     []byte           // guarded by mu: what the files had then
-	good     *tls.Certificate // guarded by mu: the last that they had
+	mu         sync.Mutex
+	reloadedAt time.Time        // guarded by mu
+	read       []byte           // guarded by mu: what the files had then
+	good       *tls.Certificate // guarded by mu: the last that they had
 }
 
 func (h *HTTPS) open(names []string, log hclog.Logger) (*certificates, error) {
@@ -65,7 +65,7 @@ func (h *HTTPS) open(names []string, log hclog.Logger) (*certificates, error) {
 	c.certFile, c.keyFile = OwnCertificate(h.Dir), filepath.Join(h.Dir, "gateway.key")
 	log.Info("shows a certificate that it has signed itself: browsers warn of it, and programs are given a copy of the file; cert and key name one of your own", "file", c.certFile)
 	if kept, err := tls.LoadX509KeyPair(c.certFile, c.keyFile); err != nil || !fits(kept.Leaf, names) {
-		if err := c.signOwn(names, ownLife); err != nil {
+		if err := c.selfSign(names, selfSignedLife); err != nil {
 			return nil, fmt.Errorf("a certificate for HTTPS: %w", err)
 		}
 	}
@@ -113,8 +113,8 @@ func (c *certificates) loadLocked() error {
 func (c *certificates) current(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(c.lookedAt) >= lookEvery {
-		c.lookedAt = time.Now()
+	if time.Since(c.reloadedAt) >= reloadEvery {
+		c.reloadedAt = time.Now()
 		before := c.good
 		if err := c.loadLocked(); err != nil {
 			c.log.Warn("goes on with the certificate of before", "error", err)
@@ -125,9 +125,9 @@ func (c *certificates) current(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return c.good, nil
 }
 
-// signOwn writes a certificate for names that can vouch for nothing else. After a crash in between
+// selfSign writes a certificate for names that can vouch for nothing else. After a crash in between
 // the files do not fit together, and the next start writes others.
-func (c *certificates) signOwn(names []string, life time.Duration) error {
+func (c *certificates) selfSign(names []string, life time.Duration) error {
 	key, _, err := auth.NewKey()
 	if err != nil {
 		return err

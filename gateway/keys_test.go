@@ -181,7 +181,7 @@ func testProxyKeys(r *rig) {
 	r.want(http.StatusUnauthorized, "GET", "/webhdfs/v1/?op=GETHOMEDIRECTORY&doas=2000", password(r.key(r.admin, client.KeyOptions{FirstUID: 2000, LastUID: 2999})))
 }
 
-func testWhoseKeys(r *rig) {
+func testKeyOwnership(r *rig) {
 	const carol, dave = 1700, 1701
 	ctx := r.Context()
 	home := r.on("home", auth.AllButRoot(), carol)
@@ -303,8 +303,8 @@ func testTokens(r *rig) {
 	}
 }
 
-// testEnds: whatever ends a key ends it at every door, and cuts its transfers.
-func testEnds(r *rig) {
+// testRevocation: whatever ends a key ends it at every door, and cuts its transfers.
+func testRevocation(r *rig) {
 	ctx := r.Context()
 	r.must(errors.Join(r.admin.WriteFile(ctx, "/large", nil, 0o644), r.admin.Truncate(ctx, "/large", 1<<30))) // more than sockets hold
 	for name, end := range map[string]func(key client.Proof) error{
@@ -353,7 +353,7 @@ func testEnds(r *rig) {
 func (r *rig) awaitTransfers(n int) {
 	r.Helper()
 	for never := time.After(2 * time.Minute); ; {
-		under, changed := r.g.lanes.Transfers()
+		under, changed := r.g.scheduler.Transfers()
 		if under == n {
 			return
 		}

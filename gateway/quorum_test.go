@@ -39,7 +39,7 @@ func TestSignInWithoutQuorum(t *testing.T) {
 		g, err := New(Config{Cluster: c, Listen: "127.0.0.1:0", URL: "http://localhost", Names: testNames()})
 		r.must(err)
 		go g.pages.Run(ctx)
-		go g.passes.keep(ctx, g.URL(), hclog.NewNullLogger())
+		go g.credentials.confirmLoop(ctx, g.URL(), hclog.NewNullLogger())
 		want := func(status int, method, path string, changes ...with) *httptest.ResponseRecorder {
 			t.Helper()
 			q, w := httptest.NewRequest(method, path, nil), httptest.NewRecorder()
@@ -61,7 +61,7 @@ func TestSignInWithoutQuorum(t *testing.T) {
 		expiring := signIn(r.key(root, client.KeyOptions{Life: 4 * time.Minute}))
 		want(http.StatusOK, "GET", "/webhdfs/v1/f?op=GETFILESTATUS", password(key))
 
-		time.Sleep(2 * passKept) // all tabs are closed
+		time.Sleep(2 * credentialTTL) // all tabs are closed
 		_, err = root.RemoveKey(ctx, removedKey.ID)
 		r.must(errors.Join(err, cluster.KillLeader(ctx)))
 		time.Sleep(3 * confirmEvery)

@@ -18,7 +18,7 @@ func TestRequests(t *testing.T) {
 	for name, test := range map[string]func(*rig){
 		"headers on every route": testHeadersOnEveryRoute,
 		"malformed parameters":   testMalformedParameters,
-		"an ended key says so":   testEndedKeySaysSo,
+		"an ended key says so":   testRevokedKeyError,
 		"compare and swap":       testCompareAndSwap,
 	} {
 		t.Run(name, func(t *testing.T) { test(r.in(t)) })
@@ -29,7 +29,7 @@ func TestRequests(t *testing.T) {
 func testHeadersOnEveryRoute(r *rig) {
 	r.must(r.admin.WriteFile(r.Context(), "/plain", []byte("0123456789"), 0o644))
 	for _, row := range r.g.routes {
-		if row.who == program { // Package webhdfs tests its operations.
+		if row.audience == program { // Package webhdfs tests its operations.
 			continue
 		}
 		path := strings.Replace(row.pattern, "*", "plain", 1)
@@ -67,7 +67,7 @@ func testMalformedParameters(r *rig) {
 }
 
 // An upload whose key was removed failed with an i/o timeout.
-func testEndedKeySaysSo(r *rig) {
+func testRevokedKeyError(r *rig) {
 	key := r.key(r.admin.As(client.Caller{UID: bob, GID: bob}), client.KeyOptions{})
 	signed, answers := r.signIn(keyForm(key)), make(chan answer)
 	method, address := write("/ended")

@@ -128,7 +128,7 @@ func (r *rig) key(by *client.Client, o client.KeyOptions) client.Proof {
 }
 
 // confirm does at once what a gateway does every few seconds.
-func (r *rig) confirm() { r.must(r.g.passes.confirm(r.Context(), r.g.URL())) }
+func (r *rig) confirm() { r.must(r.g.credentials.confirm(r.Context(), r.g.URL())) }
 
 // with changes a request.
 type with func(*http.Request)

@@ -15,12 +15,12 @@ import (
 	"dfs/gateway/webhdfs"
 )
 
-// who says to whom a route answers.
-type who int
+// audience says to whom a route answers.
+type audience int
 
 const (
-	// anybody gets what says nothing of the cluster, and what is itself a way to show a key.
-	anybody who = iota
+	// unauthenticated gets what says nothing of the cluster, and what is itself a way to show a key.
+	unauthenticated audience = iota
 	// signedIn is a browser with the cookie of a sign-in.
 	signedIn
 	// program shows a key or a token with each request. No website's request counts, and no cookie.
@@ -31,7 +31,7 @@ const (
 // is before it; the method "" for all, and GET for HEAD, too.
 type route struct {
 	method, pattern string
-	who             who
+	audience        audience
 	serve           http.HandlerFunc // for anybody; others go to their door
 }
 
@@ -47,12 +47,12 @@ func (row route) features() door.Features {
 // for the pages to call missing, to those who are signed in.
 func (g *Gateway) allRoutes() []route {
 	routes := []route{
-		{http.MethodGet, "/healthz", anybody, g.serveHealth},
-		{http.MethodGet, "/static/*", anybody, g.pages.Assets.ServeHTTP},
-		{http.MethodGet, "/in", anybody, g.serveSignInPage},
-		{http.MethodPost, "/in", anybody, g.serveSignIn},
-		{http.MethodPost, "/out", anybody, g.serveSignOut},
-		{http.MethodPost, "/token", anybody, g.serveToken},
+		{http.MethodGet, "/healthz", unauthenticated, g.serveHealth},
+		{http.MethodGet, "/static/*", unauthenticated, g.pages.Assets.ServeHTTP},
+		{http.MethodGet, "/in", unauthenticated, g.serveSignInPage},
+		{http.MethodPost, "/in", unauthenticated, g.serveSignIn},
+		{http.MethodPost, "/out", unauthenticated, g.serveSignOut},
+		{http.MethodPost, "/token", unauthenticated, g.serveToken},
 		{"", "/webhdfs/v1", program, nil},
 		{"", "/webhdfs/v1/*", program, nil},
 	}
@@ -70,17 +70,17 @@ func (g *Gateway) routeOf(r *http.Request) route {
 			return row
 		}
 	}
-	return route{who: signedIn}
+	return route{audience: signedIn}
 }
 
-// policy lets a page have the gateway's own files, and nothing else: no script or style in the
+// contentSecurityPolicy lets a page have the gateway's own files, and nothing else: no script or style in the
 // page itself.
-const policy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
+const contentSecurityPolicy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
 
 // serve answers a request.
 func (g *Gateway) serve(w *exchange, r *http.Request) {
 	h := w.Header()
-	h.Set("Content-Security-Policy", policy)
+	h.Set("Content-Security-Policy", contentSecurityPolicy)
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
@@ -91,46 +91,46 @@ func (g *Gateway) serve(w *exchange, r *http.Request) {
 	r.URL.RawQuery = door.EscapeSemicolons(r.URL.RawQuery) // for the pages, which use URL.Query
 
 	row := g.routeOf(r)
-	d, identify := door.Handler(g.pages), g.browserVisit
+	d, identify := door.Handler(g.pages), g.authenticateBrowser
 	w.op, w.path = row.pattern, r.URL.Path
-	if row.who == program {
-		d, identify = g.hadoop, g.programVisit
+	if row.audience == program {
+		d, identify = g.hadoop, g.authenticateProgram
 		w.op, w.path, w.dst = webhdfs.Describe(r)
 	}
 	w.op = cmp.Or(w.op, "unknown")
-	if g.fromWebsite(r, row.who) {
+	if g.isCrossSite(r, row.audience) {
 		d.Refuse(w, r, http.StatusForbidden, "this request comes from a website, and websites have no access to dfs")
 		return
 	}
-	if row.who != program { // Which headers WebHDFS obeys depends on the operation.
+	if row.audience != program { // Which headers WebHDFS obeys depends on the operation.
 		if _, err := door.ParseHeaders(r, row.features()); err != nil {
 			d.Refuse(w, r, door.Status(err), err.Error())
 			return
 		}
 	}
-	if row.who == anybody {
+	if row.audience == unauthenticated {
 		row.serve(w, r)
 		return
 	}
-	v, p, no := identify(r)
-	if no != nil {
-		no.headers(w, row.who)
-		d.Refuse(w, r, no.status, no.why)
+	v, cred, refused := identify(r)
+	if refused != nil {
+		refused.headers(w, row.audience)
+		d.Refuse(w, r, refused.status, refused.why)
 		return
 	}
-	g.noteVisit(w, v)
-	v.Base, v.Lanes = base, g.lanes
-	if p != nil {
-		defer g.passes.release(p)
+	g.recordPrincipal(w, v)
+	v.Base, v.Scheduler = base, g.scheduler
+	if cred != nil {
+		defer g.credentials.release(cred)
 		var over func()
-		r, over = cutBy(p.alive, w.ResponseWriter, r)
+		r, over = cancelWith(cred.alive, w.ResponseWriter, r)
 		defer over()
 	}
 	d.Serve(w, r, v)
 }
 
-// cutBy returns a request that is cut when alive ends. Its handler calls over before it returns.
-func cutBy(alive context.Context, w http.ResponseWriter, r *http.Request) (_ *http.Request, over func()) {
+// cancelWith returns a request that is cut when alive ends. Its handler calls over before it returns.
+func cancelWith(alive context.Context, w http.ResponseWriter, r *http.Request) (_ *http.Request, over func()) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	cut := make(chan struct{})
 	prevent := context.AfterFunc(alive, func() {
@@ -143,15 +143,15 @@ func cutBy(alive context.Context, w http.ResponseWriter, r *http.Request) (_ *ht
 		defer cancel(nil)
 		if !prevent() {
 			<-cut
-			lastOnConnection(w)
+			closeAfterResponse(w)
 		}
 	}
 }
 
-// lastOnConnection has the server close the connection behind an answer, also one that has begun. A
+// closeAfterResponse has the server close the connection behind an answer, also one that has begun. A
 // deadline that has passed ends the context of all further requests on it. Going beyond the limit
 // of a MaxBytesReader is the one way that net/http offers.
-func lastOnConnection(w http.ResponseWriter) {
+func closeAfterResponse(w http.ResponseWriter) {
 	_, _ = io.ReadAll(http.MaxBytesReader(w, io.NopCloser(strings.NewReader("x")), 0))
 }
 
@@ -179,9 +179,9 @@ func withoutPrefix(u *url.URL, prefix string) *url.URL {
 	return &cut
 }
 
-// fromWebsite reports whether a browser makes a request for somebody else's page, other than by
+// isCrossSite reports whether a browser makes a request for somebody else's page, other than by
 // following a link to one of ours. Browsers say so in headers that no page can set.
-func (g *Gateway) fromWebsite(r *http.Request, to who) bool {
+func (g *Gateway) isCrossSite(r *http.Request, to audience) bool {
 	site := r.Header.Get("Sec-Fetch-Site")
 	switch {
 	case to == program:
@@ -204,9 +204,9 @@ func (g *Gateway) serveHealth(w http.ResponseWriter, _ *http.Request) {
 
 // Transfers returns how many downloads and uploads are under way.
 func (g *Gateway) Transfers() int {
-	n, _ := g.lanes.Transfers()
+	n, _ := g.scheduler.Transfers()
 	return n
 }
 
 // Serving reports whether a master has answered of late.
-func (g *Gateway) Serving() bool { return g.passes.heard() }
+func (g *Gateway) Serving() bool { return g.credentials.masterAnswered() }

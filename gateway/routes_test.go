@@ -24,14 +24,14 @@ func TestWithCertificates(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, true)
 	for name, test := range map[string]func(*rig){
-		"who may":               testWhoMay,
+		"who may":               testRouteAccess,
 		"sign-in":               testSignIn,
 		"tokens":                testTokens,
 		"limits of keys":        testLimits,
 		"proxy keys":            testProxyKeys,
-		"whose keys":            testWhoseKeys,
+		"whose keys":            testKeyOwnership,
 		"only gateways":         testOnlyGateways,
-		"the end of a key":      testEnds,
+		"the end of a key":      testRevocation,
 		"no secret is kept":     testNoSecrets,
 		"behind a proxy":        testProxy,
 		"a new certificate":     testNewCertificate,
@@ -41,11 +41,11 @@ func TestWithCertificates(t *testing.T) {
 	}
 }
 
-// visitor is a way to make requests, and to whose routes it gets in.
-type visitor struct {
+// requester is a way to make requests, and to whose routes it gets in.
+type requester struct {
 	name    string
 	changes []with
-	gets    []who
+	gets    []audience
 }
 
 // crossSite is what a browser adds to a request of another site's form or script.
@@ -54,33 +54,33 @@ func crossSite() []with {
 }
 
 // tryEveryRoute makes a request for each row of the table as each visitor.
-func tryEveryRoute(r *rig, visitors []visitor) {
+func tryEveryRoute(r *rig, visitors []requester) {
 	for _, row := range append(r.g.allRoutes(), route{"GET", "/unknown", signedIn, nil}) {
-		if row.who == anybody {
+		if row.audience == unauthenticated {
 			continue
 		}
 		path := strings.TrimSuffix(row.pattern, "*")
 		method := row.method
-		if row.who == program {
+		if row.audience == program {
 			method, path = "GET", path+"?op=GETHOMEDIRECTORY"
 		}
 		for _, v := range visitors {
 			want := false
 			for _, w := range v.gets {
-				want = want || w == row.who
+				want = want || w == row.audience
 			}
 			a := r.ask(method, path, v.changes...)
 			if in := a.StatusCode != http.StatusUnauthorized && a.StatusCode != http.StatusForbidden; in != want {
 				r.Errorf("%s %s as %s: %d %.200s", method, path, v.name, a.StatusCode, a.text)
 			}
-			if a.Header.Get("Content-Security-Policy") != policy || a.Header.Get("Access-Control-Allow-Origin") != "" {
+			if a.Header.Get("Content-Security-Policy") != contentSecurityPolicy || a.Header.Get("Access-Control-Allow-Origin") != "" {
 				r.Errorf("%s %s as %s: headers %v", method, path, v.name, a.Header)
 			}
 		}
 	}
 }
 
-func testWhoMay(r *rig) {
+func testRouteAccess(r *rig) {
 	machine := r.on("who", auth.AllButRoot(), ann)
 	key := r.key(machine, client.KeyOptions{})
 	_, token, err := machine.MakeKeyToken(r.Context(), key.ID, time.Hour)
@@ -90,18 +90,18 @@ func testWhoMay(r *rig) {
 	signed := r.signIn(keyForm(key))
 	wrong := client.Proof{ID: key.ID, Secret: strings.Repeat("A", len(key.Secret))}
 	forged := func(value string) with { return cookie(&http.Cookie{Name: signed.Name, Value: value}) }
-	tryEveryRoute(r, []visitor{
+	tryEveryRoute(r, []requester{
 		{"nobody", nil, nil},
 		{"root by his word", []with{query("user.name=root")}, nil},
 		{"a wrong secret", []with{password(wrong), forged(wrong.ID + wrong.Secret)}, nil},
-		{"a key", []with{password(key)}, []who{program}},
-		{"a key as people type it", []with{password(client.Proof{ID: " " + strings.ToLower(key.ID), Secret: strings.ToLower(key.Secret) + "\r\n"})}, []who{program}},
+		{"a key", []with{password(key)}, []audience{program}},
+		{"a key as people type it", []with{password(client.Proof{ID: " " + strings.ToLower(key.ID), Secret: strings.ToLower(key.Secret) + "\r\n"})}, []audience{program}},
 		{"a key in the address", []with{query("delegation=" + key.ID + key.Secret), forged(key.ID + key.Secret)}, nil},
 		{"a key for another", []with{password(key), query("doAs=bob")}, nil},
-		{"a token", []with{query("delegation=" + token)}, []who{program}},
-		{"a bearer", []with{header("Authorization", "Bearer "+token), query("user.name=root")}, []who{program}},
+		{"a token", []with{query("delegation=" + token)}, []audience{program}},
+		{"a bearer", []with{header("Authorization", "Bearer "+token), query("user.name=root")}, []audience{program}},
 		{"a link", []with{query("delegation=" + code), forged(code)}, nil},
-		{"a browser", []with{cookie(signed), header("Sec-Fetch-Site", "same-origin")}, []who{signedIn}},
+		{"a browser", []with{cookie(signed), header("Sec-Fetch-Site", "same-origin")}, []audience{signedIn}},
 		{"a website", append(crossSite(), cookie(signed), password(key)), nil},
 		{"a neighbouring website", []with{header("Sec-Fetch-Site", "same-site"), cookie(signed), password(key)}, nil},
 	})
@@ -114,7 +114,7 @@ func testWhoMay(r *rig) {
 		if !strings.Contains(string(manual), "`"+row.pattern+"`") {
 			r.Errorf("%s is not in the table of docs/gateway.md", row.pattern)
 		}
-		if row.who == anybody {
+		if row.audience == unauthenticated {
 			open = append(open, row.method+" "+row.pattern)
 			if a := r.ask(row.method, row.pattern); strings.Contains(a.text, r.cluster.Masters()[0]) || strings.Contains(a.text, "chunkserver") {
 				r.Errorf("%s tells of the cluster: %s", row.pattern, a.text)
@@ -135,16 +135,16 @@ func TestWithoutCertificates(t *testing.T) {
 	r := newRig(t, false)
 	key := r.key(r.admin.As(client.Caller{UID: bob, GID: bob}), client.KeyOptions{})
 	root := query("user.name=root")
-	tryEveryRoute(r, []visitor{
-		{"a program", []with{root}, []who{program, signedIn}},
-		{"a program that calls it localhost", []with{root, host("LOCALHOST:7480")}, []who{program, signedIn}},
+	tryEveryRoute(r, []requester{
+		{"a program", []with{root}, []audience{program, signedIn}},
+		{"a program that calls it localhost", []with{root, host("LOCALHOST:7480")}, []audience{program, signedIn}},
 		{"a website", append(crossSite(), root), nil},
 		{"a website on another port", []with{root, header("Sec-Fetch-Site", "same-site")}, nil},
 		{"a website whose name leads here", []with{root, host("elsewhere.example"), header("Sec-Fetch-Site", "same-origin")}, nil},
 		{"the same in an old browser", []with{root, host("127.0.0.1.elsewhere.example")}, nil},
 		{"a website that spells loopback oddly", []with{root, host("[::ffff:127.0.0.1]:7480")}, nil},
 		{"somebody through a proxy", []with{root, header("X-Forwarded-For", "192.0.2.1")}, nil},
-		{"a key through a proxy", []with{password(key), header("X-Forwarded-For", "192.0.2.1")}, []who{program}},
+		{"a key through a proxy", []with{password(key), header("X-Forwarded-For", "192.0.2.1")}, []audience{program}},
 	})
 	r.must(r.admin.WriteFile(r.Context(), "/crew", []byte("x"), 0o640))
 	r.must(r.admin.Chown(r.Context(), "/crew", 0, crew))
@@ -157,7 +157,7 @@ func TestWithoutCertificates(t *testing.T) {
 		t.Error("user.name counts beside a key, or from an old browser")
 	}
 	r.serve(Config{Cluster: r.admin, URL: "https://dfs.example"})
-	tryEveryRoute(r, []visitor{{"somebody through a proxy that adds nothing", []with{root}, nil}})
+	tryEveryRoute(r, []requester{{"somebody through a proxy that adds nothing", []with{root}, nil}})
 
 	for _, cfg := range []Config{{Listen: ":0", HTTPS: &HTTPS{}}, {Listen: "7480"}, {Listen: "localhost:0", URL: "http://dfs.example"}, {Listen: "localhost:0", URL: "dfs.example"}} {
 		cfg.Cluster = r.admin
@@ -222,13 +222,13 @@ func testProxy(r *rig) {
 	}
 }
 
-// TestRequestAfterOneThatWasCut: a proxy sends the requests of all users through the same
+// TestRequestAfterAbortedRequest: a proxy sends the requests of all users through the same
 // connections.
-func TestRequestAfterOneThatWasCut(t *testing.T) {
+func TestRequestAfterAbortedRequest(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/cut" {
 			alive, end := context.WithCancel(t.Context())
-			_, over := cutBy(alive, w, r)
+			_, over := cancelWith(alive, w, r)
 			defer over()
 			end()
 			<-r.Context().Done() // the server has seen the deadline

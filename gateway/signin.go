@@ -53,47 +53,47 @@ func (g *Gateway) serveSignIn(w http.ResponseWriter, r *http.Request) {
 	if link != "" {
 		proof = client.TokenProof(link[strings.LastIndexByte(link, '#')+1:])
 	}
-	key, no := g.passes.check(r.Context(), proof)
-	g.noteProof(r, proof, key, no)
+	key, refused := g.credentials.check(r.Context(), proof)
+	g.recordProof(r, proof, key, refused)
 	switch {
-	case no != nil:
+	case refused != nil:
 	case key.Proxy():
-		no = proxyInBrowser()
+		refused = proxyInBrowser()
 	case link != "":
-		no = g.otherUser(r, key)
+		refused = g.checkSameUser(r, key)
 	}
 	var token string
-	if no == nil {
-		key, token, no = g.makeToken(r.Context(), proof, signInName, signInLife)
+	if refused == nil {
+		key, token, refused = g.makeToken(r.Context(), proof, signInName, signInLife)
 	}
-	if no != nil {
-		if link != "" && no.status == http.StatusUnauthorized && !strings.Contains(no.why, "gateway") {
-			no.why = "this link was used, or is older than a minute; 'dfs web' makes another"
+	if refused != nil {
+		if link != "" && refused.status == http.StatusUnauthorized && !strings.Contains(refused.why, "gateway") {
+			refused.why = "this link was used, or is older than a minute; 'dfs web' makes another"
 		}
-		g.pages.SignIn(w, r, base, no.status, strings.ToUpper(no.why[:1])+no.why[1:]+".")
+		g.pages.SignIn(w, r, base, refused.status, strings.ToUpper(refused.why[:1])+refused.why[1:]+".")
 		return
 	}
 	c := g.cookie(r)
 	c.Value, c.MaxAge = token, int(key.Left.Seconds()) // and no date: the browser's clock may be wrong
 	http.SetCookie(w, c)
-	seeOther(w, base.Path+ownPath(r.PostForm.Get("next")))
+	seeOther(w, base.Path+localPath(r.PostForm.Get("next")))
 }
 
-// otherUser refuses a link in a browser that is signed in as somebody else: any website can send a
+// checkSameUser refuses a link in a browser that is signed in as somebody else: any website can send a
 // browser to a link, and what it then uploads would go to the link's maker.
-func (g *Gateway) otherUser(r *http.Request, link client.Key) *refusal {
+func (g *Gateway) checkSameUser(r *http.Request, link client.Key) *refusal {
 	shown, err := r.Cookie(g.cookie(r).Name)
 	if err != nil {
 		return nil
 	}
-	if now, no := g.passes.check(r.Context(), client.TokenProof(shown.Value)); no == nil && now.UID != link.UID {
+	if now, refused := g.credentials.check(r.Context(), client.TokenProof(shown.Value)); refused == nil && now.UID != link.UID {
 		return &refusal{http.StatusConflict, fmt.Sprintf("this link is for %s, and you are signed in as %s: sign out first", g.cfg.Names.User(link.UID), g.cfg.Names.User(now.UID))}
 	}
 	return nil
 }
 
-// ownPath returns where a browser is to go on to, if that is a path on this host, and else "/".
-func ownPath(next string) string {
+// localPath returns where a browser is to go on to, if that is a path on this host, and else "/".
+func localPath(next string) string {
 	if !strings.HasPrefix(next, "/") || strings.HasPrefix(next, "//") || strings.ContainsFunc(next, func(r rune) bool { return r == '\\' || r > unicode.MaxASCII || r <= ' ' }) {
 		return "/"
 	}
@@ -112,13 +112,13 @@ func (g *Gateway) serveSignOut(w http.ResponseWriter, r *http.Request) {
 	http.SetCookie(w, c)
 	if shown, err := r.Cookie(c.Name); err == nil {
 		token := client.TokenProof(shown.Value)
-		_, no := g.passes.check(r.Context(), token) // a stranger gets no further
-		if no == nil {
+		_, refused := g.credentials.check(r.Context(), token) // a stranger gets no further
+		if refused == nil {
 			err = g.removeToken(r.Context(), token)
 		} else {
-			g.passes.forget(token) // a copy of the cookie must not keep the last report
+			g.credentials.forget(token) // a copy of the cookie must not keep the last report
 		}
-		if door.Away(err) || no != nil && no.status == http.StatusServiceUnavailable {
+		if door.IsUnavailable(err) || refused != nil && refused.status == http.StatusServiceUnavailable {
 			g.pages.SignIn(w, r, g.baseOf(r), http.StatusServiceUnavailable,
 				"This browser has forgotten its sign-in, but no master could be told. A copy of it counts for up to 12 hours: 'dfs key list --tokens' shows it, and 'dfs key remove' ends it.")
 			return

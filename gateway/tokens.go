@@ -16,13 +16,13 @@ import (
 
 const (
 	tokenLife = 7 * 24 * time.Hour // the longest in HDFS
-	// bearerSaid is what /token says of the life of a token, at most. Hadoop asks for the next one
+	// maxExpiresIn is what /token says of the life of a token, at most. Hadoop asks for the next one
 	// only half a minute before that is over, and its streams end with the token they began with.
-	bearerSaid = time.Hour
+	maxExpiresIn = time.Hour
 )
 
 func (g *Gateway) makeToken(ctx context.Context, of client.Proof, name string, life time.Duration) (client.Key, string, *refusal) {
-	ctx, cancel := door.Quick(ctx)
+	ctx, cancel := door.WithMasterTimeout(ctx)
 	defer cancel()
 	key, token, err := g.cfg.Cluster.Gateway().MakeToken(ctx, of, name, life)
 	if err != nil {
@@ -32,10 +32,10 @@ func (g *Gateway) makeToken(ctx context.Context, of client.Proof, name string, l
 }
 
 func (g *Gateway) removeToken(ctx context.Context, token client.Proof) error {
-	ctx, cancel := door.Quick(ctx)
+	ctx, cancel := door.WithMasterTimeout(ctx)
 	defer cancel()
 	err := g.cfg.Cluster.Gateway().RemoveToken(ctx, token)
-	g.passes.forget(token)
+	g.credentials.forget(token)
 	return err
 }
 
@@ -72,9 +72,9 @@ func (t tokens) Cancel(ctx context.Context, token string) error {
 // bearer is a token of /token. All who show a key get the same one while more than half of its life
 // is left: the thousand workers of a job do not leave a thousand records.
 type bearer struct {
-	token   string
-	endsAt  time.Time
-	halfWay time.Time
+	token     string
+	expiresAt time.Time
+	halfWay   time.Time
 }
 
 // serveToken gives a token for a key, as the client credentials grant of OAuth 2 has it (RFC 6749
@@ -103,37 +103,37 @@ func (g *Gateway) serveToken(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		id, secret = r.PostForm.Get("client_id"), r.PostForm.Get("client_secret")
 	}
-	b, no := g.bearerOf(r, client.KeyProof(id, secret))
-	if no == nil {
-		answer(http.StatusOK, map[string]any{"access_token": b.token, "token_type": "Bearer", "expires_in": int(min(time.Until(b.endsAt), bearerSaid).Seconds())})
+	b, refused := g.bearerOf(r, client.KeyProof(id, secret))
+	if refused == nil {
+		answer(http.StatusOK, map[string]any{"access_token": b.token, "token_type": "Bearer", "expires_in": int(min(time.Until(b.expiresAt), maxExpiresIn).Seconds())})
 		return
 	}
-	no.headers(w, program)
-	if no.status == http.StatusServiceUnavailable {
-		fail(no.status, "temporarily_unavailable", no.why)
+	refused.headers(w, program)
+	if refused.status == http.StatusServiceUnavailable {
+		fail(refused.status, "temporarily_unavailable", refused.why)
 	} else {
-		fail(no.status, "invalid_client", no.why)
+		fail(refused.status, "invalid_client", refused.why)
 	}
 }
 
 func (g *Gateway) bearerOf(r *http.Request, proof client.Proof) (bearer, *refusal) {
-	p, no := g.passOf(r, proof, client.KindKey)
-	if no != nil {
-		return bearer{}, no
+	cred, refused := g.credentialOf(r, proof, client.KindKey)
+	if refused != nil {
+		return bearer{}, refused
 	}
-	defer g.passes.release(p)
-	ctx, cancel := door.Quick(r.Context()) // now, for those before it take no longer
+	defer g.credentials.release(cred)
+	ctx, cancel := door.WithMasterTimeout(r.Context()) // now, for those before it take no longer
 	defer cancel()
-	p.bearerMu.Lock()
-	defer p.bearerMu.Unlock()
-	if time.Now().Before(p.bearer.halfWay) {
-		if _, no := g.passes.check(ctx, client.TokenProof(p.bearer.token)); no == nil || no.status != http.StatusUnauthorized {
-			return p.bearer, no
+	cred.bearerMu.Lock()
+	defer cred.bearerMu.Unlock()
+	if time.Now().Before(cred.bearer.halfWay) {
+		if _, refused := g.credentials.check(ctx, client.TokenProof(cred.bearer.token)); refused == nil || refused.status != http.StatusUnauthorized {
+			return cred.bearer, refused
 		}
 	}
 	asked := time.Now()
-	key, token, no := g.makeToken(ctx, proof, "oauth2", tokenLife)
-	p.bearer = bearer{token, asked.Add(key.Left), asked.Add(key.Left / 2)}
-	g.passes.keepUntil(p, p.bearer.halfWay)
-	return p.bearer, no
+	key, token, refused := g.makeToken(ctx, proof, "oauth2", tokenLife)
+	cred.bearer = bearer{token, asked.Add(key.Left), asked.Add(key.Left / 2)}
+	g.credentials.keepUntil(cred, cred.bearer.halfWay)
+	return cred.bearer, refused
 }

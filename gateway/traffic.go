@@ -132,7 +132,7 @@ func (g *Gateway) sampleTraffic(ctx context.Context) {
 
 // load returns what the Activity page shows of this gateway.
 func (g *Gateway) load() door.Load {
-	counts := g.lanes.Counts()
+	counts := g.scheduler.Counts()
 	g.traffic.mu.Lock()
 	defer g.traffic.mu.Unlock()
 	return door.Load{TransferCounts: counts, Users: g.traffic.rates}
@@ -170,7 +170,7 @@ type Metrics struct {
 
 // Metrics returns the present values. The lists are in no order.
 func (g *Gateway) Metrics() Metrics {
-	counts, t := g.lanes.Counts(), g.traffic
+	counts, t := g.scheduler.Counts(), g.traffic
 	m := Metrics{FailedSignIns: g.signIns.count(), IdleTransfers: counts.Idle, WaitingRequests: counts.Waiting}
 	t.mu.Lock()
 	defer t.mu.Unlock()

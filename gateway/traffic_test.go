@@ -121,7 +121,7 @@ func TestAccessLogDropsLines(t *testing.T) {
 
 func TestLoadByUser(t *testing.T) {
 	now := time.Now()
-	g := &Gateway{traffic: newTraffic(now), lanes: door.NewLanes()}
+	g := &Gateway{traffic: newTraffic(now), scheduler: door.NewScheduler()}
 	stream := g.traffic.charge("ann", "K")
 	for i := range 2 * maxAccounts {
 		g.traffic.finish(&exchange{account: g.traffic.charge("bob", fmt.Sprint(i))}, 0)

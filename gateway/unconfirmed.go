@@ -14,28 +14,28 @@ import (
 
 // keepSignIn keeps the pass of a browser after its last request. The rounds of confirm go on asking
 // about it, so the gateway knows at the start of an outage whether the sign-in has ended.
-func (ps *passes) keepSignIn(p *pass) {
-	left := min(p.endsAt.Sub(ps.clock.Now()), signInLife)
-	ps.keepUntil(p, time.Now().Add(left+passKept)) // an open tab is told that it has expired
+func (cache *credentialCache) keepSignIn(cred *credential) {
+	left := min(cred.expiresAt.Sub(cache.clock.Now()), signInLife)
+	cache.keepUntil(cred, time.Now().Add(left+credentialTTL)) // an open tab is told that it has expired
 }
 
-// unconfirmedVisit returns the visit of a sign-in that cannot be confirmed because no leader
+// unconfirmedPrincipal returns the visit of a sign-in that cannot be confirmed because no leader
 // answers, or the refusal of one that has expired since. Both are nil in any other case.
-func (ps *passes) unconfirmedVisit(proof client.Proof) (*door.Visit, *refusal) {
-	if !ps.away.Load() {
+func (cache *credentialCache) unconfirmedPrincipal(proof client.Proof) (*door.Principal, *refusal) {
+	if !cache.masterDown.Load() {
 		return nil, nil
 	}
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	p := ps.all[hashOf(proof)]
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	cred := cache.all[hashOf(proof)]
 	switch {
-	case p == nil || p.key.Kind != client.KindToken || p.key.Proxy():
+	case cred == nil || cred.key.Kind != client.KindToken || cred.key.Proxy():
 		return nil, nil
-	case !ps.clock.Now().Before(p.endsAt):
-		return nil, unknown("the sign-in has expired")
+	case !cache.clock.Now().Before(cred.expiresAt):
+		return nil, unauthorized("the sign-in has expired")
 	}
-	k := p.key
-	return &door.Visit{
+	k := cred.key
+	return &door.Principal{
 		Unconfirmed: true, User: client.Caller{UID: k.UID, GID: k.GID}, Key: cmp.Or(k.Of, k.ID), Path: cmp.Or(k.Path, "/"), ReadOnly: k.ReadOnly,
 	}, nil
 }

@@ -15,14 +15,14 @@ import (
 // Read gives n bytes of a file from off on to each, in order, as a transfer of the request that w
 // answers. It cuts them only at multiples of 32 KiB in the file, and each must not keep them.
 // ErrOverloaded: the transfer has got no place.
-func (v *Visit) Read(ctx context.Context, w http.ResponseWriter, f *client.File, off, n int64, each func([]byte) error) error {
-	l, err := v.Lanes.enter(ctx, v.User.UID, n)
+func (v *Principal) Read(ctx context.Context, w http.ResponseWriter, f *client.File, off, n int64, each func([]byte) error) error {
+	l, err := v.Scheduler.enter(ctx, v.User.UID, n)
 	if err != nil {
 		return err
 	}
 	defer l.leave()
 	d := &download{
-		lane: l, off: off, end: off + n, goOn: func(ctx context.Context) error { return v.goOn(ctx, w, false) },
+		transfer: l, off: off, end: off + n, proceed: func(ctx context.Context) error { return v.continueTransfer(ctx, w, false) },
 		read: func(ctx context.Context, p []byte, at int64) error { return readPiece(ctx, f, p, at, at == off) },
 	}
 	return d.run(ctx, each)
@@ -32,7 +32,7 @@ func (v *Visit) Read(ctx context.Context, w http.ResponseWriter, f *client.File,
 func readPiece(ctx context.Context, f *client.File, p []byte, off int64, first bool) error {
 	if first {
 		var cancel context.CancelFunc
-		ctx, cancel = Quick(ctx)
+		ctx, cancel = WithMasterTimeout(ctx)
 		defer cancel()
 	}
 	n, err := f.WithContext(ctx).ReadAt(p, off)
@@ -48,9 +48,9 @@ func readPiece(ctx context.Context, f *client.File, p []byte, off int64, first b
 // download is the state of one Read. While the client is being served, it belongs to the timer that
 // notices an idle connection.
 type download struct {
-	*lane
-	read func(ctx context.Context, p []byte, off int64) error
-	goOn func(context.Context) error
+	*transfer
+	read    func(ctx context.Context, p []byte, off int64) error
+	proceed func(context.Context) error
 
 	off, end int64      // in the file: the bytes that the client has yet to get
 	ahead    []*fetched // consecutive pieces, of which the first contains off
@@ -71,7 +71,7 @@ func (d *download) run(ctx context.Context, each func([]byte) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	dropped := make(chan struct{}, 1)
-	idle := time.AfterFunc(stalled, func() {
+	idle := time.AfterFunc(stallTimeout, func() {
 		d.fetches.Wait()
 		d.ahead = nil
 		d.idle()
@@ -104,20 +104,20 @@ func (d *download) run(ctx context.Context, each func([]byte) error) error {
 // next returns the bytes that the client gets next.
 func (d *download) next(ctx context.Context) ([]byte, error) {
 	if len(d.ahead) == 0 {
-		if err := d.keepPlace(ctx); err != nil {
+		if err := d.ensureSlot(ctx); err != nil {
 			return nil, err
 		}
 		d.fetch(ctx, d.off)
 	}
 	t := d.ahead[0]
 	if d.off == t.from {
-		for len(d.ahead) < piecesOfUser && d.ahead[len(d.ahead)-1].to < d.end && d.widen() {
+		for len(d.ahead) < maxPiecesPerUser && d.ahead[len(d.ahead)-1].to < d.end && d.tryPipeline() {
 			d.fetch(ctx, d.ahead[len(d.ahead)-1].to)
 		}
 		if <-t.done; t.err != nil {
 			return nil, t.err
 		}
-		if err := d.goOn(ctx); err != nil {
+		if err := d.proceed(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -135,6 +135,6 @@ func (d *download) fetch(ctx context.Context, from int64) {
 	d.ahead = append(d.ahead, t)
 	d.fetches.Go(func() {
 		defer close(t.done)
-		t.err = d.atCluster(ctx, func() error { return d.read(ctx, t.buf[:t.to-t.from], t.from) })
+		t.err = d.doIO(ctx, func() error { return d.read(ctx, t.buf[:t.to-t.from], t.from) })
 	})
 }

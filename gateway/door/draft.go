@@ -13,8 +13,8 @@ import (
 // Modes are the permission bits of something new, with and without the umask.
 type Modes struct{ Masked, Unmasked fs.FileMode }
 
-// Usual returns what the usual umask makes of some bits.
-func Usual(all fs.FileMode) Modes { return Modes{all &^ 0o022, all} }
+// DefaultModes returns what the usual umask makes of some bits.
+func DefaultModes(all fs.FileMode) Modes { return Modes{all &^ 0o022, all} }
 
 // In returns the bits that count in a directory: a default ACL takes the place of the umask.
 func (m Modes) In(dir *client.FileInfo) fs.FileMode {
@@ -33,7 +33,7 @@ type Draft struct {
 	Layout client.CreateOptions
 	// Replace lets it take the place of a file, and KeepRights gives it the group, bits and ACL of
 	// that one.
-	Replace, KeepRights bool
+	Replace, KeepPermissions bool
 	// If must hold at the moment when the file gets its name.
 	If Conditions
 
@@ -50,10 +50,10 @@ func (d *Draft) inDir(ctx context.Context) context.Context {
 	return client.Below(ctx, d.dirPath, d.dir.Dir())
 }
 
-// InTheWay returns the file that has the name and is to be replaced; nil: there is none. ErrIsDir:
+// Existing returns the file that has the name and is to be replaced; nil: there is none. ErrIsDir:
 // a directory has it. ErrExist: a file has it, and is to stay. It also evaluates If, so that the
 // door can refuse a request before it reads the body.
-func (d *Draft) InTheWay(ctx context.Context) (*client.FileInfo, error) {
+func (d *Draft) Existing(ctx context.Context) (*client.FileInfo, error) {
 	old, err := d.FS.Peek(d.inDir(ctx), d.Path, true)
 	if err != nil && !errors.Is(err, client.ErrNotExist) {
 		return nil, err
@@ -93,18 +93,18 @@ func (d *Draft) Publish(ctx context.Context) error {
 	if d.If.Any() {
 		return d.If.Commit(d.inDir(ctx), d.FS, d.Path, func(b *client.Batch, old *client.FileInfo) error {
 			b.Publish(d.file, d.Path)
-			if err := d.mayReplace(old); err != nil || !d.KeepRights {
+			if err := d.mayReplace(old); err != nil || !d.KeepPermissions {
 				return err
 			}
-			return d.keepRights(ctx, old)
+			return d.copyPermissions(ctx, old)
 		})
 	}
 	var b client.Batch
 	if !d.Replace {
 		b.If(client.Absent(d.Path))
-	} else if d.KeepRights {
-		old, err := d.InTheWay(ctx)
-		if err = cmp.Or(err, d.keepRights(ctx, old)); err != nil {
+	} else if d.KeepPermissions {
+		old, err := d.Existing(ctx)
+		if err = cmp.Or(err, d.copyPermissions(ctx, old)); err != nil {
 			return err
 		}
 	}
@@ -116,23 +116,23 @@ func (d *Draft) Publish(ctx context.Context) error {
 	return err
 }
 
-// keepRights gives the file the group, bits and ACL of the one that it replaces, if there is one.
-func (d *Draft) keepRights(ctx context.Context, old *client.FileInfo) error {
+// copyPermissions gives the file the group, bits and ACL of the one that it replaces, if there is one.
+func (d *Draft) copyPermissions(ctx context.Context, old *client.FileInfo) error {
 	if old == nil || old.Mode()&fs.ModeSymlink != 0 {
 		return nil
 	}
 	entries := old.Attr.ACLEntries()
 	if err := d.file.SetGroup(ctx, old.Attr.GID); errors.Is(err, fs.ErrPermission) {
-		forAnotherGroup(entries)
+		restrictForNewGroup(entries)
 	} else if err != nil {
 		return err
 	}
 	return d.file.SetACL(ctx, entries)
 }
 
-// forAnotherGroup narrows an ACL for a file that changes its group. Anybody may be in the new one,
+// restrictForNewGroup narrows an ACL for a file that changes its group. Anybody may be in the new one,
 // and those of the old one become others: both get what all groups and the others have had.
-func forAnotherGroup(entries []client.ACLEntry) {
+func restrictForNewGroup(entries []client.ACLEntry) {
 	least := client.ACLPerm(7)
 	for _, e := range entries {
 		if e.Tag != client.ACLOwner && e.Tag != client.ACLUser {

@@ -32,7 +32,7 @@ type Headers struct {
 // ParseHeaders reads the headers that change the meaning of a request. Every route calls it with
 // the features that it obeys, so that no route ignores such a header. It returns ErrHeader for one
 // that is malformed or not among the features, and ErrEncoding for an encoded body.
-func ParseHeaders(r *http.Request, obeyed Features) (h Headers, err error) {
+func ParseHeaders(r *http.Request, supported Features) (h Headers, err error) {
 	if coding := joined(r.Header, "Content-Encoding"); coding != "" && !strings.EqualFold(coding, "identity") {
 		return h, ErrEncoding
 	}
@@ -63,9 +63,9 @@ func ParseHeaders(r *http.Request, obeyed Features) (h Headers, err error) {
 		value := joined(r.Header, name)
 		revalidates := name == "If-Modified-Since" || name == "If-None-Match" && value != "*"
 		switch {
-		case obeyed&known.feature == 0 && reads && revalidates:
+		case supported&known.feature == 0 && reads && revalidates:
 			continue // A response without validators is never current, so the full one is correct.
-		case obeyed&known.feature == 0, name == "If-Modified-Since" && !reads:
+		case supported&known.feature == 0, name == "If-Modified-Since" && !reads:
 			return h, fmt.Errorf("%w: this operation does not support %s", ErrHeader, name)
 		case value == "":
 			return h, fmt.Errorf("%w: %s is empty", ErrHeader, name)

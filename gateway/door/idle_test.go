@@ -15,36 +15,36 @@ import (
 	"dfs/internal/bubble"
 )
 
-func wantEmpty(t *testing.T, lanes *Lanes) {
+func wantEmpty(t *testing.T, scheduler *Scheduler) {
 	t.Helper()
-	for _, c := range []*class{&lanes.small, &lanes.streams} {
-		if c.open+c.places+c.wide+c.direct+len(c.users)+len(c.resuming)+len(c.arriving) != 0 {
+	for _, c := range []*class{&scheduler.small, &scheduler.streams} {
+		if c.open+c.slots+c.pipelined+c.direct+len(c.users)+len(c.resuming)+len(c.arriving) != 0 {
 			t.Errorf("left over: %+v", *c)
 		}
 	}
 }
 
-func wantCounts(t *testing.T, lanes *Lanes, want TransferCounts) {
+func wantCounts(t *testing.T, scheduler *Scheduler, want TransferCounts) {
 	t.Helper()
 	synctest.Wait()
-	if got := lanes.Counts(); got != want {
+	if got := scheduler.Counts(); got != want {
 		t.Errorf("the transfers are %+v, want %+v", got, want)
 	}
 }
 
-// fewPlaces returns lanes in which a user's streams have the smallest possible number of places.
-func fewPlaces() *Lanes {
-	lanes := NewLanes()
-	lanes.streams.userPlaces = fewTransfers
-	return lanes
+// fewSlots returns lanes in which a user's streams have the smallest possible number of places.
+func fewSlots() *Scheduler {
+	scheduler := NewScheduler()
+	scheduler.streams.userSlots = guaranteedSlots
+	return scheduler
 }
 
 // occupy takes n places for streams of user 1 that never become idle.
-func occupy(t *testing.T, lanes *Lanes, n int) (leave func()) {
+func occupy(t *testing.T, scheduler *Scheduler, n int) (leave func()) {
 	t.Helper()
-	var all []*lane
+	var all []*transfer
 	for range n {
-		l, err := lanes.enter(t.Context(), 1, -1)
+		l, err := scheduler.enter(t.Context(), 1, -1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,31 +60,31 @@ func occupy(t *testing.T, lanes *Lanes, n int) (leave func()) {
 // A user's 257th transfer waited without a limit, even if it was a read of three bytes.
 func TestWaitingIsBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		lanes, began := NewLanes(), time.Now()
-		leave := occupy(t, lanes, userTransfers)
-		for range piecesOfUser { // The streams also have all of the user's turns at the cluster.
-			lanes.streams.users[1].atCluster <- struct{}{}
+		scheduler, began := NewScheduler(), time.Now()
+		leave := occupy(t, scheduler, userStreamSlots)
+		for range maxPiecesPerUser { // The streams also have all of the user's turns at the cluster.
+			scheduler.streams.users[1].inFlight <- struct{}{}
 		}
 		var waiters sync.WaitGroup
-		for range userOpen - userTransfers {
+		for range maxOpenPerUser - userStreamSlots {
 			waiters.Go(func() {
-				if _, err := lanes.enter(t.Context(), 1, pieceBytes+1); !errors.Is(err, ErrOverloaded) || time.Since(began) != 8*time.Second {
+				if _, err := scheduler.enter(t.Context(), 1, pieceBytes+1); !errors.Is(err, ErrOverloaded) || time.Since(began) != 8*time.Second {
 					t.Errorf("after %v: %v", time.Since(began), err)
 				}
 			})
 		}
-		wantCounts(t, lanes, TransferCounts{Active: userTransfers, Waiting: userOpen - userTransfers})
-		if _, err := lanes.enter(t.Context(), 1, -1); !errors.Is(err, ErrOverloaded) {
+		wantCounts(t, scheduler, TransferCounts{Active: userStreamSlots, Waiting: maxOpenPerUser - userStreamSlots})
+		if _, err := scheduler.enter(t.Context(), 1, -1); !errors.Is(err, ErrOverloaded) {
 			t.Errorf("one stream too many: %v", err)
 		}
-		small, err := lanes.enter(t.Context(), 1, pieceBytes)
-		if err != nil || small.atCluster(t.Context(), func() error { return nil }) != nil || time.Since(began) != 0 {
+		small, err := scheduler.enter(t.Context(), 1, pieceBytes)
+		if err != nil || small.doIO(t.Context(), func() error { return nil }) != nil || time.Since(began) != 0 {
 			t.Fatalf("a small transfer has waited %v: %v", time.Since(began), err)
 		}
 		small.leave()
 		waiters.Wait()
 		leave()
-		wantEmpty(t, lanes)
+		wantEmpty(t, scheduler)
 	})
 }
 
@@ -96,12 +96,12 @@ func content(n int) []byte {
 }
 
 // newDownload returns a download by user 1 that adds the bytes that it fetches to a counter.
-func newDownload(t *testing.T, lanes *Lanes, file []byte, off int64, fetched *atomic.Int64) *download {
-	l, err := lanes.enter(t.Context(), 1, -1)
+func newDownload(t *testing.T, scheduler *Scheduler, file []byte, off int64, fetched *atomic.Int64) *download {
+	l, err := scheduler.enter(t.Context(), 1, -1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &download{lane: l, off: off, end: int64(len(file)), goOn: context.Cause, read: func(_ context.Context, p []byte, off int64) error {
+	return &download{transfer: l, off: off, end: int64(len(file)), proceed: context.Cause, read: func(_ context.Context, p []byte, off int64) error {
 		fetched.Add(int64(copy(p, file[off:])))
 		return nil
 	}}
@@ -109,15 +109,15 @@ func newDownload(t *testing.T, lanes *Lanes, file []byte, off int64, fetched *at
 
 // eachMode runs a test with transfers that hand their pieces to the connection, and with transfers
 // that copy through a relay buffer.
-func eachMode(t *testing.T, test func(t *testing.T, lanes *Lanes, direct bool)) {
-	for name, taken := range map[string]int{"direct": 0, "relayed": directLanes} {
+func eachMode(t *testing.T, test func(t *testing.T, scheduler *Scheduler, direct bool)) {
+	for name, taken := range map[string]int{"direct": 0, "relayed": maxDirect} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				lanes := fewPlaces()
-				lanes.streams.direct += taken
-				test(t, lanes, taken == 0)
-				lanes.streams.direct -= taken
-				wantEmpty(t, lanes)
+				scheduler := fewSlots()
+				scheduler.streams.direct += taken
+				test(t, scheduler, taken == 0)
+				scheduler.streams.direct -= taken
+				wantEmpty(t, scheduler)
 			})
 		})
 	}
@@ -126,8 +126,8 @@ func eachMode(t *testing.T, test func(t *testing.T, lanes *Lanes, direct bool)) 
 func TestIdleDownload(t *testing.T) {
 	const off = 70001
 	file := content(3*pieceBytes + 5)
-	eachMode(t, func(t *testing.T, lanes *Lanes, direct bool) {
-		d := newDownload(t, lanes, file, off, new(atomic.Int64))
+	eachMode(t, func(t *testing.T, scheduler *Scheduler, direct bool) {
+		d := newDownload(t, scheduler, file, off, new(atomic.Int64))
 		from, to := io.Pipe()
 		go func() {
 			defer d.leave()
@@ -141,13 +141,13 @@ func TestIdleDownload(t *testing.T) {
 		}()
 		got := make([]byte, 100_000)
 		_, _ = io.ReadFull(from, got) // The comparison below notices an error.
-		wantCounts(t, lanes, TransferCounts{Active: 1})
-		leave := occupy(t, lanes, fewTransfers) // The last of them gets the place of the download.
-		if wantCounts(t, lanes, TransferCounts{Active: fewTransfers, Idle: 1}); d.ahead != nil {
+		wantCounts(t, scheduler, TransferCounts{Active: 1})
+		leave := occupy(t, scheduler, guaranteedSlots) // The last of them gets the place of the download.
+		if wantCounts(t, scheduler, TransferCounts{Active: guaranteedSlots, Idle: 1}); d.ahead != nil {
 			t.Errorf("the idle download keeps %d pieces", len(d.ahead))
 		}
 		time.AfterFunc(time.Minute, func() {
-			wantCounts(t, lanes, TransferCounts{Active: fewTransfers, Waiting: 1})
+			wantCounts(t, scheduler, TransferCounts{Active: guaranteedSlots, Waiting: 1})
 			leave()
 		})
 		rest, err := io.ReadAll(from)
@@ -159,11 +159,11 @@ func TestIdleDownload(t *testing.T) {
 }
 
 // A client that pauses after each piece must not have the read-ahead fetched each time.
-func TestSlowDownloadStaysNarrow(t *testing.T) {
+func TestSlowDownloadIsNotPipelined(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var fetched atomic.Int64
-		file := make([]byte, 2*piecesOfUser*pieceBytes)
-		d := newDownload(t, NewLanes(), file, 0, &fetched)
+		file := make([]byte, 2*maxPiecesPerUser*pieceBytes)
+		d := newDownload(t, NewScheduler(), file, 0, &fetched)
 		err := d.run(t.Context(), func([]byte) error {
 			time.Sleep(2 * idleAfter)
 			return nil
@@ -176,24 +176,24 @@ func TestSlowDownloadStaysNarrow(t *testing.T) {
 
 // A stream that resumes takes turns with those that never pause, and gives up if none ends its
 // turn.
-func TestResumingTakesTurns(t *testing.T) {
+func TestResumingIsRoundRobin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		lanes := fewPlaces()
-		paused, _ := lanes.enter(t.Context(), 1, -1)
+		scheduler := fewSlots()
+		paused, _ := scheduler.enter(t.Context(), 1, -1)
 		paused.idle()
-		busy, _ := lanes.enter(t.Context(), 1, -1)
-		leave := occupy(t, lanes, fewTransfers-1)
+		busy, _ := scheduler.enter(t.Context(), 1, -1)
+		leave := occupy(t, scheduler, guaranteedSlots-1)
 		resumed := make(chan error)
-		go func() { resumed <- paused.keepPlace(t.Context()) }()
-		wantCounts(t, lanes, TransferCounts{Active: fewTransfers, Waiting: 1})
+		go func() { resumed <- paused.ensureSlot(t.Context()) }()
+		wantCounts(t, scheduler, TransferCounts{Active: guaranteedSlots, Waiting: 1})
 		began := time.Now()
-		if err := busy.keepPlace(t.Context()); !errors.Is(err, ErrOverloaded) || time.Since(began) != resumeWait || <-resumed != nil {
+		if err := busy.ensureSlot(t.Context()); !errors.Is(err, ErrOverloaded) || time.Since(began) != resumeWait || <-resumed != nil {
 			t.Fatalf("after %v: %v", time.Since(began), err)
 		}
 		busy.leave()
 		paused.leave()
 		leave()
-		wantEmpty(t, lanes)
+		wantEmpty(t, scheduler)
 	})
 }
 
@@ -225,10 +225,10 @@ func (f *flushed) has(want []byte) bool {
 
 func TestIdleUpload(t *testing.T) {
 	body := content(3*pieceBytes + 5)
-	eachMode(t, func(t *testing.T, lanes *Lanes, direct bool) {
-		l, _ := lanes.enter(t.Context(), 1, -1)
+	eachMode(t, func(t *testing.T, scheduler *Scheduler, direct bool) {
+		l, _ := scheduler.enter(t.Context(), 1, -1)
 		var file flushed
-		u := &upload{lane: l, lasting: t.Context(), out: &file}
+		u := &upload{transfer: l, detached: t.Context(), out: &file}
 		from, to := io.Pipe()
 		done := make(chan error)
 		go func() {
@@ -240,8 +240,8 @@ func TestIdleUpload(t *testing.T) {
 		for _, upTo := range []int{0, 100, pieceBytes, 2*pieceBytes + 70001, len(body)} {
 			_, _ = to.Write(body[sent:upTo]) // The comparison below notices an error.
 			sent = upTo
-			leave := occupy(t, lanes, fewTransfers) // The last of them gets the place of the upload.
-			wantCounts(t, lanes, TransferCounts{Active: fewTransfers, Idle: 1})
+			leave := occupy(t, scheduler, guaranteedSlots) // The last of them gets the place of the upload.
+			wantCounts(t, scheduler, TransferCounts{Active: guaranteedSlots, Idle: 1})
 			if !file.has(body[:sent]) || !direct && u.buf != nil {
 				t.Errorf("idle after %d bytes: they are not stored, or the upload keeps its piece", sent)
 			}

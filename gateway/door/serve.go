@@ -23,7 +23,7 @@ type Content struct {
 }
 
 // Describe returns the whole of an open file as Content, and its attributes.
-func (v *Visit) Describe(ctx context.Context, f *client.File) (Content, *client.Attr, error) {
+func (v *Principal) Describe(ctx context.Context, f *client.File) (Content, *client.Attr, error) {
 	a, otherWriters, err := v.FS.Inodes().GetAttrShared(ctx, f.Inode())
 	c := Content{File: f, Size: a.Size, Validators: ValidatorsOf(&a), Disposition: "attachment"}
 	c.Validators.Weak = otherWriters
@@ -33,7 +33,7 @@ func (v *Visit) Describe(ctx context.Context, f *client.File) (Content, *client.
 // ServeFile answers a GET or HEAD with content, and obeys the FileReads in h. After an error
 // nothing has been sent, and the caller answers. A read that fails later cuts the connection, by a
 // panic with http.ErrAbortHandler, so that the client cannot take a part for the whole.
-func (v *Visit) ServeFile(w http.ResponseWriter, r *http.Request, h Headers, c Content) error {
+func (v *Principal) ServeFile(w http.ResponseWriter, r *http.Request, h Headers, c Content) error {
 	current, err := h.Conditions.evaluate(&c.Validators)
 	if err != nil {
 		return err

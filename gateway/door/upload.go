@@ -20,53 +20,53 @@ var ErrBody = errors.New("the request's body has not arrived whole")
 // has arrived is written within a second or two, however slow the rest is. An error of the body
 // is ErrDigest or wraps ErrBody; the file has what came before it. ErrOverloaded: the transfer has
 // got no place.
-func (v *Visit) Receive(w http.ResponseWriter, r *http.Request, f *client.File, body io.Reader) (n int64, _ error) {
+func (v *Principal) Receive(w http.ResponseWriter, r *http.Request, f *client.File, body io.Reader) (n int64, _ error) {
 	ctx := r.Context()
-	l, err := v.Lanes.enter(ctx, v.User.UID, r.ContentLength)
+	l, err := v.Scheduler.enter(ctx, v.User.UID, r.ContentLength)
 	if err != nil {
 		return 0, err
 	}
 	defer l.leave()
-	defer func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(stalled)) }() // for the answer
+	defer func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(stallTimeout)) }() // for the answer
 	// A write that was given up could land later, behind those of the file's next writer.
-	lasting := context.WithoutCancel(ctx)
-	u := &upload{lane: l, lasting: lasting, out: f.WithContext(lasting).Buffered()}
-	return u.run(ctx, body, func() error { return v.goOn(ctx, w, true) })
+	detached := context.WithoutCancel(ctx)
+	u := &upload{transfer: l, detached: detached, out: f.WithContext(detached).Buffered()}
+	return u.run(ctx, body, func() error { return v.continueTransfer(ctx, w, true) })
 }
 
-// lull is for how long an upload's piece may stay short before what it has is written. An upload
+// flushDelay is for how long an upload's piece may stay short before what it has is written. An upload
 // that gets nothing for a whole further lull is idle.
-const lull = idleAfter / 2
+const flushDelay = idleAfter / 2
 
 // upload is the piece that Receive fills. Its timer writes the part that has arrived while a read
 // waits for the rest.
 type upload struct {
-	*lane   // guarded by mu
-	lasting context.Context
-	out     interface {
+	*transfer // guarded by mu
+	detached  context.Context
+	out       interface {
 		io.Writer
 		Flush(context.Context) error
 	}
 	relay []byte
 
 	mu           sync.Mutex
-	lull         *time.Timer // guarded by mu; nil: the upload is over
-	lullEndsAt   time.Time   // guarded by mu
+	flushTimer   *time.Timer // guarded by mu; nil: the upload is over
+	flushAt      time.Time   // guarded by mu
 	buf          *piece      // guarded by mu; nil: it has none
 	sent, filled int         // guarded by mu: bytes of buf
 	isIdle       bool        // guarded by mu
 	err          error       // guarded by mu
 }
 
-func (u *upload) run(ctx context.Context, body io.Reader, goOn func() error) (n int64, err error) {
+func (u *upload) run(ctx context.Context, body io.Reader, proceed func() error) (n int64, err error) {
 	u.mu.Lock()
-	u.lull = time.AfterFunc(lull, u.flushInLull)
+	u.flushTimer = time.AfterFunc(flushDelay, u.timedFlush)
 	u.mu.Unlock()
 	var ended error
 	for renewed := (time.Time{}); ended == nil && err == nil; {
 		got := 0
 		if time.Since(renewed) > time.Second {
-			ended, renewed = goOn(), time.Now()
+			ended, renewed = proceed(), time.Now()
 		}
 		p, relayed := u.target()
 		if ended == nil {
@@ -78,7 +78,7 @@ func (u *upload) run(ctx context.Context, body io.Reader, goOn func() error) (n 
 	switch {
 	case ended == nil || ended == io.EOF:
 		return n, err
-	case Status(ended) != 0, Away(ended) && ctx.Err() == nil:
+	case Status(ended) != 0, IsUnavailable(ended) && ctx.Err() == nil:
 		return n, ended
 	}
 	return n, fmt.Errorf("%w: %w", ErrBody, ended)
@@ -111,8 +111,8 @@ func (u *upload) arrived(ctx context.Context, p []byte, relayed, last bool) erro
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if len(p) > 0 && u.err == nil && (u.isIdle || u.filled == 0) {
-		u.err, u.isIdle = u.keepPlace(ctx), false
-		u.restartLullLocked()
+		u.err, u.isIdle = u.ensureSlot(ctx), false
+		u.resetTimerLocked()
 	}
 	if len(p) > 0 && u.err == nil {
 		if relayed {
@@ -121,13 +121,13 @@ func (u *upload) arrived(ctx context.Context, p []byte, relayed, last bool) erro
 		u.filled += len(p)
 	}
 	if u.filled == pieceBytes || last {
-		u.sendLocked(last || !u.widen())
-		u.restartLullLocked()
+		u.sendLocked(last || !u.tryPipeline())
+		u.resetTimerLocked()
 	}
 	over := last || u.err != nil
 	if over {
-		u.lull.Stop()
-		u.lull = nil
+		u.flushTimer.Stop()
+		u.flushTimer = nil
 	}
 	if over || u.filled == pieceBytes {
 		u.dropPieceLocked()
@@ -142,21 +142,21 @@ func (u *upload) dropPieceLocked() {
 	u.buf, u.sent, u.filled = nil, 0, 0
 }
 
-func (u *upload) restartLullLocked() {
-	u.lullEndsAt = time.Now().Add(lull)
-	u.lull.Reset(lull)
+func (u *upload) resetTimerLocked() {
+	u.flushAt = time.Now().Add(flushDelay)
+	u.flushTimer.Reset(flushDelay)
 }
 
-func (u *upload) flushInLull() {
+func (u *upload) timedFlush() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	// The timer may have fired during a slow write to the cluster, which is no lull of the client.
-	if u.lull == nil || time.Now().Before(u.lullEndsAt) {
+	if u.flushTimer == nil || time.Now().Before(u.flushAt) {
 		return
 	}
 	nothingNew := u.sent == u.filled
 	if u.sendLocked(true); !nothingNew {
-		u.restartLullLocked()
+		u.resetTimerLocked()
 		return
 	}
 	if !u.isDirect { // Otherwise the blocked read has the piece.
@@ -171,14 +171,14 @@ func (u *upload) sendLocked(flush bool) {
 	if u.err != nil {
 		return
 	}
-	u.err = u.atCluster(u.lasting, func() (err error) {
+	u.err = u.doIO(u.detached, func() (err error) {
 		if u.sent < u.filled {
 			_, err = u.out.Write(u.buf[u.sent:u.filled])
 		}
 		if err != nil || !flush {
 			return err
 		}
-		return u.out.Flush(u.lasting)
+		return u.out.Flush(u.detached)
 	})
 	u.sent = u.filled
 }

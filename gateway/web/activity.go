@@ -37,10 +37,10 @@ type copyRow struct {
 }
 
 func (q *request) activity(string) {
-	s := q.d.watch.latest(q.r.Context())
+	s := q.d.monitor.latest(q.r.Context())
 	page := activity{Gateway: q.gatewayLoad()}
 	if r := s.Report; r != nil {
-		p := q.pastOf(s, 0)
+		p := q.seriesOf(s, 0)
 		page.Jobs, page.Charts = jobs(r), q.charts(p.data(), p.calls(), p.copies())
 		addr := map[client.ServerID]string{}
 		for _, server := range r.Servers {

@@ -19,8 +19,8 @@ import (
 
 const ok = http.StatusOK
 
-func TestAllRight(t *testing.T) {
-	v := visit(t, watched(busyCluster(100)), nil, 1000)
+func TestHealthyCluster(t *testing.T) {
+	v := browseAs(t, monitored(busyCluster(100)), nil, 1000)
 	v.get("/").is(ok, "OK · Overview", "ann Sign out", "OK Everything is all right", "100 of 100 chunkservers, 0 chunks short, 70 % full",
 		"Masters at work 3 of 3", "31 minutes old", "100 TiB free of 333 TiB usable at 3 replicas", "Raw: 300 TiB free of 1 PiB", "grown by 120 GiB a day in the last 7 days", "full in 7 years",
 		"1.7 GiB/s", "15 minutes ago", "8,120/s", "3.1 ms", "10.0.0.8:7410 live", "10.0.0.10:7410 live", "All 100 chunkservers").lacks("What to do next")
@@ -33,7 +33,7 @@ func TestAllRight(t *testing.T) {
 
 func TestTrouble(t *testing.T) {
 	m := busyCluster(5).inTrouble()
-	v := visit(t, watched(m), nil, 1000)
+	v := browseAs(t, monitored(m), nil, 1000)
 	page := v.get("/").is(ok, "Warning 1 chunkserver dead (10.0.0.12:7410); 1 chunkserver nearly full (10.0.0.10:7410); and 1 more", "All data can be read", "Complete again in about 6 minutes",
 		"systemctl restart dfs-chunkserver", "dfs admin forget 10.0.0.12:7410",
 		"10.0.0.12:7410 dead, silent for 12 minutes", "10.0.0.10:7410 nearly full 88 %", "10.0.0.11:7410 draining: 41,208 left", "10.0.0.8:7410 live")
@@ -48,23 +48,23 @@ func TestTrouble(t *testing.T) {
 	v.get("/activity").is(ok, "1,204 chunks, 70.3 GiB to copy: done in about 6 minutes", "Draining 10.0.0.11:7410", "done in about 3 hours", "10.0.0.8:7410 10.0.0.9:7410 64 MiB")
 
 	m.report.Missing, m.masters[2].Silent, m.masters[2].Name = 3, time.Minute, "<i>\u202e"
-	v.d.watch.poll(t.Context())
+	v.d.monitor.poll(t.Context())
 	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 3 more").lacks("All data can be read", "Complete again", "<i>", "\u202e")
 	for _, p := range health.Judge(&m.report, m.masters, time.Now()).Problems {
 		page.is(ok, "What to do next", wording.Capital(text(p.What)), p.Advice[0].Command)
 	}
 }
 
-// TestNoPromise: pages say nothing good that the report does not bear out.
-func TestNoPromise(t *testing.T) {
+// TestNoFalseReassurance: pages say nothing good that the report does not bear out.
+func TestNoFalseReassurance(t *testing.T) {
 	m := busyCluster(5).inTrouble()
-	v := visit(t, watched(m), nil, 1000)
-	get := func(target string) answer { v.d.watch.poll(t.Context()); return v.get(target) }
+	v := browseAs(t, monitored(m), nil, 1000)
+	get := func(target string) answer { v.d.monitor.poll(t.Context()); return v.get(target) }
 	m.report.RepairsScanned = false
 	get("/").is(ok, "Replicas are being counted").lacks("All data can be read")
 	failed := busyCluster(5)
 	failed.report.RepairsScanned, failed.report.Servers[0].FailedDisks = false, 1
-	visit(t, watched(failed), nil, 1000).get("/").is(ok, "Replicas are being counted")
+	browseAs(t, monitored(failed), nil, 1000).get("/").is(ok, "Replicas are being counted")
 
 	m.report.RepairsScanned, m.report.Moves, m.report.Servers[3].ChunksLeft = true, client.Moves{}, -1
 	get("/activity").is(ok, "1,204 chunks: nothing can be copied now", "Draining").lacks("done in")
@@ -78,13 +78,13 @@ func TestNoPromise(t *testing.T) {
 
 // TestEarlierRelease: a master that has no figures, and a cluster without chunkservers.
 func TestEarlierRelease(t *testing.T) {
-	v := visit(t, watched(&fakeMaster{}), nil, 1000)
+	v := browseAs(t, monitored(&fakeMaster{}), nil, 1000)
 	v.get("/").is(ok, "Critical", "Data not known", "No chunkserver has joined yet")
 	v.get("/activity").is(ok)
 }
 
-// TestWatch: browsers cost the master nothing, and wait for nothing while it is away.
-func TestWatch(t *testing.T) {
+// TestMonitor: browsers cost the master nothing, and wait for nothing while it is away.
+func TestMonitor(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := busyCluster(3)
 		silence := func(on bool) {
@@ -93,7 +93,7 @@ func TestWatch(t *testing.T) {
 			m.silent = on
 		}
 		silence(true)
-		v := visit(t, newDoor(m), nil, 1000)
+		v := browseAs(t, newFrontEnd(m), nil, 1000)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go v.d.Run(ctx)
@@ -108,7 +108,7 @@ func TestWatch(t *testing.T) {
 		for range 20 {
 			v.get("/").is(ok, "3 of 3 chunkservers").lacks("stale")
 		}
-		if kept := len(v.d.watch.last.Load().history); m.asked != asked || kept != 721 {
+		if kept := len(v.d.monitor.last.Load().history); m.asked != asked || kept != 721 {
 			t.Errorf("pages have asked %d times, and %d samples are kept", m.asked-asked, kept)
 		}
 
@@ -127,7 +127,7 @@ func TestWatch(t *testing.T) {
 }
 
 func TestRoutes(t *testing.T) {
-	v := visit(t, watched(busyCluster(3)), nil, 1000)
+	v := browseAs(t, monitored(busyCluster(3)), nil, 1000)
 	for _, r := range Routes() {
 		if a := v.do(http.MethodPut, strings.ReplaceAll(r.Pattern, "*", "x"), nil).is(http.StatusMethodNotAllowed); a.Header().Get("Allow") != r.Method {
 			t.Errorf("%v allows %q", r, a.Header().Get("Allow"))
@@ -143,7 +143,7 @@ func TestRoutes(t *testing.T) {
 }
 
 func TestSignIn(t *testing.T) {
-	d := watched(busyCluster(3))
+	d := monitored(busyCluster(3))
 	refuse := func(r *http.Request, status int) answer {
 		w := httptest.NewRecorder()
 		d.Refuse(w, WithBase(r, url.URL{Path: "/a b"}), status, "it is <wrong>")
@@ -165,7 +165,7 @@ func TestSignIn(t *testing.T) {
 }
 
 func TestAssets(t *testing.T) {
-	v := visit(t, watched(busyCluster(5).inTrouble()), nil, 1000)
+	v := browseAs(t, monitored(busyCluster(5).inTrouble()), nil, 1000)
 	get := func(target string) *httptest.ResponseRecorder {
 		w := httptest.NewRecorder()
 		v.d.Assets.ServeHTTP(w, httptest.NewRequest(http.MethodGet, strings.TrimPrefix(target, prefix), nil))
@@ -193,11 +193,11 @@ func TestAssets(t *testing.T) {
 
 // BenchmarkPages makes pages about 100 chunkservers that were watched for an hour.
 func BenchmarkPages(b *testing.B) {
-	d := watched(busyCluster(100).inTrouble())
-	v := visit(b, d, nil, 1000)
+	d := monitored(busyCluster(100).inTrouble())
+	v := browseAs(b, d, nil, 1000)
 	for name, target := range map[string]string{"overview": "/", "hour": "/?last=hour", "servers": "/servers", "chunkserver": "/servers/" + client.ServerID(100).String()} {
 		b.Run(name, func(b *testing.B) {
-			d.watch.poll(b.Context())
+			d.monitor.poll(b.Context())
 			for b.Loop() {
 				if a := v.get(target); a.Code != ok {
 					b.Fatal(a.words())

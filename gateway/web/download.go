@@ -15,14 +15,14 @@ func (q *request) download(p string) {
 		q.fail(p, err)
 		return
 	}
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	f, err := q.FS.Open(ctx, p)
 	if err != nil {
 		q.fail(p, err)
 		return
 	}
-	defer release(f)
+	defer closeQuietly(f)
 	content, a, err := q.Describe(ctx, f)
 	if err == nil && !a.Mode.IsRegular() {
 		err = badRequest("Only regular files can be downloaded.")

@@ -296,6 +296,6 @@ func (l *eventLog) recordRepair(r *client.ClusterReport) {
 
 // events answers with the page of all events.
 func (q *request) events(string) {
-	s := q.d.watch.latest(q.r.Context())
+	s := q.d.monitor.latest(q.r.Context())
 	q.live("events", s, q.frame("events", "Events", struct{ Kept int }{eventsKept}))
 }

@@ -116,7 +116,7 @@ func TestEventsOfCluster(t *testing.T) {
 func TestMastersDown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := busyCluster(3)
-		v := visit(t, newDoor(m), nil, 1000)
+		v := browseAs(t, newFrontEnd(m), nil, 1000)
 		go v.d.Run(t.Context())
 		set := func(silent bool, probed map[string]bool) {
 			m.mu.Lock()

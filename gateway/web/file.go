@@ -14,9 +14,9 @@ import (
 	"dfs/internal/quote"
 )
 
-// chunksAtATime is how many chunks a file's page has: as many as can be asked about in the time of
+// chunksPerPage is how many chunks a file's page has: as many as can be asked about in the time of
 // a page when no chunkserver answers.
-const chunksAtATime = 20
+const chunksPerPage = 20
 
 // file is the page of a file, or of something else that is no directory.
 type file struct {
@@ -24,7 +24,7 @@ type file struct {
 	Crumbs         []crumb
 	What           string // of what is no regular file
 	Preview        string // its address
-	Rights         rights
+	Rights         permissions
 	Unread         string // why its content is not to be had
 	Rows           []chunkRow
 	Short          int64  // of the rows, those with too few replicas
@@ -36,12 +36,12 @@ type file struct {
 // chunkRow is a chunk in a table.
 type chunkRow struct {
 	client.ChunkInfo
-	Places []place
+	Places []replicaCell
 	Lack   *tag // nil: it has all its replicas
 }
 
-// place is a replica.
-type place struct {
+// replicaCell is a replica.
+type replicaCell struct {
 	crumb
 	tag
 }
@@ -49,7 +49,7 @@ type place struct {
 // file answers with the page of one. unread is why a symbolic link cannot be followed.
 func (q *request) file(ctx context.Context, p string, info *client.FileInfo, unread string) {
 	page := file{
-		entry: q.entry(p, info.Name(), info.Attr), Crumbs: q.crumbs("/files", p), Rights: q.rights(&info.Attr), Unread: unread,
+		entry: q.entry(p, info.Name(), info.Attr), Crumbs: q.crumbs("/files", p), Rights: q.permissions(&info.Attr), Unread: unread,
 		Preview: q.link("/preview", p), Get: "dfs get " + quote.Operand(p) + " .", Info: "dfs fileinfo " + quote.Operand(p),
 	}
 	page.What = map[fs.FileMode]string{
@@ -74,24 +74,24 @@ func (q *request) locate(ctx context.Context, p string, page *file) error {
 	if err != nil {
 		return err
 	}
-	defer release(f)
+	defer closeQuietly(f)
 	if page.Chunks == 0 {
 		return nil
 	}
 	first, _ := strconv.ParseInt(q.r.URL.Query().Get("chunk"), 10, 64) // what is no number is the beginning
 	page.First = max(0, min(first, page.Chunks-1))
-	page.Last = min(page.First+chunksAtATime, page.Chunks) - 1
+	page.Last = min(page.First+chunksPerPage, page.Chunks) - 1
 	if page.First > 0 {
-		page.Previous = fmt.Sprintf("%s?chunk=%d", page.Link, max(0, page.First-chunksAtATime))
+		page.Previous = fmt.Sprintf("%s?chunk=%d", page.Link, max(0, page.First-chunksPerPage))
 	}
 	if page.Last < page.Chunks-1 {
 		page.Next = fmt.Sprintf("%s?chunk=%d", page.Link, page.Last+1)
 	}
-	chunks, err := f.Chunks(ctx, page.First, chunksAtATime)
+	chunks, err := f.Chunks(ctx, page.First, chunksPerPage)
 	if err != nil {
 		return err
 	}
-	s := q.d.watch.last.Load()
+	s := q.d.monitor.last.Load()
 	for _, k := range chunks {
 		row := q.chunkRow(k, s)
 		if page.Rows = append(page.Rows, row); row.Lack != nil {
@@ -115,13 +115,13 @@ func (q *request) chunkRow(k client.ChunkInfo, s *snapshot) chunkRow {
 		if name == "" { // the master has not heard of it since it started
 			name = r.Server.String()
 		}
-		row.Places = append(row.Places, place{crumb{name, q.serverLink(r.Server)}, state})
+		row.Places = append(row.Places, replicaCell{crumb{name, q.serverLink(r.Server)}, state})
 	}
 	if !s.Stale() {
 		for _, c := range s.Report.Moves.Copies {
 			to := slices.IndexFunc(s.Report.Servers, func(s client.ServerReport) bool { return s.Server == c.Target })
 			if c.Chunk == k.Chunk && to >= 0 && !slices.ContainsFunc(k.Replicas, func(r client.ReplicaInfo) bool { return r.Server == c.Target }) {
-				row.Places = append(row.Places, place{crumb{s.Report.Servers[to].Addr, q.serverLink(c.Target)}, tag{"warn", client.ReplicaCopying}})
+				row.Places = append(row.Places, replicaCell{crumb{s.Report.Servers[to].Addr, q.serverLink(c.Target)}, tag{"warn", client.ReplicaCopying}})
 			}
 		}
 	}
@@ -134,9 +134,9 @@ func (q *request) chunkRow(k client.ChunkInfo, s *snapshot) chunkRow {
 	return row
 }
 
-// release closes a file on whose closing nothing depends, and does not keep an answer waiting for
+// closeQuietly closes a file on whose closing nothing depends, and does not keep an answer waiting for
 // masters that are away.
-func release(f *client.File) {
+func closeQuietly(f *client.File) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = f.WithContext(ctx).Close()

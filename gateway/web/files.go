@@ -15,10 +15,10 @@ import (
 
 // browse answers with the page of whatever has a path.
 func (q *request) browse(p string) {
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	info, err := q.FS.Peek(ctx, p, false)
-	if err != nil && !door.Away(err) {
+	if err != nil && !door.IsUnavailable(err) {
 		if link, none := q.FS.Peek(ctx, p, true); none == nil { // a symbolic link that leads nowhere
 			_, why := q.explain(err)
 			q.file(ctx, p, link, "The link cannot be followed. "+why)
@@ -40,7 +40,7 @@ type directory struct {
 	view
 	Crumbs               []crumb
 	Entries              []entry
-	Rights               rights
+	Rights               permissions
 	Self                 string // its address
 	First, Next          string // addresses of other pages; empty: there is none
 	Searched             int64  // names after which the search for matches has paused; 0: it has not
@@ -73,7 +73,7 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 	}
 	self := q.link("/files", p)
 	page := directory{
-		view: v, Crumbs: q.crumbs("/files", p), Self: self, Rights: q.rights(&info.Attr), Usage: q.link("/usage", p), Alert: alert, Command: "dfs ls " + quote.Operand(p),
+		view: v, Crumbs: q.crumbs("/files", p), Self: self, Rights: q.permissions(&info.Attr), Usage: q.link("/usage", p), Alert: alert, Command: "dfs ls " + quote.Operand(p),
 		Orders: orderChoices(), NameHeader: v.header(self, "Name", byName), SizeHeader: v.header(self, "Size", "-size"), TimeHeader: v.header(self, "Changed", "-time"),
 	}
 	if !q.ReadOnly {
@@ -83,7 +83,7 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 		page.Done = "Stored " + count(n, "file") + "."
 	}
 	found, err := q.d.lister.list(ctx, q.FS, p, v)
-	switch refused, overLimit := errors.AsType[mistake](err); {
+	switch refused, overLimit := errors.AsType[userError](err); {
 	case err == nil:
 		for _, e := range found.entries {
 			page.Entries = append(page.Entries, q.entry(child(p, e.name), e.name, e.attr))

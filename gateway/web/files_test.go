@@ -27,7 +27,7 @@ type site struct {
 	*testing.T
 	ctx      context.Context
 	root     *client.Client
-	ann, bob *visitor
+	ann, bob *browser
 	dir      string
 }
 
@@ -55,8 +55,8 @@ func startCluster(t *testing.T, masters int) (*testcluster.Cluster, *client.Clie
 }
 
 func newSite(t *testing.T, root *client.Client, dir string) site {
-	d := newDoor(root)
-	s := site{t, t.Context(), root, visit(t, d, root, 1000), visit(t, d, root, 1001), dir}
+	d := newFrontEnd(root)
+	s := site{t, t.Context(), root, browseAs(t, d, root, 1000), browseAs(t, d, root, 1001), dir}
 	s.must(root.Mkdir(s.ctx, dir, 0o755))
 	s.must(root.Chown(s.ctx, dir, 1000, 1000))
 	return s
@@ -95,20 +95,20 @@ func attached(name string, content []byte) string {
 	return field(`file"; filename="`+name, string(content))
 }
 
-func (v *visitor) upload(dir string, body ...io.Reader) answer {
+func (v *browser) upload(dir string, body ...io.Reader) answer {
 	return v.do(http.MethodPost, "/upload"+dir, io.MultiReader(body...), "Content-Type", "multipart/form-data; boundary=cut")
 }
 
-func (v *visitor) send(dir string, parts ...string) answer {
+func (v *browser) send(dir string, parts ...string) answer {
 	return v.upload(dir, strings.NewReader(strings.Join(parts, "")+formEnd))
 }
 
-func (v *visitor) mkdir(dir, name string) answer {
+func (v *browser) mkdir(dir, name string) answer {
 	return v.do(http.MethodPost, "/mkdir"+dir, strings.NewReader("name="+url.QueryEscape(name)), "Content-Type", "application/x-www-form-urlencoded")
 }
 
 // then follows a redirect.
-func (v *visitor) then(a answer) answer {
+func (v *browser) then(a answer) answer {
 	v.t.Helper()
 	return v.get(a.is(http.StatusSeeOther).Header().Get("Location"))
 }
@@ -126,9 +126,9 @@ func TestFiles(t *testing.T) {
 	}
 	defer other.Close()
 	for name, test := range map[string]func(site){
-		"names": oddNames, "pages": pagesOfNames, "rights": rightsDecide, "limits": limitsOfKey, "replace": replaces,
+		"names": oddNames, "pages": pagesOfNames, "rights": permissionsApply, "limits": limitsOfKey, "replace": replaces,
 		"download": func(s site) { downloads(s, other.As(client.Caller{})) },
-		"chunks":   pagesOfChunks, "upload": uploads, "cut": cutUploads, "mkdir": newDirectories, "usage": usage,
+		"chunks":   pagesOfChunks, "upload": uploads, "cut": abortedUploads, "mkdir": newDirectories, "usage": usage,
 	} {
 		t.Run(name, func(t *testing.T) { test(newSite(t, root, "/"+name)) })
 	}
@@ -160,7 +160,7 @@ func oddNames(s site) {
 
 func pagesOfNames(s site) {
 	var b client.Batch
-	for i := range 2 * namesAtATime {
+	for i := range 2 * entriesPerPage {
 		if b.WriteFile(fmt.Sprintf("%s/%03d&\xff", s.dir, i), nil, 0o644); i%50 == 49 {
 			s.must(s.root.Commit(s.ctx, &b))
 			b = client.Batch{}
@@ -176,7 +176,7 @@ func pagesOfNames(s site) {
 	s.ann.get("/files"+s.dir+"?from=z/%00"+strings.Repeat("z", 300)).is(ok, "No name comes after that")
 }
 
-func rightsDecide(s site) {
+func permissionsApply(s site) {
 	ann, p := s.ann.FS, s.dir+"/f"
 	s.must(ann.WriteFile(s.ctx, p, random(5000), 0o640))
 	s.ann.get("/files"+p).is(ok, "ann (owner) read, write group staff read others nothing", "Where it is")
@@ -314,8 +314,8 @@ func replaces(s site) {
 	s.ann.send(s.dir, replace, attached("link", nil)).is(http.StatusConflict, "symbolic link")
 }
 
-// cutUploads: a file has no name until it is whole, and then takes none that another has got.
-func cutUploads(s site) {
+// abortedUploads: a file has no name until it is whole, and then takes none that another has got.
+func abortedUploads(s site) {
 	form := attached("a", random(100_000)) + formEnd
 	half, rest := form[:50_000], form[50_000:]
 	s.ann.upload(s.dir, strings.NewReader(half)).is(http.StatusBadRequest, "“a” was not stored")
@@ -350,7 +350,7 @@ func newDirectories(s site) {
 }
 
 func usage(s site) {
-	counted := func(v *visitor) answer {
+	counted := func(v *browser) answer {
 		for {
 			if a := v.get("/usage" + s.dir).is(ok); !strings.Contains(a.words(), "Count on") {
 				return a
@@ -362,7 +362,7 @@ func usage(s site) {
 	s.must(ann.WriteFile(s.ctx, s.dir+"/private/below/f", random(30<<10), 0o644))
 	s.must(ann.WriteFile(s.ctx, s.dir+"/open", random(10<<10), 0o644))
 	s.must(ann.Symlink(s.ctx, "private", s.dir+"/link"))
-	s.ann.d.counts.page = 2
+	s.ann.d.usage.page = 2
 	var b client.Batch
 	for i := range largestShown {
 		b.WriteFile(fmt.Sprint(s.dir, "/small", i), random(1024), 0o644)
@@ -375,9 +375,9 @@ func usage(s site) {
 	s.ann.get("/usage" + s.dir + "?anew").is(http.StatusSeeOther)
 	counted(s.ann).is(ok, "90 KiB on disks")
 	s.bob.get("/usage" + s.dir + "/private").is(http.StatusForbidden)
-	kept := len(s.ann.d.counts.all)
+	kept := len(s.ann.d.usage.all)
 	s.bob.get("/usage" + s.dir + "/missing").is(http.StatusNotFound)
-	if n := len(s.ann.d.counts.all); n != kept || n != 2 {
+	if n := len(s.ann.d.usage.all); n != kept || n != 2 {
 		s.Errorf("%d counts are kept, and were %d before one of a missing path", n, kept)
 	}
 
@@ -388,9 +388,9 @@ func usage(s site) {
 		b.WriteFile(fmt.Sprint(s.dir, "/private/", i, "/f"), nil, 0o644)
 		s.must(ann.Commit(s.ctx, &b))
 	}
-	var walk tally
+	var walk usageWalk
 	for walk.push(listing{dir: &walkedDir{name: s.dir}}); len(walk.pending) > 0; {
-		if s.must(walk.step(s.ctx, ann, countPage, 10*perName)); len(walk.pending) > 10 {
+		if s.must(walk.step(s.ctx, ann, walkPage, 10*perName)); len(walk.pending) > 10 {
 			s.Fatalf("%d listings wait", len(walk.pending))
 		}
 	}
@@ -399,9 +399,9 @@ func usage(s site) {
 	}
 }
 
-func TestCountsKept(t *testing.T) {
+func TestUsageCacheBounds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := newCounts()
+		c := newUsageCache()
 		want := func(n int) {
 			t.Helper()
 			c.mu.Lock()
@@ -410,16 +410,16 @@ func TestCountsKept(t *testing.T) {
 				t.Errorf("%d counts are kept, want %d", len(c.all), n)
 			}
 		}
-		c.keep(countKey{uid: 1}, &tally{})
-		for i := range 2 * countsKept {
-			c.keep(countKey{uid: 2, path: fmt.Sprint(i)}, &tally{})
+		c.keep(usageKey{uid: 1}, &usageWalk{})
+		for i := range 2 * maxCachedWalks {
+			c.keep(usageKey{uid: 2, path: fmt.Sprint(i)}, &usageWalk{})
 		}
-		want(1 + countsOfUser)
-		for uid := range uint32(2 * countsKept) {
-			c.keep(countKey{uid: uid}, &tally{})
+		want(1 + maxWalksPerUser)
+		for uid := range uint32(2 * maxCachedWalks) {
+			c.keep(usageKey{uid: uid}, &usageWalk{})
 		}
-		want(countsKept)
-		time.Sleep(countKeptFor + time.Second)
+		want(maxCachedWalks)
+		time.Sleep(walkTTL + time.Second)
 		want(0)
 	})
 }
@@ -466,9 +466,9 @@ func TestServersAway(t *testing.T) {
 	})
 }
 
-// TestNoMajority: the last of three masters answers that it does not lead, which the page took for
+// TestNoQuorum: the last of three masters answers that it does not lead, which the page took for
 // a fault of its own.
-func TestNoMajority(t *testing.T) {
+func TestNoQuorum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, root := startCluster(t, 3)
 		s := newSite(t, root, "/d")

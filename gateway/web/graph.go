@@ -40,7 +40,7 @@ type unit struct {
 
 var (
 	inBytes = unit{format: wording.Rate, step: 1024, least: 1024}
-	inCalls = unit{format: often, step: 1000, least: 1}
+	inCalls = unit{format: formatRate, step: 1000, least: 1}
 	inTime  = unit{format: func(ns float64) string { return wording.Takes(time.Duration(ns)) }, step: 1000, least: 1e6, sparse: true}
 )
 
@@ -50,8 +50,8 @@ type named struct {
 	measure
 }
 
-// past is the load of one chunkserver, or of the cluster, over some time.
-type past struct {
+// series is the load of one chunkserver, or of the cluster, over some time.
+type series struct {
 	at       []time.Time
 	values   [][measures]float32
 	now      [measures]float32
@@ -59,12 +59,12 @@ type past struct {
 	from, to time.Time
 }
 
-// pastOf returns the past that a request asks for: a quarter of an hour, or all that is remembered;
+// seriesOf returns the past that a request asks for: a quarter of an hour, or all that is remembered;
 // less while the gateway is younger.
-func (q *request) pastOf(s *snapshot, id client.ServerID) past {
-	p, over := past{to: s.At}, 15*time.Minute
+func (q *request) seriesOf(s *snapshot, id client.ServerID) series {
+	p, over := series{to: s.At}, 15*time.Minute
 	if q.wantsHour() {
-		over = remembered
+		over = historyLength
 	}
 	samples := since(s.history, s.At.Add(-over))
 	if len(samples) > 0 {
@@ -72,9 +72,9 @@ func (q *request) pastOf(s *snapshot, id client.ServerID) past {
 	}
 	p.from = p.to.Add(-over)
 	for _, sample := range samples {
-		if i := slices.IndexFunc(sample.figures, func(f figures) bool { return f.of == id }); i >= 0 {
-			p.at, p.values = append(p.at, sample.at), append(p.values, sample.figures[i].values)
-			p.now, p.current = sample.figures[i].values, sample.at.Equal(s.At)
+		if i := slices.IndexFunc(sample.metrics, func(f metrics) bool { return f.of == id }); i >= 0 {
+			p.at, p.values = append(p.at, sample.at), append(p.values, sample.metrics[i].values)
+			p.now, p.current = sample.metrics[i].values, sample.at.Equal(s.At)
 		}
 	}
 	return p
@@ -90,23 +90,23 @@ type charts struct {
 
 func (q *request) charts(all ...chart) charts { return charts{all, q.wantsHour()} }
 
-func (p past) data() chart {
+func (p series) data() chart {
 	return p.chart("Data", inBytes, p.now[bytesRead]+p.now[bytesWritten], named{"read", bytesRead}, named{"written", bytesWritten})
 }
 
-func (p past) calls() chart {
-	return p.chart("Calls to the master", inCalls, p.now[looks]+p.now[changes], named{"looks", looks}, named{"changes", changes})
+func (p series) calls() chart {
+	return p.chart("Calls to the master", inCalls, p.now[lookups]+p.now[changes], named{"looks", lookups}, named{"changes", changes})
 }
 
-func (p past) smallWrite() chart {
+func (p series) smallWrite() chart {
 	return p.chart("Time of a small write", inTime, p.now[writeMedian], named{"median", writeMedian}, named{"99th percentile", writeP99})
 }
 
-func (p past) copies() chart {
+func (p series) copies() chart {
 	return p.chart("Copies between chunkservers", inBytes, p.now[bytesCopied], named{"arriving", bytesCopied})
 }
 
-func (p past) chart(title string, u unit, figure float32, of ...named) chart {
+func (p series) chart(title string, u unit, figure float32, of ...named) chart {
 	now := func(v float32) string {
 		if !p.current || u.sparse && v == 0 {
 			return none
@@ -156,7 +156,7 @@ func roundUp(v, step float64) float64 {
 
 // draw returns the line of a measure, and the area below it. Both have a gap where nothing is
 // known.
-func (p past) draw(m measure, top float64, sparse bool) (path, area string) {
+func (p series) draw(m measure, top float64, sparse bool) (path, area string) {
 	var lines, areas, run []byte
 	var last time.Time
 	end := func(first int) {

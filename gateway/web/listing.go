@@ -21,14 +21,14 @@ import (
 // shift it.
 
 const (
-	// namesAtATime is how many names a page of a directory has.
-	namesAtATime = 200
+	// entriesPerPage is how many names a page of a directory has.
+	entriesPerPage = 200
 	// scanEntries and scanTime bound the work for one page.
 	scanEntries = 500_000
 	scanTime    = 5 * time.Second
-	// scansAtOnce bounds the load on the master. Further requests wait for scanWait at most.
-	scansAtOnce = 4
-	scanWait    = 2 * time.Second
+	// maxConcurrentScans bounds the load on the master. Further requests wait for scanWait at most.
+	maxConcurrentScans = 4
+	scanWait           = 2 * time.Second
 )
 
 // sortOrder is a column, with a minus sign in front if it is descending.
@@ -169,7 +169,7 @@ type lister struct {
 }
 
 func newLister() *lister {
-	return &lister{maxEntries: scanEntries, scans: make(chan struct{}, scansAtOnce)}
+	return &lister{maxEntries: scanEntries, scans: make(chan struct{}, maxConcurrentScans)}
 }
 
 // list returns a page of a directory. It never returns a page that is sorted over only a part of
@@ -180,7 +180,7 @@ func (l *lister) list(ctx context.Context, t tree, dir string, v view) (listPage
 		case l.scans <- struct{}{}:
 			defer func() { <-l.scans }()
 		case <-time.After(scanWait):
-			return listPage{}, mistake{http.StatusTooManyRequests, "The gateway is busy sorting or filtering other directories. Try again in a moment."}
+			return listPage{}, userError{http.StatusTooManyRequests, "The gateway is busy sorting or filtering other directories. Try again in a moment."}
 		case <-ctx.Done():
 			return listPage{}, ctx.Err()
 		}
@@ -204,7 +204,7 @@ func (l *lister) inNameOrder(ctx context.Context, t tree, dir string, v view) (p
 	var scanned int64
 	err := t.ReadDirFunc(ctx, dir, v.after.name[:min(len(v.after.name), dfs.NameMax)], func(info *client.FileInfo) error {
 		switch match := matches(info.Name()); {
-		case match && len(page.entries) == namesAtATime:
+		case match && len(page.entries) == entriesPerPage:
 			page.next = previous
 			return fs.SkipAll
 		case match:
@@ -226,9 +226,9 @@ func (l *lister) sorted(ctx context.Context, t tree, dir string, v view) (page l
 	matches, deadline := nameFilter(v.Filter), time.Now().Add(scanTime)
 	trim := func() {
 		slices.SortFunc(page.entries, func(a, b listed) int { return v.Order.compare(a.sortKey, b.sortKey) })
-		if len(page.entries) > namesAtATime {
-			page.entries = page.entries[:namesAtATime]
-			page.next = page.entries[namesAtATime-1].sortKey
+		if len(page.entries) > entriesPerPage {
+			page.entries = page.entries[:entriesPerPage]
+			page.next = page.entries[entriesPerPage-1].sortKey
 		}
 	}
 	var scanned int64
@@ -236,14 +236,14 @@ func (l *lister) sorted(ctx context.Context, t tree, dir string, v view) (page l
 		key := v.Order.keyOf(info.Name(), &info.Attr)
 		switch scanned++; {
 		case scanned > l.maxEntries:
-			return mistake{http.StatusUnprocessableEntity, "This directory is too large to sort: the limit is " + number(l.maxEntries) + " entries." + instead}
+			return userError{http.StatusUnprocessableEntity, "This directory is too large to sort: the limit is " + number(l.maxEntries) + " entries." + instead}
 		case time.Now().After(deadline):
-			return mistake{http.StatusUnprocessableEntity, "This directory cannot be sorted now: reading it takes longer than " + span(scanTime) + "." + instead}
+			return userError{http.StatusUnprocessableEntity, "This directory cannot be sorted now: reading it takes longer than " + span(scanTime) + "." + instead}
 		case v.after.name != "" && v.Order.compare(key, v.after) <= 0: // on an earlier page
 		case page.next.name != "" && v.Order.compare(key, page.next) > 0: // on a later page
 		case matches(key.name):
 			key.name = strings.Clone(key.name)
-			if page.entries = append(page.entries, listed{key, info.Attr}); len(page.entries) == 2*namesAtATime {
+			if page.entries = append(page.entries, listed{key, info.Attr}); len(page.entries) == 2*entriesPerPage {
 				trim()
 			}
 		}

@@ -34,7 +34,7 @@ var nextLink = regexp.MustCompile(`rel="next" href="([^"]*)"`)
 
 // allPages follows the links to the next page, and returns the names of all files on them. between
 // runs after each page.
-func (v *visitor) allPages(target string, between func()) (names []string, pages int) {
+func (v *browser) allPages(target string, between func()) (names []string, pages int) {
 	for ; target != ""; pages++ {
 		page := v.get(target).is(ok)
 		for _, link := range page.links("/download/") {
@@ -53,7 +53,7 @@ func TestSortedListings(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		_, root := startCluster(t, 1)
 		s := newSite(t, root, "/d")
-		const files = 3*namesAtATime + 1
+		const files = 3*entriesPerPage + 1
 		var b client.Batch
 		for i := range files { // with many equal sizes and times, also across the ends of pages
 			b.WriteFile(fmt.Sprintf("/d/%03d.%s", i*37%files, []string{"csv", "LOG", "log"}[i%3]), make([]byte, i%7), 0o644)
@@ -82,7 +82,7 @@ func TestSortedListings(t *testing.T) {
 		}
 		for order, suffix := range map[string]string{"name": ".log", "-name": "", "size": "", "-size": ".log", "time": ".log", "-time": ""} {
 			want := inOrder(order, suffix)
-			if got, pages := s.ann.allPages("/files/d?sort="+order+"&filter=*"+suffix, func() {}); !slices.Equal(got, want) || pages != (len(want)+namesAtATime-1)/namesAtATime {
+			if got, pages := s.ann.allPages("/files/d?sort="+order+"&filter=*"+suffix, func() {}); !slices.Equal(got, want) || pages != (len(want)+entriesPerPage-1)/entriesPerPage {
 				t.Errorf("by %s, %d pages have %q, want %q", order, pages, got, want)
 			}
 		}
@@ -112,7 +112,7 @@ func TestSortedListings(t *testing.T) {
 		if page, err := l.list(s.ctx, slow, "/d", view{Order: byName, Filter: "none"}); err != nil || page.searched != 5 {
 			t.Errorf("searching a slow directory gives %+v, %v", page, err)
 		}
-		for range scansAtOnce {
+		for range maxConcurrentScans {
 			l.scans <- struct{}{}
 		}
 		s.ann.get("/files/d?sort=size").is(http.StatusTooManyRequests, "busy")
@@ -122,7 +122,7 @@ func TestSortedListings(t *testing.T) {
 		// Removing entries that were shown does not make later pages skip any.
 		want, removed := inOrder("-size", ""), 0
 		if got, _ := s.ann.allPages("/files/d?sort=-size", func() {
-			s.must(root.Remove(s.ctx, "/d/"+want[namesAtATime-1-removed]))
+			s.must(root.Remove(s.ctx, "/d/"+want[entriesPerPage-1-removed]))
 			removed++
 		}); !slices.Equal(got, want) {
 			t.Errorf("the pages have %q, want %q", got, want)

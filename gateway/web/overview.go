@@ -22,7 +22,7 @@ const (
 type overview struct {
 	Word, Sentence string // the verdict
 	More           string // what follows from it
-	Room           room
+	Room           capacity
 	Live           int // chunkservers
 	MastersWell    int
 	Backup         string
@@ -31,8 +31,8 @@ type overview struct {
 	Events         []event
 }
 
-// room says how full the cluster is, and when it will be.
-type room struct {
+// capacity says how full the cluster is, and when it will be.
+type capacity struct {
 	Free, All             int64 // bytes on the disks
 	UsableFree, UsableAll int64 // bytes of files with Replicas replicas
 	Replicas              int
@@ -60,14 +60,14 @@ func gaugeOf(usedBytes, freeBytes int64) gauge {
 }
 
 func (q *request) overview(string) {
-	s := q.d.watch.latest(q.r.Context())
+	s := q.d.monitor.latest(q.r.Context())
 	page := overview{Word: "OK", Sentence: "Everything is all right", More: consequences(s), Events: s.Events[:min(len(s.Events), overviewEvents)]}
 	if v := s.Verdict; v.Status != health.OK {
 		page.Word, page.Sentence = wording.Capital(strings.ToLower(v.Status.String())), summary(v.Problems)
 	}
 	if r := s.Report; r != nil {
-		p, rows := q.pastOf(s, 0), q.serverRows(r)
-		page.Room, page.Backup = q.room(r), backupAge(r.Backup)
+		p, rows := q.seriesOf(s, 0), q.serverRows(r)
+		page.Room, page.Backup = q.capacity(r), backupAge(r.Backup)
 		page.Charts, page.Servers = q.charts(p.data(), p.calls(), p.smallWrite()), rows[:min(len(rows), overviewRows)]
 		for _, row := range rows {
 			if row.Live {
@@ -127,9 +127,9 @@ func about(d time.Duration) string {
 	return "about " + span(d)
 }
 
-func (q *request) room(r *client.ClusterReport) room {
+func (q *request) capacity(r *client.ClusterReport) capacity {
 	t := r.Totals
-	out := room{Free: t.Free, All: t.Used + t.Free, Replicas: dfs.DefaultReplication, Gauge: gaugeOf(t.Used, t.Free), Usage: q.link("/usage", q.Path)}
+	out := capacity{Free: t.Free, All: t.Used + t.Free, Replicas: dfs.DefaultReplication, Gauge: gaugeOf(t.Used, t.Free), Usage: q.link("/usage", q.Path)}
 	out.UsableAll, out.UsableFree = t.Usable()
 	g, ok := r.Growth()
 	switch {

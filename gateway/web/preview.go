@@ -27,7 +27,7 @@ type previewPage struct {
 }
 
 func (q *request) preview(p string) {
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	head, tail, size, err := readEnds(ctx, q.FS, p)
 	if err != nil {
@@ -52,7 +52,7 @@ func readEnds(ctx context.Context, tree *client.Client, p string) (head, tail ex
 	if err != nil {
 		return head, tail, 0, err
 	}
-	defer release(f)
+	defer closeQuietly(f)
 	a, err := tree.Inodes().GetAttr(ctx, f.Inode())
 	switch {
 	case err != nil:
@@ -72,7 +72,7 @@ func readEnds(ctx context.Context, tree *client.Client, p string) (head, tail ex
 		switch n, err := f.WithContext(ctx).ReadAt(e.bytes, e.offInFile); {
 		case n == len(e.bytes):
 		case errors.Is(err, io.EOF):
-			return head, tail, 0, mistake{http.StatusConflict, "The file was truncated while it was read. Reload the page."}
+			return head, tail, 0, userError{http.StatusConflict, "The file was truncated while it was read. Reload the page."}
 		default:
 			return head, tail, 0, err
 		}

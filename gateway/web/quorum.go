@@ -35,7 +35,7 @@ func (p probe) Tag() tag {
 }
 
 // probeMasters probes the masters of the last report in parallel, or else the configured addresses.
-func (w *watch) probeMasters(ctx context.Context) []probe {
+func (w *monitor) probeMasters(ctx context.Context) []probe {
 	var probes []probe
 	for _, m := range w.last.Load().Masters {
 		probes = append(probes, probe{Master: m})

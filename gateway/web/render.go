@@ -26,7 +26,7 @@ var pageFiles embed.FS
 // parsePages returns the templates by name. Each has frame.html and parts.html with it.
 func parsePages() map[string]*template.Template {
 	common := template.Must(template.New("frame.html").Funcs(template.FuncMap{
-		"size": wording.Size, "rate": wording.Rate, "number": number, "often": often, "takes": wording.Takes, "span": span, "ago": ago, "count": count,
+		"size": wording.Size, "rate": wording.Rate, "number": number, "often": formatRate, "takes": wording.Takes, "span": span, "ago": ago, "count": count,
 		"text": text, "pieces": pieces, "capital": wording.Capital, "date": date, "timestamp": timestamp, "mood": mood,
 	}).ParseFS(pageFiles, "pages/frame.html", "pages/parts.html"))
 	pages := map[string]*template.Template{}
@@ -41,23 +41,23 @@ func parsePages() map[string]*template.Template {
 type frame struct {
 	Base, Stamp string
 	Title       string
-	Icon        string // the name of the tab's icon
-	Section     string // that is marked in the menu
-	Who         *who   // nil: nobody is signed in, and there is no menu
+	Icon        string    // the name of the tab's icon
+	Section     string    // that is marked in the menu
+	Who         *userInfo // nil: nobody is signed in, and there is no menu
 	Version     string
 	Refresh     int       // seconds after which the script fetches the page again; 0: never
 	Seen        *snapshot // that the page is made of; nil: it is not about the cluster
 	Body        any
 }
 
-// who describes the user.
-type who struct {
+// userInfo describes the user.
+type userInfo struct {
 	Name, Limits string
 	Files        string // where the user's tree begins
 	SignedIn     bool
 }
 
-func (d *Door) frame(base url.URL, title string, body any) frame {
+func (d *FrontEnd) frame(base url.URL, title string, body any) frame {
 	return frame{Base: base.EscapedPath(), Stamp: d.stamp, Title: title, Icon: "icon", Body: body}
 }
 
@@ -72,7 +72,7 @@ func (q *request) frame(section, title string, body any) frame {
 		limits = append(limits, "reading only")
 	}
 	f.Section, f.Version = section, q.d.cfg.Version
-	f.Who = &who{Name: q.d.cfg.Names.User(q.User.UID), Limits: strings.Join(limits, ", "), Files: q.link("/files", q.Path), SignedIn: q.Key != ""}
+	f.Who = &userInfo{Name: q.d.cfg.Names.User(q.User.UID), Limits: strings.Join(limits, ", "), Files: q.link("/files", q.Path), SignedIn: q.Key != ""}
 	return f
 }
 
@@ -83,7 +83,7 @@ func (q *request) live(page string, s *snapshot, f frame) {
 }
 
 // render answers with a page: all of it, or none.
-func (d *Door) render(w http.ResponseWriter, status int, page string, f frame) {
+func (d *FrontEnd) render(w http.ResponseWriter, status int, page string, f frame) {
 	var b bytes.Buffer
 	if err := d.pages[page].Execute(&b, f); err != nil {
 		d.cfg.Logger.Error("a page cannot be made", "page", page, "error", err)
@@ -110,10 +110,10 @@ type refusal struct {
 	Crumbs []crumb // of the path that it is about
 }
 
-func (d *Door) refusalOf(status int, why string) refusal {
+func (d *FrontEnd) refusalOf(status int, why string) refusal {
 	if status == http.StatusServiceUnavailable {
 		return refusal{Why: why, Advice: []health.Step{
-			{Text: "See how the cluster stands.", Command: "dfs admin health"}, health.SeeMasters(d.watch.cluster.Masters()),
+			{Text: "See how the cluster stands.", Command: "dfs admin health"}, health.SeeMasters(d.monitor.cluster.Masters()),
 		}}
 	}
 	return refusal{Why: why}
@@ -143,21 +143,21 @@ func headline(status int) string {
 	return "That does not work"
 }
 
-// mistake is an error in a request, in words for its user.
-type mistake struct {
+// userError is an error in a request, in words for its user.
+type userError struct {
 	status int
 	why    string
 }
 
-func (m mistake) Error() string { return m.why }
+func (m userError) Error() string { return m.why }
 
 func badRequest(format string, args ...any) error {
-	return mistake{http.StatusBadRequest, fmt.Sprintf(format, args...)}
+	return userError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
 // explain returns the status for an error, and a sentence about it.
 func (q *request) explain(err error) (status int, why string) {
-	if m, ok := errors.AsType[mistake](err); ok {
+	if m, ok := errors.AsType[userError](err); ok {
 		return m.status, m.why
 	}
 	if status := door.Status(err); status != 0 {
@@ -188,7 +188,7 @@ func (q *request) explain(err error) (status int, why string) {
 		}
 	}
 	switch {
-	case door.Away(err):
+	case door.IsUnavailable(err):
 		return http.StatusServiceUnavailable, "No master answers, or no chunkserver that is needed."
 	case errors.Is(err, client.ErrInvalid):
 		return http.StatusBadRequest, sentence(err.Error())

@@ -23,25 +23,25 @@ import (
 // prefix is what a reverse proxy puts before all addresses.
 const prefix = "/a%20b"
 
-func newDoor(cluster reporter) *Door {
+func newFrontEnd(cluster reporter) *FrontEnd {
 	d := New(Config{Version: "1.2.3", Names: accounts.New(accounts.Table{
 		Users: map[string]uint32{"ann": 1000, "bob": 1001}, Groups: map[string]uint32{"staff": 1000, "crew": 1001},
 	})})
-	d.watch.cluster = cluster
+	d.monitor.cluster = cluster
 	return d
 }
 
-// visitor makes requests as one user.
-type visitor struct {
+// browser makes requests as one user.
+type browser struct {
 	t   testing.TB
-	d   *Door
+	d   *FrontEnd
 	ctx context.Context
-	door.Visit
+	door.Principal
 }
 
-func visit(t testing.TB, d *Door, tree *client.Client, uid uint32) *visitor {
-	v := &visitor{t, d, context.Background(), door.Visit{
-		User: client.Caller{UID: uid, GID: uid}, Scope: fmt.Sprint(uid), Key: "KEY", Path: "/", Base: url.URL{Scheme: "https", Host: "gw", Path: "/a b"}, Lanes: door.NewLanes(),
+func browseAs(t testing.TB, d *FrontEnd, tree *client.Client, uid uint32) *browser {
+	v := &browser{t, d, context.Background(), door.Principal{
+		User: client.Caller{UID: uid, GID: uid}, Scope: fmt.Sprint(uid), Key: "KEY", Path: "/", Base: url.URL{Scheme: "https", Host: "gw", Path: "/a b"}, Scheduler: door.NewScheduler(),
 	}}
 	if tree != nil {
 		v.FS = tree.As(v.User)
@@ -56,17 +56,17 @@ type answer struct {
 }
 
 // do makes a request; header has names and values in turns.
-func (v *visitor) do(method, target string, body io.Reader, header ...string) answer {
+func (v *browser) do(method, target string, body io.Reader, header ...string) answer {
 	r := httptest.NewRequestWithContext(v.ctx, method, strings.TrimPrefix(target, prefix), body)
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
 	w := httptest.NewRecorder()
-	v.d.Serve(w, r, &v.Visit)
+	v.d.Serve(w, r, &v.Principal)
 	return answer{w, v.t}
 }
 
-func (v *visitor) get(target string, header ...string) answer {
+func (v *browser) get(target string, header ...string) answer {
 	return v.do(http.MethodGet, target, nil, header...)
 }
 
@@ -208,21 +208,21 @@ func (m *fakeMaster) inTrouble() *fakeMaster {
 	return m
 }
 
-// watched returns a door that has watched a master for an hour.
-func watched(m *fakeMaster) *Door {
-	d := newDoor(m)
+// monitored returns a door that has watched a master for an hour.
+func monitored(m *fakeMaster) *FrontEnd {
+	d := newFrontEnd(m)
 	var history []sample
-	for at := time.Now().Add(-remembered); time.Since(at) > time.Second; at = at.Add(pollEvery) {
+	for at := time.Now().Add(-historyLength); time.Since(at) > time.Second; at = at.Add(pollEvery) {
 		s, x := sampleOf(&m.report, at), float64(len(history))
-		for i := range s.figures {
-			for k := range s.figures[i].values {
-				s.figures[i].values[k] *= float32(1 + math.Sin(x/float64(9+k))/5 + math.Sin(x*x)/25)
+		for i := range s.metrics {
+			for k := range s.metrics[i].values {
+				s.metrics[i].values[k] *= float32(1 + math.Sin(x/float64(9+k))/5 + math.Sin(x*x)/25)
 			}
 		}
 		history = append(history, s)
 	}
-	d.watch.last.Store(&snapshot{history: history})
-	d.watch.poll(context.Background())
-	close(d.watch.asked)
+	d.monitor.last.Store(&snapshot{history: history})
+	d.monitor.poll(context.Background())
+	close(d.monitor.firstPoll)
 	return d
 }

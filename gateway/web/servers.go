@@ -16,12 +16,12 @@ import (
 // serverRow is a chunkserver in a table.
 type serverRow struct {
 	client.ServerReport
-	Link  string
-	Live  bool
-	Tags  []tag
-	Gauge gauge
-	need  int // how much it needs somebody
-	place netip.AddrPort
+	Link     string
+	Live     bool
+	Tags     []tag
+	Gauge    gauge
+	urgency  int // how much it needs somebody
+	addrPort netip.AddrPort
 }
 
 func (q *request) serverLink(id client.ServerID) string {
@@ -30,10 +30,10 @@ func (q *request) serverLink(id client.ServerID) string {
 
 func (q *request) serverRow(r *client.ClusterReport, s client.ServerReport) serverRow {
 	row := serverRow{ServerReport: s, Link: q.serverLink(s.Server), Live: s.State == "live", Gauge: gaugeOf(s.Used, s.Free)}
-	row.place, _ = netip.ParseAddrPort(s.Addr) // names are sorted as text
-	note := func(when bool, need int, mood, what string) {
+	row.addrPort, _ = netip.ParseAddrPort(s.Addr) // names are sorted as text
+	note := func(when bool, urgency int, mood, what string) {
 		if when {
-			row.Tags, row.need = append(row.Tags, tag{mood, what}), max(row.need, need)
+			row.Tags, row.urgency = append(row.Tags, tag{mood, what}), max(row.urgency, urgency)
 		}
 	}
 	note(s.State == "dead", 5, "bad", "dead, silent for "+span(s.LastHeartbeat))
@@ -65,7 +65,7 @@ func (q *request) serverRows(r *client.ClusterReport) []serverRow {
 		rows[i] = q.serverRow(r, s)
 	}
 	slices.SortFunc(rows, func(a, b serverRow) int {
-		return cmp.Or(b.need-a.need, a.place.Compare(b.place), cmp.Compare(a.Addr, b.Addr), cmp.Compare(a.Server, b.Server))
+		return cmp.Or(b.urgency-a.urgency, a.addrPort.Compare(b.addrPort), cmp.Compare(a.Addr, b.Addr), cmp.Compare(a.Server, b.Server))
 	})
 	return rows
 }
@@ -95,12 +95,12 @@ func (q *request) masterRow(m client.MasterInfo, probes []probe) masterRow {
 	return row
 }
 
-// uneven is from how many points of difference in how full they are chunkservers are worth evening
+// rebalanceThreshold is from how many points of difference in how full they are chunkservers are worth evening
 // out.
-const uneven = 10
+const rebalanceThreshold = 10
 
 func (q *request) servers(string) {
-	s := q.d.watch.latest(q.r.Context())
+	s := q.d.monitor.latest(q.r.Context())
 	var page struct {
 		Masters []masterRow
 		Servers []serverRow
@@ -117,7 +117,7 @@ func (q *request) servers(string) {
 				least, most = min(least, row.Gauge.Percent), max(most, row.Gauge.Percent)
 			}
 		}
-		if most-least >= uneven && (r.Rebalance == nil || !r.Rebalance.Running) {
+		if most-least >= rebalanceThreshold && (r.Rebalance == nil || !r.Rebalance.Running) {
 			page.Advice = []health.Step{{
 				Text:    "The fullest is " + number(most) + " % full, the emptiest " + number(least) + " %. See what evening that out would move.",
 				Command: "dfs admin rebalance --plan",
@@ -134,9 +134,9 @@ type diskRow struct {
 	Gauge gauge
 }
 
-// known returns what is known of the cluster, or answers that nothing is.
-func (q *request) known() (*snapshot, bool) {
-	s := q.d.watch.latest(q.r.Context())
+// requireReport returns what is known of the cluster, or answers that nothing is.
+func (q *request) requireReport() (*snapshot, bool) {
+	s := q.d.monitor.latest(q.r.Context())
 	if s.Report == nil {
 		q.refuse(http.StatusServiceUnavailable, sentence(s.Verdict.Problems[0].What))
 	}
@@ -144,7 +144,7 @@ func (q *request) known() (*snapshot, bool) {
 }
 
 func (q *request) chunkserver(id string) {
-	s, ok := q.known()
+	s, ok := q.requireReport()
 	if !ok {
 		return
 	}
@@ -154,7 +154,7 @@ func (q *request) chunkserver(id string) {
 		q.refuse(http.StatusNotFound, "The master knows no such chunkserver. It may have been forgotten.")
 		return
 	}
-	server, p := r.Servers[i], q.pastOf(s, r.Servers[i].Server)
+	server, p := r.Servers[i], q.seriesOf(s, r.Servers[i].Server)
 	page := struct {
 		serverRow
 		Problems    []health.Problem
@@ -200,7 +200,7 @@ func drainStep(r *client.ClusterReport, s client.ServerReport) health.Step {
 }
 
 func (q *request) master(id string) {
-	s, ok := q.known()
+	s, ok := q.requireReport()
 	if !ok {
 		return
 	}
@@ -215,7 +215,7 @@ func (q *request) master(id string) {
 		Backup   string
 		Calls    chart
 		Commands []health.Step
-	}{masterRow: q.masterRow(m, s.Probes), Backup: backupAge(s.Report.Backup), Calls: q.pastOf(s, 0).calls()}
+	}{masterRow: q.masterRow(m, s.Probes), Backup: backupAge(s.Report.Backup), Calls: q.seriesOf(s, 0).calls()}
 	switch _, well := health.MasterState(m); {
 	case s.Probes != nil:
 		page.Commands = []health.Step{health.MasterLog(m.Addr, "Read its log, on its machine.")}

@@ -20,13 +20,13 @@ const fieldBytes = 4096
 // uploadFiles bounds the files of one upload, whose names are kept.
 const uploadFiles = 10_000
 
-// toChange returns the directory in which a request wants to make something, or answers why not.
-func (q *request) toChange(p string) (*client.FileInfo, bool) {
+// targetDir returns the directory in which a request wants to make something, or answers why not.
+func (q *request) targetDir(p string) (*client.FileInfo, bool) {
 	if q.ReadOnly {
 		q.refuse(http.StatusForbidden, "You may only read.")
 		return nil, false
 	}
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	dir, err := q.FS.Stat(ctx, p)
 	if err == nil && !dir.IsDir() {
@@ -38,29 +38,29 @@ func (q *request) toChange(p string) (*client.FileInfo, bool) {
 	return dir, err == nil
 }
 
-// unchanged answers that a change in a directory has failed. what is a sentence about the change.
-func (q *request) unchanged(p string, dir *client.FileInfo, what string, err error) {
+// changeFailed answers that a change in a directory has failed. what is a sentence about the change.
+func (q *request) changeFailed(p string, dir *client.FileInfo, what string, err error) {
 	status, why := q.explain(err)
 	if door.KeyEnded(q.r.Context()) {
 		status, why = http.StatusForbidden, "Your sign-in, or its key, was removed or has ended."
 	}
 	if status == http.StatusServiceUnavailable || q.r.Context().Err() != nil { // there is no listing to be had
-		q.fail(p, mistake{status, what + " " + why})
+		q.fail(p, userError{status, what + " " + why})
 		return
 	}
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	q.directory(ctx, p, dir, status, what+" "+why)
 }
 
-// undecided reports whether a change may have been made in spite of an error.
-func undecided(err error) bool {
-	return door.Away(err) || errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
+// outcomeUnknown reports whether a change may have been made in spite of an error.
+func outcomeUnknown(err error) bool {
+	return door.IsUnavailable(err) || errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
 }
 
 // mkdir makes the directory that the field name asks for.
 func (q *request) mkdir(p string) {
-	dir, ok := q.toChange(p)
+	dir, ok := q.targetDir(p)
 	if !ok {
 		return
 	}
@@ -70,15 +70,15 @@ func (q *request) mkdir(p string) {
 	if err != nil {
 		err = badRequest("The form is too long, or not well-formed.")
 	} else if err = checkName(name); err == nil {
-		ctx, cancel := door.Quick(q.r.Context())
+		ctx, cancel := door.WithMasterTimeout(q.r.Context())
 		defer cancel()
-		err = q.FS.Mkdir(ctx, child(p, name), door.Usual(0o777).In(dir))
+		err = q.FS.Mkdir(ctx, child(p, name), door.DefaultModes(0o777).In(dir))
 	}
 	switch {
-	case undecided(err):
-		q.unchanged(p, dir, "The directory may not have been made.", err)
+	case outcomeUnknown(err):
+		q.changeFailed(p, dir, "The directory may not have been made.", err)
 	case err != nil:
-		q.unchanged(p, dir, "The directory was not made.", err)
+		q.changeFailed(p, dir, "The directory was not made.", err)
 	default:
 		q.redirect(q.link("/files", child(p, name)))
 	}
@@ -89,7 +89,7 @@ func (q *request) mkdir(p string) {
 // of the next file. With check nothing is stored, and 204 says that nothing stands in the way: a
 // browser that is still sending may lose a refusal, so the script asks first, without the bytes.
 func (q *request) upload(p string) {
-	dir, ok := q.toChange(p)
+	dir, ok := q.targetDir(p)
 	if !ok {
 		return
 	}
@@ -111,7 +111,7 @@ func (q *request) upload(p string) {
 	switch {
 	case u.name != "" && u.check:
 		what = "Nothing was stored, because of “" + text(u.name) + "”."
-	case u.name != "" && u.perhaps:
+	case u.name != "" && u.uncertain:
 		what = "“" + text(u.name) + "” may not have been stored."
 	case u.name != "":
 		what = "“" + text(u.name) + "” was not stored."
@@ -121,21 +121,21 @@ func (q *request) upload(p string) {
 	if u.stored > 0 {
 		what = "Stored " + count(u.stored, "file") + ". " + what
 	}
-	q.unchanged(p, dir, what, err)
+	q.changeFailed(p, dir, what, err)
 }
 
 // uploading is how far an upload has got.
 type uploading struct {
 	*request
-	path    string
-	dir     *client.FileInfo
-	replace bool
-	check   bool   // nothing is to be stored
-	checked bool   // a file could be made
-	name    string // of the file that is next, or under way
-	perhaps bool   // the master has not said whether that one has got its name
-	stored  int64
-	names   map[string]bool // of the files so far
+	path      string
+	dir       *client.FileInfo
+	replace   bool
+	check     bool   // nothing is to be stored
+	checked   bool   // a file could be made
+	name      string // of the file that is next, or under way
+	uncertain bool   // the master has not said whether that one has got its name
+	stored    int64
+	names     map[string]bool // of the files so far
 }
 
 func (u *uploading) all(form *multipart.Reader) error {
@@ -188,10 +188,10 @@ func fileName(part *multipart.Part) (name string, isFile bool) {
 	return part.FileName(), part.FileName() != ""
 }
 
-// taken adds to the error of a name that a file has what the user can do.
-func taken(err error) error {
+// explainExists adds to the error of a name that a file has what the user can do.
+func explainExists(err error) error {
 	if errors.Is(err, client.ErrExist) {
-		return mistake{http.StatusConflict, "The name is taken: choose “Replace files that are there” to store it all the same."}
+		return userError{http.StatusConflict, "The name is taken: choose “Replace files that are there” to store it all the same."}
 	}
 	return err
 }
@@ -203,25 +203,25 @@ func (u *uploading) store(content io.Reader) error {
 	}
 	switch {
 	case u.names[u.name]:
-		return mistake{http.StatusConflict, "Two of the files have this name."}
+		return userError{http.StatusConflict, "Two of the files have this name."}
 	case len(u.names) == uploadFiles:
 		return badRequest("One upload takes up to %s.", count(uploadFiles, "file"))
 	}
 	u.names[u.name] = true
-	d := door.Draft{FS: u.FS, Path: child(u.path, u.name), Modes: door.Usual(0o666), Replace: u.replace, KeepRights: true}
-	ctx, cancel := door.Quick(u.r.Context())
+	d := door.Draft{FS: u.FS, Path: child(u.path, u.name), Modes: door.DefaultModes(0o666), Replace: u.replace, KeepPermissions: true}
+	ctx, cancel := door.WithMasterTimeout(u.r.Context())
 	defer cancel()
-	switch old, err := d.InTheWay(ctx); {
+	switch old, err := d.Existing(ctx); {
 	case old != nil && !old.Mode().IsRegular(): // the page of a link shows what it leads to
-		return mistake{http.StatusConflict, "The name is that of a symbolic link or a special file, which an upload does not replace."}
+		return userError{http.StatusConflict, "The name is that of a symbolic link or a special file, which an upload does not replace."}
 	case err != nil || u.checked:
-		return taken(err)
+		return explainExists(err)
 	}
 	f, err := d.Begin(ctx, u.dir)
 	if err != nil {
 		return err
 	}
-	defer release(f)
+	defer closeQuietly(f)
 	if u.checked = u.check; u.checked {
 		return nil
 	}
@@ -229,8 +229,8 @@ func (u *uploading) store(content io.Reader) error {
 		return err
 	}
 	err = d.Publish(u.r.Context())
-	if u.perhaps = undecided(err); err == nil {
+	if u.uncertain = outcomeUnknown(err); err == nil {
 		u.stored++
 	}
-	return taken(err)
+	return explainExists(err)
 }

@@ -22,46 +22,46 @@ import (
 // with the key.
 
 const (
-	countFor     = 2 * time.Second // with each request
-	countsAtOnce = 2               // that ask the master
-	countsKept   = 32
-	countsOfUser = 4               // that are kept
-	countBytes   = 256 << 10       // of names that a walk holds, and two more for each level of the tree
-	countKeptFor = 5 * time.Minute // after its last step
-	countPage    = 5000            // names of a directory that are taken before those below them
-	largestShown = 50
+	walkTime           = 2 * time.Second // with each request
+	maxConcurrentWalks = 2               // that ask the master
+	maxCachedWalks     = 32
+	maxWalksPerUser    = 4               // that are kept
+	walkBytes          = 256 << 10       // of names that a walk holds, and two more for each level of the tree
+	walkTTL            = 5 * time.Minute // after its last step
+	walkPage           = 5000            // names of a directory that are taken before those below them
+	largestShown       = 50
 )
 
-// counts are the walks that users have asked for.
-type counts struct {
+// usageCache are the walks that users have asked for.
+type usageCache struct {
 	page  int           // countPage, but in tests
-	turns chan struct{} // has an element for each that is walking
+	slots chan struct{} // has an element for each that is walking
 
 	mu  sync.Mutex
-	all map[countKey]*tally // at most countsKept
+	all map[usageKey]*usageWalk // at most countsKept
 }
 
-type countKey struct {
+type usageKey struct {
 	uid         uint32
 	scope, path string
 }
 
-func newCounts() *counts {
-	return &counts{page: countPage, turns: make(chan struct{}, countsAtOnce), all: map[countKey]*tally{}}
+func newUsageCache() *usageCache {
+	return &usageCache{page: walkPage, slots: make(chan struct{}, maxConcurrentWalks), all: map[usageKey]*usageWalk{}}
 }
 
-// tally is one walk.
-type tally struct {
+// usageWalk is one walk.
+type usageWalk struct {
 	used   time.Time     // when it was asked for last; counts.mu guards it
 	expiry *time.Timer   // counts.mu guards it
-	turn   chan struct{} // a request that has put an element here may use the rest
+	lock   chan struct{} // a request that has put an element here may use the rest
 
 	stepped time.Time
 	pending []listing // the last comes next; empty: it is done
 	held    int       // bytes, that pending takes
 	shares  []*share  // the names in the directory
 	rest    share     // those that are too small to be listed
-	closed  int64     // directories that the user may not list
+	denied  int64     // directories that the user may not list
 }
 
 // listing is a directory, or the rest of one, that is still to be counted.
@@ -93,7 +93,7 @@ const perName = 96
 
 func (l listing) bytes() int { return perName + len(l.dir.name) + len(l.after) }
 
-func (t *tally) push(l listing) { t.pending, t.held = append(t.pending, l), t.held+l.bytes() }
+func (t *usageWalk) push(l listing) { t.pending, t.held = append(t.pending, l), t.held+l.bytes() }
 
 // share is what a name and all below it take.
 type share struct {
@@ -107,27 +107,27 @@ func (s *share) add(o share) {
 	s.Bytes, s.Files, s.OnDisks = s.Bytes+o.Bytes, s.Files+o.Files, s.OnDisks+o.OnDisks
 }
 
-// of returns the walk that is kept for a key, or else a new one that is not.
-func (c *counts) of(key countKey) *tally {
+// get returns the walk that is kept for a key, or else a new one that is not.
+func (c *usageCache) get(key usageKey) *usageWalk {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return cmp.Or(c.all[key], &tally{turn: make(chan struct{}, 1)})
+	return cmp.Or(c.all[key], &usageWalk{lock: make(chan struct{}, 1)})
 }
 
 // keep keeps a walk for countKeptFor from now on. Where there are too many, of the user or in all,
 // that one goes which was not asked for the longest.
-func (c *counts) keep(key countKey, t *tally) {
+func (c *usageCache) keep(key usageKey, t *usageWalk) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.dropLocked(key)
-	all := slices.SortedFunc(maps.Keys(c.all), func(a, b countKey) int { return c.all[a].used.Compare(c.all[b].used) })
-	if own := slices.DeleteFunc(slices.Clone(all), func(k countKey) bool { return k.uid != key.uid }); len(own) >= countsOfUser {
+	all := slices.SortedFunc(maps.Keys(c.all), func(a, b usageKey) int { return c.all[a].used.Compare(c.all[b].used) })
+	if own := slices.DeleteFunc(slices.Clone(all), func(k usageKey) bool { return k.uid != key.uid }); len(own) >= maxWalksPerUser {
 		c.dropLocked(own[0])
-	} else if len(all) >= countsKept {
+	} else if len(all) >= maxCachedWalks {
 		c.dropLocked(all[0])
 	}
 	c.all[key], t.used = t, time.Now()
-	t.expiry = time.AfterFunc(countKeptFor, func() {
+	t.expiry = time.AfterFunc(walkTTL, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.all[key] == t {
@@ -136,7 +136,7 @@ func (c *counts) keep(key countKey, t *tally) {
 	})
 }
 
-func (c *counts) dropLocked(key countKey) {
+func (c *usageCache) dropLocked(key usageKey) {
 	if t := c.all[key]; t != nil {
 		t.expiry.Stop()
 		delete(c.all, key)
@@ -145,15 +145,15 @@ func (c *counts) dropLocked(key countKey) {
 
 // step counts the next listing, as far as its names fit into half of the room that is left: those
 // below them need some, too. After an error nothing of it is counted.
-func (t *tally) step(ctx context.Context, tree *client.Client, page, bytes int) error {
+func (t *usageWalk) step(ctx context.Context, tree *client.Client, page, bytes int) error {
 	last := len(t.pending) - 1
-	l, room, more := t.pending[last], (bytes-t.held)/2, false
+	l, budget, more := t.pending[last], (bytes-t.held)/2, false
 	var found []*client.FileInfo
 	err := tree.ReadDirFunc(ctx, l.dir.path(), l.after, func(info *client.FileInfo) error {
 		found = append(found, info)
 		if info.IsDir() || l.share == nil {
-			room -= perName + len(info.Name())
-			more = room <= 0
+			budget -= perName + len(info.Name())
+			more = budget <= 0
 		}
 		if more = more || len(found) == page; more {
 			return fs.SkipAll
@@ -165,7 +165,7 @@ func (t *tally) step(ctx context.Context, tree *client.Client, page, bytes int) 
 	case l.share == nil:
 		return err
 	case errors.Is(err, client.ErrPermission), errors.Is(err, client.ErrNameTooLong):
-		t.closed++
+		t.denied++
 	case !errors.Is(err, client.ErrNotExist) && !errors.Is(err, client.ErrNotDir) && !errors.Is(err, client.ErrStaleInode): // these have gone meanwhile
 		return err
 	}
@@ -195,7 +195,7 @@ func (t *tally) step(ctx context.Context, tree *client.Client, page, bytes int) 
 }
 
 // largest returns the shares that are listed, and the sum of the others.
-func (t *tally) largest() (listed []*share, rest share) {
+func (t *usageWalk) largest() (listed []*share, rest share) {
 	listed, rest = slices.Clone(t.shares), t.rest
 	slices.SortFunc(listed, func(a, b *share) int {
 		return cmp.Or(cmp.Compare(b.OnDisks, a.OnDisks), cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Name, b.Name))
@@ -208,16 +208,16 @@ func (t *tally) largest() (listed []*share, rest share) {
 }
 
 // advance walks on for a moment, unless others keep the master busy for as long.
-func (c *counts) advance(ctx context.Context, t *tally, tree *client.Client) error {
-	until := time.Now().Add(countFor)
+func (c *usageCache) advance(ctx context.Context, t *usageWalk, tree *client.Client) error {
+	until := time.Now().Add(walkTime)
 	select {
-	case c.turns <- struct{}{}:
-		defer func() { <-c.turns }()
-	case <-time.After(countFor):
+	case c.slots <- struct{}{}:
+		defer func() { <-c.slots }()
+	case <-time.After(walkTime):
 		return nil
 	}
 	for {
-		if err := t.step(ctx, tree, c.page, countBytes); err != nil || len(t.pending) == 0 || time.Now().After(until) {
+		if err := t.step(ctx, tree, c.page, walkBytes); err != nil || len(t.pending) == 0 || time.Now().After(until) {
 			return err
 		}
 	}
@@ -242,7 +242,7 @@ type shareRow struct {
 }
 
 func (q *request) usage(p string) {
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	page, err := q.count(ctx, p)
 	switch {
@@ -261,31 +261,31 @@ func (q *request) usage(p string) {
 
 // count goes on with the user's walk of a directory, and says how it stands.
 func (q *request) count(ctx context.Context, p string) (usagePage, error) {
-	key := countKey{q.User.UID, q.Scope, p}
-	t := q.d.counts.of(key)
+	key := usageKey{q.User.UID, q.Scope, p}
+	t := q.d.usage.get(key)
 	select {
-	case t.turn <- struct{}{}:
-		defer func() { <-t.turn }()
+	case t.lock <- struct{}{}:
+		defer func() { <-t.lock }()
 	case <-ctx.Done():
 		return usagePage{}, ctx.Err()
 	}
-	if time.Since(t.stepped) > countKeptFor || q.r.URL.Query().Has("anew") {
-		t.pending, t.held, t.shares, t.rest, t.closed = nil, 0, nil, share{}, 0
+	if time.Since(t.stepped) > walkTTL || q.r.URL.Query().Has("anew") {
+		t.pending, t.held, t.shares, t.rest, t.denied = nil, 0, nil, share{}, 0
 		t.push(listing{dir: &walkedDir{name: p}})
 	}
 	var err error
 	if len(t.pending) > 0 {
-		err = q.d.counts.advance(ctx, t, q.FS)
+		err = q.d.usage.advance(ctx, t, q.FS)
 	}
 	if !t.stepped.IsZero() { // the directory is there, and the user may list it
-		q.d.counts.keep(key, t)
+		q.d.usage.keep(key, t)
 	}
 	if err != nil {
 		return usagePage{}, err
 	}
 	listed, rest := t.largest()
 	page := usagePage{
-		Crumbs: q.crumbs("/usage", p), Rest: rest, Total: rest, Done: len(t.pending) == 0, Age: time.Since(t.stepped), Closed: t.closed,
+		Crumbs: q.crumbs("/usage", p), Rest: rest, Total: rest, Done: len(t.pending) == 0, Age: time.Since(t.stepped), Closed: t.denied,
 		Self: q.link("/usage", p), Files: q.link("/files", p), Command: "dfs du -h " + quote.Operand(p),
 	}
 	for _, s := range listed {

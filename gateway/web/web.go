@@ -33,32 +33,32 @@ type Config struct {
 	Load func() door.Load
 }
 
-// Door serves the pages. It is safe for concurrent use.
-type Door struct {
+// FrontEnd serves the pages. It is safe for concurrent use.
+type FrontEnd struct {
 	// Assets serves what is below /static/, to anybody.
 	Assets http.Handler
 
-	cfg    Config
-	stamp  string // changes with the assets
-	pages  map[string]*template.Template
-	watch  *watch
-	counts *counts
-	lister *lister
+	cfg     Config
+	stamp   string // changes with the assets
+	pages   map[string]*template.Template
+	monitor *monitor
+	usage   *usageCache
+	lister  *lister
 }
 
-var _ door.Handler = (*Door)(nil)
+var _ door.Handler = (*FrontEnd)(nil)
 
 // New returns a door. Its pages know about the cluster once Run runs.
-func New(cfg Config) *Door {
+func New(cfg Config) *FrontEnd {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
 	assets := newAssets()
-	return &Door{Assets: assets, cfg: cfg, stamp: assets.stamp, pages: parsePages(), watch: newWatch(cfg.Cluster, cfg.Logger), counts: newCounts(), lister: newLister()}
+	return &FrontEnd{Assets: assets, cfg: cfg, stamp: assets.stamp, pages: parsePages(), monitor: newMonitor(cfg.Cluster, cfg.Logger), usage: newUsageCache(), lister: newLister()}
 }
 
 // Run watches the cluster until ctx ends. It is called once.
-func (d *Door) Run(ctx context.Context) { d.watch.run(ctx) }
+func (d *FrontEnd) Run(ctx context.Context) { d.monitor.run(ctx) }
 
 // Route is a kind of request that Serve answers; HEAD goes as GET does. A Pattern that ends with *
 // stands for all paths that begin with what is before it.
@@ -106,14 +106,14 @@ func Routes() (all []Route) {
 
 // request is a visit that is being answered.
 type request struct {
-	*door.Visit
-	d *Door
+	*door.Principal
+	d *FrontEnd
 	w http.ResponseWriter
 	r *http.Request
 }
 
 // Serve is for door.Handler.
-func (d *Door) Serve(w http.ResponseWriter, r *http.Request, v *door.Visit) {
+func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *door.Principal) {
 	q := &request{v, d, w, r}
 	method := r.Method
 	if method == http.MethodHead {
@@ -152,7 +152,7 @@ func WithBase(r *http.Request, base url.URL) *http.Request {
 }
 
 // Refuse is for door.Handler. Its links begin with the path that WithBase has put into the request.
-func (d *Door) Refuse(w http.ResponseWriter, r *http.Request, status int, why string) {
+func (d *FrontEnd) Refuse(w http.ResponseWriter, r *http.Request, status int, why string) {
 	base, _ := r.Context().Value(baseKey{}).(url.URL)
 	if status == http.StatusUnauthorized {
 		d.SignIn(w, r, base, status, why)
@@ -164,7 +164,7 @@ func (d *Door) Refuse(w http.ResponseWriter, r *http.Request, status int, why st
 // SignIn answers with the page that asks for a key. Its forms post key, secret and next, or code
 // and next, to /in. next is a path with its query, escaped, without base's path; /in checks it. The
 // script posts the bare code; a person may paste the whole link.
-func (d *Door) SignIn(w http.ResponseWriter, r *http.Request, base url.URL, status int, message string) {
+func (d *FrontEnd) SignIn(w http.ResponseWriter, r *http.Request, base url.URL, status int, message string) {
 	next := r.PostForm.Get("next")
 	if r.Method == http.MethodGet && r.URL.Path != "/in" {
 		next = r.URL.RequestURI()

@@ -35,15 +35,15 @@ func (q *request) changeACL(ctx context.Context, how aclspec.How) (err error) {
 			q.refuse(invalid("aclspec", "%v", err))
 		}
 	}
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	a, err := q.peek(ctx)
 	switch {
 	case err != nil:
 		return err
 	case !a.Mode.IsDir() && change.SetsDefault():
-		return badACL.saying("Invalid ACL: only directories may have a default ACL. Path: %s", q.path)
+		return badACL.errorf("Invalid ACL: only directories may have a default ACL. Path: %s", q.path)
 	}
 	// The master does not hear of a change that alters nothing.
 	switch uid := q.FS.CountsAs(q.User).UID; {

@@ -11,12 +11,12 @@ import (
 
 func (q *request) setPermission(ctx context.Context) error {
 	mode := q.mode("permission", 0o755)
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	info, err := q.FS.Peek(ctx, q.path, false)
 	if err != nil {
-		return q.found(err)
+		return q.notFoundError(err)
 	}
 	if info.IsDir() { // clients can neither see nor set this bit
 		mode |= info.Mode() & fs.ModeSetgid
@@ -37,12 +37,12 @@ func (q *request) setOwner(ctx context.Context) error {
 	}
 	uid, gid := id("owner", q.d.names.UID), id("group", q.d.names.GID)
 	switch {
-	case q.bad != nil:
-		return q.bad
+	case q.paramErr != nil:
+		return q.paramErr
 	case uid < 0 && gid < 0:
-		return illegalArgument.saying("Both owner and group are empty.")
+		return illegalArgument.errorf("Both owner and group are empty.")
 	}
-	return q.done(q.found(q.FS.Chown(ctx, q.path, uid, gid)))
+	return q.done(q.notFoundError(q.FS.Chown(ctx, q.path, uid, gid)))
 }
 
 func (q *request) setTimes(ctx context.Context) error {
@@ -53,17 +53,17 @@ func (q *request) setTimes(ctx context.Context) error {
 		return t
 	}
 	atime, mtime := at("accesstime"), at("modificationtime")
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
-	return q.done(q.found(q.FS.Chtimes(ctx, q.path, atime, mtime)))
+	return q.done(q.notFoundError(q.FS.Chtimes(ctx, q.path, atime, mtime)))
 }
 
 // setReplication answers false for what is no file.
 func (q *request) setReplication(ctx context.Context) error {
 	n := q.number("replication", dfs.DefaultReplication, 1, dfs.MaxReplication)
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	info, err := q.FS.Peek(ctx, q.path, false)
 	if absent(err) || err == nil && !info.Mode().IsRegular() {

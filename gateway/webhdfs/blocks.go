@@ -19,11 +19,11 @@ type block struct {
 
 func (b block) corrupt() bool { return b.chunk.Chunk != 0 && len(b.chunk.Replicas) == 0 }
 
-// askedBlocks opens the request's file, and returns the blocks of the part that is asked for.
-func (q *request) askedBlocks(ctx context.Context) (*client.Attr, []block, error) {
+// requestedBlocks opens the request's file, and returns the blocks of the part that is asked for.
+func (q *request) requestedBlocks(ctx context.Context) (*client.Attr, []block, error) {
 	off, n := q.span()
-	if q.bad != nil {
-		return nil, nil, q.bad
+	if q.paramErr != nil {
+		return nil, nil, q.paramErr
 	}
 	_, a, err := q.openFile(ctx)
 	if err != nil {
@@ -80,7 +80,7 @@ func rackOf(r client.ReplicaInfo) string {
 func storageOf(client.ReplicaInfo) string { return "DISK" }
 
 func (q *request) blockLocations(ctx context.Context) error {
-	_, asked, err := q.askedBlocks(ctx)
+	_, asked, err := q.requestedBlocks(ctx)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (q *request) blockLocations(ctx context.Context) error {
 
 // locatedBlocks is the form that Hadoop asks for before version 3.4.
 func (q *request) locatedBlocks(ctx context.Context) error {
-	a, asked, err := q.askedBlocks(ctx)
+	a, asked, err := q.requestedBlocks(ctx)
 	if err != nil {
 		return err
 	}

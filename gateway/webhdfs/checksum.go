@@ -25,7 +25,7 @@ func (q *request) checksum(quick context.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := q.long(q.r.Context(), "use dfs checksum, or distcp -skipcrccheck")
+	ctx, cancel := q.longContext(q.r.Context(), "use dfs checksum, or distcp -skipcrccheck")
 	defer cancel()
 	var algorithm string
 	var sum []byte
@@ -76,11 +76,11 @@ func (m *md5OfCRCs) sum() (algorithm string, sum []byte) {
 		blocks = m.block.Sum(blocks)
 	}
 	// HDFS digests the whole of a buffer that begins with 32 bytes and grows by doubling.
-	room := 32
-	for room < len(blocks) {
-		room *= 2
+	bufLen := 32
+	for bufLen < len(blocks) {
+		bufLen *= 2
 	}
-	digest := md5.Sum(append(blocks, make([]byte, room-len(blocks))...))
+	digest := md5.Sum(append(blocks, make([]byte, bufLen-len(blocks))...))
 	perCRC, perBlock, kind := uint32(bytesPerCRC), uint64(0), "CRC32C"
 	switch {
 	case m.size == 0:

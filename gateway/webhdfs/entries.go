@@ -17,8 +17,8 @@ import (
 // disabled, so its clients silently skip an entry of type SYMLINK.
 
 const (
-	groupEntries = 64 // entries whose links are resolved before any of them is sent
-	linksAtOnce  = 16 // links that are resolved concurrently
+	groupEntries       = 64 // entries whose links are resolved before any of them is sent
+	maxConcurrentLinks = 16 // links that are resolved concurrently
 )
 
 // nameOnly reports whether an entry comes without attributes, as from a directory that the user may
@@ -69,7 +69,7 @@ func (l *lister) flush(ctx context.Context) error {
 	group := l.group
 	l.group = group[:0]
 	var links errgroup.Group
-	links.SetLimit(linksAtOnce)
+	links.SetLimit(maxConcurrentLinks)
 	for i, entry := range group {
 		if entry.Type() == fs.ModeSymlink {
 			links.Go(func() (err error) {
@@ -99,7 +99,7 @@ func (l *lister) flush(ctx context.Context) error {
 func (l *lister) follow(ctx context.Context, link *client.FileInfo) (*client.FileInfo, error) {
 	target, err := l.FS.Stat(ctx, path.Join(l.path, link.Name()))
 	switch {
-	case leadsNowhere(err) && !(errors.Is(err, client.ErrPermission) && l.shutOut()):
+	case cannotFollow(err) && !(errors.Is(err, client.ErrPermission) && l.keyRejected()):
 		return link, nil
 	case err != nil || !target.IsDir():
 		return target, err
@@ -117,7 +117,7 @@ func (q *request) directoriesOnPath(ctx context.Context) (map[dfs.InodeID]bool, 
 	for p := q.path; ; p = path.Dir(p) {
 		if info, err := q.FS.Peek(ctx, p, false); err == nil {
 			dirs[info.Attr.Inode] = true
-		} else if !leadsNowhere(err) {
+		} else if !cannotFollow(err) {
 			return nil, err
 		}
 		if p == "/" {

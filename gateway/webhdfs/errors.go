@@ -44,7 +44,7 @@ type exception struct {
 	message string
 }
 
-func (k kind) saying(format string, args ...any) *exception {
+func (k kind) errorf(format string, args ...any) *exception {
 	return &exception{k, fmt.Sprintf(format, args...)}
 }
 
@@ -55,12 +55,12 @@ func (e *exception) write(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Retry-After", "1")
 	}
 	name := e.class[strings.LastIndexAny(e.class, ".$")+1:]
-	writeJSON(w, r, e.status, object{"RemoteException": object{"exception": name, "javaClassName": e.class, "message": shown(e.message)}})
+	writeJSON(w, r, e.status, object{"RemoteException": object{"exception": name, "javaClassName": e.class, "message": encodeName(e.message)}})
 }
 
 // invalid is what is wrong with the value of a parameter.
 func invalid(name, format string, args ...any) error {
-	return illegalArgument.saying("Invalid value for webhdfs parameter %q: %s", name, fmt.Sprintf(format, args...))
+	return illegalArgument.errorf("Invalid value for webhdfs parameter %q: %s", name, fmt.Sprintf(format, args...))
 }
 
 // explain finds the exception for an error. Where clients look for words of HDFS, it has them.
@@ -81,54 +81,54 @@ func (q *request) explain(err error) *exception {
 		path, cause = e.Path, e.Err
 	}
 	switch status := door.Status(err); {
-	case door.KeyEnded(q.r.Context()), is(client.ErrPermission) && q.shutOut():
-		return accessDenied.saying("The key was removed or has ended, or the cluster no longer admits this gateway")
+	case door.KeyEnded(q.r.Context()), is(client.ErrPermission) && q.keyRejected():
+		return accessDenied.errorf("The key was removed or has ended, or the cluster no longer admits this gateway")
 	case status == http.StatusBadRequest:
-		return illegalArgument.saying("%s: %v", q.path, err)
+		return illegalArgument.errorf("%s: %v", q.path, err)
 	case status == http.StatusServiceUnavailable:
-		return retriable.saying("%s: %v. Try again.", q.path, err)
+		return retriable.errorf("%s: %v. Try again.", q.path, err)
 	case status != 0:
-		return kind{status, refused.class}.saying("%s: %v", q.path, err)
+		return kind{status, refused.class}.errorf("%s: %v", q.path, err)
 	case is(door.ErrBody):
-		return shortBody.saying("%s: %v", q.path, cause)
+		return shortBody.errorf("%s: %v", q.path, cause)
 	case is(context.Canceled): // the client has gone
-		return refused.saying("The request was ended: %v", context.Cause(q.r.Context()))
-	case door.Away(err) || is(client.ErrUnknownSession, client.ErrNoReplica, client.ErrTooFewReplicas):
-		return retriable.saying("The cluster does not answer: its masters, or the chunkservers of this file, are away. Try again. (%v)", cause)
+		return refused.errorf("The request was ended: %v", context.Cause(q.r.Context()))
+	case door.IsUnavailable(err) || is(client.ErrUnknownSession, client.ErrNoReplica, client.ErrTooFewReplicas):
+		return retriable.errorf("The cluster does not answer: its masters, or the chunkservers of this file, are away. Try again. (%v)", cause)
 	case is(client.ErrNotExist, client.ErrStaleInode):
-		return notFound.saying("File does not exist: %s", path)
+		return notFound.errorf("File does not exist: %s", path)
 	case is(client.ErrIsDir):
-		return notFound.saying("Path is not a file: %s", path)
+		return notFound.errorf("Path is not a file: %s", path)
 	case is(client.ErrNotDir):
-		return parentNotDir.saying("Parent path is not a directory: %s", path)
+		return parentNotDir.errorf("Parent path is not a directory: %s", path)
 	case is(client.ErrExist):
-		return alreadyExists.saying("%s already exists", path)
+		return alreadyExists.errorf("%s already exists", path)
 	case is(client.ErrNotEmpty):
-		return notEmpty.saying("`%s is non empty': Directory is not empty", path)
+		return notEmpty.errorf("`%s is non empty': Directory is not empty", path)
 	case is(client.ErrPermission, client.ErrNoAccess, client.ErrReadOnly):
-		return accessDenied.saying("Permission denied: user=%s, path=\"%s\"%s", q.userName(), path, q.limit(err))
+		return accessDenied.errorf("Permission denied: user=%s, path=\"%s\"%s", q.userName(), path, q.keyLimitHint(err))
 	case is(client.ErrWouldBlock):
-		return beingWritten.saying("Failed to %s %s because another program is writing it, or has locked it", q.op, q.path)
+		return beingWritten.errorf("Failed to %s %s because another program is writing it, or has locked it", q.op, q.path)
 	case is(client.ErrUnsupported):
-		return unsupported.saying("%s: %v", path, cause)
+		return unsupported.errorf("%s: %v", path, cause)
 	case is(client.ErrInvalid, client.ErrRange, client.ErrTooBig, client.ErrFileTooLarge, client.ErrNameTooLong):
-		return illegalArgument.saying("%s: %v", path, cause)
+		return illegalArgument.errorf("%s: %v", path, cause)
 	case is(client.ErrNoSpace, client.ErrLoop, client.ErrTooManyLinks, client.ErrNoAttr):
-		return refused.saying("%s: %v", path, cause)
+		return refused.errorf("%s: %v", path, cause)
 	}
-	return failed.saying("%s: %v", path, cause)
+	return failed.errorf("%s: %v", path, cause)
 }
 
-// shutOut reports whether the master refuses the key all, even a look at "/", which takes no
+// keyRejected reports whether the master refuses the key all, even a look at "/", which takes no
 // rights. The error of a path does not tell that from a lack of permission.
-func (q *request) shutOut() bool {
+func (q *request) keyRejected() bool {
 	if q.Key == "" {
 		return false
 	}
 	if door.KeyEnded(q.r.Context()) {
 		return true
 	}
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	_, err := q.FS.Peek(ctx, "/", true)
 	return errors.Is(err, client.ErrPermission) && !errors.Is(err, client.ErrOutside)
@@ -136,8 +136,8 @@ func (q *request) shutOut() bool {
 
 func (q *request) userName() string { return q.d.names.User(q.User.UID) }
 
-// limit says what else than the rights of a file may have refused a request.
-func (q *request) limit(err error) string {
+// keyLimitHint says what else than the rights of a file may have refused a request.
+func (q *request) keyLimitHint(err error) string {
 	switch {
 	case errors.Is(err, client.ErrOutside) && q.confined():
 		return "; this key reaches " + q.Path + " alone"
@@ -154,10 +154,10 @@ func absent(err error) bool {
 	return errors.Is(err, client.ErrNotExist) || errors.Is(err, client.ErrNotDir)
 }
 
-// found returns the error of a look at the request's path: what lies below a file does not exist.
-func (q *request) found(err error) error {
+// notFoundError returns the error of a look at the request's path: what lies below a file does not exist.
+func (q *request) notFoundError(err error) error {
 	if absent(err) {
-		return notFound.saying("File does not exist: %s", q.path)
+		return notFound.errorf("File does not exist: %s", q.path)
 	}
 	return err
 }

@@ -16,9 +16,9 @@ import (
 	"dfs/internal/suite"
 )
 
-// lie sends a request that announces more than its body has. It reads the answer when it has sent
+// sendShortBody sends a request that announces more than its body has. It reads the answer when it has sent
 // all, and returns it when the door is done.
-func (g *rig) lie(t *testing.T, method, target, body string) answer {
+func (g *rig) sendShortBody(t *testing.T, method, target, body string) answer {
 	conn, err := net.Dial("tcp", strings.TrimPrefix(g.url, "http://"))
 	must(t, err)
 	defer conn.Close()
@@ -33,10 +33,10 @@ func (g *rig) lie(t *testing.T, method, target, body string) answer {
 func testCreateStops(t *testing.T, g *rig, dir string) {
 	g.play(t, dir, send("PUT ./old?op=CREATE", "old", 201))
 	for _, body := range []string{"small", noise(dfs.MiB+1, 2)} {
-		g.lie(t, "PUT", dir+"/new?op=CREATE", body).want(t, "a short body", 400, "not arrived whole")
-		g.lie(t, "PUT", dir+"/old?op=CREATE&overwrite=true", body).want(t, "a short body", 400, "not arrived whole")
+		g.sendShortBody(t, "PUT", dir+"/new?op=CREATE", body).want(t, "a short body", 400, "not arrived whole")
+		g.sendShortBody(t, "PUT", dir+"/old?op=CREATE&overwrite=true", body).want(t, "a short body", 400, "not arrived whole")
 	}
-	g.lie(t, "PUT", dir+"/old?op=CREATE", strings.Repeat("more than sockets hold", dfs.MiB)).want(t, "a body in vain", 403, "already exists")
+	g.sendShortBody(t, "PUT", dir+"/old?op=CREATE", strings.Repeat("more than sockets hold", dfs.MiB)).want(t, "a body in vain", 403, "already exists")
 	u := g.begin(t, "PUT "+dir+"/old?op=CREATE&overwrite=true", "half", "X-Name", "cut")
 	g.play(t, dir, do("GET ./old?op=OPEN", 200, "=old"))
 	u.CloseWithError(io.ErrClosedPipe)
@@ -65,7 +65,7 @@ func testCreateMoves(t *testing.T, g *rig, dir string) {
 }
 
 // An APPEND that no reader will see is no success, and none that has begun invites a repetition.
-func testAppendInVain(t *testing.T, g *rig, dir string) {
+func testAppendToLostFile(t *testing.T, g *rig, dir string) {
 	for _, meanwhile := range []step{do("DELETE ./f?op=DELETE", 200, yes), send("PUT ./f?op=CREATE&overwrite=true", "new", 201)} {
 		g.play(t, dir, send("PUT ./f?op=CREATE", "old", 201))
 		u := g.begin(t, "POST "+dir+"/f?op=APPEND", "more")
@@ -79,7 +79,7 @@ func testAppendInVain(t *testing.T, g *rig, dir string) {
 func testAppendStops(t *testing.T, g *rig, dir string) {
 	body := noise(dfs.MiB+5000, 3)
 	g.play(t, dir, send("PUT ./f?op=CREATE", "old", 201))
-	g.lie(t, "POST", dir+"/f?op=APPEND", body).want(t, "a short body", 400, "had 3 bytes before")
+	g.sendShortBody(t, "POST", dir+"/f?op=APPEND", body).want(t, "a short body", 400, "had 3 bytes before")
 	g.play(t, dir, send("POST ./f?op=APPEND", "next", 200), do("GET ./f?op=OPEN", 200, "=old"+body+"next"))
 }
 

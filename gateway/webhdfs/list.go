@@ -20,8 +20,8 @@ const (
 // watchdog is the patience of door.Quick for a task of many questions: it begins anew with each
 // answer.
 type watchdog struct {
-	timer    *time.Timer
-	patience time.Duration
+	timer   *time.Timer
+	timeout time.Duration
 }
 
 // watch returns a context that ends with the request, and with the cause DeadlineExceeded when the
@@ -29,15 +29,15 @@ type watchdog struct {
 func (q *request) watch(quick context.Context) (context.Context, watchdog, func()) {
 	deadline, _ := quick.Deadline()
 	ctx, cancel := context.WithCancelCause(q.r.Context())
-	dog := watchdog{patience: time.Until(deadline)}
-	dog.timer = time.AfterFunc(dog.patience, func() { cancel(context.DeadlineExceeded) })
+	dog := watchdog{timeout: time.Until(deadline)}
+	dog.timer = time.AfterFunc(dog.timeout, func() { cancel(context.DeadlineExceeded) })
 	return ctx, dog, func() {
 		dog.timer.Stop()
 		cancel(nil)
 	}
 }
 
-func (w watchdog) feed() { w.timer.Reset(w.patience) }
+func (w watchdog) feed() { w.timer.Reset(w.timeout) }
 
 // withCause returns why a context has ended in place of the error that this has caused.
 func withCause(ctx context.Context, err error) error {
@@ -83,7 +83,7 @@ func (q *request) list(quick context.Context) error {
 // listBatch does not count what remains: clients only ask whether anything does.
 func (q *request) listBatch(ctx context.Context) error {
 	batch, remaining := []fileStatus{}, 0
-	err := q.entries(ctx, stored(q.params.Get("startafter")), func(s fileStatus) error {
+	err := q.entries(ctx, decodeName(q.params.Get("startafter")), func(s fileStatus) error {
 		if len(batch) == batchEntries {
 			remaining = 1
 			return fs.SkipAll

@@ -11,33 +11,33 @@ import (
 // there as a character of a private range, so that a client can ask for all that it has listed.
 // Names that hold such characters themselves are shown byte by byte in the same way.
 const (
-	standInBase  = 0xEF00 // plus the byte
-	firstStandIn = standInBase + 0x80
-	lastStandIn  = standInBase + 0xFF
-	colonStandIn = standInBase + ':'
+	escapeBase  = 0xEF00 // plus the byte
+	firstEscape = escapeBase + 0x80
+	lastEscape  = escapeBase + 0xFF
+	colonEscape = escapeBase + ':'
 )
 
-func isStandIn(c rune) bool { return firstStandIn <= c && c <= lastStandIn || c == colonStandIn }
+func isEscape(c rune) bool { return firstEscape <= c && c <= lastEscape || c == colonEscape }
 
-// listed is shown for a name that the client makes a path of. Hadoop's takes what stands before a
+// listedName is shown for a name that the client makes a path of. Hadoop's takes what stands before a
 // colon for a scheme, and then fails on the whole directory.
-func (q *request) listed(name string) string {
+func (q *request) listedName(name string) string {
 	if isHadoop(q.r) {
-		return strings.ReplaceAll(shown(name), ":", string(colonStandIn))
+		return strings.ReplaceAll(encodeName(name), ":", string(colonEscape))
 	}
-	return shown(name)
+	return encodeName(name)
 }
 
-// shown returns a name or a path as clients get it.
-func shown(name string) string {
-	if utf8.ValidString(name) && !strings.ContainsFunc(name, isStandIn) {
+// encodeName returns a name or a path as clients get it.
+func encodeName(name string) string {
+	if utf8.ValidString(name) && !strings.ContainsFunc(name, isEscape) {
 		return name
 	}
 	var b strings.Builder
 	for name != "" {
 		c, n := utf8.DecodeRuneInString(name)
-		if c == utf8.RuneError && n == 1 || isStandIn(c) {
-			c, n = standInBase+rune(name[0]), 1
+		if c == utf8.RuneError && n == 1 || isEscape(c) {
+			c, n = escapeBase+rune(name[0]), 1
 		}
 		b.WriteRune(c)
 		name = name[n:]
@@ -45,13 +45,13 @@ func shown(name string) string {
 	return b.String()
 }
 
-// stored is the reverse of shown. Bytes that are not UTF-8 stay as they are.
-func stored(name string) string {
+// decodeName is the reverse of shown. Bytes that are not UTF-8 stay as they are.
+func decodeName(name string) string {
 	var b strings.Builder
 	for name != "" {
 		c, n := utf8.DecodeRuneInString(name)
-		if isStandIn(c) {
-			b.WriteByte(byte(c - standInBase))
+		if isEscape(c) {
+			b.WriteByte(byte(c - escapeBase))
 		} else {
 			b.WriteString(name[:n])
 		}
@@ -60,21 +60,21 @@ func stored(name string) string {
 	return b.String()
 }
 
-// checkStandIns refuses a path that would be listed otherwise than it is given, since its stand-ins
+// checkEscapes refuses a path that would be listed otherwise than it is given, since its stand-ins
 // are the bytes of a character: two names would lead to one file.
-func checkStandIns(given string) error {
+func checkEscapes(given string) error {
 	var listed strings.Builder
 	for i, c := range given {
 		switch _, n := utf8.DecodeRuneInString(given[i:]); {
-		case c == colonStandIn:
+		case c == colonEscape:
 			c = ':'
 		case c == utf8.RuneError && n == 1:
-			c = standInBase + rune(given[i])
+			c = escapeBase + rune(given[i])
 		}
 		listed.WriteRune(c)
 	}
-	if shown(stored(given)) != listed.String() {
-		return invalidPath.saying("Invalid name %+q: U+EF80 to U+EFFF stand for bytes that are not UTF-8, and here they make up a character", given)
+	if encodeName(decodeName(given)) != listed.String() {
+		return invalidPath.errorf("Invalid name %+q: U+EF80 to U+EFFF stand for bytes that are not UTF-8, and here they make up a character", given)
 	}
 	return nil
 }
@@ -84,15 +84,15 @@ func checkStandIns(given string) error {
 // taken it for another path.
 func clusterPath(given string) (string, error) {
 	refuse := func(why string) (string, error) {
-		return "", invalidPath.saying("Invalid path name %q: %s", shown(given), why)
+		return "", invalidPath.errorf("Invalid path name %q: %s", encodeName(given), why)
 	}
 	if !strings.HasPrefix(given, "/") {
 		return refuse("it does not begin with a slash")
 	}
-	if err := checkStandIns(given); err != nil {
+	if err := checkEscapes(given); err != nil {
 		return "", err
 	}
-	names := strings.FieldsFunc(stored(given), func(c rune) bool { return c == '/' })
+	names := strings.FieldsFunc(decodeName(given), func(c rune) bool { return c == '/' })
 	for _, name := range names {
 		switch {
 		case name == "." || name == "..":
@@ -100,12 +100,12 @@ func clusterPath(given string) (string, error) {
 		case strings.Contains(name, "\x00"):
 			return refuse("a name cannot contain NUL")
 		case len(name) > dfs.NameMax:
-			return "", nameTooLong.saying("The maximum path component name limit of %q is exceeded: limit=%d length=%d", shown(name), dfs.NameMax, len(name))
+			return "", nameTooLong.errorf("The maximum path component name limit of %q is exceeded: limit=%d length=%d", encodeName(name), dfs.NameMax, len(name))
 		}
 	}
 	path := "/" + strings.Join(names, "/")
 	if len(path) > dfs.PathMax {
-		return "", invalidPath.saying("Invalid path name: it has %d bytes, and the limit is %d", len(path), dfs.PathMax)
+		return "", invalidPath.errorf("Invalid path name: it has %d bytes, and the limit is %d", len(path), dfs.PathMax)
 	}
 	return path, nil
 }
@@ -114,7 +114,7 @@ func clusterPath(given string) (string, error) {
 // that the client has written by its stand-in passes: it copies what it has listed.
 func (q *request) checkNew(path, newPart string) error {
 	if strings.Contains(newPart, ":") && strings.Contains(q.r.URL.Path+q.params.Get("destination"), ":") {
-		return invalidPath.saying("Invalid path name Invalid file name: %s: a new name cannot contain a colon", path)
+		return invalidPath.errorf("Invalid path name Invalid file name: %s: a new name cannot contain a colon", path)
 	}
 	return nil
 }

@@ -98,16 +98,16 @@ func (q *request) operation(name string) operation {
 	case "PUT REMOVEACL":
 		return func(ctx context.Context) error { return q.changeACL(ctx, aclspec.RemoveAll) }
 	case "POST CONCAT":
-		return q.lacks("way to join files")
+		return q.notSupported("way to join files")
 	case "PUT SETQUOTA", "PUT SETQUOTABYSTORAGETYPE":
-		return q.lacks("quotas")
+		return q.notSupported("quotas")
 	case "GET GETSTORAGEPOLICY", "PUT SETSTORAGEPOLICY", "PUT SATISFYSTORAGEPOLICY", "POST UNSETSTORAGEPOLICY":
-		return q.lacks("storage policies")
+		return q.notSupported("storage policies")
 	case "GET GETECPOLICY", "GET GETECPOLICIES", "GET GETECCODECS", "PUT ENABLEECPOLICY", "PUT DISABLEECPOLICY", "PUT SETECPOLICY", "POST UNSETECPOLICY":
-		return q.lacks("erasure coding")
+		return q.notSupported("erasure coding")
 	case "GET GETSNAPSHOTDIFF", "GET GETSNAPSHOTDIFFLISTING", "GET GETSNAPSHOTLIST", "PUT ALLOWSNAPSHOT", "PUT DISALLOWSNAPSHOT",
 		"PUT CREATESNAPSHOT", "PUT RENAMESNAPSHOT", "DELETE DELETESNAPSHOT":
-		return q.lacks("snapshots")
+		return q.notSupported("snapshots")
 	}
 	return nil
 }
@@ -131,8 +131,8 @@ func (q *request) always(answer object) operation {
 	return func(context.Context) error { return q.reply(answer) }
 }
 
-func (q *request) lacks(what string) operation {
+func (q *request) notSupported(what string) operation {
 	return func(context.Context) error {
-		return unsupported.saying("op=%s is not supported: dfs has no %s", q.op, what)
+		return unsupported.errorf("op=%s is not supported: dfs has no %s", q.op, what)
 	}
 }

@@ -24,8 +24,8 @@ func FuzzNames(f *testing.F) {
 		f.Add(name)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
-		if s := shown(name); !utf8.ValidString(s) || stored(s) != name {
-			t.Errorf("%q is shown as %q, which stands for %q", name, s, stored(s))
+		if s := encodeName(name); !utf8.ValidString(s) || decodeName(s) != name {
+			t.Errorf("%q is shown as %q, which stands for %q", name, s, decodeName(s))
 		}
 	})
 }
@@ -64,7 +64,7 @@ func (k *tokens) Cancel(ctx context.Context, token string) error {
 }
 
 // serve makes a request that needs no cluster.
-func serve(v *door.Visit, method, target string, authorization ...string) answer {
+func serve(v *door.Principal, method, target string, authorization ...string) answer {
 	w, r := httptest.NewRecorder(), httptest.NewRequest(method, Prefix+target, nil)
 	r.Header["Authorization"] = authorization
 	New(Config{Names: testNames()}).Serve(w, r, v)
@@ -73,7 +73,7 @@ func serve(v *door.Visit, method, target string, authorization ...string) answer
 
 func TestTokens(t *testing.T) {
 	for _, ours := range []string{"DFS7K2.short", strings.Repeat("a.", 100), strings.Repeat("b.", 200)} {
-		v := &door.Visit{Tokens: &tokens{ours}}
+		v := &door.Principal{Tokens: &tokens{ours}}
 		wrapped := decode[struct{ Token struct{ URLString string } }](t, serve(v, "GET", "/?op=GETDELEGATIONTOKEN&renewer=yarn")).Token.URLString
 		if wrapped == ours || Token(wrapped) != ours || Token(ours) != ours {
 			t.Errorf("%q is wrapped as %q, which holds %q", ours, wrapped, Token(wrapped))
@@ -82,12 +82,12 @@ func TestTokens(t *testing.T) {
 		serve(v, "PUT", "/?op=CANCELDELEGATIONTOKEN&token="+ours).want(t, "cancel", 200)
 		serve(v, "PUT", "/?op=RENEWDELEGATIONTOKEN&token="+wrapped).want(t, "renew again", 403, `"exception":"InvalidToken"`)
 	}
-	serve(&door.Visit{Tokens: &tokens{}}, "GET", "/?op=GETDELEGATIONTOKEN", "Bearer x").want(t, "by OAuth 2", 200, `={"Token":null}`)
-	serve(&door.Visit{}, "PUT", "/?op=CANCELDELEGATIONTOKEN&token=x").want(t, "without keys", 403, "InvalidToken")
+	serve(&door.Principal{Tokens: &tokens{}}, "GET", "/?op=GETDELEGATIONTOKEN", "Bearer x").want(t, "by OAuth 2", 200, `={"Token":null}`)
+	serve(&door.Principal{}, "PUT", "/?op=CANCELDELEGATIONTOKEN&token=x").want(t, "without keys", 403, "InvalidToken")
 }
 
 func TestRedirectBehindProxy(t *testing.T) {
-	v := &door.Visit{Base: url.URL{Scheme: "https", Host: "proxy:8443", Path: "/dfs"}}
+	v := &door.Principal{Base: url.URL{Scheme: "https", Host: "proxy:8443", Path: "/dfs"}}
 	got := serve(v, "PUT", "/a%20b%3F?op=CREATE&delegation=T&overwrite=true").header.Get("Location")
 	if want := "https://proxy:8443/dfs/webhdfs/v1/a%20b%3F?data=true&delegation=T&op=CREATE&overwrite=true"; got != want {
 		t.Errorf("Location: %s, want %s", got, want)
@@ -96,7 +96,7 @@ func TestRedirectBehindProxy(t *testing.T) {
 
 func TestHomeOfKey(t *testing.T) {
 	for path, want := range map[string]string{"/": "/user/ann", "/user": "/user/ann", "/user/an": "/user/an", "/backups": "/backups"} {
-		serve(&door.Visit{User: client.Caller{UID: 1000}, Path: path}, "GET", "/?op=GETHOMEDIRECTORY").want(t, path, 200, `={"Path":"`+want+`"}`)
+		serve(&door.Principal{User: client.Caller{UID: 1000}, Path: path}, "GET", "/?op=GETHOMEDIRECTORY").want(t, path, 200, `={"Path":"`+want+`"}`)
 	}
 }
 
@@ -169,7 +169,7 @@ func TestWalksAreBounded(t *testing.T) {
 			})
 			synctest.Wait()
 		}
-		for range walksOfUser {
+		for range maxWalksPerUser {
 			walk(1, time.Second, true)
 		}
 		walk(1, time.Second, false)

@@ -33,7 +33,7 @@ func (q *request) readable(ctx context.Context) (*client.Attr, error) {
 // openFile opens the request's file for reading until the answer has left.
 func (q *request) openFile(ctx context.Context) (c door.Content, a *client.Attr, err error) {
 	if q.file, err = q.FS.Open(ctx, q.path); err != nil {
-		return c, nil, q.found(err)
+		return c, nil, q.notFoundError(err)
 	}
 	if c, a, err = q.Describe(ctx, q.file); err == nil && !a.Mode.IsRegular() {
 		err = client.ErrIsDir
@@ -43,8 +43,8 @@ func (q *request) openFile(ctx context.Context) (c door.Content, a *client.Attr,
 
 func (q *request) open(ctx context.Context) (err error) {
 	off, n := q.span()
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	var a *client.Attr
 	var content door.Content
@@ -57,7 +57,7 @@ func (q *request) open(ctx context.Context) (err error) {
 	case err != nil:
 		return err
 	case off > a.Size && !a.SizeIsBound:
-		return refused.saying("Offset=%d out of the range [0, %d); OPEN, path=%s", off, a.Size, q.path)
+		return refused.errorf("Offset=%d out of the range [0, %d); OPEN, path=%s", off, a.Size, q.path)
 	case q.redirects():
 		return q.redirect()
 	}

@@ -20,8 +20,8 @@ import (
 
 // request is one request, as it has been understood.
 type request struct {
-	*door.Visit
-	d *Door
+	*door.Principal
+	d *FrontEnd
 	w http.ResponseWriter
 	r *http.Request
 
@@ -29,19 +29,19 @@ type request struct {
 	path    string     // in the cluster
 	params  url.Values // by name in lower case, without empty values
 	headers door.Headers
-	// bad is what was wrong with the first parameter that could not be read. An operation reads all
+	// paramErr is what was wrong with the first parameter that could not be read. An operation reads all
 	// that it takes, and then looks here.
-	bad  error
-	file *client.File // that the operation has opened; it is closed after the answer
+	paramErr error
+	file     *client.File // that the operation has opened; it is closed after the answer
 }
 
 func (q *request) parse() (err error) {
 	if q.params, err = door.ParseQuery(q.r.URL.RawQuery); err != nil {
-		return illegalArgument.saying("The parameters cannot be read: %v", err)
+		return illegalArgument.errorf("The parameters cannot be read: %v", err)
 	}
 	q.op = strings.ToUpper(q.params.Get("op"))
 	if strings.Contains(strings.ToUpper(q.r.URL.RawPath), "%2F") {
-		return invalidPath.saying("Invalid path name %s: a name cannot contain a slash (%%2F)", q.r.URL.RawPath)
+		return invalidPath.errorf("Invalid path name %s: a name cannot contain a slash (%%2F)", q.r.URL.RawPath)
 	}
 	q.path, err = clusterPath(cmp.Or(strings.TrimPrefix(q.r.URL.Path, Prefix), "/"))
 	return err
@@ -59,22 +59,22 @@ func (q *request) parseHeaders() (err error) {
 	}
 	for _, name := range q.params[headersParam] {
 		if !slices.Contains(q.headers.Given, name) {
-			return illegalArgument.saying("The first step of this request had the header %.40s: send it with the data too", name)
+			return illegalArgument.errorf("The first step of this request had the header %.40s: send it with the data too", name)
 		}
 	}
 	return nil
 }
 
 func (q *request) refuse(err error) {
-	if q.bad == nil {
-		q.bad = err
+	if q.paramErr == nil {
+		q.paramErr = err
 	}
 }
 
 // required returns a parameter without which the operation cannot be.
 func (q *request) required(name string) string {
 	if !q.params.Has(name) {
-		q.refuse(illegalArgument.saying("Required param %s for op: %s is null or empty", name, q.op))
+		q.refuse(illegalArgument.errorf("Required param %s for op: %s is null or empty", name, q.op))
 	}
 	return q.params.Get(name)
 }
@@ -188,8 +188,8 @@ func (q *request) firstStep() bool { return !strings.EqualFold(q.params.Get("dat
 // clients show there what they have shown here.
 func (q *request) redirect() error {
 	inBody := q.boolean("noredirect", false)
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	params := maps.Clone(q.params)
 	params.Del("noredirect")
@@ -237,7 +237,7 @@ func (q *request) closeFile() {
 	if q.file == nil {
 		return
 	}
-	ctx, cancel := door.Quick(context.WithoutCancel(q.r.Context()))
+	ctx, cancel := door.WithMasterTimeout(context.WithoutCancel(q.r.Context()))
 	defer cancel()
 	_ = q.file.WithContext(ctx).Close()
 	q.file = nil

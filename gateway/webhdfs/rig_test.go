@@ -24,7 +24,7 @@ type rig struct {
 	cluster *testcluster.Cluster
 	disks   []*vfs.Crashable // with which the chunkservers start
 	root    *client.Client   // of another session than the door's
-	door    *Door
+	door    *FrontEnd
 	url     string
 	http    *http.Client
 	// left gets the X-Name of each request that has one, once the door is done with it.
@@ -54,7 +54,7 @@ func newRig(t *testing.T) *rig {
 		t.Cleanup(func() { _ = c.Close() })
 		return c
 	}
-	names, c, lanes := testNames(), dial("gateway"), door.NewLanes()
+	names, c, lanes := testNames(), dial("gateway"), door.NewScheduler()
 	g := &rig{cluster: cluster, disks: disks, root: dial("test").As(client.Caller{}), door: New(Config{Names: names}), left: make(chan string, 16)}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if name := r.Header.Get("X-Name"); name != "" {
@@ -70,7 +70,7 @@ func newRig(t *testing.T) *rig {
 			uid = 65534
 		}
 		who := client.Caller{UID: uid, GID: uid}
-		v := &door.Visit{FS: c.As(who), User: who, Scope: names.User(uid), Path: "/", Base: url.URL{Scheme: "http", Host: r.Host}, Lanes: lanes}
+		v := &door.Principal{FS: c.As(who), User: who, Scope: names.User(uid), Path: "/", Base: url.URL{Scheme: "http", Host: r.Host}, Scheduler: lanes}
 		v.ReadOnly = r.Header.Get("X-Key") == "read-only"
 		if r.Header.Get("X-Key") == "unconfirmed" {
 			v.Confirmed = func(context.Context) error { return client.ErrUnavailable }

@@ -36,13 +36,13 @@ func (q *request) statusOf(name string, a *client.Attr) fileStatus {
 	s := fileStatus{
 		AccessTime: a.Atime.UnixMilli(), ModificationTime: a.Mtime.UnixMilli(), ACLBit: a.ACL != "" || a.DefaultACL != "",
 		FileID: uint64(a.Inode), Owner: q.d.names.User(a.UID), Group: q.d.names.Group(a.GID),
-		PathSuffix: q.listed(name), Permission: octal(a.Mode), Type: "FILE",
+		PathSuffix: q.listedName(name), Permission: octal(a.Mode), Type: "FILE",
 	}
 	switch a.Mode.Type() {
 	case fs.ModeDir:
 		s.Type, s.ChildrenNum = "DIRECTORY", -1 // Hadoop's word for "not known"
 	case fs.ModeSymlink:
-		s.Type, s.Symlink = "SYMLINK", q.listed(a.Target)
+		s.Type, s.Symlink = "SYMLINK", q.listedName(a.Target)
 	case 0:
 		s.Length, s.BlockSize, s.Replication = a.Size, a.ChunkSize, a.Replication
 	}
@@ -56,7 +56,7 @@ func octal(m fs.FileMode) string { return strconv.FormatUint(uint64(client.StatM
 func (q *request) stat(ctx context.Context) (*client.Attr, error) {
 	info, err := q.FS.Stat(ctx, q.path)
 	if err != nil {
-		return nil, q.found(err)
+		return nil, q.notFoundError(err)
 	}
 	return &info.Attr, nil
 }
@@ -65,7 +65,7 @@ func (q *request) stat(ctx context.Context) (*client.Attr, error) {
 func (q *request) peek(ctx context.Context) (*client.Attr, error) {
 	info, err := q.FS.Peek(ctx, q.path, false)
 	if err != nil {
-		return nil, q.found(err)
+		return nil, q.notFoundError(err)
 	}
 	return &info.Attr, nil
 }
@@ -91,7 +91,7 @@ func (q *request) exact(ctx context.Context, path string, entry *client.FileInfo
 	case absent(err): // removed meanwhile
 		return &entry.Attr, nil
 	}
-	return nil, retriable.saying("The length of %s is not known: it is being written, and its chunkservers do not answer. Try again.", path)
+	return nil, retriable.errorf("The length of %s is not known: it is being written, and its chunkservers do not answer. Try again.", path)
 }
 
 func (q *request) fileStatus(ctx context.Context) error {
@@ -105,7 +105,7 @@ func (q *request) fileStatus(ctx context.Context) error {
 func (q *request) linkStatus(ctx context.Context) error {
 	info, err := q.FS.Lstat(ctx, q.path)
 	if err != nil {
-		return q.found(err)
+		return q.notFoundError(err)
 	}
 	return q.reply(object{"FileStatus": q.statusOf("", &info.Attr)})
 }
@@ -114,11 +114,11 @@ func (q *request) linkTarget(ctx context.Context) error {
 	info, err := q.FS.Peek(ctx, q.path, true)
 	switch {
 	case err != nil:
-		return q.found(err)
+		return q.notFoundError(err)
 	case info.Type() != fs.ModeSymlink:
-		return refused.saying("Path %s is not a symbolic link", q.path)
+		return refused.errorf("Path %s is not a symbolic link", q.path)
 	}
-	return q.reply(object{"Path": q.listed(info.Attr.Target)})
+	return q.reply(object{"Path": q.listedName(info.Attr.Target)})
 }
 
 func (q *request) checkAccess(ctx context.Context) error {
@@ -132,8 +132,8 @@ func (q *request) checkAccess(ctx context.Context) error {
 			want |= 4 >> i
 		}
 	}
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	a, err := q.peek(ctx)
 	switch {
@@ -172,7 +172,7 @@ func (q *request) home() string {
 	if q.confined() && !strings.HasPrefix(home, q.Path+"/") {
 		home = q.Path
 	}
-	return shown(home)
+	return encodeName(home)
 }
 
 func (q *request) homeDirectory(context.Context) error { return q.reply(object{"Path": q.home()}) }

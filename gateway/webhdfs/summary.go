@@ -10,13 +10,13 @@ import (
 	"dfs/gateway/door"
 )
 
-// longTask bounds what goes through a whole tree or file before it answers. Hadoop's client waits
+// longTaskTimeout bounds what goes through a whole tree or file before it answers. Hadoop's client waits
 // for a minute.
-const longTask = 50 * time.Second
+const longTaskTimeout = 50 * time.Second
 
-// long returns the context of such a task; instead says what the user can do if it takes too long.
-func (q *request) long(ctx context.Context, instead string) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, longTask, refused.saying("%s of %s has not ended within %v: %s", q.op, q.path, longTask, instead))
+// longContext returns the context of such a task; instead says what the user can do if it takes too long.
+func (q *request) longContext(ctx context.Context, instead string) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, longTaskTimeout, refused.errorf("%s of %s has not ended within %v: %s", q.op, q.path, longTaskTimeout, instead))
 }
 
 // summary is what a tree holds.
@@ -51,7 +51,7 @@ func (q *request) quotaUsage(ctx context.Context) error {
 func (q *request) summarize(quick context.Context) (s summary, _ error) {
 	top, err := q.FS.Stat(quick, q.path)
 	if err != nil {
-		return s, q.found(err)
+		return s, q.notFoundError(err)
 	}
 	if !top.IsDir() {
 		s.add(&top.Attr)
@@ -62,11 +62,11 @@ func (q *request) summarize(quick context.Context) (s summary, _ error) {
 		return s, err
 	}
 	defer leave()
-	quick, cancelQuick := door.Quick(q.r.Context()) // the wait takes nothing from the walk
+	quick, cancelQuick := door.WithMasterTimeout(q.r.Context()) // the wait takes nothing from the walk
 	defer cancelQuick()
 	ctx, dog, stop := q.watch(quick)
 	defer stop()
-	ctx, cancel := q.long(ctx, "ask for its parts, or use dfs count")
+	ctx, cancel := q.longContext(ctx, "ask for its parts, or use dfs count")
 	defer cancel()
 	err = q.FS.Walk(client.Below(ctx, q.path, top.Dir()), q.path, func(path string, entry fs.DirEntry, err error) error {
 		dog.feed()
@@ -74,7 +74,7 @@ func (q *request) summarize(quick context.Context) (s summary, _ error) {
 		case absent(err) && path != q.path: // removed meanwhile
 			return nil
 		case err != nil:
-			return q.found(err)
+			return q.notFoundError(err)
 		case nameOnly(entry.(*client.FileInfo)):
 			return &fs.PathError{Op: "stat", Path: path, Err: client.ErrPermission}
 		}
@@ -99,8 +99,8 @@ func (s *summary) add(a *client.Attr) {
 	}
 }
 
-// walksOfUser is how many trees a gateway walks for one user at a time.
-const walksOfUser = 8
+// maxWalksPerUser is how many trees a gateway walks for one user at a time.
+const maxWalksPerUser = 8
 
 // walks counts those that are under way. No result is kept for later requests: the user may have
 // written through another gateway or a mount, of which this one hears nothing.
@@ -125,7 +125,7 @@ func (w *walks) enter(ctx context.Context, uid uint32) (leave func(), _ error) {
 		}, nil
 	case <-ctx.Done():
 		w.count(uid, -1)
-		return nil, retriable.saying("This gateway is counting %d other trees for the user. Try again.", walksOfUser)
+		return nil, retriable.errorf("This gateway is counting %d other trees for the user. Try again.", maxWalksPerUser)
 	}
 }
 
@@ -137,7 +137,7 @@ func (w *walks) count(uid uint32, more int) *walker {
 	}
 	u := w.users[uid]
 	if u == nil {
-		u = &walker{walking: make(chan struct{}, walksOfUser)}
+		u = &walker{walking: make(chan struct{}, maxWalksPerUser)}
 		w.users[uid] = u
 	}
 	if u.requests += more; u.requests == 0 {

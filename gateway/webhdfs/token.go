@@ -83,7 +83,7 @@ func (q *request) newToken(ctx context.Context) error {
 	token, ends, err := q.Tokens.New(ctx)
 	switch {
 	case errors.Is(err, client.ErrPermission):
-		return accessDenied.saying("%v", err)
+		return accessDenied.errorf("%v", err)
 	case err != nil:
 		return err
 	}
@@ -102,8 +102,8 @@ func (q *request) newToken(ctx context.Context) error {
 // renewToken says when a token ends, which it does not put off.
 func (q *request) renewToken(ctx context.Context) error {
 	token := q.tokenParam()
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	ends, err := q.Tokens.Ends(ctx, token)
 	if err != nil {
@@ -114,8 +114,8 @@ func (q *request) renewToken(ctx context.Context) error {
 
 func (q *request) cancelToken(ctx context.Context) error {
 	token := q.tokenParam()
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	return q.done(tokenError(q.Tokens.Cancel(ctx, token)))
 }
@@ -123,14 +123,14 @@ func (q *request) cancelToken(ctx context.Context) error {
 func (q *request) tokenParam() string {
 	token := Token(q.required("token"))
 	if q.Tokens == nil {
-		q.refuse(invalidToken.saying("There are no tokens without a key of one user"))
+		q.refuse(invalidToken.errorf("There are no tokens without a key of one user"))
 	}
 	return token
 }
 
 func tokenError(err error) error {
 	if errors.Is(err, client.ErrPermission) {
-		return invalidToken.saying("%v", err)
+		return invalidToken.errorf("%v", err)
 	}
 	return err
 }

@@ -13,12 +13,12 @@ import (
 
 // modes returns the bits that the request asks for, or else what the usual umask leaves of all.
 func (q *request) modes(all fs.FileMode) door.Modes {
-	m := door.Usual(all)
+	m := door.DefaultModes(all)
 	return door.Modes{Masked: q.mode("permission", m.Masked), Unmasked: q.mode("unmaskedpermission", q.mode("permission", m.Unmasked))}
 }
 
 // nearest returns what is there of a path, and the rest that is not.
-func (q *request) nearest(ctx context.Context, whole string) (there *client.FileInfo, rest string, _ error) {
+func (q *request) nearest(ctx context.Context, whole string) (existing *client.FileInfo, rest string, _ error) {
 	for p := whole; ; p = path.Dir(p) {
 		info, err := q.FS.Peek(ctx, p, false)
 		if err == nil {
@@ -35,21 +35,21 @@ func (q *request) nearest(ctx context.Context, whole string) (there *client.File
 // sticky, as "/" is, passes that right on to nobody.
 func (q *request) parent(ctx context.Context, create bool) (*client.FileInfo, error) {
 	dir := path.Dir(q.path)
-	there, rest, err := q.nearest(ctx, dir)
+	existing, rest, err := q.nearest(ctx, dir)
 	switch {
 	case err != nil || rest == "":
-		return there, err
+		return existing, err
 	case !create:
-		return nil, notFound.saying("Parent directory doesn't exist: %s", dir)
+		return nil, notFound.errorf("Parent directory doesn't exist: %s", dir)
 	}
 	if err := q.checkNew(q.path, rest); err != nil {
 		return nil, err
 	}
-	m := door.Modes{Masked: there.Mode().Perm() | 0o300, Unmasked: 0o777}
-	if there.Mode()&fs.ModeSticky != 0 {
+	m := door.Modes{Masked: existing.Mode().Perm() | 0o300, Unmasked: 0o777}
+	if existing.Mode()&fs.ModeSticky != 0 {
 		m.Masked &^= 0o022
 	}
-	if err := q.FS.MkdirAll(ctx, dir, m.In(there)); err != nil {
+	if err := q.FS.MkdirAll(ctx, dir, m.In(existing)); err != nil {
 		return nil, err
 	}
 	return q.FS.Peek(ctx, dir, false)
@@ -57,17 +57,17 @@ func (q *request) parent(ctx context.Context, create bool) (*client.FileInfo, er
 
 func (q *request) mkdirs(ctx context.Context) error {
 	m := q.modes(0o777)
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
-	there, rest, err := q.nearest(ctx, q.path)
+	existing, rest, err := q.nearest(ctx, q.path)
 	switch {
 	case err != nil:
-	case rest == "" && !there.IsDir():
-		err = alreadyExists.saying("Path is not a directory: %s", q.path)
+	case rest == "" && !existing.IsDir():
+		err = alreadyExists.errorf("Path is not a directory: %s", q.path)
 	case rest != "":
 		if err = q.checkNew(q.path, rest); err == nil {
-			err = q.FS.MkdirAll(ctx, q.path, m.In(there))
+			err = q.FS.MkdirAll(ctx, q.path, m.In(existing))
 		}
 	}
 	if err != nil {
@@ -77,11 +77,11 @@ func (q *request) mkdirs(ctx context.Context) error {
 }
 
 func (q *request) symlink(ctx context.Context) error {
-	target, parents := stored(q.required("destination")), q.boolean("createparent", false)
-	q.refuse(checkStandIns(q.params.Get("destination")))
+	target, parents := decodeName(q.required("destination")), q.boolean("createparent", false)
+	q.refuse(checkEscapes(q.params.Get("destination")))
 	q.refuse(q.checkNew(q.path, path.Base(q.path)))
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	if _, err := q.parent(ctx, parents); err != nil {
 		return err
@@ -94,24 +94,24 @@ func (q *request) rename(ctx context.Context) error {
 	options := q.words("renameoptions", "NONE", "OVERWRITE", "TO_TRASH")
 	to, err := clusterPath(q.required("destination"))
 	q.refuse(err)
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
-	there, err := q.FS.Peek(ctx, to, true)
+	existing, err := q.FS.Peek(ctx, to, true)
 	if absent(err) {
 		err = q.checkNew(to, path.Base(to))
 	}
 	switch {
 	case err != nil:
 		return err
-	case len(options) == 0 && there != nil:
-		return q.moveOnto(ctx, to, there)
+	case len(options) == 0 && existing != nil:
+		return q.moveOnto(ctx, to, existing)
 	case len(options) == 0:
 		return q.move(ctx, to)
-	case to == q.path && there != nil:
-		return alreadyExists.saying("The source %s and destination %s are the same", q.path, to)
+	case to == q.path && existing != nil:
+		return alreadyExists.errorf("The source %s and destination %s are the same", q.path, to)
 	case slices.Contains(options, "OVERWRITE"):
-		if err = q.checkNotTarget(ctx, to, there); err == nil {
+		if err = q.checkNotTarget(ctx, to, existing); err == nil {
 			err = q.FS.Rename(ctx, q.path, to)
 		}
 	default:
@@ -119,20 +119,20 @@ func (q *request) rename(ctx context.Context) error {
 	}
 	switch {
 	case errors.Is(err, client.ErrNotExist):
-		return notFound.saying("rename source %s, or the directory of destination %s, does not exist", q.path, to)
+		return notFound.errorf("rename source %s, or the directory of destination %s, does not exist", q.path, to)
 	case errors.Is(err, client.ErrExist):
-		return alreadyExists.saying("rename destination %s already exists", to)
+		return alreadyExists.errorf("rename destination %s already exists", to)
 	case errors.Is(err, client.ErrNotEmpty):
-		return refused.saying("rename destination directory is not empty: %s", to)
+		return refused.errorf("rename destination directory is not empty: %s", to)
 	case errors.Is(err, client.ErrIsDir), errors.Is(err, client.ErrNotDir):
-		return refused.saying("Source %s and destination %s must both be directories, or both be files in directories", q.path, to)
+		return refused.errorf("Source %s and destination %s must both be directories, or both be files in directories", q.path, to)
 	}
 	return q.done(err)
 }
 
 // checkNotTarget refuses to put a symbolic link in the place of what it leads to.
-func (q *request) checkNotTarget(ctx context.Context, to string, there *client.FileInfo) error {
-	if there == nil {
+func (q *request) checkNotTarget(ctx context.Context, to string, existing *client.FileInfo) error {
+	if existing == nil {
 		return nil
 	}
 	link, err := q.FS.Peek(ctx, q.path, true)
@@ -145,32 +145,32 @@ func (q *request) checkNotTarget(ctx context.Context, to string, there *client.F
 	}
 	for _, noFollow := range []bool{true, false} { // the first step of a chain of links, and its end
 		switch target, err := q.FS.Peek(ctx, next, noFollow); {
-		case err == nil && target.Attr.Inode == there.Attr.Inode:
-			return alreadyExists.saying("Cannot rename symlink %s to its target %s", q.path, to)
-		case err != nil && !leadsNowhere(err):
+		case err == nil && target.Attr.Inode == existing.Attr.Inode:
+			return alreadyExists.errorf("Cannot rename symlink %s to its target %s", q.path, to)
+		case err != nil && !cannotFollow(err):
 			return err
 		}
 	}
 	return nil
 }
 
-// leadsNowhere reports whether an error says that the user cannot follow a symbolic link.
-func leadsNowhere(err error) bool {
+// cannotFollow reports whether an error says that the user cannot follow a symbolic link.
+func cannotFollow(err error) bool {
 	return absent(err) || errors.Is(err, client.ErrLoop) || errors.Is(err, client.ErrPermission) || errors.Is(err, client.ErrNameTooLong)
 }
 
 // moveOnto is move for a name that is taken: if that leads to a directory, it moves into that.
-func (q *request) moveOnto(ctx context.Context, to string, there *client.FileInfo) error {
-	isDir := there.IsDir()
-	if there.Type() == fs.ModeSymlink {
+func (q *request) moveOnto(ctx context.Context, to string, existing *client.FileInfo) error {
+	isDir := existing.IsDir()
+	if existing.Type() == fs.ModeSymlink {
 		switch source, err := q.FS.Peek(ctx, q.path, true); {
 		case err != nil && !absent(err):
 			return err
-		case err != nil || source.Attr.Inode == there.Attr.Inode:
+		case err != nil || source.Attr.Inode == existing.Attr.Inode:
 			return q.replyBool(err == nil)
 		}
 		target, err := q.FS.Peek(ctx, to, false)
-		if err != nil && !leadsNowhere(err) {
+		if err != nil && !cannotFollow(err) {
 			return err
 		}
 		isDir = err == nil && target.IsDir()
@@ -210,8 +210,8 @@ func (q *request) remove(ctx context.Context) error {
 
 func (q *request) delete(quick context.Context) error {
 	recursive := q.boolean("recursive", false)
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	if q.path == "/" {
 		return q.replyBool(false)
@@ -219,13 +219,13 @@ func (q *request) delete(quick context.Context) error {
 	err := q.remove(quick)
 	if recursive && errors.Is(err, client.ErrNotEmpty) {
 		if q.headers.Conditions.Any() {
-			return illegalArgument.saying("A recursive DELETE takes several steps, and cannot be conditional")
+			return illegalArgument.errorf("A recursive DELETE takes several steps, and cannot be conditional")
 		}
-		ctx, cancel := q.long(q.r.Context(), "ask again")
+		ctx, cancel := q.longContext(q.r.Context(), "ask again")
 		defer cancel()
 		if err = withCause(ctx, q.FS.RemoveAll(ctx, q.path)); err != nil && !absent(err) {
 			e := q.explain(err)
-			return e.saying("%s. A part of the tree may have been removed", e.message)
+			return e.errorf("%s. A part of the tree may have been removed", e.message)
 		}
 	}
 	if err != nil && !absent(err) {

@@ -30,8 +30,8 @@ func (q *request) creation() *creation {
 	given := func(name string) bool { return q.params.Has(name) && q.params.Get(name) != "null" }
 	c := &creation{parents: q.boolean("createparent", true), Draft: door.Draft{
 		FS: q.FS, Path: q.path, Modes: q.modes(0o666), If: q.headers.Conditions,
-		Replace:    q.boolean("overwrite", false) || slices.Contains(flags, "OVERWRITE"),
-		KeepRights: !given("permission") && !given("unmaskedpermission"),
+		Replace:         q.boolean("overwrite", false) || slices.Contains(flags, "OVERWRITE"),
+		KeepPermissions: !given("permission") && !given("unmaskedpermission"),
 	}}
 	c.Layout.Replication = int(q.number("replication", 0, 1, dfs.MaxReplication))
 	if size := q.number("blocksize", 0, 1, math.MaxInt64); dfs.ValidChunkSize(size) {
@@ -44,8 +44,8 @@ func (q *request) creation() *creation {
 func (q *request) create(ctx context.Context) error {
 	c := q.creation()
 	switch {
-	case q.bad != nil:
-		return q.bad
+	case q.paramErr != nil:
+		return q.paramErr
 	case q.firstStep():
 		return q.redirect()
 	}
@@ -58,27 +58,27 @@ func (q *request) create(ctx context.Context) error {
 	}
 	switch {
 	case errors.Is(err, client.ErrExist):
-		return alreadyExists.saying("%s already exists", q.path)
+		return alreadyExists.errorf("%s already exists", q.path)
 	case errors.Is(err, client.ErrIsDir):
-		return alreadyExists.saying("%s already exists as a directory", q.path)
+		return alreadyExists.errorf("%s already exists as a directory", q.path)
 	case err != nil:
-		return q.about(err)
+		return q.withRequestPath(err)
 	}
 	q.closeFile()
 	scheme := "webhdfs"
 	if q.Base.Scheme == "https" {
 		scheme = "swebhdfs"
 	}
-	q.w.Header().Set("Location", (&url.URL{Scheme: scheme, Host: q.Base.Host, Path: shown(q.path)}).String())
+	q.w.Header().Set("Location", (&url.URL{Scheme: scheme, Host: q.Base.Host, Path: encodeName(q.path)}).String())
 	q.replyEmpty(http.StatusCreated)
 	return nil
 }
 
 // begin makes the file and its directory. It refuses what it can before the body is read.
 func (q *request) begin(ctx context.Context, c *creation) error {
-	old, err := c.InTheWay(ctx)
+	old, err := c.Existing(ctx)
 	if old != nil && old.Mode()&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 {
-		err = alreadyExists.saying("%s already exists as a fifo, a socket or a device", q.path)
+		err = alreadyExists.errorf("%s already exists as a fifo, a socket or a device", q.path)
 	} else if old != nil {
 		err = q.may(&old.Attr, namespace.Write)
 	} else if err == nil {
@@ -94,8 +94,8 @@ func (q *request) begin(ctx context.Context, c *creation) error {
 	return err
 }
 
-// about makes an error of a file without a name, which speaks of its directory, one of the path.
-func (q *request) about(err error) error {
+// withRequestPath makes an error of a file without a name, which speaks of its directory, one of the path.
+func (q *request) withRequestPath(err error) error {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		return &fs.PathError{Op: e.Op, Path: q.path, Err: e.Err}
 	}
@@ -105,12 +105,12 @@ func (q *request) about(err error) error {
 // writerWait is for how long a request waits for another one that writes the same file.
 const writerWait = 3 * time.Second
 
-// openAlone opens the request's file for writing, and locks it against other requests at all
+// openExclusive opens the request's file for writing, and locks it against other requests at all
 // gateways, and against programs that ask by flock. It evaluates the preconditions under that
 // lock, and returns the length at that time.
-func (q *request) openAlone(ctx context.Context, flag int) (size int64, err error) {
+func (q *request) openExclusive(ctx context.Context, flag int) (size int64, err error) {
 	if q.file, err = q.FS.OpenFile(ctx, q.path, os.O_WRONLY|flag, 0); err != nil {
-		return 0, q.found(err)
+		return 0, q.notFoundError(err)
 	}
 	if _, err = q.file.TryLock(ctx, client.ExclusiveLock); errors.Is(err, client.ErrWouldBlock) {
 		brief, cancel := context.WithTimeoutCause(ctx, writerWait, err)
@@ -141,7 +141,7 @@ func (q *request) append(quick context.Context) error {
 		}
 		return q.redirect()
 	}
-	before, err := q.openAlone(quick, os.O_APPEND)
+	before, err := q.openExclusive(quick, os.O_APPEND)
 	if err != nil {
 		return err
 	}
@@ -159,13 +159,13 @@ func (q *request) append(quick context.Context) error {
 		e := q.explain(err)
 		if e.status >= http.StatusInternalServerError { // clients repeat those, and would add the same bytes again
 			q.logFailure(e, err)
-			e = refused.saying("%s: the APPEND has failed on its way (%v)", q.path, err)
+			e = refused.errorf("%s: the APPEND has failed on its way (%v)", q.path, err)
 		}
-		return e.saying("%s. The file had %d bytes before, and may have a first part of the body behind them", e.message, before)
+		return e.errorf("%s. The file had %d bytes before, and may have a first part of the body behind them", e.message, before)
 	case info.Attr.Nlink == 0:
-		return notFound.saying("File does not exist: %s was deleted or replaced during this APPEND", q.path)
+		return notFound.errorf("File does not exist: %s was deleted or replaced during this APPEND", q.path)
 	case n > 0 && info.Size() != before+n:
-		return refused.saying("Another program has written %s during this APPEND, without a lock: its bytes may lie between those of the body. The file had %d bytes before", q.path, before)
+		return refused.errorf("Another program has written %s during this APPEND, without a lock: its bytes may lie between those of the body. The file had %d bytes before", q.path, before)
 	}
 	q.closeFile()
 	return q.done(nil)
@@ -174,15 +174,15 @@ func (q *request) append(quick context.Context) error {
 func (q *request) truncate(ctx context.Context) error {
 	q.required("newlength")
 	length := q.number("newlength", 0, 0, math.MaxInt64)
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
-	size, err := q.openAlone(ctx, 0)
+	size, err := q.openExclusive(ctx, 0)
 	switch {
 	case err != nil:
 		return err
 	case length > size:
-		return illegalArgument.saying("Cannot truncate to a larger file size. Current size: %d, truncate size: %d.", size, length)
+		return illegalArgument.errorf("Cannot truncate to a larger file size. Current size: %d, truncate size: %d.", size, length)
 	}
 	if err := q.file.Truncate(ctx, length); err != nil {
 		return err
@@ -194,7 +194,7 @@ func (q *request) truncate(ctx context.Context) error {
 		if info, err := q.file.Info(ctx); err != nil {
 			return err
 		} else if info.Attr.Nlink == 0 {
-			return notFound.saying("File does not exist: %s was deleted or replaced during this TRUNCATE", q.path)
+			return notFound.errorf("File does not exist: %s was deleted or replaced during this TRUNCATE", q.path)
 		}
 	}
 	q.closeFile()

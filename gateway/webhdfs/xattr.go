@@ -22,8 +22,8 @@ func isOffered(name string) bool {
 // xattrName returns the name of an attribute, whose prefix may be given in any case.
 func (q *request) xattrName(given string) string {
 	prefix, rest, _ := strings.Cut(given, ".")
-	name := strings.ToLower(prefix) + "." + stored(rest)
-	q.refuse(checkStandIns(rest))
+	name := strings.ToLower(prefix) + "." + decodeName(rest)
+	q.refuse(checkEscapes(rest))
 	if !isOffered(name) || rest == "" {
 		q.refuse(invalid("xattr.name", "%q is not user.NAME or trusted.NAME", given))
 	}
@@ -32,7 +32,7 @@ func (q *request) xattrName(given string) string {
 
 func (q *request) xattrNames(ctx context.Context) ([]string, error) {
 	names, err := q.FS.Listxattr(ctx, q.path)
-	return slices.DeleteFunc(names, func(name string) bool { return !isOffered(name) }), q.found(err)
+	return slices.DeleteFunc(names, func(name string) bool { return !isOffered(name) }), q.notFoundError(err)
 }
 
 func (q *request) listXattrs(ctx context.Context) error {
@@ -41,7 +41,7 @@ func (q *request) listXattrs(ctx context.Context) error {
 		return err
 	}
 	for i := range names {
-		names[i] = shown(names[i])
+		names[i] = encodeName(names[i])
 	}
 	list, _ := json.Marshal(names)
 	return q.reply(object{"XAttrNames": string(list)}) // JSON in a string, as HDFS has it
@@ -56,8 +56,8 @@ func (q *request) getXattrs(ctx context.Context) (err error) {
 			names = append(names, name)
 		}
 	}
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	all := names == nil
 	if all {
@@ -69,11 +69,11 @@ func (q *request) getXattrs(ctx context.Context) (err error) {
 	for _, name := range names {
 		switch value, err := q.FS.Getxattr(ctx, q.path, name); {
 		case err == nil:
-			list = append(list, object{"name": shown(name), "value": encodeValue(value, encoding)})
+			list = append(list, object{"name": encodeName(name), "value": encodeValue(value, encoding)})
 		case !errors.Is(err, client.ErrNoAttr):
-			return q.found(err)
+			return q.notFoundError(err)
 		case !all:
-			return refused.saying("At least one of the attributes provided was not found.")
+			return refused.errorf("At least one of the attributes provided was not found.")
 		}
 	}
 	return q.reply(object{"XAttrs": list})
@@ -85,8 +85,8 @@ func (q *request) setXattr(ctx context.Context) error {
 	if err != nil {
 		q.refuse(invalid("xattr.value", "%v", err))
 	}
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	mode := client.XattrSet
 	switch creates, replaces := slices.Contains(flags, "CREATE"), slices.Contains(flags, "REPLACE"); {
@@ -98,23 +98,23 @@ func (q *request) setXattr(ctx context.Context) error {
 	_, short, _ := strings.Cut(name, ".")
 	switch err = q.FS.Setxattr(ctx, q.path, name, value, mode); {
 	case errors.Is(err, client.ErrExist):
-		return refused.saying("XAttr: %s already exists. The REPLACE flag must be specified.", short)
+		return refused.errorf("XAttr: %s already exists. The REPLACE flag must be specified.", short)
 	case errors.Is(err, client.ErrNoAttr):
-		return refused.saying("XAttr: %s does not exist. The CREATE flag must be specified.", short)
+		return refused.errorf("XAttr: %s does not exist. The CREATE flag must be specified.", short)
 	}
-	return q.done(q.found(err))
+	return q.done(q.notFoundError(err))
 }
 
 func (q *request) removeXattr(ctx context.Context) error {
 	name := q.xattrName(q.required("xattr.name"))
-	if q.bad != nil {
-		return q.bad
+	if q.paramErr != nil {
+		return q.paramErr
 	}
 	err := q.FS.Removexattr(ctx, q.path, name)
 	if errors.Is(err, client.ErrNoAttr) {
-		return refused.saying("No matching attributes found for remove operation")
+		return refused.errorf("No matching attributes found for remove operation")
 	}
-	return q.done(q.found(err))
+	return q.done(q.notFoundError(err))
 }
 
 // encodeValue returns a value in a form that names its encoding. What is not text goes as base64

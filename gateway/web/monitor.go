@@ -20,8 +20,8 @@ const (
 	pollLate = 3 * time.Second
 	// probeEvery is how often the masters are probed while a report is overdue.
 	probeEvery = 2 * time.Second
-	// remembered is how far the graphs go back.
-	remembered = time.Hour
+	// historyLength is how far the graphs go back.
+	historyLength = time.Hour
 )
 
 // reporter is what a watch asks.
@@ -32,14 +32,14 @@ type reporter interface {
 	Masters() []string
 }
 
-// watch asks the master how the cluster stands, once for all browsers.
-type watch struct {
-	cluster reporter
-	log     hclog.Logger
-	began   time.Time
-	asked   chan struct{} // closed when the first question has had its outcome
-	last    atomic.Pointer[snapshot]
-	events  *eventLog
+// monitor asks the master how the cluster stands, once for all browsers.
+type monitor struct {
+	cluster   reporter
+	log       hclog.Logger
+	began     time.Time
+	firstPoll chan struct{} // closed when the first question has had its outcome
+	last      atomic.Pointer[snapshot]
+	events    *eventLog
 }
 
 // snapshot is what is known of the cluster at one moment. Nobody changes it.
@@ -62,11 +62,11 @@ func (s *snapshot) Age() time.Duration { return time.Since(s.At) }
 // sample is the load at one moment.
 type sample struct {
 	at      time.Time
-	figures []figures // of the cluster, and of each chunkserver that tells its load
+	metrics []metrics // of the cluster, and of each chunkserver that tells its load
 }
 
-// figures is the load of a chunkserver or, with the id 0, of the cluster.
-type figures struct {
+// metrics is the load of a chunkserver or, with the id 0, of the cluster.
+type metrics struct {
 	of     client.ServerID
 	values [measures]float32
 }
@@ -78,37 +78,37 @@ const (
 	bytesRead measure = iota // per second, like the next four
 	bytesWritten
 	bytesCopied
-	looks
+	lookups
 	changes
 	writeMedian // nanoseconds; 0: there were no small writes
 	writeP99
 	measures
 )
 
-func figuresOf(id client.ServerID, l client.Load) figures {
-	return figures{id, [measures]float32{
+func metricsOf(id client.ServerID, l client.Load) metrics {
+	return metrics{id, [measures]float32{
 		bytesRead: float32(l.Read), bytesWritten: float32(l.Written), bytesCopied: float32(l.Copied),
 		writeMedian: float32(l.SmallWrite.Median), writeP99: float32(l.SmallWrite.P99),
 	}}
 }
 
 func sampleOf(r *client.ClusterReport, at time.Time) sample {
-	s := sample{at, make([]figures, 0, len(r.Servers)+1)}
+	s := sample{at, make([]metrics, 0, len(r.Servers)+1)}
 	if r.Load != nil {
-		all := figuresOf(0, r.Load.Load)
-		all.values[looks], all.values[changes] = float32(r.Load.Looks), float32(r.Load.Changes)
-		s.figures = append(s.figures, all)
+		all := metricsOf(0, r.Load.Load)
+		all.values[lookups], all.values[changes] = float32(r.Load.Looks), float32(r.Load.Changes)
+		s.metrics = append(s.metrics, all)
 	}
 	for _, server := range r.Servers {
 		if server.Load != nil {
-			s.figures = append(s.figures, figuresOf(server.Server, *server.Load))
+			s.metrics = append(s.metrics, metricsOf(server.Server, *server.Load))
 		}
 	}
 	return s
 }
 
-func newWatch(cluster reporter, log hclog.Logger) *watch {
-	w := &watch{cluster: cluster, log: log, began: time.Now(), asked: make(chan struct{})}
+func newMonitor(cluster reporter, log hclog.Logger) *monitor {
+	w := &monitor{cluster: cluster, log: log, began: time.Now(), firstPoll: make(chan struct{})}
 	w.events = newEventLog(w.began)
 	w.last.Store(&snapshot{Verdict: health.Unanswered(noAnswer, nil), Events: w.events.events})
 	return w
@@ -116,11 +116,11 @@ func newWatch(cluster reporter, log hclog.Logger) *watch {
 
 const noAnswer = "no master answers"
 
-func (w *watch) run(ctx context.Context) {
+func (w *monitor) run(ctx context.Context) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	w.poll(ctx)
-	close(w.asked)
+	close(w.firstPoll)
 	for {
 		select {
 		case <-ctx.Done():
@@ -133,12 +133,12 @@ func (w *watch) run(ctx context.Context) {
 
 // poll asks for one report. While it is overdue, poll probes the masters, so that the pages need
 // not wait for the timeout to say which are down.
-func (w *watch) poll(ctx context.Context) {
+func (w *monitor) poll(ctx context.Context) {
 	var report *client.ClusterReport
 	var masters []client.MasterInfo
 	answered := make(chan error, 1)
 	go func() {
-		quick, cancel := door.Quick(ctx)
+		quick, cancel := door.WithMasterTimeout(ctx)
 		defer cancel()
 		var err error
 		if report, err = w.cluster.ClusterReport(quick); err == nil {
@@ -158,7 +158,7 @@ func (w *watch) poll(ctx context.Context) {
 			case ctx.Err() != nil:
 			case err == nil || report != nil && errors.Is(err, client.ErrUnsupported): // a master of an earlier release is alone
 				w.publishReport(report, masters)
-			case door.Away(err):
+			case door.IsUnavailable(err):
 				probes := w.probeMasters(ctx)
 				w.publishOutage(probes, diagnose(probes))
 			default:
@@ -169,18 +169,18 @@ func (w *watch) poll(ctx context.Context) {
 	}
 }
 
-func (w *watch) publishReport(report *client.ClusterReport, masters []client.MasterInfo) {
+func (w *monitor) publishReport(report *client.ClusterReport, masters []client.MasterInfo) {
 	now := time.Now()
 	w.events.recordReport(now, report, masters)
 	w.last.Store(&snapshot{
 		At: now, Report: report, Masters: masters, Verdict: health.Judge(report, masters, now), Events: w.events.events,
 		// Older snapshots share the array, and do not look beyond their own end of it.
-		history: append(since(w.last.Load().history, now.Add(-remembered)), sampleOf(report, now)),
+		history: append(since(w.last.Load().history, now.Add(-historyLength)), sampleOf(report, now)),
 	})
 }
 
 // publishOutage keeps the last report, and says why there is no newer one.
-func (w *watch) publishOutage(probes []probe, verdict health.Verdict) {
+func (w *monitor) publishOutage(probes []probe, verdict health.Verdict) {
 	s, why := *w.last.Load(), verdict.Problems[0].What
 	if !s.Stale() {
 		w.log.Warn("the gateway gets no cluster report", "reason", why)
@@ -199,9 +199,9 @@ func since(history []sample, from time.Time) []sample {
 }
 
 // latest returns what is known. It waits only in the gateway's first seconds.
-func (w *watch) latest(ctx context.Context) *snapshot {
+func (w *monitor) latest(ctx context.Context) *snapshot {
 	select {
-	case <-w.asked:
+	case <-w.firstPoll:
 	case <-ctx.Done():
 	case <-time.After(time.Until(w.began.Add(pollLate))):
 	}

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-func TestWords(t *testing.T) {
+func TestFormatting(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, c := range [][2]string{
 		{number(999), "999"},
 		{number(1_204_000), "1,204,000"},
-		{often(0.44), "0.4/s"},
-		{often(8120.3), "8,120/s"},
+		{formatRate(0.44), "0.4/s"},
+		{formatRate(8120.3), "8,120/s"},
 		{span(-time.Hour), "0 seconds"},
 		{span(61 * time.Second), "1 minute"},
 		{span(26 * time.Hour), "26 hours"},
@@ -37,7 +37,7 @@ func TestWords(t *testing.T) {
 // TestGraph: where nothing is known there is a gap, and no line across it.
 func TestGraph(t *testing.T) {
 	from := time.Now()
-	p := past{from: from, to: from.Add(time.Minute), current: true}
+	p := series{from: from, to: from.Add(time.Minute), current: true}
 	for _, v := range [][2]float32{{0, 0}, {5, 1024}, {30, 2048}, {55, 1024}, {60, 0}} {
 		p.at, p.values = append(p.at, from.Add(time.Duration(v[0])*time.Second)), append(p.values, [measures]float32{bytesCopied: v[1]})
 	}

@@ -8,8 +8,8 @@ import (
 	"dfs/client"
 )
 
-// rights says in words who may do what with a file or directory.
-type rights struct {
+// permissions says in words who may do what with a file or directory.
+type permissions struct {
 	Grants    []grant
 	Inherited []grant // by what is made in a directory
 	Notes     []string
@@ -18,9 +18,9 @@ type rights struct {
 // grant is an entry of an ACL.
 type grant struct{ Who, May string }
 
-func (q *request) rights(a *client.Attr) rights {
+func (q *request) permissions(a *client.Attr) permissions {
 	names, verbs := q.d.cfg.Names, [3]string{"read", "write", "run"}
-	r := rights{Inherited: q.grants(a.DefaultACL.Entries(), "its owner", "its group", [3]string{"read", "write", "run or enter"})}
+	r := permissions{Inherited: q.grants(a.DefaultACL.Entries(), "its owner", "its group", [3]string{"read", "write", "run or enter"})}
 	if a.Mode.IsDir() {
 		verbs = [3]string{"list", "change", "enter"}
 	}

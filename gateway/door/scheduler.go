@@ -15,16 +15,16 @@ import (
 // many pieces under way. Each user has the same number of pieces at the cluster at a time, so that
 // many transfers get no more of it than one.
 const (
-	pieceBytes    = 512 * dfs.KiB
-	piecesOfUser  = 16   // at the cluster at a time, and under way in a wide lane
-	wideLanes     = 12   // of a gateway
-	fewTransfers  = 4    // a user with no more places gets wide lanes, and never waits for a place
-	userTransfers = 256  // places of a user's streams
-	allTransfers  = 512  // places of all streams
-	userSmall     = 64   // places of a user's transfers of at most one piece
-	allSmall      = 128  // places of all such transfers
-	userOpen      = 2048 // of a user in a class, with the idle and waiting ones; further ones are refused
-	longestTurn   = time.Second
+	pieceBytes       = 512 * dfs.KiB
+	maxPiecesPerUser = 16   // at the cluster at a time, and under way in a wide lane
+	maxPipelined     = 12   // of a gateway
+	guaranteedSlots  = 4    // a user with no more places gets wide lanes, and never waits for a place
+	userStreamSlots  = 256  // places of a user's streams
+	totalStreamSlots = 512  // places of all streams
+	userSmallSlots   = 64   // places of a user's transfers of at most one piece
+	totalSmallSlots  = 128  // places of all such transfers
+	maxOpenPerUser   = 2048 // of a user in a class, with the idle and waiting ones; further ones are refused
+	maxPieceHold     = time.Second
 
 	// idleAfter is how long a connection may move nothing before its transfer loses its place.
 	idleAfter = 2 * time.Second
@@ -36,15 +36,15 @@ const (
 	// breaking TLS. So only directLanes transfers of a class hand their pieces to the connection.
 	// The others copy through a buffer of relayBytes, which is all that they hold while they are
 	// idle.
-	directLanes = 32
-	relayBytes  = 32 * dfs.KiB
+	maxDirect  = 32
+	relayBytes = 32 * dfs.KiB
 )
 
 type piece = [pieceBytes]byte
 
-// Lanes move the bytes of all transfers of a gateway within a bounded amount of memory, of which
+// Scheduler move the bytes of all transfers of a gateway within a bounded amount of memory, of which
 // each user gets a share. They are safe for concurrent use.
-type Lanes struct {
+type Scheduler struct {
 	pieces sync.Pool
 
 	mu sync.Mutex
@@ -56,47 +56,47 @@ type Lanes struct {
 // class is the transfers that compete for one set of places. No waiting transfer fits into a free
 // place: each change ends with dispatchLocked.
 type class struct {
-	userPlaces, allPlaces      int // limits
-	users                      map[uint32]*share
-	open, places, wide, direct int
-	resuming, arriving         []*lane // wait for a place, which they get in this order
+	userSlots, totalSlots          int // limits
+	users                          map[uint32]*share
+	open, slots, pipelined, direct int
+	resuming, arriving             []*transfer // wait for a place, which they get in this order
 }
 
 // share is what one user has in a class.
 type share struct {
-	open, places int           // guarded by Lanes.mu
-	atCluster    chan struct{} // an element for each piece
+	open, slots int           // guarded by Lanes.mu
+	inFlight    chan struct{} // an element for each piece
 }
 
-// NewLanes returns the lanes of a gateway.
-func NewLanes() *Lanes {
-	return &Lanes{
+// NewScheduler returns the lanes of a gateway.
+func NewScheduler() *Scheduler {
+	return &Scheduler{
 		pieces:  sync.Pool{New: func() any { return new(piece) }},
-		small:   class{userPlaces: userSmall, allPlaces: allSmall, users: map[uint32]*share{}},
-		streams: class{userPlaces: userTransfers, allPlaces: allTransfers, users: map[uint32]*share{}},
+		small:   class{userSlots: userSmallSlots, totalSlots: totalSmallSlots, users: map[uint32]*share{}},
+		streams: class{userSlots: userStreamSlots, totalSlots: totalStreamSlots, users: map[uint32]*share{}},
 		changed: make(chan struct{}),
 	}
 }
 
-// lane is one transfer's claim on the Lanes. Its methods but atCluster are called one at a time.
-type lane struct {
-	*Lanes
+// transfer is one transfer's claim on the Lanes. Its methods but atCluster are called one at a time.
+type transfer struct {
+	*Scheduler
 	uid   uint32
 	class *class
 	share *share
 
 	isDirect bool
-	// narrowFor is for how many more pieces it gets no wide lane, because it was idle. A slow
+	// serialFor is for how many more pieces it gets no wide lane, because it was idle. A slow
 	// reader would otherwise have a full read-ahead fetched and dropped again and again.
-	narrowFor int
+	serialFor int
 
-	hasPlace, isWide bool          // guarded by mu
-	granted          chan struct{} // guarded by mu: closed when it gets the place that it waits for
+	hasSlot, isPipelined bool          // guarded by mu
+	granted              chan struct{} // guarded by mu: closed when it gets the place that it waits for
 }
 
 // enter waits for a place for a new transfer of size bytes; -1: the size is unknown. It returns
 // ErrOverloaded if none becomes free in time.
-func (l *Lanes) enter(ctx context.Context, uid uint32, size int64) (*lane, error) {
+func (l *Scheduler) enter(ctx context.Context, uid uint32, size int64) (*transfer, error) {
 	c := &l.streams
 	if 0 <= size && size <= pieceBytes {
 		c = &l.small
@@ -104,31 +104,31 @@ func (l *Lanes) enter(ctx context.Context, uid uint32, size int64) (*lane, error
 	l.mu.Lock()
 	s := c.users[uid]
 	if s == nil {
-		s = &share{atCluster: make(chan struct{}, piecesOfUser)}
+		s = &share{inFlight: make(chan struct{}, maxPiecesPerUser)}
 		c.users[uid] = s
 	}
-	if s.open >= userOpen {
+	if s.open >= maxOpenPerUser {
 		l.mu.Unlock()
-		return nil, fmt.Errorf("%w: user %d already has %d transfers open", ErrOverloaded, uid, userOpen)
+		return nil, fmt.Errorf("%w: user %d already has %d transfers open", ErrOverloaded, uid, maxOpenPerUser)
 	}
 	s.open++
 	c.open++
-	t := &lane{Lanes: l, uid: uid, class: c, share: s}
+	t := &transfer{Scheduler: l, uid: uid, class: c, share: s}
 	t.queueLocked(&c.arriving)
 	l.mu.Unlock()
-	if err := t.await(ctx, &c.arriving, patience); err != nil {
+	if err := t.await(ctx, &c.arriving, masterTimeout); err != nil {
 		t.leave()
 		return nil, err
 	}
 	return t, nil
 }
 
-// keepPlace returns when the transfer has a place for its next piece. If other transfers wait to
+// ensureSlot returns when the transfer has a place for its next piece. If other transfers wait to
 // resume, it queues behind them, so that all transfers that have begun make progress.
-func (l *lane) keepPlace(ctx context.Context) error {
-	l.narrowFor = max(0, l.narrowFor-1)
+func (l *transfer) ensureSlot(ctx context.Context) error {
+	l.serialFor = max(0, l.serialFor-1)
 	l.mu.Lock()
-	if !l.hasPlace || len(l.class.resuming) > 0 {
+	if !l.hasSlot || len(l.class.resuming) > 0 {
 		l.releaseLocked()
 		l.queueLocked(&l.class.resuming)
 	}
@@ -136,14 +136,14 @@ func (l *lane) keepPlace(ctx context.Context) error {
 	return l.await(ctx, &l.class.resuming, resumeWait)
 }
 
-func (l *lane) queueLocked(queue *[]*lane) {
+func (l *transfer) queueLocked(queue *[]*transfer) {
 	l.granted = make(chan struct{})
 	*queue = append(*queue, l)
 	l.dispatchLocked()
 }
 
 // await returns when the transfer has a place. After an error it has left the queue.
-func (l *lane) await(ctx context.Context, queue *[]*lane, limit time.Duration) error {
+func (l *transfer) await(ctx context.Context, queue *[]*transfer, limit time.Duration) error {
 	select {
 	case <-l.granted:
 	default:
@@ -155,51 +155,51 @@ func (l *lane) await(ctx context.Context, queue *[]*lane, limit time.Duration) e
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.hasPlace {
-		if !l.isDirect && l.class.direct < directLanes {
+	if l.hasSlot {
+		if !l.isDirect && l.class.direct < maxDirect {
 			l.isDirect = true
 			l.class.direct++
 		}
 		return nil
 	}
-	*queue = slices.DeleteFunc(*queue, func(t *lane) bool { return t == l })
+	*queue = slices.DeleteFunc(*queue, func(t *transfer) bool { return t == l })
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	return fmt.Errorf("%w: the request has waited %v behind %d active transfers, of which %d are those of user %d",
-		ErrOverloaded, limit, l.class.places, l.share.places, l.uid)
+		ErrOverloaded, limit, l.class.slots, l.share.slots, l.uid)
 }
 
 // dispatchLocked gives the free places of the class to the transfers that wait for them.
-func (l *lane) dispatchLocked() {
+func (l *transfer) dispatchLocked() {
 	c := l.class
-	for _, queue := range []*[]*lane{&c.resuming, &c.arriving} {
+	for _, queue := range []*[]*transfer{&c.resuming, &c.arriving} {
 		for _, t := range *queue {
-			if s := t.share; s.places < fewTransfers || s.places < c.userPlaces && c.places < c.allPlaces {
-				s.places++
-				c.places++
-				t.hasPlace = true
+			if s := t.share; s.slots < guaranteedSlots || s.slots < c.userSlots && c.slots < c.totalSlots {
+				s.slots++
+				c.slots++
+				t.hasSlot = true
 				close(t.granted)
 			}
 		}
-		*queue = slices.DeleteFunc(*queue, func(t *lane) bool { return t.hasPlace })
+		*queue = slices.DeleteFunc(*queue, func(t *transfer) bool { return t.hasSlot })
 	}
 	close(l.changed)
 	l.changed = make(chan struct{})
 }
 
-func (l *lane) releaseLocked() {
-	l.setWideLocked(false)
-	if l.hasPlace {
-		l.hasPlace = false
-		l.share.places--
-		l.class.places--
+func (l *transfer) releaseLocked() {
+	l.setPipelinedLocked(false)
+	if l.hasSlot {
+		l.hasSlot = false
+		l.share.slots--
+		l.class.slots--
 	}
 }
 
 // idle gives up the place until the next keepPlace. The caller has dropped its pieces.
-func (l *lane) idle() {
-	l.narrowFor = piecesOfUser
+func (l *transfer) idle() {
+	l.serialFor = maxPiecesPerUser
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.releaseLocked()
@@ -207,7 +207,7 @@ func (l *lane) idle() {
 }
 
 // leave ends the transfer.
-func (l *lane) leave() {
+func (l *transfer) leave() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.releaseLocked()
@@ -229,51 +229,51 @@ type TransferCounts struct {
 }
 
 // Counts returns the numbers of transfers.
-func (l *Lanes) Counts() TransferCounts {
+func (l *Scheduler) Counts() TransferCounts {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	active := l.small.places + l.streams.places
+	active := l.small.slots + l.streams.slots
 	waiting := len(l.small.resuming) + len(l.small.arriving) + len(l.streams.resuming) + len(l.streams.arriving)
 	return TransferCounts{Active: active, Waiting: waiting, Idle: l.small.open + l.streams.open - active - waiting}
 }
 
 // Transfers returns how many have begun and not ended, and a channel that is closed when that may
 // have changed.
-func (l *Lanes) Transfers() (n int, changed <-chan struct{}) {
+func (l *Scheduler) Transfers() (n int, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.small.open - len(l.small.arriving) + l.streams.open - len(l.streams.arriving), l.changed
 }
 
-// widen reports whether the transfer may have many pieces under way now.
-func (l *lane) widen() bool {
+// tryPipeline reports whether the transfer may have many pieces under way now.
+func (l *transfer) tryPipeline() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.setWideLocked(l.narrowFor == 0 && l.share.places <= fewTransfers && (l.isWide || l.class.wide < wideLanes))
-	return l.isWide
+	l.setPipelinedLocked(l.serialFor == 0 && l.share.slots <= guaranteedSlots && (l.isPipelined || l.class.pipelined < maxPipelined))
+	return l.isPipelined
 }
 
-func (l *lane) setWideLocked(wide bool) {
+func (l *transfer) setPipelinedLocked(pipelined bool) {
 	switch {
-	case wide && !l.isWide:
-		l.class.wide++
-	case !wide && l.isWide:
-		l.class.wide--
+	case pipelined && !l.isPipelined:
+		l.class.pipelined++
+	case !pipelined && l.isPipelined:
+		l.class.pipelined--
 	}
-	l.isWide = wide
+	l.isPipelined = pipelined
 }
 
-// atCluster runs a call that moves a piece from or to the cluster, when it is the user's turn. A
+// doIO runs a call that moves a piece from or to the cluster, when it is the user's turn. A
 // transfer that waits for its own user's slow line takes no turn away from the others, and one that
 // waits for chunkservers that are away does not for long.
-func (l *lane) atCluster(ctx context.Context, move func() error) error {
+func (l *transfer) doIO(ctx context.Context, move func() error) error {
 	select {
-	case l.share.atCluster <- struct{}{}:
+	case l.share.inFlight <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	giveBack := sync.OnceFunc(func() { <-l.share.atCluster })
-	defer giveBack()
-	defer time.AfterFunc(longestTurn, giveBack).Stop()
+	release := sync.OnceFunc(func() { <-l.share.inFlight })
+	defer release()
+	defer time.AfterFunc(maxPieceHold, release).Stop()
 	return move()
 }

@@ -27,13 +27,13 @@ func noise(n int, seed byte) string {
 }
 
 // The cases share a cluster, and each has a directory of ann's.
-func TestDoor(t *testing.T) {
+func TestFrontEnd(t *testing.T) {
 	t.Parallel()
 	g := newRig(t)
 	for name, test := range map[string]func(*testing.T, *rig, string){
 		"create": testCreate, "read": testRead, "tree": testTree, "attributes": testAttributes, "xattrs": testXattrs, "acls": testACLs,
-		"rights": testRights, "names": testOddNames, "listing": testListing, "layout": testLayout,
-		"links": testLinks, "overwrite": testOverwrite, "parents": testParents, "create-moves": testCreateMoves, "append-in-vain": testAppendInVain,
+		"rights": testPermissions, "names": testOddNames, "listing": testListing, "layout": testLayout,
+		"links": testLinks, "overwrite": testOverwrite, "parents": testParents, "create-moves": testCreateMoves, "append-in-vain": testAppendToLostFile,
 		"create-stops": testCreateStops, "create-races": testCreateRaces, "append-stops": testAppendStops, "append-races": testAppendRaces,
 		"special-file": testSpecialFile,
 	} {
@@ -269,7 +269,7 @@ func testACLs(t *testing.T, g *rig, dir string) {
 	)
 }
 
-func testRights(t *testing.T, g *rig, dir string) {
+func testPermissions(t *testing.T, g *rig, dir string) {
 	g.play(t, dir,
 		send("PUT ./f?op=CREATE&permission=400", "secret", 201),
 		send("PUT ./f?op=CREATE&overwrite=true", "no", 403, "AccessControlException"),
@@ -343,7 +343,7 @@ func testListing(t *testing.T, g *rig, dir string) {
 	}
 	namesOf := func(l listing) (names []string) {
 		for _, s := range l.FileStatuses.FileStatus {
-			names = append(names, stored(s.PathSuffix))
+			names = append(names, decodeName(s.PathSuffix))
 		}
 		return names
 	}
@@ -361,7 +361,7 @@ func testListing(t *testing.T, g *rig, dir string) {
 		if got := namesOf(batch.PartialListing); !slices.Equal(got, part) || (batch.RemainingEntries > 0) != (i == 0) {
 			t.Fatalf("batch %d has %d names, and %d remain", i, len(got), batch.RemainingEntries)
 		}
-		after = shown(part[len(part)-1])
+		after = encodeName(part[len(part)-1])
 	}
 }
 

@@ -26,8 +26,8 @@ func number(n int64) string {
 	return s
 }
 
-// often writes how often something happens in a second.
-func often(perSecond float64) string {
+// formatRate writes how often something happens in a second.
+func formatRate(perSecond float64) string {
 	if perSecond < 9.95 {
 		return strings.TrimSuffix(fmt.Sprintf("%.1f", perSecond), ".0") + "/s"
 	}

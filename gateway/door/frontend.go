@@ -15,8 +15,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Visit is a request whose user is known.
-type Visit struct {
+// Principal is a request whose user is known.
+type Principal struct {
 	// FS asks as the user, within the limits of the key. A door passes nothing that it has opened
 	// or learnt by it on to a visit with another Scope.
 	FS   *client.Client
@@ -36,8 +36,8 @@ type Visit struct {
 	Base url.URL
 	// Tokens is nil unless a program has shown a key of one user, or a token of that.
 	Tokens Tokens
-	// Lanes carry the bytes of files.
-	Lanes *Lanes
+	// Scheduler carry the bytes of files.
+	Scheduler *Scheduler
 	// Confirmed, unless nil, waits while it is too long ago that a master has said that the key
 	// counts. Transfers pause then.
 	Confirmed func(context.Context) error
@@ -55,25 +55,25 @@ type Tokens interface {
 
 // Handler serves requests whose user is known. The request's context ends when the key does.
 type Handler interface {
-	Serve(w http.ResponseWriter, r *http.Request, v *Visit)
+	Serve(w http.ResponseWriter, r *http.Request, v *Principal)
 	// Refuse answers a request that does not get in, in the door's own form. status is 400 for a
 	// malformed request, 401 for no proof or a bad one, 403 for what may not come from there, 503
 	// while the masters are away.
 	Refuse(w http.ResponseWriter, r *http.Request, status int, why string)
 }
 
-// patience is for how long a door waits for masters before it says that they are away.
-const patience = 8 * time.Second
+// masterTimeout is for how long a door waits for masters before it says that they are away.
+const masterTimeout = 8 * time.Second
 
-// Quick returns the context for questions to the master. Transfers have the request's own, and
+// WithMasterTimeout returns the context for questions to the master. Transfers have the request's own, and
 // outlast a change of masters.
-func Quick(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(ctx, patience)
+func WithMasterTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, masterTimeout)
 }
 
-// Away reports whether an error says that the cluster did not answer, so that a later try may work.
+// IsUnavailable reports whether an error says that the cluster did not answer, so that a later try may work.
 // A call whose time is up fails with what it was waiting out.
-func Away(err error) bool {
+func IsUnavailable(err error) bool {
 	return slices.ContainsFunc([]error{
 		context.DeadlineExceeded, client.ErrUnavailable, client.ErrSafeMode, dfserr.ErrNotLeader, dfserr.ErrBusy, dfserr.ErrLeaseHeld, dfserr.ErrNamesHeld,
 	}, func(away error) bool { return errors.Is(err, away) })

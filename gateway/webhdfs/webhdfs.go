@@ -27,16 +27,16 @@ type Config struct {
 	Logger hclog.Logger    // gets failures that are not the user's; nil: nothing is logged
 }
 
-// Door serves all below Prefix. It is a door.Handler, and safe for concurrent use.
-type Door struct {
+// FrontEnd serves all below Prefix. It is a door.Handler, and safe for concurrent use.
+type FrontEnd struct {
 	names *accounts.Names
 	log   hclog.Logger
 	walks walks
 }
 
 // New returns a Door.
-func New(cfg Config) *Door {
-	d := &Door{names: cfg.Names, log: cfg.Logger}
+func New(cfg Config) *FrontEnd {
+	d := &FrontEnd{names: cfg.Names, log: cfg.Logger}
 	if d.names == nil {
 		d.names = accounts.System()
 	}
@@ -47,8 +47,8 @@ func New(cfg Config) *Door {
 }
 
 // Serve answers a request whose user is known.
-func (d *Door) Serve(w http.ResponseWriter, r *http.Request, v *door.Visit) {
-	q := &request{Visit: v, d: d, w: w, r: r}
+func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *door.Principal) {
+	q := &request{Principal: v, d: d, w: w, r: r}
 	if r.ContentLength != 0 && r.ProtoMajor == 1 {
 		w.Header().Set("Connection", "close") // unless the body is received
 	}
@@ -83,14 +83,14 @@ func (q *request) run() error {
 	op := q.operation(q.method() + " " + q.op)
 	switch {
 	case q.op == "":
-		return unsupported.saying("op=NULL is not supported: name an operation, as in ?op=LISTSTATUS")
+		return unsupported.errorf("op=NULL is not supported: name an operation, as in ?op=LISTSTATUS")
 	case op == nil:
 		return invalid("op", "%s is not a valid %s operation.", q.op, q.method())
 	}
 	if err := q.parseHeaders(); err != nil {
 		return err
 	}
-	ctx, cancel := door.Quick(q.r.Context())
+	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	return op(ctx)
 }
@@ -115,7 +115,7 @@ func Describe(r *http.Request) (op, path, dst string) {
 }
 
 // Refuse answers a request that does not get in.
-func (d *Door) Refuse(w http.ResponseWriter, r *http.Request, status int, why string) {
+func (d *FrontEnd) Refuse(w http.ResponseWriter, r *http.Request, status int, why string) {
 	k := kind{status, "java.lang.SecurityException"}
 	params, _ := door.ParseQuery(r.URL.RawQuery) // A malformed query is refused with 400.
 	switch {
@@ -129,7 +129,7 @@ func (d *Door) Refuse(w http.ResponseWriter, r *http.Request, status int, why st
 	default: // of a 401 Hadoop shows the status line alone
 		k = accessDenied
 	}
-	k.saying("%s", why).write(w, r)
+	k.errorf("%s", why).write(w, r)
 }
 
 // isHadoop knows Hadoop's own client, by a header that it sends with every request.

@@ -1,0 +1,224 @@
+package gateway
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"unicode"
+
+	"dfs/client"
+	"dfs/gateway/door"
+	"dfs/gateway/webhdfs"
+	"dfs/internal/auth"
+)
+
+// Who makes a request. A visit by a key comes with its pass, which the caller releases.
+
+// refusal is why a request does not get in.
+type refusal struct {
+	status int
+	why    string
+}
+
+func unauthorized(format string, args ...any) *refusal {
+	return &refusal{http.StatusUnauthorized, fmt.Sprintf(format, args...)}
+}
+
+// refusalOf returns the refusal that an error of a call about keys comes to.
+func refusalOf(err error) *refusal {
+	switch {
+	case door.IsUnavailable(err):
+		return &refusal{http.StatusServiceUnavailable, "the cluster's masters do not answer; try again in a moment"}
+	case errors.Is(err, client.ErrNoAccess):
+		return unauthorized("%v", err)
+	case errors.Is(err, client.ErrTooBig):
+		return &refusal{http.StatusForbidden, err.Error()}
+	}
+	return &refusal{http.StatusServiceUnavailable, err.Error()}
+}
+
+// headers sets what clients read besides the status.
+func (refused *refusal) headers(w http.ResponseWriter, to audience) {
+	if refused.status == http.StatusUnauthorized && to == program {
+		w.Header().Set("WWW-Authenticate", `Basic realm="dfs", charset="UTF-8"`)
+	}
+}
+
+// trusts reports whether a request's word counts for who makes it: the cluster trusts every program
+// of this machine, and the request is one's. A name that is not loopback's is that of a website
+// which has it lead here, or of a proxy.
+func (g *Gateway) trusts(r *http.Request) bool {
+	for _, passedOn := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"} {
+		if r.Header.Get(passedOn) != "" {
+			return false
+		}
+	}
+	proxied := !r.ProtoAtLeast(1, 1) // as nginx speaks unless it is told otherwise
+	return g.insecure && g.public == nil && !proxied && isLoopback((&url.URL{Host: r.Host}).Hostname())
+}
+
+// trustedPrincipal returns the visit of somebody whose word counts.
+func (g *Gateway) trustedPrincipal(who client.Caller) *door.Principal {
+	return &door.Principal{FS: g.cfg.Cluster.As(who), User: who, Scope: fmt.Sprint(who.UID, who.GID, who.Groups), Path: "/"}
+}
+
+// authenticateBrowser finds out who asks for a page.
+func (g *Gateway) authenticateBrowser(r *http.Request) (*door.Principal, *credential, *refusal) {
+	cookie, err := r.Cookie(g.cookie(r).Name)
+	if err != nil {
+		if g.trusts(r) {
+			return g.trustedPrincipal(g.cfg.Self), nil, nil
+		}
+		return nil, nil, unauthorized("")
+	}
+	cred, refused := g.credentialOf(r, client.TokenProof(cookie.Value), client.KindToken)
+	if refused != nil && refused.status == http.StatusServiceUnavailable {
+		v, expired := g.credentials.unconfirmedPrincipal(client.TokenProof(cookie.Value))
+		if v != nil {
+			return v, nil, nil
+		}
+		refused = cmp.Or(expired, refused)
+	}
+	switch {
+	case refused == nil && cred.key.Proxy():
+		g.credentials.release(cred)
+		refused = proxyInBrowser()
+	case refused == nil:
+		g.credentials.keepSignIn(cred)
+		return g.credentials.principalOf(cred, cred.key), cred, nil
+	case refused.status != http.StatusUnauthorized:
+	case g.trusts(r):
+		return g.trustedPrincipal(g.cfg.Self), nil, nil
+	default:
+		refused.why = "Your sign-in has ended."
+	}
+	return nil, nil, refused
+}
+
+func proxyInBrowser() *refusal {
+	return unauthorized("this key is for a program that asks for many users; 'dfs web' signs you in as yourself")
+}
+
+// authenticateProgram finds out who asks by WebHDFS.
+func (g *Gateway) authenticateProgram(r *http.Request) (*door.Principal, *credential, *refusal) {
+	params, err := door.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, nil, &refusal{http.StatusBadRequest, fmt.Sprintf("The parameters cannot be read: %v", err)}
+	}
+	if name := params.Get("user.name"); strings.ContainsFunc(name, notInUserName) {
+		return nil, nil, &refusal{http.StatusBadRequest, fmt.Sprintf(`Invalid value for webhdfs parameter "user.name": %.100q is not a user name`, name)}
+	}
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	id, secret, basic := r.BasicAuth()
+	proof, kind := client.TokenProof(token), client.KindToken
+	switch delegation := params.Get("delegation"); {
+	case basic:
+		proof, kind = client.KeyProof(id, secret), client.KindKey
+	case strings.EqualFold(scheme, "Bearer"):
+	case delegation != "":
+		proof = client.TokenProof(webhdfs.Token(delegation))
+	case g.trusts(r):
+		v, refused := g.namedPrincipal(claimedUser(params))
+		return v, nil, refused
+	default:
+		return nil, nil, unauthorized("this takes a key ('dfs key new'), as user and password, or a token of one ('dfs key token'), as delegation; user.name proves nothing here")
+	}
+	cred, refused := g.credentialOf(r, proof, kind)
+	if refused != nil {
+		return nil, nil, refused
+	}
+	var v *door.Principal
+	if cred.key.Proxy() {
+		v, refused = g.proxyPrincipal(cred, params)
+	} else {
+		v, refused = g.keyPrincipal(cred, proof, params.Get("doas"))
+	}
+	if refused != nil {
+		g.credentials.release(cred)
+		return nil, nil, refused
+	}
+	return v, cred, nil
+}
+
+// claimedUser returns the name of the user for whom a program says that it asks.
+func claimedUser(params url.Values) string {
+	return cmp.Or(params.Get("doas"), params.Get("user.name"))
+}
+
+// notInUserName reports whether a character makes user.name malformed. Besides the names that HDFS
+// accepts, the gateway takes numbers and the names of directory services, such as ann@example.org.
+func notInUserName(c rune) bool {
+	return !unicode.IsLetter(c) && !unicode.IsDigit(c) && !strings.ContainsRune(`._-$@\+`, c)
+}
+
+// keyPrincipal returns the visit of a key's own user. user.name says nothing: Hadoop sends the name of
+// its local user along.
+func (g *Gateway) keyPrincipal(cred *credential, proof client.Proof, doas string) (*door.Principal, *refusal) {
+	v := g.credentials.principalOf(cred, cred.key)
+	if doas != "" {
+		if uid, known := g.cfg.Names.UID(doas); !known || uid != v.User.UID {
+			return nil, impersonationRefusal(g.cfg.Names.User(v.User.UID), doas, "that takes a key that an administrator has made with --uids")
+		}
+	}
+	v.Tokens = tokens{g, proof, cred.key}
+	return v, nil
+}
+
+// proxyPrincipal returns the visit of one of a proxy key's users. It has no tokens: programs hand those
+// on to that user, and they would be good for all.
+func (g *Gateway) proxyPrincipal(cred *credential, params url.Values) (*door.Principal, *refusal) {
+	name := claimedUser(params)
+	if name == "" || len(params["doas"]) > 1 || len(params["user.name"]) > 1 {
+		return nil, unauthorized("this key asks for many users: name one of them, once, by doas or user.name")
+	}
+	uid, known := g.cfg.Names.Account(name) // a login that is a number is not the user with that id
+	k, ok := cred.key.For(uid)
+	switch id := cmp.Or(k.Of, k.ID); {
+	case !known:
+		return nil, impersonationRefusal(id, name, "the gateway's machine has no such user")
+	case !ok:
+		return nil, impersonationRefusal(id, name, fmt.Sprintf("the key is for the users %d-%d", k.FirstUID, k.LastUID))
+	case g.cfg.Cluster.CountsAs(client.Caller{UID: uid}).UID != uid:
+		return nil, impersonationRefusal(id, name, "this gateway does not serve that user")
+	}
+	return g.credentials.principalOf(cred, k), nil
+}
+
+// impersonationRefusal refuses to ask for another user, in the words of HDFS.
+func impersonationRefusal(asker, other, why string) *refusal {
+	return &refusal{http.StatusForbidden, fmt.Sprintf("User: %s is not allowed to impersonate %.100q: %s", asker, other, why)}
+}
+
+// namedPrincipal returns the visit of a program that only says who it is. One that says nothing is nobody,
+// as it is dr.who in HDFS.
+func (g *Gateway) namedPrincipal(name string) (*door.Principal, *refusal) {
+	who := client.Caller{UID: auth.Nobody, GID: auth.Nobody}
+	if name != "" {
+		var ok bool
+		if who.UID, ok = g.cfg.Names.UID(name); !ok {
+			return nil, unauthorized("user.name %.100q is no user of the gateway's machine: give one that is, or a number", name)
+		}
+		if groups := g.cfg.Names.GroupsOf(who.UID); len(groups) > 0 {
+			who.GID, who.Groups = groups[0], groups[1:]
+		}
+	}
+	return g.trustedPrincipal(who), nil
+}
+
+// credentialOf returns the pass of a proof, which has to be of a kind. A key's own secret counts nowhere
+// but as a password, so that nobody puts it into an address.
+func (g *Gateway) credentialOf(r *http.Request, proof client.Proof, kind client.KeyKind) (*credential, *refusal) {
+	cred, refused := g.credentials.acquire(r.Context(), proof)
+	var key client.Key
+	if refused == nil {
+		if key = cred.key; key.Kind != kind {
+			g.credentials.release(cred)
+			cred, refused = nil, unauthorized("a key goes as user and password, a token as delegation or Bearer, and the link of 'dfs web' into a browser")
+		}
+	}
+	g.recordProof(r, proof, key, refused)
+	return cred, refused
+}

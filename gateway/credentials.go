@@ -1,0 +1,287 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"dfs/client"
+	"dfs/gateway/door"
+	"dfs/internal/accounts"
+	"dfs/internal/boottime"
+)
+
+const (
+	// confirmEvery is how often the master is asked which of the keys in use have ended.
+	confirmEvery = 5 * time.Second
+	// confirmedFor is for how long its answer counts.
+	confirmedFor = 25 * time.Second
+	// credentialTTL is for how long a pass is kept that no request uses.
+	credentialTTL = time.Minute
+	// maxCredentials bounds those that no request uses.
+	maxCredentials = 10_000
+	// maxConcurrentChecks bounds what strangers make the gateway ask of the master.
+	maxConcurrentChecks = 16
+)
+
+// errKeyEnded ends the requests of a key.
+var errKeyEnded = fmt.Errorf("the key was removed, or has ended: %w", client.ErrNoAccess)
+
+// keyService is the master, as passes need it; client.Gateway has the words.
+type keyService interface {
+	Check(ctx context.Context, p client.Proof) (_ client.Key, refusal string, _ error)
+	Keep(ctx context.Context, address string, ids []string) (ended []string, _ error)
+	As(k client.Key, groups []uint32) (*client.Client, client.Caller)
+}
+
+// credentialCache are the proofs that a master has found good, so that not each request has to ask. All
+// times are of this machine's monotonic clock; when a key ends, the master says.
+type credentialCache struct {
+	master     keyService
+	names      *accounts.Names
+	clock      *boottime.Clock
+	checks     chan struct{} // an element for each under way
+	masterDown atomic.Bool   // the last round has had no answer: nobody need wait for one
+
+	mu          sync.Mutex
+	all         map[[sha256.Size]byte]*credential // guarded by mu: by the hash of the proof
+	lastRoundAt time.Time                         // guarded by mu: when the last round began that a master has answered
+	confirmed   chan struct{}                     // guarded by mu: closed by the next answer
+}
+
+// credential is a proof that is good.
+type credential struct {
+	key       client.Key
+	expiresAt boottime.Instant // when the key expires, at the earliest
+	alive     context.Context  // ends when the key does
+	end       context.CancelCauseFunc
+
+	// Guarded by passes.mu.
+	confirmedAt time.Time // when the question was asked
+	keptUntil   time.Time // although no request uses it
+	requests    int
+	principals  map[uint32]door.Principal // by user; made anew after each round, with the groups of then
+
+	bearerMu sync.Mutex // held while the master is asked for one
+	bearer   bearer     // guarded by bearerMu
+}
+
+func newCredentialCache(master keyService, names *accounts.Names) *credentialCache {
+	return &credentialCache{master: master, names: names, clock: boottime.New(nil), checks: make(chan struct{}, maxConcurrentChecks), all: map[[sha256.Size]byte]*credential{}, confirmed: make(chan struct{})}
+}
+
+func hashOf(p client.Proof) [sha256.Size]byte { return sha256.Sum256([]byte(p.ID + "\x00" + p.Secret)) }
+
+// acquire returns the pass of a proof, for one request.
+func (cache *credentialCache) acquire(ctx context.Context, proof client.Proof) (*credential, *refusal) {
+	hash := hashOf(proof)
+	cache.mu.Lock()
+	if cred := cache.all[hash]; cred != nil && time.Since(cred.confirmedAt) < confirmedFor {
+		cred.requests++
+		cache.mu.Unlock()
+		return cred, nil
+	}
+	cache.mu.Unlock()
+
+	asked, askedAt := time.Now(), cache.clock.Now()
+	key, refused := cache.check(ctx, proof)
+	if refused != nil {
+		if refused.status == http.StatusUnauthorized {
+			cache.forget(proof) // a later outage must not revive it
+		}
+		return nil, refused
+	}
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	cred := cache.all[hash]
+	if cred == nil {
+		if len(cache.all) >= maxCredentials {
+			cache.dropUnusedLocked(true)
+		}
+		cred = &credential{key: key, expiresAt: askedAt.Add(key.Left), principals: map[uint32]door.Principal{}}
+		cred.alive, cred.end = context.WithCancelCause(context.Background())
+		cache.all[hash] = cred
+	}
+	cred.confirmedAt = asked
+	cred.requests++
+	return cred, nil
+}
+
+// check asks the master about a proof.
+func (cache *credentialCache) check(ctx context.Context, proof client.Proof) (client.Key, *refusal) {
+	if cache.masterDown.Load() {
+		return client.Key{}, refusalOf(client.ErrUnavailable)
+	}
+	ctx, cancel := door.WithMasterTimeout(ctx)
+	defer cancel()
+	select {
+	case cache.checks <- struct{}{}:
+		defer func() { <-cache.checks }()
+	case <-ctx.Done():
+		return client.Key{}, refusalOf(ctx.Err())
+	}
+	key, why, err := cache.master.Check(ctx, proof)
+	switch {
+	case errors.Is(err, client.ErrNoAccess): // the gateway's own, and no business of strangers
+		return key, &refusal{http.StatusServiceUnavailable, "the cluster does not let this gateway in: its log says why"}
+	case err != nil:
+		return key, refusalOf(err)
+	case why != "":
+		return key, unauthorized("%s", why)
+	}
+	return key, nil
+}
+
+// release ends a request's use of a pass.
+func (cache *credentialCache) release(cred *credential) {
+	cache.keepUntil(cred, time.Now().Add(credentialTTL))
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	cred.requests--
+}
+
+// keepUntil keeps a pass for so long at least, unless its key ends or there are too many.
+func (cache *credentialCache) keepUntil(cred *credential, until time.Time) {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	if until.After(cred.keptUntil) {
+		cred.keptUntil = until
+	}
+}
+
+// forget ends the pass of a proof at once, when this gateway knows that the token has ended.
+func (cache *credentialCache) forget(proof client.Proof) {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	hash := hashOf(proof)
+	if cred := cache.all[hash]; cred != nil {
+		delete(cache.all, hash)
+		time.AfterFunc(time.Second, func() { cred.end(errKeyEnded) }) // the request that has asked for it gets its answer
+	}
+}
+
+func (cache *credentialCache) dropUnusedLocked(early bool) {
+	for hash, cred := range cache.all {
+		if cred.requests == 0 && (early || time.Now().After(cred.keptUntil)) {
+			delete(cache.all, hash)
+		}
+	}
+}
+
+// principalOf returns a visit by a pass. k is its key, as it asks for one user.
+func (cache *credentialCache) principalOf(cred *credential, k client.Key) *door.Principal {
+	cache.mu.Lock()
+	v, known := cred.principals[k.UID]
+	cache.mu.Unlock()
+	if known {
+		return &v
+	}
+	v = door.Principal{
+		Key: cmp.Or(k.Of, k.ID), Path: cmp.Or(k.Path, "/"), ReadOnly: k.ReadOnly, Confirmed: func(ctx context.Context) error { return cache.awaitConfirmed(ctx, cred) },
+	}
+	v.FS, v.User = cache.master.As(k, cache.names.GroupsOf(k.UID)) // may ask a server
+	v.Scope = fmt.Sprint(v.Key, v.User.UID, v.User.GID, v.User.Groups)
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	cred.principals[k.UID] = v
+	return &v
+}
+
+// awaitConfirmed returns when a master has confirmed a pass of late.
+func (cache *credentialCache) awaitConfirmed(ctx context.Context, cred *credential) error {
+	for {
+		cache.mu.Lock()
+		age, confirmed := time.Since(cred.confirmedAt), cache.confirmed
+		cache.mu.Unlock()
+		if age < confirmedFor {
+			return nil
+		}
+		select {
+		case <-confirmed:
+		case <-time.After(Patience - age):
+			return fmt.Errorf("no master has confirmed the key for %v: %w", Patience, client.ErrUnavailable)
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// confirm asks which of the keys in use have ended, and ends their requests.
+func (cache *credentialCache) confirm(ctx context.Context, address string) error {
+	asked := time.Now()
+	cache.mu.Lock()
+	cache.dropUnusedLocked(false)
+	hashes, ids := map[string][sha256.Size]byte{}, make([]string, 0, len(cache.all))
+	for hash, cred := range cache.all {
+		hashes[cred.key.ID], ids = hash, append(ids, cred.key.ID)
+	}
+	cache.mu.Unlock()
+
+	ctx, cancel := door.WithMasterTimeout(ctx)
+	defer cancel()
+	ended, err := cache.master.Keep(ctx, address, ids)
+	cache.masterDown.Store(door.IsUnavailable(err))
+	if errors.Is(err, client.ErrNoAccess) { // the gateway was expelled
+		ended = ids
+	}
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	for _, id := range ended {
+		if cred := cache.all[hashes[id]]; cred != nil {
+			cred.end(errKeyEnded)
+			delete(cache.all, hashes[id])
+		}
+	}
+	if err != nil {
+		return err
+	}
+	for _, hash := range hashes {
+		if cred := cache.all[hash]; cred != nil && asked.After(cred.confirmedAt) {
+			cred.confirmedAt = asked
+			clear(cred.principals)
+		}
+	}
+	cache.lastRoundAt = asked
+	close(cache.confirmed)
+	cache.confirmed = make(chan struct{})
+	return nil
+}
+
+// confirmLoop confirms until ctx ends.
+func (cache *credentialCache) confirmLoop(ctx context.Context, address string, log hclog.Logger) {
+	tick := time.NewTicker(confirmEvery)
+	defer tick.Stop()
+	for failing := false; ; {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		err := cache.confirm(ctx, address)
+		switch {
+		case ctx.Err() != nil:
+		case errors.Is(err, client.ErrNoAccess) && !failing:
+			log.Error("the cluster does not let this gateway in: it takes a login with a new token that has --gateway, and the limits of before", "error", err)
+		case err != nil && !failing:
+			log.Warn("no master confirms keys: requests will be refused, and transfers pause", "error", err)
+		case err == nil && failing:
+			log.Info("a master confirms keys again")
+		}
+		failing = err != nil
+	}
+}
+
+// masterAnswered reports whether a master has answered of late.
+func (cache *credentialCache) masterAnswered() bool {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	return time.Since(cache.lastRoundAt) < 3*confirmEvery
+}

@@ -1,0 +1,71 @@
+package door
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dfs/internal/bubble"
+)
+
+// TestSchedulerFairness: users with all the transfers that they can have leave room, a wide lane and turns at
+// the cluster to the next one.
+func TestSchedulerFairness(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		scheduler := NewScheduler()
+		ctx, cancel := context.WithCancel(t.Context())
+		var entered, moving [3]atomic.Int32
+		for uid := range uint32(3) {
+			for range userStreamSlots + 10 {
+				go func() {
+					l, err := scheduler.enter(ctx, uid, -1)
+					if err != nil {
+						return
+					}
+					defer l.leave()
+					entered[uid].Add(1)
+					_ = l.doIO(ctx, func() error { // ends with ctx
+						moving[uid].Add(1)
+						<-ctx.Done()
+						return nil
+					})
+				}()
+			}
+			synctest.Wait()
+		}
+		for uid, want := range [][2]int32{{userStreamSlots, maxPiecesPerUser}, {userStreamSlots, maxPiecesPerUser}, {guaranteedSlots, guaranteedSlots}} {
+			if got := [2]int32{entered[uid].Load(), moving[uid].Load()}; got != want {
+				t.Errorf("user %d has %d transfers, and pieces at the cluster, want %d", uid, got, want)
+			}
+		}
+		time.Sleep(maxPieceHold + 1)
+		synctest.Wait()
+		if n := moving[0].Load(); n != 2*maxPiecesPerUser {
+			t.Errorf("%d pieces have had their turn: those that hang keep theirs", n)
+		}
+		var late []*transfer
+		for uid := range uint32(maxPipelined + 1) {
+			l, err := scheduler.enter(ctx, 100+uid, -1)
+			if err != nil || l.doIO(ctx, func() error { return nil }) != nil || l.tryPipeline() != (uid < maxPipelined) {
+				t.Fatalf("latecomer %d: %v, wide: %v", uid, err, l.isPipelined)
+			}
+			late = append(late, l)
+		}
+		for range guaranteedSlots - 1 {
+			l, _ := scheduler.enter(ctx, 100, -1)
+			late = append(late, l)
+		}
+		cancel()
+		synctest.Wait()
+		l, _ := scheduler.enter(t.Context(), 100, -1)
+		if late[0].tryPipeline() || !late[maxPipelined].tryPipeline() {
+			t.Error("a user with many transfers keeps a wide lane")
+		}
+		for _, l := range append(late, l) {
+			l.leave()
+		}
+		wantEmpty(t, scheduler)
+	})
+}
