@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	queuedLines = 4096     // that wait for the disk; further ones are counted and dropped
-	writeBytes  = 64 << 10 // of lines that are written in one call
+	queuedLines = 4096     // lines waiting for the disk; further ones are counted and dropped
+	writeBytes  = 64 << 10 // batch size of one write
 )
 
 // accessLog appends a line for each request to a file. A slow or full disk delays no request.
@@ -69,8 +69,8 @@ func (l *accessLog) add(x *exchange, took time.Duration) {
 	}
 }
 
-// withoutCredentials cuts a path where a token would begin. A client that escapes the "?" of a URL,
-// or writes "&" in its place, sends its whole query as a part of the path.
+// withoutCredentials truncates a path where a token would begin. A client that escapes the "?" of a
+// URL, or writes "&" in its place, sends its whole query as a part of the path.
 func withoutCredentials(path string) string {
 	for end, c := range []byte(path) {
 		if c != '=' {

@@ -15,9 +15,10 @@ import (
 	"dfs/internal/auth"
 )
 
-// Who makes a request. A visit by a key comes with its pass, which the caller releases.
+// This file authenticates requests. A principal that has presented a key comes with a credential,
+// which the caller must release.
 
-// refusal is why a request does not get in.
+// refusal is the status and reason with which the gateway rejects a request.
 type refusal struct {
 	status int
 	why    string
@@ -27,7 +28,7 @@ func unauthorized(format string, args ...any) *refusal {
 	return &refusal{http.StatusUnauthorized, fmt.Sprintf(format, args...)}
 }
 
-// refusalOf returns the refusal that an error of a call about keys comes to.
+// refusalOf converts the error of a key or token RPC to a refusal.
 func refusalOf(err error) *refusal {
 	switch {
 	case door.IsUnavailable(err):
@@ -40,32 +41,32 @@ func refusalOf(err error) *refusal {
 	return &refusal{http.StatusServiceUnavailable, err.Error()}
 }
 
-// headers sets what clients read besides the status.
+// headers sets the response headers that go with the status.
 func (refused *refusal) headers(w http.ResponseWriter, to audience) {
 	if refused.status == http.StatusUnauthorized && to == program {
 		w.Header().Set("WWW-Authenticate", `Basic realm="dfs", charset="UTF-8"`)
 	}
 }
 
-// trusts reports whether a request's word counts for who makes it: the cluster trusts every program
-// of this machine, and the request is one's. A name that is not loopback's is that of a website
-// which has it lead here, or of a proxy.
+// trusts reports whether the gateway accepts a request's claimed identity without proof. It does so
+// if the cluster trusts every local program anyway, and the request comes directly from one. A Host
+// that is not loopback indicates DNS rebinding by a website, or a proxy.
 func (g *Gateway) trusts(r *http.Request) bool {
 	for _, passedOn := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"} {
 		if r.Header.Get(passedOn) != "" {
 			return false
 		}
 	}
-	proxied := !r.ProtoAtLeast(1, 1) // as nginx speaks unless it is told otherwise
+	proxied := !r.ProtoAtLeast(1, 1) // nginx proxies with HTTP/1.0 by default
 	return g.insecure && g.public == nil && !proxied && isLoopback((&url.URL{Host: r.Host}).Hostname())
 }
 
-// trustedPrincipal returns the visit of somebody whose word counts.
+// trustedPrincipal returns the principal for an identity that needs no proof.
 func (g *Gateway) trustedPrincipal(who client.Caller) *door.Principal {
 	return &door.Principal{FS: g.cfg.Cluster.As(who), User: who, Scope: fmt.Sprint(who.UID, who.GID, who.Groups), Path: "/"}
 }
 
-// authenticateBrowser finds out who asks for a page.
+// authenticateBrowser identifies the user of a request for a page.
 func (g *Gateway) authenticateBrowser(r *http.Request) (*door.Principal, *credential, *refusal) {
 	cookie, err := r.Cookie(g.cookie(r).Name)
 	if err != nil {
@@ -102,7 +103,7 @@ func proxyInBrowser() *refusal {
 	return unauthorized("this key is for a program that asks for many users; 'dfs web' signs you in as yourself")
 }
 
-// authenticateProgram finds out who asks by WebHDFS.
+// authenticateProgram identifies the user of a WebHDFS request.
 func (g *Gateway) authenticateProgram(r *http.Request) (*door.Principal, *credential, *refusal) {
 	params, err := door.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -143,7 +144,7 @@ func (g *Gateway) authenticateProgram(r *http.Request) (*door.Principal, *creden
 	return v, cred, nil
 }
 
-// claimedUser returns the name of the user for whom a program says that it asks.
+// claimedUser returns the name of the user for which a program claims to act.
 func claimedUser(params url.Values) string {
 	return cmp.Or(params.Get("doas"), params.Get("user.name"))
 }
@@ -154,8 +155,8 @@ func notInUserName(c rune) bool {
 	return !unicode.IsLetter(c) && !unicode.IsDigit(c) && !strings.ContainsRune(`._-$@\+`, c)
 }
 
-// keyPrincipal returns the visit of a key's own user. user.name says nothing: Hadoop sends the name of
-// its local user along.
+// keyPrincipal returns the principal of a key's owner. It ignores user.name, because Hadoop sends
+// the name of its local user there.
 func (g *Gateway) keyPrincipal(cred *credential, proof client.Proof, doas string) (*door.Principal, *refusal) {
 	v := g.credentials.principalOf(cred, cred.key)
 	if doas != "" {
@@ -167,14 +168,14 @@ func (g *Gateway) keyPrincipal(cred *credential, proof client.Proof, doas string
 	return v, nil
 }
 
-// proxyPrincipal returns the visit of one of a proxy key's users. It has no tokens: programs hand those
-// on to that user, and they would be good for all.
+// proxyPrincipal returns the principal of one of a proxy key's users. It cannot get tokens: a
+// program would pass a token on to that user, and it would be valid for all of the key's users.
 func (g *Gateway) proxyPrincipal(cred *credential, params url.Values) (*door.Principal, *refusal) {
 	name := claimedUser(params)
 	if name == "" || len(params["doas"]) > 1 || len(params["user.name"]) > 1 {
 		return nil, unauthorized("this key asks for many users: name one of them, once, by doas or user.name")
 	}
-	uid, known := g.cfg.Names.Account(name) // a login that is a number is not the user with that id
+	uid, known := g.cfg.Names.Account(name) // does not take a numeric login for a UID
 	k, ok := cred.key.For(uid)
 	switch id := cmp.Or(k.Of, k.ID); {
 	case !known:
@@ -187,13 +188,13 @@ func (g *Gateway) proxyPrincipal(cred *credential, params url.Values) (*door.Pri
 	return g.credentials.principalOf(cred, k), nil
 }
 
-// impersonationRefusal refuses to ask for another user, in the words of HDFS.
+// impersonationRefusal refuses to act for another user, with the message that HDFS uses.
 func impersonationRefusal(asker, other, why string) *refusal {
 	return &refusal{http.StatusForbidden, fmt.Sprintf("User: %s is not allowed to impersonate %.100q: %s", asker, other, why)}
 }
 
-// namedPrincipal returns the visit of a program that only says who it is. One that says nothing is nobody,
-// as it is dr.who in HDFS.
+// namedPrincipal returns the principal of a program that only states its user name. Without a name,
+// the user is "nobody", the equivalent of dr.who in HDFS.
 func (g *Gateway) namedPrincipal(name string) (*door.Principal, *refusal) {
 	who := client.Caller{UID: auth.Nobody, GID: auth.Nobody}
 	if name != "" {
@@ -208,8 +209,8 @@ func (g *Gateway) namedPrincipal(name string) (*door.Principal, *refusal) {
 	return g.trustedPrincipal(who), nil
 }
 
-// credentialOf returns the pass of a proof, which has to be of a kind. A key's own secret counts nowhere
-// but as a password, so that nobody puts it into an address.
+// credentialOf returns the credential for a proof, which must be of the given kind. A key's secret
+// is accepted only as a password, so that users do not put it in a URL.
 func (g *Gateway) credentialOf(r *http.Request, proof client.Proof, kind client.KeyKind) (*credential, *refusal) {
 	cred, refused := g.credentials.acquire(r.Context(), proof)
 	var key client.Key

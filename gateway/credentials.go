@@ -20,67 +20,70 @@ import (
 )
 
 const (
-	// confirmEvery is how often the master is asked which of the keys in use have ended.
+	// confirmEvery is how often the gateway asks the master which keys in use are no longer valid.
 	confirmEvery = 5 * time.Second
-	// confirmedFor is for how long its answer counts.
+	// confirmedFor is how long a confirmation by the master stays valid.
 	confirmedFor = 25 * time.Second
-	// credentialTTL is for how long a pass is kept that no request uses.
+	// credentialTTL is how long an unused credential stays cached.
 	credentialTTL = time.Minute
-	// maxCredentials bounds those that no request uses.
+	// maxCredentials is the cache size at which all unused credentials are evicted.
 	maxCredentials = 10_000
-	// maxConcurrentChecks bounds what strangers make the gateway ask of the master.
+	// maxConcurrentChecks bounds the load that unauthenticated peers can put on the master.
 	maxConcurrentChecks = 16
 )
 
-// errKeyEnded ends the requests of a key.
+// errKeyEnded is the cause with which the requests of a revoked or expired key are cancelled.
 var errKeyEnded = fmt.Errorf("the key was removed, or has ended: %w", client.ErrNoAccess)
 
-// keyService is the master, as passes need it; client.Gateway has the words.
+// keyService is the part of client.Gateway that credentialCache uses.
 type keyService interface {
 	Check(ctx context.Context, p client.Proof) (_ client.Key, refusal string, _ error)
 	Keep(ctx context.Context, address string, ids []string) (ended []string, _ error)
 	As(k client.Key, groups []uint32) (*client.Client, client.Caller)
 }
 
-// credentialCache are the proofs that a master has found good, so that not each request has to ask. All
-// times are of this machine's monotonic clock; when a key ends, the master says.
+// credentialCache holds the proofs that a master has verified, so that most requests need no RPC.
+// All times use this machine's monotonic clock; the master decides when a key expires.
 type credentialCache struct {
 	master     keyService
 	names      *accounts.Names
 	clock      *boottime.Clock
-	checks     chan struct{} // an element for each under way
-	masterDown atomic.Bool   // the last round has had no answer: nobody need wait for one
+	checks     chan struct{} // semaphore for checks in progress
+	masterDown atomic.Bool   // the last round got no answer, so checks fail at once
 
 	mu          sync.Mutex
-	all         map[[sha256.Size]byte]*credential // guarded by mu: by the hash of the proof
-	lastRoundAt time.Time                         // guarded by mu: when the last round began that a master has answered
-	confirmed   chan struct{}                     // guarded by mu: closed by the next answer
+	all         map[[sha256.Size]byte]*credential // guarded by mu: keyed by the hash of the proof
+	lastRoundAt time.Time                         // guarded by mu: start of the last round that a master answered
+	confirmed   chan struct{}                     // guarded by mu: closed when the next round succeeds
 }
 
-// credential is a proof that is good.
+// credential is a verified proof.
 type credential struct {
 	key       client.Key
-	expiresAt boottime.Instant // when the key expires, at the earliest
-	alive     context.Context  // ends when the key does
+	expiresAt boottime.Instant // lower bound on the key's expiry
+	alive     context.Context  // cancelled when the key is revoked or expires
 	end       context.CancelCauseFunc
 
-	// Guarded by passes.mu.
-	confirmedAt time.Time // when the question was asked
-	keptUntil   time.Time // although no request uses it
+	// Guarded by credentialCache.mu.
+	confirmedAt time.Time // when the confirming RPC was sent
+	keptUntil   time.Time // stays cached until then, even if unused
 	requests    int
-	principals  map[uint32]door.Principal // by user; made anew after each round, with the groups of then
+	principals  map[uint32]door.Principal // by UID; cleared after each round to pick up group changes
 
-	bearerMu sync.Mutex // held while the master is asked for one
+	bearerMu sync.Mutex // held while requesting a token from the master
 	bearer   bearer     // guarded by bearerMu
 }
 
 func newCredentialCache(master keyService, names *accounts.Names) *credentialCache {
-	return &credentialCache{master: master, names: names, clock: boottime.New(nil), checks: make(chan struct{}, maxConcurrentChecks), all: map[[sha256.Size]byte]*credential{}, confirmed: make(chan struct{})}
+	return &credentialCache{
+		master: master, names: names, clock: boottime.New(nil), checks: make(chan struct{}, maxConcurrentChecks),
+		all: map[[sha256.Size]byte]*credential{}, confirmed: make(chan struct{}),
+	}
 }
 
 func hashOf(p client.Proof) [sha256.Size]byte { return sha256.Sum256([]byte(p.ID + "\x00" + p.Secret)) }
 
-// acquire returns the pass of a proof, for one request.
+// acquire returns the credential for a proof. The caller must release it when the request ends.
 func (cache *credentialCache) acquire(ctx context.Context, proof client.Proof) (*credential, *refusal) {
 	hash := hashOf(proof)
 	cache.mu.Lock()
@@ -115,7 +118,7 @@ func (cache *credentialCache) acquire(ctx context.Context, proof client.Proof) (
 	return cred, nil
 }
 
-// check asks the master about a proof.
+// check asks the master to verify a proof.
 func (cache *credentialCache) check(ctx context.Context, proof client.Proof) (client.Key, *refusal) {
 	if cache.masterDown.Load() {
 		return client.Key{}, refusalOf(client.ErrUnavailable)
@@ -130,7 +133,7 @@ func (cache *credentialCache) check(ctx context.Context, proof client.Proof) (cl
 	}
 	key, why, err := cache.master.Check(ctx, proof)
 	switch {
-	case errors.Is(err, client.ErrNoAccess): // the gateway's own, and no business of strangers
+	case errors.Is(err, client.ErrNoAccess): // the gateway itself is refused; hide the details from the peer
 		return key, &refusal{http.StatusServiceUnavailable, "the cluster does not let this gateway in: its log says why"}
 	case err != nil:
 		return key, refusalOf(err)
@@ -140,7 +143,7 @@ func (cache *credentialCache) check(ctx context.Context, proof client.Proof) (cl
 	return key, nil
 }
 
-// release ends a request's use of a pass.
+// release ends a request's use of a credential.
 func (cache *credentialCache) release(cred *credential) {
 	cache.keepUntil(cred, time.Now().Add(credentialTTL))
 	cache.mu.Lock()
@@ -148,7 +151,8 @@ func (cache *credentialCache) release(cred *credential) {
 	cred.requests--
 }
 
-// keepUntil keeps a pass for so long at least, unless its key ends or there are too many.
+// keepUntil keeps a credential cached at least until the given time, unless its key becomes invalid
+// or the cache is full.
 func (cache *credentialCache) keepUntil(cred *credential, until time.Time) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
@@ -157,14 +161,14 @@ func (cache *credentialCache) keepUntil(cred *credential, until time.Time) {
 	}
 }
 
-// forget ends the pass of a proof at once, when this gateway knows that the token has ended.
+// forget evicts a proof's credential at once. The caller knows that the token is no longer valid.
 func (cache *credentialCache) forget(proof client.Proof) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	hash := hashOf(proof)
 	if cred := cache.all[hash]; cred != nil {
 		delete(cache.all, hash)
-		time.AfterFunc(time.Second, func() { cred.end(errKeyEnded) }) // the request that has asked for it gets its answer
+		time.AfterFunc(time.Second, func() { cred.end(errKeyEnded) }) // lets the revoking request send its response
 	}
 }
 
@@ -176,7 +180,8 @@ func (cache *credentialCache) dropUnusedLocked(early bool) {
 	}
 }
 
-// principalOf returns a visit by a pass. k is its key, as it asks for one user.
+// principalOf returns a principal for a credential. k is the credential's key, narrowed to one
+// user.
 func (cache *credentialCache) principalOf(cred *credential, k client.Key) *door.Principal {
 	cache.mu.Lock()
 	v, known := cred.principals[k.UID]
@@ -185,9 +190,10 @@ func (cache *credentialCache) principalOf(cred *credential, k client.Key) *door.
 		return &v
 	}
 	v = door.Principal{
-		Key: cmp.Or(k.Of, k.ID), Path: cmp.Or(k.Path, "/"), ReadOnly: k.ReadOnly, Confirmed: func(ctx context.Context) error { return cache.awaitConfirmed(ctx, cred) },
+		Key: cmp.Or(k.Of, k.ID), Path: cmp.Or(k.Path, "/"), ReadOnly: k.ReadOnly,
+		Confirmed: func(ctx context.Context) error { return cache.awaitConfirmed(ctx, cred) },
 	}
-	v.FS, v.User = cache.master.As(k, cache.names.GroupsOf(k.UID)) // may ask a server
+	v.FS, v.User = cache.master.As(k, cache.names.GroupsOf(k.UID)) // may query a directory service
 	v.Scope = fmt.Sprint(v.Key, v.User.UID, v.User.GID, v.User.Groups)
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
@@ -195,7 +201,7 @@ func (cache *credentialCache) principalOf(cred *credential, k client.Key) *door.
 	return &v
 }
 
-// awaitConfirmed returns when a master has confirmed a pass of late.
+// awaitConfirmed waits until a master has confirmed the credential within the last confirmedFor.
 func (cache *credentialCache) awaitConfirmed(ctx context.Context, cred *credential) error {
 	for {
 		cache.mu.Lock()
@@ -214,7 +220,8 @@ func (cache *credentialCache) awaitConfirmed(ctx context.Context, cred *credenti
 	}
 }
 
-// confirm asks which of the keys in use have ended, and ends their requests.
+// confirm runs one round: it asks the master which cached keys have expired or been revoked, and
+// cancels their requests.
 func (cache *credentialCache) confirm(ctx context.Context, address string) error {
 	asked := time.Now()
 	cache.mu.Lock()
@@ -255,7 +262,7 @@ func (cache *credentialCache) confirm(ctx context.Context, address string) error
 	return nil
 }
 
-// confirmLoop confirms until ctx ends.
+// confirmLoop calls confirm periodically until ctx ends.
 func (cache *credentialCache) confirmLoop(ctx context.Context, address string, log hclog.Logger) {
 	tick := time.NewTicker(confirmEvery)
 	defer tick.Stop()
@@ -279,7 +286,7 @@ func (cache *credentialCache) confirmLoop(ctx context.Context, address string, l
 	}
 }
 
-// masterAnswered reports whether a master has answered of late.
+// masterAnswered reports whether a master has answered a recent round.
 func (cache *credentialCache) masterAnswered() bool {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	"dfs/internal/bubble"
 )
 
-// fakeKeyService is a master with one key, which may be away.
+// fakeKeyService is a master that has one key and can be made unavailable.
 type fakeKeyService struct {
 	mu            sync.Mutex
 	away, removed bool
@@ -56,8 +56,8 @@ func (k *fakeKeyService) Keep(ctx context.Context, _ string, ids []string) ([]st
 
 func (*fakeKeyService) As(client.Key, []uint32) (_ *client.Client, _ client.Caller) { return }
 
-// TestCredentialCache: a key that is removed counts for less than 30 s, also for a gateway that cannot learn
-// of it. One that is not removed goes on when the master is back.
+// TestCredentialCache checks that a revoked key stays usable for less than 30 s, even at a gateway
+// that cannot reach the master. A valid key works again when the master is back.
 func TestCredentialCache(t *testing.T) {
 	for _, c := range []struct{ away, removed bool }{{false, true}, {true, true}, {true, false}} {
 		bubble.Test(t, func(t *testing.T) {

@@ -1,15 +1,19 @@
-// Package gateway serves a cluster over HTTP: pages for browsers (gateway/web), and WebHDFS
-// (gateway/webhdfs). It is a client of the cluster, as a mount is, and keeps nothing that matters,
-// so that several can stand behind one name (docs/adr/0054-gateway.md).
+// Package gateway serves a cluster over HTTP through two front ends: pages for browsers
+// (gateway/web) and WebHDFS (gateway/webhdfs). A gateway is a client of the cluster, like a mount.
+// It holds no essential state, so several can run behind one name (docs/adr/0054-gateway.md).
 //
-// This package finds out who makes a request, and whether it may come from where it does; routes.go
-// has the table. It decides nothing about files: a door asks the cluster as the user, by the key
-// that was shown, and the master holds each call to that key. It records each request for the
-// metrics and the access log (exchange.go); one goroutine samples the rates, and one writes the
-// log.
+// This package authenticates each request and checks its origin; routes.go has the table. It does
+// not authorize access to files: a front end calls the cluster as the user, with the key that the
+// request presented, and the master checks each call against that key. The package records each
+// request for the metrics and the access log (exchange.go).
 //
-// A Gateway has two more goroutines besides those of connections: one watches the cluster for the
-// pages, and one asks every few seconds which of the keys in use have ended. While no master
-// confirms a key, requests by it are refused, and its transfers pause. A browser that was signed in
-// keeps the pages about the cluster (unconfirmed.go).
+// While no master confirms a key, the gateway refuses requests with that key and pauses its
+// transfers. A browser that was signed in can still see the pages about the cluster
+// (unconfirmed.go).
+//
+// Besides the goroutines of the HTTP server, a Gateway runs up to four: one monitors the cluster
+// for the pages, one asks the master every few seconds which keys in use have expired or been
+// revoked, one samples the traffic rates, and one writes the access log.
+//
+// Lock order: credential.bearerMu, then credentialCache.mu.
 package gateway

@@ -19,14 +19,14 @@ type exchange struct {
 	request *http.Request
 	began   time.Time
 
-	op        string // from a fixed set, because it is a label of metrics
+	op        string // from a fixed set, because it is a metric label
 	path, dst string // never with the query, which may hold a token
 	user, key string
 	account   *account // nil until the user is known
 
 	status         int
 	received, sent int64 // bytes of the bodies
-	aborted        bool  // The gateway has cut the connection in mid-response.
+	aborted        bool  // The gateway has closed the connection in mid-response.
 }
 
 type exchangeKey struct{}
@@ -50,7 +50,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x.aborted = false
 }
 
-// recordProof records the outcome of checking a key or token; no is nil if the proof is good.
+// recordProof records the outcome of checking a key or token. refused is nil if the proof is valid.
 func (g *Gateway) recordProof(r *http.Request, proof client.Proof, key client.Key, refused *refusal) {
 	x := r.Context().Value(exchangeKey{}).(*exchange)
 	if refused == nil {

@@ -14,7 +14,8 @@ const warnEvery = time.Minute
 // an id.
 type signInFailure struct{ from, key, why string }
 
-// failedSignIns warns of wrong keys and tokens, at a rate that strangers cannot raise.
+// failedSignIns logs warnings about wrong keys and tokens. It limits their rate, so that
+// unauthenticated peers cannot flood the log.
 type failedSignIns struct {
 	log hclog.Logger
 

@@ -25,29 +25,29 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Patience is for how long a transfer waits for a cluster that does not answer.
+// Patience is the timeout of a transfer that waits for an unresponsive cluster.
 const Patience = 5 * time.Minute
 
-// Config says how a gateway serves.
+// Config configures a Gateway.
 type Config struct {
-	// Cluster is the gateway's own client, without CacheNames and with Patience as its OpTimeout.
-	// It stays the caller's to close.
+	// Cluster is the gateway's own client. It must not use CacheNames, and its OpTimeout must be
+	// Patience. The caller closes it.
 	Cluster *client.Client
-	// Listen is host:port. Only HTTPS for a cluster with certificates is served elsewhere than on
-	// loopback.
+	// Listen is host:port. The host must be a loopback address unless HTTPS is set and the cluster
+	// has certificates.
 	Listen string
-	// URL is the address at which people reach the gateway, with the path that a proxy puts in
-	// front; "": as Listen says. With a URL, nobody's word counts for who he is.
+	// URL is the gateway's public address, including the path prefix of a reverse proxy. If it is
+	// empty, the address follows from Listen. If it is set, every user must authenticate.
 	URL string
-	// HTTPS has the certificate; nil: requests are not encrypted.
+	// HTTPS configures the certificate. If it is nil, requests are not encrypted.
 	HTTPS *HTTPS
-	// Self is whom the pages show the tree to where the cluster has no certificates.
+	// Self is the user as which the pages access files if the cluster has no certificates.
 	Self client.Caller
-	// Names are those of users and groups; nil: this machine's.
+	// Names resolves user and group names. If it is nil, the gateway uses this machine's accounts.
 	Names *accounts.Names
 	// Version is shown on the pages.
 	Version string
-	// AccessLog is the file that gets a line for each request; "": there is none.
+	// AccessLog is the file that gets a line for each request. If it is empty, there is no log.
 	AccessLog string
 	// Logger may be nil.
 	Logger hclog.Logger
@@ -57,7 +57,8 @@ type Config struct {
 type Gateway struct {
 	cfg    Config
 	public *url.URL // nil without Config.URL
-	// insecure says that every program of this machine can ask the cluster as anybody in any case.
+	// insecure means that the cluster has no certificates, so any local program can already act as
+	// any user.
 	insecure bool
 
 	pages       *web.FrontEnd
@@ -79,7 +80,7 @@ type Gateway struct {
 	tasks        sync.WaitGroup
 }
 
-// New returns a gateway that does not serve yet. Errors wrap ErrInvalid.
+// New returns a gateway that is not serving yet. Errors wrap ErrInvalid.
 func New(cfg Config) (*Gateway, error) {
 	if cfg.Names == nil {
 		cfg.Names = accounts.System()
@@ -87,7 +88,10 @@ func New(cfg Config) (*Gateway, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	g := &Gateway{cfg: cfg, insecure: cfg.Cluster.Member() == "", scheduler: door.NewScheduler(), origins: http.NewCrossOriginProtection(), failed: make(chan error, 1)}
+	g := &Gateway{
+		cfg: cfg, insecure: cfg.Cluster.Member() == "", scheduler: door.NewScheduler(),
+		origins: http.NewCrossOriginProtection(), failed: make(chan error, 1),
+	}
 	host, _, err := net.SplitHostPort(cfg.Listen)
 	switch {
 	case err != nil:
@@ -115,19 +119,20 @@ func New(cfg Config) (*Gateway, error) {
 	g.credentials = newCredentialCache(cfg.Cluster.Gateway(), cfg.Names)
 	g.routes = g.allRoutes()
 	var protocols http.Protocols
-	protocols.SetHTTP1(true) // a transfer has a connection, and its buffers, to itself
+	protocols.SetHTTP1(true) // each transfer gets its own connection and buffers
 	g.server = &http.Server{
 		Handler: g, Protocols: &protocols, MaxHeaderBytes: 64 << 10, DisableGeneralOptionsHandler: true,
-		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, WriteTimeout: 10 * time.Minute, IdleTimeout: 2 * time.Minute, // transfers move them on
-		ErrorLog: cfg.Logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}), // strangers cause most of these
+		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, WriteTimeout: 10 * time.Minute, IdleTimeout: 2 * time.Minute, // transfers extend these
+		ErrorLog: cfg.Logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}), // unauthenticated peers cause most of these
 	}
 	return g, nil
 }
 
-// parseURL reads Config.URL.
+// parseURL parses and validates Config.URL.
 func parseURL(text string) (*url.URL, error) {
 	u, err := url.Parse(strings.TrimSpace(text))
-	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.EscapedPath() != u.Path {
+	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.User != nil ||
+		u.RawQuery != "" || u.Fragment != "" || u.EscapedPath() != u.Path {
 		return nil, dfserr.Errorf(dfserr.ErrInvalid, "url is %q: want an address such as https://dfs.example.org or https://example.org:8443/dfs", text)
 	}
 	if u.Scheme == "http" && !isLoopback(u.Hostname()) {
@@ -137,13 +142,13 @@ func parseURL(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// isLoopback reports whether a host is this machine, whatever a name server says.
+// isLoopback reports whether host is this machine, without consulting DNS.
 func isLoopback(host string) bool {
 	ip, _ := netip.ParseAddr(host)
-	return strings.EqualFold(host, "localhost") || ip.IsLoopback() && !ip.Is4In6() // of which browsers may not say where a request comes from
+	return strings.EqualFold(host, "localhost") || ip.IsLoopback() && !ip.Is4In6() // for IPv4-mapped addresses, browsers may not send the request's origin
 }
 
-// Start listens, and serves until Close. It fails when the cluster does not take the client for a
+// Start listens and serves until Close. It fails if the cluster does not accept the client as a
 // gateway.
 func (g *Gateway) Start(ctx context.Context) (err error) {
 	var lc net.ListenConfig
@@ -184,7 +189,7 @@ func (g *Gateway) Start(ctx context.Context) (err error) {
 // Addr returns the host:port that a started gateway listens on.
 func (g *Gateway) Addr() string { return g.listener.Addr().String() }
 
-// URL returns the address at which people reach a started gateway.
+// URL returns the public address of a started gateway.
 func (g *Gateway) URL() string {
 	if g.public != nil {
 		return g.public.String()
@@ -200,21 +205,21 @@ func (g *Gateway) scheme() string {
 	return "http"
 }
 
-// names returns by which names the gateway is reached; the first is the one to tell people.
+// names returns the gateway's host names. The first is the one to advertise.
 func (g *Gateway) names() (names []string) {
 	if g.public != nil {
 		names = append(names, g.public.Hostname())
 	}
 	host, _, _ := net.SplitHostPort(g.cfg.Listen)
 	if host == "" || net.ParseIP(host).IsUnspecified() {
-		machine, _ := os.Hostname() // without one, localhost is all that is known
+		machine, _ := os.Hostname() // falls back to localhost
 		host = cmp.Or(machine, "localhost")
 	}
 	return append(names, host, "localhost", "127.0.0.1", "::1")
 }
 
-// CertificateEnds returns when the certificate ends that a started gateway shows; zero: it shows
-// none.
+// CertificateEnds returns the expiry time of the certificate that a started gateway presents, or
+// the zero time if it has none.
 func (g *Gateway) CertificateEnds() time.Time {
 	if g.certificates == nil {
 		return time.Time{}
@@ -223,14 +228,14 @@ func (g *Gateway) CertificateEnds() time.Time {
 	return shown.Leaf.NotAfter
 }
 
-// Failed gets the error by which the gateway has stopped serving.
+// Failed returns a channel that receives the error if the gateway stops serving unexpectedly.
 func (g *Gateway) Failed() <-chan error { return g.failed }
 
-// shutdownGrace is for how long requests under way may go on when a gateway stops.
+// shutdownGrace is how long requests in progress may continue when a gateway stops.
 const shutdownGrace = 5 * time.Second
 
-// Close stops serving. Requests under way get some seconds, and are then cut; one that waits for
-// the cluster ends when its client is closed.
+// Close stops serving. It gives requests in progress a few seconds and then aborts them. A request
+// that is waiting for the cluster ends when Config.Cluster is closed.
 func (g *Gateway) Close() error {
 	if g.stop == nil {
 		return nil
@@ -241,7 +246,7 @@ func (g *Gateway) Close() error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = g.server.Close()
 	}
-	g.stop() // only now: a change that is cut must not be answered as one that was refused
+	g.stop() // only after the connections are closed: an aborted change must not be reported as refused
 	g.tasks.Wait()
 	return err
 }

@@ -41,7 +41,8 @@ func testNewCertificate(r *rig) {
 		r.Error("a certificate that has ended takes the place of a good one")
 	}
 
-	// One of its own is kept, for clients have been given it, until it is for other names.
+	// The gateway keeps its self-signed certificate until its names change, because clients have
+	// copies.
 	h := &HTTPS{Dir: r.TempDir()}
 	var made [][]byte
 	for _, names := range [][]string{{"a.example", "::1"}, {"a.example"}, {"b.example"}} {
@@ -63,8 +64,8 @@ func random(n int) []byte {
 	return b
 }
 
-// testSlowConnections: uploads that do not move hold up nobody, their user neither, and are whole
-// in the end.
+// testSlowConnections checks that stalled uploads block no user, including their own, and
+// eventually complete.
 func testSlowConnections(r *rig) {
 	const slow = 20
 	machine := r.on("slow", auth.AllButRoot(), ann)
@@ -87,7 +88,7 @@ func testSlowConnections(r *rig) {
 		r.must(err)
 	}
 	r.awaitTransfers(slow)
-	for _, who := range []client.Proof{key, r.key(machine.As(client.Caller{UID: bob, GID: bob}), client.KeyOptions{})} { // in a narrow lane, and a wide one
+	for _, who := range []client.Proof{key, r.key(machine.As(client.Caller{UID: bob, GID: bob}), client.KeyOptions{})} { // without and with pipelining
 		method, address := write("/quick" + who.ID)
 		r.want(http.StatusCreated, method, address, password(who), body(bytes.NewReader(data)))
 		method, address = read("/quick" + who.ID)
@@ -116,7 +117,8 @@ func testSlowConnections(r *rig) {
 	}
 }
 
-// TestMastersAway: new requests are told so, and an upload goes on afterwards.
+// TestMastersAway checks that new requests report unavailable masters, and that an upload resumes
+// afterwards.
 func TestMastersAway(t *testing.T) {
 	suite.Long(t)
 	t.Parallel()
@@ -143,11 +145,13 @@ func TestMastersAway(t *testing.T) {
 	for _, key := range []client.Proof{used, unused} {
 		go func() { answers <- r.ask("GET", "/webhdfs/v1/?op=LISTSTATUS", password(key)) }()
 	}
-	if a := r.want(http.StatusServiceUnavailable, "POST", "/out", cookie(signed)); !strings.Contains(a.text, "no master could be told") || a.Cookies()[0].MaxAge >= 0 {
+	if a := r.want(http.StatusServiceUnavailable, "POST", "/out", cookie(signed)); !strings.Contains(a.text, "no master could be told") ||
+		a.Cookies()[0].MaxAge >= 0 {
 		t.Errorf("signing out: %v %s", a.Cookies(), a.text)
 	}
 	for range 2 {
-		if a := <-answers; a.StatusCode != http.StatusServiceUnavailable || !strings.Contains(a.text, "masters") || !strings.Contains(a.text, "RetriableException") {
+		if a := <-answers; a.StatusCode != http.StatusServiceUnavailable || !strings.Contains(a.text, "masters") ||
+			!strings.Contains(a.text, "RetriableException") {
 			t.Errorf("%d %s", a.StatusCode, a.text)
 		}
 	}

@@ -22,36 +22,37 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// HTTPS says which certificate a gateway shows.
+// HTTPS configures the certificate that a gateway presents.
 type HTTPS struct {
-	// CertFile and KeyFile are in PEM, and are read anew when they change.
+	// CertFile and KeyFile are PEM files. The gateway reloads them when they change.
 	CertFile, KeyFile string
-	// Dir is where a gateway without them keeps a certificate that it has signed itself: clients
-	// are given OwnCertificate of it. The cluster's authority signs none, for whoever trusted that
-	// would trust it for every name.
+	// Dir holds a self-signed certificate if CertFile and KeyFile are empty. Clients need a copy of
+	// OwnCertificate(Dir). The cluster's certificate authority does not sign it, because a client
+	// that trusted the authority would trust it for every host name.
 	Dir string
 }
 
-// OwnCertificate returns the file in HTTPS.Dir that clients are to trust.
+// OwnCertificate returns the path of the self-signed certificate in HTTPS.Dir, which clients must
+// trust.
 func OwnCertificate(dir string) string { return filepath.Join(dir, "gateway.crt") }
 
 const (
-	// selfSignedLife is the longest that Apple's systems accept.
+	// selfSignedLife stays within the longest validity that Apple's systems accept.
 	selfSignedLife = 820 * 24 * time.Hour
-	// reloadEvery is how often the files are read, as long as connections come.
+	// reloadEvery is how often the files are read, as long as new connections arrive.
 	reloadEvery = time.Second
 )
 
-// certificates has the certificate that is in two files.
+// certificates serves the key pair in two files, and reloads it when they change.
 type certificates struct {
 	certFile, keyFile string
-	name              string // that people are told
+	name              string // the advertised host name
 	log               hclog.Logger
 
 	mu         sync.Mutex
 	reloadedAt time.Time        // guarded by mu
-	read       []byte           // guarded by mu: what the files had then
-	good       *tls.Certificate // guarded by mu: the last that they had
+	read       []byte           // guarded by mu: the files' contents at that time
+	good       *tls.Certificate // guarded by mu: the last valid pair
 }
 
 func (h *HTTPS) open(names []string, log hclog.Logger) (*certificates, error) {
@@ -72,12 +73,12 @@ func (h *HTTPS) open(names []string, log hclog.Logger) (*certificates, error) {
 	return c, c.loadLocked()
 }
 
-// fits reports whether a certificate is for all names, and for another month.
+// fits reports whether a certificate covers all names and is valid for another month.
 func fits(cert *x509.Certificate, names []string) bool {
 	return time.Until(cert.NotAfter) > 30*24*time.Hour && !slices.ContainsFunc(names, func(name string) bool { return cert.VerifyHostname(name) != nil })
 }
 
-// loadLocked reads the files, and takes what they have if that has changed.
+// loadLocked reads the files and installs their key pair if it has changed.
 func (c *certificates) loadLocked() error {
 	cert, certErr := os.ReadFile(c.certFile)
 	key, keyErr := os.ReadFile(c.keyFile)
@@ -108,8 +109,8 @@ func (c *certificates) loadLocked() error {
 	return nil
 }
 
-// current is for tls.Config.GetCertificate. While the files do not fit together, as when only one
-// has been replaced, the certificate of before is shown.
+// current implements tls.Config.GetCertificate. While the files do not match, for example because
+// only one has been replaced, it returns the previous certificate.
 func (c *certificates) current(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,8 +126,8 @@ func (c *certificates) current(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return c.good, nil
 }
 
-// selfSign writes a certificate for names that can vouch for nothing else. After a crash in between
-// the files do not fit together, and the next start writes others.
+// selfSign writes a self-signed certificate for names that cannot act as a certificate authority.
+// After a crash between the two writes the files do not match, and the next start replaces them.
 func (c *certificates) selfSign(names []string, life time.Duration) error {
 	key, _, err := auth.NewKey()
 	if err != nil {
@@ -134,7 +135,7 @@ func (c *certificates) selfSign(names []string, life time.Duration) error {
 	}
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: "dfs gateway " + rand.Text()[:8]}, BasicConstraintsValid: true,
-		NotBefore: time.Now().Add(-24 * time.Hour), NotAfter: time.Now().Add(life), // clocks differ
+		NotBefore: time.Now().Add(-24 * time.Hour), NotAfter: time.Now().Add(life), // allows for clock skew
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {

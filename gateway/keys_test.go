@@ -19,7 +19,7 @@ import (
 	"dfs/internal/auth"
 )
 
-// testLimits: a key, and a sign-in, allows what both it and its machine do.
+// testLimits checks that a key or sign-in allows only what both it and its machine allow.
 func testLimits(r *rig) {
 	ctx := r.Context()
 	for _, dir := range []string{"/limits", "/limits/in", "/limits/in/deep", "/limits/out"} {
@@ -45,7 +45,7 @@ func testLimits(r *rig) {
 		{auth.Users{Path: "/limits/in"}, client.KeyOptions{}, "in/f in/crew in/deep/f +in"},
 		{auth.Users{Path: "/limits/in"}, client.KeyOptions{Path: "/limits"}, "in/f in/crew in/deep/f +in"},
 		{auth.Users{Path: "/limits/in"}, client.KeyOptions{Path: "/limits/in/deep"}, "in/deep/f"},
-		{auth.Users{First: ann, Last: bob}, client.KeyOptions{}, "in/f in/link in/deep/f out/f +in +out"}, // crew is no group of it
+		{auth.Users{First: ann, Last: bob}, client.KeyOptions{}, "in/f in/link in/deep/f out/f +in +out"}, // the machine may not use the group crew
 		{auth.Users{First: ann, Last: ann, Groups: []uint32{ann}}, client.KeyOptions{}, "in/f in/link in/deep/f out/f +in +out"},
 	} {
 		machine := r.on(fmt.Sprint("limits", i), c.machine, ann)
@@ -79,10 +79,12 @@ func testLimits(r *rig) {
 	if info, err := r.admin.Stat(ctx, "/limits/in/0key"); err != nil || info.Attr.UID != ann || info.Attr.GID != ann {
 		r.Errorf("what a key has made: %+v, %v", info, err)
 	}
-	if _, _, err := r.on("beside", auth.Users{Path: "/limits/in"}, ann).MakeKey(ctx, client.KeyOptions{Path: "/limits/out", Life: time.Hour}); !errors.Is(err, fs.ErrPermission) {
+	if _, _, err := r.on("beside", auth.Users{Path: "/limits/in"}, ann).MakeKey(ctx,
+		client.KeyOptions{Path: "/limits/out", Life: time.Hour}); !errors.Is(err, fs.ErrPermission) {
 		r.Errorf("a key beside its machine's directory: %v", err)
 	}
-	if _, _, err := r.on("squashed", auth.Users{First: ann, Last: bob}, 0).MakeKey(ctx, client.KeyOptions{Life: time.Hour}); !errors.Is(err, client.ErrNoAccess) {
+	if _, _, err := r.on("squashed", auth.Users{First: ann, Last: bob}, 0).MakeKey(ctx,
+		client.KeyOptions{Life: time.Hour}); !errors.Is(err, client.ErrNoAccess) {
 		r.Errorf("a key for root, who counts as nobody: %v", err)
 	}
 	if r.reads("/limits/f", password(r.key(r.admin, client.KeyOptions{}))) {
@@ -90,7 +92,8 @@ func testLimits(r *rig) {
 	}
 }
 
-// testProxyKeys: a program such as Hue asks for each user of a range, and for nobody else.
+// testProxyKeys checks that a program such as Hue can act for each user in a range, and for no
+// other.
 func testProxyKeys(r *rig) {
 	ctx := r.Context()
 	r.must(r.admin.Mkdir(ctx, "/many", 0o777))
@@ -111,7 +114,7 @@ func testProxyKeys(r *rig) {
 		{query("delegation=" + token), "doAs=ann", "ann crew all +"},
 		{password(key), "user.name=ann&doas=bob", ""},
 		{query("delegation=" + token), "doas=bob", ""},
-		{password(key), "doas=1000", ""}, // a login, and not ann's
+		{password(key), "doas=1000", ""}, // a login name, not ann's UID
 		{password(key), "doas=daemon", ""},
 		{password(key), "doas=root", ""},
 		{password(key), "doas=stranger", ""},
@@ -147,7 +150,7 @@ func testProxyKeys(r *rig) {
 	signed := r.signIn(keyForm(r.key(r.admin.As(client.Caller{UID: ann}), client.KeyOptions{})))
 	r.want(http.StatusUnauthorized, "GET", "/files?doas=ann", cookie(&http.Cookie{Name: signed.Name, Value: token}))
 
-	// The master holds a gateway to the range, too.
+	// The master enforces the range as well.
 	checked, _, err := r.g.cfg.Cluster.Gateway().Check(ctx, key)
 	r.must(err)
 	for _, uid := range []uint32{0, 999, bob} {
@@ -178,7 +181,8 @@ func testProxyKeys(r *rig) {
 			r.Errorf("a key for %v: %v", uids, err)
 		}
 	}
-	r.want(http.StatusUnauthorized, "GET", "/webhdfs/v1/?op=GETHOMEDIRECTORY&doas=2000", password(r.key(r.admin, client.KeyOptions{FirstUID: 2000, LastUID: 2999})))
+	r.want(http.StatusUnauthorized, "GET", "/webhdfs/v1/?op=GETHOMEDIRECTORY&doas=2000",
+		password(r.key(r.admin, client.KeyOptions{FirstUID: 2000, LastUID: 2999})))
 }
 
 func testKeyOwnership(r *rig) {
@@ -225,7 +229,8 @@ func testKeyOwnership(r *rig) {
 	}
 }
 
-// testOnlyGateways: other members check no keys, and ask by none; and a key makes no keys.
+// testOnlyGateways checks that other members can neither verify nor use keys, and that a key cannot
+// create keys.
 func testOnlyGateways(r *rig) {
 	ctx := r.Context()
 	machine := r.on("plain", auth.AllButRoot(), ann)
@@ -303,10 +308,11 @@ func testTokens(r *rig) {
 	}
 }
 
-// testRevocation: whatever ends a key ends it at every door, and cuts its transfers.
+// testRevocation checks that every way of invalidating a key takes effect in all front ends, and
+// aborts the key's transfers.
 func testRevocation(r *rig) {
 	ctx := r.Context()
-	r.must(errors.Join(r.admin.WriteFile(ctx, "/large", nil, 0o644), r.admin.Truncate(ctx, "/large", 1<<30))) // more than sockets hold
+	r.must(errors.Join(r.admin.WriteFile(ctx, "/large", nil, 0o644), r.admin.Truncate(ctx, "/large", 1<<30))) // larger than the socket buffers
 	for name, end := range map[string]func(key client.Proof) error{
 		"removed": func(key client.Proof) error {
 			_, err := r.admin.RemoveKey(ctx, key.ID)
@@ -338,7 +344,7 @@ func testRevocation(r *rig) {
 		r.confirm()
 		r.want(http.StatusUnauthorized, "GET", "/", cookie(signed))
 		r.want(http.StatusUnauthorized, method, address, password(key))
-		r.awaitTransfers(0) // although neither of the two moves
+		r.awaitTransfers(0) // although both are stalled
 		if n, err := io.Copy(io.Discard, download.Body); err == nil {
 			r.Errorf("%s: the download has gone on: %d bytes", name, n)
 		}
@@ -349,7 +355,7 @@ func testRevocation(r *rig) {
 	}
 }
 
-// awaitTransfers returns when so many are under way.
+// awaitTransfers waits until the given number of transfers is in progress.
 func (r *rig) awaitTransfers(n int) {
 	r.Helper()
 	for never := time.After(2 * time.Minute); ; {
@@ -365,7 +371,7 @@ func (r *rig) awaitTransfers(n int) {
 	}
 }
 
-// testNoSecrets looks through all that the master has written, and the audit log for the key.
+// testNoSecrets searches all of the master's files for secrets, and the audit log for the key.
 func testNoSecrets(r *rig) {
 	machine := r.on("audited", auth.AllButRoot(), ann)
 	key := r.key(machine, client.KeyOptions{})
@@ -390,7 +396,7 @@ func testNoSecrets(r *rig) {
 	if files == 0 {
 		r.Error("the master's log was not found")
 	}
-	for tick := time.Tick(10 * time.Millisecond); ; <-tick { // the lines are written behind
+	for tick := time.Tick(10 * time.Millisecond); ; <-tick { // the log is written asynchronously
 		text, err := os.ReadFile(r.audit)
 		r.must(err)
 		if strings.Contains(string(text), key.Secret) {
@@ -407,7 +413,8 @@ func testNoSecrets(r *rig) {
 	}
 }
 
-// replacesWithin: the page keeps the rights of a file, also by a key for one directory.
+// replacesWithin checks that an upload keeps a file's permissions, even with a key that is confined
+// to one directory.
 func (r *rig) replacesWithin(key client.Proof) {
 	const upload = "--cut\r\nContent-Disposition: form-data; name=\"replace\"\r\n\r\nyes\r\n" +
 		"--cut\r\nContent-Disposition: form-data; name=\"file\"; filename=\"crew\"\r\n\r\nnew\r\n--cut--\r\n"

@@ -18,8 +18,8 @@ import (
 	"dfs/testcluster"
 )
 
-// TestSignInWithoutQuorum: 25 seconds after the quorum was lost, a browser that was signed in got
-// only a 503 page, when its user needed the overview most.
+// TestSignInWithoutQuorum is a regression test: 25 seconds after the loss of the quorum, a
+// signed-in browser got only a 503 page, just when its user needed the overview.
 func TestSignInWithoutQuorum(t *testing.T) {
 	suite.Long(t)
 	bubble.Test(t, func(t *testing.T) {

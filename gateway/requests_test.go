@@ -113,7 +113,8 @@ func testCompareAndSwap(r *rig) {
 		all.Go(func() {
 			for done := 0; done < increments; {
 				n, tag := get(via)
-				a := via.ask("PUT", "/webhdfs/v1/counter?op=CREATE&overwrite=true&data=true", header("If-Match", tag), body(strings.NewReader(strconv.Itoa(n+1)+padding)))
+				a := via.ask("PUT", "/webhdfs/v1/counter?op=CREATE&overwrite=true&data=true", header("If-Match", tag),
+					body(strings.NewReader(strconv.Itoa(n+1)+padding)))
 				switch a.StatusCode {
 				case http.StatusCreated:
 					done++

@@ -74,7 +74,7 @@ func (r *rig) in(t *testing.T) *rig {
 	return &sub
 }
 
-// serve starts a gateway, which is the rig's from then on.
+// serve starts a gateway, which the rig uses from then on.
 func (r *rig) serve(cfg Config) {
 	cfg.Listen, cfg.Names = "127.0.0.1:0", testNames()
 	g, err := New(cfg)
@@ -127,7 +127,7 @@ func (r *rig) key(by *client.Client, o client.KeyOptions) client.Proof {
 	return client.Proof{ID: k.ID, Secret: secret}
 }
 
-// confirm does at once what a gateway does every few seconds.
+// confirm runs a confirmation round now, without waiting for the gateway's timer.
 func (r *rig) confirm() { r.must(r.g.credentials.confirm(r.Context(), r.g.URL())) }
 
 // with changes a request.
@@ -182,7 +182,7 @@ func (r *rig) ask(method, path string, changes ...with) answer {
 	return answer{response, string(text)}
 }
 
-// want makes a request that has to end with a status.
+// want makes a request and checks its status.
 func (r *rig) want(status int, method, path string, changes ...with) answer {
 	r.Helper()
 	a := r.ask(method, path, changes...)
@@ -192,7 +192,7 @@ func (r *rig) want(status int, method, path string, changes ...with) answer {
 	return a
 }
 
-// signIn returns the cookie that a form gets.
+// signIn posts a sign-in form and returns the cookie.
 func (r *rig) signIn(values url.Values, changes ...with) *http.Cookie {
 	r.Helper()
 	cookies := r.want(http.StatusSeeOther, "POST", "/in", append(changes, form(values))...).Cookies()
@@ -204,7 +204,7 @@ func (r *rig) signIn(values url.Values, changes ...with) *http.Cookie {
 
 func keyForm(p client.Proof) url.Values { return url.Values{"key": {p.ID}, "secret": {p.Secret}} }
 
-// read and write are the requests of WebHDFS that come after its redirect.
+// read and write return the second-step requests of WebHDFS, after the redirect.
 func read(path string) (method, address string) {
 	return "GET", "/webhdfs/v1" + path + "?op=OPEN&data=true"
 }

@@ -15,27 +15,29 @@ import (
 	"dfs/gateway/webhdfs"
 )
 
-// audience says to whom a route answers.
+// audience is the kind of caller that a route serves.
 type audience int
 
 const (
-	// unauthenticated gets what says nothing of the cluster, and what is itself a way to show a key.
+	// unauthenticated routes reveal nothing about the cluster, or are themselves a way to present a
+	// key.
 	unauthenticated audience = iota
-	// signedIn is a browser with the cookie of a sign-in.
+	// signedIn routes serve browsers that have a sign-in cookie.
 	signedIn
-	// program shows a key or a token with each request. No website's request counts, and no cookie.
+	// program routes need a key or token in each request. They accept neither cookies nor requests
+	// from websites.
 	program
 )
 
-// route is a kind of request. A pattern that ends with * stands for all paths that begin with what
-// is before it; the method "" for all, and GET for HEAD, too.
+// route matches requests. A pattern that ends with * matches by prefix. An empty method matches all
+// methods, and GET also matches HEAD.
 type route struct {
 	method, pattern string
 	audience        audience
-	serve           http.HandlerFunc // for anybody; others go to their door
+	serve           http.HandlerFunc // only for unauthenticated routes; a front end serves the others
 }
 
-// features returns the kinds of headers that a route of the pages obeys.
+// features returns the kinds of headers that a route for browsers supports.
 func (row route) features() door.Features {
 	if row.pattern == "/download/*" || row.pattern == "/static/*" {
 		return door.FileReads
@@ -43,8 +45,8 @@ func (row route) features() door.Features {
 	return 0
 }
 
-// allRoutes is the table of who may ask for what. The first row that fits counts; what fits none is
-// for the pages to call missing, to those who are signed in.
+// allRoutes returns the access table. The first matching row applies. A request that matches none
+// needs a sign-in, and the web front end then reports that the page does not exist.
 func (g *Gateway) allRoutes() []route {
 	routes := []route{
 		{http.MethodGet, "/healthz", unauthenticated, g.serveHealth},
@@ -73,11 +75,11 @@ func (g *Gateway) routeOf(r *http.Request) route {
 	return route{audience: signedIn}
 }
 
-// contentSecurityPolicy lets a page have the gateway's own files, and nothing else: no script or style in the
-// page itself.
+// contentSecurityPolicy lets a page load only the gateway's own files, and forbids inline scripts
+// and styles.
 const contentSecurityPolicy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
 
-// serve answers a request.
+// serve checks a request's origin, authenticates it and dispatches it to its front end.
 func (g *Gateway) serve(w *exchange, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", contentSecurityPolicy)
@@ -102,7 +104,7 @@ func (g *Gateway) serve(w *exchange, r *http.Request) {
 		d.Refuse(w, r, http.StatusForbidden, "this request comes from a website, and websites have no access to dfs")
 		return
 	}
-	if row.audience != program { // Which headers WebHDFS obeys depends on the operation.
+	if row.audience != program { // For WebHDFS, the supported headers depend on the operation.
 		if _, err := door.ParseHeaders(r, row.features()); err != nil {
 			d.Refuse(w, r, door.Status(err), err.Error())
 			return
@@ -129,14 +131,15 @@ func (g *Gateway) serve(w *exchange, r *http.Request) {
 	d.Serve(w, r, v)
 }
 
-// cancelWith returns a request that is cut when alive ends. Its handler calls over before it returns.
+// cancelWith returns a copy of r that is aborted when alive ends. The handler must call over before
+// it returns.
 func cancelWith(alive context.Context, w http.ResponseWriter, r *http.Request) (_ *http.Request, over func()) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	cut := make(chan struct{})
 	prevent := context.AfterFunc(alive, func() {
 		defer close(cut)
 		cancel(context.Cause(alive))
-		conn := http.NewResponseController(w) // a read or write that waits looks at no context
+		conn := http.NewResponseController(w) // a blocked read or write ignores the context
 		_, _ = conn.SetReadDeadline(time.Now()), conn.SetWriteDeadline(time.Now().Add(time.Second))
 	})
 	return r.WithContext(ctx), func() {
@@ -148,14 +151,14 @@ func cancelWith(alive context.Context, w http.ResponseWriter, r *http.Request) (
 	}
 }
 
-// closeAfterResponse has the server close the connection behind an answer, also one that has begun. A
-// deadline that has passed ends the context of all further requests on it. Going beyond the limit
-// of a MaxBytesReader is the one way that net/http offers.
+// closeAfterResponse makes the server close the connection after the response, even if the response
+// has begun. After a missed deadline, net/http would cancel the context of every further request on
+// the connection. Exceeding the limit of a MaxBytesReader is the only way that it offers.
 func closeAfterResponse(w http.ResponseWriter) {
 	_, _ = io.ReadAll(http.MaxBytesReader(w, io.NopCloser(strings.NewReader("x")), 0))
 }
 
-// baseOf returns the gateway's address as the sender of a request has it.
+// baseOf returns the gateway's address as the sender of a request sees it.
 func (g *Gateway) baseOf(r *http.Request) url.URL {
 	switch {
 	case g.public != nil:
@@ -166,7 +169,8 @@ func (g *Gateway) baseOf(r *http.Request) url.URL {
 	return url.URL{Scheme: g.scheme(), Host: r.Host}
 }
 
-// withoutPrefix takes a proxy's path off an address, unless the proxy has done so.
+// withoutPrefix strips a reverse proxy's path prefix from a URL, unless the proxy has already done
+// so.
 func withoutPrefix(u *url.URL, prefix string) *url.URL {
 	rest, ok := strings.CutPrefix(u.EscapedPath(), prefix)
 	if prefix == "" || !ok || rest != "" && rest[0] != '/' {
@@ -179,13 +183,13 @@ func withoutPrefix(u *url.URL, prefix string) *url.URL {
 	return &cut
 }
 
-// isCrossSite reports whether a browser makes a request for somebody else's page, other than by
-// following a link to one of ours. Browsers say so in headers that no page can set.
+// isCrossSite reports whether a browser sends the request on behalf of another site, other than by
+// following a link to one of the gateway's pages. It relies on headers that a page cannot set.
 func (g *Gateway) isCrossSite(r *http.Request, to audience) bool {
 	site := r.Header.Get("Sec-Fetch-Site")
 	switch {
 	case to == program:
-		from, err := url.Parse(r.Referer()) // Go's client names the address that has redirected it
+		from, err := url.Parse(r.Referer()) // Go's client sends the URL that redirected it
 		return site != "" && site != "none" || r.Header.Get("Origin") != "" || err != nil || from.Host != "" && from.Host != g.baseOf(r).Host
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		return g.origins.Check(r) != nil
@@ -193,7 +197,7 @@ func (g *Gateway) isCrossSite(r *http.Request, to audience) bool {
 	return site != "" && site != "none" && site != "same-origin" && r.Header.Get("Sec-Fetch-Dest") != "document"
 }
 
-// serveHealth answers whether requests can be served, for a load balancer.
+// serveHealth tells a load balancer whether the gateway can serve requests.
 func (g *Gateway) serveHealth(w http.ResponseWriter, _ *http.Request) {
 	if !g.Serving() {
 		http.Error(w, "no master answers this gateway, or lets it in", http.StatusServiceUnavailable)
@@ -202,11 +206,11 @@ func (g *Gateway) serveHealth(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintln(w, "ok")
 }
 
-// Transfers returns how many downloads and uploads are under way.
+// Transfers returns the number of downloads and uploads in progress.
 func (g *Gateway) Transfers() int {
 	n, _ := g.scheduler.Transfers()
 	return n
 }
 
-// Serving reports whether a master has answered of late.
+// Serving reports whether a master has answered recently.
 func (g *Gateway) Serving() bool { return g.credentials.masterAnswered() }

@@ -41,7 +41,7 @@ func TestWithCertificates(t *testing.T) {
 	}
 }
 
-// requester is a way to make requests, and to whose routes it gets in.
+// requester is a way to make requests, with the audiences whose routes must admit it.
 type requester struct {
 	name    string
 	changes []with
@@ -53,7 +53,7 @@ func crossSite() []with {
 	return []with{header("Sec-Fetch-Site", "cross-site"), header("Sec-Fetch-Dest", "empty"), header("Origin", "https://elsewhere.example")}
 }
 
-// tryEveryRoute makes a request for each row of the table as each visitor.
+// tryEveryRoute requests each route as each requester.
 func tryEveryRoute(r *rig, visitors []requester) {
 	for _, row := range append(r.g.allRoutes(), route{"GET", "/unknown", signedIn, nil}) {
 		if row.audience == unauthenticated {
@@ -95,7 +95,11 @@ func testRouteAccess(r *rig) {
 		{"root by his word", []with{query("user.name=root")}, nil},
 		{"a wrong secret", []with{password(wrong), forged(wrong.ID + wrong.Secret)}, nil},
 		{"a key", []with{password(key)}, []audience{program}},
-		{"a key as people type it", []with{password(client.Proof{ID: " " + strings.ToLower(key.ID), Secret: strings.ToLower(key.Secret) + "\r\n"})}, []audience{program}},
+		{
+			"a key as people type it",
+			[]with{password(client.Proof{ID: " " + strings.ToLower(key.ID), Secret: strings.ToLower(key.Secret) + "\r\n"})},
+			[]audience{program},
+		},
 		{"a key in the address", []with{query("delegation=" + key.ID + key.Secret), forged(key.ID + key.Secret)}, nil},
 		{"a key for another", []with{password(key), query("doAs=bob")}, nil},
 		{"a token", []with{query("delegation=" + token)}, []audience{program}},
@@ -106,7 +110,7 @@ func testRouteAccess(r *rig) {
 		{"a neighbouring website", []with{header("Sec-Fetch-Site", "same-site"), cookie(signed), password(key)}, nil},
 	})
 
-	// What anybody gets is in the manual, and says nothing of the cluster.
+	// The unauthenticated routes are documented, and reveal nothing about the cluster.
 	manual, err := os.ReadFile("../docs/gateway.md")
 	r.must(err)
 	var open []string
@@ -148,18 +152,27 @@ func TestWithoutCertificates(t *testing.T) {
 	})
 	r.must(r.admin.WriteFile(r.Context(), "/crew", []byte("x"), 0o640))
 	r.must(r.admin.Chown(r.Context(), "/crew", 0, crew))
-	for as, want := range map[string]bool{"user.name=ann": true, "USER.NAME=0": true, "user.name=bob": false, "user.name=stranger": false, "": false, "user.name=bob&doas=ann": true} {
+	for as, want := range map[string]bool{
+		"user.name=ann": true, "USER.NAME=0": true, "user.name=bob": false,
+		"user.name=stranger": false, "": false, "user.name=bob&doas=ann": true,
+	} {
 		if r.reads("/crew", query(as)) != want {
 			t.Errorf("%q reads: %v", as, !want)
 		}
 	}
-	if r.reads("/crew", password(key), root) || r.reads("/crew", root, header("Origin", "null")) || r.reads("/crew", root, header("Referer", "http://elsewhere.example/")) {
+	if r.reads("/crew", password(key), root) || r.reads("/crew", root, header("Origin", "null")) ||
+		r.reads("/crew", root, header("Referer", "http://elsewhere.example/")) {
 		t.Error("user.name counts beside a key, or from an old browser")
 	}
 	r.serve(Config{Cluster: r.admin, URL: "https://dfs.example"})
 	tryEveryRoute(r, []requester{{"somebody through a proxy that adds nothing", []with{root}, nil}})
 
-	for _, cfg := range []Config{{Listen: ":0", HTTPS: &HTTPS{}}, {Listen: "7480"}, {Listen: "localhost:0", URL: "http://dfs.example"}, {Listen: "localhost:0", URL: "dfs.example"}} {
+	for _, cfg := range []Config{
+		{Listen: ":0", HTTPS: &HTTPS{}},
+		{Listen: "7480"},
+		{Listen: "localhost:0", URL: "http://dfs.example"},
+		{Listen: "localhost:0", URL: "dfs.example"},
+	} {
 		cfg.Cluster = r.admin
 		if _, err := New(cfg); err == nil {
 			t.Errorf("a gateway on %q at %q", cfg.Listen, cfg.URL)
@@ -173,7 +186,8 @@ func testSignIn(r *rig) {
 	r.must(err)
 	link := url.Values{"code": {r.g.URL() + "/in#" + code}}
 	c := r.signIn(link)
-	if !strings.HasPrefix(c.Name, "__Host-") || !c.Secure || !c.HttpOnly || c.SameSite != http.SameSiteLaxMode || c.MaxAge < 11*3600 || c.MaxAge > 12*3600 || !c.Expires.IsZero() {
+	if !strings.HasPrefix(c.Name, "__Host-") || !c.Secure || !c.HttpOnly || c.SameSite != http.SameSiteLaxMode ||
+		c.MaxAge < 11*3600 || c.MaxAge > 12*3600 || !c.Expires.IsZero() {
 		r.Errorf("cookie: %v", c)
 	}
 	r.want(http.StatusOK, "GET", "/", cookie(c))
@@ -188,7 +202,8 @@ func testSignIn(r *rig) {
 
 	key := r.key(machine, client.KeyOptions{})
 	for next, want := range map[string]string{
-		"/files/a%20b?x=1": "/files/a%20b?x=1", "": "/", "//elsewhere.example": "/", "/\\elsewhere.example": "/", "https://elsewhere.example": "/", "/\t/elsewhere.example": "/",
+		"/files/a%20b?x=1": "/files/a%20b?x=1", "": "/", "//elsewhere.example": "/", "/\\elsewhere.example": "/",
+		"https://elsewhere.example": "/", "/\t/elsewhere.example": "/",
 	} {
 		values := keyForm(key)
 		values.Set("next", next)
@@ -204,7 +219,7 @@ func testSignIn(r *rig) {
 func testProxy(r *rig) {
 	key := r.key(r.on("proxied", auth.AllButRoot(), ann), client.KeyOptions{})
 	r.serve(Config{Cluster: r.g.cfg.Cluster, URL: "https://Proxy.example:8443/dfs/"})
-	for _, prefix := range []string{"", "/dfs"} { // it may take its path off, or not
+	for _, prefix := range []string{"", "/dfs"} { // the proxy may or may not strip its prefix
 		a := r.want(http.StatusTemporaryRedirect, "PUT", prefix+"/webhdfs/v1/a%20b?op=CREATE", password(key), host("elsewhere.example"))
 		if to := a.Header.Get("Location"); !strings.HasPrefix(to, "https://proxy.example:8443/dfs/webhdfs/v1/a%20b?") {
 			r.Errorf("redirect to %s", to)
@@ -216,14 +231,15 @@ func testProxy(r *rig) {
 		r.want(http.StatusOK, "GET", prefix+"/", cookie(a.Cookies()[0]))
 	}
 	for uid, served := range map[uint32]bool{ann: true, 0: false} {
-		if all, err := r.admin.As(client.Caller{UID: uid}).Gateways(r.Context()); err != nil || slices.Contains(all, "https://proxy.example:8443/dfs") != served {
+		if all, err := r.admin.As(client.Caller{UID: uid}).Gateways(r.Context()); err != nil ||
+			slices.Contains(all, "https://proxy.example:8443/dfs") != served {
 			r.Errorf("user %d is told of gateways at %q, %v", uid, all, err)
 		}
 	}
 }
 
-// TestRequestAfterAbortedRequest: a proxy sends the requests of all users through the same
-// connections.
+// TestRequestAfterAbortedRequest checks that an aborted request does not affect later ones. A proxy
+// sends the requests of all users through the same connections.
 func TestRequestAfterAbortedRequest(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/cut" {

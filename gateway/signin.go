@@ -13,8 +13,8 @@ import (
 	"dfs/gateway/door"
 )
 
-// A browser signs in with a key, or with the link of 'dfs web'. Its cookie is a token, which any
-// gateway can check, and which signing out ends.
+// A browser signs in with a key or with the link from 'dfs web'. Its cookie holds a token that any
+// gateway can verify. Signing out revokes the token.
 
 const (
 	signInLife = 12 * time.Hour
@@ -22,13 +22,16 @@ const (
 	maxForm    = 16 << 10 // bytes
 )
 
-// cookie returns that of a sign-in, without a value. Browsers keep cookies by host, whatever the
-// port: the name tells gateways on one host apart. Lax lets a link from an alert or a chat find
-// its user signed in; no GET changes anything.
+// cookie returns the sign-in cookie, without a value. Browsers scope cookies by host and ignore the
+// port, so the name distinguishes gateways on one host. SameSite=Lax keeps the user signed in when
+// following a link from an alert or a chat. That is safe because no GET changes anything.
 func (g *Gateway) cookie(r *http.Request) *http.Cookie {
 	base := g.baseOf(r)
 	sum := sha256.Sum256([]byte(base.Host + base.Path))
-	c := &http.Cookie{Name: fmt.Sprintf("dfs-%x", sum[:4]), Path: cmp.Or(base.Path, "/"), Secure: base.Scheme == "https", HttpOnly: true, SameSite: http.SameSiteLaxMode}
+	c := &http.Cookie{
+		Name: fmt.Sprintf("dfs-%x", sum[:4]), Path: cmp.Or(base.Path, "/"), Secure: base.Scheme == "https",
+		HttpOnly: true, SameSite: http.SameSiteLaxMode,
+	}
 	switch {
 	case c.Secure && c.Path == "/":
 		c.Name = "__Host-" + c.Name
@@ -74,33 +77,37 @@ func (g *Gateway) serveSignIn(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c := g.cookie(r)
-	c.Value, c.MaxAge = token, int(key.Left.Seconds()) // and no date: the browser's clock may be wrong
+	c.Value, c.MaxAge = token, int(key.Left.Seconds()) // not Expires: the browser's clock may be wrong
 	http.SetCookie(w, c)
 	seeOther(w, base.Path+localPath(r.PostForm.Get("next")))
 }
 
-// checkSameUser refuses a link in a browser that is signed in as somebody else: any website can send a
-// browser to a link, and what it then uploads would go to the link's maker.
+// checkSameUser refuses a sign-in link if the browser is signed in as a different user. Any website
+// can send a browser to a link, and later uploads would then go to the link's creator (login CSRF).
 func (g *Gateway) checkSameUser(r *http.Request, link client.Key) *refusal {
 	shown, err := r.Cookie(g.cookie(r).Name)
 	if err != nil {
 		return nil
 	}
 	if now, refused := g.credentials.check(r.Context(), client.TokenProof(shown.Value)); refused == nil && now.UID != link.UID {
-		return &refusal{http.StatusConflict, fmt.Sprintf("this link is for %s, and you are signed in as %s: sign out first", g.cfg.Names.User(link.UID), g.cfg.Names.User(now.UID))}
+		return &refusal{
+			http.StatusConflict,
+			fmt.Sprintf("this link is for %s, and you are signed in as %s: sign out first", g.cfg.Names.User(link.UID), g.cfg.Names.User(now.UID)),
+		}
 	}
 	return nil
 }
 
-// localPath returns where a browser is to go on to, if that is a path on this host, and else "/".
+// localPath returns the redirect target next if it is a path on this host, and "/" otherwise.
 func localPath(next string) string {
-	if !strings.HasPrefix(next, "/") || strings.HasPrefix(next, "//") || strings.ContainsFunc(next, func(r rune) bool { return r == '\\' || r > unicode.MaxASCII || r <= ' ' }) {
+	if !strings.HasPrefix(next, "/") || strings.HasPrefix(next, "//") ||
+		strings.ContainsFunc(next, func(r rune) bool { return r == '\\' || r > unicode.MaxASCII || r <= ' ' }) {
 		return "/"
 	}
 	return next
 }
 
-// seeOther is http.Redirect without its cleaning of the path.
+// seeOther is like http.Redirect, but does not clean the path.
 func seeOther(w http.ResponseWriter, path string) {
 	w.Header().Set("Location", path)
 	w.WriteHeader(http.StatusSeeOther)
@@ -112,11 +119,11 @@ func (g *Gateway) serveSignOut(w http.ResponseWriter, r *http.Request) {
 	http.SetCookie(w, c)
 	if shown, err := r.Cookie(c.Name); err == nil {
 		token := client.TokenProof(shown.Value)
-		_, refused := g.credentials.check(r.Context(), token) // a stranger gets no further
+		_, refused := g.credentials.check(r.Context(), token) // stops unauthenticated peers here
 		if refused == nil {
 			err = g.removeToken(r.Context(), token)
 		} else {
-			g.credentials.forget(token) // a copy of the cookie must not keep the last report
+			g.credentials.forget(token) // a copy of the cookie must not keep access to the last report
 		}
 		if door.IsUnavailable(err) || refused != nil && refused.status == http.StatusServiceUnavailable {
 			g.pages.SignIn(w, r, g.baseOf(r), http.StatusServiceUnavailable,

@@ -12,12 +12,12 @@ import (
 	"dfs/gateway/door"
 )
 
-// The tokens that programs get for their keys.
+// This file issues tokens to programs that present a key.
 
 const (
-	tokenLife = 7 * 24 * time.Hour // the longest in HDFS
-	// maxExpiresIn is what /token says of the life of a token, at most. Hadoop asks for the next one
-	// only half a minute before that is over, and its streams end with the token they began with.
+	tokenLife = 7 * 24 * time.Hour // the maximum lifetime in HDFS
+	// maxExpiresIn caps the lifetime that /token advertises. Hadoop refreshes a token only 30 s
+	// before that time, and its streams fail when the token that they started with expires.
 	maxExpiresIn = time.Hour
 )
 
@@ -39,20 +39,20 @@ func (g *Gateway) removeToken(ctx context.Context, token client.Proof) error {
 	return err
 }
 
-// tokens are the door.Tokens of a visit.
+// tokens implements door.Tokens for one principal.
 type tokens struct {
 	g     *Gateway
 	proof client.Proof
 	key   client.Key
 }
 
-// New is for door.Tokens.
+// New implements door.Tokens.
 func (t tokens) New(ctx context.Context) (string, time.Time, error) {
 	key, token, err := t.g.cfg.Cluster.Gateway().MakeToken(ctx, t.proof, "delegation", tokenLife)
 	return token, key.Ends, err
 }
 
-// Ends is for door.Tokens.
+// Ends implements door.Tokens.
 func (t tokens) Ends(ctx context.Context, token string) (time.Time, error) {
 	key, why, err := t.g.cfg.Cluster.Gateway().Check(ctx, client.TokenProof(token))
 	if err == nil && (why != "" || key.Kind != client.KindToken || key.UID != t.key.UID) {
@@ -61,7 +61,7 @@ func (t tokens) Ends(ctx context.Context, token string) (time.Time, error) {
 	return key.Ends, err
 }
 
-// Cancel is for door.Tokens.
+// Cancel implements door.Tokens.
 func (t tokens) Cancel(ctx context.Context, token string) error {
 	if _, err := t.Ends(ctx, token); err != nil {
 		return err
@@ -69,27 +69,27 @@ func (t tokens) Cancel(ctx context.Context, token string) error {
 	return t.g.removeToken(ctx, client.TokenProof(token))
 }
 
-// bearer is a token of /token. All who show a key get the same one while more than half of its life
-// is left: the thousand workers of a job do not leave a thousand records.
+// bearer is a token issued by /token. All callers with the same key share it during the first half
+// of its life, so that a job's thousand workers do not create a thousand records at the master.
 type bearer struct {
 	token     string
 	expiresAt time.Time
 	halfWay   time.Time
 }
 
-// serveToken gives a token for a key, as the client credentials grant of OAuth 2 has it (RFC 6749
-// §4.4): that is how Hadoop's client proves itself without Kerberos.
+// serveToken exchanges a key for a token by the OAuth 2 client credentials grant (RFC 6749 §4.4),
+// which is how Hadoop's client authenticates without Kerberos.
 func (g *Gateway) serveToken(w http.ResponseWriter, r *http.Request) {
 	answer := func(status int, body map[string]any) {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(status)
-		_ = json.NewEncoder(w).Encode(body) // whoever has hung up needs no answer
+		_ = json.NewEncoder(w).Encode(body) // fails only if the client has disconnected
 	}
 	fail := func(status int, code, why string) {
 		answer(status, map[string]any{"error": code, "error_description": why})
 	}
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
-	// Hadoop's client calls its form JSON.
+	// Hadoop's client labels its form as JSON.
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	if err := r.ParseForm(); err != nil {
 		fail(http.StatusBadRequest, "invalid_request", "want a form with grant_type, client_id and client_secret")
@@ -105,7 +105,10 @@ func (g *Gateway) serveToken(w http.ResponseWriter, r *http.Request) {
 	}
 	b, refused := g.bearerOf(r, client.KeyProof(id, secret))
 	if refused == nil {
-		answer(http.StatusOK, map[string]any{"access_token": b.token, "token_type": "Bearer", "expires_in": int(min(time.Until(b.expiresAt), maxExpiresIn).Seconds())})
+		answer(http.StatusOK, map[string]any{
+			"access_token": b.token, "token_type": "Bearer",
+			"expires_in": int(min(time.Until(b.expiresAt), maxExpiresIn).Seconds()),
+		})
 		return
 	}
 	refused.headers(w, program)
@@ -122,7 +125,7 @@ func (g *Gateway) bearerOf(r *http.Request, proof client.Proof) (bearer, *refusa
 		return bearer{}, refused
 	}
 	defer g.credentials.release(cred)
-	ctx, cancel := door.WithMasterTimeout(r.Context()) // now, for those before it take no longer
+	ctx, cancel := door.WithMasterTimeout(r.Context()) // before the lock: earlier holders time out no later
 	defer cancel()
 	cred.bearerMu.Lock()
 	defer cred.bearerMu.Unlock()

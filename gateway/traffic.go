@@ -18,7 +18,7 @@ const (
 	sampleEvery = 5 * time.Second
 	// maxAccounts bounds the pairs of user and key that are counted separately.
 	maxAccounts = 1024
-	// otherUsers is the user of the account that counts the rest.
+	// otherUsers names the account for all users beyond maxAccounts.
 	otherUsers = "(others)"
 	// requestBytes is how many bytes weigh as much as a request when accounts are ranked.
 	requestBytes = 64 << 10
@@ -42,7 +42,7 @@ type outcome struct {
 
 type accountName struct{ user, key string }
 
-// account counts bytes while they move, so that a long transfer shows before it ends.
+// account counts bytes as they are transferred, so that a long transfer is visible before it ends.
 type account struct {
 	sent, received atomic.Int64
 	requests, open int64 // guarded by traffic.mu
@@ -55,7 +55,7 @@ func newTraffic(now time.Time) *traffic {
 	return &traffic{durations: map[outcome]*meter.Histogram{}, accounts: map[accountName]*account{}, sampledAt: now}
 }
 
-// charge counts a request, and returns the account for its bytes, which finish gives back.
+// charge counts a request and returns the account for its bytes. finish releases the account.
 func (t *traffic) charge(user, key string) *account {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -138,14 +138,14 @@ func (g *Gateway) load() door.Load {
 	return door.Load{TransferCounts: counts, Users: g.traffic.rates}
 }
 
-// Usage counts the requests of known users, and the bytes of their bodies.
+// Usage counts the requests of authenticated users, and the bytes of their bodies.
 type Usage struct{ Requests, Sent, Received int64 }
 
 func (u *Usage) add(more Usage) {
 	u.Requests, u.Sent, u.Received = u.Requests+more.Requests, u.Sent+more.Sent, u.Received+more.Received
 }
 
-// UserUsage is the Usage of one user by one key.
+// UserUsage is the Usage of one user with one key.
 type UserUsage struct {
 	User, Key string
 	Usage
@@ -153,22 +153,22 @@ type UserUsage struct {
 
 // RequestTimes has the durations of the requests with one operation and outcome.
 type RequestTimes struct {
-	Op   string // of WebHDFS, or the route of a page; "unknown" for all others
-	Code string // the status code, or "aborted" for a response that was cut
+	Op   string // the WebHDFS operation or the route of a page; otherwise "unknown"
+	Code string // the status code, or "aborted" for an incomplete response
 	meter.Times
 }
 
-// Metrics is what a gateway has counted since its start, and what it does now.
+// Metrics holds a gateway's counters since its start, and its current gauges.
 type Metrics struct {
 	Requests      []RequestTimes
 	Total         Usage
-	Users         []UserUsage // of a bounded number; one that was dropped starts again at zero
+	Users         []UserUsage // bounded in number; an evicted entry restarts at zero
 	FailedSignIns int64
-	// IdleTransfers have given up their place; WaitingRequests wait for one.
+	// IdleTransfers have released their transfer slot; WaitingRequests are waiting for one.
 	IdleTransfers, WaitingRequests int
 }
 
-// Metrics returns the present values. The lists are in no order.
+// Metrics returns the current values. The lists are unordered.
 func (g *Gateway) Metrics() Metrics {
 	counts, t := g.scheduler.Counts(), g.traffic
 	m := Metrics{FailedSignIns: g.signIns.count(), IdleTransfers: counts.Idle, WaitingRequests: counts.Waiting}

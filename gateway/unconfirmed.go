@@ -9,18 +9,18 @@ import (
 )
 
 // While the cluster has no leader, no master can confirm a sign-in, yet that is when operators need
-// the pages about the cluster. A sign-in that was valid when a master last answered keeps them,
-// until it expires. It gets no client, and so no access to files.
+// the pages about the cluster. A sign-in that was valid when a master last answered keeps access to
+// them until it expires. It gets no client, and so no access to files.
 
-// keepSignIn keeps the pass of a browser after its last request. The rounds of confirm go on asking
-// about it, so the gateway knows at the start of an outage whether the sign-in has ended.
+// keepSignIn keeps a browser's credential cached after its last request. Each round of confirm
+// still checks it, so the gateway knows at the start of an outage whether the sign-in was revoked.
 func (cache *credentialCache) keepSignIn(cred *credential) {
 	left := min(cred.expiresAt.Sub(cache.clock.Now()), signInLife)
-	cache.keepUntil(cred, time.Now().Add(left+credentialTTL)) // an open tab is told that it has expired
+	cache.keepUntil(cred, time.Now().Add(left+credentialTTL)) // longer, so that an open tab learns of the expiry
 }
 
-// unconfirmedPrincipal returns the visit of a sign-in that cannot be confirmed because no leader
-// answers, or the refusal of one that has expired since. Both are nil in any other case.
+// unconfirmedPrincipal returns the principal of a sign-in that cannot be confirmed because no
+// leader answers, or a refusal if the sign-in has expired since. Otherwise both results are nil.
 func (cache *credentialCache) unconfirmedPrincipal(proof client.Proof) (*door.Principal, *refusal) {
 	if !cache.masterDown.Load() {
 		return nil, nil

@@ -15,10 +15,10 @@ import (
 
 // Validators identify a state of a file's content (RFC 9110 §8.8).
 type Validators struct {
-	ETag     string // in its quotes
+	ETag     string // including the quotes
 	Modified time.Time
-	// Weak says that a program may have the file open for writing. Its bytes then change before its
-	// attributes do, so the validators match nothing that a client has stored.
+	// Weak means that a program may have the file open for writing. Its bytes then change before
+	// its attributes do, so the validators match nothing that a client has stored.
 	Weak bool
 }
 
@@ -28,7 +28,7 @@ func ValidatorsOf(a *client.Attr) Validators {
 	return Validators{ETag: fmt.Sprintf(`"%x-%x-%x"`, uint64(a.Inode), uint64(a.Version), a.Size), Modified: a.Mtime}
 }
 
-// matches reports whether one of some entity tags stands for this state.
+// matches reports whether any of the entity tags identifies this state.
 func (v *Validators) matches(tags ...string) bool {
 	return v != nil && (slices.Contains(tags, "*") || !v.Weak && slices.Contains(tags, v.ETag))
 }
@@ -40,7 +40,7 @@ func (v *Validators) modifiedSince(t time.Time) bool {
 
 // Conditions are the preconditions of a request (RFC 9110 §13.1). The zero value has none.
 type Conditions struct {
-	match, noneMatch               []string // entity tags in their quotes, or "*"
+	match, noneMatch               []string // quoted entity tags, or "*"
 	unmodifiedSince, modifiedSince *time.Time
 }
 
@@ -116,7 +116,8 @@ func (c Conditions) evaluate(v *Validators) (current bool, _ error) {
 	return c.modifiedSince != nil && !v.modifiedSince(*c.modifiedSince), nil
 }
 
-// allowChange evaluates the conditions of a change to old, which is nil if nothing has the name.
+// allowChange evaluates the conditions for a change to old, which is nil if the path does not
+// exist.
 func (c Conditions) allowChange(old *client.FileInfo) error {
 	var v *Validators
 	if old != nil {
@@ -142,8 +143,8 @@ const commitAttempts = 16
 // Commit makes a change only if the conditions hold for path at the moment of the change. It
 // evaluates them on the file's attributes, and the master commits the batch only if that file is
 // still unchanged, so the change is atomic across gateways and mounts. fill adds the changes to the
-// batch, and may be called again; old is nil if nothing has the name. A last symbolic link is not
-// followed. The errors are ErrPrecondition, ErrUndecidable, ErrOverloaded, and those of
+// batch, and may be called again; old is nil if the path does not exist. A final symbolic link is
+// not followed. The errors are ErrPrecondition, ErrUndecidable, ErrOverloaded, and those of
 // Client.Commit.
 func (c Conditions) Commit(ctx context.Context, cluster *client.Client, path string, fill func(b *client.Batch, old *client.FileInfo) error) error {
 	for range commitAttempts {

@@ -6,22 +6,23 @@ import (
 	"time"
 )
 
-// stallTimeout is for how long a connection may carry nothing during a transfer. Programs keep a log
-// open, and write to it now and then.
+// stallTimeout is how long a connection may be silent during a transfer. It is long because
+// programs keep a log file open and write to it only occasionally.
 const stallTimeout = 10 * time.Minute
 
-// continueTransfer returns when the transfer may move another piece, and gives its connection more time.
+// continueTransfer waits until the transfer may move another piece, and extends the deadlines of
+// its connection.
 func (v *Principal) continueTransfer(ctx context.Context, w http.ResponseWriter, reads bool) error {
 	if v.Confirmed != nil {
 		if err := v.Confirmed(ctx); err != nil {
 			return err
 		}
 	}
-	// A writer without deadlines has no connection that could stall.
+	// A writer that does not support deadlines has no connection that could stall.
 	conn, until := http.NewResponseController(w), time.Now().Add(stallTimeout)
 	_ = conn.SetWriteDeadline(until)
 	if reads {
 		_ = conn.SetReadDeadline(until)
 	}
-	return context.Cause(ctx) // only now: what ends the context moves the deadlines, too
+	return context.Cause(ctx) // checked last: cancellation sets deadlines too, which this may have overwritten
 }

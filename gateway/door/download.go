@@ -12,9 +12,9 @@ import (
 	"dfs/client"
 )
 
-// Read gives n bytes of a file from off on to each, in order, as a transfer of the request that w
-// answers. It cuts them only at multiples of 32 KiB in the file, and each must not keep them.
-// ErrOverloaded: the transfer has got no place.
+// Read passes n bytes of a file, starting at off, to each in order. It runs as a transfer of the
+// request that w answers. It splits the bytes only at multiples of 32 KiB in the file, and each
+// must not retain them. It returns ErrOverloaded if the transfer gets no slot.
 func (v *Principal) Read(ctx context.Context, w http.ResponseWriter, f *client.File, off, n int64, each func([]byte) error) error {
 	l, err := v.Scheduler.enter(ctx, v.User.UID, n)
 	if err != nil {
@@ -28,7 +28,7 @@ func (v *Principal) Read(ctx context.Context, w http.ResponseWriter, f *client.F
 	return d.run(ctx, each)
 }
 
-// readPiece fills p. The first piece decides what the answer is, and so has little time.
+// readPiece fills p. The first piece determines the response's status, so it has a short timeout.
 func readPiece(ctx context.Context, f *client.File, p []byte, off int64, first bool) error {
 	if first {
 		var cancel context.CancelFunc
@@ -45,14 +45,14 @@ func readPiece(ctx context.Context, f *client.File, p []byte, off int64, first b
 	return err
 }
 
-// download is the state of one Read. While the client is being served, it belongs to the timer that
-// notices an idle connection.
+// download is the state of one Read. While a write to the HTTP client is in progress, the idle
+// timer owns the state.
 type download struct {
 	*transfer
 	read    func(ctx context.Context, p []byte, off int64) error
 	proceed func(context.Context) error
 
-	off, end int64      // in the file: the bytes that the client has yet to get
+	off, end int64      // file offsets of the bytes still to be sent
 	ahead    []*fetched // consecutive pieces, of which the first contains off
 	fetches  sync.WaitGroup
 	relay    []byte
@@ -101,7 +101,7 @@ func (d *download) run(ctx context.Context, each func([]byte) error) error {
 	return nil
 }
 
-// next returns the bytes that the client gets next.
+// next returns the next bytes to send.
 func (d *download) next(ctx context.Context) ([]byte, error) {
 	if len(d.ahead) == 0 {
 		if err := d.ensureSlot(ctx); err != nil {

@@ -10,13 +10,13 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Modes are the permission bits of something new, with and without the umask.
+// Modes are the permission bits of a new file or directory, with and without the umask.
 type Modes struct{ Masked, Unmasked fs.FileMode }
 
-// DefaultModes returns what the usual umask makes of some bits.
+// DefaultModes applies the usual umask, 022, to the given bits.
 func DefaultModes(all fs.FileMode) Modes { return Modes{all &^ 0o022, all} }
 
-// In returns the bits that count in a directory: a default ACL takes the place of the umask.
+// In returns the bits that apply in a directory. A default ACL takes the place of the umask.
 func (m Modes) In(dir *client.FileInfo) fs.FileMode {
 	if dir.Attr.DefaultACL != "" {
 		return m.Unmasked
@@ -24,15 +24,16 @@ func (m Modes) In(dir *client.FileInfo) fs.FileMode {
 	return m.Masked
 }
 
-// Draft is a file that gets its name when it is whole and on stable storage. A door fills in the
-// fields, and calls InTheWay, Begin, Visit.Receive and Publish. One goroutine uses it at a time.
+// Draft is a new file that gets its name only when it is complete and durable. A front end sets the
+// fields and then calls Existing, Begin, Principal.Receive and Publish. It is not safe for
+// concurrent use.
 type Draft struct {
 	FS     *client.Client
 	Path   string
 	Modes  Modes
 	Layout client.CreateOptions
-	// Replace lets it take the place of a file, and KeepRights gives it the group, bits and ACL of
-	// that one.
+	// Replace lets the draft replace an existing file. KeepPermissions gives it that file's group,
+	// mode and ACL.
 	Replace, KeepPermissions bool
 	// If must hold at the moment when the file gets its name.
 	If Conditions
@@ -42,7 +43,7 @@ type Draft struct {
 	file    *client.File
 }
 
-// inDir returns a context under which Path lies in the directory of Begin.
+// inDir returns a context in which Path resolves in the directory that was passed to Begin.
 func (d *Draft) inDir(ctx context.Context) context.Context {
 	if d.dir == nil {
 		return ctx
@@ -50,9 +51,9 @@ func (d *Draft) inDir(ctx context.Context) context.Context {
 	return client.Below(ctx, d.dirPath, d.dir.Dir())
 }
 
-// Existing returns the file that has the name and is to be replaced; nil: there is none. ErrIsDir:
-// a directory has it. ErrExist: a file has it, and is to stay. It also evaluates If, so that the
-// door can refuse a request before it reads the body.
+// Existing returns the file that the draft will replace, or nil if there is none. It returns
+// ErrIsDir if Path is a directory, and ErrExist if a file exists and Replace is false. It also
+// evaluates If, so that the front end can refuse a request before it reads the body.
 func (d *Draft) Existing(ctx context.Context) (*client.FileInfo, error) {
 	old, err := d.FS.Peek(d.inDir(ctx), d.Path, true)
 	if err != nil && !errors.Is(err, client.ErrNotExist) {
@@ -76,8 +77,9 @@ func (d *Draft) mayReplace(old *client.FileInfo) error {
 	return nil
 }
 
-// Begin makes the file, without a name; the caller closes it. dir describes the directory of Path.
-// The file inherits from that one, and so goes into no other, whatever the path leads to later.
+// Begin creates the file without a name; the caller closes it. dir describes the parent of Path.
+// The file inherits attributes from dir, so it is published only there, even if the path later
+// resolves to another directory.
 func (d *Draft) Begin(ctx context.Context, dir *client.FileInfo) (_ *client.File, err error) {
 	if d.dirPath, _, err = dfs.SplitDirBase(d.Path); err != nil {
 		return nil, err
@@ -87,8 +89,9 @@ func (d *Draft) Begin(ctx context.Context, dir *client.FileInfo) (_ *client.File
 	return d.file, err
 }
 
-// Publish gives the file its name. Errors are those of InTheWay, Conditions.Commit and
-// Client.Commit. ctx is not of Quick: what has come so far is worth more patience.
+// Publish gives the file its name. It returns the errors of Existing, Conditions.Commit and
+// Client.Commit. ctx should not come from WithMasterTimeout: a finished upload is worth a longer
+// wait.
 func (d *Draft) Publish(ctx context.Context) error {
 	if d.If.Any() {
 		return d.If.Commit(d.inDir(ctx), d.FS, d.Path, func(b *client.Batch, old *client.FileInfo) error {
@@ -116,7 +119,7 @@ func (d *Draft) Publish(ctx context.Context) error {
 	return err
 }
 
-// copyPermissions gives the file the group, bits and ACL of the one that it replaces, if there is one.
+// copyPermissions gives the file the group, mode and ACL of the file that it replaces, if any.
 func (d *Draft) copyPermissions(ctx context.Context, old *client.FileInfo) error {
 	if old == nil || old.Mode()&fs.ModeSymlink != 0 {
 		return nil
@@ -130,8 +133,9 @@ func (d *Draft) copyPermissions(ctx context.Context, old *client.FileInfo) error
 	return d.file.SetACL(ctx, entries)
 }
 
-// restrictForNewGroup narrows an ACL for a file that changes its group. Anybody may be in the new one,
-// and those of the old one become others: both get what all groups and the others have had.
+// restrictForNewGroup narrows the ACL of a file whose group changes. Any user may be in the new
+// group, and members of the old group become "other", so both entries get only the permissions that
+// all groups and "other" had in common.
 func restrictForNewGroup(entries []client.ACLEntry) {
 	least := client.ACLPerm(7)
 	for _, e := range entries {

@@ -8,9 +8,9 @@ import (
 	"dfs/client"
 )
 
-// The errors for which HTTP itself has a status code. Each door reports them in its own format.
+// These errors have their own HTTP status codes. Each front end reports them in its own format.
 var (
-	// ErrHeader is a header that is malformed, or that the operation cannot obey.
+	// ErrHeader is a header that is malformed, or that the operation does not support.
 	ErrHeader = errors.New("invalid header")
 	// ErrEncoding is a body with a Content-Encoding.
 	ErrEncoding = errors.New("the gateway does not decode a Content-Encoding: send the file's own bytes")
@@ -22,7 +22,8 @@ var (
 	ErrUndecidable = errors.New("the precondition cannot be evaluated")
 	// ErrRange is a Range header that the gateway cannot satisfy.
 	ErrRange = errors.New("range not satisfiable")
-	// ErrOverloaded is a request that has waited too long for its turn.
+	// ErrOverloaded is a request that has waited too long for a transfer slot, or lost too many
+	// races.
 	ErrOverloaded = errors.New("the gateway is overloaded")
 )
 
@@ -45,6 +46,7 @@ func Status(err error) int {
 	return 0
 }
 
-// KeyEnded reports whether the gateway has cancelled a request's context because its key has ended.
-// Any error of the request, such as a timeout of its connection, is then only a consequence.
+// KeyEnded reports whether the gateway has cancelled a request's context because its key was
+// revoked or has expired. Any error of the request, such as a connection timeout, is then only a
+// consequence.
 func KeyEnded(ctx context.Context) bool { return errors.Is(context.Cause(ctx), client.ErrNoAccess) }

@@ -1,6 +1,12 @@
-// Package door has what the doors of a gateway have in common: who makes a request, and how bytes
-// go between HTTP and files. Package gateway finds out who it is; a door asks the cluster as that
-// user, and has no rights of its own.
+// Package door holds what the gateway's front ends share: the principal of a request, HTTP ranges,
+// preconditions and digests, and transfers between HTTP bodies and files. It is part of the
+// gateway's implementation and may change.
+//
+// Package gateway authenticates the principal. A front end calls the cluster as that user and has
+// no privileges of its own. A Scheduler bounds the memory of all transfers. A download reads ahead
+// with one goroutine per piece, and each transfer has a timer that detects an idle connection.
+//
+// Lock order: upload.mu, then Scheduler.mu.
 package door
 
 import (
@@ -15,64 +21,65 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Principal is a request whose user is known.
+// Principal is the authenticated user and key of one request.
 type Principal struct {
-	// FS asks as the user, within the limits of the key. A door passes nothing that it has opened
-	// or learnt by it on to a visit with another Scope.
+	// FS calls the cluster as the user, within the limits of the key. A front end must not share
+	// anything that it has opened or learned through FS with a principal of another Scope.
 	FS   *client.Client
 	User client.Caller
-	// Scope is the same for visits that may see the same.
+	// Scope is equal for principals with the same access.
 	Scope string
-	// Key is the id of the key or sign-in that was shown; "" where the cluster has no certificates
-	// and the user's word counts.
+	// Key is the id of the key or sign-in that the request presented. It is empty if the cluster
+	// has no certificates and the gateway trusts the claimed user.
 	Key      string
-	Path     string // the user gets at this directory and what is below it; "/": no limit
+	Path     string // the subtree to which the user is confined; "/" means no limit
 	ReadOnly bool
-	// Unconfirmed marks a browser whose sign-in was valid when a master last answered. FS is nil:
-	// it may see only what the gateway already knows about the cluster.
+	// Unconfirmed marks a browser whose sign-in was valid when a master last answered. FS is nil,
+	// and the browser may see only what the gateway already knows about the cluster.
 	Unconfirmed bool
-	// Base is the gateway's address as the user has it, which may be a proxy's: scheme, host, and a
-	// path without a slash at its end.
+	// Base is the gateway's address as the user sees it, which may be a proxy's: scheme, host, and
+	// a path without a trailing slash.
 	Base url.URL
-	// Tokens is nil unless a program has shown a key of one user, or a token of that.
+	// Tokens is nil unless a program has presented a single-user key, or a token of such a key.
 	Tokens Tokens
-	// Scheduler carry the bytes of files.
+	// Scheduler admits the request's transfers.
 	Scheduler *Scheduler
-	// Confirmed, unless nil, waits while it is too long ago that a master has said that the key
-	// counts. Transfers pause then.
+	// Confirmed, if not nil, blocks while the master's last confirmation of the key is too old.
+	// Transfers pause during that time.
 	Confirmed func(context.Context) error
 }
 
-// Tokens are proofs that stand for the key of a visit, and end.
+// Tokens manages expiring tokens that stand for a principal's key.
 type Tokens interface {
-	// New returns a token that may stand in an address.
+	// New returns a token that may be used in a URL.
 	New(ctx context.Context) (token string, ends time.Time, err error)
-	// Ends returns when a token of the same user ends. ErrPermission: it is not good.
+	// Ends returns when a token of the same user expires, or ErrPermission if it is invalid.
 	Ends(ctx context.Context, token string) (time.Time, error)
-	// Cancel ends a token of the same user. ErrPermission: it is not good.
+	// Cancel revokes a token of the same user. It returns ErrPermission if the token is invalid.
 	Cancel(ctx context.Context, token string) error
 }
 
-// Handler serves requests whose user is known. The request's context ends when the key does.
+// Handler is a front end. It serves authenticated requests. The gateway cancels a request's context
+// when its key is revoked or expires.
 type Handler interface {
 	Serve(w http.ResponseWriter, r *http.Request, v *Principal)
-	// Refuse answers a request that does not get in, in the door's own form. status is 400 for a
-	// malformed request, 401 for no proof or a bad one, 403 for what may not come from there, 503
-	// while the masters are away.
+	// Refuse answers a rejected request in the front end's own format. status is 400 for a
+	// malformed request, 401 for a missing or invalid proof, 403 for a forbidden origin, and 503
+	// while the masters are unavailable.
 	Refuse(w http.ResponseWriter, r *http.Request, status int, why string)
 }
 
-// masterTimeout is for how long a door waits for masters before it says that they are away.
+// masterTimeout is how long a front end waits for the masters before it reports them unavailable.
 const masterTimeout = 8 * time.Second
 
-// WithMasterTimeout returns the context for questions to the master. Transfers have the request's own, and
-// outlast a change of masters.
+// WithMasterTimeout returns the context for metadata calls. Transfers use the request's own context
+// instead, so that they survive a change of leader.
 func WithMasterTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, masterTimeout)
 }
 
-// IsUnavailable reports whether an error says that the cluster did not answer, so that a later try may work.
-// A call whose time is up fails with what it was waiting out.
+// IsUnavailable reports whether an error means that the cluster did not answer, so that a retry may
+// succeed. A call that times out returns the transient error on which it was retrying.
 func IsUnavailable(err error) bool {
 	return slices.ContainsFunc([]error{
 		context.DeadlineExceeded, client.ErrUnavailable, client.ErrSafeMode, dfserr.ErrNotLeader, dfserr.ErrBusy, dfserr.ErrLeaseHeld, dfserr.ErrNamesHeld,

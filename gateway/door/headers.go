@@ -6,23 +6,23 @@ import (
 	"strings"
 )
 
-// Features is a set of the kinds of headers that an operation obeys.
+// Features is the set of the kinds of headers that an operation supports.
 type Features uint
 
-// The kinds of headers. No operation obeys Content-Range or Content-Encoding in a request.
+// The kinds of headers. No operation supports Content-Range or Content-Encoding in a request.
 const (
 	Preconditions Features = 1 << iota
 	Ranges
 	Digests
 
-	// FileReads is what Visit.ServeFile obeys.
+	// FileReads is what Principal.ServeFile supports.
 	FileReads = Preconditions | Ranges
 )
 
 // Headers holds the headers of a request that change its meaning.
 type Headers struct {
 	Conditions Conditions
-	// Given has the names of those that the request contains.
+	// Given lists the names of the headers that the request contains.
 	Given []string
 
 	byteRange, ifRange string
@@ -30,8 +30,8 @@ type Headers struct {
 }
 
 // ParseHeaders reads the headers that change the meaning of a request. Every route calls it with
-// the features that it obeys, so that no route ignores such a header. It returns ErrHeader for one
-// that is malformed or not among the features, and ErrEncoding for an encoded body.
+// the features that it supports, so that no route ignores such a header. It returns ErrHeader for a
+// malformed or unsupported header, and ErrEncoding for an encoded body.
 func ParseHeaders(r *http.Request, supported Features) (h Headers, err error) {
 	if coding := joined(r.Header, "Content-Encoding"); coding != "" && !strings.EqualFold(coding, "identity") {
 		return h, ErrEncoding

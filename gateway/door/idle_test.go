@@ -32,14 +32,15 @@ func wantCounts(t *testing.T, scheduler *Scheduler, want TransferCounts) {
 	}
 }
 
-// fewSlots returns lanes in which a user's streams have the smallest possible number of places.
+// fewSlots returns a scheduler in which a user's streams have the smallest possible number of
+// slots.
 func fewSlots() *Scheduler {
 	scheduler := NewScheduler()
 	scheduler.streams.userSlots = guaranteedSlots
 	return scheduler
 }
 
-// occupy takes n places for streams of user 1 that never become idle.
+// occupy takes n slots for streams of user 1 that never become idle.
 func occupy(t *testing.T, scheduler *Scheduler, n int) (leave func()) {
 	t.Helper()
 	var all []*transfer
@@ -62,7 +63,7 @@ func TestWaitingIsBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		scheduler, began := NewScheduler(), time.Now()
 		leave := occupy(t, scheduler, userStreamSlots)
-		for range maxPiecesPerUser { // The streams also have all of the user's turns at the cluster.
+		for range maxPiecesPerUser { // The streams also use up the user's concurrent I/Os.
 			scheduler.streams.users[1].inFlight <- struct{}{}
 		}
 		var waiters sync.WaitGroup
@@ -142,7 +143,7 @@ func TestIdleDownload(t *testing.T) {
 		got := make([]byte, 100_000)
 		_, _ = io.ReadFull(from, got) // The comparison below notices an error.
 		wantCounts(t, scheduler, TransferCounts{Active: 1})
-		leave := occupy(t, scheduler, guaranteedSlots) // The last of them gets the place of the download.
+		leave := occupy(t, scheduler, guaranteedSlots) // The last of them gets the download's slot.
 		if wantCounts(t, scheduler, TransferCounts{Active: guaranteedSlots, Idle: 1}); d.ahead != nil {
 			t.Errorf("the idle download keeps %d pieces", len(d.ahead))
 		}
@@ -174,8 +175,8 @@ func TestSlowDownloadIsNotPipelined(t *testing.T) {
 	})
 }
 
-// A stream that resumes takes turns with those that never pause, and gives up if none ends its
-// turn.
+// A stream that resumes alternates with streams that never pause, and gives up if none of them
+// yields its slot.
 func TestResumingIsRoundRobin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		scheduler := fewSlots()
@@ -240,7 +241,7 @@ func TestIdleUpload(t *testing.T) {
 		for _, upTo := range []int{0, 100, pieceBytes, 2*pieceBytes + 70001, len(body)} {
 			_, _ = to.Write(body[sent:upTo]) // The comparison below notices an error.
 			sent = upTo
-			leave := occupy(t, scheduler, guaranteedSlots) // The last of them gets the place of the upload.
+			leave := occupy(t, scheduler, guaranteedSlots) // The last of them gets the upload's slot.
 			wantCounts(t, scheduler, TransferCounts{Active: guaranteedSlots, Idle: 1})
 			if !file.has(body[:sent]) || !direct && u.buf != nil {
 				t.Errorf("idle after %d bytes: they are not stored, or the upload keeps its piece", sent)

@@ -11,8 +11,8 @@ import (
 // drops each parameter that contains a semicolon, which is legal in a file name.
 func EscapeSemicolons(query string) string { return strings.ReplaceAll(query, ";", "%3B") }
 
-// ParseQuery returns the parameters of a program's request by their names in lower case, without
-// empty values. Authentication and the doors share it, so they cannot read a request differently.
+// ParseQuery returns the parameters of a program's request by lower-case name, without empty
+// values. Authentication and the front ends share it, so they cannot read a request differently.
 func ParseQuery(query string) (url.Values, error) {
 	given, err := url.ParseQuery(EscapeSemicolons(query))
 	params := make(url.Values, len(given))

@@ -10,65 +10,64 @@ import (
 	"dfs/internal/dfs"
 )
 
-// A transfer moves a file in pieces. It needs a place to hold a piece in memory, and gives up both
-// while its connection is idle. Only while its user has few places does it get a wide lane, with
-// many pieces under way. Each user has the same number of pieces at the cluster at a time, so that
-// many transfers get no more of it than one.
+// A transfer moves a file in pieces. It needs a slot to hold a piece in memory, and releases both
+// while its connection is idle. It may pipeline, with many pieces in flight, only while its user
+// holds few slots. Every user has the same limit on concurrent I/O to the cluster, so that many
+// transfers get no more bandwidth than one.
 const (
 	pieceBytes       = 512 * dfs.KiB
-	maxPiecesPerUser = 16   // at the cluster at a time, and under way in a wide lane
-	maxPipelined     = 12   // of a gateway
-	guaranteedSlots  = 4    // a user with no more places gets wide lanes, and never waits for a place
-	userStreamSlots  = 256  // places of a user's streams
-	totalStreamSlots = 512  // places of all streams
-	userSmallSlots   = 64   // places of a user's transfers of at most one piece
-	totalSmallSlots  = 128  // places of all such transfers
-	maxOpenPerUser   = 2048 // of a user in a class, with the idle and waiting ones; further ones are refused
+	maxPiecesPerUser = 16   // concurrent I/Os of a user, and the depth of a pipeline
+	maxPipelined     = 12   // pipelined transfers in a class
+	guaranteedSlots  = 4    // up to this many, a user may pipeline and never waits for a slot
+	userStreamSlots  = 256  // slots for one user's streams
+	totalStreamSlots = 512  // slots for all streams
+	userSmallSlots   = 64   // slots for one user's transfers of at most one piece
+	totalSmallSlots  = 128  // slots for all such transfers
+	maxOpenPerUser   = 2048 // in a class, including idle and waiting transfers; more are refused
 	maxPieceHold     = time.Second
 
-	// idleAfter is how long a connection may move nothing before its transfer loses its place.
+	// idleAfter is how long a connection may be silent before its transfer loses its slot.
 	idleAfter = 2 * time.Second
-	// resumeWait bounds the wait for a place in mid-transfer, when giving up would lose work. A new
-	// transfer waits as long as a question to the master does.
+	// resumeWait bounds the wait for a slot in mid-transfer, when giving up would lose work. A new
+	// transfer waits for masterTimeout.
 	resumeWait = 5 * time.Minute
 
 	// A call that is blocked on a connection keeps its buffer, and cannot be interrupted without
-	// breaking TLS. So only directLanes transfers of a class hand their pieces to the connection.
-	// The others copy through a buffer of relayBytes, which is all that they hold while they are
-	// idle.
+	// breaking TLS. So only maxDirect transfers of a class hand their pieces to the connection. The
+	// others copy through a buffer of relayBytes, which is all that they hold while they are idle.
 	maxDirect  = 32
 	relayBytes = 32 * dfs.KiB
 )
 
 type piece = [pieceBytes]byte
 
-// Scheduler move the bytes of all transfers of a gateway within a bounded amount of memory, of which
-// each user gets a share. They are safe for concurrent use.
+// Scheduler admits the transfers of a gateway within a bounded amount of memory, and gives each
+// user a fair share. It is safe for concurrent use.
 type Scheduler struct {
 	pieces sync.Pool
 
 	mu sync.Mutex
 	// Transfers of at most one piece share no limit with streams, and so never queue behind them.
 	small, streams class         // guarded by mu
-	changed        chan struct{} // guarded by mu: closed when a transfer gets or gives up a place, or ends
+	changed        chan struct{} // guarded by mu: closed when a transfer gets or releases a slot, or ends
 }
 
-// class is the transfers that compete for one set of places. No waiting transfer fits into a free
-// place: each change ends with dispatchLocked.
+// class is a group of transfers that compete for the same slots. Every change ends with
+// dispatchLocked, so no transfer waits while there is a slot that it may take.
 type class struct {
 	userSlots, totalSlots          int // limits
 	users                          map[uint32]*share
 	open, slots, pipelined, direct int
-	resuming, arriving             []*transfer // wait for a place, which they get in this order
+	resuming, arriving             []*transfer // queues for a slot; resuming has priority
 }
 
-// share is what one user has in a class.
+// share is one user's usage in a class.
 type share struct {
-	open, slots int           // guarded by Lanes.mu
-	inFlight    chan struct{} // an element for each piece
+	open, slots int           // guarded by Scheduler.mu
+	inFlight    chan struct{} // semaphore for I/O to the cluster
 }
 
-// NewScheduler returns the lanes of a gateway.
+// NewScheduler returns a Scheduler with the default limits.
 func NewScheduler() *Scheduler {
 	return &Scheduler{
 		pieces:  sync.Pool{New: func() any { return new(piece) }},
@@ -78,7 +77,8 @@ func NewScheduler() *Scheduler {
 	}
 }
 
-// transfer is one transfer's claim on the Lanes. Its methods but atCluster are called one at a time.
+// transfer is the Scheduler's state for one download or upload. Only doIO may be called
+// concurrently.
 type transfer struct {
 	*Scheduler
 	uid   uint32
@@ -86,16 +86,16 @@ type transfer struct {
 	share *share
 
 	isDirect bool
-	// serialFor is for how many more pieces it gets no wide lane, because it was idle. A slow
-	// reader would otherwise have a full read-ahead fetched and dropped again and again.
+	// serialFor counts the pieces for which the transfer may not pipeline because it was idle.
+	// Otherwise a slow reader would repeatedly cause a full read-ahead that is then dropped.
 	serialFor int
 
 	hasSlot, isPipelined bool          // guarded by mu
-	granted              chan struct{} // guarded by mu: closed when it gets the place that it waits for
+	granted              chan struct{} // guarded by mu: closed when the transfer gets its slot
 }
 
-// enter waits for a place for a new transfer of size bytes; -1: the size is unknown. It returns
-// ErrOverloaded if none becomes free in time.
+// enter waits for a slot for a new transfer of size bytes, or -1 if the size is unknown. It returns
+// ErrOverloaded if no slot becomes free in time.
 func (l *Scheduler) enter(ctx context.Context, uid uint32, size int64) (*transfer, error) {
 	c := &l.streams
 	if 0 <= size && size <= pieceBytes {
@@ -123,8 +123,8 @@ func (l *Scheduler) enter(ctx context.Context, uid uint32, size int64) (*transfe
 	return t, nil
 }
 
-// ensureSlot returns when the transfer has a place for its next piece. If other transfers wait to
-// resume, it queues behind them, so that all transfers that have begun make progress.
+// ensureSlot waits until the transfer has a slot for its next piece. If other transfers are waiting
+// to resume, it queues behind them, so that all started transfers make progress.
 func (l *transfer) ensureSlot(ctx context.Context) error {
 	l.serialFor = max(0, l.serialFor-1)
 	l.mu.Lock()
@@ -142,7 +142,7 @@ func (l *transfer) queueLocked(queue *[]*transfer) {
 	l.dispatchLocked()
 }
 
-// await returns when the transfer has a place. After an error it has left the queue.
+// await waits until the transfer has a slot. After an error the transfer is no longer queued.
 func (l *transfer) await(ctx context.Context, queue *[]*transfer, limit time.Duration) error {
 	select {
 	case <-l.granted:
@@ -170,7 +170,7 @@ func (l *transfer) await(ctx context.Context, queue *[]*transfer, limit time.Dur
 		ErrOverloaded, limit, l.class.slots, l.share.slots, l.uid)
 }
 
-// dispatchLocked gives the free places of the class to the transfers that wait for them.
+// dispatchLocked grants the free slots of the class to waiting transfers.
 func (l *transfer) dispatchLocked() {
 	c := l.class
 	for _, queue := range []*[]*transfer{&c.resuming, &c.arriving} {
@@ -197,7 +197,7 @@ func (l *transfer) releaseLocked() {
 	}
 }
 
-// idle gives up the place until the next keepPlace. The caller has dropped its pieces.
+// idle releases the slot until the next ensureSlot. The caller must have dropped its pieces.
 func (l *transfer) idle() {
 	l.serialFor = maxPiecesPerUser
 	l.mu.Lock()
@@ -223,9 +223,9 @@ func (l *transfer) leave() {
 
 // TransferCounts counts the transfers of a gateway by their state.
 type TransferCounts struct {
-	Active  int // have a place
-	Idle    int // have given up their place, because their connection moves nothing
-	Waiting int // for a place
+	Active  int // hold a slot
+	Idle    int // have released their slot because their connection is silent
+	Waiting int // are queued for a slot
 }
 
 // Counts returns the numbers of transfers.
@@ -237,15 +237,16 @@ func (l *Scheduler) Counts() TransferCounts {
 	return TransferCounts{Active: active, Waiting: waiting, Idle: l.small.open + l.streams.open - active - waiting}
 }
 
-// Transfers returns how many have begun and not ended, and a channel that is closed when that may
-// have changed.
+// Transfers returns the number of transfers in progress, and a channel that is closed when that
+// number may have changed.
 func (l *Scheduler) Transfers() (n int, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.small.open - len(l.small.arriving) + l.streams.open - len(l.streams.arriving), l.changed
 }
 
-// tryPipeline reports whether the transfer may have many pieces under way now.
+// tryPipeline reevaluates whether the transfer may have many pieces in flight, and reports the
+// result.
 func (l *transfer) tryPipeline() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -263,9 +264,9 @@ func (l *transfer) setPipelinedLocked(pipelined bool) {
 	l.isPipelined = pipelined
 }
 
-// doIO runs a call that moves a piece from or to the cluster, when it is the user's turn. A
-// transfer that waits for its own user's slow line takes no turn away from the others, and one that
-// waits for chunkservers that are away does not for long.
+// doIO runs a call that reads or writes one piece in the cluster, within the user's limit on
+// concurrent I/O. A transfer that waits for its user's slow connection does not count against the
+// limit. One that waits for unavailable chunkservers counts for at most maxPieceHold.
 func (l *transfer) doIO(ctx context.Context, move func() error) error {
 	select {
 	case l.share.inFlight <- struct{}{}:

@@ -10,8 +10,8 @@ import (
 	"dfs/internal/bubble"
 )
 
-// TestSchedulerFairness: users with all the transfers that they can have leave room, a wide lane and turns at
-// the cluster to the next one.
+// TestSchedulerFairness checks that users at their limits still leave a slot, a pipeline and I/O
+// capacity to the next user.
 func TestSchedulerFairness(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		scheduler := NewScheduler()

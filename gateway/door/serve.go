@@ -22,7 +22,7 @@ type Content struct {
 	Disposition string
 }
 
-// Describe returns the whole of an open file as Content, and its attributes.
+// Describe returns a whole open file as Content, and its attributes.
 func (v *Principal) Describe(ctx context.Context, f *client.File) (Content, *client.Attr, error) {
 	a, otherWriters, err := v.FS.Inodes().GetAttrShared(ctx, f.Inode())
 	c := Content{File: f, Size: a.Size, Validators: ValidatorsOf(&a), Disposition: "attachment"}
@@ -30,9 +30,10 @@ func (v *Principal) Describe(ctx context.Context, f *client.File) (Content, *cli
 	return c, &a, err
 }
 
-// ServeFile answers a GET or HEAD with content, and obeys the FileReads in h. After an error
-// nothing has been sent, and the caller answers. A read that fails later cuts the connection, by a
-// panic with http.ErrAbortHandler, so that the client cannot take a part for the whole.
+// ServeFile answers a GET or HEAD with content, honouring the FileReads headers in h. If it returns
+// an error, it has sent nothing and the caller must answer. If a read fails later, it aborts the
+// connection by a panic with http.ErrAbortHandler, so that the client cannot mistake a partial body
+// for a complete one.
 func (v *Principal) ServeFile(w http.ResponseWriter, r *http.Request, h Headers, c Content) error {
 	current, err := h.Conditions.evaluate(&c.Validators)
 	if err != nil {
@@ -98,15 +99,16 @@ func (v *Validators) header() http.Header {
 	return h
 }
 
-// parseRange returns the bytes that a Range header selects (RFC 9110 §14.1.2). HTTP allows a server
-// to ignore a range that it does not support, but a client may then take the whole for the part.
+// parseRange returns the bytes that a Range header selects (RFC 9110 §14.1.2). It refuses ranges
+// that it does not support. HTTP would allow ignoring them, but a client might then mistake the
+// whole file for the range.
 func parseRange(header string, size int64) (off, n int64, _ error) {
 	spec, inBytes := strings.CutPrefix(strings.ToLower(header), "bytes=")
 	from, to, dash := strings.Cut(strings.TrimSpace(spec), "-")
 	if !inBytes || !dash || from+to == "" || strings.Trim(from+to, "0123456789") != "" {
 		return 0, 0, fmt.Errorf("%w: Range must be a single range of bytes, such as bytes=0-99", ErrRange)
 	}
-	first, _ := strconv.ParseInt(from, 10, 64) // A number that is too large becomes the largest.
+	first, _ := strconv.ParseInt(from, 10, 64) // ParseInt saturates on overflow.
 	last, _ := strconv.ParseInt(to, 10, 64)
 	switch {
 	case from == "" && last > 0:

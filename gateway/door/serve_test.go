@@ -14,7 +14,10 @@ func TestParseRange(t *testing.T) {
 			t.Errorf("%q: %d bytes from %d, %v, want %v", header, n, off, err, want)
 		}
 	}
-	for _, header := range []string{"bytes=10-", "bytes=99999999999999999999-", "bytes=-0", "bytes=4-2", "bytes=0-1,3-4", "bytes=-", "bytes=1--2", "lines=1-2"} {
+	for _, header := range []string{
+		"bytes=10-", "bytes=99999999999999999999-", "bytes=-0", "bytes=4-2",
+		"bytes=0-1,3-4", "bytes=-", "bytes=1--2", "lines=1-2",
+	} {
 		if off, n, err := parseRange(header, 10); !errors.Is(err, ErrRange) {
 			t.Errorf("%q: %d bytes from %d, %v", header, n, off, err)
 		}

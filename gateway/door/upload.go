@@ -12,14 +12,14 @@ import (
 	"dfs/client"
 )
 
-// ErrBody is a body that is shorter than announced, or has stopped.
+// ErrBody is a request body that is shorter than announced, or has stalled.
 var ErrBody = errors.New("the request's body has not arrived whole")
 
-// Receive writes a request's body, or a part of it, to a file: at its position, or at its end if it
-// was opened with O_APPEND. It neither syncs nor closes, and leaves the position where it is. What
-// has arrived is written within a second or two, however slow the rest is. An error of the body
-// is ErrDigest or wraps ErrBody; the file has what came before it. ErrOverloaded: the transfer has
-// got no place.
+// Receive writes a request's body, or a part of it, to a file: at the file's position, or at its
+// end if it was opened with O_APPEND. It does not sync or close the file, and leaves its position
+// unchanged. Received bytes are written within a second or two, however slowly the rest arrives. An
+// error in the body is ErrDigest or wraps ErrBody; the file then holds the bytes before it. Receive
+// returns ErrOverloaded if the transfer gets no slot.
 func (v *Principal) Receive(w http.ResponseWriter, r *http.Request, f *client.File, body io.Reader) (n int64, _ error) {
 	ctx := r.Context()
 	l, err := v.Scheduler.enter(ctx, v.User.UID, r.ContentLength)
@@ -27,18 +27,19 @@ func (v *Principal) Receive(w http.ResponseWriter, r *http.Request, f *client.Fi
 		return 0, err
 	}
 	defer l.leave()
-	defer func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(stallTimeout)) }() // for the answer
-	// A write that was given up could land later, behind those of the file's next writer.
+	defer func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(stallTimeout)) }() // for the response
+	// Writes are never cancelled: an abandoned write could be applied after those of the file's
+	// next writer.
 	detached := context.WithoutCancel(ctx)
 	u := &upload{transfer: l, detached: detached, out: f.WithContext(detached).Buffered()}
 	return u.run(ctx, body, func() error { return v.continueTransfer(ctx, w, true) })
 }
 
-// flushDelay is for how long an upload's piece may stay short before what it has is written. An upload
-// that gets nothing for a whole further lull is idle.
+// flushDelay is how long a partial piece may wait before it is written. An upload that receives
+// nothing for another flushDelay is idle.
 const flushDelay = idleAfter / 2
 
-// upload is the piece that Receive fills. Its timer writes the part that has arrived while a read
+// upload is the state of one Receive. Its timer writes the received part of a piece while a read
 // waits for the rest.
 type upload struct {
 	*transfer // guarded by mu
@@ -50,10 +51,10 @@ type upload struct {
 	relay []byte
 
 	mu           sync.Mutex
-	flushTimer   *time.Timer // guarded by mu; nil: the upload is over
+	flushTimer   *time.Timer // guarded by mu; nil after the upload has ended
 	flushAt      time.Time   // guarded by mu
-	buf          *piece      // guarded by mu; nil: it has none
-	sent, filled int         // guarded by mu: bytes of buf
+	buf          *piece      // guarded by mu; may be nil
+	sent, filled int         // guarded by mu: offsets in buf
 	isIdle       bool        // guarded by mu
 	err          error       // guarded by mu
 }
@@ -105,8 +106,8 @@ func (u *upload) restLocked() []byte {
 	return u.buf[u.filled:]
 }
 
-// arrived takes the bytes that were read into target. After the last ones, or an error, the upload
-// is over.
+// arrived accepts the bytes that were read into the buffer from target. The upload ends after the
+// last bytes or an error.
 func (u *upload) arrived(ctx context.Context, p []byte, relayed, last bool) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -150,7 +151,8 @@ func (u *upload) resetTimerLocked() {
 func (u *upload) timedFlush() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	// The timer may have fired during a slow write to the cluster, which is no lull of the client.
+	// The timer may have fired during a slow write to the cluster, which does not mean that the
+	// client has paused.
 	if u.flushTimer == nil || time.Now().Before(u.flushAt) {
 		return
 	}
@@ -159,14 +161,14 @@ func (u *upload) timedFlush() {
 		u.resetTimerLocked()
 		return
 	}
-	if !u.isDirect { // Otherwise the blocked read has the piece.
+	if !u.isDirect { // Otherwise the blocked read still uses the piece.
 		u.dropPieceLocked()
 	}
 	u.isIdle = true
 	u.idle()
 }
 
-// sendLocked writes what has arrived; with flush it waits until the replicas have it.
+// sendLocked writes the received bytes. With flush, it waits until the replicas have them.
 func (u *upload) sendLocked(flush bool) {
 	if u.err != nil {
 		return

@@ -12,7 +12,7 @@ import (
 	"dfs/internal/wording"
 )
 
-// activity is the page of what goes on.
+// activity is the data of the Activity page.
 type activity struct {
 	Jobs    []job
 	Copies  []copyRow
@@ -22,15 +22,15 @@ type activity struct {
 	Gateway *door.Load
 }
 
-// job is a reason for which replicas are being moved.
+// job is a repair, drain or rebalance that is moving replicas.
 type job struct {
-	ID         string // stays the same while it lasts
+	ID         string // stable for the life of the job
 	What, Left string
 	Ends       string
 	Step       health.Step
 }
 
-// copyRow is a replica that is being made.
+// copyRow is a replica that is being copied.
 type copyRow struct {
 	client.Copy
 	From, To crumb
@@ -60,7 +60,7 @@ func (q *request) activity(string) {
 	q.live("activity", s, q.frame("activity", "Activity", page))
 }
 
-// timeToCopy returns how long it takes to copy some bytes, or why that is not known.
+// timeToCopy estimates how long copying the given bytes will take, or says why that is unknown.
 func timeToCopy(r *client.ClusterReport, bytes int64) (d time.Duration, unknown string) {
 	d, copying := r.TimeToCopy(bytes)
 	switch {
@@ -74,8 +74,8 @@ func timeToCopy(r *client.ClusterReport, bytes int64) (d time.Duration, unknown 
 	return d, ""
 }
 
-// jobs lists what is being moved. The master repairs first, then drains, then evens out: each ends
-// when what comes before it is copied, too.
+// jobs lists the active jobs. The master repairs first, then drains, then rebalances, so the
+// estimate for each job includes the bytes of those before it.
 func jobs(r *client.ClusterReport) (all []job) {
 	m := r.Moves
 	ends := func(bytes int64) string {
@@ -106,7 +106,8 @@ func jobs(r *client.ClusterReport) (all []job) {
 	}
 	if b := r.Rebalance; b != nil && b.Running {
 		all = append(all, job{
-			"rebalance", "Evening out the chunkservers", count(b.Moved, "replica") + " moved, about " + number(b.Left) + " left, " + wording.Size(m.Rebalance) + " to copy",
+			"rebalance", "Evening out the chunkservers",
+			count(b.Moved, "replica") + " moved, about " + number(b.Left) + " left, " + wording.Size(m.Rebalance) + " to copy",
 			ends(m.Repair + m.Drain + m.Rebalance),
 			health.Step{Text: "To move no more:", Command: "dfs admin rebalance --cancel"},
 		})

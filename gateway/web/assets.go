@@ -14,20 +14,20 @@ import (
 //go:embed static
 var staticFiles embed.FS
 
-// assetTypes has the type of each kind of asset: what the machine's own table says may be anything.
+// assetTypes maps extensions to media types, because the machine's own MIME table is unreliable.
 var assetTypes = map[string]string{".css": "text/css; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".svg": "image/svg+xml"}
 
 // assets serves the style sheet, the script and the icons.
 type assets struct {
-	files map[string][]byte // by the path of their address
-	stamp string            // of them all; pages put it into the addresses
+	files map[string][]byte // by URL path
+	stamp string            // hash of all files; pages add it to the URLs
 }
 
 func newAssets() *assets {
 	a, sum := &assets{files: map[string][]byte{}}, sha256.New()
 	names, _ := fs.Glob(staticFiles, "static/*") // the pattern is well-formed
 	for _, name := range names {
-		a.files["/"+name], _ = staticFiles.ReadFile(name) // it is in the binary
+		a.files["/"+name], _ = staticFiles.ReadFile(name) // embedded, so it cannot fail
 		sum.Write(a.files["/"+name])
 	}
 	a.stamp = hex.EncodeToString(sum.Sum(nil)[:6])

@@ -22,7 +22,8 @@ const ok = http.StatusOK
 func TestHealthyCluster(t *testing.T) {
 	v := browseAs(t, monitored(busyCluster(100)), nil, 1000)
 	v.get("/").is(ok, "OK · Overview", "ann Sign out", "OK Everything is all right", "100 of 100 chunkservers, 0 chunks short, 70 % full",
-		"Masters at work 3 of 3", "31 minutes old", "100 TiB free of 333 TiB usable at 3 replicas", "Raw: 300 TiB free of 1 PiB", "grown by 120 GiB a day in the last 7 days", "full in 7 years",
+		"Masters at work 3 of 3", "31 minutes old", "100 TiB free of 333 TiB usable at 3 replicas",
+		"Raw: 300 TiB free of 1 PiB", "grown by 120 GiB a day in the last 7 days", "full in 7 years",
 		"1.7 GiB/s", "15 minutes ago", "8,120/s", "3.1 ms", "10.0.0.8:7410 live", "10.0.0.10:7410 live", "All 100 chunkservers").lacks("What to do next")
 	v.get("/?last=hour").is(ok, "60 minutes ago")
 	v.get("/servers").is(ok, "10.0.0.1:7400 leads node1", "10.0.0.2:7400 follows", "10.0.0.107:7410 live").lacks("rebalance")
@@ -34,7 +35,8 @@ func TestHealthyCluster(t *testing.T) {
 func TestTrouble(t *testing.T) {
 	m := busyCluster(5).inTrouble()
 	v := browseAs(t, monitored(m), nil, 1000)
-	page := v.get("/").is(ok, "Warning 1 chunkserver dead (10.0.0.12:7410); 1 chunkserver nearly full (10.0.0.10:7410); and 1 more", "All data can be read", "Complete again in about 6 minutes",
+	page := v.get("/").is(ok, "Warning 1 chunkserver dead (10.0.0.12:7410); 1 chunkserver nearly full (10.0.0.10:7410); and 1 more",
+		"All data can be read", "Complete again in about 6 minutes",
 		"systemctl restart dfs-chunkserver", "dfs admin forget 10.0.0.12:7410",
 		"10.0.0.12:7410 dead, silent for 12 minutes", "10.0.0.10:7410 nearly full 88 %", "10.0.0.11:7410 draining: 41,208 left", "10.0.0.8:7410 live")
 	servers := page.links("/servers/")
@@ -45,17 +47,19 @@ func TestTrouble(t *testing.T) {
 	v.get(masters[1]).is(ok, "follows", "dfs admin masters lead "+m.masters[1].ID)
 	v.get("/servers/99").is(http.StatusNotFound)
 	v.get("/servers/master/99").is(http.StatusNotFound)
-	v.get("/activity").is(ok, "1,204 chunks, 70.3 GiB to copy: done in about 6 minutes", "Draining 10.0.0.11:7410", "done in about 3 hours", "10.0.0.8:7410 10.0.0.9:7410 64 MiB")
+	v.get("/activity").is(ok, "1,204 chunks, 70.3 GiB to copy: done in about 6 minutes", "Draining 10.0.0.11:7410",
+		"done in about 3 hours", "10.0.0.8:7410 10.0.0.9:7410 64 MiB")
 
 	m.report.Missing, m.masters[2].Silent, m.masters[2].Name = 3, time.Minute, "<i>\u202e"
 	v.d.monitor.poll(t.Context())
-	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 3 more").lacks("All data can be read", "Complete again", "<i>", "\u202e")
+	page = v.get("/").is(ok, "Critical 3 chunks cannot be read; 1 chunkserver dead (10.0.0.12:7410); and 3 more").lacks("All data can be read",
+		"Complete again", "<i>", "\u202e")
 	for _, p := range health.Judge(&m.report, m.masters, time.Now()).Problems {
 		page.is(ok, "What to do next", wording.Capital(text(p.What)), p.Advice[0].Command)
 	}
 }
 
-// TestNoFalseReassurance: pages say nothing good that the report does not bear out.
+// TestNoFalseReassurance checks that the pages claim nothing good that the report does not support.
 func TestNoFalseReassurance(t *testing.T) {
 	m := busyCluster(5).inTrouble()
 	v := browseAs(t, monitored(m), nil, 1000)
@@ -76,14 +80,15 @@ func TestNoFalseReassurance(t *testing.T) {
 	get("/servers/master/"+m.masters[1].ID).is(ok, "dfs local status").lacks("journalctl")
 }
 
-// TestEarlierRelease: a master that has no figures, and a cluster without chunkservers.
+// TestEarlierRelease covers a master that reports no metrics, and a cluster without chunkservers.
 func TestEarlierRelease(t *testing.T) {
 	v := browseAs(t, monitored(&fakeMaster{}), nil, 1000)
 	v.get("/").is(ok, "Critical", "Data not known", "No chunkserver has joined yet")
 	v.get("/activity").is(ok)
 }
 
-// TestMonitor: browsers cost the master nothing, and wait for nothing while it is away.
+// TestMonitor checks that page views put no load on the master, and do not block while it is
+// unavailable.
 func TestMonitor(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := busyCluster(3)
@@ -113,7 +118,7 @@ func TestMonitor(t *testing.T) {
 		}
 
 		silence(true)
-		time.Sleep(9 * time.Second) // the question is still open
+		time.Sleep(9 * time.Second) // the poll is still outstanding
 		before := time.Now()
 		v.get("/").is(ok, "Unknown No master answers", "9 seconds old", "10.0.0.8:7410").lacks("All data can be read")
 		v.get("/servers").is(ok, "No master answers", "9 seconds old")
@@ -157,7 +162,8 @@ func TestSignIn(t *testing.T) {
 		httptest.NewRequest(http.MethodPost, "/upload/a", nil):           "/",
 		posted: "/servers",
 	} {
-		if page := refuse(r, http.StatusUnauthorized).is(http.StatusUnauthorized, "dfs web", "Key Secret"); !strings.Contains(page.Body.String(), `name="next" value="`+next+`"`) {
+		if page := refuse(r, http.StatusUnauthorized).is(http.StatusUnauthorized, "dfs web",
+			"Key Secret"); !strings.Contains(page.Body.String(), `name="next" value="`+next+`"`) {
 			t.Errorf("%s %s does not lead on to %s", r.Method, r.URL, next)
 		}
 	}
@@ -191,11 +197,14 @@ func TestAssets(t *testing.T) {
 	}
 }
 
-// BenchmarkPages makes pages about 100 chunkservers that were watched for an hour.
+// BenchmarkPages renders pages for 100 chunkservers with an hour of history.
 func BenchmarkPages(b *testing.B) {
 	d := monitored(busyCluster(100).inTrouble())
 	v := browseAs(b, d, nil, 1000)
-	for name, target := range map[string]string{"overview": "/", "hour": "/?last=hour", "servers": "/servers", "chunkserver": "/servers/" + client.ServerID(100).String()} {
+	for name, target := range map[string]string{
+		"overview": "/", "hour": "/?last=hour", "servers": "/servers",
+		"chunkserver": "/servers/" + client.ServerID(100).String(),
+	} {
 		b.Run(name, func(b *testing.B) {
 			d.monitor.poll(b.Context())
 			for b.Loop() {

@@ -8,7 +8,7 @@ import (
 	"dfs/gateway/door"
 )
 
-// download answers with the bytes of a file. No browser takes them for a page.
+// download sends the bytes of a file as an attachment, so that no browser renders them as a page.
 func (q *request) download(p string) {
 	headers, err := door.ParseHeaders(q.r, door.FileReads)
 	if err != nil {
@@ -36,8 +36,8 @@ func (q *request) download(p string) {
 	}
 }
 
-// attachment returns the Content-Disposition for a name (RFC 6266). What cannot be shown of it
-// becomes an underscore.
+// attachment returns the Content-Disposition for a name (RFC 6266). Unprintable characters become
+// underscores.
 func attachment(name string) string {
 	var shown strings.Builder
 	for _, p := range pieces(name) {

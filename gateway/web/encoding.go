@@ -22,12 +22,12 @@ type excerpt struct {
 // encoding is a character encoding.
 type encoding struct {
 	name string
-	// decode returns UTF-8, without the characters that the excerpt has only a part of. Bytes that
-	// are invalid in a UTF-8 file stay as they are.
+	// decode returns UTF-8, without partial characters at the excerpt's ends. Invalid bytes in a
+	// UTF-8 file stay as they are.
 	decode func(excerpt) string
 }
 
-// detectEncoding goes by the byte order mark, and guesses if there is none.
+// detectEncoding uses the byte order mark, and guesses if there is none.
 func detectEncoding(head, tail excerpt) encoding {
 	utf8Text := encoding{"UTF-8", decodeUTF8}
 	utf16LE, utf16BE := wideEncoding("UTF-16LE", 2, binary.LittleEndian), wideEncoding("UTF-16BE", 2, binary.BigEndian)
@@ -160,7 +160,7 @@ func (enc encoding) display(e excerpt) (all []piece) {
 	if isBinary(s) {
 		return nil
 	}
-	if e.offInFile == 0 && s != byteOrderMark { // a file that has nothing else shows it
+	if e.offInFile == 0 && s != byteOrderMark { // show the mark if it is the whole file
 		s = strings.TrimPrefix(s, byteOrderMark)
 	}
 	s = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(s)

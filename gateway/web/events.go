@@ -17,7 +17,7 @@ const (
 	// minSilence is how long a chunkserver must be silent to count as unreachable. A new leader
 	// reports every chunkserver as away until it has reconnected.
 	minSilence = 3 * time.Second
-	// newLeaderFor is how long a leader's counts of chunks may stem from before all chunkservers
+	// newLeaderFor is how long a new leader's chunk counts may date from before all chunkservers
 	// had reconnected to it.
 	newLeaderFor = time.Minute
 	// copyRateLag is how long the reported copy rate stays above zero after the last copy.
@@ -32,7 +32,7 @@ type event struct {
 	Text string
 }
 
-// severity is the class by which the style sheet colours an event.
+// severity is the CSS class that colours an event.
 type severity string
 
 const (
@@ -71,7 +71,7 @@ type conditions map[string]bool
 
 // node is a master or a chunkserver.
 type node struct {
-	name string // as it begins a sentence
+	name string // capitalized, to begin a sentence
 	conditions
 }
 
@@ -137,7 +137,7 @@ func (l *eventLog) recordReport(now time.Time, r *client.ClusterReport, masters 
 	l.reported = true
 }
 
-// members adds and removes nodes so that they match names, which are by id.
+// members adds and removes nodes so that they match names, which is keyed by id.
 func (l *eventLog) members(nodes map[string]*node, names map[string]string) {
 	for _, id := range slices.Sorted(maps.Keys(nodes)) {
 		if _, stays := names[id]; !stays {
@@ -166,7 +166,8 @@ func (l *eventLog) recordMasters(masters []client.MasterInfo) {
 		n := l.masters[m.ID]
 		l.trackMaster(n, health.MasterAway(m), "the leader")
 		l.track(n.conditions, "full", m.Full, warning, n.name+" is running out of disk space", n.name+" has enough disk space again")
-		l.track(n.conditions, "differs", m.Differs, failure, n.name+" has different metadata than another master", n.name+" has the same metadata as the others again")
+		l.track(n.conditions, "differs", m.Differs, failure, n.name+" has different metadata than another master",
+			n.name+" has the same metadata as the others again")
 	}
 }
 
@@ -204,7 +205,7 @@ func (l *eventLog) recordChunkservers(r *client.ClusterReport) {
 			n.conditions["dead"] = false
 			l.track(n.conditions, "down", false, warning, "", n.name+" is back")
 			l.recordDisks(n, s, r.Disks[s.Server])
-		case s.State == "dead": // it stays so when a new leader reports it as only away
+		case s.State == "dead": // it stays dead even if a new leader reports it as only away
 			n.conditions["down"] = true
 			l.track(n.conditions, "dead", true, failure, n.name+" is dead", "")
 		case !reconnecting(s):
@@ -240,7 +241,7 @@ func (l *eventLog) recordDrain(n *node, r *client.ClusterReport, s client.Server
 	}
 }
 
-// recordRebalance takes nil from a leader that has not rebalanced.
+// recordRebalance records the progress of rebalancing. b is nil if the leader has not rebalanced.
 func (l *eventLog) recordRebalance(b *client.RebalanceReport) {
 	var now client.RebalanceReport
 	if b != nil {
@@ -256,9 +257,11 @@ func (l *eventLog) recordRebalance(b *client.RebalanceReport) {
 	}
 }
 
-// recordChunks records the counts of damaged chunks, and their repair.
+// recordChunks records the counts of unreadable, corrupt and under-replicated chunks, and their
+// repair.
 func (l *eventLog) recordChunks(r *client.ClusterReport) {
-	// Waiting for a chunkserver that has just gone also puts its event before those that it causes.
+	// Waiting for a chunkserver that has just disconnected also puts its event before those that it
+	// causes.
 	provisional := slices.ContainsFunc(r.Servers, reconnecting) || l.now.Sub(l.leaderSince) < newLeaderFor && !r.RepairsScanned
 	trackCount := func(name string, n int64, s severity, ended string) {
 		if n == 0 || !provisional {
@@ -270,7 +273,7 @@ func (l *eventLog) recordChunks(r *client.ClusterReport) {
 
 	ended := "No chunk is under-replicated any more"
 	if l.repairing {
-		ended = "" // the end of the repair says so
+		ended = "" // recordRepair reports it
 	}
 	trackCount("under-replicated", r.UnderReplicated, warning, ended)
 	l.recordRepair(r)
@@ -286,7 +289,7 @@ func (l *eventLog) recordRepair(r *client.ClusterReport) {
 	case r.UnderReplicated > 0 && (copied || r.RepairsRunning > 0):
 		l.repairing = true
 		l.add(notice, "Repair began")
-	case copied && r.RepairsRunning == 0: // the rate covers ten seconds, so no copy escapes it
+	case copied && r.RepairsRunning == 0: // the rate covers ten seconds, so it misses no copy
 		l.add(recovery, "A short repair began and ended")
 	default:
 		return
@@ -294,7 +297,7 @@ func (l *eventLog) recordRepair(r *client.ClusterReport) {
 	l.copiesExplainedAt = l.now
 }
 
-// events answers with the page of all events.
+// events renders the page of all events.
 func (q *request) events(string) {
 	s := q.d.monitor.latest(q.r.Context())
 	q.live("events", s, q.frame("events", "Events", struct{ Kept int }{eventsKept}))

@@ -29,7 +29,10 @@ func TestEvents(t *testing.T) {
 		change func()
 		want   []string
 	}{
-		{"first report", func() { m.masters[2].Full = true }, []string{"Master 10.0.0.3:7400 is running out of disk space (already in the gateway's first report)"}},
+		{
+			"first report", func() { m.masters[2].Full = true },
+			[]string{"Master 10.0.0.3:7400 is running out of disk space (already in the gateway's first report)"},
+		},
 		{"just gone", func() { now, a.State, r.UnderReplicated = now.Add(time.Hour), "away", 29 }, nil},
 		{"silent", func() { a.State, a.LastHeartbeat, r.UnderReplicated = "away", 4*time.Second, 29 }, []string{
 			"Chunkserver 10.0.0.8:7410 is unreachable", "The cluster has 29 under-replicated chunks",
@@ -54,9 +57,15 @@ func TestEvents(t *testing.T) {
 		}},
 		{"quiet", func() { now = now.Add(time.Hour) }, nil},
 		{"a repair between two reports", func() { r.Load.Copied = mib }, []string{"A short repair began and ended"}},
-		{"a drain is no repair", func() { now, b.Draining, b.ChunksLeft = now.Add(time.Hour), true, 5 }, []string{"Chunkserver 10.0.0.9:7410 is being drained"}},
+		{
+			"a drain is no repair", func() { now, b.Draining, b.ChunksLeft = now.Add(time.Hour), true, 5 },
+			[]string{"Chunkserver 10.0.0.9:7410 is being drained"},
+		},
 		{"drained", func() { now, b.ChunksLeft = now.Add(time.Hour), 0 }, []string{"Chunkserver 10.0.0.9:7410 is drained"}},
-		{"a rebalance between two reports", func() { now, r.Rebalance = now.Add(time.Hour), &client.RebalanceReport{Moved: 2} }, []string{"Rebalancing moved 2 replicas, and ended"}},
+		{
+			"a rebalance between two reports", func() { now, r.Rebalance = now.Add(time.Hour), &client.RebalanceReport{Moved: 2} },
+			[]string{"Rebalancing moved 2 replicas, and ended"},
+		},
 		{"unreadable, while the counts keep changing", func() { r.Missing, r.RepairsScanned = 1, false }, []string{"The cluster has 1 unreadable chunk"}},
 		{"replaced", func() { b.Server, b.Addr, b.Draining = 9, "new:7410", false }, []string{
 			"Chunkserver 10.0.0.9:7410 was removed from the cluster", "Chunkserver new:7410 joined the cluster",
@@ -102,7 +111,8 @@ func TestEventsOfCluster(t *testing.T) {
 		after(70*time.Second, c.KillLeader(s.ctx))
 		after(20*time.Second, c.StartChunkserver(s.ctx, 0))
 		after(10*time.Second, c.KillLeader(s.ctx))
-		page := s.ann.get("/events").is(ok, "No quorum", "unreachable from the gateway", "No chunk is under-replicated", "is back", "eader", "is dead", "This gateway started")
+		page := s.ann.get("/events").is(ok, "No quorum", "unreachable from the gateway", "No chunk is under-replicated",
+			"is back", "eader", "is dead", "This gateway started")
 		for words, want := range map[string]int{"Chunkserver ": 3, "Master ": 2, "1 under-replicated chunk": 1} {
 			if n := strings.Count(page.words(), words); n != want {
 				t.Errorf("%d events have %q, want %d: %s", n, words, want, page.words())
@@ -146,7 +156,8 @@ func TestMastersDown(t *testing.T) {
 	})
 }
 
-// TestProbeMaster: a probe tells the leader from a follower, and both from a master that is down.
+// TestProbeMaster checks that a probe distinguishes the leader, a follower and a master that is
+// down.
 func TestProbeMaster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, root := startCluster(t, 3)

@@ -14,39 +14,39 @@ import (
 	"dfs/internal/quote"
 )
 
-// chunksPerPage is how many chunks a file's page has: as many as can be asked about in the time of
-// a page when no chunkserver answers.
+// chunksPerPage is the number of chunks on a file's page. That many can be queried within the
+// page's timeout even if no chunkserver answers.
 const chunksPerPage = 20
 
-// file is the page of a file, or of something else that is no directory.
+// file is the data of the page about a file or any other non-directory.
 type file struct {
 	entry
 	Crumbs         []crumb
-	What           string // of what is no regular file
-	Preview        string // its address
+	What           string // the type, unless it is a regular file
+	Preview        string // URL
 	Rights         permissions
-	Unread         string // why its content is not to be had
+	Unread         string // why the content is unavailable
 	Rows           []chunkRow
-	Short          int64  // of the rows, those with too few replicas
-	First, Last    int64  // the indexes that the page is about
-	Previous, Next string // addresses of other pages; empty: there is none
-	Get, Info      string // commands
+	Short          int64  // number of under-replicated rows
+	First, Last    int64  // range of chunk indexes on this page
+	Previous, Next string // URLs of adjacent pages, or empty
+	Get, Info      string // shell commands
 }
 
 // chunkRow is a chunk in a table.
 type chunkRow struct {
 	client.ChunkInfo
 	Places []replicaCell
-	Lack   *tag // nil: it has all its replicas
+	Lack   *tag // nil if the chunk is fully replicated
 }
 
-// replicaCell is a replica.
+// replicaCell is a replica in a chunkRow.
 type replicaCell struct {
 	crumb
 	tag
 }
 
-// file answers with the page of one. unread is why a symbolic link cannot be followed.
+// file renders the page about a file. unread says why a symbolic link cannot be followed.
 func (q *request) file(ctx context.Context, p string, info *client.FileInfo, unread string) {
 	page := file{
 		entry: q.entry(p, info.Name(), info.Attr), Crumbs: q.crumbs("/files", p), Rights: q.permissions(&info.Attr), Unread: unread,
@@ -66,10 +66,10 @@ func (q *request) file(ctx context.Context, p string, info *client.FileInfo, unr
 	q.d.render(q.w, http.StatusOK, "file", q.frame("files", text(p), page))
 }
 
-// locate finds out where the chunks are that a request asks for.
+// locate adds the requested chunks and their replicas to page.
 func (q *request) locate(ctx context.Context, p string, page *file) error {
-	// The master tells the gateway about the chunks of a file that any of its users may read.
-	// Whether this one may, it says when the file is opened.
+	// The master gives the gateway the chunks of any file that one of the gateway's users may read.
+	// It checks this user's permission only when the file is opened.
 	f, err := q.FS.Open(ctx, p)
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func (q *request) locate(ctx context.Context, p string, page *file) error {
 	if page.Chunks == 0 {
 		return nil
 	}
-	first, _ := strconv.ParseInt(q.r.URL.Query().Get("chunk"), 10, 64) // what is no number is the beginning
+	first, _ := strconv.ParseInt(q.r.URL.Query().Get("chunk"), 10, 64) // an invalid number means 0
 	page.First = max(0, min(first, page.Chunks-1))
 	page.Last = min(page.First+chunksPerPage, page.Chunks) - 1
 	if page.First > 0 {
@@ -112,7 +112,7 @@ func (q *request) chunkRow(k client.ChunkInfo, s *snapshot) chunkRow {
 			state.Mood = "warn"
 		}
 		name := r.Addr
-		if name == "" { // the master has not heard of it since it started
+		if name == "" { // the master has not heard from the chunkserver since it started
 			name = r.Server.String()
 		}
 		row.Places = append(row.Places, replicaCell{crumb{name, q.serverLink(r.Server)}, state})
@@ -134,8 +134,8 @@ func (q *request) chunkRow(k client.ChunkInfo, s *snapshot) chunkRow {
 	return row
 }
 
-// closeQuietly closes a file on whose closing nothing depends, and does not keep an answer waiting for
-// masters that are away.
+// closeQuietly closes a file when the outcome does not matter. Its short timeout keeps unavailable
+// masters from delaying the response.
 func closeQuietly(f *client.File) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

@@ -13,13 +13,13 @@ import (
 	"dfs/internal/wording"
 )
 
-// browse answers with the page of whatever has a path.
+// browse renders the page of the file or directory at a path.
 func (q *request) browse(p string) {
 	ctx, cancel := door.WithMasterTimeout(q.r.Context())
 	defer cancel()
 	info, err := q.FS.Peek(ctx, p, false)
 	if err != nil && !door.IsUnavailable(err) {
-		if link, none := q.FS.Peek(ctx, p, true); none == nil { // a symbolic link that leads nowhere
+		if link, none := q.FS.Peek(ctx, p, true); none == nil { // a symbolic link that cannot be followed
 			_, why := q.explain(err)
 			q.file(ctx, p, link, "The link cannot be followed. "+why)
 			return
@@ -35,17 +35,17 @@ func (q *request) browse(p string) {
 	}
 }
 
-// directory is the page of one.
+// directory is the data of a directory's page.
 type directory struct {
 	view
 	Crumbs               []crumb
 	Entries              []entry
 	Rights               permissions
-	Self                 string // its address
-	First, Next          string // addresses of other pages; empty: there is none
-	Searched             int64  // names after which the search for matches has paused; 0: it has not
-	Upload, Mkdir, Usage string // addresses; the first two are empty for a user who only reads
-	Done, Alert          string // what has come of a change
+	Self                 string // URL
+	First, Next          string // URLs of other pages, or empty
+	Searched             int64  // names scanned before the search paused; 0 if it has not
+	Upload, Mkdir, Usage string // URLs; the first two are empty for a read-only user
+	Done, Alert          string // outcome of a change
 	Unlisted             string // why there are no entries
 	Command              string
 
@@ -53,7 +53,7 @@ type directory struct {
 	NameHeader, SizeHeader, TimeHeader columnHeader
 }
 
-// entry is a name in a directory.
+// entry is a directory entry.
 type entry struct {
 	crumb
 	client.Attr
@@ -63,7 +63,7 @@ type entry struct {
 	Download     string
 }
 
-// directory answers with a page of a directory's names. alert says why a change has failed.
+// directory renders a page of a directory's entries. alert says why a change has failed.
 func (q *request) directory(ctx context.Context, p string, info *client.FileInfo, status int, alert string) {
 	query := q.r.URL.Query()
 	v, err := parseView(query)
@@ -73,8 +73,10 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 	}
 	self := q.link("/files", p)
 	page := directory{
-		view: v, Crumbs: q.crumbs("/files", p), Self: self, Rights: q.permissions(&info.Attr), Usage: q.link("/usage", p), Alert: alert, Command: "dfs ls " + quote.Operand(p),
-		Orders: orderChoices(), NameHeader: v.header(self, "Name", byName), SizeHeader: v.header(self, "Size", "-size"), TimeHeader: v.header(self, "Changed", "-time"),
+		view: v, Crumbs: q.crumbs("/files", p), Self: self, Rights: q.permissions(&info.Attr), Usage: q.link("/usage", p),
+		Alert: alert, Command: "dfs ls " + quote.Operand(p),
+		Orders: orderChoices(), NameHeader: v.header(self, "Name", byName), SizeHeader: v.header(self, "Size", "-size"),
+		TimeHeader: v.header(self, "Changed", "-time"),
 	}
 	if !q.ReadOnly {
 		page.Upload, page.Mkdir = q.link("/upload", p), q.link("/mkdir", p)
@@ -91,7 +93,7 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 		if page.Searched = found.searched; found.next.name != "" {
 			page.Next = v.link(self, found.next)
 		}
-	case errors.Is(err, client.ErrPermission): // its rights say why, and it may take uploads all the same
+	case errors.Is(err, client.ErrPermission): // still show the page: its permissions explain why, and uploads may work
 		page.Unlisted = "You do not have the permission to list this directory."
 		if alert == "" && page.Done == "" {
 			status = http.StatusForbidden
@@ -112,7 +114,10 @@ func (q *request) directory(ctx context.Context, p string, info *client.FileInfo
 
 func (q *request) entry(p, name string, a client.Attr) entry {
 	names := q.d.cfg.Names
-	e := entry{crumb: crumb{name, q.link("/files", p)}, Attr: a, Kind: "other", Owner: names.User(a.UID), Group: names.Group(a.GID), Permissions: wording.Permissions(a.Mode)}
+	e := entry{
+		crumb: crumb{name, q.link("/files", p)}, Attr: a, Kind: "other", Owner: names.User(a.UID),
+		Group: names.Group(a.GID), Permissions: wording.Permissions(a.Mode),
+	}
 	if a.ACL != "" || a.DefaultACL != "" {
 		e.Permissions += "+"
 	}

@@ -22,7 +22,7 @@ import (
 	"dfs/testcluster"
 )
 
-// site is a door before a cluster, with a directory that belongs to ann.
+// site is a front end with a cluster, and a directory that belongs to ann.
 type site struct {
 	*testing.T
 	ctx      context.Context
@@ -68,7 +68,7 @@ func random(n int) []byte {
 	return p
 }
 
-// has wants the names in the directory, and the content of the first.
+// has checks the names in the directory, and the content of the first.
 func (s site) has(content []byte, names ...string) {
 	s.Helper()
 	all, err := s.root.ReadDir(s.ctx, s.dir)
@@ -113,7 +113,7 @@ func (v *browser) then(a answer) answer {
 	return v.get(a.is(http.StatusSeeOther).Header().Get("Location"))
 }
 
-// meanwhile is a part of a body that has no bytes, and does something when it is its turn.
+// meanwhile is an empty part of a body that runs a function when it is read.
 type meanwhile func()
 
 func (m meanwhile) Read([]byte) (int, error) { m(); return 0, io.EOF }
@@ -142,7 +142,8 @@ func oddNames(s site) {
 		dir := fmt.Sprint(s.dir, "/", i)
 		s.ann.mkdir(s.dir, fmt.Sprint(i))
 		page := s.ann.then(s.ann.mkdir(dir, name)).is(ok, text(name), "This directory is empty")
-		page = s.ann.then(s.ann.do(http.MethodPost, page.links("/upload/")[0], strings.NewReader(field("name", url.PathEscape(name))+attached("file", []byte(name))+formEnd),
+		page = s.ann.then(s.ann.do(http.MethodPost, page.links("/upload/")[0],
+			strings.NewReader(field("name", url.PathEscape(name))+attached("file", []byte(name))+formEnd),
 			"Content-Type", "multipart/form-data; boundary=cut")).is(ok, "Stored 1 file")
 		if got, err := s.root.ReadFile(s.ctx, dir+"/"+name+"/"+name); string(got) != name {
 			s.Errorf("%q has %q: %v", name, got, err)
@@ -183,7 +184,11 @@ func permissionsApply(s site) {
 	s.bob.get("/files"+p).is(ok, "You do not have the permission to read").lacks("/download/", "Where it is")
 	s.bob.get("/download" + p).is(http.StatusForbidden)
 	s.must(ann.SetACL(s.ctx, p, []client.ACLEntry{
-		{Tag: client.ACLOwner, Perm: 6}, {Tag: client.ACLUser, ID: 1001, Perm: 6}, {Tag: client.ACLOwnerGroup}, {Tag: client.ACLMask, Perm: 4}, {Tag: client.ACLOther},
+		{Tag: client.ACLOwner, Perm: 6},
+		{Tag: client.ACLUser, ID: 1001, Perm: 6},
+		{Tag: client.ACLOwnerGroup},
+		{Tag: client.ACLMask, Perm: 4},
+		{Tag: client.ACLOther},
 	}))
 	s.bob.get("/files"+p).is(ok, "Download", "bob read (the mask takes away: write) group staff nothing", "Where it is")
 	s.bob.get("/files"+s.dir).is(ok, "ann:staff rw-r-----+")
@@ -216,13 +221,15 @@ func downloads(s site, other *client.Client) {
 	content, target := append([]byte("<html>"), random(mib)...), "/download"+s.dir+"/a.html"
 	s.must(s.root.WriteFile(s.ctx, s.dir+"/a.html", content, 0o644))
 	whole := s.ann.get(target)
-	if h := whole.Header(); !bytes.Equal(whole.Body.Bytes(), content) || h.Get("Content-Type") != "application/octet-stream" || h.Get("Content-Disposition") != attachment("a.html") {
+	if h := whole.Header(); !bytes.Equal(whole.Body.Bytes(), content) || h.Get("Content-Type") != "application/octet-stream" ||
+		h.Get("Content-Disposition") != attachment("a.html") {
 		s.Errorf("%d bytes with %v", whole.Body.Len(), h)
 	}
 	rest := func() answer {
 		return s.ann.get(target, "Range", "bytes=70000-", "If-Range", whole.Header().Get("ETag"))
 	}
-	if a := rest(); a.Code != http.StatusPartialContent || !bytes.Equal(a.Body.Bytes(), content[70000:]) || a.Header().Get("Content-Range") != "bytes 70000-1048581/1048582" {
+	if a := rest(); a.Code != http.StatusPartialContent || !bytes.Equal(a.Body.Bytes(), content[70000:]) ||
+		a.Header().Get("Content-Range") != "bytes 70000-1048581/1048582" {
 		s.Errorf("the rest: %d, %d bytes with %v", a.Code, a.Body.Len(), a.Header())
 	}
 	content[0]++
@@ -261,7 +268,8 @@ func pagesOfChunks(s site) {
 func uploads(s site) {
 	large := random(mib + 1)
 	s.ann.then(s.ann.send(s.dir, attached("a", large), attached(`b%22\`, nil))).is(ok, "Stored 2 files", "a 1 MiB", "ann:staff rw-r--r--")
-	s.ann.send(s.dir, attached("c", nil), attached("a", nil), attached("d", nil)).is(http.StatusConflict, "Stored 1 file. “a” was not stored. The name is taken")
+	s.ann.send(s.dir, attached("c", nil), attached("a", nil), attached("d", nil)).is(http.StatusConflict,
+		"Stored 1 file. “a” was not stored. The name is taken")
 	s.has(large, "a", `b"\`, "c")
 	s.must(s.root.Chmod(s.ctx, s.dir+"/a", 0o600))
 	s.ann.then(s.ann.send(s.dir, field("replace", "yes"), attached("a", []byte("new")))).is(ok, "a 3 B", "rw-------")
@@ -278,13 +286,14 @@ func uploads(s site) {
 	s.has([]byte("new"), "a", `b"\`, "c")
 }
 
-// replaces: the new file is open to nobody to whom the old one was not.
+// replaces checks that the new file grants no access that the old one denied.
 func replaces(s site) {
 	const crew, strangers, bob = 1001, 7, 1001
 	s.ann.User.Groups = []uint32{crew}
 	s.ann.FS = s.root.As(s.ann.User)
 	acl := func(group, other client.ACLPerm, named ...client.ACLEntry) []client.ACLEntry {
-		return append(named, client.ACLEntry{Tag: client.ACLOwner, Perm: 4}, client.ACLEntry{Tag: client.ACLOwnerGroup, Perm: group}, client.ACLEntry{Tag: client.ACLOther, Perm: other})
+		return append(named, client.ACLEntry{Tag: client.ACLOwner, Perm: 4}, client.ACLEntry{Tag: client.ACLOwnerGroup, Perm: group},
+			client.ACLEntry{Tag: client.ACLOther, Perm: other})
 	}
 	s.must(s.root.SetDefaultACL(s.ctx, s.dir, acl(7, 7, client.ACLEntry{Tag: client.ACLUser, ID: bob, Perm: 7})))
 	p, content := s.dir+"/f", random(100_000)
@@ -314,7 +323,8 @@ func replaces(s site) {
 	s.ann.send(s.dir, replace, attached("link", nil)).is(http.StatusConflict, "symbolic link")
 }
 
-// abortedUploads: a file has no name until it is whole, and then takes none that another has got.
+// abortedUploads checks that a file has no name until it is complete, and does not take a name that
+// another file has got meanwhile.
 func abortedUploads(s site) {
 	form := attached("a", random(100_000)) + formEnd
 	half, rest := form[:50_000], form[50_000:]
@@ -334,7 +344,8 @@ func abortedUploads(s site) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	s.ann.ctx = ctx
 	begin := strings.TrimSuffix(attached("b", []byte("whole")), "\r\n")
-	if a := s.ann.upload(s.dir, strings.NewReader(begin), meanwhile(cancel), strings.NewReader("\r\n"+formEnd)); !strings.Contains(a.words(), "“b” may not have been stored") {
+	if a := s.ann.upload(s.dir, strings.NewReader(begin), meanwhile(cancel), strings.NewReader("\r\n"+formEnd)); !strings.Contains(a.words(),
+		"“b” may not have been stored") {
 		s.Errorf("after a commit that was given up: %s", a.words())
 	}
 }
@@ -381,7 +392,7 @@ func usage(s site) {
 		s.Errorf("%d counts are kept, and were %d before one of a missing path", n, kept)
 	}
 
-	// The names that a walk holds stay within its room, and it finds all the same.
+	// A walk stays within its memory budget and still finds everything.
 	for i := range 30 {
 		b = client.Batch{}
 		b.Mkdir(fmt.Sprint(s.dir, "/private/", i), 0o755)
@@ -424,7 +435,7 @@ func TestUsageCacheBounds(t *testing.T) {
 	})
 }
 
-// TestServersAway: each page answers within ten seconds, and says what is wrong.
+// TestServersAway checks that each page answers within ten seconds and says what is wrong.
 func TestServersAway(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, root := startCluster(t, 1)
@@ -466,8 +477,8 @@ func TestServersAway(t *testing.T) {
 	})
 }
 
-// TestNoQuorum: the last of three masters answers that it does not lead, which the page took for
-// a fault of its own.
+// TestNoQuorum is a regression test: the last of three masters answers that it is not the leader,
+// which the page reported as an internal error.
 func TestNoQuorum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, root := startCluster(t, 3)

@@ -12,12 +12,12 @@ import (
 	"dfs/internal/wording"
 )
 
-// How figures and names are written.
+// This file formats numbers, times and names.
 
-// none stands for a figure that there is not.
+// none is the placeholder for a missing value.
 const none = "–"
 
-// number writes a whole number that is not negative in groups of three.
+// number formats a non-negative integer with thousands separators.
 func number(n int64) string {
 	s := strconv.FormatInt(n, 10)
 	for i := len(s) - 3; i > 0; i -= 3 {
@@ -26,7 +26,7 @@ func number(n int64) string {
 	return s
 }
 
-// formatRate writes how often something happens in a second.
+// formatRate formats a number of events per second.
 func formatRate(perSecond float64) string {
 	if perSecond < 9.95 {
 		return strings.TrimSuffix(fmt.Sprintf("%.1f", perSecond), ".0") + "/s"
@@ -34,10 +34,10 @@ func formatRate(perSecond float64) string {
 	return number(int64(math.Round(perSecond))) + "/s"
 }
 
-// count writes a number of things, in groups of three.
+// count formats a number with a noun in the singular or plural.
 func count(n int64, thing string) string { return number(n) + " " + wording.Plural(n, thing) }
 
-// span writes a length of time as roughly as people say it.
+// span formats a duration, rounded to one unit.
 func span(d time.Duration) string {
 	const day = 24 * time.Hour
 	for _, u := range []struct {
@@ -65,13 +65,13 @@ func ago(d time.Duration) string {
 	return span(d) + " ago"
 }
 
-// date writes a moment in the gateway's time zone.
+// date formats a time in the gateway's time zone.
 func date(t time.Time) string { return t.Local().Format("2006-01-02 15:04 MST") }
 
 // timestamp is date with seconds.
 func timestamp(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") }
 
-// sentence makes one of a message.
+// sentence capitalizes and escapes a message, and ends it with a period.
 func sentence(s string) string {
 	if s == "" {
 		return ""
@@ -82,14 +82,14 @@ func sentence(s string) string {
 // piece is a part of a name.
 type piece struct {
 	Text    string
-	Escaped bool // Text stands for what cannot be shown
+	Escaped bool // Text is an escape sequence for unprintable content
 }
 
-// pieces cuts a name, which is any bytes, into what can be shown and what is written by its number:
-// bytes that are not UTF-8, control characters, marks that turn the direction of writing, and what
-// has no shape, as a space at either end.
+// pieces splits a name, which may hold any bytes, into printable runs and escape sequences. It
+// escapes invalid UTF-8, control characters, bidirectional marks and invisible characters, such as
+// a leading or trailing space.
 func pieces(name string) (all []piece) {
-	plain := 0 // where the piece that can be shown begins
+	plain := 0 // start of the current printable run
 	for i, n := 0, 0; i < len(name); i += n {
 		var r rune
 		r, n = utf8.DecodeRuneInString(name[i:])
@@ -98,7 +98,7 @@ func pieces(name string) (all []piece) {
 		switch {
 		case r == utf8.RuneError && n == 1, r < ' ', r == 0x7f, r == ' ' && !inner:
 			escaped = fmt.Sprintf(`\x%02x`, name[i])
-		case unicode.Is(unicode.Join_Control, r) && inner && name[i-1] >= utf8.RuneSelf: // Persian words and emoji have them
+		case unicode.Is(unicode.Join_Control, r) && inner && name[i-1] >= utf8.RuneSelf: // occurs in Persian words and emoji
 			continue
 		case unicode.IsPrint(r) && !unicode.Is(unicode.Other_Default_Ignorable_Code_Point, r):
 			continue
@@ -118,7 +118,7 @@ func pieces(name string) (all []piece) {
 	return all
 }
 
-// text is pieces for where there is no markup.
+// text is like pieces, but returns plain text for places that allow no markup.
 func text(s string) string {
 	var b strings.Builder
 	for _, p := range pieces(s) {

@@ -34,7 +34,7 @@ func TestFormatting(t *testing.T) {
 	}
 }
 
-// TestGraph: where nothing is known there is a gap, and no line across it.
+// TestGraph checks that missing samples leave a gap in the line.
 func TestGraph(t *testing.T) {
 	from := time.Now()
 	p := series{from: from, to: from.Add(time.Minute), current: true}
@@ -42,7 +42,8 @@ func TestGraph(t *testing.T) {
 		p.at, p.values = append(p.at, from.Add(time.Duration(v[0])*time.Second)), append(p.values, [measures]float32{bytesCopied: v[1]})
 	}
 	c := p.copies()
-	if l := c.Lines[0]; l.Path != "M0 100 60 50h0M360 0h0M660 50 720 100h0" || l.Area != "M0 100 0 100 60 50V100zM360 100 360 0V100zM660 100 660 50 720 100V100z" {
+	if l := c.Lines[0]; l.Path != "M0 100 60 50h0M360 0h0M660 50 720 100h0" ||
+		l.Area != "M0 100 0 100 60 50V100zM360 100 360 0V100zM660 100 660 50 720 100V100z" {
 		t.Errorf("the line is %s, the area %s", l.Path, l.Area)
 	}
 	if c.Top != "2 KiB/s" || c.Words != "Since 1 minute ago, arriving: between 0 B/s and 2 KiB/s" {

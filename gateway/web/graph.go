@@ -11,30 +11,30 @@ import (
 	"dfs/internal/wording"
 )
 
-// The size of a graph in its own units; the browser stretches it.
+// The size of a graph in SVG units. The browser scales it.
 const graphWidth, graphHeight = 720, 100
 
-// chart is a card with a figure, and a graph of its past.
+// chart is a card with a current value and a graph of its history.
 type chart struct {
 	Title, Figure string
-	Idle          string // why there is no figure
+	Idle          string // why there is no current value
 	Lines         []line
-	Top, Since    string // what the upper and the left edge stand for
-	Words         string // the graph, for somebody who does not see it
+	Top, Since    string // labels of the upper and the left edge
+	Words         string // text alternative for screen readers
 }
 
 // line is one measure in a chart.
 type line struct {
 	Name, Now  string
-	Path, Area string // as SVG has them
+	Path, Area string // SVG path data
 }
 
-// unit says how the values of a chart are written.
+// unit describes how the values of a chart are formatted and scaled.
 type unit struct {
 	format func(float64) string
-	step   float64 // from one prefix to the next
-	least  float64 // that the upper edge stands for
-	// sparse: a value of 0 is none, and leaves a gap.
+	step   float64 // factor between unit prefixes
+	least  float64 // minimum value of the upper edge
+	// sparse means that 0 is a missing value, which leaves a gap.
 	sparse bool
 }
 
@@ -44,23 +44,23 @@ var (
 	inTime  = unit{format: func(ns float64) string { return wording.Takes(time.Duration(ns)) }, step: 1000, least: 1e6, sparse: true}
 )
 
-// named is a measure with its word in the legend.
+// named is a measure with its label in the legend.
 type named struct {
 	name string
 	measure
 }
 
-// series is the load of one chunkserver, or of the cluster, over some time.
+// series is the load history of one chunkserver, or of the cluster.
 type series struct {
 	at       []time.Time
 	values   [][measures]float32
 	now      [measures]float32
-	current  bool // now is of the last report
+	current  bool // now comes from the latest report
 	from, to time.Time
 }
 
-// seriesOf returns the past that a request asks for: a quarter of an hour, or all that is remembered;
-// less while the gateway is younger.
+// seriesOf returns the history that a request asks for: the last 15 minutes or all of
+// historyLength. It is shorter if the gateway has not run for that long.
 func (q *request) seriesOf(s *snapshot, id client.ServerID) series {
 	p, over := series{to: s.At}, 15*time.Minute
 	if q.wantsHour() {
@@ -82,7 +82,7 @@ func (q *request) seriesOf(s *snapshot, id client.ServerID) series {
 
 func (q *request) wantsHour() bool { return q.r.URL.Query().Get("last") == "hour" }
 
-// charts are some of them in a row, with the choice of their time.
+// charts is a row of charts, with the selected time range.
 type charts struct {
 	All  []chart
 	Hour bool
@@ -140,7 +140,7 @@ func (p series) chart(title string, u unit, figure float32, of ...named) chart {
 	return c
 }
 
-// roundUp returns the next round value in a unit whose prefixes are a step apart.
+// roundUp rounds v up to a round value, in a unit whose prefixes differ by the factor step.
 func roundUp(v, step float64) float64 {
 	prefix := 1.0
 	for v >= prefix*step {
@@ -154,8 +154,8 @@ func roundUp(v, step float64) float64 {
 	return prefix * step
 }
 
-// draw returns the line of a measure, and the area below it. Both have a gap where nothing is
-// known.
+// draw returns the SVG paths of a measure's line and of the area below it. Both have gaps where
+// samples are missing.
 func (p series) draw(m measure, top float64, sparse bool) (path, area string) {
 	var lines, areas, run []byte
 	var last time.Time

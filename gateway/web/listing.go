@@ -21,7 +21,7 @@ import (
 // shift it.
 
 const (
-	// entriesPerPage is how many names a page of a directory has.
+	// entriesPerPage is the number of entries on a directory's page.
 	entriesPerPage = 200
 	// scanEntries and scanTime bound the work for one page.
 	scanEntries = 500_000
@@ -45,7 +45,12 @@ type orderChoice struct {
 
 func orderChoices() []orderChoice {
 	return []orderChoice{
-		{byName, "Name, A to Z"}, {"-name", "Name, Z to A"}, {"-size", "Largest first"}, {"size", "Smallest first"}, {"-time", "Newest first"}, {"time", "Oldest first"},
+		{byName, "Name, A to Z"},
+		{"-name", "Name, Z to A"},
+		{"-size", "Largest first"},
+		{"size", "Smallest first"},
+		{"-time", "Newest first"},
+		{"time", "Oldest first"},
 	}
 }
 
@@ -54,7 +59,7 @@ func (o sortOrder) Column() string { return strings.TrimPrefix(string(o), "-") }
 
 func (o sortOrder) descending() bool { return strings.HasPrefix(string(o), "-") }
 
-// sortKey is the place of an entry in an order. Names break ties.
+// sortKey is the position of an entry in an order. Names break ties.
 type sortKey struct {
 	value int64 // the size in bytes, the time in nanoseconds, or 0
 	name  string
@@ -102,8 +107,8 @@ func nameFilter(pattern string) func(name string) bool {
 type view struct {
 	Order  sortOrder
 	Filter string
-	From   string  // the name at which the user wants to begin; only in the order byName
-	after  sortKey // the page begins after it; without a name: at the beginning
+	From   string  // the name at which the user wants to begin; only for the order byName
+	after  sortKey // the page begins after this key, or at the start if it has no name
 }
 
 func parseView(query url.Values) (view, error) {
@@ -124,7 +129,7 @@ func parseView(query url.Values) (view, error) {
 	return v, nil
 }
 
-// link returns the address of the page that begins after a key; dir is the directory's address.
+// link returns the URL of the page that begins after a key. dir is the directory's URL.
 func (v view) link(dir string, after sortKey) string {
 	query := url.Values{}
 	if v.Order != byName {
@@ -151,7 +156,7 @@ type listed struct {
 // listPage is a page of a directory.
 type listPage struct {
 	entries []listed
-	next    sortKey // the next page begins after it; without a name: there is none
+	next    sortKey // the next page begins after this key; it has no name on the last page
 	// searched, unless 0, is the number of names after which the search for matches has paused.
 	searched int64
 }
@@ -165,15 +170,14 @@ type tree interface {
 // lister makes the pages of directories for all users. It is safe for concurrent use.
 type lister struct {
 	maxEntries int64         // scanEntries, except in tests
-	scans      chan struct{} // has an element for each scan under way
+	scans      chan struct{} // semaphore for scans in progress
 }
 
 func newLister() *lister {
 	return &lister{maxEntries: scanEntries, scans: make(chan struct{}, maxConcurrentScans)}
 }
 
-// list returns a page of a directory. It never returns a page that is sorted over only a part of
-// it.
+// list returns a page of a directory. It never sorts over only a part of the directory.
 func (l *lister) list(ctx context.Context, t tree, dir string, v view) (listPage, error) {
 	if v.Order != byName || v.Filter != "" {
 		select {
@@ -236,9 +240,15 @@ func (l *lister) sorted(ctx context.Context, t tree, dir string, v view) (page l
 		key := v.Order.keyOf(info.Name(), &info.Attr)
 		switch scanned++; {
 		case scanned > l.maxEntries:
-			return userError{http.StatusUnprocessableEntity, "This directory is too large to sort: the limit is " + number(l.maxEntries) + " entries." + instead}
+			return userError{
+				http.StatusUnprocessableEntity,
+				"This directory is too large to sort: the limit is " + number(l.maxEntries) + " entries." + instead,
+			}
 		case time.Now().After(deadline):
-			return userError{http.StatusUnprocessableEntity, "This directory cannot be sorted now: reading it takes longer than " + span(scanTime) + "." + instead}
+			return userError{
+				http.StatusUnprocessableEntity,
+				"This directory cannot be sorted now: reading it takes longer than " + span(scanTime) + "." + instead,
+			}
 		case v.after.name != "" && v.Order.compare(key, v.after) <= 0: // on an earlier page
 		case page.next.name != "" && v.Order.compare(key, page.next) > 0: // on a later page
 		case matches(key.name):
@@ -253,14 +263,14 @@ func (l *lister) sorted(ctx context.Context, t tree, dir string, v view) (page l
 	return page, err
 }
 
-// columnHeader is the head of a column by which a listing can be sorted.
+// columnHeader is the header of a sortable column.
 type columnHeader struct {
 	Label, Link string
-	Sorted      string // the value of aria-sort; empty: the listing is sorted by another column
+	Sorted      string // the value of aria-sort; empty if the listing is sorted by another column
 }
 
-// header returns the head of a column. Its link chooses the order first, or reverses the listing if
-// that is sorted by the column already.
+// header returns the header of a column. Its link selects the order first, or reverses the listing
+// if that is already sorted by the column.
 func (v view) header(dir, label string, first sortOrder) columnHeader {
 	h, other := columnHeader{Label: label}, view{Order: first, Filter: v.Filter}
 	switch {

@@ -82,7 +82,8 @@ func TestSortedListings(t *testing.T) {
 		}
 		for order, suffix := range map[string]string{"name": ".log", "-name": "", "size": "", "-size": ".log", "time": ".log", "-time": ""} {
 			want := inOrder(order, suffix)
-			if got, pages := s.ann.allPages("/files/d?sort="+order+"&filter=*"+suffix, func() {}); !slices.Equal(got, want) || pages != (len(want)+entriesPerPage-1)/entriesPerPage {
+			if got, pages := s.ann.allPages("/files/d?sort="+order+"&filter=*"+suffix, func() {}); !slices.Equal(got, want) ||
+				pages != (len(want)+entriesPerPage-1)/entriesPerPage {
 				t.Errorf("by %s, %d pages have %q, want %q", order, pages, got, want)
 			}
 		}

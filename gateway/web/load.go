@@ -10,7 +10,7 @@ import (
 const usersShown = 20
 
 // gatewayLoad returns the load of this gateway, or nil if it is not known. A sign-in that is
-// limited to a directory learns nothing about other users, as it cannot see their files either.
+// confined to a directory learns nothing about other users, as it cannot see their files either.
 func (q *request) gatewayLoad() *door.Load {
 	if q.d.cfg.Load == nil {
 		return nil

@@ -15,8 +15,8 @@ import (
 
 const (
 	pollEvery = 5 * time.Second
-	// pollLate is after how long without an answer pages say that there is none, while the question
-	// is still open.
+	// pollLate is how long a poll may be outstanding before the pages report that no master
+	// answers.
 	pollLate = 3 * time.Second
 	// probeEvery is how often the masters are probed while a report is overdue.
 	probeEvery = 2 * time.Second
@@ -24,7 +24,7 @@ const (
 	historyLength = time.Hour
 )
 
-// reporter is what a watch asks.
+// reporter is the part of client.Client that a monitor uses.
 type reporter interface {
 	ClusterReport(ctx context.Context) (*client.ClusterReport, error)
 	ListMasters(ctx context.Context) ([]client.MasterInfo, error)
@@ -32,28 +32,28 @@ type reporter interface {
 	Masters() []string
 }
 
-// monitor asks the master how the cluster stands, once for all browsers.
+// monitor polls the master for the cluster's state, once for all browsers.
 type monitor struct {
 	cluster   reporter
 	log       hclog.Logger
 	began     time.Time
-	firstPoll chan struct{} // closed when the first question has had its outcome
+	firstPoll chan struct{} // closed when the first poll has finished
 	last      atomic.Pointer[snapshot]
 	events    *eventLog
 }
 
-// snapshot is what is known of the cluster at one moment. Nobody changes it.
+// snapshot is the cluster's state at one moment. It is immutable.
 type snapshot struct {
 	At      time.Time             // of the master's last answer
-	Report  *client.ClusterReport // nil: there has been none
+	Report  *client.ClusterReport // nil before the first report
 	Masters []client.MasterInfo
-	Verdict health.Verdict // Unknown: the rest is old
-	Probes  []probe        // of now, if the rest is old because no leader answers
+	Verdict health.Verdict // Unknown if the report is stale
+	Probes  []probe        // current probes, if the report is stale because no leader answers
 	Events  []event        // the newest first
 	history []sample       // the oldest first
 }
 
-// Stale reports whether the master has not answered of late.
+// Stale reports whether the master has failed to send a recent report.
 func (s *snapshot) Stale() bool { return s.Verdict.Status == health.Unknown }
 
 // Age returns how old the report is.
@@ -62,16 +62,16 @@ func (s *snapshot) Age() time.Duration { return time.Since(s.At) }
 // sample is the load at one moment.
 type sample struct {
 	at      time.Time
-	metrics []metrics // of the cluster, and of each chunkserver that tells its load
+	metrics []metrics // of the cluster, and of each chunkserver that reports its load
 }
 
-// metrics is the load of a chunkserver or, with the id 0, of the cluster.
+// metrics is the load of a chunkserver, or of the whole cluster if the id is 0.
 type metrics struct {
 	of     client.ServerID
 	values [measures]float32
 }
 
-// measure is something that a graph shows.
+// measure identifies a metric that a graph shows.
 type measure int
 
 const (
@@ -80,7 +80,7 @@ const (
 	bytesCopied
 	lookups
 	changes
-	writeMedian // nanoseconds; 0: there were no small writes
+	writeMedian // nanoseconds; 0 if there were no small writes
 	writeP99
 	measures
 )
@@ -156,7 +156,7 @@ func (w *monitor) poll(ctx context.Context) {
 		case err := <-answered:
 			switch {
 			case ctx.Err() != nil:
-			case err == nil || report != nil && errors.Is(err, client.ErrUnsupported): // a master of an earlier release is alone
+			case err == nil || report != nil && errors.Is(err, client.ErrUnsupported): // an earlier release has one master and no ListMasters
 				w.publishReport(report, masters)
 			case door.IsUnavailable(err):
 				probes := w.probeMasters(ctx)
@@ -174,7 +174,7 @@ func (w *monitor) publishReport(report *client.ClusterReport, masters []client.M
 	w.events.recordReport(now, report, masters)
 	w.last.Store(&snapshot{
 		At: now, Report: report, Masters: masters, Verdict: health.Judge(report, masters, now), Events: w.events.events,
-		// Older snapshots share the array, and do not look beyond their own end of it.
+		// Older snapshots share the array, but never read beyond their own length.
 		history: append(since(w.last.Load().history, now.Add(-historyLength)), sampleOf(report, now)),
 	})
 }
@@ -190,7 +190,7 @@ func (w *monitor) publishOutage(probes []probe, verdict health.Verdict) {
 	w.last.Store(&s)
 }
 
-// since returns the samples from a moment on.
+// since returns the samples taken at or after from.
 func since(history []sample, from time.Time) []sample {
 	for len(history) > 0 && history[0].at.Before(from) {
 		history = history[1:]
@@ -198,7 +198,7 @@ func since(history []sample, from time.Time) []sample {
 	return history
 }
 
-// latest returns what is known. It waits only in the gateway's first seconds.
+// latest returns the current snapshot. It blocks only in the gateway's first seconds.
 func (w *monitor) latest(ctx context.Context) *snapshot {
 	select {
 	case <-w.firstPoll:

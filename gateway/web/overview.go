@@ -18,10 +18,10 @@ const (
 	overviewEvents = 5
 )
 
-// overview is the page that says whether everything is all right.
+// overview is the data of the page that summarizes the cluster's health.
 type overview struct {
 	Word, Sentence string // the verdict
-	More           string // what follows from it
+	More           string // its consequences
 	Room           capacity
 	Live           int // chunkservers
 	MastersWell    int
@@ -31,18 +31,18 @@ type overview struct {
 	Events         []event
 }
 
-// capacity says how full the cluster is, and when it will be.
+// capacity describes the cluster's free space, and when it will run out.
 type capacity struct {
 	Free, All             int64 // bytes on the disks
 	UsableFree, UsableAll int64 // bytes of files with Replicas replicas
 	Replicas              int
 	Gauge                 gauge
 	Growth                string
-	FullIn                string // empty: not in sight
-	Usage                 string // the address of what takes it up
+	FullIn                string // empty if there is no forecast
+	Usage                 string // URL of the disk usage page
 }
 
-// gauge is a bar that says how full something is.
+// gauge is a bar that shows a percentage of used space.
 type gauge struct {
 	Percent int64
 	Mood    string
@@ -96,7 +96,7 @@ func summary(problems []health.Problem) string {
 	return wording.Capital(strings.Join(what, "; "))
 }
 
-// consequences says what a verdict means for users, and how long that lasts.
+// consequences says what a verdict means for users, and for how long.
 func consequences(s *snapshot) string {
 	r, v := s.Report, s.Verdict
 	switch {
@@ -110,7 +110,7 @@ func consequences(s *snapshot) string {
 	case v.Status > health.Warning || r.SafeMode || !r.RepairsCounted:
 	case r.RepairsScanned || v.Live == v.All && !slices.ContainsFunc(r.Servers, func(s client.ServerReport) bool { return s.FailedDisks > 0 }):
 		more = "All data can be read, and new data is taken. " + more
-	default: // the counts may be from before a chunkserver or a disk went
+	default: // the counts may date from before the loss of a chunkserver or disk
 		more = "Replicas are being counted. " + more
 	}
 	if d, unknown := timeToCopy(r, r.Moves.Repair); unknown == "" && v.Short > 0 && v.Missing == 0 {
@@ -119,7 +119,7 @@ func consequences(s *snapshot) string {
 	return more
 }
 
-// about writes an estimate.
+// about formats an estimated duration.
 func about(d time.Duration) string {
 	if d < time.Minute {
 		return "less than a minute"

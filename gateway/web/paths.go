@@ -8,10 +8,10 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Paths of the cluster in addresses and in commands. Each name is one segment of an address, and
-// nothing is cleaned: what is not a name is refused.
+// This file converts between cluster paths and URLs. Each name is one URL segment. Paths are never
+// cleaned: a segment that is not a valid name is refused.
 
-// checkName says why something cannot be the name of a file.
+// checkName returns an error if name is not a valid file name.
 func checkName(name string) error {
 	switch {
 	case name == "":
@@ -26,7 +26,7 @@ func checkName(name string) error {
 	return nil
 }
 
-// pathOf returns the path that the end of an address stands for.
+// pathOf converts the escaped remainder of a URL to a cluster path.
 func pathOf(escaped string) (string, error) {
 	p := "/"
 	for segment := range strings.FieldsFuncSeq(escaped, func(r rune) bool { return r == '/' }) {
@@ -42,7 +42,7 @@ func pathOf(escaped string) (string, error) {
 	return p, nil
 }
 
-// atPath makes a route of what serves a path.
+// atPath adapts a handler that takes a cluster path to a route.
 func atPath(serve func(q *request, p string)) func(*request, string) {
 	return func(q *request, rest string) {
 		p, err := pathOf(rest)
@@ -53,7 +53,7 @@ func atPath(serve func(q *request, p string)) func(*request, string) {
 			serve(q, p)
 		case within(q.Path, p) && q.r.Method != http.MethodPost && strings.HasPrefix(q.r.URL.Path, "/files/"):
 			q.redirect(q.link("/files", q.Path))
-		default: // the master would say so, too, and more briefly
+		default: // the master would refuse too, but with less explanation
 			q.refuse(http.StatusForbidden, "You get at "+text(q.Path)+" and what is below it only.")
 		}
 	}
@@ -61,10 +61,10 @@ func atPath(serve func(q *request, p string)) func(*request, string) {
 
 func child(dir, name string) string { return strings.TrimSuffix(dir, "/") + "/" + name }
 
-// within reports whether a path is that of a directory, or below it.
+// within reports whether p is dir or lies below it.
 func within(p, dir string) bool { return p == dir || strings.HasPrefix(p, child(dir, "")) }
 
-// link returns the address of a page about a path.
+// link returns the URL of a page about a path.
 func (q *request) link(page, p string) string {
 	names := strings.Split(p, "/")
 	for i, name := range names {
@@ -73,10 +73,10 @@ func (q *request) link(page, p string) string {
 	return q.Base.EscapedPath() + page + strings.Join(names, "/")
 }
 
-// crumb is a name that leads somewhere.
+// crumb is a name with a link.
 type crumb struct{ Name, Link string }
 
-// crumbs returns the way from the top of the user's tree to a path.
+// crumbs returns the breadcrumbs from the root of the user's tree to a path.
 func (q *request) crumbs(page, p string) []crumb {
 	at := q.Path
 	all := []crumb{{at, q.link(page, at)}}

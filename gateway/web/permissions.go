@@ -8,10 +8,10 @@ import (
 	"dfs/client"
 )
 
-// permissions says in words who may do what with a file or directory.
+// permissions describes the permissions of a file or directory in words.
 type permissions struct {
 	Grants    []grant
-	Inherited []grant // by what is made in a directory
+	Inherited []grant // by new entries of a directory
 	Notes     []string
 }
 
@@ -37,7 +37,7 @@ func (q *request) permissions(a *client.Attr) permissions {
 	return r
 }
 
-// grants says what the entries of an ACL come to, after its mask.
+// grants returns the effective permissions of an ACL's entries, after its mask.
 func (q *request) grants(entries []client.ACLEntry, owner, group string, verbs [3]string) (all []grant) {
 	mask := client.ACLPerm(7)
 	if i := slices.IndexFunc(entries, func(e client.ACLEntry) bool { return e.Tag == client.ACLMask }); i >= 0 {

@@ -18,11 +18,11 @@ const previewBytes = 32 * dfs.KiB
 // previewPage shows the beginning and the end of a text file.
 type previewPage struct {
 	Crumbs         []crumb
-	File, Download string // addresses
+	File, Download string // URLs
 	Size           int64
-	Encoding       string // empty: the file is binary or empty
+	Encoding       string // empty if the file is binary or empty
 	Head, Tail     []piece
-	Omitted        int64 // bytes between Head and Tail; 0: Head is the whole file
+	Omitted        int64 // bytes between Head and Tail; 0 if Head is the whole file
 	Command        string
 }
 

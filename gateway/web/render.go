@@ -23,7 +23,7 @@ import (
 //go:embed pages
 var pageFiles embed.FS
 
-// parsePages returns the templates by name. Each has frame.html and parts.html with it.
+// parsePages returns the templates by name. Each includes frame.html and parts.html.
 func parsePages() map[string]*template.Template {
 	common := template.Must(template.New("frame.html").Funcs(template.FuncMap{
 		"size": wording.Size, "rate": wording.Rate, "number": number, "often": formatRate, "takes": wording.Takes, "span": span, "ago": ago, "count": count,
@@ -37,23 +37,23 @@ func parsePages() map[string]*template.Template {
 	return pages
 }
 
-// frame is what all pages have around them.
+// frame is the data of the layout that all pages share.
 type frame struct {
 	Base, Stamp string
 	Title       string
 	Icon        string    // the name of the tab's icon
-	Section     string    // that is marked in the menu
-	Who         *userInfo // nil: nobody is signed in, and there is no menu
+	Section     string    // highlighted in the menu
+	Who         *userInfo // nil without a user; the page then has no menu
 	Version     string
-	Refresh     int       // seconds after which the script fetches the page again; 0: never
-	Seen        *snapshot // that the page is made of; nil: it is not about the cluster
+	Refresh     int       // seconds until the script refetches the page; 0 means never
+	Seen        *snapshot // source of the page; nil unless it is about the cluster
 	Body        any
 }
 
 // userInfo describes the user.
 type userInfo struct {
 	Name, Limits string
-	Files        string // where the user's tree begins
+	Files        string // URL of the root of the user's tree
 	SignedIn     bool
 }
 
@@ -61,7 +61,7 @@ func (d *FrontEnd) frame(base url.URL, title string, body any) frame {
 	return frame{Base: base.EscapedPath(), Stamp: d.stamp, Title: title, Icon: "icon", Body: body}
 }
 
-// frame returns that of a page for the user.
+// frame returns the layout data for the request's user.
 func (q *request) frame(section, title string, body any) frame {
 	f := q.d.frame(q.Base, title, body)
 	var limits []string
@@ -76,13 +76,13 @@ func (q *request) frame(section, title string, body any) frame {
 	return f
 }
 
-// live answers with a page about the cluster, which keeps itself up to date.
+// live renders a page about the cluster that refreshes itself.
 func (q *request) live(page string, s *snapshot, f frame) {
 	f.Seen, f.Refresh, f.Icon = s, int(pollEvery.Seconds()), "icon-"+mood(s.Verdict.Status)
 	q.d.render(q.w, http.StatusOK, page, f)
 }
 
-// render answers with a page: all of it, or none.
+// render sends a page. It buffers the output, so that a template error never yields a partial page.
 func (d *FrontEnd) render(w http.ResponseWriter, status int, page string, f frame) {
 	var b bytes.Buffer
 	if err := d.pages[page].Execute(&b, f); err != nil {
@@ -95,7 +95,7 @@ func (d *FrontEnd) render(w http.ResponseWriter, status int, page string, f fram
 	h.Set("Content-Length", strconv.Itoa(b.Len()))
 	h.Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = w.Write(b.Bytes()) // a browser that has gone needs no word
+	_, _ = w.Write(b.Bytes()) // fails only if the browser has disconnected
 }
 
 func (q *request) redirect(to string) {
@@ -103,11 +103,11 @@ func (q *request) redirect(to string) {
 	q.w.WriteHeader(http.StatusSeeOther)
 }
 
-// refusal is the page that says why there is no other.
+// refusal is the data of the error page.
 type refusal struct {
 	Why    string
 	Advice []health.Step
-	Crumbs []crumb // of the path that it is about
+	Crumbs []crumb // of the affected path
 }
 
 func (d *FrontEnd) refusalOf(status int, why string) refusal {
@@ -123,7 +123,7 @@ func (q *request) refuse(status int, why string) {
 	q.d.render(q.w, status, "refusal", q.frame("", headline(status), q.d.refusalOf(status, why)))
 }
 
-// fail answers that something about a path has failed.
+// fail renders the error page for a failed operation on a path.
 func (q *request) fail(p string, err error) {
 	status, why := q.explain(err)
 	body := q.d.refusalOf(status, why)
@@ -143,7 +143,7 @@ func headline(status int) string {
 	return "That does not work"
 }
 
-// userError is an error in a request, in words for its user.
+// userError is an error with an HTTP status and a message for the user.
 type userError struct {
 	status int
 	why    string
@@ -155,7 +155,7 @@ func badRequest(format string, args ...any) error {
 	return userError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
-// explain returns the status for an error, and a sentence about it.
+// explain returns the HTTP status and the message for an error.
 func (q *request) explain(err error) (status int, why string) {
 	if m, ok := errors.AsType[userError](err); ok {
 		return m.status, m.why
@@ -198,10 +198,10 @@ func (q *request) explain(err error) (status int, why string) {
 	return http.StatusInternalServerError, sentence(err.Error())
 }
 
-// mood returns the class by which the style sheet knows a status.
+// mood returns the CSS class for a status.
 func mood(s health.Status) string {
 	return [...]string{health.OK: "ok", health.Warning: "warn", health.Critical: "bad", health.Unknown: "bad"}[s]
 }
 
-// tag is a state: a word in a colour.
+// tag is a coloured status label.
 type tag struct{ Mood, Text string }

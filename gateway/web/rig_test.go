@@ -20,7 +20,7 @@ import (
 	"dfs/internal/accounts"
 )
 
-// prefix is what a reverse proxy puts before all addresses.
+// prefix is the path prefix of a reverse proxy.
 const prefix = "/a%20b"
 
 func newFrontEnd(cluster reporter) *FrontEnd {
@@ -41,7 +41,8 @@ type browser struct {
 
 func browseAs(t testing.TB, d *FrontEnd, tree *client.Client, uid uint32) *browser {
 	v := &browser{t, d, context.Background(), door.Principal{
-		User: client.Caller{UID: uid, GID: uid}, Scope: fmt.Sprint(uid), Key: "KEY", Path: "/", Base: url.URL{Scheme: "https", Host: "gw", Path: "/a b"}, Scheduler: door.NewScheduler(),
+		User: client.Caller{UID: uid, GID: uid}, Scope: fmt.Sprint(uid), Key: "KEY", Path: "/",
+		Base: url.URL{Scheme: "https", Host: "gw", Path: "/a b"}, Scheduler: door.NewScheduler(),
 	}}
 	if tree != nil {
 		v.FS = tree.As(v.User)
@@ -49,13 +50,13 @@ func browseAs(t testing.TB, d *FrontEnd, tree *client.Client, uid uint32) *brows
 	return v
 }
 
-// answer is what a request has got.
+// answer is a recorded response.
 type answer struct {
 	*httptest.ResponseRecorder
 	t testing.TB
 }
 
-// do makes a request; header has names and values in turns.
+// do makes a request. header holds alternating names and values.
 func (v *browser) do(method, target string, body io.Reader, header ...string) answer {
 	r := httptest.NewRequestWithContext(v.ctx, method, strings.TrimPrefix(target, prefix), body)
 	for i := 0; i < len(header); i += 2 {
@@ -82,7 +83,7 @@ func (a answer) words() string {
 	return html.UnescapeString(strings.Join(strings.Fields(plain), " "))
 }
 
-// links returns the addresses in a page that have a part in them.
+// links returns the URLs in a page that contain a substring.
 func (a answer) links(part string) (all []string) {
 	for _, m := range addresses.FindAllStringSubmatch(a.Body.String(), -1) {
 		if strings.Contains(m[1], part) {
@@ -92,7 +93,8 @@ func (a answer) links(part string) (all []string) {
 	return all
 }
 
-// is wants a status, and words in the page in that order. All its links have to go by the proxy.
+// is checks the status, and that the page has the words in that order. All links must have the
+// proxy's prefix.
 func (a answer) is(status int, words ...string) answer {
 	a.t.Helper()
 	rest := a.words()
@@ -113,7 +115,7 @@ func (a answer) is(status int, words ...string) answer {
 	return a
 }
 
-// lacks wants none of some pieces in a page's HTML.
+// lacks checks that a page's HTML contains none of the strings.
 func (a answer) lacks(pieces ...string) answer {
 	a.t.Helper()
 	for _, p := range pieces {
@@ -131,7 +133,7 @@ type fakeMaster struct {
 	masters []client.MasterInfo
 	silent  bool
 	asked   int
-	probed  map[string]bool // by address, the masters that answer a probe: whether each leads
+	probed  map[string]bool // the masters that answer a probe, by address; true for the leader
 }
 
 func (m *fakeMaster) ClusterReport(ctx context.Context) (*client.ClusterReport, error) {
@@ -166,7 +168,7 @@ const (
 	tib = 1 << 40
 )
 
-// busyCluster returns the master of a cluster that is at work, and in which all is well.
+// busyCluster returns the master of a busy, healthy cluster.
 func busyCluster(servers int) *fakeMaster {
 	now, n := time.Now(), int64(servers)
 	m := &fakeMaster{report: client.ClusterReport{
@@ -185,13 +187,15 @@ func busyCluster(servers int) *fakeMaster {
 	for i := range servers {
 		m.report.Servers = append(m.report.Servers, client.ServerReport{
 			Server: client.ServerID(i + 1), Addr: fmt.Sprintf("10.0.0.%d:7410", i+8), Rack: fmt.Sprint("r", i%3+1), State: "live", Software: "1.2.3",
-			Used: 7 * tib, Free: 3 * tib, Chunks: 142_310, Load: &client.Load{Read: 300 * mib, Written: 168 * mib}, CertificateEnds: now.Add(20*24*time.Hour + time.Hour),
+			Used: 7 * tib, Free: 3 * tib, Chunks: 142_310, Load: &client.Load{Read: 300 * mib, Written: 168 * mib},
+			CertificateEnds: now.Add(20*24*time.Hour + time.Hour),
 		})
 		m.report.Disks[client.ServerID(i+1)] = []client.DiskReport{{Dir: "/var/lib/dfs/chunks", Used: 7 * tib, Free: 3 * tib, Takes: 2 * time.Millisecond}}
 	}
 	for i := range 3 {
 		m.masters = append(m.masters, client.MasterInfo{
-			ID: client.ServerID(i + 1).String(), Name: fmt.Sprint("node", i+1), Addr: fmt.Sprintf("10.0.0.%d:7400", i+1), Software: "1.2.3", Leads: i == 0, Votes: true,
+			ID: client.ServerID(i + 1).String(), Name: fmt.Sprint("node", i+1), Addr: fmt.Sprintf("10.0.0.%d:7400", i+1),
+			Software: "1.2.3", Leads: i == 0, Votes: true,
 		})
 	}
 	return m
@@ -204,11 +208,14 @@ func (m *fakeMaster) inTrouble() *fakeMaster {
 	r.Servers[2].Used, r.Servers[2].Free = 88*tib/10+1, 12*tib/10
 	r.Servers[3].Draining, r.Servers[3].ChunksLeft, r.Servers[3].BytesLeft = true, 41_208, 2*tib
 	r.UnderReplicated, r.RepairsRunning, r.Load.Copied = 1204, 1, 200*mib
-	r.Moves = client.Moves{Repair: 72_000 * mib, Drain: 2 * tib, Copies: []client.Copy{{Chunk: 0x3f2a92, Source: 1, Target: 2, Bytes: 64 * mib, Running: time.Second}}}
+	r.Moves = client.Moves{
+		Repair: 72_000 * mib, Drain: 2 * tib,
+		Copies: []client.Copy{{Chunk: 0x3f2a92, Source: 1, Target: 2, Bytes: 64 * mib, Running: time.Second}},
+	}
 	return m
 }
 
-// monitored returns a door that has watched a master for an hour.
+// monitored returns a front end that has monitored a master for an hour.
 func monitored(m *fakeMaster) *FrontEnd {
 	d := newFrontEnd(m)
 	var history []sample

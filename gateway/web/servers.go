@@ -20,7 +20,7 @@ type serverRow struct {
 	Live     bool
 	Tags     []tag
 	Gauge    gauge
-	urgency  int // how much it needs somebody
+	urgency  int // how urgently the chunkserver needs an operator
 	addrPort netip.AddrPort
 }
 
@@ -30,7 +30,7 @@ func (q *request) serverLink(id client.ServerID) string {
 
 func (q *request) serverRow(r *client.ClusterReport, s client.ServerReport) serverRow {
 	row := serverRow{ServerReport: s, Link: q.serverLink(s.Server), Live: s.State == "live", Gauge: gaugeOf(s.Used, s.Free)}
-	row.addrPort, _ = netip.ParseAddrPort(s.Addr) // names are sorted as text
+	row.addrPort, _ = netip.ParseAddrPort(s.Addr) // host names sort as text
 	note := func(when bool, urgency int, mood, what string) {
 		if when {
 			row.Tags, row.urgency = append(row.Tags, tag{mood, what}), max(row.urgency, urgency)
@@ -53,12 +53,12 @@ func (q *request) serverRow(r *client.ClusterReport, s client.ServerReport) serv
 	return row
 }
 
-// drained reports whether a chunkserver that is being drained has nothing left.
+// drained reports whether a draining chunkserver has no chunks left.
 func drained(r *client.ClusterReport, s client.ServerReport) bool {
 	return s.ChunksLeft == 0 && r.RepairsScanned
 }
 
-// serverRows returns all chunkservers, those that need somebody first.
+// serverRows returns all chunkservers, the most urgent first.
 func (q *request) serverRows(r *client.ClusterReport) []serverRow {
 	rows := make([]serverRow, len(r.Servers))
 	for i, s := range r.Servers {
@@ -95,8 +95,8 @@ func (q *request) masterRow(m client.MasterInfo, probes []probe) masterRow {
 	return row
 }
 
-// rebalanceThreshold is from how many points of difference in how full they are chunkservers are worth evening
-// out.
+// rebalanceThreshold is the spread of disk usage, in percentage points, at which the page suggests
+// rebalancing.
 const rebalanceThreshold = 10
 
 func (q *request) servers(string) {
@@ -134,7 +134,8 @@ type diskRow struct {
 	Gauge gauge
 }
 
-// requireReport returns what is known of the cluster, or answers that nothing is.
+// requireReport returns the latest snapshot. If that has no report, it answers with 503 and returns
+// false.
 func (q *request) requireReport() (*snapshot, bool) {
 	s := q.d.monitor.latest(q.r.Context())
 	if s.Report == nil {
@@ -187,7 +188,7 @@ func (q *request) chunkserver(id string) {
 	q.live("chunkserver", s, q.frame("servers", "Chunkserver "+text(server.Addr), page))
 }
 
-// drainStep says what comes next for a live chunkserver that is to go.
+// drainStep returns the next step in decommissioning a live chunkserver.
 func drainStep(r *client.ClusterReport, s client.ServerReport) health.Step {
 	name := quote.Shell(health.Operand(r, s))
 	switch {
@@ -222,7 +223,10 @@ func (q *request) master(id string) {
 	case m.Leads && len(s.Masters) > 1:
 		page.Commands = []health.Step{{Text: "Hand the lead to another one before you stop its machine.", Command: "dfs admin masters lead"}}
 	case m.Leads:
-		page.Commands = []health.Step{{Text: "It is the only one. With three any one may fail: type on two machines what this prints.", Command: "dfs admin token master --joins 2"}}
+		page.Commands = []health.Step{{
+			Text:    "It is the only one. With three any one may fail: type on two machines what this prints.",
+			Command: "dfs admin token master --joins 2",
+		}}
 	case well:
 		page.Commands = []health.Step{{Text: "To have it lead:", Command: "dfs admin masters lead " + quote.Shell(m.ID)}}
 	default:

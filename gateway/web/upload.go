@@ -14,13 +14,14 @@ import (
 	"dfs/gateway/door"
 )
 
-// fieldBytes bounds a form, or a field of one, that has no file in it.
+// fieldBytes bounds the size of a form or form field that holds no file.
 const fieldBytes = 4096
 
-// uploadFiles bounds the files of one upload, whose names are kept.
+// uploadFiles bounds the number of files in one upload, because their names stay in memory.
 const uploadFiles = 10_000
 
-// targetDir returns the directory in which a request wants to make something, or answers why not.
+// targetDir returns the directory in which a request wants to create an entry. On failure it sends
+// the error page and returns false.
 func (q *request) targetDir(p string) (*client.FileInfo, bool) {
 	if q.ReadOnly {
 		q.refuse(http.StatusForbidden, "You may only read.")
@@ -38,13 +39,14 @@ func (q *request) targetDir(p string) (*client.FileInfo, bool) {
 	return dir, err == nil
 }
 
-// changeFailed answers that a change in a directory has failed. what is a sentence about the change.
+// changeFailed reports that a change in a directory has failed. what is a sentence about the
+// change.
 func (q *request) changeFailed(p string, dir *client.FileInfo, what string, err error) {
 	status, why := q.explain(err)
 	if door.KeyEnded(q.r.Context()) {
 		status, why = http.StatusForbidden, "Your sign-in, or its key, was removed or has ended."
 	}
-	if status == http.StatusServiceUnavailable || q.r.Context().Err() != nil { // there is no listing to be had
+	if status == http.StatusServiceUnavailable || q.r.Context().Err() != nil { // a listing would fail too
 		q.fail(p, userError{status, what + " " + why})
 		return
 	}
@@ -53,12 +55,12 @@ func (q *request) changeFailed(p string, dir *client.FileInfo, what string, err 
 	q.directory(ctx, p, dir, status, what+" "+why)
 }
 
-// outcomeUnknown reports whether a change may have been made in spite of an error.
+// outcomeUnknown reports whether a change may have taken effect despite an error.
 func outcomeUnknown(err error) bool {
 	return door.IsUnavailable(err) || errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnknownSession) || errors.Is(err, client.ErrNoSpace)
 }
 
-// mkdir makes the directory that the field name asks for.
+// mkdir creates the directory that the form field "name" specifies.
 func (q *request) mkdir(p string) {
 	dir, ok := q.targetDir(p)
 	if !ok {
@@ -84,10 +86,11 @@ func (q *request) mkdir(p string) {
 	}
 }
 
-// upload stores the files of a form while they arrive, up to the first that fails. Fields count for
-// what follows them: replace allows to replace files, and name, escaped as in an address, is that
-// of the next file. With check nothing is stored, and 204 says that nothing stands in the way: a
-// browser that is still sending may lose a refusal, so the script asks first, without the bytes.
+// upload stores the files of a form as they arrive, and stops at the first failure. Fields apply to
+// the parts that follow them: "replace" allows replacing files, and "name" is the URL-escaped name
+// of the next file. With "check", upload stores nothing and answers 204 if the upload would be
+// accepted. A browser that is still sending may miss a refusal, so the script first checks without
+// the bytes.
 func (q *request) upload(p string) {
 	dir, ok := q.targetDir(p)
 	if !ok {
@@ -124,16 +127,16 @@ func (q *request) upload(p string) {
 	q.changeFailed(p, dir, what, err)
 }
 
-// uploading is how far an upload has got.
+// uploading is the progress of one upload request.
 type uploading struct {
 	*request
 	path      string
 	dir       *client.FileInfo
 	replace   bool
-	check     bool   // nothing is to be stored
-	checked   bool   // a file could be made
-	name      string // of the file that is next, or under way
-	uncertain bool   // the master has not said whether that one has got its name
+	check     bool   // dry run
+	checked   bool   // the dry run was able to create a file
+	name      string // of the next or current file
+	uncertain bool   // it is unknown whether that file was published
 	stored    int64
 	names     map[string]bool // of the files so far
 }
@@ -141,7 +144,7 @@ type uploading struct {
 func (u *uploading) all(form *multipart.Reader) error {
 	for {
 		part, err := form.NextRawPart()
-		if err == io.EOF { // and no error that wraps it: that is a form without its end
+		if err == io.EOF { // not errors.Is: a wrapped EOF means a truncated form
 			return nil
 		} else if err != nil {
 			return badRequest("The form has not arrived whole, or is not well-formed.")
@@ -150,7 +153,7 @@ func (u *uploading) all(form *multipart.Reader) error {
 			if u.name == "" {
 				u.name = sent
 			}
-			if u.name == "" { // a browser's word for no file
+			if u.name == "" { // browsers send this if no file was chosen
 				continue
 			}
 			if err := u.store(part); err != nil {
@@ -175,11 +178,11 @@ func (u *uploading) all(form *multipart.Reader) error {
 	}
 }
 
-// formEscapes undoes what browsers do to the name of a file (HTML, multipart/form-data encoding).
+// formEscapes reverses the browsers' escaping of file names (HTML, multipart/form-data encoding).
 var formEscapes = strings.NewReplacer("%22", `"`, "%0A", "\n", "%0D", "\r")
 
-// fileName returns the name of the file in a part of a form. Part.FileName would take a backslash
-// for an escape, which it is not with browsers, and would make a name of a path.
+// fileName returns the file name in a part of a form. Part.FileName would treat a backslash as an
+// escape, which browsers do not, and would reduce a path to its last element.
 func fileName(part *multipart.Part) (name string, isFile bool) {
 	_, rest, quoted := strings.Cut(part.Header.Get("Content-Disposition"), `; filename="`)
 	if end := strings.LastIndexByte(rest, '"'); quoted && end >= 0 {
@@ -188,7 +191,7 @@ func fileName(part *multipart.Part) (name string, isFile bool) {
 	return part.FileName(), part.FileName() != ""
 }
 
-// explainExists adds to the error of a name that a file has what the user can do.
+// explainExists replaces ErrExist with a message that tells the user what to do.
 func explainExists(err error) error {
 	if errors.Is(err, client.ErrExist) {
 		return userError{http.StatusConflict, "The name is taken: choose “Replace files that are there” to store it all the same."}
@@ -196,7 +199,7 @@ func explainExists(err error) error {
 	return err
 }
 
-// store writes a file without a name, and gives it one when it is whole and on stable storage.
+// store writes an unnamed file, and publishes it when it is complete and durable.
 func (u *uploading) store(content io.Reader) error {
 	if err := checkName(u.name); err != nil {
 		return err
@@ -212,7 +215,7 @@ func (u *uploading) store(content io.Reader) error {
 	ctx, cancel := door.WithMasterTimeout(u.r.Context())
 	defer cancel()
 	switch old, err := d.Existing(ctx); {
-	case old != nil && !old.Mode().IsRegular(): // the page of a link shows what it leads to
+	case old != nil && !old.Mode().IsRegular(): // a link's page shows its target, not the link
 		return userError{http.StatusConflict, "The name is that of a symbolic link or a special file, which an upload does not replace."}
 	case err != nil || u.checked:
 		return explainExists(err)

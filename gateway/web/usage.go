@@ -17,28 +17,28 @@ import (
 	"dfs/internal/quote"
 )
 
-// "What takes it up?" The tree has no sums, so it is walked. The walk goes on for a moment with
-// each request for its page, as that request's user: it costs nothing once nobody looks, and ends
-// with the key.
+// This file implements the disk usage page. The master keeps no totals per directory, so the
+// gateway walks the tree. Each request for the page advances the walk briefly, as that request's
+// user. So a walk costs nothing once no browser shows it, and stops when the key becomes invalid.
 
 const (
-	walkTime           = 2 * time.Second // with each request
-	maxConcurrentWalks = 2               // that ask the master
+	walkTime           = 2 * time.Second // per request
+	maxConcurrentWalks = 2               // bounds the load on the master
 	maxCachedWalks     = 32
-	maxWalksPerUser    = 4               // that are kept
-	walkBytes          = 256 << 10       // of names that a walk holds, and two more for each level of the tree
-	walkTTL            = 5 * time.Minute // after its last step
-	walkPage           = 5000            // names of a directory that are taken before those below them
+	maxWalksPerUser    = 4               // in the cache
+	walkBytes          = 256 << 10       // memory for a walk's names, plus two names per level of the tree
+	walkTTL            = 5 * time.Minute // after a walk's last step
+	walkPage           = 5000            // entries read from a directory before descending
 	largestShown       = 50
 )
 
-// usageCache are the walks that users have asked for.
+// usageCache holds the walks that users have requested.
 type usageCache struct {
-	page  int           // countPage, but in tests
-	slots chan struct{} // has an element for each that is walking
+	page  int           // walkPage, except in tests
+	slots chan struct{} // semaphore for running walks
 
 	mu  sync.Mutex
-	all map[usageKey]*usageWalk // at most countsKept
+	all map[usageKey]*usageWalk // at most maxCachedWalks
 }
 
 type usageKey struct {
@@ -50,17 +50,17 @@ func newUsageCache() *usageCache {
 	return &usageCache{page: walkPage, slots: make(chan struct{}, maxConcurrentWalks), all: map[usageKey]*usageWalk{}}
 }
 
-// usageWalk is one walk.
+// usageWalk is the state of one walk.
 type usageWalk struct {
-	used   time.Time     // when it was asked for last; counts.mu guards it
-	expiry *time.Timer   // counts.mu guards it
-	lock   chan struct{} // a request that has put an element here may use the rest
+	used   time.Time     // guarded by usageCache.mu: time of the last request
+	expiry *time.Timer   // guarded by usageCache.mu
+	lock   chan struct{} // mutex for the fields below; send to acquire it
 
 	stepped time.Time
-	pending []listing // the last comes next; empty: it is done
-	held    int       // bytes, that pending takes
-	shares  []*share  // the names in the directory
-	rest    share     // those that are too small to be listed
+	pending []listing // a stack; empty when the walk is done
+	held    int       // bytes of memory that pending uses
+	shares  []*share  // one per entry of the top directory
+	rest    share     // sum of the entries that are too small to list
 	denied  int64     // directories that the user may not list
 }
 
@@ -68,10 +68,11 @@ type usageWalk struct {
 type listing struct {
 	dir   *walkedDir
 	after string
-	share *share // that it belongs to; nil: it is the top
+	share *share // the share that it counts toward; nil for the top directory
 }
 
-// walkedDir is a directory of a walk. The top has no parent, and its path for a name.
+// walkedDir is a directory in a walk. The top directory has no parent, and its name is its full
+// path.
 type walkedDir struct {
 	parent *walkedDir
 	name   string
@@ -88,34 +89,34 @@ func (p *walkedDir) path() string {
 	return child(p.name, strings.Join(names, "/"))
 }
 
-// perName is about how many bytes a walk needs for a name, besides its own.
+// perName is the approximate overhead of one name in a walk, in bytes.
 const perName = 96
 
 func (l listing) bytes() int { return perName + len(l.dir.name) + len(l.after) }
 
 func (t *usageWalk) push(l listing) { t.pending, t.held = append(t.pending, l), t.held+l.bytes() }
 
-// share is what a name and all below it take.
+// share is the usage of one directory entry and its subtree.
 type share struct {
 	Name         string
 	IsDir        bool
 	Bytes, Files int64
-	OnDisks      int64 // bytes, of all replicas that are wanted
+	OnDisks      int64 // raw bytes at the target replication
 }
 
 func (s *share) add(o share) {
 	s.Bytes, s.Files, s.OnDisks = s.Bytes+o.Bytes, s.Files+o.Files, s.OnDisks+o.OnDisks
 }
 
-// get returns the walk that is kept for a key, or else a new one that is not.
+// get returns the cached walk for a key, or else a new one that is not cached yet.
 func (c *usageCache) get(key usageKey) *usageWalk {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return cmp.Or(c.all[key], &usageWalk{lock: make(chan struct{}, 1)})
 }
 
-// keep keeps a walk for countKeptFor from now on. Where there are too many, of the user or in all,
-// that one goes which was not asked for the longest.
+// keep caches a walk for another walkTTL. If the user or the cache has too many walks, it evicts
+// the least recently used one.
 func (c *usageCache) keep(key usageKey, t *usageWalk) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,8 +144,8 @@ func (c *usageCache) dropLocked(key usageKey) {
 	}
 }
 
-// step counts the next listing, as far as its names fit into half of the room that is left: those
-// below them need some, too. After an error nothing of it is counted.
+// step counts the next listing, as far as its names fit into half of the remaining memory budget.
+// The other half is left for subdirectories. After an error, none of the listing is counted.
 func (t *usageWalk) step(ctx context.Context, tree *client.Client, page, bytes int) error {
 	last := len(t.pending) - 1
 	l, budget, more := t.pending[last], (bytes-t.held)/2, false
@@ -166,14 +167,14 @@ func (t *usageWalk) step(ctx context.Context, tree *client.Client, page, bytes i
 		return err
 	case errors.Is(err, client.ErrPermission), errors.Is(err, client.ErrNameTooLong):
 		t.denied++
-	case !errors.Is(err, client.ErrNotExist) && !errors.Is(err, client.ErrNotDir) && !errors.Is(err, client.ErrStaleInode): // these have gone meanwhile
+	case !errors.Is(err, client.ErrNotExist) && !errors.Is(err, client.ErrNotDir) && !errors.Is(err, client.ErrStaleInode): // else it was removed meanwhile
 		return err
 	}
 	t.pending, t.held, t.stepped = slices.Delete(t.pending, last, last+1), t.held-l.bytes(), time.Now()
 	if more {
 		t.push(listing{l.dir, strings.Clone(found[len(found)-1].Name()), l.share})
 	}
-	if l.share == nil { // all below the names so far is counted
+	if l.share == nil { // the subtrees of all earlier entries are complete
 		t.shares, t.rest = t.largest()
 	}
 	for _, info := range found {
@@ -194,7 +195,7 @@ func (t *usageWalk) step(ctx context.Context, tree *client.Client, page, bytes i
 	return nil
 }
 
-// largest returns the shares that are listed, and the sum of the others.
+// largest returns the shares to list, and the sum of the others.
 func (t *usageWalk) largest() (listed []*share, rest share) {
 	listed, rest = slices.Clone(t.shares), t.rest
 	slices.SortFunc(listed, func(a, b *share) int {
@@ -207,7 +208,8 @@ func (t *usageWalk) largest() (listed []*share, rest share) {
 	return listed[:n], rest
 }
 
-// advance walks on for a moment, unless others keep the master busy for as long.
+// advance continues a walk for walkTime. It does nothing if other walks hold all slots for that
+// long.
 func (c *usageCache) advance(ctx context.Context, t *usageWalk, tree *client.Client) error {
 	until := time.Now().Add(walkTime)
 	select {
@@ -223,7 +225,7 @@ func (c *usageCache) advance(ctx context.Context, t *usageWalk, tree *client.Cli
 	}
 }
 
-// usagePage says what takes up the room below a directory.
+// usagePage is the data of the page that shows the disk usage below a directory.
 type usagePage struct {
 	Crumbs      []crumb
 	Rows        []shareRow
@@ -231,7 +233,7 @@ type usagePage struct {
 	Done        bool
 	Age         time.Duration
 	Closed      int64
-	Self, Files string // addresses
+	Self, Files string // URLs
 	Command     string
 }
 
@@ -248,7 +250,7 @@ func (q *request) usage(p string) {
 	switch {
 	case err != nil:
 		q.fail(p, err)
-	case q.r.URL.Query().Has("anew"): // or each refresh would begin anew
+	case q.r.URL.Query().Has("anew"): // drop the parameter, or each refresh would restart the walk
 		q.redirect(page.Self)
 	default:
 		f := q.frame("files", "What takes up "+text(p), page)
@@ -259,7 +261,7 @@ func (q *request) usage(p string) {
 	}
 }
 
-// count goes on with the user's walk of a directory, and says how it stands.
+// count advances the user's walk of a directory and returns the totals so far.
 func (q *request) count(ctx context.Context, p string) (usagePage, error) {
 	key := usageKey{q.User.UID, q.Scope, p}
 	t := q.d.usage.get(key)
@@ -277,7 +279,7 @@ func (q *request) count(ctx context.Context, p string) (usagePage, error) {
 	if len(t.pending) > 0 {
 		err = q.d.usage.advance(ctx, t, q.FS)
 	}
-	if !t.stepped.IsZero() { // the directory is there, and the user may list it
+	if !t.stepped.IsZero() { // the directory exists, and the user may list it
 		q.d.usage.keep(key, t)
 	}
 	if err != nil {

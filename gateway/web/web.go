@@ -1,10 +1,12 @@
-// Package web is the gateway's door for browsers: pages that say how the cluster stands, and that
-// show the tree as their user may see it. It never changes the cluster: it shows the command. Who
-// the user is, cookies and the headers that guard a page are the business of package gateway.
+// Package web is the gateway's front end for browsers. Its pages show the state of the cluster, and
+// the file tree as their user may see it. They never administer the cluster; they show the command
+// to run instead. Package gateway handles authentication, cookies and security headers. This
+// package is part of the gateway's implementation and may change.
 //
-// Run is the one goroutine. It asks the master for all browsers, and pages about the cluster read
-// what it has got last. Pages about files ask as their user, within their request. A page is HTML
-// from the templates in pages/; the script in static/ fetches it again, and changes what differs.
+// Run is the only long-lived goroutine. It polls the master on behalf of all browsers, and pages
+// about the cluster read its latest snapshot. Pages about files call the cluster as their user,
+// within the request. Pages are rendered from the templates in pages/. The script in static/
+// refetches a page and patches the differences.
 package web
 
 import (
@@ -23,19 +25,19 @@ import (
 	"dfs/internal/accounts"
 )
 
-// Config is what a Door needs.
+// Config configures a FrontEnd.
 type Config struct {
-	Cluster *client.Client // the gateway's own: it is asked for the report and the masters only
+	Cluster *client.Client // the gateway's own; used only for the report and the masters
 	Names   *accounts.Names
 	Version string       // of the gateway
-	Logger  hclog.Logger // nil: silent
-	// Load returns what this gateway does now; nil: the pages do not show it.
+	Logger  hclog.Logger // may be nil
+	// Load returns this gateway's current activity. If it is nil, the pages omit that.
 	Load func() door.Load
 }
 
 // FrontEnd serves the pages. It is safe for concurrent use.
 type FrontEnd struct {
-	// Assets serves what is below /static/, to anybody.
+	// Assets serves the files below /static/, without authentication.
 	Assets http.Handler
 
 	cfg     Config
@@ -48,35 +50,37 @@ type FrontEnd struct {
 
 var _ door.Handler = (*FrontEnd)(nil)
 
-// New returns a door. Its pages know about the cluster once Run runs.
+// New returns a FrontEnd. Its pages show the cluster's state only while Run is running.
 func New(cfg Config) *FrontEnd {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
 	assets := newAssets()
-	return &FrontEnd{Assets: assets, cfg: cfg, stamp: assets.stamp, pages: parsePages(), monitor: newMonitor(cfg.Cluster, cfg.Logger), usage: newUsageCache(), lister: newLister()}
+	return &FrontEnd{
+		Assets: assets, cfg: cfg, stamp: assets.stamp, pages: parsePages(),
+		monitor: newMonitor(cfg.Cluster, cfg.Logger), usage: newUsageCache(), lister: newLister(),
+	}
 }
 
-// Run watches the cluster until ctx ends. It is called once.
+// Run monitors the cluster until ctx ends. Call it only once.
 func (d *FrontEnd) Run(ctx context.Context) { d.monitor.run(ctx) }
 
-// Route is a kind of request that Serve answers; HEAD goes as GET does. A Pattern that ends with *
-// stands for all paths that begin with what is before it.
+// Route is a kind of request that Serve answers. GET also matches HEAD. A Pattern that ends with *
+// matches by prefix.
 type Route struct{ Method, Pattern string }
 
-// route is a Route with what serves it. rest is what stands for the *, still escaped.
+// route is a Route with its handler. rest is the part of the path that matched *, still escaped.
 type route struct {
 	Route
 	serve func(q *request, rest string)
 }
 
-// aboutCluster reports whether a route's page is made from the watch alone, without the user's
-// client.
+// aboutCluster reports whether a route's page needs only the monitor, and not the user's client.
 func (r Route) aboutCluster() bool {
 	return slices.Contains([]string{"/", "/servers", "/servers/master/*", "/servers/*", "/activity", "/events"}, r.Pattern)
 }
 
-// routes is the table by which Serve dispatches: the first row that fits counts.
+// routes returns the dispatch table of Serve. The first matching row applies.
 func routes() []route {
 	const get, post = http.MethodGet, http.MethodPost
 	return []route{
@@ -96,7 +100,7 @@ func routes() []route {
 	}
 }
 
-// Routes returns all that Serve answers.
+// Routes returns all routes that Serve answers.
 func Routes() (all []Route) {
 	for _, r := range routes() {
 		all = append(all, r.Route)
@@ -104,7 +108,7 @@ func Routes() (all []Route) {
 	return all
 }
 
-// request is a visit that is being answered.
+// request is an authenticated request in progress.
 type request struct {
 	*door.Principal
 	d *FrontEnd
@@ -112,7 +116,7 @@ type request struct {
 	r *http.Request
 }
 
-// Serve is for door.Handler.
+// Serve implements door.Handler.
 func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *door.Principal) {
 	q := &request{v, d, w, r}
 	method := r.Method
@@ -146,12 +150,13 @@ func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *door.Princip
 
 type baseKey struct{}
 
-// WithBase returns r with the gateway's address as the user has it, for Refuse, which has no Visit.
+// WithBase attaches the gateway's address, as the user sees it, to r. Refuse needs that because it
+// has no Principal.
 func WithBase(r *http.Request, base url.URL) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), baseKey{}, base))
 }
 
-// Refuse is for door.Handler. Its links begin with the path that WithBase has put into the request.
+// Refuse implements door.Handler. Its links use the base path that WithBase has attached to r.
 func (d *FrontEnd) Refuse(w http.ResponseWriter, r *http.Request, status int, why string) {
 	base, _ := r.Context().Value(baseKey{}).(url.URL)
 	if status == http.StatusUnauthorized {
@@ -161,9 +166,9 @@ func (d *FrontEnd) Refuse(w http.ResponseWriter, r *http.Request, status int, wh
 	d.render(w, status, "refusal", d.frame(base, headline(status), d.refusalOf(status, sentence(why))))
 }
 
-// SignIn answers with the page that asks for a key. Its forms post key, secret and next, or code
-// and next, to /in. next is a path with its query, escaped, without base's path; /in checks it. The
-// script posts the bare code; a person may paste the whole link.
+// SignIn renders the page that asks for a key. Its forms post either key, secret and next, or code
+// and next, to /in. next is an escaped path and query, relative to base; /in validates it. The
+// script posts the bare code, but a user may paste the whole link.
 func (d *FrontEnd) SignIn(w http.ResponseWriter, r *http.Request, base url.URL, status int, message string) {
 	next := r.PostForm.Get("next")
 	if r.Method == http.MethodGet && r.URL.Path != "/in" {

@@ -45,7 +45,7 @@ func (q *request) changeACL(ctx context.Context, how aclspec.How) (err error) {
 	case !a.Mode.IsDir() && change.SetsDefault():
 		return badACL.errorf("Invalid ACL: only directories may have a default ACL. Path: %s", q.path)
 	}
-	// The master does not hear of a change that alters nothing.
+	// Check permissions here, because a change that alters nothing never reaches the master.
 	switch uid := q.FS.CountsAs(q.User).UID; {
 	case uid != 0 && uid != a.UID, q.cannotChange(a):
 		return client.ErrPermission

@@ -59,7 +59,7 @@ func (q *request) setTimes(ctx context.Context) error {
 	return q.done(q.notFoundError(q.FS.Chtimes(ctx, q.path, atime, mtime)))
 }
 
-// setReplication answers false for what is no file.
+// setReplication answers false if the path is not a regular file.
 func (q *request) setReplication(ctx context.Context) error {
 	n := q.number("replication", dfs.DefaultReplication, 1, dfs.MaxReplication)
 	if q.paramErr != nil {

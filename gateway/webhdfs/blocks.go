@@ -11,15 +11,15 @@ import (
 	"dfs/client"
 )
 
-// block is a chunk of a file, or bytes that are in none: a hole, or a file that its inode holds.
+// block is an HDFS block: a chunk of a file, or a range without a chunk (a hole or an inline file).
 type block struct {
 	off, n int64
-	chunk  client.ChunkInfo // with the replicas whose chunkservers are there
+	chunk  client.ChunkInfo // lists only the valid replicas
 }
 
 func (b block) corrupt() bool { return b.chunk.Chunk != 0 && len(b.chunk.Replicas) == 0 }
 
-// requestedBlocks opens the request's file, and returns the blocks of the part that is asked for.
+// requestedBlocks opens the request's file and returns the blocks of the requested range.
 func (q *request) requestedBlocks(ctx context.Context) (*client.Attr, []block, error) {
 	off, n := q.span()
 	if q.paramErr != nil {
@@ -33,8 +33,8 @@ func (q *request) requestedBlocks(ctx context.Context) (*client.Attr, []block, e
 	return a, asked, err
 }
 
-// blocks returns those of the open file that touch n bytes from off on. They leave no gaps, on
-// which Hadoop's splitting of input relies.
+// blocks returns the blocks of the open file that overlap n bytes from off. They leave no gaps,
+// which Hadoop's input splitting relies on.
 func (q *request) blocks(ctx context.Context, a *client.Attr, off, n int64) (list []block, _ error) {
 	if off >= a.Size {
 		return nil, nil
@@ -59,7 +59,7 @@ func (q *request) blocks(ctx context.Context, a *client.Attr, off, n int64) (lis
 	return list, nil
 }
 
-// each returns something of each replica of a block.
+// each applies a function to each replica of a block.
 func each[T any](b block, of func(client.ReplicaInfo) T) []T {
 	list := make([]T, len(b.chunk.Replicas))
 	for i, r := range b.chunk.Replicas {
@@ -96,7 +96,7 @@ func (q *request) blockLocations(ctx context.Context) error {
 	return q.reply(object{"BlockLocations": object{"BlockLocation": list}})
 }
 
-// locatedBlocks is the form that Hadoop asks for before version 3.4.
+// locatedBlocks returns block locations in the format that Hadoop requests before version 3.4.
 func (q *request) locatedBlocks(ctx context.Context) error {
 	a, asked, err := q.requestedBlocks(ctx)
 	if err != nil {

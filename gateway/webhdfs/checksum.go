@@ -11,7 +11,7 @@ import (
 	"slices"
 )
 
-// bytesPerCRC is how many bytes HDFS checks by one CRC, unless it is told otherwise.
+// bytesPerCRC is the number of bytes that one CRC covers in HDFS by default.
 const bytesPerCRC = 512
 
 func (q *request) checksum(quick context.Context) error {
@@ -44,19 +44,20 @@ func (q *request) checksum(quick context.Context) error {
 	return q.reply(object{"FileChecksum": object{"algorithm": algorithm, "bytes": hex.EncodeToString(sum), "length": len(sum)}})
 }
 
-// md5OfCRCs is the checksum that HDFS has by default for the same bytes in blocks of the same size:
-// the MD5 of each block's MD5 of its CRCs.
+// md5OfCRCs computes the default file checksum of HDFS, for the same bytes and block size: the MD5
+// of the per-block MD5s of the CRCs.
 type md5OfCRCs struct {
-	size, blockSize int64     // bytes; the second is a multiple of bytesPerCRC
-	block           hash.Hash // of the block that is not yet full
-	blocks          []byte    // the sums of those before
+	size, blockSize int64     // bytes; blockSize is a multiple of bytesPerCRC
+	block           hash.Hash // of the current block
+	blocks          []byte    // sums of the completed blocks
 }
 
 func newMD5OfCRCs(blockSize int64) *md5OfCRCs {
 	return &md5OfCRCs{blockSize: blockSize, block: md5.New()}
 }
 
-// add takes the next bytes: a multiple of bytesPerCRC, unless they are the last. It does not fail.
+// add hashes the next bytes. Except in the last call, len(p) must be a multiple of bytesPerCRC. It
+// never fails.
 func (m *md5OfCRCs) add(p []byte) error {
 	table, crc := crc32.MakeTable(crc32.Castagnoli), make([]byte, 4)
 	for part := range slices.Chunk(p, bytesPerCRC) {
@@ -75,7 +76,7 @@ func (m *md5OfCRCs) sum() (algorithm string, sum []byte) {
 	if m.size%m.blockSize != 0 {
 		blocks = m.block.Sum(blocks)
 	}
-	// HDFS digests the whole of a buffer that begins with 32 bytes and grows by doubling.
+	// HDFS hashes its whole buffer, which starts at 32 bytes and grows by doubling.
 	bufLen := 32
 	for bufLen < len(blocks) {
 		bufLen *= 2

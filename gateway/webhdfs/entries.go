@@ -21,12 +21,12 @@ const (
 	maxConcurrentLinks = 16 // links that are resolved concurrently
 )
 
-// nameOnly reports whether an entry comes without attributes, as from a directory that the user may
-// read and not search.
+// nameOnly reports whether an entry has no attributes, as in a directory that the user may read but
+// not search.
 func nameOnly(i *client.FileInfo) bool { return i.Attr.Nlink == 0 }
 
-// entries calls each for the entries of a directory that follow a name, or for a file itself.
-// fs.SkipAll from each ends it without an error.
+// entries calls each for the entries of a directory that follow the name after, or once if the path
+// is a file. If each returns fs.SkipAll, entries stops without an error.
 func (q *request) entries(ctx context.Context, after string, each func(fileStatus) error) error {
 	l := lister{request: q, each: each, onPath: sync.OnceValues(func() (map[dfs.InodeID]bool, error) { return q.directoriesOnPath(ctx) })}
 	err := q.FS.ReadDirFunc(ctx, q.path, after, func(i *client.FileInfo) error {
@@ -50,7 +50,7 @@ func (q *request) entries(ctx context.Context, after string, each func(fileStatu
 	switch {
 	case err != nil:
 		return err
-	case a.Mode.IsDir(): // it has taken the place of the file
+	case a.Mode.IsDir(): // a directory has replaced the file meanwhile
 		return q.entries(ctx, after, each)
 	}
 	return each(q.statusOf("", a))

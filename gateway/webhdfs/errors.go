@@ -12,7 +12,7 @@ import (
 	"dfs/gateway/door"
 )
 
-// kind is a class of Java's exceptions, and the status that goes with it.
+// kind is a Java exception class with its HTTP status.
 type kind struct {
 	status int
 	class  string
@@ -34,11 +34,12 @@ var (
 	refused         = kind{http.StatusForbidden, "java.io.IOException"}
 	notFound        = kind{http.StatusNotFound, "java.io.FileNotFoundException"}
 	failed          = kind{http.StatusInternalServerError, "java.io.IOException"}
-	// HDFS sends it with 403. Hadoop and hdfs go by the class; proxies and curl by the status.
+	// HDFS sends this one with 403. Hadoop and hdfs look at the class; proxies and curl look at the
+	// status.
 	retriable = kind{http.StatusServiceUnavailable, "org.apache.hadoop.ipc.RetriableException"}
 )
 
-// exception is an error in the form in which clients get it.
+// exception is an error in the format of WebHDFS.
 type exception struct {
 	kind
 	message string
@@ -58,12 +59,12 @@ func (e *exception) write(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, r, e.status, object{"RemoteException": object{"exception": name, "javaClassName": e.class, "message": encodeName(e.message)}})
 }
 
-// invalid is what is wrong with the value of a parameter.
+// invalid returns the error for an invalid parameter value.
 func invalid(name, format string, args ...any) error {
 	return illegalArgument.errorf("Invalid value for webhdfs parameter %q: %s", name, fmt.Sprintf(format, args...))
 }
 
-// explain finds the exception for an error. Where clients look for words of HDFS, it has them.
+// explain converts an error to an exception. It uses the wording of HDFS where clients match on it.
 func (q *request) explain(err error) *exception {
 	if e, ok := errors.AsType[*exception](err); ok {
 		return e
@@ -91,7 +92,7 @@ func (q *request) explain(err error) *exception {
 		return kind{status, refused.class}.errorf("%s: %v", q.path, err)
 	case is(door.ErrBody):
 		return shortBody.errorf("%s: %v", q.path, cause)
-	case is(context.Canceled): // the client has gone
+	case is(context.Canceled): // the client has disconnected
 		return refused.errorf("The request was ended: %v", context.Cause(q.r.Context()))
 	case door.IsUnavailable(err) || is(client.ErrUnknownSession, client.ErrNoReplica, client.ErrTooFewReplicas):
 		return retriable.errorf("The cluster does not answer: its masters, or the chunkservers of this file, are away. Try again. (%v)", cause)
@@ -119,8 +120,8 @@ func (q *request) explain(err error) *exception {
 	return failed.errorf("%s: %v", path, cause)
 }
 
-// keyRejected reports whether the master refuses the key all, even a look at "/", which takes no
-// rights. The error of a path does not tell that from a lack of permission.
+// keyRejected reports whether the master rejects the key itself. The error for a path does not
+// distinguish that from a lack of permission, so it tries "/", which needs no permission.
 func (q *request) keyRejected() bool {
 	if q.Key == "" {
 		return false
@@ -136,7 +137,7 @@ func (q *request) keyRejected() bool {
 
 func (q *request) userName() string { return q.d.names.User(q.User.UID) }
 
-// keyLimitHint says what else than the rights of a file may have refused a request.
+// keyLimitHint names a limit of the key that may have caused a permission error.
 func (q *request) keyLimitHint(err error) string {
 	switch {
 	case errors.Is(err, client.ErrOutside) && q.confined():
@@ -149,12 +150,13 @@ func (q *request) keyLimitHint(err error) string {
 
 func (q *request) confined() bool { return len(q.Path) > 1 }
 
-// absent reports whether an error says that nothing has a path.
+// absent reports whether an error means that the path does not exist.
 func absent(err error) bool {
 	return errors.Is(err, client.ErrNotExist) || errors.Is(err, client.ErrNotDir)
 }
 
-// notFoundError returns the error of a look at the request's path: what lies below a file does not exist.
+// notFoundError converts the error of a lookup of the request's path. A path below a regular file
+// counts as not found.
 func (q *request) notFoundError(err error) error {
 	if absent(err) {
 		return notFound.errorf("File does not exist: %s", q.path)

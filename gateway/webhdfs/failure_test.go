@@ -16,8 +16,8 @@ import (
 	"dfs/internal/suite"
 )
 
-// sendShortBody sends a request that announces more than its body has. It reads the answer when it has sent
-// all, and returns it when the door is done.
+// sendShortBody sends a request whose body is shorter than announced. It reads the response after
+// sending, and returns it when the handler has finished.
 func (g *rig) sendShortBody(t *testing.T, method, target, body string) answer {
 	conn, err := net.Dial("tcp", strings.TrimPrefix(g.url, "http://"))
 	must(t, err)
@@ -44,7 +44,8 @@ func testCreateStops(t *testing.T, g *rig, dir string) {
 	g.play(t, dir, do("GET ./old?op=OPEN", 200, "=old"), do("GET .?op=GETCONTENTSUMMARY", 200, `"fileCount":1`))
 }
 
-// Of two that want the same name one gets it, and a writer whose directory has gone makes none.
+// Of two requests for the same name, one succeeds. A writer whose directory was removed does not
+// re-create it.
 func testCreateRaces(t *testing.T, g *rig, dir string) {
 	slow := g.begin(t, "PUT "+dir+"/f?op=CREATE", "slow")
 	aborted := g.begin(t, "PUT "+dir+"/attempt/part?op=CREATE", "part")
@@ -64,7 +65,7 @@ func testCreateMoves(t *testing.T, g *rig, dir string) {
 	g.play(t, dir, do("GET ./b/f?op=OPEN", 200, "=moved"), do("GET ./c/f?op=GETFILESTATUS", 404))
 }
 
-// An APPEND that no reader will see is no success, and none that has begun invites a repetition.
+// An APPEND that no reader will see must fail, and one that has begun must not invite a retry.
 func testAppendToLostFile(t *testing.T, g *rig, dir string) {
 	for _, meanwhile := range []step{do("DELETE ./f?op=DELETE", 200, yes), send("PUT ./f?op=CREATE&overwrite=true", "new", 201)} {
 		g.play(t, dir, send("PUT ./f?op=CREATE", "old", 201))
@@ -75,7 +76,8 @@ func testAppendToLostFile(t *testing.T, g *rig, dir string) {
 	g.ask("POST "+dir+"/f?op=APPEND", "more", "X-Key", "unconfirmed").want(t, "without a master", 403, `"exception":"IOException"`, "had 3 bytes before")
 }
 
-// What has arrived is written before the lock goes: no piece lands behind the next APPEND.
+// Received bytes are written before the lock is released, so no piece is applied after the next
+// APPEND.
 func testAppendStops(t *testing.T, g *rig, dir string) {
 	body := noise(dfs.MiB+5000, 3)
 	g.play(t, dir, send("PUT ./f?op=CREATE", "old", 201))
@@ -93,7 +95,7 @@ func testAppendRaces(t *testing.T, g *rig, dir string) {
 	first.end("two").want(t, "the first", 200)
 	g.play(t, dir, send("POST ./f?op=APPEND", ", three", 200), do("GET ./f?op=OPEN", 200, "=one, two, three"))
 
-	// A program that takes no lock loses nothing, and the client hears of it.
+	// A program that takes no lock loses no data, and the client is told about it.
 	u := g.begin(t, "POST "+dir+"/g?op=APPEND", "aa")
 	f, err := g.root.OpenFile(t.Context(), dir+"/g", os.O_WRONLY|os.O_APPEND, 0)
 	must(t, err)
@@ -104,7 +106,7 @@ func testAppendRaces(t *testing.T, g *rig, dir string) {
 	g.play(t, dir, do("GET ./g?op=GETFILESTATUS", 200, `"length":5`), do("GET ./g?op=OPEN", 200, "b"))
 }
 
-// While the master is away each request is told so, and transfers go on when it is back.
+// While the master is unavailable each request reports that, and transfers resume when it is back.
 func TestMasterAway(t *testing.T) {
 	t.Parallel()
 	g := newRig(t)
@@ -126,7 +128,7 @@ func TestMasterAway(t *testing.T) {
 	g.play(t, "/d", do("GET ./new?op=OPEN", 200, "="+content), do("GET ./log?op=OPEN", 200, "=old, first, last"))
 }
 
-// Only what tells the length of a file that is being written needs its chunkservers.
+// Only requests that report the length of a file being written need its chunkservers.
 func TestChunkserversAway(t *testing.T) {
 	suite.Long(t)
 	t.Parallel()
@@ -157,7 +159,7 @@ func TestChunkserversAway(t *testing.T) {
 	_ = f.WithContext(ended).Close() // it would wait for the chunkservers
 }
 
-// What was acknowledged outlives a power failure of all chunkservers.
+// Acknowledged writes survive a power failure of all chunkservers.
 func TestPowerFailure(t *testing.T) {
 	t.Parallel()
 	g := newRig(t)

@@ -92,7 +92,8 @@ func testDigests(t *testing.T, g *rig, dir string) {
 	for _, body := range []string{"small", noise(dfs.MiB+1, 7)} {
 		m, s := md5.Sum([]byte(body)), sha256.Sum256([]byte(body))
 		for name, value := range map[string]string{
-			"Content-MD5": b64(m[:]), "Content-Digest": "unknown=:AA==:, sha-256=:" + b64(s[:]) + ":", "Repr-Digest": "md5=:" + b64(m[:]) + ":", "Digest": "SHA-256=" + b64(s[:]),
+			"Content-MD5": b64(m[:]), "Content-Digest": "unknown=:AA==:, sha-256=:" + b64(s[:]) + ":",
+			"Repr-Digest": "md5=:" + b64(m[:]) + ":", "Digest": "SHA-256=" + b64(s[:]),
 		} {
 			g.check(t, dir, send(overwrite, body[:len(body)-1]+"?", 400, name, "does not match"), name, value)
 			g.play(t, dir, do("GET ./f?op=OPEN", 200, "="+old))
@@ -152,7 +153,8 @@ func testConditionalWrites(t *testing.T, g *rig, dir string) {
 	g.check(t, dir, send("PUT ./new?op=CREATE&overwrite=true", "new", 201), "If-None-Match", "*")
 	g.play(t, dir, do("GET ./none?op=GETFILESTATUS", 404), do("PUT ./link?op=CREATESYMLINK&destination=f", 200))
 	g.check(t, dir, send("PUT ./link?op=CREATE&overwrite=true", "no", 409, "symbolic link"), "If-Match", g.etag(t, dir+"/link"))
-	g.check(t, dir, do("DELETE .?op=DELETE&recursive=true", 400, "cannot be conditional"), "If-Unmodified-Since", time.Now().Add(time.Hour).UTC().Format(http.TimeFormat))
+	g.check(t, dir, do("DELETE .?op=DELETE&recursive=true", 400, "cannot be conditional"), "If-Unmodified-Since",
+		time.Now().Add(time.Hour).UTC().Format(http.TimeFormat))
 
 	// Each change needs the current ETag, and outdates it. The ETag is stable once a change is
 	// answered.

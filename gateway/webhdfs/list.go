@@ -13,19 +13,19 @@ import (
 const (
 	batchEntries = 1000     // of LISTSTATUS_BATCH, as in HDFS
 	listBuffer   = 64 << 10 // bytes of a listing that are sent at a time
-	// slowReader is for how long a client may leave a part of a listing unread.
+	// slowReader is how long a client may leave a part of a listing unread.
 	slowReader = time.Minute
 )
 
-// watchdog is the patience of door.Quick for a task of many questions: it begins anew with each
-// answer.
+// watchdog applies the timeout of door.WithMasterTimeout to a task of many RPCs. Each reply
+// restarts it.
 type watchdog struct {
 	timer   *time.Timer
 	timeout time.Duration
 }
 
-// watch returns a context that ends with the request, and with the cause DeadlineExceeded when the
-// watchdog is not fed for as long as quick has left.
+// watch returns a context that ends with the request, or with the cause DeadlineExceeded if the
+// watchdog is not fed in time. The timeout is the time that quick has left.
 func (q *request) watch(quick context.Context) (context.Context, watchdog, func()) {
 	deadline, _ := quick.Deadline()
 	ctx, cancel := context.WithCancelCause(q.r.Context())
@@ -39,7 +39,7 @@ func (q *request) watch(quick context.Context) (context.Context, watchdog, func(
 
 func (w watchdog) feed() { w.timer.Reset(w.timeout) }
 
-// withCause returns why a context has ended in place of the error that this has caused.
+// withCause replaces an error that a cancelled context has produced with the context's cause.
 func withCause(ctx context.Context, err error) error {
 	if _, explained := errors.AsType[*exception](err); err != nil && !explained && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -47,7 +47,7 @@ func withCause(ctx context.Context, err error) error {
 	return err
 }
 
-// list sends a directory of any size as it is read.
+// list streams a directory of any size.
 func (q *request) list(quick context.Context) error {
 	ctx, dog, stop := q.watch(quick)
 	defer stop()
@@ -57,7 +57,7 @@ func (q *request) list(quick context.Context) error {
 		dog.timer.Stop()
 		begun = true
 		typeJSON(q.w, q.r)
-		_ = control.SetWriteDeadline(time.Now().Add(slowReader)) // not every writer has one
+		_ = control.SetWriteDeadline(time.Now().Add(slowReader)) // not every writer supports deadlines
 		_, err := out.WriteTo(q.w)
 		return err
 	}
@@ -80,7 +80,8 @@ func (q *request) list(quick context.Context) error {
 	return withCause(ctx, err)
 }
 
-// listBatch does not count what remains: clients only ask whether anything does.
+// listBatch sends one page of a directory. It reports 0 or 1 remaining entries, because clients
+// only test whether any remain.
 func (q *request) listBatch(ctx context.Context) error {
 	batch, remaining := []fileStatus{}, 0
 	err := q.entries(ctx, decodeName(q.params.Get("startafter")), func(s fileStatus) error {

@@ -7,9 +7,9 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Names in dfs are bytes, and names in JSON are Unicode. A byte that is not part of UTF-8 stands
-// there as a character of a private range, so that a client can ask for all that it has listed.
-// Names that hold such characters themselves are shown byte by byte in the same way.
+// Names in dfs are bytes, but names in JSON are Unicode. Each byte that is not valid UTF-8 is
+// therefore escaped as a private-use character, so that a client can request every name that it has
+// listed. If a name itself contains such a character, its bytes are escaped in the same way.
 const (
 	escapeBase  = 0xEF00 // plus the byte
 	firstEscape = escapeBase + 0x80
@@ -19,8 +19,9 @@ const (
 
 func isEscape(c rune) bool { return firstEscape <= c && c <= lastEscape || c == colonEscape }
 
-// listedName is shown for a name that the client makes a path of. Hadoop's takes what stands before a
-// colon for a scheme, and then fails on the whole directory.
+// listedName is encodeName for a name from which the client builds a path. It also escapes colons
+// for Hadoop, which takes the text before a colon for a URI scheme and then fails on the whole
+// directory.
 func (q *request) listedName(name string) string {
 	if isHadoop(q.r) {
 		return strings.ReplaceAll(encodeName(name), ":", string(colonEscape))
@@ -28,7 +29,7 @@ func (q *request) listedName(name string) string {
 	return encodeName(name)
 }
 
-// encodeName returns a name or a path as clients get it.
+// encodeName escapes a name or path for clients.
 func encodeName(name string) string {
 	if utf8.ValidString(name) && !strings.ContainsFunc(name, isEscape) {
 		return name
@@ -45,7 +46,7 @@ func encodeName(name string) string {
 	return b.String()
 }
 
-// decodeName is the reverse of shown. Bytes that are not UTF-8 stay as they are.
+// decodeName is the inverse of encodeName. Invalid UTF-8 stays as it is.
 func decodeName(name string) string {
 	var b strings.Builder
 	for name != "" {
@@ -60,8 +61,8 @@ func decodeName(name string) string {
 	return b.String()
 }
 
-// checkEscapes refuses a path that would be listed otherwise than it is given, since its stand-ins
-// are the bytes of a character: two names would lead to one file.
+// checkEscapes refuses a non-canonical name, whose escaped bytes form a valid character. Otherwise
+// two names would refer to one file.
 func checkEscapes(given string) error {
 	var listed strings.Builder
 	for i, c := range given {
@@ -79,9 +80,9 @@ func checkEscapes(given string) error {
 	return nil
 }
 
-// clusterPath returns the path that a client means, without doubled slashes and one at its end.
-// What else would have to be cleaned is refused, as by HDFS: a proxy before the gateway may have
-// taken it for another path.
+// clusterPath decodes a client's path and removes repeated and trailing slashes. Like HDFS, it
+// refuses a path that needs any other cleaning, because a proxy in front of the gateway may have
+// interpreted it differently.
 func clusterPath(given string) (string, error) {
 	refuse := func(why string) (string, error) {
 		return "", invalidPath.errorf("Invalid path name %q: %s", encodeName(given), why)
@@ -100,7 +101,8 @@ func clusterPath(given string) (string, error) {
 		case strings.Contains(name, "\x00"):
 			return refuse("a name cannot contain NUL")
 		case len(name) > dfs.NameMax:
-			return "", nameTooLong.errorf("The maximum path component name limit of %q is exceeded: limit=%d length=%d", encodeName(name), dfs.NameMax, len(name))
+			return "", nameTooLong.errorf("The maximum path component name limit of %q is exceeded: limit=%d length=%d",
+				encodeName(name), dfs.NameMax, len(name))
 		}
 	}
 	path := "/" + strings.Join(names, "/")
@@ -110,8 +112,8 @@ func clusterPath(given string) (string, error) {
 	return path, nil
 }
 
-// checkNew refuses a path whose part that is yet to be made has a colon, as HDFS does. One
-// that the client has written by its stand-in passes: it copies what it has listed.
+// checkNew refuses to create a name that contains a colon, as HDFS does. It accepts an escaped
+// colon, which comes from a client that copies a name it has listed.
 func (q *request) checkNew(path, newPart string) error {
 	if strings.Contains(newPart, ":") && strings.Contains(q.r.URL.Path+q.params.Get("destination"), ":") {
 		return invalidPath.errorf("Invalid path name Invalid file name: %s: a new name cannot contain a colon", path)

@@ -7,10 +7,11 @@ import (
 	"dfs/internal/aclspec"
 )
 
-// operation answers a request, or returns an error and has written nothing. ctx is of door.Quick.
+// operation answers a request, or returns an error without having written anything. ctx comes from
+// door.WithMasterTimeout.
 type operation func(ctx context.Context) error
 
-// operation returns that of a method and a name, as in "GET OPEN"; nil if there is none.
+// operation returns the handler for a method and name such as "GET OPEN", or nil if there is none.
 func (q *request) operation(name string) operation {
 	switch name {
 	case "GET OPEN":
@@ -112,7 +113,7 @@ func (q *request) operation(name string) operation {
 	return nil
 }
 
-// features returns the kinds of headers that an operation obeys. APPEND takes no digest, because
+// features returns the kinds of headers that an operation supports. APPEND takes no digest, because
 // readers see its bytes before the body is complete.
 func features(op string) door.Features {
 	switch op {
@@ -126,7 +127,8 @@ func features(op string) door.Features {
 	return 0
 }
 
-// always makes an operation that lists what dfs has none of, for clients that ask in passing.
+// always returns an operation with a fixed answer. It gives empty lists to clients that routinely
+// ask about features that dfs lacks.
 func (q *request) always(answer object) operation {
 	return func(context.Context) error { return q.reply(answer) }
 }

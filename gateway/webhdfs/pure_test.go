@@ -149,7 +149,7 @@ func TestMD5OfCRCs(t *testing.T) {
 	}
 }
 
-// A user's further walk waits for a while, and holds up no other user.
+// A user's walk beyond the limit waits for a while, and does not block other users.
 func TestWalksAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var w walks

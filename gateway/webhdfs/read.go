@@ -9,19 +9,19 @@ import (
 	"dfs/internal/namespace"
 )
 
-// span returns the parameters that name a part of a file.
+// span returns the parameters offset and length.
 func (q *request) span() (off, n int64) {
 	return q.number("offset", 0, 0, math.MaxInt64), q.number("length", math.MaxInt64, 0, math.MaxInt64)
 }
 
-// redirects reports whether a read gets a redirect. Python's clients get the answer at once, which
-// they understand: fsspec takes the body of the second step for the file, whatever its status.
+// redirects reports whether a read gets a redirect. Python clients get the data at once, which they
+// accept, because fsspec takes the body of the second step for the file regardless of its status.
 func (q *request) redirects() bool {
 	return q.firstStep() && (!isRequests(q.r) || q.params.Has("noredirect"))
 }
 
-// readable describes a file that the user may read, so that the first step of a read fails as the
-// second would.
+// readable returns a file's attributes if the user may read it, so that the first step of a read
+// fails as the second would.
 func (q *request) readable(ctx context.Context) (*client.Attr, error) {
 	a, err := q.peekFile(ctx)
 	if err != nil {
@@ -30,7 +30,7 @@ func (q *request) readable(ctx context.Context) (*client.Attr, error) {
 	return a, q.may(a, namespace.Read)
 }
 
-// openFile opens the request's file for reading until the answer has left.
+// openFile opens the request's file for reading. It stays open until the response is sent.
 func (q *request) openFile(ctx context.Context) (c door.Content, a *client.Attr, err error) {
 	if q.file, err = q.FS.Open(ctx, q.path); err != nil {
 		return c, nil, q.notFoundError(err)

@@ -15,7 +15,7 @@ import (
 	"testing"
 )
 
-// difference is a way in which the door does not answer as HDFS did.
+// difference is a known deviation from the responses of HDFS.
 type difference struct {
 	listed string // begins its row in docs/webhdfs.md, which gives the reason
 	// seen matches the whole of "FILE#EXCHANGE FIELD: THEIRS → OURS".
@@ -38,7 +38,7 @@ func differences() []difference {
 	}
 }
 
-// exchange is one of those in testdata/hdfs, which were recorded with HDFS 3.4.4. There HOST stands
+// exchange is a request and response in testdata/hdfs, recorded with HDFS 3.4.4. There HOST stands
 // for an address, and <number> and <text> for ids, dates and amounts of space.
 type exchange struct {
 	method, target string
@@ -71,7 +71,8 @@ func readExchanges(t *testing.T, file string) (all []*exchange) {
 	return all
 }
 
-// fields returns what clients read of an answer: status, some headers, and each value in its JSON.
+// fields returns the parts of a response that clients read: status, some headers, and each JSON
+// value.
 func fields(t *testing.T, a answer) map[string]string {
 	mediaType, _, _ := strings.Cut(a.header.Get("Content-Type"), ";")
 	f := map[string]string{"status": strconv.Itoa(a.status), "Content-Type": mediaType, "Allow": a.header.Get("Allow"), "Location": a.header.Get("Location")}
@@ -84,7 +85,7 @@ func fields(t *testing.T, a answer) map[string]string {
 	} else {
 		f["body"], f["Content-Length"] = strings.TrimSpace(a.body), a.header.Get("Content-Length")
 	}
-	if u, _ := url.Parse(f["Location"]); u.Host != "" { // of its parameters, those that say what to do
+	if u, _ := url.Parse(f["Location"]); u.Host != "" { // compare only the parameters that select the operation
 		q := u.Query()
 		maps.DeleteFunc(q, func(name string, v []string) bool {
 			return !slices.Contains([]string{"op", "user.name", "offset", "length"}, name) || v[0] == "0"
@@ -133,7 +134,7 @@ func agree(field, theirs, ours string) bool {
 	return theirs == ours
 }
 
-// The door answers the recorded requests as HDFS did, but for the differences that the docs list.
+// The front end answers the recorded requests as HDFS did, except for the documented differences.
 func TestRecordedExchanges(t *testing.T) {
 	t.Parallel()
 	const content = "hello webhdfs\n"
@@ -145,7 +146,7 @@ func TestRecordedExchanges(t *testing.T) {
 	}
 	var seen []string
 	for _, file := range files {
-		if filepath.Base(file) == "04-CREATE-exists.txt" { // the one before is not among them
+		if filepath.Base(file) == "04-CREATE-exists.txt" { // the request that created the file was not recorded
 			g.play(t, "/w", send("PUT ./b.txt?op=CREATE&permission=600&user.name=root", content, 201))
 		}
 		var location string

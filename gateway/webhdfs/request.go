@@ -18,7 +18,7 @@ import (
 	"dfs/gateway/door"
 )
 
-// request is one request, as it has been understood.
+// request is a parsed WebHDFS request.
 type request struct {
 	*door.Principal
 	d *FrontEnd
@@ -29,10 +29,10 @@ type request struct {
 	path    string     // in the cluster
 	params  url.Values // by name in lower case, without empty values
 	headers door.Headers
-	// paramErr is what was wrong with the first parameter that could not be read. An operation reads all
-	// that it takes, and then looks here.
+	// paramErr is the error of the first invalid parameter. An operation parses all its parameters
+	// and then checks this field.
 	paramErr error
-	file     *client.File // that the operation has opened; it is closed after the answer
+	file     *client.File // opened by the operation; closed after the response
 }
 
 func (q *request) parse() (err error) {
@@ -47,12 +47,12 @@ func (q *request) parse() (err error) {
 	return err
 }
 
-// headersParam is the parameter by which the redirect of a change names the preconditions and
-// digests of its first step. A client that follows the redirect without them would lose their
+// headersParam is the query parameter in which the redirect of a change lists the preconditions and
+// digests of its first step. A client that followed the redirect without them would lose their
 // protection.
 const headersParam = "requiredheaders"
 
-// parseHeaders reads the headers that the operation obeys, and refuses the others.
+// parseHeaders reads the headers that the operation supports, and refuses the others.
 func (q *request) parseHeaders() (err error) {
 	if q.headers, err = door.ParseHeaders(q.r, features(q.op)); err != nil {
 		return err
@@ -71,7 +71,7 @@ func (q *request) refuse(err error) {
 	}
 }
 
-// required returns a parameter without which the operation cannot be.
+// required returns a mandatory parameter.
 func (q *request) required(name string) string {
 	if !q.params.Has(name) {
 		q.refuse(illegalArgument.errorf("Required param %s for op: %s is null or empty", name, q.op))
@@ -92,7 +92,7 @@ func (q *request) boolean(name string, otherwise bool) bool {
 	return otherwise
 }
 
-// number returns a parameter that lies between two bounds, both included.
+// number returns an integer parameter in the range [least, most].
 func (q *request) number(name string, otherwise, least, most int64) int64 {
 	text := q.params.Get(name)
 	if text == "" || text == "null" {
@@ -111,7 +111,7 @@ func (q *request) number(name string, otherwise, least, most int64) int64 {
 	return otherwise
 }
 
-// mode returns a parameter that is permission bits and the sticky bit, in octal.
+// mode returns an octal parameter that holds permission bits and the sticky bit.
 func (q *request) mode(name string, otherwise fs.FileMode) fs.FileMode {
 	text := q.params.Get(name)
 	if text == "" || text == "null" {
@@ -128,7 +128,7 @@ func (q *request) mode(name string, otherwise fs.FileMode) fs.FileMode {
 	return otherwise
 }
 
-// words returns a parameter that is a list of some of the known words, in upper case.
+// words returns a comma-separated parameter as a list in upper case. Each item must be in known.
 func (q *request) words(name string, known ...string) (list []string) {
 	for word := range strings.SplitSeq(strings.ToUpper(q.params.Get(name)), ",") {
 		switch word = strings.TrimSpace(word); {
@@ -141,7 +141,7 @@ func (q *request) words(name string, known ...string) (list []string) {
 	return list
 }
 
-// object is one of JSON.
+// object is a JSON object.
 type object = map[string]any
 
 func (q *request) reply(answer object) error {
@@ -165,27 +165,27 @@ func (q *request) replyEmpty(status int) {
 	q.w.WriteHeader(status)
 }
 
-// typeJSON says that the answer is JSON. Hadoop's client reads JSON if no type is named; the build
-// of it that comes with Spark lacks a class that it needs to look at one.
+// typeJSON sets the Content-Type to JSON, except for Hadoop. Hadoop's client assumes JSON if there
+// is no type, and the build that ships with Spark lacks a class that it needs to parse one.
 func typeJSON(w http.ResponseWriter, r *http.Request) {
 	if w.Header().Set("Content-Type", "application/json"); isHadoop(r) {
-		w.Header()["Content-Type"] = nil // and none is guessed
+		w.Header()["Content-Type"] = nil // also disables content sniffing
 	}
 }
 
 func writeJSON(w http.ResponseWriter, r *http.Request, status int, answer object) {
-	body, _ := json.Marshal(answer) // of texts, numbers and lists
+	body, _ := json.Marshal(answer) // strings, numbers and lists cannot fail
 	typeJSON(w, r)
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
-	_, _ = w.Write(body) // the client has gone
+	_, _ = w.Write(body) // fails only if the client has disconnected
 }
 
 // firstStep reports whether a transfer has yet to be redirected.
 func (q *request) firstStep() bool { return !strings.EqualFold(q.params.Get("data"), "true") }
 
-// redirect sends the client to the same address with data=true, as HttpFS does. It adds no proof:
-// clients show there what they have shown here.
+// redirect sends the client to the same URL with data=true, as HttpFS does. It adds no credentials,
+// because clients present the same ones in the second step.
 func (q *request) redirect() error {
 	inBody := q.boolean("noredirect", false)
 	if q.paramErr != nil {
@@ -215,9 +215,9 @@ func (q *request) receive() (int64, error) {
 	return n, err
 }
 
-// discardBody reads for a while what is left of a body, behind the answer. Hadoop and Python look
-// at an answer only when they have sent all, and of a closed connection they report nothing else.
-// A client that waits for 100 Continue needs none of this.
+// discardBody drains the rest of the request's body for a limited time after the response. Hadoop
+// and Python read the response only after they have sent the whole body; if the connection closes
+// earlier, they report only that. A client that waits for 100 Continue does not need this.
 func (q *request) discardBody() {
 	conn := http.NewResponseController(q.w)
 	if q.w.Header().Get("Connection") == "" || q.r.Header.Get("Expect") != "" || conn.Flush() != nil {
@@ -230,9 +230,9 @@ func (q *request) discardBody() {
 
 const discardFor = 10 * time.Second
 
-// closeFile closes what the operation has opened. Nothing depends on its outcome, since what was
-// acknowledged is synced and recorded. A successful change closes its file before it answers,
-// because closing changes the ETag that the client may ask for next.
+// closeFile closes the file that the operation has opened. It ignores errors, because all
+// acknowledged data is already synced and its length recorded. A successful change closes its file
+// before it responds, because closing changes the ETag that the client may request next.
 func (q *request) closeFile() {
 	if q.file == nil {
 		return

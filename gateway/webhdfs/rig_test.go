@@ -19,15 +19,15 @@ import (
 	"dfs/testcluster"
 )
 
-// rig is a cluster with a door before it, at which user.name counts.
+// rig is a cluster with a front end that trusts user.name.
 type rig struct {
 	cluster *testcluster.Cluster
 	disks   []*vfs.Crashable // with which the chunkservers start
-	root    *client.Client   // of another session than the door's
+	root    *client.Client   // in another session than the front end's
 	door    *FrontEnd
 	url     string
 	http    *http.Client
-	// left gets the X-Name of each request that has one, once the door is done with it.
+	// left receives the X-Name of each request that has one, after its handler has returned.
 	left chan string
 }
 
@@ -44,7 +44,7 @@ func newRig(t *testing.T) *rig {
 	cluster, err := testcluster.Start(t.Context(), testcluster.Config{
 		Chunkservers: len(disks), Dir: t.TempDir(),
 		Chunkserver: func(i int, c *chunkserver.Config) { c.Disks[0].FS = disks[i] },
-		Client:      func(c *client.Config) { c.LoginDir = t.TempDir() }, // whatever this machine has logged in to
+		Client:      func(c *client.Config) { c.LoginDir = t.TempDir() }, // ignore this machine's own login
 	})
 	must(t, err)
 	t.Cleanup(func() { _ = cluster.Close() })
@@ -97,8 +97,8 @@ type answer struct {
 	err    error
 }
 
-// request makes one of a line such as "GET /a?op=OPEN": as ann, unless it names a user. headers are
-// names and values in turn.
+// request builds a request from a line such as "GET /a?op=OPEN", as ann unless it names a user.
+// headers holds alternating names and values.
 func (g *rig) request(line string, body io.Reader, headers ...string) *http.Request {
 	method, target, _ := strings.Cut(line, " ")
 	if !strings.Contains(target, "user.name=") {
@@ -128,7 +128,7 @@ func (g *rig) ask(line, body string, headers ...string) answer {
 	return read(g.http.Do(g.request(line, strings.NewReader(body), headers...)))
 }
 
-// step is a request, its body, and what is to come of it: a status and parts of the answer.
+// step is a request, its body, and the expected status and parts of the response.
 type step struct {
 	line, body string
 	status     int
@@ -139,7 +139,7 @@ func do(line string, status int, has ...string) step { return step{line, "", sta
 
 func send(line, body string, status int, has ...string) step { return step{line, body, status, has} }
 
-// play makes requests in turn. A dot at the start of a path stands for dir.
+// play runs steps in order. A dot at the start of a path stands for dir.
 func (g *rig) play(t *testing.T, dir string, steps ...step) {
 	t.Helper()
 	here := strings.NewReplacer(" .", " "+dir, "=./", "="+dir+"/")
@@ -182,7 +182,7 @@ type upload struct {
 	answer chan answer
 }
 
-// begin returns when the door has begun to read the body, and first is on its way.
+// begin returns when the handler has begun to read the body, and first is being sent.
 func (g *rig) begin(t *testing.T, line, first string, headers ...string) upload {
 	t.Helper()
 	r, w := io.Pipe()

@@ -12,7 +12,7 @@ import (
 	"dfs/internal/namespace"
 )
 
-// fileStatus is FileStatus of the protocol.
+// fileStatus is the protocol's FileStatus.
 type fileStatus struct {
 	AccessTime       int64  `json:"accessTime"`
 	ACLBit           bool   `json:"aclBit,omitempty"`
@@ -31,7 +31,7 @@ type fileStatus struct {
 	Type             string `json:"type"`
 }
 
-// statusOf describes an inode under a name. A device, pipe or socket is an empty file.
+// statusOf describes an inode under a name. A device, pipe or socket appears as an empty file.
 func (q *request) statusOf(name string, a *client.Attr) fileStatus {
 	s := fileStatus{
 		AccessTime: a.Atime.UnixMilli(), ModificationTime: a.Mtime.UnixMilli(), ACLBit: a.ACL != "" || a.DefaultACL != "",
@@ -40,7 +40,7 @@ func (q *request) statusOf(name string, a *client.Attr) fileStatus {
 	}
 	switch a.Mode.Type() {
 	case fs.ModeDir:
-		s.Type, s.ChildrenNum = "DIRECTORY", -1 // Hadoop's word for "not known"
+		s.Type, s.ChildrenNum = "DIRECTORY", -1 // Hadoop's value for "unknown"
 	case fs.ModeSymlink:
 		s.Type, s.Symlink = "SYMLINK", q.listedName(a.Target)
 	case 0:
@@ -49,10 +49,10 @@ func (q *request) statusOf(name string, a *client.Attr) fileStatus {
 	return s
 }
 
-// octal returns the bits of a mode that HDFS knows: it has neither setuid nor setgid.
+// octal formats the mode bits that HDFS knows, which exclude setuid and setgid.
 func octal(m fs.FileMode) string { return strconv.FormatUint(uint64(client.StatMode(m)&0o1777), 8) }
 
-// stat describes what the request's path leads to.
+// stat returns the attributes of the request's path, following symbolic links.
 func (q *request) stat(ctx context.Context) (*client.Attr, error) {
 	info, err := q.FS.Stat(ctx, q.path)
 	if err != nil {
@@ -61,7 +61,7 @@ func (q *request) stat(ctx context.Context) (*client.Attr, error) {
 	return &info.Attr, nil
 }
 
-// peek is stat for operations that need no length, and so no chunkserver.
+// peek is like stat, for operations that need no exact length and thus no chunkserver.
 func (q *request) peek(ctx context.Context) (*client.Attr, error) {
 	info, err := q.FS.Peek(ctx, q.path, false)
 	if err != nil {
@@ -70,7 +70,7 @@ func (q *request) peek(ctx context.Context) (*client.Attr, error) {
 	return &info.Attr, nil
 }
 
-// peekFile is peek for operations on the bytes of a file.
+// peekFile is like peek, but requires a regular file.
 func (q *request) peekFile(ctx context.Context) (*client.Attr, error) {
 	a, err := q.peek(ctx)
 	if err == nil && !a.Mode.IsRegular() {
@@ -79,8 +79,8 @@ func (q *request) peekFile(ctx context.Context) (*client.Attr, error) {
 	return a, err
 }
 
-// exact returns the attributes of an entry of a listing with the true length. The protocol cannot
-// say "at least", and clients read no further than a listing says.
+// exact returns the attributes of a directory entry with its exact length. The protocol cannot
+// express a lower bound, and clients read no further than the listed length.
 func (q *request) exact(ctx context.Context, path string, entry *client.FileInfo) (*client.Attr, error) {
 	if !entry.Attr.SizeIsBound {
 		return &entry.Attr, nil
@@ -145,18 +145,19 @@ func (q *request) checkAccess(ctx context.Context) error {
 	return q.done(q.may(a, want))
 }
 
-// aboveKey reports whether the path is a directory above that of the key, which passes it and no
-// more.
+// aboveKey reports whether the path is an ancestor of the key's directory. The key may only
+// traverse such a directory.
 func (q *request) aboveKey() bool {
 	return q.confined() && strings.HasPrefix(q.Path, strings.TrimSuffix(q.path, "/")+"/")
 }
 
-// cannotChange reports whether something forbids changes whatever the user's rights are.
+// cannotChange reports whether changes are forbidden regardless of the user's permissions.
 func (q *request) cannotChange(a *client.Attr) bool {
 	return q.ReadOnly || q.FS.ReadOnly() || a.Flags&client.Immutable != 0
 }
 
-// may returns ErrPermission unless the user has some permissions, by the master's own rule.
+// may returns ErrPermission unless the user has the wanted access. It applies the same check as the
+// master.
 func (q *request) may(a *client.Attr, want namespace.Access) error {
 	who := q.FS.CountsAs(q.User)
 	n := namespace.Inode{Mode: client.StatMode(a.Mode), UID: a.UID, GID: a.GID, ACL: a.ACL}
@@ -166,7 +167,8 @@ func (q *request) may(a *client.Attr, want namespace.Access) error {
 	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, &n, want)
 }
 
-// home is the user's directory as HDFS names it, or that of a key which does not reach there.
+// home returns the user's home directory by the HDFS convention, or the key's directory if the home
+// lies outside it.
 func (q *request) home() string {
 	home := "/user/" + q.userName()
 	if q.confined() && !strings.HasPrefix(home, q.Path+"/") {
@@ -189,7 +191,8 @@ func (q *request) space(ctx context.Context) error {
 	return q.reply(object{"FsStatus": object{"capacity": s.Capacity, "used": s.Used, "remaining": s.Free}})
 }
 
-// serverDefaults has the layout of dfs, and for the rest what makes a client behave as with HDFS.
+// serverDefaults reports the default replication and chunk size of dfs. The other values make a
+// client behave as it does with HDFS.
 func (q *request) serverDefaults(context.Context) error {
 	const crc32c, hot = 2, 7
 	return q.reply(object{"FsServerDefaults": object{

@@ -10,19 +10,20 @@ import (
 	"dfs/gateway/door"
 )
 
-// longTaskTimeout bounds what goes through a whole tree or file before it answers. Hadoop's client waits
-// for a minute.
+// longTaskTimeout bounds operations that process a whole tree or file before they respond. Hadoop's
+// client waits for one minute.
 const longTaskTimeout = 50 * time.Second
 
-// longContext returns the context of such a task; instead says what the user can do if it takes too long.
+// longContext returns the context for such an operation. instead is the advice for the user after a
+// timeout.
 func (q *request) longContext(ctx context.Context, instead string) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, longTaskTimeout, refused.errorf("%s of %s has not ended within %v: %s", q.op, q.path, longTaskTimeout, instead))
 }
 
-// summary is what a tree holds.
+// summary holds the totals of a tree.
 type summary struct {
 	dirs, files  int64
-	length, used int64 // bytes; the second of all replicas
+	length, used int64 // bytes; used counts all replicas
 }
 
 func (q *request) contentSummary(ctx context.Context) error {
@@ -47,7 +48,8 @@ func (q *request) quotaUsage(ctx context.Context) error {
 	}})
 }
 
-// summarize counts what the request's path leads to. Below that it follows no symbolic link.
+// summarize computes the totals of the request's path. It follows no symbolic links below that
+// path.
 func (q *request) summarize(quick context.Context) (s summary, _ error) {
 	top, err := q.FS.Stat(quick, q.path)
 	if err != nil {
@@ -62,7 +64,7 @@ func (q *request) summarize(quick context.Context) (s summary, _ error) {
 		return s, err
 	}
 	defer leave()
-	quick, cancelQuick := door.WithMasterTimeout(q.r.Context()) // the wait takes nothing from the walk
+	quick, cancelQuick := door.WithMasterTimeout(q.r.Context()) // restart the timeout after the wait for a slot
 	defer cancelQuick()
 	ctx, dog, stop := q.watch(quick)
 	defer stop()
@@ -95,26 +97,26 @@ func (s *summary) add(a *client.Attr) {
 	s.files++
 	if a.Mode.IsRegular() {
 		s.length += a.Size
-		s.used += a.Allocated() * int64(a.Replication) // as in HDFS, also of a file that its inode holds
+		s.used += a.Allocated() * int64(a.Replication) // as in HDFS, even for an inline file
 	}
 }
 
-// maxWalksPerUser is how many trees a gateway walks for one user at a time.
+// maxWalksPerUser bounds the concurrent tree walks of one user at a gateway.
 const maxWalksPerUser = 8
 
-// walks counts those that are under way. No result is kept for later requests: the user may have
-// written through another gateway or a mount, of which this one hears nothing.
+// walks counts the walks in progress. Results are not cached, because this gateway does not learn
+// of the user's writes through another gateway or a mount.
 type walks struct {
 	mu    sync.Mutex
-	users map[uint32]*walker // under mu; those with a request here
+	users map[uint32]*walker // guarded by mu; only users with a request in progress
 }
 
 type walker struct {
-	requests int           // under walks.mu: that walk or wait
-	walking  chan struct{} // an element for each that walks
+	requests int           // guarded by walks.mu: walking or waiting
+	walking  chan struct{} // semaphore for running walks
 }
 
-// enter waits until a user may begin a further walk.
+// enter waits until the user may start another walk.
 func (w *walks) enter(ctx context.Context, uid uint32) (leave func(), _ error) {
 	u := w.count(uid, 1)
 	select {

@@ -12,11 +12,11 @@ import (
 	"dfs/client"
 )
 
-// Hadoop decodes a token, changes it and encodes it again. So ours travels inside one of its form:
-// four parts, each behind its length, in base64. They are identifier, password, kind and service.
-// Ours is the password, which Hadoop keeps out of its logs.
+// Hadoop decodes a token, modifies it and encodes it again, so the gateway wraps its own token in
+// Hadoop's format: four length-prefixed parts (identifier, password, kind and service) in base64.
+// The gateway's token is the password, which Hadoop keeps out of its logs.
 
-// Token returns the gateway's own token, given that or one that GETDELEGATIONTOKEN has made of it.
+// Token unwraps a token from GETDELEGATIONTOKEN. It returns any other string unchanged.
 func Token(urlString string) string {
 	rest, err := decodeBase64(urlString)
 	var parts [4][]byte
@@ -30,8 +30,8 @@ func Token(urlString string) string {
 	return string(parts[1])
 }
 
-// appendNumber adds a number that is not negative as Hadoop's WritableUtils.writeVLong does: one up
-// to 127 as it is, a larger one behind a byte that counts its bytes, from 0x8F for one downwards.
+// appendNumber encodes a number as Hadoop's WritableUtils.writeVLong does. A value up to 127 is one
+// byte. A larger one follows a length byte: 0x8F for one byte, 0x8E for two, and so on.
 func appendNumber(b []byte, n uint64) []byte {
 	if n < 0x80 {
 		return append(b, byte(n))
@@ -50,7 +50,7 @@ func appendParts(b []byte, parts ...string) []byte {
 	return b
 }
 
-// cutPart takes off a part of less than 64 KiB.
+// cutPart splits off a length-prefixed part of less than 64 KiB.
 func cutPart(b []byte) (part, rest []byte, ok bool) {
 	var n int
 	switch {
@@ -69,8 +69,9 @@ func cutPart(b []byte) (part, rest []byte, ok bool) {
 	return b[:n], b[n:], true
 }
 
-// newToken has none for a client that shows one of OAuth 2, as Hadoop's does with every request. It
-// asks if Kerberos is switched on, and takes this answer for "you need none".
+// newToken issues a delegation token. It returns a null token to a client that uses OAuth 2 and so
+// already presents a token with every request. Hadoop asks if Kerberos is enabled, and takes null
+// to mean that it needs none.
 func (q *request) newToken(ctx context.Context) error {
 	if scheme, _, _ := strings.Cut(q.r.Header.Get("Authorization"), " "); q.Tokens == nil || strings.EqualFold(scheme, "Bearer") {
 		return q.reply(object{"Token": nil})
@@ -91,15 +92,15 @@ func (q *request) newToken(ctx context.Context) error {
 	if q.Base.Scheme == "https" {
 		kind = "SWEBHDFS delegation"
 	}
-	// YARN and Spark read the identifier: a version, owner, renewer, real user, when it was made
-	// and when it ends, and two numbers that mean nothing here.
+	// YARN and Spark parse the identifier: version, owner, renewer, real user, issue time, expiry
+	// time, and two numbers that the gateway does not use.
 	id := appendParts([]byte{0}, q.userName(), q.params.Get("renewer"), "")
 	id = append(appendNumber(appendNumber(id, uint64(time.Now().UnixMilli())), uint64(ends.UnixMilli())), 0, 0)
 	whole := appendParts(nil, string(id), token, cmp.Or(q.params.Get("kind"), kind), cmp.Or(q.params.Get("service"), q.Base.Host))
 	return q.reply(object{"Token": object{"urlString": base64.RawURLEncoding.EncodeToString(whole)}})
 }
 
-// renewToken says when a token ends, which it does not put off.
+// renewToken reports when a token expires, without extending it.
 func (q *request) renewToken(ctx context.Context) error {
 	token := q.tokenParam()
 	if q.paramErr != nil {

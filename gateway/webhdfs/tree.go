@@ -11,13 +11,13 @@ import (
 	"dfs/gateway/door"
 )
 
-// modes returns the bits that the request asks for, or else what the usual umask leaves of all.
+// modes returns the permission bits that the request specifies, or else all with the default umask.
 func (q *request) modes(all fs.FileMode) door.Modes {
 	m := door.DefaultModes(all)
 	return door.Modes{Masked: q.mode("permission", m.Masked), Unmasked: q.mode("unmaskedpermission", q.mode("permission", m.Unmasked))}
 }
 
-// nearest returns what is there of a path, and the rest that is not.
+// nearest returns the longest existing prefix of a path, and the remainder that does not exist.
 func (q *request) nearest(ctx context.Context, whole string) (existing *client.FileInfo, rest string, _ error) {
 	for p := whole; ; p = path.Dir(p) {
 		info, err := q.FS.Peek(ctx, p, false)
@@ -30,9 +30,9 @@ func (q *request) nearest(ctx context.Context, whole string) (existing *client.F
 	}
 }
 
-// parent returns the directory of the request's path. Those that it makes have the bits of the
-// nearest one that is there, and u+wx, as in HDFS. But what everybody may write only because it is
-// sticky, as "/" is, passes that right on to nobody.
+// parent returns the parent directory of the request's path. As in HDFS, directories that it
+// creates get the mode of the nearest existing ancestor plus u+wx. If that ancestor is sticky, like
+// "/", they do not inherit its write permission for group and others.
 func (q *request) parent(ctx context.Context, create bool) (*client.FileInfo, error) {
 	dir := path.Dir(q.path)
 	existing, rest, err := q.nearest(ctx, dir)
@@ -89,7 +89,8 @@ func (q *request) symlink(ctx context.Context) error {
 	return q.done(q.FS.Symlink(ctx, target, q.path))
 }
 
-// rename is two operations: that of Hadoop's FileContext has options, and fails by exceptions.
+// rename implements two operations. The variant of Hadoop's FileContext has options and reports
+// failure by exceptions; the other answers with a boolean.
 func (q *request) rename(ctx context.Context) error {
 	options := q.words("renameoptions", "NONE", "OVERWRITE", "TO_TRASH")
 	to, err := clusterPath(q.required("destination"))
@@ -130,7 +131,7 @@ func (q *request) rename(ctx context.Context) error {
 	return q.done(err)
 }
 
-// checkNotTarget refuses to put a symbolic link in the place of what it leads to.
+// checkNotTarget refuses to replace the target of a symbolic link with that link.
 func (q *request) checkNotTarget(ctx context.Context, to string, existing *client.FileInfo) error {
 	if existing == nil {
 		return nil
@@ -154,12 +155,13 @@ func (q *request) checkNotTarget(ctx context.Context, to string, existing *clien
 	return nil
 }
 
-// cannotFollow reports whether an error says that the user cannot follow a symbolic link.
+// cannotFollow reports whether an error means that the user cannot follow a symbolic link.
 func cannotFollow(err error) bool {
 	return absent(err) || errors.Is(err, client.ErrLoop) || errors.Is(err, client.ErrPermission) || errors.Is(err, client.ErrNameTooLong)
 }
 
-// moveOnto is move for a name that is taken: if that leads to a directory, it moves into that.
+// moveOnto is move for a destination that exists. If that resolves to a directory, the source moves
+// into it.
 func (q *request) moveOnto(ctx context.Context, to string, existing *client.FileInfo) error {
 	isDir := existing.IsDir()
 	if existing.Type() == fs.ModeSymlink {
@@ -181,7 +183,7 @@ func (q *request) moveOnto(ctx context.Context, to string, existing *client.File
 	return q.move(ctx, to)
 }
 
-// move replaces nothing, and answers false where that cannot be.
+// move renames without replacing, and answers false if that is impossible.
 func (q *request) move(ctx context.Context, to string) (err error) {
 	if q.path == "/" {
 		return q.replyBool(false)

@@ -1,10 +1,11 @@
-// Package webhdfs is the door for programs that speak the REST API of HDFS; docs/webhdfs.md says
-// what they get. It turns each request into calls of the SDK as the visit's user. It does not find
-// out who that is, and it decides nothing about rights that the master would not.
+// Package webhdfs is the gateway's front end for the REST API of HDFS, as documented in
+// docs/webhdfs.md. It translates each request into SDK calls as the principal's user. It does not
+// authenticate users, and its permission checks only anticipate the master's. This package is part
+// of the gateway's implementation and may change.
 //
-// A Door keeps nothing between requests, so the two steps of a transfer may reach two gateways. It
-// starts no goroutines. A change is acknowledged when it is durable, and an answer that cannot be
-// completed cuts the connection.
+// A FrontEnd keeps no state between requests, so the two steps of a transfer may reach different
+// gateways. It has no background goroutines. It acknowledges a change only when that is durable,
+// and aborts the connection if it cannot complete a response.
 package webhdfs
 
 import (
@@ -21,20 +22,21 @@ import (
 // Prefix begins the path of every request.
 const Prefix = "/webhdfs/v1"
 
-// Config is what a Door needs.
+// Config configures a FrontEnd.
 type Config struct {
-	Names  *accounts.Names // of owners and groups; nil: those of this machine
-	Logger hclog.Logger    // gets failures that are not the user's; nil: nothing is logged
+	Names  *accounts.Names // of owners and groups; nil means this machine's accounts
+	Logger hclog.Logger    // gets unexpected failures; may be nil
 }
 
-// FrontEnd serves all below Prefix. It is a door.Handler, and safe for concurrent use.
+// FrontEnd serves all paths below Prefix. It implements door.Handler and is safe for concurrent
+// use.
 type FrontEnd struct {
 	names *accounts.Names
 	log   hclog.Logger
 	walks walks
 }
 
-// New returns a Door.
+// New returns a FrontEnd.
 func New(cfg Config) *FrontEnd {
 	d := &FrontEnd{names: cfg.Names, log: cfg.Logger}
 	if d.names == nil {
@@ -46,11 +48,11 @@ func New(cfg Config) *FrontEnd {
 	return d
 }
 
-// Serve answers a request whose user is known.
+// Serve answers an authenticated request.
 func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *door.Principal) {
 	q := &request{Principal: v, d: d, w: w, r: r}
 	if r.ContentLength != 0 && r.ProtoMajor == 1 {
-		w.Header().Set("Connection", "close") // unless the body is received
+		w.Header().Set("Connection", "close") // receive removes this once it has read the body
 	}
 	defer q.closeFile()
 	if err := q.run(); err != nil {
@@ -58,14 +60,14 @@ func (d *FrontEnd) Serve(w http.ResponseWriter, r *http.Request, v *door.Princip
 		q.logFailure(e, err)
 		e.write(w, r)
 	}
-	if q.file != nil { // the answer leaves first: while the masters are away closing takes as long again
+	if q.file != nil { // respond first: if the masters are unavailable, closing waits for another timeout
 		_ = http.NewResponseController(w).Flush()
 		q.closeFile()
 	}
 	q.discardBody()
 }
 
-// logFailure logs an error that nothing explains.
+// logFailure logs an error that maps to no specific exception.
 func (q *request) logFailure(e *exception, err error) {
 	if e.kind == failed {
 		q.d.log.Warn("a WebHDFS request has failed", "op", q.op, "uid", q.User.UID, "error", err)
@@ -95,7 +97,7 @@ func (q *request) run() error {
 	return op(ctx)
 }
 
-// method returns the request's method, which for HEAD is GET.
+// method returns the request's method, with HEAD mapped to GET.
 func (q *request) method() string {
 	if q.r.Method == http.MethodHead {
 		return http.MethodGet
@@ -114,7 +116,7 @@ func Describe(r *http.Request) (op, path, dst string) {
 	return op, cmp.Or(strings.TrimPrefix(r.URL.Path, Prefix), "/"), params.Get("destination")
 }
 
-// Refuse answers a request that does not get in.
+// Refuse answers a request that the gateway has rejected.
 func (d *FrontEnd) Refuse(w http.ResponseWriter, r *http.Request, status int, why string) {
 	k := kind{status, "java.lang.SecurityException"}
 	params, _ := door.ParseQuery(r.URL.RawQuery) // A malformed query is refused with 400.
@@ -124,16 +126,16 @@ func (d *FrontEnd) Refuse(w http.ResponseWriter, r *http.Request, status int, wh
 	case status == http.StatusServiceUnavailable:
 		k = retriable
 	case status != http.StatusUnauthorized || !isHadoop(r):
-	case params.Has("delegation"): // by this Hadoop knows that it needs another token
+	case params.Has("delegation"): // tells Hadoop that it needs a new token
 		k = invalidToken
-	default: // of a 401 Hadoop shows the status line alone
+	default: // for a 401, Hadoop would show only the status line
 		k = accessDenied
 	}
 	k.errorf("%s", why).write(w, r)
 }
 
-// isHadoop knows Hadoop's own client, by a header that it sends with every request.
+// isHadoop recognizes Hadoop's own client by a header that it sends with every request.
 func isHadoop(r *http.Request) bool { return r.Header.Get("X-Hadoop-Accept-EZ") != "" }
 
-// isRequests knows the library with which Python's clients ask.
+// isRequests recognizes the HTTP library that the Python clients use.
 func isRequests(r *http.Request) bool { return strings.HasPrefix(r.UserAgent(), "python-requests/") }

@@ -19,7 +19,7 @@ const (
 	no  = `={"boolean":false}`
 )
 
-// noise returns bytes in which a shift shows.
+// noise returns bytes without a pattern, so that a wrong offset is noticed.
 func noise(n int, seed byte) string {
 	b := make([]byte, n)
 	_, _ = rand.NewChaCha8([32]byte{seed}).Read(b)
@@ -296,7 +296,10 @@ type listing struct {
 
 // Whatever a mount has made can be listed, and read under the name that is listed.
 func testOddNames(t *testing.T, g *rig, dir string) {
-	names := []string{"<script>&\"'", "a b+c%2F;?#=", "new\nline\x1b[0m\u202e", "\xff\xfe", "\xfe\xff", "\uefff\uef3a", "\ufffd", "12:00", "...", strings.Repeat("\xe9", 255)}
+	names := []string{
+		"<script>&\"'", "a b+c%2F;?#=", "new\nline\x1b[0m\u202e", "\xff\xfe", "\xfe\xff",
+		"\uefff\uef3a", "\ufffd", "12:00", "...", strings.Repeat("\xe9", 255),
+	}
 	for _, name := range names {
 		must(t, g.root.WriteFile(t.Context(), dir+"/"+name, []byte(name), 0o666))
 	}
@@ -372,7 +375,8 @@ func testLayout(t *testing.T, g *rig, dir string) {
 		do("GET ./f?op=GETFILESTATUS", 200, `"blockSize":1048576`, `"replication":2`),
 		do("GET ./f?op=OPEN", 200, "="+content),
 		do("GET ./f?op=OPEN&offset=1048000&length=1000", 200, "="+content[1048000:1049000]),
-		do("GET ./f?op=GET_BLOCK_LOCATIONS&offset=1048576", 200, `"fileLength":1049576`, `"numBytes":1000`, `"storageTypes":["DISK","DISK"]`, `"xferPort":`, `!"startOffset":0`),
+		do("GET ./f?op=GET_BLOCK_LOCATIONS&offset=1048576", 200, `"fileLength":1049576`, `"numBytes":1000`,
+			`"storageTypes":["DISK","DISK"]`, `"xferPort":`, `!"startOffset":0`),
 		do("GET ./f?op=GET_BLOCK_LOCATIONS&length=1", 200, `"fileLength":1049576`, `"numBytes":1048576`, `"startOffset":1048576`),
 		do("GET ./f?op=GETCONTENTSUMMARY", 200, `"spaceConsumed":2099152`),
 		send("PUT ./small?op=CREATE&blocksize=1536000", "small", 201),

@@ -19,14 +19,15 @@ import (
 	"dfs/internal/namespace"
 )
 
-// creation is what CREATE asks for.
+// creation holds the parameters of CREATE.
 type creation struct {
 	door.Draft
 	parents bool
 }
 
 func (q *request) creation() *creation {
-	flags := q.words("createflag", "CREATE", "OVERWRITE", "SYNC_BLOCK", "LAZY_PERSIST", "NEW_BLOCK", "NO_LOCAL_WRITE", "NO_LOCAL_RACK", "SHOULD_REPLICATE", "IGNORE_CLIENT_LOCALITY")
+	flags := q.words("createflag", "CREATE", "OVERWRITE", "SYNC_BLOCK", "LAZY_PERSIST", "NEW_BLOCK",
+		"NO_LOCAL_WRITE", "NO_LOCAL_RACK", "SHOULD_REPLICATE", "IGNORE_CLIENT_LOCALITY")
 	given := func(name string) bool { return q.params.Has(name) && q.params.Get(name) != "null" }
 	c := &creation{parents: q.boolean("createparent", true), Draft: door.Draft{
 		FS: q.FS, Path: q.path, Modes: q.modes(0o666), If: q.headers.Conditions,
@@ -40,7 +41,7 @@ func (q *request) creation() *creation {
 	return c
 }
 
-// create writes a file without a name, which gets one when it is whole and durable.
+// create writes an unnamed file, and publishes it when it is complete and durable.
 func (q *request) create(ctx context.Context) error {
 	c := q.creation()
 	switch {
@@ -74,7 +75,8 @@ func (q *request) create(ctx context.Context) error {
 	return nil
 }
 
-// begin makes the file and its directory. It refuses what it can before the body is read.
+// begin creates the file and its parent directories. It makes all checks that are possible before
+// the body is read.
 func (q *request) begin(ctx context.Context, c *creation) error {
 	old, err := c.Existing(ctx)
 	if old != nil && old.Mode()&(fs.ModeNamedPipe|fs.ModeSocket|fs.ModeDevice) != 0 {
@@ -94,7 +96,8 @@ func (q *request) begin(ctx context.Context, c *creation) error {
 	return err
 }
 
-// withRequestPath makes an error of a file without a name, which speaks of its directory, one of the path.
+// withRequestPath puts the request's path into the error of an unnamed file, which names only the
+// directory.
 func (q *request) withRequestPath(err error) error {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		return &fs.PathError{Op: e.Op, Path: q.path, Err: e.Err}
@@ -102,12 +105,12 @@ func (q *request) withRequestPath(err error) error {
 	return err
 }
 
-// writerWait is for how long a request waits for another one that writes the same file.
+// writerWait is how long a request waits for another request that writes the same file.
 const writerWait = 3 * time.Second
 
 // openExclusive opens the request's file for writing, and locks it against other requests at all
-// gateways, and against programs that ask by flock. It evaluates the preconditions under that
-// lock, and returns the length at that time.
+// gateways and against programs that use flock. It evaluates the preconditions under that lock, and
+// returns the length at that time.
 func (q *request) openExclusive(ctx context.Context, flag int) (size int64, err error) {
 	if q.file, err = q.FS.OpenFile(ctx, q.path, os.O_WRONLY|flag, 0); err != nil {
 		return 0, q.notFoundError(err)
@@ -128,8 +131,8 @@ func (q *request) openExclusive(ctx context.Context, flag int) (size int64, err 
 	return info.Size(), q.headers.Conditions.Check(ctx, q.FS, q.path, info)
 }
 
-// append adds the body to a file. Of a body that stops, what has been written stays, as in HDFS:
-// readers may have seen it, and it may be hours of a log.
+// append appends the body to a file. If the body breaks off, the bytes already written stay, as in
+// HDFS: readers may have seen them, and they may be hours of a log.
 func (q *request) append(quick context.Context) error {
 	if q.firstStep() {
 		a, err := q.peekFile(quick)
@@ -157,7 +160,7 @@ func (q *request) append(quick context.Context) error {
 		return err
 	case err != nil:
 		e := q.explain(err)
-		if e.status >= http.StatusInternalServerError { // clients repeat those, and would add the same bytes again
+		if e.status >= http.StatusInternalServerError { // clients retry on 5xx, and would append the same bytes again
 			q.logFailure(e, err)
 			e = refused.errorf("%s: the APPEND has failed on its way (%v)", q.path, err)
 		}

@@ -13,8 +13,8 @@ import (
 	"dfs/client"
 )
 
-// isOffered reports whether an attribute is in one of the two namespaces that HDFS gives to users.
-// The others are the kernel's.
+// isOffered reports whether an attribute is in one of the two namespaces that HDFS exposes to
+// users. The other namespaces belong to the kernel.
 func isOffered(name string) bool {
 	return strings.HasPrefix(name, "user.") || strings.HasPrefix(name, "trusted.")
 }
@@ -44,7 +44,7 @@ func (q *request) listXattrs(ctx context.Context) error {
 		names[i] = encodeName(names[i])
 	}
 	list, _ := json.Marshal(names)
-	return q.reply(object{"XAttrNames": string(list)}) // JSON in a string, as HDFS has it
+	return q.reply(object{"XAttrNames": string(list)}) // JSON inside a string, as in HDFS
 }
 
 func (q *request) getXattrs(ctx context.Context) (err error) {
@@ -117,8 +117,8 @@ func (q *request) removeXattr(ctx context.Context) error {
 	return q.done(q.notFoundError(err))
 }
 
-// encodeValue returns a value in a form that names its encoding. What is not text goes as base64
-// even where text was asked for, so that no byte is lost.
+// encodeValue encodes a value in a form that identifies the encoding. It uses base64 for invalid
+// UTF-8 even if the client asked for text, so that no byte is lost.
 func encodeValue(value []byte, encoding string) string {
 	switch {
 	case encoding == "HEX":
@@ -129,7 +129,7 @@ func encodeValue(value []byte, encoding string) string {
 	return "0s" + base64.StdEncoding.EncodeToString(value)
 }
 
-// decodeValue is the reverse of encodeValue. What names no encoding is text.
+// decodeValue is the inverse of encodeValue. A value without an encoding marker is text.
 func decodeValue(text string) ([]byte, error) {
 	switch {
 	case len(text) < 2:
@@ -143,8 +143,8 @@ func decodeValue(text string) ([]byte, error) {
 	return []byte(text), nil
 }
 
-// decodeBase64 takes both alphabets, with or without padding, as Hadoop does. A space is a plus
-// that nobody has escaped.
+// decodeBase64 accepts both alphabets, with or without padding, as Hadoop does. It reads a space as
+// a plus that the client did not escape.
 func decodeBase64(text string) ([]byte, error) {
 	return base64.RawURLEncoding.DecodeString(strings.NewReplacer("+", "-", " ", "-", "/", "_", "=", "").Replace(text))
 }
