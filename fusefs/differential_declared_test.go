@@ -45,7 +45,9 @@ func declaredDifferences() []declaredDifference {
 			return e.is("removexattr") && e.text == defaultACL && e.stat().Mode&unix.S_IFMT == unix.S_IFREG && e.involves(immutable|appendOnly) && e.got.errno == 0
 		}},
 		{"another error may come before EPERM", onDifference, func(e *event) bool {
-			return e.want.errno == unix.EPERM && e.involves(immutable|appendOnly) && slices.Contains([]unix.Errno{unix.EACCES, unix.EISDIR, unix.ENOTDIR}, e.got.errno)
+			earlier := slices.Contains([]unix.Errno{unix.EACCES, unix.EISDIR, unix.ENOTDIR}, e.got.errno) ||
+				e.is("linkat") && e.got.errno == unix.ENOENT && e.stat().Nlink == 0
+			return e.want.errno == unix.EPERM && e.involves(immutable|appendOnly) && earlier
 		}},
 		{"`fcntl` can clear O_APPEND on an append-only file", afterRefusal, func(e *event) bool {
 			return e.is("F_SETFL") && e.want.errno == unix.EPERM && e.involves(appendOnly)
@@ -84,8 +86,10 @@ func declaredDifferences() []declaredDifference {
 			}
 			st, zeroes := e.stat(), e.flags&^unix.FALLOC_FL_KEEP_SIZE != 0
 			grows := e.flags&unix.FALLOC_FL_KEEP_SIZE == 0 && int64(e.off+e.size) > st.Size
-			data, err := unix.Seek(e.local.files[e.slot].fd, int64(e.off), unix.SEEK_DATA)
-			clears := zeroes && err == nil && data < int64(e.off+e.size)
+			// SEEK_DATA would not do: ext4 counts the cached pages of an unwritten extent as data.
+			data, _ := os.ReadFile(e.target())
+			data = data[min(e.off, len(data)):min(e.off+e.size, len(data))]
+			clears := zeroes && slices.ContainsFunc(data, func(b byte) bool { return b != 0 })
 			return st.Mtim.Sec < setTimesBefore.Unix() && !grows && !clears
 		}},
 		{"**Modification time** of a file that another mount is writing", beforeCall, func(e *event) bool {
