@@ -17,9 +17,9 @@ import (
 // mount that has not said so knows none, as a disk with noacl; the master goes by them all the
 // same.
 
-// unseenACL reports whether a directory is known to have an ACL that the kernel does not go by.
+// hiddenACL reports whether a directory is known to have an ACL that the kernel does not go by.
 // Then it has to ask for each name in it, so that the mount can.
-func (s *Server) unseenACL(dir dfs.InodeID) bool {
+func (s *Server) hiddenACL(dir dfs.InodeID) bool {
 	if s.acl {
 		return false
 	}
@@ -46,11 +46,11 @@ func (s *Server) getACL(ctx context.Context, r *fuse.GetxattrRequest) error {
 	var a Attr
 	var err error
 	if r.Node == fuse.RootID { // df and umount do not wait
-		a, err = orSeen(ctx, s, &s.seen.root, ask)
+		a, err = orLastKnown(ctx, s, &s.lastKnown.root, ask)
 	} else {
 		a, err = ask(ctx)
 	}
-	if removed, ok := s.holding.instead(err, s.inodeOf(r.Node)); ok {
+	if removed, ok := s.attrs.removedAttr(err, s.inodeOf(r.Node)); ok {
 		a, err = removed, nil
 	}
 	if err != nil {

@@ -92,7 +92,7 @@ type File interface {
 	// are in the memory of every replica. With behind it may return before, while nobody else has
 	// the file open: everything that depends on the bytes waits for that, and Flush and Sync of
 	// every handle that was open for writing return the error if it comes to nothing.
-	WriteAt(ctx context.Context, p []byte, off int64, behind bool) error
+	WriteAt(ctx context.Context, p []byte, off int64, writeBack bool) error
 	// WriteNow is WriteAt with behind, unless that might have to wait or has an error to report:
 	// then taken is false, and the write has still to be made. With an outcome it is under way, and
 	// that is to be waited for.

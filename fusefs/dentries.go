@@ -24,11 +24,11 @@ import (
 // hint: a wrong one costs an invalidation, or leaves the move to the kernel.
 type dentries struct {
 	mu        sync.Mutex
-	places    map[dfs.InodeID]place    // guarded by mu: of the directories that the kernel refers to
-	hashed    map[place]dfs.InodeID    // guarded by mu: those of them that the kernel can still find by name
+	locations map[dfs.InodeID]location // guarded by mu: of the directories that the kernel refers to
+	hashed    map[location]dfs.InodeID // guarded by mu: those of them that the kernel can still find by name
 	dropping  map[dfs.InodeID]int      // guarded by mu: invalidations under way, during which the old place stays on record
 	standIns  map[fuse.NodeID]*standIn // guarded by mu: until the kernel forgets them
-	standInAt map[place]*standIn       // guarded by mu: those that the next LOOKUP of a rename may get again
+	standInAt map[location]*standIn    // guarded by mu: those that the next LOOKUP of a rename may get again
 	made      fuse.NodeID              // guarded by mu: how many stand-ins there have been
 }
 
@@ -36,7 +36,7 @@ type dentries struct {
 type standIn struct {
 	node    fuse.NodeID
 	dir     dfs.InodeID
-	at      place // where the kernel was given it
+	at      location // where the kernel was given it
 	lookups uint64
 }
 
@@ -45,13 +45,13 @@ const firstStandIn fuse.NodeID = 1 << 63
 
 func newDentries() *dentries {
 	return &dentries{
-		places: map[dfs.InodeID]place{}, hashed: map[place]dfs.InodeID{}, dropping: map[dfs.InodeID]int{},
-		standIns: map[fuse.NodeID]*standIn{}, standInAt: map[place]*standIn{},
+		locations: map[dfs.InodeID]location{}, hashed: map[location]dfs.InodeID{}, dropping: map[dfs.InodeID]int{},
+		standIns: map[fuse.NodeID]*standIn{}, standInAt: map[location]*standIn{},
 	}
 }
 
 // found notes an entry that the kernel is about to be given.
-func (d *dentries) found(p place, a *Attr) {
+func (d *dentries) found(p location, a *Attr) {
 	if a.Mode&syscall.S_IFMT == syscall.S_IFDIR {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -61,12 +61,12 @@ func (d *dentries) found(p place, a *Attr) {
 	}
 }
 
-func (d *dentries) setLocked(dir dfs.InodeID, p place) {
-	d.unhashLocked(dir, d.places[dir])
-	d.places[dir], d.hashed[p] = p, dir
+func (d *dentries) setLocked(dir dfs.InodeID, p location) {
+	d.unhashLocked(dir, d.locations[dir])
+	d.locations[dir], d.hashed[p] = p, dir
 }
 
-func (d *dentries) unhashLocked(dir dfs.InodeID, p place) {
+func (d *dentries) unhashLocked(dir dfs.InodeID, p location) {
 	if d.hashed[p] == dir {
 		delete(d.hashed, p)
 	}
@@ -75,10 +75,10 @@ func (d *dentries) unhashLocked(dir dfs.InodeID, p place) {
 // beginDrop returns the name by which the kernel finds a directory, and the function to call once
 // that name is invalidated; nil if there is no such name. The kernel keeps a dentry without a name
 // while a program uses it.
-func (d *dentries) beginDrop(dir dfs.InodeID) (old place, end func()) {
+func (d *dentries) beginDrop(dir dfs.InodeID) (old location, end func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if old = d.places[dir]; d.hashed[old] != dir {
+	if old = d.locations[dir]; d.hashed[old] != dir {
 		return old, nil
 	}
 	d.dropping[dir]++
@@ -93,7 +93,7 @@ func (d *dentries) beginDrop(dir dfs.InodeID) (old place, end func()) {
 }
 
 // renamed notes a rename through this mount, or an exchange.
-func (d *dentries) renamed(from, to place, exchange bool) {
+func (d *dentries) renamed(from, to location, exchange bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	moved, other := d.hashed[from], d.hashed[to]
@@ -112,9 +112,9 @@ func (d *dentries) renamed(from, to place, exchange bool) {
 func (d *dentries) gone(inode dfs.InodeID, unless func() bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if p, ok := d.places[inode]; ok && !unless() {
+	if p, ok := d.locations[inode]; ok && !unless() {
 		d.unhashLocked(inode, p)
-		delete(d.places, inode)
+		delete(d.locations, inode)
 	}
 }
 
@@ -125,13 +125,13 @@ func (d *dentries) elsewhere(r *fuse.LookupRequest, a *Attr) bool {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	old, ok := d.places[a.Inode]
+	old, ok := d.locations[a.Inode]
 	return ok && old.parent != r.Node
 }
 
-// referToStandIn returns a stand-in that is about to replace what the kernel has at p. Both paths of
+// refStandIn returns a stand-in that is about to replace what the kernel has at p. Both paths of
 // a rename must get the same one, or the kernel would take them for different directories.
-func (d *dentries) referToStandIn(p place, dir dfs.InodeID) fuse.NodeID {
+func (d *dentries) refStandIn(p location, dir dfs.InodeID) fuse.NodeID {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	in := d.standInAt[p]
@@ -145,8 +145,8 @@ func (d *dentries) referToStandIn(p place, dir dfs.InodeID) fuse.NodeID {
 	return in.node
 }
 
-// unreferStandIn takes n references back, and reports whether the node is a stand-in.
-func (d *dentries) unreferStandIn(node fuse.NodeID, n uint64) bool {
+// unrefStandIn takes n references back, and reports whether the node is a stand-in.
+func (d *dentries) unrefStandIn(node fuse.NodeID, n uint64) bool {
 	if node < firstStandIn {
 		return false
 	}
@@ -179,8 +179,8 @@ func (d *dentries) standsFor(node fuse.NodeID) (dir dfs.InodeID, ok bool) {
 
 // forgetNode takes back references that the kernel had to a node.
 func (s *Server) forgetNode(node fuse.NodeID, n uint64) {
-	if !s.dentries.unreferStandIn(node, n) {
-		s.holding.unrefer(s.inodeOf(node), n)
+	if !s.dentries.unrefStandIn(node, n) {
+		s.attrs.unref(s.inodeOf(node), n)
 	}
 }
 
@@ -214,7 +214,7 @@ func (s *Server) sendMovedDir(r *fuse.LookupRequest, a *Attr) {
 func (s *Server) sendStandIn(r *fuse.LookupRequest, a *Attr) {
 	s.moved.absent(r)
 	s.show.apply(a)
-	node, out := s.dentries.referToStandIn(place{r.Node, r.Name}, a.Inode), newReply(entrySize)
+	node, out := s.dentries.refStandIn(location{r.Node, r.Name}, a.Inode), newReply(entrySize)
 	out.entryAs(node, a, 0, 0, blksize)
 	if !s.send(&r.Header, out) {
 		s.forgetNode(node, 1)
@@ -223,10 +223,10 @@ func (s *Server) sendStandIn(r *fuse.LookupRequest, a *Attr) {
 
 // renamedBelowStandIn is told of the names of a rename. If a parent was a stand-in, the kernel has
 // not updated the name that it may keep below the real node.
-func (s *Server) renamedBelowStandIn(places ...place) {
-	for _, p := range places {
+func (s *Server) renamedBelowStandIn(locations ...location) {
+	for _, p := range locations {
 		if dir, ok := s.dentries.standsFor(p.parent); ok {
-			s.wg.Go(func() { s.names.doubt(place{fuse.NodeID(dir), p.name}) })
+			s.wg.Go(func() { s.names.invalidateAt(location{fuse.NodeID(dir), p.name}) })
 		}
 	}
 }

@@ -23,10 +23,10 @@ const DefaultMaxInodes = 500_000
 // tenth of new inodes since the last round, which keeps the work per lookup constant even if
 // nothing can be evicted.
 type evictor struct {
-	limit   int64
-	holding *holding
-	pages   *pages
-	log     hclog.Logger
+	limit int64
+	attrs *attrTracker
+	pages *pages
+	log   hclog.Logger
 	// prune evicts those of some inodes that are unused. evictUnused evicts all unused inodes, and
 	// so loses all cached pages of closed files.
 	prune       func([]dfs.InodeID) error
@@ -43,7 +43,7 @@ type evictor struct {
 
 // due reports whether a round should run.
 func (e *evictor) due() bool {
-	return e.holding.count.Load() > e.limit && e.holding.added.Load() >= e.next.Load()
+	return e.attrs.count.Load() > e.limit && e.attrs.added.Load() >= e.next.Load()
 }
 
 // check is called when the kernel gets another inode. It never waits.
@@ -61,7 +61,7 @@ func (e *evictor) run() {
 	for {
 		select {
 		case <-e.wake:
-		case <-e.holding.over:
+		case <-e.attrs.done:
 			return
 		}
 		if !e.due() {
@@ -76,16 +76,16 @@ func (e *evictor) run() {
 
 // round brings the count down to nine tenths of the limit.
 func (e *evictor) round() error {
-	count, added := e.holding.count.Load(), e.holding.added.Load()
+	count, added := e.attrs.count.Load(), e.attrs.added.Load()
 	survivors := count - int64(added-e.lastRound)
 	e.lastRound = added
 	step := e.limit / 10
 	if survivors > e.limit {
 		step = survivors / 10
 	}
-	defer func() { e.next.Store(e.holding.added.Load() + uint64(step)) }()
+	defer func() { e.next.Store(e.attrs.added.Load() + uint64(step)) }()
 	if !e.oldKernel {
-		err := e.prune(e.holding.leastRecentlyUsed(count-e.limit+e.limit/10, e.pages.inodes()))
+		err := e.prune(e.attrs.leastRecentlyUsed(count-e.limit+e.limit/10, e.pages.inodes()))
 		e.oldKernel = unknownNotification(err)
 		// Pruning cannot evict a directory in which the kernel has cached that a name is absent.
 		if !e.oldKernel && (err != nil || survivors < e.limit+e.limit/2) {
@@ -97,7 +97,7 @@ func (e *evictor) round() error {
 
 // leastRecentlyUsed returns the n inodes that should be evicted first; those in spared come last.
 // They count as used now, so that the ones that the kernel keeps do not block the next round.
-func (h *holding) leastRecentlyUsed(n int64, spared map[dfs.InodeID]bool) []dfs.InodeID {
+func (h *attrTracker) leastRecentlyUsed(n int64, spared map[dfs.InodeID]bool) []dfs.InodeID {
 	type candidate struct {
 		inode dfs.InodeID
 		rank  uint64

@@ -28,11 +28,11 @@ type modelKernel struct {
 // newModelKernel returns one in which pruning does not evict the pinned inodes.
 func newModelKernel(t *testing.T, pinned func(dfs.InodeID) bool) *modelKernel {
 	k := &modelKernel{evictor: &evictor{limit: 1000, pages: newPages(), log: hclog.NewNullLogger(), wake: make(chan struct{}, 1)}}
-	k.holding = newHolding(1, nil, func(dfs.InodeID, bool) { k.check() })
+	k.attrs = newAttrTracker(1, nil, func(dfs.InodeID, bool) { k.check() })
 	k.prune = func(inodes []dfs.InodeID) error {
 		k.rounds++
 		for _, inode := range slices.DeleteFunc(inodes, pinned) {
-			k.holding.unrefer(inode, 1<<30)
+			k.attrs.unref(inode, 1<<30)
 		}
 		return nil
 	}
@@ -41,12 +41,12 @@ func newModelKernel(t *testing.T, pinned func(dfs.InodeID) bool) *modelKernel {
 		return syscall.EPERM
 	}
 	go k.run()
-	t.Cleanup(func() { close(k.holding.over) })
+	t.Cleanup(func() { close(k.attrs.done) })
 	return k
 }
 
 func (k *modelKernel) lookUp(inode dfs.InodeID) {
-	k.holding.refer(inode)
+	k.attrs.ref(inode)
 	synctest.Wait()
 }
 
@@ -59,16 +59,16 @@ func TestEvictorKeepsWhatIsUsed(t *testing.T) {
 		k.pages.closed(cached)
 		for inode := dfs.InodeID(2); inode < 5000; inode++ {
 			if k.lookUp(inode); inode > hot {
-				if !k.holding.referred(hot) {
+				if !k.attrs.referenced(hot) {
 					t.Fatal("an inode that is looked up all the time was evicted")
 				}
 				k.lookUp(hot)
 			}
-			if n := k.holding.count.Load(); n > 1300 {
+			if n := k.attrs.count.Load(); n > 1300 {
 				t.Fatalf("%d inodes are cached, because the oldest cannot be evicted", n)
 			}
 		}
-		if !k.holding.referred(cached) {
+		if !k.attrs.referenced(cached) {
 			t.Error("a file with cached pages was evicted before others")
 		}
 		if k.wipes > 0 {
@@ -92,16 +92,16 @@ func TestEvictorWhenNothingCanBePruned(t *testing.T) {
 // ForgetAll made a system call for each inode that ever had validity, and delayed every failover.
 func TestForgetAllSkipsExpiredValidity(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		const old, recent = 2, 2 + holdingShards
+		const old, recent = 2, 2 + attrShards
 		var notified []dfs.InodeID
-		h := settledHolding(t, func(inode dfs.InodeID) error {
+		h := readyTracker(t, func(inode dfs.InodeID) error {
 			notified = append(notified, inode)
 			return nil
 		}, old, recent, 3)
-		h.tell(old, 7, false)
-		h.tell(3, 7, false)
+		h.grant(old, 7, false)
+		h.grant(3, 7, false)
 		time.Sleep(time.Second)
-		h.tell(recent, 7, false)
+		h.grant(recent, 7, false)
 		time.Sleep(time.Second)
 		if h.ForgetAll(); !slices.Equal(notified, []dfs.InodeID{recent}) {
 			t.Errorf("notified of %v, want only %d", notified, recent)

@@ -45,8 +45,8 @@ func (s *Server) lookupForHandle(ctx context.Context, r *fuse.LookupRequest) err
 	if a.Nlink == 0 {
 		return dfserr.Errorf(dfserr.ErrStaleInode, "inode %d has been deleted", a.Inode)
 	}
-	s.holding.refer(a.Inode)
-	s.pages.truth(&a)
+	s.attrs.ref(a.Inode)
+	s.pages.recordAttr(&a)
 	s.show.apply(&a)
 	out := newReply(entrySize)
 	out.entry(&a, 0, 0, blksize) // There is no name, and no lease has been noted.

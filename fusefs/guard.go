@@ -28,7 +28,7 @@ const GuardName = "dfs-guard"
 // The descriptors that a guard is started with.
 const (
 	guardDevice = 3 + iota // the mount's /dev/fuse
-	guardLine              // a socket on which the mount sends jobs, and the guard answers them
+	guardSocket            // a socket on which the mount sends jobs, and the guard answers them
 )
 
 // A job is one message: an id of 8 bytes, one of these kinds, and a body. Its answer is the id and
@@ -48,15 +48,15 @@ type guardAnswer struct {
 	result error // nil or a syscall.Errno
 }
 
-func writeAnswer(line *os.File, a guardAnswer) {
+func writeAnswer(sock *os.File, a guardAnswer) {
 	errno, _ := errors.AsType[syscall.Errno](a.result)
 	// An error means that the mount has ended, which the next read shows.
-	_, _ = line.Write(binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint64(nil, a.id), uint32(errno)))
+	_, _ = sock.Write(binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint64(nil, a.id), uint32(errno)))
 }
 
-func readAnswer(line *os.File) (a guardAnswer, err error) {
+func readAnswer(sock *os.File) (a guardAnswer, err error) {
 	var b [answerSize]byte
-	if _, err := line.Read(b[:]); err != nil {
+	if _, err := sock.Read(b[:]); err != nil {
 		return a, err
 	}
 	a.id = binary.NativeEndian.Uint64(b[:])
@@ -72,19 +72,19 @@ func readAnswer(line *os.File) (a guardAnswer, err error) {
 func Guard() error {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
 	_ = os.WriteFile("/proc/self/comm", []byte(GuardName), 0) // else ps shows "exe"
-	line := os.NewFile(guardLine, "mount")
+	sock := os.NewFile(guardSocket, "mount")
 	dev, err := cloneDevice(guardDevice)
-	if writeAnswer(line, guardAnswer{result: err}); err != nil {
+	if writeAnswer(sock, guardAnswer{result: err}); err != nil {
 		return err
 	}
 	var jobs sync.WaitGroup
 	for buf := make([]byte, maxJobSize); ; {
-		n, err := line.Read(buf)
+		n, err := sock.Read(buf)
 		if err != nil {
 			break
 		}
 		id, kind, body := binary.NativeEndian.Uint64(buf), buf[8], bytes.Clone(buf[jobHeaderSize:n])
-		jobs.Go(func() { writeAnswer(line, guardAnswer{id, doJob(dev, kind, body)}) })
+		jobs.Go(func() { writeAnswer(sock, guardAnswer{id, doJob(dev, kind, body)}) })
 	}
 	go refuseRequests(dev) // It ends with the process.
 	jobs.Wait()

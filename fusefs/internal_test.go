@@ -45,9 +45,9 @@ func TestInitFlags(t *testing.T) {
 	}
 }
 
-// TestHangUpLate ends the connection of a mount whose serving has just ended by itself. It is no
+// TestAbortConnectionLate ends the connection of a mount whose serving has just ended by itself. It is no
 // error, and a file that has got the number of a closed descriptor stays what it is.
-func TestHangUpLate(t *testing.T) {
+func TestAbortConnectionLate(t *testing.T) {
 	dev, err := os.Open(os.DevNull)
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestHangUpLate(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	if err := m.hangUp(); err != nil {
+	if err := m.abortConnection(); err != nil {
 		t.Error(err)
 	}
 	if n, err := other.Read(make([]byte, 1)); n != 1 {
@@ -136,7 +136,7 @@ func TestPages(t *testing.T) {
 	p := newPages()
 	truth := Attr{Inode: 9, MtimeNS: 100, Version: 1}
 	p.opened(9, 0)
-	p.truth(&truth)
+	p.recordAttr(&truth)
 	ask := func(shared bool) int64 {
 		a := truth
 		p.beforeRead(&a, shared, 0)
@@ -362,10 +362,10 @@ func TestOpNames(t *testing.T) {
 	}
 }
 
-// TestDyingAreAnswered: the FLUSH of a process that was killed gives up its locks, so it is never
+// TestFlushOfKilledProcess: the FLUSH of a process that was killed gives up its locks, so it is never
 // refused for coming from one that waits for nothing any more.
-func TestDyingAreAnswered(t *testing.T) {
-	s := &Server{begun: make(chan struct{}), holding: &holding{over: make(chan struct{})}}
+func TestFlushOfKilledProcess(t *testing.T) {
+	s := &Server{begun: make(chan struct{}), attrs: &attrTracker{done: make(chan struct{})}}
 	s.refusal.Store(&refusal{given: make(chan struct{})})
 	close(s.begun)
 	ctx, cancel := context.WithCancel(t.Context())

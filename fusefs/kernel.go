@@ -15,17 +15,17 @@ const (
 	// askAgain answers an interrupt of a request that is not known: the kernel sends it again,
 	// unless the request is over.
 	askAgain = syscall.EAGAIN
-	// leftToKernel makes the kernel do by itself what a request asks, now and ever after (access,
+	// notImplemented makes the kernel do by itself what a request asks, now and ever after (access,
 	// poll, copy_file_range …).
-	leftToKernel = syscall.ENOSYS
+	notImplemented = syscall.ENOSYS
 	// noIoctl answers one that the file does not know.
 	noIoctl = syscall.ENOTTY
 	// dead answers for a mount that has lost its process.
 	dead = syscall.ENOTCONN
 )
 
-// nothingThere reports whether reading a request failed because there is none yet.
-func nothingThere(err error) bool { return errors.Is(err, syscall.EAGAIN) }
+// noRequest reports whether reading a request failed because there is none yet.
+func noRequest(err error) bool { return errors.Is(err, syscall.EAGAIN) }
 
 // readAgain reports whether reading a request failed in passing: it was interrupted, or the request
 // went away.
@@ -33,8 +33,8 @@ func readAgain(err error) bool {
 	return errors.Is(err, syscall.EINTR) || errors.Is(err, syscall.ENOENT)
 }
 
-// nobodyWaits reports whether a reply was refused because the request had been interrupted.
-func nobodyWaits(err error) bool { return errors.Is(err, syscall.ENOENT) }
+// requestGone reports whether a reply was refused because the request had been interrupted.
+func requestGone(err error) bool { return errors.Is(err, syscall.ENOENT) }
 
 // notCached reports whether a notification was about something that the kernel has not got.
 func notCached(err error) bool { return errors.Is(err, syscall.ENOENT) }

@@ -42,7 +42,7 @@ type lockOwners struct {
 // closing is a file of which locks are being given up.
 type closing struct {
 	n    int           // guarded by lockOwners.mu
-	over chan struct{} // closed when n has become 0
+	done chan struct{} // closed when n has become 0
 }
 
 func newLockOwners() *lockOwners {
@@ -58,7 +58,7 @@ func (o *lockOwners) begin(inode dfs.InodeID) (done func()) {
 	defer o.mu.Unlock()
 	c := o.closing[inode]
 	if c == nil {
-		c = &closing{over: make(chan struct{})}
+		c = &closing{done: make(chan struct{})}
 		o.closing[inode] = c
 	}
 	c.n++
@@ -67,13 +67,13 @@ func (o *lockOwners) begin(inode dfs.InodeID) (done func()) {
 		defer o.mu.Unlock()
 		if c.n--; c.n == 0 {
 			delete(o.closing, inode)
-			close(c.over)
+			close(c.done)
 		}
 	}
 }
 
-// settled waits until no locks of a file are being given up.
-func (o *lockOwners) settled(ctx context.Context, inode dfs.InodeID) error {
+// awaitReleases waits until no locks of a file are being given up.
+func (o *lockOwners) awaitReleases(ctx context.Context, inode dfs.InodeID) error {
 	o.reading.Lock() // others may have read a request before the caller's
 	o.mu.Lock()
 	c := o.closing[inode]
@@ -83,16 +83,16 @@ func (o *lockOwners) settled(ctx context.Context, inode dfs.InodeID) error {
 		return nil
 	}
 	select {
-	case <-c.over:
+	case <-c.done:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// note remembers that somebody is about to lock: an owner of POSIX locks, unless the lock belongs
+// record remembers that somebody is about to lock: an owner of POSIX locks, unless the lock belongs
 // to the handle.
-func (o *lockOwners) note(h *fileHandle, handle fuse.HandleID, owner fuse.LockOwner, flock bool) {
+func (o *lockOwners) record(h *fileHandle, handle fuse.HandleID, owner fuse.LockOwner, flock bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	inode := h.inode
@@ -217,8 +217,8 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	if l.Kind == client.WholeFile {
 		h.flocked.Store(true)
 	}
-	s.owners.note(h, r.Handle, r.LockOwner, l.Kind == client.WholeFile)
-	if err := s.owners.settled(ctx, h.inode); err != nil {
+	s.owners.record(h, r.Handle, r.LockOwner, l.Kind == client.WholeFile)
+	if err := s.owners.awaitReleases(ctx, h.inode); err != nil {
 		return err
 	}
 	if err := h.file.SetLock(ctx, l, wait); err != nil {
@@ -230,7 +230,7 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	lease := s.backend.Lease(h.inode)
 	// With attr_timeout the kernel may have a length from before the open, which must go, too.
 	unchanged := s.attrValid == 0 && !shared && s.pages.unchanged(h.inode, lease)
-	if err != nil || !unchanged && !s.pages.good(&a, shared, lease) {
+	if err != nil || !unchanged && !s.pages.upToDate(&a, shared, lease) {
 		s.dropPages(r.Node, h.inode)
 	}
 	r.Respond()
@@ -242,7 +242,7 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 func (s *Server) dropPages(node fuse.NodeID, inode dfs.InodeID) {
 	var err error
 	if s.pages.unreachable(inode) { // as of a log that several mounts append to
-		err = s.notifyForget(inode)
+		err = s.invalidateAttrs(inode)
 	} else {
 		err = s.notifier.dropPages(node)
 	}
@@ -281,7 +281,7 @@ func (s *Server) queryLock(ctx context.Context, r *fuse.QueryLockRequest) error 
 	if err != nil {
 		return err
 	}
-	if err := s.owners.settled(ctx, h.inode); err != nil {
+	if err := s.owners.awaitReleases(ctx, h.inode); err != nil {
 		return err
 	}
 	l, err := h.file.TestLock(ctx, *lockIn(r))

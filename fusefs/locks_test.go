@@ -51,7 +51,7 @@ func playLocker() error {
 	for in.Scan() {
 		// The thread that waits must be known to whoever wants to interrupt it.
 		runtime.LockOSThread()
-		answer, err := obey(files, strings.Fields(in.Text()))
+		answer, err := execute(files, strings.Fields(in.Text()))
 		if err != nil {
 			answer = "error " + errnoName(err)
 		}
@@ -94,10 +94,10 @@ func errnoName(err error) string {
 	return err.Error()
 }
 
-// obey does one command: open NAME PATH ro|rw · close NAME · flock NAME sh|ex|un [nb] ·
+// execute does one command: open NAME PATH ro|rw · close NAME · flock NAME sh|ex|un [nb] ·
 // set|wait|ofd NAME r|w|u START LENGTH · get NAME r|w START LENGTH · read NAME · write NAME TEXT ·
 // map NAME · mapped.
-func obey(files map[string]int, c []string) (string, error) {
+func execute(files map[string]int, c []string) (string, error) {
 	if c[0] == "open" {
 		flag := map[string]int{"ro": unix.O_RDONLY, "rw": unix.O_RDWR}[c[3]]
 		fd, err := unix.Open(c[2], flag|unix.O_CREAT|unix.O_CLOEXEC, 0o666)
@@ -201,15 +201,15 @@ func lockerWith(t testing.TB, files ...*os.File) *locker {
 	return l
 }
 
-// patience is how long a test waits for what must happen.
-const patience = 60 * time.Second
+// waitTimeout is how long a test waits for what must happen.
+const waitTimeout = 60 * time.Second
 
 func (l *locker) line() string {
 	l.t.Helper()
 	select {
 	case line := <-l.lines:
 		return line
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		l.t.Fatal("the locker does not answer")
 		return ""
 	}
@@ -256,7 +256,7 @@ func (l *locker) block(format string, args ...any) int {
 		l.t.Fatal(err)
 	}
 	calls := []string{strconv.Itoa(unix.SYS_FLOCK), strconv.Itoa(unix.SYS_FCNTL), strconv.Itoa(unix.SYS_FTRUNCATE)}
-	for end := time.Now().Add(patience); ; {
+	for end := time.Now().Add(waitTimeout); ; {
 		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/syscall", l.cmd.Process.Pid, tid))
 		if number, _, _ := strings.Cut(string(call), " "); err == nil && slices.Contains(calls, number) {
 			return tid
@@ -277,7 +277,7 @@ func (l *locker) block(format string, args ...any) int {
 // process has died.
 func (l *locker) soon(want, format string, args ...any) {
 	l.t.Helper()
-	for end := time.Now().Add(patience); ; {
+	for end := time.Now().Add(waitTimeout); ; {
 		l.begin(format, args...)
 		got := l.answer()
 		if got == want {
@@ -373,7 +373,7 @@ var processLockCases = []struct {
 			if line != "answer ok" {
 				t.Fatal(line)
 			}
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Fatal("both wait")
 		}
 		first.do("ok", "flock f un")
@@ -522,10 +522,10 @@ var processLockCases = []struct {
 				if line != "answer error EDEADLK" {
 					t.Fatal(line)
 				}
-			case <-time.After(patience):
+			case <-time.After(waitTimeout):
 				t.Fatal("nobody is told of the deadlock")
 			}
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Fatal("nobody is told of the deadlock")
 		}
 		loser.do("ok", "set f u 0 0")
@@ -715,7 +715,7 @@ func playCounter(path, how, times string) error {
 		return unix.FcntlFlock(uintptr(fd), unix.F_SETLKW, l)
 	}
 	// Go's runtime sends signals to threads, also while they wait.
-	patient := func(on bool) error {
+	bounded := func(on bool) error {
 		for {
 			if err := lock(on); !errors.Is(err, unix.EINTR) {
 				return err
@@ -723,7 +723,7 @@ func playCounter(path, how, times string) error {
 		}
 	}
 	for range n {
-		if err := patient(true); err != nil {
+		if err := bounded(true); err != nil {
 			return err
 		}
 		b := make([]byte, 8)
@@ -734,7 +734,7 @@ func playCounter(path, how, times string) error {
 		if _, err := unix.Pwrite(fd, b, 0); err != nil {
 			return err
 		}
-		if err := patient(false); err != nil {
+		if err := bounded(false); err != nil {
 			return err
 		}
 	}

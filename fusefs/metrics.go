@@ -93,7 +93,7 @@ func (s *Server) metrics() []Metric {
 	add("open_files", Gauge, "Open files.", float64(files))
 	add("open_directories", Gauge, "Open directories.", float64(dirs))
 	add("uptime_seconds", Gauge, "Time since mounting.", uptime.Seconds())
-	add("inodes", Gauge, "Inodes that the kernel caches.", float64(s.holding.count.Load()))
+	add("inodes", Gauge, "Inodes that the kernel caches.", float64(s.attrs.count.Load()))
 	add("max_inodes", Gauge, "The number of cached inodes above which the mount has some evicted.", float64(s.evictor.limit))
 	add("pending_bytes", Gauge, "Written bytes that the chunkservers have not acknowledged yet.", float64(pending.Bytes))
 	add("pending_changes", Gauge, "Changes of names and small files that the masters have not committed yet.", float64(pending.Changes))

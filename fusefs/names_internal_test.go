@@ -15,28 +15,28 @@ func always() bool { return true }
 
 // A rename on this mount has the lock before the notification, and takes the validity along.
 func TestNameMovesWhileItIsForgotten(t *testing.T) {
-	from, to := place{1, "from"}, place{2, "to"}
-	var n *names
-	var notified []place
-	n = newNames(func(p place) error {
+	from, to := location{1, "from"}, location{2, "to"}
+	var n *nameTracker
+	var notified []location
+	n = newNameTracker(func(p location) error {
 		if notified = append(notified, p); p == from {
 			n.moved(from, to, false)
 		}
 		return nil
 	}, boottime.New(nil))
-	n.give(from, 7, true, always)
+	n.grant(from, 7, true, always)
 	n.ForgetName(7)
-	if !slices.Equal(notified, []place{from, to}) || len(n.Named())+len(n.at) > 0 {
+	if !slices.Equal(notified, []location{from, to}) || len(n.Named())+len(n.at) > 0 {
 		t.Errorf("notified of %v; left: %v, %v", notified, n.Named(), n.at)
 	}
 }
 
 func TestNameThatCannotBeForgotten(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := newNames(func(place) error { return errors.New("no guard") }, boottime.New(nil))
-		n.give(place{1, "d"}, 7, true, always)
+		n := newNameTracker(func(location) error { return errors.New("no guard") }, boottime.New(nil))
+		n.grant(location{1, "d"}, 7, true, always)
 		n.ForgetName(7)
-		if len(n.Named(7)) != 1 || n.give(place{1, "e"}, 8, true, always) {
+		if len(n.Named(7)) != 1 || n.grant(location{1, "e"}, 8, true, always) {
 			t.Error("the name counts as forgotten, or another is given")
 		}
 		if time.Sleep(dfs.NameKept); len(n.Named()) > 0 {
@@ -48,14 +48,14 @@ func TestNameThatCannotBeForgotten(t *testing.T) {
 func TestNamesOfASuspendedMachine(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var suspended time.Duration
-		n := newNames(nil, boottime.New(func() time.Duration { return suspended }))
-		n.give(place{1, "d"}, 7, true, always)
+		n := newNameTracker(nil, boottime.New(func() time.Duration { return suspended }))
+		n.grant(location{1, "d"}, 7, true, always)
 		given := time.Now()
-		if n.outlast(); time.Since(given) > 0 {
+		if n.waitAfterSuspend(); time.Since(given) > 0 {
 			t.Errorf("an answer waits for %v", time.Since(given))
 		}
 		suspended = time.Hour
-		if n.outlast(); time.Since(given) < dfs.NameValid {
+		if n.waitAfterSuspend(); time.Since(given) < dfs.NameValid {
 			t.Errorf("after a suspension an answer comes %v after the name", time.Since(given))
 		}
 	})
@@ -63,18 +63,18 @@ func TestNamesOfASuspendedMachine(t *testing.T) {
 
 // A name that was given anew is forgotten only when the thread that has asked has had time to take
 // it.
-func TestNameGivenAgainSettles(t *testing.T) {
+func TestRegrantedNameDelaysInvalidation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		for first, want := range map[bool]time.Duration{true: 0, false: settling} {
+		for first, want := range map[bool]time.Duration{true: 0, false: minLeaseAge} {
 			given := time.Now()
-			n := newNames(func(place) error {
+			n := newNameTracker(func(location) error {
 				if after := time.Since(given); after != want {
 					t.Errorf("first=%v: notified after %v, want %v", first, after, want)
 				}
 				return nil
 			}, boottime.New(nil))
-			n.give(place{1, "d"}, 7, first, always)
-			if n.doubt(place{1, "d"}); len(n.Named()) > 0 {
+			n.grant(location{1, "d"}, 7, first, always)
+			if n.invalidateAt(location{1, "d"}); len(n.Named()) > 0 {
 				t.Error("it is kept")
 			}
 		}

@@ -254,7 +254,7 @@ func TestNoFlushWithLocalLocks(t *testing.T) {
 
 // Dates, owners and modes that are set while a file's bytes are on their way stay, and a later
 // write dates the file anew.
-func TestDatedAfterWrite(t *testing.T) {
+func TestSetattrAfterWrite(t *testing.T) {
 	a, _ := mountCluster(t)
 	b, _ := mountCluster(t)
 	base := filepath.Base(freshDir(t, a))

@@ -59,7 +59,7 @@ func newNotifier(dev *os.File) *notifier {
 }
 
 // forget returns once the kernel has forgotten a name.
-func (n *notifier) forget(p place) error {
+func (n *notifier) forget(p location) error {
 	out := newReply(16 + len(p.name) + 1)
 	out.u64(uint64(p.parent))
 	out.u32(uint32(len(p.name)))
@@ -141,13 +141,13 @@ func (n *notifier) connect() (*guardConn, error) {
 	case time.Now().Before(n.retryAt):
 		return nil, n.failure
 	}
-	line, err := n.start()
+	sock, err := n.start()
 	if err != nil {
 		// The cause is not wrapped, so that callers do not mistake it for the kernel's answer.
 		n.failure, n.retryAt = fmt.Errorf("%w: %v", errNoGuard, err), time.Now().Add(guardRetryDelay)
 		return nil, n.failure
 	}
-	n.guard = &guardConn{line: line, ended: make(chan struct{}), waiting: map[uint64]chan<- error{}}
+	n.guard = &guardConn{sock: sock, ended: make(chan struct{}), waiting: map[uint64]chan<- error{}}
 	n.wg.Go(n.guard.receive)
 	return n.guard, nil
 }
@@ -175,15 +175,15 @@ func (n *notifier) start() (*os.File, error) {
 }
 
 // awaitGuard reads a guard's first answer, which says whether it can work.
-func awaitGuard(line *os.File) error {
-	if err := line.SetReadDeadline(time.Now().Add(guardStartTimeout)); err != nil {
+func awaitGuard(sock *os.File) error {
+	if err := sock.SetReadDeadline(time.Now().Add(guardStartTimeout)); err != nil {
 		return err
 	}
-	a, err := readAnswer(line)
+	a, err := readAnswer(sock)
 	if err != nil {
 		return err
 	}
-	return errors.Join(a.result, line.SetReadDeadline(time.Time{}))
+	return errors.Join(a.result, sock.SetReadDeadline(time.Time{}))
 }
 
 // close ends the guard as the death of the mount would, and starts no other.
@@ -192,14 +192,14 @@ func (n *notifier) close() {
 	defer n.mu.Unlock()
 	n.closed = true
 	if n.guard != nil {
-		n.guard.line.Close()
+		n.guard.sock.Close()
 	}
 }
 
 // guardConn is the connection to one guard. A guard takes a closed socket for the death of the
 // mount and starts to refuse requests, so a failed call must not close it.
 type guardConn struct {
-	line  *os.File
+	sock  *os.File
 	ended chan struct{} // closed when no more answers come
 
 	mu      sync.Mutex
@@ -221,7 +221,7 @@ func (g *guardConn) call(kind byte, body []byte) (answered bool, _ error) {
 		delete(g.waiting, id)
 	}()
 	job := append(binary.NativeEndian.AppendUint64(make([]byte, 0, jobHeaderSize+len(body)), id), kind)
-	if _, err := g.line.Write(append(job, body...)); err != nil && !peerGone(err) && !errors.Is(err, os.ErrClosed) {
+	if _, err := g.sock.Write(append(job, body...)); err != nil && !peerGone(err) && !errors.Is(err, os.ErrClosed) {
 		return true, fmt.Errorf("%w: %v", errNoGuard, err)
 	}
 	select {
@@ -235,9 +235,9 @@ func (g *guardConn) call(kind byte, body []byte) (answered bool, _ error) {
 // receive hands answers to the calls that wait for them, until the guard or the mount ends.
 func (g *guardConn) receive() {
 	defer close(g.ended)
-	defer g.line.Close()
+	defer g.sock.Close()
 	for {
-		a, err := readAnswer(g.line)
+		a, err := readAnswer(g.sock)
 		if err != nil {
 			return
 		}

@@ -34,20 +34,20 @@ const idleFiles = 1 << 16
 
 // pageFile is what the kernel believes of one file.
 type pageFile struct {
-	handles int
-	told    int64  // mtime
-	length  int64  // as told with it
-	cut     bool   // a READ has told a shorter one since the last read (short.go)
-	cutAt   int64  // that one
-	version uint64 // of the attributes at the last read
-	read    bool   // there was one: version is set
-	filled  bool   // a READ has arrived, so the first open has finished dropping older pages
-	shared  bool   // others could write at the last read
-	lease   uint64 // as of the last read; before the first, as of the opening
-	around  bool   // bytes were written around the pages since the file was first opened
-	readers int    // handles that can read or map it
-	mapping int    // handles whose mappings can change it
-	noting  int    // handles whose reads change the access time
+	handles      int
+	mtime        int64  // mtime
+	length       int64  // as told with it
+	shortRead    bool   // a READ has told a shorter one since the last read (short.go)
+	shortAt      int64  // that one
+	version      uint64 // of the attributes at the last read
+	read         bool   // there was one: version is set
+	filled       bool   // a READ has arrived, so the first open has finished dropping older pages
+	shared       bool   // others could write at the last read
+	lease        uint64 // as of the last read; before the first, as of the opening
+	bypassed     bool   // bytes were written around the pages since the file was first opened
+	readers      int    // handles that can read or map it
+	mapping      int    // handles whose mappings can change it
+	atimeReaders int    // handles whose reads change the access time
 }
 
 func newPages() *pages { return &pages{files: map[dfs.InodeID]*pageFile{}} }
@@ -73,7 +73,7 @@ func (p *pages) opened(inode dfs.InodeID, lease uint64) (keep bool) {
 // unchangedUnder reports whether every page that was cached since the first open is still good,
 // given the present lease.
 func (f *pageFile) unchangedUnder(lease uint64) bool {
-	return lease != 0 && f.lease == lease && !f.shared && !f.around
+	return lease != 0 && f.lease == lease && !f.shared && !f.bypassed
 }
 
 // keepable reports whether the next open may keep the pages if the lease is still the same. Before
@@ -111,7 +111,7 @@ func (p *pages) count(h *fileHandle, n int) {
 		f.readers += n
 	}
 	if f != nil && h.atime {
-		f.noting += n
+		f.atimeReaders += n
 	}
 	if f != nil && h.mapping {
 		f.mapping += n
@@ -123,7 +123,7 @@ func (p *pages) bypassed(inode dfs.InodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if f := p.files[inode]; f != nil {
-		f.around = true
+		f.bypassed = true
 	}
 }
 
@@ -133,7 +133,7 @@ func (p *pages) unreachable(inode dfs.InodeID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[inode]
-	return f != nil && f.around && f.readers == 0
+	return f != nil && f.bypassed && f.readers == 0
 }
 
 func (p *pages) closed(inode dfs.InodeID) {
@@ -166,43 +166,43 @@ func (p *pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
 	}
 }
 
-// settled reports whether reads need not ask for as long as the file is under a lease: nobody has
+// stable reports whether reads need not ask for as long as the file is under a lease: nobody has
 // it open, or nothing can have changed since they asked last, or since it was opened. noted says
 // that reads are to be noted, for which they have to ask if anybody has it open who may read it.
-func (p *pages) settled(inode dfs.InodeID, lease uint64, noted bool) bool {
+func (p *pages) stable(inode dfs.InodeID, lease uint64, atime bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[inode]
-	return f == nil || f.handles == 0 || f.lease == lease && !f.shared && !f.around && (!noted || f.noting == 0)
+	return f == nil || f.handles == 0 || f.lease == lease && !f.shared && !f.bypassed && (!atime || f.atimeReaders == 0)
 }
 
-// truth notes that the kernel is told true attributes.
-func (p *pages) truth(a *Attr) {
+// recordAttr notes that the kernel is told true attributes.
+func (p *pages) recordAttr(a *Attr) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// The version stays: only a read's answer takes a new one into account.
 	if f := p.files[a.Inode]; f != nil {
-		f.told, f.length = a.MtimeNS, a.Length
+		f.mtime, f.length = a.MtimeNS, a.Length
 	}
 }
 
-// good reports whether the kernel's pages of a file are certainly up to date, going by what has
+// upToDate reports whether the kernel's pages of a file are certainly up to date, going by what has
 // just been learnt of it.
-func (p *pages) good(a *Attr, shared bool, lease uint64) bool {
+func (p *pages) upToDate(a *Attr, shared bool, lease uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[a.Inode]
-	return f != nil && f.goodLocked(a, shared, lease)
+	return f != nil && f.upToDateLocked(a, shared, lease)
 }
 
-// goodLocked: only this mount has written the file since the last read, and it puts the bytes
+// upToDateLocked: only this mount has written the file since the last read, and it puts the bytes
 // there. Under one lease a new version is of this mount's own doing, too, of which the kernel
 // knows: it has cut the pages itself, or punched them.
-func (f *pageFile) goodLocked(a *Attr, shared bool, lease uint64) bool {
+func (f *pageFile) upToDateLocked(a *Attr, shared bool, lease uint64) bool {
 	if shared || f.shared || !f.read {
 		return false
 	}
-	return f.lease != 0 && f.lease == lease && !f.around || f.version == a.Version && (f.lease == 0 || f.lease == lease)
+	return f.lease != 0 && f.lease == lease && !f.bypassed || f.version == a.Version && (f.lease == 0 || f.lease == lease)
 }
 
 // beforeRead changes a's mtime to what the kernel must be told before it reads.
@@ -214,8 +214,8 @@ func (p *pages) beforeRead(a *Attr, shared bool, lease uint64) {
 		return
 	}
 	switch first := !f.read; {
-	case f.goodLocked(a, shared, lease):
-		a.MtimeNS = f.told
+	case f.upToDateLocked(a, shared, lease):
+		a.MtimeNS = f.mtime
 	case first && !shared && (f.unchangedUnder(lease) || !f.filled && (f.lease == 0 || f.lease == lease)):
 		// The first open has dropped older pages. Since then nothing was read without a question,
 		// or it was read under this lease.
@@ -223,8 +223,8 @@ func (p *pages) beforeRead(a *Attr, shared bool, lease uint64) {
 		p.last = max(p.last+1, time.Now().UnixNano())
 		a.MtimeNS = p.last
 	}
-	f.told, f.length, f.version, f.read, f.shared, f.lease = a.MtimeNS, a.Length, a.Version, true, shared, lease
-	f.cut = false
+	f.mtime, f.length, f.version, f.read, f.shared, f.lease = a.MtimeNS, a.Length, a.Version, true, shared, lease
+	f.shortRead = false
 }
 
 // handleOf returns the handle of a GETATTR that comes before a read; ok is false for stat(2).

@@ -2,9 +2,9 @@ package fusefs
 
 import "testing"
 
-// TestPagesFilledWithoutQuestion covers reads before which the kernel does not ask for attributes:
+// TestPagesFilledWithoutGetattr covers reads before which the kernel does not ask for attributes:
 // those under valid attributes, through a mapping, and by splice(2).
-func TestPagesFilledWithoutQuestion(t *testing.T) {
+func TestPagesFilledWithoutGetattr(t *testing.T) {
 	const inode, lease, mtime = 9, 5, 100
 	p := newPages()
 	p.opened(inode, lease)

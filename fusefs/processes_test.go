@@ -254,7 +254,7 @@ func TestKill(t *testing.T) {
 				if n, err = unix.Poll([]unix.PollFd{{Fd: int32(whole), Events: unix.POLLIN}}, 100); err != nil && !errors.Is(err, unix.EINTR) {
 					t.Fatal(err)
 				}
-				if n = max(n, 0); n == 0 && time.Since(began) > patience/4 {
+				if n = max(n, 0); n == 0 && time.Since(began) > waitTimeout/4 {
 					t.Fatal("it goes on waiting")
 				}
 			}

@@ -26,18 +26,18 @@ func (s *Server) remove(ctx context.Context, r *fuse.RemoveRequest) error {
 		}
 	}
 	if err := s.backend.Remove(ctx, who, parent, name, r.Dir); err != nil {
-		s.givenUp(ctx, place{r.Node, r.Name})
+		s.invalidateIfAborted(ctx, location{r.Node, r.Name})
 		return err
 	}
 	if a.Inode != 0 {
-		s.holding.removed(a)
+		s.attrs.markRemoved(a)
 	}
 	r.Respond()
 	return nil
 }
 
-// removed keeps the attributes of a directory that has been removed, if the kernel refers to it.
-func (h *holding) removed(a Attr) {
+// markRemoved keeps the attributes of a directory that has been removed, if the kernel refers to it.
+func (h *attrTracker) markRemoved(a Attr) {
 	s := h.shard(a.Inode)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,9 +48,9 @@ func (h *holding) removed(a Attr) {
 	}
 }
 
-// instead returns what to answer in place of the error that the cluster knows no such inode: the
+// removedAttr returns what to answer in place of the error that the cluster knows no such inode: the
 // attributes of a directory that was removed here.
-func (h *holding) instead(err error, inode dfs.InodeID) (a Attr, ok bool) {
+func (h *attrTracker) removedAttr(err error, inode dfs.InodeID) (a Attr, ok bool) {
 	if !errors.Is(err, dfserr.ErrStaleInode) {
 		return Attr{}, false
 	}

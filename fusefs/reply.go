@@ -147,7 +147,7 @@ func (s *Server) send(h *fuse.Header, r *reply) bool {
 	binary.NativeEndian.PutUint32(r.b[0:], uint32(len(r.b)))
 	binary.NativeEndian.PutUint64(r.b[8:], uint64(h.ID))
 	_, err := syscall.Write(s.fd, r.b)
-	if err != nil && !nobodyWaits(err) {
+	if err != nil && !requestGone(err) {
 		s.log.Debug("reply refused by the kernel", "error", err)
 	}
 	recycle(h)
@@ -157,7 +157,7 @@ func (s *Server) send(h *fuse.Header, r *reply) bool {
 // sendReference is send for a reply by which the kernel gets a reference to an inode.
 func (s *Server) sendReference(h *fuse.Header, inode dfs.InodeID, r *reply) {
 	if !s.send(h, r) {
-		s.holding.unrefer(inode, 1)
+		s.attrs.unref(inode, 1)
 	}
 }
 

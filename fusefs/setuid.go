@@ -49,7 +49,7 @@ func (s *Server) losesPriv(h *fuse.Header, a *Attr) bool {
 	case a.Mode&syscall.S_IXGRP != 0:
 		return true
 	}
-	return !s.mapped && h.Gid != a.GID && !slices.Contains(s.caller(h).Groups, a.GID)
+	return !s.idmapped && h.Gid != a.GID && !slices.Contains(s.caller(h).Groups, a.GID)
 }
 
 // keepsPriv reports whether the process of a request has CAP_FSETID. Where /proc does not tell,
@@ -58,7 +58,7 @@ func (s *Server) keepsPriv(h *fuse.Header) bool {
 	if c := s.processes.capabilities(h.Pid, h.Uid, h.Gid); c != nil {
 		return c.Set&(1<<unix.CAP_FSETID) != 0 && slices.Equal(c.Users, client.AllIDs())
 	}
-	return h.Uid == 0 && !s.mapped
+	return h.Uid == 0 && !s.idmapped
 }
 
 // killCapabilities removes a file's capabilities before the first write through a handle with

@@ -26,7 +26,7 @@ func (b *stalledStatFS) StatFS(ctx context.Context) (fusefs.Totals, error) {
 }
 
 // While a new leader waits for its chunkservers, statfs returns the last figures.
-func TestStatfsRepeatsTheLastFigures(t *testing.T) {
+func TestStatfsReturnsLastTotals(t *testing.T) {
 	suite.Long(t)
 	mount, _ := mountOf(t, masters(t), "stalled_statfs")
 	var fs unix.Statfs_t

@@ -45,10 +45,10 @@ func Flush(path string) error {
 	return err
 }
 
-// asked answers these questions; ok is false for every other.
-func (s *Server) asked(ctx context.Context, r *fuse.GetxattrRequest) (ok bool, err error) {
+// controlXattr answers these questions; ok is false for every other.
+func (s *Server) controlXattr(ctx context.Context, r *fuse.GetxattrRequest) (ok bool, err error) {
 	if r.Name != flushName {
-		return s.statusAsked(r)
+		return s.statusXattr(r)
 	}
 	if err := cmp.Or(s.flushAll(ctx, true), s.backend.Flush(ctx)); err != nil {
 		return true, err
@@ -56,8 +56,8 @@ func (s *Server) asked(ctx context.Context, r *fuse.GetxattrRequest) (ok bool, e
 	return true, s.sendXattr(&r.Header, r.Size, nil)
 }
 
-// statusAsked is asked for the status alone. It never waits.
-func (s *Server) statusAsked(r *fuse.GetxattrRequest) (ok bool, err error) {
+// statusXattr is asked for the status alone. It never waits.
+func (s *Server) statusXattr(r *fuse.GetxattrRequest) (ok bool, err error) {
 	if r.Node != fuse.RootID || r.Name != statusName || s.stats.status == nil {
 		return false, nil
 	}

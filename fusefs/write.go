@@ -95,7 +95,7 @@ func (s *Server) write(ctx context.Context, h *fileHandle, r *fuse.WriteRequest)
 	}
 	if err == nil && r.Flags&fuse.WriteCache != 0 {
 		// After a write-back the kernel still accepts attribute replies that were sent before it.
-		s.holding.forget(h.inode)
+		s.attrs.invalidate(h.inode)
 	}
 	return at, err
 }

@@ -27,17 +27,17 @@ type foundName struct {
 	inode  dfs.InodeID
 }
 
-func (m *movedNames) place(r *fuse.LookupRequest) *atomic.Pointer[foundName] {
+func (m *movedNames) slot(r *fuse.LookupRequest) *atomic.Pointer[foundName] {
 	return &m[r.Pid%uint32(len(m))]
 }
 
 // absent notes that a LOOKUP finds nothing.
-func (m *movedNames) absent(r *fuse.LookupRequest) { m.place(r).Store(nil) }
+func (m *movedNames) absent(r *fuse.LookupRequest) { m.slot(r).Store(nil) }
 
 // elsewhere reports whether the thread of a LOOKUP has just been told that the file which it finds
 // has another name.
 func (m *movedNames) elsewhere(r *fuse.LookupRequest, a *Attr) bool {
-	last := m.place(r).Load()
+	last := m.slot(r).Load()
 	return a.Nlink == 1 && last != nil && last.thread == r.Pid && last.inode == a.Inode && (last.parent != r.Node || last.name != r.Name)
 }
 
@@ -47,5 +47,5 @@ func (m *movedNames) found(r *fuse.LookupRequest, a *Attr) {
 		m.absent(r)
 		return
 	}
-	m.place(r).Store(&foundName{r.Pid, r.Node, r.Name, a.Inode})
+	m.slot(r).Store(&foundName{r.Pid, r.Node, r.Name, a.Inode})
 }

@@ -17,15 +17,15 @@ import (
 // memory, and do not hang. All else waits: for the master, or for the cluster that a mount has not
 // found yet.
 
-// seen is what the kernel was told last of the root's attributes and of the cluster's space.
-type seen struct {
+// lastKnown is what the kernel was told last of the root's attributes and of the cluster's space.
+type lastKnown struct {
 	root   atomic.Pointer[Attr]
 	totals atomic.Pointer[Totals]
 }
 
-// nothing is for a mount that has not found its cluster: no space, and a directory in which the
+// setPlaceholders is for a mount that has not found its cluster: no space, and a directory in which the
 // kernel refuses nothing to anybody, because the master will decide; of a mapped mount it will not.
-func (s *seen) nothing(mapped bool) {
+func (s *lastKnown) setPlaceholders(mapped bool) {
 	now, mode := time.Now().UnixNano(), uint32(0o777)
 	if mapped {
 		mode = 0o700
@@ -34,26 +34,26 @@ func (s *seen) nothing(mapped bool) {
 	s.totals.Store(&Totals{})
 }
 
-// see looks at both, in case that the masters go away before anybody asks.
-func (s *Server) see(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, seePatience)
+// refreshLastKnown looks at both, in case that the masters go away before anybody asks.
+func (s *Server) refreshLastKnown(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	if a, err := s.backend.GetAttr(ctx, s.root); err == nil {
-		s.seen.root.Store(&a)
+		s.lastKnown.root.Store(&a)
 	}
 	if t, err := s.backend.StatFS(ctx); err == nil {
-		s.seen.totals.Store(&t)
+		s.lastKnown.totals.Store(&t)
 	}
 }
 
-const seePatience = time.Second
+const refreshTimeout = time.Second
 
-// awayLook is how often it is looked whether masters are away. For so long the truth is waited for
+// awayPoll is how often it is looked whether masters are away. For so long the truth is waited for
 // in any case.
-const awayLook = 100 * time.Millisecond
+const awayPoll = 100 * time.Millisecond
 
-// orSeen returns what ask does, or, while no master answers, what was seen last.
-func orSeen[T any](ctx context.Context, s *Server, last *atomic.Pointer[T], ask func(context.Context) (T, error)) (T, error) {
+// orLastKnown returns what ask does, or, while no master answers, what was seen last.
+func orLastKnown[T any](ctx context.Context, s *Server, last *atomic.Pointer[T], ask func(context.Context) (T, error)) (T, error) {
 	type answer struct {
 		v   T
 		err error
@@ -65,7 +65,7 @@ func orSeen[T any](ctx context.Context, s *Server, last *atomic.Pointer[T], ask 
 		v, err := ask(ctx)
 		got <- answer{v, err}
 	})
-	tick := time.NewTicker(awayLook)
+	tick := time.NewTicker(awayPoll)
 	defer tick.Stop()
 	for {
 		select {
@@ -115,7 +115,7 @@ func (s *Server) awaitBegin(ctx context.Context, r fuse.Request) bool {
 	if s.hasBegun() { // also for the dying, whose locks end with their FLUSH
 		return true
 	}
-	if s.answerAlone(r) {
+	if s.answerDisconnected(r) {
 		return false
 	}
 	refusal := s.refusal.Load()
@@ -126,29 +126,29 @@ func (s *Server) awaitBegin(ctx context.Context, r fuse.Request) bool {
 		r.RespondError(errno(refusal.why))
 		return false
 	case <-ctx.Done():
-	case <-s.holding.over:
+	case <-s.attrs.done:
 	}
 	r.RespondError(interrupted)
 	return false
 }
 
-// answerAlone answers what is asked of a mount point that has not found its cluster, if it can.
-func (s *Server) answerAlone(r fuse.Request) bool {
+// answerDisconnected answers what is asked of a mount point that has not found its cluster, if it can.
+func (s *Server) answerDisconnected(r fuse.Request) bool {
 	if r.Hdr().Node != fuse.RootID {
 		return false
 	}
 	switch r := r.(type) {
 	case *fuse.UnrecognizedRequest: // as ever
-		r.RespondError(leftToKernel)
+		r.RespondError(notImplemented)
 	case *fuse.OpenRequest: // df(1) opens what it is about to ask for its space
 		s.openDir(r)
 	case *fuse.ReleaseRequest:
 		_ = s.release(context.Background(), r) // of a directory it has no error
 	case *fuse.GetattrRequest:
-		a := *s.seen.root.Load()
+		a := *s.lastKnown.root.Load()
 		s.sendStat(r, &a, 0)
 	case *fuse.StatfsRequest:
-		respondStatfs(r, s.seen.totals.Load())
+		respondStatfs(r, s.lastKnown.totals.Load())
 	case *fuse.GetxattrRequest:
 		if r.Name == flushName { // nothing was done
 			return s.sendXattr(&r.Header, r.Size, nil) == nil
@@ -157,7 +157,7 @@ func (s *Server) answerAlone(r fuse.Request) bool {
 			r.RespondError(errno(dfserr.ErrNoAttr))
 			return true
 		}
-		ok, err := s.statusAsked(r)
+		ok, err := s.statusXattr(r)
 		if err != nil {
 			r.RespondError(errno(err))
 		}

@@ -11,16 +11,16 @@ import (
 	"dfs/internal/namespace"
 )
 
-// quickWrite is the most data of a write that is taken by the reader, who keeps others waiting
+// maxFastWrite is the most data of a write that is taken by the reader, who keeps others waiting
 // meanwhile.
-const quickWrite = 16 * dfs.KiB
+const maxFastWrite = 16 * dfs.KiB
 
-// quick answers a LOOKUP, a GETATTR, a GETXATTR for what is not there, or a small WRITE that need
+// fastPath answers a LOOKUP, a GETATTR, a GETXATTR for what is not there, or a small WRITE that need
 // not wait, from memory, in the goroutine that has read it: walking a path is several of them, and
 // to hand each to a goroutine of its own, that could be interrupted, costs more than the answer. It
 // never waits, and is false of everything that must go the long way. So do requests while somebody
 // reads the access log.
-func (s *Server) quick(ctx context.Context, r fuse.Request) bool {
+func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 	if i, ok := r.(*ioctlRequest); ok && (!i.aboutFlags() || dfs.InodeID(i.Node) >= virtualDir) { // Python asks of each file that it opens whether it is a terminal
 		r.RespondError(noIoctl)
 		return true
@@ -69,7 +69,7 @@ func (s *Server) quick(ctx context.Context, r fuse.Request) bool {
 		r.RespondError(errno(err))
 	case *fuse.WriteRequest:
 		h, err := s.file(r.Handle)
-		if err != nil || len(r.Data) > quickWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack {
+		if err != nil || len(r.Data) > maxFastWrite || r.Flags&writeKillPriv != 0 || !s.rulesFor(h, r).writeBack {
 			return false
 		}
 		taken, outcome := h.file.WriteNow(r.Data, r.Offset)

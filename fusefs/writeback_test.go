@@ -26,9 +26,9 @@ func away(t *testing.T, cluster *part, what string) {
 	}
 }
 
-// TestWriteBehindWaits writes while all chunkservers are away: the write returns, and what depends
+// TestWriteBackWaits writes while all chunkservers are away: the write returns, and what depends
 // on it does not before they are back.
-func TestWriteBehindWaits(t *testing.T) {
+func TestWriteBackWaits(t *testing.T) {
 	m, cluster := ownCluster(t, "30s", nil)
 	a, _ := mountOf(t, m)
 	b, _ := mountOf(t, m)
@@ -98,10 +98,10 @@ func TestWriteBehindWaits(t *testing.T) {
 	}
 }
 
-// TestWriteBehindStopped stops the process of a mount while writes are under way that have
+// TestWriteBackStopped stops the process of a mount while writes are under way that have
 // returned. Another mount overwrites what they wrote. When the process goes on nothing of them gets
 // in, and its programs are told.
-func TestWriteBehindStopped(t *testing.T) {
+func TestWriteBackStopped(t *testing.T) {
 	suite.Long(t)
 	for name, ttl := range map[string]string{"its session lives": "60s", "its session ends": "2s"} {
 		t.Run(name, func(t *testing.T) {

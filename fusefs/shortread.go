@@ -17,8 +17,8 @@ import (
 // program needs. A READ for one page may be such a question, and is answered. The next GETATTR
 // before a read then drops the pages itself, as its answer may fail to.
 
-// cameShort is told that a READ has got only n bytes, and returns the error to answer with, if any.
-func (s *Server) cameShort(r *fuse.ReadRequest, inode dfs.InodeID, n int) error {
+// checkShortRead is told that a READ has got only n bytes, and returns the error to answer with, if any.
+func (s *Server) checkShortRead(r *fuse.ReadRequest, inode dfs.InodeID, n int) error {
 	page := os.Getpagesize()
 	switch {
 	case r.Flags&fuse.ReadLockOwner != 0: // it goes around the pages
@@ -26,7 +26,7 @@ func (s *Server) cameShort(r *fuse.ReadRequest, inode dfs.InodeID, n int) error 
 	case r.Size > page:
 		return dfserr.Errorf(dfserr.ErrStaleInode, "read-ahead beyond the end of inode %d", inode)
 	default:
-		s.pages.cut(inode, r.Offset+int64(n))
+		s.pages.recordShortRead(inode, r.Offset+int64(n))
 	}
 	return nil
 }
@@ -41,13 +41,13 @@ func (p *pages) length(inode dfs.InodeID) int64 {
 	return 0
 }
 
-// cut notes that the kernel is about to learn from a READ that a file ends earlier than it was
+// recordShortRead notes that the kernel is about to learn from a READ that a file ends earlier than it was
 // told.
-func (p *pages) cut(inode dfs.InodeID, end int64) {
+func (p *pages) recordShortRead(inode dfs.InodeID, end int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if f := p.files[inode]; f != nil && (!f.cut || end < f.cutAt) {
-		f.cut, f.cutAt = true, end
+	if f := p.files[inode]; f != nil && (!f.shortRead || end < f.shortAt) {
+		f.shortRead, f.shortAt = true, end
 	}
 }
 
@@ -58,5 +58,5 @@ func (p *pages) mustDrop(a *Attr) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.files[a.Inode]
-	return f != nil && f.cut && a.Length <= f.cutAt
+	return f != nil && f.shortRead && a.Length <= f.shortAt
 }

@@ -13,72 +13,72 @@ import (
 	"dfs/internal/dfs"
 )
 
-// settledHolding returns a holding under virtual time, with inodes that the kernel refers to and
+// readyTracker returns a holding under virtual time, with inodes that the kernel refers to and
 // may be told of with validity under lease 7.
-func settledHolding(t *testing.T, notify func(dfs.InodeID) error, inodes ...dfs.InodeID) *holding {
+func readyTracker(t *testing.T, notify func(dfs.InodeID) error, inodes ...dfs.InodeID) *attrTracker {
 	t.Helper()
-	h := newHolding(1, notify, func(dfs.InodeID, bool) {})
+	h := newAttrTracker(1, notify, func(dfs.InodeID, bool) {})
 	for _, inode := range inodes {
-		h.refer(inode)
-		if h.tell(inode, 7, false) {
+		h.ref(inode)
+		if h.grant(inode, 7, false) {
 			t.Errorf("inode %d has validity at once", inode)
 		}
 	}
-	time.Sleep(settling)
+	time.Sleep(minLeaseAge)
 	return h
 }
 
-func TestHoldingTells(t *testing.T) {
+func TestAttrTrackerGrants(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		h := settledHolding(t, nil, 1, 2)
+		h := readyTracker(t, nil, 1, 2)
 		for _, inode := range []dfs.InodeID{1, 2} {
-			if !h.tell(inode, 7, false) {
+			if !h.grant(inode, 7, false) {
 				t.Errorf("inode %d has no validity under a lease that has lasted", inode)
 			}
 		}
-		if h.tell(2, 8, false) {
+		if h.grant(2, 8, false) {
 			t.Error("validity under a new lease at once")
 		}
-		time.Sleep(settling - time.Nanosecond)
-		if h.tell(2, 8, false) {
+		time.Sleep(minLeaseAge - time.Nanosecond)
+		if h.grant(2, 8, false) {
 			t.Error("validity under a new lease too soon")
 		}
 		time.Sleep(time.Nanosecond)
-		if !h.tell(2, 8, false) {
+		if !h.grant(2, 8, false) {
 			t.Error("no validity under the new lease")
 		}
-		h.unrefer(2, 1)
-		if h.tell(2, 8, false) {
+		h.unref(2, 1)
+		if h.grant(2, 8, false) {
 			t.Error("validity of an inode that the kernel does not refer to")
 		}
-		if h.unrefer(1, 5); !h.tell(1, 7, false) { // the kernel refers to the root for ever
+		if h.unref(1, 5); !h.grant(1, 7, false) { // the kernel refers to the root for ever
 			t.Error("no validity of the root")
 		}
-		if !h.refer(2) || !h.tell(2, 9, true) || !h.tell(2, 9, false) {
+		if !h.ref(2) || !h.grant(2, 9, true) || !h.grant(2, 9, false) {
 			t.Error("no validity of what the kernel knows nothing of")
 		}
-		if h.refer(2) {
+		if h.ref(2) {
 			t.Error("the second reference counts as the first")
 		}
-		h.refer(3)
-		if h.made(3, 7); !h.tell(3, 7, false) {
+		h.ref(3)
+		if h.created(3, 7); !h.grant(3, 7, false) {
 			t.Error("no validity of what the kernel was told when it was made")
 		}
-		if h.tell(3, 8, false) {
+		if h.grant(3, 8, false) {
 			t.Error("validity under a lease that is not that of its making")
 		}
 	})
 }
 
-func TestHoldingForgets(t *testing.T) {
+func TestAttrTrackerInvalidates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var notified []dfs.InodeID
-		h := settledHolding(t, func(inode dfs.InodeID) error {
+		h := readyTracker(t, func(inode dfs.InodeID) error {
 			notified = append(notified, inode)
 			return nil
 		}, 2, 3, 4, 40)
 		for _, inode := range []dfs.InodeID{2, 4, 40} {
-			h.tell(inode, 7, false)
+			h.grant(inode, 7, false)
 		}
 		h.Forget(2, 3, 5) // 3 was told nothing, 5 is not known
 		if !slices.Equal(notified, []dfs.InodeID{2}) {
@@ -89,7 +89,7 @@ func TestHoldingForgets(t *testing.T) {
 		if notified != nil {
 			t.Errorf("notified of %v, which was told nothing since", notified)
 		}
-		h.tell(2, 7, false)
+		h.grant(2, 7, false)
 		h.ForgetAll()
 		slices.Sort(notified)
 		if !slices.Equal(notified, []dfs.InodeID{2, 4, 40}) {
@@ -98,27 +98,27 @@ func TestHoldingForgets(t *testing.T) {
 	})
 }
 
-// TestHoldingWaits forgets an inode of which the kernel knows nothing yet: the answer to its first
+// TestAttrTrackerWaits forgets an inode of which the kernel knows nothing yet: the answer to its first
 // lookup is on the way.
-func TestHoldingWaits(t *testing.T) {
+func TestAttrTrackerWaits(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		ends func(h *holding, cached *atomic.Bool)
+		ends func(h *attrTracker, cached *atomic.Bool)
 	}{
-		{"until it has arrived", func(h *holding, cached *atomic.Bool) { cached.Store(true) }},
-		{"until it was given back", func(h *holding, _ *atomic.Bool) { h.unrefer(2, 1) }},
-		{"until the mount ends", func(h *holding, _ *atomic.Bool) { close(h.over) }},
+		{"until it has arrived", func(h *attrTracker, cached *atomic.Bool) { cached.Store(true) }},
+		{"until it was given back", func(h *attrTracker, _ *atomic.Bool) { h.unref(2, 1) }},
+		{"until the mount ends", func(h *attrTracker, _ *atomic.Bool) { close(h.done) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				var cached, forgotten atomic.Bool
-				h := settledHolding(t, func(dfs.InodeID) error {
+				h := readyTracker(t, func(dfs.InodeID) error {
 					if cached.Load() {
 						return nil
 					}
 					return fuse.ErrNotCached
 				}, 2)
-				h.tell(2, 7, false)
+				h.grant(2, 7, false)
 				go func() {
 					h.Forget(2)
 					forgotten.Store(true)
@@ -137,16 +137,16 @@ func TestHoldingWaits(t *testing.T) {
 	}
 }
 
-// TestHoldingForgetsAtATime has two forget the same inode: neither is done before the kernel was
+// TestConcurrentInvalidations has two forget the same inode: neither is done before the kernel was
 // notified.
-func TestHoldingForgetsAtATime(t *testing.T) {
+func TestConcurrentInvalidations(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
-		h := settledHolding(t, func(dfs.InodeID) error {
+		h := readyTracker(t, func(dfs.InodeID) error {
 			<-release
 			return nil
 		}, 2)
-		h.tell(2, 7, false)
+		h.grant(2, 7, false)
 		done := make(chan struct{}, 2)
 		for range 2 {
 			go func() {
@@ -158,7 +158,7 @@ func TestHoldingForgetsAtATime(t *testing.T) {
 		if len(done) != 0 {
 			t.Error("one is done before the kernel knows")
 		}
-		h.tell(2, 7, false) // meanwhile it is told again
+		h.grant(2, 7, false) // meanwhile it is told again
 		close(release)
 		synctest.Wait()
 		if len(done) != 2 {
@@ -176,12 +176,12 @@ func TestHoldingForgetsAtATime(t *testing.T) {
 	})
 }
 
-// TestSettledPages checks when reads need not ask.
-func TestSettledPages(t *testing.T) {
+// TestStablePages checks when reads need not ask.
+func TestStablePages(t *testing.T) {
 	p := newPages()
 	check := func(what string, lease uint64, noted, want bool) {
 		t.Helper()
-		if got := p.settled(9, lease, noted); got != want {
+		if got := p.stable(9, lease, noted); got != want {
 			t.Errorf("%s: %v", what, got)
 		}
 	}

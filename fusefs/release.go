@@ -24,9 +24,9 @@ import (
 // maxBackground is how many requests the kernel has under way in the background.
 const maxBackground = 128
 
-// closes knows what the kernel may still have for the mount.
-type closes struct {
-	begun, over atomic.Int64 // requests that may run in the background: so many were read, and answered
+// releaseTracker knows what the kernel may still have for the mount.
+type releaseTracker struct {
+	started, finished atomic.Int64 // requests that may run in the background: so many were read, and answered
 
 	mu    sync.Mutex
 	last  fuse.RequestID                     // guarded by mu
@@ -43,7 +43,7 @@ func inBackground(r fuse.Request) bool {
 }
 
 // marked is told that a mark was read.
-func (c *closes) marked(r *fuse.NotifyReply) {
+func (c *releaseTracker) marked(r *fuse.NotifyReply) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if read := c.marks[r.ID]; read != nil {
@@ -58,7 +58,7 @@ func (c *closes) marked(r *fuse.NotifyReply) {
 // regular file. ErrNotCached: the kernel does not know the file any more.
 func (s *Server) mark(ctx context.Context, file dfs.InodeID) error {
 	read := make(chan struct{})
-	c := &s.closes
+	c := &s.releases
 	c.mu.Lock()
 	c.last++
 	id := c.last
@@ -83,12 +83,12 @@ func (s *Server) mark(ctx context.Context, file dfs.InodeID) error {
 // time of the call. file is one that the kernel knows, else ErrNotCached.
 func (s *Server) drain(ctx context.Context, file dfs.InodeID) error {
 	for wait := time.Millisecond; ; wait *= 2 {
-		over := s.closes.over.Load()
+		over := s.releases.finished.Load()
 		if err := s.mark(ctx, file); err != nil {
 			return err
 		}
 		s.owners.reading.Lock() // others may have read a request before the mark
-		begun := s.closes.begun.Load()
+		begun := s.releases.started.Load()
 		s.owners.reading.Unlock()
 		if begun-over < maxBackground { // then none was held back when the mark was made
 			return nil
@@ -101,17 +101,17 @@ func (s *Server) drain(ctx context.Context, file dfs.InodeID) error {
 	}
 }
 
-// settleLocks returns once all locks of a file have been given up whose last close had returned at
+// awaitLockReleases returns once all locks of a file have been given up whose last close had returned at
 // the time of the call. Where no descriptor has been closed since the last time, as a rule, that is
 // at once.
-func (s *Server) settleLocks(ctx context.Context, inode dfs.InodeID) error {
+func (s *Server) awaitLockReleases(ctx context.Context, inode dfs.InodeID) error {
 	if closed := s.owners.perhapsClosed(inode); len(closed) > 0 {
 		if err := s.findClosed(ctx, inode, closed); err != nil {
 			return err
 		}
 		s.owners.stillOpen(inode, closed)
 	}
-	return s.owners.settled(ctx, inode)
+	return s.owners.awaitReleases(ctx, inode)
 }
 
 // findClosed returns once the RELEASE of these handles of a file has been read, of those that had
@@ -176,12 +176,12 @@ func (s *Server) awaitRunning(ctx context.Context, match func(request any) bool)
 // holder is told what the backend's attributes and names are not any more, and of questions about
 // locks.
 type holder struct {
-	*holding
-	*names
+	*attrTracker
+	*nameTracker
 	s *Server
 }
 
 // SettleLocks is settleLocks, for the backend.
 func (h holder) SettleLocks(ctx context.Context, inode dfs.InodeID) error {
-	return h.s.settleLocks(ctx, inode)
+	return h.s.awaitLockReleases(ctx, inode)
 }

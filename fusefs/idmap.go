@@ -16,10 +16,10 @@ import (
 // With that flag no request of the mount names its user, but for whose is to be what it makes. So
 // the kernel alone checks permissions, and the mount asks the cluster as root.
 
-// give makes whoever a request names the owner of what it has just made on a mapped mount. There is
+// setNewOwner makes whoever a request names the owner of what it has just made on a mapped mount. There is
 // no way to do so in one step.
-func (s *Server) give(ctx context.Context, h *fuse.Header, a Attr) (Attr, error) {
-	if !s.mapped {
+func (s *Server) setNewOwner(ctx context.Context, h *fuse.Header, a Attr) (Attr, error) {
+	if !s.idmapped {
 		return a, nil
 	}
 	change := client.AttrChange{UID: &h.Uid, GID: &h.Gid}
