@@ -12,12 +12,11 @@ import (
 	"dfs/client"
 )
 
-// accessLogLines is how many lines a reader of the access log may be behind before it loses the
-// oldest.
+// accessLogLines is how many lines a reader of the access log may lag before it loses the oldest.
 const accessLogLines = 10_000
 
-// accessLog hands a line per request to everyone who has it open. While nobody has, it costs a load
-// of an integer.
+// accessLog delivers one line per request to every open handle of /.dfs/accesslog. Without readers
+// it costs one atomic load per request.
 type accessLog struct {
 	count atomic.Int32 // of readers
 
@@ -34,9 +33,9 @@ type accessReader struct {
 	mu    sync.Mutex
 	lines []string      // guarded by mu; at most accessLogLines
 	lost  int64         // guarded by mu: lines dropped since the last read
-	rest  string        // guarded by mu: of a line that did not fit into a read
+	rest  string        // guarded by mu: remainder of a line that did not fit into a read
 	ended bool          // guarded by mu
-	more  chan struct{} // has room for one: there may be lines, or the end
+	more  chan struct{} // capacity 1; signals new lines or the end
 }
 
 func newAccessLog() *accessLog { return &accessLog{readers: map[*accessReader]struct{}{}} }
@@ -55,7 +54,7 @@ func (l *accessLog) open() *accessReader {
 	return r
 }
 
-// add gives a line to every reader.
+// add queues a line for every reader.
 func (l *accessLog) add(line string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -64,7 +63,7 @@ func (l *accessLog) add(line string) {
 	}
 }
 
-// close makes every reader meet the end of the file, so that they do not keep the mount busy.
+// close gives every reader EOF, so that readers do not keep the mount busy.
 func (l *accessLog) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -95,8 +94,8 @@ func (r *accessReader) wake() {
 	}
 }
 
-// ReadAt returns the next bytes of the log wherever off is, and waits when there are none. A reader
-// that was too slow is told how many lines it has lost.
+// ReadAt returns the next bytes of the log regardless of the offset, and waits if there are none. A
+// reader that was too slow gets a line with the number of lines that it has lost.
 func (r *accessReader) ReadAt(ctx context.Context, p []byte, _ int64) (int, error) {
 	for {
 		if n, ended := r.take(p); n > 0 || ended {
@@ -110,7 +109,7 @@ func (r *accessReader) ReadAt(ctx context.Context, p []byte, _ int64) (int, erro
 	}
 }
 
-// take fills p with what there is.
+// take fills p with the queued lines, without waiting.
 func (r *accessReader) take(p []byte) (n int, ended bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -142,17 +141,17 @@ func (r *accessReader) Close(context.Context) error {
 	return nil
 }
 
-// accessLine is what the log says of a request: when it came, who asked, what, how it ended and how
-// long it took.
+// accessLine formats the log line of a request: start time, caller, operation, result and latency.
 func accessLine(begun time.Time, h *fuse.Header, what string, err error, took time.Duration) string {
 	result := "ok"
 	if err != nil {
 		result = errno(err).Error()
 	}
-	return fmt.Sprintf("%s uid=%d gid=%d pid=%d %s: %s <%.6f>\n", begun.UTC().Format("2006-01-02T15:04:05.000000Z"), h.Uid, h.Gid, h.Pid, what, result, took.Seconds())
+	return fmt.Sprintf("%s uid=%d gid=%d pid=%d %s: %s <%.6f>\n", begun.UTC().Format("2006-01-02T15:04:05.000000Z"),
+		h.Uid, h.Gid, h.Pid, what, result, took.Seconds())
 }
 
-// describe says what a request asks, in the names of the system's calls; files are inode numbers.
+// describe formats a request like a system call, with inode numbers for files.
 func describe(kind opKind, r fuse.Request) string {
 	name, node := opNames[kind], uint64(r.Hdr().Node)
 	switch r := r.(type) {
@@ -194,7 +193,8 @@ func describe(kind opKind, r fuse.Request) string {
 		return fmt.Sprintf("%s (%d, %q)", name, node, r.Name)
 	}
 	if l := lockIn(r); l != nil {
-		return fmt.Sprintf("%s (%d, {Flock:%v Owner:%d PID:%d Exclusive:%v First:%d Last:%d})", name, node, l.Kind == client.WholeFile, l.Owner, l.PID, l.Mode == client.ExclusiveLock, l.First, l.Last)
+		return fmt.Sprintf("%s (%d, {Flock:%v Owner:%d PID:%d Exclusive:%v First:%d Last:%d})", name, node,
+			l.Kind == client.WholeFile, l.Owner, l.PID, l.Mode == client.ExclusiveLock, l.First, l.Last)
 	}
 	return fmt.Sprintf("%s (%d)", name, node)
 }

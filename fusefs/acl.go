@@ -12,13 +12,13 @@ import (
 	"dfs/internal/namespace"
 )
 
-// POSIX ACLs are two extended attributes to the kernel. It goes by them only if the mount has said
-// so at its start, and then asks for them at nearly every call of a user other than the owner. A
-// mount that has not said so knows none, as a disk with noacl; the master goes by them all the
-// same.
+// The kernel passes POSIX ACLs as two extended attributes. It enforces them only if the mount has
+// negotiated that in INIT, and then requests them on nearly every call by a user other than the
+// owner. Without that, the mount shows no ACLs, like a disk mounted with noacl, but the master
+// still enforces them.
 
-// hiddenACL reports whether a directory is known to have an ACL that the kernel does not go by.
-// Then it has to ask for each name in it, so that the mount can.
+// hiddenACL reports whether a directory is known to have an ACL that the kernel does not enforce.
+// The kernel must then look up every name in it, so that the mount can have the ACL checked.
 func (s *Server) hiddenACL(dir dfs.InodeID) bool {
 	if s.acl {
 		return false
@@ -27,7 +27,7 @@ func (s *Server) hiddenACL(dir dfs.InodeID) bool {
 	return a.ACL != ""
 }
 
-// mayRun returns ErrPermission if an ACL that the kernel does not go by forbids running a program.
+// mayRun returns ErrPermission if an ACL that the kernel does not enforce forbids executing a file.
 func (s *Server) mayRun(h *fuse.Header, a *Attr) error {
 	if s.acl || a.ACL == "" {
 		return nil
@@ -37,7 +37,7 @@ func (s *Server) mayRun(h *fuse.Header, a *Attr) error {
 	return namespace.Check(namespace.Caller{UID: who.UID, GID: who.GID, Groups: who.Groups}, a.Inode, &n, namespace.Exec)
 }
 
-// getACL answers GETXATTR for one.
+// getACL answers GETXATTR for an ACL.
 func (s *Server) getACL(ctx context.Context, r *fuse.GetxattrRequest) error {
 	if !s.acl {
 		return dfserr.ErrUnsupported
@@ -45,7 +45,7 @@ func (s *Server) getACL(ctx context.Context, r *fuse.GetxattrRequest) error {
 	ask := func(ctx context.Context) (Attr, error) { return s.backend.GetAttr(ctx, s.inodeOf(r.Node)) }
 	var a Attr
 	var err error
-	if r.Node == fuse.RootID { // df and umount do not wait
+	if r.Node == fuse.RootID { // df and umount must not block
 		a, err = orLastKnown(ctx, s, &s.lastKnown.root, ask)
 	} else {
 		a, err = ask(ctx)
@@ -65,8 +65,9 @@ func (s *Server) getACL(ctx context.Context, r *fuse.GetxattrRequest) error {
 	return s.sendXattr(&r.Header, r.Size, []byte(a.ACL))
 }
 
-// setACL sets one, or with an empty value removes it. Programs that copy files do both for each,
-// to no other effect than that of chmod: that is made as such, and so behind where it can be.
+// setACL sets an ACL, or removes it if the value is empty. Programs that copy files do both for
+// every file, usually with no more effect than a chmod. setACL then performs a chmod, which can use
+// write-back.
 func (s *Server) setACL(ctx context.Context, h *fuse.Header, name string, value []byte) error {
 	acl, err := namespace.ParseACL(value)
 	if err != nil {
@@ -90,7 +91,7 @@ func (s *Server) setACL(ctx context.Context, h *fuse.Header, name string, value 
 	return err
 }
 
-// listable returns those names of extended attributes that programs can read.
+// listable removes the extended attributes that programs cannot read from a list of names.
 func (s *Server) listable(names []string) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return !s.acl && namespace.IsACLName(name) })
 }

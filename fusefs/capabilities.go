@@ -14,28 +14,28 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Capabilities of processes (docs/adr/0050-capabilities.md). The kernel has let a request through
-// by them, and the master refuses it, as it knows user and groups alone. Only then does the mount
-// look what the process may do besides, and asks again. It waits for the answer meanwhile, so that
-// neither its number nor its rights change.
+// This file handles process capabilities (docs/adr/0050-capabilities.md). The kernel may allow a
+// request because of them, while the master, which knows only the user and groups, refuses it. Only
+// then does the mount read the process's capabilities and retry. The process is blocked on the
+// request meanwhile, so neither its PID nor its capabilities can change.
 
-// refused reports whether a request came to nothing for want of a right.
+// refused reports whether a request has failed for lack of permission.
 func refused(r fuse.Request, err error) bool {
 	if get, ok := r.(*fuse.GetxattrRequest); ok && errors.Is(err, dfserr.ErrNoAttr) {
-		return strings.HasPrefix(get.Name, "trusted.") // as they look to whoever may not see them
+		return strings.HasPrefix(get.Name, "trusted.") // these appear absent to an unprivileged caller
 	}
 	return errors.Is(err, dfserr.ErrPermission) || errors.Is(err, dfserr.ErrNotPermitted)
 }
 
-// needsCapability reports whether a request may be granted in part without one: the master takes
-// setgid out of a mode that a stranger to the group sets.
+// needsCapability reports whether a request could silently succeed in part without capabilities:
+// the master clears setgid from a mode if the caller is not in the file's group.
 func needsCapability(r fuse.Request) bool {
 	set, ok := r.(*fuse.SetattrRequest)
 	return ok && set.Uid != 0 && set.Valid.Mode() && set.Mode&os.ModeSetgid != 0
 }
 
-// addCapabilities has the caller of a request count with its capabilities from now on. It reports
-// whether there are any.
+// addCapabilities attaches the process's capabilities to a running request, for its later backend
+// calls. It reports whether it has added any.
 func (s *Server) addCapabilities(r fuse.Request) bool {
 	h := r.Hdr()
 	c := s.processes.capabilities(h.Pid, h.Uid, h.Gid)
@@ -53,9 +53,9 @@ func (s *Server) addCapabilities(r fuse.Request) bool {
 	return true
 }
 
-// capabilities returns those of a process that acts as a user and a group; nil: none, or they are
-// not known. When somebody else shows under that number the kernel acts for another (a file system
-// above this one does so), and nothing is known of whom.
+// capabilities returns the capabilities of a process that acts as uid and gid, or nil if it has
+// none or they are unknown. If the PID shows other ids, the kernel is acting with other
+// credentials, as a stacked file system does, and their capabilities are unknown.
 func (p processes) capabilities(pid, uid, gid uint32) *client.Capabilities {
 	lines, ok := p.status(pid, "CapEff:", "Uid:", "Gid:")
 	if !ok || !actsAs(lines[1], uid) || !actsAs(lines[2], gid) {
@@ -73,16 +73,16 @@ func (p processes) capabilities(pid, uid, gid uint32) *client.Capabilities {
 	return &client.Capabilities{Set: set, Users: users, Groups: groups}
 }
 
-// actsAs reports whether the last id of a line in /proc/<pid>/status, by which files are accessed,
-// is this one.
+// actsAs reports whether the file system id, the last one on a line of /proc/<pid>/status, equals
+// id.
 func actsAs(line string, id uint32) bool {
 	ids := strings.Fields(line)
 	return len(ids) == 4 && ids[3] == strconv.FormatUint(uint64(id), 10)
 }
 
-// mappedIDs returns the ids, as the mount knows them, that exist in the user namespace of a
-// process: over no others do its capabilities count, whoever is root there. In the mount's own
-// namespace they count over all.
+// mappedIDs returns the ids that are mapped in a process's user namespace, as the mount sees them.
+// The process's capabilities apply only to these ids, even if it is root there. In the mount's own
+// namespace they apply to all.
 func mappedIDs(pid uint32, file string) ([]client.IDRange, error) {
 	theirs, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
 	if err != nil {
@@ -92,7 +92,7 @@ func mappedIDs(pid uint32, file string) ([]client.IDRange, error) {
 	if err != nil {
 		return nil, err
 	}
-	if slices.Equal(theirs, ours) { // of another namespace that is so only if it has all the ids of this one
+	if slices.Equal(theirs, ours) { // another namespace has an equal map only if it has all ids of this one
 		return client.AllIDs(), nil
 	}
 	var list []client.IDRange
@@ -101,7 +101,7 @@ func mappedIDs(pid uint32, file string) ([]client.IDRange, error) {
 		if _, err := fmt.Sscan(line, &inside, &first, &count); err != nil {
 			return nil, err
 		}
-		if last := first + count - 1; first <= last { // else the mount has no such ids
+		if last := first + count - 1; first <= last { // otherwise the ids are unmapped in the mount's namespace
 			list = append(list, client.IDRange{First: first, Last: last})
 		}
 	}

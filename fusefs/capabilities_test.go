@@ -14,17 +14,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fileCapabilities is the attribute with which a program gets rights of root, and netRaw the value
+// fileCapabilities is the attribute that grants capabilities to a program, and netRaw is its value
 // for cap_net_raw+ep.
 const fileCapabilities = "security.capability"
 
 var netRaw = []byte{1, 0, 0, 2, 0, 0x20, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}
 
-// changedPrograms has users change programs that have capabilities, in all ways there are. These
-// may, and the capabilities are gone then.
+// changedPrograms has users modify programs that have capabilities, in every possible way. The
+// changes must succeed and remove the capabilities.
 func changedPrograms(t *testing.T, dir string) {
 	const owner, group = 4101, 4102
-	page, err := unix.Mmap(-1, 0, 4096, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE) // as O_DIRECT wants it
+	page, err := unix.Mmap(-1, 0, 4096, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE) // aligned for O_DIRECT
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func changedPrograms(t *testing.T, dir string) {
 	for _, c := range []struct {
 		what string
 		do   func(name string) error
-		not  int // who may not do so, whatever the file
+		not  int // the user who may not do this to any file
 	}{
 		{"write", writes(unix.O_WRONLY), 0},
 		{"write to be read, too", writes(unix.O_RDWR), 0},
@@ -64,7 +64,8 @@ func changedPrograms(t *testing.T, dir string) {
 			if passed >= 0 {
 				unix.Close(passed)
 			}
-			err := errors.Join(os.WriteFile(name, make([]byte, 8192), 0o700), os.Chown(name, owner, group), os.Chmod(name, 0o775), unix.Setxattr(name, fileCapabilities, netRaw, 0))
+			err := errors.Join(os.WriteFile(name, make([]byte, 8192), 0o700), os.Chown(name, owner, group),
+				os.Chmod(name, 0o775), unix.Setxattr(name, fileCapabilities, netRaw, 0))
 			if err == nil {
 				passed, err = unix.Open(name, unix.O_WRONLY, 0)
 			}
@@ -80,7 +81,7 @@ func changedPrograms(t *testing.T, dir string) {
 			}
 		}
 	}
-	// An installer gives them to a file that it has just written, and closes it after that.
+	// An installer sets them on a file that it has just written, and then closes it.
 	f, err := os.Create(name)
 	if err == nil {
 		_, err = f.Write(make([]byte, 100_000))
@@ -122,7 +123,9 @@ func asUserWith(t *testing.T, uid, gid int, capabilities []int, f func()) {
 			set[c/32].Effective |= 1 << (c % 32)
 		}
 		for _, call := range [][4]uintptr{
-			{unix.SYS_PRCTL, unix.PR_SET_KEEPCAPS, 1}, {unix.SYS_SETRESGID, uintptr(gid), uintptr(gid), uintptr(gid)}, {unix.SYS_SETRESUID, uintptr(uid), uintptr(uid), uintptr(uid)},
+			{unix.SYS_PRCTL, unix.PR_SET_KEEPCAPS, 1},
+			{unix.SYS_SETRESGID, uintptr(gid), uintptr(gid), uintptr(gid)},
+			{unix.SYS_SETRESUID, uintptr(uid), uintptr(uid), uintptr(uid)},
 		} {
 			if _, _, e := unix.RawSyscall(call[0], call[1], call[2], call[3]); e != 0 {
 				t.Errorf("call %d: %v", call[0], e)
@@ -137,7 +140,7 @@ func asUserWith(t *testing.T, uid, gid int, capabilities []int, f func()) {
 	})
 }
 
-// capableCases has a user do with a capability what he may not do without.
+// capableCases checks that a capability lets a user do what is refused without it.
 func capableCases(t *testing.T, dir string) {
 	const user, other, group = 4101, 4201, 4202
 	in := func(name string) string { return filepath.Join(dir, name) }
@@ -184,7 +187,7 @@ func capableCases(t *testing.T, dir string) {
 			}
 		})
 	}
-	// The kernel says nothing when it takes setgid off.
+	// The kernel clears setgid silently.
 	for _, capabilities := range [][]int{{unix.CAP_FOWNER}, {unix.CAP_FOWNER, unix.CAP_FSETID}} {
 		asUserWith(t, user, user, capabilities, func() {
 			var st unix.Stat_t
@@ -195,8 +198,8 @@ func capableCases(t *testing.T, dir string) {
 	}
 }
 
-// inNamespace runs a command as root of a user namespace, which has some users of this one, and
-// returns what it has written.
+// inNamespace runs a command as root of a user namespace that maps some of this namespace's users,
+// and returns its output.
 func inNamespace(ids []syscall.SysProcIDMap, command string, args ...string) (string, error) {
 	cmd := exec.Command(command, args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{
@@ -206,8 +209,7 @@ func inNamespace(ids []syscall.SysProcIDMap, command string, args ...string) (st
 	return string(out), err
 }
 
-// namespaceCases: root of a container is root over the users of the container, and over nobody
-// else.
+// namespaceCases checks that a container's root is privileged only over the container's users.
 func namespaceCases(t *testing.T, dir string) {
 	const user, other, first = 4101, 4201, 100_000
 	container := []syscall.SysProcIDMap{{ContainerID: 0, HostID: user, Size: 1}, {ContainerID: 1, HostID: first, Size: 1000}}
@@ -238,7 +240,7 @@ func namespaceCases(t *testing.T, dir string) {
 	}
 }
 
-// TestCapabilities holds a mount against a local file system.
+// TestCapabilities compares a mount with a local file system.
 func TestCapabilities(t *testing.T) {
 	suite.Long(t)
 	mount, _ := mountCluster(t)
@@ -250,9 +252,9 @@ func TestCapabilities(t *testing.T) {
 	}
 }
 
-// TestShownOwners: any user gets all capabilities in a namespace of his own, over what is his. On a
-// mount that shows everything as his the kernel lets him read what is others', and the master does
-// not.
+// TestShownOwners uses the fact that any user gets all capabilities over their own files in their
+// own namespace. On a mount that shows all files as theirs, the kernel lets them read other users'
+// files, but the master must not.
 func TestShownOwners(t *testing.T) {
 	const user, other = 4101, 4201
 	mount, _ := mountCluster(t)

@@ -19,31 +19,32 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Mounting, and the INIT exchange. For ordinary users bazil does both, through HelperName. Root
-// does them here: it needs no helper, and can ask for flags that came after bazil's 32.
+// This file mounts the file system and performs the INIT exchange. For ordinary users bazil does
+// both, through HelperName. For root this file does, because root needs no helper and can then
+// request flags beyond the 32 that bazil knows.
 
 // initExt is FUSE_INIT_EXT: 32 more flags follow.
 const initExt = 1 << 30
 
-// Flags among those.
+// Flags in the second word.
 const (
 	directMmap = 1 << (36 - 32) // FUSE_DIRECT_IO_ALLOW_MMAP, Linux 6.6
 	allowIDMap = 1 << (40 - 32) // FUSE_ALLOW_IDMAP, Linux 6.12
 )
 
-// connection is that of a mount to the kernel. Neither of its descriptors blocks: a thread that
-// waits in read(2) takes its processor with it until the scheduler notices, for every request anew;
-// one that waits for the descriptor to be readable, with all others of the process, does not.
+// connection is a mount's connection to the kernel. Both descriptors are non-blocking. A thread
+// that blocks in read(2) holds its processor until the Go scheduler notices, once per request; a
+// goroutine that waits in the network poller does not.
 type connection struct {
 	conn  *fuse.Conn
 	fd    int      // its descriptor
-	dev   *os.File // our own duplicate of that
-	flags uint32   // of those that bazil does not know, which the kernel has agreed to
+	dev   *os.File // the mount's own duplicate of fd
+	flags uint32   // negotiated flags that bazil does not know
 
-	device uint64 // st_dev of the file system; 0: not known
+	device uint64 // st_dev of the file system; 0 if unknown
 }
 
-// connect mounts.
+// connect mounts the file system on dir.
 func connect(dir string, opts Options) (c connection, err error) {
 	if _, err := os.Stat("/dev/fuse"); err != nil {
 		return c, fmt.Errorf("%w: /dev/fuse is missing; load the kernel's fuse module with: modprobe fuse", dfserr.ErrUnsupported)
@@ -58,7 +59,7 @@ func connect(dir string, opts Options) (c connection, err error) {
 	}
 	dup, err := unix.FcntlInt(uintptr(c.fd), unix.F_DUPFD_CLOEXEC, 3)
 	if err == nil {
-		err = unix.SetNonblock(dup, true) // of the open file, which both descriptors share
+		err = unix.SetNonblock(dup, true) // affects the open file, which both descriptors share
 	}
 	if err != nil {
 		return c, errors.Join(fmt.Errorf("/dev/fuse: %w", err), Unmount(dir, true), c.conn.Close())
@@ -68,15 +69,16 @@ func connect(dir string, opts Options) (c connection, err error) {
 	return c, nil
 }
 
-// deviceOf returns st_dev of a path relative to a descriptor, or with "" of the descriptor. It
-// sends the mount no request: a process that is killed while it waits for itself never exits.
+// deviceOf returns st_dev of a path relative to a descriptor, or of the descriptor itself if the
+// path is empty. It sends no request to the mount, because a process that is killed while it waits
+// for itself never exits.
 func deviceOf(at int, path string) (uint64, error) {
 	var st unix.Statx_t
 	err := unix.Statx(at, path, unix.AT_STATX_DONT_SYNC|unix.AT_EMPTY_PATH, 0, &st)
 	return unix.Mkdev(st.Dev_major, st.Dev_minor), err
 }
 
-// wantedFlags returns those of the first 32 that a mount asks for.
+// wantedFlags returns the flags in the first word that the mount requests.
 func wantedFlags(opts *Options) fuse.InitFlags {
 	flags := fuse.InitAsyncRead | fuse.InitHandleKillPrivV2 | fuse.InitAtomicTrunc | fuse.InitAutoInvalData | fuse.InitDontMask |
 		fuse.InitAsyncDIO | fuse.InitSetxattrExt | fuse.InitBigWrites | fuse.InitParallelDirOps | fuse.InitExportSupport
@@ -89,7 +91,7 @@ func wantedFlags(opts *Options) fuse.InitFlags {
 	return flags
 }
 
-// congestion is from how many requests in the background on the kernel reads less ahead.
+// congestion is the number of background requests at which the kernel reduces read-ahead.
 const congestion = 96
 
 func mountAsRoot(dir string, opts Options) (c connection, err error) {
@@ -101,7 +103,10 @@ func mountAsRoot(dir string, opts Options) (c connection, err error) {
 		data += ",allow_other"
 	}
 	var flags uintptr
-	for flag, on := range map[uintptr]bool{unix.MS_RDONLY: opts.ReadOnly, unix.MS_NOSUID: opts.NoSetuid, unix.MS_NODEV: opts.NoDevices, unix.MS_NOEXEC: opts.NoExec} {
+	for flag, on := range map[uintptr]bool{
+		unix.MS_RDONLY: opts.ReadOnly, unix.MS_NOSUID: opts.NoSetuid,
+		unix.MS_NODEV: opts.NoDevices, unix.MS_NOEXEC: opts.NoExec,
+	} {
 		if on {
 			flags |= flag
 		}
@@ -117,10 +122,11 @@ func mountAsRoot(dir string, opts Options) (c connection, err error) {
 	return c, nil
 }
 
-// answerInit answers the kernel's first request, and tells bazil what both sides know.
+// answerInit answers the kernel's INIT request, and stores the negotiated version and flags in
+// bazil's Conn.
 func (c *connection) answerInit(opts *Options) error {
 	const oldest, newest = 17, 33 // minor versions of the protocol that bazil reads
-	in := make([]byte, 8192)      // FUSE_MIN_READ_BUFFER; what an older kernel does not send stays 0
+	in := make([]byte, 8192)      // FUSE_MIN_READ_BUFFER; fields that an older kernel omits stay 0
 	if _, err := unix.Read(c.fd, in); err != nil {
 		return fmt.Errorf("reading from /dev/fuse: %w", err)
 	}
@@ -145,8 +151,8 @@ func (c *connection) answerInit(opts *Options) error {
 	out.u32(opts.MaxReadahead)
 	out.u32(uint32(flags) | offered&initExt)
 	out.b = ne.AppendUint16(ne.AppendUint16(out.b, maxBackground), congestion)
-	out.u32(blksize) // the most that bazil takes in one write
-	out.u32(0)       // times have nanoseconds
+	out.u32(blksize) // max_write: the most that bazil accepts
+	out.u32(0)       // time_gran: nanoseconds
 	out.u32(0)
 	out.u32(c.flags)
 	out.b = append(out.b, make([]byte, 28)...)
@@ -183,8 +189,8 @@ func mountAsUser(dir string, opts Options) (c connection, err error) {
 	return c, errors.Join(dfserr.Errorf(dfserr.ErrUnsupported, "the connection to /dev/fuse was not found among this process's descriptors"), c.conn.Close())
 }
 
-// listenToHelper collects what the program that mounts says, which bazil hands to the standard
-// logger, until the function returned is called.
+// listenToHelper captures the mount helper's output, which bazil sends to the standard logger,
+// until the caller calls the returned function.
 func listenToHelper() (said func() string) {
 	var words bytes.Buffer
 	out, flags := log.Writer(), log.Flags()

@@ -13,9 +13,9 @@ import (
 	"dfs/client"
 )
 
-// Requests that are newer than bazil (linux/include/uapi/linux/fuse.h). It hands them on unread,
-// and keeps their bytes until they are answered. One that is answered leftToKernel is not sent
-// again.
+// Opcodes that are newer than bazil (linux/include/uapi/linux/fuse.h). It passes these requests on
+// undecoded, and keeps their bytes until the reply. After a reply of notImplemented, the kernel
+// does not send the opcode again.
 const (
 	codeIoctl   = 39
 	codeRename2 = 45
@@ -31,7 +31,7 @@ const inHeaderSize = 40
 type ioctlRequest struct {
 	fuse.Header
 	cmd, outSize uint32
-	in           []byte // until it is answered
+	in           []byte // valid until the reply
 }
 
 func (r *ioctlRequest) String() string { return fmt.Sprintf("Ioctl [%v]", &r.Header) }
@@ -42,7 +42,7 @@ type rename2Request struct {
 	flags uint32
 }
 
-// lseekRequest asks for the next data, or the next hole, from an offset on.
+// lseekRequest asks for the next data or the next hole at or after an offset.
 type lseekRequest struct {
 	fuse.Header
 	handle fuse.HandleID
@@ -52,11 +52,11 @@ type lseekRequest struct {
 
 func (r *lseekRequest) String() string { return fmt.Sprintf("Lseek [%v]", &r.Header) }
 
-// getattrStatx marks a GETATTR that stands for a STATX, by which the kernel asks for the birth time
-// as well. Only the form of the answer differs.
+// getattrStatx marks a GETATTR that represents a STATX, by which the kernel also asks for the birth
+// time. Only the format of the reply differs.
 const getattrStatx fuse.GetattrFlags = 1 << 31
 
-// decode returns a request as one of these, if it is one, and else as it is.
+// decode decodes a request with one of the opcodes above, and returns any other unchanged.
 func decode(request fuse.Request) fuse.Request {
 	r, ok := request.(*fuse.UnrecognizedRequest)
 	if !ok {

@@ -20,23 +20,23 @@ import (
 //     which the kernel has no dentry. The next LOOKUP by another call replaces it.
 //   - For any other thread the mount invalidates the old dentry before it replies.
 
-// dentries records where the kernel was last told that each directory is. The record is only a
+// dentries records the location at which the kernel last saw each directory. The record is only a
 // hint: a wrong one costs an invalidation, or leaves the move to the kernel.
 type dentries struct {
 	mu        sync.Mutex
-	locations map[dfs.InodeID]location // guarded by mu: of the directories that the kernel refers to
-	hashed    map[location]dfs.InodeID // guarded by mu: those of them that the kernel can still find by name
-	dropping  map[dfs.InodeID]int      // guarded by mu: invalidations under way, during which the old place stays on record
+	locations map[dfs.InodeID]location // guarded by mu: of the directories that the kernel references
+	hashed    map[location]dfs.InodeID // guarded by mu: those that the kernel can still find by name
+	dropping  map[dfs.InodeID]int      // guarded by mu: invalidations in progress, during which the old location stays recorded
 	standIns  map[fuse.NodeID]*standIn // guarded by mu: until the kernel forgets them
 	standInAt map[location]*standIn    // guarded by mu: those that the next LOOKUP of a rename may get again
-	made      fuse.NodeID              // guarded by mu: how many stand-ins there have been
+	made      fuse.NodeID              // guarded by mu: number of stand-ins created
 }
 
 // standIn is a second node of a directory.
 type standIn struct {
 	node    fuse.NodeID
 	dir     dfs.InodeID
-	at      location // where the kernel was given it
+	at      location // where the kernel got it
 	lookups uint64
 }
 
@@ -50,7 +50,7 @@ func newDentries() *dentries {
 	}
 }
 
-// found notes an entry that the kernel is about to be given.
+// found records an entry that the mount is about to send to the kernel.
 func (d *dentries) found(p location, a *Attr) {
 	if a.Mode&syscall.S_IFMT == syscall.S_IFDIR {
 		d.mu.Lock()
@@ -72,9 +72,9 @@ func (d *dentries) unhashLocked(dir dfs.InodeID, p location) {
 	}
 }
 
-// beginDrop returns the name by which the kernel finds a directory, and the function to call once
-// that name is invalidated; nil if there is no such name. The kernel keeps a dentry without a name
-// while a program uses it.
+// beginDrop returns the name by which the kernel finds a directory, and a function to call once
+// that name is invalidated. The function is nil if there is no such name. The kernel keeps an
+// unhashed dentry while a program uses it.
 func (d *dentries) beginDrop(dir dfs.InodeID) (old location, end func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -92,7 +92,7 @@ func (d *dentries) beginDrop(dir dfs.InodeID) (old location, end func()) {
 	}
 }
 
-// renamed notes a rename through this mount, or an exchange.
+// renamed records a rename or exchange through this mount.
 func (d *dentries) renamed(from, to location, exchange bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -108,7 +108,7 @@ func (d *dentries) renamed(from, to location, exchange bool) {
 	}
 }
 
-// gone notes that the kernel does not refer to an inode any more, unless it does again.
+// gone records that the kernel has dropped an inode, unless it has a new reference by now.
 func (d *dentries) gone(inode dfs.InodeID, unless func() bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -145,7 +145,7 @@ func (d *dentries) refStandIn(p location, dir dfs.InodeID) fuse.NodeID {
 	return in.node
 }
 
-// unrefStandIn takes n references back, and reports whether the node is a stand-in.
+// unrefStandIn drops n references, and reports whether the node is a stand-in.
 func (d *dentries) unrefStandIn(node fuse.NodeID, n uint64) bool {
 	if node < firstStandIn {
 		return false
@@ -177,7 +177,7 @@ func (d *dentries) standsFor(node fuse.NodeID) (dir dfs.InodeID, ok bool) {
 	return 0, false
 }
 
-// forgetNode takes back references that the kernel had to a node.
+// forgetNode drops n of the kernel's references to a node.
 func (s *Server) forgetNode(node fuse.NodeID, n uint64) {
 	if !s.dentries.unrefStandIn(node, n) {
 		s.attrs.unref(s.inodeOf(node), n)
@@ -185,8 +185,8 @@ func (s *Server) forgetNode(node fuse.NodeID, n uint64) {
 }
 
 // invalidationTimeout bounds the wait for the old parent's lock. The thread of the LOOKUP holds the
-// new parent's, and a rename between the two may hold the old one's and wait for that. After the
-// timeout the kernel repeats the call if it cannot move the dentry.
+// new parent's lock, and a rename between the two directories may hold the old one and wait for the
+// new. After the timeout the kernel retries the call if it cannot move the dentry.
 const invalidationTimeout = 250 * time.Millisecond
 
 // sendMovedDir replies to a LOOKUP that finds a directory whose dentry has another parent.
@@ -221,8 +221,8 @@ func (s *Server) sendStandIn(r *fuse.LookupRequest, a *Attr) {
 	}
 }
 
-// renamedBelowStandIn is told of the names of a rename. If a parent was a stand-in, the kernel has
-// not updated the name that it may keep below the real node.
+// renamedBelowStandIn handles the names of a completed rename. If a parent was a stand-in, the
+// kernel has not updated the name that it may cache below the real node.
 func (s *Server) renamedBelowStandIn(locations ...location) {
 	for _, p := range locations {
 		if dir, ok := s.dentries.standsFor(p.parent); ok {

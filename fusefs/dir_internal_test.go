@@ -103,8 +103,8 @@ func TestListingReportsErrors(t *testing.T) {
 	}
 }
 
-// After a seek to any cookie, also of an earlier listing or of a removed name, each later name that
-// has stayed comes exactly once.
+// After a seek to any cookie, even one of an earlier listing or of a removed name, each later name
+// that still exists appears exactly once.
 func TestSeekInAChangingDirectory(t *testing.T) {
 	d, rng := newTestDir(t, 4*pageEntries), rand.New(rand.NewPCG(1, 2))
 	stayed, known := slices.Clone(d.names), d.rest(0, 4096)[dots:]

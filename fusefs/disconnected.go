@@ -12,19 +12,20 @@ import (
 	"dfs/internal/namespace"
 )
 
-// Programs that want nothing of the cluster ask a mount point what it is: umount(8) begins with
-// stat(2), df(1) with statfs(2) of whatever is mounted. While no master answers they are told from
-// memory, and do not hang. All else waits: for the master, or for the cluster that a mount has not
-// found yet.
+// Some programs query a mount point without needing the cluster: umount(8) begins with stat(2), and
+// df(1) calls statfs(2) on every mount. While no master answers, the mount serves these from memory
+// so that they do not hang. All other requests wait for a master, or for the first connection to
+// the cluster.
 
-// lastKnown is what the kernel was told last of the root's attributes and of the cluster's space.
+// lastKnown holds the root's attributes and the cluster's capacity as last sent to the kernel.
 type lastKnown struct {
 	root   atomic.Pointer[Attr]
 	totals atomic.Pointer[Totals]
 }
 
-// setPlaceholders is for a mount that has not found its cluster: no space, and a directory in which the
-// kernel refuses nothing to anybody, because the master will decide; of a mapped mount it will not.
+// setPlaceholders sets the values for a mount that has not reached its cluster: no capacity, and a
+// root that is open to all users, because the master will check permissions. On an idmapped mount
+// the master does not, so the root is closed.
 func (s *lastKnown) setPlaceholders(mapped bool) {
 	now, mode := time.Now().UnixNano(), uint32(0o777)
 	if mapped {
@@ -34,7 +35,8 @@ func (s *lastKnown) setPlaceholders(mapped bool) {
 	s.totals.Store(&Totals{})
 }
 
-// refreshLastKnown looks at both, in case that the masters go away before anybody asks.
+// refreshLastKnown fetches both values, in case the masters become unavailable before the first
+// query.
 func (s *Server) refreshLastKnown(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
@@ -48,11 +50,11 @@ func (s *Server) refreshLastKnown(ctx context.Context) {
 
 const refreshTimeout = time.Second
 
-// awayPoll is how often it is looked whether masters are away. For so long the truth is waited for
-// in any case.
+// awayPoll is how often orLastKnown checks whether the masters are unavailable. It always waits at
+// least this long for a fresh value.
 const awayPoll = 100 * time.Millisecond
 
-// orLastKnown returns what ask does, or, while no master answers, what was seen last.
+// orLastKnown returns the result of ask, or the last known value if no master answers.
 func orLastKnown[T any](ctx context.Context, s *Server, last *atomic.Pointer[T], ask func(context.Context) (T, error)) (T, error) {
 	type answer struct {
 		v   T
@@ -79,14 +81,14 @@ func orLastKnown[T any](ctx context.Context, s *Server, last *atomic.Pointer[T],
 	}
 }
 
-// refusal is what programs get that use a mount whose cluster does not let it in.
+// refusal is the error that programs get while the cluster rejects the mount.
 type refusal struct {
 	given chan struct{} // closed once why is set
 	why   error
 }
 
-// refuse answers requests that wait for the cluster, and later ones, with an error. With nil later
-// ones wait again. One goroutine calls it.
+// refuse fails the requests that wait for the cluster, and later ones, with an error. If why is
+// nil, later requests wait again. It must not be called concurrently.
 func (s *Server) refuse(why error) {
 	r := s.refusal.Load()
 	select {
@@ -110,9 +112,10 @@ func (s *Server) hasBegun() bool {
 	}
 }
 
-// awaitBegin returns true once there is a cluster to ask. false: the request has been answered.
+// awaitBegin returns true once the mount has a backend. If it returns false, it has answered the
+// request.
 func (s *Server) awaitBegin(ctx context.Context, r fuse.Request) bool {
-	if s.hasBegun() { // also for the dying, whose locks end with their FLUSH
+	if s.hasBegun() { // even if ctx has ended: a killed process's FLUSH releases its locks
 		return true
 	}
 	if s.answerDisconnected(r) {
@@ -132,25 +135,26 @@ func (s *Server) awaitBegin(ctx context.Context, r fuse.Request) bool {
 	return false
 }
 
-// answerDisconnected answers what is asked of a mount point that has not found its cluster, if it can.
+// answerDisconnected answers a request about the root without a backend, and reports whether it
+// could.
 func (s *Server) answerDisconnected(r fuse.Request) bool {
 	if r.Hdr().Node != fuse.RootID {
 		return false
 	}
 	switch r := r.(type) {
-	case *fuse.UnrecognizedRequest: // as ever
+	case *fuse.UnrecognizedRequest: // as with a backend
 		r.RespondError(notImplemented)
-	case *fuse.OpenRequest: // df(1) opens what it is about to ask for its space
+	case *fuse.OpenRequest: // df(1) opens a mount point before it calls statfs
 		s.openDir(r)
 	case *fuse.ReleaseRequest:
-		_ = s.release(context.Background(), r) // of a directory it has no error
+		_ = s.release(context.Background(), r) // cannot fail for a directory
 	case *fuse.GetattrRequest:
 		a := *s.lastKnown.root.Load()
 		s.sendStat(r, &a, 0)
 	case *fuse.StatfsRequest:
 		respondStatfs(r, s.lastKnown.totals.Load())
 	case *fuse.GetxattrRequest:
-		if r.Name == flushName { // nothing was done
+		if r.Name == flushName { // there is nothing to flush
 			return s.sendXattr(&r.Header, r.Size, nil) == nil
 		}
 		if s.acl && namespace.IsACLName(r.Name) {

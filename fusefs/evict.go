@@ -12,7 +12,7 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// DefaultMaxInodes is Options.MaxInodes unless that is set.
+// DefaultMaxInodes is the default of Options.MaxInodes.
 const DefaultMaxInodes = 500_000
 
 // evictor bounds the inodes that the kernel caches. The mount needs memory for each of them, and by
@@ -27,17 +27,17 @@ type evictor struct {
 	attrs *attrTracker
 	pages *pages
 	log   hclog.Logger
-	// prune evicts those of some inodes that are unused. evictUnused evicts all unused inodes, and
-	// so loses all cached pages of closed files.
+	// prune evicts those of the given inodes that are unused. evictUnused evicts all unused inodes,
+	// and so loses all cached pages of closed files.
 	prune       func([]dfs.InodeID) error
 	evictUnused func() error
 
 	wake chan struct{} // holds one token
-	next atomic.Uint64 // no round starts before holding.added has reached it
+	next atomic.Uint64 // no round starts before attrs.added has reached it
 
 	// Only run uses these.
-	lastRound uint64 // holding.added at the start of the last round; 0: there was none
-	oldKernel bool   // it does not know prune
+	lastRound uint64 // attrs.added at the start of the last round, or 0
+	oldKernel bool   // the kernel does not support prune
 	warned    bool
 }
 
@@ -46,7 +46,7 @@ func (e *evictor) due() bool {
 	return e.attrs.count.Load() > e.limit && e.attrs.added.Load() >= e.next.Load()
 }
 
-// check is called when the kernel gets another inode. It never waits.
+// check wakes the evictor if a round is due. It is called for each new inode, and never blocks.
 func (e *evictor) check() {
 	if e.due() {
 		select {
@@ -87,7 +87,7 @@ func (e *evictor) round() error {
 	if !e.oldKernel {
 		err := e.prune(e.attrs.leastRecentlyUsed(count-e.limit+e.limit/10, e.pages.inodes()))
 		e.oldKernel = unknownNotification(err)
-		// Pruning cannot evict a directory in which the kernel has cached that a name is absent.
+		// Pruning cannot evict a directory that has negative dentries.
 		if !e.oldKernel && (err != nil || survivors < e.limit+e.limit/2) {
 			return err
 		}
@@ -96,7 +96,7 @@ func (e *evictor) round() error {
 }
 
 // leastRecentlyUsed returns the n inodes that should be evicted first; those in spared come last.
-// They count as used now, so that the ones that the kernel keeps do not block the next round.
+// It marks them as used, so that inodes that the kernel keeps do not block the next round.
 func (h *attrTracker) leastRecentlyUsed(n int64, spared map[dfs.InodeID]bool) []dfs.InodeID {
 	type candidate struct {
 		inode dfs.InodeID

@@ -38,7 +38,7 @@ type exerciser struct {
 	buf   []byte   // page-aligned, for direct I/O
 
 	before func(i, n int) // if set, called before operation i of n
-	cold   int            // so many operations of a hundred are short reads past the kernel's pages
+	cold   int            // percentage of operations that are short reads of uncached pages
 }
 
 func newExerciser(t *testing.T, max int, paths ...string) *exerciser {
@@ -268,7 +268,7 @@ func (e *exerciser) step(i int) {
 	}
 }
 
-// seek goes through the holes of the file, in which there must be nothing.
+// seek visits the holes of the file, which must contain only zeros.
 func (e *exerciser) seek(i int) {
 	e.note("mount %d: seek holes", i)
 	for off := int64(0); off < int64(len(e.model)); {
@@ -282,7 +282,7 @@ func (e *exerciser) seek(i int) {
 	}
 }
 
-// readCold reads some bytes that the kernel does not have any more.
+// readCold reads some bytes that the kernel no longer caches.
 func (e *exerciser) readCold(i int) {
 	off, p := e.rng.IntN(e.max), make([]byte, 1+e.rng.IntN(8192))
 	e.note("mount %d: cold read %d at %d", i, len(p), off)
@@ -310,7 +310,7 @@ func (e *exerciser) mapped(i int, write bool) {
 		fd = e.open(i, 0)
 		defer unix.Close(fd)
 	}
-	// The kernel has no other way to say that a page cannot be had.
+	// The kernel has no other way to report that a page is unavailable.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if r := recover(); r != nil {
@@ -379,7 +379,7 @@ func TestExercise(t *testing.T) {
 	t.Run("mount", func(t *testing.T) {
 		newExerciser(t, 300_000, filepath.Join(one, "exercise1")).run(*exerciseOps * 6 / 10)
 	})
-	t.Run("mostly read", func(t *testing.T) { // by plans that are kept while nothing changes
+	t.Run("mostly read", func(t *testing.T) { // uses read plans, which are cached while nothing changes
 		e := newExerciser(t, 300_000, filepath.Join(one, "exercise4"))
 		e.cold = 90
 		e.run(*exerciseOps)

@@ -169,7 +169,7 @@ func (f *fake) StatFS(context.Context) (fusefs.Totals, error) {
 	return fusefs.Totals{Capacity: 1 << 40, Free: 1 << 39, Inodes: 5}, nil
 }
 
-// The rest is not there.
+// The remaining methods are stubs.
 
 func (f *fake) SetAttr(ctx context.Context, _ client.Caller, inode dfs.InodeID, _ client.AttrChange) (fusefs.Attr, error) {
 	return f.GetAttr(ctx, inode)

@@ -11,17 +11,16 @@ import (
 	"dfs/internal/namespace"
 )
 
-// maxFastWrite is the most data of a write that is taken by the reader, who keeps others waiting
-// meanwhile.
+// maxFastWrite is the largest write that a reader handles itself. Other requests wait meanwhile.
 const maxFastWrite = 16 * dfs.KiB
 
-// fastPath answers a LOOKUP, a GETATTR, a GETXATTR for what is not there, or a small WRITE that need
-// not wait, from memory, in the goroutine that has read it: walking a path is several of them, and
-// to hand each to a goroutine of its own, that could be interrupted, costs more than the answer. It
-// never waits, and is false of everything that must go the long way. So do requests while somebody
-// reads the access log.
+// fastPath answers a request from memory in the reader's goroutine: a LOOKUP, a GETATTR, a GETXATTR
+// for a missing attribute, or a small WRITE that need not wait. A path walk consists of several
+// such requests, and handing each to its own interruptible goroutine costs more than the reply.
+// fastPath never blocks. It returns false for requests that need the slow path, which all of these
+// do while the access log is open.
 func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
-	if i, ok := r.(*ioctlRequest); ok && (!i.aboutFlags() || dfs.InodeID(i.Node) >= virtualDir) { // Python asks of each file that it opens whether it is a terminal
+	if i, ok := r.(*ioctlRequest); ok && (!i.aboutFlags() || dfs.InodeID(i.Node) >= virtualDir) { // Python checks whether each file that it opens is a terminal
 		r.RespondError(noIoctl)
 		return true
 	}
@@ -89,7 +88,7 @@ func (s *Server) fastPath(ctx context.Context, r fuse.Request) bool {
 	return true
 }
 
-// finishWrite answers a write that is under way once its outcome is known.
+// finishWrite replies to a write in flight once its outcome is known.
 func (s *Server) finishWrite(ctx context.Context, r *fuse.WriteRequest, begun time.Time, outcome func(context.Context) error) {
 	ctx, done := s.requestContext(ctx, r)
 	s.work(func() {

@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Bad luck, on clusters of a test's own.
+// These tests inject faults, each into its own cluster.
 
-// TestChunkserverDies kills a chunkserver of a file's three under a running write, read and
-// mapping.
+// TestChunkserverDies kills one of a file's three chunkservers during a write, a read and an access
+// to a mapping.
 func TestChunkserverDies(t *testing.T) {
 	suite.Long(t)
 	m, cluster := ownCluster(t, "30s", nil)
@@ -33,7 +33,7 @@ func TestChunkserverDies(t *testing.T) {
 	for i := range want {
 		want[i] = byte(i>>8 + i)
 	}
-	// killing does what it should in the middle of size bytes in steps, and brings the server back.
+	// killing processes size bytes in steps, kills a server in the middle, and then restarts it.
 	killing := func(t *testing.T, server int, do func(off int)) {
 		t.Helper()
 		for off := 0; off < size; off += step {
@@ -44,7 +44,7 @@ func TestChunkserverDies(t *testing.T) {
 		}
 		must(t, cluster.command("start", server))
 	}
-	for server := range 4 { // one of them is not concerned, and another is the primary
+	for server := range 4 { // one of them has no replica, and another is the primary
 		name := fmt.Sprintf("f%d", server)
 		f, err := os.Create(filepath.Join(dir, name))
 		must(t, err)
@@ -88,9 +88,8 @@ func TestChunkserverDies(t *testing.T) {
 	}
 }
 
-// TestMountStopped stops the process of a mount for longer than its session lives, with a file open
-// on it and a write under way. When it goes on, it shows what others have done meanwhile, and
-// works.
+// TestMountStopped stops a mount's process for longer than its session lives, with a file open and
+// a write in flight. When it resumes, it shows the changes of other clients and works normally.
 func TestMountStopped(t *testing.T) {
 	suite.Long(t)
 	m, _ := ownCluster(t, "2s", nil)
@@ -118,11 +117,11 @@ func TestMountStopped(t *testing.T) {
 	eventually(t, "every thread has stopped", func() error { return threadsStopped(stopped.cmd.Process.Pid) })
 	written := make(chan error)
 	go func() {
-		_, err := f.WriteAt([]byte("end"), int64(len(old)-3)) // reaches nobody before the process goes on
+		_, err := f.WriteAt([]byte("end"), int64(len(old)-3)) // is not sent before the process resumes
 		written <- err
 	}()
 	fresh := bytes.Repeat([]byte("new"), 10_000)
-	// Longer than the session's TTL: until the master has forgotten it, and with it that the file
+	// Wait beyond the session's TTL, until the master has forgotten the session and that the file
 	// is open on a.
 	for range 6 {
 		must(os.WriteFile(filepath.Join(b, "f"), fresh, 0o644))
@@ -141,7 +140,8 @@ func TestMountStopped(t *testing.T) {
 		got, err := os.ReadFile(filepath.Join(mount, "f"))
 		must(err)
 		if !bytes.Equal(got, fresh) {
-			t.Errorf("%s shows %d bytes, %.6q … %q, after the process has gone on; want … %q", mount, len(got), got, got[max(0, len(got)-6):], fresh[len(fresh)-6:])
+			t.Errorf("%s shows %d bytes, %.6q … %q, after the process has gone on; want … %q", mount, len(got),
+				got, got[max(0, len(got)-6):], fresh[len(fresh)-6:])
 		}
 		if err := unix.Access(filepath.Join(mount, "gone"), unix.F_OK); !errors.Is(err, unix.ENOENT) {
 			t.Errorf("the removed file: %v", err)
@@ -178,8 +178,8 @@ func threadsStopped(pid int) error {
 	return nil
 }
 
-// TestClusterFull fills chunkservers whose disks are small. Writing says so, what is there stays
-// right, and deleting helps.
+// TestClusterFull fills chunkservers that have small disks. Writes report the lack of space,
+// existing data stays intact, and deleting frees space.
 func TestClusterFull(t *testing.T) {
 	suite.Long(t)
 	const disk = 48 << 20
@@ -264,8 +264,8 @@ func eventually(t *testing.T, what string, f func() error) {
 	t.Fatalf("%s: not within a minute: %v", what, err)
 }
 
-// TestManyOpenFiles has as many files open as a process may, and then meets EMFILE; the mount
-// itself needs no descriptor for an open file, and serves on.
+// TestManyOpenFiles opens files until it gets EMFILE. The mount itself needs no descriptor per open
+// file, and keeps serving.
 func TestManyOpenFiles(t *testing.T) {
 	suite.Long(t)
 	dir, p := mountCluster(t)

@@ -15,7 +15,7 @@ import (
 // looks up "." in that inode, whatever its type. It then connects a directory to the tree by
 // looking up "..".
 
-// unlimited is a Backend that can tell whether it may name any inode by its number.
+// unlimited is a Backend that can report whether it may access any inode by its number.
 type unlimited interface{ ReachesAll() bool }
 
 // resolvesHandles reports whether the mount looks inodes up by number. A number says nothing about
@@ -49,7 +49,7 @@ func (s *Server) lookupForHandle(ctx context.Context, r *fuse.LookupRequest) err
 	s.pages.recordAttr(&a)
 	s.show.apply(&a)
 	out := newReply(entrySize)
-	out.entry(&a, 0, 0, blksize) // There is no name, and no lease has been noted.
+	out.entry(&a, 0, 0, blksize) // no validity: there is no name, and no lease was recorded
 	s.sendReference(&r.Header, a.Inode, out)
 	return nil
 }

@@ -10,8 +10,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// The flags of lsattr(1) and chattr(1) come by two pairs of ioctls, which have other bits for them.
-// The kernel does not go by them: the cluster does.
+// lsattr(1) and chattr(1) use two pairs of ioctls, which encode the flags with different bits. The
+// cluster enforces the flags; the kernel does not.
 const (
 	ioctlGetXflags = 0x801c581f // FS_IOC_FSGETXATTR, with struct fsxattr: the flags, and 24 bytes
 	ioctlSetXflags = 0x401c5820
@@ -22,15 +22,15 @@ func xflags() map[client.Flags]uint32 {
 	return map[client.Flags]uint32{client.Immutable: 0x08, client.AppendOnly: 0x10, client.NoAtime: 0x40, client.NoDump: 0x80}
 }
 
-// aboutFlags reports whether an ioctl is one of the four.
+// aboutFlags reports whether an ioctl is one of the four that get or set flags.
 func (r *ioctlRequest) aboutFlags() bool {
 	return r.cmd == unix.FS_IOC_GETFLAGS || r.cmd == ioctlGetXflags || (r.cmd == unix.FS_IOC_SETFLAGS || r.cmd == ioctlSetXflags) && len(r.in) >= 4
 }
 
-// ioctl answers one of them.
+// ioctl answers an ioctl that gets or sets flags.
 func (s *Server) ioctl(ctx context.Context, r *ioctlRequest) error {
 	out := newReply(16 + int(r.outSize))
-	out.b = append(out.b, make([]byte, 16+r.outSize)...) // struct fuse_ioctl_out: done
+	out.b = append(out.b, make([]byte, 16+r.outSize)...) // struct fuse_ioctl_out: success
 	var err error
 	if r.cmd == unix.FS_IOC_SETFLAGS || r.cmd == ioctlSetXflags {
 		err = s.setFlags(ctx, r)
@@ -74,7 +74,7 @@ func (s *Server) setFlags(ctx context.Context, r *ioctlRequest) error {
 	}
 	inode := s.inodeOf(r.Node)
 	if s.pages.mappable(inode) {
-		if err := s.awaitStores(ctx, inode); err != nil { // they are written while they may be
+		if err := s.awaitStores(ctx, inode); err != nil { // write dirty pages before the new flags can forbid it
 			return err
 		}
 	}

@@ -15,14 +15,14 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Some notifications wait in the kernel in a way that SIGKILL does not end: invalidating a name
-// waits for the directory's lock, and invalidating pages waits for their reads and writes. These in
-// turn wait for the mount. A mount that was killed in such a wait could never exit, and neither
-// could its programs. So another process, the guard, makes every call that can wait for the mount
-// (docs/adr/0052-names-in-the-kernel.md). This file is that process; notifier.go is the mount's
-// end.
+// Some notifications wait uninterruptibly in the kernel: invalidating a name waits for the
+// directory's lock, and invalidating pages waits for their reads and writes. These in turn wait for
+// the mount. A mount that was killed in such a wait could never exit, and neither could its
+// programs. So another process, the guard, makes every call that can wait for the mount
+// (docs/adr/0052-names-in-the-kernel.md). This file implements that process; notifier.go is the
+// mount's side.
 
-// GuardName is the name under which a mount starts this binary to play the Guard.
+// GuardName is the program name under which a mount starts its own binary to run Guard.
 const GuardName = "dfs-guard"
 
 // The descriptors that a guard is started with.
@@ -66,9 +66,9 @@ func readAnswer(sock *os.File) (a guardAnswer, err error) {
 	return a, nil
 }
 
-// Guard does a mount's jobs, each in a thread of its own, until the mount has ended. While jobs
-// still wait then, it refuses requests in the mount's place, which releases what they wait for. A
-// program that mounts must call it when it is started under the name GuardName.
+// Guard runs a mount's jobs, each in its own thread, until the mount has ended. If jobs are still
+// blocked then, it fails requests in the mount's place, which releases the locks that they wait
+// for. A program that mounts must call Guard when it is started under the name GuardName.
 func Guard() error {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
 	_ = os.WriteFile("/proc/self/comm", []byte(GuardName), 0) // else ps shows "exe"
@@ -122,8 +122,9 @@ func reconfigure(dir string, device uint64) error {
 	return unix.FsconfigReconfigure(config)
 }
 
-// cloneDevice exchanges a descriptor of /dev/fuse for another to the same connection. When the last
-// one of the mount's own is closed, the kernel fails the requests that the mount has read.
+// cloneDevice replaces a descriptor of /dev/fuse with a clone for the same connection. The kernel
+// can then fail the requests that the mount has read as soon as the mount's own descriptors are
+// closed.
 func cloneDevice(fd uint32) (int, error) {
 	const ioctlClone = 0x8004e500 // FUSE_DEV_IOC_CLONE
 	defer unix.Close(int(fd))
@@ -139,7 +140,7 @@ func cloneDevice(fd uint32) (int, error) {
 
 // refuseRequests answers each request as the kernel does for a mount that has no process.
 func refuseRequests(dev int) {
-	request := make([]byte, 2*dfs.MiB) // the kernel wants room for the longest write
+	request := make([]byte, 2*dfs.MiB) // the kernel requires space for the largest write
 	for {
 		if _, err := unix.Read(dev, request); readAgain(err) {
 			continue
@@ -148,6 +149,6 @@ func refuseRequests(dev int) {
 		}
 		answer := binary.NativeEndian.AppendUint32(nil, outHeaderSize)
 		answer = binary.NativeEndian.AppendUint32(answer, ^uint32(dead-1)) // negated
-		_, _ = unix.Write(dev, append(answer, request[8:16]...))           // some requests take no answer
+		_, _ = unix.Write(dev, append(answer, request[8:16]...))           // some requests take no reply
 	}
 }

@@ -26,7 +26,7 @@ import (
 var kills = flag.Int("kills", 2, "how many mounts TestKilledWhileItNotifies kills in each way")
 
 // stuck is a file system with the directories /p and /p/sub, in which mkdir never returns. statfs
-// has the kernel forget the name of /p/sub, and counts one inode until it has.
+// invalidates the name /p/sub, and reports one inode until that has finished.
 type stuck struct {
 	fusefs.Backend
 	holder client.NameHolder
@@ -111,8 +111,9 @@ func waitsForLock(pid int) error {
 	return fmt.Errorf("the threads of process %d are in the states %s", pid, letters)
 }
 
-// TestKilledWhileItNotifies kills a mount at the worst moment. One program has a directory's lock
-// and waits for the mount, others stand in line for it, and the notification behind them.
+// TestKilledWhileItNotifies kills a mount at the worst moment. One program holds a directory's lock
+// and waits for the mount. Other programs queue for the lock, and the notification queues after
+// them.
 func TestKilledWhileItNotifies(t *testing.T) {
 	suite.Long(t)
 	needFuse(t)
@@ -132,7 +133,7 @@ func killWhileItNotifies(t *testing.T, guardFirst bool) {
 		t.Fatal(err)
 	}
 	defer mount.kill()
-	defer unix.Unmount(dir, unix.MNT_FORCE|unix.MNT_DETACH) // which ends all, should the test fail
+	defer unix.Unmount(dir, unix.MNT_FORCE|unix.MNT_DETACH) // unblocks everything if the test fails
 	look := func() {
 		if _, err := os.Stat(filepath.Join(dir, "p", "sub")); err != nil {
 			t.Fatal(err)

@@ -13,8 +13,8 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// SEEK_DATA and SEEK_HOLE. What is in doubt is data: a program that is told of a hole does not read
-// it.
+// This file implements SEEK_DATA and SEEK_HOLE. When in doubt it reports data, because programs do
+// not read holes.
 
 // lseek answers LSEEK. It may wait for other requests.
 func (s *Server) lseek(ctx context.Context, r *lseekRequest) error {
@@ -22,7 +22,7 @@ func (s *Server) lseek(ctx context.Context, r *lseekRequest) error {
 	if err != nil {
 		return err
 	}
-	if s.pages.mappable(h.inode) { // the kernel asks without writing what was stored through a mapping
+	if s.pages.mappable(h.inode) { // the kernel does not write dirty mapped pages before LSEEK
 		if err := s.awaitStores(ctx, h.inode); err != nil {
 			return err
 		}
@@ -47,7 +47,7 @@ func (s *Server) lseek(ctx context.Context, r *lseekRequest) error {
 	return nil
 }
 
-// fileState is the same for as long as a file's holes are, if there is a lease.
+// fileState identifies a file's layout of holes, provided that there is a lease.
 type fileState struct {
 	lease, changes  uint64
 	ctimeNS, length int64
@@ -56,20 +56,20 @@ type fileState struct {
 // extent is the bytes [from, to) of a file.
 type extent struct{ from, to int64 }
 
-// extents remembers for a handle where a part of its file has data: a program that copies it asks
+// extents caches, per handle, where a part of the file has data. A program that copies a file seeks
 // twice for each extent.
 type extents struct {
 	mu    sync.Mutex
 	state fileState // guarded by mu
 	part  extent    // guarded by mu
-	data  []extent  // guarded by mu: all in part, in order, and none touches the next
+	data  []extent  // guarded by mu: all extents in part, sorted and non-adjacent
 }
 
 const (
-	// holeUnit is what holes consist of, as on a local disk. Some programs count on it.
+	// holeUnit is the granularity of holes, as on a local disk. Some programs rely on it.
 	holeUnit = 4096
-	// A search ends so far behind the first data, or with so many extents; without a lease, with
-	// the first.
+	// A search stops searchBytes after the first data, or after searchExtents extents. Without a
+	// lease it stops after the first extent.
 	searchBytes   = 256 * dfs.MiB
 	searchExtents = 1 << 16
 )
@@ -77,8 +77,8 @@ const (
 // eachData is File.EachData.
 type eachData func(ctx context.Context, off, end int64, each func(from, to int64) error) error
 
-// seek returns where the next data or the next hole begins, from off on. At the end of a file is a
-// hole.
+// seek returns the start of the next data or the next hole at or after off. The end of the file
+// counts as a hole.
 func (e *extents) seek(ctx context.Context, state fileState, search eachData, off int64, data bool) (int64, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -111,7 +111,7 @@ func (e *extents) seek(ctx context.Context, state fileState, search eachData, of
 	return state.length, nil
 }
 
-// searchLocked learns about a part that begins at off.
+// searchLocked loads the extents of a part that begins at off.
 func (e *extents) searchLocked(ctx context.Context, search eachData, off int64) error {
 	enough := errors.New("enough")
 	e.part, e.data = extent{}, e.data[:0]
@@ -136,7 +136,7 @@ func (e *extents) searchLocked(ctx context.Context, search eachData, off int64) 
 	return nil
 }
 
-// mappable reports whether a file is open here so that a mapping can change it.
+// mappable reports whether a file has a handle on this mount through which a mapping can change it.
 func (p *pages) mappable(inode dfs.InodeID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -144,8 +144,8 @@ func (p *pages) mappable(inode dfs.InodeID) bool {
 	return f != nil && f.mapping > 0
 }
 
-// awaitStores returns when what was stored through mappings of a file has been written. Before
-// Linux 6.16 a page counts as clean once its WRITE is in the queue, so those are waited for, too.
+// awaitStores waits until the dirty mapped pages of a file are written. Before Linux 6.16 a page
+// counts as clean once its WRITE is queued, so it also waits for those requests.
 func (s *Server) awaitStores(ctx context.Context, inode dfs.InodeID) error {
 	s.dropPages(fuse.NodeID(inode), inode)
 	if err := s.drain(ctx, inode); err != nil && !errors.Is(err, fuse.ErrNotCached) {

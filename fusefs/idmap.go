@@ -9,15 +9,14 @@ import (
 	"dfs/client"
 )
 
-// The kernel lets a directory of a mount be mounted elsewhere with other owners (MOUNT_ATTR_IDMAP
-// of mount_setattr(2), as container runtimes do) only if the INIT exchange has allowed it
-// (allowIDMap).
+// The kernel allows an idmapped mount of a directory (MOUNT_ATTR_IDMAP of mount_setattr(2), as
+// container runtimes use it) only if INIT has negotiated allowIDMap.
 //
-// With that flag no request of the mount names its user, but for whose is to be what it makes. So
-// the kernel alone checks permissions, and the mount asks the cluster as root.
+// With that flag, requests carry no user, except for the owner of an inode that they create. So
+// only the kernel checks permissions, and the mount calls the cluster as root.
 
-// setNewOwner makes whoever a request names the owner of what it has just made on a mapped mount. There is
-// no way to do so in one step.
+// setNewOwner gives an inode that was just created on an idmapped mount to the user in the request.
+// The backend cannot do both in one step.
 func (s *Server) setNewOwner(ctx context.Context, h *fuse.Header, a Attr) (Attr, error) {
 	if !s.idmapped {
 		return a, nil
@@ -28,7 +27,7 @@ func (s *Server) setNewOwner(ctx context.Context, h *fuse.Header, a Attr) (Attr,
 		return a, err
 	}
 	if dir.Mode&syscall.S_ISGID != 0 {
-		change.GID = nil // it has that of the directory
+		change.GID = nil // it has inherited the directory's group
 	}
 	if a.Mode&(syscall.S_ISUID|syscall.S_ISGID) != 0 {
 		change.Mode = new(a.Mode & 0o7777) // or the change of owner would clear both bits

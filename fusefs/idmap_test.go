@@ -82,7 +82,7 @@ func TestMappedKeepsTheMode(t *testing.T) {
 	}
 }
 
-// TestMapped mounts a directory for a container: its users get what is theirs, and nothing else.
+// TestMapped mounts a directory for a container, whose users can access only their own files.
 func TestMapped(t *testing.T) {
 	needIDMap(t)
 	mount, _ := mountOf(t, masters(t), "idmap")
@@ -118,7 +118,7 @@ func TestMapped(t *testing.T) {
 		read(filepath.Join(shown, "own"), nil)
 		read(filepath.Join(shown, "others"), fs.ErrPermission)
 		read(filepath.Join(shown, "roots"), fs.ErrPermission)
-		read(filepath.Join(dir, "own"), fs.ErrPermission) // there he is somebody else
+		read(filepath.Join(dir, "own"), fs.ErrPermission) // the user has another id there
 		if err := makeAll(shown); err != nil {
 			t.Error(err)
 		}
@@ -130,8 +130,8 @@ func TestMapped(t *testing.T) {
 		ownerOf(filepath.Join(dir, name), 1000)
 		ownerOf(filepath.Join(shown, name), 201000)
 	}
-	// Root of the container may give its users' files to others of them, as images do when they
-	// start, and nobody else's.
+	// The container's root may chown files among the container's users, as images do at startup,
+	// but no other files.
 	ids := []syscall.SysProcIDMap{{ContainerID: 0, HostID: 201000, Size: 100}}
 	for name, want := range map[string]uint32{"file": 1005, "roots": 0} {
 		chown := exec.Command("chown", "5:5", filepath.Join(shown, name))

@@ -45,8 +45,8 @@ func TestInitFlags(t *testing.T) {
 	}
 }
 
-// TestAbortConnectionLate ends the connection of a mount whose serving has just ended by itself. It is no
-// error, and a file that has got the number of a closed descriptor stays what it is.
+// TestAbortConnectionLate aborts the connection of a mount that has just stopped serving. That is
+// no error, and must not affect a file that has reused a closed descriptor's number.
 func TestAbortConnectionLate(t *testing.T) {
 	dev, err := os.Open(os.DevNull)
 	if err != nil {
@@ -131,7 +131,7 @@ func TestReplyLayout(t *testing.T) {
 	}
 }
 
-// TestPages checks when the kernel is told a new mtime.
+// TestPages checks when the kernel gets a new mtime.
 func TestPages(t *testing.T) {
 	p := newPages()
 	truth := Attr{Inode: 9, MtimeNS: 100, Version: 1}
@@ -171,8 +171,8 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestPagesOwnVersions: under one lease a new version of the attributes is this mount's own doing,
-// unless bytes went around the pages.
+// TestPagesOwnVersions checks that a new attribute version under the same lease keeps the pages,
+// unless a write has bypassed the page cache.
 func TestPagesOwnVersions(t *testing.T) {
 	p := newPages()
 	truth := Attr{Inode: 9, MtimeNS: 100, Version: 1}
@@ -231,7 +231,7 @@ func TestPagesKept(t *testing.T) {
 		if got := p.opened(inode, c.after); got != c.keep {
 			t.Errorf("%s: kept: %v", name, got)
 		}
-		// When the lease was lost since, pages that were kept must go at the next read.
+		// If the lease was lost meanwhile, the next read must drop the kept pages.
 		a := Attr{Inode: inode, Version: 1, MtimeNS: 100}
 		p.beforeRead(&a, false, c.after+1)
 		if c.keep && a.MtimeNS == 100 {
@@ -255,7 +255,7 @@ type listBackend struct {
 	Backend
 	mu    sync.Mutex // a page is fetched ahead while the test goes on
 	names []string   // sorted
-	most  int        // entries of an answer; 0: as many as are wanted
+	most  int        // maximum entries per reply; 0 means no limit
 	fail  error
 }
 
@@ -282,8 +282,8 @@ func (l *listBackend) ReadDir(_ context.Context, _ client.Caller, _ dfs.InodeID,
 	return DirPage{Parent: 1, Entries: out, End: i == len(l.names)}, nil
 }
 
-// TestProcesses looks at this process, and at one that cannot be seen: it lives, and nobody knows
-// its groups.
+// TestProcesses inspects this process and an invisible one, which counts as alive with unknown
+// groups.
 func TestProcesses(t *testing.T) {
 	self := uint32(os.Getpid())
 	want, err := os.Getgroups()
@@ -331,7 +331,8 @@ func TestAccessLogBounded(t *testing.T) {
 		got.Write(p[:n])
 	}
 	lines := strings.Split(strings.TrimSuffix(got.String(), "\n"), "\n")
-	if len(lines) != accessLogLines+1 || lines[0] != fmt.Sprintf("# %d lines lost: the reader is too slow", extra) || lines[1] != fmt.Sprintf("line %d", extra) {
+	if len(lines) != accessLogLines+1 || lines[0] != fmt.Sprintf("# %d lines lost: the reader is too slow", extra) ||
+		lines[1] != fmt.Sprintf("line %d", extra) {
 		t.Errorf("%d lines, the first two %q", len(lines), lines[:2])
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -362,8 +363,8 @@ func TestOpNames(t *testing.T) {
 	}
 }
 
-// TestFlushOfKilledProcess: the FLUSH of a process that was killed gives up its locks, so it is never
-// refused for coming from one that waits for nothing any more.
+// TestFlushOfKilledProcess checks that a FLUSH is not refused because its process was killed, since
+// it must release the process's locks.
 func TestFlushOfKilledProcess(t *testing.T) {
 	s := &Server{begun: make(chan struct{}), attrs: &attrTracker{done: make(chan struct{})}}
 	s.refusal.Store(&refusal{given: make(chan struct{})})

@@ -5,38 +5,38 @@ import (
 	"syscall"
 )
 
-// What the kernel itself says, and is told, by number: errors of /dev/fuse and of mount points.
-// Every other error of this package comes out of the table of internal/dfserr.
+// This file holds the errno values that the mount exchanges directly with the kernel, for /dev/fuse
+// and for mount points. All other errors of this package come from the table in internal/dfserr.
 
-// The answers that are the mount's own.
+// Errors that the mount itself replies with.
 const (
 	// interrupted ends a request that its caller no longer waits for.
 	interrupted = syscall.EINTR
-	// askAgain answers an interrupt of a request that is not known: the kernel sends it again,
-	// unless the request is over.
+	// askAgain answers an interrupt for an unknown request. The kernel resends the interrupt unless
+	// the request has finished.
 	askAgain = syscall.EAGAIN
-	// notImplemented makes the kernel do by itself what a request asks, now and ever after (access,
-	// poll, copy_file_range …).
+	// notImplemented makes the kernel handle this kind of request itself from now on (access, poll,
+	// copy_file_range and others).
 	notImplemented = syscall.ENOSYS
-	// noIoctl answers one that the file does not know.
+	// noIoctl answers an unsupported ioctl.
 	noIoctl = syscall.ENOTTY
-	// dead answers for a mount that has lost its process.
+	// dead is the error of a mount whose process has exited.
 	dead = syscall.ENOTCONN
 )
 
-// noRequest reports whether reading a request failed because there is none yet.
+// noRequest reports whether reading a request failed because none is queued.
 func noRequest(err error) bool { return errors.Is(err, syscall.EAGAIN) }
 
-// readAgain reports whether reading a request failed in passing: it was interrupted, or the request
-// went away.
+// readAgain reports whether reading a request failed transiently: the read was interrupted, or the
+// request was withdrawn.
 func readAgain(err error) bool {
 	return errors.Is(err, syscall.EINTR) || errors.Is(err, syscall.ENOENT)
 }
 
-// requestGone reports whether a reply was refused because the request had been interrupted.
+// requestGone reports whether the kernel refused a reply because the request had been interrupted.
 func requestGone(err error) bool { return errors.Is(err, syscall.ENOENT) }
 
-// notCached reports whether a notification was about something that the kernel has not got.
+// notCached reports whether a notification named something that the kernel has not cached.
 func notCached(err error) bool { return errors.Is(err, syscall.ENOENT) }
 
 // unknownNotification reports whether the kernel is too old for a notification.
@@ -53,16 +53,16 @@ func IsDead(err error) bool { return errors.Is(err, dead) }
 // IsBusy reports whether unmounting failed because programs use the mount.
 func IsBusy(err error) bool { return errors.Is(err, syscall.EBUSY) }
 
-// notMounted is umount(2)'s word for a directory on which nothing is mounted.
+// notMounted is the error of umount(2) for a directory on which nothing is mounted.
 const notMounted = syscall.EINVAL
 
 // IsNotMounted reports whether unmounting failed because nothing is mounted there.
 func IsNotMounted(err error) bool { return errors.Is(err, notMounted) }
 
-// notAllowed reports whether the kernel left mounting and unmounting to root.
+// notAllowed reports whether mounting or unmounting failed because it needs root.
 func notAllowed(err error) bool { return errors.Is(err, syscall.EPERM) }
 
-// unknownAttribute reports whether a file system knows no extended attribute of the name asked for.
+// unknownAttribute reports whether a file system lacks or does not support an extended attribute.
 func unknownAttribute(err error) bool {
 	return errors.Is(err, syscall.ENODATA) || errors.Is(err, syscall.EOPNOTSUPP)
 }

@@ -12,34 +12,35 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Locks are the cluster's. The kernel passes on flock(2), fcntl(2) and the unlocking that a close
-// implies, and keeps nothing of its own.
+// The cluster manages locks. The kernel forwards flock(2), fcntl(2) and the implicit unlock of a
+// close, and keeps no lock state itself.
 //
-// The owner of a flock lock is the open file, which is our handle: its number is used, because the
-// kernel's own for it may be used again before the RELEASE has come. The owner of a POSIX lock is
-// the process, as the kernel numbers its table of descriptors; the FLUSH of any close of the file
-// ends its locks. Open file description locks (F_OFD_SETLK) look the same, with a number that no
-// FLUSH names: they end with the RELEASE of the handle they were taken through.
+// A flock lock belongs to the open file. Its owner is the mount's handle number, because the kernel
+// may reuse its own owner id before the RELEASE arrives. A POSIX lock belongs to the process, which
+// the kernel identifies by its descriptor table; the FLUSH of any close of the file releases it.
+// Open file description locks (F_OFD_SETLK) look the same, but no FLUSH names their owner, so they
+// end with the RELEASE of the handle through which they were taken.
 //
-// What is on its way when a lock is refused, here or on another host, is in closes.go.
+// release.go handles releases that are still in flight when a lock is refused, on this host or
+// another.
 
-// lockOwners remembers which owners have POSIX locks, perhaps, and through which handles they took
-// them.
+// lockOwners records which owners may hold POSIX locks, and through which handles they took them.
 //
-// It also knows the files of which locks are being given up. The kernel does not wait for the
-// answer to a RELEASE, nor a process that was killed for that to its FLUSH; but who locks a file
-// after that process has ended must find it free. So locking waits for what was read before it.
+// It also tracks the files whose locks are being released. The kernel does not wait for the reply
+// to a RELEASE, and a killed process does not wait for the reply to its FLUSH. Yet a program that
+// locks the file after that process has exited must find it free. So a lock request waits for the
+// releases that were read before it.
 type lockOwners struct {
-	reading sync.RWMutex // held for reading from before a request is read until it is known what it gives up; taken before mu
+	reading sync.RWMutex // read-locked from before a request is read until its releases are registered; taken before mu
 
 	mu      sync.Mutex
 	closing map[dfs.InodeID]*closing // guarded by mu
 
-	of      map[dfs.InodeID]map[fuse.LockOwner]map[fuse.HandleID]struct{} // guarded by mu; nothing in it is empty
-	through map[dfs.InodeID]map[fuse.HandleID]*fileHandle                 // guarded by mu: what locks of either kind were taken through, perhaps; nothing in it is empty
+	of      map[dfs.InodeID]map[fuse.LockOwner]map[fuse.HandleID]struct{} // guarded by mu; has no empty maps
+	through map[dfs.InodeID]map[fuse.HandleID]*fileHandle                 // guarded by mu: handles that may hold locks of either kind; has no empty maps
 }
 
-// closing is a file of which locks are being given up.
+// closing counts the lock releases in progress on a file.
 type closing struct {
 	n    int           // guarded by lockOwners.mu
 	done chan struct{} // closed when n has become 0
@@ -52,7 +53,7 @@ func newLockOwners() *lockOwners {
 	}
 }
 
-// begin notes that locks of a file are being given up, until done.
+// begin records a lock release on a file that lasts until done is called.
 func (o *lockOwners) begin(inode dfs.InodeID) (done func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -72,9 +73,9 @@ func (o *lockOwners) begin(inode dfs.InodeID) (done func()) {
 	}
 }
 
-// awaitReleases waits until no locks of a file are being given up.
+// awaitReleases waits until no lock release is in progress on a file.
 func (o *lockOwners) awaitReleases(ctx context.Context, inode dfs.InodeID) error {
-	o.reading.Lock() // others may have read a request before the caller's
+	o.reading.Lock() // other readers may still hold a request from before the caller's
 	o.mu.Lock()
 	c := o.closing[inode]
 	o.mu.Unlock()
@@ -90,8 +91,7 @@ func (o *lockOwners) awaitReleases(ctx context.Context, inode dfs.InodeID) error
 	}
 }
 
-// record remembers that somebody is about to lock: an owner of POSIX locks, unless the lock belongs
-// to the handle.
+// record registers a handle that is about to take a lock, and for a POSIX lock also its owner.
 func (o *lockOwners) record(h *fileHandle, handle fuse.HandleID, owner fuse.LockOwner, flock bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -121,8 +121,8 @@ func (o *lockOwners) flushed(inode dfs.InodeID, owner fuse.LockOwner) bool {
 	return ok
 }
 
-// perhapsClosed returns the handles of a file that were locked through and may have seen their last
-// close, with how many closes there were.
+// perhapsClosed returns the handles of a file that were used for locking and may have had their
+// last close, each with its count of closes.
 func (o *lockOwners) perhapsClosed(inode dfs.InodeID) map[fuse.HandleID]int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -138,7 +138,7 @@ func (o *lockOwners) perhapsClosed(inode dfs.InodeID) map[fuse.HandleID]int64 {
 	return closed
 }
 
-// stillOpen is told that, as far as these handles are still there, so many closes were not their
+// stillOpen records, for those handles that still exist, that the counted closes were not their
 // last.
 func (o *lockOwners) stillOpen(inode dfs.InodeID, closed map[fuse.HandleID]int64) {
 	o.mu.Lock()
@@ -178,7 +178,8 @@ func (o *lockOwners) forgetLocked(inode dfs.InodeID, owner fuse.LockOwner) {
 // lockOf converts the kernel's lock.
 func lockOf(r *fuse.LockRequest) client.LockSpec {
 	l := client.LockSpec{
-		Kind: client.ByteRange, Owner: uint64(r.LockOwner), PID: uint32(r.Lock.PID), First: int64(min(r.Lock.Start, client.LastByte)), Last: int64(min(r.Lock.End, client.LastByte)),
+		Kind: client.ByteRange, Owner: uint64(r.LockOwner), PID: uint32(r.Lock.PID),
+		First: int64(min(r.Lock.Start, client.LastByte)), Last: int64(min(r.Lock.End, client.LastByte)),
 	}
 	if r.Lock.Type == fuse.LockWrite {
 		l.Mode = client.ExclusiveLock
@@ -189,7 +190,7 @@ func lockOf(r *fuse.LockRequest) client.LockSpec {
 	return l
 }
 
-// lockIn returns the lock of a request that is about one, else nil.
+// lockIn returns the lock that a request refers to, or nil.
 func lockIn(r fuse.Request) *client.LockSpec {
 	var l client.LockSpec
 	switch r := r.(type) {
@@ -224,11 +225,12 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	if err := h.file.SetLock(ctx, l, wait); err != nil {
 		return err
 	}
-	// Reads through a handle would find out by themselves that the pages are old; those through a
-	// mapping do not ask.
+	// A read through a handle would detect stale pages by its GETATTR, but a read through a mapping
+	// sends none.
 	a, shared, err := s.backend.GetAttrShared(ctx, h.inode)
 	lease := s.backend.Lease(h.inode)
-	// With attr_timeout the kernel may have a length from before the open, which must go, too.
+	// With attr_timeout the kernel may have cached a length from before the open, which must be
+	// invalidated too.
 	unchanged := s.attrValid == 0 && !shared && s.pages.unchanged(h.inode, lease)
 	if err != nil || !unchanged && !s.pages.upToDate(&a, shared, lease) {
 		s.dropPages(r.Node, h.inode)
@@ -237,11 +239,11 @@ func (s *Server) setLock(ctx context.Context, r *fuse.LockRequest, wait bool) er
 	return nil
 }
 
-// dropPages makes the kernel forget what it caches of a file; what was stored through a mapping is
-// written first. It waits for the file's READ and WRITE requests.
+// dropPages invalidates the kernel's cache of a file, after the kernel has written its dirty mapped
+// pages. It waits for the file's READ and WRITE requests.
 func (s *Server) dropPages(node fuse.NodeID, inode dfs.InodeID) {
 	var err error
-	if s.pages.unreachable(inode) { // as of a log that several mounts append to
+	if s.pages.unreachable(inode) { // typical of a log to which several mounts append
 		err = s.invalidateAttrs(inode)
 	} else {
 		err = s.notifier.dropPages(node)
@@ -257,8 +259,8 @@ func (s *Server) dropPages(node fuse.NodeID, inode dfs.InodeID) {
 	}
 }
 
-// unlock answers SETLK and SETLKW with F_UNLCK. An error of an earlier write is reported, but the
-// lock goes all the same.
+// unlock answers SETLK and SETLKW with F_UNLCK. It reports the error of an earlier write, but
+// releases the lock regardless.
 func (s *Server) unlock(ctx context.Context, r *fuse.LockRequest) error {
 	h, err := s.file(r.Handle)
 	if err != nil {
@@ -299,8 +301,8 @@ func (s *Server) queryLock(ctx context.Context, r *fuse.QueryLockRequest) error 
 	return nil
 }
 
-// releaseOwner gives up the POSIX locks of a process that closes a file. It is done even when the
-// process does not wait for it any more, as one that was killed does not.
+// releaseOwner releases the POSIX locks of a process that closes a file. The release continues even
+// if the process stops waiting because it was killed.
 func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.LockOwner) error {
 	if !s.owners.flushed(h.inode, owner) {
 		return nil
@@ -322,7 +324,7 @@ func (s *Server) releaseOwner(ctx context.Context, h *fileHandle, owner fuse.Loc
 	}
 }
 
-// releaseHandle gives up what was locked through a handle that is gone, and by nobody else.
+// releaseHandle releases the locks that were held only through a handle that is now closed.
 func (s *Server) releaseHandle(ctx context.Context, id fuse.HandleID, h *fileHandle) {
 	var errs []error
 	if h.flocked.Load() {

@@ -25,14 +25,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Lock tests. Programs that lock are processes of their own (roleLocker), which do what they are
-// told, a line at a time, and answer with a line. The same table of cases runs on a local
-// directory, to show that the cases are right, on one mount, and on two.
+// In these tests, the programs that lock are child processes (roleLocker) that read one command per
+// line and answer with a line. The same table of cases runs on a local directory, to validate the
+// cases, on one mount, and on two.
 
 // File descriptors that a locker inherits, in the order of lockerWith's files.
 const inherited = 3
 
-// playLocker does what standard input says.
+// playLocker executes the commands on standard input.
 func playLocker() error {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGUSR1) // so that it interrupts, and does not kill
@@ -49,7 +49,7 @@ func playLocker() error {
 	files := map[string]int{"inherited": inherited}
 	in := bufio.NewScanner(os.Stdin)
 	for in.Scan() {
-		// The thread that waits must be known to whoever wants to interrupt it.
+		// The test must know the waiting thread in order to interrupt it.
 		runtime.LockOSThread()
 		answer, err := execute(files, strings.Fields(in.Text()))
 		if err != nil {
@@ -60,8 +60,7 @@ func playLocker() error {
 	return in.Err()
 }
 
-// interrupting makes a signal that is handled end system calls, which Go's handlers do not: they
-// have them restarted.
+// interrupting makes a handled signal interrupt system calls. Go's handlers normally restart them.
 func interrupting(sig syscall.Signal) error {
 	const restart = 0x10000000 // SA_RESTART
 	return react(sig, func(a *sigaction) { a.flags &^= restart })
@@ -73,7 +72,7 @@ type sigaction struct {
 	mask                     uint64
 }
 
-// react changes what this process does about a signal.
+// react changes this process's action for a signal.
 func react(sig syscall.Signal, change func(*sigaction)) error {
 	var action sigaction
 	if _, _, e := unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), 0, uintptr(unsafe.Pointer(&action)), 8, 0, 0); e != 0 {
@@ -201,7 +200,7 @@ func lockerWith(t testing.TB, files ...*os.File) *locker {
 	return l
 }
 
-// waitTimeout is how long a test waits for what must happen.
+// waitTimeout is how long a test waits for an expected event.
 const waitTimeout = 60 * time.Second
 
 func (l *locker) line() string {
@@ -215,7 +214,7 @@ func (l *locker) line() string {
 	}
 }
 
-// begin gives an order.
+// begin sends a command.
 func (l *locker) begin(format string, args ...any) {
 	l.t.Helper()
 	if _, err := fmt.Fprintf(l.in, format+"\n", args...); err != nil {
@@ -223,7 +222,7 @@ func (l *locker) begin(format string, args ...any) {
 	}
 }
 
-// answer is how the order went.
+// answer returns the command's result.
 func (l *locker) answer() string {
 	l.t.Helper()
 	for {
@@ -233,7 +232,7 @@ func (l *locker) answer() string {
 	}
 }
 
-// do gives an order and wants an answer.
+// do sends a command and checks the result.
 func (l *locker) do(want, format string, args ...any) {
 	l.t.Helper()
 	l.begin(format, args...)
@@ -242,7 +241,7 @@ func (l *locker) do(want, format string, args ...any) {
 	}
 }
 
-// block gives an order that will wait, for a lock as a rule, and returns its thread once that is in
+// block sends a command that will block, usually on a lock, and returns its thread once that is in
 // the system call.
 func (l *locker) block(format string, args ...any) int {
 	l.t.Helper()
@@ -273,8 +272,8 @@ func (l *locker) block(format string, args ...any) int {
 	}
 }
 
-// soon gives an order again and again until the answer is the one wanted: for what happens after a
-// process has died.
+// soon repeats a command until it has the expected result. It is for effects that follow the death
+// of a process.
 func (l *locker) soon(want, format string, args ...any) {
 	l.t.Helper()
 	for end := time.Now().Add(waitTimeout); ; {
@@ -292,7 +291,8 @@ func (l *locker) soon(want, format string, args ...any) {
 // pid is its process id.
 func (l *locker) pid() int { return l.cmd.Process.Pid }
 
-// state is that of one of its threads, as proc_pid_stat(5) has it, "" of one that is gone.
+// state returns the state of one of its threads as in proc_pid_stat(5), or "" if the thread is
+// gone.
 func (l *locker) state(tid int) string {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/stat", l.pid(), tid))
 	if err != nil {
@@ -311,14 +311,14 @@ func (l *locker) kill() {
 	})
 }
 
-// lockEnv is where a case runs: two ways to one directory.
+// lockEnv is where a case runs: two paths to one directory.
 type lockEnv struct {
 	t     testing.TB
-	a, b  string // the same file, seen through the one and the other
+	a, b  string // the same file by both paths
 	where string // "local", "one mount", "two mounts"
 }
 
-// two returns lockers that have the file open as "f", through the one way and the other.
+// two returns lockers that have the file open as "f", one by each path.
 func (e *lockEnv) two() (a, b *locker) {
 	e.t.Helper()
 	return e.opened(e.a), e.opened(e.b)
@@ -357,8 +357,8 @@ var processLockCases = []struct {
 		b.do("error EAGAIN", "flock f sh nb")
 		a.do("ok", "flock f sh")
 		b.do("ok", "flock f sh nb")
-		// Both want more, and do not wait for one another for ever: who waits gives its own up, as
-		// flock(2) says.
+		// Both upgrade their locks without a deadlock, because a waiter first releases its own
+		// lock, as flock(2) documents.
 		a.block("flock f ex")
 		b.begin("flock f ex")
 		b.line() // its thread
@@ -448,7 +448,7 @@ var processLockCases = []struct {
 		a.do("ok", "set f r 100 0")
 		pid := a.pid()
 		if e.where != "local" && e.where != "one mount" {
-			pid = 0 // of another machine, perhaps
+			pid = 0 // the holder may be on another machine
 		}
 		b.do(fmt.Sprintf("w 10 20 %d", pid), "get f r 0 50")
 		b.do(fmt.Sprintf("r 100 0 %d", pid), "get f w 300 1")
@@ -502,7 +502,7 @@ var processLockCases = []struct {
 		b.do("ok", "set f w 1 1")
 		a.block("wait f w 1 1")
 		b.begin("wait f w 0 1")
-		// Whichever began to wait last is told. It gives way, and the other has both.
+		// The last one to wait gets the error. It releases its lock, and the other gets both.
 		loser, winner := b, a
 		select {
 		case line := <-a.lines:
@@ -780,11 +780,11 @@ func TestCounterUnderLocks(t *testing.T) {
 	}
 }
 
-// ttl is the sessions' lifetime in tests of their end.
+// ttl is the session lifetime in the tests of session expiry.
 const ttl = 3 * time.Second
 
-// TestLocksOfAMountThatIsGone kills a mount, unmounts one, and stops one for so long that its
-// session ends. Then its locks are free, and who had them hears it.
+// TestLocksOfAMountThatIsGone kills a mount, unmounts one, and stops one until its session expires.
+// Its locks are then free, and their former holders get errors.
 func TestLocksOfAMountThatIsGone(t *testing.T) {
 	suite.Long(t)
 	needFuse(t)

@@ -28,10 +28,10 @@ const (
 type Metric struct {
 	Name, Help string
 	Kind       MetricKind
-	Op         string  // the value of the label "op"; empty: there is no label
-	Value      float64 // of a histogram, the sum in seconds
+	Op         string  // the value of the label "op"; empty if there is no label
+	Value      float64 // for a histogram, the sum in seconds
 
-	// Of a histogram: the number of events, and the cumulative numbers by upper bound in seconds.
+	// For a histogram: the number of events, and the cumulative counts by upper bound in seconds.
 	Count   uint64
 	Buckets map[float64]uint64
 }
@@ -67,10 +67,19 @@ func (s *Server) metrics() []Metric {
 		if n == 0 {
 			continue
 		}
-		counts = append(counts, Metric{Name: "dfs_fuse_ops_total", Help: "Requests of the kernel that were answered.", Kind: Counter, Op: name, Value: float64(n)})
-		failures = append(failures, Metric{Name: "dfs_fuse_op_errors_total", Help: "Requests that were answered with an error.", Kind: Counter, Op: name, Value: float64(op.failed.Load())})
+		counts = append(counts, Metric{
+			Name: "dfs_fuse_ops_total", Help: "Requests of the kernel that were answered.",
+			Kind: Counter, Op: name, Value: float64(n),
+		})
+		failures = append(failures, Metric{
+			Name: "dfs_fuse_op_errors_total", Help: "Requests that were answered with an error.",
+			Kind: Counter, Op: name, Value: float64(op.failed.Load()),
+		})
 		seconds = append(seconds, Metric{Name: "dfs_fuse_op_seconds_total", Help: "Time until the answers, together.", Kind: Counter, Op: name, Value: sum})
-		latencies = append(latencies, Metric{Name: "dfs_fuse_op_duration_seconds", Help: "Latency of requests.", Kind: Histogram, Op: name, Value: sum, Count: uint64(n), Buckets: t.UpTo()})
+		latencies = append(latencies, Metric{
+			Name: "dfs_fuse_op_duration_seconds", Help: "Latency of requests.",
+			Kind: Histogram, Op: name, Value: sum, Count: uint64(n), Buckets: t.UpTo(),
+		})
 	}
 	all := slices.Concat(counts, failures, seconds, latencies)
 	add := func(name string, kind MetricKind, help string, value float64) {
@@ -102,7 +111,7 @@ func (s *Server) metrics() []Metric {
 	return all
 }
 
-// processMetrics are the few that /.dfs/stats has about the process.
+// processMetrics returns the metrics about the process that /.dfs/stats includes.
 func processMetrics() []Metric {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

@@ -483,7 +483,7 @@ func TestUnmountBusy(t *testing.T) {
 	}
 }
 
-// TestMountErrors gives mount points that cannot be.
+// TestMountErrors tries invalid mount points.
 func TestMountErrors(t *testing.T) {
 	m := masters(t)
 	mounted, _ := mountCluster(t)
@@ -546,8 +546,8 @@ func TestLocksBetweenProcesses(t *testing.T) {
 	}
 }
 
-// A mount that is frozen delays what others change by 3 s at most, and when it goes on it shows
-// nothing of before.
+// A frozen mount delays other clients' changes by at most 3 s, and shows no stale data when it
+// resumes.
 func TestFrozenMount(t *testing.T) {
 	suite.Long(t)
 	a, frozen := mountCluster(t)
@@ -579,7 +579,7 @@ func TestFrozenMount(t *testing.T) {
 	must(frozen.cmd.Process.Signal(syscall.SIGSTOP))
 	resume := sync.OnceFunc(func() { frozen.cmd.Process.Signal(syscall.SIGCONT) })
 	defer resume()
-	// Begun while the mount is frozen, answered when it is not.
+	// These calls start while the mount is frozen, and finish after it resumes.
 	type answer struct {
 		size int64
 		err  error

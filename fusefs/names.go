@@ -15,9 +15,9 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// quietPeriod is for how long others must have left a directory alone until the kernel keeps names in it.
-// To have one forgotten takes the directory's lock. Two mounts whose programs hold that, each for a
-// change of a name that the other keeps, would wait until the names are over.
+// quietPeriod is how long other clients must have left a directory unchanged before the kernel may
+// cache names in it. Invalidating a name takes the directory's lock. If programs on two mounts each
+// hold that lock to change a name that the other caches, both wait until the names expire.
 const quietPeriod = time.Second
 
 // location is a name in a directory, as the kernel knows it.
@@ -26,33 +26,34 @@ type location struct {
 	name   string
 }
 
-// nameTracker knows which names of directories the kernel may use without asking, and makes it forget
-// them (docs/adr/0052-names-in-the-kernel.md). With holding it implements client.NameHolder.
+// nameTracker records which directory names the kernel may use without a LOOKUP, and invalidates
+// them (docs/adr/0052-names-in-the-kernel.md). Together with attrTracker it implements
+// client.NameHolder.
 type nameTracker struct {
 	notify   func(location) error
 	boot     *boottime.Clock
-	disabled atomic.Bool                 // a notification has failed: no more names are given
-	last     atomic.Pointer[grantedName] // nil: none yet
+	disabled atomic.Bool                 // a notification has failed, so no more names are granted
+	last     atomic.Pointer[grantedName] // nil before the first grant
 
 	mu   sync.Mutex
-	dirs map[dfs.InodeID]*grantedName // guarded by mu: those that the kernel refers to
-	at   map[location]dfs.InodeID     // guarded by mu: the same
+	dirs map[dfs.InodeID]*grantedName // guarded by mu: the directories that the kernel references
+	at   map[location]dfs.InodeID     // guarded by mu: the same, by location
 }
 
-// grantedName is the last time that the kernel was given a directory's name. It never changes.
+// grantedName is the latest grant of a directory's name to the kernel. It is immutable.
 type grantedName struct {
 	location
-	at     time.Time // by the kernel's clock, which stands still while the machine is suspended
+	at     time.Time // by the kernel's clock, which stops while the machine is suspended
 	atBoot boottime.Instant
-	first  bool // with the kernel's only reference: its thread holds the lock until it has taken it
+	first  bool // sent with the kernel's only reference; its thread holds the lock until it has applied the reply
 }
 
 func newNameTracker(notify func(location) error, boot *boottime.Clock) *nameTracker {
 	return &nameTracker{notify: notify, boot: boot, dirs: map[dfs.InodeID]*grantedName{}, at: map[location]dfs.InodeID{}}
 }
 
-// grant notes that the kernel is about to be given a name, if may allows it. A recall that comes
-// after may has looked finds the note.
+// grant records that the mount is about to let the kernel cache a name, if may allows it. A recall
+// that arrives after the call of may finds the record.
 func (n *nameTracker) grant(p location, dir dfs.InodeID, first bool, may func() bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -65,7 +66,7 @@ func (n *nameTracker) grant(p location, dir dfs.InodeID, first bool, may func() 
 	return true
 }
 
-// setLocked notes a directory's name; nil: the kernel has none.
+// setLocked records a directory's name, or removes the record if granted is nil.
 func (n *nameTracker) setLocked(dir dfs.InodeID, granted *grantedName) {
 	if old := n.dirs[dir]; old != nil && n.at[old.location] == dir {
 		delete(n.at, old.location)
@@ -75,8 +76,8 @@ func (n *nameTracker) setLocked(dir dfs.InodeID, granted *grantedName) {
 	}
 }
 
-// moved notes a rename through this mount, or an exchange, before it is answered: the kernel takes
-// the validity along.
+// moved records a rename or exchange through this mount, before the reply. The kernel carries the
+// validity over to the new name.
 func (n *nameTracker) moved(from, to location, exchange bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -94,7 +95,7 @@ func (n *nameTracker) moved(from, to location, exchange bool) {
 	}
 }
 
-// gone notes that the kernel does not refer to an inode any more, unless it does again.
+// gone records that the kernel has dropped an inode, unless it has a new reference by now.
 func (n *nameTracker) gone(inode dfs.InodeID, unless func() bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -134,12 +135,11 @@ func (n *nameTracker) ForgetName(dir dfs.InodeID) {
 		}
 		n.mu.Unlock()
 		if granted == nil || notified != nil && granted.location == notified.location {
-			return // else a rename here had the lock first
+			return // otherwise a local rename got the lock first: repeat for the new name
 		}
 		if !granted.first {
-			// The thread that has asked may not have taken the answer yet. Should another look the
-			// name up in between, the kernel uses the same dentry again, and that gets the
-			// validity.
+			// The requesting thread may not have applied the reply yet. If another thread looks the
+			// name up in between, the kernel reuses the dentry, which then gets the validity.
 			<-time.After(minLeaseAge - time.Since(granted.at))
 		}
 		if n.notify(granted.location) != nil {
@@ -150,7 +150,7 @@ func (n *nameTracker) ForgetName(dir dfs.InodeID) {
 	}
 }
 
-// invalidateAt has a name forgotten that may be about to change, or have changed, without a question.
+// invalidateAt invalidates a name that may change, or may have changed, without a recall.
 func (n *nameTracker) invalidateAt(p location) {
 	n.mu.Lock()
 	dir, ok := n.at[p]
@@ -160,12 +160,13 @@ func (n *nameTracker) invalidateAt(p location) {
 	}
 }
 
-// suspendThreshold is a suspension that is half as long as the master waits beyond a client's trust.
+// suspendThreshold is the shortest suspension that matters: half of the time that the master waits
+// beyond a client's trust period.
 const suspendThreshold = (dfs.CacheWait - dfs.CacheTrust) / 2
 
-// waitAfterSuspend returns when the names are over that were given before the machine was suspended. The
-// master has taken them for over while their time stood still. The kernel uses none without the
-// attributes of its directory, and those are not told meanwhile.
+// waitAfterSuspend waits until the names granted before a suspension of the machine have expired.
+// The master considers them expired, but the kernel's clock stood still. The kernel cannot use a
+// name without its directory's attributes, and the mount withholds those meanwhile.
 func (n *nameTracker) waitAfterSuspend() {
 	last := n.last.Load()
 	if last == nil {
@@ -177,7 +178,7 @@ func (n *nameTracker) waitAfterSuspend() {
 	}
 }
 
-// nameValidity returns for how long the kernel may use a name that is about to be sent with these
+// nameValidity returns how long the kernel may cache a name that is about to be sent with these
 // attributes.
 func (s *Server) nameValidity(p location, a *Attr, first bool) time.Duration {
 	parent := s.inodeOf(p.parent)
@@ -187,14 +188,16 @@ func (s *Server) nameValidity(p location, a *Attr, first bool) time.Duration {
 	if s.attrValid > 0 {
 		return s.attrValid
 	}
-	if s.attrs.leasedFor(parent, s.backend.Lease(parent), quietPeriod) && s.names.grant(p, a.Inode, first, func() bool { return s.backend.MayKeepName(parent, p.name, a.Inode) }) {
+	if s.attrs.leasedFor(parent, s.backend.Lease(parent), quietPeriod) &&
+		s.names.grant(p, a.Inode, first, func() bool { return s.backend.MayKeepName(parent, p.name, a.Inode) }) {
 		return dfs.NameValid
 	}
 	return 0
 }
 
-// invalidateIfAborted is told of the names of a remove or rename that has failed. If that is because its
-// program was killed, it may be made all the same, and the master asks only other mounts.
+// invalidateIfAborted handles the names of a failed remove or rename. If it failed because its
+// program was killed, it may still take effect, and the master recalls names only from other
+// mounts.
 func (s *Server) invalidateIfAborted(ctx context.Context, locations ...location) {
 	if ctx.Err() != nil {
 		for _, p := range locations {
@@ -203,7 +206,7 @@ func (s *Server) invalidateIfAborted(ctx context.Context, locations ...location)
 	}
 }
 
-// notifyName makes the kernel forget a name.
+// notifyName invalidates a name in the kernel.
 func (s *Server) notifyName(p location) error {
 	err := s.notifier.forget(p)
 	if err != nil && !errors.Is(err, dfserr.ErrClosed) {

@@ -13,7 +13,7 @@ import (
 
 func always() bool { return true }
 
-// A rename on this mount has the lock before the notification, and takes the validity along.
+// A rename on this mount gets the lock before the notification, and carries the validity over.
 func TestNameMovesWhileItIsForgotten(t *testing.T) {
 	from, to := location{1, "from"}, location{2, "to"}
 	var n *nameTracker
@@ -61,8 +61,8 @@ func TestNamesOfASuspendedMachine(t *testing.T) {
 	})
 }
 
-// A name that was given anew is forgotten only when the thread that has asked has had time to take
-// it.
+// A name that was granted again is invalidated only after the requesting thread has had time to
+// apply the reply.
 func TestRegrantedNameDelaysInvalidation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for first, want := range map[bool]time.Duration{true: 0, false: minLeaseAge} {

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Names of directories in the kernel.
+// These tests cover the kernel's caching of directory names.
 
 var (
 	nameChanges = flag.Int("name-changes", 80, "changes of TestNoOldName, and calls per thread of TestNamesInOneDirectory")
@@ -42,7 +42,7 @@ func identity(t *testing.T, path string) uint64 {
 	return st.Ino
 }
 
-// keeps returns once the kernel walks a path with at most so many questions.
+// keeps waits until the kernel walks a path with at most the given number of requests.
 func keeps(t *testing.T, mount, path string, lookups int) {
 	t.Helper()
 	eventually(t, "the kernel keeps the names", func() error {
@@ -63,9 +63,9 @@ func TestDeepPathIsKept(t *testing.T) {
 	keeps(t, mount, deep, 1) // other tests change the root
 }
 
-// oldNames has two mounts change small trees in turn, and returns how often a path led elsewhere on
-// the one than on the other, which has just changed it. Kernels keep no names in directories that
-// others have just changed, so a tree is used for a few changes only.
+// oldNames has two mounts change small trees in turn, and returns how often a path resolved
+// differently on the other mount right after a change. Kernels cache no names in directories that
+// another client has just changed, so each tree is used for only a few changes.
 func oldNames(t *testing.T, changes int, options ...string) (old int, parts [2]*part) {
 	var mounts [2]string
 	for i := range mounts {
@@ -155,7 +155,7 @@ func TestNamesInOneDirectory(t *testing.T) {
 				began := time.Now()
 				switch err := calls[rand.IntN(len(calls))](); err {
 				case nil, unix.ENOENT, unix.EEXIST, unix.ENOTDIR, unix.EISDIR:
-				case unix.ESTALE: // the kernel begins a call anew only once when its file has gone
+				case unix.ESTALE: // the kernel restarts a call only once if its file has gone
 				default:
 					t.Error(err)
 				}
@@ -208,7 +208,7 @@ func TestMountBelowStays(t *testing.T) {
 	must(t, err)
 }
 
-// A mount is stopped while another renames a directory whose name its kernel has.
+// A mount is stopped while another renames a directory whose name its kernel has cached.
 func TestRenamedWhileStopped(t *testing.T) {
 	suite.Long(t)
 	m, _ := ownCluster(t, "30s", nil)
@@ -252,8 +252,8 @@ func TestNoFlushWithLocalLocks(t *testing.T) {
 	}
 }
 
-// Dates, owners and modes that are set while a file's bytes are on their way stay, and a later
-// write dates the file anew.
+// Times, owners and modes that are set while a file's bytes are in flight persist, and a later
+// write updates the times again.
 func TestSetattrAfterWrite(t *testing.T) {
 	a, _ := mountCluster(t)
 	b, _ := mountCluster(t)
@@ -285,15 +285,16 @@ func TestSetattrAfterWrite(t *testing.T) {
 			var st unix.Stat_t
 			must(t, unix.Stat(filepath.Join(mount, name), &st))
 			mtime, ctime := time.Unix(st.Mtim.Unix()), time.Unix(st.Ctim.Unix())
-			if dated := mtime.Equal(at) || at.IsZero() && mtime.After(began); !dated || ctime.Before(began) || ctime.After(time.Now().Add(time.Hour)) || st.Uid != 7 || st.Mode&0o777 != 0o440 {
+			if dated := mtime.Equal(at) || at.IsZero() && mtime.After(began); !dated || ctime.Before(began) ||
+				ctime.After(time.Now().Add(time.Hour)) || st.Uid != 7 || st.Mode&0o777 != 0o440 {
 				t.Errorf("%s: mtime %v, ctime %v, owner %d, mode %o; want mtime %v", name, mtime, ctime, st.Uid, st.Mode, at)
 			}
 		}
 	}
 }
 
-// Two mounts move a directory into each other's at the same moment. Each holds the lock for which
-// the other's question waits, until the names are over.
+// Two mounts each move a directory into the other's at the same moment. Each holds the lock that
+// the other's recall waits for, until the names expire.
 func TestRenamesIntoEachOther(t *testing.T) {
 	suite.Long(t)
 	a, _ := mountCluster(t)
@@ -322,8 +323,8 @@ func TestRenamesIntoEachOther(t *testing.T) {
 	wg.Wait()
 }
 
-// A thread looks at a file, which then moves to where the thread makes a directory. Only rename(2)
-// is to begin anew because of that: mkdir(2) would return ESTALE.
+// A thread looks up a file, which then moves to where the thread creates a directory. Only
+// rename(2) may be restarted for that: mkdir(2) would return ESTALE.
 func TestMakeWhereAFileHasMoved(t *testing.T) {
 	a, _ := mountCluster(t)
 	b, _ := mountCluster(t)

@@ -36,10 +36,10 @@ const (
 	pruneBatch = 512
 )
 
-// errNoGuard means that the guard cannot be started, or keeps ending.
+// errNoGuard means that the guard cannot be started, or keeps exiting.
 var errNoGuard = errors.New(GuardName + " does not run")
 
-// notifier is the mount's end of the guard (guard.go). It starts the guard on first use, and
+// notifier is the mount's side of the guard (guard.go). It starts the guard on first use, and
 // replaces one that has died. Its methods are safe for concurrent use, and do not wait for one
 // another. They return dfserr.ErrClosed after close, errNoGuard, or the kernel's error.
 type notifier struct {
@@ -48,9 +48,9 @@ type notifier struct {
 	wg    sync.WaitGroup
 
 	mu      sync.Mutex
-	guard   *guardConn // guarded by mu; nil: none has been started
+	guard   *guardConn // guarded by mu; nil before the first start
 	failure error      // guarded by mu: why the last guard did not start
-	retryAt time.Time  // guarded by mu: no guard is started before
+	retryAt time.Time  // guarded by mu: earliest time of the next start
 	closed  bool       // guarded by mu
 }
 
@@ -58,7 +58,7 @@ func newNotifier(dev *os.File) *notifier {
 	return &notifier{dev: dev, slots: make(chan struct{}, maxGuardJobs)}
 }
 
-// forget returns once the kernel has forgotten a name.
+// forget returns once the kernel has invalidated a name.
 func (n *notifier) forget(p location) error {
 	out := newReply(16 + len(p.name) + 1)
 	out.u64(uint64(p.parent))
@@ -77,8 +77,8 @@ func (n *notifier) dropPages(node fuse.NodeID) error {
 	return n.notify(notifyInvalInode, out)
 }
 
-// prune makes the kernel evict those of the inodes that are not in use. An older kernel answers
-// with an error for which unknownNotification holds.
+// prune makes the kernel evict those of the inodes that are not in use. An older kernel returns an
+// error that unknownNotification recognizes.
 func (n *notifier) prune(inodes []dfs.InodeID) error {
 	for len(inodes) > 0 {
 		count := min(len(inodes), pruneBatch)
@@ -113,7 +113,7 @@ func (n *notifier) notify(code uint32, out *reply) error {
 	return nil
 }
 
-// run has the guard do a job. All jobs may be repeated.
+// run sends a job to the guard and waits for the result. All jobs are idempotent.
 func (n *notifier) run(kind byte, body []byte) error {
 	n.slots <- struct{}{}
 	defer func() { <-n.slots }()
@@ -160,7 +160,10 @@ func (n *notifier) start() (*os.File, error) {
 	}
 	ours, its := os.NewFile(uintptr(ends[0]), GuardName), os.NewFile(uintptr(ends[1]), GuardName)
 	// The guard gets a session of its own, so that a signal to the mount's process group spares it.
-	cmd := &exec.Cmd{Path: "/proc/self/exe", Args: []string{GuardName}, Dir: "/", ExtraFiles: []*os.File{n.dev, its}, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
+	cmd := &exec.Cmd{
+		Path: "/proc/self/exe", Args: []string{GuardName}, Dir: "/", ExtraFiles: []*os.File{n.dev, its},
+		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+	}
 	err = cmd.Start()
 	its.Close()
 	if err != nil {
@@ -186,7 +189,7 @@ func awaitGuard(sock *os.File) error {
 	return errors.Join(a.result, sock.SetReadDeadline(time.Time{}))
 }
 
-// close ends the guard as the death of the mount would, and starts no other.
+// close stops the guard, as the death of the mount would, and prevents a restart.
 func (n *notifier) close() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -196,8 +199,8 @@ func (n *notifier) close() {
 	}
 }
 
-// guardConn is the connection to one guard. A guard takes a closed socket for the death of the
-// mount and starts to refuse requests, so a failed call must not close it.
+// guardConn is the connection to one guard. A guard interprets a closed socket as the death of the
+// mount and starts to fail requests, so a failed call must not close it.
 type guardConn struct {
 	sock  *os.File
 	ended chan struct{} // closed when no more answers come

@@ -9,51 +9,51 @@ import (
 	"dfs/internal/dfs"
 )
 
-// pages decides which mtime the kernel is told when it asks before a read, for that is how it
-// learns whether the pages it caches are still good: a new mtime makes it drop them. It is not the
-// mtime that stat(2) shows; stat asks by itself, and is told the truth. Only when both would be
-// told the same may the kernel do for a while without asking (settled).
+// pages keeps the kernel's page cache coherent. Before a read the kernel sends a GETATTR, and it
+// drops a file's pages if the mtime has changed. pages chooses that mtime. It need not be the one
+// that stat(2) shows: stat sends its own GETATTR and gets the real one. The kernel may skip the
+// GETATTR for a while only if both would get the same reply (stable).
 //
-// While only this mount writes a file, its pages are good: the kernel put the written bytes there.
-// It is told the same as the last time. When others have the file open for writing, every read must
-// see what they have written: it is told a new time each time. In between, attributes that the
-// cluster has changed mean new pages once.
+// While only this mount writes a file, its pages are valid, because the kernel has put the written
+// bytes there. It gets the same mtime as last time. While other clients have the file open for
+// writing, every read must see their writes, so it gets a new mtime each time. Otherwise, a change
+// of the attributes in the cluster drops the pages once.
 //
-// A file is remembered after its last handle was closed: if the lease on it is the same when it is
-// opened again, nobody else has had it open for writing, and its pages are kept. The kernel need
-// not ask before a read, so a READ request counts as a read, too (filling).
+// pages remembers a file after its last close. If the lease is the same at the next open, no other
+// client has had the file open for writing, and the kernel keeps its pages. The kernel does not
+// always send a GETATTR before a read, so a READ request also counts as a read (filling).
 type pages struct {
 	mu    sync.Mutex
-	files map[dfs.InodeID]*pageFile // guarded by mu: those with handles, and at most idleFiles others
-	idle  int                       // guarded by mu: those without
-	last  int64                     // guarded by mu: the newest stamp
+	files map[dfs.InodeID]*pageFile // guarded by mu: the open files, and at most idleFiles others
+	idle  int                       // guarded by mu: number of files without handles
+	last  int64                     // guarded by mu: the newest synthetic mtime
 }
 
-// idleFiles bounds the files without handles whose pages may still be good.
+// idleFiles bounds the files without handles whose pages may still be valid.
 const idleFiles = 1 << 16
 
-// pageFile is what the kernel believes of one file.
+// pageFile is the kernel's view of one file.
 type pageFile struct {
 	handles      int
-	mtime        int64  // mtime
-	length       int64  // as told with it
-	shortRead    bool   // a READ has told a shorter one since the last read (short.go)
-	shortAt      int64  // that one
+	mtime        int64  // as last sent to the kernel
+	length       int64  // sent with that mtime
+	shortRead    bool   // a READ has revealed a shorter length since the last read (shortread.go)
+	shortAt      int64  // that length
 	version      uint64 // of the attributes at the last read
-	read         bool   // there was one: version is set
+	read         bool   // there was a read, so version is set
 	filled       bool   // a READ has arrived, so the first open has finished dropping older pages
-	shared       bool   // others could write at the last read
-	lease        uint64 // as of the last read; before the first, as of the opening
-	bypassed     bool   // bytes were written around the pages since the file was first opened
+	shared       bool   // other clients could write at the last read
+	lease        uint64 // as of the last read, or of the open before that
+	bypassed     bool   // a write has bypassed the page cache since the first open
 	readers      int    // handles that can read or map it
 	mapping      int    // handles whose mappings can change it
-	atimeReaders int    // handles whose reads change the access time
+	atimeReaders int    // handles whose reads update the access time
 }
 
 func newPages() *pages { return &pages{files: map[dfs.InodeID]*pageFile{}} }
 
-// opened counts a handle. keep says that the pages of earlier opens are good: the kernel drops them
-// otherwise.
+// opened counts a handle. keep means that the pages of earlier opens are still valid; otherwise the
+// kernel drops them.
 func (p *pages) opened(inode dfs.InodeID, lease uint64) (keep bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -70,8 +70,8 @@ func (p *pages) opened(inode dfs.InodeID, lease uint64) (keep bool) {
 	return keep
 }
 
-// unchangedUnder reports whether every page that was cached since the first open is still good,
-// given the present lease.
+// unchangedUnder reports whether every page that was cached since the first open is still valid,
+// given the current lease.
 func (f *pageFile) unchangedUnder(lease uint64) bool {
 	return lease != 0 && f.lease == lease && !f.shared && !f.bypassed
 }
@@ -81,7 +81,7 @@ func (f *pageFile) unchangedUnder(lease uint64) bool {
 // and a second open could overtake that.
 func (f *pageFile) keepable() bool { return (f.read || f.filled) && f.unchangedUnder(f.lease) }
 
-// filling notes that a READ is about to be served.
+// filling records that the mount is about to serve a READ.
 func (p *pages) filling(inode dfs.InodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,7 +91,7 @@ func (p *pages) filling(inode dfs.InodeID) {
 }
 
 // unchanged reports whether an open file has been under this lease since its pages were last known
-// to be good.
+// to be valid.
 func (p *pages) unchanged(inode dfs.InodeID, lease uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -99,7 +99,7 @@ func (p *pages) unchanged(inode dfs.InodeID, lease uint64) bool {
 	return f != nil && f.unchangedUnder(lease)
 }
 
-// count counts a handle n times more among those that reads and seeks have to mind.
+// count adds n to the counters of readers, atime readers and mappers that a handle belongs to.
 func (p *pages) count(h *fileHandle, n int) {
 	if h.writes && !h.mapping { // It is write-only.
 		return
@@ -118,7 +118,7 @@ func (p *pages) count(h *fileHandle, n int) {
 	}
 }
 
-// bypassed says that bytes are written through a handle that goes around the page cache.
+// bypassed records a write that bypasses the page cache.
 func (p *pages) bypassed(inode dfs.InodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -127,8 +127,8 @@ func (p *pages) bypassed(inode dfs.InodeID) {
 	}
 }
 
-// unreachable reports whether no program can see the pages that the kernel has of a file now: no
-// handle can read them, and the next open drops them.
+// unreachable reports whether no program can see a file's currently cached pages: no handle can
+// read them, and the next open drops them.
 func (p *pages) unreachable(inode dfs.InodeID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -147,8 +147,8 @@ func (p *pages) closed(inode dfs.InodeID) {
 	}
 }
 
-// forgetIdleLocked forgets a file without handles if its pages cannot be kept, and others when
-// there are too many.
+// forgetIdleLocked forgets a file without handles if its pages cannot be kept, and evicts another
+// if there are too many.
 func (p *pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
 	if !f.keepable() {
 		delete(p.files, inode)
@@ -157,7 +157,7 @@ func (p *pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
 	if p.idle <= idleFiles {
 		return
 	}
-	for i, old := range p.files { // any: the order of a map
+	for i, old := range p.files { // picks an arbitrary one
 		if old.handles == 0 {
 			delete(p.files, i)
 			p.idle--
@@ -166,9 +166,9 @@ func (p *pages) forgetIdleLocked(inode dfs.InodeID, f *pageFile) {
 	}
 }
 
-// stable reports whether reads need not ask for as long as the file is under a lease: nobody has
-// it open, or nothing can have changed since they asked last, or since it was opened. noted says
-// that reads are to be noted, for which they have to ask if anybody has it open who may read it.
+// stable reports whether reads need no GETATTR while the file stays under a lease: the file is not
+// open, or cannot have changed since the last GETATTR or the open. atime means that a read would
+// update the access time, which needs a GETATTR if any handle tracks that time.
 func (p *pages) stable(inode dfs.InodeID, lease uint64, atime bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -176,18 +176,18 @@ func (p *pages) stable(inode dfs.InodeID, lease uint64, atime bool) bool {
 	return f == nil || f.handles == 0 || f.lease == lease && !f.shared && !f.bypassed && (!atime || f.atimeReaders == 0)
 }
 
-// recordAttr notes that the kernel is told true attributes.
+// recordAttr records that the kernel gets a file's real attributes.
 func (p *pages) recordAttr(a *Attr) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// The version stays: only a read's answer takes a new one into account.
+	// The version stays: only the GETATTR before a read takes a new one into account.
 	if f := p.files[a.Inode]; f != nil {
 		f.mtime, f.length = a.MtimeNS, a.Length
 	}
 }
 
-// upToDate reports whether the kernel's pages of a file are certainly up to date, going by what has
-// just been learnt of it.
+// upToDate reports whether the kernel's pages of a file are certainly valid, given freshly fetched
+// attributes.
 func (p *pages) upToDate(a *Attr, shared bool, lease uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -195,9 +195,9 @@ func (p *pages) upToDate(a *Attr, shared bool, lease uint64) bool {
 	return f != nil && f.upToDateLocked(a, shared, lease)
 }
 
-// upToDateLocked: only this mount has written the file since the last read, and it puts the bytes
-// there. Under one lease a new version is of this mount's own doing, too, of which the kernel
-// knows: it has cut the pages itself, or punched them.
+// upToDateLocked reports whether only this mount has written the file since the last read, and
+// through the page cache. Under an unchanged lease, a new version also comes from this mount, and
+// the kernel has already truncated or punched the pages itself.
 func (f *pageFile) upToDateLocked(a *Attr, shared bool, lease uint64) bool {
 	if shared || f.shared || !f.read {
 		return false
@@ -205,7 +205,7 @@ func (f *pageFile) upToDateLocked(a *Attr, shared bool, lease uint64) bool {
 	return f.lease != 0 && f.lease == lease && !f.bypassed || f.version == a.Version && (f.lease == 0 || f.lease == lease)
 }
 
-// beforeRead changes a's mtime to what the kernel must be told before it reads.
+// beforeRead sets a's mtime to the value that the kernel must see before it reads.
 func (p *pages) beforeRead(a *Attr, shared bool, lease uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -217,8 +217,8 @@ func (p *pages) beforeRead(a *Attr, shared bool, lease uint64) {
 	case f.upToDateLocked(a, shared, lease):
 		a.MtimeNS = f.mtime
 	case first && !shared && (f.unchangedUnder(lease) || !f.filled && (f.lease == 0 || f.lease == lease)):
-		// The first open has dropped older pages. Since then nothing was read without a question,
-		// or it was read under this lease.
+		// The first open has dropped older pages. Since then, the kernel has either read nothing
+		// without a GETATTR, or has read it under this lease.
 	default:
 		p.last = max(p.last+1, time.Now().UnixNano())
 		a.MtimeNS = p.last

@@ -2,8 +2,8 @@ package fusefs
 
 import "testing"
 
-// TestPagesFilledWithoutGetattr covers reads before which the kernel does not ask for attributes:
-// those under valid attributes, through a mapping, and by splice(2).
+// TestPagesFilledWithoutGetattr covers reads that no GETATTR precedes: those under valid
+// attributes, through a mapping, and by splice(2).
 func TestPagesFilledWithoutGetattr(t *testing.T) {
 	const inode, lease, mtime = 9, 5, 100
 	p := newPages()

@@ -56,7 +56,7 @@ func (p *posix) hasACL(name, which, text string) {
 	p.equal(fmt.Sprint(namespace.ACL(buf[:n]).Entries()), fmt.Sprint(namespace.ACL(aclOf(p, text)).Entries()))
 }
 
-// opens returns for what a user can open a file: "r", "w" and "b" for both at once.
+// opens returns the modes in which a user can open a file: "r", "w", and "b" for both at once.
 func (p *posix) opens(name string, uid int, groups ...int) (can string) {
 	p.as(uid, nobody, groups, func() {
 		for flags, letter := range []string{"r", "w", "b"} {
@@ -139,8 +139,8 @@ func aclCases() []posixCase {
 	}
 }
 
-// An ACL that another mount sets holds at once. A mount with noacl shows none, and the
-// master goes by them all the same.
+// An ACL that another mount sets applies at once. A mount with noacl shows no ACLs, but the master
+// still enforces them.
 func TestACLsOfAnotherMount(t *testing.T) {
 	suite.Long(t)
 	a, _ := mountCluster(t)
@@ -160,13 +160,13 @@ func TestACLsOfAnotherMount(t *testing.T) {
 			}
 		}
 	}
-	// What the kernel of a mount without ACLs would allow without asking.
+	// The kernel of a mount without ACLs would allow these without a request.
 	must(t, errors.Join(os.Mkdir(setter.p("d/sub"), 0o755), os.WriteFile(setter.p("run"), []byte("#!/bin/true\n"), 0o755)))
 	setter.file("d/sub/f", "x")
 	for _, name := range []string{"d", "run"} {
 		must(t, setter.setACL(name, accessACL, "u::7 u:70001:0 g::5 m::5 o::5"))
 	}
-	for begun := time.Now(); time.Since(begun) < 1200*time.Millisecond; { // the kernel gets names after a calm second
+	for begun := time.Now(); time.Since(begun) < 1200*time.Millisecond; { // the kernel caches names after quietPeriod
 		plain.content("d/sub/f", "x")
 		plain.equal(plain.opens("d/sub/f", alice), "")
 	}

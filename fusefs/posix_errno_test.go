@@ -18,7 +18,7 @@ import (
 type pathCall struct {
 	name string
 	call func(path string) error
-	// exists says that the call wants something there.
+	// exists means that the call needs the path to exist.
 	exists bool
 	// writes says that it would change the file system.
 	writes bool
@@ -74,7 +74,7 @@ func pathCalls(other string) []pathCall {
 	}
 }
 
-// walkCases are what every call with a path must say about the path itself.
+// walkCases are the path resolution errors that every call with a path must return.
 func walkCases() []posixCase {
 	var cases []posixCase
 	for i, c := range pathCalls("") {

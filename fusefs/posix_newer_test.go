@@ -245,8 +245,10 @@ func flagCases() []posixCase {
 		_, opened := unix.Open(p.p("f"), unix.O_WRONLY, 0)
 		_, cut := unix.Open(p.p("f"), unix.O_WRONLY|unix.O_APPEND|unix.O_TRUNC, 0)
 		for i, err := range []error{
-			opened, cut, unix.Truncate(p.p("f"), 0), unix.Unlink(p.p("f")), unix.Rename(p.p("f"), p.p("g")), unix.Rename(p.p("other"), p.p("f")), unix.Link(p.p("f"), p.p("g")),
-			unix.Chmod(p.p("f"), 0), unix.Chown(p.p("f"), alice, -1), unix.Setxattr(p.p("f"), "user.x", nil, 0), unix.UtimesNano(p.p("f"), make([]unix.Timespec, 2)),
+			opened, cut, unix.Truncate(p.p("f"), 0), unix.Unlink(p.p("f")), unix.Rename(p.p("f"), p.p("g")),
+			unix.Rename(p.p("other"), p.p("f")), unix.Link(p.p("f"), p.p("g")),
+			unix.Chmod(p.p("f"), 0), unix.Chown(p.p("f"), alice, -1), unix.Setxattr(p.p("f"), "user.x", nil, 0),
+			unix.UtimesNano(p.p("f"), make([]unix.Timespec, 2)),
 		} {
 			if err != unix.EPERM {
 				p.Errorf("call %d: %v", i, err)

@@ -52,7 +52,7 @@ func timeCases() []posixCase {
 			p.equal(nsOf(st.Atim), int64(-999999995))
 			p.equal(nsOf(st.Mtim), int64(5e18)+7)
 		}},
-		{"utimens/after 2262 and before 1677", func(p *posix) { // may be cut to what the file system has
+		{"utimens/after 2262 and before 1677", func(p *posix) { // may be clamped to the file system's range
 			p.file("f", "")
 			p.must(p.utimens("f", unix.Timespec{Sec: -2e10}, unix.Timespec{Sec: 2e10}, 0))
 			if st := p.lstat("f"); st.Atim.Sec > -2e9 || st.Mtim.Sec < 9e9 {
@@ -562,7 +562,8 @@ func specialCases() []posixCase {
 			p.must(os.WriteFile(p.p("prog"), b, 0o755))
 			p.must(unix.Chmod(p.p("prog"), 0o111))
 			for _, uid := range []uint32{0, alice} {
-				proc, err := os.StartProcess(p.p("prog"), []string{"prog"}, &os.ProcAttr{Sys: &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: nobody}}})
+				proc, err := os.StartProcess(p.p("prog"), []string{"prog"},
+					&os.ProcAttr{Sys: &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: nobody}}})
 				p.must(err)
 				state, err := proc.Wait()
 				p.must(err)

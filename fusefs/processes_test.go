@@ -18,10 +18,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What the mount knows of the processes that use it, and what it does where it knows nothing.
+// These tests cover what the mount knows about its processes, and how it treats invisible ones.
 
-// container starts a process in a pid namespace of its own, as containers have: processes outside
-// have no number there.
+// container starts a process in its own pid namespace, in which outside processes have no PID.
 var container = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
 
 // playRenamer makes and renames directories while a timer goes off each millisecond. No call may
@@ -36,7 +35,7 @@ func playRenamer(dir, times string) error {
 	if err := disturb(time.Millisecond); err != nil {
 		return err
 	}
-	// Not by way of package os, which repeats what a signal has interrupted.
+	// Avoid package os, which retries calls that a signal has interrupted.
 	for i := range n {
 		from, to := filepath.Join(dir, fmt.Sprintf("made-%d", i)), filepath.Join(dir, fmt.Sprintf("renamed-%d", i))
 		if err := unix.Mkdir(from, 0o755); err != nil {
@@ -128,13 +127,16 @@ func groupCases(t *testing.T, dir string) {
 	type try struct {
 		what   string
 		do     func() error
-		member error // what a member of the group is told
-		other  error // what others are
+		member error // the result for a member of the group
+		other  error // the result for other users
 	}
 	tries := []try{
 		{"make a file", func() error { return os.WriteFile(in("members/made"), []byte("x"), 0o600) }, nil, unix.EACCES},
 		{"make a directory", func() error { return unix.Mkdir(in("members/dir"), 0o700) }, nil, unix.EACCES},
-		{"make a directory in one that is for others", func() error { return errors.Join(unix.Mkdir(in("others/dir"), 0o700), unix.Rmdir(in("others/dir"))) }, unix.EACCES, nil},
+		{
+			"make a directory in one that is for others",
+			func() error { return errors.Join(unix.Mkdir(in("others/dir"), 0o700), unix.Rmdir(in("others/dir"))) }, unix.EACCES, nil,
+		},
 		{"list", func() error { _, err := os.ReadDir(in("members")); return err }, nil, unix.EACCES},
 		{"look up", func() error { return unix.Access(in("members/read"), unix.F_OK) }, nil, unix.EACCES},
 		{"read", func() error { return readable("members/read") }, nil, unix.EACCES},
@@ -167,7 +169,7 @@ func groupCases(t *testing.T, dir string) {
 			return nil
 		}, nil, unix.EPERM},
 	}
-	// Who is no member comes first, and meets what the member has not changed yet.
+	// The non-member goes first, before the member has changed anything.
 	for _, who := range []struct {
 		name   string
 		groups []int
@@ -186,7 +188,7 @@ func groupCases(t *testing.T, dir string) {
 	}
 }
 
-// TestGroups is the same with a mount that sees who uses it, and with none.
+// TestGroups runs the same cases on a mount that sees its processes, and without a mount.
 func TestGroups(t *testing.T) {
 	t.Run("local", func(t *testing.T) { groupCases(t, openDir(t)) })
 	t.Run("mount", func(t *testing.T) {
@@ -201,7 +203,7 @@ func TestKill(t *testing.T) {
 	dir, _ := mountOf(t, m)
 	for _, c := range []struct {
 		name  string
-		write bool // so that the close which comes with the end of the process has to tell the master of it
+		write bool // so that the close at process exit has to call the master
 		first syscall.Signal
 		last  syscall.Signal
 	}{
@@ -235,8 +237,8 @@ func TestKill(t *testing.T) {
 				if err := unix.Tgkill(l.pid(), tid, c.first); err != nil {
 					t.Fatal(err)
 				}
-				// It waits for good once the kernel has told the mount of the signal, which has
-				// heard of it before it answers what is asked afterwards.
+				// The thread waits uninterruptibly once the kernel has sent the interrupt. The
+				// mount has read that before it answers any later request.
 				for l.state(tid) != "D" {
 					runtime.Gosched()
 				}

@@ -12,25 +12,25 @@ import (
 	"dfs/internal/dfs"
 )
 
-// Nobody waits for a RELEASE, by which the last close of a file ends the locks taken through it.
-// But who has seen that close return, on whatever host, must find the file free. So before another
-// client is refused a lock the masters ask this mount, which reads first what the kernel has for it
-// (settleLocks).
+// The last close of a file releases the locks taken through it, by a RELEASE for which close(2)
+// does not wait. Yet a program on any host that has seen the close return must find the file
+// unlocked. So before the leader refuses a lock to another client, it asks this mount, which first
+// processes the requests that the kernel has queued (awaitLockReleases).
 //
-// The kernel holds a RELEASE back in two cases. It runs in the background, where only maxBackground
-// requests are under way at a time; and while reads ahead or written pages of the file are under
-// way, it is not even sent.
+// The kernel delays a RELEASE in two cases. It is a background request, of which only maxBackground
+// are in flight at a time. And the kernel does not send it at all while read-ahead or page
+// write-back of the file is in flight.
 
-// maxBackground is how many requests the kernel has under way in the background.
+// maxBackground is the kernel's limit on background requests in flight.
 const maxBackground = 128
 
-// releaseTracker knows what the kernel may still have for the mount.
+// releaseTracker determines whether the kernel may still have a RELEASE queued for the mount.
 type releaseTracker struct {
-	started, finished atomic.Int64 // requests that may run in the background: so many were read, and answered
+	started, finished atomic.Int64 // counts of possible background requests: read, and answered
 
 	mu    sync.Mutex
 	last  fuse.RequestID                     // guarded by mu
-	marks map[fuse.RequestID]chan<- struct{} // guarded by mu: sent, and to be closed when they are read
+	marks map[fuse.RequestID]chan<- struct{} // guarded by mu: outstanding marks, closed when read
 }
 
 // inBackground reports whether the kernel may have made a request in the background.
@@ -42,7 +42,7 @@ func inBackground(r fuse.Request) bool {
 	return false
 }
 
-// marked is told that a mark was read.
+// marked records that a reader has read a mark.
 func (c *releaseTracker) marked(r *fuse.NotifyReply) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -50,12 +50,12 @@ func (c *releaseTracker) marked(r *fuse.NotifyReply) {
 		close(read)
 		delete(c.marks, r.ID)
 	}
-	(&fuse.NotifyRetrieval{}).Finish(r) // which gives its buffer back
+	(&fuse.NotifyRetrieval{}).Finish(r) // returns the request's buffer
 }
 
-// mark has the kernel put a message behind those that it has for the mount, and returns when that
-// has been read. The message is the answer to a question for no bytes of what is cached of a
-// regular file. ErrNotCached: the kernel does not know the file any more.
+// mark makes the kernel queue a message after its pending requests, and waits until a reader has
+// read it. The message is the reply to a NOTIFY_RETRIEVE of zero bytes of a regular file. mark
+// returns ErrNotCached if the kernel has evicted the file.
 func (s *Server) mark(ctx context.Context, file dfs.InodeID) error {
 	read := make(chan struct{})
 	c := &s.releases
@@ -79,18 +79,18 @@ func (s *Server) mark(ctx context.Context, file dfs.InodeID) error {
 	return err
 }
 
-// drain returns once everything has been read, and noted, that the kernel had for the mount at the
-// time of the call. file is one that the kernel knows, else ErrNotCached.
+// drain waits until the readers have read and registered every request that the kernel had queued
+// at the time of the call. It returns ErrNotCached unless the kernel has file in its cache.
 func (s *Server) drain(ctx context.Context, file dfs.InodeID) error {
 	for wait := time.Millisecond; ; wait *= 2 {
 		over := s.releases.finished.Load()
 		if err := s.mark(ctx, file); err != nil {
 			return err
 		}
-		s.owners.reading.Lock() // others may have read a request before the mark
+		s.owners.reading.Lock() // other readers may still hold a request from before the mark
 		begun := s.releases.started.Load()
 		s.owners.reading.Unlock()
-		if begun-over < maxBackground { // then none was held back when the mark was made
+		if begun-over < maxBackground { // so the kernel held none back when it queued the mark
 			return nil
 		}
 		select {
@@ -101,9 +101,9 @@ func (s *Server) drain(ctx context.Context, file dfs.InodeID) error {
 	}
 }
 
-// awaitLockReleases returns once all locks of a file have been given up whose last close had returned at
-// the time of the call. Where no descriptor has been closed since the last time, as a rule, that is
-// at once.
+// awaitLockReleases waits until the locks of a file are released whose last close had returned at
+// the time of the call. It normally returns at once, because no descriptor has been closed since
+// the previous call.
 func (s *Server) awaitLockReleases(ctx context.Context, inode dfs.InodeID) error {
 	if closed := s.owners.perhapsClosed(inode); len(closed) > 0 {
 		if err := s.findClosed(ctx, inode, closed); err != nil {
@@ -114,12 +114,12 @@ func (s *Server) awaitLockReleases(ctx context.Context, inode dfs.InodeID) error
 	return s.owners.awaitReleases(ctx, inode)
 }
 
-// findClosed returns once the RELEASE of these handles of a file has been read, of those that had
-// seen their last close at the time of the call.
+// findClosed waits until the RELEASE has been read for each of the handles whose last close had
+// happened at the time of the call.
 func (s *Server) findClosed(ctx context.Context, inode dfs.InodeID, handles map[fuse.HandleID]int64) error {
 	err := s.drain(ctx, inode)
 	if err == nil {
-		// Now all reads and writes are known that may hold one back.
+		// All reads and writes that could delay a RELEASE are now registered.
 		if err := s.awaitRunning(ctx, func(r any) bool { return transfersBy(r, handles) }); err != nil {
 			return err
 		}
@@ -128,7 +128,7 @@ func (s *Server) findClosed(ctx context.Context, inode dfs.InodeID, handles map[
 	if !errors.Is(err, fuse.ErrNotCached) {
 		return err
 	}
-	// The kernel has no open file of it, so all are on their way.
+	// The kernel has evicted the inode, so the RELEASE of every handle is already on its way.
 	for id := range handles {
 		for _, err := s.file(id); err == nil; _, err = s.file(id) {
 			select {
@@ -141,7 +141,7 @@ func (s *Server) findClosed(ctx context.Context, inode dfs.InodeID, handles map[
 	return nil
 }
 
-// transfersBy reports whether a request reads or writes a file by one of the handles.
+// transfersBy reports whether a request reads or writes a file through one of the handles.
 func transfersBy(request any, handles map[fuse.HandleID]int64) (ok bool) {
 	switch r := request.(type) {
 	case *fuse.ReadRequest:
@@ -153,7 +153,7 @@ func transfersBy(request any, handles map[fuse.HandleID]int64) (ok bool) {
 	return ok
 }
 
-// awaitRunning waits for those of the requests under way that match.
+// awaitRunning waits for the running requests that match.
 func (s *Server) awaitRunning(ctx context.Context, match func(request any) bool) error {
 	var list []context.Context
 	s.mu.Lock()
@@ -173,7 +173,7 @@ func (s *Server) awaitRunning(ctx context.Context, match func(request any) bool)
 	return nil
 }
 
-// holder is told what the backend's attributes and names are not any more, and of questions about
+// holder receives the backend's callbacks: invalidations of attributes and names, and queries about
 // locks.
 type holder struct {
 	*attrTracker
@@ -181,7 +181,7 @@ type holder struct {
 	s *Server
 }
 
-// SettleLocks is settleLocks, for the backend.
+// SettleLocks lets the backend call awaitLockReleases.
 func (h holder) SettleLocks(ctx context.Context, inode dfs.InodeID) error {
 	return h.s.awaitLockReleases(ctx, inode)
 }

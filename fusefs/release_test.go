@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestLockAfterTheLastClose locks a file on two mounts in turn, without waiting, each time after
-// the last close of the one before has returned. It must never be refused.
+// TestLockAfterTheLastClose locks a file alternately on two mounts, without waiting, each time
+// after the previous holder's last close has returned. The lock must never be refused.
 func TestLockAfterTheLastClose(t *testing.T) {
 	suite.Long(t)
 	m := masters(t)
@@ -34,7 +34,7 @@ func TestLockAfterTheLastClose(t *testing.T) {
 		size  int
 		ofd   bool
 		reads bool // so that the kernel reads ahead when the file is closed
-		onOne bool // mount
+		onOne bool // use a single mount
 	}{
 		{name: "flock"},
 		{name: "open file description locks", ofd: true},
@@ -76,8 +76,8 @@ func TestLockAfterTheLastClose(t *testing.T) {
 		})
 	}
 	t.Run("one that is held is refused", func(t *testing.T) {
-		// Also when other descriptors of the open file have been closed, so that the mount has to
-		// look.
+		// The same holds after other descriptors of the open file were closed, which makes the
+		// mount check for a RELEASE.
 		for i, path := range []string{filepath.Join(dir, "held"), filepath.Join(other, "held"), filepath.Join(dir, "held")} {
 			holder, err := os.OpenFile(filepath.Join(dir, "held"), os.O_RDWR|os.O_CREATE, 0o644)
 			if err != nil {

@@ -10,10 +10,10 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A directory that has been removed goes on to exist for who is in it, or has it open: it has
-// attributes, is empty, and nothing can be made in it (ENOENT). The cluster keeps none, as nothing
-// can come of it. So the mount answers for those that it has removed itself, while the kernel
-// refers to them.
+// A removed directory still exists for a process that has it open or as its working directory: it
+// has attributes, is empty, and creating an entry in it fails with ENOENT. The cluster does not
+// keep such directories, since they can never hold anything. So the mount answers for those that it
+// has removed itself, while the kernel references them.
 
 // remove answers UNLINK and RMDIR.
 func (s *Server) remove(ctx context.Context, r *fuse.RemoveRequest) error {
@@ -22,7 +22,7 @@ func (s *Server) remove(ctx context.Context, r *fuse.RemoveRequest) error {
 	if r.Dir {
 		var ok bool
 		if a, _, ok = s.backend.LookupKnown(who.UID, parent, name); !ok {
-			a, _ = s.backend.Lookup(ctx, who, parent, name) // an error comes again with the removal
+			a, _ = s.backend.Lookup(ctx, who, parent, name) // the removal reports any error
 		}
 	}
 	if err := s.backend.Remove(ctx, who, parent, name, r.Dir); err != nil {
@@ -36,7 +36,7 @@ func (s *Server) remove(ctx context.Context, r *fuse.RemoveRequest) error {
 	return nil
 }
 
-// markRemoved keeps the attributes of a directory that has been removed, if the kernel refers to it.
+// markRemoved keeps the attributes of a removed directory, if the kernel references it.
 func (h *attrTracker) markRemoved(a Attr) {
 	s := h.shard(a.Inode)
 	s.mu.Lock()
@@ -48,8 +48,8 @@ func (h *attrTracker) markRemoved(a Attr) {
 	}
 }
 
-// removedAttr returns what to answer in place of the error that the cluster knows no such inode: the
-// attributes of a directory that was removed here.
+// removedAttr returns the attributes of a directory that this mount has removed, if err says that
+// the cluster does not know the inode.
 func (h *attrTracker) removedAttr(err error, inode dfs.InodeID) (a Attr, ok bool) {
 	if !errors.Is(err, dfserr.ErrStaleInode) {
 		return Attr{}, false

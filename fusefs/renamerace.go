@@ -8,18 +8,17 @@ import (
 	"dfs/internal/dfs"
 )
 
-// movedNames notices that a file has moved between two questions of one thread, the last of which
-// finds it under a second name though it has only one.
+// movedNames detects that a file has moved between two lookups by one thread: the second finds it
+// under another name, although its link count is 1.
 //
-// rename(2) asks for both of its names, one after the other, and says that it succeeded, without a
-// word to the file system, when both are the same file: they might be links. If another mount moves
-// the file meanwhile to the same name, both programs believe that they have moved it. The answer
-// ESTALE makes the kernel begin the whole call anew, once, and then it finds that the first name is
-// gone. Calls that make a name are not begun anew, so a thread that is known not to rename is
-// spared.
-type movedNames [256]atomic.Pointer[foundName] // by thread; two threads may share a place, and then nothing is noticed
+// rename(2) looks up both of its names in turn. If they are the same file, it assumes hard links
+// and succeeds without calling the file system. So if another mount moves the file to the same
+// target in between, both programs believe that they have moved it. Replying ESTALE makes the
+// kernel restart the call once, and it then finds that the source is gone. The kernel does not
+// restart calls that create a name, so a thread that is known not to be renaming is exempt.
+type movedNames [256]atomic.Pointer[foundName] // by thread; a collision between two threads may hide a move
 
-// foundName is a name that a thread was told a file has.
+// foundName is the result of a thread's last lookup.
 type foundName struct {
 	thread uint32
 	parent fuse.NodeID
@@ -31,19 +30,18 @@ func (m *movedNames) slot(r *fuse.LookupRequest) *atomic.Pointer[foundName] {
 	return &m[r.Pid%uint32(len(m))]
 }
 
-// absent notes that a LOOKUP finds nothing.
+// absent records that a LOOKUP has found nothing.
 func (m *movedNames) absent(r *fuse.LookupRequest) { m.slot(r).Store(nil) }
 
-// elsewhere reports whether the thread of a LOOKUP has just been told that the file which it finds
-// has another name.
+// elsewhere reports whether the thread's previous LOOKUP found the same file under another name.
 func (m *movedNames) elsewhere(r *fuse.LookupRequest, a *Attr) bool {
 	last := m.slot(r).Load()
 	return a.Nlink == 1 && last != nil && last.thread == r.Pid && last.inode == a.Inode && (last.parent != r.Node || last.name != r.Name)
 }
 
-// found notes what a LOOKUP finds.
+// found records the result of a LOOKUP.
 func (m *movedNames) found(r *fuse.LookupRequest, a *Attr) {
-	if a.Nlink != 1 { // of directories the kernel notices it itself
+	if a.Nlink != 1 { // the kernel detects moved directories itself
 		m.absent(r)
 		return
 	}

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Whoever moves a file from one directory to another has it, also when two mounts move it to the
+// Exactly one rename of a file into another directory succeeds, even if two mounts move it to the
 // same name at once.
 func TestRenameHasOneWinner(t *testing.T) {
 	suite.Long(t)

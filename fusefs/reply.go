@@ -28,12 +28,12 @@ func newReply(size int) *reply {
 	return &reply{b: make([]byte, outHeaderSize, outHeaderSize+size)}
 }
 
-// readReplies recycles replies to READ. Fresh memory for each was most of what reading cost: it is
-// cleared, collected, and never in the processor's cache.
+// readReplies recycles the buffers of READ replies. Fresh memory dominated the cost of reading: it
+// must be cleared and collected, and is never in the CPU cache.
 var readReplies = sync.Pool{New: func() any { return newReply(blksize) }}
 
-// readReply returns a reply with room for size bytes of arbitrary content. It goes back to
-// readReplies once it was sent.
+// readReply returns a reply with size uninitialized bytes. The caller returns it to readReplies
+// after sending it.
 func readReply(size int) *reply {
 	r := readReplies.Get().(*reply)
 	if cap(r.b) < outHeaderSize+size {
@@ -69,7 +69,7 @@ func (r *reply) attr(a *Attr, blksize uint32) {
 	r.u32(0) // flags
 }
 
-// entry appends struct fuse_entry_out. name and valid are for how long the kernel may use the name,
+// entry appends struct fuse_entry_out. name and valid are how long the kernel may cache the name
 // and the attributes.
 func (r *reply) entry(a *Attr, name, valid time.Duration, blksize uint32) {
 	r.entryAs(fuse.NodeID(a.Inode), a, name, valid, blksize)
@@ -113,7 +113,7 @@ func (r *reply) statxOut(a *Attr, valid time.Duration, blksize uint32) {
 	r.u64(uint64(a.Inode))
 	r.u64(uint64(a.Length))
 	r.u64(uint64(a.Allocated+511) / 512)
-	r.u64(0) // which attributes there may be
+	r.u64(0) // attributes_mask
 	for _, ns := range []int64{a.AtimeNS, a.BtimeNS, a.CtimeNS, a.MtimeNS} {
 		sec, nsec := splitNS(ns)
 		r.u64(uint64(sec))
@@ -132,7 +132,7 @@ func (r *reply) openOut(handle uint64, flags uint32) {
 	r.u32(0)
 }
 
-// splitNS cuts nanoseconds since the epoch into seconds, rounded down, and the rest.
+// splitNS splits nanoseconds since the epoch into seconds, rounded down, and the remainder.
 func splitNS(ns int64) (sec int64, nsec uint32) {
 	sec, rest := ns/1e9, ns%1e9
 	if rest < 0 {
@@ -141,8 +141,8 @@ func splitNS(ns int64) (sec int64, nsec uint32) {
 	return sec, uint32(rest)
 }
 
-// send writes the reply to request h and gives the request's buffer back to bazil. It reports
-// whether the kernel has taken it.
+// send writes the reply to request h and returns the request's buffer to bazil. It reports whether
+// the kernel has accepted the reply.
 func (s *Server) send(h *fuse.Header, r *reply) bool {
 	binary.NativeEndian.PutUint32(r.b[0:], uint32(len(r.b)))
 	binary.NativeEndian.PutUint64(r.b[8:], uint64(h.ID))
@@ -161,8 +161,8 @@ func (s *Server) sendReference(h *fuse.Header, inode dfs.InodeID, r *reply) {
 	}
 }
 
-// recycle gives the request's buffer back without a reply: what bazil does for FORGET, the one
-// request that has none.
+// recycle returns the request's buffer without a reply, as bazil does for FORGET, the one request
+// that has none.
 func recycle(h *fuse.Header) { (&fuse.ForgetRequest{Header: *h}).Respond() }
 
 // appendDirent appends struct fuse_dirent with padding.

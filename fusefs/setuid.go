@@ -52,8 +52,8 @@ func (s *Server) losesPriv(h *fuse.Header, a *Attr) bool {
 	return !s.idmapped && h.Gid != a.GID && !slices.Contains(s.caller(h).Groups, a.GID)
 }
 
-// keepsPriv reports whether the process of a request has CAP_FSETID. Where /proc does not tell,
-// only root is taken to have it.
+// keepsPriv reports whether the requesting process has CAP_FSETID. If /proc does not show that, it
+// assumes that only root has it.
 func (s *Server) keepsPriv(h *fuse.Header) bool {
 	if c := s.processes.capabilities(h.Pid, h.Uid, h.Gid); c != nil {
 		return c.Set&(1<<unix.CAP_FSETID) != 0 && slices.Equal(c.Users, client.AllIDs())
@@ -63,7 +63,7 @@ func (s *Server) keepsPriv(h *fuse.Header) bool {
 
 // killCapabilities removes a file's capabilities before the first write through a handle with
 // FOPEN_DIRECT_IO. The kernel does that only for other handles, and the master only when the file
-// is flushed. Asking before every write would cost a request to the master each.
+// is flushed. Checking before every write would cost one RPC each.
 func (s *Server) killCapabilities(ctx context.Context, r *fuse.Header, h *fileHandle) error {
 	const name = "security.capability"
 	who := s.caller(r)

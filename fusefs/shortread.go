@@ -9,19 +9,21 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// Short reads. When a READ for its pages comes back short, the kernel takes the file to end there.
-// It then throws away the answer to every GETATTR that is under way, also the one by which a read
-// is to learn that the pages are old. And of several short READs it believes the first, which may
-// lie far beyond the end. So a READ that meets an end of which the kernel does not know fails, if
-// it is for several pages: that is read-ahead, and the kernel asks again, page by page, for what a
-// program needs. A READ for one page may be such a question, and is answered. The next GETATTR
-// before a read then drops the pages itself, as its answer may fail to.
+// This file handles short reads. When a READ for the page cache comes back short, the kernel
+// assumes that the file ends there. It then discards the replies to all GETATTRs in flight,
+// including one that should tell a read that the pages are stale. Of several short READs it
+// believes the first, which may lie far beyond the real end.
+//
+// So a multi-page READ that hits an end unknown to the kernel fails. It is read-ahead, and the
+// kernel retries page by page for the data that a program needs. A single-page READ may be such a
+// retry, so the mount answers it. The next GETATTR before a read then drops the pages explicitly,
+// because its reply may be discarded.
 
-// checkShortRead is told that a READ has got only n bytes, and returns the error to answer with, if any.
+// checkShortRead handles a READ that got only n bytes. It returns the error to reply with, if any.
 func (s *Server) checkShortRead(r *fuse.ReadRequest, inode dfs.InodeID, n int) error {
 	page := os.Getpagesize()
 	switch {
-	case r.Flags&fuse.ReadLockOwner != 0: // it goes around the pages
+	case r.Flags&fuse.ReadLockOwner != 0: // the read bypasses the page cache
 	case r.Size-n < page && r.Offset+int64(n) >= s.pages.length(inode): // the kernel asks for whole pages
 	case r.Size > page:
 		return dfserr.Errorf(dfserr.ErrStaleInode, "read-ahead beyond the end of inode %d", inode)
@@ -31,7 +33,7 @@ func (s *Server) checkShortRead(r *fuse.ReadRequest, inode dfs.InodeID, n int) e
 	return nil
 }
 
-// length returns the length of an open file that the kernel was told last.
+// length returns the length of an open file as last sent to the kernel.
 func (p *pages) length(inode dfs.InodeID) int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -41,8 +43,8 @@ func (p *pages) length(inode dfs.InodeID) int64 {
 	return 0
 }
 
-// recordShortRead notes that the kernel is about to learn from a READ that a file ends earlier than it was
-// told.
+// recordShortRead records that a READ is about to show the kernel an earlier end of file than it
+// knows.
 func (p *pages) recordShortRead(inode dfs.InodeID, end int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -51,9 +53,9 @@ func (p *pages) recordShortRead(inode dfs.InodeID, end int64) {
 	}
 }
 
-// mustDrop reports whether the pages of a file are to be dropped before the kernel is told these
-// attributes for a read. That makes it throw them away for certain, so it is not done when the file
-// has grown again: only they can tell so.
+// mustDrop reports whether a file's pages must be dropped before the kernel gets these attributes
+// for a read. Dropping makes the kernel discard the attributes for certain. So it is skipped if the
+// file has grown again, which the kernel can learn only from them.
 func (p *pages) mustDrop(a *Attr) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

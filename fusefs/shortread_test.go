@@ -19,8 +19,8 @@ import (
 // lateOffset is where the kernel reads ahead in these tests.
 const lateOffset = 1 << 20
 
-// late is a backend in which the first READ at lateOffset is answered while the kernel waits for
-// the attributes of a file that has been cut before that offset.
+// late is a backend that answers the first READ at lateOffset while the kernel waits for the
+// attributes of a file that was truncated below that offset.
 type late struct {
 	fusefs.Backend
 	once        sync.Once
@@ -57,8 +57,8 @@ func (f lateFile) ReadAt(ctx context.Context, p []byte, off int64) (int, error) 
 	return f.File.ReadAt(ctx, p, off)
 }
 
-// sharedFile makes a file of a length, and opens it for writing on one mount and for reading on
-// another, whose kernel gets its first pages and reads ahead only when it is told to.
+// sharedFile creates a file of a given length, and opens it for writing on one mount and for
+// reading on another. The reader's kernel gets the first pages, and reads ahead only on request.
 func sharedFile(t *testing.T, writes, reads string, length int) (w *os.File, fd int) {
 	t.Helper()
 	dir := freshDir(t, writes)
@@ -86,8 +86,8 @@ func wantAt(t *testing.T, fd int, off int64, n int, want []byte) {
 	}
 }
 
-// A read-ahead that came back short made the kernel throw away the answer by which a read was to
-// learn that another mount had cut the file. The read returned what had been cut off.
+// A short read-ahead made the kernel discard the reply that should have told a read that another
+// mount had truncated the file. The read returned the truncated bytes.
 func TestReadAheadMeetsTheNewEnd(t *testing.T) {
 	other, _ := mountCluster(t)
 	for _, pages := range []int{1, 8} {
@@ -105,7 +105,7 @@ func TestReadAheadMeetsTheNewEnd(t *testing.T) {
 	}
 }
 
-// The end that a read-ahead has met does not hide what was written beyond it afterwards.
+// An end of file that a read-ahead has hit does not hide later writes beyond it.
 func TestFileGrowsAfterShortReadAhead(t *testing.T) {
 	other, _ := mountCluster(t)
 	mount, _ := mountCluster(t)

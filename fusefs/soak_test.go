@@ -161,10 +161,11 @@ func TestSoak(t *testing.T) {
 	if err := <-killer; err != nil {
 		t.Error(err)
 	}
-	if *soakFor > 0 { // a few kills warm nothing
+	if *soakFor > 0 { // a short run does not warm the caches
 		checkGrowth(t, s.mounts, warm)
 	}
-	t.Logf("%d operations and %d kills in %v; the longest operation took %v", ops.Load(), kills.Load(), time.Since(begin).Round(time.Second), time.Duration(longest.Load()))
+	t.Logf("%d operations and %d kills in %v; the longest operation took %v", ops.Load(), kills.Load(),
+		time.Since(begin).Round(time.Second), time.Duration(longest.Load()))
 	if ops.Load() == 0 {
 		t.Error("nothing was done")
 	}
@@ -179,7 +180,7 @@ func checkGrowth(t *testing.T, mounts []string, warm []usage) {
 	for i, m := range mounts {
 		now := usageOf(t, m)
 		t.Logf("mount %d: %+v a third into it, %+v at the end", i, warm[i], now)
-		const logs = 128 // that a mount keeps open, of chunkservers on its machine
+		const logs = 128 // replica logs of local chunkservers that a mount keeps open
 		if now.goroutines > warm[i].goroutines+64 || now.fds > warm[i].fds+32+logs || now.heapMiB > warm[i].heapMiB+128 {
 			t.Errorf("mount %d has grown from %+v to %+v", i, warm[i], now)
 		}

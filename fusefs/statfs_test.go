@@ -11,7 +11,7 @@ import (
 	"dfs/internal/suite"
 )
 
-// stalledStatFS is a backend that tells the cluster's space only once, when the mount starts.
+// stalledStatFS is a backend that reports the cluster's capacity only once, when the mount starts.
 type stalledStatFS struct {
 	fusefs.Backend
 	told atomic.Bool
@@ -25,7 +25,7 @@ func (b *stalledStatFS) StatFS(ctx context.Context) (fusefs.Totals, error) {
 	return fusefs.Totals{Capacity: 1 << 30}, nil
 }
 
-// While a new leader waits for its chunkservers, statfs returns the last figures.
+// While a new leader waits for its chunkservers, statfs returns the last totals.
 func TestStatfsReturnsLastTotals(t *testing.T) {
 	suite.Long(t)
 	mount, _ := mountOf(t, masters(t), "stalled_statfs")

@@ -51,7 +51,8 @@ const (
 
 var opNames = [opKinds]string{
 	"lookup", "getattr", "setattr", "readlink", "mkdir", "mknod", "symlink", "link", "unlink", "rmdir", "rename", "open", "opendir",
-	"create", "read", "readdir", "write", "flush", "fsync", "release", "fallocate", "lseek", "ioctl", "statfs", "getxattr", "listxattr", "setxattr", "removexattr",
+	"create", "read", "readdir", "write", "flush", "fsync", "release", "fallocate", "lseek", "ioctl", "statfs",
+	"getxattr", "listxattr", "setxattr", "removexattr",
 	"lock", "lockwait", "unlock", "getlock", "other",
 }
 
@@ -126,7 +127,7 @@ func kindOf(r fuse.Request) opKind {
 	return opOther
 }
 
-// stats counts what the mount has done since it began.
+// stats counts the mount's activity since its start.
 type stats struct {
 	begun time.Time
 	ops   [opKinds]struct {
@@ -138,7 +139,7 @@ type stats struct {
 	status func() []byte // Options.Status
 }
 
-// count notes one request that took d.
+// count records one request that took d.
 func (s *stats) count(kind opKind, d time.Duration, err error) {
 	op := &s.ops[kind]
 	op.latency.Observe(d)

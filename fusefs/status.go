@@ -11,21 +11,21 @@ import (
 	"dfs/internal/dfserr"
 )
 
-// A mount tells about itself in an extended attribute of the directory that is mounted, and not
-// only in files under /.dfs: the kernel finds those by way of the directory's attributes, for which
-// the mount may have to ask a master. An attribute of this namespace it passes on unseen
-// (xattr_permission in fs/xattr.c), so the answer comes also while no master does.
+// statusName is the extended attribute of the mount's root in which the mount reports its status.
+// The files under /.dfs are not enough: to reach them the kernel needs the root's attributes, for
+// which the mount may have to call a master. The kernel passes attributes in the system namespace
+// on unchecked (xattr_permission in fs/xattr.c), so this works even while no master answers.
 const statusName = "system.dfs.status"
 
-// flushName is an attribute of every file and directory, by reading which a mount is flushed. The
-// kernel does not pass syncfs(2) on.
+// flushName is an attribute of every file and directory. Reading it flushes the mount. It exists
+// because the kernel does not forward syncfs(2).
 const flushName = "system.dfs.flush"
 
-// maxStatus bounds an answer, in bytes.
+// maxStatus bounds the size of the status, in bytes.
 const maxStatus = 4096
 
-// Status returns what the process that serves the mount on dir says through Options.Status. An
-// error: nothing is mounted there that knows the question.
+// Status returns the result of Options.Status from the process that serves the mount on dir. It
+// fails if no mount there supports the query.
 func Status(dir string) ([]byte, error) {
 	buf := make([]byte, maxStatus)
 	n, err := unix.Lgetxattr(dir, statusName, buf)
@@ -35,8 +35,9 @@ func Status(dir string) ([]byte, error) {
 	return buf[:n], nil
 }
 
-// Flush returns when the cluster has on stable storage all that programs have done on the mount
-// that path is on. ErrUnsupported: that is no mount of dfs, or one that does not know the question.
+// Flush returns when all completed operations on the mount that contains path are durable in the
+// cluster. It returns ErrUnsupported if that is not a dfs mount, or one that does not support
+// flushing.
 func Flush(path string) error {
 	_, err := unix.Getxattr(path, flushName, nil)
 	if unknownAttribute(err) {
@@ -45,7 +46,7 @@ func Flush(path string) error {
 	return err
 }
 
-// controlXattr answers these questions; ok is false for every other.
+// controlXattr answers GETXATTR for statusName and flushName. ok is false for other names.
 func (s *Server) controlXattr(ctx context.Context, r *fuse.GetxattrRequest) (ok bool, err error) {
 	if r.Name != flushName {
 		return s.statusXattr(r)
@@ -56,7 +57,7 @@ func (s *Server) controlXattr(ctx context.Context, r *fuse.GetxattrRequest) (ok 
 	return true, s.sendXattr(&r.Header, r.Size, nil)
 }
 
-// statusXattr is asked for the status alone. It never waits.
+// statusXattr answers GETXATTR for statusName only. It never blocks.
 func (s *Server) statusXattr(r *fuse.GetxattrRequest) (ok bool, err error) {
 	if r.Node != fuse.RootID || r.Name != statusName || s.stats.status == nil {
 		return false, nil

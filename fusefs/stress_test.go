@@ -23,11 +23,11 @@ import (
 
 var stressOps = flag.Int("stress-ops", 0, "operations per worker of the directory stress; 0: 100, with the race detector 30")
 
-// The directory stress: processes create, rename, link and unlink in directories that they share,
-// through two mounts. What a worker made only it touches, so its model says what every one of its
-// calls must return. Besides, all of them fight for tokens: files that whoever renames them first
-// has, and gives back later. At the end the directories must hold what the models say together, and
-// every token once.
+// In the directory stress test, processes create, rename, link and unlink in shared directories
+// through two mounts. Each worker touches only what it has created, so its model predicts the
+// result of every call. The workers also compete for tokens: files that belong to the first worker
+// to rename them, which returns them later. At the end the directories must hold the union of the
+// models, and every token once.
 const (
 	stressWorkers = 16
 	stressDirs    = 3
@@ -65,7 +65,7 @@ func playStress(args []string) error {
 	}
 	w := &stressWorker{dir: args[0], id: id, rng: rand.New(rand.NewPCG(seed, uint64(id))), model: stressModel{map[string]int{}, map[string]bool{}}}
 	fmt.Println(ready)
-	if _, err := bufio.NewReader(os.Stdin).ReadString('\n'); err != nil { // until all are there
+	if _, err := bufio.NewReader(os.Stdin).ReadString('\n'); err != nil { // until all workers are ready
 		return err
 	}
 	for i := range ops {
@@ -201,8 +201,8 @@ func (w *stressWorker) step() error {
 	}
 }
 
-// tokenName is what a token is called while the worker has it. A name for all of them would let the
-// kernel take two mounts' renames of one file for one (docs/semantics.md).
+// tokenName is a token's name while the worker holds it. With one name for all workers, the kernel
+// could take two mounts' renames of a file for one (docs/semantics.md).
 func (w *stressWorker) tokenName(token int) string {
 	return w.path(fmt.Sprintf("d0/token-%d-of-%d", token, w.id))
 }
@@ -219,7 +219,7 @@ func (w *stressWorker) grab() error {
 	return nil
 }
 
-// release gives a token back: nobody else can have it.
+// release returns a token, which no other worker can hold.
 func (w *stressWorker) release() error {
 	if len(w.held) == 0 {
 		return nil

@@ -14,9 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestUnmountWaits unmounts while the cluster is frozen, right after a rename that has returned.
-// df(1) and umount(8) end all the same, and the mount's process stays until the cluster has the new
-// name.
+// TestUnmountWaits unmounts while the cluster is frozen, right after a rename has returned. df(1)
+// and umount(8) still finish, and the mount's process stays until the cluster has the new name.
 func TestUnmountWaits(t *testing.T) {
 	suite.Long(t)
 	masters, cluster := ownCluster(t, "30s", nil)
@@ -37,7 +36,7 @@ func TestUnmountWaits(t *testing.T) {
 			dir, mount := mountOf(t, masters)
 			own := freshDir(t, dir)
 			renamed, thaw := "", (*time.Timer)(nil)
-			for files := 50; ; files *= 2 { // until the mount has the right to make and rename files there by itself, and numbers for them
+			for files := 50; ; files *= 2 { // until the mount has a delegation on the directory, and inode numbers for new files
 				old := ""
 				for i := range files {
 					old = filepath.Join(own, fmt.Sprint(files+i))
@@ -77,8 +76,8 @@ func TestUnmountWaits(t *testing.T) {
 	}
 }
 
-// TestShutdownBusy ends a mount that programs go on using. Whatever they were told is done, until
-// they got errors, is done.
+// TestShutdownBusy shuts down a mount that programs keep using. Every operation that succeeded
+// before they got errors must have taken effect.
 func TestShutdownBusy(t *testing.T) {
 	suite.Long(t)
 	dir, mount := mountCluster(t)

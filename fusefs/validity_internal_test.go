@@ -13,8 +13,8 @@ import (
 	"dfs/internal/dfs"
 )
 
-// readyTracker returns a holding under virtual time, with inodes that the kernel refers to and
-// may be told of with validity under lease 7.
+// readyTracker returns an attrTracker on virtual time, with inodes that the kernel references and
+// that may get validity under lease 7.
 func readyTracker(t *testing.T, notify func(dfs.InodeID) error, inodes ...dfs.InodeID) *attrTracker {
 	t.Helper()
 	h := newAttrTracker(1, notify, func(dfs.InodeID, bool) {})
@@ -51,7 +51,7 @@ func TestAttrTrackerGrants(t *testing.T) {
 		if h.grant(2, 8, false) {
 			t.Error("validity of an inode that the kernel does not refer to")
 		}
-		if h.unref(1, 5); !h.grant(1, 7, false) { // the kernel refers to the root for ever
+		if h.unref(1, 5); !h.grant(1, 7, false) { // the kernel always references the root
 			t.Error("no validity of the root")
 		}
 		if !h.ref(2) || !h.grant(2, 9, true) || !h.grant(2, 9, false) {
@@ -80,7 +80,7 @@ func TestAttrTrackerInvalidates(t *testing.T) {
 		for _, inode := range []dfs.InodeID{2, 4, 40} {
 			h.grant(inode, 7, false)
 		}
-		h.Forget(2, 3, 5) // 3 was told nothing, 5 is not known
+		h.Forget(2, 3, 5) // 3 has no grant, 5 is unknown
 		if !slices.Equal(notified, []dfs.InodeID{2}) {
 			t.Errorf("notified of %v, want 2", notified)
 		}
@@ -98,8 +98,8 @@ func TestAttrTrackerInvalidates(t *testing.T) {
 	})
 }
 
-// TestAttrTrackerWaits forgets an inode of which the kernel knows nothing yet: the answer to its first
-// lookup is on the way.
+// TestAttrTrackerWaits invalidates an inode that the kernel does not have yet, because the reply to
+// its first lookup is in flight.
 func TestAttrTrackerWaits(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -137,8 +137,8 @@ func TestAttrTrackerWaits(t *testing.T) {
 	}
 }
 
-// TestConcurrentInvalidations has two forget the same inode: neither is done before the kernel was
-// notified.
+// TestConcurrentInvalidations invalidates one inode from two goroutines. Neither may return before
+// the kernel was notified.
 func TestConcurrentInvalidations(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
@@ -158,7 +158,7 @@ func TestConcurrentInvalidations(t *testing.T) {
 		if len(done) != 0 {
 			t.Error("one is done before the kernel knows")
 		}
-		h.grant(2, 7, false) // meanwhile it is told again
+		h.grant(2, 7, false) // a new grant meanwhile
 		close(release)
 		synctest.Wait()
 		if len(done) != 2 {
@@ -176,7 +176,7 @@ func TestConcurrentInvalidations(t *testing.T) {
 	})
 }
 
-// TestStablePages checks when reads need not ask.
+// TestStablePages checks when reads need no GETATTR.
 func TestStablePages(t *testing.T) {
 	p := newPages()
 	check := func(what string, lease uint64, noted, want bool) {

@@ -37,7 +37,7 @@ func answered(t *testing.T, mount, kind string) int {
 	return 0 // a kind has no line before its first request is counted
 }
 
-// watched is a file or directory that one mount has open, and looks at without pause while another
+// watched is a file or directory that one mount has open and polls continuously while another
 // changes it.
 type watched struct {
 	name string
@@ -53,13 +53,12 @@ func (w *watched) stat(t *testing.T) unix.Stat_t {
 	return st
 }
 
-// looks is how often a file is looked at before a change, so that the kernel is sure to have its
-// attributes.
+// looks is how often a file is polled before a change, so that the kernel is sure to have cached
+// its attributes.
 const looks = 10
 
-// TestKernelForgets has one mount's kernel answer by itself what it has been told a moment ago,
-// while another mount changes it: what the change was shows as soon as the call has returned that
-// made it.
+// TestKernelForgets lets one mount's kernel cache attributes while another mount changes them. Each
+// change must be visible as soon as its call has returned.
 func TestKernelForgets(t *testing.T) {
 	suite.Long(t)
 	a, _ := mountCluster(t)
@@ -80,7 +79,7 @@ func TestKernelForgets(t *testing.T) {
 			t.Fatalf("%s, which is gone: %v", name, err)
 		}
 	}
-	// change makes the nth change of w by way of b, and a looks at once.
+	// change makes the nth change to w through mount b, and checks it at once through a.
 	kinds := []struct {
 		name   string
 		change func(w *watched, n int)
@@ -156,8 +155,8 @@ func TestKernelForgets(t *testing.T) {
 		defer unix.Close(w.fd)
 		all = append(all, w)
 	}
-	// While nobody changes anything the kernel answers. First it has to have been told for a while
-	// without validity, which is asked for until it has.
+	// While nothing changes, the kernel answers from its cache. It must first get the attributes
+	// without validity for a while, so poll until then.
 	looked, asked := 0, 1
 	for end := time.Now().Add(30 * time.Second); asked*2 > looked; {
 		if time.Now().After(end) {
@@ -166,7 +165,7 @@ func TestKernelForgets(t *testing.T) {
 		before := answered(t, a, "getattr")
 		looked = 0
 		for _, w := range all {
-			unix.Pread(w.fd, make([]byte, 4000), 0) // for so long as a read would change the access time, it has to be asked for
+			unix.Pread(w.fd, make([]byte, 4000), 0) // while a read would update the access time, it needs a GETATTR
 			for range looks {
 				w.stat(t)
 				looked++
@@ -175,7 +174,7 @@ func TestKernelForgets(t *testing.T) {
 		asked = answered(t, a, "getattr") - before
 	}
 	t.Logf("attributes were looked at %d times, and the mount was asked for them %d times", looked, asked)
-	// Others look all the time, so that answers are always on their way.
+	// Other threads poll constantly, so that replies are always in flight.
 	var now atomic.Pointer[watched]
 	now.Store(all[0])
 	stop := make(chan struct{})
@@ -187,15 +186,14 @@ func TestKernelForgets(t *testing.T) {
 				select {
 				case <-stop:
 					return
-				case <-time.After(50 * time.Microsecond): // the processors are not theirs alone
+				case <-time.After(50 * time.Microsecond): // leaves CPU time for the rest of the test
 				}
 				var st unix.Stat_t
 				w := now.Load()
 				if strings.HasPrefix(w.name, "write") {
-					// Of two threads that ask for attributes at the same time the kernel believes
-					// the one that runs first, also if it was answered first. What fstat returns is
-					// the answer itself, but a read goes by the length that the kernel has taken
-					// over.
+					// If two threads request attributes concurrently, the kernel believes the one
+					// that runs first, even if its reply is the older one. fstat returns the reply
+					// itself, but a read uses the length that the kernel has stored.
 					continue
 				}
 				unix.Fstat(w.fd, &st)

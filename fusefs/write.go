@@ -29,8 +29,8 @@ type writeRules struct {
 
 func (s *Server) rulesFor(h *fileHandle, r *fuse.WriteRequest) writeRules {
 	if r.Flags&fuse.WriteCache != 0 {
-		// A page of a mapping belongs where it was mapped. The reply waits, because its program
-		// learns of an error from msync alone.
+		// A mapped page is written at its own offset. The reply waits for the replicas, because the
+		// program can learn of an error only from msync.
 		return writeRules{}
 	}
 	flags := uint32(r.FileFlags)
@@ -44,8 +44,8 @@ func (s *Server) rulesFor(h *fileHandle, r *fuse.WriteRequest) writeRules {
 	return w
 }
 
-// writeFile answers WRITE. The data is bazil's until the reply, so the backend must be done with it
-// by then: it is, because WriteAt and Append return after the replicas' acks, or have made a copy.
+// writeFile answers WRITE. The data is valid only until the reply, so the backend must be done with
+// it by then. It is, because WriteAt and Append either wait for the replicas' acks or make a copy.
 func (s *Server) writeFile(ctx context.Context, r *fuse.WriteRequest) error {
 	h, err := s.file(r.Handle)
 	if err != nil {
@@ -112,7 +112,7 @@ func (s *Server) awaitEarlierParts(ctx context.Context, r *fuse.WriteRequest) er
 	})
 }
 
-// wrote answers a write that has been made.
+// wrote replies to a successful write.
 func (s *Server) wrote(r *fuse.WriteRequest) {
 	s.stats.writtenBytes.Add(int64(len(r.Data)))
 	r.Respond(&fuse.WriteResponse{Size: len(r.Data)})

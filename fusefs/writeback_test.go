@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Write-behind, seen from programs.
+// These tests check write-back as programs see it.
 
 // away kills or starts all chunkservers of a cluster.
 func away(t *testing.T, cluster *part, what string) {
@@ -26,8 +26,8 @@ func away(t *testing.T, cluster *part, what string) {
 	}
 }
 
-// TestWriteBackWaits writes while all chunkservers are away: the write returns, and what depends
-// on it does not before they are back.
+// TestWriteBackWaits writes while all chunkservers are down. The write returns, but calls that
+// depend on it block until the chunkservers are back.
 func TestWriteBackWaits(t *testing.T) {
 	m, cluster := ownCluster(t, "30s", nil)
 	a, _ := mountOf(t, m)
@@ -86,7 +86,7 @@ func TestWriteBackWaits(t *testing.T) {
 				done <- back.Load()
 			}()
 			for i := range 4 {
-				back.Store(i > 0) // one alone takes no writes
+				back.Store(i > 0) // a single chunkserver accepts no writes
 				if err := cluster.command("start", i); err != nil {
 					t.Fatal(err)
 				}
@@ -98,9 +98,9 @@ func TestWriteBackWaits(t *testing.T) {
 	}
 }
 
-// TestWriteBackStopped stops the process of a mount while writes are under way that have
-// returned. Another mount overwrites what they wrote. When the process goes on nothing of them gets
-// in, and its programs are told.
+// TestWriteBackStopped stops a mount's process while writes that have returned are still in flight.
+// Another mount overwrites the same bytes. When the process resumes, none of its writes is applied,
+// and its programs get an error.
 func TestWriteBackStopped(t *testing.T) {
 	suite.Long(t)
 	for name, ttl := range map[string]string{"its session lives": "60s", "its session ends": "2s"} {
@@ -123,7 +123,7 @@ func TestWriteBackStopped(t *testing.T) {
 			must(f.Sync())
 			away(t, cluster, "kill")
 			_, err = f.WriteAt(bytes.Repeat([]byte{'1'}, size), 0)
-			must(err) // it is under way: there is nobody yet who could have it
+			must(err) // it is in flight, and no chunkserver can have it yet
 			must(stopped.cmd.Process.Signal(unix.SIGSTOP))
 			eventually(t, "every thread has stopped", func() error { return threadsStopped(stopped.cmd.Process.Pid) })
 			away(t, cluster, "start")
